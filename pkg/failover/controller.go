@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -125,7 +126,7 @@ func (c *Controller) loop(ctx context.Context) {
 			}
 			continue
 		}
-		due, unsent = c.look(ctx, unsent)
+		due, unsent = c.reconcile(ctx, unsent)
 		timer.Stop()
 		if !due.IsZero() {
 			timer.Reset(max(due.Sub(c.cfg.Clock.Now()), settle))
@@ -133,16 +134,15 @@ func (c *Controller) loop(ctx context.Context) {
 	}
 }
 
-// look decides once and makes the outcome known. It returns when to look again, and
+// reconcile decides once and reports the outcome. It returns when to decide again, and
 // the names that are to be sent then, of which unsent were to be sent before. Where it
 // fails, nothing is to be moved but what has begun.
-func (c *Controller) look(ctx context.Context, unsent []string) (due time.Time, names []string) {
+func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.Time, names []string) {
 	err := runner.Safely(func() error {
-		d, err := c.decide()
-		if err != nil {
-			return err
-		}
 		now := c.cfg.Clock.Now()
+		d := Decide(c.gatherer.gather(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory), now)
+		c.memory = d.Memory
+		c.metrics.seen(d, c.cfg.Clock.Since(now))
 		before := c.moves
 		c.keep(true, d)
 		c.pokes.watch(d)
@@ -166,19 +166,6 @@ func (c *Controller) look(ctx context.Context, unsent []string) (due time.Time, 
 	klog.FromContext(ctx).Error(err, "Failed to decide, looking again later")
 	c.keep(true, Decision{})
 	return c.cfg.Clock.Now().Add(lookAgain), nil
-}
-
-// decide takes a snapshot, and keeps what the decision leaves for the next.
-func (c *Controller) decide() (Decision, error) {
-	begun := c.cfg.Clock.Now()
-	s, err := c.gatherer.gather(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory)
-	if err != nil {
-		return Decision{}, fmt.Errorf("gathering a snapshot: %w", err)
-	}
-	d := Decide(s, begun)
-	c.memory = d.Memory
-	c.metrics.seen(d, c.cfg.Clock.Since(begun))
-	return d, nil
 }
 
 // keep makes d the answer to questions from now on.
@@ -253,4 +240,70 @@ func (c *Controller) tell(ctx context.Context, d Decision) {
 			logger.Info("Settled, nothing is left to decide", "key", key)
 		}
 	}
+}
+
+// Targets returns the closure of a volume that is to be moved, one target per
+// VolumeAttachment; a volume that fails from several nodes has one closure on each, and
+// its targets name their nodes. It returns false where the volume is not (any more) to
+// be moved: the verdict has recovered, the closure has come under a veto, too many nodes
+// fail.
+func (c *Controller) Targets(pv string) ([]volume.Target, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var targets []volume.Target
+	for _, closure := range c.moves[pv] {
+		targets = append(targets, closure.Targets()...)
+	}
+	return targets, len(targets) > 0
+}
+
+// TargetsOf is Targets for many volumes. What is not to be moved is missing from the
+// answer.
+func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
+	all := map[string][]volume.Target{}
+	for _, pv := range pvs {
+		if targets, ok := c.Targets(pv); ok {
+			all[pv] = targets
+		}
+	}
+	return all
+}
+
+// Cleared reports whether the node may have the volume again though it is still
+// suspected: the volume failed from many nodes at once, and a pod that was moved off this
+// one runs with it elsewhere.
+func (c *Controller) Cleared(handle volume.Handle, node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, ok := c.last.Memory.Cleared[volume.Key{Handle: handle, Node: node}]
+	return ok
+}
+
+// errNotRunning is why there is no answer outside Run.
+var errNotRunning = errors.New("failover is not running")
+
+// Decisions returns the last decision, for people.
+func (c *Controller) Decisions() Decision {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := c.last
+	d.Answers = slices.Clone(d.Answers)
+	d.Memory = Memory{}
+	return d
+}
+
+// Explain returns the answers that concern a pod.
+func (c *Controller) Explain(namespace, name string) ([]Answer, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.running {
+		return nil, errNotRunning
+	}
+	var answers []Answer
+	for _, a := range c.last.Answers {
+		if slices.ContainsFunc(a.Closure.Pods, func(p PodRef) bool { return p.Namespace == namespace && p.Name == name }) {
+			answers = append(answers, a)
+		}
+	}
+	return answers, nil
 }

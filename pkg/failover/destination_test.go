@@ -187,10 +187,7 @@ func BenchmarkDestinations(b *testing.B) {
 		b.Run(bc.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				s, err := g.gather(w.policy, w.started, verdicts, Memory{})
-				if err != nil {
-					b.Fatal(err)
-				}
+				s := g.gather(w.policy, w.started, verdicts, Memory{})
 				if a := Decide(s, w.now).Answers[0]; a.Action != bc.want {
 					b.Fatal(a)
 				}

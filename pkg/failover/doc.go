@@ -7,6 +7,12 @@
 // for and against it one by one, and when to look again. A refusal is an
 // answer too.
 //
+// One verdict's way through the files: controller.go takes a snapshot (snapshot.go) and calls
+// Decide (decide.go). candidate.go lists the rules for a confirmed failure: what moves together
+// (closure.go), whether that may be touched (scope.go), what fences the node, where the pods can
+// go (destination.go), and the limits. controller.go then sends the name, and answers Targets
+// from the same decision. A failed node is a verdict about each of its volumes, and takes the same way.
+//
 // The unit of a move is the closure: on the failing node, the pods that use the
 // volume, all volumes of those pods, and all pods there that use those. One pod
 // that may not be touched, or one writable volume that cannot be fenced, vetoes

@@ -1,12 +1,21 @@
 package failover
 
 import (
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/informers"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/client-go/tools/cache"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -41,3 +50,280 @@ type Snapshot struct {
 
 	Memory Memory
 }
+
+// Indexes of this package on the shared informers: a decision concerns a few nodes
+// and must not read all pods of the cluster.
+const (
+	// indexPodNode holds pods by their node, and under "" those without one.
+	indexPodNode = "failover-pod-node"
+	// indexPodRepels holds, under repels, the pods that keep others away from more
+	// than their own node.
+	indexPodRepels = "failover-pod-repels"
+	indexVANode    = "failover-attachment-node"
+	indexPVHandle  = "failover-volume-handle"
+)
+
+const repels = "repels"
+
+// gatherer reads snapshots out of the informers' caches.
+type gatherer struct {
+	driver      string
+	pods        cache.Indexer
+	attachments cache.Indexer
+	volumes     cache.Indexer
+	claims      corelisters.PersistentVolumeClaimLister
+	nodes       corelisters.NodeLister
+	namespaces  corelisters.NamespaceLister
+	csiNodes    storagelisters.CSINodeLister
+	csiDrivers  storagelisters.CSIDriverLister
+}
+
+// newGatherer takes the informers and adds the indexes to them.
+func newGatherer(driver string, f informers.SharedInformerFactory) (*gatherer, error) {
+	core, storage := f.Core().V1(), f.Storage().V1()
+	pods, vas, pvs := core.Pods().Informer(), storage.VolumeAttachments().Informer(), core.PersistentVolumes().Informer()
+	for _, index := range []struct {
+		informer cache.SharedIndexInformer
+		name     string
+		keys     func(obj any) []string
+	}{
+		{pods, indexPodNode, func(obj any) []string {
+			if pod, ok := obj.(*v1.Pod); ok && !kube.Finished(pod) {
+				return []string{pod.Spec.NodeName}
+			}
+			return nil
+		}},
+		{pods, indexPodRepels, func(obj any) []string {
+			if pod, ok := obj.(*v1.Pod); ok && placement.Repels(pod) {
+				return []string{repels}
+			}
+			return nil
+		}},
+		{vas, indexVANode, func(obj any) []string {
+			if va, ok := obj.(*storagev1.VolumeAttachment); ok {
+				return []string{va.Spec.NodeName}
+			}
+			return nil
+		}},
+		{pvs, indexPVHandle, func(obj any) []string {
+			if pv, ok := obj.(*v1.PersistentVolume); ok {
+				if handle, ours := handleOf(pv, driver); ours {
+					return []string{string(handle)}
+				}
+			}
+			return nil
+		}},
+	} {
+		err := index.informer.AddIndexers(cache.Indexers{index.name: func(obj any) ([]string, error) { return index.keys(obj), nil }})
+		if err != nil {
+			return nil, fmt.Errorf("adding index %s: %w", index.name, err)
+		}
+	}
+	return &gatherer{
+		driver: driver,
+		pods:   pods.GetIndexer(), attachments: vas.GetIndexer(), volumes: pvs.GetIndexer(),
+		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
+		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(),
+	}, nil
+}
+
+// gather builds the snapshot for the verdicts. An object that the caches do not have is not
+// in it; reading them has no other error.
+func (g *gatherer) gather(p Policy, started time.Time, verdicts []volume.Verdict, m Memory) Snapshot {
+	s := Snapshot{
+		Policy: p, Synced: true, Started: started, Verdicts: verdicts, Memory: m,
+		Nodes: map[string]*v1.Node{}, CSINodes: map[string]*storagev1.CSINode{}, Namespaces: map[string]*v1.Namespace{},
+		Volumes: map[string]*v1.PersistentVolume{}, Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{},
+		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{},
+	}
+	all, _ := g.nodes.List(labels.Everything())
+	for _, node := range all {
+		s.Nodes[node.Name] = node
+	}
+	csiNodes, _ := g.csiNodes.List(labels.Everything())
+	for _, csiNode := range csiNodes {
+		s.CSINodes[csiNode.Name] = csiNode
+	}
+	s.CSIDriver = found(g.csiDrivers.Get(g.driver))
+	nodes := map[string]bool{}
+	for _, v := range verdicts {
+		g.byHandle(&s, v.Key.Handle)
+		if !v.Key.Everywhere() && v.State == volume.StateInaccessible {
+			nodes[v.Key.Node] = true
+		}
+	}
+	if len(m.Trials) > 0 { // their pods may run on any node
+		for name := range s.Nodes {
+			nodes[name] = true
+		}
+	}
+	for name := range nodes {
+		g.onNode(&s, name)
+	}
+	if len(nodes) > 0 {
+		s.Cluster = placement.New(g.objects(&s))
+		g.onNode(&s, "")
+		s.Pods[""] = slices.DeleteFunc(s.Pods[""], func(pod *v1.Pod) bool { return len(pod.Spec.SchedulingGates) > 0 })
+	}
+	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
+		if handle, ours := handleOf(pv, g.driver); ours {
+			g.byHandle(&s, handle)
+		}
+	}
+	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
+		if ref := pv.Spec.ClaimRef; ref != nil {
+			g.claim(&s, types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+		}
+	}
+	return s
+}
+
+// onNode reads the pods and attachments of a node, and what they refer to; of no
+// node, the pods that wait for one.
+func (g *gatherer) onNode(s *Snapshot, node string) {
+	s.Pods[node] = indexed[*v1.Pod](g.pods, indexPodNode, node)
+	s.Attachments[node] = indexed[*storagev1.VolumeAttachment](g.attachments, indexVANode, node)
+	for _, pod := range s.Pods[node] {
+		if ns := found(g.namespaces.Get(pod.Namespace)); ns != nil {
+			s.Namespaces[pod.Namespace] = ns
+		}
+		for _, claim := range kube.ClaimNames(pod) {
+			g.claim(s, types.NamespacedName{Namespace: pod.Namespace, Name: claim})
+		}
+	}
+}
+
+// claim reads a claim and the volume that it names.
+func (g *gatherer) claim(s *Snapshot, key types.NamespacedName) {
+	pvc := found(g.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
+	if pvc == nil || s.Claims[key] != nil {
+		return
+	}
+	s.Claims[key] = pvc
+	obj, _, _ := g.volumes.GetByKey(pvc.Spec.VolumeName)
+	if pv, ok := obj.(*v1.PersistentVolume); ok {
+		s.Volumes[pv.Name] = pv
+	}
+}
+
+// byHandle reads the volumes of a handle.
+func (g *gatherer) byHandle(s *Snapshot, handle volume.Handle) {
+	for _, pv := range indexed[*v1.PersistentVolume](g.volumes, indexPVHandle, string(handle)) {
+		s.Volumes[pv.Name] = pv
+	}
+}
+
+// driverUID is the UID of the CSIDriver, empty where there is none.
+func (g *gatherer) driverUID() types.UID {
+	driver, err := g.csiDrivers.Get(g.driver)
+	if err != nil {
+		return ""
+	}
+	return driver.UID
+}
+
+// objects reads the informers' caches for the choice of another node. What it has
+// read once stays as it was, so that a Snapshot with it can be decided on again.
+type objects struct {
+	g           *gatherer
+	nodes       map[string]*v1.Node
+	csiNodes    map[string]*storagev1.CSINode
+	namespaces  map[string]*v1.Namespace
+	drivers     map[string]*storagev1.CSIDriver
+	claims      map[types.NamespacedName]*v1.PersistentVolumeClaim
+	volumes     map[string]*v1.PersistentVolume
+	attachments map[string][]*storagev1.VolumeAttachment
+	// pods are by index and key.
+	pods map[[2]string][]*v1.Pod
+}
+
+func (g *gatherer) objects(s *Snapshot) *objects {
+	return &objects{
+		g: g, nodes: s.Nodes, csiNodes: s.CSINodes, drivers: map[string]*storagev1.CSIDriver{},
+		claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, volumes: map[string]*v1.PersistentVolume{},
+		attachments: map[string][]*storagev1.VolumeAttachment{}, pods: map[[2]string][]*v1.Pod{},
+	}
+}
+
+// once reads what is not in the map yet.
+func once[K comparable, V any](m map[K]V, key K, read func() V) V {
+	value, ok := m[key]
+	if !ok {
+		value = read()
+		m[key] = value
+	}
+	return value
+}
+
+// indexed lists the objects of an index that newGatherer has made sure of, which
+// is all that could fail.
+func indexed[T any](indexer cache.Indexer, index, key string) []T {
+	found, _ := indexer.ByIndex(index, key)
+	objects := make([]T, 0, len(found))
+	for _, obj := range found {
+		if object, ok := obj.(T); ok {
+			objects = append(objects, object)
+		}
+	}
+	return objects
+}
+
+// found returns an object of a cache, and nil for one that is not there: a cache
+// has no other error.
+func found[T any](obj *T, err error) *T {
+	if err != nil {
+		return nil
+	}
+	return obj
+}
+
+func (o *objects) Nodes() map[string]*v1.Node { return o.nodes }
+
+func (o *objects) CSINode(node string) *storagev1.CSINode { return o.csiNodes[node] }
+
+func (o *objects) Namespaces() map[string]*v1.Namespace {
+	if o.namespaces == nil {
+		o.namespaces = map[string]*v1.Namespace{}
+		all, _ := o.g.namespaces.List(labels.Everything())
+		for _, ns := range all {
+			o.namespaces[ns.Name] = ns
+		}
+	}
+	return o.namespaces
+}
+
+func (o *objects) CSIDriver(name string) *storagev1.CSIDriver {
+	return once(o.drivers, name, func() *storagev1.CSIDriver { return found(o.g.csiDrivers.Get(name)) })
+}
+
+func (o *objects) Claim(key types.NamespacedName) *v1.PersistentVolumeClaim {
+	return once(o.claims, key, func() *v1.PersistentVolumeClaim {
+		return found(o.g.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
+	})
+}
+
+func (o *objects) Volume(name string) *v1.PersistentVolume {
+	return once(o.volumes, name, func() *v1.PersistentVolume {
+		obj, _, _ := o.g.volumes.GetByKey(name)
+		pv, _ := obj.(*v1.PersistentVolume)
+		return pv
+	})
+}
+
+func (o *objects) AttachmentsOn(node string) []*storagev1.VolumeAttachment {
+	return once(o.attachments, node, func() []*storagev1.VolumeAttachment {
+		return indexed[*storagev1.VolumeAttachment](o.g.attachments, indexVANode, node)
+	})
+}
+
+func (o *objects) podsBy(index, key string) []*v1.Pod {
+	return once(o.pods, [2]string{index, key}, func() []*v1.Pod { return indexed[*v1.Pod](o.g.pods, index, key) })
+}
+
+func (o *objects) PodsOn(node string) []*v1.Pod { return o.podsBy(indexPodNode, node) }
+
+func (o *objects) PodsIn(namespace string) []*v1.Pod {
+	return o.podsBy(cache.NamespaceIndex, namespace)
+}
+
+func (o *objects) PodsRepelling() []*v1.Pod { return o.podsBy(indexPodRepels, repels) }
