@@ -2,17 +2,17 @@ package hacontroller
 
 import (
 	"fmt"
-	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // The indices carry the package's name: other controllers may index the same
@@ -130,6 +130,15 @@ func (hac *HAController) attachments(index, value string) []*storagev1.VolumeAtt
 	return vas
 }
 
+// attachedTo returns the UIDs of the driver's VolumeAttachments on node.
+func (hac *HAController) attachedTo(node string) sets.Set[types.UID] {
+	uids := sets.New[types.UID]()
+	for _, va := range hac.attachments(vasByNode, node) {
+		uids.Insert(va.UID)
+	}
+	return uids
+}
+
 // users lists the pods that use pv, on whatever node, and whether any claim is
 // bound to it.
 func (hac *HAController) users(pv string) (pods []*v1.Pod, claimed bool) {
@@ -154,15 +163,15 @@ func (hac *HAController) users(pv string) (pods []*v1.Pod, claimed bool) {
 // volumesOf names the PersistentVolumes that pod uses. Claims are bound once and
 // for all, so the cache is good enough. Anybody may make a claim that names a
 // PersistentVolume; it is used by the one that the PersistentVolume names too.
-func (hac *HAController) volumesOf(pod *v1.Pod) map[string]bool {
-	pvs := map[string]bool{}
+func (hac *HAController) volumesOf(pod *v1.Pod) sets.Set[string] {
+	pvs := sets.New[string]()
 	for _, claim := range kube.ClaimNames(pod) {
 		obj, ok, err := hac.caches.claims.GetIndexer().GetByKey(pod.Namespace + "/" + claim)
 		if err != nil || !ok {
 			continue
 		}
 		if c, ok := obj.(*v1.PersistentVolumeClaim); ok && c.Spec.VolumeName != "" && !hac.boundToAnother(c) {
-			pvs[c.Spec.VolumeName] = true
+			pvs.Insert(c.Spec.VolumeName)
 		}
 	}
 	return pvs
@@ -180,100 +189,4 @@ func (hac *HAController) boundToAnother(claim *v1.PersistentVolumeClaim) bool {
 	}
 	ref := pv.Spec.ClaimRef
 	return ref.Namespace != claim.Namespace || ref.Name != claim.Name || ref.UID != "" && ref.UID != claim.UID
-}
-
-// subscribe makes changes wake the nodes that they concern. The returned
-// function undoes it.
-func (hac *HAController) subscribe() (synced []cache.DoneChecker, unsubscribe func(), err error) {
-	var undo []func()
-	unsubscribe = func() {
-		for _, f := range undo {
-			f()
-		}
-	}
-	add := func(informer cache.SharedIndexInformer, wake func(old, obj any)) error {
-		reg, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(obj any) { wake(nil, obj) },
-			UpdateFunc: wake,
-			DeleteFunc: func(obj any) {
-				if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-					obj = gone.Obj
-				}
-				hac.forget(obj)
-				wake(nil, obj)
-			},
-		})
-		if err != nil {
-			return fmt.Errorf("watching: %w", err)
-		}
-		undo = append(undo, func() { _ = informer.RemoveEventHandler(reg) })
-		synced = append(synced, reg.HasSyncedChecker())
-		return nil
-	}
-	if err := add(hac.caches.pods, hac.wakePod); err != nil {
-		return nil, unsubscribe, err
-	}
-	if err := add(hac.caches.vas, hac.wakeVA); err != nil {
-		return nil, unsubscribe, err
-	}
-	synced = append(synced, hac.caches.claims.HasSyncedChecker())
-	if hac.caches.nodes != nil {
-		if err := add(hac.caches.nodes, hac.wakeNode); err != nil {
-			return nil, unsubscribe, err
-		}
-		synced = append(synced, hac.caches.pvs.HasSyncedChecker())
-	}
-	return synced, unsubscribe, nil
-}
-
-func (hac *HAController) wakePod(_, obj any) {
-	if pod, ok := obj.(*v1.Pod); ok {
-		hac.wakeIfActive(pod.Spec.NodeName)
-	}
-}
-
-// wakeVA resumes a walk whose record is found, whoever wrote it.
-func (hac *HAController) wakeVA(_, obj any) {
-	va, ok := obj.(*storagev1.VolumeAttachment)
-	if !ok {
-		return
-	}
-	if hac.targeter != nil && va.Spec.Attacher == hac.driver && volume.Fenced(va) {
-		hac.queue.Add(va.Spec.NodeName)
-		return
-	}
-	hac.wakeIfActive(va.Spec.NodeName)
-}
-
-// wakeNode looks after nodes that are held, or that a person gave a word about:
-// at once where the node's readiness changed, on which the way of a move depends.
-// A hold that has come on or grown, mostly by this controller, is no hurry.
-func (hac *HAController) wakeNode(old, obj any) {
-	node, ok := obj.(*v1.Node)
-	if !ok {
-		return
-	}
-	key := volume.HoldKey(hac.driver)
-	before, known := old.(*v1.Node)
-	switch {
-	case !hac.matters(node):
-		hac.wakeIfActive(node.Name)
-	case !known || kube.NodeReady(before) != kube.NodeReady(node):
-		hac.queue.Add(node.Name)
-	case before.Annotations[key] != node.Annotations[key] && slices.ContainsFunc(node.Spec.Taints, isHold(key)):
-		hac.queue.AddAfter(node.Name, changesTogether)
-	default:
-		hac.queue.AddAfter(node.Name, hac.wakePause(node.Name))
-	}
-}
-
-// forget drops what is remembered about an object that is gone.
-func (hac *HAController) forget(obj any) {
-	if o, ok := obj.(object); ok {
-		hac.settle(o)
-	}
-	if node, ok := obj.(*v1.Node); ok {
-		hac.keepHold(node)
-		hac.returned.forget(node.Name)
-	}
 }

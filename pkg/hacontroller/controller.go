@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -72,11 +73,11 @@ type HAController struct {
 	calls sync.WaitGroup
 
 	// mu guards what is remembered between two passes.
-	mu      sync.Mutex
-	signals map[string]*signal // by PersistentVolume, where there is a Targeter
-	marks   map[string]*mark   // the same where the sender vouches
-	tracks  map[types.UID]*track
-	refused map[types.UID]refusal
+	mu       sync.Mutex
+	requests map[string]*request // by PersistentVolume, where there is a Targeter
+	marks    map[string]*mark    // the same where the sender vouches
+	progress map[types.UID]*progress
+	refused  map[types.UID]refusal
 	// slots bound the fences in flight, by node.
 	slots map[string]chan struct{}
 	// outOfServiceFor has the hold, by node, for which the node had the taint out-of-service.
@@ -105,9 +106,9 @@ func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailing
 		tracer:        noop.NewTracerProvider().Tracer(""),
 		slots:         map[string]chan struct{}{},
 		returned:      returns{since: map[string]time.Time{}},
-		signals:       map[string]*signal{},
+		requests:      map[string]*request{},
 		marks:         map[string]*mark{},
-		tracks:        map[types.UID]*track{},
+		progress:      map[types.UID]*progress{},
 		refused:       map[types.UID]refusal{},
 	}
 	for _, opt := range opts {
@@ -187,7 +188,11 @@ func (hac *HAController) Run(ctx context.Context) error {
 		return ctx.Err()
 	}
 	for range hac.workers {
-		wg.Go(func() { hac.work(ctx) })
+		wg.Go(func() {
+			for node, quit := hac.queue.Get(); !quit && ctx.Err() == nil; node, quit = hac.queue.Get() {
+				hac.process(ctx, node)
+			}
+		})
 	}
 	logger.Info("Started", "driver", hac.driver, "targets", hac.targeter != nil, "fence", hac.fencer != nil)
 	return hac.receive(ctx)
@@ -196,4 +201,37 @@ func (hac *HAController) Run(ctx context.Context) error {
 // leads reports whether this process may write now.
 func (hac *HAController) leads() bool {
 	return hac.elector == nil || hac.elector.IsLeader()
+}
+
+// receive queues the nodes of failing PersistentVolumes until ctx ends or the channel is
+// closed. Names that wait in the channel's buffer are reconciled together.
+func (hac *HAController) receive(ctx context.Context) error {
+	accept := hac.request
+	if hac.targeter == nil {
+		accept = hac.mark
+	}
+	for {
+		var pvs []string
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case pv, ok := <-hac.failing:
+			if !ok {
+				return errors.New("the channel of failing PersistentVolumes was closed")
+			}
+			pvs = append(pvs, pv)
+		}
+		for range len(hac.failing) {
+			pvs = append(pvs, <-hac.failing)
+		}
+		nodes, received := sets.New[string](), hac.clock.Now()
+		for _, pv := range pvs {
+			if err := caught(hac.metrics, func() error { accept(ctx, pv, received, nodes); return nil }); err != nil {
+				klog.FromContext(ctx).Error(err, "Failed to handle a failing volume", "persistentVolume", pv)
+			}
+		}
+		for node := range nodes {
+			hac.queue.Add(node)
+		}
+	}
 }

@@ -5,12 +5,14 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// step is what a walk does next.
+// step is what an operation does next.
 type step string
 
 const (
@@ -18,7 +20,7 @@ const (
 	stepWait        step = "wait"        // nothing to do until a change, or for wait
 	stepRefuse      step = "refuse"      // something stands in the way
 	stepHold        step = "hold"        // keep new pods off the node
-	stepAsk         step = "ask"         // evict the pods that are due
+	stepEvict       step = "evict"       // evict the pods that are due
 	stepEnd         step = "end"         // end this round of asking, without a record
 	stepDrained     step = "drained"     // the pods are gone in the ordinary way
 	stepRecord      step = "record"      // write the plan
@@ -27,13 +29,19 @@ const (
 	stepAttachments step = "attachments" // delete the attachments
 )
 
+// endsRefusals reports whether earlier refusals about the pods are over once the step is
+// decided. An eviction ends them only when it is accepted.
+func (s step) endsRefusals() bool {
+	return s == stepHold || s == stepFence || s == stepPods
+}
+
 // view is all that a decision depends on: what was read live and when things
 // were tried.
 type view struct {
 	now time.Time
 	// nodeReady is the Node as read live; one that does not exist is not Ready.
 	nodeReady bool
-	// held is true when taint and annotation cover the walk's volumes; once
+	// held is true when taint and annotation cover the operation's volumes; once
 	// recorded, as fenced ones.
 	held bool
 	// canFence is whether there is a Fencer at all.
@@ -90,7 +98,7 @@ type decision struct {
 	wait   time.Duration
 }
 
-// decide says what a walk does next. It is pure.
+// decide says what an operation does next. It is pure.
 func decide(v view) decision {
 	if v.recorded > 0 {
 		return decideRecorded(v)
@@ -118,7 +126,7 @@ func decideAsked(v view) decision {
 	case !v.nodeReady, v.leftover:
 		return decision{step: stepRecord}
 	case v.askedSince.IsZero():
-		return decision{step: stepAsk}
+		return decision{step: stepEvict}
 	}
 	if deadline := v.askedSince.Add(v.evictDeadline); v.now.Before(deadline) {
 		return askUntil(v, deadline)
@@ -132,7 +140,7 @@ func askUntil(v view, deadline time.Time) decision {
 	for _, p := range v.pods {
 		switch {
 		case p.due(v.now):
-			return decision{step: stepAsk}
+			return decision{step: stepEvict}
 		case !p.terminating && !p.asking && p.next.Before(next):
 			next = p.next
 		}
@@ -204,6 +212,86 @@ func fenceWait(v view) time.Duration {
 	return max(next.Sub(v.now), time.Millisecond)
 }
 
-func finished(pod *v1.Pod) bool { return kube.Finished(pod) }
+// view is what the decision about op depends on.
+func (hac *HAController) view(op *operation, l *live) view {
+	op.progress.mu.Lock()
+	defer op.progress.mu.Unlock()
+	v := view{
+		now:           hac.clock.Now(),
+		nodeReady:     l.ready(),
+		canFence:      hac.canFence(op, l),
+		attachments:   len(op.vas),
+		leftover:      len(op.planned()) == 0,
+		missing:       op.record == nil && op.incomplete,
+		askedSince:    op.progress.askedSince,
+		notBefore:     op.progress.notBefore,
+		evictDeadline: hac.evictDeadline,
+		overridePDB:   hac.overridePDB,
+	}
+	// A Node that does not exist cannot be held, and nothing is scheduled there.
+	v.held = l.node == nil || l.hold.covers(op.pvs, op.record != nil)
+	for _, va := range op.vas {
+		if va.DeletionTimestamp != nil {
+			v.deleting++
+		}
+		if volume.Fenced(va) {
+			v.recorded++
+		}
+		f := op.progress.fences[va.UID]
+		if f == nil {
+			f = &fencing{}
+		}
+		if f.acked {
+			v.fenced++
+		} else if !f.running && (v.nextFence.IsZero() || f.next.Before(v.nextFence)) {
+			v.nextFence = f.next
+		}
+	}
+	for _, pod := range op.pods {
+		a := op.progress.asks[pod.UID]
+		v.pods = append(v.pods, podView{
+			uid: pod.UID, terminating: pod.DeletionTimestamp != nil, forced: forced(pod),
+			asking: a.running, refusal: a.reason, next: a.next,
+		})
+	}
+	if op.record == nil {
+		_, v.veto = hac.veto(op, v.nodeReady)
+	}
+	return v
+}
 
-func compareUIDs(a, b types.UID) int { return cmp.Compare(a, b) }
+// veto finds what forbids the closure, from the live pods: the Targeter has
+// decided from caches.
+func (hac *HAController) veto(op *operation, ready bool) (*v1.Pod, Reason) {
+	for _, pod := range op.pods {
+		switch {
+		case !hac.selector.selects(pod):
+			return pod, ReasonNotSelected
+		case !hac.volumesOf(pod).HasAny(op.pvs...):
+			return pod, ReasonNotUsingVolume
+		case hac.strict && outOfScope(pod) != "":
+			return pod, outOfScope(pod)
+		}
+	}
+	for _, pod := range op.unplanned {
+		if ready && pod.DeletionTimestamp != nil {
+			continue // its kubelet is stopping it
+		}
+		return pod, ReasonClosureChanged
+	}
+	return nil, ""
+}
+
+// outOfScope is why the strict scope must not touch pod, or "".
+func outOfScope(pod *v1.Pod) Reason {
+	owner := metav1.GetControllerOf(pod)
+	switch {
+	case kube.IsMirror(pod):
+		return ReasonMirrorPod
+	case owner == nil && pod.Annotations[volume.AnnotationAllowOwnerless] != "true":
+		return ReasonOwnerless
+	case owner != nil && owner.Kind == "DaemonSet":
+		return ReasonDaemonSet
+	}
+	return ""
+}

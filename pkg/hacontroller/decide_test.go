@@ -48,12 +48,12 @@ func TestDecide(t *testing.T) {
 		"failed without a fence":  {ready(unheld, failed, noFence), decision{step: stepRefuse, reason: ReasonNoFence}},
 		"failed":                  {ready(failed), decision{step: stepRecord}},
 		"failed without pods":     {ready(failed, noPods), decision{step: stepRecord}},
-		"ask":                     {ready(), decision{step: stepAsk}},
+		"ask":                     {ready(), decision{step: stepEvict}},
 		"drained":                 {ready(noPods), decision{step: stepDrained}},
 		"drained and half gone":   {ready(noPods, func(v *view) { v.missing = true }), decision{step: stepDrained}},
 		"stopping":                {ready(askedFor(time.Second), terminating), decision{step: stepWait, wait: 59 * time.Second}},
 		"ask again, not yet":      {ready(askedFor(time.Second), refusedBy(ReasonDisruptionBudget, 2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
-		"ask again":               {ready(askedFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepAsk}},
+		"ask again":               {ready(askedFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEvict}},
 		"eviction under way":      {ready(askedFor(time.Second), func(v *view) { v.pods[0].asking = true }), decision{step: stepWait, wait: time.Minute - time.Second}},
 		"failed while asked":      {ready(askedFor(time.Second), terminating, failed), decision{step: stepRecord}},
 		"overdue":                 {ready(askedFor(time.Minute), terminating), decision{step: stepRecord}},
@@ -144,7 +144,7 @@ func TestDecideNever(t *testing.T) {
 			if v.recorded == 0 || v.fenced < v.attachments || len(v.pods) > 0 {
 				violated("an attachment is deleted under a pod or unfenced")
 			}
-		case stepAsk:
+		case stepEvict:
 			if !v.nodeReady || !v.held || v.veto != "" {
 				violated("a pod is asked without a kubelet, a hold, or against a veto")
 			}

@@ -1,4 +1,4 @@
-// Package hacontroller moves pods off storage that has failed. It is told the
+// Package hacontroller moves pods off storage that has failed. It receives the
 // name of a PersistentVolume whose current user cannot write, and removes that
 // user: the pods on the failing node, then the VolumeAttachments, so that
 // Kubernetes starts the pods where the volume works. Of the controllers beside a CSI
@@ -14,21 +14,23 @@
 //	hac := hacontroller.NewHAController("storage-ha", client, failing)
 //	err := hac.Run(ctx)
 //
-// With WithTargets, every name is only a hint. The closure to move comes from
-// the Targeter, is read again live, and is walked through steps of which each is
-// idempotent and checks the lease and the UIDs again:
+// With WithTargets, a name is only a request, and the Targeter has the closure to move. One
+// name's way through the files: controller.go receives it and queues its node; operation.go
+// turns the node's requests and fence records into operations; live.go reads their objects from
+// the API server; decide.go, which is pure, chooses the next step of each; reconcile.go takes
+// those steps. Each is idempotent, and checks the lease and the UIDs again:
 //
-//	hold         a NoSchedule taint and an annotation keep new pods off the node
-//	ask          the node is Ready: the pods are evicted and the kubelet unmounts
-//	record       the whole plan, on every VolumeAttachment; from here there is no way back.
-//	             The hold then names the volumes as fenced
-//	fence        the Fencer revokes the node's access, acknowledged for all volumes
-//	pods         marked Failed, then deleted with grace period 0
-//	attachments  deleted, once a live read shows the pods gone
-//	unhold       the hold comes off once the volume has recovered; after a fence also
-//	             the node must have been rebooted, or its user says that it is clean
+//	hold.go          a NoSchedule taint and an annotation keep new pods off the node
+//	evict.go         the node responds: the pods are evicted, and the kubelet unmounts
+//	fence.go         it does not, or the pods stay: the plan is recorded on every
+//	                 VolumeAttachment, and from there on there is no way back. The hold names
+//	                 the volumes as fenced, and the Fencer revokes the node's access to all
+//	remove.go        the pods are marked Failed and deleted with grace period 0; once a live
+//	                 read shows them gone, the VolumeAttachments are deleted
+//	outofservice.go  a taint makes kube-controller-manager notice the detach at once
+//	unhold.go        the hold comes off once the volume has recovered and, after a fence, the
+//	                 node is clean
 //
-// What a step does next is decided by pure functions of what was read live
-// (decide.go, hold.go); what is remembered between two passes is only when
-// something was tried. So a successor continues from the API alone.
+// Between two reconciles only the times of attempts are kept (progress.go), so a new leader
+// continues from the API server's objects alone.
 package hacontroller

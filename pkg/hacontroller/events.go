@@ -2,7 +2,9 @@ package hacontroller
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"math/bits"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -177,25 +179,47 @@ func (hac *HAController) assurance() string {
 	return "; the driver has acknowledged that the node cannot write any more"
 }
 
-// settle forgets the refusals about objects that are no longer refused.
-func (hac *HAController) settle(obj object) {
+// clearRefusal forgets the refusals about objects that are no longer refused.
+func (hac *HAController) clearRefusal(obj object) {
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
 	delete(hac.refused, obj.GetUID())
 }
 
-// strictVeto is why the strict scope must not touch pod, or "".
-func strictVeto(pod *v1.Pod, allowOwnerless, mirror bool) Reason {
-	owner := metav1.GetControllerOf(pod)
-	switch {
-	case mirror:
-		return ReasonMirrorPod
-	case owner == nil && !allowOwnerless:
-		return ReasonOwnerless
-	case owner != nil && owner.Kind == "DaemonSet":
-		return ReasonDaemonSet
+func podName(pod *v1.Pod) string { return fmt.Sprintf("%s/%s", pod.Namespace, pod.Name) }
+
+// reportStep reports a step that fails: at first, and then each time the number of
+// attempts has doubled. A conflict only means that an object has changed, and is
+// reported if it keeps happening.
+func (hac *HAController) reportStep(ctx context.Context, op *operation, err error) {
+	if ctx.Err() != nil || errors.Is(err, errNotLeader) {
+		return
 	}
-	return ""
+	op.progress.mu.Lock()
+	op.progress.failures++
+	if err == nil {
+		op.progress.failures = 0
+	}
+	n := op.progress.failures
+	op.progress.mu.Unlock()
+	if bits.OnesCount(uint(n)) != 1 || n < conflictsExpected && conflicts(err) {
+		return
+	}
+	hac.metrics.failures.Inc()
+	for _, obj := range op.subjects() {
+		hac.event(obj, v1.EventTypeWarning, StepFailedEventReason,
+			"The next step of moving it off node %s fails and is tried again, %d times so far: %v", op.node, n, err)
+	}
 }
 
-func podName(pod *v1.Pod) string { return fmt.Sprintf("%s/%s", pod.Namespace, pod.Name) }
+// refuseOperation reports why op does not go on: on the pod that vetoes it, or else on all of it.
+func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *operation) error {
+	subjects := op.subjects()
+	if pod, veto := hac.veto(op, l.ready()); op.record == nil && veto == op.next.reason {
+		subjects = []object{pod}
+	}
+	for _, obj := range subjects {
+		hac.refuse(ctx, obj, op.next.reason, RefusedEventReason)
+	}
+	return nil
+}

@@ -2,16 +2,21 @@ package hacontroller
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"math/bits"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -19,25 +24,81 @@ const (
 	fenceAgainMax   = time.Minute
 )
 
+// record writes the plan on every attachment of the closure that has none.
+func (hac *HAController) record(ctx context.Context, l *live, op *operation) error {
+	rec := op.record
+	if rec == nil {
+		rec = &volume.FenceRecord{
+			Node: op.node, Time: metav1.NewTime(hac.clock.Now()), Targets: op.targets,
+			Reason: fmt.Sprintf("volumes %v fail on node %s", op.pvs, op.node),
+		}
+		if l.node != nil {
+			rec.BootID = l.node.Status.NodeInfo.BootID
+		}
+	}
+	value, err := rec.Encode()
+	if err != nil {
+		return err
+	}
+	op.record, op.outdated = rec, true
+	op.progress.finish(op, time.Time{})
+	err = each(hac.metrics, op.vas, func(_ int, va *storagev1.VolumeAttachment) error {
+		if volume.Fenced(va) {
+			return nil
+		}
+		updated, err := hac.recordVA(ctx, va, value)
+		if err != nil {
+			return fmt.Errorf("writing the fence record on VolumeAttachment %s: %w", va.Name, err)
+		}
+		l.putVA(updated)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	hac.reached(ctx, op.progress, op.pvs, MilestoneRecorded)
+	return nil
+}
+
+// recordVA writes the fence record on exactly the VolumeAttachment that was
+// read: another UID or a newer version is a conflict.
+func (hac *HAController) recordVA(ctx context.Context, va *storagev1.VolumeAttachment, value string) (*storagev1.VolumeAttachment, error) {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"uid":             va.UID,
+		"resourceVersion": va.ResourceVersion,
+		"annotations":     map[string]string{volume.AnnotationFenced: value},
+	}})
+	if err != nil {
+		return nil, fmt.Errorf("encoding the record of VolumeAttachment %s: %w", va.Name, err)
+	}
+	var updated *storagev1.VolumeAttachment
+	err = hac.write(ctx, func(ctx context.Context) error {
+		var err error
+		updated, err = hac.client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		return err
+	})
+	return updated, err
+}
+
 // fence starts the fences that are due, each on its own: the storage may take
 // long, and no other node waits for it, nor do the next callsPerNode-1 volumes
 // of this one.
 // Where there is a kubelet it is asked too, since its unmount is what many a
 // storage waits for.
-func (hac *HAController) fence(ctx context.Context, l *live, w *walk, _ decision) (result, error) {
+func (hac *HAController) fence(ctx context.Context, l *live, op *operation) error {
 	if !hac.leads() {
-		return result{}, errNotLeader
+		return errNotLeader
 	}
-	for _, pod := range hac.waiting(w) {
+	for _, pod := range hac.waiting(op) {
 		if hac.isNew(pod, ReasonStillAttached) {
 			hac.event(pod, v1.EventTypeWarning, WaitsEventReason,
-				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being fenced and detached there", w.node)
+				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being fenced and detached there", op.node)
 		}
 	}
 	now := hac.clock.Now()
-	t := w.track
+	t := op.progress
 	t.mu.Lock()
-	for _, va := range w.vas {
+	for _, va := range op.vas {
 		f := t.fences[va.UID]
 		if f == nil {
 			f = &fencing{}
@@ -47,27 +108,24 @@ func (hac *HAController) fence(ctx context.Context, l *live, w *walk, _ decision
 			continue
 		}
 		f.running = true
-		hac.calls.Go(func() { hac.fenceOne(ctx, w, va, f, poweredOff(l.node)) })
+		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f, poweredOff(l.node)) })
 	}
 	t.mu.Unlock()
 
-	v := hac.view(w, l)
-	if v.nodeReady {
-		for _, p := range v.pods {
-			if p.due(now) {
-				hac.ask(ctx, w)
-				break
-			}
-		}
+	v := hac.view(op, l)
+	var err error
+	if v.nodeReady && slices.ContainsFunc(v.pods, func(p podView) bool { return p.due(now) }) {
+		err = hac.evictPods(ctx, l, op)
 	}
-	return result{wait: fenceWait(v)}, nil
+	op.next.wait = fenceWait(v)
+	return err
 }
 
 // canFence reports whether something can keep the node from writing. A fence that cuts off
-// whole nodes is none for one that is Ready, unless w has a record: from there on there is
+// whole nodes is none for one that is Ready, unless op has a record: from there on there is
 // no way back.
-func (hac *HAController) canFence(w *walk, l *live) bool {
-	return poweredOff(l.node) || hac.fencer != nil && (!hac.cutsOffNodes() || !l.ready() || w.record != nil)
+func (hac *HAController) canFence(op *operation, l *live) bool {
+	return poweredOff(l.node) || hac.fencer != nil && (!hac.cutsOffNodes() || !l.ready() || op.record != nil)
 }
 
 // poweredOff reports whether nothing can write on the node, which was read live.
@@ -75,20 +133,20 @@ func poweredOff(node *v1.Node) bool { return node != nil && kube.PoweredOff(node
 
 // fenceOne calls the Fencer for one attachment, unless the node is off, and wakes the node
 // with the answer.
-func (hac *HAController) fenceOne(ctx context.Context, w *walk, va *storagev1.VolumeAttachment, f *fencing, off bool) {
+func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, f *fencing, off bool) {
 	var err error
 	if !off {
 		err = hac.callFencer(ctx, va)
 	}
 	now := hac.clock.Now()
-	t := w.track
+	t := op.progress
 	t.mu.Lock()
 	f.running, f.acked = false, err == nil
 	f.tries++
 	pause := doubling(fenceAgainFirst, fenceAgainMax, f.tries-1)
 	f.next = now.Add(pause)
 	all := true
-	for _, other := range w.vas {
+	for _, other := range op.vas {
 		o := t.fences[other.UID]
 		all = all && o != nil && o.acked
 	}
@@ -98,17 +156,17 @@ func (hac *HAController) fenceOne(ctx context.Context, w *walk, va *storagev1.Vo
 	case ctx.Err() != nil:
 		return
 	case errors.Is(err, errNotLeader):
-		hac.queue.AddAfter(w.node, hac.interval)
+		hac.queue.AddAfter(op.node, hac.interval)
 		return
 	case err != nil:
-		hac.fenceFailed(ctx, w, va, err, f.tries, pause)
-		hac.queue.AddAfter(w.node, pause)
+		hac.fenceFailed(ctx, op, va, err, f.tries, pause)
+		hac.queue.AddAfter(op.node, pause)
 		return
 	}
 	if all {
-		hac.reached(ctx, t, w.pvs(), MilestoneFenced)
+		hac.reached(ctx, t, op.pvs, MilestoneFenced)
 	}
-	hac.queue.Add(w.node)
+	hac.queue.Add(op.node)
 }
 
 // slotsOf bounds the fences that are in flight for a node.
@@ -140,14 +198,27 @@ func (hac *HAController) callFencer(ctx context.Context, va *storagev1.VolumeAtt
 
 // fenceFailed makes a fence that is not acknowledged seen: at first, and then
 // each time the number of tries has doubled.
-func (hac *HAController) fenceFailed(ctx context.Context, w *walk, va *storagev1.VolumeAttachment, err error, tries int, pause time.Duration) {
+func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, err error, tries int, pause time.Duration) {
 	klog.FromContext(ctx).Error(err, "Failed to fence a volume, will retry", "volumeAttachment", va.Name, "tries", tries, "after", pause)
 	if bits.OnesCount(uint(tries)) != 1 {
 		return
 	}
 	const format = "Volume %s is not cut off from node %s yet, nothing is deleted before; tries: %d; the storage says: %v"
-	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), w.node, tries, err)
-	for _, pod := range slices.Concat(w.pods, hac.waiting(w)) {
-		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), w.node, tries, err)
+	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, tries, err)
+	for _, pod := range slices.Concat(op.pods, hac.waiting(op)) {
+		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, tries, err)
 	}
+}
+
+// waiting lists the pods on other nodes that wait for the operation's volumes.
+func (hac *HAController) waiting(op *operation) (pods []*v1.Pod) {
+	for _, pv := range op.pvs {
+		users, _ := hac.users(pv)
+		for _, pod := range users {
+			if pod.Spec.NodeName != "" && pod.Spec.NodeName != op.node && pod.Status.Phase == v1.PodPending {
+				pods = append(pods, pod)
+			}
+		}
+	}
+	return pods
 }

@@ -20,53 +20,49 @@ import (
 // every minute.
 const stillReportedAfter = 2 * time.Minute
 
-// settleTracks reports the walks that came to their end, and forgets those of
-// node that are neither in walks nor still being watched to their end. It returns
+// reportFinished reports the operations that came to their end, and forgets those of
+// node that are neither in operations nor still being watched to their end. It returns
 // whether any is.
-func (hac *HAController) settleTracks(ctx context.Context, node string, walks []*walk) (watching bool) {
-	existing := map[types.UID]bool{}
-	for _, va := range hac.attachments(vasByNode, node) {
-		existing[va.UID] = true
-	}
-	keep := map[types.UID]bool{}
-	for _, w := range walks {
-		keep[w.key()] = true
+func (hac *HAController) reportFinished(ctx context.Context, node string, ops []*operation) (watching bool) {
+	existing := hac.attachedTo(node)
+	keep := map[*progress]bool{}
+	for _, op := range ops {
+		keep[op.progress] = true
 	}
 	hac.mu.Lock()
-	tracks := maps.Clone(hac.tracks)
+	all := maps.Clone(hac.progress)
 	hac.mu.Unlock()
-	for key, t := range tracks {
-		vas, pvs, finishing := t.waitsFor(hac.clock.Now())
-		if t.node != node || keep[key] || !finishing {
+	for _, p := range all {
+		vas, pvs, finishing := p.waitsFor(hac.clock.Now())
+		if p.node != node || keep[p] || !finishing {
 			continue
 		}
-		attached := slices.ContainsFunc(vas, func(uid types.UID) bool { return existing[uid] })
-		if attached || hac.stillReported(t, pvs) {
-			keep[key], watching = true, true
+		if existing.HasAny(vas...) || hac.stillReported(p, pvs) {
+			keep[p], watching = true, true
 			continue
 		}
-		hac.reached(ctx, t, pvs, MilestoneDone)
-		klog.FromContext(ctx).Info("Finished failover", "persistentVolumes", pvs, "timeline", t.timeline())
+		hac.reached(ctx, p, pvs, MilestoneDone)
+		klog.FromContext(ctx).Info("Finished failover", "persistentVolumes", pvs, "timeline", p.timeline())
 		hac.event(nodeReference(node), v1.EventTypeNormal, DoneEventReason,
-			"Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(t.received).Round(time.Millisecond))
+			"Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
 	}
-	hac.pruneTracks(node, keep)
+	hac.pruneProgress(node, keep)
 	return watching
 }
 
-// stillReported reports whether the Node's volumesAttached lists a volume of the walk,
+// stillReported reports whether the Node's volumesAttached lists a volume of the operation,
 // whose attachments are gone. Until it does not, kube-controller-manager attaches the
 // volume nowhere else. If it was restarted before it saw the detach, it waits for an
 // unmount that may never come. A volume that is attached there anew does not count.
-func (hac *HAController) stillReported(t *track, pvs []string) bool {
-	node, err := hac.caches.nodeLister.Get(t.node)
+func (hac *HAController) stillReported(p *progress, pvs []string) bool {
+	node, err := hac.caches.nodeLister.Get(p.node)
 	if err != nil {
 		return false // The Node is gone, and its status with it.
 	}
 	listed := slices.DeleteFunc(slices.Clone(pvs), func(name string) bool {
 		pv, err := hac.caches.pvLister.Get(name)
 		source := kube.CSISource(pv)
-		if err != nil || source == nil || slices.ContainsFunc(hac.attachments(vasByPV, name), onNode(t.node)) {
+		if err != nil || source == nil || slices.ContainsFunc(hac.attachments(vasByPV, name), onNode(p.node)) {
 			return true
 		}
 		unique := volume.UniqueName(hac.driver, volume.Handle(source.VolumeHandle))
@@ -75,8 +71,8 @@ func (hac *HAController) stillReported(t *track, pvs []string) bool {
 	if len(listed) == 0 {
 		return false
 	}
-	if t.overdue(hac.clock.Now()) {
-		hac.event(nodeReference(t.node), v1.EventTypeWarning, StillReportedEventReason,
+	if p.overdue(hac.clock.Now()) {
+		hac.event(nodeReference(p.node), v1.EventTypeWarning, StillReportedEventReason,
 			"Volumes %v are detached from this node, but kube-controller-manager still reports them in status.volumesAttached and attaches them to no other node. Reboot this node", listed)
 	}
 	return true
@@ -88,16 +84,16 @@ func onNode(node string) func(*storagev1.VolumeAttachment) bool {
 
 // overdue notes that only the Node's status is still waited for, and reports once that
 // this takes too long.
-func (t *track) overdue(now time.Time) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.detachedAt.IsZero() {
-		t.detachedAt = now
+func (p *progress) overdue(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.detachedAt.IsZero() {
+		p.detachedAt = now
 	}
-	if t.overdueTold || now.Sub(t.detachedAt) < stillReportedAfter {
+	if p.overdueTold || now.Sub(p.detachedAt) < stillReportedAfter {
 		return false
 	}
-	t.overdueTold = true
+	p.overdueTold = true
 	return true
 }
 

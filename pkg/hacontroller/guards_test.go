@@ -93,7 +93,7 @@ func TestGuardDecide(t *testing.T) {
 			if !fenced || len(v.pods) > 0 {
 				t.Errorf("an attachment is deleted under a pod or before every fence: %+v", v)
 			}
-		case stepHold, stepAsk, stepRecord, stepFence:
+		case stepHold, stepEvict, stepRecord, stepFence:
 			if v.recorded == 0 && (v.veto != "" || v.missing) {
 				t.Errorf("%s against a veto: %+v", d.step, v)
 			}

@@ -2,8 +2,10 @@ package hacontroller
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"slices"
-	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,8 +14,89 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// The hold is a taint and an annotation of the same key on the Node. All here
-// is pure: a Node in, what it should be out.
+// A hold that did not stay is put on again after this, doubling.
+const (
+	holdAgainFirst = time.Second
+	holdAgainMax   = time.Minute
+)
+
+// hold keeps new pods off the node before the first pod leaves it, by a taint and an annotation
+// of the same key. The Node that the write returns is as good as a live read, so the operations
+// that waited for the hold get their next step.
+func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) error {
+	var more []volume.HeldVolume
+	var waiting []*operation
+	for _, op := range ops {
+		if op.next.step != stepHold {
+			continue
+		}
+		// Another controller may remove each hold at once: that must not become a hot loop.
+		if pause := op.progress.nextHold.Sub(hac.clock.Now()); pause > 0 && !l.hold.covers(op.pvs, false) {
+			op.next.wait = pause
+			continue
+		}
+		waiting = append(waiting, op)
+		for _, pv := range op.pvs {
+			handle, err := hac.handleOf(ctx, pv)
+			if err != nil {
+				return err
+			}
+			more = append(more, volume.HeldVolume{PV: pv, Handle: handle, Fenced: op.record != nil})
+		}
+	}
+	if len(waiting) == 0 {
+		return nil
+	}
+	patch, err := addHold(l.node, hac.driver, more, metav1.NewTime(hac.clock.Now()))
+	if err != nil {
+		hac.refuse(ctx, l.node, ReasonUnreadableHold, RefusedEventReason)
+		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
+	}
+	before, holdBefore := l.node, l.hold
+	node, err := hac.patchNode(ctx, patch)
+	if err != nil {
+		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
+	}
+	l.putNode(node, hac.driver)
+	for _, op := range waiting {
+		p, pause := op.progress, retryBase
+		if !holdBefore.covers(op.pvs, false) {
+			if p.holds > 0 {
+				hac.refuse(ctx, node, ReasonHoldLost, RefusedEventReason)
+			}
+			pause = doubling(holdAgainFirst, holdAgainMax, p.holds)
+			p.nextHold = hac.clock.Now().Add(pause)
+			p.holds++
+		}
+		hac.reached(ctx, p, op.pvs, MilestoneHeld)
+		if op.next = decide(hac.view(op, l)); op.next.step == stepHold {
+			op.next.wait = pause // a webhook has dropped it, or the node was rebooted
+		}
+	}
+	if !held(before, hac.driver) {
+		hac.event(node, v1.EventTypeWarning, HeldEventReason,
+			"Pods are kept off this node, since volumes of %s fail on it", hac.driver)
+	}
+	if reason := before.Annotations[volume.AnnotationUnfence]; reason != "" {
+		hac.event(node, v1.EventTypeWarning, UnfenceOutdatedEventReason,
+			"Removed annotation %s (%s): more volumes were held or fenced after it was set. Check the node again, then annotate it again",
+			volume.AnnotationUnfence, reason)
+	}
+	return nil
+}
+
+// handleOf is the driver's name of the volume; "" for a PersistentVolume that is
+// gone, which no node can need to be kept from.
+func (hac *HAController) handleOf(ctx context.Context, name string) (volume.Handle, error) {
+	pv, err := hac.caches.pvLister.Get(name)
+	if err != nil {
+		pv, err = get(ctx, hac.client.CoreV1().PersistentVolumes().Get, "PersistentVolume", name)
+	}
+	if source := kube.CSISource(pv); source != nil {
+		return volume.Handle(source.VolumeHandle), nil
+	}
+	return "", err
+}
 
 // held reports whether anything of driver's hold is on node.
 func held(node *v1.Node, driver string) bool {
@@ -42,7 +125,7 @@ func holdRecordOf(node *v1.Node, driver string) (volume.HoldRecord, error) {
 	return volume.ParseHoldRecord(value)
 }
 
-// hold is a driver's hold of a node, read once for all the walks that ask.
+// hold is a driver's hold of a node, read once for all the operations that ask.
 type hold struct {
 	tainted bool
 	// volumes are those it was made for, by the names of their PersistentVolumes;
@@ -142,51 +225,42 @@ func rebooted(node *v1.Node, rec volume.HoldRecord) bool {
 	return boot != "" && rec.BootID != "" && boot != rec.BootID
 }
 
-// clean reports whether it is proven that node has nothing left of a fenced volume,
-// no mount and no device, so that the volume may be published there again: the node was
-// booted, or its monitor has looked. An empty volumesInUse proves nothing: a kubelet that
-// was restarted leaves out what volumesAttached does not list, mounted or not.
-func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.HeldVolume) bool {
-	// Without a handle the PersistentVolume was gone when the node was held, and
-	// nothing can name the volume to the driver.
-	return rebooted(node, rec) || v.Handle == "" ||
-		hac.nodeClean != nil && hac.nodeClean(v.Handle, node.Name, rec.HeldSince(v).Time)
+// keepHold remembers the hold of a Node that was deleted: it goes with the object, but what
+// is mounted on the machine does not.
+func (hac *HAController) keepHold(node *v1.Node) {
+	if held(node, hac.driver) {
+		hac.deleted.Store(node.Name, node)
+	}
 }
 
-// releaseHold returns what is left of the record. Volumes that are being moved stay.
-// Of the others the user's unfence annotation releases all. Without it a fenced volume
-// stays fenced until the node is clean; one that is not fenced is released once it has
-// recovered, in use or not.
-func (hac *HAController) releaseHold(node *v1.Node, rec volume.HoldRecord, moving func(pv string) bool) volume.HoldRecord {
-	unfence := node.Annotations[volume.AnnotationUnfence] != ""
-	left := rec
-	left.Volumes = nil
-	for _, v := range rec.Volumes {
-		if !moving(v.PV) {
-			v.Fenced = v.Fenced && !hac.clean(node, rec, v)
-			if unfence || !v.Fenced && kube.NodeReady(node) && (hac.recovered == nil || hac.recovered(v.Handle, node.Name)) {
-				continue
+// holdAgain holds a Node that was deleted and has registered anew, unless it was rebooted.
+// What was cut off from the storage is held even then: the release of the hold ends that.
+func (hac *HAController) holdAgain(ctx context.Context, l *live) error {
+	if l.node == nil {
+		return nil
+	}
+	kept, _ := hac.deleted.Load(l.node.Name)
+	before, ok := kept.(*v1.Node)
+	if !ok {
+		return nil
+	}
+	rec, err := holdRecordOf(before, hac.driver) // one that cannot be read stays as it is, and is reported
+	if !held(l.node, hac.driver) && (err != nil || !rebooted(l.node, rec) || cutOff(before, hac.driver)) {
+		key := volume.HoldKey(hac.driver)
+		patch := newNodePatch(l.node)
+		for _, name := range []string{key, volume.NetworkFenceKey(hac.driver)} {
+			if value, ok := before.Annotations[name]; ok {
+				patch.setAnnotation(name, value)
 			}
 		}
-		left.Volumes = append(left.Volumes, v)
-	}
-	return left
-}
-
-// unfenceDone reports whether the user's unfence annotation has had its effect for
-// every driver: with left in place of driver's record, no volume is held on node. The
-// annotation is shared between the drivers of a node, and the last one removes it.
-func unfenceDone(node *v1.Node, driver string, left volume.HoldRecord) bool {
-	if len(left.Volumes) > 0 {
-		return false
-	}
-	for key, value := range node.Annotations {
-		if !strings.HasPrefix(key, volume.HoldKey("")) || key == volume.HoldKey(driver) {
-			continue
+		patch.setTaints(append(slices.Clone(l.node.Spec.Taints), v1.Taint{Key: key, Effect: v1.TaintEffectNoSchedule}))
+		updated, err := hac.patchNode(ctx, patch)
+		if err != nil {
+			return fmt.Errorf("holding node %s, which was deleted and is back: %w", l.node.Name, err)
 		}
-		if r, err := volume.ParseHoldRecord(value); err != nil || len(r.Volumes) > 0 {
-			return false
-		}
+		l.putNode(updated, hac.driver)
+		hac.event(updated, v1.EventTypeWarning, HeldEventReason, "Pods are kept off this node again, since it was held when its Node was deleted")
 	}
-	return true
+	hac.deleted.Delete(l.node.Name)
+	return nil
 }

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -35,8 +36,8 @@ type live struct {
 	mu   sync.Mutex
 	pods map[types.UID]*v1.Pod
 	vas  map[types.UID]*storagev1.VolumeAttachment
-	// read are the names of the attachments that were looked for.
-	read []string
+	// read are the names of the attachments that were read, found or not.
+	read sets.Set[string]
 }
 
 // ready reports whether there is a node that responds.
@@ -70,18 +71,75 @@ func (l *live) putPod(pod *v1.Pod) {
 	l.pods[pod.UID] = pod
 }
 
-// readLive reads the node and the attachments, all at once: it stands before every
-// step, so it is on the way of every failover.
-func (hac *HAController) readLive(ctx context.Context, node string, vaNames []string) (*live, error) {
+// read returns a node and its operations as the API server has them now; nil if the caches
+// show nothing to do there. A record always wins: a request that overlaps it waits for its end.
+func (hac *HAController) read(ctx context.Context, node string, requested []*operation) (*live, []*operation, error) {
+	names := hac.vaNames(node, append(hac.recorded(ctx, node, hac.attachments(vasByNode, node)), requested...))
 	cached, err := hac.caches.nodeLister.Get(node)
-	down := err == nil && !kube.NodeReady(cached)
+	if len(requested) == 0 && len(names) == 0 && (err != nil || !hac.matters(cached)) {
+		return nil, nil, nil
+	}
+	l, err := hac.readNode(ctx, node, err == nil && !kube.NodeReady(cached), names)
+	if err != nil {
+		return nil, nil, err
+	}
+	recorded := hac.recorded(ctx, node, l.attachments())
+	// A record that the cache did not have may name further attachments.
+	if err := hac.readAttachments(ctx, l, hac.vaNames(node, recorded)); err != nil {
+		return nil, nil, err
+	}
+	ops := recorded
+	for _, op := range requested {
+		if i := slices.IndexFunc(recorded, op.overlaps); i >= 0 {
+			recorded[i].received = first(recorded[i].received, op.received)
+		} else {
+			ops = append(ops, op)
+		}
+	}
+	for _, op := range ops {
+		op.progress = hac.progressOf(slices.Min(attachmentUIDs(op.targets)), node, first(op.received, hac.clock.Now()))
+	}
+	if err := hac.readPods(ctx, l, node, ops); err != nil {
+		return nil, nil, err
+	}
+	uses := map[types.UID]sets.Set[string]{}
+	for uid, pod := range l.pods {
+		uses[uid] = hac.volumesOf(pod)
+	}
+	for _, op := range ops {
+		op.fill(l, uses)
+		op.progress.observe(op, l.pods)
+	}
+	// An unreadable record was reported above, and its plan must not be guessed.
+	return l, slices.DeleteFunc(ops, func(op *operation) bool {
+		return op.record == nil && slices.ContainsFunc(op.vas, volume.Fenced)
+	}), nil
+}
+
+// vaNames names the attachments of node that have a record or belong to an operation. One that
+// the cache does not have is gone: the cache is never behind the record or the Targeter.
+func (hac *HAController) vaNames(node string, ops []*operation) sets.Set[string] {
+	targeted, names := sets.New[types.UID](), sets.New[string]()
+	for _, op := range ops {
+		targeted.Insert(attachmentUIDs(op.targets)...)
+	}
+	for _, va := range hac.attachments(vasByNode, node) {
+		if targeted.Has(va.UID) || volume.Fenced(va) {
+			names.Insert(va.Name)
+		}
+	}
+	return names
+}
+
+// readNode reads the Node and its attachments side by side, since every step waits for them.
+// down is what the cache says of the node.
+func (hac *HAController) readNode(ctx context.Context, node string, down bool, vaNames sets.Set[string]) (*live, error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
-	l := &live{read: vaNames, pods: map[types.UID]*v1.Pod{}, vas: map[types.UID]*storagev1.VolumeAttachment{}}
+	l := &live{pods: map[types.UID]*v1.Pod{}, vas: map[types.UID]*storagev1.VolumeAttachment{}}
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(callsPerNode)
 	g.Go(func() error {
-		read, err := hac.liveNode(ctx, node)
+		read, err := get(ctx, hac.client.CoreV1().Nodes().Get, "node", node)
 		if read != nil {
 			l.putNode(read, hac.driver)
 		}
@@ -93,13 +151,7 @@ func (hac *HAController) readLive(ctx context.Context, node string, vaNames []st
 			return err
 		})
 	}
-	if hac.listPays(len(vaNames)) {
-		g.Go(func() error { return hac.listVAs(ctx, l) })
-	} else {
-		for _, name := range vaNames {
-			g.Go(func() error { return hac.readVA(ctx, l, name) })
-		}
-	}
+	g.Go(func() error { return hac.readAttachments(ctx, l, vaNames) })
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
@@ -108,6 +160,108 @@ func (hac *HAController) readLive(ctx context.Context, node string, vaNames []st
 		return nil, apierrors.NewConflict(v1.Resource("nodes"), node, errors.New("the node responds again"))
 	}
 	return l, nil
+}
+
+// readPods reads the pods that the operations are about. Until there is a record those are all
+// of the node, since another may use the volumes by now. After it they are those of the plan
+// that were there before, and a few are read one by one: a list waits up to 0.1 s until the
+// API server's cache is as new as etcd.
+func (hac *HAController) readPods(ctx context.Context, l *live, node string, ops []*operation) error {
+	var left []*v1.Pod
+	for _, op := range ops {
+		pods, known := op.progress.podsLeft(op.planned())
+		if op.record == nil || !known {
+			return hac.listPods(ctx, l, node)
+		}
+		left = append(left, pods...)
+	}
+	if len(left) >= listFrom {
+		return hac.listPods(ctx, l, node)
+	}
+	return each(hac.metrics, left, func(_ int, known *v1.Pod) error {
+		pod, err := get(ctx, hac.client.CoreV1().Pods(known.Namespace).Get, "pod", known.Name)
+		if pod != nil && pod.UID == known.UID {
+			l.putPod(pod)
+		}
+		return err
+	})
+}
+
+// listPods reads all pods of the node.
+func (hac *HAController) listPods(ctx context.Context, l *live, node string) error {
+	if l.listed {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
+	defer cancel()
+	pods, err := hac.client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{
+		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
+	})
+	if err != nil {
+		return fmt.Errorf("listing the pods of node %s: %w", node, err)
+	}
+	for i := range pods.Items {
+		if pod := &pods.Items[i]; pod.Spec.NodeName == node {
+			l.putPod(pod)
+		}
+	}
+	l.listed = true
+	return nil
+}
+
+const (
+	// listFrom is from how many objects on a list may be cheaper than reading each, and
+	// listShare how many VolumeAttachments of it may then be read in vain for each.
+	listFrom  = 4
+	listShare = 20
+)
+
+// readAttachments adds those of the named VolumeAttachments to l that were not read yet. A list
+// cannot be selected by node, so it is used only where it costs the API server less.
+func (hac *HAController) readAttachments(ctx context.Context, l *live, names sets.Set[string]) error {
+	names = names.Difference(l.read)
+	l.read = l.read.Union(names)
+	client := hac.client.StorageV1().VolumeAttachments()
+	if len(names) < listFrom || len(hac.caches.vas.GetStore().ListKeys()) > len(names)*listShare {
+		g, ctx := errgroup.WithContext(ctx)
+		g.SetLimit(callsPerNode)
+		for name := range names {
+			g.Go(func() error {
+				va, err := get(ctx, client.Get, "VolumeAttachment", name)
+				if va != nil {
+					l.putVA(va)
+				}
+				return err
+			})
+		}
+		return g.Wait()
+	}
+	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
+	defer cancel()
+	vas, err := client.List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("listing VolumeAttachments: %w", err)
+	}
+	for i := range vas.Items {
+		if va := &vas.Items[i]; names.Has(va.Name) {
+			l.putVA(va)
+		}
+	}
+	return nil
+}
+
+// get reads one object live; nil if there is none.
+func get[T any](ctx context.Context, call func(context.Context, string, metav1.GetOptions) (*T, error), kind, name string) (*T, error) {
+	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
+	defer cancel()
+	obj, err := call(ctx, name, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("reading %s %s: %w", kind, name, err)
+	}
+	return obj, nil
 }
 
 // backFor is how long a node has to respond again before a decision counts as made since.
@@ -145,137 +299,4 @@ func (r *returns) forget(node string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.since, node)
-}
-
-// readMore reads the attachments that l did not look for yet.
-func (hac *HAController) readMore(ctx context.Context, l *live, names []string) error {
-	for _, name := range names {
-		if slices.Contains(l.read, name) {
-			continue
-		}
-		if err := hac.readVA(ctx, l, name); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// readPods reads the pods that the walks are about. Until there is a record those are all
-// of the node, since another may use the volumes by now. After it they are those of the plan
-// that were there before, and a few are read one by one: a list waits up to 0.1 s until the
-// API server's cache is as new as etcd.
-func (hac *HAController) readPods(ctx context.Context, l *live, node string, walks []*walk) error {
-	var left []*v1.Pod
-	for _, w := range walks {
-		pods, known := w.track.podsLeft(w.planned())
-		if w.record == nil || !known {
-			return hac.listPods(ctx, l, node)
-		}
-		left = append(left, pods...)
-	}
-	if len(left) >= listFrom {
-		return hac.listPods(ctx, l, node)
-	}
-	return each(hac.metrics, left, func(_ int, known *v1.Pod) error {
-		ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-		defer cancel()
-		pod, err := hac.client.CoreV1().Pods(known.Namespace).Get(ctx, known.Name, metav1.GetOptions{})
-		switch {
-		case apierrors.IsNotFound(err):
-			return nil
-		case err != nil:
-			return fmt.Errorf("reading pod %s: %w", podName(known), err)
-		case pod.UID == known.UID:
-			l.putPod(pod)
-		}
-		return nil
-	})
-}
-
-// listPods reads all pods of the node.
-func (hac *HAController) listPods(ctx context.Context, l *live, node string) error {
-	if l.listed {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-	defer cancel()
-	pods, err := hac.client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{
-		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
-	})
-	if err != nil {
-		return fmt.Errorf("listing the pods of node %s: %w", node, err)
-	}
-	for i := range pods.Items {
-		if pod := &pods.Items[i]; pod.Spec.NodeName == node {
-			l.putPod(pod)
-		}
-	}
-	l.listed = true
-	return nil
-}
-
-const (
-	// listFrom is from how many objects on a list may be cheaper than reading each, and
-	// listShare how many VolumeAttachments of it may then be read in vain for each.
-	listFrom  = 4
-	listShare = 20
-)
-
-// listPays reports whether one list of all VolumeAttachments, which cannot be
-// selected by node, costs the API server less than n reads.
-func (hac *HAController) listPays(n int) bool {
-	return n >= listFrom && len(hac.caches.vas.GetStore().ListKeys()) <= n*listShare
-}
-
-// listVAs puts those that l looks for into l.
-func (hac *HAController) listVAs(ctx context.Context, l *live) error {
-	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-	defer cancel()
-	vas, err := hac.client.StorageV1().VolumeAttachments().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("listing VolumeAttachments: %w", err)
-	}
-	for i := range vas.Items {
-		if va := &vas.Items[i]; slices.Contains(l.read, va.Name) {
-			l.putVA(va)
-		}
-	}
-	return nil
-}
-
-// readVA puts one into l, if it exists.
-func (hac *HAController) readVA(ctx context.Context, l *live, name string) error {
-	va, err := hac.liveVA(ctx, name)
-	if err == nil && va != nil {
-		l.putVA(va)
-	}
-	return err
-}
-
-// liveNode reads one Node; nil where there is none.
-func (hac *HAController) liveNode(ctx context.Context, name string) (*v1.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-	defer cancel()
-	node, err := hac.client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("reading node %s: %w", name, err)
-	}
-	return node, nil
-}
-
-// liveVA reads one VolumeAttachment; nil where there is none.
-func (hac *HAController) liveVA(ctx context.Context, name string) (*storagev1.VolumeAttachment, error) {
-	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-	defer cancel()
-	va, err := hac.client.StorageV1().VolumeAttachments().Get(ctx, name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("reading VolumeAttachment %s: %w", name, err)
-	}
-	return va, nil
 }

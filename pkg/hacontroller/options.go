@@ -195,7 +195,7 @@ func WithTracer(t trace.Tracer) Option {
 	return func(hac *HAController) { hac.tracer = t }
 }
 
-// WithObserver is called with every step of every walk, once each, from the
+// WithObserver is called with every step of every operation, once each, from the
 // goroutine that took it. It must not block.
 func WithObserver(observe func(StepEvent)) Option {
 	return func(hac *HAController) { hac.observer = observe }

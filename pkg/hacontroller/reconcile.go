@@ -1,141 +1,191 @@
 package hacontroller
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"k8s.io/klog/v2"
 )
 
-// unholdAgain is when a release is tried again that met a changed Node.
-const unholdAgain = time.Second
+const (
+	// releaseAgain is when the release of a hold is retried that met a changed Node.
+	releaseAgain = time.Second
+	// reconcilesInARow bounds how often a node is reconciled before other nodes have their turn.
+	reconcilesInARow = 8
+	// conflictsExpected is how often in a row a step may meet objects that changed.
+	conflictsExpected = 4
+)
 
-// reconcile reads the node live and takes one step of each of its walks, side by
-// side. again asks for another pass at once.
-func (hac *HAController) reconcile(ctx context.Context, node string) (wait time.Duration, again bool, err error) {
-	asked := hac.asked(ctx, node)
-	known := hac.recorded(ctx, node, hac.attachments(vasByNode, node))
-	names := hac.vaNames(node, append(known, asked...))
-	if len(asked) == 0 && len(names) == 0 && !hac.nodeMatters(node) {
-		if watching := hac.settleTracks(ctx, node, nil); !watching {
-			return 0, false, nil
-		}
-		return hac.interval, false, nil
-	}
-	l, err := hac.readLive(ctx, node, names)
-	if err != nil {
-		return 0, false, err
-	}
-	if err := hac.holdAgain(ctx, l); err != nil {
-		return 0, false, err
-	}
-	walks, err := hac.walksOf(ctx, node, asked, l)
-	if err != nil {
-		return 0, false, err
-	}
-	hac.settleTracks(ctx, node, walks)
-
-	results := make([]result, len(walks))
-	holdErr := hac.holdAll(ctx, l, walks)
-	stepErr := each(hac.metrics, walks, func(i int, w *walk) (err error) {
-		results[i], err = hac.advance(ctx, l, w)
-		if !results[i].holding {
-			hac.stepEnded(ctx, w, err)
-		} else if holdErr != nil {
-			hac.stepEnded(ctx, w, holdErr)
-		}
-		return err
-	})
-	unholdErr := hac.unhold(ctx, l, walks)
-	if unholdErr == nil {
-		unholdErr = hac.syncOutOfService(ctx, l)
-	}
-
-	wait = hac.interval
-	if apierrors.IsConflict(unholdErr) {
-		// Nobody waits for a release as for a move, which a backoff of the whole
-		// node would slow down.
-		wait, unholdErr = min(wait, unholdAgain), nil
-	}
-	for _, r := range results {
-		again = again || r.again
-		if r.wait > 0 {
-			wait = min(wait, r.wait)
-		}
-	}
-	return wait, again, errors.Join(holdErr, stepErr, unholdErr)
-}
-
-func (hac *HAController) nodeMatters(name string) bool {
-	node, err := hac.caches.nodeLister.Get(name)
-	return err == nil && hac.matters(node)
-}
-
-// matters reports whether the node is held, or was when it was deleted, has our taint
-// out-of-service, or its user has annotated it.
-func (hac *HAController) matters(node *v1.Node) bool {
-	_, wasHeld := hac.deleted.Load(node.Name)
-	return wasHeld || held(node, hac.driver) || ourOutOfService(node) || node.Annotations[volume.AnnotationUnfence] != ""
-}
-
-// result is what a step leaves behind.
+// result says when a node is to be reconciled next.
 type result struct {
-	// holding: the walk waits for the node's hold.
-	holding bool
-	// again: what was read is outdated, look again at once.
+	// again: what was read is outdated by a write, so at once.
 	again bool
-	// wait is the longest time until the next look; 0: the interval.
+	// wait is the longest time until then; 0 sets no limit.
 	wait time.Duration
 }
 
-// advance takes the next step of a walk. Only the record is followed by another
-// step at once: it was written with the version that was read, so nothing can
-// have changed in between.
-func (hac *HAController) advance(ctx context.Context, l *live, w *walk) (result, error) {
-	d := decide(hac.view(w, l))
-	if d.step == stepRecord {
-		if err := hac.record(ctx, l, w); err != nil {
-			return result{}, err
+// reconcile reads a node live, decides the next step of each of its operations, and takes
+// those steps. The table has them in the order in which an operation meets them.
+func (hac *HAController) reconcile(ctx context.Context, node string) (result, error) {
+	l, ops, err := hac.read(ctx, node, hac.requested(ctx, node))
+	if err != nil {
+		return result{}, err
+	}
+	if watching := hac.reportFinished(ctx, node, ops); l == nil {
+		if watching {
+			return result{wait: hac.interval}, nil
 		}
-		d = decide(hac.view(w, l))
+		return result{}, nil
 	}
-	switch d.step {
-	case stepRefuse:
-		hac.refuseWalk(ctx, l, w, d.reason, RefusedEventReason)
-		return result{wait: d.wait}, nil
-	case stepEnd:
-		return hac.end(ctx, l, w, d.reason), nil
-	case stepWait, stepDone:
-		return result{wait: d.wait}, nil
+	if err := hac.holdAgain(ctx, l); err != nil {
+		return result{}, err
 	}
-	if d.step == stepAsk {
-		hac.ask(ctx, w)
-		return result{wait: hac.evictDeadline}, nil
+	for _, op := range ops {
+		op.next = decide(hac.view(op, l))
 	}
-	for _, pod := range w.pods {
-		hac.settle(pod)
+
+	// One write holds the node for all operations, which then go on to their next step.
+	holdErr := hac.hold(ctx, l, ops)
+	steps := map[step]func(context.Context, *live, *operation) error{
+		stepHold: func(context.Context, *live, *operation) error { return holdErr },
+		// The node responds: its kubelet stops the pods and unmounts.
+		stepEvict:   hac.evictPods,
+		stepDrained: hac.awaitDetach,
+		stepEnd:     hac.pauseEvictions,
+		// The node has failed, or does not stop the pods.
+		stepRecord:      hac.record,
+		stepFence:       hac.fence,
+		stepPods:        hac.removePods,
+		stepAttachments: hac.removeAttachments,
+		// In place of any of these.
+		stepRefuse: hac.refuseOperation,
 	}
-	switch d.step {
-	case stepHold:
-		// holdAll comes before every other step of a pass: it is wanted anew, or
-		// it failed and its error is returned from there.
-		if pause := hac.holdPause(l, w); pause > 0 {
-			return result{holding: true, wait: pause}, nil
+	stepErr := each(hac.metrics, ops, func(_ int, op *operation) (err error) {
+		if op.next.step.endsRefusals() {
+			for _, pod := range op.pods {
+				hac.clearRefusal(pod)
+			}
 		}
-		return result{holding: true, again: w.record != nil && l.node != nil && held(l.node, hac.driver)}, nil
-	case stepDrained:
-		return hac.drain(ctx, w), nil
-	case stepFence:
-		return hac.fence(ctx, l, w, d)
-	case stepPods:
-		return result{again: true}, hac.removePods(ctx, w)
-	case stepAttachments:
-		return result{again: true}, hac.removeAttachments(ctx, w)
-	default:
-		return result{again: true}, nil
+		if take := steps[op.next.step]; take != nil {
+			err = take(ctx, l, op)
+		}
+		hac.reportStep(ctx, op, err)
+		return err
+	})
+	nodeErr := hac.unhold(ctx, l, ops)
+	if nodeErr == nil {
+		nodeErr = hac.syncOutOfService(ctx, l)
 	}
+
+	r := result{wait: hac.interval}
+	if apierrors.IsConflict(nodeErr) {
+		// A backoff of the whole node would slow its operations down.
+		r.wait, nodeErr = min(r.wait, releaseAgain), nil
+	}
+	for _, op := range ops {
+		r.again = r.again || op.outdated
+		r.wait = min(r.wait, cmp.Or(op.next.wait, r.wait))
+	}
+	return r, errors.Join(stepErr, nodeErr)
+}
+
+// process reconciles a node from the queue, and requeues it.
+func (hac *HAController) process(ctx context.Context, node string) {
+	defer hac.queue.Done(node)
+	logger := klog.FromContext(ctx).WithValues("node", node)
+	ctx = klog.NewContext(ctx, logger)
+	var r result
+	err := caught(hac.metrics, func() (err error) {
+		switch {
+		case hac.targeter == nil:
+			r.wait, err = hac.reconcileStandalone(ctx, node)
+		case hac.leads():
+			r.again = true
+			for i := 0; i < reconcilesInARow && r.again && err == nil; i++ {
+				r, err = hac.reconcile(ctx, node)
+			}
+		case len(hac.requested(ctx, node)) > 0:
+			err = errNotLeader
+		}
+		return err
+	})
+	switch {
+	case ctx.Err() != nil:
+		return
+	case errors.Is(err, errNotLeader):
+		r.wait = hac.interval // by then this process may lead
+	case conflicts(err):
+		logger.V(2).Info("Objects changed meanwhile, starting over", "reason", err.Error())
+		hac.queue.AddRateLimited(node)
+		return
+	case err != nil:
+		logger.Error(err, "Failed to work on node, will retry", "retries", hac.queue.NumRequeues(node))
+		hac.queue.AddRateLimited(node)
+		return
+	case r.again:
+		r.wait = retryBase
+	}
+	hac.queue.Forget(node)
+	if r.wait > 0 {
+		hac.queue.AddAfter(node, r.wait)
+	}
+}
+
+// conflicts reports whether err is a conflict, or many and nothing else.
+func conflicts(err error) bool {
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return apierrors.IsConflict(err)
+	}
+	return !slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return !conflicts(err) })
+}
+
+// errNotLeader ends a pass: the lease went away between two steps.
+var errNotLeader = errors.New("not the leader")
+
+// write is the one way to the API server for anything that changes something:
+// the lease is looked at immediately before.
+func (hac *HAController) write(ctx context.Context, call func(ctx context.Context) error) error {
+	if !hac.leads() {
+		return errNotLeader
+	}
+	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
+	defer cancel()
+	return call(ctx)
+}
+
+// each calls f for every item, a bounded number at a time, and joins the errors.
+// A panic in one call becomes its error: recovering further up does not help,
+// since a panic in a goroutine of its own ends the process.
+func each[T any](m *stepMetrics, items []T, f func(i int, item T) error) error {
+	errs := make([]error, len(items))
+	slots := make(chan struct{}, callsPerNode)
+	var wg sync.WaitGroup
+	for i, item := range items {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			errs[i] = caught(m, func() error { return f(i, item) })
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// caught calls f and turns a panic into an error.
+func caught(m *stepMetrics, f func() error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			m.panics.Inc()
+			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
+		}
+	}()
+	return f()
 }

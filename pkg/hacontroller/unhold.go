@@ -5,124 +5,46 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// holdAll puts one hold on the node for all the walks that need one, since
-// nothing may land there from before the first pod goes.
-func (hac *HAController) holdAll(ctx context.Context, l *live, walks []*walk) error {
-	var more []volume.HeldVolume
-	var waiting []*walk
-	for _, w := range walks {
-		if decide(hac.view(w, l)).step != stepHold || hac.holdPause(l, w) > 0 {
-			continue
-		}
-		waiting = append(waiting, w)
-		for _, pv := range w.pvs() {
-			handle, err := hac.handleOf(ctx, pv)
-			if err != nil {
-				return err
-			}
-			more = append(more, volume.HeldVolume{PV: pv, Handle: handle, Fenced: w.record != nil})
-		}
-	}
-	if len(waiting) == 0 {
-		return nil
-	}
-	patch, err := addHold(l.node, hac.driver, more, metav1.NewTime(hac.clock.Now()))
-	if err != nil {
-		hac.refuse(ctx, l.node, ReasonUnreadableHold, RefusedEventReason)
-		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
-	}
-	before := l.node
-	node, err := hac.patchNode(ctx, patch)
-	if err != nil {
-		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
-	}
-	for _, w := range waiting {
-		if !l.hold.covers(w.pvs(), false) && w.track.holdTried(hac.clock.Now()) > 1 {
-			hac.refuse(ctx, node, ReasonHoldLost, RefusedEventReason)
-		}
-		hac.reached(ctx, w.track, w.pvs(), MilestoneHeld)
-	}
-	l.putNode(node, hac.driver)
-	if !held(before, hac.driver) {
-		hac.event(node, v1.EventTypeWarning, HeldEventReason,
-			"Pods are kept off this node, since volumes of %s fail on it", hac.driver)
-	}
-	if reason := before.Annotations[volume.AnnotationUnfence]; reason != "" {
-		hac.event(node, v1.EventTypeWarning, UnfenceOutdatedEventReason,
-			"Removed annotation %s (%s): more volumes were held or fenced after it was set. Check the node again, then annotate it again",
-			volume.AnnotationUnfence, reason)
-	}
-	return nil
-}
-
-// holdPause is how long to wait before the node is held for w once more. A volume
-// that is held and becomes a fenced one does not wait.
-func (hac *HAController) holdPause(l *live, w *walk) time.Duration {
-	if l.hold.covers(w.pvs(), false) {
-		return 0
-	}
-	return w.track.holdPause(hac.clock.Now())
-}
-
-// handleOf is the driver's name of the volume; "" for a PersistentVolume that is
-// gone, which no node can need to be kept from.
-func (hac *HAController) handleOf(ctx context.Context, name string) (volume.Handle, error) {
-	pv, err := hac.caches.pvLister.Get(name)
-	if err != nil {
-		ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-		defer cancel()
-		pv, err = hac.client.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
-	}
-	switch {
-	case apierrors.IsNotFound(err):
-		return "", nil
-	case err != nil:
-		return "", fmt.Errorf("reading PersistentVolume %s: %w", name, err)
-	}
-	if source := kube.CSISource(pv); source != nil {
-		return volume.Handle(source.VolumeHandle), nil
-	}
-	return "", nil
-}
-
 // unhold releases what may be released of the node's hold.
-func (hac *HAController) unhold(ctx context.Context, l *live, walks []*walk) error {
+func (hac *HAController) unhold(ctx context.Context, l *live, ops []*operation) error {
 	node := l.node
 	if node == nil {
 		return nil
 	}
 	unfence := node.Annotations[volume.AnnotationUnfence] != ""
-	fenced := func(va *storagev1.VolumeAttachment) bool { return volume.Fenced(va) }
+	moving := sets.New[string]()
+	for _, op := range ops {
+		moving.Insert(op.pvs...)
+	}
+	for _, va := range l.attachments() {
+		if volume.Fenced(va) {
+			moving.Insert(pvOf(va))
+		}
+	}
 	if !held(node, hac.driver) {
-		if cutOff(node, hac.driver) && (len(walks) > 0 || slices.ContainsFunc(l.attachments(), fenced)) {
+		if cutOff(node, hac.driver) && len(moving) > 0 {
 			return nil // its hold is missing, and is set again
 		}
 		return hac.dropUnusedUnfence(ctx, node)
 	}
 	rec, err := holdRecordOf(node, hac.driver)
-	if err != nil && (!unfence || len(walks) > 0 || slices.ContainsFunc(l.attachments(), fenced)) {
+	if err != nil && (!unfence || len(moving) > 0) {
 		hac.refuse(ctx, node, ReasonUnreadableHold, RefusedEventReason)
 		return nil // the user has to act; the event says so
 	}
 	if rec, err = hac.withHandles(ctx, rec); err != nil {
 		return err
 	}
-	moving := func(pv string) bool {
-		return slices.ContainsFunc(l.attachments(), func(va *storagev1.VolumeAttachment) bool { return pvOf(va) == pv && fenced(va) }) ||
-			slices.ContainsFunc(walks, func(w *walk) bool { return w.moves(pv) })
-	}
-	left := hac.releaseHold(node, rec, moving)
+	left := hac.releaseHold(node, rec, moving.Has)
 	if len(left.Volumes) > 0 && slices.Equal(left.Volumes, rec.Volumes) {
 		if unfence {
 			hac.refuse(ctx, node, ReasonUnfenceWaits, UnfenceWaitsEventReason)
@@ -167,7 +89,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left volume.HoldR
 		return fmt.Errorf("releasing the hold of node %s: %w", node.Name, err)
 	}
 	l.putNode(updated, hac.driver)
-	hac.settle(node)
+	hac.clearRefusal(node)
 	if reason := node.Annotations[volume.AnnotationUnfence]; reason != "" {
 		hac.event(node, v1.EventTypeNormal, UnfenceEventReason, "The node is taken as clean of the volumes of %s, as annotated: %s", hac.driver, reason)
 	}
@@ -225,4 +147,53 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 			"The storage still refuses this node, so pods are kept off it. Giving it access again failed, retrying: %v", err)
 	}
 	return fmt.Errorf("lifting the fence of node %s: %w", node.Name, err)
+}
+
+// clean reports whether it is proven that node has nothing left of a fenced volume,
+// no mount and no device, so that the volume may be published there again: the node was
+// booted, or its monitor has looked. An empty volumesInUse proves nothing: a kubelet that
+// was restarted leaves out what volumesAttached does not list, mounted or not.
+func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.HeldVolume) bool {
+	// Without a handle the PersistentVolume was gone when the node was held, and
+	// nothing can name the volume to the driver.
+	return rebooted(node, rec) || v.Handle == "" ||
+		hac.nodeClean != nil && hac.nodeClean(v.Handle, node.Name, rec.HeldSince(v).Time)
+}
+
+// releaseHold returns what is left of the record. Volumes that are being moved stay.
+// Of the others the user's unfence annotation releases all. Without it a fenced volume
+// stays fenced until the node is clean; one that is not fenced is released once it has
+// recovered, in use or not.
+func (hac *HAController) releaseHold(node *v1.Node, rec volume.HoldRecord, moving func(pv string) bool) volume.HoldRecord {
+	unfence := node.Annotations[volume.AnnotationUnfence] != ""
+	left := rec
+	left.Volumes = nil
+	for _, v := range rec.Volumes {
+		if !moving(v.PV) {
+			v.Fenced = v.Fenced && !hac.clean(node, rec, v)
+			if unfence || !v.Fenced && kube.NodeReady(node) && (hac.recovered == nil || hac.recovered(v.Handle, node.Name)) {
+				continue
+			}
+		}
+		left.Volumes = append(left.Volumes, v)
+	}
+	return left
+}
+
+// unfenceDone reports whether the user's unfence annotation has had its effect for
+// every driver: with left in place of driver's record, no volume is held on node. The
+// annotation is shared between the drivers of a node, and the last one removes it.
+func unfenceDone(node *v1.Node, driver string, left volume.HoldRecord) bool {
+	if len(left.Volumes) > 0 {
+		return false
+	}
+	for key, value := range node.Annotations {
+		if !strings.HasPrefix(key, volume.HoldKey("")) || key == volume.HoldKey(driver) {
+			continue
+		}
+		if r, err := volume.ParseHoldRecord(value); err != nil || len(r.Volumes) > 0 {
+			return false
+		}
+	}
+	return true
 }

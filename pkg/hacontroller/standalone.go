@@ -2,20 +2,16 @@ package hacontroller
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // mark is one failing PersistentVolume whose sender vouches that its user cannot write,
@@ -79,10 +75,7 @@ func (hac *HAController) bind(ctx context.Context, pv string) (m *mark, why stri
 
 // marksOn lists the marks of a node whose attachments exist, and drops the others.
 func (hac *HAController) marksOn(node string) (marks []*mark) {
-	attached := sets.New[types.UID]()
-	for _, va := range hac.attachments(vasByNode, node) {
-		attached.Insert(va.UID)
-	}
+	attached := hac.attachedTo(node)
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
 	for pv, m := range hac.marks {
@@ -133,45 +126,45 @@ func usesHere(pod *v1.Pod, va *storagev1.VolumeAttachment) bool {
 	return va.Spec.NodeName == "" || pod.Spec.NodeName == va.Spec.NodeName
 }
 
-// syncVouched works off the marks of one node, side by side.
-func (hac *HAController) syncVouched(ctx context.Context, node string) (time.Duration, error) {
+// reconcileStandalone works off the marks of one node, side by side.
+func (hac *HAController) reconcileStandalone(ctx context.Context, node string) (time.Duration, error) {
 	marks := hac.marksOn(node)
 	if len(marks) > 0 && !hac.leads() {
 		return hac.interval, nil // by then this process may lead
 	}
-	err := each(hac.metrics, marks, func(_ int, m *mark) error { return hac.walkVouched(ctx, m) })
+	err := each(hac.metrics, marks, func(_ int, m *mark) error { return hac.moveStandalone(ctx, m) })
 	if err != nil {
 		return 0, err
 	}
 	if len(hac.marksOn(node)) == 0 {
-		hac.pruneTracks(node, nil)
+		hac.pruneProgress(node, nil)
 		return 0, nil
 	}
 	return hac.interval, nil
 }
 
-// walkVouched takes one mark as far as it goes now.
-func (hac *HAController) walkVouched(ctx context.Context, m *mark) error {
-	va, err := hac.liveVA(ctx, m.vaName)
+// moveStandalone takes one mark as far as it goes now.
+func (hac *HAController) moveStandalone(ctx context.Context, m *mark) error {
+	va, err := get(ctx, hac.client.StorageV1().VolumeAttachments().Get, "VolumeAttachment", m.vaName)
 	if err != nil {
 		return err
 	}
 	if va == nil || va.UID != m.va {
-		hac.finishVouched(ctx, m)
+		hac.finishStandalone(ctx, m)
 		return nil
 	}
-	t := hac.track(va.UID, va.Spec.NodeName, m.received)
+	p := hac.progressOf(va.UID, va.Spec.NodeName, m.received)
 	users, err := hac.liveUsers(ctx, m.pv, va)
 	if err != nil {
 		return err
 	}
-	if pod, reason := hac.vetoVouched(m, users); reason != "" {
+	if pod, reason := hac.vetoStandalone(m, users); reason != "" {
 		hac.refuse(ctx, pod, reason, RefusedEventReason)
 		hac.drop(m)
 		return nil
 	}
 	if len(users) > 0 {
-		if err := hac.deleteVouched(ctx, t, m, users); err != nil {
+		if err := hac.deleteStandalone(ctx, p, m, users); err != nil {
 			return err
 		}
 		if users, err = hac.liveUsers(ctx, m.pv, va); err != nil {
@@ -184,25 +177,25 @@ func (hac *HAController) walkVouched(ctx context.Context, m *mark) error {
 			return nil
 		}
 	}
-	hac.reached(ctx, t, []string{m.pv}, MilestonePodsGone)
+	hac.reached(ctx, p, []string{m.pv}, MilestonePodsGone)
 	if va.DeletionTimestamp == nil {
 		if err := hac.detach(ctx, va); err != nil {
 			return err
 		}
 	}
-	hac.reached(ctx, t, []string{m.pv}, MilestoneVADeleted)
-	hac.finishVouched(ctx, m)
+	hac.reached(ctx, p, []string{m.pv}, MilestoneVADeleted)
+	hac.finishStandalone(ctx, m)
 	return nil
 }
 
-// finishVouched ends a mark: its attachment is deleted or gone.
-func (hac *HAController) finishVouched(ctx context.Context, m *mark) {
+// finishStandalone ends a mark: its attachment is deleted or gone.
+func (hac *HAController) finishStandalone(ctx context.Context, m *mark) {
 	klog.FromContext(ctx).Info("Finished failover", "persistentVolume", m.pv, "took", hac.clock.Since(m.received))
 	hac.drop(m)
 }
 
-// vetoVouched finds a pod that must not lose the volume.
-func (hac *HAController) vetoVouched(m *mark, users []*v1.Pod) (*v1.Pod, Reason) {
+// vetoStandalone finds a pod that must not lose the volume.
+func (hac *HAController) vetoStandalone(m *mark, users []*v1.Pod) (*v1.Pod, Reason) {
 	for _, pod := range users {
 		switch {
 		case !hac.selector.selects(pod):
@@ -210,7 +203,7 @@ func (hac *HAController) vetoVouched(m *mark, users []*v1.Pod) (*v1.Pod, Reason)
 		case !m.pods.Has(pod.UID):
 			return pod, ReasonReplaced
 		case hac.strict:
-			if reason := hac.outOfScope(pod); reason != "" {
+			if reason := outOfScope(pod); reason != "" {
 				return pod, reason
 			}
 		}
@@ -218,55 +211,18 @@ func (hac *HAController) vetoVouched(m *mark, users []*v1.Pod) (*v1.Pod, Reason)
 	return nil, ""
 }
 
-// outOfScope is why the strict scope leaves pod alone, or "".
-func (hac *HAController) outOfScope(pod *v1.Pod) Reason {
-	return strictVeto(pod, pod.Annotations[volume.AnnotationAllowOwnerless] == "true", kube.IsMirror(pod))
-}
-
-// deleteVouched deletes the pods that are not deleted yet.
-func (hac *HAController) deleteVouched(ctx context.Context, t *track, m *mark, users []*v1.Pod) error {
+// deleteStandalone deletes the pods that are not deleted yet.
+func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, m *mark, users []*v1.Pod) error {
 	return each(hac.metrics, users, func(_ int, pod *v1.Pod) error {
 		if forced(pod) {
 			return nil
 		}
 		deleted, err := hac.forceDelete(ctx, pod)
 		if deleted {
-			hac.reached(ctx, t, []string{m.pv}, MilestonePodDeleted)
+			hac.reached(ctx, p, []string{m.pv}, MilestonePodDeleted)
 		}
 		return err
 	})
-}
-
-// forced reports whether only finalizers keep the pod: it is already deleted
-// without grace.
-func forced(pod *v1.Pod) bool {
-	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
-}
-
-// forceDelete deletes a pod and says so where it really did.
-func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted bool, err error) {
-	err = hac.deletePod(ctx, pod)
-	switch {
-	case apierrors.IsNotFound(err):
-		return false, nil
-	case err != nil: // a conflict: the pod of this UID is gone, which the next read shows
-		return false, fmt.Errorf("deleting pod %s: %w", podName(pod), err)
-	}
-	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, hac.assurance())
-	return true, nil
-}
-
-// detach deletes a VolumeAttachment and says so where it really did.
-func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachment) error {
-	err := hac.deleteVA(ctx, va)
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil
-	case err != nil: // a conflict: the one of this UID is gone, which the next read shows
-		return fmt.Errorf("deleting VolumeAttachment %s: %w", va.Name, err)
-	}
-	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, hac.assurance())
-	return nil
 }
 
 // liveUsers reads anew the pods that use pv through va.
@@ -278,16 +234,11 @@ func (hac *HAController) liveUsers(ctx context.Context, pv string, va *storagev1
 		if !usesHere(pod, va) {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-		defer cancel()
-		live, err := hac.client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
-		switch {
-		case apierrors.IsNotFound(err):
-			return nil
-		case err != nil:
-			return fmt.Errorf("reading pod %s: %w", podName(pod), err)
+		live, err := get(ctx, hac.client.CoreV1().Pods(pod.Namespace).Get, "pod", pod.Name)
+		if live == nil {
+			return err
 		}
-		if hac.volumesOf(live)[pv] && usesHere(live, va) {
+		if hac.volumesOf(live).Has(pv) && usesHere(live, va) {
 			mu.Lock()
 			users = append(users, live)
 			mu.Unlock()

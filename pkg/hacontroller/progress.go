@@ -1,0 +1,264 @@
+package hacontroller
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/trace"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/klog/v2"
+)
+
+// The milestones of an operation, in their order; label of the histogram.
+const (
+	MilestoneHeld       = "held"
+	MilestoneAsked      = "asked"
+	MilestoneRecorded   = "recorded"
+	MilestoneFenced     = "fenced"
+	MilestonePodDeleted = "pod-deleted"
+	MilestonePodsGone   = "pods-gone"
+	MilestoneVADeleted  = "va-deleted"
+	MilestoneDone       = "done"
+)
+
+// StepEvent is one milestone of one operation, told once.
+type StepEvent struct {
+	// Step is a Milestone constant.
+	Step string
+	Node string
+	// PVs are the volumes of the closure.
+	PVs []string
+	// At is when the step was acknowledged, by the controller's clock, and
+	// Since the time from the signal until then.
+	At    time.Time
+	Since time.Duration
+}
+
+// progress is what one process remembers of an operation between passes: when something
+// was tried. Losing it costs time and nothing else.
+type progress struct {
+	node     string
+	received time.Time
+	// holds counts how often the node was held for the operation, and nextHold is when it may
+	// be again. Only the worker that has the node uses them.
+	holds    int
+	nextHold time.Time
+
+	mu   sync.Mutex
+	seen map[string]time.Duration
+	// span is nil before the first milestone and after the end.
+	span trace.Span
+	// askedSince is when this round of asking began, zero before it.
+	askedSince time.Time
+	// notBefore is when the next round may begin, after rounds that ended.
+	notBefore time.Time
+	rounds    int
+	// failures counts the passes in a row in which its step failed.
+	failures int
+	asks     map[types.UID]ask
+	fences   map[types.UID]*fencing
+	// pods has every pod of the plan that was looked for; nil if it was gone.
+	pods map[types.UID]*v1.Pod
+	// finishing: only the end of these attachments is still waited for.
+	finishing bool
+	vas       []types.UID
+	pvs       []string
+	// detachedAt is since when the attachments are gone and the Node's status still
+	// lists the volumes; overdueTold: an event has said so.
+	detachedAt  time.Time
+	overdueTold bool
+	// watchUntil bounds the watch over pods that were only asked; zero: no bound.
+	watchUntil time.Time
+}
+
+// finish remembers what to wait for, and to name, at the end of op; until is when
+// to stop waiting, zero for never.
+func (p *progress) finish(op *operation, until time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.finishing = true
+	p.watchUntil = until
+	p.pvs = op.pvs
+	p.vas = attachmentUIDs(op.targets)
+}
+
+// observe updates the progress from a live read, which has found the pods there.
+func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
+	if op.record != nil {
+		p.finish(op, time.Time{}) // it ends with its attachments, however they go
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.pods = map[types.UID]*v1.Pod{}
+	for uid := range op.planned() {
+		p.pods[uid] = there[uid]
+	}
+	if op.record != nil {
+		return
+	}
+	// Any fence was for a record that has been removed: the volumes may be published again.
+	clear(p.fences)
+	// The Targeter may withdraw its targets while evicted pods are stopping, and name them
+	// again if they do not stop: their deadline goes on. Other pods get a new round.
+	evicted := func(pod *v1.Pod) bool { _, ok := p.asks[pod.UID]; return ok }
+	if !p.askedSince.IsZero() && len(op.pods) > 0 && !slices.ContainsFunc(op.pods, evicted) {
+		p.askedSince = time.Time{}
+		clear(p.asks)
+	}
+}
+
+// podsLeft are the planned pods that may still be there, if each was looked for before: one
+// that was gone does not come back.
+func (p *progress) podsLeft(planned map[types.UID]bool) (left []*v1.Pod, known bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for uid := range planned {
+		pod, looked := p.pods[uid]
+		if !looked {
+			return nil, false
+		}
+		if pod != nil {
+			left = append(left, pod)
+		}
+	}
+	return left, true
+}
+
+// waitsFor says which attachments' end is waited for, and names their volumes.
+func (p *progress) waitsFor(now time.Time) (vas []types.UID, pvs []string, finishing bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.vas, p.pvs, p.finishing && (p.watchUntil.IsZero() || now.Before(p.watchUntil))
+}
+
+// ask is the last eviction tried for a pod.
+type ask struct {
+	running bool
+	tries   int
+	next    time.Time
+	reason  Reason // why it was not accepted; "" when it was
+}
+
+// fencing is the state of one attachment's fence.
+type fencing struct {
+	running, acked bool
+	tries          int
+	next           time.Time
+}
+
+// progressOf finds or begins the progress of the operation whose lowest attachment UID is key.
+func (hac *HAController) progressOf(key types.UID, node string, received time.Time) *progress {
+	hac.mu.Lock()
+	defer hac.mu.Unlock()
+	p := hac.progress[key]
+	if p == nil {
+		p = &progress{
+			node: node, received: received,
+			seen: map[string]time.Duration{}, asks: map[types.UID]ask{}, fences: map[types.UID]*fencing{},
+		}
+		hac.progress[key] = p
+	}
+	return p
+}
+
+// pruneProgress forgets the operations of node that are not in keep.
+func (hac *HAController) pruneProgress(node string, keep map[*progress]bool) {
+	hac.mu.Lock()
+	defer hac.mu.Unlock()
+	for key, p := range hac.progress {
+		if p.node == node && !keep[p] {
+			hac.traceEnd(p, "withdrawn")
+			delete(hac.progress, key)
+		}
+	}
+}
+
+// reached tells of a milestone, once per operation.
+func (hac *HAController) reached(ctx context.Context, p *progress, pvs []string, step string) {
+	now := hac.clock.Now()
+	since := now.Sub(p.received)
+	p.mu.Lock()
+	_, known := p.seen[step]
+	if !known {
+		p.seen[step] = since
+		hac.traceStep(ctx, p, pvs, step, now)
+	}
+	p.mu.Unlock()
+	if known {
+		return
+	}
+	hac.metrics.steps.WithLabelValues(step).Observe(since.Seconds())
+	klog.FromContext(ctx).Info("Failover step", "step", step, "persistentVolumes", pvs, "sinceSignal", since)
+	if hac.observer != nil {
+		hac.observer(StepEvent{Step: step, Node: p.node, PVs: pvs, At: now, Since: since})
+	}
+}
+
+// timeline is the operation so far, for its last log line.
+func (p *progress) timeline() map[string]string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	out := make(map[string]string, len(p.seen))
+	for step, d := range p.seen {
+		out[step] = d.Round(time.Millisecond).String()
+	}
+	return out
+}
+
+// doubling is first*2^n, at most limit.
+func doubling(first, limit time.Duration, n int) time.Duration {
+	d := first
+	for range n {
+		if d >= limit {
+			break
+		}
+		d *= 2
+	}
+	return min(d, limit)
+}
+
+// One span covers a failover from its signal to its end, with a milestone as an
+// event each. It begins with the first of them, since what is only refused is
+// no failover, and is dated back to the signal.
+
+// traceStep adds a milestone to the span of p, with p.mu held.
+func (hac *HAController) traceStep(ctx context.Context, p *progress, pvs []string, step string, at time.Time) {
+	if p.span == nil {
+		_, p.span = hac.tracer.Start(ctx, "failover", trace.WithNewRoot(), trace.WithTimestamp(p.received), trace.WithAttributes(
+			attribute.String("k8s.node.name", p.node),
+			attribute.String("csi.driver", hac.driver),
+			attribute.StringSlice("k8s.persistentvolumes", pvs),
+		))
+	}
+	p.span.AddEvent(step, trace.WithTimestamp(at))
+}
+
+// traceEnd ends the span of p, if there is one. An operation that is given up did not
+// reach MilestoneDone, and says why.
+func (hac *HAController) traceEnd(p *progress, why string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.span == nil {
+		return
+	}
+	if _, done := p.seen[MilestoneDone]; !done {
+		p.span.SetStatus(codes.Error, why)
+	}
+	p.span.End(trace.WithTimestamp(hac.clock.Now()))
+	p.span = nil
+}
+
+// endTraces ends the spans of the operations that the end of Run leaves to the next
+// leader.
+func (hac *HAController) endTraces() {
+	hac.mu.Lock()
+	defer hac.mu.Unlock()
+	for _, p := range hac.progress {
+		hac.traceEnd(p, "left to the next leader")
+	}
+}

@@ -1,0 +1,150 @@
+package hacontroller
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+)
+
+// removePods marks the pods Failed and deletes them. The node cannot write
+// their volumes any more, so nothing is lost by not waiting for it.
+func (hac *HAController) removePods(ctx context.Context, _ *live, op *operation) error {
+	op.outdated = true
+	return each(hac.metrics, op.pods, func(_ int, pod *v1.Pod) error {
+		if forced(pod) {
+			return nil
+		}
+		if err := hac.markFailed(ctx, op, pod); err != nil {
+			return err
+		}
+		deleted, err := hac.forceDelete(ctx, pod)
+		if deleted {
+			hac.reached(ctx, op.progress, op.pvs, MilestonePodDeleted)
+		}
+		return err
+	})
+}
+
+// markFailed reports the disruption to the pod's owner, unless the pod has finished by
+// itself. Where that is not permitted the pod is deleted all the same: it must not stay
+// for want of a nicety.
+func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.Pod) error {
+	if kube.Finished(pod) {
+		return nil
+	}
+	err := hac.failPod(ctx, pod, op.record.Reason)
+	switch {
+	case err == nil, apierrors.IsNotFound(err):
+		return nil
+	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
+		klog.FromContext(ctx).Error(err, "Failed to mark a pod as disrupted, deleting it without", "pod", klog.KObj(pod))
+		return nil
+	}
+	return fmt.Errorf("marking pod %s as disrupted: %w", podName(pod), err)
+}
+
+// failPod marks the pod Failed, so that Jobs and other owners see a disruption
+// and not a pod that vanished. The version is a precondition: the pod may have
+// succeeded since it was read.
+func (hac *HAController) failPod(ctx context.Context, pod *v1.Pod, message string) error {
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"uid": pod.UID, "resourceVersion": pod.ResourceVersion},
+		"status": map[string]any{
+			"phase": v1.PodFailed,
+			"conditions": []v1.PodCondition{{
+				Type:               v1.DisruptionTarget,
+				Status:             v1.ConditionTrue,
+				Reason:             DisruptionReason,
+				Message:            message,
+				LastTransitionTime: metav1.NewTime(hac.clock.Now()),
+			}},
+		},
+	})
+	if err != nil {
+		return fmt.Errorf("encoding the status of pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	}
+	return hac.write(ctx, func(ctx context.Context) error {
+		_, err := hac.client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType,
+			patch, metav1.PatchOptions{}, "status")
+		return err
+	})
+}
+
+// forced reports whether only finalizers keep the pod: it is already deleted
+// without grace.
+func forced(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
+}
+
+// forceDelete deletes a pod and says so where it really did.
+func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted bool, err error) {
+	err = hac.deletePod(ctx, pod)
+	switch {
+	case apierrors.IsNotFound(err):
+		return false, nil
+	case err != nil: // a conflict: the pod of this UID is gone, which the next read shows
+		return false, fmt.Errorf("deleting pod %s: %w", podName(pod), err)
+	}
+	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, hac.assurance())
+	return true, nil
+}
+
+// deletePod removes the pod of this UID at once. What still runs on the node is
+// cut off from the volume by then.
+func (hac *HAController) deletePod(ctx context.Context, pod *v1.Pod) error {
+	return hac.write(ctx, func(ctx context.Context) error {
+		return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+			GracePeriodSeconds: new(int64),
+			Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
+		})
+	})
+}
+
+// removeAttachments deletes the attachments back to back.
+func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *operation) error {
+	op.outdated = true
+	hac.reached(ctx, op.progress, op.pvs, MilestonePodsGone)
+	err := each(hac.metrics, op.vas, func(_ int, va *storagev1.VolumeAttachment) error {
+		if va.DeletionTimestamp != nil {
+			return nil
+		}
+		return hac.detach(ctx, va)
+	})
+	if err != nil {
+		return err
+	}
+	hac.reached(ctx, op.progress, op.pvs, MilestoneVADeleted)
+	return nil
+}
+
+// detach deletes a VolumeAttachment and says so where it really did.
+func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachment) error {
+	err := hac.deleteVA(ctx, va)
+	switch {
+	case apierrors.IsNotFound(err):
+		return nil
+	case err != nil: // a conflict: the one of this UID is gone, which the next read shows
+		return fmt.Errorf("deleting VolumeAttachment %s: %w", va.Name, err)
+	}
+	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, hac.assurance())
+	return nil
+}
+
+// deleteVA removes the VolumeAttachment of this UID. Its finalizer keeps it
+// until the driver has let go.
+func (hac *HAController) deleteVA(ctx context.Context, va *storagev1.VolumeAttachment) error {
+	return hac.write(ctx, func(ctx context.Context) error {
+		return hac.client.StorageV1().VolumeAttachments().Delete(ctx, va.Name, metav1.DeleteOptions{
+			Preconditions: metav1.NewUIDPreconditions(string(va.UID)),
+		})
+	})
+}
