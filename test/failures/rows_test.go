@@ -64,13 +64,13 @@ var failures = []failure{
 		},
 	},
 	{
-		what: "kube-controller-manager loses its watch of Leases", why: stillAlive, sample: true,
+		what: "kube-controller-manager loses its watch of Leases (KK85221, KK120328)", why: stillAlive, sample: true,
 		set: apart(), play: loseLeases,
 	},
 	{what: "the API server is away for 30 s", why: stillAlive, set: apart(), play: restart},
 	{what: "the API server is away for 30 s, --node-failure=lease", why: stillAlive, set: apart("--node-failure=lease"), play: restart},
 	{
-		what: "the clock is set an hour ahead, and one node fails", least: 1, most: 1, why: "the others are well",
+		what: "the clock is set an hour ahead, and one node fails (KK108844)", least: 1, most: 1, why: "the others are well",
 		set: steppedClock, play: func(ctx context.Context, w *world) error { return w.step(ctx, time.Hour) },
 	},
 	{
