@@ -86,7 +86,7 @@ func (m *Monitor) relevant(obj any) bool {
 func unchanged(before, after any) bool {
 	if was, ok := before.(*v1.Node); ok {
 		is, ok := after.(*v1.Node)
-		return ok && stoppedResponding(was) == stoppedResponding(is)
+		return ok && stoppedResponding(was) == stoppedResponding(is) && whyDown(was) == whyDown(is)
 	}
 	b, okB := before.(metav1.Object)
 	a, okA := after.(metav1.Object)

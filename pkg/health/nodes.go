@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -35,12 +38,25 @@ func stoppedResponding(node *v1.Node) bool {
 	return false
 }
 
-// nodeReadings are what it means for volumes attached to a node that it is down, or not:
-// a process that uses them there does so unobserved.
-func nodeReadings(down bool, keys []volume.Key, now time.Time) []volume.Reading {
+// whyDown names the strongest evidence against a node that is down; nil is a deleted Node.
+func whyDown(node *v1.Node) string {
+	switch {
+	case node == nil:
+		return "its Node object was deleted"
+	case kube.PoweredOff(node) != "":
+		return "it has the taint " + kube.PoweredOff(node)
+	case stoppedResponding(node):
+		return "its Ready condition is Unknown"
+	}
+	return "its Lease is not renewed"
+}
+
+// nodeReadings are what it means for volumes attached to a node that it is down: a process
+// that uses them there does so unobserved. why is empty for a node that is not down.
+func nodeReadings(why string, keys []volume.Key, now time.Time) []volume.Reading {
 	var conditions []volume.Condition
-	if down {
-		conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonNodeDown, Message: "the node has stopped responding"}}
+	if why != "" {
+		conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonNodeDown, Message: "the node has stopped responding: " + why}}
 	}
 	readings := make([]volume.Reading, len(keys))
 	for i, key := range keys {
@@ -57,6 +73,7 @@ func (m *Monitor) takeNode(name string, now time.Time) {
 		// ends with its VolumeAttachments. Of any other Kubernetes deletes the pods and
 		// detaches the volumes.
 		m.failed.Delete(name)
+		m.tracker.tell(o, nodeReadings(whyDown(nil), slices.Collect(maps.Keys(m.tracker.byOrigin[o])), now), now)
 		m.tracker.checkNow(o, now)
 		return
 	}
@@ -67,7 +84,7 @@ func (m *Monitor) takeNode(name string, now time.Time) {
 		for _, at := range m.attachments.on(name) {
 			keys = append(keys, at.key)
 		}
-		m.tracker.tell(o, nodeReadings(true, keys, now), now)
+		m.tracker.tell(o, nodeReadings(whyDown(node), keys, now), now)
 		if m.cfg.FailedByLease || stoppedResponding(node) { // else it cannot be confirmed yet
 			m.tracker.checkNow(o, now)
 		}
@@ -81,7 +98,7 @@ func (m *Monitor) takeNode(name string, now time.Time) {
 	for _, handle := range m.tracker.suspected(name, volume.SourceNode) {
 		keys = append(keys, volume.Key{Handle: handle, Node: name})
 	}
-	m.tracker.tell(o, nodeReadings(false, keys, now), now)
+	m.tracker.tell(o, nodeReadings("", keys, now), now)
 	m.tracker.tell(o, nil, now)
 }
 
@@ -136,10 +153,12 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseSeen) ([]volu
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	node, err := m.cfg.Client.CoreV1().Nodes().Get(ctx, c.node, metav1.GetOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
+	if apierrors.IsNotFound(err) {
+		node = nil
+	} else if err != nil {
 		return nil, fmt.Errorf("reading node %s: %w", c.node, err)
 	}
-	down := err != nil || stoppedResponding(node)
+	down := node == nil || stoppedResponding(node)
 	renewTime, err := m.readRenewTime(ctx, c.node)
 	if err != nil {
 		return nil, err
@@ -160,5 +179,5 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseSeen) ([]volu
 		return nil, fmt.Errorf("node %s does not renew its Lease, and kube-controller-manager has not given it up yet", c.node)
 	}
 	m.failed.Store(c.node, renewTime)
-	return nodeReadings(true, c.keys, m.cfg.Clock.Now()), nil
+	return nodeReadings(whyDown(node), c.keys, m.cfg.Clock.Now()), nil
 }

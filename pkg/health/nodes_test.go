@@ -259,3 +259,28 @@ func TestNodeIsGivenUpAfterAnOutage(t *testing.T) {
 		r.wantVerdicts()
 	})
 }
+
+func TestVerdictNamesWhyTheNodeIsDown(t *testing.T) {
+	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+		want := func(why string) {
+			r.t.Helper()
+			r.settle()
+			if v := r.monitor.Verdicts(); len(v) != 1 || !strings.HasSuffix(v[0].Message, why) {
+				r.t.Errorf("verdicts %+v, want one that ends in %q", v, why)
+			}
+		}
+		time.Sleep(time.Minute)
+		want("its Lease is not renewed")
+		r.setReady("n1", v1.ConditionUnknown)
+		want("its Ready condition is Unknown")
+		for _, key := range []string{"node.cloudprovider.kubernetes.io/shutdown", v1.TaintNodeOutOfService} {
+			node := nodeWith("n1", v1.ConditionUnknown)
+			node.Spec.Taints = []v1.Taint{{Key: key, Effect: v1.TaintEffectNoSchedule}}
+			_, err := r.client.CoreV1().Nodes().Update(r.ctx, node, metav1.UpdateOptions{})
+			r.must(err)
+			want("it has the taint " + key)
+		}
+		r.must(r.client.CoreV1().Nodes().Delete(r.ctx, "n1", metav1.DeleteOptions{}))
+		want("its Node object was deleted")
+	})
+}
