@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -210,5 +211,23 @@ func TestASubchartGivesItsContainer(t *testing.T) {
 	}
 	if out, err := template(t, parent, "ha-sidecar.failover.mode=enforce", "ha-sidecar.sidecar.controllers={attacher}"); err == nil {
 		t.Errorf("bad values were rendered: %s", out)
+	}
+}
+
+// The node monitor has the privileges that its probes need, and no more.
+func TestNodeMonitorPrivileges(t *testing.T) {
+	privileges := []string{"privileged: true", "mountPath: /dev, readOnly: true", "mountPath: /sys, readOnly: true", "DAC_READ_SEARCH", "DAC_OVERRIDE"}
+	for values, want := range map[string][]string{
+		"nodeMonitor.readDevices=true":                              privileges[:3],
+		"nodeMonitor.readDevices=false":                             {"DAC_READ_SEARCH"},
+		"nodeMonitor.readDevices=false,nodeMonitor.writeProbe=true": {"DAC_OVERRIDE"},
+	} {
+		out, err := template(t, path(t), with("nodeMonitor.enabled=true", values)...)
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		if got := slices.DeleteFunc(slices.Clone(privileges), func(p string) bool { return !strings.Contains(out, p) }); !slices.Equal(got, want) {
+			t.Errorf("with %s it has %q, want %q", values, got, want)
+		}
 	}
 }

@@ -153,9 +153,10 @@ nodeMonitor:
   # -- How long a volume may take to respond before it counts as failed.
   timeout: 15s
   # -- Read a sector of each volume's block device, past the kernel's memory. It needs a
-  # privileged container. false: a device that fails is found once its filesystem fails.
+  # privileged container. false: a device that fails is found once its filesystem fails,
+  # and the container has only the capability DAC_READ_SEARCH.
   readDevices: true
-  # -- Also write a small hidden file to each volume.
+  # -- Also write a small hidden file to each volume. It needs the capability DAC_OVERRIDE.
   writeProbe: false
   # -- Port of /healthz, /readyz and /metrics.
   httpPort: 8081

@@ -34,6 +34,11 @@ args:
 env:
   - name: NODE_NAME
     valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+  # The report names the pod, so that ha-sidecar notices when this container is not ready.
+  - name: POD_NAME
+    valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  - name: POD_NAMESPACE
+    valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
 ports:
   - {name: node-monitor, containerPort: {{ $monitor.httpPort }}}
 readinessProbe:
@@ -54,13 +59,17 @@ securityContext:
   privileged: true
   {{- else }}
   allowPrivilegeEscalation: false
-  capabilities: {drop: [ALL], add: [DAC_READ_SEARCH]}
+  capabilities: {drop: [ALL], add: [{{ ternary "DAC_OVERRIDE" "DAC_READ_SEARCH" $monitor.writeProbe }}]}
   {{- end }}
+# The default is below /dev, where no file can be created.
+terminationMessagePath: /termination-log
 volumeMounts:
   # What the kubelet mounts later is seen too, at the kubelet's own path.
   - {name: ha-sidecar-kubelet, mountPath: {{ $monitor.kubeletDir }}, mountPropagation: HostToContainer}
   {{- if $monitor.readDevices }}
-  - {name: ha-sidecar-dev, mountPath: /dev}
+  - {name: ha-sidecar-dev, mountPath: /dev, readOnly: true}
+  # A privileged container would get a writable one.
+  - {name: ha-sidecar-sys, mountPath: /sys, readOnly: true}
   {{- end }}
 {{- end -}}
 
@@ -74,5 +83,7 @@ volumeMounts:
 {{- if $monitor.readDevices }}
 - name: ha-sidecar-dev
   hostPath: {path: /dev, type: Directory}
+- name: ha-sidecar-sys
+  hostPath: {path: /sys, type: Directory}
 {{- end }}
 {{- end -}}

@@ -14,7 +14,7 @@ rules:
     verbs: [get]
   - apiGroups: [storage.k8s.io]
     resources: [csinodes]
-    verbs: [patch]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
