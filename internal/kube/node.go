@@ -4,6 +4,7 @@ package kube
 
 import (
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -44,4 +45,9 @@ func VolumeInUse(node *v1.Node, name v1.UniqueVolumeName) bool {
 		}
 	}
 	return false
+}
+
+// NodeReference is what events about a node are filed under, as the kubelet does.
+func NodeReference(name string) *v1.ObjectReference {
+	return &v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: name, UID: types.UID(name)}
 }

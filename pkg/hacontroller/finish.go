@@ -8,7 +8,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -43,7 +42,7 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 		}
 		hac.reached(ctx, p, pvs, MilestoneDone)
 		klog.FromContext(ctx).Info("Finished failover", "persistentVolumes", pvs, "timeline", p.timeline())
-		hac.event(nodeReference(node), v1.EventTypeNormal, DoneEventReason,
+		hac.event(kube.NodeReference(node), v1.EventTypeNormal, DoneEventReason,
 			"Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
 	}
 	hac.pruneProgress(node, keep)
@@ -72,7 +71,7 @@ func (hac *HAController) stillReported(p *progress, pvs []string) bool {
 		return false
 	}
 	if p.overdue(hac.clock.Now()) {
-		hac.event(nodeReference(p.node), v1.EventTypeWarning, StillReportedEventReason,
+		hac.event(kube.NodeReference(p.node), v1.EventTypeWarning, StillReportedEventReason,
 			"Volumes %v are detached from this node, but kube-controller-manager still reports them in status.volumesAttached and attaches them to no other node. Reboot this node", listed)
 	}
 	return true
@@ -95,9 +94,4 @@ func (p *progress) overdue(now time.Time) bool {
 	}
 	p.overdueTold = true
 	return true
-}
-
-// nodeReference is what events about a node are filed under, as the kubelet does.
-func nodeReference(name string) *v1.ObjectReference {
-	return &v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: name, UID: types.UID(name)}
 }

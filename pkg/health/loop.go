@@ -27,6 +27,8 @@ func (m *Monitor) loop(ctx context.Context) {
 	defer timer.Stop()
 	leases := m.cfg.Clock.NewTicker(leasesEvery)
 	defer leases.Stop()
+	monitors := m.cfg.Clock.NewTicker(monitorsEvery)
+	defer monitors.Stop()
 	for {
 		work := func() {}
 		select {
@@ -42,6 +44,8 @@ func (m *Monitor) loop(ctx context.Context) {
 			work = func() { m.takeAnswers(ctx, a) }
 		case <-leases.C():
 			work = func() { m.checkLeases(m.cfg.Clock.Now()); m.checkReports(m.cfg.Clock.Now()) }
+		case <-monitors.C():
+			work = func() { m.checkMonitors(m.cfg.Clock.Now()) }
 		case <-timer.C():
 		}
 		timer.Reset(m.step(ctx, work))

@@ -14,6 +14,7 @@ type instruments struct {
 	skipped       *metrics.Counter
 	volumes       *metrics.GaugeVec
 	waiting       *metrics.GaugeVec
+	unmonitored   *metrics.Gauge
 	checks        *metrics.CounterVec
 	claimWrites   *metrics.CounterVec
 	panics        *metrics.Counter
@@ -52,6 +53,11 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 			Help:           "Reports that are old enough and not confirmed, by what is missing: lease (the node does not renew its Lease), report (the node monitor has stopped) or live-read (the API server did not answer).",
 			StabilityLevel: metrics.ALPHA,
 		}, []string{"waiting_for"}),
+		unmonitored: metrics.NewGauge(&metrics.GaugeOpts{
+			Name:           "ha_sidecar_health_unmonitored_nodes",
+			Help:           "Nodes with the driver that have no working node monitor.",
+			StabilityLevel: metrics.ALPHA,
+		}),
 		checks: metrics.NewCounterVec(&metrics.CounterOpts{
 			Name:           "ha_sidecar_health_checks_total",
 			Help:           "Checks of reports before they are confirmed, by result: read, failed, lease-stale or report-stale.",
@@ -71,7 +77,7 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 	if registry == nil {
 		return m, nil
 	}
-	for _, c := range []metrics.Registerable{m.sweeps, m.sweepDuration, m.lastComplete, m.skipped, m.volumes, m.waiting, m.checks, m.claimWrites, m.panics} {
+	for _, c := range []metrics.Registerable{m.sweeps, m.sweepDuration, m.lastComplete, m.skipped, m.volumes, m.waiting, m.unmonitored, m.checks, m.claimWrites, m.panics} {
 		if err := registry.Register(c); err != nil {
 			return nil, fmt.Errorf("registering metric %s: %w", c.FQName(), err)
 		}

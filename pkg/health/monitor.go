@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/types"
@@ -29,7 +30,9 @@ type Monitor struct {
 	tracker *tracker
 	leases  *leases
 	// reports are those of the node monitors, which are renewed as a Lease is.
-	reports     *leases
+	reports *leases
+	// unmonitored has the nodes without a working monitor, and when each gets its next event.
+	unmonitored map[string]time.Time
 	volumes     *volumes
 	attachments *attachments
 	pods        map[types.NamespacedName]types.UID

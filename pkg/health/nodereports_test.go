@@ -90,7 +90,7 @@ func TestNodeMonitorReportedBeforeTheLeaderStarted(t *testing.T) {
 	run(t, nil, objects, func(r *rig) {
 		r.waitRenewing(10 * time.Minute)
 		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
-		r.wantEvents("the node monitor no longer renews its report")
+		r.wantEvents("the node monitor no longer renews its report", EventNotMonitored)
 		r.monitorSays(volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: noDevice})
 		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
 	})

@@ -16,6 +16,8 @@ type NodeReport struct {
 	// Interval is the time between two examinations of a volume. By so much later than another
 	// node's may a report about the same failure come.
 	Interval metav1.Duration `json:"interval,omitzero"`
+	// Pod is the namespace/name of the pod that the monitor runs in; empty if it runs in none.
+	Pod string `json:"pod,omitempty"`
 	// Volumes fail, or have recovered in the last minutes.
 	Volumes []VolumeReport `json:"volumes,omitempty"`
 	// Clean are fenced volumes of which nothing is left on the node.
