@@ -19,8 +19,9 @@ command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
 if [ "${1:-demo}" != demo ]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
-if [ "${1:-demo}" = test ] || [ "${1:-demo}" = unit ]; then
+if [[ "${1:-demo}" =~ ^(test|unit|e2e|bench-monitor)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
-  command -v mkfs.ext4 >/dev/null || lacks+=("mkfs.ext4: install e2fsprogs")
+  # With apt-get, make installs them.
+  type mkfs.ext4 mkfs.xfs >/dev/null 2>&1 || command -v apt-get >/dev/null || lacks+=("mkfs.ext4 and mkfs.xfs: install e2fsprogs and xfsprogs")
 fi
 [ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make ${1:-demo} needs ${lacks[*]}" | sed 's/;/; it needs /g')

@@ -45,13 +45,15 @@ func damaged(reason, message string) *volume.Condition {
 }
 
 // check examines a volume at each of its places, and returns the first thing that is wrong.
-// It may never return: system calls on storage that fails can hang.
-func (h *host) check(ctx context.Context, handle volume.Handle, places []place) *volume.Condition {
+// It may never return: system calls on storage that fails can hang. responded is called after
+// each probe, so that the delays of slow storage do not add up to a timeout.
+func (h *host) check(ctx context.Context, handle volume.Handle, places []place, responded func()) *volume.Condition {
 	for _, p := range places {
-		for _, examine := range []func(context.Context, place) *volume.Condition{h.checkDevice, h.checkReadOnly, h.checkFilesystem, h.checkWrite} {
-			if condition := examine(ctx, p); condition != nil {
+		for _, probe := range []func(place) *volume.Condition{h.checkDevice, checkReadOnly, checkStatfs, checkDirectory, h.checkWrite} {
+			if condition := probe(p); condition != nil {
 				return condition
 			}
+			responded()
 		}
 	}
 	return h.askDriver(ctx, handle, places[0])
@@ -73,7 +75,7 @@ func unknowable(err error) bool {
 
 // checkReadOnly finds a filesystem that the kernel has made read-only. Where read-only
 // was asked for, the mount itself is so too, and the volume is never reported.
-func (h *host) checkReadOnly(_ context.Context, p place) *volume.Condition {
+func checkReadOnly(p place) *volume.Condition {
 	if p.mount == nil || hasOption(p.mount.Options, "ro") {
 		return nil
 	}
@@ -92,17 +94,25 @@ func hasOption(options, option string) bool {
 // error. Others, such as squashfs, always are, and are mounted without asking for it.
 var writableTypes = map[string]bool{"ext2": true, "ext3": true, "ext4": true, "xfs": true, "btrfs": true, "f2fs": true}
 
-// checkFilesystem asks the filesystem for its size and for a name in the directory. On a
-// block device both may be answered from memory, on a network they need the server.
-func (h *host) checkFilesystem(_ context.Context, p place) *volume.Condition {
+// checkStatfs asks the filesystem for its size. On a block device that may be answered from
+// memory, on a network it needs the server.
+func checkStatfs(p place) *volume.Condition {
 	if p.mount == nil {
 		return nil
 	}
-	var stat unix.Statfs_t
-	err := unix.Statfs(p.path, &stat)
-	if err == nil {
-		err = readName(p.path)
+	return filesystemCondition(p, unix.Statfs(p.path, &unix.Statfs_t{}))
+}
+
+// checkDirectory reads a name in the top directory, which an XFS that was shut down refuses.
+func checkDirectory(p place) *volume.Condition {
+	if p.mount == nil {
+		return nil
 	}
+	return filesystemCondition(p, readName(p.path))
+}
+
+// filesystemCondition is what the result of a call on the filesystem means.
+func filesystemCondition(p place, err error) *volume.Condition {
 	switch {
 	case err == nil, unknowable(err):
 		return nil
@@ -143,7 +153,7 @@ const probeFile = ".ha-sidecar-probe"
 
 // checkWrite writes a few bytes and waits until the storage has them. A full volume is none
 // that fails.
-func (h *host) checkWrite(_ context.Context, p place) *volume.Condition {
+func (h *host) checkWrite(p place) *volume.Condition {
 	if !h.writeProbe || p.mount == nil || hasOption(p.mount.Options, "ro") || hasOption(p.mount.VFSOptions, "ro") {
 		return nil
 	}

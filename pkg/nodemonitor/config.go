@@ -31,7 +31,10 @@ type Config struct {
 	// DriverName is the CSI driver whose volumes are examined.
 	DriverName string
 	NodeName   string
-	Client     kubernetes.Interface
+	// Pod is the namespace/name of this process's pod; empty if there is none. Its status shows
+	// the leader whether the node is still monitored.
+	Pod    string
+	Client kubernetes.Interface
 	// Driver is asked about each volume too; nil for a driver that does not report health.
 	Driver VolumeAsker
 	// Registry takes the metrics; nil for none.
@@ -42,7 +45,7 @@ type Config struct {
 	KubeletDir string
 	// Interval is the time between two examinations of a volume.
 	Interval time.Duration
-	// Timeout is how long a volume may take to respond before it counts as failed.
+	// Timeout is how long one call on a volume may take before the volume counts as failed.
 	Timeout time.Duration
 	// WriteProbe also writes a small file to each volume.
 	WriteProbe bool

@@ -2,7 +2,6 @@ package nodemonitor
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -17,7 +16,7 @@ import (
 
 // checkDevice examines the block device under a volume: its state, and one read that goes
 // past the kernel's memory, which goes on answering for a device that is gone.
-func (h *host) checkDevice(_ context.Context, p place) *volume.Condition {
+func (h *host) checkDevice(p place) *volume.Condition {
 	number, ok := h.deviceOf(p)
 	if !ok {
 		return nil

@@ -6,7 +6,7 @@
 // mount table; check.go, and device.go for its block device, examine it; states.go remembers
 // the results and decides what to report; report.go writes the report as an annotation of the
 // CSINode, where ha-sidecar's leader reads it. clean.go reports when a volume that the node
-// was cut off from has left it.
+// was cut off from has left it, which left.go and filesystems.go find out.
 //
 // A system call on storage that fails may never return. Each volume is therefore examined in a
 // goroutine of its own, and not again before that has returned.

@@ -24,6 +24,7 @@ type host struct {
 	sys, proc, dev string
 	// mounts reads the mount table.
 	mounts func() ([]*mountinfo.Info, error)
+	known  knownFilesystems
 }
 
 // place is one place where a pod has a volume.
@@ -73,6 +74,7 @@ func (h *host) volumes() (map[volume.Handle][]place, error) {
 			found[handle] = append(found[handle], place{path: path, mount: mount, staging: h.staging(handle)})
 		}
 	}
+	h.known.add(found)
 	return found, h.blockVolumes(found)
 }
 
@@ -106,6 +108,12 @@ func (h *host) blockVolumes(found map[volume.Handle][]place) error {
 // staging is where the kubelet has a volume mounted for all pods.
 func (h *host) staging(handle volume.Handle) string {
 	return filepath.Join(h.stagingDir(handle), "globalmount")
+}
+
+// staged reports whether the kubelet has not unstaged the volume yet, or that is not known.
+func (h *host) staged(handle volume.Handle) bool {
+	_, err := os.Lstat(filepath.Join(h.stagingDir(handle), volumeDataFile))
+	return !gone(err)
 }
 
 func (h *host) stagingDir(handle volume.Handle) string {

@@ -93,7 +93,7 @@ func (n *node) examine() string {
 	if len(found) != 1 || len(found[handle]) != 1 {
 		n.t.Fatalf("found %v, want one place of %s", found, handle)
 	}
-	if c := n.check(n.t.Context(), handle, found[handle]); c != nil {
+	if c := n.check(n.t.Context(), handle, found[handle], func() {}); c != nil {
 		return c.Reason
 	}
 	return ""
@@ -123,39 +123,76 @@ func TestNetworkFilesystemLosesItsStorage(t *testing.T) {
 	n.want("with the storage back", "")
 }
 
-// ext4 on a block device that returns errors, and works again: the filesystem stays read-only.
-func TestExt4LosesItsDevice(t *testing.T) {
-	n := newNode(t, "storage")
-	disk := filepath.Join(n.kubeletDir, "storage/disk")
-	n.must(os.WriteFile(disk, nil, 0o600))
-	n.must(os.Truncate(disk, 64<<20))
-	device := n.run("losetup", "--find", "--show", disk)
+// newDisk mounts a filesystem on a loop device, whose backing file lies behind the path that
+// can be cut.
+func newDisk(t *testing.T, fsType string) (n *node, device string) {
+	t.Helper()
+	n = newNode(t, "storage")
+	n.must(os.WriteFile(filepath.Join(n.kubeletDir, "content/disk"), nil, 0o600))
+	n.must(os.Truncate(filepath.Join(n.kubeletDir, "content/disk"), 300<<20)) // the least for XFS
+	n.run("mkfs."+fsType, "-q", filepath.Join(n.kubeletDir, "content/disk"))
+	device = n.run("losetup", "--find", "--show", filepath.Join(n.kubeletDir, "storage/disk"))
 	t.Cleanup(func() { n.detach(device) })
-	n.run("mkfs.ext4", "-q", device)
-	n.must(unix.Mount(device, n.path, "ext4", 0, ""))
+	n.must(unix.Mount(device, n.path, fsType, 0, ""))
 	t.Cleanup(func() { n.must(mounts.Detach(n.path)) })
 	n.want("at first", "")
+	return n, device
+}
 
+// A block device returns errors, and works again. A filesystem that has noticed stays broken
+// until it is mounted again.
+func TestFilesystemLosesItsDevice(t *testing.T) {
+	for fsType, broken := range map[string]string{"ext4": ReasonReadOnly, "xfs": ReasonMountBroken} {
+		t.Run(fsType, func(t *testing.T) {
+			n, device := newDisk(t, fsType)
+			n.cut()
+			n.want("without a device", ReasonDeviceFails)
+			n.loseJournal()
+			n.storage.Mend()
+			n.want("with the device back", broken)
+			n.must(unix.Unmount(n.path, 0))
+			n.must(unix.Mount(device, n.path, fsType, 0, ""))
+			n.writeProbe = true
+			n.want("mounted again", "")
+		})
+	}
+}
+
+// Without access to the device, XFS answers from memory, and only a write shows the failure.
+func TestWriteProbe(t *testing.T) {
+	n, _ := newDisk(t, "xfs")
+	n.dev = t.TempDir()
 	n.cut()
-	n.want("without a device", ReasonDeviceFails)
-	n.loseJournal()
-	n.storage.Mend()
-	n.want("with the device back", ReasonReadOnly)
+	n.want("without the write probe", "")
+	n.writeProbe = true
+	n.want("with the write probe", ReasonWriteFails)
+}
 
-	// A container keeps the mount when it is gone everywhere else.
-	container := exec.CommandContext(t.Context(), "unshare", "--mount", "--propagation", "private", "sh", "-c", "echo; exec sleep 60")
-	out, err := container.StdoutPipe()
-	n.must(err)
-	n.must(container.Start())
-	_, err = out.Read(make([]byte, 1)) // it has a namespace of its own
-	n.must(err)
-	n.must(mounts.Detach(n.path))
-	n.wantLeft("which the kubelet still knows", true)
-	n.must(os.Remove(filepath.Join(filepath.Dir(n.path), volumeDataFile)))
-	n.wantLeft("which a container still has", true)
-	n.must(container.Process.Kill())
-	_ = container.Wait() // it was killed
-	n.wantLeft("which is gone", false)
+// A container keeps its mount when the volume is gone everywhere else.
+func TestAContainerKeepsAVolume(t *testing.T) {
+	for name, script := range map[string]string{
+		"at the kubelet's path": "true",
+		"at its mountPath":      `mount --move "$1" "$2"`,
+		"as a subPath":          `mount --bind "$1/lost+found" "$2" && umount "$1"`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, _ := newDisk(t, "ext4")
+			container := exec.CommandContext(t.Context(), "unshare", "--mount", "--propagation", "private",
+				"sh", "-c", script+" && echo && exec sleep 60", "sh", n.path, t.TempDir())
+			out, err := container.StdoutPipe()
+			n.must(err)
+			n.must(container.Start())
+			_, err = out.Read(make([]byte, 1)) // it has a namespace of its own
+			n.must(err)
+			n.must(mounts.Detach(n.path))
+			n.wantLeft("which the kubelet still knows", true)
+			n.must(os.Remove(filepath.Join(filepath.Dir(n.path), volumeDataFile)))
+			n.wantLeft("which a container still has", true)
+			n.must(container.Process.Kill())
+			_ = container.Wait() // it was killed
+			n.wantLeft("which is gone", false)
+		})
+	}
 }
 
 func (n *node) wantLeft(what string, want bool) {
@@ -165,14 +202,14 @@ func (n *node) wantLeft(what string, want bool) {
 	}
 }
 
-// loseJournal changes the directory, which ext4 writes to its journal, until it has given up.
+// loseJournal changes the directory, which a filesystem writes to its journal, until it has given up.
 func (n *node) loseJournal() {
 	n.t.Helper()
 	dir, err := os.Open(n.path)
 	n.must(err)
 	defer func() { n.must(dir.Close()) }()
 	for i := range 100 {
-		if err := os.Mkdir(filepath.Join(n.path, strconv.Itoa(i)), 0o755); errors.Is(err, unix.EROFS) {
+		if err := os.Mkdir(filepath.Join(n.path, strconv.Itoa(i)), 0o755); errors.Is(err, unix.EROFS) || errors.Is(readName(n.path), unix.EIO) {
 			return
 		}
 		_ = dir.Sync()
@@ -197,21 +234,29 @@ func TestNoFalseAlarm(t *testing.T) {
 			n.must(unix.Mount("", n.path, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))
 		},
 		"full": func(n *node) {
-			err := os.WriteFile(filepath.Join(n.path, "file"), make([]byte, 2<<20), 0o600)
-			if err == nil {
-				n.t.Error("the volume takes more than it has room for")
+			file, err := os.Create(filepath.Join(n.path, "file"))
+			n.must(err)
+			defer file.Close()
+			for offset, size := int64(0), int64(256<<20); size >= 1024; {
+				if unix.Fallocate(int(file.Fd()), 0, offset, size) == nil {
+					offset += size
+				} else {
+					size /= 2
+				}
+			}
+			if err := os.WriteFile(filepath.Join(n.path, "more"), make([]byte, 1<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
+				n.t.Errorf("writing to a full volume: %v", err)
 			}
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			n := newNode(t, "storage")
-			n.must(unix.Mount("tmpfs", n.path, "tmpfs", 0, "size=1m"))
-			t.Cleanup(func() { n.must(mounts.Detach(n.path)) })
-			n.writeProbe = true
-			n.want("at first", "")
-			prepare(n)
-			n.want(name, "")
-		})
+		for _, fsType := range []string{"ext4", "xfs"} {
+			t.Run(fsType+" "+name, func(t *testing.T) {
+				n, _ := newDisk(t, fsType)
+				n.writeProbe = true
+				prepare(n)
+				n.want(name, "")
+			})
+		}
 	}
 }
 

@@ -1,13 +1,16 @@
 package nodemonitor
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -39,6 +42,7 @@ func (h *host) left(handle volume.Handle, pv string) (bool, error) {
 	if err != nil {
 		return true, err
 	}
+	filesystems := h.known.of(handle)
 	seen := map[string]bool{}
 	for _, table := range tables {
 		namespace, linkErr := os.Readlink(filepath.Join(filepath.Dir(table), "ns/mnt"))
@@ -56,23 +60,25 @@ func (h *host) left(handle volume.Handle, pv string) (bool, error) {
 			return true, fmt.Errorf("reading the mounts of a process: %w", err)
 		}
 		seen[namespace] = linkErr == nil
-		if h.mountedIn(string(content), staging, pv) {
-			return true, nil
+		mounts, err := mountinfo.GetMountsFromReader(bytes.NewReader(content), nil)
+		if err != nil {
+			return true, fmt.Errorf("reading %s: %w", table, err)
+		}
+		for _, m := range mounts {
+			if h.kubeletPath(m.Mountpoint+"/", staging, pv) || slices.ContainsFunc(filesystems, func(f filesystem) bool { return f.mountedBy(m) }) {
+				return true, nil
+			}
 		}
 	}
+	h.known.forget(handle)
 	return false, nil
 }
 
-// mountedIn reports whether a mount table has a mount of the volume. A container may have the
+// kubeletPath reports whether path is one of the kubelet's for the volume. A container may have the
 // node's directories below one of its own.
-func (h *host) mountedIn(table, staging, pv string) bool {
-	for line := range strings.Lines(table) {
-		inPod := strings.Contains(line, h.kubeletDir+"/pods/") && strings.Contains(line, "/kubernetes.io~csi/"+pv+"/")
-		if inPod || strings.Contains(line, staging+"/") || strings.Contains(line, filepath.Join(h.kubeletDir, blockVolumes, "publish", pv)+"/") {
-			return true
-		}
-	}
-	return false
+func (h *host) kubeletPath(path, staging, pv string) bool {
+	inPod := strings.Contains(path, h.kubeletDir+"/pods/") && strings.Contains(path, "/kubernetes.io~csi/"+pv+"/")
+	return inPod || strings.Contains(path, staging+"/") || strings.Contains(path, filepath.Join(h.kubeletDir, blockVolumes, "publish", pv)+"/")
 }
 
 // find lists the files at a path of which some elements are "*". Unlike filepath.Glob it returns

@@ -33,7 +33,8 @@ type Monitor struct {
 // finder is the machine as the Monitor needs it; see host.
 type finder interface {
 	volumes() (map[volume.Handle][]place, error)
-	check(ctx context.Context, handle volume.Handle, places []place) *volume.Condition
+	check(ctx context.Context, handle volume.Handle, places []place, responded func()) *volume.Condition
+	staged(handle volume.Handle) bool
 	left(handle volume.Handle, pv string) (bool, error)
 }
 
@@ -78,6 +79,7 @@ func newMonitor(cfg Config, host finder) (*Monitor, error) {
 
 // Run examines the volumes until ctx ends. It does not wait for examinations that hang.
 func (m *Monitor) Run(ctx context.Context) error {
+	m.states.inherited = m.reports.failedBefore(ctx)
 	written := make(chan struct{})
 	go func() { defer close(written); m.reports.run(ctx) }()
 	defer func() { <-written }()
@@ -94,6 +96,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 			findAt = now.Add(m.cfg.Interval)
 			m.find(ctx, now)
 		}
+		m.states.unstage(m.host.staged, now)
 		m.states.expire(now)
 		for handle, v := range m.states.start(now) {
 			go m.check(ctx, handle, v, v.places)
@@ -155,7 +158,8 @@ func (m *Monitor) find(ctx context.Context, now time.Time) (ok bool) {
 
 func (m *Monitor) check(ctx context.Context, handle volume.Handle, of *state, places []place) {
 	r := result{handle: handle, of: of}
-	if err := runner.Safely(func() error { r.condition = m.host.check(ctx, handle, places); return nil }); err != nil {
+	responded := func() { of.responded.Store(true) }
+	if err := runner.Safely(func() error { r.condition = m.host.check(ctx, handle, places, responded); return nil }); err != nil {
 		r.unknown = true
 		m.metrics.errors.Inc()
 		klog.FromContext(ctx).Error(err, "Failed to examine a volume", "volumeHandle", handle)

@@ -45,6 +45,8 @@ type machine struct {
 	// hanging examinations return when the channel is closed.
 	hanging map[volume.Handle]chan struct{}
 	checks  map[volume.Handle]int
+	// latency is that of each of three probes.
+	latency time.Duration
 	// once are volumes whose next examination alone fails.
 	once    map[volume.Handle]bool
 	remains map[volume.Handle]bool
@@ -65,11 +67,15 @@ func (m *machine) volumes() (map[volume.Handle][]place, error) {
 	return found, m.err
 }
 
-func (m *machine) check(_ context.Context, handle volume.Handle, _ []place) *volume.Condition {
+func (m *machine) check(_ context.Context, handle volume.Handle, _ []place, responded func()) *volume.Condition {
 	m.mu.Lock()
 	m.checks[handle]++
-	hanging := m.hanging[handle]
+	hanging, latency := m.hanging[handle], m.latency
 	m.mu.Unlock()
+	for range 3 {
+		time.Sleep(latency)
+		responded()
+	}
 	if hanging != nil {
 		<-hanging
 	}
@@ -86,6 +92,11 @@ func (m *machine) left(handle volume.Handle, _ string) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.remains[handle], m.err
+}
+
+func (m *machine) staged(handle volume.Handle) bool {
+	left, _ := m.left(handle, "")
+	return left
 }
 
 func (m *machine) set(change func()) {
@@ -115,27 +126,33 @@ func inScene(t *testing.T, handles []volume.Handle, test func(*scene)) {
 		s.client = fake.NewClientset(
 			&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1", Annotations: map[string]string{"keep": "me"}}},
 			&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
-		cfg := Config{DriverName: driver, NodeName: "n1", Client: s.client}
-		if err := cfg.complete(); err != nil {
-			t.Fatal(err)
-		}
-		var err error
-		if s.monitor, err = newMonitor(cfg, s.machine); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error, 1)
-		go func() { done <- s.monitor.Run(ctx) }()
-		s.stop = func() {
-			cancel()
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-		}
-		defer s.stop()
+		s.start()
+		defer func() { s.stop() }()
 		synctest.Wait()
 		test(s)
 	})
+}
+
+// start runs a new Monitor.
+func (s *scene) start() {
+	t := s.t
+	cfg := Config{DriverName: driver, NodeName: "n1", Client: s.client}
+	if err := cfg.complete(); err != nil {
+		t.Fatal(err)
+	}
+	var err error
+	if s.monitor, err = newMonitor(cfg, s.machine); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- s.monitor.Run(ctx) }()
+	s.stop = func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	}
 }
 
 func (s *scene) pass(d time.Duration) {
@@ -304,6 +321,42 @@ func TestAFailedVolumeIsUnmounted(t *testing.T) {
 		s.set(func() { clear(s.results) })
 		s.pass(DefaultInterval)
 		s.wantVolumes("once both are unmounted", volume.VolumeReport{Handles: []volume.Handle{"damaged"}})
+	})
+}
+
+// A pod that came back before the volume is unstaged would get the broken mount again.
+func TestADamagedMountIsReportedUntilItIsUnstaged(t *testing.T) {
+	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+		s.set(func() { s.results["a"], s.remains["a"] = readOnly, true })
+		s.pass(DefaultInterval + repeated)
+		s.set(func() { clear(s.results) })
+		s.pass(time.Hour)
+		s.wantVolumes("without a pod", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: readOnly})
+		s.set(func() { clear(s.remains) })
+		s.pass(DefaultInterval)
+		s.wantVolumes("once it is unstaged", volume.VolumeReport{Handles: []volume.Handle{"a"}})
+	})
+}
+
+func TestSlowProbesDoNotAddUp(t *testing.T) {
+	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+		s.set(func() { s.latency = 10 * time.Second })
+		s.pass(2 * time.Minute)
+		s.set(func() { s.latency = 0 })
+		s.pass(time.Minute)
+		s.wantVolumes("after slow storage")
+	})
+}
+
+func TestAVolumeRecoversWhileNoMonitorRuns(t *testing.T) {
+	inScene(t, []volume.Handle{"a", "b"}, func(s *scene) {
+		s.set(func() { s.results["a"] = offlineDevice })
+		s.pass(DefaultInterval + repeated)
+		s.stop()
+		s.set(func() { s.results["a"] = nil })
+		s.start()
+		s.pass(repeated)
+		s.wantVolumes("after the restart", volume.VolumeReport{Handles: []volume.Handle{"a"}})
 	})
 }
 

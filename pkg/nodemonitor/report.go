@@ -12,6 +12,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -63,6 +64,27 @@ func newReporter(cfg Config, metrics *instruments, host finder) *reporter {
 	}
 	r.volumeLeft() // while no monitor ran
 	return r
+}
+
+// failedBefore returns the volumes that an earlier process left reported as failing. The leader
+// does not take silence for a recovery, so they have to be reported as healthy if they are.
+func (r *reporter) failedBefore(ctx context.Context) sets.Set[volume.Handle] {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	csiNode, err := r.cfg.Client.StorageV1().CSINodes().Get(ctx, r.cfg.NodeName, metav1.GetOptions{})
+	if err != nil {
+		klog.FromContext(ctx).Error(err, "Failed to read the last report of this node, starting without it")
+		return nil
+	}
+	// The leader has not acted on a report that is missing or unreadable either.
+	report, _ := volume.ParseNodeReport(csiNode.Annotations[volume.NodeReportKey(r.cfg.DriverName)])
+	failed := sets.New[volume.Handle]()
+	for _, v := range report.Volumes {
+		if v.Condition != nil {
+			failed.Insert(v.Handles...)
+		}
+	}
+	return failed
 }
 
 // set replaces what is to be reported.
@@ -134,7 +156,7 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	// Without the hold the volumes are reported all the same.
 	holdErr := r.checkHold(ctx)
 	r.mu.Lock()
-	report, failing, holdAt := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Volumes: r.volumes, Clean: r.clean}, r.failing, r.holdAt
+	report, failing, holdAt := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean}, r.failing, r.holdAt
 	r.mu.Unlock()
 	now := r.cfg.Clock.Now()
 	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean)

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -26,6 +29,9 @@ type state struct {
 	mounted bool
 	// startedAt is when the examination under way began; zero: none is.
 	startedAt time.Time
+	// waitingSince is when its current probe began. The examination sets responded after each.
+	waitingSince time.Time
+	responded    atomic.Bool
 	// next is when the volume is to be examined.
 	next     time.Time
 	failures int
@@ -39,6 +45,8 @@ type state struct {
 type states struct {
 	interval, timeout time.Duration
 	volumes           map[volume.Handle]*state
+	// inherited are the volumes that an earlier process reported to fail, until they are found well.
+	inherited sets.Set[volume.Handle]
 }
 
 func newStates(interval, timeout time.Duration) *states {
@@ -53,7 +61,7 @@ func (s *states) update(found map[volume.Handle][]place, now time.Time) (left bo
 			// An examination that hangs in an old mount says nothing about a new one.
 			fresh := &state{next: now}
 			if v != nil {
-				fresh.recoveredAt = v.recoveredAt
+				fresh.recoveredAt, fresh.condition = v.recoveredAt, v.damage()
 			}
 			s.volumes[handle], v = fresh, fresh
 		}
@@ -65,18 +73,32 @@ func (s *states) update(found map[volume.Handle][]place, now time.Time) (left bo
 		}
 		if v.mounted {
 			left = true
-			after := &state{recoveredAt: v.recoveredAt}
-			if v.condition != nil && v.condition.Kind == volume.Damaged {
-				// The broken mount is gone, and the next one will do.
-				after.recoveredAt = now
-			}
-			s.volumes[handle], v = after, after
+			v = &state{recoveredAt: v.recoveredAt, condition: v.damage()}
+			s.volumes[handle] = v
 		}
-		if !v.recovered(now) {
+		if v.condition == nil && !v.recovered(now) {
 			delete(s.volumes, handle)
 		}
 	}
 	return left
+}
+
+// unstage ends the damage of volumes that no pod has, once they are unstaged: until then the
+// next pod would get the same broken mount.
+func (s *states) unstage(staged func(volume.Handle) bool, now time.Time) {
+	for handle, v := range s.volumes {
+		if !v.mounted && v.condition != nil && !staged(handle) {
+			v.condition, v.recoveredAt = nil, now
+		}
+	}
+}
+
+// damage is the volume's condition if only its mount is broken, which outlasts its pods.
+func (v *state) damage() *volume.Condition {
+	if v.condition != nil && v.condition.Kind == volume.Damaged {
+		return v.condition
+	}
+	return nil
 }
 
 // remounted reports whether none of the mounts is there any more.
@@ -93,7 +115,7 @@ func (s *states) start(now time.Time) map[volume.Handle]*state {
 	due := map[volume.Handle]*state{}
 	for handle, v := range s.volumes {
 		if v.mounted && v.startedAt.IsZero() && !v.next.After(now) {
-			v.startedAt = now
+			v.startedAt, v.waitingSince = now, now
 			due[handle] = v
 		}
 	}
@@ -122,8 +144,9 @@ func (s *states) finish(r result, now time.Time) {
 	case r.unknown:
 	case r.condition == nil:
 		v.failures = 0
-		if v.condition != nil {
+		if v.condition != nil || s.inherited.Has(r.handle) {
 			v.condition, v.recoveredAt = nil, now
+			s.inherited.Delete(r.handle)
 		}
 	default:
 		v.failures++
@@ -139,10 +162,13 @@ func (s *states) finish(r result, now time.Time) {
 	}
 }
 
-// expire has those volumes fail whose examination takes too long.
+// expire has those volumes fail on which a probe takes too long.
 func (s *states) expire(now time.Time) {
 	for _, v := range s.volumes {
-		if v.mounted && v.condition == nil && !v.startedAt.IsZero() && now.Sub(v.startedAt) >= s.timeout {
+		if v.responded.Swap(false) {
+			v.waitingSince = now
+		}
+		if v.mounted && v.condition == nil && !v.startedAt.IsZero() && now.Sub(v.waitingSince) >= s.timeout {
 			v.condition, v.recoveredAt = notResponding(s.timeout), time.Time{}
 			v.failures = failuresNeeded
 		}

@@ -79,6 +79,9 @@ func (o *nodeMonitorOptions) validate() error {
 		m.NodeName = os.Getenv("NODE_NAME")
 	}
 	m.DriverName, m.NodeName = strings.TrimSpace(m.DriverName), strings.TrimSpace(m.NodeName)
+	if namespace, name := os.Getenv("POD_NAMESPACE"), os.Getenv("POD_NAME"); namespace != "" && name != "" {
+		m.Pod = namespace + "/" + name
+	}
 	var errs []error
 	if m.DriverName == "" {
 		errs = append(errs, errors.New("--driver-name is required: the name that the driver's GetPluginInfo returns"))
@@ -129,7 +132,7 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 			return err
 		}
 		srv.Handle("/healthz", httpserver.Checks(httpserver.Check{Name: "examinations", Do: monitor.Alive}))
-		srv.Handle("/readyz", httpserver.Checks(httpserver.Check{Name: "report", Do: monitor.Ready}))
+		srv.Handle("/readyz", httpserver.Checks(httpserver.Check{Name: "report", Do: monitor.Ready}, httpserver.Check{Name: "examinations", Do: monitor.Alive}))
 		srv.Handle("/metrics", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 		}))
