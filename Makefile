@@ -9,7 +9,7 @@ GO := go
 GOSRC := $(shell git ls-files '*.go' go.mod go.sum 2>/dev/null)
 
 # What mounts or needs a compiler says so before it has others build for minutes.
-NEEDY := $(firstword $(filter demo test unit e2e faults compat outage failures bench-failover bench-nodes,$(MAKECMDGOALS)))
+NEEDY := $(firstword $(filter demo test unit e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
 ifneq ($(NEEDY),)
 LACKS := $(shell GO=$(GO) ./hack/needs.sh $(NEEDY))
 ifneq ($(LACKS),)
@@ -69,16 +69,21 @@ TESTFLAGS ?=
 .PHONY: test
 test: $(RIG) $(BIN)/gotestsum unit e2e test-localcluster test-bench chart guards-sample ## Set up and pass all tests, 15 min (root, /dev/fuse, a C compiler)
 
+# The node monitor is tested on real filesystems.
+.PHONY: mkfs
+mkfs:
+	@type mkfs.ext4 mkfs.xfs >/dev/null 2>&1 || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq e2fsprogs xfsprogs; }
+
 .PHONY: race
 race:
 	@GO=$(GO) ./hack/build.sh "ha-sidecar for the race detector" -race ./cmd/ha-sidecar/app
 
 .PHONY: unit
-unit: $(RIG) $(BIN)/gotestsum race ## Tests of the packages, csi-sanity among them (as test); PKGS=./pkg/x TESTFLAGS="-run TestX"
+unit: $(RIG) $(BIN)/gotestsum race mkfs ## Tests of the packages, csi-sanity among them (as test); PKGS=./pkg/x TESTFLAGS="-run TestX"
 	$(BIN)/gotestsum --format pkgname-and-test-fails --jsonfile $(BIN)/unit.json -- -race -timeout 30m $(TESTFLAGS) $$($(GO) list $(PKGS) | grep -v /test/)
 
 .PHONY: e2e
-e2e: $(RIG) $(BIN)/csi-attacher $(BIN)/released/ha-sidecar $(BIN)/gotestsum race ## Tests of behaviour on a real control plane, of the chart and the docs (as test)
+e2e: $(RIG) $(BIN)/csi-attacher $(BIN)/released/ha-sidecar $(BIN)/gotestsum race mkfs ## Tests of behaviour on a real control plane, of the chart and the docs (as test)
 	$(BIN)/gotestsum --format testname --jsonfile $(BIN)/e2e.json -- -race -p 2 -timeout 30m $(TESTFLAGS) ./test/...
 
 .PHONY: test-localcluster
@@ -94,7 +99,7 @@ compat: $(RIG) $(BIN)/released/ha-sidecar ## Replace the last release by this on
 	$(GO) test -race -v -count=1 -timeout 30m ./test/compat -all
 
 .PHONY: guards
-guards: $(RIG) ## Take each safety guard out and see its test fail, up to 35 min (a C compiler)
+guards: $(RIG) mkfs ## Take each safety guard out and see its test fail, up to 35 min (a C compiler)
 	./test/guards/run.sh
 
 .PHONY: faults
@@ -121,6 +126,10 @@ bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers beside kube-con
 .PHONY: bench-nodes
 bench-nodes: $(RIG) $(BIN)/failoverbench ## Measure failovers off nodes that are powered off, or lose volumes, 2 h (root, /dev/fuse); ARGS="--node-runs=20" measures a part
 	@$(BIN)/failoverbench --out bench-out/nodes --failovers=0 --volumes=0 $(or $(ARGS),--node-runs=20 --node-volumes=100,1000 --default-runs=10 --monitored-runs=20)
+
+.PHONY: bench-monitor
+bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min (root, /dev/fuse)
+	$(GO) test -v -count=1 -timeout 2h $(TESTFLAGS) ./test/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
 
 .PHONY: bench-attach
 bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach and detach beside external-attacher, 25 min

@@ -50,12 +50,7 @@ func TestNodeController(t *testing.T) {
 	if err := node.StartAgent(ctx); err != nil {
 		t.Fatal(err)
 	}
-	pod, err := db.AwaitRunning(ctx, db.pod.Name, string(db.pod.UID))
-	if err != nil {
-		t.Fatalf("%v; it stands so: %s", err, db.stand())
-	}
-	db.pod, db.uids = pod, append(db.uids, string(pod.UID))
-	db.writes(ctx)
+	db.replaced(ctx)
 }
 
 // stopNodeLifecycle runs kube-controller-manager without that controller from now on.

@@ -2,9 +2,12 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
@@ -13,8 +16,11 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
+	"github.com/ha-sidecar/ha-sidecar/pkg/nodemonitor"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -25,18 +31,19 @@ func TestNodeMonitor(t *testing.T) {
 		Nodes: 3, Replicas: 1, Health: "none", FeatureGates: "CSIVolumeHealth=false",
 		Values: append([]string{
 			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
-			"nodeMonitor.enabled=true", "nodeMonitor.interval=2s",
+			"nodeMonitor.enabled=true", "nodeMonitor.interval=2s", "nodeMonitor.timeout=6s",
 		}, quickValues...),
 		SidecarArgs: quickArgs,
 	})
 	for name, test := range map[string]func(context.Context, *testing.T, *world){
-		"a pod leaves a volume that its node cannot reach": podLeavesLostPath,
-		"a fenced volume is released once it is unmounted": fencedVolumeIsUnmounted,
-		"a broken mount is replaced on the only node":      brokenMountIsReplaced,
-		"a node reports about itself alone":                nodeReportsAboutItself,
+		"a pod leaves a volume that its node cannot reach":        podLeavesLostPath,
+		"a fenced volume is released once it is unmounted":        fencedVolumeIsUnmounted,
+		"a broken mount is replaced on the only node":             brokenMountIsReplaced,
+		"monitor, kubelet and driver restart while a probe hangs": restartsWhileAProbeHangs,
+		"a node reports about itself alone":                       nodeReportsAboutItself,
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeoutCause(t.Context(), 2*caseBound, fmt.Errorf("it took longer than %v", 2*caseBound))
+			ctx, cancel := context.WithTimeoutCause(t.Context(), 4*caseBound, fmt.Errorf("it took longer than %v", 4*caseBound))
 			defer cancel()
 			test(ctx, t, w)
 		})
@@ -73,19 +80,74 @@ func brokenMountIsReplaced(ctx context.Context, t *testing.T, w *world) {
 	db := w.database(ctx, t, "remounted", "node-1", func(p *v1.PodTemplateSpec) {
 		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: "node-1"}
 	})
-	first, n := db.pod, w.nodeNamed("node-1")
+	n := w.nodeNamed("node-1")
 	n.KillDriver()
 	db.awaitEvent(ctx, "FailoverEvicted", "")
 	if err := n.RestartDriver(ctx); err != nil {
 		t.Fatal(err)
 	}
-	pod, err := db.AwaitRunning(ctx, first.Name, string(first.UID))
+	db.replaced(ctx)
+	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
+}
+
+// A mount hangs in the kernel, as with NFS. Failover is paused on the node, so that the pod stays.
+func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
+	db, n := w.database(ctx, t, "hanging", "node-3"), w.nodeNamed("node-3")
+	pause := func(reason string) {
+		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%s}}}`, volume.AnnotationPaused, reason)
+		_, err := w.Client.CoreV1().Nodes().Patch(ctx, n.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		must(t, err)
+	}
+	pause(`"test"`)
+	defer n.ThawDriver() // if the test fails
+	db.reportedAfter(ctx, n, nodemonitor.ReasonNotResponding, n.FreezeDriver)
+	db.reportedAfter(ctx, n, nodemonitor.ReasonNotResponding, func() error {
+		n.KillAgent()
+		return errors.Join(n.Monitor.Stop(caseBound), n.StartMonitor(ctx), n.StartAgent(ctx))
+	})
+	db.reportedAfter(ctx, n, "", n.ThawDriver)
+	db.untouched(ctx)
+
+	// The driver is replaced by a version with health calls. Its mounts do not survive that.
+	db.reportedAfter(ctx, n, nodemonitor.ReasonNotResponding, n.FreezeDriver)
+	db.reportedAfter(ctx, n, nodemonitor.ReasonMountBroken, func() error { n.KillDriver(); return nil })
+	db.awaitEvent(ctx, "FailoverRefused", "paused")
+	pause("null")
+	db.awaitEvent(ctx, "FailoverEvicted", "")
+	must(t, n.RestartDriver(ctx, "--health=v1.13"))
+	db.replaced(ctx)
+	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
+
+	db = w.database(ctx, t, "upgraded", n.Name)
+	db.reportedAfter(ctx, n, "OnePathLeft", func() error {
+		return w.Driver.SetHealth(ctx, db.id(), n.Name, simctl.Condition{Kind: state.Degraded, Reason: "OnePathLeft"})
+	})
+	db.reportedAfter(ctx, n, "", func() error { return w.Driver.SetHealth(ctx, db.id(), n.Name) })
+}
+
+// reportedAfter waits until a change has the node monitor report the volume with the reason, or
+// as healthy if that is empty.
+func (db *database) reportedAfter(ctx context.Context, n *rig.Node, reason string, change func() error) {
+	db.t.Helper()
+	began := time.Now()
+	must(db.t, change())
+	db.await(ctx, fmt.Sprintf("the node monitor reports %q", reason), func() bool {
+		report, err := n.Report(ctx)
+		return err == nil && report.Time.After(began) && slices.ContainsFunc(report.Volumes, func(r volume.VolumeReport) bool {
+			return slices.Contains(r.Handles, volume.Handle(db.id())) && ptr.Deref(r.Condition, volume.Condition{}).Reason == reason
+		})
+	})
+}
+
+// replaced waits until another pod of the database writes, on whatever node.
+func (db *database) replaced(ctx context.Context) {
+	db.t.Helper()
+	pod, err := db.AwaitRunning(ctx, db.pod.Name, string(db.pod.UID))
 	if err != nil {
-		t.Fatalf("%v; it stands so: %s", err, db.stand())
+		db.t.Fatalf("%v; it stands so: %s", err, db.stand())
 	}
 	db.pod, db.uids = pod, append(db.uids, string(pod.UID))
 	db.writes(ctx)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
 }
 
 func nodeReportsAboutItself(ctx context.Context, t *testing.T, w *world) {

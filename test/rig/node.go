@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -75,7 +76,7 @@ func (r *Rig) drivers() []string {
 }
 
 // startDriver starts the node service of a driver.
-func (n *Node) startDriver(ctx context.Context, driver string) error {
+func (n *Node) startDriver(ctx context.Context, driver string, extra ...string) error {
 	r := n.rig
 	args := []string{
 		"node", "--endpoint=unix://" + n.csiSocket(driver), "--control=unix://" + n.path("-"+file(driver)+".sock"),
@@ -85,7 +86,7 @@ func (n *Node) startDriver(ctx context.Context, driver string) error {
 	if at := r.cfg.Topology[n.Name]; len(at) > 0 {
 		args = append(args, "--topology="+state.Segments(at).String())
 	}
-	p, err := r.start(ctx, n.Name+"-"+file(driver), "simdriver", "Serving", append(args, r.cfg.NodeDriverArgs...)...)
+	p, err := r.start(ctx, n.Name+"-"+file(driver), "simdriver", "Serving", slices.Concat(args, r.cfg.NodeDriverArgs, extra)...)
 	if err != nil {
 		return err
 	}
@@ -124,11 +125,17 @@ func (n *Node) StartAgent(ctx context.Context) error {
 // KillDriver ends the driver's node service at once: what it has mounted is dead.
 func (n *Node) KillDriver() { n.drivers[0].Kill() }
 
-// RestartDriver starts the node service again after KillDriver.
-func (n *Node) RestartDriver(ctx context.Context) error {
+// RestartDriver starts the node service again after KillDriver, with further flags.
+func (n *Node) RestartDriver(ctx context.Context, extra ...string) error {
 	n.drivers = n.drivers[1:]
-	return n.startDriver(ctx, Driver)
+	return n.startDriver(ctx, Driver, extra...)
 }
+
+// FreezeDriver stops the driver's node service: calls on what it has mounted hang in the kernel.
+func (n *Node) FreezeDriver() error { return n.drivers[0].Signal(syscall.SIGSTOP) }
+
+// ThawDriver continues a frozen node service.
+func (n *Node) ThawDriver() error { return n.drivers[0].Signal(syscall.SIGCONT) }
 
 // KillAgent ends the agent at once; its containers live on.
 func (n *Node) KillAgent() { n.agent.Kill() }

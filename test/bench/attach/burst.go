@@ -9,8 +9,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/audit"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
-	"github.com/ha-sidecar/ha-sidecar/test/bench/usage"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
 // Burst is many attaches, or many detaches, that are asked for at once.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/test/bench/audit"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
-	"github.com/ha-sidecar/ha-sidecar/test/bench/usage"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
 // Capacity is what the programs make of a driver that tells its capacity, and

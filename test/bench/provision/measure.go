@@ -12,8 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
-	"github.com/ha-sidecar/ha-sidecar/test/bench/usage"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
 // Span is a time in which something is asked for all claims at once.

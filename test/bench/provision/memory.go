@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
-	"github.com/ha-sidecar/ha-sidecar/test/bench/usage"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
 // Memory is what the programs have beside many bound claims.

@@ -12,8 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/audit"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
-	"github.com/ha-sidecar/ha-sidecar/test/bench/usage"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
 // Phase is what was measured in one world.

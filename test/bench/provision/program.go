@@ -15,9 +15,9 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/process"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
-	"github.com/ha-sidecar/ha-sidecar/test/bench/usage"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
 // running is a side that provisions.

@@ -43,6 +43,12 @@ func ReadCPU() CPU {
 	return used
 }
 
+// ReadSeconds returns how many seconds of CPU one process has used.
+func ReadSeconds(pid int) (float64, error) {
+	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+	return parseCPU(string(stat)), err
+}
+
 // programName is the component for localcluster, else the program.
 func programName(cmdline []byte) string {
 	words := bytes.Split(cmdline, []byte{0})
