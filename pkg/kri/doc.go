@@ -2,6 +2,6 @@
 // NodeProvider tells about the node, a PodProvider runs pods there, and a
 // ReasonCache remembers why a container could not be started.
 //
-// It carries no machinery. An agent is a loop that drives the two providers;
-// virtualnode is one.
+// It carries no machinery. Package agent makes a node of any two providers, and
+// virtualnode has a pair of them.
 package kri

@@ -8,12 +8,11 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mount"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
@@ -29,9 +28,7 @@ type Agent struct {
 	runtime *process.Runtime
 	mounts  *mount.Manager
 	about   *nodeProvider
-	node    *nodeLoop
-	watch   *nodeWatch
-	pods    *podLoop
+	loops   *agent.Agent
 	runs    *podProvider
 	health  *healthProber
 	csiNode sync.Mutex // one driver at a time changes the CSINode
@@ -66,12 +63,21 @@ func (a *Agent) assemble() (err error) {
 		a.clients = append(a.clients, client)
 	}
 	a.about = &nodeProvider{cfg: &a.cfg, inUse: func() []v1.UniqueVolumeName { return a.mounts.InUse() }}
-	a.node = newNodeLoop(&a.cfg, a.about, func(list []v1.UniqueVolumeName) { a.mounts.Acknowledge(list) })
-	a.watch = newNodeWatch(&a.cfg, a.node.nodeGone, a.node.notify)
-	a.node.givenUp = a.watch.givenUp
+	store := newHealthStore(a.cfg.Clock)
+	a.runs = newPodProvider(&a.cfg, store, a.boot)
+	a.loops, err = agent.New(agent.Config{
+		Name: a.cfg.Name, Client: a.cfg.Client, NodeProvider: a.about, PodProvider: a.runs, Clock: a.cfg.Clock,
+		LeaseDuration: a.cfg.LeaseDuration, LeaseRenewInterval: a.cfg.LeaseRenewInterval, PingTimeout: a.cfg.PingTimeout,
+		NodeStatusInterval: a.cfg.NodeStatusInterval, HousekeepingInterval: a.cfg.HousekeepingInterval,
+		APITimeout: a.cfg.APITimeout, ShutdownGrace: a.cfg.ShutdownGrace, KeepPods: a.cfg.KeepContainers,
+		OnNodeStatus: func(status *v1.NodeStatus) { a.mounts.Acknowledge(status.VolumesInUse) },
+	})
+	if err != nil {
+		return err
+	}
 	a.mounts, err = mount.New(mount.Config{
 		NodeName: a.cfg.Name, Root: a.cfg.RootDir, Client: a.cfg.Client, Drivers: a.drivers,
-		Reporter: a.node, Watcher: a.watch, Clock: a.cfg.Clock,
+		Reporter: a.loops, Watcher: a.loops, Clock: a.cfg.Clock,
 		AttachTimeout: a.cfg.AttachTimeout, APITimeout: a.cfg.APITimeout,
 	})
 	if err != nil {
@@ -79,15 +85,13 @@ func (a *Agent) assemble() (err error) {
 	}
 	a.runtime, err = process.New(process.Config{
 		Root: a.cfg.RootDir, Clock: a.cfg.Clock,
-		OnExit: func(id process.ID) { a.pods.podChanged(id.Pod) },
+		OnExit: func(id process.ID) { a.loops.PodChanged(id.Pod) },
 	})
 	if err != nil {
 		return err
 	}
-	store := newHealthStore(a.cfg.Clock)
-	a.runs = newPodProvider(&a.cfg, a.runtime, a.mounts, store)
-	a.pods = newPodLoop(&a.cfg, a.runs)
-	a.health = &healthProber{cfg: &a.cfg, drivers: a.drivers, mounts: a.mounts, store: store, changed: a.pods.podChanged}
+	a.runs.runtime, a.runs.mounts = a.runtime, a.mounts
+	a.health = &healthProber{cfg: &a.cfg, drivers: a.drivers, mounts: a.mounts, store: store, changed: a.loops.PodChanged}
 	return nil
 }
 
@@ -116,54 +120,26 @@ func (a *Agent) close() error {
 
 // Run is the node until ctx ends. Then it stops containers, unmounts and posts
 // Ready=False, unless it keeps containers; the Lease is left to run out.
-func (a *Agent) Run(ctx context.Context) (err error) {
-	defer func() { err = errors.Join(err, a.close()) }()
-	if err := a.runs.Start(ctx); err != nil {
-		return fmt.Errorf("starting the virtual node: %w", err)
-	}
-	defer a.runs.Stop()
-	boot, err := bootID(a.cfg.RootDir, a.cfg.BootID, a.runtime.Alive() > 0 || len(a.mounts.Users()) > 0)
-	if err != nil {
-		return fmt.Errorf("starting the virtual node: %w", err)
-	}
-	a.about.boot(boot)
-
-	// The node outlives the pods: while they are stopped it keeps its Lease and
-	// reports what is still mounted.
-	nodeCtx, stopNode := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopNode()
-	group, groupCtx := errgroup.WithContext(nodeCtx)
-	group.Go(func() error { return a.node.Run(groupCtx) })
-	group.Go(func() error { return a.watch.Run(groupCtx) })
-	group.Go(func() error { return a.health.Run(groupCtx) })
+func (a *Agent) Run(ctx context.Context) error {
+	// Whatever hangs on purpose is to end too.
+	defer context.AfterFunc(ctx, func() { a.cfg.Faults.Release(nodectl.Lasting()...) })()
+	// The drivers outlive the pods, whose volumes they unmount.
+	driversCtx, stopDrivers := context.WithCancel(context.WithoutCancel(ctx))
+	var group errgroup.Group
+	group.Go(func() error { return a.health.Run(driversCtx) })
 	for _, client := range a.clients {
-		group.Go(func() error { a.registerDriver(groupCtx, client); return nil })
+		group.Go(func() error { a.registerDriver(driversCtx, client); return nil })
 	}
-	podsErr := a.pods.Run(ctx)
-	stopErr := a.shutdown(ctx)
-	stopNode()
-	return errors.Join(podsErr, stopErr, group.Wait())
+	err := a.loops.Run(ctx)
+	stopDrivers()
+	return errors.Join(err, group.Wait(), a.close())
 }
 
-// shutdown ends what runs on the node, in bounded time.
-func (a *Agent) shutdown(ctx context.Context) error {
-	logger := klog.FromContext(ctx)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.cfg.ShutdownGrace+2*a.cfg.APITimeout)
-	defer cancel()
-	a.cfg.Faults.Release(nodectl.Lasting()...) // Whatever hangs on purpose is to end too.
-	a.about.stop()
-	var podsErr error
-	if a.cfg.KeepContainers {
-		logger.Info("Leaving containers and mounts alone")
-	} else {
-		podsErr = a.pods.shutdown(ctx)
-	}
-	reportCtx, cancelReport := context.WithTimeout(ctx, min(a.cfg.APITimeout, 5*time.Second))
-	defer cancelReport()
-	if err := a.node.ReportNode(reportCtx); err != nil {
-		logger.Info("Could not report that the node stops", "err", err)
-	}
-	return podsErr
+// boot finds out whether this start is a boot: not if processes or mounts were left.
+func (a *Agent) boot() error {
+	id, err := bootID(a.cfg.RootDir, a.cfg.BootID, a.runtime.Alive() > 0 || len(a.mounts.Users()) > 0)
+	a.about.boot(id)
+	return err
 }
 
 // Status tells what the node runs, holds and suffers.

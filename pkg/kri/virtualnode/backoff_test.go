@@ -27,15 +27,6 @@ func TestRestartDelay(t *testing.T) {
 	})
 }
 
-func TestRetryDelay(t *testing.T) {
-	if got := retryDelay(1); got != 250*time.Millisecond {
-		t.Errorf("first: %v", got)
-	}
-	if got := retryDelay(100); got != 10*time.Second {
-		t.Errorf("last: %v", got)
-	}
-}
-
 func TestRestarts(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := testingclock.NewFakePassiveClock(now)

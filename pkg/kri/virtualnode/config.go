@@ -95,18 +95,12 @@ func (c *Config) completeDurations() error {
 		value    *time.Duration
 		fallback time.Duration
 	}{
-		{"lease duration", &c.LeaseDuration, 40 * time.Second},
-		{"lease renew interval", &c.LeaseRenewInterval, 10 * time.Second},
-		{"ping timeout", &c.PingTimeout, 5 * time.Second},
-		{"node status interval", &c.NodeStatusInterval, 5 * time.Minute},
 		{"volume health interval", &c.VolumeHealthInterval, time.Minute},
-		{"housekeeping interval", &c.HousekeepingInterval, 5 * time.Second},
 		{"restart backoff", &c.RestartBackoff, 10 * time.Second},
 		{"largest restart backoff", &c.RestartBackoffMax, 300 * time.Second},
 		{"deadline of CSI calls", &c.CSITimeout, 2 * time.Minute},
 		{"attach timeout", &c.AttachTimeout, 2 * time.Minute},
 		{"deadline of API requests", &c.APITimeout, 10 * time.Second},
-		{"shutdown grace", &c.ShutdownGrace, 30 * time.Second},
 	} {
 		if *d.value == 0 {
 			*d.value = d.fallback
@@ -114,10 +108,6 @@ func (c *Config) completeDurations() error {
 		if *d.value < 0 {
 			return fmt.Errorf("%s %v is negative", d.name, *d.value)
 		}
-	}
-	if c.LeaseDuration < time.Second || c.LeaseRenewInterval >= c.LeaseDuration {
-		return fmt.Errorf("lease renew interval %v must be shorter than the lease duration %v, and that at least 1s",
-			c.LeaseRenewInterval, c.LeaseDuration)
 	}
 	return nil
 }

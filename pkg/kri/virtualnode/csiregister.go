@@ -17,6 +17,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/internal/retry"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode"
 )
 
@@ -24,7 +25,7 @@ import (
 // entered in the API until ctx ends.
 func (a *Agent) registerDriver(ctx context.Context, client *csinode.Client) {
 	var info csinode.Info
-	known := a.node.retry(ctx, "CSI driver does not answer yet, will retry", func(ctx context.Context) (err error) {
+	known := retry.Until(ctx, a.cfg.Clock, "CSI driver does not answer yet, will retry", func(ctx context.Context) (err error) {
 		info, err = client.Describe(ctx)
 		return err
 	})
@@ -34,14 +35,14 @@ func (a *Agent) registerDriver(ctx context.Context, client *csinode.Client) {
 	// What is mounted already can be unmounted from now on, API or no API.
 	a.drivers.Add(csinode.Driver{Client: client, Info: info})
 	select {
-	case <-a.node.registered:
+	case <-a.loops.Registered():
 	case <-ctx.Done():
 		return
 	}
 	ticker := a.cfg.Clock.NewTicker(csiNodeCheck)
 	defer ticker.Stop()
 	for told := false; ; {
-		registered := a.node.retry(ctx, "Registering the CSI driver failed, will retry", func(ctx context.Context) error {
+		registered := retry.Until(ctx, a.cfg.Clock, "Registering the CSI driver failed, will retry", func(ctx context.Context) error {
 			a.csiNode.Lock()
 			defer a.csiNode.Unlock()
 			return a.registerCSINode(ctx, info)
@@ -75,7 +76,7 @@ func (a *Agent) registerCSINode(ctx context.Context, info csinode.Info) error {
 	current, err := csiNodes.Get(ctx, a.cfg.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		current = &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{
-			Name: a.cfg.Name, OwnerReferences: []metav1.OwnerReference{nodeOwner(node)},
+			Name: a.cfg.Name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},
 		}}
 		current.Spec.Drivers = withDriver(nil, csiNodeDriver(info))
 		_, err = csiNodes.Create(ctx, current, metav1.CreateOptions{})

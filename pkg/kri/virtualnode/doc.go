@@ -4,9 +4,7 @@
 // runs their containers as processes of the machine. It authenticates as
 // system:node:<name> and needs no permission beyond a kubelet's.
 //
-// Two halves meet at kri: nodeLoop and podLoop are the agent and know nothing of
-// processes and mounts; nodeProvider and podProvider are the node and know
-// nothing of the API's pods but what they are handed.
+// Package agent talks to the API server; nodeProvider and podProvider here are its providers.
 //
 // What a pod may use: command and args (a container without command is refused;
 // the image is ignored), env with literal values and fieldRef, volumes of the

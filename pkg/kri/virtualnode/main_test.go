@@ -1,10 +1,12 @@
 package virtualnode
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
+	v1 "k8s.io/api/core/v1"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -30,4 +32,10 @@ func steadily(t testing.TB, what string, ok func() bool) {
 			t.Fatalf("no longer true: %s", what)
 		}
 	}
+}
+
+var t0 = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+
+func conditionTrue(status *v1.PodStatus, kind v1.PodConditionType) bool {
+	return slices.ContainsFunc(status.Conditions, func(c v1.PodCondition) bool { return c.Type == kind && c.Status == v1.ConditionTrue })
 }

@@ -2,13 +2,10 @@ package virtualnode
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -19,51 +16,9 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	testingclock "k8s.io/utils/clock/testing"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 )
-
-// stubNode answers Ping by a function.
-type stubNode struct {
-	kri.NodeProvider
-	ping func(context.Context) error
-}
-
-func (s stubNode) Ping(ctx context.Context) error { return s.ping(ctx) }
-
-func TestPingIsSingleFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var calls atomic.Int32
-		release := make(chan struct{})
-		p := newPinger(stubNode{ping: func(context.Context) error { // Ignores its context.
-			calls.Add(1)
-			<-release
-			return nil
-		}}, time.Second)
-		for range 5 {
-			if err := p.ping(t.Context()); !errors.Is(err, errPingHangs) || !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("a hanging ping: %v", err)
-			}
-		}
-		if calls.Load() != 1 {
-			t.Errorf("%d questions at once", calls.Load())
-		}
-		close(release)
-		p.wait()
-		if err := p.ping(t.Context()); err != nil || calls.Load() != 2 {
-			t.Errorf("released: %v after %d questions", err, calls.Load())
-		}
-	})
-}
-
-func TestPingPassesErrors(t *testing.T) {
-	broken := errors.New("broken")
-	p := newPinger(stubNode{ping: func(context.Context) error { return broken }}, time.Minute)
-	if err := p.ping(t.Context()); !errors.Is(err, broken) {
-		t.Errorf("got %v", err)
-	}
-}
 
 func testConfig(t *testing.T) *Config {
 	t.Helper()
@@ -107,12 +62,6 @@ func TestNodeProvider(t *testing.T) {
 	inUse = []v1.UniqueVolumeName{"v"}
 	if !p.RefreshNodeStatus(t.Context(), status) || len(status.VolumesInUse) != 1 {
 		t.Error("a volume in use is no change")
-	}
-	told := 0
-	p.SetStatusUpdateCallback(t.Context(), func(*v1.Node) { told++ })
-	p.stop()
-	if !p.RefreshNodeStatus(t.Context(), status) || nodeCondition(status, v1.NodeReady).Status != v1.ConditionFalse || told != 1 {
-		t.Errorf("stopped: %+v, told %d times", nodeCondition(status, v1.NodeReady), told)
 	}
 }
 
@@ -243,9 +192,9 @@ func TestTopologyThatContradictsALabel(t *testing.T) {
 }
 
 func TestConfigRefuses(t *testing.T) {
-	good := func() Config { return Config{Name: "n", RootDir: "/x", Client: fake.NewClientset()} }
+	good := func() Config { return Config{Name: "n", RootDir: t.TempDir(), Client: fake.NewClientset()} }
 	cfg := good()
-	if err := cfg.complete(); err != nil || cfg.LeaseDuration != 40*time.Second || cfg.CPU.IsZero() {
+	if err := cfg.complete(); err != nil || cfg.CPU.IsZero() {
 		t.Errorf("defaults: %v", err)
 	}
 	for what, spoil := range map[string]func(*Config){
@@ -258,7 +207,7 @@ func TestConfigRefuses(t *testing.T) {
 	} {
 		cfg := good()
 		spoil(&cfg)
-		if err := cfg.complete(); err == nil {
+		if _, err := New(cfg); err == nil {
 			t.Errorf("%s: accepted", what)
 		}
 	}

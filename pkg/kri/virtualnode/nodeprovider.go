@@ -29,10 +29,8 @@ type nodeProvider struct {
 	cfg   *Config
 	inUse func() []v1.UniqueVolumeName
 
-	mu       sync.Mutex
-	bootID   string
-	stopping bool
-	changed  func(*v1.Node)
+	mu     sync.Mutex
+	bootID string
 }
 
 var _ kri.NodeProvider = (*nodeProvider)(nil)
@@ -65,7 +63,7 @@ func (p *nodeProvider) ConfigureNode(ctx context.Context, name string) *v1.Node 
 // RefreshNodeStatus sets all that the node knows of itself.
 func (p *nodeProvider) RefreshNodeStatus(_ context.Context, status *v1.NodeStatus) bool {
 	p.mu.Lock()
-	bootID, stopping := p.bootID, p.stopping
+	bootID := p.bootID
 	p.mu.Unlock()
 	info := v1.NodeSystemInfo{
 		MachineID: p.cfg.Name, SystemUUID: p.cfg.Name, BootID: bootID,
@@ -80,16 +78,13 @@ func (p *nodeProvider) RefreshNodeStatus(_ context.Context, status *v1.NodeStatu
 	changed := status.NodeInfo != info || len(status.Capacity) != len(capacity) || !slices.Equal(status.VolumesInUse, inUse)
 	status.NodeInfo, status.Capacity, status.Allocatable, status.VolumesInUse = info, capacity, capacity, inUse
 	status.Addresses = []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: cmp.Or(p.cfg.IP, nodeIP)}, {Type: v1.NodeHostName, Address: p.cfg.Name}}
-	return p.refreshConditions(status, stopping) || changed
+	return p.refreshConditions(status) || changed
 }
 
 // refreshConditions replaces only the node's own conditions.
-func (p *nodeProvider) refreshConditions(status *v1.NodeStatus, stopping bool) bool {
+func (p *nodeProvider) refreshConditions(status *v1.NodeStatus) bool {
 	now := metav1.NewTime(p.cfg.Clock.Now())
 	ready := v1.NodeCondition{Type: v1.NodeReady, Status: v1.ConditionTrue, Reason: "AgentReady", Message: "The virtual node is ready"}
-	if stopping {
-		ready.Status, ready.Reason, ready.Message = v1.ConditionFalse, "AgentStopped", "The virtual node was stopped"
-	}
 	own := []v1.NodeCondition{
 		{Type: v1.NodeMemoryPressure, Status: v1.ConditionFalse, Reason: "NotMeasured"},
 		{Type: v1.NodeDiskPressure, Status: v1.ConditionFalse, Reason: "NotMeasured"},
@@ -115,25 +110,15 @@ func (p *nodeProvider) refreshConditions(status *v1.NodeStatus, stopping bool) b
 	return changed
 }
 
-// SetStatusUpdateCallback keeps cb for changes outside the refresh.
-func (p *nodeProvider) SetStatusUpdateCallback(_ context.Context, cb func(*v1.Node)) {
+// SetStatusUpdateCallback does nothing: only mounts change the status, and they wait for its write.
+func (p *nodeProvider) SetStatusUpdateCallback(context.Context, func(*v1.Node)) {}
+
+// boot sets the boot ID, before the node is registered.
+func (p *nodeProvider) boot(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.changed = cb
+	p.bootID = id
 }
 
-// boot sets the boot ID.
-func (p *nodeProvider) boot(id string) { p.set(func() { p.bootID = id }) }
-
-// stop makes the node not ready.
-func (p *nodeProvider) stop() { p.set(func() { p.stopping = true }) }
-
-func (p *nodeProvider) set(change func()) {
-	p.mu.Lock()
-	change()
-	cb := p.changed
-	p.mu.Unlock()
-	if cb != nil {
-		cb(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: p.cfg.Name}})
-	}
-}
+// nodeIP is the address of node and pods: all are processes of one machine.
+const nodeIP = "127.0.0.1"

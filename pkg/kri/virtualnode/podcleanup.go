@@ -13,13 +13,10 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
-
-// leftoverGrace, in seconds, is for containers whose pod is gone from the API:
-// nothing waits for them, and somebody may already run in their place.
-const leftoverGrace int64 = 1
 
 // CleanupPods kills, unmounts and removes what neither the API nor a worker
 // knows.
@@ -63,7 +60,7 @@ func (p *podProvider) cleanup(ctx context.Context, uid types.UID, running contai
 	if len(running.Containers) > 0 {
 		klog.FromContext(ctx).Info("Killing containers of a pod that is gone", "pod", klog.KObj(pod), "uid", uid)
 	}
-	if err := p.KillPod(ctx, pod, running, ptr.To(leftoverGrace)); err != nil {
+	if err := p.KillPod(ctx, pod, running, ptr.To(agent.LeftoverGrace)); err != nil {
 		return err
 	}
 	if uid == "" { // Volumes without a pod.

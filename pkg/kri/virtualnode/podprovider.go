@@ -29,6 +29,8 @@ type podProvider struct {
 	mounts   *mount.Manager
 	health   *healthStore
 	restarts *restarts
+	// adopted is called by Start once it is known what an earlier process left.
+	adopted func() error
 
 	mu   sync.Mutex
 	pods map[types.UID]*v1.Pod // those synced, and those found on disk
@@ -36,9 +38,9 @@ type podProvider struct {
 
 var _ kri.PodProvider = (*podProvider)(nil)
 
-func newPodProvider(cfg *Config, runtime *process.Runtime, mounts *mount.Manager, health *healthStore) *podProvider {
+func newPodProvider(cfg *Config, health *healthStore, adopted func() error) *podProvider {
 	return &podProvider{
-		cfg: cfg, runtime: runtime, mounts: mounts, health: health,
+		cfg: cfg, health: health, adopted: adopted,
 		restarts: newRestarts(cfg.Clock, cfg.RestartBackoff, cfg.RestartBackoffMax),
 		pods:     map[types.UID]*v1.Pod{},
 	}
@@ -62,7 +64,7 @@ func (p *podProvider) Start(ctx context.Context) error {
 		return fmt.Errorf("adopting containers: %w", err)
 	}
 	klog.FromContext(ctx).Info("Adopted what an earlier run left", "pods", len(p.pods), "containers", adopted, "strayProcessesKilled", killed)
-	return nil
+	return p.adopted()
 }
 
 // Stop ends the watch over processes; they go on.
@@ -106,8 +108,9 @@ func (p *podProvider) DeletePod(ctx context.Context, pod *v1.Pod) error {
 	return p.mounts.RemoveLocal(pod.UID)
 }
 
-// RefreshPodStatus adds the health of the pod's volumes.
+// RefreshPodStatus adds the host's address and the health of the pod's volumes.
 func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
+	status.HostIP, status.HostIPs = nodeIP, []v1.HostIP{{IP: nodeIP}}
 	if health, ok := p.health.get(pod.UID); ok {
 		status.VolumeHealth = health
 	}

@@ -13,11 +13,11 @@ import (
 func (a *Agent) podStates() []nodectl.Pod {
 	out := []nodectl.Pod{}
 	seen := map[types.UID]bool{}
-	for _, st := range a.pods.snapshot() {
-		seen[st.pod.UID] = true
+	for _, st := range a.loops.Pods() {
+		seen[st.Pod.UID] = true
 		out = append(out, nodectl.Pod{
-			UID: string(st.pod.UID), Namespace: st.pod.Namespace, Name: st.pod.Name,
-			Phase: string(st.phase), Gone: st.gone, Containers: a.containerStates(st.pod.UID),
+			UID: string(st.Pod.UID), Namespace: st.Pod.Namespace, Name: st.Pod.Name,
+			Phase: st.Phase, Gone: st.Gone, Containers: a.containerStates(st.Pod.UID),
 		})
 	}
 	for _, uid := range a.runtime.Pods() {

@@ -11,24 +11,17 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
-
-// retryError says when it makes sense to try again.
-type retryError struct {
-	error
-	after time.Duration
-}
-
-func (e *retryError) Unwrap() error { return e.error }
 
 // SyncPod mounts what the pod uses and starts the containers that are due.
 func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *container.PodStatus, reasons *kri.ReasonCache) error {
 	if err := p.remember(pod); err != nil {
 		return err
 	}
-	plan := planPod(pod, status)
+	plan := agent.PlanPod(pod, status)
 	if len(plan.Start) == 0 {
 		return nil
 	}
@@ -56,7 +49,7 @@ func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *containe
 		reasons.Update(pod.UID, result)
 	}
 	if err := result.Error(); err != nil && after > 0 {
-		return &retryError{error: err, after: after}
+		return agent.RetryAfter(err, after)
 	}
 	return result.Error()
 }

@@ -1,4 +1,4 @@
-package virtualnode
+package agent
 
 import (
 	v1 "k8s.io/api/core/v1"
@@ -6,8 +6,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// podPlan is what to do next for a pod that is wanted.
-type podPlan struct {
+// PodPlan is what to do next for a pod that is wanted.
+type PodPlan struct {
 	// Start lists the containers to start now: one init container, or any
 	// number of the others.
 	Start []*v1.Container
@@ -17,26 +17,27 @@ type podPlan struct {
 	Done bool
 }
 
-// planPod decides by what was observed. It is pure: whether a restart has to
+// PlanPod applies the order of init containers and the restart policy to what was observed,
+// for a provider's SyncPod. It is pure: whether a restart has to
 // wait is not its business.
-func planPod(pod *v1.Pod, status *container.PodStatus) podPlan {
+func PlanPod(pod *v1.Pod, status *container.PodStatus) PodPlan {
 	for i := range pod.Spec.InitContainers {
 		c := &pod.Spec.InitContainers[i]
 		st := status.FindContainerStatus(c.Name)
 		switch {
 		case st == nil:
-			return podPlan{Start: []*v1.Container{c}, Init: true}
-		case st.State == container.StateRunning:
-			return podPlan{}
+			return PodPlan{Start: []*v1.Container{c}, Init: true}
+		case st.State != container.StateExited:
+			return PodPlan{}
 		case st.ExitCode == 0:
 			continue
 		case pod.Spec.RestartPolicy == v1.RestartPolicyNever:
-			return podPlan{Done: true}
+			return PodPlan{Done: true}
 		default:
-			return podPlan{Start: []*v1.Container{c}, Init: true}
+			return PodPlan{Start: []*v1.Container{c}, Init: true}
 		}
 	}
-	plan := podPlan{Done: true}
+	plan := PodPlan{Done: true}
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
 		st := status.FindContainerStatus(c.Name)
@@ -44,7 +45,7 @@ func planPod(pod *v1.Pod, status *container.PodStatus) podPlan {
 		case st == nil || restartable(pod.Spec.RestartPolicy, st):
 			plan.Start = append(plan.Start, c)
 			plan.Done = false
-		case st.State == container.StateRunning:
+		case st.State != container.StateExited:
 			plan.Done = false
 		}
 	}
@@ -53,7 +54,7 @@ func planPod(pod *v1.Pod, status *container.PodStatus) podPlan {
 
 // restartable reports whether a container that ended is to be started again.
 func restartable(policy v1.RestartPolicy, st *container.Status) bool {
-	if st.State == container.StateRunning {
+	if st.State != container.StateExited {
 		return false
 	}
 	switch policy {

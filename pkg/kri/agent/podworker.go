@@ -1,4 +1,4 @@
-package virtualnode
+package agent
 
 import (
 	"context"
@@ -7,9 +7,13 @@ import (
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/internal/retry"
 )
 
 // podPhase is how far a worker has come. It only advances.
@@ -37,6 +41,8 @@ type worker struct {
 	cancel context.CancelFunc
 
 	written *v1.PodStatus // by this worker; only used in run
+	// final is how the containers ended, which the provider may forget in DeletePod.
+	final *container.PodStatus
 }
 
 // workerState is a copy of what a worker knows.
@@ -61,13 +67,6 @@ func (w *worker) named(pod *v1.Pod) bool {
 	return st.pod.Name == pod.Name && st.pod.Namespace == pod.Namespace
 }
 
-func (w *worker) signal() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
-
 // update hands in a newer object. What it makes urgent interrupts the step
 // under way: a kill, or a kill with less grace.
 func (w *worker) update(pod *v1.Pod) {
@@ -76,7 +75,7 @@ func (w *worker) update(pod *v1.Pod) {
 	w.pod = pod
 	w.interrupt(before)
 	w.mu.Unlock()
-	w.signal()
+	trigger(w.wake)
 }
 
 func (w *worker) podGone() {
@@ -85,7 +84,7 @@ func (w *worker) podGone() {
 	w.gone = true
 	w.interrupt(before)
 	w.mu.Unlock()
-	w.signal()
+	trigger(w.wake)
 }
 
 // interrupt is called with w.mu held.
@@ -109,7 +108,7 @@ func (s workerState) unwanted() bool {
 func (s workerState) grace() *int64 {
 	switch {
 	case s.gone:
-		return ptr.To(leftoverGrace)
+		return ptr.To(LeftoverGrace)
 	case s.pod.DeletionTimestamp != nil && s.pod.DeletionGracePeriodSeconds != nil:
 		return ptr.To(max(1, *s.pod.DeletionGracePeriodSeconds))
 	}
@@ -118,14 +117,14 @@ func (s workerState) grace() *int64 {
 
 // run takes steps until the pod is gone and stopped, or ctx ends.
 func (w *worker) run(ctx context.Context) {
-	failures, told := 0, ""
+	failures, logged := 0, ""
 	for ctx.Err() == nil {
 		st, stepCtx, cancel := w.begin(ctx)
 		next, err := w.step(stepCtx, st)
 		interrupted := stepCtx.Err() != nil
 		cancel()
 		if next != st.phase {
-			failures, told = 0, ""
+			failures, logged = 0, ""
 			w.advance(next)
 			if next == phaseGone {
 				w.loop.done(w)
@@ -137,9 +136,9 @@ func (w *worker) run(ctx context.Context) {
 			continue
 		}
 		if err == nil {
-			failures, told = 0, ""
-		} else if failures++; told != err.Error() { // The same failure is told once.
-			told = err.Error()
+			failures, logged = 0, ""
+		} else if failures++; logged != err.Error() { // The same failure is logged once.
+			logged = err.Error()
 			klog.FromContext(stepCtx).Info("Step failed, will retry", "phase", st.phase, "err", err)
 		}
 		w.sleep(ctx, err, failures)
@@ -163,20 +162,14 @@ func (w *worker) advance(next podPhase) {
 	w.phase = next
 }
 
-// sleep waits for the next reason to take a step: an event, or after a failure
-// the time to retry.
+// sleep waits for the next reason to take a step: an event, the periodic sync, or after a
+// failure the time to retry.
 func (w *worker) sleep(ctx context.Context, err error, failures int) {
-	if err == nil {
-		select {
-		case <-ctx.Done():
-		case <-w.wake:
-		}
-		return
-	}
-	delay := retryDelay(failures)
-	var retry *retryError
-	if errors.As(err, &retry) {
-		delay = retry.after
+	delay := w.loop.cfg.PodSyncInterval
+	if later, ok := errors.AsType[*retryError](err); ok {
+		delay = later.after
+	} else if err != nil {
+		delay = retry.Delay(failures)
 	}
 	timer := w.loop.cfg.Clock.NewTimer(delay)
 	defer timer.Stop()
@@ -184,6 +177,10 @@ func (w *worker) sleep(ctx context.Context, err error, failures int) {
 	case <-ctx.Done():
 	case <-w.wake:
 	case <-timer.C():
+		// kube-controller-manager marks the pods of a node that it gives up as not Ready.
+		if w.written != nil && conditionTrue(w.written, v1.PodReady) && !conditionTrue(&w.state().pod.Status, v1.PodReady) {
+			w.written = nil
+		}
 	}
 }
 
@@ -208,11 +205,11 @@ func (w *worker) step(ctx context.Context, st workerState) (podPhase, error) {
 }
 
 func (w *worker) sync(ctx context.Context, st workerState) (podPhase, error) {
-	seen, err := w.loop.provider.GetPodStatus(ctx, st.pod)
+	seen, err := w.loop.observe(ctx, st.pod)
 	if err != nil {
-		return st.phase, fmt.Errorf("getting the pod's status: %w", err)
+		return st.phase, err
 	}
-	if planPod(st.pod, seen).Done {
+	if PlanPod(st.pod, seen).Done {
 		return phaseTerminating, nil
 	}
 	if err := w.write(ctx, st.pod, seen, false); err != nil {
@@ -222,27 +219,30 @@ func (w *worker) sync(ctx context.Context, st workerState) (podPhase, error) {
 	if ctx.Err() != nil {
 		return st.phase, ctx.Err()
 	}
-	if seen, err = w.loop.provider.GetPodStatus(ctx, st.pod); err != nil {
+	if seen, err = w.loop.observe(ctx, st.pod); err != nil {
 		return st.phase, errors.Join(syncErr, err)
 	}
 	return st.phase, errors.Join(syncErr, w.write(ctx, st.pod, seen, false))
 }
 
-// terminate advances only on the sight of no running container.
+// terminate advances only once every container is known not to run.
 func (w *worker) terminate(ctx context.Context, st workerState) (podPhase, error) {
-	seen, err := w.loop.provider.GetPodStatus(ctx, st.pod)
+	seen, err := w.loop.observe(ctx, st.pod)
 	if err != nil {
-		return st.phase, fmt.Errorf("getting the pod's status: %w", err)
+		return st.phase, err
 	}
 	if err := w.loop.provider.KillPod(ctx, st.pod, seen.Running(), st.grace()); err != nil {
 		return st.phase, err
 	}
-	if seen, err = w.loop.provider.GetPodStatus(ctx, st.pod); err != nil {
-		return st.phase, fmt.Errorf("getting the pod's status: %w", err)
+	if seen, err = w.loop.observe(ctx, st.pod); err != nil {
+		return st.phase, err
 	}
-	if left := seen.Running(); len(left.Containers) > 0 {
-		return st.phase, fmt.Errorf("%d containers run on after the pod was killed", len(left.Containers))
+	for _, c := range seen.ContainerStatuses {
+		if c.State != container.StateExited && c.State != container.StateCreated {
+			return st.phase, fmt.Errorf("container %s is %s after the pod was killed", c.Name, c.State)
+		}
 	}
+	w.final = seen
 	return phaseTerminated, nil
 }
 
@@ -251,15 +251,10 @@ func (w *worker) finish(ctx context.Context, st workerState) (podPhase, error) {
 	if st.gone {
 		return phaseGone, nil
 	}
-	seen, err := w.loop.provider.GetPodStatus(ctx, st.pod)
-	if err != nil {
-		return st.phase, fmt.Errorf("getting the pod's status: %w", err)
-	}
-	if err := w.write(ctx, st.pod, seen, true); err != nil {
+	// A status that the API server rejects must not keep a stopped pod for ever.
+	err := w.write(ctx, st.pod, w.final, true)
+	if st.pod.DeletionTimestamp == nil || err != nil && !apierrors.IsInvalid(err) {
 		return st.phase, err
-	}
-	if st.pod.DeletionTimestamp == nil {
-		return st.phase, nil
 	}
 	return st.phase, w.deleteObject(ctx, st.pod)
 }

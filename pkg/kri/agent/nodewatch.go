@@ -1,8 +1,7 @@
-package virtualnode
+package agent
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
@@ -12,7 +11,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// nodeWatch sees the own Node. It implements mount.NodeWatcher.
+// nodeWatch sees the own Node.
 type nodeWatch struct {
 	informer cache.SharedIndexInformer
 	name     string
@@ -58,9 +57,7 @@ func (w *nodeWatch) Node() (*v1.Node, <-chan struct{}) {
 // givenUp reports whether kube-controller-manager has given the node up.
 func (w *nodeWatch) givenUp() bool {
 	node, _ := w.Node()
-	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
-		return c.Type == v1.NodeReady && c.Status == v1.ConditionUnknown
-	})
+	return node != nil && readiness(node) == v1.ConditionUnknown
 }
 
 func (w *nodeWatch) set(obj any) {

@@ -1,4 +1,4 @@
-package virtualnode
+package agent
 
 import (
 	"context"
@@ -29,9 +29,9 @@ func (l *podLoop) shutdown(ctx context.Context) error {
 }
 
 func (l *podLoop) shutdownPod(ctx context.Context, st workerState) error {
-	seen, err := l.provider.GetPodStatus(ctx, st.pod)
+	seen, err := l.observe(ctx, st.pod)
 	if err != nil {
-		return fmt.Errorf("getting the status of pod %s: %w", st.pod.Name, err)
+		return err
 	}
 	grace := int64(v1.DefaultTerminationGracePeriodSeconds)
 	if own := st.pod.Spec.TerminationGracePeriodSeconds; own != nil {

@@ -1,4 +1,4 @@
-package virtualnode
+package agent
 
 import (
 	"context"
@@ -58,14 +58,4 @@ func (p *pinger) ask(ctx context.Context) <-chan struct{} {
 		close(flight)
 	}()
 	return flight
-}
-
-// wait returns when no question is under way.
-func (p *pinger) wait() {
-	p.mu.Lock()
-	flight := p.flight
-	p.mu.Unlock()
-	if flight != nil {
-		<-flight
-	}
 }

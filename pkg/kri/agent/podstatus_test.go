@@ -1,4 +1,4 @@
-package virtualnode
+package agent
 
 import (
 	"errors"
@@ -30,7 +30,7 @@ func specPod(policy v1.RestartPolicy, inits, containers int) *v1.Pod {
 
 // seen builds a status: "run", "exit0", "exit1" by container.
 func seen(states ...string) *container.PodStatus {
-	out := &container.PodStatus{ID: "u"}
+	out := &container.PodStatus{ID: "u", IPs: []string{"127.0.0.1"}}
 	for i := 0; i < len(states); i += 2 {
 		st := &container.Status{Name: states[i], ID: "process://" + states[i] + "/0", State: container.StateRunning, StartedAt: t0}
 		if code := 0; states[i+1] != "run" {
@@ -68,7 +68,7 @@ func TestPlanPod(t *testing.T) {
 		"on failure after all": {specPod(onFailure, 1, 2), seen("i0", "exit0", "c0", "exit0", "c1", "exit1"), "[c1]", false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			plan := planPod(tc.pod, tc.seen)
+			plan := PlanPod(tc.pod, tc.seen)
 			names := []string{}
 			for _, c := range plan.Start {
 				names = append(names, c.Name)
@@ -113,15 +113,6 @@ func TestPodPhase(t *testing.T) {
 			}
 		})
 	}
-}
-
-func conditionTrue(status *v1.PodStatus, kind v1.PodConditionType) bool {
-	for _, c := range status.Conditions {
-		if c.Type == kind {
-			return c.Status == v1.ConditionTrue
-		}
-	}
-	return false
 }
 
 func reasons(name string, err error, message string) *kri.ReasonCache {

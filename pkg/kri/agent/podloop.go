@@ -1,10 +1,10 @@
-package virtualnode
+package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,6 +16,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
 // podLoop drives a PodProvider by the pods that are bound to the node: one
@@ -111,7 +112,7 @@ func (l *podLoop) onGone(obj any) {
 	if w, ok := l.workers[pod.UID]; ok {
 		w.podGone()
 	}
-	l.poke()
+	trigger(l.tidy)
 }
 
 // podChanged is called by the provider when something happened to a pod.
@@ -119,7 +120,7 @@ func (l *podLoop) podChanged(uid types.UID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w, ok := l.workers[uid]; ok {
-		w.signal()
+		trigger(w.wake)
 	}
 }
 
@@ -128,15 +129,7 @@ func (l *podLoop) done(w *worker) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.workers, w.uid)
-	l.poke()
-}
-
-// poke makes housekeeping run soon.
-func (l *podLoop) poke() {
-	select {
-	case l.tidy <- struct{}{}:
-	default:
-	}
+	trigger(l.tidy)
 }
 
 // housekeeping cleans up until ctx ends. A kill that hangs here holds up only
@@ -189,12 +182,12 @@ func (l *podLoop) snapshot() []workerState {
 	return out
 }
 
-// retryDelay doubles from a quarter of a second to ten seconds.
-func retryDelay(failures int) time.Duration {
-	const first, limit = 250 * time.Millisecond, 10 * time.Second
-	delay := first
-	for i := 1; i < failures && delay < limit; i++ {
-		delay *= 2
+// observe returns the state of a pod's containers. A provider may have none for a pod that it
+// does not know.
+func (l *podLoop) observe(ctx context.Context, pod *v1.Pod) (*container.PodStatus, error) {
+	seen, err := l.provider.GetPodStatus(ctx, pod)
+	if err != nil {
+		return nil, fmt.Errorf("getting the status of pod %s: %w", klog.KObj(pod), err)
 	}
-	return min(delay, limit)
+	return cmp.Or(seen, &container.PodStatus{ID: pod.UID, Name: pod.Name, Namespace: pod.Namespace}), nil
 }

@@ -1,6 +1,7 @@
-package virtualnode
+package agent
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,9 +11,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
-
-// nodeIP is the address of node and pods: all are processes of one machine.
-const nodeIP = "127.0.0.1"
 
 // statusInput is all that a pod's status depends on.
 type statusInput struct {
@@ -29,14 +27,15 @@ type statusInput struct {
 func podStatus(in statusInput) v1.PodStatus {
 	old := &in.pod.Status
 	out := v1.PodStatus{
-		HostIP: nodeIP, HostIPs: []v1.HostIP{{IP: nodeIP}},
-		PodIP: nodeIP, PodIPs: []v1.PodIP{{IP: nodeIP}},
 		StartTime:          old.StartTime,
 		ObservedGeneration: in.pod.Generation,
 		QOSClass:           old.QOSClass,
 		Reason:             old.Reason,
 		Message:            old.Message,
 		VolumeHealth:       old.VolumeHealth,
+	}
+	for _, ip := range in.seen.IPs {
+		out.PodIP, out.PodIPs = in.seen.IPs[0], append(out.PodIPs, v1.PodIP{IP: ip})
 	}
 	if out.StartTime == nil {
 		t := metav1.NewTime(in.now.Truncate(time.Second))
@@ -77,7 +76,7 @@ func phase(in statusInput, isInitialized bool) v1.PodPhase {
 		return v1.PodPending
 	}
 	for i := range in.pod.Spec.Containers {
-		if in.seen.FindContainerStatus(in.pod.Spec.Containers[i].Name) == nil {
+		if st := in.seen.FindContainerStatus(in.pod.Spec.Containers[i].Name); st == nil || st.State == container.StateCreated && st.RestartCount == 0 {
 			return v1.PodPending
 		}
 	}
@@ -103,7 +102,7 @@ func containerStatuses(in statusInput, specs []v1.Container, old []v1.ContainerS
 	var out []v1.ContainerStatus
 	for i := range specs {
 		c := &specs[i]
-		st := v1.ContainerStatus{Name: c.Name, Image: c.Image, ImageID: "process"}
+		st := v1.ContainerStatus{Name: c.Name, Image: c.Image}
 		if i := slices.IndexFunc(old, func(o v1.ContainerStatus) bool { return o.Name == c.Name }); i >= 0 {
 			st.LastTerminationState = lastTermination(&old[i], in.seen.FindContainerStatus(c.Name))
 		}
@@ -132,6 +131,10 @@ func fillContainer(in statusInput, c *v1.Container, st *v1.ContainerStatus, wait
 		st.ContainerID, st.RestartCount = seen.ID, int32(seen.RestartCount)
 		if seen.State == container.StateRunning {
 			st.State.Running = &v1.ContainerStateRunning{StartedAt: metav1.NewTime(seen.StartedAt)}
+			return
+		}
+		if seen.State != container.StateExited {
+			st.State.Waiting = &v1.ContainerStateWaiting{Reason: cmp.Or(seen.Reason, waiting), Message: seen.Message}
 			return
 		}
 		st.State.Terminated = terminated(seen)
@@ -198,4 +201,13 @@ func condition(in statusInput, kind v1.PodConditionType, is bool, reason string)
 		}
 	}
 	return c
+}
+
+func conditionTrue(status *v1.PodStatus, kind v1.PodConditionType) bool {
+	for _, c := range status.Conditions {
+		if c.Type == kind {
+			return c.Status == v1.ConditionTrue
+		}
+	}
+	return false
 }

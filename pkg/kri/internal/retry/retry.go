@@ -1,0 +1,31 @@
+// Package retry repeats what a node agent cannot do without.
+package retry
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/klog/v2"
+	"k8s.io/utils/clock"
+)
+
+// Delay doubles from a quarter of a second after the first failure to ten seconds.
+func Delay(failures int) time.Duration {
+	return min(250*time.Millisecond<<min(failures-1, 6), 10*time.Second)
+}
+
+// Until repeats op until it succeeds (true) or ctx ends (false), and logs message with each error.
+func Until(ctx context.Context, c clock.Clock, message string, op func(context.Context) error) bool {
+	for failures := 1; ctx.Err() == nil; failures++ {
+		err := op(ctx)
+		if err == nil || ctx.Err() != nil {
+			return err == nil
+		}
+		klog.FromContext(ctx).Info(message, "failures", failures, "err", err)
+		select {
+		case <-ctx.Done():
+		case <-c.After(Delay(failures)):
+		}
+	}
+	return false
+}
