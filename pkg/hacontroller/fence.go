@@ -95,7 +95,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being fenced and detached there", op.node)
 		}
 	}
-	now := hac.clock.Now()
+	now, off := hac.clock.Now(), poweredOff(l.node)
 	t := op.progress
 	t.mu.Lock()
 	for _, va := range op.vas {
@@ -108,7 +108,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 			continue
 		}
 		f.running = true
-		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f, poweredOff(l.node)) })
+		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f, off) })
 	}
 	t.mu.Unlock()
 

@@ -21,8 +21,8 @@ const (
 )
 
 // hold keeps new pods off the node before the first pod leaves it, by a taint and an annotation
-// of the same key. The Node that the write returns is as good as a live read, so the operations
-// that waited for the hold get their next step.
+// of the same key. The Node that the write returns is as good as a live read, so the next steps
+// are decided on it.
 func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) error {
 	var more []volume.HeldVolume
 	var waiting []*operation
@@ -69,8 +69,11 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			p.holds++
 		}
 		hac.reached(ctx, p, op.pvs, MilestoneHeld)
-		if op.next = decide(hac.view(op, l)); op.next.step == stepHold {
-			op.next.wait = pause // a webhook has dropped it, or the node was rebooted
+		op.next.wait = pause // if a webhook has dropped the hold, or the node was rebooted
+	}
+	for _, op := range ops {
+		if next := decide(hac.view(op, l)); next.step != op.next.step {
+			op.next = next
 		}
 	}
 	if !held(before, hac.driver) {

@@ -2,7 +2,9 @@ package hacontroller
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +12,8 @@ import (
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -296,4 +300,54 @@ func TestUnfenceStaysForTheOtherDriver(t *testing.T) {
 
 func holds(node *v1.Node, driver string, pvs []string, fenced bool) bool {
 	return holdOn(node, driver).covers(pvs, fenced)
+}
+
+func TestNodeIsHeldAgainThoughItsPodsCannotBeRead(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s := newScene(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.fencer.failures = 1000
+		var away atomic.Bool
+		s.client.PrependReactor("*", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return away.Load(), nil, errors.New("timeout")
+		})
+		signal, stop := s.with(WithFencer(s.fencer))
+		defer stop()
+		signal("a")
+		pass(5 * time.Second)
+		away.Store(true)
+		s.stop(nodesGVR, "", node1)
+		pass(time.Second)
+		s.add(aNode(true, func(n *v1.Node) { n.UID = "made-again" }))
+		pass(time.Minute)
+		if !held(s.node(), driver) {
+			t.Error("the new Node is not held")
+		}
+	})
+}
+
+// Volume a waits for its record when the hold for b shows that the node is back.
+func TestHoldShowsThatTheNodeIsBack(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s := newScene(t, aNode(false), []string{"a", "b"}, aPod("p", "a"), aPod("q", "b"))
+		targets := targetsOf([]string{"a"}, "uid-p")
+		targets.byPV["b"] = targetsOf([]string{"b"}, "uid-q").byPV["b"]
+		var holds atomic.Int32
+		s.client.PrependReactor("patch", "volumeattachments", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return holds.Load() < 2, nil, errors.New("timeout")
+		})
+		s.client.PrependReactor("patch", "nodes", func(clienttesting.Action) (bool, runtime.Object, error) {
+			if holds.Add(1) == 2 {
+				update(s.world, nodesGVR, "", node1, func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionTrue })
+			}
+			return false, nil, nil
+		})
+		signal, stop := s.with(WithFencer(s.fencer), WithTargets(targets))
+		defer stop()
+		signal("a")
+		signal("b")
+		pass(500 * time.Millisecond)
+		if holds.Load() != 2 || s.logged("fence") > 0 {
+			t.Errorf("want two holds and no fence of a Ready node: %v", s.log())
+		}
+	})
 }

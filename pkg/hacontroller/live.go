@@ -83,6 +83,10 @@ func (hac *HAController) read(ctx context.Context, node string, requested []*ope
 	if err != nil {
 		return nil, nil, err
 	}
+	// This cannot wait for further reads, which may fail.
+	if err := hac.holdAgain(ctx, l); err != nil {
+		return nil, nil, err
+	}
 	recorded := hac.recorded(ctx, node, l.attachments())
 	// A record that the cache did not have may name further attachments.
 	if err := hac.readAttachments(ctx, l, hac.vaNames(node, recorded)); err != nil {

@@ -44,9 +44,6 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		}
 		return result{}, nil
 	}
-	if err := hac.holdAgain(ctx, l); err != nil {
-		return result{}, err
-	}
 	for _, op := range ops {
 		op.next = decide(hac.view(op, l))
 	}
