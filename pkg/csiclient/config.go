@@ -35,6 +35,9 @@ type Metrics interface {
 type Config struct {
 	// Address is the driver's socket: an absolute path, or a URL unix:///path.
 	Address string
+	// NodePlugin is true for the socket of a node plugin. That announces the controller service
+	// of its driver without serving it, so the controller's capabilities are not read.
+	NodePlugin bool
 	// Timeout bounds each call that works on volumes. A shorter deadline of the
 	// caller wins.
 	Timeout time.Duration

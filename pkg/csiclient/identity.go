@@ -33,7 +33,7 @@ func (c *Client) introduce(ctx context.Context, s *session) error {
 	}
 	caps := Capabilities{services: servicesOf(plugin)}
 	// One without a controller service is a driver too: it can do nothing of what is asked here.
-	if caps.ControllerService() {
+	if caps.ControllerService() && !c.cfg.NodePlugin {
 		rpcs, err := s.controller.ControllerGetCapabilities(ctx, &csi.ControllerGetCapabilitiesRequest{})
 		if err != nil {
 			return c.introductionProblem(err)

@@ -43,7 +43,7 @@ func TestNodeMonitor(t *testing.T) {
 		"a node reports about itself alone":                       nodeReportsAboutItself,
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeoutCause(t.Context(), 4*caseBound, fmt.Errorf("it took longer than %v", 4*caseBound))
+			ctx, cancel := context.WithTimeoutCause(t.Context(), 2*caseBound, fmt.Errorf("it took longer than %v", 2*caseBound))
 			defer cancel()
 			test(ctx, t, w)
 		})

@@ -114,7 +114,7 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 	o.monitor.Client, o.monitor.Registry = clients.Work, registry
 	var driver *csiclient.Client
 	if o.csiAddress != "" {
-		if driver, err = csiclient.New(csiclient.Config{Address: o.csiAddress, Registry: registry}); err != nil {
+		if driver, err = csiclient.New(csiclient.Config{Address: o.csiAddress, NodePlugin: true, Registry: registry}); err != nil {
 			return err
 		}
 		defer func() { _ = driver.Close() }()
