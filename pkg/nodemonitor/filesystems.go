@@ -22,9 +22,15 @@ type filesystem struct {
 	fsType, source, root string
 }
 
-// mountedBy reports whether m is a mount of the filesystem, or of a subPath in it.
+func filesystemOf(m *mountinfo.Info) filesystem {
+	return filesystem{m.Major, m.Minor, m.FSType, m.Source, m.Root}
+}
+
+// mountedBy reports whether m is a mount of the filesystem, or of a subPath in it. NFS shows a
+// subPath in the source, others in the root.
 func (f filesystem) mountedBy(m *mountinfo.Info) bool {
-	return f == filesystem{m.Major, m.Minor, m.FSType, m.Source, f.root} && strings.HasPrefix(m.Root+"/", strings.TrimSuffix(f.root, "/")+"/")
+	within := func(path, top string) bool { return strings.HasPrefix(path+"/", strings.TrimSuffix(top, "/")+"/") }
+	return m.Major == f.major && m.Minor == f.minor && m.FSType == f.fsType && within(m.Source, f.source) && within(m.Root, f.root)
 }
 
 // knownFilesystems remembers the volume of each filesystem, also after the kubelet has forgotten
@@ -39,7 +45,8 @@ type owner struct {
 	needed time.Time
 }
 
-func (k *knownFilesystems) add(found map[volume.Handle][]place) {
+// update notes the driver's volumes that are mounted now; foreign are the mounts of other drivers.
+func (k *knownFilesystems) update(found map[volume.Handle][]place, foreign []*mountinfo.Info) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.owners == nil {
@@ -47,10 +54,12 @@ func (k *knownFilesystems) add(found map[volume.Handle][]place) {
 	}
 	now := time.Now()
 	maps.DeleteFunc(k.owners, func(_ filesystem, o *owner) bool { return now.Sub(o.needed) > keepFilesystem })
+	for _, m := range foreign {
+		delete(k.owners, filesystemOf(m))
+	}
 	for handle, places := range found {
 		for _, p := range places {
-			m := p.mount
-			k.owners[filesystem{m.Major, m.Minor, m.FSType, m.Source, m.Root}] = &owner{handle, now}
+			k.owners[filesystemOf(p.mount)] = &owner{handle, now}
 		}
 	}
 }

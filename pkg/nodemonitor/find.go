@@ -63,6 +63,7 @@ func (h *host) volumes() (map[volume.Handle][]place, error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding volumes: %w", err)
 	}
+	var foreign []*mountinfo.Info
 	for _, file := range files {
 		data, err := h.readData(file)
 		if err != nil {
@@ -72,9 +73,11 @@ func (h *host) volumes() (map[volume.Handle][]place, error) {
 		if mount := mounts[path]; data != nil && mount != nil {
 			handle := volume.Handle(data.VolumeHandle)
 			found[handle] = append(found[handle], place{path: path, mount: mount, staging: h.staging(handle)})
+		} else if mount != nil {
+			foreign = append(foreign, mount)
 		}
 	}
-	h.known.add(found)
+	h.known.update(found, foreign)
 	return found, h.blockVolumes(found)
 }
 

@@ -79,7 +79,9 @@ func newMonitor(cfg Config, host finder) (*Monitor, error) {
 
 // Run examines the volumes until ctx ends. It does not wait for examinations that hang.
 func (m *Monitor) Run(ctx context.Context) error {
-	m.states.inherited = m.reports.failedBefore(ctx)
+	if !m.resume(ctx) {
+		return nil
+	}
 	written := make(chan struct{})
 	go func() { defer close(written); m.reports.run(ctx) }()
 	defer func() { <-written }()
@@ -111,6 +113,26 @@ func (m *Monitor) Run(ctx context.Context) error {
 			case <-ticker.C():
 				waiting = false
 			}
+		}
+	}
+}
+
+// resume continues from the last report, which the first write replaces. It returns false if
+// ctx ends before that could be read.
+func (m *Monitor) resume(ctx context.Context) bool {
+	for {
+		m.found.Store(m.cfg.Clock.Now().UnixNano()) // a restart would not help
+		report, err := m.reports.last(ctx)
+		if err == nil {
+			m.states.inherit(report)
+			return true
+		}
+		m.metrics.errors.Inc()
+		klog.FromContext(ctx).Error(err, "Failed to read the last report of this node, retrying", "after", m.cfg.Interval)
+		select {
+		case <-ctx.Done():
+			return false
+		case <-m.cfg.Clock.After(m.cfg.Interval):
 		}
 	}
 }

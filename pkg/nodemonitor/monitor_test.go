@@ -8,6 +8,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -330,8 +331,11 @@ func TestADamagedMountIsReportedUntilItIsUnstaged(t *testing.T) {
 		s.set(func() { s.results["a"], s.remains["a"] = readOnly, true })
 		s.pass(DefaultInterval + repeated)
 		s.set(func() { clear(s.results) })
+		s.pass(time.Minute)
+		s.stop()
+		s.start()
 		s.pass(time.Hour)
-		s.wantVolumes("without a pod", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: readOnly})
+		s.wantVolumes("without a pod, also after a restart", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: readOnly})
 		s.set(func() { clear(s.remains) })
 		s.pass(DefaultInterval)
 		s.wantVolumes("once it is unstaged", volume.VolumeReport{Handles: []volume.Handle{"a"}})
@@ -354,9 +358,39 @@ func TestAVolumeRecoversWhileNoMonitorRuns(t *testing.T) {
 		s.pass(DefaultInterval + repeated)
 		s.stop()
 		s.set(func() { s.results["a"] = nil })
+		var failed atomic.Bool
+		s.client.PrependReactor("get", "csinodes", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return !failed.Swap(true), nil, errors.New("the API server is away")
+		})
 		s.start()
-		s.pass(repeated)
+		s.pass(DefaultInterval + repeated)
 		s.wantVolumes("after the restart", volume.VolumeReport{Handles: []volume.Handle{"a"}})
+	})
+}
+
+func TestAnUnmountAfterARestartIsNoRecovery(t *testing.T) {
+	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+		s.set(func() { s.results["a"] = offlineDevice })
+		s.pass(DefaultInterval + repeated)
+		s.stop()
+		s.set(func() { s.latency = tick })
+		s.start()
+		s.pass(tick)
+		s.set(func() { clear(s.results) })
+		s.pass(time.Minute)
+		s.wantVolumes("unmounted during its first examination")
+	})
+}
+
+func TestAHangOutweighsDamage(t *testing.T) {
+	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+		s.set(func() { s.results["a"] = readOnly })
+		s.pass(DefaultInterval + repeated)
+		hang := make(chan struct{})
+		defer close(hang)
+		s.set(func() { s.hanging["a"] = hang })
+		s.pass(time.Minute)
+		s.wantVolumes("while it hangs", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: notResponding(DefaultTimeout)})
 	})
 }
 

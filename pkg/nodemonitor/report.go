@@ -12,7 +12,6 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -66,25 +65,20 @@ func newReporter(cfg Config, metrics *instruments, host finder) *reporter {
 	return r
 }
 
-// failedBefore returns the volumes that an earlier process left reported as failing. The leader
-// does not take silence for a recovery, so they have to be reported as healthy if they are.
-func (r *reporter) failedBefore(ctx context.Context) sets.Set[volume.Handle] {
+// last reads the report that an earlier process has left.
+func (r *reporter) last(ctx context.Context) (volume.NodeReport, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	csiNode, err := r.cfg.Client.StorageV1().CSINodes().Get(ctx, r.cfg.NodeName, metav1.GetOptions{})
 	if err != nil {
-		klog.FromContext(ctx).Error(err, "Failed to read the last report of this node, starting without it")
-		return nil
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.err = fmt.Errorf("reading CSINode %s: %w", r.cfg.NodeName, err)
+		return volume.NodeReport{}, r.err
 	}
 	// The leader has not acted on a report that is missing or unreadable either.
 	report, _ := volume.ParseNodeReport(csiNode.Annotations[volume.NodeReportKey(r.cfg.DriverName)])
-	failed := sets.New[volume.Handle]()
-	for _, v := range report.Volumes {
-		if v.Condition != nil {
-			failed.Insert(v.Handles...)
-		}
-	}
-	return failed
+	return report, nil
 }
 
 // set replaces what is to be reported.

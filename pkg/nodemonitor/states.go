@@ -50,7 +50,21 @@ type states struct {
 }
 
 func newStates(interval, timeout time.Duration) *states {
-	return &states{interval: interval, timeout: timeout, volumes: map[volume.Handle]*state{}}
+	return &states{interval: interval, timeout: timeout, volumes: map[volume.Handle]*state{}, inherited: sets.New[volume.Handle]()}
+}
+
+// inherit notes the failures in an earlier process's report. The leader does not take silence for
+// a recovery, so these volumes have to be reported as healthy if they are.
+func (s *states) inherit(report volume.NodeReport) {
+	for _, r := range report.Volumes {
+		for _, handle := range r.Handles {
+			if v := (&state{condition: r.Condition}); v.damage() != nil {
+				s.volumes[handle] = v
+			} else if r.Condition != nil {
+				s.inherited.Insert(handle)
+			}
+		}
+	}
 }
 
 // update replaces the places of all volumes. It reports whether a volume has left the node.
@@ -129,7 +143,10 @@ func (s *states) changes(r result) bool {
 	if r.unknown || s.volumes[r.handle] != v {
 		return false
 	}
-	return (r.condition == nil) != (v.condition == nil) && (r.condition == nil || v.failures+1 >= failuresNeeded)
+	if r.condition == nil {
+		return v.condition != nil || s.inherited.Has(r.handle)
+	}
+	return v.condition == nil && v.failures+1 >= failuresNeeded
 }
 
 // finish handles the result of an examination.
@@ -168,7 +185,8 @@ func (s *states) expire(now time.Time) {
 		if v.responded.Swap(false) {
 			v.waitingSince = now
 		}
-		if v.mounted && v.condition == nil && !v.startedAt.IsZero() && now.Sub(v.waitingSince) >= s.timeout {
+		inaccessible := v.condition != nil && v.condition.Kind == volume.Inaccessible
+		if v.mounted && !inaccessible && !v.startedAt.IsZero() && now.Sub(v.waitingSince) >= s.timeout {
 			v.condition, v.recoveredAt = notResponding(s.timeout), time.Time{}
 			v.failures = failuresNeeded
 		}
