@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -22,7 +23,8 @@ func (h *host) checkDevice(p place) *volume.Condition {
 		return nil
 	}
 	devices := filepath.Join(h.sys, "dev/block")
-	dir, err := filepath.EvalSymlinks(filepath.Join(devices, number.String()))
+	link, err := os.Readlink(filepath.Join(devices, number.String()))
+	dir := filepath.Join(devices, link)
 	switch {
 	case errors.Is(err, os.ErrNotExist) && exists(devices):
 		return failing(ReasonDeviceOffline, "the block device has vanished")
@@ -99,6 +101,10 @@ func readLine(path string) string {
 // sectorSize is at least that of any device.
 const sectorSize = 4096
 
+// sectors are buffers for direct reads, which must be aligned: Go's heap aligns an object of this
+// size to its size.
+var sectors = sync.Pool{New: func() any { return new([sectorSize]byte) }}
+
 // readSector reads the first sector of a device. Without the permission to open devices, or
 // without /dev, nothing is known and nil is returned.
 func (h *host) readSector(dir string, number deviceNumber) error {
@@ -114,14 +120,10 @@ func (h *host) readSector(dir string, number deviceNumber) error {
 	if err := unix.Fstat(int(file.Fd()), &stat); err != nil || unix.Major(stat.Rdev) != number.major || unix.Minor(stat.Rdev) != number.minor {
 		return nil // another device has the name by now
 	}
-	// Direct reads need memory that is aligned, as pages are.
-	buffer, err := unix.Mmap(-1, 0, sectorSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
-	if err != nil {
-		return nil
-	}
-	defer func() { _ = unix.Munmap(buffer) }()
+	buffer, _ := sectors.Get().(*[sectorSize]byte)
+	defer sectors.Put(buffer)
 	for range 2 { // The kernel first returns the error of an earlier write, once.
-		if _, err = unix.Pread(int(file.Fd()), buffer, 0); err == nil || unknowable(err) {
+		if _, err = unix.Pread(int(file.Fd()), buffer[:], 0); err == nil || unknowable(err) {
 			return nil
 		}
 	}

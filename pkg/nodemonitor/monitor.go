@@ -93,16 +93,13 @@ func (m *Monitor) Run(ctx context.Context) error {
 	for {
 		now := m.cfg.Clock.Now()
 		m.finish(ctx, results, now)
-		results = nil
 		if !findAt.After(now) {
 			findAt = now.Add(m.cfg.Interval)
 			m.find(ctx, now)
 		}
 		m.states.unstage(m.host.staged, now)
 		m.states.expire(now)
-		for handle, v := range m.states.start(now) {
-			go m.check(ctx, handle, v, v.places)
-		}
+		results = m.examine(ctx, m.states.start(now))
 		m.report(now)
 		for waiting := true; waiting; {
 			select {
@@ -176,6 +173,20 @@ func (m *Monitor) find(ctx context.Context, now time.Time) (ok bool) {
 		m.reports.volumeLeft()
 	}
 	return true
+}
+
+// examine begins the examinations that are due, all within half a tick, and returns the results
+// that came meanwhile. Each first waits a moment for the one before: a system call takes a thread.
+func (m *Monitor) examine(ctx context.Context, due map[volume.Handle]*state) (results []result) {
+	for handle, v := range due {
+		go m.check(ctx, handle, v, v.places)
+		select {
+		case r := <-m.results:
+			results = append(results, r)
+		case <-m.cfg.Clock.After(tick / 2 / time.Duration(len(due))):
+		}
+	}
+	return results
 }
 
 func (m *Monitor) check(ctx context.Context, handle volume.Handle, of *state, places []place) {
