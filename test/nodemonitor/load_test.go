@@ -35,7 +35,7 @@ func TestLoadRaisesNoAlarm(t *testing.T) {
 	world := start(t, rig.Config{Nodes: 1})
 	node, top := world.Nodes[0], t.TempDir()
 	slow := newStorage(t, filepath.Join(top, "slow"))
-	var files []*os.File
+	var files []string
 	for i := range *volumes {
 		dir := top
 		if i < slowVolumes {
@@ -91,21 +91,26 @@ func awaitReport(t *testing.T, world *rig.Rig, holds func(volume.NodeReport) boo
 	return report
 }
 
-// write syncs a page every other second or so, as a database's log does.
-func write(ctx context.Context, file *os.File) error {
-	page := make([]byte, 4096)
-	for i := int64(0); ctx.Err() == nil; i++ {
-		_, err := file.WriteAt(page, i%1024*int64(len(page)))
-		if err := errors.Join(err, file.Sync()); err != nil {
-			return err
-		}
+// write syncs a page every other second or so, as a database's log does. A child process waits
+// for the disk: if this one were killed in a sync, it would wait for its own FUSE mount for ever.
+func write(ctx context.Context, file string) error {
+	dd := exec.Command("dd", "bs=4096", "oflag=dsync", "of="+file)
+	pages, err := dd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if err := dd.Start(); err != nil {
+		return err
+	}
+	for ctx.Err() == nil && err == nil {
+		_, err = pages.Write(make([]byte, 4096))
 		<-time.After(wait.Jitter(time.Second, 2))
 	}
-	return nil
+	return errors.Join(err, pages.Close(), dd.Wait())
 }
 
-// newVolume mounts a volume as the kubelet would, with its image in dir, and opens a file on it.
-func newVolume(t *testing.T, kubeletDir, dir string, i int) *os.File {
+// newVolume mounts a volume as the kubelet would, with its image in dir, and names a file on it.
+func newVolume(t *testing.T, kubeletDir, dir string, i int) string {
 	t.Helper()
 	name, fsType := fmt.Sprintf("pv-%d", i), []string{"ext4", "xfs"}[i%2]
 	image, place := filepath.Join(dir, name), filepath.Join(kubeletDir, "pods", name, "volumes/kubernetes.io~csi", name)
@@ -118,10 +123,7 @@ func newVolume(t *testing.T, kubeletDir, dir string, i int) *os.File {
 		}
 	}
 	t.Cleanup(func() { must(t, mounts.Detach(path)) })
-	file, err := os.Create(filepath.Join(path, "log"))
-	must(t, err)
-	t.Cleanup(func() { file.Close() })
-	return file
+	return filepath.Join(path, "log")
 }
 
 // storage is a FUSE mount of the simulated driver.
