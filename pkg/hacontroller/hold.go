@@ -21,8 +21,8 @@ const (
 )
 
 // hold keeps new pods off the node before the first pod leaves it, by a taint and an annotation
-// of the same key. The Node that the write returns is as good as a live read, so the next steps
-// are decided on it.
+// of the same key. The Node that the write returns is as good as a live read, so the operations
+// that waited for the hold get their next step.
 func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) error {
 	var more []volume.HeldVolume
 	var waiting []*operation
@@ -52,7 +52,7 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 		hac.refuse(ctx, l.node, ReasonUnreadableHold, RefusedEventReason)
 		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
 	}
-	before, holdBefore := l.node, l.hold
+	before, holdBefore, wasReady := l.node, l.hold, l.ready()
 	node, err := hac.patchNode(ctx, patch)
 	if err != nil {
 		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
@@ -69,11 +69,14 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			p.holds++
 		}
 		hac.reached(ctx, p, op.pvs, MilestoneHeld)
-		op.next.wait = pause // if a webhook has dropped the hold, or the node was rebooted
+		if op.next = decide(hac.view(op, l)); op.next.step == stepHold {
+			op.next.wait = pause // a webhook has dropped the hold, or the node was rebooted
+		}
 	}
-	for _, op := range ops {
-		if next := decide(hac.view(op, l)); next.step != op.next.step {
-			op.next = next
+	if l.ready() != wasReady {
+		// That the node was down may be all that speaks for a move.
+		for _, op := range ops {
+			op.next, op.outdated = decision{step: stepWait}, true
 		}
 	}
 	if !held(before, hac.driver) {

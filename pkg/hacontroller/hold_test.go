@@ -346,8 +346,8 @@ func TestHoldShowsThatTheNodeIsBack(t *testing.T) {
 		signal("a")
 		signal("b")
 		pass(500 * time.Millisecond)
-		if holds.Load() != 2 || s.logged("fence") > 0 {
-			t.Errorf("want two holds and no fence of a Ready node: %v", s.log())
+		if holds.Load() != 2 || s.logged("fence")+s.logged("evict") > 0 {
+			t.Errorf("want two holds, and no fence or eviction on the node that is back: %v", s.log())
 		}
 	})
 }
