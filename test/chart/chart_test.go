@@ -231,3 +231,29 @@ func TestNodeMonitorPrivileges(t *testing.T) {
 		}
 	}
 }
+
+// The snippet of docs/nodemonitor.md renders in a driver's own chart, unless the monitor could not work.
+func TestASubchartGivesTheNodeMonitor(t *testing.T) {
+	parent := parentChart(t, "  nodeMonitor: {enabled: true, createDaemonSet: false, serviceAccountName: my-node}\n")
+	page, err := os.ReadFile("../../docs/nodemonitor.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, snippet, _ := strings.Cut(string(page), "```yaml\n")
+	snippet, _, _ = strings.Cut(snippet, "```")
+	if err := os.WriteFile(filepath.Join(parent, "templates/controller.yaml"), []byte("kind: Pod\n"+snippet), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for value, want := range map[string]string{
+		"kubeletDir=/data/kubelet/":                   "--kubelet-dir=/data/kubelet\n",
+		"driverSocket=unix:///var/lib/kubelet/a.sock": "--csi-address=unix:///var/lib/kubelet/a.sock\n",
+		"driverSocket=plugins/a.sock":                 "must be a full path",
+		"enabled=false":                               "needs nodeMonitor.enabled=true",
+		"createDaemonSet=true":                        "so that a node has one monitor",
+		"serviceAccountName=":                         "needs nodeMonitor.serviceAccountName",
+	} {
+		if out, _ := template(t, parent, "ha-sidecar.nodeMonitor."+value); !strings.Contains(out, want) {
+			t.Errorf("with %s, %q is not in\n%s", value, want, out)
+		}
+	}
+}

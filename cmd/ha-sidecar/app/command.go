@@ -44,14 +44,14 @@ func Main(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	cmd.SetArgs(twoDashes(cmd.Flags(), args))
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
-	err := cmd.ExecuteContext(ctx)
+	ran, err := cmd.ExecuteContextC(ctx)
 	logs.FlushLogs()
 	var usage *UsageError
 	switch {
 	case err == nil:
 		return exitOK
 	case errors.As(err, &usage):
-		_, _ = fmt.Fprintf(stderr, "ha-sidecar: %s; see ha-sidecar --help\n", usage)
+		_, _ = fmt.Fprintf(stderr, "ha-sidecar: %s; see %s --help\n", usage, ran.CommandPath())
 		return exitUsage
 	default:
 		_, _ = fmt.Fprintf(stderr, "ha-sidecar: %s\n", oneLine(err))

@@ -142,11 +142,12 @@ nodeMonitor:
   # the template ha-sidecar.nodeMonitorContainer.
   createDaemonSet: true
   # -- The account of the DaemonSet's pods. Empty: the release's name with -node-monitor.
+  # The chart creates it along with its own DaemonSet, and else only binds the roles to it.
   serviceAccountName: ""
   # -- The kubelet's --root-dir.
   kubeletDir: /var/lib/kubelet
   # -- The socket of the driver's node plugin, below kubeletDir, if the driver reports the
-  # health of volumes there. Empty: it is not asked.
+  # health of volumes there, as /var/lib/kubelet/plugins/csi.example.com/csi.sock. Empty: it is not asked.
   driverSocket: ""
   # -- Time between two examinations of a volume.
   interval: 10s

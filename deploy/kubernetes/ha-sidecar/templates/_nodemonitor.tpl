@@ -11,6 +11,10 @@ nodeMonitor.serviceAccountName, and adds the volumes of "ha-sidecar.nodeMonitorV
 {{- define "ha-sidecar.nodeMonitorContainer" -}}
 {{- $chart := dict "of" . -}}
 {{- include "ha-sidecar.find" $chart -}}
+{{- if or (not $chart.self.Values.nodeMonitor.enabled) $chart.self.Values.nodeMonitor.createDaemonSet -}}
+{{- fail "ha-sidecar.nodeMonitorContainer needs nodeMonitor.enabled=true for its roles, and nodeMonitor.createDaemonSet=false so that a node has one monitor" -}}
+{{- end -}}
+{{- include "ha-sidecar.validate" $chart.self -}}
 {{- include "ha-sidecar.nodeMonitorContainerOf" $chart.self -}}
 {{- end -}}
 
@@ -22,7 +26,7 @@ imagePullPolicy: {{ .Values.sidecar.image.pullPolicy }}
 args:
   - node-monitor
   - --driver-name={{ include "ha-sidecar.driverName" . }}
-  - --kubelet-dir={{ $monitor.kubeletDir }}
+  - --kubelet-dir={{ clean $monitor.kubeletDir }}
   {{- with $monitor.driverSocket }}
   - --csi-address={{ . }}
   {{- end }}
@@ -65,7 +69,7 @@ securityContext:
 terminationMessagePath: /termination-log
 volumeMounts:
   # What the kubelet mounts later is seen too, at the kubelet's own path.
-  - {name: ha-sidecar-kubelet, mountPath: {{ $monitor.kubeletDir }}, mountPropagation: HostToContainer}
+  - {name: ha-sidecar-kubelet, mountPath: {{ clean $monitor.kubeletDir }}, mountPropagation: HostToContainer}
   {{- if $monitor.readDevices }}
   - {name: ha-sidecar-dev, mountPath: /dev, readOnly: true}
   # A privileged container would get a writable one.
@@ -79,7 +83,7 @@ volumeMounts:
 {{- include "ha-sidecar.find" $chart -}}
 {{- $monitor := $chart.self.Values.nodeMonitor -}}
 - name: ha-sidecar-kubelet
-  hostPath: {path: {{ $monitor.kubeletDir }}, type: Directory}
+  hostPath: {path: {{ clean $monitor.kubeletDir }}, type: Directory}
 {{- if $monitor.readDevices }}
 - name: ha-sidecar-dev
   hostPath: {path: /dev, type: Directory}

@@ -22,8 +22,8 @@ container that does not start attaches nothing.
 {{- if lt (min (include "ha-sidecar.milliseconds" .interval | int64) (include "ha-sidecar.milliseconds" .timeout | int64)) 1000 -}}
 {{- fail (printf "nodeMonitor.interval=%s and nodeMonitor.timeout=%s must be at least 1s" .interval .timeout) -}}
 {{- end -}}
-{{- if and .driverSocket (not (hasPrefix (printf "%s/" .kubeletDir) .driverSocket)) -}}
-{{- fail (printf "nodeMonitor.driverSocket=%s must be below nodeMonitor.kubeletDir=%s, which is all that the node monitor has of the node" .driverSocket .kubeletDir) -}}
+{{- if and .driverSocket (not (hasPrefix (printf "%s/" (clean .kubeletDir)) (trimPrefix "unix://" .driverSocket))) -}}
+{{- fail (printf "nodeMonitor.driverSocket=%s must be a full path below nodeMonitor.kubeletDir=%s, which is all that the node monitor has of the node" .driverSocket .kubeletDir) -}}
 {{- end -}}
 {{- end -}}
 {{- if and .Values.driver.storageCapacity (not .Values.provisioner.capacity) -}}

@@ -26,6 +26,9 @@ spec:
       # Its processes show whether a container still has a volume that the node was cut off from.
       hostPID: true
       serviceAccountName: {{ include "ha-sidecar.nodeMonitorAccount" . }}
+      {{- with include "ha-sidecar.priorityClassName" . }}
+      priorityClassName: {{ . }}
+      {{- end }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
