@@ -3,6 +3,7 @@
 package mounts
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,11 @@ import (
 
 	"golang.org/x/sys/unix"
 )
+
+const table = "/proc/self/mountinfo"
+
+// escaper writes a path as the mount table does.
+var escaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
 
 // Info is one mount.
 type Info struct {
@@ -26,15 +32,17 @@ type Info struct {
 func (i Info) Identity() string { return i.FSType + " " + i.Source + " " + i.Root }
 
 // At is the mount on top of path, if there is one.
-func At(path string) (Info, bool, error) {
-	all, err := List()
+func At(path string) (top Info, found bool, err error) {
+	content, err := os.ReadFile(table)
 	if err != nil {
-		return Info{}, false, err
+		return Info{}, false, fmt.Errorf("reading the mount table: %w", err)
 	}
-	var top Info
-	found := false
-	for _, info := range all {
-		if info.Path == path {
+	field := []byte(" " + escaper.Replace(path) + " ")
+	for line := range bytes.Lines(content) {
+		if !bytes.Contains(line, field) {
+			continue
+		}
+		if info, ok := parse(string(line)); ok && info.Path == path {
 			top, found = info, true
 		}
 	}
@@ -43,7 +51,7 @@ func At(path string) (Info, bool, error) {
 
 // List reads the mount table of this process, bottom first.
 func List() ([]Info, error) {
-	content, err := os.ReadFile("/proc/self/mountinfo")
+	content, err := os.ReadFile(table)
 	if err != nil {
 		return nil, fmt.Errorf("reading the mount table: %w", err)
 	}
@@ -109,14 +117,17 @@ func Detach(path string) error { return unmountAll(path, unix.MNT_DETACH) }
 // filesystem knows how to.
 func Abort(path string) error { return unmountAll(path, unix.MNT_DETACH|unix.MNT_FORCE) }
 
+// unmountAll reads the table only after an unusual error: with thousands of mounts that is slow.
 func unmountAll(path string, flags int) error {
-	for {
-		_, mounted, err := At(path)
-		if err != nil || !mounted {
-			return err
-		}
-		if err := unix.Unmount(path, flags|unix.UMOUNT_NOFOLLOW); err != nil {
-			return fmt.Errorf("unmounting %s: %w", path, err)
-		}
+	var err error
+	for err == nil {
+		err = unix.Unmount(path, flags|unix.UMOUNT_NOFOLLOW)
 	}
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
+		return nil
+	}
+	if _, mounted, err := At(path); err != nil || !mounted {
+		return err
+	}
+	return fmt.Errorf("unmounting %s: %w", path, err)
 }
