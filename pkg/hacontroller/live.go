@@ -76,10 +76,11 @@ func (l *live) putPod(pod *v1.Pod) {
 func (hac *HAController) read(ctx context.Context, node string, requested []*operation) (*live, []*operation, error) {
 	names := hac.vaNames(node, append(hac.recorded(ctx, node, hac.attachments(vasByNode, node)), requested...))
 	cached, err := hac.caches.nodeLister.Get(node)
-	if len(requested) == 0 && len(names) == 0 && (err != nil || !hac.matters(cached)) {
+	exists := err == nil
+	if len(requested) == 0 && len(names) == 0 && (!exists || !hac.matters(cached)) {
 		return nil, nil, nil
 	}
-	l, err := hac.readNode(ctx, node, err == nil && !kube.NodeReady(cached), names)
+	l, err := hac.readNode(ctx, node, exists && !kube.NodeReady(cached), names)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -22,6 +22,7 @@ func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
 	ctx := bounded(t)
 	db := w.database(ctx, t, "piraeus7", node)
 	first := db.pod.Spec.NodeName
+	db.cordons(ctx) // the hold ends after 3 s here, and the pod prefers this node
 	db.fails(ctx)
 	db.moves(ctx)
 	second := db.pod.Spec.NodeName
