@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -38,6 +39,7 @@ func (o *options) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file")
 	fs.StringVar(&c.RootDir, "root-dir", "", "directory for pods, mounts and state; keep it over restarts")
 	fs.StringSliceVar(&c.CSINodeSockets, "csi-node-socket", nil, "CSI driver's node socket, unix:///path; repeat for more drivers")
+	fs.StringToStringVar(&c.Images, "image", nil, "entrypoint of an image, name=/path/of/program; a name without a tag stands for all tags; repeat for more images")
 	fs.StringVar(&o.control, "control", "", "unix socket to serve faults and status on; empty for none")
 	fs.StringVar(&c.BootID, "boot-id", "", "boot ID to report; empty for a new one per boot")
 	fs.StringVar(&c.IP, "node-ip", "127.0.0.1", "InternalIP to report")
@@ -94,6 +96,11 @@ func (o *options) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("reading --kubeconfig: %w", err)
 	}
+	server, _, err := rest.DefaultServerUrlFor(restConfig)
+	if err != nil {
+		return fmt.Errorf("reading the server of --kubeconfig: %w", err)
+	}
+	o.cfg.APIServer = net.JoinHostPort(server.Hostname(), cmp.Or(server.Port(), "443"))
 	o.cfg.Faults = virtualnode.NewFaults()
 	if o.cfg.Client, err = newClient(restConfig, o.cfg.Faults); err != nil {
 		return err

@@ -60,7 +60,7 @@ func (a *Agent) Run(ctx context.Context) error {
 
 // shutdown ends what runs on the node, in bounded time.
 func (a *Agent) shutdown(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.ShutdownGrace+2*a.cfg.APITimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*(a.cfg.ShutdownGrace+a.cfg.APITimeout)) // Pods stop in two groups.
 	defer cancel()
 	a.node.stop()
 	if !a.cfg.KeepPods {

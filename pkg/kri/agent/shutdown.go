@@ -7,25 +7,44 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 )
 
 // shutdown stops and unmounts every pod. Objects stay: pods that are to go on
 // running are started again by the next agent. No worker runs any more.
 func (l *podLoop) shutdown(ctx context.Context) error {
-	var group errgroup.Group
 	var known []*v1.Pod
+	var workloads, services []workerState
 	for _, st := range l.snapshot() {
 		known = append(known, st.pod)
-		group.Go(func() error { return l.shutdownPod(ctx, st) })
+		if servesNode(st.pod) {
+			services = append(services, st)
+		} else {
+			workloads = append(workloads, st)
+		}
 	}
-	err := group.Wait()
+	err := l.shutdownPods(ctx, workloads)
 	// What had no worker, as after a start that never saw the API.
 	found, getErr := l.provider.GetPods(ctx, true)
 	if getErr == nil {
 		getErr = l.provider.CleanupPods(ctx, known, found, nil)
 	}
-	return errors.Join(err, getErr)
+	return errors.Join(err, getErr, l.shutdownPods(ctx, services))
+}
+
+// servesNode reports whether other pods may need this one to stop, as they need a CSI node plugin.
+func servesNode(pod *v1.Pod) bool {
+	owner := metav1.GetControllerOf(pod)
+	return pod.Spec.PriorityClassName == "system-node-critical" || owner != nil && owner.Kind == "DaemonSet"
+}
+
+func (l *podLoop) shutdownPods(ctx context.Context, pods []workerState) error {
+	var group errgroup.Group
+	for _, st := range pods {
+		group.Go(func() error { return l.shutdownPod(ctx, st) })
+	}
+	return group.Wait()
 }
 
 func (l *podLoop) shutdownPod(ctx context.Context, st workerState) error {

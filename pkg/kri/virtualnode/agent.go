@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mount"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mountns"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
@@ -97,8 +98,10 @@ func (a *Agent) assemble() (err error) {
 
 // lockRoot makes the root directory and takes it.
 func lockRoot(root string) (*os.File, error) {
-	if err := os.MkdirAll(root, 0o755); err != nil {
-		return nil, fmt.Errorf("making the root directory: %w", err)
+	for _, dir := range []string{"pods", "plugins", "plugins_registry"} { // Node plugins mount these.
+		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
+			return nil, fmt.Errorf("making the root directory: %w", err)
+		}
 	}
 	lock, err := os.OpenFile(filepath.Join(root, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -132,6 +135,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	err := a.loops.Run(ctx)
 	stopDrivers()
+	if !a.cfg.KeepContainers {
+		err = errors.Join(err, mountns.Release(a.cfg.RootDir))
+	}
 	return errors.Join(err, group.Wait(), a.close())
 }
 

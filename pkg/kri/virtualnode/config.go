@@ -1,6 +1,7 @@
 package virtualnode
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -23,6 +24,11 @@ type Config struct {
 	Client  kubernetes.Interface
 	// CSINodeSockets are the endpoints of the drivers' node services.
 	CSINodeSockets []string
+	// APIServer is the host:port at which containers reach the API server; empty for none.
+	APIServer string
+	// Images are the programs of containers without a command, by image. A name without a tag
+	// stands for all tags.
+	Images map[string]string
 	// Faults are switched over the control socket; nil for none.
 	Faults *Faults
 	// Recorder takes events about pods; nil for none.
@@ -68,6 +74,12 @@ func (c *Config) complete() error {
 	if c.Client == nil {
 		return errors.New("no client")
 	}
+	for image, program := range c.Images {
+		if !filepath.IsAbs(program) {
+			return fmt.Errorf("program %q of image %s is not an absolute path", program, image)
+		}
+	}
+	c.IP = cmp.Or(c.IP, nodeIP)
 	if c.Clock == nil {
 		c.Clock = clock.RealClock{}
 	}

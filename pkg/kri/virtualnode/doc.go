@@ -6,10 +6,5 @@
 //
 // Package agent talks to the API server; nodeProvider and podProvider here are its providers.
 //
-// What a pod may use: command and args (a container without command is refused;
-// the image is ignored), env with literal values and fieldRef, volumes of the
-// kinds emptyDir, hostPath, persistentVolumeClaim and ephemeral (CSI, file
-// system), init containers in order, restartPolicy. A container is Ready while it
-// runs: probes are not run. The root directory of a container is its working
-// directory, in which every mountPath is a symbolic link: /data is ./data.
+// docs/virtualnode.md lists what a pod may use.
 package virtualnode

@@ -2,9 +2,12 @@ package virtualnode
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/projected"
 )
 
 // expand replaces $(NAME) by the variable's value. $$ stands for a dollar sign,
@@ -51,7 +54,7 @@ func environment(pod *v1.Pod, c *v1.Container, base map[string]string) ([]string
 		}
 		vars[name] = value
 	}
-	for _, name := range []string{"PATH", "HOSTNAME", "HOME"} {
+	for _, name := range []string{"PATH", "HOSTNAME", "HOME", "KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"} {
 		if value, ok := base[name]; ok {
 			set(name, value)
 		}
@@ -67,7 +70,7 @@ func environment(pod *v1.Pod, c *v1.Container, base map[string]string) ([]string
 				return nil, nil, fmt.Errorf("variable %s: only values and fieldRef are supported", env.Name)
 			}
 			var err error
-			if value, err = podField(pod, env.ValueFrom.FieldRef.FieldPath); err != nil {
+			if value, err = projected.Field(pod, env.ValueFrom.FieldRef.FieldPath); err != nil {
 				return nil, nil, fmt.Errorf("variable %s: %w", env.Name, err)
 			}
 		}
@@ -80,39 +83,16 @@ func environment(pod *v1.Pod, c *v1.Container, base map[string]string) ([]string
 	return list, vars, nil
 }
 
-func podField(pod *v1.Pod, path string) (string, error) {
-	switch path {
-	case "metadata.name":
-		return pod.Name, nil
-	case "metadata.namespace":
-		return pod.Namespace, nil
-	case "metadata.uid":
-		return string(pod.UID), nil
-	case "spec.nodeName":
-		return pod.Spec.NodeName, nil
-	case "spec.serviceAccountName":
-		return pod.Spec.ServiceAccountName, nil
-	case "status.podIP", "status.hostIP", "status.podIPs", "status.hostIPs":
-		return nodeIP, nil
-	}
-	for prefix, values := range map[string]map[string]string{"metadata.labels['": pod.Labels, "metadata.annotations['": pod.Annotations} {
-		if key, ok := strings.CutPrefix(path, prefix); ok {
-			if key, ok := strings.CutSuffix(key, "']"); ok {
-				return values[key], nil
-			}
-		}
-	}
-	return "", fmt.Errorf("field %s is not supported", path)
-}
-
-// command returns the expanded argument vector. There is no image to take a
-// command from.
-func command(c *v1.Container, vars map[string]string) ([]string, error) {
-	if len(c.Command) == 0 {
-		return nil, fmt.Errorf("container %s has no command: the virtual node runs programs of the machine, not images", c.Name)
-	}
+// command returns the expanded argument vector. entrypoint is the image's program, if it has one.
+func command(c *v1.Container, entrypoint string, vars map[string]string) ([]string, error) {
 	var argv []string
-	for _, arg := range append(append([]string{}, c.Command...), c.Args...) {
+	if len(c.Command) == 0 {
+		if entrypoint == "" {
+			return nil, fmt.Errorf("container %s has no command: give it one, or start the node with --image %s=/path/of/program", c.Name, c.Image)
+		}
+		argv = []string{entrypoint}
+	}
+	for _, arg := range slices.Concat(c.Command, c.Args) {
 		argv = append(argv, expand(arg, vars))
 	}
 	return argv, nil

@@ -64,7 +64,8 @@ func TestEnvironment(t *testing.T) {
 			Name: "p", Namespace: "ns", UID: "u",
 			Labels: map[string]string{"app": "web"}, Annotations: map[string]string{"a/b": "c"},
 		},
-		Spec: v1.PodSpec{NodeName: "n", ServiceAccountName: "sa"},
+		Spec:   v1.PodSpec{NodeName: "n", ServiceAccountName: "sa"},
+		Status: v1.PodStatus{PodIP: "127.0.0.1"},
 	}
 	c := &v1.Container{Name: "c", Env: []v1.EnvVar{
 		{Name: "NAME", ValueFrom: fieldRef("metadata.name")},
@@ -92,7 +93,7 @@ func TestEnvironment(t *testing.T) {
 		t.Error(diff)
 	}
 	c.Command, c.Args = []string{"run", "$(NAME)"}, []string{"$(GREET)"}
-	argv, err := command(c, vars)
+	argv, err := command(c, "/unused", vars)
 	if diff := cmp.Diff([]string{"run", "p", "hi p $(LATER)"}, argv); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
 	}
@@ -108,7 +109,7 @@ func TestEnvironmentRefuses(t *testing.T) {
 			t.Errorf("%v: %v", c, err)
 		}
 	}
-	if _, err := command(&v1.Container{Name: "c", Args: []string{"x"}}, nil); err == nil || !strings.Contains(err.Error(), "no command") {
+	if _, err := command(&v1.Container{Name: "c", Args: []string{"x"}}, "", nil); err == nil || !strings.Contains(err.Error(), "no command") {
 		t.Errorf("without a command: %v", err)
 	}
 }

@@ -120,5 +120,5 @@ func (p *nodeProvider) boot(id string) {
 	p.bootID = id
 }
 
-// nodeIP is the address of node and pods: all are processes of one machine.
+// nodeIP is the default address of a node.
 const nodeIP = "127.0.0.1"

@@ -18,6 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mount"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mountns"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
@@ -64,6 +65,9 @@ func (p *podProvider) Start(ctx context.Context) error {
 		return fmt.Errorf("adopting containers: %w", err)
 	}
 	klog.FromContext(ctx).Info("Adopted what an earlier run left", "pods", len(p.pods), "containers", adopted, "strayProcessesKilled", killed)
+	if err := mountns.Supported(); err != nil {
+		klog.FromContext(ctx).Info("Containers get no mount namespace, and find /data at ./data only; run the node as root to change that", "err", err)
+	}
 	return p.adopted()
 }
 
@@ -110,7 +114,7 @@ func (p *podProvider) DeletePod(ctx context.Context, pod *v1.Pod) error {
 
 // RefreshPodStatus adds the host's address and the health of the pod's volumes.
 func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
-	status.HostIP, status.HostIPs = nodeIP, []v1.HostIP{{IP: nodeIP}}
+	status.HostIP, status.HostIPs = p.cfg.IP, []v1.HostIP{{IP: p.cfg.IP}}
 	if health, ok := p.health.get(pod.UID); ok {
 		status.VolumeHealth = health
 	}
@@ -118,7 +122,7 @@ func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
 
 // GetPodStatus tells what is known of the pod's containers.
 func (p *podProvider) GetPodStatus(_ context.Context, pod *v1.Pod) (*container.PodStatus, error) {
-	out := &container.PodStatus{ID: pod.UID, Name: pod.Name, Namespace: pod.Namespace, IPs: []string{nodeIP}}
+	out := &container.PodStatus{ID: pod.UID, Name: pod.Name, Namespace: pod.Namespace, IPs: []string{p.podIP(pod)}}
 	for _, rec := range p.runtime.Records(pod.UID) {
 		out.ContainerStatuses = append(out.ContainerStatuses, containerStatus(rec))
 	}

@@ -3,8 +3,6 @@ package virtualnode
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -23,7 +21,7 @@ func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *containe
 	}
 	plan := agent.PlanPod(pod, status)
 	if len(plan.Start) == 0 {
-		return nil
+		return p.mounts.Refresh(ctx, pod)
 	}
 	var result container.PodSyncResult
 	volumes, err := p.mounts.Mount(ctx, pod)
@@ -79,25 +77,4 @@ func (p *podProvider) start(ctx context.Context, pod *v1.Pod, c *v1.Container, s
 	klog.FromContext(ctx).Info("Started container", "container", c.Name, "attempt", attempt)
 	p.cfg.Recorder.Eventf(pod, v1.EventTypeNormal, "Started", "Started container %s", c.Name)
 	return 0
-}
-
-func (p *podProvider) spec(pod *v1.Pod, c *v1.Container, id process.ID, volumes map[string]string) (process.Spec, error) {
-	if c.RestartPolicy != nil {
-		return process.Spec{}, fmt.Errorf("container %s: restartable init containers are not supported", c.Name)
-	}
-	env, vars, err := environment(pod, c, map[string]string{
-		"PATH": os.Getenv("PATH"), "HOSTNAME": pod.Name, "HOME": "/",
-	})
-	if err != nil {
-		return process.Spec{}, err
-	}
-	argv, err := command(c, vars)
-	if err != nil {
-		return process.Spec{}, err
-	}
-	dir, err := prepareWorkDir(filepath.Join(p.runtime.Dir(id), "work"), c, volumes)
-	if err != nil {
-		return process.Spec{}, err
-	}
-	return process.Spec{ID: id, Argv: argv, Env: env, WorkDir: dir}, nil
 }

@@ -80,7 +80,8 @@ func (c *Client) Endpoint() string { return c.cfg.Endpoint }
 func (c *Client) Describe(ctx context.Context) (Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	plugin, err := c.identity.GetPluginInfo(ctx, &csi.GetPluginInfoRequest{})
+	// The driver may be a pod of this node that has not started yet.
+	plugin, err := c.identity.GetPluginInfo(ctx, &csi.GetPluginInfoRequest{}, grpc.WaitForReady(true))
 	if err != nil {
 		return Info{}, fmt.Errorf("GetPluginInfo: %w", err)
 	}

@@ -27,8 +27,8 @@ func TestLocalVolumes(t *testing.T) {
 	for what, source := range map[string]v1.VolumeSource{
 		"emptyDir":    {EmptyDir: &v1.EmptyDirVolumeSource{}},
 		"projected":   {Projected: &v1.ProjectedVolumeSource{}},
-		"secret":      {Secret: &v1.SecretVolumeSource{}},
-		"configMap":   {ConfigMap: &v1.ConfigMapVolumeSource{}},
+		"secret":      {Secret: &v1.SecretVolumeSource{Optional: new(true)}},
+		"configMap":   {ConfigMap: &v1.ConfigMapVolumeSource{Optional: new(true)}},
 		"downwardAPI": {DownwardAPI: &v1.DownwardAPIVolumeSource{}},
 		"hostPath":    {HostPath: &v1.HostPathVolumeSource{Path: made, Type: ptr.To(v1.HostPathDirectoryOrCreate)}},
 	} {

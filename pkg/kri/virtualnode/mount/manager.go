@@ -9,6 +9,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/projected"
 )
 
 // Manager mounts and unmounts. It is safe for concurrent use; what it does to
@@ -18,6 +20,8 @@ type Manager struct {
 
 	mu      sync.Mutex
 	entries map[v1.UniqueVolumeName]*entry
+	// projected are the volumes with files from the API server, by directory.
+	projected map[string]*projected.Volume
 	// acked is the list that the API acknowledged last; nil before the first.
 	acked []v1.UniqueVolumeName
 }
@@ -64,7 +68,7 @@ func New(cfg Config) (*Manager, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("configuring mounts: %w", err)
 	}
-	m := &Manager{cfg: cfg, entries: map[v1.UniqueVolumeName]*entry{}}
+	m := &Manager{cfg: cfg, entries: map[v1.UniqueVolumeName]*entry{}, projected: map[string]*projected.Volume{}}
 	recs, err := m.load()
 	if err != nil {
 		return nil, err

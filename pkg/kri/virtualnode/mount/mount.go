@@ -20,7 +20,7 @@ func (m *Manager) Mount(ctx context.Context, pod *v1.Pod) (map[string]string, er
 	var reqs []*request
 	for i := range pod.Spec.Volumes {
 		vol := &pod.Spec.Volumes[i]
-		path, local, err := m.local(pod.UID, vol)
+		path, local, err := m.local(ctx, pod, vol)
 		if err != nil {
 			return nil, err
 		}

@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/projected"
 )
 
 // Unmount takes all CSI volumes from a pod: NodeUnpublishVolume, with the last
@@ -34,6 +38,9 @@ func (m *Manager) Unmount(ctx context.Context, uid types.UID) error {
 // removed where empty.
 func (m *Manager) RemoveLocal(uid types.UID) error {
 	dir := m.podVolumesDir(uid)
+	m.mu.Lock()
+	maps.DeleteFunc(m.projected, func(path string, _ *projected.Volume) bool { return strings.HasPrefix(path, dir+"/") })
+	m.mu.Unlock()
 	for _, kind := range []string{"empty-dir", "api-objects"} {
 		if err := os.RemoveAll(filepath.Join(dir, kind)); err != nil {
 			return fmt.Errorf("removing volumes of pod %s: %w", uid, err)

@@ -17,6 +17,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mountns"
 )
 
 // ID names a container: one per pod UID and container name, over restarts.
@@ -35,6 +37,8 @@ type Spec struct {
 	Env []string
 	// WorkDir is the directory that the process starts in.
 	WorkDir string
+	// Namespace is the process's own mount namespace, in place of WorkDir; nil for none.
+	Namespace *mountns.Spec
 	// Attempt counts the starts of the container, from 0.
 	Attempt int
 }

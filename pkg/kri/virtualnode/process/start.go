@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mountns"
 )
 
 // markerVar is an environment variable that names the container. Processes that
@@ -66,7 +68,12 @@ func (r *Runtime) spawn(spec Spec) (*exec.Cmd, error) {
 	cmd.Dir = spec.WorkDir
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := cmd.Start(); err != nil {
+	if spec.Namespace != nil {
+		err = mountns.Create(*spec.Namespace, cmd.Start)
+	} else {
+		err = cmd.Start()
+	}
+	if err != nil {
 		return nil, fmt.Errorf("starting %s: %w", spec.Argv[0], err)
 	}
 	return cmd, nil
