@@ -194,6 +194,9 @@ priorityClassName: null
 # -- Use the node's network, for a controller plugin that mounts over it. sidecar.httpPort
 # is the node's then.
 hostNetwork: false
+# -- ha-sidecar and the node monitor serve HTTP on the pod's IP address alone, for pods that
+# share a network. kubectl port-forward, which the pages below /debug need, does not work then.
+listenOnPodIP: false
 # -- Empty: ClusterFirstWithHostNet with hostNetwork, else the cluster's default.
 dnsPolicy: ""
 # -- At least 10 s more than the flag --drain-timeout, which is 20s unless sidecar.extraArgs says otherwise.

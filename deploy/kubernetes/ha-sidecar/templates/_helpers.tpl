@@ -148,7 +148,7 @@ args:
   - --enable-capacity
   - --capacity-ownerref-level={{ include "ha-sidecar.capacityOwnerLevel" . }}
   {{- end }}
-  - --http-endpoint=:{{ .Values.sidecar.httpPort }}
+  - --http-endpoint={{ if .Values.listenOnPodIP }}[$(POD_IP)]{{ end }}:{{ .Values.sidecar.httpPort }}
   {{- if .Values.provisioner.nodeDeployment.enabled }}
   {{- include "ha-sidecar.nodeArgs" . | nindent 2 }}
   {{- else }}
@@ -167,6 +167,10 @@ env:
     valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
   - name: POD_NAME
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  {{- if .Values.listenOnPodIP }}
+  - name: POD_IP
+    valueFrom: {fieldRef: {fieldPath: status.podIP}}
+  {{- end }}
   {{- with .Values.sidecar.env }}
   {{- toYaml . | nindent 2 }}
   {{- end }}

@@ -33,7 +33,7 @@ args:
   - --interval={{ $monitor.interval }}
   - --timeout={{ $monitor.timeout }}
   - --write-probe={{ $monitor.writeProbe }}
-  - --http-endpoint=:{{ $monitor.httpPort }}
+  - --http-endpoint={{ if .Values.listenOnPodIP }}[$(POD_IP)]{{ end }}:{{ $monitor.httpPort }}
   - --v={{ .Values.sidecar.verbosity }}
 env:
   - name: NODE_NAME
@@ -43,6 +43,10 @@ env:
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
   - name: POD_NAMESPACE
     valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+  {{- if .Values.listenOnPodIP }}
+  - name: POD_IP
+    valueFrom: {fieldRef: {fieldPath: status.podIP}}
+  {{- end }}
 ports:
   - {name: node-monitor, containerPort: {{ $monitor.httpPort }}}
 readinessProbe:
