@@ -11,12 +11,16 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	v1 "k8s.io/api/core/v1"
 )
 
 // Request is one request of ha-sidecar to the API server that was answered, or
 // whose answer has begun, as the audit log has it.
 type Request struct {
 	Verb, URI, User string
+	// Pod is the pod that the token was issued for, if any.
+	Pod string
 	// Resource, Subresource and Name are of what it is about.
 	Resource, Subresource, Name string
 	// Begun is when the server received it, and Ended when it had answered.
@@ -32,7 +36,8 @@ type auditEvent struct {
 	URI       string `json:"requestURI"`
 	UserAgent string `json:"userAgent"`
 	User      struct {
-		Username string `json:"username"`
+		Username string              `json:"username"`
+		Extra    map[string][]string `json:"extra"`
 	} `json:"user"`
 	Object struct {
 		Resource    string `json:"resource"`
@@ -68,7 +73,7 @@ func parseAudit(log io.Reader) (requests []Request, err error) {
 			continue
 		}
 		requests = append(requests, Request{
-			Verb: e.Verb, URI: e.URI, User: e.User.Username,
+			Verb: e.Verb, URI: e.URI, User: e.User.Username, Pod: strings.Join(e.User.Extra["authentication.kubernetes.io/pod-name"], ""),
 			Resource: e.Object.Resource, Subresource: e.Object.Subresource, Name: e.Object.Name,
 			Begun: e.Received, Ended: e.At, Code: e.Status.Code,
 		})
@@ -104,6 +109,39 @@ func checkRequests(requests []Request, users ...string) error {
 		}
 	}
 	return nil
+}
+
+// CheckInstalledAudit is CheckAudit for the installed chart: each of its pods has made requests,
+// all with the pod's own token, and none was refused. It returns their number by the pod's name.
+func (r *Rig) CheckInstalledAudit() (map[string]int, error) {
+	all, err := r.Requests()
+	if err != nil {
+		return nil, fmt.Errorf("reading the audit log: %w", err)
+	}
+	if err := checkRequests(all, r.chart.user(), accountUser(r.MonitorAccount())); err != nil {
+		return nil, err
+	}
+	return countByPod(all, r.InstalledPods())
+}
+
+func countByPod(requests []Request, pods []*v1.Pod) (map[string]int, error) {
+	counts := map[string]int{}
+	for _, q := range requests {
+		switch {
+		case q.Pod == "":
+			return nil, fmt.Errorf("ha-sidecar asked %s %s without a valid token of a pod", q.Verb, q.URI)
+		case q.Resource == "csinodes" && q.Code == http.StatusUnprocessableEntity:
+			// An admission policy denies with this code, not with Forbidden.
+			return nil, fmt.Errorf("the report of pod %s was refused: %s %s", q.Pod, q.Verb, q.URI)
+		}
+		counts[q.Pod]++
+	}
+	for _, pod := range pods {
+		if counts[pod.Name] == 0 {
+			return nil, fmt.Errorf("the audit log has no request of pod %s", pod.Name)
+		}
+	}
+	return counts, nil
 }
 
 // MostAtOnce is how many of the requests the server had in hand at once.

@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 const auditLog = `{"stage":"RequestReceived","verb":"get","userAgent":"ha-sidecar/v1"}
@@ -43,6 +46,22 @@ func TestCheckRequests(t *testing.T) {
 				t.Errorf("checkRequests() = %v, want %q", err, c.want)
 			}
 		})
+	}
+}
+
+func TestCountByPod(t *testing.T) {
+	pods := []*v1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "a"}}}
+	if counts, err := countByPod([]Request{{Pod: "a"}, {Pod: "a", Resource: "nodes", Code: 422}}, pods); err != nil || counts["a"] != 2 {
+		t.Errorf("countByPod() = %v, %v, want 2 of pod a", counts, err)
+	}
+	for want, request := range map[string]Request{
+		"without a valid token": {Code: 401},
+		"was refused":           {Pod: "a", Resource: "csinodes", Code: 422},
+		"no request of pod a":   {Pod: "b"},
+	} {
+		if _, err := countByPod([]Request{request}, pods); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("countByPod(%+v) = %v, want %q", request, err, want)
+		}
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -43,33 +42,41 @@ func workload(obj *unstructured.Unstructured) bool {
 }
 
 // user is who the chart's ServiceAccount is to the API server.
-func (c *chart) user() string {
-	return "system:serviceaccount:" + SidecarNamespace + ":" + c.template.Spec.ServiceAccountName
-}
+func (c *chart) user() string { return accountUser(c.template.Spec.ServiceAccountName) }
+
+func accountUser(name string) string { return "system:serviceaccount:" + SidecarNamespace + ":" + name }
 
 // renderChart runs helm template on a chart, by its directory below the repository's
 // root, for a release with values as for --set.
 func renderChart(ctx context.Context, dir, release string, values []string) (*chart, error) {
-	helm, err := Program("helm")
-	if err != nil {
-		return nil, err
-	}
-	root, err := Root()
-	if err != nil {
-		return nil, err
-	}
-	args := []string{"template", release, filepath.Join(root, dir), "--namespace", SidecarNamespace}
+	args := []string{"template", release, dir}
 	for _, v := range values {
 		args = append(args, "--set", v)
 	}
-	cmd := exec.CommandContext(ctx, helm, args...)
+	out, err := helm(ctx, args...)
+	if err != nil {
+		return nil, err
+	}
+	return parseChart(out)
+}
+
+// helm runs a command of Helm for SidecarNamespace, in the repository's root.
+func helm(ctx context.Context, args ...string) ([]byte, error) {
+	program, err := Program("helm")
+	if err != nil {
+		return nil, err
+	}
+	cmd := exec.CommandContext(ctx, program, append(args, "--namespace", SidecarNamespace)...)
+	if cmd.Dir, err = Root(); err != nil {
+		return nil, err
+	}
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("rendering the chart: %w: %s", err, strings.TrimSpace(stderr.String()))
+		return nil, fmt.Errorf("helm %s: %w: %s", args[0], err, strings.TrimSpace(stderr.String()))
 	}
-	return parseChart(out)
+	return out, nil
 }
 
 func parseChart(manifest []byte) (*chart, error) {
@@ -107,7 +114,7 @@ func (c *chart) takeWorkload(obj *unstructured.Unstructured) error {
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(content, &template); err != nil {
 		return err
 	}
-	if template.Spec.Containers[0].Name == nodeMonitor {
+	if slices.ContainsFunc(template.Spec.Containers, func(c v1.Container) bool { return c.Name == nodeMonitor }) {
 		c.monitor = &template.Spec
 		return nil
 	}

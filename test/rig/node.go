@@ -45,6 +45,16 @@ func (r *Rig) startNodes(ctx context.Context) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
+	if r.cfg.Installed {
+		// The driver comes later. The scheduler spreads the replicas only over nodes that are ready.
+		return r.Await(ctx, "the nodes are ready", func() bool {
+			return !slices.ContainsFunc(r.Nodes, func(n *Node) bool { return !r.schedulable(n.Name) })
+		})
+	}
+	return r.awaitNodes(ctx)
+}
+
+func (r *Rig) awaitNodes(ctx context.Context) error {
 	for _, n := range r.Nodes {
 		if err := r.AwaitNodeReady(ctx, n.Name); err != nil {
 			return err
@@ -56,6 +66,9 @@ func (r *Rig) startNodes(ctx context.Context) error {
 func (n *Node) path(suffix string) string { return n.rig.path(n.Name + suffix) }
 
 func (n *Node) start(ctx context.Context) (err error) {
+	if n.rig.cfg.Installed {
+		return n.StartAgent(ctx)
+	}
 	for _, driver := range n.rig.drivers() {
 		if err := n.startDriver(ctx, driver); err != nil {
 			return err
@@ -96,6 +109,9 @@ func (n *Node) startDriver(ctx context.Context, driver string, extra ...string) 
 
 // csiSocket is that of the node service of a driver.
 func (n *Node) csiSocket(driver string) string {
+	if n.rig.cfg.Installed {
+		return filepath.Join(n.path(""), "plugins", driver, "socket")
+	}
 	if driver == SecondDriver {
 		return n.path("-csi-2.sock")
 	}
@@ -115,7 +131,11 @@ func (n *Node) StartAgent(ctx context.Context) error {
 	for _, driver := range n.rig.drivers() {
 		args = append(args, "--csi-node-socket=unix://"+n.csiSocket(driver))
 	}
-	if n.agent, err = n.rig.start(ctx, n.Name+"-agent", "virtualnode", "", args...); err != nil {
+	images, err := n.rig.imageArgs()
+	if err != nil {
+		return err
+	}
+	if n.agent, err = n.rig.start(ctx, n.Name+"-agent", "virtualnode", "", append(args, images...)...); err != nil {
 		return err
 	}
 	n.Agent = nodectl.New(n.path("-agent.sock"))
@@ -153,6 +173,9 @@ func (n *Node) ContainerLogs(podUID string) string {
 
 func (n *Node) stop() error {
 	var errs []error
+	if n.rig.cfg.Installed {
+		errs = append(errs, n.saveLogs())
+	}
 	for _, p := range []*process.Process{n.Monitor, n.agent} {
 		if p != nil {
 			errs = append(errs, p.Stop(stopBound))
@@ -160,6 +183,9 @@ func (n *Node) stop() error {
 	}
 	for _, p := range n.drivers {
 		errs = append(errs, p.Stop(stopBound))
+	}
+	if n.rig.cfg.Installed {
+		errs = append(errs, n.unmount())
 	}
 	if n.Driver != nil {
 		n.Driver.Close()

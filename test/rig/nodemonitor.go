@@ -19,7 +19,7 @@ func (r *Rig) startNodeMonitors(ctx context.Context) error {
 	if r.chart.monitor == nil {
 		return nil
 	}
-	r.Users = append(r.Users, "system:serviceaccount:"+SidecarNamespace+":"+r.MonitorAccount())
+	r.Users = append(r.Users, accountUser(r.MonitorAccount()))
 	for _, n := range r.Nodes {
 		if err := n.StartMonitor(ctx); err != nil {
 			return err

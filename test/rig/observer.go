@@ -125,13 +125,17 @@ func (r *Rig) Await(ctx context.Context, what string, holds func() bool) error {
 // is not, and its CSINode names the driver.
 func (r *Rig) AwaitNodeReady(ctx context.Context, name string) error {
 	return r.Await(ctx, "node "+name+" is ready", func() bool {
-		node, err := r.Observer.factory.Core().V1().Nodes().Lister().Get(name)
-		if err != nil || !kube.NodeReady(node) || slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeNotReady }) {
+		if !r.schedulable(name) {
 			return false
 		}
 		csiNode, err := r.Observer.factory.Storage().V1().CSINodes().Lister().Get(name)
 		return err == nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == Driver })
 	})
+}
+
+func (r *Rig) schedulable(name string) bool {
+	node := r.Node(name)
+	return node != nil && kube.NodeReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeNotReady })
 }
 
 // Pod is the observer's view of a pod, nil when there is none.

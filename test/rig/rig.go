@@ -1,7 +1,7 @@
 // Package rig builds a small world for tests, demonstrations and benchmarks: a
 // real control plane, virtual nodes, a CSI driver on each and replicas of
 // ha-sidecar that run as the chart would run them, with the chart's flags,
-// ServiceAccount and roles.
+// ServiceAccount and roles. With Config.Installed they are the chart's pods.
 package rig
 
 import (
@@ -44,6 +44,13 @@ type Config struct {
 	Nodes int
 	// Replicas of ha-sidecar that Start runs; more with StartSidecar.
 	Replicas int
+	// Installed has Helm install the driver's chart: driver, replicas and node monitors are
+	// pods on the nodes. The rig has no processes of theirs to start or stop, Rig.Driver
+	// controls the storage but not the calls, and the driver reports no health. Release,
+	// Beside and the fields about the driver have no effect. All monitors see the same processes
+	// and the same kubelet directory name, so none reports a fenced volume as gone from its node
+	// while another node has the volume mounted.
+	Installed bool
 	// Release is the version to install; the zero value is Current. See Upgrade.
 	Release Release
 	// Values are set on the chart, as for helm --set: "failover.mode=enforce".
@@ -123,23 +130,38 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 		cfg.Release = Current
 	}
 	r := &Rig{cfg: cfg, release: cfg.Release}
-	for _, step := range []struct {
-		what string
-		do   func(context.Context) error
-	}{
-		{"the control plane", r.startCluster},
-		{"the driver", r.startDriver},
-		{"the chart's roles", r.applyCharts},
-		{"the nodes", r.startNodes},
-		{"the node monitors", r.startNodeMonitors},
-		{"ha-sidecar", r.startSidecars},
-	} {
+	for _, step := range r.steps() {
 		if err := step.do(ctx); err != nil {
 			return nil, errors.Join(fmt.Errorf("starting %s: %w", step.what, err), r.Stop())
 		}
 		_, _ = fmt.Fprintf(cfg.Log, "started %s\n", step.what)
 	}
 	return r, nil
+}
+
+// step starts a part of the world.
+type step struct {
+	what string
+	do   func(context.Context) error
+}
+
+func (r *Rig) steps() []step {
+	if r.cfg.Installed {
+		return []step{
+			{"the control plane", r.startCluster},
+			{"the storage", r.openStorage},
+			{"the nodes", r.startNodes},
+			{"the pods of helm install " + driverChart, r.install},
+		}
+	}
+	return []step{
+		{"the control plane", r.startCluster},
+		{"the driver", r.startDriver},
+		{"the chart's roles", r.applyCharts},
+		{"the nodes", r.startNodes},
+		{"the node monitors", r.startNodeMonitors},
+		{"ha-sidecar", r.startSidecars},
+	}
 }
 
 // Stop ends everything, the newest first.

@@ -185,11 +185,16 @@ func (s *Sidecar) Body(path string) (string, error) {
 // Leader is the replica that leads, or nil.
 func (r *Rig) Leader() *Sidecar {
 	for _, s := range r.Sidecars {
-		if body, err := s.Body("/debug/leader"); err == nil && strings.HasPrefix(body, "leads") {
+		if s.leads() {
 			return s
 		}
 	}
 	return nil
+}
+
+func (s *Sidecar) leads() bool {
+	body, err := s.Body("/debug/leader")
+	return err == nil && strings.HasPrefix(body, "leads")
 }
 
 // LogOf reads a log file of the rig: "ha-sidecar-1", "node-1-agent".

@@ -1,0 +1,25 @@
+# The subchart makes the Deployment of the controller plugin, the CSIDriver and all roles.
+ha-sidecar:
+  driver:
+    name: sim.csi.ha-sidecar.io
+    createCSIDriver: true
+    image: {repository: simdriver, tag: dev}
+    # Like most drivers, it does not report the health of volumes.
+    args: [controller, "--endpoint=$(CSI_ENDPOINT)", --state-dir=/storage, --health=none]
+    volumeMounts:
+      - {name: storage, mountPath: /storage}
+  sidecar:
+    image: {repository: ha-sidecar, tag: dev}
+  failover:
+    # The driver's ControllerUnpublishVolume revokes access.
+    fence: unpublish
+  nodeMonitor:
+    enabled: true
+    # It is a container of templates/node.yaml.
+    createDaemonSet: false
+    serviceAccountName: simdriver-node
+
+  # The simulated storage is a directory that all nodes share. It belongs to root.
+  volumes:
+    - {name: storage, hostPath: {path: /var/lib/simdriver, type: DirectoryOrCreate}}
+  podSecurityContext: {runAsUser: 0}
