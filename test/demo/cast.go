@@ -19,7 +19,8 @@ const (
 	hostPath = "host-path"
 	shared   = "shared"
 
-	firstNode = "node-1"
+	firstNode  = "node-1"
+	secondNode = "node-2"
 )
 
 // cast is who plays: the database and the bystanders.

@@ -18,7 +18,8 @@ const plain = "plain"
 // nodeWorld has the defaults of Kubernetes and of ha-sidecar, but for what switches failover
 // on. Two of four nodes are to fail, which the circuit breaker would stop.
 func nodeWorld() rig.Config {
-	return rig.Config{Nodes: 4, Replicas: 2, Values: []string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}}
+	return rig.Config{Nodes: 4, Replicas: 2, Values: append(replicasAvoid(firstNode, secondNode),
+		"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%")}
 }
 
 // playNode has the nodes of two databases fail at once. Only one of them is ha-sidecar's to
@@ -28,7 +29,7 @@ func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result
 		ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the demonstration took longer than %v", bound))
 		defer cancel()
 		c := &cast{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}}
-		for node, name := range map[string]string{firstNode: database, "node-2": plain} {
+		for node, name := range map[string]string{firstNode: database, secondNode: plain} {
 			if err := c.run(ctx, name, node); err != nil {
 				return nil, err
 			}

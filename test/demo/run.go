@@ -22,7 +22,7 @@ const bound = 5 * time.Minute
 var (
 	values = []string{
 		"failover.mode=enforce", "failover.fence=unpublish", "failover.evictDeadline=10s", "failover.evictGraceMax=5s",
-		"failover.holdOff=1s", "health.confirmAfter=2s", "nodeMonitor.enabled=true", "nodeMonitor.interval=1s",
+		"failover.holdOff=1s", "health.confirmAfter=2s", "nodeMonitor.interval=1s",
 	}
 	sidecarArgs = []string{"--suspect-for=5s", "--lease-grace=5s"}
 	nodeArgs    = []string{"--lease-renew-interval=2s"}
@@ -43,8 +43,10 @@ type Result struct {
 	// Removed is how many seconds it took from the deletion of the database and its
 	// claim until its volume was gone at the driver; none if all was kept.
 	Removed float64 `json:"removedSeconds,omitempty"`
-	OK      bool    `json:"ok"`
-	Error   string  `json:"error,omitempty"`
+	// Requests is how many requests each pod of the chart made to the API server.
+	Requests map[string]int `json:"requests"`
+	OK       bool           `json:"ok"`
+	Error    string         `json:"error,omitempty"`
 }
 
 func run(ctx context.Context, out, scenario string, keep bool) (err error) {
@@ -64,12 +66,18 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	if err != nil {
 		return err
 	}
-	cfg.Dir, cfg.AuditLog, cfg.Log = dir, filepath.Join(dir, "audit.log"), progress{}
-	world, err := rig.Start(ctx, cfg)
+	cfg.Installed, cfg.Dir, cfg.AuditLog, cfg.Log = true, dir, filepath.Join(dir, "audit.log"), progress{}
+	starting, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the start took longer than %v", bound))
+	defer cancel()
+	world, err := rig.Start(starting, cfg)
 	if err != nil {
 		return fmt.Errorf("%w; the logs are in %s", err, filepath.Join(dir, "logs"))
 	}
+	showPods(world)
 	actors, err := play(ctx, world, keep, result)
+	if err == nil {
+		result.Requests, err = checkAudit(world)
+	}
 	if keep && err == nil {
 		waitForInterrupt(ctx, actors, dir)
 	}
@@ -91,9 +99,9 @@ func choose(scenario string) (rig.Config, func(context.Context, *rig.Rig, bool, 
 	case "":
 		explain()
 		return rig.Config{
-			Nodes: 3, Replicas: 2, Values: values, SidecarArgs: sidecarArgs, NodeArgs: nodeArgs, ClusterArgs: clusterArgs,
+			Nodes: 3, Replicas: 2, Values: append(replicasAvoid(firstNode), values...), SidecarArgs: sidecarArgs, NodeArgs: nodeArgs, ClusterArgs: clusterArgs,
 			// As most drivers and clusters are: neither reports the health of volumes.
-			Health: "none", FeatureGates: "CSIVolumeHealth=false",
+			FeatureGates: "CSIVolumeHealth=false",
 		}, play, nil
 	case "node-down":
 		return nodeWorld(), playNode(nodectl.PowerOff), nil
@@ -170,12 +178,9 @@ func save(out, dir string, result *Result) error {
 
 func waitForInterrupt(ctx context.Context, actors *cast, dir string) {
 	world := actors.world
-	node, endpoint := firstNode, world.Sidecars[0].Endpoint
+	node := firstNode
 	if pod := world.Pod(rig.Namespace, database+"-0"); pod != nil {
 		node = pod.Spec.NodeName
-	}
-	if leader := world.Leader(); leader != nil {
-		endpoint = leader.Endpoint
 	}
 	path := fmt.Sprintf("%s %s", actors.id(database), node)
 	fmt.Printf(`
@@ -185,6 +190,7 @@ The cluster stays up. Look at it, from here, with
   bin/localcluster kubectl get volumeattachments,events
   curl -s http://%[2]s/metrics | grep ha_sidecar
   bin/virtualnode ctl --control=%[3]s status
+  bin/localcluster kubectl logs -n %[9]s -l app.kubernetes.io/name=ha-sidecar -c ha-sidecar
   tail -f %[4]s/*.log
 Move the database once more, and bring the path back:
   bin/simdriver ctl --state-dir=%[5]s fail-path %[6]s
@@ -192,7 +198,7 @@ Move the database once more, and bring the path back:
 Or delete the database and its claim, which deletes the volume at the driver:
   bin/localcluster kubectl delete statefulset/%[8]s pvc/%[8]s
 Ctrl-C, or kill -INT %[7]d, ends everything and writes the results.
-`, world.Cluster.Kubeconfig(), endpoint, filepath.Join(dir, node+"-agent.sock"), filepath.Join(dir, "logs"),
-		world.StateDir(), path, os.Getpid(), database)
+`, world.Cluster.Kubeconfig(), world.LeaderEndpoint(), filepath.Join(dir, node+"-agent.sock"), filepath.Join(dir, "logs"),
+		world.StateDir(), path, os.Getpid(), database, rig.SidecarNamespace)
 	<-ctx.Done()
 }

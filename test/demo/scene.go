@@ -83,7 +83,10 @@ func poweredOff(ctx context.Context, c *cast) (*Scene, error) {
 	if err := node.StartAgent(ctx); err != nil {
 		return scene, err
 	}
-	return scene, c.released(ctx, node.Name)
+	if err := c.released(ctx, node.Name); err != nil {
+		return scene, err
+	}
+	return scene, c.world.AwaitInstalled(ctx)
 }
 
 // proveFence brings the path back while the old process goes on trying: now

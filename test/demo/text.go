@@ -19,7 +19,8 @@ for its claim. Its storage becomes unreachable from its node: first the node can
 pod; then it is up and reports, but its agent hangs in killing the container, as with a process
 stuck in I/O. Then its node is powered off. ha-sidecar moves the pod each time; the volume is never
 published to two nodes. Neither the driver nor Kubernetes reports the health of volumes here: the
-node monitor on each node notices.
+node monitor on each node notices. Helm installs the driver, ha-sidecar and the monitors, and they
+run as pods on the same nodes.
 At the end the claim is deleted, and with it the volume.
 
 Set for the demonstration, to be quick:
