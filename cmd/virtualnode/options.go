@@ -42,7 +42,7 @@ func (o *options) addFlags(fs *pflag.FlagSet) {
 	fs.StringToStringVar(&c.Images, "image", nil, "entrypoint of an image, name=/path/of/program; a name without a tag stands for all tags; repeat for more images")
 	fs.StringVar(&o.control, "control", "", "unix socket to serve faults and status on; empty for none")
 	fs.StringVar(&c.BootID, "boot-id", "", "boot ID to report; empty for a new one per boot")
-	fs.StringVar(&c.IP, "node-ip", "127.0.0.1", "InternalIP to report")
+	fs.StringVar(&c.IP, "node-ip", "127.0.0.1", "InternalIP to report; kubectl logs and exec need a loopback address")
 	fs.StringVar(&c.Zone, "zone", "", "value of the label topology.kubernetes.io/zone; empty for none")
 	fs.StringToStringVar(&c.Labels, "labels", nil, "further labels of the node, key=value,...")
 	fs.StringVar(&o.cpu, "cpu", "4", "CPU capacity")
@@ -101,6 +101,13 @@ func (o *options) run(ctx context.Context) error {
 		return fmt.Errorf("reading the server of --kubeconfig: %w", err)
 	}
 	o.cfg.APIServer = net.JoinHostPort(server.Hostname(), cmp.Or(server.Port(), "443"))
+	tlsConfig, err := rest.TLSConfigFor(restConfig)
+	if err != nil {
+		return fmt.Errorf("reading the certificates of --kubeconfig: %w", err)
+	}
+	if tlsConfig != nil {
+		o.cfg.ClientCAs = tlsConfig.RootCAs
+	}
 	o.cfg.Faults = virtualnode.NewFaults()
 	if o.cfg.Client, err = newClient(restConfig, o.cfg.Faults); err != nil {
 		return err

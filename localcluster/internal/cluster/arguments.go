@@ -81,6 +81,10 @@ func apiserverArguments(l layout, o Options, p ports) []string {
 		"--etcd-cafile="+l.pki("etcd-ca.crt"),
 		"--etcd-certfile="+l.pki("etcd-client.crt"),
 		"--etcd-keyfile="+l.pki("etcd-client.key"),
+		"--kubelet-client-certificate="+l.pki("kubelet-client.crt"),
+		"--kubelet-client-key="+l.pki("kubelet-client.key"),
+		// The names of nodes do not resolve.
+		"--kubelet-preferred-address-types=InternalIP",
 		"--authorization-mode=Node,RBAC",
 		"--enable-admission-plugins=NodeRestriction",
 		"--anonymous-auth=true",

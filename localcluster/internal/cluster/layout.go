@@ -64,6 +64,14 @@ func (l layout) credentials(server string) error {
 	if err := serving.write(l.pki("serving.crt"), l.pki("serving.key")); err != nil {
 		return err
 	}
+	// For kubectl logs and exec, which kube-apiserver passes on to a node.
+	kubelet, err := ca.client("kube-apiserver-kubelet-client", "system:masters")
+	if err != nil {
+		return err
+	}
+	if err := kubelet.write(l.pki("kubelet-client.crt"), l.pki("kubelet-client.key")); err != nil {
+		return err
+	}
 	if err := createTokenKey(l.pki("sa.key")); err != nil {
 		return err
 	}

@@ -88,6 +88,16 @@ func TestKK84981_LeaseGoesWithItsNode(t *testing.T) {
 	})
 }
 
+func TestDeletedLeaseIsCreatedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leases := newLoopRig(t, newStubPods()).client.CoordinationV1().Leases(v1.NamespaceNodeLease)
+		if err := leases.Delete(t.Context(), "n1", metav1.DeleteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the Lease is back", func() bool { _, err := leases.Get(t.Context(), "n1", metav1.GetOptions{}); return err == nil })
+	})
+}
+
 func TestVK788_CallbacksDoNotDelayTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLoopRig(t, newStubPods())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -18,6 +19,7 @@ import (
 func (w *worker) write(ctx context.Context, pod *v1.Pod, seen *container.PodStatus, stopped bool) error {
 	status := podStatus(statusInput{
 		pod: withWritten(pod, w.written), seen: seen, reason: w.loop.reasons, stopped: stopped, now: w.loop.cfg.Clock.Now(),
+		gated: slices.ContainsFunc(pod.Spec.ReadinessGates, func(g v1.PodReadinessGate) bool { return !conditionTrue(&pod.Status, g.ConditionType) }),
 	})
 	w.loop.provider.RefreshPodStatus(pod, &status)
 	if w.written != nil && equality.Semantic.DeepEqual(*w.written, status) {
@@ -48,9 +50,22 @@ func withWritten(pod *v1.Pod, written *v1.PodStatus) *v1.Pod {
 // patchStatus carries the UID, so that a pod of the same name is not meant.
 // Conditions are merged by type: those of others stay.
 func (w *worker) patchStatus(ctx context.Context, pod *v1.Pod, status *v1.PodStatus) error {
+	// A merge keeps what a patch omits, so an empty reason or message has to be written.
+	type condition struct {
+		v1.PodCondition
+		Reason  string `json:"reason"`
+		Message string `json:"message"`
+	}
+	explicit := struct {
+		*v1.PodStatus
+		Conditions []condition `json:"conditions,omitempty"`
+	}{PodStatus: status}
+	for _, c := range status.Conditions {
+		explicit.Conditions = append(explicit.Conditions, condition{c, c.Reason, c.Message})
+	}
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"uid": pod.UID},
-		"status":   status,
+		"status":   explicit,
 	})
 	if err != nil {
 		return fmt.Errorf("encoding the pod's status: %w", err)

@@ -20,7 +20,9 @@ type statusInput struct {
 	// stopped is true once the pod was killed or ran to its end, and will not
 	// run again.
 	stopped bool
-	now     time.Time
+	// gated is true while a readiness gate of the pod is not True.
+	gated bool
+	now   time.Time
 }
 
 // podStatus computes the status to write. It is pure.
@@ -43,6 +45,10 @@ func podStatus(in statusInput) v1.PodStatus {
 	}
 	isInitialized := initialized(in.pod, in.seen)
 	out.InitContainerStatuses = containerStatuses(in, in.pod.Spec.InitContainers, old.InitContainerStatuses, "ContainerCreating")
+	for i := range out.InitContainerStatuses { // An init container is ready once it has succeeded.
+		st := &out.InitContainerStatuses[i]
+		st.Ready = st.State.Terminated != nil && st.State.Terminated.ExitCode == 0
+	}
 	waiting := "ContainerCreating"
 	if !isInitialized {
 		waiting = "PodInitializing"
@@ -108,7 +114,7 @@ func containerStatuses(in statusInput, specs []v1.Container, old []v1.ContainerS
 		}
 		fillContainer(in, c, &st, waiting)
 		started := st.State.Running != nil
-		st.Ready, st.Started = started, &started
+		st.Ready, st.Started = started && !in.seen.FindContainerStatus(c.Name).NotReady, &started
 		out = append(out, st)
 	}
 	return out
@@ -186,7 +192,7 @@ func podConditions(in statusInput, status *v1.PodStatus, isInitialized bool) []v
 		condition(in, v1.PodReadyToStartContainers, started || status.Phase == v1.PodRunning, ""),
 		condition(in, v1.PodInitialized, isInitialized, ""),
 		condition(in, v1.ContainersReady, ready, reason),
-		condition(in, v1.PodReady, ready, reason),
+		condition(in, v1.PodReady, ready && !in.gated, cmp.Or(reason, "ReadinessGatesNotReady")),
 	}
 }
 

@@ -140,6 +140,7 @@ type loopRig struct {
 	client *fake.Clientset
 	pods   *stubPods
 	node   *machine
+	agent  *Agent
 	stop   func()
 }
 
@@ -155,6 +156,7 @@ func (r *loopRig) start() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	r.agent = a
 	ctx, cancel := context.WithCancel(r.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- a.Run(ctx) }()

@@ -59,6 +59,8 @@ type Status struct {
 	RestartCount int
 	Reason       string
 	Message      string
+	// NotReady is true for a running container whose readiness probe does not succeed.
+	NotReady bool
 }
 
 // PodStatus is the observed state of a pod.

@@ -92,6 +92,7 @@ func (a *Agent) assemble() (err error) {
 		return err
 	}
 	a.runs.runtime, a.runs.mounts = a.runtime, a.mounts
+	a.runs.readiness = &readiness{pods: a.runs, changed: a.loops.PodChanged}
 	a.health = &healthProber{cfg: &a.cfg, drivers: a.drivers, mounts: a.mounts, store: store, changed: a.loops.PodChanged}
 	return nil
 }
@@ -124,6 +125,11 @@ func (a *Agent) close() error {
 // Run is the node until ctx ends. Then it stops containers, unmounts and posts
 // Ready=False, unless it keeps containers; the Lease is left to run out.
 func (a *Agent) Run(ctx context.Context) error {
+	stopServer, err := a.startServer(ctx)
+	if err != nil {
+		return errors.Join(err, a.close())
+	}
+	defer stopServer()
 	// Whatever hangs on purpose is to end too.
 	defer context.AfterFunc(ctx, func() { a.cfg.Faults.Release(nodectl.Lasting()...) })()
 	// The drivers outlive the pods, whose volumes they unmount.
@@ -133,7 +139,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	for _, client := range a.clients {
 		group.Go(func() error { a.registerDriver(driversCtx, client); return nil })
 	}
-	err := a.loops.Run(ctx)
+	err = a.loops.Run(ctx)
 	stopDrivers()
 	if !a.cfg.KeepContainers {
 		err = errors.Join(err, mountns.Release(a.cfg.RootDir))
@@ -143,6 +149,11 @@ func (a *Agent) Run(ctx context.Context) error {
 
 // boot finds out whether this start is a boot: not if processes or mounts were left.
 func (a *Agent) boot() error {
+	if _, err := os.Stat(filepath.Join(a.cfg.RootDir, powerOffFile)); err == nil {
+		if err := a.mounts.Rebooted(); err != nil {
+			return err
+		}
+	}
 	id, err := bootID(a.cfg.RootDir, a.cfg.BootID, a.runtime.Alive() > 0 || len(a.mounts.Users()) > 0)
 	a.about.boot(id)
 	return err

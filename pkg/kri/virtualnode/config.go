@@ -2,6 +2,7 @@ package virtualnode
 
 import (
 	"cmp"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -26,6 +27,9 @@ type Config struct {
 	CSINodeSockets []string
 	// APIServer is the host:port at which containers reach the API server; empty for none.
 	APIServer string
+	// ClientCAs verify the API server when it asks for logs or exec, which are served on IP if that
+	// is a loopback address; nil for neither.
+	ClientCAs *x509.CertPool
 	// Images are the programs of containers without a command, by image. A name without a tag
 	// stands for all tags.
 	Images map[string]string

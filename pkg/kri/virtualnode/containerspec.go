@@ -22,6 +22,9 @@ func (p *podProvider) spec(pod *v1.Pod, c *v1.Container, id process.ID, volumes 
 	if c.RestartPolicy != nil {
 		return spec, fmt.Errorf("container %s: restartable init containers are not supported", c.Name)
 	}
+	if probe := c.ReadinessProbe; probe != nil && probe.Exec == nil && probe.HTTPGet == nil {
+		return spec, fmt.Errorf("container %s: %w", c.Name, errProbeKind)
+	}
 	env, vars, err := p.environment(pod, c)
 	if err != nil {
 		return spec, err

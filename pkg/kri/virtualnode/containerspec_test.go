@@ -11,6 +11,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode/csinodetest"
 )
 
 func must(t *testing.T, err error) {
@@ -165,4 +167,28 @@ func TestImageEntrypointAndAddresses(t *testing.T) {
 		}
 		seen[ip] = true
 	}
+}
+
+func TestDeviceIsAtItsDevicePath(t *testing.T) {
+	device := filepath.Join(t.TempDir(), "device")
+	must(t, unix.Mknod(device, unix.S_IFBLK|0o600, int(unix.Mkdev(60, 1)))) // A number without a driver.
+	r := startAgent(t, fakeConfig(t))
+	r.awaitWatches()
+	pod := withVolume(scriptPod("p", "stat -c %F /dev/vn-disk /dev/null"), hostPath(device))
+	pod.Spec.Containers[0].VolumeDevices = []v1.VolumeDevice{{Name: "a", DevicePath: "/dev/vn-disk"}}
+	if got := r.output(pod); got != "block special file character special file" {
+		t.Error(got)
+	}
+	if _, err := os.Lstat("/dev/vn-disk"); err == nil {
+		t.Error("the device was created on the machine")
+	}
+}
+
+func TestPodsRunBeforeTheirDriver(t *testing.T) {
+	cfg, socket := fakeConfig(t), strings.TrimPrefix(csinodetest.Start(t, &csinodetest.Driver{Name: "drv", NodeID: "n1"}), "unix://")
+	cfg.CSINodeSockets = []string{"unix://" + socket + "-late"}
+	r := startAgent(t, cfg)
+	r.awaitWatches()
+	r.output(scriptPod("plugin", "ln -s "+socket+" "+socket+"-late"))
+	eventually(t, "the driver is registered", func() bool { return len(r.status().Drivers) == 1 })
 }

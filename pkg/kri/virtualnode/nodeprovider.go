@@ -28,6 +28,8 @@ const kubeletVersion = "v1.37.2-virtualnode"
 type nodeProvider struct {
 	cfg   *Config
 	inUse func() []v1.UniqueVolumeName
+	// port serves logs and exec; it is set before the node is registered.
+	port int32
 
 	mu     sync.Mutex
 	bootID string
@@ -77,6 +79,7 @@ func (p *nodeProvider) RefreshNodeStatus(_ context.Context, status *v1.NodeStatu
 	inUse := p.inUse()
 	changed := status.NodeInfo != info || len(status.Capacity) != len(capacity) || !slices.Equal(status.VolumesInUse, inUse)
 	status.NodeInfo, status.Capacity, status.Allocatable, status.VolumesInUse = info, capacity, capacity, inUse
+	status.DaemonEndpoints.KubeletEndpoint.Port = p.port
 	status.Addresses = []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: cmp.Or(p.cfg.IP, nodeIP)}, {Type: v1.NodeHostName, Address: p.cfg.Name}}
 	return p.refreshConditions(status) || changed
 }

@@ -69,6 +69,9 @@ func (p *podProvider) cleanup(ctx context.Context, uid types.UID, running contai
 	if err := p.DeletePod(ctx, pod); err != nil {
 		return err
 	}
+	if err := p.mounts.RemoveLocal(uid); err != nil {
+		return err
+	}
 	return p.remove(uid)
 }
 

@@ -25,11 +25,12 @@ import (
 
 // podProvider implements kri.PodProvider with processes and mounts.
 type podProvider struct {
-	cfg      *Config
-	runtime  *process.Runtime
-	mounts   *mount.Manager
-	health   *healthStore
-	restarts *restarts
+	cfg       *Config
+	runtime   *process.Runtime
+	mounts    *mount.Manager
+	health    *healthStore
+	restarts  *restarts
+	readiness *readiness
 	// adopted is called by Start once it is known what an earlier process left.
 	adopted func() error
 
@@ -49,6 +50,7 @@ func newPodProvider(cfg *Config, health *healthStore, adopted func() error) *pod
 
 // Start takes over what an earlier process left.
 func (p *podProvider) Start(ctx context.Context) error {
+	p.readiness.start(ctx)
 	paths, err := filepath.Glob(filepath.Join(p.cfg.RootDir, "pods", "*", podFile))
 	if err != nil {
 		return err
@@ -72,7 +74,10 @@ func (p *podProvider) Start(ctx context.Context) error {
 }
 
 // Stop ends the watch over processes; they go on.
-func (p *podProvider) Stop() { p.runtime.Close() }
+func (p *podProvider) Stop() {
+	p.readiness.stop()
+	p.runtime.Close()
+}
 
 // KillPod stops all containers of the pod side by side.
 func (p *podProvider) KillPod(ctx context.Context, pod *v1.Pod, running container.Pod, override *int64) error {
@@ -102,14 +107,14 @@ func (p *podProvider) KillPod(ctx context.Context, pod *v1.Pod, running containe
 	return nil
 }
 
-// DeletePod unmounts. Logs and states stay until the pod's object is gone, when
-// CleanupPods removes them.
+// DeletePod unmounts. Logs, states and emptyDirs stay until the pod's object is gone, when
+// CleanupPods removes them: the next agent may run the pod again.
 func (p *podProvider) DeletePod(ctx context.Context, pod *v1.Pod) error {
 	if err := p.mounts.Unmount(ctx, pod.UID); err != nil {
 		return fmt.Errorf("unmounting volumes of pod: %w", err)
 	}
 	p.health.forget(pod.UID)
-	return p.mounts.RemoveLocal(pod.UID)
+	return nil
 }
 
 // RefreshPodStatus adds the host's address and the health of the pod's volumes.
@@ -124,7 +129,9 @@ func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
 func (p *podProvider) GetPodStatus(_ context.Context, pod *v1.Pod) (*container.PodStatus, error) {
 	out := &container.PodStatus{ID: pod.UID, Name: pod.Name, Namespace: pod.Namespace, IPs: []string{p.podIP(pod)}}
 	for _, rec := range p.runtime.Records(pod.UID) {
-		out.ContainerStatuses = append(out.ContainerStatuses, containerStatus(rec))
+		st := containerStatus(rec)
+		st.NotReady = !rec.Exited && !p.readiness.ready(pod, rec)
+		out.ContainerStatuses = append(out.ContainerStatuses, st)
 	}
 	return out, nil
 }

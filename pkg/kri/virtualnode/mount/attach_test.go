@@ -251,7 +251,6 @@ func TestResolveRefuses(t *testing.T) {
 		"not CSI": {changePV(func(pv *v1.PersistentVolume) {
 			pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/x"}}
 		}), "not a CSI volume"},
-		"block":          {changePV(func(pv *v1.PersistentVolume) { pv.Spec.VolumeMode = ptr.To(v1.PersistentVolumeBlock) }), "block device"},
 		"another driver": {changePV(func(pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = "other" }), "driver other is not registered"},
 		"unbound": {func(r *rig) {
 			claim, err := r.client.CoreV1().PersistentVolumeClaims("ns").Get(ctx, "v", metav1.GetOptions{})

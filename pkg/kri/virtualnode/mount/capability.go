@@ -7,7 +7,7 @@ import (
 	"github.com/kubernetes-csi/csi-lib-utils/accessmodes"
 )
 
-// capability is how the pod wants the volume: a file system, with the access
+// capability is how the pod wants the volume: a file system or a device, with the access
 // mode that the PersistentVolume's modes amount to.
 func capability(req *request) *csi.VolumeCapability {
 	multiWriter := req.driver.Has(csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER)
@@ -15,12 +15,16 @@ func capability(req *request) *csi.VolumeCapability {
 	if err != nil { // No mode, or one that nobody knows: the narrowest.
 		mode = csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER
 	}
-	return &csi.VolumeCapability{
+	out := &csi.VolumeCapability{
 		AccessMode: &csi.VolumeCapability_AccessMode{Mode: mode},
 		AccessType: &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{
 			FsType: req.source().FSType, MountFlags: req.pv.Spec.MountOptions,
 		}},
 	}
+	if isBlock(req.pv) {
+		out.AccessType = &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}}
+	}
+	return out
 }
 
 // volumeContext adds the pod to the volume's attributes where the CSIDriver

@@ -87,6 +87,24 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
+// Rebooted has every volume staged and published again before a pod uses it: its mounts may have
+// died with the driver. It is called before any Mount or Unmount.
+func (m *Manager) Rebooted() error {
+	for _, e := range m.entries {
+		err := m.update(e, func(r *record) {
+			r.Staged = false
+			for uid, pub := range r.Publications {
+				pub.Published = false
+				r.Publications[uid] = pub
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func newEntry(rec *record) *entry {
 	return &entry{lane: make(chan struct{}, 1), users: map[types.UID]bool{}, rec: rec}
 }

@@ -2,6 +2,7 @@ package mount
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -70,6 +71,9 @@ func (m *Manager) newRecord(req *request) *record {
 	rec := &record{volumeData: volumeData{Driver: req.driver.Name, Handle: req.handle(), PV: req.pv.Name}, NotAttachable: !req.attachable()}
 	if req.driver.Has(csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) {
 		rec.StagingPath = filepath.Join(m.volumeDir(rec.Driver, rec.Handle), "globalmount")
+		if isBlock(req.pv) {
+			rec.StagingPath = m.blockPath("staging", rec.PV)
+		}
 	}
 	return rec
 }
@@ -87,12 +91,16 @@ func (m *Manager) mountOne(ctx context.Context, e *entry, req *request) (string,
 	}
 	defer e.unlock()
 	// The kubelet's words: others read them from its events.
+	staging, publishing := "MountVolume.MountDevice", "MountVolume.SetUp"
+	if isBlock(req.pv) {
+		staging, publishing = "MapVolume.SetUpDevice", "MapVolume.MapPodDevice"
+	}
 	if err := m.stage(ctx, e, req, publishContext); err != nil {
-		return "", fmt.Errorf("MountVolume.MountDevice failed for volume %q : %w", req.pv.Name, err)
+		return "", fmt.Errorf("%s failed for volume %q : %w", staging, req.pv.Name, err)
 	}
 	path, err := m.publish(ctx, e, req, publishContext)
 	if err != nil {
-		return "", fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", req.pv.Name, err)
+		return "", fmt.Errorf("%s failed for volume %q : %w", publishing, req.pv.Name, err)
 	}
 	return path, nil
 }
@@ -130,10 +138,14 @@ func (m *Manager) publish(ctx context.Context, e *entry, req *request, publishCo
 	}
 	// The driver makes the last element of the path itself.
 	path := filepath.Join(m.podVolumesDir(uid), "kubernetes.io~csi", req.pv.Name, "mount")
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+	dataDir := filepath.Dir(path)
+	if isBlock(req.pv) {
+		path, dataDir = m.blockPath("publish", e.rec.PV, string(uid)), m.blockPath(e.rec.PV, "data")
+	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o750), os.MkdirAll(dataDir, 0o750)); err != nil {
 		return "", fmt.Errorf("making the target path: %w", err)
 	}
-	if err := process.WriteJSON(filepath.Join(filepath.Dir(path), recordFile), e.rec.volumeData); err != nil {
+	if err := process.WriteJSON(filepath.Join(dataDir, recordFile), e.rec.volumeData); err != nil {
 		return "", fmt.Errorf("writing what the target path is for: %w", err)
 	}
 	pub := publication{Name: req.name, Path: path}

@@ -76,6 +76,9 @@ func (m *Manager) save(rec *record) error {
 // forget removes the record and the then empty directories around it. It never
 // descends: what is left in a staging path is somebody's data.
 func (m *Manager) forget(rec *record) error {
+	if err := m.forgetBlock(rec.PV); err != nil {
+		return err
+	}
 	dir := m.volumeDir(rec.Driver, rec.Handle)
 	if err := os.Remove(filepath.Join(dir, recordFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("removing the state of volume %s: %w", rec.PV, err)

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -47,7 +48,7 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, vol *v1.Volume) (*re
 	if err != nil {
 		return nil, fmt.Errorf("reading volume %s: %w", claim.Spec.VolumeName, err)
 	}
-	if err := checkPV(pv, claim); err != nil {
+	if err := cmp.Or(checkPV(pv, claim), checkMode(pod, vol.Name, pv)); err != nil {
 		return nil, err
 	}
 	driver, err := m.cfg.Drivers.Get(pv.Spec.CSI.Driver)
@@ -86,8 +87,6 @@ func checkPV(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) error {
 		return fmt.Errorf("volume %s is not bound to claim %s", pv.Name, claim.Name)
 	case pv.Spec.CSI == nil:
 		return fmt.Errorf("volume %s is not a CSI volume", pv.Name)
-	case pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode == v1.PersistentVolumeBlock:
-		return fmt.Errorf("volume %s is a block device, which the virtual node does not support", pv.Name)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func Create(spec Spec, start func() error) error {
 	})
 }
 
-// Enter calls start in the namespace and the working directory of a process.
+// Enter calls start in the namespace of a process.
 func Enter(pid int, start func() error) error {
 	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", pid))
 	if err != nil {
@@ -69,9 +69,6 @@ func Enter(pid int, start func() error) error {
 	return onOwnThread(func() error {
 		if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNS); err != nil {
 			return fmt.Errorf("entering the mount namespace of process %d: %w", pid, err)
-		}
-		if err := os.Chdir(fmt.Sprintf("/proc/%d/cwd", pid)); err != nil {
-			return err
 		}
 		return start()
 	})

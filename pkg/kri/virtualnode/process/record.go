@@ -25,6 +25,9 @@ type Record struct {
 	StartTicks  uint64    `json:"startTicks"`
 	MachineBoot string    `json:"machineBoot"`
 	StartedAt   time.Time `json:"startedAt"`
+	// LogStart and PreviousLogStart are where this attempt and the one before begin in the log.
+	LogStart         int64 `json:"logStart,omitempty"`
+	PreviousLogStart int64 `json:"previousLogStart,omitempty"`
 
 	Exited     bool      `json:"exited,omitempty"`
 	FinishedAt time.Time `json:"finishedAt,omitzero"`

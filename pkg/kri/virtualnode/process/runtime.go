@@ -60,6 +60,7 @@ type Runtime struct {
 	mu      sync.Mutex
 	running map[ID]*proc
 	records map[ID]Record
+	execs   map[int]bool // the process groups of Exec
 	closed  bool
 	wg      sync.WaitGroup
 }
@@ -83,7 +84,7 @@ func New(cfg Config) (*Runtime, error) {
 	if cfg.OnExit == nil {
 		cfg.OnExit = func(ID) {}
 	}
-	return &Runtime{cfg: cfg, running: map[ID]*proc{}, records: map[ID]Record{}}, nil
+	return &Runtime{cfg: cfg, running: map[ID]*proc{}, records: map[ID]Record{}, execs: map[int]bool{}}, nil
 }
 
 // Dir is where the container keeps its log, its working directory and its state.
@@ -189,6 +190,9 @@ func (r *Runtime) KillAll() {
 	defer r.mu.Unlock()
 	for _, p := range r.running {
 		_ = p.signal(syscall.SIGKILL) // The group may have ended by itself.
+	}
+	for group := range r.execs {
+		_ = syscall.Kill(-group, syscall.SIGKILL)
 	}
 }
 

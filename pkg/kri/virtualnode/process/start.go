@@ -35,6 +35,10 @@ func (r *Runtime) Start(spec Spec) error {
 	if err := os.MkdirAll(r.Dir(spec.ID), 0o755); err != nil {
 		return fmt.Errorf("making the directory of container %s: %w", spec.ID.Name, err)
 	}
+	var logStart int64
+	if log, err := os.Stat(r.LogPath(spec.ID)); err == nil {
+		logStart = log.Size()
+	}
 	cmd, err := r.spawn(spec)
 	if err != nil {
 		return err
@@ -43,6 +47,7 @@ func (r *Runtime) Start(spec Spec) error {
 	rec := Record{
 		Pod: spec.ID.Pod, Name: spec.ID.Name, Attempt: spec.Attempt, PID: pid,
 		StartTicks: readStat(pid).ticks, MachineBoot: machineBoot(), StartedAt: r.cfg.Clock.Now(),
+		LogStart: logStart, PreviousLogStart: r.records[spec.ID].LogStart,
 	}
 	handle, err := openPidfd(pid)
 	if err == nil {

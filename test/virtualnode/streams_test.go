@@ -1,0 +1,76 @@
+package virtualnode
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
+)
+
+func (w world) testLogs(t *testing.T) {
+	w.running(t, "logger", 1)
+	followed, err := w.Client.CoreV1().Pods(rig.Namespace).GetLogs("logger", &v1.PodLogOptions{Follow: true}).Stream(t.Context())
+	must(t, err)
+	defer followed.Close()
+	first, err := io.ReadAll(io.LimitReader(followed, 6))
+	must(t, err)
+	equal(t, string(first), "1\n2\n3\n")
+	for flag, want := range map[string]string{"--tail=2": "2 3", "--tail=9": "1 2 3", "--limit-bytes=2": "1", "--previous": "crashed"} {
+		equal(t, w.kubectl(t, "logs", "logger", flag), want)
+	}
+	if out, err := w.command(t, "logs", "logger", "--timestamps").CombinedOutput(); err == nil || !strings.Contains(string(out), "not supported") {
+		t.Errorf("--timestamps: %v: %s", err, out)
+	}
+	// The command ends the container, and must end with it.
+	if out, _ := w.command(t, "exec", "logger", "--", "sh", "-c", "echo last >more; sleep infinity").CombinedOutput(); !strings.Contains(string(out), "137") {
+		t.Errorf("exec in a container that ends: %s", out)
+	}
+	last, err := io.ReadAll(followed)
+	must(t, err)
+	equal(t, string(last), "last\n")
+}
+
+func (w world) testExec(t *testing.T) {
+	w.running(t, "prepared", 0)
+	var stdout, stderr strings.Builder
+	cmd := w.command(t, "exec", "-i", "prepared", "-c", "main", "--", "sh", "-c", "cat; echo $HOSTNAME >&2; exit 7")
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader("input"), &stdout, &stderr
+	equal(t, fmt.Sprint(cmd.Run()), "exit status 7")
+	equal(t, stdout.String(), "input")
+	equal(t, stderr.String(), "prepared\ncommand terminated with exit code 7\n")
+	if out, err := w.command(t, "exec", "prepared", "--", "no-such-program").CombinedOutput(); err == nil || !strings.Contains(string(out), "not found") {
+		t.Errorf("a missing program: %v: %s", err, out)
+	}
+}
+
+func (w world) testOtherClients(t *testing.T) {
+	pod := w.running(t, "prepared", 0)
+	url := fmt.Sprintf("https://%s:%d", pod.Status.HostIP, w.Node(pod.Spec.NodeName).Status.DaemonEndpoints.KubeletEndpoint.Port)
+	kubeconfig, err := w.Cluster.NodeKubeconfig(t.Context(), "another")
+	must(t, err)
+	another, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+	must(t, err)
+	status := func(user *rest.Config, path string) string {
+		config, err := rest.TLSConfigFor(&rest.Config{TLSClientConfig: rest.TLSClientConfig{Insecure: true, CertData: user.CertData, KeyData: user.KeyData}})
+		must(t, err)
+		response, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}).Get(url + path)
+		if err != nil {
+			return "no connection"
+		}
+		defer response.Body.Close()
+		return response.Status
+	}
+	const logs, exec = "/containerLogs/default/prepared/main", "/exec/default/prepared/main?command=true&output=1"
+	equal(t, status(w.Cluster.RESTConfig(), logs), "200 OK")
+	for _, path := range []string{logs, exec} {
+		equal(t, status(&rest.Config{}, path), "no connection")
+		equal(t, status(another, path), "403 Forbidden")
+	}
+}
