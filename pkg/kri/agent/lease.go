@@ -23,7 +23,8 @@ func newLeaseKeeper(cfg *Config) *leaseKeeper { return &leaseKeeper{cfg: cfg} }
 // renew moves renewTime, making or re-reading the Lease where needed.
 func (k *leaseKeeper) renew(ctx context.Context) error {
 	leases := k.cfg.Client.CoordinationV1().Leases(v1.NamespaceNodeLease)
-	if k.latest == nil {
+	cached := k.latest != nil
+	if !cached {
 		latest, err := leases.Get(ctx, k.cfg.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			return k.create(ctx)
@@ -40,6 +41,9 @@ func (k *leaseKeeper) renew(ctx context.Context) error {
 		k.latest = nil // Whatever is there now: read it next time.
 		if apierrors.IsNotFound(err) {
 			return k.create(ctx)
+		}
+		if cached && apierrors.IsConflict(err) { // also the answer for a Lease that was deleted
+			return k.renew(ctx)
 		}
 		return fmt.Errorf("renewing the lease: %w", err)
 	}

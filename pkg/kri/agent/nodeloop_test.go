@@ -12,6 +12,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
@@ -88,13 +89,18 @@ func TestKK84981_LeaseGoesWithItsNode(t *testing.T) {
 	})
 }
 
-func TestDeletedLeaseIsCreatedAgain(t *testing.T) {
+func TestDeletedLeaseIsBackAtTheNextRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leases := newLoopRig(t, newStubPods()).client.CoordinationV1().Leases(v1.NamespaceNodeLease)
+		r := newLoopRig(t, newStubPods())
+		r.client.PrependReactor("update", "leases", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return true, nil, apierrors.NewConflict(coordinationv1.Resource("leases"), "n1", errors.New("the UID is gone"))
+		})
+		leases := r.client.CoordinationV1().Leases(v1.NamespaceNodeLease)
 		if err := leases.Delete(t.Context(), "n1", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the Lease is back", func() bool { _, err := leases.Get(t.Context(), "n1", metav1.GetOptions{}); return err == nil })
+		time.Sleep(11 * time.Second)
+		r.lease()
 	})
 }
 
