@@ -192,7 +192,7 @@ The cluster stays up. Look at it, from here, with
   bin/virtualnode ctl --control=%[3]s status
   bin/localcluster kubectl logs -n %[9]s -l app.kubernetes.io/name=ha-sidecar -c ha-sidecar
   tail -f %[4]s/*.log
-Move the database once more, and bring the path back:
+Move the database once more (no sooner than a minute after its last move), and bring the path back:
   bin/simdriver ctl --state-dir=%[5]s fail-path %[6]s
   bin/simdriver ctl --state-dir=%[5]s heal-path %[6]s
 Or delete the database and its claim, which deletes the volume at the driver:
