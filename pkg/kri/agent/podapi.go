@@ -22,6 +22,9 @@ func (w *worker) write(ctx context.Context, pod *v1.Pod, seen *container.PodStat
 		gated: slices.ContainsFunc(pod.Spec.ReadinessGates, func(g v1.PodReadinessGate) bool { return !conditionTrue(&pod.Status, g.ConditionType) }),
 	})
 	w.loop.provider.RefreshPodStatus(pod, &status)
+	if w.written == nil && hasStatus(pod, &status) {
+		w.written = &status // an agent that restarts does not write every pod again
+	}
 	if w.written != nil && equality.Semantic.DeepEqual(*w.written, status) {
 		return nil
 	}
@@ -30,6 +33,15 @@ func (w *worker) write(ctx context.Context, pod *v1.Pod, seen *container.PodStat
 	}
 	w.written = &status
 	return nil
+}
+
+// hasStatus reports whether a pod has that status, apart from the conditions of others.
+func hasStatus(pod *v1.Pod, status *v1.PodStatus) bool {
+	stored := pod.Status
+	stored.Conditions = slices.DeleteFunc(slices.Clone(stored.Conditions), func(c v1.PodCondition) bool {
+		return !slices.ContainsFunc(status.Conditions, func(own v1.PodCondition) bool { return own.Type == c.Type })
+	})
+	return equality.Semantic.DeepEqual(&stored, status)
 }
 
 // withWritten returns the pod with the status that was written last: the object
