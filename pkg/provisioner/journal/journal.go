@@ -38,6 +38,8 @@ type Journal struct {
 	// opened is closed by Open.
 	opened   chan struct{}
 	openOnce sync.Once
+	// finding makes the calls of Config.Found follow one another.
+	finding sync.Mutex
 
 	mu       sync.Mutex
 	puts     []*put

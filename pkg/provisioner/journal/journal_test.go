@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"pgregory.net/rapid"
@@ -164,6 +165,22 @@ func TestPagesAreBounded(t *testing.T) {
 	must(t, stop())
 }
 
+func TestFirstPagesAreSmallAndFew(t *testing.T) {
+	a := newAPI()
+	j, _, stop := open(t, config(a))
+	must(t, j.Put(t.Context(), "large", strings.Repeat("x", 2*smallPageBytes)))
+	var puts errgroup.Group
+	for i := range 200 {
+		puts.Go(func() error { return j.Put(t.Context(), fmt.Sprint(i), strings.Repeat("x", 4000)) })
+	}
+	must(t, errors.Join(puts.Wait(), stop()))
+	for number, want := range map[int]int{0: 1, 1: 4, smallPages - 1: 4, smallPages: 200 - 4*(smallPages-1)} {
+		if got := len(a.maps[j.pageName(number)].Data); got != want {
+			t.Errorf("page %d has %d records, want %d", number, got, want)
+		}
+	}
+}
+
 func TestBadKeyIsRefused(t *testing.T) {
 	j, _, stop := open(t, config(newAPI()))
 	if err := j.Put(t.Context(), "no key", "x"); err == nil {
@@ -204,7 +221,7 @@ func TestLatePageOfTheEarlierHolderIsFound(t *testing.T) {
 	cfg.Found = func(_ context.Context, records map[string]string) { found = records }
 	j, _, stop := open(t, cfg)
 	// The page is created although the lease has gone: it was on its way.
-	old.room(nil, 1<<10)
+	old.addPage(&page{number: 1})
 	if err := old.writePage(t.Context(), old.pages[1], map[string]string{"late": "x"}, nil); err != nil {
 		t.Fatal(err)
 	}

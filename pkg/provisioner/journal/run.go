@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,8 +13,15 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// retryStart is the first pause after a write that failed for a while.
-const retryStart = 50 * time.Millisecond
+const (
+	// retryStart is the first pause after a write that failed for a while.
+	retryStart = 50 * time.Millisecond
+	// A page is written whole and sent to all who watch ConfigMaps, so the first pages are filled
+	// to smallPageBytes only. Later ones are filled whole: pages are never deleted, and each new
+	// leader writes all of them.
+	smallPages, smallPageBytes = 32, 16 << 10
+	writesAtOnce               = 16
+)
 
 // Run writes what is put and removed, once the journal is open, until ctx ends,
 // and then what is left, for as long as one request may take. It returns ErrTakenOver if another process
@@ -70,23 +78,28 @@ func (j *Journal) await(ctx context.Context) bool {
 	}
 }
 
-// write carries out a batch page by page and answers those who wait. It returns
+// write writes the pages of a batch side by side and answers those who wait. It returns
 // an error only if nothing more may be written.
 func (j *Journal) write(ctx context.Context, b batch) error {
+	var pages errgroup.Group
+	pages.SetLimit(writesAtOnce)
 	for _, c := range j.assign(b) {
-		err := j.writePage(ctx, c.page, c.puts, b.removals)
-		for _, p := range c.waiting {
-			p.done <- err
-		}
-		if errors.Is(err, ErrTakenOver) {
-			return err
-		}
-		if err != nil {
-			klog.FromContext(ctx).Error(err, "Failed to write the journal", "records", len(c.puts))
-		}
+		pages.Go(func() error {
+			err := j.writePage(ctx, c.page, c.puts, b.removals)
+			for _, p := range c.waiting {
+				p.done <- err
+			}
+			if errors.Is(err, ErrTakenOver) {
+				return err
+			}
+			if err != nil {
+				klog.FromContext(ctx).Error(err, "Failed to write the journal", "records", len(c.puts))
+			}
+			return nil
+		})
 	}
-	j.forgetUnknown(b)
-	return nil
+	defer j.forgetUnknown(b)
+	return pages.Wait()
 }
 
 // forgetUnknown drops removals of records that are on no page.
@@ -147,7 +160,11 @@ func (j *Journal) assign(b batch) []*change {
 func (j *Journal) room(change map[*page]int, bytes int) *page {
 	next := 0
 	for _, p := range j.pages {
-		if p.bytes+change[p]+bytes <= j.cfg.PageBytes {
+		limit := j.cfg.PageBytes
+		if p.number < smallPages {
+			limit = min(limit, smallPageBytes)
+		}
+		if used := p.bytes + change[p]; used == 0 || used+bytes <= limit {
 			return p
 		}
 		next = max(next, p.number+1)
@@ -213,6 +230,8 @@ func (j *Journal) adopt(ctx context.Context, p *page) error {
 	p.binary = fresh.binary
 	j.written(p, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{ResourceVersion: fresh.version, UID: fresh.uid}}, records)
 	if len(found) > 0 {
+		j.finding.Lock()
+		defer j.finding.Unlock()
 		j.cfg.Found(ctx, found)
 	}
 	return nil

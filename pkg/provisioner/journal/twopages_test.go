@@ -24,7 +24,7 @@ func onTwoPages(t *testing.T, a *api, found *map[string]string) (j *Journal, sto
 	cfg.Found = func(_ context.Context, records map[string]string) { *found = records }
 	j, _, stop = open(t, cfg)
 	must(t, j.Put(t.Context(), "twice", "x"))
-	old.room(nil, 1<<10)
+	old.addPage(&page{number: 1})
 	must(t, old.writePage(t.Context(), old.pages[1], map[string]string{"twice": "x"}, nil))
 	_ = stopOld()
 	must(t, j.Put(t.Context(), "full", strings.Repeat("x", 39)))
