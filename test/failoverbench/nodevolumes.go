@@ -59,7 +59,9 @@ func nodeVolumesPhase(volumes, pods int, limits clientLimits) phase {
 				return nil, nil, fmt.Errorf("without ha-sidecar: %w", err)
 			}
 			changes := world.Observer.Changes()
-			return moved, floor, errors.Join(complete(changes, moved, true), complete(changes, floor, true))
+			// Unmounting them one by one would take longer than a node has to stop.
+			err = b.Nodes[2].Agent.Inject(ctx, nodectl.PowerOff)
+			return moved, floor, errors.Join(err, complete(changes, moved, true), complete(changes, floor, true))
 		},
 		rows: nodeRows,
 	}

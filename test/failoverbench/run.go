@@ -57,7 +57,7 @@ func (o options) phases() (phases []phase, err error) {
 		if err != nil || volumes < 1 {
 			return nil, fmt.Errorf("--node-volumes=%s: %q is no number of volumes", o.nodeVolumes, field)
 		}
-		phases = append(phases, nodeVolumesPhase(volumes, o.nodePods, defaultLimits), nodeVolumesPhase(volumes, o.nodePods, noLimits))
+		phases = append(phases, nodeVolumesPhase(volumes, o.nodePods, noLimits), nodeVolumesPhase(volumes, o.nodePods, defaultLimits))
 	}
 	if o.defaultRuns > 0 {
 		phases = append(phases,
