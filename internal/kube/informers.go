@@ -6,6 +6,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
 	"k8s.io/client-go/kubernetes"
@@ -15,7 +16,22 @@ import (
 // NewInformers returns the one factory of the process. Nothing is resynced:
 // what must happen later has its own timer.
 func NewInformers(client kubernetes.Interface) informers.SharedInformerFactory {
-	return informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(Trim))
+	return informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(newTransform()))
+}
+
+// newTransform makes objects small for a cache. It works on a copy: an informer may pass an
+// object a second time, when it shares its parts with others.
+func newTransform() cache.TransformFunc {
+	var in interner
+	return func(obj any) (any, error) {
+		original, ok := obj.(runtime.Object)
+		if !ok {
+			return obj, nil
+		}
+		obj, err := Trim(original.DeepCopyObject())
+		in.intern(obj)
+		return obj, err
+	}
 }
 
 // NewLeaseInformer watches the heartbeats of nodes and no other lease.
@@ -47,15 +63,27 @@ func Trim(obj any) (any, error) {
 	return obj, nil
 }
 
+// without returns the other elements in a slice of their own size.
+func without[T any](list []T, drop func(T) bool) []T {
+	return slices.Clip(append([]T(nil), slices.DeleteFunc(list, drop)...))
+}
+
 func trimPod(pod *v1.Pod) {
+	// Projected volumes hold no data, and that of the token has another name in each pod.
+	projected := map[string]bool{}
+	pod.Spec.Volumes = without(pod.Spec.Volumes, func(vol v1.Volume) bool {
+		projected[vol.Name] = vol.Projected != nil
+		return projected[vol.Name]
+	})
 	for _, list := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
 			c := &list[i]
 			list[i] = v1.Container{
-				Name: c.Name, VolumeMounts: c.VolumeMounts, VolumeDevices: c.VolumeDevices,
+				Name: c.Name, VolumeDevices: c.VolumeDevices,
+				VolumeMounts: without(c.VolumeMounts, func(m v1.VolumeMount) bool { return projected[m.Name] }),
 				// What a scheduler reads: requests, host ports, and what a kubelet must be able to.
 				Resources:     v1.ResourceRequirements{Requests: c.Resources.Requests},
-				Ports:         slices.DeleteFunc(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort == 0 }),
+				Ports:         without(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort == 0 }),
 				RestartPolicy: c.RestartPolicy, RestartPolicyRules: c.RestartPolicyRules,
 			}
 		}
@@ -70,6 +98,9 @@ func trimPod(pod *v1.Pod) {
 	// While a pod is resized, what it occupies is not what it asks for.
 	resized := slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
+	})
+	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool {
+		return slices.Contains([]v1.PodConditionType{v1.PodScheduled, v1.PodInitialized, v1.ContainersReady, v1.PodReady}, c.Type)
 	})
 	if !resized {
 		pod.Status.InitContainerStatuses = nil

@@ -41,7 +41,7 @@ func needed() *v1.Pod {
 		},
 		Status: v1.PodStatus{
 			Phase: v1.PodRunning, PodIP: "1.2.3.4", NominatedNodeName: "n2",
-			Conditions:   []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}},
+			Conditions:   []v1.PodCondition{{Type: v1.PodReadyToStartContainers, Status: v1.ConditionTrue}},
 			VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible}}}},
 			ContainerStatuses: []v1.ContainerStatus{{
 				Name: "c", Ready: true, State: v1.ContainerState{Running: &v1.ContainerStateRunning{}},
@@ -72,6 +72,9 @@ func TestTrimDropsTheRest(t *testing.T) {
 	pod.Spec.ImagePullSecrets = []v1.LocalObjectReference{{Name: "s"}}
 	pod.Spec.HostAliases = []v1.HostAlias{{IP: "1.1.1.1"}}
 	pod.Spec.DNSConfig = &v1.PodDNSConfig{}
+	pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: "token", VolumeSource: v1.VolumeSource{Projected: &v1.ProjectedVolumeSource{}}})
+	pod.Spec.Containers[0].VolumeMounts = append(pod.Spec.Containers[0].VolumeMounts, v1.VolumeMount{Name: "token"})
+	pod.Status.Conditions = append(pod.Status.Conditions, v1.PodCondition{Type: v1.PodScheduled})
 	// Environments may hold secrets.
 	env := []v1.EnvVar{{Name: "PASSWORD", Value: "secret"}}
 	for _, c := range []*v1.Container{&pod.Spec.Containers[0], &pod.Spec.InitContainers[0]} {

@@ -1,6 +1,7 @@
 package hacontroller
 
 import (
+	"errors"
 	"fmt"
 
 	v1 "k8s.io/api/core/v1"
@@ -18,10 +19,12 @@ import (
 // The indices carry the package's name: other controllers may index the same
 // shared informers.
 const (
+	vasByNode   = "hacontroller/node"
+	pendingPods = "hacontroller/pending"
+	// These exist only in standalone mode.
 	podsByClaim = "hacontroller/claim"
 	claimsByPV  = "hacontroller/pv"
 	vasByPV     = "hacontroller/pv"
-	vasByNode   = "hacontroller/node"
 )
 
 // caches are what is known without asking. They find names; whether to act on
@@ -43,23 +46,20 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 		claims: factory.Core().V1().PersistentVolumeClaims().Informer(),
 		vas:    factory.Storage().V1().VolumeAttachments().Informer(),
 	}
+	err := errors.Join(c.pods.AddIndexers(cache.Indexers{pendingPods: indexPendingPod}), c.vas.AddIndexers(cache.Indexers{vasByNode: indexVAByNode}))
 	if withTargets {
 		c.nodes = factory.Core().V1().Nodes().Informer()
 		c.nodeLister = factory.Core().V1().Nodes().Lister()
 		c.pvs = factory.Core().V1().PersistentVolumes().Informer()
 		c.pvLister = factory.Core().V1().PersistentVolumes().Lister()
+	} else { // an index with a key for each volume is large
+		err = errors.Join(err,
+			c.pods.AddIndexers(cache.Indexers{podsByClaim: indexPodByClaim}),
+			c.claims.AddIndexers(cache.Indexers{claimsByPV: indexClaimByPV}),
+			c.vas.AddIndexers(cache.Indexers{vasByPV: indexVAByPV}))
 	}
-	for _, add := range []struct {
-		informer cache.SharedIndexInformer
-		indexers cache.Indexers
-	}{
-		{c.pods, cache.Indexers{podsByClaim: indexPodByClaim}},
-		{c.claims, cache.Indexers{claimsByPV: indexClaimByPV}},
-		{c.vas, cache.Indexers{vasByPV: indexVAByPV, vasByNode: indexVAByNode}},
-	} {
-		if err := add.informer.AddIndexers(add.indexers); err != nil {
-			return caches{}, fmt.Errorf("hacontroller: indexing an informer: %w", err)
-		}
+	if err != nil {
+		return caches{}, fmt.Errorf("hacontroller: indexing an informer: %w", err)
 	}
 	return c, nil
 }
@@ -71,6 +71,14 @@ func stripManagedFields(obj any) (any, error) {
 		o.SetManagedFields(nil)
 	}
 	return obj, nil
+}
+
+// indexPendingPod holds, under "", the pods that have a node and do not run yet.
+func indexPendingPod(obj any) ([]string, error) {
+	if pod, ok := obj.(*v1.Pod); ok && pod.Spec.NodeName != "" && pod.Status.Phase == v1.PodPending {
+		return []string{""}, nil
+	}
+	return nil, nil
 }
 
 func indexPodByClaim(obj any) ([]string, error) {

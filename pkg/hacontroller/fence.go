@@ -212,12 +212,10 @@ func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *sto
 
 // waiting lists the pods on other nodes that wait for the operation's volumes.
 func (hac *HAController) waiting(op *operation) (pods []*v1.Pod) {
-	for _, pv := range op.pvs {
-		users, _ := hac.users(pv)
-		for _, pod := range users {
-			if pod.Spec.NodeName != "" && pod.Spec.NodeName != op.node && pod.Status.Phase == v1.PodPending {
-				pods = append(pods, pod)
-			}
+	pending, _ := hac.caches.pods.GetIndexer().ByIndex(pendingPods, "") // the index exists
+	for _, obj := range pending {
+		if pod, ok := obj.(*v1.Pod); ok && pod.Spec.NodeName != op.node && hac.volumesOf(pod).HasAny(op.pvs...) {
+			pods = append(pods, pod)
 		}
 	}
 	return pods

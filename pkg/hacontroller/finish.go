@@ -7,7 +7,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -58,10 +57,14 @@ func (hac *HAController) stillReported(p *progress, pvs []string) bool {
 	if err != nil {
 		return false // The Node is gone, and its status with it.
 	}
+	attached := map[string]bool{}
+	for _, va := range hac.attachments(vasByNode, p.node) {
+		attached[pvOf(va)] = true
+	}
 	listed := slices.DeleteFunc(slices.Clone(pvs), func(name string) bool {
 		pv, err := hac.caches.pvLister.Get(name)
 		source := kube.CSISource(pv)
-		if err != nil || source == nil || slices.ContainsFunc(hac.attachments(vasByPV, name), onNode(p.node)) {
+		if err != nil || source == nil || attached[name] {
 			return true
 		}
 		unique := volume.UniqueName(hac.driver, volume.Handle(source.VolumeHandle))
@@ -75,10 +78,6 @@ func (hac *HAController) stillReported(p *progress, pvs []string) bool {
 			"Volumes %v are detached from this node, but kube-controller-manager still reports them in status.volumesAttached and attaches them to no other node. Reboot this node", listed)
 	}
 	return true
-}
-
-func onNode(node string) func(*storagev1.VolumeAttachment) bool {
-	return func(va *storagev1.VolumeAttachment) bool { return va.Spec.NodeName == node }
 }
 
 // overdue notes that only the Node's status is still waited for, and reports once that

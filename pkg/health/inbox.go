@@ -55,7 +55,7 @@ func (b *inbox) take() []item {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	items := b.items
-	b.items = nil
-	clear(b.held)
+	// A cleared map would stay as large as it was at the start, with all objects in it.
+	b.items, b.held = nil, map[item]struct{}{}
 	return items
 }

@@ -11,15 +11,34 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
+// index holds sorted names by key. Most keys have one name, for which a set would take ten
+// times the memory.
+type index[K comparable] map[K][]string
+
+func (x index[K]) add(key K, name string) {
+	if i, found := slices.BinarySearch(x[key], name); !found {
+		x[key] = slices.Insert(x[key], i, name)
+	}
+}
+
+func (x index[K]) remove(key K, name string) {
+	if i, found := slices.BinarySearch(x[key], name); found {
+		x[key] = slices.Delete(x[key], i, i+1)
+	}
+	if len(x[key]) == 0 {
+		delete(x, key)
+	}
+}
+
 // volumes knows the driver's bound PersistentVolumes by name and by handle. One
 // handle may have several: people bind one export to many namespaces.
 type volumes struct {
 	handles map[string]volume.Handle
-	names   map[volume.Handle]map[string]struct{}
+	names   index[volume.Handle]
 }
 
 func newVolumes() *volumes {
-	return &volumes{handles: map[string]volume.Handle{}, names: map[volume.Handle]map[string]struct{}{}}
+	return &volumes{handles: map[string]volume.Handle{}, names: index[volume.Handle]{}}
 }
 
 // set notes that the PersistentVolume stands for the handle, "" for none of
@@ -27,9 +46,7 @@ func newVolumes() *volumes {
 func (v *volumes) set(name string, handle volume.Handle) (lost volume.Handle) {
 	if old, ok := v.handles[name]; ok && old != handle {
 		delete(v.handles, name)
-		delete(v.names[old], name)
-		if len(v.names[old]) == 0 {
-			delete(v.names, old)
+		if v.names.remove(old, name); len(v.names[old]) == 0 {
 			lost = old
 		}
 	}
@@ -37,14 +54,11 @@ func (v *volumes) set(name string, handle volume.Handle) (lost volume.Handle) {
 		return lost
 	}
 	v.handles[name] = handle
-	if v.names[handle] == nil {
-		v.names[handle] = map[string]struct{}{}
-	}
-	v.names[handle][name] = struct{}{}
+	v.names.add(handle, name)
 	return lost
 }
 
-func (v *volumes) of(handle volume.Handle) []string { return slices.Sorted(maps.Keys(v.names[handle])) }
+func (v *volumes) of(handle volume.Handle) []string { return slices.Clone(v.names[handle]) }
 
 // boundHandle is the handle of a PersistentVolume of the driver that is bound
 // to a claim, else "".
@@ -75,29 +89,23 @@ type attachment struct {
 // attachments knows the driver's VolumeAttachments, by name, node and handle.
 type attachments struct {
 	byName   map[string]attachment
-	byNode   map[string]map[string]struct{}
-	byHandle map[volume.Handle]map[string]struct{}
+	byNode   index[string]
+	byHandle index[volume.Handle]
 }
 
 func newAttachments() *attachments {
 	return &attachments{
 		byName:   map[string]attachment{},
-		byNode:   map[string]map[string]struct{}{},
-		byHandle: map[volume.Handle]map[string]struct{}{},
+		byNode:   index[string]{},
+		byHandle: index[volume.Handle]{},
 	}
 }
 
 func (a *attachments) put(name string, at attachment) {
 	a.remove(name)
 	a.byName[name] = at
-	if a.byNode[at.key.Node] == nil {
-		a.byNode[at.key.Node] = map[string]struct{}{}
-	}
-	a.byNode[at.key.Node][name] = struct{}{}
-	if a.byHandle[at.key.Handle] == nil {
-		a.byHandle[at.key.Handle] = map[string]struct{}{}
-	}
-	a.byHandle[at.key.Handle][name] = struct{}{}
+	a.byNode.add(at.key.Node, name)
+	a.byHandle.add(at.key.Handle, name)
 }
 
 // remove drops the VolumeAttachment; last is true when no other one keeps the
@@ -108,13 +116,9 @@ func (a *attachments) remove(name string) (old attachment, known, last bool) {
 		return old, false, false
 	}
 	delete(a.byName, name)
-	if delete(a.byNode[old.key.Node], name); len(a.byNode[old.key.Node]) == 0 {
-		delete(a.byNode, old.key.Node)
-	}
-	if delete(a.byHandle[old.key.Handle], name); len(a.byHandle[old.key.Handle]) == 0 {
-		delete(a.byHandle, old.key.Handle)
-	}
-	for other := range a.byNode[old.key.Node] {
+	a.byNode.remove(old.key.Node, name)
+	a.byHandle.remove(old.key.Handle, name)
+	for _, other := range a.byNode[old.key.Node] {
 		if a.byName[other].key == old.key {
 			return old, true, false
 		}
@@ -125,7 +129,7 @@ func (a *attachments) remove(name string) (old attachment, known, last bool) {
 // nodesOf lists where the volume is attached, sorted.
 func (a *attachments) nodesOf(handle volume.Handle) []string {
 	nodes := map[string]struct{}{}
-	for name := range a.byHandle[handle] {
+	for _, name := range a.byHandle[handle] {
 		if at := a.byName[name]; at.attached {
 			nodes[at.key.Node] = struct{}{}
 		}
@@ -136,7 +140,7 @@ func (a *attachments) nodesOf(handle volume.Handle) []string {
 // on lists what is attached to the node, in a fixed order.
 func (a *attachments) on(node string) []attachment {
 	var list []attachment
-	for _, name := range slices.Sorted(maps.Keys(a.byNode[node])) {
+	for _, name := range a.byNode[node] {
 		if at := a.byName[name]; at.attached {
 			list = append(list, at)
 		}

@@ -72,6 +72,7 @@ func Run(ctx context.Context, opts *Options) error {
 		httpserver.Check{Name: "caches", Do: p.caches.ready}); err != nil {
 		return err
 	}
+	group.Go("memory", tuneMemory)
 	group.Go("main", p.main)
 	return group.Wait()
 }
