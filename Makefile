@@ -31,7 +31,7 @@ $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 $(BIN)/demo $(BIN)/writer $(BIN)/failoverbench: $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/$*
 
-$(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache: $(BIN)/bench%: $(GOSRC)
+$(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale: $(BIN)/bench%: $(GOSRC)
 	@cd test/bench && CGO_ENABLED=0 GO=$(GO) ../../hack/build.sh $@ -o ../../$@ ./$*
 
 $(BIN)/csi-attacher $(BIN)/csi-provisioner: $(BIN)/csi-%: test/bench/peers/%/go.mod test/bench/peers/%/go.sum
@@ -138,6 +138,10 @@ bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach an
 .PHONY: bench-provision
 bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)/benchprovision ## Measure provisioning beside external-provisioner, 30 min; ONLY=TUNED,MEMORY SIDES=ours,peer leave some out
 	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES))
+
+.PHONY: bench-scale
+bench-scale: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)/csi-attacher $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 25 min and 16 GiB; ARGS="--nodes=1000" measures a part
+	@$(BIN)/benchscale --out bench-out $(ARGS)
 
 .PHONY: bench-cache
 bench-cache: $(BIN)/benchcache ## Measure the caches beside those of Kubernetes, 2 min

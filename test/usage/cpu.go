@@ -84,3 +84,11 @@ func (c CPU) Since(before CPU) CPU {
 	}
 	return used
 }
+
+// Total is what all programs have used.
+func (c CPU) Total() (seconds float64) {
+	for _, s := range c {
+		seconds += s
+	}
+	return seconds
+}

@@ -34,7 +34,7 @@ type Request struct {
 	Verb      string `json:"verb"`
 	UserAgent string `json:"userAgent"`
 	ObjectRef *struct {
-		Resource, Subresource string
+		Resource, Subresource, Name string
 	} `json:"objectRef"`
 	ResponseStatus *struct {
 		Code int `json:"code"`

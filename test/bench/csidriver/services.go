@@ -95,6 +95,14 @@ func (c controller) DeleteVolume(ctx context.Context, request *csi.DeleteVolumeR
 	return &csi.DeleteVolumeResponse{}, nil
 }
 
+func (controller) ControllerPublishVolume(context.Context, *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
+	return &csi.ControllerPublishVolumeResponse{}, nil
+}
+
+func (controller) ControllerUnpublishVolume(context.Context, *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+	return &csi.ControllerUnpublishVolumeResponse{}, nil
+}
+
 // work takes the time that the driver is told to take. Who gives up before it is
 // over has changed nothing.
 func work(ctx context.Context, latency time.Duration) error {

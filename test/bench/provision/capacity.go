@@ -194,7 +194,7 @@ const queueName = "csistoragecapacity"
 // depth asks a program for that of its workqueue.
 func (p *program) depth(ctx context.Context) (int, error) {
 	var answer bytes.Buffer
-	if err := get(ctx, p.url+"/metrics", &answer); err != nil {
+	if err := world.Get(ctx, p.url+"/metrics", &answer); err != nil {
 		return 0, errors.Join(fmt.Errorf("asking for the metrics: %w", err), p.Err())
 	}
 	return depthOf(answer.Bytes())

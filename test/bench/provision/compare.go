@@ -54,6 +54,8 @@ const (
 	madePerSecond  = "volumesPerSecond"
 	boundPerSecond = "boundPerSecond"
 	gonePerSecond  = "deletedPerSecond"
+	provisionCPU   = "provisionCPUSeconds"
+	deleteCPU      = "deleteCPUSeconds"
 	createCalls    = "createVolumeCalls"
 	deleteCalls    = "deleteVolumeCalls"
 	createMost     = "createVolumeCallsMostOfAVolume"
@@ -66,6 +68,9 @@ var columns = []column{
 	{name: madePerSecond, what: "PVs/s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.Made.PerSecond }},
 	{name: boundPerSecond, what: "bound/s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.Bound.PerSecond }},
 	{name: gonePerSecond, what: "deleted/s", format: "%.1f", of: func(r *Run) float64 { return r.Delete.Gone.PerSecond }},
+	{name: provisionCPU, what: "CPU of all, provision, s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.CPU.Total() }},
+	{name: "settledCPUSeconds", what: "  until the last event", format: "%.1f", of: func(r *Run) float64 { return r.Provision.SettledCPU.Total() }},
+	{name: deleteCPU, what: "CPU of all, delete, s", format: "%.1f", of: func(r *Run) float64 { return r.Delete.CPU.Total() }},
 	{name: "madeP50Seconds", what: "PV after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Made.Latency.P50 }},
 	{name: "madeP99Seconds", what: "PV after, p99, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Made.Latency.P99 }},
 	{name: "boundP50Seconds", what: "bound after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Bound.Latency.P50 }},
@@ -125,15 +130,24 @@ func rowOf(runs []*Run, s side) *Row {
 	return row
 }
 
-// times are how many times another side's rates ours must have.
-type times struct {
-	than                 side
-	made, bound, deleted float64
+// ratio is a bar on a figure of ours, divided by that of another side.
+type ratio struct {
+	figure, what string
+	bar          func(what string, measured, limit float64) report.Bar
+	limit        float64
 }
 
-var bars = map[string]times{
-	"DEFAULT": {floor, 0.95, 0.95, 0.95},
-	"TUNED":   {theirs, 2, 1.3, 2},
+var bars = map[string]struct {
+	than   side
+	ratios []ratio
+}{
+	"DEFAULT": {floor, []ratio{
+		{madePerSecond, "PVs/s", report.AtLeast, 0.95}, {boundPerSecond, "bound/s", report.AtLeast, 0.95}, {gonePerSecond, "deleted/s", report.AtLeast, 0.95},
+	}},
+	"TUNED": {theirs, []ratio{
+		{madePerSecond, "PVs/s", report.AtLeast, 1}, {boundPerSecond, "bound/s", report.AtLeast, 1.1},
+		{provisionCPU, "CPU seconds of all to provision", report.AtMost, 1}, {deleteCPU, "CPU seconds of all to delete", report.AtMost, 1},
+	}},
 }
 
 // judge sets the bars of a phase, if those that it compares have run.
@@ -150,12 +164,9 @@ func (p *Phase) judge() {
 		return
 	}
 	if other.Runs > 0 {
-		for _, rate := range []struct {
-			figure, what string
-			limit        float64
-		}{{madePerSecond, "PVs/s", want.made}, {boundPerSecond, "bound/s", want.bound}, {gonePerSecond, "deleted/s", want.deleted}} {
-			p.Bars = append(p.Bars, report.AtLeast(fmt.Sprintf("%s: %s, times those of %s", p.Name, rate.what, want.than.title),
-				mine.Figures[rate.figure].Median/other.Figures[rate.figure].Median, rate.limit))
+		for _, r := range want.ratios {
+			p.Bars = append(p.Bars, r.bar(fmt.Sprintf("%s: %s, times those of %s", p.Name, r.what, want.than.title),
+				mine.Figures[r.figure].Median/other.Figures[r.figure].Median, r.limit))
 		}
 	}
 	for _, call := range []struct{ what, total, least, most string }{

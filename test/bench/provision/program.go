@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"time"
@@ -47,7 +45,7 @@ func (w *stage) startProgram(ctx context.Context, s side, flags []string) (*prog
 	if err != nil {
 		return nil, err
 	}
-	endpoint, err := freeEndpoint(ctx)
+	endpoint, err := world.FreeEndpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +88,7 @@ func (p *program) answers(ctx context.Context, url string) error {
 			return p.Err()
 		default:
 		}
-		if get(ctx, url, io.Discard) == nil {
+		if world.Get(ctx, url, io.Discard) == nil {
 			return nil
 		}
 		if err := world.Pause(ctx, look); err != nil {
@@ -99,37 +97,11 @@ func (p *program) answers(ctx context.Context, url string) error {
 	}
 }
 
-// get copies what a path answers.
-func get(ctx context.Context, url string, to io.Writer) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(to, response.Body)
-	if response.StatusCode != http.StatusOK {
-		err = errors.Join(err, errors.New(response.Status))
-	}
-	return errors.Join(err, response.Body.Close())
-}
-
 func (p *program) memory() (usage.Memory, error) { return usage.ReadMemory(p.Pid()) }
 
 func (p *program) stop() error {
 	early := p.Err()
 	return errors.Join(early, p.Stop(stopBound), p.log.Close())
-}
-
-// freeEndpoint is a port of the loopback interface that nobody has.
-func freeEndpoint(ctx context.Context) (string, error) {
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return listener.Addr().String(), listener.Close()
 }
 
 // warmBound is far above what a first volume takes.

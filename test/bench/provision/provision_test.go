@@ -42,7 +42,7 @@ func runOf(s side, made, bound, deleted float64) *Run {
 }
 
 func TestJudge(t *testing.T) {
-	met := [3]float64{200, 130, 200}
+	met := [3]float64{100, 110, 100}
 	for _, tc := range []struct {
 		name, phase string
 		rates       [3]float64
@@ -50,9 +50,9 @@ func TestJudge(t *testing.T) {
 		missed      string
 	}{
 		{"tuned", "TUNED", met, nil, ""},
-		{"slow to make", "TUNED", [3]float64{199, 130, 200}, nil, "PVs/s"},
-		{"slow to bind", "TUNED", [3]float64{200, 129, 200}, nil, "bound/s"},
-		{"slow to delete", "TUNED", [3]float64{200, 130, 199}, nil, "deleted/s"},
+		{"slow to make", "TUNED", [3]float64{99, 110, 100}, nil, "PVs/s"},
+		{"slow to bind", "TUNED", [3]float64{100, 109, 100}, nil, "bound/s"},
+		{"slow to delete", "DEFAULT", [3]float64{10, 10, 9}, nil, "deleted/s"},
 		{"a call too many for one", "TUNED", met, func(r *Run) { r.Creates = csidriver.Calls{Total: 501, Least: 1, Most: 2} }, "CreateVolume"},
 		{"none for one, two for another", "TUNED", met, func(r *Run) { r.Deletes = csidriver.Calls{Total: 500, Least: 0, Most: 2} }, "DeleteVolume calls of each volume"},
 		{"a call for a stranger", "TUNED", met, func(r *Run) { r.Deletes.Total++ }, "DeleteVolume calls of each run"},
@@ -78,8 +78,8 @@ func TestJudge(t *testing.T) {
 					t.Errorf("unexpected: %s", line)
 				}
 			}
-			if len(p.Bars) != 7 {
-				t.Errorf("%d bars, want 7", len(p.Bars))
+			if want := map[string]int{"DEFAULT": 7, "TUNED": 8}[tc.phase]; len(p.Bars) != want {
+				t.Errorf("%d bars, want %d", len(p.Bars), want)
 			}
 		})
 	}

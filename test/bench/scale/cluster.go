@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/testcluster"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/hollow"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+)
+
+const (
+	driverName  = "bench.csi.ha-sidecar.io"
+	podsPerNode = 10
+	// auditPolicy leaves out what the hollow nodes write at rest.
+	auditPolicy = `{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"], "rules": [
+{"level": "None", "namespaces": ["kube-node-lease"], "verbs": ["update"]}, {"level": "Metadata"}]}`
+)
+
+// controllers run only until the first node is populated: a small machine cannot run them for
+// 50,000 volumes, and they write nothing at rest.
+var controllers = []string{"kube-controller-manager", "kube-scheduler"}
+
+// cluster is a control plane with a driver and hollow nodes.
+type cluster struct {
+	*testcluster.Cluster
+	dir    string
+	admin  kubernetes.Interface
+	hollow hollow.Config
+	// powerOff has a function for each node.
+	powerOff []context.CancelFunc
+	nodes    sync.WaitGroup
+	cleanups []func() error
+}
+
+func (c *cluster) path(names ...string) string { return filepath.Join(c.dir, filepath.Join(names...)) }
+
+// start returns when that many nodes run, with their pods.
+func (c *cluster) start(ctx context.Context, nodes int) error {
+	if err := c.startControlPlane(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	informers := kube.NewInformers(c.admin)
+	c.cleanups = append(c.cleanups, func() error { cancel(); c.nodes.Wait(); informers.Shutdown(); return nil })
+	c.powerOff = make([]context.CancelFunc, nodes)
+	c.hollow = hollow.Config{
+		Agent: agent.Config{PodSyncInterval: time.Hour, HousekeepingInterval: time.Minute}, REST: c.RESTConfig(), Driver: driverName,
+		Claims: informers.Core().V1().PersistentVolumeClaims().Lister(), Volumes: informers.Core().V1().PersistentVolumes().Lister(),
+	}
+	c.hollow.REST.ContentType, c.hollow.REST.UserAgent = runtime.ContentTypeProtobuf, "hollow"
+	volumes := informers.Core().V1().PersistentVolumes().Informer().GetStore()
+	informers.Start(ctx.Done())
+	if err := c.startNode(ctx, 0); err != nil {
+		return err
+	}
+	if err := c.populateFirstNode(ctx); err != nil {
+		return fmt.Errorf("populating the first node: %w", err)
+	}
+	if err := c.copyFirstNode(ctx, nodes); err != nil {
+		return fmt.Errorf("copying the first node: %w", err)
+	}
+	if err := await(ctx, "the API server has the copies", func() (bool, error) { return len(volumes.ListKeys()) == nodes*podsPerNode, nil }); err != nil {
+		return err
+	}
+	return world.Each(nodes-1, func(i int) error { return c.startNode(ctx, i+1) })
+}
+
+func (c *cluster) startControlPlane(ctx context.Context) (err error) {
+	if err := errors.Join(os.Mkdir(c.path("logs"), 0o755), os.WriteFile(c.path("audit.json"), []byte(auditPolicy), 0o600)); err != nil {
+		return err
+	}
+	if c.Cluster, err = testcluster.Start(ctx, testcluster.Config{
+		Dir: c.path("cluster"), AuditLog: c.path("audit.log"), Without: controllers,
+		Args: []string{"kube-apiserver=--audit-policy-file=" + c.path("audit.json"), "etcd=--quota-backend-bytes=8000000000"},
+	}); err != nil {
+		return err
+	}
+	c.cleanups = append(c.cleanups, c.Stop)
+	driver, err := csidriver.Start(ctx, csidriver.Config{Name: driverName, Socket: c.path("driver.sock")})
+	if err != nil {
+		return err
+	}
+	c.cleanups = append(c.cleanups, driver.Stop)
+	c.admin, err = world.Admin(c.RESTConfig(), "admin")
+	return err
+}
+
+func (c *cluster) startNode(ctx context.Context, i int) error {
+	cfg := c.hollow
+	cfg.Agent.Name = nodeName(i)
+	node, err := hollow.New(cfg)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	c.powerOff[i] = func() { cancel(nil) }
+	c.nodes.Go(func() { cancel(node.Run(ctx)) })
+	select {
+	case <-node.Registered():
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (c *cluster) stop() (err error) {
+	for _, cleanup := range slices.Backward(c.cleanups) {
+		err = errors.Join(err, cleanup())
+	}
+	return err
+}
+
+func await(ctx context.Context, what string, done func() (bool, error)) error {
+	err := wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, 10*time.Minute, true, func(context.Context) (bool, error) { return done() })
+	if err != nil {
+		return fmt.Errorf("waiting until %s: %w", what, err)
+	}
+	return nil
+}

@@ -1,0 +1,102 @@
+// Command scale measures what ha-sidecar costs in a large cluster of hollow nodes, beside the
+// sidecars that it replaces. docs/benchmarks.md has the method.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/go-logr/logr"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+)
+
+type options struct {
+	out, nodes string
+	rest       time.Duration
+	failures   int
+}
+
+// fewNodes is the size that the time of a decision is compared with.
+const fewNodes = 5
+
+func main() {
+	var o options
+	flag.StringVar(&o.out, "out", "bench-out", "directory of scale.json, the logs and the profiles")
+	flag.StringVar(&o.nodes, "nodes", "1000,5000", "sizes of the clusters, with commas; each node has 10 pods with a volume each")
+	flag.DurationVar(&o.rest, "rest", 4*time.Minute, "how long the programs are measured at rest; Go collects garbage at least every 2 minutes")
+	flag.IntVar(&o.failures, "failures", 3, "nodes that fail in each cluster, one after the other; 0 to 4")
+	standIn := flag.String("stand-in", "", "be the stand-in for external-health-monitor-controller, with this kubeconfig")
+	klog.InitFlags(nil)
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	var err error
+	if *standIn != "" {
+		err = runStandIn(ctx, *standIn)
+	} else {
+		klog.SetLogger(logr.Discard()) // thousands of nodes
+		err = run(ctx, o)
+	}
+	stop()
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "scale: %v\n", err)
+		os.Exit(1)
+	}
+}
+
+func (o options) sizes() (sizes []int, _ error) {
+	if o.failures < 0 || o.failures >= fewNodes || o.rest < time.Second {
+		return nil, fmt.Errorf("give --failures from 0 to %d, and a --rest of at least 1s", fewNodes-1)
+	}
+	if o.failures > 0 {
+		sizes = []int{fewNodes}
+	}
+	for word := range strings.SplitSeq(o.nodes, ",") {
+		n, err := strconv.Atoi(strings.TrimSpace(word))
+		if err != nil || n <= fewNodes || n > maxNodes {
+			return nil, fmt.Errorf("--nodes holds %q: give numbers from %d to %d", word, fewNodes+1, maxNodes)
+		}
+		sizes = append(sizes, n)
+	}
+	return sizes, nil
+}
+
+func run(ctx context.Context, o options) error {
+	sizes, err := o.sizes()
+	if err != nil {
+		return err
+	}
+	var results []*Result
+	for _, nodes := range sizes {
+		fmt.Printf("\n%d nodes, %d volumes and pods\n", nodes, nodes*podsPerNode)
+		r := &Result{Nodes: nodes}
+		err := world.Within(filepath.Join(o.out, "scale-logs", strconv.Itoa(nodes)), func(dir string) error {
+			c := &cluster{dir: dir}
+			return errors.Join(r.measure(ctx, c, o), c.stop())
+		})
+		if err != nil {
+			return fmt.Errorf("measuring %d nodes: %w", nodes, err)
+		}
+		results = append(results, r)
+		if err := report.Save(filepath.Join(o.out, "scale.json"), results); err != nil {
+			return err
+		}
+	}
+	fmt.Printf("\nBars, on %d CPUs:\n", runtime.NumCPU())
+	if !report.Bars(os.Stdout, bars(results)) {
+		return errors.New("a bar is not met")
+	}
+	return nil
+}

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	etcd "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/client-go/rest"
+
+	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+)
+
+// maxNodes is how many names of one length there are.
+const maxNodes = 100000
+
+// nodeName is also the name of the node's StatefulSet.
+func nodeName(i int) string { return fmt.Sprintf("n%05d", i) }
+
+// populateFirstNode has Kubernetes and ha-sidecar run a StatefulSet on the first node.
+func (c *cluster) populateFirstNode(ctx context.Context) error {
+	for _, name := range controllers {
+		component, err := c.RunComponent(name, io.Discard)
+		if err != nil {
+			return err
+		}
+		defer component.Kill()
+	}
+	create, sets := metav1.CreateOptions{}, c.admin.AppsV1().StatefulSets(metav1.NamespaceDefault)
+	_, errDriver := c.admin.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: driverName}}, create)
+	_, errClass := c.admin.StorageV1().StorageClasses().Create(ctx, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "bench"}, Provisioner: driverName}, create)
+	_, errSet := sets.Create(ctx, statefulSet(nodeName(0)), create)
+	if err := errors.Join(errDriver, errClass, errSet); err != nil {
+		return err
+	}
+	sidecar, err := c.run(ctx, ours)
+	if err != nil {
+		return err
+	}
+	return errors.Join(await(ctx, "the first pods run", func() (bool, error) {
+		set, err := sets.Get(ctx, nodeName(0), metav1.GetOptions{})
+		return err == nil && set.Status.ReadyReplicas == podsPerNode, err
+	}), sidecar.Stop(stopTimeout))
+}
+
+func statefulSet(name string) *appsv1.StatefulSet {
+	labels := map[string]string{"app.kubernetes.io/name": "database", "app.kubernetes.io/instance": name}
+	return &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: appsv1.StatefulSetSpec{
+		Replicas: new(int32(podsPerNode)), PodManagementPolicy: appsv1.ParallelPodManagement, Selector: &metav1.LabelSelector{MatchLabels: labels},
+		Template: v1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: v1.PodSpec{Containers: []v1.Container{{
+			Name: "database", Image: "database:1", VolumeMounts: []v1.VolumeMount{{Name: "data", MountPath: "/data"}},
+			Resources: v1.ResourceRequirements{Requests: v1.ResourceList{v1.ResourceCPU: resource.MustParse("500m"), v1.ResourceMemory: resource.MustParse("1Gi")}},
+		}}}},
+		VolumeClaimTemplates: []v1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Name: "data"}, Spec: v1.PersistentVolumeClaimSpec{
+			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: new("bench"),
+			Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("10Gi")}},
+		}}},
+	}}
+}
+
+// copyFirstNode copies the objects of the first node in etcd, as a backup is restored. Through
+// the API server 50,000 volumes take a million writes.
+func (c *cluster) copyFirstNode(ctx context.Context, nodes int) (err error) {
+	conn, err := c.dialEtcd(ctx)
+	if err != nil {
+		return fmt.Errorf("connecting to etcd: %w", err)
+	}
+	defer func() { err = errors.Join(err, conn.Close()) }()
+	kv, objects := etcd.NewKVClient(conn), map[string]string{}
+	for _, kind := range []string{"minions", "statefulsets", "pods", "persistentvolumeclaims", "persistentvolumes", "volumeattachments"} {
+		stored, err := kv.Range(ctx, &etcd.RangeRequest{Key: []byte("/registry/" + kind + "/"), RangeEnd: []byte("/registry/" + kind + "0")})
+		if err != nil {
+			return fmt.Errorf("reading %s: %w", kind, err)
+		}
+		for _, object := range stored.Kvs {
+			objects[string(object.Key)] = string(object.Value)
+		}
+	}
+	names := namesIn(objects)
+	return world.Each(nodes-1, func(i int) error {
+		rename := renamer(names, nodeName(i+1))
+		// No transaction: the API server needs a revision for each object.
+		for key, value := range objects {
+			if _, err := kv.Put(ctx, &etcd.PutRequest{Key: []byte(rename.Replace(key)), Value: []byte(rename.Replace(value))}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// tokenVolume begins the name of the volume that the API server adds to each pod.
+const tokenVolume = "kube-api-access-"
+
+var randomName = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|` + tokenVolume + `\w{5}`)
+
+// namesIn finds UIDs and other random names.
+func namesIn(objects map[string]string) map[string]bool {
+	names := map[string]bool{}
+	for _, value := range objects {
+		for _, name := range randomName.FindAllString(value, -1) {
+			names[name] = true
+		}
+	}
+	return names
+}
+
+// renamer turns the objects of the first node into those of another. Each name keeps its length,
+// so that encoded objects stay valid.
+func renamer(names map[string]bool, node string) *strings.Replacer {
+	pairs := []string{nodeName(0), node}
+	for name := range names {
+		if strings.HasPrefix(name, tokenVolume) {
+			pairs = append(pairs, name, tokenVolume+rand.String(5))
+			continue
+		}
+		uid := string(uuid.NewUUID())
+		pairs = append(pairs, name, uid, attachmentName(name, nodeName(0)), attachmentName(uid, node))
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+func attachmentName(claimUID, node string) string {
+	return fmt.Sprintf("csi-%x", sha256.Sum256([]byte(csidriver.VolumeID("pvc-"+claimUID)+driverName+node)))
+}
+
+var etcdServer = regexp.MustCompile(`etcd-servers\W+https://([\d.:]+)`)
+
+// dialEtcd connects to the etcd of the bench's own cluster.
+func (c *cluster) dialEtcd(ctx context.Context) (*grpc.ClientConn, error) {
+	flags, err := c.admin.Discovery().RESTClient().Get().AbsPath("/flagz").SetHeader("Accept", "text/plain").DoRaw(ctx)
+	address := etcdServer.FindSubmatch(flags)
+	if address == nil {
+		return nil, errors.Join(errors.New("/flagz of the API server has no --etcd-servers"), err)
+	}
+	config, err := rest.TLSConfigFor(&rest.Config{TLSClientConfig: rest.TLSClientConfig{
+		CAFile: c.path("cluster/pki/etcd-ca.crt"), CertFile: c.path("cluster/pki/etcd-client.crt"), KeyFile: c.path("cluster/pki/etcd-client.key"),
+	}})
+	if err != nil {
+		return nil, err
+	}
+	return grpc.NewClient(string(address[1]), grpc.WithTransportCredentials(credentials.NewTLS(config)))
+}

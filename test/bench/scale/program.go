@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/process"
+	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
+)
+
+const stopTimeout = 30 * time.Second
+
+// program is one of bin/.
+type program struct {
+	name, title string
+	flags       []string
+	// caches are the large ones, which client-go logs when they are warm. Without any, /readyz is asked.
+	caches []string
+}
+
+var (
+	election = []string{"--leader-election", "--leader-election-namespace=kube-public", "-v=2"}
+
+	ours = program{name: "ha-sidecar", title: "ha-sidecar", flags: []string{
+		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--fence=unpublish", "--max-failing-nodes=100%", "--enable-pprof",
+	}}
+	provisioner = program{"csi-provisioner", "external-provisioner", election, []string{"PersistentVolume", "PersistentVolumeClaim", "VolumeAttachment"}}
+	attacher    = program{"csi-attacher", "external-attacher", election, []string{"PersistentVolume", "VolumeAttachment"}}
+	standIn     = program{"benchscale", "health monitor (stand-in)", []string{"-v=2"}, []string{"PersistentVolume", "PersistentVolumeClaim"}}
+)
+
+// runStandIn holds the caches that external-health-monitor-controller has without its node
+// watcher, and does nothing else.
+func runStandIn(ctx context.Context, kubeconfig string) error {
+	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+	if err != nil {
+		return err
+	}
+	config.ContentType = runtime.ContentTypeProtobuf
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	factory := informers.NewSharedInformerFactory(client, 0)
+	factory.Core().V1().PersistentVolumes().Informer()
+	factory.Core().V1().PersistentVolumeClaims().Informer()
+	factory.Core().V1().Events().Informer()
+	factory.Start(ctx.Done())
+	<-ctx.Done()
+	factory.Shutdown()
+	return nil
+}
+
+// running is a program whose caches are warm.
+type running struct {
+	program
+	*process.Process
+	url       string
+	warmAfter time.Duration
+}
+
+func (c *cluster) run(ctx context.Context, p program) (*running, error) {
+	path, errPath := rig.Program(p.name)
+	endpoint, errEndpoint := world.FreeEndpoint(ctx)
+	if err := errors.Join(errPath, errEndpoint); err != nil {
+		return nil, err
+	}
+	log, err := os.Create(c.path("logs", p.name+".log"))
+	if err != nil {
+		return nil, err
+	}
+	c.cleanups = append(c.cleanups, log.Close)
+	args := []string{"--csi-address=" + c.path("driver.sock"), "--kubeconfig=" + c.Kubeconfig(), "--http-endpoint=" + endpoint}
+	if p.name == standIn.name {
+		args = []string{"--stand-in=" + c.Kubeconfig()}
+	}
+	r, started := &running{program: p, url: "http://" + endpoint}, time.Now()
+	if r.Process, err = process.Start(process.Config{Path: path, Args: append(args, p.flags...), Log: log}); err != nil {
+		return nil, err
+	}
+	c.cleanups = append(c.cleanups, func() error { defer r.Kill(); return r.Err() })
+	err = await(ctx, "the caches of "+p.title+" are warm", func() (bool, error) {
+		if len(p.caches) == 0 {
+			return world.Get(ctx, r.url+"/readyz", io.Discard) == nil, r.Err()
+		}
+		logged, err := os.ReadFile(log.Name())
+		cold := func(kind string) bool {
+			return !regexp.MustCompile(`Caches populated.*v1\.` + kind + `\b`).Match(logged)
+		}
+		return !slices.ContainsFunc(p.caches, cold), errors.Join(err, r.Err())
+	})
+	r.warmAfter = time.Since(started)
+	return r, err
+}
