@@ -62,6 +62,8 @@ type Clients struct {
 	Lease kubernetes.Interface
 	// Work carries everything the controllers read and write.
 	Work kubernetes.Interface
+	// Heartbeats carries the watch of the nodes' Leases.
+	Heartbeats kubernetes.Interface
 	// Capacity carries what is read and written of CSIStorageCapacity objects.
 	Capacity kubernetes.Interface
 	// Dynamic is Work for what has no client of its own: objects of CRDs.
@@ -81,6 +83,8 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	}
 	base.ContentType = runtime.ContentTypeProtobuf
 	base.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
+	// Both ends would run gzip for each event of a watch.
+	base.DisableCompression = true
 	clients := &Clients{}
 
 	lease := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/lease")
@@ -96,6 +100,11 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	}
 	if clients.Work, err = kubernetes.NewForConfig(rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)); err != nil {
 		return nil, fmt.Errorf("making the client: %w", err)
+	}
+	heartbeats := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
+	heartbeats.Dial = dialBatched
+	if clients.Heartbeats, err = kubernetes.NewForConfig(heartbeats); err != nil {
+		return nil, fmt.Errorf("making the client of heartbeats: %w", err)
 	}
 	if clients.Capacity, err = capacityLane(cfg, base, clients.Work); err != nil {
 		return nil, err

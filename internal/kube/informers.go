@@ -6,7 +6,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
-	"k8s.io/apimachinery/pkg/runtime"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
 	"k8s.io/client-go/kubernetes"
@@ -19,17 +19,20 @@ func NewInformers(client kubernetes.Interface) informers.SharedInformerFactory {
 	return informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(newTransform()))
 }
 
-// newTransform makes objects small for a cache. It works on a copy: an informer may pass an
-// object a second time, when it shares its parts with others.
+// newTransform makes objects small for a cache.
 func newTransform() cache.TransformFunc {
 	var in interner
 	return func(obj any) (any, error) {
-		original, ok := obj.(runtime.Object)
-		if !ok {
+		// An informer passes the objects of its first list twice. By the second time they share
+		// parts with others and must not be written to. An empty list, which decoding never
+		// yields, marks them.
+		object, ok := obj.(metav1.Object)
+		if !ok || object.GetManagedFields() != nil && len(object.GetManagedFields()) == 0 {
 			return obj, nil
 		}
-		obj, err := Trim(original.DeepCopyObject())
+		obj, err := Trim(obj)
 		in.intern(obj)
+		object.SetManagedFields([]metav1.ManagedFieldsEntry{})
 		return obj, err
 	}
 }
@@ -65,7 +68,7 @@ func Trim(obj any) (any, error) {
 
 // without returns the other elements in a slice of their own size.
 func without[T any](list []T, drop func(T) bool) []T {
-	return slices.Clip(append([]T(nil), slices.DeleteFunc(list, drop)...))
+	return append([]T(nil), slices.DeleteFunc(list, drop)...)
 }
 
 func trimPod(pod *v1.Pod) {

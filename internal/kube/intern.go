@@ -50,7 +50,8 @@ func (in *interner) visit(v reflect.Value) (hash uint64, common bool) {
 		hash = maphash.String(seed, v.String())
 	case kind == reflect.Pointer:
 		add(v.Elem())
-	case kind == reflect.Slice:
+	case kind == reflect.Slice && v.CanSet():
+		v.SetCap(v.Len()) // an append must not reach the other owners
 		for i := range v.Len() {
 			add(v.Index(i))
 		}

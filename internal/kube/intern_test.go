@@ -49,7 +49,7 @@ func TestCachedObjectsShareWhatIsEqual(t *testing.T) {
 	}
 	// An informer may transform an object again while others are read.
 	read := make(chan string)
-	go func() { read <- cmp.Diff(needed(), b) }()
+	go func() { read <- cmp.Diff(needed().Spec, b.Spec) }()
 	cached(a)
 	if diff := <-read; diff != "" {
 		t.Errorf("the other pod has changed (-want +got):\n%s", diff)

@@ -78,7 +78,7 @@ func (l *ledger) next(k volume.Key, f facts, p parked, now time.Time) (step, *cl
 		s.wait = late.left(now)
 		return s, nil
 	case AwaitDetach, AwaitNode:
-		v.forState[p] = struct{}{}
+		put(&v.forState, p, struct{}{})
 		return s, nil
 	case AwaitRecord:
 		s.wait = e.refs[s.UID].patience(now)
@@ -88,7 +88,7 @@ func (l *ledger) next(k volume.Key, f facts, p parked, now time.Time) (step, *cl
 		return s, nil
 	}
 	if s.Kind == AwaitCall || v.fences > 0 || !v.claimable(e, s) {
-		v.forClaim[p] = struct{}{}
+		put(&v.forClaim, p, struct{}{})
 		s.Kind = AwaitCall
 		return s, nil
 	}
@@ -96,7 +96,7 @@ func (l *ledger) next(k volume.Key, f facts, p parked, now time.Time) (step, *cl
 }
 
 func (l *ledger) take(v *volumeEntry, e *keyEntry, s step) *claim {
-	v.calls[s.key.Node] = claimed{exclusive: s.facts.exclusive || e.exclusive, nodeID: s.callID()}
+	put(&v.calls, s.key.Node, claimed{exclusive: s.facts.exclusive || e.exclusive, nodeID: s.callID()})
 	return &claim{ledger: l, key: s.key, before: e.state(), step: s}
 }
 
@@ -211,6 +211,9 @@ func (l *ledger) claimForFence(ctx context.Context, k volume.Key, f facts, now f
 		case v.claimable(e, s):
 			return l.take(v, e, s), nil
 		}
+		if v.free == nil {
+			v.free = make(chan struct{})
+		}
 		free := v.free
 		l.mu.Unlock()
 		var err error
@@ -295,9 +298,13 @@ func (c *claim) release() {
 		e.proof.callEnded(Uncertain, l.now())
 		e.proof.doubtful = true
 	}
-	delete(v.calls, c.key.Node)
-	close(v.free)
-	v.free = make(chan struct{})
+	if delete(v.calls, c.key.Node); len(v.calls) == 0 {
+		v.calls = nil
+	}
+	if v.free != nil {
+		close(v.free)
+		v.free = nil
+	}
 	wake := v.wake(e.state() != c.before || c.called && !e.state().MayHold())
 	l.prune(c.key)
 	l.mu.Unlock()
@@ -312,12 +319,12 @@ func (v *volumeEntry) wake(changed bool) []parked {
 	for p := range v.forClaim {
 		list = append(list, p)
 	}
-	clear(v.forClaim)
+	v.forClaim = nil
 	if changed {
 		for p := range v.forState {
 			list = append(list, p)
 		}
-		clear(v.forState)
+		v.forState = nil
 	}
 	return list
 }

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -27,7 +28,7 @@ type ledger struct {
 	// byNode are the volumes that have an entry for the node.
 	byNode map[string]map[volume.Handle]struct{}
 	refs   map[types.UID]*ref
-	byPV   map[string]map[types.UID]*ref
+	byPV   map[string][]*ref
 	// holdOffUntil is when the calls of a former leader have ended for sure.
 	holdOffUntil time.Time
 	// unheld are the nodes that a live read showed without a hold after that.
@@ -41,7 +42,7 @@ type volumeEntry struct {
 	keys map[string]*keyEntry
 	// calls are the claims held, by node.
 	calls map[string]claimed
-	// free is closed, and replaced, whenever a claim is released.
+	// free is closed when a claim is released; nil while no fence waits for that.
 	free chan struct{}
 	// fences counts the Fence calls that wait for a claim: the lanes let them pass.
 	fences int
@@ -110,7 +111,7 @@ func newLedger(driver string, now func() time.Time) *ledger {
 		byNode:    map[string]map[volume.Handle]struct{}{},
 		volumes:   map[volume.Handle]*volumeEntry{},
 		refs:      map[types.UID]*ref{},
-		byPV:      map[string]map[types.UID]*ref{},
+		byPV:      map[string][]*ref{},
 		unheld:    map[string]struct{}{},
 	}
 }
@@ -118,14 +119,18 @@ func newLedger(driver string, now func() time.Time) *ledger {
 func (l *ledger) volume(h volume.Handle) *volumeEntry {
 	v, ok := l.volumes[h]
 	if !ok {
-		v = &volumeEntry{
-			spec: l.world.spec(h),
-			keys: map[string]*keyEntry{}, calls: map[string]claimed{}, free: make(chan struct{}),
-			forClaim: map[parked]struct{}{}, forState: map[parked]struct{}{},
-		}
+		v = &volumeEntry{spec: l.world.spec(h), keys: map[string]*keyEntry{}}
 		l.volumes[h] = v
 	}
 	return v
+}
+
+// put adds to a map that is nil while it is empty, as those of a volume at rest are.
+func put[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[key] = value
 }
 
 func (l *ledger) entry(k volume.Key) *keyEntry {
@@ -160,10 +165,7 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 		r = &ref{va: va}
 		l.refs[va.UID] = r
 		if pv := pvName(va); pv != "" {
-			if l.byPV[pv] == nil {
-				l.byPV[pv] = map[types.UID]*ref{}
-			}
-			l.byPV[pv][va.UID] = r
+			l.byPV[pv] = append(l.byPV[pv], r)
 		}
 		fresh = true
 	case r.gone || older(va, r.va):
@@ -281,7 +283,7 @@ func (l *ledger) forget(uid types.UID) (key volume.Key, resolved bool) {
 	}
 	delete(l.refs, uid)
 	if pv := pvName(r.va); pv != "" {
-		delete(l.byPV[pv], uid)
+		l.byPV[pv] = slices.DeleteFunc(l.byPV[pv], func(other *ref) bool { return other == r })
 		if len(l.byPV[pv]) == 0 {
 			delete(l.byPV, pv)
 		}

@@ -67,9 +67,9 @@ func (l *ledger) usersOf(pv string) []types.UID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var uids []types.UID
-	for uid, r := range l.byPV[pv] {
+	for _, r := range l.byPV[pv] {
 		if !r.gone {
-			uids = append(uids, uid)
+			uids = append(uids, r.va.UID)
 		}
 	}
 	return uids

@@ -63,7 +63,9 @@ func (t *tracker) claimChanges() []claimChange {
 		}
 		changes = append(changes, change)
 	}
-	clear(t.claims)
+	if len(changes) > 0 {
+		t.claims = map[volume.Handle]struct{}{} // after the start it has room for all volumes
+	}
 	return changes
 }
 

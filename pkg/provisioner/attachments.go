@@ -25,7 +25,7 @@ func (ctrl *ProvisionController) attached(pv *v1.PersistentVolume) (string, erro
 		return "", err
 	}
 	for _, source := range sources {
-		found, err := ctrl.attachmentInformer.GetIndexer().ByIndex(bySource, source)
+		found, err := ctrl.attachmentsBySource.Get(source)
 		if err != nil {
 			return "", fmt.Errorf("looking for VolumeAttachments of PersistentVolume %s: %w", pv.Name, err)
 		}
@@ -95,7 +95,7 @@ func (ctrl *ProvisionController) wakePV(name string) {
 
 // wakeVolume wakes every PersistentVolume of a CSI volume.
 func (ctrl *ProvisionController) wakeVolume(name string) {
-	found, err := ctrl.volumeInformer.GetIndexer().ByIndex(byHandle, name)
+	found, err := ctrl.volumesByHandle.Get(name)
 	if err != nil {
 		return // there is such an index
 	}

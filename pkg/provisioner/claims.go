@@ -221,7 +221,7 @@ func (ctrl *ProvisionController) class(claim *v1.PersistentVolumeClaim) (*storag
 
 // claimByUID finds a claim; nil if there is none (any more).
 func (ctrl *ProvisionController) claimByUID(uid types.UID) (*v1.PersistentVolumeClaim, error) {
-	found, err := ctrl.claimInformer.GetIndexer().ByIndex(byUID, string(uid))
+	found, err := ctrl.claimsByUID.Get(string(uid))
 	if err != nil {
 		return nil, fmt.Errorf("looking for the claim %s: %w", uid, err)
 	}

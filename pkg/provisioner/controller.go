@@ -24,6 +24,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -72,6 +73,9 @@ type ProvisionController struct {
 	holds                func(volume.Handle) bool
 
 	claimInformer, volumeInformer, classInformer, attachmentInformer cache.SharedIndexInformer
+
+	claimsByUID, claimsByVolume, volumesByHandle, attachmentsBySource kube.Index
+
 	// beside are informers that the provisioner reads.
 	beside []cache.InformerSynced
 
@@ -143,7 +147,7 @@ func (ctrl *ProvisionController) validate() error {
 
 // takeInformers asks the factory for what is watched, so that it is warm before
 // Run.
-func (ctrl *ProvisionController) takeInformers() error {
+func (ctrl *ProvisionController) takeInformers() (err error) {
 	if ctrl.informers == nil {
 		ctrl.informers = informers.NewSharedInformerFactory(ctrl.client, ctrl.resync)
 	}
@@ -151,11 +155,14 @@ func (ctrl *ProvisionController) takeInformers() error {
 	ctrl.claimInformer = core.PersistentVolumeClaims().Informer()
 	ctrl.volumeInformer, ctrl.volumes = core.PersistentVolumes().Informer(), core.PersistentVolumes().Lister()
 	ctrl.classInformer, ctrl.classes = storage.StorageClasses().Informer(), storage.StorageClasses().Lister()
-	if err := ctrl.claimInformer.AddIndexers(cache.Indexers{byUID: claimUID, byVolume: claimVolume}); err != nil {
-		return fmt.Errorf("indexing claims: %w", err)
+	if ctrl.claimsByUID, err = kube.NewIndex(ctrl.claimInformer, byUID, claimUID); err != nil {
+		return err
 	}
-	if err := ctrl.volumeInformer.AddIndexers(cache.Indexers{byHandle: ctrl.volumeHandle}); err != nil {
-		return fmt.Errorf("indexing PersistentVolumes: %w", err)
+	if ctrl.claimsByVolume, err = kube.NewIndex(ctrl.claimInformer, byVolume, claimVolume); err != nil {
+		return err
+	}
+	if ctrl.volumesByHandle, err = kube.NewIndex(ctrl.volumeInformer, byHandle, ctrl.volumeHandle); err != nil {
+		return err
 	}
 	if _, err := ctrl.volumeInformer.AddEventHandler(handlers(
 		func(_, is *v1.PersistentVolume) { ctrl.noteClaimed(is) }, func(pv *v1.PersistentVolume) { ctrl.ops.gone(pv.UID) },
@@ -166,10 +173,8 @@ func (ctrl *ProvisionController) takeInformers() error {
 		return nil
 	}
 	ctrl.attachmentInformer = storage.VolumeAttachments().Informer()
-	if err := ctrl.attachmentInformer.AddIndexers(cache.Indexers{bySource: attachmentSource}); err != nil {
-		return fmt.Errorf("indexing VolumeAttachments: %w", err)
-	}
-	return nil
+	ctrl.attachmentsBySource, err = kube.NewIndex(ctrl.attachmentInformer, bySource, attachmentSource)
+	return err
 }
 
 // Run provisions and deletes until stopCh is closed, and waits for what is under

@@ -125,7 +125,7 @@ func (ctrl *ProvisionController) claimOf(ctx context.Context, pv *v1.PersistentV
 			return claim, nil
 		}
 	}
-	asking, err := ctrl.claimInformer.GetIndexer().ByIndex(byVolume, pv.Name)
+	asking, err := ctrl.claimsByVolume.Get(pv.Name)
 	if err != nil {
 		return nil, fmt.Errorf("looking for claims of PersistentVolume %s: %w", pv.Name, err)
 	}

@@ -82,7 +82,7 @@ func (ctrl *ProvisionController) annotateClaimed(ctx context.Context, pv *v1.Per
 // keepRestored refuses to delete the volume of a PersistentVolume that may come from a
 // backup. It reads nothing at the server: hundreds may wait for their claims for days.
 func (ctrl *ProvisionController) keepRestored(pv *v1.PersistentVolume) error {
-	asking, err := ctrl.claimInformer.GetIndexer().ByIndex(byVolume, pv.Name)
+	asking, err := ctrl.claimsByVolume.Get(pv.Name)
 	if err != nil {
 		return fmt.Errorf("looking for claims of PersistentVolume %s: %w", pv.Name, err)
 	}

@@ -201,7 +201,7 @@ func (ctrl *ProvisionController) withVolumeOf(pv *v1.PersistentVolume) (others [
 	if src == nil {
 		return nil, nil
 	}
-	found, err := ctrl.volumeInformer.GetIndexer().ByIndex(byHandle, csiName(src))
+	found, err := ctrl.volumesByHandle.Get(csiName(src))
 	if err != nil {
 		return nil, fmt.Errorf("looking for PersistentVolumes of the volume: %w", err)
 	}

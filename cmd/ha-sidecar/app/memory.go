@@ -35,7 +35,7 @@ func tuneMemory(ctx context.Context) error {
 			current = percent
 			runtimedebug.SetGCPercent(percent)
 		}
-	}, 5*time.Second)
+	}, time.Second)
 	return nil
 }
 

@@ -140,7 +140,7 @@ func (p *process) main(ctx context.Context) error {
 	defer news.Shutdown()
 
 	shared := kube.NewInformers(clients.Work)
-	leases, err := kube.NewLeaseInformer(clients.Work)
+	leases, err := kube.NewLeaseInformer(clients.Heartbeats)
 	if err != nil {
 		return err
 	}
