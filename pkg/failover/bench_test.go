@@ -8,7 +8,7 @@ import (
 // BenchmarkDecide decides on 100 failing volumes of one node among 500.
 func BenchmarkDecide(b *testing.B) {
 	w := newWorld("policy max-failing-nodes=100% moves-per-minute=1000")
-	for i := range 500 {
+	for i := range 5000 {
 		w.add(fmt.Sprintf("node n%d", i))
 	}
 	for i := range 100 {

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -119,12 +120,10 @@ func exclusiveVolumes(p *podView) []*v1.PersistentVolume {
 
 // departures lists what earlier answers move.
 func (d *decider) departures() (moves []placement.Move) {
-	for _, name := range d.nodes {
-		if view := d.views[name]; view != nil {
-			for _, departure := range view.departures {
-				if departure.answer.Action == ActionMove {
-					moves = append(moves, departure.moves...)
-				}
+	for _, name := range slices.Sorted(maps.Keys(d.views)) {
+		for _, departure := range d.views[name].departures {
+			if departure.answer.Action == ActionMove {
+				moves = append(moves, departure.moves...)
 			}
 		}
 	}

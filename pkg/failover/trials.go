@@ -89,9 +89,9 @@ func (d *decider) usersOf(handles []volume.Handle) (users []*podView) {
 			return slices.Contains(handles, handle)
 		})
 	}
-	pods := d.pending
+	pods := slices.Clone(d.pending)
 	for _, node := range d.nodes {
-		pods = slices.Concat(pods, d.view(node).pods)
+		pods = append(pods, d.view(node).pods...)
 	}
 	for _, p := range pods {
 		if uses(p) {
