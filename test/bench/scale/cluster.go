@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/features"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -49,7 +50,7 @@ type cluster struct {
 func (c *cluster) path(names ...string) string { return filepath.Join(c.dir, filepath.Join(names...)) }
 
 // start returns when that many nodes run, with their pods.
-func (c *cluster) start(ctx context.Context, nodes int) error {
+func (c *cluster) start(ctx context.Context, nodes int, renewEvery time.Duration) error {
 	if err := c.startControlPlane(ctx); err != nil {
 		return err
 	}
@@ -58,10 +59,14 @@ func (c *cluster) start(ctx context.Context, nodes int) error {
 	c.cleanups = append(c.cleanups, func() error { cancel(); c.nodes.Wait(); informers.Shutdown(); return nil })
 	c.powerOff = make([]context.CancelFunc, nodes)
 	c.hollow = hollow.Config{
-		Agent: agent.Config{PodSyncInterval: time.Hour, HousekeepingInterval: time.Minute}, REST: c.RESTConfig(), Driver: driverName,
+		Agent: agent.Config{
+			LeaseRenewInterval: renewEvery, LeaseDuration: 4 * renewEvery, NodeStatusInterval: 30 * renewEvery, // a kubelet's proportions
+			APITimeout: time.Minute, PodSyncInterval: time.Hour, HousekeepingInterval: time.Hour,
+		},
+		REST: c.RESTConfig(), Driver: driverName,
 		Claims: informers.Core().V1().PersistentVolumeClaims().Lister(), Volumes: informers.Core().V1().PersistentVolumes().Lister(),
 	}
-	c.hollow.REST.ContentType, c.hollow.REST.UserAgent = runtime.ContentTypeProtobuf, "hollow"
+	c.hollow.REST.ContentType, c.hollow.REST.UserAgent, c.hollow.REST.DisableCompression = runtime.ContentTypeProtobuf, "hollow", true
 	volumes := informers.Core().V1().PersistentVolumes().Informer().GetStore()
 	informers.Start(ctx.Done())
 	if err := c.startNode(ctx, 0); err != nil {
@@ -115,6 +120,14 @@ func (c *cluster) startNode(ctx context.Context, i int) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// plainLists has this process's informers begin with a list. For a streaming list the API
+// server checks all pods for each node.
+type plainLists struct{ features.Gates }
+
+func (g plainLists) Enabled(f features.Feature) bool {
+	return f != features.WatchListClient && g.Gates.Enabled(f)
 }
 
 func (c *cluster) stop() (err error) {

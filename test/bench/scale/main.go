@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
+	"k8s.io/client-go/features"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
@@ -24,9 +25,9 @@ import (
 )
 
 type options struct {
-	out, nodes string
-	rest       time.Duration
-	failures   int
+	out, nodes         string
+	rest               time.Duration
+	failures, renewals int
 }
 
 // fewNodes is the size that the time of a decision is compared with.
@@ -36,8 +37,9 @@ func main() {
 	var o options
 	flag.StringVar(&o.out, "out", "bench-out", "directory of scale.json, the logs and the profiles")
 	flag.StringVar(&o.nodes, "nodes", "1000,5000", "sizes of the clusters, with commas; each node has 10 pods with a volume each")
-	flag.DurationVar(&o.rest, "rest", 4*time.Minute, "how long the programs are measured at rest; Go collects garbage at least every 2 minutes")
+	flag.DurationVar(&o.rest, "rest", 2*time.Minute, "how long the programs are measured at rest; Go collects garbage at least every 2 minutes")
 	flag.IntVar(&o.failures, "failures", 3, "nodes that fail in each cluster, one after the other; 0 to 4")
+	flag.IntVar(&o.renewals, "renewals", 100, "most renewals of Leases per second; 5,000 kubelets make 500, which overloads an API server on two cores")
 	standIn := flag.String("stand-in", "", "be the stand-in for external-health-monitor-controller, with this kubeconfig")
 	klog.InitFlags(nil)
 	flag.Parse()
@@ -47,6 +49,7 @@ func main() {
 		err = runStandIn(ctx, *standIn)
 	} else {
 		klog.SetLogger(logr.Discard()) // thousands of nodes
+		features.ReplaceFeatureGates(plainLists{features.FeatureGates()})
 		err = run(ctx, o)
 	}
 	stop()
@@ -57,8 +60,8 @@ func main() {
 }
 
 func (o options) sizes() (sizes []int, _ error) {
-	if o.failures < 0 || o.failures >= fewNodes || o.rest < time.Second {
-		return nil, fmt.Errorf("give --failures from 0 to %d, and a --rest of at least 1s", fewNodes-1)
+	if o.failures < 0 || o.failures >= fewNodes || o.rest < time.Second || o.renewals < 1 {
+		return nil, fmt.Errorf("give --failures from 0 to %d, a --rest of at least 1s, and --renewals above 0", fewNodes-1)
 	}
 	if o.failures > 0 {
 		sizes = []int{fewNodes}

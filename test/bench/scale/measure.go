@@ -49,11 +49,11 @@ const (
 )
 
 func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
-	began := time.Now()
-	if err := c.start(ctx, r.Nodes); err != nil {
+	began, renewEvery := time.Now(), time.Duration(max(10, r.Nodes/o.renewals))*time.Second
+	if err := c.start(ctx, r.Nodes, renewEvery); err != nil {
 		return err
 	}
-	fmt.Printf("  all nodes run after %.0f s\n", time.Since(began).Seconds())
+	fmt.Printf("  all nodes run after %.0f s, and renew their Leases every %v\n", time.Since(began).Seconds(), renewEvery)
 	sidecar, err := c.run(ctx, ours)
 	if err != nil {
 		return err
