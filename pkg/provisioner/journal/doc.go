@@ -10,6 +10,7 @@
 // The records are spread over pages, ConfigMaps of a bounded size. Each carries
 // an epoch. Open reads all pages and writes each of them anew under the next
 // epoch, so that a write of an earlier holder that is still on its way meets a
-// conflict; one that got in as a new page is found when its name is needed, and
-// its records are handed over then.
+// conflict. A new page gets records only after the epoch of the first was checked.
+// A page that an earlier release has added without that check is found when its name
+// is needed, and its records are handed over then.
 package journal

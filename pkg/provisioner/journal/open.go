@@ -19,10 +19,9 @@ import (
 // epoch. It returns the records. It is to be called when the lease is held, and
 // gives up on the first error; it may be called again then.
 func (j *Journal) Open(ctx context.Context) (map[string]string, error) {
-	selector := labels.SelectorFromSet(labels.Set{LabelJournal: labelValue(j.cfg.Name)})
-	list, err := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector.String()})
+	list, err := j.list(ctx)
 	if err != nil {
-		return nil, j.explain("reading", j.cfg.Name, err)
+		return nil, err
 	}
 	pages := map[int]*page{}
 	epoch, outlasting := int64(0), time.Duration(0)
@@ -59,8 +58,26 @@ func (j *Journal) Open(ctx context.Context) (map[string]string, error) {
 			return nil, err
 		}
 	}
+	// The earlier holder could add pages until the first one was taken.
+	if list, err = j.list(ctx); err != nil {
+		return nil, err
+	}
+	for i := range list.Items {
+		if number, ok := j.pageNumber(list.Items[i].Name); ok && pages[number] == nil {
+			return j.Open(ctx)
+		}
+	}
 	j.openOnce.Do(func() { close(j.opened) })
 	return j.Records(), nil
+}
+
+func (j *Journal) list(ctx context.Context) (*v1.ConfigMapList, error) {
+	selector := labels.SelectorFromSet(labels.Set{LabelJournal: labelValue(j.cfg.Name)})
+	list, err := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector.String()})
+	if err != nil {
+		return nil, j.explain("reading", j.cfg.Name, err)
+	}
+	return list, nil
 }
 
 func pageOf(number int, cm *v1.ConfigMap) *page {
@@ -123,14 +140,22 @@ func (j *Journal) send(ctx context.Context, p *page, records map[string]string) 
 	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
 	defer cancel()
 	pages := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace)
+	stored := p
 	if p.version == "" {
 		cm, err := pages.Create(ctx, j.configMap(&page{number: p.number}, nil), metav1.CreateOptions{})
-		if err != nil {
+		if p.denied = apierrors.IsForbidden(err); err != nil {
 			return nil, err
 		}
-		p = &page{number: p.number, version: cm.ResourceVersion, uid: cm.UID, binary: p.binary}
+		stored = &page{number: p.number, version: cm.ResourceVersion, uid: cm.UID, binary: p.binary}
 	}
-	cm, err := pages.Update(ctx, j.configMap(p, records), metav1.UpdateOptions{})
+	if p.isNew {
+		// No conflict shows that there is a later holder, which would not know this page.
+		if _, err := j.reread(ctx, &page{number: 0}); err != nil {
+			return nil, err
+		}
+		p.isNew = false
+	}
+	cm, err := pages.Update(ctx, j.configMap(stored, records), metav1.UpdateOptions{})
 	if err != nil {
 		return nil, err
 	}

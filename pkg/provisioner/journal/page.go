@@ -47,6 +47,10 @@ type page struct {
 	// uid is that of the ConfigMap; empty: it is not there yet.
 	uid   types.UID
 	bytes int
+	// uncertain are the keys that were put since its last acknowledged write.
+	uncertain []string
+	// isNew is true until records are first sent to it; denied, if it may not be created.
+	isNew, denied bool
 }
 
 func recordBytes(key, value string) int { return len(key) + len(value) }

@@ -1,8 +1,10 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -86,6 +88,9 @@ func (j *Journal) write(ctx context.Context, b batch) error {
 	for _, c := range j.assign(b) {
 		pages.Go(func() error {
 			err := j.writePage(ctx, c.page, c.puts, b.removals)
+			if err == nil || c.page.isNew {
+				c.page.uncertain = nil
+			}
 			for _, p := range c.waiting {
 				p.done <- err
 			}
@@ -132,6 +137,14 @@ func (j *Journal) assign(b batch) []*change {
 		}
 		return byPage[p]
 	}
+	// A failed write may have left records on a page. It is written until they are certainly gone,
+	// and one that is put again goes there too, so that no older copy stays beside it.
+	uncertain := map[string]*page{}
+	for _, p := range j.pages {
+		for _, key := range p.uncertain {
+			uncertain[key] = of(p).page
+		}
+	}
 	bytes := map[*page]int{}
 	// A record may be on two pages: we put it on one, and an earlier holder began
 	// the other with it. What stayed there would come up with each leader.
@@ -144,9 +157,12 @@ func (j *Journal) assign(b batch) []*change {
 		}
 	}
 	for _, w := range b.puts {
-		p := j.where[w.key]
+		p := cmp.Or(j.where[w.key], uncertain[w.key])
 		if p == nil {
 			p = j.room(bytes, recordBytes(w.key, w.value))
+		}
+		if uncertain[w.key] != p {
+			uncertain[w.key], p.uncertain = p, append(p.uncertain, w.key)
 		}
 		c := of(p)
 		bytes[p] += recordBytes(w.key, w.value)
@@ -158,10 +174,11 @@ func (j *Journal) assign(b batch) []*change {
 
 // room finds a page for so many bytes more, or begins one.
 func (j *Journal) room(change map[*page]int, bytes int) *page {
-	next := 0
+	// Under a quota of ConfigMaps the existing pages have to do.
+	next, quota := 0, slices.ContainsFunc(j.pages, func(p *page) bool { return p.denied })
 	for _, p := range j.pages {
 		limit := j.cfg.PageBytes
-		if p.number < smallPages {
+		if p.number < smallPages && !quota {
 			limit = min(limit, smallPageBytes)
 		}
 		if used := p.bytes + change[p]; used == 0 || used+bytes <= limit {
@@ -169,7 +186,7 @@ func (j *Journal) room(change map[*page]int, bytes int) *page {
 		}
 		next = max(next, p.number+1)
 	}
-	p := &page{number: next, records: map[string]string{}}
+	p := &page{number: next, records: map[string]string{}, isNew: true}
 	j.addPage(p)
 	return p
 }
