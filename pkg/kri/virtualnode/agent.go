@@ -141,7 +141,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	err = a.loops.Run(ctx)
 	stopDrivers()
-	if !a.cfg.KeepContainers {
+	// Volumes that could not be unmounted are recorded as mounted, and have to stay so.
+	if !a.cfg.KeepContainers && len(a.mounts.Users()) == 0 {
 		err = errors.Join(err, mountns.Release(a.cfg.RootDir))
 	}
 	return errors.Join(err, group.Wait(), a.close())

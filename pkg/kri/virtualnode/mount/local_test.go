@@ -2,9 +2,11 @@ package mount
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -82,6 +84,21 @@ func TestRemoveLocalKeepsData(t *testing.T) {
 		t.Errorf("removing a mounted volume: %v", err)
 	}
 	if _, err := os.Stat(file); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRemoveLocalKeepsWhatIsMountedInAnEmptyDir(t *testing.T) {
+	r, data := newRig(t), t.TempDir()
+	file, at := filepath.Join(data, "precious"), filepath.Join(r.podVolumesDir("a"), "empty-dir", "x", "data")
+	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.MkdirAll(at, 0o700), syscall.Mount(data, at, "", syscall.MS_BIND, "")); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.RemoveLocal("a"); err == nil {
+		t.Error("the mount is not reported")
+	}
+	_, err := os.Stat(file)
+	if err := errors.Join(err, syscall.Unmount(at, 0), r.RemoveLocal("a")); err != nil {
 		t.Error(err)
 	}
 }

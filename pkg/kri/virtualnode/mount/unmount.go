@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -42,7 +43,7 @@ func (m *Manager) RemoveLocal(uid types.UID) error {
 	maps.DeleteFunc(m.projected, func(path string, _ *projected.Volume) bool { return strings.HasPrefix(path, dir+"/") })
 	m.mu.Unlock()
 	for _, kind := range []string{"empty-dir", "api-objects"} {
-		if err := os.RemoveAll(filepath.Join(dir, kind)); err != nil {
+		if err := removeUnlessMounted(filepath.Join(dir, kind)); err != nil {
 			return fmt.Errorf("removing volumes of pod %s: %w", uid, err)
 		}
 	}
@@ -149,4 +150,23 @@ func (m *Manager) release(name v1.UniqueVolumeName, e *entry, uid types.UID) {
 	if len(e.users) == 0 && m.entries[name] == e {
 		delete(m.entries, name)
 	}
+}
+
+// removeUnlessMounted removes a directory with its content. A container with Bidirectional
+// propagation may have left a mount in it, whose files are not the pod's.
+func removeUnlessMounted(dir string) error {
+	dir, err := filepath.EvalSymlinks(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	left, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
+	if err != nil {
+		return err
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("%s is still mounted: unmount it", left[0].Mountpoint)
+	}
+	return os.RemoveAll(dir)
 }
