@@ -83,7 +83,7 @@ func trimPod(pod *v1.Pod) {
 			c := &list[i]
 			list[i] = v1.Container{
 				Name: c.Name, VolumeDevices: c.VolumeDevices,
-				VolumeMounts: without(c.VolumeMounts, func(m v1.VolumeMount) bool { return projected[m.Name] }),
+				VolumeMounts: without(c.VolumeMounts, func(m v1.VolumeMount) bool { return projected[m.Name] && len(m.BindMountOptions) == 0 }),
 				// What a scheduler reads: requests, host ports, and what a kubelet must be able to.
 				Resources:     v1.ResourceRequirements{Requests: c.Resources.Requests},
 				Ports:         without(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort == 0 }),

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkDecide decides on 100 failing volumes of one node among 500.
+// BenchmarkDecide decides on 100 failing volumes of one node among 5,000.
 func BenchmarkDecide(b *testing.B) {
 	w := newWorld("policy max-failing-nodes=100% moves-per-minute=1000")
 	for i := range 5000 {
