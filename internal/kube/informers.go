@@ -103,16 +103,20 @@ func trimPod(pod *v1.Pod) {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
 	})
 	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool {
-		return slices.Contains([]v1.PodConditionType{v1.PodScheduled, v1.PodInitialized, v1.ContainersReady, v1.PodReady}, c.Type)
+		return c.Type == v1.PodReadyToStartContainers && pod.Status.Phase == v1.PodRunning ||
+			slices.Contains([]v1.PodConditionType{v1.PodScheduled, v1.PodInitialized, v1.ContainersReady, v1.PodReady}, c.Type)
 	})
 	if !resized {
 		pod.Status.InitContainerStatuses = nil
 	}
-	pod.Status.EphemeralContainerStatuses = nil
+	pod.Status.EphemeralContainerStatuses, pod.Status.StartTime = nil, nil
 	for _, list := range [][]v1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {
 			s := &list[i]
 			trimmed := v1.ContainerStatus{Name: s.Name, State: s.State, Started: s.Started, Ready: s.Ready}
+			if s.State.Running != nil {
+				trimmed.State.Running = &v1.ContainerStateRunning{} // without its time all pods can share it
+			}
 			if resized {
 				trimmed.AllocatedResources, trimmed.Resources = s.AllocatedResources, s.Resources
 			}

@@ -40,7 +40,7 @@ func needed() *v1.Pod {
 			}}},
 		},
 		Status: v1.PodStatus{
-			Phase: v1.PodRunning, PodIP: "1.2.3.4", NominatedNodeName: "n2",
+			Phase: v1.PodPending, PodIP: "1.2.3.4", NominatedNodeName: "n2",
 			Conditions:   []v1.PodCondition{{Type: v1.PodReadyToStartContainers, Status: v1.ConditionTrue}},
 			VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible}}}},
 			ContainerStatuses: []v1.ContainerStatus{{

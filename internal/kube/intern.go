@@ -38,7 +38,7 @@ func (in *interner) visit(v reflect.Value) (hash uint64, common bool) {
 	case v.CanInt():
 		return uint64(v.Int()), true
 	case kind == reflect.Struct && v.Type() == reflect.TypeFor[time.Time]():
-		return 0, false
+		return 0, v.IsZero()
 	case kind == reflect.Struct:
 		for i := range v.NumField() {
 			add(v.Field(i))

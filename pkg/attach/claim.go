@@ -81,7 +81,7 @@ func (l *ledger) next(k volume.Key, f facts, p parked, now time.Time) (step, *cl
 		put(&v.forState, p, struct{}{})
 		return s, nil
 	case AwaitRecord:
-		s.wait = e.refs[s.UID].patience(now)
+		s.wait = l.refs[s.UID].patience(now)
 		return s, nil
 	case Nothing:
 		s.wait = l.fade(k, e, now)
@@ -102,9 +102,9 @@ func (l *ledger) take(v *volumeEntry, e *keyEntry, s step) *claim {
 
 func (e *keyEntry) step(a Action, k volume.Key, f facts) step {
 	s := step{Action: a, key: k, facts: f, nodeID: e.nodeID, metadata: e.metadata, fenced: e.state() == Fenced}
-	for uid, r := range e.refs {
+	for _, r := range e.refs {
 		s.fenced = s.fenced || volume.Fenced(r.va)
-		if uid == a.UID {
+		if r.va.UID == a.UID {
 			s.va, s.exclusive = r.va, !f.shared[sourceName(r.va)]
 		}
 	}

@@ -47,7 +47,7 @@ func (l *lane) add(it item) {
 	}
 	l.mu.Lock()
 	if _, waiting := l.since[it]; !waiting {
-		l.since[it] = l.of.clock.Now()
+		put(&l.since, it, l.of.clock.Now())
 	}
 	l.mu.Unlock()
 	l.queue.Add(it)
@@ -64,7 +64,9 @@ func (l *lane) get() (it item, ok bool) {
 			return item{}, false
 		}
 		l.mu.Lock()
-		delete(l.since, it)
+		if delete(l.since, it); len(l.since) == 0 {
+			l.since = nil // after the start it has room for all volumes
+		}
 		l.mu.Unlock()
 		early := l.of.early(it)
 		if early <= 0 {

@@ -44,7 +44,7 @@ func newLanes(clk clock.WithTicker, start, maximum time.Duration) *lanes {
 func (ls *lanes) pair(name string) *lane {
 	retry := &lane{name: name + "-retry", of: ls, since: map[item]time.Time{}}
 	retry.retry = retry
-	return &lane{name: name, of: ls, since: map[item]time.Time{}, retry: retry}
+	return &lane{name: name, of: ls, retry: retry}
 }
 
 func (ls *lanes) all() []*lane {

@@ -38,7 +38,6 @@ type ledger struct {
 
 // volumeEntry is one volume: its nodes, the calls in flight, and who waits.
 type volumeEntry struct {
-	spec *volume.Spec
 	keys map[string]*keyEntry
 	// calls are the claims held, by node.
 	calls map[string]claimed
@@ -74,7 +73,7 @@ type keyEntry struct {
 	unclear, answeredAt time.Time
 	// source names the volume that the last publish went by, see sourceName.
 	source string
-	refs   map[types.UID]*ref
+	refs   []*ref
 	// leftAt is when a fenced one was first seen without a VolumeAttachment.
 	leftAt time.Time
 	proof  proof
@@ -119,7 +118,7 @@ func newLedger(driver string, now func() time.Time) *ledger {
 func (l *ledger) volume(h volume.Handle) *volumeEntry {
 	v, ok := l.volumes[h]
 	if !ok {
-		v = &volumeEntry{spec: l.world.spec(h), keys: map[string]*keyEntry{}}
+		v = &volumeEntry{keys: map[string]*keyEntry{}}
 		l.volumes[h] = v
 	}
 	return v
@@ -138,8 +137,7 @@ func (l *ledger) entry(k volume.Key) *keyEntry {
 	e, ok := v.keys[k.Node]
 	if !ok {
 		e = &keyEntry{
-			pair: pair{world: l.world, volume: volume.UniqueName(l.world.driver, k.Handle), spec: v.spec, node: k.Node},
-			refs: map[types.UID]*ref{},
+			pair: pair{world: l.world, volume: volume.UniqueName(l.world.driver, k.Handle), handle: k.Handle, node: k.Node},
 		}
 		v.keys[k.Node] = e
 		if l.byNode[k.Node] == nil {
@@ -184,7 +182,7 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 	if !r.resolved && res.ok {
 		r.resolved, r.key, fresh = true, res.key, true
 		e := l.entry(res.key)
-		e.refs[va.UID], e.leftAt = r, time.Time{}
+		e.refs, e.leftAt = append(e.refs, r), time.Time{}
 	}
 	switch {
 	case !r.resolved || r.intent:
@@ -292,7 +290,7 @@ func (l *ledger) forget(uid types.UID) (key volume.Key, resolved bool) {
 		return volume.Key{}, false
 	}
 	e := l.entry(r.key)
-	delete(e.refs, uid)
+	e.refs = slices.DeleteFunc(e.refs, func(other *ref) bool { return other == r })
 	e.want(uid, false)
 	l.prune(r.key)
 	return r.key, true
@@ -328,11 +326,8 @@ func toRef(r *ref) Ref {
 	}
 }
 
-func sorted(refs map[types.UID]*ref) []*ref {
-	list := make([]*ref, 0, len(refs))
-	for _, r := range refs {
-		list = append(list, r)
-	}
+func sorted(refs []*ref) []*ref {
+	list := slices.Clone(refs)
 	sort.Slice(list, func(i, j int) bool {
 		a, b := list[i].va, list[j].va
 		if !a.CreationTimestamp.Equal(&b.CreationTimestamp) {

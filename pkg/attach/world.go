@@ -40,7 +40,7 @@ func (w *world) spec(h volume.Handle) *volume.Spec {
 type pair struct {
 	world  *world
 	volume v1.UniqueVolumeName
-	spec   *volume.Spec
+	handle volume.Handle
 	node   string
 	// call is Publishing or Unpublishing while that is in flight: for the actual
 	// state the pair is uncertain then.
@@ -81,7 +81,7 @@ func (p *pair) become(s State) {
 		return
 	}
 	// With the name given the spec is not looked at, and nothing can fail.
-	_, _ = p.world.actual.AddVolumeNodeAs(p.volume, p.spec, p.node, "", s == Attached)
+	_, _ = p.world.actual.AddVolumeNodeAs(p.volume, nil, p.node, "", s == Attached)
 }
 
 // want notes whether a VolumeAttachment wants the volume on the node.
@@ -89,8 +89,10 @@ func (p *pair) want(uid k8stypes.UID, wanted bool) {
 	pod, desired := types.UniquePodName("va/"+uid), p.world.desired
 	if wanted {
 		desired.AddNode(p.node)
+		spec := p.world.spec(p.handle)
 		// It fails for a node that was not added, or another driver's volume.
-		_, _ = desired.AddPod(pod, nil, p.spec, p.node)
+		_, _ = desired.AddPod(pod, nil, spec, p.node)
+		*spec = volume.Spec{} // the cache has taken the name, and would keep 500 unused bytes
 		return
 	}
 	desired.DeletePod(pod, p.volume, p.node)

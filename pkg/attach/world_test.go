@@ -18,7 +18,7 @@ func TestPair(t *testing.T) {
 	for _, before := range states {
 		for _, after := range states {
 			w := newWorld("d.example")
-			p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), spec: w.spec("h"), node: "n"}
+			p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), handle: "h", node: "n"}
 			p.become(before)
 			p.become(after)
 			if got := p.state(); got != after {
@@ -42,7 +42,7 @@ func TestPair(t *testing.T) {
 // nobody wants anything on is not kept.
 func TestPairWanted(t *testing.T) {
 	w := newWorld("d.example")
-	p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), spec: w.spec("h"), node: "n"}
+	p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), handle: "h", node: "n"}
 	for i, step := range []struct {
 		uid    types.UID
 		want   bool
@@ -61,7 +61,7 @@ func TestOutOfStep(t *testing.T) {
 	for wanted, atRest := range rest {
 		for _, s := range states {
 			w := newWorld("d.example")
-			p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), spec: w.spec("h"), node: "n"}
+			p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), handle: "h", node: "n"}
 			p.want("1", wanted)
 			p.become(s)
 			if got, want := p.outOfStep(), !slices.Contains(atRest, s); got != want {

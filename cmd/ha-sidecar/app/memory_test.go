@@ -9,3 +9,16 @@ func TestHeadroomShrinksAsTheHeapGrows(t *testing.T) {
 		}
 	}
 }
+
+func TestBurstEndsOnce(t *testing.T) {
+	var d burstDetector
+	allocated := uint64(0)
+	for second := range 100 {
+		if allocated += 1 << 20; second == 30 || second == 35 {
+			allocated += burstBytes
+		}
+		if got := d.ended(allocated); got != (second == 35+quietSeconds) {
+			t.Errorf("second %d: ended is %v", second, got)
+		}
+	}
+}
