@@ -111,7 +111,7 @@ func TestCapacityRequests(t *testing.T) {
 	r.Ended = r.Begun.Add(time.Minute)
 	request := func(agent string, after time.Duration) audit.Request {
 		q := audit.Request{Stage: "ResponseComplete", Verb: "create", UserAgent: agent + "/v1", Received: metav1.NewMicroTime(r.Begun.Add(after))}
-		q.ObjectRef = &struct{ Resource, Subresource string }{Resource: "csistoragecapacities"}
+		q.ObjectRef = &struct{ Resource, Subresource, Name string }{Resource: "csistoragecapacities"}
 		return q
 	}
 	c := &Capacity{Segments: 2, Classes: 5, Items: 10, Runs: []*CapacityRun{r}}
