@@ -80,3 +80,24 @@ func TestPagesGrowUnderAQuota(t *testing.T) {
 	must(t, j.Put(t.Context(), "b", "2"))
 	must(t, stop())
 }
+
+func TestRetriesAfterAnOutageKeepPagesBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, keys := newAPI(), []string{"a", "b", "c", "d"}
+		j, _, stop := open(t, config(a))
+		down := a.refuses(apierrors.NewInternalError(errors.New("etcd is down")))
+		var retries batch
+		for _, key := range keys {
+			if err := j.Put(t.Context(), key, wholePage); err == nil {
+				t.Error("Put() succeeded in an outage")
+			}
+			retries.puts = append(retries.puts, &put{key: key, value: wholePage, done: make(chan error, 1)})
+		}
+		must(t, stop()) // so that all retries are in one batch
+		down.Store(false)
+		must(t, j.write(t.Context(), retries))
+		if len(a.data()) != len(keys) || len(a.maps) != len(keys) {
+			t.Errorf("%d records on %d pages, want %d with a page each", len(a.data()), len(a.maps), len(keys))
+		}
+	})
+}

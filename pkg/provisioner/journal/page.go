@@ -47,8 +47,8 @@ type page struct {
 	// uid is that of the ConfigMap; empty: it is not there yet.
 	uid   types.UID
 	bytes int
-	// uncertain are the keys that were put since its last acknowledged write.
-	uncertain []string
+	// uncertain has the size of each record that was put since its last acknowledged write.
+	uncertain map[string]int
 	// isNew is true until records are first sent to it; denied, if it may not be created.
 	isNew, denied bool
 }

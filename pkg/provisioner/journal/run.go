@@ -139,13 +139,13 @@ func (j *Journal) assign(b batch) []*change {
 	}
 	// A failed write may have left records on a page. It is written until they are certainly gone,
 	// and one that is put again goes there too, so that no older copy stays beside it.
-	uncertain := map[string]*page{}
+	uncertain, bytes := map[string]*page{}, map[*page]int{}
 	for _, p := range j.pages {
-		for _, key := range p.uncertain {
+		for key, size := range p.uncertain {
 			uncertain[key] = of(p).page
+			bytes[p] += size
 		}
 	}
-	bytes := map[*page]int{}
 	// A record may be on two pages: we put it on one, and an earlier holder began
 	// the other with it. What stayed there would come up with each leader.
 	for key := range b.removals {
@@ -161,9 +161,10 @@ func (j *Journal) assign(b batch) []*change {
 		if p == nil {
 			p = j.room(bytes, recordBytes(w.key, w.value))
 		}
-		if uncertain[w.key] != p {
-			uncertain[w.key], p.uncertain = p, append(p.uncertain, w.key)
+		if p.uncertain == nil {
+			p.uncertain = map[string]int{}
 		}
+		uncertain[w.key], p.uncertain[w.key] = p, recordBytes(w.key, w.value)
 		c := of(p)
 		bytes[p] += recordBytes(w.key, w.value)
 		c.puts[w.key] = w.value
