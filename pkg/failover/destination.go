@@ -2,7 +2,6 @@ package failover
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -120,7 +119,14 @@ func exclusiveVolumes(p *podView) []*v1.PersistentVolume {
 
 // departures lists what earlier answers move.
 func (d *decider) departures() (moves []placement.Move) {
-	for _, name := range slices.Sorted(maps.Keys(d.views)) {
+	var left []string
+	for name, view := range d.views { // during trials all nodes have one
+		if len(view.departures) > 0 {
+			left = append(left, name)
+		}
+	}
+	slices.Sort(left)
+	for _, name := range left {
 		for _, departure := range d.views[name].departures {
 			if departure.answer.Action == ActionMove {
 				moves = append(moves, departure.moves...)

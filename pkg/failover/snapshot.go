@@ -71,7 +71,6 @@ type gatherer struct {
 	pods        cache.Indexer
 	attachments cache.Indexer
 	volumes     cache.Indexer
-	handles     kube.Index
 	claims      corelisters.PersistentVolumeClaimLister
 	nodes       corelisters.NodeLister
 	namespaces  corelisters.NamespaceLister
@@ -106,26 +105,23 @@ func newGatherer(driver string, f informers.SharedInformerFactory) (*gatherer, e
 			}
 			return nil
 		}},
+		{pvs, indexPVHandle, func(obj any) []string {
+			if pv, ok := obj.(*v1.PersistentVolume); ok {
+				if handle, ours := handleOf(pv, driver); ours {
+					return []string{string(handle)}
+				}
+			}
+			return nil
+		}},
 	} {
 		err := index.informer.AddIndexers(cache.Indexers{index.name: func(obj any) ([]string, error) { return index.keys(obj), nil }})
 		if err != nil {
 			return nil, fmt.Errorf("adding index %s: %w", index.name, err)
 		}
 	}
-	handles, err := kube.NewIndex(pvs, indexPVHandle, func(obj any) ([]string, error) {
-		if pv, ok := obj.(*v1.PersistentVolume); ok {
-			if handle, ours := handleOf(pv, driver); ours {
-				return []string{string(handle)}, nil
-			}
-		}
-		return nil, nil
-	})
-	if err != nil {
-		return nil, err
-	}
 	return &gatherer{
-		driver: driver, handles: handles,
-		pods: pods.GetIndexer(), attachments: vas.GetIndexer(), volumes: pvs.GetIndexer(),
+		driver: driver,
+		pods:   pods.GetIndexer(), attachments: vas.GetIndexer(), volumes: pvs.GetIndexer(),
 		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
 		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(),
 	}, nil
@@ -212,11 +208,8 @@ func (g *gatherer) claim(s *Snapshot, key types.NamespacedName) {
 
 // byHandle reads the volumes of a handle.
 func (g *gatherer) byHandle(s *Snapshot, handle volume.Handle) {
-	pvs, _ := g.handles.Get(string(handle))
-	for _, obj := range pvs {
-		if pv, ok := obj.(*v1.PersistentVolume); ok {
-			s.Volumes[pv.Name] = pv
-		}
+	for _, pv := range indexed[*v1.PersistentVolume](g.volumes, indexPVHandle, string(handle)) {
+		s.Volumes[pv.Name] = pv
 	}
 }
 
