@@ -42,7 +42,7 @@ func newLanes(clk clock.WithTicker, start, maximum time.Duration) *lanes {
 
 // pair makes a lane with the one for what has failed in it.
 func (ls *lanes) pair(name string) *lane {
-	retry := &lane{name: name + "-retry", of: ls, since: map[item]time.Time{}}
+	retry := &lane{name: name + "-retry", of: ls}
 	retry.retry = retry
 	return &lane{name: name, of: ls, retry: retry}
 }

@@ -69,7 +69,7 @@ var columns = []column{
 	{name: boundPerSecond, what: "bound/s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.Bound.PerSecond }},
 	{name: gonePerSecond, what: "deleted/s", format: "%.1f", of: func(r *Run) float64 { return r.Delete.Gone.PerSecond }},
 	{name: provisionCPU, what: "CPU of all, provision, s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.CPU.Total() }},
-	{name: "settledCPUSeconds", what: "  until the last event", format: "%.1f", of: func(r *Run) float64 { return r.Provision.SettledCPU.Total() }},
+	{name: "cpuWithEventsSeconds", what: "  until the last event", format: "%.1f", of: func(r *Run) float64 { return r.Provision.CPUWithEvents.Total() }},
 	{name: deleteCPU, what: "CPU of all, delete, s", format: "%.1f", of: func(r *Run) float64 { return r.Delete.CPU.Total() }},
 	{name: "madeP50Seconds", what: "PV after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Made.Latency.P50 }},
 	{name: "madeP99Seconds", what: "PV after, p99, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Made.Latency.P99 }},

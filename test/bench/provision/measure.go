@@ -25,8 +25,8 @@ type Span struct {
 	Settled time.Time `json:"settled"`
 	// CPU is what was used from Begun to Ended, in seconds, by program.
 	CPU usage.CPU `json:"cpuSeconds"`
-	// SettledCPU is the same until Settled: with late events, and the idle time between them.
-	SettledCPU usage.CPU `json:"settledCPUSeconds"`
+	// CPUWithEvents is the same until Settled: with late events, and the idle time between them.
+	CPUWithEvents usage.CPU `json:"cpuWithEventsSeconds"`
 	// Requests of the side to the API server from Begun to Settled, and those of
 	// kube-controller-manager's binder and protection of volumes and claims.
 	Requests audit.Requests `json:"requests"`
@@ -165,7 +165,7 @@ func (b *batch) provision(ctx context.Context, s side, volumes *track.Tracker) (
 	p.Made, _ = rateOf(p.Begun, asked, madeAt)
 	p.Bound, p.Ended = rateOf(p.Begun, asked, boundAt)
 	err = b.w.rest(ctx, s)
-	p.Settled, p.SettledCPU = time.Now(), usage.ReadCPU().Since(used)
+	p.Settled, p.CPUWithEvents = time.Now(), usage.ReadCPU().Since(used)
 	return p, err
 }
 
@@ -185,7 +185,7 @@ func (b *batch) remove(ctx context.Context, s side, volumes *track.Tracker) (d D
 	if err := b.w.rest(ctx, s); err != nil {
 		return d, err
 	}
-	d.Settled, d.SettledCPU = time.Now(), usage.ReadCPU().Since(used)
+	d.Settled, d.CPUWithEvents = time.Now(), usage.ReadCPU().Since(used)
 	left, err := b.w.admin.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return d, err

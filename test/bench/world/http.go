@@ -25,7 +25,7 @@ func Get(ctx context.Context, url string, to io.Writer) error {
 	return errors.Join(err, response.Body.Close())
 }
 
-// FreeEndpoint is a port of the loopback interface that nobody has.
+// FreeEndpoint is an unused port of the loopback interface.
 func FreeEndpoint(ctx context.Context) (string, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
