@@ -180,11 +180,11 @@ linters:
       # The name may be followed by a colon.
       - {linters: [revive], text: "should be of the form"}
       # Time in a synctest bubble: a sleep there is an event.
-      - {path: "(internal/(leader|runner)|pkg/[a-z]+|test/histories)/.*_test\\.go", linters: [forbidigo], text: time}
+      - {path: "(internal/[a-z]+|pkg/[a-z]+|test/histories)/.*_test\\.go", linters: [forbidigo], text: time}
       # Servers on unix sockets and programs that outlive a call.
-      - {path: "^(internal/(simdriver|testcluster|process)|pkg/csiclient/csiclienttest|test/rig)/", linters: [noctx]}
+      - {path: "^(test/(simdriver|testcluster|process|rig)|pkg/csiclient/csiclienttest)/", linters: [noctx]}
       # A mapped gate word.
-      - {path: internal/simdriver/gate/, linters: [gosec], text: G103}
+      - {path: test/simdriver/gate/, linters: [gosec], text: G103}
       - {path: "^(cmd/.*/main|test/.*/main|localcluster/main)\\.go$", linters: [forbidigo]}
 formatters:
   enable: [gofmt]

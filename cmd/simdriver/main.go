@@ -7,7 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver"
 )
 
 func main() {

@@ -16,10 +16,10 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/fusefs"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/gate"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/mounts"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fusefs"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/gate"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
 )
 
 // node is a kubelet's directory with one volume, mounted by the kernel of this machine.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
 // The driver publishes a volume long after ha-sidecar has given the call up, and after

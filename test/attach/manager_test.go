@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
 func (w *world) startManager(ctx context.Context, t *testing.T) {

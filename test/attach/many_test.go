@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
 // many is a number of attached volumes, and foreign of VolumeAttachments of

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/results"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/test/results"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 

@@ -18,8 +18,8 @@ import (
 	cloudprovider "k8s.io/cloud-provider"
 	fakecloud "k8s.io/cloud-provider/fake"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/testcluster"
 	"github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller"
+	"github.com/ha-sidecar/ha-sidecar/test/testcluster"
 )
 
 // The nodecontroller as a library, with the admission, patches and preconditions of a real API

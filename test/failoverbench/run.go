@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/results"
+	"github.com/ha-sidecar/ha-sidecar/test/results"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 

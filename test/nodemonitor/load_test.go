@@ -14,11 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/fusefs"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/gate"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/mounts"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fusefs"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/gate"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
 )
 
 const (

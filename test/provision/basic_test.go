@@ -5,8 +5,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 func volumeID(claim *v1.PersistentVolumeClaim) string { return state.VolumeID(pvName(claim)) }

@@ -14,10 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // Others take their finalizers off a PersistentVolume while we delete it, and it

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // CheckExclusive finds in the driver's ledger what must never be: a volume of a

@@ -3,7 +3,7 @@ package rig
 import (
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 func TestCheckExclusive(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/control"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/mounts"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/control"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // driverChart is the chart of the simulated driver, which has ha-sidecar's as a subchart.

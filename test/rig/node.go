@@ -9,10 +9,10 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/process"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/simctl"
-	"github.com/ha-sidecar/ha-sidecar/internal/simdriver/state"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/test/process"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // Node is a virtual node with the driver's node service.

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/process"
+	"github.com/ha-sidecar/ha-sidecar/test/process"
 )
 
 // Sidecar is a replica of ha-sidecar.

@@ -17,10 +17,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/testcluster"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode/csinodetest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mount"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/test/testcluster"
 )
 
 // TestOnARealControlPlane runs a node against kube-apiserver with its Node

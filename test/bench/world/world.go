@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/results"
+	"github.com/ha-sidecar/ha-sidecar/test/results"
 )
 
 // sideBySide is how many requests a bench has under way at once.
