@@ -12,36 +12,48 @@ import (
 // buckets makes a lookup among 50,000 objects compare 50 of them.
 const buckets = 1024
 
-// Index is an index of an informer for keys that mostly have one object each. client-go keeps a
-// set of 300 bytes for each key, so here many keys share one.
-type Index struct {
-	indexer cache.Indexer
-	name    string
-	keys    cache.IndexFunc
+// Index finds the cached objects that have a key.
+type Index[T any] func(key string) []*T
+
+// NewIndex adds an index to an informer. Callers that give the same name share one index.
+func NewIndex[T any](informer cache.SharedIndexInformer, name string, keys func(*T) []string) (Index[T], error) {
+	indexer := informer.GetIndexer()
+	if indexer.GetIndexers()[name] == nil {
+		err := informer.AddIndexers(cache.Indexers{name: func(obj any) ([]string, error) {
+			if typed, ok := obj.(*T); ok {
+				return keys(typed), nil
+			}
+			return nil, nil
+		}})
+		if err != nil {
+			return nil, fmt.Errorf("adding index %s: %w", name, err)
+		}
+	}
+	return func(key string) []*T {
+		objects, _ := indexer.ByIndex(name, key) // it fails only for an index that does not exist
+		found := make([]*T, len(objects))
+		for i, obj := range objects {
+			found[i] = obj.(*T)
+		}
+		return found
+	}, nil
 }
 
-// NewIndex adds an index to an informer.
-func NewIndex(informer cache.SharedIndexInformer, name string, keys cache.IndexFunc) (Index, error) {
-	err := informer.AddIndexers(cache.Indexers{name: func(obj any) (in []string, _ error) {
-		all, err := keys(obj)
-		for _, key := range all {
+// NewCompactIndex is NewIndex for keys that mostly have one object each. client-go keeps a set of
+// 300 bytes for each key, so here many keys share one, and a lookup is slower.
+func NewCompactIndex[T any](informer cache.SharedIndexInformer, name string, keys func(*T) []string) (Index[T], error) {
+	inBucket, err := NewIndex(informer, name, func(obj *T) (in []string) {
+		for _, key := range keys(obj) {
 			in = append(in, bucket(key))
 		}
-		return in, err
-	}})
+		return in
+	})
 	if err != nil {
-		return Index{}, fmt.Errorf("adding index %s: %w", name, err)
+		return nil, err
 	}
-	return Index{informer.GetIndexer(), name, keys}, nil
-}
-
-// Get lists the objects with a key.
-func (x Index) Get(key string) ([]any, error) {
-	objects, err := x.indexer.ByIndex(x.name, bucket(key))
-	return slices.DeleteFunc(objects, func(obj any) bool {
-		keys, _ := x.keys(obj) // it succeeded when the object was stored
-		return !slices.Contains(keys, key)
-	}), err
+	return func(key string) []*T {
+		return slices.DeleteFunc(inBucket(bucket(key)), func(obj *T) bool { return !slices.Contains(keys(obj), key) })
+	}, nil
 }
 
 func bucket(key string) string { return strconv.FormatUint(maphash.String(seed, key)%buckets, 36) }

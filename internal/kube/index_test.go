@@ -11,7 +11,7 @@ import (
 
 func TestIndexFindsOnlyTheObjectsOfItsKey(t *testing.T) {
 	informer := cache.NewSharedIndexInformer(&cache.ListWatch{}, &v1.Pod{}, 0, cache.Indexers{})
-	index, err := NewIndex(informer, "namespace", cache.MetaNamespaceIndexFunc)
+	index, err := NewCompactIndex(informer, "namespace", func(pod *v1.Pod) []string { return []string{pod.Namespace} })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,9 +24,8 @@ func TestIndexFindsOnlyTheObjectsOfItsKey(t *testing.T) {
 		}
 	}
 	for key := range keys {
-		found, err := index.Get(strconv.Itoa(key))
-		if err != nil || len(found) != key%3 || len(found) > 0 && found[0].(*v1.Pod).Namespace != strconv.Itoa(key) {
-			t.Fatalf("Get(%d) = %v, %v; want %d pods of that namespace", key, found, err, key%3)
+		if found := index(strconv.Itoa(key)); len(found) != key%3 || len(found) > 0 && found[0].Namespace != strconv.Itoa(key) {
+			t.Fatalf("index(%d) = %v, want %d pods of that namespace", key, found, key%3)
 		}
 	}
 }

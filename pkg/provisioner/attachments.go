@@ -25,14 +25,8 @@ func (ctrl *ProvisionController) attached(pv *v1.PersistentVolume) (string, erro
 		return "", err
 	}
 	for _, source := range sources {
-		found, err := ctrl.attachmentsBySource.Get(source)
-		if err != nil {
-			return "", fmt.Errorf("looking for VolumeAttachments of PersistentVolume %s: %w", pv.Name, err)
-		}
-		for _, obj := range found {
-			if va, ok := obj.(*storagev1.VolumeAttachment); ok {
-				return fmt.Sprintf("VolumeAttachment %s attaches it to node %s", va.Name, va.Spec.NodeName), nil
-			}
+		if found := ctrl.attachmentsBySource(source); len(found) > 0 {
+			return fmt.Sprintf("VolumeAttachment %s attaches it to node %s", found[0].Name, found[0].Spec.NodeName), nil
 		}
 	}
 	if src := ctrl.csiVolume(pv); ctrl.holds != nil && src != nil && ctrl.holds(volume.Handle(src.VolumeHandle)) {
@@ -44,7 +38,7 @@ func (ctrl *ProvisionController) attached(pv *v1.PersistentVolume) (string, erro
 // sourcesOf lists by what a VolumeAttachment may name the volume: any
 // PersistentVolume of it, or itself.
 func (ctrl *ProvisionController) sourcesOf(pv *v1.PersistentVolume) ([]string, error) {
-	sources := []string{pvSource(pv.Name)}
+	sources := []string{pv.Name}
 	src := ctrl.csiVolume(pv)
 	if src == nil {
 		return sources, nil
@@ -54,7 +48,7 @@ func (ctrl *ProvisionController) sourcesOf(pv *v1.PersistentVolume) ([]string, e
 		return nil, err
 	}
 	for _, other := range same {
-		sources = append(sources, pvSource(other.Name))
+		sources = append(sources, other.Name)
 	}
 	slices.Sort(sources)
 	return append(slices.Compact(sources), csiName(src)), nil
@@ -95,14 +89,8 @@ func (ctrl *ProvisionController) wakePV(name string) {
 
 // wakeVolume wakes every PersistentVolume of a CSI volume.
 func (ctrl *ProvisionController) wakeVolume(name string) {
-	found, err := ctrl.volumesByHandle.Get(name)
-	if err != nil {
-		return // there is such an index
-	}
-	for _, obj := range found {
-		if pv, ok := obj.(*v1.PersistentVolume); ok {
-			ctrl.wake(pv)
-		}
+	for _, pv := range ctrl.volumesByHandle(name) {
+		ctrl.wake(pv)
 	}
 }
 

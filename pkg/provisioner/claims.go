@@ -221,14 +221,8 @@ func (ctrl *ProvisionController) class(claim *v1.PersistentVolumeClaim) (*storag
 
 // claimByUID finds a claim; nil if there is none (any more).
 func (ctrl *ProvisionController) claimByUID(uid types.UID) (*v1.PersistentVolumeClaim, error) {
-	found, err := ctrl.claimsByUID.Get(string(uid))
-	if err != nil {
-		return nil, fmt.Errorf("looking for the claim %s: %w", uid, err)
-	}
-	for _, obj := range found {
-		if claim, ok := obj.(*v1.PersistentVolumeClaim); ok {
-			return claim, nil
-		}
+	if found := ctrl.claimsByUID(string(uid)); len(found) > 0 {
+		return found[0], nil
 	}
 	return nil, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/apimachinery/pkg/util/wait"
@@ -74,7 +75,9 @@ type ProvisionController struct {
 
 	claimInformer, volumeInformer, classInformer, attachmentInformer cache.SharedIndexInformer
 
-	claimsByUID, claimsByVolume, volumesByHandle, attachmentsBySource kube.Index
+	claimsByUID, claimsByVolume kube.Index[v1.PersistentVolumeClaim]
+	volumesByHandle             kube.Index[v1.PersistentVolume]
+	attachmentsBySource         kube.Index[storagev1.VolumeAttachment]
 
 	// beside are informers that the provisioner reads.
 	beside []cache.InformerSynced
@@ -155,13 +158,13 @@ func (ctrl *ProvisionController) takeInformers() (err error) {
 	ctrl.claimInformer = core.PersistentVolumeClaims().Informer()
 	ctrl.volumeInformer, ctrl.volumes = core.PersistentVolumes().Informer(), core.PersistentVolumes().Lister()
 	ctrl.classInformer, ctrl.classes = storage.StorageClasses().Informer(), storage.StorageClasses().Lister()
-	if ctrl.claimsByUID, err = kube.NewIndex(ctrl.claimInformer, byUID, claimUID); err != nil {
+	if ctrl.claimsByUID, err = kube.NewCompactIndex(ctrl.claimInformer, byUID, claimUID); err != nil {
 		return err
 	}
-	if ctrl.claimsByVolume, err = kube.NewIndex(ctrl.claimInformer, byVolume, claimVolume); err != nil {
+	if ctrl.claimsByVolume, err = kube.NewCompactIndex(ctrl.claimInformer, byVolume, claimVolume); err != nil {
 		return err
 	}
-	if ctrl.volumesByHandle, err = kube.NewIndex(ctrl.volumeInformer, byHandle, ctrl.volumeHandle); err != nil {
+	if ctrl.volumesByHandle, err = kube.NewCompactIndex(ctrl.volumeInformer, byHandle, ctrl.volumeHandle); err != nil {
 		return err
 	}
 	if _, err := ctrl.volumeInformer.AddEventHandler(handlers(
@@ -173,7 +176,7 @@ func (ctrl *ProvisionController) takeInformers() (err error) {
 		return nil
 	}
 	ctrl.attachmentInformer = storage.VolumeAttachments().Informer()
-	ctrl.attachmentsBySource, err = kube.NewIndex(ctrl.attachmentInformer, bySource, attachmentSource)
+	ctrl.attachmentsBySource, err = kube.AttachmentsBySource(ctrl.attachmentInformer)
 	return err
 }
 

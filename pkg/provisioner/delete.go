@@ -125,13 +125,8 @@ func (ctrl *ProvisionController) claimOf(ctx context.Context, pv *v1.PersistentV
 			return claim, nil
 		}
 	}
-	asking, err := ctrl.claimsByVolume.Get(pv.Name)
-	if err != nil {
-		return nil, fmt.Errorf("looking for claims of PersistentVolume %s: %w", pv.Name, err)
-	}
-	for _, obj := range asking {
-		known, ok := obj.(*v1.PersistentVolumeClaim)
-		if !ok || known.Namespace == ref.Namespace && known.Name == ref.Name {
+	for _, known := range ctrl.claimsByVolume(pv.Name) {
+		if known.Namespace == ref.Namespace && known.Name == ref.Name {
 			continue // read above
 		}
 		claim, err := ctrl.readClaim(ctx, known.Namespace, known.Name)

@@ -82,14 +82,8 @@ func (ctrl *ProvisionController) annotateClaimed(ctx context.Context, pv *v1.Per
 // keepRestored refuses to delete the volume of a PersistentVolume that may come from a
 // backup. It reads nothing at the server: hundreds may wait for their claims for days.
 func (ctrl *ProvisionController) keepRestored(pv *v1.PersistentVolume) error {
-	asking, err := ctrl.claimsByVolume.Get(pv.Name)
-	if err != nil {
-		return fmt.Errorf("looking for claims of PersistentVolume %s: %w", pv.Name, err)
-	}
-	for _, obj := range asking {
-		if claim, ok := obj.(*v1.PersistentVolumeClaim); ok {
-			return ctrl.refuse(pv, whyKept(pv, claim, "delete the claim, and an event then says how"))
-		}
+	if claims := ctrl.claimsByVolume(pv.Name); len(claims) > 0 {
+		return ctrl.refuse(pv, whyKept(pv, claims[0], "delete the claim, and an event then says how"))
 	}
 	ref := pv.Spec.ClaimRef
 	return ctrl.refuse(pv, fmt.Sprintf("The volume is not deleted: PersistentVolume %s is Released, but no claim of this cluster is known to have had it, so it may come from a backup. "+

@@ -201,14 +201,5 @@ func (ctrl *ProvisionController) withVolumeOf(pv *v1.PersistentVolume) (others [
 	if src == nil {
 		return nil, nil
 	}
-	found, err := ctrl.volumesByHandle.Get(csiName(src))
-	if err != nil {
-		return nil, fmt.Errorf("looking for PersistentVolumes of the volume: %w", err)
-	}
-	for _, obj := range found {
-		if other, ok := obj.(*v1.PersistentVolume); ok {
-			others = append(others, other)
-		}
-	}
-	return others, nil
+	return ctrl.volumesByHandle(csiName(src)), nil
 }
