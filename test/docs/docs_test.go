@@ -1,4 +1,4 @@
-// Package docs tests that the documentation speaks of what there is.
+// Package docs tests that the documentation matches the code.
 package docs
 
 import (
@@ -17,17 +17,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// source is what the product's code says in so many words.
+// source holds the names that the product's code defines.
 type source struct {
 	// literals are all string constants.
 	literals map[string]bool
-	// inAttach are those of pkg/attach, which puts its metrics' names together.
+	// inAttach are the literals of pkg/attach, which builds its metric names from parts.
 	inAttach map[string]bool
 	// events are the reasons of events.
 	events []string
 }
 
-// eventName are the names of constants that hold the reason of an event.
+// eventName matches, by package, the names of constants that hold an event reason.
 var eventName = map[string]*regexp.Regexp{
 	"failover":       regexp.MustCompile(`^Event`),
 	"health":         regexp.MustCompile(`^Event`),
@@ -40,6 +40,9 @@ var eventName = map[string]*regexp.Regexp{
 	"networkfence":   regexp.MustCompile(`^Reason`),
 }
 
+// anyEventName applies to events.go in all other packages, so that a new controller is covered.
+var anyEventName = regexp.MustCompile(`^Reason|^Event|EventReason$`)
+
 func readSource(t *testing.T, root string) source {
 	t.Helper()
 	s := source{literals: map[string]bool{}, inAttach: map[string]bool{}}
@@ -50,7 +53,7 @@ func readSource(t *testing.T, root string) source {
 			}
 			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 			if err == nil {
-				s.take(file)
+				s.collect(path, file)
 			}
 			return err
 		})
@@ -61,8 +64,11 @@ func readSource(t *testing.T, root string) source {
 	return s
 }
 
-func (s *source) take(file *ast.File) {
+func (s *source) collect(path string, file *ast.File) {
 	pattern := eventName[file.Name.Name]
+	if pattern == nil && filepath.Base(path) == "events.go" {
+		pattern = anyEventName
+	}
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.BasicLit:
@@ -72,7 +78,7 @@ func (s *source) take(file *ast.File) {
 			}
 		case *ast.ValueSpec:
 			for i, name := range n.Names {
-				// A reason has no type of its own; a Reason of a refusal has.
+				// Event reasons are untyped, unlike the reasons for a refusal.
 				if pattern == nil || n.Type != nil || !pattern.MatchString(name.Name) || i >= len(n.Values) {
 					continue
 				}
@@ -97,15 +103,19 @@ func (s *source) metric(name string) bool {
 	return false
 }
 
-// pages are the documents by their path.
+// pages returns the text of each document by its path.
 func pages(t *testing.T, root string) map[string]string {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
-	if err != nil || len(found) < 4 {
-		t.Fatalf("%v, %v", found, err)
+	var found []string
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+		paths, err := filepath.Glob(filepath.Join(root, pattern))
+		if err != nil || len(paths) == 0 {
+			t.Fatalf("no pages match %s: %v", pattern, err)
+		}
+		found = append(found, paths...)
 	}
 	all := map[string]string{}
-	for _, path := range append(found, filepath.Join(root, "README.md"), filepath.Join(root, "CONTRIBUTING.md")) {
+	for _, path := range found {
 		content, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
@@ -150,14 +160,12 @@ func TestMetricsNamedExist(t *testing.T) {
 	}
 }
 
-// provisionerMetric is a whole name; those that external-provisioner has are put
-// together of three parts.
+// provisionerMetric matches names that are one literal. Those shared with external-provisioner are built from parts.
 var provisionerMetric = regexp.MustCompile(`^(ha_sidecar_(provisioner|capacity)|csistoragecapacities)_[a-z_]+$`)
 
-// TestMetricsOfTheProvisionerAreNamed where a person looks for them.
 func TestMetricsOfTheProvisionerAreNamed(t *testing.T) {
 	root, s := load(t)
-	operations := pages(t, root)[filepath.Join(root, "docs", "operations.md")]
+	page := pages(t, root)[filepath.Join(root, "docs", "metrics.md")]
 	var names []string
 	for text := range s.literals {
 		if provisionerMetric.MatchString(text) {
@@ -174,8 +182,8 @@ func TestMetricsOfTheProvisionerAreNamed(t *testing.T) {
 		names = append(names, "controller_persistentvolume_"+name)
 	}
 	for _, name := range names {
-		if !strings.Contains(operations, "`"+name+"`") && !strings.Contains(operations, "`"+name+"{") {
-			t.Errorf("docs/operations.md does not name the metric %s", name)
+		if !strings.Contains(page, "`"+name+"`") && !strings.Contains(page, "`"+name+"{") {
+			t.Errorf("docs/metrics.md does not name the metric %s", name)
 		}
 	}
 }
@@ -193,24 +201,19 @@ func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 			}
 		}
 	}
-	operations := filepath.Join(root, "docs", "operations.md")
-	_, events, found := strings.Cut(all[operations], "\n## Events\n")
-	if !found {
-		t.Fatalf("%s has no section on events", operations)
-	}
-	events, _, _ = strings.Cut(events, "\n## ")
+	page := filepath.Join(root, "docs", "events.md")
 	var named []string
-	for _, row := range eventRow.FindAllStringSubmatch(events, -1) {
+	for _, row := range eventRow.FindAllStringSubmatch(all[page], -1) {
 		named = append(named, strings.Split(row[1], ", ")...)
 	}
 	for _, reason := range s.events {
 		if !slices.Contains(named, reason) {
-			t.Errorf("%s: the event %s is not in the table", operations, reason)
+			t.Errorf("%s: the event %s is not in the table", page, reason)
 		}
 	}
 	for _, reason := range named {
 		if !slices.Contains(s.events, reason) {
-			t.Errorf("%s: there is no event %s", operations, reason)
+			t.Errorf("%s: there is no event %s", page, reason)
 		}
 	}
 }
@@ -218,7 +221,7 @@ func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 // holdPrefix begins the key of a hold.
 const holdPrefix = "fenced.ha-sidecar.io/"
 
-// perDriver begin keys that end with the driver's name.
+// perDriver are the prefixes of keys that end with the driver's name.
 var perDriver = []string{holdPrefix, "networkfence.ha-sidecar.io/", "nodereport.ha-sidecar.io/"}
 
 func TestAnnotationsNamedExist(t *testing.T) {

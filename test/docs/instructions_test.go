@@ -14,8 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// patience bounds what ends within seconds.
-const patience = time.Minute
+// commandTimeout is generous: the commands take seconds.
+const commandTimeout = time.Minute
 
 func command(t *testing.T, name string, args ...string) *exec.Cmd {
 	t.Helper()
@@ -23,26 +23,26 @@ func command(t *testing.T, name string, args ...string) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = root
 	return cmd
 }
 
-// Who may not mount learns it before anything is built.
-func TestFoundE1_DemoSaysAtOnceWhatItNeeds(t *testing.T) {
+// A user who cannot mount gets the error before anything is built.
+func TestDemoChecksPrerequisitesFirst(t *testing.T) {
 	out, err := command(t, "setpriv", "--bounding-set=-sys_admin", "make", "demo").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "make demo needs root") {
-		t.Errorf("%v; it says %q", err, out)
+		t.Errorf("%v; output: %q", err, out)
 	}
 	if strings.Contains(string(out), "building") {
 		t.Errorf("something was built first: %s", out)
 	}
 }
 
-// A build of minutes is not silent: the compiler here waits until a line has come.
-func TestFoundE2_ALongBuildShowsItsProgress(t *testing.T) {
+// The fake compiler blocks until a progress line has been printed.
+func TestLongBuildShowsProgress(t *testing.T) {
 	dir := t.TempDir()
 	gate, compiler := filepath.Join(dir, "gate"), filepath.Join(dir, "go")
 	script := "#!/bin/sh\ncase $1 in list) echo a; echo b;; build) echo example.com/a >&2; until [ -e " + gate + " ]; do sleep 0.1; done;; esac\n"
@@ -72,17 +72,16 @@ func TestFoundE2_ALongBuildShowsItsProgress(t *testing.T) {
 	}
 }
 
-// fenceTest is the shell script of the test in the quickstart that writes until the
+// fenceTest matches the script in docs/fence-test.md that writes until the
 // volume is fenced.
 var fenceTest = regexp.MustCompile(`(?s)kubectl exec fence-test -- sh -c '(.*?)'`)
 
-// The script ends when its writes fail: one that goes on looks like a queue of writes,
-// which is no fence.
-func TestFoundE3_TheFenceTestEnds(t *testing.T) {
+// A script that kept running after a failed write would look like a driver that does not fence.
+func TestFenceScriptEndsWhenWritesFail(t *testing.T) {
 	root, _ := load(t)
-	script := fenceTest.FindStringSubmatch(pages(t, root)[filepath.Join(root, "docs", "quickstart.md")])
+	script := fenceTest.FindStringSubmatch(pages(t, root)[filepath.Join(root, "docs", "fence-test.md")])
 	if script == nil || !strings.Contains(script[1], "/data/probe") {
-		t.Fatalf("the quickstart has no test with /data/probe: %q", script)
+		t.Fatalf("the page has no test with /data/probe: %q", script)
 	}
 	// Each write to /dev/full fails.
 	out, err := command(t, "sh", "-c", strings.ReplaceAll(script[1], "/data/probe", "/dev/full")).CombinedOutput()
@@ -91,14 +90,12 @@ func TestFoundE3_TheFenceTestEnds(t *testing.T) {
 	}
 }
 
-// What other programs make of the hold's taint is said where the hold is explained.
-func TestFoundD16_OtherProgramsLeaveTheHoldAlone(t *testing.T) {
+func TestHoldPageCoversDeschedulerAndAutoscaler(t *testing.T) {
 	root, _ := load(t)
-	_, hold, _ := strings.Cut(pages(t, root)[filepath.Join(root, "docs", "operations.md")], "\n## The hold\n")
-	hold, _, _ = strings.Cut(hold, "\n## ")
+	hold := pages(t, root)[filepath.Join(root, "docs", "hold.md")]
 	for _, setting := range []string{"excludedTaints: [" + holdPrefix, "--status-taint=" + holdPrefix} {
 		if !strings.Contains(hold, setting) {
-			t.Errorf("the section on the hold does not name %s", setting)
+			t.Errorf("docs/hold.md does not name %s", setting)
 		}
 	}
 }
