@@ -1,7 +1,5 @@
-// Package kri is the interface between a node agent and whatever runs pods: a
-// NodeProvider tells about the node, a PodProvider runs pods there, and a
-// ReasonCache remembers why a container could not be started.
+// Package kri defines the interface between a node agent and a pod runtime. A NodeProvider describes the
+// node, a PodProvider runs its pods, and a ReasonCache remembers why containers failed to start.
 //
-// It carries no machinery. Package agent makes a node of any two providers, and
-// virtualnode has a pair of them.
+// Package agent runs a node from any pair of providers, such as those of virtualnode.
 package kri

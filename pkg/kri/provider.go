@@ -10,8 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// NodeProvider tells an agent about the node that it registers and keeps alive
-// in Kubernetes.
+// NodeProvider describes the node that an agent registers and keeps alive.
 type NodeProvider interface {
 	// Ping reports whether the node is alive. It is called before every renewal
 	// of the node's Lease and should be cheap; while it fails or hangs, the
@@ -49,10 +48,9 @@ type PodLifecycleHandler interface {
 	// DeletePod releases what a stopped pod still holds, above all its volumes.
 	DeletePod(ctx context.Context, pod *v1.Pod) error
 
-	// CleanupPods stops and removes those of runningPods that are wanted by
-	// nobody: neither in pods, which are the API's, nor in possiblyRunningPods,
-	// which have a worker. The caller lists runningPods before the other two,
-	// with GetPods, so that a pod which appears meanwhile is never touched.
+	// CleanupPods stops and removes the runningPods that are neither in pods (known to the API server) nor
+	// in possiblyRunningPods (have a worker). The caller lists runningPods first, with GetPods, so that a
+	// pod created meanwhile is never touched.
 	CleanupPods(ctx context.Context, pods []*v1.Pod, runningPods []*container.Pod, possiblyRunningPods map[types.UID]sets.Empty) error
 
 	// RefreshPodStatus adds to podStatus what only the provider knows.
@@ -61,8 +59,8 @@ type PodLifecycleHandler interface {
 	// GetPodStatus returns the state of the pod's containers, as observed.
 	GetPodStatus(ctx context.Context, pod *v1.Pod) (*container.PodStatus, error)
 
-	// GetPods returns the pods that the provider has anything of: those with a
-	// running container, or all, down to a volume or a directory.
+	// GetPods returns the pods with a running container. With all, it includes pods that have only a
+	// volume or a directory left.
 	GetPods(ctx context.Context, all bool) ([]*container.Pod, error)
 
 	// Start makes the provider ready, taking over what an earlier process left

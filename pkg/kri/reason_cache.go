@@ -9,8 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// maxReasonEntries bounds the cache. Entries are not removed when a pod goes;
-// the least recently used one makes room.
+// maxReasonEntries bounds the cache, because entries outlive their pods.
 const maxReasonEntries = 1000
 
 // ReasonItem is why a container could not be started.
@@ -18,7 +17,7 @@ type ReasonItem struct {
 	// Err is shown as the reason of the waiting container, so its text is a
 	// CamelCase word.
 	Err error
-	// Message is for people.
+	// Message is a human-readable explanation.
 	Message string
 }
 
@@ -47,9 +46,8 @@ func NewReasonCache() *ReasonCache {
 	return &ReasonCache{order: list.New(), entries: map[reasonKey]*list.Element{}}
 }
 
-// Update takes over the outcome of one SyncPod. Only results of StartContainer
-// count, and only those that name their container: a failure is remembered, a
-// success forgets the failure before it.
+// Update records the outcome of one SyncPod. Only StartContainer results that name their container count:
+// a failure is stored, and a success clears it.
 func (c *ReasonCache) Update(uid types.UID, result container.PodSyncResult) {
 	for _, r := range result.SyncResults {
 		if r == nil || r.Action != container.StartContainer {
@@ -67,7 +65,7 @@ func (c *ReasonCache) Update(uid types.UID, result container.PodSyncResult) {
 	}
 }
 
-// Get returns a copy of what is remembered, and whether anything is.
+// Get returns a copy of the container's entry, if it has one.
 func (c *ReasonCache) Get(uid types.UID, name string) (*ReasonItem, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

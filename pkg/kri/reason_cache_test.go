@@ -52,7 +52,7 @@ func TestReasonCache(t *testing.T) {
 	assertNone(t, c, "pod", "c3")
 	c.Remove("pod", "c1")
 	assertNone(t, c, "pod", "c1")
-	c.Remove("pod", "c1") // Nothing there: no harm.
+	c.Remove("pod", "c1") // a no-op
 }
 
 func TestReasonCacheCountsOnlyNamedStarts(t *testing.T) {
@@ -86,7 +86,7 @@ func TestReasonCacheSeparatesPods(t *testing.T) {
 	c.Remove("a", "c")
 	assertNone(t, c, "a", "c")
 	assertReason(t, c, "b", "c", container.ErrFailedMount, "of b")
-	// A key made by joining would take these for the same container.
+	// A concatenated key would confuse these two containers.
 	update(c, "x_y", failed(container.StartContainer, "z", container.ErrRunContainer, ""))
 	assertNone(t, c, "x", "y_z")
 }
@@ -117,8 +117,7 @@ func TestReasonCacheEvictsTheOldest(t *testing.T) {
 	}
 }
 
-// TestReasonCacheAgainstModel compares with a plain map, which a cache that is
-// not full has to equal.
+// A cache that is not full behaves like a map.
 func TestReasonCacheAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c, model := NewReasonCache(), map[reasonKey]string{}

@@ -12,8 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// The signatures of the seed, method by method: a change of one does not
-// compile.
+// Changing any of these public signatures breaks compilation.
 var (
 	_ func() *kri.ReasonCache                                           = kri.NewReasonCache
 	_ func(*kri.ReasonCache, types.UID, string) (*kri.ReasonItem, bool) = (*kri.ReasonCache).Get
@@ -35,16 +34,16 @@ var (
 	}{}
 )
 
-// seedNode and seedPod are the interfaces as the seed has them. Interfaces are
-// assignable both ways only if their methods are the same.
-type seedNode interface {
+// stableNode and stablePod pin the public interfaces. Interfaces are assignable in both directions only if
+// their methods are identical.
+type stableNode interface {
 	Ping(context.Context) error
 	ConfigureNode(context.Context, string) *v1.Node
 	RefreshNodeStatus(ctx context.Context, nodeStatus *v1.NodeStatus) bool
 	SetStatusUpdateCallback(ctx context.Context, cb func(*v1.Node))
 }
 
-type seedPod interface {
+type stablePod interface {
 	SyncPod(ctx context.Context, pod *v1.Pod, podStatus *container.PodStatus, reasonCache *kri.ReasonCache) error
 	KillPod(ctx context.Context, pod *v1.Pod, runningPod container.Pod, gracePeriodOverride *int64) error
 	DeletePod(ctx context.Context, pod *v1.Pod) error
@@ -56,13 +55,13 @@ type seedPod interface {
 	Stop()
 }
 
-func TestInterfacesAreTheSeeds(t *testing.T) {
+func TestInterfacesAreStable(t *testing.T) {
 	var node kri.NodeProvider
 	var pod kri.PodProvider
 	var handler kri.PodLifecycleHandler
-	var seedNode seedNode = node
-	var seedPod seedPod = pod
-	node, pod, handler = seedNode, seedPod, seedPod
+	var stableNode stableNode = node
+	var stablePod stablePod = pod
+	node, pod, handler = stableNode, stablePod, stablePod
 	if node != nil || pod != nil || handler != nil {
 		t.Error("nothing was assigned but nil")
 	}

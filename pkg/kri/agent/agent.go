@@ -34,8 +34,8 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// Run is the node until ctx ends, and is called once. Then it posts Ready=False and stops the
-// pods, unless KeepPods is set. Node and Lease stay.
+// Run runs the node until ctx ends, then posts Ready=False and stops the pods unless KeepPods is set. The
+// Node and Lease are not deleted. Call it only once.
 func (a *Agent) Run(ctx context.Context) error {
 	if err := a.cfg.PodProvider.Start(ctx); err != nil {
 		return fmt.Errorf("starting the pod provider: %w", err)
@@ -58,7 +58,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(err, group.Wait())
 }
 
-// shutdown ends what runs on the node, in bounded time.
+// shutdown stops the pods and reports the node as not Ready, within a deadline.
 func (a *Agent) shutdown(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*(a.cfg.ShutdownGrace+a.cfg.APITimeout)) // Pods stop in two groups.
 	defer cancel()
@@ -69,7 +69,7 @@ func (a *Agent) shutdown(ctx context.Context) (err error) {
 	ctx, cancel = context.WithTimeout(ctx, min(a.cfg.APITimeout, 5*time.Second))
 	defer cancel()
 	if err := a.ReportNode(ctx); err != nil {
-		klog.FromContext(ctx).Info("Could not report that the node stops", "err", err)
+		klog.FromContext(ctx).Info("Could not report the node's shutdown", "err", err)
 	}
 	return err
 }
@@ -85,7 +85,7 @@ func (a *Agent) Node() (*v1.Node, <-chan struct{}) { return a.node.watch.Node() 
 // be in status.volumesInUse before it is mounted. The NodeProvider's methods must not call it.
 func (a *Agent) ReportNode(ctx context.Context) error { return a.node.write(ctx, true) }
 
-// PodChanged has a pod synced now, as when one of its containers has exited. It does not block.
+// PodChanged triggers a sync of the pod, for example after a container exits. It does not block.
 func (a *Agent) PodChanged(uid types.UID) { a.pods.podChanged(uid) }
 
 // PodState is a pod that the agent works on.

@@ -28,13 +28,13 @@ type Config struct {
 	// Clock is the real one if nil.
 	Clock clock.WithTicker
 
-	// LeaseDuration is what the node's Lease says it lasts (40s).
+	// LeaseDuration is the duration written to the node's Lease (40s).
 	LeaseDuration time.Duration
 	// LeaseRenewInterval is how often Ping and RefreshNodeStatus are called (10s).
 	LeaseRenewInterval time.Duration
 	// PingTimeout is how long Ping may take before it counts as failed (5s).
 	PingTimeout time.Duration
-	// NodeStatusInterval is how often a status is written that has not changed (5m).
+	// NodeStatusInterval is how often an unchanged status is written (5m).
 	NodeStatusInterval time.Duration
 	// PodSyncInterval is how often a pod is synced without a change (10s). See Agent.PodChanged.
 	PodSyncInterval time.Duration

@@ -1,12 +1,12 @@
-// Package agent makes a Kubernetes node of a kri.NodeProvider and a kri.PodProvider. It needs
-// no permission beyond a kubelet's.
+// Package agent runs a Kubernetes node from a kri.NodeProvider and a kri.PodProvider. It needs only a
+// kubelet's permissions.
 //
-// The node: nodeloop.go registers it and writes its status, of which it leaves alone what other
-// components have written. lease.go renews its Lease while the provider answers Ping (ping.go).
-// The node is Ready unless the provider sets that condition itself.
+// nodeloop.go registers the Node and writes its status, preserving other components' fields. lease.go
+// renews the Lease while Ping succeeds (ping.go). The node is Ready unless the provider sets that
+// condition itself.
 //
-// One pod's way: podloop.go sees it bound to the node and starts a worker for its UID.
-// podworker.go calls SyncPod while the pod is wanted, then KillPod until no container is left,
-// then DeletePod. podstatus.go computes the status from GetPodStatus, podapi.go writes it, and
-// at last deletes the object. Calls for one pod never overlap; those for different pods do.
+// When a pod is bound to the node, podloop.go starts a worker for its UID. podworker.go calls SyncPod
+// while the pod should run, then KillPod until no container is left, then DeletePod. podstatus.go computes
+// the status from GetPodStatus; podapi.go writes it and finally deletes the object. Calls for one pod
+// never overlap, but calls for different pods do.
 package agent

@@ -11,16 +11,16 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// leaseKeeper renews the node's Lease. It is never deleted: kube-controller-
-// manager has to see it run out.
+// leaseKeeper renews the node's Lease. It never deletes the Lease, because kube-controller-manager must
+// see it expire.
 type leaseKeeper struct {
 	cfg    *Config
-	latest *coordinationv1.Lease // as the API answered last; nil: read it
+	latest *coordinationv1.Lease // from the last response; nil forces a read
 }
 
 func newLeaseKeeper(cfg *Config) *leaseKeeper { return &leaseKeeper{cfg: cfg} }
 
-// renew moves renewTime, making or re-reading the Lease where needed.
+// renew updates renewTime, creating or rereading the Lease if necessary.
 func (k *leaseKeeper) renew(ctx context.Context) error {
 	leases := k.cfg.Client.CoordinationV1().Leases(v1.NamespaceNodeLease)
 	cached := k.latest != nil
@@ -38,11 +38,11 @@ func (k *leaseKeeper) renew(ctx context.Context) error {
 	k.fill(lease)
 	latest, err := leases.Update(ctx, lease, metav1.UpdateOptions{})
 	if err != nil {
-		k.latest = nil // Whatever is there now: read it next time.
+		k.latest = nil
 		if apierrors.IsNotFound(err) {
 			return k.create(ctx)
 		}
-		if cached && apierrors.IsConflict(err) { // also the answer for a Lease that was deleted
+		if cached && apierrors.IsConflict(err) { // a deleted Lease also yields Conflict
 			return k.renew(ctx)
 		}
 		return fmt.Errorf("renewing the lease: %w", err)
@@ -73,7 +73,6 @@ func (k *leaseKeeper) fill(lease *coordinationv1.Lease) {
 	lease.Spec.RenewTime = &metav1.MicroTime{Time: k.cfg.Clock.Now()}
 }
 
-// nodeOwner makes an object go with the node.
 func nodeOwner(node *v1.Node) metav1.OwnerReference {
 	return metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}
 }

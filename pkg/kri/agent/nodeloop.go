@@ -30,18 +30,18 @@ type nodeLoop struct {
 	// pushed is the status from the provider's callback, until it is written.
 	pushed   atomic.Pointer[v1.NodeStatus]
 	stopping atomic.Bool
-	changed  chan struct{} // cap 1: the status is to be written
-	// outdated: so it is, though nothing has changed here; cap 1.
+	changed  chan struct{} // triggers a status write if the status has changed
+	// outdated triggers a status write even without a change.
 	outdated   chan struct{}
-	registered chan struct{} // closed once the node is there
+	registered chan struct{} // closed once the Node exists
 	pinger     *pinger
 	lease      *leaseKeeper
 
 	// writing serialises writes, so that the newest list is always the last.
 	writing   sync.Mutex
-	status    *v1.NodeStatus // as the provider gave it last; nil: the node is to be registered
+	status    *v1.NodeStatus // the provider's last status; nil if the node needs registering
 	unwritten bool
-	// ready is the Ready condition where the agent sets it.
+	// ready is the agent's own Ready condition.
 	ready v1.NodeCondition
 }
 
@@ -89,7 +89,7 @@ func (l *nodeLoop) stop() {
 	trigger(l.outdated)
 }
 
-// nodeGone makes the node be registered again.
+// nodeGone triggers a new registration.
 func (l *nodeLoop) nodeGone() {
 	l.writing.Lock()
 	l.status = nil
@@ -97,7 +97,7 @@ func (l *nodeLoop) nodeGone() {
 	trigger(l.changed)
 }
 
-// register makes the Node object exist with our labels and status.
+// register creates or takes over the Node, and writes its status.
 func (l *nodeLoop) register(ctx context.Context) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -164,7 +164,7 @@ func (l *nodeLoop) write(ctx context.Context, force bool) error {
 func (l *nodeLoop) patchStatus(ctx context.Context, status *v1.NodeStatus) error {
 	inUse := status.VolumesInUse
 	if inUse == nil {
-		inUse = []v1.UniqueVolumeName{} // An empty list has to be said.
+		inUse = []v1.UniqueVolumeName{} // Write the empty list explicitly.
 	}
 	patch, err := json.Marshal(map[string]any{"status": map[string]any{
 		"capacity": status.Capacity, "allocatable": status.Allocatable, "conditions": l.conditions(status), "daemonEndpoints": status.DaemonEndpoints,
@@ -223,7 +223,7 @@ func (l *nodeLoop) keepStatus(ctx context.Context) {
 		case <-l.outdated:
 			force = true
 		case <-ticker.C():
-			// A node that cannot tell how it is does not tell.
+			// Skip the heartbeat while Ping fails.
 			if force = l.pinger.ping(ctx) == nil; !force {
 				continue
 			}
@@ -248,7 +248,7 @@ func (l *nodeLoop) keepLease(ctx context.Context) {
 func (l *nodeLoop) renewLease(ctx context.Context) {
 	if err := l.pinger.ping(ctx); err != nil {
 		if ctx.Err() == nil {
-			klog.FromContext(ctx).Info("Lease not renewed since the node does not answer", "err", err)
+			klog.FromContext(ctx).Info("Lease not renewed because the node's health check failed", "err", err)
 		}
 		return
 	}
@@ -257,7 +257,7 @@ func (l *nodeLoop) renewLease(ctx context.Context) {
 	switch err := l.lease.renew(reqCtx); {
 	case err != nil && ctx.Err() == nil:
 		klog.FromContext(ctx).Info("Lease not renewed", "err", err)
-	case err == nil && l.watch.givenUp():
+	case err == nil && l.watch.unreachable():
 		trigger(l.outdated)
 	case err == nil:
 		trigger(l.changed)

@@ -22,7 +22,7 @@ import (
 
 // machine is a NodeProvider that sets no Ready condition.
 type machine struct {
-	// hang blocks Ping, whatever its context says, until the channel is closed.
+	// hang blocks Ping, ignoring its context, until the channel is closed.
 	hang atomic.Pointer[chan struct{}]
 	// kernel is reported as a change once.
 	kernel atomic.Pointer[string]
@@ -146,7 +146,7 @@ func TestAChangeOutlastsAFailedWrite(t *testing.T) {
 	})
 }
 
-// The name is taken over only once the other machine is not Ready, with what others have written.
+// The agent takes over the Node only once the other machine is not Ready, and keeps other writers' fields.
 func TestDuplicateNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := nodeOf("n1", "other", v1.NodeCondition{Type: v1.NodeReady, Status: v1.ConditionTrue}, v1.NodeCondition{Type: "Foreign"})

@@ -11,13 +11,12 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// nodeWatch sees the own Node.
+// nodeWatch watches the agent's own Node.
 type nodeWatch struct {
 	informer cache.SharedIndexInformer
 	name     string
 	onGone   func()
-	// onFirst is called when the Node is first seen: what is reported of old mounts
-	// depends on it.
+	// onFirst is called when the Node is first seen, which decides whether leftover mounts are reported.
 	onFirst func()
 
 	mu      sync.Mutex
@@ -47,15 +46,15 @@ func (w *nodeWatch) Run(ctx context.Context) error {
 	return nil
 }
 
-// Node returns the latest Node and a channel that is closed with the next.
+// Node returns the latest Node, and a channel that is closed on the next update.
 func (w *nodeWatch) Node() (*v1.Node, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.node, w.changed
 }
 
-// givenUp reports whether kube-controller-manager has given the node up.
-func (w *nodeWatch) givenUp() bool {
+// unreachable reports whether kube-controller-manager has set Ready to Unknown.
+func (w *nodeWatch) unreachable() bool {
 	node, _ := w.Node()
 	return node != nil && readiness(node) == v1.ConditionUnknown
 }

@@ -10,15 +10,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
 )
 
-// pinger asks the provider whether the node is alive: one question at a time,
-// and none is waited for longer than timeout, even if it ignores its context.
+// pinger runs one Ping at a time, and enforces the timeout even if the provider ignores its context.
 type pinger struct {
 	provider kri.NodeProvider
 	timeout  time.Duration
 
 	mu     sync.Mutex
-	flight chan struct{} // closed when the question under way is answered
-	answer error
+	flight chan struct{} // closed when the Ping in flight returns
+	result error
 }
 
 var errPingHangs = errors.New("the node's health check hangs")
@@ -30,19 +29,19 @@ func newPinger(provider kri.NodeProvider, timeout time.Duration) *pinger {
 func (p *pinger) ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
-	flight := p.ask(ctx)
+	flight := p.start(ctx)
 	select {
 	case <-flight:
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.answer
+		return p.result
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", errPingHangs, ctx.Err())
 	}
 }
 
-// ask joins the question under way, or asks.
-func (p *pinger) ask(ctx context.Context) <-chan struct{} {
+// start joins the Ping in flight, or starts one.
+func (p *pinger) start(ctx context.Context) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.flight != nil {
@@ -54,7 +53,7 @@ func (p *pinger) ask(ctx context.Context) <-chan struct{} {
 		err := p.provider.Ping(ctx)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.answer, p.flight = err, nil
+		p.result, p.flight = err, nil
 		close(flight)
 	}()
 	return flight

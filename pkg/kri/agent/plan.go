@@ -6,20 +6,19 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// PodPlan is what to do next for a pod that is wanted.
+// PodPlan is the next step for a pod that should run.
 type PodPlan struct {
 	// Start lists the containers to start now: one init container, or any
 	// number of the others.
 	Start []*v1.Container
 	// Init is true when Start holds an init container.
 	Init bool
-	// Done is true when the pod has run to its end.
+	// Done is true when the pod has run to completion.
 	Done bool
 }
 
-// PlanPod applies the order of init containers and the restart policy to what was observed,
-// for a provider's SyncPod. It is pure: whether a restart has to
-// wait is not its business.
+// PlanPod applies init container order and the restart policy to the observed status, for a provider's
+// SyncPod. It is pure, and leaves restart backoff to the caller.
 func PlanPod(pod *v1.Pod, status *container.PodStatus) PodPlan {
 	for i := range pod.Spec.InitContainers {
 		c := &pod.Spec.InitContainers[i]
@@ -52,7 +51,7 @@ func PlanPod(pod *v1.Pod, status *container.PodStatus) PodPlan {
 	return plan
 }
 
-// restartable reports whether a container that ended is to be started again.
+// restartable reports whether a container has exited and should be restarted.
 func restartable(policy v1.RestartPolicy, st *container.Status) bool {
 	if st.State != container.StateExited {
 		return false

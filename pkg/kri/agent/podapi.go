@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// write patches the pod's status if it is not what was written last.
+// write patches the pod's status if it has changed since the last write.
 func (w *worker) write(ctx context.Context, pod *v1.Pod, seen *container.PodStatus, stopped bool) error {
 	status := podStatus(statusInput{
 		pod: withWritten(pod, w.written), seen: seen, reason: w.loop.reasons, stopped: stopped, now: w.loop.cfg.Clock.Now(),
@@ -35,7 +35,7 @@ func (w *worker) write(ctx context.Context, pod *v1.Pod, seen *container.PodStat
 	return nil
 }
 
-// hasStatus reports whether a pod has that status, apart from the conditions of others.
+// hasStatus reports whether the pod already has status, ignoring other writers' conditions.
 func hasStatus(pod *v1.Pod, status *v1.PodStatus) bool {
 	stored := pod.Status
 	stored.Conditions = slices.DeleteFunc(slices.Clone(stored.Conditions), func(c v1.PodCondition) bool {
@@ -44,9 +44,8 @@ func hasStatus(pod *v1.Pod, status *v1.PodStatus) bool {
 	return equality.Semantic.DeepEqual(&stored, status)
 }
 
-// withWritten returns the pod with the status that was written last: the object
-// that was watched may be older. What others may have written since is taken
-// from the object.
+// withWritten overlays the last written status, because the cached pod may be stale. A terminal phase set
+// by another writer is kept.
 func withWritten(pod *v1.Pod, written *v1.PodStatus) *v1.Pod {
 	if written == nil {
 		return pod
@@ -59,8 +58,8 @@ func withWritten(pod *v1.Pod, written *v1.PodStatus) *v1.Pod {
 	return &out
 }
 
-// patchStatus carries the UID, so that a pod of the same name is not meant.
-// Conditions are merged by type: those of others stay.
+// patchStatus includes the UID, so that it cannot hit a new pod with the same name. Conditions are merged
+// by type, which preserves those of other writers.
 func (w *worker) patchStatus(ctx context.Context, pod *v1.Pod, status *v1.PodStatus) error {
 	// A merge keeps what a patch omits, so an empty reason or message has to be written.
 	type condition struct {
@@ -86,7 +85,7 @@ func (w *worker) patchStatus(ctx context.Context, pod *v1.Pod, status *v1.PodSta
 	defer cancel()
 	_, err = w.loop.cfg.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
-		return nil // Gone, or another pod of the name: the watch will tell.
+		return nil // The pod was deleted or replaced, and the watch will report it.
 	}
 	if err != nil {
 		return fmt.Errorf("writing the pod's status: %w", err)

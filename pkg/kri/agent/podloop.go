@@ -19,14 +19,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// podLoop drives a PodProvider by the pods that are bound to the node: one
-// worker per UID, and housekeeping for what no worker knows.
+// podLoop runs one worker per UID for the pods bound to the node, and cleans up pods without a worker.
 type podLoop struct {
-	cfg      *Config
-	provider kri.PodProvider
-	reasons  *kri.ReasonCache
-	informer cache.SharedIndexInformer
-	tidy     chan struct{} // cap 1: housekeeping is due
+	cfg        *Config
+	provider   kri.PodProvider
+	reasons    *kri.ReasonCache
+	informer   cache.SharedIndexInformer
+	cleanupDue chan struct{} // cap 1: housekeeping is due
 
 	mu      sync.Mutex
 	workers map[types.UID]*worker
@@ -40,7 +39,7 @@ func newPodLoop(cfg *Config, provider kri.PodProvider) *podLoop {
 		})
 	return &podLoop{
 		cfg: cfg, provider: provider, reasons: kri.NewReasonCache(), informer: informer,
-		tidy: make(chan struct{}, 1), workers: map[types.UID]*worker{},
+		cleanupDue: make(chan struct{}, 1), workers: map[types.UID]*worker{},
 	}
 }
 
@@ -81,7 +80,7 @@ func (l *podLoop) onPod(obj any) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// The same name under another UID: the old one is gone, whatever was missed.
+	// A new UID under the same name means that the old pod is gone, even if its deletion was missed.
 	for uid, w := range l.workers {
 		if uid != pod.UID && w.named(pod) {
 			w.podGone()
@@ -112,10 +111,9 @@ func (l *podLoop) onGone(obj any) {
 	if w, ok := l.workers[pod.UID]; ok {
 		w.podGone()
 	}
-	trigger(l.tidy)
+	trigger(l.cleanupDue)
 }
 
-// podChanged is called by the provider when something happened to a pod.
 func (l *podLoop) podChanged(uid types.UID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,11 +127,10 @@ func (l *podLoop) done(w *worker) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.workers, w.uid)
-	trigger(l.tidy)
+	trigger(l.cleanupDue)
 }
 
-// housekeeping cleans up until ctx ends. A kill that hangs here holds up only
-// what no worker looks after.
+// housekeeping cleans up until ctx ends. A kill that hangs here delays only pods without a worker.
 func (l *podLoop) housekeeping(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := l.cleanup(ctx); err != nil && ctx.Err() == nil {
@@ -143,18 +140,18 @@ func (l *podLoop) housekeeping(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-timer.C():
-		case <-l.tidy:
+		case <-l.cleanupDue:
 		}
 		timer.Stop()
 	}
 }
 
 func (l *podLoop) cleanup(ctx context.Context) error {
-	// In this order: what is found now has a worker or an object below if it is
-	// wanted, and a pod that is deleted meanwhile still has its worker.
+	// List the provider's pods first: any that should run then appears among the workers or objects read
+	// below, and a pod deleted meanwhile still has its worker.
 	found, err := l.provider.GetPods(ctx, true)
 	if err != nil {
-		return fmt.Errorf("listing what pods have left: %w", err)
+		return fmt.Errorf("listing the provider's pods: %w", err)
 	}
 	busy := map[types.UID]sets.Empty{}
 	l.mu.Lock()

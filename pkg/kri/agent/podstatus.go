@@ -70,7 +70,7 @@ func initialized(pod *v1.Pod, seen *container.PodStatus) bool {
 	return true
 }
 
-// phase never leaves a terminal phase, whoever wrote it.
+// phase keeps a terminal phase, even one set by another writer.
 func phase(in statusInput, isInitialized bool) v1.PodPhase {
 	if old := in.pod.Status.Phase; old == v1.PodFailed || old == v1.PodSucceeded {
 		return old
@@ -89,8 +89,7 @@ func phase(in statusInput, isInitialized bool) v1.PodPhase {
 	return v1.PodRunning
 }
 
-// finalPhase: a pod that was stopped before all its containers succeeded has
-// failed.
+// finalPhase is Failed unless all containers succeeded.
 func finalPhase(in statusInput, isInitialized bool) v1.PodPhase {
 	if !isInitialized {
 		return v1.PodFailed
@@ -120,7 +119,7 @@ func containerStatuses(in statusInput, specs []v1.Container, old []v1.ContainerS
 	return out
 }
 
-// lastTermination keeps how the attempt before the one now seen ended.
+// lastTermination returns how the previous attempt ended.
 func lastTermination(old *v1.ContainerStatus, seen *container.Status) v1.ContainerState {
 	if t := old.State.Terminated; t != nil && (seen == nil || t.ContainerID != seen.ID) {
 		return v1.ContainerState{Terminated: t}

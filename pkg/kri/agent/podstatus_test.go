@@ -99,7 +99,7 @@ func TestPodPhase(t *testing.T) {
 		"stopped, failure":          {specPod(never, 0, 2), seen("c0", "exit0", "c1", "exit1"), true, "", v1.PodFailed, false},
 		"stopped before it ran":     {specPod(always, 0, 1), seen(), true, "", v1.PodFailed, false},
 		"stopped in init":           {specPod(always, 1, 1), seen("i0", "exit137"), true, "", v1.PodFailed, false},
-		"failed by somebody else":   {specPod(always, 0, 1), seen("c0", "run"), false, v1.PodFailed, v1.PodFailed, false},
+		"failed by another writer":  {specPod(always, 0, 1), seen("c0", "run"), false, v1.PodFailed, v1.PodFailed, false},
 		"a success stays a success": {specPod(always, 0, 1), seen("c0", "exit1"), true, v1.PodSucceeded, v1.PodSucceeded, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func reasons(name string, err error, message string) *kri.ReasonCache {
 	return cache
 }
 
-func TestContainerStatusTellsWhyItWaits(t *testing.T) {
+func TestContainerStatusHasWaitingReason(t *testing.T) {
 	pod := specPod(v1.RestartPolicyAlways, 0, 1)
 	in := statusInput{pod: pod, seen: seen(), reason: kri.NewReasonCache(), now: t0}
 	if w := podStatus(in).ContainerStatuses[0].State.Waiting; w == nil || w.Reason != "ContainerCreating" {
@@ -207,8 +207,7 @@ func TestLostContainer(t *testing.T) {
 	}
 }
 
-// TestPodStatusProperties: whatever is seen, computing the status again from its
-// own result changes nothing, and exactly one state is set per container.
+// For any input, podStatus is idempotent and sets exactly one state per container.
 func TestPodStatusProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		policy := rapid.SampledFrom([]v1.RestartPolicy{v1.RestartPolicyAlways, v1.RestartPolicyNever, v1.RestartPolicyOnFailure}).Draw(t, "policy")

@@ -16,18 +16,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/internal/retry"
 )
 
-// podPhase is how far a worker has come. It only advances.
+// podPhase is a worker's progress. It only advances.
 type podPhase string
 
 const (
-	phaseSync        podPhase = "sync"        // the pod is to run
-	phaseTerminating podPhase = "terminating" // its containers are to stop
-	phaseTerminated  podPhase = "terminated"  // they have; its volumes are to go
-	phaseFinished    podPhase = "finished"    // nothing is left but the API object
-	phaseGone        podPhase = "gone"        // not even that
+	phaseSync        podPhase = "sync"        // running the pod
+	phaseTerminating podPhase = "terminating" // stopping its containers
+	phaseTerminated  podPhase = "terminated"  // unmounting its volumes
+	phaseFinished    podPhase = "finished"    // only the API object is left
+	phaseGone        podPhase = "gone"        // the API object is deleted
 )
 
-// worker looks after one pod UID.
+// worker manages one pod UID.
 type worker struct {
 	loop *podLoop
 	uid  types.UID
@@ -37,7 +37,7 @@ type worker struct {
 	pod   *v1.Pod // the latest seen
 	gone  bool    // the object is gone from the API
 	phase podPhase
-	// cancel ends the step under way, nil between steps.
+	// cancel interrupts the current step.
 	cancel context.CancelFunc
 
 	written *v1.PodStatus // by this worker; only used in run
@@ -45,7 +45,7 @@ type worker struct {
 	final *container.PodStatus
 }
 
-// workerState is a copy of what a worker knows.
+// workerState is a snapshot of a worker.
 type workerState struct {
 	pod   *v1.Pod
 	gone  bool
@@ -67,8 +67,8 @@ func (w *worker) named(pod *v1.Pod) bool {
 	return st.pod.Name == pod.Name && st.pod.Namespace == pod.Namespace
 }
 
-// update hands in a newer object. What it makes urgent interrupts the step
-// under way: a kill, or a kill with less grace.
+// update stores a newer object. It interrupts the current step if the pod must now be killed, or with a
+// shorter grace period.
 func (w *worker) update(pod *v1.Pod) {
 	w.mu.Lock()
 	before := workerState{pod: w.pod, gone: w.gone, phase: w.phase}
@@ -115,7 +115,7 @@ func (s workerState) grace() *int64 {
 	return nil
 }
 
-// run takes steps until the pod is gone and stopped, or ctx ends.
+// run repeats step until the pod is stopped and deleted, or ctx ends.
 func (w *worker) run(ctx context.Context) {
 	failures, logged := 0, ""
 	for ctx.Err() == nil {
@@ -145,8 +145,8 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// begin takes the state and makes the step by it interruptible, in one go: an
-// update either is in the state or interrupts the step.
+// begin snapshots the state and installs cancel atomically, so that an update is either in the snapshot or
+// interrupts the step.
 func (w *worker) begin(ctx context.Context) (workerState, context.Context, context.CancelFunc) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -162,8 +162,7 @@ func (w *worker) advance(next podPhase) {
 	w.phase = next
 }
 
-// sleep waits for the next reason to take a step: an event, the periodic sync, or after a
-// failure the time to retry.
+// sleep waits for an event, the periodic sync or the retry delay.
 func (w *worker) sleep(ctx context.Context, err error, failures int) {
 	delay := w.loop.cfg.PodSyncInterval
 	if later, ok := errors.AsType[*retryError](err); ok {
@@ -177,14 +176,14 @@ func (w *worker) sleep(ctx context.Context, err error, failures int) {
 	case <-ctx.Done():
 	case <-w.wake:
 	case <-timer.C():
-		// kube-controller-manager marks the pods of a node that it gives up as not Ready.
+		// kube-controller-manager marks the pods of an unreachable node as not Ready.
 		if w.written != nil && conditionTrue(w.written, v1.PodReady) && !conditionTrue(&w.state().pod.Status, v1.PodReady) {
 			w.written = nil
 		}
 	}
 }
 
-// step does what the phase demands and returns the phase to go on with.
+// step does the work of the current phase, and returns the next phase.
 func (w *worker) step(ctx context.Context, st workerState) (podPhase, error) {
 	switch st.phase {
 	case phaseSync:
@@ -246,7 +245,7 @@ func (w *worker) terminate(ctx context.Context, st workerState) (podPhase, error
 	return phaseTerminated, nil
 }
 
-// finish tells the API that the pod has stopped and lets go of its object.
+// finish writes the final status, and completes the deletion of a terminating pod.
 func (w *worker) finish(ctx context.Context, st workerState) (podPhase, error) {
 	if st.gone {
 		return phaseGone, nil

@@ -26,7 +26,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
 
-// stubPods is a PodProvider of pods that run or do not.
+// stubPods is a PodProvider that only tracks whether pods run.
 type stubPods struct {
 	mu      sync.Mutex
 	running map[types.UID]bool
@@ -34,7 +34,7 @@ type stubPods struct {
 	// unknown: the state of no container is known.
 	unknown atomic.Bool
 	calls   []string
-	// what the calls do; nil for success.
+	// Hooks for the calls; nil means success.
 	onSync, onKill, onDelete func(ctx context.Context, uid types.UID) error
 	cleaned                  []types.UID
 }
@@ -245,7 +245,7 @@ func TestPodRunsAndIsDeleted(t *testing.T) {
 		if got := strings.Join(order, ", "); got != "sync a, kill7 a, delete a" {
 			t.Errorf("calls: %s", got)
 		}
-		// Everything is told before the object goes.
+		// The final status is written before the object is deleted.
 		actions := slices.DeleteFunc(r.client.Actions(), func(a clienttesting.Action) bool { return a.GetResource().Resource != "pods" })
 		i := slices.IndexFunc(actions, func(a clienttesting.Action) bool { return a.GetVerb() == "delete" })
 		last, ok := actions[i-1].(clienttesting.PatchAction)
@@ -279,8 +279,7 @@ func TestFailuresAreRetried(t *testing.T) {
 	})
 }
 
-// TestHangingKill: the demonstration's zombie. The object goes, the pod runs on,
-// and is stopped and cleaned up when the agent comes to itself.
+// A force-deleted pod keeps running while the kill hangs, and is cleaned up afterwards.
 func TestHangingKill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pods, release := newStubPods(), make(chan struct{})
@@ -336,8 +335,7 @@ func TestSyncIsInterruptedByDeletion(t *testing.T) {
 	})
 }
 
-// TestTerminalPodIsStopped: somebody wrote Failed into a running pod's status, as
-// a failover does before it deletes it.
+// A failover sets a running pod to Failed before deleting it.
 func TestTerminalPodIsStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLoopRig(t, newStubPods())

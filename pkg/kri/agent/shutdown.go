@@ -11,8 +11,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// shutdown stops and unmounts every pod. Objects stay: pods that are to go on
-// running are started again by the next agent. No worker runs any more.
+// shutdown stops and unmounts every pod, after all workers have ended. The objects stay, so the next agent
+// restarts the pods.
 func (l *podLoop) shutdown(ctx context.Context) error {
 	var known []*v1.Pod
 	var workloads, services []workerState
@@ -25,7 +25,7 @@ func (l *podLoop) shutdown(ctx context.Context) error {
 		}
 	}
 	err := l.shutdownPods(ctx, workloads)
-	// What had no worker, as after a start that never saw the API.
+	// Clean up pods without a worker, as when the API server was never reached.
 	found, getErr := l.provider.GetPods(ctx, true)
 	if getErr == nil {
 		getErr = l.provider.CleanupPods(ctx, known, found, nil)
@@ -33,7 +33,7 @@ func (l *podLoop) shutdown(ctx context.Context) error {
 	return errors.Join(err, getErr, l.shutdownPods(ctx, services))
 }
 
-// servesNode reports whether other pods may need this one to stop, as they need a CSI node plugin.
+// servesNode reports whether other pods may depend on this one while they stop, as on a CSI node plugin.
 func servesNode(pod *v1.Pod) bool {
 	owner := metav1.GetControllerOf(pod)
 	return pod.Spec.PriorityClassName == "system-node-critical" || owner != nil && owner.Kind == "DaemonSet"

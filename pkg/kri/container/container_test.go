@@ -23,7 +23,7 @@ func TestPodSyncResultError(t *testing.T) {
 	}
 	for _, part := range []string{"StartContainer bad", "no such file"} {
 		if !strings.Contains(err.Error(), part) {
-			t.Errorf("%q does not tell %q", err, part)
+			t.Errorf("%q does not contain %q", err, part)
 		}
 	}
 }

@@ -26,7 +26,7 @@ type Container struct {
 	State State
 }
 
-// Pod is a pod as the provider knows it, whatever the API says.
+// Pod is the provider's view of a pod, independent of the API server.
 type Pod struct {
 	ID         types.UID
 	Name       string

@@ -1,5 +1,4 @@
-// Package container holds the types in which a kri provider tells about
-// containers: what was done to them, and in which state they are.
+// Package container defines the types in which a kri provider reports container states and sync results.
 package container
 
 import (
@@ -35,7 +34,7 @@ type SyncResult struct {
 	Target any
 	// Error is a brief reason, nil for success.
 	Error error
-	// Message tells people more about Error.
+	// Message is a human-readable explanation of Error.
 	Message string
 }
 

@@ -33,7 +33,7 @@ import (
 type Config struct {
 	// Agent has the node's name and intervals. New sets its client and providers.
 	Agent agent.Config
-	// REST leads to the API server.
+	// REST configures the connection to the API server.
 	REST *rest.Config
 	// Driver is the CSI driver in the node's CSINode. Volumes of others are ignored.
 	Driver  string
@@ -69,8 +69,8 @@ func New(cfg Config) (n *Node, err error) {
 	return n, nil
 }
 
-// Run is the node until ctx ends, which powers it off: the API server is not informed. A later
-// Node of the same name continues with the pods that are reported as Running.
+// Run runs the node until ctx ends, then powers it off without notifying the API server. A later Node with
+// the same name resumes the pods that are reported as Running.
 func (n *Node) Run(ctx context.Context) error {
 	if !retry.Until(ctx, clock.RealClock{}, "Reading the node failed, will retry", n.inherit) {
 		return nil
@@ -120,7 +120,7 @@ func (n *Node) createCSINode(ctx context.Context) error {
 	return err
 }
 
-// powerSwitch keeps an agent that ends from reporting it.
+// powerSwitch keeps the agent from reporting its shutdown.
 type powerSwitch struct {
 	next http.RoundTripper
 	off  *atomic.Bool

@@ -27,7 +27,7 @@ type podProvider struct {
 	inherited, reported []v1.UniqueVolumeName
 }
 
-// pod is all that there is of a pod. Its containers start together, and run until it is killed.
+// pod is the state of a hollow pod. Its containers start together and run until it is killed.
 type pod struct {
 	volumes          []v1.UniqueVolumeName
 	started, stopped time.Time

@@ -22,21 +22,20 @@ import (
 
 // Agent is one virtual node.
 type Agent struct {
-	cfg     Config
-	lock    *os.File // held as long as the agent uses its root directory
-	drivers *csinode.Registry
-	clients []*csinode.Client
-	runtime *process.Runtime
-	mounts  *mount.Manager
-	about   *nodeProvider
-	loops   *agent.Agent
-	runs    *podProvider
-	health  *healthProber
-	csiNode sync.Mutex // one driver at a time changes the CSINode
+	cfg          Config
+	lock         *os.File // held as long as the agent uses its root directory
+	drivers      *csinode.Registry
+	clients      []*csinode.Client
+	runtime      *process.Runtime
+	mounts       *mount.Manager
+	nodeProvider *nodeProvider
+	loops        *agent.Agent
+	podProvider  *podProvider
+	health       *healthProber
+	csiNode      sync.Mutex // one driver at a time changes the CSINode
 }
 
-// New puts an Agent together. It takes the root directory for itself, and
-// returns an error if another agent has it.
+// New creates an Agent and locks its root directory. It fails if another agent holds the lock.
 func New(cfg Config) (*Agent, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("configuring the virtual node: %w", err)
@@ -53,8 +52,8 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// assemble ties the parts: the node reports what mounts hold, and mounts wait
-// for what the node has reported.
+// assemble wires the components together. The node reports the mount manager's volumes, and the mount
+// manager waits for that report.
 func (a *Agent) assemble() (err error) {
 	for _, endpoint := range a.cfg.CSINodeSockets {
 		client, err := csinode.New(csinode.Config{Endpoint: endpoint, Timeout: a.cfg.CSITimeout})
@@ -63,11 +62,11 @@ func (a *Agent) assemble() (err error) {
 		}
 		a.clients = append(a.clients, client)
 	}
-	a.about = &nodeProvider{cfg: &a.cfg, inUse: func() []v1.UniqueVolumeName { return a.mounts.InUse() }}
+	a.nodeProvider = &nodeProvider{cfg: &a.cfg, inUse: func() []v1.UniqueVolumeName { return a.mounts.InUse() }}
 	store := newHealthStore(a.cfg.Clock)
-	a.runs = newPodProvider(&a.cfg, store, a.boot)
+	a.podProvider = newPodProvider(&a.cfg, store, a.boot)
 	a.loops, err = agent.New(agent.Config{
-		Name: a.cfg.Name, Client: a.cfg.Client, NodeProvider: a.about, PodProvider: a.runs, Clock: a.cfg.Clock,
+		Name: a.cfg.Name, Client: a.cfg.Client, NodeProvider: a.nodeProvider, PodProvider: a.podProvider, Clock: a.cfg.Clock,
 		LeaseDuration: a.cfg.LeaseDuration, LeaseRenewInterval: a.cfg.LeaseRenewInterval, PingTimeout: a.cfg.PingTimeout,
 		NodeStatusInterval: a.cfg.NodeStatusInterval, HousekeepingInterval: a.cfg.HousekeepingInterval,
 		APITimeout: a.cfg.APITimeout, ShutdownGrace: a.cfg.ShutdownGrace, KeepPods: a.cfg.KeepContainers,
@@ -91,13 +90,13 @@ func (a *Agent) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	a.runs.runtime, a.runs.mounts = a.runtime, a.mounts
-	a.runs.readiness = &readiness{pods: a.runs, changed: a.loops.PodChanged}
+	a.podProvider.runtime, a.podProvider.mounts = a.runtime, a.mounts
+	a.podProvider.readiness = &readiness{pods: a.podProvider, changed: a.loops.PodChanged}
 	a.health = &healthProber{cfg: &a.cfg, drivers: a.drivers, mounts: a.mounts, store: store, changed: a.loops.PodChanged}
 	return nil
 }
 
-// lockRoot makes the root directory and takes it.
+// lockRoot creates and locks the root directory.
 func lockRoot(root string) (*os.File, error) {
 	for _, dir := range []string{"pods", "plugins", "plugins_registry"} { // Node plugins mount these.
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
@@ -122,15 +121,15 @@ func (a *Agent) close() error {
 	return errors.Join(append(errs, a.lock.Close())...)
 }
 
-// Run is the node until ctx ends. Then it stops containers, unmounts and posts
-// Ready=False, unless it keeps containers; the Lease is left to run out.
+// Run runs the node until ctx ends. It then posts Ready=False and, unless KeepContainers is set, stops
+// containers and unmounts volumes. The Lease is left to expire.
 func (a *Agent) Run(ctx context.Context) error {
 	stopServer, err := a.startServer(ctx)
 	if err != nil {
 		return errors.Join(err, a.close())
 	}
 	defer stopServer()
-	// Whatever hangs on purpose is to end too.
+	// Injected hangs must not block the shutdown.
 	defer context.AfterFunc(ctx, func() { a.cfg.Faults.Release(nodectl.Lasting()...) })()
 	// The drivers outlive the pods, whose volumes they unmount.
 	driversCtx, stopDrivers := context.WithCancel(context.WithoutCancel(ctx))
@@ -148,7 +147,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(err, group.Wait(), a.close())
 }
 
-// boot finds out whether this start is a boot: not if processes or mounts were left.
+// boot sets the boot ID. A start that finds leftover processes or mounts is not a reboot.
 func (a *Agent) boot() error {
 	if _, err := os.Stat(filepath.Join(a.cfg.RootDir, powerOffFile)); err == nil {
 		if err := a.mounts.Rebooted(); err != nil {
@@ -156,15 +155,15 @@ func (a *Agent) boot() error {
 		}
 	}
 	id, err := bootID(a.cfg.RootDir, a.cfg.BootID, a.runtime.Alive() > 0 || len(a.mounts.Users()) > 0)
-	a.about.boot(id)
+	a.nodeProvider.boot(id)
 	return err
 }
 
-// Status tells what the node runs, holds and suffers.
+// Status returns the node's pods, volumes, drivers and active faults.
 func (a *Agent) Status() nodectl.Status {
-	a.about.mu.Lock()
-	boot := a.about.bootID
-	a.about.mu.Unlock()
+	a.nodeProvider.mu.Lock()
+	boot := a.nodeProvider.bootID
+	a.nodeProvider.mu.Unlock()
 	out := nodectl.Status{
 		Node: a.cfg.Name, BootID: boot, PID: os.Getpid(), Faults: a.cfg.Faults.Active(),
 		Pods: a.podStates(), VolumesInUse: []string{}, Drivers: []string{},

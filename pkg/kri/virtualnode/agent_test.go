@@ -173,7 +173,7 @@ func TestAgentRegistersAndHeartbeats(t *testing.T) {
 		t.Fatal(err)
 	}
 	var hung time.Time
-	eventually(t, "a hung ping renews nothing", func() bool { // One under way may still land.
+	eventually(t, "a hung ping renews nothing", func() bool { // A renewal in flight may still complete.
 		hung = renewal()
 		<-time.After(6 * 50 * time.Millisecond)
 		return renewal().Equal(hung)
@@ -200,7 +200,7 @@ func TestAgentRegistersAgain(t *testing.T) {
 
 // After a partition the node is Ready as soon as it renews its Lease, and not when its
 // unchanged status is written again.
-func TestAgentThatWasGivenUp(t *testing.T) {
+func TestUnreachableNodeBecomesReadyAgain(t *testing.T) {
 	r := startAgent(t, fakeConfig(t))
 	r.awaitWatches()
 	eventually(t, "the node is ready", func() bool { return nodeCondition(&r.node().Status, v1.NodeReady).Status == v1.ConditionTrue })
@@ -253,7 +253,7 @@ func TestAgentRestartsContainers(t *testing.T) {
 	first := r.pid("p")
 	kill(t, first)
 	eventually(t, "it runs again", func() bool { pid := r.pid("p"); return pid > 0 && pid != first })
-	eventually(t, "the restart is told", func() bool {
+	eventually(t, "the restart is reported", func() bool {
 		st := r.pod("p").Status.ContainerStatuses[0]
 		return st.RestartCount == 1 && st.State.Running != nil && st.LastTerminationState.Terminated != nil
 	})
@@ -263,7 +263,7 @@ func TestAgentRestartsContainers(t *testing.T) {
 	eventually(t, "nothing is left running", func() bool { return !alive(second) })
 }
 
-func TestAgentTellsWhyAContainerDoesNotStart(t *testing.T) {
+func TestAgentReportsWhyAContainerDoesNotStart(t *testing.T) {
 	r := startAgent(t, fakeConfig(t))
 	r.awaitWatches()
 	for name, spoil := range map[string]func(*v1.Container){
@@ -340,8 +340,7 @@ func writerPod(name string) *v1.Pod {
 	return pod
 }
 
-// attach does what kube-controller-manager does once the node has said that the
-// volume is in use.
+// attach plays kube-controller-manager, once the node reports the volume in use.
 func (r *agentRig) attach() {
 	r.t.Helper()
 	unique := volume.UniqueName("drv", "vol")
@@ -366,15 +365,15 @@ func TestAgentMountsAndReportsHealth(t *testing.T) {
 	r.attach()
 	eventually(t, "the pod runs", func() bool { return r.pod("w").Status.Phase == v1.PodRunning })
 	d.SetHealth(&csi.VolumeHealth_VolumeHealthEntry{Status: csi.VolumeHealthErrorType_INACCESSIBLE, Reason: "PathDown"})
-	eventually(t, "the health is told", func() bool {
+	eventually(t, "the health is reported", func() bool {
 		h := r.pod("w").Status.VolumeHealth
 		return len(h) == 1 && h[0].Name == "d" && len(h[0].HealthConditions) == 1
 	})
-	d.Fail("Health", codes.Unavailable) // Not knowing changes nothing.
+	d.Fail("Health", codes.Unavailable) // A failed health call changes nothing.
 	d.SetHealth()
 	steadily(t, "a failed call changes nothing", func() bool { return len(r.pod("w").Status.VolumeHealth[0].HealthConditions) == 1 })
 	d.Fail("Health", codes.OK)
-	eventually(t, "the recovery is told", func() bool { return len(r.pod("w").Status.VolumeHealth[0].HealthConditions) == 0 })
+	eventually(t, "the recovery is reported", func() bool { return len(r.pod("w").Status.VolumeHealth[0].HealthConditions) == 0 })
 	r.stop()
 	calls := slices.DeleteFunc(d.Methods(), func(c string) bool { return strings.HasPrefix(c, "Health") })
 	if got := strings.Join(calls, ", "); got != "Stage vol, Publish vol, Unpublish vol, Unstage vol" {
@@ -385,8 +384,8 @@ func TestAgentMountsAndReportsHealth(t *testing.T) {
 	}
 }
 
-// TestAgentIsAZombie walks the demonstration's fault with a real process.
-func TestAgentIsAZombie(t *testing.T) {
+// This is the demo's hanging kill, with a real process.
+func TestPodOutlivesItsObjectWhileKillHangs(t *testing.T) {
 	d := &csinodetest.Driver{}
 	r := startAgent(t, csiConfig(t, d))
 	r.awaitWatches()
@@ -438,7 +437,7 @@ func TestAgentAdoptsAfterACrash(t *testing.T) {
 	}
 }
 
-// TestAgentKillsLeftovers: the pod was deleted while no agent was there.
+// The pod is deleted while no agent is running.
 func TestAgentKillsLeftovers(t *testing.T) {
 	d := &csinodetest.Driver{}
 	cfg := csiConfig(t, d)

@@ -9,9 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
 
-// restartDelay is how long after its end a container is started again, by the
-// number of crashes in a row: the first restart is immediate, then base doubles
-// up to limit.
+// restartDelay is the delay after a number of consecutive crashes. The first restart is immediate.
 func restartDelay(crashes int, base, limit time.Duration) time.Duration {
 	if crashes <= 1 {
 		return 0
@@ -23,8 +21,8 @@ func restartDelay(crashes int, base, limit time.Duration) time.Duration {
 	return min(delay, limit)
 }
 
-// restarts counts crashes in a row. A run of more than twice the largest delay
-// starts the count anew, as in the kubelet.
+// restarts counts consecutive crashes. As in the kubelet, a run longer than twice the limit resets the
+// count.
 type restarts struct {
 	clock       clock.PassiveClock
 	base, limit time.Duration

@@ -36,7 +36,7 @@ func TestRestarts(t *testing.T) {
 		return r.remaining(id, attempt, clock.Now().Add(-ran), clock.Now())
 	}
 	for attempt, want := range []time.Duration{0, 10 * time.Second, 20 * time.Second} {
-		for range 3 { // Asking does not count.
+		for range 3 { // Repeated queries do not count as crashes.
 			if got := remaining(attempt, time.Second); got != want {
 				t.Fatalf("attempt %d: %v, want %v", attempt, got, want)
 			}

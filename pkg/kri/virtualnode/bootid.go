@@ -15,9 +15,8 @@ const (
 	powerOffFile = "powered-off"
 )
 
-// bootID decides which boot this is. Others take a new boot ID for the proof
-// that nothing of the old boot runs or is mounted, so an agent that finds
-// leftovers of its predecessor keeps the predecessor's.
+// bootID determines and saves the boot ID. Other components treat a new ID as proof that nothing from the
+// old boot runs or is mounted, so an agent that finds leftovers keeps the old ID.
 func bootID(root, given string, leftovers bool) (string, error) {
 	path := filepath.Join(root, bootIDFile)
 	marker := filepath.Join(root, powerOffFile)
@@ -35,10 +34,10 @@ func bootID(root, given string, leftovers bool) (string, error) {
 		id = uuid.NewString()
 	}
 	if err := os.WriteFile(path, []byte(id+"\n"), 0o644); err != nil {
-		return "", fmt.Errorf("keeping the boot ID: %w", err)
+		return "", fmt.Errorf("saving the boot ID: %w", err)
 	}
 	if err := os.Remove(marker); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return "", fmt.Errorf("removing the mark of the power-off: %w", err)
+		return "", fmt.Errorf("removing the power-off marker: %w", err)
 	}
 	return id, nil
 }

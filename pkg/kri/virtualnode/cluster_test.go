@@ -110,8 +110,8 @@ func testPlainPod(t *testing.T, node *agentRig) {
 	eventually(t, "pod and process are gone", func() bool { return node.gone("plain") && !alive(pid) })
 }
 
-// testVolumePod walks the agreement between kubelet and kube-controller-manager:
-// in use, attached, staged; unstaged, not in use, detached.
+// testVolumePod follows the protocol between kubelet and kube-controller-manager: in use, attached,
+// staged; then unstaged, not in use, detached.
 func testVolumePod(t *testing.T, node *agentRig, driver *csinodetest.Driver) {
 	makeClaim(t, node.client)
 	node.createPod(scheduled(writerPod("writer")))
@@ -130,10 +130,10 @@ func testVolumePod(t *testing.T, node *agentRig, driver *csinodetest.Driver) {
 	if _, err := vas.UpdateStatus(t.Context(), va, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the node is told", func() bool { return len(node.node().Status.VolumesAttached) == 1 })
-	told := time.Now()
+	eventually(t, "the node lists the volume", func() bool { return len(node.node().Status.VolumesAttached) == 1 })
+	reported := time.Now()
 	eventually(t, "the pod runs", func() bool { return node.pod("writer").Status.Phase == v1.PodRunning })
-	t.Logf("running %v after volumesAttached", time.Since(told))
+	t.Logf("running %v after volumesAttached", time.Since(reported))
 	if got := driver.Calls()[0].Request.(*csi.NodeStageVolumeRequest).GetPublishContext()["lun"]; got != "7" {
 		t.Errorf("publish context: %q", got)
 	}

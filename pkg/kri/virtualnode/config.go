@@ -15,8 +15,7 @@ import (
 	"k8s.io/utils/clock"
 )
 
-// Config configures an Agent. Zero durations and quantities take the defaults
-// given with them.
+// Config configures an Agent. Zero durations and quantities mean the defaults shown.
 type Config struct {
 	// Name of the node. The client must be system:node:<Name>.
 	Name string
@@ -35,7 +34,7 @@ type Config struct {
 	Images map[string]string
 	// Faults are switched over the control socket; nil for none.
 	Faults *Faults
-	// Recorder takes events about pods; nil for none.
+	// Recorder records pod events; nil discards them.
 	Recorder record.EventRecorder
 	Clock    clock.WithTicker
 

@@ -21,8 +21,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode"
 )
 
-// registerDriver waits for a driver to answer, makes it usable, and keeps it
-// entered in the API until ctx ends.
+// registerDriver waits for a driver, and keeps it registered in the CSINode until ctx ends.
 func (a *Agent) registerDriver(ctx context.Context, client *csinode.Client) {
 	var info csinode.Info
 	known := retry.Until(ctx, a.cfg.Clock, "CSI driver does not answer yet, will retry", func(ctx context.Context) (err error) {
@@ -32,7 +31,7 @@ func (a *Agent) registerDriver(ctx context.Context, client *csinode.Client) {
 	if !known {
 		return
 	}
-	// What is mounted already can be unmounted from now on, API or no API.
+	// Existing mounts can now be unmounted, even without the API server.
 	a.drivers.Add(csinode.Driver{Client: client, Info: info})
 	select {
 	case <-a.loops.Registered():
@@ -41,14 +40,14 @@ func (a *Agent) registerDriver(ctx context.Context, client *csinode.Client) {
 	}
 	ticker := a.cfg.Clock.NewTicker(csiNodeCheck)
 	defer ticker.Stop()
-	for told := false; ; {
+	for reported := false; ; {
 		registered := retry.Until(ctx, a.cfg.Clock, "Registering the CSI driver failed, will retry", func(ctx context.Context) error {
 			a.csiNode.Lock()
 			defer a.csiNode.Unlock()
 			return a.registerCSINode(ctx, info)
 		})
-		if registered && !told {
-			told = true
+		if registered && !reported {
+			reported = true
 			klog.FromContext(ctx).Info("Registered the CSI driver", "driver", info.Name, "nodeID", info.NodeID, "endpoint", client.Endpoint())
 		}
 		select {
@@ -59,12 +58,11 @@ func (a *Agent) registerDriver(ctx context.Context, client *csinode.Client) {
 	}
 }
 
-// csiNodeCheck is how often the entry is looked at again: a CSINode goes with its
-// Node when that is deleted, some time after the Node was registered anew.
+// csiNodeCheck is how often the registration is checked. A deleted Node's CSINode may be garbage-collected
+// after the Node has registered again.
 const csiNodeCheck = 10 * time.Second
 
-// registerCSINode enters the driver in the node's CSINode, and its topology in
-// the node's labels.
+// registerCSINode adds the driver to the CSINode, and its topology to the node's labels.
 func (a *Agent) registerCSINode(ctx context.Context, info csinode.Info) error {
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.APITimeout)
 	defer cancel()
@@ -89,7 +87,7 @@ func (a *Agent) registerCSINode(ctx context.Context, info csinode.Info) error {
 	if equality.Semantic.DeepEqual(drivers, current.Spec.Drivers) {
 		return nil
 	}
-	// An entry cannot be changed, only removed and made anew.
+	// Entries are immutable, so remove the old one first.
 	if without := withoutDriver(current.Spec.Drivers, info.Name); len(without) < len(current.Spec.Drivers) {
 		current.Spec.Drivers = without
 		if current, err = csiNodes.Update(ctx, current, metav1.UpdateOptions{}); err != nil {
@@ -116,7 +114,7 @@ func csiNodeDriver(info csinode.Info) storagev1.CSINodeDriver {
 	return d
 }
 
-// withDriver returns the list with d in the place of an entry of its name.
+// withDriver returns a copy of list with d added or replaced.
 func withDriver(list []storagev1.CSINodeDriver, d storagev1.CSINodeDriver) []storagev1.CSINodeDriver {
 	out := slices.Clone(list)
 	if i := slices.IndexFunc(out, func(o storagev1.CSINodeDriver) bool { return o.Name == d.Name }); i >= 0 {
@@ -130,9 +128,8 @@ func withoutDriver(list []storagev1.CSINodeDriver, name string) []storagev1.CSIN
 	return slices.DeleteFunc(slices.Clone(list), func(o storagev1.CSINodeDriver) bool { return o.Name == name })
 }
 
-// labelTopology writes where the driver says that the node is into the node's
-// labels. A label that says otherwise stays, and the driver is not registered,
-// as with the kubelet: the scheduler would take the node for another place.
+// labelTopology adds the driver's topology to the node's labels. As in the kubelet, a conflicting label is
+// kept and fails the registration, because the scheduler would misplace the node.
 func (a *Agent) labelTopology(ctx context.Context, info csinode.Info) (*v1.Node, error) {
 	nodes := a.cfg.Client.CoreV1().Nodes()
 	node, err := nodes.Get(ctx, a.cfg.Name, metav1.GetOptions{})
@@ -164,7 +161,7 @@ func missingLabels(labels map[string]string, info csinode.Info) (map[string]stri
 		case !labelled:
 			missing[key] = value
 		case is != value:
-			return nil, fmt.Errorf("the node's label %s is %q, and driver %s says %q: correct the label or the driver's topology",
+			return nil, fmt.Errorf("the node's label %s is %q, but driver %s reports %q: correct the label or the driver's topology",
 				key, is, info.Name, value)
 		}
 	}

@@ -10,9 +10,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/projected"
 )
 
-// expand replaces $(NAME) by the variable's value. $$ stands for a dollar sign,
-// and what names no variable stays as it is, as the API documents for command,
-// args and env.
+// expand replaces $(NAME) as the API documents for command, args and env: $$ is a dollar sign, and unknown
+// references stay unchanged.
 func expand(s string, vars map[string]string) string {
 	var out strings.Builder
 	for {

@@ -27,7 +27,7 @@ func (f *Faults) Set(fault nodectl.Fault) {
 	}
 }
 
-// Release switches faults off, and lets go whatever hangs in them.
+// Release switches faults off, and unblocks the calls that hang in them.
 func (f *Faults) Release(faults ...nodectl.Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

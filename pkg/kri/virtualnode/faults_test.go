@@ -21,7 +21,7 @@ func TestHang(t *testing.T) {
 			t.Errorf("without a fault: %v", err)
 		}
 		f.Set(nodectl.HangKill)
-		f.Set(nodectl.HangKill) // Twice is once.
+		f.Set(nodectl.HangKill) // idempotent
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := f.Hang(ctx, nodectl.HangKill); !errors.Is(err, context.DeadlineExceeded) {

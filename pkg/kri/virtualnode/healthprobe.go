@@ -19,8 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mount"
 )
 
-// Health calls have a short deadline, since one that hangs tells nothing, and
-// run side by side, since one that hangs must not hide the others.
+// Health calls run concurrently and with a short deadline, so that one that hangs cannot hide the others.
 const (
 	healthDeadline = 10 * time.Second
 	healthParallel = 8
@@ -35,8 +34,8 @@ type healthProber struct {
 	store   *healthStore
 	changed func(types.UID)
 
-	// storage is what was written to the CSINode, by driver; noStorage is set
-	// where the API takes no such status. Only used in Run.
+	// storage is the last status written to the CSINode, by driver. noStorage is set if the API server
+	// does not accept that status. Only Run uses them.
 	storage   map[string][]storagev1.StorageHealthCondition
 	noStorage bool
 }
@@ -68,7 +67,7 @@ func (p *healthProber) probeVolumes(ctx context.Context) {
 	_ = group.Wait() // The probes return no error.
 }
 
-// probeVolume leaves what was known before when the call fails.
+// probeVolume keeps the previous state if the call fails.
 func (p *healthProber) probeVolume(ctx context.Context, m mount.Mounted) {
 	driver, err := p.drivers.Get(m.Driver)
 	if err != nil || !driver.Has(csi.NodeServiceCapability_RPC_GET_VOLUME_HEALTH) {
@@ -106,7 +105,7 @@ func (p *healthProber) probeStorage(ctx context.Context, driver csinode.Driver) 
 	switch err := p.writeStorage(ctx, driver.Name, next); {
 	case apierrors.IsForbidden(err) || apierrors.IsNotFound(err):
 		p.noStorage = true
-		klog.FromContext(ctx).Info("Storage health is not reported: the API takes no CSINode status", "err", err)
+		klog.FromContext(ctx).Info("Storage health is not reported: the API server does not accept CSINode status", "err", err)
 	case err != nil:
 		klog.FromContext(ctx).Error(err, "Writing storage health failed", "driver", driver.Name)
 	default:
@@ -127,7 +126,7 @@ func (p *healthProber) writeStorage(ctx context.Context, driver string, conditio
 	return err
 }
 
-// keepTransitions gives every condition the time since which it holds.
+// keepTransitions preserves the transition times of unchanged conditions.
 func keepTransitions(old, next []storagev1.StorageHealthCondition, now metav1.Time) []storagev1.StorageHealthCondition {
 	out := make([]storagev1.StorageHealthCondition, 0, len(next))
 	for _, c := range next {

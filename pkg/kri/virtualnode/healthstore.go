@@ -24,7 +24,7 @@ func newHealthStore(c clock.PassiveClock) *healthStore {
 	return &healthStore{clock: c, pods: map[types.UID][]v1.PodVolumeHealth{}}
 }
 
-// seed takes over what the API has of a pod, unless the pod is known.
+// seed initializes an unknown pod from its API status.
 func (s *healthStore) seed(uid types.UID, health []v1.PodVolumeHealth) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,7 +46,7 @@ func (s *healthStore) forget(uid types.UID) {
 	delete(s.pods, uid)
 }
 
-// set enters an answer and reports whether that changed anything.
+// set stores a volume's conditions, and reports whether they changed.
 func (s *healthStore) set(uid types.UID, volume string, conditions []v1.VolumeHealthCondition) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -55,7 +55,7 @@ func TestHealthStore(t *testing.T) {
 	}
 }
 
-// TestHealthStoreAfterRestart: the agent starts from what the API has.
+// A restarted agent starts from the pod's API status.
 func TestHealthStoreAfterRestart(t *testing.T) {
 	down := []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "PathDown"}}
 	s := newHealthStore(testingclock.NewFakePassiveClock(t0))

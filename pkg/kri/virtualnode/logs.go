@@ -55,7 +55,7 @@ func (p *podProvider) serveLogs(w http.ResponseWriter, r *http.Request, pod *v1.
 	return nil
 }
 
-// sendLog reports whether the client has received all that there is.
+// sendLog copies the available output, and reports success.
 func sendLog(w http.ResponseWriter, log io.Reader) bool {
 	_, err := io.Copy(w, log)
 	return err == nil && http.NewResponseController(w).Flush() == nil

@@ -14,7 +14,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // bound is how long an event may take on a busy machine.
 const bound = 30 * time.Second
 
-// eventually waits until ok, and says what it waited for if that never comes.
+// eventually waits until ok, or fails the test.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(bound); !ok(); <-time.After(5 * time.Millisecond) {

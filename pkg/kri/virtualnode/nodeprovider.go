@@ -37,8 +37,7 @@ type nodeProvider struct {
 
 var _ kri.NodeProvider = (*nodeProvider)(nil)
 
-// Ping hangs where the fault says so; else the process that could answer is the
-// one that asks.
+// Ping succeeds, unless the HungPing fault blocks it.
 func (p *nodeProvider) Ping(ctx context.Context) error {
 	return p.cfg.Faults.Hang(ctx, nodectl.HungPing)
 }
@@ -62,7 +61,7 @@ func (p *nodeProvider) ConfigureNode(ctx context.Context, name string) *v1.Node 
 	return node
 }
 
-// RefreshNodeStatus sets all that the node knows of itself.
+// RefreshNodeStatus sets the status fields that the node owns.
 func (p *nodeProvider) RefreshNodeStatus(_ context.Context, status *v1.NodeStatus) bool {
 	p.mu.Lock()
 	bootID := p.bootID

@@ -18,8 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
 
-// CleanupPods kills, unmounts and removes what neither the API nor a worker
-// knows.
+// CleanupPods kills, unmounts and removes pods that have neither an API object nor a worker.
 func (p *podProvider) CleanupPods(ctx context.Context, pods []*v1.Pod, running []*container.Pod, possiblyRunning map[types.UID]sets.Empty) error {
 	wanted := sets.New[types.UID]()
 	for _, pod := range pods {
@@ -37,7 +36,7 @@ func (p *podProvider) CleanupPods(ctx context.Context, pods []*v1.Pod, running [
 	return errors.Join(errs...)
 }
 
-// onRecord returns the UIDs of all pods of which anything is left.
+// onRecord returns the UIDs of all pods with a container, mount or directory.
 func (p *podProvider) onRecord() (sets.Set[types.UID], error) {
 	out := sets.New(p.runtime.Pods()...).Insert(p.mounts.Users()...)
 	entries, err := os.ReadDir(filepath.Join(p.cfg.RootDir, "pods"))

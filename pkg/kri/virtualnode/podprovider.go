@@ -66,20 +66,20 @@ func (p *podProvider) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("adopting containers: %w", err)
 	}
-	klog.FromContext(ctx).Info("Adopted what an earlier run left", "pods", len(p.pods), "containers", adopted, "strayProcessesKilled", killed)
+	klog.FromContext(ctx).Info("Adopted pods from an earlier run", "pods", len(p.pods), "containers", adopted, "leftoverProcessesKilled", killed)
 	if err := mountns.Supported(); err != nil {
 		klog.FromContext(ctx).Info("Containers get no mount namespace, and find /data at ./data only; run the node as root to change that", "err", err)
 	}
 	return p.adopted()
 }
 
-// Stop ends the watch over processes; they go on.
+// Stop stops watching the processes, which keep running.
 func (p *podProvider) Stop() {
 	p.readiness.stop()
 	p.runtime.Close()
 }
 
-// KillPod stops all containers of the pod side by side.
+// KillPod stops the pod's containers concurrently.
 func (p *podProvider) KillPod(ctx context.Context, pod *v1.Pod, running container.Pod, override *int64) error {
 	if len(running.Containers) == 0 {
 		return nil
@@ -125,7 +125,7 @@ func (p *podProvider) RefreshPodStatus(pod *v1.Pod, status *v1.PodStatus) {
 	}
 }
 
-// GetPodStatus tells what is known of the pod's containers.
+// GetPodStatus returns the state of the pod's containers.
 func (p *podProvider) GetPodStatus(_ context.Context, pod *v1.Pod) (*container.PodStatus, error) {
 	out := &container.PodStatus{ID: pod.UID, Name: pod.Name, Namespace: pod.Namespace, IPs: []string{p.podIP(pod)}}
 	for _, rec := range p.runtime.Records(pod.UID) {
@@ -191,14 +191,14 @@ func (p *podProvider) remember(pod *v1.Pod) error {
 		return nil
 	}
 	if string(pod.UID) == "" || filepath.Base(string(pod.UID)) != string(pod.UID) {
-		return errors.New("the pod's UID is no file name")
+		return errors.New("the pod's UID is not a valid file name")
 	}
 	dir := filepath.Join(p.cfg.RootDir, "pods", string(pod.UID))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("making the pod's directory: %w", err)
 	}
 	if err := process.WriteJSON(filepath.Join(dir, podFile), pod); err != nil {
-		return fmt.Errorf("keeping the pod: %w", err)
+		return fmt.Errorf("saving the pod: %w", err)
 	}
 	p.health.seed(pod.UID, pod.Status.VolumeHealth)
 	p.mu.Lock()

@@ -25,7 +25,7 @@ func (a *Agent) podStates() []nodectl.Pod {
 			continue
 		}
 		pod := nodectl.Pod{UID: string(uid), Phase: "leftover", Containers: a.containerStates(uid)}
-		if known := a.runs.known(uid); known != nil {
+		if known := a.podProvider.known(uid); known != nil {
 			pod.Namespace, pod.Name = known.Namespace, known.Name
 		}
 		out = append(out, pod)

@@ -26,7 +26,7 @@ func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *containe
 	var result container.PodSyncResult
 	volumes, err := p.mounts.Mount(ctx, pod)
 	if ctx.Err() != nil {
-		return ctx.Err() // Not wanted any more: no failure of the pod's.
+		return ctx.Err() // Cancellation is not a failure of the pod.
 	}
 	after := time.Duration(0)
 	for _, c := range plan.Start {
@@ -52,8 +52,7 @@ func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *containe
 	return result.Error()
 }
 
-// start starts one container and tells how into r. It returns how long a
-// restart has to wait, if it has to.
+// start starts a container and records the outcome in r. It returns the remaining restart backoff, if any.
 func (p *podProvider) start(ctx context.Context, pod *v1.Pod, c *v1.Container, seen *container.Status, volumes map[string]string, r *container.SyncResult) time.Duration {
 	id, attempt := process.ID{Pod: pod.UID, Name: c.Name}, 0
 	if seen != nil {

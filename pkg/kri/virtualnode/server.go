@@ -38,10 +38,10 @@ func (a *Agent) startServer(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("listening for the API server: %w", err)
 	}
-	a.about.port = int32(listener.Addr().(*net.TCPAddr).Port)
+	a.nodeProvider.port = int32(listener.Addr().(*net.TCPAddr).Port)
 	mux := http.NewServeMux()
-	mux.Handle("GET /containerLogs/{namespace}/{pod}/{container}", a.withContainer("get", a.runs.serveLogs))
-	mux.Handle("/exec/{namespace}/{pod}/{container}", a.withContainer("create", a.runs.serveExec))
+	mux.Handle("GET /containerLogs/{namespace}/{pod}/{container}", a.withContainer("get", a.podProvider.serveLogs))
+	mux.Handle("/exec/{namespace}/{pod}/{container}", a.withContainer("create", a.podProvider.serveExec))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the virtual node serves logs and exec, not "+r.URL.Path, http.StatusNotImplemented)
 	})

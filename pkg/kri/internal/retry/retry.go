@@ -1,4 +1,4 @@
-// Package retry repeats what a node agent cannot do without.
+// Package retry retries the operations that a node agent cannot proceed without.
 package retry
 
 import (

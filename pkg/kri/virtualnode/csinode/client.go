@@ -1,5 +1,4 @@
-// Package csinode is a node agent's side of a CSI driver's node service: typed
-// calls with deadlines, and what the driver told about itself.
+// Package csinode is a node agent's client for the CSI Node service.
 package csinode
 
 import (
@@ -35,7 +34,7 @@ type Client struct {
 	node     csi.NodeClient
 }
 
-// Info is what a driver tells about itself and about this node.
+// Info describes a driver and its view of this node.
 type Info struct {
 	Name     string
 	NodeID   string
@@ -101,7 +100,7 @@ func (c *Client) Describe(ctx context.Context) (Info, error) {
 		return Info{}, fmt.Errorf("NodeGetInfo: %w", err)
 	}
 	if plugin.GetName() == "" || info.GetNodeId() == "" {
-		return Info{}, errors.New("the driver names neither itself nor the node")
+		return Info{}, errors.New("the driver returned an empty name or node ID")
 	}
 	out := Info{
 		Name: plugin.GetName(), NodeID: info.GetNodeId(), MaxVolumes: info.GetMaxVolumesPerNode(),

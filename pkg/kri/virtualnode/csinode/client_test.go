@@ -55,7 +55,7 @@ func TestDescribe(t *testing.T) {
 		t.Error(diff)
 	}
 	if !info.Has(csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) || info.Has(csi.NodeServiceCapability_RPC_GET_VOLUME_HEALTH) {
-		t.Error("Has does not tell the capabilities")
+		t.Error("Has does not report the capabilities")
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Driver is a driver that has answered: how to call it, and what it is.
+// Driver is a connected driver and its description.
 type Driver struct {
 	*Client
 	Info
@@ -20,7 +20,7 @@ type Registry struct {
 // NewRegistry returns an empty registry.
 func NewRegistry() *Registry { return &Registry{drivers: map[string]Driver{}} }
 
-// Add enters a driver, in place of an earlier one of its name.
+// Add registers a driver, replacing any with the same name.
 func (r *Registry) Add(d Driver) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

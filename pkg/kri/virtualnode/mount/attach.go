@@ -13,9 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Attachments are looked at again when the Node changes. These intervals only
-// matter for what no event tells: a VolumeAttachment that lags behind the Node,
-// and a Node event that never came.
+// Attachments are rechecked when the Node changes. Polling only covers a VolumeAttachment that lags behind
+// the Node, and a missed Node event.
 const (
 	attachmentPoll = 50 * time.Millisecond
 	attachmentMax  = time.Second
@@ -28,9 +27,8 @@ func AttachmentName(driver string, handle volume.Handle, node string) string {
 	return fmt.Sprintf("csi-%x", sha256.Sum256([]byte(string(handle)+driver+node)))
 }
 
-// awaitAttached returns the metadata of the volume's VolumeAttachment, once the
-// node is told that it is attached and the attachment is there to stay. The
-// caller has reported the volume as in use before.
+// awaitAttached waits until the Node and the VolumeAttachment both show the volume as attached, and
+// returns the attachment metadata. The caller must have reported the volume as in use.
 func (m *Manager) awaitAttached(ctx context.Context, req *request) (map[string]string, error) {
 	deadline := m.cfg.Clock.NewTimer(m.cfg.AttachTimeout)
 	defer deadline.Stop()

@@ -93,8 +93,7 @@ func TestMountIsInterrupted(t *testing.T) {
 	r.wantInUse()
 }
 
-// TestMountTrustsOnlyLiveReads: the watched Node and the VolumeAttachment may lie
-// behind.
+// The watched Node and the VolumeAttachment may be stale.
 func TestMountTrustsOnlyLiveReads(t *testing.T) {
 	name := AttachmentName(driverName, "v", nodeName)
 	for what, tc := range map[string]struct {
@@ -165,8 +164,7 @@ func TestUnattachableDriver(t *testing.T) {
 	r.wantCalls("Stage v", "Publish v", "Unpublish v", "Unstage v")
 }
 
-// TestNewUserDuringUnstage: a pod that claims the volume while its last user
-// leaves stages it anew.
+// A pod that needs the volume while it is being unstaged stages it again.
 func TestNewUserDuringUnstage(t *testing.T) {
 	r := newRig(t, "v")
 	r.mustMount(claimPod("a", "v"))
@@ -283,7 +281,7 @@ func TestEphemeralClaimMustBeThePods(t *testing.T) {
 	r.newVolume("pod-a-e")
 	r.attach("pod-a-e")
 	if _, err := r.Mount(t.Context(), pod); err == nil || !strings.Contains(err.Error(), "not made for this pod") {
-		t.Fatalf("somebody else's claim: %v", err)
+		t.Fatalf("another pod's claim: %v", err)
 	}
 	claim, err := r.client.CoreV1().PersistentVolumeClaims("ns").Get(t.Context(), "pod-a-e", metav1.GetOptions{})
 	if err == nil {

@@ -12,7 +12,7 @@ import (
 func capability(req *request) *csi.VolumeCapability {
 	multiWriter := req.driver.Has(csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER)
 	mode, err := accessmodes.ToCSIAccessMode(req.pv.Spec.AccessModes, multiWriter)
-	if err != nil { // No mode, or one that nobody knows: the narrowest.
+	if err != nil { // Fall back to the narrowest mode.
 		mode = csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER
 	}
 	out := &csi.VolumeCapability{

@@ -1,8 +1,6 @@
-// Package mount gives pods their volumes: local directories, and CSI volumes
-// through the driver's node service. It keeps the kubelet's half of the
-// agreement with kube-controller-manager: a volume is reported in
-// node.status.volumesInUse before it is looked for in volumesAttached, and until
-// after it has been unstaged.
+// Package mount mounts local and CSI volumes for pods. It follows the kubelet's protocol with
+// kube-controller-manager: a volume is reported in node.status.volumesInUse from before volumesAttached is
+// checked until after it is unstaged.
 package mount
 
 import (
@@ -26,7 +24,7 @@ type NodeReporter interface {
 	ReportNode(ctx context.Context) error
 }
 
-// NodeWatcher sees the node as the API has it.
+// NodeWatcher watches the Node object.
 type NodeWatcher interface {
 	// Node returns the latest Node seen (nil before the first) and a channel
 	// that is closed when a newer one is.

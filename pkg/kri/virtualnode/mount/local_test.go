@@ -72,7 +72,7 @@ func TestLocalVolumesRefused(t *testing.T) {
 	}
 }
 
-// TestRemoveLocalKeepsData: what a driver left in a target path is somebody's.
+// Files left in a target path are user data.
 func TestRemoveLocalKeepsData(t *testing.T) {
 	r := newRig(t, "v")
 	path := r.mustMount(claimPod("a", "v"))["vol-v"]
@@ -103,9 +103,8 @@ func TestRemoveLocalKeepsWhatIsMountedInAnEmptyDir(t *testing.T) {
 	}
 }
 
-// TestMountsAtRandom lets pods come and go while the driver fails now and then.
-// The driver itself checks that no volume is touched outside volumesInUse; here
-// the books are checked, and that everything ends clean.
+// Pods come and go while the driver fails at random. The driver checks that no volume is touched outside
+// volumesInUse; the test checks the manager's state and the final cleanup.
 func TestMountsAtRandom(t *testing.T) {
 	r := newRig(t, "v", "w")
 	rapid.Check(t, func(rt *rapid.T) {

@@ -13,8 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/projected"
 )
 
-// Manager mounts and unmounts. It is safe for concurrent use; what it does to
-// one volume it does one at a time.
+// Manager mounts and unmounts volumes. It is safe for concurrent use, and serializes operations per
+// volume.
 type Manager struct {
 	cfg Config
 
@@ -26,32 +26,31 @@ type Manager struct {
 	acked []v1.UniqueVolumeName
 }
 
-// entry is a volume that at least one pod uses, waits for, or has not been
-// relieved of.
+// entry is a volume that at least one pod uses, waits for, or has yet to unmount.
 type entry struct {
-	// lane is held during calls about the volume.
-	lane chan struct{}
+	// busy is a cancellable lock, held during calls for the volume.
+	busy chan struct{}
 	// users are pods by UID; guarded by Manager.mu.
 	users map[types.UID]bool
-	// rec is written with the lane held and Manager.mu locked.
+	// rec is written with both busy and Manager.mu held.
 	rec *record
-	// found is where the volume was mounted by an earlier process and no pod has asked
-	// for it since; guarded by Manager.mu.
-	found found
+	// leftover is set while no pod has requested a volume that an earlier process mounted. It is guarded
+	// by Manager.mu.
+	leftover leftoverState
 }
 
-// found is what becomes of a mount that an earlier process left.
-type found string
+// leftoverState is the state of a mount from an earlier process.
+type leftoverState string
 
 const (
-	foundMounted found = "mounted" // the Node was not seen yet
-	// foundUnattached: volumesAttached did not list it when the Node was first seen. As
-	// with a restarted kubelet, it is not reported in use, mounted or not.
-	foundUnattached found = "unattached"
+	leftoverMounted leftoverState = "mounted" // the Node was not seen yet
+	// leftoverUnattached means that volumesAttached did not list the volume when the Node was first seen.
+	// Like a restarted kubelet, the agent does not report it in use.
+	leftoverUnattached leftoverState = "unattached"
 )
 
-// nobody is the user of a volume that was staged and never published.
-const nobody = types.UID("")
+// noPod is the user of a volume that was staged but never published.
+const noPod = types.UID("")
 
 // Mounted is one published volume.
 type Mounted struct {
@@ -75,20 +74,20 @@ func New(cfg Config) (*Manager, error) {
 	}
 	for _, rec := range recs {
 		e := newEntry(rec)
-		e.found = foundMounted
+		e.leftover = leftoverMounted
 		for uid := range rec.Publications {
 			e.users[uid] = true
 		}
 		if len(e.users) == 0 { // Staged, or about to be, when the process died.
-			e.users[nobody] = true
+			e.users[noPod] = true
 		}
 		m.entries[rec.unique()] = e
 	}
 	return m, nil
 }
 
-// Rebooted has every volume staged and published again before a pod uses it: its mounts may have
-// died with the driver. It is called before any Mount or Unmount.
+// Rebooted forces every volume to be staged and published again, because its mounts may have died with the
+// driver. Call it before any Mount or Unmount.
 func (m *Manager) Rebooted() error {
 	for _, e := range m.entries {
 		err := m.update(e, func(r *record) {
@@ -106,34 +105,34 @@ func (m *Manager) Rebooted() error {
 }
 
 func newEntry(rec *record) *entry {
-	return &entry{lane: make(chan struct{}, 1), users: map[types.UID]bool{}, rec: rec}
+	return &entry{busy: make(chan struct{}, 1), users: map[types.UID]bool{}, rec: rec}
 }
 
 func (e *entry) lock(ctx context.Context) error {
 	select {
-	case e.lane <- struct{}{}:
+	case e.busy <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (e *entry) unlock() { <-e.lane }
+func (e *entry) unlock() { <-e.busy }
 
-// InUse is node.status.volumesInUse as it has to be, sorted. Of what an earlier process
-// left mounted it has only what the Node lists as attached.
+// InUse returns the desired node.status.volumesInUse, sorted. It includes leftover mounts only if the Node
+// lists them as attached.
 func (m *Manager) InUse() []v1.UniqueVolumeName {
 	node, _ := m.cfg.Watcher.Node()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := make([]v1.UniqueVolumeName, 0, len(m.entries))
 	for name, e := range m.entries {
-		if e.found == foundMounted && node != nil {
-			if e.found = ""; !listsAttached(node, name) {
-				e.found = foundUnattached
+		if e.leftover == leftoverMounted && node != nil {
+			if e.leftover = ""; !listsAttached(node, name) {
+				e.leftover = leftoverUnattached
 			}
 		}
-		if !e.rec.NotAttachable && e.found != foundUnattached {
+		if !e.rec.NotAttachable && e.leftover != leftoverUnattached {
 			out = append(out, name)
 		}
 	}
@@ -141,14 +140,14 @@ func (m *Manager) InUse() []v1.UniqueVolumeName {
 	return out
 }
 
-// Acknowledge tells that the API has list.
+// Acknowledge records that the API server has accepted list.
 func (m *Manager) Acknowledge(list []v1.UniqueVolumeName) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.acked = append([]v1.UniqueVolumeName{}, list...)
 }
 
-// report makes the API have InUse, unless it already does.
+// report writes InUse to the Node, unless it is current.
 func (m *Manager) report(ctx context.Context) error {
 	want := m.InUse()
 	m.mu.Lock()
@@ -181,7 +180,7 @@ func (m *Manager) Mounted() []Mounted {
 	return out
 }
 
-// Users returns the UIDs of all pods that a volume is held for.
+// Users returns the UIDs of all pods that use a volume.
 func (m *Manager) Users() []types.UID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -192,9 +191,9 @@ func (m *Manager) Users() []types.UID {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// claim makes uid a user of the volume, which puts it into InUse. If the volume
-// has an entry, rec is not used.
-func (m *Manager) claim(uid types.UID, rec *record) *entry {
+// addUser registers a pod as a user of the volume, which adds it to InUse. rec is used only for a new
+// entry.
+func (m *Manager) addUser(uid types.UID, rec *record) *entry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e, ok := m.entries[rec.unique()]
@@ -202,7 +201,7 @@ func (m *Manager) claim(uid types.UID, rec *record) *entry {
 		e = newEntry(rec)
 		m.entries[rec.unique()] = e
 	}
-	e.users[uid], e.found = true, ""
+	e.users[uid], e.leftover = true, ""
 	return e
 }
 

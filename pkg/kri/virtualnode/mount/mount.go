@@ -40,7 +40,7 @@ func (m *Manager) Mount(ctx context.Context, pod *v1.Pod) (map[string]string, er
 	}
 	entries := make([]*entry, len(reqs))
 	for i, req := range reqs {
-		entries[i] = m.claim(pod.UID, m.newRecord(req))
+		entries[i] = m.addUser(pod.UID, m.newRecord(req))
 	}
 	if err := m.report(ctx); err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (m *Manager) mountOne(ctx context.Context, e *entry, req *request) (string,
 		return "", err
 	}
 	defer e.unlock()
-	// The kubelet's words: others read them from its events.
+	// Use the kubelet's wording, which other components match in events.
 	staging, publishing := "MountVolume.MountDevice", "MountVolume.SetUp"
 	if isBlock(req.pv) {
 		staging, publishing = "MapVolume.SetUpDevice", "MapVolume.MapPodDevice"
@@ -146,7 +146,7 @@ func (m *Manager) publish(ctx context.Context, e *entry, req *request, publishCo
 		return "", fmt.Errorf("making the target path: %w", err)
 	}
 	if err := process.WriteJSON(filepath.Join(dataDir, recordFile), e.rec.volumeData); err != nil {
-		return "", fmt.Errorf("writing what the target path is for: %w", err)
+		return "", fmt.Errorf("writing the target path's volume data: %w", err)
 	}
 	pub := publication{Name: req.name, Path: path}
 	if err := m.update(e, func(r *record) { r.Publications[uid] = pub }); err != nil {

@@ -114,8 +114,7 @@ func (r *rig) reported() []v1.UniqueVolumeName {
 	return r.reports[len(r.reports)-1]
 }
 
-// checkInUse is asked by the driver about every call: it must never be called
-// for a volume that the API does not know to be in use.
+// checkInUse runs on every driver call, and fails if the volume is not reported in use.
 func (r *rig) checkInUse(_ context.Context, call csinodetest.Call) error {
 	if !slices.Contains(r.reported(), unique(call.Volume)) {
 		r.t.Errorf("%s of %s while volumesInUse is %v", call.Method, call.Volume, r.reported())
@@ -408,8 +407,8 @@ func TestRestartReportsOnlyWhatIsAttached(t *testing.T) {
 	r.wantInUse("v", "w")
 }
 
-// TestRestartAfterStage: the process died between the intent to stage and the
-// first publication; nobody but CleanupPods knows of the volume.
+// The process died between the intent to stage and the first publish, so only CleanupPods finds the
+// volume.
 func TestRestartAfterStage(t *testing.T) {
 	r := newRig(t, "v")
 	r.driver.Fail("Stage", codes.DeadlineExceeded)

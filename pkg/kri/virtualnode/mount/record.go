@@ -15,10 +15,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// record is what the node holds of a volume, kept on disk. It is written before
-// the call that it speaks of, so that after a crash the call can be undone.
+// record is a volume's state on disk. It is written before each call, so that the call can be undone after
+// a crash.
 type record struct {
-	// As the kubelet names them: other programs on the node read its files.
+	// These fields have the kubelet's names, because other programs on the node read the file.
 	volumeData
 	// StagingPath is empty for a driver that does not stage.
 	StagingPath string `json:"stagingPath,omitempty"`
@@ -73,8 +73,8 @@ func (m *Manager) save(rec *record) error {
 	return nil
 }
 
-// forget removes the record and the then empty directories around it. It never
-// descends: what is left in a staging path is somebody's data.
+// forget removes the record and its empty directories. It never recurses, because files left in a staging
+// path are user data.
 func (m *Manager) forget(rec *record) error {
 	if err := m.forgetBlock(rec.PV); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// request is a CSI volume of a pod, looked up.
+// request is a pod's resolved CSI volume.
 type request struct {
 	pod      *v1.Pod
 	name     string // the pod's own name of the volume

@@ -17,10 +17,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/projected"
 )
 
-// Unmount takes all CSI volumes from a pod: NodeUnpublishVolume, with the last
-// pod NodeUnstageVolume, and only then the volume leaves
-// node.status.volumesInUse, which is acknowledged when Unmount returns nil. It
-// needs no API object of the pod, and may be called again after an error.
+// Unmount unpublishes a pod's CSI volumes, unstages those without another user, and only then removes them
+// from node.status.volumesInUse. A nil result means that the API server has that status. It does not need
+// the Pod object, and can be retried.
 func (m *Manager) Unmount(ctx context.Context, uid types.UID) error {
 	var errs []error
 	for _, name := range m.namesOf(uid) {
@@ -28,7 +27,7 @@ func (m *Manager) Unmount(ctx context.Context, uid types.UID) error {
 			errs = append(errs, err)
 		}
 	}
-	// What is unmounted is reported even where another volume resists.
+	// Report the unmounted volumes even if others failed.
 	if err := m.report(ctx); err != nil {
 		errs = append(errs, err)
 	}
@@ -112,13 +111,12 @@ func (m *Manager) unpublish(ctx context.Context, e *entry, uid types.UID) error 
 		return err
 	}
 	if err := os.Remove(filepath.Join(filepath.Dir(pub.Path), recordFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("removing what the target path is for: %w", err)
+		return fmt.Errorf("removing the target path's volume data: %w", err)
 	}
 	return m.update(e, func(r *record) { delete(r.Publications, uid) })
 }
 
-// unstage undoes NodeStageVolume, also one that failed or was cut short: its
-// record is there from before the call.
+// unstage undoes NodeStageVolume, even a failed or interrupted one: the record is written before the call.
 func (m *Manager) unstage(ctx context.Context, e *entry) error {
 	if e.rec.StagingPath != "" && e.rec.Publications != nil {
 		driver, err := m.cfg.Drivers.Get(e.rec.Driver)
@@ -141,8 +139,8 @@ func (m *Manager) lastUser(e *entry, uid types.UID) bool {
 	return len(e.users) == 1 && e.users[uid]
 }
 
-// release drops the user, and with the last one the entry. A pod that claimed
-// the volume meanwhile keeps it, and stages anew.
+// release removes the user, and the entry with the last user. A pod that was added meanwhile keeps the
+// entry and stages again.
 func (m *Manager) release(name v1.UniqueVolumeName, e *entry, uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

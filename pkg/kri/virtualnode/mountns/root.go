@@ -12,7 +12,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// systemDirs are shown with the mounts below them, among which are no volumes.
+// systemDirs are mounted recursively; they contain no volumes.
 var systemDirs = []string{"/dev", "/etc", "/nix", "/proc", "/sys", "/usr"}
 
 // root is the file tree of the calling thread's namespace.

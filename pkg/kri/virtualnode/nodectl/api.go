@@ -1,7 +1,7 @@
 // Package nodectl is the control interface of a virtual node: its faults, and a
 // client for the unix socket on which the node serves them.
 //
-//	GET    /v1/status           what the node runs, holds and suffers (Status)
+//	GET    /v1/status           pods, volumes and active faults (Status)
 //	POST   /v1/faults/<fault>   switch a fault on; crash and power-off do not return
 //	DELETE /v1/faults/<fault>   switch it off
 //	DELETE /v1/faults           switch all off
@@ -13,21 +13,19 @@ import (
 	"strings"
 )
 
-// Fault is something wrong with the node, on purpose.
+// Fault is an injected failure of the node.
 type Fault string
 
 const (
-	// HangKill makes the agent hang whenever it has to stop containers: they go
-	// on running and writing, pods stay Terminating, and go on after their
-	// objects were force-deleted.
+	// HangKill makes the agent hang when it stops containers. Pods stay Terminating, and keep running and
+	// writing even after a force deletion.
 	HangKill Fault = "hang-kill"
-	// Partition swallows all traffic between the agent and the API; the
-	// workload lives.
+	// Partition blocks all traffic between the agent and the API server. Pods keep running.
 	Partition Fault = "partition"
 	// HungPing makes the node's own health check hang, so that its Lease is not
 	// renewed.
 	HungPing Fault = "hung-ping"
-	// Crash kills the agent with SIGKILL; the workload lives.
+	// Crash kills the agent with SIGKILL. Pods keep running.
 	Crash Fault = "crash"
 	// PowerOff kills the workload and the agent with SIGKILL. Nothing is
 	// unmounted.
@@ -50,7 +48,7 @@ func ParseFault(name string) (Fault, error) {
 	return "", fmt.Errorf("unknown fault %q (one of %s)", name, strings.Join(names, ", "))
 }
 
-// Status is what a node tells about itself.
+// Status is the node's own view of its state.
 type Status struct {
 	Node   string `json:"node"`
 	BootID string `json:"bootID"`

@@ -35,8 +35,7 @@ func SocketPath(endpoint string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(endpoint, "unix:"), "//")
 }
 
-// Inject switches a fault on. For Crash and PowerOff, the end of the agent is
-// the success.
+// Inject switches a fault on. For Crash and PowerOff, a lost connection means success.
 func (c *Client) Inject(ctx context.Context, fault Fault) error {
 	err := c.do(ctx, http.MethodPost, "/v1/faults/"+string(fault), nil)
 	if died := fault == Crash || fault == PowerOff; died && lostConnection(err) {
@@ -58,7 +57,7 @@ func (c *Client) Release(ctx context.Context, faults ...Fault) error {
 	return nil
 }
 
-// Status asks the node.
+// Status returns the node's state.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	var out Status
 	return out, c.do(ctx, http.MethodGet, "/v1/status", &out)

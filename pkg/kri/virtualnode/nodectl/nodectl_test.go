@@ -106,8 +106,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestTheEndIsSuccess: a node that crashes on request answers nothing.
-func TestTheEndIsSuccess(t *testing.T) {
+// A node that crashes on request sends no reply.
+func TestCrashWithoutReplyIsSuccess(t *testing.T) {
 	c := serve(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	for _, f := range []Fault{Crash, PowerOff} {
 		if err := c.Inject(t.Context(), f); err != nil {

@@ -40,7 +40,7 @@ func (r *Runtime) Adopt() (adopted, killed int, err error) {
 			return adopted, 0, err
 		}
 	}
-	killed, err = r.killStrays(groups)
+	killed, err = r.killLeftovers(groups)
 	return adopted, killed, err
 }
 
@@ -49,7 +49,7 @@ func (r *Runtime) adopt(rec Record) bool {
 	if err != nil {
 		return false
 	}
-	// The pidfd pins the process: what is read now is true of what it names.
+	// The pidfd pins the process, so the stat read here refers to it.
 	if st := readStat(rec.PID); !st.alive() || st.ticks != rec.StartTicks {
 		_ = handle.Close()
 		return false
@@ -70,9 +70,8 @@ func (r *Runtime) recordLost(rec Record) error {
 	return nil
 }
 
-// killStrays kills processes that carry the marker of this root outside the
-// given groups.
-func (r *Runtime) killStrays(groups map[int]bool) (int, error) {
+// killLeftovers kills processes that have this root's marker and are outside groups.
+func (r *Runtime) killLeftovers(groups map[int]bool) (int, error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return 0, fmt.Errorf("looking for leftover processes: %w", err)
@@ -84,14 +83,14 @@ func (r *Runtime) killStrays(groups map[int]bool) (int, error) {
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		if killStray(pid, prefix, groups) {
+		if killLeftover(pid, prefix, groups) {
 			killed++
 		}
 	}
 	return killed, nil
 }
 
-func killStray(pid int, prefix []byte, groups map[int]bool) bool {
+func killLeftover(pid int, prefix []byte, groups map[int]bool) bool {
 	handle, err := openPidfd(pid)
 	if err != nil {
 		return false
@@ -116,7 +115,7 @@ func hasMarker(pid int, prefix []byte) bool {
 	return false
 }
 
-// CommandLine returns the command of a process, for people.
+// CommandLine returns a process's command line, for display.
 func CommandLine(pid int) string {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 	if err != nil {

@@ -22,7 +22,7 @@ func (h *harness) adopt(wantAdopted, wantKilled int) {
 	}
 }
 
-func TestAdoptTakesOverTheLiving(t *testing.T) {
+func TestAdoptResumesRunningContainers(t *testing.T) {
 	root := t.TempDir()
 	before := newHarness(t, root)
 	id := before.start("c", "sleep", "1000")
@@ -47,7 +47,7 @@ func TestAdoptTakesOverTheLiving(t *testing.T) {
 	awaitDead(t, pid)
 }
 
-func TestAdoptFindsTheDead(t *testing.T) {
+func TestAdoptRecordsLostContainers(t *testing.T) {
 	root := t.TempDir()
 	before := newHarness(t, root)
 	id := before.start("c", "sleep", "1000")
@@ -75,8 +75,7 @@ func TestAdoptKeepsExitCodes(t *testing.T) {
 	}
 }
 
-// TestAdoptIsNotFooledByPIDs: the record names a PID that somebody else has by
-// now.
+// The recorded PID now belongs to another process.
 func TestAdoptIsNotFooledByPIDs(t *testing.T) {
 	root := t.TempDir()
 	stranger := exec.Command("sleep", "1000")
@@ -113,9 +112,8 @@ func TestAdoptIsNotFooledByPIDs(t *testing.T) {
 	}
 }
 
-// TestAdoptKillsStrays: the leader died while no agent watched, and a child of
-// its writes on.
-func TestAdoptKillsStrays(t *testing.T) {
+// The group leader died while no agent was watching, and its child keeps running.
+func TestAdoptKillsLeftovers(t *testing.T) {
 	root := t.TempDir()
 	before := newHarness(t, root)
 	id := before.start("c", "sh", "-c", "sh -c 'echo child $$; exec sleep 1000' & wait")
@@ -129,7 +127,7 @@ func TestAdoptKillsStrays(t *testing.T) {
 	other := newHarness(t, t.TempDir())
 	other.adopt(0, 0)
 	if !alive(child) {
-		t.Fatal("another root's strays were killed")
+		t.Fatal("another root's leftovers were killed")
 	}
 	after := newHarness(t, root)
 	after.adopt(1, 1)

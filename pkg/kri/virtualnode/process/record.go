@@ -20,8 +20,8 @@ type Record struct {
 	Name    string    `json:"name"`
 	Attempt int       `json:"attempt"`
 	PID     int       `json:"pid"`
-	// StartTicks and MachineBoot tell the process from a later one with the
-	// same PID: field 22 of /proc/<pid>/stat, and the kernel's boot ID.
+	// StartTicks and MachineBoot guard against PID reuse. They are field 22 of /proc/<pid>/stat and the
+	// kernel's boot ID.
 	StartTicks  uint64    `json:"startTicks"`
 	MachineBoot string    `json:"machineBoot"`
 	StartedAt   time.Time `json:"startedAt"`
@@ -96,7 +96,7 @@ func (r *Runtime) load() ([]Record, error) {
 	return out, nil
 }
 
-// stat is what /proc/<pid>/stat tells.
+// stat holds fields of /proc/<pid>/stat.
 type stat struct {
 	state  byte
 	pgrp   int

@@ -1,6 +1,5 @@
-// Package process runs containers as processes of the machine, each in its own
-// process group. What it starts survives the death of the agent: state is on
-// disk, and a new Runtime takes living processes over.
+// Package process runs containers as host processes, each in its own process group. They survive the
+// agent: state is on disk, and a new Runtime adopts them.
 package process
 
 import (
@@ -48,8 +47,8 @@ type Config struct {
 	// Root is the directory under which pods/<UID>/containers/<name> live.
 	Root  string
 	Clock clock.WithTicker
-	// OnExit is told, from a goroutine of the Runtime, of every container that
-	// ended, after its state is on disk. It must not block. May be nil.
+	// OnExit, if set, is called from a Runtime goroutine after a container's exit is saved. It must not
+	// block.
 	OnExit func(ID)
 }
 
@@ -196,8 +195,7 @@ func (r *Runtime) KillAll() {
 	}
 }
 
-// Close stops watching. Containers that run go on running, as children of
-// whoever adopts them.
+// Close stops watching. Containers keep running, for a later Runtime to adopt.
 func (r *Runtime) Close() {
 	r.mu.Lock()
 	r.closed = true
@@ -208,8 +206,7 @@ func (r *Runtime) Close() {
 	r.wg.Wait()
 }
 
-// signal is sent while the leader is alive or a zombie that nobody has reaped,
-// so that the group's number cannot belong to anybody else.
+// signal signals the group only until its leader is reaped, after which the ID could be reused.
 func (p *proc) signal(sig syscall.Signal) error {
 	select {
 	case <-p.done:

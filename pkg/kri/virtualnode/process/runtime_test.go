@@ -193,7 +193,7 @@ func childOf(t *testing.T, log string) int {
 	return pid
 }
 
-func TestStopKillsTheStubborn(t *testing.T) {
+func TestStopKillsAfterGracePeriod(t *testing.T) {
 	h := newHarness(t, t.TempDir())
 	id := h.start("c", "sh", "-c", "trap '' TERM; sh -c 'trap \"\" TERM; echo child $$; while :; do sleep 1; done' & echo ready; while :; do sleep 1; done")
 	child := childOf(t, h.awaitLog(id, "child"))

@@ -12,12 +12,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mountns"
 )
 
-// markerVar is an environment variable that names the container. Processes that
-// a container forks inherit it, so that leftovers are found even where no
-// record tells of them.
+// markerVar is an environment variable that names the container. Child processes inherit it, so leftovers
+// can be found without a record.
 const markerVar = "VIRTUALNODE_CONTAINER"
 
-// lostExitCode is what the kubelet reports too when nobody saw the exit.
+// lostExitCode is the kubelet's code for an unobserved exit.
 const lostExitCode = 137
 
 // Start starts a container. It fails if one of that ID runs.
@@ -86,10 +85,10 @@ func (r *Runtime) spawn(spec Spec) (*exec.Cmd, error) {
 
 func (r *Runtime) marker(id ID) string { return markerVar + "=" + r.Dir(id) }
 
-// waitChild reaps a child and tells how it ended.
+// waitChild returns a function that reaps the child and returns its exit code and signal.
 func waitChild(cmd *exec.Cmd) func() (int, int) {
 	return func() (int, int) {
-		_ = cmd.Wait() // The state below says more than the error.
+		_ = cmd.Wait() // ProcessState has the details.
 		status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus)
 		if !ok {
 			return lostExitCode, 0
@@ -101,7 +100,7 @@ func waitChild(cmd *exec.Cmd) func() (int, int) {
 	}
 }
 
-// watch takes a living process into the books; r.mu is held.
+// watch tracks a running process. r.mu must be held.
 func (r *Runtime) watch(rec Record, p *proc) {
 	id := rec.ID()
 	r.running[id], r.records[id] = p, rec
@@ -109,14 +108,14 @@ func (r *Runtime) watch(rec Record, p *proc) {
 	go func() {
 		defer r.wg.Done()
 		if !awaitExit(p.handle) {
-			return // Closed: the process goes on without us.
+			return // The runtime was closed, and the process keeps running.
 		}
 		r.finish(rec, p)
 	}()
 }
 
-// finish ends what is left of the group while its number is still the dead
-// leader's, then reaps and records.
+// finish kills the rest of the group before its ID can be reused, then reaps the leader and records the
+// exit.
 func (r *Runtime) finish(rec Record, p *proc) {
 	_ = syscall.Kill(-p.pid, syscall.SIGKILL)
 	rec.Exited = true

@@ -1,5 +1,5 @@
-// Package csinodetest is a CSI driver's node service for tests: it mounts
-// nothing but directories, and tells of every call.
+// Package csinodetest is a fake CSI Node service. It records every call, and creates directories instead
+// of mounts.
 package csinodetest
 
 import (
@@ -35,8 +35,7 @@ type Driver struct {
 	Topology     map[string]string
 	MaxVolumes   int64
 	Capabilities []csi.NodeServiceCapability_RPC_Type
-	// OnCall, if set, is asked about every call on a volume; its error is the
-	// call's answer.
+	// OnCall, if set, runs for every volume call, which returns its error.
 	OnCall func(ctx context.Context, call Call) error
 
 	mu     sync.Mutex
@@ -72,7 +71,7 @@ func Start(t testing.TB, d *Driver) string {
 	return "unix://" + path
 }
 
-// Fail makes a method answer with a code; codes.OK ends that.
+// Fail makes a method return code; codes.OK resets it.
 func (d *Driver) Fail(method string, code codes.Code) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -82,7 +81,7 @@ func (d *Driver) Fail(method string, code codes.Code) {
 	d.fails[method] = code
 }
 
-// SetHealth is the answer of NodeGetVolumeHealth for every volume.
+// SetHealth sets the result of NodeGetVolumeHealth for every volume.
 func (d *Driver) SetHealth(entries ...*csi.VolumeHealth_VolumeHealthEntry) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -119,7 +118,7 @@ func (d *Driver) called(ctx context.Context, call Call) error {
 	return nil
 }
 
-// GetPluginInfo tells the name.
+// GetPluginInfo returns Name.
 func (d *Driver) GetPluginInfo(context.Context, *csi.GetPluginInfoRequest) (*csi.GetPluginInfoResponse, error) {
 	return &csi.GetPluginInfoResponse{Name: d.Name, VendorVersion: "test"}, nil
 }
@@ -129,7 +128,7 @@ func (d *Driver) Probe(context.Context, *csi.ProbeRequest) (*csi.ProbeResponse, 
 	return &csi.ProbeResponse{}, nil
 }
 
-// NodeGetCapabilities tells Capabilities.
+// NodeGetCapabilities returns Capabilities.
 func (d *Driver) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
 	out := &csi.NodeGetCapabilitiesResponse{}
 	for _, c := range d.Capabilities {
@@ -140,7 +139,7 @@ func (d *Driver) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRe
 	return out, nil
 }
 
-// NodeGetInfo tells NodeID, MaxVolumes and Topology.
+// NodeGetInfo returns NodeID, MaxVolumes and Topology.
 func (d *Driver) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
 	out := &csi.NodeGetInfoResponse{NodeId: d.NodeID, MaxVolumesPerNode: d.MaxVolumes}
 	if d.Topology != nil {
@@ -149,7 +148,7 @@ func (d *Driver) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.Nod
 	return out, nil
 }
 
-// NodeStageVolume does nothing but be told of.
+// NodeStageVolume only records the call.
 func (d *Driver) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRequest) (*csi.NodeStageVolumeResponse, error) {
 	return &csi.NodeStageVolumeResponse{}, d.called(ctx, Call{"Stage", req.GetVolumeId(), req})
 }
@@ -173,12 +172,12 @@ func (d *Driver) NodeUnpublishVolume(ctx context.Context, req *csi.NodeUnpublish
 	return &csi.NodeUnpublishVolumeResponse{}, os.RemoveAll(req.GetTargetPath())
 }
 
-// NodeUnstageVolume does nothing but be told of.
+// NodeUnstageVolume only records the call.
 func (d *Driver) NodeUnstageVolume(ctx context.Context, req *csi.NodeUnstageVolumeRequest) (*csi.NodeUnstageVolumeResponse, error) {
 	return &csi.NodeUnstageVolumeResponse{}, d.called(ctx, Call{"Unstage", req.GetVolumeId(), req})
 }
 
-// NodeGetVolumeHealth answers what SetHealth said.
+// NodeGetVolumeHealth returns the entries from SetHealth.
 func (d *Driver) NodeGetVolumeHealth(ctx context.Context, req *csi.NodeGetVolumeHealthRequest) (*csi.NodeGetVolumeHealthResponse, error) {
 	if err := d.called(ctx, Call{"Health", req.GetVolumeId(), req}); err != nil {
 		return nil, err

@@ -36,14 +36,14 @@ type gatedConn struct {
 
 func (c *gatedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if gateErr := c.pass(); gateErr != nil {
+	if gateErr := c.wait(); gateErr != nil {
 		return 0, gateErr
 	}
 	return n, err
 }
 
 func (c *gatedConn) Write(b []byte) (int, error) {
-	if err := c.pass(); err != nil {
+	if err := c.wait(); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)
@@ -55,8 +55,8 @@ func (c *gatedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// pass waits for the end of a partition.
-func (c *gatedConn) pass() error {
+// wait blocks during a partition.
+func (c *gatedConn) wait() error {
 	for {
 		released := c.faults.released(nodectl.Partition)
 		if released == nil {

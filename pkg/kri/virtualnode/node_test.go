@@ -98,7 +98,7 @@ func TestBootID(t *testing.T) {
 		}
 		return got
 	}
-	first := id("", true) // Leftovers, but of nobody knows when.
+	first := id("", true) // leftovers, but no saved boot ID
 	if got := id("", true); got != first {
 		t.Error("a restart with leftovers is a new boot")
 	}
@@ -145,8 +145,7 @@ func TestWithDriver(t *testing.T) {
 	}
 }
 
-// TestTopologyThatContradictsALabel: the kubelet does not register such a driver,
-// and leaves the label alone.
+// Like the kubelet, the agent keeps the label and does not register the driver.
 func TestTopologyThatContradictsALabel(t *testing.T) {
 	info := csinode.Info{Name: "drv", NodeID: "1", Topology: map[string]string{"zone": "a", "rack": "1"}}
 	for name, test := range map[string]struct {
@@ -156,7 +155,7 @@ func TestTopologyThatContradictsALabel(t *testing.T) {
 	}{
 		"no labels":        {nil, map[string]string{"zone": "a", "rack": "1"}, ""},
 		"one is there":     {map[string]string{"zone": "a", "x": "y"}, map[string]string{"zone": "a", "rack": "1", "x": "y"}, ""},
-		"another place":    {map[string]string{"zone": "b"}, map[string]string{"zone": "b"}, `label zone is "b", and driver drv says "a"`},
+		"another place":    {map[string]string{"zone": "b"}, map[string]string{"zone": "b"}, `label zone is "b", but driver drv reports "a"`},
 		"an empty label":   {map[string]string{"zone": ""}, map[string]string{"zone": ""}, `label zone is ""`},
 		"all labels there": {map[string]string{"zone": "a", "rack": "1"}, map[string]string{"zone": "a", "rack": "1"}, ""},
 	} {
