@@ -80,8 +80,7 @@ func TestSharedModes(t *testing.T) {
 	}
 }
 
-// TestListPages: each page is full, each volume is told once, and volumes that
-// come and go between pages do no harm.
+// Each page is full and each volume is listed once, even if volumes change between pages.
 func TestListPages(t *testing.T) {
 	r := newRig(t)
 	var want []string
@@ -96,7 +95,7 @@ func TestListPages(t *testing.T) {
 		for _, entry := range response.GetEntries() {
 			got = append(got, entry.GetVolume().GetVolumeId())
 		}
-		if page == 0 { // the last one told goes, and so does its place
+		if page == 0 { // delete the volume that the token names
 			_, err := r.DeleteVolume(t.Context(), &csi.DeleteVolumeRequest{VolumeId: want[1]})
 			r.must(err)
 		}

@@ -20,7 +20,7 @@ func run(t *testing.T, args ...string) (code int, out, errOut string) {
 	return code, stdout.String(), stderr.String()
 }
 
-// TestBadInput: one line says what is wrong; 2 is for usage, 1 for the rest.
+// Errors are one line. The exit code is 2 for usage errors and 1 otherwise.
 func TestBadInput(t *testing.T) {
 	dir, err := os.MkdirTemp("", "sd")
 	if err != nil {

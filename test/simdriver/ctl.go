@@ -68,7 +68,7 @@ func ctlCommand() *cobra.Command {
 
 type action func(ctx context.Context, client *simctl.Client, args []string) (any, error)
 
-// command is one with so many arguments; -1 is any number.
+// command builds a command with a fixed number of arguments; -1 allows any number.
 func (c *ctl) command(use, short string, arguments int, do action) *cobra.Command {
 	check := cobra.ArbitraryArgs
 	if arguments >= 0 {

@@ -30,7 +30,7 @@ func (c *ctl) provisioning() []*cobra.Command {
 	}
 }
 
-// noLimit is the word that takes a limit away.
+// noLimit is the argument that removes a limit.
 const noLimit = "none"
 
 func (c *ctl) setCapacity() *cobra.Command {
@@ -85,8 +85,7 @@ func (c *ctl) misbehave() *cobra.Command {
 	return command
 }
 
-// checkProvisioning says what is wrong with the flags that topology and capacity
-// have.
+// checkProvisioning validates the topology and capacity flags.
 func checkProvisioning(cfg *Config, topology map[string]string) error {
 	for key, value := range topology {
 		if key == "" || value == "" {

@@ -1,9 +1,7 @@
-// Package simdriver is a CSI driver on directories whose fence really fences: a
-// demonstration and the tests stand on it. A controller process and one process
-// for each node share a state directory on one machine. What a node publishes is
-// a FUSE filesystem, so that after ControllerUnpublishVolume, or when a path is
-// made to fail, every read and write of that node fails with EIO, through files
-// that are open too.
+// Package simdriver is a directory-backed CSI driver with a working fence, for the tests and the demo. One
+// controller process and one process per node share a state directory. Nodes publish FUSE filesystems, so
+// after ControllerUnpublishVolume or an injected path failure, all I/O from that node fails with EIO, even
+// on open files.
 package simdriver
 
 import (
@@ -33,11 +31,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// DefaultName is what the driver is called unless told otherwise.
+// DefaultName is the default driver name.
 const DefaultName = "sim.csi.ha-sidecar.io"
 
-// unmountWithin is how long the end of a node process waits for filesystems
-// that somebody still uses.
+// unmountWithin is how long a stopping node process waits for busy filesystems.
 const unmountWithin = 2 * time.Second
 
 // driverName is what the CSI specification allows.
@@ -45,8 +42,7 @@ var driverName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9]
 
 // Config of one process.
 type Config struct {
-	// Endpoint is the CSI socket, as unix:///path; Control is the one for people
-	// and tests, "" for none.
+	// Endpoint is the CSI socket, as unix:///path. Control is the optional control socket.
 	Endpoint, Control string
 	StateDir          string
 	// Name of the driver; "" is DefaultName.
@@ -57,19 +53,18 @@ type Config struct {
 	Health health.Dialect
 	// NodeIP is the address by which a network fence finds a node.
 	NodeIP string
-	// NetworkFence makes the controller serve NetworkFence of csi-addons. Unpublishing a volume
-	// takes no access away then, as with the drivers that need such a fence.
+	// NetworkFence makes the controller serve NetworkFence of csi-addons. As in real drivers that need it,
+	// unpublishing then revokes nothing.
 	NetworkFence bool
 	// Topology makes the controller place volumes in segments. NodeTopology are
 	// those of a node.
 	Topology     bool
 	NodeTopology state.Segments
-	// LocalController makes a node's process serve the controller service too, for
-	// volumes at NodeTopology alone.
+	// LocalController makes a node process also serve the Controller service, for volumes in NodeTopology
+	// only.
 	LocalController bool
-	// Capacity in bytes of each segment, and of the largest volume, for the
-	// controller, or for the node with LocalController; 0 is no limit. Without Capacity it does not tell how much room
-	// there is.
+	// Capacity and the maximum volume size are in bytes per segment, or for the node with LocalController;
+	// 0 is unlimited. Without Capacity, the driver does not report capacity.
 	Capacity, MaximumVolumeSize int64
 	// Clock is for delays and the ledger; nil is the real one.
 	Clock clock.WithTicker
@@ -176,7 +171,7 @@ func (d *Driver) services() (func(*grpc.Server), []string, error) {
 	}, methods, nil
 }
 
-// dropper comes before the server that it drops the socket of.
+// dropper can be created before the server whose socket it drops.
 type dropper struct{ driver *Driver }
 
 func (d dropper) Drop(ctx context.Context, duration time.Duration) error {
@@ -192,8 +187,8 @@ func (d *Driver) info() control.Info {
 	return info
 }
 
-// limit makes the controller's limit of capacity stand, in the place of an
-// earlier one. Those of single segments stay; that of a node is one.
+// limit stores the configured capacity limit, replacing an earlier one. Limits of individual segments,
+// such as a node's, are kept.
 func (d *Driver) limit(ctx context.Context) error {
 	limit := state.Limit{Segments: d.cfg.NodeTopology}
 	if d.cfg.Capacity > 0 {
@@ -211,7 +206,7 @@ func (d *Driver) limit(ctx context.Context) error {
 // Ready is closed when the sockets are there.
 func (d *Driver) Ready() <-chan struct{} { return d.server.Ready() }
 
-// Run serves until ctx ends. A node unmounts then what it has mounted.
+// Run serves until ctx ends. A node process then unmounts its volumes.
 func (d *Driver) Run(ctx context.Context) error {
 	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("driver", d.cfg.Name, "node", d.cfg.NodeID))
 	if d.node != nil {

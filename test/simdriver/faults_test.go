@@ -48,7 +48,7 @@ func TestFaultCode(t *testing.T) {
 	r.must(r.unpublish(volume, "node-a"))
 }
 
-// TestFaultEffect: the call fails and has happened all the same.
+// The call fails, but takes effect.
 func TestFaultEffect(t *testing.T) {
 	r := newRig(t)
 	r.node("node-a")
@@ -63,8 +63,7 @@ func TestFaultEffect(t *testing.T) {
 	r.must(r.unpublish(volume, "node-a"))
 }
 
-// TestFaultHang: the call hangs, has no effect when the caller gives up, and
-// goes on when it is released.
+// A hanging call has no effect if it is cancelled, and proceeds if it is released.
 func TestFaultHang(t *testing.T) {
 	r := newRig(t)
 	r.node("node-a")
@@ -101,7 +100,7 @@ func (r *rig) await(id string, hits int) {
 	r.must(err)
 }
 
-// TestFaultDetach: the call lands although its caller is long gone.
+// The call takes effect after its caller has cancelled.
 func TestFaultDetach(t *testing.T) {
 	r := newRig(t)
 	r.node("node-a")
@@ -170,7 +169,7 @@ func TestFaultDelay(t *testing.T) {
 	}
 }
 
-// TestFaultOnNode: a node's process answers for its own calls.
+// A node process applies faults to its own calls.
 func TestFaultOnNode(t *testing.T) {
 	r := newRig(t)
 	node := r.node("node-a")
@@ -188,7 +187,7 @@ func TestFaultOnNode(t *testing.T) {
 	}
 }
 
-// TestDropSocket: the socket goes with all connections, and comes back.
+// Dropping the socket closes all connections, and the socket returns later.
 func TestDropSocket(t *testing.T) {
 	r := newRig(t)
 	r.node("node-a")

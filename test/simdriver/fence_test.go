@@ -47,8 +47,8 @@ func startWriter(t *testing.T, path string) *writer {
 		}
 	}()
 	t.Cleanup(func() {
-		// Closing fails behind a closed gate, as it does on a lost disk, or when
-		// the process behind it was killed. It ends the writer where nothing else has.
+		// Close fails behind a shut gate or a killed server, as on a lost disk. It also stops a writer
+		// that is still running.
 		if err := file.Close(); err != nil && !errors.Is(err, syscall.EIO) && !errors.Is(err, syscall.ENOTCONN) {
 			t.Error(err)
 		}
@@ -136,8 +136,7 @@ func checkAllFail(t *testing.T, path string) {
 	}
 }
 
-// TestFenceUnderPressure fences again and again while many write: what the
-// volume holds at the acknowledgement is what it holds for good.
+// Under many concurrent writers, the volume's content never changes after a fence is acknowledged.
 func TestFenceUnderPressure(t *testing.T) {
 	r := newRig(t)
 	node := r.node("node-a")
@@ -232,8 +231,7 @@ func TestFenceOutlivesPublication(t *testing.T) {
 	}
 }
 
-// TestFailover: the second node goes on where the first was cut off, and is
-// refused until it is.
+// The second node is rejected until the first is fenced, and then continues from its data.
 func TestFailover(t *testing.T) {
 	r := newRig(t)
 	first, second := r.node("node-a"), r.node("node-b")

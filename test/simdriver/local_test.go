@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// TestControllerOfOneNode: a node's own controller service makes, measures and
-// deletes what is there, and knows of nothing else.
+// A node-local controller creates, counts and deletes only its own node's volumes.
 func TestControllerOfOneNode(t *testing.T) {
 	r := newRig(t, func(cfg *Config) { cfg.Topology = true })
 	local := func(id, z string) csi.ControllerClient {
@@ -37,9 +36,9 @@ func TestControllerOfOneNode(t *testing.T) {
 		at   *csi.Topology
 		want int64
 	}{{a, zone("a"), 70}, {a, nil, 70}, {a, zone("b"), 0}, {b, zone("b"), 100}} {
-		room, err := c.of.GetCapacity(t.Context(), &csi.GetCapacityRequest{AccessibleTopology: c.at})
-		if err != nil || room.GetAvailableCapacity() != c.want {
-			t.Errorf("room at %v: %v, %v; want %d", c.at, room, err, c.want)
+		free, err := c.of.GetCapacity(t.Context(), &csi.GetCapacityRequest{AccessibleTopology: c.at})
+		if err != nil || free.GetAvailableCapacity() != c.want {
+			t.Errorf("capacity at %v: %v, %v; want %d", c.at, free, err, c.want)
 		}
 	}
 	there := func() int {

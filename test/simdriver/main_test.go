@@ -33,9 +33,8 @@ func TestMain(m *testing.M) {
 		goleak.IgnoreTopFunction("github.com/onsi/ginkgo/v2/internal/interrupt_handler.(*InterruptHandler).registerForInterrupts.func2"))
 }
 
-// command is the driver's command as a process of its own. Whoever uses files of
-// a FUSE filesystem must not serve it: a process that is killed waits for its
-// file operations to end, and would wait for itself.
+// command runs the driver as a separate process. A process must not both use and serve a FUSE filesystem:
+// when killed, it would wait for its own file operations.
 func command(t testing.TB, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()

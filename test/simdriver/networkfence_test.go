@@ -21,8 +21,7 @@ func (r *rig) network(method, cluster, cidr string) {
 	r.must(r.conn.Invoke(r.t.Context(), "/"+csiaddons.FenceService+"/"+method, request, &emptypb.Empty{}))
 }
 
-// TestNetworkFence: a node that is fenced by its address reads and writes nothing of the
-// storage cluster, and unpublishing a volume takes nothing away.
+// A fenced address loses all access to the storage cluster, whereas unpublishing revokes nothing.
 func TestNetworkFence(t *testing.T) {
 	r := newRig(t, func(cfg *Config) { cfg.NetworkFence = true })
 	node := r.node("node-a", "--node-ip=10.0.0.1")

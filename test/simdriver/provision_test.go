@@ -59,25 +59,24 @@ func (r *rig) create(request *csi.CreateVolumeRequest) *csi.Volume {
 
 func placed(cfg *Config) { cfg.Topology, cfg.Capacity, cfg.MaximumVolumeSize = true, 100, 80 }
 
-// capabilities are the names of what the controller and the plugin tell of.
+// capabilities returns the names of the controller and plugin capabilities.
 func (r *rig) capabilities() map[string]bool {
 	r.t.Helper()
-	told := map[string]bool{}
+	reported := map[string]bool{}
 	controller, err := r.ControllerGetCapabilities(r.t.Context(), &csi.ControllerGetCapabilitiesRequest{})
 	r.must(err)
 	for _, capability := range controller.GetCapabilities() {
-		told[capability.GetRpc().GetType().String()] = true
+		reported[capability.GetRpc().GetType().String()] = true
 	}
 	plugin, err := csi.NewIdentityClient(r.conn).GetPluginCapabilities(r.t.Context(), &csi.GetPluginCapabilitiesRequest{})
 	r.must(err)
 	for _, capability := range plugin.GetCapabilities() {
-		told[capability.GetService().GetType().String()] = true
+		reported[capability.GetService().GetType().String()] = true
 	}
-	return told
+	return reported
 }
 
-// TestTopologyIsOptional: without the flags the driver tells of neither topology
-// nor capacity, and refuses to be asked about them.
+// Without the flags, the driver neither advertises nor accepts topology and capacity.
 func TestTopologyIsOptional(t *testing.T) {
 	r := newRig(t)
 	plain := r.capabilities()
@@ -97,8 +96,8 @@ func TestTopologyIsOptional(t *testing.T) {
 	}
 }
 
-// TestPlacement: the preferred segment that has room, the same on a repeat, and
-// only for nodes that are there.
+// A volume goes to the first preferred segment with capacity, stays there on a retry, and is published
+// only to nodes there.
 func TestPlacement(t *testing.T) {
 	r := newRig(t, placed)
 	inA := r.nodeHere("node-a", func(cfg *Config) { cfg.NodeTopology = zone("a").GetSegments() })
@@ -309,10 +308,10 @@ func TestCalls(t *testing.T) {
 			t.Errorf("call %d: %+v\n%s", i, calls[i], diff)
 		}
 	}
-	var told csi.CreateVolumeRequest
-	r.must(protojson.Unmarshal(calls[0].Request, &told))
-	if diff := cmp.Diff(newVolume("v", sized(10)), &told, protocmp.Transform()); diff != "" {
-		t.Errorf("the request that is told (-want +got):\n%s", diff)
+	var reported csi.CreateVolumeRequest
+	r.must(protojson.Unmarshal(calls[0].Request, &reported))
+	if diff := cmp.Diff(newVolume("v", sized(10)), &reported, protocmp.Transform()); diff != "" {
+		t.Errorf("the recorded request (-want +got):\n%s", diff)
 	}
 	deletes, err := r.ctl.Calls(t.Context(), "DeleteVolume")
 	r.must(err)

@@ -96,8 +96,7 @@ func TestNodeKilled(t *testing.T) {
 	}
 }
 
-// TestDeadMountsAreTakenDown: unpublish and unstage work on what a killed
-// process has left.
+// Unpublish and unstage work on the mounts of a killed process.
 func TestDeadMountsAreTakenDown(t *testing.T) {
 	r := newRig(t)
 	volume := r.volume("data")
@@ -130,8 +129,7 @@ func TestKilledHolderDoesNotBlockTheFence(t *testing.T) {
 	r.node("node-a") // clears the dead mounts away
 }
 
-// TestWithoutFUSE: volumes are bind mounted and the driver says that nothing is
-// fenced.
+// Without FUSE, the driver uses bind mounts and reports that it cannot fence.
 func TestWithoutFUSE(t *testing.T) {
 	r := newRig(t)
 	node := r.nodeHere("node-a", func(cfg *Config) {

@@ -1,5 +1,4 @@
-// Package calls remembers what the simulated driver was asked, so that a test
-// can tell how often, and whether a repeated request was the same.
+// Package calls records the simulated driver's calls, so that tests can count them and compare retries.
 package calls
 
 import (
@@ -22,7 +21,7 @@ import (
 	"k8s.io/utils/clock"
 )
 
-// kept is how many calls are remembered one by one; the counts go on.
+// kept is how many calls are stored. Counting continues beyond it.
 const kept = 1 << 16
 
 // Call is one call that arrived.
@@ -60,21 +59,20 @@ type Recorder struct {
 	calls  []Call
 }
 
-// NewRecorder makes an empty one.
+// NewRecorder returns an empty Recorder.
 func NewRecorder(c clock.PassiveClock) *Recorder {
 	return &Recorder{clock: c, counts: Counts{}}
 }
 
-// Counts tells how often each method was called.
+// Counts returns the number of calls per method.
 func (r *Recorder) Counts() Counts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.counts)
 }
 
-// Calls are those of a method, of all if it is empty, in the order in which they
-// arrived. The oldest are forgotten beyond 65536. Only calls about a volume or a
-// snapshot are told; the others are merely counted.
+// Calls returns the calls of a method, or of all methods if it is empty, in order of arrival. Only the
+// last 65536 calls about a volume or snapshot are stored; other calls are just counted.
 func (r *Recorder) Calls(method string) []Call {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,24 +85,23 @@ func (r *Recorder) Calls(method string) []Call {
 	return found
 }
 
-// Intercept is the server interceptor that remembers. It comes before those that
-// make calls fail: what failed was asked all the same.
+// Intercept records a call. It must run before fault injection, so that failed calls are recorded too.
 func (r *Recorder) Intercept(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	number, told := r.begin(path.Base(info.FullMethod), request)
+	number, recorded := r.begin(path.Base(info.FullMethod), request)
 	response, err := handle(ctx, request)
-	if told {
+	if recorded {
 		r.end(number, status.Code(err).String())
 	}
 	return response, err
 }
 
-func (r *Recorder) begin(method string, request any) (number int, told bool) {
-	call, told := describe(request)
+func (r *Recorder) begin(method string, request any) (number int, recorded bool) {
+	call, recorded := describe(request)
 	call.Method, call.Begun = method, r.clock.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.counts[method]++
-	if !told {
+	if !recorded {
 		return 0, false
 	}
 	if len(r.calls) >= kept {
@@ -123,7 +120,7 @@ func (r *Recorder) end(number int, code string) {
 	}
 }
 
-// describe tells what a request is about, and whether that is worth telling.
+// describe extracts a request's subjects, and reports whether the call should be stored.
 func describe(request any) (Call, bool) {
 	message, ok := request.(proto.Message)
 	if !ok {

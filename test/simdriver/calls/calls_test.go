@@ -24,14 +24,13 @@ var begun = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
 func newRecorder() *Recorder { return NewRecorder(testingclock.NewFakePassiveClock(begun)) }
 
-// call has the recorder see one call that answers err.
+// call records one call that returns err.
 func call(r *Recorder, method string, request any, err error) {
 	_, _ = r.Intercept(context.Background(), request, &grpc.UnaryServerInfo{FullMethod: "/csi.v1.Controller/" + method},
 		func(context.Context, any) (any, error) { return nil, err })
 }
 
-// TestSecretsAreKeptNowhere: whatever the request carries, no value of a secret
-// is in what is told, and the keys are.
+// Recorded calls contain the keys of secrets, but never their values.
 func TestSecretsAreKeptNowhere(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		keys := rapid.SliceOfNDistinct(rapid.StringMatching(`k[a-z]{3}`), 1, 4, rapid.ID).Draw(rt, "keys")
@@ -52,12 +51,12 @@ func TestSecretsAreKeptNowhere(t *testing.T) {
 			"NodePublishVolume":         &csi.NodePublishVolumeRequest{VolumeId: "v", Secrets: secrets},
 		} {
 			call(r, method, request, nil)
-			told, err := json.Marshal(r.Calls(method))
+			recorded, err := json.Marshal(r.Calls(method))
 			if err != nil {
 				rt.Fatal(err)
 			}
-			if strings.Contains(string(told), "hunter") {
-				rt.Errorf("%s tells a secret: %s", method, told)
+			if strings.Contains(string(recorded), "hunter") {
+				rt.Errorf("%s leaks a secret: %s", method, recorded)
 			}
 			if got := r.Calls(method)[0].SecretKeys; len(got) != len(keys) {
 				rt.Errorf("%s: keys %v, want %v", method, got, keys)
@@ -109,7 +108,7 @@ func TestDigest(t *testing.T) {
 	}
 }
 
-func TestWhatIsTold(t *testing.T) {
+func TestRecordedFields(t *testing.T) {
 	r := newRecorder()
 	call(r, "Probe", &csi.ProbeRequest{}, nil)
 	call(r, "ListVolumes", &csi.ListVolumesRequest{}, nil)
@@ -136,8 +135,7 @@ func TestWhatIsTold(t *testing.T) {
 	}
 }
 
-// TestTheOldestAreForgotten: memory is bounded, counts are not, and an answer to
-// a call that is forgotten goes nowhere.
+// Memory is bounded while counts are not. The reply to an evicted call is dropped.
 func TestTheOldestAreForgotten(t *testing.T) {
 	r := newRecorder()
 	number, _ := r.begin("CreateVolume", &csi.CreateVolumeRequest{Name: "first"})

@@ -1,4 +1,4 @@
-// Package capability checks what a volume is asked to be used as.
+// Package capability validates volume capabilities.
 package capability
 
 import (
@@ -8,7 +8,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 )
 
-// Check says why the driver cannot offer a volume so.
+// Check returns an error if the driver does not support the capability.
 func Check(capability *csi.VolumeCapability) error {
 	if capability == nil {
 		return errors.New("volume_capability is missing")

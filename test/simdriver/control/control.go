@@ -1,5 +1,5 @@
-// Package control is how people and tests talk to the simulated driver: JSON
-// over HTTP on a unix socket. See package simctl for the client.
+// Package control serves the simulated driver's control API: JSON over HTTP on a unix socket. Package
+// simctl is the client.
 package control
 
 import (
@@ -23,7 +23,7 @@ import (
 // maxBody is the longest request, in bytes.
 const maxBody = 1 << 20
 
-// Dropper takes the CSI socket away for a while.
+// Dropper removes the CSI socket temporarily.
 type Dropper interface {
 	Drop(ctx context.Context, duration time.Duration) error
 }
@@ -31,17 +31,17 @@ type Dropper interface {
 // Config of the handler.
 type Config struct {
 	Store *state.Store
-	// Faults and what follows are of the process that serves; nil behind a bare state
-	// directory, where only what is in it can be changed.
+	// Faults and the following fields belong to a running process. They are nil for a bare state
+	// directory.
 	Faults    *fault.Registry
 	Calls     *calls.Recorder
 	Misbehave *misbehave.Switch
 	Dropper   Dropper
-	// Info tells about the process.
+	// Info describes the process.
 	Info func() Info
 }
 
-// Info is what a process tells about itself.
+// Info describes a driver process.
 type Info struct {
 	Name string `json:"name,omitempty"`
 	// Role is "controller", "node" or, without a process, "state".
@@ -60,8 +60,8 @@ type (
 		Volume string `json:"volume"`
 		Node   string `json:"node"`
 	}
-	// Health is what is wrong with a volume, or without one with the storage of
-	// the node. Without a node it is the controller's view.
+	// Health sets the conditions of a volume or, without a volume, of a node's storage. Without a node it
+	// sets the controller's view.
 	Health struct {
 		Volume     string            `json:"volume,omitempty"`
 		Node       string            `json:"node,omitempty"`
@@ -72,21 +72,21 @@ type (
 		Name     string `json:"name"`
 		Capacity int64  `json:"capacity,omitempty"`
 	}
-	// Drop takes the CSI socket away.
+	// Drop removes the CSI socket temporarily.
 	Drop struct {
 		Duration fault.Duration `json:"duration"`
 	}
-	// ID is the answer where something was made.
+	// ID is the response to a creation.
 	ID struct {
 		ID string `json:"id"`
 	}
-	// Error is the answer where something went wrong.
+	// Error is the response to a failed request.
 	Error struct {
 		Error string `json:"error"`
 	}
 )
 
-// errNoProcess answers what only a process can do.
+// errNoProcess rejects requests that need a running process.
 var errNoProcess = errors.New("needs the control socket of a driver process: use --control")
 
 type handler struct{ cfg Config }

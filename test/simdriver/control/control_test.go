@@ -44,7 +44,7 @@ func ask(handler http.Handler, method, path, body string) (int, string) {
 	return recorder.Code, string(answer)
 }
 
-// TestAnswers: bad input is told apart, and never does anything.
+// Bad input is rejected as such, and has no effect.
 func TestAnswers(t *testing.T) {
 	handler := handlerOf(t, fault.NewRegistry([]string{"Probe"}, "", clock.RealClock{}),
 		calls.NewRecorder(clock.RealClock{}), &misbehave.Switch{})

@@ -6,7 +6,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fault"
 )
 
-// withFaults refuses what only a process can do.
+// withFaults rejects the request if there is no running process.
 func (h *handler) withFaults(serve func(*http.Request) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		if h.cfg.Faults == nil {
@@ -43,7 +43,7 @@ func (h *handler) release(r *http.Request) (any, error) {
 	return done{}, h.cfg.Faults.Release(r.PathValue("id"))
 }
 
-// clear takes away the fault of that ID, without one all.
+// clear removes the fault with that ID, or all faults.
 func (h *handler) clear(r *http.Request) (any, error) {
 	return done{}, h.cfg.Faults.Clear(r.PathValue("id"))
 }

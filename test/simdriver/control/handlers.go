@@ -8,7 +8,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// done is the answer where there is nothing to tell.
+// done sends an empty response.
 type done struct{}
 
 func (h *handler) info(*http.Request) (any, error)         { return h.cfg.Info(), nil }

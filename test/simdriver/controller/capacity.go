@@ -12,9 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// GetCapacity tells how much room is left in a segment, or without one in all of
-// them. Parameters make no difference; for what the driver cannot make, there is
-// no room.
+// GetCapacity returns the free capacity of a segment, or of all segments. It ignores parameters, and
+// returns zero for volumes that the driver cannot create.
 func (s *Server) GetCapacity(_ context.Context, request *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
 	if !s.capacity {
 		return nil, status.Error(codes.Unimplemented, "the driver runs without --capacity")
@@ -31,16 +30,16 @@ func (s *Server) GetCapacity(_ context.Context, request *csi.GetCapacityRequest)
 	}
 	for _, wanted := range request.GetVolumeCapabilities() {
 		if capability.Check(wanted) != nil {
-			return &csi.GetCapacityResponse{}, nil //nolint:nilerr // no room is an answer
+			return &csi.GetCapacityResponse{}, nil //nolint:nilerr // zero capacity is a valid response
 		}
 	}
-	room, err := s.store.RoomAt(at)
+	free, err := s.store.RoomAt(at)
 	if err != nil {
 		return nil, failure(err)
 	}
-	response := &csi.GetCapacityResponse{AvailableCapacity: room.Available}
-	if room.MaximumVolumeSize > 0 {
-		response.MaximumVolumeSize = wrapperspb.Int64(room.MaximumVolumeSize)
+	response := &csi.GetCapacityResponse{AvailableCapacity: free.Available}
+	if free.MaximumVolumeSize > 0 {
+		response.MaximumVolumeSize = wrapperspb.Int64(free.MaximumVolumeSize)
 	}
 	return response, nil
 }

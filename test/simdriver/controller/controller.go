@@ -18,18 +18,18 @@ import (
 type Config struct {
 	Store  *state.Store
 	Health health.Dialect
-	// Topology says that volumes are accessible from segments only.
+	// Topology restricts volumes to topology segments.
 	Topology bool
-	// Capacity says that the driver tells how much room there is.
+	// Capacity enables GetCapacity.
 	Capacity bool
-	// At makes it the service of a node's own process, for volumes at these segments
-	// alone, as a driver of local disks has it; nil: for all. Topology goes with it.
+	// At restricts the service to volumes in these segments, as in a node-local driver. It goes with
+	// Topology; nil serves all volumes.
 	At state.Segments
-	// Misbehave makes replies wrong; nil: they are right.
+	// Misbehave corrupts replies; nil leaves them correct.
 	Misbehave *misbehave.Switch
 }
 
-// Server answers for all volumes.
+// Server implements the CSI Controller service.
 type Server struct {
 	csi.UnimplementedControllerServer
 	store              *state.Store
@@ -39,7 +39,7 @@ type Server struct {
 	misbehave          *misbehave.Switch
 }
 
-// New makes it.
+// New returns a Server.
 func New(cfg Config) (*Server, error) {
 	if cfg.Store == nil {
 		return nil, errors.New("the controller service needs a store")
@@ -57,7 +57,7 @@ func New(cfg Config) (*Server, error) {
 		topology: cfg.Topology, capacity: cfg.Capacity, at: cfg.At, misbehave: cfg.Misbehave}, nil
 }
 
-// ControllerGetCapabilities tells what there is.
+// ControllerGetCapabilities returns the configured capabilities.
 func (s *Server) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
 	types := []csi.ControllerServiceCapability_RPC_Type{
 		csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
@@ -93,7 +93,7 @@ func (s *Server) ControllerGetCapabilities(context.Context, *csi.ControllerGetCa
 	return response, nil
 }
 
-// failure gives an error of the store its code.
+// failure maps a store error to a gRPC status.
 func failure(err error) error {
 	code := codes.Internal
 	switch {
@@ -104,8 +104,8 @@ func failure(err error) error {
 	case errors.Is(err, state.ErrInUse):
 		code = codes.FailedPrecondition
 	case errors.Is(err, state.ErrInvalid), errors.Is(err, state.ErrInaccessible):
-		// CSI has no code for a node that is elsewhere, and FAILED_PRECONDITION
-		// would say that the volume is published.
+		// CSI has no code for a node outside the topology, and FAILED_PRECONDITION would mean that the
+		// volume is published.
 		code = codes.InvalidArgument
 	case errors.Is(err, state.ErrRange):
 		code = codes.OutOfRange

@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// CreateVolume makes a directory, or finds the one that this name made before.
+// CreateVolume creates a directory, or returns the existing volume with this name.
 func (s *Server) CreateVolume(ctx context.Context, request *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
 	if request.GetName() == "" {
 		return nil, status.Error(codes.InvalidArgument, "name is missing")
@@ -64,8 +64,7 @@ func (s *Server) CreateVolume(ctx context.Context, request *csi.CreateVolumeRequ
 	return reply(spec, volume, wrong), nil
 }
 
-// requirement reads where the volume is to be. Without the capability the caller
-// must not ask.
+// requirement reads the topology requirement, which is an error without the capability.
 func (s *Server) requirement(asked *csi.TopologyRequirement) (state.Requirement, error) {
 	if asked == nil {
 		return state.Requirement{}, nil
@@ -99,7 +98,7 @@ func readSource(asked *csi.VolumeContentSource) (state.Source, error) {
 	return source, nil
 }
 
-// reply tells of the volume, wrongly where a test wants that.
+// reply builds the response, and corrupts it if a test asks for that.
 func reply(spec state.Spec, volume state.Volume, wrong misbehave.Create) *csi.CreateVolumeResponse {
 	response := &csi.CreateVolumeResponse{Volume: describe(volume)}
 	switch wrong {
@@ -115,8 +114,7 @@ func reply(spec state.Spec, volume state.Volume, wrong misbehave.Create) *csi.Cr
 	return response
 }
 
-// mutableKey is how mutable parameters are called. A driver has to refuse those
-// that it does not know, and this one knows all that are spelled so.
+// mutableKey matches the names of supported mutable parameters. A driver must reject all others.
 var mutableKey = regexp.MustCompile(`^[a-z][a-z0-9./-]*$`)
 
 func checkMutable(parameters map[string]string) error {

@@ -13,9 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// ControllerListVolumeHealth pages through the volumes that something is wrong
-// with. A lost path is not told here: INACCESSIBLE from the controller means
-// from everywhere.
+// ControllerListVolumeHealth pages through the unhealthy volumes. It omits lost paths, because
+// INACCESSIBLE from the controller means inaccessible from every node.
 func (s *Server) ControllerListVolumeHealth(_ context.Context, request *csi.ControllerListVolumeHealthRequest) (*csi.ControllerListVolumeHealthResponse, error) {
 	if s.health != health.V113 {
 		return nil, status.Error(codes.Unimplemented, "the driver runs without the health of CSI 1.13")
@@ -36,7 +35,7 @@ func (s *Server) ControllerListVolumeHealth(_ context.Context, request *csi.Cont
 	return response, nil
 }
 
-// ControllerGetVolumeHealth tells of one volume, healthy or not.
+// ControllerGetVolumeHealth returns the health of one volume.
 func (s *Server) ControllerGetVolumeHealth(_ context.Context, request *csi.ControllerGetVolumeHealthRequest) (*csi.ControllerGetVolumeHealthResponse, error) {
 	if s.health != health.V113 {
 		return nil, status.Error(codes.Unimplemented, "the driver runs without the health of CSI 1.13")
@@ -53,7 +52,7 @@ func (s *Server) ControllerGetVolumeHealth(_ context.Context, request *csi.Contr
 	}, nil
 }
 
-// addCondition adds a VolumeCondition where the driver speaks that dialect.
+// addCondition adds a VolumeCondition in the legacy dialect.
 func (s *Server) addCondition(message proto.Message, volume state.Volume) error {
 	if s.health != health.Legacy {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// here narrows where a volume may be to where a node's own process can make it.
+// here narrows a topology requirement to the local node.
 func (s *Server) here(asked state.Requirement) (state.Requirement, error) {
 	if len(s.at) == 0 {
 		return asked, nil
@@ -26,8 +26,8 @@ func (s *Server) here(asked state.Requirement) (state.Requirement, error) {
 	return asked, status.Errorf(codes.ResourceExhausted, "volumes are made at %s alone", s.at)
 }
 
-// isElsewhere says whether a volume is another node's: a driver of local disks
-// does not know of it, and answers as for one that does not exist.
+// isElsewhere reports whether a volume belongs to another node. A node-local driver treats it as
+// nonexistent.
 func (s *Server) isElsewhere(id string) (bool, error) {
 	if len(s.at) == 0 {
 		return false, nil

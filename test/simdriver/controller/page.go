@@ -9,15 +9,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// tokenPrefix tells our tokens from other strings.
+// tokenPrefix identifies this driver's page tokens.
 const tokenPrefix = "after."
 
-// keyed is what can be told page by page: volumes and snapshots, by their IDs.
+// keyed is a volume or snapshot, paged by ID.
 type keyed interface{ Key() string }
 
-// page cuts out what follows the token. Tokens name the last ID that was told,
-// so that volumes may come and go between pages: none is told twice, and none
-// that was there all the time is left out.
+// page returns the items after the token. A token names the last ID returned, so changes between pages
+// neither repeat nor skip an existing item.
 func page[T keyed](all []T, limit int32, token string) ([]T, string, error) {
 	if limit < 0 {
 		return nil, "", status.Error(codes.InvalidArgument, "max_entries is negative")

@@ -11,12 +11,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// TestPagesTellEachOnce: however long the pages are, and whatever comes and goes
-// between them, what was there all the time is told exactly once, in order.
-func TestPagesTellEachOnce(t *testing.T) {
+// For any page size and any changes between pages, each lasting item is listed exactly once, in order.
+func TestPagesListEachItemOnce(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		stable := rapid.SliceOfNDistinct(rapid.IntRange(0, 30), 0, 15, rapid.ID).Draw(rt, "stable")
-		told := map[string]int{}
+		timesListed := map[string]int{}
 		last, token := "", ""
 		for range 50 {
 			volumes := withOthers(stable, rapid.SliceOf(rapid.IntRange(0, 30)).Draw(rt, "others"))
@@ -33,7 +32,7 @@ func TestPagesTellEachOnce(t *testing.T) {
 					rt.Fatalf("%s after %s", volume.ID, last)
 				}
 				last = volume.ID
-				told[volume.ID]++
+				timesListed[volume.ID]++
 			}
 			if token = next; token == "" {
 				break
@@ -43,8 +42,8 @@ func TestPagesTellEachOnce(t *testing.T) {
 			rt.Fatal("the pages do not end")
 		}
 		for _, n := range stable {
-			if told[name(n)] != 1 {
-				rt.Errorf("%s was told %d times", name(n), told[name(n)])
+			if timesListed[name(n)] != 1 {
+				rt.Errorf("%s was listed %d times", name(n), timesListed[name(n)])
 			}
 		}
 	})

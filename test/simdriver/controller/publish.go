@@ -38,8 +38,8 @@ func (s *Server) ControllerPublishVolume(ctx context.Context, request *csi.Contr
 	}}, nil
 }
 
-// ControllerUnpublishVolume takes a volume from a node, or from all. Its answer
-// is the fence: no write of that node is in flight then, and none will follow.
+// ControllerUnpublishVolume unpublishes a volume from one node or all. It is a fence: once it returns, no
+// write from that node is in flight or possible.
 func (s *Server) ControllerUnpublishVolume(ctx context.Context, request *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")

@@ -60,7 +60,7 @@ func (s *Server) ListSnapshots(_ context.Context, request *csi.ListSnapshotsRequ
 	return response, nil
 }
 
-// GetSnapshot tells of one snapshot.
+// GetSnapshot returns one snapshot.
 func (s *Server) GetSnapshot(_ context.Context, request *csi.GetSnapshotRequest) (*csi.GetSnapshotResponse, error) {
 	if request.GetSnapshotId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "snapshot_id is missing")

@@ -72,7 +72,7 @@ func (s *Server) ListVolumes(_ context.Context, request *csi.ListVolumesRequest)
 	return response, nil
 }
 
-// ControllerGetVolume tells of one volume what ListVolumes does.
+// ControllerGetVolume returns one volume, as ListVolumes does.
 func (s *Server) ControllerGetVolume(_ context.Context, request *csi.ControllerGetVolumeRequest) (*csi.ControllerGetVolumeResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")
@@ -102,19 +102,18 @@ func describe(volume state.Volume) *csi.Volume {
 // contextPrefix marks the parameters that become the volume's context.
 const contextPrefix = "context/"
 
-// contextOf gives the parameters that are called context/KEY as KEY; a driver
-// tells its nodes in this way.
+// contextOf turns each parameter context/KEY into the volume context entry KEY.
 func contextOf(parameters map[string]string) map[string]string {
-	var told map[string]string
+	var attributes map[string]string
 	for key, value := range parameters {
 		if name, found := strings.CutPrefix(key, contextPrefix); found && name != "" {
-			if told == nil {
-				told = map[string]string{}
+			if attributes == nil {
+				attributes = map[string]string{}
 			}
-			told[name] = value
+			attributes[name] = value
 		}
 	}
-	return told
+	return attributes
 }
 
 func sourceOf(source state.Source) *csi.VolumeContentSource {
@@ -129,9 +128,8 @@ func sourceOf(source state.Source) *csi.VolumeContentSource {
 	return nil
 }
 
-// conditions are what is wrong with a volume as the controller sees it in the
-// legacy dialect. That one cannot say from which node a volume is inaccessible,
-// so a lost path counts wherever the volume is published.
+// conditions returns the controller's view in the legacy dialect. That dialect cannot name a node, so a
+// lost path on any node with a publication counts.
 func (s *Server) conditions(volume state.Volume) ([]state.Condition, error) {
 	conditions := append([]state.Condition(nil), volume.Conditions[""]...)
 	for _, node := range volume.Nodes() {

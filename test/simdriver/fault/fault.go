@@ -1,4 +1,4 @@
-// Package fault makes calls of the simulated driver go wrong on demand.
+// Package fault injects faults into the simulated driver's calls.
 package fault
 
 import (
@@ -10,9 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// Fault is something that is to happen to calls. The order is: Delay, then Hang,
-// then the call's effect, then Code. With Effect the call's effect comes first
-// and only its answer is late or lost.
+// Fault describes an injected failure. The order is Delay, Hang, the call's effect, Code. With Effect, the
+// effect comes first, and only the reply is late or lost.
 type Fault struct {
 	// Method is the name of the call, such as "ControllerUnpublishVolume".
 	Method string `json:"method"`
@@ -21,26 +20,26 @@ type Fault struct {
 	// ID or name. In a node's process Node is that node for every call.
 	Volume string `json:"volume,omitempty"`
 	Node   string `json:"node,omitempty"`
-	// Parameters narrows CreateVolume down to requests that have all of them: so a
-	// driver answers for a mistake in a StorageClass.
+	// Parameters matches CreateVolume requests that have all these parameters, to simulate a faulty
+	// StorageClass.
 	Parameters map[string]string `json:"parameters,omitempty"`
-	// Code and Message of the error that the call answers. OK: its own answer.
+	// Code and Message form the returned error. OK returns the call's real result.
 	Code    codes.Code `json:"code,omitempty"`
 	Message string     `json:"message,omitempty"`
-	// Delay waits so long, Hang until the fault is released or cleared; both end
-	// when the caller gives up, then without further effect.
+	// Delay waits for a duration, and Hang until the fault is released or cleared. If the caller cancels,
+	// both end without further effect.
 	Delay Duration `json:"delay,omitempty"`
 	Hang  bool     `json:"hang,omitempty"`
 	// Effect applies the call although it fails.
 	Effect bool `json:"effect,omitempty"`
-	// Detach goes on although the caller has given up: the call lands late.
+	// Detach continues after the caller has cancelled, so that the call takes effect late.
 	Detach bool `json:"detach,omitempty"`
-	// Times is how many calls it happens to; 0 is all, until cleared.
+	// Times is how many calls are affected; 0 means all, until cleared.
 	Times int `json:"times,omitempty"`
 }
 
-// FailedMount is how csi-driver-nfs answers for a wrong parameter "server", and for about
-// every other mistake: by Internal, as if it were its own.
+// FailedMount imitates csi-driver-nfs, which returns Internal for a wrong "server" parameter and for most
+// other user errors.
 func FailedMount(server string) Fault {
 	return Fault{
 		Method: "CreateVolume", Parameters: map[string]string{"server": server}, Code: codes.Internal,
@@ -48,7 +47,7 @@ func FailedMount(server string) Fault {
 	}
 }
 
-// Validate says what is wrong with a fault.
+// Validate checks the fault's fields.
 func (f Fault) Validate() error {
 	switch {
 	case f.Method == "":
@@ -71,8 +70,7 @@ func (f Fault) Validate() error {
 type Status struct {
 	ID string `json:"id"`
 	Fault
-	// Hits counts the calls it has happened to, Waiting those of them that it
-	// delays or hangs now.
+	// Hits counts the affected calls, and Waiting those that are blocked now.
 	Hits     int  `json:"hits"`
 	Waiting  int  `json:"waiting"`
 	Released bool `json:"released,omitempty"`

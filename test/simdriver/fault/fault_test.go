@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const method = "ControllerUnpublishVolume"
 
-// call makes a call through the registry and says whether it took effect.
+// call makes a call through the registry, and reports whether it took effect.
 func call(ctx context.Context, r *Registry, volume, node string) (effect bool, err error) {
 	_, err = r.Intercept(ctx, &csi.ControllerUnpublishVolumeRequest{VolumeId: volume, NodeId: node},
 		&grpc.UnaryServerInfo{FullMethod: "/csi.v1.Controller/" + method},
@@ -163,9 +163,8 @@ func TestTiming(t *testing.T) {
 	}
 }
 
-// TestLettingGo: Release, Clear and Close all end a hang; the first two let the
-// call happen.
-func TestLettingGo(t *testing.T) {
+// Release, Clear and Close all end a hang. The first two let the call proceed.
+func TestEndingAHang(t *testing.T) {
 	for name, test := range map[string]struct {
 		do     func(r *Registry, id string) error
 		effect bool

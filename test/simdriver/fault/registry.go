@@ -42,8 +42,8 @@ type injected struct {
 	release chan struct{}
 }
 
-// NewRegistry makes an empty one for a process that answers these methods, on
-// the node of that ID (empty for a controller).
+// NewRegistry returns an empty registry for these methods and this node ID, which is empty for a
+// controller.
 func NewRegistry(methods []string, node string, c clock.Clock) *Registry {
 	return &Registry{methods: methods, node: node, clock: c,
 		closed: make(chan struct{}), changed: make(chan struct{})}
@@ -80,7 +80,7 @@ func (r *Registry) Faults() []Status {
 	return all
 }
 
-// AwaitHits waits until a fault has happened to at least so many calls.
+// AwaitHits waits until a fault has affected at least that many calls.
 func (r *Registry) AwaitHits(ctx context.Context, id string, hits int) (Status, error) {
 	for {
 		r.mu.Lock()
@@ -104,7 +104,7 @@ func (r *Registry) AwaitHits(ctx context.Context, id string, hits int) (Status, 
 	}
 }
 
-// Release lets all calls go on that a fault delays or hangs, and hangs no more.
+// Release unblocks the calls that a fault delays or hangs, and stops it from hanging more.
 func (r *Registry) Release(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -116,7 +116,7 @@ func (r *Registry) Release(id string) error {
 	return nil
 }
 
-// Clear takes away that fault, or all of them, and lets their calls go on.
+// Clear removes one fault or all, and unblocks their calls.
 func (r *Registry) Clear(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,11 +130,11 @@ func (r *Registry) Clear(id string) error {
 		r.open(f)
 		return true
 	})
-	r.tell()
+	r.notify()
 	return nil
 }
 
-// find, open and tell want the mutex held.
+// find, open and notify require the mutex.
 func (r *Registry) find(id string) *injected {
 	for _, f := range r.faults {
 		if f.ID == id {
@@ -151,13 +151,12 @@ func (r *Registry) open(f *injected) {
 	}
 }
 
-func (r *Registry) tell() {
+func (r *Registry) notify() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
-// Intercept is the server interceptor that makes the faults happen. A call gets
-// the oldest fault that fits it and is not used up.
+// Intercept applies the oldest matching fault that is not used up.
 func (r *Registry) Intercept(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	f := r.take(path.Base(info.FullMethod), request)
 	if f == nil {
@@ -204,7 +203,7 @@ func (r *Registry) take(method string, request any) *injected {
 		fits := f.Method == method && (f.Volume == "" || slices.Contains(subjects, f.Volume)) && (f.Node == "" || f.Node == node) && hasAll(request, f.Parameters)
 		if fits && !usedUp {
 			f.Hits++
-			r.tell()
+			r.notify()
 			return f
 		}
 	}
@@ -246,7 +245,7 @@ func subjectsOf(request any) (subjects []string) {
 	return subjects
 }
 
-// wait spends the delay and the hang of a fault.
+// wait applies a fault's delay and hang.
 func (r *Registry) wait(ctx context.Context, f *injected) error {
 	r.count(f, 1)
 	defer r.count(f, -1)
@@ -279,5 +278,5 @@ func (r *Registry) count(f *injected, by int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f.Waiting += by
-	r.tell()
+	r.notify()
 }

@@ -70,7 +70,7 @@ func setTimes(path string, in *fuse.SetAttrIn) error {
 	return unix.UtimesNanoAt(unix.AT_FDCWD, path, times[:], unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// add makes a name below n and gives its inode.
+// add creates an entry below n and returns its inode.
 func (n *node) add(ctx context.Context, name string, out *fuse.EntryOut, create func(path string) error) (
 	inode *fs.Inode, _ syscall.Errno,
 ) {

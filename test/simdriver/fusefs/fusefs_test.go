@@ -104,7 +104,7 @@ func same(t *testing.T, want, got string) {
 	}
 }
 
-// TestOperations does what programs do, and looks at it from both sides.
+// Common file operations give the same result through the mount and in the backing directory.
 func TestOperations(t *testing.T) {
 	dir, at, _ := mounted(t)
 	in := func(name string) string { return filepath.Join(at, name) }
@@ -167,8 +167,7 @@ func withFile(path string, flags int, do func(*os.File) error) error {
 	return errors.Join(do(file), file.Close())
 }
 
-// TestAppendElsewhere: an append lands at the end that the directory knows, also
-// if somebody else has moved it.
+// An append goes to the end of the backing file, even after another writer has extended it.
 func TestAppendElsewhere(t *testing.T) {
 	dir, at, _ := mounted(t)
 	file, err := os.OpenFile(filepath.Join(at, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)

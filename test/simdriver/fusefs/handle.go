@@ -72,6 +72,6 @@ func (h *handle) Allocate(_ context.Context, offset, size uint64, mode uint32) s
 	})
 }
 
-// Release gives the descriptor back. It is the one operation that passes
-// without the gate: it reaches no data.
+// Release closes the descriptor. It is the only operation that bypasses the gate, because it touches no
+// data.
 func (h *handle) Release(context.Context) syscall.Errno { return fs.ToErrno(unix.Close(h.fd)) }

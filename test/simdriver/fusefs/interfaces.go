@@ -2,8 +2,8 @@ package fusefs
 
 import "github.com/hanwen/go-fuse/v2/fs"
 
-// What the kernel may ask for; the library finds out by asking for interfaces,
-// so a method with a wrong signature would otherwise just be missing.
+// go-fuse discovers operations by type assertion, so a method with a wrong signature would be silently
+// ignored.
 var (
 	_ fs.NodeLookuper   = (*node)(nil)
 	_ fs.NodeGetattrer  = (*node)(nil)

@@ -1,8 +1,6 @@
-// Package fusefs is the filesystem that a node of the simulated driver gives to
-// pods: the volume's directory, behind a gate that each operation passes. It
-// keeps no data in the page cache (direct I/O), no attributes and no names, so
-// that nothing waits in the kernel to be written after a fence. Shared writable
-// memory maps are therefore refused, as by every direct I/O filesystem.
+// Package fusefs exposes a volume's directory to pods, with a gate in front of every operation. It caches
+// no data (direct I/O), attributes or names, so the kernel has nothing to write after a fence. Like any
+// direct I/O filesystem, it rejects shared writable memory maps.
 package fusefs
 
 import (
@@ -21,7 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
 )
 
-// FSType is how the mount table calls the filesystem.
+// FSType is the filesystem type in the mount table.
 const FSType = "fuse.simdriver"
 
 // Config of one mount.
@@ -30,8 +28,8 @@ type Config struct {
 	Dir, MountPoint string
 	// Source is what the mount table shows as the source.
 	Source string
-	// Gate is asked for every operation, with Generation. Mount takes it over
-	// and closes it when the filesystem has ended.
+	// Gate is checked with Generation for every operation. The Mount owns it, and closes it when the
+	// filesystem ends.
 	Gate       *gate.Gate
 	Generation uint64
 	ReadOnly   bool
@@ -87,11 +85,10 @@ func New(cfg Config) (*Mount, error) {
 	return m, nil
 }
 
-// Done is closed when nobody can use the filesystem any more: it is unmounted
-// everywhere and no file on it is open, or it was aborted.
+// Done is closed when the filesystem is aborted, or is unmounted everywhere and has no open files.
 func (m *Mount) Done() <-chan struct{} { return m.done }
 
-// Alive says whether the filesystem still serves.
+// Alive reports whether the filesystem is still serving.
 func (m *Mount) Alive() bool {
 	select {
 	case <-m.done:

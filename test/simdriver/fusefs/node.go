@@ -21,7 +21,7 @@ type node struct {
 func (n *node) path() string             { return filepath.Join(n.volume.dir, n.Path(n.Root())) }
 func (n *node) child(name string) string { return filepath.Join(n.path(), name) }
 
-// enter looks at a name below n and gives its inode.
+// enter looks up a name below n and returns its inode.
 func (n *node) enter(ctx context.Context, name string, out *fuse.EntryOut) (*fs.Inode, error) {
 	var st syscall.Stat_t
 	if err := syscall.Lstat(n.child(name), &st); err != nil {
@@ -31,7 +31,7 @@ func (n *node) enter(ctx context.Context, name string, out *fuse.EntryOut) (*fs.
 	return n.NewInode(ctx, &node{volume: n.volume}, fs.StableAttr{Mode: st.Mode, Ino: st.Ino}), nil
 }
 
-// own gives a new file to whoever asked for it.
+// own makes the caller the owner of a new file.
 func own(ctx context.Context, path string) error {
 	caller, ok := fuse.FromContext(ctx)
 	if !ok {
@@ -52,7 +52,7 @@ func (n *node) Getattr(_ context.Context, file fs.FileHandle, out *fuse.AttrOut)
 	return n.volume.read(func() error { return n.attributes(file, out) })
 }
 
-// attributes asks the open file if there is one: it may have lost its name.
+// attributes prefers the open file, which may have been unlinked.
 func (n *node) attributes(file fs.FileHandle, out *fuse.AttrOut) error {
 	var st syscall.Stat_t
 	if h, ok := file.(*handle); ok {

@@ -1,14 +1,10 @@
-// Package gate is the fence of the simulated driver: one small file for each
-// pair of a volume and a node, shared by the process that serves the node's
-// filesystem and the one that answers ControllerUnpublishVolume.
+// Package gate implements the simulated driver's fence. Each pair of volume and node has a small file,
+// shared by the process that serves the filesystem and the one that handles ControllerUnpublishVolume.
 //
-// The file is mapped into memory and holds two words: the generation of the
-// publication that may pass (0: none), and what else stands in the way: the path is
-// broken, or the storage refuses the node. Every
-// filesystem operation holds a shared flock on the file while it runs, and looks
-// at the words after it has got it. Whoever shuts the gate first writes the word
-// and then takes the lock exclusively. So once Shut has returned, every
-// operation that was let in has ended, and no other one will be.
+// The file is memory-mapped and holds two 64-bit words: the admitted generation (0 for none), and flags
+// for a broken path and a network fence. Each filesystem operation acquires a shared flock and then checks
+// the words. Shut writes the word and then acquires the lock exclusively. So once Shut returns, all
+// admitted operations have finished and no more are admitted.
 package gate
 
 import (
@@ -84,27 +80,25 @@ func mapFile(file *os.File) (*Gate, error) {
 	}, nil
 }
 
-// Close gives the file back. It changes nothing about who may pass.
+// Close closes the file without changing the gate's state.
 func (g *Gate) Close() error {
 	return errors.Join(unix.Munmap(g.mapping), g.file.Close())
 }
 
-// Passable says whether operations of this generation would be let in now.
+// Passable reports whether operations of this generation are admitted now.
 func (g *Gate) Passable(generation uint64) bool {
 	return generation != 0 && g.admitted.Load() == generation && g.barred.Load() == 0
 }
 
-// Broken says whether the path is made to fail.
+// Broken reports whether a path failure is injected.
 func (g *Gate) Broken() bool { return g.barred.Load()&broken != 0 }
 
-// Refused says whether the storage refuses the node.
+// Refused reports whether a network fence blocks the node.
 func (g *Gate) Refused() bool { return g.barred.Load()&refused != 0 }
 
-// Enter lets one operation of this generation in, or not. If it says true, Leave
-// has to follow when the operation has ended.
+// Enter tries to admit one operation of this generation. If it returns true, call Leave afterwards.
 func (g *Gate) Enter(generation uint64) bool {
-	// Asked before the lock too, so that a crowd of refused operations, which
-	// overlap one another, does not keep the lock from whoever shuts the gate.
+	// Also check before locking, so that overlapping rejected operations cannot starve Shut.
 	if !g.Passable(generation) {
 		return false
 	}
@@ -148,20 +142,20 @@ func (g *Gate) hold() bool {
 // Admit lets operations of this generation in, and of no other.
 func (g *Gate) Admit(generation uint64) { g.admitted.Store(generation) }
 
-// Shut lets nobody in any more, and returns when those inside have left. Its
-// error says that somebody may still be inside; the gate is shut all the same.
+// Shut stops admitting operations, and waits for those in flight. After an error the gate is still shut,
+// but operations may be in flight.
 func (g *Gate) Shut(ctx context.Context) error {
 	g.admitted.Store(0)
 	return g.drain(ctx)
 }
 
-// Break makes the path fail, and returns when those inside have left.
+// Break fails the path, and waits for operations in flight.
 func (g *Gate) Break(ctx context.Context) error {
 	g.barred.Or(broken)
 	return g.drain(ctx)
 }
 
-// Refuse has the storage refuse the node, and returns when those inside have left.
+// Refuse applies a network fence, and waits for operations in flight.
 func (g *Gate) Refuse(ctx context.Context) error {
 	g.barred.Or(refused)
 	return g.drain(ctx)
@@ -173,8 +167,8 @@ func (g *Gate) Accept() { g.barred.And(^uint64(refused)) }
 // Mend undoes Break.
 func (g *Gate) Mend() { g.barred.And(^uint64(broken)) }
 
-// drain waits until nobody holds the lock. It polls since a blocking flock
-// cannot be cancelled, and one operation may hang as long as the disk does.
+// drain waits until the lock is free. It polls because a blocking flock cannot be cancelled, and an
+// operation may hang on the disk.
 func (g *Gate) drain(ctx context.Context) error {
 	const slowest = 5 * time.Millisecond
 	wait := 50 * time.Microsecond

@@ -90,7 +90,7 @@ func TestShutWaits(t *testing.T) {
 		t.Fatalf("Shut with two inside: %v, want that it is still waiting", err)
 	}
 	if serving.Enter(1) {
-		t.Error("the gate let somebody in while it was being shut")
+		t.Error("the gate admitted an operation while it was being shut")
 	}
 	serving.Leave()
 	ended := make(chan error, 1)
@@ -180,7 +180,7 @@ func TestNoWriteAfterShut(t *testing.T) {
 	}
 }
 
-// TestModel compares the gate with what it should be, whatever is done to it.
+// Random operations give the same result on the gate and on a model.
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dir, err := os.MkdirTemp("", "gate")

@@ -1,5 +1,4 @@
-// Package health puts what is wrong with volumes into the words of either
-// generation of the CSI specification.
+// Package health converts volume conditions to either generation of the CSI health API.
 package health
 
 import (
@@ -11,7 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// Dialect is how a driver tells of the health of volumes.
+// Dialect is how a driver reports volume health.
 type Dialect string
 
 const (
@@ -33,20 +32,19 @@ func Parse(value string) (Dialect, error) {
 	}
 }
 
-// PathLost is what a node tells of a volume whose path is made to fail.
+// PathLost is the condition of a volume with an injected path failure.
 func PathLost() state.Condition {
 	return state.Condition{Kind: state.Inaccessible, Reason: "PathLost",
 		Message: "The path from this node to the volume is lost"}
 }
 
-// NotPublished is what a node tells of a volume that it has mounted, and that
-// has been taken from it meanwhile.
+// NotPublished is the condition of a volume that is still mounted after it was unpublished.
 func NotPublished() state.Condition {
 	return state.Condition{Kind: state.Inaccessible, Reason: "NotPublished",
 		Message: "The volume is mounted here but no longer published to this node"}
 }
 
-// Volume is the health of a volume in the words of CSI 1.13.
+// Volume converts a volume's conditions to CSI 1.13.
 func Volume(id string, conditions []state.Condition) *csi.VolumeHealth {
 	health := &csi.VolumeHealth{VolumeId: id}
 	for _, c := range conditions {
@@ -68,7 +66,7 @@ func volumeStatus(kind string) csi.VolumeHealthErrorType {
 	}
 }
 
-// Storage is the health of the storage of a node in the words of CSI 1.13.
+// Storage converts a node's storage conditions to CSI 1.13.
 func Storage(conditions []state.Condition) *csi.NodeGetStorageHealthResponse {
 	response := &csi.NodeGetStorageHealthResponse{}
 	for _, c := range conditions {
@@ -83,7 +81,7 @@ func Storage(conditions []state.Condition) *csi.NodeGetStorageHealthResponse {
 	return response
 }
 
-// summary is what the legacy message says; it has room for one text.
+// summary joins conditions into the single legacy message.
 func summary(conditions []state.Condition) string {
 	texts := make([]string, 0, len(conditions))
 	for _, c := range conditions {

@@ -8,8 +8,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// The numbers of VOLUME_CONDITION in CSI 1.3 to 1.12; CSI 1.13 took out the
-// names.
+// The values of VOLUME_CONDITION in CSI 1.3 to 1.12. CSI 1.13 removed the names.
 const (
 	ControllerVolumeCondition csi.ControllerServiceCapability_RPC_Type = 11
 	NodeVolumeCondition       csi.NodeServiceCapability_RPC_Type       = 4

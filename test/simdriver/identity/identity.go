@@ -8,27 +8,26 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Version is what the driver calls its own version.
+// Version is the driver's vendor version.
 const Version = "1.0.0"
 
-// Server tells who the driver is.
+// Server implements the CSI Identity service.
 type Server struct {
 	csi.UnimplementedIdentityServer
 	name     string
 	topology bool
 }
 
-// New makes it for a driver of that name, whose volumes may be accessible from
-// some segments only.
+// New returns a Server for the named driver, optionally with topology.
 func New(name string, topology bool) *Server { return &Server{name: name, topology: topology} }
 
-// GetPluginInfo tells the name.
+// GetPluginInfo returns the name and version.
 func (s *Server) GetPluginInfo(context.Context, *csi.GetPluginInfoRequest) (*csi.GetPluginInfoResponse, error) {
 	return &csi.GetPluginInfoResponse{Name: s.name, VendorVersion: Version}, nil
 }
 
-// GetPluginCapabilities tells that there is a controller service, in a node's
-// process too: it speaks for the driver.
+// GetPluginCapabilities describes the whole driver, so even a node process advertises the Controller
+// service.
 func (s *Server) GetPluginCapabilities(context.Context, *csi.GetPluginCapabilitiesRequest) (*csi.GetPluginCapabilitiesResponse, error) {
 	types := []csi.PluginCapability_Service_Type{csi.PluginCapability_Service_CONTROLLER_SERVICE}
 	if s.topology {
@@ -43,7 +42,7 @@ func (s *Server) GetPluginCapabilities(context.Context, *csi.GetPluginCapabiliti
 	return response, nil
 }
 
-// Probe tells that the driver is ready; before that nobody listens.
+// Probe always reports ready, because the socket opens only then.
 func (s *Server) Probe(context.Context, *csi.ProbeRequest) (*csi.ProbeResponse, error) {
 	return &csi.ProbeResponse{Ready: wrapperspb.Bool(true)}, nil
 }

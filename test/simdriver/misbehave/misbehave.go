@@ -1,5 +1,5 @@
-// Package misbehave makes the simulated driver break the contract of CSI on
-// demand, for tests of what a caller does with replies that should never be.
+// Package misbehave makes the simulated driver violate the CSI specification, to test how callers handle
+// invalid replies.
 package misbehave
 
 import (
@@ -12,14 +12,13 @@ import (
 // properly, so that a test can see whether it is left behind.
 type Create string
 
-// The ways.
+// The kinds of invalid reply.
 const (
 	// None is the default: replies are right.
 	None Create = ""
 	// Smaller: capacity_bytes is one less than asked for.
 	Smaller Create = "smaller"
-	// OtherID: where there is a volume of that name already, another one is made
-	// and told.
+	// OtherID creates and returns a second volume if the name already exists.
 	OtherID Create = "other-id"
 	// NoVolume: the reply is empty.
 	NoVolume Create = "no-volume"
@@ -38,7 +37,7 @@ type Mode struct {
 	Name string `json:"name,omitempty"`
 }
 
-// Validate says what is wrong with a mode.
+// Validate checks the mode's fields.
 func (m Mode) Validate() error {
 	if !slices.Contains(creates, m.Create) {
 		return fmt.Errorf("create %q is none of %q", m.Create, creates[1:])
@@ -65,7 +64,7 @@ func (s *Switch) Set(mode Mode) error {
 	return nil
 }
 
-// Create is how the reply for the volume of that name is to be wrong.
+// Create returns how to corrupt the reply for the named volume.
 func (s *Switch) Create(name string) Create {
 	s.mu.Lock()
 	defer s.mu.Unlock()

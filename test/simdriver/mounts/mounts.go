@@ -1,5 +1,5 @@
-// Package mounts reads and changes the mount table for the node service. It
-// looks at the table and not at the files, since these may fail or hang.
+// Package mounts reads and changes the mount table for the Node service. It avoids accessing the files,
+// which may fail or hang.
 package mounts
 
 import (
@@ -22,7 +22,7 @@ var escaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, 
 type Info struct {
 	Path   string
 	FSType string
-	// Source of a filesystem of ours tells which volume and publication it is.
+	// Source identifies the volume and publication, for this driver's filesystems.
 	Source string
 	// Root is the directory within the filesystem that is mounted here.
 	Root string
@@ -95,7 +95,7 @@ func unescape(field string) string {
 	return out.String()
 }
 
-// Bind mounts what is at from at to as well.
+// Bind creates a bind mount.
 func Bind(from, to string, readOnly bool) error {
 	if err := unix.Mount(from, to, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("bind mounting %s at %s: %w", from, to, err)
@@ -109,12 +109,10 @@ func Bind(from, to string, readOnly bool) error {
 	return nil
 }
 
-// Detach takes off all mounts at path, at once, also dead ones and ones in use:
-// what is open stays open.
+// Detach lazily unmounts everything at path, including dead and busy mounts. Open files stay open.
 func Detach(path string) error { return unmountAll(path, unix.MNT_DETACH) }
 
-// Abort is Detach, and makes everything fail that is still open, if the
-// filesystem knows how to.
+// Abort is like Detach, but also fails open files if the filesystem supports that.
 func Abort(path string) error { return unmountAll(path, unix.MNT_DETACH|unix.MNT_FORCE) }
 
 // unmountAll reads the table only after an unusual error: with thousands of mounts that is slow.

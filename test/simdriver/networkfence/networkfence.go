@@ -15,10 +15,10 @@ import (
 // Server cuts nodes off by their addresses.
 type Server struct{ Store *state.Store }
 
-// Fence returns once nothing of the nodes is in flight any more.
+// Fence returns once no operation from the nodes is in flight.
 func (s Server) Fence(ctx context.Context, r csiaddons.Request) error { return s.set(ctx, r, true) }
 
-// Unfence takes Fence back.
+// Unfence undoes Fence.
 func (s Server) Unfence(ctx context.Context, r csiaddons.Request) error { return s.set(ctx, r, false) }
 
 func (s Server) set(ctx context.Context, r csiaddons.Request, refused bool) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// NodeGetVolumeHealth tells what this node sees wrong with a volume.
+// NodeGetVolumeHealth returns a volume's conditions as seen from this node.
 func (s *Server) NodeGetVolumeHealth(_ context.Context, request *csi.NodeGetVolumeHealthRequest) (*csi.NodeGetVolumeHealthResponse, error) {
 	if s.health != health.V113 {
 		return nil, status.Error(codes.Unimplemented, "the driver runs without the health of CSI 1.13")
@@ -33,7 +33,7 @@ func (s *Server) NodeGetVolumeHealth(_ context.Context, request *csi.NodeGetVolu
 	return &csi.NodeGetVolumeHealthResponse{VolumeHealth: health.Volume(volume.ID, conditions)}, nil
 }
 
-// NodeGetStorageHealth tells what was set for this node.
+// NodeGetStorageHealth returns the conditions set for this node.
 func (s *Server) NodeGetStorageHealth(context.Context, *csi.NodeGetStorageHealthRequest) (*csi.NodeGetStorageHealthResponse, error) {
 	if s.health != health.V113 {
 		return nil, status.Error(codes.Unimplemented, "the driver runs without the health of CSI 1.13")
@@ -45,8 +45,7 @@ func (s *Server) NodeGetStorageHealth(context.Context, *csi.NodeGetStorageHealth
 	return health.Storage(node.Storage), nil
 }
 
-// NodeGetVolumeStats tells the usage of the directory's filesystem, and in the
-// legacy dialect the condition of the volume.
+// NodeGetVolumeStats returns filesystem usage and, in the legacy dialect, the volume's condition.
 func (s *Server) NodeGetVolumeStats(_ context.Context, request *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")
@@ -71,7 +70,7 @@ func (s *Server) NodeGetVolumeStats(_ context.Context, request *csi.NodeGetVolum
 	}
 	if !reachable {
 		if s.health == health.Legacy {
-			return response, nil // the condition says it all
+			return response, nil // report only the condition
 		}
 		return nil, status.Errorf(codes.Internal, "volume %s cannot be reached from node %s", volume.ID, s.id)
 	}
@@ -82,7 +81,7 @@ func (s *Server) NodeGetVolumeStats(_ context.Context, request *csi.NodeGetVolum
 	return response, nil
 }
 
-// mountedAt says NOT_FOUND unless the volume is mounted at the path.
+// mountedAt returns NOT_FOUND unless the volume is mounted at the path.
 func (s *Server) mountedAt(id, path string) error {
 	node, err := s.store.Node(s.id)
 	if err != nil {
@@ -101,8 +100,7 @@ func (s *Server) mountedAt(id, path string) error {
 	return status.Errorf(codes.NotFound, "volume %s is not mounted at %q", id, path)
 }
 
-// conditions are what this node sees wrong with a volume, and whether operations
-// on it pass.
+// conditions returns this node's view of a volume, and whether the gate admits I/O.
 func (s *Server) conditions(volume state.Volume) (conditions []state.Condition, reachable bool, err error) {
 	conditions = append(conditions, volume.Conditions[s.id]...)
 	reachable = true

@@ -11,9 +11,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// Start registers the node, clears away what the process before left mounted and
-// mounts again what is still published under the same publication. Files that
-// were open in the old mounts stay dead.
+// Start registers the node, removes the previous process's mounts, and remounts volumes whose publication
+// is unchanged. Files opened through the old mounts stay dead.
 func (s *Server) Start(ctx context.Context) error {
 	if err := s.store.RegisterAt(ctx, s.id, s.at); err != nil {
 		return fmt.Errorf("registering the node: %w", err)
@@ -39,15 +38,14 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	for path, stage := range node.Stages {
 		if err := s.restore(ctx, node, path, stage); err != nil {
-			// The next call for this volume tries again, and tells its caller.
+			// The next call for this volume retries, and returns the error.
 			klog.FromContext(ctx).Error(err, "Could not mount a volume again", "volume", stage.Volume, "path", path)
 		}
 	}
 	return nil
 }
 
-// restore mounts one volume again, or forgets it if it was taken from this node
-// meanwhile: whoever publishes it anew has to stage it anew.
+// restore remounts a volume, or forgets it if it was unpublished meanwhile. It must then be staged again.
 func (s *Server) restore(ctx context.Context, node state.Node, path string, stage state.Stage) error {
 	publication, err := s.publication(stage.Volume)
 	if err != nil || publication.Generation != stage.Generation {
@@ -73,10 +71,9 @@ func (s *Server) restore(ctx context.Context, node state.Node, path string, stag
 	return nil
 }
 
-// Close unmounts everything at once; what is open fails from then on. The
-// records stay, for the next process. It waits for the filesystems to end, at
-// most until ctx does: one that was unmounted before, with files open, ends with
-// these files.
+// Close aborts all mounts, so that open files fail, and keeps the records for the next process. It waits
+// until the filesystems or ctx end. A filesystem that was unmounted earlier lasts until its files are
+// closed.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

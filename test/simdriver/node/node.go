@@ -22,15 +22,15 @@ type Config struct {
 	Store  *state.Store
 	NodeID string
 	Health health.Dialect
-	// Topology is where the node is; nil: it does not say.
+	// Topology is the node's location; nil for none.
 	Topology state.Segments
-	// Address is by which the node comes to the storage.
+	// Address is the node's source address at the storage.
 	Address string
 	// Mount mounts a filesystem; nil is fusefs.New.
 	Mount func(fusefs.Config) (*fusefs.Mount, error)
 }
 
-// Server answers for one node.
+// Server implements the CSI Node service.
 type Server struct {
 	csi.UnimplementedNodeServer
 	store   *state.Store
@@ -40,13 +40,13 @@ type Server struct {
 	address string
 	mount   func(fusefs.Config) (*fusefs.Mount, error)
 
-	// mu is held while mounts change; the health of a volume is told without.
+	// mu is held while mounts change. Health calls do not need it.
 	mu     sync.Mutex
 	staged map[string]staged // by staging path
 	// leaving are filesystems that were unmounted while files on them were open.
 	leaving []*fusefs.Mount
 
-	fencing sync.Once     // how often the fallback is told
+	fencing sync.Once     // logs the fallback once
 	unsafe  chan struct{} // closed when a volume was mounted without a fence
 }
 
@@ -60,7 +60,7 @@ type staged struct {
 
 func (s staged) alive() bool { return s.mount == nil || s.mount.Alive() }
 
-// New makes it. Start comes next.
+// New returns a Server. Call Start next.
 func New(cfg Config) (*Server, error) {
 	if cfg.Store == nil {
 		return nil, errors.New("the node service needs a store")
@@ -79,7 +79,7 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Fencing says whether everything that was mounted so far can be fenced.
+// Fencing reports whether all mounts so far can be fenced.
 func (s *Server) Fencing() bool {
 	select {
 	case <-s.unsafe:
@@ -89,7 +89,7 @@ func (s *Server) Fencing() bool {
 	}
 }
 
-// NodeGetInfo tells who the node is, and where.
+// NodeGetInfo returns the node's ID and topology.
 func (s *Server) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
 	response := &csi.NodeGetInfoResponse{NodeId: s.id}
 	if len(s.at) > 0 {
@@ -98,7 +98,7 @@ func (s *Server) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.Nod
 	return response, nil
 }
 
-// NodeGetCapabilities tells what there is.
+// NodeGetCapabilities returns the configured capabilities.
 func (s *Server) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
 	types := []csi.NodeServiceCapability_RPC_Type{
 		csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
@@ -136,7 +136,7 @@ func (s *Server) publication(id string) (state.Publication, error) {
 	return publication, nil
 }
 
-// failure gives an error of the store or of the machine its code.
+// failure maps a store or system error to a gRPC status.
 func failure(err error) error {
 	code := codes.Internal
 	switch {
@@ -150,8 +150,8 @@ func failure(err error) error {
 	return status.Error(code, err.Error())
 }
 
-// checkPath wants an absolute path and gives it the way the mount table shows
-// it. The last element is not followed: it may be a dead mount.
+// checkPath requires an absolute path, and resolves it as the mount table shows it. It does not follow the
+// last element, which may be a dead mount.
 func checkPath(field, path string) (string, error) {
 	if path == "" {
 		return "", status.Errorf(codes.InvalidArgument, "%s is missing", field)

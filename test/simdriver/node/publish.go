@@ -73,7 +73,7 @@ func (s *Server) publish(ctx context.Context, publication state.Publication, pat
 	return s.bind(ctx, publication, path, want)
 }
 
-// onlyTarget keeps the promise of the single-writer mode within the node.
+// onlyTarget enforces the single-writer access mode within the node.
 func onlyTarget(publication state.Publication, node state.Node, path string) error {
 	if publication.Mode != csi.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER.String() {
 		return nil
@@ -106,7 +106,7 @@ func (s *Server) bind(ctx context.Context, publication state.Publication, path s
 	return nil
 }
 
-// NodeUnpublishVolume takes the mount off the target path and removes it.
+// NodeUnpublishVolume unmounts and removes the target path.
 func (s *Server) NodeUnpublishVolume(ctx context.Context, request *csi.NodeUnpublishVolumeRequest) (*csi.NodeUnpublishVolumeResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")

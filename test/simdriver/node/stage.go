@@ -98,7 +98,7 @@ func (s *Server) attach(ctx context.Context, publication state.Publication, path
 		Logger:     klog.FromContext(ctx),
 	})
 	if err != nil && noFUSE(err) {
-		s.tellUnsafe(ctx, err)
+		s.reportUnsafe(ctx, err)
 		fresh.mount, err = nil, mounts.Bind(s.store.DataDir(publication.Volume), path, false)
 	}
 	if err != nil {
@@ -112,14 +112,14 @@ func (s *Server) attach(ctx context.Context, publication state.Publication, path
 	return fresh, nil
 }
 
-// noFUSE says whether a mount failed since the machine has no FUSE, or does not
-// let us use it. Nothing else may lead to a mount without a fence.
+// noFUSE reports whether a mount failed because FUSE is missing or forbidden. No other error may lead to a
+// mount without a fence.
 func noFUSE(err error) bool {
 	return errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO) || errors.Is(err, os.ErrNotExist) ||
 		errors.Is(err, os.ErrPermission)
 }
 
-func (s *Server) tellUnsafe(ctx context.Context, err error) {
+func (s *Server) reportUnsafe(ctx context.Context, err error) {
 	s.fencing.Do(func() {
 		close(s.unsafe)
 		klog.FromContext(ctx).Error(err, "FUSE is not available: volumes are bind mounted and NOTHING IS FENCED. "+
@@ -127,8 +127,7 @@ func (s *Server) tellUnsafe(ctx context.Context, err error) {
 	})
 }
 
-// NodeUnstageVolume takes the mount off the staging path. What is open stays
-// open, and stays behind the gate.
+// NodeUnstageVolume unmounts the staging path. Open files stay open, still behind the gate.
 func (s *Server) NodeUnstageVolume(ctx context.Context, request *csi.NodeUnstageVolumeRequest) (*csi.NodeUnstageVolumeResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")
@@ -156,7 +155,7 @@ func (s *Server) NodeUnstageVolume(ctx context.Context, request *csi.NodeUnstage
 	return &csi.NodeUnstageVolumeResponse{}, nil
 }
 
-// unmount takes everything off a staging path. With mu held.
+// unmount removes all mounts from a staging path. mu must be held.
 func (s *Server) unmount(path string) error {
 	if err := mounts.Detach(path); err != nil {
 		return err

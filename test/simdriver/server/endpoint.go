@@ -1,5 +1,4 @@
-// Package server serves gRPC and HTTP on unix sockets, and can take the gRPC
-// socket away for a while.
+// Package server serves gRPC and HTTP on unix sockets, and can drop the gRPC socket temporarily.
 package server
 
 import (
@@ -31,8 +30,7 @@ func ParseEndpoint(endpoint string) (string, error) {
 	return filepath.Clean(path), nil
 }
 
-// listen makes the socket. One that nobody listens to any more is replaced;
-// anything else in its place is left alone.
+// listen creates the socket. It replaces a stale socket, but no other file.
 func listen(path string) (net.Listener, error) {
 	info, err := os.Lstat(path)
 	switch {

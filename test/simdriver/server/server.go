@@ -17,8 +17,7 @@ import (
 
 // Config of a Server.
 type Config struct {
-	// Endpoint is where gRPC is served, as a URL; Control is where Handler is,
-	// "" nowhere.
+	// Endpoint is the URL of the gRPC socket. Control is the optional socket for Handler.
 	Endpoint, Control string
 	// Register adds the services to a gRPC server; it is called again after
 	// each drop of the socket.
@@ -67,8 +66,8 @@ func New(cfg Config) (*Server, error) {
 // Ready is closed when both sockets are there.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Drop takes the gRPC socket away for so long, with all connections and calls in
-// flight. It returns when the socket is gone.
+// Drop removes the gRPC socket for a while, ending all connections and calls. It returns once the socket
+// is gone.
 func (s *Server) Drop(ctx context.Context, duration time.Duration) error {
 	asked := drop{away: duration, gone: make(chan struct{})}
 	select {
@@ -147,8 +146,7 @@ func (s *Server) serveCSI(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// serveUntilDrop serves until ctx ends or a drop is asked for, and tells of how
-// long.
+// serveUntilDrop serves until ctx ends or a drop is requested, and returns the drop's duration.
 func (s *Server) serveUntilDrop(ctx context.Context, listener net.Listener) (time.Duration, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -175,8 +173,8 @@ func (s *Server) serveUntilDrop(ctx context.Context, listener net.Listener) (tim
 	return asked.away, nil
 }
 
-// logCalls tells of failed calls at verbosity 2 and of all at 5. Requests are
-// not shown: they may carry secrets.
+// logCalls logs failed calls at verbosity 2 and all calls at 5. It omits requests, which may contain
+// secrets.
 func logCalls(logger klog.Logger) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		logger := logger.WithValues("method", info.FullMethod)

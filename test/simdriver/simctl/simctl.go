@@ -1,5 +1,5 @@
-// Package simctl talks to the control socket of a process of the simulated
-// driver: it makes paths and calls fail, sets health, and tells who has what.
+// Package simctl is the client for the simulated driver's control socket. It injects faults, sets health
+// and reads the driver's state.
 package simctl
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// The things that are told and asked for.
+// Request and response types.
 type (
 	Fault       = fault.Fault
 	FaultStatus = fault.Status
@@ -95,14 +95,13 @@ func (m *memory) Write(content []byte) (int, error) { return m.body.Write(conten
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Info tells about the process.
+// Info describes the process.
 func (c *Client) Info(ctx context.Context) (info Info, err error) {
 	err = c.do(ctx, http.MethodGet, "/v1/info", nil, &info)
 	return info, err
 }
 
-// CreateVolume makes a volume of that name, of that many bytes, or finds it, and
-// gives its ID.
+// CreateVolume creates or finds the named volume, and returns its ID. The size is in bytes.
 func (c *Client) CreateVolume(ctx context.Context, name string, capacity int64) (string, error) {
 	var id control.ID
 	err := c.do(ctx, http.MethodPost, "/v1/volumes", control.NewVolume{Name: name, Capacity: capacity}, &id)
@@ -120,8 +119,8 @@ func (c *Client) HealPath(ctx context.Context, volume, node string) error {
 	return c.do(ctx, http.MethodPost, "/v1/paths/heal", control.Path{Volume: volume, Node: node}, nil)
 }
 
-// SetHealth says what is wrong with a volume as that node sees it, or as the
-// controller does if node is empty. Without conditions it is healthy again.
+// SetHealth sets a volume's conditions as seen from a node, or from the controller if node is empty. No
+// conditions means healthy.
 func (c *Client) SetHealth(ctx context.Context, volume, node string, conditions ...Condition) error {
 	if volume == "" {
 		return errors.New("setting health: the volume is missing")
@@ -129,12 +128,12 @@ func (c *Client) SetHealth(ctx context.Context, volume, node string, conditions 
 	return c.do(ctx, http.MethodPut, "/v1/health", control.Health{Volume: volume, Node: node, Conditions: conditions}, nil)
 }
 
-// SetStorageHealth says what is wrong with the storage of a node as a whole.
+// SetStorageHealth sets the conditions of a node's storage.
 func (c *Client) SetStorageHealth(ctx context.Context, node string, conditions ...Condition) error {
 	return c.do(ctx, http.MethodPut, "/v1/health", control.Health{Node: node, Conditions: conditions}, nil)
 }
 
-// Inject makes calls to this process go wrong, and gives the fault's ID.
+// Inject adds a fault to this process, and returns its ID.
 func (c *Client) Inject(ctx context.Context, f Fault) (string, error) {
 	var id control.ID
 	err := c.do(ctx, http.MethodPost, "/v1/faults", f, &id)
@@ -147,18 +146,18 @@ func (c *Client) Faults(ctx context.Context) (all []FaultStatus, err error) {
 	return all, err
 }
 
-// AwaitHits waits until a fault has happened to at least so many calls.
+// AwaitHits waits until a fault has affected at least that many calls.
 func (c *Client) AwaitHits(ctx context.Context, id string, hits int) (now FaultStatus, err error) {
 	err = c.do(ctx, http.MethodGet, "/v1/faults/"+url.PathEscape(id)+"?hits="+strconv.Itoa(hits), nil, &now)
 	return now, err
 }
 
-// Release lets the calls go on that a fault hangs or delays; it hangs no more.
+// Release unblocks the calls that a fault delays or hangs, and stops it from hanging more.
 func (c *Client) Release(ctx context.Context, id string) error {
 	return c.do(ctx, http.MethodPost, "/v1/faults/"+url.PathEscape(id)+"/released", nil, nil)
 }
 
-// Clear takes away those faults, without IDs all, and lets their calls go on.
+// Clear removes the given faults, or all, and unblocks their calls.
 func (c *Client) Clear(ctx context.Context, ids ...string) error {
 	if len(ids) == 0 {
 		return c.do(ctx, http.MethodDelete, "/v1/faults", nil, nil)
@@ -171,13 +170,13 @@ func (c *Client) Clear(ctx context.Context, ids ...string) error {
 	return nil
 }
 
-// DropSocket takes the CSI socket of this process away for so long, with all
-// connections. When it returns nil, the socket is gone.
+// DropSocket removes this process's CSI socket and its connections for a while. It returns once the socket
+// is gone.
 func (c *Client) DropSocket(ctx context.Context, duration time.Duration) error {
 	return c.do(ctx, http.MethodPost, "/v1/socket/drop", control.Drop{Duration: Duration(duration)}, nil)
 }
 
-// Publications are all that stand now.
+// Publications returns the current publications.
 func (c *Client) Publications(ctx context.Context) (all []Publication, err error) {
 	err = c.do(ctx, http.MethodGet, "/v1/publications", nil, &all)
 	return all, err

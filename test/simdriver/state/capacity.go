@@ -11,8 +11,7 @@ import (
 	"slices"
 )
 
-// Limit is how much storage there is within some segments. Without segments it
-// is what each segment has that no other limit speaks of.
+// Limit is the capacity of some segments. Without segments, it is the default for each segment.
 type Limit struct {
 	Segments Segments `json:"segments,omitempty"`
 	// Bytes are shared by all volumes within the segments; nil is no limit.
@@ -21,7 +20,7 @@ type Limit struct {
 	MaximumVolumeSize *int64 `json:"maximumVolumeSize,omitempty"`
 }
 
-// Room is what can still be made somewhere, in bytes.
+// Room is free capacity, in bytes.
 type Room struct {
 	Available int64
 	// MaximumVolumeSize is 0 where there is no bound.
@@ -33,7 +32,7 @@ const capacityLock = "capacity"
 
 func (s *Store) limitsPath() string { return filepath.Join(s.dir, "capacity.json") }
 
-// Limits are all that stand.
+// Limits returns the current capacity limits.
 func (s *Store) Limits() ([]Limit, error) {
 	var limits []Limit
 	if err := readJSON(s.limitsPath(), &limits); err != nil && !errors.Is(err, ErrNotFound) {
@@ -42,8 +41,8 @@ func (s *Store) Limits() ([]Limit, error) {
 	return limits, nil
 }
 
-// SetLimit replaces the limit of the same segments; one that limits nothing
-// takes it away. Volumes that exist stay, whatever they take.
+// SetLimit replaces the limit for the same segments. An empty limit removes it. Existing volumes stay,
+// even above the limit.
 func (s *Store) SetLimit(ctx context.Context, limit Limit) error {
 	if n := limit.Bytes; n != nil && *n < 0 {
 		return fmt.Errorf("%w capacity: %d bytes", ErrInvalid, *n)
@@ -76,9 +75,9 @@ func (s *Store) SetLimit(ctx context.Context, limit Limit) error {
 	return nil
 }
 
-// roomAt is what these limits leave at a segment, beside these volumes.
-func roomAt(at Segments, limits []Limit, volumes []Volume) Room {
-	room := Room{Available: math.MaxInt64}
+// capacityAt computes a segment's free capacity from limits and volumes.
+func capacityAt(at Segments, limits []Limit, volumes []Volume) Room {
+	free := Room{Available: math.MaxInt64}
 	governed := false
 	apply := func(l Limit, counts func(Segments) bool) {
 		if l.Bytes != nil {
@@ -88,10 +87,10 @@ func roomAt(at Segments, limits []Limit, volumes []Volume) Room {
 					left -= volume.Capacity
 				}
 			}
-			room.Available = min(room.Available, max(0, left))
+			free.Available = min(free.Available, max(0, left))
 		}
-		if m := l.MaximumVolumeSize; m != nil && (room.MaximumVolumeSize == 0 || *m < room.MaximumVolumeSize) {
-			room.MaximumVolumeSize = *m
+		if m := l.MaximumVolumeSize; m != nil && (free.MaximumVolumeSize == 0 || *m < free.MaximumVolumeSize) {
+			free.MaximumVolumeSize = *m
 		}
 	}
 	for _, l := range limits {
@@ -105,18 +104,17 @@ func roomAt(at Segments, limits []Limit, volumes []Volume) Room {
 			apply(l, func(where Segments) bool { return maps.Equal(where, at) })
 		}
 	}
-	return room
+	return free
 }
 
-// fits says whether a volume of that many bytes can be made.
+// fits reports whether a volume of that many bytes can be created.
 func (r Room) fits(bytes int64) bool { return bytes <= r.Available && !r.tooLarge(bytes) }
 
 func (r Room) tooLarge(bytes int64) bool {
 	return r.MaximumVolumeSize > 0 && bytes > r.MaximumVolumeSize
 }
 
-// RoomAt is what can still be made at these segments; without any, in all
-// segments where a node is.
+// RoomAt returns the free capacity of these segments, or of all segments with a node if none are given.
 func (s *Store) RoomAt(at Segments) (Room, error) {
 	limits, err := s.Limits()
 	if err != nil {
@@ -127,21 +125,21 @@ func (s *Store) RoomAt(at Segments) (Room, error) {
 		return Room{}, err
 	}
 	if len(at) > 0 {
-		return roomAt(at, limits, volumes), nil
+		return capacityAt(at, limits, volumes), nil
 	}
 	segments, err := s.segments()
 	if err != nil {
 		return Room{}, err
 	}
 	if len(segments) == 0 {
-		return roomAt(nil, limits, volumes), nil
+		return capacityAt(nil, limits, volumes), nil
 	}
 	var all Room
 	for _, segment := range segments {
-		room := roomAt(segment, limits, volumes)
-		// Saturates: a segment without a limit has all there is.
-		all.Available += min(room.Available, math.MaxInt64-all.Available)
-		all.MaximumVolumeSize = max(all.MaximumVolumeSize, room.MaximumVolumeSize)
+		free := capacityAt(segment, limits, volumes)
+		// Saturate, because an unlimited segment has MaxInt64.
+		all.Available += min(free.Available, math.MaxInt64-all.Available)
+		all.MaximumVolumeSize = max(all.MaximumVolumeSize, free.MaximumVolumeSize)
 	}
 	return all, nil
 }
@@ -162,15 +160,15 @@ func (s *Store) segments() ([]Segments, error) {
 	return all, nil
 }
 
-// place chooses where a new volume goes. ErrExhausted: no term has room;
-// ErrRange: none allows one so large.
-func place(terms []Segments, bytes int64, room func(Segments) Room) (Segments, error) {
+// place chooses a new volume's segments. It returns ErrExhausted if no term has capacity, and ErrRange if
+// none allows that size.
+func place(terms []Segments, bytes int64, free func(Segments) Room) (Segments, error) {
 	if len(terms) == 0 {
 		terms = []Segments{nil}
 	}
 	tooLarge := true
 	for _, term := range terms {
-		there := room(term)
+		there := free(term)
 		if there.fits(bytes) {
 			return term, nil
 		}

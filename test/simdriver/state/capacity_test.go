@@ -32,19 +32,19 @@ func TestRoomAt(t *testing.T) {
 		{rack("b", "1"), Room{Available: 5, MaximumVolumeSize: 20}},
 		{rack("b", "2"), Room{Available: 14, MaximumVolumeSize: 20}},
 		{zone("c"), Room{Available: math.MaxInt64, MaximumVolumeSize: 7}},
-		{zone("d"), Room{}}, // over the limit is no room, never less
+		{zone("d"), Room{}}, // never negative
 	} {
-		if got := roomAt(test.at, limits, volumes); got != test.want {
+		if got := capacityAt(test.at, limits, volumes); got != test.want {
 			t.Errorf("%v: %+v, want %+v", test.at, got, test.want)
 		}
 	}
 }
 
 func TestPlace(t *testing.T) {
-	rooms := map[string]Room{
+	capacities := map[string]Room{
 		"zone=a": {Available: 10}, "zone=b": {Available: 100, MaximumVolumeSize: 50}, "zone=c": {Available: 100, MaximumVolumeSize: 60}, "": {Available: 5},
 	}
-	room := func(at Segments) Room { return rooms[at.String()] }
+	free := func(at Segments) Room { return capacities[at.String()] }
 	for name, test := range map[string]struct {
 		terms []Segments
 		bytes int64
@@ -52,16 +52,16 @@ func TestPlace(t *testing.T) {
 		err   error
 	}{
 		"the first":                 {at(zone("a"), zone("b")), 10, "zone=a", nil},
-		"the first with room":       {at(zone("a"), zone("b")), 11, "zone=b", nil},
+		"the first with capacity":   {at(zone("a"), zone("b")), 11, "zone=b", nil},
 		"the first that may":        {at(zone("b"), zone("c")), 60, "zone=c", nil},
-		"no room":                   {at(zone("a")), 11, "", ErrExhausted},
-		"no room, or too large":     {at(zone("a"), zone("b")), 51, "", ErrExhausted},
+		"no capacity":               {at(zone("a")), 11, "", ErrExhausted},
+		"no capacity, or too large": {at(zone("a"), zone("b")), 51, "", ErrExhausted},
 		"too large everywhere":      {at(zone("b"), zone("c")), 61, "", ErrRange},
 		"anywhere":                  {nil, 5, "", nil},
-		"anywhere, and no room":     {nil, 6, "", ErrExhausted},
+		"anywhere, and no capacity": {nil, 6, "", ErrExhausted},
 		"nothing fits in all cases": {at(zone("x")), 0, "zone=x", nil},
 	} {
-		got, err := place(test.terms, test.bytes, room)
+		got, err := place(test.terms, test.bytes, free)
 		if !errors.Is(err, test.err) || got.String() != test.want {
 			t.Errorf("%s: %q, %v, want %q, %v", name, got, err, test.want, test.err)
 		}
@@ -186,8 +186,8 @@ func TestCapacityModel(t *testing.T) {
 				delete(held, name)
 			},
 			"": func(rt *rapid.T) {
-				if room, err := s.RoomAt(nil); err != nil || room.Available != left() {
-					rt.Fatalf("%+v, %v, want %d", room, err, left())
+				if free, err := s.RoomAt(nil); err != nil || free.Available != left() {
+					rt.Fatalf("%+v, %v, want %d", free, err, left())
 				}
 				wantLedgerExists(rt, s)
 			},

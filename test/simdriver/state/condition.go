@@ -14,8 +14,7 @@ const (
 	DataLoss     = "data-loss"
 	// Unreachable is for the storage of a node, beside Degraded.
 	Unreachable = "unreachable"
-	// Abnormal is what the legacy dialect knows. CSI 1.13 has no such word and
-	// says Degraded.
+	// Abnormal is the legacy dialect's only kind. CSI 1.13 reports it as Degraded.
 	Abnormal = "abnormal"
 )
 
@@ -44,7 +43,7 @@ func defaultReason(kind string) string {
 	}
 }
 
-// validate fills in reasons, and refuses what CSI does not allow to be told.
+// validate fills in default reasons, and rejects conditions that CSI does not allow.
 func validate(conditions []Condition, kinds ...string) ([]Condition, error) {
 	valid := make([]Condition, 0, len(conditions))
 	for _, c := range conditions {
@@ -65,8 +64,8 @@ func validate(conditions []Condition, kinds ...string) ([]Condition, error) {
 	return valid, nil
 }
 
-// SetHealth says what is wrong with a volume, from now on: as the controller
-// sees it (node ""), or as that node sees it. No conditions: nothing.
+// SetHealth sets a volume's conditions as seen from a node, or from the controller if node is empty. No
+// conditions means healthy.
 func (s *Store) SetHealth(ctx context.Context, id, node string, conditions []Condition) error {
 	valid, err := validate(conditions, Degraded, Inaccessible, DataLoss, Abnormal)
 	if err != nil {
@@ -89,7 +88,7 @@ func (s *Store) SetHealth(ctx context.Context, id, node string, conditions []Con
 	})
 }
 
-// SetStorageHealth says what is wrong with the storage of a node.
+// SetStorageHealth sets the conditions of a node's storage.
 func (s *Store) SetStorageHealth(ctx context.Context, node string, conditions []Condition) error {
 	valid, err := validate(conditions, Degraded, Unreachable)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// Spec is a volume that is asked for.
+// Spec describes a requested volume.
 type Spec struct {
 	Name        string
 	Size        Range
@@ -26,10 +26,9 @@ func (s *Store) CreateVolume(ctx context.Context, name string, size Range) (Volu
 	return s.Create(ctx, Spec{Name: name, Size: size})
 }
 
-// Create makes the volume of that name, or finds it. ErrConflict: it exists and
-// is not what is asked for; ErrNotFound: its source does not exist; ErrRange and
-// ErrExhausted: it would be smaller than its source or too large, or there is
-// no room.
+// Create creates or finds the named volume. It returns ErrConflict if an existing volume differs,
+// ErrNotFound if the source is missing, ErrRange if the size is below the source's or too large, and
+// ErrExhausted if capacity is lacking.
 func (s *Store) Create(ctx context.Context, spec Spec) (Volume, error) {
 	id := VolumeID(spec.Name)
 	unlock, err := s.lockBoth(ctx, id, spec.Source.lock())
@@ -55,8 +54,7 @@ func (s *Store) Create(ctx context.Context, spec Spec) (Volume, error) {
 		Parameters: spec.Parameters, Mutable: maps.Clone(spec.Mutable), Source: spec.Source}, spec.Requirement.Terms())
 }
 
-// conflict says why an existing volume is not the one that is asked for. What
-// may be modified is no reason.
+// conflict explains how an existing volume differs from the request, ignoring mutable parameters.
 func (spec Spec) conflict(volume Volume) error {
 	switch {
 	case !spec.Size.admits(volume.Capacity):
@@ -84,8 +82,7 @@ func (s *Store) sized(spec Spec) (int64, string, error) {
 	return max(spec.Size.Required, least), content, nil
 }
 
-// fill makes the directory of a volume. Whatever an earlier attempt left there
-// goes.
+// fill creates a volume's directory, discarding leftovers from an earlier attempt.
 func (s *Store) fill(id, content string) error {
 	dir := s.DataDir(id)
 	if err := os.RemoveAll(dir); err != nil {
@@ -97,15 +94,15 @@ func (s *Store) fill(id, content string) error {
 	if err := copyContent(dir, content); err != nil {
 		return fmt.Errorf("filling the volume: %w", err)
 	}
-	// Whoever runs in the pod may write; MkdirAll would apply the umask.
+	// Any user in the pod may write. MkdirAll would apply the umask.
 	if err := os.Chmod(dir, 0o777); err != nil {
 		return fmt.Errorf("opening the volume to its users: %w", err)
 	}
 	return nil
 }
 
-// enter finds a place for a new volume and writes its record, which comes last:
-// without it there is no volume.
+// enter places a new volume and writes its record. The record comes last, because it makes the volume
+// exist.
 func (s *Store) enter(ctx context.Context, volume Volume, terms []Segments) (Volume, error) {
 	limits, err := s.Limits()
 	if err != nil {
@@ -125,7 +122,7 @@ func (s *Store) enter(ctx context.Context, volume Volume, terms []Segments) (Vol
 			return Volume{}, err
 		}
 	}
-	volume.Topology, err = place(terms, volume.Capacity, func(at Segments) Room { return roomAt(at, limits, volumes) })
+	volume.Topology, err = place(terms, volume.Capacity, func(at Segments) Room { return capacityAt(at, limits, volumes) })
 	if err != nil {
 		return Volume{}, errors.Join(err, os.RemoveAll(s.volumeDir(volume.ID)))
 	}

@@ -109,7 +109,7 @@ func TestCreateRepeats(t *testing.T) {
 			t.Errorf("%s: %v, %v, want %v", name, got.ID, err, test.err)
 		}
 	}
-	// The source may be gone by the time of a repeat, and the room too.
+	// A retry succeeds even if the source and the capacity are gone.
 	if err := s.DeleteVolume(t.Context(), data); err != nil {
 		t.Fatal(err)
 	}
@@ -176,8 +176,7 @@ func TestCopies(t *testing.T) {
 	wantLedgerExists(t, s)
 }
 
-// TestLeftoversDoNotShow: what a creation left that did not get to its record is
-// not in the volume that is made then.
+// Files from an interrupted creation do not appear in the next volume.
 func TestLeftoversDoNotShow(t *testing.T) {
 	s := open(t, t.TempDir())
 	write(t, s, "vol-v", "half", "copied")
@@ -218,8 +217,7 @@ func TestSnapshots(t *testing.T) {
 	wantLedgerExists(t, s)
 }
 
-// TestCopiesInACircle: volumes that are made from one another at once do not
-// wait for one another for ever.
+// Volumes that are cloned from one another concurrently do not deadlock.
 func TestCopiesInACircle(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)

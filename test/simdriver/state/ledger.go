@@ -10,14 +10,11 @@ import (
 	"time"
 )
 
-// What the ledger records. A publish is written before the volume can be used,
-// and an unpublish after it can not be used any more; both under the volume's
-// lock. So if the ledger shows no two publications at once, there were none.
+// Ledger operations, all recorded under the object's lock. A publish is recorded before access starts and
+// an unpublish after it ends, so if publications do not overlap in the ledger, they did not overlap.
 //
-// A volume or a snapshot is written before it is there, and again after it is
-// gone, under its lock too. So what exists is always among what the ledger shows
-// as made and not deleted; only a process that was killed in between leaves more
-// there than exists.
+// Likewise a creation is recorded before the object exists, and a deletion after it is gone. The ledger
+// therefore lists everything that exists, and lists more only after a process was killed.
 const (
 	OpCreate         = "controller-create"
 	OpDelete         = "controller-delete"
@@ -44,7 +41,7 @@ type Entry struct {
 	Time   time.Time `json:"time"`
 	Op     string    `json:"op"`
 	Volume string    `json:"volume"`
-	// Name is what CreateVolume or CreateSnapshot was told.
+	// Name is the name passed to CreateVolume or CreateSnapshot.
 	Name string `json:"name,omitempty"`
 	// Snapshot is the ID of the snapshot of Volume.
 	Snapshot   string `json:"snapshot,omitempty"`

@@ -35,8 +35,8 @@ func idOf(name string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// validID says whether id could be one of ours. Everything else is a volume that
-// does not exist, never a path.
+// validID reports whether id has this driver's format. Any other ID is treated as a missing volume, never
+// as a path.
 func validID(id string) bool { return hasName(id, idPrefix) }
 
 func validSnapshotID(id string) bool { return hasName(id, snapshotPrefix) }
@@ -46,6 +46,5 @@ func hasName(id, prefix string) bool {
 	return found && plainName.MatchString(name)
 }
 
-// ValidNodeID says whether a node may be called so: like a Kubernetes node, and
-// at most 192 bytes, the limit of CSI.
+// ValidNodeID reports whether an ID is a valid Kubernetes node name within the CSI limit of 192 bytes.
 func ValidNodeID(id string) bool { return nodeName.MatchString(id) }

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// clusterParameter names the storage cluster of a volume. It is told as its context, too.
+// clusterParameter names a volume's storage cluster. It is also returned in the volume context.
 const clusterParameter = "context/clusterID"
 
 func (s *Store) fencesPath() string { return filepath.Join(s.dir, "fences.json") }
@@ -28,8 +28,8 @@ func (s *Store) fences() (map[string][]string, error) {
 	return fences, nil
 }
 
-// SetNetworkFence has a storage cluster refuse everything that comes from cidrs, or accept it
-// again. When it returns nil, no operation of a node that is refused is in flight.
+// SetNetworkFence blocks or unblocks cidrs on a storage cluster. When it returns nil, no operation from a
+// blocked node is in flight.
 func (s *Store) SetNetworkFence(ctx context.Context, cluster string, cidrs []string, refused bool) error {
 	for _, cidr := range cidrs {
 		if _, err := netip.ParsePrefix(cidr); err != nil {
@@ -50,7 +50,7 @@ func (s *Store) SetNetworkFence(ctx context.Context, cluster string, cidrs []str
 	if refused {
 		fences[cluster], op = append(fences[cluster], cidrs...), OpNetworkFence
 	}
-	// First: a volume that is published from now on finds it.
+	// Write the fence first, so that concurrent publishes see it.
 	if err := writeJSON(s.fencesPath(), fences); err != nil {
 		return fmt.Errorf("saving the network fences: %w", err)
 	}
@@ -79,8 +79,8 @@ func (s *Store) SetNetworkFence(ctx context.Context, cluster string, cidrs []str
 	return nil
 }
 
-// applyNetworkFence makes the gate between a volume and a node what the fences say. With the
-// volume's lock held.
+// applyNetworkFence updates the gate between a volume and a node from the fences. The volume's lock must
+// be held.
 func (s *Store) applyNetworkFence(ctx context.Context, volume Volume, node Node) error {
 	refused, err := s.NetworkFences(volume.Parameters[clusterParameter])
 	if err != nil {
@@ -107,7 +107,7 @@ func (n Node) within(cidrs []string) bool {
 	})
 }
 
-// SetAddress says by which address the node comes to the storage.
+// SetAddress sets the node's source address at the storage.
 func (s *Store) SetAddress(ctx context.Context, id, address string) error {
 	return s.UpdateNode(ctx, id, func(n *Node) { n.Address = address })
 }

@@ -9,18 +9,17 @@ import (
 	"strings"
 )
 
-// Node is a registered node and what its process has mounted, so that the next
-// process can take it up.
+// Node is a registered node and its mounts, which the next process restores.
 type Node struct {
 	ID string `json:"id"`
-	// Address is by which the node comes to the storage; empty: no network fence finds it.
+	// Address is the node's source address at the storage. Without one, no network fence matches.
 	Address string `json:"address,omitempty"`
-	// Topology is where the node is; nil if it never said.
+	// Topology is the node's location; nil if it reported none.
 	Topology Segments `json:"topology,omitempty"`
 	// Stages by staging path, Targets by target path.
 	Stages  map[string]Stage  `json:"stages,omitempty"`
 	Targets map[string]Target `json:"targets,omitempty"`
-	// Storage is what NodeGetStorageHealth says.
+	// Storage is the result of NodeGetStorageHealth.
 	Storage []Condition `json:"storage,omitempty"`
 }
 
@@ -39,7 +38,7 @@ type Target struct {
 
 func (s *Store) nodePath(id string) string { return filepath.Join(s.dir, "nodes", id+".json") }
 
-// nodeLock is no volume's: volume IDs start with their prefix.
+// nodeLock cannot collide with a volume's lock, because volume IDs have a prefix.
 func nodeLock(id string) string { return "node-" + id }
 
 // Node reads one node; ErrNotFound if it never registered.
@@ -75,7 +74,7 @@ func (s *Store) Nodes() ([]Node, error) {
 	return nodes, nil
 }
 
-// Register makes the node known, and keeps what is known of it.
+// Register adds the node, keeping an existing record.
 func (s *Store) Register(ctx context.Context, id string) error {
 	if !ValidNodeID(id) {
 		return fmt.Errorf("node ID %q is no name of a node", id)
@@ -91,7 +90,7 @@ func (s *Store) Register(ctx context.Context, id string) error {
 	return writeJSON(s.nodePath(id), Node{ID: id})
 }
 
-// UpdateNode changes the record of a node, and tells the ledger why.
+// UpdateNode changes a node's record, and adds the cause to the ledger.
 func (s *Store) UpdateNode(ctx context.Context, id string, change func(*Node), entries ...Entry) error {
 	unlock, err := s.lock(ctx, nodeLock(id))
 	if err != nil {

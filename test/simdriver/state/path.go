@@ -33,7 +33,7 @@ func (s *Store) HealPath(_ context.Context, id, node string) error {
 	return s.withGate(id, node, OpPathHeal, func(g *gate.Gate) error { g.Mend(); return nil })
 }
 
-// PathFailed says whether the path between the volume and the node fails.
+// PathFailed reports whether a failure is injected between the volume and the node.
 func (s *Store) PathFailed(id, node string) (bool, error) {
 	opened, err := s.Gate(id, node)
 	if err != nil {

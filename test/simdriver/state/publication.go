@@ -35,7 +35,7 @@ func (p Publication) compatible(other Publication) bool {
 
 func (p Publication) writes() bool { return !p.ReadOnly && p.Mode != multiNodeReaders }
 
-// coexists says whether two nodes may have the volume so at once.
+// coexists reports whether two nodes may have these publications at once.
 func (p Publication) coexists(other Publication) bool {
 	if strings.HasPrefix(p.Mode, singleNode) || strings.HasPrefix(other.Mode, singleNode) {
 		return false
@@ -118,10 +118,9 @@ func (s *Store) admit(ctx context.Context, publication Publication, node Node) e
 	})
 }
 
-// Unpublish takes the volume from a node, or from all if node is empty. When it
-// returns nil, no operation of that node is in flight and none will follow, unless the store
-// keeps access. A
-// publication, or a volume, that does not exist is no error.
+// Unpublish unpublishes the volume from a node, or from all if node is empty. When it returns nil, no
+// operation from that node is in flight or possible, unless KeepsAccess is set. A missing volume or
+// publication is not an error.
 func (s *Store) Unpublish(ctx context.Context, id, node string) error {
 	nodes := []string{node}
 	if node == "" {
@@ -158,7 +157,7 @@ func (s *Store) shut(ctx context.Context, volume *Volume, node string) error {
 	return s.record(Entry{Op: OpUnpublish, Volume: volume.ID, Node: node, Generation: publication.Generation})
 }
 
-// Publications are all that stand now, ordered by volume and node.
+// Publications returns the current publications, ordered by volume and node.
 func (s *Store) Publications() ([]Publication, error) {
 	volumes, err := s.Volumes()
 	if err != nil {

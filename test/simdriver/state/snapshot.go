@@ -15,7 +15,7 @@ import (
 type Snapshot struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// Volume is the ID of what it is a snapshot of, Size that one's capacity.
+	// Volume and Size are the source volume's ID and capacity.
 	Volume string    `json:"volume"`
 	Size   int64     `json:"size,omitempty"`
 	Taken  time.Time `json:"taken"`

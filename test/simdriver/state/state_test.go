@@ -124,8 +124,7 @@ func TestCoexists(t *testing.T) {
 	}
 }
 
-// TestOneWinner: of many nodes that are given the volume at once, by as many
-// processes, one has it.
+// If many processes publish a volume to different nodes at once, exactly one succeeds.
 func TestOneWinner(t *testing.T) {
 	dir := t.TempDir()
 	s, id := filled(t, dir)

@@ -1,6 +1,6 @@
 // Package state is what the processes of the simulated driver share: a directory
-// with the volumes, who they are published to, and everything that a test has
-// said about paths and health. Each change is atomic on disk and made under a
+// with the volumes, their publications, and the path failures and health
+// conditions that tests have set. Each change is atomic on disk and made under a
 // lock file for that volume, so that processes may come and go at any point.
 //
 //	volumes/ID/volume.json   the record of the volume and its publications
@@ -27,25 +27,25 @@ import (
 	"k8s.io/utils/clock"
 )
 
-// Errors that callers tell apart.
+// Errors that callers can test for.
 var (
 	// ErrNotFound: no such volume or node.
 	ErrNotFound = errors.New("not found")
 	// ErrConflict: the thing exists, with other properties.
 	ErrConflict = errors.New("exists already and is not compatible")
-	// ErrInUse: a publication stands in the way.
+	// ErrInUse means that a publication prevents the operation.
 	ErrInUse = errors.New("is published")
-	// ErrInvalid: what was asked for makes no sense.
+	// ErrInvalid means that the request is malformed.
 	ErrInvalid = errors.New("invalid")
-	// ErrExhausted: there is no room for the volume.
+	// ErrExhausted means that there is not enough capacity.
 	ErrExhausted = errors.New("the storage is exhausted")
-	// ErrRange: a volume of that size cannot be.
+	// ErrRange means that the size is not supported.
 	ErrRange = errors.New("the size is out of range")
 	// ErrInaccessible: the volume is not accessible from the node's segments.
 	ErrInaccessible = errors.New("is not accessible from there")
 )
 
-// Config says where the state is.
+// Config configures a Store.
 type Config struct {
 	// Dir is made if it does not exist.
 	Dir string
@@ -93,8 +93,7 @@ func (s *Store) recordPath(id string) string { return filepath.Join(s.volumeDir(
 // DataDir is where the content of a volume is.
 func (s *Store) DataDir(id string) string { return filepath.Join(s.volumeDir(id), "data") }
 
-// lock takes the lock file of that name, shared by all processes, and returns
-// what gives it back.
+// lock acquires the named cross-process lock, and returns a function that releases it.
 func (s *Store) lock(ctx context.Context, name string) (func(), error) {
 	file, err := os.OpenFile(filepath.Join(s.dir, "locks", name), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -103,12 +102,12 @@ func (s *Store) lock(ctx context.Context, name string) (func(), error) {
 	if err := waitLock(ctx, file); err != nil {
 		return nil, errors.Join(fmt.Errorf("locking %s: %w", name, err), file.Close())
 	}
-	// Closing gives the lock back; nothing was written that could fail.
+	// Closing releases the lock, and has no writes that could fail.
 	return func() { _ = file.Close() }, nil
 }
 
-// lockBoth takes the locks of two things, or of one if other is empty or the
-// same. Everyone takes two in the same order, so that nobody waits in a circle.
+// lockBoth acquires two locks in a fixed order, to avoid deadlock. It acquires one if other is empty or
+// the same.
 func (s *Store) lockBoth(ctx context.Context, one, other string) (func(), error) {
 	if other == "" || other == one {
 		return s.lock(ctx, one)

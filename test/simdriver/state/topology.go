@@ -12,8 +12,7 @@ import (
 // None for a volume means that it is accessible from everywhere.
 type Segments map[string]string
 
-// Within says whether all segments of outer are among these. Everything is
-// within no segments.
+// Within reports whether these segments include all of outer. That is always true for an empty outer.
 func (s Segments) Within(outer Segments) bool {
 	for key, value := range outer {
 		if got, ok := s[key]; !ok || got != value {
@@ -52,24 +51,21 @@ func (r Requirement) Terms() []Segments {
 	return terms
 }
 
-// allows says whether segments are within the requisite ones; all are where
-// there are none.
+// allows reports whether segments satisfy the requisite terms, if there are any.
 func (r Requirement) allows(term Segments) bool {
 	return len(r.Requisite) == 0 || slices.ContainsFunc(r.Requisite, term.Within)
 }
 
-// Admits says whether a volume that exists at these segments fulfils the
-// requirement. One that is accessible from everywhere fulfils any. Preferences
-// are none of its business.
+// Admits reports whether an existing volume in these segments satisfies the requirement, ignoring
+// preferences. A volume without topology always does.
 func (r Requirement) Admits(at Segments) bool { return len(at) == 0 || r.allows(at) }
 
-// reaches says whether the node may use the volume. A node that never told
-// where it is may use all.
+// reaches reports whether the node may use the volume. A node without topology may use any.
 func (n Node) reaches(volume Volume) bool {
 	return len(n.Topology) == 0 || n.Topology.Within(volume.Topology)
 }
 
-// RegisterAt is Register for a node that says where it is, from now on.
+// RegisterAt is like Register, and also sets the node's topology.
 func (s *Store) RegisterAt(ctx context.Context, id string, at Segments) error {
 	if err := s.Register(ctx, id); err != nil {
 		return err

@@ -81,8 +81,7 @@ func TestAdmits(t *testing.T) {
 	}
 }
 
-// TestPublishElsewhere: a node that is not where the volume is does not get it;
-// one that never said where it is does.
+// A node outside the volume's topology is rejected, but a node without topology is not.
 func TestPublishElsewhere(t *testing.T) {
 	s, _ := filled(t, t.TempDir())
 	for node, where := range map[string]Segments{"a": rack("1", "1"), "b": zone("2")} {
