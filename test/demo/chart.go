@@ -27,7 +27,7 @@ func showPods(world *rig.Rig) {
 	}
 }
 
-// checkAudit checks and prints as whom the chart's pods made their requests.
+// checkAudit checks and prints which accounts the chart's pods used.
 func checkAudit(world *rig.Rig) (map[string]int, error) {
 	requests, err := world.CheckInstalledAudit()
 	if err != nil {

@@ -1,7 +1,6 @@
-// Command demo shows the main job on a real control plane: a stateful pod
-// leaves storage that its node cannot reach, once gracefully and once past a
-// node whose agent hangs in killing the container, and then a node that is powered
-// off, and goes on elsewhere from the last byte it wrote.
+// Command demo fails a stateful pod over three times on a real control plane: off a node that lost its
+// storage, off one that also cannot kill the container, and off one that is powered off. Each time the pod
+// resumes from the last byte it wrote.
 package main
 
 import (

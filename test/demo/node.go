@@ -15,20 +15,19 @@ import (
 // plain is a database that ha-sidecar leaves to Kubernetes.
 const plain = "plain"
 
-// nodeWorld has the defaults of Kubernetes and of ha-sidecar, but for what switches failover
-// on. Two of four nodes are to fail, which the circuit breaker would stop.
+// nodeWorld enables failover and otherwise uses the defaults. Two of four nodes will fail, which the
+// default circuit breaker would block.
 func nodeWorld() rig.Config {
 	return rig.Config{Nodes: 4, Replicas: 2, Values: append(replicasAvoid(firstNode, secondNode),
 		"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%")}
 }
 
-// playNode has the nodes of two databases fail at once. Only one of them is ha-sidecar's to
-// move.
-func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result) (*cast, error) {
-	return func(ctx context.Context, world *rig.Rig, _ bool, result *Result) (*cast, error) {
+// playNode fails the nodes of two databases at once. ha-sidecar manages only one of them.
+func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result) (*workloads, error) {
+	return func(ctx context.Context, world *rig.Rig, _ bool, result *Result) (*workloads, error) {
 		ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the demonstration took longer than %v", bound))
 		defer cancel()
-		c := &cast{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}}
+		c := &workloads{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}}
 		for node, name := range map[string]string{firstNode: database, secondNode: plain} {
 			if err := c.run(ctx, name, node); err != nil {
 				return nil, err
@@ -36,7 +35,7 @@ func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result
 		}
 		old, left := world.Pod(rig.Namespace, database+"-0"), world.Pod(rig.Namespace, plain+"-0")
 		c.uids = []string{string(old.UID)}
-		scene, err := c.leave(ctx, "A node fails ("+string(fault)+"), with the defaults", offSteps, func(from string) error {
+		scene, err := c.failOver(ctx, "A node fails ("+string(fault)+"), with the defaults", offSteps, func(from string) error {
 			fmt.Printf("\n%s and %s fail at once: %s.\n", from, left.Spec.NodeName, fault)
 			for _, name := range []string{from, left.Spec.NodeName} {
 				if err := c.node(name).Agent.Inject(ctx, fault); err != nil {
@@ -71,7 +70,7 @@ func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result
 }
 
 // run starts a database on a node.
-func (c *cast) run(ctx context.Context, name, node string) error {
+func (c *workloads) run(ctx context.Context, name, node string) error {
 	if err := c.provision(ctx, name); err != nil {
 		return err
 	}
@@ -90,7 +89,7 @@ func (c *cast) run(ctx context.Context, name, node string) error {
 }
 
 // stillTries waits until the old process has tried to write beside the new one, and failed.
-func (c *cast) stillTries(ctx context.Context, node *rig.Node, uid string) error {
+func (c *workloads) stillTries(ctx context.Context, node *rig.Node, uid string) error {
 	before, err := c.attempts(node, uid)
 	if err != nil {
 		return err

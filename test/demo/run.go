@@ -17,8 +17,7 @@ import (
 // bound is how long the whole demonstration may take.
 const bound = 5 * time.Minute
 
-// The flags that the demonstration sets, to show in a minute what takes longer
-// with the defaults.
+// These flags shorten the demo to about a minute.
 var (
 	values = []string{
 		"failover.mode=enforce", "failover.fence=unpublish", "failover.evictDeadline=10s", "failover.evictGraceMax=5s",
@@ -35,13 +34,13 @@ var (
 type Result struct {
 	Started time.Time `json:"started"`
 	Scenes  []*Scene  `json:"scenes"`
-	// Bystanders that did not move, and what was said of them.
+	// Bystanders are the pods that did not move, with their events.
 	Bystanders []Bystander `json:"bystanders"`
 	Lines      int         `json:"lines"`
-	// Provisioned is how many seconds it took from each claim to its being bound.
+	// Provisioned is the time in seconds until each claim was bound.
 	Provisioned map[string]float64 `json:"provisionedSeconds"`
-	// Removed is how many seconds it took from the deletion of the database and its
-	// claim until its volume was gone at the driver; none if all was kept.
+	// Removed is the time in seconds from deleting the database and its claim until the volume was gone.
+	// It is unset with --keep.
 	Removed float64 `json:"removedSeconds,omitempty"`
 	// Requests is how many requests each pod of the chart made to the API server.
 	Requests map[string]int `json:"requests"`
@@ -61,7 +60,7 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 		return fmt.Errorf("making the directory of the results: %w", err)
 	}
 	result := &Result{Started: time.Now()}
-	// Unix sockets have short names: the world lives in a short directory.
+	// Unix socket paths are limited in length, so use a short directory.
 	dir, err := os.MkdirTemp("", "ha-demo-")
 	if err != nil {
 		return err
@@ -93,14 +92,14 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	return nil
 }
 
-// choose returns the world of a scenario, and what happens there.
-func choose(scenario string) (rig.Config, func(context.Context, *rig.Rig, bool, *Result) (*cast, error), error) {
+// choose returns a scenario's configuration and script.
+func choose(scenario string) (rig.Config, func(context.Context, *rig.Rig, bool, *Result) (*workloads, error), error) {
 	switch scenario {
 	case "":
 		explain()
 		return rig.Config{
 			Nodes: 3, Replicas: 2, Values: append(replicasAvoid(firstNode), values...), SidecarArgs: sidecarArgs, NodeArgs: nodeArgs, ClusterArgs: clusterArgs,
-			// As most drivers and clusters are: neither reports the health of volumes.
+			// Like most drivers and clusters, these report no volume health.
 			FeatureGates: "CSIVolumeHealth=false",
 		}, play, nil
 	case "node-down":
@@ -112,17 +111,16 @@ func choose(scenario string) (rig.Config, func(context.Context, *rig.Rig, bool, 
 	}
 }
 
-// play runs the scenes in order and checks the file. Unless all is to be kept,
-// it removes the database at the end.
-func play(ctx context.Context, world *rig.Rig, keep bool, result *Result) (*cast, error) {
+// play runs the scenes and checks the file. It then removes the database, unless --keep is set.
+func play(ctx context.Context, world *rig.Rig, keep bool, result *Result) (*workloads, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the demonstration took longer than %v", bound))
 	defer cancel()
-	actors, err := enter(ctx, world)
+	actors, err := startWorkloads(ctx, world)
 	if err != nil {
 		return nil, err
 	}
 	result.Provisioned = actors.took
-	show := func(scene func(context.Context, *cast) (*Scene, error)) error {
+	show := func(scene func(context.Context, *workloads) (*Scene, error)) error {
 		s, err := scene(ctx, actors)
 		if s != nil {
 			result.Scenes = append(result.Scenes, s)
@@ -176,7 +174,7 @@ func save(out, dir string, result *Result) error {
 	return errors.Join(os.WriteFile(filepath.Join(out, "audit.log"), audit, 0o600), os.RemoveAll(dir))
 }
 
-func waitForInterrupt(ctx context.Context, actors *cast, dir string) {
+func waitForInterrupt(ctx context.Context, actors *workloads, dir string) {
 	world := actors.world
 	node := firstNode
 	if pod := world.Pod(rig.Namespace, database+"-0"); pod != nil {

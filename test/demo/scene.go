@@ -45,13 +45,13 @@ func (s *Scene) print() {
 }
 
 // graceful: the storage fails, the node can stop the pod.
-func graceful(ctx context.Context, c *cast) (*Scene, error) {
+func graceful(ctx context.Context, c *workloads) (*Scene, error) {
 	return c.fail(ctx, "Evicted: the node stops the pod", evictedSteps)
 }
 
-// fenced: the storage fails on a node whose agent hangs in killing the
-// container, while the old process goes on trying to write.
-func fenced(ctx context.Context, c *cast) (*Scene, error) {
+// fenced fails the storage on a node that cannot kill the container, so the old process keeps trying to
+// write.
+func fenced(ctx context.Context, c *workloads) (*Scene, error) {
 	pod := c.world.Pod(rig.Namespace, database+"-0")
 	node := c.node(pod.Spec.NodeName)
 	fmt.Printf("\nFrom now on the agent of %s hangs in killing a container.\n", node.Name)
@@ -70,9 +70,9 @@ func fenced(ctx context.Context, c *cast) (*Scene, error) {
 }
 
 // poweredOff: the node and all that runs there end at once, and nothing is unmounted.
-func poweredOff(ctx context.Context, c *cast) (*Scene, error) {
+func poweredOff(ctx context.Context, c *workloads) (*Scene, error) {
 	node := c.node(c.world.Pod(rig.Namespace, database+"-0").Spec.NodeName)
-	scene, err := c.leave(ctx, "Powered off: the node and its pods end without notice", offSteps, func(string) error {
+	scene, err := c.failOver(ctx, "Powered off: the node and its pods end without notice", offSteps, func(string) error {
 		fmt.Printf("\n%s is powered off.\n", node.Name)
 		return node.Agent.Inject(ctx, nodectl.PowerOff)
 	})
@@ -89,9 +89,8 @@ func poweredOff(ctx context.Context, c *cast) (*Scene, error) {
 	return scene, c.world.AwaitInstalled(ctx)
 }
 
-// proveFence brings the path back while the old process goes on trying: now
-// only the fence keeps it from writing beside the new one.
-func (c *cast) proveFence(ctx context.Context, node *rig.Node, uid string) error {
+// proveFence restores the path, so that only the fence keeps the old process from writing.
+func (c *workloads) proveFence(ctx context.Context, node *rig.Node, uid string) error {
 	fmt.Printf("\n%s reaches the storage again, and the old process still tries to write.\n", node.Name)
 	before, err := c.attempts(node, uid)
 	if err != nil {
@@ -113,8 +112,8 @@ func (c *cast) proveFence(ctx context.Context, node *rig.Node, uid string) error
 	return err
 }
 
-// attempts counts the failures that the pod's process has told of.
-func (c *cast) attempts(node *rig.Node, uid string) (n int, err error) {
+// attempts counts the write failures that the pod has logged.
+func (c *workloads) attempts(node *rig.Node, uid string) (n int, err error) {
 	paths, err := filepath.Glob(node.ContainerLogs(uid))
 	if err != nil || len(paths) == 0 {
 		return 0, errors.Join(fmt.Errorf("the log of the old process on %s is missing", node.Name), err)
@@ -123,7 +122,7 @@ func (c *cast) attempts(node *rig.Node, uid string) (n int, err error) {
 	return strings.Count(string(log), "\nerror "), err
 }
 
-func (c *cast) node(name string) *rig.Node {
+func (c *workloads) node(name string) *rig.Node {
 	for _, n := range c.world.Nodes {
 		if n.Name == name {
 			return n
@@ -134,8 +133,8 @@ func (c *cast) node(name string) *rig.Node {
 
 // fail makes the path of the database's node to its volumes fail and waits
 // until the database writes elsewhere.
-func (c *cast) fail(ctx context.Context, name string, steps func(old *v1.Pod) []milestone) (*Scene, error) {
-	return c.leave(ctx, name, steps, func(from string) error {
+func (c *workloads) fail(ctx context.Context, name string, steps func(old *v1.Pod) []milestone) (*Scene, error) {
+	return c.failOver(ctx, name, steps, func(from string) error {
 		fmt.Printf("\n%s fails to reach the storage of %s-0.\n", from, database)
 		for _, id := range c.volumesOn(from) {
 			if err := c.world.Driver.FailPath(ctx, id, from); err != nil {
@@ -146,9 +145,8 @@ func (c *cast) fail(ctx context.Context, name string, steps func(old *v1.Pod) []
 	})
 }
 
-// leave has something fail on the database's node, and waits until the database writes
-// elsewhere.
-func (c *cast) leave(ctx context.Context, name string, steps func(old *v1.Pod) []milestone, fault func(node string) error) (*Scene, error) {
+// failOver injects a fault on the database's node, and waits until the database writes elsewhere.
+func (c *workloads) failOver(ctx context.Context, name string, steps func(old *v1.Pod) []milestone, fault func(node string) error) (*Scene, error) {
 	old := c.world.Pod(rig.Namespace, database+"-0")
 	from := old.Spec.NodeName
 	scene := &Scene{Name: name, From: from, Fault: time.Now()}
@@ -183,7 +181,7 @@ func (c *cast) leave(ctx context.Context, name string, steps func(old *v1.Pod) [
 
 // volumesOn lists the volumes that fail together: the database's, and on the
 // bystanders' node theirs.
-func (c *cast) volumesOn(node string) []string {
+func (c *workloads) volumesOn(node string) []string {
 	ids := []string{c.id(database)}
 	if node == firstNode {
 		ids = append(ids, c.id(optedOut), c.id(hostPath), c.id(shared))
@@ -191,9 +189,8 @@ func (c *cast) volumesOn(node string) []string {
 	return ids
 }
 
-// heal brings the storage of the first node back and waits until the node may
-// have volumes again: suspicion passes, and it is seen to hold nothing.
-func (c *cast) heal(ctx context.Context) error {
+// heal restores the first node's storage, and waits until its hold is released.
+func (c *workloads) heal(ctx context.Context) error {
 	fmt.Printf("\n%s reaches its storage again.\n", firstNode)
 	for _, id := range c.volumesOn(firstNode) {
 		if err := c.world.Driver.HealPath(ctx, id, firstNode); err != nil {
@@ -203,8 +200,8 @@ func (c *cast) heal(ctx context.Context) error {
 	return c.released(ctx, firstNode)
 }
 
-// released waits until a node may have volumes again.
-func (c *cast) released(ctx context.Context, name string) error {
+// released waits until a node's hold is released.
+func (c *workloads) released(ctx context.Context, name string) error {
 	begun := time.Now()
 	if err := c.world.Await(ctx, "the hold on "+name+" comes off", func() bool {
 		node := c.world.Node(name)
@@ -216,9 +213,9 @@ func (c *cast) released(ctx context.Context, name string) error {
 	return nil
 }
 
-// remove deletes the database and its claim, and waits until the volume is gone
-// at the driver and no other is. It tells how many seconds that took.
-func (c *cast) remove(ctx context.Context) (seconds float64, err error) {
+// remove deletes the database and its claim, and returns the seconds until that volume, and no other, is
+// gone at the driver.
+func (c *workloads) remove(ctx context.Context) (seconds float64, err error) {
 	fmt.Println("\nThe database and its claim are deleted.")
 	begun := time.Now()
 	apps := c.world.Client.AppsV1().StatefulSets(rig.Namespace)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// progress prints what the rig tells.
+// progress prints the rig's progress messages.
 type progress struct{}
 
 func (progress) Write(p []byte) (int, error) {

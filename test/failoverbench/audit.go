@@ -31,8 +31,8 @@ type request struct {
 	received, done time.Time
 }
 
-// auditLog holds the accepted writes that matter, in the order in which they
-// were received, by what was done to which object: "patch pods/status db-0".
+// auditLog holds the relevant accepted writes in order of arrival, by keys such as "patch pods/status
+// db-0".
 type auditLog map[string][]request
 
 // auditEvent is what is read of a line of the log.
@@ -107,9 +107,9 @@ func (e *auditEvent) key() string {
 }
 
 // samples times the moves.
-func (l auditLog) samples(sightings []sighting) ([]Sample, error) {
-	samples := make([]Sample, 0, len(sightings))
-	for _, s := range sightings {
+func (l auditLog) samples(observations []observation) ([]Sample, error) {
+	samples := make([]Sample, 0, len(observations))
+	for _, s := range observations {
 		sample, err := l.sample(s)
 		if err != nil {
 			return nil, fmt.Errorf("pod %s from %s to %s: %w", s.pod, s.from, s.to, err)
@@ -120,11 +120,11 @@ func (l auditLog) samples(sightings []sighting) ([]Sample, error) {
 }
 
 // sample finds the requests of a move.
-func (l auditLog) sample(s sighting) (Sample, error) {
+func (l auditLog) sample(s observation) (Sample, error) {
 	sample := Sample{Pod: s.pod, From: s.from, To: s.to}
 	from, failed := s.begun, !s.abnormal.IsZero()
 	status, reporter := podStatus+s.pod, nodeUser+s.from
-	// A drain is the administrator's, a failover the sidecar's.
+	// The administrator evicts in a drain, and the sidecar in a failover.
 	byRight := func(user string) bool { return strings.HasPrefix(user, sidecarUser) == failed }
 	first := []string{podEviction + s.pod, podDelete + s.pod}
 	if s.decider != "" {
@@ -162,9 +162,8 @@ func (l auditLog) sample(s sighting) (Sample, error) {
 	return sample, nil
 }
 
-// stored is when the write took effect that a watch told of at seen: it is the
-// last one received before that. The watch may tell before the response is
-// complete; then it has the better time.
+// stored returns when the write that a watch delivered at seen took effect. That write is the last one
+// received before seen. If the watch was faster than the response, its time is used.
 func stored(requests []request, seen time.Time, by func(user string) bool) (at time.Time, ok bool) {
 	for _, r := range requests {
 		if by(r.user) && !r.received.After(seen) {

@@ -44,7 +44,7 @@ var failover = []string{
 	line(node, "patch pods status db-0", 200, 50, 55),         // the pod runs
 	line(node, "patch pods status db-0", 200, 100, 105),       // its volume fails
 	line(sidecar, "create pods eviction db-0", 429, 200, 201), // refused
-	line(admin, "create pods eviction db-0", 201, 202, 203),   // by somebody else
+	line(admin, "create pods eviction db-0", 201, 202, 203),   // by another user
 	line(sidecar, "create pods eviction db-0", 201, 210, 220),
 	line(sidecar, "delete pods - db-0", 200, 230, 240),
 	line(node, "patch pods status db-0", 200, 250, 255),               // it ends
@@ -65,7 +65,7 @@ var poweredOff = []string{
 }
 
 func TestSample(t *testing.T) {
-	seen := sighting{
+	seen := observation{
 		pod: "db-0", from: "node-1", to: "node-2", attachment: "va",
 		begun: at(90), abnormal: at(106), attached: at(411),
 	}
@@ -73,19 +73,19 @@ func TestSample(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		lines  []string
-		change func(*sighting)
+		change func(*observation)
 		want   Sample
 		fails  string
 	}{
 		{name: "a failover", lines: failover, want: Sample{Signal: signal(105), Accepted: at(220), Attached: at(410)}},
 		{
 			name: "the watches were told before the responses were complete", lines: failover,
-			change: func(s *sighting) { s.abnormal, s.attached = at(103), at(404) },
+			change: func(s *observation) { s.abnormal, s.attached = at(103), at(404) },
 			want:   Sample{Signal: signal(103), Accepted: at(220), Attached: at(404)},
 		},
 		{
 			name: "a drain is the administrator's", lines: failover,
-			change: func(s *sighting) { s.abnormal = time.Time{} },
+			change: func(s *observation) { s.abnormal = time.Time{} },
 			want:   Sample{Asked: signal(90), Accepted: at(203), Attached: at(410)},
 		},
 		{
@@ -97,19 +97,19 @@ func TestSample(t *testing.T) {
 		{name: "no attachment", lines: failover[:8], fails: "no attachment"},
 		{
 			name: "an attachment before the eviction", lines: failover, fails: "no attachment",
-			change: func(s *sighting) { s.attached = at(150) },
+			change: func(s *observation) { s.attached = at(150) },
 		},
 		{
-			name: "a node is powered off", lines: poweredOff, change: func(s *sighting) { s.decider = sidecarUser },
+			name: "a node is powered off", lines: poweredOff, change: func(s *observation) { s.decider = sidecarUser },
 			want: Sample{Signal: signal(105), Off: at(90), Accepted: at(125), Attached: at(410)},
 		},
 		{
-			name: "a script moves its pod", lines: poweredOff, change: func(s *sighting) { s.decider = scriptUser },
+			name: "a script moves its pod", lines: poweredOff, change: func(s *observation) { s.decider = scriptUser },
 			want: Sample{Signal: signal(105), Off: at(90), Accepted: at(135), Attached: at(410)},
 		},
 		{
 			name: "a node has failed by its Lease", lines: poweredOff[1:],
-			change: func(s *sighting) { s.decider, s.abnormal, s.wrote = sidecarUser, time.Time{}, at(500) },
+			change: func(s *observation) { s.decider, s.abnormal, s.wrote = sidecarUser, time.Time{}, at(500) },
 			want:   Sample{Off: at(90), Accepted: at(125), Attached: at(410), Wrote: at(500)},
 		},
 	} {
@@ -118,7 +118,7 @@ func TestSample(t *testing.T) {
 			if tc.change != nil {
 				tc.change(&s)
 			}
-			got, err := logOf(t, tc.lines...).samples([]sighting{s})
+			got, err := logOf(t, tc.lines...).samples([]observation{s})
 			if tc.fails != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.fails) {
 					t.Fatalf("error %v, want one with %q", err, tc.fails)

@@ -23,7 +23,7 @@ const (
 func burstPhase(volumes int) phase {
 	return phase{
 		name:  "burst",
-		title: fmt.Sprintf("At once: %d volumes on %d of %d nodes, with the brake off (--max-failing-nodes=100%%, --moves-per-minute=100000)", volumes, burstNodes, nodes),
+		title: fmt.Sprintf("At once: %d volumes on %d of %d nodes, with the circuit breaker off (--max-failing-nodes=100%%, --moves-per-minute=100000)", volumes, burstNodes, nodes),
 		bound: 10 * time.Minute,
 		config: rig.Config{
 			Nodes: nodes, Replicas: 1,
@@ -33,8 +33,8 @@ func burstPhase(volumes int) phase {
 			SidecarArgs: []string{"--suspect-for=20s", "--workload-free-moves=1000"},
 			NodeArgs:    []string{"--volume-health-interval=1s"},
 		},
-		measure: func(ctx context.Context, world *rig.Rig) (moved, drained []sighting, err error) {
-			b, err := enter(ctx, world, volumes, 10*time.Second, func(i int, t *v1.PodTemplateSpec) {
+		measure: func(ctx context.Context, world *rig.Rig) (moved, drained []observation, err error) {
+			b, err := newBench(ctx, world, volumes, 10*time.Second, func(i int, t *v1.PodTemplateSpec) {
 				t.Spec.Affinity = rig.Prefer(world.Nodes[i%burstNodes].Name)
 			})
 			if err != nil {
@@ -54,8 +54,8 @@ func burstPhase(volumes int) phase {
 	}
 }
 
-// burstBars counts from when the confirmation is due: of each pod's own signal,
-// and of the last one.
+// burstBars measures from when the confirmation is due, both for each pod's own signal and for the last
+// signal.
 func burstBars(failovers, _ []Sample) []Bar {
 	var last, accepted time.Time
 	for _, s := range failovers {
@@ -90,7 +90,7 @@ func (b *bench) pods() []*v1.Pod {
 }
 
 // burst makes all paths fail and heals them when all pods run elsewhere.
-func (b *bench) burst(ctx context.Context) ([]sighting, error) {
+func (b *bench) burst(ctx context.Context) ([]observation, error) {
 	old := b.pods()
 	for _, pod := range old {
 		if !slices.ContainsFunc(b.Nodes[:burstNodes], func(n *rig.Node) bool { return n.Name == pod.Spec.NodeName }) {
@@ -98,14 +98,14 @@ func (b *bench) burst(ctx context.Context) ([]sighting, error) {
 		}
 	}
 	begun := time.Now()
-	if err := all(sideBySide, b.sets, func(i int, set string) error { return b.failPath(ctx, set, old[i].Spec.NodeName) }); err != nil {
+	if err := all(setupWorkers, b.sets, func(i int, set string) error { return b.failPath(ctx, set, old[i].Spec.NodeName) }); err != nil {
 		return nil, err
 	}
 	moved, err := b.watchAll(ctx, old, begun)
 	if err != nil {
 		return nil, err
 	}
-	if err := all(sideBySide, b.sets, func(i int, set string) error { return b.healPath(ctx, set, old[i].Spec.NodeName) }); err != nil {
+	if err := all(setupWorkers, b.sets, func(i int, set string) error { return b.healPath(ctx, set, old[i].Spec.NodeName) }); err != nil {
 		return nil, err
 	}
 	return moved, b.Await(ctx, "no node is held", func() bool {
@@ -113,8 +113,8 @@ func (b *bench) burst(ctx context.Context) ([]sighting, error) {
 	})
 }
 
-// drainAll evicts all pods at once from the nodes that took them.
-func (b *bench) drainAll(ctx context.Context) ([]sighting, error) {
+// drainAll evicts all pods from their new nodes at once.
+func (b *bench) drainAll(ctx context.Context) ([]observation, error) {
 	for _, n := range b.Nodes[burstNodes:] {
 		if err := b.cordon(ctx, n.Name, true); err != nil {
 			return nil, err
@@ -127,7 +127,7 @@ func (b *bench) drainAll(ctx context.Context) ([]sighting, error) {
 	return b.watchAll(ctx, old, begun)
 }
 
-func (b *bench) watchAll(ctx context.Context, old []*v1.Pod, begun time.Time) (moved []sighting, err error) {
+func (b *bench) watchAll(ctx context.Context, old []*v1.Pod, begun time.Time) (moved []observation, err error) {
 	for _, pod := range old {
 		s, err := b.watchMove(ctx, pod, begun)
 		if err != nil {

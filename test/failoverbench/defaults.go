@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// spareNodes do not fail: they take the pods of those that do.
+	// spareNodes never fail, and receive the moved pods.
 	spareNodes = 2
 	// offEvery is the time between two nodes that fail. Leases are renewed every ten seconds,
 	// so that each node fails at another time after its renewal.
 	offEvery = 13 * time.Second
 )
 
-// defaultsPhase measures from the end of a node to the first write elsewhere, with the defaults
-// of Kubernetes and of ha-sidecar but for what switches failover on and the circuit breaker off.
-// With leader the leader of ha-sidecar ends with the node; then one node fails after the other.
+// defaultsPhase measures from a power-off to the first write elsewhere. Failover is on and the circuit
+// breaker off; all else has its defaults. With leader, ha-sidecar's leader dies with the node, and nodes
+// fail one at a time.
 func defaultsPhase(runs int, lease, leader bool, bar time.Duration) phase {
 	p := phase{
 		name: "defaults", title: fmt.Sprintf("Nodes powered off with the defaults of Kubernetes, %d in turn, with the circuit breaker off (--max-failing-nodes=100%%)", runs),
@@ -31,14 +31,14 @@ func defaultsPhase(runs int, lease, leader bool, bar time.Duration) phase {
 			Nodes: runs + spareNodes, Replicas: 2, Values: []string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"},
 			ClusterArgs: defaultLimits.args(),
 		},
-		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []sighting, err error) {
-			b, err := enter(ctx, world, runs, 100*time.Millisecond, func(i int, t *v1.PodTemplateSpec) {
+		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []observation, err error) {
+			b, err := newBench(ctx, world, runs, 100*time.Millisecond, func(i int, t *v1.PodTemplateSpec) {
 				keepOn(t, append([]*rig.Node{world.Nodes[i]}, world.Nodes[runs:]...))
 			})
 			if err != nil {
 				return nil, nil, err
 			}
-			moved = make([]sighting, runs)
+			moved = make([]observation, runs)
 			width := runs
 			if leader {
 				width = 1
@@ -78,16 +78,16 @@ func defaultsPhase(runs int, lease, leader bool, bar time.Duration) phase {
 
 // loseForGood powers off the node of a StatefulSet's pod, and starts it again once the pod writes
 // elsewhere.
-func (b *bench) loseForGood(ctx context.Context, set string, leader bool) (sighting, error) {
+func (b *bench) loseForGood(ctx context.Context, set string, leader bool) (observation, error) {
 	old := b.pod(set)
 	node, begun := b.node(old.Spec.NodeName), time.Now()
 	if err := node.Agent.Inject(ctx, nodectl.PowerOff); err != nil {
-		return sighting{}, err
+		return observation{}, err
 	}
 	if leader {
 		leads := b.Leader()
 		if leads == nil {
-			return sighting{}, errors.New("no replica of ha-sidecar leads")
+			return observation{}, errors.New("no replica of ha-sidecar leads")
 		}
 		leads.Kill()
 	}

@@ -1,6 +1,5 @@
-// Command failoverbench measures failovers on a real control plane, off failing
-// volumes and off nodes that are powered off: one at a time and many at once, beside
-// what the control plane needs for the same move when nobody has to decide on it.
+// Command failoverbench measures failovers from failing volumes and powered-off nodes on a real control
+// plane, singly and in bursts. The baseline is the same move without a decision.
 package main
 
 import (

@@ -12,10 +12,9 @@ import (
 )
 
 const (
-	// monitoredNodes lose volumes, and spareNodes take their pods.
+	// monitoredNodes lose volumes, and their pods move to the spareNodes.
 	monitoredNodes = 10
-	// lostEvery is the time between two volumes that are lost, no multiple of the interval at
-	// which they are examined.
+	// lostEvery is the time between two path losses. It is not a multiple of the monitor's interval.
 	lostEvery = 7 * time.Second
 	// evictedBar and wroteBar are how long it may take until the pod of a lost volume is
 	// evicted, and until it writes elsewhere.
@@ -23,9 +22,8 @@ const (
 	wroteBar   = 45 * time.Second
 )
 
-// monitoredPhase measures from the loss of a path to a volume to the first write elsewhere, where
-// neither the driver nor Kubernetes reports the health of volumes, and the node monitors do. All
-// has its defaults but for what switches failover and the monitors on, and the circuit breaker off.
+// monitoredPhase measures from a path loss that only the node monitor detects to the first write
+// elsewhere. Failover and the monitors are on and the circuit breaker off; all else has its defaults.
 func monitoredPhase(runs int) phase {
 	return phase{
 		name:  "monitored",
@@ -36,14 +34,14 @@ func monitoredPhase(runs int) phase {
 			Values:      []string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%", "nodeMonitor.enabled=true"},
 			ClusterArgs: defaultLimits.args(),
 		},
-		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []sighting, err error) {
-			b, err := enter(ctx, world, runs, 100*time.Millisecond, func(i int, t *v1.PodTemplateSpec) {
+		measure: func(ctx context.Context, world *rig.Rig) (moved, _ []observation, err error) {
+			b, err := newBench(ctx, world, runs, 100*time.Millisecond, func(i int, t *v1.PodTemplateSpec) {
 				keepOn(t, append([]*rig.Node{world.Nodes[i%monitoredNodes]}, world.Nodes[monitoredNodes:]...))
 			})
 			if err != nil {
 				return nil, nil, err
 			}
-			moved = make([]sighting, runs)
+			moved = make([]observation, runs)
 			begun := time.Now()
 			err = all(runs, b.sets, func(i int, set string) error {
 				if err := sleepUntil(ctx, begun.Add(time.Duration(i)*lostEvery)); err != nil {
@@ -66,10 +64,10 @@ func monitoredPhase(runs int) phase {
 }
 
 // losePath loses the path to the volume of a StatefulSet's pod until the pod writes elsewhere.
-func (b *bench) losePath(ctx context.Context, set string) (sighting, error) {
+func (b *bench) losePath(ctx context.Context, set string) (observation, error) {
 	old, begun := b.pod(set), time.Now()
 	if err := b.failPath(ctx, set, old.Spec.NodeName); err != nil {
-		return sighting{}, err
+		return observation{}, err
 	}
 	s, err := b.watchMove(ctx, old, begun)
 	if err != nil {

@@ -29,9 +29,8 @@ const (
 )
 
 var (
-	// soonGivenUp are for kube-controller-manager: how long it waits before it gives a node up
-	// is not what is measured.
-	soonGivenUp = []string{"kube-controller-manager=--node-monitor-grace-period=8s", "kube-controller-manager=--node-monitor-period=1s"}
+	// shortNodeGrace shortens kube-controller-manager's node grace period, which is not being measured.
+	shortNodeGrace = []string{"kube-controller-manager=--node-monitor-grace-period=8s", "kube-controller-manager=--node-monitor-period=1s"}
 
 	nodeRows = []row{
 		{what: "signal -> accepted", of: signalToAccepted},
@@ -53,10 +52,10 @@ func nodePhase(runs int) phase {
 			Nodes: 2 * nodePool, Replicas: 1, Values: values("failover.maxFailingNodes=100%"),
 			SidecarArgs: []string{"--lease-grace=3s", "--suspect-for=100ms", "--workload-free-moves=1000"},
 			NodeArgs:    []string{"--lease-renew-interval=1s"},
-			ClusterArgs: soonGivenUp,
+			ClusterArgs: shortNodeGrace,
 		},
-		measure: func(ctx context.Context, world *rig.Rig) (moved, scripted []sighting, err error) {
-			b, err := enter(ctx, world, 2, time.Second, func(i int, t *v1.PodTemplateSpec) {
+		measure: func(ctx context.Context, world *rig.Rig) (moved, scripted []observation, err error) {
+			b, err := newBench(ctx, world, 2, time.Second, func(i int, t *v1.PodTemplateSpec) {
 				keepOn(t, world.Nodes[i*nodePool:(i+1)*nodePool])
 				if i == 1 {
 					t.Annotations[volume.ScopeKey] = "disabled"
@@ -90,7 +89,7 @@ func nodePhase(runs int) phase {
 	}
 }
 
-// keepOn has a pod run on some of the nodes only; the first is its first choice.
+// keepOn restricts a pod to some nodes, preferring the first.
 func keepOn(t *v1.PodTemplateSpec, nodes []*rig.Node) {
 	var names []string
 	for _, n := range nodes {
@@ -108,16 +107,16 @@ func (b *bench) node(name string) *rig.Node {
 
 // loseNode powers off the node of the pod of a StatefulSet, the first for ha-sidecar to
 // move and the second for the script, and starts the node again.
-func (b *bench) loseNode(ctx context.Context, set int) (sighting, error) {
+func (b *bench) loseNode(ctx context.Context, set int) (observation, error) {
 	old := b.pod(b.sets[set])
 	node, begun, decider := b.node(old.Spec.NodeName), time.Now(), sidecarUser
 	if err := node.Agent.Inject(ctx, nodectl.PowerOff); err != nil {
-		return sighting{}, err
+		return observation{}, err
 	}
 	if set == 1 {
 		decider = scriptUser
 		if err := b.script(ctx, old); err != nil {
-			return sighting{}, fmt.Errorf("the script: %w", err)
+			return observation{}, fmt.Errorf("the script: %w", err)
 		}
 	}
 	s, err := b.watchMove(ctx, old, begun)
@@ -134,9 +133,8 @@ func (b *bench) loseNode(ctx context.Context, set int) (sighting, error) {
 	return s, b.Await(ctx, "pods may run on "+node.Name+" again", func() bool { return len(b.Node(node.Name).Spec.Taints) == 0 })
 }
 
-// script moves a pod as soon as its node has failed, which nobody checks: it keeps new pods
-// off the node, has the volume detached, deletes the pod, which is the only one there, and has
-// kube-controller-manager attach the volume elsewhere at once.
+// script moves a pod off a failed node without any checks. It taints the node, detaches the volume,
+// deletes the node's only pod, and makes kube-controller-manager reattach at once.
 func (b *bench) script(ctx context.Context, pod *v1.Pod) error {
 	node := pod.Spec.NodeName
 	if err := b.awaitGivenUp(ctx, node); err != nil {
@@ -159,7 +157,7 @@ func (b *bench) script(ctx context.Context, pod *v1.Pod) error {
 }
 
 func (b *bench) awaitGivenUp(ctx context.Context, node string) error {
-	return b.Await(ctx, node+" is given up", func() bool { return givenUp(b.Node(node)) })
+	return b.Await(ctx, node+" is given up", func() bool { return unreachable(b.Node(node)) })
 }
 
 func (b *bench) forceDelete(ctx context.Context, pod *v1.Pod) error {

@@ -27,9 +27,8 @@ func (l clientLimits) args() []string {
 	return []string{fmt.Sprintf("kube-controller-manager=--kube-api-qps=%d", l.qps), fmt.Sprintf("kube-controller-manager=--kube-api-burst=%d", l.burst)}
 }
 
-// nodeVolumesPhase measures many volumes on one node that is powered off, and then the same
-// ones without ha-sidecar's failover: what kube-controller-manager takes for them. More
-// volumes than pods are several for each.
+// nodeVolumesPhase measures many volumes on a powered-off node, with ha-sidecar's failover and then with
+// kube-controller-manager alone. A pod may have several volumes.
 func nodeVolumesPhase(volumes, pods int, limits clientLimits) phase {
 	pods = min(volumes, pods)
 	return phase{
@@ -42,9 +41,9 @@ func nodeVolumesPhase(volumes, pods int, limits clientLimits) phase {
 			Nodes: 3, Replicas: 1, Values: values("failover.maxFailingNodes=100%", "failover.movesPerMinute=100000"),
 			SidecarArgs: []string{"--lease-grace=3s", "--workload-free-moves=1000"},
 			NodeArgs:    []string{"--lease-renew-interval=1s"},
-			ClusterArgs: append(limits.args(), soonGivenUp...),
+			ClusterArgs: append(limits.args(), shortNodeGrace...),
 		},
-		measure: func(ctx context.Context, world *rig.Rig) (moved, floor []sighting, err error) {
+		measure: func(ctx context.Context, world *rig.Rig) (moved, floor []observation, err error) {
 			b, err := crowd(ctx, world, pods, volumes/pods)
 			if err != nil {
 				return nil, nil, err
@@ -76,7 +75,7 @@ func crowd(ctx context.Context, world *rig.Rig, pods, volumes int) (*bench, erro
 			more = append(more, volumeOf(i, j))
 		}
 	}
-	if err := all(sideBySide, more, func(_ int, name string) error {
+	if err := all(setupWorkers, more, func(_ int, name string) error {
 		_, err := b.NewVolume(ctx, name)
 		return err
 	}); err != nil {
@@ -87,7 +86,7 @@ func crowd(ctx context.Context, world *rig.Rig, pods, volumes int) (*bench, erro
 			return nil, err
 		}
 	}
-	return enter(ctx, world, pods, 10*time.Second, func(i int, t *v1.PodTemplateSpec) {
+	return newBench(ctx, world, pods, 10*time.Second, func(i int, t *v1.PodTemplateSpec) {
 		for j := 1; j < volumes; j++ {
 			name := fmt.Sprintf("more-%d", j)
 			t.Spec.Volumes = append(t.Spec.Volumes, v1.Volume{Name: name, VolumeSource: v1.VolumeSource{
@@ -103,7 +102,7 @@ func volumeOf(i, j int) string { return fmt.Sprintf("%s-%d", setName(i), j) }
 
 // loseAll powers off a node with all pods, and waits until they run on the next one. It
 // returns a move for each volume.
-func (b *bench) loseAll(ctx context.Context, node int, script func(old []*v1.Pod) error) (moves []sighting, err error) {
+func (b *bench) loseAll(ctx context.Context, node int, script func(old []*v1.Pod) error) (moves []observation, err error) {
 	from, to := b.Nodes[node], b.Nodes[node+1]
 	if err := b.cordon(ctx, to.Name, false); err != nil {
 		return nil, err

@@ -106,7 +106,7 @@ func (p *Phase) print(w io.Writer) {
 	}
 }
 
-// printBars prints the verdicts and reports whether all bars are met.
+// printBars prints each bar's result, and reports whether all are met.
 func (r *Result) printBars(w io.Writer) bool {
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs with --health-confirm-after=%gs:\n", r.CPUs, r.ConfirmSeconds)
 	met := true

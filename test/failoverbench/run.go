@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// errMissed tells that all was measured and a bar was missed.
+// errMissed means that the run completed but missed a bar.
 var errMissed = errors.New("a bar is missed")
 
 type options struct {
@@ -37,7 +37,7 @@ type phase struct {
 	bound       time.Duration
 	config      rig.Config
 	// measure returns the failovers, and the moves of the floor.
-	measure func(context.Context, *rig.Rig) (failovers, floor []sighting, err error)
+	measure func(context.Context, *rig.Rig) (failovers, floor []observation, err error)
 	rows    []row
 	bars    func(failovers, floor []Sample) []Bar
 }
@@ -109,7 +109,7 @@ func run(ctx context.Context, o options) error {
 func runPhase(ctx context.Context, out string, p phase) (_ *Phase, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, p.bound, fmt.Errorf("it took longer than %v", p.bound))
 	defer cancel()
-	// Unix sockets have short names: the world lives in a short directory.
+	// Unix socket paths are limited in length, so use a short directory.
 	dir, err := os.MkdirTemp("", "ha-bench-")
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func runPhase(ctx context.Context, out string, p phase) (_ *Phase, err error) {
 	p.config.Dir, p.config.AuditLog = dir, filepath.Join(out, p.name+"-audit.log")
 	// Other benches keep their results there too.
 	logs := filepath.Join(out, p.name+"-logs")
-	// The API server would write on at the end of the last run's.
+	// The API server would append to the last run's log.
 	if err := os.Remove(p.config.AuditLog); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
@@ -151,14 +151,14 @@ func keepLogs(dir, to string) error {
 	return errors.Join(results.Copy(to, os.DirFS(filepath.Join(dir, "logs"))), os.RemoveAll(dir))
 }
 
-// settings are what the world changes of the defaults.
+// settings lists the settings that differ from the defaults.
 func settings(c rig.Config) string {
 	all := append([]string{}, c.Values...)
 	all = append(append(append(all, c.SidecarArgs...), c.NodeArgs...), c.ClusterArgs...)
 	return strings.Join(all, " ")
 }
 
-// load is the machine's load over the last minute, empty where it is not told.
+// load returns the one-minute load average, or "" if it is unavailable.
 func load() string {
 	content, err := os.ReadFile("/proc/loadavg")
 	if err != nil {

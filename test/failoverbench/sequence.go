@@ -12,21 +12,20 @@ import (
 )
 
 const (
-	// sequenceSets take turns: what a node did to one volume is remembered for
-	// longer each time, which is not what is measured here.
+	// sequenceSets are used in turn, to avoid the growing hold after repeated failures of one volume on
+	// one node.
 	sequenceSets = 10
 	// sequenceBar is how long an eviction may take beyond the confirmation.
 	sequenceBar = 100 * time.Millisecond
-	// mayFail is what the brake lets through of the nodes, --max-failing-nodes=40%
-	// of five. A node counts until its hold comes off, some seconds after the
-	// move.
+	// mayFail is the circuit breaker's limit: 40% of five nodes. A node counts until its hold is released,
+	// a few seconds after the move.
 	mayFail = 2
 	// moveBound is how long one move may take, the wait for its turn included.
 	moveBound = time.Minute
 )
 
-// sequencePhase measures failovers one at a time, and after every other one a
-// drain of the same kind of pod: what happens when nobody has to decide.
+// sequencePhase measures failovers one at a time. After every second one it drains a similar pod, as the
+// baseline.
 func sequencePhase(failovers int) phase {
 	return phase{
 		name:  "sequence",
@@ -37,8 +36,8 @@ func sequencePhase(failovers int) phase {
 			SidecarArgs: []string{"--suspect-for=100ms", "--workload-free-moves=1000"},
 			NodeArgs:    []string{"--volume-health-interval=500ms"},
 		},
-		measure: func(ctx context.Context, world *rig.Rig) (moved, drained []sighting, err error) {
-			b, err := enter(ctx, world, sequenceSets, time.Second, func(int, *v1.PodTemplateSpec) {})
+		measure: func(ctx context.Context, world *rig.Rig) (moved, drained []observation, err error) {
+			b, err := newBench(ctx, world, sequenceSets, time.Second, func(int, *v1.PodTemplateSpec) {})
 			if err != nil {
 				return nil, nil, err
 			}
@@ -70,14 +69,14 @@ func sequencePhase(failovers int) phase {
 	}
 }
 
-func bounded(ctx context.Context, turn int, move func(context.Context, int) (sighting, error)) (sighting, error) {
+func bounded(ctx context.Context, turn int, move func(context.Context, int) (observation, error)) (observation, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, moveBound, fmt.Errorf("it took longer than %v", moveBound))
 	defer cancel()
 	return move(ctx, turn)
 }
 
-// next waits until the brake has room for one more node and a StatefulSet, the
-// turn-th or one after it, is on a node that is not held.
+// next waits until the limit allows another node, and picks the first StatefulSet from turn on whose node
+// is not held.
 func (b *bench) next(ctx context.Context, turn int) (set string, err error) {
 	err = b.Await(ctx, "a pod is on a node that is not held", func() bool {
 		free := map[string]bool{}
@@ -100,20 +99,20 @@ func (b *bench) next(ctx context.Context, turn int) (set string, err error) {
 	return set, err
 }
 
-func (b *bench) failOver(ctx context.Context, turn int) (sighting, error) {
+func (b *bench) failOver(ctx context.Context, turn int) (observation, error) {
 	set, err := b.next(ctx, turn)
 	if err != nil {
-		return sighting{}, err
+		return observation{}, err
 	}
 	old, begun := b.pod(set), time.Now()
 	if err := b.failPath(ctx, set, old.Spec.NodeName); err != nil {
-		return sighting{}, err
+		return observation{}, err
 	}
 	s, err := b.watchMove(ctx, old, begun)
 	return s, errors.Join(err, b.healPath(ctx, set, old.Spec.NodeName))
 }
 
-func (b *bench) drain(ctx context.Context, turn int) (s sighting, err error) {
+func (b *bench) drain(ctx context.Context, turn int) (s observation, err error) {
 	set, err := b.next(ctx, turn)
 	if err != nil {
 		return s, err

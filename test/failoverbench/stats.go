@@ -11,8 +11,7 @@ type Sample struct {
 	Pod  string `json:"pod"`
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Signal is when the status was stored that tells of the failure; nil for a
-	// drain, which has none.
+	// Signal is when the status that reports the failure was stored; nil for a drain.
 	Signal *time.Time `json:"signal,omitempty"`
 	// Asked is when a drain began; nil for a failover.
 	Asked *time.Time `json:"asked,omitempty"`

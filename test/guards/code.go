@@ -55,7 +55,7 @@ func (f *file) line(offset int) string {
 	return string(bytes.TrimSpace(line))
 }
 
-// listed is what we need of the answer of go list.
+// listed holds the fields we need from go list.
 type listed struct {
 	Dir, ImportPath, Export            string
 	GoFiles, TestGoFiles, XTestGoFiles []string
@@ -75,7 +75,7 @@ func load(ctx context.Context, root string, guards []*guard) (map[string]*pkg, e
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
-	// os is for what together adds.
+	// The code that together adds imports os.
 	args := append([]string{"list", "-e", "-export", "-deps", "-json=Dir,ImportPath,Export,GoFiles,TestGoFiles,XTestGoFiles,DepOnly", "--", "os"}, names...)
 	cmd := exec.CommandContext(ctx, goCommand(), args...)
 	cmd.Dir, cmd.Env, cmd.Stderr = root, append(os.Environ(), "CGO_ENABLED=0"), os.Stderr
@@ -98,7 +98,7 @@ func load(ctx context.Context, root string, guards []*guard) (map[string]*pkg, e
 	}
 	code := map[string]*pkg{}
 	for _, name := range names {
-		// One that is no longer there has no files: its guards have no place.
+		// A missing package has no files, so its guards do not match.
 		if code[name], err = parsePackage(byDir[filepath.Join(root, name)], exports); err != nil {
 			return nil, err
 		}
@@ -150,8 +150,8 @@ func (p *pkg) parse(path string, code []byte) (*file, error) {
 	return &file{path, code, p.fset, parsed}, err
 }
 
-// change makes changes, and returns the files that differ. They compile: what
-// is no longer used is used for nothing.
+// change applies changes and returns the modified files. It adds dummy uses of unused variables and
+// imports, so that the files compile.
 func (p *pkg) change(changes []change) ([]*file, error) {
 	files, err := p.apply(p.files, changes)
 	if err != nil {
@@ -196,8 +196,7 @@ func (p *pkg) apply(files []*file, changes []change) ([]*file, error) {
 	return files, nil
 }
 
-// check compiles the package as far as its types, and returns what makes up for
-// variables and imports that are not used.
+// check type-checks the package, and returns changes that fix unused variables and imports.
 func (p *pkg) check(files []*file) (unused []change, err error) {
 	asts := make([]*ast.File, len(files))
 	for i, f := range files {
@@ -216,6 +215,6 @@ func (p *pkg) check(files []*file) (unused []change, err error) {
 		}
 		problem = cmp.Or(problem, err)
 	}}
-	_, _ = config.Check(p.path, p.fset, asts, nil) // its error may be one of the unused
+	_, _ = config.Check(p.path, p.fset, asts, nil) // the error may only be about an unused name
 	return unused, problem
 }

@@ -6,27 +6,25 @@ import (
 	"slices"
 )
 
-// To compile a package for each of its guards takes most of the time. So it is
-// compiled once, with the code for all of them: a function that has a guard
-// begins with the question whether this one is out, and then does what it does
-// without it. That cannot be for code outside of functions, nor for functions
-// that recover, since they must be the ones that are deferred. Such a guard is
-// alone: the package is compiled for it.
+// Compiling a package once per guard would dominate the run time. Instead it is compiled once, and each
+// guarded function first checks whether to run its unguarded variant. That does not work outside
+// functions, or in functions that recover, which must be deferred directly. Such a guard is standalone,
+// and gets its own build.
 
-// outVariable names the guard that is out, in the environment of the tests.
+// outVariable is the environment variable that names the removed guard.
 const outVariable = "GUARD_OUT"
 
 // cut is a guard and the code without it.
 type cut struct {
 	*guard
-	err      error             // why it cannot be taken out
-	files    []*file           // as they are without it
-	switches map[*pkg][]change // what takes it out if the environment says so
-	alone    bool
+	err        error             // why the guard cannot be removed
+	files      []*file           // without the guard
+	switches   map[*pkg][]change // changes that remove it at run time
+	standalone bool
 }
 
-// takeOut makes the code without a guard.
-func (g *guard) takeOut(code map[string]*pkg) cut {
+// removeGuard computes the code without a guard.
+func (g *guard) removeGuard(code map[string]*pkg) cut {
 	c := cut{guard: g, switches: map[*pkg][]change{}}
 	for _, t := range g.tests {
 		if !slices.Contains(code[t.pkg].tests, t.name) {
@@ -46,7 +44,7 @@ func (g *guard) takeOut(code map[string]*pkg) cut {
 		if !slices.ContainsFunc(decls[p], func(o decl) bool { return o.fn == d.fn }) {
 			decls[p] = append(decls[p], d)
 		}
-		c.alone = c.alone || !d.switchable(change)
+		c.standalone = c.standalone || !d.switchable(change)
 	}
 	for p := range changes {
 		files, err := p.change(changes[p])
@@ -56,7 +54,7 @@ func (g *guard) takeOut(code map[string]*pkg) cut {
 		}
 		c.files = append(c.files, files...)
 		for _, d := range decls[p] {
-			if !c.alone {
+			if !c.standalone {
 				c.switches[p] = append(c.switches[p], d.switched(g.name, files))
 			}
 		}
@@ -64,14 +62,14 @@ func (g *guard) takeOut(code map[string]*pkg) cut {
 	return c
 }
 
-// switchable reports whether a change in a function can be chosen as it runs.
+// switchable reports whether a change to a function can be selected at run time.
 func (d decl) switchable(c change) bool {
 	return d.fn != nil && d.name != "init" && c.start > d.file.offset(d.fn.Body.Lbrace) &&
-		!slices.ContainsFunc(d.words, func(w word) bool { return w.text == "recover" })
+		!slices.ContainsFunc(d.tokens, func(w lexeme) bool { return w.text == "recover" })
 }
 
-// switched is the change by which a function does as it does in the other files
-// if this guard is out. Its results have their names there as well.
+// switched returns the change that makes a function run its unguarded variant when the guard is removed.
+// The variant keeps the named results.
 func (d decl) switched(guard string, others []*file) change {
 	var body, results string
 	for _, f := range others {
@@ -90,7 +88,7 @@ func (d decl) switched(guard string, others []*file) change {
 	return change{d.file, at, at, fmt.Sprintf(" if guardOut == %q { %s }; ", guard, text)}
 }
 
-// together returns the files that change when all guards that are not alone can be chosen.
+// together returns the modified files in which every guard that is not standalone can be switched off.
 func together(cuts []cut) ([]*file, error) {
 	changes := map[*pkg][]change{}
 	for _, c := range cuts {

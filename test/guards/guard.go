@@ -20,11 +20,11 @@ type testName struct{ pkg, name string }
 // edit replaces code in one declaration.
 type edit struct {
 	pkg, decl string
-	nth       int // which of several such places, from 1 on; 0 if there is but one
+	nth       int // which match, counting from 1; 0 if it is unique
 	old, new  string
 }
 
-// parseGuard reads a guard's file. The comment of the package tells its format.
+// parseGuard reads a guard file, whose format the package comment describes.
 func parseGuard(name, text string) (*guard, error) {
 	g := &guard{name: name}
 	for i, line := range strings.Split(text, "\n") {
@@ -66,22 +66,22 @@ func (g *guard) add(line string) error {
 	}
 	key, value, _ := strings.Cut(line, ":")
 	value = strings.TrimSpace(value)
-	words := strings.Fields(value)
+	fields := strings.Fields(value)
 	switch {
 	case key == "guard" && value != "":
 		g.what = value
-	case key == "test" && len(words) == 2:
-		g.tests = append(g.tests, testName{words[0], words[1]})
+	case key == "test" && len(fields) == 2:
+		g.tests = append(g.tests, testName{fields[0], fields[1]})
 	case key == "expect" && value == "crash":
 		g.crash = true
-	case key == "in" && len(words) == 2:
-		g.edits = append(g.edits, edit{pkg: words[0], decl: words[1]})
-	case key == "in" && len(words) == 3:
-		nth, err := strconv.Atoi(words[2])
+	case key == "in" && len(fields) == 2:
+		g.edits = append(g.edits, edit{pkg: fields[0], decl: fields[1]})
+	case key == "in" && len(fields) == 3:
+		nth, err := strconv.Atoi(fields[2])
 		if err != nil || nth < 1 {
-			return fmt.Errorf("%q is no number of a place", words[2])
+			return fmt.Errorf("%q is no number of a place", fields[2])
 		}
-		g.edits = append(g.edits, edit{pkg: words[0], decl: words[1], nth: nth})
+		g.edits = append(g.edits, edit{pkg: fields[0], decl: fields[1], nth: nth})
 	default:
 		return fmt.Errorf("cannot read %q; want guard: TEXT, test: PACKAGE TEST, expect: crash, in: PACKAGE FUNCTION [NUMBER], - CODE or + CODE", line)
 	}

@@ -1,12 +1,11 @@
-// Command guards takes the safety guards of the product code out, one by one,
-// and expects the named tests to fail each time: a guard that no test misses is
-// not guarded. Run it as test/guards/run.sh says.
+// Command guards removes the product's safety checks one at a time, and expects the
+// named tests to fail each time. Run it with test/guards/run.sh.
 //
-// Each file NAME.guard in this folder is one guard:
+// Each file NAME.guard in this folder is one guard, for example:
 //
 //	guard: a pod is deleted by its UID
-//	test: ./pkg/hacontroller TestWalkOffAFailedNode
-//	in: ./pkg/hacontroller haController.deletePod
+//	test: ./pkg/hacontroller TestDeletesPodByUID
+//	in: ./pkg/hacontroller HAController.deletePod
 //	- Preconditions: metav1.NewUIDPreconditions(string(pod.UID)),
 //
 // The lines are:
@@ -16,13 +15,13 @@
 //	expect:  crash, only where the failure is a panic of the whole process
 //	in:      package, and function, Type.method, or package-level name, where
 //	         the code is that the next lines replace; may be repeated
-//	-        Go code that is taken out: any run of tokens, as short as it may be
-//	+        Go code that takes its place; without such a line there is none
+//	-        Go code to remove: any run of tokens, as short as possible
+//	+        Go code to insert instead; optional
 //
 // The code is found by its tokens. Its file, its layout, the comments in it and
-// the code around it do not matter. It must be there once: if it is there more
-// often, write more of it, or its number behind the function ("in: ./pkg/x f 2").
-// Variables and imports that are no longer used need no care.
+// the code around it do not matter. The match must be unique: otherwise quote more
+// code, or add the number of the match after the function ("in: ./pkg/x f 2").
+// Variables and imports that become unused are handled automatically.
 package main
 
 import (
@@ -37,10 +36,10 @@ import (
 	"syscall"
 )
 
-// folder holds the guards, seen from the root of the repository.
+// folder holds the guards, relative to the repository root.
 const folder = "test/guards"
 
-// sample is the guard that --sample takes out.
+// sample is the guard that --sample removes.
 const sample = "W4-hold-limit"
 
 func main() {
@@ -77,26 +76,26 @@ func run(ctx context.Context, args []string) (ok bool, err error) {
 	}
 	cuts := make([]cut, len(guards))
 	for i, g := range guards {
-		cuts[i] = g.takeOut(code)
+		cuts[i] = g.removeGuard(code)
 	}
 	files, err := together(cuts)
 	if err != nil {
 		return false, err
 	}
 	if check {
-		return tellPlaces(cuts, os.Stdout), nil
+		return checkMatches(cuts, os.Stdout), nil
 	}
 	temp, err := os.MkdirTemp("", "guards")
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = os.RemoveAll(temp) }()
-	r := runner{root: root, temp: temp, side: runtime.NumCPU(), race: true, out: os.Stdout, log: os.Stderr}
+	r := runner{root: root, temp: temp, workers: runtime.NumCPU(), race: true, out: os.Stdout, log: os.Stderr}
 	return r.run(ctx, cuts, files)
 }
 
-// tellPlaces names the guards that cannot be taken out, and reports whether all can.
-func tellPlaces(cuts []cut, out io.Writer) bool {
+// checkMatches prints the guards that cannot be removed, and reports whether all can.
+func checkMatches(cuts []cut, out io.Writer) bool {
 	lost := 0
 	for _, c := range cuts {
 		if c.err != nil {

@@ -9,20 +9,20 @@ import (
 	"strings"
 )
 
-// word is a token of Go code, and where it is.
-type word struct {
+// lexeme is a Go token and its position.
+type lexeme struct {
 	text       string
 	start, end int
 }
 
-// words returns the tokens of Go code but for what depends on its layout:
-// comments, and commas and semicolons before a closing bracket or at the end.
-func words(code []byte, from int) []word {
+// tokenize returns the tokens of Go code, except those that depend on layout: comments, and trailing
+// commas and semicolons.
+func tokenize(code []byte, from int) []lexeme {
 	var s scanner.Scanner
 	fset := token.NewFileSet()
 	file := fset.AddFile("", -1, len(code))
 	s.Init(file, code, func(token.Position, string) {}, 0)
-	var found []word
+	var found []lexeme
 	for {
 		pos, tok, text := s.Scan()
 		if tok.IsOperator() {
@@ -35,7 +35,7 @@ func words(code []byte, from int) []word {
 			return found
 		}
 		start := from + file.Offset(pos)
-		found = append(found, word{text, start, start + len(text)})
+		found = append(found, lexeme{text, start, start + len(text)})
 	}
 }
 
@@ -45,10 +45,10 @@ func closes(tok token.Token) bool {
 
 // decl is a function, a method, or a package-level variable, constant or type.
 type decl struct {
-	name  string
-	file  *file
-	words []word
-	fn    *ast.FuncDecl // nil if it is no function
+	name   string
+	file   *file
+	tokens []lexeme
+	fn     *ast.FuncDecl // nil if it is no function
 }
 
 // declsOf lists what a file declares.
@@ -57,7 +57,7 @@ func declsOf(f *file) []decl {
 	add := func(name string, n ast.Node) {
 		start, end := f.offset(n.Pos()), f.offset(n.End())
 		fn, _ := n.(*ast.FuncDecl)
-		decls = append(decls, decl{name, f, words(f.code[start:end], start), fn})
+		decls = append(decls, decl{name, f, tokenize(f.code[start:end], start), fn})
 	}
 	for _, d := range f.ast.Decls {
 		switch d := d.(type) {
@@ -112,9 +112,9 @@ type change struct {
 	text       string
 }
 
-// place finds where an edit belongs.
+// place locates an edit in the code.
 func (p *pkg) place(e edit) (change, decl, error) {
-	old := words([]byte(e.old), 0)
+	old := tokenize([]byte(e.old), 0)
 	var here []decl
 	for _, d := range p.decls {
 		if d.name == e.decl {
@@ -127,8 +127,8 @@ func (p *pkg) place(e edit) (change, decl, error) {
 	var found []change
 	var in []decl
 	for _, d := range here {
-		for _, i := range placesOf(old, d.words) {
-			c := change{d.file, d.words[i].start, d.words[i+len(old)-1].end, strings.TrimSuffix(e.new, "\n")}
+		for _, i := range placesOf(old, d.tokens) {
+			c := change{d.file, d.tokens[i].start, d.tokens[i+len(old)-1].end, strings.TrimSuffix(e.new, "\n")}
 			if strings.HasSuffix(strings.TrimSpace(e.old), ",") && c.end < len(d.file.code) && d.file.code[c.end] == ',' {
 				c.end++
 			}
@@ -149,8 +149,8 @@ func (p *pkg) place(e edit) (change, decl, error) {
 	}
 }
 
-// placesOf tells at which indexes the words of old begin in those of a declaration.
-func placesOf(old, in []word) []int {
+// placesOf returns the indexes at which old occurs in a declaration's tokens.
+func placesOf(old, in []lexeme) []int {
 	var found []int
 	for i := 0; len(old) > 0 && i+len(old) <= len(in); i++ {
 		if slices.EqualFunc(old, in[i:i+len(old)], sameText) {
@@ -160,16 +160,16 @@ func placesOf(old, in []word) []int {
 	return found
 }
 
-func sameText(a, b word) bool { return a.text == b.text }
+func sameText(a, b lexeme) bool { return a.text == b.text }
 
-// nearest tells where in the package the code of an edit is by now, or the most
-// of it. Of equals the first wins: here is the declaration that the edit names.
-func (p *pkg) nearest(here []decl, old []word) string {
+// nearest describes the closest match for an edit in the package. Ties go to the first, starting with
+// here, the declaration that the edit names.
+func (p *pkg) nearest(here []decl, old []lexeme) string {
 	var best decl
 	var length, at int
 	for _, d := range slices.Concat(here, p.decls) {
-		if n, i := longestRun(old, d.words); n > length {
-			best, length, at = d, n, d.words[i].start
+		if n, i := longestRun(old, d.tokens); n > length {
+			best, length, at = d, n, d.tokens[i].start
 		}
 	}
 	if length == 0 {
@@ -178,8 +178,8 @@ func (p *pkg) nearest(here []decl, old []word) string {
 	return fmt.Sprintf("the nearest is in %s at %s: %s", best.name, best.file.at(at), best.file.line(at))
 }
 
-// longestRun finds the longest run of words that both have, and where it begins in b.
-func longestRun(a, b []word) (length, at int) {
+// longestRun finds the longest common run of tokens, and its start in b.
+func longestRun(a, b []lexeme) (length, at int) {
 	for i := range a {
 		for j := range b {
 			n := 0

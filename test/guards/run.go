@@ -22,24 +22,23 @@ import (
 // test takes on a busy machine.
 const timeout = 5 * time.Minute
 
-// runner takes guards out and runs their tests, some side by side. The working
-// tree stays as it is: the compiler is told which files to read instead, and
-// tests run in a folder of their own, since some write down how they failed.
+// runner removes guards and runs their tests concurrently. It leaves the working tree unchanged: the
+// compiler reads an overlay, and tests run in their own directory because some write failure files.
 type runner struct {
 	root, temp string
-	side       int  // how many tests at once
+	workers    int  // how many tests at once
 	race       bool // with the race detector
 	out, log   io.Writer
 }
 
-// result is what came of a guard: how it survived, or nothing.
+// result describes how a guard's removal went unnoticed, if it did.
 type result struct {
 	survived string
 	log      []byte
 }
 
-// run takes the guards out, for which the files have the code of all that are
-// not alone, and reports whether a test has missed each.
+// run removes each guard, and reports whether its tests noticed every time. files has the switches of all
+// guards that are not standalone.
 func (r *runner) run(ctx context.Context, cuts []cut, files []*file) (ok bool, err error) {
 	if err := overlay(r.temp, files); err != nil {
 		return false, err
@@ -48,8 +47,8 @@ func (r *runner) run(ctx context.Context, cuts []cut, files []*file) (ok bool, e
 		return false, err
 	}
 	caught := 0
-	inOrder(r.side, cuts, func(c cut) result {
-		return r.takeOut(ctx, c)
+	inOrder(r.workers, cuts, func(c cut) result {
+		return r.testWithout(ctx, c)
 	}, func(c cut, res result) {
 		if ctx.Err() != nil {
 			return
@@ -73,16 +72,15 @@ func (r *runner) run(ctx context.Context, cuts []cut, files []*file) (ok bool, e
 	return caught == len(cuts), nil
 }
 
-// inOrder calls do for all items, some side by side, and then with each result
-// in the order of the items.
-func inOrder[T, R any](side int, items []T, do func(T) R, then func(T, R)) {
+// inOrder calls do for all items concurrently, and passes the results to then in order.
+func inOrder[T, R any](parallel int, items []T, do func(T) R, then func(T, R)) {
 	results := make([]chan R, len(items))
 	for i := range results {
 		results[i] = make(chan R, 1)
 	}
 	next := make(chan int)
 	var workers sync.WaitGroup
-	for range side {
+	for range parallel {
 		workers.Go(func() {
 			for i := range next {
 				results[i] <- do(items[i])
@@ -101,8 +99,8 @@ func inOrder[T, R any](side int, items []T, do func(T) R, then func(T, R)) {
 	workers.Wait()
 }
 
-// checkTestsPass runs all tests of the guards with no guard out. Without this a
-// test that fails for another reason would pass for one that misses its guard.
+// checkTestsPass runs the tests with all guards in place. Otherwise a test that fails for another reason
+// would seem to cover its guard.
 func (r *runner) checkTestsPass(ctx context.Context, cuts []cut) error {
 	tests := map[string][]string{}
 	var pkgs []string
@@ -124,7 +122,7 @@ func (r *runner) checkTestsPass(ctx context.Context, cuts []cut) error {
 		return fmt.Errorf("compiling the tests: %w", err)
 	}
 	var problems []error
-	inOrder(r.side, pkgs, func(pkg string) result {
+	inOrder(r.workers, pkgs, func(pkg string) result {
 		return r.passes(ctx, pkg, tests[pkg])
 	}, func(pkg string, res result) {
 		if res.survived != "" {
@@ -148,13 +146,13 @@ func (r *runner) passes(ctx context.Context, pkg string, tests []string) result 
 	return result{}
 }
 
-// takeOut runs the tests of a guard without it, and expects them to fail.
-func (r *runner) takeOut(ctx context.Context, c cut) result {
+// testWithout runs a guard's tests without the guard, and expects them to fail.
+func (r *runner) testWithout(ctx context.Context, c cut) result {
 	if c.err != nil {
 		return result{survived: c.err.Error()}
 	}
 	dir := r.temp
-	if c.alone {
+	if c.standalone {
 		dir = filepath.Join(r.temp, c.name)
 		defer func() { _ = os.RemoveAll(dir) }()
 		if err := overlay(dir, c.files); err != nil {
@@ -162,7 +160,7 @@ func (r *runner) takeOut(ctx context.Context, c cut) result {
 		}
 	}
 	for i, t := range c.tests {
-		if c.alone && (i == 0 || t.pkg != c.tests[i-1].pkg) {
+		if c.standalone && (i == 0 || t.pkg != c.tests[i-1].pkg) {
 			if log, err := r.build(ctx, dir, t.pkg); err != nil {
 				return result{"does not compile", log}
 			}
@@ -175,7 +173,7 @@ func (r *runner) takeOut(ctx context.Context, c cut) result {
 	return result{}
 }
 
-// survived tells how a guard survived its test, or nothing if the test has missed it.
+// survived describes how a test overlooked the removal, or returns "" if the test failed as expected.
 func survived(test string, crash bool, log []byte, err error) string {
 	panicked := panics.Match(log)
 	switch {
@@ -194,12 +192,12 @@ func survived(test string, crash bool, log []byte, err error) string {
 
 var panics = regexp.MustCompile(`(?m)^panic: `)
 
-// ended reports whether the log says that a test has ended in this way.
+// ended reports whether the log shows this outcome for the test.
 func ended(log []byte, how, test string) bool {
 	return bytes.Contains(append([]byte("\n"), log...), []byte("\n--- "+how+": "+test+" "))
 }
 
-// overlay writes changed files to a new folder, and for the compiler which files they replace.
+// overlay writes the modified files and the compiler's overlay map to a new directory.
 func overlay(dir string, changed []*file) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -219,8 +217,8 @@ func overlay(dir string, changed []*file) error {
 	return os.WriteFile(filepath.Join(dir, "overlay.json"), text, 0o600)
 }
 
-// build compiles the tests of packages with the overlay of the folder, by one
-// command for all whose last names differ: it names its files by these.
+// build compiles the tests with the directory's overlay. Binaries are named after the last path element,
+// so only packages that differ in it share a command.
 func (r *runner) build(ctx context.Context, dir string, pkgs ...string) (log []byte, err error) {
 	for len(pkgs) > 0 {
 		var now, later []string
@@ -254,8 +252,7 @@ func binary(dir, pkg string) string {
 	return filepath.Join(dir, "tests of "+strings.ReplaceAll(filepath.Clean(pkg), "/", "-"))
 }
 
-// test runs tests that build has compiled, with this guard out, beside a copy of
-// the package's testdata.
+// test runs compiled tests without this guard, beside a copy of the package's testdata.
 func (r *runner) test(ctx context.Context, dir, pkg, names, out string) (log []byte, err error) {
 	cwd, err := os.MkdirTemp(dir, "run")
 	if err != nil {
@@ -271,15 +268,15 @@ func (r *runner) test(ctx context.Context, dir, pkg, names, out string) (log []b
 	return cmd.CombinedOutput()
 }
 
-var telling = regexp.MustCompile(`^ *(--- FAIL|[a-z0-9_]+_test\.go:|panic:)`)
+var failureLine = regexp.MustCompile(`^ *(--- FAIL|[a-z0-9_]+_test\.go:|panic:)`)
 
-// show prints what a person needs of a log: its first failures, and its end.
+// show prints the first failures and the end of a log.
 func (r *runner) show(log []byte) {
 	if len(log) == 0 {
 		return
 	}
 	lines := strings.Split(strings.TrimRight(string(log), "\n"), "\n")
-	failures := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return !telling.MatchString(line) })
+	failures := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return !failureLine.MatchString(line) })
 	for _, line := range slices.Concat(failures[:min(15, len(failures))], lines[max(0, len(lines)-10):]) {
 		_, _ = fmt.Fprintf(r.log, "    %s\n", line)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// product is a module with guards, some of which are not as they should be.
+// product is a sample module with guards, some of them faulty.
 var product = map[string]string{
 	"go.mod": "module product\n\ngo 1.26.0\n",
 	"p/p.go": `package p
@@ -90,7 +90,7 @@ func writeProduct(t *testing.T) (root string) {
 	return root
 }
 
-// cutProduct takes guards of the product out, or all.
+// cutProduct removes the named guards from the sample module, or all.
 func cutProduct(t *testing.T, root string, names ...string) ([]cut, []*file) {
 	t.Helper()
 	guards, err := readGuards(filepath.Join(root, folder), names)
@@ -103,7 +103,7 @@ func cutProduct(t *testing.T, root string, names ...string) ([]cut, []*file) {
 	}
 	var cuts []cut
 	for _, g := range guards {
-		cuts = append(cuts, g.takeOut(code))
+		cuts = append(cuts, g.removeGuard(code))
 	}
 	files, err := together(cuts)
 	if err != nil {
@@ -116,7 +116,7 @@ func TestRun(t *testing.T) {
 	root := writeProduct(t)
 	cuts, files := cutProduct(t, root, "used", "limit", "long", "lost", "untested")
 	var out, log bytes.Buffer
-	r := runner{root: root, temp: t.TempDir(), side: 2, out: &out, log: &log}
+	r := runner{root: root, temp: t.TempDir(), workers: 2, out: &out, log: &log}
 	ok, err := r.run(t.Context(), cuts, files)
 	if ok || err != nil {
 		t.Errorf("got %v, %v, want survivors; log:\n%s", ok, err, &log)
@@ -144,16 +144,16 @@ func TestRunNeedsTestsThatPass(t *testing.T) {
 	root := writeProduct(t)
 	cuts, files := cutProduct(t, root, "red")
 	var out bytes.Buffer
-	r := runner{root: root, temp: t.TempDir(), side: 1, out: &out, log: &out}
+	r := runner{root: root, temp: t.TempDir(), workers: 1, out: &out, log: &out}
 	if _, err := r.run(t.Context(), cuts, files); err == nil || err.Error() != "./p: the tests fail although no guard is out" {
 		t.Errorf("got %v, want an error that the tests fail", err)
 	}
 }
 
-func TestTellPlaces(t *testing.T) {
+func TestCheckMatches(t *testing.T) {
 	cuts, _ := cutProduct(t, writeProduct(t))
 	var out bytes.Buffer
-	if tellPlaces(cuts, &out) {
+	if checkMatches(cuts, &out) {
 		t.Error("all guards have their place")
 	}
 	for _, want := range []string{

@@ -5,8 +5,7 @@ import (
 	"go/token"
 )
 
-// useOf is a change by which the variable or import at pos, which is declared
-// there and not used, does no harm.
+// useOf returns a change that silences the unused variable or import declared at pos.
 func useOf(f *file, pos token.Pos) (c change, ok bool) {
 	if pos < f.ast.FileStart || pos >= f.ast.FileEnd {
 		return c, false

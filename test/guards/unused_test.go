@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// Each variable and import of the code is used only in lines with the word out,
-// which are taken away.
+// Every variable and import is used only on lines that contain "out", which the test removes.
 func TestUnusedVariablesCompile(t *testing.T) {
 	for name, body := range map[string]string{
 		"a statement":        "x := 1\nout(x)",
@@ -27,7 +26,7 @@ func TestUnusedVariablesCompile(t *testing.T) {
 		p := packageOf(t, code)
 		p.imports = importer.Default()
 		g := guard{edits: []edit{{pkg: "./p", decl: "f", old: line}}}
-		if c := g.takeOut(map[string]*pkg{"./p": p}); c.err != nil {
+		if c := g.removeGuard(map[string]*pkg{"./p": p}); c.err != nil {
 			t.Errorf("%s: %v", name, c.err)
 		}
 	}
@@ -35,7 +34,7 @@ func TestUnusedVariablesCompile(t *testing.T) {
 
 func TestOverlap(t *testing.T) {
 	g := guard{edits: []edit{{pkg: "./p", decl: "T.f", old: "held && n"}, {pkg: "./p", decl: "T.f", old: "n > 1"}}}
-	c := g.takeOut(map[string]*pkg{"./p": packageOf(t, placed)})
+	c := g.removeGuard(map[string]*pkg{"./p": packageOf(t, placed)})
 	if c.err == nil || !strings.Contains(c.err.Error(), "two places overlap at p.go:13") {
 		t.Errorf("got %v, want an error of places that overlap", c.err)
 	}

@@ -10,8 +10,7 @@ import (
 // kept is how much of a program's output is kept for messages, in bytes.
 const kept = 16 << 10
 
-// output passes on what a program prints, keeps the end of it, and watches for
-// the text that says it is ready.
+// output forwards a program's output, keeps its tail, and watches for the ready text.
 type output struct {
 	mu    sync.Mutex
 	to    io.Writer
@@ -42,7 +41,7 @@ func (o *output) Write(p []byte) (int, error) {
 		close(o.ready)
 	}
 	o.end = o.end[max(0, len(o.end)-kept):]
-	// Whatever becomes of the copy, the program shall not block or die of it.
+	// A failed copy must not stop the program.
 	_, _ = o.to.Write(p)
 	return len(p), nil
 }

@@ -1,5 +1,4 @@
-// Package process runs other programs for tests and demonstrations, and ends
-// them with the caller, whatever becomes of it.
+// Package process runs child programs for tests and the demo, and ends them when the parent dies.
 package process
 
 import (
@@ -22,7 +21,7 @@ type Config struct {
 	Args []string
 	// Env is added to the caller's environment.
 	Env []string
-	// Log receives what it prints; nil: nobody.
+	// Log receives the output; nil discards it.
 	Log io.Writer
 	// ReadyText, when printed, closes Ready. Empty: Ready is closed at once.
 	ReadyText string
@@ -38,8 +37,7 @@ type Process struct {
 	stopping atomic.Bool
 }
 
-// Start starts the program in a process group of its own: Ctrl-C is for the
-// caller, which stops the program in its turn.
+// Start starts the program in its own process group, so that Ctrl-C reaches only the caller.
 func Start(cfg Config) (*Process, error) {
 	p := &Process{name: filepath.Base(cfg.Path), done: make(chan struct{}), output: newOutput(cfg.Log, cfg.ReadyText)}
 	p.cmd = exec.Command(cfg.Path, cfg.Args...) // Stop ends it
@@ -84,7 +82,7 @@ func (p *Process) Ready() <-chan struct{} { return p.output.ready }
 // Done is closed when the program has ended.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Err says why the program ended by itself; nil while it runs or after Stop.
+// Err returns why the program exited by itself; nil while it runs or after Stop.
 func (p *Process) Err() error {
 	select {
 	case <-p.done:
@@ -111,7 +109,7 @@ func (p *Process) Pid() int { return p.cmd.Process.Pid }
 // Tail is the end of what the program has printed.
 func (p *Process) Tail() string { return p.output.tail() }
 
-// Signal sends sig; the program's end that follows counts as wanted.
+// Signal sends sig. A subsequent exit counts as intended.
 func (p *Process) Signal(sig os.Signal) error {
 	p.stopping.Store(true)
 	return p.cmd.Process.Signal(sig)
@@ -124,12 +122,12 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Stop asks the program to end, and makes it after the bound.
+// Stop sends SIGTERM, and kills the program if it does not exit in time.
 func (p *Process) Stop(bound time.Duration) error {
 	p.stopping.Store(true)
-	// An error says that it has ended already.
+	// It may have exited already.
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	// One that is stopped cannot hear.
+	// A suspended process cannot handle SIGTERM.
 	_ = p.cmd.Process.Signal(syscall.SIGCONT)
 	timer := time.NewTimer(bound)
 	defer timer.Stop()

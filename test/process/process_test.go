@@ -86,7 +86,7 @@ func TestOutput(t *testing.T) {
 	<-o.ready
 }
 
-func TestOutputThatNobodyTakes(t *testing.T) {
+func TestOutputIgnoresLogErrors(t *testing.T) {
 	o := newOutput(broken{}, "")
 	if n, err := o.Write([]byte("words")); n != 5 || err != nil || o.tail() != "words" {
 		t.Errorf("Write() = %d, %v, kept %q; the program must not notice", n, err, o.tail())

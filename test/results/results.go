@@ -1,6 +1,5 @@
-// Package results writes the results of demonstrations and benches to a
-// directory that a person has named. It may hold anything else as well, so that
-// files are replaced one by one, and nothing is ever removed there.
+// Package results writes demo and benchmark results to a directory that the user names. That directory may
+// hold other files, so files are replaced individually and nothing is removed.
 package results
 
 import (

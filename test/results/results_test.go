@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// A directory of results may be anybody's home: what else is there stays.
-func TestFoundA3_OtherFilesStay(t *testing.T) {
+// The target may be a user's home directory.
+func TestCopyKeepsOtherFiles(t *testing.T) {
 	dir := t.TempDir()
 	before := map[string]string{"thesis.txt": "years of work", "logs/mine.log": "mine", "logs/leader.log": "of the last run, which was longer"}
 	for name, content := range before {

@@ -74,8 +74,7 @@ func (c *Cluster) serviceAccountKubeconfig(ctx context.Context, namespace, name 
 	return c.writeKubeconfig(file, content)
 }
 
-// writeKubeconfig puts credentials into the cluster's directory, so that they go
-// with it.
+// writeKubeconfig writes credentials into the cluster's directory, so that they are removed with it.
 func (c *Cluster) writeKubeconfig(name string, content []byte) (string, error) {
 	path := filepath.Join(c.dir, name+".kubeconfig")
 	if err := os.WriteFile(path, content, 0o600); err != nil {

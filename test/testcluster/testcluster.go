@@ -22,14 +22,14 @@ import (
 )
 
 const (
-	// startBound is above localcluster's own, whose message is the better one.
+	// startBound exceeds localcluster's own timeout, which has the better error message.
 	startBound = 4 * time.Minute
 	// stopBound is above the sum of the grace periods that localcluster gives.
 	stopBound = 30 * time.Second
 	readyText = "localcluster is ready"
 )
 
-// Config says what control plane to run. Its zero value is good.
+// Config configures the control plane. The zero value is valid.
 type Config struct {
 	// Binary is localcluster; bin/localcluster of this repository by default.
 	Binary string
@@ -81,7 +81,7 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// validate completes the configuration and says what is wrong with it.
+// validate applies defaults and checks the configuration.
 func (cfg *Config) validate() error {
 	if cfg.Binary == "" {
 		binary, err := findBinary()
@@ -213,8 +213,7 @@ func (c *Cluster) Stop() error {
 // Done is closed when the control plane has ended, by Stop or by itself.
 func (c *Cluster) Done() <-chan struct{} { return c.process.Done() }
 
-// Err says why the control plane ended by itself: nil while it runs and after
-// Stop.
+// Err returns why the control plane exited by itself; nil while it runs and after Stop.
 func (c *Cluster) Err() error { return c.process.Err() }
 
 // Dir holds the control plane's data, certificates and logs.

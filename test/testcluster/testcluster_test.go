@@ -41,7 +41,7 @@ func processesOf(t *testing.T, dir string) (found []string) {
 		t.Fatal(err)
 	}
 	for _, file := range files {
-		// A process that ends meanwhile is none that is left.
+		// Ignore processes that exit meanwhile.
 		if line, err := os.ReadFile(file); err == nil && bytes.Contains(line, []byte(dir)) {
 			found = append(found, file+": "+string(bytes.ReplaceAll(line, []byte{0}, []byte{' '})))
 		}
@@ -49,7 +49,7 @@ func processesOf(t *testing.T, dir string) (found []string) {
 	return found
 }
 
-// One control plane serves all of this, since it is started for real.
+// The subtests share one control plane, because starting it is slow.
 func TestCluster(t *testing.T) {
 	audit := filepath.Join(t.TempDir(), "audit.log")
 	c := start(t, Config{AuditLog: audit, Args: []string{"kube-scheduler=--v=1"}, Log: t.Output()})
@@ -180,7 +180,7 @@ func eventually(t *testing.T, what string, do func() error) {
 	}
 }
 
-// A component that dies ends the control plane, and Err says which and why.
+// A component that dies ends the control plane, and Err names the component and the cause.
 func TestComponentDies(t *testing.T) {
 	c := start(t, Config{Dir: t.TempDir()})
 	for _, found := range processesOf(t, c.Dir()) {

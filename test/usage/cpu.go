@@ -1,4 +1,4 @@
-// Package usage tells what programs use of the machine.
+// Package usage measures the CPU and memory use of processes.
 package usage
 
 import (
@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// CPU is how many seconds of it the programs have used, by name: the control
-// plane's components, the driver, the side and the bench itself.
+// CPU is CPU seconds by program name: the control plane's components, the driver, the sidecar and the
+// benchmark.
 type CPU map[string]float64
 
 // ticks of the clock that /proc counts in, per second.
 const ticks = 100
 
-// ReadCPU looks at all processes that run from this process' folder of programs,
-// and at this one. What cannot be read is left out.
+// ReadCPU measures this process and all that run from the same program directory. It skips unreadable
+// ones.
 func ReadCPU() CPU {
 	used := CPU{}
 	self, err := os.Executable()

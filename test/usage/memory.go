@@ -15,7 +15,7 @@ type Memory struct {
 	Peak     float64 `json:"peakMiB"`
 }
 
-// ReadMemory reads that of a process.
+// ReadMemory returns a process's memory use.
 func ReadMemory(pid int) (Memory, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -43,7 +43,7 @@ func parseMemory(status string) (m Memory, err error) {
 	return m, nil
 }
 
-// Load is the machine's load over the last minute, empty where it is not told.
+// Load returns the one-minute load average, or "" if it is unavailable.
 func Load() string {
 	content, err := os.ReadFile("/proc/loadavg")
 	if err != nil {

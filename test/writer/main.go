@@ -1,7 +1,6 @@
-// Command writer is a small database: it appends numbered, timestamped lines to
-// a file and syncs each, goes on from the last line it finds, and goes on
-// trying when writing fails. What was synced is told on stdout, which is not
-// on the volume.
+// Command writer imitates a database. It appends and syncs numbered, timestamped lines, resumes from the
+// last line in the file, and retries failed writes. It logs each synced line to stdout, which is not on
+// the volume.
 package main
 
 import (
@@ -43,14 +42,14 @@ type writer struct {
 	failures int
 }
 
-// tellEvery is how many failures in a row are told in one line.
-const tellEvery = 50
+// logEvery is how many consecutive failures share one log line.
+const logEvery = 50
 
-// step writes one line. After a failure it opens the file anew and looks what
-// became of the line: a database recovers in the same way.
+// step writes one line. After a failure it reopens the file and checks whether the line was written, as a
+// database would.
 func (w *writer) step() {
 	if err := w.append(); err != nil {
-		if err.Error() != w.problem || w.failures%tellEvery == 0 {
+		if err.Error() != w.problem || w.failures%logEvery == 0 {
 			w.problem = err.Error()
 			fmt.Printf("error %d %s\n", w.last+1, w.problem)
 		}

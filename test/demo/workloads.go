@@ -23,12 +23,12 @@ const (
 	secondNode = "node-2"
 )
 
-// cast is who plays: the database and the bystanders.
-type cast struct {
+// workloads are the database and the bystanders.
+type workloads struct {
 	world *rig.Rig
 	// volumes are what was provisioned, by claim.
 	volumes map[string]*v1.PersistentVolume
-	// took is how many seconds that was after the claim, by claim.
+	// took is the provisioning time in seconds, by claim.
 	took map[string]float64
 	// uids are the pods of the database that ran, in order.
 	uids []string
@@ -41,14 +41,14 @@ type Bystander struct {
 	Pod  string `json:"pod"`
 	Node string `json:"node"`
 	Why  string `json:"why"`
-	// Said is the event that says so, where something was to be said.
+	// Said is the event that explains the refusal, if any.
 	Said string `json:"said,omitempty"`
 }
 
-// enter starts the database on node-1, and the bystanders: two on node-1 whose
-// volumes fail there with the database's, one elsewhere on a shared volume.
-func enter(ctx context.Context, world *rig.Rig) (*cast, error) {
-	c := &cast{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}, seen: map[string]string{}}
+// startWorkloads starts the database on node-1, two bystanders whose volumes fail with it, and one
+// elsewhere on a shared volume.
+func startWorkloads(ctx context.Context, world *rig.Rig) (*workloads, error) {
+	c := &workloads{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}, seen: map[string]string{}}
 	for _, name := range []string{database, optedOut, hostPath} {
 		if err := c.provision(ctx, name); err != nil {
 			return nil, err
@@ -72,8 +72,7 @@ func enter(ctx context.Context, world *rig.Rig) (*cast, error) {
 			return nil, err
 		}
 		if p.claim == shared {
-			// Two writers of one file are no fault on a shared volume, but each
-			// has its own.
+			// Give each writer its own file on the shared volume.
 			template.Spec.Containers[0].Command[1] = "--file=data/" + p.name
 			template.Labels["app"] = p.name
 		}
@@ -90,7 +89,7 @@ func enter(ctx context.Context, world *rig.Rig) (*cast, error) {
 }
 
 // provision makes a claim and waits for the volume that ha-sidecar provisions.
-func (c *cast) provision(ctx context.Context, claim string, modes ...v1.PersistentVolumeAccessMode) error {
+func (c *workloads) provision(ctx context.Context, claim string, modes ...v1.PersistentVolumeAccessMode) error {
 	begun := time.Now()
 	pv, err := c.world.Provision(ctx, claim, modes...)
 	if err != nil {
@@ -105,8 +104,8 @@ func (c *cast) provision(ctx context.Context, claim string, modes ...v1.Persiste
 	return nil
 }
 
-// id is the ID at the driver of a claim's volume.
-func (c *cast) id(claim string) string { return c.volumes[claim].Spec.CSI.VolumeHandle }
+// id returns the volume handle of a claim.
+func (c *workloads) id(claim string) string { return c.volumes[claim].Spec.CSI.VolumeHandle }
 
 func addHostPath(t *v1.PodTemplateSpec) {
 	t.Spec.Volumes = append(t.Spec.Volumes, v1.Volume{Name: "host", VolumeSource: v1.VolumeSource{
@@ -115,9 +114,8 @@ func addHostPath(t *v1.PodTemplateSpec) {
 	t.Spec.Containers[0].VolumeMounts = append(t.Spec.Containers[0].VolumeMounts, v1.VolumeMount{Name: "host", MountPath: "/host"})
 }
 
-// checkBystanders sees that no bystander was touched and that each refusal was
-// told.
-func (c *cast) checkBystanders(ctx context.Context) ([]Bystander, error) {
+// checkBystanders verifies that no bystander was moved and that each refusal was reported.
+func (c *workloads) checkBystanders(ctx context.Context) ([]Bystander, error) {
 	fmt.Println("\nBystanders that did not move:")
 	all := []Bystander{
 		{Pod: optedOut + "-0", Why: "it is opted out"},
@@ -153,9 +151,8 @@ func (c *cast) checkBystanders(ctx context.Context) ([]Bystander, error) {
 	return all, c.showShared(ctx)
 }
 
-// showShared tells of the pod that is no bystander though it is not the
-// database.
-func (c *cast) showShared(ctx context.Context) error {
+// showShared prints what happened to the other pod on the shared volume.
+func (c *workloads) showShared(ctx context.Context) error {
 	name := shared + "-a-0"
 	pod, err := c.world.AwaitRunning(ctx, name, c.seen[name])
 	if err != nil {

@@ -60,7 +60,7 @@ func TestComplete(t *testing.T) {
 		{name: "moved without a failure", changes: append(append([]rig.Change{}, changes[:2]...), changes[7:]...), failed: true, fails: "volume fail"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			s := []sighting{{pod: "db-0", from: "node-1", decider: tc.decider, attachment: "va", begun: at(100)}}
+			s := []observation{{pod: "db-0", from: "node-1", decider: tc.decider, attachment: "va", begun: at(100)}}
 			err := complete(tc.changes, s, tc.failed)
 			if tc.fails != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.fails) {

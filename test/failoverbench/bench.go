@@ -24,8 +24,8 @@ import (
 const (
 	// confirmAfter is how old a report must be before it is acted on.
 	confirmAfter = time.Second
-	// sideBySide bounds what is done at once to set the scene.
-	sideBySide = 10
+	// setupWorkers bounds the concurrency of the set-up.
+	setupWorkers = 10
 )
 
 // values of the chart that both worlds share.
@@ -42,14 +42,13 @@ type bench struct {
 	sets []string
 }
 
-// enter creates the StatefulSets and waits until their pods run. change is for the
-// template of the i-th.
-func enter(ctx context.Context, world *rig.Rig, sets int, every time.Duration, change func(i int, t *v1.PodTemplateSpec)) (*bench, error) {
+// newBench creates the StatefulSets and waits until their pods run. change edits the i-th template.
+func newBench(ctx context.Context, world *rig.Rig, sets int, every time.Duration, change func(i int, t *v1.PodTemplateSpec)) (*bench, error) {
 	b := &bench{Rig: world}
 	for i := range sets {
 		b.sets = append(b.sets, setName(i))
 	}
-	err := all(sideBySide, b.sets, func(i int, name string) error {
+	err := all(setupWorkers, b.sets, func(i int, name string) error {
 		if _, err := b.NewVolume(ctx, name); err != nil {
 			return err
 		}
@@ -73,8 +72,8 @@ func enter(ctx context.Context, world *rig.Rig, sets int, every time.Duration, c
 	return b, b.awaitLeases(ctx)
 }
 
-// awaitLeases waits until the sidecar can have seen every node renew its Lease:
-// before, it does not take a node's word.
+// awaitLeases waits until the sidecar can have seen every node renew its Lease. Until then it does not
+// trust their reports.
 func (b *bench) awaitLeases(ctx context.Context) error {
 	leases, err := b.Client.CoordinationV1().Leases(v1.NamespaceNodeLease).Watch(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -101,7 +100,7 @@ func (b *bench) awaitLeases(ctx context.Context) error {
 	return nil
 }
 
-// all does something for each name, width at a time.
+// all calls do for each name, width at a time.
 func all(width int, names []string, do func(i int, name string) error) error {
 	errs := make([]error, len(names))
 	slots := make(chan struct{}, width)
@@ -131,7 +130,7 @@ func (b *bench) healPath(ctx context.Context, set, node string) error {
 	return b.Driver.HealPath(ctx, state.VolumeID(set), node)
 }
 
-// evict asks a pod to go, as an administrator who drains its node.
+// evict evicts a pod, as a node drain would.
 func (b *bench) evict(ctx context.Context, pod *v1.Pod) error {
 	return b.Client.PolicyV1().Evictions(rig.Namespace).Evict(ctx, &policyv1.Eviction{
 		ObjectMeta:    metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace},
@@ -139,8 +138,7 @@ func (b *bench) evict(ctx context.Context, pod *v1.Pod) error {
 	})
 }
 
-// cordon keeps new pods off a node, or lets them on again, and waits until
-// watchers are told.
+// cordon cordons or uncordons a node, and waits for the watch event.
 func (b *bench) cordon(ctx context.Context, node string, on bool) error {
 	patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%t}}`, on)
 	if _, err := b.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
@@ -160,32 +158,31 @@ func (b *bench) held(name string) bool {
 	return node == nil || slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == volume.HoldKey(rig.Driver) })
 }
 
-// sighting is a move as it was watched from outside: enough to find its requests
-// in the audit log.
-type sighting struct {
+// observation is a move as seen by a watch, with enough detail to find its requests in the audit log.
+type observation struct {
 	pod, from, to string
-	// decider is who moves the pod off a node that was powered off, by the start of
-	// the user's name; empty for all other moves.
+	// decider is the name prefix of the user that moves the pod off a powered-off node; empty for other
+	// moves.
 	decider string
 	// evicted: the node lost the path to the volume, and goes on running.
 	evicted bool
 	// attachment is the VolumeAttachment on the node to.
 	attachment string
 	begun      time.Time
-	// abnormal is when a watch told of the failure, zero for a drain; attached
-	// when it told that the volume is attached to the node to.
+	// abnormal and attached are when a watch delivered the failure (zero for a drain) and the new
+	// attachment.
 	abnormal, attached time.Time
 	// wrote is when the pod wrote its first line there, where that was awaited.
 	wrote time.Time
 }
 
 // watchMove waits until the pod runs elsewhere.
-func (b *bench) watchMove(ctx context.Context, old *v1.Pod, begun time.Time) (sighting, error) {
+func (b *bench) watchMove(ctx context.Context, old *v1.Pod, begun time.Time) (observation, error) {
 	pod, err := b.AwaitRunning(ctx, old.Name, string(old.UID))
 	if err != nil {
-		return sighting{}, err
+		return observation{}, err
 	}
-	s := sighting{pod: pod.Name, from: old.Spec.NodeName, to: pod.Spec.NodeName, begun: begun}
+	s := observation{pod: pod.Name, from: old.Spec.NodeName, to: pod.Spec.NodeName, begun: begun}
 	if s.from == s.to {
 		return s, fmt.Errorf("pod %s came back on %s", s.pod, s.to)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // complete finds when the observer saw the two ends of each move.
-func complete(changes []rig.Change, sightings []sighting, failed bool) error {
+func complete(changes []rig.Change, observations []observation, failed bool) error {
 	// failures are by the name of the pod, or of the node that was powered off.
 	failures, attachments := map[string][]time.Time{}, map[string][]time.Time{}
 	for _, c := range changes {
@@ -22,7 +22,7 @@ func complete(changes []rig.Change, sightings []sighting, failed bool) error {
 				failures[now.Name] = append(failures[now.Name], c.At)
 			}
 		case *v1.Node:
-			if old, _ := c.Old.(*v1.Node); givenUp(now) && !givenUp(old) {
+			if old, _ := c.Old.(*v1.Node); unreachable(now) && !unreachable(old) {
 				failures[now.Name] = append(failures[now.Name], c.At)
 			}
 		case *storagev1.VolumeAttachment:
@@ -31,8 +31,8 @@ func complete(changes []rig.Change, sightings []sighting, failed bool) error {
 			}
 		}
 	}
-	for i := range sightings {
-		s := &sightings[i]
+	for i := range observations {
+		s := &observations[i]
 		if s.attached = firstAfter(attachments[s.attachment], s.begun); s.attached.IsZero() {
 			return fmt.Errorf("pod %s: nobody saw its volume attached to %s", s.pod, s.to)
 		}
@@ -59,7 +59,7 @@ func firstAfter(times []time.Time, from time.Time) time.Time {
 	return time.Time{}
 }
 
-// abnormal reports whether the kubelet says that a volume of the pod is unwell.
+// abnormal reports whether the pod's status lists an unhealthy volume.
 func abnormal(pod *v1.Pod) bool {
 	if pod == nil {
 		return false
@@ -72,9 +72,8 @@ func abnormal(pod *v1.Pod) bool {
 	return false
 }
 
-// givenUp reports whether kube-controller-manager says that the node has stopped
-// responding.
-func givenUp(node *v1.Node) bool {
+// unreachable reports whether kube-controller-manager has marked the node as unresponsive.
+func unreachable(node *v1.Node) bool {
 	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
 		return c.Type == v1.NodeReady && c.Status == v1.ConditionUnknown
 	})
