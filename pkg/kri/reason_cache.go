@@ -1,10 +1,8 @@
 package kri
 
 import (
-	"container/list"
-	"sync"
-
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/lru"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
@@ -26,24 +24,17 @@ type reasonKey struct {
 	name string
 }
 
-type reasonEntry struct {
-	key  reasonKey
-	item ReasonItem
-}
-
 // ReasonCache remembers, per pod UID and container name, why the latest attempt
 // to start the container failed. It is best effort: it lives in memory and
 // forgets the least recently used of more than 1000 entries. It is safe for
 // concurrent use.
 type ReasonCache struct {
-	mu      sync.Mutex
-	order   *list.List // of *reasonEntry, most recently used first
-	entries map[reasonKey]*list.Element
+	entries *lru.Cache // reasonKey to ReasonItem
 }
 
 // NewReasonCache returns an empty cache.
 func NewReasonCache() *ReasonCache {
-	return &ReasonCache{order: list.New(), entries: map[reasonKey]*list.Element{}}
+	return &ReasonCache{entries: lru.New(maxReasonEntries)}
 }
 
 // Update records the outcome of one SyncPod. Only StartContainer results that name their container count:
@@ -61,47 +52,18 @@ func (c *ReasonCache) Update(uid types.UID, result container.PodSyncResult) {
 			c.Remove(uid, name)
 			continue
 		}
-		c.add(reasonKey{uid, name}, ReasonItem{Err: r.Error, Message: r.Message})
+		c.entries.Add(reasonKey{uid, name}, ReasonItem{Err: r.Error, Message: r.Message})
 	}
 }
 
 // Get returns a copy of the container's entry, if it has one.
 func (c *ReasonCache) Get(uid types.UID, name string) (*ReasonItem, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	el, ok := c.entries[reasonKey{uid, name}]
+	value, ok := c.entries.Get(reasonKey{uid, name})
 	if !ok {
 		return nil, false
 	}
-	c.order.MoveToFront(el)
-	item := el.Value.(*reasonEntry).item
-	return &item, true
+	return new(value.(ReasonItem)), true
 }
 
 // Remove forgets the container.
-func (c *ReasonCache) Remove(uid types.UID, name string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if el, ok := c.entries[reasonKey{uid, name}]; ok {
-		c.drop(el)
-	}
-}
-
-func (c *ReasonCache) add(key reasonKey, item ReasonItem) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if el, ok := c.entries[key]; ok {
-		el.Value.(*reasonEntry).item = item
-		c.order.MoveToFront(el)
-		return
-	}
-	c.entries[key] = c.order.PushFront(&reasonEntry{key: key, item: item})
-	if c.order.Len() > maxReasonEntries {
-		c.drop(c.order.Back())
-	}
-}
-
-func (c *ReasonCache) drop(el *list.Element) {
-	c.order.Remove(el)
-	delete(c.entries, el.Value.(*reasonEntry).key)
-}
+func (c *ReasonCache) Remove(uid types.UID, name string) { c.entries.Remove(reasonKey{uid, name}) }

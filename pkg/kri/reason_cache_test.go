@@ -112,8 +112,8 @@ func TestReasonCacheEvictsTheOldest(t *testing.T) {
 	assertNone(t, c, "pod", "c1")
 	assertReason(t, c, "pod", "c0", container.ErrRunContainer, "")
 	assertReason(t, c, "pod", fmt.Sprint("c", maxReasonEntries), container.ErrRunContainer, "")
-	if c.order.Len() != maxReasonEntries || len(c.entries) != maxReasonEntries {
-		t.Errorf("%d in order, %d in the map, want %d", c.order.Len(), len(c.entries), maxReasonEntries)
+	if c.entries.Len() != maxReasonEntries {
+		t.Errorf("%d entries, want %d", c.entries.Len(), maxReasonEntries)
 	}
 }
 
@@ -161,7 +161,7 @@ func TestReasonCacheConcurrently(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if c.order.Len() != 0 {
-		t.Errorf("%d entries left", c.order.Len())
+	if c.entries.Len() != 0 {
+		t.Errorf("%d entries left", c.entries.Len())
 	}
 }

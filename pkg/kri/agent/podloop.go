@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
 )
@@ -58,11 +59,7 @@ func (l *podLoop) Run(ctx context.Context) error {
 		l.mu.Unlock()
 		cancel()
 	}()
-	if _, err := l.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    l.onPod,
-		UpdateFunc: func(_, obj any) { l.onPod(obj) },
-		DeleteFunc: l.onGone,
-	}); err != nil {
+	if _, err := l.informer.AddEventHandler(kube.OnChange(l.onChange)); err != nil {
 		return fmt.Errorf("watching pods: %w", err)
 	}
 	wg.Go(func() { l.informer.RunWithContext(ctx) })
@@ -73,9 +70,12 @@ func (l *podLoop) Run(ctx context.Context) error {
 	return nil
 }
 
-func (l *podLoop) onPod(obj any) {
-	pod, ok := obj.(*v1.Pod)
-	if !ok || pod.Spec.NodeName != l.cfg.Name {
+func (l *podLoop) onChange(before, pod *v1.Pod) {
+	if pod == nil {
+		l.onDelete(before)
+		return
+	}
+	if pod.Spec.NodeName != l.cfg.Name {
 		return
 	}
 	l.mu.Lock()
@@ -98,14 +98,7 @@ func (l *podLoop) onPod(obj any) {
 	w.update(pod)
 }
 
-func (l *podLoop) onGone(obj any) {
-	if tombstone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-		obj = tombstone.Obj
-	}
-	pod, ok := obj.(*v1.Pod)
-	if !ok {
-		return
-	}
+func (l *podLoop) onDelete(pod *v1.Pod) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w, ok := l.workers[pod.UID]; ok {

@@ -11,13 +11,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // A watch that was interrupted reports a deletion as a tombstone, or only shows the successor.
 func TestMissedDeletionStopsThePod(t *testing.T) {
 	for name, notify := range map[string]func(*podLoop, *v1.Pod){
-		"tombstone":   func(l *podLoop, pod *v1.Pod) { l.onGone(cache.DeletedFinalStateUnknown{Obj: pod}) },
-		"another UID": func(l *podLoop, pod *v1.Pod) { pod.UID = "b"; l.onPod(pod) },
+		"tombstone": func(l *podLoop, pod *v1.Pod) {
+			kube.OnChange(l.onChange).OnDelete(cache.DeletedFinalStateUnknown{Obj: pod})
+		},
+		"another UID": func(l *podLoop, pod *v1.Pod) { pod.UID = "b"; l.onChange(nil, pod) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newLoopRig(t, newStubPods())

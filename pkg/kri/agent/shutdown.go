@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,13 +53,7 @@ func (l *podLoop) shutdownPod(ctx context.Context, st workerState) error {
 	if err != nil {
 		return err
 	}
-	grace := int64(v1.DefaultTerminationGracePeriodSeconds)
-	if own := st.pod.Spec.TerminationGracePeriodSeconds; own != nil {
-		grace = *own
-	}
-	if now := st.grace(); now != nil {
-		grace = *now
-	}
+	grace := ptr.Deref(cmp.Or(st.grace(), st.pod.Spec.TerminationGracePeriodSeconds), v1.DefaultTerminationGracePeriodSeconds)
 	grace = max(1, min(grace, int64(l.cfg.ShutdownGrace.Seconds())))
 	if err := l.provider.KillPod(ctx, st.pod, seen.Running(), ptr.To(grace)); err != nil {
 		return fmt.Errorf("stopping pod %s: %w", st.pod.Name, err)

@@ -1,6 +1,7 @@
 package container
 
 import (
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -36,12 +37,7 @@ type Pod struct {
 
 // Running reports whether any container of the pod runs.
 func (p *Pod) Running() bool {
-	for _, c := range p.Containers {
-		if c.State == StateRunning {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.Containers, func(c *Container) bool { return c.State == StateRunning })
 }
 
 // Status is the observed state of one container: its latest attempt.

@@ -6,6 +6,7 @@ import (
 
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/process"
 )
 
@@ -14,11 +15,7 @@ func restartDelay(crashes int, base, limit time.Duration) time.Duration {
 	if crashes <= 1 {
 		return 0
 	}
-	delay := base
-	for i := 2; i < crashes && delay < limit; i++ {
-		delay *= 2
-	}
-	return min(delay, limit)
+	return backoff.Exponential(base, limit, crashes-1)
 }
 
 // restarts counts consecutive crashes. As in the kubelet, a run longer than twice the limit resets the

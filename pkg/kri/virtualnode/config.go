@@ -98,9 +98,7 @@ func (c *Config) complete() error {
 	if c.Memory.IsZero() {
 		c.Memory = resource.MustParse("8Gi")
 	}
-	if c.Pods == 0 {
-		c.Pods = 110
-	}
+	c.Pods = cmp.Or(c.Pods, 110)
 	return c.completeDurations()
 }
 
@@ -117,9 +115,7 @@ func (c *Config) completeDurations() error {
 		{"attach timeout", &c.AttachTimeout, 2 * time.Minute},
 		{"deadline of API requests", &c.APITimeout, 10 * time.Second},
 	} {
-		if *d.value == 0 {
-			*d.value = d.fallback
-		}
+		*d.value = cmp.Or(*d.value, d.fallback)
 		if *d.value < 0 {
 			return fmt.Errorf("%s %v is negative", d.name, *d.value)
 		}

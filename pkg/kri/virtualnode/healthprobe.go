@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/csinode"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mount"
@@ -144,6 +145,5 @@ func sameStorage(a, b []storagev1.StorageHealthCondition) bool {
 }
 
 func sameStorageCondition(a, b storagev1.StorageHealthCondition) bool {
-	sameMode := a.VolumeMode == nil && b.VolumeMode == nil || a.VolumeMode != nil && b.VolumeMode != nil && *a.VolumeMode == *b.VolumeMode
-	return a.Status == b.Status && a.Reason == b.Reason && sameMode
+	return a.Status == b.Status && a.Reason == b.Reason && ptr.Equal(a.VolumeMode, b.VolumeMode)
 }

@@ -1,6 +1,7 @@
 package virtualnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/container"
@@ -87,13 +89,7 @@ func (p *podProvider) KillPod(ctx context.Context, pod *v1.Pod, running containe
 	if err := p.cfg.Faults.Hang(ctx, nodectl.HangKill); err != nil {
 		return fmt.Errorf("killing pod: %w", err)
 	}
-	grace := int64(v1.DefaultTerminationGracePeriodSeconds)
-	if pod.Spec.TerminationGracePeriodSeconds != nil {
-		grace = *pod.Spec.TerminationGracePeriodSeconds
-	}
-	if override != nil {
-		grace = *override
-	}
+	grace := ptr.Deref(cmp.Or(override, pod.Spec.TerminationGracePeriodSeconds), v1.DefaultTerminationGracePeriodSeconds)
 	var group errgroup.Group
 	for _, c := range running.Containers {
 		group.Go(func() error {

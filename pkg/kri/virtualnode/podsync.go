@@ -46,10 +46,7 @@ func (p *podProvider) SyncPod(ctx context.Context, pod *v1.Pod, status *containe
 	if reasons != nil {
 		reasons.Update(pod.UID, result)
 	}
-	if err := result.Error(); err != nil && after > 0 {
-		return agent.RetryAfter(err, after)
-	}
-	return result.Error()
+	return agent.RetryAfter(result.Error(), after)
 }
 
 // start starts a container and records the outcome in r. It returns the remaining restart backoff, if any.

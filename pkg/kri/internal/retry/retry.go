@@ -7,11 +7,13 @@ import (
 
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 )
 
 // Delay doubles from a quarter of a second after the first failure to ten seconds.
 func Delay(failures int) time.Duration {
-	return min(250*time.Millisecond<<min(failures-1, 6), 10*time.Second)
+	return backoff.Exponential(250*time.Millisecond, 10*time.Second, failures)
 }
 
 // Until repeats op until it succeeds (true) or ctx ends (false), and logs message with each error.

@@ -2,12 +2,12 @@ package csinode
 
 import (
 	"context"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 )
 
 // Limits that the API sets on health conditions.
@@ -48,10 +48,10 @@ func volumeConditions(entries []*csi.VolumeHealth_VolumeHealthEntry) []v1.Volume
 	seen := map[string]bool{}
 	for _, e := range entries {
 		kind, known := kinds[e.GetStatus()]
-		reason := clip(e.GetReason(), maxReasonBytes)
+		reason := text.Prefix(e.GetReason(), maxReasonBytes)
 		if key := string(kind) + "/" + reason; known && reason != "" && !seen[key] && len(out) < maxConditions {
 			seen[key] = true
-			out = append(out, v1.VolumeHealthCondition{Status: kind, Reason: reason, Message: clip(e.GetMessage(), maxMessageBytes)})
+			out = append(out, v1.VolumeHealthCondition{Status: kind, Reason: reason, Message: text.Prefix(e.GetMessage(), maxMessageBytes)})
 		}
 	}
 	return out
@@ -65,10 +65,10 @@ func storageConditions(entries []*csi.NodeGetStorageHealthResponse_StorageBacken
 	var out []storagev1.StorageHealthCondition
 	for _, e := range entries {
 		kind, known := kinds[e.GetStatus()]
-		reason := clip(e.GetReason(), maxReasonBytes)
+		reason := text.Prefix(e.GetReason(), maxReasonBytes)
 		if known && reason != "" && len(out) < maxConditions {
 			out = append(out, storagev1.StorageHealthCondition{
-				Status: kind, Reason: reason, Message: clip(e.GetMessage(), maxMessageBytes),
+				Status: kind, Reason: reason, Message: text.Prefix(e.GetMessage(), maxMessageBytes),
 				VolumeMode: volumeMode(e.GetVolumeCapability()),
 			})
 		}
@@ -87,16 +87,4 @@ func volumeMode(capability *csi.VolumeCapability) *v1.PersistentVolumeMode {
 		return nil
 	}
 	return &mode
-}
-
-// clip makes s valid UTF-8 of at most limit bytes.
-func clip(s string, limit int) string {
-	s = strings.ToValidUTF8(s, "\uFFFD")
-	if len(s) <= limit {
-		return s
-	}
-	for limit > 0 && !utf8.RuneStart(s[limit]) {
-		limit--
-	}
-	return s[:limit]
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -33,7 +35,7 @@ func (m *Manager) awaitAttached(ctx context.Context, req *request) (map[string]s
 	deadline := m.cfg.Clock.NewTimer(m.cfg.AttachTimeout)
 	defer deadline.Stop()
 	unique := volume.UniqueName(req.driver.Name, req.handle())
-	poll, last := attachmentPoll, error(nil)
+	failures, last := 0, error(nil)
 	for {
 		node, changed := m.cfg.Watcher.Node()
 		wait := nodePoll
@@ -42,8 +44,8 @@ func (m *Manager) awaitAttached(ctx context.Context, req *request) (map[string]s
 			if err == nil {
 				return va.Status.AttachmentMetadata, nil
 			}
-			last, wait = err, poll
-			poll = min(2*poll, attachmentMax)
+			failures++
+			last, wait = err, backoff.Exponential(attachmentPoll, attachmentMax, failures)
 		}
 		timer := m.cfg.Clock.NewTimer(wait)
 		select {
@@ -95,10 +97,5 @@ func (m *Manager) attachment(ctx context.Context, req *request, unique v1.Unique
 }
 
 func listsAttached(node *v1.Node, unique v1.UniqueVolumeName) bool {
-	for i := range node.Status.VolumesAttached {
-		if node.Status.VolumesAttached[i].Name == unique {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(node.Status.VolumesAttached, func(v v1.AttachedVolume) bool { return v.Name == unique })
 }

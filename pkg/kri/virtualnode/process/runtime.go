@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/mountns"
@@ -112,16 +114,11 @@ func (r *Runtime) Records(pod types.UID) []Record {
 func (r *Runtime) Pods() []types.UID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	seen := map[types.UID]bool{}
-	var out []types.UID
+	uids := sets.New[types.UID]()
 	for id := range r.records {
-		if !seen[id.Pod] {
-			seen[id.Pod] = true
-			out = append(out, id.Pod)
-		}
+		uids.Insert(id.Pod)
 	}
-	slices.Sort(out)
-	return out
+	return slices.Sorted(maps.Keys(uids))
 }
 
 // Alive returns the number of living containers.
@@ -140,11 +137,7 @@ func (r *Runtime) Forget(pod types.UID) error {
 			return fmt.Errorf("container %s of pod %s still runs", id.Name, pod)
 		}
 	}
-	for id := range r.records {
-		if id.Pod == pod {
-			delete(r.records, id)
-		}
-	}
+	maps.DeleteFunc(r.records, func(id ID, _ Record) bool { return id.Pod == pod })
 	return nil
 }
 

@@ -104,14 +104,11 @@ func waitChild(cmd *exec.Cmd) func() (int, int) {
 func (r *Runtime) watch(rec Record, p *proc) {
 	id := rec.ID()
 	r.running[id], r.records[id] = p, rec
-	r.wg.Add(1)
-	go func() {
-		defer r.wg.Done()
-		if !awaitExit(p.handle) {
-			return // The runtime was closed, and the process keeps running.
+	r.wg.Go(func() {
+		if awaitExit(p.handle) {
+			r.finish(rec, p)
 		}
-		r.finish(rec, p)
-	}()
+	})
 }
 
 // finish kills the rest of the group before its ID can be reused, then reaps the leader and records the
@@ -127,10 +124,7 @@ func (r *Runtime) finish(rec Record, p *proc) {
 	}
 	rec.FinishedAt = r.cfg.Clock.Now()
 	r.mu.Lock()
-	if err := r.save(rec); err != nil {
-		// The old record names a dead process; Adopt finds that out by itself.
-		_ = err
-	}
+	_ = r.save(rec) // If this fails, the old record names a dead process, which Adopt detects.
 	_ = p.handle.Close()
 	delete(r.running, rec.ID())
 	r.records[rec.ID()] = rec
