@@ -14,15 +14,14 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// APIProxy stands between a program and the API server. The token of whoever asks
-// goes through.
+// APIProxy is a reverse proxy in front of the API server. It forwards the client's token.
 type APIProxy struct {
 	transport http.RoundTripper
 	server    *httptest.Server
 }
 
-// StartAPIProxy starts a proxy that has handle answer each request, or pass it through. It asks
-// the API server as config says, where a request has no token.
+// StartAPIProxy starts a proxy that passes each request to handle, which may answer or forward it.
+// Requests without a token use the credentials in config.
 func StartAPIProxy(config *rest.Config, handle func(w http.ResponseWriter, r *http.Request, through http.Handler)) (*APIProxy, error) {
 	upstream, err := url.Parse(config.Host)
 	if err != nil {
@@ -38,12 +37,12 @@ func StartAPIProxy(config *rest.Config, handle func(w http.ResponseWriter, r *ht
 		FlushInterval: -1, // watches
 		ErrorHandler:  func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	}
-	// HTTP/1.1: there a reply with a length is complete before its handler returns.
+	// With HTTP/1.1, a response that has a Content-Length is complete before its handler returns.
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(w, r, through) }))
 	return &APIProxy{transport: transport, server: server}, nil
 }
 
-// Kubeconfig is that of the path, with the proxy in place of the API server.
+// Kubeconfig writes a copy of the kubeconfig at path that points to the proxy.
 func (p *APIProxy) Kubeconfig(path string) (string, error) {
 	config, err := clientcmd.LoadFromFile(path)
 	if err != nil {
@@ -58,7 +57,7 @@ func (p *APIProxy) Kubeconfig(path string) (string, error) {
 	return to, clientcmd.WriteToFile(*config, to)
 }
 
-// Stop ends the proxy and all that goes through it.
+// Stop closes the proxy and its connections.
 func (p *APIProxy) Stop() {
 	p.server.CloseClientConnections()
 	p.server.Close()

@@ -15,21 +15,20 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Request is one request of ha-sidecar to the API server that was answered, or
-// whose answer has begun, as the audit log has it.
+// Request is an API request by ha-sidecar whose response has started, according to the audit log.
 type Request struct {
 	Verb, URI, User string
 	// Pod is the pod that the token was issued for, if any.
 	Pod string
-	// Resource, Subresource and Name are of what it is about.
+	// Resource, Subresource and Name identify the object.
 	Resource, Subresource, Name string
 	// Begun is when the server received it, and Ended when it had answered.
 	Begun, Ended time.Time
-	// Code is the status of the answer, 0 where the log has none.
+	// Code is the HTTP status, or 0 if the log has none.
 	Code int
 }
 
-// auditEvent is what is read of a line of the audit log.
+// auditEvent is one line of the audit log.
 type auditEvent struct {
 	Stage     string `json:"stage"`
 	Verb      string `json:"verb"`
@@ -51,7 +50,7 @@ type auditEvent struct {
 	At       time.Time `json:"stageTimestamp"`
 }
 
-// Requests reads what ha-sidecar asked so far from the audit log.
+// Requests reads ha-sidecar's requests from the audit log.
 func (r *Rig) Requests() (requests []Request, err error) {
 	f, err := os.Open(r.cfg.AuditLog)
 	if err != nil {
@@ -81,9 +80,8 @@ func parseAudit(log io.Reader) (requests []Request, err error) {
 	return requests, scanner.Err()
 }
 
-// CheckAudit complains of a request of ha-sidecar that was made as anyone but
-// the ServiceAccount of a release or one of Users, or was forbidden to it. It tells how many requests
-// it saw.
+// CheckAudit fails if a request by ha-sidecar was forbidden, or was made by neither a release's
+// ServiceAccount nor one of Users. It returns the number of requests.
 func (r *Rig) CheckAudit() (requests int, err error) {
 	all, err := r.Requests()
 	if err != nil {
@@ -100,8 +98,8 @@ func checkRequests(requests []Request, users ...string) error {
 	for _, q := range requests {
 		switch {
 		case q.User == "" && q.Code == http.StatusUnauthorized:
-			// It ended while the server asked who it is, as with a process that is
-			// killed: nothing came of it. Who has no token is system:anonymous.
+			// The client disconnected during authentication, as a killed process does, so the request had no effect. A
+			// client without a token would appear as system:anonymous.
 		case !slices.Contains(users, q.User):
 			return fmt.Errorf("ha-sidecar asked %s %s as %s, not as %s", q.Verb, q.URI, q.User, strings.Join(users, " or "))
 		case q.Code == http.StatusForbidden:
@@ -144,7 +142,7 @@ func countByPod(requests []Request, pods []*v1.Pod) (map[string]int, error) {
 	return counts, nil
 }
 
-// MostAtOnce is how many of the requests the server had in hand at once.
+// MostAtOnce returns the peak number of concurrent requests.
 func MostAtOnce(requests []Request) (most int) {
 	for _, at := range requests {
 		now := 0

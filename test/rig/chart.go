@@ -25,8 +25,7 @@ const fieldManager = "rig"
 // chart is what the Helm chart renders.
 type chart struct {
 	objects []*unstructured.Unstructured
-	// kind is that of the workload, Deployment or DaemonSet, name its name and
-	// template its Pod.
+	// kind, name and template describe the Deployment or DaemonSet.
 	kind, name string
 	template   v1.PodTemplateSpec
 	// sidecar is the container ha-sidecar of the template.
@@ -35,19 +34,17 @@ type chart struct {
 	monitor *v1.PodSpec
 }
 
-// workload reports whether the object runs Pods: the rig runs their programs
-// itself.
+// workload reports whether the object creates Pods. The rig runs their containers as local processes.
 func workload(obj *unstructured.Unstructured) bool {
 	return obj.GetKind() == "Deployment" || obj.GetKind() == "DaemonSet"
 }
 
-// user is who the chart's ServiceAccount is to the API server.
+// user returns the user name of the chart's ServiceAccount.
 func (c *chart) user() string { return accountUser(c.template.Spec.ServiceAccountName) }
 
 func accountUser(name string) string { return "system:serviceaccount:" + SidecarNamespace + ":" + name }
 
-// renderChart runs helm template on a chart, by its directory below the repository's
-// root, for a release with values as for --set.
+// renderChart runs helm template. dir is relative to the repository root, and values are in --set syntax.
 func renderChart(ctx context.Context, dir, release string, values []string) (*chart, error) {
 	args := []string{"template", release, dir}
 	for _, v := range values {
@@ -154,8 +151,8 @@ func (r *Rig) applyCharts(ctx context.Context) (err error) {
 	return r.applyChart(ctx, r.beside)
 }
 
-// applyChart applies objects. The server only checks the Deployment or DaemonSet:
-// its containers run as processes here.
+// applyChart applies the chart's objects. Workloads are only dry-run, because the rig runs their
+// containers.
 func (r *Rig) applyChart(ctx context.Context, c *chart) error {
 	for _, obj := range c.objects {
 		if err := r.apply(ctx, obj, workload(obj)); err != nil {
@@ -165,7 +162,7 @@ func (r *Rig) applyChart(ctx context.Context, c *chart) error {
 	return nil
 }
 
-// apply does a server-side apply of obj; dry checks it with the server only.
+// apply applies obj server-side, optionally as a dry run.
 func (r *Rig) apply(ctx context.Context, obj *unstructured.Unstructured, dry bool) error {
 	resource, err := r.resource(obj)
 	if err != nil {
@@ -181,7 +178,7 @@ func (r *Rig) apply(ctx context.Context, obj *unstructured.Unstructured, dry boo
 	return nil
 }
 
-// resource is where objects like obj are, in its namespace if it has one.
+// resource returns the client for obj's kind and namespace.
 func (r *Rig) resource(obj *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	gvk := obj.GroupVersionKind()
 	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(r.Client.Discovery()))

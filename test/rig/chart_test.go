@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// acceptsExamples has the server check what is rendered from the chart's examples.
+// The API server accepts the manifests rendered from the example values.
 func acceptsExamples(ctx context.Context, t *testing.T, w *Rig) {
 	root, err := Root()
 	if err != nil {

@@ -26,8 +26,7 @@ type Line struct {
 	Writer string
 }
 
-// ParseLines reads the file of a writer. A last line without its end was never
-// synced and does not count.
+// ParseLines parses a writer's file. It ignores an unterminated last line, which was never synced.
 func ParseLines(content []byte) ([]Line, error) {
 	content = content[:bytes.LastIndexByte(content, '\n')+1]
 	var lines []Line
@@ -50,9 +49,8 @@ func ParseLines(content []byte) ([]Line, error) {
 	return lines, scanner.Err()
 }
 
-// CheckLines finds what must never be in such a file: a number missing or
-// twice, and two writers whose lines alternate. synced holds, by writer, the
-// highest number that the writer was told is safe.
+// CheckLines detects lost or duplicated lines and interleaved writers. synced maps each writer to the
+// highest line number that it synced successfully.
 func CheckLines(lines []Line, synced map[string]int64) error {
 	done := map[string]bool{}
 	for i, line := range lines {
@@ -77,8 +75,7 @@ func CheckLines(lines []Line, synced map[string]int64) error {
 	return nil
 }
 
-// ParseSynced reads a writer's own log: the highest number synced, and whether
-// it met an error afterwards.
+// ParseSynced returns the highest synced line number in a writer's log, and whether an error followed.
 func ParseSynced(log []byte) (number int64, failed bool) {
 	for _, line := range strings.Split(string(log), "\n") {
 		fields := strings.Fields(line)
@@ -94,8 +91,7 @@ func ParseSynced(log []byte) (number int64, failed bool) {
 	return number, failed
 }
 
-// VolumeFile reads a file of a volume, by the name of its claim or of its
-// PersistentVolume, where the driver keeps it, past every node.
+// VolumeFile reads a file directly from the driver's storage. volume names a claim or a PersistentVolume.
 func (r *Rig) VolumeFile(volume, name string) ([]byte, error) {
 	source, err := r.source(volume)
 	if err != nil {
@@ -117,8 +113,7 @@ func (r *Rig) Lines(volume string) ([]Line, error) {
 	return ParseLines(content)
 }
 
-// AwaitFirstWrite waits until a pod has written to its volume, and returns when it did so
-// first.
+// AwaitFirstWrite waits until the pod writes to its volume and returns the time of its first write.
 func (r *Rig) AwaitFirstWrite(ctx context.Context, volume string, pod *v1.Pod) (at time.Time, err error) {
 	writer := string(pod.UID) + "@" + pod.Spec.NodeName
 	var bad error
@@ -135,10 +130,9 @@ func (r *Rig) AwaitFirstWrite(ctx context.Context, volume string, pod *v1.Pod) (
 	return at, errors.Join(err, bad)
 }
 
-// CheckVolume checks the file of a volume against what every writer that ever
-// ran on it was told. uids are the pods that ran.
+// CheckVolume checks that the volume's file contains every line synced by the pods with the given UIDs.
 func (r *Rig) CheckVolume(volume string, uids ...string) (lines []Line, err error) {
-	// What was synced is read before the file: a line may be added meanwhile.
+	// Read the logs before the file, because a writer may still be appending.
 	synced := map[string]int64{}
 	for _, node := range r.Nodes {
 		for _, uid := range uids {

@@ -13,7 +13,7 @@ import (
 
 const controllerManager = "kube-controller-manager"
 
-// apart lists what the control plane is started without.
+// apart lists the components that run outside the control plane process.
 func (r *Rig) apart() []string {
 	if r.cfg.ControllerManagerApart {
 		return []string{controllerManager}
@@ -21,8 +21,8 @@ func (r *Rig) apart() []string {
 	return nil
 }
 
-// StartControllerManager starts kube-controller-manager, where it is apart, and
-// waits until its controllers work. extra are more flags of it.
+// StartControllerManager starts kube-controller-manager with extra flags and waits until its controllers
+// run. It requires Config.ControllerManagerApart.
 func (r *Rig) StartControllerManager(ctx context.Context, extra ...string) error {
 	log, err := os.OpenFile(filepath.Join(r.cfg.Dir, "logs", controllerManager+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -37,7 +37,7 @@ func (r *Rig) StartControllerManager(ctx context.Context, extra ...string) error
 	if r.manager, err = r.Cluster.RunComponent(controllerManager, log, append(args, extra...)...); err != nil {
 		return fmt.Errorf("starting %s: %w", controllerManager, err)
 	}
-	// What it does first of all for a new namespace shows that it works.
+	// The controllers are running once a new namespace gets its default ServiceAccount.
 	fresh, err := r.Client.CoreV1().Namespaces().Create(ctx, &v1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: "fresh-"}}, metav1.CreateOptions{})
 	if err != nil {
 		return fmt.Errorf("making a namespace for %s to act on: %w", controllerManager, err)
@@ -52,7 +52,7 @@ func (r *Rig) StartControllerManager(ctx context.Context, extra ...string) error
 	})
 }
 
-// StopControllerManager ends kube-controller-manager, where it is apart and runs.
+// StopControllerManager stops the separate kube-controller-manager if it is running.
 func (r *Rig) StopControllerManager() error {
 	if r.manager == nil {
 		return nil
@@ -62,7 +62,7 @@ func (r *Rig) StopControllerManager() error {
 	return p.Stop(stopBound)
 }
 
-// KillControllerManager ends it at once, in the middle of whatever it does.
+// KillControllerManager kills the separate kube-controller-manager.
 func (r *Rig) KillControllerManager() {
 	r.manager.Kill()
 	r.manager = nil

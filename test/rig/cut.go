@@ -11,21 +11,21 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// Cut is a connection that can be cut.
+// Cut is a TCP or Unix socket proxy that can simulate a network partition.
 type Cut struct {
 	listener net.Listener
 
 	mu sync.Mutex
-	// target is where it leads; empty: connections are closed at once.
+	// target is the upstream address. If it is empty, new connections are closed immediately.
 	target string
 	conns  []net.Conn
-	// passing is closed unless the cut is made; done when all is over.
+	// passing is closed while traffic flows. done is closed by Close.
 	passing, done chan struct{}
 	wg            sync.WaitGroup
 }
 
-// NewCut leads to a target, the path of a socket or an address, by a socket or on the
-// loopback interface.
+// NewCut forwards to target, a socket path or a TCP address. It listens on socket, or on a loopback port
+// if socket is empty.
 func NewCut(target, socket string) (*Cut, error) {
 	at := socket
 	if at == "" {
@@ -96,8 +96,8 @@ func (c *Cut) carry(to, from net.Conn) {
 	}
 }
 
-// Lead makes it lead elsewhere, and ends the connections there are. The address stays
-// its own, so that nobody else is ever called by it.
+// Lead changes the target and closes all connections. The listener stays open so that no other process can
+// take its address.
 func (c *Cut) Lead(target string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,22 +108,21 @@ func (c *Cut) Lead(target string) {
 	c.conns = nil
 }
 
-// Freeze lets nothing through any more, in neither direction, and tells nobody:
-// connections stay, and new ones are taken.
+// Freeze silently stops traffic in both directions. Connections stay open and new ones are accepted.
 func (c *Cut) Freeze() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.passing = make(chan struct{})
 }
 
-// Thaw lets through what was held back, and all that follows.
+// Thaw resumes traffic, including the data that Freeze delayed.
 func (c *Cut) Thaw() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	close(c.passing)
 }
 
-// Close ends it and all its connections.
+// Close closes the listener and all connections.
 func (c *Cut) Close() {
 	_ = c.listener.Close()
 	close(c.done)
@@ -135,7 +134,7 @@ func (c *Cut) Close() {
 	c.wg.Wait()
 }
 
-// Kubeconfig writes that of path anew, with the cut on the way to the API server.
+// Kubeconfig writes a copy of the kubeconfig at path that points to the link.
 func (c *Cut) Kubeconfig(path string) (string, error) {
 	config, err := clientcmd.LoadFromFile(path)
 	if err != nil {
@@ -149,8 +148,7 @@ func (c *Cut) Kubeconfig(path string) (string, error) {
 	return to, clientcmd.WriteToFile(*config, to)
 }
 
-// CutAPI is a cut on the way to the API server, and a kubeconfig of the chart's
-// ServiceAccount that goes through it.
+// CutAPI returns a link to the API server and a kubeconfig that uses it as the chart's ServiceAccount.
 func (r *Rig) CutAPI(ctx context.Context) (*Cut, string, error) {
 	path, err := r.SidecarKubeconfig(ctx)
 	if err != nil {
@@ -164,7 +162,7 @@ func (r *Rig) CutAPI(ctx context.Context) (*Cut, string, error) {
 	return c, kubeconfig, err
 }
 
-// CutDriver is a cut on the way to the driver's controller service, and its socket.
+// CutDriver returns a link to the driver's controller service, and the link's socket.
 func (r *Rig) CutDriver(name string) (*Cut, string, error) {
 	socket := r.path(name + ".sock")
 	c, err := NewCut(r.driverSocket(), socket)

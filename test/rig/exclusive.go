@@ -8,10 +8,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// CheckExclusive finds in the driver's ledger what must never be: a volume of a
-// single-node mode that was published to two nodes at once. In the ledger an
-// entry stands when its effect does, so the order of entries is the order of
-// effects.
+// CheckExclusive fails if a single-node volume was ever published to two nodes at once. Ledger entries are
+// in the order in which they took effect.
 func CheckExclusive(ledger []state.Entry) error {
 	published := map[string][]string{}
 	for i, entry := range ledger {

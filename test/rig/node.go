@@ -18,18 +18,18 @@ import (
 // Node is a virtual node with the driver's node service.
 type Node struct {
 	Name string
-	// IP is the address of the node, of the loopback network.
+	// IP is the node's loopback address.
 	IP string
 	// Driver controls the driver's node service.
 	Driver *simctl.Client
-	// Agent switches the agent's faults.
+	// Agent injects faults into the node agent.
 	Agent *nodectl.Client
 
 	rig   *Rig
 	agent *process.Process
 	// Monitor is the node monitor, where the chart has one.
 	Monitor *process.Process
-	// drivers are the node services, of the driver first.
+	// drivers are the node services, starting with Driver's.
 	drivers []*process.Process
 }
 
@@ -80,7 +80,7 @@ func (n *Node) start(ctx context.Context) (err error) {
 	return n.StartAgent(ctx)
 }
 
-// drivers are the names of the drivers that there are.
+// drivers returns the names of the configured drivers.
 func (r *Rig) drivers() []string {
 	if r.cfg.TwoDrivers {
 		return []string{Driver, SecondDriver}
@@ -107,7 +107,7 @@ func (n *Node) startDriver(ctx context.Context, driver string, extra ...string) 
 	return nil
 }
 
-// csiSocket is that of the node service of a driver.
+// csiSocket returns the socket of a driver's node service.
 func (n *Node) csiSocket(driver string) string {
 	if n.rig.cfg.Installed {
 		return filepath.Join(n.path(""), "plugins", driver, "socket")
@@ -142,7 +142,7 @@ func (n *Node) StartAgent(ctx context.Context) error {
 	return nil
 }
 
-// KillDriver ends the driver's node service at once: what it has mounted is dead.
+// KillDriver kills the driver's node service, which breaks its mounts.
 func (n *Node) KillDriver() { n.drivers[0].Kill() }
 
 // RestartDriver starts the node service again after KillDriver, with further flags.
@@ -151,22 +151,22 @@ func (n *Node) RestartDriver(ctx context.Context, extra ...string) error {
 	return n.startDriver(ctx, Driver, extra...)
 }
 
-// FreezeDriver stops the driver's node service: calls on what it has mounted hang in the kernel.
+// FreezeDriver suspends the driver's node service, so I/O on its mounts hangs in the kernel.
 func (n *Node) FreezeDriver() error { return n.drivers[0].Signal(syscall.SIGSTOP) }
 
 // ThawDriver continues a frozen node service.
 func (n *Node) ThawDriver() error { return n.drivers[0].Signal(syscall.SIGCONT) }
 
-// KillAgent ends the agent at once; its containers live on.
+// KillAgent kills the agent and leaves its containers running.
 func (n *Node) KillAgent() { n.agent.Kill() }
 
-// Freeze stops the agent as a hung kernel would; Thaw lets it go on.
+// Freeze suspends the agent, as a hung kernel would.
 func (n *Node) Freeze() error { return n.agent.Signal(syscall.SIGSTOP) }
 
 // Thaw continues a frozen agent.
 func (n *Node) Thaw() error { return n.agent.Signal(syscall.SIGCONT) }
 
-// ContainerLogs is the pattern of the node's container logs.
+// ContainerLogs returns a glob for the pod's container logs on this node.
 func (n *Node) ContainerLogs(podUID string) string {
 	return filepath.Join(n.rig.cfg.Dir, n.Name, "pods", podUID, "containers", "*", "log")
 }

@@ -48,7 +48,7 @@ func (n *Node) StartMonitor(ctx context.Context, extra ...string) (err error) {
 // MonitorAccount is the ServiceAccount of the node monitors.
 func (r *Rig) MonitorAccount() string { return r.chart.monitor.ServiceAccountName }
 
-// Report reads what the node's monitor has reported last.
+// Report returns the latest report of the node's monitor.
 func (n *Node) Report(ctx context.Context) (volume.NodeReport, error) {
 	csiNode, err := n.rig.Client.StorageV1().CSINodes().Get(ctx, n.Name, metav1.GetOptions{})
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // NodePod is the name of the Pod of the chart's DaemonSet on a node.
 func (r *Rig) NodePod(n *Node) string { return r.chart.name + "-" + n.Name }
 
-// newNodePod makes that Pod, unless it is there: it has what the DaemonSet gives it,
-// and a gate, so that nobody runs it. Its program runs as a process of the rig.
+// newNodePod creates the DaemonSet's Pod for a node if it is missing. A scheduling gate keeps the Pod from
+// running, because the rig runs ha-sidecar as a local process.
 func (r *Rig) newNodePod(ctx context.Context, n *Node) (*v1.Pod, error) {
 	if r.chart.kind != "DaemonSet" {
 		return nil, errors.New("the chart renders no DaemonSet: set provisioner.nodeDeployment.enabled=true")
@@ -33,7 +33,7 @@ func (r *Rig) newNodePod(ctx context.Context, n *Node) (*v1.Pod, error) {
 	return made, nil
 }
 
-// environment is what the kubelet gives the container ha-sidecar of a Pod there.
+// environment resolves the environment of the ha-sidecar container as the kubelet would.
 func (c *chart) environment(pod *v1.Pod, node string) (env []string, err error) {
 	fields := map[string]string{"metadata.name": pod.Name, "metadata.namespace": pod.Namespace, "spec.nodeName": node}
 	for _, e := range c.sidecar.Env {

@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// Change is one thing that the observer saw.
+// Change is one watch event.
 type Change struct {
 	At time.Time
 	// Verb is added, updated or deleted.
@@ -24,8 +24,8 @@ type Change struct {
 	Old, New any
 }
 
-// Observer watches pods, claims, PersistentVolumes, VolumeAttachments, nodes,
-// CSINodes and events as an administrator, keeps every change in order, and wakes those who wait.
+// Observer watches pods, claims, PersistentVolumes, VolumeAttachments, nodes, CSINodes and events, and
+// records every change in order.
 type Observer struct {
 	factory informers.SharedInformerFactory
 	cancel  context.CancelFunc
@@ -76,14 +76,14 @@ func (o *Observer) stop() {
 	o.factory.Shutdown()
 }
 
-// Changes returns what was seen so far.
+// Changes returns all changes so far.
 func (o *Observer) Changes() []Change {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return append([]Change(nil), o.changes...)
 }
 
-// First is when the first change at or after since fulfilled match.
+// First returns the time of the first matching change at or after since.
 func (o *Observer) First(since time.Time, match func(Change) bool) (time.Time, bool) {
 	for _, c := range o.Changes() {
 		if !c.At.Before(since) && match(c) {
@@ -93,12 +93,10 @@ func (o *Observer) First(since time.Time, match func(Change) bool) (time.Time, b
 	return time.Time{}, false
 }
 
-// pollEvery is how often a condition is looked at that no watch tells of, such
-// as a file.
+// pollEvery is for conditions that no watch covers, such as the content of a file.
 const pollEvery = 25 * time.Millisecond
 
-// Await waits until the condition holds, looking again after each change that
-// the observer sees and every 25 ms.
+// Await waits until the condition is true. It checks after every observed change and every 25 ms.
 func (r *Rig) Await(ctx context.Context, what string, holds func() bool) error {
 	ticker := time.NewTicker(pollEvery)
 	defer ticker.Stop()
@@ -120,9 +118,8 @@ func (r *Rig) Await(ctx context.Context, what string, holds func() bool) error {
 	}
 }
 
-// AwaitNodeReady waits until the scheduler may use the node for the driver's
-// volumes: it is Ready, kube-controller-manager took off the taint of a node that
-// is not, and its CSINode names the driver.
+// AwaitNodeReady waits until the node is Ready, has no not-ready taint and lists the driver in its
+// CSINode.
 func (r *Rig) AwaitNodeReady(ctx context.Context, name string) error {
 	return r.Await(ctx, "node "+name+" is ready", func() bool {
 		if !r.schedulable(name) {
@@ -138,7 +135,7 @@ func (r *Rig) schedulable(name string) bool {
 	return node != nil && kube.NodeReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeNotReady })
 }
 
-// Pod is the observer's view of a pod, nil when there is none.
+// Pod returns the cached pod, or nil.
 func (r *Rig) Pod(namespace, name string) *v1.Pod {
 	pod, err := r.Observer.factory.Core().V1().Pods().Lister().Pods(namespace).Get(name)
 	if err != nil {
@@ -147,8 +144,7 @@ func (r *Rig) Pod(namespace, name string) *v1.Pod {
 	return pod
 }
 
-// Claim is the observer's view of a PersistentVolumeClaim, nil when there is
-// none.
+// Claim returns the cached PersistentVolumeClaim, or nil.
 func (r *Rig) Claim(namespace, name string) *v1.PersistentVolumeClaim {
 	claim, err := r.Observer.factory.Core().V1().PersistentVolumeClaims().Lister().PersistentVolumeClaims(namespace).Get(name)
 	if err != nil {
@@ -157,7 +153,7 @@ func (r *Rig) Claim(namespace, name string) *v1.PersistentVolumeClaim {
 	return claim
 }
 
-// PV is the observer's view of a PersistentVolume, nil when there is none.
+// PV returns the cached PersistentVolume, or nil.
 func (r *Rig) PV(name string) *v1.PersistentVolume {
 	pv, err := r.Observer.factory.Core().V1().PersistentVolumes().Lister().Get(name)
 	if err != nil {
@@ -166,7 +162,7 @@ func (r *Rig) PV(name string) *v1.PersistentVolume {
 	return pv
 }
 
-// Node is the observer's view of a node, nil when there is none.
+// Node returns the cached Node, or nil.
 func (r *Rig) Node(name string) *v1.Node {
 	node, err := r.Observer.factory.Core().V1().Nodes().Lister().Get(name)
 	if err != nil {
@@ -175,8 +171,7 @@ func (r *Rig) Node(name string) *v1.Node {
 	return node
 }
 
-// Attachment is the VolumeAttachment of a PersistentVolume on a node, nil when
-// there is none.
+// Attachment returns the cached VolumeAttachment of a PersistentVolume on a node, or nil.
 func (r *Rig) Attachment(pv, node string) *storagev1.VolumeAttachment {
 	for _, obj := range r.Observer.factory.Storage().V1().VolumeAttachments().Informer().GetStore().List() {
 		va := obj.(*storagev1.VolumeAttachment)
@@ -187,8 +182,7 @@ func (r *Rig) Attachment(pv, node string) *storagev1.VolumeAttachment {
 	return nil
 }
 
-// AttachmentNamed is the observer's view of a VolumeAttachment, nil when there is
-// none.
+// AttachmentNamed returns the cached VolumeAttachment, or nil.
 func (r *Rig) AttachmentNamed(name string) *storagev1.VolumeAttachment {
 	va, err := r.Observer.factory.Storage().V1().VolumeAttachments().Lister().Get(name)
 	if err != nil {
@@ -197,7 +191,7 @@ func (r *Rig) AttachmentNamed(name string) *storagev1.VolumeAttachment {
 	return va
 }
 
-// EventsOf are all events with that reason.
+// EventsOf returns all events with the reason.
 func (r *Rig) EventsOf(reason string) (found []*v1.Event) {
 	for _, obj := range r.Observer.factory.Core().V1().Events().Informer().GetStore().List() {
 		if e := obj.(*v1.Event); e.Reason == reason {
@@ -207,7 +201,7 @@ func (r *Rig) EventsOf(reason string) (found []*v1.Event) {
 	return found
 }
 
-// Events are the events about an object, by name, with one of the reasons.
+// Events returns the events on the named object that have one of the reasons.
 func (r *Rig) Events(name string, reasons ...string) (found []*v1.Event) {
 	for _, obj := range r.Observer.factory.Core().V1().Events().Informer().GetStore().List() {
 		e := obj.(*v1.Event)

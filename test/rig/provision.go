@@ -21,11 +21,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// claimSize is what NewClaim asks for, in bytes.
+// claimSize is the number of bytes that NewClaim requests.
 const claimSize = 1 << 30
 
-// NewClass creates a StorageClass of the driver, with what change does to it,
-// which may be nil.
+// NewClass creates a StorageClass for the driver. change may be nil.
 func (r *Rig) NewClass(ctx context.Context, name string, change func(*storagev1.StorageClass)) (*storagev1.StorageClass, error) {
 	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: Driver}
 	if change != nil {
@@ -38,8 +37,7 @@ func (r *Rig) NewClass(ctx context.Context, name string, change func(*storagev1.
 	return class, nil
 }
 
-// NewClaim creates a claim on 1 GiB of a class for one node at a time, with what
-// change does to it, which may be nil.
+// NewClaim creates a 1 GiB ReadWriteOnce claim. change may be nil.
 func (r *Rig) NewClaim(ctx context.Context, name, class string, change func(*v1.PersistentVolumeClaim)) (*v1.PersistentVolumeClaim, error) {
 	claim := &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: Namespace},
@@ -59,8 +57,7 @@ func (r *Rig) NewClaim(ctx context.Context, name, class string, change func(*v1.
 	return claim, nil
 }
 
-// AwaitBound waits until a claim and its PersistentVolume are bound to each
-// other, and gives the latter.
+// AwaitBound waits until a claim and its PersistentVolume are bound to each other.
 func (r *Rig) AwaitBound(ctx context.Context, namespace, claim string) (pv *v1.PersistentVolume, err error) {
 	err = r.Await(ctx, "claim "+namespace+"/"+claim+" is bound", func() bool {
 		now := r.Claim(namespace, claim)
@@ -77,12 +74,11 @@ func (r *Rig) AwaitBound(ctx context.Context, namespace, claim string) (pv *v1.P
 	return pv, err
 }
 
-// Class is the StorageClass of what Provision provisions.
+// Class is the StorageClass that Provision uses.
 const Class = "provisioned"
 
-// Provision creates a claim of the class Class, which it makes when there is
-// none, and waits until ha-sidecar has provisioned it and it is bound. The
-// volume goes with the claim: see Unprovision. No modes: ReadWriteOnce.
+// Provision creates a claim, and Class if necessary, and waits until ha-sidecar has provisioned it and it
+// is bound. modes defaults to ReadWriteOnce. Unprovision undoes it.
 func (r *Rig) Provision(ctx context.Context, claim string, modes ...v1.PersistentVolumeAccessMode) (*v1.PersistentVolume, error) {
 	if _, err := r.NewClass(ctx, Class, func(class *storagev1.StorageClass) {
 		policy := v1.PersistentVolumeReclaimDelete
@@ -101,7 +97,7 @@ func (r *Rig) Provision(ctx context.Context, claim string, modes ...v1.Persisten
 	if err != nil {
 		return nil, err
 	}
-	// A claim may bind to a volume that somebody else made.
+	// The claim could have bound to an existing volume.
 	if by := pv.Annotations[provisionedBy]; by != Driver || pv.Spec.CSI == nil || pv.Spec.CSI.Driver != Driver {
 		return nil, fmt.Errorf("claim %s is bound to PersistentVolume %s, which %q provisioned and not %s", claim, pv.Name, by, Driver)
 	}
@@ -129,8 +125,7 @@ func (r *Rig) Unprovision(ctx context.Context, claim string, pv *v1.PersistentVo
 	return errors.Join(err, bad)
 }
 
-// VolumeOf is the observer's view of the PersistentVolume that a claim of
-// Namespace is bound to, nil when there is none.
+// VolumeOf returns the cached PersistentVolume of a claim in Namespace, or nil.
 func (r *Rig) VolumeOf(claim string) *v1.PersistentVolume {
 	c := r.Claim(Namespace, claim)
 	if c == nil || c.Spec.VolumeName == "" {
@@ -139,8 +134,7 @@ func (r *Rig) VolumeOf(claim string) *v1.PersistentVolume {
 	return r.PV(c.Spec.VolumeName)
 }
 
-// Handle is the ID at the driver of a volume, by the name of its claim or of its
-// PersistentVolume.
+// Handle returns the volume handle of the named claim or PersistentVolume.
 func (r *Rig) Handle(name string) (string, error) {
 	source, err := r.source(name)
 	if err != nil {
@@ -160,8 +154,7 @@ func (r *Rig) source(name string) (*v1.CSIPersistentVolumeSource, error) {
 	return pv.Spec.CSI, nil
 }
 
-// DriverVolumes are the volumes that exist at the driver, by the name that
-// CreateVolume was told.
+// DriverVolumes returns the driver's volumes, keyed by the name passed to CreateVolume.
 func (r *Rig) DriverVolumes(ctx context.Context) (map[string]simctl.Volume, error) {
 	all, err := r.Driver.Volumes(ctx)
 	if err != nil {
@@ -202,9 +195,8 @@ func snapshotCRDs() (crds []*unstructured.Unstructured, err error) {
 	return crds, nil
 }
 
-// SnapshotCRDs makes the cluster know VolumeSnapshots, their contents and their
-// classes, as an administrator does before snapshots are used. Nothing acts on
-// them: snapshot-controller is not here. It returns when they can be created.
+// SnapshotCRDs installs the snapshot CRDs and waits until they are established. The rig does not run
+// snapshot-controller.
 func (r *Rig) SnapshotCRDs(ctx context.Context) error {
 	crds, err := snapshotCRDs()
 	if err != nil {

@@ -192,7 +192,7 @@ func knowsSnapshots(ctx context.Context, t *testing.T, w *Rig) {
 	}
 }
 
-// TestSnapshotCRDFiles: all three are there, and say where they come from.
+// All three CRDs are present and state their origin and license.
 func TestSnapshotCRDFiles(t *testing.T) {
 	crds, err := snapshotCRDs()
 	if err != nil {

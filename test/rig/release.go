@@ -11,16 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// Release is a version of ha-sidecar: a program of bin/, and the directory, from
-// the repository's root, of the chart that came with it.
+// Release is a version of ha-sidecar: a program in bin/ and its chart, relative to the repository root.
 type Release struct{ Program, Chart string }
 
-// Current is what the repository holds.
+// Current is the version in the working tree.
 var Current = Release{Program: "ha-sidecar", Chart: filepath.Join("deploy", "kubernetes", "ha-sidecar")}
 
-// Upgrade installs another release in the place of the one there is, as helm
-// upgrade does: what only the old chart has is deleted. StartSidecar starts the new
-// one from then on; replicas that run go on until they are stopped.
+// Upgrade replaces the installed release like helm upgrade, deleting objects that only the old chart has.
+// It affects later calls of StartSidecar, not running replicas.
 func (r *Rig) Upgrade(ctx context.Context, to Release) error {
 	old := r.chart
 	r.release = to

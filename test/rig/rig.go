@@ -1,7 +1,6 @@
-// Package rig builds a small world for tests, demonstrations and benchmarks: a
-// real control plane, virtual nodes, a CSI driver on each and replicas of
-// ha-sidecar that run as the chart would run them, with the chart's flags,
-// ServiceAccount and roles. With Config.Installed they are the chart's pods.
+// Package rig runs a small cluster for tests, demos and benchmarks: a real control plane, virtual nodes,
+// the simulated CSI driver and replicas of ha-sidecar. The replicas are local processes with the chart's
+// flags, ServiceAccount and roles, or the chart's own pods if Config.Installed is set.
 package rig
 
 import (
@@ -27,7 +26,7 @@ import (
 const (
 	// Driver is the name of the CSI driver.
 	Driver = "sim.csi.ha-sidecar.io"
-	// SecondDriver is the name of the other one, where there is one.
+	// SecondDriver is the name of the driver that Config.TwoDrivers adds.
 	SecondDriver = "second.csi.ha-sidecar.io"
 	// SidecarNamespace is where the sidecar's ServiceAccount and leases are.
 	SidecarNamespace = "csi-sim"
@@ -38,7 +37,7 @@ const (
 
 // Config of a Rig.
 type Config struct {
-	// Dir holds everything; it is made, and left when Stop has run.
+	// Dir contains all state and logs. Start creates it and Stop leaves it in place.
 	Dir string
 	// Nodes is the number of virtual nodes, node-1 and up.
 	Nodes int
@@ -55,11 +54,9 @@ type Config struct {
 	Release Release
 	// Values are set on the chart, as for helm --set: "failover.mode=enforce".
 	Values []string
-	// Beside are those of a second release of the chart, which StartBeside runs; nil:
-	// there is none.
+	// Beside are the values of an optional second release of the chart, which StartBeside runs.
 	Beside []string
-	// TwoDrivers runs the driver a second time as SecondDriver, with volumes of its own.
-	// The second release of the chart is for that one then.
+	// TwoDrivers also runs SecondDriver, with separate volumes. The second release then serves that driver.
 	TwoDrivers bool
 	// SidecarArgs are added to the flags that the chart renders.
 	SidecarArgs []string
@@ -69,11 +66,9 @@ type Config struct {
 	ClusterArgs []string
 	// FeatureGates of Kubernetes, as NAME=true,...
 	FeatureGates string
-	// ControllerManagerApart runs kube-controller-manager as a process of its own,
-	// which a test may end and start again.
+	// ControllerManagerApart runs kube-controller-manager as a separate process that tests can restart.
 	ControllerManagerApart bool
-	// Topology says where the nodes are: segments by name of the node. The driver
-	// takes part in topology then; nil: it does not.
+	// Topology maps node names to topology segments. If it is nil, the driver does not support topology.
 	Topology map[string]map[string]string
 	// DriverArgs are added to the flags of the driver's controller.
 	DriverArgs []string
@@ -81,15 +76,15 @@ type Config struct {
 	NodeDriverArgs []string
 	// Health is the driver's dialect: none, legacy, or v1.13 when empty.
 	Health string
-	// AuditLog is a file for every request to the API server; empty: none.
+	// AuditLog is the optional path of the API server's audit log.
 	AuditLog string
-	// Log receives progress for people.
+	// Log receives progress messages.
 	Log io.Writer
 }
 
-// Rig is a running world.
+// Rig is a running cluster.
 type Rig struct {
-	// Users are whom ha-sidecar may ask as, beside the ServiceAccounts of the releases.
+	// Users are accepted by CheckAudit in addition to the releases' ServiceAccounts.
 	Users   []string
 	cfg     Config
 	Cluster *testcluster.Cluster
@@ -97,25 +92,24 @@ type Rig struct {
 	Dynamic dynamic.Interface
 	// Driver controls the driver's controller service.
 	Driver *simctl.Client
-	// Second is the same for SecondDriver, where there is one.
+	// Second controls SecondDriver's controller service, if it runs.
 	Second *simctl.Client
-	// Nodes by order, Nodes[0] is node-1.
+	// Nodes are in order: Nodes[0] is node-1.
 	Nodes    []*Node
 	Sidecars []*Sidecar
-	// Observer watches what happens.
 	Observer *Observer
 
 	// release is what StartSidecar starts.
 	release Release
-	// chart is what is installed of it, beside the second installation or nil.
+	// chart is the installed chart, and beside is the optional second release.
 	chart     *chart
 	beside    *chart
 	processes []*process.Process
-	// manager is kube-controller-manager, where it is apart.
+	// manager is set while a separate kube-controller-manager runs.
 	manager *process.Process
 }
 
-// Start builds the world. On an error everything that was started is stopped.
+// Start starts a rig. On error it stops the parts that it has started.
 func Start(ctx context.Context, cfg Config) (*Rig, error) {
 	if cfg.Dir == "" || cfg.Nodes < 0 {
 		return nil, errors.New("rig: Config.Dir and a number of nodes are required")
@@ -139,7 +133,7 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 	return r, nil
 }
 
-// step starts a part of the world.
+// step starts one part of the rig.
 type step struct {
 	what string
 	do   func(context.Context) error
@@ -164,7 +158,7 @@ func (r *Rig) steps() []step {
 	}
 }
 
-// Stop ends everything, the newest first.
+// Stop stops all parts in reverse order.
 func (r *Rig) Stop() error {
 	var errs []error
 	for _, s := range r.Sidecars {
@@ -216,8 +210,8 @@ func (r *Rig) clusterConfig() testcluster.Config {
 	}
 }
 
-// RestartCluster ends the API server for a while, and all of the control plane that is not
-// apart with it. Clients go on as they were: it has the same address and the same data.
+// RestartCluster stops the control plane process for the given time and restarts it with the same address
+// and data. A separate kube-controller-manager keeps running.
 func (r *Rig) RestartCluster(ctx context.Context, down time.Duration) error {
 	cfg := r.clusterConfig()
 	_, port, err := net.SplitHostPort(strings.TrimPrefix(r.Cluster.RESTConfig().Host, "https://"))
@@ -265,7 +259,7 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 	return simctl.Dial(control)
 }
 
-// file is what the files of a driver are called after.
+// file returns the base name of a driver's sockets, logs and state directory.
 func file(driver string) string {
 	if driver == SecondDriver {
 		return "second"
@@ -282,14 +276,13 @@ func (r *Rig) path(name string) string { return filepath.Join(r.cfg.Dir, name) }
 
 func (r *Rig) driverSocket() string { return r.socketOf(Driver) }
 
-// SecondSocket is that of SecondDriver's controller service.
+// SecondSocket returns the socket of SecondDriver's controller service.
 func (r *Rig) SecondSocket() string { return r.socketOf(SecondDriver) }
 
-// socketOf is that of the controller service of a driver.
+// socketOf returns the socket of a driver's controller service.
 func (r *Rig) socketOf(driver string) string { return r.path(file(driver) + ".sock") }
 
-// start runs a program of bin/, logs to logs/NAME.log and waits for the text
-// that says it is ready.
+// start runs a program from bin/, logs to logs/NAME.log and waits until it prints readyText.
 func (r *Rig) start(ctx context.Context, name, program, readyText string, args ...string) (*process.Process, error) {
 	return r.startWithEnv(ctx, name, program, readyText, nil, args...)
 }

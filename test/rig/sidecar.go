@@ -19,13 +19,13 @@ import (
 // Sidecar is a replica of ha-sidecar.
 type Sidecar struct {
 	*process.Process
-	// Name is also its log's, see LogOf.
+	// Name identifies the replica's log for LogOf.
 	Name string
 	// Endpoint is host:port of its HTTP server.
 	Endpoint string
 }
 
-// Stop ends the replica as Kubernetes would.
+// Stop terminates the replica gracefully.
 func (s *Sidecar) Stop() error {
 	select {
 	case <-s.Done():
@@ -35,10 +35,10 @@ func (s *Sidecar) Stop() error {
 	}
 }
 
-// Pause stops the process without its knowledge; Continue lets it go on.
+// Pause suspends the process.
 func (s *Sidecar) Pause() error { return s.Signal(syscall.SIGSTOP) }
 
-// Continue lets a paused process go on.
+// Continue resumes a paused process.
 func (s *Sidecar) Continue() error { return s.Signal(syscall.SIGCONT) }
 
 func (r *Rig) startSidecars(ctx context.Context) error {
@@ -56,8 +56,8 @@ func (r *Rig) StartSidecar(ctx context.Context, extra ...string) (*Sidecar, erro
 	return r.startReplica(ctx, r.chart, r.release.Program, "/readyz", nil, r.sidecarArgs(extra))
 }
 
-// LaunchSidecar is StartSidecar for who does not wait until the replica is ready:
-// it may be dead before.
+// LaunchSidecar is like StartSidecar but does not wait for readiness, for replicas that may be killed
+// first.
 func (r *Rig) LaunchSidecar(ctx context.Context, extra ...string) (*Sidecar, error) {
 	return r.launch(ctx, r.chart, r.release.Program, nil, r.sidecarArgs(extra))
 }
@@ -91,9 +91,8 @@ func (r *Rig) StartSidecarOn(ctx context.Context, n *Node, extra ...string) (*Si
 	return r.startReplica(ctx, r.chart, r.release.Program, "/readyz", env, args)
 }
 
-// StartOther starts another sidecar of bin/ in the place of ha-sidecar: beside
-// the same driver, with the same ServiceAccount's token. It is ready when it
-// answers the path of its HTTP endpoint.
+// StartOther starts another program from bin/ with ha-sidecar's driver socket and ServiceAccount, and
+// waits until it serves readyPath.
 func (r *Rig) StartOther(ctx context.Context, program, readyPath string, args ...string) (*Sidecar, error) {
 	return r.startReplica(ctx, r.chart, program, readyPath, nil, append(r.ownArgs(), args...))
 }
@@ -110,8 +109,7 @@ func (r *Rig) startReplica(ctx context.Context, of *chart, program, readyPath st
 	return s, r.Await(ctx, s.Name+" is ready", func() bool { return s.Get(readyPath) == nil })
 }
 
-// launch starts a program as the ServiceAccount of a release; the last of a flag
-// counts.
+// launch starts a program with a release's ServiceAccount. If a flag is repeated, the last value wins.
 func (r *Rig) launch(ctx context.Context, of *chart, program string, env, args []string) (*Sidecar, error) {
 	kubeconfig, err := r.kubeconfigOf(ctx, of)
 	if err != nil {
@@ -133,8 +131,7 @@ func (r *Rig) launch(ctx context.Context, of *chart, program string, env, args [
 	return s, nil
 }
 
-// Restart stops every replica, one after the other, and starts one with these
-// flags added, as a rollout does that recreates the pods.
+// Restart stops all replicas and starts one with extra flags, like a Recreate rollout.
 func (r *Rig) Restart(ctx context.Context, extra ...string) (*Sidecar, error) {
 	if err := r.stopSidecars(); err != nil {
 		return nil, err
@@ -142,8 +139,7 @@ func (r *Rig) Restart(ctx context.Context, extra ...string) (*Sidecar, error) {
 	return r.StartSidecar(ctx, extra...)
 }
 
-// RestartUnready is Restart for a replica that cannot become ready yet: it is waited
-// for until it lives.
+// RestartUnready is like Restart but waits only for liveness.
 func (r *Rig) RestartUnready(ctx context.Context) (*Sidecar, error) {
 	if err := r.stopSidecars(); err != nil {
 		return nil, err
@@ -159,7 +155,7 @@ func (r *Rig) stopSidecars() error {
 	return errors.Join(errs...)
 }
 
-// Get fetches a path of the HTTP endpoint; nil for status 200.
+// Get fetches a path from the HTTP endpoint and fails unless the status is 200.
 func (s *Sidecar) Get(path string) error {
 	_, err := s.Body(path)
 	return err

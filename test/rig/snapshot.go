@@ -17,14 +17,13 @@ import (
 const snapshotGroup = "snapshot.storage.k8s.io"
 
 var (
-	// VolumeSnapshots are to be found by it with Rig.Dynamic, once SnapshotCRDs has
-	// made them known.
+	// VolumeSnapshots can be used with Rig.Dynamic after SnapshotCRDs.
 	VolumeSnapshots = schema.GroupVersionResource{Group: snapshotGroup, Version: "v1", Resource: "volumesnapshots"}
 
 	snapshotContents = schema.GroupVersionResource{Group: snapshotGroup, Version: "v1", Resource: "volumesnapshotcontents"}
 )
 
-// CallDriver calls the driver's controller past everybody, as an administrator does.
+// CallDriver calls the driver's controller service directly, bypassing ha-sidecar.
 func (r *Rig) CallDriver(call func(csi.ControllerClient) error) error {
 	conn, err := grpc.NewClient("unix://"+r.driverSocket(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -33,9 +32,8 @@ func (r *Rig) CallDriver(call func(csi.ControllerClient) error) error {
 	return errors.Join(call(csi.NewControllerClient(conn)), conn.Close())
 }
 
-// NewSnapshot takes a snapshot of a volume, by its ID, and makes a VolumeSnapshot in
-// Namespace and its content, of that driver, in the place of snapshot-controller and
-// its sidecar. All are called name.
+// NewSnapshot snapshots the volume with the given ID. Standing in for snapshot-controller and its sidecar,
+// it creates a ready VolumeSnapshot in Namespace and its VolumeSnapshotContent, both called name.
 func (r *Rig) NewSnapshot(ctx context.Context, name, volume, driver string) error {
 	var taken *csi.Snapshot
 	if err := r.CallDriver(func(c csi.ControllerClient) error {
@@ -62,7 +60,7 @@ func (r *Rig) NewSnapshot(ctx context.Context, name, volume, driver string) erro
 	if err != nil {
 		return fmt.Errorf("creating VolumeSnapshotContent %s: %w", name, err)
 	}
-	// The status is apart, and the content's comes first.
+	// The content must be ready before the snapshot is.
 	content.Object["status"] = map[string]any{"snapshotHandle": taken.GetSnapshotId(), "readyToUse": true, "restoreSize": taken.GetSizeBytes()}
 	if _, err = contents.UpdateStatus(ctx, content, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("saying that VolumeSnapshotContent %s is ready: %w", name, err)
@@ -82,7 +80,7 @@ func snapshotObject(kind, name string, spec map[string]any) *unstructured.Unstru
 	return o
 }
 
-// FromSnapshot makes a claim ask for a copy of a VolumeSnapshot.
+// FromSnapshot sets a claim's data source to a VolumeSnapshot.
 func FromSnapshot(name string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		group := snapshotGroup
@@ -90,7 +88,7 @@ func FromSnapshot(name string) func(*v1.PersistentVolumeClaim) {
 	}
 }
 
-// CloneOf makes a claim ask for a copy of another claim's volume.
+// CloneOf sets a claim's data source to another claim.
 func CloneOf(claim string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		c.Spec.DataSource = &v1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: claim}

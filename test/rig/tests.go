@@ -12,9 +12,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// RunTests is what a TestMain does whose tests share a world: it runs them, ends
-// the world and looks for goroutines that are left. begin gets ctx, which a signal
-// ends too; end is told whether all tests passed. It returns the exit code.
+// RunTests implements TestMain for tests that share a rig, and returns the exit code. It calls begin with
+// a context that signals cancel, runs the tests, calls end and checks for leaked goroutines.
 func RunTests(ctx context.Context, m *testing.M, begin func(context.Context), end func(passed bool) error) (code int) {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	begin(ctx)
@@ -28,7 +27,7 @@ func RunTests(ctx context.Context, m *testing.M, begin func(context.Context), en
 	if code != 0 {
 		return code // a failed test may have left anything behind
 	}
-	// The flusher of the logs lives as long as the process.
+	// klog never stops its flush daemon.
 	if err := goleak.Find(goleak.IgnoreAnyFunction("k8s.io/klog/v2.(*flushDaemon).run.func1")); err != nil {
 		fmt.Fprintf(os.Stderr, "--- FAIL: after all tests: %v\n", err)
 		return 1

@@ -64,9 +64,8 @@ func (r *Rig) newVolume(ctx context.Context, driver string, control *simctl.Clie
 	return pv, nil
 }
 
-// WriterPod is a pod template that appends to a file on the claim: see
-// test/writer. It starts on the node, which may be empty, and may go elsewhere
-// later.
+// WriterPod returns a pod template that runs test/writer on the claim. It prefers node, if that is not
+// empty.
 func WriterPod(claim, node string) (v1.PodTemplateSpec, error) {
 	writer, err := Program("writer")
 	if err != nil {
@@ -95,7 +94,7 @@ func WriterPod(claim, node string) (v1.PodTemplateSpec, error) {
 	return template, nil
 }
 
-// Prefer makes a node the first choice of the scheduler, not the only one.
+// Prefer returns a soft affinity for the node.
 func Prefer(node string) *v1.Affinity {
 	return &v1.Affinity{NodeAffinity: &v1.NodeAffinity{
 		PreferredDuringSchedulingIgnoredDuringExecution: []v1.PreferredSchedulingTerm{{
@@ -135,8 +134,7 @@ func (r *Rig) CreateStatefulSet(ctx context.Context, name string, template v1.Po
 	return nil
 }
 
-// AwaitRunning waits until the pod runs, is ready, and is not the one with the
-// UID not.
+// AwaitRunning waits until the named pod is running and ready. It ignores the pod whose UID is not.
 func (r *Rig) AwaitRunning(ctx context.Context, name, not string) (pod *v1.Pod, err error) {
 	err = r.Await(ctx, "pod "+name+" runs", func() bool {
 		pod = r.Pod(Namespace, name)
