@@ -14,8 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// recoveryDuringHoldOff: of two volumes that fail from one node, the one that
-// recovers before the hold-off has passed stays, and the other one is moved.
+// Two volumes fail on one node. The one that recovers during the hold-off stays, and the other moves.
 func recoveryDuringHoldOff(t *testing.T, fails *database) {
 	ctx := bounded(t)
 	in(t, fails)
@@ -46,8 +45,7 @@ func recoveryDuringHoldOff(t *testing.T, fails *database) {
 	fails.await(ctx, "the hold comes off", func() bool { return !held(fails.Node(from)) })
 }
 
-// rateHolds: no more pods are moved within a minute than may be; the others
-// wait, visibly, and are not touched.
+// Pods beyond --moves-per-minute are left untouched and reported as rate limited.
 func rateHolds(t *testing.T, w *world) {
 	ctx := bounded(t)
 	const pods, rate = 5, 3
@@ -83,7 +81,7 @@ func rateHolds(t *testing.T, w *world) {
 	}
 }
 
-// databases starts many on one node, and waits until all run.
+// databases starts n databases on one node and waits until all run.
 func (w *world) databases(ctx context.Context, t *testing.T, prefix string, n int, node string) []*database {
 	t.Helper()
 	dbs := make([]*database, n)
@@ -102,12 +100,11 @@ func (w *world) databases(ctx context.Context, t *testing.T, prefix string, n in
 }
 
 const (
-	// manyBound is how long all pods of a node may take to leave it, of which
-	// the machine's share is most: 20 writers stop and as many start.
+	// manyBound is the time allowed for moving all pods. Most of it is spent stopping and starting 20 writers.
 	manyBound = time.Minute
 )
 
-// Many pods of one node leave it side by side, and none is left behind.
+// All pods of a node are moved, concurrently.
 func TestCSM160_ManyPodsOfOneNode(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -143,7 +140,7 @@ func TestCSM160_ManyPodsOfOneNode(t *testing.T) {
 	}
 }
 
-// mostTerminating is how many of the first pods were being stopped at once.
+// mostTerminating returns how many of the original pods were terminating at the same time.
 func (w *world) mostTerminating(dbs []*database) (most int) {
 	first, now := map[types.UID]bool{}, map[types.UID]bool{}
 	for _, db := range dbs {

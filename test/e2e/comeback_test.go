@@ -16,13 +16,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// A pod comes back to the node that its volume left, and the path is still broken:
-// the volume cannot be mounted, and is therefore examined by nobody. The pod is moved
-// again.
+// A pod returns to a node whose storage path is still broken. The volume cannot be mounted, so no health
+// check covers it. The pod is moved again.
 func TestFoundB5_PodThatComesBackToTheBrokenPath(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
-	// Two moves, and between them a mount that has to fail for a while.
+	// Allow for two moves and the failing mount between them.
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 2*caseBound, fmt.Errorf("it took longer than %v", 2*caseBound))
 	defer cancel()
 	db := w.database(ctx, t, "comeback", node)
@@ -50,8 +49,7 @@ func TestFoundB5_PodThatComesBackToTheBrokenPath(t *testing.T) {
 	}
 }
 
-// sentTo deletes the pod, and waits until the next one is on the node: no other takes
-// it meanwhile.
+// sentTo deletes the pod and forces its replacement onto node by cordoning all others.
 func (db *database) sentTo(ctx context.Context, node string) {
 	db.t.Helper()
 	cordon := func(ctx context.Context, value string) {

@@ -13,8 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// TestNodeFailsWithTheControlPlane: a node fails, and with it what should move its pods, or
-// see to it that they run again.
+// A node fails together with a component that the failover depends on.
 func TestNodeFailsWithTheControlPlane(t *testing.T) {
 	t.Parallel()
 	w := nodesWorld(t, func(cfg *rig.Config) {
@@ -25,8 +24,7 @@ func TestNodeFailsWithTheControlPlane(t *testing.T) {
 	t.Run("kube-controller-manager-restarts", w.controllerManagerRestarts)
 }
 
-// cutAPI is a cut between replicas and the API server, for the time of the test, and the flag
-// that leads through it.
+// cutAPI returns a link to the API server and the flag that makes a replica use it.
 func (w *world) cutAPI(ctx context.Context, t *testing.T) (*rig.Cut, string) {
 	t.Helper()
 	c, kubeconfig, err := w.CutAPI(ctx)
@@ -37,7 +35,7 @@ func (w *world) cutAPI(ctx context.Context, t *testing.T) (*rig.Cut, string) {
 	return c, "--kubeconfig=" + kubeconfig
 }
 
-// replica starts one. It ends with the test.
+// replica starts a replica that runs until the test ends.
 func (w *world) replica(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
 	t.Helper()
 	s, err := w.StartSidecar(ctx, flags...)
@@ -59,8 +57,8 @@ func (w *world) leads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
 	}
 }
 
-// The leader runs on, but reaches neither the API server nor the driver. It ends before
-// another one leads, which moves the pods. What it had sent arrives later, and harms nobody.
+// The leader loses both the API server and the driver. It exits before the next leader takes over and
+// moves the pod. Its delayed requests do no harm when they arrive.
 func (w *world) leaderIsCutOff(t *testing.T) {
 	ctx := bounded(t)
 	api, flag := w.cutAPI(ctx, t)
@@ -97,8 +95,8 @@ func (w *world) leaderIsCutOff(t *testing.T) {
 	db.returns(ctx, node, nodectl.Partition)
 }
 
-// While ha-sidecar does not reach the API server, a node comes back that it knows to be down
-// and would have moved the pods off. They stay. What was begun before is finished.
+// A failed node recovers while ha-sidecar cannot reach the API server, so its pod stays. A move that had
+// already started on another node completes.
 func (w *world) apiIsOutOfReach(t *testing.T) {
 	ctx := bounded(t)
 	api, flag := w.cutAPI(ctx, t)
@@ -142,8 +140,8 @@ func (w *world) apiIsOutOfReach(t *testing.T) {
 	begun.returns(ctx, off, nodectl.Partition)
 }
 
-// kube-controller-manager is killed between the fence and the detach, which it never sees.
-// When it is back, the pod runs elsewhere.
+// kube-controller-manager is killed between the fence and the detach. The pod runs on another node once it
+// restarts.
 func (w *world) controllerManagerRestarts(t *testing.T) {
 	ctx := bounded(t)
 	w.replica(ctx, t)

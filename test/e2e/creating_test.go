@@ -13,9 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// Pods that cannot start, since their volume is never attached or never mounted,
-// are not deleted in a loop when the node reports its storage to be unreachable:
-// it is shown why each stays, and they start when the storage is back.
+// Pods whose volume cannot be attached or mounted are not deleted in a loop when the node reports its
+// storage unreachable. The reason is reported, and they start once the storage recovers.
 func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -34,7 +33,7 @@ func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	})
 	storage(ctx, simctl.Condition{Kind: state.Unreachable, Reason: "ArrayUnreachable", Message: "no path to the array"})
 	unmounted.awaitEvent(ctx, "FailoverRefused", "PodNotStarted")
-	// Nobody can say of a volume that is not attached whether the node reaches it.
+	// A volume that is not attached has no health status on the node.
 	unattached.await(ctx, "the VolumeAttachment tells of the error", func() bool {
 		va := unattached.attachment(node)
 		return va != nil && va.Status.AttachError != nil && strings.Contains(va.Status.AttachError.Message, "no path to the array")
@@ -69,12 +68,11 @@ type stuck struct {
 	*database
 	driver *simctl.Client
 	fault  string
-	// hit is how often the fault had been met when the pod was seen to wait.
+	// hit is the fault's last observed hit count.
 	hit int
 }
 
-// stuck starts a database on the node whose volume the method of the driver
-// refuses, and waits until that has happened.
+// stuck starts a database for whose volume the given driver method fails, and waits for the first failure.
 func (w *world) stuck(ctx context.Context, t *testing.T, name, node string, driver *simctl.Client, method string) *stuck {
 	t.Helper()
 	db := &stuck{database: w.provision(ctx, t, name), driver: driver}
@@ -90,7 +88,7 @@ func (w *world) stuck(ctx context.Context, t *testing.T, name, node string, driv
 	return db
 }
 
-// hits waits until the fault was met so many times.
+// hits waits until the fault has triggered n times.
 func (db *stuck) hits(ctx context.Context, n int) {
 	db.t.Helper()
 	now, err := db.driver.AwaitHits(ctx, db.fault, n)
@@ -100,7 +98,7 @@ func (db *stuck) hits(ctx context.Context, n int) {
 	db.hit = now.Hits
 }
 
-// stays checks that nobody asked the pod to go.
+// stays checks that the pod was never evicted or deleted.
 func (db *stuck) stays(ctx context.Context) {
 	db.t.Helper()
 	db.untouched(ctx)
@@ -109,7 +107,7 @@ func (db *stuck) stays(ctx context.Context) {
 	}
 }
 
-// toldTimes is how often people were told what the events say.
+// toldTimes sums the occurrences of the events.
 func toldTimes(events []*v1.Event) (n int32) {
 	for _, e := range events {
 		n += max(e.Count, 1)

@@ -18,7 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// caseBound is how long anything that a test awaits may take in all.
+// caseBound limits the total time that a test waits.
 const caseBound = 100 * time.Second
 
 // bounded is a context for one test, and for its cleanup another.
@@ -29,24 +29,22 @@ func bounded(t *testing.T) context.Context {
 	return ctx
 }
 
-// database is a StatefulSet of one writer on the volume that was provisioned for
-// a claim of the same name.
+// database is a StatefulSet with one writer pod and a provisioned claim of the same name.
 type database struct {
 	*world
 	t    *testing.T
 	name string
-	// pv is the claim's.
-	pv *v1.PersistentVolume
-	// pod is the one that was last seen to run, and uids are all that ever were.
+	pv   *v1.PersistentVolume
+	// pod is the latest pod seen running. uids lists all pods that have run.
 	pod  *v1.Pod
 	uids []string
-	// failed are the nodes from which the volume fails.
+	// failed lists the nodes whose path to the volume is broken.
 	failed []string
-	// keepsHold: the node is not trusted again within the test's time.
+	// keepsHold is set if the node's hold outlasts the test.
 	keepsHold bool
 }
 
-// node takes a node for the failures of one test.
+// node reserves a node on which the test may inject failures.
 func (w *world) node(t *testing.T) string {
 	t.Helper()
 	w.turns <- struct{}{}
@@ -58,7 +56,7 @@ func (w *world) node(t *testing.T) string {
 	return name
 }
 
-// database starts one on the node and waits until it writes.
+// database starts a database on the node and waits until it writes.
 func (w *world) database(ctx context.Context, t *testing.T, name, node string, changes ...func(*v1.PodTemplateSpec)) *database {
 	t.Helper()
 	db := w.create(ctx, t, name, node, changes...)
@@ -78,7 +76,7 @@ func (w *world) create(ctx context.Context, t *testing.T, name, node string, cha
 	return db
 }
 
-// provision makes the claim of a database that is not started yet.
+// provision creates a database's claim without starting its pod.
 func (w *world) provision(ctx context.Context, t *testing.T, name string) *database {
 	t.Helper()
 	pv, err := w.Provision(ctx, name)
@@ -105,7 +103,7 @@ func (db *database) starts(ctx context.Context, node string, changes ...func(*v1
 	}
 }
 
-// runs waits until the first pod does.
+// runs waits for the first pod.
 func (db *database) runs(ctx context.Context) {
 	db.t.Helper()
 	pod, err := db.AwaitRunning(ctx, db.name+"-0", "")
@@ -115,16 +113,15 @@ func (db *database) runs(ctx context.Context) {
 	db.pod, db.uids = pod, []string{string(pod.UID)}
 }
 
-// id is that of the volume at the driver.
+// id returns the volume handle.
 func (db *database) id() string { return db.pv.Spec.CSI.VolumeHandle }
 
-// attachment is the volume's VolumeAttachment on the node, nil when there is
-// none.
+// attachment returns the volume's VolumeAttachment on the node, or nil.
 func (db *database) attachment(node string) *storagev1.VolumeAttachment {
 	return db.Attachment(db.pv.Name, node)
 }
 
-// fails makes the volume fail from the pod's node, and from others if named.
+// fails breaks the path from the pod's node to the volume.
 func (db *database) fails(ctx context.Context, more ...string) {
 	db.t.Helper()
 	for _, node := range append([]string{db.pod.Spec.NodeName}, more...) {
@@ -163,7 +160,7 @@ func (db *database) moves(ctx context.Context) {
 	db.writes(ctx)
 }
 
-// writes waits for a line of the pod that runs now, and checks the file.
+// writes waits until the current pod has written, and checks the file.
 func (db *database) writes(ctx context.Context) {
 	db.t.Helper()
 	writer := string(db.pod.UID) + "@" + db.pod.Spec.NodeName
@@ -176,7 +173,7 @@ func (db *database) writes(ctx context.Context) {
 	}
 }
 
-// await is Await that ends the test.
+// await is like Await but fails the test with a description of the database.
 func (db *database) await(ctx context.Context, what string, holds func() bool) {
 	db.t.Helper()
 	if err := db.Await(ctx, what, holds); err != nil {
@@ -196,8 +193,8 @@ func (db *database) told(reason, text string) bool {
 	})
 }
 
-// untouched checks, live, that neither the pod nor its VolumeAttachment was
-// touched, nor ever had been since the pod ran.
+// untouched checks on the API server that the pod is not terminating and that its VolumeAttachment is
+// neither fenced nor being deleted.
 func (db *database) untouched(ctx context.Context) {
 	db.t.Helper()
 	db.podStays(ctx)
@@ -211,7 +208,7 @@ func (db *database) untouched(ctx context.Context) {
 	}
 }
 
-// podStays checks, live, that the pod was not force-deleted.
+// podStays checks on the API server that the pod was not force-deleted.
 func (db *database) podStays(ctx context.Context) {
 	db.t.Helper()
 	pod, err := db.Client.CoreV1().Pods(rig.Namespace).Get(ctx, db.pod.Name, metav1.GetOptions{})
@@ -233,7 +230,7 @@ func (db *database) liveAttachment(ctx context.Context) *storagev1.VolumeAttachm
 	return va
 }
 
-// stand tells how things are, for the message of a failure.
+// stand summarizes the database's state for failure messages.
 func (db *database) stand() string {
 	var b strings.Builder
 	if pod := db.Pod(rig.Namespace, db.name+"-0"); pod != nil {
@@ -253,9 +250,8 @@ func (db *database) stand() string {
 	return b.String()
 }
 
-// cleanUp heals what fails, deletes the database and its claim, and waits until no
-// trace of it is left: the volume at the driver, and the hold on its nodes unless
-// that is to stay.
+// cleanUp repairs the paths, deletes the database and its claim, and waits until the volume is gone.
+// Unless keepsHold is set, it also waits until the holds are released.
 func (db *database) cleanUp() {
 	ctx, cancel := cleanupContext()
 	defer cancel()
@@ -289,8 +285,8 @@ func (db *database) cleanUp() {
 	}
 }
 
-// unfences says, once it is so, that the node has let go of the volume that it was fenced
-// from: nobody reboots it here.
+// unfences waits until the node has unmounted the fenced volume and then sets the unfence annotation,
+// which avoids a reboot.
 func (db *database) unfences(ctx context.Context, node *rig.Node) {
 	unique := string(volume.UniqueName(rig.Driver, volume.Handle(db.id())))
 	if err := db.Await(ctx, node.Name+" has unmounted the volume", func() bool {
@@ -314,8 +310,7 @@ func (w *world) nodeNamed(name string) *rig.Node {
 	return w.Nodes[slices.IndexFunc(w.Nodes, func(n *rig.Node) bool { return n.Name == name })]
 }
 
-// deletions are the UIDs of the pods of that name that were deleted, or asked to
-// go, ever.
+// deletions returns the UIDs of all pods of that name that were evicted or deleted.
 func (w *world) deletions(name string) []types.UID {
 	var uids []types.UID
 	for _, ch := range w.Observer.Changes() {
@@ -335,7 +330,7 @@ func cleanupContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), caseBound)
 }
 
-// deleteNow deletes the object of that UID and no other.
+// deleteNow returns delete options with a UID precondition.
 func deleteNow(uid types.UID) metav1.DeleteOptions {
 	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}}
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// TestDefaults sets nothing at first, and then the mode and the fence and
-// nothing else that is decided by.
+// Runs with the default settings, and then with only the mode and the fence set.
 func TestDefaults(t *testing.T) {
 	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1})
 	db := w.database(bounded(t), t, "defaults", "node-1")
@@ -19,7 +18,7 @@ func TestDefaults(t *testing.T) {
 		return func() bool { return abnormal(w.Pod(rig.Namespace, db.pod.Name)) == want }
 	}
 
-	// As it comes, it decides and shows what it would do, and touches nothing.
+	// By default, ha-sidecar only reports what it would do.
 	t.Run("ObserveTouchesNothing", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
@@ -32,8 +31,7 @@ func TestDefaults(t *testing.T) {
 
 	db.restarts(bounded(t), "--failover-mode=enforce", "--fence=unpublish")
 
-	// A connection that flaps, each time for less than it takes to confirm, moves
-	// nothing.
+	// Failures that end before they are confirmed move nothing.
 	t.Run("LinstorCSI89_FlappingMovesNothing", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
@@ -60,7 +58,6 @@ func TestDefaults(t *testing.T) {
 		db.quiet(ctx)
 	})
 
-	// With the defaults it acts.
 	begun := time.Now()
 	t.Run("Karavi59_ActsWithoutOptionalFlags", func(t *testing.T) {
 		ctx := bounded(t)
@@ -69,7 +66,7 @@ func TestDefaults(t *testing.T) {
 		db.moves(ctx)
 	})
 
-	// It acts after a time of probation only, not on the first report.
+	// The move starts after the confirmation period, not at the first report.
 	t.Run("Stork598_ProbationBeforeActing", func(t *testing.T) {
 		reported, ok := w.Observer.First(begun, func(ch rig.Change) bool {
 			pod, isPod := ch.New.(*v1.Pod)

@@ -19,15 +19,14 @@ import (
 
 const unpublish = "ControllerUnpublishVolume"
 
-// inject makes calls of the driver's controller about the database's volume on
-// the pod's node go wrong until the test ends.
+// inject injects a controller fault for the database's volume and current node until the test ends.
 func (db *database) inject(ctx context.Context, f simctl.Fault) (id string) {
 	db.t.Helper()
 	f.Volume, f.Node = db.id(), db.pod.Spec.NodeName
 	return inject(ctx, db.t, db.Driver, f)
 }
 
-// inject makes calls of a process of the driver go wrong until the test ends.
+// inject injects a fault into a driver process until the test ends.
 func inject(ctx context.Context, t *testing.T, driver *simctl.Client, f simctl.Fault) (id string) {
 	t.Helper()
 	id, err := driver.Inject(ctx, f)
@@ -69,8 +68,8 @@ func TestCSM199_FenceFailsTwice(t *testing.T) {
 	db.moves(ctx)
 }
 
-// While a fence fails, nothing is deleted, and an event says so; once the
-// storage obeys, the walk completes.
+// While the fence fails, nothing is deleted and an event reports the error. The move completes once a
+// retry succeeds.
 func TestCSM199_FenceFailsUntilTheStorageObeys(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -92,8 +91,7 @@ func TestCSM199_FenceFailsUntilTheStorageObeys(t *testing.T) {
 	db.moves(ctx)
 }
 
-// The node is no longer registered with the driver: the fence goes by the node
-// ID that was recorded when the volume was published.
+// If the CSINode no longer lists the driver, the fence uses the node ID recorded at publish time.
 func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -135,8 +133,8 @@ func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 	}
 }
 
-// Detached is what has no VolumeAttachment any more: a status that says
-// attached=false frees nothing while the storage has not answered.
+// Only the removal of the VolumeAttachment proves a detach. A status of attached=false releases nothing
+// while the driver has not answered.
 func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -153,7 +151,7 @@ func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The call hangs into its deadline and is made again: the status was seen.
+	// By the time the call times out and is retried, ha-sidecar has seen the status.
 	db.hits(ctx, id, 2)
 	db.podStays(ctx)
 	publications, err := w.Driver.Publications(ctx)
@@ -168,16 +166,15 @@ func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 	if err := w.Driver.Release(ctx, id); err != nil {
 		t.Fatal(err)
 	}
-	// When it runs elsewhere is not awaited: kube-controller-manager believed the
-	// status, tries to attach to the old node again, and gives up after 2 minutes.
+	// Don't wait for the new pod. kube-controller-manager believed the status and spends 2 minutes trying to
+	// attach to the old node.
 	db.await(ctx, "the old pod and its VolumeAttachment are gone", func() bool {
 		pod := w.Pod(rig.Namespace, old.Name)
 		return (pod == nil || pod.UID != old.UID) && db.attachment(old.Spec.NodeName) == nil
 	})
 }
 
-// A detach that the storage answers with NOT_FOUND is shown in the status, tried
-// again ever more rarely, and ends when the storage answers.
+// An unpublish that returns NotFound is reported in the status and retried with backoff until it succeeds.
 func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -198,7 +195,7 @@ func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
 		return va != nil && va.Status.DetachError != nil && va.Status.DetachError.Message != ""
 	})
 	db.hits(ctx, id, 4)
-	// Three pauses from 1 s, doubling, of which jitter leaves half at the least.
+	// Three delays, doubling from 1 s. Jitter shortens them by at most half.
 	if took := time.Since(begun); took < 3*time.Second {
 		t.Errorf("three more calls were made within %v", took)
 	}
@@ -208,9 +205,8 @@ func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
 	db.await(ctx, "the VolumeAttachment is gone", func() bool { return db.attachment(node) == nil })
 }
 
-// The leader is killed after it has recorded the fence and before the storage
-// has answered: the other replica completes it from the record. What was moved
-// before that, while the other replica followed, is not moved again.
+// The leader is killed after recording the fence but before the driver answers. The next leader completes
+// the move from the record and does not repeat an earlier, completed move.
 func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -239,8 +235,7 @@ func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 		now := w.Leader()
 		return now != nil && now != leader
 	})
-	// The leases run out together: not one after the other, which takes three
-	// times as long.
+	// The leases must expire together. Waiting for each in turn would take three times as long.
 	if took := time.Since(killed); took > 2*leaseDuration {
 		t.Errorf("the other replica led %v after the kill, the leases last %v", took, leaseDuration)
 	}
@@ -255,8 +250,7 @@ func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 	}
 }
 
-// The hold is put on once and taken off once, when the node reaches the volume
-// again, and other people's taints stay.
+// The hold is added once, and removed once when the path recovers. Other taints are preserved.
 func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -302,7 +296,7 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 		}
 		return on, off
 	}
-	// The changes come a moment after the Node that they led to.
+	// The observer records a change shortly after updating its cache.
 	db.await(ctx, "the hold comes off", func() bool { _, off := count(); return off > 0 && !held(w.Node(node)) })
 	on, off := count()
 	if on != 1 || off != 1 {
@@ -310,8 +304,8 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 	}
 }
 
-// A volume that fails wherever its pod comes up is not chased through the
-// cluster: after the free moves it waits, and an event says so.
+// A pod whose volume fails on every node is not moved forever. After its free moves it backs off, with an
+// event.
 func TestPiraeus20_FailsAgainAsSoonAsItRuns(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)

@@ -14,9 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// A volume was fenced, and its node still has it mounted. The node's agent is
-// restarted, after which it reports no volume in use: the node stays held until it is
-// rebooted.
+// A restarted agent reports no volumes in use although the fenced volume is still mounted. The node stays
+// held until it reboots.
 func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -65,7 +64,7 @@ func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
 // suspicion is for how long the shared world distrusts a node after a first failure.
 func (w *world) suspicion() time.Duration { return 3 * time.Second }
 
-// fencedOn reports whether the node is held for the database's volume as a fenced one.
+// fencedOn reports whether the node's hold record lists the volume as fenced.
 func (db *database) fencedOn(node string) bool {
 	n := db.Node(node)
 	if n == nil {
@@ -75,7 +74,7 @@ func (db *database) fencedOn(node string) bool {
 	return err == nil && slices.ContainsFunc(rec.Volumes, func(v volume.HeldVolume) bool { return v.PV == db.pv.Name && v.Fenced })
 }
 
-// reboots ends all that runs on the node, and starts it again.
+// reboots powers the node off and on and waits for its new boot ID.
 func (w *world) reboots(ctx context.Context, t *testing.T, node string) {
 	t.Helper()
 	n := w.nodeNamed(node)
@@ -90,8 +89,8 @@ func (w *world) reboots(ctx context.Context, t *testing.T, node string) {
 	}
 }
 
-// A pod that tolerates every taint comes back to the held node, whose path works again:
-// the hold goes while the pod uses the volume there.
+// A pod that tolerates all taints returns to the held node after the path has recovered. The hold is
+// released while the pod uses the volume there.
 func TestFoundB3_PodComesBackToTheHeldNode(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()

@@ -17,8 +17,8 @@ func (db *database) forceDelete(ctx context.Context) {
 	}
 }
 
-// A user force-deletes the pod that was evicted and does not stop: its node cannot
-// unmount the volume, which is fenced and detached all the same.
+// A user force-deletes an evicted pod that is stuck. The node cannot unmount the volume, but the volume is
+// still fenced and detached.
 func TestFoundB6_ForceDeletedInTheMiddleOfAMove(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1,

@@ -13,8 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// TestLegacyDialect has a driver of CSI 1.12 or older, which says abnormal or
-// not, and neither what is wrong nor from where.
+// Drivers for CSI 1.12 or older only report whether a volume is abnormal, without a cause or a node.
 func TestLegacyDialect(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Health: "legacy", SidecarArgs: quickArgs,
@@ -28,7 +27,7 @@ func TestLegacyDialect(t *testing.T) {
 		return nil
 	}
 
-	// As it comes, abnormal is told on the claim, and nothing is moved for it.
+	// By default, an abnormal volume is reported on the claim and nothing moves.
 	t.Run("ReportTellsAndTouchesNothing", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
@@ -49,7 +48,6 @@ func TestLegacyDialect(t *testing.T) {
 		db.quiet(ctx)
 	})
 
-	// Asked to take it for a failure, it first shows what it would do.
 	t.Run("FailoverIsObserved", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
@@ -58,7 +56,6 @@ func TestLegacyDialect(t *testing.T) {
 		db.wouldMove(ctx)
 	})
 
-	// And then does it.
 	t.Run("FailoverMoves", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
@@ -67,9 +64,8 @@ func TestLegacyDialect(t *testing.T) {
 		db.heals(ctx)
 	})
 
-	// The volume recovers while its evicted pod is being stopped: the move is not
-	// called for any more, but what was asked for happens, and its end is told.
-	// (A stuck virtual node says nothing of its pods; the sweep does.)
+	// The volume recovers while the evicted pod is terminating. The move is no longer needed, but it completes
+	// and is reported. A stuck virtual node sends no pod status, so the sweep detects the recovery.
 	t.Run("RecoveryWhileItsPodStops", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
@@ -109,7 +105,7 @@ func (db *database) cordons(ctx context.Context) {
 	set(ctx, "true")
 }
 
-// restarts ends the replicas and starts one with these flags added.
+// restarts replaces all replicas with one that has the extra flags.
 func (db *database) restarts(ctx context.Context, flags ...string) {
 	db.t.Helper()
 	if _, err := db.Restart(ctx, flags...); err != nil {
@@ -117,8 +113,7 @@ func (db *database) restarts(ctx context.Context, flags ...string) {
 	}
 }
 
-// wouldMove waits until it is shown what enforce would do, and checks that
-// nothing was done.
+// wouldMove waits until observe mode reports the move, and checks that nothing changed.
 func (db *database) wouldMove(ctx context.Context) {
 	db.t.Helper()
 	db.awaitEvent(ctx, "FailoverWouldMove", "--failover-mode=enforce would move 1 pods off the node")

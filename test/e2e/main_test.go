@@ -1,10 +1,8 @@
-// Package e2e tests failover off failing volumes on a real control plane. Its
-// tests bear the name of the public bug report that each is about, of this
-// project's peers and of Kubernetes, and state the right behaviour.
+// Package e2e tests failover on a real control plane. A prefix such as Piraeus13 or CSM199 in a test name
+// identifies the public bug report that the test reproduces.
 //
-// Most share one world. Those that need a node, a replica or a cluster-wide
-// object for themselves run first, one by one; the others run side by side
-// after them, each with volumes and a node of its own.
+// Most tests share one world. Those that need exclusive use of the nodes, the replicas or a cluster-wide
+// object run first, serially. The others then run in parallel, each with its own node and volumes.
 package e2e
 
 import (
@@ -68,8 +66,8 @@ func (s *shared) close(passed bool) error {
 	return s.world.close(passed)
 }
 
-// sharedWorld is quick in all it waits for, trusts a healed node soon, and lets
-// any number of nodes fail, so that one test does not hold up the next.
+// sharedWorld returns the shared world. It has short delays and no limit on failing nodes, so that one
+// test does not block the next.
 func sharedWorld(t *testing.T) *world {
 	t.Helper()
 	common.once.Do(func() {
@@ -92,19 +90,18 @@ func sharedWorld(t *testing.T) *world {
 
 var (
 	quickValues = []string{"failover.evictDeadline=4s", "failover.evictGraceMax=2s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=2s"}
-	// longLeases are for a leader that stays, however slow the machine is.
+	// longLeases keep the leader from losing its lease on a slow machine.
 	longLeases = []string{"leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s"}
 	quickArgs  = []string{"--suspect-for=3s", "--attacher-timeout=5s"}
 )
 
-// world is a rig with what tests keep about it.
+// world is a rig plus the state that the tests share.
 type world struct {
 	*rig.Rig
 	dir string
-	// free are the nodes that no test running side by side has failures on.
+	// free contains the nodes that no test has reserved.
 	free chan string
-	// turns bounds how many tests have failures at once, however many run: what
-	// moves needs nodes to go to.
+	// turns limits the number of reserved nodes, so that pods have somewhere to go.
 	turns chan struct{}
 	other *process.Process
 }
@@ -148,10 +145,9 @@ func startWorld(ctx context.Context, cfg rig.Config) (*world, error) {
 	return w, nil
 }
 
-// close checks what must hold whatever was tested, ends the world and, when all
-// is well, removes what it leaves.
+// close checks the invariants and stops the world. It keeps the logs after a failure.
 func (w *world) close(passed bool) error {
-	// Not the test's context: it ends before its cleanup.
+	// The test's context is already canceled.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	ledger, err := w.Driver.Ledger(ctx)
@@ -170,8 +166,7 @@ func (w *world) close(passed bool) error {
 	return err
 }
 
-// otherDriver is a second CSI driver, which nobody here fences: a node service
-// without a controller, on the same machine.
+// otherDriver is a second CSI driver that has only a node service and cannot be fenced.
 const (
 	otherDriver = "other.csi.example.com"
 	otherNode   = "other-1"

@@ -14,8 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// Every failure of a volume is acted on, not only the first. It is alone, since
-// it fails on nodes that it has not taken.
+// A second failure of a volume is handled like the first. The test is serial because it breaks paths on a
+// node that it has not reserved.
 func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -33,9 +33,8 @@ func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
 	}
 }
 
-// On a node that answers, pods are asked to go and the kubelet stops them: no
-// pod object vanishes while its containers run. The next pod prefers the same node, which is
-// held before the first one goes.
+// On a Ready node, pods are evicted and stopped by the kubelet, not force-deleted. The node is held first,
+// so the replacement avoids it despite preferring it.
 func TestPiraeusPR16_CSM87_ReadyNodeIsAsked(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -71,8 +70,8 @@ func TestPiraeusPR16_StuckPodIsFencedAndGone(t *testing.T) {
 	}
 }
 
-// The pod object is gone before the VolumeAttachment goes, and the new one is
-// attached in seconds, not after minutes of Multi-Attach errors.
+// A pod that is stuck after its eviction is fenced and force-deleted before its VolumeAttachment is
+// deleted. The new node attaches the volume in seconds, not after minutes of Multi-Attach errors.
 func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -110,7 +109,7 @@ func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 		return ok && onNode(va, db.pv.Name, db.pod.Spec.NodeName) && va.Status.Attached
 	})
 	if leaving.Before(podGone) {
-		// Two watches: the order is that of the API server only within a few milliseconds.
+		// Events from separate watches can be reordered by a few milliseconds.
 		if early := podGone.Sub(leaving); early > 100*time.Millisecond {
 			t.Errorf("the VolumeAttachment was deleted %v before the pod was gone", early)
 		}
@@ -121,9 +120,8 @@ func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 	}
 }
 
-// Somebody deletes the VolumeAttachment by hand while the pod is stuck, and
-// Kubernetes makes it again, since the pod object still exists. The pod is moved
-// all the same.
+// A user deletes the VolumeAttachment of a stuck pod, and Kubernetes recreates it because the pod still
+// exists. The move still completes.
 func TestLonghorn5937_Kubernetes106151_AttachmentMadeAgainUnderTheMove(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -147,7 +145,7 @@ func TestLonghorn5937_Kubernetes106151_AttachmentMadeAgainUnderTheMove(t *testin
 	}
 }
 
-// onNode reports whether it is the VolumeAttachment of the volume on the node.
+// onNode reports whether va attaches pv to node.
 func onNode(va *storagev1.VolumeAttachment, pv, node string) bool {
 	return va.Spec.NodeName == node && va.Spec.Source.PersistentVolumeName != nil && *va.Spec.Source.PersistentVolumeName == pv
 }

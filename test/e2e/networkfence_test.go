@@ -16,8 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// networkWorld has volumes of a storage cluster that needs a secret, and fences nodes by
-// their network if the driver does.
+// networkWorld starts a world with --fence=network and a storage cluster that requires a secret.
 func networkWorld(t *testing.T, driverArgs ...string) *world {
 	t.Helper()
 	w := ownWorld(t, rig.Config{
@@ -45,7 +44,7 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 	return w
 }
 
-// cutOff has the database's node lose the API server, while its processes go on.
+// cutOff disconnects the database's node from the API server. Its processes keep running.
 func (db *database) cutOff(ctx context.Context) *rig.Node {
 	db.t.Helper()
 	node := db.nodeNamed(db.pod.Spec.NodeName)
@@ -55,9 +54,9 @@ func (db *database) cutOff(ctx context.Context) *rig.Node {
 	return node
 }
 
-// A node is cut off from the API server and goes on writing; unpublishing its volume takes
-// nothing away. The storage refuses the node, and the database runs elsewhere without a line
-// lost or doubled. Once the node is rebooted it gets its access back, and then its pods.
+// A partitioned node keeps writing, and unpublishing does not revoke its access. The network fence does,
+// and the database moves without lost or duplicated lines. After a reboot, the node regains access before
+// its hold is released.
 func TestNetworkFence(t *testing.T) {
 	w := networkWorld(t, "--network-fence")
 	ctx := bounded(t)
@@ -90,8 +89,8 @@ func TestNetworkFence(t *testing.T) {
 	db.writes(ctx)
 }
 
-// The driver does not serve the fence: nothing is moved off a node that may go on writing,
-// and an event says why and what to do.
+// If the driver does not support NetworkFence, no pod is moved off a node that may still be writing, and
+// an event explains why.
 func TestNetworkFenceThatTheDriverDoesNotServe(t *testing.T) {
 	w := networkWorld(t)
 	ctx := bounded(t)

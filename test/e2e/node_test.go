@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// nodesWorld is one for failing nodes: kube-controller-manager gives them up soon, and else
-// has its defaults.
+// nodesWorld starts a world in which kube-controller-manager quickly marks failed nodes unreachable.
 func nodesWorld(t *testing.T, changes ...func(*rig.Config)) *world {
 	t.Helper()
 	cfg := rig.Config{
@@ -44,19 +43,19 @@ func (db *database) cordon(ctx context.Context, node string, cordoned bool) {
 	}
 }
 
-// outOfService reports whether ha-sidecar has tainted the node so.
+// outOfService reports whether the node has the out-of-service taint.
 func (w *world) outOfService(node string) bool {
 	return slices.ContainsFunc(w.Node(node).Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService })
 }
 
-// A node fails, and the database runs elsewhere soon after Kubernetes has given the node up.
-// No line is lost or doubled, though the old process may go on writing.
+// The database moves soon after Kubernetes marks its node unreachable. No line is lost or duplicated, even
+// if the old process keeps writing.
 func TestNodeFails(t *testing.T) {
 	w := nodesWorld(t)
 	for _, tc := range []struct {
 		name  string
 		fault nodectl.Fault
-		// first is done before the node fails, and more once it is given up.
+		// first runs before the node fails, and more runs once it is marked unreachable.
 		first, more func(ctx context.Context, db *database, node *rig.Node)
 	}{
 		{name: "kk65392-powered-off", fault: nodectl.PowerOff},
@@ -96,7 +95,7 @@ func TestNodeFails(t *testing.T) {
 	}
 }
 
-// With --node-failure=lease the database runs elsewhere before Kubernetes gives the node up.
+// With --node-failure=lease, the database moves before Kubernetes marks the node unreachable.
 func TestNodeFailsByItsLease(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1,
@@ -120,7 +119,7 @@ func TestNodeFailsByItsLease(t *testing.T) {
 	db.returns(ctx, node, nodectl.PowerOff)
 }
 
-// returns has a node come back, and checks when it may have volumes again.
+// returns brings a failed node back and checks that its hold is released only if it rebooted.
 func (db *database) returns(ctx context.Context, node *rig.Node, fault nodectl.Fault) {
 	db.t.Helper()
 	start := node.StartAgent

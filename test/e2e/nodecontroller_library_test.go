@@ -46,7 +46,7 @@ func TestNodeControllerLibrary(t *testing.T) {
 	}
 }
 
-// A node whose clock is an hour late renews its Lease; one whose clock is an hour early does not.
+// A node whose clock is an hour behind renews its Lease. A node whose clock is an hour ahead does not.
 func clockOfANodeIsWrong(k kubelets) {
 	leases := k.CoordinationV1().Leases(v1.NamespaceNodeLease)
 	renew := func(node string, offset time.Duration) {
@@ -98,7 +98,7 @@ func taintsGoTogether(k kubelets) {
 	}
 }
 
-// kubelets register nodes, and do nothing more.
+// kubelets stands in for kubelets that only register their nodes.
 type kubelets struct {
 	kubernetes.Interface
 	t   *testing.T
@@ -124,7 +124,8 @@ func (k kubelets) node(name string) *v1.Node {
 	return node
 }
 
-// wantDeleted checks what becomes of a node that does not respond, if the cloud answers so.
+// wantDeleted checks whether an unreachable node is deleted when the cloud provider returns the given
+// error.
 func (k kubelets) wantDeleted(providerID string, answer error, want bool) {
 	k.register("silent", v1.ConditionUnknown, v1.NodeSpec{ProviderID: providerID})
 	must(k.t, k.controller(emptyCloud{&fakecloud.Cloud{ErrByProviderID: answer}}).SyncCloudNodes())

@@ -17,8 +17,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// In a cluster without a node lifecycle controller, the nodecontroller has the pods of a dead
-// node removed, and the node used again when it is back, with the rights that the docs give it.
+// Without Kubernetes' node lifecycle controller, the nodecontroller evicts the pods of a dead node and
+// restores the node when it returns. It runs with the RBAC rules from the docs.
 func TestNodeController(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1, Values: quickValues, SidecarArgs: quickArgs, NodeArgs: []string{"--lease-duration=4s"},
@@ -53,7 +53,7 @@ func TestNodeController(t *testing.T) {
 	db.replaced(ctx)
 }
 
-// stopNodeLifecycle runs kube-controller-manager without that controller from now on.
+// stopNodeLifecycle restarts kube-controller-manager without its node lifecycle controller.
 func (w *world) stopNodeLifecycle(t *testing.T) {
 	t.Helper()
 	if err := w.StopControllerManager(); err != nil {
@@ -74,7 +74,7 @@ func (w *world) stopNodeLifecycle(t *testing.T) {
 	})
 }
 
-// applyDocs applies the manifest of a page, but for the Deployment: its program runs as a
+// applyDocs applies the manifest on a docs page except for the Deployment, which the test runs as a
 // process.
 func (w *world) applyDocs(ctx context.Context, t *testing.T, page string) {
 	t.Helper()

@@ -58,8 +58,8 @@ func podLeavesLostPath(ctx context.Context, t *testing.T, w *world) {
 	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node("node-1")) })
 }
 
-// The pod does not stop in time, so its volume is fenced. The node is not rebooted, and nobody
-// annotates it: its monitor reports that nothing is left of the volume.
+// The pod does not stop in time, so its volume is fenced. The hold is released without a reboot or an
+// annotation once the monitor reports the volume unmounted.
 func fencedVolumeIsUnmounted(ctx context.Context, t *testing.T, w *world) {
 	db := w.database(ctx, t, "unmounted", "node-1")
 	n := w.nodeNamed("node-1")
@@ -74,8 +74,8 @@ func fencedVolumeIsUnmounted(ctx context.Context, t *testing.T, w *world) {
 	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
 }
 
-// The driver's process on the node dies, and the FUSE mount that it served with it. The pod can
-// run nowhere else: it leaves, the volume is unmounted, and the pod comes back.
+// The driver's node service dies, which breaks its FUSE mount. The pod fits on no other node, so it is
+// evicted and returns once the volume is unmounted.
 func brokenMountIsReplaced(ctx context.Context, t *testing.T, w *world) {
 	db := w.database(ctx, t, "remounted", "node-1", func(p *v1.PodTemplateSpec) {
 		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: "node-1"}
@@ -125,8 +125,8 @@ func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
 	db.reportedAfter(ctx, n, "", func() error { return w.Driver.SetHealth(ctx, db.id(), n.Name) })
 }
 
-// reportedAfter waits until a change has the node monitor report the volume with the reason, or
-// as healthy if that is empty.
+// reportedAfter calls change and waits until the monitor reports the volume with the reason. An empty
+// reason means healthy.
 func (db *database) reportedAfter(ctx context.Context, n *rig.Node, reason string, change func() error) {
 	db.t.Helper()
 	began := time.Now()
@@ -139,7 +139,7 @@ func (db *database) reportedAfter(ctx context.Context, n *rig.Node, reason strin
 	})
 }
 
-// replaced waits until another pod of the database writes, on whatever node.
+// replaced waits until a new pod writes, on any node.
 func (db *database) replaced(ctx context.Context) {
 	db.t.Helper()
 	pod, err := db.AwaitRunning(ctx, db.pod.Name, string(db.pod.UID))

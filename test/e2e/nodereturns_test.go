@@ -19,23 +19,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// lost is a node with a database that writes, and is about to fail.
+// lost is a database and the node that fails under it.
 type lost struct {
 	*database
 	node *rig.Node
-	// fence is the fault that keeps the storage from fencing, where there is one.
+	// fence is the ID of the fault that makes fencing fail, if any.
 	fence string
 }
 
-// TestNodeReturns: of several nodes that fail at once, each comes back at another moment of
-// the move, or its Node object goes and comes.
+// Several nodes fail at once. Each returns, or has its Node recreated, at a different step of the move.
 func TestNodeReturns(t *testing.T) {
 	t.Parallel()
 	cases := []struct {
 		name  string
 		fault nodectl.Fault
-		// unrecorded: the API server does not accept a fence record. unfenced: the storage does
-		// not fence.
+		// unrecorded makes the API server reject the fence record. unfenced makes the driver fail the fence.
 		unrecorded, unfenced bool
 		run                  func(ctx context.Context, l *lost)
 	}{
@@ -90,8 +88,7 @@ func TestNodeReturns(t *testing.T) {
 	}
 }
 
-// Until it is recorded that a volume is fenced there is a way back: the pod stays where it
-// is, and goes on writing.
+// Until the fence is recorded, the move can be canceled: the pod stays and keeps writing.
 func returnsUnrecorded(ctx context.Context, l *lost) {
 	l.awaitEvent(ctx, "FailoverStepFailed", "no fence is recorded")
 	l.comesBack(ctx)
@@ -101,7 +98,7 @@ func returnsUnrecorded(ctx context.Context, l *lost) {
 	l.writes(ctx)
 }
 
-// After it the pod moves, and the node gets no volume before it was rebooted.
+// Once the fence is recorded, the pod moves and the node is held until it reboots.
 func returnsRecorded(ctx context.Context, l *lost) {
 	l.hits(ctx, l.fence, 1)
 	l.comesBack(ctx)
@@ -110,8 +107,8 @@ func returnsRecorded(ctx context.Context, l *lost) {
 	l.staysHeld(ctx)
 }
 
-// A Node that is deleted while it is down stays down: its pods run elsewhere soon, and not
-// when Kubernetes detaches the volume, 7 minutes later.
+// A Node that is deleted while down still counts as failed. Its pods move without waiting 7 minutes for
+// Kubernetes to detach the volume.
 func deletedUnrecorded(ctx context.Context, l *lost) {
 	l.awaitEvent(ctx, "FailoverStepFailed", "no fence is recorded")
 	l.deleteNode(ctx)
@@ -136,7 +133,7 @@ func madeAgainRecorded(ctx context.Context, l *lost) {
 	l.staysHeld(ctx)
 }
 
-// The same holds once the pod has moved. What still ran on the machine is ended.
+// The same applies after the move, and the old pod's containers are stopped.
 func madeAgainMoved(ctx context.Context, l *lost) {
 	old := l.pod
 	l.moves(ctx)
@@ -161,7 +158,7 @@ func (l *lost) comesBack(ctx context.Context) {
 	})
 }
 
-// staysHeld checks that the node may have no volume, since it was not rebooted.
+// staysHeld checks that the node, which has not rebooted, is held for the fenced volume.
 func (l *lost) staysHeld(ctx context.Context) {
 	l.t.Helper()
 	l.await(ctx, l.node.Name+" is held for the volume that was fenced", func() bool {
@@ -186,7 +183,7 @@ func (l *lost) deleteNode(ctx context.Context) {
 	}
 }
 
-// refuseRecords has the API server refuse fence records for a node, from now on.
+// refuseRecords installs an admission policy that rejects fence records for the node.
 func (w *world) refuseRecords(ctx context.Context, t *testing.T, node string) {
 	t.Helper()
 	fail, all := admissionv1.Fail, admissionv1.AllScopes
@@ -217,7 +214,7 @@ func (w *world) refuseRecords(ctx context.Context, t *testing.T, node string) {
 	}
 }
 
-// recordsRefused waits until the API server does so.
+// recordsRefused waits until the admission policy is in effect.
 func (l *lost) recordsRefused(ctx context.Context) {
 	l.t.Helper()
 	patch := []byte(`{"metadata":{"annotations":{"` + volume.AnnotationFenced + `":"a try"}}}`)

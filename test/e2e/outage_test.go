@@ -16,8 +16,7 @@ import (
 
 var defaults = flag.Bool("defaults", false, "run the storage outage with the default settings of ha-sidecar, which takes 15 minutes")
 
-// outage is a storage system that no node reaches for a while. Then every node does
-// again, but for the mounts that were there before: they stay dead.
+// outage makes the storage unreachable from all nodes for a while. Existing mounts stay dead afterwards.
 type outage struct {
 	*world
 	t   *testing.T
@@ -26,8 +25,8 @@ type outage struct {
 	begun time.Time
 }
 
-// The storage comes back and every pod sits on a dead mount, on every node. Nobody
-// restarts anything, and all databases write again. Only the node monitors notice all this.
+// After a storage outage, every pod has a dead mount that only the node monitors detect. All databases
+// write again without manual intervention.
 func TestFoundB4_PodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 	lasts, bound := 5*time.Second, 5*time.Minute
 	cfg := rig.Config{
@@ -67,7 +66,7 @@ func TestFoundB4_PodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 	}
 }
 
-// strikes takes every path away for a while.
+// strikes breaks all paths and checks that nothing moves for the given time.
 func (o *outage) strikes(ctx context.Context, lasts time.Duration) {
 	o.t.Helper()
 	o.begun = time.Now()
@@ -93,7 +92,7 @@ func (o *outage) strikes(ctx context.Context, lasts time.Duration) {
 	}
 }
 
-// passes gives every path back but those that a mount goes through.
+// passes repairs all paths except those of existing mounts.
 func (o *outage) passes(ctx context.Context) {
 	o.t.Helper()
 	for _, db := range o.dbs {
@@ -113,7 +112,7 @@ func (o *outage) since(at time.Time) string {
 	return at.Sub(o.begun).Round(100 * time.Millisecond).String()
 }
 
-// timeline tells what happened to the circuit breaker, the nodes and the pods.
+// timeline lists the changes to the circuit breaker, the nodes and the pods.
 func (o *outage) timeline() (lines []string) {
 	for _, ch := range o.Observer.Changes() {
 		if ch.At.Before(o.begun) {
@@ -155,7 +154,7 @@ func runs(pod *v1.Pod) bool {
 	return pod != nil && pod.Status.Phase == v1.PodRunning && pod.DeletionTimestamp == nil
 }
 
-// mostDown is how many databases had no running pod at the worst moment.
+// mostDown returns the peak number of databases without a running pod.
 func (o *outage) mostDown() (most int) {
 	down := map[string]bool{}
 	for _, ch := range o.Observer.Changes() {

@@ -16,8 +16,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// counted is the sum of a metric's samples, of the leader, whose labels have the
-// text.
+// counted sums the leader's samples of a metric whose labels match a regexp. It returns 0 if it cannot
+// read them.
 func (w *world) counted(metric, labels string) (sum float64) {
 	leader := w.Leader()
 	if leader == nil {
@@ -39,7 +39,7 @@ func abnormal(pod *v1.Pod) bool {
 	return pod != nil && slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
 }
 
-// in makes a subtest the one that fails.
+// in makes the databases report failures to t until t ends.
 func in(t *testing.T, dbs ...*database) {
 	for _, db := range dbs {
 		parent := db.t
@@ -48,8 +48,7 @@ func in(t *testing.T, dbs ...*database) {
 	}
 }
 
-// quiet checks that nothing was touched: no pod, no VolumeAttachment, no node,
-// ever.
+// quiet checks that the pod and its VolumeAttachment are untouched and that no node was ever held.
 func (db *database) quiet(ctx context.Context) {
 	db.t.Helper()
 	db.untouched(ctx)
@@ -63,8 +62,7 @@ func (db *database) quiet(ctx context.Context) {
 	}
 }
 
-// TestWithoutFence has no fence, and the default limit of failing nodes: one of
-// three.
+// Runs without a fence and with the default limit on failing nodes, which is one of three.
 func TestWithoutFence(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Values: append(append([]string{"failover.mode=enforce"}, quickValues...), "health.confirmAfter=3s"),
@@ -76,7 +74,7 @@ func TestWithoutFence(t *testing.T) {
 		dbs = append(dbs, w.database(setup, t, fmt.Sprintf("unfenced-%d", i+1), node.Name))
 	}
 
-	// The driver that answers no question is no reason to move anything.
+	// Failing health calls move nothing.
 	t.Run("CSM1766_DriverUnavailable", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
@@ -111,7 +109,7 @@ func TestWithoutFence(t *testing.T) {
 		}
 	})
 
-	// A driver that is gone altogether: not ready, no action, ready again.
+	// While the driver's socket is gone, ha-sidecar is not ready and moves nothing.
 	t.Run("CSM1766_DriverGone", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
@@ -126,8 +124,8 @@ func TestWithoutFence(t *testing.T) {
 		}
 	})
 
-	// All nodes fail at once: that is the storage's fault and no node's. Nothing
-	// is touched, one event says so, and it clears by itself.
+	// A failure on all nodes points to the storage. The circuit breaker opens with one event, nothing moves,
+	// and it closes by itself.
 	t.Run("CSM1766_CSM1828_CSM1864_AllVolumesFailAtOnce", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
@@ -151,7 +149,7 @@ func TestWithoutFence(t *testing.T) {
 		}
 	})
 
-	// One failure after that is moved, by asking.
+	// A single failure afterwards is handled by eviction.
 	t.Run("CSM1864_GoesOnAfterTheOutage", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
@@ -163,8 +161,8 @@ func TestWithoutFence(t *testing.T) {
 		db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(from)) })
 	})
 
-	// On a node that is Ready and has the volume in use, nothing is detached
-	// without a fence: at the deadline that is said, and the pod stays.
+	// Without a fence, a volume in use on a Ready node is never detached. At the deadline, the move ends with
+	// an event and the pod stays.
 	t.Run("Kubernetes106710_NoDetachWhileInUse", func(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
@@ -180,7 +178,7 @@ func TestWithoutFence(t *testing.T) {
 		if va == nil || va.DeletionTimestamp != nil || !va.Status.Attached {
 			t.Errorf("the VolumeAttachment was touched: %v", va)
 		}
-		// It moves when it stops at last.
+		// The pod moves once its containers stop.
 		node := db.pod.Spec.NodeName
 		if err := w.nodeNamed(node).Agent.Release(ctx); err != nil {
 			t.Fatal(err)

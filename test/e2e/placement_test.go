@@ -9,9 +9,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// TestFoundB1_ReplicaThatNoNodeCanTake: three replicas must not share a node, and
-// there are three nodes. The one whose volume fails stays where it is, and no move
-// is announced, until another replica makes place.
+// Three replicas with anti-affinity run on three nodes. The one whose volume fails is not moved, and no
+// move is announced, until another replica frees a node.
 func TestFoundB1_ReplicaThatNoNodeCanTake(t *testing.T) {
 	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1, Values: quickValues, SidecarArgs: quickArgs})
 	setup := bounded(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// nodesOf are the nodes that the databases run on, and others, up to n.
+// nodesOf returns the databases' nodes, padded with other nodes to n.
 func (w *world) nodesOf(dbs []*database, n int) (nodes []*rig.Node) {
 	for _, db := range dbs {
 		if node := w.nodeNamed(db.pod.Spec.NodeName); !slices.Contains(nodes, node) {
@@ -25,14 +25,13 @@ func (w *world) nodesOf(dbs []*database, n int) (nodes []*rig.Node) {
 	return nodes
 }
 
-// A whole rack fails. As many nodes as may fail leave their pods to others. With one more
-// nothing is moved, and one event says why, though the nodes do not all fail in the same
-// moment.
+// Pods move as long as at most --max-failing-nodes fail. If one more node fails, nothing moves and one
+// event explains why, even if the failures are staggered.
 func TestRackFails(t *testing.T) {
 	t.Parallel()
 	w := nodesWorld(t, func(cfg *rig.Config) {
 		cfg.Nodes, cfg.Replicas = 5, 1
-		// A Lease is old after half of this, long before Kubernetes gives its node up.
+		// A Lease is stale after half of this, long before Kubernetes marks the node unreachable.
 		cfg.NodeArgs = []string{"--lease-duration=4s"}
 		cfg.Values = append(append(cfg.Values, longLeases...), "failover.maxFailingNodes=40%")
 	})

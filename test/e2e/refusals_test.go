@@ -19,8 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// A pod that also writes to a volume of another driver is not moved: nothing
-// would cut its old instance off from that.
+// A pod that also writes to another driver's volume is not moved, because that volume cannot be fenced.
 func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -35,8 +34,7 @@ func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
 	db.untouched(ctx)
 }
 
-// A pod with a writable hostPath is refused, and told so once; neither it nor
-// its VolumeAttachment is touched, however often it is looked at again.
+// A pod with a writable hostPath is left untouched, with one event however often it is reconciled.
 func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -47,7 +45,7 @@ func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
 	})
 	db.fails(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "hostPath /tmp")
-	// Each of these makes it decide again; the last one ends the refusal.
+	// Each value triggers a reconcile, and the last one allows the move.
 	for _, value := range []string{"false", "no", "true"} {
 		db.annotatePod(ctx, volume.AnnotationAllowUnsafe, value)
 		if value == "true" {
@@ -63,7 +61,7 @@ func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
 	}
 }
 
-// A pod that only one node can run is not evicted from there again and again.
+// A pod that fits on only one node is not evicted.
 func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -83,8 +81,7 @@ func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
 	}
 }
 
-// A pod that must run beside another one is not moved away from it, where it
-// could not be placed; the event names the reason.
+// A pod with required affinity to another pod on its node is not moved, and the event says why.
 func TestCSM165_RequiredPodAffinity(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -102,8 +99,8 @@ func TestCSM165_RequiredPodAffinity(t *testing.T) {
 	mate.untouched(ctx)
 }
 
-// A disruption budget is never overridden on a Ready node: at the deadline the
-// walk ends without a fence, visibly.
+// A disruption budget is never overridden on a Ready node. At the deadline, the move ends with an event
+// and no fence.
 func TestDisruptionBudgetStandsOnAReadyNode(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -130,7 +127,7 @@ func TestDisruptionBudgetStandsOnAReadyNode(t *testing.T) {
 	db.untouched(ctx)
 }
 
-// A namespace opts all its pods out; opted in again, they are moved.
+// Pods are not moved while their namespace opts out.
 func TestOptOutOfANamespace(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -154,8 +151,7 @@ func TestOptOutOfANamespace(t *testing.T) {
 	db.moves(ctx)
 }
 
-// A pause of the driver stops every move, says so, and ends when it is taken
-// off.
+// Pods are not moved while the CSIDriver has the paused annotation.
 func TestPausedDriver(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
@@ -179,7 +175,7 @@ func TestPausedDriver(t *testing.T) {
 	db.moves(ctx)
 }
 
-// annotation is a merge patch of one annotation; nil takes it off.
+// annotation returns a merge patch that sets an annotation, or removes it if value is nil.
 func annotation(key string, value any) []byte {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]any{key: value}}})
 	if err != nil {
@@ -203,8 +199,7 @@ func addVolume(p *v1.PodTemplateSpec, name string, source v1.VolumeSource) {
 	container.VolumeMounts = append(container.VolumeMounts, v1.VolumeMount{Name: name, MountPath: "/" + name})
 }
 
-// otherVolume makes a volume of the other driver, published where its node
-// service runs, with its claim.
+// otherVolume creates a published volume of otherDriver and a claim for it.
 func (w *world) otherVolume(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	no := false

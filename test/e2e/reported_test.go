@@ -14,9 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// kube-controller-manager restarts while a volume is fenced, and never sees the detach:
-// it waits for the node to unmount the volume. The move is not reported as done, an event
-// on the node says to reboot it, and that helps.
+// kube-controller-manager restarts during a fence, misses the detach and waits for the node to unmount the
+// volume. An event on the node recommends a reboot, and only then is the move reported as done.
 func TestFoundB7_ControllerManagerMissesTheDetach(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, ControllerManagerApart: true,

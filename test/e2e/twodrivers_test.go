@@ -12,16 +12,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// Two drivers have volumes on a node that fails. The one without an ha-sidecar loses nothing
-// to the other's. With one of its own each moves its pods.
+// Two drivers have volumes on a failing node. The volumes of a driver without ha-sidecar are left alone.
+// If both drivers have one, each moves its own pods.
 func TestNodeWithTwoDriversFails(t *testing.T) {
 	t.Parallel()
 	enforce := append([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues...)
 	w := nodesWorld(t, func(cfg *rig.Config) {
 		cfg.Replicas, cfg.TwoDrivers, cfg.Beside = 1, true, append(enforce, longLeases...)
 		cfg.Values = append(cfg.Values, longLeases...)
-		// Without the taint out-of-service Kubernetes takes up to as long to see a detach, by
-		// default a minute.
+		// Without the out-of-service taint, Kubernetes needs up to this period to notice a detach.
 		cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--attach-detach-reconcile-sync-period=10s")
 	})
 	ctx := bounded(t)
@@ -83,7 +82,7 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	}
 }
 
-// second starts a database on a volume of the second driver. It goes with the world.
+// second starts a database on a SecondDriver volume. It is not cleaned up.
 func (w *world) second(ctx context.Context, t *testing.T, name, node string) *database {
 	t.Helper()
 	pv, err := w.NewSecondVolume(ctx, name)
@@ -97,7 +96,7 @@ func (w *world) second(ctx context.Context, t *testing.T, name, node string) *da
 	return db
 }
 
-// wasOutOfService reports whether the node ever was tainted so.
+// wasOutOfService reports whether the node ever had the out-of-service taint.
 func (w *world) wasOutOfService(name string) bool {
 	return slices.ContainsFunc(w.Observer.Changes(), func(ch rig.Change) bool {
 		node, ok := ch.New.(*v1.Node)
