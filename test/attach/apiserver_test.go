@@ -21,8 +21,8 @@ import (
 
 const restartBound = 4 * time.Minute
 
-// roleOf makes a service account that may do everything, by a role that the API server
-// has to read first after each start, and returns its kubeconfig.
+// roleOf returns the kubeconfig of a new ServiceAccount. Its permissions come from RBAC, which the API
+// server has to load after each start.
 func roleOf(ctx context.Context, t *testing.T, c *testcluster.Cluster) string {
 	t.Helper()
 	const name = "ha-sidecar"
@@ -45,7 +45,7 @@ func roleOf(ctx context.Context, t *testing.T, c *testcluster.Cluster) string {
 	return kubeconfig
 }
 
-// startServer starts a control plane in a directory, or the one that is there again.
+// startServer starts a control plane, reusing any data in dir.
 func startServer(ctx context.Context, t *testing.T, dir string) *testcluster.Cluster {
 	t.Helper()
 	c, err := testcluster.Start(ctx, testcluster.Config{Dir: dir})
@@ -64,7 +64,7 @@ func address(c *testcluster.Cluster) string {
 	return strings.TrimPrefix(c.RESTConfig().Host, "https://")
 }
 
-// replica starts one that is ready once it leads. Its lease outlasts a restart of the server.
+// replica starts a replica that is ready once it leads. Its lease outlasts an API server restart.
 func replica(t *testing.T, driver, kubeconfig string) *process.Process {
 	t.Helper()
 	path, err := rig.Program("ha-sidecar")
@@ -95,7 +95,7 @@ func stopReplica(t *testing.T, p *process.Process) {
 	}
 }
 
-// awaitLeading fails if one of the replicas ends before the first leads.
+// awaitLeading waits until p leads, and fails if any replica has exited.
 func awaitLeading(ctx context.Context, t *testing.T, p *process.Process, others ...*process.Process) {
 	t.Helper()
 	select {
@@ -114,8 +114,8 @@ func awaitLeading(ctx context.Context, t *testing.T, p *process.Process, others 
 	}
 }
 
-// The API server stops and comes back: the leader goes on until it is stopped, then the
-// standby leads, and then one that was started while there was no server.
+// The leader, a standby and a replica started during the outage all survive an API server restart, and
+// each leads in turn.
 func TestFoundB8_APIServerRestarts(t *testing.T) {
 	ctx, cancel := context.WithTimeoutCause(t.Context(), restartBound, fmt.Errorf("it took longer than %v", restartBound))
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// No error of an unpublish passes for success: the VolumeAttachment stays, says
-// why, and the driver is asked again with growing pauses.
+// No unpublish error counts as success. The VolumeAttachment stays and reports the error, and the call is
+// retried with backoff.
 func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -37,7 +37,7 @@ func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 				t.Error("the status says that it is detached")
 			}
 			wantBackoff(t, w.wire.of(unpublish, handle(name)))
-			// The status shows when it was last tried.
+			// Each attempt updates the error's timestamp.
 			if n, calls := len(w.writes(t, "volumeattachments", name)), len(w.wire.of(unpublish, handle(name))); n > 2+calls {
 				t.Errorf("%d writes after %d calls, want intent, commit and one for each error", n, calls)
 			}
@@ -47,8 +47,7 @@ func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 	}
 }
 
-// A failing publish is tried again with growing pauses, though each failure is
-// another one, and is written into the status, which we watch.
+// A failing publish backs off even though each distinct error updates the status and causes a watch event.
 func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -69,9 +68,8 @@ func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
 	w.awaitAttached(ctx, t, "ea337")
 }
 
-// The volume is detached already, behind our back, and the driver answers the
-// unpublish by NotFound for ever. It is let go when the driver's list has shown
-// twice that it is nowhere.
+// The volume was detached externally, and every unpublish returns NotFound. The finalizer is removed after
+// ListVolumes has twice shown the volume as unpublished.
 func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -87,7 +85,7 @@ func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 	}
 }
 
-// unpublishDirectly calls the driver past everybody.
+// unpublishDirectly unpublishes a volume without ha-sidecar's knowledge.
 func (w *world) unpublishDirectly(ctx context.Context, t *testing.T, name, node string) {
 	t.Helper()
 	conn, err := grpc.NewClient("unix://"+w.dir+"/driver.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))

@@ -14,13 +14,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// elected are the flags by which external-attacher takes part in an election.
+// elected enable leader election in external-attacher.
 var elected = []string{
 	"--leader-election", "--leader-election-namespace=" + rig.SidecarNamespace,
 	"--leader-election-lease-duration=" + leaseDuration.String(), "--leader-election-renew-deadline=" + renewDeadline.String(), "--leader-election-retry-period=1s",
 }
 
-// external starts external-attacher, quick as ours, on a wire of its own.
+// external starts external-attacher with ha-sidecar's timeouts and its own proxy.
 func (w *world) external(ctx context.Context, t *testing.T, name string, flags ...string) (*rig.Sidecar, *wire) {
 	t.Helper()
 	own := w.newWire(t, name)
@@ -34,10 +34,8 @@ func (w *world) external(ctx context.Context, t *testing.T, name string, flags .
 	return s, own
 }
 
-// external-attacher leads, in the same namespace. Ours waits for it, is Ready and
-// writes nothing. When it is gone, killed in the middle of its work, ours goes on
-// with what it left: what is attached stays so, without a call, and what is half
-// done is finished.
+// While external-attacher leads, ha-sidecar is ready and writes nothing. After external-attacher is
+// killed, ha-sidecar completes the pending operations and makes no call for attached volumes.
 func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -93,8 +91,7 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 	}
 }
 
-// The way back: external-attacher takes over when ours is stopped, keeps what is
-// attached, and detaches it.
+// When ha-sidecar stops, external-attacher takes over its attachments and can detach them.
 func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -132,8 +129,8 @@ func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
 	w.gone(ctx, t, "back-late")
 }
 
-// external-attacher runs without an election, beside ours, which leads. Ours sees
-// that somebody else works on a VolumeAttachment, says so there, and ends.
+// If external-attacher runs without leader election, ha-sidecar detects its writes, reports them on the
+// VolumeAttachment and exits.
 func TestDropIn_ExternalAttacherWithoutElection(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -145,7 +142,7 @@ func TestDropIn_ExternalAttacherWithoutElection(t *testing.T) {
 	w.lists(ctx, t, 2) // the hold-off is over
 	_, theirs := w.external(ctx, t, "ea-beside")
 	w.volume(ctx, t, "beside-theirs")
-	// Whoever is faster works on it; here it is the other one.
+	// Make sure that external-attacher wins the race.
 	if err := ours.Pause(); err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +164,7 @@ func TestDropIn_ExternalAttacherWithoutElection(t *testing.T) {
 	}
 }
 
-// await waits until a call has ended well.
+// await waits for a successful call.
 func (own *wire) await(ctx context.Context, t *testing.T, w *world, method, volume string) {
 	t.Helper()
 	w.await(ctx, t, method+" of "+volume, func() bool {

@@ -12,10 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// A driver gives up ControllerPublishVolume, and its CSIDriver attachRequired.
-// What the older setup left, finalizers on VolumeAttachments and PersistentVolumes,
-// is drained, without a call. Once the driver takes it up again, what was only
-// marked as attached is published.
+// A driver drops ControllerPublishVolume and attachRequired. Leftover finalizers are removed without a
+// call. When the capability returns, volumes that were only marked attached are published.
 func TestKK129572_AttachRequiredFlips(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -69,7 +67,7 @@ func withoutPublish(m *csi.ControllerGetCapabilitiesResponse) {
 	})
 }
 
-// attachRequired makes the CSIDriver anew, since the field cannot be changed.
+// attachRequired recreates the CSIDriver, because the field is immutable.
 func (w *world) attachRequired(ctx context.Context, t *testing.T, required bool) {
 	t.Helper()
 	drivers := w.Client.StorageV1().CSIDrivers()

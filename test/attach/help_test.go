@@ -53,10 +53,10 @@ func (w *world) await(ctx context.Context, t *testing.T, what string, holds func
 
 func capacity() *resource.Quantity { return resource.NewQuantity(1<<20, resource.BinarySI) }
 
-// handle is the driver's ID of the volume of that name.
+// handle returns the ID of the named volume.
 func handle(name string) string { return state.VolumeID(name) }
 
-// volume makes a volume at the driver and a PersistentVolume without a claim.
+// volume creates a volume and a PersistentVolume without a claim.
 func (w *world) volume(ctx context.Context, t *testing.T, name string, changes ...func(*v1.PersistentVolume)) *v1.PersistentVolume {
 	t.Helper()
 	if _, err := w.Driver.CreateVolume(ctx, name, 1<<20); err != nil {
@@ -99,8 +99,7 @@ func (w *world) pv(ctx context.Context, t *testing.T, name string) *v1.Persisten
 	return pv
 }
 
-// attachment makes a VolumeAttachment, as kube-controller-manager would, which is
-// gone again after the test.
+// attachment creates a VolumeAttachment and deletes it after the test.
 func (w *world) attachment(ctx context.Context, t *testing.T, name, pv, node string, changes ...func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttachment {
 	t.Helper()
 	va := &storagev1.VolumeAttachment{
@@ -125,7 +124,7 @@ func (w *world) attachment(ctx context.Context, t *testing.T, name, pv, node str
 	return va
 }
 
-// attached makes one and waits until it is attached.
+// attached creates a VolumeAttachment and waits until it is attached.
 func (w *world) attached(ctx context.Context, t *testing.T, name, pv, node string) *storagev1.VolumeAttachment {
 	t.Helper()
 	w.attachment(ctx, t, name, pv, node)
@@ -141,7 +140,7 @@ func (w *world) awaitAttached(ctx context.Context, t *testing.T, name string) (v
 	return va
 }
 
-// status is that of a VolumeAttachment, zero while there is none.
+// status returns a VolumeAttachment's status, which is empty if the object does not exist.
 func (w *world) status(name string) (status storagev1.VolumeAttachmentStatus) {
 	if va := w.AttachmentNamed(name); va != nil {
 		status = va.Status
@@ -169,7 +168,7 @@ func (w *world) gone(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// strip takes all finalizers off by hand.
+// strip removes all finalizers from a "pv" or a "va".
 func (w *world) strip(ctx context.Context, t *testing.T, what, name string) {
 	t.Helper()
 	patch, none := []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{}
@@ -184,7 +183,7 @@ func (w *world) strip(ctx context.Context, t *testing.T, what, name string) {
 	}
 }
 
-// inject makes calls go wrong until the test ends, or clear is called.
+// inject injects a driver fault until clear is called or the test ends.
 func (w *world) inject(ctx context.Context, t *testing.T, f simctl.Fault) (id string, clear func()) {
 	t.Helper()
 	id, err := w.Driver.Inject(ctx, f)
@@ -214,8 +213,8 @@ func (w *world) hits(ctx context.Context, t *testing.T, id string, n int) {
 	}
 }
 
-// lists waits for so many further lists of the driver's to end: the sidecar has
-// compared, and whatever loops has had its time.
+// lists waits for n more ListVolumes calls, which gives ha-sidecar time to resync and a hot loop time to
+// show.
 func (w *world) lists(ctx context.Context, t *testing.T, n int) {
 	t.Helper()
 	began := time.Now()
@@ -225,8 +224,7 @@ func (w *world) lists(ctx context.Context, t *testing.T, n int) {
 	})
 }
 
-// writes are the requests of ha-sidecar that changed the object, or tried to. It logs
-// them.
+// writes logs and returns ha-sidecar's write requests for an object, including failed ones.
 func (w *world) writes(t *testing.T, resource, name string) (all []call) {
 	t.Helper()
 	requests, err := w.Requests()
@@ -246,7 +244,7 @@ func (w *world) writes(t *testing.T, resource, name string) (all []call) {
 	return all
 }
 
-// published are the nodes that the driver has the volume on.
+// published returns the nodes to which the volume is published.
 func (w *world) published(ctx context.Context, t *testing.T, volume string) (nodes []string) {
 	t.Helper()
 	all, err := w.Driver.Publications(ctx)
@@ -261,7 +259,7 @@ func (w *world) published(ctx context.Context, t *testing.T, volume string) (nod
 	return nodes
 }
 
-// wantStory compares the calls for a volume so far.
+// wantStory checks the calls made for a volume so far.
 func (w *wire) wantStory(t *testing.T, volume, want string) {
 	t.Helper()
 	if got := w.story(volume); got != want {
@@ -269,8 +267,7 @@ func (w *wire) wantStory(t *testing.T, volume, want string) {
 	}
 }
 
-// wantBackoff holds that the pauses between calls that failed grow as they are
-// to: a fifth less at most.
+// wantBackoff checks that the delay between calls doubles, with 20% tolerance.
 func wantBackoff(t *testing.T, calls []call) {
 	t.Helper()
 	least := retryStart

@@ -19,8 +19,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// What cannot be attached says why, by one event and in its status, which is written
-// again for each further attempt alone. It makes no call, and goes when it is deleted.
+// A VolumeAttachment that cannot be attached gets one event, and one status write per attempt. It causes
+// no driver call and can be deleted.
 func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -39,7 +39,7 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 		volume func(*v1.PersistentVolume)
 		node   string
 		want   string
-		// retried: it may mend itself, so that it is looked at again.
+		// retried is set if the error may be transient.
 		retried bool
 	}{
 		"bad-missing": {nil, "node-1", "PersistentVolume bad-missing does not exist", false},
@@ -74,8 +74,7 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 	}
 }
 
-// A VolumeAttachment of another attacher is nobody's business here, even if it
-// names a volume of ours.
+// Another attacher's VolumeAttachment is ignored even if it refers to one of our volumes.
 func TestBadInput_AnotherAttacher(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -89,8 +88,7 @@ func TestBadInput_AnotherAttacher(t *testing.T) {
 	w.wire.wantStory(t, handle("theirs"), "")
 }
 
-// What the API server refuses never gets to us: a source that is both or neither,
-// and a volume without a handle.
+// The attacher relies on the API server to reject an ambiguous or empty source and an empty volume handle.
 func TestBadInput_RefusedByTheServer(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -123,7 +121,7 @@ func TestBadInput_RefusedByTheServer(t *testing.T) {
 	}
 }
 
-// A volume that is written into the VolumeAttachment has no PersistentVolume.
+// An inline volume is attached and detached without a PersistentVolume.
 func TestInlineVolume(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -143,8 +141,8 @@ func TestInlineVolume(t *testing.T) {
 	w.wire.wantStory(t, handle("inline"), "publish node-1, unpublish node-1")
 }
 
-// Whatever a driver says, the status shows it, in the 1024 bytes that the server
-// takes, with its code, and the events can be written.
+// Any driver error yields an event and a status with its code, within the API server's limit of 1024
+// bytes.
 func TestBadInput_DriverMessages(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -193,8 +191,7 @@ func TestBadInput_DriverMessages(t *testing.T) {
 	}
 }
 
-// saidWell reports whether an error of the status says the beginning of the
-// message, with the code.
+// saidWell reports whether e is valid and has the injected code and the start of message.
 func saidWell(e *storagev1.VolumeError, message string) bool {
 	if e == nil || e.ErrorCode == nil || codes.Code(*e.ErrorCode) != codes.ResourceExhausted {
 		return false
@@ -215,8 +212,8 @@ func firstWord(s string) string {
 	}, strings.SplitN(s, "\x00", 2)[0])
 }
 
-// A publish context that the server does not take: the volume is published, so
-// that the driver is not asked again, and the status says why nobody may use it.
+// If the API server rejects the publish context, the status reports that and the volume is not published
+// again.
 func TestBadInput_PublishContextTooLarge(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -248,7 +245,7 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 				}
 			} else {
 				w.await(ctx, t, "the status says why it is of no use", func() bool { return says(w.status(name).AttachError, c.want) })
-				// A busy machine may take longer for a large answer than the sidecar waits.
+				// On a busy machine, earlier calls with a large response may have timed out.
 				asked := len(w.wire.of(publish, handle(name)))
 				w.lists(ctx, t, 3)
 				if again := len(w.wire.of(publish, handle(name))) - asked; again > 0 {
@@ -263,8 +260,7 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 	}
 }
 
-// The secret that the volume names is gone when it is to be detached. That is
-// said, nothing is let go, and it goes on when the secret is there again.
+// A detach whose secret is missing reports the error and completes once the secret is recreated.
 func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()

@@ -8,9 +8,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// The driver publishes a volume long after ha-sidecar has given the call up, and after
-// the VolumeAttachment is gone. The volume is detached again without --detach-orphans,
-// and the next node gets it.
+// A publish takes effect after it has timed out and the VolumeAttachment is gone. The volume is detached
+// even without --detach-orphans, and the next node gets it.
 func TestFoundA5_LatePublish(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()

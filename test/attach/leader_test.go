@@ -12,7 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// newWire makes a wire for a replica or a program of its own.
+// newWire starts a separate proxy, to record the calls of a single process.
 func (w *world) newWire(t *testing.T, name string) *wire {
 	t.Helper()
 	own, err := newWire(filepath.Join(w.dir, name+".sock"), filepath.Join(w.dir, "driver.sock"))
@@ -23,7 +23,7 @@ func (w *world) newWire(t *testing.T, name string) *wire {
 	return own
 }
 
-// stopAll ends all replicas, and runs one as ever after the test.
+// stopAll stops all replicas. A default replica is started after the test.
 func (w *world) stopAll(t *testing.T) {
 	t.Helper()
 	stop := func() {
@@ -70,9 +70,8 @@ func ended(ctx context.Context, t *testing.T, p *process.Process) int {
 	}
 }
 
-// The API server is out of the leader's reach, with all connections open and no
-// answer. It ends by itself within the renew deadline, having called the driver no
-// more; the next leader keeps what is attached and finishes what was half done.
+// The leader's connections to the API server hang. It stops calling the driver and exits within the renew
+// deadline. The next leader keeps the attachments and completes the pending operations.
 func TestEA233_EA242_APIGone(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -130,9 +129,8 @@ func TestEA233_EA242_APIGone(t *testing.T) {
 	}
 }
 
-// The leader is killed between a call and the write of what it did. The next one
-// goes by what is durable, and asks the driver again: nothing leaks, whether the
-// volume is still wanted or not.
+// The leader is killed between a call and the status write. The next leader works from the stored state
+// and calls the driver again, so nothing leaks whether or not the volume is still wanted.
 func TestKK77324_KK94912_KilledBetweenCallAndWrite(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)

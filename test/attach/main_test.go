@@ -16,16 +16,16 @@ import (
 
 const (
 	startBound = 2 * time.Minute
-	// caseBound is how long anything that a test awaits may take in all.
+	// caseBound limits the total time that a test waits.
 	caseBound = 75 * time.Second
-	// What the sidecars have: quick, but not so that a busy machine loses a lease.
+	// Short, but long enough to keep a lease on a busy machine.
 	leaseDuration = 8 * time.Second
 	renewDeadline = 6 * time.Second
 	callTimeout   = 3 * time.Second
 	retryStart    = 500 * time.Millisecond
 )
 
-// sidecarArgs are those of every replica.
+// sidecarArgs are passed to every replica.
 var sidecarArgs = []string{
 	"--timeout=" + callTimeout.String(), "--reconcile-sync=2s",
 	"--attacher-retry-interval-start=" + retryStart.String(), "--attacher-retry-interval-max=8s",
@@ -49,15 +49,14 @@ type shared struct {
 	err   error
 }
 
-// world is a rig, and the wire of the replica that leads unless a test says
-// otherwise.
+// world is a rig and the proxy that replicas use by default.
 type world struct {
 	*rig.Rig
 	dir  string
 	wire *wire
 }
 
-// sharedWorld starts the world for the first test that asks.
+// sharedWorld returns the world, which is started on first use.
 func sharedWorld(t *testing.T) *world {
 	t.Helper()
 	common.once.Do(func() { common.world, common.err = startWorld(common.ctx) })
@@ -97,14 +96,12 @@ func startWorld(ctx context.Context) (*world, error) {
 	return w, nil
 }
 
-// close checks what must hold whatever was tested, ends the world and, when all
-// is well, removes what it leaves.
+// close checks the invariants and stops the world. It keeps the logs after a failure.
 func (s *shared) close(passed bool) error {
 	w := s.world
 	if w == nil {
 		return nil
 	}
-	// Not the tests' context: it has ended.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var err error
@@ -120,9 +117,8 @@ func (s *shared) close(passed bool) error {
 	return err
 }
 
-// check finds what no test may leave: publications and VolumeAttachments, what
-// the leader remembers of them, and in the whole history a volume on two nodes, a
-// request that the role forbids, and a complaint about a person who was none.
+// check fails if a volume is still published or tracked by the leader. It also checks the whole run for
+// volumes on two nodes, forbidden requests and false reports of a manual delete.
 func (w *world) check(ctx context.Context) error {
 	ledger, err := w.Driver.Ledger(ctx)
 	if err == nil {
@@ -139,7 +135,7 @@ func (w *world) check(ctx context.Context) error {
 		w.checkManual())
 }
 
-// checkManual holds that Kubernetes' own detaches are never taken for a person's.
+// checkManual checks that no detach by Kubernetes was mistaken for a manual delete.
 func (w *world) checkManual() error {
 	for _, e := range w.EventsOf("DeletedWhileInUse") {
 		if !deletedByHand(e.InvolvedObject.Name) {
@@ -149,7 +145,7 @@ func (w *world) checkManual() error {
 	return nil
 }
 
-// remembered is how much the leader knows of; -1 while none leads.
+// remembered returns the number of keys that the leader tracks or has queued, or -1 if that is unknown.
 func (w *world) remembered() float64 {
 	leader := w.Leader()
 	if leader == nil {

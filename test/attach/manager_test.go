@@ -17,8 +17,7 @@ func (w *world) startManager(ctx context.Context, t *testing.T) {
 	}
 }
 
-// kube-controller-manager is killed and comes back while a volume is in use, and
-// rebuilds what it knew: nothing is published, nor taken away.
+// Restarting kube-controller-manager causes no call for a volume in use.
 func TestKK77324_ManagerRestartsAtRest(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -37,9 +36,8 @@ func TestKK77324_ManagerRestartsAtRest(t *testing.T) {
 	w.wire.wantStory(t, handle("kk77324"), "publish node-1, unpublish node-1")
 }
 
-// The detach fails, kube-controller-manager is killed meanwhile, and the next pod
-// wants the volume on the same node, where it is not to be used as it is: it is
-// attached again once the detach has worked.
+// kube-controller-manager restarts while a detach is failing, and a new pod needs the volume on the same
+// node. The volume is published again after the detach succeeds.
 func TestKK120571_DetachErrorAndManagerRestart(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -47,8 +45,8 @@ func TestKK120571_DetachErrorAndManagerRestart(t *testing.T) {
 	clear := w.detachFailsOverRestart(ctx, t, "kk120571")
 	w.pod(ctx, t, "kk120571-b", "kk120571", "node-1")
 	w.startManager(ctx, t)
-	// It pauses for 2 s after its third failure, and the detach comes in less. If
-	// the VolumeAttachment went while it looks, it would wait for two minutes.
+	// kube-controller-manager backs off for 2 s after its third failure, and the detach fits in that gap. If
+	// the VolumeAttachment disappeared during an attempt, it would wait for two minutes.
 	w.await(ctx, t, "Kubernetes has failed to attach it three times", func() bool {
 		failures := int32(0)
 		for _, e := range w.Events("kk120571-b", "FailedAttachVolume") {
@@ -61,8 +59,7 @@ func TestKK120571_DetachErrorAndManagerRestart(t *testing.T) {
 	w.wantOnePublishEach(t, "kk120571", "node-1", "node-1")
 }
 
-// The same, and the next pod is on another node: it waits for that detach, and
-// no longer.
+// As above, but the new pod is on another node and starts as soon as the detach succeeds.
 func TestKK108869_DetachErrorAndManagerRestartElsewhere(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -95,8 +92,8 @@ func (w *world) detachFailsOverRestart(ctx context.Context, t *testing.T, name s
 	return clear
 }
 
-// wantOnePublishEach holds that the volume was published to these nodes in turn,
-// with the success of an unpublish between them.
+// wantOnePublishEach checks that the volume was published to each node in turn, with a successful
+// unpublish in between.
 func (w *world) wantOnePublishEach(t *testing.T, name string, nodes ...string) {
 	t.Helper()
 	calls := w.wire.of(publish, handle(name))

@@ -19,8 +19,8 @@ func deletedByHand(name string) bool { return byHand[name] }
 
 var byHand = map[string]bool{}
 
-// A person deletes the VolumeAttachment of a running pod. That is told, the detach
-// goes on, and Kubernetes attaches the volume again.
+// A user deletes the VolumeAttachment of a running pod. The detach proceeds with a warning, and Kubernetes
+// attaches the volume again.
 func TestKK106710_ManualDeleteIsTold(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -40,8 +40,7 @@ func TestKK106710_ManualDeleteIsTold(t *testing.T) {
 	w.wire.wantStory(t, handle("kk106710"), "publish node-1, unpublish node-1, publish node-1")
 }
 
-// With --manual-detach-delay the volume stays for the pod, until that is stopped
-// and the node has unmounted the volume, which is long before the delay is over.
+// With --manual-detach-delay, the detach waits until the node has unmounted the volume, but no longer.
 func TestKK106710_ManualDeleteWaitsForThePod(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -84,7 +83,7 @@ func uniqueName(volume string) v1.UniqueVolumeName {
 	return v1.UniqueVolumeName("kubernetes.io/csi/" + rig.Driver + "^" + handle(volume))
 }
 
-// awaitUse waits until the Node says that the volume is attached and in use.
+// awaitUse waits until the Node reports the volume as attached and in use.
 func (w *world) awaitUse(t *testing.T, volume, node string) {
 	t.Helper()
 	name := uniqueName(volume)

@@ -15,11 +15,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// many is a number of attached volumes, and foreign of VolumeAttachments of
-// another driver.
+// The numbers of attached volumes and of another driver's VolumeAttachments.
 const many, foreign = 40, 100
 
-// Many volumes share what follows, since it takes a while to make them.
+// The subtests share their volumes, which are slow to create.
 func TestManyVolumes(t *testing.T) {
 	w := sharedWorld(t)
 	ctx := bounded(t)
@@ -32,7 +31,7 @@ func TestManyVolumes(t *testing.T) {
 		w.awaitAttached(ctx, t, name(i))
 	}
 
-	// Attachments of other drivers are nothing to talk about.
+	// Other drivers' VolumeAttachments cause no log lines and no requests.
 	t.Run("EA682_ForeignAttachments", func(t *testing.T) {
 		logged := strings.Count(w.leaderLog(), "\n")
 		for i := range foreign {
@@ -54,8 +53,7 @@ func TestManyVolumes(t *testing.T) {
 		}
 	})
 
-	// At rest nothing is read and nothing is written, whatever the number of
-	// volumes and however often the driver is asked for its list.
+	// An idle attacher makes no API requests, however many volumes it resyncs.
 	t.Run("KK84169_KK86281_NoRequestsAtRest", func(t *testing.T) {
 		w.lists(ctx, t, 1)
 		began := time.Now()
@@ -70,8 +68,7 @@ func TestManyVolumes(t *testing.T) {
 		}
 	})
 
-	// A list that breaks off, hangs or fails proves nothing, of those volumes
-	// neither that it told of before.
+	// A ListVolumes that fails, hangs or aborts on a later page causes no calls for any volume.
 	t.Run("EA599_EA356_ListFails", func(t *testing.T) {
 		for what, f := range map[string]simctl.Fault{
 			"it fails": {Method: list, Code: codes.Unavailable}, "it hangs": {Method: list, Hang: true},
@@ -102,7 +99,7 @@ func TestManyVolumes(t *testing.T) {
 		}
 	})
 
-	// All workers of the detach lane hang, and an attach goes through at once.
+	// An attach completes promptly while all detach workers hang.
 	t.Run("EA761_HangingDetachesDoNotStarveAttaches", func(t *testing.T) {
 		_, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Hang: true})
 		for i := range many {
@@ -127,8 +124,7 @@ func TestManyVolumes(t *testing.T) {
 	})
 }
 
-// since lists the requests of ha-sidecar that began then or later, but for the
-// watches, which last.
+// since returns ha-sidecar's requests from the given time on, excluding watches.
 func (w *world) since(t *testing.T, began time.Time) (found []rig.Request) {
 	t.Helper()
 	all, err := w.Requests()

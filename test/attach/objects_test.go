@@ -22,9 +22,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// The whole PersistentVolume is gone, its finalizers taken off by hand: the volume
-// is detached by what its VolumeAttachment has recorded. Where nothing is recorded,
-// as by a hand that wrote our finalizer, that is said, and that is all.
+// If the PersistentVolume is force-deleted, the detach uses the record on the VolumeAttachment. If there
+// is no record, as when a user added our finalizer, the error is only reported.
 func TestEA235_PersistentVolumeGone(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -53,9 +52,8 @@ func TestEA235_PersistentVolumeGone(t *testing.T) {
 	w.strip(ctx, t, "va", "ea235-b")
 }
 
-// A VolumeAttachment whose finalizer is taken off by hand while its detach hangs
-// vanishes, and one of the same name is made at once. It has nothing of the old
-// one: the volume is published to it after the unpublish, with an intent of its own.
+// A VolumeAttachment is force-deleted while its detach hangs, and then recreated. The new object gets its
+// own intent and is published after the unpublish.
 func TestRecreatedUnderTheSameName(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -76,9 +74,8 @@ func TestRecreatedUnderTheSameName(t *testing.T) {
 	w.wire.wantStory(t, handle("again"), "publish node-1, unpublish node-1, publish node-1")
 }
 
-// The finalizer of a VolumeAttachment in use is taken off by hand. Its deletion
-// then goes through at once, and the volume is detached all the same, before
-// another node gets it.
+// A VolumeAttachment is deleted after its finalizer was removed externally. The volume is still detached
+// before another node gets it.
 func TestFinalizerStripped(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -91,8 +88,7 @@ func TestFinalizerStripped(t *testing.T) {
 	w.wire.wantStory(t, handle("strip"), "publish node-1, unpublish node-1, publish node-2")
 }
 
-// A PersistentVolume that is deleted stays for as long as it is attached, is not
-// attached anew, and then goes.
+// A terminating PersistentVolume is kept until it is detached, and gets no new attachments.
 func TestPersistentVolumeDeletedWhileAttached(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -119,8 +115,8 @@ func TestPersistentVolumeDeletedWhileAttached(t *testing.T) {
 	w.wire.wantStory(t, handle("leaving"), "publish node-1, unpublish node-1")
 }
 
-// Somebody else writes finalizers all the time. The server refuses new ones on
-// what is being deleted, so that a list which is merely stale would be refused.
+// Another controller keeps changing finalizers. Writing a stale list would fail, because the API server
+// rejects new finalizers on a terminating object.
 func TestEP1217_FinalizersOfOthers(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -153,7 +149,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 		f := w.pv(ctx, t, "ep1217").Finalizers
 		for i, name := range f {
 			if strings.HasPrefix(name, "example.com/") {
-				// Where ours went meanwhile, the next one is at its place.
+				// The index shifts if our finalizer is removed concurrently.
 				body := fmt.Sprintf(`[{"op":"test","path":"/metadata/finalizers/%d","value":%q},{"op":"remove","path":"/metadata/finalizers/%d"}]`, i, name, i)
 				_, _ = pvs.Patch(ctx, "ep1217", types.JSONPatchType, []byte(body), metav1.PatchOptions{})
 				break
@@ -170,8 +166,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 	}
 }
 
-// Two PersistentVolumes name one volume: one publication serves both, and is
-// undone with the last of them.
+// Two PersistentVolumes of one volume share a publication, which ends with the last detach.
 func TestKK141541_TwoPersistentVolumesOfOneVolume(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -190,8 +185,7 @@ func TestKK141541_TwoPersistentVolumesOfOneVolume(t *testing.T) {
 	w.wire.wantStory(t, handle("kk141541"), "publish node-1, unpublish node-1")
 }
 
-// A publish that timed out may have worked: no other node gets the volume before
-// that one is undone.
+// A publish that timed out is uncertain, so no other node gets the volume until it is unpublished.
 func TestKK124334_TimedOutPublishKeepsOthersAway(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -211,8 +205,8 @@ func TestKK124334_TimedOutPublishKeepsOthersAway(t *testing.T) {
 	}
 }
 
-// A node that is gone, Node and CSINode, is detached by the ID that was recorded,
-// when its VolumeAttachment is deleted and not before; the status never tells less.
+// After the Node and CSINode are deleted, the volume stays attached until the VolumeAttachment is deleted.
+// The detach then uses the recorded node ID.
 func TestEA83_EA215_NodeGone(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -241,7 +235,7 @@ func TestEA83_EA215_NodeGone(t *testing.T) {
 	}
 }
 
-// ghost makes a Node and a CSINode that no kubelet is behind.
+// ghost creates a Node and a CSINode without a kubelet.
 func (w *world) ghost(t *testing.T, name string) {
 	t.Helper()
 	ctx := bounded(t)
@@ -256,7 +250,7 @@ func (w *world) ghost(t *testing.T, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// It is collected with its Node, as the kubelet has it.
+	// Like the kubelet, let the CSINode be garbage collected with its Node.
 	owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: name, UID: node.UID}
 	if _, err := w.Client.StorageV1().CSINodes().Create(ctx, &storagev1.CSINode{
 		ObjectMeta: metav1.ObjectMeta{Name: name, OwnerReferences: []metav1.OwnerReference{owner}},

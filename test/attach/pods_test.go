@@ -15,8 +15,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// claim makes a volume with a PersistentVolume and a claim, and waits until they
-// are bound: kube-controller-manager is slow to look again at a pod that is earlier.
+// claim creates a volume, a PersistentVolume and a claim. It waits until they are bound, because
+// kube-controller-manager is slow to retry a pod whose claim was unbound.
 func (w *world) claim(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	if _, err := w.NewVolume(ctx, name); err != nil {
@@ -36,8 +36,7 @@ func (w *world) claim(ctx context.Context, t *testing.T, name string) {
 	})
 }
 
-// pod makes a pod on the node that writes to the claim. Its end is that of the
-// test, which then waits for Kubernetes to detach the volume.
+// pod creates a writer pod on the node. The cleanup deletes it and waits for the detach.
 func (w *world) pod(ctx context.Context, t *testing.T, name, claim, node string) {
 	t.Helper()
 	template, err := rig.WriterPod(claim, "")
@@ -81,7 +80,7 @@ func (w *world) deletePod(ctx context.Context, t *testing.T, name string) {
 	w.await(ctx, t, "pod "+name+" is gone", func() bool { return w.Pod(rig.Namespace, name) == nil })
 }
 
-// volumeOf is the VolumeAttachment of a claim's volume on the node.
+// awaitVolume waits until the VolumeAttachment of a claim's volume on the node meets the condition.
 func (w *world) awaitVolume(ctx context.Context, t *testing.T, claim, node, what string, holds func(*storagev1.VolumeAttachment) bool) (va *storagev1.VolumeAttachment) {
 	t.Helper()
 	w.await(ctx, t, "the volume "+claim+" on "+node+" "+what, func() bool {
@@ -93,8 +92,8 @@ func (w *world) awaitVolume(ctx context.Context, t *testing.T, claim, node, what
 
 func isGone(va *storagev1.VolumeAttachment) bool { return va == nil }
 
-// A pod whose volume cannot be attached is given up: what may be left of the
-// attach is undone at once, not after minutes, and the volume goes elsewhere.
+// When a pod whose attach fails is deleted, the uncertain attach is undone promptly and the volume can go
+// to another node.
 func TestKK117042_FailedAttachIsGivenUp(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
@@ -106,8 +105,8 @@ func TestKK117042_FailedAttachIsGivenUp(t *testing.T) {
 	w.awaitVolume(ctx, t, "kk117042", "node-1", "says why", func(va *storagev1.VolumeAttachment) bool {
 		return va != nil && says(va.Status.AttachError, "no path")
 	})
-	// It takes a volume for mounted from then on, and looks again when the node
-	// tells of a change: this one is before the pod's deletion for sure.
+	// After the failure, kube-controller-manager assumes that the volume is mounted until the Node status
+	// changes. Make sure that the failure precedes the pod's deletion.
 	w.await(ctx, t, "Kubernetes knows of the failure", func() bool { return len(w.Events("kk117042-a", "FailedAttachVolume")) > 0 })
 	began := time.Now()
 	w.deletePod(ctx, t, "kk117042-a")

@@ -27,8 +27,8 @@ const (
 	list      = "ListVolumes"
 )
 
-// wire stands between a sidecar and the driver. It notes every call, and can
-// answer what no gRPC server in Go would, such as a message that is not UTF-8.
+// wire records the calls from a sidecar to the driver. It works at the HTTP/2 level so that it can send
+// responses that grpc-go would not, such as a message with invalid UTF-8.
 type wire struct {
 	socket  string
 	server  http.Server
@@ -46,7 +46,7 @@ type call struct {
 	Code                 codes.Code
 }
 
-// answer is what the driver said, to be changed at will.
+// answer is the driver's response, which tests may modify.
 type answer struct {
 	Method, Volume string
 	// Request and Reply are messages without their frame.
@@ -77,7 +77,7 @@ func (w *wire) close() {
 	w.backend.CloseIdleConnections()
 }
 
-// change changes what is answered until undone.
+// change applies f to every response until undo is called.
 func (w *wire) change(name string, f func(*answer)) (undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -89,7 +89,7 @@ func (w *wire) change(name string, f func(*answer)) (undo func()) {
 	}
 }
 
-// of lists the calls so far of a method for a volume; an empty one is any.
+// of returns the calls of a method for a volume. An empty argument matches everything.
 func (w *wire) of(method, volume string) (found []call) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,7 +101,7 @@ func (w *wire) of(method, volume string) (found []call) {
 	return found
 }
 
-// story is the calls for a volume as text: "publish node-1, unpublish node-1".
+// story formats the calls for a volume, as in "publish node-1, unpublish node-1".
 func (w *wire) story(volume string) string {
 	var words []string
 	for _, c := range w.of("", volume) {
@@ -110,7 +110,7 @@ func (w *wire) story(volume string) string {
 	return strings.Join(words, ", ")
 }
 
-// ServeHTTP carries one unary call over.
+// ServeHTTP proxies one unary call.
 func (w *wire) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -137,7 +137,7 @@ func (w *wire) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	h.Set(http.TrailerPrefix+"Grpc-Message", escape(a.Message))
 }
 
-// note begins to note a call.
+// note records the start of a call and returns a function that records its end.
 func (w *wire) note(a *answer) (done func(codes.Code)) {
 	c := call{Method: a.Method, Began: time.Now()}
 	switch a.Method {
@@ -164,7 +164,7 @@ func (w *wire) note(a *answer) (done func(codes.Code)) {
 	}
 }
 
-// ask passes the call on and reads the answer.
+// ask sends the call to the driver and reads the response.
 func (w *wire) ask(r *http.Request, body []byte, a *answer) error {
 	out := r.Clone(r.Context())
 	out.URL, out.RequestURI = &url.URL{Scheme: "http", Host: "driver", Path: r.URL.Path}, ""
@@ -178,7 +178,7 @@ func (w *wire) ask(r *http.Request, body []byte, a *answer) error {
 	if err != nil {
 		return err
 	}
-	// An answer without a message has its status in the header.
+	// A response without a message has its status in the header.
 	status := res.Trailer
 	if res.Header.Get("Grpc-Status") != "" {
 		status = res.Header
@@ -192,8 +192,7 @@ func (w *wire) ask(r *http.Request, body []byte, a *answer) error {
 	return err
 }
 
-// A message has a byte that says whether it is compressed, which none is here,
-// and its length before it.
+// A gRPC frame starts with a compression flag, always 0 here, and a 4-byte length.
 const frameHead = 5
 
 func unframe(b []byte) []byte { return b[min(frameHead, len(b)):] }
@@ -202,7 +201,7 @@ func frame(m []byte) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(m))), m...)
 }
 
-// escape writes a status message as gRPC does, but lets through any byte.
+// escape percent-encodes a status message as gRPC does, but preserves invalid UTF-8.
 func escape(message string) string {
 	var b strings.Builder
 	for _, c := range []byte(message) {
@@ -215,7 +214,7 @@ func escape(message string) string {
 	return b.String()
 }
 
-// edit changes the reply as a message of its type.
+// edit decodes the reply into m, applies f and encodes it again.
 func edit[M proto.Message](a *answer, m M, f func(M)) {
 	err := proto.Unmarshal(a.Reply, m)
 	if err == nil {
