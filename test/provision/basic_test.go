@@ -11,8 +11,7 @@ import (
 
 func volumeID(claim *v1.PersistentVolumeClaim) string { return state.VolumeID(pvName(claim)) }
 
-// TestOneCallEach: on the good path a volume takes one CreateVolume and one
-// DeleteVolume.
+// Without errors, a volume takes one CreateVolume and one DeleteVolume.
 func TestOneCallEach(t *testing.T) {
 	s := inWorld(t)
 	s.class()

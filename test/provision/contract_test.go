@@ -13,8 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// misbehave makes the driver answer wrongly for one claim; only one test at a time
-// may.
+// misbehave makes the driver violate the CSI spec for one claim. Only one test may use it at a time.
 func (s *scene) misbehave(how misbehave.Create, claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.must(s.Driver.Misbehave(s.ctx, simctl.Misbehavior{Create: how, Name: pvName(claim)}))
@@ -25,8 +24,8 @@ func (s *scene) behave() {
 	s.must(s.Driver.Misbehave(s.ctx, simctl.Misbehavior{}))
 }
 
-// Replies that break the contract of CSI leave no volume behind, are told on the
-// claim, and are forgotten once the driver does better.
+// Responses that violate the CSI spec are reported on the claim and leak no volume. Provisioning resumes
+// once the driver is fixed.
 func TestRepliesThatBreakTheContract(t *testing.T) {
 	inWorld(t)
 	for name, test := range map[string]func(*scene){
@@ -53,7 +52,7 @@ func smallerVolume(s *scene) {
 	s.gone(claim)
 }
 
-// So is one that is not a copy of its source, for all that the driver says.
+// A clone whose response lacks content_source is deleted.
 func emptyClone(s *scene) {
 	s.class()
 	origin := s.claim("-origin")
@@ -73,8 +72,8 @@ func emptyClone(s *scene) {
 	}
 }
 
-// A volume that is not named cannot be deleted: it is asked for again until it is
-// named, also when the claim has gone.
+// A volume without an ID cannot be deleted, so CreateVolume is retried until it returns one, even after
+// the claim is gone.
 func replyWithoutVolume(s *scene) {
 	claim := s.held("")
 	s.misbehave(misbehave.NoVolume, claim)
@@ -91,8 +90,7 @@ func replyWithoutVolume(s *scene) {
 	s.sameRequests(claim)
 }
 
-// Topologies without segments would make a PersistentVolume that the API server
-// rejects: they say nothing.
+// Topologies without segments are ignored, because the API server would reject the PersistentVolume.
 func emptyTopology(s *scene) {
 	claim := s.held("")
 	s.misbehave(misbehave.EmptyTopology, claim)
@@ -106,9 +104,8 @@ func emptyTopology(s *scene) {
 	s.gone(claim)
 }
 
-// A driver that makes another volume for the same name gets what it says: the
-// PersistentVolume stands for the one that was told, and that one is deleted. The
-// first, which was never told, is beyond anybody's knowledge but the driver's.
+// If a retry creates a second volume, the PersistentVolume refers to that one and only it is deleted. The
+// driver never returned the ID of the first.
 func otherVolume(s *scene) {
 	claim := s.held("")
 	s.misbehave(misbehave.OtherID, claim)

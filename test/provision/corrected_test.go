@@ -14,11 +14,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// noticed is how long after a correction the next try may come.
+// noticed is the time allowed between a correction and the claim being bound.
 const noticed = 15 * time.Second
 
-// What a claim waits for is corrected while its next try is minutes away: it comes within
-// 15 seconds, whether an object was missing or wrong, or a right.
+// Fixing an object or a permission triggers a retry within 15 seconds, even if the backoff is minutes.
 func TestFoundC3_CorrectionIsNoticedSoon(t *testing.T) {
 	w := ownWorld(t, rig.Config{Nodes: len(zones), Topology: zones, Replicas: 1, SidecarArgs: []string{"--retry-interval-start=4m", "--retry-interval-max=5m"}})
 	w.forbids = true
@@ -36,7 +35,7 @@ func TestFoundC3_CorrectionIsNoticedSoon(t *testing.T) {
 	}
 }
 
-// soon has the claim bound soon after the correction.
+// soon calls correct, checks that the claim is bound promptly, and deletes the claim.
 func (s *scene) soon(claim *v1.PersistentVolumeClaim, correct func()) {
 	s.t.Helper()
 	correct()
@@ -49,7 +48,7 @@ func (s *scene) soon(claim *v1.PersistentVolumeClaim, correct func()) {
 	s.gone(claim)
 }
 
-// refused is a claim that was told why it has no volume.
+// refused creates a claim and waits for a ProvisioningFailed event that contains the text.
 func (s *scene) refused(says string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claim := s.claim("", change...)
@@ -64,7 +63,7 @@ func secretIsCreated(s *scene) {
 	s.soon(s.refused("the secret does not exist: create it"), func() { s.secret(s.name) })
 }
 
-// secretIsCorrected: the driver refuses the secret, and the request would not do.
+// The driver rejects the secret with an error that makes the claim infeasible.
 func secretIsCorrected(s *scene) {
 	s.class(with(s.secret(s.name)))
 	f := s.fault(simctl.Fault{Method: "CreateVolume", Code: codes.InvalidArgument, Message: "wrong password"})
@@ -91,7 +90,7 @@ func rightToWriteTheJournal(s *scene) {
 	s.soon(s.refused("allow get, list, create and update of configmaps"), grant)
 }
 
-// classIsCorrected: its topologies can be changed in place.
+// allowedTopologies can be updated in place.
 func classIsCorrected(s *scene) {
 	at := func(key string) []v1.TopologySelectorTerm {
 		return []v1.TopologySelectorTerm{{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{{Key: key, Values: []string{"a"}}}}}
@@ -115,8 +114,7 @@ func attributesAreCreated(s *scene) {
 	})
 }
 
-// snapshotIsReplaced: the snapshot that the claim names is being deleted, and the next one
-// of its name is ready.
+// The claim's snapshot is terminating, and is then replaced by a ready one of the same name.
 func snapshotIsReplaced(s *scene) {
 	s.class()
 	origin := s.claim("-origin")

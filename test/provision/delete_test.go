@@ -20,8 +20,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// Others take their finalizers off a PersistentVolume while we delete it, and it
-// stayed Terminating. Whoever comes first, it goes.
+// A PersistentVolume does not get stuck in Terminating when other controllers remove their finalizers
+// concurrently.
 func TestProvisioner1217OthersTakeTheirFinalizersOff(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -47,8 +47,8 @@ func TestProvisioner1217OthersTakeTheirFinalizersOff(t *testing.T) {
 	}
 }
 
-// strip takes finalizers off one by one from when the PersistentVolume is
-// Released, by updates that conflict with those of others.
+// strip waits until the PersistentVolume is Released and removes the finalizers one by one, using updates
+// that can conflict.
 func (s *scene) strip(name string, finalizers []string) error {
 	return s.Await(s.ctx, "the finalizers of others are off", func() bool {
 		pv, err := s.Client.CoreV1().PersistentVolumes().Get(s.ctx, name, metav1.GetOptions{})
@@ -66,8 +66,7 @@ func (s *scene) strip(name string, finalizers []string) error {
 	})
 }
 
-// A person deletes the PersistentVolume first and then the claim: the volume was
-// left at the driver. It is deleted, and then the PersistentVolume goes.
+// Deleting the PersistentVolume before its claim does not leak the volume.
 func TestProvisioner546PersistentVolumeDeletedFirst(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -79,8 +78,7 @@ func TestProvisioner546PersistentVolumeDeletedFirst(t *testing.T) {
 	s.once("DeleteVolume", claim)
 }
 
-// A PersistentVolume that is Released and Terminating was never looked at again.
-// It is finalised once its volume is deleted.
+// A PersistentVolume that is both Released and Terminating is retried until its volume is deleted.
 func TestProvisionerLib42ReleasedAndTerminatingIsFinalised(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -98,9 +96,9 @@ func TestProvisionerLib42ReleasedAndTerminatingIsFinalised(t *testing.T) {
 	s.gone(claim)
 }
 
-// A person gives volumes to the next claims of the same names, by the usual recipe: the
-// UID is taken out of claimRef, here as the policy becomes Delete, there while the
-// deletion fails. None is deleted before kube-controller-manager makes them Available.
+// A user reserves a volume for the next claim of the same name by clearing claimRef.uid, either while
+// changing the policy to Delete or while DeleteVolume is failing. The volume must survive until
+// kube-controller-manager marks it Available.
 func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -134,8 +132,7 @@ func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
 	}
 }
 
-// freed returns a claim that is gone, and whose PersistentVolume a person has made
-// Available while the driver could not delete the volume.
+// freed returns a deleted claim whose PersistentVolume was made Available while DeleteVolume was failing.
 func (s *scene) freed() *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claim := s.claim("")
@@ -149,9 +146,8 @@ func (s *scene) freed() *v1.PersistentVolumeClaim {
 	return claim
 }
 
-// A PersistentVolume that is Available, since a person has taken its claimRef out, is
-// deleted. Nothing tells that the data is of no use: it stays, says why, and goes
-// without its volume once it is to be retained.
+// A user deletes an Available PersistentVolume. Its data may still be needed, so the object stays with an
+// event. Changing the policy to Retain removes the object and keeps the volume.
 func TestPersistentVolumeDeletedWhileAvailable(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -166,8 +162,7 @@ func TestPersistentVolumeDeletedWhileAvailable(t *testing.T) {
 	s.deleteVolume(volumeID(claim))
 }
 
-// A PersistentVolume is retained, deleted or not by what its policy says when it
-// is looked at, whatever it said before.
+// The current reclaim policy applies, even if it changed after the release.
 func TestProvisionerLib87PolicyChangesAfterTheRelease(t *testing.T) {
 	s := inWorld(t)
 	s.class(func(c *storagev1.StorageClass) {
@@ -190,8 +185,7 @@ func TestProvisionerLib87PolicyChangesAfterTheRelease(t *testing.T) {
 	s.deleteVolume(volumeID(kept))
 }
 
-// A Released PersistentVolume without a claimRef, as when a person has taken that
-// out to use the volume again, ended the process.
+// Removing claimRef from a Released PersistentVolume causes no crash, and the volume can be reused.
 func TestProvisionerPull796ReleasedWithoutClaimRef(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -204,10 +198,8 @@ func TestProvisionerPull796ReleasedWithoutClaimRef(t *testing.T) {
 	s.gone(claim)
 }
 
-// A driver that fails 30 times was given up after 15: provisioning and deletion
-// go on until they succeed. TestWithFlags has the creation; this is the deletion
-// of a volume that was gone in all but name: NotFound is the driver's to answer
-// by success, and is no success here.
+// DeleteVolume is retried until it succeeds. NotFound is a failure, because CSI requires OK for a missing
+// volume. TestWithFlags covers the retries of CreateVolume.
 func TestProvisioner674FailedDeletionGoesOn(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -219,8 +211,7 @@ func TestProvisioner674FailedDeletionGoesOn(t *testing.T) {
 	s.gone(claim)
 }
 
-// The volume is not deleted while a VolumeAttachment names it, which is told
-// once and without a warning, and it is deleted at once when that is gone.
+// Deletion waits for the VolumeAttachment without a warning, and proceeds as soon as it is gone.
 func TestAttachedVolumeIsDeletedOnceDetached(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -243,9 +234,8 @@ func TestAttachedVolumeIsDeletedOnceDetached(t *testing.T) {
 	}
 }
 
-// Somebody takes the finalizer off a VolumeAttachment whose detach hangs, and it
-// goes: nothing in the cluster says any more that the volume may be on a node. It is
-// not deleted until the driver has said that it is off, and then at once.
+// A VolumeAttachment is force-deleted while its detach hangs, so no object shows that the volume may be
+// attached. Deletion still waits until the driver acknowledges the detach.
 func TestVolumeIsDeletedOnceItsDetachIsAcknowledged(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -269,7 +259,7 @@ func TestVolumeIsDeletedOnceItsDetachIsAcknowledged(t *testing.T) {
 	}
 }
 
-// unpublished is when the driver took the volume of a claim off its node.
+// unpublished returns when the driver unpublished the claim's volume.
 func (s *scene) unpublished(claim *v1.PersistentVolumeClaim) time.Time {
 	s.t.Helper()
 	ledger, err := s.Driver.Ledger(s.ctx)
@@ -281,7 +271,7 @@ func (s *scene) unpublished(claim *v1.PersistentVolumeClaim) time.Time {
 	return ledger[at].Time
 }
 
-// nodeIn is a node of the zone that zoneOf tells.
+// nodeIn returns a node in a zone, given in the format of zoneOf.
 func nodeIn(zone string) string {
 	for node, at := range zones {
 		if zone == inZone(at["example.com/zone"]) {
@@ -291,8 +281,8 @@ func nodeIn(zone string) string {
 	return "none"
 }
 
-// PersistentVolumes that were made by hand for the driver, with the policy Delete,
-// are protected while they are bound and deleted like all.
+// A static PersistentVolume with the Delete policy gets the finalizer and is deleted like a provisioned
+// one.
 func TestStaticVolumeIsProtectedAndDeleted(t *testing.T) {
 	s := inWorld(t)
 	id, err := s.Driver.CreateVolume(s.ctx, s.name, 1<<30)

@@ -17,7 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// explained is /debug/provisioner.
+// explained is the response of /debug/provisioner.
 type explained struct {
 	Leads   bool `json:"leads"`
 	Content struct {
@@ -27,7 +27,7 @@ type explained struct {
 	} `json:"content"`
 }
 
-// explain reads the page of the leader, about one claim.
+// explain reads the leader's debug page for one claim.
 func (s *scene) explain(claim *v1.PersistentVolumeClaim) (page explained) {
 	s.t.Helper()
 	leader := s.Leader()
@@ -43,8 +43,7 @@ func (s *scene) explain(claim *v1.PersistentVolumeClaim) (page explained) {
 	return page
 }
 
-// A volume that may exist is on the page with its last failure, and the journal
-// with its record, until it is settled.
+// The debug page shows an uncertain volume, its last error and its journal record until it is resolved.
 func TestThePageTellsWhatIsInDoubt(t *testing.T) {
 	s := inWorld(t)
 	s.class(later, with(s.secret(s.name)))
@@ -78,8 +77,8 @@ func TestThePageTellsWhatIsInDoubt(t *testing.T) {
 	s.gone(claim)
 }
 
-// A record of another version stays in the cluster, in whatever form; it is
-// counted, the ConfigMap says so by an event, and the claim is left alone.
+// Unreadable journal records are preserved, counted and reported on the ConfigMap. Their claims are not
+// provisioned.
 func TestARecordOfAnotherVersionStays(t *testing.T) {
 	w := ownWorld(t, rig.Config{Replicas: 1})
 	s := newScene(t, w)
@@ -120,7 +119,7 @@ func TestARecordOfAnotherVersionStays(t *testing.T) {
 	if kept.Data["of-a-newer-version"] != newer || !slices.Equal(kept.BinaryData[uid], odd) || kept.ResourceVersion == page.ResourceVersion {
 		t.Errorf("the ConfigMap has %v and %v", kept.Data, kept.BinaryData)
 	}
-	// What its event advises.
+	// Follow the event's advice.
 	s.must(sidecar.Stop())
 	kept, err = pages.Get(s.ctx, page.Name, metav1.GetOptions{})
 	s.must(err)

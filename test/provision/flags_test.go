@@ -17,7 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// These share one replica with other flags than all else.
+// The subtests share a replica with non-default flags.
 func TestWithFlags(t *testing.T) {
 	s := alone(t)
 	_, err := s.Restart(s.ctx, "--strict-topology", "--retry-interval-start=20ms", "--retry-interval-max=100ms",
@@ -44,8 +44,7 @@ func TestWithFlags(t *testing.T) {
 	s.must(err)
 }
 
-// With another prefix each event of the claim called CreateVolume again, since
-// the PersistentVolume was looked for under another name.
+// With a custom name prefix, an update of the claim does not cause a second CreateVolume.
 func otherNames(s *scene) {
 	claim := s.held("")
 	name := "sim-" + strings.ReplaceAll(string(claim.UID), "-", "")[:16]
@@ -73,7 +72,7 @@ func otherNames(s *scene) {
 	}
 }
 
-// After 15 failures the claim was given up.
+// CreateVolume has no retry limit.
 func thirtyFailures(s *scene) {
 	claim := s.held("")
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Internal, Times: 30})
@@ -87,7 +86,7 @@ func thirtyFailures(s *scene) {
 	s.gone(claim)
 }
 
-// Without a filesystem in the PersistentVolume the kubelet lets fsGroup be.
+// --default-fstype applies unless the class sets a type. Without a type, the kubelet ignores fsGroup.
 func filesystemOfTheFlag(s *scene) {
 	s.class()
 	ext4, err := s.NewClass(s.ctx, s.name+"-ext4", with(map[string]string{"csi.storage.k8s.io/fstype": "ext4"}))
@@ -105,7 +104,7 @@ func filesystemOfTheFlag(s *scene) {
 	}
 }
 
-// With --strict-topology the driver is told of the selected node's zone alone.
+// With --strict-topology, the request contains only the selected node's zone.
 func strictTopology(s *scene) {
 	claim := s.held("")
 	s.failCreate(claim, simctl.Fault{Code: codes.Aborted, Times: 3})
@@ -142,8 +141,8 @@ func metadataAndReadOnly(s *scene) {
 	s.gone(claim)
 }
 
-// The scheduler likes a node whose zone is full. The claim is told, the scheduler
-// asked again, and when it may choose another node, volume and pod go there.
+// The pod prefers a node in a full zone. The claim is rescheduled, and the volume and the pod end up in
+// another zone.
 func podLeavesFullZone(s *scene) {
 	full, zone := int64(0), simctl.Segments{"example.com/zone": "a"}
 	s.must(s.Driver.SetLimit(s.ctx, simctl.Limit{Segments: zone, Bytes: &full}))

@@ -19,7 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// later makes claims of a class wait for a selected node.
+// later sets the binding mode of a class.
 func later(c *storagev1.StorageClass) {
 	mode := storagev1.VolumeBindingWaitForFirstConsumer
 	c.VolumeBindingMode = &mode
@@ -30,7 +30,7 @@ func with(parameters map[string]string) func(*storagev1.StorageClass) {
 	return func(c *storagev1.StorageClass) { c.Parameters = parameters }
 }
 
-// asking makes a claim ask for so much.
+// asking sets the size of a claim.
 func asking(size string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		c.Spec.Resources.Requests = asked(size)
@@ -41,8 +41,8 @@ func asked(size string) v1.ResourceList {
 	return v1.ResourceList{v1.ResourceStorage: resource.MustParse(size)}
 }
 
-// held makes a claim that waits for a node, in a class of its own: so a test knows
-// the claim's UID, and may prepare the driver, before anything comes of it.
+// held creates a claim with its own WaitForFirstConsumer class. The test can then inject faults for the
+// claim's UID before it calls selectNode.
 func (s *scene) held(suffix string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	name := s.name + suffix + "-held"
@@ -56,7 +56,7 @@ func (s *scene) held(suffix string, change ...func(*v1.PersistentVolumeClaim)) *
 	}}, change...)...)
 }
 
-// selectNode lets a held claim go, as the scheduler does.
+// selectNode selects a node for the claim, as the scheduler would.
 func (s *scene) selectNode(claim *v1.PersistentVolumeClaim, node string) {
 	s.t.Helper()
 	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{provisioner.AnnotationSelectedNode: node}}})
@@ -76,8 +76,7 @@ func (s *scene) patchPV(name string, kind types.PatchType, patch string) {
 	s.must(err)
 }
 
-// attached attaches the volume of a PersistentVolume to a node that it can be on,
-// without a pod. The VolumeAttachment bears the scene's name.
+// attached attaches the volume to a node in its zone, using a VolumeAttachment named after the scenario.
 func (s *scene) attached(pv *v1.PersistentVolume) {
 	s.t.Helper()
 	_, err := s.Client.StorageV1().VolumeAttachments().Create(s.ctx, &storagev1.VolumeAttachment{
@@ -103,7 +102,7 @@ func (s *scene) deletePV(name string) {
 	}
 }
 
-// released waits until the PersistentVolume of a claim that is deleted says so.
+// released waits until the claim's PersistentVolume is Released.
 func (s *scene) released(claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.await("the PersistentVolume is Released", func() bool {
@@ -121,13 +120,12 @@ func (s *scene) claimGone(claim *v1.PersistentVolumeClaim) {
 	})
 }
 
-// injected is a fault of the driver.
+// injected is an active driver fault.
 type injected struct {
 	*scene
 	id string
 }
 
-// fault makes calls to the driver go wrong.
 func (s *scene) fault(f simctl.Fault) *injected {
 	s.t.Helper()
 	id, err := s.Driver.Inject(s.ctx, f)
@@ -135,27 +133,26 @@ func (s *scene) fault(f simctl.Fault) *injected {
 	return &injected{scene: s, id: id}
 }
 
-// failCreate makes the CreateVolume of a claim go wrong.
+// failCreate injects a fault into the claim's CreateVolume calls.
 func (s *scene) failCreate(claim *v1.PersistentVolumeClaim, f simctl.Fault) *injected {
 	s.t.Helper()
 	f.Method, f.Volume = "CreateVolume", pvName(claim)
 	return s.fault(f)
 }
 
-// hits waits until it has happened so often.
+// hits waits until the fault has triggered n times.
 func (f *injected) hits(n int) {
 	f.t.Helper()
 	_, err := f.Driver.AwaitHits(f.ctx, f.id, n)
 	f.must(err)
 }
 
-// clear ends it.
 func (f *injected) clear() {
 	f.t.Helper()
 	f.must(f.Driver.Clear(f.ctx, f.id))
 }
 
-// request is what a CreateVolume asked for, as far as tests look at it.
+// request has the fields of a CreateVolumeRequest that the tests check.
 type request struct {
 	CapacityRange             struct{ RequiredBytes, LimitBytes string }
 	Parameters                map[string]string
@@ -179,7 +176,8 @@ func (s *scene) request(call simctl.Call) (r request) {
 	return r
 }
 
-// sameRequests complains of calls that do not ask for the same, and counts them.
+// sameRequests checks that all CreateVolume requests for the claim are identical, and returns their
+// number.
 func (s *scene) sameRequests(claim *v1.PersistentVolumeClaim) int {
 	s.t.Helper()
 	calls := s.calls("CreateVolume", claim)
@@ -191,7 +189,6 @@ func (s *scene) sameRequests(claim *v1.PersistentVolumeClaim) int {
 	return len(calls)
 }
 
-// never complains of calls about the volume of a claim.
 func (s *scene) never(method string, claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	if calls := s.calls(method, claim); len(calls) > 0 {
@@ -199,7 +196,6 @@ func (s *scene) never(method string, claim *v1.PersistentVolumeClaim) {
 	}
 }
 
-// once complains unless there was one call.
 func (s *scene) once(method string, claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	if calls := s.calls(method, claim); len(calls) != 1 {
@@ -216,7 +212,7 @@ func (s *scene) deleteVolume(id string) {
 	}))
 }
 
-// secret makes one with the canary, and gives the class's parameters for it.
+// secret creates a Secret that contains the canary and returns the class parameters that refer to it.
 func (s *scene) secret(name string) map[string]string {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().Secrets(rig.Namespace).Create(s.ctx, &v1.Secret{
@@ -228,7 +224,7 @@ func (s *scene) secret(name string) map[string]string {
 	}
 }
 
-// zoneOf is the zone that a PersistentVolume can be used in, or "".
+// zoneOf formats the node affinity of a PersistentVolume.
 func zoneOf(pv *v1.PersistentVolume) string {
 	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
 		return ""
@@ -243,10 +239,10 @@ func zoneOf(pv *v1.PersistentVolume) string {
 	return strings.Join(zones, " ")
 }
 
-// inZone is the zoneOf of a volume in one zone.
+// inZone returns the result of zoneOf for a volume in that zone.
 func inZone(zone string) string { return "example.com/zoneIn" + zone }
 
-// podWith is a pod that writes to the volume of a claim.
+// podWith creates a pod that writes to the claim's volume.
 func (s *scene) podWith(claim *v1.PersistentVolumeClaim, change func(*v1.PodSpec)) *v1.Pod {
 	s.t.Helper()
 	template, err := rig.WriterPod(claim.Name, "")

@@ -13,10 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// CreateVolume makes the volume and times out, twice, and meanwhile the claim is
-// deleted: volumes were left at the driver. The same call is made until its
-// outcome is known, and what it made is deleted, whatever the reclaim policy:
-// nobody has used it.
+// CreateVolume takes effect but times out twice, and the claim is deleted meanwhile. The call is replayed
+// until its outcome is known. The unused volume is then deleted regardless of the reclaim policy.
 func TestProvisioner131TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
 	for _, policy := range []v1.PersistentVolumeReclaimPolicy{v1.PersistentVolumeReclaimDelete, v1.PersistentVolumeReclaimRetain} {
 		t.Run(string(policy), func(t *testing.T) {
@@ -42,9 +40,8 @@ func TestProvisioner131TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
 	}
 }
 
-// Between two calls for a volume that may exist its class is deleted, and the
-// selected node is taken off its claim: the volume was forgotten. It is made known
-// by the same call, and is the claim's.
+// An uncertain CreateVolume is replayed and the claim is bound, even after the class is deleted and the
+// selected node is removed.
 func TestWhatWasBegunNeedsNeitherClassNorNode(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")
@@ -64,9 +61,8 @@ func TestWhatWasBegunNeedsNeitherClassNorNode(t *testing.T) {
 	s.gone(claim)
 }
 
-// A claim is deleted and made again under its name, again and again, in whatever
-// state it is: a claim that lagging informers still showed got a second volume,
-// which was lost. Each has at most one, and none is left.
+// A claim is repeatedly deleted and recreated at different stages. Despite stale caches, each claim gets
+// at most one volume and none leaks.
 func TestProvisioner1469SameNameAgainAndAgain(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -91,8 +87,7 @@ func TestProvisioner1469SameNameAgainAndAgain(t *testing.T) {
 	}
 }
 
-// The same with an error in the place of a time-out, of every kind that leaves
-// the outcome open, and a claim that stays: it gets the volume that was made.
+// Every error code with an uncertain outcome leads to a replay, and the claim gets the volume.
 func TestProvisioner311UncertainErrorIsReplayed(t *testing.T) {
 	s := inWorld(t)
 	for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Unavailable, codes.Aborted} {
@@ -108,9 +103,8 @@ func TestProvisioner311UncertainErrorIsReplayed(t *testing.T) {
 	}
 }
 
-// A PersistentVolume of the claim's name is there already, and is another's:
-// volumes were made for it without end. None is made, the claim is told, and all
-// goes on once it is away.
+// An unrelated PersistentVolume has the name that the claim needs. The conflict is reported, and no volume
+// is created until it is resolved.
 func TestProvisioner124ExistingPersistentVolumeMakesNoVolumes(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")
@@ -136,14 +130,12 @@ func TestProvisioner124ExistingPersistentVolumeMakesNoVolumes(t *testing.T) {
 	s.gone(claim)
 }
 
-// A change of the claim that comes while an attempt is under way was lost, since
-// the failure of that attempt began a new pause. It counts at once, as one does
-// that comes in a pause.
+// An update of the claim triggers an immediate retry, whether it arrives during the backoff or during an
+// attempt.
 func TestProvisionerLib103ChangeDuringAnAttemptCountsAtOnce(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")
-	// After these the pause is 2.4 s, and then 4 s. The code says that nothing was
-	// made.
+	// After these failures, the backoff is 2.4 s and then 4 s. PermissionDenied is a final error.
 	failing := s.failCreate(claim, simctl.Fault{Code: codes.PermissionDenied, Times: 4})
 	hanging := s.failCreate(claim, simctl.Fault{Code: codes.PermissionDenied, Hang: true, Times: 1})
 	s.selectNode(claim, "node-1")
@@ -171,8 +163,7 @@ func TestProvisionerLib103ChangeDuringAnAttemptCountsAtOnce(t *testing.T) {
 	s.gone(claim)
 }
 
-// A volume has exactly the size that the driver says; a claim on a fraction of a
-// byte asks for the whole one.
+// The PersistentVolume has exactly the size that the driver returns. Fractional bytes are rounded up.
 func TestProvisionerPull541SizeIsExact(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -187,8 +178,7 @@ func TestProvisionerPull541SizeIsExact(t *testing.T) {
 	}
 }
 
-// Without --default-fstype a volume has no fsType, as external-provisioner has
-// it; what the class says counts.
+// Without --default-fstype, fsType comes from the class or is empty, as in external-provisioner.
 func TestProvisioner328FilesystemOfTheClass(t *testing.T) {
 	s := inWorld(t)
 	s.class()

@@ -12,13 +12,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// bad is a claim or a class that will not do.
+// bad is an invalid claim or class.
 type bad struct {
 	class func(*storagev1.StorageClass)
 	claim func(*v1.PersistentVolumeClaim)
 	// node is selected for the claim, if it is given.
 	node string
-	// says is part of what the claim is told.
+	// says is part of the expected event.
 	says string
 }
 
@@ -47,8 +47,7 @@ func badInputs() map[string]bad {
 	}
 }
 
-// What is wrong is told on the claim, in words that say what to do; the driver is
-// not called, and a good claim among bad ones is not delayed.
+// Invalid input is reported on the claim, causes no driver call and does not delay valid claims.
 func TestBadInputIsToldAndHarmsNobody(t *testing.T) {
 	s := inWorld(t)
 	_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{

@@ -21,14 +21,13 @@ func (s *scene) leader() (leads *rig.Sidecar) {
 	return leads
 }
 
-// kill ends a replica at once, in the middle of whatever it does.
 func (s *scene) kill(replica *rig.Sidecar) {
 	s.t.Helper()
 	replica.Kill()
 	s.ends(replica)
 }
 
-// ends waits until a replica has ended.
+// ends waits for an expected exit of the replica.
 func (s *scene) ends(replica *rig.Sidecar) {
 	s.t.Helper()
 	s.ended[replica] = true
@@ -69,8 +68,8 @@ func TestProvisioner486KilledInTheMiddleAndClaimDeleted(t *testing.T) {
 	s.once("DeleteVolume", claim)
 }
 
-// The leader is killed between CreateVolume and the PersistentVolume. The other
-// replica takes up what was begun.
+// The leader is killed with volumes at various stages, and the next leader resumes each of them. The cases
+// share one kill because a takeover is slow.
 func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 	s := alone(t)
 	s.class()
@@ -112,7 +111,7 @@ func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 		s.gone(leaves)
 		s.sameRequests(leaves)
 	})
-	// test/faults kills sooner too, while nothing but the finalizer tells of it.
+	// test/faults also kills earlier, when the finalizer is the only trace of the claim.
 	t.Run("the snapshot is free", func(t *testing.T) {
 		s := s.in(t)
 		s.await("the snapshot is protected no more", func() bool { return len(s.theSnapshot().GetFinalizers()) == 0 })
@@ -125,15 +124,15 @@ func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 	s.gone(origin)
 }
 
-// in is the scene in a part of the test.
+// in returns a copy of the scenario that reports to t.
 func (s *scene) in(t *testing.T) *scene {
 	part := *s
 	part.t = t
 	return &part
 }
 
-// The leader is stopped, as by a machine that hangs, until another leads and has
-// finished what was begun. When it goes on it ends, and has done nothing more.
+// The leader is suspended until another replica has taken over and finished its work. When it resumes, it
+// exits without creating or deleting a volume.
 func TestPausedLeaderDoesNothingMore(t *testing.T) {
 	s := alone(t)
 	claims := []*v1.PersistentVolumeClaim{s.held("-stays"), s.held("-leaves")}
@@ -182,8 +181,8 @@ func (s *scene) changes() int {
 	return counts["CreateVolume"] + counts["DeleteVolume"]
 }
 
-// The journal is deleted by hand while a volume is on its way. It is written anew
-// with all that is in it, so that a kill after that loses nothing either.
+// A user deletes the journal during a CreateVolume. The journal is rewritten with all its records, so a
+// later kill leaks nothing.
 func TestJournalIsDeletedByHand(t *testing.T) {
 	s := alone(t)
 	first := s.leader()
@@ -211,9 +210,8 @@ func TestJournalIsDeletedByHand(t *testing.T) {
 	s.gone(beside)
 }
 
-// The driver goes away in the middle of a call, and a replica starts while it is
-// away and has told nothing of what it can do. Nobody ends or crashes, and all
-// goes on when it is back.
+// The driver's socket disappears during a call, and a new replica starts meanwhile. No replica exits, and
+// provisioning resumes when the driver returns.
 func TestDriverIsAwayForAWhile(t *testing.T) {
 	s := alone(t)
 	s.leader()

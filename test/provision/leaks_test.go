@@ -18,7 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// checkLeaks complains of what must not be left when all tests are over.
+// checkLeaks checks that the tests left nothing behind.
 func (w *world) checkLeaks() error {
 	ctx, cancel := context.WithTimeout(context.Background(), caseBound)
 	defer cancel()
@@ -34,9 +34,8 @@ func (w *world) checkLeaks() error {
 	return errors.Join(err, problem, w.secretsTold(), w.panicked())
 }
 
-// volumesLeft complains of volumes at the driver that no PersistentVolume accounts
-// for, of PersistentVolumes without their volume, and of those that ought to have
-// been deleted.
+// volumesLeft fails for a volume without a PersistentVolume, a PersistentVolume without a volume, or a
+// PersistentVolume that should have been deleted.
 func (w *world) volumesLeft(ctx context.Context) error {
 	list, err := w.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -68,7 +67,7 @@ func (w *world) volumesLeft(ctx context.Context) error {
 	return nil
 }
 
-// recordsLeft complains of records in the journal: nothing is on its way.
+// recordsLeft fails unless the journal is empty.
 func (w *world) recordsLeft(ctx context.Context) error {
 	pages, err := w.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).List(ctx, metav1.ListOptions{LabelSelector: journal.LabelJournal})
 	if err != nil {
@@ -85,7 +84,7 @@ func (w *world) recordsLeft(ctx context.Context) error {
 	return nil
 }
 
-// finalizersLeft complains of snapshots that are still protected.
+// finalizersLeft fails if a snapshot is still protected.
 func (w *world) finalizersLeft(ctx context.Context) error {
 	list, err := w.Dynamic.Resource(rig.VolumeSnapshots).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -102,8 +101,7 @@ func (w *world) finalizersLeft(ctx context.Context) error {
 // canary is the value of every secret in these tests.
 const canary = "canary-7d1f0c5e-never-to-be-seen"
 
-// secretsTold complains of a secret's value in a log of ha-sidecar, in an event,
-// in the journal or in what is known of a volume.
+// secretsTold fails if the canary appears in a log of ha-sidecar or in an event.
 func (w *world) secretsTold() error {
 	logs, err := filepath.Glob(filepath.Join(w.dir, "logs", "ha-sidecar-*.log"))
 	if err != nil || len(logs) == 0 {
@@ -126,7 +124,7 @@ func (w *world) secretsTold() error {
 	return nil
 }
 
-// panicked complains of a panic that was caught, and of a replica that ended.
+// panicked fails if a replica recovered from a panic or exited unexpectedly.
 func (w *world) panicked() error {
 	for _, s := range w.living() {
 		metrics, err := s.Body("/metrics")
@@ -149,7 +147,6 @@ func (w *world) panicked() error {
 	return nil
 }
 
-// living are the replicas that run.
 func (w *world) living() (living []*rig.Sidecar) {
 	for _, s := range w.Sidecars {
 		select {

@@ -13,7 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// atOnce does so many things, some at a time.
+// atOnce calls do for 0 to n-1 with limited concurrency.
 func (s *scene) atOnce(n int, do func(int) error) {
 	s.t.Helper()
 	var group errgroup.Group
@@ -24,8 +24,7 @@ func (s *scene) atOnce(n int, do func(int) error) {
 	s.must(group.Wait())
 }
 
-// burst makes so many claims of the scene's class at once, and waits until all
-// are bound.
+// burst creates n claims at once and waits until all are bound.
 func (s *scene) burst(n int) []*v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claims := make([]*v1.PersistentVolumeClaim, n)
@@ -55,7 +54,7 @@ func (s *scene) unburst(claims []*v1.PersistentVolumeClaim) {
 	}
 }
 
-// onceEach complains of a claim whose volume took more, or less, than one call.
+// onceEach checks that the method was called exactly once for each claim.
 func (s *scene) onceEach(method string, claims []*v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	calls, err := s.Driver.Calls(s.ctx, method)
@@ -71,8 +70,7 @@ func (s *scene) onceEach(method string, claims []*v1.PersistentVolumeClaim) {
 	}
 }
 
-// A hundred claims and more at once took half an hour, when each had an election
-// of its own, or never got through. All are bound, each after one call.
+// Hundreds of simultaneous claims are all bound, with one call each.
 func TestProvisioner211Burst(t *testing.T) {
 	s := alone(t)
 	s.class()
@@ -87,10 +85,8 @@ func TestProvisioner211Burst(t *testing.T) {
 	s.onceEach("DeleteVolume", claims)
 }
 
-// With external-provisioner's default budget of requests a burst of claims took
-// the lease away, which was renewed from the same budget. It is kept. The report
-// has 500 claims; at five requests a second 60 are enough to keep the budget
-// used up for longer than the lease lasts.
+// The leader keeps its lease while a burst of claims exhausts external-provisioner's default API rate
+// limit. The bug report has 500 claims, but at 5 QPS, 60 are enough to outlast the lease.
 func TestProvisioner416LeaseIsKeptUnderLoad(t *testing.T) {
 	s := alone(t)
 	s.class()
@@ -121,7 +117,7 @@ func TestProvisioner416LeaseIsKeptUnderLoad(t *testing.T) {
 	s.unburst(claims)
 }
 
-// leases tells of each who has it, and how often it changed hands.
+// leases returns the holder and the number of transitions of each lease.
 func (s *scene) leases() map[string]string {
 	s.t.Helper()
 	list, err := s.Client.CoordinationV1().Leases(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})

@@ -1,6 +1,5 @@
-// Package provision tests provisioning on a real control plane. Its tests bear
-// the name of the public bug report that each is about, and state the right
-// behaviour.
+// Package provision tests provisioning on a real control plane. A prefix such as Provisioner131 in a test
+// name identifies the public bug report that the test reproduces.
 package provision
 
 import (
@@ -19,12 +18,12 @@ import (
 
 const (
 	startBound = 2 * time.Minute
-	// caseBound is how long anything that a test awaits may take in all.
+	// caseBound limits the total time that a test waits.
 	caseBound = 75 * time.Second
-	// aloneBound is the same for a test that has the world for itself: hundreds of claims
-	// take a busy machine its time, and what such a test leaves undone fails all others.
+	// aloneBound is the limit for serial tests. Hundreds of claims are slow on a busy machine, and an
+	// unfinished serial test would break all later ones.
 	aloneBound = 4 * time.Minute
-	// What the sidecars have: quick, but not so that a busy machine loses a lease.
+	// Short, but long enough to keep a lease on a busy machine.
 	leaseDuration = 8 * time.Second
 	renewDeadline = 6 * time.Second
 	callTimeout   = 3 * time.Second
@@ -32,14 +31,13 @@ const (
 	sweepInterval = 3 * time.Second
 )
 
-// sidecarArgs are those of every replica. From -v=5 on calls to the driver are
-// logged, which is where a secret might be.
+// sidecarArgs are passed to every replica. -v=5 logs driver calls, which is where a secret could leak.
 var sidecarArgs = []string{
 	"--timeout=" + callTimeout.String(), "--snapshot-orphan-sweep-interval=" + sweepInterval.String(),
 	"--retry-interval-start=" + retryStart.String(), "--retry-interval-max=4s", "--worker-threads=20", "-v=5",
 }
 
-// zones are the places of the shared world's nodes.
+// zones is the topology of the shared world.
 var zones = map[string]map[string]string{
 	"node-1": {"example.com/zone": "a"}, "node-2": {"example.com/zone": "b"}, "node-3": {"example.com/zone": "c"},
 }
@@ -75,16 +73,16 @@ func (s *shared) close(passed bool) error {
 	return s.world.close(passed)
 }
 
-// replicas of ha-sidecar that a world has, but for tests that end some.
+// replicas is the number of replicas in the shared world between tests.
 const replicas = 2
 
-// world is a rig with what tests keep about it.
+// world is a rig plus the state that the tests share.
 type world struct {
 	*rig.Rig
 	dir string
-	// forbids: permissions were taken away, and so requests are forbidden.
+	// forbids is set if tests revoke permissions, so that forbidden requests are expected.
 	forbids bool
-	// ended are the replicas that a test made end.
+	// ended contains the replicas that were expected to exit.
 	ended map[*rig.Sidecar]bool
 }
 
@@ -145,15 +143,14 @@ func ownWorld(t *testing.T, cfg rig.Config) *world {
 	return w
 }
 
-// inWorld runs a test in the shared world, beside others.
+// inWorld starts a parallel test in the shared world.
 func inWorld(t *testing.T) *scene {
 	t.Helper()
 	t.Parallel()
 	return newScene(t, sharedWorld(t))
 }
 
-// alone runs a test in the shared world while no other does, since it ends
-// replicas or needs the whole driver. All replicas are there again after it.
+// alone starts a test that needs the shared world to itself. Stopped replicas are replaced afterwards.
 func alone(t *testing.T) *scene {
 	t.Helper()
 	s := newScene(t, sharedWorld(t))
@@ -175,7 +172,7 @@ func sharedWorld(t *testing.T) *world {
 	common.once.Do(func() {
 		common.world, common.err = startWorld(common.ctx, rig.Config{
 			Nodes: len(zones), Replicas: replicas, Topology: zones,
-			// Its usual budget of requests would be what is measured.
+			// Otherwise, load tests would measure kube-controller-manager's rate limit.
 			ClusterArgs: []string{"kube-controller-manager=--kube-api-qps=1000", "kube-controller-manager=--kube-api-burst=1000"},
 		})
 	})

@@ -16,17 +16,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// nodeValues make the chart a DaemonSet, which tells the scheduler of room.
+// nodeValues run the provisioner as a DaemonSet with capacity tracking.
 var nodeValues = []string{
 	"provisioner.nodeDeployment.enabled=true", "provisioner.nodeDeployment.baseDelay=2s", "provisioner.nodeDeployment.maxDelay=5s",
 	"provisioner.capacity=true", "driver.storageCapacity=true",
 }
 
-// clusterValues make a second release run the rest, once for the cluster.
+// clusterValues run all other controllers in a second release.
 var clusterValues = []string{"sidecar.controllers={*,-provisioner}"}
 
-// perNode is a scene in a world with a provisioner on each of three nodes, whose
-// drivers have storage of their own.
+// perNode is a scenario with three nodes, each with its own provisioner and local storage.
 type perNode struct{ *scene }
 
 func newPerNode(t *testing.T, volumesEach int) perNode {
@@ -49,7 +48,7 @@ func (s perNode) start(n *rig.Node) *rig.Sidecar {
 	return sidecar
 }
 
-// callsOn are those to the driver of a node about the volume of a claim.
+// callsOn returns the calls to a node's driver for the claim's volume.
 func (s perNode) callsOn(n *rig.Node, method string, claim *v1.PersistentVolumeClaim) (calls []simctl.Call) {
 	s.t.Helper()
 	all, err := n.Driver.Calls(s.ctx, method)
@@ -62,7 +61,7 @@ func (s perNode) callsOn(n *rig.Node, method string, claim *v1.PersistentVolumeC
 	return calls
 }
 
-// answered are the nodes whose drivers have answered so, once for each call.
+// answered returns the node of each call that ended with the code.
 func (s perNode) answered(method, code string, claim *v1.PersistentVolumeClaim) (nodes []string) {
 	s.t.Helper()
 	for _, n := range s.Nodes {
@@ -75,9 +74,8 @@ func (s perNode) answered(method, code string, claim *v1.PersistentVolumeClaim) 
 	return nodes
 }
 
-// TestEachNodeProvisionsItsOwn: of claims that wait for no pod each is taken by one
-// node, all of which fill up and no more; each volume is made once, is where it was
-// made, and is deleted there.
+// Claims with immediate binding fill all nodes exactly. Each volume is created once, has affinity to its
+// node and is deleted there.
 func TestEachNodeProvisionsItsOwn(t *testing.T) {
 	const each, claims = 10, 30
 	s := newPerNode(t, each)
@@ -122,14 +120,14 @@ func TestEachNodeProvisionsItsOwn(t *testing.T) {
 	}
 }
 
-// on makes a claim one that the scheduler has chosen the node for.
+// on sets the selected node of a claim.
 func on(n *rig.Node) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		metav1.SetMetaDataAnnotation(&c.ObjectMeta, provisioner.AnnotationSelectedNode, n.Name)
 	}
 }
 
-// room is what the scheduler is told of a node, in volumes, or -1.
+// room returns the node's published capacity in GiB, or -1 if there is none.
 func (s perNode) room(n *rig.Node) int64 {
 	s.t.Helper()
 	list, err := s.Client.StorageV1().CSIStorageCapacities(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{
@@ -151,10 +149,9 @@ func (s perNode) awaitRoom(n *rig.Node, volumes int64) {
 	s.await(fmt.Sprintf("%s has room for %d volumes", n.Name, volumes), func() bool { return s.room(n) == volumes })
 }
 
-// TestAPodsVolumeIsMadeOnItsNode: the scheduler chooses a node with room for the
-// volume of a pod, by what the provisioner of each node tells it, and not one that
-// is full. The provisioner there makes the volume and deletes it; a second release
-// of the chart, for the cluster, attaches it. What is told of a node goes with it.
+// The scheduler avoids a full node based on the published capacity. The chosen node's provisioner creates
+// and deletes the volume, and the second release attaches it. A node's CSIStorageCapacity is deleted with
+// its pod.
 func TestAPodsVolumeIsMadeOnItsNode(t *testing.T) {
 	s := newPerNode(t, 2)
 	s.class(later)
@@ -211,9 +208,8 @@ func (s perNode) node(name string) *rig.Node {
 	return s.Nodes[at]
 }
 
-// TestWhatANodeBeganIsItsOwn: a provisioner is killed while a volume may exist, and
-// its claim is deleted. Nobody else takes that up, not after a restart either; the
-// next one on the node does, and deletes the volume.
+// A node's provisioner is killed during CreateVolume and the claim is deleted. Other nodes ignore the
+// volume even after a restart. The next provisioner on the same node deletes it.
 func TestWhatANodeBeganIsItsOwn(t *testing.T) {
 	s := newPerNode(t, 10)
 	s.class(later)
@@ -229,7 +225,7 @@ func TestWhatANodeBeganIsItsOwn(t *testing.T) {
 
 	s.must(s.Sidecars[1].Stop())
 	s.start(second)
-	// That it provisions shows that it has read its journal.
+	// Provisioning a claim proves that the replica has read its journal.
 	other := s.claim("-other", on(second))
 	if pv := s.bound(other); !topology.Matches(pv.Spec.NodeAffinity, zones[second.Name]) {
 		t.Errorf("the volume that the scheduler chose %s for has affinity %v", second.Name, pv.Spec.NodeAffinity)

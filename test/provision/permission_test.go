@@ -18,8 +18,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// A permission that is missing stops one thing, which says what to allow, and it
-// goes on by itself when that is granted.
+// A missing permission blocks only the operation that needs it. An event names the permission, and the
+// operation resumes once it is granted.
 func TestPermissionsAreMissing(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Replicas: 1, DriverArgs: []string{fmt.Sprintf("--capacity=%d", int64(1)<<40)},
@@ -41,7 +41,7 @@ func TestPermissionsAreMissing(t *testing.T) {
 	}
 }
 
-// The PersistentVolume stayed Terminating, and nothing said why. Its event does.
+// An event explains why the PersistentVolume cannot be removed.
 func patchIsMissing(s *scene) {
 	s.class()
 	claim := s.claim("")
@@ -71,8 +71,7 @@ func journalIsMissing(s *scene) {
 	s.gone(claim)
 }
 
-// Nor is anything begun by a new leader before it knows what was begun, and the
-// claims that wait are told.
+// A new leader creates no volume until it has read the journal, and reports that on pending claims.
 func journalIsUnknown(s *scene) {
 	s.class()
 	grant := s.forbid(rig.SidecarNamespace, "configmaps", "list")
@@ -88,7 +87,7 @@ func journalIsUnknown(s *scene) {
 	s.gone(claim)
 }
 
-// Nobody knows what is attached: volumes are made, and none is deleted.
+// Without access to VolumeAttachments, volumes are created but not deleted.
 func attachmentsAreUnknown(s *scene) {
 	s.class()
 	old := s.claim("old")
@@ -122,7 +121,7 @@ func secretsAreMissing(s *scene) {
 	s.gone(claim)
 }
 
-// capacities are the objects that tell of free capacity for the scene's class.
+// capacities counts the CSIStorageCapacity objects of the scenario's class.
 func (s *scene) capacities() (n int) {
 	s.t.Helper()
 	all, err := s.Client.StorageV1().CSIStorageCapacities(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})
@@ -135,8 +134,8 @@ func (s *scene) capacities() (n int) {
 	return n
 }
 
-// The scheduler is not told of free capacity, and the class says why, as nobody
-// owns the objects. All else goes on.
+// Provisioning continues without capacity tracking. The event goes to the class because the capacity
+// objects have no owner.
 func capacityIsMissing(s *scene) {
 	grant := s.forbid(rig.SidecarNamespace, "csistoragecapacities.storage.k8s.io", "create")
 	class := s.class(later)
@@ -157,7 +156,6 @@ func capacityIsMissing(s *scene) {
 	}
 }
 
-// attributesClassesAreMissing: claims without such a class do not need them.
 func attributesClassesAreMissing(s *scene) {
 	s.class()
 	_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{
@@ -169,7 +167,6 @@ func attributesClassesAreMissing(s *scene) {
 	})
 }
 
-// snapshotsAreMissing: claims that are restored from none do not need them.
 func snapshotsAreMissing(s *scene) {
 	s.class()
 	origin := s.claim("-origin")
@@ -182,7 +179,7 @@ func snapshotsAreMissing(s *scene) {
 	s.gone(origin)
 }
 
-// protectionIsMissing: the volume is made all the same.
+// The volume is restored even if the snapshot cannot be protected.
 func protectionIsMissing(s *scene) {
 	s.class()
 	origin := s.claim("-origin")
@@ -201,8 +198,8 @@ func protectionIsMissing(s *scene) {
 	}
 }
 
-// waits forbids to get a resource that the claim needs: the claim is told so and
-// waits, another does not, and it gets its volume when the permission is there.
+// waits revokes get on a resource. It checks that only the claim that needs the resource is blocked, with
+// an event, until the permission is granted again.
 func (s *scene) waits(resource, says string, needs func(*v1.PersistentVolumeClaim)) {
 	s.t.Helper()
 	grant := s.forbid(rig.Namespace, resource, "get")
@@ -220,9 +217,8 @@ func (s *scene) waits(resource, says string, needs func(*v1.PersistentVolumeClai
 	}
 }
 
-// forbid takes a permission out of all roles of the chart, and returns when it is
-// gone. The result grants it again. The resource is one of the core, or bears its
-// group behind a dot.
+// forbid removes a permission from all of the chart's roles and waits until that takes effect.
+// groupResource has the form resource or resource.group.
 func (s *scene) forbid(namespace, groupResource, verb string) (grant func()) {
 	s.t.Helper()
 	resource := schema.ParseGroupResource(groupResource)
@@ -257,7 +253,7 @@ func (s *scene) forbid(namespace, groupResource, verb string) (grant func()) {
 	}
 }
 
-// without gives the rules without one verb on one resource.
+// without returns the rules minus one verb on one resource.
 func without(rules []rbacv1.PolicyRule, resource, verb string) (left []rbacv1.PolicyRule) {
 	for _, rule := range rules {
 		if !slices.Contains(rule.Resources, resource) || !slices.Contains(rule.Verbs, verb) {
@@ -278,7 +274,7 @@ func without(rules []rbacv1.PolicyRule, resource, verb string) (left []rbacv1.Po
 	return left
 }
 
-// awaitAllowed waits until the API server agrees.
+// awaitAllowed waits until the authorizer gives the wanted answer.
 func (s *scene) awaitAllowed(namespace string, resource schema.GroupResource, verb string, want bool) {
 	s.t.Helper()
 	bindings, err := s.Client.RbacV1().RoleBindings(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})

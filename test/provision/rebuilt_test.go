@@ -45,8 +45,8 @@ func TestFoundA2_RestoredVolumeStaysUntilItsClaimComes(t *testing.T) {
 	s.await("volume and PersistentVolume are gone", func() bool { return s.pv(s.name) == nil })
 }
 
-// Many volumes are restored, and the user has the commands of the page: the first binds those
-// whose claims are there, the second deletes the others.
+// Runs the commands from the docs. The first binds restored volumes to their claims, and the second
+// deletes the rest.
 func TestFoundA2_RestoredVolumesAreBoundOrDeletedAsThePageSays(t *testing.T) {
 	s := alone(t)
 	s.class()
@@ -75,14 +75,14 @@ func TestFoundA2_RestoredVolumesAreBoundOrDeletedAsThePageSays(t *testing.T) {
 	}
 }
 
-// exported makes a claim as kubectl exports one that is bound to a PersistentVolume.
+// exported makes a claim look like a bound claim exported by kubectl.
 func exported(pv string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		c.Spec.VolumeName, c.Annotations = pv, map[string]string{"pv.kubernetes.io/bind-completed": "yes"}
 	}
 }
 
-// commands are the first two blocks of a section.
+// commands returns the two code blocks in a section of the docs.
 func (s *scene) commands(page, section string) (first, second string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join("../../docs", page))
@@ -96,7 +96,7 @@ func (s *scene) commands(page, section string) (first, second string) {
 	return blocks[1], blocks[3]
 }
 
-// run runs commands in a shell whose kubectl is the cluster's.
+// run runs shell commands with kubectl pointing to the cluster.
 func (s *scene) run(commands string) {
 	s.t.Helper()
 	program, err := rig.Program("localcluster")
@@ -129,7 +129,7 @@ func TestVolumeOfAClaimThatWasNeverBoundIsDeletedAfterARestart(t *testing.T) {
 	s.gone(claim)
 }
 
-// rebuiltPV makes a PersistentVolume from the manifest of one whose claim had its name.
+// rebuiltPV creates a PersistentVolume as if from a backup, with a stale UID in claimRef.
 func (s *scene) rebuiltPV(name, id string) {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().PersistentVolumes().Create(s.ctx, &v1.PersistentVolume{

@@ -11,8 +11,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
-// rejectPVs has the API server refuse PersistentVolumes of a class, as the policy
-// of a company may. The result ends that.
+// rejectPVs installs an admission policy that rejects PersistentVolumes of the class until accept is
+// called.
 func (s *scene) rejectPVs(class string) (accept func()) {
 	s.t.Helper()
 	policies, bindings := s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies(), s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
@@ -56,9 +56,8 @@ func (s *scene) rejects(class string) bool {
 	return err != nil && strings.Contains(err.Error(), "the company has no such volumes")
 }
 
-// The API server refuses the PersistentVolume of a volume that was made. The
-// claim is told, the volume stays, without a second call, and the claim gets it
-// when the refusal ends; but where the claim goes before that, the volume goes.
+// If the API server rejects the PersistentVolume, the volume is kept and bound later without another
+// CreateVolume. If the claim is deleted first, the volume is deleted.
 func TestRejectedPersistentVolume(t *testing.T) {
 	s := inWorld(t)
 	s.class()

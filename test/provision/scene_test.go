@@ -16,13 +16,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// scene is one test in a world: its class and claims bear its name.
+// scene is the state of one test. Its objects are named after the test, so the test's name must be a valid
+// object name, and a valid label value if the test creates a pod.
 type scene struct {
 	*world
 	t    *testing.T
 	ctx  context.Context
 	name string
-	// policy is that of held claims; nil is the default, Delete.
+	// policy is the reclaim policy for delayedClaim. nil means Delete.
 	policy *v1.PersistentVolumeReclaimPolicy
 }
 
@@ -53,7 +54,7 @@ func (s *scene) await(what string, done func() bool) {
 	s.must(s.Await(s.ctx, s.name+": "+what, done))
 }
 
-// class makes the scene's StorageClass.
+// class creates the scenario's StorageClass.
 func (s *scene) class(change ...func(*storagev1.StorageClass)) *storagev1.StorageClass {
 	s.t.Helper()
 	class, err := s.NewClass(s.ctx, s.name, func(c *storagev1.StorageClass) {
@@ -65,7 +66,7 @@ func (s *scene) class(change ...func(*storagev1.StorageClass)) *storagev1.Storag
 	return class
 }
 
-// claim makes a claim of the scene's class.
+// claim creates a claim of the scenario's class.
 func (s *scene) claim(suffix string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claim, err := s.NewClaim(s.ctx, s.name+suffix, s.name, func(c *v1.PersistentVolumeClaim) {
@@ -92,7 +93,7 @@ func (s *scene) deleteClaim(claim *v1.PersistentVolumeClaim) {
 	}
 }
 
-// pvName is that of the claim's PersistentVolume, and of its volume at the driver.
+// pvName returns the name of the claim's PersistentVolume, which is also the CSI volume name.
 func pvName(claim *v1.PersistentVolumeClaim) string { return "pvc-" + string(claim.UID) }
 
 func (s *scene) pv(name string) *v1.PersistentVolume {
@@ -104,7 +105,7 @@ func (s *scene) pv(name string) *v1.PersistentVolume {
 	return pv
 }
 
-// gone waits until neither the PersistentVolume nor the volume of a claim is there.
+// gone waits until the claim's PersistentVolume and volume are both deleted.
 func (s *scene) gone(claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.await("the PersistentVolume and the volume are gone", func() bool { return s.pv(pvName(claim)) == nil && !s.exists(claim) })
@@ -118,7 +119,7 @@ func (s *scene) exists(claim *v1.PersistentVolumeClaim) bool {
 	return there
 }
 
-// calls are those to the driver about the volume of a claim.
+// calls returns the driver calls for the claim's volume.
 func (s *scene) calls(method string, claim *v1.PersistentVolumeClaim) (calls []simctl.Call) {
 	s.t.Helper()
 	all, err := s.Driver.Calls(s.ctx, method)
@@ -131,7 +132,7 @@ func (s *scene) calls(method string, claim *v1.PersistentVolumeClaim) (calls []s
 	return calls
 }
 
-// told waits for an event on the object that says so.
+// told waits for an event on the object that contains the text.
 func (s *scene) told(object, reason, text string) {
 	s.t.Helper()
 	s.await(fmt.Sprintf("event %s on %s says %q", reason, object, text), func() bool {

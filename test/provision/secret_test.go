@@ -26,11 +26,10 @@ func (s *scene) deleteSecret() {
 	s.must(s.Client.CoreV1().Secrets(rig.Namespace).Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 }
 
-// hasSecret reports whether a call had what the scene's secret has.
+// hasSecret reports whether the call included the scenario's secret.
 func hasSecret(c simctl.Call) bool { return slices.Equal(c.SecretKeys, []string{"password"}) }
 
-// The class is deleted before the claim, and DeleteVolume was called without the
-// secret that only the class named. The PersistentVolume names it.
+// DeleteVolume gets its secret after the class is deleted, because the PersistentVolume names it.
 func TestProvisioner222ClassDeletedBeforeTheClaim(t *testing.T) {
 	s := inWorld(t)
 	s.class(with(s.secret(s.name)))
@@ -46,7 +45,7 @@ func TestProvisioner222ClassDeletedBeforeTheClaim(t *testing.T) {
 	}
 }
 
-// The secret is gone too: the driver is called without, for it may not need it.
+// If the secret is deleted too, DeleteVolume is called without it, since the driver may not need it.
 func TestProvisioner330SecretDeletedBeforeTheClaim(t *testing.T) {
 	s := inWorld(t)
 	s.class(with(s.secret(s.name)))
@@ -61,8 +60,7 @@ func TestProvisioner330SecretDeletedBeforeTheClaim(t *testing.T) {
 	}
 }
 
-// Secrets were seen in logs. All calls that have one fail here in turn, and its
-// value is in no log, no event and not in the journal.
+// Secrets appear in no log, event or journal record, even when calls fail.
 func TestProvisionerPull604NoSecretIsTold(t *testing.T) {
 	s := inWorld(t)
 	s.class(later, with(s.secret(s.name)))
@@ -105,8 +103,7 @@ func TestProvisionerPull604NoSecretIsTold(t *testing.T) {
 	}
 }
 
-// logsCall reports whether a log of ha-sidecar has a call to the driver with the
-// text in it.
+// logsCall reports whether any replica logged a driver call that contains the text.
 func (s *scene) logsCall(text string) bool {
 	s.t.Helper()
 	for i := range s.Sidecars {
@@ -119,8 +116,7 @@ func (s *scene) logsCall(text string) bool {
 	return false
 }
 
-// The secret is missing when the volume is to be made: nothing is called, and all
-// goes on when it is there.
+// CreateVolume waits until its secret exists.
 func TestSecretIsMissingAtFirst(t *testing.T) {
 	s := inWorld(t)
 	s.class(with(map[string]string{
@@ -142,9 +138,8 @@ func TestSecretIsMissingAtFirst(t *testing.T) {
 	s.gone(claim)
 }
 
-// A claim names a VolumeAttributesClass: its parameters are the driver's from the
-// beginning, and its name is the PersistentVolume's. One that does not exist yet
-// is waited for.
+// Provisioning waits for the claim's VolumeAttributesClass, passes its parameters to CreateVolume and
+// names it in the PersistentVolume.
 func TestAttributesClassAtCreation(t *testing.T) {
 	s := inWorld(t)
 	s.class()

@@ -10,20 +10,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// snapshot takes one of a bound claim. Its name is the scene's.
+// snapshot creates the scenario's snapshot from a bound claim.
 func (s *scene) snapshot(of *v1.PersistentVolumeClaim, driver string) {
 	s.t.Helper()
 	s.must(s.NewSnapshot(s.ctx, s.name, volumeID(of), driver))
 }
 
-// fromSnapshot makes a claim ask for a copy of the scene's snapshot.
+// fromSnapshot sets a claim's data source to the scenario's snapshot.
 func (s *scene) fromSnapshot(c *v1.PersistentVolumeClaim) { rig.FromSnapshot(s.name)(c) }
 
 func (s *scene) snapshots() dynamic.ResourceInterface {
 	return s.Dynamic.Resource(rig.VolumeSnapshots).Namespace(rig.Namespace)
 }
 
-// theSnapshot is the scene's VolumeSnapshot, nil when it is gone.
+// theSnapshot returns the scenario's VolumeSnapshot, or nil.
 func (s *scene) theSnapshot() *unstructured.Unstructured {
 	s.t.Helper()
 	found, err := s.snapshots().Get(s.ctx, s.name, metav1.GetOptions{})
@@ -34,7 +34,6 @@ func (s *scene) theSnapshot() *unstructured.Unstructured {
 	return found
 }
 
-// deleteSnapshot asks for its end.
 func (s *scene) deleteSnapshot() {
 	s.t.Helper()
 	s.must(s.snapshots().Delete(s.ctx, s.name, metav1.DeleteOptions{}))

@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// fill writes into the volume of a claim, past every node.
+// fill writes directly to the claim's volume.
 func (s *scene) fill(claim *v1.PersistentVolumeClaim, text string) {
 	s.t.Helper()
 	data := filepath.Join(s.StateDir(), "volumes", volumeID(claim), "data")
@@ -31,7 +31,7 @@ func (s *scene) holds(claim *v1.PersistentVolumeClaim, text string) {
 	}
 }
 
-// A volume is made of a snapshot, which is protected meanwhile and not after.
+// A snapshot is protected only while it is being restored.
 func TestSnapshotIsRestored(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -58,7 +58,7 @@ func TestSnapshotIsRestored(t *testing.T) {
 	}
 }
 
-// A claim is cloned. Its finalizer comes off when it is deleted.
+// A clone has its source's data, and the source can be deleted afterwards.
 func TestClaimIsCloned(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -75,8 +75,7 @@ func TestClaimIsCloned(t *testing.T) {
 	s.gone(claim)
 }
 
-// The source is deleted while it is cloned: it stays until the clone is made, and
-// then goes.
+// A source that is deleted during cloning is kept until the clone exists.
 func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -99,10 +98,8 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s.gone(claim)
 }
 
-// Claim and snapshot are deleted while the driver is at it: the volume was left,
-// or, once snapshots with a forgotten finalizer were swept, the snapshot went
-// before the driver had done with it. The snapshot stays, over sweeps too, until
-// the same call has succeeded and its volume is deleted.
+// The claim and the snapshot are deleted during a restore. The snapshot survives the finalizer sweeps
+// until the replayed call succeeds, and the volume does not leak.
 func TestProvisioner1449ClaimAndSnapshotDeletedWhileRestoring(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -116,7 +113,7 @@ func TestProvisioner1449ClaimAndSnapshotDeletedWhileRestoring(t *testing.T) {
 	s.deleteClaim(claim)
 	s.claimGone(claim)
 	s.deleteSnapshot()
-	// The pauses before the sixth call sum up to more than two sweeps.
+	// The backoff before the sixth call spans more than two sweeps.
 	f.hits(6)
 	if snap := s.theSnapshot(); snap == nil || !slices.Contains(snap.GetFinalizers(), source.SnapshotFinalizer) {
 		t.Errorf("the snapshot is %v while a volume is made of it", snap)
@@ -136,8 +133,7 @@ func TestProvisioner1449ClaimAndSnapshotDeletedWhileRestoring(t *testing.T) {
 	s.gone(origin)
 }
 
-// A claim with a data source that others know is theirs. It is told so, and
-// nothing is called.
+// A claim for a volume populator gets an event and no driver call.
 func TestPopulatorsClaimIsLeftAlone(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -158,8 +154,7 @@ func TestPopulatorsClaimIsLeftAlone(t *testing.T) {
 	}
 }
 
-// A claim that was cloned once is deleted while another one names it that nobody will
-// ever provision: it says for whom it stays.
+// A deleted source reports which pending clone is blocking its deletion.
 func TestSourceSaysForWhomItStays(t *testing.T) {
 	s := inWorld(t)
 	s.class()
@@ -177,9 +172,8 @@ func TestSourceSaysForWhomItStays(t *testing.T) {
 	s.gone(src)
 }
 
-// Another driver's external-provisioner takes our finalizers off all sources that no claim
-// waits for, every five minutes, and the source could be deleted while a volume was made of
-// it. They come back while the driver is at it.
+// Another driver's external-provisioner periodically removes the finalizers from our sources. They are
+// restored while CreateVolume is in progress.
 func TestFoundA6_FinalizersOfSourcesComeBack(t *testing.T) {
 	s := inWorld(t)
 	s.class()

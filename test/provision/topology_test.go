@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// bareNode makes a Node that nothing runs on, and its CSINode if keys are given.
+// bareNode creates a Node without a kubelet, and a CSINode if keys are given.
 func (s *scene) bareNode(name string, keys ...string) {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().Nodes().Create(s.ctx, &v1.Node{
@@ -32,7 +32,7 @@ func (s *scene) bareNode(name string, keys ...string) {
 	s.must(err)
 }
 
-// selected is the node that a claim says, or "".
+// selected returns the claim's selected node, or "".
 func (s *scene) selected(claim *v1.PersistentVolumeClaim) string {
 	now := s.Claim(claim.Namespace, claim.Name)
 	if now == nil {
@@ -41,8 +41,7 @@ func (s *scene) selected(claim *v1.PersistentVolumeClaim) string {
 	return now.Annotations[provisioner.AnnotationSelectedNode]
 }
 
-// The selected node is gone, or its CSINode is, and the claim was stuck. The
-// scheduler is asked for another node, and nothing is called before.
+// If the selected Node or its CSINode is gone, the claim is rescheduled without a driver call.
 func TestProvisionerLib121SelectedNodeIsGone(t *testing.T) {
 	for what, prepare := range map[string]func(*scene, string){
 		"node":    func(*scene, string) {},
@@ -67,8 +66,7 @@ func TestProvisionerLib121SelectedNodeIsGone(t *testing.T) {
 	}
 }
 
-// A retry asked for another zone than the first call, since a list was changed in
-// place. All calls for a volume ask for the same.
+// Retries have the same topology requirements as the first call.
 func TestProvisioner1465RetriesAskForTheSameZone(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")
@@ -86,8 +84,7 @@ func TestProvisioner1465RetriesAskForTheSameZone(t *testing.T) {
 	s.gone(claim)
 }
 
-// A label that comes late to a node was not seen before a restart. The claim is
-// told which is missing, and gets its volume once it is there.
+// A missing topology label is reported on the claim, and provisioning resumes once the node has it.
 func TestProvisioner1478LabelComesLate(t *testing.T) {
 	s := inWorld(t)
 	s.bareNode(s.name, "example.com/zone")
@@ -109,9 +106,7 @@ func TestProvisioner1478LabelComesLate(t *testing.T) {
 	s.gone(claim)
 }
 
-// A pod waits for its volume, which is made in the zone where the scheduler wants
-// the pod, and the pod runs. When pod and claim are deleted the volume goes after
-// its detach, by one call.
+// The volume is created in the pod's zone, and deleted with a single call after the detach.
 func TestVolumeIsMadeWhereThePodGoes(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")
@@ -134,8 +129,7 @@ func TestVolumeIsMadeWhereThePodGoes(t *testing.T) {
 	}
 }
 
-// The zone of the selected node has no room: the scheduler is asked again, once
-// for each time, and no volume is left in between.
+// ResourceExhausted reschedules the claim after one call and leaks no volume.
 func TestExhaustedZoneIsLeft(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")

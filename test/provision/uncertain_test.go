@@ -34,8 +34,8 @@ func (s *scene) resolved(claim *v1.PersistentVolumeClaim) {
 	s.await("the journal has no record of the claim", func() bool { return !s.recorded(claim) })
 }
 
-// The first call makes the volume and is not answered, the next one is told that there is no
-// room, and the claim is deleted or gets another node. The volume of the first call was left.
+// The first call creates the volume but times out, and the second returns ResourceExhausted. The volume
+// does not leak, whether the claim is then deleted or rescheduled.
 func TestFoundA4_NoRoomAfterACallThatTimedOut(t *testing.T) {
 	for name, goes := range map[string]bool{"the claim is deleted": true, "another node is selected": false} {
 		t.Run(name, func(t *testing.T) {
@@ -62,8 +62,8 @@ func TestFoundA4_NoRoomAfterACallThatTimedOut(t *testing.T) {
 	}
 }
 
-// The class names a wrong server, for which csi-driver-nfs answers Internal. Once the class
-// is made anew with the right one, the next call is made with that.
+// The class names a wrong server, for which csi-driver-nfs returns Internal. Once the class is recreated,
+// retries use the new parameters.
 func TestFoundC1_CorrectedClass(t *testing.T) {
 	s := inWorld(t)
 	s.fault(fault.FailedMount(s.name))
@@ -89,8 +89,8 @@ func TestFoundC1_CorrectedClass(t *testing.T) {
 	s.gone(claim)
 }
 
-// The claim of a wrong class is deleted instead, and the driver goes on to answer Internal.
-// The record was kept for ever. It ends, and an event names the volume.
+// The claim is deleted while the driver keeps returning Internal. The journal record is eventually
+// dropped, and an event names the volume that may be left.
 func TestFoundC1_ClaimOfAWrongClassIsDeleted(t *testing.T) {
 	s := inWorld(t)
 	s.fault(fault.FailedMount(s.name))
@@ -103,8 +103,7 @@ func TestFoundC1_ClaimOfAWrongClassIsDeleted(t *testing.T) {
 	s.resolved(claim)
 }
 
-// Another node is selected while the driver answers Internal for the first: all calls were
-// made for that one.
+// A newly selected node is used even while the driver returns Internal for the previous one.
 func TestFoundC2_NewlySelectedNode(t *testing.T) {
 	s := inWorld(t)
 	claim := s.held("")
@@ -124,8 +123,7 @@ func TestFoundC2_NewlySelectedNode(t *testing.T) {
 	s.gone(claim)
 }
 
-// The node of a claim is deleted, and the driver never answers for it: the pod stayed bound
-// to a node that is gone.
+// A claim whose node is deleted is rescheduled even if the driver never answers.
 func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 	s := inWorld(t)
 	nodes, csiNodes := s.Client.CoreV1().Nodes(), s.Client.StorageV1().CSINodes()

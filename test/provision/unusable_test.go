@@ -9,7 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
-// Volumes that nobody could have used were made and bound, or claims waited without a word.
+// A claim that could never get a usable volume gets an event and no driver call.
 func TestVolumesOfNoUseAreNotMade(t *testing.T) {
 	for name, c := range map[string]struct {
 		class func(*storagev1.StorageClass)
