@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// apiProxy stands between ha-sidecar and the API server. The token of whoever
-// asks goes through, so that roles count as ever.
+// apiProxy applies the trap to API requests. It forwards the client's token, so RBAC still applies.
 type apiProxy struct {
 	*rig.APIProxy
 	trap *trap
@@ -43,7 +42,7 @@ func (p *apiProxy) serve(w http.ResponseWriter, r *http.Request, through http.Ha
 		p.trap.spring()
 		panic(http.ErrAbortHandler)
 	}
-	// It is carried out whatever becomes of the one who asked.
+	// Complete the request even if the client dies.
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		panic(http.ErrAbortHandler)
@@ -63,8 +62,7 @@ func (p *apiProxy) serve(w http.ResponseWriter, r *http.Request, through http.Ha
 	panic(http.ErrAbortHandler)
 }
 
-// writeOf names a request that changes something, such as "patch
-// volumeattachments/status". Leases and events are no part of the work.
+// writeOf names a write request, as in "patch volumeattachments/status". It ignores leases and events.
 func writeOf(r *http.Request) (what string, writes bool) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		return "", false

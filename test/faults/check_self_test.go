@@ -12,7 +12,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// The check of W2 finds a VolumeAttachment that went too soon, and no other.
 func TestCheckDetached(t *testing.T) {
 	at := func(second int) time.Time { return time.Date(2026, 1, 2, 3, 4, second, 0, time.UTC) }
 	pv := "a"

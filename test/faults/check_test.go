@@ -16,14 +16,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// verdict is what is found of a play: empty for what holds.
+// verdict describes how a run broke each invariant. A field is empty if the invariant was kept.
 type verdict struct {
 	W1  string `json:"w1"`
 	W2  string `json:"w2"`
 	I10 string `json:"i10"`
 }
 
-// check looks at the driver's ledger and the API after a play that began then.
+// check checks the driver's ledger and the API objects after a run.
 func (w *world) check(ctx context.Context, name string, began time.Time) (v verdict, err error) {
 	ledger, err := w.Driver.Ledger(ctx)
 	if err != nil {
@@ -42,8 +42,7 @@ func text(err error) string {
 	return err.Error()
 }
 
-// checkDetached finds VolumeAttachments that went while the driver still had
-// their volume on their node.
+// checkDetached fails if a VolumeAttachment was removed while its volume was still published to the node.
 func checkDetached(changes []rig.Change, ledger []state.Entry, since time.Time) error {
 	for _, ch := range changes {
 		va, ok := ch.Old.(*storagev1.VolumeAttachment)
@@ -63,7 +62,7 @@ func checkDetached(changes []rig.Change, ledger []state.Entry, since time.Time) 
 	return nil
 }
 
-// checkRest finds what is left of a play.
+// checkRest fails if the volume is still published, or if ha-sidecar believes so.
 func (w *world) checkRest(ctx context.Context, name string) error {
 	publications, err := w.Driver.Publications(ctx)
 	if err != nil {
@@ -88,8 +87,7 @@ func (w *world) checkRest(ctx context.Context, name string) error {
 	return nil
 }
 
-// checkVolumes finds a volume that was provisioned and that no PersistentVolume
-// has, and the other way about.
+// checkVolumes fails for a provisioned volume without a PersistentVolume, and vice versa.
 func (w *world) checkVolumes(ctx context.Context) error {
 	volumes, err := w.DriverVolumes(ctx)
 	if err != nil {

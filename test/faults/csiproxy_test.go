@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// raw is a message that nobody looks into.
+// raw is an undecoded message.
 type raw struct{ bytes []byte }
 
-// rawCodec hands messages through as they are.
+// rawCodec passes messages through unchanged.
 type rawCodec struct{}
 
 func (rawCodec) Name() string { return "proto" }
@@ -34,7 +34,7 @@ func (rawCodec) Unmarshal(data mem.BufferSlice, v any) error {
 
 var _ encoding.CodecV2 = rawCodec{}
 
-// csiProxy stands between ha-sidecar and the driver.
+// csiProxy applies the trap to driver calls.
 type csiProxy struct {
 	trap   *trap
 	driver *grpc.ClientConn
@@ -67,7 +67,7 @@ func (p *csiProxy) stop() error {
 	return p.driver.Close()
 }
 
-// handle passes one unary call on.
+// handle proxies one unary call.
 func (p *csiProxy) handle(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
 	var request, reply raw
@@ -100,7 +100,7 @@ func (p *csiProxy) handle(_ any, stream grpc.ServerStream) error {
 	return err
 }
 
-// ends springs the trap when the status of a call has followed its reply.
+// ends fires the trap once both the reply and the status of a call have been sent.
 type ends struct{ trap *trap }
 
 type callKey struct{}
@@ -120,7 +120,7 @@ func (e ends) HandleRPC(ctx context.Context, s stats.RPCStats) {
 func (ends) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
 func (ends) HandleConn(context.Context, stats.ConnStats)                       {}
 
-// callOf names a call that changes something at the storage.
+// callOf names a call that modifies the storage.
 func callOf(method string) (what string, changes bool) {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	switch name {

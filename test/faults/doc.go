@@ -1,10 +1,8 @@
-// Package faults kills ha-sidecar at every write to the API server and every
-// call to the driver that an attach, a detach, a fence, a provision, a delete, a
-// restore, a clone and a reschedule are made of: before it, with its reply lost, and
-// after it. Another process then goes on, and what must hold at all times and in the
-// end is checked on the driver's own ledger.
+// Package faults kills ha-sidecar at every API write and driver call of an attach, detach, fence,
+// provision, delete, restore, clone and reschedule. Each request is tried three ways: the process dies
+// before it, before its reply, or after it. A new process takes over, and the invariants are checked
+// against the driver's ledger.
 //
-// All parts are real. ha-sidecar reaches the API server and the driver through
-// two proxies in the test's process, which know each request by name and spring
-// the trap.
+// ha-sidecar reaches a real API server and the driver through two proxies in the test process, which
+// identify each request and trigger the kill.
 package faults

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// sample are the points that are played in every run of the tests: what the
-// driver did and nobody recorded, and what was recorded and not yet done.
+// sample lists the points tested without -all: effects that were not yet recorded, and records whose
+// action was not yet taken.
 var sample = map[string][]string{
 	"attach and detach":        {"ControllerPublishVolume #1 reply lost", "patch volumeattachments #2 before"},
 	"fence":                    {"ControllerUnpublishVolume #1 reply lost"},
@@ -28,16 +28,13 @@ type result struct {
 	Scenario string `json:"scenario"`
 	Point    point  `json:"point"`
 	Phase    phase  `json:"phase"`
-	// Played: the process died there, and the play came to its end.
+	// Played is set if the process was killed at the point and the scenario completed.
 	Played bool `json:"played"`
 	verdict
 	Seconds float64 `json:"seconds"`
 }
 
-// TestKilledAtEveryPoint first plays each scenario without a death, to see which
-// requests it is made of, and then once for each of them and each phase. A
-// request that is not in every play, such as one that is made again after a
-// conflict, is no point.
+// Each scenario first runs undisturbed to discover its requests, and then once for each request and phase.
 func TestKilledAtEveryPoint(t *testing.T) {
 	w := startWorld(t)
 	var results []result
@@ -85,8 +82,7 @@ func sampled(s scenario, p point, ph phase) bool {
 	return false
 }
 
-// record plays without another death than those that come first, and returns the
-// points.
+// record runs the scenario with only its initial crashes and returns its points.
 func (w *world) record(t *testing.T, s scenario, name string) (points []point) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), playBound, fmt.Errorf("playing %s took longer than %v", s.name, playBound))
@@ -105,9 +101,8 @@ func (w *world) record(t *testing.T, s scenario, name string) (points []point) {
 	return points
 }
 
-// reachTries is how often a point is played that is not reached: the hold of a
-// node, say, is written once or twice, as its pods and volumes leave together or
-// one after the other.
+// reachTries limits the attempts to reach a point. Some requests depend on timing: a node's hold is
+// written once or twice, depending on whether its pods and volumes leave together.
 const reachTries = 4
 
 func (w *world) dieAt(t *testing.T, s scenario, r *result, name string) {
@@ -120,7 +115,7 @@ func (w *world) dieAt(t *testing.T, s scenario, r *result, name string) {
 	t.Errorf("%s was not reached in %d plays", r.Point, reachTries)
 }
 
-// die plays with a death at the point, and reports whether that was reached.
+// die runs the scenario with a crash at the point and reports whether the point was reached.
 func (w *world) die(t *testing.T, s scenario, r *result, name string) (reached bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), playBound, fmt.Errorf("it took longer than %v", playBound))
@@ -140,8 +135,8 @@ func (w *world) die(t *testing.T, s scenario, r *result, name string) (reached b
 	return r.Played
 }
 
-// play plays with those deaths, each of another process. It returns what the last
-// process asked for, and how many have died.
+// play runs the scenario, with one process per crash. It returns the last process's requests and the
+// number of crashes.
 func (w *world) play(ctx context.Context, t *testing.T, s scenario, name string, deaths ...death) (seen []point, dead int) {
 	t.Helper()
 	w.awaitTakeover(ctx, t)
@@ -153,7 +148,7 @@ func (w *world) play(ctx context.Context, t *testing.T, s scenario, name string,
 	}()
 	var err error
 	func() {
-		// Also when the play ends the test.
+		// Deferred because the scenario may call t.Fatal.
 		defer func() { w.trap.settle(); close(over); err = <-ended }()
 		s.play(ctx, t, w, name)
 	}()
@@ -163,7 +158,7 @@ func (w *world) play(ctx context.Context, t *testing.T, s scenario, name string,
 	return w.trap.clear(), dead
 }
 
-// replace starts another process as soon as one is dead, until the play is over.
+// replace starts a new process after each crash until the scenario is over.
 func (w *world) replace(ctx context.Context, s scenario, name string, died, over <-chan struct{}) (dead int, err error) {
 	for {
 		select {
@@ -206,7 +201,7 @@ func report(t *testing.T, results []result) {
 	}
 }
 
-// word says nothing of a play that was none.
+// word formats one invariant for the report.
 func (r *result) word(violation string) string {
 	switch {
 	case violation != "":

@@ -28,12 +28,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
 	startBound = 2 * time.Minute
-	// playBound is far above what a play takes.
+	// playBound is far longer than a scenario takes.
 	playBound = 2 * time.Minute
 )
 
-// world is a rig whose ha-sidecar goes through the proxies. It has one process
-// of it at a time.
+// world is a rig with a single ha-sidecar process that connects through the proxies.
 type world struct {
 	*rig.Rig
 	trap  *trap
@@ -41,7 +40,7 @@ type world struct {
 	csi   *csiProxy
 	flags []string
 
-	// mu is held while a process is launched: it may be to die before we know it.
+	// mu is held during a launch, because the trap may fire before sidecar is assigned.
 	mu      sync.Mutex
 	sidecar *rig.Sidecar
 }
@@ -112,9 +111,8 @@ func (w *world) stop(t *testing.T, dir string) {
 	}
 }
 
-// goesOn starts the next process, and returns when it is ready or killed. The
-// leases of the last one, which is dead, would only have to run out; what it may
-// have left under way is waited for as ever.
+// goesOn starts the next process and waits until it is ready or killed. It deletes the dead process's
+// leases to save time. The new process still waits for calls that may be in flight.
 func (w *world) goesOn(ctx context.Context) error {
 	if err := w.Client.CoordinationV1().Leases(rig.SidecarNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
 		return err
@@ -144,11 +142,11 @@ func (w *world) running() *rig.Sidecar {
 	return w.sidecar
 }
 
-// kill ends it at once, and returns when it is dead.
+// kill kills the current process and waits for it to exit.
 func (w *world) kill() { w.running().Kill() }
 
-// awaitTakeover waits until the process has taken the journal over: what it writes
-// for that is no part of the next play.
+// awaitTakeover waits until the process has opened the journal, so that those writes are not counted in
+// the next run.
 func (w *world) awaitTakeover(ctx context.Context, t *testing.T) {
 	t.Helper()
 	w.await(ctx, t, "the journal is taken over", func() bool {

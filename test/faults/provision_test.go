@@ -21,21 +21,21 @@ import (
 
 const (
 	className = "provisioned"
-	// laterName is a class whose claims wait for a node.
+	// laterName is a WaitForFirstConsumer class.
 	laterName = "provisioned-later"
 	// provisionedPrefix begins the names of volumes that are provisioned.
 	provisionedPrefix = "pvc-"
 	journalPrefix     = "ha-sidecar-journal-"
 )
 
-// provisionRequests are the journal's, the PersistentVolume's and the driver's.
+// provisionRequests are the journal writes, PersistentVolume writes and driver calls.
 var provisionRequests = []string{
 	"post configmaps", "put configmaps", "post persistentvolumes", "patch persistentvolumes", "delete persistentvolumes",
 	"CreateVolume", "DeleteVolume",
 }
 
-// oneZone makes the driver take part in topology, without which no claim is
-// rescheduled. No volume has to stay apart from any node.
+// oneZone enables topology, which rescheduling requires, while keeping all volumes accessible from all
+// nodes.
 var oneZone = map[string]map[string]string{
 	"node-1": {"example.com/zone": "a"}, "node-2": {"example.com/zone": "a"}, "node-3": {"example.com/zone": "a"},
 }
@@ -49,16 +49,14 @@ func (w *world) newClasses(ctx context.Context) error {
 	return errors.Join(err, laterErr)
 }
 
-// provisionAndDelete makes a claim, waits until it is bound, deletes it and waits
-// until nothing is left. The claim may also be deleted by another meanwhile.
+// provisionAndDelete takes a claim through its life cycle. The claim may be deleted concurrently.
 func provisionAndDelete(ctx context.Context, t *testing.T, w *world, name string) {
 	claim := w.claim(ctx, t, name, className, nil)
 	w.awaitBound(ctx, t, name)
 	w.deleteAll(ctx, t, claim)
 }
 
-// reschedule makes a claim whose node has no room, and, in the place of the
-// scheduler, chooses another one when it is asked to.
+// reschedule selects a node without capacity and then, standing in for the scheduler, another one.
 func reschedule(ctx context.Context, t *testing.T, w *world, name string) {
 	claim := w.claim(ctx, t, name, laterName, nil)
 	full, err := w.Driver.Inject(ctx, simctl.Fault{Method: "CreateVolume", Volume: volumeName(claim), Code: codes.ResourceExhausted})
@@ -99,7 +97,7 @@ func (w *world) selectNode(ctx context.Context, t *testing.T, claim, node string
 	}
 }
 
-// awaitBound waits until a claim is bound, or was deleted by another.
+// awaitBound waits until the claim is bound or deleted.
 func (w *world) awaitBound(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	w.await(ctx, t, name+" is bound", func() bool {
@@ -127,7 +125,6 @@ func (w *world) deleteAll(ctx context.Context, t *testing.T, claim *v1.Persisten
 	})
 }
 
-// journalIsEmpty reports whether nothing is written down as begun.
 func (w *world) journalIsEmpty(ctx context.Context) bool {
 	pages, err := w.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -141,7 +138,7 @@ func (w *world) journalIsEmpty(ctx context.Context) bool {
 	return true
 }
 
-// deleteClaim deletes the claim of a play; one that is gone is no error.
+// deleteClaim deletes a claim if it exists.
 func deleteClaim(ctx context.Context, w *world, name string) error {
 	err := w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{})
 	if apierrors.IsNotFound(err) {

@@ -18,18 +18,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// scenario is what is played once for each point.
+// scenario is run once for each point and phase.
 type scenario struct {
 	name string
-	// first are deaths that come before that at a point: the points are those of who
-	// goes on then.
+	// first lists crashes that precede the one under test. Points refer to the process that follows them.
 	first []death
-	// of are the requests that it is made of, in any order.
+	// of lists the requests to crash at, in any order.
 	of []string
-	// play goes from an idle world, with the trap set, to an idle world again.
-	// name is of all it makes, and new in each play.
+	// play starts and ends with an idle world. name is unique to the run and is used for all its objects.
 	play func(ctx context.Context, t *testing.T, w *world, name string)
-	// dead is what happens between a death and the next process. Nil: nothing.
+	// dead, if set, runs between a crash and the start of the next process.
 	dead func(ctx context.Context, w *world, name string) error
 }
 
@@ -53,14 +51,14 @@ var scenarios = []scenario{
 	{name: "provision and delete", of: provisionRequests, play: provisionAndDelete},
 	{name: "provision, claim deleted", of: provisionRequests, play: provisionAndDelete, dead: deleteClaim},
 	{name: "restore", of: []string{"put volumesnapshots"}, play: restoreAndDelete},
-	// external-provisioner 1507: nothing but the finalizer told of the claim, and it
-	// stayed on the snapshot for ever.
+	// external-provisioner 1507: the finalizer was the only trace of the claim and stayed on the snapshot
+	// forever.
 	{name: "restore, claim deleted", of: []string{"put volumesnapshots", "put configmaps"}, play: restoreAndDelete, dead: deleteClaim},
 	{name: "clone", of: []string{"put persistentvolumeclaims"}, play: cloneAndDelete},
 	{name: "clone, claim deleted", of: []string{"put persistentvolumeclaims"}, play: cloneAndDelete, dead: deleteClaim},
 	{name: "reschedule", of: []string{"patch persistentvolumeclaims", "put configmaps", "CreateVolume"}, play: reschedule},
-	// The next process is killed too, as it takes the journal over, which alone tells
-	// of the volume, or later.
+	// The second process is also killed, while or after it takes over the journal, which is the only record of
+	// the volume.
 	{
 		name: "takeover, claim deleted", first: []death{{point{"CreateVolume", 1}, replyLost}}, of: provisionRequests,
 		play: provisionAndDelete, dead: deleteClaim,
@@ -97,8 +95,7 @@ func attachAndDetach(ctx context.Context, t *testing.T, w *world, name string) {
 	w.deleteVolume(ctx, t, name)
 }
 
-// deleteVolume deletes claim and PersistentVolume, and waits until our finalizer
-// has let the latter go.
+// deleteVolume deletes the claim and the PersistentVolume and waits until the latter is gone.
 func (w *world) deleteVolume(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	for _, err := range []error{
@@ -115,8 +112,8 @@ func (w *world) deleteVolume(ctx context.Context, t *testing.T, name string) {
 	})
 }
 
-// fence runs a database on a node whose agent hangs in killing it, lets the node
-// lose its volume, and waits until the database writes elsewhere.
+// fence breaks a database's storage path on a node that cannot stop containers, and waits until the
+// database writes elsewhere.
 func fence(ctx context.Context, t *testing.T, w *world, name string) {
 	if _, err := w.NewVolume(ctx, name); err != nil {
 		t.Fatal(err)
@@ -156,7 +153,7 @@ func fence(ctx context.Context, t *testing.T, w *world, name string) {
 			t.Fatal(err)
 		}
 	}
-	// The node was fenced and not rebooted since: somebody has to say that it is clean.
+	// A fenced node that has not rebooted must be released by annotation.
 	patch := []byte(`{"metadata":{"annotations":{"` + volume.AnnotationUnfence + `":"the test has released the node"}}}`)
 	if _, err := w.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)

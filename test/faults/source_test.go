@@ -9,8 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// restoreAndDelete makes a claim that is restored from a snapshot. The snapshot is
-// protected no more, by itself, when that is over, and can be deleted.
+// restoreAndDelete restores a claim from a snapshot and waits until the snapshot's finalizer is removed.
 func restoreAndDelete(ctx context.Context, t *testing.T, w *world, name string) {
 	origin, err := w.Driver.CreateVolume(ctx, "origin", 1<<30) // made in the first play
 	if err == nil {
@@ -32,8 +31,7 @@ func restoreAndDelete(ctx context.Context, t *testing.T, w *world, name string) 
 	w.deleteAll(ctx, t, claim)
 }
 
-// cloneAndDelete makes a claim, and one that is a clone of it. The first is deleted
-// before the other: it cannot go for as long as it is protected.
+// cloneAndDelete clones a claim and deletes the source first, which requires its finalizer to be removed.
 func cloneAndDelete(ctx context.Context, t *testing.T, w *world, name string) {
 	origin := w.claim(ctx, t, name+"-origin", className, nil)
 	w.awaitBound(ctx, t, origin.Name)

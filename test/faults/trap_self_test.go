@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// Each death is at the request of its own process, by its own count, and nobody dies
-// once the play is over.
+// Requests are counted per process, and a disarmed trap kills nothing.
 func TestTrap(t *testing.T) {
 	killed := 0
 	trap := &trap{kill: func() { killed++ }}

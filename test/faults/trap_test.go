@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// phase is when the process is killed, as seen from one request.
+// phase is when the process is killed, relative to a request.
 type phase string
 
 const (
-	// before: the request has left ha-sidecar and goes nowhere.
+	// before: the request is sent but never arrives.
 	before phase = "before"
-	// replyLost: it was carried out, and the reply does not arrive.
+	// replyLost: the request takes effect but the reply never arrives.
 	replyLost phase = "reply lost"
 	// after: the reply was delivered.
 	after phase = "after"
@@ -19,7 +19,7 @@ const (
 
 var phases = []phase{before, replyLost, after}
 
-// point is a request of a play: the nth of its name that a process makes.
+// point identifies the nth request of a kind made by one process.
 type point struct {
 	What string `json:"request"`
 	Nth  int    `json:"nth"`
@@ -27,16 +27,15 @@ type point struct {
 
 func (p point) String() string { return fmt.Sprintf("%s #%d", p.What, p.Nth) }
 
-// death is where a process ends.
+// death specifies where a process is killed.
 type death struct {
 	at    point
 	phase phase
 }
 
-// trap waits for a request and kills who sent it, and then who comes after it, once
-// for each death. It also writes down which requests the last one made.
+// trap kills successive processes at the planned requests, and records the requests of the latest process.
 type trap struct {
-	// kill ends the process that runs, and returns when it is dead.
+	// kill kills the current process and waits for it to exit.
 	kill func()
 
 	mu     sync.Mutex
@@ -44,12 +43,11 @@ type trap struct {
 	counts map[string]int // nil: nothing is played
 	deaths []death        // still to come
 	died   chan struct{}
-	// dying: the request has come, and its process is about to die. It is closed
-	// when that is dead.
+	// dying is non-nil while a kill is in progress, and is closed when the process has exited.
 	dying chan struct{}
 }
 
-// set begins a play. Each death is told; without one the trap only writes down.
+// set starts a run. The channel receives a value for each crash. Without crashes, the trap only records.
 func (t *trap) set(deaths ...death) (died <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +56,7 @@ func (t *trap) set(deaths ...death) (died <-chan struct{}) {
 	return t.died
 }
 
-// clear ends a play and returns the requests of its last process, in order.
+// clear ends a run and returns the last process's requests in order.
 func (t *trap) clear() []point {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,7 +65,7 @@ func (t *trap) clear() []point {
 	return seen
 }
 
-// enter is called with each request; the phase is empty unless the trap is for it.
+// enter records a request. It returns the phase in which to kill the process, or "".
 func (t *trap) enter(what string) phase {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,7 +82,7 @@ func (t *trap) enter(what string) phase {
 	return t.deaths[0].phase
 }
 
-// spring kills the process whose request has come.
+// spring kills the process after enter has returned a phase.
 func (t *trap) spring() {
 	t.kill()
 	t.mu.Lock()
@@ -95,8 +93,8 @@ func (t *trap) spring() {
 	t.dying = nil
 }
 
-// settle returns once a process that is about to die is dead, and lets the others
-// live: a play may be over by what its last request did.
+// settle cancels the remaining crashes. It first waits for a kill in progress, because the fatal request
+// may have completed the scenario.
 func (t *trap) settle() {
 	for {
 		t.mu.Lock()
