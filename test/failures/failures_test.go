@@ -1,5 +1,5 @@
-// Package failures lets many nodes fail, or seem to, and compares how many pods ha-sidecar
-// moves with how many its circuit breaker and its checks of a node allow.
+// Package failures simulates real and apparent mass failures of nodes, and checks that ha-sidecar moves no
+// more pods than its circuit breaker and node checks allow.
 package failures
 
 import (
@@ -22,7 +22,7 @@ import (
 
 var all = flag.Bool("all", false, "play every failure, and not a sample of them")
 
-// untilSignal ends with the first signal, so that a world is never left behind.
+// untilSignal is canceled by SIGINT or SIGTERM, so that the rig is always stopped.
 var untilSignal context.Context
 
 func TestMain(m *testing.M) {
@@ -31,21 +31,20 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// nodes each have a pod. Of ten, two may fail: --max-failing-nodes is 20% by default.
+	// Each node runs one pod. --max-failing-nodes defaults to 20%.
 	nodes, mayFail = 10, 2
-	// quiet is for how long nothing more may move at the end: a pod is moved within two
-	// seconds of the failure of its node.
+	// quiet is how long to watch for further moves. A move starts within two seconds of a node failure.
 	quiet = 15 * time.Second
 	bound = 5 * time.Minute
 )
 
-// failure is a row of the table.
+// failure is one scenario.
 type failure struct {
 	what string
-	// least and most are how many pods may move, and why says why.
+	// least and most bound the number of moved pods, and why gives the reason.
 	least, most int
 	why         string
-	// sample: it is played without -all, too.
+	// sample scenarios also run without -all.
 	sample bool
 	set    func(*testing.T, *rig.Config)
 	play   func(context.Context, *world) error
@@ -77,7 +76,7 @@ func TestMassFailures(t *testing.T) {
 	t.Logf("\n%s", &table)
 }
 
-// run plays the failure in a world of its own, and returns how many pods were moved.
+// run runs the scenario in a new world and returns the number of moved pods.
 func (f failure) run(t *testing.T) int {
 	ctx, cancel := context.WithTimeoutCause(untilSignal, bound, fmt.Errorf("it took longer than %v", bound))
 	defer cancel()
@@ -102,8 +101,8 @@ type world struct {
 	t *testing.T
 }
 
-// startWorld runs a pod on each node. kube-controller-manager gives nodes up soon, though not
-// those that only a busy machine keeps from renewing their Leases.
+// startWorld runs one pod on each node. The node grace period is short, but long enough for a busy
+// machine.
 func startWorld(ctx context.Context, t *testing.T, set func(*testing.T, *rig.Config)) *world {
 	t.Helper()
 	// Unix sockets have short names: the world lives in a short directory.
@@ -151,7 +150,7 @@ func startWorld(ctx context.Context, t *testing.T, set func(*testing.T, *rig.Con
 func podOf(node string) string { return "on-" + node + "-0" }
 
 func (w *world) runPod(ctx context.Context, node string) error {
-	// A busy machine may have kept it from renewing its Lease.
+	// On a busy machine, the node may have missed a Lease renewal.
 	if err := w.AwaitNodeReady(ctx, node); err != nil {
 		return err
 	}
@@ -171,7 +170,7 @@ func (w *world) runPod(ctx context.Context, node string) error {
 	return err
 }
 
-// moved is how many pods were deleted: each is made again, as another one.
+// moved counts the pods that were replaced or are being deleted.
 func (w *world) moved() int {
 	uids := map[types.UID]bool{}
 	for _, ch := range w.Observer.Changes() {

@@ -108,20 +108,20 @@ func args(args ...string) func(*testing.T, *rig.Config) {
 	return func(_ *testing.T, c *rig.Config) { c.SidecarArgs = append(c.SidecarArgs, args...) }
 }
 
-// breakerOff leaves it to the checks of each node that nothing moves.
+// breakerOff disables the circuit breaker, so that only the per-node checks prevent moves.
 func breakerOff(_ *testing.T, c *rig.Config) {
 	c.Values = append(c.Values, "failover.maxFailingNodes=100%")
 }
 
-// apart has kube-controller-manager and the leader outlive the API server, and find all Leases
-// of nodes old.
+// apart lets kube-controller-manager and the leader survive an API server outage and see only stale node
+// Leases.
 func apart(more ...string) func(*testing.T, *rig.Config) {
 	return func(t *testing.T, c *rig.Config) {
 		breakerOff(t, c)
 		args(more...)(t, c)
 		c.Values = append(c.Values, "leaderElection.leaseDuration=3m", "leaderElection.renewDeadline=2m")
 		c.ControllerManagerApart = true
-		// With this gate, which is new, it checks each Lease at the server first.
+		// With this gate on, kube-controller-manager would first read each Lease from the API server.
 		c.ClusterArgs = append(c.ClusterArgs, "kube-controller-manager=--feature-gates=NodeControllerLeaseCircuitBreaker=false")
 	}
 }
@@ -138,7 +138,7 @@ func (w *world) inject(ctx context.Context, nodes []*rig.Node, fault nodectl.Fau
 	return errors.Join(errs...)
 }
 
-// powerOff ends nodes at once, and waits until kube-controller-manager has given them up.
+// powerOff powers the nodes off together and waits until they are marked unreachable.
 func (w *world) powerOff(ctx context.Context, nodes []*rig.Node) error {
 	if err := w.inject(ctx, nodes, nodectl.PowerOff); err != nil {
 		return err
@@ -161,8 +161,7 @@ func ready(node *v1.Node) v1.ConditionStatus {
 	return ""
 }
 
-// flap cuts nodes off from the API server until they are given up, one after the other, and
-// lets each come back, three times.
+// flap partitions each node in turn until it is marked unreachable, for three rounds.
 func (w *world) flap(ctx context.Context, nodes []*rig.Node) error {
 	for range 3 {
 		for _, n := range nodes {
@@ -180,7 +179,7 @@ func (w *world) flap(ctx context.Context, nodes []*rig.Node) error {
 	return nil
 }
 
-// report writes the status of nodes in their kubelets' place, and leaves it for three seconds.
+// report sets the nodes' Ready condition, as their kubelets would, and waits three seconds.
 func (w *world) report(ctx context.Context, nodes []*rig.Node, well bool) error {
 	status := v1.ConditionFalse
 	if well {
@@ -200,12 +199,12 @@ func (w *world) report(ctx context.Context, nodes []*rig.Node, well bool) error 
 	}
 }
 
-// loseLeases has kube-controller-manager see no more renewals, and waits until it has given up
-// every node.
+// loseLeases stalls kube-controller-manager's Lease watch and waits until all nodes are marked
+// unreachable.
 func loseLeases(ctx context.Context, w *world) error {
 	lost, lose := context.WithCancel(ctx)
 	w.t.Cleanup(lose)
-	// The proxy asks as the administrator, and so do all controllers.
+	// All controllers use the proxy's administrator credentials.
 	proxy, err := rig.StartAPIProxy(w.Cluster.RESTConfig(), func(rw http.ResponseWriter, r *http.Request, through http.Handler) {
 		if !strings.HasSuffix(r.URL.Path, "/leases") || r.URL.Query().Get("watch") == "" {
 			through.ServeHTTP(rw, r)
@@ -253,7 +252,7 @@ func steppedClock(t *testing.T, c *rig.Config) {
 	t.Setenv(stepFile, filepath.Join(c.Dir, "step"))
 }
 
-// step sets the clock of ha-sidecar while it runs, and then has a node fail.
+// step steps ha-sidecar's wall clock and then powers off a node.
 func (w *world) step(ctx context.Context, by time.Duration) error {
 	if err := os.WriteFile(os.Getenv(stepFile), fmt.Append(nil, int(by.Seconds())), 0o600); err != nil {
 		return err
