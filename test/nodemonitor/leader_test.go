@@ -20,8 +20,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// The leader reads the reports of many nodes: first that all is well, then that a volume fails
-// on each. The nodes are only CSINodes, so nothing is confirmed or moved.
+// Measures the leader while many nodes report first healthy and then failing volumes. The nodes exist only
+// as CSINodes, so nothing is confirmed or moved.
 func TestLeaderReadsAllReports(t *testing.T) {
 	world := start(t, rig.Config{Replicas: 1, ControllerManagerApart: true})
 	must(t, world.StopControllerManager())

@@ -22,15 +22,15 @@ import (
 )
 
 const (
-	// latency is that of the slow storage, which has the first slowVolumes.
+	// latency is the delay of the slow storage, which backs the first slowVolumes volumes.
 	latency     = 10 * time.Second
 	slowVolumes = 2
-	// startsWithin is for how long after its start a monitor reads whether its node is held.
+	// startsWithin is how long after starting a monitor keeps checking whether its node is held.
 	startsWithin = 150 * time.Second
 )
 
-// ext4 and XFS on loop devices take synced writes all the time, and some devices are slow. A
-// monitor with its defaults reports nothing, until the slow storage really fails.
+// ext4 and XFS volumes on loop devices, some of them slow, receive constant synced writes. A monitor with
+// default settings reports nothing until the slow storage really fails.
 func TestLoadRaisesNoAlarm(t *testing.T) {
 	world := start(t, rig.Config{Nodes: 1})
 	node, top := world.Nodes[0], t.TempDir()
@@ -150,7 +150,7 @@ func newStorage(t *testing.T, path string) storage {
 	return storage{path, g}
 }
 
-// delay stops all I/O for the latency, again and again: each operation takes the gate's lock.
+// delay repeatedly blocks all I/O for latency by taking the gate's lock.
 func (s storage) delay(ctx context.Context) error {
 	for ctx.Err() == nil {
 		lock, err := os.Open(s.path + ".gate")
