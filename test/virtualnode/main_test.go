@@ -72,7 +72,7 @@ func (w world) command(t *testing.T, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, w.localcluster, append(own, args...)...)
 }
 
-// kubectl returns the words that a command prints, with one blank between them.
+// kubectl runs a command and returns its output with whitespace collapsed.
 func (w world) kubectl(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := w.command(t, args...).CombinedOutput()
@@ -94,7 +94,7 @@ func (w world) await(t *testing.T, what string, holds func() bool) {
 	must(t, w.Await(ctx, what, holds))
 }
 
-// running waits until a pod's container runs after so many restarts.
+// running waits until the pod's container is running with the given restart count.
 func (w world) running(t *testing.T, name string, restarts int32) (pod *v1.Pod) {
 	t.Helper()
 	w.await(t, name+" runs", func() bool {

@@ -28,7 +28,7 @@ func (w world) testLogs(t *testing.T) {
 	if out, err := w.command(t, "logs", "logger", "--timestamps").CombinedOutput(); err == nil || !strings.Contains(string(out), "not supported") {
 		t.Errorf("--timestamps: %v: %s", err, out)
 	}
-	// The command ends the container, and must end with it.
+	// The command makes the container exit, and must be killed with it.
 	if out, _ := w.command(t, "exec", "logger", "--", "sh", "-c", "echo last >more; sleep infinity").CombinedOutput(); !strings.Contains(string(out), "137") {
 		t.Errorf("exec in a container that ends: %s", out)
 	}
