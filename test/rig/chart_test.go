@@ -1,19 +1,21 @@
 package rig
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // The API server accepts the manifests rendered from the example values.
-func acceptsExamples(ctx context.Context, t *testing.T, w *Rig) {
+func TestExampleManifestsAreAccepted(t *testing.T) {
+	ctx := Context(t, 4*time.Minute)
+	w := StartTest(ctx, t, Config{Dir: TempDir(t)})
 	root, err := Root()
 	if err != nil {
 		t.Fatal(err)
