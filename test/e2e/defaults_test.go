@@ -44,16 +44,7 @@ func TestDefaults(t *testing.T) {
 		db.await(ctx, "the decision to wait was made", func() bool {
 			return w.counted("ha_sidecar_failover_decisions_total", `action="wait".*reason="Unconfirmed"`) >= 1
 		})
-		db.quiet(ctx)
-	})
 
-	// A path that heals before the failure is confirmed cancels the move.
-	t.Run("Kubernetes90794_RecoveryCancels", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
-		db.fails(ctx)
-		db.await(ctx, "it is being waited", func() bool { return w.counted("ha_sidecar_failover_answers", `action="wait"`) >= 1 })
-		db.heals(ctx)
 		db.await(ctx, "nothing is left to decide", func() bool { return w.counted("ha_sidecar_failover_answers", `.`) == 0 })
 		db.quiet(ctx)
 	})

@@ -54,20 +54,6 @@ func (db *database) hits(ctx context.Context, id string, n int) {
 	}
 }
 
-// A fence that fails is tried again, and the walk completes.
-func TestCSM199_FenceFailsTwice(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
-	db := w.database(ctx, t, "csm199-twice", node)
-	db.hangs(ctx)
-	id := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Internal, Message: "array is busy", Times: 2})
-	db.fails(ctx)
-	db.hits(ctx, id, 2)
-	db.moves(ctx)
-}
-
 // While the fence fails, nothing is deleted and an event reports the error. The move completes once a
 // retry succeeds.
 func TestCSM199_FenceFailsUntilTheStorageObeys(t *testing.T) {

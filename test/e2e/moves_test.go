@@ -55,21 +55,6 @@ func TestPiraeusPR16_CSM87_ReadyNodeIsAsked(t *testing.T) {
 	}
 }
 
-// A pod that does not go when it is asked is cut off and then removed.
-func TestPiraeusPR16_StuckPodIsFencedAndGone(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
-	db := w.database(ctx, t, "pr16-stuck", node)
-	db.hangs(ctx)
-	db.fails(ctx)
-	db.moves(ctx)
-	if len(w.Events("pr16-stuck-0", "ForceDeleted")) == 0 {
-		t.Error("no event says that the pod was deleted by force")
-	}
-}
-
 // A pod that is stuck after its eviction is fenced and force-deleted before its VolumeAttachment is
 // deleted. The new node attaches the volume in seconds, not after minutes of Multi-Attach errors.
 func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
@@ -83,6 +68,9 @@ func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 	begun := time.Now()
 	db.fails(ctx)
 	db.moves(ctx)
+	if len(w.Events(old.Name, "ForceDeleted")) == 0 {
+		t.Error("no ForceDeleted event")
+	}
 	at := func(what string, match func(rig.Change) bool) time.Time {
 		at, ok := w.Observer.First(begun, match)
 		if !ok {

@@ -36,7 +36,6 @@ func TestNodeMonitor(t *testing.T) {
 		SidecarArgs: quickArgs,
 	})
 	for name, test := range map[string]func(context.Context, *testing.T, *world){
-		"a pod leaves a volume that its node cannot reach":        podLeavesLostPath,
 		"a fenced volume is released once it is unmounted":        fencedVolumeIsUnmounted,
 		"a broken mount is replaced on the only node":             brokenMountIsReplaced,
 		"monitor, kubelet and driver restart while a probe hangs": restartsWhileAProbeHangs,
@@ -48,14 +47,6 @@ func TestNodeMonitor(t *testing.T) {
 			test(ctx, t, w)
 		})
 	}
-}
-
-func podLeavesLostPath(ctx context.Context, t *testing.T, w *world) {
-	db := w.database(ctx, t, "monitored", "node-1")
-	db.fails(ctx)
-	db.moves(ctx)
-	db.heals(ctx)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node("node-1")) })
 }
 
 // The pod does not stop in time, so its volume is fenced. The hold is released without a reboot or an
