@@ -81,13 +81,19 @@ func secretIsCorrected(s *scene) {
 func rightToReadTheSecret(s *scene) {
 	s.class(with(s.secret(s.name)))
 	grant := s.forbid(rig.Namespace, "secrets", "get")
-	s.soon(s.refused("allow get of secrets there"), grant)
+	claim := s.refused("allow get of secrets there")
+	s.never("CreateVolume", claim)
+	s.soon(claim, grant)
+	s.once("CreateVolume", claim)
 }
 
 func rightToWriteTheJournal(s *scene) {
 	s.class()
 	grant := s.forbid(rig.SidecarNamespace, "configmaps", "update")
-	s.soon(s.refused("allow get, list, create and update of configmaps"), grant)
+	claim := s.refused("allow get, list, create and update of configmaps")
+	s.never("CreateVolume", claim)
+	s.soon(claim, grant)
+	s.once("CreateVolume", claim)
 }
 
 // allowedTopologies can be updated in place.

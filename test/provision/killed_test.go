@@ -1,12 +1,15 @@
 package provision
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
@@ -38,39 +41,9 @@ func (s *scene) ends(replica *rig.Sidecar) {
 	}
 }
 
-// All replicas are killed while a call whose outcome is open is on its way, and
-// the claim is deleted while nobody runs: the volume was left at the driver.
-// Whoever comes finds what was begun, makes the same call and deletes the volume.
-func TestProvisioner486KilledInTheMiddleAndClaimDeleted(t *testing.T) {
-	s := alone(t)
-	s.leader()
-	claim := s.held("")
-	slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
-	s.selectNode(claim, "node-1")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "DeadlineExceeded")
-	slow.hits(2)
-	for _, replica := range s.living() {
-		s.kill(replica)
-	}
-	slow.clear()
-	s.deleteClaim(claim)
-	s.claimGone(claim)
-	if !s.exists(claim) {
-		t.Fatal("no volume was made")
-	}
-	_, err := s.StartSidecar(s.ctx)
-	s.must(err)
-	s.await("the volume is deleted", func() bool { return !s.exists(claim) })
-	s.gone(claim)
-	if n := s.sameRequests(claim); n != 3 {
-		t.Errorf("%d CreateVolume, want two before the end and one after", n)
-	}
-	s.once("DeleteVolume", claim)
-}
-
 // The leader is killed with volumes at various stages, and the next leader resumes each of them. The cases
 // share one kill because a takeover is slow.
-func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
+func TestLeaderIsKilled(t *testing.T) {
 	s := alone(t)
 	s.class()
 	origin := s.claim("-origin")
@@ -78,8 +51,18 @@ func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 	s.snapshot(origin, rig.Driver)
 	stays, leaves, restored := s.held("-stays"), s.held("-leaves"), s.held("-restored", s.fromSnapshot)
 	all := []*v1.PersistentVolumeClaim{stays, leaves, restored}
-	var slow []*injected
 	first := s.leader()
+
+	backup := s.name + "-backup"
+	backupID, err := s.Driver.CreateVolume(s.ctx, backup, 1<<30)
+	s.must(err)
+	s.rebuiltPV(backup, backupID)
+	s.told(backup, provisioner.ReasonVolumeDeleteRefused, "may come from a backup")
+
+	unbound := s.held("-unbound")
+	failingDelete := s.deleteBeforeBound(unbound)
+
+	var slow []*injected
 	for _, claim := range all {
 		f := s.failCreate(claim, simctl.Fault{Hang: true, Effect: claim != restored})
 		s.selectNode(claim, "node-1")
@@ -88,13 +71,14 @@ func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 	}
 	s.kill(first)
 	began := time.Now()
+	failingDelete.clear()
 	for i, claim := range all {
 		slow[i].clear()
 		if claim != stays {
 			s.deleteClaim(claim)
 		}
 	}
-	t.Run("one volume, and the other replica saves its PersistentVolume", func(t *testing.T) {
+	t.Run("next leader creates the PersistentVolume", func(t *testing.T) {
 		s := s.in(t)
 		pv := s.bound(stays)
 		t.Logf("bound %v after the kill", time.Since(began))
@@ -105,12 +89,17 @@ func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 		s.deleteClaim(stays)
 		s.gone(stays)
 	})
-	t.Run("no volume is left of a claim that was deleted meanwhile", func(t *testing.T) {
+	t.Run("Provisioner486 deleted claim leaks no volume", func(t *testing.T) {
 		s := s.in(t)
 		s.await("the volume is deleted", func() bool { return !s.exists(leaves) })
 		s.gone(leaves)
-		s.sameRequests(leaves)
+		if n := s.sameRequests(leaves); n < 2 {
+			t.Errorf("%d CreateVolume, want a replay after the kill", n)
+		}
+		s.once("DeleteVolume", leaves)
 	})
+	// The next leader must not mistake this volume for one restored from a backup.
+	t.Run("volume of a claim that was never bound is deleted", func(t *testing.T) { s.in(t).gone(unbound) })
 	// test/faults also kills earlier, when the finalizer is the only trace of the claim.
 	t.Run("the snapshot is free", func(t *testing.T) {
 		s := s.in(t)
@@ -120,8 +109,40 @@ func TestLeaderIsKilledBeforeThePersistentVolumeIsSaved(t *testing.T) {
 		s.snapshotGone()
 		s.sameRequests(restored)
 	})
+	// A PersistentVolume from a backup has a stale UID in claimRef, so it is Released immediately. It is
+	// kept until its claim exists and the user binds it as the event advises.
+	t.Run("FoundA2 restored volume is kept for its claim", func(t *testing.T) {
+		s := s.in(t)
+		s.await("the next leader also refuses to delete it", func() bool {
+			return len(s.Events(backup, provisioner.ReasonVolumeDeleteRefused)) >= 2
+		})
+		claim := s.claim("-backup", exported(backup))
+		bind := fmt.Sprintf(`{"spec":{"claimRef":{"uid":"%s"}}}`, claim.UID)
+		s.told(backup, provisioner.ReasonVolumeDeleteRefused, bind)
+		s.patchPV(backup, types.StrategicMergePatchType, bind)
+		s.bound(claim)
+		if volumes, err := s.DriverVolumes(s.ctx); err != nil || volumes[backup].ID != backupID {
+			t.Fatalf("the driver has %v, %v", volumes, err)
+		}
+		s.deleteClaim(claim)
+		s.await("volume and PersistentVolume are gone", func() bool { return s.pv(backup) == nil })
+	})
 	s.deleteClaim(origin)
 	s.gone(origin)
+}
+
+// deleteBeforeBound deletes the claim during CreateVolume. DeleteVolume fails until the returned fault is cleared.
+func (s *scene) deleteBeforeBound(claim *v1.PersistentVolumeClaim) *injected {
+	s.t.Helper()
+	slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
+	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
+	s.selectNode(claim, "node-1")
+	slow.hits(1)
+	s.deleteClaim(claim)
+	s.claimGone(claim)
+	slow.clear()
+	failing.hits(1)
+	return failing
 }
 
 // in returns a copy of the scenario that reports to t.

@@ -28,10 +28,8 @@ func TestPermissionsAreMissing(t *testing.T) {
 	w.forbids = true
 	for name, test := range map[string]func(*scene){
 		"Provisioner1277 the finalizer cannot be taken off": patchIsMissing,
-		"the journal cannot be written":                     journalIsMissing,
 		"the journal cannot be read":                        journalIsUnknown,
 		"attachments cannot be listed":                      attachmentsAreUnknown,
-		"the secret cannot be read":                         secretsAreMissing,
 		"capacity cannot be told":                           capacityIsMissing,
 		"the attributes class cannot be read":               attributesClassesAreMissing,
 		"the snapshot cannot be read":                       snapshotsAreMissing,
@@ -55,20 +53,6 @@ func patchIsMissing(s *scene) {
 	grant()
 	s.gone(claim)
 	s.once("DeleteVolume", claim)
-}
-
-// Without the journal nothing is begun: a volume could be lost.
-func journalIsMissing(s *scene) {
-	s.class()
-	grant := s.forbid(rig.SidecarNamespace, "configmaps", "update")
-	claim := s.claim("")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "allow get, list, create and update of configmaps")
-	s.never("CreateVolume", claim)
-	grant()
-	s.bound(claim)
-	s.once("CreateVolume", claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
 }
 
 // A new leader creates no volume until it has read the journal, and reports that on pending claims.
@@ -105,18 +89,6 @@ func attachmentsAreUnknown(s *scene) {
 	grantList()
 	s.gone(old)
 	s.once("DeleteVolume", old)
-	s.deleteClaim(claim)
-	s.gone(claim)
-}
-
-func secretsAreMissing(s *scene) {
-	s.class(with(s.secret(s.name)))
-	grant := s.forbid(rig.Namespace, "secrets", "get")
-	claim := s.claim("")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "allow get of secrets there")
-	s.never("CreateVolume", claim)
-	grant()
-	s.bound(claim)
 	s.deleteClaim(claim)
 	s.gone(claim)
 }

@@ -8,42 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
-	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
-
-// A cluster is built again from exported manifests, the PersistentVolumes first: they have the
-// UIDs of earlier claims in claimRef, kube-controller-manager marks them Released at once, and
-// their volumes were deleted. They stay, also when the leader changes, until their claims
-// come and the user binds them as the event says. From then on they go with their claims.
-func TestFoundA2_RestoredVolumeStaysUntilItsClaimComes(t *testing.T) {
-	s := alone(t)
-	s.class()
-	id, err := s.Driver.CreateVolume(s.ctx, s.name, 1<<30)
-	s.must(err)
-	s.rebuiltPV(s.name, id)
-	s.told(s.name, provisioner.ReasonVolumeDeleteRefused, "may come from a backup")
-	s.kill(s.leader())
-	s.await("the next leader leaves it alone too", func() bool {
-		return len(s.Events(s.name, provisioner.ReasonVolumeDeleteRefused)) >= 2
-	})
-	claim := s.claim("", exported(s.name))
-	bind := fmt.Sprintf(`{"spec":{"claimRef":{"uid":"%s"}}}`, claim.UID)
-	s.told(s.name, provisioner.ReasonVolumeDeleteRefused, bind)
-	s.patchPV(s.name, types.StrategicMergePatchType, bind)
-	s.bound(claim)
-	if volumes, err := s.DriverVolumes(s.ctx); err != nil || volumes[s.name].ID != id {
-		t.Fatalf("the driver has %v, %v", volumes, err)
-	}
-	s.deleteClaim(claim)
-	s.await("volume and PersistentVolume are gone", func() bool { return s.pv(s.name) == nil })
-}
 
 // Runs the commands from the docs. The first binds restored volumes to their claims, and the second
 // deletes the rest.
@@ -108,25 +78,6 @@ func (s *scene) run(commands string) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		s.t.Fatalf("%s: %v: %s", commands, err, out)
 	}
-}
-
-// A claim is deleted before it is bound, and the leader is killed before it has deleted the
-// volume. The next one deletes it: it was made here, and is not taken for restored.
-func TestVolumeOfAClaimThatWasNeverBoundIsDeletedAfterARestart(t *testing.T) {
-	s := alone(t)
-	first := s.leader()
-	claim := s.held("")
-	slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
-	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
-	s.selectNode(claim, "node-1")
-	slow.hits(1)
-	s.deleteClaim(claim)
-	s.claimGone(claim)
-	slow.clear()
-	failing.hits(1)
-	s.kill(first)
-	failing.clear()
-	s.gone(claim)
 }
 
 // rebuiltPV creates a PersistentVolume as if from a backup, with a stale UID in claimRef.
