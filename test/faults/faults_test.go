@@ -43,14 +43,17 @@ func TestKilledAtEveryPoint(t *testing.T) {
 			continue
 		}
 		points := w.record(t, s, fmt.Sprintf("s%d-first", i))
-		second := w.record(t, s, fmt.Sprintf("s%d-second", i))
-		points = slices.DeleteFunc(points, func(p point) bool { return !slices.Contains(second, p) })
+		if *all {
+			// Skip requests that do not occur in every run, such as a retry after a conflict.
+			second := w.record(t, s, fmt.Sprintf("s%d-second", i))
+			points = slices.DeleteFunc(points, func(p point) bool { return !slices.Contains(second, p) })
+		}
 		if len(points) == 0 {
 			t.Fatalf("%s: no request was seen", s.name)
 		}
 		for j, p := range points {
 			for k, ph := range phases {
-				if !*all && !sampled(s, p, ph) {
+				if !*all && !slices.Contains(sample[s.name], p.String()+" "+string(ph)) {
 					continue
 				}
 				r := result{Scenario: s.name, Point: p, Phase: ph}
@@ -71,15 +74,6 @@ func TestKilledAtEveryPoint(t *testing.T) {
 		}
 	}
 	report(t, results)
-}
-
-func sampled(s scenario, p point, ph phase) bool {
-	for _, want := range sample[s.name] {
-		if want == p.String()+" "+string(ph) {
-			return true
-		}
-	}
-	return false
 }
 
 // record runs the scenario with only its initial crashes and returns its points.

@@ -3,7 +3,6 @@ package faults
 import (
 	"context"
 	"slices"
-
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
