@@ -17,18 +17,12 @@ func TestExampleManifestsAreAccepted(t *testing.T) {
 	ctx := Context(t, 4*time.Minute)
 	w := StartTest(ctx, t, Config{Dir: TempDir(t)})
 	root, err := Root()
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	_, err = w.Client.CoreV1().Namespaces().Create(ctx, &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "csi-example"}}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	for file, kind := range map[string]string{"ha-sidecar.yaml": "Deployment", "ha-sidecar-node.yaml": "DaemonSet"} {
 		manifest, err := os.ReadFile(filepath.Join(root, "deploy", "kubernetes", file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		Must(t, err)
 		c, err := parseChart(manifest)
 		if err != nil {
 			t.Fatalf("%s: %v", file, err)
@@ -80,9 +74,7 @@ func TestParseChart(t *testing.T) {
 func TestEnvironmentOfANodePod(t *testing.T) {
 	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "set-n", Namespace: "ns"}}
 	c, err := parseChart([]byte(daemonSet))
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	env, err := c.environment(pod, "n")
 	if want := []string{"PLAIN=x", "NODE_NAME=n", "POD_NAME=set-n"}; err != nil || !slices.Equal(env, want) {
 		t.Errorf("environment() = %v, %v; want %v", env, err, want)

@@ -8,9 +8,7 @@ import (
 func TestCheckLinesFindsWhatMustNotBe(t *testing.T) {
 	file := func(rows ...string) []Line {
 		lines, err := ParseLines([]byte(strings.Join(rows, "\n") + "\n"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		Must(t, err)
 		return lines
 	}
 	for name, c := range map[string]struct {

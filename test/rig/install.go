@@ -123,7 +123,7 @@ func (r *Rig) InstalledPods() (pods []*v1.Pod) {
 func (r *Rig) LeaderEndpoint() string {
 	port := strconv.Itoa(int(r.chart.sidecar.Ports[0].ContainerPort))
 	for _, pod := range r.InstalledPods() {
-		if s := (Sidecar{Endpoint: net.JoinHostPort(pod.Status.PodIP, port)}); podReady(pod) && s.leads() {
+		if s := (Sidecar{Endpoint: net.JoinHostPort(pod.Status.PodIP, port)}); podReady(pod) && s.Leads() {
 			return s.Endpoint
 		}
 	}

@@ -6,10 +6,16 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/process"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
@@ -191,4 +197,74 @@ func (n *Node) stop() error {
 		n.Driver.Close()
 	}
 	return errors.Join(errs...)
+}
+
+// NodeNamed returns the virtual node with the name, which must exist.
+func (r *Rig) NodeNamed(name string) *Node {
+	return r.Nodes[slices.IndexFunc(r.Nodes, func(n *Node) bool { return n.Name == name })]
+}
+
+// Cordon marks a node unschedulable, or schedulable again.
+func (r *Rig) Cordon(ctx context.Context, node string, cordoned bool) error {
+	patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%v}}`, cordoned)
+	_, err := r.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+// Unfence sets the annotation with which a user releases a fenced node without rebooting it.
+func (r *Rig) Unfence(ctx context.Context, node string) error {
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"released by the test"}}}`, volume.AnnotationUnfence)
+	_, err := r.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+// HasTaint reports whether the node, which may be nil, has a taint with the key.
+func HasTaint(node *v1.Node, key string) bool {
+	return node != nil && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == key })
+}
+
+// nodeMonitor is the name of the node monitor's container.
+const nodeMonitor = "ha-sidecar-node-monitor"
+
+// startNodeMonitors starts the node monitor beside each node's driver, if the chart runs it.
+func (r *Rig) startNodeMonitors(ctx context.Context) error {
+	if r.chart.monitor == nil {
+		return nil
+	}
+	r.Users = append(r.Users, accountUser(r.MonitorAccount()))
+	for _, n := range r.Nodes {
+		if err := n.StartMonitor(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// StartMonitor starts the node's monitor as the chart's DaemonSet would: its flags, and a
+// token that names the node.
+func (n *Node) StartMonitor(ctx context.Context, extra ...string) (err error) {
+	r := n.rig
+	kubeconfig, err := r.Cluster.ServiceAccountKubeconfigOn(ctx, n.Name, SidecarNamespace, r.chart.monitor.ServiceAccountName)
+	if err != nil {
+		return err
+	}
+	// All nodes share the machine's ports.
+	args := slices.DeleteFunc(slices.Clone(r.chart.monitor.Containers[0].Args), func(arg string) bool {
+		return strings.HasPrefix(arg, "--http-endpoint=")
+	})
+	args = append(args, "--kubeconfig="+kubeconfig, "--kubelet-dir="+filepath.Join(r.cfg.Dir, n.Name), "--csi-address="+n.csiSocket(Driver))
+	n.Monitor, err = r.startWithEnv(ctx, n.Name+"-monitor", r.release.Program, "", []string{"NODE_NAME=" + n.Name}, append(args, extra...)...)
+	return err
+}
+
+// MonitorAccount is the ServiceAccount of the node monitors.
+func (r *Rig) MonitorAccount() string { return r.chart.monitor.ServiceAccountName }
+
+// Report returns the latest report of the node's monitor.
+func (n *Node) Report(ctx context.Context) (volume.NodeReport, error) {
+	csiNode, err := n.rig.Client.StorageV1().CSINodes().Get(ctx, n.Name, metav1.GetOptions{})
+	if err != nil {
+		return volume.NodeReport{}, err
+	}
+	return volume.ParseNodeReport(csiNode.Annotations[volume.NodeReportKey(Driver)])
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -132,7 +133,7 @@ func (r *Rig) AwaitNodeReady(ctx context.Context, name string) error {
 
 func (r *Rig) schedulable(name string) bool {
 	node := r.Node(name)
-	return node != nil && kube.NodeReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeNotReady })
+	return node != nil && kube.NodeReady(node) && !HasTaint(node, v1.TaintNodeNotReady)
 }
 
 // Pod returns the cached pod, or nil.
@@ -204,15 +205,14 @@ func (r *Rig) EventsOf(reason string) (found []*v1.Event) {
 // Events returns the events on the named object that have one of the reasons.
 func (r *Rig) Events(name string, reasons ...string) (found []*v1.Event) {
 	for _, obj := range r.Observer.factory.Core().V1().Events().Informer().GetStore().List() {
-		e := obj.(*v1.Event)
-		if e.InvolvedObject.Name != name {
-			continue
-		}
-		for _, reason := range reasons {
-			if e.Reason == reason {
-				found = append(found, e)
-			}
+		if e := obj.(*v1.Event); e.InvolvedObject.Name == name && slices.Contains(reasons, e.Reason) {
+			found = append(found, e)
 		}
 	}
 	return found
+}
+
+// HasEvent reports whether the named object has an event with the reason that contains text.
+func (r *Rig) HasEvent(name, reason, text string) bool {
+	return slices.ContainsFunc(r.Events(name, reason), func(e *v1.Event) bool { return strings.Contains(e.Message, text) })
 }

@@ -81,8 +81,7 @@ const Class = "provisioned"
 // is bound. modes defaults to ReadWriteOnce. Unprovision undoes it.
 func (r *Rig) Provision(ctx context.Context, claim string, modes ...v1.PersistentVolumeAccessMode) (*v1.PersistentVolume, error) {
 	if _, err := r.NewClass(ctx, Class, func(class *storagev1.StorageClass) {
-		policy := v1.PersistentVolumeReclaimDelete
-		class.ReclaimPolicy = &policy
+		class.ReclaimPolicy = new(v1.PersistentVolumeReclaimDelete)
 	}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return nil, err
 	}

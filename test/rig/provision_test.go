@@ -14,9 +14,7 @@ import (
 // All three CRDs are present and state their origin and license.
 func TestSnapshotCRDFiles(t *testing.T) {
 	crds, err := snapshotCRDs()
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	var names []string
 	for _, crd := range crds {
 		names = append(names, crd.GetName())
@@ -33,9 +31,7 @@ func TestSnapshotCRDFiles(t *testing.T) {
 	}
 	for _, file := range files {
 		content, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		Must(t, err)
 		if header, _, _ := strings.Cut(string(content), "---"); !strings.Contains(header, "external-snapshotter/client/v8 v8.") ||
 			!strings.Contains(header, "Apache License 2.0") {
 			t.Errorf("%s does not say where it comes from: %q", file, header)

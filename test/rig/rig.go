@@ -160,10 +160,7 @@ func (r *Rig) steps() []step {
 
 // Stop stops all parts in reverse order.
 func (r *Rig) Stop() error {
-	var errs []error
-	for _, s := range r.Sidecars {
-		errs = append(errs, s.Stop())
-	}
+	errs := []error{r.StopSidecars()}
 	for _, n := range r.Nodes {
 		errs = append(errs, n.stop())
 	}

@@ -9,7 +9,9 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -27,11 +29,19 @@ type Sidecar struct {
 
 // Stop terminates the replica gracefully.
 func (s *Sidecar) Stop() error {
+	if s.Exited() {
+		return nil
+	}
+	return s.Process.Stop(stopBound)
+}
+
+// Exited reports whether the process has ended.
+func (s *Sidecar) Exited() bool {
 	select {
 	case <-s.Done():
-		return nil // killed or ended in the test
+		return true
 	default:
-		return s.Process.Stop(stopBound)
+		return false
 	}
 }
 
@@ -133,7 +143,7 @@ func (r *Rig) launch(ctx context.Context, of *chart, program string, env, args [
 
 // Restart stops all replicas and starts one with extra flags, like a Recreate rollout.
 func (r *Rig) Restart(ctx context.Context, extra ...string) (*Sidecar, error) {
-	if err := r.stopSidecars(); err != nil {
+	if err := r.StopSidecars(); err != nil {
 		return nil, err
 	}
 	return r.StartSidecar(ctx, extra...)
@@ -141,13 +151,14 @@ func (r *Rig) Restart(ctx context.Context, extra ...string) (*Sidecar, error) {
 
 // RestartUnready is like Restart but waits only for liveness.
 func (r *Rig) RestartUnready(ctx context.Context) (*Sidecar, error) {
-	if err := r.stopSidecars(); err != nil {
+	if err := r.StopSidecars(); err != nil {
 		return nil, err
 	}
-	return r.startReplica(ctx, r.chart, r.release.Program, "/livez", nil, slices.Concat(r.chart.sidecar.Args, r.ownArgs(), r.cfg.SidecarArgs))
+	return r.startReplica(ctx, r.chart, r.release.Program, "/livez", nil, r.sidecarArgs(nil))
 }
 
-func (r *Rig) stopSidecars() error {
+// StopSidecars stops all replicas.
+func (r *Rig) StopSidecars() error {
 	var errs []error
 	for _, s := range r.Sidecars {
 		errs = append(errs, s.Stop())
@@ -181,14 +192,29 @@ func (s *Sidecar) Body(path string) (string, error) {
 // Leader is the replica that leads, or nil.
 func (r *Rig) Leader() *Sidecar {
 	for _, s := range r.Sidecars {
-		if s.leads() {
+		if s.Leads() {
 			return s
 		}
 	}
 	return nil
 }
 
-func (s *Sidecar) leads() bool {
+// Metric sums the samples of a metric whose labels match a regular expression.
+func (s *Sidecar) Metric(name, labels string) (sum float64, err error) {
+	body, err := s.Body("/metrics")
+	if err != nil {
+		return 0, err
+	}
+	for _, m := range regexp.MustCompile(`(?m)^`+name+`(?:\{([^}]*)\})? (\S+)$`).FindAllStringSubmatch(body, -1) {
+		if value, err := strconv.ParseFloat(m[2], 64); err == nil && regexp.MustCompile(labels).MatchString(m[1]) {
+			sum += value
+		}
+	}
+	return sum, nil
+}
+
+// Leads reports whether the replica is the leader.
+func (s *Sidecar) Leads() bool {
 	body, err := s.Body("/debug/leader")
 	return err == nil && strings.HasPrefix(body, "leads")
 }

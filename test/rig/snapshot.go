@@ -83,8 +83,7 @@ func snapshotObject(kind, name string, spec map[string]any) *unstructured.Unstru
 // FromSnapshot sets a claim's data source to a VolumeSnapshot.
 func FromSnapshot(name string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
-		group := snapshotGroup
-		c.Spec.DataSource = &v1.TypedLocalObjectReference{APIGroup: &group, Kind: "VolumeSnapshot", Name: name}
+		c.Spec.DataSource = &v1.TypedLocalObjectReference{APIGroup: new(snapshotGroup), Kind: "VolumeSnapshot", Name: name}
 	}
 }
 
