@@ -42,7 +42,7 @@ func recoveryDuringHoldOff(t *testing.T, fails *database) {
 		t.Errorf("%d pods of %s were asked to go, although its volume had recovered", n, recovers.name)
 	}
 	fails.heals(ctx)
-	fails.await(ctx, "the hold comes off", func() bool { return !held(fails.Node(from)) })
+	fails.awaitHoldReleased(ctx, from)
 }
 
 // Pods beyond --moves-per-minute are left untouched and reported as rate limited.
@@ -106,10 +106,7 @@ const (
 
 // All pods of a node are moved, concurrently.
 func TestCSM160_ManyPodsOfOneNode(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	const pods = 20
 	dbs := w.databases(ctx, t, "csm160", pods, node)
 	begun := time.Now()
@@ -121,9 +118,7 @@ func TestCSM160_ManyPodsOfOneNode(t *testing.T) {
 	}
 	took := time.Since(begun)
 	requests, err := w.Requests()
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	requests = slices.DeleteFunc(requests, func(q rig.Request) bool {
 		return q.Resource != "pods" || q.Subresource != "eviction" || !strings.HasPrefix(q.Name, "csm160-")
 	})

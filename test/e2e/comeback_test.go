@@ -2,15 +2,9 @@ package e2e
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"strings"
 	"testing"
 
 	"google.golang.org/grpc/codes"
-	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
@@ -22,17 +16,16 @@ func TestFoundB5_PodThatComesBackToTheBrokenPath(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.node(t)
 	// Allow for two moves and the failing mount between them.
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 2*caseBound, fmt.Errorf("it took longer than %v", 2*caseBound))
-	defer cancel()
+	ctx := rig.Context(t, 2*caseBound)
 	db := w.database(ctx, t, "comeback", node)
 	db.fails(ctx)
 	db.moves(ctx)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(node)) })
+	db.awaitHoldReleased(ctx, node)
 	db.await(ctx, "it is noted that the volume failed on "+node, func() bool {
 		pv := w.PV(db.pv.Name)
 		return pv != nil && pv.Annotations["ha-sidecar.io/failed-nodes"] == node
 	})
-	broken := w.nodeNamed(node).Driver
+	broken := w.NodeNamed(node).Driver
 	fault := inject(ctx, t, broken, simctl.Fault{
 		Method: "NodeStageVolume", Volume: db.id(), Node: node, Code: codes.Internal, Message: "no path to the array",
 	})
@@ -42,9 +35,7 @@ func TestFoundB5_PodThatComesBackToTheBrokenPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	db.moves(ctx)
-	if !slices.ContainsFunc(w.Events(db.name, "VolumeConditionAbnormal"), func(e *v1.Event) bool {
-		return strings.Contains(e.Message, "(MountFails)")
-	}) {
+	if !w.HasEvent(db.name, "VolumeConditionAbnormal", "(MountFails)") {
 		t.Error("no event on the claim reports the mount that fails")
 	}
 }
@@ -52,27 +43,19 @@ func TestFoundB5_PodThatComesBackToTheBrokenPath(t *testing.T) {
 // sentTo deletes the pod and forces its replacement onto node by cordoning all others.
 func (db *database) sentTo(ctx context.Context, node string) {
 	db.t.Helper()
-	cordon := func(ctx context.Context, value string) {
+	cordonOthers := func(cordoned bool) {
+		// Not ctx: the nodes must be uncordoned even after a timeout.
+		ctx := rig.Context(db.t, caseBound)
 		for _, n := range db.Nodes {
-			if n.Name == node {
-				continue
-			}
-			patch := []byte(`{"spec":{"unschedulable":` + value + `}}`)
-			if _, err := db.Client.CoreV1().Nodes().Patch(ctx, n.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-				db.t.Error(err)
+			if n.Name != node {
+				rig.Check(db.t, db.Cordon(ctx, n.Name, cordoned))
 			}
 		}
 	}
-	defer func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		cordon(ctx, "null")
-	}()
-	cordon(ctx, "true")
+	cordonOthers(true)
+	defer cordonOthers(false)
 	old := db.pod.UID
-	if err := db.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, deleteNow(old)); err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, db.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, deleteNow(old)))
 	db.await(ctx, "the next pod is on "+node, func() bool {
 		pod := db.Pod(rig.Namespace, db.name+"-0")
 		if pod == nil || pod.UID == old || pod.Spec.NodeName != node {

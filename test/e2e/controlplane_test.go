@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -28,9 +29,7 @@ func TestNodeFailsWithTheControlPlane(t *testing.T) {
 func (w *world) cutAPI(ctx context.Context, t *testing.T) (*rig.Cut, string) {
 	t.Helper()
 	c, kubeconfig, err := w.CutAPI(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(c.Close)
 	return c, "--kubeconfig=" + kubeconfig
 }
@@ -39,22 +38,14 @@ func (w *world) cutAPI(ctx context.Context, t *testing.T) (*rig.Cut, string) {
 func (w *world) replica(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
 	t.Helper()
 	s, err := w.StartSidecar(ctx, flags...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := s.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Check(t, s.Stop()) })
 	return s
 }
 
 func (w *world) leads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
 	t.Helper()
-	if err := w.Await(ctx, s.Name+" leads", func() bool { return w.Leader() == s }); err != nil {
-		t.Fatal(err)
-	}
+	w.MustAwait(ctx, t, s.Name+" leads", func() bool { return w.Leader() == s })
 }
 
 // The leader loses both the API server and the driver. It exits before the next leader takes over and
@@ -63,27 +54,21 @@ func (w *world) leaderIsCutOff(t *testing.T) {
 	ctx := bounded(t)
 	api, flag := w.cutAPI(ctx, t)
 	driver, socket, err := w.CutDriver("leader")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(driver.Close)
 	old := w.replica(ctx, t, flag, "--csi-address="+socket)
 	w.leads(ctx, t, old)
 	next := w.replica(ctx, t)
 	db := w.database(ctx, t, "leader-cut-off", "node-1")
-	node := w.nodeNamed("node-1")
-	if err := node.Agent.Inject(ctx, nodectl.Partition); err != nil {
-		t.Fatal(err)
-	}
-	db.await(ctx, "the node is given up", func() bool { return !ready(w.Node(node.Name)) })
+	node := w.NodeNamed("node-1")
+	rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
+	db.await(ctx, "the node is given up", func() bool { return !kube.NodeReady(w.Node(node.Name)) })
 	api.Freeze()
 	driver.Freeze()
 	frozen := time.Now()
 	w.leads(ctx, t, next)
 	t.Logf("another replica leads %v after the leader was cut off", time.Since(frozen))
-	select {
-	case <-old.Done():
-	default:
+	if !old.Exited() {
 		t.Error("the old leader still runs")
 	}
 	if code := old.ExitCode(); code != 1 {
@@ -106,29 +91,23 @@ func (w *world) apiIsOutOfReach(t *testing.T) {
 	begun, expected := w.database(ctx, t, "begun", "node-2"), w.database(ctx, t, "expected-back", "node-3")
 	fence := begun.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
 	expected.cordon(ctx, "node-3", true)
-	off, away := w.nodeNamed("node-2"), w.nodeNamed("node-3")
+	off, away := w.NodeNamed("node-2"), w.NodeNamed("node-3")
 	for _, node := range []*rig.Node{off, away} {
-		if err := node.Agent.Inject(ctx, nodectl.Partition); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
 	}
 	begun.hits(ctx, fence, 1)
 	expected.awaitEvent(ctx, "FailoverDelayed", "Maintenance")
 
 	api.Freeze()
 	expected.cordon(ctx, away.Name, false)
-	if err := away.Agent.Release(ctx); err != nil {
-		t.Fatal(err)
-	}
-	expected.await(ctx, "the node is back", func() bool { return ready(w.Node(away.Name)) })
+	rig.Must(t, away.Agent.Release(ctx))
+	expected.await(ctx, "the node is back", func() bool { return kube.NodeReady(w.Node(away.Name)) })
 	select {
 	case <-old.Done():
 	case <-ctx.Done():
 		t.Fatal("the leader does not end")
 	}
-	if err := w.Driver.Clear(ctx, fence); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, fence))
 	begun.podStays(ctx)
 	api.Thaw()
 	thawed := time.Now()
@@ -146,23 +125,17 @@ func (w *world) controllerManagerRestarts(t *testing.T) {
 	ctx := bounded(t)
 	w.replica(ctx, t)
 	db := w.database(ctx, t, "without-manager", "node-4")
-	node := w.nodeNamed("node-4")
+	node := w.NodeNamed("node-4")
 	fence := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
-	if err := node.Agent.Inject(ctx, nodectl.PowerOff); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
 	db.hits(ctx, fence, 1)
 	if va := db.liveAttachment(ctx); va == nil || !volume.Fenced(va) {
 		t.Fatalf("no fence is recorded: %v", va)
 	}
 	w.KillControllerManager()
-	if err := w.Driver.Clear(ctx, fence); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, fence))
 	db.await(ctx, "the volume is detached", func() bool { return db.attachment(node.Name) == nil })
-	if err := w.StartControllerManager(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.StartControllerManager(ctx))
 	began := time.Now()
 	db.moves(ctx)
 	t.Logf("the pod writes elsewhere %v after kube-controller-manager was back", time.Since(began))

@@ -16,21 +16,13 @@ import (
 // Pods whose volume cannot be attached or mounted are not deleted in a loop when the node reports its
 // storage unreachable. The reason is reported, and they start once the storage recovers.
 func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	unattached := w.stuck(ctx, t, "piraeus20-unattached", node, w.Driver, "ControllerPublishVolume")
-	unmounted := w.stuck(ctx, t, "piraeus20-unmounted", node, w.nodeNamed(node).Driver, "NodeStageVolume")
+	unmounted := w.stuck(ctx, t, "piraeus20-unmounted", node, w.NodeNamed(node).Driver, "NodeStageVolume")
 	storage := func(ctx context.Context, conditions ...simctl.Condition) {
-		if err := w.Driver.SetStorageHealth(ctx, node, conditions...); err != nil {
-			t.Error(err)
-		}
+		rig.Check(t, w.Driver.SetStorageHealth(ctx, node, conditions...))
 	}
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		storage(ctx)
-	})
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { storage(ctx) })
 	storage(ctx, simctl.Condition{Kind: state.Unreachable, Reason: "ArrayUnreachable", Message: "no path to the array"})
 	unmounted.awaitEvent(ctx, "FailoverRefused", "PodNotStarted")
 	// A volume that is not attached has no health status on the node.
@@ -49,9 +41,7 @@ func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	}
 	storage(ctx)
 	for _, db := range both {
-		if err := db.driver.Clear(ctx, db.fault); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, db.driver.Clear(ctx, db.fault))
 		first := db.pod.UID
 		if db.runs(ctx); db.pod.UID != first {
 			t.Errorf("%s was replaced before it could start", db.pod.Name)
@@ -92,9 +82,7 @@ func (w *world) stuck(ctx context.Context, t *testing.T, name, node string, driv
 func (db *stuck) hits(ctx context.Context, n int) {
 	db.t.Helper()
 	now, err := db.driver.AwaitHits(ctx, db.fault, n)
-	if err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, err)
 	db.hit = now.Hits
 }
 

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -17,17 +16,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
-
-// caseBound limits the total time that a test waits.
-const caseBound = 100 * time.Second
-
-// bounded is a context for one test, and for its cleanup another.
-func bounded(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), caseBound, fmt.Errorf("it took longer than %v", caseBound))
-	t.Cleanup(cancel)
-	return ctx
-}
 
 // database is a StatefulSet with one writer pod and a provisioned claim of the same name.
 type database struct {
@@ -80,11 +68,9 @@ func (w *world) create(ctx context.Context, t *testing.T, name, node string, cha
 func (w *world) provision(ctx context.Context, t *testing.T, name string) *database {
 	t.Helper()
 	pv, err := w.Provision(ctx, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	db := &database{world: w, t: t, name: name, pv: pv}
-	t.Cleanup(db.cleanUp)
+	rig.Cleanup(t, caseBound, db.cleanUp)
 	return db
 }
 
@@ -92,15 +78,11 @@ func (w *world) provision(ctx context.Context, t *testing.T, name string) *datab
 func (db *database) starts(ctx context.Context, node string, changes ...func(*v1.PodTemplateSpec)) {
 	db.t.Helper()
 	template, err := rig.WriterPod(db.name, node)
-	if err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, err)
 	for _, change := range changes {
 		change(&template)
 	}
-	if err := db.CreateStatefulSet(ctx, db.name, template); err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, db.CreateStatefulSet(ctx, db.name, template))
 }
 
 // runs waits for the first pod.
@@ -122,24 +104,19 @@ func (db *database) attachment(node string) *storagev1.VolumeAttachment {
 }
 
 // fails breaks the path from the pod's node to the volume.
-func (db *database) fails(ctx context.Context, more ...string) {
+func (db *database) fails(ctx context.Context) {
 	db.t.Helper()
-	for _, node := range append([]string{db.pod.Spec.NodeName}, more...) {
-		if err := db.Driver.FailPath(ctx, db.id(), node); err != nil {
-			db.t.Fatal(err)
-		}
-		if !slices.Contains(db.failed, node) {
-			db.failed = append(db.failed, node)
-		}
+	node := db.pod.Spec.NodeName
+	rig.Must(db.t, db.Driver.FailPath(ctx, db.id(), node))
+	if !slices.Contains(db.failed, node) {
+		db.failed = append(db.failed, node)
 	}
 }
 
 func (db *database) heals(ctx context.Context) {
 	db.t.Helper()
 	for _, node := range db.failed {
-		if err := db.Driver.HealPath(ctx, db.id(), node); err != nil {
-			db.t.Error(err)
-		}
+		rig.Check(db.t, db.Driver.HealPath(ctx, db.id(), node))
 	}
 	db.failed = nil
 }
@@ -147,16 +124,21 @@ func (db *database) heals(ctx context.Context) {
 // moves waits until the database writes on another node, and checks its file.
 func (db *database) moves(ctx context.Context) {
 	db.t.Helper()
-	old := db.pod
-	pod, err := db.AwaitRunning(ctx, old.Name, string(old.UID))
+	from := db.pod.Spec.NodeName
+	db.replaced(ctx)
+	if db.pod.Spec.NodeName == from {
+		db.t.Fatalf("%s came back on %s", db.name, from)
+	}
+}
+
+// replaced waits until a new pod writes, on any node.
+func (db *database) replaced(ctx context.Context) {
+	db.t.Helper()
+	pod, err := db.AwaitRunning(ctx, db.pod.Name, string(db.pod.UID))
 	if err != nil {
 		db.t.Fatalf("%v; it stands so: %s", err, db.stand())
 	}
-	if pod.Spec.NodeName == old.Spec.NodeName {
-		db.t.Fatalf("%s came back on %s", db.name, pod.Spec.NodeName)
-	}
-	db.pod = pod
-	db.uids = append(db.uids, string(pod.UID))
+	db.pod, db.uids = pod, append(db.uids, string(pod.UID))
 	db.writes(ctx)
 }
 
@@ -224,9 +206,7 @@ func (db *database) liveAttachment(ctx context.Context) *storagev1.VolumeAttachm
 		return nil
 	}
 	va, err := db.Client.StorageV1().VolumeAttachments().Get(ctx, va.Name, metav1.GetOptions{})
-	if err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, err)
 	return va
 }
 
@@ -252,12 +232,9 @@ func (db *database) stand() string {
 
 // cleanUp repairs the paths, deletes the database and its claim, and waits until the volume is gone.
 // Unless keepsHold is set, it also waits until the holds are released.
-func (db *database) cleanUp() {
-	ctx, cancel := cleanupContext()
-	defer cancel()
+func (db *database) cleanUp(ctx context.Context) {
 	db.heals(ctx)
-	background := metav1.DeletePropagationBackground
-	err := db.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{PropagationPolicy: &background})
+	err := db.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)})
 	if err != nil && !apierrors.IsNotFound(err) {
 		db.t.Error(err)
 	}
@@ -280,9 +257,7 @@ func (db *database) cleanUp() {
 	}); err != nil {
 		db.t.Errorf("%v; it stands so: %s", err, db.stand())
 	}
-	if err := db.Unprovision(ctx, db.name, db.pv); err != nil {
-		db.t.Error(err)
-	}
+	rig.Check(db.t, db.Unprovision(ctx, db.name, db.pv))
 }
 
 // unfences waits until the node has unmounted the fenced volume and then sets the unfence annotation,
@@ -295,19 +270,11 @@ func (db *database) unfences(ctx context.Context, node *rig.Node) {
 	}); err != nil {
 		db.t.Error(err)
 	}
-	patch := []byte(`{"metadata":{"annotations":{"` + volume.AnnotationUnfence + `":"the test is over"}}}`)
-	if _, err := db.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-		db.t.Error(err)
-	}
+	rig.Check(db.t, db.Unfence(ctx, node.Name))
 }
 
 func held(node *v1.Node) bool {
-	return node != nil && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == volume.HoldKey(rig.Driver) })
-}
-
-// nodeNamed is the rig's node of that name.
-func (w *world) nodeNamed(name string) *rig.Node {
-	return w.Nodes[slices.IndexFunc(w.Nodes, func(n *rig.Node) bool { return n.Name == name })]
+	return rig.HasTaint(node, volume.HoldKey(rig.Driver))
 }
 
 // deletions returns the UIDs of all pods of that name that were evicted or deleted.
@@ -325,12 +292,12 @@ func (w *world) deletions(name string) []types.UID {
 	return uids
 }
 
-// cleanupContext outlives the test's own, which ends before its cleanup.
-func cleanupContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), caseBound)
-}
-
 // deleteNow returns delete options with a UID precondition.
 func deleteNow(uid types.UID) metav1.DeleteOptions {
 	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}}
+}
+
+func (db *database) awaitHoldReleased(ctx context.Context, node string) {
+	db.t.Helper()
+	db.await(ctx, "the hold on "+node+" is released", func() bool { return !held(db.Node(node)) })
 }

@@ -30,19 +30,13 @@ func (db *database) inject(ctx context.Context, f simctl.Fault) (id string) {
 func inject(ctx context.Context, t *testing.T, driver *simctl.Client, f simctl.Fault) (id string) {
 	t.Helper()
 	id, err := driver.Inject(ctx, f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
+	rig.Must(t, err)
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
 		faults, err := driver.Faults(ctx)
 		if err == nil && slices.ContainsFunc(faults, func(f simctl.FaultStatus) bool { return f.ID == id }) {
 			err = driver.Clear(ctx, id)
 		}
-		if err != nil {
-			t.Error(err)
-		}
+		rig.Check(t, err)
 	})
 	return id
 }
@@ -57,10 +51,7 @@ func (db *database) hits(ctx context.Context, id string, n int) {
 // While the fence fails, nothing is deleted and an event reports the error. The move completes once a
 // retry succeeds.
 func TestCSM199_FenceFailsUntilTheStorageObeys(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "csm199-ever", node)
 	db.hangs(ctx)
 	id := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.PermissionDenied, Message: "array says no"})
@@ -71,23 +62,17 @@ func TestCSM199_FenceFailsUntilTheStorageObeys(t *testing.T) {
 	if va := db.liveAttachment(ctx); va == nil || va.DeletionTimestamp != nil {
 		t.Errorf("the VolumeAttachment was deleted without a fence: %v", va)
 	}
-	if err := w.Driver.Clear(ctx, id); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, id))
 	db.moves(ctx)
 }
 
 // If the CSINode no longer lists the driver, the fence uses the node ID recorded at publish time.
 func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	db := w.database(ctx, t, "csm1216", node)
 	csiNodes := w.Client.StorageV1().CSINodes()
 	csiNode, err := csiNodes.Get(ctx, node, metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	drivers := csiNode.Spec.Drivers
 	set := func(ctx context.Context, drivers []storagev1.CSINodeDriver) {
 		now, err := csiNodes.Get(ctx, node, metav1.GetOptions{})
@@ -95,23 +80,15 @@ func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 			now.Spec.Drivers = drivers
 			_, err = csiNodes.Update(ctx, now, metav1.UpdateOptions{})
 		}
-		if err != nil {
-			t.Error(err)
-		}
+		rig.Check(t, err)
 	}
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		set(ctx, drivers)
-	})
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { set(ctx, drivers) })
 	db.hangs(ctx)
 	set(ctx, nil)
 	db.fails(ctx)
 	db.moves(ctx)
 	ledger, err := w.Driver.Ledger(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	if !slices.ContainsFunc(ledger, func(e simctl.Entry) bool {
 		return e.Op == "controller-unpublish" && e.Volume == db.id() && e.Node == node
 	}) {
@@ -122,10 +99,7 @@ func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 // Only the removal of the VolumeAttachment proves a detach. A status of attached=false releases nothing
 // while the driver has not answered.
 func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "attacher215", node)
 	old := db.pod
 	db.hangs(ctx)
@@ -134,24 +108,18 @@ func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 	db.hits(ctx, id, 1)
 	va := db.attachment(old.Spec.NodeName)
 	_, err := w.Client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, []byte(`{"status":{"attached":false}}`), metav1.PatchOptions{}, "status")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	// By the time the call times out and is retried, ha-sidecar has seen the status.
 	db.hits(ctx, id, 2)
 	db.podStays(ctx)
 	publications, err := w.Driver.Publications(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	for _, p := range publications {
 		if p.Volume == db.id() && p.Node != old.Spec.NodeName {
 			t.Errorf("the volume is published to %s as well", p.Node)
 		}
 	}
-	if err := w.Driver.Release(ctx, id); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Release(ctx, id))
 	// Don't wait for the new pod. kube-controller-manager believed the status and spends 2 minutes trying to
 	// attach to the old node.
 	db.await(ctx, "the old pod and its VolumeAttachment are gone", func() bool {
@@ -162,18 +130,11 @@ func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 
 // An unpublish that returns NotFound is reported in the status and retried with backoff until it succeeds.
 func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "linstor52", node)
 	id := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.NotFound, Message: "no such resource"})
-	if err := w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, deleteNow(db.pod.UID)); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}))
+	rig.Must(t, w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, deleteNow(db.pod.UID)))
 	db.hits(ctx, id, 1)
 	begun := time.Now()
 	db.await(ctx, "the VolumeAttachment tells of the error", func() bool {
@@ -185,18 +146,14 @@ func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
 	if took := time.Since(begun); took < 3*time.Second {
 		t.Errorf("three more calls were made within %v", took)
 	}
-	if err := w.Driver.Clear(ctx, id); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, id))
 	db.await(ctx, "the VolumeAttachment is gone", func() bool { return db.attachment(node) == nil })
 }
 
 // The leader is killed after recording the fence but before the driver answers. The next leader completes
 // the move from the record and does not repeat an earlier, completed move.
 func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	settled := w.database(ctx, t, "piraeus13-settled", node)
 	db := w.database(ctx, t, "piraeus13", node)
 	settled.fails(ctx)
@@ -214,9 +171,7 @@ func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 	}
 	leader.Kill()
 	killed := time.Now()
-	if err := w.Driver.Clear(ctx, id); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, id))
 	db.await(ctx, "the other replica leads", func() bool {
 		now := w.Leader()
 		return now != nil && now != leader
@@ -238,9 +193,7 @@ func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 
 // The hold is added once, and removed once when the path recovers. Other taints are preserved.
 func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	db := w.database(ctx, t, "piraeus23", node)
 	foreign := v1.Taint{Key: "example.com/other", Value: "x", Effect: v1.TaintEffectPreferNoSchedule}
 	taint := func(ctx context.Context, taints ...v1.Taint) {
@@ -249,16 +202,10 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 			live.Spec.Taints = append(slices.DeleteFunc(live.Spec.Taints, func(t v1.Taint) bool { return t.Key == foreign.Key }), taints...)
 			_, err = w.Client.CoreV1().Nodes().Update(ctx, live, metav1.UpdateOptions{})
 		}
-		if err != nil {
-			t.Error(err)
-		}
+		rig.Check(t, err)
 	}
 	taint(ctx, foreign)
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		taint(ctx)
-	})
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { taint(ctx) })
 	begun := time.Now()
 	db.fails(ctx)
 	db.moves(ctx)
@@ -293,9 +240,7 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 // A pod whose volume fails on every node is not moved forever. After its free moves it backs off, with an
 // event.
 func TestPiraeus20_FailsAgainAsSoonAsItRuns(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	db := w.database(ctx, t, "piraeus20", node)
 	for range 2 {
 		db.fails(ctx)

@@ -17,12 +17,9 @@ import (
 // A restarted agent reports no volumes in use although the fenced volume is still mounted. The node stays
 // held until it reboots.
 func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "found-a1", node)
-	n := w.nodeNamed(node)
+	n := w.NodeNamed(node)
 	mounted := inject(ctx, t, n.Driver, simctl.Fault{Method: "NodeUnpublishVolume", Volume: db.id(), Hang: true})
 	db.fails(ctx)
 	db.moves(ctx)
@@ -31,9 +28,7 @@ func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
 
 	n.KillAgent()
 	restarted := time.Now()
-	if err := n.StartAgent(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, n.StartAgent(ctx))
 	unique := volume.UniqueName(rig.Driver, volume.Handle(db.id()))
 	var empty time.Time
 	db.await(ctx, "the node reports no volume in use", func() bool {
@@ -47,22 +42,17 @@ func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
 	db.await(ctx, "ha-sidecar has read the node since", func() bool {
 		requests, err := w.Requests()
 		return err == nil && slices.ContainsFunc(requests, func(q rig.Request) bool {
-			return q.Verb == "get" && q.Resource == "nodes" && q.Name == node && q.Begun.After(empty.Add(w.suspicion()))
+			return q.Verb == "get" && q.Resource == "nodes" && q.Name == node && q.Begun.After(empty.Add(suspectFor))
 		})
 	})
 	if !held(w.Node(node)) || !db.fencedOn(node) {
 		t.Errorf("the node was released with the volume mounted: %v", w.Node(node).Annotations)
 	}
 
-	if err := n.Driver.Clear(ctx, mounted); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, n.Driver.Clear(ctx, mounted))
 	w.reboots(ctx, t, node)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(node)) })
+	db.awaitHoldReleased(ctx, node)
 }
-
-// suspicion is for how long the shared world distrusts a node after a first failure.
-func (w *world) suspicion() time.Duration { return 3 * time.Second }
 
 // fencedOn reports whether the node's hold record lists the volume as fenced.
 func (db *database) fencedOn(node string) bool {
@@ -77,41 +67,28 @@ func (db *database) fencedOn(node string) bool {
 // reboots powers the node off and on and waits for its new boot ID.
 func (w *world) reboots(ctx context.Context, t *testing.T, node string) {
 	t.Helper()
-	n := w.nodeNamed(node)
+	n := w.NodeNamed(node)
 	before := w.Node(node).Status.NodeInfo.BootID
 	_ = n.Agent.Inject(ctx, nodectl.PowerOff) // it does not answer any more
 	n.KillAgent()
-	if err := n.StartAgent(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Await(ctx, node+" has booted", func() bool { return w.Node(node).Status.NodeInfo.BootID != before }); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, n.StartAgent(ctx))
+	w.MustAwait(ctx, t, node+" has booted", func() bool { return w.Node(node).Status.NodeInfo.BootID != before })
 }
 
 // A pod that tolerates all taints returns to the held node after the path has recovered. The hold is
 // released while the pod uses the volume there.
 func TestFoundB3_PodComesBackToTheHeldNode(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "found-b3", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}
 	})
-	first := db.pod
 	db.fails(ctx)
 	db.awaitEvent(ctx, "FailoverEvicted", "")
 	db.heals(ctx)
-	pod, err := db.AwaitRunning(ctx, first.Name, string(first.UID))
-	if err != nil {
-		t.Fatalf("%v; it stands so: %s", err, db.stand())
+	db.replaced(ctx)
+	if db.pod.Spec.NodeName != node {
+		t.Fatalf("the pod runs on %s, want %s", db.pod.Spec.NodeName, node)
 	}
-	if pod.Spec.NodeName != node {
-		t.Fatalf("the pod runs on %s and did not come back to %s", pod.Spec.NodeName, node)
-	}
-	db.pod, db.uids = pod, append(db.uids, string(pod.UID))
-	db.writes(ctx)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(node)) })
+	db.awaitHoldReleased(ctx, node)
 	db.untouched(ctx)
 }

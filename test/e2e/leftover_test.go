@@ -12,9 +12,7 @@ func (db *database) forceDelete(ctx context.Context) {
 	db.t.Helper()
 	now := deleteNow(db.pod.UID)
 	now.GracePeriodSeconds = new(int64)
-	if err := db.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, now); err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, db.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, now))
 }
 
 // A user force-deletes an evicted pod that is stuck. The node cannot unmount the volume, but the volume is
@@ -22,7 +20,7 @@ func (db *database) forceDelete(ctx context.Context) {
 func TestFoundB6_ForceDeletedInTheMiddleOfAMove(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1,
-		Values:      append([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues...),
+		Values:      enforceValues(),
 		SidecarArgs: []string{"--attacher-timeout=5s"}, // and the default --suspect-for
 	})
 	const node = "node-1"

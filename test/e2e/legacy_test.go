@@ -3,12 +3,9 @@ package e2e
 import (
 	"context"
 	"slices"
-	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -17,7 +14,7 @@ import (
 func TestLegacyDialect(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Health: "legacy", SidecarArgs: quickArgs,
-		Values: append(append([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues...), "health.interval=500ms"),
+		Values: enforceValues("health.interval=500ms"),
 	})
 	db := w.database(bounded(t), t, "legacy", "node-1")
 	conditions := func() []v1.VolumeHealthCondition {
@@ -77,12 +74,10 @@ func TestLegacyDialect(t *testing.T) {
 		db.heals(ctx)
 		db.await(ctx, "nothing is left to decide", func() bool { return w.counted("ha_sidecar_failover_answers", `.`) == 0 })
 		db.podStays(ctx)
-		if err := w.nodeNamed(node).Agent.Release(ctx); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, w.NodeNamed(node).Agent.Release(ctx))
 		db.moves(ctx)
 		db.await(ctx, "the end is told", func() bool {
-			return slices.ContainsFunc(w.Events(node, "FailoverDone"), func(e *v1.Event) bool { return strings.Contains(e.Message, "["+db.pv.Name+"]") })
+			return w.HasEvent(node, "FailoverDone", "["+db.pv.Name+"]")
 		})
 	})
 }
@@ -91,18 +86,8 @@ func TestLegacyDialect(t *testing.T) {
 func (db *database) cordons(ctx context.Context) {
 	db.t.Helper()
 	node := db.pod.Spec.NodeName
-	set := func(ctx context.Context, unschedulable string) {
-		_, err := db.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, []byte(`{"spec":{"unschedulable":`+unschedulable+`}}`), metav1.PatchOptions{})
-		if err != nil {
-			db.t.Error(err)
-		}
-	}
-	db.t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		set(ctx, "null")
-	})
-	set(ctx, "true")
+	rig.Cleanup(db.t, caseBound, func(ctx context.Context) { db.cordon(ctx, node, false) })
+	db.cordon(ctx, node, true)
 }
 
 // restarts replaces all replicas with one that has the extra flags.

@@ -10,90 +10,56 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"sync"
-	"syscall"
+	"slices"
 	"testing"
 	"time"
-
-	"go.uber.org/goleak"
 
 	"github.com/ha-sidecar/ha-sidecar/test/process"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// startBound is how long a world may take to start.
-const startBound = 2 * time.Minute
-
-// leaseDuration of the shared world.
-const leaseDuration = 8 * time.Second
+const (
+	startBound = 2 * time.Minute
+	// caseBound limits the total time that a test waits.
+	caseBound     = 100 * time.Second
+	leaseDuration = 8 * time.Second
+	suspectFor    = 3 * time.Second
+)
 
 func TestMain(m *testing.M) {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	common.ctx = ctx
-	code := m.Run()
-	if err := common.close(code == 0); err != nil {
-		fmt.Fprintf(os.Stderr, "--- FAIL: the shared world, after all tests: %v\n", err)
-		code = 1
-	}
-	stop()
-	// A failed test may have left anything behind.
-	if code == 0 {
-		if err := goleak.Find(); err != nil {
-			fmt.Fprintf(os.Stderr, "--- FAIL: the rig, after all tests: %v\n", err)
-			code = 1
-		}
-	}
-	os.Exit(code)
+	os.Exit(shared.Run(context.Background(), m, (*world).close))
 }
 
-// common is the world that most tests share. Only TestMain and shared touch it.
-var common shared
-
-// shared starts its world for the first test that asks.
-type shared struct {
-	ctx   context.Context
-	once  sync.Once
-	world *world
-	err   error
-}
-
-func (s *shared) close(passed bool) error {
-	if s.world == nil {
-		return nil
-	}
-	return s.world.close(passed)
-}
+var shared rig.Shared[world]
 
 // sharedWorld returns the shared world. It has short delays and no limit on failing nodes, so that one
 // test does not block the next.
 func sharedWorld(t *testing.T) *world {
 	t.Helper()
-	common.once.Do(func() {
-		common.world, common.err = startWorld(common.ctx, rig.Config{
+	return shared.Get(t, func(ctx context.Context) (*world, error) {
+		return startWorld(ctx, rig.Config{
 			Nodes: 4, Replicas: 2,
-			Values: append([]string{
-				"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
-				"leaderElection.leaseDuration=" + leaseDuration.String(), "leaderElection.renewDeadline=6s", "leaderElection.retryPeriod=1s",
-			}, quickValues...),
+			Values: enforceValues(shortLeases...),
 			SidecarArgs: append([]string{
 				"--workload-free-moves=2", "--workload-backoff-initial=1h", "--workload-backoff-max=1h",
 			}, quickArgs...),
 		})
 	})
-	if common.err != nil {
-		t.Fatal(common.err)
-	}
-	return common.world
 }
 
 var (
 	quickValues = []string{"failover.evictDeadline=4s", "failover.evictGraceMax=2s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=2s"}
+	shortLeases = []string{"leaderElection.leaseDuration=" + leaseDuration.String(), "leaderElection.renewDeadline=6s", "leaderElection.retryPeriod=1s"}
 	// longLeases keep the leader from losing its lease on a slow machine.
 	longLeases = []string{"leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s"}
-	quickArgs  = []string{"--suspect-for=3s", "--attacher-timeout=5s"}
+	quickArgs  = []string{"--suspect-for=" + suspectFor.String(), "--attacher-timeout=5s"}
 )
+
+// enforceValues enables quick failovers with a fence and no limit on failing nodes. Later values win.
+func enforceValues(extra ...string) []string {
+	return slices.Concat([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues, extra)
+}
 
 // world is a rig plus the state that the tests share.
 type world struct {
@@ -110,21 +76,32 @@ type world struct {
 func ownWorld(t *testing.T, cfg rig.Config) *world {
 	t.Helper()
 	w, err := startWorld(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := w.close(!t.Failed()); err != nil {
-			t.Error(err)
-		}
-	})
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Check(t, w.close(!t.Failed())) })
 	return w
 }
+
+// serialTest starts a test that has the shared world to itself, and reserves a node.
+func serialTest(t *testing.T) (context.Context, *world, string) {
+	t.Helper()
+	w := sharedWorld(t)
+	node := w.node(t)
+	return bounded(t), w, node
+}
+
+// parallelTest is like serialTest for a test that runs alongside others.
+func parallelTest(t *testing.T) (context.Context, *world, string) {
+	t.Helper()
+	t.Parallel()
+	return serialTest(t)
+}
+
+func bounded(t *testing.T) context.Context { return rig.Context(t, caseBound) }
 
 func startWorld(ctx context.Context, cfg rig.Config) (*world, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, startBound, fmt.Errorf("a world takes more than %v to start", startBound))
 	defer cancel()
-	// Unix sockets have short names: the world lives in a short directory.
+	// Keep the path short enough for Unix sockets.
 	dir, err := os.MkdirTemp("", "ha-e2e-")
 	if err != nil {
 		return nil, err

@@ -17,9 +17,7 @@ import (
 // A second failure of a volume is handled like the first. The test is serial because it breaks paths on a
 // node that it has not reserved.
 func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	db := w.database(ctx, t, "piraeus7", node)
 	first := db.pod.Spec.NodeName
 	db.cordons(ctx) // the hold ends after 3 s here, and the pod prefers this node
@@ -36,10 +34,7 @@ func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
 // On a Ready node, pods are evicted and stopped by the kubelet, not force-deleted. The node is held first,
 // so the replacement avoids it despite preferring it.
 func TestPiraeusPR16_CSM87_ReadyNodeIsAsked(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "pr16-asked", node)
 	old := db.pod
 	db.fails(ctx)
@@ -58,10 +53,7 @@ func TestPiraeusPR16_CSM87_ReadyNodeIsAsked(t *testing.T) {
 // A pod that is stuck after its eviction is fenced and force-deleted before its VolumeAttachment is
 // deleted. The new node attaches the volume in seconds, not after minutes of Multi-Attach errors.
 func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "longhorn2947", node)
 	old := db.pod
 	db.hangs(ctx)
@@ -111,18 +103,13 @@ func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 // A user deletes the VolumeAttachment of a stuck pod, and Kubernetes recreates it because the pod still
 // exists. The move still completes.
 func TestLonghorn5937_Kubernetes106151_AttachmentMadeAgainUnderTheMove(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "longhorn5937", node)
 	db.hangs(ctx)
 	old := db.attachment(db.pod.Spec.NodeName)
 	db.fails(ctx)
 	db.awaitEvent(ctx, "FailoverEvicted", "")
-	if err := w.Client.StorageV1().VolumeAttachments().Delete(ctx, old.Name, deleteNow(old.UID)); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Client.StorageV1().VolumeAttachments().Delete(ctx, old.Name, deleteNow(old.UID)))
 	db.moves(ctx)
 	db.await(ctx, "the old node's VolumeAttachment is gone for good", func() bool { return db.attachment(old.Spec.NodeName) == nil })
 	if _, again := w.Observer.First(old.CreationTimestamp.Time, func(ch rig.Change) bool {
@@ -141,15 +128,7 @@ func onNode(va *storagev1.VolumeAttachment, pv, node string) bool {
 // hangs makes the pod's node unable to stop containers until the test ends.
 func (db *database) hangs(ctx context.Context) {
 	db.t.Helper()
-	node := db.nodeNamed(db.pod.Spec.NodeName)
-	if err := node.Agent.Inject(ctx, nodectl.HangKill); err != nil {
-		db.t.Fatal(err)
-	}
-	db.t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		if err := node.Agent.Release(ctx); err != nil {
-			db.t.Error(err)
-		}
-	})
+	node := db.NodeNamed(db.pod.Spec.NodeName)
+	rig.Must(db.t, node.Agent.Inject(ctx, nodectl.HangKill))
+	rig.Cleanup(db.t, caseBound, func(ctx context.Context) { rig.Check(db.t, node.Agent.Release(ctx)) })
 }

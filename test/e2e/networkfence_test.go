@@ -31,8 +31,7 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 		t.Fatal(err)
 	}
 	if _, err := w.NewClass(t.Context(), rig.Class, func(class *storagev1.StorageClass) {
-		policy := v1.PersistentVolumeReclaimDelete
-		class.ReclaimPolicy = &policy
+		class.ReclaimPolicy = new(v1.PersistentVolumeReclaimDelete)
 		class.Parameters = map[string]string{
 			"context/" + volume.ClusterParameter:                     "one",
 			"csi.storage.k8s.io/controller-publish-secret-name":      secret.Name,
@@ -47,10 +46,8 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 // cutOff disconnects the database's node from the API server. Its processes keep running.
 func (db *database) cutOff(ctx context.Context) *rig.Node {
 	db.t.Helper()
-	node := db.nodeNamed(db.pod.Spec.NodeName)
-	if err := node.Agent.Inject(ctx, nodectl.Partition); err != nil {
-		db.t.Fatal(err)
-	}
+	node := db.NodeNamed(db.pod.Spec.NodeName)
+	rig.Must(db.t, node.Agent.Inject(ctx, nodectl.Partition))
 	return node
 }
 
@@ -79,9 +76,7 @@ func TestNetworkFence(t *testing.T) {
 		t.Errorf("the record of the fence stays: %s", value)
 	}
 	ledger, err := w.Driver.Ledger(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	lifted := slices.IndexFunc(ledger, func(e state.Entry) bool { return e.Op == state.OpNetworkUnfence && e.Node == node.Name })
 	if lifted < 0 || !ledger[lifted].Time.Before(released) {
 		t.Errorf("%s had no access to the storage again when pods could use it: %v", node.Name, ledger)
@@ -98,8 +93,6 @@ func TestNetworkFenceThatTheDriverDoesNotServe(t *testing.T) {
 	node := db.cutOff(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "does not serve NetworkFence")
 	db.untouched(ctx)
-	if err := node.Agent.Release(ctx, nodectl.Partition); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, node.Agent.Release(ctx, nodectl.Partition))
 	db.writes(ctx)
 }

@@ -2,15 +2,12 @@ package e2e
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"testing"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -20,8 +17,7 @@ func nodesWorld(t *testing.T, changes ...func(*rig.Config)) *world {
 	t.Helper()
 	cfg := rig.Config{
 		Nodes: 3, Replicas: 2,
-		Values: append([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
-			"leaderElection.leaseDuration=" + leaseDuration.String(), "leaderElection.renewDeadline=6s", "leaderElection.retryPeriod=1s"}, quickValues...),
+		Values:      enforceValues(shortLeases...),
 		SidecarArgs: append([]string{"--lease-grace=3s"}, quickArgs...),
 		ClusterArgs: []string{
 			"kube-controller-manager=--attach-detach-reconcile-sync-period=1m",
@@ -37,15 +33,7 @@ func nodesWorld(t *testing.T, changes ...func(*rig.Config)) *world {
 // cordon changes whether the scheduler may use a node.
 func (db *database) cordon(ctx context.Context, node string, cordoned bool) {
 	db.t.Helper()
-	patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%v}}`, cordoned)
-	if _, err := db.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-		db.t.Fatal(err)
-	}
-}
-
-// outOfService reports whether the node has the out-of-service taint.
-func (w *world) outOfService(node string) bool {
-	return slices.ContainsFunc(w.Node(node).Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService })
+	rig.Must(db.t, db.Cordon(ctx, node, cordoned))
 }
 
 // The database moves soon after Kubernetes marks its node unreachable. No line is lost or duplicated, even
@@ -74,22 +62,20 @@ func TestNodeFails(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			ctx := bounded(t)
 			db := w.database(ctx, t, tc.name, "")
-			node := w.nodeNamed(db.pod.Spec.NodeName)
+			node := w.NodeNamed(db.pod.Spec.NodeName)
 			if tc.first != nil {
 				tc.first(ctx, db, node)
 			}
 			began := time.Now()
-			if err := node.Agent.Inject(ctx, tc.fault); err != nil {
-				t.Fatal(err)
-			}
-			db.await(ctx, node.Name+" is given up", func() bool { return !ready(w.Node(node.Name)) })
+			rig.Must(t, node.Agent.Inject(ctx, tc.fault))
+			db.await(ctx, node.Name+" is given up", func() bool { return !kube.NodeReady(w.Node(node.Name)) })
 			given := time.Now()
 			if tc.more != nil {
 				tc.more(ctx, db, node)
 			}
 			db.moves(ctx)
 			t.Logf("given up after %v, writes elsewhere %v later", given.Sub(began), time.Since(given))
-			db.await(ctx, "the taint out-of-service is taken away", func() bool { return !w.outOfService(node.Name) })
+			db.await(ctx, "the taint out-of-service is taken away", func() bool { return !rig.HasTaint(w.Node(node.Name), v1.TaintNodeOutOfService) })
 			db.returns(ctx, node, tc.fault)
 		})
 	}
@@ -106,14 +92,12 @@ func TestNodeFailsByItsLease(t *testing.T) {
 	})
 	ctx := bounded(t)
 	db := w.database(ctx, t, "by-its-lease", "")
-	node := w.nodeNamed(db.pod.Spec.NodeName)
+	node := w.NodeNamed(db.pod.Spec.NodeName)
 	began := time.Now()
-	if err := node.Agent.Inject(ctx, nodectl.PowerOff); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
 	db.moves(ctx)
 	t.Logf("writes elsewhere after %v", time.Since(began))
-	if !ready(w.Node(node.Name)) {
+	if !kube.NodeReady(w.Node(node.Name)) {
 		t.Errorf("Kubernetes has given %s up before", node.Name)
 	}
 	db.returns(ctx, node, nodectl.PowerOff)
@@ -126,10 +110,8 @@ func (db *database) returns(ctx context.Context, node *rig.Node, fault nodectl.F
 	if fault == nodectl.Partition {
 		start = func(ctx context.Context) error { return node.Agent.Release(ctx, fault) }
 	}
-	if err := start(ctx); err != nil {
-		db.t.Fatal(err)
-	}
-	db.await(ctx, node.Name+" is back", func() bool { return ready(db.Node(node.Name)) })
+	rig.Must(db.t, start(ctx))
+	db.await(ctx, node.Name+" is back", func() bool { return kube.NodeReady(db.Node(node.Name)) })
 	switch {
 	case fault != nodectl.Partition:
 		db.await(ctx, node.Name+" may have volumes again, since it was rebooted", func() bool { return !held(db.Node(node.Name)) })
@@ -137,8 +119,4 @@ func (db *database) returns(ctx context.Context, node *rig.Node, fault nodectl.F
 		db.t.Errorf("%s may have volumes again, and was not rebooted", node.Name)
 	}
 	db.writes(ctx)
-}
-
-func ready(node *v1.Node) bool {
-	return slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool { return c.Type == v1.NodeReady && c.Status == v1.ConditionTrue })
 }

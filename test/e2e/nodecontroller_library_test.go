@@ -18,7 +18,9 @@ import (
 	cloudprovider "k8s.io/cloud-provider"
 	fakecloud "k8s.io/cloud-provider/fake"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/testcluster"
 )
 
@@ -26,8 +28,8 @@ import (
 // server. The test is the kubelet of its nodes.
 func TestNodeControllerLibrary(t *testing.T) {
 	cluster, err := testcluster.Start(t.Context(), testcluster.Config{Without: []string{"kube-controller-manager", "kube-scheduler"}})
-	must(t, err)
-	t.Cleanup(func() { must(t, cluster.Stop()) })
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Must(t, cluster.Stop()) })
 	for name, test := range map[string]func(kubelets){
 		"KK6193_ClockOfANodeIsWrong":           clockOfANodeIsWrong,
 		"KK141572_AllZonesRecoverWithANewNode": allZonesRecover,
@@ -40,7 +42,7 @@ func TestNodeControllerLibrary(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := kubelets{t: t, ctx: bounded(t), Interface: cluster.Client()}
-			must(t, k.CoreV1().Nodes().DeleteCollection(k.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
+			rig.Must(t, k.CoreV1().Nodes().DeleteCollection(k.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
 			test(k)
 		})
 	}
@@ -54,21 +56,21 @@ func clockOfANodeIsWrong(k kubelets) {
 		if apierrors.IsNotFound(err) {
 			lease, err = leases.Create(k.ctx, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: node}}, metav1.CreateOptions{})
 		}
-		must(k.t, err)
+		rig.Must(k.t, err)
 		lease.Spec.RenewTime = new(metav1.NewMicroTime(time.Now().Add(offset)))
 		_, err = leases.Update(k.ctx, lease, metav1.UpdateOptions{})
-		must(k.t, err)
+		rig.Must(k.t, err)
 	}
 	k.register("late", v1.ConditionTrue, v1.NodeSpec{})
 	k.register("early", v1.ConditionTrue, v1.NodeSpec{})
 	renew("early", time.Hour)
 	nc := k.controller(nil)
-	must(k.t, wait.PollUntilContextCancel(k.ctx, time.Second, true, func(context.Context) (bool, error) {
+	rig.Must(k.t, wait.PollUntilContextCancel(k.ctx, time.Second, true, func(context.Context) (bool, error) {
 		renew("late", -time.Hour)
 		err := nc.MonitorNodeStatus()
-		return !ready(k.node("early")), err
+		return !kube.NodeReady(k.node("early")), err
 	}))
-	if !ready(k.node("late")) {
+	if !kube.NodeReady(k.node("late")) {
 		k.t.Error("a node that renews its Lease was given up")
 	}
 }
@@ -76,9 +78,9 @@ func clockOfANodeIsWrong(k kubelets) {
 func allZonesRecover(k kubelets) {
 	nc := k.controller(nil)
 	k.register("failed", v1.ConditionFalse, v1.NodeSpec{})
-	must(k.t, nc.MonitorNodeStatus())
+	rig.Must(k.t, nc.MonitorNodeStatus())
 	k.register("new", v1.ConditionTrue, v1.NodeSpec{})
-	must(k.t, nc.MonitorNodeStatus())
+	rig.Must(k.t, nc.MonitorNodeStatus())
 	if failed, fresh := k.node("failed").Spec.Taints, k.node("new").Spec.Taints; len(failed) != 1 || len(fresh) != 0 {
 		k.t.Errorf("the failed node has the taints %v, and the new one %v; want not-ready, and none", failed, fresh)
 	}
@@ -90,9 +92,9 @@ func taintsGoTogether(k kubelets) {
 		{Key: v1.TaintNodeUnreachable, Effect: v1.TaintEffectNoSchedule}, {Key: v1.TaintNodeUnreachable, Effect: v1.TaintEffectNoExecute}, foreign,
 	}})
 	changes, err := k.CoreV1().Nodes().Watch(k.ctx, metav1.ListOptions{ResourceVersion: node.ResourceVersion})
-	must(k.t, err)
+	rig.Must(k.t, err)
 	defer changes.Stop()
-	must(k.t, k.controller(nil).MonitorNodeStatus())
+	rig.Must(k.t, k.controller(nil).MonitorNodeStatus())
 	if first, ok := (<-changes.ResultChan()).Object.(*v1.Node); !ok || !slices.Equal(first.Spec.Taints, []v1.Taint{foreign}) {
 		k.t.Errorf("after the first write the node is %v, want only the taint %v", first, foreign)
 	}
@@ -114,13 +116,13 @@ func (k kubelets) register(name string, ready v1.ConditionStatus, spec v1.NodeSp
 		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec,
 		Status: v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: ready, LastHeartbeatTime: metav1.Now()}}},
 	}, metav1.CreateOptions{})
-	must(k.t, err)
+	rig.Must(k.t, err)
 	return node
 }
 
 func (k kubelets) node(name string) *v1.Node {
 	node, err := k.CoreV1().Nodes().Get(k.ctx, name, metav1.GetOptions{})
-	must(k.t, err)
+	rig.Must(k.t, err)
 	return node
 }
 
@@ -128,7 +130,7 @@ func (k kubelets) node(name string) *v1.Node {
 // error.
 func (k kubelets) wantDeleted(providerID string, answer error, want bool) {
 	k.register("silent", v1.ConditionUnknown, v1.NodeSpec{ProviderID: providerID})
-	must(k.t, k.controller(emptyCloud{&fakecloud.Cloud{ErrByProviderID: answer}}).SyncCloudNodes())
+	rig.Must(k.t, k.controller(emptyCloud{&fakecloud.Cloud{ErrByProviderID: answer}}).SyncCloudNodes())
 	if _, err := k.CoreV1().Nodes().Get(k.ctx, "silent", metav1.GetOptions{}); apierrors.IsNotFound(err) != want {
 		k.t.Errorf("the cloud answers %q for %s, and reading the Node returns %v; want it deleted: %v", answer, providerID, err, want)
 	}
@@ -140,10 +142,3 @@ type emptyCloud struct{ *fakecloud.Cloud }
 func (c emptyCloud) Instances() (cloudprovider.Instances, bool) { return c, true }
 
 func (emptyCloud) List(context.Context, string) ([]types.NodeName, error) { return nil, nil }
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

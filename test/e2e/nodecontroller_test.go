@@ -28,50 +28,34 @@ func TestNodeController(t *testing.T) {
 	w.stopNodeLifecycle(t)
 	w.applyDocs(ctx, t, "nodecontroller.md")
 	kubeconfig, err := w.Cluster.ServiceAccountKubeconfig(ctx, "kube-system", "nodecontroller")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	w.Users = append(w.Users, "system:serviceaccount:kube-system:nodecontroller")
 	if _, err := w.StartOther(ctx, "ha-sidecar", "/readyz", "--kubeconfig="+kubeconfig, "--controllers=nodecontroller", "--nodecontroller-eviction-timeout=5s"); err != nil {
 		t.Fatal(err)
 	}
 	db := w.database(ctx, t, "nodecontroller", "")
-	node := w.nodeNamed(db.pod.Spec.NodeName)
-	if err := node.Agent.Inject(ctx, nodectl.PowerOff); err != nil {
-		t.Fatal(err)
-	}
+	node := w.NodeNamed(db.pod.Spec.NodeName)
+	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
 	db.await(ctx, "the node is tainted as unreachable", func() bool {
-		return slices.ContainsFunc(w.Node(node.Name).Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeUnreachable })
+		return rig.HasTaint(w.Node(node.Name), v1.TaintNodeUnreachable)
 	})
 	db.awaitEvent(ctx, "NodeFailed", node.Name)
 	if pod := w.Pod(rig.Namespace, db.pod.Name); pod == nil || pod.UID != db.pod.UID {
 		t.Errorf("the pod was replaced though it may still run: %v", pod)
 	}
-	if err := node.StartAgent(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, node.StartAgent(ctx))
 	db.replaced(ctx)
 }
 
 // stopNodeLifecycle restarts kube-controller-manager without its node lifecycle controller.
 func (w *world) stopNodeLifecycle(t *testing.T) {
 	t.Helper()
-	if err := w.StopControllerManager(); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.StopControllerManager())
 	log, err := os.Create(filepath.Join(w.dir, "logs", "without-node-lifecycle.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	manager, err := w.Cluster.RunComponent("kube-controller-manager", log, "--controllers=*,-node-lifecycle-controller")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := manager.Stop(time.Minute); err != nil {
-			t.Error(err)
-		}
-	})
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Check(t, manager.Stop(time.Minute)) })
 }
 
 // applyDocs applies the manifest on a docs page except for the Deployment, which the test runs as a
@@ -79,9 +63,7 @@ func (w *world) stopNodeLifecycle(t *testing.T) {
 func (w *world) applyDocs(ctx context.Context, t *testing.T, page string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("../../docs", page))
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	_, manifest, _ := strings.Cut(string(text), "```yaml\n")
 	manifest, _, found := strings.Cut(manifest, "```")
 	if !found {
@@ -89,9 +71,7 @@ func (w *world) applyDocs(ctx context.Context, t *testing.T, page string) {
 	}
 	objects := slices.DeleteFunc(strings.Split(manifest, "---\n"), func(object string) bool { return strings.Contains(object, "kind: Deployment") })
 	kubectl, err := rig.Program("localcluster")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	cmd := exec.CommandContext(ctx, kubectl, "kubectl", "--kubeconfig="+w.Cluster.Kubeconfig(), "apply", "-f", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(objects, "---\n"))
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -29,10 +29,7 @@ import (
 func TestNodeMonitor(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Health: "none", FeatureGates: "CSIVolumeHealth=false",
-		Values: append([]string{
-			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
-			"nodeMonitor.enabled=true", "nodeMonitor.interval=2s", "nodeMonitor.timeout=6s",
-		}, quickValues...),
+		Values:      enforceValues("nodeMonitor.enabled=true", "nodeMonitor.interval=2s", "nodeMonitor.timeout=6s"),
 		SidecarArgs: quickArgs,
 	})
 	for name, test := range map[string]func(context.Context, *testing.T, *world){
@@ -42,8 +39,7 @@ func TestNodeMonitor(t *testing.T) {
 		"a node reports about itself alone":                       nodeReportsAboutItself,
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeoutCause(t.Context(), 2*caseBound, fmt.Errorf("it took longer than %v", 2*caseBound))
-			defer cancel()
+			ctx := rig.Context(t, 2*caseBound)
 			test(ctx, t, w)
 		})
 	}
@@ -53,16 +49,14 @@ func TestNodeMonitor(t *testing.T) {
 // annotation once the monitor reports the volume unmounted.
 func fencedVolumeIsUnmounted(ctx context.Context, t *testing.T, w *world) {
 	db := w.database(ctx, t, "unmounted", "node-1")
-	n := w.nodeNamed("node-1")
+	n := w.NodeNamed("node-1")
 	mounted := inject(ctx, t, n.Driver, simctl.Fault{Method: "NodeUnpublishVolume", Volume: db.id(), Code: codes.Internal})
 	db.fails(ctx)
 	db.moves(ctx)
 	db.heals(ctx)
 	db.await(ctx, "the node is held for a fenced volume", func() bool { return db.fencedOn(n.Name) })
-	if err := n.Driver.Clear(ctx, mounted); err != nil {
-		t.Fatal(err)
-	}
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
+	rig.Must(t, n.Driver.Clear(ctx, mounted))
+	db.awaitHoldReleased(ctx, n.Name)
 }
 
 // The driver's node service dies, which breaks its FUSE mount. The pod fits on no other node, so it is
@@ -71,23 +65,21 @@ func brokenMountIsReplaced(ctx context.Context, t *testing.T, w *world) {
 	db := w.database(ctx, t, "remounted", "node-1", func(p *v1.PodTemplateSpec) {
 		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: "node-1"}
 	})
-	n := w.nodeNamed("node-1")
+	n := w.NodeNamed("node-1")
 	n.KillDriver()
 	db.awaitEvent(ctx, "FailoverEvicted", "")
-	if err := n.RestartDriver(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, n.RestartDriver(ctx))
 	db.replaced(ctx)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
+	db.awaitHoldReleased(ctx, n.Name)
 }
 
 // A mount hangs in the kernel, as with NFS. Failover is paused on the node, so that the pod stays.
 func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
-	db, n := w.database(ctx, t, "hanging", "node-3"), w.nodeNamed("node-3")
+	db, n := w.database(ctx, t, "hanging", "node-3"), w.NodeNamed("node-3")
 	pause := func(reason string) {
 		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%s}}}`, volume.AnnotationPaused, reason)
 		_, err := w.Client.CoreV1().Nodes().Patch(ctx, n.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-		must(t, err)
+		rig.Must(t, err)
 	}
 	pause(`"test"`)
 	defer n.ThawDriver() // if the test fails
@@ -105,9 +97,9 @@ func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
 	db.awaitEvent(ctx, "FailoverRefused", "paused")
 	pause("null")
 	db.awaitEvent(ctx, "FailoverEvicted", "")
-	must(t, n.RestartDriver(ctx, "--health=v1.13"))
+	rig.Must(t, n.RestartDriver(ctx, "--health=v1.13"))
 	db.replaced(ctx)
-	db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(n.Name)) })
+	db.awaitHoldReleased(ctx, n.Name)
 
 	db = w.database(ctx, t, "upgraded", n.Name)
 	db.reportedAfter(ctx, n, "OnePathLeft", func() error {
@@ -121,7 +113,7 @@ func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
 func (db *database) reportedAfter(ctx context.Context, n *rig.Node, reason string, change func() error) {
 	db.t.Helper()
 	began := time.Now()
-	must(db.t, change())
+	rig.Must(db.t, change())
 	db.await(ctx, fmt.Sprintf("the node monitor reports %q", reason), func() bool {
 		report, err := n.Report(ctx)
 		return err == nil && report.Time.After(began) && slices.ContainsFunc(report.Volumes, func(r volume.VolumeReport) bool {
@@ -130,30 +122,13 @@ func (db *database) reportedAfter(ctx context.Context, n *rig.Node, reason strin
 	})
 }
 
-// replaced waits until a new pod writes, on any node.
-func (db *database) replaced(ctx context.Context) {
-	db.t.Helper()
-	pod, err := db.AwaitRunning(ctx, db.pod.Name, string(db.pod.UID))
-	if err != nil {
-		db.t.Fatalf("%v; it stands so: %s", err, db.stand())
-	}
-	db.pod, db.uids = pod, append(db.uids, string(pod.UID))
-	db.writes(ctx)
-}
-
 func nodeReportsAboutItself(ctx context.Context, t *testing.T, w *world) {
 	path, err := w.Cluster.ServiceAccountKubeconfigOn(ctx, "node-1", rig.SidecarNamespace, w.MonitorAccount())
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	cfg, err := clientcmd.BuildConfigFromFlags("", path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	client, err := kubernetes.NewForConfig(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	key := volume.NodeReportKey(rig.Driver)
 	for _, tc := range []struct{ node, patch, refusal string }{
 		{"node-2", `{"metadata":{"annotations":{"` + key + `":"{}"}}}`, "only report about its own node, which is node-1"},

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -71,9 +72,7 @@ func TestNodeReturns(t *testing.T) {
 		}
 	}
 	for i, tc := range cases {
-		if err := all[i].node.Agent.Inject(ctx, tc.fault); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, all[i].node.Agent.Inject(ctx, tc.fault))
 	}
 	for i, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
@@ -92,7 +91,7 @@ func TestNodeReturns(t *testing.T) {
 func returnsUnrecorded(ctx context.Context, l *lost) {
 	l.awaitEvent(ctx, "FailoverStepFailed", "no fence is recorded")
 	l.comesBack(ctx)
-	l.await(ctx, "the hold comes off", func() bool { return !held(l.Node(l.node.Name)) })
+	l.awaitHoldReleased(ctx, l.node.Name)
 	l.acceptRecords(ctx)
 	l.untouched(ctx)
 	l.writes(ctx)
@@ -114,12 +113,10 @@ func deletedUnrecorded(ctx context.Context, l *lost) {
 	l.deleteNode(ctx)
 	l.acceptRecords(ctx)
 	l.moves(ctx)
-	if err := l.node.StartAgent(ctx); err != nil {
-		l.t.Fatal(err)
-	}
+	rig.Must(l.t, l.node.StartAgent(ctx))
 	l.await(ctx, "the new Node is ready, and was rebooted", func() bool {
 		node := l.Node(l.node.Name)
-		return node != nil && ready(node) && !held(node)
+		return node != nil && kube.NodeReady(node) && !held(node)
 	})
 }
 
@@ -149,12 +146,10 @@ func madeAgainMoved(ctx context.Context, l *lost) {
 // comesBack ends the partition of the node, and waits until its Node is ready.
 func (l *lost) comesBack(ctx context.Context) {
 	l.t.Helper()
-	if err := l.node.Agent.Release(ctx); err != nil {
-		l.t.Fatal(err)
-	}
+	rig.Must(l.t, l.node.Agent.Release(ctx))
 	l.await(ctx, l.node.Name+" is back", func() bool {
 		node := l.Node(l.node.Name)
-		return node != nil && ready(node)
+		return node != nil && kube.NodeReady(node)
 	})
 }
 
@@ -171,47 +166,22 @@ func (l *lost) staysHeld(ctx context.Context) {
 
 func (l *lost) storageObeys(ctx context.Context) {
 	l.t.Helper()
-	if err := l.Driver.Clear(ctx, l.fence); err != nil {
-		l.t.Fatal(err)
-	}
+	rig.Must(l.t, l.Driver.Clear(ctx, l.fence))
 }
 
 func (l *lost) deleteNode(ctx context.Context) {
 	l.t.Helper()
-	if err := l.Client.CoreV1().Nodes().Delete(ctx, l.node.Name, metav1.DeleteOptions{}); err != nil {
-		l.t.Fatal(err)
-	}
+	rig.Must(l.t, l.Client.CoreV1().Nodes().Delete(ctx, l.node.Name, metav1.DeleteOptions{}))
 }
 
 // refuseRecords installs an admission policy that rejects fence records for the node.
 func (w *world) refuseRecords(ctx context.Context, t *testing.T, node string) {
 	t.Helper()
-	fail, all := admissionv1.Fail, admissionv1.AllScopes
-	name := "no-records-" + node
-	admission := w.Client.AdmissionregistrationV1()
-	_, err := admission.ValidatingAdmissionPolicies().Create(ctx, &admissionv1.ValidatingAdmissionPolicy{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec: admissionv1.ValidatingAdmissionPolicySpec{
-			FailurePolicy: &fail,
-			MatchConstraints: &admissionv1.MatchResources{ResourceRules: []admissionv1.NamedRuleWithOperations{{RuleWithOperations: admissionv1.RuleWithOperations{
-				Operations: []admissionv1.OperationType{admissionv1.Update},
-				Rule:       admissionv1.Rule{APIGroups: []string{"storage.k8s.io"}, APIVersions: []string{"v1"}, Resources: []string{"volumeattachments"}, Scope: &all},
-			}}}},
-			Validations: []admissionv1.Validation{{
-				Expression: fmt.Sprintf(`object.spec.nodeName != %q || !(%q in object.metadata.?annotations.orValue({}))`, node, volume.AnnotationFenced),
-				Message:    "no fence is recorded",
-			}},
-		},
-	}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := admission.ValidatingAdmissionPolicyBindings().Create(ctx, &admissionv1.ValidatingAdmissionPolicyBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec:       admissionv1.ValidatingAdmissionPolicyBindingSpec{PolicyName: name, ValidationActions: []admissionv1.ValidationAction{admissionv1.Deny}},
-	}, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.AddAdmissionRule(ctx, "no-records-"+node, rig.AdmissionRule{
+		Operation: admissionv1.Update, Group: "storage.k8s.io", Resource: "volumeattachments",
+		Allow:   fmt.Sprintf(`object.spec.nodeName != %q || !(%q in object.metadata.?annotations.orValue({}))`, node, volume.AnnotationFenced),
+		Message: "no fence is recorded",
+	}))
 }
 
 // recordsRefused waits until the admission policy is in effect.
@@ -227,7 +197,5 @@ func (l *lost) recordsRefused(ctx context.Context) {
 
 func (l *lost) acceptRecords(ctx context.Context) {
 	l.t.Helper()
-	if err := l.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().Delete(ctx, "no-records-"+l.node.Name, metav1.DeleteOptions{}); err != nil {
-		l.t.Fatal(err)
-	}
+	rig.Must(l.t, l.DisableAdmissionRule(ctx, "no-records-"+l.node.Name))
 }

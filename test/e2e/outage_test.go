@@ -40,8 +40,7 @@ func TestFoundB4_PodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 		cfg.SidecarArgs = []string{"--storm-cooldown=10s"}
 	}
 	w := ownWorld(t, cfg)
-	ctx, cancel := context.WithTimeoutCause(t.Context(), bound, fmt.Errorf("it took longer than %v", bound))
-	t.Cleanup(cancel)
+	ctx := rig.Context(t, bound)
 	o := &outage{world: w, t: t}
 	for i := range 6 {
 		o.dbs = append(o.dbs, w.database(ctx, t, fmt.Sprintf("outage-%d", i+1), w.Nodes[i%3].Name))
@@ -72,9 +71,7 @@ func (o *outage) strikes(ctx context.Context, lasts time.Duration) {
 	o.begun = time.Now()
 	for _, db := range o.dbs {
 		for _, node := range o.Nodes {
-			if err := o.Driver.FailPath(ctx, db.id(), node.Name); err != nil {
-				o.t.Fatal(err)
-			}
+			rig.Must(o.t, o.Driver.FailPath(ctx, db.id(), node.Name))
 		}
 		db.failed = []string{db.pod.Spec.NodeName}
 	}
@@ -100,9 +97,7 @@ func (o *outage) passes(ctx context.Context) {
 			if node.Name == db.pod.Spec.NodeName {
 				continue
 			}
-			if err := o.Driver.HealPath(ctx, db.id(), node.Name); err != nil {
-				o.t.Fatal(err)
-			}
+			rig.Must(o.t, o.Driver.HealPath(ctx, db.id(), node.Name))
 		}
 	}
 	o.t.Logf("%8s  the storage is back; every mount stays dead", o.since(time.Now()))

@@ -3,9 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -23,15 +21,7 @@ func (w *world) counted(metric, labels string) (sum float64) {
 	if leader == nil {
 		return 0
 	}
-	body, err := leader.Body("/metrics")
-	if err != nil {
-		return 0
-	}
-	for _, m := range regexp.MustCompile(`(?m)^`+metric+`\{([^}]*)\} (\S+)$`).FindAllStringSubmatch(body, -1) {
-		if value, err := strconv.ParseFloat(m[2], 64); err == nil && regexp.MustCompile(labels).MatchString(m[1]) {
-			sum += value
-		}
-	}
+	sum, _ = leader.Metric(metric, labels)
 	return sum
 }
 
@@ -79,15 +69,11 @@ func TestWithoutFence(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
 		sweeps, err := w.Driver.Inject(ctx, simctl.Fault{Method: "ControllerListVolumeHealth", Code: codes.Unavailable, Message: "array API unreachable"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, err)
 		var asked []string
 		for _, node := range w.Nodes {
 			id, err := node.Driver.Inject(ctx, simctl.Fault{Method: "NodeGetVolumeHealth", Code: codes.Unavailable, Message: "array API unreachable"})
-			if err != nil {
-				t.Fatal(err)
-			}
+			rig.Must(t, err)
 			asked = append(asked, id)
 		}
 		if _, err := w.Driver.AwaitHits(ctx, sweeps, 4); err != nil {
@@ -97,13 +83,9 @@ func TestWithoutFence(t *testing.T) {
 			if _, err := node.Driver.AwaitHits(ctx, asked[i], 4); err != nil {
 				t.Fatal(err)
 			}
-			if err := node.Driver.Clear(ctx); err != nil {
-				t.Fatal(err)
-			}
+			rig.Must(t, node.Driver.Clear(ctx))
 		}
-		if err := w.Driver.Clear(ctx); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, w.Driver.Clear(ctx))
 		for _, db := range dbs {
 			db.quiet(ctx)
 		}
@@ -114,9 +96,7 @@ func TestWithoutFence(t *testing.T) {
 		ctx := bounded(t)
 		in(t, dbs...)
 		sidecar := w.Leader()
-		if err := w.Driver.DropSocket(ctx, 5*time.Second); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, w.Driver.DropSocket(ctx, 5*time.Second))
 		dbs[0].await(ctx, "the sidecar is not ready", func() bool { return sidecar.Get("/readyz") != nil })
 		dbs[0].await(ctx, "the sidecar is ready again", func() bool { return sidecar.Get("/readyz") == nil })
 		for _, db := range dbs {
@@ -158,7 +138,7 @@ func TestWithoutFence(t *testing.T) {
 		db.fails(ctx)
 		db.moves(ctx)
 		db.heals(ctx)
-		db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(from)) })
+		db.awaitHoldReleased(ctx, from)
 	})
 
 	// Without a fence, a volume in use on a Ready node is never detached. At the deadline, the move ends with
@@ -180,12 +160,10 @@ func TestWithoutFence(t *testing.T) {
 		}
 		// The pod moves once its containers stop.
 		node := db.pod.Spec.NodeName
-		if err := w.nodeNamed(node).Agent.Release(ctx); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, w.NodeNamed(node).Agent.Release(ctx))
 		db.moves(ctx)
 		db.heals(ctx)
-		db.await(ctx, "the hold comes off", func() bool { return !held(w.Node(node)) })
+		db.awaitHoldReleased(ctx, node)
 	})
 
 	t.Run("Kubernetes90794_RecoveryDuringHoldOff", func(t *testing.T) { recoveryDuringHoldOff(t, dbs[0]) })

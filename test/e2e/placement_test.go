@@ -49,9 +49,7 @@ func TestFoundB1_ReplicaThatNoNodeCanTake(t *testing.T) {
 		ctx := bounded(t)
 		in(t, db)
 		node := last.pod.Spec.NodeName
-		if err := w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, last.name, metav1.DeleteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, last.name, metav1.DeleteOptions{}))
 		db.moves(ctx)
 		if db.pod.Spec.NodeName != node {
 			t.Errorf("it moved to %s, want %s", db.pod.Spec.NodeName, node)

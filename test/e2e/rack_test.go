@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -13,7 +14,7 @@ import (
 // nodesOf returns the databases' nodes, padded with other nodes to n.
 func (w *world) nodesOf(dbs []*database, n int) (nodes []*rig.Node) {
 	for _, db := range dbs {
-		if node := w.nodeNamed(db.pod.Spec.NodeName); !slices.Contains(nodes, node) {
+		if node := w.NodeNamed(db.pod.Spec.NodeName); !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -47,9 +48,7 @@ func TestRackFails(t *testing.T) {
 
 	within := w.nodesOf(dbs[:2], 2)
 	for _, node := range within {
-		if err := node.Agent.Inject(ctx, nodectl.PowerOff); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
 	}
 	began := time.Now()
 	for _, db := range dbs[:2] {
@@ -67,23 +66,19 @@ func TestRackFails(t *testing.T) {
 		if i == 1 {
 			<-time.After(2 * time.Second) // the first has renewed its Lease longer ago
 		}
-		if err := node.Agent.Inject(ctx, nodectl.Partition); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
 	}
 	dbs[0].await(ctx, "all are given up", func() bool {
-		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return ready(w.Node(n.Name)) })
+		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return kube.NodeReady(w.Node(n.Name)) })
 	})
 	for _, db := range dbs {
 		db.awaitEvent(ctx, "FailoverDelayed", "BreakerOpen")
 	}
 	for _, node := range beyond {
-		if err := node.Agent.Release(ctx); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, node.Agent.Release(ctx))
 	}
 	dbs[0].await(ctx, "all are back", func() bool {
-		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return !ready(w.Node(n.Name)) })
+		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return !kube.NodeReady(w.Node(n.Name)) })
 	})
 	for _, db := range dbs {
 		db.untouched(ctx)

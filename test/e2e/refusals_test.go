@@ -21,10 +21,7 @@ import (
 
 // A pod that also writes to another driver's volume is not moved, because that volume cannot be fenced.
 func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	w.otherVolume(ctx, t, "piraeus18-other")
 	db := w.database(ctx, t, "piraeus18", node, func(p *v1.PodTemplateSpec) {
 		addVolume(p, "other", v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "piraeus18-other"}})
@@ -36,10 +33,7 @@ func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
 
 // A pod with a writable hostPath is left untouched, with one event however often it is reconciled.
 func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "piraeus59", node, func(p *v1.PodTemplateSpec) {
 		addVolume(p, "localtime", v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/tmp"}})
 	})
@@ -63,10 +57,7 @@ func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
 
 // A pod that fits on only one node is not evicted.
 func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "pr25", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: node}
 	})
@@ -83,10 +74,7 @@ func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
 
 // A pod with required affinity to another pod on its node is not moved, and the event says why.
 func TestCSM165_RequiredPodAffinity(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	mate := w.database(ctx, t, "csm165-mate", node)
 	db := w.database(ctx, t, "csm165", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.Affinity.PodAffinity = &v1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []v1.PodAffinityTerm{{
@@ -102,25 +90,16 @@ func TestCSM165_RequiredPodAffinity(t *testing.T) {
 // A disruption budget is never overridden on a Ready node. At the deadline, the move ends with an event
 // and no fence.
 func TestDisruptionBudgetStandsOnAReadyNode(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := parallelTest(t)
 	db := w.database(ctx, t, "budget", node)
 	one := intstr.FromInt32(1)
 	_, err := w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Create(ctx, &policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: db.name},
 		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &one, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": db.name}}},
 	}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		if err := w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}); err != nil {
-			t.Error(err)
-		}
+	rig.Must(t, err)
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+		rig.Check(t, w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}))
 	})
 	db.fails(ctx)
 	db.awaitEvent(ctx, "FailoverEnded", "disruption budget")
@@ -129,9 +108,7 @@ func TestDisruptionBudgetStandsOnAReadyNode(t *testing.T) {
 
 // Pods are not moved while their namespace opts out.
 func TestOptOutOfANamespace(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	db := w.database(ctx, t, "opt-out", node)
 	annotate := func(ctx context.Context, value any) {
 		if _, err := w.Client.CoreV1().Namespaces().Patch(ctx, rig.Namespace, types.MergePatchType, annotation(volume.ScopeKey, value), metav1.PatchOptions{}); err != nil {
@@ -139,11 +116,7 @@ func TestOptOutOfANamespace(t *testing.T) {
 		}
 	}
 	annotate(ctx, "disabled")
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		annotate(ctx, nil)
-	})
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { annotate(ctx, nil) })
 	db.fails(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "OptedOut")
 	db.untouched(ctx)
@@ -153,9 +126,7 @@ func TestOptOutOfANamespace(t *testing.T) {
 
 // Pods are not moved while the CSIDriver has the paused annotation.
 func TestPausedDriver(t *testing.T) {
-	w := sharedWorld(t)
-	node := w.node(t)
-	ctx := bounded(t)
+	ctx, w, node := serialTest(t)
 	db := w.database(ctx, t, "paused", node)
 	annotate := func(ctx context.Context, value any) {
 		if _, err := w.Client.StorageV1().CSIDrivers().Patch(ctx, rig.Driver, types.MergePatchType, annotation(volume.AnnotationPaused, value), metav1.PatchOptions{}); err != nil {
@@ -163,11 +134,7 @@ func TestPausedDriver(t *testing.T) {
 		}
 	}
 	annotate(ctx, "array upgrade")
-	t.Cleanup(func() {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		annotate(ctx, nil)
-	})
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { annotate(ctx, nil) })
 	db.fails(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "paused (array upgrade)")
 	db.untouched(ctx)
@@ -187,9 +154,7 @@ func annotation(key string, value any) []byte {
 func (db *database) annotatePod(ctx context.Context, key, value string) {
 	db.t.Helper()
 	_, err := db.Client.CoreV1().Pods(rig.Namespace).Patch(ctx, db.pod.Name, types.MergePatchType, annotation(key, value), metav1.PatchOptions{})
-	if err != nil {
-		db.t.Fatal(err)
-	}
+	rig.Must(db.t, err)
 }
 
 // addVolume mounts one more volume in the pod, writable.
@@ -206,17 +171,11 @@ func (w *world) otherVolume(ctx context.Context, t *testing.T, name string) {
 	_, err := w.Client.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{
 		ObjectMeta: metav1.ObjectMeta{Name: otherDriver}, Spec: storagev1.CSIDriverSpec{AttachRequired: &no},
 	}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	pv, err := w.NewVolume(ctx, name+"-made")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	store, err := state.New(state.Config{Dir: w.StateDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	handle := pv.Spec.CSI.VolumeHandle
 	if _, err := store.Publish(ctx, state.Publication{Volume: handle, Node: otherNode, Mode: "SINGLE_NODE_WRITER"}); err != nil {
 		t.Fatal(fmt.Errorf("publishing the other driver's volume: %w", err))

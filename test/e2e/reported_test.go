@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -19,26 +17,21 @@ import (
 func TestFoundB7_ControllerManagerMissesTheDetach(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, ControllerManagerApart: true,
-		Values:      append([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues...),
+		Values:      enforceValues(),
 		SidecarArgs: quickArgs,
 	})
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 3*caseBound, fmt.Errorf("it took longer than %v", 3*caseBound))
-	t.Cleanup(cancel)
+	ctx := rig.Context(t, 3*caseBound)
 	db := w.database(ctx, t, "found-b7", "node-1")
 	old := db.pod
-	node := w.nodeNamed(old.Spec.NodeName)
+	node := w.NodeNamed(old.Spec.NodeName)
 	inject(ctx, t, node.Driver, simctl.Fault{Method: "NodeUnpublishVolume", Volume: db.id(), Hang: true})
 	fence := db.inject(ctx, simctl.Fault{Method: unpublish, Hang: true})
 	db.fails(ctx)
 	db.hits(ctx, fence, 1)
 	w.KillControllerManager()
-	if err := w.Driver.Clear(ctx, fence); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, fence))
 	db.await(ctx, "the volume is detached", func() bool { return db.attachment(node.Name) == nil })
-	if err := w.StartControllerManager(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.StartControllerManager(ctx))
 	begun := time.Now()
 	reported := func() bool {
 		return slices.ContainsFunc(w.Node(node.Name).Status.VolumesAttached, func(a v1.AttachedVolume) bool {
@@ -51,9 +44,7 @@ func TestFoundB7_ControllerManagerMissesTheDetach(t *testing.T) {
 		t.Errorf("reported as attached: %v, events %v", reported(), w.Events(node.Name, "FailoverDone"))
 	}
 	begun = time.Now()
-	if err := node.Driver.Clear(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, node.Driver.Clear(ctx))
 	w.reboots(ctx, t, node.Name)
 	db.await(ctx, "the move is done", func() bool { return len(w.Events(node.Name, "FailoverDone")) > 0 })
 	db.moves(ctx)

@@ -16,26 +16,21 @@ import (
 // If both drivers have one, each moves its own pods.
 func TestNodeWithTwoDriversFails(t *testing.T) {
 	t.Parallel()
-	enforce := append([]string{"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%"}, quickValues...)
 	w := nodesWorld(t, func(cfg *rig.Config) {
-		cfg.Replicas, cfg.TwoDrivers, cfg.Beside = 1, true, append(enforce, longLeases...)
+		cfg.Replicas, cfg.TwoDrivers, cfg.Beside = 1, true, enforceValues(longLeases...)
 		cfg.Values = append(cfg.Values, longLeases...)
 		// Without the out-of-service taint, Kubernetes needs up to this period to notice a detach.
 		cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--attach-detach-reconcile-sync-period=10s")
 	})
 	ctx := bounded(t)
 	attacher, err := w.StartOther(ctx, "csi-attacher", "/metrics", "--csi-address="+w.SecondSocket())
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	const node = "node-1"
 	ours, other := w.database(ctx, t, "with-sidecar", node), w.second(ctx, t, "without-sidecar", node)
-	failing := w.nodeNamed(node)
+	failing := w.NodeNamed(node)
 	fails := func() {
 		t.Helper()
-		if err := failing.Agent.Inject(ctx, nodectl.Partition); err != nil {
-			t.Fatal(err)
-		}
+		rig.Must(t, failing.Agent.Inject(ctx, nodectl.Partition))
 	}
 
 	fails()
@@ -45,9 +40,7 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	other.untouched(ctx)
 	other.writes(ctx) // the node is cut off, and its storage is not
 	publications, err := w.Second.Publications(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	if len(publications) != 1 || publications[0].Node != node {
 		t.Errorf("the other driver's publications: %v, want that to %s", publications, node)
 	}
@@ -56,39 +49,29 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	}
 	ours.returns(ctx, failing, nodectl.Partition)
 
-	if err := attacher.Stop(); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, attacher.Stop())
 	if _, err := w.StartBeside(ctx); err != nil {
 		t.Fatal(err)
 	}
 	ours.unfences(ctx, failing)
-	ours.await(ctx, "the hold comes off", func() bool { return !held(w.Node(node)) })
+	ours.awaitHoldReleased(ctx, node)
 	again := w.database(ctx, t, "with-sidecar-too", node)
 	fails()
 	began = time.Now()
 	again.moves(ctx)
 	other.moves(ctx)
 	t.Logf("the pods of both drivers write elsewhere after %v, taint out-of-service: %v", time.Since(began), w.wasOutOfService(node))
-	if err := failing.Agent.Release(ctx); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, failing.Agent.Release(ctx))
 	ledger, err := w.Second.Ledger(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := rig.CheckExclusive(ledger); err != nil {
-		t.Error(err)
-	}
+	rig.Must(t, err)
+	rig.Check(t, rig.CheckExclusive(ledger))
 }
 
 // second starts a database on a SecondDriver volume. It is not cleaned up.
 func (w *world) second(ctx context.Context, t *testing.T, name, node string) *database {
 	t.Helper()
 	pv, err := w.NewSecondVolume(ctx, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	db := &database{world: w, t: t, name: name, pv: pv}
 	db.starts(ctx, node)
 	db.runs(ctx)
@@ -100,6 +83,6 @@ func (w *world) second(ctx context.Context, t *testing.T, name, node string) *da
 func (w *world) wasOutOfService(name string) bool {
 	return slices.ContainsFunc(w.Observer.Changes(), func(ch rig.Change) bool {
 		node, ok := ch.New.(*v1.Node)
-		return ok && node.Name == name && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService })
+		return ok && node.Name == name && rig.HasTaint(node, v1.TaintNodeOutOfService)
 	})
 }
