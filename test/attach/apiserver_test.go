@@ -2,7 +2,6 @@ package attach
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -39,9 +38,7 @@ func roleOf(ctx context.Context, t *testing.T, c *testcluster.Cluster) string {
 		t.Fatal(err)
 	}
 	kubeconfig, err := c.ServiceAccountKubeconfig(ctx, "default", name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	return kubeconfig
 }
 
@@ -49,14 +46,8 @@ func roleOf(ctx context.Context, t *testing.T, c *testcluster.Cluster) string {
 func startServer(ctx context.Context, t *testing.T, dir string) *testcluster.Cluster {
 	t.Helper()
 	c, err := testcluster.Start(ctx, testcluster.Config{Dir: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Check(t, c.Stop()) })
 	return c
 }
 
@@ -68,16 +59,12 @@ func address(c *testcluster.Cluster) string {
 func replica(t *testing.T, driver, kubeconfig string) *process.Process {
 	t.Helper()
 	path, err := rig.Program("ha-sidecar")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	p, err := process.Start(process.Config{Path: path, ReadyText: `"Leads"`, Args: []string{
 		"--csi-address=" + driver, "--kubeconfig=" + kubeconfig, "--leader-election-namespace=default", "--controllers=attacher",
 		"--leader-election-lease-duration=200s", "--leader-election-renew-deadline=180s", "--leader-election-retry-period=1s",
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(func() { stopReplica(t, p) })
 	return p
 }
@@ -117,32 +104,23 @@ func awaitLeading(ctx context.Context, t *testing.T, p *process.Process, others 
 // The leader, a standby and a replica started during the outage all survive an API server restart, and
 // each leads in turn.
 func TestFoundB8_APIServerRestarts(t *testing.T) {
-	ctx, cancel := context.WithTimeoutCause(t.Context(), restartBound, fmt.Errorf("it took longer than %v", restartBound))
-	defer cancel()
+	ctx := rig.Context(t, restartBound)
 	dir, err := os.MkdirTemp("", "ha-restart-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	cluster := startServer(ctx, t, dir)
 	way, err := rig.NewCut(address(cluster), "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(way.Close)
 	kubeconfig, err := way.Kubeconfig(roleOf(ctx, t, cluster))
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	driver := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME)
 	leader := replica(t, driver.Path, kubeconfig)
 	awaitLeading(ctx, t, leader)
 	standby := replica(t, driver.Path, kubeconfig)
 
 	way.Lead("")
-	if err := cluster.Stop(); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, cluster.Stop())
 	late := replica(t, driver.Path, kubeconfig)
 	way.Lead(address(startServer(ctx, t, dir)))
 

@@ -7,10 +7,9 @@ import (
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
@@ -29,7 +28,7 @@ func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 			id, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle(name), Code: code, Message: "the array says no"})
 			w.remove(ctx, t, name)
 			w.hits(ctx, t, id, 4)
-			w.await(ctx, t, "the status says why", func() bool {
+			w.MustAwait(ctx, t, "the status says why", func() bool {
 				e := w.status(name).DetachError
 				return says(e, "the array says no") && e.ErrorCode != nil && codes.Code(*e.ErrorCode) == code
 			})
@@ -49,9 +48,7 @@ func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 
 // A failing publish backs off even though each distinct error updates the status and causes a watch event.
 func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "ea337")
 	failures := 0
 	undo := w.wire.change(t.Name(), func(a *answer) {
@@ -62,7 +59,7 @@ func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
 	})
 	t.Cleanup(undo)
 	w.attachment(ctx, t, "ea337", "ea337", "node-1")
-	w.await(ctx, t, "it has failed five times", func() bool { return says(w.status("ea337").AttachError, "failure 5") })
+	w.MustAwait(ctx, t, "it has failed five times", func() bool { return says(w.status("ea337").AttachError, "failure 5") })
 	wantBackoff(t, w.wire.of(publish, handle("ea337")))
 	undo()
 	w.awaitAttached(ctx, t, "ea337")
@@ -71,9 +68,7 @@ func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
 // The volume was detached externally, and every unpublish returns NotFound. The finalizer is removed after
 // ListVolumes has twice shown the volume as unpublished.
 func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "linstor52")
 	w.attached(ctx, t, "linstor52", "linstor52", "node-1")
 	w.unpublishDirectly(ctx, t, "linstor52", "node-1")
@@ -88,13 +83,8 @@ func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 // unpublishDirectly unpublishes a volume without ha-sidecar's knowledge.
 func (w *world) unpublishDirectly(ctx context.Context, t *testing.T, name, node string) {
 	t.Helper()
-	conn, err := grpc.NewClient("unix://"+w.dir+"/driver.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	_, err = csi.NewControllerClient(conn).ControllerUnpublishVolume(ctx, &csi.ControllerUnpublishVolumeRequest{VolumeId: handle(name), NodeId: node})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.CallDriver(func(c csi.ControllerClient) error {
+		_, err := c.ControllerUnpublishVolume(ctx, &csi.ControllerUnpublishVolumeRequest{VolumeId: handle(name), NodeId: node})
+		return err
+	}))
 }

@@ -2,6 +2,7 @@ package attach
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,17 +29,14 @@ func (w *world) external(ctx context.Context, t *testing.T, name string, flags .
 		"--csi-address=" + own.socket, "--timeout=" + callTimeout.String(), "--retry-interval-start=" + retryStart.String(),
 		"--kube-api-qps=1000", "--kube-api-burst=1000", "--v=5",
 	}, flags...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	return s, own
 }
 
 // While external-attacher leads, ha-sidecar is ready and writes nothing. After external-attacher is
 // killed, ha-sidecar completes the pending operations and makes no call for attached volumes.
 func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.stopAll(t)
 	old, theirs := w.external(ctx, t, "ea-old", elected...)
 	for _, name := range []string{"over-kept", "over-half", "over-failing", "over-leaving", "over-late"} {
@@ -49,7 +47,7 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 	}
 	began := time.Now()
 	ours := w.start(ctx, t) // is Ready
-	w.await(ctx, t, "ours waits for the lease", func() bool {
+	w.MustAwait(ctx, t, "ours waits for the lease", func() bool {
 		body, err := ours.Body("/debug/leader")
 		return err == nil && strings.Contains(body, "external-attacher-leader-")
 	})
@@ -93,8 +91,7 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 
 // When ha-sidecar stops, external-attacher takes over its attachments and can detach them.
 func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.stopAll(t)
 	first := w.newWire(t, "ours")
 	ours := w.start(ctx, t, "--csi-address="+first.socket)
@@ -111,9 +108,7 @@ func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
 	if n := len(theirs.of(publish, "")) + len(theirs.of(unpublish, "")); n > 0 {
 		t.Errorf("%d calls of the other one while ours leads", n)
 	}
-	if err := ours.Stop(); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, ours.Stop())
 	w.attachment(ctx, t, "back-late", "back-late", "node-1")
 	w.awaitAttached(ctx, t, "back-late")
 	clear()
@@ -121,10 +116,8 @@ func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
 	w.remove(ctx, t, "back-kept")
 	w.gone(ctx, t, "back-kept")
 	theirs.wantStory(t, handle("back-kept"), "unpublish node-1")
-	if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, "back-kept", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "the PersistentVolume is let go", func() bool { return w.pv(ctx, t, "back-kept") == nil })
+	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "back-kept", metav1.DeleteOptions{}))
+	w.MustAwait(ctx, t, "the PersistentVolume is let go", func() bool { return w.pv(ctx, t, "back-kept") == nil })
 	w.remove(ctx, t, "back-late")
 	w.gone(ctx, t, "back-late")
 }
@@ -132,8 +125,7 @@ func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
 // If external-attacher runs without leader election, ha-sidecar detects its writes, reports them on the
 // VolumeAttachment and exits.
 func TestDropIn_ExternalAttacherWithoutElection(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.stopAll(t)
 	ours := w.start(ctx, t)
 	w.awaitLeads(ctx, t, ours)
@@ -143,36 +135,21 @@ func TestDropIn_ExternalAttacherWithoutElection(t *testing.T) {
 	_, theirs := w.external(ctx, t, "ea-beside")
 	w.volume(ctx, t, "beside-theirs")
 	// Make sure that external-attacher wins the race.
-	if err := ours.Pause(); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, ours.Pause())
 	w.attached(ctx, t, "beside-theirs", "beside-theirs", "node-1")
-	if err := ours.Continue(); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, ours.Continue())
 	if code := ended(ctx, t, ours.Process); code != 1 {
 		t.Errorf("ours ended with %d, want 1", code)
 	}
 	if tail := ours.Tail(); !strings.Contains(tail, "csi-attacher") || !strings.Contains(tail, "--controllers=*,-attacher") {
 		t.Errorf("its last words: %s", tail)
 	}
-	w.await(ctx, t, "an event says so", func() bool { return len(w.Events("beside-theirs", attach.ReasonForeignAttacher)) == 1 })
+	w.MustAwait(ctx, t, "an event says so", func() bool { return len(w.Events("beside-theirs", attach.ReasonForeignAttacher)) == 1 })
 	for _, name := range []string{"beside-ours", "beside-theirs"} {
 		w.remove(ctx, t, name)
 		w.gone(ctx, t, name)
-		theirs.await(ctx, t, w, unpublish, handle(name))
+		w.MustAwait(ctx, t, "external-attacher has unpublished "+name, func() bool {
+			return slices.ContainsFunc(theirs.of(unpublish, handle(name)), func(c call) bool { return c.Code == codes.OK && !c.Ended.IsZero() })
+		})
 	}
-}
-
-// await waits for a successful call.
-func (own *wire) await(ctx context.Context, t *testing.T, w *world, method, volume string) {
-	t.Helper()
-	w.await(ctx, t, method+" of "+volume, func() bool {
-		for _, c := range own.of(method, volume) {
-			if c.Code == codes.OK && !c.Ended.IsZero() {
-				return true
-			}
-		}
-		return false
-	})
 }

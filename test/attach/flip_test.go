@@ -15,8 +15,7 @@ import (
 // A driver drops ControllerPublishVolume and attachRequired. Leftover finalizers are removed without a
 // call. When the capability returns, volumes that were only marked attached are published.
 func TestKK129572_AttachRequiredFlips(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.volume(ctx, t, "kk129572-old")
 	w.volume(ctx, t, "kk129572-new")
 	w.attached(ctx, t, "kk129572-old", "kk129572-old", "node-1")
@@ -30,15 +29,13 @@ func TestKK129572_AttachRequiredFlips(t *testing.T) {
 	})
 	t.Cleanup(undo)
 	w.attachRequired(ctx, t, false)
-	cleanup(t, func(ctx context.Context) { w.attachRequired(ctx, t, true) })
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { w.attachRequired(ctx, t, true) })
 	w.restarts(t)
 
 	w.remove(ctx, t, "kk129572-old")
 	w.gone(ctx, t, "kk129572-old")
-	if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, "kk129572-old", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "kk129572-old") == nil })
+	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "kk129572-old", metav1.DeleteOptions{}))
+	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "kk129572-old") == nil })
 	if va := w.attached(ctx, t, "kk129572-new", "kk129572-new", "node-1"); len(va.Finalizers) > 0 {
 		t.Errorf("finalizers %v on what needs no detach", va.Finalizers)
 	}
@@ -51,8 +48,8 @@ func TestKK129572_AttachRequiredFlips(t *testing.T) {
 	if _, err := w.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
-	w.await(ctx, t, "it is published", func() bool { return len(w.published(ctx, t, handle("kk129572-new"))) == 1 })
-	w.await(ctx, t, "it has an intent", func() bool {
+	w.MustAwait(ctx, t, "it is published", func() bool { return len(w.published(ctx, t, handle("kk129572-new"))) == 1 })
+	w.MustAwait(ctx, t, "it has an intent", func() bool {
 		va := w.AttachmentNamed("kk129572-new")
 		return va != nil && slices.Contains(va.Finalizers, finalizer)
 	})
@@ -72,12 +69,8 @@ func (w *world) attachRequired(ctx context.Context, t *testing.T, required bool)
 	t.Helper()
 	drivers := w.Client.StorageV1().CSIDrivers()
 	old, err := drivers.Get(ctx, rig.Driver, metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := drivers.Delete(ctx, rig.Driver, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
+	rig.Must(t, drivers.Delete(ctx, rig.Driver, metav1.DeleteOptions{}))
 	made := &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: old.Name, Labels: old.Labels}, Spec: old.Spec}
 	made.Spec.AttachRequired = &required
 	if _, err := drivers.Create(ctx, made, metav1.CreateOptions{}); err != nil {

@@ -2,11 +2,9 @@ package attach
 
 import (
 	"context"
-	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,31 +23,6 @@ import (
 )
 
 var finalizer = attach.FinalizerName(rig.Driver)
-
-// bounded is a context for one test.
-func bounded(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), caseBound, fmt.Errorf("it took longer than %v", caseBound))
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// cleanup runs f after the test, with a context of its own.
-func cleanup(t *testing.T, f func(ctx context.Context)) {
-	t.Helper()
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), caseBound)
-		defer cancel()
-		f(ctx)
-	})
-}
-
-func (w *world) await(ctx context.Context, t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	if err := w.Await(ctx, what, holds); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func capacity() *resource.Quantity { return resource.NewQuantity(1<<20, resource.BinarySI) }
 
@@ -76,10 +49,8 @@ func (w *world) volume(ctx context.Context, t *testing.T, name string, changes .
 		change(pv)
 	}
 	pv, err := w.Client.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	cleanup(t, func(ctx context.Context) {
+	rig.Must(t, err)
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
 		if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			t.Error(err)
 		}
@@ -93,29 +64,20 @@ func (w *world) pv(ctx context.Context, t *testing.T, name string) *v1.Persisten
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	return pv
 }
 
 // attachment creates a VolumeAttachment and deletes it after the test.
 func (w *world) attachment(ctx context.Context, t *testing.T, name, pv, node string, changes ...func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttachment {
 	t.Helper()
-	va := &storagev1.VolumeAttachment{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec: storagev1.VolumeAttachmentSpec{
-			Attacher: rig.Driver, NodeName: node, Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: &pv},
-		},
-	}
+	va := rig.VolumeAttachment(name, pv, node)
 	for _, change := range changes {
 		change(va)
 	}
 	va, err := w.Client.StorageV1().VolumeAttachments().Create(ctx, va, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	cleanup(t, func(ctx context.Context) {
+	rig.Must(t, err)
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
 		if err := w.Client.StorageV1().VolumeAttachments().Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			t.Error(err)
 		}
@@ -133,7 +95,7 @@ func (w *world) attached(ctx context.Context, t *testing.T, name, pv, node strin
 
 func (w *world) awaitAttached(ctx context.Context, t *testing.T, name string) (va *storagev1.VolumeAttachment) {
 	t.Helper()
-	w.await(ctx, t, name+" is attached", func() bool {
+	w.MustAwait(ctx, t, name+" is attached", func() bool {
 		va = w.AttachmentNamed(name)
 		return va != nil && va.Status.Attached
 	})
@@ -155,9 +117,7 @@ func says(e *storagev1.VolumeError, text string) bool {
 // remove deletes a VolumeAttachment and does not wait.
 func (w *world) remove(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	if err := w.Client.StorageV1().VolumeAttachments().Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Client.StorageV1().VolumeAttachments().Delete(ctx, name, metav1.DeleteOptions{}))
 }
 
 func (w *world) gone(ctx context.Context, t *testing.T, name string) {
@@ -178,30 +138,19 @@ func (w *world) strip(ctx context.Context, t *testing.T, what, name string) {
 	} else {
 		_, err = w.Client.StorageV1().VolumeAttachments().Patch(ctx, name, types.MergePatchType, patch, none)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 }
 
 // inject injects a driver fault until clear is called or the test ends.
 func (w *world) inject(ctx context.Context, t *testing.T, f simctl.Fault) (id string, clear func()) {
 	t.Helper()
 	id, err := w.Driver.Inject(ctx, f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cleared := false
-	clear = func() {
-		if cleared {
-			return
-		}
-		cleared = true
+	rig.Must(t, err)
+	clear = sync.OnceFunc(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), caseBound)
 		defer cancel()
-		if err := w.Driver.Clear(ctx, id); err != nil {
-			t.Error(err)
-		}
-	}
+		rig.Check(t, w.Driver.Clear(ctx, id))
+	})
 	t.Cleanup(clear)
 	return id, clear
 }
@@ -218,7 +167,7 @@ func (w *world) hits(ctx context.Context, t *testing.T, id string, n int) {
 func (w *world) lists(ctx context.Context, t *testing.T, n int) {
 	t.Helper()
 	began := time.Now()
-	w.await(ctx, t, "the driver was asked for its list", func() bool {
+	w.MustAwait(ctx, t, "the driver was asked for its list", func() bool {
 		later := slices.DeleteFunc(w.wire.of(list, ""), func(c call) bool { return c.Began.Before(began) || c.Ended.IsZero() })
 		return len(later) >= n
 	})
@@ -228,9 +177,7 @@ func (w *world) lists(ctx context.Context, t *testing.T, n int) {
 func (w *world) writes(t *testing.T, resource, name string) (all []call) {
 	t.Helper()
 	requests, err := w.Requests()
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	for _, q := range requests {
 		if q.Resource == resource && q.Name == name && q.Verb != "get" {
 			t.Logf("%s %s %s %s: %d", q.Begun.Format(time.StampMicro), q.Verb, name, q.Subresource, q.Code)
@@ -248,9 +195,7 @@ func (w *world) writes(t *testing.T, resource, name string) (all []call) {
 func (w *world) published(ctx context.Context, t *testing.T, volume string) (nodes []string) {
 	t.Helper()
 	all, err := w.Driver.Publications(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	for _, p := range all {
 		if p.Volume == volume {
 			nodes = append(nodes, p.Node)
@@ -277,18 +222,4 @@ func wantBackoff(t *testing.T, calls []call) {
 		}
 		least *= 2
 	}
-}
-
-// counted is the sum of a metric's samples whose labels match.
-func counted(s *rig.Sidecar, metric, labels string) (sum float64) {
-	body, err := s.Body("/metrics")
-	if err != nil {
-		return -1
-	}
-	for _, m := range regexp.MustCompile(`(?m)^`+metric+`(?:\{([^}]*)\})? (\S+)$`).FindAllStringSubmatch(body, -1) {
-		if value, err := strconv.ParseFloat(m[2], 64); err == nil && regexp.MustCompile(labels).MatchString(m[1]) {
-			sum += value
-		}
-	}
-	return sum
 }

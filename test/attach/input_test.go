@@ -56,9 +56,9 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 				w.volume(ctx, t, name, c.volume)
 			}
 			w.attachment(ctx, t, name, name, c.node)
-			w.await(ctx, t, "the status says why", func() bool { return says(w.status(name).AttachError, c.want) })
+			w.MustAwait(ctx, t, "the status says why", func() bool { return says(w.status(name).AttachError, c.want) })
 			w.lists(ctx, t, 3)
-			w.await(ctx, t, "one event says why", func() bool { return len(w.Events(name, attach.ReasonAttachFailed)) == 1 })
+			w.MustAwait(ctx, t, "one event says why", func() bool { return len(w.Events(name, attach.ReasonAttachFailed)) == 1 })
 			writes := w.writes(t, "volumeattachments", name)
 			if !c.retried && len(writes) != 1 {
 				t.Errorf("%d writes of its status, want 1", len(writes))
@@ -76,9 +76,7 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 
 // Another attacher's VolumeAttachment is ignored even if it refers to one of our volumes.
 func TestBadInput_AnotherAttacher(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "theirs")
 	w.attachment(ctx, t, "theirs", "theirs", "node-1", func(va *storagev1.VolumeAttachment) { va.Spec.Attacher = "other.csi.example.com" })
 	w.lists(ctx, t, 2)
@@ -90,9 +88,7 @@ func TestBadInput_AnotherAttacher(t *testing.T) {
 
 // The attacher relies on the API server to reject an ambiguous or empty source and an empty volume handle.
 func TestBadInput_RefusedByTheServer(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	name := "refused"
 	inline := &v1.PersistentVolumeSpec{
 		AccessModes:            []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
@@ -123,9 +119,7 @@ func TestBadInput_RefusedByTheServer(t *testing.T) {
 
 // An inline volume is attached and detached without a PersistentVolume.
 func TestInlineVolume(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	if _, err := w.Driver.CreateVolume(ctx, "inline", 1<<20); err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +160,7 @@ func TestBadInput_DriverMessages(t *testing.T) {
 			})
 			t.Cleanup(undo)
 			w.remove(ctx, t, name+"-ok")
-			w.await(ctx, t, "detachError says it", func() bool { return saidWell(w.status(name+"-ok").DetachError, message) })
+			w.MustAwait(ctx, t, "detachError says it", func() bool { return saidWell(w.status(name+"-ok").DetachError, message) })
 			w.volume(ctx, t, name+"-two")
 			undoTwo := w.wire.change(t.Name()+"2", func(a *answer) {
 				if a.Volume == handle(name+"-two") && a.Method == publish {
@@ -175,11 +169,11 @@ func TestBadInput_DriverMessages(t *testing.T) {
 			})
 			t.Cleanup(undoTwo)
 			w.attachment(ctx, t, name+"-no", name+"-two", "node-2")
-			w.await(ctx, t, "attachError says it", func() bool { return saidWell(w.status(name+"-no").AttachError, message) })
-			w.await(ctx, t, "events say it", func() bool {
+			w.MustAwait(ctx, t, "attachError says it", func() bool { return saidWell(w.status(name+"-no").AttachError, message) })
+			w.MustAwait(ctx, t, "events say it", func() bool {
 				return len(w.Events(name+"-no", attach.ReasonAttachFailed)) == 1 && len(w.Events(name+"-ok", attach.ReasonDetachFailed)) == 1
 			})
-			w.await(ctx, t, "it has failed four times", func() bool { return len(w.wire.of(unpublish, handle(name))) >= 4 })
+			w.MustAwait(ctx, t, "it has failed four times", func() bool { return len(w.wire.of(unpublish, handle(name))) >= 4 })
 			wantBackoff(t, w.wire.of(unpublish, handle(name)))
 			if n, calls := len(w.writes(t, "volumeattachments", name+"-ok")), len(w.wire.of(unpublish, handle(name))); n > 2+calls {
 				t.Errorf("%d writes, want intent, commit and one for each of %d calls", n, calls)
@@ -244,7 +238,7 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 					t.Error("the publish context was cut")
 				}
 			} else {
-				w.await(ctx, t, "the status says why it is of no use", func() bool { return says(w.status(name).AttachError, c.want) })
+				w.MustAwait(ctx, t, "the status says why it is of no use", func() bool { return says(w.status(name).AttachError, c.want) })
 				// On a busy machine, earlier calls with a large response may have timed out.
 				asked := len(w.wire.of(publish, handle(name)))
 				w.lists(ctx, t, 3)
@@ -262,9 +256,7 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 
 // A detach whose secret is missing reports the error and completes once the secret is recreated.
 func TestRook16956_SecretGoneAtDetach(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	secrets := w.Client.CoreV1().Secrets(rig.Namespace)
 	make := func(ctx context.Context) {
 		if _, err := secrets.Create(ctx, &v1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "rook16956"}, StringData: map[string]string{"key": "hunter2"}}, metav1.CreateOptions{}); err != nil {
@@ -276,11 +268,9 @@ func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 		pv.Spec.CSI.ControllerPublishSecretRef = &v1.SecretReference{Namespace: rig.Namespace, Name: "rook16956"}
 	})
 	w.attached(ctx, t, "rook16956", "rook16956", "node-1")
-	if err := secrets.Delete(ctx, "rook16956", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, secrets.Delete(ctx, "rook16956", metav1.DeleteOptions{}))
 	w.remove(ctx, t, "rook16956")
-	w.await(ctx, t, "the status says why", func() bool { return says(w.status("rook16956").DetachError, "make default/rook16956") })
+	w.MustAwait(ctx, t, "the status says why", func() bool { return says(w.status("rook16956").DetachError, "make default/rook16956") })
 	w.lists(ctx, t, 2)
 	w.wire.wantStory(t, handle("rook16956"), "publish node-1")
 	began := time.Now()

@@ -1,7 +1,6 @@
 package attach
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
@@ -11,14 +10,12 @@ import (
 // A publish takes effect after it has timed out and the VolumeAttachment is gone. The volume is detached
 // even without --detach-orphans, and the next node gets it.
 func TestFoundA5_LatePublish(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	pv := w.volume(ctx, t, "found-a5")
 	id, land := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("found-a5"), Node: "node-1", Hang: true, Detach: true})
 	w.attachment(ctx, t, "found-a5-1", "found-a5", "node-1")
 	w.hits(ctx, t, id, 1)
-	w.await(ctx, t, "the publish is given up", func() bool {
+	w.MustAwait(ctx, t, "the publish is given up", func() bool {
 		calls := w.wire.of(publish, handle("found-a5"))
 		return len(calls) > 0 && !calls[0].Ended.IsZero()
 	})
@@ -28,18 +25,13 @@ func TestFoundA5_LatePublish(t *testing.T) {
 		t.Fatalf("published to %v already, so that nothing is tested", on)
 	}
 	land()
-	w.await(ctx, t, "the publish takes effect late", func() bool { return len(w.published(ctx, t, handle("found-a5"))) == 1 })
+	w.MustAwait(ctx, t, "the publish takes effect late", func() bool { return len(w.published(ctx, t, handle("found-a5"))) == 1 })
 	w.attachment(ctx, t, "found-a5-2", "found-a5", "node-2")
 	w.awaitAttached(ctx, t, "found-a5-2")
 	if on := w.published(ctx, t, handle("found-a5")); len(on) != 1 || on[0] != "node-2" {
 		t.Errorf("the volume is on %v, want node-2 alone", on)
 	}
-	w.await(ctx, t, "an event says so", func() bool {
-		for _, e := range w.Events(pv.Name, attach.ReasonOrphaned) {
-			if strings.Contains(e.Message, "took effect late") {
-				return true
-			}
-		}
-		return false
+	w.MustAwait(ctx, t, "an event says so", func() bool {
+		return w.HasEvent(pv.Name, attach.ReasonOrphaned, "took effect late")
 	})
 }

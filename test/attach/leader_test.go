@@ -16,9 +16,7 @@ import (
 func (w *world) newWire(t *testing.T, name string) *wire {
 	t.Helper()
 	own, err := newWire(filepath.Join(w.dir, name+".sock"), filepath.Join(w.dir, "driver.sock"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(own.close)
 	return own
 }
@@ -26,37 +24,25 @@ func (w *world) newWire(t *testing.T, name string) *wire {
 // stopAll stops all replicas. A default replica is started after the test.
 func (w *world) stopAll(t *testing.T) {
 	t.Helper()
-	stop := func() {
-		for _, s := range w.Sidecars {
-			if err := s.Stop(); err != nil {
-				t.Error(err)
-			}
-		}
-	}
-	cleanup(t, func(ctx context.Context) {
-		stop()
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+		rig.Check(t, w.StopSidecars())
 		if _, err := w.StartSidecar(ctx); err != nil {
 			t.Error(err)
 		}
 	})
-	stop()
+	rig.Check(t, w.StopSidecars())
 }
 
 func (w *world) start(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
 	t.Helper()
 	s, err := w.StartSidecar(ctx, flags...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	return s
 }
 
 func (w *world) awaitLeads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
 	t.Helper()
-	w.await(ctx, t, "the replica leads", func() bool {
-		body, err := s.Body("/debug/leader")
-		return err == nil && strings.HasPrefix(body, "leads")
-	})
+	w.MustAwait(ctx, t, "the replica leads", s.Leads)
 }
 
 func ended(ctx context.Context, t *testing.T, p *process.Process) int {
@@ -73,13 +59,10 @@ func ended(ctx context.Context, t *testing.T, p *process.Process) int {
 // The leader's connections to the API server hang. It stops calling the driver and exits within the renew
 // deadline. The next leader keeps the attachments and completes the pending operations.
 func TestEA233_EA242_APIGone(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.stopAll(t)
 	c, kubeconfig, err := w.CutAPI(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	t.Cleanup(c.Close)
 	old := w.newWire(t, "old")
 	leader := w.start(ctx, t, "--csi-address="+old.socket, "--kubeconfig="+kubeconfig)
@@ -132,8 +115,7 @@ func TestEA233_EA242_APIGone(t *testing.T) {
 // The leader is killed between a call and the status write. The next leader works from the stored state
 // and calls the driver again, so nothing leaks whether or not the volume is still wanted.
 func TestKK77324_KK94912_KilledBetweenCallAndWrite(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.stopAll(t)
 	first := w.newWire(t, "first")
 	leader := w.start(ctx, t, "--csi-address="+first.socket)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
@@ -36,18 +35,10 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil { // they wait most of the time
 		panic(err)
 	}
-	os.Exit(rig.RunTests(context.Background(), m, func(ctx context.Context) { common.ctx = ctx }, common.close))
+	os.Exit(shared.Run(context.Background(), m, (*world).close))
 }
 
-// common is the world that the tests share. Only TestMain and shared touch it.
-var common shared
-
-type shared struct {
-	ctx   context.Context
-	once  sync.Once
-	world *world
-	err   error
-}
+var shared rig.Shared[world]
 
 // world is a rig and the proxy that replicas use by default.
 type world struct {
@@ -59,17 +50,29 @@ type world struct {
 // sharedWorld returns the world, which is started on first use.
 func sharedWorld(t *testing.T) *world {
 	t.Helper()
-	common.once.Do(func() { common.world, common.err = startWorld(common.ctx) })
-	if common.err != nil {
-		t.Fatal(common.err)
-	}
-	return common.world
+	return shared.Get(t, startWorld)
 }
+
+// serialTest starts a test that has the shared world to itself.
+func serialTest(t *testing.T) (context.Context, *world) {
+	t.Helper()
+	w := sharedWorld(t)
+	return bounded(t), w
+}
+
+// parallelTest is like serialTest for a test that runs alongside others.
+func parallelTest(t *testing.T) (context.Context, *world) {
+	t.Helper()
+	t.Parallel()
+	return serialTest(t)
+}
+
+func bounded(t *testing.T) context.Context { return rig.Context(t, caseBound) }
 
 func startWorld(ctx context.Context) (*world, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, startBound, fmt.Errorf("a world takes more than %v to start", startBound))
 	defer cancel()
-	// Unix sockets have short names: the world lives in a short directory.
+	// Keep the path short enough for Unix sockets.
 	dir, err := os.MkdirTemp("", "ha-attach-")
 	if err != nil {
 		return nil, err
@@ -97,24 +100,15 @@ func startWorld(ctx context.Context) (*world, error) {
 }
 
 // close checks the invariants and stops the world. It keeps the logs after a failure.
-func (s *shared) close(passed bool) error {
-	w := s.world
-	if w == nil {
-		return nil
-	}
+func (w *world) close(passed bool) error {
+	defer w.wire.close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var err error
 	if passed {
 		err = w.check(ctx)
 	}
-	err = errors.Join(err, w.Stop())
-	w.wire.close()
-	if err == nil && passed {
-		return os.RemoveAll(w.dir)
-	}
-	fmt.Fprintf(os.Stderr, "the logs are in %s\n", filepath.Join(w.dir, "logs"))
-	return err
+	return errors.Join(err, w.Finish(passed && err == nil))
 }
 
 // check fails if a volume is still published or tracked by the leader. It also checks the whole run for
@@ -138,7 +132,7 @@ func (w *world) check(ctx context.Context) error {
 // checkManual checks that no detach by Kubernetes was mistaken for a manual delete.
 func (w *world) checkManual() error {
 	for _, e := range w.EventsOf("DeletedWhileInUse") {
-		if !deletedByHand(e.InvolvedObject.Name) {
+		if !byHand[e.InvolvedObject.Name] {
 			return fmt.Errorf("an event says that %s was deleted by hand", e.InvolvedObject.Name)
 		}
 	}
@@ -151,5 +145,10 @@ func (w *world) remembered() float64 {
 	if leader == nil {
 		return -1
 	}
-	return counted(leader, "ha_sidecar_attach_keys", "") + counted(leader, "ha_sidecar_attach_lane_depth", "")
+	keys, keysErr := leader.Metric("ha_sidecar_attach_keys", "")
+	queued, queuedErr := leader.Metric("ha_sidecar_attach_lane_depth", "")
+	if keysErr != nil || queuedErr != nil {
+		return -1
+	}
+	return keys + queued
 }

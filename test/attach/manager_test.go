@@ -7,25 +7,18 @@ import (
 	"google.golang.org/grpc/codes"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-func (w *world) startManager(ctx context.Context, t *testing.T) {
-	t.Helper()
-	if err := w.StartControllerManager(ctx); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // Restarting kube-controller-manager causes no call for a volume in use.
 func TestKK77324_ManagerRestartsAtRest(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.claim(ctx, t, "kk77324")
 	w.runningPod(ctx, t, "kk77324", "kk77324", "node-1")
 	before := w.Attachment("kk77324", "node-1")
 	w.KillControllerManager()
-	w.startManager(ctx, t)
+	rig.Must(t, w.StartControllerManager(ctx))
 	w.lists(ctx, t, 2)
 	if va := w.Attachment("kk77324", "node-1"); va == nil || va.UID != before.UID || !va.Status.Attached || va.DeletionTimestamp != nil {
 		t.Errorf("the VolumeAttachment is %v", va)
@@ -39,15 +32,14 @@ func TestKK77324_ManagerRestartsAtRest(t *testing.T) {
 // kube-controller-manager restarts while a detach is failing, and a new pod needs the volume on the same
 // node. The volume is published again after the detach succeeds.
 func TestKK120571_DetachErrorAndManagerRestart(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.restarts(t, "--attacher-retry-interval-max=1s")
 	clear := w.detachFailsOverRestart(ctx, t, "kk120571")
 	w.pod(ctx, t, "kk120571-b", "kk120571", "node-1")
-	w.startManager(ctx, t)
+	rig.Must(t, w.StartControllerManager(ctx))
 	// kube-controller-manager backs off for 2 s after its third failure, and the detach fits in that gap. If
 	// the VolumeAttachment disappeared during an attempt, it would wait for two minutes.
-	w.await(ctx, t, "Kubernetes has failed to attach it three times", func() bool {
+	w.MustAwait(ctx, t, "Kubernetes has failed to attach it three times", func() bool {
 		failures := int32(0)
 		for _, e := range w.Events("kk120571-b", "FailedAttachVolume") {
 			failures += e.Count
@@ -61,11 +53,10 @@ func TestKK120571_DetachErrorAndManagerRestart(t *testing.T) {
 
 // As above, but the new pod is on another node and starts as soon as the detach succeeds.
 func TestKK108869_DetachErrorAndManagerRestartElsewhere(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	clear := w.detachFailsOverRestart(ctx, t, "kk108869")
 	w.pod(ctx, t, "kk108869-b", "kk108869", "node-2")
-	w.startManager(ctx, t)
+	rig.Must(t, w.StartControllerManager(ctx))
 	w.lists(ctx, t, 1)
 	if calls := w.wire.of(publish, handle("kk108869")); len(calls) != 1 {
 		t.Errorf("published %d times before the detach", len(calls))

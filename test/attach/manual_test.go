@@ -2,6 +2,7 @@ package attach
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,23 +15,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// deletedByHand tells the VolumeAttachments that tests delete under running pods.
-func deletedByHand(name string) bool { return byHand[name] }
-
+// byHand names the VolumeAttachments that tests delete under running pods.
 var byHand = map[string]bool{}
 
 // A user deletes the VolumeAttachment of a running pod. The detach proceeds with a warning, and Kubernetes
 // attaches the volume again.
 func TestKK106710_ManualDeleteIsTold(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.claim(ctx, t, "kk106710")
 	w.runningPod(ctx, t, "kk106710", "kk106710", "node-1")
 	va := w.Attachment("kk106710", "node-1")
 	w.awaitUse(t, "kk106710", "node-1")
 	byHand[va.Name] = true
 	w.remove(ctx, t, va.Name)
-	w.await(ctx, t, "an event says what was done", func() bool {
+	w.MustAwait(ctx, t, "an event says what was done", func() bool {
 		e := w.Events(va.Name, attach.ReasonDeletedInUse)
 		return len(e) == 1 && e[0].Type == v1.EventTypeWarning && strings.Contains(e[0].Message, "--manual-detach-delay")
 	})
@@ -42,8 +40,7 @@ func TestKK106710_ManualDeleteIsTold(t *testing.T) {
 
 // With --manual-detach-delay, the detach waits until the node has unmounted the volume, but no longer.
 func TestKK106710_ManualDeleteWaitsForThePod(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	w.restarts(t, "--manual-detach-delay=10m")
 	w.claim(ctx, t, "kk106710-wait")
 	w.runningPod(ctx, t, "kk106710-wait", "kk106710-wait", "node-1")
@@ -51,17 +48,15 @@ func TestKK106710_ManualDeleteWaitsForThePod(t *testing.T) {
 	w.awaitUse(t, "kk106710-wait", "node-1")
 	byHand[va.Name] = true
 	w.remove(ctx, t, va.Name)
-	w.await(ctx, t, "an event says what to do", func() bool {
+	w.MustAwait(ctx, t, "an event says what to do", func() bool {
 		e := w.Events(va.Name, attach.ReasonDeletedInUse)
 		return len(e) == 1 && strings.Contains(e[0].Message, "stop the pods that use it there")
 	})
 	w.lists(ctx, t, 2)
 	w.wire.wantStory(t, handle("kk106710-wait"), "publish node-1")
 	before, err := w.Lines("kk106710-wait")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "the pod goes on writing", func() bool {
+	rig.Must(t, err)
+	w.MustAwait(ctx, t, "the pod goes on writing", func() bool {
 		now, err := w.Lines("kk106710-wait")
 		return err == nil && len(now) > len(before)
 	})
@@ -87,17 +82,10 @@ func uniqueName(volume string) v1.UniqueVolumeName {
 func (w *world) awaitUse(t *testing.T, volume, node string) {
 	t.Helper()
 	name := uniqueName(volume)
-	w.await(bounded(t), t, node+" uses "+volume, func() bool {
+	w.MustAwait(bounded(t), t, node+" uses "+volume, func() bool {
 		n := w.Node(node)
-		if n == nil || !kube.VolumeInUse(n, name) {
-			return false
-		}
-		for _, a := range n.Status.VolumesAttached {
-			if a.Name == name {
-				return true
-			}
-		}
-		return false
+		return n != nil && kube.VolumeInUse(n, name) &&
+			slices.ContainsFunc(n.Status.VolumesAttached, func(a v1.AttachedVolume) bool { return a.Name == name })
 	})
 }
 
@@ -107,7 +95,7 @@ func (w *world) restarts(t *testing.T, flags ...string) {
 	if _, err := w.Restart(bounded(t), flags...); err != nil {
 		t.Fatal(err)
 	}
-	cleanup(t, func(ctx context.Context) {
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
 		if _, err := w.Restart(ctx); err != nil {
 			t.Error(err)
 		}

@@ -20,8 +20,7 @@ const many, foreign = 40, 100
 
 // The subtests share their volumes, which are slow to create.
 func TestManyVolumes(t *testing.T) {
-	w := sharedWorld(t)
-	ctx := bounded(t)
+	ctx, w := serialTest(t)
 	name := func(i int) string { return fmt.Sprintf("many-%02d", i) }
 	for i := range many {
 		w.volume(ctx, t, name(i))
@@ -89,7 +88,7 @@ func TestManyVolumes(t *testing.T) {
 		})
 		defer undo()
 		w.restarts(t, "--max-entries=10")
-		w.await(ctx, t, "a second page has failed three times", func() bool {
+		w.MustAwait(ctx, t, "a second page has failed three times", func() bool {
 			w.wire.mu.Lock()
 			defer w.wire.mu.Unlock()
 			return second >= 3
@@ -105,7 +104,7 @@ func TestManyVolumes(t *testing.T) {
 		for i := range many {
 			w.remove(ctx, t, name(i))
 		}
-		w.await(ctx, t, "all workers hang", func() bool {
+		w.MustAwait(ctx, t, "all workers hang", func() bool {
 			faults, err := w.Driver.Faults(ctx)
 			return err == nil && len(faults) == 1 && faults[0].Waiting >= 10
 		})
@@ -128,9 +127,7 @@ func TestManyVolumes(t *testing.T) {
 func (w *world) since(t *testing.T, began time.Time) (found []rig.Request) {
 	t.Helper()
 	all, err := w.Requests()
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	for _, q := range all {
 		if !q.Begun.Before(began) && q.Verb != "watch" {
 			found = append(found, q)

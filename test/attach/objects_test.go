@@ -7,13 +7,12 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"google.golang.org/grpc/codes"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -25,39 +24,33 @@ import (
 // If the PersistentVolume is force-deleted, the detach uses the record on the VolumeAttachment. If there
 // is no record, as when a user added our finalizer, the error is only reported.
 func TestEA235_PersistentVolumeGone(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "ea235")
 	w.attached(ctx, t, "ea235-a", "ea235", "node-1")
-	if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, "ea235", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "ea235", metav1.DeleteOptions{}))
 	w.strip(ctx, t, "pv", "ea235")
-	w.await(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "ea235") == nil })
+	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "ea235") == nil })
 	w.remove(ctx, t, "ea235-a")
 	w.gone(ctx, t, "ea235-a")
 	w.wire.wantStory(t, handle("ea235"), "publish node-1, unpublish node-1")
 
 	w.attachment(ctx, t, "ea235-b", "ea235-nowhere", "node-1", func(va *storagev1.VolumeAttachment) { va.Finalizers = []string{finalizer} })
 	w.remove(ctx, t, "ea235-b")
-	w.await(ctx, t, "its status says why it stays", func() bool {
+	w.MustAwait(ctx, t, "its status says why it stays", func() bool {
 		return says(w.status("ea235-b").DetachError, "PersistentVolume ea235-nowhere does not exist")
 	})
 	w.lists(ctx, t, 3)
 	if n := len(w.writes(t, "volumeattachments", "ea235-b")); n > 2 {
 		t.Errorf("%d writes about what cannot be mended", n)
 	}
-	w.await(ctx, t, "an event says so", func() bool { return len(w.Events("ea235-b", attach.ReasonDetachFailed)) == 1 })
+	w.MustAwait(ctx, t, "an event says so", func() bool { return len(w.Events("ea235-b", attach.ReasonDetachFailed)) == 1 })
 	w.strip(ctx, t, "va", "ea235-b")
 }
 
 // A VolumeAttachment is force-deleted while its detach hangs, and then recreated. The new object gets its
 // own intent and is published after the unpublish.
 func TestRecreatedUnderTheSameName(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "again")
 	old := w.attached(ctx, t, "again-a", "again", "node-1")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("again"), Hang: true, Times: 1})
@@ -77,9 +70,7 @@ func TestRecreatedUnderTheSameName(t *testing.T) {
 // A VolumeAttachment is deleted after its finalizer was removed externally. The volume is still detached
 // before another node gets it.
 func TestFinalizerStripped(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "strip")
 	w.attached(ctx, t, "strip-a", "strip", "node-1")
 	w.strip(ctx, t, "va", "strip-a")
@@ -90,18 +81,14 @@ func TestFinalizerStripped(t *testing.T) {
 
 // A terminating PersistentVolume is kept until it is detached, and gets no new attachments.
 func TestPersistentVolumeDeletedWhileAttached(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "leaving", func(pv *v1.PersistentVolume) {
 		pv.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
 	})
 	w.attached(ctx, t, "leaving-a", "leaving", "node-1")
-	if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, "leaving", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "leaving", metav1.DeleteOptions{}))
 	w.attachment(ctx, t, "leaving-b", "leaving", "node-2")
-	w.await(ctx, t, "the second one says why it is not attached", func() bool {
+	w.MustAwait(ctx, t, "the second one says why it is not attached", func() bool {
 		return says(w.status("leaving-b").AttachError, "PersistentVolume leaving is being deleted")
 	})
 	w.remove(ctx, t, "leaving-b")
@@ -111,16 +98,14 @@ func TestPersistentVolumeDeletedWhileAttached(t *testing.T) {
 	}
 	w.remove(ctx, t, "leaving-a")
 	w.gone(ctx, t, "leaving-a")
-	w.await(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "leaving") == nil })
+	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "leaving") == nil })
 	w.wire.wantStory(t, handle("leaving"), "publish node-1, unpublish node-1")
 }
 
 // Another controller keeps changing finalizers. Writing a stale list would fail, because the API server
 // rejects new finalizers on a terminating object.
 func TestEP1217_FinalizersOfOthers(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "ep1217")
 	pvs := w.Client.CoreV1().PersistentVolumes()
 	theirs := func(op, path, value string) {
@@ -132,7 +117,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.await(ctx, t, "Kubernetes protects the PersistentVolume", func() bool { return len(w.pv(ctx, t, "ep1217").Finalizers) > 0 })
+	w.MustAwait(ctx, t, "Kubernetes protects the PersistentVolume", func() bool { return len(w.pv(ctx, t, "ep1217").Finalizers) > 0 })
 	w.attachment(ctx, t, "ep1217-a", "ep1217", "node-1")
 	for i := range 10 {
 		theirs("add", "/metadata/finalizers/-", fmt.Sprintf("example.com/%d", i))
@@ -141,9 +126,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 	if f := w.pv(ctx, t, "ep1217").Finalizers; len(f) != 12 || !slices.Contains(f, finalizer) {
 		t.Errorf("finalizers %v, want all of theirs, ours and Kubernetes'", f)
 	}
-	if err := pvs.Delete(ctx, "ep1217", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, pvs.Delete(ctx, "ep1217", metav1.DeleteOptions{}))
 	w.remove(ctx, t, "ep1217-a")
 	for range 10 {
 		f := w.pv(ctx, t, "ep1217").Finalizers
@@ -157,7 +140,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 		}
 	}
 	w.gone(ctx, t, "ep1217-a")
-	w.await(ctx, t, "ours is off", func() bool {
+	w.MustAwait(ctx, t, "ours is off", func() bool {
 		pv := w.pv(ctx, t, "ep1217")
 		return pv == nil || !slices.Contains(pv.Finalizers, finalizer)
 	})
@@ -168,9 +151,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 
 // Two PersistentVolumes of one volume share a publication, which ends with the last detach.
 func TestKK141541_TwoPersistentVolumesOfOneVolume(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "kk141541")
 	w.volume(ctx, t, "kk141541-twin", func(pv *v1.PersistentVolume) { pv.Spec.CSI.VolumeHandle = handle("kk141541") })
 	w.attached(ctx, t, "kk141541-a", "kk141541", "node-1")
@@ -187,15 +168,13 @@ func TestKK141541_TwoPersistentVolumesOfOneVolume(t *testing.T) {
 
 // A publish that timed out is uncertain, so no other node gets the volume until it is unpublished.
 func TestKK124334_TimedOutPublishKeepsOthersAway(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "kk124334")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("kk124334"), Node: "node-1", Effect: true, Code: codes.DeadlineExceeded})
 	w.attachment(ctx, t, "kk124334-a", "kk124334", "node-1")
 	w.hits(ctx, t, id, 2)
 	w.attachment(ctx, t, "kk124334-b", "kk124334", "node-2")
-	w.await(ctx, t, "the second one says that it waits", func() bool { return len(w.Events("kk124334-b", attach.ReasonWaitingForDetach)) == 1 })
+	w.MustAwait(ctx, t, "the second one says that it waits", func() bool { return len(w.Events("kk124334-b", attach.ReasonWaitingForDetach)) == 1 })
 	w.remove(ctx, t, "kk124334-a")
 	w.gone(ctx, t, "kk124334-a")
 	clear()
@@ -208,16 +187,12 @@ func TestKK124334_TimedOutPublishKeepsOthersAway(t *testing.T) {
 // After the Node and CSINode are deleted, the volume stays attached until the VolumeAttachment is deleted.
 // The detach then uses the recorded node ID.
 func TestEA83_EA215_NodeGone(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.volume(ctx, t, "ea83")
 	w.ghost(t, "ghost")
 	w.attached(ctx, t, "ea83-a", "ea83", "ghost")
-	if err := w.Client.CoreV1().Nodes().Delete(ctx, "ghost", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "the CSINode is gone with it", func() bool {
+	rig.Must(t, w.Client.CoreV1().Nodes().Delete(ctx, "ghost", metav1.DeleteOptions{}))
+	w.MustAwait(ctx, t, "the CSINode is gone with it", func() bool {
 		_, err := w.Client.StorageV1().CSINodes().Get(ctx, "ghost", metav1.GetOptions{})
 		return apierrors.IsNotFound(err)
 	})
@@ -243,13 +218,9 @@ func (w *world) ghost(t *testing.T, name string) {
 	if err == nil {
 		err = store.Register(ctx, name+"-id")
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	node, err := w.Client.CoreV1().Nodes().Create(ctx, &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	// Like the kubelet, let the CSINode be garbage collected with its Node.
 	owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: name, UID: node.UID}
 	if _, err := w.Client.StorageV1().CSINodes().Create(ctx, &storagev1.CSINode{
@@ -258,5 +229,5 @@ func (w *world) ghost(t *testing.T, name string) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	cleanup(t, func(ctx context.Context) { _ = w.Client.CoreV1().Nodes().Delete(ctx, name, metav1.DeleteOptions{}) })
+	rig.Cleanup(t, caseBound, func(ctx context.Context) { _ = w.Client.CoreV1().Nodes().Delete(ctx, name, metav1.DeleteOptions{}) })
 }

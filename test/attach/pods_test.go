@@ -22,15 +22,11 @@ func (w *world) claim(ctx context.Context, t *testing.T, name string) {
 	if _, err := w.NewVolume(ctx, name); err != nil {
 		t.Fatal(err)
 	}
-	cleanup(t, func(ctx context.Context) {
-		if err := w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
-			t.Error(err)
-		}
-		if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
-			t.Error(err)
-		}
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+		rig.Check(t, w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
+		rig.Check(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, name, metav1.DeleteOptions{}))
 	})
-	w.await(ctx, t, "claim "+name+" is bound", func() bool {
+	w.MustAwait(ctx, t, "claim "+name+" is bound", func() bool {
 		claim := w.Claim(rig.Namespace, name)
 		return claim != nil && claim.Status.Phase == v1.ClaimBound
 	})
@@ -40,21 +36,17 @@ func (w *world) claim(ctx context.Context, t *testing.T, name string) {
 func (w *world) pod(ctx context.Context, t *testing.T, name, claim, node string) {
 	t.Helper()
 	template, err := rig.WriterPod(claim, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: template.Spec}
 	pod.Spec.NodeName = node
 	if _, err := w.Client.CoreV1().Pods(rig.Namespace).Create(ctx, pod, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	cleanup(t, func(ctx context.Context) {
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
 		if err := w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			t.Error(err)
 		}
-		if err := w.Await(ctx, "the volume of pod "+name+" is detached", func() bool { return w.Pod(rig.Namespace, name) == nil && w.Attachment(claim, node) == nil }); err != nil {
-			t.Error(err)
-		}
+		rig.Check(t, w.Await(ctx, "the volume of pod "+name+" is detached", func() bool { return w.Pod(rig.Namespace, name) == nil && w.Attachment(claim, node) == nil }))
 	})
 }
 
@@ -74,16 +66,14 @@ func (w *world) awaitRunning(ctx context.Context, t *testing.T, name string) {
 // deletePod deletes a pod and waits until the node has stopped it.
 func (w *world) deletePod(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	if err := w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "pod "+name+" is gone", func() bool { return w.Pod(rig.Namespace, name) == nil })
+	rig.Must(t, w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
+	w.MustAwait(ctx, t, "pod "+name+" is gone", func() bool { return w.Pod(rig.Namespace, name) == nil })
 }
 
 // awaitVolume waits until the VolumeAttachment of a claim's volume on the node meets the condition.
 func (w *world) awaitVolume(ctx context.Context, t *testing.T, claim, node, what string, holds func(*storagev1.VolumeAttachment) bool) (va *storagev1.VolumeAttachment) {
 	t.Helper()
-	w.await(ctx, t, "the volume "+claim+" on "+node+" "+what, func() bool {
+	w.MustAwait(ctx, t, "the volume "+claim+" on "+node+" "+what, func() bool {
 		va = w.Attachment(claim, node)
 		return holds(va)
 	})
@@ -95,9 +85,7 @@ func isGone(va *storagev1.VolumeAttachment) bool { return va == nil }
 // When a pod whose attach fails is deleted, the uncertain attach is undone promptly and the volume can go
 // to another node.
 func TestKK117042_FailedAttachIsGivenUp(t *testing.T) {
-	w := sharedWorld(t)
-	t.Parallel()
-	ctx := bounded(t)
+	ctx, w := parallelTest(t)
 	w.claim(ctx, t, "kk117042")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("kk117042"), Node: "node-1", Code: codes.Internal, Message: "no path"})
 	w.pod(ctx, t, "kk117042-a", "kk117042", "node-1")
@@ -107,7 +95,7 @@ func TestKK117042_FailedAttachIsGivenUp(t *testing.T) {
 	})
 	// After the failure, kube-controller-manager assumes that the volume is mounted until the Node status
 	// changes. Make sure that the failure precedes the pod's deletion.
-	w.await(ctx, t, "Kubernetes knows of the failure", func() bool { return len(w.Events("kk117042-a", "FailedAttachVolume")) > 0 })
+	w.MustAwait(ctx, t, "Kubernetes knows of the failure", func() bool { return len(w.Events("kk117042-a", "FailedAttachVolume")) > 0 })
 	began := time.Now()
 	w.deletePod(ctx, t, "kk117042-a")
 	w.awaitVolume(ctx, t, "kk117042", "node-1", "is gone", isGone)
