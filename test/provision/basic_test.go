@@ -20,8 +20,7 @@ func TestOneCallEach(t *testing.T) {
 	if pv.Name != pvName(claim) || pv.Annotations[provisioner.AnnotationProvisionedBy] != pv.Spec.CSI.Driver {
 		t.Errorf("PersistentVolume %s has annotations %v", pv.Name, pv.Annotations)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	if n, m := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); n != 1 || m != 1 {
 		t.Errorf("%d CreateVolume and %d DeleteVolume, want one each", n, m)
 	}

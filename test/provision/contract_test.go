@@ -32,7 +32,7 @@ func TestRepliesThatBreakTheContract(t *testing.T) {
 		"smaller": smallerVolume, "no-source": emptyClone, "no-volume": replyWithoutVolume,
 		"empty-topology": emptyTopology, "other-id": otherVolume,
 	} {
-		t.Run(name, func(t *testing.T) { test(newScene(t, common.world)) })
+		t.Run(name, func(t *testing.T) { test(newScene(t, sharedWorld(t))) })
 	}
 }
 
@@ -48,15 +48,13 @@ func smallerVolume(s *scene) {
 	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {
 		s.t.Errorf("%d CreateVolume and %d DeleteVolume", made, deleted)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // A clone whose response lacks content_source is deleted.
 func emptyClone(s *scene) {
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	claim := s.held("-copy", rig.CloneOf(origin.Name))
 	s.misbehave(misbehave.NoSource, claim)
 	s.selectNode(claim, "node-1")
@@ -66,10 +64,7 @@ func emptyClone(s *scene) {
 	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {
 		s.t.Errorf("%d CreateVolume and %d DeleteVolume", made, deleted)
 	}
-	for _, c := range []*v1.PersistentVolumeClaim{claim, origin} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(claim, origin)
 }
 
 // A volume without an ID cannot be deleted, so CreateVolume is retried until it returns one, even after
@@ -100,8 +95,7 @@ func emptyTopology(s *scene) {
 	}
 	s.behave()
 	s.once("CreateVolume", claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // If a retry creates a second volume, the PersistentVolume refers to that one and only it is deleted. The

@@ -44,8 +44,7 @@ func (s *scene) soon(claim *v1.PersistentVolumeClaim, correct func()) {
 	if took := time.Since(corrected); took > noticed {
 		s.t.Errorf("the claim is bound %v after the correction", took)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // refused creates a claim and waits for a ProvisioningFailed event that contains the text.
@@ -112,19 +111,13 @@ func classIsCorrected(s *scene) {
 func attributesAreCreated(s *scene) {
 	s.class()
 	claim := s.refused("does not exist, or the server has no storage.k8s.io/v1 of it: create it", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
-	s.soon(claim, func() {
-		_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{
-			ObjectMeta: metav1.ObjectMeta{Name: s.name}, DriverName: rig.Driver, Parameters: map[string]string{"iops": "100"},
-		}, metav1.CreateOptions{})
-		s.must(err)
-	})
+	s.soon(claim, s.createAttributesClass)
 }
 
 // The claim's snapshot is terminating, and is then replaced by a ready one of the same name.
 func snapshotIsReplaced(s *scene) {
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.snapshot(origin, rig.Driver)
 	snap := s.theSnapshot()
 	snap.SetFinalizers([]string{"example.com/held"})
@@ -144,8 +137,7 @@ func snapshotIsReplaced(s *scene) {
 	})
 	s.deleteSnapshot()
 	s.snapshotGone()
-	s.deleteClaim(origin)
-	s.gone(origin)
+	s.unprovision(origin)
 }
 
 func sourceIsCreated(s *scene) {
@@ -153,9 +145,7 @@ func sourceIsCreated(s *scene) {
 	claim := s.refused("does not exist", rig.CloneOf(s.name+"-origin"))
 	var origin *v1.PersistentVolumeClaim
 	s.soon(claim, func() {
-		origin = s.claim("-origin")
-		s.bound(origin)
+		origin = s.boundClaim("-origin")
 	})
-	s.deleteClaim(origin)
-	s.gone(origin)
+	s.unprovision(origin)
 }

@@ -70,11 +70,9 @@ func (s *scene) strip(name string, finalizers []string) error {
 func TestProvisioner546PersistentVolumeDeletedFirst(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	s.deletePV(pvName(claim))
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	s.once("DeleteVolume", claim)
 }
 
@@ -82,8 +80,7 @@ func TestProvisioner546PersistentVolumeDeletedFirst(t *testing.T) {
 func TestProvisionerLib42ReleasedAndTerminatingIsFinalised(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal, Message: "the array says no"})
 	s.deleteClaim(claim)
 	s.told(pvName(claim), provisioner.ReasonVolumeFailedDelete, "the array says no")
@@ -103,8 +100,7 @@ func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
 	s := inWorld(t)
 	s.class()
 	for i := range 10 {
-		claim := s.claim(fmt.Sprint("-", i))
-		s.bound(claim)
+		claim := s.boundClaim(fmt.Sprint("-", i))
 		patch := `{"spec":{"persistentVolumeReclaimPolicy":"Delete","claimRef":{"uid":null,"resourceVersion":null}}}`
 		if i%2 == 0 {
 			s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
@@ -135,8 +131,7 @@ func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
 // freed returns a deleted claim whose PersistentVolume was made Available while DeleteVolume was failing.
 func (s *scene) freed() *v1.PersistentVolumeClaim {
 	s.t.Helper()
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
 	s.deleteClaim(claim)
 	failing.hits(1)
@@ -166,8 +161,7 @@ func TestPersistentVolumeDeletedWhileAvailable(t *testing.T) {
 func TestProvisionerLib87PolicyChangesAfterTheRelease(t *testing.T) {
 	s := inWorld(t)
 	s.class(func(c *storagev1.StorageClass) {
-		retain := v1.PersistentVolumeReclaimRetain
-		c.ReclaimPolicy = &retain
+		c.ReclaimPolicy = new(v1.PersistentVolumeReclaimRetain)
 	})
 	kept, changed := s.claim("-kept"), s.claim("-changed")
 	for _, claim := range []*v1.PersistentVolumeClaim{kept, changed} {
@@ -203,8 +197,7 @@ func TestProvisionerPull796ReleasedWithoutClaimRef(t *testing.T) {
 func TestProvisioner674FailedDeletionGoesOn(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.NotFound, Times: 4})
 	s.deleteClaim(claim)
 	failing.hits(4)
@@ -298,8 +291,7 @@ func TestStaticVolumeIsProtectedAndDeleted(t *testing.T) {
 		},
 	}, metav1.CreateOptions{})
 	s.must(err)
-	claim := s.claim("", func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName, c.Spec.VolumeName = &none, s.name })
-	s.bound(claim)
+	claim := s.boundClaim("", func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName, c.Spec.VolumeName = &none, s.name })
 	s.await("it has the finalizer", func() bool { return slices.Contains(s.pv(s.name).Finalizers, provisioner.Finalizer) })
 	s.deleteClaim(claim)
 	s.await("volume and PersistentVolume are gone", func() bool {

@@ -73,8 +73,7 @@ func TestThePageTellsWhatIsInDoubt(t *testing.T) {
 		page = s.explain(claim)
 		return len(page.Content.Begun)+len(page.Content.Pending) == 0
 	})
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // Unreadable journal records are preserved, counted and reported on the ConfigMap. Their claims are not
@@ -83,8 +82,7 @@ func TestARecordOfAnotherVersionStays(t *testing.T) {
 	w := ownWorld(t, rig.Config{Replicas: 1})
 	s := newScene(t, w)
 	s.class()
-	first := s.claim("-first")
-	s.bound(first)
+	first := s.boundClaim("-first")
 	sidecar := s.Sidecars[0]
 	s.must(sidecar.Stop())
 	claim := s.claim("")
@@ -106,8 +104,7 @@ func TestARecordOfAnotherVersionStays(t *testing.T) {
 	s.must(err)
 	s.told(page.Name, provisioner.ReasonJournalUnreadable, "cannot read, and that are kept: 2, the first")
 	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "a record of claim "+claim.Namespace+"/"+claim.Name+" that this version cannot read")
-	other := s.claim("-other")
-	s.bound(other)
+	other := s.boundClaim("-other")
 	s.never("CreateVolume", claim)
 	body, err := sidecar.Body("/metrics")
 	s.must(err)
@@ -129,8 +126,5 @@ func TestARecordOfAnotherVersionStays(t *testing.T) {
 	_, err = s.StartSidecar(s.ctx)
 	s.must(err)
 	s.bound(claim)
-	for _, c := range []*v1.PersistentVolumeClaim{first, other, claim} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(first, other, claim)
 }

@@ -1,15 +1,12 @@
 package provision
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -82,8 +79,7 @@ func thirtyFailures(s *scene) {
 	if n := len(s.calls("CreateVolume", claim)); n != 31 {
 		s.t.Errorf("%d CreateVolume, want 31", n)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // --default-fstype applies unless the class sets a type. Without a type, the kubelet ignores fsGroup.
@@ -99,8 +95,7 @@ func filesystemOfTheFlag(s *scene) {
 		if got := s.request(s.calls("CreateVolume", claim)[0]).VolumeCapabilities[0].Mount.FsType; got != want {
 			s.t.Errorf("class %s: the driver is asked for %q, want %q", class, got, want)
 		}
-		s.deleteClaim(claim)
-		s.gone(claim)
+		s.unprovision(claim)
 	}
 }
 
@@ -119,8 +114,7 @@ func strictTopology(s *scene) {
 	if len(asked.Requisite) != 1 || len(asked.Preferred) != 1 || asked.Requisite[0].Segments["example.com/zone"] != "c" {
 		s.t.Errorf("asked for %+v", asked)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 func metadataAndReadOnly(s *scene) {
@@ -137,8 +131,7 @@ func metadataAndReadOnly(s *scene) {
 			s.t.Errorf("%s is %q, want %q", key, got, want)
 		}
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // The pod prefers a node in a full zone. The claim is rescheduled, and the volume and the pod end up in
@@ -149,7 +142,7 @@ func podLeavesFullZone(s *scene) {
 	claim := s.held("")
 	pod := s.podWith(claim, func(spec *v1.PodSpec) { spec.Affinity = rig.Prefer("node-1") })
 	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "no room for 1073741824 bytes")
-	s.cordon("node-1", true)
+	s.must(s.Cordon(s.ctx, "node-1", true))
 	pv := s.bound(claim)
 	if at := zoneOf(pv); at != inZone("b") && at != inZone("c") {
 		s.t.Errorf("the volume is in %s", at)
@@ -162,13 +155,6 @@ func podLeavesFullZone(s *scene) {
 	s.deleteClaim(claim)
 	s.deletePod(pod)
 	s.gone(claim)
-	s.cordon("node-1", false)
+	s.must(s.Cordon(s.ctx, "node-1", false))
 	s.must(s.Driver.SetLimit(s.ctx, simctl.Limit{Segments: zone}))
-}
-
-// cordon keeps the scheduler from choosing a node.
-func (s *scene) cordon(node string, on bool) {
-	s.t.Helper()
-	_, err := s.Client.CoreV1().Nodes().Patch(s.ctx, node, types.MergePatchType, fmt.Appendf(nil, `{"spec":{"unschedulable":%v}}`, on), metav1.PatchOptions{})
-	s.must(err)
 }

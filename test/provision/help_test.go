@@ -21,8 +21,7 @@ import (
 
 // later sets the binding mode of a class.
 func later(c *storagev1.StorageClass) {
-	mode := storagev1.VolumeBindingWaitForFirstConsumer
-	c.VolumeBindingMode = &mode
+	c.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
 }
 
 // with sets parameters of a class.
@@ -79,12 +78,7 @@ func (s *scene) patchPV(name string, kind types.PatchType, patch string) {
 // attached attaches the volume to a node in its zone, using a VolumeAttachment named after the scenario.
 func (s *scene) attached(pv *v1.PersistentVolume) {
 	s.t.Helper()
-	_, err := s.Client.StorageV1().VolumeAttachments().Create(s.ctx, &storagev1.VolumeAttachment{
-		ObjectMeta: metav1.ObjectMeta{Name: s.name},
-		Spec: storagev1.VolumeAttachmentSpec{
-			Attacher: rig.Driver, NodeName: nodeIn(zoneOf(pv)), Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: &pv.Name},
-		},
-	}, metav1.CreateOptions{})
+	_, err := s.Client.StorageV1().VolumeAttachments().Create(s.ctx, rig.VolumeAttachment(s.name, pv.Name, nodeIn(zoneOf(pv))), metav1.CreateOptions{})
 	s.must(err)
 	s.await("it is attached", func() bool { va := s.AttachmentNamed(s.name); return va != nil && va.Status.Attached })
 }
@@ -258,4 +252,12 @@ func (s *scene) podWith(claim *v1.PersistentVolumeClaim, change func(*v1.PodSpec
 func (s *scene) deletePod(pod *v1.Pod) {
 	s.t.Helper()
 	s.must(s.Client.CoreV1().Pods(pod.Namespace).Delete(s.ctx, pod.Name, metav1.DeleteOptions{}))
+}
+
+func (s *scene) createAttributesClass() {
+	s.t.Helper()
+	_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{
+		ObjectMeta: metav1.ObjectMeta{Name: s.name}, DriverName: rig.Driver, Parameters: map[string]string{"iops": "100"},
+	}, metav1.CreateOptions{})
+	s.must(err)
 }

@@ -57,8 +57,7 @@ func TestWhatWasBegunNeedsNeitherClassNorNode(t *testing.T) {
 		t.Errorf("PersistentVolume in %s: %+v", zoneOf(pv), pv.Spec)
 	}
 	s.sameRequests(claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // A claim is repeatedly deleted and recreated at different stages. Despite stale caches, each claim gets
@@ -126,8 +125,7 @@ func TestProvisioner124ExistingPersistentVolumeMakesNoVolumes(t *testing.T) {
 	s.deletePV(pvName(claim))
 	s.bound(claim)
 	s.once("CreateVolume", claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // An update of the claim triggers an immediate retry, whether it arrives during the backoff or during an
@@ -159,8 +157,7 @@ func TestProvisionerLib103ChangeDuringAnAttemptCountsAtOnce(t *testing.T) {
 	if at := s.request(calls[5]).AccessibilityRequirements.Preferred[0].Segments["example.com/zone"]; at != "b" {
 		t.Errorf("the volume is to be in zone %s, and the node that is selected now is in b", at)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // The PersistentVolume has exactly the size that the driver returns. Fractional bytes are rounded up.
@@ -173,8 +170,7 @@ func TestProvisionerPull541SizeIsExact(t *testing.T) {
 		if got := pv.Spec.Capacity.Storage().Value(); got != want {
 			t.Errorf("a claim on %s has a volume of %d bytes, want %d", size, got, want)
 		}
-		s.deleteClaim(claim)
-		s.gone(claim)
+		s.unprovision(claim)
 	}
 }
 
@@ -192,7 +188,6 @@ func TestProvisioner328FilesystemOfTheClass(t *testing.T) {
 		if asked := s.request(s.calls("CreateVolume", claim)[0]); asked.VolumeCapabilities[0].Mount.FsType != want || len(asked.Parameters) > 0 {
 			t.Errorf("class %s: asked for %+v", class, asked)
 		}
-		s.deleteClaim(claim)
-		s.gone(claim)
+		s.unprovision(claim)
 	}
 }

@@ -71,8 +71,7 @@ func TestBadInputIsToldAndHarmsNobody(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	good := s.claim("-good")
-	s.bound(good)
+	good := s.boundClaim("-good")
 	if took := time.Since(began); took > 10*time.Second {
 		t.Errorf("the good claim has its volume after %v", took)
 	}
@@ -83,6 +82,5 @@ func TestBadInputIsToldAndHarmsNobody(t *testing.T) {
 		s.never("CreateVolume", claim)
 		s.deleteClaim(claim)
 	}
-	s.deleteClaim(good)
-	s.gone(good)
+	s.unprovision(good)
 }

@@ -2,7 +2,6 @@ package provision
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -46,8 +45,7 @@ func (s *scene) ends(replica *rig.Sidecar) {
 func TestLeaderIsKilled(t *testing.T) {
 	s := alone(t)
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.snapshot(origin, rig.Driver)
 	stays, leaves, restored := s.held("-stays"), s.held("-leaves"), s.held("-restored", s.fromSnapshot)
 	all := []*v1.PersistentVolumeClaim{stays, leaves, restored}
@@ -86,8 +84,7 @@ func TestLeaderIsKilled(t *testing.T) {
 			t.Errorf("PersistentVolume %s stands for %s", pv.Name, pv.Spec.CSI.VolumeHandle)
 		}
 		s.sameRequests(stays)
-		s.deleteClaim(stays)
-		s.gone(stays)
+		s.unprovision(stays)
 	})
 	t.Run("Provisioner486 deleted claim leaks no volume", func(t *testing.T) {
 		s := s.in(t)
@@ -127,8 +124,7 @@ func TestLeaderIsKilled(t *testing.T) {
 		s.deleteClaim(claim)
 		s.await("volume and PersistentVolume are gone", func() bool { return s.pv(backup) == nil })
 	})
-	s.deleteClaim(origin)
-	s.gone(origin)
+	s.unprovision(origin)
 }
 
 // deleteBeforeBound deletes the claim during CreateVolume. DeleteVolume fails until the returned fault is cleared.
@@ -169,8 +165,7 @@ func TestPausedLeaderDoesNothingMore(t *testing.T) {
 	s.await("the other replica leads", func() bool {
 		for _, replica := range s.living() {
 			if replica != old && replica.Get("/readyz") == nil {
-				body, err := replica.Body("/debug/leader")
-				return err == nil && strings.HasPrefix(body, "leads")
+				return replica.Leads()
 			}
 		}
 		return false
@@ -179,8 +174,7 @@ func TestPausedLeaderDoesNothingMore(t *testing.T) {
 		f.clear()
 	}
 	s.bound(claims[0])
-	s.deleteClaim(claims[1])
-	s.gone(claims[1])
+	s.unprovision(claims[1])
 	before := s.changes()
 	s.must(old.Continue())
 	s.ends(old)
@@ -190,8 +184,7 @@ func TestPausedLeaderDoesNothingMore(t *testing.T) {
 	for _, claim := range claims {
 		s.sameRequests(claim)
 	}
-	s.deleteClaim(claims[0])
-	s.gone(claims[0])
+	s.unprovision(claims[0])
 }
 
 // changes counts the calls that create and delete volumes.
@@ -214,8 +207,7 @@ func TestJournalIsDeletedByHand(t *testing.T) {
 	pages := s.Client.CoreV1().ConfigMaps(rig.SidecarNamespace)
 	s.must(pages.DeleteCollection(s.ctx, metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: journal.LabelJournal}))
 	s.class()
-	beside := s.claim("-beside")
-	s.bound(beside)
+	beside := s.boundClaim("-beside")
 	list, err := pages.List(s.ctx, metav1.ListOptions{LabelSelector: journal.LabelJournal})
 	s.must(err)
 	if len(list.Items) != 1 || list.Items[0].Data[string(claim.UID)] == "" {
@@ -227,8 +219,7 @@ func TestJournalIsDeletedByHand(t *testing.T) {
 	s.await("the volume is deleted", func() bool { return !s.exists(claim) })
 	s.gone(claim)
 	s.sameRequests(claim)
-	s.deleteClaim(beside)
-	s.gone(beside)
+	s.unprovision(beside)
 }
 
 // The driver's socket disappears during a call, and a new replica starts meanwhile. No replica exits, and
@@ -249,7 +240,6 @@ func TestDriverIsAwayForAWhile(t *testing.T) {
 	if now := len(s.living()); now != before+1 {
 		t.Errorf("%d replicas run, want %d", now, before+1)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	s.must(s.living()[before].Stop())
 }

@@ -136,12 +136,8 @@ func (w *world) panicked() error {
 		}
 	}
 	for _, s := range w.Sidecars {
-		select {
-		case <-s.Done():
-			if err := s.Err(); err != nil && !w.ended[s] {
-				return err
-			}
-		default:
+		if s.Exited() && !w.ended[s] && s.Err() != nil {
+			return s.Err()
 		}
 	}
 	return nil
@@ -149,9 +145,7 @@ func (w *world) panicked() error {
 
 func (w *world) living() (living []*rig.Sidecar) {
 	for _, s := range w.Sidecars {
-		select {
-		case <-s.Done():
-		default:
+		if !s.Exited() {
 			living = append(living, s)
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -123,23 +123,11 @@ func (s *scene) leases() map[string]string {
 	list, err := s.Client.CoordinationV1().Leases(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})
 	s.must(err)
 	leases := map[string]string{}
-	for i := range list.Items {
-		leases[list.Items[i].Name] = holder(list.Items[i].Spec)
+	for _, l := range list.Items {
+		leases[l.Name] = fmt.Sprintf("%s after %d transitions", ptr.Deref(l.Spec.HolderIdentity, ""), ptr.Deref(l.Spec.LeaseTransitions, 0))
 	}
 	if len(leases) == 0 {
 		s.t.Fatal("there are no leases")
 	}
 	return leases
-}
-
-func holder(lease coordinationv1.LeaseSpec) string {
-	var who string
-	var times int32
-	if lease.HolderIdentity != nil {
-		who = *lease.HolderIdentity
-	}
-	if lease.LeaseTransitions != nil {
-		times = *lease.LeaseTransitions
-	}
-	return fmt.Sprintf("%s after %d transitions", who, times)
 }

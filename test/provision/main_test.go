@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
@@ -47,31 +46,10 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil { // they wait most of the time
 		panic(err)
 	}
-	os.Exit(rig.RunTests(context.Background(), m, func(ctx context.Context) { common.ctx = ctx }, common.close))
+	os.Exit(shared.Run(context.Background(), m, (*world).close))
 }
 
-// common is the world that most tests share. Only TestMain and inWorld touch it.
-var common shared
-
-// shared starts its world for the first test that asks.
-type shared struct {
-	ctx   context.Context
-	once  sync.Once
-	world *world
-	err   error
-}
-
-func (s *shared) close(passed bool) error {
-	if s.world == nil {
-		return nil
-	}
-	if passed {
-		if err := s.world.checkLeaks(); err != nil {
-			return errors.Join(err, s.world.close(false))
-		}
-	}
-	return s.world.close(passed)
-}
+var shared rig.Shared[world]
 
 // replicas is the number of replicas in the shared world between tests.
 const replicas = 2
@@ -89,7 +67,7 @@ type world struct {
 func startWorld(ctx context.Context, cfg rig.Config) (*world, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, startBound, fmt.Errorf("a world takes more than %v to start", startBound))
 	defer cancel()
-	// Unix sockets have short names: the world lives in a short directory.
+	// Keep the path short enough for Unix sockets.
 	dir, err := os.MkdirTemp("", "ha-prov-")
 	if err != nil {
 		return nil, err
@@ -107,39 +85,24 @@ func startWorld(ctx context.Context, cfg rig.Config) (*world, error) {
 	return w, w.SnapshotCRDs(ctx)
 }
 
-// close ends the world, and keeps its logs if something went wrong.
+// close checks the invariants and stops the world. It keeps the logs after a failure.
 func (w *world) close(passed bool) error {
-	if !passed {
-		fmt.Fprintf(os.Stderr, "the logs are in %s\n", filepath.Join(w.dir, "logs"))
-		return w.Stop()
-	}
 	var err error
-	if !w.forbids {
+	if passed {
+		err = w.checkLeaks()
+	}
+	if passed && err == nil && !w.forbids {
 		_, err = w.CheckAudit()
 	}
-	if err = errors.Join(err, w.Stop()); err != nil {
-		return fmt.Errorf("%w; the logs are in %s", err, w.dir)
-	}
-	return os.RemoveAll(w.dir)
+	return errors.Join(err, w.Finish(passed && err == nil))
 }
 
 // ownWorld starts a world for one test.
 func ownWorld(t *testing.T, cfg rig.Config) *world {
 	t.Helper()
 	w, err := startWorld(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if !t.Failed() {
-			if err := w.checkLeaks(); err != nil {
-				t.Error(err)
-			}
-		}
-		if err := w.close(!t.Failed()); err != nil {
-			t.Error(err)
-		}
-	})
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Check(t, w.close(!t.Failed())) })
 	return w
 }
 
@@ -154,10 +117,8 @@ func inWorld(t *testing.T) *scene {
 func alone(t *testing.T) *scene {
 	t.Helper()
 	s := newScene(t, sharedWorld(t))
-	s.within(aloneBound)
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), caseBound)
-		defer cancel()
+	s.ctx = rig.Context(t, aloneBound)
+	rig.Cleanup(t, caseBound, func(ctx context.Context) {
 		for n := len(s.living()); n < replicas; n++ {
 			if _, err := s.StartSidecar(ctx); err != nil {
 				t.Error(err)
@@ -169,15 +130,11 @@ func alone(t *testing.T) *scene {
 
 func sharedWorld(t *testing.T) *world {
 	t.Helper()
-	common.once.Do(func() {
-		common.world, common.err = startWorld(common.ctx, rig.Config{
+	return shared.Get(t, func(ctx context.Context) (*world, error) {
+		return startWorld(ctx, rig.Config{
 			Nodes: len(zones), Replicas: replicas, Topology: zones,
 			// Otherwise, load tests would measure kube-controller-manager's rate limit.
 			ClusterArgs: []string{"kube-controller-manager=--kube-api-qps=1000", "kube-controller-manager=--kube-api-burst=1000"},
 		})
 	})
-	if common.err != nil {
-		t.Fatal(common.err)
-	}
-	return common.world
 }

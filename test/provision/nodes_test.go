@@ -48,24 +48,11 @@ func (s perNode) start(n *rig.Node) *rig.Sidecar {
 	return sidecar
 }
 
-// callsOn returns the calls to a node's driver for the claim's volume.
-func (s perNode) callsOn(n *rig.Node, method string, claim *v1.PersistentVolumeClaim) (calls []simctl.Call) {
-	s.t.Helper()
-	all, err := n.Driver.Calls(s.ctx, method)
-	s.must(err)
-	for _, c := range all {
-		if c.Name == pvName(claim) || c.Volume == volumeID(claim) {
-			calls = append(calls, c)
-		}
-	}
-	return calls
-}
-
 // answered returns the node of each call that ended with the code.
 func (s perNode) answered(method, code string, claim *v1.PersistentVolumeClaim) (nodes []string) {
 	s.t.Helper()
 	for _, n := range s.Nodes {
-		for _, c := range s.callsOn(n, method, claim) {
+		for _, c := range s.callsTo(n.Driver, method, claim) {
 			if c.Code == code {
 				nodes = append(nodes, n.Name)
 			}
@@ -161,15 +148,14 @@ func TestAPodsVolumeIsMadeOnItsNode(t *testing.T) {
 		s.awaitRoom(n, 2)
 	}
 	full := s.Nodes[0]
-	filling := s.claim("-filling", on(full), asking("2Gi"))
-	s.bound(filling)
+	filling := s.boundClaim("-filling", on(full), asking("2Gi"))
 	s.awaitRoom(full, 0)
 
 	claim := s.claim("")
 	pod := s.podWith(claim, func(spec *v1.PodSpec) { spec.Affinity = rig.Prefer(full.Name) })
 	running, err := s.AwaitRunning(s.ctx, pod.Name, "")
 	s.must(err)
-	node := s.node(running.Spec.NodeName)
+	node := s.NodeNamed(running.Spec.NodeName)
 	if node == full {
 		t.Fatalf("the pod is on %s, which is full", node.Name)
 	}
@@ -179,10 +165,7 @@ func TestAPodsVolumeIsMadeOnItsNode(t *testing.T) {
 	s.awaitRoom(node, 1)
 
 	s.deletePod(pod)
-	for _, c := range []*v1.PersistentVolumeClaim{claim, filling} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(claim, filling)
 	if deleted := s.answered("DeleteVolume", "OK", claim); !slices.Equal(deleted, []string{node.Name}) {
 		t.Errorf("the volume was made on %s and deleted on %v", node.Name, deleted)
 	}
@@ -198,16 +181,6 @@ func TestAPodsVolumeIsMadeOnItsNode(t *testing.T) {
 	}
 }
 
-// node is the one of that name.
-func (s perNode) node(name string) *rig.Node {
-	s.t.Helper()
-	at := slices.IndexFunc(s.Nodes, func(n *rig.Node) bool { return n.Name == name })
-	if at < 0 {
-		s.t.Fatalf("there is no node %q", name)
-	}
-	return s.Nodes[at]
-}
-
 // A node's provisioner is killed during CreateVolume and the claim is deleted. Other nodes ignore the
 // volume even after a restart. The next provisioner on the same node deletes it.
 func TestWhatANodeBeganIsItsOwn(t *testing.T) {
@@ -217,7 +190,7 @@ func TestWhatANodeBeganIsItsOwn(t *testing.T) {
 	fault, err := first.Driver.Inject(s.ctx, simctl.Fault{Method: "CreateVolume", Hang: true, Effect: true, Detach: true})
 	s.must(err)
 	claim := s.claim("-begun", on(first))
-	s.await("the call is under way", func() bool { return len(s.callsOn(first, "CreateVolume", claim)) == 1 })
+	s.await("the call is under way", func() bool { return len(s.callsTo(first.Driver, "CreateVolume", claim)) == 1 })
 	s.Sidecars[0].Kill()
 	s.must(first.Driver.Clear(s.ctx, fault)) // it lands now
 	s.await("the volume is there", func() bool { return s.exists(claim) })
@@ -231,7 +204,7 @@ func TestWhatANodeBeganIsItsOwn(t *testing.T) {
 		t.Errorf("the volume that the scheduler chose %s for has affinity %v", second.Name, pv.Spec.NodeAffinity)
 	}
 	for _, n := range s.Nodes[1:] {
-		if calls := append(s.callsOn(n, "CreateVolume", claim), s.callsOn(n, "DeleteVolume", claim)...); len(calls) > 0 {
+		if calls := append(s.callsTo(n.Driver, "CreateVolume", claim), s.callsTo(n.Driver, "DeleteVolume", claim)...); len(calls) > 0 {
 			t.Errorf("%s took up what %s began: %v", n.Name, first.Name, calls)
 		}
 	}
@@ -258,6 +231,5 @@ func TestWhatANodeBeganIsItsOwn(t *testing.T) {
 	if !slices.Equal(journals, want) {
 		t.Errorf("the journals are %v, want %v", journals, want)
 	}
-	s.deleteClaim(other)
-	s.gone(other)
+	s.unprovision(other)
 }

@@ -9,7 +9,6 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	v1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -42,8 +41,7 @@ func TestPermissionsAreMissing(t *testing.T) {
 // An event explains why the PersistentVolume cannot be removed.
 func patchIsMissing(s *scene) {
 	s.class()
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	grant := s.forbid("", "persistentvolumes", "patch")
 	s.deleteClaim(claim)
 	s.told(pvName(claim), provisioner.ReasonVolumeFailedDelete, "allow patch of persistentvolumes")
@@ -67,21 +65,18 @@ func journalIsUnknown(s *scene) {
 	grant()
 	s.bound(claim)
 	s.once("CreateVolume", claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // Without access to VolumeAttachments, volumes are created but not deleted.
 func attachmentsAreUnknown(s *scene) {
 	s.class()
-	old := s.claim("old")
-	s.bound(old)
+	old := s.boundClaim("old")
 	const attachments = "volumeattachments.storage.k8s.io"
 	grantList, grantWatch := s.forbid("", attachments, "list"), s.forbid("", attachments, "watch")
 	_, err := s.RestartUnready(s.ctx)
 	s.must(err)
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	s.deleteClaim(old)
 	s.told(pvName(old), provisioner.ReasonVolumeFailedDelete, "allow list and watch of volumeattachments")
 	s.never("DeleteVolume", old)
@@ -89,8 +84,7 @@ func attachmentsAreUnknown(s *scene) {
 	grantList()
 	s.gone(old)
 	s.once("DeleteVolume", old)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // capacities counts the CSIStorageCapacity objects of the scenario's class.
@@ -118,8 +112,7 @@ func capacityIsMissing(s *scene) {
 	claim := s.claim("")
 	s.selectNode(claim, "node-1")
 	s.bound(claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	grant()
 	s.await("the scheduler is told of free capacity", func() bool { return s.capacities() == 1 })
 	s.told(class.Name, capacity.ReasonAllowed, "again")
@@ -130,10 +123,7 @@ func capacityIsMissing(s *scene) {
 
 func attributesClassesAreMissing(s *scene) {
 	s.class()
-	_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{
-		ObjectMeta: metav1.ObjectMeta{Name: s.name}, DriverName: rig.Driver, Parameters: map[string]string{"iops": "100"},
-	}, metav1.CreateOptions{})
-	s.must(err)
+	s.createAttributesClass()
 	s.waits("volumeattributesclasses.storage.k8s.io", "allow get of volumeattributesclasses", func(c *v1.PersistentVolumeClaim) {
 		c.Spec.VolumeAttributesClassName = &s.name
 	})
@@ -141,21 +131,18 @@ func attributesClassesAreMissing(s *scene) {
 
 func snapshotsAreMissing(s *scene) {
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.snapshot(origin, rig.Driver)
 	s.waits("volumesnapshots.snapshot.storage.k8s.io", "grant the sidecar's ServiceAccount get on volumesnapshots.snapshot.storage.k8s.io", s.fromSnapshot)
 	s.deleteSnapshot()
 	s.snapshotGone()
-	s.deleteClaim(origin)
-	s.gone(origin)
+	s.unprovision(origin)
 }
 
 // The volume is restored even if the snapshot cannot be protected.
 func protectionIsMissing(s *scene) {
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.snapshot(origin, rig.Driver)
 	grant := s.forbid(rig.Namespace, "volumesnapshots.snapshot.storage.k8s.io", "update")
 	claim := s.claim("", s.fromSnapshot)
@@ -164,10 +151,7 @@ func protectionIsMissing(s *scene) {
 	grant()
 	s.deleteSnapshot()
 	s.snapshotGone()
-	for _, c := range []*v1.PersistentVolumeClaim{claim, origin} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(claim, origin)
 }
 
 // waits revokes get on a resource. It checks that only the claim that needs the resource is blocked, with
@@ -177,16 +161,12 @@ func (s *scene) waits(resource, says string, needs func(*v1.PersistentVolumeClai
 	grant := s.forbid(rig.Namespace, resource, "get")
 	claim := s.claim("", needs)
 	s.told(claim.Name, provisioner.ReasonProvisioningFailed, says)
-	beside := s.claim("-beside")
-	s.bound(beside)
+	beside := s.boundClaim("-beside")
 	s.never("CreateVolume", claim)
 	grant()
 	s.bound(claim)
 	s.once("CreateVolume", claim)
-	for _, c := range []*v1.PersistentVolumeClaim{claim, beside} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(claim, beside)
 }
 
 // forbid removes a permission from all of the chart's roles and waits until that takes effect.

@@ -9,37 +9,22 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
 // rejectPVs installs an admission policy that rejects PersistentVolumes of the class until accept is
 // called.
 func (s *scene) rejectPVs(class string) (accept func()) {
 	s.t.Helper()
-	policies, bindings := s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies(), s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
-	_, err := policies.Create(s.ctx, &admissionv1.ValidatingAdmissionPolicy{
-		ObjectMeta: metav1.ObjectMeta{Name: s.name},
-		Spec: admissionv1.ValidatingAdmissionPolicySpec{
-			MatchConstraints: &admissionv1.MatchResources{ResourceRules: []admissionv1.NamedRuleWithOperations{{RuleWithOperations: admissionv1.RuleWithOperations{
-				Operations: []admissionv1.OperationType{admissionv1.Create},
-				Rule:       admissionv1.Rule{APIGroups: []string{""}, APIVersions: []string{"v1"}, Resources: []string{"persistentvolumes"}},
-			}}}},
-			Validations: []admissionv1.Validation{{
-				Expression: "!has(object.spec.storageClassName) || object.spec.storageClassName != '" + class + "'", Message: "the company has no such volumes",
-			}},
-		},
-	}, metav1.CreateOptions{})
-	s.must(err)
-	_, err = bindings.Create(s.ctx, &admissionv1.ValidatingAdmissionPolicyBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: s.name},
-		Spec: admissionv1.ValidatingAdmissionPolicyBindingSpec{
-			PolicyName: s.name, ValidationActions: []admissionv1.ValidationAction{admissionv1.Deny},
-		},
-	}, metav1.CreateOptions{})
-	s.must(err)
+	s.must(s.AddAdmissionRule(s.ctx, s.name, rig.AdmissionRule{
+		Operation: admissionv1.Create, Resource: "persistentvolumes",
+		Allow:   "!has(object.spec.storageClassName) || object.spec.storageClassName != '" + class + "'",
+		Message: "the company has no such volumes",
+	}))
 	s.await("PersistentVolumes are rejected", func() bool { return s.rejects(class) })
 	return func() {
 		s.t.Helper()
-		s.must(bindings.Delete(s.ctx, s.name, metav1.DeleteOptions{}))
+		s.must(s.DisableAdmissionRule(s.ctx, s.name))
 		s.await("PersistentVolumes are accepted", func() bool { return !s.rejects(class) })
 	}
 }
@@ -76,6 +61,5 @@ func TestRejectedPersistentVolume(t *testing.T) {
 	s.once("CreateVolume", stays)
 	s.once("CreateVolume", leaves)
 	s.once("DeleteVolume", leaves)
-	s.deleteClaim(stays)
-	s.gone(stays)
+	s.unprovision(stays)
 }

@@ -3,16 +3,15 @@ package provision
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
@@ -30,23 +29,12 @@ type scene struct {
 func newScene(t *testing.T, w *world) *scene {
 	t.Helper()
 	name := strings.ToLower(strings.NewReplacer("/", "-", "_", "-", " ", "-").Replace(strings.TrimPrefix(t.Name(), "Test")))
-	s := &scene{world: w, t: t, name: name}
-	s.within(caseBound)
-	return s
-}
-
-// within bounds what the test awaits from now on.
-func (s *scene) within(bound time.Duration) {
-	ctx, cancel := context.WithTimeoutCause(s.t.Context(), bound, fmt.Errorf("the test takes more than %v", bound))
-	s.t.Cleanup(cancel)
-	s.ctx = ctx
+	return &scene{world: w, t: t, ctx: rig.Context(t, caseBound), name: name}
 }
 
 func (s *scene) must(err error) {
 	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	rig.Must(s.t, err)
 }
 
 func (s *scene) await(what string, done func() bool) {
@@ -93,6 +81,23 @@ func (s *scene) deleteClaim(claim *v1.PersistentVolumeClaim) {
 	}
 }
 
+// boundClaim creates a claim and waits until it is bound. It returns the claim as it was created.
+func (s *scene) boundClaim(suffix string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
+	s.t.Helper()
+	claim := s.claim(suffix, change...)
+	s.bound(claim)
+	return claim
+}
+
+// unprovision deletes each claim and waits until its volume is gone.
+func (s *scene) unprovision(claims ...*v1.PersistentVolumeClaim) {
+	s.t.Helper()
+	for _, claim := range claims {
+		s.deleteClaim(claim)
+		s.gone(claim)
+	}
+}
+
 // pvName returns the name of the claim's PersistentVolume, which is also the CSI volume name.
 func pvName(claim *v1.PersistentVolumeClaim) string { return "pvc-" + string(claim.UID) }
 
@@ -120,9 +125,14 @@ func (s *scene) exists(claim *v1.PersistentVolumeClaim) bool {
 }
 
 // calls returns the driver calls for the claim's volume.
-func (s *scene) calls(method string, claim *v1.PersistentVolumeClaim) (calls []simctl.Call) {
+func (s *scene) calls(method string, claim *v1.PersistentVolumeClaim) []simctl.Call {
 	s.t.Helper()
-	all, err := s.Driver.Calls(s.ctx, method)
+	return s.callsTo(s.Driver, method, claim)
+}
+
+func (s *scene) callsTo(driver *simctl.Client, method string, claim *v1.PersistentVolumeClaim) (calls []simctl.Call) {
+	s.t.Helper()
+	all, err := driver.Calls(s.ctx, method)
 	s.must(err)
 	for _, c := range all {
 		if c.Name == pvName(claim) || c.Volume == volumeID(claim) {
@@ -136,6 +146,6 @@ func (s *scene) calls(method string, claim *v1.PersistentVolumeClaim) (calls []s
 func (s *scene) told(object, reason, text string) {
 	s.t.Helper()
 	s.await(fmt.Sprintf("event %s on %s says %q", reason, object, text), func() bool {
-		return slices.ContainsFunc(s.Events(object, reason), func(e *v1.Event) bool { return strings.Contains(e.Message, text) })
+		return s.HasEvent(object, reason, text)
 	})
 }

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -33,11 +32,9 @@ func hasSecret(c simctl.Call) bool { return slices.Equal(c.SecretKeys, []string{
 func TestProvisioner222ClassDeletedBeforeTheClaim(t *testing.T) {
 	s := inWorld(t)
 	s.class(with(s.secret(s.name)))
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	s.deleteClass()
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	for _, method := range []string{"CreateVolume", "DeleteVolume"} {
 		if calls := s.calls(method, claim); len(calls) != 1 || !hasSecret(calls[0]) {
 			t.Errorf("%s: %+v", method, calls)
@@ -49,12 +46,10 @@ func TestProvisioner222ClassDeletedBeforeTheClaim(t *testing.T) {
 func TestProvisioner330SecretDeletedBeforeTheClaim(t *testing.T) {
 	s := inWorld(t)
 	s.class(with(s.secret(s.name)))
-	claim := s.claim("")
-	s.bound(claim)
+	claim := s.boundClaim("")
 	s.deleteClass()
 	s.deleteSecret()
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	if calls := s.calls("DeleteVolume", claim); len(calls) != 1 || hasSecret(calls[0]) {
 		t.Errorf("DeleteVolume: %+v", calls)
 	}
@@ -134,8 +129,7 @@ func TestSecretIsMissingAtFirst(t *testing.T) {
 	if pv.Annotations[prefix+"name"] != s.name || pv.Annotations[prefix+"namespace"] != rig.Namespace {
 		t.Errorf("PersistentVolume has annotations %v", pv.Annotations)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // Provisioning waits for the claim's VolumeAttributesClass, passes its parameters to CreateVolume and
@@ -146,10 +140,7 @@ func TestAttributesClassAtCreation(t *testing.T) {
 	claim := s.claim("", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
 	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the server has no storage.k8s.io/v1 of it: create it")
 	s.never("CreateVolume", claim)
-	_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{
-		ObjectMeta: metav1.ObjectMeta{Name: s.name}, DriverName: rig.Driver, Parameters: map[string]string{"iops": "100"},
-	}, metav1.CreateOptions{})
-	s.must(err)
+	s.createAttributesClass()
 	pv := s.bound(claim)
 	if name := pv.Spec.VolumeAttributesClassName; name == nil || *name != s.name {
 		t.Errorf("the PersistentVolume names VolumeAttributesClass %v", name)
@@ -157,6 +148,5 @@ func TestAttributesClassAtCreation(t *testing.T) {
 	if got := s.request(s.calls("CreateVolume", claim)[0]).MutableParameters; got["iops"] != "100" || len(got) != 1 {
 		t.Errorf("the driver got mutable parameters %v", got)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }

@@ -35,8 +35,7 @@ func (s *scene) holds(claim *v1.PersistentVolumeClaim, text string) {
 func TestSnapshotIsRestored(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.fill(origin, s.name)
 	s.snapshot(origin, rig.Driver)
 	claim := s.held("", s.fromSnapshot)
@@ -52,35 +51,28 @@ func TestSnapshotIsRestored(t *testing.T) {
 	s.await("the snapshot is protected no more", func() bool { return len(s.theSnapshot().GetFinalizers()) == 0 })
 	s.deleteSnapshot()
 	s.snapshotGone()
-	for _, c := range []*v1.PersistentVolumeClaim{origin, claim} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(origin, claim)
 }
 
 // A clone has its source's data, and the source can be deleted afterwards.
 func TestClaimIsCloned(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.fill(origin, s.name)
-	claim := s.claim("", rig.CloneOf(origin.Name))
-	s.bound(claim)
+	claim := s.boundClaim("", rig.CloneOf(origin.Name))
 	s.holds(claim, s.name)
 	s.deleteClaim(origin)
 	s.claimGone(origin)
 	s.gone(origin)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // A source that is deleted during cloning is kept until the clone exists.
 func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	claim := s.held("", rig.CloneOf(origin.Name))
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Aborted})
 	s.selectNode(claim, "node-1")
@@ -94,8 +86,7 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s.bound(claim)
 	s.claimGone(origin)
 	s.gone(origin)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // The claim and the snapshot are deleted during a restore. The snapshot survives the finalizer sweeps
@@ -103,8 +94,7 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 func TestProvisioner1449ClaimAndSnapshotDeletedWhileRestoring(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.snapshot(origin, rig.Driver)
 	claim := s.held("", s.fromSnapshot)
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Aborted})
@@ -129,8 +119,7 @@ func TestProvisioner1449ClaimAndSnapshotDeletedWhileRestoring(t *testing.T) {
 		t.Errorf("the last CreateVolume: %s", last.Code)
 	}
 	s.once("DeleteVolume", claim)
-	s.deleteClaim(origin)
-	s.gone(origin)
+	s.unprovision(origin)
 }
 
 // A claim for a volume populator gets an event and no driver call.
@@ -138,31 +127,23 @@ func TestPopulatorsClaimIsLeftAlone(t *testing.T) {
 	s := inWorld(t)
 	s.class()
 	claim := s.claim("", func(c *v1.PersistentVolumeClaim) {
-		group := "example.com"
-		c.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: &group, Kind: "Populator", Name: "it"}
+		c.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Populator", Name: "it"}
 	})
 	s.told(claim.Name, provisioner.ReasonProvisioning, "Assuming an external populator will provision the volume")
-	beside := s.claim("-beside")
-	s.bound(beside)
+	beside := s.boundClaim("-beside")
 	s.never("CreateVolume", claim)
 	if e := s.Events(claim.Name, provisioner.ReasonProvisioningFailed); len(e) > 0 {
 		t.Errorf("a warning: %s", e[0].Message)
 	}
-	for _, c := range []*v1.PersistentVolumeClaim{claim, beside} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(claim, beside)
 }
 
 // A deleted source reports which pending clone is blocking its deletion.
 func TestSourceSaysForWhomItStays(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	src := s.claim("-src")
-	s.bound(src)
-	clone := func(c *v1.PersistentVolumeClaim) {
-		c.Spec.DataSource = &v1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: src.Name}
-	}
+	src := s.boundClaim("-src")
+	clone := rig.CloneOf(src.Name)
 	s.bound(s.claim("-clone", clone))
 	misspelt := "no-such-class"
 	hopeless := s.claim("-hopeless", clone, func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName = &misspelt })
@@ -177,8 +158,7 @@ func TestSourceSaysForWhomItStays(t *testing.T) {
 func TestFoundA6_FinalizersOfSourcesComeBack(t *testing.T) {
 	s := inWorld(t)
 	s.class()
-	origin := s.claim("-origin")
-	s.bound(origin)
+	origin := s.boundClaim("-origin")
 	s.snapshot(origin, rig.Driver)
 	restored, cloned := s.held("-restored", s.fromSnapshot), s.held("-cloned", rig.CloneOf(origin.Name))
 	var failing []*injected
@@ -214,8 +194,5 @@ func TestFoundA6_FinalizersOfSourcesComeBack(t *testing.T) {
 	s.bound(cloned)
 	s.snapshotGone()
 	s.claimGone(origin)
-	for _, c := range []*v1.PersistentVolumeClaim{restored, cloned, origin} {
-		s.deleteClaim(c)
-		s.gone(c)
-	}
+	s.unprovision(restored, cloned, origin)
 }

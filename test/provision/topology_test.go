@@ -60,8 +60,7 @@ func TestProvisionerLib121SelectedNodeIsGone(t *testing.T) {
 				t.Errorf("the volume is in %s", at)
 			}
 			s.once("CreateVolume", claim)
-			s.deleteClaim(claim)
-			s.gone(claim)
+			s.unprovision(claim)
 		})
 	}
 }
@@ -80,8 +79,7 @@ func TestProvisioner1465RetriesAskForTheSameZone(t *testing.T) {
 	if len(asked.Requisite) != 3 || len(asked.Preferred) != 3 || asked.Preferred[0].Segments["example.com/zone"] != "b" || zoneOf(pv) != inZone("b") {
 		t.Errorf("asked for %+v, got %s", asked, zoneOf(pv))
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // A missing topology label is reported on the claim, and provisioning resumes once the node has it.
@@ -102,8 +100,7 @@ func TestProvisioner1478LabelComesLate(t *testing.T) {
 		t.Errorf("the volume is in %s", at)
 	}
 	s.once("CreateVolume", claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // The volume is created in the pod's zone, and deleted with a single call after the detach.
@@ -146,6 +143,5 @@ func TestExhaustedZoneIsLeft(t *testing.T) {
 	if n := len(s.calls("CreateVolume", claim)); n != 2 {
 		t.Errorf("%d CreateVolume, want one for each node", n)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }

@@ -55,8 +55,7 @@ func TestFoundA4_NoRoomAfterACallThatTimedOut(t *testing.T) {
 				s.selectNode(claim, "node-2")
 				s.bound(claim)
 			}
-			s.deleteClaim(claim)
-			s.gone(claim)
+			s.unprovision(claim)
 			s.resolved(claim)
 		})
 	}
@@ -85,8 +84,7 @@ func TestFoundC1_CorrectedClass(t *testing.T) {
 	if late > 1 {
 		t.Errorf("%d calls with the old parameters after the correction", late)
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // The claim is deleted while the driver keeps returning Internal. The journal record is eventually
@@ -119,8 +117,7 @@ func TestFoundC2_NewlySelectedNode(t *testing.T) {
 	if pv := s.bound(claim); zoneOf(pv) != inZone("b") {
 		t.Errorf("the volume is in %s", zoneOf(pv))
 	}
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 }
 
 // A claim whose node is deleted is rescheduled even if the driver never answers.
@@ -146,7 +143,6 @@ func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 	silent.clear()
 	s.selectNode(claim, "node-2")
 	s.bound(claim)
-	s.deleteClaim(claim)
-	s.gone(claim)
+	s.unprovision(claim)
 	s.resolved(claim)
 }

@@ -7,6 +7,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
 // A claim that could never get a usable volume gets an event and no driver call.
@@ -39,7 +40,7 @@ func TestVolumesOfNoUseAreNotMade(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := inWorld(t)
-			s.within(aloneBound) // the first of them comes after a minute
+			s.ctx = rig.Context(t, aloneBound) // the first of them comes after a minute
 			if c.class == nil {
 				s.class()
 			} else {
