@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
 // sample lists the points tested without -all: effects that were not yet recorded, and records whose
@@ -146,9 +148,7 @@ func (w *world) play(ctx context.Context, t *testing.T, s scenario, name string,
 		defer func() { w.trap.settle(); close(over); err = <-ended }()
 		s.play(ctx, t, w, name)
 	}()
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	return w.trap.clear(), dead
 }
 
@@ -190,9 +190,7 @@ func report(t *testing.T, results []result) {
 	if err == nil {
 		err = os.WriteFile(filepath.Join(*out, "faults.json"), append(content, '\n'), 0o600)
 	}
-	if err != nil {
-		t.Error(err)
-	}
+	rig.Check(t, err)
 }
 
 // word formats one invariant for the report.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -48,13 +47,10 @@ func startWorld(t *testing.T) *world {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), startBound, errors.New("the world took too long to start"))
 	defer cancel()
-	// Unix sockets have short names: the world lives in a short directory.
-	dir, err := os.MkdirTemp("", "ha-faults-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir := rig.TempDir(t)
 	w := &world{}
 	w.trap = &trap{kill: w.kill}
+	var err error
 	w.Rig, err = rig.Start(ctx, rig.Config{
 		Dir: dir, Nodes: 3, Topology: oneZone, Log: os.Stderr,
 		Values: []string{
@@ -65,10 +61,8 @@ func startWorld(t *testing.T) *world {
 		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
 		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=2s"},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { w.stop(t, dir) })
+	rig.Must(t, err)
+	t.Cleanup(func() { rig.Check(t, w.stop()) })
 	if w.api, err = startAPIProxy(w.trap, w.Cluster.RESTConfig()); err != nil {
 		t.Fatal(err)
 	}
@@ -80,17 +74,13 @@ func startWorld(t *testing.T) *world {
 	if err == nil {
 		kubeconfig, err = w.api.Kubeconfig(kubeconfig)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	w.flags = []string{"--kubeconfig=" + kubeconfig, "--csi-address=" + socket}
-	if err := errors.Join(w.SnapshotCRDs(ctx), w.newClasses(ctx), w.goesOn(ctx)); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, errors.Join(w.SnapshotCRDs(ctx), w.newClasses(ctx), w.goesOn(ctx)))
 	return w
 }
 
-func (w *world) stop(t *testing.T, dir string) {
+func (w *world) stop() error {
 	err := w.Stop()
 	if w.api != nil {
 		w.api.Stop()
@@ -98,16 +88,7 @@ func (w *world) stop(t *testing.T, dir string) {
 	if w.csi != nil {
 		err = errors.Join(err, w.csi.stop())
 	}
-	if err != nil {
-		t.Error(err)
-	}
-	if t.Failed() {
-		fmt.Fprintf(os.Stderr, "the logs are in %s\n", filepath.Join(dir, "logs"))
-		return
-	}
-	if err := os.RemoveAll(dir); err != nil {
-		t.Error(err)
-	}
+	return err
 }
 
 // goesOn starts the next process and waits until it is ready or killed. It deletes the dead process's
@@ -120,7 +101,7 @@ func (w *world) goesOn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = w.Await(ctx, next.Name+" is ready", func() bool { return closed(next.Done()) || next.Get("/readyz") == nil })
+	err = w.Await(ctx, next.Name+" is ready", func() bool { return next.Exited() || next.Get("/readyz") == nil })
 	return errors.Join(err, next.Err())
 }
 
@@ -148,24 +129,8 @@ func (w *world) kill() { w.running().Kill() }
 // the next run.
 func (w *world) awaitTakeover(ctx context.Context, t *testing.T) {
 	t.Helper()
-	w.await(ctx, t, "the journal is taken over", func() bool {
+	w.MustAwait(ctx, t, "the journal is taken over", func() bool {
 		page, err := w.running().Body("/debug/provisioner")
 		return err == nil && strings.Contains(page, `"opened": true`)
 	})
-}
-
-func closed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
-}
-
-func (w *world) await(ctx context.Context, t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	if err := w.Await(ctx, what, holds); err != nil {
-		t.Fatal(err)
-	}
 }

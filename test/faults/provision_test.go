@@ -43,8 +43,7 @@ var oneZone = map[string]map[string]string{
 func (w *world) newClasses(ctx context.Context) error {
 	_, err := w.NewClass(ctx, className, nil)
 	_, laterErr := w.NewClass(ctx, laterName, func(class *storagev1.StorageClass) {
-		later := storagev1.VolumeBindingWaitForFirstConsumer
-		class.VolumeBindingMode = &later
+		class.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
 	})
 	return errors.Join(err, laterErr)
 }
@@ -60,17 +59,13 @@ func provisionAndDelete(ctx context.Context, t *testing.T, w *world, name string
 func reschedule(ctx context.Context, t *testing.T, w *world, name string) {
 	claim := w.claim(ctx, t, name, laterName, nil)
 	full, err := w.Driver.Inject(ctx, simctl.Fault{Method: "CreateVolume", Volume: volumeName(claim), Code: codes.ResourceExhausted})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	w.selectNode(ctx, t, name, "node-1")
-	w.await(ctx, t, "another node is asked for", func() bool {
+	w.MustAwait(ctx, t, "another node is asked for", func() bool {
 		now, err := w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Get(ctx, name, metav1.GetOptions{})
 		return err == nil && now.Annotations[provisioner.AnnotationSelectedNode] == ""
 	})
-	if err := w.Driver.Clear(ctx, full); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, w.Driver.Clear(ctx, full))
 	w.selectNode(ctx, t, name, "node-2")
 	w.awaitBound(ctx, t, name)
 	w.deleteAll(ctx, t, claim)
@@ -79,9 +74,7 @@ func reschedule(ctx context.Context, t *testing.T, w *world, name string) {
 func (w *world) claim(ctx context.Context, t *testing.T, name, class string, change func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
 	t.Helper()
 	claim, err := w.NewClaim(ctx, name, class, change)
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	return claim
 }
 
@@ -100,7 +93,7 @@ func (w *world) selectNode(ctx context.Context, t *testing.T, claim, node string
 // awaitBound waits until the claim is bound or deleted.
 func (w *world) awaitBound(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	w.await(ctx, t, name+" is bound", func() bool {
+	w.MustAwait(ctx, t, name+" is bound", func() bool {
 		now, err := w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Get(ctx, name, metav1.GetOptions{})
 		return apierrors.IsNotFound(err) || err == nil && now.Status.Phase == v1.ClaimBound
 	})
@@ -109,10 +102,8 @@ func (w *world) awaitBound(ctx context.Context, t *testing.T, name string) {
 // deleteAll deletes a claim and waits until nothing is left of it.
 func (w *world) deleteAll(ctx context.Context, t *testing.T, claim *v1.PersistentVolumeClaim) {
 	t.Helper()
-	if err := deleteClaim(ctx, w, claim.Name); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "volume, PersistentVolume and journal of "+claim.Name+" are gone", func() bool {
+	rig.Must(t, deleteClaim(ctx, w, claim.Name))
+	w.MustAwait(ctx, t, "volume, PersistentVolume and journal of "+claim.Name+" are gone", func() bool {
 		_, err := w.Client.CoreV1().PersistentVolumes().Get(ctx, volumeName(claim), metav1.GetOptions{})
 		if !apierrors.IsNotFound(err) {
 			return false

@@ -5,11 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -74,38 +71,23 @@ func attachAndDetach(ctx context.Context, t *testing.T, w *world, name string) {
 		t.Fatal(err)
 	}
 	vas := w.Client.StorageV1().VolumeAttachments()
-	_, err := vas.Create(ctx, &storagev1.VolumeAttachment{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec: storagev1.VolumeAttachmentSpec{
-			Attacher: rig.Driver, NodeName: node, Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: &name},
-		},
-	}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, name+" is attached", func() bool {
+	_, err := vas.Create(ctx, rig.VolumeAttachment(name, name, node), metav1.CreateOptions{})
+	rig.Must(t, err)
+	w.MustAwait(ctx, t, name+" is attached", func() bool {
 		va := w.Attachment(name, node)
 		return va != nil && va.Status.Attached
 	})
-	if err := vas.Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, name+" is detached", func() bool { return w.Attachment(name, node) == nil })
+	rig.Must(t, vas.Delete(ctx, name, metav1.DeleteOptions{}))
+	w.MustAwait(ctx, t, name+" is detached", func() bool { return w.Attachment(name, node) == nil })
 	w.deleteVolume(ctx, t, name)
 }
 
 // deleteVolume deletes the claim and the PersistentVolume and waits until the latter is gone.
 func (w *world) deleteVolume(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	for _, err := range []error{
-		w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}),
-		w.Client.CoreV1().PersistentVolumes().Delete(ctx, name, metav1.DeleteOptions{}),
-	} {
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	w.await(ctx, t, name+" leaves no PersistentVolume", func() bool {
+	rig.Must(t, w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
+	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, name, metav1.DeleteOptions{}))
+	w.MustAwait(ctx, t, name+" leaves no PersistentVolume", func() bool {
 		_, err := w.Client.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
 		return apierrors.IsNotFound(err)
 	})
@@ -118,60 +100,41 @@ func fence(ctx context.Context, t *testing.T, w *world, name string) {
 		t.Fatal(err)
 	}
 	template, err := rig.WriterPod(name, "node-1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	first, err := w.RunStatefulSet(ctx, name, template)
-	if err != nil {
-		t.Fatal(err)
-	}
-	node := w.Nodes[slices.IndexFunc(w.Nodes, func(n *rig.Node) bool { return n.Name == first.Spec.NodeName })]
-	if err := node.Agent.Inject(ctx, nodectl.HangKill); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Driver.FailPath(ctx, state.VolumeID(name), node.Name); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
+	node := w.NodeNamed(first.Spec.NodeName)
+	rig.Must(t, node.Agent.Inject(ctx, nodectl.HangKill))
+	rig.Must(t, w.Driver.FailPath(ctx, state.VolumeID(name), node.Name))
 	second, err := w.AwaitRunning(ctx, first.Name, string(first.UID))
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	if second.Spec.NodeName == node.Name {
 		t.Fatalf("%s came back on %s", name, node.Name)
 	}
 	writer := string(second.UID) + "@" + second.Spec.NodeName
-	w.await(ctx, t, name+" writes on "+second.Spec.NodeName, func() bool {
+	w.MustAwait(ctx, t, name+" writes on "+second.Spec.NodeName, func() bool {
 		lines, err := w.Lines(name)
 		return err == nil && len(lines) > 0 && lines[len(lines)-1].Writer == writer
 	})
 	if _, err := w.CheckVolume(name, string(first.UID), string(second.UID)); err != nil {
 		t.Errorf("W1, by what was written: %v", err)
 	}
-	for _, err := range []error{node.Agent.Release(ctx), w.Driver.HealPath(ctx, state.VolumeID(name), node.Name)} {
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	rig.Must(t, node.Agent.Release(ctx))
+	rig.Must(t, w.Driver.HealPath(ctx, state.VolumeID(name), node.Name))
 	// A fenced node that has not rebooted must be released by annotation.
-	patch := []byte(`{"metadata":{"annotations":{"` + volume.AnnotationUnfence + `":"the test has released the node"}}}`)
-	if _, err := w.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, "the hold comes off", func() bool {
+	rig.Must(t, w.Unfence(ctx, node.Name))
+	w.MustAwait(ctx, t, "the hold comes off", func() bool {
 		n := w.Node(node.Name)
 		_, held := n.Annotations[volume.HoldKey(rig.Driver)]
-		return !held && !slices.ContainsFunc(n.Spec.Taints, func(taint v1.Taint) bool { return taint.Key == volume.HoldKey(rig.Driver) })
+		return !held && !rig.HasTaint(n, volume.HoldKey(rig.Driver))
 	})
 	w.deleteDatabase(ctx, t, name)
 }
 
 func (w *world) deleteDatabase(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	background := metav1.DeletePropagationBackground
-	if err := w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: &background}); err != nil {
-		t.Fatal(err)
-	}
-	w.await(ctx, t, name+" is gone", func() bool {
+	rig.Must(t, w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)}))
+	w.MustAwait(ctx, t, name+" is gone", func() bool {
 		for _, n := range w.Nodes {
 			if w.Attachment(name, n.Name) != nil {
 				return false

@@ -15,19 +15,15 @@ func restoreAndDelete(ctx context.Context, t *testing.T, w *world, name string) 
 	if err == nil {
 		err = w.NewSnapshot(ctx, name, origin, rig.Driver)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, err)
 	claim := w.claim(ctx, t, name, className, rig.FromSnapshot(name))
 	w.awaitBound(ctx, t, name)
 	snapshots := w.Dynamic.Resource(rig.VolumeSnapshots).Namespace(rig.Namespace)
-	w.await(ctx, t, "the snapshot is protected no more", func() bool {
+	w.MustAwait(ctx, t, "the snapshot is protected no more", func() bool {
 		snapshot, err := snapshots.Get(ctx, name, metav1.GetOptions{})
 		return err == nil && len(snapshot.GetFinalizers()) == 0
 	})
-	if err := snapshots.Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, snapshots.Delete(ctx, name, metav1.DeleteOptions{}))
 	w.deleteAll(ctx, t, claim)
 }
 
