@@ -81,18 +81,14 @@ func (f failure) run(t *testing.T) int {
 	ctx, cancel := context.WithTimeoutCause(untilSignal, bound, fmt.Errorf("it took longer than %v", bound))
 	defer cancel()
 	w := startWorld(ctx, t, f.set)
-	if err := f.play(ctx, w); err != nil {
-		t.Fatal(err)
-	}
+	rig.Must(t, f.play(ctx, w))
 	select {
 	case <-time.After(quiet):
 	case <-ctx.Done():
 		t.Fatal(context.Cause(ctx))
 	}
 	ledger, err := w.Driver.Ledger(ctx)
-	if err := errors.Join(err, rig.CheckExclusive(ledger)); err != nil {
-		t.Error(err)
-	}
+	rig.Check(t, errors.Join(err, rig.CheckExclusive(ledger)))
 	return w.moved()
 }
 
@@ -105,11 +101,7 @@ type world struct {
 // machine.
 func startWorld(ctx context.Context, t *testing.T, set func(*testing.T, *rig.Config)) *world {
 	t.Helper()
-	// Unix sockets have short names: the world lives in a short directory.
-	dir, err := os.MkdirTemp("", "ha-fail-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir := rig.TempDir(t)
 	cfg := rig.Config{
 		Dir: dir, AuditLog: filepath.Join(dir, "audit.log"), Nodes: nodes, Replicas: 1,
 		Values: []string{
@@ -123,25 +115,10 @@ func startWorld(ctx context.Context, t *testing.T, set func(*testing.T, *rig.Con
 	if set != nil {
 		set(t, &cfg)
 	}
-	w := &world{t: t}
-	if w.Rig, err = rig.Start(ctx, cfg); err != nil {
-		t.Fatalf("%v; the logs are in %s", err, filepath.Join(dir, "logs"))
-	}
-	t.Cleanup(func() {
-		if err := w.Stop(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			t.Logf("the logs are in %s", filepath.Join(dir, "logs"))
-		} else if err := os.RemoveAll(dir); err != nil {
-			t.Error(err)
-		}
-	})
+	w := &world{Rig: rig.StartTest(ctx, t, cfg), t: t}
 	for _, do := range []func(context.Context, string) error{w.runPod, w.AwaitNodeReady} {
 		for _, n := range w.Nodes {
-			if err := do(ctx, n.Name); err != nil {
-				t.Fatal(err)
-			}
+			rig.Must(t, do(ctx, n.Name))
 		}
 	}
 	return w

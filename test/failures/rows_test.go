@@ -225,9 +225,7 @@ func loseLeases(ctx context.Context, w *world) error {
 		return err
 	}
 	w.t.Cleanup(func() {
-		if err := w.StopControllerManager(); err != nil {
-			w.t.Error(err)
-		}
+		rig.Check(w.t, w.StopControllerManager())
 		proxy.Stop()
 	})
 	kubeconfig, err := proxy.Kubeconfig(filepath.Join(w.Cluster.Dir(), "kube-controller-manager.kubeconfig"))
