@@ -24,7 +24,7 @@ import (
 // as CSINodes, so nothing is confirmed or moved.
 func TestLeaderReadsAllReports(t *testing.T) {
 	world := start(t, rig.Config{Replicas: 1, ControllerManagerApart: true})
-	must(t, world.StopControllerManager())
+	rig.Must(t, world.StopControllerManager())
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	leader := world.Sidecars[0]
@@ -34,7 +34,7 @@ func TestLeaderReadsAllReports(t *testing.T) {
 		for i := range *nodes {
 			g.Go(func() error { return do(fmt.Sprintf("node-%d", i)) })
 		}
-		must(t, g.Wait())
+		rig.Must(t, g.Wait())
 	}
 	awaitMetric := func(name string, value int) {
 		line := fmt.Sprintf("\n%s %d\n", name, value)

@@ -43,9 +43,9 @@ func TestLoadRaisesNoAlarm(t *testing.T) {
 		}
 		files = append(files, newVolume(t, top, dir, i))
 	}
-	must(t, node.Monitor.Stop(time.Minute))
+	rig.Must(t, node.Monitor.Stop(time.Minute))
 	began := time.Now()
-	must(t, node.StartMonitor(t.Context(), "--kubelet-dir="+top, "--http-endpoint=127.0.0.1:0"))
+	rig.Must(t, node.StartMonitor(t.Context(), "--kubelet-dir="+top, "--http-endpoint=127.0.0.1:0"))
 	first := awaitReport(t, world, func(r volume.NodeReport) bool { return r.Time.After(began) })
 
 	measure(t, fmt.Sprintf("the monitor of %d volumes", *volumes), node.Monitor.Pid(), func() {
@@ -56,13 +56,13 @@ func TestLoadRaisesNoAlarm(t *testing.T) {
 		for _, file := range files {
 			g.Go(func() error { return write(ctx, file) })
 		}
-		must(t, g.Wait())
+		rig.Must(t, g.Wait())
 	})
 	if last, err := node.Report(t.Context()); err != nil || !last.Time.Equal(&first.Time) || len(last.Volumes) > 0 {
 		t.Errorf("the monitor has reported %+v under load: %v", last, err)
 	}
 	requests, err := world.Requests()
-	must(t, err)
+	rig.Must(t, err)
 	if len(requests) == 0 {
 		t.Fatal("the audit log has no request of the monitor")
 	}
@@ -72,7 +72,7 @@ func TestLoadRaisesNoAlarm(t *testing.T) {
 		t.Logf("no request to the API server for %v", time.Since(last.Begun).Round(time.Second))
 	}
 
-	must(t, slow.gate.Break(t.Context()))
+	rig.Must(t, slow.gate.Break(t.Context()))
 	defer slow.gate.Mend()
 	awaitReport(t, world, func(r volume.NodeReport) bool {
 		return len(r.Volumes) == 1 && r.Volumes[0].Condition != nil && len(r.Volumes[0].Handles) == slowVolumes
@@ -83,7 +83,7 @@ func awaitReport(t *testing.T, world *rig.Rig, holds func(volume.NodeReport) boo
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	must(t, world.Await(ctx, "the monitor reports", func() bool {
+	rig.Must(t, world.Await(ctx, "the monitor reports", func() bool {
 		var err error
 		report, err = world.Nodes[0].Report(ctx)
 		return err == nil && holds(report)
@@ -115,14 +115,14 @@ func newVolume(t *testing.T, kubeletDir, dir string, i int) string {
 	name, fsType := fmt.Sprintf("pv-%d", i), []string{"ext4", "xfs"}[i%2]
 	image, place := filepath.Join(dir, name), filepath.Join(kubeletDir, "pods", name, "volumes/kubernetes.io~csi", name)
 	path := filepath.Join(place, "mount")
-	must(t, os.MkdirAll(path, 0o755))
-	must(t, os.WriteFile(filepath.Join(place, "vol_data.json"), fmt.Appendf(nil, `{"driverName":%q,"volumeHandle":%q}`, rig.Driver, name), 0o600))
+	rig.Must(t, os.MkdirAll(path, 0o755))
+	rig.Must(t, os.WriteFile(filepath.Join(place, "vol_data.json"), fmt.Appendf(nil, `{"driverName":%q,"volumeHandle":%q}`, rig.Driver, name), 0o600))
 	for _, command := range [][]string{{"truncate", "--size=300M", image}, {"mkfs." + fsType, "-q", image}, {"mount", "-o", "loop", image, path}} {
 		if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %v: %s", command, err, out)
 		}
 	}
-	t.Cleanup(func() { must(t, mounts.Detach(path)) })
+	t.Cleanup(func() { rig.Must(t, mounts.Detach(path)) })
 	return filepath.Join(path, "log")
 }
 
@@ -134,18 +134,18 @@ type storage struct {
 
 func newStorage(t *testing.T, path string) storage {
 	t.Helper()
-	must(t, os.Mkdir(path, 0o755))
+	rig.Must(t, os.Mkdir(path, 0o755))
 	g, err := gate.Open(path + ".gate")
-	must(t, err)
+	rig.Must(t, err)
 	g.Admit(1)
 	served, err := gate.Open(path + ".gate")
-	must(t, err)
+	rig.Must(t, err)
 	mount, err := fusefs.New(fusefs.Config{Dir: t.TempDir(), MountPoint: path, Source: "slow", Gate: served, Generation: 1})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() {
-		must(t, mounts.Abort(path))
+		rig.Must(t, mounts.Abort(path))
 		<-mount.Done()
-		must(t, g.Close())
+		rig.Must(t, g.Close())
 	})
 	return storage{path, g}
 }

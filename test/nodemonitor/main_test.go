@@ -28,21 +28,11 @@ func TestMain(m *testing.M) {
 // start runs a world in which only node monitors report the health of volumes.
 func start(t *testing.T, cfg rig.Config) *rig.Rig {
 	t.Helper()
-	// Unix sockets have short names: the world lives in a short directory.
-	dir, err := os.MkdirTemp("", "ha-mon-")
-	must(t, err)
+	dir := rig.TempDir(t)
 	cfg.Dir, cfg.AuditLog = dir, filepath.Join(dir, "audit.log")
 	cfg.Health, cfg.FeatureGates = "none", "CSIVolumeHealth=false"
 	cfg.Values = []string{"nodeMonitor.enabled=true", "leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s"}
-	world, err := rig.Start(t.Context(), cfg)
-	must(t, err)
-	t.Cleanup(func() {
-		must(t, world.Stop())
-		if !t.Failed() {
-			must(t, os.RemoveAll(dir))
-		}
-	})
-	return world
+	return rig.StartTest(t.Context(), t, cfg)
 }
 
 // measure logs what a process uses during work.
@@ -50,20 +40,13 @@ func measure(t *testing.T, what string, pid int, work func()) {
 	t.Helper()
 	began := time.Now()
 	before, err := usage.ReadSeconds(pid)
-	must(t, err)
+	rig.Must(t, err)
 	work()
 	after, err := usage.ReadSeconds(pid)
-	must(t, err)
+	rig.Must(t, err)
 	memory, err := usage.ReadMemory(pid)
-	must(t, err)
+	rig.Must(t, err)
 	took := time.Since(began)
 	t.Logf("%s, %v: %.2f s of CPU, %.2f%% of a core; %.1f MiB resident, peak %.1f",
 		what, took.Round(time.Second), after-before, 100*(after-before)/took.Seconds(), memory.Resident, memory.Peak)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
