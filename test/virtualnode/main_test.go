@@ -31,24 +31,15 @@ type world struct {
 
 func TestVirtualNodes(t *testing.T) {
 	localcluster, err := rig.Program("localcluster")
-	must(t, err)
-	dir, err := os.MkdirTemp("", "ha-vn-") // Unix sockets have short names.
-	must(t, err)
-	r, err := rig.Start(t.Context(), rig.Config{
-		Dir: dir, Nodes: 3, Replicas: 1,
+	rig.Must(t, err)
+	r := rig.StartTest(t.Context(), t, rig.Config{
+		Dir: rig.TempDir(t), Nodes: 3, Replicas: 1,
 		Values:   []string{"leaderElection.leaseDuration=60s", "leaderElection.renewDeadline=50s"},
 		NodeArgs: []string{"--restart-backoff=100ms", "--image=shell=/bin/sh", "--image=localcluster=" + localcluster},
 	})
-	must(t, err)
-	t.Cleanup(func() {
-		must(t, r.Stop())
-		if !t.Failed() {
-			must(t, os.RemoveAll(dir))
-		}
-	})
 	w := world{r, localcluster}
 	_, err = w.NewClass(t.Context(), "workloads", nil)
-	must(t, err)
+	rig.Must(t, err)
 	w.await(t, "the default ServiceAccount exists", func() bool {
 		_, err := w.Client.CoreV1().ServiceAccounts(rig.Namespace).Get(t.Context(), "default", metav1.GetOptions{})
 		return err == nil
@@ -66,8 +57,7 @@ func TestVirtualNodes(t *testing.T) {
 }
 
 func (w world) command(t *testing.T, args ...string) *exec.Cmd {
-	ctx, cancel := context.WithTimeout(t.Context(), bound)
-	t.Cleanup(cancel)
+	ctx := rig.Context(t, bound)
 	own := []string{"kubectl", "--kubeconfig=" + w.Cluster.Kubeconfig(), "--cache-dir=" + filepath.Join(w.Cluster.Dir(), "cache")}
 	return exec.CommandContext(ctx, w.localcluster, append(own, args...)...)
 }
@@ -89,9 +79,7 @@ func (w world) shell(t *testing.T, pod, script string) string {
 
 func (w world) await(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), bound)
-	defer cancel()
-	must(t, w.Await(ctx, what, holds))
+	w.MustAwait(rig.Context(t, bound), t, what, holds)
 }
 
 // running waits until the pod's container is running with the given restart count.
@@ -111,12 +99,5 @@ func equal(t *testing.T, got, want string) {
 	t.Helper()
 	if got != want {
 		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -17,10 +17,10 @@ import (
 func (w world) testLogs(t *testing.T) {
 	w.running(t, "logger", 1)
 	followed, err := w.Client.CoreV1().Pods(rig.Namespace).GetLogs("logger", &v1.PodLogOptions{Follow: true}).Stream(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	defer followed.Close()
 	first, err := io.ReadAll(io.LimitReader(followed, 6))
-	must(t, err)
+	rig.Must(t, err)
 	equal(t, string(first), "1\n2\n3\n")
 	for flag, want := range map[string]string{"--tail=2": "2 3", "--tail=9": "1 2 3", "--limit-bytes=2": "1", "--previous": "crashed"} {
 		equal(t, w.kubectl(t, "logs", "logger", flag), want)
@@ -33,7 +33,7 @@ func (w world) testLogs(t *testing.T) {
 		t.Errorf("exec in a container that ends: %s", out)
 	}
 	last, err := io.ReadAll(followed)
-	must(t, err)
+	rig.Must(t, err)
 	equal(t, string(last), "last\n")
 }
 
@@ -54,12 +54,12 @@ func (w world) testOtherClients(t *testing.T) {
 	pod := w.running(t, "prepared", 0)
 	url := fmt.Sprintf("https://%s:%d", pod.Status.HostIP, w.Node(pod.Spec.NodeName).Status.DaemonEndpoints.KubeletEndpoint.Port)
 	kubeconfig, err := w.Cluster.NodeKubeconfig(t.Context(), "another")
-	must(t, err)
+	rig.Must(t, err)
 	another, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
-	must(t, err)
+	rig.Must(t, err)
 	status := func(user *rest.Config, path string) string {
 		config, err := rest.TLSConfigFor(&rest.Config{TLSClientConfig: rest.TLSClientConfig{Insecure: true, CertData: user.CertData, KeyData: user.KeyData}})
-		must(t, err)
+		rig.Must(t, err)
 		response, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}).Get(url + path)
 		if err != nil {
 			return "no connection"

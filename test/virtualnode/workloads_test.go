@@ -51,7 +51,7 @@ func (w world) testDeployment(t *testing.T) {
 
 func (w world) testStatefulSet(t *testing.T) {
 	pod := w.running(t, "db-0", 0)
-	node := w.Nodes[slices.IndexFunc(w.Nodes, func(n *rig.Node) bool { return n.Name == pod.Spec.NodeName })]
+	node := w.NodeNamed(pod.Spec.NodeName)
 	written := "first"
 	w.shell(t, "db-0", "echo first | tee /var/lib/db/log /scratch/log")
 	for _, step := range []struct {
@@ -68,10 +68,10 @@ func (w world) testStatefulSet(t *testing.T) {
 		}},
 	} {
 		agent, err := node.Agent.Status(t.Context())
-		must(t, err)
-		must(t, step.end(agent.PID))
+		rig.Must(t, err)
+		rig.Must(t, step.end(agent.PID))
 		w.await(t, "the agent has ended", func() bool { return syscall.Kill(agent.PID, 0) != nil })
-		must(t, node.StartAgent(t.Context()))
+		rig.Must(t, node.StartAgent(t.Context()))
 		equal(t, string(w.running(t, "db-0", step.restarts).UID), string(pod.UID))
 		w.await(t, "the new agent answers", func() bool {
 			return w.Client.CoreV1().Pods(rig.Namespace).GetLogs("db-0", &v1.PodLogOptions{}).Do(t.Context()).Error() == nil
