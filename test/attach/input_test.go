@@ -278,7 +278,7 @@ func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 	w.gone(ctx, t, "rook16956")
 	t.Logf("detached %v after the secret was there again", time.Since(began))
 	w.wire.wantStory(t, handle("rook16956"), "publish node-1, unpublish node-1")
-	if log := w.LogOf("ha-sidecar-1"); strings.Contains(log, "hunter2") {
+	if log := w.leaderLog(); strings.Contains(log, "hunter2") {
 		t.Error("the secret is in the log")
 	}
 }
