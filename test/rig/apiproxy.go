@@ -22,8 +22,8 @@ type APIProxy struct {
 
 // StartAPIProxy starts a proxy that passes each request to handle, which may answer or forward it.
 // Requests without a token use the credentials in config.
-func StartAPIProxy(config *rest.Config, handle func(w http.ResponseWriter, r *http.Request, through http.Handler)) (*APIProxy, error) {
-	upstream, err := url.Parse(config.Host)
+func StartAPIProxy(config *rest.Config, handle func(w http.ResponseWriter, r *http.Request, upstream http.Handler)) (*APIProxy, error) {
+	target, err := url.Parse(config.Host)
 	if err != nil {
 		return nil, fmt.Errorf("reading the API server's address: %w", err)
 	}
@@ -31,14 +31,14 @@ func StartAPIProxy(config *rest.Config, handle func(w http.ResponseWriter, r *ht
 	if err != nil {
 		return nil, err
 	}
-	through := &httputil.ReverseProxy{
-		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(upstream) },
+	upstream := &httputil.ReverseProxy{
+		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		Transport:     transport,
 		FlushInterval: -1, // watches
 		ErrorHandler:  func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	}
 	// With HTTP/1.1, a response that has a Content-Length is complete before its handler returns.
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(w, r, through) }))
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(w, r, upstream) }))
 	return &APIProxy{transport: transport, server: server}, nil
 }
 

@@ -34,8 +34,8 @@ type chart struct {
 	monitor *v1.PodSpec
 }
 
-// workload reports whether the object creates Pods. The rig runs their containers as local processes.
-func workload(obj *unstructured.Unstructured) bool {
+// isWorkload reports whether the object creates Pods. The rig runs their containers as local processes.
+func isWorkload(obj *unstructured.Unstructured) bool {
 	return obj.GetKind() == "Deployment" || obj.GetKind() == "DaemonSet"
 }
 
@@ -90,8 +90,8 @@ func parseChart(manifest []byte) (*chart, error) {
 			continue
 		}
 		c.objects = append(c.objects, obj)
-		if workload(obj) {
-			if err := c.takeWorkload(obj); err != nil {
+		if isWorkload(obj) {
+			if err := c.parseWorkload(obj); err != nil {
 				return nil, fmt.Errorf("reading the chart's %s: %w", obj.GetKind(), err)
 			}
 		}
@@ -102,7 +102,7 @@ func parseChart(manifest []byte) (*chart, error) {
 	return c, nil
 }
 
-func (c *chart) takeWorkload(obj *unstructured.Unstructured) error {
+func (c *chart) parseWorkload(obj *unstructured.Unstructured) error {
 	content, _, err := unstructured.NestedMap(obj.Object, "spec", "template")
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func (r *Rig) applyCharts(ctx context.Context) (err error) {
 // containers.
 func (r *Rig) applyChart(ctx context.Context, c *chart) error {
 	for _, obj := range c.objects {
-		if err := r.apply(ctx, obj, workload(obj)); err != nil {
+		if err := r.apply(ctx, obj, isWorkload(obj)); err != nil {
 			return err
 		}
 	}

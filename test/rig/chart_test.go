@@ -83,6 +83,6 @@ func TestEnvironmentOfANodePod(t *testing.T) {
 		t.Fatal(err)
 	}
 	if env, err := c.environment(pod, "n"); err == nil || !strings.Contains(err.Error(), "NODE_NAME") {
-		t.Errorf("environment() = %v, %v; want a word on what is not known", env, err)
+		t.Errorf("environment() = %v, %v; want an error that names the variable", env, err)
 	}
 }

@@ -55,7 +55,7 @@ func CheckLines(lines []Line, synced map[string]int64) error {
 	done := map[string]bool{}
 	for i, line := range lines {
 		if want := int64(i + 1); line.Number != want {
-			return fmt.Errorf("line %d carries number %d: lines were lost or doubled", want, line.Number)
+			return fmt.Errorf("line %d has number %d: lines were lost or doubled", want, line.Number)
 		}
 		if i > 0 && lines[i-1].Writer != line.Writer {
 			if done[line.Writer] {

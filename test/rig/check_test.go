@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCheckLinesFindsWhatMustNotBe(t *testing.T) {
+func TestCheckLines(t *testing.T) {
 	file := func(rows ...string) []Line {
 		lines, err := ParseLines([]byte(strings.Join(rows, "\n") + "\n"))
 		Must(t, err)

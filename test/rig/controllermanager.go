@@ -13,8 +13,8 @@ import (
 
 const controllerManager = "kube-controller-manager"
 
-// apart lists the components that run outside the control plane process.
-func (r *Rig) apart() []string {
+// separateComponents lists the components that run outside the control plane process.
+func (r *Rig) separateComponents() []string {
 	if r.cfg.ControllerManagerApart {
 		return []string{controllerManager}
 	}
@@ -59,7 +59,7 @@ func (r *Rig) StopControllerManager() error {
 	}
 	p := r.manager
 	r.manager = nil
-	return p.Stop(stopBound)
+	return p.Stop(stopTimeout)
 }
 
 // KillControllerManager kills the separate kube-controller-manager.

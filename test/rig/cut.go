@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// Cut is a TCP or Unix socket proxy that can simulate a network partition.
-type Cut struct {
+// Link is a TCP or Unix socket proxy that can simulate a network partition.
+type Link struct {
 	listener net.Listener
 
 	mu sync.Mutex
@@ -24,9 +24,9 @@ type Cut struct {
 	wg            sync.WaitGroup
 }
 
-// NewCut forwards to target, a socket path or a TCP address. It listens on socket, or on a loopback port
+// NewLink forwards to target, a socket path or a TCP address. It listens on socket, or on a loopback port
 // if socket is empty.
-func NewCut(target, socket string) (*Cut, error) {
+func NewLink(target, socket string) (*Link, error) {
 	at := socket
 	if at == "" {
 		at = "127.0.0.1:0"
@@ -35,10 +35,10 @@ func NewCut(target, socket string) (*Cut, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cut{listener: listener, target: target, passing: make(chan struct{}), done: make(chan struct{})}
-	close(c.passing)
-	c.wg.Go(c.accept)
-	return c, nil
+	l := &Link{listener: listener, target: target, passing: make(chan struct{}), done: make(chan struct{})}
+	close(l.passing)
+	l.wg.Go(l.accept)
+	return l, nil
 }
 
 func network(address string) string {
@@ -48,43 +48,43 @@ func network(address string) string {
 	return "tcp"
 }
 
-func (c *Cut) accept() {
+func (l *Link) accept() {
 	for {
-		near, err := c.listener.Accept()
+		client, err := l.listener.Accept()
 		if err != nil {
 			return
 		}
-		c.mu.Lock()
-		target := c.target
-		c.mu.Unlock()
+		l.mu.Lock()
+		target := l.target
+		l.mu.Unlock()
 		if target == "" {
-			_ = near.Close()
+			_ = client.Close()
 			continue
 		}
-		far, err := net.Dial(network(target), target)
+		server, err := net.Dial(network(target), target)
 		if err != nil {
-			_ = near.Close()
+			_ = client.Close()
 			continue
 		}
-		c.mu.Lock()
-		c.conns = append(c.conns, near, far)
-		c.mu.Unlock()
-		c.wg.Go(func() { c.carry(near, far) })
-		c.wg.Go(func() { c.carry(far, near) })
+		l.mu.Lock()
+		l.conns = append(l.conns, client, server)
+		l.mu.Unlock()
+		l.wg.Go(func() { l.forward(client, server) })
+		l.wg.Go(func() { l.forward(server, client) })
 	}
 }
 
-func (c *Cut) carry(to, from net.Conn) {
+func (l *Link) forward(to, from net.Conn) {
 	defer func() { _, _ = to.Close(), from.Close() }()
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
-		c.mu.Lock()
-		passing := c.passing
-		c.mu.Unlock()
+		l.mu.Lock()
+		passing := l.passing
+		l.mu.Unlock()
 		select {
 		case <-passing:
-		case <-c.done:
+		case <-l.done:
 			return
 		}
 		if err != nil {
@@ -96,51 +96,51 @@ func (c *Cut) carry(to, from net.Conn) {
 	}
 }
 
-// Lead changes the target and closes all connections. The listener stays open so that no other process can
+// SetTarget changes the target and closes all connections. The listener stays open so that no other process can
 // take its address.
-func (c *Cut) Lead(target string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.target = target
-	for _, conn := range c.conns {
+func (l *Link) SetTarget(target string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.target = target
+	for _, conn := range l.conns {
 		_ = conn.Close()
 	}
-	c.conns = nil
+	l.conns = nil
 }
 
 // Freeze silently stops traffic in both directions. Connections stay open and new ones are accepted.
-func (c *Cut) Freeze() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.passing = make(chan struct{})
+func (l *Link) Freeze() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.passing = make(chan struct{})
 }
 
 // Thaw resumes traffic, including the data that Freeze delayed.
-func (c *Cut) Thaw() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	close(c.passing)
+func (l *Link) Thaw() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	close(l.passing)
 }
 
 // Close closes the listener and all connections.
-func (c *Cut) Close() {
-	_ = c.listener.Close()
-	close(c.done)
-	c.mu.Lock()
-	for _, conn := range c.conns {
+func (l *Link) Close() {
+	_ = l.listener.Close()
+	close(l.done)
+	l.mu.Lock()
+	for _, conn := range l.conns {
 		_ = conn.Close()
 	}
-	c.mu.Unlock()
-	c.wg.Wait()
+	l.mu.Unlock()
+	l.wg.Wait()
 }
 
 // Kubeconfig writes a copy of the kubeconfig at path that points to the link.
-func (c *Cut) Kubeconfig(path string) (string, error) {
+func (l *Link) Kubeconfig(path string) (string, error) {
 	config, err := clientcmd.LoadFromFile(path)
 	if err != nil {
 		return "", err
 	}
-	address := c.listener.Addr().(*net.TCPAddr)
+	address := l.listener.Addr().(*net.TCPAddr)
 	for _, cluster := range config.Clusters {
 		cluster.Server = "https://" + address.String()
 	}
@@ -148,23 +148,23 @@ func (c *Cut) Kubeconfig(path string) (string, error) {
 	return to, clientcmd.WriteToFile(*config, to)
 }
 
-// CutAPI returns a link to the API server and a kubeconfig that uses it as the chart's ServiceAccount.
-func (r *Rig) CutAPI(ctx context.Context) (*Cut, string, error) {
+// LinkToAPI returns a link to the API server and a kubeconfig that uses it as the chart's ServiceAccount.
+func (r *Rig) LinkToAPI(ctx context.Context) (*Link, string, error) {
 	path, err := r.SidecarKubeconfig(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	c, err := NewCut(strings.TrimPrefix(r.Cluster.RESTConfig().Host, "https://"), "")
+	l, err := NewLink(strings.TrimPrefix(r.Cluster.RESTConfig().Host, "https://"), "")
 	if err != nil {
 		return nil, "", err
 	}
-	kubeconfig, err := c.Kubeconfig(path)
-	return c, kubeconfig, err
+	kubeconfig, err := l.Kubeconfig(path)
+	return l, kubeconfig, err
 }
 
-// CutDriver returns a link to the driver's controller service, and the link's socket.
-func (r *Rig) CutDriver(name string) (*Cut, string, error) {
+// LinkToDriver returns a link to the driver's controller service, and the link's socket.
+func (r *Rig) LinkToDriver(name string) (*Link, string, error) {
 	socket := r.path(name + ".sock")
-	c, err := NewCut(r.driverSocket(), socket)
-	return c, socket, err
+	l, err := NewLink(r.driverSocket(), socket)
+	return l, socket, err
 }

@@ -98,14 +98,14 @@ func (r *Rig) drivers() []string {
 func (n *Node) startDriver(ctx context.Context, driver string, extra ...string) error {
 	r := n.rig
 	args := []string{
-		"node", "--endpoint=unix://" + n.csiSocket(driver), "--control=unix://" + n.path("-"+file(driver)+".sock"),
+		"node", "--endpoint=unix://" + n.csiSocket(driver), "--control=unix://" + n.path("-"+baseName(driver)+".sock"),
 		"--state-dir=" + r.stateDirOf(driver), "--node-id=" + n.Name, "--name=" + driver, "--health=" + r.cfg.Health,
 		"--node-ip=" + n.IP,
 	}
 	if at := r.cfg.Topology[n.Name]; len(at) > 0 {
 		args = append(args, "--topology="+state.Segments(at).String())
 	}
-	p, err := r.start(ctx, n.Name+"-"+file(driver), "simdriver", "Serving", slices.Concat(args, r.cfg.NodeDriverArgs, extra)...)
+	p, err := r.start(ctx, n.Name+"-"+baseName(driver), "simdriver", "Serving", slices.Concat(args, r.cfg.NodeDriverArgs, extra)...)
 	if err != nil {
 		return err
 	}
@@ -184,11 +184,11 @@ func (n *Node) stop() error {
 	}
 	for _, p := range []*process.Process{n.Monitor, n.agent} {
 		if p != nil {
-			errs = append(errs, p.Stop(stopBound))
+			errs = append(errs, p.Stop(stopTimeout))
 		}
 	}
 	for _, p := range n.drivers {
-		errs = append(errs, p.Stop(stopBound))
+		errs = append(errs, p.Stop(stopTimeout))
 	}
 	if n.rig.cfg.Installed {
 		errs = append(errs, n.unmount())

@@ -46,9 +46,9 @@ func newObserver(ctx context.Context, client kubernetes.Interface) (*Observer, e
 		o.factory.Storage().V1().VolumeAttachments().Informer(), o.factory.Storage().V1().CSINodes().Informer(),
 	} {
 		if _, err := inf.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(obj any) { o.note("added", nil, obj) },
-			UpdateFunc: func(old, obj any) { o.note("updated", old, obj) },
-			DeleteFunc: func(obj any) { o.note("deleted", obj, nil) },
+			AddFunc:    func(obj any) { o.record("added", nil, obj) },
+			UpdateFunc: func(old, obj any) { o.record("updated", old, obj) },
+			DeleteFunc: func(obj any) { o.record("deleted", obj, nil) },
 		}); err != nil {
 			cancel()
 			return nil, err
@@ -64,7 +64,7 @@ func newObserver(ctx context.Context, client kubernetes.Interface) (*Observer, e
 	return o, nil
 }
 
-func (o *Observer) note(verb string, old, obj any) {
+func (o *Observer) record(verb string, old, obj any) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.changes = append(o.changes, Change{At: time.Now(), Verb: verb, Old: old, New: obj})
@@ -94,18 +94,18 @@ func (o *Observer) First(since time.Time, match func(Change) bool) (time.Time, b
 	return time.Time{}, false
 }
 
-// pollEvery is for conditions that no watch covers, such as the content of a file.
-const pollEvery = 25 * time.Millisecond
+// pollInterval is for conditions that no watch covers, such as the content of a file.
+const pollInterval = 25 * time.Millisecond
 
 // Await waits until the condition is true. It checks after every observed change and every 25 ms.
-func (r *Rig) Await(ctx context.Context, what string, holds func() bool) error {
-	ticker := time.NewTicker(pollEvery)
+func (r *Rig) Await(ctx context.Context, what string, condition func() bool) error {
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
 		r.Observer.mu.Lock()
 		wake := r.Observer.wake
 		r.Observer.mu.Unlock()
-		if holds() {
+		if condition() {
 			return nil
 		}
 		select {

@@ -29,7 +29,7 @@ func (r *Rig) Upgrade(ctx context.Context, to Release) error {
 		same := func(o *unstructured.Unstructured) bool {
 			return o.GetKind() == obj.GetKind() && o.GetName() == obj.GetName() && o.GetNamespace() == obj.GetNamespace()
 		}
-		if workload(obj) || slices.ContainsFunc(r.chart.objects, same) {
+		if isWorkload(obj) || slices.ContainsFunc(r.chart.objects, same) {
 			continue
 		}
 		resource, err := r.resource(obj)

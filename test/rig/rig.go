@@ -31,8 +31,8 @@ const (
 	// SidecarNamespace is where the sidecar's ServiceAccount and leases are.
 	SidecarNamespace = "csi-sim"
 
-	stopBound  = 20 * time.Second
-	readyBound = 60 * time.Second
+	stopTimeout  = 20 * time.Second
+	readyTimeout = 60 * time.Second
 )
 
 // Config of a Rig.
@@ -170,7 +170,7 @@ func (r *Rig) Stop() error {
 		}
 	}
 	for i := len(r.processes) - 1; i >= 0; i-- {
-		errs = append(errs, r.processes[i].Stop(stopBound))
+		errs = append(errs, r.processes[i].Stop(stopTimeout))
 	}
 	errs = append(errs, r.StopControllerManager())
 	if r.Observer != nil {
@@ -203,7 +203,7 @@ func (r *Rig) startCluster(ctx context.Context) (err error) {
 
 func (r *Rig) clusterConfig() testcluster.Config {
 	return testcluster.Config{
-		Dir: filepath.Join(r.cfg.Dir, "cluster"), Args: r.cfg.ClusterArgs, FeatureGates: r.cfg.FeatureGates, AuditLog: r.cfg.AuditLog, Without: r.apart(),
+		Dir: filepath.Join(r.cfg.Dir, "cluster"), Args: r.cfg.ClusterArgs, FeatureGates: r.cfg.FeatureGates, AuditLog: r.cfg.AuditLog, Without: r.separateComponents(),
 	}
 }
 
@@ -240,7 +240,7 @@ func (r *Rig) startDriver(ctx context.Context) (err error) {
 
 // startController starts the controller service of a driver.
 func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Client, error) {
-	control := r.path(file(driver) + "-control.sock")
+	control := r.path(baseName(driver) + "-control.sock")
 	args := []string{
 		"controller", "--endpoint=unix://" + r.socketOf(driver), "--control=unix://" + control,
 		"--state-dir=" + r.stateDirOf(driver), "--name=" + driver, "--health=" + r.cfg.Health,
@@ -248,7 +248,7 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 	if r.cfg.Topology != nil {
 		args = append(args, "--topology")
 	}
-	p, err := r.start(ctx, file(driver)+"-controller", "simdriver", "Serving", append(args, r.cfg.DriverArgs...)...)
+	p, err := r.start(ctx, baseName(driver)+"-controller", "simdriver", "Serving", append(args, r.cfg.DriverArgs...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -256,8 +256,8 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 	return simctl.Dial(control)
 }
 
-// file returns the base name of a driver's sockets, logs and state directory.
-func file(driver string) string {
+// baseName returns the base name of a driver's sockets, logs and state directory.
+func baseName(driver string) string {
 	if driver == SecondDriver {
 		return "second"
 	}
@@ -267,7 +267,7 @@ func file(driver string) string {
 // StateDir is the driver's state directory, where the volumes are.
 func (r *Rig) StateDir() string { return r.stateDirOf(Driver) }
 
-func (r *Rig) stateDirOf(driver string) string { return filepath.Join(r.cfg.Dir, file(driver)) }
+func (r *Rig) stateDirOf(driver string) string { return filepath.Join(r.cfg.Dir, baseName(driver)) }
 
 func (r *Rig) path(name string) string { return filepath.Join(r.cfg.Dir, name) }
 
@@ -277,7 +277,7 @@ func (r *Rig) driverSocket() string { return r.socketOf(Driver) }
 func (r *Rig) SecondSocket() string { return r.socketOf(SecondDriver) }
 
 // socketOf returns the socket of a driver's controller service.
-func (r *Rig) socketOf(driver string) string { return r.path(file(driver) + ".sock") }
+func (r *Rig) socketOf(driver string) string { return r.path(baseName(driver) + ".sock") }
 
 // start runs a program from bin/, logs to logs/NAME.log and waits until it prints readyText.
 func (r *Rig) start(ctx context.Context, name, program, readyText string, args ...string) (*process.Process, error) {
@@ -297,7 +297,7 @@ func (r *Rig) startWithEnv(ctx context.Context, name, program, readyText string,
 	if err != nil {
 		return nil, err
 	}
-	bound, cancel := context.WithTimeout(ctx, readyBound)
+	bound, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	select {
 	case <-p.Ready():

@@ -32,7 +32,7 @@ func (s *Sidecar) Stop() error {
 	if s.Exited() {
 		return nil
 	}
-	return s.Process.Stop(stopBound)
+	return s.Process.Stop(stopTimeout)
 }
 
 // Exited reports whether the process has ended.
@@ -73,7 +73,7 @@ func (r *Rig) LaunchSidecar(ctx context.Context, extra ...string) (*Sidecar, err
 }
 
 func (r *Rig) sidecarArgs(extra []string) []string {
-	return slices.Concat(r.chart.sidecar.Args, r.ownArgs(), r.cfg.SidecarArgs, extra)
+	return slices.Concat(r.chart.sidecar.Args, r.driverSocketArgs(), r.cfg.SidecarArgs, extra)
 }
 
 // StartBeside starts a replica of the second release.
@@ -104,11 +104,11 @@ func (r *Rig) StartSidecarOn(ctx context.Context, n *Node, extra ...string) (*Si
 // StartOther starts another program from bin/ with ha-sidecar's driver socket and ServiceAccount, and
 // waits until it serves readyPath.
 func (r *Rig) StartOther(ctx context.Context, program, readyPath string, args ...string) (*Sidecar, error) {
-	return r.startReplica(ctx, r.chart, program, readyPath, nil, append(r.ownArgs(), args...))
+	return r.startReplica(ctx, r.chart, program, readyPath, nil, append(r.driverSocketArgs(), args...))
 }
 
-// ownArgs are the flags that depend on the rig.
-func (r *Rig) ownArgs() []string { return []string{"--csi-address=" + r.driverSocket()} }
+// driverSocketArgs are the flags that depend on the rig.
+func (r *Rig) driverSocketArgs() []string { return []string{"--csi-address=" + r.driverSocket()} }
 
 // startReplica launches a replica and waits until it is ready.
 func (r *Rig) startReplica(ctx context.Context, of *chart, program, readyPath string, env, args []string) (*Sidecar, error) {

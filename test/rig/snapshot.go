@@ -63,11 +63,11 @@ func (r *Rig) NewSnapshot(ctx context.Context, name, volume, driver string) erro
 	// The content must be ready before the snapshot is.
 	content.Object["status"] = map[string]any{"snapshotHandle": taken.GetSnapshotId(), "readyToUse": true, "restoreSize": taken.GetSizeBytes()}
 	if _, err = contents.UpdateStatus(ctx, content, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("saying that VolumeSnapshotContent %s is ready: %w", name, err)
+		return fmt.Errorf("marking VolumeSnapshotContent %s ready: %w", name, err)
 	}
 	snapshot.Object["status"] = map[string]any{"boundVolumeSnapshotContentName": name, "readyToUse": true, "restoreSize": fmt.Sprint(taken.GetSizeBytes())}
 	if _, err = snapshots.UpdateStatus(ctx, snapshot, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("saying that VolumeSnapshot %s is ready: %w", name, err)
+		return fmt.Errorf("marking VolumeSnapshot %s ready: %w", name, err)
 	}
 	return nil
 }

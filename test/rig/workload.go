@@ -135,11 +135,11 @@ func (r *Rig) CreateStatefulSet(ctx context.Context, name string, template v1.Po
 	return nil
 }
 
-// AwaitRunning waits until the named pod is running and ready. It ignores the pod whose UID is not.
-func (r *Rig) AwaitRunning(ctx context.Context, name, not string) (pod *v1.Pod, err error) {
+// AwaitRunning waits until the named pod is running and ready. It ignores the pod with oldUID.
+func (r *Rig) AwaitRunning(ctx context.Context, name, oldUID string) (pod *v1.Pod, err error) {
 	err = r.Await(ctx, "pod "+name+" runs", func() bool {
 		pod = r.Pod(Namespace, name)
-		return pod != nil && string(pod.UID) != not && pod.DeletionTimestamp == nil && podReady(pod)
+		return pod != nil && string(pod.UID) != oldUID && pod.DeletionTimestamp == nil && podReady(pod)
 	})
 	return pod, err
 }
