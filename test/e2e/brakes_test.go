@@ -16,43 +16,43 @@ import (
 
 // Two volumes fail on one node. The one that recovers during the hold-off stays, and the other moves.
 func recoveryDuringHoldOff(t *testing.T, fails *database) {
-	ctx := bounded(t)
-	in(t, fails)
-	recovers := fails.database(ctx, t, "recovers", fails.pod.Spec.NodeName)
+	ctx := testContext(t)
+	reportTo(t, fails)
+	recovers := fails.startDatabase(ctx, t, "recovers", fails.pod.Spec.NodeName)
 	waiting := func(want float64) func() bool {
 		return func() bool {
-			return fails.counted("ha_sidecar_failover_answers", `action="wait".*reason="HoldOff"`) == want
+			return fails.metric("ha_sidecar_failover_answers", `action="wait".*reason="HoldOff"`) == want
 		}
 	}
 	before := len(fails.deletions(fails.pod.Name))
-	fails.restarts(ctx, "--hold-off=8s", "--health-confirm-after=500ms")
-	fails.fails(ctx)
-	recovers.fails(ctx)
+	fails.restartSidecar(ctx, "--hold-off=8s", "--health-confirm-after=500ms")
+	fails.breakPath(ctx)
+	recovers.breakPath(ctx)
 	fails.await(ctx, "both are confirmed and held off", waiting(2))
-	recovers.heals(ctx)
+	recovers.repairPaths(ctx)
 	fails.await(ctx, "one is held off still", waiting(1))
-	fails.untouched(ctx)
+	fails.wantUntouched(ctx)
 	if n := len(fails.deletions(fails.pod.Name)); n != before {
-		t.Errorf("%d pods of %s were asked to go before the hold-off had passed", n-before, fails.name)
+		t.Errorf("%d pods of %s were evicted before the hold-off had passed", n-before, fails.name)
 	}
 	from := fails.pod.Spec.NodeName
-	fails.moves(ctx)
-	recovers.untouched(ctx)
+	fails.awaitMoved(ctx)
+	recovers.wantUntouched(ctx)
 	if n := len(recovers.deletions(recovers.pod.Name)); n != 0 {
-		t.Errorf("%d pods of %s were asked to go, although its volume had recovered", n, recovers.name)
+		t.Errorf("%d pods of %s were evicted, although its volume had recovered", n, recovers.name)
 	}
-	fails.heals(ctx)
+	fails.repairPaths(ctx)
 	fails.awaitHoldReleased(ctx, from)
 }
 
 // Pods beyond --moves-per-minute are left untouched and reported as rate limited.
-func rateHolds(t *testing.T, w *world) {
-	ctx := bounded(t)
+func rateLimit(t *testing.T, w *world) {
+	ctx := testContext(t)
 	const pods, rate = 5, 3
-	dbs := w.databases(ctx, t, "csm160-rate", pods, w.Nodes[0].Name)
-	dbs[0].restarts(ctx, fmt.Sprintf("--moves-per-minute=%d", rate))
+	dbs := w.startDatabases(ctx, t, "csm160-rate", pods, w.Nodes[0].Name)
+	dbs[0].restartSidecar(ctx, fmt.Sprintf("--moves-per-minute=%d", rate))
 	for _, db := range dbs {
-		db.fails(ctx)
+		db.breakPath(ctx)
 	}
 	gone := func() (n int) {
 		for _, db := range dbs {
@@ -61,7 +61,7 @@ func rateHolds(t *testing.T, w *world) {
 		return n
 	}
 	dbs[0].await(ctx, "some go and the others wait for the rate", func() bool {
-		return gone() >= rate && w.counted("ha_sidecar_failover_answers", `action="wait".*reason="RateLimited"`) == pods-rate
+		return gone() >= rate && w.metric("ha_sidecar_failover_answers", `action="wait".*reason="RateLimited"`) == pods-rate
 	})
 	moved := 0
 	for _, db := range dbs {
@@ -69,30 +69,30 @@ func rateHolds(t *testing.T, w *world) {
 			continue
 		}
 		moved++
-		db.moves(ctx)
+		db.awaitMoved(ctx)
 	}
 	for _, db := range dbs {
 		if len(db.uids) == 1 {
-			db.untouched(ctx)
+			db.wantUntouched(ctx)
 		}
 	}
 	if n := gone(); moved != rate || n != rate {
-		t.Errorf("%d pods of %d volumes were asked to go, want %d within a minute (--moves-per-minute)", n, moved, rate)
+		t.Errorf("%d pods of %d volumes were evicted, want %d within a minute (--moves-per-minute)", n, moved, rate)
 	}
 }
 
-// databases starts n databases on one node and waits until all run.
-func (w *world) databases(ctx context.Context, t *testing.T, prefix string, n int, node string) []*database {
+// startDatabases starts n databases on one node and waits until all run.
+func (w *world) startDatabases(ctx context.Context, t *testing.T, prefix string, n int, node string) []*database {
 	t.Helper()
 	dbs := make([]*database, n)
 	for i := range dbs {
-		dbs[i] = w.create(ctx, t, fmt.Sprintf("%s-%02d", prefix, i), node, func(p *v1.PodTemplateSpec) {
+		dbs[i] = w.createDatabase(ctx, t, fmt.Sprintf("%s-%02d", prefix, i), node, func(p *v1.PodTemplateSpec) {
 			container := &p.Spec.Containers[0]
 			container.Command = append(container.Command, "--interval=250ms")
 		})
 	}
 	for _, db := range dbs {
-		if db.runs(ctx); db.pod.Spec.NodeName != node {
+		if db.awaitFirstPod(ctx); db.pod.Spec.NodeName != node {
 			t.Fatalf("%s runs on %s and not on %s", db.name, db.pod.Spec.NodeName, node)
 		}
 	}
@@ -100,21 +100,21 @@ func (w *world) databases(ctx context.Context, t *testing.T, prefix string, n in
 }
 
 const (
-	// manyBound is the time allowed for moving all pods. Most of it is spent stopping and starting 20 writers.
-	manyBound = time.Minute
+	// drainTimeout is the time allowed for moving all pods. Most of it is spent stopping and starting 20 writers.
+	drainTimeout = time.Minute
 )
 
 // All pods of a node are moved, concurrently.
 func TestCSM160_ManyPodsOfOneNode(t *testing.T) {
 	ctx, w, node := parallelTest(t)
 	const pods = 20
-	dbs := w.databases(ctx, t, "csm160", pods, node)
+	dbs := w.startDatabases(ctx, t, "csm160", pods, node)
 	begun := time.Now()
 	for _, db := range dbs {
-		db.fails(ctx)
+		db.breakPath(ctx)
 	}
 	for _, db := range dbs {
-		db.moves(ctx)
+		db.awaitMoved(ctx)
 	}
 	took := time.Since(begun)
 	requests, err := w.Requests()
@@ -124,8 +124,8 @@ func TestCSM160_ManyPodsOfOneNode(t *testing.T) {
 	})
 	terminating, asked := w.mostTerminating(dbs), rig.MostAtOnce(requests)
 	t.Logf("%d pods moved in %v, at most %d of them terminating and %d being asked at once", pods, took, terminating, asked)
-	if took > manyBound {
-		t.Errorf("it took %v until all had moved, want at most %v", took, manyBound)
+	if took > drainTimeout {
+		t.Errorf("it took %v until all had moved, want at most %v", took, drainTimeout)
 	}
 	if terminating < 2 {
 		t.Error("the pods went one by one")

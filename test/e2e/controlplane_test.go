@@ -25,17 +25,17 @@ func TestNodeFailsWithTheControlPlane(t *testing.T) {
 	t.Run("kube-controller-manager-restarts", w.controllerManagerRestarts)
 }
 
-// cutAPI returns a link to the API server and the flag that makes a replica use it.
-func (w *world) cutAPI(ctx context.Context, t *testing.T) (*rig.Cut, string) {
+// apiLink returns a link to the API server and the flag that makes a replica use it.
+func (w *world) apiLink(ctx context.Context, t *testing.T) (*rig.Link, string) {
 	t.Helper()
-	c, kubeconfig, err := w.CutAPI(ctx)
+	c, kubeconfig, err := w.LinkToAPI(ctx)
 	rig.Must(t, err)
 	t.Cleanup(c.Close)
 	return c, "--kubeconfig=" + kubeconfig
 }
 
-// replica starts a replica that runs until the test ends.
-func (w *world) replica(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
+// startReplica starts a replica that runs until the test ends.
+func (w *world) startReplica(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
 	t.Helper()
 	s, err := w.StartSidecar(ctx, flags...)
 	rig.Must(t, err)
@@ -43,7 +43,7 @@ func (w *world) replica(ctx context.Context, t *testing.T, flags ...string) *rig
 	return s
 }
 
-func (w *world) leads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
+func (w *world) awaitLeader(ctx context.Context, t *testing.T, s *rig.Sidecar) {
 	t.Helper()
 	w.MustAwait(ctx, t, s.Name+" leads", func() bool { return w.Leader() == s })
 }
@@ -51,22 +51,22 @@ func (w *world) leads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
 // The leader loses both the API server and the driver. It exits before the next leader takes over and
 // moves the pod. Its delayed requests do no harm when they arrive.
 func (w *world) leaderIsCutOff(t *testing.T) {
-	ctx := bounded(t)
-	api, flag := w.cutAPI(ctx, t)
-	driver, socket, err := w.CutDriver("leader")
+	ctx := testContext(t)
+	api, flag := w.apiLink(ctx, t)
+	driver, socket, err := w.LinkToDriver("leader")
 	rig.Must(t, err)
 	t.Cleanup(driver.Close)
-	old := w.replica(ctx, t, flag, "--csi-address="+socket)
-	w.leads(ctx, t, old)
-	next := w.replica(ctx, t)
-	db := w.database(ctx, t, "leader-cut-off", "node-1")
+	old := w.startReplica(ctx, t, flag, "--csi-address="+socket)
+	w.awaitLeader(ctx, t, old)
+	next := w.startReplica(ctx, t)
+	db := w.startDatabase(ctx, t, "leader-cut-off", "node-1")
 	node := w.NodeNamed("node-1")
 	rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
-	db.await(ctx, "the node is given up", func() bool { return !kube.NodeReady(w.Node(node.Name)) })
+	db.await(ctx, "the node is unreachable", func() bool { return !kube.NodeReady(w.Node(node.Name)) })
 	api.Freeze()
 	driver.Freeze()
 	frozen := time.Now()
-	w.leads(ctx, t, next)
+	w.awaitLeader(ctx, t, next)
 	t.Logf("another replica leads %v after the leader was cut off", time.Since(frozen))
 	if !old.Exited() {
 		t.Error("the old leader still runs")
@@ -74,28 +74,28 @@ func (w *world) leaderIsCutOff(t *testing.T) {
 	if code := old.ExitCode(); code != 1 {
 		t.Errorf("the old leader ended with %d, want 1", code)
 	}
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	api.Thaw()
 	driver.Thaw()
-	db.returns(ctx, node, nodectl.Partition)
+	db.recoverNode(ctx, node, nodectl.Partition)
 }
 
 // A failed node recovers while ha-sidecar cannot reach the API server, so its pod stays. A move that had
 // already started on another node completes.
 func (w *world) apiIsOutOfReach(t *testing.T) {
-	ctx := bounded(t)
-	api, flag := w.cutAPI(ctx, t)
-	old := w.replica(ctx, t, flag)
-	w.leads(ctx, t, old)
-	next := w.replica(ctx, t, flag)
-	begun, expected := w.database(ctx, t, "begun", "node-2"), w.database(ctx, t, "expected-back", "node-3")
+	ctx := testContext(t)
+	api, flag := w.apiLink(ctx, t)
+	old := w.startReplica(ctx, t, flag)
+	w.awaitLeader(ctx, t, old)
+	next := w.startReplica(ctx, t, flag)
+	begun, expected := w.startDatabase(ctx, t, "begun", "node-2"), w.startDatabase(ctx, t, "expected-back", "node-3")
 	fence := begun.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
 	expected.cordon(ctx, "node-3", true)
 	off, away := w.NodeNamed("node-2"), w.NodeNamed("node-3")
 	for _, node := range []*rig.Node{off, away} {
 		rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
 	}
-	begun.hits(ctx, fence, 1)
+	begun.awaitHits(ctx, fence, 1)
 	expected.awaitEvent(ctx, "FailoverDelayed", "Maintenance")
 
 	api.Freeze()
@@ -108,27 +108,27 @@ func (w *world) apiIsOutOfReach(t *testing.T) {
 		t.Fatal("the leader does not end")
 	}
 	rig.Must(t, w.Driver.Clear(ctx, fence))
-	begun.podStays(ctx)
+	begun.wantPodExists(ctx)
 	api.Thaw()
 	thawed := time.Now()
-	w.leads(ctx, t, next)
-	begun.moves(ctx)
+	w.awaitLeader(ctx, t, next)
+	begun.awaitMoved(ctx)
 	t.Logf("the move was finished %v after the API server was back", time.Since(thawed))
-	expected.untouched(ctx)
-	expected.writes(ctx)
-	begun.returns(ctx, off, nodectl.Partition)
+	expected.wantUntouched(ctx)
+	expected.awaitWrite(ctx)
+	begun.recoverNode(ctx, off, nodectl.Partition)
 }
 
 // kube-controller-manager is killed between the fence and the detach. The pod runs on another node once it
 // restarts.
 func (w *world) controllerManagerRestarts(t *testing.T) {
-	ctx := bounded(t)
-	w.replica(ctx, t)
-	db := w.database(ctx, t, "without-manager", "node-4")
+	ctx := testContext(t)
+	w.startReplica(ctx, t)
+	db := w.startDatabase(ctx, t, "without-manager", "node-4")
 	node := w.NodeNamed("node-4")
 	fence := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
 	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
-	db.hits(ctx, fence, 1)
+	db.awaitHits(ctx, fence, 1)
 	if va := db.liveAttachment(ctx); va == nil || !volume.Fenced(va) {
 		t.Fatalf("no fence is recorded: %v", va)
 	}
@@ -137,7 +137,7 @@ func (w *world) controllerManagerRestarts(t *testing.T) {
 	db.await(ctx, "the volume is detached", func() bool { return db.attachment(node.Name) == nil })
 	rig.Must(t, w.StartControllerManager(ctx))
 	began := time.Now()
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	t.Logf("the pod writes elsewhere %v after kube-controller-manager was back", time.Since(began))
-	db.returns(ctx, node, nodectl.PowerOff)
+	db.recoverNode(ctx, node, nodectl.PowerOff)
 }

@@ -17,44 +17,44 @@ import (
 // storage unreachable. The reason is reported, and they start once the storage recovers.
 func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	unattached := w.stuck(ctx, t, "piraeus20-unattached", node, w.Driver, "ControllerPublishVolume")
-	unmounted := w.stuck(ctx, t, "piraeus20-unmounted", node, w.NodeNamed(node).Driver, "NodeStageVolume")
+	unattached := w.startStuckDatabase(ctx, t, "piraeus20-unattached", node, w.Driver, "ControllerPublishVolume")
+	unmounted := w.startStuckDatabase(ctx, t, "piraeus20-unmounted", node, w.NodeNamed(node).Driver, "NodeStageVolume")
 	storage := func(ctx context.Context, conditions ...simctl.Condition) {
 		rig.Check(t, w.Driver.SetStorageHealth(ctx, node, conditions...))
 	}
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { storage(ctx) })
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { storage(ctx) })
 	storage(ctx, simctl.Condition{Kind: state.Unreachable, Reason: "ArrayUnreachable", Message: "no path to the array"})
 	unmounted.awaitEvent(ctx, "FailoverRefused", "PodNotStarted")
 	// A volume that is not attached has no health status on the node.
-	unattached.await(ctx, "the VolumeAttachment tells of the error", func() bool {
+	unattached.await(ctx, "the VolumeAttachment reports the error", func() bool {
 		va := unattached.attachment(node)
 		return va != nil && va.Status.AttachError != nil && strings.Contains(va.Status.AttachError.Message, "no path to the array")
 	})
-	both := []*stuck{unattached, unmounted}
+	both := []*stuckDatabase{unattached, unmounted}
 	for _, db := range both {
-		db.annotatePod(ctx, "example.com/looked-at", "again") // it is decided again
-		db.hits(ctx, db.hit+1)
-		db.stays(ctx)
+		db.annotatePod(ctx, "example.com/looked-at", "again") // triggers a reconcile
+		db.awaitHits(ctx, db.hit+1)
+		db.wantNeverEvicted(ctx)
 	}
-	if n := toldTimes(w.Events(unmounted.pod.Name, "FailoverRefused")); n != 1 {
-		t.Errorf("the refusal was told %d times, want once", n)
+	if n := eventCount(w.Events(unmounted.pod.Name, "FailoverRefused")); n != 1 {
+		t.Errorf("the refusal was reported %d times, want once", n)
 	}
 	storage(ctx)
 	for _, db := range both {
 		rig.Must(t, db.driver.Clear(ctx, db.fault))
 		first := db.pod.UID
-		if db.runs(ctx); db.pod.UID != first {
+		if db.awaitFirstPod(ctx); db.pod.UID != first {
 			t.Errorf("%s was replaced before it could start", db.pod.Name)
 		}
-		db.stays(ctx)
+		db.wantNeverEvicted(ctx)
 	}
 	if held(w.Node(node)) {
 		t.Errorf("%s is held although nothing moves", node)
 	}
 }
 
-// stuck is a database whose pod cannot start.
-type stuck struct {
+// stuckDatabase is a database whose pod cannot start.
+type stuckDatabase struct {
 	*database
 	driver *simctl.Client
 	fault  string
@@ -62,15 +62,15 @@ type stuck struct {
 	hit int
 }
 
-// stuck starts a database for whose volume the given driver method fails, and waits for the first failure.
-func (w *world) stuck(ctx context.Context, t *testing.T, name, node string, driver *simctl.Client, method string) *stuck {
+// startStuckDatabase starts a database for whose volume the given driver method fails, and waits for the first failure.
+func (w *world) startStuckDatabase(ctx context.Context, t *testing.T, name, node string, driver *simctl.Client, method string) *stuckDatabase {
 	t.Helper()
-	db := &stuck{database: w.provision(ctx, t, name), driver: driver}
+	db := &stuckDatabase{database: w.provision(ctx, t, name), driver: driver}
 	db.fault = inject(ctx, t, driver, simctl.Fault{
 		Method: method, Volume: db.id(), Node: node, Code: codes.Internal, Message: "no path to the array",
 	})
-	db.starts(ctx, node)
-	db.hits(ctx, 1)
+	db.start(ctx, node)
+	db.awaitHits(ctx, 1)
 	db.await(ctx, "the pod waits for its volume", func() bool {
 		db.pod = w.Pod(rig.Namespace, name+"-0")
 		return db.pod != nil && db.pod.Spec.NodeName == node && db.attachment(node) != nil
@@ -78,25 +78,25 @@ func (w *world) stuck(ctx context.Context, t *testing.T, name, node string, driv
 	return db
 }
 
-// hits waits until the fault has triggered n times.
-func (db *stuck) hits(ctx context.Context, n int) {
+// awaitHits waits until the fault has triggered n times.
+func (db *stuckDatabase) awaitHits(ctx context.Context, n int) {
 	db.t.Helper()
 	now, err := db.driver.AwaitHits(ctx, db.fault, n)
 	rig.Must(db.t, err)
 	db.hit = now.Hits
 }
 
-// stays checks that the pod was never evicted or deleted.
-func (db *stuck) stays(ctx context.Context) {
+// wantNeverEvicted checks that the pod was never evicted or deleted.
+func (db *stuckDatabase) wantNeverEvicted(ctx context.Context) {
 	db.t.Helper()
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 	if n := len(db.deletions(db.pod.Name)); n != 0 {
 		db.t.Errorf("%d pods of %s were deleted", n, db.name)
 	}
 }
 
-// toldTimes sums the occurrences of the events.
-func toldTimes(events []*v1.Event) (n int32) {
+// eventCount sums the occurrences of the events.
+func eventCount(events []*v1.Event) (n int32) {
 	for _, e := range events {
 		n += max(e.Count, 1)
 	}

@@ -32,35 +32,35 @@ type database struct {
 	keepsHold bool
 }
 
-// node reserves a node on which the test may inject failures.
-func (w *world) node(t *testing.T) string {
+// reserveNode reserves a node on which the test may inject failures.
+func (w *world) reserveNode(t *testing.T) string {
 	t.Helper()
-	w.turns <- struct{}{}
+	w.slots <- struct{}{}
 	name := <-w.free
 	t.Cleanup(func() {
 		w.free <- name
-		<-w.turns
+		<-w.slots
 	})
 	return name
 }
 
-// database starts a database on the node and waits until it writes.
-func (w *world) database(ctx context.Context, t *testing.T, name, node string, changes ...func(*v1.PodTemplateSpec)) *database {
+// startDatabase starts a database on the node and waits until it writes.
+func (w *world) startDatabase(ctx context.Context, t *testing.T, name, node string, changes ...func(*v1.PodTemplateSpec)) *database {
 	t.Helper()
-	db := w.create(ctx, t, name, node, changes...)
-	db.runs(ctx)
+	db := w.createDatabase(ctx, t, name, node, changes...)
+	db.awaitFirstPod(ctx)
 	if node != "" && db.pod.Spec.NodeName != node {
 		t.Fatalf("%s runs on %s and not on %s", name, db.pod.Spec.NodeName, node)
 	}
-	db.writes(ctx)
+	db.awaitWrite(ctx)
 	return db
 }
 
-// create starts a database and does not wait for it.
-func (w *world) create(ctx context.Context, t *testing.T, name, node string, changes ...func(*v1.PodTemplateSpec)) *database {
+// createDatabase starts a database and does not wait for it.
+func (w *world) createDatabase(ctx context.Context, t *testing.T, name, node string, changes ...func(*v1.PodTemplateSpec)) *database {
 	t.Helper()
 	db := w.provision(ctx, t, name)
-	db.starts(ctx, node, changes...)
+	db.start(ctx, node, changes...)
 	return db
 }
 
@@ -70,12 +70,12 @@ func (w *world) provision(ctx context.Context, t *testing.T, name string) *datab
 	pv, err := w.Provision(ctx, name)
 	rig.Must(t, err)
 	db := &database{world: w, t: t, name: name, pv: pv}
-	rig.Cleanup(t, caseBound, db.cleanUp)
+	rig.Cleanup(t, testTimeout, db.cleanUp)
 	return db
 }
 
-// starts creates the StatefulSet and does not wait for its pod.
-func (db *database) starts(ctx context.Context, node string, changes ...func(*v1.PodTemplateSpec)) {
+// start creates the StatefulSet and does not wait for its pod.
+func (db *database) start(ctx context.Context, node string, changes ...func(*v1.PodTemplateSpec)) {
 	db.t.Helper()
 	template, err := rig.WriterPod(db.name, node)
 	rig.Must(db.t, err)
@@ -85,12 +85,12 @@ func (db *database) starts(ctx context.Context, node string, changes ...func(*v1
 	rig.Must(db.t, db.CreateStatefulSet(ctx, db.name, template))
 }
 
-// runs waits for the first pod.
-func (db *database) runs(ctx context.Context) {
+// awaitFirstPod waits for the first pod.
+func (db *database) awaitFirstPod(ctx context.Context) {
 	db.t.Helper()
 	pod, err := db.AwaitRunning(ctx, db.name+"-0", "")
 	if err != nil {
-		db.t.Fatalf("%v; it stands so: %s", err, db.stand())
+		db.t.Fatalf("%v; state: %s", err, db.describe())
 	}
 	db.pod, db.uids = pod, []string{string(pod.UID)}
 }
@@ -103,8 +103,8 @@ func (db *database) attachment(node string) *storagev1.VolumeAttachment {
 	return db.Attachment(db.pv.Name, node)
 }
 
-// fails breaks the path from the pod's node to the volume.
-func (db *database) fails(ctx context.Context) {
+// breakPath breaks the path from the pod's node to the volume.
+func (db *database) breakPath(ctx context.Context) {
 	db.t.Helper()
 	node := db.pod.Spec.NodeName
 	rig.Must(db.t, db.Driver.FailPath(ctx, db.id(), node))
@@ -113,7 +113,7 @@ func (db *database) fails(ctx context.Context) {
 	}
 }
 
-func (db *database) heals(ctx context.Context) {
+func (db *database) repairPaths(ctx context.Context) {
 	db.t.Helper()
 	for _, node := range db.failed {
 		rig.Check(db.t, db.Driver.HealPath(ctx, db.id(), node))
@@ -121,29 +121,29 @@ func (db *database) heals(ctx context.Context) {
 	db.failed = nil
 }
 
-// moves waits until the database writes on another node, and checks its file.
-func (db *database) moves(ctx context.Context) {
+// awaitMoved waits until the database writes on another node, and checks its file.
+func (db *database) awaitMoved(ctx context.Context) {
 	db.t.Helper()
 	from := db.pod.Spec.NodeName
-	db.replaced(ctx)
+	db.awaitReplaced(ctx)
 	if db.pod.Spec.NodeName == from {
 		db.t.Fatalf("%s came back on %s", db.name, from)
 	}
 }
 
-// replaced waits until a new pod writes, on any node.
-func (db *database) replaced(ctx context.Context) {
+// awaitReplaced waits until a new pod writes, on any node.
+func (db *database) awaitReplaced(ctx context.Context) {
 	db.t.Helper()
 	pod, err := db.AwaitRunning(ctx, db.pod.Name, string(db.pod.UID))
 	if err != nil {
-		db.t.Fatalf("%v; it stands so: %s", err, db.stand())
+		db.t.Fatalf("%v; state: %s", err, db.describe())
 	}
 	db.pod, db.uids = pod, append(db.uids, string(pod.UID))
-	db.writes(ctx)
+	db.awaitWrite(ctx)
 }
 
-// writes waits until the current pod has written, and checks the file.
-func (db *database) writes(ctx context.Context) {
+// awaitWrite waits until the current pod has written, and checks the file.
+func (db *database) awaitWrite(ctx context.Context) {
 	db.t.Helper()
 	writer := string(db.pod.UID) + "@" + db.pod.Spec.NodeName
 	db.await(ctx, db.name+" writes on "+db.pod.Spec.NodeName, func() bool {
@@ -156,33 +156,33 @@ func (db *database) writes(ctx context.Context) {
 }
 
 // await is like Await but fails the test with a description of the database.
-func (db *database) await(ctx context.Context, what string, holds func() bool) {
+func (db *database) await(ctx context.Context, what string, condition func() bool) {
 	db.t.Helper()
-	if err := db.Await(ctx, what, holds); err != nil {
-		db.t.Fatalf("%v; it stands so: %s", err, db.stand())
+	if err := db.Await(ctx, what, condition); err != nil {
+		db.t.Fatalf("%v; state: %s", err, db.describe())
 	}
 }
 
 // awaitEvent waits for an event about the pod whose message has the text.
 func (db *database) awaitEvent(ctx context.Context, reason, text string) {
 	db.t.Helper()
-	db.await(ctx, fmt.Sprintf("an event %s about %s says %q", reason, db.pod.Name, text), func() bool { return db.told(reason, text) })
+	db.await(ctx, fmt.Sprintf("an event %s about %s says %q", reason, db.pod.Name, text), func() bool { return db.hasPodEvent(reason, text) })
 }
 
-func (db *database) told(reason, text string) bool {
+func (db *database) hasPodEvent(reason, text string) bool {
 	return slices.ContainsFunc(db.Events(db.pod.Name, reason), func(e *v1.Event) bool {
 		return e.InvolvedObject.UID == db.pod.UID && strings.Contains(e.Message, text)
 	})
 }
 
-// untouched checks on the API server that the pod is not terminating and that its VolumeAttachment is
+// wantUntouched checks on the API server that the pod is not terminating and that its VolumeAttachment is
 // neither fenced nor being deleted.
-func (db *database) untouched(ctx context.Context) {
+func (db *database) wantUntouched(ctx context.Context) {
 	db.t.Helper()
-	db.podStays(ctx)
+	db.wantPodExists(ctx)
 	pod, err := db.Client.CoreV1().Pods(rig.Namespace).Get(ctx, db.pod.Name, metav1.GetOptions{})
 	if err != nil || pod.DeletionTimestamp != nil {
-		db.t.Fatalf("pod %s was asked to go: %v", db.pod.Name, err)
+		db.t.Fatalf("pod %s is terminating or gone: %v", db.pod.Name, err)
 	}
 	va := db.liveAttachment(ctx)
 	if va == nil || va.DeletionTimestamp != nil || volume.Fenced(va) {
@@ -190,8 +190,8 @@ func (db *database) untouched(ctx context.Context) {
 	}
 }
 
-// podStays checks on the API server that the pod was not force-deleted.
-func (db *database) podStays(ctx context.Context) {
+// wantPodExists checks on the API server that the pod was not force-deleted.
+func (db *database) wantPodExists(ctx context.Context) {
 	db.t.Helper()
 	pod, err := db.Client.CoreV1().Pods(rig.Namespace).Get(ctx, db.pod.Name, metav1.GetOptions{})
 	if err != nil || pod.UID != db.pod.UID {
@@ -210,8 +210,8 @@ func (db *database) liveAttachment(ctx context.Context) *storagev1.VolumeAttachm
 	return va
 }
 
-// stand summarizes the database's state for failure messages.
-func (db *database) stand() string {
+// describe summarizes the database's state for failure messages.
+func (db *database) describe() string {
 	var b strings.Builder
 	if pod := db.Pod(rig.Namespace, db.name+"-0"); pod != nil {
 		fmt.Fprintf(&b, "pod %s on %s phase %s deleting %v; ", pod.UID, pod.Spec.NodeName, pod.Status.Phase, pod.DeletionTimestamp)
@@ -233,14 +233,14 @@ func (db *database) stand() string {
 // cleanUp repairs the paths, deletes the database and its claim, and waits until the volume is gone.
 // Unless keepsHold is set, it also waits until the holds are released.
 func (db *database) cleanUp(ctx context.Context) {
-	db.heals(ctx)
+	db.repairPaths(ctx)
 	err := db.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)})
 	if err != nil && !apierrors.IsNotFound(err) {
 		db.t.Error(err)
 	}
 	for _, node := range db.Nodes {
 		if !db.keepsHold && db.fencedOn(node.Name) {
-			db.unfences(ctx, node)
+			db.unfenceAfterUnmount(ctx, node)
 		}
 	}
 	if err := db.Await(ctx, db.name+" leaves no trace", func() bool {
@@ -255,14 +255,14 @@ func (db *database) cleanUp(ctx context.Context) {
 		}
 		return true
 	}); err != nil {
-		db.t.Errorf("%v; it stands so: %s", err, db.stand())
+		db.t.Errorf("%v; state: %s", err, db.describe())
 	}
 	rig.Check(db.t, db.Unprovision(ctx, db.name, db.pv))
 }
 
-// unfences waits until the node has unmounted the fenced volume and then sets the unfence annotation,
+// unfenceAfterUnmount waits until the node has unmounted the fenced volume and then sets the unfence annotation,
 // which avoids a reboot.
-func (db *database) unfences(ctx context.Context, node *rig.Node) {
+func (db *database) unfenceAfterUnmount(ctx context.Context, node *rig.Node) {
 	unique := string(volume.UniqueName(rig.Driver, volume.Handle(db.id())))
 	if err := db.Await(ctx, node.Name+" has unmounted the volume", func() bool {
 		status, err := node.Agent.Status(ctx)
@@ -292,8 +292,8 @@ func (w *world) deletions(name string) []types.UID {
 	return uids
 }
 
-// deleteNow returns delete options with a UID precondition.
-func deleteNow(uid types.UID) metav1.DeleteOptions {
+// withUID returns delete options with a UID precondition.
+func withUID(uid types.UID) metav1.DeleteOptions {
 	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}}
 }
 

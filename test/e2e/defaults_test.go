@@ -12,7 +12,7 @@ import (
 // Runs with the default settings, and then with only the mode and the fence set.
 func TestDefaults(t *testing.T) {
 	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1})
-	db := w.database(bounded(t), t, "defaults", "node-1")
+	db := w.startDatabase(testContext(t), t, "defaults", "node-1")
 	db.keepsHold = true // for 10 minutes (--suspect-for)
 	seen := func(want bool) func() bool {
 		return func() bool { return abnormal(w.Pod(rig.Namespace, db.pod.Name)) == want }
@@ -20,45 +20,45 @@ func TestDefaults(t *testing.T) {
 
 	// By default, ha-sidecar only reports what it would do.
 	t.Run("ObserveTouchesNothing", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
-		db.fails(ctx)
-		db.wouldMove(ctx)
-		db.heals(ctx)
-		db.await(ctx, "nothing is left to decide", func() bool { return w.counted("ha_sidecar_failover_answers", `.`) == 0 })
-		db.quiet(ctx)
+		ctx := testContext(t)
+		reportTo(t, db)
+		db.breakPath(ctx)
+		db.awaitWouldMove(ctx)
+		db.repairPaths(ctx)
+		db.await(ctx, "nothing is left to decide", func() bool { return w.metric("ha_sidecar_failover_answers", `.`) == 0 })
+		db.wantNoAction(ctx)
 	})
 
-	db.restarts(bounded(t), "--failover-mode=enforce", "--fence=unpublish")
+	db.restartSidecar(testContext(t), "--failover-mode=enforce", "--fence=unpublish")
 
 	// Failures that end before they are confirmed move nothing.
 	t.Run("LinstorCSI89_FlappingMovesNothing", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
+		ctx := testContext(t)
+		reportTo(t, db)
 		for range 3 {
-			db.fails(ctx)
+			db.breakPath(ctx)
 			db.await(ctx, "the failure is seen", seen(true))
-			db.heals(ctx)
+			db.repairPaths(ctx)
 			db.await(ctx, "the recovery is seen", seen(false))
 		}
 		db.await(ctx, "the decision to wait was made", func() bool {
-			return w.counted("ha_sidecar_failover_decisions_total", `action="wait".*reason="Unconfirmed"`) >= 1
+			return w.metric("ha_sidecar_failover_decisions_total", `action="wait".*reason="Unconfirmed"`) >= 1
 		})
 
-		db.await(ctx, "nothing is left to decide", func() bool { return w.counted("ha_sidecar_failover_answers", `.`) == 0 })
-		db.quiet(ctx)
+		db.await(ctx, "nothing is left to decide", func() bool { return w.metric("ha_sidecar_failover_answers", `.`) == 0 })
+		db.wantNoAction(ctx)
 	})
 
 	begun := time.Now()
 	t.Run("Karavi59_ActsWithoutOptionalFlags", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
-		db.fails(ctx)
-		db.moves(ctx)
+		ctx := testContext(t)
+		reportTo(t, db)
+		db.breakPath(ctx)
+		db.awaitMoved(ctx)
 	})
 
 	// The move starts after the confirmation period, not at the first report.
-	t.Run("Stork598_ProbationBeforeActing", func(t *testing.T) {
+	t.Run("Stork598_ConfirmsBeforeActing", func(t *testing.T) {
 		reported, ok := w.Observer.First(begun, func(ch rig.Change) bool {
 			pod, isPod := ch.New.(*v1.Pod)
 			return isPod && pod.Name == db.pod.Name && abnormal(pod)

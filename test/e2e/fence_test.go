@@ -31,7 +31,7 @@ func inject(ctx context.Context, t *testing.T, driver *simctl.Client, f simctl.F
 	t.Helper()
 	id, err := driver.Inject(ctx, f)
 	rig.Must(t, err)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		faults, err := driver.Faults(ctx)
 		if err == nil && slices.ContainsFunc(faults, func(f simctl.FaultStatus) bool { return f.ID == id }) {
 			err = driver.Clear(ctx, id)
@@ -41,7 +41,7 @@ func inject(ctx context.Context, t *testing.T, driver *simctl.Client, f simctl.F
 	return id
 }
 
-func (db *database) hits(ctx context.Context, id string, n int) {
+func (db *database) awaitHits(ctx context.Context, id string, n int) {
 	db.t.Helper()
 	if _, err := db.Driver.AwaitHits(ctx, id, n); err != nil {
 		db.t.Fatal(err)
@@ -50,26 +50,26 @@ func (db *database) hits(ctx context.Context, id string, n int) {
 
 // While the fence fails, nothing is deleted and an event reports the error. The move completes once a
 // retry succeeds.
-func TestCSM199_FenceFailsUntilTheStorageObeys(t *testing.T) {
+func TestCSM199_FailingFenceIsRetried(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "csm199-ever", node)
-	db.hangs(ctx)
+	db := w.startDatabase(ctx, t, "csm199-ever", node)
+	db.hangContainerStop(ctx)
 	id := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.PermissionDenied, Message: "array says no"})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FenceFailed", "array says no")
-	db.hits(ctx, id, 3)
-	db.podStays(ctx)
+	db.awaitHits(ctx, id, 3)
+	db.wantPodExists(ctx)
 	if va := db.liveAttachment(ctx); va == nil || va.DeletionTimestamp != nil {
 		t.Errorf("the VolumeAttachment was deleted without a fence: %v", va)
 	}
 	rig.Must(t, w.Driver.Clear(ctx, id))
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 }
 
 // If the CSINode no longer lists the driver, the fence uses the node ID recorded at publish time.
 func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	db := w.database(ctx, t, "csm1216", node)
+	db := w.startDatabase(ctx, t, "csm1216", node)
 	csiNodes := w.Client.StorageV1().CSINodes()
 	csiNode, err := csiNodes.Get(ctx, node, metav1.GetOptions{})
 	rig.Must(t, err)
@@ -82,11 +82,11 @@ func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 		}
 		rig.Check(t, err)
 	}
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { set(ctx, drivers) })
-	db.hangs(ctx)
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { set(ctx, drivers) })
+	db.hangContainerStop(ctx)
 	set(ctx, nil)
-	db.fails(ctx)
-	db.moves(ctx)
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
 	ledger, err := w.Driver.Ledger(ctx)
 	rig.Must(t, err)
 	if !slices.ContainsFunc(ledger, func(e simctl.Entry) bool {
@@ -100,18 +100,18 @@ func TestCSM1216_NodeNoLongerRegistered(t *testing.T) {
 // while the driver has not answered.
 func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "attacher215", node)
+	db := w.startDatabase(ctx, t, "attacher215", node)
 	old := db.pod
-	db.hangs(ctx)
+	db.hangContainerStop(ctx)
 	id := db.inject(ctx, simctl.Fault{Method: unpublish, Hang: true})
-	db.fails(ctx)
-	db.hits(ctx, id, 1)
+	db.breakPath(ctx)
+	db.awaitHits(ctx, id, 1)
 	va := db.attachment(old.Spec.NodeName)
 	_, err := w.Client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, []byte(`{"status":{"attached":false}}`), metav1.PatchOptions{}, "status")
 	rig.Must(t, err)
 	// By the time the call times out and is retried, ha-sidecar has seen the status.
-	db.hits(ctx, id, 2)
-	db.podStays(ctx)
+	db.awaitHits(ctx, id, 2)
+	db.wantPodExists(ctx)
 	publications, err := w.Driver.Publications(ctx)
 	rig.Must(t, err)
 	for _, p := range publications {
@@ -131,17 +131,17 @@ func TestExternalAttacher215_StatusIsNoProofOfDetach(t *testing.T) {
 // An unpublish that returns NotFound is reported in the status and retried with backoff until it succeeds.
 func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "linstor52", node)
+	db := w.startDatabase(ctx, t, "linstor52", node)
 	id := db.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.NotFound, Message: "no such resource"})
 	rig.Must(t, w.Client.AppsV1().StatefulSets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}))
-	rig.Must(t, w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, deleteNow(db.pod.UID)))
-	db.hits(ctx, id, 1)
+	rig.Must(t, w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, withUID(db.pod.UID)))
+	db.awaitHits(ctx, id, 1)
 	begun := time.Now()
-	db.await(ctx, "the VolumeAttachment tells of the error", func() bool {
+	db.await(ctx, "the VolumeAttachment reports the error", func() bool {
 		va := db.attachment(node)
 		return va != nil && va.Status.DetachError != nil && va.Status.DetachError.Message != ""
 	})
-	db.hits(ctx, id, 4)
+	db.awaitHits(ctx, id, 4)
 	// Three delays, doubling from 1 s. Jitter shortens them by at most half.
 	if took := time.Since(begun); took < 3*time.Second {
 		t.Errorf("three more calls were made within %v", took)
@@ -152,22 +152,22 @@ func TestLinstorCSI52_UnpublishAnswersNotFound(t *testing.T) {
 
 // The leader is killed after recording the fence but before the driver answers. The next leader completes
 // the move from the record and does not repeat an earlier, completed move.
-func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
+func TestPiraeus13_LeaderKilledDuringFence(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	settled := w.database(ctx, t, "piraeus13-settled", node)
-	db := w.database(ctx, t, "piraeus13", node)
-	settled.fails(ctx)
-	settled.moves(ctx)
-	db.hangs(ctx)
+	moved := w.startDatabase(ctx, t, "piraeus13-settled", node)
+	db := w.startDatabase(ctx, t, "piraeus13", node)
+	moved.breakPath(ctx)
+	moved.awaitMoved(ctx)
+	db.hangContainerStop(ctx)
 	id := db.inject(ctx, simctl.Fault{Method: unpublish, Hang: true})
-	db.fails(ctx)
-	db.hits(ctx, id, 1)
+	db.breakPath(ctx)
+	db.awaitHits(ctx, id, 1)
 	if va := db.liveAttachment(ctx); va == nil || !volume.Fenced(va) {
 		t.Fatalf("the storage was asked before the fence was recorded: %v", va)
 	}
 	leader := w.Leader()
 	if leader == nil {
-		t.Fatal("nobody leads")
+		t.Fatal("no leader")
 	}
 	leader.Kill()
 	killed := time.Now()
@@ -180,11 +180,11 @@ func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 	if took := time.Since(killed); took > 2*leaseDuration {
 		t.Errorf("the other replica led %v after the kill, the leases last %v", took, leaseDuration)
 	}
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	t.Logf("%v from the kill to the first write elsewhere", time.Since(killed))
-	settled.untouched(ctx)
-	if n := len(w.deletions(settled.pod.Name)); n != 1 {
-		t.Errorf("%d pods of %s were asked to go, want the first alone", n, settled.name)
+	moved.wantUntouched(ctx)
+	if n := len(w.deletions(moved.pod.Name)); n != 1 {
+		t.Errorf("%d pods of %s were evicted, want the first alone", n, moved.name)
 	}
 	if _, err := w.StartSidecar(ctx); err != nil {
 		t.Fatal(err)
@@ -192,9 +192,9 @@ func TestPiraeus13_LeaderKilledInTheMiddle(t *testing.T) {
 }
 
 // The hold is added once, and removed once when the path recovers. Other taints are preserved.
-func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
+func TestPiraeus23_HoldIsReleasedOnce(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	db := w.database(ctx, t, "piraeus23", node)
+	db := w.startDatabase(ctx, t, "piraeus23", node)
 	foreign := v1.Taint{Key: "example.com/other", Value: "x", Effect: v1.TaintEffectPreferNoSchedule}
 	taint := func(ctx context.Context, taints ...v1.Taint) {
 		live, err := w.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
@@ -205,11 +205,11 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 		rig.Check(t, err)
 	}
 	taint(ctx, foreign)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { taint(ctx) })
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { taint(ctx) })
 	begun := time.Now()
-	db.fails(ctx)
-	db.moves(ctx)
-	db.heals(ctx)
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
+	db.repairPaths(ctx)
 	count := func() (on, off int) {
 		for _, ch := range w.Observer.Changes() {
 			was, ok := ch.Old.(*v1.Node)
@@ -230,7 +230,7 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 		return on, off
 	}
 	// The observer records a change shortly after updating its cache.
-	db.await(ctx, "the hold comes off", func() bool { _, off := count(); return off > 0 && !held(w.Node(node)) })
+	db.await(ctx, "the hold is released", func() bool { _, off := count(); return off > 0 && !held(w.Node(node)) })
 	on, off := count()
 	if on != 1 || off != 1 {
 		t.Errorf("the hold was put on %d times and taken off %d times", on, off)
@@ -239,17 +239,17 @@ func TestPiraeus23_HoldComesOffOnce(t *testing.T) {
 
 // A pod whose volume fails on every node is not moved forever. After its free moves it backs off, with an
 // event.
-func TestPiraeus20_FailsAgainAsSoonAsItRuns(t *testing.T) {
+func TestPiraeus20_RepeatedMovesBackOff(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	db := w.database(ctx, t, "piraeus20", node)
+	db := w.startDatabase(ctx, t, "piraeus20", node)
 	for range 2 {
-		db.fails(ctx)
-		db.moves(ctx)
-		db.heals(ctx) // it may come back to where it was, and could not start there
+		db.breakPath(ctx)
+		db.awaitMoved(ctx)
+		db.repairPaths(ctx) // the pod may return to this node
 	}
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverDelayed", "were moved 2 times")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 	if n := len(w.deletions(db.pod.Name)); n != 2 {
 		t.Errorf("%d pods were deleted, want 2", n)
 	}

@@ -16,14 +16,14 @@ import (
 
 // A restarted agent reports no volumes in use although the fenced volume is still mounted. The node stays
 // held until it reboots.
-func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
+func TestFoundA1_AgentRestartKeepsTheHold(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "found-a1", node)
+	db := w.startDatabase(ctx, t, "found-a1", node)
 	n := w.NodeNamed(node)
 	mounted := inject(ctx, t, n.Driver, simctl.Fault{Method: "NodeUnpublishVolume", Volume: db.id(), Hang: true})
-	db.fails(ctx)
-	db.moves(ctx)
-	db.heals(ctx)
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
+	db.repairPaths(ctx)
 	db.await(ctx, "the node is held for a fenced volume", func() bool { return db.fencedOn(node) })
 
 	n.KillAgent()
@@ -50,7 +50,7 @@ func TestFoundA1_RestartedAgentIsNoProof(t *testing.T) {
 	}
 
 	rig.Must(t, n.Driver.Clear(ctx, mounted))
-	w.reboots(ctx, t, node)
+	w.reboot(ctx, t, node)
 	db.awaitHoldReleased(ctx, node)
 }
 
@@ -64,12 +64,12 @@ func (db *database) fencedOn(node string) bool {
 	return err == nil && slices.ContainsFunc(rec.Volumes, func(v volume.HeldVolume) bool { return v.PV == db.pv.Name && v.Fenced })
 }
 
-// reboots powers the node off and on and waits for its new boot ID.
-func (w *world) reboots(ctx context.Context, t *testing.T, node string) {
+// reboot powers the node off and on and waits for its new boot ID.
+func (w *world) reboot(ctx context.Context, t *testing.T, node string) {
 	t.Helper()
 	n := w.NodeNamed(node)
 	before := w.Node(node).Status.NodeInfo.BootID
-	_ = n.Agent.Inject(ctx, nodectl.PowerOff) // it does not answer any more
+	_ = n.Agent.Inject(ctx, nodectl.PowerOff) // the agent may exit before it answers
 	n.KillAgent()
 	rig.Must(t, n.StartAgent(ctx))
 	w.MustAwait(ctx, t, node+" has booted", func() bool { return w.Node(node).Status.NodeInfo.BootID != before })
@@ -79,16 +79,16 @@ func (w *world) reboots(ctx context.Context, t *testing.T, node string) {
 // released while the pod uses the volume there.
 func TestFoundB3_PodComesBackToTheHeldNode(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "found-b3", node, func(p *v1.PodTemplateSpec) {
+	db := w.startDatabase(ctx, t, "found-b3", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}
 	})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverEvicted", "")
-	db.heals(ctx)
-	db.replaced(ctx)
+	db.repairPaths(ctx)
+	db.awaitReplaced(ctx)
 	if db.pod.Spec.NodeName != node {
 		t.Fatalf("the pod runs on %s, want %s", db.pod.Spec.NodeName, node)
 	}
 	db.awaitHoldReleased(ctx, node)
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 }

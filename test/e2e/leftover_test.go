@@ -10,7 +10,7 @@ import (
 // forceDelete is kubectl delete pod --force.
 func (db *database) forceDelete(ctx context.Context) {
 	db.t.Helper()
-	now := deleteNow(db.pod.UID)
+	now := withUID(db.pod.UID)
 	now.GracePeriodSeconds = new(int64)
 	rig.Must(db.t, db.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, now))
 }
@@ -24,14 +24,14 @@ func TestFoundB6_ForceDeletedInTheMiddleOfAMove(t *testing.T) {
 		SidecarArgs: []string{"--attacher-timeout=5s"}, // and the default --suspect-for
 	})
 	const node = "node-1"
-	ctx := bounded(t)
-	db := w.database(ctx, t, "found-b6", node)
-	db.hangs(ctx)
-	db.fails(ctx)
+	ctx := testContext(t)
+	db := w.startDatabase(ctx, t, "found-b6", node)
+	db.hangContainerStop(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverEvicted", "")
 	db.forceDelete(ctx)
-	db.moves(ctx)
-	if !db.told("WaitsForFailover", "still attached to node "+node) {
+	db.awaitMoved(ctx)
+	if !db.hasPodEvent("WaitsForFailover", "still attached to node "+node) {
 		t.Error("the pod that waited has no event")
 	}
 }

@@ -16,7 +16,7 @@ func TestLegacyDialect(t *testing.T) {
 		Nodes: 3, Replicas: 1, Health: "legacy", SidecarArgs: quickArgs,
 		Values: enforceValues("health.interval=500ms"),
 	})
-	db := w.database(bounded(t), t, "legacy", "node-1")
+	db := w.startDatabase(testContext(t), t, "legacy", "node-1")
 	conditions := func() []v1.VolumeHealthCondition {
 		if claim := w.Claim(rig.Namespace, db.name); claim != nil && claim.Status.HealthStatus != nil {
 			return claim.Status.HealthStatus.HealthConditions
@@ -25,88 +25,88 @@ func TestLegacyDialect(t *testing.T) {
 	}
 
 	// By default, an abnormal volume is reported on the claim and nothing moves.
-	t.Run("ReportTellsAndTouchesNothing", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
-		db.fails(ctx)
-		db.await(ctx, "the claim's status tells of it", func() bool {
+	t.Run("ReportTouchesNothing", func(t *testing.T) {
+		ctx := testContext(t)
+		reportTo(t, db)
+		db.breakPath(ctx)
+		db.await(ctx, "the claim's status reports the failure", func() bool {
 			return slices.ContainsFunc(conditions(), func(c v1.VolumeHealthCondition) bool {
 				return c.Status == v1.VolumeHealthDegraded && c.Reason == "VolumeConditionAbnormal" && c.Message != ""
 			})
 		})
-		db.await(ctx, "an event on the claim tells of it", func() bool { return len(w.Events(db.name, "VolumeConditionAbnormal")) == 1 })
+		db.await(ctx, "an event on the claim reports the failure", func() bool { return len(w.Events(db.name, "VolumeConditionAbnormal")) == 1 })
 		db.await(ctx, "it is decided to report it", func() bool {
-			return w.counted("ha_sidecar_failover_answers", `action="report".*reason="Degraded"`) == 1
+			return w.metric("ha_sidecar_failover_answers", `action="report".*reason="Degraded"`) == 1
 		})
-		db.quiet(ctx)
-		db.heals(ctx)
-		db.await(ctx, "the claim's status tells of the end", func() bool { return len(conditions()) == 0 })
-		db.await(ctx, "an event on the claim tells of the end", func() bool { return len(w.Events(db.name, "VolumeConditionNormal")) == 1 })
-		db.quiet(ctx)
+		db.wantNoAction(ctx)
+		db.repairPaths(ctx)
+		db.await(ctx, "the claim's status reports the recovery", func() bool { return len(conditions()) == 0 })
+		db.await(ctx, "an event on the claim reports the recovery", func() bool { return len(w.Events(db.name, "VolumeConditionNormal")) == 1 })
+		db.wantNoAction(ctx)
 	})
 
 	t.Run("FailoverIsObserved", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
-		db.restarts(ctx, "--legacy-abnormal=failover", "--failover-mode=observe")
-		db.fails(ctx)
-		db.wouldMove(ctx)
+		ctx := testContext(t)
+		reportTo(t, db)
+		db.restartSidecar(ctx, "--legacy-abnormal=failover", "--failover-mode=observe")
+		db.breakPath(ctx)
+		db.awaitWouldMove(ctx)
 	})
 
 	t.Run("FailoverMoves", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
-		db.restarts(ctx, "--legacy-abnormal=failover", "--evict-deadline=1m")
-		db.moves(ctx)
-		db.heals(ctx)
+		ctx := testContext(t)
+		reportTo(t, db)
+		db.restartSidecar(ctx, "--legacy-abnormal=failover", "--evict-deadline=1m")
+		db.awaitMoved(ctx)
+		db.repairPaths(ctx)
 	})
 
 	// The volume recovers while the evicted pod is terminating. The move is no longer needed, but it completes
 	// and is reported. A stuck virtual node sends no pod status, so the sweep detects the recovery.
 	t.Run("RecoveryWhileItsPodStops", func(t *testing.T) {
-		ctx := bounded(t)
-		in(t, db)
+		ctx := testContext(t)
+		reportTo(t, db)
 		node := db.pod.Spec.NodeName
-		db.hangs(ctx)
-		db.fails(ctx)
+		db.hangContainerStop(ctx)
+		db.breakPath(ctx)
 		db.awaitEvent(ctx, "FailoverEvicted", "")
-		db.cordons(ctx) // or the pod might come back to the node that it leaves
-		db.heals(ctx)
-		db.await(ctx, "nothing is left to decide", func() bool { return w.counted("ha_sidecar_failover_answers", `.`) == 0 })
-		db.podStays(ctx)
+		db.cordonUntilCleanup(ctx) // or the pod might come back to the node that it leaves
+		db.repairPaths(ctx)
+		db.await(ctx, "nothing is left to decide", func() bool { return w.metric("ha_sidecar_failover_answers", `.`) == 0 })
+		db.wantPodExists(ctx)
 		rig.Must(t, w.NodeNamed(node).Agent.Release(ctx))
-		db.moves(ctx)
-		db.await(ctx, "the end is told", func() bool {
+		db.awaitMoved(ctx)
+		db.await(ctx, "the move is reported as done", func() bool {
 			return w.HasEvent(node, "FailoverDone", "["+db.pv.Name+"]")
 		})
 	})
 }
 
-// cordons keeps pods off the pod's node until the test ends.
-func (db *database) cordons(ctx context.Context) {
+// cordonUntilCleanup keeps pods off the pod's node until the test ends.
+func (db *database) cordonUntilCleanup(ctx context.Context) {
 	db.t.Helper()
 	node := db.pod.Spec.NodeName
-	rig.Cleanup(db.t, caseBound, func(ctx context.Context) { db.cordon(ctx, node, false) })
+	rig.Cleanup(db.t, testTimeout, func(ctx context.Context) { db.cordon(ctx, node, false) })
 	db.cordon(ctx, node, true)
 }
 
-// restarts replaces all replicas with one that has the extra flags.
-func (db *database) restarts(ctx context.Context, flags ...string) {
+// restartSidecar replaces all replicas with one that has the extra flags.
+func (db *database) restartSidecar(ctx context.Context, flags ...string) {
 	db.t.Helper()
 	if _, err := db.Restart(ctx, flags...); err != nil {
 		db.t.Fatal(err)
 	}
 }
 
-// wouldMove waits until observe mode reports the move, and checks that nothing changed.
-func (db *database) wouldMove(ctx context.Context) {
+// awaitWouldMove waits until observe mode reports the move, and checks that nothing changed.
+func (db *database) awaitWouldMove(ctx context.Context) {
 	db.t.Helper()
 	db.awaitEvent(ctx, "FailoverWouldMove", "--failover-mode=enforce would move 1 pods off the node")
 	for _, metric := range []string{"ha_sidecar_failover_decisions_total", "ha_sidecar_failover_answers"} {
-		db.await(ctx, metric+" has the move", func() bool { return db.counted(metric, `action="move"`) == 1 })
+		db.await(ctx, metric+" has the move", func() bool { return db.metric(metric, `action="move"`) == 1 })
 	}
-	db.quiet(ctx)
-	if n := db.counted("ha_sidecar_failover_step_seconds_count", "."); n != 0 {
-		db.t.Errorf("%v steps of a walk were taken", n)
+	db.wantNoAction(ctx)
+	if n := db.metric("ha_sidecar_failover_step_seconds_count", "."); n != 0 {
+		db.t.Errorf("%v failover steps ran", n)
 	}
 }

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	startBound = 2 * time.Minute
-	// caseBound limits the total time that a test waits.
-	caseBound     = 100 * time.Second
+	startTimeout = 2 * time.Minute
+	// testTimeout limits the total time that a test waits.
+	testTimeout   = 100 * time.Second
 	leaseDuration = 8 * time.Second
 	suspectFor    = 3 * time.Second
 )
@@ -67,8 +67,8 @@ type world struct {
 	dir string
 	// free contains the nodes that no test has reserved.
 	free chan string
-	// turns limits the number of reserved nodes, so that pods have somewhere to go.
-	turns chan struct{}
+	// slots limits the number of reserved nodes, so that pods have somewhere to go.
+	slots chan struct{}
 	other *process.Process
 }
 
@@ -85,8 +85,8 @@ func ownWorld(t *testing.T, cfg rig.Config) *world {
 func serialTest(t *testing.T) (context.Context, *world, string) {
 	t.Helper()
 	w := sharedWorld(t)
-	node := w.node(t)
-	return bounded(t), w, node
+	node := w.reserveNode(t)
+	return testContext(t), w, node
 }
 
 // parallelTest is like serialTest for a test that runs alongside others.
@@ -96,17 +96,17 @@ func parallelTest(t *testing.T) (context.Context, *world, string) {
 	return serialTest(t)
 }
 
-func bounded(t *testing.T) context.Context { return rig.Context(t, caseBound) }
+func testContext(t *testing.T) context.Context { return rig.Context(t, testTimeout) }
 
 func startWorld(ctx context.Context, cfg rig.Config) (*world, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, startBound, fmt.Errorf("a world takes more than %v to start", startBound))
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("a world takes more than %v to start", startTimeout))
 	defer cancel()
 	// Keep the path short enough for Unix sockets.
 	dir, err := os.MkdirTemp("", "ha-e2e-")
 	if err != nil {
 		return nil, err
 	}
-	w := &world{dir: dir, free: make(chan string, cfg.Nodes), turns: make(chan struct{}, max(1, cfg.Nodes/2))}
+	w := &world{dir: dir, free: make(chan string, cfg.Nodes), slots: make(chan struct{}, max(1, cfg.Nodes/2))}
 	cfg.Dir, cfg.AuditLog = dir, filepath.Join(dir, "audit.log")
 	cfg.NodeArgs = append(cfg.NodeArgs, "--volume-health-interval=500ms", "--lease-renew-interval=1s", "--csi-node-socket=unix://"+w.otherSocket())
 	cfg.ClusterArgs = append([]string{"kube-controller-manager=--attach-detach-reconcile-sync-period=2s"}, cfg.ClusterArgs...)

@@ -18,14 +18,14 @@ import (
 // node that it has not reserved.
 func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	db := w.database(ctx, t, "piraeus7", node)
+	db := w.startDatabase(ctx, t, "piraeus7", node)
 	first := db.pod.Spec.NodeName
-	db.cordons(ctx) // the hold ends after 3 s here, and the pod prefers this node
-	db.fails(ctx)
-	db.moves(ctx)
+	db.cordonUntilCleanup(ctx) // the hold ends after 3 s here, and the pod prefers this node
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
 	second := db.pod.Spec.NodeName
-	db.fails(ctx)
-	db.moves(ctx)
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
 	for _, node := range []string{first, second} {
 		db.await(ctx, "the VolumeAttachment on "+node+" is gone", func() bool { return db.attachment(node) == nil })
 	}
@@ -33,13 +33,13 @@ func TestPiraeus7_SecondFailoverOfTheSameVolume(t *testing.T) {
 
 // On a Ready node, pods are evicted and stopped by the kubelet, not force-deleted. The node is held first,
 // so the replacement avoids it despite preferring it.
-func TestPiraeusPR16_CSM87_ReadyNodeIsAsked(t *testing.T) {
+func TestPiraeusPR16_CSM87_PodOnReadyNodeIsEvicted(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "pr16-asked", node)
+	db := w.startDatabase(ctx, t, "pr16-asked", node)
 	old := db.pod
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverEvicted", "fails on node "+old.Spec.NodeName)
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	for _, ch := range w.Observer.Changes() {
 		if va, ok := ch.New.(*storagev1.VolumeAttachment); ok && onNode(va, db.pv.Name, old.Spec.NodeName) && volume.Fenced(va) {
 			t.Error("a fence was recorded, although the pod went when it was asked to")
@@ -52,14 +52,14 @@ func TestPiraeusPR16_CSM87_ReadyNodeIsAsked(t *testing.T) {
 
 // A pod that is stuck after its eviction is fenced and force-deleted before its VolumeAttachment is
 // deleted. The new node attaches the volume in seconds, not after minutes of Multi-Attach errors.
-func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
+func TestPiraeusPR16_Longhorn2947_StuckPodIsDeletedBeforeItsAttachment(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "longhorn2947", node)
+	db := w.startDatabase(ctx, t, "longhorn2947", node)
 	old := db.pod
-	db.hangs(ctx)
+	db.hangContainerStop(ctx)
 	begun := time.Now()
-	db.fails(ctx)
-	db.moves(ctx)
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
 	if len(w.Events(old.Name, "ForceDeleted")) == 0 {
 		t.Error("no ForceDeleted event")
 	}
@@ -70,7 +70,7 @@ func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 		}
 		return at
 	}
-	signal := at("the pod's status tells of its volume", func(ch rig.Change) bool {
+	signal := at("the pod's status reports the failure", func(ch rig.Change) bool {
 		pod, ok := ch.New.(*v1.Pod)
 		return ok && pod.UID == old.UID && slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
 	})
@@ -102,15 +102,15 @@ func TestLonghorn2947_PodGoesBeforeItsAttachment(t *testing.T) {
 
 // A user deletes the VolumeAttachment of a stuck pod, and Kubernetes recreates it because the pod still
 // exists. The move still completes.
-func TestLonghorn5937_Kubernetes106151_AttachmentMadeAgainUnderTheMove(t *testing.T) {
+func TestLonghorn5937_Kubernetes106151_AttachmentRecreatedDuringMove(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "longhorn5937", node)
-	db.hangs(ctx)
+	db := w.startDatabase(ctx, t, "longhorn5937", node)
+	db.hangContainerStop(ctx)
 	old := db.attachment(db.pod.Spec.NodeName)
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverEvicted", "")
-	rig.Must(t, w.Client.StorageV1().VolumeAttachments().Delete(ctx, old.Name, deleteNow(old.UID)))
-	db.moves(ctx)
+	rig.Must(t, w.Client.StorageV1().VolumeAttachments().Delete(ctx, old.Name, withUID(old.UID)))
+	db.awaitMoved(ctx)
 	db.await(ctx, "the old node's VolumeAttachment is gone for good", func() bool { return db.attachment(old.Spec.NodeName) == nil })
 	if _, again := w.Observer.First(old.CreationTimestamp.Time, func(ch rig.Change) bool {
 		va, ok := ch.New.(*storagev1.VolumeAttachment)
@@ -125,10 +125,10 @@ func onNode(va *storagev1.VolumeAttachment, pv, node string) bool {
 	return va.Spec.NodeName == node && va.Spec.Source.PersistentVolumeName != nil && *va.Spec.Source.PersistentVolumeName == pv
 }
 
-// hangs makes the pod's node unable to stop containers until the test ends.
-func (db *database) hangs(ctx context.Context) {
+// hangContainerStop makes the pod's node unable to stop containers until the test ends.
+func (db *database) hangContainerStop(ctx context.Context) {
 	db.t.Helper()
 	node := db.NodeNamed(db.pod.Spec.NodeName)
 	rig.Must(db.t, node.Agent.Inject(ctx, nodectl.HangKill))
-	rig.Cleanup(db.t, caseBound, func(ctx context.Context) { rig.Check(db.t, node.Agent.Release(ctx)) })
+	rig.Cleanup(db.t, testTimeout, func(ctx context.Context) { rig.Check(db.t, node.Agent.Release(ctx)) })
 }

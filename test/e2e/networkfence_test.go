@@ -43,8 +43,8 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 	return w
 }
 
-// cutOff disconnects the database's node from the API server. Its processes keep running.
-func (db *database) cutOff(ctx context.Context) *rig.Node {
+// partition disconnects the database's node from the API server. Its processes keep running.
+func (db *database) partition(ctx context.Context) *rig.Node {
 	db.t.Helper()
 	node := db.NodeNamed(db.pod.Spec.NodeName)
 	rig.Must(db.t, node.Agent.Inject(ctx, nodectl.Partition))
@@ -56,14 +56,14 @@ func (db *database) cutOff(ctx context.Context) *rig.Node {
 // its hold is released.
 func TestNetworkFence(t *testing.T) {
 	w := networkWorld(t, "--network-fence")
-	ctx := bounded(t)
-	db := w.database(ctx, t, "network-fence", "")
-	node := db.cutOff(ctx)
-	db.moves(ctx)
+	ctx := testContext(t)
+	db := w.startDatabase(ctx, t, "network-fence", "")
+	node := db.partition(ctx)
+	db.awaitMoved(ctx)
 	if !held(w.Node(node.Name)) || w.Node(node.Name).Annotations[volume.NetworkFenceKey(rig.Driver)] == "" {
 		t.Errorf("annotations of %s: %v", node.Name, w.Node(node.Name).Annotations)
 	}
-	w.reboots(ctx, t, node.Name)
+	w.reboot(ctx, t, node.Name)
 	db.await(ctx, node.Name+" may have volumes again", func() bool { return !held(w.Node(node.Name)) })
 	var released time.Time // its taint was still there in the change before
 	for _, c := range w.Observer.Changes() {
@@ -81,18 +81,18 @@ func TestNetworkFence(t *testing.T) {
 	if lifted < 0 || !ledger[lifted].Time.Before(released) {
 		t.Errorf("%s had no access to the storage again when pods could use it: %v", node.Name, ledger)
 	}
-	db.writes(ctx)
+	db.awaitWrite(ctx)
 }
 
 // If the driver does not support NetworkFence, no pod is moved off a node that may still be writing, and
 // an event explains why.
-func TestNetworkFenceThatTheDriverDoesNotServe(t *testing.T) {
+func TestNetworkFenceUnsupported(t *testing.T) {
 	w := networkWorld(t)
-	ctx := bounded(t)
-	db := w.database(ctx, t, "no-network-fence", "")
-	node := db.cutOff(ctx)
+	ctx := testContext(t)
+	db := w.startDatabase(ctx, t, "no-network-fence", "")
+	node := db.partition(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "does not serve NetworkFence")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 	rig.Must(t, node.Agent.Release(ctx, nodectl.Partition))
-	db.writes(ctx)
+	db.awaitWrite(ctx)
 }

@@ -55,28 +55,28 @@ func TestNodeFails(t *testing.T) {
 			db.cordon(ctx, node.Name, true)
 		}, more: func(ctx context.Context, db *database, node *rig.Node) {
 			db.awaitEvent(ctx, "FailoverDelayed", "Maintenance")
-			db.untouched(ctx)
+			db.wantUntouched(ctx)
 			db.cordon(ctx, node.Name, false)
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			ctx := bounded(t)
-			db := w.database(ctx, t, tc.name, "")
+			ctx := testContext(t)
+			db := w.startDatabase(ctx, t, tc.name, "")
 			node := w.NodeNamed(db.pod.Spec.NodeName)
 			if tc.first != nil {
 				tc.first(ctx, db, node)
 			}
 			began := time.Now()
 			rig.Must(t, node.Agent.Inject(ctx, tc.fault))
-			db.await(ctx, node.Name+" is given up", func() bool { return !kube.NodeReady(w.Node(node.Name)) })
+			db.await(ctx, node.Name+" is unreachable", func() bool { return !kube.NodeReady(w.Node(node.Name)) })
 			given := time.Now()
 			if tc.more != nil {
 				tc.more(ctx, db, node)
 			}
-			db.moves(ctx)
-			t.Logf("given up after %v, writes elsewhere %v later", given.Sub(began), time.Since(given))
+			db.awaitMoved(ctx)
+			t.Logf("unreachable after %v, writes elsewhere %v later", given.Sub(began), time.Since(given))
 			db.await(ctx, "the taint out-of-service is taken away", func() bool { return !rig.HasTaint(w.Node(node.Name), v1.TaintNodeOutOfService) })
-			db.returns(ctx, node, tc.fault)
+			db.recoverNode(ctx, node, tc.fault)
 		})
 	}
 }
@@ -90,21 +90,21 @@ func TestNodeFailsByItsLease(t *testing.T) {
 		NodeArgs:    []string{"--lease-duration=10s"},
 		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=1m"},
 	})
-	ctx := bounded(t)
-	db := w.database(ctx, t, "by-its-lease", "")
+	ctx := testContext(t)
+	db := w.startDatabase(ctx, t, "by-its-lease", "")
 	node := w.NodeNamed(db.pod.Spec.NodeName)
 	began := time.Now()
 	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	t.Logf("writes elsewhere after %v", time.Since(began))
 	if !kube.NodeReady(w.Node(node.Name)) {
-		t.Errorf("Kubernetes has given %s up before", node.Name)
+		t.Errorf("Kubernetes marked %s unreachable before the move", node.Name)
 	}
-	db.returns(ctx, node, nodectl.PowerOff)
+	db.recoverNode(ctx, node, nodectl.PowerOff)
 }
 
-// returns brings a failed node back and checks that its hold is released only if it rebooted.
-func (db *database) returns(ctx context.Context, node *rig.Node, fault nodectl.Fault) {
+// recoverNode brings a failed node back and checks that its hold is released only if it rebooted.
+func (db *database) recoverNode(ctx context.Context, node *rig.Node, fault nodectl.Fault) {
 	db.t.Helper()
 	start := node.StartAgent
 	if fault == nodectl.Partition {
@@ -118,5 +118,5 @@ func (db *database) returns(ctx context.Context, node *rig.Node, fault nodectl.F
 	case !held(db.Node(node.Name)):
 		db.t.Errorf("%s may have volumes again, and was not rebooted", node.Name)
 	}
-	db.writes(ctx)
+	db.awaitWrite(ctx)
 }

@@ -41,7 +41,7 @@ func TestNodeControllerLibrary(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := kubelets{t: t, ctx: bounded(t), Interface: cluster.Client()}
+			k := kubelets{t: t, ctx: testContext(t), Interface: cluster.Client()}
 			rig.Must(t, k.CoreV1().Nodes().DeleteCollection(k.ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
 			test(k)
 		})

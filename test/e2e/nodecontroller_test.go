@@ -24,7 +24,7 @@ func TestNodeController(t *testing.T) {
 		Nodes: 2, Replicas: 1, Values: quickValues, SidecarArgs: quickArgs, NodeArgs: []string{"--lease-duration=4s"},
 		ControllerManagerApart: true,
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	w.stopNodeLifecycle(t)
 	w.applyDocs(ctx, t, "nodecontroller.md")
 	kubeconfig, err := w.Cluster.ServiceAccountKubeconfig(ctx, "kube-system", "nodecontroller")
@@ -33,7 +33,7 @@ func TestNodeController(t *testing.T) {
 	if _, err := w.StartOther(ctx, "ha-sidecar", "/readyz", "--kubeconfig="+kubeconfig, "--controllers=nodecontroller", "--nodecontroller-eviction-timeout=5s"); err != nil {
 		t.Fatal(err)
 	}
-	db := w.database(ctx, t, "nodecontroller", "")
+	db := w.startDatabase(ctx, t, "nodecontroller", "")
 	node := w.NodeNamed(db.pod.Spec.NodeName)
 	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
 	db.await(ctx, "the node is tainted as unreachable", func() bool {
@@ -44,7 +44,7 @@ func TestNodeController(t *testing.T) {
 		t.Errorf("the pod was replaced though it may still run: %v", pod)
 	}
 	rig.Must(t, node.StartAgent(ctx))
-	db.replaced(ctx)
+	db.awaitReplaced(ctx)
 }
 
 // stopNodeLifecycle restarts kube-controller-manager without its node lifecycle controller.

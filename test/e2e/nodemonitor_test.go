@@ -39,7 +39,7 @@ func TestNodeMonitor(t *testing.T) {
 		"a node reports about itself alone":                       nodeReportsAboutItself,
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx := rig.Context(t, 2*caseBound)
+			ctx := rig.Context(t, 2*testTimeout)
 			test(ctx, t, w)
 		})
 	}
@@ -48,12 +48,12 @@ func TestNodeMonitor(t *testing.T) {
 // The pod does not stop in time, so its volume is fenced. The hold is released without a reboot or an
 // annotation once the monitor reports the volume unmounted.
 func fencedVolumeIsUnmounted(ctx context.Context, t *testing.T, w *world) {
-	db := w.database(ctx, t, "unmounted", "node-1")
+	db := w.startDatabase(ctx, t, "unmounted", "node-1")
 	n := w.NodeNamed("node-1")
 	mounted := inject(ctx, t, n.Driver, simctl.Fault{Method: "NodeUnpublishVolume", Volume: db.id(), Code: codes.Internal})
-	db.fails(ctx)
-	db.moves(ctx)
-	db.heals(ctx)
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
+	db.repairPaths(ctx)
 	db.await(ctx, "the node is held for a fenced volume", func() bool { return db.fencedOn(n.Name) })
 	rig.Must(t, n.Driver.Clear(ctx, mounted))
 	db.awaitHoldReleased(ctx, n.Name)
@@ -62,20 +62,20 @@ func fencedVolumeIsUnmounted(ctx context.Context, t *testing.T, w *world) {
 // The driver's node service dies, which breaks its FUSE mount. The pod fits on no other node, so it is
 // evicted and returns once the volume is unmounted.
 func brokenMountIsReplaced(ctx context.Context, t *testing.T, w *world) {
-	db := w.database(ctx, t, "remounted", "node-1", func(p *v1.PodTemplateSpec) {
+	db := w.startDatabase(ctx, t, "remounted", "node-1", func(p *v1.PodTemplateSpec) {
 		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: "node-1"}
 	})
 	n := w.NodeNamed("node-1")
 	n.KillDriver()
 	db.awaitEvent(ctx, "FailoverEvicted", "")
 	rig.Must(t, n.RestartDriver(ctx))
-	db.replaced(ctx)
+	db.awaitReplaced(ctx)
 	db.awaitHoldReleased(ctx, n.Name)
 }
 
 // A mount hangs in the kernel, as with NFS. Failover is paused on the node, so that the pod stays.
 func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
-	db, n := w.database(ctx, t, "hanging", "node-3"), w.NodeNamed("node-3")
+	db, n := w.startDatabase(ctx, t, "hanging", "node-3"), w.NodeNamed("node-3")
 	pause := func(reason string) {
 		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%s}}}`, volume.AnnotationPaused, reason)
 		_, err := w.Client.CoreV1().Nodes().Patch(ctx, n.Name, types.MergePatchType, patch, metav1.PatchOptions{})
@@ -83,34 +83,34 @@ func restartsWhileAProbeHangs(ctx context.Context, t *testing.T, w *world) {
 	}
 	pause(`"test"`)
 	defer n.ThawDriver() // if the test fails
-	db.reportedAfter(ctx, n, nodemonitor.ReasonNotResponding, n.FreezeDriver)
-	db.reportedAfter(ctx, n, nodemonitor.ReasonNotResponding, func() error {
+	db.awaitReport(ctx, n, nodemonitor.ReasonNotResponding, n.FreezeDriver)
+	db.awaitReport(ctx, n, nodemonitor.ReasonNotResponding, func() error {
 		n.KillAgent()
-		return errors.Join(n.Monitor.Stop(caseBound), n.StartMonitor(ctx), n.StartAgent(ctx))
+		return errors.Join(n.Monitor.Stop(testTimeout), n.StartMonitor(ctx), n.StartAgent(ctx))
 	})
-	db.reportedAfter(ctx, n, "", n.ThawDriver)
-	db.untouched(ctx)
+	db.awaitReport(ctx, n, "", n.ThawDriver)
+	db.wantUntouched(ctx)
 
 	// The driver is replaced by a version with health calls. Its mounts do not survive that.
-	db.reportedAfter(ctx, n, nodemonitor.ReasonNotResponding, n.FreezeDriver)
-	db.reportedAfter(ctx, n, nodemonitor.ReasonMountBroken, func() error { n.KillDriver(); return nil })
+	db.awaitReport(ctx, n, nodemonitor.ReasonNotResponding, n.FreezeDriver)
+	db.awaitReport(ctx, n, nodemonitor.ReasonMountBroken, func() error { n.KillDriver(); return nil })
 	db.awaitEvent(ctx, "FailoverRefused", "paused")
 	pause("null")
 	db.awaitEvent(ctx, "FailoverEvicted", "")
 	rig.Must(t, n.RestartDriver(ctx, "--health=v1.13"))
-	db.replaced(ctx)
+	db.awaitReplaced(ctx)
 	db.awaitHoldReleased(ctx, n.Name)
 
-	db = w.database(ctx, t, "upgraded", n.Name)
-	db.reportedAfter(ctx, n, "OnePathLeft", func() error {
+	db = w.startDatabase(ctx, t, "upgraded", n.Name)
+	db.awaitReport(ctx, n, "OnePathLeft", func() error {
 		return w.Driver.SetHealth(ctx, db.id(), n.Name, simctl.Condition{Kind: state.Degraded, Reason: "OnePathLeft"})
 	})
-	db.reportedAfter(ctx, n, "", func() error { return w.Driver.SetHealth(ctx, db.id(), n.Name) })
+	db.awaitReport(ctx, n, "", func() error { return w.Driver.SetHealth(ctx, db.id(), n.Name) })
 }
 
-// reportedAfter calls change and waits until the monitor reports the volume with the reason. An empty
+// awaitReport calls change and waits until the monitor reports the volume with the reason. An empty
 // reason means healthy.
-func (db *database) reportedAfter(ctx context.Context, n *rig.Node, reason string, change func() error) {
+func (db *database) awaitReport(ctx context.Context, n *rig.Node, reason string, change func() error) {
 	db.t.Helper()
 	began := time.Now()
 	rig.Must(db.t, change())

@@ -20,8 +20,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// lost is a database and the node that fails under it.
-type lost struct {
+// nodeFailure is a database and the node that fails under it.
+type nodeFailure struct {
 	*database
 	node *rig.Node
 	// fence is the ID of the fault that makes fencing fail, if any.
@@ -36,36 +36,36 @@ func TestNodeReturns(t *testing.T) {
 		fault nodectl.Fault
 		// unrecorded makes the API server reject the fence record. unfenced makes the driver fail the fence.
 		unrecorded, unfenced bool
-		run                  func(ctx context.Context, l *lost)
+		run                  func(ctx context.Context, l *nodeFailure)
 	}{
 		{name: "before-the-record", fault: nodectl.Partition, unrecorded: true, run: returnsUnrecorded},
 		{name: "after-the-record", fault: nodectl.Partition, unfenced: true, run: returnsRecorded},
 		{name: "longhorn2848-deleted-before-the-record", fault: nodectl.PowerOff, unrecorded: true, run: deletedUnrecorded},
-		{name: "longhorn3149-deleted-and-made-again-in-the-move", fault: nodectl.Partition, unfenced: true, run: madeAgainRecorded},
-		{name: "deleted-and-made-again-after-the-move", fault: nodectl.Partition, run: madeAgainMoved},
+		{name: "longhorn3149-deleted-and-made-again-in-the-move", fault: nodectl.Partition, unfenced: true, run: recreatedDuringMove},
+		{name: "deleted-and-made-again-after-the-move", fault: nodectl.Partition, run: recreatedAfterMove},
 	}
 	w := nodesWorld(t, func(cfg *rig.Config) {
 		cfg.Nodes = len(cases) + 2
 		cfg.Values = append(cfg.Values, longLeases...)
 		cfg.ClusterArgs = cfg.ClusterArgs[1:] // checks every 2 s what is attached: a deleted Node cannot have the taint out-of-service
 	})
-	ctx := bounded(t)
-	all := make([]*lost, len(cases))
+	ctx := testContext(t)
+	all := make([]*nodeFailure, len(cases))
 	for i, tc := range cases {
 		node := w.Nodes[i]
-		all[i] = &lost{database: w.create(ctx, t, tc.name, node.Name), node: node}
+		all[i] = &nodeFailure{database: w.createDatabase(ctx, t, tc.name, node.Name), node: node}
 		if tc.unrecorded {
 			w.refuseRecords(ctx, t, node.Name)
 		}
 	}
 	for i, tc := range cases {
 		l := all[i]
-		if l.runs(ctx); l.pod.Spec.NodeName != l.node.Name {
+		if l.awaitFirstPod(ctx); l.pod.Spec.NodeName != l.node.Name {
 			t.Fatalf("%s runs on %s and not on %s", l.name, l.pod.Spec.NodeName, l.node.Name)
 		}
-		l.writes(ctx)
+		l.awaitWrite(ctx)
 		if tc.unrecorded {
-			l.recordsRefused(ctx)
+			l.awaitRecordsRefused(ctx)
 		}
 		if tc.unfenced {
 			l.fence = l.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
@@ -77,8 +77,8 @@ func TestNodeReturns(t *testing.T) {
 	for i, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
-			in(t, all[i].database)
+			ctx := testContext(t)
+			reportTo(t, all[i].database)
 			all[i].await(ctx, "the node is held", func() bool { return held(w.Node(all[i].node.Name)) })
 			began := time.Now()
 			tc.run(ctx, all[i])
@@ -88,31 +88,31 @@ func TestNodeReturns(t *testing.T) {
 }
 
 // Until the fence is recorded, the move can be canceled: the pod stays and keeps writing.
-func returnsUnrecorded(ctx context.Context, l *lost) {
+func returnsUnrecorded(ctx context.Context, l *nodeFailure) {
 	l.awaitEvent(ctx, "FailoverStepFailed", "no fence is recorded")
-	l.comesBack(ctx)
+	l.reconnect(ctx)
 	l.awaitHoldReleased(ctx, l.node.Name)
 	l.acceptRecords(ctx)
-	l.untouched(ctx)
-	l.writes(ctx)
+	l.wantUntouched(ctx)
+	l.awaitWrite(ctx)
 }
 
 // Once the fence is recorded, the pod moves and the node is held until it reboots.
-func returnsRecorded(ctx context.Context, l *lost) {
-	l.hits(ctx, l.fence, 1)
-	l.comesBack(ctx)
-	l.storageObeys(ctx)
-	l.moves(ctx)
-	l.staysHeld(ctx)
+func returnsRecorded(ctx context.Context, l *nodeFailure) {
+	l.awaitHits(ctx, l.fence, 1)
+	l.reconnect(ctx)
+	l.clearFenceFault(ctx)
+	l.awaitMoved(ctx)
+	l.awaitHeld(ctx)
 }
 
 // A Node that is deleted while down still counts as failed. Its pods move without waiting 7 minutes for
 // Kubernetes to detach the volume.
-func deletedUnrecorded(ctx context.Context, l *lost) {
+func deletedUnrecorded(ctx context.Context, l *nodeFailure) {
 	l.awaitEvent(ctx, "FailoverStepFailed", "no fence is recorded")
 	l.deleteNode(ctx)
 	l.acceptRecords(ctx)
-	l.moves(ctx)
+	l.awaitMoved(ctx)
 	rig.Must(l.t, l.node.StartAgent(ctx))
 	l.await(ctx, "the new Node is ready, and was rebooted", func() bool {
 		node := l.Node(l.node.Name)
@@ -121,30 +121,30 @@ func deletedUnrecorded(ctx context.Context, l *lost) {
 }
 
 // The new Node of the same machine is held like the old one.
-func madeAgainRecorded(ctx context.Context, l *lost) {
-	l.hits(ctx, l.fence, 1)
+func recreatedDuringMove(ctx context.Context, l *nodeFailure) {
+	l.awaitHits(ctx, l.fence, 1)
 	l.deleteNode(ctx)
-	l.comesBack(ctx)
-	l.storageObeys(ctx)
-	l.moves(ctx)
-	l.staysHeld(ctx)
+	l.reconnect(ctx)
+	l.clearFenceFault(ctx)
+	l.awaitMoved(ctx)
+	l.awaitHeld(ctx)
 }
 
 // The same applies after the move, and the old pod's containers are stopped.
-func madeAgainMoved(ctx context.Context, l *lost) {
+func recreatedAfterMove(ctx context.Context, l *nodeFailure) {
 	old := l.pod
-	l.moves(ctx)
+	l.awaitMoved(ctx)
 	l.deleteNode(ctx)
-	l.comesBack(ctx)
+	l.reconnect(ctx)
 	l.await(ctx, "the old pod has ended", func() bool {
 		status, err := l.node.Agent.Status(ctx)
 		return err == nil && !slices.ContainsFunc(status.Pods, func(p nodectl.Pod) bool { return p.UID == string(old.UID) })
 	})
-	l.staysHeld(ctx)
+	l.awaitHeld(ctx)
 }
 
-// comesBack ends the partition of the node, and waits until its Node is ready.
-func (l *lost) comesBack(ctx context.Context) {
+// reconnect ends the partition of the node, and waits until its Node is ready.
+func (l *nodeFailure) reconnect(ctx context.Context) {
 	l.t.Helper()
 	rig.Must(l.t, l.node.Agent.Release(ctx))
 	l.await(ctx, l.node.Name+" is back", func() bool {
@@ -153,23 +153,23 @@ func (l *lost) comesBack(ctx context.Context) {
 	})
 }
 
-// staysHeld checks that the node, which has not rebooted, is held for the fenced volume.
-func (l *lost) staysHeld(ctx context.Context) {
+// awaitHeld checks that the node, which has not rebooted, is held for the fenced volume.
+func (l *nodeFailure) awaitHeld(ctx context.Context) {
 	l.t.Helper()
 	l.await(ctx, l.node.Name+" is held for the volume that was fenced", func() bool {
 		node := l.Node(l.node.Name)
 		rec, err := volume.ParseHoldRecord(node.Annotations[volume.HoldKey(rig.Driver)])
 		return err == nil && held(node) && slices.ContainsFunc(rec.Volumes, func(v volume.HeldVolume) bool { return v.PV == l.pv.Name && v.Fenced })
 	})
-	l.writes(ctx)
+	l.awaitWrite(ctx)
 }
 
-func (l *lost) storageObeys(ctx context.Context) {
+func (l *nodeFailure) clearFenceFault(ctx context.Context) {
 	l.t.Helper()
 	rig.Must(l.t, l.Driver.Clear(ctx, l.fence))
 }
 
-func (l *lost) deleteNode(ctx context.Context) {
+func (l *nodeFailure) deleteNode(ctx context.Context) {
 	l.t.Helper()
 	rig.Must(l.t, l.Client.CoreV1().Nodes().Delete(ctx, l.node.Name, metav1.DeleteOptions{}))
 }
@@ -184,8 +184,8 @@ func (w *world) refuseRecords(ctx context.Context, t *testing.T, node string) {
 	}))
 }
 
-// recordsRefused waits until the admission policy is in effect.
-func (l *lost) recordsRefused(ctx context.Context) {
+// awaitRecordsRefused waits until the admission policy is in effect.
+func (l *nodeFailure) awaitRecordsRefused(ctx context.Context) {
 	l.t.Helper()
 	patch := []byte(`{"metadata":{"annotations":{"` + volume.AnnotationFenced + `":"a try"}}}`)
 	l.await(ctx, "the API server refuses fence records", func() bool {
@@ -195,7 +195,7 @@ func (l *lost) recordsRefused(ctx context.Context) {
 	})
 }
 
-func (l *lost) acceptRecords(ctx context.Context) {
+func (l *nodeFailure) acceptRecords(ctx context.Context) {
 	l.t.Helper()
 	rig.Must(l.t, l.DisableAdmissionRule(ctx, "no-records-"+l.node.Name))
 }

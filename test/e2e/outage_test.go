@@ -43,12 +43,12 @@ func TestFoundB4_PodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 	ctx := rig.Context(t, bound)
 	o := &outage{world: w, t: t}
 	for i := range 6 {
-		o.dbs = append(o.dbs, w.database(ctx, t, fmt.Sprintf("outage-%d", i+1), w.Nodes[i%3].Name))
+		o.dbs = append(o.dbs, w.startDatabase(ctx, t, fmt.Sprintf("outage-%d", i+1), w.Nodes[i%3].Name))
 	}
-	o.strikes(ctx, lasts)
-	o.passes(ctx)
+	o.begin(ctx, lasts)
+	o.end(ctx)
 	for _, db := range o.dbs {
-		db.moves(ctx)
+		db.awaitMoved(ctx)
 		t.Logf("%8s  %s writes on %s", o.since(time.Now()), db.name, db.pod.Spec.NodeName)
 	}
 	o.dbs[0].await(ctx, "the circuit breaker closes", func() bool { return len(w.Events(rig.Driver, "FailoverBreakerClosed")) > 0 })
@@ -65,8 +65,8 @@ func TestFoundB4_PodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 	}
 }
 
-// strikes breaks all paths and checks that nothing moves for the given time.
-func (o *outage) strikes(ctx context.Context, lasts time.Duration) {
+// begin breaks all paths and checks that nothing moves for the given time.
+func (o *outage) begin(ctx context.Context, lasts time.Duration) {
 	o.t.Helper()
 	o.begun = time.Now()
 	for _, db := range o.dbs {
@@ -85,12 +85,12 @@ func (o *outage) strikes(ctx context.Context, lasts time.Duration) {
 		o.t.Fatal(context.Cause(ctx))
 	}
 	for _, db := range o.dbs {
-		db.untouched(ctx)
+		db.wantUntouched(ctx)
 	}
 }
 
-// passes repairs all paths except those of existing mounts.
-func (o *outage) passes(ctx context.Context) {
+// end repairs all paths except those of existing mounts.
+func (o *outage) end(ctx context.Context) {
 	o.t.Helper()
 	for _, db := range o.dbs {
 		for _, node := range o.Nodes {
@@ -134,7 +134,7 @@ func (o *outage) timeline() (lines []string) {
 				what = obj.Name + " is made again"
 			case obj.DeletionTimestamp != nil && old.DeletionTimestamp == nil:
 				what = obj.Name + " is asked to leave " + obj.Spec.NodeName
-			case runs(obj) && !runs(old):
+			case isRunning(obj) && !isRunning(old):
 				what = obj.Name + " runs on " + obj.Spec.NodeName
 			}
 		}
@@ -145,7 +145,7 @@ func (o *outage) timeline() (lines []string) {
 	return lines
 }
 
-func runs(pod *v1.Pod) bool {
+func isRunning(pod *v1.Pod) bool {
 	return pod != nil && pod.Status.Phase == v1.PodRunning && pod.DeletionTimestamp == nil
 }
 
@@ -160,7 +160,7 @@ func (o *outage) mostDown() (most int) {
 		if !ok || ch.At.Before(o.begun) || !slices.ContainsFunc(o.dbs, func(db *database) bool { return db.name+"-0" == pod.Name }) {
 			continue
 		}
-		if down[pod.Name] = ch.Verb == "deleted" || !runs(pod); !down[pod.Name] {
+		if down[pod.Name] = ch.Verb == "deleted" || !isRunning(pod); !down[pod.Name] {
 			delete(down, pod.Name)
 		}
 		most = max(most, len(down))

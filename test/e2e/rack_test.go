@@ -36,14 +36,14 @@ func TestRackFails(t *testing.T) {
 		cfg.NodeArgs = []string{"--lease-duration=4s"}
 		cfg.Values = append(append(cfg.Values, longLeases...), "failover.maxFailingNodes=40%")
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	var dbs []*database
 	for i := range 3 {
-		dbs = append(dbs, w.create(ctx, t, fmt.Sprintf("rack-%d", i+1), w.Nodes[i].Name))
+		dbs = append(dbs, w.createDatabase(ctx, t, fmt.Sprintf("rack-%d", i+1), w.Nodes[i].Name))
 	}
 	for _, db := range dbs {
-		db.runs(ctx)
-		db.writes(ctx)
+		db.awaitFirstPod(ctx)
+		db.awaitWrite(ctx)
 	}
 
 	within := w.nodesOf(dbs[:2], 2)
@@ -52,12 +52,12 @@ func TestRackFails(t *testing.T) {
 	}
 	began := time.Now()
 	for _, db := range dbs[:2] {
-		db.moves(ctx)
+		db.awaitMoved(ctx)
 	}
 	t.Logf("both pods write elsewhere after %v", time.Since(began))
-	dbs[2].untouched(ctx)
+	dbs[2].wantUntouched(ctx)
 	for _, node := range within {
-		dbs[0].returns(ctx, node, nodectl.PowerOff)
+		dbs[0].recoverNode(ctx, node, nodectl.PowerOff)
 	}
 
 	beyond := w.nodesOf(dbs, 3)
@@ -68,7 +68,7 @@ func TestRackFails(t *testing.T) {
 		}
 		rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
 	}
-	dbs[0].await(ctx, "all are given up", func() bool {
+	dbs[0].await(ctx, "all are unreachable", func() bool {
 		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return kube.NodeReady(w.Node(n.Name)) })
 	})
 	for _, db := range dbs {
@@ -81,11 +81,11 @@ func TestRackFails(t *testing.T) {
 		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return !kube.NodeReady(w.Node(n.Name)) })
 	})
 	for _, db := range dbs {
-		db.untouched(ctx)
-		db.writes(ctx)
+		db.wantUntouched(ctx)
+		db.awaitWrite(ctx)
 	}
 	if n := len(w.deletions(dbs[0].pod.Name)) + len(w.deletions(dbs[1].pod.Name)); n != before {
-		t.Errorf("%d pods were asked to go", n-before)
+		t.Errorf("%d pods were evicted", n-before)
 	}
 	if n := len(w.Events(rig.Driver, "FailoverBreakerOpen")); n != 1 {
 		t.Errorf("%d events say that too many nodes fail, want 1", n)

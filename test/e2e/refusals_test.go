@@ -23,21 +23,21 @@ import (
 func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
 	ctx, w, node := parallelTest(t)
 	w.otherVolume(ctx, t, "piraeus18-other")
-	db := w.database(ctx, t, "piraeus18", node, func(p *v1.PodTemplateSpec) {
+	db := w.startDatabase(ctx, t, "piraeus18", node, func(p *v1.PodTemplateSpec) {
 		addVolume(p, "other", v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "piraeus18-other"}})
 	})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "UnsafeVolume: pod default/piraeus18-0 can write to what nothing fences: other (driver "+otherDriver+")")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 }
 
 // A pod with a writable hostPath is left untouched, with one event however often it is reconciled.
-func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
+func TestPiraeus59_HostPathIsReportedOnce(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "piraeus59", node, func(p *v1.PodTemplateSpec) {
+	db := w.startDatabase(ctx, t, "piraeus59", node, func(p *v1.PodTemplateSpec) {
 		addVolume(p, "localtime", v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/tmp"}})
 	})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "hostPath /tmp")
 	// Each value triggers a reconcile, and the last one allows the move.
 	for _, value := range []string{"false", "no", "true"} {
@@ -45,27 +45,27 @@ func TestPiraeus59_HostPathIsToldOnce(t *testing.T) {
 		if value == "true" {
 			break
 		}
-		db.untouched(ctx)
+		db.wantUntouched(ctx)
 	}
 	old := db.pod
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	events := slices.DeleteFunc(w.Events(old.Name, "FailoverRefused"), func(e *v1.Event) bool { return e.InvolvedObject.UID != old.UID })
-	if n := toldTimes(events); n != 1 {
-		t.Errorf("the refusal was told %d times, want once", n)
+	if n := eventCount(events); n != 1 {
+		t.Errorf("the refusal was reported %d times, want once", n)
 	}
 }
 
 // A pod that fits on only one node is not evicted.
 func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "pr25", node, func(p *v1.PodTemplateSpec) {
+	db := w.startDatabase(ctx, t, "pr25", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: node}
 	})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "NowhereToGo")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 	if n := len(w.deletions(db.pod.Name)); n != 0 {
-		t.Errorf("%d pods were asked to go", n)
+		t.Errorf("%d pods were evicted", n)
 	}
 	if held(w.Node(node)) {
 		t.Errorf("%s is held although nothing moves", node)
@@ -75,71 +75,71 @@ func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
 // A pod with required affinity to another pod on its node is not moved, and the event says why.
 func TestCSM165_RequiredPodAffinity(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	mate := w.database(ctx, t, "csm165-mate", node)
-	db := w.database(ctx, t, "csm165", node, func(p *v1.PodTemplateSpec) {
+	mate := w.startDatabase(ctx, t, "csm165-mate", node)
+	db := w.startDatabase(ctx, t, "csm165", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.Affinity.PodAffinity = &v1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []v1.PodAffinityTerm{{
 			TopologyKey: v1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": mate.name}},
 		}}}
 	})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "RequiredPodAffinity: pod default/csm165-0 requires (podAffinity) to run on the node of pod default/csm165-mate-0")
-	db.untouched(ctx)
-	mate.untouched(ctx)
+	db.wantUntouched(ctx)
+	mate.wantUntouched(ctx)
 }
 
 // A disruption budget is never overridden on a Ready node. At the deadline, the move ends with an event
 // and no fence.
-func TestDisruptionBudgetStandsOnAReadyNode(t *testing.T) {
+func TestDisruptionBudgetIsRespectedOnAReadyNode(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.database(ctx, t, "budget", node)
+	db := w.startDatabase(ctx, t, "budget", node)
 	one := intstr.FromInt32(1)
 	_, err := w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Create(ctx, &policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: db.name},
 		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &one, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": db.name}}},
 	}, metav1.CreateOptions{})
 	rig.Must(t, err)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		rig.Check(t, w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}))
 	})
-	db.fails(ctx)
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverEnded", "disruption budget")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 }
 
 // Pods are not moved while their namespace opts out.
 func TestOptOutOfANamespace(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	db := w.database(ctx, t, "opt-out", node)
+	db := w.startDatabase(ctx, t, "opt-out", node)
 	annotate := func(ctx context.Context, value any) {
 		if _, err := w.Client.CoreV1().Namespaces().Patch(ctx, rig.Namespace, types.MergePatchType, annotation(volume.ScopeKey, value), metav1.PatchOptions{}); err != nil {
 			t.Error(err)
 		}
 	}
 	annotate(ctx, "disabled")
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { annotate(ctx, nil) })
-	db.fails(ctx)
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { annotate(ctx, nil) })
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "OptedOut")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 	annotate(ctx, nil)
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 }
 
 // Pods are not moved while the CSIDriver has the paused annotation.
 func TestPausedDriver(t *testing.T) {
 	ctx, w, node := serialTest(t)
-	db := w.database(ctx, t, "paused", node)
+	db := w.startDatabase(ctx, t, "paused", node)
 	annotate := func(ctx context.Context, value any) {
 		if _, err := w.Client.StorageV1().CSIDrivers().Patch(ctx, rig.Driver, types.MergePatchType, annotation(volume.AnnotationPaused, value), metav1.PatchOptions{}); err != nil {
 			t.Error(err)
 		}
 	}
 	annotate(ctx, "array upgrade")
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { annotate(ctx, nil) })
-	db.fails(ctx)
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { annotate(ctx, nil) })
+	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "paused (array upgrade)")
-	db.untouched(ctx)
+	db.wantUntouched(ctx)
 	annotate(ctx, nil)
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 }
 
 // annotation returns a merge patch that sets an annotation, or removes it if value is nil.

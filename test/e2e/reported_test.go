@@ -20,14 +20,14 @@ func TestFoundB7_ControllerManagerMissesTheDetach(t *testing.T) {
 		Values:      enforceValues(),
 		SidecarArgs: quickArgs,
 	})
-	ctx := rig.Context(t, 3*caseBound)
-	db := w.database(ctx, t, "found-b7", "node-1")
+	ctx := rig.Context(t, 3*testTimeout)
+	db := w.startDatabase(ctx, t, "found-b7", "node-1")
 	old := db.pod
 	node := w.NodeNamed(old.Spec.NodeName)
 	inject(ctx, t, node.Driver, simctl.Fault{Method: "NodeUnpublishVolume", Volume: db.id(), Hang: true})
 	fence := db.inject(ctx, simctl.Fault{Method: unpublish, Hang: true})
-	db.fails(ctx)
-	db.hits(ctx, fence, 1)
+	db.breakPath(ctx)
+	db.awaitHits(ctx, fence, 1)
 	w.KillControllerManager()
 	rig.Must(t, w.Driver.Clear(ctx, fence))
 	db.await(ctx, "the volume is detached", func() bool { return db.attachment(node.Name) == nil })
@@ -45,9 +45,9 @@ func TestFoundB7_ControllerManagerMissesTheDetach(t *testing.T) {
 	}
 	begun = time.Now()
 	rig.Must(t, node.Driver.Clear(ctx))
-	w.reboots(ctx, t, node.Name)
+	w.reboot(ctx, t, node.Name)
 	db.await(ctx, "the move is done", func() bool { return len(w.Events(node.Name, "FailoverDone")) > 0 })
-	db.moves(ctx)
+	db.awaitMoved(ctx)
 	t.Logf("the pod writes %v after the reboot", time.Since(begun))
-	db.heals(ctx)
+	db.repairPaths(ctx)
 }

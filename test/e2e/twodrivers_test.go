@@ -22,11 +22,11 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 		// Without the out-of-service taint, Kubernetes needs up to this period to notice a detach.
 		cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--attach-detach-reconcile-sync-period=10s")
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	attacher, err := w.StartOther(ctx, "csi-attacher", "/metrics", "--csi-address="+w.SecondSocket())
 	rig.Must(t, err)
 	const node = "node-1"
-	ours, other := w.database(ctx, t, "with-sidecar", node), w.second(ctx, t, "without-sidecar", node)
+	ours, other := w.startDatabase(ctx, t, "with-sidecar", node), w.startSecondDriverDatabase(ctx, t, "without-sidecar", node)
 	failing := w.NodeNamed(node)
 	fails := func() {
 		t.Helper()
@@ -35,10 +35,10 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 
 	fails()
 	began := time.Now()
-	ours.moves(ctx)
+	ours.awaitMoved(ctx)
 	t.Logf("the pod of the driver with ha-sidecar writes elsewhere after %v", time.Since(began))
-	other.untouched(ctx)
-	other.writes(ctx) // the node is cut off, and its storage is not
+	other.wantUntouched(ctx)
+	other.awaitWrite(ctx) // the node is cut off, and its storage is not
 	publications, err := w.Second.Publications(ctx)
 	rig.Must(t, err)
 	if len(publications) != 1 || publications[0].Node != node {
@@ -47,19 +47,19 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	if w.wasOutOfService(node) {
 		t.Errorf("%s had the taint out-of-service, by which Kubernetes detaches the other driver's volume", node)
 	}
-	ours.returns(ctx, failing, nodectl.Partition)
+	ours.recoverNode(ctx, failing, nodectl.Partition)
 
 	rig.Must(t, attacher.Stop())
 	if _, err := w.StartBeside(ctx); err != nil {
 		t.Fatal(err)
 	}
-	ours.unfences(ctx, failing)
+	ours.unfenceAfterUnmount(ctx, failing)
 	ours.awaitHoldReleased(ctx, node)
-	again := w.database(ctx, t, "with-sidecar-too", node)
+	again := w.startDatabase(ctx, t, "with-sidecar-too", node)
 	fails()
 	began = time.Now()
-	again.moves(ctx)
-	other.moves(ctx)
+	again.awaitMoved(ctx)
+	other.awaitMoved(ctx)
 	t.Logf("the pods of both drivers write elsewhere after %v, taint out-of-service: %v", time.Since(began), w.wasOutOfService(node))
 	rig.Must(t, failing.Agent.Release(ctx))
 	ledger, err := w.Second.Ledger(ctx)
@@ -67,15 +67,15 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	rig.Check(t, rig.CheckExclusive(ledger))
 }
 
-// second starts a database on a SecondDriver volume. It is not cleaned up.
-func (w *world) second(ctx context.Context, t *testing.T, name, node string) *database {
+// startSecondDriverDatabase starts a database on a SecondDriver volume. It is not cleaned up.
+func (w *world) startSecondDriverDatabase(ctx context.Context, t *testing.T, name, node string) *database {
 	t.Helper()
 	pv, err := w.NewSecondVolume(ctx, name)
 	rig.Must(t, err)
 	db := &database{world: w, t: t, name: name, pv: pv}
-	db.starts(ctx, node)
-	db.runs(ctx)
-	db.writes(ctx)
+	db.start(ctx, node)
+	db.awaitFirstPod(ctx)
+	db.awaitWrite(ctx)
 	return db
 }
 
