@@ -18,11 +18,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/testcluster"
 )
 
-const restartBound = 4 * time.Minute
+const restartTimeout = 4 * time.Minute
 
-// roleOf returns the kubeconfig of a new ServiceAccount. Its permissions come from RBAC, which the API
+// newKubeconfig returns the kubeconfig of a new ServiceAccount. Its permissions come from RBAC, which the API
 // server has to load after each start.
-func roleOf(ctx context.Context, t *testing.T, c *testcluster.Cluster) string {
+func newKubeconfig(ctx context.Context, t *testing.T, c *testcluster.Cluster) string {
 	t.Helper()
 	const name = "ha-sidecar"
 	account := &v1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}
@@ -55,8 +55,8 @@ func address(c *testcluster.Cluster) string {
 	return strings.TrimPrefix(c.RESTConfig().Host, "https://")
 }
 
-// replica starts a replica that is ready once it leads. Its lease outlasts an API server restart.
-func replica(t *testing.T, driver, kubeconfig string) *process.Process {
+// startReplica starts a replica that is ready once it leads. Its lease outlasts an API server restart.
+func startReplica(t *testing.T, driver, kubeconfig string) *process.Process {
 	t.Helper()
 	path, err := rig.Program("ha-sidecar")
 	rig.Must(t, err)
@@ -104,25 +104,25 @@ func awaitLeading(ctx context.Context, t *testing.T, p *process.Process, others 
 // The leader, a standby and a replica started during the outage all survive an API server restart, and
 // each leads in turn.
 func TestFoundB8_APIServerRestarts(t *testing.T) {
-	ctx := rig.Context(t, restartBound)
+	ctx := rig.Context(t, restartTimeout)
 	dir, err := os.MkdirTemp("", "ha-restart-")
 	rig.Must(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	cluster := startServer(ctx, t, dir)
-	way, err := rig.NewCut(address(cluster), "")
+	link, err := rig.NewLink(address(cluster), "")
 	rig.Must(t, err)
-	t.Cleanup(way.Close)
-	kubeconfig, err := way.Kubeconfig(roleOf(ctx, t, cluster))
+	t.Cleanup(link.Close)
+	kubeconfig, err := link.Kubeconfig(newKubeconfig(ctx, t, cluster))
 	rig.Must(t, err)
 	driver := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME)
-	leader := replica(t, driver.Path, kubeconfig)
+	leader := startReplica(t, driver.Path, kubeconfig)
 	awaitLeading(ctx, t, leader)
-	standby := replica(t, driver.Path, kubeconfig)
+	standby := startReplica(t, driver.Path, kubeconfig)
 
-	way.Lead("")
+	link.SetTarget("")
 	rig.Must(t, cluster.Stop())
-	late := replica(t, driver.Path, kubeconfig)
-	way.Lead(address(startServer(ctx, t, dir)))
+	late := startReplica(t, driver.Path, kubeconfig)
+	link.SetTarget(address(startServer(ctx, t, dir)))
 
 	awaitLeading(ctx, t, leader, standby, late)
 	stopReplica(t, leader)

@@ -21,27 +21,27 @@ func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 	for _, code := range []codes.Code{codes.NotFound, codes.Internal} {
 		t.Run(code.String(), func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
+			ctx := testContext(t)
 			name := "ea164-" + strings.ToLower(code.String())
-			w.volume(ctx, t, name)
-			w.attached(ctx, t, name, name, "node-1")
+			w.createVolume(ctx, t, name)
+			w.attach(ctx, t, name, name, "node-1")
 			id, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle(name), Code: code, Message: "the array says no"})
-			w.remove(ctx, t, name)
-			w.hits(ctx, t, id, 4)
-			w.MustAwait(ctx, t, "the status says why", func() bool {
+			w.deleteAttachment(ctx, t, name)
+			w.awaitHits(ctx, t, id, 4)
+			w.MustAwait(ctx, t, "the status reports the error", func() bool {
 				e := w.status(name).DetachError
-				return says(e, "the array says no") && e.ErrorCode != nil && codes.Code(*e.ErrorCode) == code
+				return errorContains(e, "the array says no") && e.ErrorCode != nil && codes.Code(*e.ErrorCode) == code
 			})
 			if !w.status(name).Attached {
 				t.Error("the status says that it is detached")
 			}
-			wantBackoff(t, w.wire.of(unpublish, handle(name)))
+			wantBackoff(t, w.proxy.callsFor(unpublish, handle(name)))
 			// Each attempt updates the error's timestamp.
-			if n, calls := len(w.writes(t, "volumeattachments", name)), len(w.wire.of(unpublish, handle(name))); n > 2+calls {
+			if n, calls := len(w.writes(t, "volumeattachments", name)), len(w.proxy.callsFor(unpublish, handle(name))); n > 2+calls {
 				t.Errorf("%d writes after %d calls, want intent, commit and one for each error", n, calls)
 			}
 			clear()
-			w.gone(ctx, t, name)
+			w.awaitGone(ctx, t, name)
 		})
 	}
 }
@@ -49,34 +49,34 @@ func TestEA164_DetachErrorKeepsTheAttachment(t *testing.T) {
 // A failing publish backs off even though each distinct error updates the status and causes a watch event.
 func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "ea337")
+	w.createVolume(ctx, t, "ea337")
 	failures := 0
-	undo := w.wire.change(t.Name(), func(a *answer) {
+	undo := w.proxy.intercept(t.Name(), func(a *response) {
 		if a.Method == publish && a.Volume == handle("ea337") {
 			failures++
 			a.Code, a.Message = codes.Internal, fmt.Sprintf("failure %d", failures)
 		}
 	})
 	t.Cleanup(undo)
-	w.attachment(ctx, t, "ea337", "ea337", "node-1")
-	w.MustAwait(ctx, t, "it has failed five times", func() bool { return says(w.status("ea337").AttachError, "failure 5") })
-	wantBackoff(t, w.wire.of(publish, handle("ea337")))
+	w.createAttachment(ctx, t, "ea337", "ea337", "node-1")
+	w.MustAwait(ctx, t, "it has failed five times", func() bool { return errorContains(w.status("ea337").AttachError, "failure 5") })
+	wantBackoff(t, w.proxy.callsFor(publish, handle("ea337")))
 	undo()
 	w.awaitAttached(ctx, t, "ea337")
 }
 
 // The volume was detached externally, and every unpublish returns NotFound. The finalizer is removed after
 // ListVolumes has twice shown the volume as unpublished.
-func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
+func TestLinstor52_DetachedExternally(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "linstor52")
-	w.attached(ctx, t, "linstor52", "linstor52", "node-1")
+	w.createVolume(ctx, t, "linstor52")
+	w.attach(ctx, t, "linstor52", "linstor52", "node-1")
 	w.unpublishDirectly(ctx, t, "linstor52", "node-1")
 	w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("linstor52"), Code: codes.NotFound})
-	w.remove(ctx, t, "linstor52")
-	w.gone(ctx, t, "linstor52")
-	if n := len(w.wire.of(unpublish, handle("linstor52"))); n == 0 {
-		t.Error("it was let go without asking the driver")
+	w.deleteAttachment(ctx, t, "linstor52")
+	w.awaitGone(ctx, t, "linstor52")
+	if n := len(w.proxy.callsFor(unpublish, handle("linstor52"))); n == 0 {
+		t.Error("the finalizer was removed without an unpublish")
 	}
 }
 

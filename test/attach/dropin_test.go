@@ -15,16 +15,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// elected enable leader election in external-attacher.
-var elected = []string{
+// electionFlags enable leader election in external-attacher.
+var electionFlags = []string{
 	"--leader-election", "--leader-election-namespace=" + rig.SidecarNamespace,
 	"--leader-election-lease-duration=" + leaseDuration.String(), "--leader-election-renew-deadline=" + renewDeadline.String(), "--leader-election-retry-period=1s",
 }
 
-// external starts external-attacher with ha-sidecar's timeouts and its own proxy.
-func (w *world) external(ctx context.Context, t *testing.T, name string, flags ...string) (*rig.Sidecar, *wire) {
+// startExternalAttacher starts external-attacher with ha-sidecar's timeouts and its own proxy.
+func (w *world) startExternalAttacher(ctx context.Context, t *testing.T, name string, flags ...string) (*rig.Sidecar, *proxy) {
 	t.Helper()
-	own := w.newWire(t, name)
+	own := w.startProxy(t, name)
 	s, err := w.StartOther(ctx, "csi-attacher", "/metrics", append([]string{
 		"--csi-address=" + own.socket, "--timeout=" + callTimeout.String(), "--retry-interval-start=" + retryStart.String(),
 		"--kube-api-qps=1000", "--kube-api-burst=1000", "--v=5",
@@ -38,12 +38,12 @@ func (w *world) external(ctx context.Context, t *testing.T, name string, flags .
 func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 	ctx, w := serialTest(t)
 	w.stopAll(t)
-	old, theirs := w.external(ctx, t, "ea-old", elected...)
+	old, theirs := w.startExternalAttacher(ctx, t, "ea-old", electionFlags...)
 	for _, name := range []string{"over-kept", "over-half", "over-failing", "over-leaving", "over-late"} {
-		w.volume(ctx, t, name)
+		w.createVolume(ctx, t, name)
 	}
 	for _, name := range []string{"over-kept", "over-failing", "over-leaving"} {
-		w.attached(ctx, t, name, name, "node-1")
+		w.attach(ctx, t, name, name, "node-1")
 	}
 	began := time.Now()
 	ours := w.start(ctx, t) // is Ready
@@ -54,38 +54,38 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 	half, _ := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("over-half"), Effect: true, Hang: true, Times: 1})
 	leaving, _ := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("over-leaving"), Effect: true, Hang: true, Times: 1})
 	failing, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("over-failing"), Code: codes.Internal, Message: "busy"})
-	w.attachment(ctx, t, "over-half", "over-half", "node-1")
-	w.remove(ctx, t, "over-leaving")
-	w.remove(ctx, t, "over-failing")
+	w.createAttachment(ctx, t, "over-half", "over-half", "node-1")
+	w.deleteAttachment(ctx, t, "over-leaving")
+	w.deleteAttachment(ctx, t, "over-failing")
 	for _, id := range []string{half, leaving, failing} {
-		w.hits(ctx, t, id, 1)
+		w.awaitHits(ctx, t, id, 1)
 	}
-	for _, q := range w.since(t, began) {
+	for _, q := range w.requestsSince(t, began) {
 		if q.Verb != "get" && q.Verb != "list" && q.Resource != "leases" {
 			t.Errorf("ours asked %s %s while the other one leads", q.Verb, q.URI)
 		}
 	}
 	old.Kill()
-	w.attachment(ctx, t, "over-late", "over-late", "node-1")
+	w.createAttachment(ctx, t, "over-late", "over-late", "node-1")
 	clear()
 	for _, name := range []string{"over-late", "over-half", "over-kept"} {
 		w.awaitAttached(ctx, t, name)
 	}
-	w.gone(ctx, t, "over-failing")
-	w.gone(ctx, t, "over-leaving")
-	if story := theirs.story(handle("over-kept")); strings.Contains(story, "unpublish") {
-		t.Errorf("calls of the other one: %s", story) // it may publish more than once: EA291
+	w.awaitGone(ctx, t, "over-failing")
+	w.awaitGone(ctx, t, "over-leaving")
+	if history := theirs.history(handle("over-kept")); strings.Contains(history, "unpublish") {
+		t.Errorf("calls of the other one: %s", history) // it may publish more than once: EA291
 	}
 	for name, want := range map[string]string{
 		"over-kept": "", "over-half": "publish node-1", "over-failing": "unpublish node-1", "over-leaving": "unpublish node-1", "over-late": "publish node-1",
 	} {
-		w.wire.wantStory(t, handle(name), want)
+		w.proxy.wantHistory(t, handle(name), want)
 	}
-	w.remove(ctx, t, "over-kept")
-	w.gone(ctx, t, "over-kept")
-	w.wire.wantStory(t, handle("over-kept"), "unpublish node-1")
+	w.deleteAttachment(ctx, t, "over-kept")
+	w.awaitGone(ctx, t, "over-kept")
+	w.proxy.wantHistory(t, handle("over-kept"), "unpublish node-1")
 	if e := w.EventsOf(attach.ReasonForeignAttacher); len(e) > 0 {
-		t.Errorf("what it left is taken for a foreigner's: %s", e[0].Message)
+		t.Errorf("a foreign attacher was reported after the takeover: %s", e[0].Message)
 	}
 }
 
@@ -93,33 +93,33 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 func TestDropIn_GivesBackToExternalAttacher(t *testing.T) {
 	ctx, w := serialTest(t)
 	w.stopAll(t)
-	first := w.newWire(t, "ours")
+	first := w.startProxy(t, "ours")
 	ours := w.start(ctx, t, "--csi-address="+first.socket)
 	w.awaitLeads(ctx, t, ours)
 	for _, name := range []string{"back-kept", "back-failing", "back-late"} {
-		w.volume(ctx, t, name)
+		w.createVolume(ctx, t, name)
 	}
-	w.attached(ctx, t, "back-kept", "back-kept", "node-1")
-	w.attached(ctx, t, "back-failing", "back-failing", "node-1")
-	_, theirs := w.external(ctx, t, "ea-back", elected...)
+	w.attach(ctx, t, "back-kept", "back-kept", "node-1")
+	w.attach(ctx, t, "back-failing", "back-failing", "node-1")
+	_, theirs := w.startExternalAttacher(ctx, t, "ea-back", electionFlags...)
 	failing, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("back-failing"), Code: codes.Internal, Message: "busy"})
-	w.remove(ctx, t, "back-failing")
-	w.hits(ctx, t, failing, 1)
-	if n := len(theirs.of(publish, "")) + len(theirs.of(unpublish, "")); n > 0 {
+	w.deleteAttachment(ctx, t, "back-failing")
+	w.awaitHits(ctx, t, failing, 1)
+	if n := len(theirs.callsFor(publish, "")) + len(theirs.callsFor(unpublish, "")); n > 0 {
 		t.Errorf("%d calls of the other one while ours leads", n)
 	}
 	rig.Must(t, ours.Stop())
-	w.attachment(ctx, t, "back-late", "back-late", "node-1")
+	w.createAttachment(ctx, t, "back-late", "back-late", "node-1")
 	w.awaitAttached(ctx, t, "back-late")
 	clear()
-	w.gone(ctx, t, "back-failing")
-	w.remove(ctx, t, "back-kept")
-	w.gone(ctx, t, "back-kept")
-	theirs.wantStory(t, handle("back-kept"), "unpublish node-1")
+	w.awaitGone(ctx, t, "back-failing")
+	w.deleteAttachment(ctx, t, "back-kept")
+	w.awaitGone(ctx, t, "back-kept")
+	theirs.wantHistory(t, handle("back-kept"), "unpublish node-1")
 	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "back-kept", metav1.DeleteOptions{}))
-	w.MustAwait(ctx, t, "the PersistentVolume is let go", func() bool { return w.pv(ctx, t, "back-kept") == nil })
-	w.remove(ctx, t, "back-late")
-	w.gone(ctx, t, "back-late")
+	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "back-kept") == nil })
+	w.deleteAttachment(ctx, t, "back-late")
+	w.awaitGone(ctx, t, "back-late")
 }
 
 // If external-attacher runs without leader election, ha-sidecar detects its writes, reports them on the
@@ -129,27 +129,27 @@ func TestDropIn_ExternalAttacherWithoutElection(t *testing.T) {
 	w.stopAll(t)
 	ours := w.start(ctx, t)
 	w.awaitLeads(ctx, t, ours)
-	w.volume(ctx, t, "beside-ours")
-	w.attached(ctx, t, "beside-ours", "beside-ours", "node-1")
-	w.lists(ctx, t, 2) // the hold-off is over
-	_, theirs := w.external(ctx, t, "ea-beside")
-	w.volume(ctx, t, "beside-theirs")
+	w.createVolume(ctx, t, "beside-ours")
+	w.attach(ctx, t, "beside-ours", "beside-ours", "node-1")
+	w.awaitResyncs(ctx, t, 2) // the hold-off is over
+	_, theirs := w.startExternalAttacher(ctx, t, "ea-beside")
+	w.createVolume(ctx, t, "beside-theirs")
 	// Make sure that external-attacher wins the race.
 	rig.Must(t, ours.Pause())
-	w.attached(ctx, t, "beside-theirs", "beside-theirs", "node-1")
+	w.attach(ctx, t, "beside-theirs", "beside-theirs", "node-1")
 	rig.Must(t, ours.Continue())
-	if code := ended(ctx, t, ours.Process); code != 1 {
+	if code := awaitExit(ctx, t, ours.Process); code != 1 {
 		t.Errorf("ours ended with %d, want 1", code)
 	}
 	if tail := ours.Tail(); !strings.Contains(tail, "csi-attacher") || !strings.Contains(tail, "--controllers=*,-attacher") {
-		t.Errorf("its last words: %s", tail)
+		t.Errorf("unexpected end of the log: %s", tail)
 	}
-	w.MustAwait(ctx, t, "an event says so", func() bool { return len(w.Events("beside-theirs", attach.ReasonForeignAttacher)) == 1 })
+	w.MustAwait(ctx, t, "an event reports it", func() bool { return len(w.Events("beside-theirs", attach.ReasonForeignAttacher)) == 1 })
 	for _, name := range []string{"beside-ours", "beside-theirs"} {
-		w.remove(ctx, t, name)
-		w.gone(ctx, t, name)
+		w.deleteAttachment(ctx, t, name)
+		w.awaitGone(ctx, t, name)
 		w.MustAwait(ctx, t, "external-attacher has unpublished "+name, func() bool {
-			return slices.ContainsFunc(theirs.of(unpublish, handle(name)), func(c call) bool { return c.Code == codes.OK && !c.Ended.IsZero() })
+			return slices.ContainsFunc(theirs.callsFor(unpublish, handle(name)), func(c call) bool { return c.Code == codes.OK && !c.Ended.IsZero() })
 		})
 	}
 }

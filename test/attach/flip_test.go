@@ -12,39 +12,39 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// A driver drops ControllerPublishVolume and attachRequired. Leftover finalizers are removed without a
+// A driver drops ControllerPublishVolume and setAttachRequired. Leftover finalizers are removed without a
 // call. When the capability returns, volumes that were only marked attached are published.
 func TestKK129572_AttachRequiredFlips(t *testing.T) {
 	ctx, w := serialTest(t)
-	w.volume(ctx, t, "kk129572-old")
-	w.volume(ctx, t, "kk129572-new")
-	w.attached(ctx, t, "kk129572-old", "kk129572-old", "node-1")
+	w.createVolume(ctx, t, "kk129572-old")
+	w.createVolume(ctx, t, "kk129572-new")
+	w.attach(ctx, t, "kk129572-old", "kk129572-old", "node-1")
 	if f := w.pv(ctx, t, "kk129572-old").Finalizers; !slices.Contains(f, finalizer) {
 		t.Fatalf("finalizers %v", f)
 	}
-	undo := w.wire.change(t.Name(), func(a *answer) {
+	undo := w.proxy.intercept(t.Name(), func(a *response) {
 		if a.Method == "ControllerGetCapabilities" {
 			edit(a, &csi.ControllerGetCapabilitiesResponse{}, withoutPublish)
 		}
 	})
 	t.Cleanup(undo)
-	w.attachRequired(ctx, t, false)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { w.attachRequired(ctx, t, true) })
-	w.restarts(t)
+	w.setAttachRequired(ctx, t, false)
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { w.setAttachRequired(ctx, t, true) })
+	w.restartSidecar(t)
 
-	w.remove(ctx, t, "kk129572-old")
-	w.gone(ctx, t, "kk129572-old")
+	w.deleteAttachment(ctx, t, "kk129572-old")
+	w.awaitGone(ctx, t, "kk129572-old")
 	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "kk129572-old", metav1.DeleteOptions{}))
 	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "kk129572-old") == nil })
-	if va := w.attached(ctx, t, "kk129572-new", "kk129572-new", "node-1"); len(va.Finalizers) > 0 {
+	if va := w.attach(ctx, t, "kk129572-new", "kk129572-new", "node-1"); len(va.Finalizers) > 0 {
 		t.Errorf("finalizers %v on what needs no detach", va.Finalizers)
 	}
-	w.wire.wantStory(t, handle("kk129572-old"), "publish node-1")
-	w.wire.wantStory(t, handle("kk129572-new"), "")
-	w.unpublishDirectly(ctx, t, "kk129572-old", "node-1") // which that driver would not need
+	w.proxy.wantHistory(t, handle("kk129572-old"), "publish node-1")
+	w.proxy.wantHistory(t, handle("kk129572-new"), "")
+	w.unpublishDirectly(ctx, t, "kk129572-old", "node-1") // a driver without the capability would not need this
 
 	undo()
-	w.attachRequired(ctx, t, true)
+	w.setAttachRequired(ctx, t, true)
 	if _, err := w.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -53,9 +53,9 @@ func TestKK129572_AttachRequiredFlips(t *testing.T) {
 		va := w.AttachmentNamed("kk129572-new")
 		return va != nil && slices.Contains(va.Finalizers, finalizer)
 	})
-	w.remove(ctx, t, "kk129572-new")
-	w.gone(ctx, t, "kk129572-new")
-	w.wire.wantStory(t, handle("kk129572-new"), "publish node-1, unpublish node-1")
+	w.deleteAttachment(ctx, t, "kk129572-new")
+	w.awaitGone(ctx, t, "kk129572-new")
+	w.proxy.wantHistory(t, handle("kk129572-new"), "publish node-1, unpublish node-1")
 }
 
 func withoutPublish(m *csi.ControllerGetCapabilitiesResponse) {
@@ -64,8 +64,8 @@ func withoutPublish(m *csi.ControllerGetCapabilitiesResponse) {
 	})
 }
 
-// attachRequired recreates the CSIDriver, because the field is immutable.
-func (w *world) attachRequired(ctx context.Context, t *testing.T, required bool) {
+// setAttachRequired recreates the CSIDriver, because the field is immutable.
+func (w *world) setAttachRequired(ctx context.Context, t *testing.T, required bool) {
 	t.Helper()
 	drivers := w.Client.StorageV1().CSIDrivers()
 	old, err := drivers.Get(ctx, rig.Driver, metav1.GetOptions{})

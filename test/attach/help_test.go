@@ -29,8 +29,8 @@ func capacity() *resource.Quantity { return resource.NewQuantity(1<<20, resource
 // handle returns the ID of the named volume.
 func handle(name string) string { return state.VolumeID(name) }
 
-// volume creates a volume and a PersistentVolume without a claim.
-func (w *world) volume(ctx context.Context, t *testing.T, name string, changes ...func(*v1.PersistentVolume)) *v1.PersistentVolume {
+// createVolume creates a volume and a PersistentVolume without a claim.
+func (w *world) createVolume(ctx context.Context, t *testing.T, name string, changes ...func(*v1.PersistentVolume)) *v1.PersistentVolume {
 	t.Helper()
 	if _, err := w.Driver.CreateVolume(ctx, name, 1<<20); err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func (w *world) volume(ctx context.Context, t *testing.T, name string, changes .
 	}
 	pv, err := w.Client.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 	rig.Must(t, err)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		if err := w.Client.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			t.Error(err)
 		}
@@ -68,8 +68,8 @@ func (w *world) pv(ctx context.Context, t *testing.T, name string) *v1.Persisten
 	return pv
 }
 
-// attachment creates a VolumeAttachment and deletes it after the test.
-func (w *world) attachment(ctx context.Context, t *testing.T, name, pv, node string, changes ...func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttachment {
+// createAttachment creates a VolumeAttachment and deletes it after the test.
+func (w *world) createAttachment(ctx context.Context, t *testing.T, name, pv, node string, changes ...func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttachment {
 	t.Helper()
 	va := rig.VolumeAttachment(name, pv, node)
 	for _, change := range changes {
@@ -77,19 +77,19 @@ func (w *world) attachment(ctx context.Context, t *testing.T, name, pv, node str
 	}
 	va, err := w.Client.StorageV1().VolumeAttachments().Create(ctx, va, metav1.CreateOptions{})
 	rig.Must(t, err)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		if err := w.Client.StorageV1().VolumeAttachments().Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			t.Error(err)
 		}
-		w.gone(ctx, t, name)
+		w.awaitGone(ctx, t, name)
 	})
 	return va
 }
 
-// attached creates a VolumeAttachment and waits until it is attached.
-func (w *world) attached(ctx context.Context, t *testing.T, name, pv, node string) *storagev1.VolumeAttachment {
+// attach creates a VolumeAttachment and waits until it is attached.
+func (w *world) attach(ctx context.Context, t *testing.T, name, pv, node string) *storagev1.VolumeAttachment {
 	t.Helper()
-	w.attachment(ctx, t, name, pv, node)
+	w.createAttachment(ctx, t, name, pv, node)
 	return w.awaitAttached(ctx, t, name)
 }
 
@@ -110,17 +110,17 @@ func (w *world) status(name string) (status storagev1.VolumeAttachmentStatus) {
 	return status
 }
 
-func says(e *storagev1.VolumeError, text string) bool {
+func errorContains(e *storagev1.VolumeError, text string) bool {
 	return e != nil && strings.Contains(e.Message, text)
 }
 
-// remove deletes a VolumeAttachment and does not wait.
-func (w *world) remove(ctx context.Context, t *testing.T, name string) {
+// deleteAttachment deletes a VolumeAttachment and does not wait.
+func (w *world) deleteAttachment(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	rig.Must(t, w.Client.StorageV1().VolumeAttachments().Delete(ctx, name, metav1.DeleteOptions{}))
 }
 
-func (w *world) gone(ctx context.Context, t *testing.T, name string) {
+func (w *world) awaitGone(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	var va *storagev1.VolumeAttachment
 	if err := w.Await(ctx, name+" is gone", func() bool { va = w.AttachmentNamed(name); return va == nil }); err != nil {
@@ -128,8 +128,8 @@ func (w *world) gone(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// strip removes all finalizers from a "pv" or a "va".
-func (w *world) strip(ctx context.Context, t *testing.T, what, name string) {
+// removeFinalizers removes all finalizers from a "pv" or a "va".
+func (w *world) removeFinalizers(ctx context.Context, t *testing.T, what, name string) {
 	t.Helper()
 	patch, none := []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{}
 	var err error
@@ -147,7 +147,7 @@ func (w *world) inject(ctx context.Context, t *testing.T, f simctl.Fault) (id st
 	id, err := w.Driver.Inject(ctx, f)
 	rig.Must(t, err)
 	clear = sync.OnceFunc(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), caseBound)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		rig.Check(t, w.Driver.Clear(ctx, id))
 	})
@@ -155,20 +155,20 @@ func (w *world) inject(ctx context.Context, t *testing.T, f simctl.Fault) (id st
 	return id, clear
 }
 
-func (w *world) hits(ctx context.Context, t *testing.T, id string, n int) {
+func (w *world) awaitHits(ctx context.Context, t *testing.T, id string, n int) {
 	t.Helper()
 	if _, err := w.Driver.AwaitHits(ctx, id, n); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// lists waits for n more ListVolumes calls, which gives ha-sidecar time to resync and a hot loop time to
+// awaitResyncs waits for n more ListVolumes calls, which gives ha-sidecar time to resync and a hot loop time to
 // show.
-func (w *world) lists(ctx context.Context, t *testing.T, n int) {
+func (w *world) awaitResyncs(ctx context.Context, t *testing.T, n int) {
 	t.Helper()
 	began := time.Now()
 	w.MustAwait(ctx, t, "the driver was asked for its list", func() bool {
-		later := slices.DeleteFunc(w.wire.of(list, ""), func(c call) bool { return c.Began.Before(began) || c.Ended.IsZero() })
+		later := slices.DeleteFunc(w.proxy.callsFor(list, ""), func(c call) bool { return c.Began.Before(began) || c.Ended.IsZero() })
 		return len(later) >= n
 	})
 }
@@ -204,10 +204,10 @@ func (w *world) published(ctx context.Context, t *testing.T, volume string) (nod
 	return nodes
 }
 
-// wantStory checks the calls made for a volume so far.
-func (w *wire) wantStory(t *testing.T, volume, want string) {
+// wantHistory checks the calls made for a volume so far.
+func (w *proxy) wantHistory(t *testing.T, volume, want string) {
 	t.Helper()
-	if got := w.story(volume); got != want {
+	if got := w.history(volume); got != want {
 		t.Errorf("calls for %s: %q, want %q", volume, got, want)
 	}
 }

@@ -21,7 +21,7 @@ import (
 
 // A VolumeAttachment that cannot be attached gets one event, and one status write per attempt. It causes
 // no driver call and can be deleted.
-func TestBadInput_WhatCannotBeAttached(t *testing.T) {
+func TestBadInput_UnattachableVolumes(t *testing.T) {
 	w := sharedWorld(t)
 	t.Parallel()
 	foreign := func(pv *v1.PersistentVolume) { pv.Spec.CSI.Driver = "other.csi.example.com" }
@@ -51,13 +51,13 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
+			ctx := testContext(t)
 			if c.volume != nil {
-				w.volume(ctx, t, name, c.volume)
+				w.createVolume(ctx, t, name, c.volume)
 			}
-			w.attachment(ctx, t, name, name, c.node)
-			w.MustAwait(ctx, t, "the status says why", func() bool { return says(w.status(name).AttachError, c.want) })
-			w.lists(ctx, t, 3)
+			w.createAttachment(ctx, t, name, name, c.node)
+			w.MustAwait(ctx, t, "the status reports the error", func() bool { return errorContains(w.status(name).AttachError, c.want) })
+			w.awaitResyncs(ctx, t, 3)
 			w.MustAwait(ctx, t, "one event says why", func() bool { return len(w.Events(name, attach.ReasonAttachFailed)) == 1 })
 			writes := w.writes(t, "volumeattachments", name)
 			if !c.retried && len(writes) != 1 {
@@ -67,9 +67,9 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 			if va := w.AttachmentNamed(name); va == nil || len(va.Finalizers) > 0 {
 				t.Errorf("%v: want it without finalizers, as it was never published", va)
 			}
-			w.wire.wantStory(t, handle(name), "")
-			w.remove(ctx, t, name)
-			w.gone(ctx, t, name)
+			w.proxy.wantHistory(t, handle(name), "")
+			w.deleteAttachment(ctx, t, name)
+			w.awaitGone(ctx, t, name)
 		})
 	}
 }
@@ -77,13 +77,13 @@ func TestBadInput_WhatCannotBeAttached(t *testing.T) {
 // Another attacher's VolumeAttachment is ignored even if it refers to one of our volumes.
 func TestBadInput_AnotherAttacher(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "theirs")
-	w.attachment(ctx, t, "theirs", "theirs", "node-1", func(va *storagev1.VolumeAttachment) { va.Spec.Attacher = "other.csi.example.com" })
-	w.lists(ctx, t, 2)
+	w.createVolume(ctx, t, "theirs")
+	w.createAttachment(ctx, t, "theirs", "theirs", "node-1", func(va *storagev1.VolumeAttachment) { va.Spec.Attacher = "other.csi.example.com" })
+	w.awaitResyncs(ctx, t, 2)
 	if n := len(w.writes(t, "volumeattachments", "theirs")); n != 0 {
 		t.Errorf("%d writes", n)
 	}
-	w.wire.wantStory(t, handle("theirs"), "")
+	w.proxy.wantHistory(t, handle("theirs"), "")
 }
 
 // The attacher relies on the API server to reject an ambiguous or empty source and an empty volume handle.
@@ -123,16 +123,16 @@ func TestInlineVolume(t *testing.T) {
 	if _, err := w.Driver.CreateVolume(ctx, "inline", 1<<20); err != nil {
 		t.Fatal(err)
 	}
-	w.attachment(ctx, t, "inline", "", "node-1", func(va *storagev1.VolumeAttachment) {
+	w.createAttachment(ctx, t, "inline", "", "node-1", func(va *storagev1.VolumeAttachment) {
 		va.Spec.Source = storagev1.VolumeAttachmentSource{InlineVolumeSpec: &v1.PersistentVolumeSpec{
 			AccessModes:            []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
 			PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: rig.Driver, VolumeHandle: handle("inline")}},
 		}}
 	})
 	w.awaitAttached(ctx, t, "inline")
-	w.remove(ctx, t, "inline")
-	w.gone(ctx, t, "inline")
-	w.wire.wantStory(t, handle("inline"), "publish node-1, unpublish node-1")
+	w.deleteAttachment(ctx, t, "inline")
+	w.awaitGone(ctx, t, "inline")
+	w.proxy.wantHistory(t, handle("inline"), "publish node-1, unpublish node-1")
 }
 
 // Any driver error yields an event and a status with its code, within the API server's limit of 1024
@@ -149,52 +149,52 @@ func TestBadInput_DriverMessages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
-			w.volume(ctx, t, name)
-			w.attachment(ctx, t, name+"-ok", name, "node-1")
+			ctx := testContext(t)
+			w.createVolume(ctx, t, name)
+			w.createAttachment(ctx, t, name+"-ok", name, "node-1")
 			w.awaitAttached(ctx, t, name+"-ok")
-			undo := w.wire.change(t.Name(), func(a *answer) {
+			undo := w.proxy.intercept(t.Name(), func(a *response) {
 				if a.Volume == handle(name) {
 					a.Code, a.Message = codes.ResourceExhausted, message
 				}
 			})
 			t.Cleanup(undo)
-			w.remove(ctx, t, name+"-ok")
-			w.MustAwait(ctx, t, "detachError says it", func() bool { return saidWell(w.status(name+"-ok").DetachError, message) })
-			w.volume(ctx, t, name+"-two")
-			undoTwo := w.wire.change(t.Name()+"2", func(a *answer) {
+			w.deleteAttachment(ctx, t, name+"-ok")
+			w.MustAwait(ctx, t, "detachError says it", func() bool { return reportsDriverError(w.status(name+"-ok").DetachError, message) })
+			w.createVolume(ctx, t, name+"-two")
+			undoTwo := w.proxy.intercept(t.Name()+"2", func(a *response) {
 				if a.Volume == handle(name+"-two") && a.Method == publish {
 					a.Code, a.Message = codes.ResourceExhausted, message
 				}
 			})
 			t.Cleanup(undoTwo)
-			w.attachment(ctx, t, name+"-no", name+"-two", "node-2")
-			w.MustAwait(ctx, t, "attachError says it", func() bool { return saidWell(w.status(name+"-no").AttachError, message) })
+			w.createAttachment(ctx, t, name+"-no", name+"-two", "node-2")
+			w.MustAwait(ctx, t, "attachError says it", func() bool { return reportsDriverError(w.status(name+"-no").AttachError, message) })
 			w.MustAwait(ctx, t, "events say it", func() bool {
 				return len(w.Events(name+"-no", attach.ReasonAttachFailed)) == 1 && len(w.Events(name+"-ok", attach.ReasonDetachFailed)) == 1
 			})
-			w.MustAwait(ctx, t, "it has failed four times", func() bool { return len(w.wire.of(unpublish, handle(name))) >= 4 })
-			wantBackoff(t, w.wire.of(unpublish, handle(name)))
-			if n, calls := len(w.writes(t, "volumeattachments", name+"-ok")), len(w.wire.of(unpublish, handle(name))); n > 2+calls {
+			w.MustAwait(ctx, t, "it has failed four times", func() bool { return len(w.proxy.callsFor(unpublish, handle(name))) >= 4 })
+			wantBackoff(t, w.proxy.callsFor(unpublish, handle(name)))
+			if n, calls := len(w.writes(t, "volumeattachments", name+"-ok")), len(w.proxy.callsFor(unpublish, handle(name))); n > 2+calls {
 				t.Errorf("%d writes, want intent, commit and one for each of %d calls", n, calls)
 			}
 			undo()
 			undoTwo()
-			w.gone(ctx, t, name+"-ok")
+			w.awaitGone(ctx, t, name+"-ok")
 		})
 	}
 }
 
-// saidWell reports whether e is valid and has the injected code and the start of message.
-func saidWell(e *storagev1.VolumeError, message string) bool {
+// reportsDriverError reports whether e is valid and has the injected code and the start of message.
+func reportsDriverError(e *storagev1.VolumeError, message string) bool {
 	if e == nil || e.ErrorCode == nil || codes.Code(*e.ErrorCode) != codes.ResourceExhausted {
 		return false
 	}
 	begin, _, _ := strings.Cut(strings.ToValidUTF8(message, "\xff"), "\xff")
-	return len(e.Message) <= 1024 && utf8.ValidString(e.Message) && strings.Contains(e.Message, firstWord(begin))
+	return len(e.Message) <= 1024 && utf8.ValidString(e.Message) && strings.Contains(e.Message, printablePrefix(begin))
 }
 
-func firstWord(s string) string {
+func printablePrefix(s string) string {
 	if len(s) > 10 {
 		s = s[:10]
 	}
@@ -221,9 +221,9 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
-			w.volume(ctx, t, name)
-			undo := w.wire.change(t.Name(), func(a *answer) {
+			ctx := testContext(t)
+			w.createVolume(ctx, t, name)
+			undo := w.proxy.intercept(t.Name(), func(a *response) {
 				if a.Method == publish && a.Volume == handle(name) && a.Code == codes.OK {
 					edit(a, &csi.ControllerPublishVolumeResponse{}, func(m *csi.ControllerPublishVolumeResponse) {
 						m.PublishContext = map[string]string{"much": strings.Repeat("x", c.size)}
@@ -231,25 +231,25 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 				}
 			})
 			t.Cleanup(undo)
-			w.attachment(ctx, t, name, name, "node-1")
+			w.createAttachment(ctx, t, name, name, "node-1")
 			if c.want == "" {
 				va := w.awaitAttached(ctx, t, name)
 				if len(va.Status.AttachmentMetadata["much"]) != c.size {
 					t.Error("the publish context was cut")
 				}
 			} else {
-				w.MustAwait(ctx, t, "the status says why it is of no use", func() bool { return says(w.status(name).AttachError, c.want) })
+				w.MustAwait(ctx, t, "the status says why it is of no use", func() bool { return errorContains(w.status(name).AttachError, c.want) })
 				// On a busy machine, earlier calls with a large response may have timed out.
-				asked := len(w.wire.of(publish, handle(name)))
-				w.lists(ctx, t, 3)
-				if again := len(w.wire.of(publish, handle(name))) - asked; again > 0 {
+				asked := len(w.proxy.callsFor(publish, handle(name)))
+				w.awaitResyncs(ctx, t, 3)
+				if again := len(w.proxy.callsFor(publish, handle(name))) - asked; again > 0 {
 					t.Errorf("the driver was asked %d times more to publish what it had published", again)
 				}
 				refused := slices.DeleteFunc(w.writes(t, "volumeattachments", name), func(q call) bool { return q.Code == codes.OK })
 				wantBackoff(t, refused)
 			}
-			w.remove(ctx, t, name)
-			w.gone(ctx, t, name)
+			w.deleteAttachment(ctx, t, name)
+			w.awaitGone(ctx, t, name)
 		})
 	}
 }
@@ -258,26 +258,26 @@ func TestBadInput_PublishContextTooLarge(t *testing.T) {
 func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 	ctx, w := parallelTest(t)
 	secrets := w.Client.CoreV1().Secrets(rig.Namespace)
-	make := func(ctx context.Context) {
+	createSecret := func(ctx context.Context) {
 		if _, err := secrets.Create(ctx, &v1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "rook16956"}, StringData: map[string]string{"key": "hunter2"}}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	make(ctx)
-	w.volume(ctx, t, "rook16956", func(pv *v1.PersistentVolume) {
+	createSecret(ctx)
+	w.createVolume(ctx, t, "rook16956", func(pv *v1.PersistentVolume) {
 		pv.Spec.CSI.ControllerPublishSecretRef = &v1.SecretReference{Namespace: rig.Namespace, Name: "rook16956"}
 	})
-	w.attached(ctx, t, "rook16956", "rook16956", "node-1")
+	w.attach(ctx, t, "rook16956", "rook16956", "node-1")
 	rig.Must(t, secrets.Delete(ctx, "rook16956", metav1.DeleteOptions{}))
-	w.remove(ctx, t, "rook16956")
-	w.MustAwait(ctx, t, "the status says why", func() bool { return says(w.status("rook16956").DetachError, "make default/rook16956") })
-	w.lists(ctx, t, 2)
-	w.wire.wantStory(t, handle("rook16956"), "publish node-1")
+	w.deleteAttachment(ctx, t, "rook16956")
+	w.MustAwait(ctx, t, "the status reports the error", func() bool { return errorContains(w.status("rook16956").DetachError, "make default/rook16956") })
+	w.awaitResyncs(ctx, t, 2)
+	w.proxy.wantHistory(t, handle("rook16956"), "publish node-1")
 	began := time.Now()
-	make(ctx)
-	w.gone(ctx, t, "rook16956")
+	createSecret(ctx)
+	w.awaitGone(ctx, t, "rook16956")
 	t.Logf("detached %v after the secret was there again", time.Since(began))
-	w.wire.wantStory(t, handle("rook16956"), "publish node-1, unpublish node-1")
+	w.proxy.wantHistory(t, handle("rook16956"), "publish node-1, unpublish node-1")
 	if log := w.leaderLog(); strings.Contains(log, "hunter2") {
 		t.Error("the secret is in the log")
 	}

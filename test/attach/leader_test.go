@@ -12,10 +12,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// newWire starts a separate proxy, to record the calls of a single process.
-func (w *world) newWire(t *testing.T, name string) *wire {
+// startProxy starts a separate proxy, to record the calls of a single process.
+func (w *world) startProxy(t *testing.T, name string) *proxy {
 	t.Helper()
-	own, err := newWire(filepath.Join(w.dir, name+".sock"), filepath.Join(w.dir, "driver.sock"))
+	own, err := newProxy(filepath.Join(w.dir, name+".sock"), filepath.Join(w.dir, "driver.sock"))
 	rig.Must(t, err)
 	t.Cleanup(own.close)
 	return own
@@ -24,7 +24,7 @@ func (w *world) newWire(t *testing.T, name string) *wire {
 // stopAll stops all replicas. A default replica is started after the test.
 func (w *world) stopAll(t *testing.T) {
 	t.Helper()
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		rig.Check(t, w.StopSidecars())
 		if _, err := w.StartSidecar(ctx); err != nil {
 			t.Error(err)
@@ -45,7 +45,7 @@ func (w *world) awaitLeads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
 	w.MustAwait(ctx, t, "the replica leads", s.Leads)
 }
 
-func ended(ctx context.Context, t *testing.T, p *process.Process) int {
+func awaitExit(ctx context.Context, t *testing.T, p *process.Process) int {
 	t.Helper()
 	select {
 	case <-p.Done():
@@ -61,25 +61,25 @@ func ended(ctx context.Context, t *testing.T, p *process.Process) int {
 func TestEA233_EA242_APIGone(t *testing.T) {
 	ctx, w := serialTest(t)
 	w.stopAll(t)
-	c, kubeconfig, err := w.CutAPI(ctx)
+	c, kubeconfig, err := w.LinkToAPI(ctx)
 	rig.Must(t, err)
 	t.Cleanup(c.Close)
-	old := w.newWire(t, "old")
+	old := w.startProxy(t, "old")
 	leader := w.start(ctx, t, "--csi-address="+old.socket, "--kubeconfig="+kubeconfig)
 	w.awaitLeads(ctx, t, leader)
 	next := w.start(ctx, t)
 	for _, name := range []string{"ea233-kept", "ea233-half", "ea233-late"} {
-		w.volume(ctx, t, name)
+		w.createVolume(ctx, t, name)
 	}
-	w.attached(ctx, t, "ea233-kept", "ea233-kept", "node-1")
+	w.attach(ctx, t, "ea233-kept", "ea233-kept", "node-1")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("ea233-half"), Effect: true, Hang: true})
-	w.attachment(ctx, t, "ea233-half", "ea233-half", "node-1")
-	w.hits(ctx, t, id, 1)
+	w.createAttachment(ctx, t, "ea233-half", "ea233-half", "node-1")
+	w.awaitHits(ctx, t, id, 1)
 
 	frozen := time.Now()
 	c.Freeze()
-	w.attachment(ctx, t, "ea233-late", "ea233-late", "node-1")
-	if code := ended(ctx, t, leader.Process); code != 1 {
+	w.createAttachment(ctx, t, "ea233-late", "ea233-late", "node-1")
+	if code := awaitExit(ctx, t, leader.Process); code != 1 {
 		t.Errorf("the old leader ended with %d, want 1", code)
 	}
 	after := time.Since(frozen)
@@ -88,24 +88,24 @@ func TestEA233_EA242_APIGone(t *testing.T) {
 		t.Errorf("it ended after %v, want at most its renew deadline of %v", after, renewDeadline)
 	}
 	if tail := leader.Tail(); !strings.Contains(tail, "leadership lost") {
-		t.Errorf("its last words: %s", tail)
+		t.Errorf("unexpected end of the log: %s", tail)
 	}
-	calls := len(old.of("", ""))
+	calls := len(old.callsFor("", ""))
 	w.awaitLeads(ctx, t, next)
 	t.Logf("the next one leads after %v", time.Since(frozen))
 	clear()
 	for _, name := range []string{"ea233-late", "ea233-half", "ea233-kept"} {
 		w.awaitAttached(ctx, t, name)
 	}
-	old.wantStory(t, handle("ea233-kept"), "publish node-1")
-	w.wire.wantStory(t, handle("ea233-kept"), "")
-	w.wire.wantStory(t, handle("ea233-half"), "publish node-1")
-	w.wire.wantStory(t, handle("ea233-late"), "publish node-1")
-	old.wantStory(t, handle("ea233-late"), "")
-	if n := len(old.of("", "")); n != calls {
+	old.wantHistory(t, handle("ea233-kept"), "publish node-1")
+	w.proxy.wantHistory(t, handle("ea233-kept"), "")
+	w.proxy.wantHistory(t, handle("ea233-half"), "publish node-1")
+	w.proxy.wantHistory(t, handle("ea233-late"), "publish node-1")
+	old.wantHistory(t, handle("ea233-late"), "")
+	if n := len(old.callsFor("", "")); n != calls {
 		t.Errorf("%d calls of the old leader after its end", n-calls)
 	}
-	for _, call := range old.of("", "") {
+	for _, call := range old.callsFor("", "") {
 		if call.Method == publish && call.Began.After(frozen.Add(renewDeadline)) {
 			t.Errorf("the old leader called %+v after its deadline", call)
 		}
@@ -117,34 +117,34 @@ func TestEA233_EA242_APIGone(t *testing.T) {
 func TestKK77324_KK94912_KilledBetweenCallAndWrite(t *testing.T) {
 	ctx, w := serialTest(t)
 	w.stopAll(t)
-	first := w.newWire(t, "first")
+	first := w.startProxy(t, "first")
 	leader := w.start(ctx, t, "--csi-address="+first.socket)
 	w.awaitLeads(ctx, t, leader)
 	for _, name := range []string{"killed-wanted", "killed-unwanted", "killed-leaving"} {
-		w.volume(ctx, t, name)
+		w.createVolume(ctx, t, name)
 	}
-	w.attached(ctx, t, "killed-leaving", "killed-leaving", "node-1")
+	w.attach(ctx, t, "killed-leaving", "killed-leaving", "node-1")
 	var hanging []string
 	for name, method := range map[string]string{"killed-wanted": publish, "killed-unwanted": publish, "killed-leaving": unpublish} {
 		id, _ := w.inject(ctx, t, simctl.Fault{Method: method, Volume: handle(name), Effect: true, Hang: true, Times: 1})
 		hanging = append(hanging, id)
 	}
-	w.attachment(ctx, t, "killed-wanted", "killed-wanted", "node-1")
-	w.attachment(ctx, t, "killed-unwanted", "killed-unwanted", "node-1")
-	w.remove(ctx, t, "killed-leaving")
+	w.createAttachment(ctx, t, "killed-wanted", "killed-wanted", "node-1")
+	w.createAttachment(ctx, t, "killed-unwanted", "killed-unwanted", "node-1")
+	w.deleteAttachment(ctx, t, "killed-leaving")
 	for _, id := range hanging {
-		w.hits(ctx, t, id, 1)
+		w.awaitHits(ctx, t, id, 1)
 	}
 	leader.Kill()
 	if on := w.published(ctx, t, handle("killed-unwanted")); len(on) != 1 {
 		t.Fatalf("published to %v, so that nothing is tested", on)
 	}
-	w.remove(ctx, t, "killed-unwanted")
+	w.deleteAttachment(ctx, t, "killed-unwanted")
 	w.start(ctx, t)
 	w.awaitAttached(ctx, t, "killed-wanted")
-	w.gone(ctx, t, "killed-unwanted")
-	w.gone(ctx, t, "killed-leaving")
-	w.wire.wantStory(t, handle("killed-wanted"), "publish node-1")
-	w.wire.wantStory(t, handle("killed-unwanted"), "unpublish node-1")
-	w.wire.wantStory(t, handle("killed-leaving"), "unpublish node-1")
+	w.awaitGone(ctx, t, "killed-unwanted")
+	w.awaitGone(ctx, t, "killed-leaving")
+	w.proxy.wantHistory(t, handle("killed-wanted"), "publish node-1")
+	w.proxy.wantHistory(t, handle("killed-unwanted"), "unpublish node-1")
+	w.proxy.wantHistory(t, handle("killed-leaving"), "unpublish node-1")
 }

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	startBound = 2 * time.Minute
-	// caseBound limits the total time that a test waits.
-	caseBound = 75 * time.Second
+	startTimeout = 2 * time.Minute
+	// testTimeout limits the total time that a test waits.
+	testTimeout = 75 * time.Second
 	// Short, but long enough to keep a lease on a busy machine.
 	leaseDuration = 8 * time.Second
 	renewDeadline = 6 * time.Second
@@ -43,8 +43,8 @@ var shared rig.Shared[world]
 // world is a rig and the proxy that replicas use by default.
 type world struct {
 	*rig.Rig
-	dir  string
-	wire *wire
+	dir   string
+	proxy *proxy
 }
 
 // sharedWorld returns the world, which is started on first use.
@@ -57,7 +57,7 @@ func sharedWorld(t *testing.T) *world {
 func serialTest(t *testing.T) (context.Context, *world) {
 	t.Helper()
 	w := sharedWorld(t)
-	return bounded(t), w
+	return testContext(t), w
 }
 
 // parallelTest is like serialTest for a test that runs alongside others.
@@ -67,10 +67,10 @@ func parallelTest(t *testing.T) (context.Context, *world) {
 	return serialTest(t)
 }
 
-func bounded(t *testing.T) context.Context { return rig.Context(t, caseBound) }
+func testContext(t *testing.T) context.Context { return rig.Context(t, testTimeout) }
 
 func startWorld(ctx context.Context) (*world, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, startBound, fmt.Errorf("a world takes more than %v to start", startBound))
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("a world takes more than %v to start", startTimeout))
 	defer cancel()
 	// Keep the path short enough for Unix sockets.
 	dir, err := os.MkdirTemp("", "ha-attach-")
@@ -78,7 +78,7 @@ func startWorld(ctx context.Context) (*world, error) {
 		return nil, err
 	}
 	w := &world{dir: dir}
-	if w.wire, err = newWire(filepath.Join(dir, "wire.sock"), filepath.Join(dir, "driver.sock")); err != nil {
+	if w.proxy, err = newProxy(filepath.Join(dir, "wire.sock"), filepath.Join(dir, "driver.sock")); err != nil {
 		return nil, err
 	}
 	w.Rig, err = rig.Start(ctx, rig.Config{
@@ -90,10 +90,10 @@ func startWorld(ctx context.Context) (*world, error) {
 			"rbac.secretNamespaces={" + rig.Namespace + "}", "failover.holdOff=1s", "health.interval=2s",
 			"leaderElection.leaseDuration=" + leaseDuration.String(), "leaderElection.renewDeadline=" + renewDeadline.String(), "leaderElection.retryPeriod=1s",
 		},
-		SidecarArgs: append([]string{"--csi-address=" + w.wire.socket}, sidecarArgs...),
+		SidecarArgs: append([]string{"--csi-address=" + w.proxy.socket}, sidecarArgs...),
 	})
 	if err != nil {
-		w.wire.close()
+		w.proxy.close()
 		return nil, fmt.Errorf("%w; the logs are in %s", err, filepath.Join(dir, "logs"))
 	}
 	return w, nil
@@ -101,7 +101,7 @@ func startWorld(ctx context.Context) (*world, error) {
 
 // close checks the invariants and stops the world. It keeps the logs after a failure.
 func (w *world) close(passed bool) error {
-	defer w.wire.close()
+	defer w.proxy.close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var err error
@@ -125,22 +125,22 @@ func (w *world) check(ctx context.Context) error {
 		err = errors.Join(err, fmt.Errorf("%d requests in the audit log: %w", requests, aerr))
 	}
 	return errors.Join(err,
-		w.Await(ctx, "the leader has forgotten all volumes", func() bool { return w.remembered() == 0 }),
+		w.Await(ctx, "the leader has forgotten all volumes", func() bool { return w.trackedKeys() == 0 }),
 		w.checkManual())
 }
 
 // checkManual checks that no detach by Kubernetes was mistaken for a manual delete.
 func (w *world) checkManual() error {
 	for _, e := range w.EventsOf("DeletedWhileInUse") {
-		if !byHand[e.InvolvedObject.Name] {
+		if !manuallyDeleted[e.InvolvedObject.Name] {
 			return fmt.Errorf("an event says that %s was deleted by hand", e.InvolvedObject.Name)
 		}
 	}
 	return nil
 }
 
-// remembered returns the number of keys that the leader tracks or has queued, or -1 if that is unknown.
-func (w *world) remembered() float64 {
+// trackedKeys returns the number of keys that the leader tracks or has queued, or -1 if that is unknown.
+func (w *world) trackedKeys() float64 {
 	leader := w.Leader()
 	if leader == nil {
 		return -1

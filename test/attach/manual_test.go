@@ -15,19 +15,19 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// byHand names the VolumeAttachments that tests delete under running pods.
-var byHand = map[string]bool{}
+// manuallyDeleted names the VolumeAttachments that tests delete under running pods.
+var manuallyDeleted = map[string]bool{}
 
 // A user deletes the VolumeAttachment of a running pod. The detach proceeds with a warning, and Kubernetes
 // attaches the volume again.
-func TestKK106710_ManualDeleteIsTold(t *testing.T) {
+func TestKK106710_ManualDeleteIsReported(t *testing.T) {
 	ctx, w := serialTest(t)
-	w.claim(ctx, t, "kk106710")
-	w.runningPod(ctx, t, "kk106710", "kk106710", "node-1")
+	w.createClaim(ctx, t, "kk106710")
+	w.runPod(ctx, t, "kk106710", "kk106710", "node-1")
 	va := w.Attachment("kk106710", "node-1")
 	w.awaitUse(t, "kk106710", "node-1")
-	byHand[va.Name] = true
-	w.remove(ctx, t, va.Name)
+	manuallyDeleted[va.Name] = true
+	w.deleteAttachment(ctx, t, va.Name)
 	w.MustAwait(ctx, t, "an event says what was done", func() bool {
 		e := w.Events(va.Name, attach.ReasonDeletedInUse)
 		return len(e) == 1 && e[0].Type == v1.EventTypeWarning && strings.Contains(e[0].Message, "--manual-detach-delay")
@@ -35,25 +35,25 @@ func TestKK106710_ManualDeleteIsTold(t *testing.T) {
 	w.awaitVolume(ctx, t, "kk106710", "node-1", "is attached again", func(is *storagev1.VolumeAttachment) bool {
 		return is != nil && is.UID != va.UID && is.Status.Attached
 	})
-	w.wire.wantStory(t, handle("kk106710"), "publish node-1, unpublish node-1, publish node-1")
+	w.proxy.wantHistory(t, handle("kk106710"), "publish node-1, unpublish node-1, publish node-1")
 }
 
 // With --manual-detach-delay, the detach waits until the node has unmounted the volume, but no longer.
 func TestKK106710_ManualDeleteWaitsForThePod(t *testing.T) {
 	ctx, w := serialTest(t)
-	w.restarts(t, "--manual-detach-delay=10m")
-	w.claim(ctx, t, "kk106710-wait")
-	w.runningPod(ctx, t, "kk106710-wait", "kk106710-wait", "node-1")
+	w.restartSidecar(t, "--manual-detach-delay=10m")
+	w.createClaim(ctx, t, "kk106710-wait")
+	w.runPod(ctx, t, "kk106710-wait", "kk106710-wait", "node-1")
 	va := w.Attachment("kk106710-wait", "node-1")
 	w.awaitUse(t, "kk106710-wait", "node-1")
-	byHand[va.Name] = true
-	w.remove(ctx, t, va.Name)
+	manuallyDeleted[va.Name] = true
+	w.deleteAttachment(ctx, t, va.Name)
 	w.MustAwait(ctx, t, "an event says what to do", func() bool {
 		e := w.Events(va.Name, attach.ReasonDeletedInUse)
 		return len(e) == 1 && strings.Contains(e[0].Message, "stop the pods that use it there")
 	})
-	w.lists(ctx, t, 2)
-	w.wire.wantStory(t, handle("kk106710-wait"), "publish node-1")
+	w.awaitResyncs(ctx, t, 2)
+	w.proxy.wantHistory(t, handle("kk106710-wait"), "publish node-1")
 	before, err := w.Lines("kk106710-wait")
 	rig.Must(t, err)
 	w.MustAwait(ctx, t, "the pod goes on writing", func() bool {
@@ -64,12 +64,12 @@ func TestKK106710_ManualDeleteWaitsForThePod(t *testing.T) {
 	w.deletePod(ctx, t, "kk106710-wait")
 	w.awaitVolume(ctx, t, "kk106710-wait", "node-1", "is gone", isGone)
 	t.Logf("detached %v after the pod was deleted", time.Since(began))
-	w.wire.wantStory(t, handle("kk106710-wait"), "publish node-1, unpublish node-1")
+	w.proxy.wantHistory(t, handle("kk106710-wait"), "publish node-1, unpublish node-1")
 	unmounted, ok := w.Observer.First(began, func(ch rig.Change) bool {
 		node, ok := ch.New.(*v1.Node)
 		return ok && node.Name == "node-1" && !kube.VolumeInUse(node, uniqueName("kk106710-wait"))
 	})
-	if call := w.wire.of(unpublish, handle("kk106710-wait"))[0]; !ok || call.Began.Before(unmounted.Add(-100*time.Millisecond)) {
+	if call := w.proxy.callsFor(unpublish, handle("kk106710-wait"))[0]; !ok || call.Began.Before(unmounted.Add(-100*time.Millisecond)) {
 		t.Errorf("detached at %v, unmounted at %v", call.Began, unmounted)
 	}
 }
@@ -82,20 +82,20 @@ func uniqueName(volume string) v1.UniqueVolumeName {
 func (w *world) awaitUse(t *testing.T, volume, node string) {
 	t.Helper()
 	name := uniqueName(volume)
-	w.MustAwait(bounded(t), t, node+" uses "+volume, func() bool {
+	w.MustAwait(testContext(t), t, node+" uses "+volume, func() bool {
 		n := w.Node(node)
 		return n != nil && kube.VolumeInUse(n, name) &&
 			slices.ContainsFunc(n.Status.VolumesAttached, func(a v1.AttachedVolume) bool { return a.Name == name })
 	})
 }
 
-// restarts replaces the replica by one with these flags, until the test ends.
-func (w *world) restarts(t *testing.T, flags ...string) {
+// restartSidecar replaces the replica by one with these flags, until the test ends.
+func (w *world) restartSidecar(t *testing.T, flags ...string) {
 	t.Helper()
-	if _, err := w.Restart(bounded(t), flags...); err != nil {
+	if _, err := w.Restart(testContext(t), flags...); err != nil {
 		t.Fatal(err)
 	}
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		if _, err := w.Restart(ctx); err != nil {
 			t.Error(err)
 		}

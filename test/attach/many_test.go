@@ -23,8 +23,8 @@ func TestManyVolumes(t *testing.T) {
 	ctx, w := serialTest(t)
 	name := func(i int) string { return fmt.Sprintf("many-%02d", i) }
 	for i := range many {
-		w.volume(ctx, t, name(i))
-		w.attachment(ctx, t, name(i), name(i), "node-1")
+		w.createVolume(ctx, t, name(i))
+		w.createAttachment(ctx, t, name(i), name(i), "node-1")
 	}
 	for i := range many {
 		w.awaitAttached(ctx, t, name(i))
@@ -34,18 +34,18 @@ func TestManyVolumes(t *testing.T) {
 	t.Run("EA682_ForeignAttachments", func(t *testing.T) {
 		logged := strings.Count(w.leaderLog(), "\n")
 		for i := range foreign {
-			w.attachment(ctx, t, fmt.Sprintf("foreign-%03d", i), "none", "node-1", func(va *storagev1.VolumeAttachment) {
+			w.createAttachment(ctx, t, fmt.Sprintf("foreign-%03d", i), "none", "node-1", func(va *storagev1.VolumeAttachment) {
 				va.Spec.Attacher = "other.csi.example.com"
 			})
 		}
-		w.lists(ctx, t, 2)
+		w.awaitResyncs(ctx, t, 2)
 		if n := strings.Count(w.leaderLog(), "foreign-"); n != 0 {
 			t.Errorf("%d lines of the log name them", n)
 		}
 		if n := strings.Count(w.leaderLog(), "\n") - logged; n > foreign/10 {
 			t.Errorf("%d lines were logged", n)
 		}
-		for _, q := range w.since(t, time.Time{}) {
+		for _, q := range w.requestsSince(t, time.Time{}) {
 			if strings.HasPrefix(q.Name, "foreign-") {
 				t.Errorf("ha-sidecar asked %s %s", q.Verb, q.URI)
 			}
@@ -54,16 +54,16 @@ func TestManyVolumes(t *testing.T) {
 
 	// An idle attacher makes no API requests, however many volumes it resyncs.
 	t.Run("KK84169_KK86281_NoRequestsAtRest", func(t *testing.T) {
-		w.lists(ctx, t, 1)
+		w.awaitResyncs(ctx, t, 1)
 		began := time.Now()
-		w.lists(ctx, t, 4)
-		for _, q := range w.since(t, began) {
+		w.awaitResyncs(ctx, t, 4)
+		for _, q := range w.requestsSince(t, began) {
 			if q.Resource != "leases" {
 				t.Errorf("ha-sidecar asked %s %s", q.Verb, q.URI)
 			}
 		}
 		for i := range many {
-			w.wire.wantStory(t, handle(name(i)), "publish node-1")
+			w.proxy.wantHistory(t, handle(name(i)), "publish node-1")
 		}
 	})
 
@@ -79,7 +79,7 @@ func TestManyVolumes(t *testing.T) {
 			clear()
 		}
 		second := 0
-		undo := w.wire.change(t.Name(), func(a *answer) {
+		undo := w.proxy.intercept(t.Name(), func(a *response) {
 			var m csi.ListVolumesRequest
 			if a.Method == list && proto.Unmarshal(a.Request, &m) == nil && m.StartingToken != "" {
 				second++
@@ -87,14 +87,14 @@ func TestManyVolumes(t *testing.T) {
 			}
 		})
 		defer undo()
-		w.restarts(t, "--max-entries=10")
+		w.restartSidecar(t, "--max-entries=10")
 		w.MustAwait(ctx, t, "a second page has failed three times", func() bool {
-			w.wire.mu.Lock()
-			defer w.wire.mu.Unlock()
+			w.proxy.mu.Lock()
+			defer w.proxy.mu.Unlock()
 			return second >= 3
 		})
 		for i := range many {
-			w.wire.wantStory(t, handle(name(i)), "publish node-1")
+			w.proxy.wantHistory(t, handle(name(i)), "publish node-1")
 		}
 	})
 
@@ -102,15 +102,15 @@ func TestManyVolumes(t *testing.T) {
 	t.Run("EA761_HangingDetachesDoNotStarveAttaches", func(t *testing.T) {
 		_, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Hang: true})
 		for i := range many {
-			w.remove(ctx, t, name(i))
+			w.deleteAttachment(ctx, t, name(i))
 		}
 		w.MustAwait(ctx, t, "all workers hang", func() bool {
 			faults, err := w.Driver.Faults(ctx)
 			return err == nil && len(faults) == 1 && faults[0].Waiting >= 10
 		})
-		w.volume(ctx, t, "many-fresh")
+		w.createVolume(ctx, t, "many-fresh")
 		began := time.Now()
-		w.attached(ctx, t, "many-fresh", "many-fresh", "node-1")
+		w.attach(ctx, t, "many-fresh", "many-fresh", "node-1")
 		took := time.Since(began)
 		t.Logf("attached after %v", took)
 		if took > time.Second {
@@ -118,13 +118,13 @@ func TestManyVolumes(t *testing.T) {
 		}
 		clear()
 		for i := range many {
-			w.gone(ctx, t, name(i))
+			w.awaitGone(ctx, t, name(i))
 		}
 	})
 }
 
-// since returns ha-sidecar's requests from the given time on, excluding watches.
-func (w *world) since(t *testing.T, began time.Time) (found []rig.Request) {
+// requestsSince returns ha-sidecar's requests from the given time on, excluding watches.
+func (w *world) requestsSince(t *testing.T, began time.Time) (found []rig.Request) {
 	t.Helper()
 	all, err := w.Requests()
 	rig.Must(t, err)

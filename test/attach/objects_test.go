@@ -25,88 +25,88 @@ import (
 // is no record, as when a user added our finalizer, the error is only reported.
 func TestEA235_PersistentVolumeGone(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "ea235")
-	w.attached(ctx, t, "ea235-a", "ea235", "node-1")
+	w.createVolume(ctx, t, "ea235")
+	w.attach(ctx, t, "ea235-a", "ea235", "node-1")
 	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "ea235", metav1.DeleteOptions{}))
-	w.strip(ctx, t, "pv", "ea235")
+	w.removeFinalizers(ctx, t, "pv", "ea235")
 	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "ea235") == nil })
-	w.remove(ctx, t, "ea235-a")
-	w.gone(ctx, t, "ea235-a")
-	w.wire.wantStory(t, handle("ea235"), "publish node-1, unpublish node-1")
+	w.deleteAttachment(ctx, t, "ea235-a")
+	w.awaitGone(ctx, t, "ea235-a")
+	w.proxy.wantHistory(t, handle("ea235"), "publish node-1, unpublish node-1")
 
-	w.attachment(ctx, t, "ea235-b", "ea235-nowhere", "node-1", func(va *storagev1.VolumeAttachment) { va.Finalizers = []string{finalizer} })
-	w.remove(ctx, t, "ea235-b")
+	w.createAttachment(ctx, t, "ea235-b", "ea235-nowhere", "node-1", func(va *storagev1.VolumeAttachment) { va.Finalizers = []string{finalizer} })
+	w.deleteAttachment(ctx, t, "ea235-b")
 	w.MustAwait(ctx, t, "its status says why it stays", func() bool {
-		return says(w.status("ea235-b").DetachError, "PersistentVolume ea235-nowhere does not exist")
+		return errorContains(w.status("ea235-b").DetachError, "PersistentVolume ea235-nowhere does not exist")
 	})
-	w.lists(ctx, t, 3)
+	w.awaitResyncs(ctx, t, 3)
 	if n := len(w.writes(t, "volumeattachments", "ea235-b")); n > 2 {
-		t.Errorf("%d writes about what cannot be mended", n)
+		t.Errorf("%d writes for a permanent error", n)
 	}
-	w.MustAwait(ctx, t, "an event says so", func() bool { return len(w.Events("ea235-b", attach.ReasonDetachFailed)) == 1 })
-	w.strip(ctx, t, "va", "ea235-b")
+	w.MustAwait(ctx, t, "an event reports it", func() bool { return len(w.Events("ea235-b", attach.ReasonDetachFailed)) == 1 })
+	w.removeFinalizers(ctx, t, "va", "ea235-b")
 }
 
 // A VolumeAttachment is force-deleted while its detach hangs, and then recreated. The new object gets its
 // own intent and is published after the unpublish.
 func TestRecreatedUnderTheSameName(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "again")
-	old := w.attached(ctx, t, "again-a", "again", "node-1")
+	w.createVolume(ctx, t, "again")
+	old := w.attach(ctx, t, "again-a", "again", "node-1")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("again"), Hang: true, Times: 1})
-	w.remove(ctx, t, "again-a")
-	w.hits(ctx, t, id, 1)
-	w.strip(ctx, t, "va", "again-a")
-	w.gone(ctx, t, "again-a")
-	w.attachment(ctx, t, "again-a", "again", "node-1")
+	w.deleteAttachment(ctx, t, "again-a")
+	w.awaitHits(ctx, t, id, 1)
+	w.removeFinalizers(ctx, t, "va", "again-a")
+	w.awaitGone(ctx, t, "again-a")
+	w.createAttachment(ctx, t, "again-a", "again", "node-1")
 	clear()
 	va := w.awaitAttached(ctx, t, "again-a")
 	if va.UID == old.UID || !slices.Contains(va.Finalizers, finalizer) || va.Annotations[volume.AnnotationNodeID] != "node-1" {
 		t.Errorf("it was attached without an intent: %v %v", va.Finalizers, va.Annotations)
 	}
-	w.wire.wantStory(t, handle("again"), "publish node-1, unpublish node-1, publish node-1")
+	w.proxy.wantHistory(t, handle("again"), "publish node-1, unpublish node-1, publish node-1")
 }
 
 // A VolumeAttachment is deleted after its finalizer was removed externally. The volume is still detached
 // before another node gets it.
-func TestFinalizerStripped(t *testing.T) {
+func TestFinalizerRemovedExternally(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "strip")
-	w.attached(ctx, t, "strip-a", "strip", "node-1")
-	w.strip(ctx, t, "va", "strip-a")
-	w.remove(ctx, t, "strip-a")
-	w.attached(ctx, t, "strip-b", "strip", "node-2")
-	w.wire.wantStory(t, handle("strip"), "publish node-1, unpublish node-1, publish node-2")
+	w.createVolume(ctx, t, "strip")
+	w.attach(ctx, t, "strip-a", "strip", "node-1")
+	w.removeFinalizers(ctx, t, "va", "strip-a")
+	w.deleteAttachment(ctx, t, "strip-a")
+	w.attach(ctx, t, "strip-b", "strip", "node-2")
+	w.proxy.wantHistory(t, handle("strip"), "publish node-1, unpublish node-1, publish node-2")
 }
 
 // A terminating PersistentVolume is kept until it is detached, and gets no new attachments.
 func TestPersistentVolumeDeletedWhileAttached(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "leaving", func(pv *v1.PersistentVolume) {
+	w.createVolume(ctx, t, "leaving", func(pv *v1.PersistentVolume) {
 		pv.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
 	})
-	w.attached(ctx, t, "leaving-a", "leaving", "node-1")
+	w.attach(ctx, t, "leaving-a", "leaving", "node-1")
 	rig.Must(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, "leaving", metav1.DeleteOptions{}))
-	w.attachment(ctx, t, "leaving-b", "leaving", "node-2")
+	w.createAttachment(ctx, t, "leaving-b", "leaving", "node-2")
 	w.MustAwait(ctx, t, "the second one says why it is not attached", func() bool {
-		return says(w.status("leaving-b").AttachError, "PersistentVolume leaving is being deleted")
+		return errorContains(w.status("leaving-b").AttachError, "PersistentVolume leaving is being deleted")
 	})
-	w.remove(ctx, t, "leaving-b")
-	w.gone(ctx, t, "leaving-b")
+	w.deleteAttachment(ctx, t, "leaving-b")
+	w.awaitGone(ctx, t, "leaving-b")
 	if pv := w.pv(ctx, t, "leaving"); pv == nil || !slices.Contains(pv.Finalizers, finalizer) {
 		t.Fatalf("the PersistentVolume is not kept for its detach: %v", pv)
 	}
-	w.remove(ctx, t, "leaving-a")
-	w.gone(ctx, t, "leaving-a")
+	w.deleteAttachment(ctx, t, "leaving-a")
+	w.awaitGone(ctx, t, "leaving-a")
 	w.MustAwait(ctx, t, "the PersistentVolume is gone", func() bool { return w.pv(ctx, t, "leaving") == nil })
-	w.wire.wantStory(t, handle("leaving"), "publish node-1, unpublish node-1")
+	w.proxy.wantHistory(t, handle("leaving"), "publish node-1, unpublish node-1")
 }
 
 // Another controller keeps changing finalizers. Writing a stale list would fail, because the API server
 // rejects new finalizers on a terminating object.
 func TestEP1217_FinalizersOfOthers(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "ep1217")
+	w.createVolume(ctx, t, "ep1217")
 	pvs := w.Client.CoreV1().PersistentVolumes()
 	theirs := func(op, path, value string) {
 		body := fmt.Sprintf(`[{"op":%q,"path":%q,"value":%q}]`, op, path, value)
@@ -118,7 +118,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 		}
 	}
 	w.MustAwait(ctx, t, "Kubernetes protects the PersistentVolume", func() bool { return len(w.pv(ctx, t, "ep1217").Finalizers) > 0 })
-	w.attachment(ctx, t, "ep1217-a", "ep1217", "node-1")
+	w.createAttachment(ctx, t, "ep1217-a", "ep1217", "node-1")
 	for i := range 10 {
 		theirs("add", "/metadata/finalizers/-", fmt.Sprintf("example.com/%d", i))
 	}
@@ -127,7 +127,7 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 		t.Errorf("finalizers %v, want all of theirs, ours and Kubernetes'", f)
 	}
 	rig.Must(t, pvs.Delete(ctx, "ep1217", metav1.DeleteOptions{}))
-	w.remove(ctx, t, "ep1217-a")
+	w.deleteAttachment(ctx, t, "ep1217-a")
 	for range 10 {
 		f := w.pv(ctx, t, "ep1217").Finalizers
 		for i, name := range f {
@@ -139,48 +139,48 @@ func TestEP1217_FinalizersOfOthers(t *testing.T) {
 			}
 		}
 	}
-	w.gone(ctx, t, "ep1217-a")
+	w.awaitGone(ctx, t, "ep1217-a")
 	w.MustAwait(ctx, t, "ours is off", func() bool {
 		pv := w.pv(ctx, t, "ep1217")
 		return pv == nil || !slices.Contains(pv.Finalizers, finalizer)
 	})
 	if w.pv(ctx, t, "ep1217") != nil {
-		w.strip(ctx, t, "pv", "ep1217")
+		w.removeFinalizers(ctx, t, "pv", "ep1217")
 	}
 }
 
 // Two PersistentVolumes of one volume share a publication, which ends with the last detach.
 func TestKK141541_TwoPersistentVolumesOfOneVolume(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "kk141541")
-	w.volume(ctx, t, "kk141541-twin", func(pv *v1.PersistentVolume) { pv.Spec.CSI.VolumeHandle = handle("kk141541") })
-	w.attached(ctx, t, "kk141541-a", "kk141541", "node-1")
-	w.attached(ctx, t, "kk141541-b", "kk141541-twin", "node-1")
-	w.remove(ctx, t, "kk141541-a")
-	w.gone(ctx, t, "kk141541-a")
+	w.createVolume(ctx, t, "kk141541")
+	w.createVolume(ctx, t, "kk141541-twin", func(pv *v1.PersistentVolume) { pv.Spec.CSI.VolumeHandle = handle("kk141541") })
+	w.attach(ctx, t, "kk141541-a", "kk141541", "node-1")
+	w.attach(ctx, t, "kk141541-b", "kk141541-twin", "node-1")
+	w.deleteAttachment(ctx, t, "kk141541-a")
+	w.awaitGone(ctx, t, "kk141541-a")
 	if on := w.published(ctx, t, handle("kk141541")); len(on) != 1 {
 		t.Errorf("published to %v while the second one is attached", on)
 	}
-	w.remove(ctx, t, "kk141541-b")
-	w.gone(ctx, t, "kk141541-b")
-	w.wire.wantStory(t, handle("kk141541"), "publish node-1, unpublish node-1")
+	w.deleteAttachment(ctx, t, "kk141541-b")
+	w.awaitGone(ctx, t, "kk141541-b")
+	w.proxy.wantHistory(t, handle("kk141541"), "publish node-1, unpublish node-1")
 }
 
 // A publish that timed out is uncertain, so no other node gets the volume until it is unpublished.
-func TestKK124334_TimedOutPublishKeepsOthersAway(t *testing.T) {
+func TestKK124334_UncertainPublishBlocksOtherNodes(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "kk124334")
+	w.createVolume(ctx, t, "kk124334")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("kk124334"), Node: "node-1", Effect: true, Code: codes.DeadlineExceeded})
-	w.attachment(ctx, t, "kk124334-a", "kk124334", "node-1")
-	w.hits(ctx, t, id, 2)
-	w.attachment(ctx, t, "kk124334-b", "kk124334", "node-2")
+	w.createAttachment(ctx, t, "kk124334-a", "kk124334", "node-1")
+	w.awaitHits(ctx, t, id, 2)
+	w.createAttachment(ctx, t, "kk124334-b", "kk124334", "node-2")
 	w.MustAwait(ctx, t, "the second one says that it waits", func() bool { return len(w.Events("kk124334-b", attach.ReasonWaitingForDetach)) == 1 })
-	w.remove(ctx, t, "kk124334-a")
-	w.gone(ctx, t, "kk124334-a")
+	w.deleteAttachment(ctx, t, "kk124334-a")
+	w.awaitGone(ctx, t, "kk124334-a")
 	clear()
 	w.awaitAttached(ctx, t, "kk124334-b")
-	if story := w.wire.story(handle("kk124334")); !strings.HasSuffix(story, "publish node-1, unpublish node-1, publish node-2") {
-		t.Errorf("calls: %s", story)
+	if history := w.proxy.history(handle("kk124334")); !strings.HasSuffix(history, "publish node-1, unpublish node-1, publish node-2") {
+		t.Errorf("calls: %s", history)
 	}
 }
 
@@ -188,19 +188,19 @@ func TestKK124334_TimedOutPublishKeepsOthersAway(t *testing.T) {
 // The detach then uses the recorded node ID.
 func TestEA83_EA215_NodeGone(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.volume(ctx, t, "ea83")
-	w.ghost(t, "ghost")
-	w.attached(ctx, t, "ea83-a", "ea83", "ghost")
+	w.createVolume(ctx, t, "ea83")
+	w.createBareNode(t, "ghost")
+	w.attach(ctx, t, "ea83-a", "ea83", "ghost")
 	rig.Must(t, w.Client.CoreV1().Nodes().Delete(ctx, "ghost", metav1.DeleteOptions{}))
 	w.MustAwait(ctx, t, "the CSINode is gone with it", func() bool {
 		_, err := w.Client.StorageV1().CSINodes().Get(ctx, "ghost", metav1.GetOptions{})
 		return apierrors.IsNotFound(err)
 	})
-	w.lists(ctx, t, 3)
-	w.wire.wantStory(t, handle("ea83"), "publish ghost-id")
-	w.remove(ctx, t, "ea83-a")
-	w.gone(ctx, t, "ea83-a")
-	w.wire.wantStory(t, handle("ea83"), "publish ghost-id, unpublish ghost-id")
+	w.awaitResyncs(ctx, t, 3)
+	w.proxy.wantHistory(t, handle("ea83"), "publish ghost-id")
+	w.deleteAttachment(ctx, t, "ea83-a")
+	w.awaitGone(ctx, t, "ea83-a")
+	w.proxy.wantHistory(t, handle("ea83"), "publish ghost-id, unpublish ghost-id")
 	for _, ch := range w.Observer.Changes() {
 		was, _ := ch.Old.(*storagev1.VolumeAttachment)
 		is, ok := ch.New.(*storagev1.VolumeAttachment)
@@ -210,10 +210,10 @@ func TestEA83_EA215_NodeGone(t *testing.T) {
 	}
 }
 
-// ghost creates a Node and a CSINode without a kubelet.
-func (w *world) ghost(t *testing.T, name string) {
+// createBareNode creates a Node and a CSINode without a kubelet.
+func (w *world) createBareNode(t *testing.T, name string) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testContext(t)
 	store, err := state.New(state.Config{Dir: w.StateDir()})
 	if err == nil {
 		err = store.Register(ctx, name+"-id")
@@ -229,5 +229,5 @@ func (w *world) ghost(t *testing.T, name string) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	rig.Cleanup(t, caseBound, func(ctx context.Context) { _ = w.Client.CoreV1().Nodes().Delete(ctx, name, metav1.DeleteOptions{}) })
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { _ = w.Client.CoreV1().Nodes().Delete(ctx, name, metav1.DeleteOptions{}) })
 }

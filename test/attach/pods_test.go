@@ -15,14 +15,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// claim creates a volume, a PersistentVolume and a claim. It waits until they are bound, because
+// createClaim creates a volume, a PersistentVolume and a claim. It waits until they are bound, because
 // kube-controller-manager is slow to retry a pod whose claim was unbound.
-func (w *world) claim(ctx context.Context, t *testing.T, name string) {
+func (w *world) createClaim(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	if _, err := w.NewVolume(ctx, name); err != nil {
 		t.Fatal(err)
 	}
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		rig.Check(t, w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
 		rig.Check(t, w.Client.CoreV1().PersistentVolumes().Delete(ctx, name, metav1.DeleteOptions{}))
 	})
@@ -32,8 +32,8 @@ func (w *world) claim(ctx context.Context, t *testing.T, name string) {
 	})
 }
 
-// pod creates a writer pod on the node. The cleanup deletes it and waits for the detach.
-func (w *world) pod(ctx context.Context, t *testing.T, name, claim, node string) {
+// createPod creates a writer pod on the node. The cleanup deletes it and waits for the detach.
+func (w *world) createPod(ctx context.Context, t *testing.T, name, claim, node string) {
 	t.Helper()
 	template, err := rig.WriterPod(claim, "")
 	rig.Must(t, err)
@@ -42,7 +42,7 @@ func (w *world) pod(ctx context.Context, t *testing.T, name, claim, node string)
 	if _, err := w.Client.CoreV1().Pods(rig.Namespace).Create(ctx, pod, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
 		if err := w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			t.Error(err)
 		}
@@ -50,9 +50,9 @@ func (w *world) pod(ctx context.Context, t *testing.T, name, claim, node string)
 	})
 }
 
-func (w *world) runningPod(ctx context.Context, t *testing.T, name, claim, node string) {
+func (w *world) runPod(ctx context.Context, t *testing.T, name, claim, node string) {
 	t.Helper()
-	w.pod(ctx, t, name, claim, node)
+	w.createPod(ctx, t, name, claim, node)
 	w.awaitRunning(ctx, t, name)
 }
 
@@ -71,11 +71,11 @@ func (w *world) deletePod(ctx context.Context, t *testing.T, name string) {
 }
 
 // awaitVolume waits until the VolumeAttachment of a claim's volume on the node meets the condition.
-func (w *world) awaitVolume(ctx context.Context, t *testing.T, claim, node, what string, holds func(*storagev1.VolumeAttachment) bool) (va *storagev1.VolumeAttachment) {
+func (w *world) awaitVolume(ctx context.Context, t *testing.T, claim, node, what string, condition func(*storagev1.VolumeAttachment) bool) (va *storagev1.VolumeAttachment) {
 	t.Helper()
 	w.MustAwait(ctx, t, "the volume "+claim+" on "+node+" "+what, func() bool {
 		va = w.Attachment(claim, node)
-		return holds(va)
+		return condition(va)
 	})
 	return va
 }
@@ -84,14 +84,14 @@ func isGone(va *storagev1.VolumeAttachment) bool { return va == nil }
 
 // When a pod whose attach fails is deleted, the uncertain attach is undone promptly and the volume can go
 // to another node.
-func TestKK117042_FailedAttachIsGivenUp(t *testing.T) {
+func TestKK117042_FailedAttachIsUndone(t *testing.T) {
 	ctx, w := parallelTest(t)
-	w.claim(ctx, t, "kk117042")
+	w.createClaim(ctx, t, "kk117042")
 	id, clear := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("kk117042"), Node: "node-1", Code: codes.Internal, Message: "no path"})
-	w.pod(ctx, t, "kk117042-a", "kk117042", "node-1")
-	w.hits(ctx, t, id, 2)
+	w.createPod(ctx, t, "kk117042-a", "kk117042", "node-1")
+	w.awaitHits(ctx, t, id, 2)
 	w.awaitVolume(ctx, t, "kk117042", "node-1", "says why", func(va *storagev1.VolumeAttachment) bool {
-		return va != nil && says(va.Status.AttachError, "no path")
+		return va != nil && errorContains(va.Status.AttachError, "no path")
 	})
 	// After the failure, kube-controller-manager assumes that the volume is mounted until the Node status
 	// changes. Make sure that the failure precedes the pod's deletion.
@@ -100,9 +100,9 @@ func TestKK117042_FailedAttachIsGivenUp(t *testing.T) {
 	w.deletePod(ctx, t, "kk117042-a")
 	w.awaitVolume(ctx, t, "kk117042", "node-1", "is gone", isGone)
 	t.Logf("given up %v after the pod was deleted", time.Since(began))
-	if n := len(w.wire.of(unpublish, handle("kk117042"))); n != 1 {
+	if n := len(w.proxy.callsFor(unpublish, handle("kk117042"))); n != 1 {
 		t.Errorf("%d unpublishes of what may be left, want 1", n)
 	}
 	clear()
-	w.runningPod(ctx, t, "kk117042-b", "kk117042", "node-2")
+	w.runPod(ctx, t, "kk117042-b", "kk117042", "node-2")
 }

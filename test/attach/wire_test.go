@@ -27,16 +27,16 @@ const (
 	list      = "ListVolumes"
 )
 
-// wire records the calls from a sidecar to the driver. It works at the HTTP/2 level so that it can send
+// proxy records the calls from a sidecar to the driver. It works at the HTTP/2 level so that it can send
 // responses that grpc-go would not, such as a message with invalid UTF-8.
-type wire struct {
+type proxy struct {
 	socket  string
 	server  http.Server
 	backend http.Transport
 
 	mu      sync.Mutex
 	calls   []call
-	changes map[string]func(*answer)
+	changes map[string]func(*response)
 }
 
 // call is one call to the driver; Ended is zero while it is in flight.
@@ -46,8 +46,8 @@ type call struct {
 	Code                 codes.Code
 }
 
-// answer is the driver's response, which tests may modify.
-type answer struct {
+// response is the driver's response, which tests may modify.
+type response struct {
 	Method, Volume string
 	// Request and Reply are messages without their frame.
 	Request, Reply []byte
@@ -55,12 +55,12 @@ type answer struct {
 	Message        string
 }
 
-func newWire(socket, driver string) (*wire, error) {
+func newProxy(socket, driver string) (*proxy, error) {
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		return nil, err
 	}
-	w := &wire{socket: socket, changes: map[string]func(*answer){}}
+	w := &proxy{socket: socket, changes: map[string]func(*response){}}
 	var plain http.Protocols
 	plain.SetUnencryptedHTTP2(true)
 	w.server.Handler, w.server.Protocols = w, &plain
@@ -72,13 +72,13 @@ func newWire(socket, driver string) (*wire, error) {
 	return w, nil
 }
 
-func (w *wire) close() {
+func (w *proxy) close() {
 	_ = w.server.Close()
 	w.backend.CloseIdleConnections()
 }
 
-// change applies f to every response until undo is called.
-func (w *wire) change(name string, f func(*answer)) (undo func()) {
+// intercept applies f to every response until undo is called.
+func (w *proxy) intercept(name string, f func(*response)) (undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.changes[name] = f
@@ -89,8 +89,8 @@ func (w *wire) change(name string, f func(*answer)) (undo func()) {
 	}
 }
 
-// of returns the calls of a method for a volume. An empty argument matches everything.
-func (w *wire) of(method, volume string) (found []call) {
+// callsFor returns the calls of a method for a volume. An empty argument matches everything.
+func (w *proxy) callsFor(method, volume string) (found []call) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.calls {
@@ -101,24 +101,24 @@ func (w *wire) of(method, volume string) (found []call) {
 	return found
 }
 
-// story formats the calls for a volume, as in "publish node-1, unpublish node-1".
-func (w *wire) story(volume string) string {
+// history formats the calls for a volume, as in "publish node-1, unpublish node-1".
+func (w *proxy) history(volume string) string {
 	var words []string
-	for _, c := range w.of("", volume) {
+	for _, c := range w.callsFor("", volume) {
 		words = append(words, strings.ToLower(strings.TrimSuffix(strings.TrimPrefix(c.Method, "Controller"), "Volume"))+" "+c.Node)
 	}
 	return strings.Join(words, ", ")
 }
 
 // ServeHTTP proxies one unary call.
-func (w *wire) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+func (w *proxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return // the caller is gone
 	}
-	a := &answer{Method: path.Base(r.URL.Path), Request: unframe(body)}
-	done := w.note(a)
-	if err := w.ask(r, body, a); err != nil {
+	a := &response{Method: path.Base(r.URL.Path), Request: unframe(body)}
+	done := w.record(a)
+	if err := w.forward(r, body, a); err != nil {
 		a.Code, a.Message = codes.Unavailable, err.Error()
 	}
 	w.mu.Lock()
@@ -137,8 +137,8 @@ func (w *wire) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	h.Set(http.TrailerPrefix+"Grpc-Message", escape(a.Message))
 }
 
-// note records the start of a call and returns a function that records its end.
-func (w *wire) note(a *answer) (done func(codes.Code)) {
+// record records the start of a call and returns a function that records its end.
+func (w *proxy) record(a *response) (done func(codes.Code)) {
 	c := call{Method: a.Method, Began: time.Now()}
 	switch a.Method {
 	case publish:
@@ -164,8 +164,8 @@ func (w *wire) note(a *answer) (done func(codes.Code)) {
 	}
 }
 
-// ask sends the call to the driver and reads the response.
-func (w *wire) ask(r *http.Request, body []byte, a *answer) error {
+// forward sends the call to the driver and reads the response.
+func (w *proxy) forward(r *http.Request, body []byte, a *response) error {
 	out := r.Clone(r.Context())
 	out.URL, out.RequestURI = &url.URL{Scheme: "http", Host: "driver", Path: r.URL.Path}, ""
 	out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
@@ -215,7 +215,7 @@ func escape(message string) string {
 }
 
 // edit decodes the reply into m, applies f and encodes it again.
-func edit[M proto.Message](a *answer, m M, f func(M)) {
+func edit[M proto.Message](a *response, m M, f func(M)) {
 	err := proto.Unmarshal(a.Reply, m)
 	if err == nil {
 		f(m)
