@@ -13,10 +13,10 @@ func volumeID(claim *v1.PersistentVolumeClaim) string { return state.VolumeID(pv
 
 // Without errors, a volume takes one CreateVolume and one DeleteVolume.
 func TestOneCallEach(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	claim := s.claim("")
-	pv := s.bound(claim)
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.createClaim("")
+	pv := s.awaitBound(claim)
 	if pv.Name != pvName(claim) || pv.Annotations[provisioner.AnnotationProvisionedBy] != pv.Spec.CSI.Driver {
 		t.Errorf("PersistentVolume %s has annotations %v", pv.Name, pv.Annotations)
 	}

@@ -14,12 +14,12 @@ import (
 )
 
 // misbehave makes the driver violate the CSI spec for one claim. Only one test may use it at a time.
-func (s *scene) misbehave(how misbehave.Create, claim *v1.PersistentVolumeClaim) {
+func (s *scenario) misbehave(how misbehave.Create, claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.must(s.Driver.Misbehave(s.ctx, simctl.Misbehavior{Create: how, Name: pvName(claim)}))
 }
 
-func (s *scene) behave() {
+func (s *scenario) behave() {
 	s.t.Helper()
 	s.must(s.Driver.Misbehave(s.ctx, simctl.Misbehavior{}))
 }
@@ -27,24 +27,24 @@ func (s *scene) behave() {
 // Responses that violate the CSI spec are reported on the claim and leak no volume. Provisioning resumes
 // once the driver is fixed.
 func TestRepliesThatBreakTheContract(t *testing.T) {
-	inWorld(t)
-	for name, test := range map[string]func(*scene){
+	parallelTest(t)
+	for name, test := range map[string]func(*scenario){
 		"smaller": smallerVolume, "no-source": emptyClone, "no-volume": replyWithoutVolume,
 		"empty-topology": emptyTopology, "other-id": otherVolume,
 	} {
-		t.Run(name, func(t *testing.T) { test(newScene(t, sharedWorld(t))) })
+		t.Run(name, func(t *testing.T) { test(newScenario(t, sharedWorld(t))) })
 	}
 }
 
 // A volume that is too small is deleted again.
-func smallerVolume(s *scene) {
-	claim := s.held("")
+func smallerVolume(s *scenario) {
+	claim := s.delayedClaim("")
 	s.misbehave(misbehave.Smaller, claim)
 	s.selectNode(claim, "node-1")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "fewer than the 1073741824 that the claim asks for")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, volumeID(claim)+" is deleted again")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "fewer than the 1073741824 that the claim asks for")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, volumeID(claim)+" is deleted again")
 	s.behave()
-	s.bound(claim)
+	s.awaitBound(claim)
 	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {
 		s.t.Errorf("%d CreateVolume and %d DeleteVolume", made, deleted)
 	}
@@ -52,15 +52,15 @@ func smallerVolume(s *scene) {
 }
 
 // A clone whose response lacks content_source is deleted.
-func emptyClone(s *scene) {
-	s.class()
+func emptyClone(s *scenario) {
+	s.createClass()
 	origin := s.boundClaim("-origin")
-	claim := s.held("-copy", rig.CloneOf(origin.Name))
+	claim := s.delayedClaim("-copy", rig.CloneOf(origin.Name))
 	s.misbehave(misbehave.NoSource, claim)
 	s.selectNode(claim, "node-1")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "does not say content_source")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not say content_source")
 	s.behave()
-	s.bound(claim)
+	s.awaitBound(claim)
 	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {
 		s.t.Errorf("%d CreateVolume and %d DeleteVolume", made, deleted)
 	}
@@ -69,51 +69,51 @@ func emptyClone(s *scene) {
 
 // A volume without an ID cannot be deleted, so CreateVolume is retried until it returns one, even after
 // the claim is gone.
-func replyWithoutVolume(s *scene) {
-	claim := s.held("")
+func replyWithoutVolume(s *scenario) {
+	claim := s.delayedClaim("")
 	s.misbehave(misbehave.NoVolume, claim)
 	s.selectNode(claim, "node-1")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "without a volume ID; this is a fault of the driver")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "without a volume ID; this is a fault of the driver")
 	s.deleteClaim(claim)
-	s.claimGone(claim)
-	if !s.exists(claim) {
-		s.t.Error("the volume is gone, and nobody knew it")
+	s.awaitClaimGone(claim)
+	if !s.volumeExists(claim) {
+		s.t.Error("the volume was deleted before the driver returned its ID")
 	}
 	s.behave()
-	s.await("the volume is deleted", func() bool { return !s.exists(claim) })
-	s.gone(claim)
-	s.sameRequests(claim)
+	s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
+	s.awaitVolumeGone(claim)
+	s.wantSameRequests(claim)
 }
 
 // Topologies without segments are ignored, because the API server would reject the PersistentVolume.
-func emptyTopology(s *scene) {
-	claim := s.held("")
+func emptyTopology(s *scenario) {
+	claim := s.delayedClaim("")
 	s.misbehave(misbehave.EmptyTopology, claim)
 	s.selectNode(claim, "node-1")
-	if pv := s.bound(claim); pv.Spec.NodeAffinity != nil {
+	if pv := s.awaitBound(claim); pv.Spec.NodeAffinity != nil {
 		s.t.Errorf("the PersistentVolume has the affinity %v", pv.Spec.NodeAffinity)
 	}
 	s.behave()
-	s.once("CreateVolume", claim)
+	s.wantOneCall("CreateVolume", claim)
 	s.unprovision(claim)
 }
 
 // If a retry creates a second volume, the PersistentVolume refers to that one and only it is deleted. The
 // driver never returned the ID of the first.
-func otherVolume(s *scene) {
-	claim := s.held("")
+func otherVolume(s *scenario) {
+	claim := s.delayedClaim("")
 	s.misbehave(misbehave.OtherID, claim)
 	s.failCreate(claim, simctl.Fault{Code: codes.DeadlineExceeded, Effect: true, Times: 1})
 	s.selectNode(claim, "node-1")
-	pv := s.bound(claim)
+	pv := s.awaitBound(claim)
 	s.behave()
 	if pv.Spec.CSI.VolumeHandle != state.VolumeID(pvName(claim)+"-other-1") {
-		s.t.Errorf("the PersistentVolume stands for %s", pv.Spec.CSI.VolumeHandle)
+		s.t.Errorf("the PersistentVolume refers to %s", pv.Spec.CSI.VolumeHandle)
 	}
-	s.sameRequests(claim)
+	s.wantSameRequests(claim)
 	s.deleteClaim(claim)
 	s.await("the PersistentVolume is gone", func() bool { return s.pv(pv.Name) == nil })
-	if !s.exists(claim) {
+	if !s.volumeExists(claim) {
 		s.t.Error("a volume was deleted that no PersistentVolume stood for")
 	}
 	s.deleteVolume(volumeID(claim))

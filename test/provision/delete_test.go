@@ -22,34 +22,34 @@ import (
 
 // A PersistentVolume does not get stuck in Terminating when other controllers remove their finalizers
 // concurrently.
-func TestProvisioner1217OthersTakeTheirFinalizersOff(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+func TestProvisioner1217_ConcurrentFinalizerRemoval(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
 	others := []string{"external-attacher/other-csi-example-com", "example.com/a", "example.com/b"}
 	var stripping errgroup.Group
 	var claims []*v1.PersistentVolumeClaim
 	for i := range 8 {
-		claim := s.claim(fmt.Sprint("-", i))
+		claim := s.createClaim(fmt.Sprint("-", i))
 		claims = append(claims, claim)
-		s.bound(claim)
+		s.awaitBound(claim)
 		for _, f := range others {
 			s.patchPV(pvName(claim), types.JSONPatchType, fmt.Sprintf(`[{"op":"add","path":"/metadata/finalizers/0","value":%q}]`, f))
 		}
 	}
 	for _, claim := range claims {
 		s.deleteClaim(claim)
-		stripping.Go(func() error { return s.strip(pvName(claim), others) })
+		stripping.Go(func() error { return s.removeFinalizers(pvName(claim), others) })
 	}
 	s.must(stripping.Wait())
 	for _, claim := range claims {
-		s.gone(claim)
-		s.once("DeleteVolume", claim)
+		s.awaitVolumeGone(claim)
+		s.wantOneCall("DeleteVolume", claim)
 	}
 }
 
-// strip waits until the PersistentVolume is Released and removes the finalizers one by one, using updates
+// removeFinalizers waits until the PersistentVolume is Released and removes the finalizers one by one, using updates
 // that can conflict.
-func (s *scene) strip(name string, finalizers []string) error {
+func (s *scenario) removeFinalizers(name string, finalizers []string) error {
 	return s.Await(s.ctx, "the finalizers of others are off", func() bool {
 		pv, err := s.Client.CoreV1().PersistentVolumes().Get(s.ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
@@ -67,50 +67,50 @@ func (s *scene) strip(name string, finalizers []string) error {
 }
 
 // Deleting the PersistentVolume before its claim does not leak the volume.
-func TestProvisioner546PersistentVolumeDeletedFirst(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+func TestProvisioner546_PersistentVolumeDeletedFirst(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
 	claim := s.boundClaim("")
 	s.deletePV(pvName(claim))
 	s.unprovision(claim)
-	s.once("DeleteVolume", claim)
+	s.wantOneCall("DeleteVolume", claim)
 }
 
 // A PersistentVolume that is both Released and Terminating is retried until its volume is deleted.
-func TestProvisionerLib42ReleasedAndTerminatingIsFinalised(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+func TestProvisionerLib42_ReleasedAndTerminatingIsFinalised(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
 	claim := s.boundClaim("")
-	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal, Message: "the array says no"})
+	failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal, Message: "the array says no"})
 	s.deleteClaim(claim)
-	s.told(pvName(claim), provisioner.ReasonVolumeFailedDelete, "the array says no")
+	s.awaitEvent(pvName(claim), provisioner.ReasonVolumeFailedDelete, "the array says no")
 	s.deletePV(pvName(claim))
 	if pv := s.pv(pvName(claim)); pv == nil || pv.DeletionTimestamp == nil || pv.Status.Phase != v1.VolumeReleased {
 		t.Fatalf("the PersistentVolume is %+v, want it Released and Terminating", pv)
 	}
-	failing.hits(2)
+	failing.awaitHits(2)
 	failing.clear()
-	s.gone(claim)
+	s.awaitVolumeGone(claim)
 }
 
 // A user reserves a volume for the next claim of the same name by clearing claimRef.uid, either while
 // changing the policy to Delete or while DeleteVolume is failing. The volume must survive until
 // kube-controller-manager marks it Available.
 func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+	s := parallelTest(t)
+	s.createClass()
 	for i := range 10 {
 		claim := s.boundClaim(fmt.Sprint("-", i))
 		patch := `{"spec":{"persistentVolumeReclaimPolicy":"Delete","claimRef":{"uid":null,"resourceVersion":null}}}`
 		if i%2 == 0 {
 			s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
 			s.deleteClaim(claim)
-			s.released(claim)
+			s.awaitReleased(claim)
 			s.patchPV(pvName(claim), types.MergePatchType, patch)
 		} else {
-			failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
+			failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
 			s.deleteClaim(claim)
-			failing.hits(1)
+			failing.awaitHits(1)
 			failing.clear()
 			s.patchPV(pvName(claim), types.MergePatchType, patch)
 		}
@@ -121,20 +121,20 @@ func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
 			}
 			return pv.Status.Phase == v1.VolumeAvailable
 		})
-		again := s.claim(fmt.Sprint("-", i), func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = pvName(claim) })
-		if pv := s.bound(again); pv.Name != pvName(claim) || !s.exists(claim) {
-			t.Errorf("bound to %s, and the volume is there: %v", pv.Name, s.exists(claim))
+		again := s.createClaim(fmt.Sprint("-", i), func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = pvName(claim) })
+		if pv := s.awaitBound(again); pv.Name != pvName(claim) || !s.volumeExists(claim) {
+			t.Errorf("bound to %s, and the volume is there: %v", pv.Name, s.volumeExists(claim))
 		}
 	}
 }
 
-// freed returns a deleted claim whose PersistentVolume was made Available while DeleteVolume was failing.
-func (s *scene) freed() *v1.PersistentVolumeClaim {
+// makeAvailable returns a deleted claim whose PersistentVolume was made Available while DeleteVolume was failing.
+func (s *scenario) makeAvailable() *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claim := s.boundClaim("")
-	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
+	failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
 	s.deleteClaim(claim)
-	failing.hits(1)
+	failing.awaitHits(1)
 	s.patchPV(pvName(claim), types.JSONPatchType, `[{"op":"remove","path":"/spec/claimRef"}]`)
 	s.await("it is Available", func() bool { return s.pv(pvName(claim)).Status.Phase == v1.VolumeAvailable })
 	failing.clear()
@@ -144,84 +144,84 @@ func (s *scene) freed() *v1.PersistentVolumeClaim {
 // A user deletes an Available PersistentVolume. Its data may still be needed, so the object stays with an
 // event. Changing the policy to Retain removes the object and keeps the volume.
 func TestPersistentVolumeDeletedWhileAvailable(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	claim := s.freed()
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.makeAvailable()
 	s.deletePV(pvName(claim))
-	s.told(pvName(claim), provisioner.ReasonVolumeDeleteRefused, "persistentVolumeReclaimPolicy to Retain")
+	s.awaitEvent(pvName(claim), provisioner.ReasonVolumeDeleteRefused, "persistentVolumeReclaimPolicy to Retain")
 	s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
 	s.await("the PersistentVolume is gone", func() bool { return s.pv(pvName(claim)) == nil })
-	if !s.exists(claim) {
+	if !s.volumeExists(claim) {
 		t.Error("its volume is gone")
 	}
 	s.deleteVolume(volumeID(claim))
 }
 
 // The current reclaim policy applies, even if it changed after the release.
-func TestProvisionerLib87PolicyChangesAfterTheRelease(t *testing.T) {
-	s := inWorld(t)
-	s.class(func(c *storagev1.StorageClass) {
+func TestProvisionerLib87_PolicyChangesAfterTheRelease(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass(func(c *storagev1.StorageClass) {
 		c.ReclaimPolicy = new(v1.PersistentVolumeReclaimRetain)
 	})
-	kept, changed := s.claim("-kept"), s.claim("-changed")
+	kept, changed := s.createClaim("-kept"), s.createClaim("-changed")
 	for _, claim := range []*v1.PersistentVolumeClaim{kept, changed} {
-		if pv := s.bound(claim); slices.Contains(pv.Finalizers, provisioner.Finalizer) {
+		if pv := s.awaitBound(claim); slices.Contains(pv.Finalizers, provisioner.Finalizer) {
 			t.Errorf("a PersistentVolume that is retained has finalizers %v", pv.Finalizers)
 		}
 		s.deleteClaim(claim)
-		s.released(claim)
+		s.awaitReleased(claim)
 	}
 	s.patchPV(pvName(changed), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
-	s.gone(changed)
+	s.awaitVolumeGone(changed)
 	s.deletePV(pvName(kept))
 	s.await("the PersistentVolume that is retained is gone", func() bool { return s.pv(pvName(kept)) == nil })
-	s.never("DeleteVolume", kept)
+	s.wantNoCall("DeleteVolume", kept)
 	s.deleteVolume(volumeID(kept))
 }
 
 // Removing claimRef from a Released PersistentVolume causes no crash, and the volume can be reused.
-func TestProvisionerPull796ReleasedWithoutClaimRef(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	claim := s.freed()
-	again := s.claim("-again", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = pvName(claim) })
-	if pv := s.bound(again); pv.Name != pvName(claim) || !s.exists(claim) {
-		t.Errorf("bound to %s, and the volume is there: %v", pv.Name, s.exists(claim))
+func TestProvisionerPull796_ReleasedWithoutClaimRef(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.makeAvailable()
+	again := s.createClaim("-again", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = pvName(claim) })
+	if pv := s.awaitBound(again); pv.Name != pvName(claim) || !s.volumeExists(claim) {
+		t.Errorf("bound to %s, and the volume is there: %v", pv.Name, s.volumeExists(claim))
 	}
 	s.deleteClaim(again)
-	s.gone(claim)
+	s.awaitVolumeGone(claim)
 }
 
 // DeleteVolume is retried until it succeeds. NotFound is a failure, because CSI requires OK for a missing
 // volume. TestWithFlags covers the retries of CreateVolume.
-func TestProvisioner674FailedDeletionGoesOn(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+func TestProvisioner674_FailedDeleteIsRetried(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
 	claim := s.boundClaim("")
-	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.NotFound, Times: 4})
+	failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.NotFound, Times: 4})
 	s.deleteClaim(claim)
-	failing.hits(4)
-	s.gone(claim)
+	failing.awaitHits(4)
+	s.awaitVolumeGone(claim)
 }
 
 // Deletion waits for the VolumeAttachment without a warning, and proceeds as soon as it is gone.
 func TestAttachedVolumeIsDeletedOnceDetached(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	claim := s.claim("")
-	pv := s.bound(claim)
-	s.attached(pv)
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.createClaim("")
+	pv := s.awaitBound(claim)
+	s.attach(pv)
 	s.deleteClaim(claim)
-	s.told(pv.Name, provisioner.ReasonVolumeDelete, "once it is detached")
-	s.never("DeleteVolume", claim)
+	s.awaitEvent(pv.Name, provisioner.ReasonVolumeDelete, "once it is detached")
+	s.wantNoCall("DeleteVolume", claim)
 	s.detach()
 	s.await("the VolumeAttachment is gone", func() bool { return s.AttachmentNamed(s.name) == nil })
 	detached := time.Now()
-	s.gone(claim)
+	s.awaitVolumeGone(claim)
 	if took := time.Since(detached); took > 5*time.Second {
 		t.Errorf("the volume is deleted %v after it was detached", took)
 	}
-	s.once("DeleteVolume", claim)
+	s.wantOneCall("DeleteVolume", claim)
 	if e := s.Events(pv.Name, provisioner.ReasonVolumeFailedDelete); len(e) > 0 {
 		t.Errorf("a warning: %s", e[0].Message)
 	}
@@ -230,30 +230,30 @@ func TestAttachedVolumeIsDeletedOnceDetached(t *testing.T) {
 // A VolumeAttachment is force-deleted while its detach hangs, so no object shows that the volume may be
 // attached. Deletion still waits until the driver acknowledges the detach.
 func TestVolumeIsDeletedOnceItsDetachIsAcknowledged(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	claim := s.claim("")
-	pv := s.bound(claim)
-	s.attached(pv)
-	hanging := s.fault(simctl.Fault{Method: "ControllerUnpublishVolume", Volume: volumeID(claim), Hang: true})
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.createClaim("")
+	pv := s.awaitBound(claim)
+	s.attach(pv)
+	hanging := s.inject(simctl.Fault{Method: "ControllerUnpublishVolume", Volume: volumeID(claim), Hang: true})
 	s.detach()
-	hanging.hits(1)
+	hanging.awaitHits(1)
 	_, err := s.Client.StorageV1().VolumeAttachments().Patch(s.ctx, s.name, types.MergePatchType, []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{})
 	s.must(err)
 	s.await("the VolumeAttachment is gone", func() bool { return s.AttachmentNamed(s.name) == nil })
 	s.deleteClaim(claim)
-	s.told(pv.Name, provisioner.ReasonVolumeDelete, "not certain that it is detached")
-	s.never("DeleteVolume", claim)
+	s.awaitEvent(pv.Name, provisioner.ReasonVolumeDelete, "not certain that it is detached")
+	s.wantNoCall("DeleteVolume", claim)
 	hanging.clear()
-	s.gone(claim)
-	s.once("DeleteVolume", claim)
-	if after := s.calls("DeleteVolume", claim)[0].Begun.Sub(s.unpublished(claim)); after < 0 || after > 5*time.Second {
+	s.awaitVolumeGone(claim)
+	s.wantOneCall("DeleteVolume", claim)
+	if after := s.calls("DeleteVolume", claim)[0].Begun.Sub(s.unpublishTime(claim)); after < 0 || after > 5*time.Second {
 		t.Errorf("the volume is deleted %v after it was detached", after)
 	}
 }
 
-// unpublished returns when the driver unpublished the claim's volume.
-func (s *scene) unpublished(claim *v1.PersistentVolumeClaim) time.Time {
+// unpublishTime returns when the driver unpublished the claim's volume.
+func (s *scenario) unpublishTime(claim *v1.PersistentVolumeClaim) time.Time {
 	s.t.Helper()
 	ledger, err := s.Driver.Ledger(s.ctx)
 	s.must(err)
@@ -277,14 +277,14 @@ func nodeIn(zone string) string {
 // A static PersistentVolume with the Delete policy gets the finalizer and is deleted like a provisioned
 // one.
 func TestStaticVolumeIsProtectedAndDeleted(t *testing.T) {
-	s := inWorld(t)
+	s := parallelTest(t)
 	id, err := s.Driver.CreateVolume(s.ctx, s.name, 1<<30)
 	s.must(err)
 	none := ""
 	_, err = s.Client.CoreV1().PersistentVolumes().Create(s.ctx, &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: s.name},
 		Spec: v1.PersistentVolumeSpec{
-			Capacity: asked("1Gi"), AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
+			Capacity: storage("1Gi"), AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
 			PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimDelete,
 			ClaimRef:                      &v1.ObjectReference{Namespace: rig.Namespace, Name: s.name},
 			PersistentVolumeSource:        v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: rig.Driver, VolumeHandle: id}},

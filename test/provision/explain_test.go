@@ -17,8 +17,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// explained is the response of /debug/provisioner.
-type explained struct {
+// debugPage is the response of /debug/provisioner.
+type debugPage struct {
 	Leads   bool `json:"leads"`
 	Content struct {
 		Journal journal.Status            `json:"journal"`
@@ -27,8 +27,8 @@ type explained struct {
 	} `json:"content"`
 }
 
-// explain reads the leader's debug page for one claim.
-func (s *scene) explain(claim *v1.PersistentVolumeClaim) (page explained) {
+// debugPage reads the leader's debug page for one claim.
+func (s *scenario) debugPage(claim *v1.PersistentVolumeClaim) (page debugPage) {
 	s.t.Helper()
 	leader := s.Leader()
 	if leader == nil {
@@ -44,16 +44,16 @@ func (s *scene) explain(claim *v1.PersistentVolumeClaim) (page explained) {
 }
 
 // The debug page shows an uncertain volume, its last error and its journal record until it is resolved.
-func TestThePageTellsWhatIsInDoubt(t *testing.T) {
-	s := inWorld(t)
-	s.class(later, with(s.secret(s.name)))
-	claim := s.claim("")
+func TestDebugPageShowsUncertainVolume(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass(waitForFirstConsumer, withParameters(s.createSecret(s.name)))
+	claim := s.createClaim("")
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Unavailable, Effect: true})
 	s.selectNode(claim, "node-1")
-	f.hits(2)
-	var page explained
-	s.await("the page tells of it", func() bool {
-		page = s.explain(claim)
+	f.awaitHits(2)
+	var page debugPage
+	s.await("the page shows the volume", func() bool {
+		page = s.debugPage(claim)
 		return len(page.Content.Begun) == 1 && len(page.Content.Pending) == 1 && page.Content.Pending[0].Failures > 1
 	})
 	if j := page.Content.Journal; !page.Leads || !j.Opened || j.Epoch < 1 || j.Records < 1 || j.ConfigMaps < 1 || j.Namespace != rig.SidecarNamespace {
@@ -68,9 +68,9 @@ func TestThePageTellsWhatIsInDoubt(t *testing.T) {
 		t.Errorf("pending: %+v", pending)
 	}
 	f.clear()
-	s.bound(claim)
+	s.awaitBound(claim)
 	s.await("it is on the page no more", func() bool {
-		page = s.explain(claim)
+		page = s.debugPage(claim)
 		return len(page.Content.Begun)+len(page.Content.Pending) == 0
 	})
 	s.unprovision(claim)
@@ -78,14 +78,14 @@ func TestThePageTellsWhatIsInDoubt(t *testing.T) {
 
 // Unreadable journal records are preserved, counted and reported on the ConfigMap. Their claims are not
 // provisioned.
-func TestARecordOfAnotherVersionStays(t *testing.T) {
+func TestUnreadableRecordsAreKept(t *testing.T) {
 	w := ownWorld(t, rig.Config{Replicas: 1})
-	s := newScene(t, w)
-	s.class()
+	s := newScenario(t, w)
+	s.createClass()
 	first := s.boundClaim("-first")
 	sidecar := s.Sidecars[0]
 	s.must(sidecar.Stop())
-	claim := s.claim("")
+	claim := s.createClaim("")
 	pages := s.Client.CoreV1().ConfigMaps(rig.SidecarNamespace)
 	list, err := pages.List(s.ctx, metav1.ListOptions{LabelSelector: journal.LabelJournal})
 	s.must(err)
@@ -102,10 +102,10 @@ func TestARecordOfAnotherVersionStays(t *testing.T) {
 
 	sidecar, err = s.StartSidecar(s.ctx)
 	s.must(err)
-	s.told(page.Name, provisioner.ReasonJournalUnreadable, "cannot read, and that are kept: 2, the first")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "a record of claim "+claim.Namespace+"/"+claim.Name+" that this version cannot read")
+	s.awaitEvent(page.Name, provisioner.ReasonJournalUnreadable, "cannot read, and that are kept: 2, the first")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "a record of claim "+claim.Namespace+"/"+claim.Name+" that this version cannot read")
 	other := s.boundClaim("-other")
-	s.never("CreateVolume", claim)
+	s.wantNoCall("CreateVolume", claim)
 	body, err := sidecar.Body("/metrics")
 	s.must(err)
 	if !strings.Contains(body, "\nha_sidecar_provisioner_journal_unreadable_records 2\n") {
@@ -125,6 +125,6 @@ func TestARecordOfAnotherVersionStays(t *testing.T) {
 	s.must(err)
 	_, err = s.StartSidecar(s.ctx)
 	s.must(err)
-	s.bound(claim)
+	s.awaitBound(claim)
 	s.unprovision(first, other, claim)
 }

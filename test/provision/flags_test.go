@@ -16,40 +16,40 @@ import (
 
 // The subtests share a replica with non-default flags.
 func TestWithFlags(t *testing.T) {
-	s := alone(t)
+	s := serialTest(t)
 	_, err := s.Restart(s.ctx, "--strict-topology", "--retry-interval-start=20ms", "--retry-interval-max=100ms",
 		"--default-fstype=xfs", "--extra-create-metadata", "--controller-publish-readonly")
 	s.must(err)
 	t.Run("all", func(t *testing.T) {
-		for name, test := range map[string]func(*scene){
-			"Provisioner154 thirty failures are no reason to give up": thirtyFailures,
-			"Provisioner328 the filesystem is that of the flag":       filesystemOfTheFlag,
-			"Provisioner1465 strict topology is kept in retries":      strictTopology,
-			"metadata and read-only volumes":                          metadataAndReadOnly,
-			"a zone without room is left by the pod":                  podLeavesFullZone,
+		for name, test := range map[string]func(*scenario){
+			"Provisioner154 retries have no limit":               thirtyFailures,
+			"Provisioner328 the filesystem is that of the flag":  filesystemOfTheFlag,
+			"Provisioner1465 strict topology is kept in retries": strictTopology,
+			"metadata and read-only volumes":                     metadataAndReadOnly,
+			"the pod avoids a full zone":                         podLeavesFullZone,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				test(newScene(t, s.world))
+				test(newScenario(t, s.world))
 			})
 		}
 	})
 	_, err = s.Restart(s.ctx, "--volume-name-prefix=sim", "--volume-name-uuid-length=16")
 	s.must(err)
-	t.Run("volumes with names of another form are found again", func(t *testing.T) { otherNames(newScene(t, s.world)) })
+	t.Run("volumes with names of another form are found again", func(t *testing.T) { otherNames(newScenario(t, s.world)) })
 	_, err = s.Restart(s.ctx)
 	s.must(err)
 }
 
 // With a custom name prefix, an update of the claim does not cause a second CreateVolume.
-func otherNames(s *scene) {
-	claim := s.held("")
+func otherNames(s *scenario) {
+	claim := s.delayedClaim("")
 	name := "sim-" + strings.ReplaceAll(string(claim.UID), "-", "")[:16]
-	slow := s.fault(simctl.Fault{Method: "CreateVolume", Volume: name, Delay: simctl.Duration(time.Second), Times: 1})
+	slow := s.inject(simctl.Fault{Method: "CreateVolume", Volume: name, Delay: simctl.Duration(time.Second), Times: 1})
 	s.selectNode(claim, "node-1")
-	slow.hits(1)
+	slow.awaitHits(1)
 	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{"example.com/changed": "1"}}})
-	if pv := s.bound(claim); pv.Name != name {
+	if pv := s.awaitBound(claim); pv.Name != name {
 		s.t.Errorf("the PersistentVolume is %s, want %s", pv.Name, name)
 	}
 	s.deleteClaim(claim)
@@ -70,12 +70,12 @@ func otherNames(s *scene) {
 }
 
 // CreateVolume has no retry limit.
-func thirtyFailures(s *scene) {
-	claim := s.held("")
+func thirtyFailures(s *scenario) {
+	claim := s.delayedClaim("")
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Internal, Times: 30})
 	s.selectNode(claim, "node-2")
-	f.hits(30)
-	s.bound(claim)
+	f.awaitHits(30)
+	s.awaitBound(claim)
 	if n := len(s.calls("CreateVolume", claim)); n != 31 {
 		s.t.Errorf("%d CreateVolume, want 31", n)
 	}
@@ -83,13 +83,13 @@ func thirtyFailures(s *scene) {
 }
 
 // --default-fstype applies unless the class sets a type. Without a type, the kubelet ignores fsGroup.
-func filesystemOfTheFlag(s *scene) {
-	s.class()
-	ext4, err := s.NewClass(s.ctx, s.name+"-ext4", with(map[string]string{"csi.storage.k8s.io/fstype": "ext4"}))
+func filesystemOfTheFlag(s *scenario) {
+	s.createClass()
+	ext4, err := s.NewClass(s.ctx, s.name+"-ext4", withParameters(map[string]string{"csi.storage.k8s.io/fstype": "ext4"}))
 	s.must(err)
 	for class, want := range map[string]string{s.name: "xfs", ext4.Name: "ext4"} {
-		claim := s.claim("-"+want, func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName = &class })
-		if pv := s.bound(claim); pv.Spec.CSI.FSType != want {
+		claim := s.createClaim("-"+want, func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName = &class })
+		if pv := s.awaitBound(claim); pv.Spec.CSI.FSType != want {
 			s.t.Errorf("class %s: fsType %q, want %q", class, pv.Spec.CSI.FSType, want)
 		}
 		if got := s.request(s.calls("CreateVolume", claim)[0]).VolumeCapabilities[0].Mount.FsType; got != want {
@@ -100,14 +100,14 @@ func filesystemOfTheFlag(s *scene) {
 }
 
 // With --strict-topology, the request contains only the selected node's zone.
-func strictTopology(s *scene) {
-	claim := s.held("")
+func strictTopology(s *scenario) {
+	claim := s.delayedClaim("")
 	s.failCreate(claim, simctl.Fault{Code: codes.Aborted, Times: 3})
 	s.selectNode(claim, "node-3")
-	if at := zoneOf(s.bound(claim)); at != inZone("c") {
+	if at := zoneOf(s.awaitBound(claim)); at != inZone("c") {
 		s.t.Errorf("the volume is in %s", at)
 	}
-	if n := s.sameRequests(claim); n != 4 {
+	if n := s.wantSameRequests(claim); n != 4 {
 		s.t.Errorf("%d CreateVolume, want 4", n)
 	}
 	asked := s.request(s.calls("CreateVolume", claim)[0]).AccessibilityRequirements
@@ -117,12 +117,12 @@ func strictTopology(s *scene) {
 	s.unprovision(claim)
 }
 
-func metadataAndReadOnly(s *scene) {
-	s.class()
-	claim := s.claim("", func(c *v1.PersistentVolumeClaim) {
+func metadataAndReadOnly(s *scenario) {
+	s.createClass()
+	claim := s.createClaim("", func(c *v1.PersistentVolumeClaim) {
 		c.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany}
 	})
-	if pv := s.bound(claim); !pv.Spec.CSI.ReadOnly {
+	if pv := s.awaitBound(claim); !pv.Spec.CSI.ReadOnly {
 		s.t.Error("a volume that can only be read is not marked so")
 	}
 	asked := s.request(s.calls("CreateVolume", claim)[0])
@@ -136,14 +136,14 @@ func metadataAndReadOnly(s *scene) {
 
 // The pod prefers a node in a full zone. The claim is rescheduled, and the volume and the pod end up in
 // another zone.
-func podLeavesFullZone(s *scene) {
+func podLeavesFullZone(s *scenario) {
 	full, zone := int64(0), simctl.Segments{"example.com/zone": "a"}
 	s.must(s.Driver.SetLimit(s.ctx, simctl.Limit{Segments: zone, Bytes: &full}))
-	claim := s.held("")
-	pod := s.podWith(claim, func(spec *v1.PodSpec) { spec.Affinity = rig.Prefer("node-1") })
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "no room for 1073741824 bytes")
+	claim := s.delayedClaim("")
+	pod := s.createPod(claim, func(spec *v1.PodSpec) { spec.Affinity = rig.Prefer("node-1") })
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "no room for 1073741824 bytes")
 	s.must(s.Cordon(s.ctx, "node-1", true))
-	pv := s.bound(claim)
+	pv := s.awaitBound(claim)
 	if at := zoneOf(pv); at != inZone("b") && at != inZone("c") {
 		s.t.Errorf("the volume is in %s", at)
 	}
@@ -154,7 +154,7 @@ func podLeavesFullZone(s *scene) {
 	}
 	s.deleteClaim(claim)
 	s.deletePod(pod)
-	s.gone(claim)
+	s.awaitVolumeGone(claim)
 	s.must(s.Cordon(s.ctx, "node-1", false))
 	s.must(s.Driver.SetLimit(s.ctx, simctl.Limit{Segments: zone}))
 }

@@ -19,49 +19,49 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// later sets the binding mode of a class.
-func later(c *storagev1.StorageClass) {
+// waitForFirstConsumer sets the binding mode of a class.
+func waitForFirstConsumer(c *storagev1.StorageClass) {
 	c.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
 }
 
-// with sets parameters of a class.
-func with(parameters map[string]string) func(*storagev1.StorageClass) {
+// withParameters sets parameters of a class.
+func withParameters(parameters map[string]string) func(*storagev1.StorageClass) {
 	return func(c *storagev1.StorageClass) { c.Parameters = parameters }
 }
 
-// asking sets the size of a claim.
-func asking(size string) func(*v1.PersistentVolumeClaim) {
+// withSize sets the size of a claim.
+func withSize(size string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
-		c.Spec.Resources.Requests = asked(size)
+		c.Spec.Resources.Requests = storage(size)
 	}
 }
 
-func asked(size string) v1.ResourceList {
+func storage(size string) v1.ResourceList {
 	return v1.ResourceList{v1.ResourceStorage: resource.MustParse(size)}
 }
 
-// held creates a claim with its own WaitForFirstConsumer class. The test can then inject faults for the
+// delayedClaim creates a claim with its own WaitForFirstConsumer class. The test can then inject faults for the
 // claim's UID before it calls selectNode.
-func (s *scene) held(suffix string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
+func (s *scenario) delayedClaim(suffix string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	name := s.name + suffix + "-held"
 	_, err := s.NewClass(s.ctx, name, func(c *storagev1.StorageClass) {
-		later(c)
+		waitForFirstConsumer(c)
 		c.ReclaimPolicy = s.policy
 	})
 	s.must(err)
-	return s.claim(suffix, append([]func(*v1.PersistentVolumeClaim){func(c *v1.PersistentVolumeClaim) {
+	return s.createClaim(suffix, append([]func(*v1.PersistentVolumeClaim){func(c *v1.PersistentVolumeClaim) {
 		c.Spec.StorageClassName = &name
 	}}, change...)...)
 }
 
 // selectNode selects a node for the claim, as the scheduler would.
-func (s *scene) selectNode(claim *v1.PersistentVolumeClaim, node string) {
+func (s *scenario) selectNode(claim *v1.PersistentVolumeClaim, node string) {
 	s.t.Helper()
 	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{provisioner.AnnotationSelectedNode: node}}})
 }
 
-func (s *scene) patchClaim(claim *v1.PersistentVolumeClaim, change map[string]any) {
+func (s *scenario) patchClaim(claim *v1.PersistentVolumeClaim, change map[string]any) {
 	s.t.Helper()
 	patch, err := json.Marshal(change)
 	s.must(err)
@@ -69,14 +69,14 @@ func (s *scene) patchClaim(claim *v1.PersistentVolumeClaim, change map[string]an
 	s.must(err)
 }
 
-func (s *scene) patchPV(name string, kind types.PatchType, patch string) {
+func (s *scenario) patchPV(name string, kind types.PatchType, patch string) {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().PersistentVolumes().Patch(s.ctx, name, kind, []byte(patch), metav1.PatchOptions{})
 	s.must(err)
 }
 
-// attached attaches the volume to a node in its zone, using a VolumeAttachment named after the scenario.
-func (s *scene) attached(pv *v1.PersistentVolume) {
+// attach attaches the volume to a node in its zone, using a VolumeAttachment named after the scenario.
+func (s *scenario) attach(pv *v1.PersistentVolume) {
 	s.t.Helper()
 	_, err := s.Client.StorageV1().VolumeAttachments().Create(s.ctx, rig.VolumeAttachment(s.name, pv.Name, nodeIn(zoneOf(pv))), metav1.CreateOptions{})
 	s.must(err)
@@ -84,20 +84,20 @@ func (s *scene) attached(pv *v1.PersistentVolume) {
 }
 
 // detach deletes that VolumeAttachment and does not wait.
-func (s *scene) detach() {
+func (s *scenario) detach() {
 	s.t.Helper()
 	s.must(s.Client.StorageV1().VolumeAttachments().Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 }
 
-func (s *scene) deletePV(name string) {
+func (s *scenario) deletePV(name string) {
 	s.t.Helper()
 	if err := s.Client.CoreV1().PersistentVolumes().Delete(s.ctx, name, metav1.DeleteOptions{}); !apierrors.IsNotFound(err) {
 		s.must(err)
 	}
 }
 
-// released waits until the claim's PersistentVolume is Released.
-func (s *scene) released(claim *v1.PersistentVolumeClaim) {
+// awaitReleased waits until the claim's PersistentVolume is Released.
+func (s *scenario) awaitReleased(claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.await("the PersistentVolume is Released", func() bool {
 		pv := s.pv(pvName(claim))
@@ -105,8 +105,8 @@ func (s *scene) released(claim *v1.PersistentVolumeClaim) {
 	})
 }
 
-// claimGone waits until the claim itself is gone.
-func (s *scene) claimGone(claim *v1.PersistentVolumeClaim) {
+// awaitClaimGone waits until the claim itself is gone.
+func (s *scenario) awaitClaimGone(claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.await("the claim is gone", func() bool {
 		now := s.Claim(claim.Namespace, claim.Name)
@@ -116,26 +116,26 @@ func (s *scene) claimGone(claim *v1.PersistentVolumeClaim) {
 
 // injected is an active driver fault.
 type injected struct {
-	*scene
+	*scenario
 	id string
 }
 
-func (s *scene) fault(f simctl.Fault) *injected {
+func (s *scenario) inject(f simctl.Fault) *injected {
 	s.t.Helper()
 	id, err := s.Driver.Inject(s.ctx, f)
 	s.must(err)
-	return &injected{scene: s, id: id}
+	return &injected{scenario: s, id: id}
 }
 
 // failCreate injects a fault into the claim's CreateVolume calls.
-func (s *scene) failCreate(claim *v1.PersistentVolumeClaim, f simctl.Fault) *injected {
+func (s *scenario) failCreate(claim *v1.PersistentVolumeClaim, f simctl.Fault) *injected {
 	s.t.Helper()
 	f.Method, f.Volume = "CreateVolume", pvName(claim)
-	return s.fault(f)
+	return s.inject(f)
 }
 
-// hits waits until the fault has triggered n times.
-func (f *injected) hits(n int) {
+// awaitHits waits until the fault has triggered n times.
+func (f *injected) awaitHits(n int) {
 	f.t.Helper()
 	_, err := f.Driver.AwaitHits(f.ctx, f.id, n)
 	f.must(err)
@@ -164,15 +164,15 @@ type request struct {
 	}
 }
 
-func (s *scene) request(call simctl.Call) (r request) {
+func (s *scenario) request(call simctl.Call) (r request) {
 	s.t.Helper()
 	s.must(json.Unmarshal(call.Request, &r))
 	return r
 }
 
-// sameRequests checks that all CreateVolume requests for the claim are identical, and returns their
+// wantSameRequests checks that all CreateVolume requests for the claim are identical, and returns their
 // number.
-func (s *scene) sameRequests(claim *v1.PersistentVolumeClaim) int {
+func (s *scenario) wantSameRequests(claim *v1.PersistentVolumeClaim) int {
 	s.t.Helper()
 	calls := s.calls("CreateVolume", claim)
 	for _, c := range calls {
@@ -183,14 +183,14 @@ func (s *scene) sameRequests(claim *v1.PersistentVolumeClaim) int {
 	return len(calls)
 }
 
-func (s *scene) never(method string, claim *v1.PersistentVolumeClaim) {
+func (s *scenario) wantNoCall(method string, claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	if calls := s.calls(method, claim); len(calls) > 0 {
 		s.t.Errorf("%s was called %d times for claim %s", method, len(calls), claim.Name)
 	}
 }
 
-func (s *scene) once(method string, claim *v1.PersistentVolumeClaim) {
+func (s *scenario) wantOneCall(method string, claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	if calls := s.calls(method, claim); len(calls) != 1 {
 		s.t.Errorf("%s was called %d times for claim %s, want once", method, len(calls), claim.Name)
@@ -198,7 +198,7 @@ func (s *scene) once(method string, claim *v1.PersistentVolumeClaim) {
 }
 
 // deleteVolume deletes a volume at the driver, as an administrator does.
-func (s *scene) deleteVolume(id string) {
+func (s *scenario) deleteVolume(id string) {
 	s.t.Helper()
 	s.must(s.CallDriver(func(c csi.ControllerClient) error {
 		_, err := c.DeleteVolume(s.ctx, &csi.DeleteVolumeRequest{VolumeId: id})
@@ -206,8 +206,8 @@ func (s *scene) deleteVolume(id string) {
 	}))
 }
 
-// secret creates a Secret that contains the canary and returns the class parameters that refer to it.
-func (s *scene) secret(name string) map[string]string {
+// createSecret creates a Secret that contains the canary and returns the class parameters that refer to it.
+func (s *scenario) createSecret(name string) map[string]string {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().Secrets(rig.Namespace).Create(s.ctx, &v1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: name}, StringData: map[string]string{"password": canary},
@@ -236,8 +236,8 @@ func zoneOf(pv *v1.PersistentVolume) string {
 // inZone returns the result of zoneOf for a volume in that zone.
 func inZone(zone string) string { return "example.com/zoneIn" + zone }
 
-// podWith creates a pod that writes to the claim's volume.
-func (s *scene) podWith(claim *v1.PersistentVolumeClaim, change func(*v1.PodSpec)) *v1.Pod {
+// createPod creates a pod that writes to the claim's volume.
+func (s *scenario) createPod(claim *v1.PersistentVolumeClaim, change func(*v1.PodSpec)) *v1.Pod {
 	s.t.Helper()
 	template, err := rig.WriterPod(claim.Name, "")
 	s.must(err)
@@ -249,12 +249,12 @@ func (s *scene) podWith(claim *v1.PersistentVolumeClaim, change func(*v1.PodSpec
 	return pod
 }
 
-func (s *scene) deletePod(pod *v1.Pod) {
+func (s *scenario) deletePod(pod *v1.Pod) {
 	s.t.Helper()
 	s.must(s.Client.CoreV1().Pods(pod.Namespace).Delete(s.ctx, pod.Name, metav1.DeleteOptions{}))
 }
 
-func (s *scene) createAttributesClass() {
+func (s *scenario) createAttributesClass() {
 	s.t.Helper()
 	_, err := s.Client.StorageV1().VolumeAttributesClasses().Create(s.ctx, &storagev1.VolumeAttributesClass{
 		ObjectMeta: metav1.ObjectMeta{Name: s.name}, DriverName: rig.Driver, Parameters: map[string]string{"iops": "100"},

@@ -15,71 +15,71 @@ import (
 
 // CreateVolume takes effect but times out twice, and the claim is deleted meanwhile. The call is replayed
 // until its outcome is known. The unused volume is then deleted regardless of the reclaim policy.
-func TestProvisioner131TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
+func TestProvisioner131_TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
 	for _, policy := range []v1.PersistentVolumeReclaimPolicy{v1.PersistentVolumeReclaimDelete, v1.PersistentVolumeReclaimRetain} {
 		t.Run(string(policy), func(t *testing.T) {
-			s := inWorld(t)
+			s := parallelTest(t)
 			s.policy = &policy
-			claim := s.held("")
+			claim := s.delayedClaim("")
 			slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true, Times: 2})
 			s.selectNode(claim, "node-1")
-			s.told(claim.Name, provisioner.ReasonProvisioningFailed, "DeadlineExceeded")
+			s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "DeadlineExceeded")
 			s.deleteClaim(claim)
-			s.claimGone(claim)
-			if !s.exists(claim) {
-				t.Error("the volume is gone before anybody can know that it was made")
+			s.awaitClaimGone(claim)
+			if !s.volumeExists(claim) {
+				t.Error("the volume is gone before the outcome of CreateVolume is known")
 			}
-			slow.hits(2)
-			s.await("the volume is deleted", func() bool { return !s.exists(claim) })
-			s.gone(claim)
-			if n := s.sameRequests(claim); n != 3 {
+			slow.awaitHits(2)
+			s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
+			s.awaitVolumeGone(claim)
+			if n := s.wantSameRequests(claim); n != 3 {
 				t.Errorf("%d CreateVolume, want two that time out and one that does not", n)
 			}
-			s.once("DeleteVolume", claim)
+			s.wantOneCall("DeleteVolume", claim)
 		})
 	}
 }
 
 // An uncertain CreateVolume is replayed and the claim is bound, even after the class is deleted and the
 // selected node is removed.
-func TestWhatWasBegunNeedsNeitherClassNorNode(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
+func TestReplayNeedsNeitherClassNorNode(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Unavailable, Effect: true})
 	s.selectNode(claim, "node-3")
-	f.hits(1)
+	f.awaitHits(1)
 	s.must(s.Client.StorageV1().StorageClasses().Delete(s.ctx, *claim.Spec.StorageClassName, metav1.DeleteOptions{}))
 	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{provisioner.AnnotationSelectedNode: nil}}})
-	f.hits(3)
+	f.awaitHits(3)
 	f.clear()
-	pv := s.bound(claim)
+	pv := s.awaitBound(claim)
 	if zoneOf(pv) != inZone("c") || pv.Spec.StorageClassName != *claim.Spec.StorageClassName || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
 		t.Errorf("PersistentVolume in %s: %+v", zoneOf(pv), pv.Spec)
 	}
-	s.sameRequests(claim)
+	s.wantSameRequests(claim)
 	s.unprovision(claim)
 }
 
 // A claim is repeatedly deleted and recreated at different stages. Despite stale caches, each claim gets
 // at most one volume and none leaks.
-func TestProvisioner1469SameNameAgainAndAgain(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+func TestProvisioner1469_ClaimIsRecreated(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
 	var claims []*v1.PersistentVolumeClaim
 	for i := range 12 {
-		claim := s.claim("")
+		claim := s.createClaim("")
 		claims = append(claims, claim)
 		switch i % 3 {
 		case 0:
-			s.bound(claim)
+			s.awaitBound(claim)
 		case 1:
 			s.await("its PersistentVolume is there", func() bool { return s.pv(pvName(claim)) != nil })
 		}
 		s.deleteClaim(claim)
-		s.claimGone(claim)
+		s.awaitClaimGone(claim)
 	}
 	for _, claim := range claims {
-		s.gone(claim)
+		s.awaitVolumeGone(claim)
 		if n := len(s.calls("CreateVolume", claim)); n > 1 {
 			t.Errorf("%d CreateVolume for one claim", n)
 		}
@@ -87,16 +87,16 @@ func TestProvisioner1469SameNameAgainAndAgain(t *testing.T) {
 }
 
 // Every error code with an uncertain outcome leads to a replay, and the claim gets the volume.
-func TestProvisioner311UncertainErrorIsReplayed(t *testing.T) {
-	s := inWorld(t)
+func TestProvisioner311_UncertainErrorIsReplayed(t *testing.T) {
+	s := parallelTest(t)
 	for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Unavailable, codes.Aborted} {
-		claim := s.held("-" + strings.ToLower(code.String()))
+		claim := s.delayedClaim("-" + strings.ToLower(code.String()))
 		defer s.deleteClaim(claim)
 		f := s.failCreate(claim, simctl.Fault{Code: code, Effect: true, Times: 2})
 		s.selectNode(claim, "node-1")
-		f.hits(2)
-		s.bound(claim)
-		if n := s.sameRequests(claim); n != 3 {
+		f.awaitHits(2)
+		s.awaitBound(claim)
+		if n := s.wantSameRequests(claim); n != 3 {
 			t.Errorf("%v: %d CreateVolume, want 3", code, n)
 		}
 	}
@@ -104,9 +104,9 @@ func TestProvisioner311UncertainErrorIsReplayed(t *testing.T) {
 
 // An unrelated PersistentVolume has the name that the claim needs. The conflict is reported, and no volume
 // is created until it is resolved.
-func TestProvisioner124ExistingPersistentVolumeMakesNoVolumes(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
+func TestProvisioner124_PersistentVolumeNameConflict(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
 	_, err := s.Client.CoreV1().PersistentVolumes().Create(s.ctx, &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: pvName(claim)},
 		Spec: v1.PersistentVolumeSpec{
@@ -117,33 +117,33 @@ func TestProvisioner124ExistingPersistentVolumeMakesNoVolumes(t *testing.T) {
 	s.must(err)
 	s.await("it is known", func() bool { return s.pv(pvName(claim)).Status.Phase == v1.VolumeAvailable })
 	s.selectNode(claim, "node-1")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "exists already and is not this claim's")
-	s.never("CreateVolume", claim)
-	if s.exists(claim) {
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "exists already and is not this claim's")
+	s.wantNoCall("CreateVolume", claim)
+	if s.volumeExists(claim) {
 		t.Error("a volume was made")
 	}
 	s.deletePV(pvName(claim))
-	s.bound(claim)
-	s.once("CreateVolume", claim)
+	s.awaitBound(claim)
+	s.wantOneCall("CreateVolume", claim)
 	s.unprovision(claim)
 }
 
 // An update of the claim triggers an immediate retry, whether it arrives during the backoff or during an
 // attempt.
-func TestProvisionerLib103ChangeDuringAnAttemptCountsAtOnce(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
+func TestProvisionerLib103_ClaimUpdateSkipsBackoff(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
 	// After these failures, the backoff is 2.4 s and then 4 s. PermissionDenied is a final error.
 	failing := s.failCreate(claim, simctl.Fault{Code: codes.PermissionDenied, Times: 4})
 	hanging := s.failCreate(claim, simctl.Fault{Code: codes.PermissionDenied, Hang: true, Times: 1})
 	s.selectNode(claim, "node-1")
-	failing.hits(4)
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "PermissionDenied")
+	failing.awaitHits(4)
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "PermissionDenied")
 	s.selectNode(claim, "node-3")
-	hanging.hits(1)
+	hanging.awaitHits(1)
 	s.selectNode(claim, "node-2")
 	s.must(s.Driver.Release(s.ctx, hanging.id))
-	s.bound(claim)
+	s.awaitBound(claim)
 	calls := s.calls("CreateVolume", claim)
 	if len(calls) != 6 {
 		t.Fatalf("%d CreateVolume, want 6", len(calls))
@@ -161,12 +161,12 @@ func TestProvisionerLib103ChangeDuringAnAttemptCountsAtOnce(t *testing.T) {
 }
 
 // The PersistentVolume has exactly the size that the driver returns. Fractional bytes are rounded up.
-func TestProvisionerPull541SizeIsExact(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+func TestProvisionerPull541_SizeIsExact(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
 	for size, want := range map[string]int64{"1000000001": 1000000001, "1073741824500m": 1073741825} {
-		claim := s.claim("-"+size, asking(size))
-		pv := s.bound(claim)
+		claim := s.createClaim("-"+size, withSize(size))
+		pv := s.awaitBound(claim)
 		if got := pv.Spec.Capacity.Storage().Value(); got != want {
 			t.Errorf("a claim on %s has a volume of %d bytes, want %d", size, got, want)
 		}
@@ -175,14 +175,14 @@ func TestProvisionerPull541SizeIsExact(t *testing.T) {
 }
 
 // Without --default-fstype, fsType comes from the class or is empty, as in external-provisioner.
-func TestProvisioner328FilesystemOfTheClass(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	_, err := s.NewClass(s.ctx, s.name+"-ext4", with(map[string]string{"csi.storage.k8s.io/fstype": "ext4"}))
+func TestProvisioner328_FilesystemOfTheClass(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
+	_, err := s.NewClass(s.ctx, s.name+"-ext4", withParameters(map[string]string{"csi.storage.k8s.io/fstype": "ext4"}))
 	s.must(err)
 	for class, want := range map[string]string{s.name: "", s.name + "-ext4": "ext4"} {
-		claim := s.claim("-"+class, func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName = &class })
-		if pv := s.bound(claim); pv.Spec.CSI.FSType != want {
+		claim := s.createClaim("-"+class, func(c *v1.PersistentVolumeClaim) { c.Spec.StorageClassName = &class })
+		if pv := s.awaitBound(claim); pv.Spec.CSI.FSType != want {
 			t.Errorf("class %s: fsType %q, want %q", class, pv.Spec.CSI.FSType, want)
 		}
 		if asked := s.request(s.calls("CreateVolume", claim)[0]); asked.VolumeCapabilities[0].Mount.FsType != want || len(asked.Parameters) > 0 {

@@ -16,21 +16,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// leader waits until a replica leads.
-func (s *scene) leader() (leads *rig.Sidecar) {
+// awaitLeader waits until a replica leads.
+func (s *scenario) awaitLeader() (leads *rig.Sidecar) {
 	s.t.Helper()
 	s.await("a replica leads", func() bool { leads = s.Leader(); return leads != nil })
 	return leads
 }
 
-func (s *scene) kill(replica *rig.Sidecar) {
+func (s *scenario) kill(replica *rig.Sidecar) {
 	s.t.Helper()
 	replica.Kill()
-	s.ends(replica)
+	s.awaitExit(replica)
 }
 
-// ends waits for an expected exit of the replica.
-func (s *scene) ends(replica *rig.Sidecar) {
+// awaitExit waits for an expected exit of the replica.
+func (s *scenario) awaitExit(replica *rig.Sidecar) {
 	s.t.Helper()
 	s.ended[replica] = true
 	select {
@@ -43,28 +43,28 @@ func (s *scene) ends(replica *rig.Sidecar) {
 // The leader is killed with volumes at various stages, and the next leader resumes each of them. The cases
 // share one kill because a takeover is slow.
 func TestLeaderIsKilled(t *testing.T) {
-	s := alone(t)
-	s.class()
+	s := serialTest(t)
+	s.createClass()
 	origin := s.boundClaim("-origin")
-	s.snapshot(origin, rig.Driver)
-	stays, leaves, restored := s.held("-stays"), s.held("-leaves"), s.held("-restored", s.fromSnapshot)
-	all := []*v1.PersistentVolumeClaim{stays, leaves, restored}
-	first := s.leader()
+	s.createSnapshot(origin, rig.Driver)
+	kept, deleted, restored := s.delayedClaim("-stays"), s.delayedClaim("-leaves"), s.delayedClaim("-restored", s.fromSnapshot)
+	all := []*v1.PersistentVolumeClaim{kept, deleted, restored}
+	first := s.awaitLeader()
 
 	backup := s.name + "-backup"
 	backupID, err := s.Driver.CreateVolume(s.ctx, backup, 1<<30)
 	s.must(err)
-	s.rebuiltPV(backup, backupID)
-	s.told(backup, provisioner.ReasonVolumeDeleteRefused, "may come from a backup")
+	s.restorePV(backup, backupID)
+	s.awaitEvent(backup, provisioner.ReasonVolumeDeleteRefused, "may come from a backup")
 
-	unbound := s.held("-unbound")
+	unbound := s.delayedClaim("-unbound")
 	failingDelete := s.deleteBeforeBound(unbound)
 
 	var slow []*injected
 	for _, claim := range all {
 		f := s.failCreate(claim, simctl.Fault{Hang: true, Effect: claim != restored})
 		s.selectNode(claim, "node-1")
-		f.hits(1)
+		f.awaitHits(1)
 		slow = append(slow, f)
 	}
 	s.kill(first)
@@ -72,52 +72,52 @@ func TestLeaderIsKilled(t *testing.T) {
 	failingDelete.clear()
 	for i, claim := range all {
 		slow[i].clear()
-		if claim != stays {
+		if claim != kept {
 			s.deleteClaim(claim)
 		}
 	}
 	t.Run("next leader creates the PersistentVolume", func(t *testing.T) {
-		s := s.in(t)
-		pv := s.bound(stays)
+		s := s.subtest(t)
+		pv := s.awaitBound(kept)
 		t.Logf("bound %v after the kill", time.Since(began))
-		if s.leader() == first || pv.Spec.CSI.VolumeHandle != volumeID(stays) {
-			t.Errorf("PersistentVolume %s stands for %s", pv.Name, pv.Spec.CSI.VolumeHandle)
+		if s.awaitLeader() == first || pv.Spec.CSI.VolumeHandle != volumeID(kept) {
+			t.Errorf("PersistentVolume %s refers to %s", pv.Name, pv.Spec.CSI.VolumeHandle)
 		}
-		s.sameRequests(stays)
-		s.unprovision(stays)
+		s.wantSameRequests(kept)
+		s.unprovision(kept)
 	})
 	t.Run("Provisioner486 deleted claim leaks no volume", func(t *testing.T) {
-		s := s.in(t)
-		s.await("the volume is deleted", func() bool { return !s.exists(leaves) })
-		s.gone(leaves)
-		if n := s.sameRequests(leaves); n < 2 {
+		s := s.subtest(t)
+		s.await("the volume is deleted", func() bool { return !s.volumeExists(deleted) })
+		s.awaitVolumeGone(deleted)
+		if n := s.wantSameRequests(deleted); n < 2 {
 			t.Errorf("%d CreateVolume, want a replay after the kill", n)
 		}
-		s.once("DeleteVolume", leaves)
+		s.wantOneCall("DeleteVolume", deleted)
 	})
 	// The next leader must not mistake this volume for one restored from a backup.
-	t.Run("volume of a claim that was never bound is deleted", func(t *testing.T) { s.in(t).gone(unbound) })
+	t.Run("volume of a claim that was never bound is deleted", func(t *testing.T) { s.subtest(t).awaitVolumeGone(unbound) })
 	// test/faults also kills earlier, when the finalizer is the only trace of the claim.
 	t.Run("the snapshot is free", func(t *testing.T) {
-		s := s.in(t)
-		s.await("the snapshot is protected no more", func() bool { return len(s.theSnapshot().GetFinalizers()) == 0 })
-		s.gone(restored)
+		s := s.subtest(t)
+		s.await("the snapshot's finalizer is removed", func() bool { return len(s.getSnapshot().GetFinalizers()) == 0 })
+		s.awaitVolumeGone(restored)
 		s.deleteSnapshot()
-		s.snapshotGone()
-		s.sameRequests(restored)
+		s.awaitSnapshotGone()
+		s.wantSameRequests(restored)
 	})
 	// A PersistentVolume from a backup has a stale UID in claimRef, so it is Released immediately. It is
 	// kept until its claim exists and the user binds it as the event advises.
 	t.Run("FoundA2 restored volume is kept for its claim", func(t *testing.T) {
-		s := s.in(t)
+		s := s.subtest(t)
 		s.await("the next leader also refuses to delete it", func() bool {
 			return len(s.Events(backup, provisioner.ReasonVolumeDeleteRefused)) >= 2
 		})
-		claim := s.claim("-backup", exported(backup))
+		claim := s.createClaim("-backup", exported(backup))
 		bind := fmt.Sprintf(`{"spec":{"claimRef":{"uid":"%s"}}}`, claim.UID)
-		s.told(backup, provisioner.ReasonVolumeDeleteRefused, bind)
+		s.awaitEvent(backup, provisioner.ReasonVolumeDeleteRefused, bind)
 		s.patchPV(backup, types.StrategicMergePatchType, bind)
-		s.bound(claim)
+		s.awaitBound(claim)
 		if volumes, err := s.DriverVolumes(s.ctx); err != nil || volumes[backup].ID != backupID {
 			t.Fatalf("the driver has %v, %v", volumes, err)
 		}
@@ -128,21 +128,21 @@ func TestLeaderIsKilled(t *testing.T) {
 }
 
 // deleteBeforeBound deletes the claim during CreateVolume. DeleteVolume fails until the returned fault is cleared.
-func (s *scene) deleteBeforeBound(claim *v1.PersistentVolumeClaim) *injected {
+func (s *scenario) deleteBeforeBound(claim *v1.PersistentVolumeClaim) *injected {
 	s.t.Helper()
 	slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
-	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
+	failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
 	s.selectNode(claim, "node-1")
-	slow.hits(1)
+	slow.awaitHits(1)
 	s.deleteClaim(claim)
-	s.claimGone(claim)
+	s.awaitClaimGone(claim)
 	slow.clear()
-	failing.hits(1)
+	failing.awaitHits(1)
 	return failing
 }
 
-// in returns a copy of the scenario that reports to t.
-func (s *scene) in(t *testing.T) *scene {
+// subtest returns a copy of the scenario that reports to t.
+func (s *scenario) subtest(t *testing.T) *scenario {
 	part := *s
 	part.t = t
 	return &part
@@ -151,19 +151,19 @@ func (s *scene) in(t *testing.T) *scene {
 // The leader is suspended until another replica has taken over and finished its work. When it resumes, it
 // exits without creating or deleting a volume.
 func TestPausedLeaderDoesNothingMore(t *testing.T) {
-	s := alone(t)
-	claims := []*v1.PersistentVolumeClaim{s.held("-stays"), s.held("-leaves")}
-	old := s.leader()
+	s := serialTest(t)
+	claims := []*v1.PersistentVolumeClaim{s.delayedClaim("-stays"), s.delayedClaim("-leaves")}
+	old := s.awaitLeader()
 	var slow []*injected
 	for _, claim := range claims {
 		f := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
 		s.selectNode(claim, "node-1")
-		f.hits(1)
+		f.awaitHits(1)
 		slow = append(slow, f)
 	}
 	s.must(old.Pause())
 	s.await("the other replica leads", func() bool {
-		for _, replica := range s.living() {
+		for _, replica := range s.running() {
 			if replica != old && replica.Get("/readyz") == nil {
 				return replica.Leads()
 			}
@@ -173,22 +173,22 @@ func TestPausedLeaderDoesNothingMore(t *testing.T) {
 	for _, f := range slow {
 		f.clear()
 	}
-	s.bound(claims[0])
+	s.awaitBound(claims[0])
 	s.unprovision(claims[1])
-	before := s.changes()
+	before := s.mutatingCalls()
 	s.must(old.Continue())
-	s.ends(old)
-	if n := s.changes() - before; n > 0 {
-		t.Errorf("%d calls to create or delete a volume since it goes on", n)
+	s.awaitExit(old)
+	if n := s.mutatingCalls() - before; n > 0 {
+		t.Errorf("%d calls to create or delete a volume after the old leader resumed", n)
 	}
 	for _, claim := range claims {
-		s.sameRequests(claim)
+		s.wantSameRequests(claim)
 	}
 	s.unprovision(claims[0])
 }
 
-// changes counts the calls that create and delete volumes.
-func (s *scene) changes() int {
+// mutatingCalls counts the calls that create and delete volumes.
+func (s *scenario) mutatingCalls() int {
 	s.t.Helper()
 	counts, err := s.Driver.Counts(s.ctx)
 	s.must(err)
@@ -198,15 +198,15 @@ func (s *scene) changes() int {
 // A user deletes the journal during a CreateVolume. The journal is rewritten with all its records, so a
 // later kill leaks nothing.
 func TestJournalIsDeletedByHand(t *testing.T) {
-	s := alone(t)
-	first := s.leader()
-	claim := s.held("")
+	s := serialTest(t)
+	first := s.awaitLeader()
+	claim := s.delayedClaim("")
 	slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
 	s.selectNode(claim, "node-1")
-	slow.hits(1)
+	slow.awaitHits(1)
 	pages := s.Client.CoreV1().ConfigMaps(rig.SidecarNamespace)
 	s.must(pages.DeleteCollection(s.ctx, metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: journal.LabelJournal}))
-	s.class()
+	s.createClass()
 	beside := s.boundClaim("-beside")
 	list, err := pages.List(s.ctx, metav1.ListOptions{LabelSelector: journal.LabelJournal})
 	s.must(err)
@@ -216,30 +216,30 @@ func TestJournalIsDeletedByHand(t *testing.T) {
 	s.kill(first)
 	slow.clear()
 	s.deleteClaim(claim)
-	s.await("the volume is deleted", func() bool { return !s.exists(claim) })
-	s.gone(claim)
-	s.sameRequests(claim)
+	s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
+	s.awaitVolumeGone(claim)
+	s.wantSameRequests(claim)
 	s.unprovision(beside)
 }
 
 // The driver's socket disappears during a call, and a new replica starts meanwhile. No replica exits, and
 // provisioning resumes when the driver returns.
-func TestDriverIsAwayForAWhile(t *testing.T) {
-	s := alone(t)
-	s.leader()
-	claim := s.held("")
+func TestDriverOutage(t *testing.T) {
+	s := serialTest(t)
+	s.awaitLeader()
+	claim := s.delayedClaim("")
 	slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true, Times: 1})
 	s.selectNode(claim, "node-1")
-	slow.hits(1)
+	slow.awaitHits(1)
 	s.must(s.Driver.DropSocket(s.ctx, 2*time.Second))
-	before := len(s.living())
+	before := len(s.running())
 	_, err := s.StartSidecar(s.ctx)
 	s.must(err)
-	s.bound(claim)
-	s.sameRequests(claim)
-	if now := len(s.living()); now != before+1 {
+	s.awaitBound(claim)
+	s.wantSameRequests(claim)
+	if now := len(s.running()); now != before+1 {
 		t.Errorf("%d replicas run, want %d", now, before+1)
 	}
 	s.unprovision(claim)
-	s.must(s.living()[before].Stop())
+	s.must(s.running()[before].Stop())
 }

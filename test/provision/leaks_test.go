@@ -20,23 +20,23 @@ import (
 
 // checkLeaks checks that the tests left nothing behind.
 func (w *world) checkLeaks() error {
-	ctx, cancel := context.WithTimeout(context.Background(), caseBound)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	var problem error
 	err := w.Await(ctx, "nothing is left over", func() bool {
-		for _, look := range []func(context.Context) error{w.volumesLeft, w.recordsLeft, w.finalizersLeft} {
-			if problem = look(ctx); problem != nil {
+		for _, check := range []func(context.Context) error{w.checkVolumes, w.checkJournal, w.checkSnapshots} {
+			if problem = check(ctx); problem != nil {
 				return false
 			}
 		}
 		return true
 	})
-	return errors.Join(err, problem, w.secretsTold(), w.panicked())
+	return errors.Join(err, problem, w.checkSecrets(), w.checkReplicas())
 }
 
-// volumesLeft fails for a volume without a PersistentVolume, a PersistentVolume without a volume, or a
+// checkVolumes fails for a volume without a PersistentVolume, a PersistentVolume without a volume, or a
 // PersistentVolume that should have been deleted.
-func (w *world) volumesLeft(ctx context.Context) error {
+func (w *world) checkVolumes(ctx context.Context) error {
 	list, err := w.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -67,8 +67,8 @@ func (w *world) volumesLeft(ctx context.Context) error {
 	return nil
 }
 
-// recordsLeft fails unless the journal is empty.
-func (w *world) recordsLeft(ctx context.Context) error {
+// checkJournal fails unless the journal is empty.
+func (w *world) checkJournal(ctx context.Context) error {
 	pages, err := w.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).List(ctx, metav1.ListOptions{LabelSelector: journal.LabelJournal})
 	if err != nil {
 		return err
@@ -84,8 +84,8 @@ func (w *world) recordsLeft(ctx context.Context) error {
 	return nil
 }
 
-// finalizersLeft fails if a snapshot is still protected.
-func (w *world) finalizersLeft(ctx context.Context) error {
+// checkSnapshots fails if a snapshot is still protected.
+func (w *world) checkSnapshots(ctx context.Context) error {
 	list, err := w.Dynamic.Resource(rig.VolumeSnapshots).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -101,8 +101,8 @@ func (w *world) finalizersLeft(ctx context.Context) error {
 // canary is the value of every secret in these tests.
 const canary = "canary-7d1f0c5e-never-to-be-seen"
 
-// secretsTold fails if the canary appears in a log of ha-sidecar or in an event.
-func (w *world) secretsTold() error {
+// checkSecrets fails if the canary appears in a log of ha-sidecar or in an event.
+func (w *world) checkSecrets() error {
 	logs, err := filepath.Glob(filepath.Join(w.dir, "logs", "ha-sidecar-*.log"))
 	if err != nil || len(logs) == 0 {
 		return fmt.Errorf("looking for logs: %v, %w", logs, err)
@@ -124,9 +124,9 @@ func (w *world) secretsTold() error {
 	return nil
 }
 
-// panicked fails if a replica recovered from a panic or exited unexpectedly.
-func (w *world) panicked() error {
-	for _, s := range w.living() {
+// checkReplicas fails if a replica recovered from a panic or exited unexpectedly.
+func (w *world) checkReplicas() error {
+	for _, s := range w.running() {
 		metrics, err := s.Body("/metrics")
 		if err != nil {
 			return err
@@ -143,11 +143,11 @@ func (w *world) panicked() error {
 	return nil
 }
 
-func (w *world) living() (living []*rig.Sidecar) {
+func (w *world) running() (running []*rig.Sidecar) {
 	for _, s := range w.Sidecars {
 		if !s.Exited() {
-			living = append(living, s)
+			running = append(running, s)
 		}
 	}
-	return living
+	return running
 }

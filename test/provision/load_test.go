@@ -13,8 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// atOnce calls do for 0 to n-1 with limited concurrency.
-func (s *scene) atOnce(n int, do func(int) error) {
+// concurrently calls do for 0 to n-1 with limited concurrency.
+func (s *scenario) concurrently(n int, do func(int) error) {
 	s.t.Helper()
 	var group errgroup.Group
 	group.SetLimit(16)
@@ -25,10 +25,10 @@ func (s *scene) atOnce(n int, do func(int) error) {
 }
 
 // burst creates n claims at once and waits until all are bound.
-func (s *scene) burst(n int) []*v1.PersistentVolumeClaim {
+func (s *scenario) burst(n int) []*v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claims := make([]*v1.PersistentVolumeClaim, n)
-	s.atOnce(n, func(i int) (err error) {
+	s.concurrently(n, func(i int) (err error) {
 		claims[i], err = s.NewClaim(s.ctx, fmt.Sprintf("%s-%03d", s.name, i), s.name, nil)
 		return err
 	})
@@ -43,10 +43,10 @@ func (s *scene) burst(n int) []*v1.PersistentVolumeClaim {
 	return claims
 }
 
-// unburst deletes the claims and waits until their volumes are gone.
-func (s *scene) unburst(claims []*v1.PersistentVolumeClaim) {
+// deleteBurst deletes the claims and waits until their volumes are gone.
+func (s *scenario) deleteBurst(claims []*v1.PersistentVolumeClaim) {
 	s.t.Helper()
-	s.atOnce(len(claims), func(i int) error {
+	s.concurrently(len(claims), func(i int) error {
 		return s.Client.CoreV1().PersistentVolumeClaims(claims[i].Namespace).Delete(s.ctx, claims[i].Name, metav1.DeleteOptions{})
 	})
 	for _, claim := range claims {
@@ -54,8 +54,8 @@ func (s *scene) unburst(claims []*v1.PersistentVolumeClaim) {
 	}
 }
 
-// onceEach checks that the method was called exactly once for each claim.
-func (s *scene) onceEach(method string, claims []*v1.PersistentVolumeClaim) {
+// wantOneCallEach checks that the method was called exactly once for each claim.
+func (s *scenario) wantOneCallEach(method string, claims []*v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	calls, err := s.Driver.Calls(s.ctx, method)
 	s.must(err)
@@ -71,29 +71,29 @@ func (s *scene) onceEach(method string, claims []*v1.PersistentVolumeClaim) {
 }
 
 // Hundreds of simultaneous claims are all bound, with one call each.
-func TestProvisioner211Burst(t *testing.T) {
-	s := alone(t)
-	s.class()
-	s.leader()
+func TestProvisioner211_Burst(t *testing.T) {
+	s := serialTest(t)
+	s.createClass()
+	s.awaitLeader()
 	began := time.Now()
 	claims := s.burst(300)
 	t.Logf("%d claims are bound after %v", len(claims), time.Since(began))
-	s.onceEach("CreateVolume", claims)
+	s.wantOneCallEach("CreateVolume", claims)
 	began = time.Now()
-	s.unburst(claims)
+	s.deleteBurst(claims)
 	t.Logf("their volumes are deleted after %v", time.Since(began))
-	s.onceEach("DeleteVolume", claims)
+	s.wantOneCallEach("DeleteVolume", claims)
 }
 
 // The leader keeps its lease while a burst of claims exhausts external-provisioner's default API rate
 // limit. The bug report has 500 claims, but at 5 QPS, 60 are enough to outlast the lease.
-func TestProvisioner416LeaseIsKeptUnderLoad(t *testing.T) {
-	s := alone(t)
-	s.class()
+func TestProvisioner416_LeaseIsKeptUnderLoad(t *testing.T) {
+	s := serialTest(t)
+	s.createClass()
 	budget := []string{"--kube-api-qps=5", "--kube-api-burst=10"}
 	_, err := s.Restart(s.ctx, budget...)
 	s.must(err)
-	leads := s.leader()
+	leads := s.awaitLeader()
 	_, err = s.StartSidecar(s.ctx, budget...)
 	s.must(err)
 	before := s.leases()
@@ -114,11 +114,11 @@ func TestProvisioner416LeaseIsKeptUnderLoad(t *testing.T) {
 	}
 	_, err = s.Restart(s.ctx)
 	s.must(err)
-	s.unburst(claims)
+	s.deleteBurst(claims)
 }
 
 // leases returns the holder and the number of transitions of each lease.
-func (s *scene) leases() map[string]string {
+func (s *scenario) leases() map[string]string {
 	s.t.Helper()
 	list, err := s.Client.CoordinationV1().Leases(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})
 	s.must(err)

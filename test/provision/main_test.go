@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	startBound = 2 * time.Minute
-	// caseBound limits the total time that a test waits.
-	caseBound = 75 * time.Second
-	// aloneBound is the limit for serial tests. Hundreds of claims are slow on a busy machine, and an
+	startTimeout = 2 * time.Minute
+	// testTimeout limits the total time that a test waits.
+	testTimeout = 75 * time.Second
+	// serialTimeout is the limit for serial tests. Hundreds of claims are slow on a busy machine, and an
 	// unfinished serial test would break all later ones.
-	aloneBound = 4 * time.Minute
+	serialTimeout = 4 * time.Minute
 	// Short, but long enough to keep a lease on a busy machine.
 	leaseDuration = 8 * time.Second
 	renewDeadline = 6 * time.Second
@@ -65,7 +65,7 @@ type world struct {
 }
 
 func startWorld(ctx context.Context, cfg rig.Config) (*world, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, startBound, fmt.Errorf("a world takes more than %v to start", startBound))
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("a world takes more than %v to start", startTimeout))
 	defer cancel()
 	// Keep the path short enough for Unix sockets.
 	dir, err := os.MkdirTemp("", "ha-prov-")
@@ -106,20 +106,20 @@ func ownWorld(t *testing.T, cfg rig.Config) *world {
 	return w
 }
 
-// inWorld starts a parallel test in the shared world.
-func inWorld(t *testing.T) *scene {
+// parallelTest starts a parallel test in the shared world.
+func parallelTest(t *testing.T) *scenario {
 	t.Helper()
 	t.Parallel()
-	return newScene(t, sharedWorld(t))
+	return newScenario(t, sharedWorld(t))
 }
 
-// alone starts a test that needs the shared world to itself. Stopped replicas are replaced afterwards.
-func alone(t *testing.T) *scene {
+// serialTest starts a test that needs the shared world to itself. Stopped replicas are replaced afterwards.
+func serialTest(t *testing.T) *scenario {
 	t.Helper()
-	s := newScene(t, sharedWorld(t))
-	s.ctx = rig.Context(t, aloneBound)
-	rig.Cleanup(t, caseBound, func(ctx context.Context) {
-		for n := len(s.living()); n < replicas; n++ {
+	s := newScenario(t, sharedWorld(t))
+	s.ctx = rig.Context(t, serialTimeout)
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
+		for n := len(s.running()); n < replicas; n++ {
 			if _, err := s.StartSidecar(ctx); err != nil {
 				t.Error(err)
 			}

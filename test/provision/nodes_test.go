@@ -26,7 +26,7 @@ var nodeValues = []string{
 var clusterValues = []string{"sidecar.controllers={*,-provisioner}"}
 
 // perNode is a scenario with three nodes, each with its own provisioner and local storage.
-type perNode struct{ *scene }
+type perNode struct{ *scenario }
 
 func newPerNode(t *testing.T, volumesEach int) perNode {
 	t.Helper()
@@ -34,7 +34,7 @@ func newPerNode(t *testing.T, volumesEach int) perNode {
 		Nodes: len(zones), Topology: zones, Values: nodeValues, Beside: clusterValues,
 		NodeDriverArgs: []string{"--controller", fmt.Sprintf("--capacity=%d", volumesEach<<30)},
 	})
-	s := perNode{newScene(t, w)}
+	s := perNode{newScenario(t, w)}
 	for _, n := range w.Nodes {
 		s.start(n)
 	}
@@ -48,8 +48,8 @@ func (s perNode) start(n *rig.Node) *rig.Sidecar {
 	return sidecar
 }
 
-// answered returns the node of each call that ended with the code.
-func (s perNode) answered(method, code string, claim *v1.PersistentVolumeClaim) (nodes []string) {
+// nodesThatReturned returns the node of each call that ended with the code.
+func (s perNode) nodesThatReturned(method, code string, claim *v1.PersistentVolumeClaim) (nodes []string) {
 	s.t.Helper()
 	for _, n := range s.Nodes {
 		for _, c := range s.callsTo(n.Driver, method, claim) {
@@ -63,19 +63,19 @@ func (s perNode) answered(method, code string, claim *v1.PersistentVolumeClaim) 
 
 // Claims with immediate binding fill all nodes exactly. Each volume is created once, has affinity to its
 // node and is deleted there.
-func TestEachNodeProvisionsItsOwn(t *testing.T) {
+func TestNodeDeploymentFillsAllNodes(t *testing.T) {
 	const each, claims = 10, 30
 	s := newPerNode(t, each)
-	s.class()
+	s.createClass()
 	var all []*v1.PersistentVolumeClaim
 	for i := range claims {
-		all = append(all, s.claim(fmt.Sprintf("-%d", i)))
+		all = append(all, s.createClaim(fmt.Sprintf("-%d", i)))
 	}
 	made := map[string]int{}
 	where := map[*v1.PersistentVolumeClaim]string{}
 	for _, claim := range all {
-		pv := s.bound(claim)
-		nodes := s.answered("CreateVolume", "OK", claim)
+		pv := s.awaitBound(claim)
+		nodes := s.nodesThatReturned("CreateVolume", "OK", claim)
 		if len(nodes) != 1 {
 			t.Fatalf("the volume of claim %s was made on %v", claim.Name, nodes)
 		}
@@ -100,22 +100,22 @@ func TestEachNodeProvisionsItsOwn(t *testing.T) {
 		s.deleteClaim(claim)
 	}
 	for _, claim := range all {
-		s.gone(claim)
-		if nodes := s.answered("DeleteVolume", "OK", claim); !slices.Equal(nodes, []string{where[claim]}) {
+		s.awaitVolumeGone(claim)
+		if nodes := s.nodesThatReturned("DeleteVolume", "OK", claim); !slices.Equal(nodes, []string{where[claim]}) {
 			t.Errorf("the volume of claim %s was made on %s and deleted on %v", claim.Name, where[claim], nodes)
 		}
 	}
 }
 
-// on sets the selected node of a claim.
-func on(n *rig.Node) func(*v1.PersistentVolumeClaim) {
+// withSelectedNode sets the selected node of a claim.
+func withSelectedNode(n *rig.Node) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		metav1.SetMetaDataAnnotation(&c.ObjectMeta, provisioner.AnnotationSelectedNode, n.Name)
 	}
 }
 
-// room returns the node's published capacity in GiB, or -1 if there is none.
-func (s perNode) room(n *rig.Node) int64 {
+// freeGiB returns the node's published capacity in GiB, or -1 if there is none.
+func (s perNode) freeGiB(n *rig.Node) int64 {
 	s.t.Helper()
 	list, err := s.Client.StorageV1().CSIStorageCapacities(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{
 		LabelSelector: capacity.LabelManagedBy + "=" + capacity.ManagedBy(n.Name),
@@ -124,96 +124,96 @@ func (s perNode) room(n *rig.Node) int64 {
 	if len(list.Items) != 1 {
 		return -1
 	}
-	told := &list.Items[0]
-	if told.StorageClassName != s.name || told.NodeTopology.MatchLabels["example.com/zone"] != zones[n.Name]["example.com/zone"] {
-		s.t.Errorf("of %s is told: %+v", n.Name, told)
+	published := &list.Items[0]
+	if published.StorageClassName != s.name || published.NodeTopology.MatchLabels["example.com/zone"] != zones[n.Name]["example.com/zone"] {
+		s.t.Errorf("capacity of %s: %+v", n.Name, published)
 	}
-	return told.Capacity.Value() >> 30
+	return published.Capacity.Value() >> 30
 }
 
-func (s perNode) awaitRoom(n *rig.Node, volumes int64) {
+func (s perNode) awaitFreeGiB(n *rig.Node, volumes int64) {
 	s.t.Helper()
-	s.await(fmt.Sprintf("%s has room for %d volumes", n.Name, volumes), func() bool { return s.room(n) == volumes })
+	s.await(fmt.Sprintf("%s has capacity for %d volumes", n.Name, volumes), func() bool { return s.freeGiB(n) == volumes })
 }
 
 // The scheduler avoids a full node based on the published capacity. The chosen node's provisioner creates
 // and deletes the volume, and the second release attaches it. A node's CSIStorageCapacity is deleted with
 // its pod.
-func TestAPodsVolumeIsMadeOnItsNode(t *testing.T) {
+func TestNodeDeploymentCapacity(t *testing.T) {
 	s := newPerNode(t, 2)
-	s.class(later)
+	s.createClass(waitForFirstConsumer)
 	attacher, err := s.StartBeside(s.ctx)
 	s.must(err)
 	for _, n := range s.Nodes {
-		s.awaitRoom(n, 2)
+		s.awaitFreeGiB(n, 2)
 	}
 	full := s.Nodes[0]
-	filling := s.boundClaim("-filling", on(full), asking("2Gi"))
-	s.awaitRoom(full, 0)
+	filling := s.boundClaim("-filling", withSelectedNode(full), withSize("2Gi"))
+	s.awaitFreeGiB(full, 0)
 
-	claim := s.claim("")
-	pod := s.podWith(claim, func(spec *v1.PodSpec) { spec.Affinity = rig.Prefer(full.Name) })
+	claim := s.createClaim("")
+	pod := s.createPod(claim, func(spec *v1.PodSpec) { spec.Affinity = rig.Prefer(full.Name) })
 	running, err := s.AwaitRunning(s.ctx, pod.Name, "")
 	s.must(err)
 	node := s.NodeNamed(running.Spec.NodeName)
 	if node == full {
 		t.Fatalf("the pod is on %s, which is full", node.Name)
 	}
-	if made := s.answered("CreateVolume", "OK", claim); !slices.Equal(made, []string{node.Name}) {
+	if made := s.nodesThatReturned("CreateVolume", "OK", claim); !slices.Equal(made, []string{node.Name}) {
 		t.Errorf("the volume was made on %v, and its pod is on %s", made, node.Name)
 	}
-	s.awaitRoom(node, 1)
+	s.awaitFreeGiB(node, 1)
 
 	s.deletePod(pod)
 	s.unprovision(claim, filling)
-	if deleted := s.answered("DeleteVolume", "OK", claim); !slices.Equal(deleted, []string{node.Name}) {
+	if deleted := s.nodesThatReturned("DeleteVolume", "OK", claim); !slices.Equal(deleted, []string{node.Name}) {
 		t.Errorf("the volume was made on %s and deleted on %v", node.Name, deleted)
 	}
-	s.awaitRoom(node, 2)
-	s.awaitRoom(full, 2)
+	s.awaitFreeGiB(node, 2)
+	s.awaitFreeGiB(full, 2)
 	s.must(attacher.Stop())
 
 	s.must(s.Sidecars[0].Stop())
 	s.must(s.Client.CoreV1().Pods(rig.SidecarNamespace).Delete(s.ctx, s.NodePod(full), metav1.DeleteOptions{}))
-	s.awaitRoom(full, -1)
-	if room := s.room(node); room != 2 {
-		t.Errorf("of %s is told %d, since another node is gone", node.Name, room)
+	s.awaitFreeGiB(full, -1)
+	if freeGiB := s.freeGiB(node); freeGiB != 2 {
+		t.Errorf("%s has %d GiB after another node's pod was deleted, want 2", node.Name, freeGiB)
 	}
 }
 
 // A node's provisioner is killed during CreateVolume and the claim is deleted. Other nodes ignore the
 // volume even after a restart. The next provisioner on the same node deletes it.
-func TestWhatANodeBeganIsItsOwn(t *testing.T) {
+func TestNodeDeploymentJournalPerNode(t *testing.T) {
 	s := newPerNode(t, 10)
-	s.class(later)
+	s.createClass(waitForFirstConsumer)
 	first, second := s.Nodes[0], s.Nodes[1]
 	fault, err := first.Driver.Inject(s.ctx, simctl.Fault{Method: "CreateVolume", Hang: true, Effect: true, Detach: true})
 	s.must(err)
-	claim := s.claim("-begun", on(first))
+	claim := s.createClaim("-begun", withSelectedNode(first))
 	s.await("the call is under way", func() bool { return len(s.callsTo(first.Driver, "CreateVolume", claim)) == 1 })
 	s.Sidecars[0].Kill()
 	s.must(first.Driver.Clear(s.ctx, fault)) // it lands now
-	s.await("the volume is there", func() bool { return s.exists(claim) })
+	s.await("the volume is there", func() bool { return s.volumeExists(claim) })
 	s.deleteClaim(claim)
 
 	s.must(s.Sidecars[1].Stop())
 	s.start(second)
 	// Provisioning a claim proves that the replica has read its journal.
-	other := s.claim("-other", on(second))
-	if pv := s.bound(other); !topology.Matches(pv.Spec.NodeAffinity, zones[second.Name]) {
+	other := s.createClaim("-other", withSelectedNode(second))
+	if pv := s.awaitBound(other); !topology.Matches(pv.Spec.NodeAffinity, zones[second.Name]) {
 		t.Errorf("the volume that the scheduler chose %s for has affinity %v", second.Name, pv.Spec.NodeAffinity)
 	}
 	for _, n := range s.Nodes[1:] {
 		if calls := append(s.callsTo(n.Driver, "CreateVolume", claim), s.callsTo(n.Driver, "DeleteVolume", claim)...); len(calls) > 0 {
-			t.Errorf("%s took up what %s began: %v", n.Name, first.Name, calls)
+			t.Errorf("%s resumed an operation of %s: %v", n.Name, first.Name, calls)
 		}
 	}
-	if !s.exists(claim) {
-		t.Error("the volume is gone, though nobody could know of it")
+	if !s.volumeExists(claim) {
+		t.Error("the volume was deleted while its node's provisioner was down")
 	}
 	s.start(first)
-	s.gone(claim)
-	if nodes := s.answered("DeleteVolume", "OK", claim); !slices.Contains(nodes, first.Name) {
+	s.awaitVolumeGone(claim)
+	if nodes := s.nodesThatReturned("DeleteVolume", "OK", claim); !slices.Contains(nodes, first.Name) {
 		t.Errorf("the volume was deleted on %v", nodes)
 	}
 	pages, err := s.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})

@@ -25,52 +25,52 @@ func TestPermissionsAreMissing(t *testing.T) {
 		Values: []string{"provisioner.capacity=true"}, SidecarArgs: []string{"--capacity-ownerref-level=-1"},
 	})
 	w.forbids = true
-	for name, test := range map[string]func(*scene){
-		"Provisioner1277 the finalizer cannot be taken off": patchIsMissing,
-		"the journal cannot be read":                        journalIsUnknown,
-		"attachments cannot be listed":                      attachmentsAreUnknown,
-		"capacity cannot be told":                           capacityIsMissing,
-		"the attributes class cannot be read":               attributesClassesAreMissing,
-		"the snapshot cannot be read":                       snapshotsAreMissing,
-		"the snapshot cannot be protected":                  protectionIsMissing,
+	for name, test := range map[string]func(*scenario){
+		"Provisioner1277 the finalizer cannot be taken off": pvPatchForbidden,
+		"the journal cannot be read":                        journalListForbidden,
+		"attachments cannot be listed":                      attachmentListForbidden,
+		"capacity cannot be published":                      capacityCreateForbidden,
+		"the attributes class cannot be read":               attributesClassGetForbidden,
+		"the snapshot cannot be read":                       snapshotGetForbidden,
+		"the snapshot cannot be protected":                  snapshotUpdateForbidden,
 	} {
-		t.Run(name, func(t *testing.T) { test(newScene(t, w)) })
+		t.Run(name, func(t *testing.T) { test(newScenario(t, w)) })
 	}
 }
 
 // An event explains why the PersistentVolume cannot be removed.
-func patchIsMissing(s *scene) {
-	s.class()
+func pvPatchForbidden(s *scenario) {
+	s.createClass()
 	claim := s.boundClaim("")
 	grant := s.forbid("", "persistentvolumes", "patch")
 	s.deleteClaim(claim)
-	s.told(pvName(claim), provisioner.ReasonVolumeFailedDelete, "allow patch of persistentvolumes")
+	s.awaitEvent(pvName(claim), provisioner.ReasonVolumeFailedDelete, "allow patch of persistentvolumes")
 	if s.pv(pvName(claim)) == nil {
 		s.t.Error("the PersistentVolume is gone without our finalizer being taken off")
 	}
 	grant()
-	s.gone(claim)
-	s.once("DeleteVolume", claim)
+	s.awaitVolumeGone(claim)
+	s.wantOneCall("DeleteVolume", claim)
 }
 
 // A new leader creates no volume until it has read the journal, and reports that on pending claims.
-func journalIsUnknown(s *scene) {
-	s.class()
+func journalListForbidden(s *scenario) {
+	s.createClass()
 	grant := s.forbid(rig.SidecarNamespace, "configmaps", "list")
 	_, err := s.Restart(s.ctx)
 	s.must(err)
-	claim := s.claim("")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "allow get, list, create and update of configmaps")
-	s.never("CreateVolume", claim)
+	claim := s.createClaim("")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "allow get, list, create and update of configmaps")
+	s.wantNoCall("CreateVolume", claim)
 	grant()
-	s.bound(claim)
-	s.once("CreateVolume", claim)
+	s.awaitBound(claim)
+	s.wantOneCall("CreateVolume", claim)
 	s.unprovision(claim)
 }
 
 // Without access to VolumeAttachments, volumes are created but not deleted.
-func attachmentsAreUnknown(s *scene) {
-	s.class()
+func attachmentListForbidden(s *scenario) {
+	s.createClass()
 	old := s.boundClaim("old")
 	const attachments = "volumeattachments.storage.k8s.io"
 	grantList, grantWatch := s.forbid("", attachments, "list"), s.forbid("", attachments, "watch")
@@ -78,17 +78,17 @@ func attachmentsAreUnknown(s *scene) {
 	s.must(err)
 	claim := s.boundClaim("")
 	s.deleteClaim(old)
-	s.told(pvName(old), provisioner.ReasonVolumeFailedDelete, "allow list and watch of volumeattachments")
-	s.never("DeleteVolume", old)
+	s.awaitEvent(pvName(old), provisioner.ReasonVolumeFailedDelete, "allow list and watch of volumeattachments")
+	s.wantNoCall("DeleteVolume", old)
 	grantWatch()
 	grantList()
-	s.gone(old)
-	s.once("DeleteVolume", old)
+	s.awaitVolumeGone(old)
+	s.wantOneCall("DeleteVolume", old)
 	s.unprovision(claim)
 }
 
 // capacities counts the CSIStorageCapacity objects of the scenario's class.
-func (s *scene) capacities() (n int) {
+func (s *scenario) capacities() (n int) {
 	s.t.Helper()
 	all, err := s.Client.StorageV1().CSIStorageCapacities(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})
 	s.must(err)
@@ -102,76 +102,76 @@ func (s *scene) capacities() (n int) {
 
 // Provisioning continues without capacity tracking. The event goes to the class because the capacity
 // objects have no owner.
-func capacityIsMissing(s *scene) {
+func capacityCreateForbidden(s *scenario) {
 	grant := s.forbid(rig.SidecarNamespace, "csistoragecapacities.storage.k8s.io", "create")
-	class := s.class(later)
-	s.told(class.Name, capacity.ReasonRefused, "may not create csistoragecapacities of storage.k8s.io in namespace "+rig.SidecarNamespace+": grant get, list, watch, create")
+	class := s.createClass(waitForFirstConsumer)
+	s.awaitEvent(class.Name, capacity.ReasonRefused, "may not create csistoragecapacities of storage.k8s.io in namespace "+rig.SidecarNamespace+": grant get, list, watch, create")
 	if n := s.capacities(); n != 0 {
 		s.t.Errorf("%d CSIStorageCapacity objects", n)
 	}
-	claim := s.claim("")
+	claim := s.createClaim("")
 	s.selectNode(claim, "node-1")
-	s.bound(claim)
+	s.awaitBound(claim)
 	s.unprovision(claim)
 	grant()
-	s.await("the scheduler is told of free capacity", func() bool { return s.capacities() == 1 })
-	s.told(class.Name, capacity.ReasonAllowed, "again")
+	s.await("the capacity is published", func() bool { return s.capacities() == 1 })
+	s.awaitEvent(class.Name, capacity.ReasonAllowed, "again")
 	if n := len(s.Events(class.Name, capacity.ReasonRefused)); n != 1 {
 		s.t.Errorf("%d events of what is missing, want one", n)
 	}
 }
 
-func attributesClassesAreMissing(s *scene) {
-	s.class()
+func attributesClassGetForbidden(s *scenario) {
+	s.createClass()
 	s.createAttributesClass()
-	s.waits("volumeattributesclasses.storage.k8s.io", "allow get of volumeattributesclasses", func(c *v1.PersistentVolumeClaim) {
+	s.wantBlockedWithout("volumeattributesclasses.storage.k8s.io", "allow get of volumeattributesclasses", func(c *v1.PersistentVolumeClaim) {
 		c.Spec.VolumeAttributesClassName = &s.name
 	})
 }
 
-func snapshotsAreMissing(s *scene) {
-	s.class()
+func snapshotGetForbidden(s *scenario) {
+	s.createClass()
 	origin := s.boundClaim("-origin")
-	s.snapshot(origin, rig.Driver)
-	s.waits("volumesnapshots.snapshot.storage.k8s.io", "grant the sidecar's ServiceAccount get on volumesnapshots.snapshot.storage.k8s.io", s.fromSnapshot)
+	s.createSnapshot(origin, rig.Driver)
+	s.wantBlockedWithout("volumesnapshots.snapshot.storage.k8s.io", "grant the sidecar's ServiceAccount get on volumesnapshots.snapshot.storage.k8s.io", s.fromSnapshot)
 	s.deleteSnapshot()
-	s.snapshotGone()
+	s.awaitSnapshotGone()
 	s.unprovision(origin)
 }
 
 // The volume is restored even if the snapshot cannot be protected.
-func protectionIsMissing(s *scene) {
-	s.class()
+func snapshotUpdateForbidden(s *scenario) {
+	s.createClass()
 	origin := s.boundClaim("-origin")
-	s.snapshot(origin, rig.Driver)
+	s.createSnapshot(origin, rig.Driver)
 	grant := s.forbid(rig.Namespace, "volumesnapshots.snapshot.storage.k8s.io", "update")
-	claim := s.claim("", s.fromSnapshot)
-	s.told(claim.Name, provisioner.ReasonSourceUnprotected, "grant the sidecar's ServiceAccount update on volumesnapshots.snapshot.storage.k8s.io")
-	s.bound(claim)
+	claim := s.createClaim("", s.fromSnapshot)
+	s.awaitEvent(claim.Name, provisioner.ReasonSourceUnprotected, "grant the sidecar's ServiceAccount update on volumesnapshots.snapshot.storage.k8s.io")
+	s.awaitBound(claim)
 	grant()
 	s.deleteSnapshot()
-	s.snapshotGone()
+	s.awaitSnapshotGone()
 	s.unprovision(claim, origin)
 }
 
-// waits revokes get on a resource. It checks that only the claim that needs the resource is blocked, with
+// wantBlockedWithout revokes get on a resource. It checks that only the claim that needs the resource is blocked, with
 // an event, until the permission is granted again.
-func (s *scene) waits(resource, says string, needs func(*v1.PersistentVolumeClaim)) {
+func (s *scenario) wantBlockedWithout(resource, message string, needs func(*v1.PersistentVolumeClaim)) {
 	s.t.Helper()
 	grant := s.forbid(rig.Namespace, resource, "get")
-	claim := s.claim("", needs)
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, says)
+	claim := s.createClaim("", needs)
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, message)
 	beside := s.boundClaim("-beside")
-	s.never("CreateVolume", claim)
+	s.wantNoCall("CreateVolume", claim)
 	grant()
-	s.bound(claim)
-	s.once("CreateVolume", claim)
+	s.awaitBound(claim)
+	s.wantOneCall("CreateVolume", claim)
 	s.unprovision(claim, beside)
 }
 
 // forbid removes a permission from all of the chart's roles and waits until that takes effect.
 // groupResource has the form resource or resource.group.
-func (s *scene) forbid(namespace, groupResource, verb string) (grant func()) {
+func (s *scenario) forbid(namespace, groupResource, verb string) (grant func()) {
 	s.t.Helper()
 	resource := schema.ParseGroupResource(groupResource)
 	selector := metav1.ListOptions{LabelSelector: "app.kubernetes.io/component=csi-controller"}
@@ -227,7 +227,7 @@ func without(rules []rbacv1.PolicyRule, resource, verb string) (left []rbacv1.Po
 }
 
 // awaitAllowed waits until the authorizer gives the wanted answer.
-func (s *scene) awaitAllowed(namespace string, resource schema.GroupResource, verb string, want bool) {
+func (s *scenario) awaitAllowed(namespace string, resource schema.GroupResource, verb string, want bool) {
 	s.t.Helper()
 	bindings, err := s.Client.RbacV1().RoleBindings(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})
 	s.must(err)

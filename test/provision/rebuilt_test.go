@@ -17,29 +17,29 @@ import (
 
 // Runs the commands from the docs. The first binds restored volumes to their claims, and the second
 // deletes the rest.
-func TestFoundA2_RestoredVolumesAreBoundOrDeletedAsThePageSays(t *testing.T) {
-	s := alone(t)
-	s.class()
+func TestFoundA2_DocumentedRestoreCommands(t *testing.T) {
+	s := serialTest(t)
+	s.createClass()
 	var claims []*v1.PersistentVolumeClaim
 	for _, suffix := range []string{"-a", "-b", "-unwanted"} {
 		name := s.name + suffix
 		id, err := s.Driver.CreateVolume(s.ctx, name, 1<<30)
 		s.must(err)
-		s.rebuiltPV(name, id)
-		s.told(name, provisioner.ReasonVolumeDeleteRefused, "may come from a backup")
+		s.restorePV(name, id)
+		s.awaitEvent(name, provisioner.ReasonVolumeDeleteRefused, "may come from a backup")
 		if suffix != "-unwanted" {
-			claims = append(claims, s.claim(suffix, exported(name)))
+			claims = append(claims, s.createClaim(suffix, exported(name)))
 		}
 	}
 	bind, discard := s.commands("provisioning.md", "## A cluster that is built again from manifests")
 	s.run(bind)
 	for _, claim := range claims {
-		s.bound(claim)
+		s.awaitBound(claim)
 	}
 	s.run(discard)
-	s.await("the volume that nobody wants is gone", func() bool { return s.pv(s.name+"-unwanted") == nil })
+	s.await("the unwanted volume is gone", func() bool { return s.pv(s.name+"-unwanted") == nil })
 	for _, claim := range claims {
-		s.bound(claim)
+		s.awaitBound(claim)
 		s.deleteClaim(claim)
 		s.await("volume and PersistentVolume are gone", func() bool { return s.pv(claim.Name) == nil })
 	}
@@ -53,7 +53,7 @@ func exported(pv string) func(*v1.PersistentVolumeClaim) {
 }
 
 // commands returns the two code blocks in a section of the docs.
-func (s *scene) commands(page, section string) (first, second string) {
+func (s *scenario) commands(page, section string) (first, second string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join("../../docs", page))
 	s.must(err)
@@ -67,7 +67,7 @@ func (s *scene) commands(page, section string) (first, second string) {
 }
 
 // run runs shell commands with kubectl pointing to the cluster.
-func (s *scene) run(commands string) {
+func (s *scenario) run(commands string) {
 	s.t.Helper()
 	program, err := rig.Program("localcluster")
 	s.must(err)
@@ -80,15 +80,15 @@ func (s *scene) run(commands string) {
 	}
 }
 
-// rebuiltPV creates a PersistentVolume as if from a backup, with a stale UID in claimRef.
-func (s *scene) rebuiltPV(name, id string) {
+// restorePV creates a PersistentVolume as if from a backup, with a stale UID in claimRef.
+func (s *scenario) restorePV(name, id string) {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().PersistentVolumes().Create(s.ctx, &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{
 			provisioner.AnnotationProvisionedBy: rig.Driver, provisioner.AnnotationClaimed: "2026-01-01T00:00:00Z",
 		}},
 		Spec: v1.PersistentVolumeSpec{
-			StorageClassName: s.name, Capacity: asked("1Gi"), AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
+			StorageClassName: s.name, Capacity: storage("1Gi"), AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
 			PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimDelete,
 			ClaimRef: &v1.ObjectReference{
 				APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: rig.Namespace, Name: name, UID: "0a0a0a0a-1111-2222-3333-444444444444",

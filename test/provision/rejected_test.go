@@ -14,7 +14,7 @@ import (
 
 // rejectPVs installs an admission policy that rejects PersistentVolumes of the class until accept is
 // called.
-func (s *scene) rejectPVs(class string) (accept func()) {
+func (s *scenario) rejectPVs(class string) (accept func()) {
 	s.t.Helper()
 	s.must(s.AddAdmissionRule(s.ctx, s.name, rig.AdmissionRule{
 		Operation: admissionv1.Create, Resource: "persistentvolumes",
@@ -29,12 +29,12 @@ func (s *scene) rejectPVs(class string) (accept func()) {
 	}
 }
 
-func (s *scene) rejects(class string) bool {
+func (s *scenario) rejects(class string) bool {
 	_, err := s.Client.CoreV1().PersistentVolumes().Create(s.ctx, &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: s.name},
 		Spec: v1.PersistentVolumeSpec{
 			StorageClassName: class, AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
-			Capacity:               asked("1Gi"),
+			Capacity:               storage("1Gi"),
 			PersistentVolumeSource: v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/none"}},
 		},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
@@ -44,22 +44,22 @@ func (s *scene) rejects(class string) bool {
 // If the API server rejects the PersistentVolume, the volume is kept and bound later without another
 // CreateVolume. If the claim is deleted first, the volume is deleted.
 func TestRejectedPersistentVolume(t *testing.T) {
-	s := inWorld(t)
-	s.class()
+	s := parallelTest(t)
+	s.createClass()
 	accept := s.rejectPVs(s.name)
-	stays, leaves := s.claim("-stays"), s.claim("-leaves")
-	for _, claim := range []*v1.PersistentVolumeClaim{stays, leaves} {
-		s.told(claim.Name, provisioner.ReasonProvisioningFailed, "the company has no such volumes")
-		if !s.exists(claim) {
+	kept, deleted := s.createClaim("-stays"), s.createClaim("-leaves")
+	for _, claim := range []*v1.PersistentVolumeClaim{kept, deleted} {
+		s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "the company has no such volumes")
+		if !s.volumeExists(claim) {
 			t.Error("the volume was deleted though the claim waits for it")
 		}
 	}
-	s.deleteClaim(leaves)
-	s.await("the volume of the claim that is gone is deleted", func() bool { return !s.exists(leaves) })
+	s.deleteClaim(deleted)
+	s.await("the volume of the claim that is gone is deleted", func() bool { return !s.volumeExists(deleted) })
 	accept()
-	s.bound(stays)
-	s.once("CreateVolume", stays)
-	s.once("CreateVolume", leaves)
-	s.once("DeleteVolume", leaves)
-	s.unprovision(stays)
+	s.awaitBound(kept)
+	s.wantOneCall("CreateVolume", kept)
+	s.wantOneCall("CreateVolume", deleted)
+	s.wantOneCall("DeleteVolume", deleted)
+	s.unprovision(kept)
 }

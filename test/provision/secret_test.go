@@ -15,12 +15,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-func (s *scene) deleteClass() {
+func (s *scenario) deleteClass() {
 	s.t.Helper()
 	s.must(s.Client.StorageV1().StorageClasses().Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 }
 
-func (s *scene) deleteSecret() {
+func (s *scenario) deleteSecret() {
 	s.t.Helper()
 	s.must(s.Client.CoreV1().Secrets(rig.Namespace).Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 }
@@ -29,9 +29,9 @@ func (s *scene) deleteSecret() {
 func hasSecret(c simctl.Call) bool { return slices.Equal(c.SecretKeys, []string{"password"}) }
 
 // DeleteVolume gets its secret after the class is deleted, because the PersistentVolume names it.
-func TestProvisioner222ClassDeletedBeforeTheClaim(t *testing.T) {
-	s := inWorld(t)
-	s.class(with(s.secret(s.name)))
+func TestProvisioner222_ClassDeletedBeforeTheClaim(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass(withParameters(s.createSecret(s.name)))
 	claim := s.boundClaim("")
 	s.deleteClass()
 	s.unprovision(claim)
@@ -43,9 +43,9 @@ func TestProvisioner222ClassDeletedBeforeTheClaim(t *testing.T) {
 }
 
 // If the secret is deleted too, DeleteVolume is called without it, since the driver may not need it.
-func TestProvisioner330SecretDeletedBeforeTheClaim(t *testing.T) {
-	s := inWorld(t)
-	s.class(with(s.secret(s.name)))
+func TestProvisioner330_SecretDeletedBeforeTheClaim(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass(withParameters(s.createSecret(s.name)))
 	claim := s.boundClaim("")
 	s.deleteClass()
 	s.deleteSecret()
@@ -56,14 +56,14 @@ func TestProvisioner330SecretDeletedBeforeTheClaim(t *testing.T) {
 }
 
 // Secrets appear in no log, event or journal record, even when calls fail.
-func TestProvisionerPull604NoSecretIsTold(t *testing.T) {
-	s := inWorld(t)
-	s.class(later, with(s.secret(s.name)))
-	claim := s.claim("")
+func TestProvisionerPull604_SecretsDoNotLeak(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass(waitForFirstConsumer, withParameters(s.createSecret(s.name)))
+	claim := s.createClaim("")
 	hanging := s.failCreate(claim, simctl.Fault{Code: codes.Internal, Message: "the array says no", Hang: true, Times: 1})
 	s.failCreate(claim, simctl.Fault{Code: codes.Internal, Times: 2})
 	s.selectNode(claim, "node-1")
-	hanging.hits(1)
+	hanging.awaitHits(1)
 	pages, err := s.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{})
 	s.must(err)
 	records := 0
@@ -81,25 +81,25 @@ func TestProvisionerPull604NoSecretIsTold(t *testing.T) {
 		t.Errorf("%d records of the claim while its volume is made, want 1", records)
 	}
 	s.must(s.Driver.Release(s.ctx, hanging.id))
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "the array says no")
-	s.bound(claim)
-	failing := s.fault(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal, Times: 1})
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "the array says no")
+	s.awaitBound(claim)
+	failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal, Times: 1})
 	s.deleteClaim(claim)
-	failing.hits(1)
-	s.gone(claim)
+	failing.awaitHits(1)
+	s.awaitVolumeGone(claim)
 	for _, c := range append(s.calls("CreateVolume", claim), s.calls("DeleteVolume", claim)...) {
 		if !hasSecret(c) {
 			t.Errorf("a call without the secret: %+v", c)
 		}
 	}
-	s.must(s.secretsTold())
+	s.must(s.checkSecrets())
 	if !s.logsCall(pvName(claim)) {
 		t.Error("no log has a call for the volume, and so none could have had the secret")
 	}
 }
 
 // logsCall reports whether any replica logged a driver call that contains the text.
-func (s *scene) logsCall(text string) bool {
+func (s *scenario) logsCall(text string) bool {
 	s.t.Helper()
 	for i := range s.Sidecars {
 		for line := range strings.Lines(s.LogOf(fmt.Sprintf("ha-sidecar-%d", i+1))) {
@@ -113,15 +113,15 @@ func (s *scene) logsCall(text string) bool {
 
 // CreateVolume waits until its secret exists.
 func TestSecretIsMissingAtFirst(t *testing.T) {
-	s := inWorld(t)
-	s.class(with(map[string]string{
+	s := parallelTest(t)
+	s.createClass(withParameters(map[string]string{
 		"csi.storage.k8s.io/provisioner-secret-name": "${pvc.name}", "csi.storage.k8s.io/provisioner-secret-namespace": "${pvc.namespace}",
 	}))
-	claim := s.claim("")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "the secret does not exist: create it")
-	s.never("CreateVolume", claim)
-	s.secret(s.name)
-	pv := s.bound(claim)
+	claim := s.createClaim("")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "the secret does not exist: create it")
+	s.wantNoCall("CreateVolume", claim)
+	s.createSecret(s.name)
+	pv := s.awaitBound(claim)
 	if calls := s.calls("CreateVolume", claim); len(calls) != 1 || !hasSecret(calls[0]) {
 		t.Errorf("CreateVolume: %+v", calls)
 	}
@@ -135,13 +135,13 @@ func TestSecretIsMissingAtFirst(t *testing.T) {
 // Provisioning waits for the claim's VolumeAttributesClass, passes its parameters to CreateVolume and
 // names it in the PersistentVolume.
 func TestAttributesClassAtCreation(t *testing.T) {
-	s := inWorld(t)
-	s.class()
-	claim := s.claim("", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the server has no storage.k8s.io/v1 of it: create it")
-	s.never("CreateVolume", claim)
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.createClaim("", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the server has no storage.k8s.io/v1 of it: create it")
+	s.wantNoCall("CreateVolume", claim)
 	s.createAttributesClass()
-	pv := s.bound(claim)
+	pv := s.awaitBound(claim)
 	if name := pv.Spec.VolumeAttributesClassName; name == nil || *name != s.name {
 		t.Errorf("the PersistentVolume names VolumeAttributesClass %v", name)
 	}

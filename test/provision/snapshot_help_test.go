@@ -10,21 +10,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// snapshot creates the scenario's snapshot from a bound claim.
-func (s *scene) snapshot(of *v1.PersistentVolumeClaim, driver string) {
+// createSnapshot creates the scenario's snapshot from a bound claim.
+func (s *scenario) createSnapshot(of *v1.PersistentVolumeClaim, driver string) {
 	s.t.Helper()
 	s.must(s.NewSnapshot(s.ctx, s.name, volumeID(of), driver))
 }
 
 // fromSnapshot sets a claim's data source to the scenario's snapshot.
-func (s *scene) fromSnapshot(c *v1.PersistentVolumeClaim) { rig.FromSnapshot(s.name)(c) }
+func (s *scenario) fromSnapshot(c *v1.PersistentVolumeClaim) { rig.FromSnapshot(s.name)(c) }
 
-func (s *scene) snapshots() dynamic.ResourceInterface {
+func (s *scenario) snapshots() dynamic.ResourceInterface {
 	return s.Dynamic.Resource(rig.VolumeSnapshots).Namespace(rig.Namespace)
 }
 
-// theSnapshot returns the scenario's VolumeSnapshot, or nil.
-func (s *scene) theSnapshot() *unstructured.Unstructured {
+// getSnapshot returns the scenario's VolumeSnapshot, or nil.
+func (s *scenario) getSnapshot() *unstructured.Unstructured {
 	s.t.Helper()
 	found, err := s.snapshots().Get(s.ctx, s.name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -34,12 +34,12 @@ func (s *scene) theSnapshot() *unstructured.Unstructured {
 	return found
 }
 
-func (s *scene) deleteSnapshot() {
+func (s *scenario) deleteSnapshot() {
 	s.t.Helper()
 	s.must(s.snapshots().Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 }
 
-func (s *scene) snapshotGone() {
+func (s *scenario) awaitSnapshotGone() {
 	s.t.Helper()
-	s.await("the VolumeSnapshot is gone", func() bool { return s.theSnapshot() == nil })
+	s.await("the VolumeSnapshot is gone", func() bool { return s.getSnapshot() == nil })
 }

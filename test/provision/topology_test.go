@@ -15,8 +15,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// bareNode creates a Node without a kubelet, and a CSINode if keys are given.
-func (s *scene) bareNode(name string, keys ...string) {
+// createBareNode creates a Node without a kubelet, and a CSINode if keys are given.
+func (s *scenario) createBareNode(name string, keys ...string) {
 	s.t.Helper()
 	_, err := s.Client.CoreV1().Nodes().Create(s.ctx, &v1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.NodeSpec{Unschedulable: true},
@@ -32,8 +32,8 @@ func (s *scene) bareNode(name string, keys ...string) {
 	s.must(err)
 }
 
-// selected returns the claim's selected node, or "".
-func (s *scene) selected(claim *v1.PersistentVolumeClaim) string {
+// selectedNode returns the claim's selected node, or "".
+func (s *scenario) selectedNode(claim *v1.PersistentVolumeClaim) string {
 	now := s.Claim(claim.Namespace, claim.Name)
 	if now == nil {
 		return ""
@@ -42,37 +42,37 @@ func (s *scene) selected(claim *v1.PersistentVolumeClaim) string {
 }
 
 // If the selected Node or its CSINode is gone, the claim is rescheduled without a driver call.
-func TestProvisionerLib121SelectedNodeIsGone(t *testing.T) {
-	for what, prepare := range map[string]func(*scene, string){
-		"node":    func(*scene, string) {},
-		"CSINode": func(s *scene, node string) { s.bareNode(node) },
+func TestProvisionerLib121_SelectedNodeIsGone(t *testing.T) {
+	for what, prepare := range map[string]func(*scenario, string){
+		"node":    func(*scenario, string) {},
+		"CSINode": func(s *scenario, node string) { s.createBareNode(node) },
 	} {
 		t.Run(strings.ToLower(what), func(t *testing.T) {
-			s := inWorld(t)
+			s := parallelTest(t)
 			prepare(s, s.name)
-			claim := s.held("")
+			claim := s.delayedClaim("")
 			s.selectNode(claim, s.name)
-			s.told(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist: the selected node is gone")
-			s.await("the selected node is taken off", func() bool { return s.selected(claim) == "" })
-			s.never("CreateVolume", claim)
+			s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist: the selected node is gone")
+			s.await("the selected node is removed", func() bool { return s.selectedNode(claim) == "" })
+			s.wantNoCall("CreateVolume", claim)
 			s.selectNode(claim, "node-3")
-			if at := zoneOf(s.bound(claim)); at != inZone("c") {
+			if at := zoneOf(s.awaitBound(claim)); at != inZone("c") {
 				t.Errorf("the volume is in %s", at)
 			}
-			s.once("CreateVolume", claim)
+			s.wantOneCall("CreateVolume", claim)
 			s.unprovision(claim)
 		})
 	}
 }
 
 // Retries have the same topology requirements as the first call.
-func TestProvisioner1465RetriesAskForTheSameZone(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
+func TestProvisioner1465_RetriesAskForTheSameZone(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
 	s.failCreate(claim, simctl.Fault{Code: codes.Aborted, Times: 5})
 	s.selectNode(claim, "node-2")
-	pv := s.bound(claim)
-	if n := s.sameRequests(claim); n != 6 {
+	pv := s.awaitBound(claim)
+	if n := s.wantSameRequests(claim); n != 6 {
 		t.Errorf("%d CreateVolume, want 6", n)
 	}
 	asked := s.request(s.calls("CreateVolume", claim)[0]).AccessibilityRequirements
@@ -83,32 +83,32 @@ func TestProvisioner1465RetriesAskForTheSameZone(t *testing.T) {
 }
 
 // A missing topology label is reported on the claim, and provisioning resumes once the node has it.
-func TestProvisioner1478LabelComesLate(t *testing.T) {
-	s := inWorld(t)
-	s.bareNode(s.name, "example.com/zone")
-	claim := s.held("")
+func TestProvisioner1478_LabelComesLate(t *testing.T) {
+	s := parallelTest(t)
+	s.createBareNode(s.name, "example.com/zone")
+	claim := s.delayedClaim("")
 	s.selectNode(claim, s.name)
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, `lacks the labels ["example.com/zone"]`)
-	s.never("CreateVolume", claim)
-	if s.selected(claim) != s.name {
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, `lacks the labels ["example.com/zone"]`)
+	s.wantNoCall("CreateVolume", claim)
+	if s.selectedNode(claim) != s.name {
 		t.Error("the selected node was taken off: it is not gone")
 	}
 	_, err := s.Client.CoreV1().Nodes().Patch(s.ctx, s.name, types.MergePatchType,
 		[]byte(`{"metadata":{"labels":{"example.com/zone":"c"}}}`), metav1.PatchOptions{})
 	s.must(err)
-	if at := zoneOf(s.bound(claim)); at != inZone("c") {
+	if at := zoneOf(s.awaitBound(claim)); at != inZone("c") {
 		t.Errorf("the volume is in %s", at)
 	}
-	s.once("CreateVolume", claim)
+	s.wantOneCall("CreateVolume", claim)
 	s.unprovision(claim)
 }
 
 // The volume is created in the pod's zone, and deleted with a single call after the detach.
-func TestVolumeIsMadeWhereThePodGoes(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
-	pod := s.podWith(claim, func(spec *v1.PodSpec) { spec.NodeSelector = map[string]string{"example.com/zone": "b"} })
-	pv := s.bound(claim)
+func TestVolumeIsCreatedInThePodsZone(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
+	pod := s.createPod(claim, func(spec *v1.PodSpec) { spec.NodeSelector = map[string]string{"example.com/zone": "b"} })
+	pv := s.awaitBound(claim)
 	if at := zoneOf(pv); at != inZone("b") {
 		t.Errorf("the volume is in %s", at)
 	}
@@ -117,27 +117,27 @@ func TestVolumeIsMadeWhereThePodGoes(t *testing.T) {
 	if running.Spec.NodeName != "node-2" {
 		t.Errorf("the pod runs on %s", running.Spec.NodeName)
 	}
-	s.once("CreateVolume", claim)
+	s.wantOneCall("CreateVolume", claim)
 	s.deleteClaim(claim)
 	s.deletePod(pod)
-	s.gone(claim)
+	s.awaitVolumeGone(claim)
 	if calls := s.calls("DeleteVolume", claim); len(calls) != 1 || calls[0].Code != "OK" {
 		t.Errorf("DeleteVolume: %+v", calls)
 	}
 }
 
 // ResourceExhausted reschedules the claim after one call and leaks no volume.
-func TestExhaustedZoneIsLeft(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
+func TestFullZoneReschedules(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
 	f := s.failCreate(claim, simctl.Fault{Code: codes.ResourceExhausted, Message: "no room here"})
 	s.selectNode(claim, "node-1")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "no room here")
-	s.await("the selected node is taken off", func() bool { return s.selected(claim) == "" })
-	f.hits(1)
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "no room here")
+	s.await("the selected node is removed", func() bool { return s.selectedNode(claim) == "" })
+	f.awaitHits(1)
 	f.clear()
 	s.selectNode(claim, "node-2")
-	if at := zoneOf(s.bound(claim)); at != inZone("b") {
+	if at := zoneOf(s.awaitBound(claim)); at != inZone("b") {
 		t.Errorf("the volume is in %s", at)
 	}
 	if n := len(s.calls("CreateVolume", claim)); n != 2 {

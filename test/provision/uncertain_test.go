@@ -17,7 +17,7 @@ import (
 )
 
 // recorded reports whether the journal has a record of a claim.
-func (s *scene) recorded(claim *v1.PersistentVolumeClaim) bool {
+func (s *scenario) recorded(claim *v1.PersistentVolumeClaim) bool {
 	s.t.Helper()
 	pages, err := s.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).List(s.ctx, metav1.ListOptions{LabelSelector: journal.LabelJournal})
 	s.must(err)
@@ -29,34 +29,34 @@ func (s *scene) recorded(claim *v1.PersistentVolumeClaim) bool {
 	return false
 }
 
-func (s *scene) resolved(claim *v1.PersistentVolumeClaim) {
+func (s *scenario) awaitRecordGone(claim *v1.PersistentVolumeClaim) {
 	s.t.Helper()
 	s.await("the journal has no record of the claim", func() bool { return !s.recorded(claim) })
 }
 
 // The first call creates the volume but times out, and the second returns ResourceExhausted. The volume
 // does not leak, whether the claim is then deleted or rescheduled.
-func TestFoundA4_NoRoomAfterACallThatTimedOut(t *testing.T) {
+func TestFoundA4_NoCapacityAfterTimeout(t *testing.T) {
 	for name, goes := range map[string]bool{"the claim is deleted": true, "another node is selected": false} {
 		t.Run(name, func(t *testing.T) {
-			s := inWorld(t)
-			claim := s.held("")
+			s := parallelTest(t)
+			claim := s.delayedClaim("")
 			s.failCreate(claim, simctl.Fault{Hang: true, Effect: true, Times: 1})
 			full := s.failCreate(claim, simctl.Fault{Code: codes.ResourceExhausted, Times: 1})
 			s.selectNode(claim, "node-1")
-			full.hits(1)
+			full.awaitHits(1)
 			s.await("another node can be selected", func() bool {
 				return s.Claim(claim.Namespace, claim.Name).Annotations[provisioner.AnnotationSelectedNode] == ""
 			})
-			if !s.exists(claim) || !s.recorded(claim) {
-				t.Fatal("the volume, or its record, is gone before anybody can know that it was made")
+			if !s.volumeExists(claim) || !s.recorded(claim) {
+				t.Fatal("the volume, or its record, is gone before the outcome of CreateVolume is known")
 			}
 			if !goes {
 				s.selectNode(claim, "node-2")
-				s.bound(claim)
+				s.awaitBound(claim)
 			}
 			s.unprovision(claim)
-			s.resolved(claim)
+			s.awaitRecordGone(claim)
 		})
 	}
 }
@@ -64,17 +64,17 @@ func TestFoundA4_NoRoomAfterACallThatTimedOut(t *testing.T) {
 // The class names a wrong server, for which csi-driver-nfs returns Internal. Once the class is recreated,
 // retries use the new parameters.
 func TestFoundC1_CorrectedClass(t *testing.T) {
-	s := inWorld(t)
-	s.fault(fault.FailedMount(s.name))
-	s.class(with(map[string]string{"server": s.name}))
-	claim := s.claim("")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "failed to mount")
+	s := parallelTest(t)
+	s.inject(fault.FailedMount(s.name))
+	s.createClass(withParameters(map[string]string{"server": s.name}))
+	claim := s.createClaim("")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "failed to mount")
 	s.must(s.Client.StorageV1().StorageClasses().Delete(s.ctx, s.name, metav1.DeleteOptions{}))
-	s.class(with(map[string]string{"server": "right"}))
+	s.createClass(withParameters(map[string]string{"server": "right"}))
 	corrected := time.Now()
-	s.bound(claim)
+	s.awaitBound(claim)
 	t.Logf("bound %v after the correction", time.Since(corrected))
-	s.resolved(claim)
+	s.awaitRecordGone(claim)
 	late := 0
 	for _, call := range s.calls("CreateVolume", claim) {
 		if call.Begun.After(corrected) && s.request(call).Parameters["server"] != "right" {
@@ -90,31 +90,31 @@ func TestFoundC1_CorrectedClass(t *testing.T) {
 // The claim is deleted while the driver keeps returning Internal. The journal record is eventually
 // dropped, and an event names the volume that may be left.
 func TestFoundC1_ClaimOfAWrongClassIsDeleted(t *testing.T) {
-	s := inWorld(t)
-	s.fault(fault.FailedMount(s.name))
-	s.class(with(map[string]string{"server": s.name}))
-	claim := s.claim("")
-	s.told(claim.Name, provisioner.ReasonProvisioningFailed, "failed to mount")
+	s := parallelTest(t)
+	s.inject(fault.FailedMount(s.name))
+	s.createClass(withParameters(map[string]string{"server": s.name}))
+	claim := s.createClaim("")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "failed to mount")
 	s.deleteClaim(claim)
-	s.claimGone(claim)
-	s.told(claim.Name, provisioner.ReasonCleanupFailed, "Volume "+pvName(claim)+" may be left at the storage system")
-	s.resolved(claim)
+	s.awaitClaimGone(claim)
+	s.awaitEvent(claim.Name, provisioner.ReasonCleanupFailed, "Volume "+pvName(claim)+" may be left at the storage system")
+	s.awaitRecordGone(claim)
 }
 
 // A newly selected node is used even while the driver returns Internal for the previous one.
 func TestFoundC2_NewlySelectedNode(t *testing.T) {
-	s := inWorld(t)
-	claim := s.held("")
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
 	wrong := s.failCreate(claim, simctl.Fault{Code: codes.Internal})
 	s.selectNode(claim, "node-1")
-	wrong.hits(2)
+	wrong.awaitHits(2)
 	s.selectNode(claim, "node-2")
 	s.await("the driver is asked for the other node", func() bool {
 		calls := s.calls("CreateVolume", claim)
 		return s.request(calls[len(calls)-1]).AccessibilityRequirements.Preferred[0].Segments["example.com/zone"] == "b"
 	})
 	wrong.clear()
-	if pv := s.bound(claim); zoneOf(pv) != inZone("b") {
+	if pv := s.awaitBound(claim); zoneOf(pv) != inZone("b") {
 		t.Errorf("the volume is in %s", zoneOf(pv))
 	}
 	s.unprovision(claim)
@@ -122,7 +122,7 @@ func TestFoundC2_NewlySelectedNode(t *testing.T) {
 
 // A claim whose node is deleted is rescheduled even if the driver never answers.
 func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
-	s := inWorld(t)
+	s := parallelTest(t)
 	nodes, csiNodes := s.Client.CoreV1().Nodes(), s.Client.StorageV1().CSINodes()
 	meta := metav1.ObjectMeta{Name: s.name, Labels: zones["node-1"]}
 	_, err := nodes.Create(s.ctx, &v1.Node{ObjectMeta: meta, Spec: v1.NodeSpec{Unschedulable: true}}, metav1.CreateOptions{})
@@ -131,10 +131,10 @@ func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 		Drivers: []storagev1.CSINodeDriver{{Name: rig.Driver, NodeID: s.name, TopologyKeys: []string{"example.com/zone"}}},
 	}}, metav1.CreateOptions{})
 	s.must(err)
-	claim := s.held("")
+	claim := s.delayedClaim("")
 	silent := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
 	s.selectNode(claim, s.name)
-	silent.hits(1)
+	silent.awaitHits(1)
 	s.must(nodes.Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 	s.must(csiNodes.Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 	s.await("another node can be selected", func() bool {
@@ -142,7 +142,7 @@ func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 	})
 	silent.clear()
 	s.selectNode(claim, "node-2")
-	s.bound(claim)
+	s.awaitBound(claim)
 	s.unprovision(claim)
-	s.resolved(claim)
+	s.awaitRecordGone(claim)
 }
