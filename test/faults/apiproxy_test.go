@@ -27,19 +27,19 @@ func startAPIProxy(t *trap, cluster *rest.Config) (p *apiProxy, err error) {
 	return p, err
 }
 
-func (p *apiProxy) serve(w http.ResponseWriter, r *http.Request, through http.Handler) {
+func (p *apiProxy) serve(w http.ResponseWriter, r *http.Request, upstream http.Handler) {
 	what, writes := writeOf(r)
 	if !writes {
-		through.ServeHTTP(w, r)
+		upstream.ServeHTTP(w, r)
 		return
 	}
 	ph := p.trap.enter(what)
 	switch ph {
 	case "":
-		through.ServeHTTP(w, r)
+		upstream.ServeHTTP(w, r)
 		return
 	case before:
-		p.trap.spring()
+		p.trap.fire()
 		panic(http.ErrAbortHandler)
 	}
 	// Complete the request even if the client dies.
@@ -50,7 +50,7 @@ func (p *apiProxy) serve(w http.ResponseWriter, r *http.Request, through http.Ha
 	held := r.Clone(context.WithoutCancel(r.Context()))
 	held.Body = io.NopCloser(bytes.NewReader(body))
 	reply := httptest.NewRecorder()
-	through.ServeHTTP(reply, held)
+	upstream.ServeHTTP(reply, held)
 	if ph == after {
 		maps.Copy(w.Header(), reply.Header())
 		w.Header().Set("Content-Length", strconv.Itoa(reply.Body.Len()))
@@ -58,7 +58,7 @@ func (p *apiProxy) serve(w http.ResponseWriter, r *http.Request, through http.Ha
 		_, _ = w.Write(reply.Body.Bytes())
 		_ = http.NewResponseController(w).Flush()
 	}
-	p.trap.spring()
+	p.trap.fire()
 	panic(http.ErrAbortHandler)
 }
 

@@ -16,26 +16,26 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// verdict describes how a run broke each invariant. A field is empty if the invariant was kept.
-type verdict struct {
+// violations describes how a run broke each invariant. A field is empty if the invariant was kept.
+type violations struct {
 	W1  string `json:"w1"`
 	W2  string `json:"w2"`
 	I10 string `json:"i10"`
 }
 
 // check checks the driver's ledger and the API objects after a run.
-func (w *world) check(ctx context.Context, name string, began time.Time) (v verdict, err error) {
+func (w *world) check(ctx context.Context, name string, began time.Time) (v violations, err error) {
 	ledger, err := w.Driver.Ledger(ctx)
 	if err != nil {
 		return v, err
 	}
-	v.W1 = text(rig.CheckExclusive(ledger))
-	v.W2 = text(errors.Join(checkDetached(w.Observer.Changes(), ledger, began), w.checkVolumes(ctx)))
-	v.I10 = text(w.checkRest(ctx, name))
+	v.W1 = errorText(rig.CheckExclusive(ledger))
+	v.W2 = errorText(errors.Join(checkDetached(w.Observer.Changes(), ledger, began), w.checkVolumes(ctx)))
+	v.I10 = errorText(w.checkUnpublished(ctx, name))
 	return v, nil
 }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
@@ -62,8 +62,8 @@ func checkDetached(changes []rig.Change, ledger []state.Entry, since time.Time) 
 	return nil
 }
 
-// checkRest fails if the volume is still published, or if ha-sidecar believes so.
-func (w *world) checkRest(ctx context.Context, name string) error {
+// checkUnpublished fails if the volume is still published, or if ha-sidecar believes so.
+func (w *world) checkUnpublished(ctx context.Context, name string) error {
 	publications, err := w.Driver.Publications(ctx)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (w *world) checkRest(ctx context.Context, name string) error {
 		return err
 	}
 	if held.Holds {
-		return fmt.Errorf("ha-sidecar still takes the volume for held: %s", body)
+		return fmt.Errorf("ha-sidecar still considers the volume attached: %s", body)
 	}
 	return nil
 }

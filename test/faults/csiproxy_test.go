@@ -53,7 +53,7 @@ func startCSIProxy(t *trap, driverSocket, socket string) (*csiProxy, error) {
 		return nil, errors.Join(err, driver.Close())
 	}
 	p := &csiProxy{trap: t, driver: driver, done: make(chan struct{})}
-	p.server = grpc.NewServer(grpc.ForceServerCodecV2(rawCodec{}), grpc.UnknownServiceHandler(p.handle), grpc.StatsHandler(ends{t}))
+	p.server = grpc.NewServer(grpc.ForceServerCodecV2(rawCodec{}), grpc.UnknownServiceHandler(p.handle), grpc.StatsHandler(statsHandler{t}))
 	go func() {
 		defer close(p.done)
 		_ = p.server.Serve(listener) // ends with Stop
@@ -83,16 +83,16 @@ func (p *csiProxy) handle(_ any, stream grpc.ServerStream) error {
 		ctx = context.WithoutCancel(ctx)
 	}
 	if ph == before {
-		p.trap.spring()
+		p.trap.fire()
 		return status.Error(codes.Unavailable, "the trap has sprung")
 	}
 	err := p.driver.Invoke(ctx, method, &request, &reply)
 	if ph == replyLost {
-		p.trap.spring()
+		p.trap.fire()
 		return status.Error(codes.Unavailable, "the trap has sprung")
 	}
 	if ph == after {
-		stream.Context().Value(callKey{}).(*call).springs = true
+		stream.Context().Value(callKey{}).(*call).fires = true
 	}
 	if err == nil {
 		err = stream.SendMsg(&reply)
@@ -100,25 +100,25 @@ func (p *csiProxy) handle(_ any, stream grpc.ServerStream) error {
 	return err
 }
 
-// ends fires the trap once both the reply and the status of a call have been sent.
-type ends struct{ trap *trap }
+// statsHandler fires the trap once both the reply and the status of a call have been sent.
+type statsHandler struct{ trap *trap }
 
 type callKey struct{}
 
-type call struct{ springs bool }
+type call struct{ fires bool }
 
-func (ends) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
+func (statsHandler) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
 	return context.WithValue(ctx, callKey{}, &call{})
 }
 
-func (e ends) HandleRPC(ctx context.Context, s stats.RPCStats) {
-	if _, ended := s.(*stats.End); ended && ctx.Value(callKey{}).(*call).springs {
-		e.trap.spring()
+func (e statsHandler) HandleRPC(ctx context.Context, s stats.RPCStats) {
+	if _, ended := s.(*stats.End); ended && ctx.Value(callKey{}).(*call).fires {
+		e.trap.fire()
 	}
 }
 
-func (ends) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
-func (ends) HandleConn(context.Context, stats.ConnStats)                       {}
+func (statsHandler) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (statsHandler) HandleConn(context.Context, stats.ConnStats)                       {}
 
 // callOf names a call that modifies the storage.
 func callOf(method string) (what string, changes bool) {

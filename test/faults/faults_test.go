@@ -32,7 +32,7 @@ type result struct {
 	Phase    phase  `json:"phase"`
 	// Played is set if the process was killed at the point and the scenario completed.
 	Played bool `json:"played"`
-	verdict
+	violations
 	Seconds float64 `json:"seconds"`
 }
 
@@ -60,7 +60,7 @@ func TestKilledAtEveryPoint(t *testing.T) {
 				}
 				r := result{Scenario: s.name, Point: p, Phase: ph}
 				t.Run(fmt.Sprintf("%s/%s %s", s.name, p, ph), func(t *testing.T) {
-					w.dieAt(t, s, &r, fmt.Sprintf("s%d-p%d-%d", i, j, k))
+					w.crashAt(t, s, &r, fmt.Sprintf("s%d-p%d-%d", i, j, k))
 				})
 				results = append(results, r)
 			}
@@ -81,62 +81,62 @@ func TestKilledAtEveryPoint(t *testing.T) {
 // record runs the scenario with only its initial crashes and returns its points.
 func (w *world) record(t *testing.T, s scenario, name string) (points []point) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), playBound, fmt.Errorf("playing %s took longer than %v", s.name, playBound))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), runTimeout, fmt.Errorf("playing %s took longer than %v", s.name, runTimeout))
 	defer cancel()
 	began := time.Now()
-	seen, dead := w.play(ctx, t, s, name, s.first...)
+	seen, dead := w.run(ctx, t, s, name, s.first...)
 	for _, p := range seen {
 		if s.has(p) {
 			points = append(points, p)
 		}
 	}
 	v, err := w.check(ctx, name, began)
-	if err != nil || v != (verdict{}) || dead != len(s.first) {
-		t.Fatalf("with %d deaths, want %d: %+v, %v", dead, len(s.first), v, err)
+	if err != nil || v != (violations{}) || dead != len(s.first) {
+		t.Fatalf("with %d crashes, want %d: %+v, %v", dead, len(s.first), v, err)
 	}
 	return points
 }
 
-// reachTries limits the attempts to reach a point. Some requests depend on timing: a node's hold is
+// maxAttempts limits the attempts to reach a point. Some requests depend on timing: a node's hold is
 // written once or twice, depending on whether its pods and volumes leave together.
-const reachTries = 4
+const maxAttempts = 4
 
-func (w *world) dieAt(t *testing.T, s scenario, r *result, name string) {
+func (w *world) crashAt(t *testing.T, s scenario, r *result, name string) {
 	t.Helper()
-	for i := range reachTries {
-		if w.die(t, s, r, fmt.Sprintf("%s-%d", name, i)) {
+	for i := range maxAttempts {
+		if w.tryCrash(t, s, r, fmt.Sprintf("%s-%d", name, i)) {
 			return
 		}
 	}
-	t.Errorf("%s was not reached in %d plays", r.Point, reachTries)
+	t.Errorf("%s was not reached in %d runs", r.Point, maxAttempts)
 }
 
-// die runs the scenario with a crash at the point and reports whether the point was reached.
-func (w *world) die(t *testing.T, s scenario, r *result, name string) (reached bool) {
+// tryCrash runs the scenario with a crash at the point and reports whether the point was reached.
+func (w *world) tryCrash(t *testing.T, s scenario, r *result, name string) (reached bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), playBound, fmt.Errorf("it took longer than %v", playBound))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), runTimeout, fmt.Errorf("it took longer than %v", runTimeout))
 	defer cancel()
 	began := time.Now()
-	deaths := append(slices.Clone(s.first), death{r.Point, r.Phase})
-	_, dead := w.play(ctx, t, s, name, deaths...)
-	r.Played = dead == len(deaths)
+	crashes := append(slices.Clone(s.first), crash{r.Point, r.Phase})
+	_, dead := w.run(ctx, t, s, name, crashes...)
+	r.Played = dead == len(crashes)
 	var err error
-	if r.verdict, err = w.check(ctx, name, began); err != nil {
+	if r.violations, err = w.check(ctx, name, began); err != nil {
 		t.Fatal(err)
 	}
-	if r.verdict != (verdict{}) {
-		t.Errorf("%+v", r.verdict)
+	if r.violations != (violations{}) {
+		t.Errorf("%+v", r.violations)
 	}
 	r.Seconds = time.Since(began).Seconds()
 	return r.Played
 }
 
-// play runs the scenario, with one process per crash. It returns the last process's requests and the
+// run runs the scenario, with one process per crash. It returns the last process's requests and the
 // number of crashes.
-func (w *world) play(ctx context.Context, t *testing.T, s scenario, name string, deaths ...death) (seen []point, dead int) {
+func (w *world) run(ctx context.Context, t *testing.T, s scenario, name string, crashes ...crash) (seen []point, dead int) {
 	t.Helper()
 	w.awaitTakeover(ctx, t)
-	died, over, ended := w.trap.set(deaths...), make(chan struct{}), make(chan error, 1)
+	died, over, ended := w.trap.arm(crashes...), make(chan struct{}), make(chan error, 1)
 	go func() {
 		var err error
 		dead, err = w.replace(ctx, s, name, died, over)
@@ -145,8 +145,8 @@ func (w *world) play(ctx context.Context, t *testing.T, s scenario, name string,
 	var err error
 	func() {
 		// Deferred because the scenario may call t.Fatal.
-		defer func() { w.trap.settle(); close(over); err = <-ended }()
-		s.play(ctx, t, w, name)
+		defer func() { w.trap.disarm(); close(over); err = <-ended }()
+		s.run(ctx, t, w, name)
 	}()
 	rig.Must(t, err)
 	return w.trap.clear(), dead
@@ -165,10 +165,10 @@ func (w *world) replace(ctx context.Context, s scenario, name string, died, over
 			}
 		}
 		dead++
-		if s.dead != nil {
-			err = errors.Join(err, s.dead(ctx, w, name))
+		if s.afterCrash != nil {
+			err = errors.Join(err, s.afterCrash(ctx, w, name))
 		}
-		err = errors.Join(err, w.goesOn(ctx))
+		err = errors.Join(err, w.restart(ctx))
 	}
 }
 
@@ -177,7 +177,7 @@ func report(t *testing.T, results []result) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n%-24s %-36s %-10s  W1   W2   I10  seconds\n", "", "killed at", "")
 	for _, r := range results {
-		fmt.Fprintf(&b, "%-24s %-36s %-10s %s %s %s %6.1f\n", r.Scenario, r.Point, r.Phase, r.word(r.W1), r.word(r.W2), r.word(r.I10), r.Seconds)
+		fmt.Fprintf(&b, "%-24s %-36s %-10s %s %s %s %6.1f\n", r.Scenario, r.Point, r.Phase, r.outcome(r.W1), r.outcome(r.W2), r.outcome(r.I10), r.Seconds)
 	}
 	t.Log(b.String())
 	if *out == "" {
@@ -193,8 +193,8 @@ func report(t *testing.T, results []result) {
 	rig.Check(t, err)
 }
 
-// word formats one invariant for the report.
-func (r *result) word(violation string) string {
+// outcome formats one invariant for the report.
+func (r *result) outcome(violation string) string {
 	switch {
 	case violation != "":
 		return "LOST"

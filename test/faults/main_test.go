@@ -18,16 +18,16 @@ import (
 )
 
 var (
-	all = flag.Bool("all", false, "play every point, and not a sample of them")
+	all = flag.Bool("all", false, "run every point, and not a sample of them")
 	out = flag.String("out", "", "folder for faults.json; empty: it is not written")
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	startBound = 2 * time.Minute
-	// playBound is far longer than a scenario takes.
-	playBound = 2 * time.Minute
+	startTimeout = 2 * time.Minute
+	// runTimeout is far longer than a scenario takes.
+	runTimeout = 2 * time.Minute
 )
 
 // world is a rig with a single ha-sidecar process that connects through the proxies.
@@ -45,7 +45,7 @@ type world struct {
 
 func startWorld(t *testing.T) *world {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), startBound, errors.New("the world took too long to start"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), startTimeout, errors.New("the world took too long to start"))
 	defer cancel()
 	dir := rig.TempDir(t)
 	w := &world{}
@@ -76,7 +76,7 @@ func startWorld(t *testing.T) *world {
 	}
 	rig.Must(t, err)
 	w.flags = []string{"--kubeconfig=" + kubeconfig, "--csi-address=" + socket}
-	rig.Must(t, errors.Join(w.SnapshotCRDs(ctx), w.newClasses(ctx), w.goesOn(ctx)))
+	rig.Must(t, errors.Join(w.SnapshotCRDs(ctx), w.newClasses(ctx), w.restart(ctx)))
 	return w
 }
 
@@ -91,9 +91,9 @@ func (w *world) stop() error {
 	return err
 }
 
-// goesOn starts the next process and waits until it is ready or killed. It deletes the dead process's
+// restart starts the next process and waits until it is ready or killed. It deletes the dead process's
 // leases to save time. The new process still waits for calls that may be in flight.
-func (w *world) goesOn(ctx context.Context) error {
+func (w *world) restart(ctx context.Context) error {
 	if err := w.Client.CoordinationV1().Leases(rig.SidecarNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
 		return err
 	}

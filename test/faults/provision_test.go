@@ -21,8 +21,8 @@ import (
 
 const (
 	className = "provisioned"
-	// laterName is a WaitForFirstConsumer class.
-	laterName = "provisioned-later"
+	// delayedClassName is a WaitForFirstConsumer class.
+	delayedClassName = "provisioned-later"
 	// provisionedPrefix begins the names of volumes that are provisioned.
 	provisionedPrefix = "pvc-"
 	journalPrefix     = "ha-sidecar-journal-"
@@ -42,7 +42,7 @@ var oneZone = map[string]map[string]string{
 
 func (w *world) newClasses(ctx context.Context) error {
 	_, err := w.NewClass(ctx, className, nil)
-	_, laterErr := w.NewClass(ctx, laterName, func(class *storagev1.StorageClass) {
+	_, laterErr := w.NewClass(ctx, delayedClassName, func(class *storagev1.StorageClass) {
 		class.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
 	})
 	return errors.Join(err, laterErr)
@@ -50,14 +50,14 @@ func (w *world) newClasses(ctx context.Context) error {
 
 // provisionAndDelete takes a claim through its life cycle. The claim may be deleted concurrently.
 func provisionAndDelete(ctx context.Context, t *testing.T, w *world, name string) {
-	claim := w.claim(ctx, t, name, className, nil)
+	claim := w.createClaim(ctx, t, name, className, nil)
 	w.awaitBound(ctx, t, name)
 	w.deleteAll(ctx, t, claim)
 }
 
 // reschedule selects a node without capacity and then, standing in for the scheduler, another one.
 func reschedule(ctx context.Context, t *testing.T, w *world, name string) {
-	claim := w.claim(ctx, t, name, laterName, nil)
+	claim := w.createClaim(ctx, t, name, delayedClassName, nil)
 	full, err := w.Driver.Inject(ctx, simctl.Fault{Method: "CreateVolume", Volume: volumeName(claim), Code: codes.ResourceExhausted})
 	rig.Must(t, err)
 	w.selectNode(ctx, t, name, "node-1")
@@ -71,7 +71,7 @@ func reschedule(ctx context.Context, t *testing.T, w *world, name string) {
 	w.deleteAll(ctx, t, claim)
 }
 
-func (w *world) claim(ctx context.Context, t *testing.T, name, class string, change func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
+func (w *world) createClaim(ctx context.Context, t *testing.T, name, class string, change func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
 	t.Helper()
 	claim, err := w.NewClaim(ctx, name, class, change)
 	rig.Must(t, err)

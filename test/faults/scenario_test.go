@@ -18,50 +18,50 @@ import (
 type scenario struct {
 	name string
 	// first lists crashes that precede the one under test. Points refer to the process that follows them.
-	first []death
-	// of lists the requests to crash at, in any order.
-	of []string
-	// play starts and ends with an idle world. name is unique to the run and is used for all its objects.
-	play func(ctx context.Context, t *testing.T, w *world, name string)
-	// dead, if set, runs between a crash and the start of the next process.
-	dead func(ctx context.Context, w *world, name string) error
+	first []crash
+	// requests lists the requests to crash at, in any order.
+	requests []string
+	// run starts and ends with an idle world. name is unique to the run and is used for all its objects.
+	run func(ctx context.Context, t *testing.T, w *world, name string)
+	// afterCrash, if set, runs between a crash and the start of the next process.
+	afterCrash func(ctx context.Context, w *world, name string) error
 }
 
 var scenarios = []scenario{
 	{
 		name: "attach and detach",
-		of: []string{
+		requests: []string{
 			"patch persistentvolumes", "patch volumeattachments", "patch volumeattachments/status",
 			"put volumeattachments", "put volumeattachments/status", "ControllerPublishVolume", "ControllerUnpublishVolume",
 		},
-		play: attachAndDetach,
+		run: attachAndDetach,
 	},
 	{
 		name: "fence",
-		of: []string{
+		requests: []string{
 			"patch nodes", "patch volumeattachments", "patch pods/status", "post pods/eviction", "delete pods",
 			"delete volumeattachments", "ControllerUnpublishVolume",
 		},
-		play: fence,
+		run: fence,
 	},
-	{name: "provision and delete", of: provisionRequests, play: provisionAndDelete},
-	{name: "provision, claim deleted", of: provisionRequests, play: provisionAndDelete, dead: deleteClaim},
-	{name: "restore", of: []string{"put volumesnapshots"}, play: restoreAndDelete},
+	{name: "provision and delete", requests: provisionRequests, run: provisionAndDelete},
+	{name: "provision, claim deleted", requests: provisionRequests, run: provisionAndDelete, afterCrash: deleteClaim},
+	{name: "restore", requests: []string{"put volumesnapshots"}, run: restoreAndDelete},
 	// external-provisioner 1507: the finalizer was the only trace of the claim and stayed on the snapshot
 	// forever.
-	{name: "restore, claim deleted", of: []string{"put volumesnapshots", "put configmaps"}, play: restoreAndDelete, dead: deleteClaim},
-	{name: "clone", of: []string{"put persistentvolumeclaims"}, play: cloneAndDelete},
-	{name: "clone, claim deleted", of: []string{"put persistentvolumeclaims"}, play: cloneAndDelete, dead: deleteClaim},
-	{name: "reschedule", of: []string{"patch persistentvolumeclaims", "put configmaps", "CreateVolume"}, play: reschedule},
+	{name: "restore, claim deleted", requests: []string{"put volumesnapshots", "put configmaps"}, run: restoreAndDelete, afterCrash: deleteClaim},
+	{name: "clone", requests: []string{"put persistentvolumeclaims"}, run: cloneAndDelete},
+	{name: "clone, claim deleted", requests: []string{"put persistentvolumeclaims"}, run: cloneAndDelete, afterCrash: deleteClaim},
+	{name: "reschedule", requests: []string{"patch persistentvolumeclaims", "put configmaps", "CreateVolume"}, run: reschedule},
 	// The second process is also killed, while or after it takes over the journal, which is the only record of
 	// the volume.
 	{
-		name: "takeover, claim deleted", first: []death{{point{"CreateVolume", 1}, replyLost}}, of: provisionRequests,
-		play: provisionAndDelete, dead: deleteClaim,
+		name: "takeover, claim deleted", first: []crash{{point{"CreateVolume", 1}, replyLost}}, requests: provisionRequests,
+		run: provisionAndDelete, afterCrash: deleteClaim,
 	},
 }
 
-func (s scenario) has(p point) bool { return slices.Contains(s.of, p.What) }
+func (s scenario) has(p point) bool { return slices.Contains(s.requests, p.What) }
 
 // attachAndDetach makes a VolumeAttachment, and deletes it and then the
 // PersistentVolume.
@@ -123,7 +123,7 @@ func fence(ctx context.Context, t *testing.T, w *world, name string) {
 	rig.Must(t, w.Driver.HealPath(ctx, state.VolumeID(name), node.Name))
 	// A fenced node that has not rebooted must be released by annotation.
 	rig.Must(t, w.Unfence(ctx, node.Name))
-	w.MustAwait(ctx, t, "the hold comes off", func() bool {
+	w.MustAwait(ctx, t, "the hold is released", func() bool {
 		n := w.Node(node.Name)
 		_, held := n.Annotations[volume.HoldKey(rig.Driver)]
 		return !held && !rig.HasTaint(n, volume.HoldKey(rig.Driver))

@@ -9,7 +9,7 @@ import (
 func TestTrap(t *testing.T) {
 	killed := 0
 	trap := &trap{kill: func() { killed++ }}
-	died := trap.set(death{point{"a", 2}, before}, death{point{"a", 1}, after}, death{point{"a", 1}, replyLost})
+	died := trap.arm(crash{point{"a", 2}, before}, crash{point{"a", 1}, after}, crash{point{"a", 1}, replyLost})
 	for i, step := range []struct {
 		what string
 		want phase
@@ -19,11 +19,11 @@ func TestTrap(t *testing.T) {
 			t.Fatalf("request %d, %s: %q, want %q", i, step.what, got, step.want)
 		}
 		if got != "" {
-			trap.spring()
+			trap.fire()
 			<-died
 		}
 	}
-	trap.settle()
+	trap.disarm()
 	if got := trap.enter("a"); got != "" || killed != 2 {
 		t.Errorf("%q after the play, %d killed", got, killed)
 	}

@@ -27,8 +27,8 @@ type point struct {
 
 func (p point) String() string { return fmt.Sprintf("%s #%d", p.What, p.Nth) }
 
-// death specifies where a process is killed.
-type death struct {
+// crash specifies where a process is killed.
+type crash struct {
 	at    point
 	phase phase
 }
@@ -38,21 +38,21 @@ type trap struct {
 	// kill kills the current process and waits for it to exit.
 	kill func()
 
-	mu     sync.Mutex
-	seen   []point
-	counts map[string]int // nil: nothing is played
-	deaths []death        // still to come
-	died   chan struct{}
+	mu      sync.Mutex
+	seen    []point
+	counts  map[string]int // nil between runs
+	crashes []crash        // still to come
+	died    chan struct{}
 	// dying is non-nil while a kill is in progress, and is closed when the process has exited.
 	dying chan struct{}
 }
 
-// set starts a run. The channel receives a value for each crash. Without crashes, the trap only records.
-func (t *trap) set(deaths ...death) (died <-chan struct{}) {
+// arm starts a run. The channel receives a value for each crash. Without crashes, the trap only records.
+func (t *trap) arm(crashes ...crash) (died <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.seen, t.counts = nil, map[string]int{}
-	t.deaths, t.died = deaths, make(chan struct{}, len(deaths))
+	t.crashes, t.died = crashes, make(chan struct{}, len(crashes))
 	return t.died
 }
 
@@ -75,32 +75,32 @@ func (t *trap) enter(what string) phase {
 	t.counts[what]++
 	p := point{what, t.counts[what]}
 	t.seen = append(t.seen, p)
-	if t.dying != nil || len(t.deaths) == 0 || t.deaths[0].at != p {
+	if t.dying != nil || len(t.crashes) == 0 || t.crashes[0].at != p {
 		return ""
 	}
 	t.dying = make(chan struct{})
-	return t.deaths[0].phase
+	return t.crashes[0].phase
 }
 
-// spring kills the process after enter has returned a phase.
-func (t *trap) spring() {
+// fire kills the process after enter has returned a phase.
+func (t *trap) fire() {
 	t.kill()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.seen, t.counts, t.deaths = nil, map[string]int{}, t.deaths[1:]
+	t.seen, t.counts, t.crashes = nil, map[string]int{}, t.crashes[1:]
 	t.died <- struct{}{}
 	close(t.dying)
 	t.dying = nil
 }
 
-// settle cancels the remaining crashes. It first waits for a kill in progress, because the fatal request
+// disarm cancels the remaining crashes. It first waits for a kill in progress, because the fatal request
 // may have completed the scenario.
-func (t *trap) settle() {
+func (t *trap) disarm() {
 	for {
 		t.mu.Lock()
 		dying := t.dying
 		if dying == nil {
-			t.deaths = nil
+			t.crashes = nil
 		}
 		t.mu.Unlock()
 		if dying == nil {
