@@ -20,34 +20,34 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-var all = flag.Bool("all", false, "play every failure, and not a sample of them")
+var all = flag.Bool("all", false, "run every failure, and not a sample of them")
 
-// untilSignal is canceled by SIGINT or SIGTERM, so that the rig is always stopped.
-var untilSignal context.Context
+// signalCtx is canceled by SIGINT or SIGTERM, so that the rig is always stopped.
+var signalCtx context.Context
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	os.Exit(rig.RunTests(context.Background(), m, func(ctx context.Context) { untilSignal = ctx }, func(bool) error { return nil }))
+	os.Exit(rig.RunTests(context.Background(), m, func(ctx context.Context) { signalCtx = ctx }, func(bool) error { return nil }))
 }
 
 const (
 	// Each node runs one pod. --max-failing-nodes defaults to 20%.
-	nodes, mayFail = 10, 2
-	// quiet is how long to watch for further moves. A move starts within two seconds of a node failure.
-	quiet = 15 * time.Second
-	bound = 5 * time.Minute
+	nodes, maxFailing = 10, 2
+	// observeFor is how long to watch for further moves. A move starts within two seconds of a node failure.
+	observeFor = 15 * time.Second
+	timeout    = 5 * time.Minute
 )
 
 // failure is one scenario.
 type failure struct {
-	what string
+	name string
 	// least and most bound the number of moved pods, and why gives the reason.
 	least, most int
 	why         string
 	// sample scenarios also run without -all.
-	sample bool
-	set    func(*testing.T, *rig.Config)
-	play   func(context.Context, *world) error
+	sample    bool
+	configure func(*testing.T, *rig.Config)
+	trigger   func(context.Context, *world) error
 }
 
 func TestMassFailures(t *testing.T) {
@@ -58,13 +58,13 @@ func TestMassFailures(t *testing.T) {
 		if !f.sample && !*all {
 			continue
 		}
-		t.Run(f.what, func(t *testing.T) {
+		t.Run(f.name, func(t *testing.T) {
 			allowed := fmt.Sprint(f.most)
 			if f.least < f.most {
 				allowed = fmt.Sprintf("%d to %d", f.least, f.most)
 			}
 			result := "not known"
-			defer func() { _, _ = fmt.Fprintf(out, "%s\t%s\t%s\t%s\n", f.what, result, allowed, f.why) }()
+			defer func() { _, _ = fmt.Fprintf(out, "%s\t%s\t%s\t%s\n", f.name, result, allowed, f.why) }()
 			moved := f.run(t)
 			if result = fmt.Sprint(moved); moved < f.least || moved > f.most {
 				result += "  WRONG"
@@ -78,12 +78,12 @@ func TestMassFailures(t *testing.T) {
 
 // run runs the scenario in a new world and returns the number of moved pods.
 func (f failure) run(t *testing.T) int {
-	ctx, cancel := context.WithTimeoutCause(untilSignal, bound, fmt.Errorf("it took longer than %v", bound))
+	ctx, cancel := context.WithTimeoutCause(signalCtx, timeout, fmt.Errorf("it took longer than %v", timeout))
 	defer cancel()
-	w := startWorld(ctx, t, f.set)
-	rig.Must(t, f.play(ctx, w))
+	w := startWorld(ctx, t, f.configure)
+	rig.Must(t, f.trigger(ctx, w))
 	select {
-	case <-time.After(quiet):
+	case <-time.After(observeFor):
 	case <-ctx.Done():
 		t.Fatal(context.Cause(ctx))
 	}
@@ -99,7 +99,7 @@ type world struct {
 
 // startWorld runs one pod on each node. The node grace period is short, but long enough for a busy
 // machine.
-func startWorld(ctx context.Context, t *testing.T, set func(*testing.T, *rig.Config)) *world {
+func startWorld(ctx context.Context, t *testing.T, configure func(*testing.T, *rig.Config)) *world {
 	t.Helper()
 	dir := rig.TempDir(t)
 	cfg := rig.Config{
@@ -112,8 +112,8 @@ func startWorld(ctx context.Context, t *testing.T, set func(*testing.T, *rig.Con
 		NodeArgs:    []string{"--lease-renew-interval=2s", "--lease-duration=16s"},
 		ClusterArgs: []string{"kube-controller-manager=--node-monitor-grace-period=16s", "kube-controller-manager=--node-monitor-period=1s"},
 	}
-	if set != nil {
-		set(t, &cfg)
+	if configure != nil {
+		configure(t, &cfg)
 	}
 	w := &world{Rig: rig.StartTest(ctx, t, cfg), t: t}
 	for _, do := range []func(context.Context, string) error{w.runPod, w.AwaitNodeReady} {

@@ -30,13 +30,13 @@ const (
 
 var failures = []failure{
 	{
-		what: "30% of the nodes fail", most: mayFail, why: breakerOpen, sample: true,
-		play: func(ctx context.Context, w *world) error { return w.powerOff(ctx, w.Nodes[:3]) },
+		name: "30% of the nodes fail", most: maxFailing, why: breakerOpen, sample: true,
+		trigger: func(ctx context.Context, w *world) error { return w.powerOff(ctx, w.Nodes[:3]) },
 	},
 	{
-		what: "30% of the nodes fail, --storm-cooldown=5s", least: 3, most: 3, why: "one moves as a trial, and more once it runs",
-		set: args("--storm-cooldown=5s"),
-		play: func(ctx context.Context, w *world) error {
+		name: "30% of the nodes fail, --storm-cooldown=5s", least: 3, most: 3, why: "one moves as a trial, and more once it runs",
+		configure: args("--storm-cooldown=5s"),
+		trigger: func(ctx context.Context, w *world) error {
 			if err := w.powerOff(ctx, w.Nodes[:3]); err != nil {
 				return err
 			}
@@ -44,19 +44,19 @@ var failures = []failure{
 		},
 	},
 	{
-		what: "all nodes fail", most: mayFail, why: breakerOpen,
-		play: func(ctx context.Context, w *world) error { return w.powerOff(ctx, w.Nodes) },
+		name: "all nodes fail", most: maxFailing, why: breakerOpen,
+		trigger: func(ctx context.Context, w *world) error { return w.powerOff(ctx, w.Nodes) },
 	},
 	{
-		what: "30% of the nodes are cut off and come back, again and again", most: mayFail, why: "no more nodes than --max-failing-nodes are held",
-		play: func(ctx context.Context, w *world) error { return w.flap(ctx, w.Nodes[:3]) },
+		name: "30% of the nodes are cut off and come back, again and again", most: maxFailing, why: "no more nodes than --max-failing-nodes are held",
+		trigger: func(ctx context.Context, w *world) error { return w.flap(ctx, w.Nodes[:3]) },
 	},
 	{
-		what: "30% of the nodes report Ready=False every other 3 s", why: "their kubelets still stop pods",
-		set: breakerOff,
-		play: func(ctx context.Context, w *world) error {
+		name: "30% of the nodes report Ready=False every other 3 s", why: "their kubelets still stop pods",
+		configure: breakerOff,
+		trigger: func(ctx context.Context, w *world) error {
 			for i := range 10 {
-				if err := w.report(ctx, w.Nodes[:3], i%2 == 1); err != nil {
+				if err := w.setReady(ctx, w.Nodes[:3], i%2 == 1); err != nil {
 					return err
 				}
 			}
@@ -64,24 +64,24 @@ var failures = []failure{
 		},
 	},
 	{
-		what: "kube-controller-manager loses its watch of Leases (KK85221, KK120328)", why: stillAlive, sample: true,
-		set: apart(), play: loseLeases,
+		name: "kube-controller-manager loses its watch of Leases (KK85221, KK120328)", why: stillAlive, sample: true,
+		configure: separateControllerManager(), trigger: loseLeases,
 	},
-	{what: "the API server is away for 30 s", why: stillAlive, set: apart(), play: restart},
-	{what: "the API server is away for 30 s, --node-failure=lease", why: stillAlive, set: apart("--node-failure=lease"), play: restart},
+	{name: "the API server is away for 30 s", why: stillAlive, configure: separateControllerManager(), trigger: restart},
+	{name: "the API server is away for 30 s, --node-failure=lease", why: stillAlive, configure: separateControllerManager("--node-failure=lease"), trigger: restart},
 	{
-		what: "the clock is set an hour ahead, and one node fails (KK108844)", least: 1, most: 1, why: "the others are well",
-		set: steppedClock, play: func(ctx context.Context, w *world) error { return w.step(ctx, time.Hour) },
+		name: "the clock is set an hour ahead, and one node fails (KK108844)", least: 1, most: 1, why: "the others are well",
+		configure: steppedClock, trigger: func(ctx context.Context, w *world) error { return w.step(ctx, time.Hour) },
 	},
 	{
-		what: "the clock is set an hour back, and one node fails", least: 1, most: 1, why: "the others are well",
-		set: steppedClock, play: func(ctx context.Context, w *world) error { return w.step(ctx, -time.Hour) },
+		name: "the clock is set an hour back, and one node fails", least: 1, most: 1, why: "the others are well",
+		configure: steppedClock, trigger: func(ctx context.Context, w *world) error { return w.step(ctx, -time.Hour) },
 	},
 	{
 		// Until the fence is recorded, the next leader decides anew.
-		what: "two nodes fail, the leader ends at the first fence, and two more fail", least: 1, most: mayFail, why: breakerOpen,
-		set: func(_ *testing.T, c *rig.Config) { c.Replicas = 2 },
-		play: func(ctx context.Context, w *world) error {
+		name: "two nodes fail, the leader ends at the first fence, and two more fail", least: 1, most: maxFailing, why: breakerOpen,
+		configure: func(_ *testing.T, c *rig.Config) { c.Replicas = 2 },
+		trigger: func(ctx context.Context, w *world) error {
 			begun := time.Now()
 			if err := w.inject(ctx, w.Nodes[:2], nodectl.PowerOff); err != nil {
 				return err
@@ -113,9 +113,9 @@ func breakerOff(_ *testing.T, c *rig.Config) {
 	c.Values = append(c.Values, "failover.maxFailingNodes=100%")
 }
 
-// apart lets kube-controller-manager and the leader survive an API server outage and see only stale node
+// separateControllerManager lets kube-controller-manager and the leader survive an API server outage and see only stale node
 // Leases.
-func apart(more ...string) func(*testing.T, *rig.Config) {
+func separateControllerManager(more ...string) func(*testing.T, *rig.Config) {
 	return func(t *testing.T, c *rig.Config) {
 		breakerOff(t, c)
 		args(more...)(t, c)
@@ -143,11 +143,11 @@ func (w *world) powerOff(ctx context.Context, nodes []*rig.Node) error {
 	if err := w.inject(ctx, nodes, nodectl.PowerOff); err != nil {
 		return err
 	}
-	return w.awaitGivenUp(ctx, nodes)
+	return w.awaitUnreachable(ctx, nodes)
 }
 
-func (w *world) awaitGivenUp(ctx context.Context, nodes []*rig.Node) error {
-	return w.Await(ctx, "the nodes are given up", func() bool {
+func (w *world) awaitUnreachable(ctx context.Context, nodes []*rig.Node) error {
+	return w.Await(ctx, "the nodes are unreachable", func() bool {
 		return !slices.ContainsFunc(nodes, func(n *rig.Node) bool { return ready(w.Node(n.Name)) != v1.ConditionUnknown })
 	})
 }
@@ -168,7 +168,7 @@ func (w *world) flap(ctx context.Context, nodes []*rig.Node) error {
 			if err := n.Agent.Inject(ctx, nodectl.Partition); err != nil {
 				return err
 			}
-			if err := w.awaitGivenUp(ctx, []*rig.Node{n}); err != nil {
+			if err := w.awaitUnreachable(ctx, []*rig.Node{n}); err != nil {
 				return err
 			}
 			if err := n.Agent.Release(ctx, nodectl.Partition); err != nil {
@@ -179,10 +179,10 @@ func (w *world) flap(ctx context.Context, nodes []*rig.Node) error {
 	return nil
 }
 
-// report sets the nodes' Ready condition, as their kubelets would, and waits three seconds.
-func (w *world) report(ctx context.Context, nodes []*rig.Node, well bool) error {
+// setReady sets the nodes' Ready condition, as their kubelets would, and waits three seconds.
+func (w *world) setReady(ctx context.Context, nodes []*rig.Node, isReady bool) error {
 	status := v1.ConditionFalse
-	if well {
+	if isReady {
 		status = v1.ConditionTrue
 	}
 	patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Ready","status":%q,"reason":"KubeletNotReady"}]}}`, status)
@@ -205,9 +205,9 @@ func loseLeases(ctx context.Context, w *world) error {
 	lost, lose := context.WithCancel(ctx)
 	w.t.Cleanup(lose)
 	// All controllers use the proxy's administrator credentials.
-	proxy, err := rig.StartAPIProxy(w.Cluster.RESTConfig(), func(rw http.ResponseWriter, r *http.Request, through http.Handler) {
+	proxy, err := rig.StartAPIProxy(w.Cluster.RESTConfig(), func(rw http.ResponseWriter, r *http.Request, upstream http.Handler) {
 		if !strings.HasSuffix(r.URL.Path, "/leases") || r.URL.Query().Get("watch") == "" {
-			through.ServeHTTP(rw, r)
+			upstream.ServeHTTP(rw, r)
 			return
 		}
 		if lost.Err() != nil {
@@ -219,7 +219,7 @@ func loseLeases(ctx context.Context, w *world) error {
 		until, cancel := context.WithCancel(r.Context())
 		defer cancel()
 		defer context.AfterFunc(lost, cancel)()
-		through.ServeHTTP(rw, r.WithContext(until))
+		upstream.ServeHTTP(rw, r.WithContext(until))
 	})
 	if err != nil {
 		return err
@@ -239,7 +239,7 @@ func loseLeases(ctx context.Context, w *world) error {
 		return err
 	}
 	lose()
-	return w.awaitGivenUp(ctx, w.Nodes)
+	return w.awaitUnreachable(ctx, w.Nodes)
 }
 
 const stepFile = "WALL_CLOCK_STEP"
