@@ -79,14 +79,14 @@ func TestLoadRaisesNoAlarm(t *testing.T) {
 	})
 }
 
-func awaitReport(t *testing.T, world *rig.Rig, holds func(volume.NodeReport) bool) (report volume.NodeReport) {
+func awaitReport(t *testing.T, world *rig.Rig, condition func(volume.NodeReport) bool) (report volume.NodeReport) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	rig.Must(t, world.Await(ctx, "the monitor reports", func() bool {
 		var err error
 		report, err = world.Nodes[0].Report(ctx)
-		return err == nil && holds(report)
+		return err == nil && condition(report)
 	}))
 	return report
 }
