@@ -17,8 +17,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// bound ends a wait for something that never happens.
-const bound = 3 * time.Minute
+// timeout ends a wait for something that never happens.
+const timeout = 3 * time.Minute
 
 func TestMain(m *testing.M) {
 	os.Exit(rig.RunTests(context.Background(), m, func(context.Context) {}, func(bool) error { return nil }))
@@ -57,7 +57,7 @@ func TestVirtualNodes(t *testing.T) {
 }
 
 func (w world) command(t *testing.T, args ...string) *exec.Cmd {
-	ctx := rig.Context(t, bound)
+	ctx := rig.Context(t, timeout)
 	own := []string{"kubectl", "--kubeconfig=" + w.Cluster.Kubeconfig(), "--cache-dir=" + filepath.Join(w.Cluster.Dir(), "cache")}
 	return exec.CommandContext(ctx, w.localcluster, append(own, args...)...)
 }
@@ -77,13 +77,13 @@ func (w world) shell(t *testing.T, pod, script string) string {
 	return w.kubectl(t, "exec", pod, "-c", "main", "--", "sh", "-ec", script)
 }
 
-func (w world) await(t *testing.T, what string, holds func() bool) {
+func (w world) await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	w.MustAwait(rig.Context(t, bound), t, what, holds)
+	w.MustAwait(rig.Context(t, timeout), t, what, condition)
 }
 
-// running waits until the pod's container is running with the given restart count.
-func (w world) running(t *testing.T, name string, restarts int32) (pod *v1.Pod) {
+// awaitRunning waits until the pod's container is running with the given restart count.
+func (w world) awaitRunning(t *testing.T, name string, restarts int32) (pod *v1.Pod) {
 	t.Helper()
 	w.await(t, name+" runs", func() bool {
 		if pod = w.Pod(rig.Namespace, name); pod == nil || pod.Status.Phase != v1.PodRunning {

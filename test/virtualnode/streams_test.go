@@ -15,7 +15,7 @@ import (
 )
 
 func (w world) testLogs(t *testing.T) {
-	w.running(t, "logger", 1)
+	w.awaitRunning(t, "logger", 1)
 	followed, err := w.Client.CoreV1().Pods(rig.Namespace).GetLogs("logger", &v1.PodLogOptions{Follow: true}).Stream(t.Context())
 	rig.Must(t, err)
 	defer followed.Close()
@@ -38,7 +38,7 @@ func (w world) testLogs(t *testing.T) {
 }
 
 func (w world) testExec(t *testing.T) {
-	w.running(t, "prepared", 0)
+	w.awaitRunning(t, "prepared", 0)
 	var stdout, stderr strings.Builder
 	cmd := w.command(t, "exec", "-i", "prepared", "-c", "main", "--", "sh", "-c", "cat; echo $HOSTNAME >&2; exit 7")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader("input"), &stdout, &stderr
@@ -51,7 +51,7 @@ func (w world) testExec(t *testing.T) {
 }
 
 func (w world) testOtherClients(t *testing.T) {
-	pod := w.running(t, "prepared", 0)
+	pod := w.awaitRunning(t, "prepared", 0)
 	url := fmt.Sprintf("https://%s:%d", pod.Status.HostIP, w.Node(pod.Spec.NodeName).Status.DaemonEndpoints.KubeletEndpoint.Port)
 	kubeconfig, err := w.Cluster.NodeKubeconfig(t.Context(), "another")
 	rig.Must(t, err)

@@ -21,7 +21,7 @@ func (w world) testJob(t *testing.T) {
 }
 
 func (w world) testInitContainers(t *testing.T) {
-	for _, status := range w.running(t, "prepared", 0).Status.InitContainerStatuses {
+	for _, status := range w.awaitRunning(t, "prepared", 0).Status.InitContainerStatuses {
 		if !status.Ready {
 			t.Errorf("init container %s has succeeded and is not ready", status.Name)
 		}
@@ -31,7 +31,7 @@ func (w world) testInitContainers(t *testing.T) {
 }
 
 func (w world) testReadiness(t *testing.T) {
-	w.running(t, "prepared", 0)
+	w.awaitRunning(t, "prepared", 0)
 	ready := func() string {
 		conditions := w.Pod(rig.Namespace, "prepared").Status.Conditions
 		c := conditions[slices.IndexFunc(conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady })]
@@ -50,7 +50,7 @@ func (w world) testDeployment(t *testing.T) {
 }
 
 func (w world) testStatefulSet(t *testing.T) {
-	pod := w.running(t, "db-0", 0)
+	pod := w.awaitRunning(t, "db-0", 0)
 	node := w.NodeNamed(pod.Spec.NodeName)
 	written := "first"
 	w.shell(t, "db-0", "echo first | tee /var/lib/db/log /scratch/log")
@@ -72,7 +72,7 @@ func (w world) testStatefulSet(t *testing.T) {
 		rig.Must(t, step.end(agent.PID))
 		w.await(t, "the agent has ended", func() bool { return syscall.Kill(agent.PID, 0) != nil })
 		rig.Must(t, node.StartAgent(t.Context()))
-		equal(t, string(w.running(t, "db-0", step.restarts).UID), string(pod.UID))
+		equal(t, string(w.awaitRunning(t, "db-0", step.restarts).UID), string(pod.UID))
 		w.await(t, "the new agent answers", func() bool {
 			return w.Client.CoreV1().Pods(rig.Namespace).GetLogs("db-0", &v1.PodLogOptions{}).Do(t.Context()).Error() == nil
 		})
@@ -82,7 +82,7 @@ func (w world) testStatefulSet(t *testing.T) {
 
 	w.kubectl(t, "cordon", node.Name)
 	w.kubectl(t, "delete", "pod", "db-0")
-	if moved := w.running(t, "db-0", 0); moved.Spec.NodeName == node.Name {
+	if moved := w.awaitRunning(t, "db-0", 0); moved.Spec.NodeName == node.Name {
 		t.Errorf("the pod is still on %s", node.Name)
 	}
 	equal(t, w.shell(t, "db-0", "cat /var/lib/db/log; ls /scratch"), written)
