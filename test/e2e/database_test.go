@@ -32,18 +32,6 @@ type database struct {
 	keepsHold bool
 }
 
-// reserveNode reserves a node on which the test may inject failures.
-func (w *world) reserveNode(t *testing.T) string {
-	t.Helper()
-	w.slots <- struct{}{}
-	name := <-w.free
-	t.Cleanup(func() {
-		w.free <- name
-		<-w.slots
-	})
-	return name
-}
-
 // startDatabase starts a database on the node and waits until it writes.
 func (w *world) startDatabase(ctx context.Context, t *testing.T, name, node string, changes ...func(*v1.PodTemplateSpec)) *database {
 	t.Helper()
@@ -101,24 +89,6 @@ func (db *database) id() string { return db.pv.Spec.CSI.VolumeHandle }
 // attachment returns the volume's VolumeAttachment on the node, or nil.
 func (db *database) attachment(node string) *storagev1.VolumeAttachment {
 	return db.Attachment(db.pv.Name, node)
-}
-
-// breakPath breaks the path from the pod's node to the volume.
-func (db *database) breakPath(ctx context.Context) {
-	db.t.Helper()
-	node := db.pod.Spec.NodeName
-	rig.Must(db.t, db.Driver.FailPath(ctx, db.id(), node))
-	if !slices.Contains(db.failed, node) {
-		db.failed = append(db.failed, node)
-	}
-}
-
-func (db *database) repairPaths(ctx context.Context) {
-	db.t.Helper()
-	for _, node := range db.failed {
-		rig.Check(db.t, db.Driver.HealPath(ctx, db.id(), node))
-	}
-	db.failed = nil
 }
 
 // awaitMoved waits until the database writes on another node, and checks its file.
@@ -300,4 +270,88 @@ func withUID(uid types.UID) metav1.DeleteOptions {
 func (db *database) awaitHoldReleased(ctx context.Context, node string) {
 	db.t.Helper()
 	db.await(ctx, "the hold on "+node+" is released", func() bool { return !held(db.Node(node)) })
+}
+
+// reportTo makes the databases report failures to t until t ends.
+func reportTo(t *testing.T, dbs ...*database) {
+	for _, db := range dbs {
+		parent := db.t
+		db.t = t
+		t.Cleanup(func() { db.t = parent })
+	}
+}
+
+// wantNoAction checks that the pod and its VolumeAttachment are untouched and that no node was ever held.
+func (db *database) wantNoAction(ctx context.Context) {
+	db.t.Helper()
+	db.wantUntouched(ctx)
+	if n := len(db.deletions(db.pod.Name)); n != 0 {
+		db.t.Errorf("%d pods were evicted", n)
+	}
+	for _, ch := range db.Observer.Changes() {
+		if node, ok := ch.New.(*v1.Node); ok && held(node) {
+			db.t.Fatalf("node %s was held", node.Name)
+		}
+	}
+}
+
+func abnormal(pod *v1.Pod) bool {
+	return pod != nil && slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
+}
+
+// startDatabases starts n databases on one node and waits until all run.
+func (w *world) startDatabases(ctx context.Context, t *testing.T, prefix string, n int, node string) []*database {
+	t.Helper()
+	dbs := make([]*database, n)
+	for i := range dbs {
+		dbs[i] = w.createDatabase(ctx, t, fmt.Sprintf("%s-%02d", prefix, i), node, func(p *v1.PodTemplateSpec) {
+			container := &p.Spec.Containers[0]
+			container.Command = append(container.Command, "--interval=250ms")
+		})
+	}
+	for _, db := range dbs {
+		if db.awaitFirstPod(ctx); db.pod.Spec.NodeName != node {
+			t.Fatalf("%s runs on %s and not on %s", db.name, db.pod.Spec.NodeName, node)
+		}
+	}
+	return dbs
+}
+
+// fencedOn reports whether the node's hold record lists the volume as fenced.
+func (db *database) fencedOn(node string) bool {
+	n := db.Node(node)
+	if n == nil {
+		return false
+	}
+	rec, err := volume.ParseHoldRecord(n.Annotations[volume.HoldKey(rig.Driver)])
+	return err == nil && slices.ContainsFunc(rec.Volumes, func(v volume.HeldVolume) bool { return v.PV == db.pv.Name && v.Fenced })
+}
+
+// eventCount sums the occurrences of the events.
+func eventCount(events []*v1.Event) (n int32) {
+	for _, e := range events {
+		n += max(e.Count, 1)
+	}
+	return n
+}
+
+// awaitWouldMove waits until observe mode reports the move, and checks that nothing changed.
+func (db *database) awaitWouldMove(ctx context.Context) {
+	db.t.Helper()
+	db.awaitEvent(ctx, "FailoverWouldMove", "--failover-mode=enforce would move 1 pods off the node")
+	for _, metric := range []string{"ha_sidecar_failover_decisions_total", "ha_sidecar_failover_answers"} {
+		db.await(ctx, metric+" has the move", func() bool { return db.metric(metric, `action="move"`) == 1 })
+	}
+	db.wantNoAction(ctx)
+	if n := db.metric("ha_sidecar_failover_step_seconds_count", "."); n != 0 {
+		db.t.Errorf("%v failover steps ran", n)
+	}
+}
+
+// restartSidecar replaces all replicas with one that has the extra flags.
+func (db *database) restartSidecar(ctx context.Context, flags ...string) {
+	db.t.Helper()
+	if _, err := db.Restart(ctx, flags...); err != nil {
+		db.t.Fatal(err)
+	}
 }

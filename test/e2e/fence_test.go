@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -16,37 +15,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
-
-const unpublish = "ControllerUnpublishVolume"
-
-// inject injects a controller fault for the database's volume and current node until the test ends.
-func (db *database) inject(ctx context.Context, f simctl.Fault) (id string) {
-	db.t.Helper()
-	f.Volume, f.Node = db.id(), db.pod.Spec.NodeName
-	return inject(ctx, db.t, db.Driver, f)
-}
-
-// inject injects a fault into a driver process until the test ends.
-func inject(ctx context.Context, t *testing.T, driver *simctl.Client, f simctl.Fault) (id string) {
-	t.Helper()
-	id, err := driver.Inject(ctx, f)
-	rig.Must(t, err)
-	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
-		faults, err := driver.Faults(ctx)
-		if err == nil && slices.ContainsFunc(faults, func(f simctl.FaultStatus) bool { return f.ID == id }) {
-			err = driver.Clear(ctx, id)
-		}
-		rig.Check(t, err)
-	})
-	return id
-}
-
-func (db *database) awaitHits(ctx context.Context, id string, n int) {
-	db.t.Helper()
-	if _, err := db.Driver.AwaitHits(ctx, id, n); err != nil {
-		db.t.Fatal(err)
-	}
-}
 
 // While the fence fails, nothing is deleted and an event reports the error. The move completes once a
 // retry succeeds.
@@ -191,66 +159,31 @@ func TestPiraeus13_LeaderKilledDuringFence(t *testing.T) {
 	}
 }
 
-// The hold is added once, and removed once when the path recovers. Other taints are preserved.
-func TestPiraeus23_HoldIsReleasedOnce(t *testing.T) {
-	ctx, w, node := serialTest(t)
-	db := w.startDatabase(ctx, t, "piraeus23", node)
-	foreign := v1.Taint{Key: "example.com/other", Value: "x", Effect: v1.TaintEffectPreferNoSchedule}
-	taint := func(ctx context.Context, taints ...v1.Taint) {
-		live, err := w.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
-		if err == nil {
-			live.Spec.Taints = append(slices.DeleteFunc(live.Spec.Taints, func(t v1.Taint) bool { return t.Key == foreign.Key }), taints...)
-			_, err = w.Client.CoreV1().Nodes().Update(ctx, live, metav1.UpdateOptions{})
-		}
-		rig.Check(t, err)
-	}
-	taint(ctx, foreign)
-	rig.Cleanup(t, testTimeout, func(ctx context.Context) { taint(ctx) })
-	begun := time.Now()
-	db.breakPath(ctx)
-	db.awaitMoved(ctx)
-	db.repairPaths(ctx)
-	count := func() (on, off int) {
-		for _, ch := range w.Observer.Changes() {
-			was, ok := ch.Old.(*v1.Node)
-			is, too := ch.New.(*v1.Node)
-			if !ok || !too || is.Name != node || ch.At.Before(begun) {
-				continue
-			}
-			if !slices.ContainsFunc(is.Spec.Taints, func(t v1.Taint) bool { return t.Key == foreign.Key && t.Effect == foreign.Effect }) {
-				t.Error("the other taint was taken away")
-			}
-			switch {
-			case !held(was) && held(is):
-				on++
-			case held(was) && !held(is):
-				off++
-			}
-		}
-		return on, off
-	}
-	// The observer records a change shortly after updating its cache.
-	db.await(ctx, "the hold is released", func() bool { _, off := count(); return off > 0 && !held(w.Node(node)) })
-	on, off := count()
-	if on != 1 || off != 1 {
-		t.Errorf("the hold was put on %d times and taken off %d times", on, off)
-	}
+// forceDelete is kubectl delete pod --force.
+func (db *database) forceDelete(ctx context.Context) {
+	db.t.Helper()
+	now := withUID(db.pod.UID)
+	now.GracePeriodSeconds = new(int64)
+	rig.Must(db.t, db.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, db.pod.Name, now))
 }
 
-// A pod whose volume fails on every node is not moved forever. After its free moves it backs off, with an
-// event.
-func TestPiraeus20_RepeatedMovesBackOff(t *testing.T) {
-	ctx, w, node := serialTest(t)
-	db := w.startDatabase(ctx, t, "piraeus20", node)
-	for range 2 {
-		db.breakPath(ctx)
-		db.awaitMoved(ctx)
-		db.repairPaths(ctx) // the pod may return to this node
-	}
+// A user force-deletes an evicted pod that is stuck. The node cannot unmount the volume, but the volume is
+// still fenced and detached.
+func TestFoundB6_ForceDeletedInTheMiddleOfAMove(t *testing.T) {
+	w := ownWorld(t, rig.Config{
+		Nodes: 3, Replicas: 1,
+		Values:      enforceValues(),
+		SidecarArgs: []string{"--attacher-timeout=5s"}, // and the default --suspect-for
+	})
+	const node = "node-1"
+	ctx := testContext(t)
+	db := w.startDatabase(ctx, t, "found-b6", node)
+	db.hangContainerStop(ctx)
 	db.breakPath(ctx)
-	db.awaitEvent(ctx, "FailoverDelayed", "were moved 2 times")
-	db.wantUntouched(ctx)
-	if n := len(w.deletions(db.pod.Name)); n != 2 {
-		t.Errorf("%d pods were deleted, want 2", n)
+	db.awaitEvent(ctx, "FailoverEvicted", "")
+	db.forceDelete(ctx)
+	db.awaitMoved(ctx)
+	if !db.hasPodEvent("WaitsForFailover", "still attached to node "+node) {
+		t.Error("the pod that waited has no event")
 	}
 }

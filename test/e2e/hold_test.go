@@ -7,8 +7,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
@@ -54,27 +54,6 @@ func TestFoundA1_AgentRestartKeepsTheHold(t *testing.T) {
 	db.awaitHoldReleased(ctx, node)
 }
 
-// fencedOn reports whether the node's hold record lists the volume as fenced.
-func (db *database) fencedOn(node string) bool {
-	n := db.Node(node)
-	if n == nil {
-		return false
-	}
-	rec, err := volume.ParseHoldRecord(n.Annotations[volume.HoldKey(rig.Driver)])
-	return err == nil && slices.ContainsFunc(rec.Volumes, func(v volume.HeldVolume) bool { return v.PV == db.pv.Name && v.Fenced })
-}
-
-// reboot powers the node off and on and waits for its new boot ID.
-func (w *world) reboot(ctx context.Context, t *testing.T, node string) {
-	t.Helper()
-	n := w.NodeNamed(node)
-	before := w.Node(node).Status.NodeInfo.BootID
-	_ = n.Agent.Inject(ctx, nodectl.PowerOff) // the agent may exit before it answers
-	n.KillAgent()
-	rig.Must(t, n.StartAgent(ctx))
-	w.MustAwait(ctx, t, node+" has booted", func() bool { return w.Node(node).Status.NodeInfo.BootID != before })
-}
-
 // A pod that tolerates all taints returns to the held node after the path has recovered. The hold is
 // released while the pod uses the volume there.
 func TestFoundB3_PodComesBackToTheHeldNode(t *testing.T) {
@@ -91,4 +70,50 @@ func TestFoundB3_PodComesBackToTheHeldNode(t *testing.T) {
 	}
 	db.awaitHoldReleased(ctx, node)
 	db.wantUntouched(ctx)
+}
+
+// The hold is added once, and removed once when the path recovers. Other taints are preserved.
+func TestPiraeus23_HoldIsReleasedOnce(t *testing.T) {
+	ctx, w, node := serialTest(t)
+	db := w.startDatabase(ctx, t, "piraeus23", node)
+	foreign := v1.Taint{Key: "example.com/other", Value: "x", Effect: v1.TaintEffectPreferNoSchedule}
+	taint := func(ctx context.Context, taints ...v1.Taint) {
+		live, err := w.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
+		if err == nil {
+			live.Spec.Taints = append(slices.DeleteFunc(live.Spec.Taints, func(t v1.Taint) bool { return t.Key == foreign.Key }), taints...)
+			_, err = w.Client.CoreV1().Nodes().Update(ctx, live, metav1.UpdateOptions{})
+		}
+		rig.Check(t, err)
+	}
+	taint(ctx, foreign)
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) { taint(ctx) })
+	begun := time.Now()
+	db.breakPath(ctx)
+	db.awaitMoved(ctx)
+	db.repairPaths(ctx)
+	count := func() (on, off int) {
+		for _, ch := range w.Observer.Changes() {
+			was, ok := ch.Old.(*v1.Node)
+			is, too := ch.New.(*v1.Node)
+			if !ok || !too || is.Name != node || ch.At.Before(begun) {
+				continue
+			}
+			if !slices.ContainsFunc(is.Spec.Taints, func(t v1.Taint) bool { return t.Key == foreign.Key && t.Effect == foreign.Effect }) {
+				t.Error("the other taint was taken away")
+			}
+			switch {
+			case !held(was) && held(is):
+				on++
+			case held(was) && !held(is):
+				off++
+			}
+		}
+		return on, off
+	}
+	// The observer records a change shortly after updating its cache.
+	db.await(ctx, "the hold is released", func() bool { _, off := count(); return off > 0 && !held(w.Node(node)) })
+	on, off := count()
+	if on != 1 || off != 1 {
+		t.Errorf("the hold was put on %d times and taken off %d times", on, off)
+	}
 }

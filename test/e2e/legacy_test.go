@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"slices"
 	"testing"
 
@@ -80,33 +79,4 @@ func TestLegacyDialect(t *testing.T) {
 			return w.HasEvent(node, "FailoverDone", "["+db.pv.Name+"]")
 		})
 	})
-}
-
-// cordonUntilCleanup keeps pods off the pod's node until the test ends.
-func (db *database) cordonUntilCleanup(ctx context.Context) {
-	db.t.Helper()
-	node := db.pod.Spec.NodeName
-	rig.Cleanup(db.t, testTimeout, func(ctx context.Context) { db.cordon(ctx, node, false) })
-	db.cordon(ctx, node, true)
-}
-
-// restartSidecar replaces all replicas with one that has the extra flags.
-func (db *database) restartSidecar(ctx context.Context, flags ...string) {
-	db.t.Helper()
-	if _, err := db.Restart(ctx, flags...); err != nil {
-		db.t.Fatal(err)
-	}
-}
-
-// awaitWouldMove waits until observe mode reports the move, and checks that nothing changed.
-func (db *database) awaitWouldMove(ctx context.Context) {
-	db.t.Helper()
-	db.awaitEvent(ctx, "FailoverWouldMove", "--failover-mode=enforce would move 1 pods off the node")
-	for _, metric := range []string{"ha_sidecar_failover_decisions_total", "ha_sidecar_failover_answers"} {
-		db.await(ctx, metric+" has the move", func() bool { return db.metric(metric, `action="move"`) == 1 })
-	}
-	db.wantNoAction(ctx)
-	if n := db.metric("ha_sidecar_failover_step_seconds_count", "."); n != 0 {
-		db.t.Errorf("%v failover steps ran", n)
-	}
 }

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"time"
@@ -9,7 +8,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -123,12 +121,4 @@ func TestLonghorn5937_Kubernetes106151_AttachmentRecreatedDuringMove(t *testing.
 // onNode reports whether va attaches pv to node.
 func onNode(va *storagev1.VolumeAttachment, pv, node string) bool {
 	return va.Spec.NodeName == node && va.Spec.Source.PersistentVolumeName != nil && *va.Spec.Source.PersistentVolumeName == pv
-}
-
-// hangContainerStop makes the pod's node unable to stop containers until the test ends.
-func (db *database) hangContainerStop(ctx context.Context) {
-	db.t.Helper()
-	node := db.NodeNamed(db.pod.Spec.NodeName)
-	rig.Must(db.t, node.Agent.Inject(ctx, nodectl.HangKill))
-	rig.Cleanup(db.t, testTimeout, func(ctx context.Context) { rig.Check(db.t, node.Agent.Release(ctx)) })
 }

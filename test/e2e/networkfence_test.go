@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"time"
@@ -41,14 +40,6 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 		t.Fatal(err)
 	}
 	return w
-}
-
-// partition disconnects the database's node from the API server. Its processes keep running.
-func (db *database) partition(ctx context.Context) *rig.Node {
-	db.t.Helper()
-	node := db.NodeNamed(db.pod.Spec.NodeName)
-	rig.Must(db.t, node.Agent.Inject(ctx, nodectl.Partition))
-	return node
 }
 
 // A partitioned node keeps writing, and unpublishing does not revoke its access. The network fence does,

@@ -168,3 +168,26 @@ func startOther(w *world, dir string) (*process.Process, error) {
 		"--name=" + otherDriver, "--health=none",
 	}})
 }
+
+// reserveNode reserves a node on which the test may inject failures.
+func (w *world) reserveNode(t *testing.T) string {
+	t.Helper()
+	w.slots <- struct{}{}
+	name := <-w.free
+	t.Cleanup(func() {
+		w.free <- name
+		<-w.slots
+	})
+	return name
+}
+
+// metric sums the leader's samples of a metric whose labels match a regexp. It returns 0 if it cannot
+// read them.
+func (w *world) metric(metric, labels string) (sum float64) {
+	leader := w.Leader()
+	if leader == nil {
+		return 0
+	}
+	sum, _ = leader.Metric(metric, labels)
+	return sum
+}

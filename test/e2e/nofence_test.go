@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -13,44 +12,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
-
-// metric sums the leader's samples of a metric whose labels match a regexp. It returns 0 if it cannot
-// read them.
-func (w *world) metric(metric, labels string) (sum float64) {
-	leader := w.Leader()
-	if leader == nil {
-		return 0
-	}
-	sum, _ = leader.Metric(metric, labels)
-	return sum
-}
-
-func abnormal(pod *v1.Pod) bool {
-	return pod != nil && slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
-}
-
-// reportTo makes the databases report failures to t until t ends.
-func reportTo(t *testing.T, dbs ...*database) {
-	for _, db := range dbs {
-		parent := db.t
-		db.t = t
-		t.Cleanup(func() { db.t = parent })
-	}
-}
-
-// wantNoAction checks that the pod and its VolumeAttachment are untouched and that no node was ever held.
-func (db *database) wantNoAction(ctx context.Context) {
-	db.t.Helper()
-	db.wantUntouched(ctx)
-	if n := len(db.deletions(db.pod.Name)); n != 0 {
-		db.t.Errorf("%d pods were evicted", n)
-	}
-	for _, ch := range db.Observer.Changes() {
-		if node, ok := ch.New.(*v1.Node); ok && held(node) {
-			db.t.Fatalf("node %s was held", node.Name)
-		}
-	}
-}
 
 // Runs without a fence and with the default limit on failing nodes, which is one of three.
 func TestWithoutFence(t *testing.T) {
@@ -168,4 +129,71 @@ func TestWithoutFence(t *testing.T) {
 
 	t.Run("Kubernetes90794_RecoveryDuringHoldOff", func(t *testing.T) { recoveryDuringHoldOff(t, dbs[0]) })
 	t.Run("CSM160_RateLimit", func(t *testing.T) { rateLimit(t, w) })
+}
+
+// Two volumes fail on one node. The one that recovers during the hold-off stays, and the other moves.
+func recoveryDuringHoldOff(t *testing.T, fails *database) {
+	ctx := testContext(t)
+	reportTo(t, fails)
+	recovers := fails.startDatabase(ctx, t, "recovers", fails.pod.Spec.NodeName)
+	waiting := func(want float64) func() bool {
+		return func() bool {
+			return fails.metric("ha_sidecar_failover_answers", `action="wait".*reason="HoldOff"`) == want
+		}
+	}
+	before := len(fails.deletions(fails.pod.Name))
+	fails.restartSidecar(ctx, "--hold-off=8s", "--health-confirm-after=500ms")
+	fails.breakPath(ctx)
+	recovers.breakPath(ctx)
+	fails.await(ctx, "both are confirmed and held off", waiting(2))
+	recovers.repairPaths(ctx)
+	fails.await(ctx, "one is held off still", waiting(1))
+	fails.wantUntouched(ctx)
+	if n := len(fails.deletions(fails.pod.Name)); n != before {
+		t.Errorf("%d pods of %s were evicted before the hold-off had passed", n-before, fails.name)
+	}
+	from := fails.pod.Spec.NodeName
+	fails.awaitMoved(ctx)
+	recovers.wantUntouched(ctx)
+	if n := len(recovers.deletions(recovers.pod.Name)); n != 0 {
+		t.Errorf("%d pods of %s were evicted, although its volume had recovered", n, recovers.name)
+	}
+	fails.repairPaths(ctx)
+	fails.awaitHoldReleased(ctx, from)
+}
+
+// Pods beyond --moves-per-minute are left untouched and reported as rate limited.
+func rateLimit(t *testing.T, w *world) {
+	ctx := testContext(t)
+	const pods, rate = 5, 3
+	dbs := w.startDatabases(ctx, t, "csm160-rate", pods, w.Nodes[0].Name)
+	dbs[0].restartSidecar(ctx, fmt.Sprintf("--moves-per-minute=%d", rate))
+	for _, db := range dbs {
+		db.breakPath(ctx)
+	}
+	gone := func() (n int) {
+		for _, db := range dbs {
+			n += len(w.deletions(db.pod.Name))
+		}
+		return n
+	}
+	dbs[0].await(ctx, "some go and the others wait for the rate", func() bool {
+		return gone() >= rate && w.metric("ha_sidecar_failover_answers", `action="wait".*reason="RateLimited"`) == pods-rate
+	})
+	moved := 0
+	for _, db := range dbs {
+		if len(w.deletions(db.pod.Name)) == 0 {
+			continue
+		}
+		moved++
+		db.awaitMoved(ctx)
+	}
+	for _, db := range dbs {
+		if len(db.uids) == 1 {
+			db.wantUntouched(ctx)
+		}
+	}
+	if n := gone(); moved != rate || n != rate {
+		t.Errorf("%d pods of %d volumes were evicted, want %d within a minute (--moves-per-minute)", n, moved, rate)
+	}
 }

@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -28,12 +30,6 @@ func nodesWorld(t *testing.T, changes ...func(*rig.Config)) *world {
 		change(&cfg)
 	}
 	return ownWorld(t, cfg)
-}
-
-// cordon changes whether the scheduler may use a node.
-func (db *database) cordon(ctx context.Context, node string, cordoned bool) {
-	db.t.Helper()
-	rig.Must(db.t, db.Cordon(ctx, node, cordoned))
 }
 
 // The database moves soon after Kubernetes marks its node unreachable. No line is lost or duplicated, even
@@ -103,20 +99,83 @@ func TestNodeFailsByItsLease(t *testing.T) {
 	db.recoverNode(ctx, node, nodectl.PowerOff)
 }
 
-// recoverNode brings a failed node back and checks that its hold is released only if it rebooted.
-func (db *database) recoverNode(ctx context.Context, node *rig.Node, fault nodectl.Fault) {
-	db.t.Helper()
-	start := node.StartAgent
-	if fault == nodectl.Partition {
-		start = func(ctx context.Context) error { return node.Agent.Release(ctx, fault) }
+// nodesOf returns the databases' nodes, padded with other nodes to n.
+func (w *world) nodesOf(dbs []*database, n int) (nodes []*rig.Node) {
+	for _, db := range dbs {
+		if node := w.NodeNamed(db.pod.Spec.NodeName); !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
 	}
-	rig.Must(db.t, start(ctx))
-	db.await(ctx, node.Name+" is back", func() bool { return kube.NodeReady(db.Node(node.Name)) })
-	switch {
-	case fault != nodectl.Partition:
-		db.await(ctx, node.Name+" may have volumes again, since it was rebooted", func() bool { return !held(db.Node(node.Name)) })
-	case !held(db.Node(node.Name)):
-		db.t.Errorf("%s may have volumes again, and was not rebooted", node.Name)
+	for _, node := range w.Nodes {
+		if len(nodes) < n && !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
 	}
-	db.awaitWrite(ctx)
+	return nodes
+}
+
+// Pods move as long as at most --max-failing-nodes fail. If one more node fails, nothing moves and one
+// event explains why, even if the failures are staggered.
+func TestRackFails(t *testing.T) {
+	t.Parallel()
+	w := nodesWorld(t, func(cfg *rig.Config) {
+		cfg.Nodes, cfg.Replicas = 5, 1
+		// A Lease is stale after half of this, long before Kubernetes marks the node unreachable.
+		cfg.NodeArgs = []string{"--lease-duration=4s"}
+		cfg.Values = append(append(cfg.Values, longLeases...), "failover.maxFailingNodes=40%")
+	})
+	ctx := testContext(t)
+	var dbs []*database
+	for i := range 3 {
+		dbs = append(dbs, w.createDatabase(ctx, t, fmt.Sprintf("rack-%d", i+1), w.Nodes[i].Name))
+	}
+	for _, db := range dbs {
+		db.awaitFirstPod(ctx)
+		db.awaitWrite(ctx)
+	}
+
+	within := w.nodesOf(dbs[:2], 2)
+	for _, node := range within {
+		rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
+	}
+	began := time.Now()
+	for _, db := range dbs[:2] {
+		db.awaitMoved(ctx)
+	}
+	t.Logf("both pods write elsewhere after %v", time.Since(began))
+	dbs[2].wantUntouched(ctx)
+	for _, node := range within {
+		dbs[0].recoverNode(ctx, node, nodectl.PowerOff)
+	}
+
+	beyond := w.nodesOf(dbs, 3)
+	before := len(w.deletions(dbs[0].pod.Name)) + len(w.deletions(dbs[1].pod.Name))
+	for i, node := range beyond {
+		if i == 1 {
+			<-time.After(2 * time.Second) // the first has renewed its Lease longer ago
+		}
+		rig.Must(t, node.Agent.Inject(ctx, nodectl.Partition))
+	}
+	dbs[0].await(ctx, "all are unreachable", func() bool {
+		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return kube.NodeReady(w.Node(n.Name)) })
+	})
+	for _, db := range dbs {
+		db.awaitEvent(ctx, "FailoverDelayed", "BreakerOpen")
+	}
+	for _, node := range beyond {
+		rig.Must(t, node.Agent.Release(ctx))
+	}
+	dbs[0].await(ctx, "all are back", func() bool {
+		return !slices.ContainsFunc(beyond, func(n *rig.Node) bool { return !kube.NodeReady(w.Node(n.Name)) })
+	})
+	for _, db := range dbs {
+		db.wantUntouched(ctx)
+		db.awaitWrite(ctx)
+	}
+	if n := len(w.deletions(dbs[0].pod.Name)) + len(w.deletions(dbs[1].pod.Name)); n != before {
+		t.Errorf("%d pods were evicted", n-before)
+	}
+	if n := len(w.Events(rig.Driver, "FailoverBreakerOpen")); n != 1 {
+		t.Errorf("%d events say that too many nodes fail, want 1", n)
+	}
 }
