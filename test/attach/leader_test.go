@@ -1,60 +1,13 @@
 package attach
 
 import (
-	"context"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/test/process"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
-
-// startProxy starts a separate proxy, to record the calls of a single process.
-func (w *world) startProxy(t *testing.T, name string) *proxy {
-	t.Helper()
-	own, err := newProxy(filepath.Join(w.dir, name+".sock"), filepath.Join(w.dir, "driver.sock"))
-	rig.Must(t, err)
-	t.Cleanup(own.close)
-	return own
-}
-
-// stopAll stops all replicas. A default replica is started after the test.
-func (w *world) stopAll(t *testing.T) {
-	t.Helper()
-	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
-		rig.Check(t, w.StopSidecars())
-		if _, err := w.StartSidecar(ctx); err != nil {
-			t.Error(err)
-		}
-	})
-	rig.Check(t, w.StopSidecars())
-}
-
-func (w *world) start(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
-	t.Helper()
-	s, err := w.StartSidecar(ctx, flags...)
-	rig.Must(t, err)
-	return s
-}
-
-func (w *world) awaitLeads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
-	t.Helper()
-	w.MustAwait(ctx, t, "the replica leads", s.Leads)
-}
-
-func awaitExit(ctx context.Context, t *testing.T, p *process.Process) int {
-	t.Helper()
-	select {
-	case <-p.Done():
-		return p.ExitCode()
-	case <-ctx.Done():
-		t.Fatalf("it does not end: %v", context.Cause(ctx))
-		return -1
-	}
-}
 
 // The leader's connections to the API server hang. It stops calling the driver and exits within the renew
 // deadline. The next leader keeps the attachments and completes the pending operations.

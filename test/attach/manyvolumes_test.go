@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
@@ -122,19 +121,3 @@ func TestManyVolumes(t *testing.T) {
 		}
 	})
 }
-
-// requestsSince returns ha-sidecar's requests from the given time on, excluding watches.
-func (w *world) requestsSince(t *testing.T, began time.Time) (found []rig.Request) {
-	t.Helper()
-	all, err := w.Requests()
-	rig.Must(t, err)
-	for _, q := range all {
-		if !q.Begun.Before(began) && q.Verb != "watch" {
-			found = append(found, q)
-		}
-	}
-	return found
-}
-
-// leaderLog is the log of the newest replica.
-func (w *world) leaderLog() string { return w.LogOf(fmt.Sprintf("ha-sidecar-%d", len(w.Sidecars))) }

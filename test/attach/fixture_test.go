@@ -1,3 +1,12 @@
+// Package attach tests attach and detach on a real control plane, with a proxy that records every call to
+// the driver. Prefixes in test names identify public bug reports: EA is external-attacher, EP is
+// external-provisioner and KK is Kubernetes. Cases that need no control plane are in pkg/attach.
+//
+// The tests share one world. Those that restart a component or change global state run first, serially.
+// The others then run in parallel, each with its own volumes.
+//
+// KK32807 (tested in pkg/attach/cache), KK101229 and KK119528 have no test here because they concern
+// kube-controller-manager, not the attacher.
 package attach
 
 import (
@@ -10,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/test/process"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
@@ -152,3 +162,63 @@ func (w *world) trackedKeys() float64 {
 	}
 	return keys + queued
 }
+
+// startProxy starts a separate proxy, to record the calls of a single process.
+func (w *world) startProxy(t *testing.T, name string) *proxy {
+	t.Helper()
+	own, err := newProxy(filepath.Join(w.dir, name+".sock"), filepath.Join(w.dir, "driver.sock"))
+	rig.Must(t, err)
+	t.Cleanup(own.close)
+	return own
+}
+
+// stopAll stops all replicas. A default replica is started after the test.
+func (w *world) stopAll(t *testing.T) {
+	t.Helper()
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
+		rig.Check(t, w.StopSidecars())
+		if _, err := w.StartSidecar(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+	rig.Check(t, w.StopSidecars())
+}
+
+func (w *world) start(ctx context.Context, t *testing.T, flags ...string) *rig.Sidecar {
+	t.Helper()
+	s, err := w.StartSidecar(ctx, flags...)
+	rig.Must(t, err)
+	return s
+}
+
+func (w *world) awaitLeads(ctx context.Context, t *testing.T, s *rig.Sidecar) {
+	t.Helper()
+	w.MustAwait(ctx, t, "the replica leads", s.Leads)
+}
+
+func awaitExit(ctx context.Context, t *testing.T, p *process.Process) int {
+	t.Helper()
+	select {
+	case <-p.Done():
+		return p.ExitCode()
+	case <-ctx.Done():
+		t.Fatalf("it does not end: %v", context.Cause(ctx))
+		return -1
+	}
+}
+
+// restartSidecar replaces the replica by one with these flags, until the test ends.
+func (w *world) restartSidecar(t *testing.T, flags ...string) {
+	t.Helper()
+	if _, err := w.Restart(testContext(t), flags...); err != nil {
+		t.Fatal(err)
+	}
+	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
+		if _, err := w.Restart(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// leaderLog is the log of the newest replica.
+func (w *world) leaderLog() string { return w.LogOf(fmt.Sprintf("ha-sidecar-%d", len(w.Sidecars))) }

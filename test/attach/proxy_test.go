@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -60,40 +61,40 @@ func newProxy(socket, driver string) (*proxy, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &proxy{socket: socket, changes: map[string]func(*response){}}
+	p := &proxy{socket: socket, changes: map[string]func(*response){}}
 	var plain http.Protocols
 	plain.SetUnencryptedHTTP2(true)
-	w.server.Handler, w.server.Protocols = w, &plain
-	w.backend.Protocols = &plain
-	w.backend.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+	p.server.Handler, p.server.Protocols = p, &plain
+	p.backend.Protocols = &plain
+	p.backend.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", driver)
 	}
-	go func() { _ = w.server.Serve(listener) }() // until close
-	return w, nil
+	go func() { _ = p.server.Serve(listener) }() // until close
+	return p, nil
 }
 
-func (w *proxy) close() {
-	_ = w.server.Close()
-	w.backend.CloseIdleConnections()
+func (p *proxy) close() {
+	_ = p.server.Close()
+	p.backend.CloseIdleConnections()
 }
 
 // intercept applies f to every response until undo is called.
-func (w *proxy) intercept(name string, f func(*response)) (undo func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.changes[name] = f
+func (p *proxy) intercept(name string, f func(*response)) (undo func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.changes[name] = f
 	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		delete(w.changes, name)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.changes, name)
 	}
 }
 
 // callsFor returns the calls of a method for a volume. An empty argument matches everything.
-func (w *proxy) callsFor(method, volume string) (found []call) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.calls {
+func (p *proxy) callsFor(method, volume string) (found []call) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.calls {
 		if (method == "" || c.Method == method) && (volume == "" || c.Volume == volume) {
 			found = append(found, c)
 		}
@@ -102,30 +103,30 @@ func (w *proxy) callsFor(method, volume string) (found []call) {
 }
 
 // history formats the calls for a volume, as in "publish node-1, unpublish node-1".
-func (w *proxy) history(volume string) string {
+func (p *proxy) history(volume string) string {
 	var words []string
-	for _, c := range w.callsFor("", volume) {
+	for _, c := range p.callsFor("", volume) {
 		words = append(words, strings.ToLower(strings.TrimSuffix(strings.TrimPrefix(c.Method, "Controller"), "Volume"))+" "+c.Node)
 	}
 	return strings.Join(words, ", ")
 }
 
 // ServeHTTP proxies one unary call.
-func (w *proxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+func (p *proxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return // the caller is gone
 	}
 	a := &response{Method: path.Base(r.URL.Path), Request: unframe(body)}
-	done := w.record(a)
-	if err := w.forward(r, body, a); err != nil {
+	done := p.record(a)
+	if err := p.forward(r, body, a); err != nil {
 		a.Code, a.Message = codes.Unavailable, err.Error()
 	}
-	w.mu.Lock()
-	for _, change := range w.changes {
+	p.mu.Lock()
+	for _, change := range p.changes {
 		change(a)
 	}
-	w.mu.Unlock()
+	p.mu.Unlock()
 	done(a.Code)
 	h := rw.Header()
 	h.Set("Content-Type", "application/grpc")
@@ -138,7 +139,7 @@ func (w *proxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 }
 
 // record records the start of a call and returns a function that records its end.
-func (w *proxy) record(a *response) (done func(codes.Code)) {
+func (p *proxy) record(a *response) (done func(codes.Code)) {
 	c := call{Method: a.Method, Began: time.Now()}
 	switch a.Method {
 	case publish:
@@ -153,23 +154,23 @@ func (w *proxy) record(a *response) (done func(codes.Code)) {
 		}
 	}
 	a.Volume = c.Volume
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	i := len(w.calls)
-	w.calls = append(w.calls, c)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := len(p.calls)
+	p.calls = append(p.calls, c)
 	return func(code codes.Code) {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.calls[i].Ended, w.calls[i].Code = time.Now(), code
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.calls[i].Ended, p.calls[i].Code = time.Now(), code
 	}
 }
 
 // forward sends the call to the driver and reads the response.
-func (w *proxy) forward(r *http.Request, body []byte, a *response) error {
+func (p *proxy) forward(r *http.Request, body []byte, a *response) error {
 	out := r.Clone(r.Context())
 	out.URL, out.RequestURI = &url.URL{Scheme: "http", Host: "driver", Path: r.URL.Path}, ""
 	out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
-	res, err := w.backend.RoundTrip(out)
+	res, err := p.backend.RoundTrip(out)
 	if err != nil {
 		return err
 	}
@@ -223,5 +224,13 @@ func edit[M proto.Message](a *response, m M, f func(M)) {
 	}
 	if err != nil {
 		a.Code, a.Message = codes.Internal, errors.Join(errors.New("changing the reply"), err).Error()
+	}
+}
+
+// wantHistory checks the calls made for a volume so far.
+func (p *proxy) wantHistory(t *testing.T, volume, want string) {
+	t.Helper()
+	if got := p.history(volume); got != want {
+		t.Errorf("calls for %s: %q, want %q", volume, got, want)
 	}
 }

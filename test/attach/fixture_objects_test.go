@@ -204,14 +204,6 @@ func (w *world) published(ctx context.Context, t *testing.T, volume string) (nod
 	return nodes
 }
 
-// wantHistory checks the calls made for a volume so far.
-func (w *proxy) wantHistory(t *testing.T, volume, want string) {
-	t.Helper()
-	if got := w.history(volume); got != want {
-		t.Errorf("calls for %s: %q, want %q", volume, got, want)
-	}
-}
-
 // wantBackoff checks that the delay between calls doubles, with 20% tolerance.
 func wantBackoff(t *testing.T, calls []call) {
 	t.Helper()
@@ -222,4 +214,17 @@ func wantBackoff(t *testing.T, calls []call) {
 		}
 		least *= 2
 	}
+}
+
+// requestsSince returns ha-sidecar's requests from the given time on, excluding watches.
+func (w *world) requestsSince(t *testing.T, began time.Time) (found []rig.Request) {
+	t.Helper()
+	all, err := w.Requests()
+	rig.Must(t, err)
+	for _, q := range all {
+		if !q.Begun.Before(began) && q.Verb != "watch" {
+			found = append(found, q)
+		}
+	}
+	return found
 }

@@ -1,7 +1,6 @@
 package attach
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -86,18 +85,5 @@ func (w *world) awaitUse(t *testing.T, volume, node string) {
 		n := w.Node(node)
 		return n != nil && kube.VolumeInUse(n, name) &&
 			slices.ContainsFunc(n.Status.VolumesAttached, func(a v1.AttachedVolume) bool { return a.Name == name })
-	})
-}
-
-// restartSidecar replaces the replica by one with these flags, until the test ends.
-func (w *world) restartSidecar(t *testing.T, flags ...string) {
-	t.Helper()
-	if _, err := w.Restart(testContext(t), flags...); err != nil {
-		t.Fatal(err)
-	}
-	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
-		if _, err := w.Restart(ctx); err != nil {
-			t.Error(err)
-		}
 	})
 }
