@@ -264,16 +264,6 @@ func (s *scenario) unpublishTime(claim *v1.PersistentVolumeClaim) time.Time {
 	return ledger[at].Time
 }
 
-// nodeIn returns a node in a zone, given in the format of zoneOf.
-func nodeIn(zone string) string {
-	for node, at := range zones {
-		if zone == inZone(at["example.com/zone"]) {
-			return node
-		}
-	}
-	return "none"
-}
-
 // A static PersistentVolume with the Delete policy gets the finalizer and is deleted like a provisioned
 // one.
 func TestStaticVolumeIsProtectedAndDeleted(t *testing.T) {

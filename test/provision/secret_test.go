@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"google.golang.org/grpc/codes"
-	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -128,25 +127,6 @@ func TestSecretIsMissingAtFirst(t *testing.T) {
 	const prefix = "volume.kubernetes.io/provisioner-deletion-secret-"
 	if pv.Annotations[prefix+"name"] != s.name || pv.Annotations[prefix+"namespace"] != rig.Namespace {
 		t.Errorf("PersistentVolume has annotations %v", pv.Annotations)
-	}
-	s.unprovision(claim)
-}
-
-// Provisioning waits for the claim's VolumeAttributesClass, passes its parameters to CreateVolume and
-// names it in the PersistentVolume.
-func TestAttributesClassAtCreation(t *testing.T) {
-	s := parallelTest(t)
-	s.createClass()
-	claim := s.createClaim("", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
-	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the server has no storage.k8s.io/v1 of it: create it")
-	s.wantNoCall("CreateVolume", claim)
-	s.createAttributesClass()
-	pv := s.awaitBound(claim)
-	if name := pv.Spec.VolumeAttributesClassName; name == nil || *name != s.name {
-		t.Errorf("the PersistentVolume names VolumeAttributesClass %v", name)
-	}
-	if got := s.request(s.calls("CreateVolume", claim)[0]).MutableParameters; got["iops"] != "100" || len(got) != 1 {
-		t.Errorf("the driver got mutable parameters %v", got)
 	}
 	s.unprovision(claim)
 }

@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -145,4 +146,67 @@ func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 	s.awaitBound(claim)
 	s.unprovision(claim)
 	s.awaitRecordGone(claim)
+}
+
+// CreateVolume takes effect but times out twice, and the claim is deleted meanwhile. The call is replayed
+// until its outcome is known. The unused volume is then deleted regardless of the reclaim policy.
+func TestProvisioner131_TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
+	for _, policy := range []v1.PersistentVolumeReclaimPolicy{v1.PersistentVolumeReclaimDelete, v1.PersistentVolumeReclaimRetain} {
+		t.Run(string(policy), func(t *testing.T) {
+			s := parallelTest(t)
+			s.policy = &policy
+			claim := s.delayedClaim("")
+			slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true, Times: 2})
+			s.selectNode(claim, "node-1")
+			s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "DeadlineExceeded")
+			s.deleteClaim(claim)
+			s.awaitClaimGone(claim)
+			if !s.volumeExists(claim) {
+				t.Error("the volume is gone before the outcome of CreateVolume is known")
+			}
+			slow.awaitHits(2)
+			s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
+			s.awaitVolumeGone(claim)
+			if n := s.wantSameRequests(claim); n != 3 {
+				t.Errorf("%d CreateVolume, want two that time out and one that does not", n)
+			}
+			s.wantOneCall("DeleteVolume", claim)
+		})
+	}
+}
+
+// Every error code with an uncertain outcome leads to a replay, and the claim gets the volume.
+func TestProvisioner311_UncertainErrorIsReplayed(t *testing.T) {
+	s := parallelTest(t)
+	for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Unavailable, codes.Aborted} {
+		claim := s.delayedClaim("-" + strings.ToLower(code.String()))
+		defer s.deleteClaim(claim)
+		f := s.failCreate(claim, simctl.Fault{Code: code, Effect: true, Times: 2})
+		s.selectNode(claim, "node-1")
+		f.awaitHits(2)
+		s.awaitBound(claim)
+		if n := s.wantSameRequests(claim); n != 3 {
+			t.Errorf("%v: %d CreateVolume, want 3", code, n)
+		}
+	}
+}
+
+// An uncertain CreateVolume is replayed and the claim is bound, even after the class is deleted and the
+// selected node is removed.
+func TestReplayNeedsNeitherClassNorNode(t *testing.T) {
+	s := parallelTest(t)
+	claim := s.delayedClaim("")
+	f := s.failCreate(claim, simctl.Fault{Code: codes.Unavailable, Effect: true})
+	s.selectNode(claim, "node-3")
+	f.awaitHits(1)
+	s.must(s.Client.StorageV1().StorageClasses().Delete(s.ctx, *claim.Spec.StorageClassName, metav1.DeleteOptions{}))
+	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{provisioner.AnnotationSelectedNode: nil}}})
+	f.awaitHits(3)
+	f.clear()
+	pv := s.awaitBound(claim)
+	if zoneOf(pv) != inZone("c") || pv.Spec.StorageClassName != *claim.Spec.StorageClassName || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+		t.Errorf("PersistentVolume in %s: %+v", zoneOf(pv), pv.Spec)
+	}
+	s.wantSameRequests(claim)
+	s.unprovision(claim)
 }

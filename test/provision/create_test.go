@@ -6,58 +6,28 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// CreateVolume takes effect but times out twice, and the claim is deleted meanwhile. The call is replayed
-// until its outcome is known. The unused volume is then deleted regardless of the reclaim policy.
-func TestProvisioner131_TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
-	for _, policy := range []v1.PersistentVolumeReclaimPolicy{v1.PersistentVolumeReclaimDelete, v1.PersistentVolumeReclaimRetain} {
-		t.Run(string(policy), func(t *testing.T) {
-			s := parallelTest(t)
-			s.policy = &policy
-			claim := s.delayedClaim("")
-			slow := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true, Times: 2})
-			s.selectNode(claim, "node-1")
-			s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "DeadlineExceeded")
-			s.deleteClaim(claim)
-			s.awaitClaimGone(claim)
-			if !s.volumeExists(claim) {
-				t.Error("the volume is gone before the outcome of CreateVolume is known")
-			}
-			slow.awaitHits(2)
-			s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
-			s.awaitVolumeGone(claim)
-			if n := s.wantSameRequests(claim); n != 3 {
-				t.Errorf("%d CreateVolume, want two that time out and one that does not", n)
-			}
-			s.wantOneCall("DeleteVolume", claim)
-		})
-	}
-}
-
-// An uncertain CreateVolume is replayed and the claim is bound, even after the class is deleted and the
-// selected node is removed.
-func TestReplayNeedsNeitherClassNorNode(t *testing.T) {
+// Without errors, a volume takes one CreateVolume and one DeleteVolume.
+func TestOneCallEach(t *testing.T) {
 	s := parallelTest(t)
-	claim := s.delayedClaim("")
-	f := s.failCreate(claim, simctl.Fault{Code: codes.Unavailable, Effect: true})
-	s.selectNode(claim, "node-3")
-	f.awaitHits(1)
-	s.must(s.Client.StorageV1().StorageClasses().Delete(s.ctx, *claim.Spec.StorageClassName, metav1.DeleteOptions{}))
-	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{provisioner.AnnotationSelectedNode: nil}}})
-	f.awaitHits(3)
-	f.clear()
+	s.createClass()
+	claim := s.createClaim("")
 	pv := s.awaitBound(claim)
-	if zoneOf(pv) != inZone("c") || pv.Spec.StorageClassName != *claim.Spec.StorageClassName || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
-		t.Errorf("PersistentVolume in %s: %+v", zoneOf(pv), pv.Spec)
+	if pv.Name != pvName(claim) || pv.Annotations[provisioner.AnnotationProvisionedBy] != pv.Spec.CSI.Driver {
+		t.Errorf("PersistentVolume %s has annotations %v", pv.Name, pv.Annotations)
 	}
-	s.wantSameRequests(claim)
 	s.unprovision(claim)
+	if n, m := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); n != 1 || m != 1 {
+		t.Errorf("%d CreateVolume and %d DeleteVolume, want one each", n, m)
+	}
 }
 
 // A claim is repeatedly deleted and recreated at different stages. Despite stale caches, each claim gets
@@ -82,22 +52,6 @@ func TestProvisioner1469_ClaimIsRecreated(t *testing.T) {
 		s.awaitVolumeGone(claim)
 		if n := len(s.calls("CreateVolume", claim)); n > 1 {
 			t.Errorf("%d CreateVolume for one claim", n)
-		}
-	}
-}
-
-// Every error code with an uncertain outcome leads to a replay, and the claim gets the volume.
-func TestProvisioner311_UncertainErrorIsReplayed(t *testing.T) {
-	s := parallelTest(t)
-	for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Unavailable, codes.Aborted} {
-		claim := s.delayedClaim("-" + strings.ToLower(code.String()))
-		defer s.deleteClaim(claim)
-		f := s.failCreate(claim, simctl.Fault{Code: code, Effect: true, Times: 2})
-		s.selectNode(claim, "node-1")
-		f.awaitHits(2)
-		s.awaitBound(claim)
-		if n := s.wantSameRequests(claim); n != 3 {
-			t.Errorf("%v: %d CreateVolume, want 3", code, n)
 		}
 	}
 }
@@ -190,4 +144,75 @@ func TestProvisioner328_FilesystemOfTheClass(t *testing.T) {
 		}
 		s.unprovision(claim)
 	}
+}
+
+// Provisioning waits for the claim's VolumeAttributesClass, passes its parameters to CreateVolume and
+// names it in the PersistentVolume.
+func TestAttributesClassAtCreation(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
+	claim := s.createClaim("", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the server has no storage.k8s.io/v1 of it: create it")
+	s.wantNoCall("CreateVolume", claim)
+	s.createAttributesClass()
+	pv := s.awaitBound(claim)
+	if name := pv.Spec.VolumeAttributesClassName; name == nil || *name != s.name {
+		t.Errorf("the PersistentVolume names VolumeAttributesClass %v", name)
+	}
+	if got := s.request(s.calls("CreateVolume", claim)[0]).MutableParameters; got["iops"] != "100" || len(got) != 1 {
+		t.Errorf("the driver got mutable parameters %v", got)
+	}
+	s.unprovision(claim)
+}
+
+// rejectPVs installs an admission policy that rejects PersistentVolumes of the class until accept is
+// called.
+func (s *scenario) rejectPVs(class string) (accept func()) {
+	s.t.Helper()
+	s.must(s.AddAdmissionRule(s.ctx, s.name, rig.AdmissionRule{
+		Operation: admissionv1.Create, Resource: "persistentvolumes",
+		Allow:   "!has(object.spec.storageClassName) || object.spec.storageClassName != '" + class + "'",
+		Message: "the company has no such volumes",
+	}))
+	s.await("PersistentVolumes are rejected", func() bool { return s.rejects(class) })
+	return func() {
+		s.t.Helper()
+		s.must(s.DisableAdmissionRule(s.ctx, s.name))
+		s.await("PersistentVolumes are accepted", func() bool { return !s.rejects(class) })
+	}
+}
+
+func (s *scenario) rejects(class string) bool {
+	_, err := s.Client.CoreV1().PersistentVolumes().Create(s.ctx, &v1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{Name: s.name},
+		Spec: v1.PersistentVolumeSpec{
+			StorageClassName: class, AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
+			Capacity:               storage("1Gi"),
+			PersistentVolumeSource: v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/none"}},
+		},
+	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	return err != nil && strings.Contains(err.Error(), "the company has no such volumes")
+}
+
+// If the API server rejects the PersistentVolume, the volume is kept and bound later without another
+// CreateVolume. If the claim is deleted first, the volume is deleted.
+func TestRejectedPersistentVolume(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
+	accept := s.rejectPVs(s.name)
+	kept, deleted := s.createClaim("-stays"), s.createClaim("-leaves")
+	for _, claim := range []*v1.PersistentVolumeClaim{kept, deleted} {
+		s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "the company has no such volumes")
+		if !s.volumeExists(claim) {
+			t.Error("the volume was deleted though the claim waits for it")
+		}
+	}
+	s.deleteClaim(deleted)
+	s.await("the volume of the claim that is gone is deleted", func() bool { return !s.volumeExists(deleted) })
+	accept()
+	s.awaitBound(kept)
+	s.wantOneCall("CreateVolume", kept)
+	s.wantOneCall("CreateVolume", deleted)
+	s.wantOneCall("DeleteVolume", deleted)
+	s.unprovision(kept)
 }

@@ -2,10 +2,12 @@ package provision
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // scenario is the state of one test. Its objects are named after the test, so the test's name must be a valid
@@ -148,4 +151,105 @@ func (s *scenario) awaitEvent(object, reason, text string) {
 	s.await(fmt.Sprintf("event %s on %s says %q", reason, object, text), func() bool {
 		return s.HasEvent(object, reason, text)
 	})
+}
+
+func volumeID(claim *v1.PersistentVolumeClaim) string { return state.VolumeID(pvName(claim)) }
+
+// subtest returns a copy of the scenario that reports to t.
+func (s *scenario) subtest(t *testing.T) *scenario {
+	part := *s
+	part.t = t
+	return &part
+}
+
+// injected is an active driver fault.
+type injected struct {
+	*scenario
+	id string
+}
+
+func (s *scenario) inject(f simctl.Fault) *injected {
+	s.t.Helper()
+	id, err := s.Driver.Inject(s.ctx, f)
+	s.must(err)
+	return &injected{scenario: s, id: id}
+}
+
+// failCreate injects a fault into the claim's CreateVolume calls.
+func (s *scenario) failCreate(claim *v1.PersistentVolumeClaim, f simctl.Fault) *injected {
+	s.t.Helper()
+	f.Method, f.Volume = "CreateVolume", pvName(claim)
+	return s.inject(f)
+}
+
+// awaitHits waits until the fault has triggered n times.
+func (f *injected) awaitHits(n int) {
+	f.t.Helper()
+	_, err := f.Driver.AwaitHits(f.ctx, f.id, n)
+	f.must(err)
+}
+
+func (f *injected) clear() {
+	f.t.Helper()
+	f.must(f.Driver.Clear(f.ctx, f.id))
+}
+
+// request has the fields of a CreateVolumeRequest that the tests check.
+type request struct {
+	CapacityRange             struct{ RequiredBytes, LimitBytes string }
+	Parameters                map[string]string
+	MutableParameters         map[string]string
+	AccessibilityRequirements struct {
+		Requisite, Preferred []struct{ Segments map[string]string }
+	}
+	VolumeContentSource json.RawMessage
+	VolumeCapabilities  []struct {
+		Mount struct {
+			FsType     string
+			MountFlags []string
+		}
+		AccessMode struct{ Mode string }
+	}
+}
+
+func (s *scenario) request(call simctl.Call) (r request) {
+	s.t.Helper()
+	s.must(json.Unmarshal(call.Request, &r))
+	return r
+}
+
+// wantSameRequests checks that all CreateVolume requests for the claim are identical, and returns their
+// number.
+func (s *scenario) wantSameRequests(claim *v1.PersistentVolumeClaim) int {
+	s.t.Helper()
+	calls := s.calls("CreateVolume", claim)
+	for _, c := range calls {
+		if c.Digest != calls[0].Digest {
+			s.t.Errorf("a replay asks for something else:\n%s\n%s", calls[0].Request, c.Request)
+		}
+	}
+	return len(calls)
+}
+
+func (s *scenario) wantNoCall(method string, claim *v1.PersistentVolumeClaim) {
+	s.t.Helper()
+	if calls := s.calls(method, claim); len(calls) > 0 {
+		s.t.Errorf("%s was called %d times for claim %s", method, len(calls), claim.Name)
+	}
+}
+
+func (s *scenario) wantOneCall(method string, claim *v1.PersistentVolumeClaim) {
+	s.t.Helper()
+	if calls := s.calls(method, claim); len(calls) != 1 {
+		s.t.Errorf("%s was called %d times for claim %s, want once", method, len(calls), claim.Name)
+	}
+}
+
+// deleteVolume deletes a volume at the driver, as an administrator does.
+func (s *scenario) deleteVolume(id string) {
+	s.t.Helper()
+	s.must(s.CallDriver(func(c csi.ControllerClient) error {
+		_, err := c.DeleteVolume(s.ctx, &csi.DeleteVolumeRequest{VolumeId: id})
+		return err
+	}))
 }

@@ -141,13 +141,6 @@ func (s *scenario) deleteBeforeBound(claim *v1.PersistentVolumeClaim) *injected 
 	return failing
 }
 
-// subtest returns a copy of the scenario that reports to t.
-func (s *scenario) subtest(t *testing.T) *scenario {
-	part := *s
-	part.t = t
-	return &part
-}
-
 // The leader is suspended until another replica has taken over and finished its work. When it resumes, it
 // exits without creating or deleting a volume.
 func TestPausedLeaderDoesNothingMore(t *testing.T) {

@@ -6,17 +6,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
-	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
 // waitForFirstConsumer sets the binding mode of a class.
@@ -114,98 +114,6 @@ func (s *scenario) awaitClaimGone(claim *v1.PersistentVolumeClaim) {
 	})
 }
 
-// injected is an active driver fault.
-type injected struct {
-	*scenario
-	id string
-}
-
-func (s *scenario) inject(f simctl.Fault) *injected {
-	s.t.Helper()
-	id, err := s.Driver.Inject(s.ctx, f)
-	s.must(err)
-	return &injected{scenario: s, id: id}
-}
-
-// failCreate injects a fault into the claim's CreateVolume calls.
-func (s *scenario) failCreate(claim *v1.PersistentVolumeClaim, f simctl.Fault) *injected {
-	s.t.Helper()
-	f.Method, f.Volume = "CreateVolume", pvName(claim)
-	return s.inject(f)
-}
-
-// awaitHits waits until the fault has triggered n times.
-func (f *injected) awaitHits(n int) {
-	f.t.Helper()
-	_, err := f.Driver.AwaitHits(f.ctx, f.id, n)
-	f.must(err)
-}
-
-func (f *injected) clear() {
-	f.t.Helper()
-	f.must(f.Driver.Clear(f.ctx, f.id))
-}
-
-// request has the fields of a CreateVolumeRequest that the tests check.
-type request struct {
-	CapacityRange             struct{ RequiredBytes, LimitBytes string }
-	Parameters                map[string]string
-	MutableParameters         map[string]string
-	AccessibilityRequirements struct {
-		Requisite, Preferred []struct{ Segments map[string]string }
-	}
-	VolumeContentSource json.RawMessage
-	VolumeCapabilities  []struct {
-		Mount struct {
-			FsType     string
-			MountFlags []string
-		}
-		AccessMode struct{ Mode string }
-	}
-}
-
-func (s *scenario) request(call simctl.Call) (r request) {
-	s.t.Helper()
-	s.must(json.Unmarshal(call.Request, &r))
-	return r
-}
-
-// wantSameRequests checks that all CreateVolume requests for the claim are identical, and returns their
-// number.
-func (s *scenario) wantSameRequests(claim *v1.PersistentVolumeClaim) int {
-	s.t.Helper()
-	calls := s.calls("CreateVolume", claim)
-	for _, c := range calls {
-		if c.Digest != calls[0].Digest {
-			s.t.Errorf("a replay asks for something else:\n%s\n%s", calls[0].Request, c.Request)
-		}
-	}
-	return len(calls)
-}
-
-func (s *scenario) wantNoCall(method string, claim *v1.PersistentVolumeClaim) {
-	s.t.Helper()
-	if calls := s.calls(method, claim); len(calls) > 0 {
-		s.t.Errorf("%s was called %d times for claim %s", method, len(calls), claim.Name)
-	}
-}
-
-func (s *scenario) wantOneCall(method string, claim *v1.PersistentVolumeClaim) {
-	s.t.Helper()
-	if calls := s.calls(method, claim); len(calls) != 1 {
-		s.t.Errorf("%s was called %d times for claim %s, want once", method, len(calls), claim.Name)
-	}
-}
-
-// deleteVolume deletes a volume at the driver, as an administrator does.
-func (s *scenario) deleteVolume(id string) {
-	s.t.Helper()
-	s.must(s.CallDriver(func(c csi.ControllerClient) error {
-		_, err := c.DeleteVolume(s.ctx, &csi.DeleteVolumeRequest{VolumeId: id})
-		return err
-	}))
-}
-
 // createSecret creates a Secret that contains the canary and returns the class parameters that refer to it.
 func (s *scenario) createSecret(name string) map[string]string {
 	s.t.Helper()
@@ -260,4 +168,48 @@ func (s *scenario) createAttributesClass() {
 		ObjectMeta: metav1.ObjectMeta{Name: s.name}, DriverName: rig.Driver, Parameters: map[string]string{"iops": "100"},
 	}, metav1.CreateOptions{})
 	s.must(err)
+}
+
+// nodeIn returns a node in a zone, given in the format of zoneOf.
+func nodeIn(zone string) string {
+	for node, at := range zones {
+		if zone == inZone(at["example.com/zone"]) {
+			return node
+		}
+	}
+	return "none"
+}
+
+// createSnapshot creates the scenario's snapshot from a bound claim.
+func (s *scenario) createSnapshot(of *v1.PersistentVolumeClaim, driver string) {
+	s.t.Helper()
+	s.must(s.NewSnapshot(s.ctx, s.name, volumeID(of), driver))
+}
+
+// fromSnapshot sets a claim's data source to the scenario's snapshot.
+func (s *scenario) fromSnapshot(c *v1.PersistentVolumeClaim) { rig.FromSnapshot(s.name)(c) }
+
+func (s *scenario) snapshots() dynamic.ResourceInterface {
+	return s.Dynamic.Resource(rig.VolumeSnapshots).Namespace(rig.Namespace)
+}
+
+// getSnapshot returns the scenario's VolumeSnapshot, or nil.
+func (s *scenario) getSnapshot() *unstructured.Unstructured {
+	s.t.Helper()
+	found, err := s.snapshots().Get(s.ctx, s.name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	s.must(err)
+	return found
+}
+
+func (s *scenario) deleteSnapshot() {
+	s.t.Helper()
+	s.must(s.snapshots().Delete(s.ctx, s.name, metav1.DeleteOptions{}))
+}
+
+func (s *scenario) awaitSnapshotGone() {
+	s.t.Helper()
+	s.await("the VolumeSnapshot is gone", func() bool { return s.getSnapshot() == nil })
 }
