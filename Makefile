@@ -8,12 +8,12 @@ PROGRAMS := ha-sidecar simdriver virtualnode
 GO := go
 GOSRC := $(shell git ls-files '*.go' go.mod go.sum 2>/dev/null)
 
-# What mounts or needs a compiler says so before it has others build for minutes.
-NEEDY := $(firstword $(filter demo test unit e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
-ifneq ($(NEEDY),)
-LACKS := $(shell GO=$(GO) ./hack/needs.sh $(NEEDY))
-ifneq ($(LACKS),)
-$(error $(LACKS))
+# Check the prerequisites of targets that mount or need a C compiler before the long build.
+CHECKED_GOAL := $(firstword $(filter demo test unit e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
+ifneq ($(CHECKED_GOAL),)
+MISSING := $(shell GO=$(GO) ./hack/needs.sh $(CHECKED_GOAL))
+ifneq ($(MISSING),)
+$(error $(MISSING))
 endif
 endif
 
@@ -23,7 +23,7 @@ help: ## Show this list
 
 ##@ Build
 .PHONY: build
-build: $(addprefix $(BIN)/,$(PROGRAMS)) $(BIN)/localcluster ## Build ha-sidecar, simdriver, virtualnode and localcluster into bin/, 10 to 20 min at first
+build: $(addprefix $(BIN)/,$(PROGRAMS)) $(BIN)/localcluster ## Build ha-sidecar, simdriver, virtualnode and localcluster into bin/, 10 to 20 min the first time
 
 $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -ldflags '$(LDFLAGS)' -o $@ ./cmd/$*
@@ -54,20 +54,22 @@ $(BIN)/helm $(BIN)/golangci-lint $(BIN)/gotestsum: tools/go.mod tools/go.sum
 	@cd tools && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ $$(awk '$$1 ~ "/$(@F)$$" {print $$1; exit}' go.mod)
 
 .PHONY: clean
-clean: ## Remove what was built
+clean: ## Remove build output
 	rm -rf $(BIN) demo-out bench-out
 
 ##@ Run
 RIG := build $(BIN)/helm $(BIN)/writer
 .PHONY: demo
-demo: $(RIG) $(BIN)/demo ## Run the main job on a real control plane, 1 min; KEEP=1 leaves it up; SCENARIO=node-down or partition: a node fails, 2 min (root, /dev/fuse)
+demo: $(RIG) $(BIN)/demo ## Show a failover on a real control plane, 1 min; KEEP=1 leaves it up; SCENARIO=node-down or partition: a node fails, 2 min (root, /dev/fuse)
 	@$(BIN)/demo $(if $(KEEP),--keep) $(if $(SCENARIO),--scenario=$(SCENARIO))
 
 ##@ Test
 PKGS ?= ./...
 TESTFLAGS ?=
+# The test infrastructure has unit tests. Everything else under test/ belongs to e2e.
+INFRA := /test/(fakeapi|process|results|simdriver|testcluster)(/|$$)
 .PHONY: test
-test: $(RIG) $(BIN)/gotestsum unit e2e test-localcluster test-bench chart guards-sample ## Set up and pass all tests, 15 min (root, /dev/fuse, a C compiler)
+test: $(RIG) $(BIN)/gotestsum unit e2e test-localcluster test-bench chart guards-sample ## Build everything and run all tests, 35 min (root, /dev/fuse, a C compiler)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
@@ -79,12 +81,13 @@ race:
 	@GO=$(GO) ./hack/build.sh "ha-sidecar for the race detector" -race ./cmd/ha-sidecar/app
 
 .PHONY: unit
-unit: $(RIG) $(BIN)/gotestsum race mkfs ## Tests of the packages, csi-sanity among them (as test); PKGS=./pkg/x TESTFLAGS="-run TestX"
-	$(BIN)/gotestsum --format pkgname-and-test-fails --jsonfile $(BIN)/unit.json -- -race -timeout 30m $(TESTFLAGS) $$($(GO) list $(PKGS) | grep -v /test/)
+unit: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, including csi-sanity (same needs as test); PKGS=./pkg/x TESTFLAGS="-run TestX"
+	$(BIN)/gotestsum --format pkgname-and-test-fails --jsonfile $(BIN)/unit.json -- -race -timeout 30m $(TESTFLAGS) $$($(GO) list $(PKGS) | awk '!/\/test\// || $$0 ~ "$(INFRA)"')
 
+# test/e2e is the longest suite, so it starts first.
 .PHONY: e2e
-e2e: $(RIG) $(BIN)/csi-attacher $(BIN)/released/ha-sidecar $(BIN)/gotestsum race mkfs ## Tests of behaviour on a real control plane, of the chart and the docs (as test)
-	$(BIN)/gotestsum --format testname --jsonfile $(BIN)/e2e.json -- -race -p 2 -timeout 30m $(TESTFLAGS) ./test/...
+e2e: $(RIG) $(BIN)/csi-attacher $(BIN)/released/ha-sidecar $(BIN)/gotestsum race mkfs ## End-to-end, chart and docs tests (same needs as test)
+	$(BIN)/gotestsum --format testname --jsonfile $(BIN)/e2e.json -- -race -p 2 -timeout 30m $(TESTFLAGS) $$($(GO) list ./test/e2e ./test/... | grep -Ev '$(INFRA)')
 
 .PHONY: test-localcluster
 test-localcluster: $(BIN)/gotestsum ## Tests of localcluster
@@ -95,15 +98,15 @@ test-bench: $(BIN)/gotestsum ## Tests of test/bench: our caches against Kubernet
 	cd test/bench && CGO_ENABLED=0 ../../$(BIN)/gotestsum --format pkgname --jsonfile ../../$(BIN)/bench.json -- $(TESTFLAGS) ./...
 
 .PHONY: compat
-compat: $(RIG) $(BIN)/released/ha-sidecar ## Replace the last release by this one under load, and back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
+compat: $(RIG) $(BIN)/released/ha-sidecar ## Upgrade from the last release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
 	$(GO) test -race -v -count=1 -timeout 30m ./test/compat -all
 
 .PHONY: guards
-guards: $(RIG) mkfs ## Take each safety guard out and see its test fail, up to 35 min (a C compiler)
+guards: $(RIG) mkfs ## Remove each safety guard and check that its test fails, up to 35 min (a C compiler)
 	./test/guards/run.sh
 
 .PHONY: faults
-faults: $(RIG) ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision and a delete, and play 3000 histories, 20 min (root, /dev/fuse, a C compiler)
+faults: $(RIG) ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision and a delete, and run 3000 random histories, 20 min (root, /dev/fuse, a C compiler)
 	$(GO) test -race -v -timeout 1h ./test/faults -all -out $(CURDIR)/bench-out
 	$(GO) test -timeout 1h ./test/histories -histories 3000
 
@@ -112,15 +115,15 @@ guards-sample: $(RIG)
 	./test/guards/run.sh --sample
 
 .PHONY: outage
-outage: $(RIG) ## Lose the storage for two minutes with default settings, and see all pods write again, 15 min (root, /dev/fuse)
+outage: $(RIG) ## Check that all pods recover from a two-minute storage outage with default settings, 15 min (root, /dev/fuse)
 	$(GO) test -v -count=1 -timeout 40m -run 'TestFoundB4' ./test/e2e -defaults
 
 .PHONY: failures
-failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Let many nodes fail, or seem to, and compare what moves with what may, 15 min (root, /dev/fuse)
+failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Simulate mass failures of nodes and check how many pods move, 15 min (root, /dev/fuse)
 	$(GO) test -v -count=1 -timeout 1h ./test/failures -all
 
 .PHONY: bench-failover
-bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers beside kube-controller-manager's floor, 6 min (root, /dev/fuse)
+bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers against kube-controller-manager's floor, 6 min (root, /dev/fuse)
 	@$(BIN)/failoverbench --out bench-out
 
 .PHONY: bench-nodes
@@ -132,11 +135,11 @@ bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under lo
 	$(GO) test -v -count=1 -timeout 2h $(TESTFLAGS) ./test/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
 
 .PHONY: bench-attach
-bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach and detach beside external-attacher, 25 min
+bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach and detach against external-attacher, 25 min
 	@$(BIN)/benchattach --out bench-out
 
 .PHONY: bench-provision
-bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)/benchprovision ## Measure provisioning beside external-provisioner, 30 min; ONLY=TUNED,MEMORY SIDES=ours,peer leave some out
+bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)/benchprovision ## Measure provisioning against external-provisioner, 30 min; ONLY=TUNED,MEMORY SIDES=ours,peer leave some out
 	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES))
 
 .PHONY: bench-scale
@@ -144,7 +147,7 @@ bench-scale: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)
 	@$(BIN)/benchscale --out bench-out $(ARGS)
 
 .PHONY: bench-cache
-bench-cache: $(BIN)/benchcache ## Measure the caches beside those of Kubernetes, 2 min
+bench-cache: $(BIN)/benchcache ## Measure the caches against those of Kubernetes, 2 min
 	@$(BIN)/benchcache --out bench-out
 
 ##@ Verify
@@ -164,7 +167,7 @@ chart: $(BIN)/helm ## Lint the chart and check that the rendered manifests are c
 	@./hack/render.sh example-node-values.yaml | diff -u deploy/kubernetes/ha-sidecar-node.yaml - || { echo "deploy/kubernetes/ha-sidecar-node.yaml is stale: run make generate"; exit 1; }
 
 .PHONY: generate
-generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the reference of flags, and copy the CRDs of snapshots
+generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the flag reference, and copy the snapshot CRDs
 	./hack/render.sh > deploy/kubernetes/ha-sidecar.yaml
 	./hack/render.sh example-node-values.yaml > deploy/kubernetes/ha-sidecar-node.yaml
 	./hack/flags.sh > docs/flags.md
