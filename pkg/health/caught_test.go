@@ -31,12 +31,9 @@ func (b *broken) Sweep(ctx context.Context, handles []volume.Handle) (volume.Swe
 
 func TestPanicInASweepIsOneFailedSweep(t *testing.T) {
 	b := &broken{scripted: &scripted{}}
-	b.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{
-		Kind: volume.DataLoss, Reason: "Lost",
-	}}})
+	b.says(true, true, volReading(volume.DataLoss, "Lost"))
 	run(t, func(c *Config) { c.Sweeper = b }, world(), func(r *rig) {
-		time.Sleep(2 * DefaultInterval)
-		synctest.Wait()
+		r.sleep(2 * DefaultInterval)
 		r.wantMetric("ha_sidecar_health_panics_total{} 1")
 		r.wantMetric("ha_sidecar_volumes{state=DataLoss} 1")
 	})
@@ -50,24 +47,22 @@ func TestPanicAtOneObjectLeavesTheOthersAlone(t *testing.T) {
 		store := factory.Core().V1().PersistentVolumeClaims().Informer().GetStore()
 		r.must(store.Add(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceDefault, Name: "claim-bad"}}))
 		bad := newPod("bad", "n1", "bad", pathsLost)
-		_, err := r.client.CoreV1().Pods(bad.Namespace).Create(r.ctx, bad, metav1.CreateOptions{})
-		r.must(err)
+		r.client.Add(bad)
 		synctest.Wait()
 		r.wantMetric("ha_sidecar_health_panics_total{} 1")
 
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 
-		time.Sleep(10 * DefaultInterval)
-		synctest.Wait()
-		if again := panics(r); again < 5 || again > 12 {
+		r.sleep(10 * DefaultInterval)
+		if again := r.counted("ha_sidecar_health_panics_total"); again < 5 || again > 12 {
 			t.Errorf("%v panics after ten sweeps, want about one more for each", again)
 		}
 		r.must(store.Delete(&v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceDefault, Name: "claim-bad"}}))
 		time.Sleep(2 * DefaultInterval)
-		before := panics(r)
+		before := r.counted("ha_sidecar_health_panics_total")
 		time.Sleep(10 * DefaultInterval)
-		if after := panics(r); after != before {
+		if after := r.counted("ha_sidecar_health_panics_total"); after != before {
 			t.Errorf("%v panics after the bad object was gone, want %v", after, before)
 		}
 	})
@@ -90,7 +85,7 @@ func TestPanicInALiveReadIsAFailedCheck(t *testing.T) {
 		}
 		r.wantMetric("ha_sidecar_health_panics_total{} 1")
 		r.wantMetric("ha_sidecar_health_checks_total{result=failed} 1")
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 	})
 }
 
@@ -104,15 +99,4 @@ func TestStepPausesAfterAPanic(t *testing.T) {
 			t.Errorf("step() = %v after a panic, want at least %v", wait, panicPause)
 		}
 	})
-}
-
-func panics(r *rig) (n float64) {
-	families, err := r.registry.Gather()
-	r.must(err)
-	for _, f := range families {
-		if f.GetName() == "ha_sidecar_health_panics_total" {
-			n = f.GetMetric()[0].GetCounter().GetValue()
-		}
-	}
-	return n
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -39,17 +40,8 @@ func (w waitingChecks) until(now time.Time) time.Time {
 // readTimeout bounds one live read.
 const readTimeout = 5 * time.Second
 
-// read is one live read and the checks that it is for; it answers each of them.
-type read struct {
-	checks []check
-	do     func(context.Context) ([][]volume.Reading, error)
-}
-
-// answered is what came of a read.
-type answered struct {
-	read    read
-	answers []answer
-}
+// liveRead reads from the API server, and returns the readings for each check of a batch.
+type liveRead func(context.Context) ([][]volume.Reading, error)
 
 // startChecks lets the tracker do what is due, and makes the live reads it asks
 // for beside the loop. Where the Lease is stale there is nothing to read.
@@ -61,7 +53,7 @@ func (m *Monitor) startChecks(ctx context.Context) {
 			m.metrics.checks.WithLabelValues(string(stale) + "-stale").Inc()
 			m.tracker.verify(answer{check: c, stale: stale}, now)
 		case c.origin.source != volume.SourcePodStatus:
-			m.start(ctx, read{[]check{c}, m.reader(c)})
+			m.startRead(ctx, []check{c}, m.reader(c))
 		default:
 			w := m.podChecks[c.node]
 			if len(w.checks) == 0 {
@@ -93,29 +85,28 @@ func (m *Monitor) startPodChecks(ctx context.Context) {
 		if len(checks) > 1 {
 			do = func(ctx context.Context) ([][]volume.Reading, error) { return m.readPodsOf(ctx, node, checks) }
 		}
-		m.start(ctx, read{checks, do})
+		m.startRead(ctx, checks, do)
 	}
 }
 
-// start makes a read when there is room for it, and hands its answers to the
-// loop, all at once.
-func (m *Monitor) start(ctx context.Context, r read) {
+// startRead runs a read in its own goroutine once a slot is free, and sends the results to the event loop.
+func (m *Monitor) startRead(ctx context.Context, checks []check, read liveRead) {
 	m.inFlight.Go(func() {
 		select {
 		case m.reading <- struct{}{}:
 		case <-ctx.Done():
 			return
 		}
-		readings := make([][]volume.Reading, len(r.checks))
-		err := m.metrics.caught(klog.FromContext(ctx), func() error {
-			got, err := r.do(ctx)
+		readings := make([][]volume.Reading, len(checks))
+		err := runner.Recover(klog.FromContext(ctx), m.metrics.panics, func() error {
+			got, err := read(ctx)
 			copy(readings, got)
 			return err
 		})
 		<-m.reading
-		out := answered{read: r}
-		for i, c := range r.checks {
-			out.answers = append(out.answers, answer{check: c, readings: readings[i], err: err})
+		out := make([]answer, len(checks))
+		for i, c := range checks {
+			out[i] = answer{check: c, readings: readings[i], err: err}
 		}
 		select {
 		case m.answers <- out:
@@ -124,28 +115,22 @@ func (m *Monitor) start(ctx context.Context, r read) {
 	})
 }
 
-// takeAnswers ends a read.
-func (m *Monitor) takeAnswers(ctx context.Context, a answered) {
-	if c := a.read.checks[0]; c.origin.source == volume.SourcePodStatus {
+// takeAnswers passes the results of one read to the tracker.
+func (m *Monitor) takeAnswers(ctx context.Context, answers []answer) {
+	if c := answers[0].check; c.origin.source == volume.SourcePodStatus {
 		delete(m.podReads, c.node)
 	}
-	for _, answer := range a.answers {
-		m.takeAnswer(ctx, answer)
+	for _, r := range answers {
+		now := m.cfg.Clock.Now()
+		if r.err != nil {
+			m.metrics.checks.WithLabelValues("failed").Inc()
+			klog.FromContext(ctx).Error(r.err, "Failed to check a health status, retrying", "node", r.check.node, "source", r.check.origin.source)
+		} else {
+			m.metrics.checks.WithLabelValues("read").Inc()
+		}
+		r.stale = m.stale(r.check, now) // the Lease may have expired during the read
+		m.tracker.verify(r, now)
 	}
-}
-
-// takeAnswer hands a live read to the tracker. The Lease is looked at once
-// more: it may have grown stale meanwhile.
-func (m *Monitor) takeAnswer(ctx context.Context, a answer) {
-	now := m.cfg.Clock.Now()
-	if a.err != nil {
-		m.metrics.checks.WithLabelValues("failed").Inc()
-		klog.FromContext(ctx).Error(a.err, "Failed to check a health status, retrying", "node", a.check.node, "source", a.check.origin.source)
-	} else {
-		m.metrics.checks.WithLabelValues("read").Inc()
-	}
-	a.stale = m.stale(a.check, now)
-	m.tracker.verify(a, now)
 }
 
 // stale is what a status lacks that may be old: its kubelet, or its node monitor, may have
@@ -162,7 +147,7 @@ func (m *Monitor) stale(c check, now time.Time) Waiting {
 
 // reader makes the live read of one check. What it needs of the loop's state is
 // copied here, in the loop.
-func (m *Monitor) reader(c check) func(context.Context) ([][]volume.Reading, error) {
+func (m *Monitor) reader(c check) liveRead {
 	var one func(context.Context) ([]volume.Reading, error)
 	switch c.origin.source {
 	case volume.SourceCSINodeStatus:
@@ -201,7 +186,7 @@ func (m *Monitor) readPod(ctx context.Context, name types.NamespacedName, uid ty
 	case pod.UID != uid:
 		return nil, nil
 	}
-	readings, _ := podReadings(m.cfg.DriverName, pod, m, m.cfg.Clock.Now())
+	readings, _ := podReadings(m.cfg.DriverName, pod, &m.look, m.cfg.Clock.Now())
 	return readings, nil
 }
 
@@ -223,7 +208,7 @@ func (m *Monitor) readPodsOf(ctx context.Context, node string, checks []check) (
 	readings := make([][]volume.Reading, len(checks))
 	for i, c := range checks {
 		if pod := byUID[c.origin.object]; pod != nil {
-			readings[i], _ = podReadings(m.cfg.DriverName, pod, m, m.cfg.Clock.Now())
+			readings[i], _ = podReadings(m.cfg.DriverName, pod, &m.look, m.cfg.Clock.Now())
 		}
 	}
 	return readings, nil

@@ -47,8 +47,7 @@ func TestPodsThatFailTogetherAreReadTogether(t *testing.T) {
 			r.must(err)
 		}
 		synctest.Wait()
-		time.Sleep(DefaultConfirmAfter)
-		synctest.Wait()
+		r.sleep(DefaultConfirmAfter)
 		confirmed := 0
 		for _, v := range r.monitor.Verdicts() {
 			switch {
@@ -112,8 +111,7 @@ func TestChecksShareTheNextRead(t *testing.T) {
 		r.renew("n1")
 		r.fail(0, 1, 2*checkGap)
 		r.fail(1, many, time.Millisecond)
-		time.Sleep(DefaultConfirmAfter + 3*time.Second)
-		synctest.Wait()
+		r.sleep(DefaultConfirmAfter + 3*time.Second)
 		if len(reads) != 2 || reads[0] != "get" || reads[1] != "list" {
 			t.Errorf("reads %q", reads)
 		}
@@ -147,8 +145,7 @@ func TestChecksWaitForOthersThatAreDueSoon(t *testing.T) {
 			r.renew("n1")
 			first = time.Now().Add(DefaultConfirmAfter)
 			r.fail(0, tc.many, every)
-			time.Sleep(DefaultConfirmAfter + checkTogether)
-			synctest.Wait()
+			r.sleep(DefaultConfirmAfter + checkTogether)
 			if !slices.Equal(reads, tc.lists) {
 				t.Errorf("%d pods are read after %v, want %v", tc.many, reads, tc.lists)
 			}
@@ -187,8 +184,7 @@ func TestChecksWaitForThoseOfOtherNodes(t *testing.T) {
 			r.fail(0, 2, 0)
 			time.Sleep(tc.apart)
 			r.setPod(newPod("other", "n2", "pv90", pathsLost))
-			time.Sleep(DefaultConfirmAfter + checkTogether)
-			synctest.Wait()
+			r.sleep(DefaultConfirmAfter + checkTogether)
 			if got := reads["spec.nodeName=n1"]; got != tc.first {
 				t.Errorf("%v apart: the first node is read after %v, want %v", tc.apart, got, tc.first)
 			}

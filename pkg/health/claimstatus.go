@@ -1,11 +1,13 @@
 package health
 
 import (
+	"cmp"
+	"slices"
 	"strings"
-	"unicode/utf8"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -23,25 +25,19 @@ const (
 // the mildest category there is.
 func apiConditions(conditions []volume.Condition) []v1.VolumeHealthCondition {
 	var list []v1.VolumeHealthCondition
-	type identity struct {
-		status v1.VolumeHealthStatusType
-		reason string
-	}
-	seen := map[identity]struct{}{}
 	for _, c := range conditions {
 		status, ok := apiStatus(c.Kind)
 		if !ok || len(list) == maxConditions {
 			continue
 		}
 		reason := apiReason(c)
-		if _, twice := seen[identity{status, reason}]; twice {
+		if slices.ContainsFunc(list, func(x v1.VolumeHealthCondition) bool { return x.Status == status && x.Reason == reason }) {
 			continue
 		}
-		seen[identity{status, reason}] = struct{}{}
 		list = append(list, v1.VolumeHealthCondition{
 			Status:  status,
 			Reason:  reason,
-			Message: truncate(strings.ToValidUTF8(c.Message, "?"), maxMessageBytes),
+			Message: text.Prefix(strings.ToValidUTF8(c.Message, "?"), maxMessageBytes),
 		})
 	}
 	return list
@@ -72,22 +68,7 @@ func apiReason(c volume.Condition) string {
 		}
 	}, c.Reason)
 	reason = strings.TrimLeftFunc(reason, func(r rune) bool { return !isLetter(r) })
-	reason = strings.TrimRight(truncate(reason, maxReasonBytes), ",:")
-	if reason == "" {
-		return reasonLegacy
-	}
-	return reason
+	return cmp.Or(strings.TrimRight(text.Prefix(reason, maxReasonBytes), ",:"), reasonLegacy)
 }
 
 func isLetter(r rune) bool { return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' }
-
-// truncate cuts s to at most limit bytes, between runes.
-func truncate(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	for limit > 0 && !utf8.RuneStart(s[limit]) {
-		limit--
-	}
-	return s[:limit]
-}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -91,7 +92,7 @@ func (w *claimWriter) run(ctx context.Context) {
 		if shutdown {
 			return
 		}
-		if w.metrics.caught(klog.FromContext(ctx).WithValues("persistentVolume", pv), func() error { w.process(ctx, pv); return nil }) != nil {
+		if runner.Recover(klog.FromContext(ctx).WithValues("persistentVolume", pv), w.metrics.panics, func() error { w.process(ctx, pv); return nil }) != nil {
 			w.queue.AddRateLimited(pv)
 		}
 		w.queue.Done(pv)

@@ -62,7 +62,7 @@ const reasonLegacy = "VolumeConditionAbnormal"
 // expandLegacy adds to a sweep, for each volume that speaks the legacy dialect,
 // a reading from every node where the volume is attached: inaccessible where it
 // says abnormal, healthy where it says healthy. nodesOf lists those nodes.
-func expandLegacy(readings []volume.Reading, nodesOf func(volume.Handle) []string) []volume.Reading {
+func expandLegacy(readings []volume.Reading, nodes index[volume.Handle]) []volume.Reading {
 	expanded := slices.Clone(readings)
 	for _, r := range readings {
 		if !r.Key.Everywhere() || !r.Healthy() && !hasKind(r.Conditions, volume.Abnormal) {
@@ -71,14 +71,11 @@ func expandLegacy(readings []volume.Reading, nodesOf func(volume.Handle) []strin
 		var conditions []volume.Condition
 		for _, c := range r.Conditions {
 			if c.Kind == volume.Abnormal {
-				conditions = append(conditions, volume.Condition{
-					Kind:    volume.Inaccessible,
-					Reason:  c.Reason,
-					Message: c.Message,
-				})
+				c.Kind = volume.Inaccessible
+				conditions = append(conditions, c)
 			}
 		}
-		for _, node := range nodesOf(r.Key.Handle) {
+		for _, node := range nodes[r.Key.Handle] {
 			fromNode := r
 			fromNode.Key.Node = node
 			fromNode.Conditions = conditions

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,70 +104,32 @@ func (c *Config) complete() error {
 	if c.Clock == nil {
 		c.Clock = clock.RealClock{}
 	}
-	orDefault(&c.Interval, DefaultInterval)
-	orDefault(&c.ConfirmAfter, DefaultConfirmAfter)
-	orDefault(&c.SuspectFor, DefaultSuspectFor)
-	if c.SuspectMax == 0 {
-		c.SuspectMax = max(DefaultSuspectMax, c.SuspectFor)
-	}
-	orDefault(&c.LeaseGrace, DefaultLeaseGrace)
-	if c.Confirmations == 0 {
-		c.Confirmations = DefaultConfirmations
-	}
-	if c.LegacyAbnormal == "" {
-		c.LegacyAbnormal = LegacyReport
-	}
-	return errors.Join(c.missing(), c.outOfRange())
-}
+	c.Interval = cmp.Or(c.Interval, DefaultInterval)
+	c.Confirmations = cmp.Or(c.Confirmations, DefaultConfirmations)
+	c.ConfirmAfter = cmp.Or(c.ConfirmAfter, DefaultConfirmAfter)
+	c.SuspectFor = cmp.Or(c.SuspectFor, DefaultSuspectFor)
+	c.SuspectMax = cmp.Or(c.SuspectMax, max(DefaultSuspectMax, c.SuspectFor))
+	c.LeaseGrace = cmp.Or(c.LeaseGrace, DefaultLeaseGrace)
+	c.LegacyAbnormal = cmp.Or(c.LegacyAbnormal, LegacyReport)
 
-func orDefault(d *time.Duration, value time.Duration) {
-	if *d == 0 {
-		*d = value
-	}
-}
-
-func (c *Config) missing() error {
 	var errs []error
-	for _, f := range []struct {
-		name   string
-		absent bool
-	}{
-		{"DriverName", c.DriverName == ""},
-		{"Sweeper", c.Sweeper == nil},
-		{"Client", c.Client == nil},
-		{"Informers", c.Informers == nil},
-		{"LeaseInformer", c.LeaseInformer == nil},
-	} {
-		if f.absent {
-			errs = append(errs, fmt.Errorf("health: %s is missing", f.name))
+	require := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, fmt.Errorf("health: "+format, args...))
 		}
 	}
-	return errors.Join(errs...)
-}
-
-func (c *Config) outOfRange() error {
-	var errs []error
-	for _, f := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"Interval", c.Interval},
-		{"ConfirmAfter", c.ConfirmAfter},
-		{"SuspectFor", c.SuspectFor},
-		{"LeaseGrace", c.LeaseGrace},
-	} {
-		if f.value < 0 {
-			errs = append(errs, fmt.Errorf("health: %s is %v, must be positive", f.name, f.value))
-		}
-	}
-	if c.Confirmations < 1 {
-		errs = append(errs, fmt.Errorf("health: Confirmations is %d, must be at least 1", c.Confirmations))
-	}
-	if c.SuspectMax < c.SuspectFor {
-		errs = append(errs, fmt.Errorf("health: SuspectMax %v is shorter than SuspectFor %v", c.SuspectMax, c.SuspectFor))
-	}
-	if c.LegacyAbnormal != LegacyReport && c.LegacyAbnormal != LegacyFailover {
-		errs = append(errs, fmt.Errorf("health: LegacyAbnormal is %q, must be %q or %q", c.LegacyAbnormal, LegacyReport, LegacyFailover))
-	}
+	require(c.DriverName != "", "DriverName is missing")
+	require(c.Sweeper != nil, "Sweeper is missing")
+	require(c.Client != nil, "Client is missing")
+	require(c.Informers != nil, "Informers is missing")
+	require(c.LeaseInformer != nil, "LeaseInformer is missing")
+	require(c.Interval > 0, "Interval is %v, must be positive", c.Interval)
+	require(c.ConfirmAfter > 0, "ConfirmAfter is %v, must be positive", c.ConfirmAfter)
+	require(c.SuspectFor > 0, "SuspectFor is %v, must be positive", c.SuspectFor)
+	require(c.LeaseGrace > 0, "LeaseGrace is %v, must be positive", c.LeaseGrace)
+	require(c.Confirmations >= 1, "Confirmations is %d, must be at least 1", c.Confirmations)
+	require(c.SuspectMax >= c.SuspectFor, "SuspectMax %v is shorter than SuspectFor %v", c.SuspectMax, c.SuspectFor)
+	require(c.LegacyAbnormal == LegacyReport || c.LegacyAbnormal == LegacyFailover,
+		"LegacyAbnormal is %q, must be %q or %q", c.LegacyAbnormal, LegacyReport, LegacyFailover)
 	return errors.Join(errs...)
 }

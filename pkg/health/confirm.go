@@ -3,6 +3,7 @@ package health
 import (
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -71,7 +72,7 @@ func (t *tracker) tick(now time.Time) []check {
 
 // podsDueUntil reports whether tick has checks of pods after now, until then.
 func (t *tracker) podsDueUntil(now, until time.Time) bool {
-	if next, ok := t.next(); !ok || next.After(until) {
+	if next, ok := t.timers.next(); !ok || next.After(until) {
 		return false
 	}
 	for _, e := range t.entries {
@@ -83,9 +84,6 @@ func (t *tracker) podsDueUntil(now, until time.Time) bool {
 	}
 	return false
 }
-
-// next is when tick has something to do, false for never.
-func (t *tracker) next() (time.Time, bool) { return t.timers.next() }
 
 // verify takes the answer of a check: a word is confirmed when the live object
 // says the same and the node's Lease is fresh.
@@ -104,15 +102,12 @@ func (t *tracker) verify(a answer, now time.Time) {
 		before := w.waiting
 		switch {
 		case a.err != nil:
+			limit := nodeRetryMax
 			if a.check.origin.source != volume.SourceNode { // a node may be about to respond again
-				w.waiting = WaitingForRead
+				w.waiting, limit = WaitingForRead, readRetryMax
 			}
-			pause := retryAfter(w.failures)
-			if a.check.origin.source == volume.SourceNode {
-				pause = min(pause, nodeRetryMax)
-			}
-			t.again(key, w, now.Add(pause))
 			w.failures++
+			t.again(key, w, now.Add(backoff.Exponential(readRetryMin, limit, w.failures)))
 		case a.stale != "":
 			w.waiting = a.stale
 		case live[key] == w.state:
@@ -140,14 +135,6 @@ func (t *tracker) checkNow(o origin, now time.Time) {
 			t.again(key, w, now)
 		}
 	}
-}
-
-func retryAfter(failures int) time.Duration {
-	d := readRetryMin
-	for ; failures > 0 && d < readRetryMax; failures-- {
-		d *= 2
-	}
-	return min(d, readRetryMax)
 }
 
 // nodeSeen has the words checked again that wait for the node's Lease, or for its monitor:

@@ -1,9 +1,9 @@
 package health
 
 import (
+	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -51,10 +51,7 @@ func (e *entry) idle() bool {
 // the order of a map.
 func (e *entry) origins() []origin {
 	return slices.SortedFunc(maps.Keys(e.words), func(a, b origin) int {
-		if c := strings.Compare(string(a.source), string(b.source)); c != 0 {
-			return c
-		}
-		return strings.Compare(a.object, b.object)
+		return cmp.Or(cmp.Compare(a.source, b.source), cmp.Compare(a.object, b.object))
 	})
 }
 

@@ -6,9 +6,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/client-go/tools/record"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -22,6 +23,9 @@ const (
 	EventUnknown = "VolumeConditionUnknown"
 )
 
+// EventNotMonitored on a Node: its node monitor is not working, so volumes may fail there unnoticed.
+const EventNotMonitored = "NodeNotMonitored"
+
 // notice is an event to be.
 type notice struct {
 	eventType, reason, message string
@@ -30,10 +34,9 @@ type notice struct {
 // announcer makes one event of each transition that people should know of. It
 // remembers in memory what it last said of each key; no events are read.
 type announcer struct {
-	recorder record.EventRecorder
 	// notReady is a node that uses the volume and is not Ready, "" for none.
 	notReady func(volume.Handle) string
-	said     map[volume.Key]announced
+	said     events.Dedup[volume.Key, announced]
 }
 
 type announced struct {
@@ -43,13 +46,9 @@ type announced struct {
 	waiting   Waiting
 }
 
-func newAnnouncer(recorder record.EventRecorder, notReady func(volume.Handle) string) *announcer {
-	return &announcer{recorder: recorder, notReady: notReady, said: map[volume.Key]announced{}}
-}
-
 // remember notes that an earlier process told people of the key.
 func (a *announcer) remember(s Status) {
-	a.said[s.Key] = announced{state: s.State, reason: s.Reason, confirmed: true}
+	a.said.Changed(s.Key, announced{state: s.State, reason: s.Reason, confirmed: true})
 }
 
 // noticeOf decides whether a status is news, and what to say. An adverse state
@@ -57,22 +56,18 @@ func (a *announcer) remember(s Status) {
 // of one that was told is told too.
 func (a *announcer) noticeOf(change transition, at time.Time) (notice, bool) {
 	s := change.to
-	last, told := a.said[s.Key]
 	if !s.Abnormal() {
-		delete(a.said, s.Key)
-		return ending(change, at), told
+		return ending(change, at), a.said.Forget(s.Key)
 	}
-	if s.Suspect() {
-		return notice{}, false // Told already, and still so.
-	}
-	now := announced{state: s.State, reason: s.Reason, confirmed: s.Confirmed, waiting: s.Waiting}
-	if !s.Confirmed && s.Waiting == "" || told && last == now {
+	if s.Suspect() || !s.Confirmed && s.Waiting == "" {
 		return notice{}, false
 	}
-	if told && last.confirmed && last.state == now.state && !now.confirmed {
-		return notice{}, false // Worse was said of it already.
+	if last, _ := a.said.Last(s.Key); last.confirmed && last.state == s.State && !s.Confirmed {
+		return notice{}, false // Already reported as confirmed.
 	}
-	a.said[s.Key] = now
+	if !a.said.Changed(s.Key, announced{state: s.State, reason: s.Reason, confirmed: s.Confirmed, waiting: s.Waiting}) {
+		return notice{}, false
+	}
 	return notice{v1.EventTypeWarning, EventAbnormal, sentence(s) + nextStep(s, a.notReady(s.Key.Handle))}, true
 }
 
@@ -93,16 +88,6 @@ func ending(change transition, at time.Time) notice {
 	return notice{v1.EventTypeNormal, EventNormal, "The volume is healthy again" + where + "."}
 }
 
-// send puts the notice on each of the claims.
-func (a *announcer) send(n notice, claims []*v1.PersistentVolumeClaim) {
-	if a.recorder == nil {
-		return
-	}
-	for _, claim := range claims {
-		a.recorder.Event(claim, n.eventType, n.reason, truncate(n.message, maxMessageBytes))
-	}
-}
-
 func from(key volume.Key) string {
 	if key.Everywhere() {
 		return ""
@@ -119,7 +104,7 @@ func sentence(s Status) string {
 		what += " (" + s.Reason + ")"
 	}
 	if s.Message != "" {
-		what += ": " + truncate(s.Message, maxMessageBytes/2)
+		what += ": " + text.Prefix(s.Message, maxMessageBytes/2)
 	}
 	return what + ". "
 }
@@ -166,14 +151,11 @@ func nextStep(s Status, notReady string) string {
 // volume.
 func (m *Monitor) nodeNotReady(handle volume.Handle) string {
 	for _, pv := range m.volumes.of(handle) {
-		claim := m.claimOf(pv)
+		claim := m.look.claimOf(pv)
 		if claim == nil {
 			continue
 		}
-		pods, err := m.look.pods.Pods(claim.Namespace).List(labels.Everything())
-		if err != nil {
-			continue // The lister reads memory; without pods there is no node to name.
-		}
+		pods, _ := m.look.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
 		for _, pod := range pods {
 			if pod.Spec.NodeName == "" || kube.Finished(pod) || !usesClaim(pod, claim.Name) {
 				continue

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // waitingPod waits on node n1 for its volumes.
@@ -36,19 +37,12 @@ func failedMount(pod *v1.Pod, name, message string, from, to time.Duration) *v1.
 
 const mountError = `MountVolume.MountDevice failed for volume "pv" : rpc error: code = Internal desc = no path`
 
-func newNode(name string) *v1.Node {
-	return &v1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Status:     v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: v1.ConditionTrue}}},
-	}
-}
-
 // leftNode is a volume that has left node n1 since it failed there, and a pod that
 // came back and waits.
 func leftNode(more ...runtime.Object) []runtime.Object {
 	pv := newPV("pv", "vol")
 	pv.Annotations = map[string]string{AnnotationFailedNodes: "n1"}
-	return append([]runtime.Object{pv, newClaim("pv"), waitingPod("p", "pv"), newVA("pv", "n1"), newLease("n1", t0), newNode("n1")}, more...)
+	return append([]runtime.Object{pv, newClaim("pv"), waitingPod("p", "pv"), newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, more...)
 }
 
 // later lets n intervals pass in which the kubelet of n1 renews its Lease.
@@ -63,10 +57,7 @@ func (r *rig) later(n int) {
 }
 
 func (r *rig) failedNodes(pv string) string {
-	r.t.Helper()
-	got, err := r.client.CoreV1().PersistentVolumes().Get(r.ctx, pv, metav1.GetOptions{})
-	r.must(err)
-	return got.Annotations[AnnotationFailedNodes]
+	return fakeapi.Get[v1.PersistentVolume](r.client, "", pv).Annotations[AnnotationFailedNodes]
 }
 
 // A pod whose volume cannot be mounted on a node where it failed before counts as a
@@ -76,7 +67,7 @@ func TestFoundB5_FailingMountIsAReport(t *testing.T) {
 	pod := waitingPod("p", "pv")
 	run(t, nil, leftNode(failedMount(pod, "a", mountError, 0, time.Second), failedMount(pod, "b", mountError+" again", time.Second, 2*time.Minute)), func(r *rig) {
 		r.later(2)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		if v := r.monitor.Verdicts()[0]; !v.MountFails || v.Reason != reasonMountFails || v.Message != mountError+" again" {
 			t.Errorf("verdict %+v", v)
 		}
@@ -85,7 +76,7 @@ func TestFoundB5_FailingMountIsAReport(t *testing.T) {
 		// The pod is moved: the node is not trusted again for now, and still known for later.
 		r.must(r.client.CoreV1().Pods("default").Delete(r.ctx, "p", metav1.DeleteOptions{}))
 		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=true")
+		r.wantVerdicts(suspectOnN1)
 		r.later(1)
 		if got := r.failedNodes("pv"); got != "n1" {
 			t.Errorf("failed nodes %q", got)
@@ -93,7 +84,7 @@ func TestFoundB5_FailingMountIsAReport(t *testing.T) {
 	})
 	run(t, nil, leftNode(failedMount(pod, "a", mountError, 0, 2*time.Minute)), func(r *rig) {
 		r.later(2)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		mounted := waitingPod("p", "pv")
 		mounted.Status.Conditions[0].Status = v1.ConditionTrue
 		r.setPod(mounted)
@@ -124,7 +115,7 @@ func TestFoundB5_OrdinaryStartsAreNoReports(t *testing.T) {
 		"failed on another node only": {pod, failedMount(pod, "a", mountError, 0, time.Hour), func(pv *v1.PersistentVolume) { pv.Annotations[AnnotationFailedNodes] = "n2" }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			objects := leftNode(c.event, newNode("n2"))
+			objects := leftNode(c.event, nodeWith("n2", v1.ConditionTrue))
 			objects[2] = c.pod
 			if c.change != nil {
 				c.change(objects[0].(*v1.PersistentVolume))
@@ -144,17 +135,16 @@ func TestFoundB5_FailedNodesAreKept(t *testing.T) {
 	pod := newPod("p", "n1", "pv", pathsLost)
 	pv := newPV("pv", "vol")
 	pv.Annotations = map[string]string{AnnotationFailedNodes: "gone"}
-	run(t, nil, []runtime.Object{pv, newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), newNode("n1")}, func(r *rig) {
+	run(t, nil, []runtime.Object{pv, newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *rig) {
 		r.later(1)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.must(r.client.CoreV1().Pods("default").Delete(r.ctx, "p", metav1.DeleteOptions{}))
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
 		r.later(2)
 		if got := r.failedNodes("pv"); got != "n1" {
 			t.Errorf("failed nodes %q, want n1", got)
 		}
-		time.Sleep(3 * DefaultSuspectMax)
-		synctest.Wait()
+		r.sleep(3 * DefaultSuspectMax)
 		r.wantVerdicts()
 		if got := r.failedNodes("pv"); got != "n1" {
 			t.Errorf("failed nodes %q after the suspicion, want n1", got)
@@ -191,7 +181,7 @@ func TestFoundD6_VanishedVolumeIsNotHealthy(t *testing.T) {
 	gone := volume.Reading{Key: everywhere, Source: volume.SourceController, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "VolumeNotFound", Message: "unknown"}}}
 	well := volume.Reading{Key: everywhere, Source: volume.SourceController}
 	a := &asker{}
-	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(newNode("n1")), func(r *rig) {
+	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
 		a.answers(errors.New("out of order"))
 		r.driver.says(true, true, ill)
 		r.later(4)
@@ -213,7 +203,7 @@ func TestFoundD6_VanishedVolumeIsNotHealthy(t *testing.T) {
 		r.wantEvents("healthy again")
 	})
 	// A driver without the call has only its list.
-	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(newNode("n1")), func(r *rig) {
+	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
 		a.answers(volume.ErrNoHealth)
 		r.driver.says(true, true, ill)
 		r.later(4)
@@ -231,7 +221,7 @@ func TestFoundD7_ClaimStatusIsWrittenOnTransitions(t *testing.T) {
 		r.later(2)
 	}
 	slow, full := volume.Condition{Kind: volume.Degraded, Reason: "Slow", Message: "1 s"}, volume.Condition{Kind: volume.Degraded, Reason: "Full"}
-	run(t, nil, world(newNode("n1")), func(r *rig) {
+	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
 		say(r, slow, full)
 		since := r.claim("pv").Status.HealthStatus.LastTransitionTime
 		slow.Message = "2 s"
@@ -256,7 +246,7 @@ func TestFoundD9_MigratedVolumesAreWatched(t *testing.T) {
 	pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "aws://eu-west-1a/vol-0123456789abcdef0"}}
 	va := newVA("pv", "n1")
 	va.Spec.Attacher = ebs
-	run(t, func(c *Config) { c.DriverName = ebs }, []runtime.Object{pv, newClaim("pv"), newPod("p", "n1", "pv", pathsLost), va, newLease("n1", t0), newNode("n1")}, func(r *rig) {
+	run(t, func(c *Config) { c.DriverName = ebs }, []runtime.Object{pv, newClaim("pv"), newPod("p", "n1", "pv", pathsLost), va, newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *rig) {
 		r.later(1)
 		r.wantVerdicts("vol-0123456789abcdef0@n1 Inaccessible confirmed=true suspect=false")
 		if asked := r.driver.asked[0]; len(asked) != 1 || asked[0] != "vol-0123456789abcdef0" {
@@ -280,10 +270,8 @@ func TestFoundD14_DriverWithoutHealthIsNoFailure(t *testing.T) {
 
 // The claim of a pod whose node is not Ready names the node.
 func TestFoundD17_NodeIsNamedFirst(t *testing.T) {
-	node := newNode("n1")
-	node.Status.Conditions[0].Status = v1.ConditionUnknown
-	run(t, nil, world(node), func(r *rig) {
-		r.driver.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Degraded, Reason: "ReplicaLost"}}})
+	run(t, nil, world(nodeWith("n1", v1.ConditionUnknown)), func(r *rig) {
+		r.driver.says(true, true, volReading(volume.Degraded, "ReplicaLost"))
 		r.later(4)
 		r.wantEvents("Node n1, which uses the volume, is not Ready: check the node first.")
 	})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -47,7 +48,7 @@ type stage struct {
 	tracker    *tracker
 	leases     *leases
 	at         *attachments
-	asked      map[volume.Handle]struct{}
+	asked      sets.Set[volume.Handle]
 	stored     map[origin][]volume.Reading
 	live       map[string]string
 	out        strings.Builder
@@ -60,7 +61,7 @@ func newStage() *stage {
 		tracker: newTracker(testRules),
 		leases:  newLeases(DefaultLeaseGrace),
 		at:      newAttachments(),
-		asked:   map[volume.Handle]struct{}{"vol-1": {}, "vol-2": {}},
+		asked:   sets.Set[volume.Handle]{"vol-1": {}, "vol-2": {}},
 		stored:  map[origin][]volume.Reading{},
 		live:    map[string]string{},
 	}
@@ -181,7 +182,7 @@ func (s *stage) sweep(t *testing.T, words []string, input string) {
 		AbnormalOnly: slices.Contains(words, "abnormal-only"),
 	}
 	if slices.Contains(words, "legacy-failover") {
-		sweep.Readings = expandLegacy(sweep.Readings, s.at.nodesOf)
+		sweep.Readings = expandLegacy(sweep.Readings, s.at.nodesByHandle())
 	}
 	s.tracker.observeSweep(sweep, s.asked, s.now)
 }
@@ -199,7 +200,7 @@ func (s *stage) tell(t *testing.T, o origin, node, input string) {
 func (s *stage) advance(d time.Duration) {
 	end := s.now.Add(d)
 	for {
-		next, ok := s.tracker.next()
+		next, ok := s.tracker.timers.next()
 		if !ok || next.After(end) {
 			break
 		}

@@ -1,6 +1,10 @@
 package health
 
-import "sync"
+import (
+	"sync"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+)
 
 // kind of object that an item of the inbox names.
 type kind string
@@ -29,20 +33,20 @@ type inbox struct {
 
 	mu    sync.Mutex
 	items []item
-	held  map[item]struct{}
+	held  sets.Set[item]
 }
 
 func newInbox() *inbox {
-	return &inbox{ready: make(chan struct{}, 1), held: map[item]struct{}{}}
+	return &inbox{ready: make(chan struct{}, 1), held: sets.Set[item]{}}
 }
 
 func (b *inbox) put(i item) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if _, ok := b.held[i]; ok {
+	if b.held.Has(i) {
 		return
 	}
-	b.held[i] = struct{}{}
+	b.held.Insert(i)
 	b.items = append(b.items, i)
 	select {
 	case b.ready <- struct{}{}:
@@ -56,6 +60,6 @@ func (b *inbox) take() []item {
 	defer b.mu.Unlock()
 	items := b.items
 	// A cleared map would stay as large as it was at the start, with all objects in it.
-	b.items, b.held = nil, map[item]struct{}{}
+	b.items, b.held = nil, sets.Set[item]{}
 	return items
 }

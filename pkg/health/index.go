@@ -1,7 +1,6 @@
 package health
 
 import (
-	"maps"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -88,53 +87,40 @@ type attachment struct {
 
 // attachments knows the driver's VolumeAttachments, by name, node and handle.
 type attachments struct {
-	byName   map[string]attachment
-	byNode   index[string]
-	byHandle index[volume.Handle]
+	byName map[string]attachment
+	byNode index[string]
 }
 
 func newAttachments() *attachments {
-	return &attachments{
-		byName:   map[string]attachment{},
-		byNode:   index[string]{},
-		byHandle: index[volume.Handle]{},
-	}
+	return &attachments{byName: map[string]attachment{}, byNode: index[string]{}}
 }
 
 func (a *attachments) put(name string, at attachment) {
 	a.remove(name)
 	a.byName[name] = at
 	a.byNode.add(at.key.Node, name)
-	a.byHandle.add(at.key.Handle, name)
 }
 
-// remove drops the VolumeAttachment; last is true when no other one keeps the
-// volume on the node.
-func (a *attachments) remove(name string) (old attachment, known, last bool) {
-	old, known = a.byName[name]
+// remove drops a VolumeAttachment. last is true if it was the only one of its volume and node.
+func (a *attachments) remove(name string) (key volume.Key, last bool) {
+	old, known := a.byName[name]
 	if !known {
-		return old, false, false
+		return volume.Key{}, false
 	}
 	delete(a.byName, name)
 	a.byNode.remove(old.key.Node, name)
-	a.byHandle.remove(old.key.Handle, name)
-	for _, other := range a.byNode[old.key.Node] {
-		if a.byName[other].key == old.key {
-			return old, true, false
-		}
-	}
-	return old, true, true
+	return old.key, !slices.ContainsFunc(a.byNode[old.key.Node], func(other string) bool { return a.byName[other].key == old.key })
 }
 
-// nodesOf lists where the volume is attached, sorted.
-func (a *attachments) nodesOf(handle volume.Handle) []string {
-	nodes := map[string]struct{}{}
-	for _, name := range a.byHandle[handle] {
-		if at := a.byName[name]; at.attached {
-			nodes[at.key.Node] = struct{}{}
+// nodesByHandle lists the nodes that each volume is attached to.
+func (a *attachments) nodesByHandle() index[volume.Handle] {
+	nodes := make(index[volume.Handle], len(a.byName))
+	for _, at := range a.byName {
+		if at.attached {
+			nodes.add(at.key.Handle, at.key.Node)
 		}
 	}
-	return slices.Sorted(maps.Keys(nodes))
+	return nodes
 }
 
 // on lists what is attached to the node, in a fixed order.

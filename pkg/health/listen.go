@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"errors"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -8,6 +9,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // listen has the informers put what changes into the inbox. remove ends that;
@@ -33,32 +36,14 @@ func (m *Monitor) listen() (remove func(), delivered []cache.InformerSynced, err
 }
 
 func (m *Monitor) handlers(k kind) cache.ResourceEventHandler {
-	put := func(obj any) {
-		if meta, ok := obj.(metav1.Object); ok {
-			m.inbox.put(item{kind: k, namespace: meta.GetNamespace(), name: meta.GetName()})
+	return kube.OnChange(func(before, after metav1.Object) {
+		// A deleted pod may have observations even if its last state has no health status.
+		podDeleted := k == kindPod && after == nil
+		if podDeleted || (m.relevant(before) || m.relevant(after)) && !unchanged(before, after) {
+			obj := cmp.Or(after, before)
+			m.inbox.put(item{kind: k, namespace: obj.GetNamespace(), name: obj.GetName()})
 		}
-	}
-	return cache.ResourceEventHandlerFuncs{
-		AddFunc: func(obj any) {
-			if m.relevant(obj) {
-				put(obj)
-			}
-		},
-		UpdateFunc: func(before, after any) {
-			if (m.relevant(before) || m.relevant(after)) && !unchanged(before, after) {
-				put(after)
-			}
-		},
-		DeleteFunc: func(obj any) {
-			if tombstone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-				obj = tombstone.Obj
-			}
-			// A pod that says nothing at its end may have said something before.
-			if m.relevant(obj) || k == kindPod {
-				put(obj)
-			}
-		},
-	}
+	})
 }
 
 // relevant keeps what does not concern the driver's volumes out of the inbox:
@@ -83,12 +68,10 @@ func (m *Monitor) relevant(obj any) bool {
 
 // unchanged reports whether an update is a resync, which is no news, or of a node that
 // responds as before.
-func unchanged(before, after any) bool {
+func unchanged(before, after metav1.Object) bool {
 	if was, ok := before.(*v1.Node); ok {
 		is, ok := after.(*v1.Node)
 		return ok && stoppedResponding(was) == stoppedResponding(is) && whyDown(was) == whyDown(is)
 	}
-	b, okB := before.(metav1.Object)
-	a, okA := after.(metav1.Object)
-	return okA && okB && b.GetResourceVersion() != "" && b.GetResourceVersion() == a.GetResourceVersion()
+	return before != nil && after != nil && before.GetResourceVersion() != "" && before.GetResourceVersion() == after.GetResourceVersion()
 }

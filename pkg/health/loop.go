@@ -4,9 +4,11 @@ import (
 	"context"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -57,7 +59,7 @@ func (m *Monitor) loop(ctx context.Context) {
 func (m *Monitor) step(ctx context.Context, work func()) time.Duration {
 	pause := time.Duration(0)
 	for _, f := range []func(){work, func() { m.startChecks(ctx) }, func() { m.publish(ctx, false) }} {
-		if m.metrics.caught(klog.FromContext(ctx), func() error { f(); return nil }) != nil {
+		if runner.Recover(klog.FromContext(ctx), m.metrics.panics, func() error { f(); return nil }) != nil {
 			pause = panicPause
 		}
 	}
@@ -65,7 +67,7 @@ func (m *Monitor) step(ctx context.Context, work func()) time.Duration {
 }
 
 func (m *Monitor) untilNext() time.Duration {
-	next, ok := m.tracker.next()
+	next, ok := m.tracker.timers.next()
 	if !ok {
 		return idle
 	}
@@ -77,8 +79,8 @@ func (m *Monitor) untilNext() time.Duration {
 func (m *Monitor) drain(ctx context.Context, now time.Time) {
 	for _, i := range m.inbox.take() {
 		logger := klog.FromContext(ctx).WithValues("kind", i.kind, "object", klog.KRef(i.namespace, i.name))
-		if m.metrics.caught(logger, func() error { m.take(ctx, i, now); return nil }) != nil {
-			m.panicked[i] = struct{}{}
+		if runner.Recover(logger, m.metrics.panics, func() error { m.take(ctx, i, now); return nil }) != nil {
+			m.panicked.Insert(i)
 		}
 	}
 }
@@ -91,9 +93,9 @@ func (m *Monitor) take(ctx context.Context, i item, now time.Time) {
 	case kindClaim:
 		m.retryPods(now)
 	case kindPod:
-		m.takePod(i, now)
+		m.takePod(types.NamespacedName{Namespace: i.namespace, Name: i.name}, now)
 	case kindVA:
-		m.takeVA(ctx, i, now)
+		m.takeVA(ctx, i.name, now)
 	case kindCSINode:
 		m.takeCSINode(ctx, i.name, now)
 	case kindLease:
@@ -116,16 +118,14 @@ func (m *Monitor) retryPanicked() {
 func (m *Monitor) recall(ctx context.Context, now time.Time) {
 	for name, handle := range m.volumes.handles {
 		key := volume.Key{Handle: handle}
-		claim := m.claimOf(name)
+		claim := m.look.claimOf(name)
 		if claim == nil || claim.Status.HealthStatus == nil || len(claim.Status.HealthStatus.HealthConditions) == 0 {
 			continue
 		}
 		m.tracker.remember(key, conditionsOf(claim.Status.HealthStatus.HealthConditions), now)
 		m.announcer.remember(m.tracker.entries[key].status(key))
 	}
-	for _, h := range m.holds(ctx, now) {
-		m.tracker.recall(h.key, h.source, h.since, h.until)
-	}
+	m.restoreHolds(ctx, now)
 }
 
 // publish makes a new snapshot where anything changed, and tells the world.
@@ -160,19 +160,17 @@ func (m *Monitor) report(ctx context.Context, change transition) {
 		klog.FromContext(ctx).Info("Health of volume changed",
 			"volumeHandle", to.Key.Handle, "node", to.Key.Node, "from", change.from.State, "to", to.State,
 			"confirmed", to.Confirmed, "waitingFor", to.Waiting, "suspect", to.Suspect(), "source", to.Source,
-			"reason", to.Reason, "message", truncate(to.Message, maxMessageBytes))
+			"reason", to.Reason, "message", text.Prefix(to.Message, maxMessageBytes))
 	}
 	n, ok := m.announcer.noticeOf(change, m.cfg.Clock.Now())
-	if !ok {
+	if !ok || m.cfg.Recorder == nil {
 		return
 	}
-	var claims []*v1.PersistentVolumeClaim
 	for _, pv := range m.volumes.of(to.Key.Handle) {
-		if claim := m.claimOf(pv); claim != nil {
-			claims = append(claims, claim)
+		if claim := m.look.claimOf(pv); claim != nil {
+			m.cfg.Recorder.Event(claim, n.eventType, n.reason, text.Prefix(n.message, maxMessageBytes))
 		}
 	}
-	m.announcer.send(n, claims)
 }
 
 // measure sets the gauges from a snapshot.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	coordinationlisters "k8s.io/client-go/listers/coordination/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
@@ -39,13 +39,14 @@ type Monitor struct {
 	podNames    map[types.UID]types.NamespacedName
 	// unresolved are pods, and orphaned VolumeAttachments, that wait for an
 	// object which is not in the cache yet.
-	unresolved map[types.NamespacedName]struct{}
-	orphaned   map[string]map[string]struct{}
-	panicked   map[item]struct{}
-	announcer  *announcer
-	unheard    int
-	heard      bool
-	inFlight   sync.WaitGroup
+	unresolved sets.Set[types.NamespacedName]
+	// awaitingPV has the VolumeAttachments of each PersistentVolume that is not cached or bound yet.
+	orphaned  index[string]
+	panicked  sets.Set[item]
+	announcer *announcer
+	unheard   int // volumes that the last sweep did not cover
+	heard     bool
+	inFlight  sync.WaitGroup
 	// podChecks wait, by node, for the next read of its pods.
 	podChecks map[string]waitingChecks
 	podReads  map[string]bool
@@ -55,7 +56,7 @@ type Monitor struct {
 	inbox   *inbox
 	swept   chan sweepResult
 	mounts  chan mountReport
-	answers chan answered
+	answers chan []answer
 	reading chan struct{} // one token for each live read under way
 	writer  *claimWriter  // made by Run; nil for none
 
@@ -115,20 +116,20 @@ func New(cfg Config) (*Monitor, error) {
 		attachments: newAttachments(),
 		pods:        map[types.NamespacedName]types.UID{},
 		podNames:    map[types.UID]types.NamespacedName{},
-		unresolved:  map[types.NamespacedName]struct{}{},
-		orphaned:    map[string]map[string]struct{}{},
-		panicked:    map[item]struct{}{},
+		unresolved:  sets.Set[types.NamespacedName]{},
+		orphaned:    index[string]{},
+		panicked:    sets.Set[item]{},
 		mountWaits:  map[origin]mountWait{},
 		inbox:       newInbox(),
 		mounts:      make(chan mountReport),
 		swept:       make(chan sweepResult),
-		answers:     make(chan answered),
+		answers:     make(chan []answer),
 		podChecks:   map[string]waitingChecks{},
 		podReads:    map[string]bool{},
 		reading:     make(chan struct{}, maxReads),
 		changed:     make(chan struct{}, 1),
 	}
-	m.announcer = newAnnouncer(cfg.Recorder, m.nodeNotReady)
+	m.announcer = &announcer{notReady: m.nodeNotReady}
 	for _, informer := range m.informers() {
 		m.synced = append(m.synced, informer.HasSynced)
 	}
@@ -164,18 +165,18 @@ func (m *Monitor) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), delivered...) {
 		return nil
 	}
-	group, ctx := errgroup.WithContext(ctx)
+	var wg sync.WaitGroup
 	if !m.cfg.DisableClaimStatus {
 		m.writer = newClaimWriter(m.cfg.Client, m.look, m.metrics, m.cfg.Clock)
-		group.Go(func() error { m.writer.run(ctx); return nil })
+		wg.Go(func() { m.writer.run(ctx) })
 	}
-	group.Go(func() error { m.loop(ctx); return nil })
-	group.Go(func() error { m.watchServer(ctx); return nil })
-	group.Go(func() error { m.repeat(ctx, "ask the driver for the health of its volumes", m.sweep); return nil })
-	group.Go(func() error { m.repeat(ctx, "look for mounts that fail", m.examineMounts); return nil })
-	err = group.Wait()
+	wg.Go(func() { m.loop(ctx) })
+	wg.Go(func() { m.watchServer(ctx) })
+	wg.Go(func() { m.repeat(ctx, "ask the driver for the health of its volumes", m.sweep) })
+	wg.Go(func() { m.repeat(ctx, "check for failing mounts", m.examineMounts) })
+	wg.Wait()
 	m.inFlight.Wait()
-	return err
+	return nil
 }
 
 // Verdicts lists the adverse verdicts, in the order of handle and node. A
@@ -197,11 +198,7 @@ func (m *Monitor) Changed() <-chan struct{} { return m.changed }
 // the caches.
 func (m *Monitor) Recovered(handle volume.Handle, node string) bool {
 	s := m.current.Load()
-	if s == nil {
-		return false
-	}
-	_, abnormal := s.abnormal[volume.Key{Handle: handle, Node: node}]
-	return !abnormal
+	return s != nil && !s.abnormal.Has(volume.Key{Handle: handle, Node: node})
 }
 
 // Statuses lists all that is believed adverse, with what keeps a verdict from

@@ -20,7 +20,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
-	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
@@ -30,6 +29,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // scripted is a driver that says what the test wants.
@@ -84,7 +84,7 @@ func (s *scripted) fails(err error) {
 type rig struct {
 	t        *testing.T
 	ctx      context.Context
-	client   *fake.Clientset
+	client   *fakeapi.Server
 	driver   *scripted
 	recorder *record.FakeRecorder
 	registry metrics.KubeRegistry
@@ -99,7 +99,7 @@ func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*r
 		logger := ktesting.NewLogger(t, ktesting.NewConfig())
 		ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logger))
 		r := &rig{
-			t: t, ctx: ctx, client: fake.NewClientset(objects...), driver: &scripted{},
+			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &scripted{},
 			recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
 		}
 		factory := informers.NewSharedInformerFactory(r.client, 0)
@@ -135,12 +135,26 @@ func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*r
 	})
 }
 
-// settle lets a moment pass, for what is under way to end: informers and their
-// start take timers of their own.
-func (r *rig) settle() {
-	time.Sleep(time.Millisecond)
+// Verdicts on volume "vol", as wantVerdicts expects them.
+const (
+	unconfirmedOnN1 = "vol@n1 Inaccessible confirmed=false suspect=false"
+	confirmedOnN1   = "vol@n1 Inaccessible confirmed=true suspect=false"
+	suspectOnN1     = "vol@n1 Inaccessible confirmed=true suspect=true"
+)
+
+// volReading is the controller plugin's reading of volume "vol".
+func volReading(kind volume.ConditionKind, reason string) volume.Reading {
+	return volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: kind, Reason: reason}}}
+}
+
+// sleep advances the time and waits until the monitor is idle.
+func (r *rig) sleep(d time.Duration) {
+	time.Sleep(d)
 	synctest.Wait()
 }
+
+// flush also fires the timers that are due at once.
+func (r *rig) settle() { r.sleep(time.Millisecond) }
 
 // react has the server answer some requests so. The monitor may be making others meanwhile.
 func (r *rig) react(verb, resource string, answer clienttesting.ReactionFunc) {
@@ -174,35 +188,22 @@ func (r *rig) setPod(pod *v1.Pod) {
 }
 
 func (r *rig) claim(pv string) *v1.PersistentVolumeClaim {
-	r.t.Helper()
-	claim, err := r.client.CoreV1().PersistentVolumeClaims("default").Get(r.ctx, "claim-"+pv, metav1.GetOptions{})
-	r.must(err)
-	return claim
+	return fakeapi.Get[v1.PersistentVolumeClaim](r.client, "default", "claim-"+pv)
 }
 
 // events drains the events so far.
 func (r *rig) events() []string {
 	var list []string
-	for {
-		select {
-		case e := <-r.recorder.Events:
-			list = append(list, e)
-		default:
-			return list
-		}
+	for len(r.recorder.Events) > 0 {
+		list = append(list, <-r.recorder.Events)
 	}
+	return list
 }
 
 func (r *rig) wantEvents(parts ...string) {
 	r.t.Helper()
-	got := r.events()
-	if len(got) != len(parts) {
+	if got := r.events(); !slices.EqualFunc(got, parts, strings.Contains) {
 		r.t.Fatalf("events %q, want %q", got, parts)
-	}
-	for i := range parts {
-		if !strings.Contains(got[i], parts[i]) {
-			r.t.Fatalf("event %q, want %q", got[i], parts[i])
-		}
 	}
 }
 
@@ -277,7 +278,7 @@ func TestPodStatusIsConfirmedInTime(t *testing.T) {
 		r.renew("n1")
 		signal := time.Now()
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.wantEvents()
 		<-r.monitor.Changed()
 		<-r.monitor.Changed()
@@ -285,7 +286,7 @@ func TestPodStatusIsConfirmedInTime(t *testing.T) {
 			t.Errorf("confirmed %v beyond the configured age", beyond)
 		}
 		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("Warning VolumeConditionAbnormal The volume is inaccessible from node n1 (PathsLost): no path.")
 		if r.monitor.Recovered("vol", "n1") || !r.monitor.Recovered("vol", "n2") {
 			t.Error("recovered the wrong way round")
@@ -308,9 +309,8 @@ func TestPodStatusIsConfirmedInTime(t *testing.T) {
 func TestDeadKubeletConfirmsNothing(t *testing.T) {
 	run(t, nil, world(), func(r *rig) {
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
-		time.Sleep(time.Minute)
-		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.sleep(time.Minute)
+		r.wantVerdicts(unconfirmedOnN1)
 		r.wantEvents("does not renew its Lease")
 		r.wantMetric("ha_sidecar_health_unconfirmed{waiting_for=lease} 1")
 		r.wantMetric("ha_sidecar_health_checks_total{result=lease-stale} 1")
@@ -319,7 +319,7 @@ func TestDeadKubeletConfirmsNothing(t *testing.T) {
 		}
 		r.renew("n1")
 		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("Pods on this node that use it may be moved")
 	})
 }
@@ -350,7 +350,7 @@ func TestLiveReadMustAgree(t *testing.T) {
 					time.Sleep(DefaultConfirmAfter)
 				}
 				synctest.Wait()
-				r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+				r.wantVerdicts(unconfirmedOnN1)
 			})
 		})
 	}
@@ -367,10 +367,9 @@ func TestLeaseIsLookedAtAfterTheRead(t *testing.T) {
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
 		time.Sleep(DefaultConfirmAfter - time.Millisecond)
 		r.renew("n1")
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		r.sleep(5 * time.Second)
 		r.wantMetric("ha_sidecar_health_checks_total{result=read} 1")
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.wantMetric("ha_sidecar_health_unconfirmed{waiting_for=lease} 1")
 	})
 }
@@ -379,24 +378,22 @@ func TestVolumeMovedAwayLeavesItsNodeSuspect(t *testing.T) {
 	run(t, nil, world(), func(r *rig) {
 		r.renew("n1")
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
-		time.Sleep(DefaultConfirmAfter)
-		synctest.Wait()
+		r.sleep(DefaultConfirmAfter)
 		silent := newPod("p", "n1", "pv", pathsLost)
 		silent.Status.VolumeHealth = nil
 		r.setPod(silent)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.must(r.client.CoreV1().Pods("default").Delete(r.ctx, "p", metav1.DeleteOptions{}))
 		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=true")
+		r.wantVerdicts(suspectOnN1)
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
 		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=true")
+		r.wantVerdicts(suspectOnN1)
 		if r.monitor.Recovered("vol", "n1") {
 			t.Error("recovered while suspect")
 		}
 		r.events()
-		time.Sleep(DefaultSuspectFor)
-		synctest.Wait()
+		r.sleep(DefaultSuspectFor)
 		r.wantVerdicts()
 		r.wantEvents("no longer suspected to be inaccessible from node n1")
 	})
@@ -409,12 +406,11 @@ func TestFinishedPodSpeaksNoMore(t *testing.T) {
 		pod := newPod("p", "n1", "pv", pathsLost)
 		r.renew("n1")
 		r.setPod(pod.DeepCopy())
-		time.Sleep(DefaultConfirmAfter)
-		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.sleep(DefaultConfirmAfter)
+		r.wantVerdicts(confirmedOnN1)
 		pod.Status.Phase = v1.PodFailed
 		r.setPod(pod)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=true")
+		r.wantVerdicts(suspectOnN1)
 	})
 }
 
@@ -422,14 +418,12 @@ func TestPodBeforeItsVolume(t *testing.T) {
 	pod := newPod("p", "n1", "pv", pathsLost)
 	run(t, nil, []runtime.Object{pod, newVA("pv", "n1")}, func(r *rig) {
 		r.wantVerdicts()
-		_, err := r.client.CoreV1().PersistentVolumeClaims("default").Create(r.ctx, newClaim("pv"), metav1.CreateOptions{})
-		r.must(err)
+		r.client.Add(newClaim("pv"))
 		synctest.Wait()
 		r.wantVerdicts()
-		_, err = r.client.CoreV1().PersistentVolumes().Create(r.ctx, newPV("pv", "vol"), metav1.CreateOptions{})
-		r.must(err)
+		r.client.Add(newPV("pv", "vol"))
 		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.must(r.client.CoreV1().PersistentVolumes().Delete(r.ctx, "pv", metav1.DeleteOptions{}))
 		synctest.Wait()
 		r.wantVerdicts()
@@ -445,12 +439,11 @@ func TestUnreachableStorageOfANode(t *testing.T) {
 			synctest.Wait()
 		}
 		set(newCSINode("n1", storagev1.StorageHealthCondition{Status: storagev1.StorageUnreachable, Reason: "FabricDown"}))
-		time.Sleep(DefaultConfirmAfter)
-		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.sleep(DefaultConfirmAfter)
+		r.wantVerdicts(confirmedOnN1)
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
 		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=true")
+		r.wantVerdicts(suspectOnN1)
 		// The kubelet takes the entry away: all is well again, there too.
 		set(newCSINode("n1"))
 		r.wantVerdicts()
@@ -463,8 +456,7 @@ func TestSweepsWriteTheClaim(t *testing.T) {
 	foreign := volume.Reading{Key: volume.Key{Handle: "foreign"}, Conditions: down.Conditions}
 	run(t, nil, world(), func(r *rig) {
 		r.driver.says(true, true, down, foreign)
-		time.Sleep(2 * DefaultInterval)
-		synctest.Wait()
+		r.sleep(2 * DefaultInterval)
 		r.wantVerdicts("vol@ Inaccessible confirmed=false suspect=false")
 		status := r.claim("pv").Status.HealthStatus
 		want := v1.VolumeHealthCondition{Status: "Inaccessible", Reason: "ArrayDown", Message: "no array"}
@@ -472,20 +464,17 @@ func TestSweepsWriteTheClaim(t *testing.T) {
 			t.Fatalf("status of the claim: %+v", status)
 		}
 		r.wantEvents()
-		time.Sleep(3 * DefaultInterval)
-		synctest.Wait()
+		r.sleep(3 * DefaultInterval)
 		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
 		r.wantEvents("No pod is moved, since that cannot help")
 
 		// Failing sweeps change nothing.
 		r.driver.fails(errors.New("away"))
-		time.Sleep(10 * DefaultInterval)
-		synctest.Wait()
+		r.sleep(10 * DefaultInterval)
 		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
 
 		r.driver.says(true, true)
-		time.Sleep(4 * DefaultInterval)
-		synctest.Wait()
+		r.sleep(4 * DefaultInterval)
 		r.wantVerdicts()
 		r.wantEvents("healthy again")
 		after := r.claim("pv").Status.HealthStatus
@@ -543,8 +532,7 @@ func TestConfirmedWithin(t *testing.T) {
 		r.driver.mu.Lock()
 		r.driver.takes = DefaultInterval / DefaultConfirmations
 		r.driver.mu.Unlock()
-		time.Sleep(2 * within)
-		synctest.Wait()
+		r.sleep(2 * within)
 		v := r.monitor.Verdicts()
 		if len(v) != 1 || !v[0].Confirmed || v[0].ConfirmedAt.Sub(v[0].Since) > within {
 			t.Fatalf("verdicts %+v", v)
@@ -557,12 +545,10 @@ func TestSweepMetrics(t *testing.T) {
 		r.wantMetric("ha_sidecar_health_sweeps_total{result=partial} 1")
 		r.wantMetric("ha_sidecar_volumes{state=Unknown} 2")
 		r.driver.fails(errors.New("away"))
-		time.Sleep(DefaultInterval * 11 / 10)
-		synctest.Wait()
+		r.sleep(DefaultInterval * 11 / 10)
 		r.wantMetric("ha_sidecar_health_sweeps_total{result=failed} 1")
 		r.driver.says(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}})
-		time.Sleep(DefaultInterval * 11 / 10)
-		synctest.Wait()
+		r.sleep(DefaultInterval * 11 / 10)
 		r.wantMetric("ha_sidecar_health_sweeps_total{result=complete} 1")
 		r.wantMetric(fmt.Sprintf("ha_sidecar_health_last_complete_sweep_timestamp_seconds{} %v", float64(r.driver.starts[2].Unix())))
 		r.wantMetric("ha_sidecar_volumes{state=Healthy} 1")
@@ -573,9 +559,8 @@ func TestSweepMetrics(t *testing.T) {
 func TestLegacyFailover(t *testing.T) {
 	legacy := func(c *Config) { c.LegacyAbnormal = LegacyFailover }
 	run(t, legacy, world(), func(r *rig) {
-		r.driver.says(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Abnormal, Reason: "R"}}})
-		time.Sleep(5 * DefaultInterval)
-		synctest.Wait()
+		r.driver.says(true, false, volReading(volume.Abnormal, "R"))
+		r.sleep(5 * DefaultInterval)
 		r.wantVerdicts("vol@ Degraded confirmed=true suspect=false", "vol@n1 Inaccessible confirmed=true suspect=false")
 	})
 }
@@ -610,15 +595,13 @@ func TestRecallsWhatWasBelievedBefore(t *testing.T) {
 			"vol@later Inaccessible confirmed=true suspect=true",
 			"vol@recent Inaccessible confirmed=true suspect=true",
 		)
-		time.Sleep(6 * time.Minute)
-		synctest.Wait()
+		r.sleep(6 * time.Minute)
 		if !r.monitor.Recovered("vol", "recent") || !r.monitor.Recovered("vol", "later") || r.monitor.Recovered("vol", "ahead") {
 			t.Errorf("verdicts %q", r.verdicts())
 		}
 		// The driver does not name it any more: the claim is put right.
 		r.driver.says(true, true)
-		time.Sleep(4 * DefaultInterval)
-		synctest.Wait()
+		r.sleep(4 * DefaultInterval)
 		if status := r.claim("pv").Status.HealthStatus; len(status.HealthConditions) != 0 {
 			t.Errorf("status of the claim: %+v", status)
 		}
@@ -631,16 +614,14 @@ func TestServerWithoutTheField(t *testing.T) {
 		r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return !upgraded.Load(), newClaim("pv"), nil
 		})
-		r.driver.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Degraded, Reason: "R"}}})
-		time.Sleep(supportRetry - time.Minute)
-		synctest.Wait()
+		r.driver.says(true, true, volReading(volume.Degraded, "R"))
+		r.sleep(supportRetry - time.Minute)
 		if n := r.patches(); n != 1 {
 			t.Errorf("%d writes, want 1", n)
 		}
 		r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=unsupported} 1")
 		upgraded.Store(true) // The server was upgraded.
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		r.sleep(2 * time.Minute)
 		if status := r.claim("pv").Status.HealthStatus; status == nil || len(status.HealthConditions) != 1 {
 			t.Errorf("status of the claim: %+v", status)
 		}
@@ -659,9 +640,8 @@ func TestClaimWriteErrors(t *testing.T) {
 					left--
 					return left >= 0, nil, answer
 				})
-				r.driver.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Degraded, Reason: "R"}}})
-				time.Sleep(3 * DefaultInterval)
-				synctest.Wait()
+				r.driver.says(true, true, volReading(volume.Degraded, "R"))
+				r.sleep(3 * DefaultInterval)
 				r.wantMetric(fmt.Sprintf("ha_sidecar_health_claim_status_writes_total{result=%s} 3", result))
 				r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=written} 1")
 				if status := r.claim("pv").Status.HealthStatus; status == nil {
@@ -674,9 +654,8 @@ func TestClaimWriteErrors(t *testing.T) {
 
 func TestClaimStatusCanBeSwitchedOff(t *testing.T) {
 	run(t, func(c *Config) { c.DisableClaimStatus, c.Recorder = true, nil }, world(), func(r *rig) {
-		r.driver.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.DataLoss, Reason: "R"}}})
-		time.Sleep(5 * DefaultInterval)
-		synctest.Wait()
+		r.driver.says(true, true, volReading(volume.DataLoss, "R"))
+		r.sleep(5 * DefaultInterval)
 		r.wantVerdicts("vol@ DataLoss confirmed=true suspect=false")
 		if n := r.patches(); n != 0 {
 			t.Errorf("%d writes", n)
@@ -692,8 +671,7 @@ func TestBurstIsConfirmedTogether(t *testing.T) {
 	}
 	run(t, nil, objects, func(r *rig) {
 		r.renew("n1")
-		time.Sleep(DefaultConfirmAfter)
-		synctest.Wait()
+		r.sleep(DefaultConfirmAfter)
 		confirmed := 0
 		for _, v := range r.monitor.Verdicts() {
 			if v.FailsFromNode() {
@@ -707,7 +685,7 @@ func TestBurstIsConfirmedTogether(t *testing.T) {
 }
 
 func TestConfigIsValidated(t *testing.T) {
-	client := fake.NewClientset()
+	client := fakeapi.New()
 	good := func() Config {
 		return Config{
 			DriverName: driver, Sweeper: &scripted{}, Client: client, Informers: informers.NewSharedInformerFactory(client, 0),

@@ -58,10 +58,7 @@ type mountReport struct {
 // examineMounts looks at the pods on nodes where their volumes failed before, and
 // keeps the list of these nodes on the PersistentVolumes.
 func (m *Monitor) examineMounts(ctx context.Context) error {
-	pvs, err := m.look.pvs.List(labels.Everything())
-	if err != nil {
-		return fmt.Errorf("listing PersistentVolumes: %w", err)
-	}
+	pvs, _ := m.look.pvs.List(labels.Everything()) // listers do not fail
 	suspects := map[volume.Handle][]string{}
 	for _, s := range m.Statuses() {
 		if s.Suspect() && s.Confirmed {
@@ -103,10 +100,7 @@ func (m *Monitor) examineNode(ctx context.Context, pv *v1.PersistentVolume, key 
 	if claim == nil {
 		return false, nil
 	}
-	pods, err := m.look.pods.Pods(claim.Namespace).List(labels.Everything())
-	if err != nil {
-		return false, fmt.Errorf("listing pods: %w", err)
-	}
+	pods, _ := m.look.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
 	var errs []error
 	for _, pod := range pods {
 		if pod.Spec.NodeName != key.Node || kube.Finished(pod) || pod.DeletionTimestamp != nil || !usesClaim(pod, claim.Name) {

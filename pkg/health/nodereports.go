@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
@@ -33,7 +34,7 @@ func (m *Monitor) takeReport(ctx context.Context, csiNode *storagev1.CSINode, no
 	var readings []volume.Reading
 	for _, r := range m.reportReadings(report, csiNode.Name, now) {
 		// A node may only report volumes that exist, and that they are well only if they were not.
-		_, attached := m.tracker.attached[r.Key]
+		attached := m.tracker.attached.Has(r.Key)
 		if exists := attached || len(m.volumes.names[r.Key.Handle]) > 0; exists && (!r.Healthy() || m.tracker.knows(r.Key)) {
 			readings = append(readings, r)
 		}
@@ -108,13 +109,7 @@ func (m *Monitor) Clean(handle volume.Handle, node string, heldSince time.Time) 
 		return false
 	}
 	report, err := reportOf(m.cfg.DriverName, csiNode)
-	if err != nil {
-		return false
-	}
-	for _, c := range report.Clean {
-		if c.Handle == handle && c.HeldSince.Time.Equal(heldSince) {
-			return true
-		}
-	}
-	return false
+	return err == nil && slices.ContainsFunc(report.Clean, func(c volume.CleanVolume) bool {
+		return c.Handle == handle && c.HeldSince.Time.Equal(heldSince)
+	})
 }

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 var noDevice = &volume.Condition{Kind: volume.Inaccessible, Reason: "DeviceOffline", Message: "the block device is offline"}
@@ -23,11 +24,9 @@ func (r *rig) write(report volume.NodeReport) {
 	report.Time = metav1.NowMicro()
 	value, err := report.Encode()
 	r.must(err)
-	node, err := r.client.StorageV1().CSINodes().Get(r.ctx, "n1", metav1.GetOptions{})
-	r.must(err)
-	node.Annotations = map[string]string{volume.NodeReportKey(driver): value}
-	_, err = r.client.StorageV1().CSINodes().Update(r.ctx, node, metav1.UpdateOptions{})
-	r.must(err)
+	fakeapi.Edit(r.client, "", "n1", func(node *storagev1.CSINode) {
+		node.Annotations = map[string]string{volume.NodeReportKey(driver): value}
+	})
 	r.settle()
 }
 
@@ -45,9 +44,9 @@ func TestNodeMonitorReportsAVolume(t *testing.T) {
 		r.renew("n1")
 		fails := volume.VolumeReport{Handles: []volume.Handle{"vol", "unheard-of"}, Condition: noDevice}
 		r.monitorSays(fails)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.waitRenewing(DefaultConfirmAfter + time.Second)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("Warning VolumeConditionAbnormal The volume is inaccessible from node n1 (DeviceOffline): the block device is offline.")
 		r.monitorSays(volume.VolumeReport{Handles: []volume.Handle{"vol"}})
 		r.wantVerdicts()
@@ -65,13 +64,13 @@ func TestNodeMonitorStops(t *testing.T) {
 		r.waitRenewing(time.Minute)
 		r.monitorSays(fails)
 		r.waitRenewing(reportGrace - time.Second)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.events()
 		r.waitRenewing(10 * time.Second)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.wantMetric("ha_sidecar_health_unconfirmed{waiting_for=report} 1")
 		r.monitorSays(fails)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 	})
 }
 
@@ -89,10 +88,10 @@ func TestNodeMonitorReportedBeforeTheLeaderStarted(t *testing.T) {
 	}
 	run(t, nil, objects, func(r *rig) {
 		r.waitRenewing(10 * time.Minute)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.wantEvents("the node monitor no longer renews its report", EventNotMonitored)
 		r.monitorSays(volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: noDevice})
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 	})
 }
 
@@ -106,9 +105,9 @@ func TestNodeMonitorsReportOneAfterTheOther(t *testing.T) {
 			Volumes:  []volume.VolumeReport{{Handles: []volume.Handle{"vol"}, Condition: noDevice}},
 		})
 		r.waitRenewing(20 * time.Second)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.waitRenewing(10 * time.Second)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 	})
 }
 

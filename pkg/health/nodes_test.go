@@ -39,9 +39,9 @@ func TestNodeStopsResponding(t *testing.T) {
 		r.setReady("n1", v1.ConditionFalse) // the kubelet itself reports that
 		r.wantVerdicts()
 		time.Sleep(50 * time.Second)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false") // not given up yet
+		r.wantVerdicts(unconfirmedOnN1) // not given up yet
 		r.setReady("n1", v1.ConditionUnknown)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("inaccessible from node n1 (NodeNotResponding): the node has stopped responding")
 		r.setReady("n1", v1.ConditionTrue)
 		r.wantVerdicts()
@@ -59,7 +59,7 @@ func TestNodeThatIsBackIsTrusted(t *testing.T) {
 		r.setReady("n1", v1.ConditionUnknown)
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
 		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=true")
+		r.wantVerdicts(suspectOnN1)
 		r.setReady("n1", v1.ConditionTrue)
 		r.wantVerdicts()
 	})
@@ -77,15 +77,13 @@ func TestNodeIsDeleted(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.wantVerdicts()
 		r.renew("n1")
-		_, err := r.client.CoreV1().Nodes().Create(r.ctx, nodeWith("n1", v1.ConditionUnknown), metav1.CreateOptions{})
-		r.must(err)
+		r.client.Add(nodeWith("n1", v1.ConditionUnknown))
 		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		remove()
 		time.Sleep(time.Minute)
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
-		_, err = r.client.CoreV1().Nodes().Create(r.ctx, nodeWith("n1", v1.ConditionTrue), metav1.CreateOptions{})
-		r.must(err)
+		r.wantVerdicts(confirmedOnN1)
+		r.client.Add(nodeWith("n1", v1.ConditionTrue))
 		r.settle()
 		r.wantVerdicts()
 	})
@@ -100,7 +98,7 @@ func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		synctest.Wait()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 		r.wantEvents()
 		// Our own watch may be the one that is behind.
 		stale := leaseSeen{renewTime: t0, at: time.Now().Add(-time.Hour)}
@@ -122,12 +120,10 @@ func TestNodeFailsByItsLease(t *testing.T) {
 				t.Errorf("failed %v, %v, want %v", got, err, want)
 			}
 		}
-		time.Sleep(DefaultLeaseGrace - time.Second)
-		r.settle()
+		r.sleep(DefaultLeaseGrace - time.Second + time.Millisecond)
 		r.wantVerdicts()
-		time.Sleep(2 * time.Second)
-		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=true suspect=false")
+		r.sleep(2*time.Second + time.Millisecond)
+		r.wantVerdicts(confirmedOnN1)
 		failed(true)
 		r.renew("n1")
 		r.settle()
@@ -157,9 +153,8 @@ func TestSilentNodeIsNotReadBeforeItIsGivenUp(t *testing.T) {
 			return false, nil, nil
 		})
 		r.renew("n1")
-		time.Sleep(49 * time.Second)
-		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.sleep(49*time.Second + time.Millisecond)
+		r.wantVerdicts(unconfirmedOnN1)
 		if n := reads.Load(); n > 0 {
 			t.Errorf("the Node was read %d times", n)
 		}
@@ -174,9 +169,8 @@ func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
 		away.Store(true)
 		time.Sleep(80 * time.Second) // a moment before it is read once more
 		away.Store(false)
-		time.Sleep(renewedWithin - time.Second)
-		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.sleep(renewedWithin - time.Second + time.Millisecond)
+		r.wantVerdicts(unconfirmedOnN1)
 		r.renew("n1")
 		r.settle()
 		r.wantVerdicts()
@@ -191,8 +185,7 @@ func TestLeaseThatLastsLong(t *testing.T) {
 			lease.Spec.LeaseDurationSeconds = new(int32(200))
 			_, err := r.client.CoordinationV1().Leases(v1.NamespaceNodeLease).Update(r.ctx, lease, metav1.UpdateOptions{})
 			r.must(err)
-			time.Sleep(49 * time.Second)
-			r.settle()
+			r.sleep(49*time.Second + time.Millisecond)
 			r.wantVerdicts()
 			time.Sleep(time.Second)
 		}
@@ -223,7 +216,7 @@ func TestServerIsBackForAMoment(t *testing.T) {
 		away.Store(false)
 		time.Sleep(2 * time.Second) // no kubelet renews so soon
 		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.wantVerdicts(unconfirmedOnN1)
 	})
 }
 
@@ -235,9 +228,8 @@ func TestKubeletRenewsLateAfterAnOutage(t *testing.T) {
 		away.Store(true)
 		time.Sleep(23 * time.Second)
 		away.Store(false)
-		time.Sleep(16 * time.Second)
-		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.sleep(16*time.Second + time.Millisecond)
+		r.wantVerdicts(unconfirmedOnN1)
 	})
 }
 
@@ -251,9 +243,8 @@ func TestNodeIsGivenUpAfterAnOutage(t *testing.T) {
 		time.Sleep(80 * time.Second)
 		away.Store(false)
 		r.setReady("n1", v1.ConditionUnknown)
-		time.Sleep(17 * time.Second)
-		r.settle()
-		r.wantVerdicts("vol@n1 Inaccessible confirmed=false suspect=false")
+		r.sleep(17*time.Second + time.Millisecond)
+		r.wantVerdicts(unconfirmedOnN1)
 		r.renew("n1")
 		r.setReady("n1", v1.ConditionTrue)
 		r.wantVerdicts()

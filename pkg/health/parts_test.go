@@ -81,20 +81,20 @@ func TestAttachmentsIndex(t *testing.T) {
 	a.put("va-1", attachment{key: key, attached: true})
 	a.put("va-2", attachment{key: volume.Key{Handle: "h", Node: "n2"}, attached: false})
 	a.put("va-3", attachment{key: volume.Key{Handle: "g", Node: "n1"}, attached: true})
-	if diff := cmp.Diff([]string{"n1"}, a.nodesOf("h")); diff != "" {
+	if diff := cmp.Diff([]string{"n1"}, a.nodesByHandle()["h"]); diff != "" {
 		t.Fatal(diff)
 	}
 	if n := len(a.on("n1")); n != 2 {
 		t.Fatalf("%d volumes on n1, want 2", n)
 	}
 	a.put("va-4", attachment{key: key, attached: true})
-	if _, _, last := a.remove("va-1"); last {
+	if _, last := a.remove("va-1"); last {
 		t.Fatal("last, though va-4 keeps the volume on the node")
 	}
-	if old, known, last := a.remove("va-4"); !known || !last || old.key != key {
-		t.Fatalf("removed %v %v %v", old, known, last)
+	if got, last := a.remove("va-4"); !last || got != key {
+		t.Fatalf("removed %v, last %v", got, last)
 	}
-	if _, known, _ := a.remove("va-4"); known {
+	if got, last := a.remove("va-4"); last || got == key {
 		t.Fatal("removed twice")
 	}
 }
@@ -154,20 +154,6 @@ func TestConditionsForTheServerKeepItsLimits(t *testing.T) {
 	})
 }
 
-func TestTruncateCutsBetweenRunes(t *testing.T) {
-	for _, c := range []struct {
-		in    string
-		limit int
-		want  string
-	}{
-		{"abc", 3, "abc"}, {"abcd", 3, "abc"}, {"aé", 2, "a"}, {"é", 1, ""}, {"日本", 5, "日"},
-	} {
-		if got := truncate(c.in, c.limit); got != c.want {
-			t.Errorf("truncate(%q, %d) = %q, want %q", c.in, c.limit, got, c.want)
-		}
-	}
-}
-
 func TestNotices(t *testing.T) {
 	everywhere, node := volume.Key{Handle: "vol"}, volume.Key{Handle: "vol", Node: "n1"}
 	status := func(key volume.Key, state volume.State, change func(*Status)) Status {
@@ -212,7 +198,7 @@ func TestNotices(t *testing.T) {
 		{"of a node that is not Ready", nil, status(everywhere, volume.StateDegraded, confirmed), t0, "Node n1, which uses the volume, is not Ready: check the node first.", "n1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a, last := newAnnouncer(nil, func(volume.Handle) string { return c.notReady }), Status{}
+			a, last := &announcer{notReady: func(volume.Handle) string { return c.notReady }}, Status{}
 			for _, s := range c.before {
 				a.noticeOf(transition{from: last, to: s}, t0)
 				last = s
@@ -242,9 +228,7 @@ func TestExpandLegacySpeaksForAttachedNodesOnly(t *testing.T) {
 		{Key: volume.Key{Handle: "good"}},
 		{Key: volume.Key{Handle: "new dialect"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible}}},
 	}
-	got := expandLegacy(readings, func(h volume.Handle) []string {
-		return map[volume.Handle][]string{"bad": {"n1", "n2"}, "good": {"n3"}, "new dialect": {"n4"}}[h]
-	})
+	got := expandLegacy(readings, index[volume.Handle]{"bad": {"n1", "n2"}, "good": {"n3"}, "new dialect": {"n4"}})
 	want := append(append([]volume.Reading{}, readings...),
 		volume.Reading{Key: volume.Key{Handle: "bad", Node: "n1"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "R", Message: "m"}}},
 		volume.Reading{Key: volume.Key{Handle: "bad", Node: "n2"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "R", Message: "m"}}},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -18,7 +19,7 @@ import (
 type machine struct {
 	tracker *tracker
 	now     time.Time
-	asked   map[volume.Handle]struct{}
+	asked   sets.Set[volume.Handle]
 	checks  []check
 	stored  map[origin][]volume.Reading
 	// streak counts consecutive answers of the controller plugin by key.
@@ -37,7 +38,7 @@ func newMachine() *machine {
 	return &machine{
 		tracker: newTracker(testRules),
 		now:     time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
-		asked:   map[volume.Handle]struct{}{"a": {}, "b": {}},
+		asked:   sets.Set[volume.Handle]{"a": {}, "b": {}},
 		stored:  map[origin][]volume.Reading{},
 		streak:  map[volume.Key]int{},
 		proven:  map[volume.Key]bool{},

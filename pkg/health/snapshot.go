@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -64,7 +66,7 @@ func (t *tracker) claimChanges() []claimChange {
 		changes = append(changes, change)
 	}
 	if len(changes) > 0 {
-		t.claims = map[volume.Handle]struct{}{} // after the start it has room for all volumes
+		t.claims = sets.Set[volume.Handle]{} // after the start it has room for all volumes
 	}
 	return changes
 }
@@ -86,19 +88,19 @@ type snapshot struct {
 	statuses []Status
 	// verdicts are those of statuses that count.
 	verdicts []volume.Verdict
-	abnormal map[volume.Key]struct{}
+	abnormal sets.Set[volume.Key]
 }
 
 func (t *tracker) snapshot() *snapshot {
 	s := &snapshot{
 		statuses: make([]Status, 0, len(t.told)),
 		verdicts: make([]volume.Verdict, 0, len(t.told)),
-		abnormal: make(map[volume.Key]struct{}, len(t.told)),
+		abnormal: make(sets.Set[volume.Key], len(t.told)),
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(t.told), compareKeys) {
 		status := t.told[key]
 		s.statuses = append(s.statuses, status)
-		s.abnormal[key] = struct{}{}
+		s.abnormal.Insert(key)
 		if !t.outranked(status) {
 			s.verdicts = append(s.verdicts, status.Verdict)
 		}

@@ -86,11 +86,7 @@ func isEphemeral(pod *v1.Pod, name string) bool {
 func conditionsOf(stored []v1.VolumeHealthCondition) []volume.Condition {
 	var conditions []volume.Condition
 	for _, c := range stored {
-		conditions = append(conditions, volume.Condition{
-			Kind:    kindOf(c.Status),
-			Reason:  c.Reason,
-			Message: c.Message,
-		})
+		conditions = append(conditions, volume.Condition{Kind: kindOf(c.Status), Reason: c.Reason, Message: c.Message})
 	}
 	return conditions
 }
@@ -154,11 +150,7 @@ func storageConditions(stored []storagev1.StorageHealthCondition, on onNode) []v
 		if c.VolumeMode != nil && *c.VolumeMode != on.volumeMode {
 			continue
 		}
-		conditions = append(conditions, volume.Condition{
-			Kind:    storageKindOf(c.Status),
-			Reason:  c.Reason,
-			Message: c.Message,
-		})
+		conditions = append(conditions, volume.Condition{Kind: storageKindOf(c.Status), Reason: c.Reason, Message: c.Message})
 	}
 	return conditions
 }

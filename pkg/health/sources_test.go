@@ -79,55 +79,48 @@ func (f fakeObjects) persistentVolume(name string) *v1.PersistentVolume {
 func TestPodReadings(t *testing.T) {
 	key := volume.Key{Handle: "vol", Node: "n1"}
 	said := []volume.Condition{{Kind: volume.Inaccessible, Reason: "PathsLost", Message: "no path"}}
-	ephemeral := func(pod *v1.Pod, cl *v1.PersistentVolumeClaim) {
+	var pod *v1.Pod
+	var pv *v1.PersistentVolume
+	var cl *v1.PersistentVolumeClaim
+	ephemeral := func() {
 		pod.Spec.Volumes[0].VolumeSource = v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}
 		cl.Name = pod.Name + "-data"
+		pv.Spec.ClaimRef.Name = cl.Name
 	}
 	for name, c := range map[string]struct {
-		change     func(pod *v1.Pod, pv *v1.PersistentVolume, cl *v1.PersistentVolumeClaim)
+		change     func()
 		want       bool
 		unresolved bool
 		conditions []volume.Condition
 	}{
-		"bound all round": {want: true, conditions: said},
-		"healthy in words": {change: func(p *v1.Pod, _ *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) {
-			p.Status.VolumeHealth[0].HealthConditions = nil
-		}, want: true},
-		"category unknown": {change: func(p *v1.Pod, _ *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) {
-			p.Status.VolumeHealth[0].HealthConditions[0].Status = "Haunted"
-		}, want: true, conditions: []volume.Condition{{Kind: volume.UnknownCondition, Reason: "PathsLost", Message: "no path"}}},
-		"pod without a node": {change: func(p *v1.Pod, _ *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) { p.Spec.NodeName = "" }},
-		"pod finished":       {change: func(p *v1.Pod, _ *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) { p.Status.Phase = v1.PodFailed }},
-		"no status":          {change: func(p *v1.Pod, _ *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) { p.Status.VolumeHealth = nil }},
-		"no such volume": {change: func(p *v1.Pod, _ *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) {
-			p.Status.VolumeHealth[0].Name = "other"
-		}},
-		"another driver": {change: func(_ *v1.Pod, pv *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) { pv.Spec.CSI.Driver = "other" }},
-		"no CSI":         {change: func(_ *v1.Pod, pv *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) { pv.Spec.CSI = nil }},
-		"claim forged": {change: func(_ *v1.Pod, pv *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) {
-			pv.Spec.ClaimRef.UID = "somebody"
-		}},
-		"claim of another place": {change: func(_ *v1.Pod, pv *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) {
-			pv.Spec.ClaimRef.Namespace = "other"
-		}},
-		"volume not claimed":   {change: func(_ *v1.Pod, pv *v1.PersistentVolume, _ *v1.PersistentVolumeClaim) { pv.Spec.ClaimRef = nil }},
-		"claim not known yet":  {change: func(_ *v1.Pod, _ *v1.PersistentVolume, cl *v1.PersistentVolumeClaim) { cl.Name = "other" }, unresolved: true},
-		"claim not bound yet":  {change: func(_ *v1.Pod, _ *v1.PersistentVolume, cl *v1.PersistentVolumeClaim) { cl.Spec.VolumeName = "" }, unresolved: true},
-		"volume not known yet": {change: func(_ *v1.Pod, _ *v1.PersistentVolume, cl *v1.PersistentVolumeClaim) { cl.Spec.VolumeName = "other" }, unresolved: true},
-		"another's ephemeral one": {change: func(p *v1.Pod, pv *v1.PersistentVolume, cl *v1.PersistentVolumeClaim) {
-			ephemeral(p, cl)
-			pv.Spec.ClaimRef.Name = cl.Name
-		}},
-		"own ephemeral one": {change: func(p *v1.Pod, pv *v1.PersistentVolume, cl *v1.PersistentVolumeClaim) {
-			ephemeral(p, cl)
-			pv.Spec.ClaimRef.Name = cl.Name
-			cl.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(p, v1.SchemeGroupVersion.WithKind("Pod"))}
+		"bound":   {want: true, conditions: said},
+		"healthy": {change: func() { pod.Status.VolumeHealth[0].HealthConditions = nil }, want: true},
+		"unknown category": {
+			change: func() { pod.Status.VolumeHealth[0].HealthConditions[0].Status = "Haunted" },
+			want:   true, conditions: []volume.Condition{{Kind: volume.UnknownCondition, Reason: "PathsLost", Message: "no path"}},
+		},
+		"pod without a node":   {change: func() { pod.Spec.NodeName = "" }},
+		"pod finished":         {change: func() { pod.Status.Phase = v1.PodFailed }},
+		"no status":            {change: func() { pod.Status.VolumeHealth = nil }},
+		"no such volume":       {change: func() { pod.Status.VolumeHealth[0].Name = "other" }},
+		"another driver":       {change: func() { pv.Spec.CSI.Driver = "other" }},
+		"no CSI":               {change: func() { pv.Spec.CSI = nil }},
+		"claim forged":         {change: func() { pv.Spec.ClaimRef.UID = "other" }},
+		"another namespace":    {change: func() { pv.Spec.ClaimRef.Namespace = "other" }},
+		"volume not claimed":   {change: func() { pv.Spec.ClaimRef = nil }},
+		"claim not cached":     {change: func() { cl.Name = "other" }, unresolved: true},
+		"claim not bound":      {change: func() { cl.Spec.VolumeName = "" }, unresolved: true},
+		"volume not cached":    {change: func() { cl.Spec.VolumeName = "other" }, unresolved: true},
+		"ephemeral, not owned": {change: ephemeral},
+		"ephemeral, owned": {change: func() {
+			ephemeral()
+			cl.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(pod, v1.SchemeGroupVersion.WithKind("Pod"))}
 		}, want: true, conditions: said},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pod, pv, cl := newPod("p", "n1", "pv", pathsLost), newPV("pv", "vol"), newClaim("pv")
+			pod, pv, cl = newPod("p", "n1", "pv", pathsLost), newPV("pv", "vol"), newClaim("pv")
 			if c.change != nil {
-				c.change(pod, pv, cl)
+				c.change()
 			}
 			var want []volume.Reading
 			if c.want {

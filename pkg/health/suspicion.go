@@ -3,11 +3,12 @@ package health
 import (
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // attach notes that a VolumeAttachment for the key exists.
-func (t *tracker) attach(key volume.Key) { t.attached[key] = struct{}{} }
+func (t *tracker) attach(key volume.Key) { t.attached.Insert(key) }
 
 // detach notes that the VolumeAttachment is gone, and with it whoever probed
 // the key: a failing verdict becomes a suspicion, the rest is dropped. A pod
@@ -91,11 +92,7 @@ func (t *tracker) keep(key volume.Key, w word, source volume.Source, began, unti
 
 // suspectTime doubles with each strike after the first.
 func (t *tracker) suspectTime(strikes int) time.Duration {
-	d := t.rules.suspectFor
-	for ; strikes > 1 && d < t.rules.suspectMax; strikes-- {
-		d *= 2
-	}
-	return min(d, t.rules.suspectMax)
+	return backoff.Exponential(t.rules.suspectFor, t.rules.suspectMax, strikes)
 }
 
 // lapse ends what has been remembered long enough.

@@ -3,13 +3,16 @@ package health
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -20,7 +23,7 @@ const jitter = 0.1
 // sweepResult is a sweep on its way to the event loop.
 type sweepResult struct {
 	sweep volume.Sweep
-	asked map[volume.Handle]struct{}
+	asked sets.Set[volume.Handle]
 }
 
 // repeat does something at once and then at intervals; one run ends before the next
@@ -37,7 +40,7 @@ func (m *Monitor) repeat(ctx context.Context, what string, do func(context.Conte
 		case <-timer.C():
 		}
 		next := m.cfg.Clock.Now().Add(wait.Jitter(m.cfg.Interval, jitter))
-		err := m.metrics.caught(logger, func() error { return do(ctx) })
+		err := runner.Recover(logger, m.metrics.panics, func() error { return do(ctx) })
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -57,21 +60,14 @@ func (m *Monitor) repeat(ctx context.Context, what string, do func(context.Conte
 
 // sweep makes one pass over the driver's bound volumes.
 func (m *Monitor) sweep(ctx context.Context) error {
-	pvs, err := m.look.pvs.List(labels.Everything())
-	if err != nil {
-		return err
-	}
-	asked := map[volume.Handle]struct{}{}
-	var handles []volume.Handle
+	pvs, _ := m.look.pvs.List(labels.Everything()) // listers do not fail
+	asked := sets.New[volume.Handle]()
 	for _, pv := range pvs {
-		handle := boundHandle(m.cfg.DriverName, pv)
-		if _, twice := asked[handle]; handle == "" || twice {
-			continue
+		if handle := boundHandle(m.cfg.DriverName, pv); handle != "" {
+			asked.Insert(handle)
 		}
-		asked[handle] = struct{}{}
-		handles = append(handles, handle)
 	}
-	slices.Sort(handles)
+	handles := slices.Sorted(maps.Keys(asked))
 	start := m.cfg.Clock.Now()
 	sweep, err := m.cfg.Sweeper.Sweep(ctx, handles)
 	if errors.Is(err, volume.ErrNoHealth) {
@@ -92,7 +88,7 @@ func (m *Monitor) sweep(ctx context.Context) error {
 // askForVanished asks for the adverse volumes that a list of adverse volumes does not
 // have any more: they may have recovered, or be gone. Those without an answer are taken
 // out of asked, so that their absence is no recovery.
-func (m *Monitor) askForVanished(ctx context.Context, sweep *volume.Sweep, asked map[volume.Handle]struct{}) error {
+func (m *Monitor) askForVanished(ctx context.Context, sweep *volume.Sweep, asked sets.Set[volume.Handle]) error {
 	asker, ok := m.cfg.Sweeper.(VolumeAsker)
 	if !ok || !sweep.Complete || !sweep.AbnormalOnly {
 		return nil
@@ -103,7 +99,7 @@ func (m *Monitor) askForVanished(ctx context.Context, sweep *volume.Sweep, asked
 	}
 	var vanished []volume.Handle
 	for _, s := range m.Statuses() {
-		if _, ours := asked[s.Key.Handle]; ours && s.Key.Everywhere() && !answered[s.Key.Handle] {
+		if asked.Has(s.Key.Handle) && s.Key.Everywhere() && !answered[s.Key.Handle] {
 			vanished = append(vanished, s.Key.Handle)
 		}
 	}
@@ -146,16 +142,16 @@ func (m *Monitor) takeSweep(result sweepResult) {
 	m.retryPanicked()
 	sweep := result.sweep
 	if m.cfg.LegacyAbnormal == LegacyFailover {
-		sweep.Readings = expandLegacy(mergeReadings(sweep.Readings), m.attachments.nodesOf)
+		sweep.Readings = expandLegacy(mergeReadings(sweep.Readings), m.attachments.nodesByHandle())
 	}
 	m.tracker.observeSweep(sweep, result.asked, m.cfg.Clock.Now())
 
 	m.heard, m.unheard = true, 0
 	if !sweep.Complete || !sweep.AbnormalOnly {
-		answered := map[volume.Handle]struct{}{}
+		answered := sets.Set[volume.Handle]{}
 		for _, r := range sweep.Readings {
-			if _, ok := result.asked[r.Key.Handle]; ok {
-				answered[r.Key.Handle] = struct{}{}
+			if result.asked.Has(r.Key.Handle) {
+				answered.Insert(r.Key.Handle)
 			}
 		}
 		m.unheard = len(result.asked) - len(answered)

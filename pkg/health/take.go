@@ -18,7 +18,7 @@ import (
 // the cache; not finding it means that it is gone.
 
 func (m *Monitor) takePV(ctx context.Context, i item, now time.Time) {
-	handle := boundHandle(m.cfg.DriverName, m.persistentVolume(i.name))
+	handle := boundHandle(m.cfg.DriverName, m.look.persistentVolume(i.name))
 	_, known := m.volumes.handles[i.name]
 	if lost := m.volumes.set(i.name, handle); lost != "" {
 		m.tracker.forget(lost)
@@ -29,8 +29,8 @@ func (m *Monitor) takePV(ctx context.Context, i item, now time.Time) {
 	}
 	waiting := m.orphaned[i.name]
 	delete(m.orphaned, i.name)
-	for va := range waiting {
-		m.takeVA(ctx, item{kind: kindVA, name: va}, now)
+	for _, va := range waiting {
+		m.takeVA(ctx, va, now)
 	}
 	m.tracker.claimChanged(volume.Key{Handle: handle})
 	m.retryPods(now)
@@ -39,32 +39,26 @@ func (m *Monitor) takePV(ctx context.Context, i item, now time.Time) {
 // retryPods reads those pods again whose volumes were not known.
 func (m *Monitor) retryPods(now time.Time) {
 	for name := range m.unresolved {
-		m.takePod(item{kind: kindPod, namespace: name.Namespace, name: name.Name}, now)
+		m.takePod(name, now)
 	}
 }
 
-func (m *Monitor) takePod(i item, now time.Time) {
-	name := types.NamespacedName{Namespace: i.namespace, Name: i.name}
+func (m *Monitor) takePod(name types.NamespacedName, now time.Time) {
 	delete(m.unresolved, name)
 	before, known := m.pods[name]
-	pod, err := m.look.pods.Pods(i.namespace).Get(i.name)
-	if err != nil {
-		pod = nil
-	}
+	pod, _ := m.look.pods.Pods(name.Namespace).Get(name.Name) // nil if deleted
 	m.endMounts(name, pod, now)
-	if err != nil || known && (pod.UID != before || kube.Finished(pod)) {
-		if known {
-			m.tracker.end(podOrigin(before), now)
-			delete(m.pods, name)
-			delete(m.podNames, before)
-		}
-		if err != nil {
-			return
-		}
+	if known && (pod == nil || pod.UID != before || kube.Finished(pod)) {
+		m.tracker.end(podOrigin(before), now)
+		delete(m.pods, name)
+		delete(m.podNames, before)
 	}
-	readings, unresolved := podReadings(m.cfg.DriverName, pod, m, now)
+	if pod == nil {
+		return
+	}
+	readings, unresolved := podReadings(m.cfg.DriverName, pod, &m.look, now)
 	if unresolved {
-		m.unresolved[name] = struct{}{}
+		m.unresolved.Insert(name)
 	}
 	m.tracker.tell(podOrigin(pod.UID), readings, now)
 	if m.tracker.heard(podOrigin(pod.UID)) {
@@ -79,21 +73,22 @@ func podOrigin(uid types.UID) origin {
 	return origin{source: volume.SourcePodStatus, object: string(uid)}
 }
 
-func (m *Monitor) takeVA(ctx context.Context, i item, now time.Time) {
-	va, err := m.look.vas.Get(i.name)
+func (m *Monitor) takeVA(ctx context.Context, name string, now time.Time) {
+	va, err := m.look.vas.Get(name)
 	if err != nil {
-		if old, _, last := m.attachments.remove(i.name); last {
-			m.tracker.detach(old.key, now)
+		if key, last := m.attachments.remove(name); last {
+			m.tracker.detach(key, now)
 		}
-		for _, waiting := range m.orphaned {
-			delete(waiting, i.name)
+		for pv := range m.orphaned {
+			m.orphaned.remove(pv, name)
 		}
 		return
 	}
 	pvName, handle := sourceOf(m.cfg.DriverName, va)
 	if pvName != "" {
-		if handle = boundHandle(m.cfg.DriverName, m.persistentVolume(pvName)); handle == "" {
-			m.orphan(pvName, i.name)
+		if handle = boundHandle(m.cfg.DriverName, m.look.persistentVolume(pvName)); handle == "" {
+			// A known attachment stays in m.attachments: losing its PersistentVolume does not detach it.
+			m.orphaned.add(pvName, name)
 			return
 		}
 	}
@@ -105,22 +100,13 @@ func (m *Monitor) takeVA(ctx context.Context, i item, now time.Time) {
 		pv:       pvName,
 		attached: va.Status.Attached,
 	}
-	before := m.attachments.byName[i.name]
-	m.attachments.put(i.name, at)
+	before := m.attachments.byName[name]
+	m.attachments.put(name, at)
 	m.tracker.attach(at.key)
 	if before.attached != at.attached {
 		m.takeCSINode(ctx, at.key.Node, now)
 		m.takeNode(at.key.Node, now)
 	}
-}
-
-// orphan has the VolumeAttachment looked at again when its volume is known. One
-// that is known already is kept, since a volume's going says nothing of it.
-func (m *Monitor) orphan(pv, va string) {
-	if m.orphaned[pv] == nil {
-		m.orphaned[pv] = map[string]struct{}{}
-	}
-	m.orphaned[pv][va] = struct{}{}
 }
 
 func (m *Monitor) takeCSINode(ctx context.Context, node string, now time.Time) {
@@ -140,7 +126,12 @@ func (m *Monitor) takeCSINode(ctx context.Context, node string, now time.Time) {
 	})
 	// What is suspected is not attached any more: nothing new can be wrong with
 	// it, but the node's word that all is well counts.
-	suspected := m.describe(m.tracker.suspected(node, volume.SourceCSINodeStatus))
+	var suspected []onNode
+	for _, handle := range m.tracker.suspected(node, volume.SourceCSINodeStatus) {
+		for _, pv := range m.volumes.of(handle) {
+			suspected = append(suspected, describe(handle, m.look.persistentVolume(pv)))
+		}
+	}
 	for _, r := range csiNodeReadings(m.cfg.DriverName, csiNode, suspected, now) {
 		if r.Healthy() {
 			readings = append(readings, r)
@@ -153,17 +144,7 @@ func (m *Monitor) takeCSINode(ctx context.Context, node string, now time.Time) {
 func (m *Monitor) onNode(node string) []onNode {
 	var list []onNode
 	for _, at := range m.attachments.on(node) {
-		list = append(list, describe(at.key.Handle, m.persistentVolume(at.pv)))
-	}
-	return list
-}
-
-func (m *Monitor) describe(handles []volume.Handle) []onNode {
-	var list []onNode
-	for _, handle := range handles {
-		for _, pv := range m.volumes.of(handle) {
-			list = append(list, describe(handle, m.persistentVolume(pv)))
-		}
+		list = append(list, describe(at.key.Handle, m.look.persistentVolume(at.pv)))
 	}
 	return list
 }
@@ -203,27 +184,14 @@ func (m *Monitor) takeLease(i item, now time.Time) {
 	}
 }
 
-// hold is a volume that a node is held for.
-type hold struct {
-	key          volume.Key
-	source       volume.Source
-	since, until time.Time
-}
-
-// holds reads the holds on the nodes that are not older than a suspicion, each
-// volume's by its own time. That is another process's; it is not believed where
-// it lies ahead.
-func (m *Monitor) holds(ctx context.Context, now time.Time) []hold {
-	nodes, err := m.look.nodes.List(labels.Everything())
-	if err != nil {
-		klog.FromContext(ctx).Error(err, "Failed to list nodes from the cache")
-		return nil
-	}
+// restoreHolds makes a suspicion of each volume held for less than Config.SuspectFor. The times come
+// from another process's clock, so future ones count as now.
+func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
+	nodes, _ := m.look.nodes.List(labels.Everything()) // listers do not fail
 	source := volume.SourcePodStatus
 	if m.cfg.LegacyAbnormal == LegacyFailover {
 		source = volume.SourceController
 	}
-	var list []hold
 	for _, node := range nodes {
 		value, ok := node.Annotations[volume.HoldKey(m.cfg.DriverName)]
 		if !ok {
@@ -241,35 +209,24 @@ func (m *Monitor) holds(ctx context.Context, now time.Time) []hold {
 			}
 			until := since.Add(m.cfg.SuspectFor)
 			if until.After(now) && len(m.volumes.names[held.Handle]) > 0 {
-				list = append(list, hold{volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until})
+				m.tracker.recall(volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until)
 			}
 		}
 	}
-	return list
 }
 
-// claim implements objects.
-func (m *Monitor) claim(namespace, name string) *v1.PersistentVolumeClaim {
-	claim, err := m.look.claims.PersistentVolumeClaims(namespace).Get(name)
-	if err != nil {
-		return nil
-	}
+func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {
+	claim, _ := l.claims.PersistentVolumeClaims(namespace).Get(name)
 	return claim
 }
 
-// persistentVolume implements objects.
-func (m *Monitor) persistentVolume(name string) *v1.PersistentVolume {
-	pv, err := m.look.pvs.Get(name)
-	if err != nil {
-		return nil
-	}
+func (l *listers) persistentVolume(name string) *v1.PersistentVolume {
+	pv, _ := l.pvs.Get(name)
 	return pv
 }
 
-// claimOf finds the claim that the PersistentVolume is bound to, nil for none.
-func (m *Monitor) claimOf(pv string) *v1.PersistentVolumeClaim { return m.look.claimOf(pv) }
-
-func (l listers) claimOf(name string) *v1.PersistentVolumeClaim {
+// claimOf returns the claim that a PersistentVolume is bound to, or nil.
+func (l *listers) claimOf(name string) *v1.PersistentVolumeClaim {
 	pv, err := l.pvs.Get(name)
 	if err != nil || pv.Spec.ClaimRef == nil {
 		return nil
@@ -283,7 +240,7 @@ func (l listers) claimOf(name string) *v1.PersistentVolumeClaim {
 
 // bound reports whether the PersistentVolume is bound to a claim, shown in the
 // cache or not.
-func (l listers) bound(name string) bool {
+func (l *listers) bound(name string) bool {
 	pv, err := l.pvs.Get(name)
 	return err == nil && pv.Status.Phase == v1.VolumeBound
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -37,7 +39,7 @@ func (t *timers) set(at time.Time, key volume.Key) { heap.Push(t, timer{at: at, 
 
 // pop takes the keys whose time has come, each once.
 func (t *timers) pop(now time.Time) []volume.Key {
-	keys := map[volume.Key]struct{}{}
+	keys := sets.Set[volume.Key]{}
 	for len(*t) > 0 && !(*t)[0].at.After(now) {
 		keys[heap.Pop(t).(timer).key] = struct{}{}
 	}

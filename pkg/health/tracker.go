@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -27,43 +29,43 @@ type tracker struct {
 	entries map[volume.Key]*entry
 	// byOrigin lists the keys that a stored status speaks of, and byNode those
 	// with an entry.
-	byOrigin map[origin]map[volume.Key]struct{}
-	byNode   map[string]map[volume.Key]struct{}
+	byOrigin map[origin]sets.Set[volume.Key]
+	byNode   map[string]sets.Set[volume.Key]
 	// attached are the keys with a VolumeAttachment.
-	attached map[volume.Key]struct{}
+	attached sets.Set[volume.Key]
 	timers   timers
 
 	// told is what transitions have been made of; dirty are the keys to
 	// compare with it.
 	told  map[volume.Key]Status
-	dirty map[volume.Key]struct{}
+	dirty sets.Set[volume.Key]
 	// claims are the volumes of which the controller plugin says something else
 	// than before.
-	claims map[volume.Handle]struct{}
+	claims sets.Set[volume.Handle]
 }
 
 func newTracker(r rules) *tracker {
 	return &tracker{
 		rules:    r,
 		entries:  map[volume.Key]*entry{},
-		byOrigin: map[origin]map[volume.Key]struct{}{},
-		byNode:   map[string]map[volume.Key]struct{}{},
-		attached: map[volume.Key]struct{}{},
+		byOrigin: map[origin]sets.Set[volume.Key]{},
+		byNode:   map[string]sets.Set[volume.Key]{},
+		attached: sets.Set[volume.Key]{},
 		told:     map[volume.Key]Status{},
-		dirty:    map[volume.Key]struct{}{},
-		claims:   map[volume.Handle]struct{}{},
+		dirty:    sets.Set[volume.Key]{},
+		claims:   sets.Set[volume.Handle]{},
 	}
 }
 
 // observeSweep takes one pass over the driver's volumes. asked are the volumes
 // that the pass was about; others are somebody else's and ignored.
-func (t *tracker) observeSweep(s volume.Sweep, asked map[volume.Handle]struct{}, now time.Time) {
-	named := map[volume.Key]struct{}{}
+func (t *tracker) observeSweep(s volume.Sweep, asked sets.Set[volume.Handle], now time.Time) {
+	named := sets.Set[volume.Key]{}
 	for _, r := range mergeReadings(s.Readings) {
-		if _, ok := asked[r.Key.Handle]; !ok {
+		if !asked.Has(r.Key.Handle) {
 			continue
 		}
-		named[r.Key] = struct{}{}
+		named.Insert(r.Key)
 		t.observePolled(r, now)
 	}
 	if !s.Complete || !s.AbnormalOnly {
@@ -71,9 +73,7 @@ func (t *tracker) observeSweep(s volume.Sweep, asked map[volume.Handle]struct{},
 	}
 	for key, e := range t.entries {
 		w := e.words[origin{source: volume.SourceController}]
-		_, isNamed := named[key]
-		_, isAsked := asked[key.Handle]
-		if w == nil || isNamed || !isAsked {
+		if w == nil || named.Has(key) || !asked.Has(key.Handle) {
 			continue
 		}
 		if w.miss() {
@@ -100,12 +100,7 @@ func (t *tracker) observePolled(r volume.Reading, now time.Time) {
 		t.clear(r.Key, o.source)
 		return
 	}
-	e = t.entryOf(r.Key)
-	w := e.words[o]
-	if w == nil {
-		w = &word{}
-		e.words[o] = w
-	}
+	w := t.ensureObservation(r.Key, o)
 	if !slices.Equal(w.conditions, r.Conditions) {
 		t.claimChanged(r.Key)
 	}
@@ -131,18 +126,18 @@ func (t *tracker) remember(key volume.Key, conditions []volume.Condition, now ti
 // not say any more is withdrawn: an absence, which changes nothing that is
 // confirmed.
 func (t *tracker) tell(o origin, readings []volume.Reading, now time.Time) {
-	said := map[volume.Key]struct{}{}
+	said := sets.Set[volume.Key]{}
 	for _, r := range mergeReadings(readings) {
-		said[r.Key] = struct{}{}
+		said.Insert(r.Key)
 		t.observeStored(o, r)
 	}
 	for key := range t.byOrigin[o] {
-		if _, ok := said[key]; ok {
+		if said.Has(key) {
 			continue
 		}
 		t.withdraw(key, o, now)
 		if t.entries[key] != nil && t.entries[key].words[o] != nil {
-			said[key] = struct{}{} // Kept, so it is still the object's.
+			said.Insert(key) // Kept, so it is still the object's.
 		}
 	}
 	if len(said) == 0 {
@@ -159,7 +154,7 @@ func (t *tracker) end(o origin, now time.Time) {
 	for key := range t.byOrigin[o] {
 		// What was not confirmed yet stays in doubt until the node lets go of the volume.
 		e := t.entries[key]
-		_, attached := t.attached[key]
+		attached := t.attached.Has(key)
 		if w := e.words[o]; attached && e.suspicion == nil && w.state == volume.StateInaccessible && !w.confirmed() {
 			t.keep(key, *w, o.source, now, now.Add(t.rules.suspectFor))
 		}
@@ -189,12 +184,7 @@ func (t *tracker) dropWord(key volume.Key, o origin) {
 // status that nobody rewrote proves nothing about today.
 func (t *tracker) observeStored(o origin, r volume.Reading) {
 	state, worst := classify(r.Conditions)
-	e := t.entryOf(r.Key)
-	w := e.words[o]
-	if w == nil {
-		w = &word{}
-		e.words[o] = w
-	}
+	w := t.ensureObservation(r.Key, o)
 	changed := w.say(state, worst, r.Conditions, r.Started)
 	switch {
 	case !changed:
@@ -214,7 +204,7 @@ func (t *tracker) withdraw(key volume.Key, o origin, now time.Time) {
 		return
 	}
 	w := e.words[o]
-	_, attached := t.attached[key]
+	attached := t.attached.Has(key)
 	switch {
 	case w.gone:
 		return // Since before.
@@ -297,19 +287,27 @@ func (t *tracker) entryOf(key volume.Key) *entry {
 		e = &entry{words: map[origin]*word{}}
 		t.entries[key] = e
 		if t.byNode[key.Node] == nil {
-			t.byNode[key.Node] = map[volume.Key]struct{}{}
+			t.byNode[key.Node] = sets.Set[volume.Key]{}
 		}
-		t.byNode[key.Node][key] = struct{}{}
+		t.byNode[key.Node].Insert(key)
 	}
 	return e
 }
 
-func (t *tracker) touch(key volume.Key) { t.dirty[key] = struct{}{} }
+func (t *tracker) ensureObservation(key volume.Key, o origin) *word {
+	e := t.entryOf(key)
+	if e.words[o] == nil {
+		e.words[o] = &word{}
+	}
+	return e.words[o]
+}
+
+func (t *tracker) touch(key volume.Key) { t.dirty.Insert(key) }
 
 // claimChanged notes that the claims of the volume may have to say something
 // else: the controller plugin does, or the volume has another claim.
 func (t *tracker) claimChanged(key volume.Key) {
 	if key.Everywhere() {
-		t.claims[key.Handle] = struct{}{}
+		t.claims.Insert(key.Handle)
 	}
 }

@@ -1,10 +1,12 @@
 package health
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -44,7 +46,7 @@ func TestConfirmationIsDueAtExactlyItsTime(t *testing.T) {
 	tr := newTracker(testRules)
 	tr.tell(origin{volume.SourcePodStatus, "p"}, []volume.Reading{inaccessible(key, t0)}, t0)
 	due := t0.Add(testRules.confirmAfter)
-	if next, ok := tr.next(); !ok || !next.Equal(due) {
+	if next, ok := tr.timers.next(); !ok || !next.Equal(due) {
 		t.Fatalf("next is %v, want %v", next, due)
 	}
 	if checks := tr.tick(due.Add(-1)); len(checks) != 0 {
@@ -96,9 +98,13 @@ func TestAnswerThatComesTooLateIsIgnored(t *testing.T) {
 }
 
 func TestFailedReadsBackOff(t *testing.T) {
+	tr, now := newTracker(testRules), t0.Add(testRules.confirmAfter)
+	tr.tell(origin{volume.SourcePodStatus, "p"}, []volume.Reading{inaccessible(volume.Key{Handle: "vol", Node: "n1"}, t0)}, t0)
 	var got []time.Duration
-	for failures := range 7 {
-		got = append(got, retryAfter(failures))
+	for range 7 {
+		tr.verify(answer{check: tr.tick(now)[0], err: errors.New("unavailable")}, now)
+		next, _ := tr.timers.next()
+		got, now = append(got, next.Sub(now)), next
 	}
 	s := time.Second
 	if want := []time.Duration{s, 2 * s, 4 * s, 8 * s, 16 * s, 30 * s, 30 * s}; !cmp.Equal(want, got) {
@@ -282,7 +288,7 @@ func TestWorseStateStartsOver(t *testing.T) {
 
 func TestRememberedStatusIsNoAnswer(t *testing.T) {
 	key := volume.Key{Handle: "vol"}
-	asked := map[volume.Handle]struct{}{"vol": {}}
+	asked := sets.Set[volume.Handle]{"vol": {}}
 	tr := newTracker(testRules)
 	tr.remember(key, []volume.Condition{{Kind: volume.Inaccessible, Reason: "R"}}, t0)
 	for i := range testRules.confirmations {

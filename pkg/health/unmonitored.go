@@ -10,21 +10,16 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
-
-// EventNotMonitored on a Node: its node monitor does not work, so that volumes may fail there
-// unnoticed.
-const EventNotMonitored = "NodeNotMonitored"
 
 const (
 	// monitorsEvery is how often the node monitors are checked.
 	monitorsEvery = 30 * time.Second
 	// unmonitoredAfter is how long a node may lack its monitor without an event, as in a rollout.
 	unmonitoredAfter = time.Minute
-	// unmonitoredAgain is when the event is repeated: the API server keeps events for an hour.
-	unmonitoredAgain = 30 * time.Minute
 	// monitorContainer is the name that the chart gives the node monitor's container.
 	monitorContainer = "ha-sidecar-node-monitor"
 )
@@ -47,7 +42,7 @@ func (m *Monitor) checkMonitors(now time.Time) {
 		case !inUse:
 			at = time.Time{}
 		case !now.Before(at) && m.cfg.Recorder != nil:
-			at = now.Add(unmonitoredAgain)
+			at = now.Add(events.RepeatAfter)
 			m.cfg.Recorder.Eventf(kube.NodeReference(csiNode.Name), v1.EventTypeWarning, EventNotMonitored,
 				"Volumes of %s are not monitored on this node: %s. Check the log of container %s, and restart it.", m.cfg.DriverName, why, monitorContainer)
 		}
