@@ -1,11 +1,13 @@
 package health
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -166,4 +168,24 @@ func (m *Monitor) nodeNotReady(handle volume.Handle) string {
 		}
 	}
 	return ""
+}
+
+// report logs a transition and makes its event.
+func (m *Monitor) report(ctx context.Context, change transition) {
+	to := change.to
+	if change.from.State != to.State || change.from.Confirmed != to.Confirmed || change.from.Waiting != to.Waiting || change.from.Suspect() != to.Suspect() {
+		klog.FromContext(ctx).Info("Health of volume changed",
+			"volumeHandle", to.Key.Handle, "node", to.Key.Node, "from", change.from.State, "to", to.State,
+			"confirmed", to.Confirmed, "waitingFor", to.Waiting, "suspect", to.Suspect(), "source", to.Source,
+			"reason", to.Reason, "message", text.Prefix(to.Message, maxMessageBytes))
+	}
+	n, ok := m.announcer.noticeOf(change, m.cfg.Clock.Now())
+	if !ok || m.cfg.Recorder == nil {
+		return
+	}
+	for _, pv := range m.volumes.of(to.Key.Handle) {
+		if claim := m.look.claimOf(pv); claim != nil {
+			m.cfg.Recorder.Event(claim, n.eventType, n.reason, text.Prefix(n.message, maxMessageBytes))
+		}
+	}
 }

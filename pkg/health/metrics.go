@@ -2,8 +2,11 @@ package health
 
 import (
 	"fmt"
+	"time"
 
 	"k8s.io/component-base/metrics"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // instruments are the metrics of a Monitor.
@@ -83,4 +86,43 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 		}
 	}
 	return m, nil
+}
+
+// measure sets the gauges from a snapshot.
+func (m *Monitor) measure(s *snapshot) {
+	counts := s.worstByState()
+	rest := len(m.volumes.names)
+	for _, state := range []volume.State{volume.StateDegraded, volume.StateInaccessible, volume.StateDataLoss} {
+		m.metrics.volumes.WithLabelValues(string(state)).Set(float64(counts[state]))
+		rest -= counts[state]
+	}
+	unknown := max(0, rest)
+	if m.heard {
+		unknown = min(unknown, m.unheard)
+	}
+	m.metrics.volumes.WithLabelValues(string(volume.StateUnknown)).Set(float64(unknown))
+	m.metrics.volumes.WithLabelValues(string(volume.StateHealthy)).Set(float64(max(0, rest-unknown)))
+
+	waiting := map[Waiting]int{}
+	for i := range s.statuses {
+		waiting[s.statuses[i].Waiting]++
+	}
+	for _, w := range []Waiting{WaitingForLease, WaitingForReport, WaitingForRead} {
+		m.metrics.waiting.WithLabelValues(string(w)).Set(float64(waiting[w]))
+	}
+}
+
+func (m *Monitor) measureSweep(sweep volume.Sweep, err error, start time.Time) {
+	now := m.cfg.Clock.Now()
+	m.metrics.sweepDuration.Observe(now.Sub(start).Seconds())
+	m.metrics.skipped.Add(float64(sweep.Skipped))
+	switch {
+	case err != nil:
+		m.metrics.sweeps.WithLabelValues("failed").Inc()
+	case sweep.Complete:
+		m.metrics.sweeps.WithLabelValues("complete").Inc()
+		m.metrics.lastComplete.Set(float64(now.Unix()))
+	default:
+		m.metrics.sweeps.WithLabelValues("partial").Inc()
+	}
 }

@@ -10,11 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	coordinationlisters "k8s.io/client-go/listers/coordination/v1"
-	corelisters "k8s.io/client-go/listers/core/v1"
-	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -66,17 +65,6 @@ type Monitor struct {
 
 	changed chan struct{}
 	current atomic.Pointer[snapshot] // nil until Run has read the caches
-}
-
-// listers read the shared caches; what they return is never changed.
-type listers struct {
-	pvs      corelisters.PersistentVolumeLister
-	claims   corelisters.PersistentVolumeClaimLister
-	pods     corelisters.PodLister
-	nodes    corelisters.NodeLister
-	vas      storagelisters.VolumeAttachmentLister
-	csiNodes storagelisters.CSINodeLister
-	leases   coordinationlisters.LeaseLister
 }
 
 // maxReads bounds the live reads under way at one time.
@@ -209,4 +197,95 @@ func (m *Monitor) Statuses() []Status {
 		return s.statuses
 	}
 	return nil
+}
+
+// panicPause is how long the event loop leaves what is due alone after a panic
+// in it: an entry that panics each time must not make the loop spin.
+const panicPause = time.Second
+
+// idle is how long the loop sleeps when nothing is due.
+const idle = time.Hour
+
+// leasesEvery is how often the Leases of the nodes with volumes are checked.
+const leasesEvery = time.Second
+
+// loop is the one owner of the tracker: it takes what came in, lets the tracker
+// do what is due, and publishes the outcome.
+func (m *Monitor) loop(ctx context.Context) {
+	now := m.cfg.Clock.Now()
+	m.drain(ctx, now)
+	m.recall(ctx, now)
+	m.publish(ctx, true)
+	timer := m.cfg.Clock.NewTimer(m.untilNext())
+	defer timer.Stop()
+	leases := m.cfg.Clock.NewTicker(leasesEvery)
+	defer leases.Stop()
+	monitors := m.cfg.Clock.NewTicker(monitorsEvery)
+	defer monitors.Stop()
+	for {
+		work := func() {}
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.inbox.ready:
+			work = func() { m.drain(ctx, m.cfg.Clock.Now()) }
+		case result := <-m.swept:
+			work = func() { m.takeSweep(result) }
+		case r := <-m.mounts:
+			work = func() { m.takeMount(r) }
+		case a := <-m.answers:
+			work = func() { m.takeAnswers(ctx, a) }
+		case <-leases.C():
+			work = func() { m.checkLeases(m.cfg.Clock.Now()); m.checkReports(m.cfg.Clock.Now()) }
+		case <-monitors.C():
+			work = func() { m.checkMonitors(m.cfg.Clock.Now()) }
+		case <-timer.C():
+		}
+		timer.Reset(m.step(ctx, work))
+	}
+}
+
+// step does the work and what is due after it, and returns how long the loop may
+// sleep then.
+func (m *Monitor) step(ctx context.Context, work func()) time.Duration {
+	pause := time.Duration(0)
+	for _, f := range []func(){work, func() { m.startChecks(ctx) }, func() { m.publish(ctx, false) }} {
+		if runner.Recover(klog.FromContext(ctx), m.metrics.panics, func() error { f(); return nil }) != nil {
+			pause = panicPause
+		}
+	}
+	return max(pause, m.untilNext())
+}
+
+func (m *Monitor) untilNext() time.Duration {
+	next, ok := m.tracker.timers.next()
+	if !ok {
+		return idle
+	}
+	return max(0, next.Sub(m.cfg.Clock.Now()))
+}
+
+// publish makes a new snapshot where anything changed, and tells the world.
+func (m *Monitor) publish(ctx context.Context, always bool) {
+	changes := m.tracker.transitions()
+	if len(changes) > 0 || always {
+		s := m.tracker.snapshot()
+		m.current.Store(s)
+		select {
+		case m.changed <- struct{}{}:
+		default:
+		}
+		m.measure(s)
+	}
+	for _, change := range changes {
+		m.report(ctx, change)
+	}
+	for _, change := range m.tracker.claimChanges() {
+		if m.writer == nil {
+			continue
+		}
+		for _, pv := range m.volumes.of(change.handle) {
+			m.writer.want(pv, change.conditions, m.cfg.Clock.Now())
+		}
+	}
 }

@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
+	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -22,254 +19,12 @@ import (
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
-	"k8s.io/klog/v2"
-	"k8s.io/klog/v2/ktesting"
-	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
-
-// scripted is a driver that says what the test wants.
-type scripted struct {
-	mu     sync.Mutex
-	sweep  volume.Sweep
-	err    error
-	asked  [][]volume.Handle
-	starts []time.Time
-	takes  time.Duration
-	busy   int
-	worst  int // most sweeps under way at one time
-}
-
-func (s *scripted) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
-	s.mu.Lock()
-	s.asked = append(s.asked, handles)
-	s.starts = append(s.starts, time.Now())
-	s.busy++
-	s.worst = max(s.worst, s.busy)
-	takes := s.takes
-	s.mu.Unlock()
-	select {
-	case <-time.After(takes):
-	case <-ctx.Done():
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.busy--
-	sweep := s.sweep
-	sweep.Readings = slices.Clone(sweep.Readings)
-	for i := range sweep.Readings {
-		sweep.Readings[i].Started = time.Now()
-		sweep.Readings[i].Source = volume.SourceController
-	}
-	return sweep, s.err
-}
-
-func (s *scripted) says(complete, abnormalOnly bool, readings ...volume.Reading) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.sweep, s.err = volume.Sweep{Complete: complete, AbnormalOnly: abnormalOnly, Readings: readings}, nil
-}
-
-func (s *scripted) fails(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.err = err
-}
-
-// rig is a Monitor on a fake API server, in a bubble of its own time.
-type rig struct {
-	t        *testing.T
-	ctx      context.Context
-	client   *fakeapi.Server
-	driver   *scripted
-	recorder *record.FakeRecorder
-	registry metrics.KubeRegistry
-	monitor  *Monitor
-	renewals int
-}
-
-// run starts a Monitor over objects and calls f beside it, then ends all.
-func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*rig)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		logger := ktesting.NewLogger(t, ktesting.NewConfig())
-		ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logger))
-		r := &rig{
-			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &scripted{},
-			recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
-		}
-		factory := informers.NewSharedInformerFactory(r.client, 0)
-		leaseInformer := coordinationinformers.NewLeaseInformer(r.client, v1.NamespaceNodeLease, 0, cache.Indexers{})
-		cfg := Config{
-			DriverName: driver, Sweeper: r.driver, Client: r.client, Informers: factory,
-			LeaseInformer: leaseInformer, Recorder: r.recorder, Registry: r.registry,
-		}
-		if change != nil {
-			change(&cfg)
-		}
-		var err error
-		if r.monitor, err = New(cfg); err != nil {
-			t.Fatal(err)
-		}
-		if r.monitor.Recovered("vol", "n1") || r.monitor.Verdicts() != nil {
-			t.Error("something is known before Run")
-		}
-		factory.Start(ctx.Done())
-		var wg sync.WaitGroup
-		wg.Go(func() { leaseInformer.RunWithContext(ctx) })
-		wg.Go(func() {
-			if err := r.monitor.Run(ctx); err != nil {
-				t.Errorf("Run: %v", err)
-			}
-		})
-		time.Sleep(time.Second) // Caches are waited for by polling.
-		synctest.Wait()
-		f(r)
-		cancel()
-		wg.Wait()
-		factory.Shutdown()
-	})
-}
-
-// Verdicts on volume "vol", as wantVerdicts expects them.
-const (
-	unconfirmedOnN1 = "vol@n1 Inaccessible confirmed=false suspect=false"
-	confirmedOnN1   = "vol@n1 Inaccessible confirmed=true suspect=false"
-	suspectOnN1     = "vol@n1 Inaccessible confirmed=true suspect=true"
-)
-
-// volReading is the controller plugin's reading of volume "vol".
-func volReading(kind volume.ConditionKind, reason string) volume.Reading {
-	return volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: kind, Reason: reason}}}
-}
-
-// sleep advances the time and waits until the monitor is idle.
-func (r *rig) sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
-// flush also fires the timers that are due at once.
-func (r *rig) settle() { r.sleep(time.Millisecond) }
-
-// react has the server answer some requests so. The monitor may be making others meanwhile.
-func (r *rig) react(verb, resource string, answer clienttesting.ReactionFunc) {
-	r.client.Lock()
-	defer r.client.Unlock()
-	r.client.PrependReactor(verb, resource, answer)
-}
-
-func (r *rig) must(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-// renew has the kubelet of the node renew its Lease, at a time of its own.
-func (r *rig) renew(node string) {
-	r.t.Helper()
-	r.renewals++
-	lease := newLease(node, t0.Add(time.Duration(r.renewals)*time.Second))
-	_, err := r.client.CoordinationV1().Leases(v1.NamespaceNodeLease).Update(r.ctx, lease, metav1.UpdateOptions{})
-	r.must(err)
-	synctest.Wait()
-}
-
-func (r *rig) setPod(pod *v1.Pod) {
-	r.t.Helper()
-	_, err := r.client.CoreV1().Pods(pod.Namespace).UpdateStatus(r.ctx, pod, metav1.UpdateOptions{})
-	r.must(err)
-	synctest.Wait()
-}
-
-func (r *rig) claim(pv string) *v1.PersistentVolumeClaim {
-	return fakeapi.Get[v1.PersistentVolumeClaim](r.client, "default", "claim-"+pv)
-}
-
-// events drains the events so far.
-func (r *rig) events() []string {
-	var list []string
-	for len(r.recorder.Events) > 0 {
-		list = append(list, <-r.recorder.Events)
-	}
-	return list
-}
-
-func (r *rig) wantEvents(parts ...string) {
-	r.t.Helper()
-	if got := r.events(); !slices.EqualFunc(got, parts, strings.Contains) {
-		r.t.Fatalf("events %q, want %q", got, parts)
-	}
-}
-
-// verdicts renders the verdicts on one line each.
-func (r *rig) verdicts() []string {
-	var list []string
-	for _, v := range r.monitor.Verdicts() {
-		list = append(list, fmt.Sprintf("%s@%s %s confirmed=%v suspect=%v", v.Key.Handle, v.Key.Node, v.State, v.Confirmed, v.Suspect()))
-	}
-	return list
-}
-
-func (r *rig) wantVerdicts(want ...string) {
-	r.t.Helper()
-	if got := r.verdicts(); !slices.Equal(got, want) {
-		r.t.Fatalf("verdicts %q, want %q", got, want)
-	}
-}
-
-func (r *rig) wantMetric(want string) {
-	r.t.Helper()
-	name, _, _ := strings.Cut(want, " ")
-	name, _, _ = strings.Cut(name, "{")
-	families, err := r.registry.Gather()
-	r.must(err)
-	var text strings.Builder
-	for _, family := range families {
-		if family.GetName() == name {
-			for _, m := range family.GetMetric() {
-				labels := []string{}
-				for _, l := range m.GetLabel() {
-					labels = append(labels, l.GetName()+"="+l.GetValue())
-				}
-				fmt.Fprintf(&text, "%s{%s} %v\n", name, strings.Join(labels, ","), m.GetCounter().GetValue()+m.GetGauge().GetValue())
-			}
-		}
-	}
-	if !strings.Contains(text.String(), want+"\n") {
-		r.t.Fatalf("metrics:\n%swant %s", text.String(), want)
-	}
-}
-
-func newLease(node string, renewed time.Time) *coordinationv1.Lease {
-	return &coordinationv1.Lease{
-		ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: node},
-		Spec:       coordinationv1.LeaseSpec{RenewTime: ptr.To(metav1.NewMicroTime(renewed))},
-	}
-}
-
-func newVA(pv, node string) *storagev1.VolumeAttachment {
-	return &storagev1.VolumeAttachment{
-		ObjectMeta: metav1.ObjectMeta{Name: "va-" + pv + "-" + node},
-		Spec: storagev1.VolumeAttachmentSpec{
-			Attacher: driver, NodeName: node,
-			Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: ptr.To(pv)},
-		},
-		Status: storagev1.VolumeAttachmentStatus{Attached: true},
-	}
-}
-
-// world is a volume "vol" on PersistentVolume "pv", used by pod "p" on node n1.
-func world(more ...runtime.Object) []runtime.Object {
-	pod := newPod("p", "n1", "pv")
-	pod.Status.VolumeHealth = nil
-	return append([]runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), newCSINode("n1")}, more...)
-}
 
 func TestPodStatusIsConfirmedInTime(t *testing.T) {
 	run(t, nil, world(), func(r *rig) {
@@ -451,120 +206,6 @@ func TestUnreachableStorageOfANode(t *testing.T) {
 	})
 }
 
-func TestSweepsWriteTheClaim(t *testing.T) {
-	down := volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "ArrayDown", Message: "no array"}}}
-	foreign := volume.Reading{Key: volume.Key{Handle: "foreign"}, Conditions: down.Conditions}
-	run(t, nil, world(), func(r *rig) {
-		r.driver.says(true, true, down, foreign)
-		r.sleep(2 * DefaultInterval)
-		r.wantVerdicts("vol@ Inaccessible confirmed=false suspect=false")
-		status := r.claim("pv").Status.HealthStatus
-		want := v1.VolumeHealthCondition{Status: "Inaccessible", Reason: "ArrayDown", Message: "no array"}
-		if status == nil || len(status.HealthConditions) != 1 || status.HealthConditions[0] != want || status.LastTransitionTime.IsZero() {
-			t.Fatalf("status of the claim: %+v", status)
-		}
-		r.wantEvents()
-		r.sleep(3 * DefaultInterval)
-		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
-		r.wantEvents("No pod is moved, since that cannot help")
-
-		// Failing sweeps change nothing.
-		r.driver.fails(errors.New("away"))
-		r.sleep(10 * DefaultInterval)
-		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
-
-		r.driver.says(true, true)
-		r.sleep(4 * DefaultInterval)
-		r.wantVerdicts()
-		r.wantEvents("healthy again")
-		after := r.claim("pv").Status.HealthStatus
-		if after == nil || len(after.HealthConditions) != 0 || !after.LastTransitionTime.After(status.LastTransitionTime.Time) {
-			t.Fatalf("status of the claim: %+v", after)
-		}
-		if n := r.patches(); n != 2 {
-			t.Errorf("%d writes, want one for each change", n)
-		}
-	})
-}
-
-func (r *rig) patches() int {
-	n := 0
-	for _, a := range r.client.Actions() {
-		if a.Matches("patch", "persistentvolumeclaims/status") || a.GetVerb() == "patch" && a.GetSubresource() == "status" {
-			n++
-		}
-	}
-	return n
-}
-
-func TestSweepLoop(t *testing.T) {
-	run(t, nil, world(newPV("pv-0", "twin"), newPV("pv-1", "twin")), func(r *rig) {
-		r.driver.mu.Lock()
-		r.driver.takes = 2 * DefaultInterval // A slow driver is not asked twice at a time.
-		r.driver.mu.Unlock()
-		time.Sleep(10 * DefaultInterval)
-		r.driver.mu.Lock()
-		defer r.driver.mu.Unlock()
-		if r.driver.worst != 1 {
-			t.Errorf("%d sweeps at one time", r.driver.worst)
-		}
-		if first := r.driver.starts[1].Sub(r.driver.starts[0]); first < DefaultInterval || first > DefaultInterval*11/10 {
-			t.Errorf("the second sweep came %v after the first", first)
-		}
-		if want := []volume.Handle{"twin", "vol"}; !slices.Equal(r.driver.asked[0], want) {
-			t.Errorf("asked about %v, want %v", r.driver.asked[0], want)
-		}
-	})
-}
-
-// TestConfirmedWithin: neither the jitter of the sweeps nor a driver that takes
-// its time makes a confirmation take longer than is said.
-func TestConfirmedWithin(t *testing.T) {
-	within := ConfirmedWithin(DefaultInterval, DefaultConfirmations, DefaultConfirmAfter)
-	if least := DefaultConfirmations * DefaultInterval * 11 / 10; within != least {
-		t.Errorf("confirmed within %v, want %v", within, least)
-	}
-	if got := ConfirmedWithin(time.Second, 1, time.Minute); got <= time.Minute {
-		t.Errorf("stored statuses of an age of a minute are confirmed within %v", got)
-	}
-	run(t, nil, world(), func(r *rig) {
-		r.driver.says(true, true, inaccessible(volume.Key{Handle: "vol", Node: "n1"}, t0))
-		r.driver.mu.Lock()
-		r.driver.takes = DefaultInterval / DefaultConfirmations
-		r.driver.mu.Unlock()
-		r.sleep(2 * within)
-		v := r.monitor.Verdicts()
-		if len(v) != 1 || !v[0].Confirmed || v[0].ConfirmedAt.Sub(v[0].Since) > within {
-			t.Fatalf("verdicts %+v", v)
-		}
-	})
-}
-
-func TestSweepMetrics(t *testing.T) {
-	run(t, nil, world(newPV("pv-2", "vol-2"), newClaim("pv-2")), func(r *rig) {
-		r.wantMetric("ha_sidecar_health_sweeps_total{result=partial} 1")
-		r.wantMetric("ha_sidecar_volumes{state=Unknown} 2")
-		r.driver.fails(errors.New("away"))
-		r.sleep(DefaultInterval * 11 / 10)
-		r.wantMetric("ha_sidecar_health_sweeps_total{result=failed} 1")
-		r.driver.says(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}})
-		r.sleep(DefaultInterval * 11 / 10)
-		r.wantMetric("ha_sidecar_health_sweeps_total{result=complete} 1")
-		r.wantMetric(fmt.Sprintf("ha_sidecar_health_last_complete_sweep_timestamp_seconds{} %v", float64(r.driver.starts[2].Unix())))
-		r.wantMetric("ha_sidecar_volumes{state=Healthy} 1")
-		r.wantMetric("ha_sidecar_volumes{state=Unknown} 1")
-	})
-}
-
-func TestLegacyFailover(t *testing.T) {
-	legacy := func(c *Config) { c.LegacyAbnormal = LegacyFailover }
-	run(t, legacy, world(), func(r *rig) {
-		r.driver.says(true, false, volReading(volume.Abnormal, "R"))
-		r.sleep(5 * DefaultInterval)
-		r.wantVerdicts("vol@ Degraded confirmed=true suspect=false", "vol@n1 Inaccessible confirmed=true suspect=false")
-	})
-}
-
 func TestRecallsWhatWasBelievedBefore(t *testing.T) {
 	claim := newClaim("pv")
 	claim.Status.HealthStatus = &v1.VolumeHealthStatus{HealthConditions: []v1.VolumeHealthCondition{{Status: "Inaccessible", Reason: "ArrayDown"}}}
@@ -604,61 +245,6 @@ func TestRecallsWhatWasBelievedBefore(t *testing.T) {
 		r.sleep(4 * DefaultInterval)
 		if status := r.claim("pv").Status.HealthStatus; len(status.HealthConditions) != 0 {
 			t.Errorf("status of the claim: %+v", status)
-		}
-	})
-}
-
-func TestServerWithoutTheField(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
-		var upgraded atomic.Bool
-		r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
-			return !upgraded.Load(), newClaim("pv"), nil
-		})
-		r.driver.says(true, true, volReading(volume.Degraded, "R"))
-		r.sleep(supportRetry - time.Minute)
-		if n := r.patches(); n != 1 {
-			t.Errorf("%d writes, want 1", n)
-		}
-		r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=unsupported} 1")
-		upgraded.Store(true) // The server was upgraded.
-		r.sleep(2 * time.Minute)
-		if status := r.claim("pv").Status.HealthStatus; status == nil || len(status.HealthConditions) != 1 {
-			t.Errorf("status of the claim: %+v", status)
-		}
-	})
-}
-
-func TestClaimWriteErrors(t *testing.T) {
-	for result, answer := range map[string]error{
-		"forbidden": apierrors.NewForbidden(v1.Resource("persistentvolumeclaims"), "claim-pv", errors.New("no")),
-		"failed":    apierrors.NewInternalError(errors.New("no")),
-	} {
-		t.Run(result, func(t *testing.T) {
-			run(t, nil, world(), func(r *rig) {
-				left := 3
-				r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
-					left--
-					return left >= 0, nil, answer
-				})
-				r.driver.says(true, true, volReading(volume.Degraded, "R"))
-				r.sleep(3 * DefaultInterval)
-				r.wantMetric(fmt.Sprintf("ha_sidecar_health_claim_status_writes_total{result=%s} 3", result))
-				r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=written} 1")
-				if status := r.claim("pv").Status.HealthStatus; status == nil {
-					t.Error("not written after all")
-				}
-			})
-		})
-	}
-}
-
-func TestClaimStatusCanBeSwitchedOff(t *testing.T) {
-	run(t, func(c *Config) { c.DisableClaimStatus, c.Recorder = true, nil }, world(), func(r *rig) {
-		r.driver.says(true, true, volReading(volume.DataLoss, "R"))
-		r.sleep(5 * DefaultInterval)
-		r.wantVerdicts("vol@ DataLoss confirmed=true suspect=false")
-		if n := r.patches(); n != 0 {
-			t.Errorf("%d writes", n)
 		}
 	})
 }
@@ -726,4 +312,125 @@ func TestConfigIsValidated(t *testing.T) {
 	if _, err := New(c); err == nil {
 		t.Error("the metrics were registered twice")
 	}
+}
+
+// Volumes of an in-tree plugin that were migrated to the driver are watched as any
+// other.
+func TestFoundD9_MigratedVolumesAreWatched(t *testing.T) {
+	const ebs = "ebs.csi.aws.com"
+	pv := newPV("pv", "")
+	pv.Annotations = map[string]string{kube.AnnotationMigratedTo: ebs}
+	pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "aws://eu-west-1a/vol-0123456789abcdef0"}}
+	va := newVA("pv", "n1")
+	va.Spec.Attacher = ebs
+	run(t, func(c *Config) { c.DriverName = ebs }, []runtime.Object{pv, newClaim("pv"), newPod("p", "n1", "pv", pathsLost), va, newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *rig) {
+		r.later(1)
+		r.wantVerdicts("vol-0123456789abcdef0@n1 Inaccessible confirmed=true suspect=false")
+		if asked := r.driver.asked[0]; len(asked) != 1 || asked[0] != "vol-0123456789abcdef0" {
+			t.Errorf("the driver was asked for %v", asked)
+		}
+	})
+}
+
+func TestInboxHoldsAnItemOnce(t *testing.T) {
+	b := newInbox()
+	one, two := item{kind: kindPod, name: "a"}, item{kind: kindPod, name: "b"}
+	for _, i := range []item{one, two, one} {
+		b.put(i)
+	}
+	<-b.ready
+	if diff := cmp.Diff([]item{one, two}, b.take(), cmp.AllowUnexported(item{})); diff != "" {
+		t.Fatal(diff)
+	}
+	b.put(one)
+	<-b.ready
+	if got := b.take(); len(got) != 1 {
+		t.Fatalf("taken items are not put again: %v", got)
+	}
+}
+
+// broken panics at its first sweep and asks the other driver from then on.
+type broken struct {
+	*scripted
+	sweeps int
+}
+
+func (b *broken) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
+	b.sweeps++
+	if b.sweeps == 1 {
+		panic("a bug")
+	}
+	return b.scripted.Sweep(ctx, handles)
+}
+
+func TestPanicInASweepIsOneFailedSweep(t *testing.T) {
+	b := &broken{scripted: &scripted{}}
+	b.says(true, true, volReading(volume.DataLoss, "Lost"))
+	run(t, func(c *Config) { c.Sweeper = b }, world(), func(r *rig) {
+		r.sleep(2 * DefaultInterval)
+		r.wantMetric("ha_sidecar_health_panics_total{} 1")
+		r.wantMetric("ha_sidecar_volumes{state=DataLoss} 1")
+	})
+}
+
+// An object of the wrong kind in the cache makes the lister panic.
+func TestPanicAtOneObjectLeavesTheOthersAlone(t *testing.T) {
+	var factory informers.SharedInformerFactory
+	run(t, func(c *Config) { factory = c.Informers }, world(newLease("n2", t0)), func(r *rig) {
+		r.driver.says(true, true)
+		store := factory.Core().V1().PersistentVolumeClaims().Informer().GetStore()
+		r.must(store.Add(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceDefault, Name: "claim-bad"}}))
+		bad := newPod("bad", "n1", "bad", pathsLost)
+		r.client.Add(bad)
+		synctest.Wait()
+		r.wantMetric("ha_sidecar_health_panics_total{} 1")
+
+		r.setPod(newPod("p", "n1", "pv", pathsLost))
+		r.wantVerdicts(unconfirmedOnN1)
+
+		r.sleep(10 * DefaultInterval)
+		if again := r.counted("ha_sidecar_health_panics_total"); again < 5 || again > 12 {
+			t.Errorf("%v panics after ten sweeps, want about one more for each", again)
+		}
+		r.must(store.Delete(&v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceDefault, Name: "claim-bad"}}))
+		time.Sleep(2 * DefaultInterval)
+		before := r.counted("ha_sidecar_health_panics_total")
+		time.Sleep(10 * DefaultInterval)
+		if after := r.counted("ha_sidecar_health_panics_total"); after != before {
+			t.Errorf("%v panics after the bad object was gone, want %v", after, before)
+		}
+	})
+}
+
+func TestPanicInALiveReadIsAFailedCheck(t *testing.T) {
+	run(t, nil, world(), func(r *rig) {
+		r.renew("n1")
+		calls := 0
+		r.react("get", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
+			if calls++; calls == 1 {
+				panic("a bug")
+			}
+			return false, nil, nil
+		})
+		r.setPod(newPod("p", "n1", "pv", pathsLost))
+		for range 6 {
+			time.Sleep(DefaultConfirmAfter)
+			r.renew("n1")
+		}
+		r.wantMetric("ha_sidecar_health_panics_total{} 1")
+		r.wantMetric("ha_sidecar_health_checks_total{result=failed} 1")
+		r.wantVerdicts(confirmedOnN1)
+	})
+}
+
+// An entry that panics whenever it is due must not make the loop spin.
+func TestStepPausesAfterAPanic(t *testing.T) {
+	run(t, nil, world(), func(r *rig) {
+		m := &Monitor{cfg: r.monitor.cfg, metrics: r.monitor.metrics, tracker: newTracker(rules{}), leases: newLeases(0)}
+		m.current.Store(&snapshot{})
+		wait := m.step(r.ctx, func() { panic("a bug") })
+		if wait < panicPause {
+			t.Errorf("step() = %v after a panic, want at least %v", wait, panicPause)
+		}
+	})
 }

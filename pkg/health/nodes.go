@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -180,4 +182,106 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseSeen) ([]volu
 	}
 	m.failed.Store(c.node, renewTime)
 	return nodeReadings(whyDown(node), c.keys, m.cfg.Clock.Now()), nil
+}
+
+// leases tells which nodes are seen to be alive. Only a change of renewTime
+// that this process observed counts, timed by its own clock: neither the remote
+// clock nor what was found at first sight proves anything.
+type leases struct {
+	grace time.Duration
+	nodes map[string]leaseSeen
+}
+
+type leaseSeen struct {
+	renewTime time.Time
+	// at is when the renewTime was first observed.
+	at time.Time
+	// renewed: another was observed before it.
+	renewed bool
+	// grace is a little more than half of what the Lease lasts: a kubelet renews it after
+	// a quarter, and its request may hang for as long.
+	grace time.Duration
+}
+
+func newLeases(grace time.Duration) *leases {
+	return &leases{grace: grace, nodes: map[string]leaseSeen{}}
+}
+
+// observe takes a node's renewTime, and reports whether it is a renewal.
+func (l *leases) observe(node string, renewTime, now time.Time) bool {
+	seen, known := l.nodes[node]
+	if known && seen.renewTime.Equal(renewTime) {
+		return false
+	}
+	l.nodes[node] = leaseSeen{renewTime: renewTime, at: now, renewed: known}
+	return known
+}
+
+// silent reports whether a node has not renewed its Lease for longer than the grace.
+func (l *leases) silent(node string, now time.Time) bool {
+	seen, known := l.nodes[node]
+	return known && now.Sub(seen.at) >= max(l.grace, seen.grace)
+}
+
+func (l *leases) forget(node string) { delete(l.nodes, node) }
+
+// fresh reports whether a renewal was observed within the grace.
+func (l *leases) fresh(node string, now time.Time) bool {
+	seen := l.nodes[node]
+	return seen.renewed && now.Sub(seen.at) <= l.grace
+}
+
+// serverEvery is how often it is checked that the API server is available.
+const serverEvery = 5 * time.Second
+
+// availability is for how long the API server has answered without a break. Only then
+// has a node had the chance to renew its Lease.
+type availability struct {
+	mu sync.Mutex
+	// since is when it first answered, zero while it does not; last is the latest answer.
+	since, last time.Time
+}
+
+// note takes a request that began at a time, and whether it was answered.
+func (a *availability) note(began time.Time, answered bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case !answered:
+		a.since = time.Time{}
+	case a.since.IsZero() || began.Sub(a.last) > 2*serverEvery: // this process may have been stopped
+		a.since = began
+	}
+	a.last = began
+}
+
+func (a *availability) availableFor(now time.Time) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.since.IsZero() || now.Sub(a.last) > 2*serverEvery {
+		return 0
+	}
+	return now.Sub(a.since)
+}
+
+// watchServer asks the API server for a Lease at intervals. That there is none of that name
+// is an answer too, and comes from etcd like any other.
+func (m *Monitor) watchServer(ctx context.Context) {
+	ticker := m.cfg.Clock.NewTicker(serverEvery)
+	defer ticker.Stop()
+	for {
+		began := m.cfg.Clock.Now()
+		bounded, cancel := context.WithTimeout(ctx, serverEvery)
+		_, err := m.readRenewTime(bounded, m.cfg.DriverName)
+		cancel()
+		m.server.note(began, err == nil)
+		if err != nil && ctx.Err() == nil {
+			klog.FromContext(ctx).V(1).Info("No node counts as failed for now, since the API server is not available", "reason", err.Error())
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C():
+		}
+	}
 }

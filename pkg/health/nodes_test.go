@@ -16,13 +16,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-func nodeWith(name string, ready v1.ConditionStatus) *v1.Node {
-	return &v1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Status:     v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: ready}}},
-	}
-}
-
 // setReady has the node, or kube-controller-manager for it, post its Ready condition.
 func (r *rig) setReady(node string, ready v1.ConditionStatus) {
 	r.t.Helper()
@@ -274,4 +267,30 @@ func TestVerdictNamesWhyTheNodeIsDown(t *testing.T) {
 		r.must(r.client.CoreV1().Nodes().Delete(r.ctx, "n1", metav1.DeleteOptions{}))
 		want("its Node object was deleted")
 	})
+}
+
+func TestLeases(t *testing.T) {
+	l := newLeases(20 * time.Second)
+	if l.observe("n1", t0, t0); l.fresh("n1", t0) {
+		t.Fatal("fresh at first sight")
+	}
+	if l.observe("n1", t0, t0.Add(time.Second)) || l.fresh("n1", t0.Add(time.Second)) {
+		t.Fatal("the same renewTime again counts as a renewal")
+	}
+	// The remote clock is an hour off; it does not matter.
+	seen := t0.Add(10 * time.Second)
+	if !l.observe("n1", t0.Add(-time.Hour), seen) {
+		t.Fatal("another renewTime is no renewal")
+	}
+	for after, want := range map[time.Duration]bool{0: true, 20 * time.Second: true, 20*time.Second + 1: false} {
+		if got := l.fresh("n1", seen.Add(after)); got != want {
+			t.Errorf("fresh after %v: %v, want %v", after, got, want)
+		}
+	}
+	if l.forget("n1"); l.fresh("n1", seen) {
+		t.Fatal("fresh without a Lease")
+	}
+	if l.fresh("n2", seen) {
+		t.Fatal("an unknown node is fresh")
+	}
 }

@@ -165,3 +165,27 @@ func storageKindOf(status storagev1.StorageHealthStatusType) volume.ConditionKin
 		return volume.UnknownCondition
 	}
 }
+
+// mergeReadings makes one reading of all that speak of the same key, so that a
+// driver which lists a volume twice in one answer is not counted twice. The
+// conditions are united; the order of first sight is kept.
+func mergeReadings(readings []volume.Reading) []volume.Reading {
+	at := make(map[volume.Key]int, len(readings))
+	merged := make([]volume.Reading, 0, len(readings))
+	for _, r := range readings {
+		i, seen := at[r.Key]
+		if !seen {
+			at[r.Key] = len(merged)
+			merged = append(merged, r)
+			continue
+		}
+		conditions := slices.Clone(merged[i].Conditions)
+		for _, c := range r.Conditions {
+			if !slices.Contains(conditions, c) {
+				conditions = append(conditions, c)
+			}
+		}
+		merged[i].Conditions = conditions
+	}
+	return merged
+}

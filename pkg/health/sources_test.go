@@ -7,55 +7,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
-
-const driver = "sim.example.com"
-
-// A volume, its claim and a pod that uses it, all bound to one another.
-
-func newPV(name string, handle volume.Handle) *v1.PersistentVolume {
-	return &v1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("uid-" + name)},
-		Spec: v1.PersistentVolumeSpec{
-			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
-			ClaimRef:    &v1.ObjectReference{Namespace: "default", Name: "claim-" + name, UID: types.UID("uid-claim-" + name)},
-			PersistentVolumeSource: v1.PersistentVolumeSource{
-				CSI: &v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: string(handle)},
-			},
-		},
-		Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound},
-	}
-}
-
-func newClaim(pv string) *v1.PersistentVolumeClaim {
-	return &v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "claim-" + pv, UID: types.UID("uid-claim-" + pv)},
-		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: pv},
-		Status:     v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
-	}
-}
-
-func newPod(name, node, pv string, conditions ...v1.VolumeHealthCondition) *v1.Pod {
-	return &v1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID("uid-" + name)},
-		Spec: v1.PodSpec{
-			NodeName: node,
-			Volumes: []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{
-				PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "claim-" + pv},
-			}}},
-		},
-		Status: v1.PodStatus{
-			Phase:        v1.PodRunning,
-			VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: conditions}},
-		},
-	}
-}
-
-var pathsLost = v1.VolumeHealthCondition{Status: v1.VolumeHealthInaccessible, Reason: "PathsLost", Message: "no path"}
 
 type fakeObjects struct {
 	pv *v1.PersistentVolume
@@ -134,20 +89,6 @@ func TestPodReadings(t *testing.T) {
 	}
 }
 
-func newCSINode(name string, conditions ...storagev1.StorageHealthCondition) *storagev1.CSINode {
-	node := &storagev1.CSINode{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec:       storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{{Name: driver, NodeID: name}}},
-	}
-	if len(conditions) > 0 {
-		node.Status.StorageHealth = []storagev1.StorageHealth{
-			{Name: "other.example.com", HealthConditions: []storagev1.StorageHealthCondition{{Status: storagev1.StorageUnreachable, Reason: "NotOurs"}}},
-			{Name: driver, HealthConditions: conditions},
-		}
-	}
-	return node
-}
-
 func TestCSINodeReadings(t *testing.T) {
 	block := onNode{handle: "block", accessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}, volumeMode: v1.PersistentVolumeBlock}
 	file := onNode{handle: "file", accessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, volumeMode: v1.PersistentVolumeFilesystem}
@@ -182,47 +123,4 @@ func TestCSINodeReadings(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestBoundHandle(t *testing.T) {
-	released := newPV("pv", "vol")
-	released.Status.Phase = v1.VolumeReleased
-	other := newPV("pv", "vol")
-	other.Spec.CSI.Driver = "other"
-	for name, c := range map[string]struct {
-		pv   *v1.PersistentVolume
-		want volume.Handle
-	}{
-		"bound": {newPV("pv", "vol"), "vol"}, "released": {released, ""}, "another driver": {other, ""},
-		"no CSI": {&v1.PersistentVolume{}, ""}, "none": {nil, ""},
-	} {
-		if got := boundHandle(driver, c.pv); got != c.want {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
-		}
-	}
-}
-
-func TestSourceOf(t *testing.T) {
-	inline := func(driver string) *v1.PersistentVolumeSpec { return &newPVFor(driver).Spec }
-	for name, c := range map[string]struct {
-		source storagev1.VolumeAttachmentSource
-		pv     string
-		handle volume.Handle
-	}{
-		"by name":                {storagev1.VolumeAttachmentSource{PersistentVolumeName: ptr.To("pv")}, "pv", ""},
-		"inline":                 {storagev1.VolumeAttachmentSource{InlineVolumeSpec: inline(driver)}, "", "vol"},
-		"inline, another driver": {storagev1.VolumeAttachmentSource{InlineVolumeSpec: inline("other")}, "", ""},
-		"empty":                  {storagev1.VolumeAttachmentSource{}, "", ""},
-	} {
-		pv, handle := sourceOf(driver, &storagev1.VolumeAttachment{Spec: storagev1.VolumeAttachmentSpec{Source: c.source}})
-		if pv != c.pv || handle != c.handle {
-			t.Errorf("%s: %q %q, want %q %q", name, pv, handle, c.pv, c.handle)
-		}
-	}
-}
-
-func newPVFor(driver string) *v1.PersistentVolume {
-	pv := newPV("pv", "vol")
-	pv.Spec.CSI.Driver = driver
-	return pv
 }

@@ -11,8 +11,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-var t0 = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-
 func inaccessible(key volume.Key, at time.Time) volume.Reading {
 	return volume.Reading{Key: key, Started: at, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "PathsLost"}}}
 }
@@ -328,5 +326,24 @@ func TestVolumesByWorstState(t *testing.T) {
 	want := map[volume.State]int{volume.StateInaccessible: 2, volume.StateDataLoss: 1}
 	if diff := cmp.Diff(want, s.worstByState()); diff != "" {
 		t.Fatal(diff)
+	}
+}
+
+// The pod is deleted before its report is confirmed: the volume stays in doubt as long as
+// the node has it attached, and no longer.
+func TestFoundB6_DeletedBeforeTheReportWasConfirmed(t *testing.T) {
+	key, o := volume.Key{Handle: "vol", Node: "n1"}, origin{volume.SourcePodStatus, "p"}
+	tr := newTracker(testRules)
+	tr.attach(key)
+	tr.tell(o, []volume.Reading{inaccessible(key, t0)}, t0)
+	tr.end(o, t0)
+	tr.transitions()
+	if v := tr.told[key]; v.State != volume.StateInaccessible || v.Confirmed || !v.Suspect() {
+		t.Errorf("after the pod: %+v", v)
+	}
+	tr.detach(key, t0)
+	tr.transitions()
+	if v, ok := tr.told[key]; ok {
+		t.Errorf("after the detach: %+v", v)
 	}
 }

@@ -5,10 +5,54 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	coordinationlisters "k8s.io/client-go/listers/coordination/v1"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
+
+// listers read the shared caches; what they return is never changed.
+type listers struct {
+	pvs      corelisters.PersistentVolumeLister
+	claims   corelisters.PersistentVolumeClaimLister
+	pods     corelisters.PodLister
+	nodes    corelisters.NodeLister
+	vas      storagelisters.VolumeAttachmentLister
+	csiNodes storagelisters.CSINodeLister
+	leases   coordinationlisters.LeaseLister
+}
+
+func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {
+	claim, _ := l.claims.PersistentVolumeClaims(namespace).Get(name)
+	return claim
+}
+
+func (l *listers) persistentVolume(name string) *v1.PersistentVolume {
+	pv, _ := l.pvs.Get(name)
+	return pv
+}
+
+// claimOf returns the claim that a PersistentVolume is bound to, or nil.
+func (l *listers) claimOf(name string) *v1.PersistentVolumeClaim {
+	pv, err := l.pvs.Get(name)
+	if err != nil || pv.Spec.ClaimRef == nil {
+		return nil
+	}
+	claim, err := l.claims.PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace).Get(pv.Spec.ClaimRef.Name)
+	if err != nil || !claims(pv, claim) {
+		return nil
+	}
+	return claim
+}
+
+// bound reports whether the PersistentVolume is bound to a claim, shown in the
+// cache or not.
+func (l *listers) bound(name string) bool {
+	pv, err := l.pvs.Get(name)
+	return err == nil && pv.Status.Phase == v1.VolumeBound
+}
 
 // index holds sorted names by key. Most keys have one name, for which a set would take ten
 // times the memory.

@@ -3,11 +3,13 @@ package health
 import (
 	"cmp"
 	"errors"
+	"sync"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -74,4 +76,62 @@ func unchanged(before, after metav1.Object) bool {
 		return ok && stoppedResponding(was) == stoppedResponding(is) && whyDown(was) == whyDown(is)
 	}
 	return before != nil && after != nil && before.GetResourceVersion() != "" && before.GetResourceVersion() == after.GetResourceVersion()
+}
+
+// kind of object that an item of the inbox names.
+type kind string
+
+const (
+	kindPV      kind = "pv"
+	kindClaim   kind = "pvc"
+	kindPod     kind = "pod"
+	kindVA      kind = "va"
+	kindCSINode kind = "csinode"
+	kindLease   kind = "lease"
+	kindNode    kind = "node"
+)
+
+// item names an object that changed; the event loop looks it up.
+type item struct {
+	kind      kind
+	namespace string
+	name      string
+}
+
+// inbox carries items from the informers' handlers to the event loop. It never
+// blocks the handler, and holds an item once however often it is put.
+type inbox struct {
+	ready chan struct{}
+
+	mu    sync.Mutex
+	items []item
+	held  sets.Set[item]
+}
+
+func newInbox() *inbox {
+	return &inbox{ready: make(chan struct{}, 1), held: sets.Set[item]{}}
+}
+
+func (b *inbox) put(i item) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.held.Has(i) {
+		return
+	}
+	b.held.Insert(i)
+	b.items = append(b.items, i)
+	select {
+	case b.ready <- struct{}{}:
+	default:
+	}
+}
+
+// take empties the inbox, in the order of arrival.
+func (b *inbox) take() []item {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	items := b.items
+	// A cleared map would stay as large as it was at the start, with all objects in it.
+	b.items, b.held = nil, sets.Set[item]{}
+	return items
 }

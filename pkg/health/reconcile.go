@@ -6,13 +6,52 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
+
+// drain takes all that the informers delivered. An item that panics is looked at
+// again after the next sweep.
+func (m *Monitor) drain(ctx context.Context, now time.Time) {
+	for _, i := range m.inbox.take() {
+		logger := klog.FromContext(ctx).WithValues("kind", i.kind, "object", klog.KRef(i.namespace, i.name))
+		if runner.Recover(logger, m.metrics.panics, func() error { m.take(ctx, i, now); return nil }) != nil {
+			m.panicked.Insert(i)
+		}
+	}
+}
+
+// take reads one object that has changed.
+func (m *Monitor) take(ctx context.Context, i item, now time.Time) {
+	switch i.kind {
+	case kindPV:
+		m.takePV(ctx, i, now)
+	case kindClaim:
+		m.retryPods(now)
+	case kindPod:
+		m.takePod(types.NamespacedName{Namespace: i.namespace, Name: i.name}, now)
+	case kindVA:
+		m.takeVA(ctx, i.name, now)
+	case kindCSINode:
+		m.takeCSINode(ctx, i.name, now)
+	case kindLease:
+		m.takeLease(i, now)
+	case kindNode:
+		m.takeNode(i.name, now)
+	}
+}
+
+// retryPanicked puts the items back that panicked.
+func (m *Monitor) retryPanicked() {
+	for i := range m.panicked {
+		delete(m.panicked, i)
+		m.inbox.put(i)
+	}
+}
 
 // What the event loop does with each kind of object. The object is looked up in
 // the cache; not finding it means that it is gone.
@@ -182,65 +221,4 @@ func (m *Monitor) takeLease(i item, now time.Time) {
 			m.takeNode(i.name, now)
 		}
 	}
-}
-
-// restoreHolds makes a suspicion of each volume held for less than Config.SuspectFor. The times come
-// from another process's clock, so future ones count as now.
-func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
-	nodes, _ := m.look.nodes.List(labels.Everything()) // listers do not fail
-	source := volume.SourcePodStatus
-	if m.cfg.LegacyAbnormal == LegacyFailover {
-		source = volume.SourceController
-	}
-	for _, node := range nodes {
-		value, ok := node.Annotations[volume.HoldKey(m.cfg.DriverName)]
-		if !ok {
-			continue
-		}
-		record, err := volume.ParseHoldRecord(value)
-		if err != nil {
-			klog.FromContext(ctx).Error(err, "Failed to read the hold of a node", "node", node.Name)
-			continue
-		}
-		for _, held := range record.Volumes {
-			since := record.HeldSince(held).Time
-			if since.After(now) {
-				since = now
-			}
-			until := since.Add(m.cfg.SuspectFor)
-			if until.After(now) && len(m.volumes.names[held.Handle]) > 0 {
-				m.tracker.recall(volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until)
-			}
-		}
-	}
-}
-
-func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {
-	claim, _ := l.claims.PersistentVolumeClaims(namespace).Get(name)
-	return claim
-}
-
-func (l *listers) persistentVolume(name string) *v1.PersistentVolume {
-	pv, _ := l.pvs.Get(name)
-	return pv
-}
-
-// claimOf returns the claim that a PersistentVolume is bound to, or nil.
-func (l *listers) claimOf(name string) *v1.PersistentVolumeClaim {
-	pv, err := l.pvs.Get(name)
-	if err != nil || pv.Spec.ClaimRef == nil {
-		return nil
-	}
-	claim, err := l.claims.PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace).Get(pv.Spec.ClaimRef.Name)
-	if err != nil || !claims(pv, claim) {
-		return nil
-	}
-	return claim
-}
-
-// bound reports whether the PersistentVolume is bound to a claim, shown in the
-// cache or not.
-func (l *listers) bound(name string) bool {
-	pv, err := l.pvs.Get(name)
-	return err == nil && pv.Status.Phase == v1.VolumeBound
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -122,21 +121,6 @@ func (m *Monitor) askForVanished(ctx context.Context, sweep *volume.Sweep, asked
 	return err
 }
 
-func (m *Monitor) measureSweep(sweep volume.Sweep, err error, start time.Time) {
-	now := m.cfg.Clock.Now()
-	m.metrics.sweepDuration.Observe(now.Sub(start).Seconds())
-	m.metrics.skipped.Add(float64(sweep.Skipped))
-	switch {
-	case err != nil:
-		m.metrics.sweeps.WithLabelValues("failed").Inc()
-	case sweep.Complete:
-		m.metrics.sweeps.WithLabelValues("complete").Inc()
-		m.metrics.lastComplete.Set(float64(now.Unix()))
-	default:
-		m.metrics.sweeps.WithLabelValues("partial").Inc()
-	}
-}
-
 // takeSweep hands a sweep to the tracker, in the event loop.
 func (m *Monitor) takeSweep(result sweepResult) {
 	m.retryPanicked()
@@ -159,4 +143,34 @@ func (m *Monitor) takeSweep(result sweepResult) {
 	if s := m.current.Load(); s != nil {
 		m.measure(s)
 	}
+}
+
+// expandLegacy adds to a sweep, for each volume that speaks the legacy dialect,
+// a reading from every node where the volume is attached: inaccessible where it
+// says abnormal, healthy where it says healthy. nodesOf lists those nodes.
+func expandLegacy(readings []volume.Reading, nodes index[volume.Handle]) []volume.Reading {
+	expanded := slices.Clone(readings)
+	for _, r := range readings {
+		if !r.Key.Everywhere() || !r.Healthy() && !hasKind(r.Conditions, volume.Abnormal) {
+			continue
+		}
+		var conditions []volume.Condition
+		for _, c := range r.Conditions {
+			if c.Kind == volume.Abnormal {
+				c.Kind = volume.Inaccessible
+				conditions = append(conditions, c)
+			}
+		}
+		for _, node := range nodes[r.Key.Handle] {
+			fromNode := r
+			fromNode.Key.Node = node
+			fromNode.Conditions = conditions
+			expanded = append(expanded, fromNode)
+		}
+	}
+	return expanded
+}
+
+func hasKind(conditions []volume.Condition, kind volume.ConditionKind) bool {
+	return slices.ContainsFunc(conditions, func(c volume.Condition) bool { return c.Kind == kind })
 }

@@ -1,0 +1,189 @@
+package health
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	utilvalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
+	"k8s.io/apimachinery/pkg/runtime"
+	clienttesting "k8s.io/client-go/testing"
+	"pgregory.net/rapid"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+func TestSweepsWriteTheClaim(t *testing.T) {
+	down := volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "ArrayDown", Message: "no array"}}}
+	foreign := volume.Reading{Key: volume.Key{Handle: "foreign"}, Conditions: down.Conditions}
+	run(t, nil, world(), func(r *rig) {
+		r.driver.says(true, true, down, foreign)
+		r.sleep(2 * DefaultInterval)
+		r.wantVerdicts("vol@ Inaccessible confirmed=false suspect=false")
+		status := r.claim("pv").Status.HealthStatus
+		want := v1.VolumeHealthCondition{Status: "Inaccessible", Reason: "ArrayDown", Message: "no array"}
+		if status == nil || len(status.HealthConditions) != 1 || status.HealthConditions[0] != want || status.LastTransitionTime.IsZero() {
+			t.Fatalf("status of the claim: %+v", status)
+		}
+		r.wantEvents()
+		r.sleep(3 * DefaultInterval)
+		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
+		r.wantEvents("No pod is moved, since that cannot help")
+
+		// Failing sweeps change nothing.
+		r.driver.fails(errors.New("away"))
+		r.sleep(10 * DefaultInterval)
+		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
+
+		r.driver.says(true, true)
+		r.sleep(4 * DefaultInterval)
+		r.wantVerdicts()
+		r.wantEvents("healthy again")
+		after := r.claim("pv").Status.HealthStatus
+		if after == nil || len(after.HealthConditions) != 0 || !after.LastTransitionTime.After(status.LastTransitionTime.Time) {
+			t.Fatalf("status of the claim: %+v", after)
+		}
+		if n := r.patches(); n != 2 {
+			t.Errorf("%d writes, want one for each change", n)
+		}
+	})
+}
+
+// Another text or another order is no transition of the claim's status.
+func TestFoundD7_ClaimStatusIsWrittenOnTransitions(t *testing.T) {
+	say := func(r *rig, conditions ...volume.Condition) {
+		r.driver.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: conditions})
+		r.later(2)
+	}
+	slow, full := volume.Condition{Kind: volume.Degraded, Reason: "Slow", Message: "1 s"}, volume.Condition{Kind: volume.Degraded, Reason: "Full"}
+	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+		say(r, slow, full)
+		since := r.claim("pv").Status.HealthStatus.LastTransitionTime
+		slow.Message = "2 s"
+		say(r, full, slow)
+		if now := r.claim("pv").Status.HealthStatus.LastTransitionTime; r.patches() != 1 || !now.Equal(&since) {
+			t.Errorf("%d writes, last transition %v, want one of %v", r.patches(), now, since)
+		}
+		say(r, full)
+		status := r.claim("pv").Status.HealthStatus
+		if len(status.HealthConditions) != 1 || !status.LastTransitionTime.After(since.Time) {
+			t.Errorf("status %+v after a condition has ended", status)
+		}
+	})
+}
+
+func TestServerWithoutTheField(t *testing.T) {
+	run(t, nil, world(), func(r *rig) {
+		var upgraded atomic.Bool
+		r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return !upgraded.Load(), newClaim("pv"), nil
+		})
+		r.driver.says(true, true, volReading(volume.Degraded, "R"))
+		r.sleep(supportRetry - time.Minute)
+		if n := r.patches(); n != 1 {
+			t.Errorf("%d writes, want 1", n)
+		}
+		r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=unsupported} 1")
+		upgraded.Store(true) // The server was upgraded.
+		r.sleep(2 * time.Minute)
+		if status := r.claim("pv").Status.HealthStatus; status == nil || len(status.HealthConditions) != 1 {
+			t.Errorf("status of the claim: %+v", status)
+		}
+	})
+}
+
+func TestClaimWriteErrors(t *testing.T) {
+	for result, answer := range map[string]error{
+		"forbidden": apierrors.NewForbidden(v1.Resource("persistentvolumeclaims"), "claim-pv", errors.New("no")),
+		"failed":    apierrors.NewInternalError(errors.New("no")),
+	} {
+		t.Run(result, func(t *testing.T) {
+			run(t, nil, world(), func(r *rig) {
+				left := 3
+				r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
+					left--
+					return left >= 0, nil, answer
+				})
+				r.driver.says(true, true, volReading(volume.Degraded, "R"))
+				r.sleep(3 * DefaultInterval)
+				r.wantMetric(fmt.Sprintf("ha_sidecar_health_claim_status_writes_total{result=%s} 3", result))
+				r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=written} 1")
+				if status := r.claim("pv").Status.HealthStatus; status == nil {
+					t.Error("not written after all")
+				}
+			})
+		})
+	}
+}
+
+func TestClaimStatusCanBeSwitchedOff(t *testing.T) {
+	run(t, func(c *Config) { c.DisableClaimStatus, c.Recorder = true, nil }, world(), func(r *rig) {
+		r.driver.says(true, true, volReading(volume.DataLoss, "R"))
+		r.sleep(5 * DefaultInterval)
+		r.wantVerdicts("vol@ DataLoss confirmed=true suspect=false")
+		if n := r.patches(); n != 0 {
+			t.Errorf("%d writes", n)
+		}
+	})
+}
+
+func TestConditionsForTheServer(t *testing.T) {
+	condition := func(kind volume.ConditionKind, reason, message string) volume.Condition {
+		return volume.Condition{Kind: kind, Reason: reason, Message: message}
+	}
+	got := apiConditions([]volume.Condition{
+		condition(volume.Inaccessible, "ArrayDown", "gone"),
+		condition(volume.Inaccessible, "ArrayDown", "said twice"),
+		condition(volume.Degraded, "ArrayDown", "another status"),
+		condition(volume.UnknownCondition, "Poltergeist", "left out"),
+		condition(volume.Abnormal, "", "legacy"),
+		condition(volume.DataLoss, "9 lives: no-more,", "\xff"),
+	})
+	want := []v1.VolumeHealthCondition{
+		{Status: "Inaccessible", Reason: "ArrayDown", Message: "gone"},
+		{Status: "Degraded", Reason: "ArrayDown", Message: "another status"},
+		{Status: "Degraded", Reason: "VolumeConditionAbnormal", Message: "legacy"},
+		{Status: "DataLoss", Reason: "lives:nomore", Message: "?"},
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Fatal(diff)
+	}
+}
+
+// Whatever a driver says, the server takes what is made of it.
+func TestConditionsForTheServerKeepItsLimits(t *testing.T) {
+	kinds := []volume.ConditionKind{volume.DataLoss, volume.Inaccessible, volume.Degraded, volume.Abnormal, volume.UnknownCondition, ""}
+	rapid.Check(t, func(t *rapid.T) {
+		draw := rapid.Custom(func(t *rapid.T) volume.Condition {
+			return volume.Condition{
+				Kind:    rapid.SampledFrom(kinds).Draw(t, "kind"),
+				Reason:  rapid.OneOf(rapid.String(), rapid.StringMatching(`[A-Za-z0-9_,:]{0,400}`)).Draw(t, "reason"),
+				Message: rapid.OneOf(rapid.StringN(0, 1200, -1), rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string { return string(b) })).Draw(t, "message"),
+			}
+		})
+		list := apiConditions(rapid.SliceOfN(draw, 0, 40).Draw(t, "conditions"))
+		if len(list) > maxConditions {
+			t.Fatalf("%d conditions", len(list))
+		}
+		seen := map[string]bool{}
+		for _, c := range list {
+			if problems := utilvalidation.IsValidConditionReason(c.Reason); len(c.Reason) > maxReasonBytes || len(problems) > 0 {
+				t.Fatalf("reason %q: %v", c.Reason, problems)
+			}
+			if len(c.Message) > maxMessageBytes || !utf8.ValidString(c.Message) {
+				t.Fatalf("message %q", c.Message)
+			}
+			if id := string(c.Status) + "/" + c.Reason; seen[id] {
+				t.Fatalf("twice: %s", id)
+			} else {
+				seen[id] = true
+			}
+		}
+	})
+}

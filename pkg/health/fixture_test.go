@@ -1,0 +1,383 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/informers"
+	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
+	clienttesting "k8s.io/client-go/testing"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/component-base/metrics"
+	"k8s.io/klog/v2"
+	"k8s.io/klog/v2/ktesting"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+var t0 = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// scripted is a driver that says what the test wants.
+type scripted struct {
+	mu     sync.Mutex
+	sweep  volume.Sweep
+	err    error
+	asked  [][]volume.Handle
+	starts []time.Time
+	takes  time.Duration
+	busy   int
+	worst  int // most sweeps under way at one time
+}
+
+func (s *scripted) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
+	s.mu.Lock()
+	s.asked = append(s.asked, handles)
+	s.starts = append(s.starts, time.Now())
+	s.busy++
+	s.worst = max(s.worst, s.busy)
+	takes := s.takes
+	s.mu.Unlock()
+	select {
+	case <-time.After(takes):
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.busy--
+	sweep := s.sweep
+	sweep.Readings = slices.Clone(sweep.Readings)
+	for i := range sweep.Readings {
+		sweep.Readings[i].Started = time.Now()
+		sweep.Readings[i].Source = volume.SourceController
+	}
+	return sweep, s.err
+}
+
+func (s *scripted) says(complete, abnormalOnly bool, readings ...volume.Reading) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sweep, s.err = volume.Sweep{Complete: complete, AbnormalOnly: abnormalOnly, Readings: readings}, nil
+}
+
+func (s *scripted) fails(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.err = err
+}
+
+// rig is a Monitor on a fake API server, in a bubble of its own time.
+type rig struct {
+	t        *testing.T
+	ctx      context.Context
+	client   *fakeapi.Server
+	driver   *scripted
+	recorder *record.FakeRecorder
+	registry metrics.KubeRegistry
+	monitor  *Monitor
+	renewals int
+}
+
+// run starts a Monitor over objects and calls f beside it, then ends all.
+func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*rig)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		logger := ktesting.NewLogger(t, ktesting.NewConfig())
+		ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logger))
+		r := &rig{
+			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &scripted{},
+			recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
+		}
+		factory := informers.NewSharedInformerFactory(r.client, 0)
+		leaseInformer := coordinationinformers.NewLeaseInformer(r.client, v1.NamespaceNodeLease, 0, cache.Indexers{})
+		cfg := Config{
+			DriverName: driver, Sweeper: r.driver, Client: r.client, Informers: factory,
+			LeaseInformer: leaseInformer, Recorder: r.recorder, Registry: r.registry,
+		}
+		if change != nil {
+			change(&cfg)
+		}
+		var err error
+		if r.monitor, err = New(cfg); err != nil {
+			t.Fatal(err)
+		}
+		if r.monitor.Recovered("vol", "n1") || r.monitor.Verdicts() != nil {
+			t.Error("something is known before Run")
+		}
+		factory.Start(ctx.Done())
+		var wg sync.WaitGroup
+		wg.Go(func() { leaseInformer.RunWithContext(ctx) })
+		wg.Go(func() {
+			if err := r.monitor.Run(ctx); err != nil {
+				t.Errorf("Run: %v", err)
+			}
+		})
+		time.Sleep(time.Second) // Caches are waited for by polling.
+		synctest.Wait()
+		f(r)
+		cancel()
+		wg.Wait()
+		factory.Shutdown()
+	})
+}
+
+// Verdicts on volume "vol", as wantVerdicts expects them.
+const (
+	unconfirmedOnN1 = "vol@n1 Inaccessible confirmed=false suspect=false"
+	confirmedOnN1   = "vol@n1 Inaccessible confirmed=true suspect=false"
+	suspectOnN1     = "vol@n1 Inaccessible confirmed=true suspect=true"
+)
+
+// volReading is the controller plugin's reading of volume "vol".
+func volReading(kind volume.ConditionKind, reason string) volume.Reading {
+	return volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: kind, Reason: reason}}}
+}
+
+// sleep advances the time and waits until the monitor is idle.
+func (r *rig) sleep(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// flush also fires the timers that are due at once.
+func (r *rig) settle() { r.sleep(time.Millisecond) }
+
+// react has the server answer some requests so. The monitor may be making others meanwhile.
+func (r *rig) react(verb, resource string, answer clienttesting.ReactionFunc) {
+	r.client.Lock()
+	defer r.client.Unlock()
+	r.client.PrependReactor(verb, resource, answer)
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// renew has the kubelet of the node renew its Lease, at a time of its own.
+func (r *rig) renew(node string) {
+	r.t.Helper()
+	r.renewals++
+	lease := newLease(node, t0.Add(time.Duration(r.renewals)*time.Second))
+	_, err := r.client.CoordinationV1().Leases(v1.NamespaceNodeLease).Update(r.ctx, lease, metav1.UpdateOptions{})
+	r.must(err)
+	synctest.Wait()
+}
+
+func (r *rig) setPod(pod *v1.Pod) {
+	r.t.Helper()
+	_, err := r.client.CoreV1().Pods(pod.Namespace).UpdateStatus(r.ctx, pod, metav1.UpdateOptions{})
+	r.must(err)
+	synctest.Wait()
+}
+
+func (r *rig) claim(pv string) *v1.PersistentVolumeClaim {
+	return fakeapi.Get[v1.PersistentVolumeClaim](r.client, "default", "claim-"+pv)
+}
+
+// events drains the events so far.
+func (r *rig) events() []string {
+	var list []string
+	for len(r.recorder.Events) > 0 {
+		list = append(list, <-r.recorder.Events)
+	}
+	return list
+}
+
+func (r *rig) wantEvents(parts ...string) {
+	r.t.Helper()
+	if got := r.events(); !slices.EqualFunc(got, parts, strings.Contains) {
+		r.t.Fatalf("events %q, want %q", got, parts)
+	}
+}
+
+// verdicts renders the verdicts on one line each.
+func (r *rig) verdicts() []string {
+	var list []string
+	for _, v := range r.monitor.Verdicts() {
+		list = append(list, fmt.Sprintf("%s@%s %s confirmed=%v suspect=%v", v.Key.Handle, v.Key.Node, v.State, v.Confirmed, v.Suspect()))
+	}
+	return list
+}
+
+func (r *rig) wantVerdicts(want ...string) {
+	r.t.Helper()
+	if got := r.verdicts(); !slices.Equal(got, want) {
+		r.t.Fatalf("verdicts %q, want %q", got, want)
+	}
+}
+
+func (r *rig) wantMetric(want string) {
+	r.t.Helper()
+	name, _, _ := strings.Cut(want, " ")
+	name, _, _ = strings.Cut(name, "{")
+	families, err := r.registry.Gather()
+	r.must(err)
+	var text strings.Builder
+	for _, family := range families {
+		if family.GetName() == name {
+			for _, m := range family.GetMetric() {
+				labels := []string{}
+				for _, l := range m.GetLabel() {
+					labels = append(labels, l.GetName()+"="+l.GetValue())
+				}
+				fmt.Fprintf(&text, "%s{%s} %v\n", name, strings.Join(labels, ","), m.GetCounter().GetValue()+m.GetGauge().GetValue())
+			}
+		}
+	}
+	if !strings.Contains(text.String(), want+"\n") {
+		r.t.Fatalf("metrics:\n%swant %s", text.String(), want)
+	}
+}
+
+func newLease(node string, renewed time.Time) *coordinationv1.Lease {
+	return &coordinationv1.Lease{
+		ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: node},
+		Spec:       coordinationv1.LeaseSpec{RenewTime: ptr.To(metav1.NewMicroTime(renewed))},
+	}
+}
+
+func newVA(pv, node string) *storagev1.VolumeAttachment {
+	return &storagev1.VolumeAttachment{
+		ObjectMeta: metav1.ObjectMeta{Name: "va-" + pv + "-" + node},
+		Spec: storagev1.VolumeAttachmentSpec{
+			Attacher: driver, NodeName: node,
+			Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: ptr.To(pv)},
+		},
+		Status: storagev1.VolumeAttachmentStatus{Attached: true},
+	}
+}
+
+// world is a volume "vol" on PersistentVolume "pv", used by pod "p" on node n1.
+func world(more ...runtime.Object) []runtime.Object {
+	pod := newPod("p", "n1", "pv")
+	pod.Status.VolumeHealth = nil
+	return append([]runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), newCSINode("n1")}, more...)
+}
+
+// later lets n intervals pass in which the kubelet of n1 renews its Lease.
+func (r *rig) later(n int) {
+	for range n {
+		for range 3 {
+			r.renew("n1")
+			time.Sleep(DefaultInterval * 11 / 30)
+		}
+	}
+	synctest.Wait()
+}
+
+func (r *rig) counted(name string) (sum float64) {
+	families, err := r.registry.Gather()
+	r.must(err)
+	for _, family := range families {
+		if family.GetName() == name {
+			for _, m := range family.GetMetric() {
+				sum += m.GetCounter().GetValue()
+			}
+		}
+	}
+	return sum
+}
+
+func (r *rig) patches() int {
+	n := 0
+	for _, a := range r.client.Actions() {
+		if a.Matches("patch", "persistentvolumeclaims/status") || a.GetVerb() == "patch" && a.GetSubresource() == "status" {
+			n++
+		}
+	}
+	return n
+}
+
+// waitRenewing lets time pass in which the kubelet renews its Lease.
+func (r *rig) waitRenewing(d time.Duration) {
+	for ; d > 0; d -= 10 * time.Second {
+		r.renew("n1")
+		time.Sleep(min(d, 10*time.Second))
+	}
+	r.settle()
+}
+
+const driver = "sim.example.com"
+
+// A volume, its claim and a pod that uses it, all bound to one another.
+
+func newPV(name string, handle volume.Handle) *v1.PersistentVolume {
+	return &v1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("uid-" + name)},
+		Spec: v1.PersistentVolumeSpec{
+			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
+			ClaimRef:    &v1.ObjectReference{Namespace: "default", Name: "claim-" + name, UID: types.UID("uid-claim-" + name)},
+			PersistentVolumeSource: v1.PersistentVolumeSource{
+				CSI: &v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: string(handle)},
+			},
+		},
+		Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound},
+	}
+}
+
+func newClaim(pv string) *v1.PersistentVolumeClaim {
+	return &v1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "claim-" + pv, UID: types.UID("uid-claim-" + pv)},
+		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: pv},
+		Status:     v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
+	}
+}
+
+func newPod(name, node, pv string, conditions ...v1.VolumeHealthCondition) *v1.Pod {
+	return &v1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID("uid-" + name)},
+		Spec: v1.PodSpec{
+			NodeName: node,
+			Volumes: []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{
+				PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "claim-" + pv},
+			}}},
+		},
+		Status: v1.PodStatus{
+			Phase:        v1.PodRunning,
+			VolumeHealth: []v1.PodVolumeHealth{{Name: "data", HealthConditions: conditions}},
+		},
+	}
+}
+
+var pathsLost = v1.VolumeHealthCondition{Status: v1.VolumeHealthInaccessible, Reason: "PathsLost", Message: "no path"}
+
+func newCSINode(name string, conditions ...storagev1.StorageHealthCondition) *storagev1.CSINode {
+	node := &storagev1.CSINode{
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Spec:       storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{{Name: driver, NodeID: name}}},
+	}
+	if len(conditions) > 0 {
+		node.Status.StorageHealth = []storagev1.StorageHealth{
+			{Name: "other.example.com", HealthConditions: []storagev1.StorageHealthCondition{{Status: storagev1.StorageUnreachable, Reason: "NotOurs"}}},
+			{Name: driver, HealthConditions: conditions},
+		}
+	}
+	return node
+}
+
+func nodeWith(name string, ready v1.ConditionStatus) *v1.Node {
+	return &v1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Status:     v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeReady, Status: ready}}},
+	}
+}

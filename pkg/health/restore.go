@@ -1,0 +1,57 @@
+package health
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// recall restores what an earlier process believed: conditions from the status
+// of the claims, suspicions from the holds on the nodes.
+func (m *Monitor) recall(ctx context.Context, now time.Time) {
+	for name, handle := range m.volumes.handles {
+		key := volume.Key{Handle: handle}
+		claim := m.look.claimOf(name)
+		if claim == nil || claim.Status.HealthStatus == nil || len(claim.Status.HealthStatus.HealthConditions) == 0 {
+			continue
+		}
+		m.tracker.remember(key, conditionsOf(claim.Status.HealthStatus.HealthConditions), now)
+		m.announcer.remember(m.tracker.entries[key].status(key))
+	}
+	m.restoreHolds(ctx, now)
+}
+
+// restoreHolds makes a suspicion of each volume held for less than Config.SuspectFor. The times come
+// from another process's clock, so future ones count as now.
+func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
+	nodes, _ := m.look.nodes.List(labels.Everything()) // listers do not fail
+	source := volume.SourcePodStatus
+	if m.cfg.LegacyAbnormal == LegacyFailover {
+		source = volume.SourceController
+	}
+	for _, node := range nodes {
+		value, ok := node.Annotations[volume.HoldKey(m.cfg.DriverName)]
+		if !ok {
+			continue
+		}
+		record, err := volume.ParseHoldRecord(value)
+		if err != nil {
+			klog.FromContext(ctx).Error(err, "Failed to read the hold of a node", "node", node.Name)
+			continue
+		}
+		for _, held := range record.Volumes {
+			since := record.HeldSince(held).Time
+			if since.After(now) {
+				since = now
+			}
+			until := since.Add(m.cfg.SuspectFor)
+			if until.After(now) && len(m.volumes.names[held.Handle]) > 0 {
+				m.tracker.recall(volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until)
+			}
+		}
+	}
+}

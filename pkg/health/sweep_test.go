@@ -1,0 +1,177 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// asker is a driver that is also asked for single volumes.
+type asker struct {
+	*scripted
+	mu       sync.Mutex
+	readings []volume.Reading
+	err      error
+	asked    []volume.Handle
+}
+
+func (a *asker) VolumeHealth(_ context.Context, handles []volume.Handle) (volume.Sweep, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.asked = append(a.asked, handles...)
+	return volume.Sweep{Readings: a.readings, Complete: a.err == nil}, a.err
+}
+
+func (a *asker) answers(err error, readings ...volume.Reading) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.readings, a.err = readings, err
+}
+
+// A failing volume that is missing from the driver's list is not healthy for that.
+func TestFoundD6_VanishedVolumeIsNotHealthy(t *testing.T) {
+	everywhere := volume.Key{Handle: "vol"}
+	ill := volume.Reading{Key: everywhere, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "ArrayDown"}}}
+	gone := volume.Reading{Key: everywhere, Source: volume.SourceController, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "VolumeNotFound", Message: "unknown"}}}
+	well := volume.Reading{Key: everywhere, Source: volume.SourceController}
+	a := &asker{}
+	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+		a.answers(errors.New("out of order"))
+		r.driver.says(true, true, ill)
+		r.later(4)
+		r.wantEvents("(ArrayDown)")
+		if len(a.asked) != 0 {
+			t.Errorf("asked for %v, which was listed", a.asked)
+		}
+		r.driver.says(true, true)
+		r.later(4)
+		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false") // No answer changes nothing.
+		r.wantEvents()
+		a.answers(nil, gone)
+		r.later(2)
+		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
+		r.wantEvents("(VolumeNotFound): unknown")
+		a.answers(nil, well)
+		r.later(2)
+		r.wantVerdicts()
+		r.wantEvents("healthy again")
+	})
+	// A driver without the call has only its list.
+	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+		a.answers(volume.ErrNoHealth)
+		r.driver.says(true, true, ill)
+		r.later(4)
+		r.driver.says(true, true)
+		r.later(3)
+		r.wantVerdicts()
+		r.wantEvents("(ArrayDown)", "healthy again")
+	})
+}
+
+// A driver that reports no volume health has not failed.
+func TestFoundD14_DriverWithoutHealthIsNoFailure(t *testing.T) {
+	run(t, nil, world(), func(r *rig) {
+		r.driver.fails(volume.ErrNoHealth)
+		r.later(1) // The first sweep was made before.
+		before := r.counted("ha_sidecar_health_sweeps_total")
+		r.later(3)
+		if after := r.counted("ha_sidecar_health_sweeps_total"); after != before {
+			t.Errorf("%v sweeps counted, want none", after-before)
+		}
+	})
+}
+
+func TestSweepLoop(t *testing.T) {
+	run(t, nil, world(newPV("pv-0", "twin"), newPV("pv-1", "twin")), func(r *rig) {
+		r.driver.mu.Lock()
+		r.driver.takes = 2 * DefaultInterval // A slow driver is not asked twice at a time.
+		r.driver.mu.Unlock()
+		time.Sleep(10 * DefaultInterval)
+		r.driver.mu.Lock()
+		defer r.driver.mu.Unlock()
+		if r.driver.worst != 1 {
+			t.Errorf("%d sweeps at one time", r.driver.worst)
+		}
+		if first := r.driver.starts[1].Sub(r.driver.starts[0]); first < DefaultInterval || first > DefaultInterval*11/10 {
+			t.Errorf("the second sweep came %v after the first", first)
+		}
+		if want := []volume.Handle{"twin", "vol"}; !slices.Equal(r.driver.asked[0], want) {
+			t.Errorf("asked about %v, want %v", r.driver.asked[0], want)
+		}
+	})
+}
+
+// TestConfirmedWithin: neither the jitter of the sweeps nor a driver that takes
+// its time makes a confirmation take longer than is said.
+func TestConfirmedWithin(t *testing.T) {
+	within := ConfirmedWithin(DefaultInterval, DefaultConfirmations, DefaultConfirmAfter)
+	if least := DefaultConfirmations * DefaultInterval * 11 / 10; within != least {
+		t.Errorf("confirmed within %v, want %v", within, least)
+	}
+	if got := ConfirmedWithin(time.Second, 1, time.Minute); got <= time.Minute {
+		t.Errorf("stored statuses of an age of a minute are confirmed within %v", got)
+	}
+	run(t, nil, world(), func(r *rig) {
+		r.driver.says(true, true, inaccessible(volume.Key{Handle: "vol", Node: "n1"}, t0))
+		r.driver.mu.Lock()
+		r.driver.takes = DefaultInterval / DefaultConfirmations
+		r.driver.mu.Unlock()
+		r.sleep(2 * within)
+		v := r.monitor.Verdicts()
+		if len(v) != 1 || !v[0].Confirmed || v[0].ConfirmedAt.Sub(v[0].Since) > within {
+			t.Fatalf("verdicts %+v", v)
+		}
+	})
+}
+
+func TestSweepMetrics(t *testing.T) {
+	run(t, nil, world(newPV("pv-2", "vol-2"), newClaim("pv-2")), func(r *rig) {
+		r.wantMetric("ha_sidecar_health_sweeps_total{result=partial} 1")
+		r.wantMetric("ha_sidecar_volumes{state=Unknown} 2")
+		r.driver.fails(errors.New("away"))
+		r.sleep(DefaultInterval * 11 / 10)
+		r.wantMetric("ha_sidecar_health_sweeps_total{result=failed} 1")
+		r.driver.says(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}})
+		r.sleep(DefaultInterval * 11 / 10)
+		r.wantMetric("ha_sidecar_health_sweeps_total{result=complete} 1")
+		r.wantMetric(fmt.Sprintf("ha_sidecar_health_last_complete_sweep_timestamp_seconds{} %v", float64(r.driver.starts[2].Unix())))
+		r.wantMetric("ha_sidecar_volumes{state=Healthy} 1")
+		r.wantMetric("ha_sidecar_volumes{state=Unknown} 1")
+	})
+}
+
+func TestLegacyFailover(t *testing.T) {
+	legacy := func(c *Config) { c.LegacyAbnormal = LegacyFailover }
+	run(t, legacy, world(), func(r *rig) {
+		r.driver.says(true, false, volReading(volume.Abnormal, "R"))
+		r.sleep(5 * DefaultInterval)
+		r.wantVerdicts("vol@ Degraded confirmed=true suspect=false", "vol@n1 Inaccessible confirmed=true suspect=false")
+	})
+}
+
+func TestExpandLegacySpeaksForAttachedNodesOnly(t *testing.T) {
+	abnormal := volume.Condition{Kind: volume.Abnormal, Reason: "R", Message: "m"}
+	readings := []volume.Reading{
+		{Key: volume.Key{Handle: "bad"}, Conditions: []volume.Condition{abnormal}},
+		{Key: volume.Key{Handle: "good"}},
+		{Key: volume.Key{Handle: "new dialect"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible}}},
+	}
+	got := expandLegacy(readings, index[volume.Handle]{"bad": {"n1", "n2"}, "good": {"n3"}, "new dialect": {"n4"}})
+	want := append(append([]volume.Reading{}, readings...),
+		volume.Reading{Key: volume.Key{Handle: "bad", Node: "n1"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "R", Message: "m"}}},
+		volume.Reading{Key: volume.Key{Handle: "bad", Node: "n2"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "R", Message: "m"}}},
+		volume.Reading{Key: volume.Key{Handle: "good", Node: "n3"}},
+	)
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Fatal(diff)
+	}
+}
