@@ -16,22 +16,22 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A check waits for those of other pods, on any node, that become due within
-// checkGap of one another, checkTogether at most.
+// Pod checks that become due within checkGap of each other, on any node, are batched. Batching delays a
+// check by at most maxCheckDelay.
 const (
 	checkGap      = 300 * time.Millisecond
-	checkTogether = time.Second
+	maxCheckDelay = time.Second
 )
 
-// waitingChecks are due, the first of them since a time.
-type waitingChecks struct {
+// checkBatch is the pod checks of a node that are due. The first became due at since.
+type checkBatch struct {
 	since  time.Time
 	checks []check
 }
 
-// until is up to which time what becomes due is waited for.
-func (w waitingChecks) until(now time.Time) time.Time {
-	if last := w.since.Add(checkTogether); last.Before(now.Add(checkGap)) {
+// until is the latest due time of a check that the batch still waits for.
+func (w checkBatch) until(now time.Time) time.Time {
+	if last := w.since.Add(maxCheckDelay); last.Before(now.Add(checkGap)) {
 		return last
 	}
 	return now.Add(checkGap)
@@ -43,15 +43,15 @@ const readTimeout = 5 * time.Second
 // liveRead reads from the API server, and returns the readings for each check of a batch.
 type liveRead func(context.Context) ([][]volume.Reading, error)
 
-// startChecks lets the tracker do what is due, and makes the live reads it asks
-// for beside the loop. Where the Lease is stale there is nothing to read.
+// startChecks advances the tracker and starts the checks that are due. A stale status fails its check
+// without a read.
 func (m *Monitor) startChecks(ctx context.Context) {
 	now := m.cfg.Clock.Now()
-	for _, c := range m.tracker.tick(now) {
+	for _, c := range m.tracker.advance(now) {
 		switch stale := m.stale(c, now); {
 		case stale != "":
 			m.metrics.checks.WithLabelValues(string(stale) + "-stale").Inc()
-			m.tracker.verify(answer{check: c, stale: stale}, now)
+			m.tracker.verify(checkResult{check: c, stale: stale}, now)
 		case c.origin.source != volume.SourcePodStatus:
 			m.startRead(ctx, []check{c}, m.reader(c))
 		default:
@@ -66,17 +66,15 @@ func (m *Monitor) startChecks(ctx context.Context) {
 	m.startPodChecks(ctx)
 }
 
-// startPodChecks makes one read at a time for each node. What becomes due
-// meanwhile, or very soon, shares the next: the pods of a node often fail
-// together, a list costs the API server little more than one of them, and what is
-// decided about all of them at once is decided better and moved sooner. Nodes that
-// fail together wait for each other too: what the cluster does about the pods of
-// the first would hold up the second.
+// startPodChecks runs one read at a time for each node. Checks that become due meanwhile, or very soon,
+// share the next read: pods of a node often fail together, a list costs little more than a get, and
+// failover decides better and sooner when it sees all of them. Nodes that fail together also wait for
+// each other, because moving the pods of the first would delay the reads of the second.
 func (m *Monitor) startPodChecks(ctx context.Context) {
 	now := m.cfg.Clock.Now()
 	for node, w := range m.podChecks {
 		if m.podReads[node] || m.tracker.podsDueUntil(now, w.until(now)) {
-			continue // the loop comes back for these, whatever becomes of them
+			continue // a result or a timer wakes the loop again
 		}
 		checks := w.checks
 		delete(m.podChecks, node)
@@ -93,7 +91,7 @@ func (m *Monitor) startPodChecks(ctx context.Context) {
 func (m *Monitor) startRead(ctx context.Context, checks []check, read liveRead) {
 	m.inFlight.Go(func() {
 		select {
-		case m.reading <- struct{}{}:
+		case m.readSlots <- struct{}{}:
 		case <-ctx.Done():
 			return
 		}
@@ -103,24 +101,24 @@ func (m *Monitor) startRead(ctx context.Context, checks []check, read liveRead) 
 			copy(readings, got)
 			return err
 		})
-		<-m.reading
-		out := make([]answer, len(checks))
+		<-m.readSlots
+		out := make([]checkResult, len(checks))
 		for i, c := range checks {
-			out[i] = answer{check: c, readings: readings[i], err: err}
+			out[i] = checkResult{check: c, readings: readings[i], err: err}
 		}
 		select {
-		case m.answers <- out:
+		case m.results <- out:
 		case <-ctx.Done():
 		}
 	})
 }
 
-// takeAnswers passes the results of one read to the tracker.
-func (m *Monitor) takeAnswers(ctx context.Context, answers []answer) {
-	if c := answers[0].check; c.origin.source == volume.SourcePodStatus {
+// handleCheckResults passes the results of one read to the tracker.
+func (m *Monitor) handleCheckResults(ctx context.Context, results []checkResult) {
+	if c := results[0].check; c.origin.source == volume.SourcePodStatus {
 		delete(m.podReads, c.node)
 	}
-	for _, r := range answers {
+	for _, r := range results {
 		now := m.cfg.Clock.Now()
 		if r.err != nil {
 			m.metrics.checks.WithLabelValues("failed").Inc()
@@ -133,8 +131,8 @@ func (m *Monitor) takeAnswers(ctx context.Context, answers []answer) {
 	}
 }
 
-// stale is what a status lacks that may be old: its kubelet, or its node monitor, may have
-// stopped. That its node is down is not written by the kubelet.
+// stale returns the missing renewal if the kubelet or node monitor that wrote a status may have
+// stopped. SourceNode is exempt: it does not come from the kubelet.
 func (m *Monitor) stale(c check, now time.Time) Waiting {
 	switch {
 	case c.origin.source != volume.SourceNode && !m.leases.fresh(c.node, now):
@@ -145,13 +143,13 @@ func (m *Monitor) stale(c check, now time.Time) Waiting {
 	return ""
 }
 
-// reader makes the live read of one check. What it needs of the loop's state is
-// copied here, in the loop.
+// reader returns the live read for one check. The read runs outside the event loop, so reader copies
+// the state that it needs.
 func (m *Monitor) reader(c check) liveRead {
 	var one func(context.Context) ([]volume.Reading, error)
 	switch c.origin.source {
 	case volume.SourceCSINodeStatus:
-		attached := m.onNode(c.node)
+		attached := m.attachedVolumes(c.node)
 		one = func(ctx context.Context) ([]volume.Reading, error) { return m.readCSINode(ctx, c.node, attached) }
 	case volume.SourceNodeMonitor:
 		one = func(ctx context.Context) ([]volume.Reading, error) { return m.readReport(ctx, c.node) }
@@ -172,8 +170,7 @@ func (m *Monitor) reader(c check) liveRead {
 	}
 }
 
-// readPod reads the pod from the API server. A pod that is gone, or another one
-// of the same name, says nothing.
+// readPod reads a pod from the API server. A deleted or recreated pod has no readings.
 func (m *Monitor) readPod(ctx context.Context, name types.NamespacedName, uid types.UID) ([]volume.Reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -186,12 +183,12 @@ func (m *Monitor) readPod(ctx context.Context, name types.NamespacedName, uid ty
 	case pod.UID != uid:
 		return nil, nil
 	}
-	readings, _ := podReadings(m.cfg.DriverName, pod, &m.look, m.cfg.Clock.Now())
+	readings, _ := podReadings(m.cfg.DriverName, pod, &m.listers, m.cfg.Clock.Now())
 	return readings, nil
 }
 
-// readPodsOf reads all pods of a node for the checks, which are of pods there. One
-// that is not in the list is gone and says nothing.
+// readPodsOf serves several checks with one list of a node's pods. A pod that is not listed has no
+// readings.
 func (m *Monitor) readPodsOf(ctx context.Context, node string, checks []check) ([][]volume.Reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -208,13 +205,13 @@ func (m *Monitor) readPodsOf(ctx context.Context, node string, checks []check) (
 	readings := make([][]volume.Reading, len(checks))
 	for i, c := range checks {
 		if pod := byUID[c.origin.object]; pod != nil {
-			readings[i], _ = podReadings(m.cfg.DriverName, pod, &m.look, m.cfg.Clock.Now())
+			readings[i], _ = podReadings(m.cfg.DriverName, pod, &m.listers, m.cfg.Clock.Now())
 		}
 	}
 	return readings, nil
 }
 
-func (m *Monitor) readCSINode(ctx context.Context, node string, attached []onNode) ([]volume.Reading, error) {
+func (m *Monitor) readCSINode(ctx context.Context, node string, attached []attachedVolume) ([]volume.Reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	csiNode, err := m.cfg.Client.StorageV1().CSINodes().Get(ctx, node, metav1.GetOptions{})

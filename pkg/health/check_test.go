@@ -15,11 +15,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestPodsThatFailTogetherAreReadTogether: and each is still judged by its own
-// word, with the safety of a single read.
+// Each pod is still judged by its own status, as with a single read.
 func TestPodsThatFailTogetherAreReadTogether(t *testing.T) {
 	const many = 20
-	run(t, nil, manyPods(many), func(r *rig) {
+	run(t, nil, manyPods(many), func(r *fixture) {
 		lists := 0
 		r.react("list", "pods", func(action clienttesting.Action) (bool, runtime.Object, error) {
 			lists++
@@ -53,7 +52,7 @@ func TestPodsThatFailTogetherAreReadTogether(t *testing.T) {
 			switch {
 			case !v.Confirmed:
 			case v.Key.Handle == "vol-00" || v.Key.Handle == "vol-01" || v.Key.Handle == "vol-02":
-				t.Errorf("%s is confirmed, and its pod does not say so", v.Key.Handle)
+				t.Errorf("%s is confirmed, and its pod does not report it", v.Key.Handle)
 			default:
 				confirmed++
 			}
@@ -76,8 +75,8 @@ func manyPods(many int) []runtime.Object {
 	return objects
 }
 
-// fail has the pods say one after another, every apart, that their paths are lost.
-func (r *rig) fail(from, to int, every time.Duration) {
+// fail makes the pods report lost paths, one after another.
+func (r *fixture) fail(from, to int, every time.Duration) {
 	for i := from; i < to; i++ {
 		pv := fmt.Sprintf("pv%02d", i)
 		r.setPod(newPod("p"+pv, "n1", pv, pathsLost))
@@ -85,7 +84,7 @@ func (r *rig) fail(from, to int, every time.Duration) {
 	}
 }
 
-func (r *rig) confirmed() (n int) {
+func (r *fixture) confirmed() (n int) {
 	for _, v := range r.monitor.Verdicts() {
 		if v.Confirmed {
 			n++
@@ -94,12 +93,11 @@ func (r *rig) confirmed() (n int) {
 	return n
 }
 
-// TestChecksShareTheNextRead: one read of a node's pods at a time, and what
-// becomes due meanwhile is read by one list after it, never by a read that began
-// before.
+// A node's pods have one read at a time. Checks that become due meanwhile share the next list, and
+// never use a read that began earlier.
 func TestChecksShareTheNextRead(t *testing.T) {
 	const many = 10
-	run(t, nil, manyPods(many), func(r *rig) {
+	run(t, nil, manyPods(many), func(r *fixture) {
 		var reads []string
 		slow := func(action clienttesting.Action) (bool, runtime.Object, error) {
 			reads = append(reads, action.GetVerb())
@@ -121,8 +119,7 @@ func TestChecksShareTheNextRead(t *testing.T) {
 	})
 }
 
-// TestChecksWaitForOthersThatAreDueSoon: pods that fail one shortly after the
-// other are read at once, and none waits longer than checkTogether for that.
+// Pods that fail in quick succession share a read, delayed by at most maxCheckDelay.
 func TestChecksWaitForOthersThatAreDueSoon(t *testing.T) {
 	const every = checkGap * 2 / 3
 	for _, tc := range []struct {
@@ -131,9 +128,9 @@ func TestChecksWaitForOthersThatAreDueSoon(t *testing.T) {
 	}{
 		{1, []time.Duration{0}},
 		{3, []time.Duration{2 * every}},
-		{9, []time.Duration{checkTogether, 8 * every}},
+		{9, []time.Duration{maxCheckDelay, 8 * every}},
 	} {
-		run(t, nil, manyPods(tc.many), func(r *rig) {
+		run(t, nil, manyPods(tc.many), func(r *fixture) {
 			var reads []time.Duration
 			var first time.Time
 			read := func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -145,7 +142,7 @@ func TestChecksWaitForOthersThatAreDueSoon(t *testing.T) {
 			r.renew("n1")
 			first = time.Now().Add(DefaultConfirmAfter)
 			r.fail(0, tc.many, every)
-			r.sleep(DefaultConfirmAfter + checkTogether)
+			r.sleep(DefaultConfirmAfter + maxCheckDelay)
 			if !slices.Equal(reads, tc.lists) {
 				t.Errorf("%d pods are read after %v, want %v", tc.many, reads, tc.lists)
 			}
@@ -156,8 +153,7 @@ func TestChecksWaitForOthersThatAreDueSoon(t *testing.T) {
 	}
 }
 
-// TestChecksWaitForThoseOfOtherNodes: nodes that fail together are read together,
-// and one that fails long after does not hold up the first.
+// Nodes that fail together are read together. A later failure does not delay the first.
 func TestChecksWaitForThoseOfOtherNodes(t *testing.T) {
 	for _, tc := range []struct{ apart, first, second time.Duration }{
 		{checkGap / 2, checkGap / 2, checkGap / 2},
@@ -166,7 +162,7 @@ func TestChecksWaitForThoseOfOtherNodes(t *testing.T) {
 		other := newPod("other", "n2", "pv90")
 		other.Status.VolumeHealth = nil
 		objects := append(manyPods(2), newLease("n2", t0), newCSINode("n2"), newPV("pv90", "vol-90"), newClaim("pv90"), other, newVA("pv90", "n2"))
-		run(t, nil, objects, func(r *rig) {
+		run(t, nil, objects, func(r *fixture) {
 			reads := map[string]time.Duration{}
 			var first time.Time
 			r.react("list", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
@@ -184,7 +180,7 @@ func TestChecksWaitForThoseOfOtherNodes(t *testing.T) {
 			r.fail(0, 2, 0)
 			time.Sleep(tc.apart)
 			r.setPod(newPod("other", "n2", "pv90", pathsLost))
-			r.sleep(DefaultConfirmAfter + checkTogether)
+			r.sleep(DefaultConfirmAfter + maxCheckDelay)
 			if got := reads["spec.nodeName=n1"]; got != tc.first {
 				t.Errorf("%v apart: the first node is read after %v, want %v", tc.apart, got, tc.first)
 			}

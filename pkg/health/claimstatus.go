@@ -28,18 +28,18 @@ const (
 	writeTimeout  = 10 * time.Second
 	writeRetryMin = time.Second
 	writeRetryMax = 5 * time.Minute
-	// supportRetry is how long after the server dropped the field it is tried
-	// again: it may have been upgraded.
+	// supportRetry is the delay before a retry when the API server drops the field. The server may have
+	// been upgraded by then.
 	supportRetry = 30 * time.Minute
 )
 
-// claimWriter writes PersistentVolumeClaim.status.healthStatus: what the
-// controller plugin says, nothing that the kubelets say. It writes on change
-// only, the latest only, by PersistentVolume.
+// claimWriter writes the controller plugin's conditions, never the kubelets', to
+// PersistentVolumeClaim.status.healthStatus. It is keyed by PersistentVolume, and writes only the
+// latest change.
 type claimWriter struct {
 	client  kubernetes.Interface
-	look    listers
-	metrics *instruments
+	listers listers
+	metrics *monitorMetrics
 	clock   clock.PassiveClock
 	queue   workqueue.TypedRateLimitingInterface[string]
 
@@ -49,8 +49,7 @@ type claimWriter struct {
 	// Owned by run.
 	unsupportedUntil time.Time
 	forbidden        bool
-	// written is what the claims were last made to say where it is not
-	// "healthy": the cache may not show it yet.
+	// written has the adverse conditions last written, which the cache may not show yet.
 	written map[string][]v1.VolumeHealthCondition
 }
 
@@ -59,11 +58,11 @@ type wantedStatus struct {
 	at         time.Time
 }
 
-func newClaimWriter(client kubernetes.Interface, look listers, m *instruments, c clock.PassiveClock) *claimWriter {
+func newClaimWriter(client kubernetes.Interface, listers listers, m *monitorMetrics, c clock.PassiveClock) *claimWriter {
 	limiter := workqueue.NewTypedItemExponentialFailureRateLimiter[string](writeRetryMin, writeRetryMax)
 	return &claimWriter{
 		client:  client,
-		look:    look,
+		listers: listers,
 		metrics: m,
 		clock:   c,
 		queue:   workqueue.NewTypedRateLimitingQueue(limiter),
@@ -72,9 +71,8 @@ func newClaimWriter(client kubernetes.Interface, look listers, m *instruments, c
 	}
 }
 
-// want has the claim of the PersistentVolume say conditions, in place of what
-// was wanted before. Conditions of which none can be written leave the claim as
-// it is: an unknown category is not "healthy".
+// want sets the desired conditions of a PersistentVolume's claim. If all are of unknown categories the
+// claim is left unchanged, because an empty list would mean healthy.
 func (w *claimWriter) want(pv string, conditions []volume.Condition, at time.Time) {
 	list := apiConditions(conditions)
 	if len(list) == 0 && len(conditions) > 0 {
@@ -102,7 +100,7 @@ func (w *claimWriter) run(ctx context.Context) {
 	}
 }
 
-// process writes one claim and decides whether to come back to it.
+// process writes one claim, and requeues it on failure.
 func (w *claimWriter) process(ctx context.Context, pv string) {
 	if wait := w.unsupportedUntil.Sub(w.clock.Now()); wait > 0 {
 		w.queue.AddAfter(pv, wait)
@@ -111,9 +109,9 @@ func (w *claimWriter) process(ctx context.Context, pv string) {
 	w.mu.Lock()
 	wanted, ok := w.wanted[pv]
 	w.mu.Unlock()
-	claim := w.look.claimOf(pv)
-	if claim == nil && ok && w.look.bound(pv) {
-		w.queue.AddRateLimited(pv) // The claim will show in the cache.
+	claim := w.listers.claimOf(pv)
+	if claim == nil && ok && w.listers.bound(pv) {
+		w.queue.AddRateLimited(pv) // The claim is not in the cache yet.
 		return
 	}
 	last, known := w.written[pv]
@@ -126,8 +124,7 @@ func (w *claimWriter) process(ctx context.Context, pv string) {
 	switch {
 	case ctx.Err() != nil:
 	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
-		// The claim is gone, or another one took its name; what the new one is
-		// bound to speaks for itself.
+		// The claim was deleted or recreated. A new claim gets the status of its own volume.
 		delete(w.written, pv)
 		w.done(pv, wanted)
 	case apierrors.IsForbidden(err):
@@ -157,7 +154,7 @@ func (w *claimWriter) process(ctx context.Context, pv string) {
 	}
 }
 
-// done forgets what was wanted unless something else is wanted meanwhile.
+// done forgets the desired status, unless it has changed meanwhile.
 func (w *claimWriter) done(pv string, was wantedStatus) {
 	w.queue.Forget(pv)
 	w.mu.Lock()
@@ -167,8 +164,7 @@ func (w *claimWriter) done(pv string, was wantedStatus) {
 	}
 }
 
-// upToDate reports whether the claim says so already. A claim that says nothing
-// is fine for a healthy volume.
+// upToDate reports whether a claim already has the conditions. A healthy volume needs no status.
 func upToDate(status *v1.VolumeHealthStatus, conditions []v1.VolumeHealthCondition) bool {
 	if status == nil {
 		return len(conditions) == 0
@@ -176,20 +172,18 @@ func upToDate(status *v1.VolumeHealthStatus, conditions []v1.VolumeHealthConditi
 	return sameConditions(status.HealthConditions, conditions)
 }
 
-// sameConditions reports whether both lists have the same conditions, which are told
-// apart by status and reason, as the server does. Messages often carry counters or
-// times, and drivers list in any order: neither is a transition, and a write for it
-// would lose the time of the last one.
+// sameConditions compares by status and reason, as the API server does. It ignores order and messages,
+// which often contain counters or times: writing those changes would overwrite lastTransitionTime.
 func sameConditions(a, b []v1.VolumeHealthCondition) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(x v1.VolumeHealthCondition) bool {
 		return !slices.ContainsFunc(b, func(y v1.VolumeHealthCondition) bool { return x.Status == y.Status && x.Reason == y.Reason })
 	})
 }
 
-// patch writes the status, for this very claim only. written is false where the
-// server dropped the field.
+// patch writes the status with a UID precondition. written is false if the API server dropped the
+// field.
 func (w *claimWriter) patch(ctx context.Context, claim *v1.PersistentVolumeClaim, wanted wantedStatus) (written bool, err error) {
-	// A merge patch replaces the list as a whole; null takes it away.
+	// A merge patch replaces the whole list; null removes it.
 	body, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"uid": claim.UID},
 		"status": map[string]any{
@@ -212,18 +206,16 @@ func (w *claimWriter) patch(ctx context.Context, claim *v1.PersistentVolumeClaim
 	return after.Status.HealthStatus != nil, nil
 }
 
-// What the server takes in PersistentVolumeClaim.status.healthStatus.
+// Limits of PersistentVolumeClaim.status.healthStatus.
 const (
 	maxConditions   = 16
 	maxReasonBytes  = 256
 	maxMessageBytes = 1024
 )
 
-// apiConditions turns what the controller plugin says into conditions that the
-// server takes: no more than allowed, each status and reason once, reasons of
-// the allowed form, everything cut to size on rune boundaries. A category that
-// this version does not know is left out, as CSI demands; legacy "abnormal" is
-// the mildest category there is.
+// apiConditions converts the controller plugin's conditions so that they pass API validation: limited
+// in number and size, and unique by status and reason. Unknown categories are dropped, as CSI requires.
+// The legacy "abnormal" maps to the mildest category.
 func apiConditions(conditions []volume.Condition) []v1.VolumeHealthCondition {
 	var list []v1.VolumeHealthCondition
 	for _, c := range conditions {
@@ -257,8 +249,8 @@ func apiStatus(kind volume.ConditionKind) (v1.VolumeHealthStatusType, bool) {
 	}
 }
 
-// apiReason makes a reason that the server takes: letters, digits, "_", "," and
-// ":", beginning with a letter and ending with none of the last two.
+// apiReason returns a valid reason: letters, digits, "_", "," and ":", starting with a letter and not
+// ending in "," or ":".
 func apiReason(c volume.Condition) string {
 	reason := strings.Map(func(r rune) rune {
 		switch {
@@ -274,5 +266,5 @@ func apiReason(c volume.Condition) string {
 
 func isLetter(r rune) bool { return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' }
 
-// reasonLegacy is the reason of a condition that a driver gave none for.
+// reasonLegacy is the default reason of a condition.
 const reasonLegacy = "VolumeConditionAbnormal"

@@ -22,8 +22,8 @@ import (
 func TestSweepsWriteTheClaim(t *testing.T) {
 	down := volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "ArrayDown", Message: "no array"}}}
 	foreign := volume.Reading{Key: volume.Key{Handle: "foreign"}, Conditions: down.Conditions}
-	run(t, nil, world(), func(r *rig) {
-		r.driver.says(true, true, down, foreign)
+	run(t, nil, baseObjects(), func(r *fixture) {
+		r.driver.reports(true, true, down, foreign)
 		r.sleep(2 * DefaultInterval)
 		r.wantVerdicts("vol@ Inaccessible confirmed=false suspect=false")
 		status := r.claim("pv").Status.HealthStatus
@@ -41,7 +41,7 @@ func TestSweepsWriteTheClaim(t *testing.T) {
 		r.sleep(10 * DefaultInterval)
 		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
 
-		r.driver.says(true, true)
+		r.driver.reports(true, true)
 		r.sleep(4 * DefaultInterval)
 		r.wantVerdicts()
 		r.wantEvents("healthy again")
@@ -55,22 +55,22 @@ func TestSweepsWriteTheClaim(t *testing.T) {
 	})
 }
 
-// Another text or another order is no transition of the claim's status.
-func TestFoundD7_ClaimStatusIsWrittenOnTransitions(t *testing.T) {
-	say := func(r *rig, conditions ...volume.Condition) {
-		r.driver.says(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: conditions})
-		r.later(2)
+// A new message or order is not a transition.
+func TestClaimStatusIsWrittenOnTransitions(t *testing.T) {
+	update := func(r *fixture, conditions ...volume.Condition) {
+		r.driver.reports(true, true, volume.Reading{Key: volume.Key{Handle: "vol"}, Conditions: conditions})
+		r.waitIntervals(2)
 	}
 	slow, full := volume.Condition{Kind: volume.Degraded, Reason: "Slow", Message: "1 s"}, volume.Condition{Kind: volume.Degraded, Reason: "Full"}
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		say(r, slow, full)
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		update(r, slow, full)
 		since := r.claim("pv").Status.HealthStatus.LastTransitionTime
 		slow.Message = "2 s"
-		say(r, full, slow)
+		update(r, full, slow)
 		if now := r.claim("pv").Status.HealthStatus.LastTransitionTime; r.patches() != 1 || !now.Equal(&since) {
 			t.Errorf("%d writes, last transition %v, want one of %v", r.patches(), now, since)
 		}
-		say(r, full)
+		update(r, full)
 		status := r.claim("pv").Status.HealthStatus
 		if len(status.HealthConditions) != 1 || !status.LastTransitionTime.After(since.Time) {
 			t.Errorf("status %+v after a condition has ended", status)
@@ -79,12 +79,12 @@ func TestFoundD7_ClaimStatusIsWrittenOnTransitions(t *testing.T) {
 }
 
 func TestServerWithoutTheField(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		var upgraded atomic.Bool
 		r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return !upgraded.Load(), newClaim("pv"), nil
 		})
-		r.driver.says(true, true, volReading(volume.Degraded, "R"))
+		r.driver.reports(true, true, volReading(volume.Degraded, "R"))
 		r.sleep(supportRetry - time.Minute)
 		if n := r.patches(); n != 1 {
 			t.Errorf("%d writes, want 1", n)
@@ -99,18 +99,18 @@ func TestServerWithoutTheField(t *testing.T) {
 }
 
 func TestClaimWriteErrors(t *testing.T) {
-	for result, answer := range map[string]error{
+	for result, failure := range map[string]error{
 		"forbidden": apierrors.NewForbidden(v1.Resource("persistentvolumeclaims"), "claim-pv", errors.New("no")),
 		"failed":    apierrors.NewInternalError(errors.New("no")),
 	} {
 		t.Run(result, func(t *testing.T) {
-			run(t, nil, world(), func(r *rig) {
+			run(t, nil, baseObjects(), func(r *fixture) {
 				left := 3
 				r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
 					left--
-					return left >= 0, nil, answer
+					return left >= 0, nil, failure
 				})
-				r.driver.says(true, true, volReading(volume.Degraded, "R"))
+				r.driver.reports(true, true, volReading(volume.Degraded, "R"))
 				r.sleep(3 * DefaultInterval)
 				r.wantMetric(fmt.Sprintf("ha_sidecar_health_claim_status_writes_total{result=%s} 3", result))
 				r.wantMetric("ha_sidecar_health_claim_status_writes_total{result=written} 1")
@@ -123,8 +123,8 @@ func TestClaimWriteErrors(t *testing.T) {
 }
 
 func TestClaimStatusCanBeSwitchedOff(t *testing.T) {
-	run(t, func(c *Config) { c.DisableClaimStatus, c.Recorder = true, nil }, world(), func(r *rig) {
-		r.driver.says(true, true, volReading(volume.DataLoss, "R"))
+	run(t, func(c *Config) { c.DisableClaimStatus, c.Recorder = true, nil }, baseObjects(), func(r *fixture) {
+		r.driver.reports(true, true, volReading(volume.DataLoss, "R"))
 		r.sleep(5 * DefaultInterval)
 		r.wantVerdicts("vol@ DataLoss confirmed=true suspect=false")
 		if n := r.patches(); n != 0 {
@@ -139,7 +139,7 @@ func TestConditionsForTheServer(t *testing.T) {
 	}
 	got := apiConditions([]volume.Condition{
 		condition(volume.Inaccessible, "ArrayDown", "gone"),
-		condition(volume.Inaccessible, "ArrayDown", "said twice"),
+		condition(volume.Inaccessible, "ArrayDown", "reported twice"),
 		condition(volume.Degraded, "ArrayDown", "another status"),
 		condition(volume.UnknownCondition, "Poltergeist", "left out"),
 		condition(volume.Abnormal, "", "legacy"),
@@ -156,7 +156,7 @@ func TestConditionsForTheServer(t *testing.T) {
 	}
 }
 
-// Whatever a driver says, the server takes what is made of it.
+// Any input from a driver passes API validation.
 func TestConditionsForTheServerKeepItsLimits(t *testing.T) {
 	kinds := []volume.ConditionKind{volume.DataLoss, volume.Inaccessible, volume.Degraded, volume.Abnormal, volume.UnknownCondition, ""}
 	rapid.Check(t, func(t *rapid.T) {

@@ -17,22 +17,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Sweeper asks the driver about its volumes. An error means that nothing usable
-// was heard; a sweep that was cut short is not Complete.
+// Sweeper queries the driver for the health of its volumes. An error means that there is no usable
+// result; a partial sweep is not Complete.
 type Sweeper interface {
 	Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error)
 }
 
-// VolumeAsker is a Sweeper that can also be asked for single volumes. It is asked
-// for those that were reported as adverse and are missing from a list of adverse
-// volumes. volume.ErrNoHealth means that it cannot; two complete lists without the
-// volume are a recovery then.
+// VolumeAsker is a Sweeper that can also query single volumes. It is used for unhealthy volumes that
+// vanish from the driver's list of unhealthy volumes. If it returns volume.ErrNoHealth, two complete
+// lists without the volume count as a recovery.
 type VolumeAsker interface {
 	VolumeHealth(ctx context.Context, handles []volume.Handle) (volume.Sweep, error)
 }
 
-// LegacyAbnormal says what VolumeCondition.abnormal of CSI 1.3 to 1.12 counts
-// for. It tells neither what is wrong nor from where.
+// LegacyAbnormal selects how to treat VolumeCondition.abnormal of CSI 1.3 to 1.12, which names neither
+// the problem nor the node.
 type LegacyAbnormal string
 
 const (
@@ -63,13 +62,13 @@ type Config struct {
 	// Informers gives PersistentVolumes, PersistentVolumeClaims, Pods,
 	// VolumeAttachments, CSINodes and Nodes of all namespaces.
 	Informers informers.SharedInformerFactory
-	// LeaseInformer is of coordination/v1 Leases of namespace kube-node-lease.
+	// LeaseInformer watches the Leases in kube-node-lease.
 	LeaseInformer cache.SharedIndexInformer
-	// Recorder takes the events; nil for none.
+	// Recorder is optional.
 	Recorder record.EventRecorder
-	// Registry takes the metrics; nil for none.
+	// Registry is optional.
 	Registry metrics.KubeRegistry
-	// Clock is the wall clock unless given.
+	// Clock defaults to the real clock.
 	Clock clock.WithTicker
 
 	// Interval is the time between the starts of two sweeps; up to a tenth is
@@ -85,21 +84,20 @@ type Config struct {
 	// it doubles with each repetition up to SuspectMax.
 	SuspectFor time.Duration
 	SuspectMax time.Duration
-	// LegacyAbnormal is LegacyReport unless given.
+	// LegacyAbnormal defaults to LegacyReport.
 	LegacyAbnormal LegacyAbnormal
 	// LeaseGrace is how long after a renewal was observed a node's Lease counts
 	// as fresh.
 	LeaseGrace time.Duration
-	// FailedByLease has a node count as failed once its Lease was not renewed for LeaseGrace,
-	// before kube-controller-manager gives the node up.
+	// FailedByLease treats a node as failed once its Lease has not been renewed for LeaseGrace, without
+	// waiting for its Ready condition to become Unknown.
 	FailedByLease bool
-	// DisableClaimStatus keeps PersistentVolumeClaim.status.healthStatus
-	// unwritten. Otherwise it is written where the server has the field, which
-	// is found out by trying.
+	// DisableClaimStatus turns off writing PersistentVolumeClaim.status.healthStatus. Otherwise the first
+	// write detects whether the API server has the field.
 	DisableClaimStatus bool
 }
 
-// complete fills in the defaults and says what is wrong with the rest.
+// complete sets the defaults and validates the config.
 func (c *Config) complete() error {
 	if c.Clock == nil {
 		c.Clock = clock.RealClock{}

@@ -12,43 +12,41 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Between failed live reads.
+// Backoff of failed live reads.
 const (
 	readRetryMin = time.Second
 	readRetryMax = 30 * time.Second
 )
 
-// ConfirmedWithin is how long after its first observation a failure that lasts is
-// confirmed at the latest, given what Config calls Interval, Confirmations and
-// ConfirmAfter, if the driver's sweeps take no longer than an interval together
-// and no more than a few live reads fail.
+// ConfirmedWithin is the longest time from the first observation of a lasting failure to its
+// confirmation, for these Config values. It assumes that the sweeps together last at most one interval,
+// and that few live reads fail.
 func ConfirmedWithin(interval time.Duration, confirmations int, confirmAfter time.Duration) time.Duration {
 	longest := time.Duration(float64(interval) * (1 + jitter))
 	return max(time.Duration(confirmations)*longest, confirmAfter+readRetryMax)
 }
 
-// check asks for a live read of a stored status that has reached its age.
+// check requests a live read of a stored status that is old enough to be confirmed.
 type check struct {
 	origin origin
-	// node is the node that the status speaks for, whose Lease must be fresh.
+	// node is the node that the status is about. Its Lease must be fresh.
 	node string
 	keys []volume.Key
 }
 
-// answer is what came of a check.
-type answer struct {
+// checkResult is the result of a check.
+type checkResult struct {
 	check check
-	// stale is what was not seen to be renewed; empty: the status is not old.
+	// stale is the missing renewal, if any.
 	stale Waiting
-	// err is set when the live read failed: that changes nothing.
+	// err is the error of the live read. It leaves the verdict unchanged.
 	err error
-	// readings are what the live object says; nil where it says nothing.
+	// readings come from the live object.
 	readings []volume.Reading
 }
 
-// tick does what is due at now and returns the checks to be made, one for each
-// object.
-func (t *tracker) tick(now time.Time) []check {
+// advance fires the timers that are due, and returns the checks to run, one for each object.
+func (t *tracker) advance(now time.Time) []check {
 	var checks []check
 	at := map[origin]int{}
 	for _, key := range t.timers.pop(now) {
@@ -56,13 +54,13 @@ func (t *tracker) tick(now time.Time) []check {
 		if e == nil {
 			continue
 		}
-		t.lapse(key, e, now)
+		t.expire(key, e, now)
 		for _, o := range e.origins() {
-			w := e.words[o]
-			if w.due.IsZero() || w.due.After(now) {
+			obs := e.observations[o]
+			if obs.due.IsZero() || obs.due.After(now) {
 				continue
 			}
-			w.due, w.checking = time.Time{}, true
+			obs.due, obs.checking = time.Time{}, true
 			i, ok := at[o]
 			if !ok {
 				i = len(checks)
@@ -75,14 +73,14 @@ func (t *tracker) tick(now time.Time) []check {
 	return checks
 }
 
-// podsDueUntil reports whether tick has checks of pods after now, until then.
+// podsDueUntil reports whether a pod check becomes due in (now, until].
 func (t *tracker) podsDueUntil(now, until time.Time) bool {
 	if next, ok := t.timers.next(); !ok || next.After(until) {
 		return false
 	}
 	for _, e := range t.entries {
-		for o, w := range e.words {
-			if o.source == volume.SourcePodStatus && w.due.After(now) && !w.due.After(until) {
+		for o, obs := range e.observations {
+			if o.source == volume.SourcePodStatus && obs.due.After(now) && !obs.due.After(until) {
 				return true
 			}
 		}
@@ -90,82 +88,80 @@ func (t *tracker) podsDueUntil(now, until time.Time) bool {
 	return false
 }
 
-// verify takes the answer of a check: a word is confirmed when the live object
-// says the same and the node's Lease is fresh.
-func (t *tracker) verify(a answer, now time.Time) {
+// verify applies the result of a check. It confirms an observation if the live object agrees and is not
+// stale.
+func (t *tracker) verify(result checkResult, now time.Time) {
 	live := map[volume.Key]volume.State{}
-	for _, r := range mergeReadings(a.readings) {
+	for _, r := range mergeReadings(result.readings) {
 		live[r.Key], _ = classify(r.Conditions)
 	}
-	for _, key := range a.check.keys {
+	for _, key := range result.check.keys {
 		e := t.entries[key]
-		if e == nil || e.words[a.check.origin] == nil || !e.words[a.check.origin].checking {
-			continue // It said something else meanwhile.
+		if e == nil || e.observations[result.check.origin] == nil || !e.observations[result.check.origin].checking {
+			continue // The observation changed during the check.
 		}
-		w := e.words[a.check.origin]
-		w.checking = false
-		before := w.waiting
+		obs := e.observations[result.check.origin]
+		obs.checking = false
+		before := obs.waiting
 		switch {
-		case a.err != nil:
+		case result.err != nil:
 			limit := nodeRetryMax
-			if a.check.origin.source != volume.SourceNode { // a node may be about to respond again
-				w.waiting, limit = WaitingForRead, readRetryMax
+			if result.check.origin.source != volume.SourceNode { // a node may be about to respond again
+				obs.waiting, limit = WaitingForRead, readRetryMax
 			}
-			w.failures++
-			t.again(key, w, now.Add(backoff.Exponential(readRetryMin, limit, w.failures)))
-		case a.stale != "":
-			w.waiting = a.stale
-		case live[key] == w.state:
-			w.waiting, w.failures, w.confirmedAt = "", 0, now
+			obs.failures++
+			t.scheduleCheck(key, obs, now.Add(backoff.Exponential(readRetryMin, limit, obs.failures)))
+		case result.stale != "":
+			obs.waiting = result.stale
+		case live[key] == obs.state:
+			obs.waiting, obs.failures, obs.confirmedAt = "", 0, now
 		default:
-			// The live object is ahead of the informer: the streak is over.
-			w.waiting, w.failures, w.since = "", 0, now
-			t.again(key, w, now.Add(t.rules.confirmAfter))
+			// The live object is ahead of the informer: start over.
+			obs.waiting, obs.failures, obs.since = "", 0, now
+			t.scheduleCheck(key, obs, now.Add(t.rules.confirmAfter))
 		}
-		if before != w.waiting || w.confirmed() {
-			t.touch(key)
+		if before != obs.waiting || obs.confirmed() {
+			t.markDirty(key)
 		}
 	}
 }
 
-func (t *tracker) again(key volume.Key, w *word, at time.Time) {
-	w.due = at
+func (t *tracker) scheduleCheck(key volume.Key, obs *observation, at time.Time) {
+	obs.due = at
 	t.timers.set(at, key)
 }
 
-// checkNow has what an object says checked at once, unless it is confirmed.
+// checkNow schedules an immediate check of an object's unconfirmed observations.
 func (t *tracker) checkNow(o origin, now time.Time) {
 	for key := range t.byOrigin[o] {
-		if w := t.entries[key].words[o]; !w.confirmed() && !w.checking {
-			t.again(key, w, now)
+		if obs := t.entries[key].observations[o]; !obs.confirmed() && !obs.checking {
+			t.scheduleCheck(key, obs, now)
 		}
 	}
 }
 
-// nodeSeen has the words checked again that wait for the node's Lease, or for its monitor:
-// either was renewed.
-func (t *tracker) nodeSeen(node string, now time.Time) {
+// nodeRenewed rechecks the observations that wait for a renewal of the node's Lease or report.
+func (t *tracker) nodeRenewed(node string, now time.Time) {
 	for key := range t.byNode[node] {
-		for _, w := range t.entries[key].words {
-			if (w.waiting == WaitingForLease || w.waiting == WaitingForReport) && !w.checking && !w.gone && w.due.IsZero() {
-				t.again(key, w, now)
+		for _, obs := range t.entries[key].observations {
+			if (obs.waiting == WaitingForLease || obs.waiting == WaitingForReport) && !obs.checking && !obs.withdrawn && obs.due.IsZero() {
+				t.scheduleCheck(key, obs, now)
 			}
 		}
 	}
 }
 
-// unconfirm takes back that what an object says is confirmed.
+// unconfirm revokes the confirmation of an object's adverse observations.
 func (t *tracker) unconfirm(o origin, waiting Waiting) {
 	for key := range t.byOrigin[o] {
-		if w := t.entries[key].words[o]; w.confirmed() && !w.healthy() {
-			w.confirmedAt, w.waiting = time.Time{}, waiting
-			t.touch(key)
+		if obs := t.entries[key].observations[o]; obs.confirmed() && !obs.healthy() {
+			obs.confirmedAt, obs.waiting = time.Time{}, waiting
+			t.markDirty(key)
 		}
 	}
 }
 
-// timers are the times at which a key is to be looked at. An entry may be
-// outdated: whoever pops it looks at what is due now.
+// timers is a heap of deadlines. Timers are never canceled, so advance checks what is really due.
 type timers []timer
 
 type timer struct {
@@ -190,7 +186,7 @@ func (t *timers) Pop() any {
 
 func (t *timers) set(at time.Time, key volume.Key) { heap.Push(t, timer{at: at, key: key}) }
 
-// pop takes the keys whose time has come, each once.
+// pop removes the timers that are due, and returns their distinct keys.
 func (t *timers) pop(now time.Time) []volume.Key {
 	keys := sets.Set[volume.Key]{}
 	for len(*t) > 0 && !(*t)[0].at.After(now) {
@@ -199,7 +195,7 @@ func (t *timers) pop(now time.Time) []volume.Key {
 	return slices.SortedFunc(maps.Keys(keys), compareKeys)
 }
 
-// next is the earliest time, false where there is none.
+// next returns the earliest deadline, if any.
 func (t timers) next() (time.Time, bool) {
 	if len(t) == 0 {
 		return time.Time{}, false

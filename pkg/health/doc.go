@@ -1,18 +1,25 @@
-// Package health turns readings of volume health into verdicts.
+// Package health turns readings of volume health into verdicts. It moves no pods.
 //
-// There are five sources. The controller plugin is asked at intervals (a sweep).
-// The kubelets store what their node plugins report in Pod.status.volumeHealth and
-// CSINode.status.storageHealth, on change only. And where a volume failed on a node
-// before, the kubelet's events count that tell of a pod whose mount fails there. The
-// volumes of a node that has stopped responding count as inaccessible from it. A
-// verdict is confirmed by a number of consecutive answers where the source is
-// polled, and by age on this process's own clock where it is stored: then a
-// live read must still say the same, and the node's Lease must be seen to be
-// renewed, since the status of a dead kubelet stays as it was.
+// Readings come from:
+//   - the controller plugin, which is polled (sweep.go)
+//   - Pod.status.volumeHealth and CSINode.status.storageHealth, which kubelets write on change
+//     (sources.go)
+//   - the node monitors' reports (nodereports.go)
+//   - FailedMount events, on nodes where the volume has failed before (mounts.go)
+//   - nodes that stop responding, whose volumes count as inaccessible from them (nodes.go)
 //
-// What is believed lives in the tracker, a state machine without clock, client
-// or goroutine. The Monitor around it owns the event loop, the sweeps and the
-// live reads; it writes PersistentVolumeClaim.status.healthStatus, AnnotationFailedNodes
-// on PersistentVolumes, and the events VolumeConditionAbnormal, VolumeConditionNormal
-// and VolumeConditionUnknown. It moves nothing.
+// Consecutive sweeps confirm a polled reading. A reading that is stored in an API object is confirmed
+// by its age on the local clock and by a live read. The node must also renew its Lease, because a dead
+// kubelet leaves its last status behind.
+//
+// When a pod reports a failing volume:
+//   - handlers.go queues the pod for the event loop in monitor.go.
+//   - reconcile.go passes the pod's readings to the tracker, a state machine without clock, client or
+//     goroutine (tracker.go), which keeps them as observations (observation.go).
+//   - After Config.ConfirmAfter, check.go reads the pod live, and confirm.go confirms the observation.
+//   - snapshot.go publishes the verdict, and events.go records an event on the claim.
+//   - When the pod or the VolumeAttachment is gone, suspicion.go keeps the node suspect for a while.
+//
+// claimstatus.go copies the controller plugin's conditions to the claims. restore.go rebuilds the
+// previous leader's state.
 package health

@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Reasons of the events on a PersistentVolumeClaim; the names of the first two
-// are those of external-health-monitor.
+// Reasons of events on a PersistentVolumeClaim. The first two match external-health-monitor.
 const (
 	EventAbnormal = "VolumeConditionAbnormal"
 	EventNormal   = "VolumeConditionNormal"
@@ -28,77 +27,74 @@ const (
 // EventNotMonitored on a Node: its node monitor is not working, so volumes may fail there unnoticed.
 const EventNotMonitored = "NodeNotMonitored"
 
-// notice is an event to be.
-type notice struct {
+type claimEvent struct {
 	eventType, reason, message string
 }
 
-// announcer makes one event of each transition that people should know of. It
-// remembers in memory what it last said of each key; no events are read.
-type announcer struct {
-	// notReady is a node that uses the volume and is not Ready, "" for none.
+// eventReporter decides which transitions get an event.
+type eventReporter struct {
+	// notReady returns a node that uses the volume and is not Ready, or "".
 	notReady func(volume.Handle) string
-	said     events.Dedup[volume.Key, announced]
+	reported events.Dedup[volume.Key, reportedState]
 }
 
-type announced struct {
+type reportedState struct {
 	state     volume.State
 	reason    string
 	confirmed bool
 	waiting   Waiting
 }
 
-// remember notes that an earlier process told people of the key.
-func (a *announcer) remember(s Status) {
-	a.said.Changed(s.Key, announced{state: s.State, reason: s.Reason, confirmed: true})
+// restore records that the previous leader has reported a status.
+func (r *eventReporter) restore(s Status) {
+	r.reported.Changed(s.Key, reportedState{state: s.State, reason: s.Reason, confirmed: true})
 }
 
-// noticeOf decides whether a status is news, and what to say. An adverse state
-// is told once it is confirmed, or once it is old enough and cannot be; the end
-// of one that was told is told too.
-func (a *announcer) noticeOf(change transition, at time.Time) (notice, bool) {
+// eventFor returns the event for a transition, if any. An adverse state is reported once it is
+// confirmed, or once its confirmation is overdue. The end of a reported state is reported too.
+func (r *eventReporter) eventFor(change transition, at time.Time) (claimEvent, bool) {
 	s := change.to
 	if !s.Abnormal() {
-		return ending(change, at), a.said.Forget(s.Key)
+		return endEvent(change, at), r.reported.Forget(s.Key)
 	}
 	if s.Suspect() || !s.Confirmed && s.Waiting == "" {
-		return notice{}, false
+		return claimEvent{}, false
 	}
-	if last, _ := a.said.Last(s.Key); last.confirmed && last.state == s.State && !s.Confirmed {
-		return notice{}, false // Already reported as confirmed.
+	if last, _ := r.reported.Last(s.Key); last.confirmed && last.state == s.State && !s.Confirmed {
+		return claimEvent{}, false // Already reported as confirmed.
 	}
-	if !a.said.Changed(s.Key, announced{state: s.State, reason: s.Reason, confirmed: s.Confirmed, waiting: s.Waiting}) {
-		return notice{}, false
+	if !r.reported.Changed(s.Key, reportedState{state: s.State, reason: s.Reason, confirmed: s.Confirmed, waiting: s.Waiting}) {
+		return claimEvent{}, false
 	}
-	return notice{v1.EventTypeWarning, EventAbnormal, sentence(s) + nextStep(s, a.notReady(s.Key.Handle))}, true
+	return claimEvent{v1.EventTypeWarning, EventAbnormal, describeStatus(s) + advice(s, r.notReady(s.Key.Handle))}, true
 }
 
-// ending is how an adverse state ended. A stored status that no longer reports it is
-// no recovery: only a report that the volume is healthy is one.
-func ending(change transition, at time.Time) notice {
-	was, where := change.from, from(change.to.Key)
+// endEvent describes how an adverse state ended. For a stored status, only an explicit healthy reading
+// is a recovery.
+func endEvent(change transition, at time.Time) claimEvent {
+	was, where := change.from, fromNode(change.to.Key)
 	switch {
 	case was.Suspect() && !at.Before(was.SuspectUntil):
-		return notice{v1.EventTypeNormal, EventUnknown, fmt.Sprintf(
+		return claimEvent{v1.EventTypeNormal, EventUnknown, fmt.Sprintf(
 			"The volume is no longer suspected to be %s%s, but has not been checked there since it left. Pods may use it there again unless the node is held.",
-			stateWord(was.State), where)}
+			describeState(was.State), where)}
 	case change.to.Source == "" && !was.Source.Polled():
-		return notice{v1.EventTypeNormal, EventUnknown, fmt.Sprintf(
+		return claimEvent{v1.EventTypeNormal, EventUnknown, fmt.Sprintf(
 			"The volume is no longer reported %s%s, but has not been confirmed healthy.",
-			stateWord(was.State), where)}
+			describeState(was.State), where)}
 	}
-	return notice{v1.EventTypeNormal, EventNormal, "The volume is healthy again" + where + "."}
+	return claimEvent{v1.EventTypeNormal, EventNormal, "The volume is healthy again" + where + "."}
 }
 
-func from(key volume.Key) string {
+func fromNode(key volume.Key) string {
 	if key.Everywhere() {
 		return ""
 	}
 	return " from node " + key.Node
 }
 
-func sentence(s Status) string {
-	what := fmt.Sprintf("The volume is %s%s", stateWord(s.State), from(s.Key))
+func describeStatus(s Status) string {
+	what := fmt.Sprintf("The volume is %s%s", describeState(s.State), fromNode(s.Key))
 	if s.Key.Everywhere() && s.State == volume.StateInaccessible {
 		what += " from every node"
 	}
@@ -111,7 +107,7 @@ func sentence(s Status) string {
 	return what + ". "
 }
 
-func stateWord(state volume.State) string {
+func describeState(state volume.State) string {
 	switch state {
 	case volume.StateDataLoss:
 		return "losing data"
@@ -122,9 +118,9 @@ func stateWord(state volume.State) string {
 	}
 }
 
-// nextStep says what follows, and what a person can do. notReady is a node that uses
-// the volume and is not Ready: it explains more than the storage system can.
-func nextStep(s Status, notReady string) string {
+// advice explains the consequences and what to do. A node that is not Ready is a likelier cause than
+// the storage system.
+func advice(s Status, notReady string) string {
 	check := "Check the storage system."
 	if notReady != "" {
 		check = fmt.Sprintf("Node %s, which uses the volume, is not Ready: check the node first.", notReady)
@@ -149,20 +145,19 @@ func nextStep(s Status, notReady string) string {
 	}
 }
 
-// nodeNotReady finds a node that is not Ready among those of the pods that use the
-// volume.
+// nodeNotReady returns a node that is not Ready and has a pod that uses the volume, or "".
 func (m *Monitor) nodeNotReady(handle volume.Handle) string {
 	for _, pv := range m.volumes.of(handle) {
-		claim := m.look.claimOf(pv)
+		claim := m.listers.claimOf(pv)
 		if claim == nil {
 			continue
 		}
-		pods, _ := m.look.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
+		pods, _ := m.listers.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
 		for _, pod := range pods {
 			if pod.Spec.NodeName == "" || kube.Finished(pod) || !usesClaim(pod, claim.Name) {
 				continue
 			}
-			if node, err := m.look.nodes.Get(pod.Spec.NodeName); err == nil && !kube.NodeReady(node) {
+			if node, err := m.listers.nodes.Get(pod.Spec.NodeName); err == nil && !kube.NodeReady(node) {
 				return node.Name
 			}
 		}
@@ -170,7 +165,7 @@ func (m *Monitor) nodeNotReady(handle volume.Handle) string {
 	return ""
 }
 
-// report logs a transition and makes its event.
+// report logs a transition and records its event on the volume's claims.
 func (m *Monitor) report(ctx context.Context, change transition) {
 	to := change.to
 	if change.from.State != to.State || change.from.Confirmed != to.Confirmed || change.from.Waiting != to.Waiting || change.from.Suspect() != to.Suspect() {
@@ -179,12 +174,12 @@ func (m *Monitor) report(ctx context.Context, change transition) {
 			"confirmed", to.Confirmed, "waitingFor", to.Waiting, "suspect", to.Suspect(), "source", to.Source,
 			"reason", to.Reason, "message", text.Prefix(to.Message, maxMessageBytes))
 	}
-	n, ok := m.announcer.noticeOf(change, m.cfg.Clock.Now())
+	n, ok := m.eventReporter.eventFor(change, m.cfg.Clock.Now())
 	if !ok || m.cfg.Recorder == nil {
 		return
 	}
 	for _, pv := range m.volumes.of(to.Key.Handle) {
-		if claim := m.look.claimOf(pv); claim != nil {
+		if claim := m.listers.claimOf(pv); claim != nil {
 			m.cfg.Recorder.Event(claim, n.eventType, n.reason, text.Prefix(n.message, maxMessageBytes))
 		}
 	}

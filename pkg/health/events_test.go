@@ -10,7 +10,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-func TestNotices(t *testing.T) {
+func TestEventsForTransitions(t *testing.T) {
 	everywhere, node := volume.Key{Handle: "vol"}, volume.Key{Handle: "vol", Node: "n1"}
 	status := func(key volume.Key, state volume.State, change func(*Status)) Status {
 		s := Status{Verdict: volume.Verdict{Key: key, State: state, Reason: "Why", Message: "because"}}
@@ -21,7 +21,7 @@ func TestNotices(t *testing.T) {
 	}
 	confirmed := func(s *Status) { s.Confirmed = true }
 	suspect := func(s *Status) { s.Confirmed, s.SuspectUntil = true, t0.Add(time.Minute) }
-	seenWell := func(s *Status) { s.Source = volume.SourcePodStatus }
+	reportedHealthy := func(s *Status) { s.Source = volume.SourcePodStatus }
 	polled := func(s *Status) { s.Confirmed, s.Source = true, volume.SourceController }
 	for _, c := range []struct {
 		name   string
@@ -42,31 +42,31 @@ func TestNotices(t *testing.T) {
 		}), t0, "does not report what is wrong", ""},
 		{"no lease", nil, status(node, volume.StateInaccessible, func(s *Status) { s.Waiting = WaitingForLease }), t0, "does not renew its Lease", ""},
 		{"no read", nil, status(node, volume.StateInaccessible, func(s *Status) { s.Waiting = WaitingForRead }), t0, "reading it again from the API server failed", ""},
-		{"said already", []Status{status(node, volume.StateInaccessible, confirmed)}, status(node, volume.StateInaccessible, confirmed), t0, "", ""},
+		{"reported already", []Status{status(node, volume.StateInaccessible, confirmed)}, status(node, volume.StateInaccessible, confirmed), t0, "", ""},
 		{"worse now", []Status{status(node, volume.StateDegraded, confirmed)}, status(node, volume.StateInaccessible, confirmed), t0, "inaccessible", ""},
 		{"suspect", []Status{status(node, volume.StateInaccessible, confirmed)}, status(node, volume.StateInaccessible, suspect), t0, "", ""},
-		{"recovered", []Status{status(node, volume.StateInaccessible, confirmed)}, status(node, volume.StateHealthy, seenWell), t0, "healthy again from node n1", ""},
+		{"recovered", []Status{status(node, volume.StateInaccessible, confirmed)}, status(node, volume.StateHealthy, reportedHealthy), t0, "healthy again from node n1", ""},
 		{"recovered from every node", []Status{status(everywhere, volume.StateDegraded, polled)}, status(everywhere, volume.StateHealthy, nil), t0, "healthy again", ""},
-		{"not said any more", []Status{status(node, volume.StateDegraded, confirmed)}, status(node, volume.StateHealthy, nil), t0, "no longer reported degraded from node n1, but has not been confirmed healthy.", ""},
+		{"not reported any more", []Status{status(node, volume.StateDegraded, confirmed)}, status(node, volume.StateHealthy, nil), t0, "no longer reported degraded from node n1, but has not been confirmed healthy.", ""},
 		{"recovered unseen", []Status{status(node, volume.StateInaccessible, nil)}, status(node, volume.StateHealthy, nil), t0, "", ""},
 		{"suspicion lapsed", []Status{status(node, volume.StateInaccessible, confirmed), status(node, volume.StateInaccessible, suspect)}, status(node, volume.StateHealthy, nil), t0.Add(time.Minute), "no longer suspected", ""},
-		{"suspicion cleared", []Status{status(node, volume.StateInaccessible, confirmed), status(node, volume.StateInaccessible, suspect)}, status(node, volume.StateHealthy, seenWell), t0, "healthy again", ""},
+		{"suspicion cleared", []Status{status(node, volume.StateInaccessible, confirmed), status(node, volume.StateInaccessible, suspect)}, status(node, volume.StateHealthy, reportedHealthy), t0, "healthy again", ""},
 		{"of a node that is not Ready", nil, status(everywhere, volume.StateDegraded, confirmed), t0, "Node n1, which uses the volume, is not Ready: check the node first.", "n1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a, last := &announcer{notReady: func(volume.Handle) string { return c.notReady }}, Status{}
+			a, last := &eventReporter{notReady: func(volume.Handle) string { return c.notReady }}, Status{}
 			for _, s := range c.before {
-				a.noticeOf(transition{from: last, to: s}, t0)
+				a.eventFor(transition{from: last, to: s}, t0)
 				last = s
 			}
-			n, ok := a.noticeOf(transition{from: last, to: c.now}, c.at)
+			n, ok := a.eventFor(transition{from: last, to: c.now}, c.at)
 			if ok != (c.want != "") || !strings.Contains(n.message, c.want) {
 				t.Fatalf("event %v %+v, want %q", ok, n, c.want)
 			}
 			wantReason, wantType := EventAbnormal, v1.EventTypeWarning
 			if !c.now.Abnormal() {
 				wantReason, wantType = EventNormal, v1.EventTypeNormal
-				if c.name == "suspicion lapsed" || c.name == "not said any more" {
+				if c.name == "suspicion lapsed" || c.name == "not reported any more" {
 					wantReason = EventUnknown
 				}
 			}
@@ -77,11 +77,10 @@ func TestNotices(t *testing.T) {
 	}
 }
 
-// The claim of a pod whose node is not Ready names the node.
-func TestFoundD17_NodeIsNamedFirst(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionUnknown)), func(r *rig) {
-		r.driver.says(true, true, volReading(volume.Degraded, "ReplicaLost"))
-		r.later(4)
+func TestEventNamesNodeThatIsNotReady(t *testing.T) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionUnknown)), func(r *fixture) {
+		r.driver.reports(true, true, volReading(volume.Degraded, "ReplicaLost"))
+		r.waitIntervals(4)
 		r.wantEvents("Node n1, which uses the volume, is not Ready: check the node first.")
 	})
 }

@@ -35,28 +35,28 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var t0 = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// scripted is a driver that says what the test wants.
-type scripted struct {
-	mu     sync.Mutex
-	sweep  volume.Sweep
-	err    error
-	asked  [][]volume.Handle
-	starts []time.Time
-	takes  time.Duration
-	busy   int
-	worst  int // most sweeps under way at one time
+// fakeDriver returns the sweep that the test has set.
+type fakeDriver struct {
+	mu      sync.Mutex
+	sweep   volume.Sweep
+	err     error
+	asked   [][]volume.Handle
+	starts  []time.Time
+	latency time.Duration
+	busy    int
+	worst   int // most sweeps under way at one time
 }
 
-func (s *scripted) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
+func (s *fakeDriver) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
 	s.mu.Lock()
 	s.asked = append(s.asked, handles)
 	s.starts = append(s.starts, time.Now())
 	s.busy++
 	s.worst = max(s.worst, s.busy)
-	takes := s.takes
+	latency := s.latency
 	s.mu.Unlock()
 	select {
-	case <-time.After(takes):
+	case <-time.After(latency):
 	case <-ctx.Done():
 	}
 	s.mu.Lock()
@@ -71,38 +71,38 @@ func (s *scripted) Sweep(ctx context.Context, handles []volume.Handle) (volume.S
 	return sweep, s.err
 }
 
-func (s *scripted) says(complete, abnormalOnly bool, readings ...volume.Reading) {
+func (s *fakeDriver) reports(complete, abnormalOnly bool, readings ...volume.Reading) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sweep, s.err = volume.Sweep{Complete: complete, AbnormalOnly: abnormalOnly, Readings: readings}, nil
 }
 
-func (s *scripted) fails(err error) {
+func (s *fakeDriver) fails(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = err
 }
 
-// rig is a Monitor on a fake API server, in a bubble of its own time.
-type rig struct {
+// fixture is a Monitor on a fake API server, in a synctest bubble.
+type fixture struct {
 	t        *testing.T
 	ctx      context.Context
 	client   *fakeapi.Server
-	driver   *scripted
+	driver   *fakeDriver
 	recorder *record.FakeRecorder
 	registry metrics.KubeRegistry
 	monitor  *Monitor
 	renewals int
 }
 
-// run starts a Monitor over objects and calls f beside it, then ends all.
-func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*rig)) {
+// run calls f while a Monitor runs on these objects.
+func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		logger := ktesting.NewLogger(t, ktesting.NewConfig())
 		ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logger))
-		r := &rig{
-			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &scripted{},
+		r := &fixture{
+			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &fakeDriver{},
 			recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
 		}
 		factory := informers.NewSharedInformerFactory(r.client, 0)
@@ -151,30 +151,30 @@ func volReading(kind volume.ConditionKind, reason string) volume.Reading {
 }
 
 // sleep advances the time and waits until the monitor is idle.
-func (r *rig) sleep(d time.Duration) {
+func (r *fixture) sleep(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 // flush also fires the timers that are due at once.
-func (r *rig) settle() { r.sleep(time.Millisecond) }
+func (r *fixture) flush() { r.sleep(time.Millisecond) }
 
-// react has the server answer some requests so. The monitor may be making others meanwhile.
-func (r *rig) react(verb, resource string, answer clienttesting.ReactionFunc) {
+// react adds a reactor while the monitor is running.
+func (r *fixture) react(verb, resource string, reaction clienttesting.ReactionFunc) {
 	r.client.Lock()
 	defer r.client.Unlock()
-	r.client.PrependReactor(verb, resource, answer)
+	r.client.PrependReactor(verb, resource, reaction)
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// renew has the kubelet of the node renew its Lease, at a time of its own.
-func (r *rig) renew(node string) {
+// renew renews a node's Lease, by the node's own clock.
+func (r *fixture) renew(node string) {
 	r.t.Helper()
 	r.renewals++
 	lease := newLease(node, t0.Add(time.Duration(r.renewals)*time.Second))
@@ -183,19 +183,19 @@ func (r *rig) renew(node string) {
 	synctest.Wait()
 }
 
-func (r *rig) setPod(pod *v1.Pod) {
+func (r *fixture) setPod(pod *v1.Pod) {
 	r.t.Helper()
 	_, err := r.client.CoreV1().Pods(pod.Namespace).UpdateStatus(r.ctx, pod, metav1.UpdateOptions{})
 	r.must(err)
 	synctest.Wait()
 }
 
-func (r *rig) claim(pv string) *v1.PersistentVolumeClaim {
+func (r *fixture) claim(pv string) *v1.PersistentVolumeClaim {
 	return fakeapi.Get[v1.PersistentVolumeClaim](r.client, "default", "claim-"+pv)
 }
 
 // events drains the events so far.
-func (r *rig) events() []string {
+func (r *fixture) events() []string {
 	var list []string
 	for len(r.recorder.Events) > 0 {
 		list = append(list, <-r.recorder.Events)
@@ -203,7 +203,7 @@ func (r *rig) events() []string {
 	return list
 }
 
-func (r *rig) wantEvents(parts ...string) {
+func (r *fixture) wantEvents(parts ...string) {
 	r.t.Helper()
 	if got := r.events(); !slices.EqualFunc(got, parts, strings.Contains) {
 		r.t.Fatalf("events %q, want %q", got, parts)
@@ -211,7 +211,7 @@ func (r *rig) wantEvents(parts ...string) {
 }
 
 // verdicts renders the verdicts on one line each.
-func (r *rig) verdicts() []string {
+func (r *fixture) verdicts() []string {
 	var list []string
 	for _, v := range r.monitor.Verdicts() {
 		list = append(list, fmt.Sprintf("%s@%s %s confirmed=%v suspect=%v", v.Key.Handle, v.Key.Node, v.State, v.Confirmed, v.Suspect()))
@@ -219,14 +219,14 @@ func (r *rig) verdicts() []string {
 	return list
 }
 
-func (r *rig) wantVerdicts(want ...string) {
+func (r *fixture) wantVerdicts(want ...string) {
 	r.t.Helper()
 	if got := r.verdicts(); !slices.Equal(got, want) {
 		r.t.Fatalf("verdicts %q, want %q", got, want)
 	}
 }
 
-func (r *rig) wantMetric(want string) {
+func (r *fixture) wantMetric(want string) {
 	r.t.Helper()
 	name, _, _ := strings.Cut(want, " ")
 	name, _, _ = strings.Cut(name, "{")
@@ -267,15 +267,15 @@ func newVA(pv, node string) *storagev1.VolumeAttachment {
 	}
 }
 
-// world is a volume "vol" on PersistentVolume "pv", used by pod "p" on node n1.
-func world(more ...runtime.Object) []runtime.Object {
+// baseObjects are volume "vol" of PersistentVolume "pv", used by pod "p" on node n1.
+func baseObjects(more ...runtime.Object) []runtime.Object {
 	pod := newPod("p", "n1", "pv")
 	pod.Status.VolumeHealth = nil
 	return append([]runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), newCSINode("n1")}, more...)
 }
 
-// later lets n intervals pass in which the kubelet of n1 renews its Lease.
-func (r *rig) later(n int) {
+// waitIntervals waits for n sweeps while n1 renews its Lease.
+func (r *fixture) waitIntervals(n int) {
 	for range n {
 		for range 3 {
 			r.renew("n1")
@@ -285,7 +285,7 @@ func (r *rig) later(n int) {
 	synctest.Wait()
 }
 
-func (r *rig) counted(name string) (sum float64) {
+func (r *fixture) counted(name string) (sum float64) {
 	families, err := r.registry.Gather()
 	r.must(err)
 	for _, family := range families {
@@ -298,7 +298,7 @@ func (r *rig) counted(name string) (sum float64) {
 	return sum
 }
 
-func (r *rig) patches() int {
+func (r *fixture) patches() int {
 	n := 0
 	for _, a := range r.client.Actions() {
 		if a.Matches("patch", "persistentvolumeclaims/status") || a.GetVerb() == "patch" && a.GetSubresource() == "status" {
@@ -309,12 +309,12 @@ func (r *rig) patches() int {
 }
 
 // waitRenewing lets time pass in which the kubelet renews its Lease.
-func (r *rig) waitRenewing(d time.Duration) {
+func (r *fixture) waitRenewing(d time.Duration) {
 	for ; d > 0; d -= 10 * time.Second {
 		r.renew("n1")
 		time.Sleep(min(d, 10*time.Second))
 	}
-	r.settle()
+	r.flush()
 }
 
 const driver = "sim.example.com"

@@ -15,9 +15,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// listen has the informers put what changes into the inbox. remove ends that;
-// delivered tells when all that the caches held is in the inbox.
-func (m *Monitor) listen() (remove func(), delivered []cache.InformerSynced, err error) {
+// addEventHandlers connects the informers to the queue until remove is called. delivered reports when
+// the initial objects are queued.
+func (m *Monitor) addEventHandlers() (remove func(), delivered []cache.InformerSynced, err error) {
 	var undo []func() error
 	remove = func() {
 		for _, u := range undo {
@@ -43,14 +43,13 @@ func (m *Monitor) handlers(k kind) cache.ResourceEventHandler {
 		podDeleted := k == kindPod && after == nil
 		if podDeleted || (m.relevant(before) || m.relevant(after)) && !unchanged(before, after) {
 			obj := cmp.Or(after, before)
-			m.inbox.put(item{kind: k, namespace: obj.GetNamespace(), name: obj.GetName()})
+			m.queue.add(item{kind: k, namespace: obj.GetNamespace(), name: obj.GetName()})
 		}
 	})
 }
 
-// relevant keeps what does not concern the driver's volumes out of the inbox:
-// most pods carry no health status, and most volumes of a big cluster may be
-// somebody else's.
+// relevant filters events: most pods have no health status, and most volumes may belong to other
+// drivers.
 func (m *Monitor) relevant(obj any) bool {
 	switch o := obj.(type) {
 	case *v1.PersistentVolume:
@@ -68,8 +67,7 @@ func (m *Monitor) relevant(obj any) bool {
 	}
 }
 
-// unchanged reports whether an update is a resync, which is no news, or of a node that
-// responds as before.
+// unchanged reports whether an update is a resync, or a Node update that does not affect its health.
 func unchanged(before, after metav1.Object) bool {
 	if was, ok := before.(*v1.Node); ok {
 		is, ok := after.(*v1.Node)
@@ -78,7 +76,7 @@ func unchanged(before, after metav1.Object) bool {
 	return before != nil && after != nil && before.GetResourceVersion() != "" && before.GetResourceVersion() == after.GetResourceVersion()
 }
 
-// kind of object that an item of the inbox names.
+// kind is the resource of a queued item.
 type kind string
 
 const (
@@ -91,47 +89,47 @@ const (
 	kindNode    kind = "node"
 )
 
-// item names an object that changed; the event loop looks it up.
+// item names an object that changed.
 type item struct {
 	kind      kind
 	namespace string
 	name      string
 }
 
-// inbox carries items from the informers' handlers to the event loop. It never
-// blocks the handler, and holds an item once however often it is put.
-type inbox struct {
+// changeQueue passes deduplicated items from the event handlers to the event loop without blocking.
+// Unlike a work queue, it can be used in a select and emptied as one batch.
+type changeQueue struct {
 	ready chan struct{}
 
-	mu    sync.Mutex
-	items []item
-	held  sets.Set[item]
+	mu     sync.Mutex
+	items  []item
+	queued sets.Set[item]
 }
 
-func newInbox() *inbox {
-	return &inbox{ready: make(chan struct{}, 1), held: sets.Set[item]{}}
+func newChangeQueue() *changeQueue {
+	return &changeQueue{ready: make(chan struct{}, 1), queued: sets.Set[item]{}}
 }
 
-func (b *inbox) put(i item) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.held.Has(i) {
+func (q *changeQueue) add(i item) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if _, ok := q.queued[i]; ok {
 		return
 	}
-	b.held.Insert(i)
-	b.items = append(b.items, i)
+	q.queued.Insert(i)
+	q.items = append(q.items, i)
 	select {
-	case b.ready <- struct{}{}:
+	case q.ready <- struct{}{}:
 	default:
 	}
 }
 
-// take empties the inbox, in the order of arrival.
-func (b *inbox) take() []item {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	items := b.items
-	// A cleared map would stay as large as it was at the start, with all objects in it.
-	b.items, b.held = nil, sets.Set[item]{}
+// popAll returns the items in order of arrival.
+func (q *changeQueue) popAll() []item {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items := q.items
+	// clear would keep the map at the size of the initial list.
+	q.items, q.queued = nil, sets.Set[item]{}
 	return items
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// listers read the shared caches; what they return is never changed.
+// listers read the shared caches. Their results are read-only.
 type listers struct {
 	pvs      corelisters.PersistentVolumeLister
 	claims   corelisters.PersistentVolumeClaimLister
@@ -41,14 +41,13 @@ func (l *listers) claimOf(name string) *v1.PersistentVolumeClaim {
 		return nil
 	}
 	claim, err := l.claims.PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace).Get(pv.Spec.ClaimRef.Name)
-	if err != nil || !claims(pv, claim) {
+	if err != nil || !boundTo(pv, claim) {
 		return nil
 	}
 	return claim
 }
 
-// bound reports whether the PersistentVolume is bound to a claim, shown in the
-// cache or not.
+// bound reports whether a PersistentVolume is bound, even if its claim is not cached.
 func (l *listers) bound(name string) bool {
 	pv, err := l.pvs.Get(name)
 	return err == nil && pv.Status.Phase == v1.VolumeBound
@@ -73,8 +72,8 @@ func (x index[K]) remove(key K, name string) {
 	}
 }
 
-// volumes knows the driver's bound PersistentVolumes by name and by handle. One
-// handle may have several: people bind one export to many namespaces.
+// volumes indexes the driver's bound PersistentVolumes. Several may share a handle, for example one
+// export used in many namespaces.
 type volumes struct {
 	handles map[string]volume.Handle
 	names   index[volume.Handle]
@@ -84,8 +83,8 @@ func newVolumes() *volumes {
 	return &volumes{handles: map[string]volume.Handle{}, names: index[volume.Handle]{}}
 }
 
-// set notes that the PersistentVolume stands for the handle, "" for none of
-// ours. It returns the handle that lost its last PersistentVolume, if any.
+// set records the handle of a PersistentVolume; "" removes it. It returns the handle that lost its last
+// PersistentVolume, if any.
 func (v *volumes) set(name string, handle volume.Handle) (lost volume.Handle) {
 	if old, ok := v.handles[name]; ok && old != handle {
 		delete(v.handles, name)
@@ -103,8 +102,7 @@ func (v *volumes) set(name string, handle volume.Handle) (lost volume.Handle) {
 
 func (v *volumes) of(handle volume.Handle) []string { return slices.Clone(v.names[handle]) }
 
-// boundHandle is the handle of a PersistentVolume of the driver that is bound
-// to a claim, else "".
+// boundHandle is handleOf for a bound PersistentVolume, and "" for any other.
 func boundHandle(driver string, pv *v1.PersistentVolume) volume.Handle {
 	if pv == nil || pv.Status.Phase != v1.VolumeBound {
 		return ""
@@ -112,8 +110,7 @@ func boundHandle(driver string, pv *v1.PersistentVolume) volume.Handle {
 	return handleOf(driver, pv)
 }
 
-// handleOf is the handle of a PersistentVolume of the driver, also of one that was
-// migrated to it from an in-tree plugin, else "".
+// handleOf returns the handle of a native or migrated PersistentVolume of the driver, or "".
 func handleOf(driver string, pv *v1.PersistentVolume) volume.Handle {
 	source := kube.CSISource(pv)
 	if source == nil || source.Driver != driver {
@@ -122,14 +119,16 @@ func handleOf(driver string, pv *v1.PersistentVolume) volume.Handle {
 	return volume.Handle(source.VolumeHandle)
 }
 
-// attachment is a VolumeAttachment of the driver, as far as it matters here.
+// attachment is a VolumeAttachment with its volume handle resolved.
 type attachment struct {
 	key      volume.Key
 	pv       string
 	attached bool
 }
 
-// attachments knows the driver's VolumeAttachments, by name, node and handle.
+// attachments has the driver's VolumeAttachments as the event loop last handled them. An informer index
+// cannot replace it: the handle is needed after the VolumeAttachment or its PersistentVolume has left
+// the cache.
 type attachments struct {
 	byName map[string]attachment
 	byNode index[string]
@@ -178,8 +177,8 @@ func (a *attachments) on(node string) []attachment {
 	return list
 }
 
-// sourceOf tells which volume a VolumeAttachment is about: a PersistentVolume by
-// name, or an inline one by its handle where it is of the driver.
+// sourceOf returns the name of a VolumeAttachment's PersistentVolume, or the handle of its inline
+// volume if that belongs to the driver.
 func sourceOf(driver string, va *storagev1.VolumeAttachment) (pv string, inline volume.Handle) {
 	if name := va.Spec.Source.PersistentVolumeName; name != nil {
 		return *name, ""

@@ -9,8 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// instruments are the metrics of a Monitor.
-type instruments struct {
+type monitorMetrics struct {
 	sweeps        *metrics.CounterVec
 	sweepDuration *metrics.Histogram
 	lastComplete  *metrics.Gauge
@@ -23,8 +22,8 @@ type instruments struct {
 	panics        *metrics.Counter
 }
 
-func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
-	m := &instruments{
+func newMetrics(registry metrics.KubeRegistry) (*monitorMetrics, error) {
+	m := &monitorMetrics{
 		sweeps: metrics.NewCounterVec(&metrics.CounterOpts{
 			Name:           "ha_sidecar_health_sweeps_total",
 			Help:           "Sweeps of the driver's volumes, by result: complete, partial or failed.",
@@ -88,8 +87,7 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 	return m, nil
 }
 
-// measure sets the gauges from a snapshot.
-func (m *Monitor) measure(s *snapshot) {
+func (m *Monitor) updateGauges(s *snapshot) {
 	counts := s.worstByState()
 	rest := len(m.volumes.names)
 	for _, state := range []volume.State{volume.StateDegraded, volume.StateInaccessible, volume.StateDataLoss} {
@@ -97,8 +95,8 @@ func (m *Monitor) measure(s *snapshot) {
 		rest -= counts[state]
 	}
 	unknown := max(0, rest)
-	if m.heard {
-		unknown = min(unknown, m.unheard)
+	if m.hasSwept {
+		unknown = min(unknown, m.unreported)
 	}
 	m.metrics.volumes.WithLabelValues(string(volume.StateUnknown)).Set(float64(unknown))
 	m.metrics.volumes.WithLabelValues(string(volume.StateHealthy)).Set(float64(max(0, rest-unknown)))
@@ -112,7 +110,7 @@ func (m *Monitor) measure(s *snapshot) {
 	}
 }
 
-func (m *Monitor) measureSweep(sweep volume.Sweep, err error, start time.Time) {
+func (m *Monitor) recordSweep(sweep volume.Sweep, err error, start time.Time) {
 	now := m.cfg.Clock.Now()
 	m.metrics.sweepDuration.Observe(now.Sub(start).Seconds())
 	m.metrics.skipped.Add(float64(sweep.Skipped))

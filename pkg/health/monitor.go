@@ -17,18 +17,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Monitor watches the health of one driver's volumes. One goroutine, the event
-// loop of Run, owns all that is believed; others read snapshots of it.
+// Monitor watches the health of one driver's volumes. The event loop owns the state; other goroutines
+// read snapshots.
 type Monitor struct {
 	cfg     Config
-	metrics *instruments
-	look    listers
+	metrics *monitorMetrics
+	listers listers
 	synced  []cache.InformerSynced
 
 	// Owned by the event loop.
 	tracker *tracker
 	leases  *leases
-	// reports are those of the node monitors, which are renewed as a Lease is.
+	// reports tracks renewals of the node monitors' reports.
 	reports *leases
 	// unmonitored has the nodes without a working monitor, and when each gets its next event.
 	unmonitored map[string]time.Time
@@ -36,30 +36,29 @@ type Monitor struct {
 	attachments *attachments
 	pods        map[types.NamespacedName]types.UID
 	podNames    map[types.UID]types.NamespacedName
-	// unresolved are pods, and orphaned VolumeAttachments, that wait for an
-	// object which is not in the cache yet.
+	// unresolved has the pods whose claim or PersistentVolume is not cached yet.
 	unresolved sets.Set[types.NamespacedName]
 	// awaitingPV has the VolumeAttachments of each PersistentVolume that is not cached or bound yet.
-	orphaned  index[string]
-	panicked  sets.Set[item]
-	announcer *announcer
-	unheard   int // volumes that the last sweep did not cover
-	heard     bool
-	inFlight  sync.WaitGroup
+	awaitingPV    index[string]
+	panicked      sets.Set[item]
+	eventReporter *eventReporter
+	unreported    int // volumes that the last sweep did not cover
+	hasSwept      bool
+	inFlight      sync.WaitGroup
 	// podChecks wait, by node, for the next read of its pods.
-	podChecks map[string]waitingChecks
+	podChecks map[string]checkBatch
 	podReads  map[string]bool
 	// mountWaits are the pods whose mounts were reported to fail.
 	mountWaits map[origin]mountWait
 
-	inbox   *inbox
-	swept   chan sweepResult
-	mounts  chan mountReport
-	answers chan []answer
-	reading chan struct{} // one token for each live read under way
-	writer  *claimWriter  // made by Run; nil for none
+	queue     *changeQueue
+	swept     chan sweepResult
+	mounts    chan mountReport
+	results   chan []checkResult
+	readSlots chan struct{} // semaphore for live reads
+	writer    *claimWriter  // created by Run; nil with DisableClaimStatus
 
-	// failed has the nodes that are down, and when they renewed their Leases last.
+	// failed maps each node that is down to the last renewTime of its Lease.
 	failed sync.Map
 	server availability
 
@@ -67,23 +66,23 @@ type Monitor struct {
 	current atomic.Pointer[snapshot] // nil until Run has read the caches
 }
 
-// maxReads bounds the live reads under way at one time.
+// maxReads limits concurrent live reads.
 const maxReads = 32
 
-// New makes a Monitor. It registers the metrics and asks the informer factory
-// for what it needs, so that the factory can be started before Run.
+// New creates a Monitor. It registers the metrics and requests its informers, so that the factory can
+// be started before Run.
 func New(cfg Config) (*Monitor, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	instruments, err := newInstruments(cfg.Registry)
+	metrics, err := newMetrics(cfg.Registry)
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}
 	m := &Monitor{
 		cfg:     cfg,
-		metrics: instruments,
-		look: listers{
+		metrics: metrics,
+		listers: listers{
 			pvs:      cfg.Informers.Core().V1().PersistentVolumes().Lister(),
 			claims:   cfg.Informers.Core().V1().PersistentVolumeClaims().Lister(),
 			pods:     cfg.Informers.Core().V1().Pods().Lister(),
@@ -105,19 +104,19 @@ func New(cfg Config) (*Monitor, error) {
 		pods:        map[types.NamespacedName]types.UID{},
 		podNames:    map[types.UID]types.NamespacedName{},
 		unresolved:  sets.Set[types.NamespacedName]{},
-		orphaned:    index[string]{},
+		awaitingPV:  index[string]{},
 		panicked:    sets.Set[item]{},
 		mountWaits:  map[origin]mountWait{},
-		inbox:       newInbox(),
+		queue:       newChangeQueue(),
 		mounts:      make(chan mountReport),
 		swept:       make(chan sweepResult),
-		answers:     make(chan []answer),
-		podChecks:   map[string]waitingChecks{},
+		results:     make(chan []checkResult),
+		podChecks:   map[string]checkBatch{},
 		podReads:    map[string]bool{},
-		reading:     make(chan struct{}, maxReads),
+		readSlots:   make(chan struct{}, maxReads),
 		changed:     make(chan struct{}, 1),
 	}
-	m.announcer = &announcer{notReady: m.nodeNotReady}
+	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 	for _, informer := range m.informers() {
 		m.synced = append(m.synced, informer.HasSynced)
 	}
@@ -137,15 +136,15 @@ func (m *Monitor) informers() map[kind]cache.SharedIndexInformer {
 	}
 }
 
-// Run watches until ctx ends, and waits for what it started. It is called once,
-// by the leader. It fails only if the informers do.
+// Run monitors until ctx ends and its goroutines have returned. The leader calls it once. It fails only
+// if the informers do.
 func (m *Monitor) Run(ctx context.Context) error {
 	logger := klog.FromContext(ctx).WithName("health")
 	ctx = klog.NewContext(ctx, logger)
 	if !cache.WaitForCacheSync(ctx.Done(), m.synced...) {
 		return nil // ctx ended first.
 	}
-	remove, delivered, err := m.listen()
+	remove, delivered, err := m.addEventHandlers()
 	defer remove()
 	if err != nil {
 		return fmt.Errorf("watching objects: %w", err)
@@ -155,21 +154,20 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	if !m.cfg.DisableClaimStatus {
-		m.writer = newClaimWriter(m.cfg.Client, m.look, m.metrics, m.cfg.Clock)
+		m.writer = newClaimWriter(m.cfg.Client, m.listers, m.metrics, m.cfg.Clock)
 		wg.Go(func() { m.writer.run(ctx) })
 	}
 	wg.Go(func() { m.loop(ctx) })
-	wg.Go(func() { m.watchServer(ctx) })
+	wg.Go(func() { m.probeAPIServer(ctx) })
 	wg.Go(func() { m.repeat(ctx, "ask the driver for the health of its volumes", m.sweep) })
-	wg.Go(func() { m.repeat(ctx, "check for failing mounts", m.examineMounts) })
+	wg.Go(func() { m.repeat(ctx, "check for failing mounts", m.checkMounts) })
 	wg.Wait()
 	m.inFlight.Wait()
 	return nil
 }
 
-// Verdicts lists the adverse verdicts, in the order of handle and node. A
-// node's verdict is left out while the volume is known to be lost or
-// inaccessible from everywhere. The slice is the caller's to read only.
+// Verdicts returns the adverse verdicts, sorted by handle and node. A node's verdict is omitted while
+// the volume is confirmed lost or inaccessible from every node. The slice is read-only.
 func (m *Monitor) Verdicts() []volume.Verdict {
 	if s := m.current.Load(); s != nil {
 		return s.verdicts
@@ -177,21 +175,18 @@ func (m *Monitor) Verdicts() []volume.Verdict {
 	return nil
 }
 
-// Changed tells that the verdicts are others than when it was last received
-// from.
+// Changed signals that the verdicts have changed since the last receive.
 func (m *Monitor) Changed() <-chan struct{} { return m.changed }
 
-// Recovered reports whether nothing adverse is believed, confirmed or not, nor
-// suspected of the volume as seen from the node. It is false until Run has read
-// the caches.
+// Recovered reports whether the volume has no adverse status on the node: confirmed, unconfirmed or
+// suspected. It is false until Run has read the caches.
 func (m *Monitor) Recovered(handle volume.Handle, node string) bool {
 	s := m.current.Load()
 	return s != nil && !s.abnormal.Has(volume.Key{Handle: handle, Node: node})
 }
 
-// Statuses lists all that is believed adverse, with what keeps a verdict from
-// being confirmed, also where Verdicts leaves it out. It is for people: explain
-// and debug pages.
+// Statuses returns all adverse statuses, including those that Verdicts omits, for explain and the debug
+// pages.
 func (m *Monitor) Statuses() []Status {
 	if s := m.current.Load(); s != nil {
 		return s.statuses
@@ -199,42 +194,41 @@ func (m *Monitor) Statuses() []Status {
 	return nil
 }
 
-// panicPause is how long the event loop leaves what is due alone after a panic
-// in it: an entry that panics each time must not make the loop spin.
+// panicPause delays the event loop's timer after a panic, so that an entry that always panics cannot
+// make the loop spin.
 const panicPause = time.Second
 
 // idle is how long the loop sleeps when nothing is due.
 const idle = time.Hour
 
-// leasesEvery is how often the Leases of the nodes with volumes are checked.
-const leasesEvery = time.Second
+// leaseCheckInterval is how often the Leases of the nodes with volumes are checked.
+const leaseCheckInterval = time.Second
 
-// loop is the one owner of the tracker: it takes what came in, lets the tracker
-// do what is due, and publishes the outcome.
+// loop is the event loop, the only goroutine that uses the tracker.
 func (m *Monitor) loop(ctx context.Context) {
 	now := m.cfg.Clock.Now()
-	m.drain(ctx, now)
-	m.recall(ctx, now)
+	m.syncQueued(ctx, now)
+	m.restore(ctx, now)
 	m.publish(ctx, true)
 	timer := m.cfg.Clock.NewTimer(m.untilNext())
 	defer timer.Stop()
-	leases := m.cfg.Clock.NewTicker(leasesEvery)
+	leases := m.cfg.Clock.NewTicker(leaseCheckInterval)
 	defer leases.Stop()
-	monitors := m.cfg.Clock.NewTicker(monitorsEvery)
+	monitors := m.cfg.Clock.NewTicker(monitorCheckInterval)
 	defer monitors.Stop()
 	for {
 		work := func() {}
 		select {
 		case <-ctx.Done():
 			return
-		case <-m.inbox.ready:
-			work = func() { m.drain(ctx, m.cfg.Clock.Now()) }
+		case <-m.queue.ready:
+			work = func() { m.syncQueued(ctx, m.cfg.Clock.Now()) }
 		case result := <-m.swept:
-			work = func() { m.takeSweep(result) }
+			work = func() { m.handleSweep(result) }
 		case r := <-m.mounts:
-			work = func() { m.takeMount(r) }
-		case a := <-m.answers:
-			work = func() { m.takeAnswers(ctx, a) }
+			work = func() { m.handleMountReport(r) }
+		case a := <-m.results:
+			work = func() { m.handleCheckResults(ctx, a) }
 		case <-leases.C():
 			work = func() { m.checkLeases(m.cfg.Clock.Now()); m.checkReports(m.cfg.Clock.Now()) }
 		case <-monitors.C():
@@ -245,8 +239,8 @@ func (m *Monitor) loop(ctx context.Context) {
 	}
 }
 
-// step does the work and what is due after it, and returns how long the loop may
-// sleep then.
+// step does the work, starts the checks that are due and publishes the result. It returns how long the
+// loop may sleep.
 func (m *Monitor) step(ctx context.Context, work func()) time.Duration {
 	pause := time.Duration(0)
 	for _, f := range []func(){work, func() { m.startChecks(ctx) }, func() { m.publish(ctx, false) }} {
@@ -265,7 +259,7 @@ func (m *Monitor) untilNext() time.Duration {
 	return max(0, next.Sub(m.cfg.Clock.Now()))
 }
 
-// publish makes a new snapshot where anything changed, and tells the world.
+// publish stores a new snapshot if anything changed, and updates metrics, events and claims.
 func (m *Monitor) publish(ctx context.Context, always bool) {
 	changes := m.tracker.transitions()
 	if len(changes) > 0 || always {
@@ -275,7 +269,7 @@ func (m *Monitor) publish(ctx context.Context, always bool) {
 		case m.changed <- struct{}{}:
 		default:
 		}
-		m.measure(s)
+		m.updateGauges(s)
 	}
 	for _, change := range changes {
 		m.report(ctx, change)

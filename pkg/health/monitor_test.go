@@ -27,9 +27,9 @@ import (
 )
 
 func TestPodStatusIsConfirmedInTime(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
-		r.driver.says(true, true)
-		<-r.monitor.Changed() // The first look.
+	run(t, nil, baseObjects(), func(r *fixture) {
+		r.driver.reports(true, true)
+		<-r.monitor.Changed() // the initial snapshot
 		r.renew("n1")
 		signal := time.Now()
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
@@ -56,13 +56,13 @@ func TestPodStatusIsConfirmedInTime(t *testing.T) {
 			t.Error("not recovered")
 		}
 		if r.claim("pv").Status.HealthStatus != nil {
-			t.Error("the claim's status was written for what a kubelet says")
+			t.Error("the claim's status was written for what a kubelet reports")
 		}
 	})
 }
 
 func TestDeadKubeletConfirmsNothing(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
 		r.sleep(time.Minute)
 		r.wantVerdicts(unconfirmedOnN1)
@@ -73,13 +73,13 @@ func TestDeadKubeletConfirmsNothing(t *testing.T) {
 			t.Fatalf("statuses %+v", s)
 		}
 		r.renew("n1")
-		r.settle()
+		r.flush()
 		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("Pods on this node that use it may be moved")
 	})
 }
 
-// The cache may lag behind: what the API server says now counts.
+// The cache may lag behind the API server.
 func TestLiveReadMustAgree(t *testing.T) {
 	for name, live := range map[string]clienttesting.ReactionFunc{
 		"healthy": func(clienttesting.Action) (bool, runtime.Object, error) { return true, newPod("p", "n1", "pv"), nil },
@@ -97,7 +97,7 @@ func TestLiveReadMustAgree(t *testing.T) {
 		"error": func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, errors.New("away") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, nil, world(), func(r *rig) {
+			run(t, nil, baseObjects(), func(r *fixture) {
 				r.react("get", "pods", live)
 				r.setPod(newPod("p", "n1", "pv", pathsLost))
 				for range 6 {
@@ -112,9 +112,9 @@ func TestLiveReadMustAgree(t *testing.T) {
 }
 
 // The Lease may grow stale while the pod is being read.
-func TestLeaseIsLookedAtAfterTheRead(t *testing.T) {
+func TestLeaseIsRecheckedAfterTheRead(t *testing.T) {
 	short := func(c *Config) { c.LeaseGrace = time.Second }
-	run(t, short, world(), func(r *rig) {
+	run(t, short, baseObjects(), func(r *fixture) {
 		r.react("get", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 			time.Sleep(2 * time.Second)
 			return false, nil, nil
@@ -130,7 +130,7 @@ func TestLeaseIsLookedAtAfterTheRead(t *testing.T) {
 }
 
 func TestVolumeMovedAwayLeavesItsNodeSuspect(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		r.renew("n1")
 		r.setPod(newPod("p", "n1", "pv", pathsLost))
 		r.sleep(DefaultConfirmAfter)
@@ -154,10 +154,9 @@ func TestVolumeMovedAwayLeavesItsNodeSuspect(t *testing.T) {
 	})
 }
 
-// TestFinishedPodSpeaksNoMore: its object may stay for long, and its status with
-// it, but it uses the volume no more.
-func TestFinishedPodSpeaksNoMore(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+// A finished pod keeps its status, but no longer uses the volume.
+func TestFinishedPodLeavesASuspicion(t *testing.T) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		pod := newPod("p", "n1", "pv", pathsLost)
 		r.renew("n1")
 		r.setPod(pod.DeepCopy())
@@ -171,7 +170,7 @@ func TestFinishedPodSpeaksNoMore(t *testing.T) {
 
 func TestPodBeforeItsVolume(t *testing.T) {
 	pod := newPod("p", "n1", "pv", pathsLost)
-	run(t, nil, []runtime.Object{pod, newVA("pv", "n1")}, func(r *rig) {
+	run(t, nil, []runtime.Object{pod, newVA("pv", "n1")}, func(r *fixture) {
 		r.wantVerdicts()
 		r.client.Add(newClaim("pv"))
 		synctest.Wait()
@@ -186,7 +185,7 @@ func TestPodBeforeItsVolume(t *testing.T) {
 }
 
 func TestUnreachableStorageOfANode(t *testing.T) {
-	run(t, nil, world(newPV("pv-2", "vol-2"), newClaim("pv-2"), newVA("pv-2", "n2"), newCSINode("n2")), func(r *rig) {
+	run(t, nil, baseObjects(newPV("pv-2", "vol-2"), newClaim("pv-2"), newVA("pv-2", "n2"), newCSINode("n2")), func(r *fixture) {
 		r.renew("n1")
 		set := func(node *storagev1.CSINode) {
 			_, err := r.client.StorageV1().CSINodes().UpdateStatus(r.ctx, node, metav1.UpdateOptions{})
@@ -199,14 +198,14 @@ func TestUnreachableStorageOfANode(t *testing.T) {
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
 		synctest.Wait()
 		r.wantVerdicts(suspectOnN1)
-		// The kubelet takes the entry away: all is well again, there too.
+		// The kubelet removes the entry on recovery.
 		set(newCSINode("n1"))
 		r.wantVerdicts()
 		r.wantEvents("inaccessible from node n1 (FabricDown)", "healthy again from node n1")
 	})
 }
 
-func TestRecallsWhatWasBelievedBefore(t *testing.T) {
+func TestRestoresStateOfPreviousLeader(t *testing.T) {
 	claim := newClaim("pv")
 	claim.Status.HealthStatus = &v1.VolumeHealthStatus{HealthConditions: []v1.VolumeHealthCondition{{Status: "Inaccessible", Reason: "ArrayDown"}}}
 	start := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // Where synctest begins.
@@ -229,7 +228,7 @@ func TestRecallsWhatWasBelievedBefore(t *testing.T) {
 		node("later", held(start.Add(-time.Hour), start.Add(-4*time.Minute))),
 		node("ahead", hold(start.Add(time.Hour))), node("garbage", "{"), &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "free"}},
 	}
-	run(t, nil, objects, func(r *rig) {
+	run(t, nil, objects, func(r *fixture) {
 		r.wantVerdicts(
 			"vol@ Inaccessible confirmed=false suspect=false",
 			"vol@ahead Inaccessible confirmed=true suspect=true",
@@ -240,8 +239,8 @@ func TestRecallsWhatWasBelievedBefore(t *testing.T) {
 		if !r.monitor.Recovered("vol", "recent") || !r.monitor.Recovered("vol", "later") || r.monitor.Recovered("vol", "ahead") {
 			t.Errorf("verdicts %q", r.verdicts())
 		}
-		// The driver does not name it any more: the claim is put right.
-		r.driver.says(true, true)
+		// The driver no longer lists the volume, so the claim is cleared.
+		r.driver.reports(true, true)
 		r.sleep(4 * DefaultInterval)
 		if status := r.claim("pv").Status.HealthStatus; len(status.HealthConditions) != 0 {
 			t.Errorf("status of the claim: %+v", status)
@@ -255,7 +254,7 @@ func TestBurstIsConfirmedTogether(t *testing.T) {
 		pv := fmt.Sprint("pv-", i)
 		objects = append(objects, newPV(pv, volume.Handle("vol-"+fmt.Sprint(i))), newClaim(pv), newVA(pv, "n1"), newPod("p-"+fmt.Sprint(i), "n1", pv, pathsLost))
 	}
-	run(t, nil, objects, func(r *rig) {
+	run(t, nil, objects, func(r *fixture) {
 		r.renew("n1")
 		r.sleep(DefaultConfirmAfter)
 		confirmed := 0
@@ -274,7 +273,7 @@ func TestConfigIsValidated(t *testing.T) {
 	client := fakeapi.New()
 	good := func() Config {
 		return Config{
-			DriverName: driver, Sweeper: &scripted{}, Client: client, Informers: informers.NewSharedInformerFactory(client, 0),
+			DriverName: driver, Sweeper: &fakeDriver{}, Client: client, Informers: informers.NewSharedInformerFactory(client, 0),
 			LeaseInformer: coordinationinformers.NewLeaseInformer(client, v1.NamespaceNodeLease, 0, cache.Indexers{}),
 		}
 	}
@@ -314,17 +313,15 @@ func TestConfigIsValidated(t *testing.T) {
 	}
 }
 
-// Volumes of an in-tree plugin that were migrated to the driver are watched as any
-// other.
-func TestFoundD9_MigratedVolumesAreWatched(t *testing.T) {
+func TestMigratedVolumesAreWatched(t *testing.T) {
 	const ebs = "ebs.csi.aws.com"
 	pv := newPV("pv", "")
 	pv.Annotations = map[string]string{kube.AnnotationMigratedTo: ebs}
 	pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "aws://eu-west-1a/vol-0123456789abcdef0"}}
 	va := newVA("pv", "n1")
 	va.Spec.Attacher = ebs
-	run(t, func(c *Config) { c.DriverName = ebs }, []runtime.Object{pv, newClaim("pv"), newPod("p", "n1", "pv", pathsLost), va, newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *rig) {
-		r.later(1)
+	run(t, func(c *Config) { c.DriverName = ebs }, []runtime.Object{pv, newClaim("pv"), newPod("p", "n1", "pv", pathsLost), va, newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *fixture) {
+		r.waitIntervals(1)
 		r.wantVerdicts("vol-0123456789abcdef0@n1 Inaccessible confirmed=true suspect=false")
 		if asked := r.driver.asked[0]; len(asked) != 1 || asked[0] != "vol-0123456789abcdef0" {
 			t.Errorf("the driver was asked for %v", asked)
@@ -332,41 +329,41 @@ func TestFoundD9_MigratedVolumesAreWatched(t *testing.T) {
 	})
 }
 
-func TestInboxHoldsAnItemOnce(t *testing.T) {
-	b := newInbox()
+func TestQueueDeduplicates(t *testing.T) {
+	b := newChangeQueue()
 	one, two := item{kind: kindPod, name: "a"}, item{kind: kindPod, name: "b"}
 	for _, i := range []item{one, two, one} {
-		b.put(i)
+		b.add(i)
 	}
 	<-b.ready
-	if diff := cmp.Diff([]item{one, two}, b.take(), cmp.AllowUnexported(item{})); diff != "" {
+	if diff := cmp.Diff([]item{one, two}, b.popAll(), cmp.AllowUnexported(item{})); diff != "" {
 		t.Fatal(diff)
 	}
-	b.put(one)
+	b.add(one)
 	<-b.ready
-	if got := b.take(); len(got) != 1 {
-		t.Fatalf("taken items are not put again: %v", got)
+	if got := b.popAll(); len(got) != 1 {
+		t.Fatalf("a popped item cannot be added again: %v", got)
 	}
 }
 
-// broken panics at its first sweep and asks the other driver from then on.
-type broken struct {
-	*scripted
+// panickingDriver panics in its first sweep.
+type panickingDriver struct {
+	*fakeDriver
 	sweeps int
 }
 
-func (b *broken) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
+func (b *panickingDriver) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
 	b.sweeps++
 	if b.sweeps == 1 {
 		panic("a bug")
 	}
-	return b.scripted.Sweep(ctx, handles)
+	return b.fakeDriver.Sweep(ctx, handles)
 }
 
 func TestPanicInASweepIsOneFailedSweep(t *testing.T) {
-	b := &broken{scripted: &scripted{}}
-	b.says(true, true, volReading(volume.DataLoss, "Lost"))
-	run(t, func(c *Config) { c.Sweeper = b }, world(), func(r *rig) {
+	b := &panickingDriver{fakeDriver: &fakeDriver{}}
+	b.reports(true, true, volReading(volume.DataLoss, "Lost"))
+	run(t, func(c *Config) { c.Sweeper = b }, baseObjects(), func(r *fixture) {
 		r.sleep(2 * DefaultInterval)
 		r.wantMetric("ha_sidecar_health_panics_total{} 1")
 		r.wantMetric("ha_sidecar_volumes{state=DataLoss} 1")
@@ -376,8 +373,8 @@ func TestPanicInASweepIsOneFailedSweep(t *testing.T) {
 // An object of the wrong kind in the cache makes the lister panic.
 func TestPanicAtOneObjectLeavesTheOthersAlone(t *testing.T) {
 	var factory informers.SharedInformerFactory
-	run(t, func(c *Config) { factory = c.Informers }, world(newLease("n2", t0)), func(r *rig) {
-		r.driver.says(true, true)
+	run(t, func(c *Config) { factory = c.Informers }, baseObjects(newLease("n2", t0)), func(r *fixture) {
+		r.driver.reports(true, true)
 		store := factory.Core().V1().PersistentVolumeClaims().Informer().GetStore()
 		r.must(store.Add(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceDefault, Name: "claim-bad"}}))
 		bad := newPod("bad", "n1", "bad", pathsLost)
@@ -403,7 +400,7 @@ func TestPanicAtOneObjectLeavesTheOthersAlone(t *testing.T) {
 }
 
 func TestPanicInALiveReadIsAFailedCheck(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		r.renew("n1")
 		calls := 0
 		r.react("get", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -425,7 +422,7 @@ func TestPanicInALiveReadIsAFailedCheck(t *testing.T) {
 
 // An entry that panics whenever it is due must not make the loop spin.
 func TestStepPausesAfterAPanic(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		m := &Monitor{cfg: r.monitor.cfg, metrics: r.monitor.metrics, tracker: newTracker(rules{}), leases: newLeases(0)}
 		m.current.Store(&snapshot{})
 		wait := m.step(r.ctx, func() { panic("a bug") })

@@ -20,20 +20,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// No kubelet examines a volume that it has not mounted. So a pod that comes to a
-// node on which its volume failed before, and finds the path still broken, would
-// wait for ever. The kubelet's events tell of it: on such a node, and on no other,
-// they count as a report.
+// A kubelet checks only mounted volumes. A pod that returns to a node whose path to the volume is still
+// broken would therefore wait forever. So FailedMount events count as a report, but only on nodes where
+// the volume has failed before.
 
 const (
 	// reasonFailedMount is the reason of the kubelet's events, and reasonMountFails
 	// that of the condition made from them.
 	reasonFailedMount = "FailedMount"
 	reasonMountFails  = "MountFails"
-	// mountAges is for how many times Config.ConfirmAfter a mount has to fail before
-	// it counts: 2 minutes by default. A mount that is merely slow fails first when the
-	// kubelet's call has timed out, after 2 minutes, and has as long again.
-	mountAges = 12
+	// A mount counts as failing after mountFailureFactor times Config.ConfirmAfter, 2 minutes by default. A
+	// slow mount first fails at the kubelet's 2-minute timeout, so it gets twice that.
+	mountFailureFactor = 12
 )
 
 // mountWait is a pod on a node where its volume failed before.
@@ -45,21 +43,21 @@ type mountWait struct {
 	key volume.Key
 }
 
-// origin tells apart the volumes of one pod.
+// origin is distinct for each volume of a pod.
 func (w mountWait) origin() origin {
 	return origin{source: volume.SourceMount, object: string(w.uid) + "/" + w.pv}
 }
 
-// mountReport is what is known now of a pod's mount.
+// mountReport is the current state of a pod's mount.
 type mountReport struct {
 	wait     mountWait
 	readings []volume.Reading
 }
 
-// examineMounts looks at the pods on nodes where their volumes failed before, and
-// keeps the list of these nodes on the PersistentVolumes.
-func (m *Monitor) examineMounts(ctx context.Context) error {
-	pvs, _ := m.look.pvs.List(labels.Everything()) // listers do not fail
+// checkMounts checks the pods on nodes where their volumes failed before, and maintains
+// AnnotationFailedNodes.
+func (m *Monitor) checkMounts(ctx context.Context) error {
+	pvs, _ := m.listers.pvs.List(labels.Everything()) // listers do not fail
 	suspects := map[volume.Handle][]string{}
 	for _, s := range m.Statuses() {
 		if s.Suspect() && s.Confirmed {
@@ -79,7 +77,7 @@ func (m *Monitor) examineMounts(ctx context.Context) error {
 		nodes := slices.Concat(listed, suspects[handle])
 		slices.Sort(nodes)
 		nodes = slices.DeleteFunc(slices.Compact(nodes), func(node string) bool {
-			mounted, err := m.examineNode(ctx, pv, volume.Key{Handle: handle, Node: node})
+			mounted, err := m.checkMountsOnNode(ctx, pv, volume.Key{Handle: handle, Node: node})
 			errs = append(errs, err)
 			return mounted
 		})
@@ -90,18 +88,17 @@ func (m *Monitor) examineMounts(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// examineNode looks at the pods that use the volume on a node where it failed. done
-// is true once the node need not be remembered: the volume was mounted there again,
-// and nothing is wrong with it, or there is no such node.
-func (m *Monitor) examineNode(ctx context.Context, pv *v1.PersistentVolume, key volume.Key) (done bool, err error) {
-	if _, err := m.look.nodes.Get(key.Node); apierrors.IsNotFound(err) {
+// checkMountsOnNode checks the pods that use a volume on a node where it failed. done is true if the
+// node is gone, or the volume is mounted and healthy there again.
+func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume, key volume.Key) (done bool, err error) {
+	if _, err := m.listers.nodes.Get(key.Node); apierrors.IsNotFound(err) {
 		return true, nil
 	}
 	claim := pv.Spec.ClaimRef
 	if claim == nil {
 		return false, nil
 	}
-	pods, _ := m.look.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
+	pods, _ := m.listers.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
 	var errs []error
 	for _, pod := range pods {
 		if pod.Spec.NodeName != key.Node || kube.Finished(pod) || pod.DeletionTimestamp != nil || !usesClaim(pod, claim.Name) {
@@ -135,16 +132,16 @@ func usesClaim(pod *v1.Pod, claim string) bool {
 	return false
 }
 
-// volumesMounted reports whether the kubelet has mounted all volumes of the pod: it
-// makes the pod's sandbox, and pulls images, only then.
+// volumesMounted reports whether all volumes of a pod are mounted. The kubelet creates the sandbox and
+// pulls images only after that.
 func volumesMounted(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodRunning || slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
 		return c.Type == v1.PodReadyToStartContainers && c.Status == v1.ConditionTrue
 	})
 }
 
-// readMount asks the API server whether the volume is mounted for the pod, or has
-// failed to be for long enough; nil where neither is known.
+// readMount reads from the API server whether the volume is mounted for the pod, or has failed to mount
+// for long enough. Otherwise it returns nil.
 func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -168,16 +165,15 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 		return nil, fmt.Errorf("listing the events of pod %s: %w", w.pod, err)
 	}
 	message, lasted := mountFailure(events.Items, w)
-	if message == "" || lasted < mountAges*m.cfg.ConfirmAfter {
+	if message == "" || lasted < mountFailureFactor*m.cfg.ConfirmAfter {
 		return nil, nil
 	}
 	reading.Conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonMountFails, Message: message}}
 	return []volume.Reading{reading}, nil
 }
 
-// mountFailure finds the last failure of the pod's kubelet to mount the volume, and
-// for how long it has failed, both by the kubelet's own clock. The failure of another
-// volume is none of this one, nor is a mount that takes its time.
+// mountFailure returns the last mount error of the volume, and how long mounting has failed by the
+// kubelet's clock. It ignores other volumes and mounts that are only slow.
 func mountFailure(events []v1.Event, w mountWait) (message string, lasted time.Duration) {
 	var first, last time.Time
 	for i := range events {
@@ -195,44 +191,41 @@ func mountFailure(events []v1.Event, w mountWait) (message string, lasted time.D
 	return message, last.Sub(first)
 }
 
-// takeMount hands a report to the tracker, in the event loop. A mounted volume is
-// news only where it was reported not to be.
-func (m *Monitor) takeMount(r mountReport) {
+// handleMountReport passes a report to the tracker. A successful mount matters only after a failure.
+func (m *Monitor) handleMountReport(r mountReport) {
 	o := r.wait.origin()
-	if pod, err := m.look.pods.Pods(r.wait.pod.Namespace).Get(r.wait.pod.Name); err != nil || pod.UID != r.wait.uid {
-		return // Its end may have been handled already.
+	if pod, err := m.listers.pods.Pods(r.wait.pod.Namespace).Get(r.wait.pod.Name); err != nil || pod.UID != r.wait.uid {
+		return // The pod's deletion may already have been handled.
 	}
 	failing := slices.ContainsFunc(r.readings, func(r volume.Reading) bool { return !r.Healthy() })
 	if _, known := m.mountWaits[o]; !known && !failing {
 		return
 	}
 	m.mountWaits[o] = r.wait
-	m.tracker.tell(o, r.readings, m.cfg.Clock.Now())
+	m.tracker.observeObject(o, r.readings, m.cfg.Clock.Now())
 }
 
-// endMounts ends the reports of the pod's predecessors, or of the pod if that is nil.
+// endMounts ends the mount reports of a pod that was deleted (nil), was recreated or has finished.
 func (m *Monitor) endMounts(name types.NamespacedName, pod *v1.Pod, now time.Time) {
 	for o, w := range m.mountWaits {
 		if w.pod == name && (pod == nil || pod.UID != w.uid || kube.Finished(pod)) {
-			m.tracker.end(o, now)
+			m.tracker.objectGone(o, now)
 			delete(m.mountWaits, o)
 		}
 	}
 }
 
-// AnnotationFailedNodes on a PersistentVolume lists the nodes that the volume has
-// left since it failed there, and where it has not been mounted since. It is kept
-// there, and not in memory, so that the next leader knows it too.
+// AnnotationFailedNodes on a PersistentVolume lists the nodes that the volume left after failing there,
+// until it is mounted there again. Unlike memory, it survives a change of leader.
 const AnnotationFailedNodes = "ha-sidecar.io/failed-nodes"
 
-// failedNodes reads the annotation.
 func failedNodes(pv *v1.PersistentVolume) []string {
 	return strings.FieldsFunc(pv.Annotations[AnnotationFailedNodes], func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// writeFailedNodes replaces the list, of this very PersistentVolume only.
+// writeFailedNodes replaces the annotation, with a UID precondition.
 func (m *Monitor) writeFailedNodes(ctx context.Context, pv *v1.PersistentVolume, nodes []string) error {
-	var value any // null takes the annotation away
+	var value any // null removes the annotation
 	if len(nodes) > 0 {
 		value = strings.Join(nodes, ",")
 	}

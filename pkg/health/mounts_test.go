@@ -18,8 +18,7 @@ func waitingPod(name, pv string) *v1.Pod {
 	return pod
 }
 
-// failedMount is what the kubelet says of a mount for the pod, from and to a time
-// after t0.
+// failedMount is a kubelet event, with times relative to t0.
 func failedMount(pod *v1.Pod, name, message string, from, to time.Duration) *v1.Event {
 	return &v1.Event{
 		ObjectMeta:     metav1.ObjectMeta{Namespace: pod.Namespace, Name: name},
@@ -31,25 +30,24 @@ func failedMount(pod *v1.Pod, name, message string, from, to time.Duration) *v1.
 
 const mountError = `MountVolume.MountDevice failed for volume "pv" : rpc error: code = Internal desc = no path`
 
-// leftNode is a volume that has left node n1 since it failed there, and a pod that
-// came back and waits.
-func leftNode(more ...runtime.Object) []runtime.Object {
+// returnedToFailedNode is a pod that waits on n1, where its volume failed before.
+func returnedToFailedNode(more ...runtime.Object) []runtime.Object {
 	pv := newPV("pv", "vol")
 	pv.Annotations = map[string]string{AnnotationFailedNodes: "n1"}
 	return append([]runtime.Object{pv, newClaim("pv"), waitingPod("p", "pv"), newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, more...)
 }
 
-func (r *rig) failedNodes(pv string) string {
+func (r *fixture) failedNodes(pv string) string {
 	return fakeapi.Get[v1.PersistentVolume](r.client, "", pv).Annotations[AnnotationFailedNodes]
 }
 
 // A pod whose volume cannot be mounted on a node where it failed before counts as a
 // report from that node, under a new leader too. It ends with the pod, or with the
 // mount.
-func TestFoundB5_FailingMountIsAReport(t *testing.T) {
+func TestFailingMountIsAReport(t *testing.T) {
 	pod := waitingPod("p", "pv")
-	run(t, nil, leftNode(failedMount(pod, "a", mountError, 0, time.Second), failedMount(pod, "b", mountError+" again", time.Second, 2*time.Minute)), func(r *rig) {
-		r.later(2)
+	run(t, nil, returnedToFailedNode(failedMount(pod, "a", mountError, 0, time.Second), failedMount(pod, "b", mountError+" again", time.Second, 2*time.Minute)), func(r *fixture) {
+		r.waitIntervals(2)
 		r.wantVerdicts(confirmedOnN1)
 		if v := r.monitor.Verdicts()[0]; !v.MountFails || v.Reason != reasonMountFails || v.Message != mountError+" again" {
 			t.Errorf("verdict %+v", v)
@@ -58,20 +56,20 @@ func TestFoundB5_FailingMountIsAReport(t *testing.T) {
 
 		// The pod is moved: the node is not trusted again for now, and still known for later.
 		r.must(r.client.CoreV1().Pods("default").Delete(r.ctx, "p", metav1.DeleteOptions{}))
-		r.settle()
+		r.flush()
 		r.wantVerdicts(suspectOnN1)
-		r.later(1)
+		r.waitIntervals(1)
 		if got := r.failedNodes("pv"); got != "n1" {
 			t.Errorf("failed nodes %q", got)
 		}
 	})
-	run(t, nil, leftNode(failedMount(pod, "a", mountError, 0, 2*time.Minute)), func(r *rig) {
-		r.later(2)
+	run(t, nil, returnedToFailedNode(failedMount(pod, "a", mountError, 0, 2*time.Minute)), func(r *fixture) {
+		r.waitIntervals(2)
 		r.wantVerdicts(confirmedOnN1)
 		mounted := waitingPod("p", "pv")
 		mounted.Status.Conditions[0].Status = v1.ConditionTrue
 		r.setPod(mounted)
-		r.later(3)
+		r.waitIntervals(3)
 		r.wantVerdicts()
 		if got := r.failedNodes("pv"); got != "" {
 			t.Errorf("failed nodes %q after the volume was mounted there", got)
@@ -79,8 +77,7 @@ func TestFoundB5_FailingMountIsAReport(t *testing.T) {
 	})
 }
 
-// What keeps a pod waiting at an ordinary start is no report.
-func TestFoundB5_OrdinaryStartsAreNoReports(t *testing.T) {
+func TestOrdinaryPodStartIsNotAFailure(t *testing.T) {
 	pod := waitingPod("p", "pv")
 	pullsImage := waitingPod("p", "pv")
 	pullsImage.Status.Conditions[0].Status = v1.ConditionTrue
@@ -98,13 +95,13 @@ func TestFoundB5_OrdinaryStartsAreNoReports(t *testing.T) {
 		"failed on another node only": {pod, failedMount(pod, "a", mountError, 0, time.Hour), func(pv *v1.PersistentVolume) { pv.Annotations[AnnotationFailedNodes] = "n2" }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			objects := leftNode(c.event, nodeWith("n2", v1.ConditionTrue))
+			objects := returnedToFailedNode(c.event, nodeWith("n2", v1.ConditionTrue))
 			objects[2] = c.pod
 			if c.change != nil {
 				c.change(objects[0].(*v1.PersistentVolume))
 			}
-			run(t, nil, objects, func(r *rig) {
-				r.later(4)
+			run(t, nil, objects, func(r *fixture) {
+				r.waitIntervals(4)
 				r.wantVerdicts()
 				r.wantEvents()
 			})
@@ -114,16 +111,16 @@ func TestFoundB5_OrdinaryStartsAreNoReports(t *testing.T) {
 
 // The nodes that a volume left are kept on its PersistentVolume: written while they
 // are suspected, and not for longer than the Node exists.
-func TestFoundB5_FailedNodesAreKept(t *testing.T) {
+func TestFailedNodesAreKept(t *testing.T) {
 	pod := newPod("p", "n1", "pv", pathsLost)
 	pv := newPV("pv", "vol")
 	pv.Annotations = map[string]string{AnnotationFailedNodes: "gone"}
-	run(t, nil, []runtime.Object{pv, newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *rig) {
-		r.later(1)
+	run(t, nil, []runtime.Object{pv, newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}, func(r *fixture) {
+		r.waitIntervals(1)
 		r.wantVerdicts(confirmedOnN1)
 		r.must(r.client.CoreV1().Pods("default").Delete(r.ctx, "p", metav1.DeleteOptions{}))
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
-		r.later(2)
+		r.waitIntervals(2)
 		if got := r.failedNodes("pv"); got != "n1" {
 			t.Errorf("failed nodes %q, want n1", got)
 		}

@@ -29,8 +29,8 @@ const reportDelay = 2 * time.Second
 
 func monitorOrigin(node string) origin { return origin{source: volume.SourceNodeMonitor, object: node} }
 
-// takeReport handles what the node monitor has written on the CSINode.
-func (m *Monitor) takeReport(ctx context.Context, csiNode *storagev1.CSINode, now time.Time) {
+// syncNodeReport handles the node monitor's annotation on a CSINode.
+func (m *Monitor) syncNodeReport(ctx context.Context, csiNode *storagev1.CSINode, now time.Time) {
 	report, err := reportOf(m.cfg.DriverName, csiNode)
 	if err != nil {
 		klog.FromContext(ctx).Error(err, "Failed to read the report of a node monitor", "node", csiNode.Name)
@@ -39,19 +39,19 @@ func (m *Monitor) takeReport(ctx context.Context, csiNode *storagev1.CSINode, no
 	renewed := m.reports.observe(csiNode.Name, report.Time.Time, now)
 	var readings []volume.Reading
 	for _, r := range m.reportReadings(report, csiNode.Name, now) {
-		// A node may only report volumes that exist, and that they are well only if they were not.
+		// Ignore unknown volumes, and keep nothing for volumes that were healthy all along.
 		attached := m.tracker.attached.Has(r.Key)
 		if exists := attached || len(m.volumes.names[r.Key.Handle]) > 0; exists && (!r.Healthy() || m.tracker.knows(r.Key)) {
 			readings = append(readings, r)
 		}
 	}
-	m.tracker.tell(monitorOrigin(csiNode.Name), readings, now)
+	m.tracker.observeObject(monitorOrigin(csiNode.Name), readings, now)
 	if renewed {
-		m.tracker.nodeSeen(csiNode.Name, now)
+		m.tracker.nodeRenewed(csiNode.Name, now)
 	}
 }
 
-// reportOf reads the report of the driver's node monitor; an empty one where there is none.
+// reportOf parses the node monitor's report. A missing report is empty.
 func reportOf(driver string, csiNode *storagev1.CSINode) (volume.NodeReport, error) {
 	value, ok := csiNode.Annotations[volume.NodeReportKey(driver)]
 	if !ok {
@@ -79,8 +79,8 @@ func (m *Monitor) reportReadings(report volume.NodeReport, node string, now time
 	return readings
 }
 
-// checkReports finds confirmed reports that are not renewed any more: the node monitor has
-// stopped, and what it reported may have ended.
+// checkReports unconfirms reports that are no longer renewed: the node monitor has stopped, and the
+// failure may have ended.
 func (m *Monitor) checkReports(now time.Time) {
 	for o := range m.tracker.byOrigin {
 		if o.source == volume.SourceNodeMonitor && !m.reports.fresh(o.object, now) {
@@ -107,10 +107,10 @@ func (m *Monitor) readReport(ctx context.Context, node string) ([]volume.Reading
 	return m.reportReadings(report, node, m.cfg.Clock.Now()), nil
 }
 
-// Clean reports whether a node's monitor has seen that nothing is left there of a volume that
-// the node has been held for since then.
+// Clean reports whether the node monitor found no trace of the volume on the node, for the hold that
+// began at heldSince.
 func (m *Monitor) Clean(handle volume.Handle, node string, heldSince time.Time) bool {
-	csiNode, err := m.look.csiNodes.Get(node)
+	csiNode, err := m.listers.csiNodes.Get(node)
 	if err != nil {
 		return false
 	}
@@ -121,8 +121,8 @@ func (m *Monitor) Clean(handle volume.Handle, node string, heldSince time.Time) 
 }
 
 const (
-	// monitorsEvery is how often the node monitors are checked.
-	monitorsEvery = 30 * time.Second
+	// monitorCheckInterval is how often the node monitors are checked.
+	monitorCheckInterval = 30 * time.Second
 	// unmonitoredAfter is how long a node may lack its monitor without an event, as in a rollout.
 	unmonitoredAfter = time.Minute
 	// monitorContainer is the name that the chart gives the node monitor's container.
@@ -132,7 +132,7 @@ const (
 // checkMonitors counts the nodes with the driver whose node monitor does not work. They get an
 // event only if some node has ever reported: otherwise the cluster does without node monitors.
 func (m *Monitor) checkMonitors(now time.Time) {
-	csiNodes, _ := m.look.csiNodes.List(labels.Everything()) // a cache has no errors
+	csiNodes, _ := m.listers.csiNodes.List(labels.Everything()) // listers do not fail
 	inUse := slices.ContainsFunc(csiNodes, func(n *storagev1.CSINode) bool {
 		return n.Annotations[volume.NodeReportKey(m.cfg.DriverName)] != ""
 	})
@@ -157,8 +157,8 @@ func (m *Monitor) checkMonitors(now time.Time) {
 	m.metrics.unmonitored.Set(float64(len(eventAt)))
 }
 
-// whyUnmonitored is empty for a node whose monitor works, or that needs none. A monitor at rest
-// writes nothing, so the kubelet's probes of its container stand in for a heartbeat.
+// whyUnmonitored is empty if the node's monitor works or is not needed. An idle monitor writes nothing,
+// so its container's readiness serves as the heartbeat.
 func (m *Monitor) whyUnmonitored(csiNode *storagev1.CSINode, now time.Time) string {
 	if !slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == m.cfg.DriverName }) {
 		return ""
@@ -170,13 +170,13 @@ func (m *Monitor) whyUnmonitored(csiNode *storagev1.CSINode, now time.Time) stri
 		return "the node monitor's report cannot be read"
 	case report.Time.IsZero():
 		return "no node monitor has reported"
-	case failing && m.reports.silent(csiNode.Name, now):
+	case failing && m.reports.expired(csiNode.Name, now):
 		return "the node monitor does not renew its report"
 	case report.Pod == "":
 		return ""
 	}
 	namespace, name, _ := strings.Cut(report.Pod, "/")
-	pod, err := m.look.pods.Pods(namespace).Get(name)
+	pod, err := m.listers.pods.Pods(namespace).Get(name)
 	switch {
 	case err != nil:
 		return "the node monitor's pod is gone, and no other has reported"

@@ -15,13 +15,13 @@ import (
 
 var noDevice = &volume.Condition{Kind: volume.Inaccessible, Reason: "DeviceOffline", Message: "the block device is offline"}
 
-// monitorSays has the node monitor of n1 write a report.
-func (r *rig) monitorSays(volumes ...volume.VolumeReport) {
+// monitorReports has the node monitor of n1 write a report.
+func (r *fixture) monitorReports(volumes ...volume.VolumeReport) {
 	r.t.Helper()
 	r.write(volume.NodeReport{Volumes: volumes})
 }
 
-func (r *rig) write(report volume.NodeReport) {
+func (r *fixture) write(report volume.NodeReport) {
 	r.t.Helper()
 	report.Time = metav1.NowMicro()
 	value, err := report.Encode()
@@ -29,40 +29,39 @@ func (r *rig) write(report volume.NodeReport) {
 	fakeapi.Edit(r.client, "", "n1", func(node *storagev1.CSINode) {
 		node.Annotations = map[string]string{volume.NodeReportKey(driver): value}
 	})
-	r.settle()
+	r.flush()
 }
 
 func TestNodeMonitorReportsAVolume(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		r.renew("n1")
 		fails := volume.VolumeReport{Handles: []volume.Handle{"vol", "unheard-of"}, Condition: noDevice}
-		r.monitorSays(fails)
+		r.monitorReports(fails)
 		r.wantVerdicts(unconfirmedOnN1)
 		r.waitRenewing(DefaultConfirmAfter + time.Second)
 		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("Warning VolumeConditionAbnormal The volume is inaccessible from node n1 (DeviceOffline): the block device is offline.")
-		r.monitorSays(volume.VolumeReport{Handles: []volume.Handle{"vol"}})
+		r.monitorReports(volume.VolumeReport{Handles: []volume.Handle{"vol"}})
 		r.wantVerdicts()
 		r.wantEvents("Normal VolumeConditionNormal The volume is healthy again from node n1")
 	})
 }
 
-// The kubelet lives, but the node monitor does not: what it has reported is not acted on any
-// more, until it reports again.
+// The report of a stopped node monitor is not acted on, even though the kubelet is alive.
 func TestNodeMonitorStops(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		fails := volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: noDevice}
 		r.renew("n1")
-		r.monitorSays(fails)
+		r.monitorReports(fails)
 		r.waitRenewing(time.Minute)
-		r.monitorSays(fails)
+		r.monitorReports(fails)
 		r.waitRenewing(reportGrace - time.Second)
 		r.wantVerdicts(confirmedOnN1)
 		r.events()
 		r.waitRenewing(10 * time.Second)
 		r.wantVerdicts(unconfirmedOnN1)
 		r.wantMetric("ha_sidecar_health_unconfirmed{waiting_for=report} 1")
-		r.monitorSays(fails)
+		r.monitorReports(fails)
 		r.wantVerdicts(confirmedOnN1)
 	})
 }
@@ -73,17 +72,17 @@ func TestNodeMonitorReportedBeforeTheLeaderStarted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	objects := world()
+	objects := baseObjects()
 	for _, obj := range objects {
 		if node, ok := obj.(*storagev1.CSINode); ok {
 			node.Annotations = map[string]string{volume.NodeReportKey(driver): old}
 		}
 	}
-	run(t, nil, objects, func(r *rig) {
+	run(t, nil, objects, func(r *fixture) {
 		r.waitRenewing(10 * time.Minute)
 		r.wantVerdicts(unconfirmedOnN1)
 		r.wantEvents("the node monitor no longer renews its report", EventNotMonitored)
-		r.monitorSays(volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: noDevice})
+		r.monitorReports(volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: noDevice})
 		r.wantVerdicts(confirmedOnN1)
 	})
 }
@@ -91,7 +90,7 @@ func TestNodeMonitorReportedBeforeTheLeaderStarted(t *testing.T) {
 // The storage fails for all nodes, and their monitors notice one after the other: no failure is
 // confirmed before each of them has had the time to report it.
 func TestNodeMonitorsReportOneAfterTheOther(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		r.renew("n1")
 		r.write(volume.NodeReport{
 			Interval: metav1.Duration{Duration: 20 * time.Second},
@@ -105,7 +104,7 @@ func TestNodeMonitorsReportOneAfterTheOther(t *testing.T) {
 }
 
 func TestNodeMonitorReportsACleanVolume(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		held := t0.Add(time.Hour)
 		r.write(volume.NodeReport{Clean: []volume.CleanVolume{{Handle: "vol", HeldSince: metav1.NewTime(held)}}})
 		if !r.monitor.Clean("vol", "n1", held) {
@@ -150,7 +149,7 @@ func TestNodeIsNotMonitored(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, nil, world(tc.objects...), func(r *rig) {
+			run(t, nil, baseObjects(tc.objects...), func(r *fixture) {
 				if tc.report != nil {
 					r.write(*tc.report)
 				}

@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	// reasonNodeDown is the reason of what is believed of all volumes on a node that has
-	// stopped responding.
+	// reasonNodeDown is the condition reason for the volumes of an unresponsive node.
 	reasonNodeDown = "NodeNotResponding"
 	// renewedWithin is how soon a kubelet renews its Lease once the API server is available: a
 	// request may hang for 10 seconds, and it waits up to 7 before the next.
@@ -29,8 +28,8 @@ const (
 	nodeRetryMax = 5 * time.Second
 )
 
-// stoppedResponding reports whether kube-controller-manager has given a node up. A kubelet
-// that itself reports that its node is not Ready still stops pods when it is asked to.
+// stoppedResponding reports whether kube-controller-manager has set Ready to Unknown. Ready=False does
+// not count: it comes from a kubelet that can still stop pods.
 func stoppedResponding(node *v1.Node) bool {
 	for i := range node.Status.Conditions {
 		if c := &node.Status.Conditions[i]; c.Type == v1.NodeReady {
@@ -53,8 +52,8 @@ func whyDown(node *v1.Node) string {
 	return "its Lease is not renewed"
 }
 
-// nodeReadings are what it means for volumes attached to a node that it is down: a process
-// that uses them there does so unobserved. why is empty for a node that is not down.
+// nodeReadings reports volumes as inaccessible from a node that is down, where any process that still
+// uses them is unobserved. With an empty why it reports them healthy.
 func nodeReadings(why string, keys []volume.Key, now time.Time) []volume.Reading {
 	var conditions []volume.Condition
 	if why != "" {
@@ -67,50 +66,50 @@ func nodeReadings(why string, keys []volume.Key, now time.Time) []volume.Reading
 	return readings
 }
 
-func (m *Monitor) takeNode(name string, now time.Time) {
+func (m *Monitor) syncNode(name string, now time.Time) {
 	o := origin{source: volume.SourceNode, object: name}
-	node, err := m.look.nodes.Get(name)
+	node, err := m.listers.nodes.Get(name)
 	if err != nil {
-		// A Node that is deleted while it is down has not come back: what is believed of it
-		// ends with its VolumeAttachments. Of any other Kubernetes deletes the pods and
-		// detaches the volumes.
+		// Deleting a Node that is down is not a recovery: its observations end with its VolumeAttachments. For
+		// a healthy Node, Kubernetes deletes the pods and detaches the volumes.
 		m.failed.Delete(name)
-		m.tracker.tell(o, nodeReadings(whyDown(nil), slices.Collect(maps.Keys(m.tracker.byOrigin[o])), now), now)
+		m.tracker.observeObject(o, nodeReadings(whyDown(nil), slices.Collect(maps.Keys(m.tracker.byOrigin[o])), now), now)
 		m.tracker.checkNow(o, now)
 		return
 	}
 	var keys []volume.Key
 	_, failed := m.failed.Load(name)
-	// Of a node that was given up, the Ready condition alone shows that it is back.
-	if stoppedResponding(node) || m.leases.silent(name, now) && (m.cfg.FailedByLease || !failed) {
+	// A node that failed by its Ready condition also recovers by that condition alone.
+	if stoppedResponding(node) || m.leases.expired(name, now) && (m.cfg.FailedByLease || !failed) {
 		for _, at := range m.attachments.on(name) {
 			keys = append(keys, at.key)
 		}
-		m.tracker.tell(o, nodeReadings(whyDown(node), keys, now), now)
+		m.tracker.observeObject(o, nodeReadings(whyDown(node), keys, now), now)
 		if m.cfg.FailedByLease || stoppedResponding(node) { // else it cannot be confirmed yet
 			m.tracker.checkNow(o, now)
 		}
 		return
 	}
 	m.failed.Delete(name)
-	// The node is back: that ends what was believed for its sake, and nothing more is known.
+	// The node is back. A healthy reading clears its observations and suspicions, and is then withdrawn
+	// because the volumes were not checked.
 	for key := range m.tracker.byOrigin[o] {
 		keys = append(keys, key)
 	}
 	for _, handle := range m.tracker.suspected(name, volume.SourceNode) {
 		keys = append(keys, volume.Key{Handle: handle, Node: name})
 	}
-	m.tracker.tell(o, nodeReadings("", keys, now), now)
-	m.tracker.tell(o, nil, now)
+	m.tracker.observeObject(o, nodeReadings("", keys, now), now)
+	m.tracker.observeObject(o, nil, now)
 }
 
-// checkLeases finds the nodes with volumes that have stopped renewing their Leases. Until
-// kube-controller-manager gives them up, this is not confirmed: but nodes that fail together
-// are not given up together.
+// checkLeases finds nodes with volumes whose Leases have expired. By default they stay unconfirmed
+// until Ready is Unknown. The circuit breaker needs them sooner, because nodes that fail together do
+// not become Unknown together.
 func (m *Monitor) checkLeases(now time.Time) {
 	for node := range m.attachments.byNode {
-		if m.leases.silent(node, now) && !m.tracker.heard(origin{source: volume.SourceNode, object: node}) {
-			m.takeNode(node, now)
+		if m.leases.expired(node, now) && !m.tracker.hasObservations(origin{source: volume.SourceNode, object: node}) {
+			m.syncNode(node, now)
 		}
 	}
 }
@@ -128,7 +127,7 @@ func (m *Monitor) NodeFailed(ctx context.Context, node string) (bool, error) {
 	return err == nil && now.Equal(renewTime.(time.Time)), err //nolint:forcetypeassert // there are no others
 }
 
-// readRenewTime reads when a node has renewed its Lease; zero if there is none.
+// readRenewTime reads the renewTime of a node's Lease, or zero if there is none.
 func (m *Monitor) readRenewTime(ctx context.Context, node string) (time.Time, error) {
 	lease, err := m.cfg.Client.CoordinationV1().Leases(v1.NamespaceNodeLease).Get(ctx, node, metav1.GetOptions{})
 	switch {
@@ -142,9 +141,9 @@ func (m *Monitor) readRenewTime(ctx context.Context, node string) (time.Time, er
 	return lease.Spec.RenewTime.Time, nil
 }
 
-// readNode reads the Node from the API server, and its Lease: kube-controller-manager may
-// have missed renewals. last is what the loop knows of the Lease.
-func (m *Monitor) readNode(ctx context.Context, c check, last leaseSeen) ([]volume.Reading, error) {
+// readNode reads the Node and its Lease from the API server, because kube-controller-manager may have
+// missed renewals. last is the event loop's view of the Lease.
+func (m *Monitor) readNode(ctx context.Context, c check, last leaseState) ([]volume.Reading, error) {
 	grace := m.cfg.LeaseGrace
 	if m.cfg.FailedByLease {
 		grace = max(grace, last.grace)
@@ -174,51 +173,49 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseSeen) ([]volu
 	}
 	switch {
 	case m.server.availableFor(m.cfg.Clock.Now()) < within:
-		// After an outage of the API server all Leases are old, and kube-controller-manager
-		// may give up nodes that are well.
-		return nil, fmt.Errorf("node %s does not renew its Lease, and has %v for it while the API server is available", c.node, within)
+		// After an API server outage all Leases are old, and healthy nodes may become Unknown.
+		return nil, fmt.Errorf("node %s has not renewed its Lease; waiting until the API server has been available for %v", c.node, within)
 	case !down && !m.cfg.FailedByLease:
-		return nil, fmt.Errorf("node %s does not renew its Lease, and kube-controller-manager has not given it up yet", c.node)
+		return nil, fmt.Errorf("node %s has not renewed its Lease, but its Ready condition is not Unknown yet", c.node)
 	}
 	m.failed.Store(c.node, renewTime)
 	return nodeReadings(whyDown(node), c.keys, m.cfg.Clock.Now()), nil
 }
 
-// leases tells which nodes are seen to be alive. Only a change of renewTime
-// that this process observed counts, timed by its own clock: neither the remote
-// clock nor what was found at first sight proves anything.
+// leases tracks which nodes are alive. Only an observed change of renewTime counts, timed by the local
+// clock: the first value may be old, and the node's clock may be wrong.
 type leases struct {
 	grace time.Duration
-	nodes map[string]leaseSeen
+	nodes map[string]leaseState
 }
 
-type leaseSeen struct {
+type leaseState struct {
 	renewTime time.Time
 	// at is when the renewTime was first observed.
 	at time.Time
-	// renewed: another was observed before it.
+	// renewed is false for the first renewTime observed.
 	renewed bool
-	// grace is a little more than half of what the Lease lasts: a kubelet renews it after
-	// a quarter, and its request may hang for as long.
+	// grace is just over half the Lease's duration: a kubelet renews after a quarter, and its request may
+	// hang for another.
 	grace time.Duration
 }
 
 func newLeases(grace time.Duration) *leases {
-	return &leases{grace: grace, nodes: map[string]leaseSeen{}}
+	return &leases{grace: grace, nodes: map[string]leaseState{}}
 }
 
-// observe takes a node's renewTime, and reports whether it is a renewal.
+// observe records a node's renewTime, and reports whether it is a renewal.
 func (l *leases) observe(node string, renewTime, now time.Time) bool {
 	seen, known := l.nodes[node]
 	if known && seen.renewTime.Equal(renewTime) {
 		return false
 	}
-	l.nodes[node] = leaseSeen{renewTime: renewTime, at: now, renewed: known}
+	l.nodes[node] = leaseState{renewTime: renewTime, at: now, renewed: known}
 	return known
 }
 
-// silent reports whether a node has not renewed its Lease for longer than the grace.
-func (l *leases) silent(node string, now time.Time) bool {
+// expired reports whether the grace period has passed without a renewal.
+func (l *leases) expired(node string, now time.Time) bool {
 	seen, known := l.nodes[node]
 	return known && now.Sub(seen.at) >= max(l.grace, seen.grace)
 }
@@ -231,25 +228,23 @@ func (l *leases) fresh(node string, now time.Time) bool {
 	return seen.renewed && now.Sub(seen.at) <= l.grace
 }
 
-// serverEvery is how often it is checked that the API server is available.
-const serverEvery = 5 * time.Second
+const apiProbeInterval = 5 * time.Second
 
-// availability is for how long the API server has answered without a break. Only then
-// has a node had the chance to renew its Lease.
+// availability tracks how long the API server has been up without interruption, which is how long nodes
+// have been able to renew their Leases.
 type availability struct {
 	mu sync.Mutex
-	// since is when it first answered, zero while it does not; last is the latest answer.
+	// since is the first successful probe, or zero during an outage. last is the latest probe.
 	since, last time.Time
 }
 
-// note takes a request that began at a time, and whether it was answered.
-func (a *availability) note(began time.Time, answered bool) {
+func (a *availability) record(began time.Time, answered bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case !answered:
 		a.since = time.Time{}
-	case a.since.IsZero() || began.Sub(a.last) > 2*serverEvery: // this process may have been stopped
+	case a.since.IsZero() || began.Sub(a.last) > 2*apiProbeInterval: // this process may have been stopped
 		a.since = began
 	}
 	a.last = began
@@ -258,23 +253,22 @@ func (a *availability) note(began time.Time, answered bool) {
 func (a *availability) availableFor(now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.since.IsZero() || now.Sub(a.last) > 2*serverEvery {
+	if a.since.IsZero() || now.Sub(a.last) > 2*apiProbeInterval {
 		return 0
 	}
 	return now.Sub(a.since)
 }
 
-// watchServer asks the API server for a Lease at intervals. That there is none of that name
-// is an answer too, and comes from etcd like any other.
-func (m *Monitor) watchServer(ctx context.Context) {
-	ticker := m.cfg.Clock.NewTicker(serverEvery)
+// probeAPIServer periodically reads a Lease. NotFound is a success, since it also comes from etcd.
+func (m *Monitor) probeAPIServer(ctx context.Context) {
+	ticker := m.cfg.Clock.NewTicker(apiProbeInterval)
 	defer ticker.Stop()
 	for {
 		began := m.cfg.Clock.Now()
-		bounded, cancel := context.WithTimeout(ctx, serverEvery)
+		bounded, cancel := context.WithTimeout(ctx, apiProbeInterval)
 		_, err := m.readRenewTime(bounded, m.cfg.DriverName)
 		cancel()
-		m.server.note(began, err == nil)
+		m.server.record(began, err == nil)
 		if err != nil && ctx.Err() == nil {
 			klog.FromContext(ctx).V(1).Info("No node counts as failed for now, since the API server is not available", "reason", err.Error())
 		}

@@ -17,22 +17,21 @@ import (
 )
 
 // setReady has the node, or kube-controller-manager for it, post its Ready condition.
-func (r *rig) setReady(node string, ready v1.ConditionStatus) {
+func (r *fixture) setReady(node string, ready v1.ConditionStatus) {
 	r.t.Helper()
 	_, err := r.client.CoreV1().Nodes().UpdateStatus(r.ctx, nodeWith(node, ready), metav1.UpdateOptions{})
 	r.must(err)
-	r.settle()
+	r.flush()
 }
 
-// The volumes of a node that stops responding are inaccessible from it, and no others are.
-// That is confirmed as soon as kube-controller-manager has given the node up.
+// Only the volumes of the unresponsive node are inaccessible. That is confirmed once Ready is Unknown.
 func TestNodeStopsResponding(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue), nodeWith("n2", v1.ConditionUnknown)), func(r *rig) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue), nodeWith("n2", v1.ConditionUnknown)), func(r *fixture) {
 		r.renew("n1")
 		r.setReady("n1", v1.ConditionFalse) // the kubelet itself reports that
 		r.wantVerdicts()
 		time.Sleep(50 * time.Second)
-		r.wantVerdicts(unconfirmedOnN1) // not given up yet
+		r.wantVerdicts(unconfirmedOnN1) // Ready is not Unknown yet
 		r.setReady("n1", v1.ConditionUnknown)
 		r.wantVerdicts(confirmedOnN1)
 		r.wantEvents("inaccessible from node n1 (NodeNotResponding): the node has stopped responding")
@@ -45,46 +44,46 @@ func TestNodeStopsResponding(t *testing.T) {
 	})
 }
 
-// What has left a failed node is suspected there until the node is back, and no longer.
+// A volume that left a failed node is suspect there until the node is back.
 func TestNodeThatIsBackIsTrusted(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		time.Sleep(time.Minute)
 		r.setReady("n1", v1.ConditionUnknown)
 		r.must(r.client.StorageV1().VolumeAttachments().Delete(r.ctx, "va-pv-n1", metav1.DeleteOptions{}))
-		r.settle()
+		r.flush()
 		r.wantVerdicts(suspectOnN1)
 		r.setReady("n1", v1.ConditionTrue)
 		r.wantVerdicts()
 	})
 }
 
-// A Node that is deleted while it is down has not come back, and one that was well is not
-// down. What is believed ends with the VolumeAttachment, or when a new Node is ready.
+// Deleting a Node is neither a failure nor a recovery. Its verdicts end with the VolumeAttachment, or
+// when a new Node is Ready.
 func TestNodeIsDeleted(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		remove := func() {
 			r.must(r.client.CoreV1().Nodes().Delete(r.ctx, "n1", metav1.DeleteOptions{}))
-			r.settle()
+			r.flush()
 		}
 		remove()
 		time.Sleep(time.Minute)
 		r.wantVerdicts()
 		r.renew("n1")
 		r.client.Add(nodeWith("n1", v1.ConditionUnknown))
-		r.settle()
+		r.flush()
 		r.wantVerdicts(unconfirmedOnN1)
 		remove()
 		time.Sleep(time.Minute)
 		r.wantVerdicts(confirmedOnN1)
 		r.client.Add(nodeWith("n1", v1.ConditionTrue))
-		r.settle()
+		r.flush()
 		r.wantVerdicts()
 	})
 }
 
-// kube-controller-manager has lost sight of the Leases, and gives up nodes that are well.
+// kube-controller-manager misses renewals, and sets healthy nodes to Unknown.
 func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		r.setReady("n1", v1.ConditionUnknown)
 		for range 12 {
 			r.renew("n1")
@@ -94,7 +93,7 @@ func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
 		r.wantVerdicts(unconfirmedOnN1)
 		r.wantEvents()
 		// Our own watch may be the one that is behind.
-		stale := leaseSeen{renewTime: t0, at: time.Now().Add(-time.Hour)}
+		stale := leaseState{renewTime: t0, at: time.Now().Add(-time.Hour)}
 		_, err := r.monitor.readNode(r.ctx, check{node: "n1", keys: []volume.Key{{Handle: "vol", Node: "n1"}}}, stale)
 		if err == nil || !strings.Contains(err.Error(), "renews its Lease") {
 			t.Errorf("a live Lease that is newer: %v", err)
@@ -105,7 +104,7 @@ func TestKK85221_KK120328_NodeRenewsItsLease(t *testing.T) {
 // With FailedByLease a node fails as soon as its Lease is not renewed for long enough, and
 // is back with the next renewal.
 func TestNodeFailsByItsLease(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		r.renew("n1")
 		failed := func(want bool) {
 			t.Helper()
@@ -119,7 +118,7 @@ func TestNodeFailsByItsLease(t *testing.T) {
 		r.wantVerdicts(confirmedOnN1)
 		failed(true)
 		r.renew("n1")
-		r.settle()
+		r.flush()
 		r.wantVerdicts()
 		failed(false)
 		r.monitor.failed.Store("n1", t0) // our watch is behind
@@ -127,19 +126,19 @@ func TestNodeFailsByItsLease(t *testing.T) {
 	})
 }
 
-// outages has the API server answer no reads while the result is true.
-func (r *rig) outages() *atomic.Bool {
-	away := &atomic.Bool{}
+// outages fails all reads while the returned value is true.
+func (r *fixture) outages() *atomic.Bool {
+	down := &atomic.Bool{}
 	r.react("get", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
-		return away.Load(), nil, errors.New("no connection")
+		return down.Load(), nil, errors.New("no connection")
 	})
-	return away
+	return down
 }
 
-// A node that only stopped renewing its Lease counts as an unconfirmed failure. Until it is given
-// up, the API server is not asked about it: after an outage that may be all nodes.
+// An expired Lease alone is an unconfirmed failure. The Node is not read until it is Unknown, because
+// after an outage all Leases may have expired.
 func TestSilentNodeIsNotReadBeforeItIsGivenUp(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		var reads atomic.Int32
 		r.react("get", "nodes", func(clienttesting.Action) (bool, runtime.Object, error) {
 			reads.Add(1)
@@ -156,23 +155,23 @@ func TestSilentNodeIsNotReadBeforeItIsGivenUp(t *testing.T) {
 
 // While the API server is away no node can renew its Lease. Afterwards each has time for it.
 func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		away := r.outages()
+	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		down := r.outages()
 		r.renew("n1")
-		away.Store(true)
+		down.Store(true)
 		time.Sleep(80 * time.Second) // a moment before it is read once more
-		away.Store(false)
+		down.Store(false)
 		r.sleep(renewedWithin - time.Second + time.Millisecond)
 		r.wantVerdicts(unconfirmedOnN1)
 		r.renew("n1")
-		r.settle()
+		r.flush()
 		r.wantVerdicts()
 	})
 }
 
 // A kubelet renews a Lease that lasts for 200 seconds every 50.
 func TestLeaseThatLastsLong(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		for i := range 3 {
 			lease := newLease("n1", t0.Add(time.Duration(i+1)*50*time.Second))
 			lease.Spec.LeaseDurationSeconds = new(int32(200))
@@ -187,54 +186,53 @@ func TestLeaseThatLastsLong(t *testing.T) {
 
 // The API server is back for a moment only, and then once more: no node can have renewed.
 func TestServerIsBackForAMoment(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		var away atomic.Bool
+	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		var down atomic.Bool
 		var answered atomic.Int32
 		r.react("get", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
-			if away.Load() {
+			if down.Load() {
 				return true, nil, errors.New("no connection")
 			}
 			answered.Add(1)
 			return false, nil, nil
 		})
 		r.renew("n1")
-		away.Store(true)
+		down.Store(true)
 		time.Sleep(2 * time.Minute)
-		away.Store(false)
+		down.Store(false)
 		for answered.Load() == 0 {
 			time.Sleep(100 * time.Millisecond)
 		}
-		away.Store(true) // available for a moment only
+		down.Store(true) // available for a moment only
 		time.Sleep(29 * time.Second)
-		away.Store(false)
+		down.Store(false)
 		time.Sleep(2 * time.Second) // no kubelet renews so soon
-		r.settle()
+		r.flush()
 		r.wantVerdicts(unconfirmedOnN1)
 	})
 }
 
 // A kubelet whose request hangs renews its Lease 17 seconds after an outage.
 func TestKubeletRenewsLateAfterAnOutage(t *testing.T) {
-	run(t, func(cfg *Config) { cfg.FailedByLease = true }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		away := r.outages()
+	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		down := r.outages()
 		r.renew("n1")
-		away.Store(true)
+		down.Store(true)
 		time.Sleep(23 * time.Second)
-		away.Store(false)
+		down.Store(false)
 		r.sleep(16*time.Second + time.Millisecond)
 		r.wantVerdicts(unconfirmedOnN1)
 	})
 }
 
-// After an outage of the API server kube-controller-manager gives up nodes that are well,
-// since no Lease was renewed meanwhile. They have time to renew it.
+// After an API server outage, healthy nodes may become Unknown. They get time to renew their Leases.
 func TestNodeIsGivenUpAfterAnOutage(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		away := r.outages()
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		down := r.outages()
 		r.renew("n1")
-		away.Store(true)
+		down.Store(true)
 		time.Sleep(80 * time.Second)
-		away.Store(false)
+		down.Store(false)
 		r.setReady("n1", v1.ConditionUnknown)
 		r.sleep(17*time.Second + time.Millisecond)
 		r.wantVerdicts(unconfirmedOnN1)
@@ -245,10 +243,10 @@ func TestNodeIsGivenUpAfterAnOutage(t *testing.T) {
 }
 
 func TestVerdictNamesWhyTheNodeIsDown(t *testing.T) {
-	run(t, nil, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		want := func(why string) {
 			r.t.Helper()
-			r.settle()
+			r.flush()
 			if v := r.monitor.Verdicts(); len(v) != 1 || !strings.HasSuffix(v[0].Message, why) {
 				r.t.Errorf("verdicts %+v, want one that ends in %q", v, why)
 			}

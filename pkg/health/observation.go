@@ -9,170 +9,160 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// origin names one speaker: a source and, where the source is stored, the
-// object that holds the status.
+// origin identifies where readings come from: a source and, for a stored source, the API object.
 type origin struct {
 	source volume.Source
 	// object is a pod's UID or a node's name; empty for the controller plugin.
 	object string
 }
 
-// Waiting says what keeps an old enough status from being confirmed.
+// Waiting is the reason why a status that is old enough is not confirmed.
 type Waiting string
 
 const (
-	// WaitingForLease: the node's Lease was not seen to be renewed, so the
-	// status may be a dead kubelet's.
+	// WaitingForLease: no renewal of the node's Lease was observed, so the kubelet may be dead.
 	WaitingForLease Waiting = "lease"
 	// WaitingForReport: the node monitor does not renew its report, which may be old.
 	WaitingForReport Waiting = "report"
-	// WaitingForRead: the live read failed, and is tried again.
+	// WaitingForRead: the live read failed, and will be retried.
 	WaitingForRead Waiting = "live-read"
 )
 
-// word is what one origin says of one key, for as long as it says it.
-type word struct {
+// observation is the state that one origin reports for one key.
+type observation struct {
 	state      volume.State
 	conditions []volume.Condition
 	worst      volume.Condition
-	// since is when the state was first said without interruption.
+	// since is when the current state was first reported.
 	since time.Time
 	// confirmedAt is zero until enough answers, or age and a check, confirm it.
 	confirmedAt time.Time
 
-	// seen counts consecutive answers, and absent complete sweeps in a row that
-	// did not name the volume. Polled sources only.
+	// seen and absent count the consecutive sweeps with and without the volume. Polled sources only.
 	seen, absent int
 
-	// due is when the word is to be checked; checking is true from then until
-	// the answer. Stored sources only.
+	// due is the time of the next check, and checking is true while it runs. Stored sources only.
 	due      time.Time
 	checking bool
 	waiting  Waiting
 	// failures counts live reads that failed in a row.
 	failures int
-	// gone is true once the object stopped saying it without saying otherwise.
-	// That is an absence, no recovery, and changes nothing until goneUntil, when
-	// the word ends as a suspicion, or until the object itself goes.
-	gone      bool
-	goneUntil time.Time
+	// withdrawn is true once the object no longer mentions the volume. The observation still counts until
+	// withdrawnUntil or the object's deletion, and then becomes a suspicion.
+	withdrawn      bool
+	withdrawnUntil time.Time
 }
 
-func (w *word) healthy() bool   { return w.state == volume.StateHealthy }
-func (w *word) confirmed() bool { return !w.confirmedAt.IsZero() }
+func (obs *observation) healthy() bool   { return obs.state == volume.StateHealthy }
+func (obs *observation) confirmed() bool { return !obs.confirmedAt.IsZero() }
 
-// failing reports whether the word is evidence that outlives its object.
-func (w *word) failing() bool {
-	return w.state == volume.StateInaccessible && w.confirmed()
+// failing reports whether the observation is a confirmed failure, which outlives its object.
+func (obs *observation) failing() bool {
+	return obs.state == volume.StateInaccessible && obs.confirmed()
 }
 
-// remounts reports whether a new mount on the same node would do.
-func (w *word) remounts() bool { return !hasKind(w.conditions, volume.Inaccessible) }
+// remounts reports whether remounting on the same node would fix the volume.
+func (obs *observation) remounts() bool { return !hasKind(obs.conditions, volume.Inaccessible) }
 
-// say takes a new answer. It reports whether the state changed, which starts
-// everything over.
-func (w *word) say(state volume.State, worst volume.Condition, conditions []volume.Condition, at time.Time) bool {
-	changed := w.state != state
+// update records a reading. It reports whether the state changed, which restarts confirmation.
+func (obs *observation) update(state volume.State, worst volume.Condition, conditions []volume.Condition, at time.Time) bool {
+	changed := obs.state != state
 	if changed {
-		*w = word{state: state, since: at}
+		*obs = observation{state: state, since: at}
 	}
-	w.worst, w.conditions = worst, slices.Clone(conditions)
-	w.gone, w.goneUntil = false, time.Time{}
+	obs.worst, obs.conditions = worst, slices.Clone(conditions)
+	obs.withdrawn, obs.withdrawnUntil = false, time.Time{}
 	return changed
 }
 
-// count notes one more consecutive answer of a polled source.
-func (w *word) count(needed int, at, now time.Time) {
-	if w.seen == 0 && !w.confirmed() {
-		w.since = at
+// count records one more consecutive reading of a polled source.
+func (obs *observation) count(needed int, at, now time.Time) {
+	if obs.seen == 0 && !obs.confirmed() {
+		obs.since = at
 	}
-	w.seen++
-	w.absent = 0
-	if !w.confirmed() && w.seen >= needed {
-		w.confirmedAt = now
+	obs.seen++
+	obs.absent = 0
+	if !obs.confirmed() && obs.seen >= needed {
+		obs.confirmedAt = now
 	}
 }
 
-// miss notes a complete sweep that did not name the volume and would have. It
-// breaks the streak of what is not confirmed yet, so that a flapping volume is
-// never confirmed. It reports whether the word is over: two in a row are a
-// recovery.
-func (w *word) miss() bool {
-	w.absent++
-	if !w.confirmed() {
-		w.seen = 0
+// miss records that a complete list of unhealthy volumes lacked this one. It resets an unconfirmed
+// count, so that a flapping volume is never confirmed. It returns true at the second miss in a row,
+// which is a recovery.
+func (obs *observation) miss() bool {
+	obs.absent++
+	if !obs.confirmed() {
+		obs.seen = 0
 	}
-	return w.absent >= 2
+	return obs.absent >= 2
 }
 
-// Status is a verdict with what it rests on.
+// Status is a verdict with its evidence.
 type Status struct {
 	volume.Verdict
 	// Waiting is set while an old enough status cannot be confirmed.
 	Waiting Waiting
-	// Conditions are those of the word that the verdict was taken from.
+	// Conditions come from the observation that decided the verdict.
 	Conditions []volume.Condition
 }
 
 // Abnormal reports whether the status is adverse, confirmed or not.
 func (s Status) Abnormal() bool { return s.State.Severity() > volume.StateHealthy.Severity() }
 
-// entry is all that is known of one key.
+// entry is the tracker's state for one key.
 type entry struct {
-	words map[origin]*word
-	// suspicion is what is left of a failing verdict that nobody observes any
-	// more; nil for none.
-	suspicion *suspicion
-	// strikes counts how often in a row the key became suspect; it is forgotten
-	// at strikesUntil or with an explicit healthy answer.
-	strikes      int
-	strikesUntil time.Time
+	observations map[origin]*observation
+	suspicion    *suspicion
+	// incidents counts how often in a row the key became suspect. It is reset at incidentsUntil, or by a
+	// healthy reading.
+	incidents      int
+	incidentsUntil time.Time
 }
 
-// suspicion is a failing word kept from memory.
+// suspicion is a failure that is remembered after its source stopped checking the volume.
 type suspicion struct {
-	word   word
-	source volume.Source
-	// began is when the incident ended that it is about.
+	observation observation
+	source      volume.Source
+	// began is when the incident ended.
 	began time.Time
 	until time.Time
 }
 
-// idle reports whether the entry holds nothing worth keeping.
+// idle reports whether the entry can be dropped.
 func (e *entry) idle() bool {
-	return len(e.words) == 0 && e.suspicion == nil && e.strikes == 0
+	return len(e.observations) == 0 && e.suspicion == nil && e.incidents == 0
 }
 
-// origins lists who speaks, in a fixed order, so that verdicts do not depend on
-// the order of a map.
+// origins are sorted, so that verdicts do not depend on map order.
 func (e *entry) origins() []origin {
-	return slices.SortedFunc(maps.Keys(e.words), func(a, b origin) int {
+	return slices.SortedFunc(maps.Keys(e.observations), func(a, b origin) int {
 		return cmp.Or(cmp.Compare(a.source, b.source), cmp.Compare(a.object, b.object))
 	})
 }
 
-// status merges the words: the worst wins, the confirmed one among equals. What
-// is kept from memory counts unless somebody confirms as much now.
+// status merges the observations. The worst wins, and among equals a confirmed one. A suspicion wins
+// only if it outweighs all of them.
 func (e *entry) status(key volume.Key) Status {
 	status := e.worst(key)
 	status.Remount = status.State == volume.StateInaccessible && !status.Suspect()
-	for o, w := range e.words {
-		status.Remount = status.Remount && (w.state != volume.StateInaccessible || w.remounts())
-		status.MountFails = status.MountFails || o.source == volume.SourceMount && w.failing()
+	for o, obs := range e.observations {
+		status.Remount = status.Remount && (obs.state != volume.StateInaccessible || obs.remounts())
+		status.MountFails = status.MountFails || o.source == volume.SourceMount && obs.failing()
 	}
 	return status
 }
 
 func (e *entry) worst(key volume.Key) Status {
-	var best *word
+	var best *observation
 	var source volume.Source
 	for _, o := range e.origins() {
-		if w := e.words[o]; best == nil || outweighs(w, best) {
-			best, source = w, o.source
+		if obs := e.observations[o]; best == nil || outweighs(obs, best) {
+			best, source = obs, o.source
 		}
 	}
-	if s := e.suspicion; s != nil && (best == nil || outweighs(&s.word, best)) {
-		status := verdictOf(key, s.source, &s.word)
+	if s := e.suspicion; s != nil && (best == nil || outweighs(&s.observation, best)) {
+		status := verdictOf(key, s.source, &s.observation)
 		status.SuspectUntil = s.until
 		return status
 	}
@@ -182,33 +172,32 @@ func (e *entry) worst(key volume.Key) Status {
 	return verdictOf(key, source, best)
 }
 
-func outweighs(a, b *word) bool {
+func outweighs(a, b *observation) bool {
 	if sa, sb := a.state.Severity(), b.state.Severity(); sa != sb {
 		return sa > sb
 	}
 	return a.confirmed() && !b.confirmed()
 }
 
-func verdictOf(key volume.Key, source volume.Source, w *word) Status {
+func verdictOf(key volume.Key, source volume.Source, obs *observation) Status {
 	return Status{
 		Verdict: volume.Verdict{
 			Key:         key,
-			State:       w.state,
-			Confirmed:   w.confirmed(),
-			Since:       w.since,
-			ConfirmedAt: w.confirmedAt,
-			Reason:      w.worst.Reason,
-			Message:     w.worst.Message,
+			State:       obs.state,
+			Confirmed:   obs.confirmed(),
+			Since:       obs.since,
+			ConfirmedAt: obs.confirmedAt,
+			Reason:      obs.worst.Reason,
+			Message:     obs.worst.Message,
 			Source:      source,
 		},
-		Waiting:    w.waiting,
-		Conditions: w.conditions,
+		Waiting:    obs.waiting,
+		Conditions: obs.conditions,
 	}
 }
 
-// stateOf says what one adverse condition means for the volume. A category that
-// this version does not know is not healthy, and no reason to act; the same
-// holds for the legacy "abnormal", which may mean anything.
+// stateOf maps an adverse condition to a state. Unknown categories and the legacy "abnormal" are not
+// healthy, but too vague to act on.
 func stateOf(kind volume.ConditionKind) volume.State {
 	switch kind {
 	case volume.DataLoss:
@@ -220,8 +209,7 @@ func stateOf(kind volume.ConditionKind) volume.State {
 	}
 }
 
-// classify finds the worst of the conditions; no condition is an explicit
-// healthy answer.
+// classify returns the worst condition and its state. No conditions means healthy.
 func classify(conditions []volume.Condition) (volume.State, volume.Condition) {
 	state, worst := volume.StateHealthy, volume.Condition{}
 	for _, c := range conditions {

@@ -14,8 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// machine drives a tracker at random, and keeps beside it what may count as
-// evidence, by the simplest bookkeeping there is.
+// machine drives a tracker at random, next to a minimal model of the evidence.
 type machine struct {
 	tracker *tracker
 	now     time.Time
@@ -62,8 +61,7 @@ func drawConditions(t *rapid.T) []volume.Condition {
 	return conditions
 }
 
-// sweep hands over a pass with readings of keys of either form: with a node,
-// as the legacy dialect is expanded to.
+// sweep observes readings with and without a node; expandLegacy produces the former.
 func (m *machine) sweep(t *rapid.T) {
 	s := volume.Sweep{Complete: rapid.Bool().Draw(t, "complete"), AbnormalOnly: rapid.Bool().Draw(t, "abnormalOnly")}
 	for range rapid.IntRange(0, 3).Draw(t, "n") {
@@ -73,13 +71,13 @@ func (m *machine) sweep(t *rapid.T) {
 		})
 	}
 	m.tracker.observeSweep(s, m.asked, m.now)
-	said := map[volume.Key]volume.State{}
+	reported := map[volume.Key]volume.State{}
 	for _, r := range s.Readings {
-		if state, _ := classify(r.Conditions); state.Severity() > said[r.Key].Severity() {
-			said[r.Key] = state
+		if state, _ := classify(r.Conditions); state.Severity() > reported[r.Key].Severity() {
+			reported[r.Key] = state
 		}
 	}
-	for key, state := range said {
+	for key, state := range reported {
 		if state != volume.StateInaccessible {
 			m.streak[key] = 0
 		} else if m.streak[key]++; m.streak[key] >= testRules.confirmations {
@@ -88,7 +86,7 @@ func (m *machine) sweep(t *rapid.T) {
 	}
 }
 
-func (m *machine) tell(t *rapid.T) {
+func (m *machine) observeObject(t *rapid.T) {
 	node := rapid.SampledFrom(someNodes).Draw(t, "node")
 	o := origin{volume.SourceCSINodeStatus, node}
 	if rapid.Bool().Draw(t, "pod") {
@@ -103,15 +101,15 @@ func (m *machine) tell(t *rapid.T) {
 	}
 	m.stored[o] = readings
 	if len(readings) == 0 && rapid.Bool().Draw(t, "ends") {
-		m.tracker.end(o, m.now)
+		m.tracker.objectGone(o, m.now)
 		return
 	}
-	m.tracker.tell(o, readings, m.now)
+	m.tracker.observeObject(o, readings, m.now)
 }
 
-// answer ends one of the checks under way, well or badly. Without any it lets
-// the time pass that the next one may wait for.
-func (m *machine) answer(t *rapid.T) {
+// finishCheck completes a running check with a random result. If there is none, it first advances the
+// time.
+func (m *machine) finishCheck(t *rapid.T) {
 	if len(m.checks) == 0 {
 		m.advance(t)
 	}
@@ -120,7 +118,7 @@ func (m *machine) answer(t *rapid.T) {
 	}
 	c := m.checks[0]
 	m.checks = m.checks[1:]
-	a := answer{check: c}
+	a := checkResult{check: c}
 	switch rapid.SampledFrom([]string{"same", "gone", "fail", "stale"}).Draw(t, "answer") {
 	case "same":
 		a.readings = m.stored[c.origin]
@@ -139,18 +137,18 @@ func (m *machine) answer(t *rapid.T) {
 
 func (m *machine) advance(t *rapid.T) {
 	m.now = m.now.Add(time.Duration(rapid.IntRange(1, 900).Draw(t, "seconds")) * time.Second)
-	m.checks = append(m.checks, m.tracker.tick(m.now)...)
+	m.checks = append(m.checks, m.tracker.advance(m.now)...)
 }
 
 func (m *machine) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"sweep":   m.sweep,
-		"tell":    m.tell,
-		"answer":  m.answer,
+		"observe": m.observeObject,
+		"answer":  m.finishCheck,
 		"advance": m.advance,
 		"attach":  func(t *rapid.T) { m.tracker.attach(drawKey(t, false)) },
 		"detach":  func(t *rapid.T) { m.tracker.detach(drawKey(t, false), m.now) },
-		"lease":   func(t *rapid.T) { m.tracker.nodeSeen(rapid.SampledFrom(someNodes).Draw(t, "node"), m.now) },
+		"lease":   func(t *rapid.T) { m.tracker.nodeRenewed(rapid.SampledFrom(someNodes).Draw(t, "node"), m.now) },
 		"forget": func(t *rapid.T) {
 			m.tracker.forget(rapid.SampledFrom(someHandles).Draw(t, "handle"))
 		},
@@ -162,7 +160,7 @@ func TestNoVerdictWithoutEvidence(t *testing.T) {
 		m := newMachine()
 		actions := m.actions()
 		actions[""] = func(t *rapid.T) {
-			m.checks = append(m.checks, m.tracker.tick(m.now)...)
+			m.checks = append(m.checks, m.tracker.advance(m.now)...)
 			m.tracker.transitions()
 			s := m.tracker.snapshot()
 			for _, v := range s.verdicts {
@@ -187,15 +185,14 @@ func TestNoVerdictWithoutEvidence(t *testing.T) {
 	})
 }
 
-// What is remembered is bounded by what is wrong: when all is said to be well,
-// and time has passed, nothing is left.
+// Once all volumes are healthy and the timers have fired, the tracker is empty.
 func TestNothingIsLeftBehind(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine()
 		actions := m.actions()
 		t.Repeat(actions)
 		for o := range m.stored {
-			m.tracker.tell(o, nil, m.now)
+			m.tracker.observeObject(o, nil, m.now)
 		}
 		healthy := volume.Sweep{Complete: true}
 		for _, h := range someHandles {
@@ -208,12 +205,12 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		m.tracker.observeSweep(healthy, m.asked, m.now)
 		for range 4 {
 			m.now = m.now.Add(2 * time.Hour)
-			m.tracker.tick(m.now)
+			m.tracker.advance(m.now)
 			m.tracker.transitions()
 		}
-		if n := len(m.tracker.entries) + len(m.tracker.told) + len(m.tracker.byNode) + len(m.tracker.byOrigin) + len(m.tracker.timers); n != 0 {
-			t.Fatalf("left behind: entries %v, told %v, nodes %v, origins %v, timers %v",
-				m.tracker.entries, m.tracker.told, m.tracker.byNode, m.tracker.byOrigin, m.tracker.timers)
+		if n := len(m.tracker.entries) + len(m.tracker.published) + len(m.tracker.byNode) + len(m.tracker.byOrigin) + len(m.tracker.timers); n != 0 {
+			t.Fatalf("left behind: entries %v, published %v, nodes %v, origins %v, timers %v",
+				m.tracker.entries, m.tracker.published, m.tracker.byNode, m.tracker.byOrigin, m.tracker.timers)
 		}
 	})
 }
@@ -230,7 +227,7 @@ func TestAbsenceAndFailureChangeNothing(t *testing.T) {
 		}
 		o := origin{volume.SourcePodStatus, "p"}
 		m.tracker.attach(volume.Key{Handle: "a", Node: "n2"})
-		m.tracker.tell(o, []volume.Reading{{Key: volume.Key{Handle: "a", Node: "n2"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible}}, Started: m.now}}, m.now)
+		m.tracker.observeObject(o, []volume.Reading{{Key: volume.Key{Handle: "a", Node: "n2"}, Conditions: []volume.Condition{{Kind: volume.Inaccessible}}, Started: m.now}}, m.now)
 		m.tracker.transitions()
 		before := m.tracker.snapshot()
 		// A second complete, abnormal-only sweep would be a recovery.
@@ -244,15 +241,15 @@ func TestAbsenceAndFailureChangeNothing(t *testing.T) {
 				m.tracker.observeSweep(volume.Sweep{Complete: !missed, AbnormalOnly: true}, m.asked, m.now)
 				missed = true
 			},
-			"somebody else's volume": func(t *rapid.T) {
+			"foreign volume": func(t *rapid.T) {
 				m.tracker.observeSweep(volume.Sweep{Readings: []volume.Reading{
 					{Key: volume.Key{Handle: "foreign"}, Started: m.now, Conditions: drawConditions(t)},
 				}}, m.asked, m.now)
 			},
 			"failed check": func(*rapid.T) {
 				m.now = m.now.Add(time.Minute)
-				for _, c := range m.tracker.tick(m.now) {
-					m.tracker.verify(answer{check: c, err: errors.New("away")}, m.now)
+				for _, c := range m.tracker.advance(m.now) {
+					m.tracker.verify(checkResult{check: c, err: errors.New("away")}, m.now)
 				}
 			},
 			"": func(t *rapid.T) {

@@ -14,50 +14,46 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// drain takes all that the informers delivered. An item that panics is looked at
-// again after the next sweep.
-func (m *Monitor) drain(ctx context.Context, now time.Time) {
-	for _, i := range m.inbox.take() {
+// syncQueued syncs all queued objects. One that panics is retried after the next sweep.
+func (m *Monitor) syncQueued(ctx context.Context, now time.Time) {
+	for _, i := range m.queue.popAll() {
 		logger := klog.FromContext(ctx).WithValues("kind", i.kind, "object", klog.KRef(i.namespace, i.name))
-		if runner.Recover(logger, m.metrics.panics, func() error { m.take(ctx, i, now); return nil }) != nil {
+		if runner.Recover(logger, m.metrics.panics, func() error { m.syncObject(ctx, i, now); return nil }) != nil {
 			m.panicked.Insert(i)
 		}
 	}
 }
 
-// take reads one object that has changed.
-func (m *Monitor) take(ctx context.Context, i item, now time.Time) {
+// syncObject updates the tracker from the cached object. An object that is not in the cache was
+// deleted.
+func (m *Monitor) syncObject(ctx context.Context, i item, now time.Time) {
 	switch i.kind {
 	case kindPV:
-		m.takePV(ctx, i, now)
+		m.syncPV(ctx, i, now)
 	case kindClaim:
 		m.retryPods(now)
 	case kindPod:
-		m.takePod(types.NamespacedName{Namespace: i.namespace, Name: i.name}, now)
+		m.syncPod(types.NamespacedName{Namespace: i.namespace, Name: i.name}, now)
 	case kindVA:
-		m.takeVA(ctx, i.name, now)
+		m.syncAttachment(ctx, i.name, now)
 	case kindCSINode:
-		m.takeCSINode(ctx, i.name, now)
+		m.syncCSINode(ctx, i.name, now)
 	case kindLease:
-		m.takeLease(i, now)
+		m.syncLease(i, now)
 	case kindNode:
-		m.takeNode(i.name, now)
+		m.syncNode(i.name, now)
 	}
 }
 
-// retryPanicked puts the items back that panicked.
 func (m *Monitor) retryPanicked() {
 	for i := range m.panicked {
 		delete(m.panicked, i)
-		m.inbox.put(i)
+		m.queue.add(i)
 	}
 }
 
-// What the event loop does with each kind of object. The object is looked up in
-// the cache; not finding it means that it is gone.
-
-func (m *Monitor) takePV(ctx context.Context, i item, now time.Time) {
-	handle := boundHandle(m.cfg.DriverName, m.look.persistentVolume(i.name))
+func (m *Monitor) syncPV(ctx context.Context, i item, now time.Time) {
+	handle := boundHandle(m.cfg.DriverName, m.listers.persistentVolume(i.name))
 	_, known := m.volumes.handles[i.name]
 	if lost := m.volumes.set(i.name, handle); lost != "" {
 		m.tracker.forget(lost)
@@ -66,41 +62,41 @@ func (m *Monitor) takePV(ctx context.Context, i item, now time.Time) {
 	if handle == "" || known {
 		return
 	}
-	waiting := m.orphaned[i.name]
-	delete(m.orphaned, i.name)
+	waiting := m.awaitingPV[i.name]
+	delete(m.awaitingPV, i.name)
 	for _, va := range waiting {
-		m.takeVA(ctx, va, now)
+		m.syncAttachment(ctx, va, now)
 	}
 	m.tracker.claimChanged(volume.Key{Handle: handle})
 	m.retryPods(now)
 }
 
-// retryPods reads those pods again whose volumes were not known.
+// retryPods syncs the pods whose volumes could not be resolved.
 func (m *Monitor) retryPods(now time.Time) {
 	for name := range m.unresolved {
-		m.takePod(name, now)
+		m.syncPod(name, now)
 	}
 }
 
-func (m *Monitor) takePod(name types.NamespacedName, now time.Time) {
+func (m *Monitor) syncPod(name types.NamespacedName, now time.Time) {
 	delete(m.unresolved, name)
 	before, known := m.pods[name]
-	pod, _ := m.look.pods.Pods(name.Namespace).Get(name.Name) // nil if deleted
+	pod, _ := m.listers.pods.Pods(name.Namespace).Get(name.Name) // nil if deleted
 	m.endMounts(name, pod, now)
 	if known && (pod == nil || pod.UID != before || kube.Finished(pod)) {
-		m.tracker.end(podOrigin(before), now)
+		m.tracker.objectGone(podOrigin(before), now)
 		delete(m.pods, name)
 		delete(m.podNames, before)
 	}
 	if pod == nil {
 		return
 	}
-	readings, unresolved := podReadings(m.cfg.DriverName, pod, &m.look, now)
+	readings, unresolved := podReadings(m.cfg.DriverName, pod, &m.listers, now)
 	if unresolved {
 		m.unresolved.Insert(name)
 	}
-	m.tracker.tell(podOrigin(pod.UID), readings, now)
-	if m.tracker.heard(podOrigin(pod.UID)) {
+	m.tracker.observeObject(podOrigin(pod.UID), readings, now)
+	if m.tracker.hasObservations(podOrigin(pod.UID)) {
 		m.pods[name], m.podNames[pod.UID] = pod.UID, name
 	} else {
 		delete(m.pods, name)
@@ -112,22 +108,22 @@ func podOrigin(uid types.UID) origin {
 	return origin{source: volume.SourcePodStatus, object: string(uid)}
 }
 
-func (m *Monitor) takeVA(ctx context.Context, name string, now time.Time) {
-	va, err := m.look.vas.Get(name)
+func (m *Monitor) syncAttachment(ctx context.Context, name string, now time.Time) {
+	va, err := m.listers.vas.Get(name)
 	if err != nil {
 		if key, last := m.attachments.remove(name); last {
 			m.tracker.detach(key, now)
 		}
-		for pv := range m.orphaned {
-			m.orphaned.remove(pv, name)
+		for pv := range m.awaitingPV {
+			m.awaitingPV.remove(pv, name)
 		}
 		return
 	}
 	pvName, handle := sourceOf(m.cfg.DriverName, va)
 	if pvName != "" {
-		if handle = boundHandle(m.cfg.DriverName, m.look.persistentVolume(pvName)); handle == "" {
+		if handle = boundHandle(m.cfg.DriverName, m.listers.persistentVolume(pvName)); handle == "" {
 			// A known attachment stays in m.attachments: losing its PersistentVolume does not detach it.
-			m.orphaned.add(pvName, name)
+			m.awaitingPV.add(pvName, name)
 			return
 		}
 	}
@@ -143,32 +139,32 @@ func (m *Monitor) takeVA(ctx context.Context, name string, now time.Time) {
 	m.attachments.put(name, at)
 	m.tracker.attach(at.key)
 	if before.attached != at.attached {
-		m.takeCSINode(ctx, at.key.Node, now)
-		m.takeNode(at.key.Node, now)
+		m.syncCSINode(ctx, at.key.Node, now)
+		m.syncNode(at.key.Node, now)
 	}
 }
 
-func (m *Monitor) takeCSINode(ctx context.Context, node string, now time.Time) {
+func (m *Monitor) syncCSINode(ctx context.Context, node string, now time.Time) {
 	o := origin{source: volume.SourceCSINodeStatus, object: node}
-	csiNode, err := m.look.csiNodes.Get(node)
+	csiNode, err := m.listers.csiNodes.Get(node)
 	if err != nil {
-		m.tracker.tell(o, nil, now)
-		m.tracker.tell(monitorOrigin(node), nil, now)
+		m.tracker.observeObject(o, nil, now)
+		m.tracker.observeObject(monitorOrigin(node), nil, now)
 		m.reports.forget(node)
 		return
 	}
-	m.takeReport(ctx, csiNode, now)
-	readings := csiNodeReadings(m.cfg.DriverName, csiNode, m.onNode(node), now)
+	m.syncNodeReport(ctx, csiNode, now)
+	readings := csiNodeReadings(m.cfg.DriverName, csiNode, m.attachedVolumes(node), now)
 	readings = slices.DeleteFunc(readings, func(r volume.Reading) bool {
-		// Healthy ones matter where something was wrong.
+		// A healthy reading matters only after a failure.
 		return r.Healthy() && !m.tracker.knows(r.Key)
 	})
-	// What is suspected is not attached any more: nothing new can be wrong with
-	// it, but the node's word that all is well counts.
-	var suspected []onNode
+	// A suspected volume is no longer attached. It cannot fail here again, but a healthy reading clears the
+	// suspicion.
+	var suspected []attachedVolume
 	for _, handle := range m.tracker.suspected(node, volume.SourceCSINodeStatus) {
 		for _, pv := range m.volumes.of(handle) {
-			suspected = append(suspected, describe(handle, m.look.persistentVolume(pv)))
+			suspected = append(suspected, describeVolume(handle, m.listers.persistentVolume(pv)))
 		}
 	}
 	for _, r := range csiNodeReadings(m.cfg.DriverName, csiNode, suspected, now) {
@@ -176,20 +172,19 @@ func (m *Monitor) takeCSINode(ctx context.Context, node string, now time.Time) {
 			readings = append(readings, r)
 		}
 	}
-	m.tracker.tell(o, readings, now)
+	m.tracker.observeObject(o, readings, now)
 }
 
-// onNode lists the driver's volumes attached to the node.
-func (m *Monitor) onNode(node string) []onNode {
-	var list []onNode
+func (m *Monitor) attachedVolumes(node string) []attachedVolume {
+	var list []attachedVolume
 	for _, at := range m.attachments.on(node) {
-		list = append(list, describe(at.key.Handle, m.look.persistentVolume(at.pv)))
+		list = append(list, describeVolume(at.key.Handle, m.listers.persistentVolume(at.pv)))
 	}
 	return list
 }
 
-func describe(handle volume.Handle, pv *v1.PersistentVolume) onNode {
-	on := onNode{handle: handle, volumeMode: v1.PersistentVolumeFilesystem}
+func describeVolume(handle volume.Handle, pv *v1.PersistentVolume) attachedVolume {
+	on := attachedVolume{handle: handle, volumeMode: v1.PersistentVolumeFilesystem}
 	if pv == nil {
 		return on
 	}
@@ -200,8 +195,8 @@ func describe(handle volume.Handle, pv *v1.PersistentVolume) onNode {
 	return on
 }
 
-func (m *Monitor) takeLease(i item, now time.Time) {
-	lease, err := m.look.leases.Leases(i.namespace).Get(i.name)
+func (m *Monitor) syncLease(i item, now time.Time) {
+	lease, err := m.listers.leases.Leases(i.namespace).Get(i.name)
 	if err != nil {
 		m.leases.forget(i.name)
 		return
@@ -216,9 +211,9 @@ func (m *Monitor) takeLease(i item, now time.Time) {
 		m.leases.nodes[i.name] = seen
 	}
 	if renewed {
-		m.tracker.nodeSeen(i.name, now)
-		if _, failed := m.failed.Load(i.name); failed || m.tracker.heard(origin{source: volume.SourceNode, object: i.name}) {
-			m.takeNode(i.name, now)
+		m.tracker.nodeRenewed(i.name, now)
+		if _, failed := m.failed.Load(i.name); failed || m.tracker.hasObservations(origin{source: volume.SourceNode, object: i.name}) {
+			m.syncNode(i.name, now)
 		}
 	}
 }

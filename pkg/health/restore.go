@@ -10,17 +10,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// recall restores what an earlier process believed: conditions from the status
-// of the claims, suspicions from the holds on the nodes.
-func (m *Monitor) recall(ctx context.Context, now time.Time) {
+// restore rebuilds the previous leader's state: conditions from the claims, and suspicions from the
+// holds on nodes.
+func (m *Monitor) restore(ctx context.Context, now time.Time) {
 	for name, handle := range m.volumes.handles {
 		key := volume.Key{Handle: handle}
-		claim := m.look.claimOf(name)
+		claim := m.listers.claimOf(name)
 		if claim == nil || claim.Status.HealthStatus == nil || len(claim.Status.HealthStatus.HealthConditions) == 0 {
 			continue
 		}
-		m.tracker.remember(key, conditionsOf(claim.Status.HealthStatus.HealthConditions), now)
-		m.announcer.remember(m.tracker.entries[key].status(key))
+		m.tracker.restoreConditions(key, conditionsOf(claim.Status.HealthStatus.HealthConditions), now)
+		m.eventReporter.restore(m.tracker.entries[key].status(key))
 	}
 	m.restoreHolds(ctx, now)
 }
@@ -28,7 +28,7 @@ func (m *Monitor) recall(ctx context.Context, now time.Time) {
 // restoreHolds makes a suspicion of each volume held for less than Config.SuspectFor. The times come
 // from another process's clock, so future ones count as now.
 func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
-	nodes, _ := m.look.nodes.List(labels.Everything()) // listers do not fail
+	nodes, _ := m.listers.nodes.List(labels.Everything()) // listers do not fail
 	source := volume.SourcePodStatus
 	if m.cfg.LegacyAbnormal == LegacyFailover {
 		source = volume.SourceController
@@ -50,7 +50,7 @@ func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
 			}
 			until := since.Add(m.cfg.SuspectFor)
 			if until.After(now) && len(m.volumes.names[held.Handle]) > 0 {
-				m.tracker.recall(volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until)
+				m.tracker.restoreSuspicion(volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until)
 			}
 		}
 	}

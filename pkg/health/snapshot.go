@@ -10,11 +10,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// transitions drains what changed since the last call, in the order of the keys.
+// transitions returns the changes since the last call, sorted by key.
 func (t *tracker) transitions() []transition {
 	var changes []transition
 	for _, key := range slices.SortedFunc(maps.Keys(t.dirty), compareKeys) {
-		from, known := t.told[key]
+		from, known := t.published[key]
 		if !known {
 			from = Status{Verdict: volume.Verdict{Key: key, State: volume.StateHealthy}}
 		}
@@ -24,9 +24,9 @@ func (t *tracker) transitions() []transition {
 			t.dropIdle(key, e)
 		}
 		if !to.Abnormal() {
-			delete(t.told, key)
+			delete(t.published, key)
 		} else {
-			t.told[key] = to
+			t.published[key] = to
 		}
 		if (known || to.Abnormal()) && !sameStatus(from, to) {
 			changes = append(changes, transition{from: from, to: to})
@@ -47,26 +47,26 @@ func (t *tracker) dropIdle(key volume.Key, e *entry) {
 	}
 }
 
-// claimChange is what the controller plugin says of a volume now.
+// claimChange is the controller plugin's current conditions for a volume.
 type claimChange struct {
 	handle     volume.Handle
 	conditions []volume.Condition
 }
 
-// claimChanges drains what the controller plugin says otherwise than before.
+// claimChanges returns the volumes whose claims may need an update since the last call.
 func (t *tracker) claimChanges() []claimChange {
 	var changes []claimChange
-	for _, handle := range slices.Sorted(maps.Keys(t.claims)) {
+	for _, handle := range slices.Sorted(maps.Keys(t.dirtyClaims)) {
 		change := claimChange{handle: handle}
 		if e := t.entries[volume.Key{Handle: handle}]; e != nil {
-			if w := e.words[origin{source: volume.SourceController}]; w != nil {
-				change.conditions = w.conditions
+			if obs := e.observations[origin{source: volume.SourceController}]; obs != nil {
+				change.conditions = obs.conditions
 			}
 		}
 		changes = append(changes, change)
 	}
 	if len(changes) > 0 {
-		t.claims = sets.Set[volume.Handle]{} // after the start it has room for all volumes
+		t.dirtyClaims = sets.Set[volume.Handle]{} // the initial list has grown it to all volumes
 	}
 	return changes
 }
@@ -82,23 +82,23 @@ func compareKeys(a, b volume.Key) int {
 	return strings.Compare(a.Node, b.Node)
 }
 
-// snapshot is what the outside sees; it is never changed once made.
+// snapshot is an immutable view of the tracker for other goroutines.
 type snapshot struct {
 	// statuses are all adverse keys, in the order of compareKeys.
 	statuses []Status
-	// verdicts are those of statuses that count.
+	// verdicts are the statuses that are not outranked.
 	verdicts []volume.Verdict
 	abnormal sets.Set[volume.Key]
 }
 
 func (t *tracker) snapshot() *snapshot {
 	s := &snapshot{
-		statuses: make([]Status, 0, len(t.told)),
-		verdicts: make([]volume.Verdict, 0, len(t.told)),
-		abnormal: make(sets.Set[volume.Key], len(t.told)),
+		statuses: make([]Status, 0, len(t.published)),
+		verdicts: make([]volume.Verdict, 0, len(t.published)),
+		abnormal: make(sets.Set[volume.Key], len(t.published)),
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(t.told), compareKeys) {
-		status := t.told[key]
+	for _, key := range slices.SortedFunc(maps.Keys(t.published), compareKeys) {
+		status := t.published[key]
 		s.statuses = append(s.statuses, status)
 		s.abnormal.Insert(key)
 		if !t.outranked(status) {
@@ -108,15 +108,14 @@ func (t *tracker) snapshot() *snapshot {
 	return s
 }
 
-// outranked reports whether a node's verdict is no verdict of its own: the
-// volume is known to be lost, or to be inaccessible from everywhere, and moving
-// it off one node cannot help. What is kept from memory stands, since it says
-// that the node is not to be trusted, and not that anything should move.
+// outranked reports whether a node's verdict is hidden because the volume is lost or inaccessible
+// everywhere, so that a move cannot help. A suspicion stays visible: it keeps pods off the node, and
+// moves none.
 func (t *tracker) outranked(s Status) bool {
 	if s.Key.Everywhere() || s.Suspect() {
 		return false
 	}
-	everywhere := t.told[volume.Key{Handle: s.Key.Handle}]
+	everywhere := t.published[volume.Key{Handle: s.Key.Handle}]
 	return everywhere.Confirmed && everywhere.State.Severity() >= volume.StateInaccessible.Severity()
 }
 

@@ -12,16 +12,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// objects looks up what a pod's volumes are; nil where there is no such object.
+// objects finds cached objects by name, or returns nil.
 type objects interface {
 	claim(namespace, name string) *v1.PersistentVolumeClaim
 	persistentVolume(name string) *v1.PersistentVolume
 }
 
-// podReadings reads Pod.status.volumeHealth: what the pod's kubelet says about
-// the driver's volumes on the pod's node, the only node it can speak about.
-// unresolved is true when a claim or volume is not known (yet), so that it is
-// worth reading again once it is.
+// podReadings converts Pod.status.volumeHealth to readings for the pod's node. unresolved is true if a
+// claim or PersistentVolume is not cached yet.
 func podReadings(driver string, pod *v1.Pod, known objects, now time.Time) (readings []volume.Reading, unresolved bool) {
 	if pod.Spec.NodeName == "" || kube.Finished(pod) || len(pod.Status.VolumeHealth) == 0 {
 		return nil, false
@@ -44,10 +42,8 @@ func podReadings(driver string, pod *v1.Pod, known objects, now time.Time) (read
 	return readings, unresolved
 }
 
-// volumeOfPod follows a pod's own name of a volume to the PersistentVolume.
-// Every link is checked from both ends: a claim is written by the user and may
-// name any volume, and only the volume's claimRef says whose it is. missing is
-// true where an object is not known.
+// volumeOfPod resolves a pod's volume name to its PersistentVolume. It checks each link from both ends,
+// because a user can put any volume name in a claim. missing is true if an object is not cached.
 func volumeOfPod(pod *v1.Pod, name string, known objects) (pv *v1.PersistentVolume, missing bool) {
 	claimName, ok := kube.ClaimNames(pod)[name]
 	if !ok {
@@ -64,14 +60,15 @@ func volumeOfPod(pod *v1.Pod, name string, known objects) (pv *v1.PersistentVolu
 	if pv == nil {
 		return nil, true
 	}
-	if !claims(pv, claim) {
+	if !boundTo(pv, claim) {
 		return nil, false
 	}
 	return pv, false
 }
 
-// claims reports whether the volume and the claim name each other.
-func claims(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) bool {
+// boundTo reports whether the volume and the claim refer to each other. Unlike IsVolumeBoundToClaim of
+// component-helpers, it requires the UID.
+func boundTo(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) bool {
 	ref := pv.Spec.ClaimRef
 	return ref != nil && ref.UID == claim.UID && ref.Namespace == claim.Namespace && ref.Name == claim.Name &&
 		claim.Spec.VolumeName == pv.Name
@@ -104,20 +101,17 @@ func kindOf(status v1.VolumeHealthStatusType) volume.ConditionKind {
 	}
 }
 
-// onNode is a volume of the driver that is attached to a node, with what a
-// storage condition is filtered by.
-type onNode struct {
+// attachedVolume has the properties by which storage conditions select a node's volumes.
+type attachedVolume struct {
 	handle      volume.Handle
 	accessModes []v1.PersistentVolumeAccessMode
 	volumeMode  v1.PersistentVolumeMode
 }
 
-// csiNodeReadings reads CSINode.status.storageHealth: what the node's kubelet
-// says about the driver's storage as a whole, for each of its volumes attached
-// there. The kubelet takes the driver's entry away when the storage is healthy
-// again, so that a missing entry of a driver which is still registered is an
-// explicit answer; of one that is not registered it is an absence.
-func csiNodeReadings(driver string, node *storagev1.CSINode, attached []onNode, now time.Time) []volume.Reading {
+// csiNodeReadings converts CSINode.status.storageHealth to a reading for each attached volume. The
+// kubelet removes the driver's entry on recovery, so a missing entry means healthy as long as the
+// driver is registered.
+func csiNodeReadings(driver string, node *storagev1.CSINode, attached []attachedVolume, now time.Time) []volume.Reading {
 	var stored []storagev1.StorageHealthCondition
 	found := slices.ContainsFunc(node.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == driver })
 	for i := range node.Status.StorageHealth {
@@ -140,7 +134,7 @@ func csiNodeReadings(driver string, node *storagev1.CSINode, attached []onNode, 
 	return readings
 }
 
-func storageConditions(stored []storagev1.StorageHealthCondition, on onNode) []volume.Condition {
+func storageConditions(stored []storagev1.StorageHealthCondition, on attachedVolume) []volume.Condition {
 	var conditions []volume.Condition
 	for i := range stored {
 		c := &stored[i]
@@ -166,9 +160,8 @@ func storageKindOf(status storagev1.StorageHealthStatusType) volume.ConditionKin
 	}
 }
 
-// mergeReadings makes one reading of all that speak of the same key, so that a
-// driver which lists a volume twice in one answer is not counted twice. The
-// conditions are united; the order of first sight is kept.
+// mergeReadings unites the readings of each key, keeping their order, so that a volume listed twice in
+// one response counts once.
 func mergeReadings(readings []volume.Reading) []volume.Reading {
 	at := make(map[volume.Key]int, len(readings))
 	merged := make([]volume.Reading, 0, len(readings))

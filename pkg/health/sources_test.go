@@ -33,7 +33,7 @@ func (f fakeObjects) persistentVolume(name string) *v1.PersistentVolume {
 
 func TestPodReadings(t *testing.T) {
 	key := volume.Key{Handle: "vol", Node: "n1"}
-	said := []volume.Condition{{Kind: volume.Inaccessible, Reason: "PathsLost", Message: "no path"}}
+	reported := []volume.Condition{{Kind: volume.Inaccessible, Reason: "PathsLost", Message: "no path"}}
 	var pod *v1.Pod
 	var pv *v1.PersistentVolume
 	var cl *v1.PersistentVolumeClaim
@@ -48,7 +48,7 @@ func TestPodReadings(t *testing.T) {
 		unresolved bool
 		conditions []volume.Condition
 	}{
-		"bound":   {want: true, conditions: said},
+		"bound":   {want: true, conditions: reported},
 		"healthy": {change: func() { pod.Status.VolumeHealth[0].HealthConditions = nil }, want: true},
 		"unknown category": {
 			change: func() { pod.Status.VolumeHealth[0].HealthConditions[0].Status = "Haunted" },
@@ -70,7 +70,7 @@ func TestPodReadings(t *testing.T) {
 		"ephemeral, owned": {change: func() {
 			ephemeral()
 			cl.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(pod, v1.SchemeGroupVersion.WithKind("Pod"))}
-		}, want: true, conditions: said},
+		}, want: true, conditions: reported},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod, pv, cl = newPod("p", "n1", "pv", pathsLost), newPV("pv", "vol"), newClaim("pv")
@@ -90,8 +90,8 @@ func TestPodReadings(t *testing.T) {
 }
 
 func TestCSINodeReadings(t *testing.T) {
-	block := onNode{handle: "block", accessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}, volumeMode: v1.PersistentVolumeBlock}
-	file := onNode{handle: "file", accessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, volumeMode: v1.PersistentVolumeFilesystem}
+	block := attachedVolume{handle: "block", accessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}, volumeMode: v1.PersistentVolumeBlock}
+	file := attachedVolume{handle: "file", accessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, volumeMode: v1.PersistentVolumeFilesystem}
 	unreachable := storagev1.StorageHealthCondition{Status: storagev1.StorageUnreachable, Reason: "R"}
 	with := func(change func(*storagev1.StorageHealthCondition)) storagev1.StorageHealthCondition {
 		c := unreachable
@@ -107,12 +107,12 @@ func TestCSINodeReadings(t *testing.T) {
 		"unknown category":    {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.Status = "Haunted" })), map[volume.Handle]volume.State{"block": volume.StateDegraded, "file": volume.StateDegraded}},
 		"one access mode":     {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.AccessMode = ptr.To(v1.ReadWriteMany) })), map[volume.Handle]volume.State{"block": volume.StateInaccessible, "file": volume.StateHealthy}},
 		"one volume mode":     {newCSINode("n1", with(func(c *storagev1.StorageHealthCondition) { c.VolumeMode = ptr.To(v1.PersistentVolumeFilesystem) })), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateInaccessible}},
-		"entry taken away":    {newCSINode("n1"), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
+		"entry removed":       {newCSINode("n1"), map[volume.Handle]volume.State{"block": volume.StateHealthy, "file": volume.StateHealthy}},
 		"driver unregistered": {&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}, map[volume.Handle]volume.State{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := map[volume.Handle]volume.State{}
-			for _, r := range csiNodeReadings(driver, c.node, []onNode{block, file}, t0) {
+			for _, r := range csiNodeReadings(driver, c.node, []attachedVolume{block, file}, t0) {
 				if r.Key.Node != "n1" || r.Source != volume.SourceCSINodeStatus || !r.Started.Equal(t0) {
 					t.Errorf("reading %+v", r)
 				}

@@ -7,12 +7,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// attach notes that a VolumeAttachment for the key exists.
+// attach records that the key has a VolumeAttachment.
 func (t *tracker) attach(key volume.Key) { t.attached.Insert(key) }
 
-// detach notes that the VolumeAttachment is gone, and with it whoever probed
-// the key: a failing verdict becomes a suspicion, the rest is dropped. A pod
-// that still exists speaks on until it goes.
+// detach records that the VolumeAttachment is gone, so the node no longer checks the volume. Confirmed
+// failures become a suspicion, and other observations are dropped, except those that a pod still
+// reports.
 func (t *tracker) detach(key volume.Key, now time.Time) {
 	delete(t.attached, key)
 	e := t.entries[key]
@@ -20,55 +20,55 @@ func (t *tracker) detach(key volume.Key, now time.Time) {
 		return
 	}
 	for _, o := range e.origins() {
-		w := e.words[o]
-		if o.source == volume.SourcePodStatus && !w.gone {
+		obs := e.observations[o]
+		if o.source == volume.SourcePodStatus && !obs.withdrawn {
 			continue
 		}
 		t.suspect(key, o, now)
 	}
-	if s := e.suspicion; s != nil && !s.word.confirmed() {
-		e.suspicion = nil // It was a pod's unconfirmed word, and the node has let go of the volume.
+	if s := e.suspicion; s != nil && !s.observation.confirmed() {
+		e.suspicion = nil // An unconfirmed suspicion lasts only until the detach.
 	} else if s != nil {
-		// It may have begun with the end of a pod, long before.
-		if until := now.Add(t.suspectTime(e.strikes)); until.After(s.until) {
-			t.keep(key, s.word, s.source, s.began, until)
+		// Count from the detach: the pod may have ended long before.
+		if until := now.Add(t.suspectTime(e.incidents)); until.After(s.until) {
+			t.setSuspicion(key, s.observation, s.source, s.began, until)
 		}
 	}
-	t.touch(key)
+	t.markDirty(key)
 }
 
-// suspect ends a word that nobody will confirm or deny any more. A failing one
-// leaves a suspicion behind, twice as long as the last.
+// suspect drops an observation that will get no more updates. A confirmed failure leaves a suspicion,
+// which lasts twice as long as the previous one.
 func (t *tracker) suspect(key volume.Key, o origin, now time.Time) {
 	e := t.entries[key]
-	w := e.words[o]
-	t.dropWord(key, o)
-	if w == nil || !w.failing() || w.remounts() || key.Everywhere() {
+	obs := e.observations[o]
+	t.dropObservation(key, o)
+	if obs == nil || !obs.failing() || obs.remounts() || key.Everywhere() {
 		return
 	}
-	// What was said before the suspicion began belongs to the same incident.
+	// An observation older than the suspicion belongs to the same incident.
 	began := now
-	if e.suspicion == nil || w.since.After(e.suspicion.began) {
-		e.strikes++
+	if e.suspicion == nil || obs.since.After(e.suspicion.began) {
+		e.incidents++
 	} else {
 		began = e.suspicion.began
 	}
-	until := now.Add(t.suspectTime(e.strikes))
+	until := now.Add(t.suspectTime(e.incidents))
 	if e.suspicion != nil && e.suspicion.until.After(until) {
 		until = e.suspicion.until
 	}
-	t.keep(key, *w, o.source, began, until)
+	t.setSuspicion(key, *obs, o.source, began, until)
 }
 
-// recall restores a suspicion of an earlier life, from the hold record of the
-// node: without it a new leader would trust the node at once.
-func (t *tracker) recall(key volume.Key, source volume.Source, heldAt, until time.Time) {
-	e := t.entryOf(key)
+// restoreSuspicion recreates a suspicion from a node's hold, so that a new leader does not trust the
+// node at once.
+func (t *tracker) restoreSuspicion(key volume.Key, source volume.Source, heldAt, until time.Time) {
+	e := t.ensureEntry(key)
 	if e.suspicion != nil {
 		return
 	}
-	e.strikes = max(e.strikes, 1)
-	t.keep(key, word{
+	e.incidents = max(e.incidents, 1)
+	t.setSuspicion(key, observation{
 		state: volume.StateInaccessible,
 		worst: volume.Condition{
 			Kind:    volume.Inaccessible,
@@ -80,35 +80,34 @@ func (t *tracker) recall(key volume.Key, source volume.Source, heldAt, until tim
 	}, source, heldAt, until)
 }
 
-func (t *tracker) keep(key volume.Key, w word, source volume.Source, began, until time.Time) {
+func (t *tracker) setSuspicion(key volume.Key, obs observation, source volume.Source, began, until time.Time) {
 	e := t.entries[key]
-	w.gone, w.waiting = true, ""
-	e.suspicion = &suspicion{word: w, source: source, began: began, until: until}
-	e.strikesUntil = until.Add(t.rules.suspectMax)
+	obs.withdrawn, obs.waiting = true, ""
+	e.suspicion = &suspicion{observation: obs, source: source, began: began, until: until}
+	e.incidentsUntil = until.Add(t.rules.suspectMax)
 	t.timers.set(until, key)
-	t.timers.set(e.strikesUntil, key)
-	t.touch(key)
+	t.timers.set(e.incidentsUntil, key)
+	t.markDirty(key)
 }
 
-// suspectTime doubles with each strike after the first.
-func (t *tracker) suspectTime(strikes int) time.Duration {
-	return backoff.Exponential(t.rules.suspectFor, t.rules.suspectMax, strikes)
+func (t *tracker) suspectTime(incidents int) time.Duration {
+	return backoff.Exponential(t.rules.suspectFor, t.rules.suspectMax, incidents)
 }
 
-// lapse ends what has been remembered long enough.
-func (t *tracker) lapse(key volume.Key, e *entry, now time.Time) {
+// expire ends the withdrawn observations, suspicion and incident count that have timed out.
+func (t *tracker) expire(key volume.Key, e *entry, now time.Time) {
 	for _, o := range e.origins() {
-		if w := e.words[o]; w.gone && !now.Before(w.goneUntil) {
+		if obs := e.observations[o]; obs.withdrawn && !now.Before(obs.withdrawnUntil) {
 			t.suspect(key, o, now)
-			t.touch(key)
+			t.markDirty(key)
 		}
 	}
 	if e.suspicion != nil && !now.Before(e.suspicion.until) {
 		e.suspicion = nil
-		t.touch(key)
+		t.markDirty(key)
 	}
-	if e.suspicion == nil && e.strikes > 0 && !now.Before(e.strikesUntil) {
-		e.strikes, e.strikesUntil = 0, time.Time{}
-		t.touch(key)
+	if e.suspicion == nil && e.incidents > 0 && !now.Before(e.incidentsUntil) {
+		e.incidents, e.incidentsUntil = 0, time.Time{}
+		t.markDirty(key)
 	}
 }

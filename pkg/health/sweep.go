@@ -15,8 +15,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// jitter is the part of the interval that is added at random, so that many
-// drivers' sidecars do not ask one array at the same moment.
+// jitter is the fraction of the interval added at random, so that sidecars do not all query one array
+// at once.
 const jitter = 0.1
 
 // sweepResult is a sweep on its way to the event loop.
@@ -25,8 +25,8 @@ type sweepResult struct {
 	asked sets.Set[volume.Handle]
 }
 
-// repeat does something at once and then at intervals; one run ends before the next
-// begins. A failure changes nothing, and is logged when it is another than before.
+// repeat calls do now and then at each interval, never concurrently. It logs an error only if it
+// differs from the previous one.
 func (m *Monitor) repeat(ctx context.Context, what string, do func(context.Context) error) {
 	logger := klog.FromContext(ctx)
 	var failing string
@@ -57,9 +57,9 @@ func (m *Monitor) repeat(ctx context.Context, what string, do func(context.Conte
 	}
 }
 
-// sweep makes one pass over the driver's bound volumes.
+// sweep queries the driver for its bound volumes, and sends the result to the event loop.
 func (m *Monitor) sweep(ctx context.Context) error {
-	pvs, _ := m.look.pvs.List(labels.Everything()) // listers do not fail
+	pvs, _ := m.listers.pvs.List(labels.Everything()) // listers do not fail
 	asked := sets.New[volume.Handle]()
 	for _, pv := range pvs {
 		if handle := boundHandle(m.cfg.DriverName, pv); handle != "" {
@@ -72,11 +72,11 @@ func (m *Monitor) sweep(ctx context.Context) error {
 	if errors.Is(err, volume.ErrNoHealth) {
 		return err
 	}
-	m.measureSweep(sweep, err, start)
+	m.recordSweep(sweep, err, start)
 	if err != nil {
 		return err
 	}
-	err = m.askForVanished(ctx, &sweep, asked)
+	err = m.queryVanished(ctx, &sweep, asked)
 	select {
 	case m.swept <- sweepResult{sweep: sweep, asked: asked}:
 	case <-ctx.Done():
@@ -84,10 +84,10 @@ func (m *Monitor) sweep(ctx context.Context) error {
 	return err
 }
 
-// askForVanished asks for the adverse volumes that a list of adverse volumes does not
-// have any more: they may have recovered, or be gone. Those without an answer are taken
-// out of asked, so that their absence is no recovery.
-func (m *Monitor) askForVanished(ctx context.Context, sweep *volume.Sweep, asked sets.Set[volume.Handle]) error {
+// queryVanished queries the unhealthy volumes that the driver no longer lists: they may have recovered,
+// or be gone. It removes those without a result from asked, so that their absence does not count as a
+// recovery.
+func (m *Monitor) queryVanished(ctx context.Context, sweep *volume.Sweep, asked sets.Set[volume.Handle]) error {
 	asker, ok := m.cfg.Sweeper.(VolumeAsker)
 	if !ok || !sweep.Complete || !sweep.AbnormalOnly {
 		return nil
@@ -121,8 +121,8 @@ func (m *Monitor) askForVanished(ctx context.Context, sweep *volume.Sweep, asked
 	return err
 }
 
-// takeSweep hands a sweep to the tracker, in the event loop.
-func (m *Monitor) takeSweep(result sweepResult) {
+// handleSweep passes a sweep to the tracker.
+func (m *Monitor) handleSweep(result sweepResult) {
 	m.retryPanicked()
 	sweep := result.sweep
 	if m.cfg.LegacyAbnormal == LegacyFailover {
@@ -130,7 +130,7 @@ func (m *Monitor) takeSweep(result sweepResult) {
 	}
 	m.tracker.observeSweep(sweep, result.asked, m.cfg.Clock.Now())
 
-	m.heard, m.unheard = true, 0
+	m.hasSwept, m.unreported = true, 0
 	if !sweep.Complete || !sweep.AbnormalOnly {
 		answered := sets.Set[volume.Handle]{}
 		for _, r := range sweep.Readings {
@@ -138,16 +138,15 @@ func (m *Monitor) takeSweep(result sweepResult) {
 				answered.Insert(r.Key.Handle)
 			}
 		}
-		m.unheard = len(result.asked) - len(answered)
+		m.unreported = len(result.asked) - len(answered)
 	}
 	if s := m.current.Load(); s != nil {
-		m.measure(s)
+		m.updateGauges(s)
 	}
 }
 
-// expandLegacy adds to a sweep, for each volume that speaks the legacy dialect,
-// a reading from every node where the volume is attached: inaccessible where it
-// says abnormal, healthy where it says healthy. nodesOf lists those nodes.
+// expandLegacy copies each legacy reading to the nodes that the volume is attached to. Abnormal becomes
+// inaccessible, and healthy stays healthy.
 func expandLegacy(readings []volume.Reading, nodes index[volume.Handle]) []volume.Reading {
 	expanded := slices.Clone(readings)
 	for _, r := range readings {

@@ -17,7 +17,7 @@ import (
 
 // asker is a driver that is also asked for single volumes.
 type asker struct {
-	*scripted
+	*fakeDriver
 	mu       sync.Mutex
 	readings []volume.Reading
 	err      error
@@ -31,59 +31,57 @@ func (a *asker) VolumeHealth(_ context.Context, handles []volume.Handle) (volume
 	return volume.Sweep{Readings: a.readings, Complete: a.err == nil}, a.err
 }
 
-func (a *asker) answers(err error, readings ...volume.Reading) {
+func (a *asker) returns(err error, readings ...volume.Reading) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.readings, a.err = readings, err
 }
 
-// A failing volume that is missing from the driver's list is not healthy for that.
-func TestFoundD6_VanishedVolumeIsNotHealthy(t *testing.T) {
+func TestVanishedVolumeIsNotHealthy(t *testing.T) {
 	everywhere := volume.Key{Handle: "vol"}
-	ill := volume.Reading{Key: everywhere, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "ArrayDown"}}}
+	failing := volume.Reading{Key: everywhere, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "ArrayDown"}}}
 	gone := volume.Reading{Key: everywhere, Source: volume.SourceController, Conditions: []volume.Condition{{Kind: volume.Inaccessible, Reason: "VolumeNotFound", Message: "unknown"}}}
-	well := volume.Reading{Key: everywhere, Source: volume.SourceController}
+	healthy := volume.Reading{Key: everywhere, Source: volume.SourceController}
 	a := &asker{}
-	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		a.answers(errors.New("out of order"))
-		r.driver.says(true, true, ill)
-		r.later(4)
+	run(t, func(c *Config) { a.fakeDriver = c.Sweeper.(*fakeDriver); c.Sweeper = a }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		a.returns(errors.New("out of order"))
+		r.driver.reports(true, true, failing)
+		r.waitIntervals(4)
 		r.wantEvents("(ArrayDown)")
 		if len(a.asked) != 0 {
 			t.Errorf("asked for %v, which was listed", a.asked)
 		}
-		r.driver.says(true, true)
-		r.later(4)
+		r.driver.reports(true, true)
+		r.waitIntervals(4)
 		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false") // No answer changes nothing.
 		r.wantEvents()
-		a.answers(nil, gone)
-		r.later(2)
+		a.returns(nil, gone)
+		r.waitIntervals(2)
 		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
 		r.wantEvents("(VolumeNotFound): unknown")
-		a.answers(nil, well)
-		r.later(2)
+		a.returns(nil, healthy)
+		r.waitIntervals(2)
 		r.wantVerdicts()
 		r.wantEvents("healthy again")
 	})
 	// A driver without the call has only its list.
-	run(t, func(c *Config) { a.scripted = c.Sweeper.(*scripted); c.Sweeper = a }, world(nodeWith("n1", v1.ConditionTrue)), func(r *rig) {
-		a.answers(volume.ErrNoHealth)
-		r.driver.says(true, true, ill)
-		r.later(4)
-		r.driver.says(true, true)
-		r.later(3)
+	run(t, func(c *Config) { a.fakeDriver = c.Sweeper.(*fakeDriver); c.Sweeper = a }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		a.returns(volume.ErrNoHealth)
+		r.driver.reports(true, true, failing)
+		r.waitIntervals(4)
+		r.driver.reports(true, true)
+		r.waitIntervals(3)
 		r.wantVerdicts()
 		r.wantEvents("(ArrayDown)", "healthy again")
 	})
 }
 
-// A driver that reports no volume health has not failed.
-func TestFoundD14_DriverWithoutHealthIsNoFailure(t *testing.T) {
-	run(t, nil, world(), func(r *rig) {
+func TestDriverWithoutHealthIsNotAFailure(t *testing.T) {
+	run(t, nil, baseObjects(), func(r *fixture) {
 		r.driver.fails(volume.ErrNoHealth)
-		r.later(1) // The first sweep was made before.
+		r.waitIntervals(1) // The first sweep was made before.
 		before := r.counted("ha_sidecar_health_sweeps_total")
-		r.later(3)
+		r.waitIntervals(3)
 		if after := r.counted("ha_sidecar_health_sweeps_total"); after != before {
 			t.Errorf("%v sweeps counted, want none", after-before)
 		}
@@ -91,9 +89,9 @@ func TestFoundD14_DriverWithoutHealthIsNoFailure(t *testing.T) {
 }
 
 func TestSweepLoop(t *testing.T) {
-	run(t, nil, world(newPV("pv-0", "twin"), newPV("pv-1", "twin")), func(r *rig) {
+	run(t, nil, baseObjects(newPV("pv-0", "shared"), newPV("pv-1", "shared")), func(r *fixture) {
 		r.driver.mu.Lock()
-		r.driver.takes = 2 * DefaultInterval // A slow driver is not asked twice at a time.
+		r.driver.latency = 2 * DefaultInterval // A slow driver is not asked twice at a time.
 		r.driver.mu.Unlock()
 		time.Sleep(10 * DefaultInterval)
 		r.driver.mu.Lock()
@@ -104,14 +102,13 @@ func TestSweepLoop(t *testing.T) {
 		if first := r.driver.starts[1].Sub(r.driver.starts[0]); first < DefaultInterval || first > DefaultInterval*11/10 {
 			t.Errorf("the second sweep came %v after the first", first)
 		}
-		if want := []volume.Handle{"twin", "vol"}; !slices.Equal(r.driver.asked[0], want) {
+		if want := []volume.Handle{"shared", "vol"}; !slices.Equal(r.driver.asked[0], want) {
 			t.Errorf("asked about %v, want %v", r.driver.asked[0], want)
 		}
 	})
 }
 
-// TestConfirmedWithin: neither the jitter of the sweeps nor a driver that takes
-// its time makes a confirmation take longer than is said.
+// The bound includes jitter and a slow driver.
 func TestConfirmedWithin(t *testing.T) {
 	within := ConfirmedWithin(DefaultInterval, DefaultConfirmations, DefaultConfirmAfter)
 	if least := DefaultConfirmations * DefaultInterval * 11 / 10; within != least {
@@ -120,10 +117,10 @@ func TestConfirmedWithin(t *testing.T) {
 	if got := ConfirmedWithin(time.Second, 1, time.Minute); got <= time.Minute {
 		t.Errorf("stored statuses of an age of a minute are confirmed within %v", got)
 	}
-	run(t, nil, world(), func(r *rig) {
-		r.driver.says(true, true, inaccessible(volume.Key{Handle: "vol", Node: "n1"}, t0))
+	run(t, nil, baseObjects(), func(r *fixture) {
+		r.driver.reports(true, true, inaccessible(volume.Key{Handle: "vol", Node: "n1"}, t0))
 		r.driver.mu.Lock()
-		r.driver.takes = DefaultInterval / DefaultConfirmations
+		r.driver.latency = DefaultInterval / DefaultConfirmations
 		r.driver.mu.Unlock()
 		r.sleep(2 * within)
 		v := r.monitor.Verdicts()
@@ -134,13 +131,13 @@ func TestConfirmedWithin(t *testing.T) {
 }
 
 func TestSweepMetrics(t *testing.T) {
-	run(t, nil, world(newPV("pv-2", "vol-2"), newClaim("pv-2")), func(r *rig) {
+	run(t, nil, baseObjects(newPV("pv-2", "vol-2"), newClaim("pv-2")), func(r *fixture) {
 		r.wantMetric("ha_sidecar_health_sweeps_total{result=partial} 1")
 		r.wantMetric("ha_sidecar_volumes{state=Unknown} 2")
 		r.driver.fails(errors.New("away"))
 		r.sleep(DefaultInterval * 11 / 10)
 		r.wantMetric("ha_sidecar_health_sweeps_total{result=failed} 1")
-		r.driver.says(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}})
+		r.driver.reports(true, false, volume.Reading{Key: volume.Key{Handle: "vol"}})
 		r.sleep(DefaultInterval * 11 / 10)
 		r.wantMetric("ha_sidecar_health_sweeps_total{result=complete} 1")
 		r.wantMetric(fmt.Sprintf("ha_sidecar_health_last_complete_sweep_timestamp_seconds{} %v", float64(r.driver.starts[2].Unix())))
@@ -151,14 +148,14 @@ func TestSweepMetrics(t *testing.T) {
 
 func TestLegacyFailover(t *testing.T) {
 	legacy := func(c *Config) { c.LegacyAbnormal = LegacyFailover }
-	run(t, legacy, world(), func(r *rig) {
-		r.driver.says(true, false, volReading(volume.Abnormal, "R"))
+	run(t, legacy, baseObjects(), func(r *fixture) {
+		r.driver.reports(true, false, volReading(volume.Abnormal, "R"))
 		r.sleep(5 * DefaultInterval)
 		r.wantVerdicts("vol@ Degraded confirmed=true suspect=false", "vol@n1 Inaccessible confirmed=true suspect=false")
 	})
 }
 
-func TestExpandLegacySpeaksForAttachedNodesOnly(t *testing.T) {
+func TestExpandLegacyCoversAttachedNodesOnly(t *testing.T) {
 	abnormal := volume.Condition{Kind: volume.Abnormal, Reason: "R", Message: "m"}
 	readings := []volume.Reading{
 		{Key: volume.Key{Handle: "bad"}, Conditions: []volume.Condition{abnormal}},

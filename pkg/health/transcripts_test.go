@@ -15,19 +15,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestTranscripts plays the scenarios of testdata against the tracker, with the
-// part of the Monitor played here: Leases are renewed and live reads answered
-// as the scenario says. Run with -rewrite to write the transcripts anew.
+// TestTranscripts runs the scenarios in testdata against the tracker, simulating Lease renewals and
+// live reads. Run with -rewrite to update them.
 //
 //	rules confirmations=3 confirm-after=10s suspect-for=10m suspect-max=1h lease-grace=20s
 //	attach|detach VOLUME NODE
 //	lease NODE            a renewal of the node's Lease is observed
 //	advance 10s           time passes; what is due is done when it is due
 //	sweep [partial] [abnormal-only] [legacy-failover]    lines: VOLUME CONDITION REASON | VOLUME healthy
-//	pod-status POD NODE   lines as above; none: the pod is no more
+//	pod-status POD NODE   lines as above; none: the pod is deleted
 //	csinode-status NODE   lines as above; none: the answer is withdrawn
-//	live POD|NODE same|healthy|gone|fail    what a live read will say
-//	recall VOLUME NODE 5m   a hold from an earlier life, with what is left of it
+//	live POD|NODE same|healthy|gone|fail    what a live read returns
+//	recall VOLUME NODE 5m   a hold of the previous leader, with its remaining time
 //	forget VOLUME
 //	verdicts
 func TestTranscripts(t *testing.T) {
@@ -37,13 +36,13 @@ func TestTranscripts(t *testing.T) {
 	}
 	for _, path := range paths {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
-			s := newStage()
+			s := newTranscript()
 			datadriven.RunTest(t, path, s.play)
 		})
 	}
 }
 
-type stage struct {
+type transcript struct {
 	start, now time.Time
 	tracker    *tracker
 	leases     *leases
@@ -54,9 +53,9 @@ type stage struct {
 	out        strings.Builder
 }
 
-func newStage() *stage {
+func newTranscript() *transcript {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	return &stage{
+	return &transcript{
 		start: start, now: start,
 		tracker: newTracker(testRules),
 		leases:  newLeases(DefaultLeaseGrace),
@@ -74,40 +73,40 @@ var testRules = rules{
 	suspectMax:    DefaultSuspectMax,
 }
 
-func (s *stage) play(t *testing.T, d *datadriven.TestData) string {
+func (s *transcript) play(t *testing.T, d *datadriven.TestData) string {
 	s.out.Reset()
-	var words []string
+	var args []string
 	for _, a := range d.CmdArgs {
 		if len(a.Vals) == 0 {
-			words = append(words, a.Key)
+			args = append(args, a.Key)
 		}
 	}
 	switch d.Cmd {
 	case "rules":
 		s.rules(t, d)
 	case "attach", "detach":
-		s.attach(d.Cmd == "attach", volume.Key{Handle: volume.Handle(words[0]), Node: words[1]})
+		s.attach(d.Cmd == "attach", volume.Key{Handle: volume.Handle(args[0]), Node: args[1]})
 	case "lease":
 		// Seen once, and then changed.
-		s.leases.observe(words[0], time.Time{}, s.now)
-		s.leases.observe(words[0], s.now, s.now)
-		s.tracker.nodeSeen(words[0], s.now)
-		s.settle()
+		s.leases.observe(args[0], time.Time{}, s.now)
+		s.leases.observe(args[0], s.now, s.now)
+		s.tracker.nodeRenewed(args[0], s.now)
+		s.flush()
 	case "advance":
-		s.advance(duration(t, words[0]))
+		s.advance(duration(t, args[0]))
 	case "sweep":
-		s.sweep(t, words, d.Input)
+		s.sweep(t, args, d.Input)
 	case "pod-status":
-		s.tell(t, origin{volume.SourcePodStatus, words[0]}, words[1], d.Input)
+		s.observeObject(t, origin{volume.SourcePodStatus, args[0]}, args[1], d.Input)
 	case "csinode-status":
-		s.tell(t, origin{volume.SourceCSINodeStatus, words[0]}, words[0], d.Input)
+		s.observeObject(t, origin{volume.SourceCSINodeStatus, args[0]}, args[0], d.Input)
 	case "live":
-		s.live[words[0]] = words[1]
+		s.live[args[0]] = args[1]
 	case "recall":
-		key := volume.Key{Handle: volume.Handle(words[0]), Node: words[1]}
-		s.tracker.recall(key, volume.SourcePodStatus, s.now, s.now.Add(duration(t, words[2])))
+		key := volume.Key{Handle: volume.Handle(args[0]), Node: args[1]}
+		s.tracker.restoreSuspicion(key, volume.SourcePodStatus, s.now, s.now.Add(duration(t, args[2])))
 	case "forget":
-		s.tracker.forget(volume.Handle(words[0]))
+		s.tracker.forget(volume.Handle(args[0]))
 	case "verdicts":
 		s.verdicts()
 	default:
@@ -120,7 +119,7 @@ func (s *stage) play(t *testing.T, d *datadriven.TestData) string {
 	return s.out.String()
 }
 
-func (s *stage) rules(t *testing.T, d *datadriven.TestData) {
+func (s *transcript) rules(t *testing.T, d *datadriven.TestData) {
 	for _, a := range d.CmdArgs {
 		switch value := a.Vals[0]; a.Key {
 		case "confirmations":
@@ -148,7 +147,7 @@ func duration(t *testing.T, value string) time.Duration {
 	return d
 }
 
-func (s *stage) attach(attached bool, key volume.Key) {
+func (s *transcript) attach(attached bool, key volume.Key) {
 	name := string(key.Handle) + "/" + key.Node
 	if attached {
 		s.at.put(name, attachment{key: key, attached: true})
@@ -159,7 +158,7 @@ func (s *stage) attach(attached bool, key volume.Key) {
 	s.tracker.detach(key, s.now)
 }
 
-func (s *stage) readings(t *testing.T, source volume.Source, node, input string) []volume.Reading {
+func (s *transcript) readings(t *testing.T, source volume.Source, node, input string) []volume.Reading {
 	var readings []volume.Reading
 	for line := range strings.Lines(input) {
 		fields := strings.Fields(line)
@@ -175,29 +174,29 @@ func (s *stage) readings(t *testing.T, source volume.Source, node, input string)
 	return readings
 }
 
-func (s *stage) sweep(t *testing.T, words []string, input string) {
+func (s *transcript) sweep(t *testing.T, args []string, input string) {
 	sweep := volume.Sweep{
 		Readings:     s.readings(t, volume.SourceController, "", input),
-		Complete:     !slices.Contains(words, "partial"),
-		AbnormalOnly: slices.Contains(words, "abnormal-only"),
+		Complete:     !slices.Contains(args, "partial"),
+		AbnormalOnly: slices.Contains(args, "abnormal-only"),
 	}
-	if slices.Contains(words, "legacy-failover") {
+	if slices.Contains(args, "legacy-failover") {
 		sweep.Readings = expandLegacy(sweep.Readings, s.at.nodesByHandle())
 	}
 	s.tracker.observeSweep(sweep, s.asked, s.now)
 }
 
-func (s *stage) tell(t *testing.T, o origin, node, input string) {
+func (s *transcript) observeObject(t *testing.T, o origin, node, input string) {
 	s.stored[o] = s.readings(t, o.source, node, input)
 	if o.source == volume.SourcePodStatus && len(s.stored[o]) == 0 {
-		s.tracker.end(o, s.now)
+		s.tracker.objectGone(o, s.now)
 	} else {
-		s.tracker.tell(o, s.stored[o], s.now)
+		s.tracker.observeObject(o, s.stored[o], s.now)
 	}
-	s.settle()
+	s.flush()
 }
 
-func (s *stage) advance(d time.Duration) {
+func (s *transcript) advance(d time.Duration) {
 	end := s.now.Add(d)
 	for {
 		next, ok := s.tracker.timers.next()
@@ -205,15 +204,15 @@ func (s *stage) advance(d time.Duration) {
 			break
 		}
 		s.now = next
-		s.settle()
+		s.flush()
 	}
 	s.now = end
 }
 
-// settle does what is due, and answers the checks at once.
-func (s *stage) settle() {
-	for _, c := range s.tracker.tick(s.now) {
-		a := answer{check: c}
+// flush advances the tracker and completes its checks at once.
+func (s *transcript) flush() {
+	for _, c := range s.tracker.advance(s.now) {
+		a := checkResult{check: c}
 		if !s.leases.fresh(c.node, s.now) {
 			a.stale = WaitingForLease
 		}
@@ -233,13 +232,13 @@ func (s *stage) settle() {
 	s.print()
 }
 
-func (s *stage) print() {
+func (s *transcript) print() {
 	for _, change := range s.tracker.transitions() {
 		fmt.Fprintf(&s.out, "%v %s -> %s\n", s.now.Sub(s.start), change.from.State, s.describe(change.to))
 	}
 }
 
-func (s *stage) verdicts() {
+func (s *transcript) verdicts() {
 	snapshot := s.tracker.snapshot()
 	for _, v := range snapshot.verdicts {
 		act := "report only"
@@ -259,7 +258,7 @@ func (s *stage) verdicts() {
 	}
 }
 
-func (s *stage) describe(v Status) string {
+func (s *transcript) describe(v Status) string {
 	where := "everywhere"
 	if !v.Key.Everywhere() {
 		where = "on " + v.Key.Node
