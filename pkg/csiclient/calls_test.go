@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
+	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
 	"k8s.io/klog/v2"
 	"k8s.io/klog/v2/ktesting"
@@ -25,13 +26,10 @@ import (
 // the bytes that came.
 func TestPublishRepliesOnTheWire(t *testing.T) {
 	d := csiclienttest.Start(t)
-	r := registry()
+	r := metrics.NewKubeRegistry()
 	c := connected(t, d, func(cfg *Config) {
 		cfg.MaxReceiveBytes, cfg.Timeout, cfg.Registry = 4096, 200*time.Millisecond, r
 	})
-	reply := func(v any, err error) csiclienttest.Handler {
-		return func(context.Context, any) (any, error) { return v, err }
-	}
 	mapEntry := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "k")
 	mapEntry = protowire.AppendString(protowire.AppendTag(mapEntry, 2, protowire.BytesType), "\xff\xfe")
 	invalid := protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), mapEntry)
@@ -42,14 +40,14 @@ func TestPublishRepliesOnTheWire(t *testing.T) {
 		outcome volume.Outcome
 		text    string
 	}{
-		{"refused", reply(nil, status.Error(codes.InvalidArgument, "no")), codes.InvalidArgument, volume.OutcomeFinal, "no"},
-		{"aborted", reply(nil, status.Error(codes.Aborted, "busy")), codes.Aborted, volume.OutcomeUncertain, "busy"},
-		{"plain error", reply(nil, errors.New("oops")), codes.Unknown, volume.OutcomeUncertain, "oops"},
-		{"unknown code", reply(nil, status.Error(codes.Code(77), "what")), codes.Code(77), volume.OutcomeUncertain, "what"},
-		{"garbage", reply(csiclienttest.Raw("\x0a\xff"), nil), codes.Internal, volume.OutcomeUncertain, "unmarshal"},
-		{"invalid UTF-8", reply(csiclienttest.Raw(invalid), nil), codes.Internal, volume.OutcomeUncertain, "UTF-8"},
-		{"oversize", reply(csiclienttest.Raw(make([]byte, 5000)), nil), codes.ResourceExhausted, volume.OutcomeUncertain, "receive limit of 4096 bytes; raise --csi-max-receive-bytes"},
-		{"server's own limit", reply(nil, status.Error(codes.ResourceExhausted, "grpc: received message larger than max (9 vs. 8)")), codes.ResourceExhausted, volume.OutcomeUncertain, "9 vs. 8"},
+		{"refused", fails(codes.InvalidArgument, "no"), codes.InvalidArgument, volume.OutcomeFinal, "no"},
+		{"aborted", fails(codes.Aborted, "busy"), codes.Aborted, volume.OutcomeUncertain, "busy"},
+		{"plain error", returns(nil, errors.New("oops")), codes.Unknown, volume.OutcomeUncertain, "oops"},
+		{"unknown code", fails(codes.Code(77), "what"), codes.Code(77), volume.OutcomeUncertain, "what"},
+		{"garbage", returns(csiclienttest.Raw("\x0a\xff"), nil), codes.Internal, volume.OutcomeUncertain, "unmarshal"},
+		{"invalid UTF-8", returns(csiclienttest.Raw(invalid), nil), codes.Internal, volume.OutcomeUncertain, "UTF-8"},
+		{"oversize", returns(csiclienttest.Raw(make([]byte, 5000)), nil), codes.ResourceExhausted, volume.OutcomeUncertain, "receive limit of 4096 bytes; raise --csi-max-receive-bytes"},
+		{"server's own limit", fails(codes.ResourceExhausted, "grpc: received message larger than max (9 vs. 8)"), codes.ResourceExhausted, volume.OutcomeUncertain, "9 vs. 8"},
 		{"hang", hang, codes.DeadlineExceeded, volume.OutcomeUncertain, "no answer within 200ms"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -61,7 +59,7 @@ func TestPublishRepliesOnTheWire(t *testing.T) {
 		})
 	}
 	// No message at all is an empty one on the wire, which is a fine answer.
-	d.Handle("ControllerPublishVolume", reply(nil, nil))
+	d.Handle("ControllerPublishVolume", returns(nil, nil))
 	if err := publish(testContext(t), c); err != nil {
 		t.Errorf("A nil reply: %v, want it taken for an empty one", err)
 	}
@@ -76,12 +74,12 @@ func TestPublishRepliesOnTheWire(t *testing.T) {
 func TestUnpublish(t *testing.T) {
 	d := csiclienttest.Start(t)
 	c := connected(t, d)
-	d.Handle("ControllerUnpublishVolume", func(context.Context, any) (any, error) { return &csi.ControllerUnpublishVolumeResponse{}, nil })
+	d.Handle("ControllerUnpublishVolume", returns(&csi.ControllerUnpublishVolumeResponse{}, nil))
 	req := &csi.ControllerUnpublishVolumeRequest{VolumeId: "v", NodeId: "n"}
 	if _, err := c.ControllerUnpublish(testContext(t), req); err != nil {
 		t.Fatal(err)
 	}
-	d.Handle("ControllerUnpublishVolume", func(context.Context, any) (any, error) { return nil, status.Error(codes.NotFound, "no volume") })
+	d.Handle("ControllerUnpublishVolume", fails(codes.NotFound, "no volume"))
 	_, err := c.ControllerUnpublish(testContext(t), req)
 	wantCallError(t, err, codes.NotFound, volume.OutcomeUncertain)
 }
@@ -108,7 +106,7 @@ func TestCallersDeadlineWins(t *testing.T) {
 
 func TestOperationsAreRecorded(t *testing.T) {
 	d := csiclienttest.Start(t)
-	d.Handle("ControllerPublishVolume", func(context.Context, any) (any, error) { return nil, status.Error(codes.Aborted, "") })
+	d.Handle("ControllerPublishVolume", fails(codes.Aborted, ""))
 	manager := csimetrics.NewCSIMetricsManagerForSidecar("")
 	c := connected(t, d, func(cfg *Config) { cfg.Metrics = manager })
 	wantCallError(t, publish(testContext(t), c), codes.Aborted, volume.OutcomeUncertain)
@@ -124,8 +122,8 @@ func TestOperationsAreRecorded(t *testing.T) {
 // that a call is about, and "false" for calls about none.
 func TestMigratedIsALabelOfTheCallsMetric(t *testing.T) {
 	d := csiclienttest.Start(t)
-	d.Handle("CreateVolume", func(context.Context, any) (any, error) { return &csi.CreateVolumeResponse{}, nil })
-	d.Handle("DeleteVolume", func(context.Context, any) (any, error) { return nil, status.Error(codes.Internal, "") })
+	d.Handle("CreateVolume", returns(&csi.CreateVolumeResponse{}, nil))
+	d.Handle("DeleteVolume", fails(codes.Internal, ""))
 	manager := csimetrics.NewCSIMetricsManagerWithOptions("", csimetrics.WithMigration())
 	c := connected(t, d, func(cfg *Config) { cfg.Metrics = manager })
 	for _, migrated := range []bool{true, true, false} {
@@ -168,15 +166,11 @@ func TestSecretsNeverReachALog(t *testing.T) {
 		Secrets:       map[string]string{"password": canary},
 		VolumeContext: map[string]string{"csi.storage.k8s.io/serviceAccount.tokens": canary + "-token"},
 	}
-	d.Handle("ControllerPublishVolume", func(context.Context, any) (any, error) {
-		return &csi.ControllerPublishVolumeResponse{PublishContext: map[string]string{canary: canary + "-session"}}, nil
-	})
+	d.Handle("ControllerPublishVolume", returns(&csi.ControllerPublishVolumeResponse{PublishContext: map[string]string{canary: canary + "-session"}}, nil))
 	if _, err := c.ControllerPublish(ctx, req); err != nil {
 		t.Fatal(err)
 	}
-	d.Handle("ControllerPublishVolume", func(context.Context, any) (any, error) {
-		return nil, status.Errorf(codes.Internal, "login with %q and\n%s failed", canary, strings.Repeat(canary, 1000))
-	})
+	d.Handle("ControllerPublishVolume", returns(nil, status.Errorf(codes.Internal, "login with %q and\n%s failed", canary, strings.Repeat(canary, 1000))))
 	_, err := c.ControllerPublish(ctx, req)
 	text := logger.GetSink().(ktesting.Underlier).GetBuffer().String() + err.Error() + status.Convert(err).Message()
 	if strings.Contains(text, canary) {

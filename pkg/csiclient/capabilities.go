@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 // VolumeCondition is the number of the controller capability VOLUME_CONDITION
@@ -17,8 +18,8 @@ const VolumeCondition = csi.ControllerServiceCapability_RPC_Type(11)
 // Capabilities is what a driver said that it can do. It is a value that does
 // not change; numbers that this version of CSI does not know are kept.
 type Capabilities struct {
-	services map[csi.PluginCapability_Service_Type]struct{}
-	rpcs     map[csi.ControllerServiceCapability_RPC_Type]struct{}
+	services sets.Set[csi.PluginCapability_Service_Type]
+	rpcs     sets.Set[csi.ControllerServiceCapability_RPC_Type]
 	// networkFence: it serves FenceController of csi-addons.
 	networkFence bool
 }
@@ -30,15 +31,13 @@ func (c Capabilities) ControllerService() bool {
 
 // HasService reports whether the plugin has a service capability.
 func (c Capabilities) HasService(t csi.PluginCapability_Service_Type) bool {
-	_, ok := c.services[t]
-	return ok
+	return c.services.Has(t)
 }
 
 // Has reports whether the controller service has a capability. t may be a
 // number that CSI 1.13 does not name, such as VolumeCondition.
 func (c Capabilities) Has(t csi.ControllerServiceCapability_RPC_Type) bool {
-	_, ok := c.rpcs[t]
-	return ok
+	return c.rpcs.Has(t)
 }
 
 // NetworkFence reports whether FenceNetwork and UnfenceNetwork can be called. It is
@@ -67,21 +66,21 @@ func (c Capabilities) String() string {
 	return strings.Join(names, ",")
 }
 
-func servicesOf(resp *csi.GetPluginCapabilitiesResponse) map[csi.PluginCapability_Service_Type]struct{} {
-	set := map[csi.PluginCapability_Service_Type]struct{}{}
+func servicesOf(resp *csi.GetPluginCapabilitiesResponse) sets.Set[csi.PluginCapability_Service_Type] {
+	set := sets.Set[csi.PluginCapability_Service_Type]{}
 	for _, c := range resp.GetCapabilities() {
 		if t := c.GetService().GetType(); t != csi.PluginCapability_Service_UNKNOWN {
-			set[t] = struct{}{}
+			set.Insert(t)
 		}
 	}
 	return set
 }
 
-func rpcsOf(resp *csi.ControllerGetCapabilitiesResponse) map[csi.ControllerServiceCapability_RPC_Type]struct{} {
-	set := map[csi.ControllerServiceCapability_RPC_Type]struct{}{}
+func rpcsOf(resp *csi.ControllerGetCapabilitiesResponse) sets.Set[csi.ControllerServiceCapability_RPC_Type] {
+	set := sets.Set[csi.ControllerServiceCapability_RPC_Type]{}
 	for _, c := range resp.GetCapabilities() {
 		if t := c.GetRpc().GetType(); t != csi.ControllerServiceCapability_RPC_UNKNOWN {
-			set[t] = struct{}{}
+			set.Insert(t)
 		}
 	}
 	return set

@@ -1,6 +1,7 @@
 package csiclient
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 
@@ -141,10 +142,7 @@ func (c *Client) acquire(method string) (*session, error) {
 		return c.session, nil
 	}
 	// A session may be retired a moment before it is replaced by its problem.
-	problem := c.problem
-	if problem == nil {
-		problem = errSessionOver
-	}
+	problem := cmp.Or(c.problem, errSessionOver)
 	c.metrics.outcome(method, neverSent.outcome)
 	return nil, &CallError{
 		Method:  method,

@@ -1,9 +1,12 @@
 package csiclient
 
 import (
+	"cmp"
+	"slices"
 	"sync"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -23,7 +26,7 @@ const (
 type collection struct {
 	counter *metrics.CounterVec
 	// wanted is nil when every volume is.
-	wanted map[volume.Handle]struct{}
+	wanted sets.Set[volume.Handle]
 
 	mu       sync.Mutex
 	readings []volume.Reading
@@ -34,10 +37,7 @@ type collection struct {
 func newCollection(handles []volume.Handle, counter *metrics.CounterVec) *collection {
 	b := &collection{counter: counter, index: map[volume.Handle]int{}}
 	if len(handles) > 0 {
-		b.wanted = make(map[volume.Handle]struct{}, len(handles))
-		for _, h := range handles {
-			b.wanted[h] = struct{}{}
-		}
+		b.wanted = sets.New(handles...)
 	}
 	return b
 }
@@ -46,7 +46,7 @@ func newCollection(handles []volume.Handle, counter *metrics.CounterVec) *collec
 // merged: as two readings they would confirm each other.
 func (b *collection) add(id string, started time.Time, conditions []volume.Condition) {
 	handle := volume.Handle(id)
-	if _, ok := b.wanted[handle]; !ok && b.wanted != nil {
+	if b.wanted != nil && !b.wanted.Has(handle) {
 		return
 	}
 	b.mu.Lock()
@@ -95,6 +95,6 @@ func (b *collection) reset() {
 func (b *collection) result() volume.Sweep {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	byHandle(b.readings)
+	slices.SortFunc(b.readings, func(x, y volume.Reading) int { return cmp.Compare(x.Key.Handle, y.Key.Handle) })
 	return volume.Sweep{Readings: b.readings, Skipped: b.skipped}
 }

@@ -1,6 +1,7 @@
 package csiclient
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -70,21 +71,15 @@ type Config struct {
 
 // withDefaults fills what was left out.
 func (c Config) withDefaults() Config {
-	setDefault(&c.Timeout, DefaultTimeout)
-	setDefault(&c.ConnectTimeout, DefaultConnectTimeout)
-	setDefault(&c.ProbeInterval, DefaultProbeInterval)
-	setDefault(&c.MaxReceiveBytes, DefaultMaxReceiveBytes)
-	setDefault(&c.HealthParallelism, DefaultHealthParallelism)
+	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, DefaultConnectTimeout)
+	c.ProbeInterval = cmp.Or(c.ProbeInterval, DefaultProbeInterval)
+	c.MaxReceiveBytes = cmp.Or(c.MaxReceiveBytes, DefaultMaxReceiveBytes)
+	c.HealthParallelism = cmp.Or(c.HealthParallelism, DefaultHealthParallelism)
 	if c.Clock == nil {
 		c.Clock = clock.RealClock{}
 	}
 	return c
-}
-
-func setDefault[T int | time.Duration](value *T, def T) {
-	if *value == 0 {
-		*value = def
-	}
 }
 
 // validate reports every wrong field at once.

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"k8s.io/component-base/metrics"
 )
 
 func TestSocketPath(t *testing.T) {
@@ -49,7 +51,7 @@ func TestNewRejectsBadConfig(t *testing.T) {
 }
 
 func TestNewRejectsMetricsTwice(t *testing.T) {
-	r := registry()
+	r := metrics.NewKubeRegistry()
 	if _, err := New(Config{Address: "/s", Registry: r}); err != nil {
 		t.Fatal(err)
 	}

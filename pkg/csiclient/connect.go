@@ -8,6 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 )
 
 // Waiting for a driver: the pauses double between these, so that a driver which
@@ -39,7 +41,7 @@ func (c *Client) connect(ctx context.Context, stubborn bool) error {
 	now := c.cfg.Clock.Now
 	nextLog := now()
 	var problem error
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+	for failures := 1; ; failures++ {
 		err := c.attempt(ctx)
 		if err == nil {
 			return nil
@@ -62,7 +64,7 @@ func (c *Client) connect(ctx context.Context, stubborn bool) error {
 			logger.Info("Waiting for the driver", "address", c.path, "reason", problem.Error())
 			nextLog = t.Add(waitLogInterval)
 		}
-		sleep(ctx, c.cfg.Clock, wait.Jitter(pause, jitter))
+		sleep(ctx, c.cfg.Clock, wait.Jitter(backoff.Exponential(minPause, maxPause, failures), jitter))
 	}
 }
 

@@ -67,7 +67,7 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 	}
 	failing := func(method string, err error) string {
 		return driver(func(d *csiclienttest.Driver) {
-			d.Handle(method, func(context.Context, any) (any, error) { return nil, err })
+			d.Handle(method, returns(nil, err))
 		})
 	}
 	for _, tc := range []struct {
@@ -144,10 +144,8 @@ func TestConnectWaitsUntilReady(t *testing.T) {
 
 func TestConnectSurvivesNilReplies(t *testing.T) {
 	d := csiclienttest.New(t)
-	d.Handle("Probe", func(context.Context, any) (any, error) { return (*csi.ProbeResponse)(nil), nil })
-	d.Handle("ControllerGetCapabilities", func(context.Context, any) (any, error) {
-		return &csi.ControllerGetCapabilitiesResponse{Capabilities: []*csi.ControllerServiceCapability{nil, {}}}, nil
-	})
+	d.Handle("Probe", returns((*csi.ProbeResponse)(nil), nil))
+	d.Handle("ControllerGetCapabilities", returns(&csi.ControllerGetCapabilitiesResponse{Capabilities: []*csi.ControllerServiceCapability{nil, {}}}, nil))
 	d.Start()
 	if got := connected(t, d).Capabilities().String(); got != "" {
 		t.Errorf("Capabilities = %q, want none", got)
@@ -180,10 +178,7 @@ func TestWaitIsLoggedSparingly(t *testing.T) {
 func TestFoundD13_NoControllerService(t *testing.T) {
 	d := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME)
 	d.SetServices()
-	c := newClient(t, Config{Address: d.Path})
-	if err := c.Connect(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	c := connected(t, d)
 	if caps := c.Capabilities(); caps.ControllerService() || caps.Has(csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME) {
 		t.Errorf("capabilities %v, want none", caps)
 	}

@@ -32,8 +32,7 @@ type tally struct {
 func (t *tally) note(err error, unsupported func(error) error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var call *CallError
-	isCall := errors.As(err, &call)
+	call, isCall := errors.AsType[*CallError](err)
 	if err == nil || isCall && call.Code == codes.NotFound {
 		// A volume that the driver does not know has no health: no reading,
 		// and nothing missing either.

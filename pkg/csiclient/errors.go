@@ -38,8 +38,14 @@ func (p *Problem) Unwrap() error { return p.Err }
 // IsPermanent reports whether err carries a Problem that waiting will not cure,
 // so that a process that starts should give up.
 func IsPermanent(err error) bool {
-	var p *Problem
-	return errors.As(err, &p) && p.Permanent
+	p, ok := errors.AsType[*Problem](err)
+	return ok && p.Permanent
+}
+
+// hasCode reports whether err wraps a CallError with this code.
+func hasCode(err error, code codes.Code) bool {
+	call, ok := errors.AsType[*CallError](err)
+	return ok && call.Code == code
 }
 
 // CallError is a call that failed. Its text is one line of valid UTF-8, 1024

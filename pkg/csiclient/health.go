@@ -3,8 +3,6 @@ package csiclient
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"k8s.io/klog/v2"
@@ -93,11 +91,4 @@ func dialectProblem(capability, method string, err error) error {
 		Do:   "this is a bug of the driver; no health can be read from it until it is fixed or restarted",
 		Err:  err,
 	}
-}
-
-// byHandle orders readings, so that the same replies give the same sweep.
-func byHandle(readings []volume.Reading) {
-	slices.SortFunc(readings, func(a, b volume.Reading) int {
-		return strings.Compare(string(a.Key.Handle), string(b.Key.Handle))
-	})
 }

@@ -3,6 +3,7 @@ package csiclient
 import (
 	"context"
 	"errors"
+	"time"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -34,16 +35,14 @@ func listConditions(ctx context.Context, c *Client, s *session, _ []volume.Handl
 			return "", 0, err
 		}
 		for _, entry := range resp.GetEntries() {
-			c.addListedCondition(entry, func(conditions []volume.Condition) {
-				into.addListed(entry.GetVolume().GetVolumeId(), started, conditions)
-			}, into)
+			c.addListedCondition(entry, started, into)
 		}
 		return resp.GetNextToken(), len(resp.GetEntries()), nil
 	}
 	return supported(c.pages(ctx, get, into.reset), "LIST_VOLUMES", "ListVolumes")
 }
 
-func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, add func([]volume.Condition), into *collection) {
+func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, started time.Time, into *collection) {
 	switch {
 	case entry.GetVolume() == nil:
 		into.skip(skipNoVolume)
@@ -55,7 +54,7 @@ func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, add fu
 			into.skip(skipNoCondition)
 			return
 		}
-		add(conditions)
+		into.addListed(entry.GetVolume().GetVolumeId(), started, conditions)
 	}
 }
 
@@ -113,12 +112,8 @@ type legacyCondition struct {
 // decodeStatus finds the condition among the unknown fields of a status. As
 // everywhere in protobuf, a field that comes twice is merged.
 func decodeStatus(b []byte) (cond legacyCondition, found bool, err error) {
-	err = eachField(b, func(num protowire.Number, typ protowire.Type, value []byte) error {
-		if num != fieldVolumeCondition || typ != protowire.BytesType {
-			return nil
-		}
+	err = eachBytesField(b, fieldVolumeCondition, func(inner []byte) error {
 		found = true
-		inner, _ := protowire.ConsumeBytes(value)
 		return decodeCondition(inner, &cond)
 	})
 	return cond, found, err
@@ -138,8 +133,19 @@ func decodeCondition(b []byte, cond *legacyCondition) error {
 	})
 }
 
-// eachField calls do for every field of an encoded message with its value as it
-// is encoded, length prefix included, and known to be whole.
+// eachBytesField calls do with the content of each string or message field of this number.
+func eachBytesField(b []byte, field protowire.Number, do func([]byte) error) error {
+	return eachField(b, func(num protowire.Number, typ protowire.Type, value []byte) error {
+		if num != field || typ != protowire.BytesType {
+			return nil
+		}
+		content, _ := protowire.ConsumeBytes(value)
+		return do(content)
+	})
+}
+
+// eachField calls do for each field of an encoded message. The value is complete and still
+// encoded, including any length prefix.
 func eachField(b []byte, do func(protowire.Number, protowire.Type, []byte) error) error {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)

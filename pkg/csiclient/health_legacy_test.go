@@ -10,6 +10,7 @@ import (
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"k8s.io/component-base/metrics"
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
@@ -57,14 +58,10 @@ func bytesOf112(t *testing.T) csiclienttest.Raw {
 
 func TestListOfA112Driver(t *testing.T) {
 	d := csiclienttest.Start(t, VolumeCondition, capList)
-	r := registry()
+	r := metrics.NewKubeRegistry()
 	c := connected(t, d, func(cfg *Config) { cfg.Registry = r })
-	d.Handle("ListVolumes", func(context.Context, any) (any, error) { return bytesOf112(t), nil })
-	got, err := sweep(t, c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{Complete: true, Skipped: 3, Readings: []volume.Reading{
+	d.Handle("ListVolumes", returns(bytesOf112(t), nil))
+	wantSweep(t, mustSweep(t, c), volume.Sweep{Complete: true, Skipped: 3, Readings: []volume.Reading{
 		reading("vol-a", volume.Condition{Kind: volume.Abnormal, Message: "disk failed"}),
 		reading("vol-b"),
 		reading("vol-c"),
@@ -80,7 +77,7 @@ func TestListOfA112Driver(t *testing.T) {
 // and a garbled identifier is nobody's.
 func TestInvalidUTF8InAList(t *testing.T) {
 	d := csiclienttest.Start(t, VolumeCondition, capList)
-	r := registry()
+	r := metrics.NewKubeRegistry()
 	c := connected(t, d, func(cfg *Config) { cfg.Registry = r })
 	d.Handle("ListVolumes", func(context.Context, any) (any, error) {
 		return raw(t,
@@ -89,11 +86,7 @@ func TestInvalidUTF8InAList(t *testing.T) {
 			"0a 0a", "0a 04 12 02 ff fe", "12 02 12 00", // a bad volume ID
 		), nil
 	})
-	got, err := sweep(t, c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{Complete: true, Skipped: 1, Readings: []volume.Reading{
+	wantSweep(t, mustSweep(t, c), volume.Sweep{Complete: true, Skipped: 1, Readings: []volume.Reading{
 		reading("v1", volume.Condition{Kind: volume.Abnormal, Message: "\uFFFD"}),
 		reading("v2"),
 	}})
@@ -123,18 +116,10 @@ func TestGetOfA112Driver(t *testing.T) {
 			return nil, status.Error(codes.NotFound, id)
 		}
 	})
-	got, err := sweep(t, c, "bad", "fine", "gone")
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{Complete: true, Readings: []volume.Reading{
+	wantSweep(t, mustSweep(t, c, "bad", "fine", "gone"), volume.Sweep{Complete: true, Readings: []volume.Reading{
 		reading("bad", volume.Condition{Kind: volume.Abnormal, Message: "ill"}), reading("fine"),
 	}})
-	got, err = sweep(t, c, "fine", "silent", "bare", "other", "nothing")
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{Skipped: 4, Readings: []volume.Reading{reading("fine")}})
+	wantSweep(t, mustSweep(t, c, "fine", "silent", "bare", "other", "nothing"), volume.Sweep{Skipped: 4, Readings: []volume.Reading{reading("fine")}})
 }
 
 func TestDecodeStatus(t *testing.T) {

@@ -2,7 +2,6 @@ package csiclient
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
@@ -62,8 +61,7 @@ func (s *session) nodeCapabilities(ctx context.Context) (map[csi.NodeServiceCapa
 	}
 	has := map[csi.NodeServiceCapability_RPC_Type]bool{}
 	resp, err := s.node.NodeGetCapabilities(ctx, &csi.NodeGetCapabilitiesRequest{})
-	var call *CallError
-	if err != nil && (!errors.As(err, &call) || call.Code != codes.Unimplemented) {
+	if err != nil && !hasCode(err, codes.Unimplemented) {
 		return nil, err
 	}
 	for _, capability := range resp.GetCapabilities() {

@@ -1,7 +1,6 @@
 package csiclient
 
 import (
-	"context"
 	"errors"
 	"testing"
 
@@ -53,10 +52,10 @@ func TestNodeVolumeHealth(t *testing.T) {
 			d := csiclienttest.Start(t)
 			c := connected(t, d)
 			if tc.has != nil {
-				d.Handle("NodeGetCapabilities", func(context.Context, any) (any, error) { return nodeCapabilities(tc.has...), nil })
+				d.Handle("NodeGetCapabilities", returns(nodeCapabilities(tc.has...), nil))
 			}
 			if tc.method != "" {
-				d.Handle(tc.method, func(context.Context, any) (any, error) { return tc.reply, nil })
+				d.Handle(tc.method, returns(tc.reply, nil))
 			}
 			for range 2 {
 				got, err := c.NodeVolumeHealth(testContext(t), "vol", "/target", "/staging")

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -41,6 +42,15 @@ func sweep(t *testing.T, c *Client, handles ...volume.Handle) (volume.Sweep, err
 		}
 	}
 	return got, err
+}
+
+func mustSweep(t *testing.T, c *Client, handles ...volume.Handle) volume.Sweep {
+	t.Helper()
+	got, err := sweep(t, c, handles...)
+	if err != nil {
+		t.Fatalf("Sweep: %v", err)
+	}
+	return got
 }
 
 func wantSweep(t *testing.T, got, want volume.Sweep) {
@@ -90,7 +100,7 @@ func TestDialectChoice(t *testing.T) {
 // TestListHealth walks three pages with everything that may be odd in them.
 func TestListHealth(t *testing.T) {
 	d := csiclienttest.Start(t, capListHealth)
-	r := registry()
+	r := metrics.NewKubeRegistry()
 	c := connected(t, d, func(cfg *Config) { cfg.Registry = r })
 	type entry = csi.VolumeHealth_VolumeHealthEntry
 	pages := map[string]*csi.ControllerListVolumeHealthResponse{
@@ -114,11 +124,7 @@ func TestListHealth(t *testing.T) {
 	d.Handle("ControllerListVolumeHealth", func(_ context.Context, req any) (any, error) {
 		return pages[req.(*csi.ControllerListVolumeHealthRequest).GetStartingToken()], nil
 	})
-	got, err := sweep(t, c, "lost", "slow", "odd", "fine", "silent")
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{
+	wantSweep(t, mustSweep(t, c, "lost", "slow", "odd", "fine", "silent"), volume.Sweep{
 		Complete: true, AbnormalOnly: true, Skipped: 2,
 		Readings: []volume.Reading{
 			reading("fine"),
@@ -278,22 +284,14 @@ func TestGetHealth(t *testing.T) {
 		}
 		return replies[id], nil
 	})
-	got, err := sweep(t, c, "ok", "bad", "gone")
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("bad"), reading("ok")}})
+	wantSweep(t, mustSweep(t, c, "ok", "bad", "gone"), volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("bad"), reading("ok")}})
 
-	got, err = sweep(t, c, "ok", "fails", "empty", "blank", "mixed", "gone")
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantSweep(t, got, volume.Sweep{Skipped: 3, Readings: []volume.Reading{reading("ok")}})
+	wantSweep(t, mustSweep(t, c, "ok", "fails", "empty", "blank", "mixed", "gone"), volume.Sweep{Skipped: 3, Readings: []volume.Reading{reading("ok")}})
 
-	if _, err = sweep(t, c, "fails", "empty"); err == nil || !strings.Contains(err.Error(), "2 of 2 volumes gave no answer") {
+	if _, err := sweep(t, c, "fails", "empty"); err == nil || !strings.Contains(err.Error(), "2 of 2 volumes gave no answer") {
 		t.Errorf("Sweep without any answer = %v, want it to count them", err)
 	}
-	if got, err = sweep(t, c); err != nil || !got.Complete {
+	if got, err := sweep(t, c); err != nil || !got.Complete {
 		t.Errorf("Sweep of no volume = %+v, %v, want it complete", got, err)
 	}
 	if most.Load() > 2 {

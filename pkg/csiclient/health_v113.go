@@ -2,7 +2,6 @@ package csiclient
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
@@ -67,16 +66,14 @@ func (c *Client) VolumeHealth(ctx context.Context, handles []volume.Handle) (vol
 	err = c.each(ctx, handles, func(ctx context.Context, h volume.Handle) error {
 		started := c.cfg.Clock.Now()
 		err := c.getVolumeHealth(ctx, s, h, into)
-		var call *CallError
-		if errors.As(err, &call) && call.Code == codes.NotFound {
+		if hasCode(err, codes.NotFound) {
 			into.add(string(h), started, []volume.Condition{notFound})
 		}
 		return err
 	}, noGetHealth)
 	sweep := into.result()
 	sweep.Complete = err == nil
-	var call *CallError
-	if errors.As(err, &call) && call.Code == codes.Unimplemented {
+	if hasCode(err, codes.Unimplemented) {
 		return sweep, fmt.Errorf("%w: %w", volume.ErrNoHealth, err)
 	}
 	if err != nil {
@@ -134,8 +131,7 @@ func kindOfHealth(t csi.VolumeHealthErrorType) volume.ConditionKind {
 
 // supported turns UNIMPLEMENTED of a list into a dialect problem.
 func supported(err error, capability, method string) error {
-	var call *CallError
-	if errors.As(err, &call) && call.Code == codes.Unimplemented {
+	if hasCode(err, codes.Unimplemented) {
 		return dialectProblem(capability, method, err)
 	}
 	return err

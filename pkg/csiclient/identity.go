@@ -71,11 +71,9 @@ func (c *Client) probeProblem(s *session, err error) error {
 	if failed := s.dialer.failure(); failed != nil {
 		return dialProblem(c.path, failed)
 	}
-	var call *CallError
-	if !errors.As(err, &call) {
+	switch call, ok := errors.AsType[*CallError](err); {
+	case !ok:
 		return err
-	}
-	switch {
 	case !call.Sent:
 		return &Problem{
 			What: fmt.Sprintf("what listens on %s accepts connections but does not answer as a gRPC server", c.path),
@@ -111,7 +109,7 @@ func (c *Client) introductionProblem(err error) error {
 func (c *Client) checkName(name string) error {
 	if err := validateName(name); err != nil {
 		return &Problem{
-			What:      fmt.Sprintf("the driver at %s has the invalid name %q", c.path, cut(oneLine(name, maxReason), maxReason)),
+			What:      fmt.Sprintf("the driver at %s has the invalid name %q", c.path, oneLine(name, maxReason)),
 			Do:        "use a driver whose GetPluginInfo follows the CSI spec",
 			Permanent: true,
 			Err:       err,

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
 	"k8s.io/klog/v2"
@@ -92,7 +93,15 @@ func await(t *testing.T, c *Client, what string, condition func() bool) {
 	}
 }
 
-func registry() metrics.KubeRegistry { return metrics.NewKubeRegistry() }
+// returns is a handler with a fixed result.
+func returns(reply any, err error) csiclienttest.Handler {
+	return func(context.Context, any) (any, error) { return reply, err }
+}
+
+// fails is a handler that always fails.
+func fails(code codes.Code, message string) csiclienttest.Handler {
+	return returns(nil, status.Error(code, message))
+}
 
 // counter reads a counter or gauge of a registry, 0 if it was never set.
 func counter(t *testing.T, r metrics.KubeRegistry, name string, labels map[string]string) float64 {

@@ -95,16 +95,13 @@ func (c *Client) checkAddons(ctx context.Context, name string) error {
 		return fmt.Errorf("asking who serves csi-addons at %s: %w", c.cfg.AddonsAddress, err)
 	}
 	var other string
-	err := eachField(reply.ProtoReflect().GetUnknown(), func(num protowire.Number, typ protowire.Type, value []byte) error {
-		if num == fieldName && typ == protowire.BytesType {
-			b, _ := protowire.ConsumeBytes(value)
-			other = string(b)
-		}
+	err := eachBytesField(reply.ProtoReflect().GetUnknown(), fieldName, func(b []byte) error {
+		other = string(b)
 		return nil
 	})
 	if err != nil || other != name {
 		return &Problem{
-			What: fmt.Sprintf("csi-addons at %s is served by driver %q, and not by %s", c.cfg.AddonsAddress, cut(oneLine(other, maxReason), maxReason), name),
+			What: fmt.Sprintf("csi-addons at %s is served by driver %q, and not by %s", c.cfg.AddonsAddress, oneLine(other, maxReason), name),
 			Do:   "set --csi-addons-address to the socket of this driver",
 			Err:  err,
 		}
@@ -131,17 +128,8 @@ func (c *Client) servesNetworkFence(ctx context.Context, s *session, name string
 
 // decodeNetworkFence finds NETWORK_FENCE in a GetCapabilitiesResponse.
 func decodeNetworkFence(reply []byte) (serves bool, err error) {
-	inside := func(num protowire.Number, do func([]byte) error) func(protowire.Number, protowire.Type, []byte) error {
-		return func(n protowire.Number, typ protowire.Type, value []byte) error {
-			if n != num || typ != protowire.BytesType {
-				return nil
-			}
-			inner, _ := protowire.ConsumeBytes(value)
-			return do(inner)
-		}
-	}
-	err = eachField(reply, inside(fieldCapabilities, func(capability []byte) error {
-		return eachField(capability, inside(fieldNetworkFence, func(fence []byte) error {
+	err = eachBytesField(reply, fieldCapabilities, func(capability []byte) error {
+		return eachBytesField(capability, fieldNetworkFence, func(fence []byte) error {
 			return eachField(fence, func(num protowire.Number, typ protowire.Type, value []byte) error {
 				if num == fieldFenceType && typ == protowire.VarintType {
 					kind, _ := protowire.ConsumeVarint(value)
@@ -149,7 +137,7 @@ func decodeNetworkFence(reply []byte) (serves bool, err error) {
 				}
 				return nil
 			})
-		}))
-	}))
+		})
+	})
 	return serves, err
 }

@@ -1,13 +1,11 @@
 package csiclient
 
 import (
-	"context"
 	"testing"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -27,7 +25,7 @@ func TestNodeInfo(t *testing.T) {
 		{"an empty topology", &csi.NodeGetInfoResponse{NodeId: "n", AccessibleTopology: &csi.Topology{}}, NodeInfo{ID: "n"}},
 		{"nothing at all", nil, NodeInfo{}},
 	} {
-		d.Handle("NodeGetInfo", func(context.Context, any) (any, error) { return tc.reply, nil })
+		d.Handle("NodeGetInfo", returns(tc.reply, nil))
 		got, err := c.NodeInfo(testContext(t))
 		if diff := cmp.Diff(tc.want, got); err != nil || diff != "" {
 			t.Errorf("%s: %v (-want +got):\n%s", tc.name, err, diff)
@@ -45,7 +43,7 @@ func TestNodeInfoFails(t *testing.T) {
 	c := connected(t, d)
 	_, err := c.NodeInfo(testContext(t))
 	wantCallError(t, err, codes.Unimplemented, volume.OutcomeFinal)
-	d.Handle("NodeGetInfo", func(context.Context, any) (any, error) { return nil, status.Error(codes.FailedPrecondition, "not yet") })
+	d.Handle("NodeGetInfo", fails(codes.FailedPrecondition, "not yet"))
 	_, err = c.NodeInfo(testContext(t))
 	wantCallError(t, err, codes.FailedPrecondition, volume.OutcomeRetry)
 	if err := c.Close(); err != nil {

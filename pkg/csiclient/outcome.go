@@ -1,9 +1,8 @@
 package csiclient
 
 import (
-	"google.golang.org/grpc/codes"
-
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc/codes"
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 const (
@@ -44,11 +45,10 @@ func fewerEntries(entries int32, oversize bool) (fewer int32, possible bool) {
 func (c *Client) pages(ctx context.Context, get fetch, restart func()) error {
 	token, restarted := "", false
 	entries, oversize := int32(c.cfg.ListEntries), false
-	seen := map[string]struct{}{}
+	seen := sets.Set[string]{}
 	for range maxPages {
 		next, got, err := get(ctx, token, entries)
-		var call *CallError
-		errors.As(err, &call)
+		call, _ := errors.AsType[*CallError](err)
 		fewer, possible := fewerEntries(entries, oversize)
 		switch {
 		case err == nil && next == "" && token == "" && entries > 0 && got >= int(entries):
@@ -60,11 +60,11 @@ func (c *Client) pages(ctx context.Context, get fetch, restart func()) error {
 		case err == nil && next == "":
 			return nil
 		case err == nil:
-			if _, again := seen[next]; again {
+			if seen.Has(next) {
 				c.metrics.malformed.WithLabelValues(malformedToken).Inc()
 				return fmt.Errorf("the driver repeats the page token %q", oneLine(next, maxTokenShown))
 			}
-			seen[next] = struct{}{}
+			seen.Insert(next)
 			token = next
 		case call != nil && call.oversize && possible:
 			entries, oversize = fewer, true

@@ -72,9 +72,7 @@ func TestPublishedFailsWhole(t *testing.T) {
 	if err == nil || got != nil {
 		t.Fatalf("Published = %v, %v, want an error and nothing else", got, err)
 	}
-	d.Handle("ListVolumes", func(context.Context, any) (any, error) {
-		return &csi.ListVolumesResponse{Entries: []*csi.ListVolumesResponse_Entry{listed("a", "n1")}}, nil
-	})
+	d.Handle("ListVolumes", returns(&csi.ListVolumesResponse{Entries: []*csi.ListVolumesResponse_Entry{listed("a", "n1")}}, nil))
 	wantPublished(t, c, map[volume.Handle][]string{"a": {"n1"}})
 }
 

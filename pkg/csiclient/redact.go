@@ -1,7 +1,9 @@
 package csiclient
 
 import (
+	"cmp"
 	"encoding/base64"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -10,6 +12,7 @@ import (
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 const stripped = "***stripped***"
@@ -33,23 +36,13 @@ func newRedactor(req any) redactor {
 	if !ok || m == nil || !m.ProtoReflect().IsValid() {
 		return redactor{}
 	}
-	found := map[string]struct{}{}
+	found := sets.Set[string]{}
 	collectSecrets(m.ProtoReflect(), found)
 	if len(found) == 0 {
 		return redactor{}
 	}
-	texts := make([]string, 0, len(found))
-	for text := range found {
-		texts = append(texts, text)
-	}
-	// strings.Replacer prefers the earlier pair at the same position: the
-	// longest first, lest a part of a secret survive.
-	slices.SortFunc(texts, func(a, b string) int {
-		if len(a) != len(b) {
-			return len(b) - len(a)
-		}
-		return strings.Compare(a, b)
-	})
+	// strings.Replacer prefers earlier pairs. Put the longest first, so that no part of a secret survives.
+	texts := slices.SortedFunc(maps.Keys(found), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) })
 	pairs := make([]string, 0, 2*len(texts))
 	for _, text := range texts {
 		pairs = append(pairs, text, stripped)
@@ -64,7 +57,7 @@ func (r redactor) clean(text string) string {
 	return r.replacer.Replace(text)
 }
 
-func collectSecrets(m protoreflect.Message, found map[string]struct{}) {
+func collectSecrets(m protoreflect.Message, found sets.Set[string]) {
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		switch {
 		case isStringMap(field):
@@ -85,10 +78,10 @@ func collectSecrets(m protoreflect.Message, found map[string]struct{}) {
 }
 
 // addForms adds a secret in the forms in which a driver's error may quote it.
-func addForms(value string, found map[string]struct{}) {
+func addForms(value string, found sets.Set[string]) {
 	add := func(text string, min int) {
 		if len(text) >= min {
-			found[text] = struct{}{}
+			found.Insert(text)
 		}
 	}
 	for _, v := range []string{value, strings.TrimSpace(value)} {

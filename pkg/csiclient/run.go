@@ -2,7 +2,6 @@ package csiclient
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"google.golang.org/grpc/codes"
@@ -93,8 +92,7 @@ func (c *Client) check(ctx context.Context, s *session) {
 	case err == nil && before != nil:
 		logger.Info("Driver is ready again", "address", c.path)
 	}
-	var call *CallError
-	if errors.As(err, &call) && call.Code == codes.DeadlineExceeded && s.replaced(c.path) {
+	if hasCode(err, codes.DeadlineExceeded) && s.replaced(c.path) {
 		// The process at the other end hangs, and another one has taken the
 		// path over: nothing would ever end this connection.
 		logger.Info("Leaving a driver that hangs for the one that took its socket over", "address", c.path)

@@ -9,7 +9,7 @@ import (
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -29,7 +29,7 @@ func acceptPublish(context.Context, any) (any, error) {
 func TestSocketVanishesAndComesBack(t *testing.T) {
 	d := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH)
 	d.Handle("ControllerPublishVolume", acceptPublish)
-	r := registry()
+	r := metrics.NewKubeRegistry()
 	c := connected(t, d, func(cfg *Config) { cfg.Registry = r })
 	running(t, c)
 	ctx := testContext(t)
@@ -181,9 +181,7 @@ func TestProbeFailsWhileConnected(t *testing.T) {
 	d.Handle("ControllerPublishVolume", acceptPublish)
 	c := connected(t, d, func(cfg *Config) { cfg.ProbeInterval = 20 * time.Millisecond })
 	running(t, c)
-	d.Handle("Probe", func(context.Context, any) (any, error) {
-		return nil, status.Error(codes.FailedPrecondition, "backend away")
-	})
+	d.Handle("Probe", fails(codes.FailedPrecondition, "backend away"))
 	await(t, c, "the failed probe shows", func() bool {
 		return c.Ready() != nil && strings.Contains(c.Ready().Error(), "backend away")
 	})

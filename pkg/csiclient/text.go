@@ -4,6 +4,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 )
 
 // Limits of texts in bytes. 1024 is what the API server takes for an error of a
@@ -13,29 +15,14 @@ const (
 	maxReason  = 256
 )
 
-const ellipsis = "..."
-
-// oneLine makes text fit for a log line, an event or a status: valid UTF-8,
-// without control characters, max bytes at most, cut between two characters.
-func oneLine(text string, max int) string {
-	text = strings.ToValidUTF8(text, string(utf8.RuneError))
-	text = strings.Map(func(r rune) rune {
+// oneLine makes text fit for a log line, an event or a status: valid UTF-8 without control
+// characters, of at most limit bytes.
+func oneLine(s string, limit int) string {
+	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
-	}, text)
-	return cut(strings.TrimSpace(text), max)
-}
-
-// cut shortens valid UTF-8 to max bytes and shows that it did.
-func cut(text string, max int) string {
-	if len(text) <= max {
-		return text
-	}
-	end := max - len(ellipsis)
-	for end > 0 && !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end] + ellipsis
+	}, strings.ToValidUTF8(s, string(utf8.RuneError)))
+	return text.Truncate(strings.TrimSpace(s), limit)
 }

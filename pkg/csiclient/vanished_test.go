@@ -44,7 +44,7 @@ func TestFoundD6_VanishedVolumesAreAskedFor(t *testing.T) {
 	}
 	wantSweep(t, got, volume.Sweep{Readings: []volume.Reading{reading("well")}})
 
-	d.Handle("ControllerGetVolumeHealth", func(context.Context, any) (any, error) { return nil, status.Error(codes.Unimplemented, "") })
+	d.Handle("ControllerGetVolumeHealth", fails(codes.Unimplemented, ""))
 	if _, err = c.VolumeHealth(testContext(t), []volume.Handle{"well"}); !errors.Is(err, volume.ErrNoHealth) {
 		t.Errorf("VolumeHealth without the call = %v, want %v", err, volume.ErrNoHealth)
 	}
