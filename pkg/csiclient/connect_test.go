@@ -121,12 +121,6 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// hang answers only when the caller gives up.
-func hang(ctx context.Context, _ any) (any, error) {
-	<-ctx.Done()
-	return nil, ctx.Err()
-}
-
 func TestConnectWaitsUntilReady(t *testing.T) {
 	d := csiclienttest.New(t)
 	d.Handle("Probe", func(context.Context, any) (any, error) {

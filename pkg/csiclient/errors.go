@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -101,3 +105,22 @@ var errClosed = errors.New("the client is closed")
 // health of volumes.
 var ErrNoHealth = fmt.Errorf("%w: it has neither LIST_VOLUME_HEALTH nor GET_VOLUME_HEALTH, "+
 	"nor the older VOLUME_CONDITION with LIST_VOLUMES or GET_VOLUME", volume.ErrNoHealth)
+
+// Limits of texts in bytes. 1024 is what the API server takes for an error of a
+// VolumeAttachment and what volume.Condition promises.
+const (
+	maxMessage = 1024
+	maxReason  = 256
+)
+
+// oneLine makes text fit for a log line, an event or a status: valid UTF-8 without control
+// characters, of at most limit bytes.
+func oneLine(s string, limit int) string {
+	s = strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(s, string(utf8.RuneError)))
+	return text.Truncate(strings.TrimSpace(s), limit)
+}

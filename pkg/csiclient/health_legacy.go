@@ -2,7 +2,6 @@ package csiclient
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
@@ -21,8 +20,6 @@ const (
 	fieldAbnormal        = protowire.Number(1)
 	fieldMessage         = protowire.Number(2)
 )
-
-var errUndecodable = errors.New("the volume condition cannot be decoded")
 
 // listConditions reads ListVolumes with the conditions of CSI 1.3 to 1.12.
 func listConditions(ctx context.Context, c *Client, s *session, _ []volume.Handle, into *collection) error {
@@ -131,35 +128,4 @@ func decodeCondition(b []byte, cond *legacyCondition) error {
 		}
 		return nil
 	})
-}
-
-// eachBytesField calls do with the content of each string or message field of this number.
-func eachBytesField(b []byte, field protowire.Number, do func([]byte) error) error {
-	return eachField(b, func(num protowire.Number, typ protowire.Type, value []byte) error {
-		if num != field || typ != protowire.BytesType {
-			return nil
-		}
-		content, _ := protowire.ConsumeBytes(value)
-		return do(content)
-	})
-}
-
-// eachField calls do for each field of an encoded message. The value is complete and still
-// encoded, including any length prefix.
-func eachField(b []byte, do func(protowire.Number, protowire.Type, []byte) error) error {
-	for len(b) > 0 {
-		num, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return errUndecodable
-		}
-		size := protowire.ConsumeFieldValue(num, typ, b[n:])
-		if size < 0 {
-			return errUndecodable
-		}
-		if err := do(num, typ, b[n:n+size]); err != nil {
-			return err
-		}
-		b = b[n+size:]
-	}
-	return nil
 }

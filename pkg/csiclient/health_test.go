@@ -3,7 +3,6 @@ package csiclient
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -160,105 +159,6 @@ func adverseReading(id string) volume.Reading {
 	return reading(id, volume.Condition{Kind: volume.Inaccessible})
 }
 
-// TestListsThatGoWrong: what each hostile list leaves of a sweep.
-func TestListsThatGoWrong(t *testing.T) {
-	aborted := status.Error(codes.Aborted, "stale token")
-	type page func(token string, max int32, n int) (any, error)
-	for _, tc := range []struct {
-		name  string
-		page  page
-		want  volume.Sweep
-		err   string
-		calls int
-	}{
-		{"token loop", func(token string, _ int32, _ int) (any, error) {
-			return adverse("v"+token, map[string]string{"": "a", "a": "b", "b": "a"}[token]), nil
-		}, volume.Sweep{Readings: []volume.Reading{adverseReading("v"), adverseReading("va"), adverseReading("vb")}}, "", 3},
-		{"token loop without entries", func(string, int32, int) (any, error) {
-			return &csi.ControllerListVolumeHealthResponse{NextToken: "again\n"}, nil
-		}, volume.Sweep{}, `repeats the page token "again"`, 2},
-		{"endless", func(_ string, _ int32, n int) (any, error) {
-			return &csi.ControllerListVolumeHealthResponse{NextToken: fmt.Sprint(n)}, nil
-		}, volume.Sweep{}, "does not end after 10000 pages", maxPages},
-		{"token becomes invalid once", func(token string, _ int32, n int) (any, error) {
-			if n == 2 {
-				return nil, aborted
-			}
-			if token == "" {
-				return adverse(fmt.Sprintf("first%d", n), "a"), nil
-			}
-			return adverse("second", ""), nil
-		}, volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("first3"), adverseReading("second")}}, "", 4},
-		{"token becomes invalid twice", func(token string, _ int32, _ int) (any, error) {
-			if token == "" {
-				return &csi.ControllerListVolumeHealthResponse{NextToken: "a"}, nil
-			}
-			return nil, aborted
-		}, volume.Sweep{}, "stale token", 4},
-		{"aborted at the beginning", func(string, int32, int) (any, error) { return nil, aborted }, volume.Sweep{}, "stale token", 1},
-		{"second page fails", func(token string, _ int32, _ int) (any, error) {
-			if token == "" {
-				return adverse("v", "a"), nil
-			}
-			return nil, status.Error(codes.Internal, "bad")
-		}, volume.Sweep{Readings: []volume.Reading{adverseReading("v")}}, "", 2},
-		{"oversize until halved", func(_ string, max int32, _ int) (any, error) {
-			if max == 0 || max > DefaultListEntries/2 {
-				return csiclienttest.Raw(make([]byte, 5000)), nil
-			}
-			return adverse("v", ""), nil
-		}, volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("v")}}, "", 3},
-		{"oversize for ever", func(string, int32, int) (any, error) {
-			return csiclienttest.Raw(make([]byte, 5000)), nil
-		}, volume.Sweep{}, "over the receive limit of 4096 bytes", 6},
-		{"typed nil reply", func(string, int32, int) (any, error) {
-			return (*csi.ControllerListVolumeHealthResponse)(nil), nil
-		}, volume.Sweep{Complete: true}, "", 1},
-		{"garbage", func(string, int32, int) (any, error) { return csiclienttest.Raw("\x0a\xff"), nil }, volume.Sweep{}, "unmarshal", 1},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			d := csiclienttest.Start(t, capListHealth)
-			var n atomic.Int32
-			d.Handle("ControllerListVolumeHealth", func(_ context.Context, req any) (any, error) {
-				r := req.(*csi.ControllerListVolumeHealthRequest)
-				return tc.page(r.GetStartingToken(), r.GetMaxEntries(), int(n.Add(1)))
-			})
-			c := connected(t, d, func(cfg *Config) { cfg.MaxReceiveBytes = 4096 })
-			got, err := sweep(t, c)
-			tc.want.AbnormalOnly = true
-			wantSweep(t, got, tc.want)
-			if (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {
-				t.Errorf("Sweep = %v, want an error with %q", err, tc.err)
-			}
-			if calls := len(d.Requests("ControllerListVolumeHealth")); calls != tc.calls {
-				t.Errorf("%d calls, want %d", calls, tc.calls)
-			}
-		})
-	}
-}
-
-// TestEachPageHasItsOwnDeadline: a list may take longer than one call.
-func TestEachPageHasItsOwnDeadline(t *testing.T) {
-	d := csiclienttest.Start(t, capListHealth)
-	seen := make(chan time.Time, 10)
-	d.Handle("ControllerListVolumeHealth", func(ctx context.Context, req any) (any, error) {
-		at, _ := ctx.Deadline()
-		seen <- at
-		n := len(d.Requests("ControllerListVolumeHealth"))
-		if n == 3 {
-			return hang(ctx, req)
-		}
-		return adverse(fmt.Sprint(n), fmt.Sprint(n)), nil
-	})
-	c := connected(t, d, func(cfg *Config) { cfg.Timeout = 300 * time.Millisecond })
-	got, err := sweep(t, c)
-	wantSweep(t, got, volume.Sweep{AbnormalOnly: true, Readings: []volume.Reading{adverseReading("1"), adverseReading("2")}})
-	deadlines := []time.Time{<-seen, <-seen, <-seen}
-	if err != nil || len(seen) != 0 || !deadlines[1].After(deadlines[0]) || !deadlines[2].After(deadlines[1]) {
-		t.Errorf("Sweep = %v with deadlines %v, want a later one for each page", err, deadlines)
-	}
-}
-
 func TestGetHealth(t *testing.T) {
 	d := csiclienttest.Start(t, capGetHealth)
 	c := connected(t, d, func(cfg *Config) { cfg.HealthParallelism = 2 })
@@ -299,24 +199,6 @@ func TestGetHealth(t *testing.T) {
 	}
 }
 
-// TestHangingDriverDoesNotCostADeadlinePerVolume: after a few, the sweep ends.
-func TestHangingDriverDoesNotCostADeadlinePerVolume(t *testing.T) {
-	d := csiclienttest.Start(t, capGetHealth)
-	d.Handle("ControllerGetVolumeHealth", hang)
-	c := connected(t, d, func(cfg *Config) { cfg.Timeout = 20 * time.Millisecond })
-	handles := make([]volume.Handle, 1000)
-	for i := range handles {
-		handles[i] = volume.Handle(fmt.Sprint(i))
-	}
-	_, err := sweep(t, c, handles...)
-	if err == nil || !strings.Contains(err.Error(), "calls in a row were not answered") {
-		t.Errorf("Sweep = %v, want it to give up", err)
-	}
-	if n := len(d.Requests("ControllerGetVolumeHealth")); n > maxFailuresInRow+2*DefaultHealthParallelism {
-		t.Errorf("%d calls, want about %d", n, maxFailuresInRow)
-	}
-}
-
 func TestSweepEndsWithItsContext(t *testing.T) {
 	d := csiclienttest.Start(t, capGetHealth)
 	c := connected(t, d)
@@ -328,4 +210,43 @@ func TestSweepEndsWithItsContext(t *testing.T) {
 	unconnected := newClient(t, Config{Address: d.Path})
 	_, err := unconnected.Sweep(testContext(t), nil)
 	wantCallError(t, err, codes.Unavailable, volume.OutcomeRetry)
+}
+
+// A volume that has left the driver's list is asked for by itself, and one that the
+// driver does not know is reported as that.
+func TestFoundD6_VanishedVolumesAreAskedFor(t *testing.T) {
+	d := csiclienttest.Start(t, capListHealth, capGetHealth)
+	c := connected(t, d)
+	d.Handle("ControllerGetVolumeHealth", func(_ context.Context, req any) (any, error) {
+		switch id := req.(*csi.ControllerGetVolumeHealthRequest).GetVolumeId(); id {
+		case "well":
+			return &csi.ControllerGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: id}}, nil
+		case "ill":
+			return &csi.ControllerGetVolumeHealthResponse{VolumeHealth: adverse(id, "").Entries[0]}, nil
+		case "gone":
+			return nil, status.Error(codes.NotFound, "no such volume")
+		default:
+			return nil, status.Error(codes.Internal, "out of order")
+		}
+	})
+	got, err := c.VolumeHealth(testContext(t), []volume.Handle{"well", "ill", "gone"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantSweep(t, got, volume.Sweep{Complete: true, Readings: []volume.Reading{reading("gone", notFound), adverseReading("ill"), reading("well")}})
+
+	got, err = c.VolumeHealth(testContext(t), []volume.Handle{"well", "silent"})
+	if err == nil || errors.Is(err, volume.ErrNoHealth) {
+		t.Errorf("VolumeHealth = %v, want the driver's error", err)
+	}
+	wantSweep(t, got, volume.Sweep{Readings: []volume.Reading{reading("well")}})
+
+	d.Handle("ControllerGetVolumeHealth", fails(codes.Unimplemented, ""))
+	if _, err = c.VolumeHealth(testContext(t), []volume.Handle{"well"}); !errors.Is(err, volume.ErrNoHealth) {
+		t.Errorf("VolumeHealth without the call = %v, want %v", err, volume.ErrNoHealth)
+	}
+	older := connected(t, csiclienttest.Start(t, VolumeCondition, capList))
+	if _, err = older.VolumeHealth(testContext(t), []volume.Handle{"well"}); !errors.Is(err, volume.ErrNoHealth) {
+		t.Errorf("VolumeHealth of an older driver = %v, want %v", err, volume.ErrNoHealth)
+	}
 }

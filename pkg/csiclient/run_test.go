@@ -15,15 +15,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-func publish(ctx context.Context, c *Client) error {
-	_, err := c.ControllerPublish(ctx, &csi.ControllerPublishVolumeRequest{VolumeId: "v", NodeId: "n"})
-	return err
-}
-
-func acceptPublish(context.Context, any) (any, error) {
-	return &csi.ControllerPublishVolumeResponse{}, nil
-}
-
 // TestSocketVanishesAndComesBack, with other capabilities: not ready and no
 // call meanwhile, then all as before with what the driver says now.
 func TestSocketVanishesAndComesBack(t *testing.T) {

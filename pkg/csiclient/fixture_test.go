@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -134,4 +135,19 @@ func wantCallError(t *testing.T, err error, code codes.Code, outcome volume.Outc
 		t.Fatalf("The error is %s with outcome %s (%v), want %s with %s", call.Code, volume.OutcomeOf(err), err, code, outcome)
 	}
 	return call
+}
+
+// hang answers only when the caller gives up.
+func hang(ctx context.Context, _ any) (any, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func publish(ctx context.Context, c *Client) error {
+	_, err := c.ControllerPublish(ctx, &csi.ControllerPublishVolumeRequest{VolumeId: "v", NodeId: "n"})
+	return err
+}
+
+func acceptPublish(context.Context, any) (any, error) {
+	return &csi.ControllerPublishVolumeResponse{}, nil
 }

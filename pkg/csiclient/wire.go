@@ -2,6 +2,7 @@ package csiclient
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"unicode/utf8"
 
@@ -91,3 +92,36 @@ func repairUTF8(b []byte, desc protoreflect.MessageDescriptor) []byte {
 // garbled reports whether an identifier was repaired, so that it is not the one
 // that the driver meant.
 func garbled(id string) bool { return strings.ContainsRune(id, utf8.RuneError) }
+
+var errUndecodable = errors.New("the volume condition cannot be decoded")
+
+// eachBytesField calls do with the content of each string or message field of this number.
+func eachBytesField(b []byte, field protowire.Number, do func([]byte) error) error {
+	return eachField(b, func(num protowire.Number, typ protowire.Type, value []byte) error {
+		if num != field || typ != protowire.BytesType {
+			return nil
+		}
+		content, _ := protowire.ConsumeBytes(value)
+		return do(content)
+	})
+}
+
+// eachField calls do for each field of an encoded message. The value is complete and still
+// encoded, including any length prefix.
+func eachField(b []byte, do func(protowire.Number, protowire.Type, []byte) error) error {
+	for len(b) > 0 {
+		num, typ, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			return errUndecodable
+		}
+		size := protowire.ConsumeFieldValue(num, typ, b[n:])
+		if size < 0 {
+			return errUndecodable
+		}
+		if err := do(num, typ, b[n:n+size]); err != nil {
+			return err
+		}
+		b = b[n+size:]
+	}
+	return nil
+}
