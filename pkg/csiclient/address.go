@@ -14,7 +14,7 @@ import (
 // maxSocketPath is sizeof(sockaddr_un.sun_path) on Linux less its final NUL.
 const maxSocketPath = 107
 
-// socketPath reads an address: an absolute path, or unix:///path.
+// socketPath parses an address: an absolute path, or unix:///path.
 func socketPath(address string) (string, error) {
 	path := address
 	if strings.Contains(address, ":") && !filepath.IsAbs(address) {
@@ -36,25 +36,25 @@ func socketPath(address string) (string, error) {
 	case !filepath.IsAbs(path):
 		return "", fmt.Errorf("socket path %q is not absolute", path)
 	case len(path) > maxSocketPath:
-		return "", fmt.Errorf("socket path %q has %d bytes; the kernel takes %d at most", path, len(path), maxSocketPath)
+		return "", fmt.Errorf("socket path %q has %d bytes; the kernel allows %d at most", path, len(path), maxSocketPath)
 	}
 	return path, nil
 }
 
-// inspectSocket looks at the path before it is dialled, since the kernel's own
-// answer to dialling a directory or a file is a mere "connection refused".
+// inspectSocket checks the path before dialing, because the kernel reports only "connection refused"
+// for a file or directory.
 func inspectSocket(path string) (os.FileInfo, *Problem) {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, &Problem{
 			What: "there is no socket at " + path,
-			Do:   "start the driver, and see that both containers mount the same volume there",
+			Do:   "start the driver, and check that both containers mount the same volume there",
 		}
 	case err != nil:
 		return nil, &Problem{
-			What: "the socket " + path + " cannot be looked at",
-			Do:   "see that the path leads to the driver's socket and may be read",
+			What: "the socket " + path + " cannot be accessed",
+			Do:   "check that the path leads to the driver's socket and may be read",
 			Err:  err,
 		}
 	case info.Mode().Type() != fs.ModeSocket:
@@ -83,8 +83,8 @@ func dialProblem(path string, err error) *Problem {
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return &Problem{
-			What: "nobody listens on " + path,
-			Do:   "see whether the driver's container runs; the socket was left behind by a driver that is gone",
+			What: "no process listens on " + path,
+			Do:   "check whether the driver's container runs; the socket was left behind by a driver that is gone",
 			Err:  err,
 		}
 	case errors.Is(err, fs.ErrPermission):
@@ -94,6 +94,6 @@ func dialProblem(path string, err error) *Problem {
 			Err:  err,
 		}
 	default:
-		return &Problem{What: "the socket " + path + " cannot be dialled", Do: "see whether the driver's container runs", Err: err}
+		return &Problem{What: "the socket " + path + " cannot be dialled", Do: "check whether the driver's container runs", Err: err}
 	}
 }

@@ -61,16 +61,16 @@ func (c *Client) GetCapacity(ctx context.Context, req *csi.GetCapacityRequest) (
 	return s.controller.GetCapacity(ctx, req)
 }
 
-// NodeInfo is who and where a node is, as its own driver says.
+// NodeInfo is a node's identity and topology, as its node plugin reports them.
 type NodeInfo struct {
 	// ID is the driver's name of the node, not that of the Node object.
 	ID string
-	// Segments are the labels of where it is; empty: the driver does not say.
+	// Segments is the topology; empty if the driver reports none.
 	Segments map[string]string
 }
 
-// NodeInfo calls NodeGetInfo, which changes nothing. Only the socket of a node's
-// driver has it: the code of another is UNIMPLEMENTED. Errors are *CallError.
+// NodeInfo calls NodeGetInfo, which changes nothing. A socket without the node service returns
+// UNIMPLEMENTED. Errors are *CallError.
 func (c *Client) NodeInfo(ctx context.Context) (NodeInfo, error) {
 	s, err := c.acquire("NodeGetInfo")
 	if err != nil {

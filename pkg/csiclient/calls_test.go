@@ -23,8 +23,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestPublishRepliesOnTheWire: what a driver's answer leaves behind, told from
-// the bytes that came.
 func TestPublishRepliesOnTheWire(t *testing.T) {
 	d := csiclienttest.Start(t)
 	r := metrics.NewKubeRegistry()
@@ -55,14 +53,14 @@ func TestPublishRepliesOnTheWire(t *testing.T) {
 			d.Handle("ControllerPublishVolume", tc.handler)
 			call := wantCallError(t, publish(testContext(t), c), tc.code, tc.outcome)
 			if !strings.Contains(call.Error(), tc.text) || !call.Sent || call.Why == "" {
-				t.Errorf("%+v, want it sent, with a reason, and to say %q", call, tc.text)
+				t.Errorf("%+v, want it sent, with a reason, and to report %q", call, tc.text)
 			}
 		})
 	}
 	// No message at all is an empty one on the wire, which is a fine answer.
 	d.Handle("ControllerPublishVolume", returns(nil, nil))
 	if err := publish(testContext(t), c); err != nil {
-		t.Errorf("A nil reply: %v, want it taken for an empty one", err)
+		t.Errorf("A nil reply: %v, want it treated as an empty one", err)
 	}
 	if got := counter(t, r, "ha_sidecar_csi_malformed_replies_total", map[string]string{"kind": "oversize"}); got != 1 {
 		t.Errorf("Oversize replies counted = %v, want 1", got)
@@ -85,7 +83,6 @@ func TestUnpublish(t *testing.T) {
 	wantCallError(t, err, codes.NotFound, volume.OutcomeUncertain)
 }
 
-// TestCallersDeadlineWins over the longer one of the configuration.
 func TestCallersDeadlineWins(t *testing.T) {
 	d := csiclienttest.Start(t)
 	d.Handle("ControllerPublishVolume", hang)
@@ -119,8 +116,7 @@ func TestOperationsAreRecorded(t *testing.T) {
 	}
 }
 
-// TestMigratedIsALabelOfTheCallsMetric, where the manager has it: of the volume
-// that a call is about, and "false" for calls about none.
+// The label "migrated" is "false" for calls that are not about a volume.
 func TestMigratedIsALabelOfTheCallsMetric(t *testing.T) {
 	d := csiclienttest.Start(t)
 	d.Handle("CreateVolume", returns(&csi.CreateVolumeResponse{}, nil))
@@ -154,8 +150,7 @@ func TestMigratedIsALabelOfTheCallsMetric(t *testing.T) {
 	}
 }
 
-// TestSecretsNeverReachALog, at the highest verbosity, with a driver that
-// quotes them in its error and in its reply.
+// The driver quotes the secrets in its error and its reply, at the highest verbosity.
 func TestSecretsNeverReachALog(t *testing.T) {
 	const canary = "c4n4ry-s3cr3t"
 	d := csiclienttest.Start(t)
@@ -178,11 +173,11 @@ func TestSecretsNeverReachALog(t *testing.T) {
 		t.Errorf("The canary is in:\n%s", text)
 	}
 	if !strings.Contains(text, "vol-77") {
-		t.Errorf("The log does not tell of the call:\n%s", text)
+		t.Errorf("The log does not mention the call:\n%s", text)
 	}
 }
 
-// marshalSpy tells whether it was rendered.
+// marshalSpy counts how often it is rendered.
 type marshalSpy struct{ rendered *int }
 
 func (s marshalSpy) MarshalJSON() ([]byte, error) {
@@ -190,7 +185,6 @@ func (s marshalSpy) MarshalJSON() ([]byte, error) {
 	return []byte(`"spy"`), nil
 }
 
-// TestReplyIsRenderedOnlyForTheLog: below the level nothing is made of it.
 func TestReplyIsRenderedOnlyForTheLog(t *testing.T) {
 	for verbosity, want := range map[int]int{0: 0, logLevel - 1: 0, logLevel: 2} {
 		var rendered int
@@ -234,8 +228,6 @@ func TestNodeInfo(t *testing.T) {
 	}
 }
 
-// TestNodeInfoFails: what is worth asking again, and what is not, as of a socket
-// that has no Node service.
 func TestNodeInfoFails(t *testing.T) {
 	d := csiclienttest.Start(t)
 	c := connected(t, d)
@@ -249,6 +241,6 @@ func TestNodeInfoFails(t *testing.T) {
 	}
 	_, err = c.NodeInfo(testContext(t))
 	if call := wantCallError(t, err, codes.Unavailable, volume.OutcomeRetry); call.Sent {
-		t.Error("a call after Close is said to be sent")
+		t.Error("a call after Close has Sent set")
 	}
 }

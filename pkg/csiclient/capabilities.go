@@ -10,13 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// VolumeCondition is the number of the controller capability VOLUME_CONDITION
-// of CSI 1.3 to 1.12. CSI 1.13 reserves the number, so that it still means this
-// and nothing else.
+// VolumeCondition is the controller capability VOLUME_CONDITION of CSI 1.3 to 1.12. CSI 1.13 reserves
+// the number, so it cannot mean anything else.
 const VolumeCondition = csi.ControllerServiceCapability_RPC_Type(11)
 
-// Capabilities is what a driver said that it can do. It is a value that does
-// not change; numbers that this version of CSI does not know are kept.
+// Capabilities is the immutable set of capabilities that a driver advertises, including those unknown
+// to this version of CSI.
 type Capabilities struct {
 	services sets.Set[csi.PluginCapability_Service_Type]
 	rpcs     sets.Set[csi.ControllerServiceCapability_RPC_Type]

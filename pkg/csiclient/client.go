@@ -9,21 +9,21 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// Client is the driver at one socket. Connect opens it, Run keeps it open; all
-// other methods may be called at any time and from any goroutine.
+// Client is a connection to the driver at one socket. Connect opens it, and Run keeps it open. All
+// other methods are safe to call at any time, concurrently.
 type Client struct {
 	cfg     Config
 	path    string
-	metrics *instruments
-	// addons is the connection to csi-addons; nil where that is served with CSI.
+	metrics *clientMetrics
+	// addons is the connection to csi-addons; nil if that shares the CSI socket.
 	addons *grpc.ClientConn
 
 	mu sync.Mutex
-	// session is nil while no driver is connected that may be called.
+	// session is nil until a driver has completed the handshake, and after it is lost.
 	session *session
 	// problem is why Ready fails, nil if it does not.
 	problem error
-	// name is the driver's once it was first heard, and never another.
+	// name is set by the first handshake and never changes.
 	name    string
 	caps    Capabilities
 	changed chan struct{}
@@ -40,52 +40,51 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("configuring the CSI client: %w", err)
 	}
-	instruments, err := newInstruments(cfg.Registry)
+	metrics, err := newMetrics(cfg.Registry)
 	if err != nil {
 		return nil, fmt.Errorf("configuring the CSI client: %w", err)
 	}
 	c := &Client{
 		cfg:     cfg,
 		path:    path,
-		metrics: instruments,
+		metrics: metrics,
 		problem: &Problem{What: "the driver at " + path + " is not connected yet", Do: "wait for it"},
 		changed: make(chan struct{}),
 	}
 	return c, c.prepareAddons()
 }
 
-// Ready is nil while the driver is connected, is the same as at first and says
-// that it is ready; else it tells what is wrong and what to do.
+// Ready returns nil while the original driver is connected and ready. Otherwise the error explains what
+// is wrong and what to do.
 func (c *Client) Ready() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.problem
 }
 
-// Name is the driver's name, empty before Connect has heard it.
+// Name is the driver's name; empty before Connect has succeeded.
 func (c *Client) Name() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.name
 }
 
-// Capabilities is what the driver said it can do when it was last connected.
+// Capabilities returns the capabilities from the last handshake.
 func (c *Client) Capabilities() Capabilities {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.caps
 }
 
-// Changed returns a channel that is closed when Ready, Name or Capabilities
-// next give something else. Take the channel first and look afterwards.
+// Changed returns a channel that is closed when Ready, Name or Capabilities next change. Get the
+// channel before reading them.
 func (c *Client) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.changed
 }
 
-// Close ends the connection for good. Calls in flight are still answered; new
-// ones are refused.
+// Close closes the client permanently. Calls in flight complete; new calls are refused.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +99,7 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// setLocked stores a new state, with c.mu held, and tells those that wait.
+// setLocked stores a new state and signals Changed. The caller must lock c.mu.
 func (c *Client) setLocked(s *session, problem error) {
 	same := c.session == s && sameText(c.problem, problem)
 	c.session, c.problem = s, problem
@@ -116,8 +115,7 @@ func (c *Client) setLocked(s *session, problem error) {
 	c.changed = make(chan struct{})
 }
 
-// setProblem changes why the client is not ready, nil for ready, as long as s
-// is the session it concerns.
+// setProblem sets the result of Ready, if s is still the current session.
 func (c *Client) setProblem(s *session, problem error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -133,12 +131,12 @@ func sameText(a, b error) bool {
 	return a.Error() == b.Error()
 }
 
-// acquire returns the session for a call, held until its release; or, at once,
-// an error with OutcomeRetry when there is none.
+// acquire returns the session for a call, which must release it. Without a session it fails at once
+// with OutcomeRetry.
 func (c *Client) acquire(method string) (*session, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.session != nil && c.session.hold() {
+	if c.session != nil && c.session.acquire() {
 		return c.session, nil
 	}
 	// A session may be retired a moment before it is replaced by its problem.

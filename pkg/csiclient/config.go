@@ -18,13 +18,12 @@ const (
 	DefaultProbeInterval     = 30 * time.Second
 	DefaultMaxReceiveBytes   = 16 << 20
 	DefaultHealthParallelism = 4
-	// DefaultListEntries is how many entries a page has once a reply without a
-	// limit was too large.
+	// DefaultListEntries is the page size after an unlimited reply was too large.
 	DefaultListEntries = 500
 )
 
-// Metrics records calls. A CSIMetricsManager of csi-lib-utils does; one with the
-// label migrated gets its value by volume.Migrated.
+// Metrics records calls, and is implemented by csi-lib-utils' CSIMetricsManager. If it has the label
+// "migrated", the value comes from volume.Migrated.
 type Metrics interface {
 	SetDriverName(driverName string)
 	RecordMetrics(operationName string, operationErr error, operationDuration time.Duration)
@@ -32,44 +31,41 @@ type Metrics interface {
 	WithLabelValues(labels map[string]string) (csimetrics.CSIMetricsManager, error)
 }
 
-// Config is what New needs to know. Zero values take the defaults above.
+// Config configures a Client. Zero values mean the defaults.
 type Config struct {
 	// Address is the driver's socket: an absolute path, or a URL unix:///path.
 	Address string
-	// NodePlugin is true for the socket of a node plugin. That announces the controller service
-	// of its driver without serving it, so the controller's capabilities are not read.
+	// NodePlugin skips reading the controller's capabilities: a node plugin advertises its driver's
+	// controller service without serving it.
 	NodePlugin bool
 	// Timeout bounds each call that works on volumes. A shorter deadline of the
 	// caller wins.
 	Timeout time.Duration
-	// ConnectTimeout bounds each call that asks who the driver is: opening the
-	// connection, Probe, name, capabilities. How often these are tried again is
-	// up to the context of Connect and Run.
+	// ConnectTimeout bounds dialing and each call of the handshake. Connect and Run retry until their
+	// context ends.
 	ConnectTimeout time.Duration
 	// ProbeInterval is how often Run probes a driver that is connected.
 	ProbeInterval time.Duration
 	// MaxReceiveBytes is the largest reply accepted.
 	MaxReceiveBytes int
-	// HealthParallelism bounds the health calls in flight where the driver has
-	// to be asked volume by volume.
+	// HealthParallelism limits concurrent calls when volumes are queried one by one.
 	HealthParallelism int
 	// ListEntries is max_entries of list calls; zero is no limit, as in CSI. Within
 	// a list it is lowered when a reply is over MaxReceiveBytes.
 	ListEntries int
-	// NetworkFence has the driver asked whether it serves NetworkFence of csi-addons.
+	// NetworkFence makes the handshake check whether the driver serves NetworkFence of csi-addons.
 	NetworkFence bool
 	// AddonsAddress is the socket at which the driver serves csi-addons, where that is not
 	// Address.
 	AddonsAddress string
 	// Metrics records csi_sidecar_operations_seconds; nil records nothing.
 	Metrics Metrics
-	// Registry takes the metrics ha_sidecar_csi_*; nil leaves them unregistered.
+	// Registry is for the metrics ha_sidecar_csi_*. It is optional.
 	Registry metrics.KubeRegistry
 	// Clock is the real one if nil. Deadlines of calls are always real time.
 	Clock clock.WithTicker
 }
 
-// withDefaults fills what was left out.
 func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, DefaultConnectTimeout)

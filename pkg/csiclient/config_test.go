@@ -20,7 +20,7 @@ func TestSocketPath(t *testing.T) {
 		{address: "unix://host/csi.sock", wantErr: "not supported"},
 		{address: "tcp://127.0.0.1:1234", wantErr: "not supported"},
 		{address: "unix://%zz", wantErr: "reading address"},
-		{address: "/" + strings.Repeat("x", 107), wantErr: "the kernel takes 107"},
+		{address: "/" + strings.Repeat("x", 107), wantErr: "the kernel allows 107"},
 	} {
 		t.Run(tc.address, func(t *testing.T) {
 			got, err := socketPath(tc.address)

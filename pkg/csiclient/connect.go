@@ -14,21 +14,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 )
 
-// Waiting for a driver: the pauses double between these, so that a driver which
-// restarts is found within about a second. A unix socket costs nothing to try.
+// Backoff while waiting for the driver. Dialing a unix socket is cheap, so a restarted driver is found
+// within about a second.
 const (
-	minPause = 50 * time.Millisecond
-	maxPause = time.Second
+	retryMin = 50 * time.Millisecond
+	retryMax = time.Second
 	jitter   = 0.2
 	// waitLogInterval is how often the wait is logged.
 	waitLogInterval = 10 * time.Second
 )
 
-// Connect waits until the driver is connected, ready and known by name and
-// capabilities. It gives up when ctx ends, with an error that says what was
-// wrong last, and at once when waiting cannot help (IsPermanent).
+// Connect waits until the driver is ready and has reported its name and capabilities. It returns the
+// last problem when ctx ends, or at once if waiting cannot help (IsPermanent).
 //
-// Connect comes before Run, not beside it.
+// Call Connect before Run, not concurrently.
 func (c *Client) Connect(ctx context.Context) error {
 	if err := c.connect(ctx, false); err != nil {
 		return fmt.Errorf("connecting to the CSI driver: %w", err)
@@ -36,27 +35,27 @@ func (c *Client) Connect(ctx context.Context) error {
 	return nil
 }
 
-// connect tries until it succeeds or ctx ends; unless it is stubborn, also
-// until it meets a permanent problem.
-func (c *Client) connect(ctx context.Context, stubborn bool) error {
+// connect retries until it succeeds or ctx ends. A permanent problem also ends it, unless
+// retryPermanent is set.
+func (c *Client) connect(ctx context.Context, retryPermanent bool) error {
 	logger := klog.FromContext(ctx)
 	now := c.cfg.Clock.Now
 	nextLog := now()
 	var problem error
 	for failures := 1; ; failures++ {
-		err := c.attempt(ctx)
+		err := c.connectOnce(ctx)
 		if err == nil {
 			return nil
 		}
 		if c.isClosed() {
 			return errClosed
 		}
-		// An attempt that ctx cut short says less than the one before it.
+		// Keep the previous error if ctx interrupted this attempt: it is more useful.
 		if problem == nil || ctx.Err() == nil || IsPermanent(err) {
 			problem = err
 			c.setProblem(nil, problem)
 		}
-		if IsPermanent(problem) && !stubborn {
+		if IsPermanent(problem) && !retryPermanent {
 			return problem
 		}
 		if ctx.Err() != nil {
@@ -66,12 +65,12 @@ func (c *Client) connect(ctx context.Context, stubborn bool) error {
 			logger.Info("Waiting for the driver", "address", c.path, "reason", problem.Error())
 			nextLog = t.Add(waitLogInterval)
 		}
-		sleep(ctx, c.cfg.Clock, wait.Jitter(backoff.Exponential(minPause, maxPause, failures), jitter))
+		sleep(ctx, c.cfg.Clock, wait.Jitter(backoff.Exponential(retryMin, retryMax, failures), jitter))
 	}
 }
 
-// attempt opens one session and has the driver introduce itself.
-func (c *Client) attempt(ctx context.Context) error {
+// connectOnce opens a session and does the handshake.
+func (c *Client) connectOnce(ctx context.Context) error {
 	socket, problem := inspectSocket(c.path)
 	if problem != nil {
 		return problem
@@ -80,15 +79,15 @@ func (c *Client) attempt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.introduce(ctx, s); err != nil {
+	if err := c.handshake(ctx, s); err != nil {
 		s.retire()
 		return err
 	}
-	return c.adopt(ctx, s)
+	return c.activate(ctx, s)
 }
 
-// adopt makes a session the one that calls use.
-func (c *Client) adopt(ctx context.Context, s *session) error {
+// activate makes s the session that calls use.
+func (c *Client) activate(ctx context.Context, s *session) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -131,15 +130,13 @@ func sleep(ctx context.Context, clk clock.Clock, d time.Duration) {
 	}
 }
 
-// Run keeps the driver connected until ctx ends or the client is closed: it
-// probes now and then, and opens a new session when the connection is lost. A
-// driver that stays away, or that comes back as another one, makes Ready fail and
-// every call be refused; it never makes Run return.
+// Run probes the driver periodically and reconnects, until ctx ends or the client is closed. While the
+// driver is missing or has another name, Ready fails and calls are refused, but Run does not return.
 func (c *Client) Run(ctx context.Context) error {
 	for ctx.Err() == nil && !c.isClosed() {
 		s := c.current()
 		if s == nil {
-			// Its error says why ctx or the client ended the wait, no more.
+			// It fails only when the loop ends anyway.
 			_ = c.connect(ctx, true)
 			continue
 		}
@@ -174,17 +171,17 @@ func (c *Client) watch(ctx context.Context, s *session) {
 			return
 		case <-lost:
 			if ctx.Err() == nil {
-				c.lose(ctx, s)
+				c.dropSession(ctx, s)
 			}
 			return
 		case <-ticker.C():
-			c.check(ctx, s)
+			c.checkReadiness(ctx, s)
 		}
 	}
 }
 
-// lose gives the session up.
-func (c *Client) lose(ctx context.Context, s *session) {
+// dropSession retires a session whose connection was lost.
+func (c *Client) dropSession(ctx context.Context, s *session) {
 	s.retire()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,17 +190,17 @@ func (c *Client) lose(ctx context.Context, s *session) {
 	}
 	c.setLocked(nil, &Problem{
 		What: fmt.Sprintf("the connection to the driver at %s was lost", c.path),
-		Do:   "it is being opened again; see whether the driver's container runs",
+		Do:   "reconnecting; check whether the driver's container runs",
 	})
 	klog.FromContext(ctx).Info("Lost the connection to the driver", "driver", c.name, "address", c.path)
 }
 
-// check probes a driver that is connected. A failure makes the client not
-// ready, but calls may go on: they tell for themselves how they fare.
-func (c *Client) check(ctx context.Context, s *session) {
+// checkReadiness probes a connected driver. A failure makes Ready fail but does not block calls, which
+// report their own errors.
+func (c *Client) checkReadiness(ctx context.Context, s *session) {
 	err := c.probe(ctx, s)
 	if ctx.Err() != nil || s.conn.GetState() != connectivity.Ready {
-		return // the end, or the loss, of the connection is told elsewhere.
+		return // watch handles both cases.
 	}
 	before := c.Ready()
 	c.setProblem(s, err)
@@ -215,9 +212,8 @@ func (c *Client) check(ctx context.Context, s *session) {
 		logger.Info("Driver is ready again", "address", c.path)
 	}
 	if hasCode(err, codes.DeadlineExceeded) && s.replaced(c.path) {
-		// The process at the other end hangs, and another one has taken the
-		// path over: nothing would ever end this connection.
-		logger.Info("Leaving a driver that hangs for the one that took its socket over", "address", c.path)
-		s.dialer.sever()
+		// The driver hangs and a new process has replaced its socket. Nothing else would close this connection.
+		logger.Info("Disconnecting from a hung driver because another process has replaced its socket", "address", c.path)
+		s.dialer.closeConn()
 	}
 }

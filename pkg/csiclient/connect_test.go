@@ -35,16 +35,15 @@ func TestConnect(t *testing.T) {
 	}
 	caps := c.Capabilities()
 	if !caps.Has(99) || !caps.Has(VolumeCondition) || caps.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUMES) || !caps.ControllerService() {
-		t.Errorf("Capabilities = %s, want exactly what the driver said", caps)
+		t.Errorf("Capabilities = %s, want exactly what the driver advertised", caps)
 	}
 	if got, want := caps.String(), "PUBLISH_UNPUBLISH_VOLUME,VOLUME_CONDITION,99"; got != want {
 		t.Errorf("String = %q, want %q", got, want)
 	}
 }
 
-// TestConnectSaysWhatIsWrong: each way in which there is no usable driver ends
-// in one line with the matter and the remedy.
-func TestConnectSaysWhatIsWrong(t *testing.T) {
+// Each error is one line with the problem and the remedy.
+func TestConnectExplainsFailures(t *testing.T) {
 	file := csiclienttest.SocketPath(t)
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -78,20 +77,20 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 		{"file", file, "is a regular file and not a unix socket", true},
 		{"directory", t.TempDir(), "is a directory and not a unix socket", true},
 		{"device", "/dev/null", "is a special file", true},
-		{"path through a file", file + "/csi.sock", "cannot be looked at", false},
-		{"orphan", orphan, "nobody listens on", false},
-		{"mute", csiclienttest.Mute(t, ""), "accepts connections but does not answer", false},
+		{"path through a file", file + "/csi.sock", "cannot be accessed", false},
+		{"orphan", orphan, "no process listens on", false},
+		{"no response", csiclienttest.Mute(t, ""), "accepts connections but does not answer", false},
 		{"not gRPC", csiclienttest.Mute(t, "HTTP/1.1 400 Bad Request\r\n\r\n"), "does not answer as a gRPC server", false},
 		{"hangs", driver(func(d *csiclienttest.Driver) { d.Handle("Probe", hang) }), "does not answer Probe", false},
 		{"probe fails", failing("Probe", status.Error(codes.FailedPrecondition, "license")), "fails Probe", false},
 		{"no CSI", failing("Probe", status.Error(codes.Unimplemented, "")), "does not have the CSI call Probe", false},
-		{"no info", failing("GetPluginInfo", status.Error(codes.Internal, "")), "does not say who it is", false},
-		{"no capabilities", failing("GetPluginCapabilities", status.Error(codes.Internal, "")), "does not say who it is", false},
-		{"no controller capabilities", failing("ControllerGetCapabilities", status.Error(codes.Internal, "")), "does not say who it is", false},
+		{"no info", failing("GetPluginInfo", status.Error(codes.Internal, "")), "failed to report its name", false},
+		{"no capabilities", failing("GetPluginCapabilities", status.Error(codes.Internal, "")), "failed to report its name", false},
+		{"no controller capabilities", failing("ControllerGetCapabilities", status.Error(codes.Internal, "")), "failed to report its name", false},
 		{"no name", named(""), "the name is empty", true},
 		{"long name", named(strings.Repeat("a", 64)), "64 bytes, and 63 are allowed", true},
-		{"path in name", named("../../etc"), "no domain name", true},
-		{"name ends with a dash", named("a.b-"), "no domain name", true},
+		{"path in name", named("../../etc"), "not a domain name", true},
+		{"name ends with a dash", named("a.b-"), "not a domain name", true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -113,7 +112,7 @@ func TestConnectSaysWhatIsWrong(t *testing.T) {
 				t.Errorf("The error %v hides that the wait ended", err)
 			}
 			if ready := c.Ready(); ready == nil || !strings.Contains(ready.Error(), tc.want) {
-				t.Errorf("Ready = %v, want it to say %q", ready, tc.want)
+				t.Errorf("Ready = %v, want it to report %q", ready, tc.want)
 			}
 			_, err = c.ControllerPublish(ctx, &csi.ControllerPublishVolumeRequest{})
 			wantCallError(t, err, codes.Unavailable, volume.OutcomeRetry)
@@ -168,8 +167,7 @@ func TestWaitIsLoggedSparingly(t *testing.T) {
 	})
 }
 
-// A driver without a controller service is connected, and is not asked what that can do.
-func TestFoundD13_NoControllerService(t *testing.T) {
+func TestConnectWithoutControllerService(t *testing.T) {
 	d := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME)
 	d.SetServices()
 	c := connected(t, d)

@@ -15,16 +15,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Problem says why the driver cannot be used, and what to do about it.
+// Problem explains why the driver cannot be used, and what to do about it.
 type Problem struct {
 	// What is wrong, with the path, name or call that it concerns.
 	What string
-	// Do is what a person can do.
+	// Do is the remedy.
 	Do string
 	// Permanent is true when waiting will not help: the address or the driver
 	// is the wrong one.
 	Permanent bool
-	// Err is the cause, if there is a further one.
+	// Err is the cause, if any.
 	Err error
 }
 
@@ -39,8 +39,7 @@ func (p *Problem) Error() string {
 // Unwrap returns the cause.
 func (p *Problem) Unwrap() error { return p.Err }
 
-// IsPermanent reports whether err carries a Problem that waiting will not cure,
-// so that a process that starts should give up.
+// IsPermanent reports whether err wraps a permanent Problem, so that startup should fail.
 func IsPermanent(err error) bool {
 	p, ok := errors.AsType[*Problem](err)
 	return ok && p.Permanent
@@ -60,7 +59,7 @@ type CallError struct {
 	Method string
 	// Code is the driver's, or that of the gRPC library on this side.
 	Code codes.Code
-	// Message is what went with the code, cleaned.
+	// Message is the status message, without secrets.
 	Message string
 	// Sent is false when the call certainly never left this process.
 	Sent bool
@@ -83,9 +82,8 @@ func (e *CallError) Outcome() volume.Outcome { return e.outcome }
 // GRPCStatus makes status.FromError and status.Code find the code.
 func (e *CallError) GRPCStatus() *status.Status { return status.New(e.Code, e.Message) }
 
-// Unwrap returns context.DeadlineExceeded or context.Canceled where the code
-// says so, and nil otherwise: the error of the library holds text that was not
-// cleaned.
+// Unwrap returns context.DeadlineExceeded or context.Canceled for those codes, and nil otherwise. It
+// never returns the gRPC error, whose text may contain secrets.
 func (e *CallError) Unwrap() error { return e.cause }
 
 func causeOf(code codes.Code) error {
@@ -101,13 +99,11 @@ func causeOf(code codes.Code) error {
 
 var errClosed = errors.New("the client is closed")
 
-// ErrNoHealth is returned by Sweep when the driver tells nothing about the
-// health of volumes.
+// ErrNoHealth is returned by Sweep if the driver does not report volume health.
 var ErrNoHealth = fmt.Errorf("%w: it has neither LIST_VOLUME_HEALTH nor GET_VOLUME_HEALTH, "+
 	"nor the older VOLUME_CONDITION with LIST_VOLUMES or GET_VOLUME", volume.ErrNoHealth)
 
-// Limits of texts in bytes. 1024 is what the API server takes for an error of a
-// VolumeAttachment and what volume.Condition promises.
+// Text limits in bytes. 1024 is the limit of a VolumeAttachment's error, and of volume.Condition.
 const (
 	maxMessage = 1024
 	maxReason  = 256

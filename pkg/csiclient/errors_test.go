@@ -28,7 +28,7 @@ func TestOneLine(t *testing.T) {
 	}
 }
 
-func TestOneLineHolds(t *testing.T) {
+func TestOneLineProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := string(rapid.SliceOfN(rapid.Byte(), 0, 3000).Draw(t, "in"))
 		max := rapid.IntRange(3, 2000).Draw(t, "max")

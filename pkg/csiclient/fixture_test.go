@@ -21,15 +21,14 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience bounds every wait of these tests; none of them is meant to use it up.
-const patience = time.Minute
+// testTimeout bounds every wait.
+const testTimeout = time.Minute
 
-// testContext ends with the test, carries a logger that goes to it, and has a
-// deadline so that nothing hangs.
+// testContext has the test's logger and a deadline.
 func testContext(t *testing.T) context.Context {
 	t.Helper()
 	logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.Verbosity(2)))
-	ctx, cancel := context.WithTimeout(klog.NewContext(t.Context(), logger), patience)
+	ctx, cancel := context.WithTimeout(klog.NewContext(t.Context(), logger), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -63,7 +62,7 @@ func connected(t *testing.T, d *csiclienttest.Driver, change ...func(*Config)) *
 	return c
 }
 
-// running runs the client in the background until the test ends.
+// running runs the client until the test ends.
 func running(t *testing.T, c *Client) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(testContext(t))

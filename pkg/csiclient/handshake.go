@@ -14,43 +14,41 @@ import (
 // maxNameLength is the longest driver name in bytes (CSI, GetPluginInfo).
 const maxNameLength = 63
 
-// introduce asks the driver behind a fresh session whether it is ready, who it
-// is and what it can do, and judges the answers.
-func (c *Client) introduce(ctx context.Context, s *session) error {
+// handshake probes the driver of a new session, validates its name and reads its capabilities.
+func (c *Client) handshake(ctx context.Context, s *session) error {
 	if err := c.probe(ctx, s); err != nil {
 		return err
 	}
 	info, err := s.identity.GetPluginInfo(ctx, &csi.GetPluginInfoRequest{})
 	if err != nil {
-		return c.introductionProblem(err)
+		return c.handshakeProblem(err)
 	}
 	if err := c.checkName(info.GetName()); err != nil {
 		return err
 	}
 	plugin, err := s.identity.GetPluginCapabilities(ctx, &csi.GetPluginCapabilitiesRequest{})
 	if err != nil {
-		return c.introductionProblem(err)
+		return c.handshakeProblem(err)
 	}
 	caps := Capabilities{services: servicesOf(plugin)}
-	// One without a controller service is a driver too: it can do nothing of what is asked here.
+	// A driver without a controller service is valid, and has no controller capabilities.
 	if caps.ControllerService() && !c.cfg.NodePlugin {
 		rpcs, err := s.controller.ControllerGetCapabilities(ctx, &csi.ControllerGetCapabilitiesRequest{})
 		if err != nil {
-			return c.introductionProblem(err)
+			return c.handshakeProblem(err)
 		}
 		caps.rpcs = rpcsOf(rpcs)
 	}
 	if c.cfg.NetworkFence {
 		if caps.networkFence, err = c.servesNetworkFence(ctx, s, info.GetName()); err != nil {
-			return c.introductionProblem(err)
+			return c.handshakeProblem(err)
 		}
 	}
 	s.name, s.caps = info.GetName(), caps
 	return nil
 }
 
-// probe asks whether the driver is ready. A driver that does not say is ready
-// (CSI, ProbeResponse).
+// probe checks that the driver is ready. In CSI, an unset ProbeResponse.ready means ready.
 func (c *Client) probe(ctx context.Context, s *session) error {
 	resp, err := s.identity.Probe(ctx, &csi.ProbeRequest{})
 	if err != nil {
@@ -58,15 +56,14 @@ func (c *Client) probe(ctx context.Context, s *session) error {
 	}
 	if ready := resp.GetReady(); ready != nil && !ready.GetValue() {
 		return &Problem{
-			What: fmt.Sprintf("the driver at %s says that it is not ready", c.path),
-			Do:   "wait for it, or look at its log",
+			What: fmt.Sprintf("the driver at %s reports that it is not ready", c.path),
+			Do:   "wait for it, or check its log",
 		}
 	}
 	return nil
 }
 
-// probeProblem explains a failed Probe, which on a fresh session is also the
-// one that opens the connection.
+// probeProblem explains a failed Probe. The first Probe of a session also dials.
 func (c *Client) probeProblem(s *session, err error) error {
 	if failed := s.dialer.failure(); failed != nil {
 		return dialProblem(c.path, failed)
@@ -76,14 +73,14 @@ func (c *Client) probeProblem(s *session, err error) error {
 		return err
 	case !call.Sent:
 		return &Problem{
-			What: fmt.Sprintf("what listens on %s accepts connections but does not answer as a gRPC server", c.path),
-			Do:   "see that it is the CSI driver's socket and that the driver does not hang",
+			What: fmt.Sprintf("the process at %s accepts connections but does not answer as a gRPC server", c.path),
+			Do:   "check that it is the CSI driver's socket and that the driver does not hang",
 			Err:  err,
 		}
 	case call.Code == codes.DeadlineExceeded:
 		return &Problem{
 			What: fmt.Sprintf("the driver at %s does not answer Probe", c.path),
-			Do:   "look at the driver's log; restart it if it hangs",
+			Do:   "check the driver's log; restart it if it hangs",
 			Err:  err,
 		}
 	case call.Code == codes.Unimplemented:
@@ -93,19 +90,19 @@ func (c *Client) probeProblem(s *session, err error) error {
 			Err:  err,
 		}
 	default:
-		return &Problem{What: fmt.Sprintf("the driver at %s fails Probe", c.path), Do: "wait for it, or look at its log", Err: err}
+		return &Problem{What: fmt.Sprintf("the driver at %s fails Probe", c.path), Do: "wait for it, or check its log", Err: err}
 	}
 }
 
-func (c *Client) introductionProblem(err error) error {
+func (c *Client) handshakeProblem(err error) error {
 	return &Problem{
-		What: fmt.Sprintf("the driver at %s does not say who it is or what it can do", c.path),
-		Do:   "look at the driver's log",
+		What: fmt.Sprintf("the driver at %s failed to report its name or capabilities", c.path),
+		Do:   "check the driver's log",
 		Err:  err,
 	}
 }
 
-// checkName holds a name against the rules and against the first one heard.
+// checkName checks that a name is valid, and the same as in the first handshake.
 func (c *Client) checkName(name string) error {
 	if err := validateName(name); err != nil {
 		return &Problem{
@@ -134,7 +131,7 @@ func validateName(name string) error {
 		return fmt.Errorf("the name has %d bytes, and %d are allowed", len(name), maxNameLength)
 	}
 	if problems := validation.IsDNS1123Subdomain(strings.ToLower(name)); len(problems) > 0 {
-		return errors.New("the name is no domain name: it takes letters, digits, dashes and dots, and starts and ends with a letter or digit")
+		return errors.New("the name is not a domain name: it must consist of letters, digits, dashes and dots, and start and end with a letter or digit")
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ const (
 	DialectV113 = "v1.13"
 	// DialectLegacy is the VolumeCondition of CSI 1.3 to 1.12.
 	DialectLegacy = "legacy"
-	// DialectNone is a driver that tells nothing.
+	// DialectNone is a driver that does not report health.
 	DialectNone = "none"
 )
 
@@ -35,8 +35,8 @@ type dialect struct {
 	read func(ctx context.Context, c *Client, s *session, handles []volume.Handle, into *collection) error
 }
 
-// dialect picks the way that costs least: a list over single calls, and the
-// newer generation, which can tell what is wrong, over the older.
+// dialect prefers CSI 1.13, which reports what is wrong, and then a list, which is cheaper than single
+// calls.
 func (c Capabilities) dialect() dialect {
 	switch {
 	case c.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH):
@@ -54,18 +54,15 @@ func (c Capabilities) dialect() dialect {
 	}
 }
 
-// HealthDialect names the dialect that the driver speaks.
+// HealthDialect names the dialect that the driver supports.
 func (c *Client) HealthDialect() string { return c.Capabilities().dialect().name }
 
-// Sweep asks the driver once for the health of volumes, in whichever dialect it
-// speaks. handles are the volumes of interest. Where the driver lists, an empty
-// handles means all that it lists; where each volume has to be asked for, only
-// handles are.
+// Sweep queries the health of the given volumes once. If the driver can list, no handles means all
+// listed volumes.
 //
-// A list is read page by page with a deadline each; a list that repeats a token
-// is broken off. A volume that gave no usable answer has no reading, and makes
-// the sweep incomplete unless the driver does not know it. An error means that
-// nothing at all was read; what cut a sweep short that has readings is logged.
+// Each page has its own deadline, and a repeated token ends the list. A volume without a usable reply
+// has no reading, and makes the sweep incomplete unless the driver does not know it. Sweep returns an
+// error only if it has no readings; otherwise it logs the error.
 func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
 	s, err := c.acquire("Sweep")
 	if err != nil {
@@ -90,7 +87,7 @@ func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Swe
 	return sweep, nil
 }
 
-// dialectProblem tells of a driver that announces a call and does not have it.
+// dialectProblem is the error for a call that is advertised but not implemented.
 func dialectProblem(capability, method string, err error) error {
 	return &Problem{
 		What: fmt.Sprintf("the driver announces %s but does not implement %s", capability, method),
@@ -109,10 +106,10 @@ const (
 	skipOtherVolume = "other_volume"
 )
 
-// collection gathers the readings of one sweep.
+// collection has the readings of one sweep.
 type collection struct {
 	counter *metrics.CounterVec
-	// wanted is nil when every volume is.
+	// wanted is nil to keep all volumes.
 	wanted sets.Set[volume.Handle]
 
 	mu       sync.Mutex
@@ -129,8 +126,7 @@ func newCollection(handles []volume.Handle, counter *metrics.CounterVec) *collec
 	return b
 }
 
-// add records what was read of a volume. Two entries for the same one are
-// merged: as two readings they would confirm each other.
+// add records a reading. It merges duplicate entries, which would otherwise confirm each other.
 func (b *collection) add(id string, started time.Time, conditions []volume.Condition) {
 	handle := volume.Handle(id)
 	if b.wanted != nil && !b.wanted.Has(handle) {
@@ -151,7 +147,7 @@ func (b *collection) add(id string, started time.Time, conditions []volume.Condi
 	})
 }
 
-// addListed is add for an entry of a list, whose id has to be looked at first.
+// addListed validates the ID of a list entry, and adds it.
 func (b *collection) addListed(id string, started time.Time, conditions []volume.Condition) {
 	switch {
 	case id == "":
@@ -171,7 +167,7 @@ func (b *collection) skip(reason string) {
 	b.skipped++
 }
 
-// reset forgets all of a list that starts again.
+// reset empties the collection when a list restarts.
 func (b *collection) reset() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -36,7 +36,7 @@ func listConditions(ctx context.Context, c *Client, s *session, _ []volume.Handl
 		}
 		return resp.GetNextToken(), len(resp.GetEntries()), nil
 	}
-	return supported(c.pages(ctx, get, into.reset), "LIST_VOLUMES", "ListVolumes")
+	return explainUnimplemented(c.listPages(ctx, get, into.reset), "LIST_VOLUMES", "ListVolumes")
 }
 
 func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, started time.Time, into *collection) {
@@ -57,7 +57,7 @@ func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, starte
 
 // getConditions reads ControllerGetVolume, volume by volume.
 func getConditions(ctx context.Context, c *Client, s *session, handles []volume.Handle, into *collection) error {
-	ask := func(ctx context.Context, h volume.Handle) error {
+	query := func(ctx context.Context, h volume.Handle) error {
 		started := c.cfg.Clock.Now()
 		resp, err := s.controller.ControllerGetVolume(ctx, &csi.ControllerGetVolumeRequest{VolumeId: string(h)}, c.lenient())
 		if err != nil {
@@ -79,13 +79,13 @@ func getConditions(ctx context.Context, c *Client, s *session, handles []volume.
 		into.add(string(h), started, conditions)
 		return nil
 	}
-	return c.each(ctx, handles, ask, func(err error) error {
+	return c.forEachVolume(ctx, handles, query, func(err error) error {
 		return dialectProblem("GET_VOLUME", "ControllerGetVolume", err)
 	})
 }
 
-// legacyConditions reads the condition out of what CSI 1.13 does not know of a
-// status: empty for "not abnormal", an error where there is none to read.
+// legacyConditions decodes the VolumeCondition in the unknown fields of a status. The result is empty
+// for a normal volume; a missing condition is an error.
 func (c *Client) legacyConditions(status proto.Message) ([]volume.Condition, error) {
 	cond, found, err := decodeStatus(status.ProtoReflect().GetUnknown())
 	switch {

@@ -73,8 +73,7 @@ func TestListOfA112Driver(t *testing.T) {
 	}
 }
 
-// TestInvalidUTF8InAList: one garbled message does not hide the other volumes,
-// and a garbled identifier is nobody's.
+// A garbled message does not hide other volumes, and a garbled ID is skipped.
 func TestInvalidUTF8InAList(t *testing.T) {
 	d := csiclienttest.Start(t, VolumeCondition, capList)
 	r := metrics.NewKubeRegistry()

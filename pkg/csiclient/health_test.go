@@ -30,7 +30,7 @@ func reading(handle string, conditions ...volume.Condition) volume.Reading {
 	return volume.Reading{Key: volume.Key{Handle: volume.Handle(handle)}, Source: volume.SourceController, Conditions: conditions}
 }
 
-// sweep sweeps, checks that readings tell when they began, and returns the rest.
+// sweep calls Sweep and checks the start times of its readings.
 func sweep(t *testing.T, c *Client, handles ...volume.Handle) (volume.Sweep, error) {
 	t.Helper()
 	before := time.Now()
@@ -78,7 +78,7 @@ func TestDialectChoice(t *testing.T) {
 		if got := c.HealthDialect(); got != tc.name {
 			t.Errorf("Dialect of %v = %s, want %s", tc.caps, got, tc.name)
 		}
-		// None of the calls is implemented: the sweep says so, as a bug.
+		// No call is implemented, which the sweep reports as a driver bug.
 		got, err := sweep(t, c, "v1")
 		wantSweep(t, got, volume.Sweep{AbnormalOnly: tc.abnormal})
 		if tc.method == "" {
@@ -88,7 +88,7 @@ func TestDialectChoice(t *testing.T) {
 			continue
 		}
 		if err == nil || !strings.Contains(err.Error(), "does not implement "+tc.method) {
-			t.Errorf("Sweep with %v = %v, want it to say that %s is not implemented", tc.caps, err, tc.method)
+			t.Errorf("Sweep with %v = %v, want it to report that %s is not implemented", tc.caps, err, tc.method)
 		}
 		if n := len(d.Requests(tc.method)); n != 1 {
 			t.Errorf("%s was called %d times, want once", tc.method, n)
@@ -96,7 +96,7 @@ func TestDialectChoice(t *testing.T) {
 	}
 }
 
-// TestListHealth walks three pages with everything that may be odd in them.
+// Three pages, with every kind of irregular entry.
 func TestListHealth(t *testing.T) {
 	d := csiclienttest.Start(t, capListHealth)
 	r := metrics.NewKubeRegistry()
@@ -212,9 +212,7 @@ func TestSweepEndsWithItsContext(t *testing.T) {
 	wantCallError(t, err, codes.Unavailable, volume.OutcomeRetry)
 }
 
-// A volume that has left the driver's list is asked for by itself, and one that the
-// driver does not know is reported as that.
-func TestFoundD6_VanishedVolumesAreAskedFor(t *testing.T) {
+func TestVolumeHealthOfSingleVolumes(t *testing.T) {
 	d := csiclienttest.Start(t, capListHealth, capGetHealth)
 	c := connected(t, d)
 	d.Handle("ControllerGetVolumeHealth", func(_ context.Context, req any) (any, error) {

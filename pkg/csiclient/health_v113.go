@@ -25,18 +25,18 @@ func listHealth(ctx context.Context, c *Client, s *session, _ []volume.Handle, i
 		}
 		return resp.GetNextToken(), len(resp.GetEntries()), nil
 	}
-	return supported(c.pages(ctx, get, into.reset), "LIST_VOLUME_HEALTH", "ControllerListVolumeHealth")
+	return explainUnimplemented(c.listPages(ctx, get, into.reset), "LIST_VOLUME_HEALTH", "ControllerListVolumeHealth")
 }
 
 // getHealth reads ControllerGetVolumeHealth, volume by volume. A volume that the
 // driver does not know has no reading.
 func getHealth(ctx context.Context, c *Client, s *session, handles []volume.Handle, into *collection) error {
-	return c.each(ctx, handles, func(ctx context.Context, h volume.Handle) error {
+	return c.forEachVolume(ctx, handles, func(ctx context.Context, h volume.Handle) error {
 		return c.getVolumeHealth(ctx, s, h, into)
-	}, noGetHealth)
+	}, getHealthUnimplemented)
 }
 
-func noGetHealth(err error) error {
+func getHealthUnimplemented(err error) error {
 	return dialectProblem("GET_VOLUME_HEALTH", "ControllerGetVolumeHealth", err)
 }
 
@@ -47,12 +47,10 @@ var notFound = volume.Condition{
 	Message: "the driver does not know the volume (NOT_FOUND); it may have been deleted at the storage system",
 }
 
-// VolumeHealth asks for the health of single volumes with
-// ControllerGetVolumeHealth. It is for volumes that were reported as adverse and
-// are no longer in the driver's list: that is no answer about them. Unlike in a
-// Sweep, a volume that the driver does not know is inaccessible. The result is
-// complete if every volume was answered; volume.ErrNoHealth says that the driver
-// does not have the call.
+// VolumeHealth queries single volumes with ControllerGetVolumeHealth. It is for unhealthy volumes that
+// have vanished from the driver's list. Unlike Sweep, it reports an unknown volume as inaccessible. The
+// result is complete if every volume has a reading. volume.ErrNoHealth means that the driver lacks the
+// call.
 func (c *Client) VolumeHealth(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {
 	s, err := c.acquire("VolumeHealth")
 	if err != nil {
@@ -63,14 +61,14 @@ func (c *Client) VolumeHealth(ctx context.Context, handles []volume.Handle) (vol
 		return volume.Sweep{}, volume.ErrNoHealth
 	}
 	into := newCollection(handles, c.metrics.skipped)
-	err = c.each(ctx, handles, func(ctx context.Context, h volume.Handle) error {
+	err = c.forEachVolume(ctx, handles, func(ctx context.Context, h volume.Handle) error {
 		started := c.cfg.Clock.Now()
 		err := c.getVolumeHealth(ctx, s, h, into)
 		if hasCode(err, codes.NotFound) {
 			into.add(string(h), started, []volume.Condition{notFound})
 		}
 		return err
-	}, noGetHealth)
+	}, getHealthUnimplemented)
 	sweep := into.result()
 	sweep.Complete = err == nil
 	if hasCode(err, codes.Unimplemented) {
@@ -89,8 +87,7 @@ func (c *Client) getVolumeHealth(ctx context.Context, s *session, h volume.Handl
 	if err != nil {
 		return err
 	}
-	// An empty reply of a careless driver would read as "healthy": only one
-	// that names the volume counts.
+	// An empty reply would mean healthy, so the reply must name the volume.
 	health := resp.GetVolumeHealth()
 	if health == nil {
 		return unusable(into, skipNoStatus)
@@ -102,8 +99,7 @@ func (c *Client) getVolumeHealth(ctx context.Context, s *session, h volume.Handl
 	return nil
 }
 
-// conditionsOf translates the entries of a volume; categories that are not
-// known stay visible as such.
+// conditionsOf converts a volume's health entries, keeping unknown categories.
 func conditionsOf(health *csi.VolumeHealth) []volume.Condition {
 	var conditions []volume.Condition
 	for _, entry := range health.GetHealthStatuses() {
@@ -129,15 +125,15 @@ func kindOfHealth(t csi.VolumeHealthErrorType) volume.ConditionKind {
 	}
 }
 
-// supported turns UNIMPLEMENTED of a list into a dialect problem.
-func supported(err error, capability, method string) error {
+// explainUnimplemented converts UNIMPLEMENTED from a list call to a dialectProblem.
+func explainUnimplemented(err error, capability, method string) error {
 	if hasCode(err, codes.Unimplemented) {
 		return dialectProblem(capability, method, err)
 	}
 	return err
 }
 
-// sameVolume checks that a reply speaks of the volume that was asked for.
+// sameVolume checks that a reply is about the requested volume.
 func sameVolume(id string, asked volume.Handle, into *collection) error {
 	switch {
 	case id == "":

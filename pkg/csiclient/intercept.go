@@ -30,13 +30,12 @@ const (
 	maxLogged = 64 << 10
 )
 
-// intercept is around every call: it sets the deadline, records, classifies the
-// error and logs.
+// intercept wraps every call: it sets the deadline, records metrics, classifies the error and logs.
 func (c *Client) intercept(ctx context.Context, fullMethod string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	timeout := c.timeoutOf(fullMethod)
 	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	callCtx, sent := withSentMark(callCtx)
+	callCtx, sent := withSentFlag(callCtx)
 
 	start := c.cfg.Clock.Now()
 	err := invoke(callCtx, fullMethod, req, reply, cc, opts...)
@@ -55,8 +54,8 @@ func (c *Client) intercept(ctx context.Context, fullMethod string, req, reply an
 	return call.error()
 }
 
-// record gives the call to the metric that CSI sidecars have in common. The label
-// migrated is "false" where nothing is known of it, as with the upstream sidecars.
+// record updates the metric that CSI sidecars share. As in theirs, the label "migrated" defaults to
+// "false".
 func (c *Client) record(ctx context.Context, fullMethod string, err error, took time.Duration) {
 	if c.cfg.Metrics == nil {
 		return
@@ -73,8 +72,7 @@ func (c *Client) record(ctx context.Context, fullMethod string, err error, took 
 	c.cfg.Metrics.RecordMetrics(fullMethod, err, took)
 }
 
-// timeoutOf is longer for calls that work than for those that only ask who is
-// there.
+// timeoutOf is ConnectTimeout for handshake calls, and Timeout for all others.
 func (c *Client) timeoutOf(fullMethod string) time.Duration {
 	if strings.HasPrefix(fullMethod, "/"+csi.Identity_ServiceDesc.ServiceName+"/") ||
 		fullMethod == csi.Controller_ControllerGetCapabilities_FullMethodName || fullMethod == methodCapabilities {
@@ -83,7 +81,7 @@ func (c *Client) timeoutOf(fullMethod string) time.Duration {
 	return c.cfg.Timeout
 }
 
-// callError turns an error of the library into ours.
+// callError converts a gRPC error.
 func (c *Client) callError(fullMethod string, req any, err error, sent bool) *CallError {
 	st := status.Convert(err)
 	e := &CallError{
@@ -113,8 +111,8 @@ func (c *Client) callError(fullMethod string, req any, err error, sent bool) *Ca
 	return e
 }
 
-// isOversize reports whether our own side refused a reply for its size. The
-// same words with another limit come from a driver that refused our request.
+// isOversize reports whether this client rejected a reply as too large. The same message with another
+// limit comes from a driver that rejected the request.
 func isOversize(st *status.Status, limit int) bool {
 	if st.Code() != codes.ResourceExhausted {
 		return false
@@ -132,7 +130,7 @@ type call struct {
 	took       time.Duration
 }
 
-// error avoids the interface that is not nil though the pointer in it is.
+// error avoids returning a typed nil.
 func (c *call) error() error {
 	if c.err == nil {
 		return nil
@@ -156,7 +154,7 @@ func (c *call) log(logger logr.Logger) {
 	logger.Info("Called the driver", args...)
 }
 
-// render makes a message readable without what may be secret in it.
+// render formats a message without its secrets.
 func render(msg any) string {
 	m, ok := msg.(proto.Message)
 	if !ok {
@@ -172,15 +170,15 @@ func render(msg any) string {
 
 type sentKey struct{}
 
-// withSentMark gives the call of ctx a mark that is set once its headers were
-// handed to the transport. A call that fails without the mark never left.
-func withSentMark(ctx context.Context) (context.Context, *atomic.Bool) {
-	mark := new(atomic.Bool)
-	return context.WithValue(ctx, sentKey{}, mark), mark
+// withSentFlag returns a flag that is set once the call's headers reach the transport. A call that
+// fails without it was never sent.
+func withSentFlag(ctx context.Context) (context.Context, *atomic.Bool) {
+	sent := new(atomic.Bool)
+	return context.WithValue(ctx, sentKey{}, sent), sent
 }
 
-// sentHandler sets the mark. gRPC tells a stats.Handler of outgoing headers in
-// the course of making the stream, before the call can return.
+// sentHandler sets the flag. gRPC reports outgoing headers while it creates the stream, before the call
+// can return.
 type sentHandler struct{}
 
 func (sentHandler) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
@@ -189,8 +187,8 @@ func (sentHandler) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	if _, ok := event.(*stats.OutHeader); !ok {
 		return
 	}
-	if mark, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
-		mark.Store(true)
+	if sent, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
+		sent.Store(true)
 	}
 }
 

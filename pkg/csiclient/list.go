@@ -16,22 +16,19 @@ import (
 const (
 	// maxPages ends a list whose tokens never repeat and never end.
 	maxPages = 10_000
-	// minEntries is the smallest max_entries that an oversize reply is answered
-	// with: smaller pages would not be the cure any more.
+	// minEntries is the smallest page size used after an oversize reply; smaller pages would not help.
 	minEntries = 16
 	// maxTokenShown is how much of a token an error quotes, in bytes.
 	maxTokenShown = 64
 )
 
-// errCutOff: the list cannot be read as a whole.
-var errCutOff = errors.New("the driver ends its list at max_entries without a page token, and the whole list is too large for one reply")
+var errTruncatedList = errors.New("the driver ends its list at max_entries without a page token, and the whole list is too large for one reply")
 
-// fetch asks for one page and stores what it holds; it returns the next token and
-// the number of entries that came.
-type fetch func(ctx context.Context, token string, maxEntries int32) (next string, entries int, err error)
+// pageFunc fetches and stores one page. It returns the next token and the number of entries.
+type pageFunc func(ctx context.Context, token string, maxEntries int32) (next string, entries int, err error)
 
-// fewerEntries is the size of a page after one that was too large to be received; oversize
-// tells that there was one before.
+// fewerEntries returns the page size after an oversize reply. oversize is true if that was not the
+// first.
 func fewerEntries(entries int32, oversize bool) (fewer int32, possible bool) {
 	if entries == 0 && !oversize {
 		return DefaultListEntries, true
@@ -39,14 +36,13 @@ func fewerEntries(entries int32, oversize bool) (fewer int32, possible bool) {
 	return entries / 2, entries/2 >= minEntries
 }
 
-// pages reads a paged list to its end.
-//
-// A token that was seen before is an error: the driver goes round in circles.
-// ABORTED says that the token has become invalid (CSI): the list starts again
-// from the beginning, once. A reply over the receive limit is asked for again
-// with fewer entries. A driver that keeps to max_entries and knows no page tokens
-// would hide the rest: a single page that is full is asked for again without a limit.
-func (c *Client) pages(ctx context.Context, get fetch, restart func()) error {
+// listPages reads a paged list to its end.
+//   - A repeated token is an error.
+//   - ABORTED means an invalid token in CSI, and restarts the list once.
+//   - A reply over the receive limit is retried with fewer entries.
+//   - A full first page without a token is retried without a limit, because the driver may honor
+//     max_entries without supporting tokens.
+func (c *Client) listPages(ctx context.Context, get pageFunc, restart func()) error {
 	token, restarted := "", false
 	entries, oversize := int32(c.cfg.ListEntries), false
 	seen := sets.Set[string]{}
@@ -57,7 +53,7 @@ func (c *Client) pages(ctx context.Context, get fetch, restart func()) error {
 		switch {
 		case err == nil && next == "" && token == "" && entries > 0 && got >= int(entries):
 			if oversize {
-				return errCutOff
+				return errTruncatedList
 			}
 			restart()
 			entries = 0
@@ -84,14 +80,14 @@ func (c *Client) pages(ctx context.Context, get fetch, restart func()) error {
 	return fmt.Errorf("the driver's list does not end after %d pages", maxPages)
 }
 
-// maxFailuresInRow ends a sweep that asks volume by volume: a driver that hangs
-// would otherwise cost a deadline for each of them.
+// maxFailuresInRow stops forEachVolume early. A hung driver would otherwise cost one timeout for each
+// volume.
 const maxFailuresInRow = 10
 
-var errNoAnswer = errors.New("the reply says nothing usable about the volume")
+var errNoAnswer = errors.New("the reply has no usable status of the volume")
 
-// tally keeps count of a sweep that asks volume by volume.
-type tally struct {
+// callTally counts the failures of forEachVolume.
+type callTally struct {
 	mu     sync.Mutex
 	failed int
 	inRow  int
@@ -99,15 +95,14 @@ type tally struct {
 	stop   error
 }
 
-// note takes the result for one volume. unsupported turns UNIMPLEMENTED into
-// the error that ends the sweep.
-func (t *tally) note(err error, unsupported func(error) error) {
+// record counts the result for one volume. unsupported converts UNIMPLEMENTED to the error that stops
+// the sweep.
+func (t *callTally) record(err error, unsupported func(error) error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	call, isCall := errors.AsType[*CallError](err)
 	if err == nil || isCall && call.Code == codes.NotFound {
-		// A volume that the driver does not know has no health: no reading,
-		// and nothing missing either.
+		// An unknown volume has no reading, but does not make the sweep incomplete.
 		t.inRow = 0
 		return
 	}
@@ -131,16 +126,15 @@ func (t *tally) note(err error, unsupported func(error) error) {
 	}
 }
 
-func (t *tally) stopped() error {
+func (t *callTally) stopped() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.stop
 }
 
-// each asks for every volume, a few at a time, and tells how many gave no
-// answer.
-func (c *Client) each(ctx context.Context, handles []volume.Handle, ask func(context.Context, volume.Handle) error, unsupported func(error) error) error {
-	var t tally
+// forEachVolume queries the volumes, a few at a time. Its error counts the failures.
+func (c *Client) forEachVolume(ctx context.Context, handles []volume.Handle, query func(context.Context, volume.Handle) error, unsupported func(error) error) error {
+	var t callTally
 	var group errgroup.Group
 	group.SetLimit(c.cfg.HealthParallelism)
 	for _, h := range handles {
@@ -148,7 +142,7 @@ func (c *Client) each(ctx context.Context, handles []volume.Handle, ask func(con
 			break
 		}
 		group.Go(func() error {
-			t.note(ask(ctx, h), unsupported)
+			t.record(query(ctx, h), unsupported)
 			return nil
 		})
 	}

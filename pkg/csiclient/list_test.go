@@ -16,8 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestListsThatGoWrong: what each hostile list leaves of a sweep.
-func TestListsThatGoWrong(t *testing.T) {
+func TestMalformedLists(t *testing.T) {
 	aborted := status.Error(codes.Aborted, "stale token")
 	type page func(token string, max int32, n int) (any, error)
 	for _, tc := range []struct {
@@ -133,9 +132,8 @@ func TestHangingDriverDoesNotCostADeadlinePerVolume(t *testing.T) {
 	}
 }
 
-// No limit is asked for unless one is set, and a driver that cuts its list off at
-// the limit without a page token hides nothing.
-func TestFoundD12_ListsAreReadAsAWhole(t *testing.T) {
+// There is no limit by default, and a list truncated without a page token hides nothing.
+func TestListsAreReadCompletely(t *testing.T) {
 	const volumes = 700
 	for _, tc := range []struct {
 		name   string
@@ -147,8 +145,8 @@ func TestFoundD12_ListsAreReadAsAWhole(t *testing.T) {
 		{"no limit", 0, []int32{0}, false, ""},
 		{"a limit that is never reached", volumes + 1, []int32{volumes + 1}, false, ""},
 		{"a limit that cuts off", 100, []int32{100, 0}, false, ""},
-		{"too large for one reply", 0, []int32{0, DefaultListEntries}, true, errCutOff.Error()},
-		{"cut off, and too large for one reply", 100, []int32{100, 0, DefaultListEntries}, true, errCutOff.Error()},
+		{"too large for one reply", 0, []int32{0, DefaultListEntries}, true, errTruncatedList.Error()},
+		{"cut off, and too large for one reply", 100, []int32{100, 0, DefaultListEntries}, true, errTruncatedList.Error()},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			d := csiclienttest.Start(t, capList, capPublished)

@@ -17,7 +17,7 @@ const (
 	malformedCondition = "undecodable_condition"
 )
 
-type instruments struct {
+type clientMetrics struct {
 	connected  *metrics.Gauge
 	reconnects *metrics.Counter
 	outcomes   *metrics.CounterVec
@@ -25,11 +25,11 @@ type instruments struct {
 	malformed  *metrics.CounterVec
 }
 
-func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
-	i := &instruments{
+func newMetrics(registry metrics.KubeRegistry) (*clientMetrics, error) {
+	i := &clientMetrics{
 		connected: metrics.NewGauge(&metrics.GaugeOpts{
 			Name:           "ha_sidecar_csi_connected",
-			Help:           "1 while the driver is connected and answered who it is, else 0.",
+			Help:           "1 while the driver is connected and has reported its name and capabilities, else 0.",
 			StabilityLevel: metrics.ALPHA,
 		}),
 		reconnects: metrics.NewCounter(&metrics.CounterOpts{
@@ -39,7 +39,7 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 		}),
 		outcomes: metrics.NewCounterVec(&metrics.CounterOpts{
 			Name:           "ha_sidecar_csi_call_outcomes_total",
-			Help:           "CSI calls by method and outcome: ok, final, uncertain, retry. Calls refused for want of a connection are retry.",
+			Help:           "CSI calls by method and outcome: ok, final, uncertain, retry. Calls refused for lack of a connection are retry.",
 			StabilityLevel: metrics.ALPHA,
 		}, []string{"method", "outcome"}),
 		skipped: metrics.NewCounterVec(&metrics.CounterOpts{
@@ -64,6 +64,6 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 	return i, nil
 }
 
-func (i *instruments) outcome(method string, outcome volume.Outcome) {
+func (i *clientMetrics) outcome(method string, outcome volume.Outcome) {
 	i.outcomes.WithLabelValues(method, string(outcome)).Inc()
 }

@@ -38,13 +38,13 @@ const (
 	typeNetworkFence  = 1
 )
 
-// FenceNetwork has the storage cluster that the parameters name refuse all access
-// from cidrs. Errors are *CallError; none of them proves anything.
+// FenceNetwork blocks all access from cidrs to the storage cluster that the parameters name. Errors are
+// *CallError, and leave the state of the fence unknown.
 func (c *Client) FenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error {
 	return c.callFence(ctx, csiaddons.FenceMethod, methodFence, cidrs, parameters, secrets)
 }
 
-// UnfenceNetwork takes FenceNetwork back. What is not fenced stays so.
+// UnfenceNetwork undoes FenceNetwork. It is idempotent.
 func (c *Client) UnfenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error {
 	return c.callFence(ctx, csiaddons.UnfenceMethod, methodUnfence, cidrs, parameters, secrets)
 }
@@ -84,15 +84,15 @@ func (c *Client) addonsConn(s *session) *grpc.ClientConn {
 	return cmp.Or(c.addons, s.conn)
 }
 
-// checkAddons asks who serves csi-addons at a socket of its own: what another driver
-// acknowledges proves nothing.
+// checkAddons verifies that a separate csi-addons socket belongs to this driver. A fence acknowledged
+// by another driver proves nothing.
 func (c *Client) checkAddons(ctx context.Context, name string) error {
 	if c.addons == nil {
 		return nil
 	}
 	reply := &emptypb.Empty{}
 	if err := c.addons.Invoke(ctx, methodIdentity, &emptypb.Empty{}, reply); err != nil {
-		return fmt.Errorf("asking who serves csi-addons at %s: %w", c.cfg.AddonsAddress, err)
+		return fmt.Errorf("reading the identity of csi-addons at %s: %w", c.cfg.AddonsAddress, err)
 	}
 	var other string
 	err := eachBytesField(reply.ProtoReflect().GetUnknown(), fieldName, func(b []byte) error {
@@ -109,8 +109,7 @@ func (c *Client) checkAddons(ctx context.Context, name string) error {
 	return nil
 }
 
-// servesNetworkFence asks the driver whether it has the calls above. One without any
-// service of csi-addons does not.
+// servesNetworkFence reports whether the driver advertises NetworkFence of csi-addons.
 func (c *Client) servesNetworkFence(ctx context.Context, s *session, name string) (bool, error) {
 	if err := c.checkAddons(ctx, name); err != nil {
 		return false, err

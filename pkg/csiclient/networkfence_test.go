@@ -36,18 +36,18 @@ func (f *fences) Unfence(_ context.Context, r csiaddons.Request) error {
 
 func (f *fences) Fenced(context.Context, csiaddons.Request) ([]string, error) { return nil, f.err }
 
-func asked(c *Config) { c.NetworkFence = true }
+func withFence(c *Config) { c.NetworkFence = true }
 
 func TestNetworkFenceIsAskedFor(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Config)
 		with   bool
 		want   bool
-		asked  int
+		calls  int
 	}{
-		"it serves the fence":          {change: asked, with: true, want: true, asked: 1},
-		"it has nothing of csi-addons": {change: asked},
-		"nobody wants to know it":      {change: func(*Config) {}, with: true},
+		"it serves the fence":          {change: withFence, with: true, want: true, calls: 1},
+		"it has nothing of csi-addons": {change: withFence},
+		"the fence is not configured":  {change: func(*Config) {}, with: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := csiclienttest.New(t)
@@ -59,14 +59,14 @@ func TestNetworkFenceIsAskedFor(t *testing.T) {
 			if got := client.Capabilities().NetworkFence(); got != c.want {
 				t.Errorf("NetworkFence() = %v", got)
 			}
-			if n := len(d.Requests(csiaddons.CapabilitiesMethod)); n != c.asked {
-				t.Errorf("it was asked %d times, want %d", n, c.asked)
+			if n := len(d.Requests(csiaddons.CapabilitiesMethod)); n != c.calls {
+				t.Errorf("it was asked %d times, want %d", n, c.calls)
 			}
 		})
 	}
 }
 
-// A driver that cannot answer now is asked again, and not taken for one without a fence.
+// A transient error is retried, and does not count as a missing capability.
 func TestNetworkFenceIsAskedForAgain(t *testing.T) {
 	d := csiclienttest.New(t)
 	d.ServeFence(&fences{})
@@ -82,7 +82,7 @@ func TestNetworkFenceIsAskedForAgain(t *testing.T) {
 		return reply, nil
 	})
 	d.Start()
-	if !connected(t, d, asked).Capabilities().NetworkFence() {
+	if !connected(t, d, withFence).Capabilities().NetworkFence() {
 		t.Error("the driver counts as one that does not fence")
 	}
 }
@@ -114,7 +114,7 @@ func TestFenceNetwork(t *testing.T) {
 	driver := &fences{}
 	d.ServeFence(driver)
 	d.Start()
-	client := connected(t, d, asked)
+	client := connected(t, d, withFence)
 	logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.Verbosity(logLevel), ktesting.BufferLogs(true)))
 	ctx := klog.NewContext(testContext(t), logger)
 	cidrs, parameters, secrets := []string{"10.0.0.1/32", "fd00::1/128"}, map[string]string{"clusterID": "a"}, map[string]string{"userKey": "hunter2"}
@@ -133,15 +133,14 @@ func TestFenceNetwork(t *testing.T) {
 	wantCallError(t, err, codes.Internal, volume.OutcomeUncertain)
 	logs := logger.GetSink().(ktesting.Underlier).GetBuffer().String()
 	if strings.Contains(err.Error()+logs, "hunter2") {
-		t.Errorf("a secret is told: %v\n%s", err, logs)
+		t.Errorf("a secret has leaked: %v\n%s", err, logs)
 	}
 	if !strings.Contains(logs, "10.0.0.1/32") {
-		t.Errorf("the log does not say what was fenced:\n%s", logs)
+		t.Errorf("the log does not mention what was fenced:\n%s", logs)
 	}
 }
 
-// Some drivers serve csi-addons at a socket of its own. What another driver acknowledges there
-// is no fence.
+// A fence acknowledged by another driver at a separate csi-addons socket does not count.
 func TestNetworkFenceAtAnotherSocket(t *testing.T) {
 	for name, c := range map[string]struct{ served, problem string }{
 		"the same driver": {served: csiclienttest.Name},

@@ -14,13 +14,12 @@ const (
 	// Publish is ControllerPublishVolume. A failed one may have given a node
 	// access.
 	Publish Class = iota
-	// Unpublish is ControllerUnpublishVolume, or a call that fences or unfences. A failed one may or may not have
-	// taken access away; no failure proves that it did.
+	// Unpublish is ControllerUnpublishVolume, or a call that fences or unfences. No failure proves that
+	// access was removed.
 	Unpublish
 	// Read is every call without an effect.
 	Read
-	// Create is CreateVolume. A failed one may have made a volume whose ID nobody
-	// was told.
+	// Create is CreateVolume. A failed one may have created a volume without returning its ID.
 	Create
 	// Delete is DeleteVolume. No failure proves that the volume is gone.
 	Delete
@@ -41,171 +40,168 @@ func classOf(fullMethod string) Class {
 	}
 }
 
-type ruling struct {
+type classification struct {
 	outcome volume.Outcome
 	why     string
 }
 
-type rulings struct{ publish, unpublish, read, create, remove ruling }
+type classifications struct{ publish, unpublish, read, create, remove classification }
 
-// table rules on every gRPC code. A code that a driver sends on purpose to
-// refuse is final for a publish: CSI has it checked before anything is done.
-// ALREADY_EXISTS is none of them: by it CSI says that the node has the volume. A
-// code that also the gRPC library or a proxy makes up, or that says "I broke
-// off", proves nothing. Reads change nothing, so the only question there is
-// whether asking again can help.
+// outcomeTable classifies every gRPC code.
 //
-// A create is final only by a code that proves that it made nothing: one that
-// refuses the request, or RESOURCE_EXHAUSTED, by which CSI has a driver say that
-// there is no room where the volume was to be. ALREADY_EXISTS is final too: the
-// volume of that name is not of our request.
-var table = [...]rulings{
+// A deliberate refusal is final for a publish, because CSI requires those checks before any change.
+// ALREADY_EXISTS is not a refusal: it means that the node has the volume. A code that gRPC or a proxy
+// can also generate, or that means an interruption, proves nothing. For reads, the only question is
+// whether a retry can help.
+//
+// A create is final only if it provably created nothing: a refusal, RESOURCE_EXHAUSTED (no capacity in
+// the requested topology) or ALREADY_EXISTS (the existing volume is not from this request).
+var outcomeTable = [...]classifications{
 	codes.OK: {
-		publish:   ruling{volume.OutcomeOK, "done"},
-		unpublish: ruling{volume.OutcomeOK, "done"},
-		read:      ruling{volume.OutcomeOK, "answered"},
-		create:    ruling{volume.OutcomeOK, "done"},
-		remove:    ruling{volume.OutcomeOK, "done"},
+		publish:   classification{volume.OutcomeOK, "done"},
+		unpublish: classification{volume.OutcomeOK, "done"},
+		read:      classification{volume.OutcomeOK, "answered"},
+		create:    classification{volume.OutcomeOK, "done"},
+		remove:    classification{volume.OutcomeOK, "done"},
 	},
 	codes.Canceled: {
-		publish:   ruling{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and publish"},
-		unpublish: ruling{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and unpublish"},
-		read:      ruling{volume.OutcomeRetry, "we stopped waiting"},
-		create:    ruling{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and create"},
-		remove:    ruling{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and delete"},
+		publish:   classification{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and publish"},
+		unpublish: classification{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and unpublish"},
+		read:      classification{volume.OutcomeRetry, "we stopped waiting"},
+		create:    classification{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and create"},
+		remove:    classification{volume.OutcomeUncertain, "we stopped waiting; the driver may go on and delete"},
 	},
 	codes.Unknown: {
-		publish:   ruling{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may be published"},
-		unpublish: ruling{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may be unpublished"},
-		read:      ruling{volume.OutcomeRetry, "an error without a code"},
-		create:    ruling{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may exist"},
-		remove:    ruling{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may be gone"},
+		publish:   classification{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may be published"},
+		unpublish: classification{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may be unpublished"},
+		read:      classification{volume.OutcomeRetry, "an error without a code"},
+		create:    classification{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may exist"},
+		remove:    classification{volume.OutcomeUncertain, "an error without a code, or a panic caught half-way; the volume may be gone"},
 	},
 	codes.InvalidArgument: {
-		publish:   ruling{volume.OutcomeFinal, "the request was refused before anything was done"},
-		unpublish: ruling{volume.OutcomeFinal, "the request was refused before anything was done; the volume stays as it was"},
-		read:      ruling{volume.OutcomeFinal, "the request was refused"},
-		create:    ruling{volume.OutcomeFinal, "the request was refused before anything was done"},
-		remove:    ruling{volume.OutcomeFinal, "the request was refused before anything was done; the volume stays"},
+		publish:   classification{volume.OutcomeFinal, "the request was refused before anything was done"},
+		unpublish: classification{volume.OutcomeFinal, "the request was refused before anything was done; the volume stays as it was"},
+		read:      classification{volume.OutcomeFinal, "the request was refused"},
+		create:    classification{volume.OutcomeFinal, "the request was refused before anything was done"},
+		remove:    classification{volume.OutcomeFinal, "the request was refused before anything was done; the volume stays"},
 	},
 	codes.DeadlineExceeded: {
-		publish:   ruling{volume.OutcomeUncertain, "no answer in time; the driver may go on and publish"},
-		unpublish: ruling{volume.OutcomeUncertain, "no answer in time; the driver may go on and unpublish"},
-		read:      ruling{volume.OutcomeRetry, "no answer in time"},
-		create:    ruling{volume.OutcomeUncertain, "no answer in time; the driver may go on and create"},
-		remove:    ruling{volume.OutcomeUncertain, "no answer in time; the driver may go on and delete"},
+		publish:   classification{volume.OutcomeUncertain, "no answer in time; the driver may go on and publish"},
+		unpublish: classification{volume.OutcomeUncertain, "no answer in time; the driver may go on and unpublish"},
+		read:      classification{volume.OutcomeRetry, "no answer in time"},
+		create:    classification{volume.OutcomeUncertain, "no answer in time; the driver may go on and create"},
+		remove:    classification{volume.OutcomeUncertain, "no answer in time; the driver may go on and delete"},
 	},
 	codes.NotFound: {
-		publish:   ruling{volume.OutcomeFinal, "the volume or the node is not known, so nothing was published"},
-		unpublish: ruling{volume.OutcomeUncertain, "the volume or the node is not known, yet the driver did not vouch with OK that nothing is published"},
-		read:      ruling{volume.OutcomeFinal, "the volume is not known"},
-		create:    ruling{volume.OutcomeFinal, "the source of the volume is not known, so nothing was created"},
-		remove:    ruling{volume.OutcomeUncertain, "the volume is not known, yet the driver did not vouch with OK that it is gone"},
+		publish:   classification{volume.OutcomeFinal, "the volume or the node is not known, so nothing was published"},
+		unpublish: classification{volume.OutcomeUncertain, "the volume or the node is not known, but only OK proves that nothing is published"},
+		read:      classification{volume.OutcomeFinal, "the volume is not known"},
+		create:    classification{volume.OutcomeFinal, "the source of the volume is not known, so nothing was created"},
+		remove:    classification{volume.OutcomeUncertain, "the volume is not known, but only OK proves that it is gone"},
 	},
 	codes.AlreadyExists: {
-		publish:   ruling{volume.OutcomeUncertain, "published to this node already in another, incompatible way: the volume is there"},
-		unpublish: ruling{volume.OutcomeFinal, "not a code of this call; taken for a refusal, the volume stays as it was"},
-		read:      ruling{volume.OutcomeFinal, "not a code of a read; taken for a refusal"},
-		create:    ruling{volume.OutcomeFinal, "a volume of that name exists that is not as asked for; none was created"},
-		remove:    ruling{volume.OutcomeFinal, "not a code of this call; taken for a refusal, the volume stays"},
+		publish:   classification{volume.OutcomeUncertain, "published to this node already in another, incompatible way: the volume is there"},
+		unpublish: classification{volume.OutcomeFinal, "not a code of this call; treated as a refusal, the volume stays as it was"},
+		read:      classification{volume.OutcomeFinal, "not a code of a read; treated as a refusal"},
+		create:    classification{volume.OutcomeFinal, "a volume of that name exists that is not as asked for; none was created"},
+		remove:    classification{volume.OutcomeFinal, "not a code of this call; treated as a refusal, the volume stays"},
 	},
 	codes.PermissionDenied: {
-		publish:   ruling{volume.OutcomeFinal, "refused for want of permission before anything was done"},
-		unpublish: ruling{volume.OutcomeFinal, "refused for want of permission; the volume stays as it was"},
-		read:      ruling{volume.OutcomeFinal, "refused for want of permission"},
-		create:    ruling{volume.OutcomeFinal, "refused for want of permission before anything was done"},
-		remove:    ruling{volume.OutcomeFinal, "refused for want of permission; the volume stays"},
+		publish:   classification{volume.OutcomeFinal, "refused for lack of permission before anything was done"},
+		unpublish: classification{volume.OutcomeFinal, "refused for lack of permission; the volume stays as it was"},
+		read:      classification{volume.OutcomeFinal, "refused for lack of permission"},
+		create:    classification{volume.OutcomeFinal, "refused for lack of permission before anything was done"},
+		remove:    classification{volume.OutcomeFinal, "refused for lack of permission; the volume stays"},
 	},
 	codes.ResourceExhausted: {
-		publish:   ruling{volume.OutcomeUncertain, "the node is full, or the reply was too large to receive: in the second case the volume is published"},
-		unpublish: ruling{volume.OutcomeUncertain, "short of a resource, or the reply was too large to receive"},
-		read:      ruling{volume.OutcomeRetry, "short of a resource, or the reply was too large to receive"},
-		create:    ruling{volume.OutcomeFinal, "there is no room where the volume was to be"},
-		remove:    ruling{volume.OutcomeUncertain, "short of a resource, or the reply was too large to receive"},
+		publish:   classification{volume.OutcomeUncertain, "the node is full, or the reply was too large to receive: in the second case the volume is published"},
+		unpublish: classification{volume.OutcomeUncertain, "short of a resource, or the reply was too large to receive"},
+		read:      classification{volume.OutcomeRetry, "short of a resource, or the reply was too large to receive"},
+		create:    classification{volume.OutcomeFinal, "there is no capacity in the requested topology"},
+		remove:    classification{volume.OutcomeUncertain, "short of a resource, or the reply was too large to receive"},
 	},
 	codes.FailedPrecondition: {
-		publish:   ruling{volume.OutcomeFinal, "refused since the volume is published to another node"},
-		unpublish: ruling{volume.OutcomeFinal, "refused by a precondition; the volume stays as it was"},
-		read:      ruling{volume.OutcomeRetry, "the driver is not ready to answer"},
-		create:    ruling{volume.OutcomeFinal, "refused by a precondition before anything was done"},
-		remove:    ruling{volume.OutcomeFinal, "refused since the volume is in use; it stays"},
+		publish:   classification{volume.OutcomeFinal, "refused since the volume is published to another node"},
+		unpublish: classification{volume.OutcomeFinal, "refused by a precondition; the volume stays as it was"},
+		read:      classification{volume.OutcomeRetry, "the driver is not ready to answer"},
+		create:    classification{volume.OutcomeFinal, "refused by a precondition before anything was done"},
+		remove:    classification{volume.OutcomeFinal, "refused since the volume is in use; it stays"},
 	},
 	codes.Aborted: {
-		publish:   ruling{volume.OutcomeUncertain, "another call for the volume is under way, which may publish it"},
-		unpublish: ruling{volume.OutcomeUncertain, "another call for the volume is under way, which may unpublish it"},
-		read:      ruling{volume.OutcomeRetry, "broken off; a list starts again"},
-		create:    ruling{volume.OutcomeUncertain, "another call for the volume is under way, which may create it"},
-		remove:    ruling{volume.OutcomeUncertain, "another call for the volume is under way, which may delete it"},
+		publish:   classification{volume.OutcomeUncertain, "another call for the volume is under way, which may publish it"},
+		unpublish: classification{volume.OutcomeUncertain, "another call for the volume is under way, which may unpublish it"},
+		read:      classification{volume.OutcomeRetry, "broken off; a list starts again"},
+		create:    classification{volume.OutcomeUncertain, "another call for the volume is under way, which may create it"},
+		remove:    classification{volume.OutcomeUncertain, "another call for the volume is under way, which may delete it"},
 	},
 	codes.OutOfRange: {
-		publish:   ruling{volume.OutcomeFinal, "the request was refused before anything was done"},
-		unpublish: ruling{volume.OutcomeFinal, "the request was refused; the volume stays as it was"},
-		read:      ruling{volume.OutcomeFinal, "the request was refused"},
-		create:    ruling{volume.OutcomeFinal, "the capacity asked for is refused"},
-		remove:    ruling{volume.OutcomeFinal, "the request was refused; the volume stays"},
+		publish:   classification{volume.OutcomeFinal, "the request was refused before anything was done"},
+		unpublish: classification{volume.OutcomeFinal, "the request was refused; the volume stays as it was"},
+		read:      classification{volume.OutcomeFinal, "the request was refused"},
+		create:    classification{volume.OutcomeFinal, "the capacity asked for is refused"},
+		remove:    classification{volume.OutcomeFinal, "the request was refused; the volume stays"},
 	},
 	codes.Unimplemented: {
-		publish:   ruling{volume.OutcomeFinal, "the driver does not have this call"},
-		unpublish: ruling{volume.OutcomeFinal, "the driver does not have this call; the volume stays as it was"},
-		read:      ruling{volume.OutcomeFinal, "the driver does not have this call"},
-		create:    ruling{volume.OutcomeFinal, "the driver does not have this call"},
-		remove:    ruling{volume.OutcomeFinal, "the driver does not have this call; the volume stays"},
+		publish:   classification{volume.OutcomeFinal, "the driver does not have this call"},
+		unpublish: classification{volume.OutcomeFinal, "the driver does not have this call; the volume stays as it was"},
+		read:      classification{volume.OutcomeFinal, "the driver does not have this call"},
+		create:    classification{volume.OutcomeFinal, "the driver does not have this call"},
+		remove:    classification{volume.OutcomeFinal, "the driver does not have this call; the volume stays"},
 	},
 	codes.Internal: {
-		publish:   ruling{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read: in the second case the volume is published"},
-		unpublish: ruling{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read"},
-		read:      ruling{volume.OutcomeRetry, "the driver failed, or its reply could not be read"},
-		create:    ruling{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read: in the second case the volume exists"},
-		remove:    ruling{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read"},
+		publish:   classification{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read: in the second case the volume is published"},
+		unpublish: classification{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read"},
+		read:      classification{volume.OutcomeRetry, "the driver failed, or its reply could not be read"},
+		create:    classification{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read: in the second case the volume exists"},
+		remove:    classification{volume.OutcomeUncertain, "the driver failed half-way, or its reply could not be read"},
 	},
 	codes.Unavailable: {
-		publish:   ruling{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
-		unpublish: ruling{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
-		read:      ruling{volume.OutcomeRetry, "the driver cannot be reached"},
-		create:    ruling{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
-		remove:    ruling{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
+		publish:   classification{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
+		unpublish: classification{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
+		read:      classification{volume.OutcomeRetry, "the driver cannot be reached"},
+		create:    classification{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
+		remove:    classification{volume.OutcomeUncertain, "the connection broke, maybe after the driver had the request"},
 	},
 	codes.DataLoss: {
-		publish:   ruling{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
-		unpublish: ruling{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
-		read:      ruling{volume.OutcomeRetry, "the driver or its backend lost data"},
-		create:    ruling{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
-		remove:    ruling{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
+		publish:   classification{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
+		unpublish: classification{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
+		read:      classification{volume.OutcomeRetry, "the driver or its backend lost data"},
+		create:    classification{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
+		remove:    classification{volume.OutcomeUncertain, "the driver or its backend lost data; what was done is not known"},
 	},
 	codes.Unauthenticated: {
-		publish:   ruling{volume.OutcomeFinal, "refused for want of credentials before anything was done"},
-		unpublish: ruling{volume.OutcomeFinal, "refused for want of credentials; the volume stays as it was"},
-		read:      ruling{volume.OutcomeFinal, "refused for want of credentials"},
-		create:    ruling{volume.OutcomeFinal, "refused for want of credentials before anything was done"},
-		remove:    ruling{volume.OutcomeFinal, "refused for want of credentials; the volume stays"},
+		publish:   classification{volume.OutcomeFinal, "refused for lack of credentials before anything was done"},
+		unpublish: classification{volume.OutcomeFinal, "refused for lack of credentials; the volume stays as it was"},
+		read:      classification{volume.OutcomeFinal, "refused for lack of credentials"},
+		create:    classification{volume.OutcomeFinal, "refused for lack of credentials before anything was done"},
+		remove:    classification{volume.OutcomeFinal, "refused for lack of credentials; the volume stays"},
 	},
 }
 
-// unheardOf rules on codes that gRPC does not define (yet).
-var unheardOf = rulings{
-	publish:   ruling{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
-	unpublish: ruling{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
-	read:      ruling{volume.OutcomeRetry, "a code that gRPC does not define"},
-	create:    ruling{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
-	remove:    ruling{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
+// undefinedCode classifies the codes that gRPC does not define.
+var undefinedCode = classifications{
+	publish:   classification{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
+	unpublish: classification{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
+	read:      classification{volume.OutcomeRetry, "a code that gRPC does not define"},
+	create:    classification{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
+	remove:    classification{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
 }
 
-// oversized is a create whose reply our own side refused for its size: the code
-// is that of a driver without room.
-var oversized = ruling{volume.OutcomeUncertain, "the reply was too large to receive; the volume exists"}
+// oversized is a create whose reply this client rejected as too large. It has the same code as a lack
+// of capacity.
+var oversized = classification{volume.OutcomeUncertain, "the reply was too large to receive; the volume exists"}
 
 // neverSent overrides the table: whatever the code, a request that did not
 // leave this process had no effect.
-var neverSent = ruling{volume.OutcomeRetry, "the request never left this process"}
+var neverSent = classification{volume.OutcomeRetry, "the request never left this process"}
 
-// Classify tells what a call of the class leaves behind when it was sent and
-// ended with the code, and why.
+// Classify returns the outcome of a call that was sent and ended with this code, and the reason for it.
 func Classify(class Class, code codes.Code) (volume.Outcome, string) {
-	row := unheardOf
-	if int(code) < len(table) {
-		row = table[code]
+	row := undefinedCode
+	if int(code) < len(outcomeTable) {
+		row = outcomeTable[code]
 	}
-	var r ruling
+	var r classification
 	switch class {
 	case Publish:
 		r = row.publish

@@ -12,8 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestOutcomes holds the whole table, so that a change of one ruling is a
-// change here as well. The columns are publish, unpublish, read.
+// The columns are publish, unpublish, read, create and delete.
 func TestOutcomes(t *testing.T) {
 	const (
 		o = volume.OutcomeOK
@@ -73,7 +72,6 @@ func TestClassOfEveryCall(t *testing.T) {
 	}
 }
 
-// TestNeverSentIsRetry: no code makes a request that never left an uncertainty.
 func TestNeverSentIsRetry(t *testing.T) {
 	c := newClient(t, Config{Address: "/s"})
 	for code := codes.Code(1); code <= 17; code++ {
@@ -85,7 +83,7 @@ func TestNeverSentIsRetry(t *testing.T) {
 	}
 }
 
-func TestCallErrorIsFoundByItsFriends(t *testing.T) {
+func TestCallErrorSurvivesWrapping(t *testing.T) {
 	c := newClient(t, Config{Address: "/s"})
 	e := c.callError(csi.Controller_ControllerPublishVolume_FullMethodName, nil, status.Error(codes.NotFound, "no such node"), true)
 	wrapped := fmt.Errorf("attaching: %w", e)
@@ -101,13 +99,12 @@ func TestCallErrorIsFoundByItsFriends(t *testing.T) {
 	if plain := c.callError("/x/Y", nil, errors.New("no status"), true); plain.Code != codes.Unknown {
 		t.Errorf("An error without a status has code %s, want Unknown", plain.Code)
 	}
-	if mute := c.callError("/x/Y", nil, status.Error(codes.Internal, ""), true); mute.Message == "" {
-		t.Error("An error without a message has an empty one, want words")
+	if empty := c.callError("/x/Y", nil, status.Error(codes.Internal, ""), true); empty.Message == "" {
+		t.Error("An error without a message has an empty one, want a default")
 	}
 }
 
-// TestOversizedReplyOfACreateIsUncertain: the code alone would say that there was
-// no room.
+// The code alone would mean a lack of capacity.
 func TestOversizedReplyOfACreateIsUncertain(t *testing.T) {
 	c := newClient(t, Config{Address: "/s", MaxReceiveBytes: 1000})
 	for text, want := range map[string]volume.Outcome{

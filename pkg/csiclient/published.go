@@ -12,23 +12,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// ErrNoPublished: the driver does not tell where its volumes are published.
-var ErrNoPublished = errors.New("the driver does not tell where volumes are published: it lacks LIST_VOLUMES_PUBLISHED_NODES with LIST_VOLUMES or GET_VOLUME")
+// ErrNoPublished means that the driver does not report where its volumes are published.
+var ErrNoPublished = errors.New("the driver does not report where volumes are published: it lacks LIST_VOLUMES_PUBLISHED_NODES with LIST_VOLUMES or GET_VOLUME")
 
-// TellsPublished reports whether Published can be answered.
+// TellsPublished reports whether the driver supports Published.
 func (c Capabilities) TellsPublished() bool {
 	return c.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUMES_PUBLISHED_NODES) &&
 		(c.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUMES) || c.Has(csi.ControllerServiceCapability_RPC_GET_VOLUME))
 }
 
-// Published asks the driver once on which nodes volumes are published, and
-// returns node IDs by volume. Where the driver lists, these are all that it
-// lists; where each volume has to be asked for, handles alone. A volume without
-// a status, or one that the driver does not know, is left out: nothing is known
-// of it, as opposed to one with an empty list.
+// Published returns the IDs of the nodes that each volume is published to: for all volumes if the
+// driver can list, and otherwise for handles. A volume that is unknown or has no status is omitted,
+// unlike one that is published nowhere.
 //
-// A list is read page by page with a deadline each. With an error there is no
-// answer at all: part of a list would make the rest look detached.
+// Each page has its own deadline. An error returns no result, because the volumes missing from a
+// partial list would seem detached.
 func (c *Client) Published(ctx context.Context, handles []volume.Handle) (map[volume.Handle][]string, error) {
 	s, err := c.acquire("Published")
 	if err != nil {
@@ -50,13 +48,13 @@ func (c *Client) Published(ctx context.Context, handles []volume.Handle) (map[vo
 	return p.nodes, nil
 }
 
-// published gathers one answer.
+// published collects the result of Published.
 type published struct {
 	mu    sync.Mutex
 	nodes map[volume.Handle][]string
 }
 
-// add merges entries of one volume: it is published wherever any of them says.
+// add unites the nodes of duplicate entries.
 func (p *published) add(handle volume.Handle, nodes []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -87,10 +85,10 @@ func (c *Client) listPublished(ctx context.Context, s *session, p *published) er
 		}
 		return resp.GetNextToken(), len(resp.GetEntries()), nil
 	}
-	return supported(c.pages(ctx, get, p.reset), "LIST_VOLUMES", "ListVolumes")
+	return explainUnimplemented(c.listPages(ctx, get, p.reset), "LIST_VOLUMES", "ListVolumes")
 }
 
-// unusableEntry tells why nothing can be taken from an entry; "" where it can.
+// unusableEntry returns the reason to skip an entry, or "".
 func unusableEntry(id string, entry *csi.ListVolumesResponse_Entry) string {
 	switch {
 	case entry.GetVolume() == nil:
@@ -107,7 +105,7 @@ func unusableEntry(id string, entry *csi.ListVolumesResponse_Entry) string {
 }
 
 func (c *Client) getPublished(ctx context.Context, s *session, handles []volume.Handle, p *published) error {
-	ask := func(ctx context.Context, h volume.Handle) error {
+	query := func(ctx context.Context, h volume.Handle) error {
 		resp, err := s.controller.ControllerGetVolume(ctx, &csi.ControllerGetVolumeRequest{VolumeId: string(h)}, c.lenient())
 		switch {
 		case err != nil:
@@ -122,7 +120,7 @@ func (c *Client) getPublished(ctx context.Context, s *session, handles []volume.
 		p.add(h, resp.GetStatus().GetPublishedNodeIds())
 		return nil
 	}
-	return c.each(ctx, handles, ask, func(err error) error {
+	return c.forEachVolume(ctx, handles, query, func(err error) error {
 		return dialectProblem("GET_VOLUME", "ControllerGetVolume", err)
 	})
 }

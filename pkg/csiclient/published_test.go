@@ -49,8 +49,7 @@ func TestPublishedByList(t *testing.T) {
 	wantPublished(t, connected(t, d), map[volume.Handle][]string{"a": {"n1", "n2", "n3"}, "free": nil, "b": {"n1"}}, "a")
 }
 
-// TestPublishedFailsWhole: a page that fails leaves no part that would make the
-// other volumes look detached, and a list that starts again starts empty.
+// A failed page discards the whole list, and a restarted list starts empty.
 func TestPublishedFailsWhole(t *testing.T) {
 	d := csiclienttest.Start(t, capList, capPublished)
 	aborted := false

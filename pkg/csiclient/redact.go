@@ -18,8 +18,8 @@ import (
 const stripped = "***stripped***"
 
 const (
-	// minSecret is the shortest value that is looked for in a text. A shorter
-	// one cannot be told from ordinary words, and hides nothing.
+	// minSecret is the shortest value that is redacted. Shorter ones match ordinary text, and protect
+	// nothing.
 	minSecret = 3
 	// minSecretLine is the same for one line of a value with several, such as a
 	// key in PEM.
@@ -29,8 +29,8 @@ const (
 // redactor removes the secrets of one request from text that a driver wrote.
 type redactor struct{ replacer *strings.Replacer }
 
-// newRedactor collects the secrets of a request: every value of a field that
-// CSI marks csi_secret, and values of contexts whose key promises a credential.
+// newRedactor collects the secrets of a request: fields with the option csi_secret, and map values
+// whose key suggests a credential.
 func newRedactor(req any) redactor {
 	m, ok := req.(proto.Message)
 	if !ok || m == nil || !m.ProtoReflect().IsValid() {
@@ -101,9 +101,8 @@ func addForms(value string, found sets.Set[string]) {
 	}
 }
 
-// maskForLog blanks, in place, what protosanitizer leaves readable although it
-// may hold credentials: publish contexts, and values of other maps whose key
-// says so, like the tokens of service accounts in a volume context.
+// maskForLog masks, in place, possible credentials that protosanitizer leaves: publish contexts, and
+// map values whose key suggests one, such as service account tokens.
 func maskForLog(m protoreflect.Message) {
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		switch {
@@ -145,8 +144,8 @@ func isSecret(field protoreflect.FieldDescriptor) bool {
 
 func credentialKey(key string) bool {
 	key = strings.ToLower(key)
-	for _, word := range []string{"serviceaccount.token", "token", "secret", "password", "passphrase", "credential"} {
-		if strings.Contains(key, word) {
+	for _, part := range []string{"serviceaccount.token", "token", "secret", "password", "passphrase", "credential"} {
+		if strings.Contains(key, part) {
 			return true
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestRedactorKnowsTheForms(t *testing.T) {
+func TestRedactorFindsEncodedSecrets(t *testing.T) {
 	pem := "-----BEGIN KEY-----\nMIIEvQIBADANBgkq\nhkiG9w0BAQEFAASC\n-----END KEY-----\n"
 	req := &csi.ControllerPublishVolumeRequest{
 		VolumeId: "vol-1",
@@ -53,8 +53,7 @@ func TestRedactorWithoutSecrets(t *testing.T) {
 	}
 }
 
-// TestErrorNeverHoldsASecret: wherever in a text of whatever length the driver
-// quotes a secret, cutting included.
+// The secret may be at any position, including where the message is truncated.
 func TestErrorNeverHoldsASecret(t *testing.T) {
 	c := newClient(t, Config{Address: "/s"})
 	rapid.Check(t, func(t *rapid.T) {

@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestSocketVanishesAndComesBack, with other capabilities: not ready and no
-// call meanwhile, then all as before with what the driver says now.
+// Calls are refused while the socket is gone. Afterwards the client has the new capabilities.
 func TestSocketVanishesAndComesBack(t *testing.T) {
 	d := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH)
 	d.Handle("ControllerPublishVolume", acceptPublish)
@@ -60,8 +59,7 @@ func TestSocketVanishesAndComesBack(t *testing.T) {
 	}
 }
 
-// TestAnotherDriverIsNeverCalled: one with another name takes the socket over,
-// between two calls and without a pause.
+// A driver with another name replaces the socket between two calls.
 func TestAnotherDriverIsNeverCalled(t *testing.T) {
 	d := csiclienttest.Start(t)
 	d.Handle("ControllerPublishVolume", acceptPublish)
@@ -86,7 +84,7 @@ func TestAnotherDriverIsNeverCalled(t *testing.T) {
 		<-changed
 	}
 	if ready := c.Ready(); ready == nil || !strings.Contains(ready.Error(), want) {
-		t.Errorf("Ready = %v, want it to say %q", ready, want)
+		t.Errorf("Ready = %v, want it to report %q", ready, want)
 	}
 	if got := len(d.Requests("ControllerPublishVolume")); got != 0 {
 		t.Errorf("The other driver was called %d times, want 0", got)
@@ -116,8 +114,7 @@ func TestDriverComesBackWithoutControllerService(t *testing.T) {
 	})
 }
 
-// TestCallInFlightOutlivesShutdown: a driver that stops in good order answers
-// what it has begun, and the answer is heard.
+// A driver that shuts down gracefully still completes its calls.
 func TestCallInFlightOutlivesShutdown(t *testing.T) {
 	d := csiclienttest.Start(t)
 	begun, finish := make(chan struct{}), make(chan struct{})
@@ -142,8 +139,7 @@ func TestCallInFlightOutlivesShutdown(t *testing.T) {
 	<-stopped
 }
 
-// TestConnectionCutInFlight: the request was with the driver, so what became of
-// it is not known.
+// The driver has received the request, so the outcome is uncertain.
 func TestConnectionCutInFlight(t *testing.T) {
 	d := csiclienttest.Start(t)
 	begun := make(chan struct{})
@@ -161,7 +157,7 @@ func TestConnectionCutInFlight(t *testing.T) {
 	if call := wantCallError(t, <-result, codes.Unavailable, volume.OutcomeUncertain); !call.Sent {
 		t.Error("A call that the driver had claims not to have been sent")
 	}
-	// The session is over, and nobody opens another: nothing is sent.
+	// Without Run no new session is opened, so nothing is sent.
 	if call := wantCallError(t, publish(ctx, c), codes.Unavailable, volume.OutcomeRetry); call.Sent {
 		t.Error("A call without a connection claims to have been sent")
 	}

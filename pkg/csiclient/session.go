@@ -17,10 +17,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// Keep-alive of the transport. A gRPC server cuts clients off that ping more
-// often than every five minutes (its default enforcement), which would break
-// calls in flight; so this only catches a peer that has been dead for long, and
-// the probes of Run do the rest.
+// By default a gRPC server disconnects clients that ping more often than every five minutes, which
+// would break calls in flight. So keepalive only catches long-dead peers; Run's probes catch the rest.
 const (
 	keepAliveTime    = 5*time.Minute + 30*time.Second
 	keepAliveTimeout = 20 * time.Second
@@ -28,7 +26,7 @@ const (
 
 var errSessionOver = errors.New("the connection is gone; a new one is being opened")
 
-// session is one connection to one incarnation of the driver.
+// session is one connection to one driver process.
 type session struct {
 	conn       *grpc.ClientConn
 	identity   csi.IdentityClient
@@ -39,19 +37,18 @@ type session struct {
 	// later, a newer driver listens there.
 	socket os.FileInfo
 
-	// Filled while the driver introduces itself, not changed after.
+	// Set by the handshake, and constant afterwards.
 	name string
 	caps Capabilities
 
 	mu       sync.Mutex
 	inFlight int
 	retired  bool
-	// nodeRPCs is what the node service can do; nil until it was asked.
+	// nodeRPCs caches the node capabilities; nil until first used.
 	nodeRPCs map[csi.NodeServiceCapability_RPC_Type]bool
 }
 
-// onceDialer dials a single time, so that the connection of a session is never
-// silently replaced by one to a driver that has not been looked at.
+// onceDialer dials only once, so that gRPC cannot reconnect to a driver without a handshake.
 type onceDialer struct {
 	path string
 
@@ -79,12 +76,12 @@ func (d *onceDialer) failure() error {
 	return d.err
 }
 
-// sever closes the connection under gRPC's feet.
-func (d *onceDialer) sever() {
+// closeConn closes the underlying connection, which gRPC sees as a loss.
+func (d *onceDialer) closeConn() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.conn != nil {
-		_ = d.conn.Close() // gRPC closes it too; only one of both matters.
+		_ = d.conn.Close() // gRPC closes it too.
 	}
 }
 
@@ -135,9 +132,8 @@ func (s *session) replaced(path string) bool {
 	return err == nil && !os.SameFile(info, s.socket)
 }
 
-// hold keeps the connection open until release, even past retire. It fails when
-// the session is retired already.
-func (s *session) hold() bool {
+// acquire keeps the connection open until release. It fails if the session is already retired.
+func (s *session) acquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.retired {
@@ -154,8 +150,8 @@ func (s *session) release() {
 	s.closeIfDone()
 }
 
-// retire lets calls in flight come to their end, which a driver that shuts down
-// in good order answers still, and closes then.
+// retire closes the connection after the calls in flight, which a driver still completes during a
+// graceful shutdown.
 func (s *session) retire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

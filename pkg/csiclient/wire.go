@@ -15,10 +15,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// lenientCodec reads replies whose strings are not valid UTF-8, which the usual
-// codec refuses as a whole: one volume with a garbled message must not hide the
-// health of all others. It serves reads of health only. Where a reply is stored
-// or acted on, as a publish context is, it is refused.
+// lenientCodec accepts strings with invalid UTF-8, for which the default codec rejects the whole reply:
+// one garbled message must not hide the health of all other volumes. It is for reads only, never for
+// replies that are stored, such as a publish context.
 type lenientCodec struct {
 	encoding.CodecV2
 
@@ -56,8 +55,8 @@ func (l lenientCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// repairUTF8 replaces invalid bytes in the string fields of an encoded message.
-// What cannot be parsed is left as it is, for the decoder to complain about.
+// repairUTF8 replaces invalid bytes in the string fields of an encoded message. It leaves unparsable
+// input for the decoder to reject.
 func repairUTF8(b []byte, desc protoreflect.MessageDescriptor) []byte {
 	out := make([]byte, 0, len(b))
 	for len(b) > 0 {
@@ -89,8 +88,7 @@ func repairUTF8(b []byte, desc protoreflect.MessageDescriptor) []byte {
 	return out
 }
 
-// garbled reports whether an identifier was repaired, so that it is not the one
-// that the driver meant.
+// garbled reports whether repairUTF8 has altered an identifier.
 func garbled(id string) bool { return strings.ContainsRune(id, utf8.RuneError) }
 
 var errUndecodable = errors.New("the volume condition cannot be decoded")

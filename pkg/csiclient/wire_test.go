@@ -10,23 +10,21 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestRepairMakesAnyListReadable: whichever bytes stand in its strings, map
-// keys and values included, and the rest is what it was.
+// Any bytes in strings, map keys and map values are repaired, and the rest is unchanged.
 func TestRepairMakesAnyListReadable(t *testing.T) {
 	desc := (&csi.ListVolumesResponse{}).ProtoReflect().Descriptor()
 	rapid.Check(t, func(t *rapid.T) {
-		// Marked text is put in place of plain text of the same length, since
-		// the encoder refuses to write it.
+		// The encoder rejects invalid text, so a placeholder of the same length is replaced afterwards.
 		bad := rapid.SliceOfN(rapid.Byte(), 5, 5).Draw(t, "bad")
-		const mark = "MARKS"
+		const placeholder = "MARKS"
 		msg := &csi.ListVolumesResponse{NextToken: "next"}
 		for range rapid.IntRange(0, 5).Draw(t, "entries") {
 			msg.Entries = append(msg.Entries, &csi.ListVolumesResponse_Entry{
 				Volume: &csi.Volume{
-					CapacityBytes: rapid.Int64().Draw(t, "capacity"), VolumeId: "v-" + mark,
-					VolumeContext: map[string]string{mark: mark, "plain": "text"},
+					CapacityBytes: rapid.Int64().Draw(t, "capacity"), VolumeId: "v-" + placeholder,
+					VolumeContext: map[string]string{placeholder: placeholder, "plain": "text"},
 				},
-				Status: &csi.ListVolumesResponse_VolumeStatus{PublishedNodeIds: []string{mark, "n"}},
+				Status: &csi.ListVolumesResponse_VolumeStatus{PublishedNodeIds: []string{placeholder, "n"}},
 			})
 		}
 		good, err := proto.MarshalOptions{Deterministic: true}.Marshal(msg)
@@ -37,7 +35,7 @@ func TestRepairMakesAnyListReadable(t *testing.T) {
 			t.Fatal("A valid message was changed")
 		}
 		var got csi.ListVolumesResponse
-		if err := proto.Unmarshal(repairUTF8(bytes.ReplaceAll(good, []byte(mark), bad), desc), &got); err != nil {
+		if err := proto.Unmarshal(repairUTF8(bytes.ReplaceAll(good, []byte(placeholder), bad), desc), &got); err != nil {
 			t.Fatalf("The repaired message: %v", err)
 		}
 		if got.GetNextToken() != "next" || len(got.GetEntries()) != len(msg.GetEntries()) {

@@ -6,11 +6,10 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Raw is a reply that goes onto the wire as it is: what a driver of another
-// version, or a broken one, would send.
+// Raw is a reply that is sent as is, to imitate a broken driver or another version of CSI.
 type Raw []byte
 
-// codec is the usual one, but for Raw.
+// codec is the protobuf codec with support for Raw.
 type codec struct{ encoding.CodecV2 }
 
 func newCodec() codec { return codec{encoding.GetCodecV2(grpcproto.Name)} }

@@ -39,7 +39,7 @@ type Driver struct {
 	served   chan struct{}
 }
 
-// Name is what a new Driver is called.
+// Name is the default name of a Driver.
 const Name = "fake.csi.example.com"
 
 // New makes a driver that is stopped, at a fresh path.
@@ -121,7 +121,7 @@ func (d *Driver) Requests(method string) []any {
 	return append([]any(nil), d.requests[method]...)
 }
 
-// Start listens at Path, taking it over from whoever has it.
+// Start listens at Path, replacing any existing socket.
 func (d *Driver) Start() {
 	d.t.Helper()
 	if err := os.RemoveAll(d.Path); err != nil {
@@ -155,7 +155,7 @@ func (d *Driver) Start() {
 // Stop cuts every connection and removes the socket.
 func (d *Driver) Stop() { d.end(func(s *grpc.Server) { s.Stop() }) }
 
-// Shutdown is Stop in good order: calls in flight are answered first.
+// Shutdown is a graceful Stop: calls in flight complete first.
 func (d *Driver) Shutdown() { d.end(func(s *grpc.Server) { s.GracefulStop() }) }
 
 func (d *Driver) end(stop func(*grpc.Server)) {

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Mute listens on a unix socket, accepts connections and says first, then
-// nothing more. It returns the path.
+// Mute listens on a unix socket and returns its path. It writes first to each connection, and nothing
+// more.
 func Mute(t testing.TB, first string) string {
 	t.Helper()
 	path := SocketPath(t)
