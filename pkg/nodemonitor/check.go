@@ -140,8 +140,7 @@ func readName(path string) error {
 
 // kernelError is the kernel's part of an error alone: equal for all volumes that fail so.
 func kernelError(err error) string {
-	var errno unix.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		return errno.Error()
 	}
 	return err.Error()

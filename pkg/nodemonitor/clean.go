@@ -44,10 +44,10 @@ func (r *reporter) checkHold(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		left := attached
-		if !attached {
-			left, err = r.host.left(v.Handle, v.PV)
+		if attached {
+			continue
 		}
+		left, err := r.host.left(v.Handle, v.PV)
 		if err != nil {
 			return fmt.Errorf("looking for what is left of volume %s: %w", v.PV, err)
 		}

@@ -72,7 +72,7 @@ func (h *host) volumes() (map[volume.Handle][]place, error) {
 		path := filepath.Join(filepath.Dir(file), "mount")
 		if mount := mounts[path]; data != nil && mount != nil {
 			handle := volume.Handle(data.VolumeHandle)
-			found[handle] = append(found[handle], place{path: path, mount: mount, staging: h.staging(handle)})
+			found[handle] = append(found[handle], place{path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount")})
 		} else if mount != nil {
 			foreign = append(foreign, mount)
 		}
@@ -106,11 +106,6 @@ func (h *host) blockVolumes(found map[volume.Handle][]place) error {
 		}
 	}
 	return nil
-}
-
-// staging is where the kubelet has a volume mounted for all pods.
-func (h *host) staging(handle volume.Handle) string {
-	return filepath.Join(h.stagingDir(handle), "globalmount")
 }
 
 // staged reports whether the kubelet has not unstaged the volume yet, or that is not known.

@@ -279,23 +279,14 @@ func TestOfflineDevices(t *testing.T) {
 		"mirror lacks a disk":        {files: map[string]string{"sda/dm/uuid": "LVM-x\n", "sdb/device/state": "offline\n", "sdc/device/state": "running\n"}, links: map[string]string{"sda/slaves/sdb": "sdb", "sda/slaves/sdc": "sdc"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			root := t.TempDir()
+			root, must := t.TempDir(), (&node{t: t}).must
 			for file, content := range tc.files {
-				path := filepath.Join(root, file)
-				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				must(os.MkdirAll(filepath.Join(root, filepath.Dir(file)), 0o755))
+				must(os.WriteFile(filepath.Join(root, file), []byte(content), 0o600))
 			}
-			for link, target := range tc.links {
-				if err := os.MkdirAll(filepath.Dir(filepath.Join(root, link)), 0o755); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.Symlink(filepath.Join(root, target), filepath.Join(root, link)); err != nil {
-					t.Fatal(err)
-				}
+			for link, device := range tc.links {
+				must(os.MkdirAll(filepath.Join(root, filepath.Dir(link)), 0o755))
+				must(os.Symlink(filepath.Join(root, device), filepath.Join(root, link)))
 			}
 			if got := offline(filepath.Join(root, "sda")); got != tc.want {
 				t.Errorf("offline: %v, want %v", got, tc.want)

@@ -85,38 +85,32 @@ func (h *host) kubeletPath(path, staging, pv string) bool {
 // the errors of reading directories: what cannot be read is not absent.
 func find(elements ...string) ([]string, error) {
 	paths := []string{""}
-	for i, element := range elements {
+	for _, element := range elements {
 		var next []string
 		for _, path := range paths {
-			names := []string{element}
-			if element == "*" {
-				entries, err := os.ReadDir(path)
-				if err != nil && !gone(err) {
-					return nil, fmt.Errorf("reading a directory: %w", err)
-				}
-				names = nil
-				for _, entry := range entries {
-					names = append(names, entry.Name())
-				}
+			if element != "*" {
+				next = append(next, filepath.Join(path, element))
+				continue
 			}
-			for _, name := range names {
-				next = append(next, filepath.Join(path, name))
+			entries, err := os.ReadDir(path)
+			if err != nil && !gone(err) {
+				return nil, fmt.Errorf("reading a directory: %w", err)
+			}
+			for _, entry := range entries {
+				next = append(next, filepath.Join(path, entry.Name()))
 			}
 		}
 		paths = next
-		if i < len(elements)-1 {
-			continue
-		}
-		paths = nil
-		for _, path := range next {
-			if _, err := os.Lstat(path); err == nil {
-				paths = append(paths, path)
-			} else if !gone(err) {
-				return nil, fmt.Errorf("looking for a file: %w", err)
-			}
+	}
+	var existing []string
+	for _, path := range paths {
+		if _, err := os.Lstat(path); err == nil {
+			existing = append(existing, path)
+		} else if !gone(err) {
+			return nil, fmt.Errorf("checking for a file: %w", err)
 		}
 	}
-	return paths, nil
+	return existing, nil
 }
 
 func gone(err error) bool {

@@ -2,7 +2,6 @@ package nodemonitor
 
 import (
 	"fmt"
-	"time"
 
 	"k8s.io/component-base/metrics"
 )
@@ -53,10 +52,4 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 		}
 	}
 	return m, nil
-}
-
-// found notes how many volumes were found.
-func (m *instruments) found(volumes int, now time.Time) {
-	m.volumes.Set(float64(volumes))
-	m.lastChecked.Set(float64(now.Unix()))
 }

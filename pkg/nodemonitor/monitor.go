@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -82,9 +83,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 	if !m.resume(ctx) {
 		return nil
 	}
-	written := make(chan struct{})
-	go func() { defer close(written); m.reports.run(ctx) }()
-	defer func() { <-written }()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { m.reports.run(ctx) })
 
 	ticker := m.cfg.Clock.NewTicker(tick)
 	defer ticker.Stop()
@@ -100,7 +101,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 		m.states.unstage(m.host.staged, now)
 		m.states.expire(now)
 		results = m.examine(ctx, m.states.start(now))
-		m.report(now)
+		volumes := m.states.report(now)
+		m.metrics.failing.Set(float64(count(volumes)))
+		m.reports.set(volumes)
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
@@ -168,7 +171,8 @@ func (m *Monitor) find(ctx context.Context, now time.Time) (ok bool) {
 		return false
 	}
 	m.found.Store(now.UnixNano())
-	m.metrics.found(len(found), now)
+	m.metrics.volumes.Set(float64(len(found)))
+	m.metrics.lastChecked.Set(float64(now.Unix()))
 	if m.states.update(found, now) {
 		m.reports.volumeLeft()
 	}
@@ -192,24 +196,17 @@ func (m *Monitor) examine(ctx context.Context, due map[volume.Handle]*state) (re
 func (m *Monitor) check(ctx context.Context, handle volume.Handle, of *state, places []place) {
 	r := result{handle: handle, of: of}
 	responded := func() { of.responded.Store(true) }
-	if err := runner.Safely(func() error { r.condition = m.host.check(ctx, handle, places, responded); return nil }); err != nil {
-		r.unknown = true
-		m.metrics.errors.Inc()
-		klog.FromContext(ctx).Error(err, "Failed to examine a volume", "volumeHandle", handle)
-	}
+	err := runner.Recover(klog.FromContext(ctx).WithValues("volumeHandle", handle), m.metrics.errors, func() error {
+		r.condition = m.host.check(ctx, handle, places, responded)
+		return nil
+	})
+	r.unknown = err != nil
 	select {
 	case m.results <- r:
 	case <-ctx.Done():
 	}
 }
 
-func (m *Monitor) report(now time.Time) {
-	volumes, failing := m.states.report(now)
-	m.metrics.failing.Set(float64(count(volumes)))
-	m.reports.set(volumes, failing)
-}
-
-// count is how many volumes fail.
 func count(reports []volume.VolumeReport) (n int) {
 	for _, r := range reports {
 		if r.Condition != nil {

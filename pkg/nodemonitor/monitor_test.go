@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,10 +19,10 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 const (
@@ -38,6 +37,21 @@ var (
 	offlineDevice = failing(ReasonDeviceOffline, "the block device is offline")
 	readOnly      = damaged(ReasonReadOnly, "the filesystem has become read-only after an error")
 )
+
+func failingReport(c *volume.Condition, handles ...volume.Handle) volume.VolumeReport {
+	return volume.VolumeReport{Handles: handles, Condition: c}
+}
+
+func recoveredReport(handles ...volume.Handle) volume.VolumeReport {
+	return volume.VolumeReport{Handles: handles}
+}
+
+func manyHandles() (handles []volume.Handle) {
+	for i := range 300 {
+		handles = append(handles, volume.Handle(fmt.Sprintf("vol-%03d", i)))
+	}
+	return handles
+}
 
 // machine is a node whose volumes do as the test says.
 type machine struct {
@@ -110,7 +124,7 @@ func (m *machine) set(change func()) {
 type scene struct {
 	*machine
 	t       *testing.T
-	client  *fake.Clientset
+	client  *fakeapi.Server
 	monitor *Monitor
 	stop    func()
 }
@@ -124,7 +138,7 @@ func inScene(t *testing.T, handles []volume.Handle, test func(*scene)) {
 		for _, handle := range handles {
 			s.results[handle] = nil
 		}
-		s.client = fake.NewClientset(
+		s.client = fakeapi.New(
 			&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1", Annotations: map[string]string{"keep": "me"}}},
 			&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
 		s.start()
@@ -164,11 +178,7 @@ func (s *scene) pass(d time.Duration) {
 // report is what the CSINode says.
 func (s *scene) report() volume.NodeReport {
 	s.t.Helper()
-	node, err := s.client.Tracker().Get(storagev1.SchemeGroupVersion.WithResource("csinodes"), "", "n1")
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	annotations := node.(*storagev1.CSINode).Annotations
+	annotations := fakeapi.Get[storagev1.CSINode](s.client, "", "n1").Annotations
 	if annotations["keep"] != "me" {
 		s.t.Errorf("another annotation was changed: %v", annotations)
 	}
@@ -192,10 +202,7 @@ func (s *scene) hold(record volume.HoldRecord) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Annotations: map[string]string{volume.HoldKey(driver): value}}}
-	if err := s.client.Tracker().Update(v1.SchemeGroupVersion.WithResource("nodes"), node, ""); err != nil {
-		s.t.Fatal(err)
-	}
+	fakeapi.Edit(s.client, "", "n1", func(node *v1.Node) { node.Annotations = map[string]string{volume.HoldKey(driver): value} })
 }
 
 func TestAFailureIsReportedOnceItIsRepeated(t *testing.T) {
@@ -205,11 +212,11 @@ func TestAFailureIsReportedOnceItIsRepeated(t *testing.T) {
 		s.pass(DefaultInterval)
 		s.wantVolumes("after one error")
 		s.pass(repeated)
-		s.wantVolumes("after two", volume.VolumeReport{Handles: []volume.Handle{"a", "b"}, Condition: offlineDevice})
+		s.wantVolumes("after two", failingReport(offlineDevice, "a", "b"))
 		s.set(func() { s.results["a"] = nil })
 		s.pass(repeated)
 		s.wantVolumes("after a recovery",
-			volume.VolumeReport{Handles: []volume.Handle{"b"}, Condition: offlineDevice}, volume.VolumeReport{Handles: []volume.Handle{"a"}})
+			failingReport(offlineDevice, "b"), recoveredReport("a"))
 		s.set(func() { s.results["b"] = nil })
 		s.pass(keepRecovered + DefaultInterval)
 		s.wantVolumes("long after all have recovered")
@@ -237,7 +244,7 @@ func TestAVolumeThatDoesNotRespond(t *testing.T) {
 		s.set(func() { delete(s.hanging, "slow") })
 		close(slow)
 		s.pass(time.Hour)
-		s.wantVolumes("after an hour", volume.VolumeReport{Handles: []volume.Handle{"hangs"}, Condition: notResponding(DefaultTimeout)})
+		s.wantVolumes("after an hour", failingReport(notResponding(DefaultTimeout), "hangs"))
 		s.set(func() {
 			if n := s.checks["hangs"]; n != 2 {
 				t.Errorf("the volume was examined %d times, want once before it hung and once more", n)
@@ -246,7 +253,7 @@ func TestAVolumeThatDoesNotRespond(t *testing.T) {
 		})
 		close(hangs)
 		s.pass(time.Second)
-		s.wantVolumes("after it has responded", volume.VolumeReport{Handles: []volume.Handle{"hangs"}})
+		s.wantVolumes("after it has responded", recoveredReport("hangs"))
 	})
 }
 
@@ -257,7 +264,7 @@ func TestAVolumeIsMountedAgain(t *testing.T) {
 		defer close(hangs)
 		s.set(func() { s.hanging["a"] = hangs })
 		s.pass(DefaultInterval + DefaultTimeout + time.Second)
-		s.wantVolumes("while it hangs", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: notResponding(DefaultTimeout)})
+		s.wantVolumes("while it hangs", failingReport(notResponding(DefaultTimeout), "a"))
 		s.set(func() { delete(s.hanging, "a"); s.mounts["a"]++ })
 		s.pass(time.Hour)
 		s.wantVolumes("once it is mounted again")
@@ -266,10 +273,7 @@ func TestAVolumeIsMountedAgain(t *testing.T) {
 
 // To list the volumes takes its time where there are many: it is not done for each.
 func TestManyVolumesRecoverAtOnce(t *testing.T) {
-	var handles []volume.Handle
-	for i := range 300 {
-		handles = append(handles, volume.Handle(fmt.Sprintf("vol-%03d", i)))
-	}
+	handles := manyHandles()
 	inScene(t, handles, func(s *scene) {
 		set := func(c *volume.Condition) {
 			s.set(func() {
@@ -295,10 +299,7 @@ func TestManyVolumesRecoverAtOnce(t *testing.T) {
 
 // A driver has a long message of its own for each volume: more than an annotation holds.
 func TestLongMessagesAreLeftOut(t *testing.T) {
-	var handles []volume.Handle
-	for i := range 300 {
-		handles = append(handles, volume.Handle(fmt.Sprintf("vol-%03d", i)))
-	}
+	handles := manyHandles()
 	inScene(t, handles, func(s *scene) {
 		s.set(func() {
 			for _, handle := range handles {
@@ -321,7 +322,7 @@ func TestAFailedVolumeIsUnmounted(t *testing.T) {
 		s.pass(DefaultInterval + repeated)
 		s.set(func() { clear(s.results) })
 		s.pass(DefaultInterval)
-		s.wantVolumes("once both are unmounted", volume.VolumeReport{Handles: []volume.Handle{"damaged"}})
+		s.wantVolumes("once both are unmounted", recoveredReport("damaged"))
 	})
 }
 
@@ -335,10 +336,10 @@ func TestADamagedMountIsReportedUntilItIsUnstaged(t *testing.T) {
 		s.stop()
 		s.start()
 		s.pass(time.Hour)
-		s.wantVolumes("without a pod, also after a restart", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: readOnly})
+		s.wantVolumes("without a pod, also after a restart", failingReport(readOnly, "a"))
 		s.set(func() { clear(s.remains) })
 		s.pass(DefaultInterval)
-		s.wantVolumes("once it is unstaged", volume.VolumeReport{Handles: []volume.Handle{"a"}})
+		s.wantVolumes("once it is unstaged", recoveredReport("a"))
 	})
 }
 
@@ -364,7 +365,7 @@ func TestAVolumeRecoversWhileNoMonitorRuns(t *testing.T) {
 		})
 		s.start()
 		s.pass(DefaultInterval + repeated)
-		s.wantVolumes("after the restart", volume.VolumeReport{Handles: []volume.Handle{"a"}})
+		s.wantVolumes("after the restart", recoveredReport("a"))
 	})
 }
 
@@ -390,7 +391,7 @@ func TestAHangOutweighsDamage(t *testing.T) {
 		defer close(hang)
 		s.set(func() { s.hanging["a"] = hang })
 		s.pass(time.Minute)
-		s.wantVolumes("while it hangs", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: notResponding(DefaultTimeout)})
+		s.wantVolumes("while it hangs", failingReport(notResponding(DefaultTimeout), "a"))
 	})
 }
 
@@ -416,12 +417,10 @@ func TestAReportThatCannotBeWritten(t *testing.T) {
 		if err := s.monitor.Ready(); err != nil {
 			t.Errorf("not ready after the first report: %v", err)
 		}
-		var away sync.Once
+		var failed atomic.Bool
 		refused := errors.New("the server is away")
 		s.client.PrependReactor("patch", "csinodes", func(clienttesting.Action) (bool, runtime.Object, error) {
-			var err error
-			away.Do(func() { err = refused })
-			return err != nil, nil, err
+			return !failed.Swap(true), nil, refused
 		})
 		s.set(func() { s.results["a"] = offlineDevice })
 		s.pass(DefaultInterval + 2*tick)
@@ -429,7 +428,7 @@ func TestAReportThatCannotBeWritten(t *testing.T) {
 			t.Errorf("ready returns %v, want %v", err, refused)
 		}
 		s.pass(retryFirst)
-		s.wantVolumes("after a second try", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: offlineDevice})
+		s.wantVolumes("after a second try", failingReport(offlineDevice, "a"))
 		if err := s.monitor.Ready(); err != nil {
 			t.Error(err)
 		}
@@ -442,12 +441,9 @@ func TestTheListOfVolumesCannotBeRead(t *testing.T) {
 	inScene(t, []volume.Handle{"a"}, func(s *scene) {
 		s.set(func() { s.results["a"] = offlineDevice })
 		s.pass(DefaultInterval + repeated)
-		failed := maps.Clone(s.results)
-		s.set(func() {
-			s.err, s.results = errors.New("no mount table"), map[volume.Handle]*volume.Condition{"a": offlineDevice}
-		})
+		s.set(func() { s.err = errors.New("no mount table") })
 		s.pass(time.Minute)
-		s.wantVolumes("while nothing can be read", volume.VolumeReport{Handles: []volume.Handle{"a"}, Condition: failed["a"]})
+		s.wantVolumes("while nothing can be read", failingReport(offlineDevice, "a"))
 		if s.monitor.Alive() == nil {
 			t.Error("alive though no volumes have been found for a minute")
 		}
@@ -464,11 +460,8 @@ func TestCleanVolumes(t *testing.T) {
 			{PV: "pv-a", Handle: "a", Fenced: true}, {PV: "pv-b", Handle: "b", Fenced: true}, {PV: "pv-c", Handle: "c", Fenced: true},
 			{PV: "pv-d", Handle: "d"},
 		}})
-		attachments := storagev1.SchemeGroupVersion.WithResource("volumeattachments")
 		const ofC = "csi-3901cccbefafcd52d7a406b697cc54071c32d115d72af1b56df9ea790511fa4b" // as Kubernetes calls it
-		if err := s.client.Tracker().Create(attachments, &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: ofC}}, ""); err != nil {
-			t.Fatal(err)
-		}
+		s.client.Add(&storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: ofC}})
 		s.set(func() { s.remains["b"] = true; delete(s.results, "a") })
 		s.pass(DefaultInterval)
 		clean := func(when string, handles ...volume.Handle) {
@@ -488,9 +481,7 @@ func TestCleanVolumes(t *testing.T) {
 		s.set(func() { s.remains["b"] = false })
 		s.pass(holdEvery)
 		clean("once b is unmounted", "a", "b")
-		if err := s.client.Tracker().Delete(attachments, "", ofC); err != nil {
-			t.Fatal(err)
-		}
+		fakeapi.Delete[storagev1.VolumeAttachment](s.client, "", ofC)
 		s.pass(holdEvery)
 		clean("once c is detached", "a", "b", "c")
 	})
@@ -501,9 +492,9 @@ func TestConfigNamesWhatIsWrong(t *testing.T) {
 		"nodemonitor: DriverName is missing":                  {},
 		"nodemonitor: NodeName is missing":                    {DriverName: driver},
 		"nodemonitor: Client is missing":                      {DriverName: driver, NodeName: "n1"},
-		`nodemonitor: KubeletDir "x" is not an absolute path`: {DriverName: driver, NodeName: "n1", Client: fake.NewClientset(), KubeletDir: "x"},
-		"nodemonitor: Interval is 10ms, must be at least 1s":  {DriverName: driver, NodeName: "n1", Client: fake.NewClientset(), Interval: 10 * time.Millisecond},
-		"nodemonitor: Timeout is -1s, must be at least 1s":    {DriverName: driver, NodeName: "n1", Client: fake.NewClientset(), Timeout: -time.Second},
+		`nodemonitor: KubeletDir "x" is not an absolute path`: {DriverName: driver, NodeName: "n1", Client: fakeapi.New(), KubeletDir: "x"},
+		"nodemonitor: Interval is 10ms, must be at least 1s":  {DriverName: driver, NodeName: "n1", Client: fakeapi.New(), Interval: 10 * time.Millisecond},
+		"nodemonitor: Timeout is -1s, must be at least 1s":    {DriverName: driver, NodeName: "n1", Client: fakeapi.New(), Timeout: -time.Second},
 	} {
 		if _, err := New(cfg); err == nil || err.Error() != want {
 			t.Errorf("New: %v, want %s", err, want)

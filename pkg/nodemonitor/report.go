@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -42,7 +43,6 @@ type reporter struct {
 	mu sync.Mutex
 	// volumes is what is to be reported, and failing whether any of them fails.
 	volumes []volume.VolumeReport
-	failing bool
 	// holdAt is when the node's hold is to be read, zero for never, and holdUntil until when
 	// that goes on though the node is not held.
 	holdAt, holdUntil time.Time
@@ -53,12 +53,11 @@ type reporter struct {
 	clean     []volume.CleanVolume
 	written   volume.NodeReport
 	writtenAt time.Time
-	retry     time.Duration
 }
 
 func newReporter(cfg Config, metrics *instruments, host finder) *reporter {
 	r := &reporter{
-		cfg: cfg, metrics: metrics, host: host, changed: make(chan struct{}, 1), retry: retryFirst,
+		cfg: cfg, metrics: metrics, host: host, changed: make(chan struct{}, 1),
 		err: errors.New("no report was written yet"),
 	}
 	r.volumeLeft() // while no monitor ran
@@ -82,11 +81,11 @@ func (r *reporter) last(ctx context.Context) (volume.NodeReport, error) {
 }
 
 // set replaces what is to be reported.
-func (r *reporter) set(volumes []volume.VolumeReport, failing bool) {
+func (r *reporter) set(volumes []volume.VolumeReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !reflect.DeepEqual(r.volumes, volumes) {
-		r.volumes, r.failing = volumes, failing
+		r.volumes = volumes
 		r.wake()
 	}
 }
@@ -118,6 +117,7 @@ func (r *reporter) ready() error {
 func (r *reporter) run(ctx context.Context) {
 	timer := r.cfg.Clock.NewTimer(0)
 	defer timer.Stop()
+	failures := 0
 	for {
 		select {
 		case <-ctx.Done():
@@ -128,10 +128,11 @@ func (r *reporter) run(ctx context.Context) {
 		pause, err := r.step(ctx)
 		if err != nil && ctx.Err() == nil {
 			r.metrics.reports.WithLabelValues("failed").Inc()
-			klog.FromContext(ctx).Error(err, "Failed to report the volumes of this node, retrying", "after", r.retry)
-			pause, r.retry = r.retry, min(2*r.retry, retryMax)
+			failures++
+			pause = backoff.Exponential(retryFirst, retryMax, failures)
+			klog.FromContext(ctx).Error(err, "Failed to report the volumes of this node, retrying", "after", pause)
 		} else {
-			r.retry = retryFirst
+			failures = 0
 		}
 		timer.Stop()
 		if pause > 0 {
@@ -150,8 +151,10 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	// Without the hold the volumes are reported all the same.
 	holdErr := r.checkHold(ctx)
 	r.mu.Lock()
-	report, failing, holdAt := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean}, r.failing, r.holdAt
+	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean}
+	holdAt := r.holdAt
 	r.mu.Unlock()
+	failing := count(report.Volumes) > 0
 	now := r.cfg.Clock.Now()
 	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean)
 	if r.writtenAt.IsZero() || !same || failing && now.Sub(r.writtenAt) >= refresh {

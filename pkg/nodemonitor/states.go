@@ -198,7 +198,7 @@ func (v *state) recovered(now time.Time) bool {
 }
 
 // report lists the volumes that fail, or have recovered lately, by condition.
-func (s *states) report(now time.Time) (reports []volume.VolumeReport, failing bool) {
+func (s *states) report(now time.Time) (reports []volume.VolumeReport) {
 	byCondition := map[volume.Condition][]volume.Handle{}
 	var recovered []volume.Handle
 	for handle, v := range s.volumes {
@@ -221,5 +221,5 @@ func (s *states) report(now time.Time) (reports []volume.VolumeReport, failing b
 		slices.Sort(recovered)
 		reports = append(reports, volume.VolumeReport{Handles: recovered})
 	}
-	return reports, len(conditions) > 0
+	return reports
 }
