@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -146,4 +147,40 @@ func (h *host) mountTable() (map[string]*mountinfo.Info, error) {
 		table[mount.Mountpoint] = mount
 	}
 	return table, nil
+}
+
+// find lists the files at a path of which some elements are "*". Unlike filepath.Glob it returns
+// the errors of reading directories: what cannot be read is not absent.
+func find(elements ...string) ([]string, error) {
+	paths := []string{""}
+	for _, element := range elements {
+		var next []string
+		for _, path := range paths {
+			if element != "*" {
+				next = append(next, filepath.Join(path, element))
+				continue
+			}
+			entries, err := os.ReadDir(path)
+			if err != nil && !gone(err) {
+				return nil, fmt.Errorf("reading a directory: %w", err)
+			}
+			for _, entry := range entries {
+				next = append(next, filepath.Join(path, entry.Name()))
+			}
+		}
+		paths = next
+	}
+	var existing []string
+	for _, path := range paths {
+		if _, err := os.Lstat(path); err == nil {
+			existing = append(existing, path)
+		} else if !gone(err) {
+			return nil, fmt.Errorf("checking for a file: %w", err)
+		}
+	}
+	return existing, nil
+}
+
+func gone(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ESRCH)
 }

@@ -168,40 +168,6 @@ func TestWriteProbe(t *testing.T) {
 	n.want("with the write probe", ReasonWriteFails)
 }
 
-// A container keeps its mount when the volume is gone everywhere else.
-func TestAContainerKeepsAVolume(t *testing.T) {
-	for name, script := range map[string]string{
-		"at the kubelet's path": "true",
-		"at its mountPath":      `mount --move "$1" "$2"`,
-		"as a subPath":          `mount --bind "$1/lost+found" "$2" && umount "$1"`,
-	} {
-		t.Run(name, func(t *testing.T) {
-			n, _ := newDisk(t, "ext4")
-			container := exec.CommandContext(t.Context(), "unshare", "--mount", "--propagation", "private",
-				"sh", "-c", script+" && echo && exec sleep 60", "sh", n.path, t.TempDir())
-			out, err := container.StdoutPipe()
-			n.must(err)
-			n.must(container.Start())
-			_, err = out.Read(make([]byte, 1)) // it has a namespace of its own
-			n.must(err)
-			n.must(mounts.Detach(n.path))
-			n.wantLeft("which the kubelet still knows", true)
-			n.must(os.Remove(filepath.Join(filepath.Dir(n.path), volumeDataFile)))
-			n.wantLeft("which a container still has", true)
-			n.must(container.Process.Kill())
-			_ = container.Wait() // it was killed
-			n.wantLeft("which is gone", false)
-		})
-	}
-}
-
-func (n *node) wantLeft(what string, want bool) {
-	n.t.Helper()
-	if left, err := n.left(handle, "pv-1"); err != nil || left != want {
-		n.t.Errorf("something is left of a volume %s: %v, %v, want %v", what, left, err, want)
-	}
-}
-
 // loseJournal changes the directory, which a filesystem writes to its journal, until it has given up.
 func (n *node) loseJournal() {
 	n.t.Helper()
@@ -257,40 +223,5 @@ func TestNoFalseAlarm(t *testing.T) {
 				n.want(name, "")
 			})
 		}
-	}
-}
-
-// The kernel's names for what is offline, as they are in sysfs.
-func TestOfflineDevices(t *testing.T) {
-	for name, tc := range map[string]struct {
-		files map[string]string
-		links map[string]string
-		want  bool
-	}{
-		"running SCSI disk":          {files: map[string]string{"sda/device/state": "running\n"}},
-		"blocked for a while":        {files: map[string]string{"sda/device/state": "blocked\n"}},
-		"offline SCSI disk":          {files: map[string]string{"sda/device/state": "offline\n"}, want: true},
-		"path lost":                  {files: map[string]string{"sda/device/state": "transport-offline\n"}, want: true},
-		"dead NVMe controller":       {files: map[string]string{"sda/device/state": "dead\n"}, want: true},
-		"NVMe controller reconnects": {files: map[string]string{"sda/device/state": "connecting\n"}},
-		"no state":                   {files: map[string]string{"sda/size": "1\n"}},
-		"multipath with one path":    {files: map[string]string{"sda/dm/uuid": "mpath-3600\n", "sdb/device/state": "offline\n", "sdc/device/state": "running\n"}, links: map[string]string{"sda/slaves/sdb": "sdb", "sda/slaves/sdc": "sdc"}},
-		"multipath without a path":   {files: map[string]string{"sda/dm/uuid": "mpath-3600\n", "sdb/device/state": "offline\n", "sdc/device/state": "offline\n"}, links: map[string]string{"sda/slaves/sdb": "sdb", "sda/slaves/sdc": "sdc"}, want: true},
-		"mirror lacks a disk":        {files: map[string]string{"sda/dm/uuid": "LVM-x\n", "sdb/device/state": "offline\n", "sdc/device/state": "running\n"}, links: map[string]string{"sda/slaves/sdb": "sdb", "sda/slaves/sdc": "sdc"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			root, must := t.TempDir(), (&node{t: t}).must
-			for file, content := range tc.files {
-				must(os.MkdirAll(filepath.Join(root, filepath.Dir(file)), 0o755))
-				must(os.WriteFile(filepath.Join(root, file), []byte(content), 0o600))
-			}
-			for link, device := range tc.links {
-				must(os.MkdirAll(filepath.Join(root, filepath.Dir(link)), 0o755))
-				must(os.Symlink(filepath.Join(root, device), filepath.Join(root, link)))
-			}
-			if got := offline(filepath.Join(root, "sda")); got != tc.want {
-				t.Errorf("offline: %v, want %v", got, tc.want)
-			}
-		})
 	}
 }

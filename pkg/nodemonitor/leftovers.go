@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -81,38 +84,73 @@ func (h *host) kubeletPath(path, staging, pv string) bool {
 	return inPod || strings.Contains(path, staging+"/") || strings.Contains(path, filepath.Join(h.kubeletDir, blockVolumes, "publish", pv)+"/")
 }
 
-// find lists the files at a path of which some elements are "*". Unlike filepath.Glob it returns
-// the errors of reading directories: what cannot be read is not absent.
-func find(elements ...string) ([]string, error) {
-	paths := []string{""}
-	for _, element := range elements {
-		var next []string
-		for _, path := range paths {
-			if element != "*" {
-				next = append(next, filepath.Join(path, element))
-				continue
-			}
-			entries, err := os.ReadDir(path)
-			if err != nil && !gone(err) {
-				return nil, fmt.Errorf("reading a directory: %w", err)
-			}
-			for _, entry := range entries {
-				next = append(next, filepath.Join(path, entry.Name()))
-			}
-		}
-		paths = next
-	}
-	var existing []string
-	for _, path := range paths {
-		if _, err := os.Lstat(path); err == nil {
-			existing = append(existing, path)
-		} else if !gone(err) {
-			return nil, fmt.Errorf("checking for a file: %w", err)
-		}
-	}
-	return existing, nil
+// keepFilesystem is how long the filesystem of a volume is remembered after it was last needed.
+// A held node needs it each minute, but only while it reaches the API server.
+const keepFilesystem = 24 * time.Hour
+
+// filesystem identifies what a volume has mounted, wherever that is: a pod's container has it at
+// its mountPath, which names neither the volume nor the kubelet's directory.
+type filesystem struct {
+	major, minor         int
+	fsType, source, root string
 }
 
-func gone(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ESRCH)
+func filesystemOf(m *mountinfo.Info) filesystem {
+	return filesystem{m.Major, m.Minor, m.FSType, m.Source, m.Root}
+}
+
+// mountedBy reports whether m is a mount of the filesystem, or of a subPath in it. NFS shows a
+// subPath in the source, others in the root.
+func (f filesystem) mountedBy(m *mountinfo.Info) bool {
+	within := func(path, top string) bool { return strings.HasPrefix(path+"/", strings.TrimSuffix(top, "/")+"/") }
+	return m.Major == f.major && m.Minor == f.minor && m.FSType == f.fsType && within(m.Source, f.source) && within(m.Root, f.root)
+}
+
+// knownFilesystems remembers the volume of each filesystem, also after the kubelet has forgotten
+// it. The kernel reuses device numbers, so the last volume counts.
+type knownFilesystems struct {
+	mu     sync.Mutex
+	owners map[filesystem]*owner
+}
+
+type owner struct {
+	handle volume.Handle
+	needed time.Time
+}
+
+// update notes the driver's volumes that are mounted now; foreign are the mounts of other drivers.
+func (k *knownFilesystems) update(found map[volume.Handle][]place, foreign []*mountinfo.Info) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.owners == nil {
+		k.owners = map[filesystem]*owner{}
+	}
+	now := time.Now()
+	maps.DeleteFunc(k.owners, func(_ filesystem, o *owner) bool { return now.Sub(o.needed) > keepFilesystem })
+	for _, m := range foreign {
+		delete(k.owners, filesystemOf(m))
+	}
+	for handle, places := range found {
+		for _, p := range places {
+			k.owners[filesystemOf(p.mount)] = &owner{handle, now}
+		}
+	}
+}
+
+func (k *knownFilesystems) of(handle volume.Handle) (filesystems []filesystem) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for f, o := range k.owners {
+		if o.handle == handle {
+			o.needed = time.Now()
+			filesystems = append(filesystems, f)
+		}
+	}
+	return filesystems
+}
+
+func (k *knownFilesystems) forget(handle volume.Handle) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	maps.DeleteFunc(k.owners, func(_ filesystem, o *owner) bool { return o.handle == handle })
 }

@@ -1,0 +1,200 @@
+package nodemonitor
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/moby/sys/mountinfo"
+	"go.uber.org/goleak"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
+)
+
+const (
+	driver = "csi.example.com"
+	// repeated is how long after a first failure a second one is reported.
+	repeated = 3 * tick
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+var (
+	offlineDevice = failing(ReasonDeviceOffline, "the block device is offline")
+	readOnly      = damaged(ReasonReadOnly, "the filesystem has become read-only after an error")
+)
+
+func failingReport(c *volume.Condition, handles ...volume.Handle) volume.VolumeReport {
+	return volume.VolumeReport{Handles: handles, Condition: c}
+}
+
+func recoveredReport(handles ...volume.Handle) volume.VolumeReport {
+	return volume.VolumeReport{Handles: handles}
+}
+
+func manyHandles() (handles []volume.Handle) {
+	for i := range 300 {
+		handles = append(handles, volume.Handle(fmt.Sprintf("vol-%03d", i)))
+	}
+	return handles
+}
+
+// machine is a node whose volumes do as the test says.
+type machine struct {
+	mu      sync.Mutex
+	results map[volume.Handle]*volume.Condition
+	// hanging examinations return when the channel is closed.
+	hanging map[volume.Handle]chan struct{}
+	checks  map[volume.Handle]int
+	// latency is that of each of three probes.
+	latency time.Duration
+	// once are volumes whose next examination alone fails.
+	once    map[volume.Handle]bool
+	remains map[volume.Handle]bool
+	// mounts are the IDs of the mounts, and finds how often they were listed.
+	mounts map[volume.Handle]int
+	finds  int
+	err    error
+}
+
+func (m *machine) volumes() (map[volume.Handle][]place, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.finds++
+	found := map[volume.Handle][]place{}
+	for handle := range m.results {
+		found[handle] = []place{{path: "/" + string(handle), mount: &mountinfo.Info{ID: m.mounts[handle]}}}
+	}
+	return found, m.err
+}
+
+func (m *machine) check(_ context.Context, handle volume.Handle, _ []place, responded func()) *volume.Condition {
+	m.mu.Lock()
+	m.checks[handle]++
+	hanging, latency := m.hanging[handle], m.latency
+	m.mu.Unlock()
+	for range 3 {
+		time.Sleep(latency)
+		responded()
+	}
+	if hanging != nil {
+		<-hanging
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.once[handle] {
+		delete(m.once, handle)
+		return offlineDevice
+	}
+	return m.results[handle]
+}
+
+func (m *machine) left(handle volume.Handle, _ string) (bool, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.remains[handle], m.err
+}
+
+func (m *machine) staged(handle volume.Handle) bool {
+	left, _ := m.left(handle, "")
+	return left
+}
+
+func (m *machine) set(change func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change()
+}
+
+// scene is a Monitor on a machine, in a bubble of synctest.
+type scene struct {
+	*machine
+	t       *testing.T
+	client  *fakeapi.Server
+	monitor *Monitor
+	stop    func()
+}
+
+func inScene(t *testing.T, handles []volume.Handle, test func(*scene)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &scene{t: t, machine: &machine{
+			results: map[volume.Handle]*volume.Condition{}, hanging: map[volume.Handle]chan struct{}{},
+			checks: map[volume.Handle]int{}, once: map[volume.Handle]bool{}, remains: map[volume.Handle]bool{}, mounts: map[volume.Handle]int{},
+		}}
+		for _, handle := range handles {
+			s.results[handle] = nil
+		}
+		s.client = fakeapi.New(
+			&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1", Annotations: map[string]string{"keep": "me"}}},
+			&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
+		s.start()
+		defer func() { s.stop() }()
+		synctest.Wait()
+		test(s)
+	})
+}
+
+// start runs a new Monitor.
+func (s *scene) start() {
+	t := s.t
+	cfg := Config{DriverName: driver, NodeName: "n1", Client: s.client}
+	if err := cfg.complete(); err != nil {
+		t.Fatal(err)
+	}
+	var err error
+	if s.monitor, err = newMonitor(cfg, s.machine); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- s.monitor.Run(ctx) }()
+	s.stop = func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func (s *scene) pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// report is what the CSINode says.
+func (s *scene) report() volume.NodeReport {
+	s.t.Helper()
+	annotations := fakeapi.Get[storagev1.CSINode](s.client, "", "n1").Annotations
+	if annotations["keep"] != "me" {
+		s.t.Errorf("another annotation was changed: %v", annotations)
+	}
+	report, err := volume.ParseNodeReport(annotations[volume.NodeReportKey(driver)])
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return report
+}
+
+func (s *scene) wantVolumes(when string, want ...volume.VolumeReport) {
+	s.t.Helper()
+	if diff := cmp.Diff(want, s.report().Volumes); diff != "" {
+		s.t.Errorf("%s the report differs (-want +got):\n%s", when, diff)
+	}
+}
+
+// hold holds the node for volumes.
+func (s *scene) hold(record volume.HoldRecord) {
+	value, err := record.Encode()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	fakeapi.Edit(s.client, "", "n1", func(node *v1.Node) { node.Annotations = map[string]string{volume.HoldKey(driver): value} })
+}
