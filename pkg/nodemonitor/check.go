@@ -21,13 +21,13 @@ import (
 const (
 	// ReasonNotResponding: a system call on the volume has not returned in time.
 	ReasonNotResponding = "NotResponding"
-	// ReasonDeviceOffline: the kernel has given the block device up.
+	// ReasonDeviceOffline: the kernel has set the block device offline, or removed it.
 	ReasonDeviceOffline = "DeviceOffline"
 	// ReasonDeviceFails: reading from the block device returns errors.
 	ReasonDeviceFails = "DeviceFails"
 	// ReasonReadOnly: the filesystem has become read-only after an error.
 	ReasonReadOnly = "FilesystemReadOnly"
-	// ReasonMountBroken: the storage may be well, but what is mounted is of no use any more.
+	// ReasonMountBroken: the mount is unusable, though the storage may be healthy.
 	ReasonMountBroken = "MountBroken"
 	// ReasonFilesystemFails: the filesystem returns errors.
 	ReasonFilesystemFails = "FilesystemFails"
@@ -39,29 +39,29 @@ func failing(reason, message string) *volume.Condition {
 	return &volume.Condition{Kind: volume.Inaccessible, Reason: reason, Message: message}
 }
 
-// damaged is the condition of a volume that a new mount would mend.
+// damaged is the condition of a volume that a remount would fix.
 func damaged(reason, message string) *volume.Condition {
 	return &volume.Condition{Kind: volume.Damaged, Reason: reason, Message: message}
 }
 
-// check examines a volume at each of its places, and returns the first thing that is wrong.
-// It may never return: system calls on storage that fails can hang. responded is called after
-// each probe, so that the delays of slow storage do not add up to a timeout.
-func (h *host) check(ctx context.Context, handle volume.Handle, places []place, responded func()) *volume.Condition {
-	for _, p := range places {
-		for _, probe := range []func(place) *volume.Condition{h.checkDevice, checkReadOnly, checkStatfs, checkDirectory, h.checkWrite} {
-			if condition := probe(p); condition != nil {
+// check probes a volume at each of its targets, and returns the first failure. It may never return,
+// because system calls on failing storage can hang. It calls responded after each probe, so that the
+// delays of slow storage do not add up to a timeout.
+func (h *host) check(ctx context.Context, handle volume.Handle, targets []target, responded func()) *volume.Condition {
+	for _, t := range targets {
+		for _, probe := range []func(target) *volume.Condition{h.checkDevice, checkReadOnly, checkStatfs, checkDirectory, h.checkWrite} {
+			if condition := probe(t); condition != nil {
 				return condition
 			}
 			responded()
 		}
 	}
-	return h.askDriver(ctx, handle, places[0])
+	return h.checkDriver(ctx, handle, targets[0])
 }
 
-// unknowable reports whether an error says nothing about the volume: the process lacks something,
-// or the call does not exist there.
-func unknowable(err error) bool {
+// inconclusive reports whether an error is not the volume's: the process lacks a permission or
+// resource, or the call is unsupported.
+func inconclusive(err error) bool {
 	for _, errno := range []unix.Errno{
 		unix.EACCES, unix.EPERM, unix.EMFILE, unix.ENFILE, unix.ENOMEM, unix.EINTR, unix.EINVAL, unix.ENOSYS, unix.EOPNOTSUPP,
 		unix.ENOENT, // it was unmounted meanwhile
@@ -73,14 +73,14 @@ func unknowable(err error) bool {
 	return false
 }
 
-// checkReadOnly finds a filesystem that the kernel has made read-only. Where read-only
-// was asked for, the mount itself is so too, and the volume is never reported.
-func checkReadOnly(p place) *volume.Condition {
-	if p.mount == nil || hasOption(p.mount.Options, "ro") {
+// checkReadOnly detects a filesystem that the kernel has made read-only. A volume that was requested
+// read-only has "ro" on the mount itself, and is never reported.
+func checkReadOnly(t target) *volume.Condition {
+	if t.mount == nil || hasOption(t.mount.Options, "ro") {
 		return nil
 	}
-	// Since Linux 6.13 ext4 goes on showing rw, and adds emergency_ro.
-	if hasOption(p.mount.VFSOptions, "emergency_ro") || hasOption(p.mount.VFSOptions, "ro") && writableTypes[p.mount.FSType] {
+	// Since Linux 6.13, ext4 keeps rw and adds emergency_ro.
+	if hasOption(t.mount.VFSOptions, "emergency_ro") || hasOption(t.mount.VFSOptions, "ro") && writableTypes[t.mount.FSType] {
 		return damaged(ReasonReadOnly, "the filesystem has become read-only after an error")
 	}
 	return nil
@@ -90,36 +90,36 @@ func hasOption(options, option string) bool {
 	return slices.Contains(strings.Split(options, ","), option)
 }
 
-// writableTypes are the filesystems that are read-only only if that was asked for, or after an
-// error. Others, such as squashfs, always are, and are mounted without asking for it.
+// writableTypes are read-only only on request or after an error. Others, such as squashfs, are always
+// read-only.
 var writableTypes = map[string]bool{"ext2": true, "ext3": true, "ext4": true, "xfs": true, "btrfs": true, "f2fs": true}
 
-// checkStatfs asks the filesystem for its size. On a block device that may be answered from
-// memory, on a network it needs the server.
-func checkStatfs(p place) *volume.Condition {
-	if p.mount == nil {
+// checkStatfs calls statfs. A local filesystem may answer from memory, but a network filesystem needs
+// its server.
+func checkStatfs(t target) *volume.Condition {
+	if t.mount == nil {
 		return nil
 	}
-	return filesystemCondition(p, unix.Statfs(p.path, &unix.Statfs_t{}))
+	return filesystemCondition(t, unix.Statfs(t.path, &unix.Statfs_t{}))
 }
 
-// checkDirectory reads a name in the top directory, which an XFS that was shut down refuses.
-func checkDirectory(p place) *volume.Condition {
-	if p.mount == nil {
+// checkDirectory reads the top directory, which fails on an XFS that has shut down.
+func checkDirectory(t target) *volume.Condition {
+	if t.mount == nil {
 		return nil
 	}
-	return filesystemCondition(p, readName(p.path))
+	return filesystemCondition(t, readName(t.path))
 }
 
-// filesystemCondition is what the result of a call on the filesystem means.
-func filesystemCondition(p place, err error) *volume.Condition {
+// filesystemCondition converts the error of a filesystem call.
+func filesystemCondition(t target, err error) *volume.Condition {
 	switch {
-	case err == nil, unknowable(err):
+	case err == nil, inconclusive(err):
 		return nil
 	case errors.Is(err, unix.ENOTCONN), errors.Is(err, unix.ESTALE), errors.Is(err, unix.ECONNABORTED):
-		return damaged(ReasonMountBroken, "the mount is of no use any more: "+kernelError(err))
-	case p.mount.Major != 0:
-		// The device has not failed just before.
+		return damaged(ReasonMountBroken, "the mount is no longer usable: "+kernelError(err))
+	case t.mount.Major != 0:
+		// checkDevice has just passed, so only the filesystem is broken.
 		return damaged(ReasonMountBroken, "the filesystem was shut down: "+kernelError(err))
 	default:
 		return failing(ReasonFilesystemFails, "the filesystem returns errors: "+kernelError(err))
@@ -138,7 +138,7 @@ func readName(path string) error {
 	return nil
 }
 
-// kernelError is the kernel's part of an error alone: equal for all volumes that fail so.
+// kernelError returns only the errno text, so that volumes with the same failure share one message.
 func kernelError(err error) string {
 	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		return errno.Error()
@@ -146,19 +146,17 @@ func kernelError(err error) string {
 	return err.Error()
 }
 
-// probeFile is what the write probe writes, and removes again: some databases start in an empty
-// directory only.
+// probeFile is removed after each write probe, because some databases start only in an empty directory.
 const probeFile = ".ha-sidecar-probe"
 
-// checkWrite writes a few bytes and waits until the storage has them. A full volume is none
-// that fails.
-func (h *host) checkWrite(p place) *volume.Condition {
-	if !h.writeProbe || p.mount == nil || hasOption(p.mount.Options, "ro") || hasOption(p.mount.VFSOptions, "ro") {
+// checkWrite writes and syncs a few bytes. A full volume is not a failure.
+func (h *host) checkWrite(t target) *volume.Condition {
+	if !h.writeProbe || t.mount == nil || hasOption(t.mount.Options, "ro") || hasOption(t.mount.VFSOptions, "ro") {
 		return nil
 	}
-	err := writeSynced(p.path)
+	err := writeSynced(t.path)
 	switch {
-	case err == nil, unknowable(err), errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT), errors.Is(err, unix.ELOOP):
+	case err == nil, inconclusive(err), errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT), errors.Is(err, unix.ELOOP):
 		return nil
 	case errors.Is(err, unix.EROFS):
 		return damaged(ReasonReadOnly, "the filesystem has become read-only after an error")
@@ -166,13 +164,13 @@ func (h *host) checkWrite(p place) *volume.Condition {
 	return failing(ReasonWriteFails, "writing to the volume fails: "+kernelError(err))
 }
 
-// writeSynced writes to what is mounted at path, and not below it if that was unmounted.
+// writeSynced writes to the mount at path, but not to the underlying directory if it was unmounted.
 func writeSynced(path string) error {
 	var mounted, below unix.Stat_t
 	if err := errors.Join(unix.Stat(path, &mounted), unix.Stat(filepath.Dir(path), &below)); err != nil || mounted.Dev == below.Dev {
 		return err
 	}
-	// The volume is the user's: a link there must not lead the write elsewhere.
+	// Users control the volume's content, so never follow a symlink.
 	name := filepath.Join(path, probeFile)
 	file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
@@ -186,17 +184,17 @@ func writeSynced(path string) error {
 	return err
 }
 
-// askTimeout bounds a call to the driver: one that hangs is no volume that does.
-const askTimeout = 3 * time.Second
+// driverTimeout keeps a hung driver from being reported as a hung volume.
+const driverTimeout = 3 * time.Second
 
-// askDriver asks the driver's node plugin. A call that fails says nothing about the volume.
-func (h *host) askDriver(ctx context.Context, handle volume.Handle, p place) *volume.Condition {
+// checkDriver queries the node plugin. A failed call is not a failure of the volume.
+func (h *host) checkDriver(ctx context.Context, handle volume.Handle, t target) *volume.Condition {
 	if h.asker == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, driverTimeout)
 	defer cancel()
-	conditions, err := h.asker.NodeVolumeHealth(ctx, handle, p.path, p.staging)
+	conditions, err := h.asker.NodeVolumeHealth(ctx, handle, t.path, t.staging)
 	if err != nil {
 		if !errors.Is(err, volume.ErrNoHealth) {
 			klog.FromContext(ctx).V(4).Info("The driver did not report the health of a volume", "volumeHandle", handle, "err", err)
@@ -214,7 +212,7 @@ func (h *host) askDriver(ctx context.Context, handle volume.Handle, p place) *vo
 	return nil
 }
 
-// notResponding is the condition of a volume whose examination has not returned.
+// notResponding is the condition of a volume whose check hangs.
 func notResponding(timeout fmt.Stringer) *volume.Condition {
 	return failing(ReasonNotResponding, fmt.Sprintf("the volume does not respond within %s", timeout))
 }

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// holdEvery is how often the node's hold is read while there is one.
-	holdEvery = time.Minute
-	// holdAfter is for how long it is read after a volume has left the node: if the pod took
-	// long to stop, the volume may be fenced only then.
-	holdAfter = 2 * time.Minute
+	// holdPollInterval is how often the node's hold is read while there is one.
+	holdPollInterval = time.Minute
+	// holdPollWindow is how long polling continues after an unmount without a hold. If the pod was slow to
+	// stop, the volume may be fenced only later.
+	holdPollWindow = 2 * time.Minute
 )
 
-// checkHold finds out, when it is due, which fenced volumes have left the node. Until that is
-// reported, the node is held and may not have them again. While there is a VolumeAttachment the
-// kubelet may still mount the volume, so what is left of it is looked for after that is gone.
+// checkHold, when due, finds the fenced volumes that are gone from the node. The node stays held until
+// they are reported. The kubelet may mount a volume while it has a VolumeAttachment, so that is checked
+// before the leftovers.
 func (r *reporter) checkHold(ctx context.Context) error {
 	r.mu.Lock()
 	at := r.holdAt
@@ -47,9 +47,9 @@ func (r *reporter) checkHold(ctx context.Context) error {
 		if attached {
 			continue
 		}
-		left, err := r.host.left(v.Handle, v.PV)
+		left, err := r.host.hasLeftovers(v.Handle, v.PV)
 		if err != nil {
-			return fmt.Errorf("looking for what is left of volume %s: %w", v.PV, err)
+			return fmt.Errorf("checking for leftovers of volume %s: %w", v.PV, err)
 		}
 		if !left {
 			r.clean = append(r.clean, volume.CleanVolume{Handle: v.Handle, HeldSince: record.HeldSince(v)})
@@ -57,18 +57,18 @@ func (r *reporter) checkHold(ctx context.Context) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	next := now.Add(holdEvery)
+	next := now.Add(holdPollInterval)
 	if len(record.Volumes) == 0 && next.After(r.holdUntil) {
 		next = time.Time{}
 	}
-	if r.holdAt.Equal(at) { // else another volume has left meanwhile
+	if r.holdAt.Equal(at) { // otherwise another volume was unmounted meanwhile
 		r.holdAt = next
 	}
 	return nil
 }
 
-// attached reports whether there is a VolumeAttachment of the volume for this node. Kubernetes
-// gives it a name that the kubelet can find.
+// attached reports whether the volume has a VolumeAttachment for this node. It derives the name as the
+// kubelet does.
 func (r *reporter) attached(ctx context.Context, handle volume.Handle) (bool, error) {
 	name := fmt.Sprintf("csi-%x", sha256.Sum256([]byte(string(handle)+r.cfg.DriverName+r.cfg.NodeName)))
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -83,7 +83,7 @@ func (r *reporter) attached(ctx context.Context, handle volume.Handle) (bool, er
 	return true, nil
 }
 
-// readHold reads for which volumes the node is held; none where it is not.
+// readHold reads the node's hold record, which is empty if the node is not held.
 func (r *reporter) readHold(ctx context.Context) (volume.HoldRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

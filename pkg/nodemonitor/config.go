@@ -28,7 +28,7 @@ const MinInterval = time.Second
 // Config is what a Monitor needs. A zero duration, an empty directory or a nil Clock means
 // its default.
 type Config struct {
-	// DriverName is the CSI driver whose volumes are examined.
+	// DriverName is the CSI driver whose volumes are checked.
 	DriverName string
 	NodeName   string
 	// Pod is the namespace/name of this process's pod; empty if there is none. Its status shows
@@ -37,13 +37,13 @@ type Config struct {
 	Client kubernetes.Interface
 	// Driver is asked about each volume too; nil for a driver that does not report health.
 	Driver VolumeAsker
-	// Registry takes the metrics; nil for none.
+	// Registry is optional.
 	Registry metrics.KubeRegistry
 	Clock    clock.WithTicker
 
-	// KubeletDir is the kubelet's --root-dir, at the path where the kubelet has it.
+	// KubeletDir is the kubelet's --root-dir, mounted at the same path as on the host.
 	KubeletDir string
-	// Interval is the time between two examinations of a volume.
+	// Interval is the time between two checks of a volume.
 	Interval time.Duration
 	// Timeout is how long one call on a volume may take before the volume counts as failed.
 	Timeout time.Duration

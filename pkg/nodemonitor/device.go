@@ -15,10 +15,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// checkDevice examines the block device under a volume: its state, and one read that goes
-// past the kernel's memory, which goes on answering for a device that is gone.
-func (h *host) checkDevice(p place) *volume.Condition {
-	number, ok := h.deviceOf(p)
+// checkDevice checks the state of a volume's block device, and reads from it with O_DIRECT: the page
+// cache keeps answering for a device that is gone.
+func (h *host) checkDevice(t target) *volume.Condition {
+	number, ok := h.deviceOf(t)
 	if !ok {
 		return nil
 	}
@@ -45,14 +45,14 @@ type deviceNumber struct{ major, minor uint32 }
 func (n deviceNumber) String() string { return fmt.Sprintf("%d:%d", n.major, n.minor) }
 
 // deviceOf finds the block device of a volume; false for a network filesystem.
-func (h *host) deviceOf(p place) (deviceNumber, bool) {
-	if p.mount != nil && p.mount.Major != 0 {
-		return deviceNumber{uint32(p.mount.Major), uint32(p.mount.Minor)}, true
+func (h *host) deviceOf(t target) (deviceNumber, bool) {
+	if t.mount != nil && t.mount.Major != 0 {
+		return deviceNumber{uint32(t.mount.Major), uint32(t.mount.Minor)}, true
 	}
-	path := p.path
-	if p.mount != nil {
-		// btrfs has a number of its own, and names a device.
-		if path = p.mount.Source; !strings.HasPrefix(path, "/dev/") {
+	path := t.path
+	if t.mount != nil {
+		// btrfs uses an anonymous device number, but its source names the device.
+		if path = t.mount.Source; !strings.HasPrefix(path, "/dev/") {
 			return deviceNumber{}, false
 		}
 		path = filepath.Join(h.dev, strings.TrimPrefix(path, "/dev/"))
@@ -64,8 +64,8 @@ func (h *host) deviceOf(p place) (deviceNumber, bool) {
 	return deviceNumber{unix.Major(stat.Rdev), unix.Minor(stat.Rdev)}, true
 }
 
-// offline reports whether the kernel has given up a device, or all the devices that it is made
-// of: paths of multipath, mirrors. Where one part is missing, the reads show what that means.
+// offline reports whether a device is offline, or all its members are (multipath, mirrors). If only
+// some are, the read decides.
 func offline(dir string) bool {
 	if exists(filepath.Join(dir, "partition")) {
 		dir = filepath.Dir(dir)
@@ -105,8 +105,8 @@ const sectorSize = 4096
 // size to its size.
 var sectors = sync.Pool{New: func() any { return new([sectorSize]byte) }}
 
-// readSector reads the first sector of a device. Without the permission to open devices, or
-// without /dev, nothing is known and nil is returned.
+// readSector reads the first sector of a device. It returns nil if the process has no access to the
+// device file.
 func (h *host) readSector(dir string, number deviceNumber) error {
 	file, err := os.OpenFile(filepath.Join(h.dev, deviceName(dir)), os.O_RDONLY|unix.O_DIRECT|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -123,7 +123,7 @@ func (h *host) readSector(dir string, number deviceNumber) error {
 	buffer, _ := sectors.Get().(*[sectorSize]byte)
 	defer sectors.Put(buffer)
 	for range 2 { // The kernel first returns the error of an earlier write, once.
-		if _, err = unix.Pread(int(file.Fd()), buffer[:], 0); err == nil || unknowable(err) {
+		if _, err = unix.Pread(int(file.Fd()), buffer[:], 0); err == nil || inconclusive(err) {
 			return nil
 		}
 	}

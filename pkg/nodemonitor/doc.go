@@ -1,13 +1,14 @@
-// Package nodemonitor examines the volumes of a CSI driver that are mounted on its node, and
-// reports those that fail. It runs beside the driver's node plugin and needs nothing from the
-// driver: it sees what the kernel says about the filesystem and the block device.
+// Package nodemonitor checks the mounted volumes of a CSI driver on its node, and reports those that
+// fail. It runs next to the node plugin but does not depend on it: it probes the filesystem and the
+// block device through the kernel.
 //
-// One volume's way through the files: find.go finds it in the kubelet's directory and in the
-// mount table; check.go, and device.go for its block device, examine it; states.go remembers
-// the results and decides what to report; report.go writes the report as an annotation of the
-// CSINode, where ha-sidecar's leader reads it. clean.go reports when a volume that the node
-// was cut off from has left it, which left.go and filesystems.go find out.
+// The loop in monitor.go handles a volume in these steps:
+//   - find.go finds it in the kubelet's directory and the mount table.
+//   - check.go probes its filesystem, and device.go its block device.
+//   - states.go records the result and decides what to report.
+//   - report.go writes the report to a CSINode annotation, for ha-sidecar's leader.
+//   - After a fence, clean.go reports the volume once leftovers.go finds no trace of it.
 //
-// A system call on storage that fails may never return. Each volume is therefore examined in a
-// goroutine of its own, and not again before that has returned.
+// A system call on failing storage may never return. So each volume is checked in its own goroutine,
+// one check at a time.
 package nodemonitor

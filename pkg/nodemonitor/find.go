@@ -15,26 +15,26 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// host finds and examines the driver's volumes on this machine.
+// host finds and checks the driver's volumes on this machine.
 type host struct {
 	driver     string
 	kubeletDir string
 	writeProbe bool
 	asker      VolumeAsker
-	// sys and proc are where these filesystems are, and dev where the device files are.
+	// sys, proc and dev are the paths of /sys, /proc and /dev.
 	sys, proc, dev string
 	// mounts reads the mount table.
 	mounts func() ([]*mountinfo.Info, error)
 	known  knownFilesystems
 }
 
-// place is one place where a pod has a volume.
-type place struct {
+// target is a path at which a volume is published for a pod.
+type target struct {
 	// path is the mount point, or the device file of a raw block volume.
 	path string
 	// mount is what is mounted there; nil for a raw block volume.
 	mount *mountinfo.Info
-	// staging is where the volume is mounted for all pods of the node; empty if not known.
+	// staging is the volume's staging path; empty if unknown.
 	staging string
 }
 
@@ -45,22 +45,21 @@ type volumeData struct {
 	SpecVolID    string `json:"specVolID"`
 }
 
-// Where the kubelet has CSI volumes, below its directory.
+// Paths of CSI volumes within the kubelet's directory.
 const (
 	volumeDataFile = "vol_data.json"
 	csiPlugins     = "plugins/kubernetes.io/csi"
 	blockVolumes   = csiPlugins + "/volumeDevices"
 )
 
-// volumes finds the places of the driver's volumes that pods have. A place where nothing is
-// mounted yet, or no longer, is left out.
-func (h *host) volumes() (map[volume.Handle][]place, error) {
+// volumes finds the targets of the driver's volumes, omitting those that are not mounted.
+func (h *host) volumes() (map[volume.Handle][]target, error) {
 	mounts, err := h.mountTable()
 	if err != nil {
 		return nil, err
 	}
-	found := map[volume.Handle][]place{}
-	files, err := find(h.kubeletDir, "pods", "*", "volumes/kubernetes.io~csi", "*", volumeDataFile)
+	found := map[volume.Handle][]target{}
+	files, err := glob(h.kubeletDir, "pods", "*", "volumes/kubernetes.io~csi", "*", volumeDataFile)
 	if err != nil {
 		return nil, fmt.Errorf("finding volumes: %w", err)
 	}
@@ -73,7 +72,7 @@ func (h *host) volumes() (map[volume.Handle][]place, error) {
 		path := filepath.Join(filepath.Dir(file), "mount")
 		if mount := mounts[path]; data != nil && mount != nil {
 			handle := volume.Handle(data.VolumeHandle)
-			found[handle] = append(found[handle], place{path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount")})
+			found[handle] = append(found[handle], target{path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount")})
 		} else if mount != nil {
 			foreign = append(foreign, mount)
 		}
@@ -83,8 +82,8 @@ func (h *host) volumes() (map[volume.Handle][]place, error) {
 }
 
 // blockVolumes adds the raw block volumes to found.
-func (h *host) blockVolumes(found map[volume.Handle][]place) error {
-	files, err := find(h.kubeletDir, blockVolumes, "*", "data", volumeDataFile)
+func (h *host) blockVolumes(found map[volume.Handle][]target) error {
+	files, err := glob(h.kubeletDir, blockVolumes, "*", "data", volumeDataFile)
 	if err != nil {
 		return fmt.Errorf("finding block volumes: %w", err)
 	}
@@ -97,19 +96,19 @@ func (h *host) blockVolumes(found map[volume.Handle][]place) error {
 			continue
 		}
 		name := filepath.Base(filepath.Dir(filepath.Dir(file)))
-		devices, err := find(h.kubeletDir, blockVolumes, "publish", name, "*")
+		devices, err := glob(h.kubeletDir, blockVolumes, "publish", name, "*")
 		if err != nil {
 			return fmt.Errorf("finding the devices of a block volume: %w", err)
 		}
 		for _, path := range devices {
 			handle := volume.Handle(data.VolumeHandle)
-			found[handle] = append(found[handle], place{path: path, staging: filepath.Join(h.kubeletDir, blockVolumes, "staging", name)})
+			found[handle] = append(found[handle], target{path: path, staging: filepath.Join(h.kubeletDir, blockVolumes, "staging", name)})
 		}
 	}
 	return nil
 }
 
-// staged reports whether the kubelet has not unstaged the volume yet, or that is not known.
+// staged reports whether the volume may still be staged.
 func (h *host) staged(handle volume.Handle) bool {
 	_, err := os.Lstat(filepath.Join(h.stagingDir(handle), volumeDataFile))
 	return !gone(err)
@@ -136,7 +135,7 @@ func (h *host) readData(file string) (*volumeData, error) {
 	return &data, nil
 }
 
-// mountTable has what is mounted on top at each path.
+// mountTable returns the topmost mount of each path.
 func (h *host) mountTable() (map[string]*mountinfo.Info, error) {
 	list, err := h.mounts()
 	if err != nil {
@@ -149,9 +148,9 @@ func (h *host) mountTable() (map[string]*mountinfo.Info, error) {
 	return table, nil
 }
 
-// find lists the files at a path of which some elements are "*". Unlike filepath.Glob it returns
-// the errors of reading directories: what cannot be read is not absent.
-func find(elements ...string) ([]string, error) {
+// glob lists the files that match a path in which some elements are "*". Unlike filepath.Glob it
+// returns read errors, because unreadable is not absent.
+func glob(elements ...string) ([]string, error) {
 	paths := []string{""}
 	for _, element := range elements {
 		var next []string

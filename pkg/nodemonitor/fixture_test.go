@@ -47,16 +47,16 @@ func manyHandles() (handles []volume.Handle) {
 	return handles
 }
 
-// machine is a node whose volumes do as the test says.
-type machine struct {
+// fakeHost returns the results that the test has set.
+type fakeHost struct {
 	mu      sync.Mutex
 	results map[volume.Handle]*volume.Condition
-	// hanging examinations return when the channel is closed.
+	// hanging checks return when the channel is closed.
 	hanging map[volume.Handle]chan struct{}
 	checks  map[volume.Handle]int
 	// latency is that of each of three probes.
 	latency time.Duration
-	// once are volumes whose next examination alone fails.
+	// once has the volumes that fail only their next check.
 	once    map[volume.Handle]bool
 	remains map[volume.Handle]bool
 	// mounts are the IDs of the mounts, and finds how often they were listed.
@@ -65,18 +65,18 @@ type machine struct {
 	err    error
 }
 
-func (m *machine) volumes() (map[volume.Handle][]place, error) {
+func (m *fakeHost) volumes() (map[volume.Handle][]target, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.finds++
-	found := map[volume.Handle][]place{}
+	found := map[volume.Handle][]target{}
 	for handle := range m.results {
-		found[handle] = []place{{path: "/" + string(handle), mount: &mountinfo.Info{ID: m.mounts[handle]}}}
+		found[handle] = []target{{path: "/" + string(handle), mount: &mountinfo.Info{ID: m.mounts[handle]}}}
 	}
 	return found, m.err
 }
 
-func (m *machine) check(_ context.Context, handle volume.Handle, _ []place, responded func()) *volume.Condition {
+func (m *fakeHost) check(_ context.Context, handle volume.Handle, _ []target, responded func()) *volume.Condition {
 	m.mu.Lock()
 	m.checks[handle]++
 	hanging, latency := m.hanging[handle], m.latency
@@ -97,35 +97,35 @@ func (m *machine) check(_ context.Context, handle volume.Handle, _ []place, resp
 	return m.results[handle]
 }
 
-func (m *machine) left(handle volume.Handle, _ string) (bool, error) {
+func (m *fakeHost) hasLeftovers(handle volume.Handle, _ string) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.remains[handle], m.err
 }
 
-func (m *machine) staged(handle volume.Handle) bool {
-	left, _ := m.left(handle, "")
+func (m *fakeHost) staged(handle volume.Handle) bool {
+	left, _ := m.hasLeftovers(handle, "")
 	return left
 }
 
-func (m *machine) set(change func()) {
+func (m *fakeHost) set(change func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change()
 }
 
-// scene is a Monitor on a machine, in a bubble of synctest.
-type scene struct {
-	*machine
+// fixture is a Monitor on a fakeHost, in a synctest bubble.
+type fixture struct {
+	*fakeHost
 	t       *testing.T
 	client  *fakeapi.Server
 	monitor *Monitor
 	stop    func()
 }
 
-func inScene(t *testing.T, handles []volume.Handle, test func(*scene)) {
+func run(t *testing.T, handles []volume.Handle, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &scene{t: t, machine: &machine{
+		s := &fixture{t: t, fakeHost: &fakeHost{
 			results: map[volume.Handle]*volume.Condition{}, hanging: map[volume.Handle]chan struct{}{},
 			checks: map[volume.Handle]int{}, once: map[volume.Handle]bool{}, remains: map[volume.Handle]bool{}, mounts: map[volume.Handle]int{},
 		}}
@@ -143,14 +143,14 @@ func inScene(t *testing.T, handles []volume.Handle, test func(*scene)) {
 }
 
 // start runs a new Monitor.
-func (s *scene) start() {
+func (s *fixture) start() {
 	t := s.t
 	cfg := Config{DriverName: driver, NodeName: "n1", Client: s.client}
 	if err := cfg.complete(); err != nil {
 		t.Fatal(err)
 	}
 	var err error
-	if s.monitor, err = newMonitor(cfg, s.machine); err != nil {
+	if s.monitor, err = newMonitor(cfg, s.fakeHost); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -164,13 +164,13 @@ func (s *scene) start() {
 	}
 }
 
-func (s *scene) pass(d time.Duration) {
+func (s *fixture) sleep(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// report is what the CSINode says.
-func (s *scene) report() volume.NodeReport {
+// report reads the report from the CSINode.
+func (s *fixture) report() volume.NodeReport {
 	s.t.Helper()
 	annotations := fakeapi.Get[storagev1.CSINode](s.client, "", "n1").Annotations
 	if annotations["keep"] != "me" {
@@ -183,7 +183,7 @@ func (s *scene) report() volume.NodeReport {
 	return report
 }
 
-func (s *scene) wantVolumes(when string, want ...volume.VolumeReport) {
+func (s *fixture) wantVolumes(when string, want ...volume.VolumeReport) {
 	s.t.Helper()
 	if diff := cmp.Diff(want, s.report().Volumes); diff != "" {
 		s.t.Errorf("%s the report differs (-want +got):\n%s", when, diff)
@@ -191,7 +191,7 @@ func (s *scene) wantVolumes(when string, want ...volume.VolumeReport) {
 }
 
 // hold holds the node for volumes.
-func (s *scene) hold(record volume.HoldRecord) {
+func (s *fixture) hold(record volume.HoldRecord) {
 	value, err := record.Encode()
 	if err != nil {
 		s.t.Fatal(err)

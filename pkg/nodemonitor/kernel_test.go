@@ -27,14 +27,13 @@ type node struct {
 	t *testing.T
 	*host
 	path string
-	// storage lets the test cut the path to what the volume is on.
+	// storage lets the test disconnect the volume's backend.
 	storage *gate.Gate
 }
 
 const handle = volume.Handle("vol/1")
 
-// newNode mounts a filesystem through which the path can be cut, at the volume's place unless
-// another place is named.
+// newNode mounts a filesystem that can be disconnected, by default at the volume's target.
 func newNode(t *testing.T, at string) *node {
 	t.Helper()
 	top := t.TempDir()
@@ -85,13 +84,13 @@ func (n *node) run(name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// examine finds the volume and checks it.
-func (n *node) examine() string {
+// reason checks the volume, and returns the reason of its condition.
+func (n *node) reason() string {
 	n.t.Helper()
 	found, err := n.volumes()
 	n.must(err)
 	if len(found) != 1 || len(found[handle]) != 1 {
-		n.t.Fatalf("found %v, want one place of %s", found, handle)
+		n.t.Fatalf("found %v, want one target of %s", found, handle)
 	}
 	if c := n.check(n.t.Context(), handle, found[handle], func() {}); c != nil {
 		return c.Reason
@@ -101,7 +100,7 @@ func (n *node) examine() string {
 
 func (n *node) want(when, reason string) {
 	n.t.Helper()
-	if got := n.examine(); got != reason {
+	if got := n.reason(); got != reason {
 		n.t.Errorf("%s the volume is reported as %q, want %q", when, got, reason)
 	}
 }
@@ -168,7 +167,7 @@ func TestWriteProbe(t *testing.T) {
 	n.want("with the write probe", ReasonWriteFails)
 }
 
-// loseJournal changes the directory, which a filesystem writes to its journal, until it has given up.
+// loseJournal makes journaled changes until the filesystem aborts.
 func (n *node) loseJournal() {
 	n.t.Helper()
 	dir, err := os.Open(n.path)
@@ -183,14 +182,14 @@ func (n *node) loseJournal() {
 	n.t.Fatal("the filesystem is still writable without a device")
 }
 
-// detach gives a loop device back, with its context over.
+// detach frees a loop device. It runs after the test's context has ended.
 func (n *node) detach(device string) {
 	if out, err := exec.Command("losetup", "--detach", device).CombinedOutput(); err != nil {
 		n.t.Errorf("detaching %s: %v: %s", device, err, out)
 	}
 }
 
-// What is read-only on purpose, and what is full, does not fail.
+// Full and intentionally read-only volumes are healthy.
 func TestNoFalseAlarm(t *testing.T) {
 	for name, prepare := range map[string]func(*node){
 		"mounted read-only": func(n *node) {

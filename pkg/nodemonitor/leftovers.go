@@ -19,14 +19,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// initialNamespace is the PID namespace of a machine, in which all its processes are seen.
+// initialNamespace is the host's PID namespace, in which all processes are visible.
 const initialNamespace = "pid:[4026531836]"
 
-// left reports whether the node has anything left of a volume: what the kubelet keeps about it,
-// or a mount in the namespace of any process. A container may still have a mount that is gone
-// everywhere else, with data that it has not written yet. Where not all processes are seen, that
-// is not known, and something counts as left.
-func (h *host) left(handle volume.Handle, pv string) (bool, error) {
+// hasLeftovers reports whether the node has any trace of a volume: the kubelet's files, or a mount in
+// any process's namespace. A container may keep a mount with unwritten data after it is gone everywhere
+// else. The result is true unless all processes are visible.
+func (h *host) hasLeftovers(handle volume.Handle, pv string) (bool, error) {
 	staging := h.stagingDir(handle)
 	for _, path := range [][]string{
 		{staging, volumeDataFile},
@@ -34,14 +33,14 @@ func (h *host) left(handle volume.Handle, pv string) (bool, error) {
 		{h.kubeletDir, "pods", "*", "volumes/kubernetes.io~csi", pv, volumeDataFile},
 		{h.kubeletDir, blockVolumes, pv, "data", volumeDataFile},
 	} {
-		if files, err := find(path...); err != nil || len(files) > 0 {
+		if files, err := glob(path...); err != nil || len(files) > 0 {
 			return true, err
 		}
 	}
 	if namespace, err := os.Readlink(filepath.Join(h.proc, "self/ns/pid")); err != nil || namespace != initialNamespace {
 		return true, err
 	}
-	tables, err := find(h.proc, "*", "mountinfo")
+	tables, err := glob(h.proc, "*", "mountinfo")
 	if err != nil {
 		return true, err
 	}
@@ -77,19 +76,19 @@ func (h *host) left(handle volume.Handle, pv string) (bool, error) {
 	return false, nil
 }
 
-// kubeletPath reports whether path is one of the kubelet's for the volume. A container may have the
-// node's directories below one of its own.
+// kubeletPath reports whether path contains one of the kubelet's paths for the volume. A container may
+// mount the host's directories under a prefix.
 func (h *host) kubeletPath(path, staging, pv string) bool {
 	inPod := strings.Contains(path, h.kubeletDir+"/pods/") && strings.Contains(path, "/kubernetes.io~csi/"+pv+"/")
 	return inPod || strings.Contains(path, staging+"/") || strings.Contains(path, filepath.Join(h.kubeletDir, blockVolumes, "publish", pv)+"/")
 }
 
-// keepFilesystem is how long the filesystem of a volume is remembered after it was last needed.
+// filesystemTTL is how long the filesystem of a volume is remembered after it was last needed.
 // A held node needs it each minute, but only while it reaches the API server.
-const keepFilesystem = 24 * time.Hour
+const filesystemTTL = 24 * time.Hour
 
-// filesystem identifies what a volume has mounted, wherever that is: a pod's container has it at
-// its mountPath, which names neither the volume nor the kubelet's directory.
+// filesystem identifies a volume's mounts regardless of their path. A container's mountPath names
+// neither the volume nor the kubelet's directory.
 type filesystem struct {
 	major, minor         int
 	fsType, source, root string
@@ -118,21 +117,21 @@ type owner struct {
 	needed time.Time
 }
 
-// update notes the driver's volumes that are mounted now; foreign are the mounts of other drivers.
-func (k *knownFilesystems) update(found map[volume.Handle][]place, foreign []*mountinfo.Info) {
+// update records the driver's mounted volumes. foreign are the mounts of other drivers.
+func (k *knownFilesystems) update(found map[volume.Handle][]target, foreign []*mountinfo.Info) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.owners == nil {
 		k.owners = map[filesystem]*owner{}
 	}
 	now := time.Now()
-	maps.DeleteFunc(k.owners, func(_ filesystem, o *owner) bool { return now.Sub(o.needed) > keepFilesystem })
+	maps.DeleteFunc(k.owners, func(_ filesystem, o *owner) bool { return now.Sub(o.needed) > filesystemTTL })
 	for _, m := range foreign {
 		delete(k.owners, filesystemOf(m))
 	}
-	for handle, places := range found {
-		for _, p := range places {
-			k.owners[filesystemOf(p.mount)] = &owner{handle, now}
+	for handle, targets := range found {
+		for _, t := range targets {
+			k.owners[filesystemOf(t.mount)] = &owner{handle, now}
 		}
 	}
 }

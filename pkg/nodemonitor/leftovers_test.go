@@ -40,7 +40,7 @@ func TestAContainerKeepsAVolume(t *testing.T) {
 
 func (n *node) wantLeft(what string, want bool) {
 	n.t.Helper()
-	if left, err := n.left(handle, "pv-1"); err != nil || left != want {
+	if left, err := n.hasLeftovers(handle, "pv-1"); err != nil || left != want {
 		n.t.Errorf("something is left of a volume %s: %v, %v, want %v", what, left, err, want)
 	}
 }
@@ -62,7 +62,7 @@ func TestAnotherDriverGetsTheDevice(t *testing.T) {
 	n.must(os.WriteFile(data, []byte(`{"driverName":"other","volumeHandle":"x"}`), 0o600))
 	_, err := n.volumes()
 	n.must(err)
-	if left, err := n.left(handle, "pv-0"); left || err != nil {
+	if left, err := n.hasLeftovers(handle, "pv-0"); left || err != nil {
 		t.Errorf("another driver's mount counts as left of the volume: %v, %v", left, err)
 	}
 }

@@ -6,8 +6,7 @@ import (
 	"k8s.io/component-base/metrics"
 )
 
-// instruments are the metrics of a Monitor.
-type instruments struct {
+type monitorMetrics struct {
 	volumes     *metrics.Gauge
 	failing     *metrics.Gauge
 	lastChecked *metrics.Gauge
@@ -15,11 +14,11 @@ type instruments struct {
 	reports     *metrics.CounterVec
 }
 
-func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
-	m := &instruments{
+func newMetrics(registry metrics.KubeRegistry) (*monitorMetrics, error) {
+	m := &monitorMetrics{
 		volumes: metrics.NewGauge(&metrics.GaugeOpts{
 			Name:           "ha_sidecar_node_monitor_volumes",
-			Help:           "Volumes of the driver that pods of this node have.",
+			Help:           "Volumes of the driver in use by pods on this node.",
 			StabilityLevel: metrics.ALPHA,
 		}),
 		failing: metrics.NewGauge(&metrics.GaugeOpts{
@@ -29,12 +28,12 @@ func newInstruments(registry metrics.KubeRegistry) (*instruments, error) {
 		}),
 		lastChecked: metrics.NewGauge(&metrics.GaugeOpts{
 			Name:           "ha_sidecar_node_monitor_last_check_timestamp_seconds",
-			Help:           "When the volumes of this node were last found and examined, in seconds since the epoch.",
+			Help:           "When the volumes of this node were last found and checked, in seconds since the epoch.",
 			StabilityLevel: metrics.ALPHA,
 		}),
 		errors: metrics.NewCounter(&metrics.CounterOpts{
 			Name:           "ha_sidecar_node_monitor_errors_total",
-			Help:           "Errors while finding or examining the volumes of this node.",
+			Help:           "Errors while finding or checking the volumes of this node.",
 			StabilityLevel: metrics.ALPHA,
 		}),
 		reports: metrics.NewCounterVec(&metrics.CounterOpts{

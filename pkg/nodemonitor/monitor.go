@@ -16,14 +16,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// tick is how often results are handled, and examinations begun that are due.
+// tick is how often results are handled and due checks are started.
 const tick = time.Second
 
-// Monitor examines the driver's volumes on one node.
+// Monitor checks the driver's volumes on one node.
 type Monitor struct {
 	cfg     Config
-	metrics *instruments
-	host    finder
+	metrics *monitorMetrics
+	host    hostInterface
 	states  *states
 	results chan result
 	reports *reporter
@@ -31,20 +31,20 @@ type Monitor struct {
 	found atomic.Int64
 }
 
-// finder is the machine as the Monitor needs it; see host.
-type finder interface {
-	volumes() (map[volume.Handle][]place, error)
-	check(ctx context.Context, handle volume.Handle, places []place, responded func()) *volume.Condition
+// hostInterface lets tests replace host.
+type hostInterface interface {
+	volumes() (map[volume.Handle][]target, error)
+	check(ctx context.Context, handle volume.Handle, targets []target, responded func()) *volume.Condition
 	staged(handle volume.Handle) bool
-	left(handle volume.Handle, pv string) (bool, error)
+	hasLeftovers(handle volume.Handle, pv string) (bool, error)
 }
 
 type result struct {
 	handle volume.Handle
-	// of is what was examined.
-	of        *state
+	// checked is the volume's state when the check started. A remount replaces it.
+	checked   *volumeState
 	condition *volume.Condition
-	// unknown: the examination itself failed.
+	// unknown is true if the result cannot be trusted.
 	unknown bool
 }
 
@@ -54,7 +54,7 @@ func New(cfg Config) (*Monitor, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(cfg.KubeletDir); err != nil {
-		return nil, fmt.Errorf("nodemonitor: the kubelet's directory must be there, at the path that the kubelet knows: %w", err)
+		return nil, fmt.Errorf("nodemonitor: the kubelet's directory must be mounted at the same path as on the host: %w", err)
 	}
 	return newMonitor(cfg, &host{
 		driver: cfg.DriverName, kubeletDir: cfg.KubeletDir, writeProbe: cfg.WriteProbe, asker: cfg.Driver,
@@ -63,22 +63,22 @@ func New(cfg Config) (*Monitor, error) {
 	})
 }
 
-func newMonitor(cfg Config, host finder) (*Monitor, error) {
-	instruments, err := newInstruments(cfg.Registry)
+func newMonitor(cfg Config, host hostInterface) (*Monitor, error) {
+	metrics, err := newMetrics(cfg.Registry)
 	if err != nil {
 		return nil, fmt.Errorf("nodemonitor: %w", err)
 	}
 	m := &Monitor{
-		cfg: cfg, metrics: instruments, host: host,
+		cfg: cfg, metrics: metrics, host: host,
 		states:  newStates(cfg.Interval, cfg.Timeout),
 		results: make(chan result),
-		reports: newReporter(cfg, instruments, host),
+		reports: newReporter(cfg, metrics, host),
 	}
 	m.found.Store(cfg.Clock.Now().UnixNano())
 	return m, nil
 }
 
-// Run examines the volumes until ctx ends. It does not wait for examinations that hang.
+// Run checks the volumes until ctx ends. It does not wait for hung checks.
 func (m *Monitor) Run(ctx context.Context) error {
 	if !m.resume(ctx) {
 		return nil
@@ -100,9 +100,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 		}
 		m.states.unstage(m.host.staged, now)
 		m.states.expire(now)
-		results = m.examine(ctx, m.states.start(now))
+		results = m.startChecks(ctx, m.states.start(now))
 		volumes := m.states.report(now)
-		m.metrics.failing.Set(float64(count(volumes)))
+		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
 		for waiting := true; waiting; {
 			select {
@@ -117,8 +117,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 }
 
-// resume continues from the last report, which the first write replaces. It returns false if
-// ctx ends before that could be read.
+// resume loads the previous process's report before the first write replaces it. It returns false if
+// ctx ends first.
 func (m *Monitor) resume(ctx context.Context) bool {
 	for {
 		m.found.Store(m.cfg.Clock.Now().UnixNano()) // a restart would not help
@@ -137,8 +137,8 @@ func (m *Monitor) resume(ctx context.Context) bool {
 	}
 }
 
-// Alive is nil while the volumes are examined. The process is to be restarted if they are not
-// for several intervals.
+// Alive fails if the volumes have not been listed for several intervals. The process should then be
+// restarted.
 func (m *Monitor) Alive() error {
 	if last := time.Unix(0, m.found.Load()); m.cfg.Clock.Since(last) > 3*m.cfg.Interval+m.cfg.Timeout {
 		return fmt.Errorf("the volumes of this node were last found at %s", last.Format(time.RFC3339))
@@ -146,11 +146,11 @@ func (m *Monitor) Alive() error {
 	return nil
 }
 
-// Ready is nil while the last report was written.
+// Ready returns nil if the last report was written.
 func (m *Monitor) Ready() error { return m.reports.ready() }
 
-// finish handles the results of a tick. One that changes what is reported counts only after the
-// volumes were found again: a volume that is being unmounted may answer anything.
+// finish handles the results of a tick. A result that changes the report counts only after the volumes
+// were listed again, because probes during an unmount can return anything.
 func (m *Monitor) finish(ctx context.Context, results []result, now time.Time) {
 	if slices.ContainsFunc(results, m.states.changes) && !m.find(ctx, now) {
 		for i := range results {
@@ -162,7 +162,7 @@ func (m *Monitor) finish(ctx context.Context, results []result, now time.Time) {
 	}
 }
 
-// find brings the list of volumes up to date. If that fails the list stays as it was.
+// find refreshes the list of volumes, and keeps the old list on error.
 func (m *Monitor) find(ctx context.Context, now time.Time) (ok bool) {
 	found, err := m.host.volumes()
 	if err != nil {
@@ -174,16 +174,16 @@ func (m *Monitor) find(ctx context.Context, now time.Time) (ok bool) {
 	m.metrics.volumes.Set(float64(len(found)))
 	m.metrics.lastChecked.Set(float64(now.Unix()))
 	if m.states.update(found, now) {
-		m.reports.volumeLeft()
+		m.reports.volumeUnmounted()
 	}
 	return true
 }
 
-// examine begins the examinations that are due, all within half a tick, and returns the results
-// that came meanwhile. Each first waits a moment for the one before: a system call takes a thread.
-func (m *Monitor) examine(ctx context.Context, due map[volume.Handle]*state) (results []result) {
+// startChecks starts the due checks within half a tick, and returns the results that arrive meanwhile.
+// It staggers them because each blocked system call occupies a thread.
+func (m *Monitor) startChecks(ctx context.Context, due map[volume.Handle]*volumeState) (results []result) {
 	for handle, v := range due {
-		go m.check(ctx, handle, v, v.places)
+		go m.check(ctx, handle, v, v.targets)
 		select {
 		case r := <-m.results:
 			results = append(results, r)
@@ -193,11 +193,11 @@ func (m *Monitor) examine(ctx context.Context, due map[volume.Handle]*state) (re
 	return results
 }
 
-func (m *Monitor) check(ctx context.Context, handle volume.Handle, of *state, places []place) {
-	r := result{handle: handle, of: of}
-	responded := func() { of.responded.Store(true) }
+func (m *Monitor) check(ctx context.Context, handle volume.Handle, checked *volumeState, targets []target) {
+	r := result{handle: handle, checked: checked}
+	responded := func() { checked.responded.Store(true) }
 	err := runner.Recover(klog.FromContext(ctx).WithValues("volumeHandle", handle), m.metrics.errors, func() error {
-		r.condition = m.host.check(ctx, handle, places, responded)
+		r.condition = m.host.check(ctx, handle, targets, responded)
 		return nil
 	})
 	r.unknown = err != nil
@@ -207,7 +207,7 @@ func (m *Monitor) check(ctx context.Context, handle volume.Handle, of *state, pl
 	}
 }
 
-func count(reports []volume.VolumeReport) (n int) {
+func countFailing(reports []volume.VolumeReport) (n int) {
 	for _, r := range reports {
 		if r.Condition != nil {
 			n += len(r.Handles)

@@ -19,75 +19,75 @@ import (
 )
 
 func TestAFailureIsReportedOnceItIsRepeated(t *testing.T) {
-	inScene(t, []volume.Handle{"a", "b", "c"}, func(s *scene) {
+	run(t, []volume.Handle{"a", "b", "c"}, func(s *fixture) {
 		s.wantVolumes("at the start")
 		s.set(func() { s.results["a"], s.results["b"] = offlineDevice, offlineDevice })
-		s.pass(DefaultInterval)
+		s.sleep(DefaultInterval)
 		s.wantVolumes("after one error")
-		s.pass(repeated)
+		s.sleep(repeated)
 		s.wantVolumes("after two", failingReport(offlineDevice, "a", "b"))
 		s.set(func() { s.results["a"] = nil })
-		s.pass(repeated)
+		s.sleep(repeated)
 		s.wantVolumes("after a recovery",
 			failingReport(offlineDevice, "b"), recoveredReport("a"))
 		s.set(func() { s.results["b"] = nil })
-		s.pass(keepRecovered + DefaultInterval)
+		s.sleep(keepRecovered + DefaultInterval)
 		s.wantVolumes("long after all have recovered")
 	})
 }
 
 func TestOneErrorAloneIsNotReported(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		for range 5 {
 			s.set(func() { s.once["a"] = true })
-			s.pass(2 * DefaultInterval)
+			s.sleep(2 * DefaultInterval)
 			s.wantVolumes("after a single error")
 		}
 	})
 }
 
-// A volume that is merely slow is not reported, one that hangs is, and is not examined again
-// before the first examination has returned.
+// A volume that is merely slow is not reported, one that hangs is, and is not checked again
+// before the first check has returned.
 func TestAVolumeThatDoesNotRespond(t *testing.T) {
-	inScene(t, []volume.Handle{"slow", "hangs"}, func(s *scene) {
+	run(t, []volume.Handle{"slow", "hangs"}, func(s *fixture) {
 		slow, hangs := make(chan struct{}), make(chan struct{})
 		s.set(func() { s.hanging["slow"], s.hanging["hangs"] = slow, hangs })
-		s.pass(DefaultInterval)
-		s.pass(10 * time.Second)
+		s.sleep(DefaultInterval)
+		s.sleep(10 * time.Second)
 		s.set(func() { delete(s.hanging, "slow") })
 		close(slow)
-		s.pass(time.Hour)
+		s.sleep(time.Hour)
 		s.wantVolumes("after an hour", failingReport(notResponding(DefaultTimeout), "hangs"))
 		s.set(func() {
 			if n := s.checks["hangs"]; n != 2 {
-				t.Errorf("the volume was examined %d times, want once before it hung and once more", n)
+				t.Errorf("the volume was checked %d times, want once before it hung and once more", n)
 			}
 			delete(s.hanging, "hangs")
 		})
 		close(hangs)
-		s.pass(time.Second)
+		s.sleep(time.Second)
 		s.wantVolumes("after it has responded", recoveredReport("hangs"))
 	})
 }
 
-// The examination of the old mount never returns, and a new one works.
+// The check of the old mount never returns, and a new one works.
 func TestAVolumeIsMountedAgain(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		hangs := make(chan struct{})
 		defer close(hangs)
 		s.set(func() { s.hanging["a"] = hangs })
-		s.pass(DefaultInterval + DefaultTimeout + time.Second)
+		s.sleep(DefaultInterval + DefaultTimeout + time.Second)
 		s.wantVolumes("while it hangs", failingReport(notResponding(DefaultTimeout), "a"))
 		s.set(func() { delete(s.hanging, "a"); s.mounts["a"]++ })
-		s.pass(time.Hour)
+		s.sleep(time.Hour)
 		s.wantVolumes("once it is mounted again")
 	})
 }
 
-// To list the volumes takes its time where there are many: it is not done for each.
+// Listing is expensive, so it must not be repeated for each volume.
 func TestManyVolumesRecoverAtOnce(t *testing.T) {
 	handles := manyHandles()
-	inScene(t, handles, func(s *scene) {
+	run(t, handles, func(s *fixture) {
 		set := func(c *volume.Condition) {
 			s.set(func() {
 				s.finds = 0
@@ -97,11 +97,11 @@ func TestManyVolumesRecoverAtOnce(t *testing.T) {
 			})
 		}
 		set(offlineDevice)
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.wantVolumes("while all fail", volume.VolumeReport{Handles: handles, Condition: offlineDevice})
 		set(nil)
-		s.pass(5 * time.Second)
-		s.wantVolumes("once all are well", volume.VolumeReport{Handles: handles})
+		s.sleep(5 * time.Second)
+		s.wantVolumes("once all are healthy", volume.VolumeReport{Handles: handles})
 		s.set(func() {
 			if s.finds > 6 {
 				t.Errorf("the volumes were listed %d times in 5 s", s.finds)
@@ -113,134 +113,133 @@ func TestManyVolumesRecoverAtOnce(t *testing.T) {
 // A driver has a long message of its own for each volume: more than an annotation holds.
 func TestLongMessagesAreLeftOut(t *testing.T) {
 	handles := manyHandles()
-	inScene(t, handles, func(s *scene) {
+	run(t, handles, func(s *fixture) {
 		s.set(func() {
 			for _, handle := range handles {
 				s.results[handle] = failing("PathsLost", string(handle)+strings.Repeat(" no path", 100))
 			}
 		})
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		reported := s.report().Volumes
-		if count(reported) != len(handles) || reported[0].Condition.Reason != "PathsLost" || reported[0].Condition.Message != "" {
-			t.Errorf("%d volumes are reported, the first as %+v", count(reported), reported[0])
+		if countFailing(reported) != len(handles) || reported[0].Condition.Reason != "PathsLost" || reported[0].Condition.Message != "" {
+			t.Errorf("%d volumes are reported, the first as %+v", countFailing(reported), reported[0])
 		}
 	})
 }
 
-// Where only the mount is broken, the node may have the volume again once it is unmounted.
-// Otherwise nothing is known any more of a volume that has left.
+// Unmounting a damaged volume is a recovery. Any other failure just drops out of the report.
 func TestAFailedVolumeIsUnmounted(t *testing.T) {
-	inScene(t, []volume.Handle{"damaged", "offline"}, func(s *scene) {
+	run(t, []volume.Handle{"damaged", "offline"}, func(s *fixture) {
 		s.set(func() { s.results["damaged"], s.results["offline"] = readOnly, offlineDevice })
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.set(func() { clear(s.results) })
-		s.pass(DefaultInterval)
+		s.sleep(DefaultInterval)
 		s.wantVolumes("once both are unmounted", recoveredReport("damaged"))
 	})
 }
 
 // A pod that came back before the volume is unstaged would get the broken mount again.
 func TestADamagedMountIsReportedUntilItIsUnstaged(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		s.set(func() { s.results["a"], s.remains["a"] = readOnly, true })
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.set(func() { clear(s.results) })
-		s.pass(time.Minute)
+		s.sleep(time.Minute)
 		s.stop()
 		s.start()
-		s.pass(time.Hour)
+		s.sleep(time.Hour)
 		s.wantVolumes("without a pod, also after a restart", failingReport(readOnly, "a"))
 		s.set(func() { clear(s.remains) })
-		s.pass(DefaultInterval)
+		s.sleep(DefaultInterval)
 		s.wantVolumes("once it is unstaged", recoveredReport("a"))
 	})
 }
 
 func TestSlowProbesDoNotAddUp(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		s.set(func() { s.latency = 10 * time.Second })
-		s.pass(2 * time.Minute)
+		s.sleep(2 * time.Minute)
 		s.set(func() { s.latency = 0 })
-		s.pass(time.Minute)
+		s.sleep(time.Minute)
 		s.wantVolumes("after slow storage")
 	})
 }
 
 func TestAVolumeRecoversWhileNoMonitorRuns(t *testing.T) {
-	inScene(t, []volume.Handle{"a", "b"}, func(s *scene) {
+	run(t, []volume.Handle{"a", "b"}, func(s *fixture) {
 		s.set(func() { s.results["a"] = offlineDevice })
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.stop()
 		s.set(func() { s.results["a"] = nil })
 		var failed atomic.Bool
 		s.client.PrependReactor("get", "csinodes", func(clienttesting.Action) (bool, runtime.Object, error) {
-			return !failed.Swap(true), nil, errors.New("the API server is away")
+			return !failed.Swap(true), nil, errors.New("the API server is down")
 		})
 		s.start()
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.wantVolumes("after the restart", recoveredReport("a"))
 	})
 }
 
 func TestAnUnmountAfterARestartIsNoRecovery(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		s.set(func() { s.results["a"] = offlineDevice })
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.stop()
 		s.set(func() { s.latency = tick })
 		s.start()
-		s.pass(tick)
+		s.sleep(tick)
 		s.set(func() { clear(s.results) })
-		s.pass(time.Minute)
-		s.wantVolumes("unmounted during its first examination")
+		s.sleep(time.Minute)
+		s.wantVolumes("unmounted during its first check")
 	})
 }
 
 func TestAHangOutweighsDamage(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		s.set(func() { s.results["a"] = readOnly })
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		hang := make(chan struct{})
 		defer close(hang)
 		s.set(func() { s.hanging["a"] = hang })
-		s.pass(time.Minute)
+		s.sleep(time.Minute)
 		s.wantVolumes("while it hangs", failingReport(notResponding(DefaultTimeout), "a"))
 	})
 }
 
 func TestRequestsToTheAPIServer(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
-		s.pass(holdAfter + time.Minute)
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		s.sleep(holdPollWindow + time.Minute)
 		s.client.ClearActions()
-		s.pass(10 * time.Hour)
+		s.sleep(10 * time.Hour)
 		if n := len(s.client.Actions()); n != 0 {
-			t.Errorf("%d requests in 10 hours in which all was well: %v", n, s.client.Actions())
+			t.Errorf("%d requests in 10 hours in which all was healthy: %v", n, s.client.Actions())
 		}
 		s.set(func() { s.results["a"] = offlineDevice })
-		s.pass(10*time.Minute + DefaultInterval + repeated)
+		s.sleep(10*time.Minute + DefaultInterval + repeated)
 		if n := len(s.client.Actions()); n != 11 {
 			t.Errorf("%d requests in 10 minutes in which a volume failed, want 11", n)
 		}
 	})
 }
 
-// While the API server refuses reports, the examinations go on, and the Monitor is not ready.
+// While the API server refuses reports, the checks go on, and the Monitor is not ready.
 func TestAReportThatCannotBeWritten(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		if err := s.monitor.Ready(); err != nil {
 			t.Errorf("not ready after the first report: %v", err)
 		}
 		var failed atomic.Bool
-		refused := errors.New("the server is away")
+		refused := errors.New("the server is down")
 		s.client.PrependReactor("patch", "csinodes", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return !failed.Swap(true), nil, refused
 		})
 		s.set(func() { s.results["a"] = offlineDevice })
-		s.pass(DefaultInterval + 2*tick)
+		s.sleep(DefaultInterval + 2*tick)
 		if err := s.monitor.Ready(); !errors.Is(err, refused) {
 			t.Errorf("ready returns %v, want %v", err, refused)
 		}
-		s.pass(retryFirst)
+		s.sleep(retryMin)
 		s.wantVolumes("after a second try", failingReport(offlineDevice, "a"))
 		if err := s.monitor.Ready(); err != nil {
 			t.Error(err)
@@ -248,14 +247,13 @@ func TestAReportThatCannotBeWritten(t *testing.T) {
 	})
 }
 
-// What cannot be read does not make volumes disappear, and the process is restarted if that
-// goes on.
+// A failed listing keeps the known volumes, and eventually fails the liveness check.
 func TestTheListOfVolumesCannotBeRead(t *testing.T) {
-	inScene(t, []volume.Handle{"a"}, func(s *scene) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		s.set(func() { s.results["a"] = offlineDevice })
-		s.pass(DefaultInterval + repeated)
+		s.sleep(DefaultInterval + repeated)
 		s.set(func() { s.err = errors.New("no mount table") })
-		s.pass(time.Minute)
+		s.sleep(time.Minute)
 		s.wantVolumes("while nothing can be read", failingReport(offlineDevice, "a"))
 		if s.monitor.Alive() == nil {
 			t.Error("alive though no volumes have been found for a minute")
@@ -266,8 +264,8 @@ func TestTheListOfVolumesCannotBeRead(t *testing.T) {
 // A fenced volume is reported as clean once it is detached and nothing of it is left, for the
 // hold that the node has now.
 func TestCleanVolumes(t *testing.T) {
-	inScene(t, []volume.Handle{"a", "b", "c"}, func(s *scene) {
-		s.pass(time.Hour)
+	run(t, []volume.Handle{"a", "b", "c"}, func(s *fixture) {
+		s.sleep(time.Hour)
 		since := metav1.NewTime(time.Now().Truncate(time.Second))
 		s.hold(volume.HoldRecord{Time: since, Volumes: []volume.HeldVolume{
 			{PV: "pv-a", Handle: "a", Fenced: true}, {PV: "pv-b", Handle: "b", Fenced: true}, {PV: "pv-c", Handle: "c", Fenced: true},
@@ -276,7 +274,7 @@ func TestCleanVolumes(t *testing.T) {
 		const ofC = "csi-3901cccbefafcd52d7a406b697cc54071c32d115d72af1b56df9ea790511fa4b" // as Kubernetes calls it
 		s.client.Add(&storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: ofC}})
 		s.set(func() { s.remains["b"] = true; delete(s.results, "a") })
-		s.pass(DefaultInterval)
+		s.sleep(DefaultInterval)
 		clean := func(when string, handles ...volume.Handle) {
 			t.Helper()
 			var got []volume.Handle
@@ -292,10 +290,10 @@ func TestCleanVolumes(t *testing.T) {
 		}
 		clean("at first", "a")
 		s.set(func() { s.remains["b"] = false })
-		s.pass(holdEvery)
+		s.sleep(holdPollInterval)
 		clean("once b is unmounted", "a", "b")
 		fakeapi.Delete[storagev1.VolumeAttachment](s.client, "", ofC)
-		s.pass(holdEvery)
+		s.sleep(holdPollInterval)
 		clean("once c is detached", "a", "b", "c")
 	})
 }

@@ -19,52 +19,52 @@ import (
 )
 
 const (
-	// refresh is how often a report is written again while a volume fails.
-	refresh = time.Minute
-	// A request that failed is repeated after this, doubling.
-	retryFirst = time.Second
-	retryMax   = 30 * time.Second
-	// maxReport is up to which size a report has messages: the API server takes 256 KiB of
-	// annotations, and a driver may have a long message for each volume.
-	maxReport = 128 << 10
+	// refreshInterval is how often the report is rewritten while a volume fails.
+	refreshInterval = time.Minute
+	// Backoff of failed requests.
+	retryMin = time.Second
+	retryMax = 30 * time.Second
+	// A report over maxReportBytes loses its messages. Annotations are limited to 256 KiB, and a driver may
+	// have a long message for each volume.
+	maxReportBytes = 128 << 10
 	// requestTimeout bounds one request to the API server.
 	requestTimeout = 10 * time.Second
 )
 
-// reporter writes the reports. It is apart from the examinations, so that these go on while
-// the API server does not answer. While all is well it makes no request.
+// reporter writes the reports in its own goroutine, so that checks continue during an API server
+// outage. It makes no requests while all volumes are healthy.
 type reporter struct {
 	cfg     Config
-	metrics *instruments
-	host    finder
+	metrics *monitorMetrics
+	host    hostInterface
 	// changed wakes run.
 	changed chan struct{}
 
 	mu sync.Mutex
-	// volumes is what is to be reported, and failing whether any of them fails.
+	// volumes is the desired report.
 	volumes []volume.VolumeReport
-	// holdAt is when the node's hold is to be read, zero for never, and holdUntil until when
-	// that goes on though the node is not held.
+	// holdAt is when to read the node's hold next, or zero. Polling continues until holdUntil even without
+	// a hold.
 	holdAt, holdUntil time.Time
 	// err is why the last report was not written.
 	err error
 
-	// What follows belongs to run.
+	// Owned by run.
 	clean     []volume.CleanVolume
 	written   volume.NodeReport
 	writtenAt time.Time
 }
 
-func newReporter(cfg Config, metrics *instruments, host finder) *reporter {
+func newReporter(cfg Config, metrics *monitorMetrics, host hostInterface) *reporter {
 	r := &reporter{
 		cfg: cfg, metrics: metrics, host: host, changed: make(chan struct{}, 1),
 		err: errors.New("no report was written yet"),
 	}
-	r.volumeLeft() // while no monitor ran
+	r.volumeUnmounted() // possibly, while no monitor ran
 	return r
 }
 
-// last reads the report that an earlier process has left.
+// last reads the previous process's report.
 func (r *reporter) last(ctx context.Context) (volume.NodeReport, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -80,7 +80,7 @@ func (r *reporter) last(ctx context.Context) (volume.NodeReport, error) {
 	return report, nil
 }
 
-// set replaces what is to be reported.
+// set replaces the desired report.
 func (r *reporter) set(volumes []volume.VolumeReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,12 +90,12 @@ func (r *reporter) set(volumes []volume.VolumeReport) {
 	}
 }
 
-// volumeLeft has the node's hold read: the volume that has left may be a fenced one.
-func (r *reporter) volumeLeft() {
+// volumeUnmounted starts polling the node's hold, because the volume may have been fenced.
+func (r *reporter) volumeUnmounted() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.holdAt = r.cfg.Clock.Now()
-	r.holdUntil = r.holdAt.Add(holdAfter)
+	r.holdUntil = r.holdAt.Add(holdPollWindow)
 	r.wake()
 }
 
@@ -106,7 +106,6 @@ func (r *reporter) wake() {
 	}
 }
 
-// ready is nil while the last report was written.
 func (r *reporter) ready() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,7 +128,7 @@ func (r *reporter) run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			r.metrics.reports.WithLabelValues("failed").Inc()
 			failures++
-			pause = backoff.Exponential(retryFirst, retryMax, failures)
+			pause = backoff.Exponential(retryMin, retryMax, failures)
 			klog.FromContext(ctx).Error(err, "Failed to report the volumes of this node, retrying", "after", pause)
 		} else {
 			failures = 0
@@ -141,23 +140,24 @@ func (r *reporter) run(ctx context.Context) {
 	}
 }
 
-// step does what is due, and returns when it is to be called next; 0: on a change.
+// step reads the hold and writes the report if they are due. It returns the delay until the next step,
+// or 0 to wait for a change.
 func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.err = err
 	}()
-	// Without the hold the volumes are reported all the same.
+	// Report the volumes even if the hold cannot be read.
 	holdErr := r.checkHold(ctx)
 	r.mu.Lock()
 	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean}
 	holdAt := r.holdAt
 	r.mu.Unlock()
-	failing := count(report.Volumes) > 0
+	failing := countFailing(report.Volumes) > 0
 	now := r.cfg.Clock.Now()
 	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean)
-	if r.writtenAt.IsZero() || !same || failing && now.Sub(r.writtenAt) >= refresh {
+	if r.writtenAt.IsZero() || !same || failing && now.Sub(r.writtenAt) >= refreshInterval {
 		report.Time = metav1.NewMicroTime(now)
 		if err := r.write(ctx, report); err != nil {
 			return 0, errors.Join(holdErr, err)
@@ -165,7 +165,7 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 		r.written, r.writtenAt = report, now
 	}
 	if failing {
-		pause = r.writtenAt.Add(refresh).Sub(now)
+		pause = r.writtenAt.Add(refreshInterval).Sub(now)
 	}
 	if !holdAt.IsZero() && (pause == 0 || holdAt.Sub(now) < pause) {
 		pause = max(holdAt.Sub(now), time.Millisecond)
@@ -173,7 +173,7 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	return pause, holdErr
 }
 
-// withoutMessages is the report with kinds and reasons alone.
+// withoutMessages keeps only the kinds and reasons of the conditions.
 func withoutMessages(report volume.NodeReport) volume.NodeReport {
 	report.Volumes = slices.Clone(report.Volumes)
 	for i, r := range report.Volumes {
@@ -187,7 +187,7 @@ func withoutMessages(report volume.NodeReport) volume.NodeReport {
 // write puts the report on the node's CSINode.
 func (r *reporter) write(ctx context.Context, report volume.NodeReport) error {
 	value, err := report.Encode()
-	if err == nil && len(value) > maxReport {
+	if err == nil && len(value) > maxReportBytes {
 		value, err = withoutMessages(report).Encode()
 	}
 	if err != nil {

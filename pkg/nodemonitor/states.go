@@ -13,52 +13,50 @@ import (
 )
 
 const (
-	// checkAgain is the time between two examinations of a volume that is reported to fail.
-	checkAgain = 2 * time.Second
-	// failuresNeeded is how many examinations in a row have to fail. After one the next follows
-	// at once.
+	// failingCheckInterval is how often a volume is checked while it is reported as failing.
+	failingCheckInterval = 2 * time.Second
+	// failuresNeeded is how many checks in a row must fail. The first failure is rechecked at once.
 	failuresNeeded = 2
-	// keepRecovered is how long a report says that a volume has recovered.
+	// keepRecovered is how long a recovery stays in the report.
 	keepRecovered = 5 * time.Minute
 )
 
-// state is what is known of one volume.
-type state struct {
-	places []place
+type volumeState struct {
+	targets []target
 	// mounted is false once no pod of the node has the volume.
 	mounted bool
-	// startedAt is when the examination under way began; zero: none is.
+	// startedAt is the start of the running check, or zero.
 	startedAt time.Time
-	// waitingSince is when its current probe began. The examination sets responded after each.
+	// waitingSince is when its current probe began. The check sets responded after each.
 	waitingSince time.Time
 	responded    atomic.Bool
-	// next is when the volume is to be examined.
+	// next is the time of the next check.
 	next     time.Time
 	failures int
-	// condition is what is reported; nil: the volume is well, or not known to fail.
+	// condition is the reported failure, or nil.
 	condition *volume.Condition
-	// recoveredAt is when a reported condition ended; zero: none did lately.
+	// recoveredAt is when the last reported failure ended, or zero.
 	recoveredAt time.Time
 }
 
 // states has the volumes of the node. It has no clock and no goroutine.
 type states struct {
 	interval, timeout time.Duration
-	volumes           map[volume.Handle]*state
-	// inherited are the volumes that an earlier process reported to fail, until they are found well.
+	volumes           map[volume.Handle]*volumeState
+	// inherited has the volumes that the previous process reported as failing, until they pass a check.
 	inherited sets.Set[volume.Handle]
 }
 
 func newStates(interval, timeout time.Duration) *states {
-	return &states{interval: interval, timeout: timeout, volumes: map[volume.Handle]*state{}, inherited: sets.New[volume.Handle]()}
+	return &states{interval: interval, timeout: timeout, volumes: map[volume.Handle]*volumeState{}, inherited: sets.New[volume.Handle]()}
 }
 
-// inherit notes the failures in an earlier process's report. The leader does not take silence for
-// a recovery, so these volumes have to be reported as healthy if they are.
+// inherit loads the failures of the previous process's report. The leader does not treat absence as a
+// recovery, so these volumes must be reported explicitly once they are healthy.
 func (s *states) inherit(report volume.NodeReport) {
 	for _, r := range report.Volumes {
 		for _, handle := range r.Handles {
-			if v := (&state{condition: r.Condition}); v.damage() != nil {
+			if v := (&volumeState{condition: r.Condition}); v.damage() != nil {
 				s.volumes[handle] = v
 			} else if r.Condition != nil {
 				s.inherited.Insert(handle)
@@ -67,38 +65,38 @@ func (s *states) inherit(report volume.NodeReport) {
 	}
 }
 
-// update replaces the places of all volumes. It reports whether a volume has left the node.
-func (s *states) update(found map[volume.Handle][]place, now time.Time) (left bool) {
-	for handle, places := range found {
+// update replaces the targets of all volumes, and reports whether a volume was unmounted.
+func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmounted bool) {
+	for handle, targets := range found {
 		v := s.volumes[handle]
-		if v == nil || !v.mounted || !v.startedAt.IsZero() && remounted(v.places, places) {
-			// An examination that hangs in an old mount says nothing about a new one.
-			fresh := &state{next: now}
+		if v == nil || !v.mounted || !v.startedAt.IsZero() && remounted(v.targets, targets) {
+			// A check that hangs on an old mount does not apply to a new one.
+			fresh := &volumeState{next: now}
 			if v != nil {
 				fresh.recoveredAt, fresh.condition = v.recoveredAt, v.damage()
 			}
 			s.volumes[handle], v = fresh, fresh
 		}
-		v.places, v.mounted = places, true
+		v.targets, v.mounted = targets, true
 	}
 	for handle, v := range s.volumes {
 		if _, ok := found[handle]; ok {
 			continue
 		}
 		if v.mounted {
-			left = true
-			v = &state{recoveredAt: v.recoveredAt, condition: v.damage()}
+			unmounted = true
+			v = &volumeState{recoveredAt: v.recoveredAt, condition: v.damage()}
 			s.volumes[handle] = v
 		}
 		if v.condition == nil && !v.recovered(now) {
 			delete(s.volumes, handle)
 		}
 	}
-	return left
+	return unmounted
 }
 
-// unstage ends the damage of volumes that no pod has, once they are unstaged: until then the
-// next pod would get the same broken mount.
+// unstage clears the damage of unused volumes once they are unstaged. Until then the next pod would get
+// the same broken mount.
 func (s *states) unstage(staged func(volume.Handle) bool, now time.Time) {
 	for handle, v := range s.volumes {
 		if !v.mounted && v.condition != nil && !staged(handle) {
@@ -108,25 +106,25 @@ func (s *states) unstage(staged func(volume.Handle) bool, now time.Time) {
 }
 
 // damage is the volume's condition if only its mount is broken, which outlasts its pods.
-func (v *state) damage() *volume.Condition {
+func (v *volumeState) damage() *volume.Condition {
 	if v.condition != nil && v.condition.Kind == volume.Damaged {
 		return v.condition
 	}
 	return nil
 }
 
-// remounted reports whether none of the mounts is there any more.
-func remounted(before, now []place) bool {
-	return !slices.ContainsFunc(before, func(b place) bool {
-		return slices.ContainsFunc(now, func(n place) bool {
+// remounted reports whether all previous mounts are gone.
+func remounted(before, now []target) bool {
+	return !slices.ContainsFunc(before, func(b target) bool {
+		return slices.ContainsFunc(now, func(n target) bool {
 			return b.path == n.path && (b.mount == nil || n.mount == nil || b.mount.ID == n.mount.ID)
 		})
 	})
 }
 
-// start returns the volumes that are to be examined now, and notes that they are.
-func (s *states) start(now time.Time) map[volume.Handle]*state {
-	due := map[volume.Handle]*state{}
+// start returns the volumes that are due, and records that their checks are running.
+func (s *states) start(now time.Time) map[volume.Handle]*volumeState {
+	due := map[volume.Handle]*volumeState{}
 	for handle, v := range s.volumes {
 		if v.mounted && v.startedAt.IsZero() && !v.next.After(now) {
 			v.startedAt, v.waitingSince = now, now
@@ -136,10 +134,9 @@ func (s *states) start(now time.Time) map[volume.Handle]*state {
 	return due
 }
 
-// changes reports whether a result changes what is reported. Then the volume must still be
-// mounted: while it is being unmounted, any answer may come.
+// changes reports whether a result would change the report.
 func (s *states) changes(r result) bool {
-	v := r.of
+	v := r.checked
 	if r.unknown || s.volumes[r.handle] != v {
 		return false
 	}
@@ -149,9 +146,9 @@ func (s *states) changes(r result) bool {
 	return v.condition == nil && v.failures+1 >= failuresNeeded
 }
 
-// finish handles the result of an examination.
+// finish handles the result of a check.
 func (s *states) finish(r result, now time.Time) {
-	v := r.of
+	v := r.checked
 	if s.volumes[r.handle] != v {
 		return // it was about a mount that is gone
 	}
@@ -169,17 +166,17 @@ func (s *states) finish(r result, now time.Time) {
 		v.failures++
 		v.next = now
 		if v.failures >= failuresNeeded || v.condition != nil {
-			// A message that changes each time is no news, and each report costs a write.
+			// Ignore changes of the message only: each report costs a write.
 			if v.condition == nil || v.condition.Kind != r.condition.Kind || v.condition.Reason != r.condition.Reason {
 				v.condition = r.condition
 			}
 			v.recoveredAt = time.Time{}
-			v.next = now.Add(min(checkAgain, s.interval))
+			v.next = now.Add(min(failingCheckInterval, s.interval))
 		}
 	}
 }
 
-// expire has those volumes fail on which a probe takes too long.
+// expire fails the volumes whose current probe has timed out.
 func (s *states) expire(now time.Time) {
 	for _, v := range s.volumes {
 		if v.responded.Swap(false) {
@@ -193,7 +190,7 @@ func (s *states) expire(now time.Time) {
 	}
 }
 
-func (v *state) recovered(now time.Time) bool {
+func (v *volumeState) recovered(now time.Time) bool {
 	return !v.recoveredAt.IsZero() && now.Sub(v.recoveredAt) < keepRecovered
 }
 
