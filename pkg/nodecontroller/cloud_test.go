@@ -112,17 +112,13 @@ func TestSyncCloudNodes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			server := newCluster(t, c.existing...)
 			nc := cloudController(newCloud(c.machines...), c.matchRE+".*", server)
-			if err := nc.SyncCloudNodes(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, nc.SyncCloudNodes())
 			server.want(c.want...)
 			if name[:2] == "C2" && server.node("node1").Spec.ProviderID != "fake://ext-node1" {
 				t.Errorf("node1 has the provider ID %q", server.node("node1").Spec.ProviderID)
 			}
 			// Once is enough.
-			if err := nc.SyncCloudNodes(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, nc.SyncCloudNodes())
 			server.want("list nodes")
 		})
 	}
@@ -140,9 +136,7 @@ func TestSyncCloudNodesDeletePods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := newCluster(t, cloudNode("node0"), cloudNode("node1"), c.pod)
-			if err := cloudController(newCloud(c.machines...), ".*", server).SyncCloudNodes(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, cloudController(newCloud(c.machines...), ".*", server).SyncCloudNodes())
 			if diff := cmp.Diff(c.want, server.removals(), equateEmpty); diff != "" {
 				t.Errorf("requests (-want +got):\n%s", diff)
 			}
@@ -170,9 +164,7 @@ func TestNodesThatAreNotListedStay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := newCluster(t, c.node, newPod("pod0", "node0"))
-			if err := cloudController(c.cloud, ".*", server).SyncCloudNodes(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, cloudController(c.cloud, ".*", server).SyncCloudNodes())
 			server.want(c.want...)
 		})
 	}
@@ -183,20 +175,15 @@ func TestPodsStayIfTheirNodeCannotBeDeleted(t *testing.T) {
 	server.PrependReactor("delete", "nodes", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return true, nil, errors.New("refused")
 	})
-	if err := cloudController(newCloud(), ".*", server).SyncCloudNodes(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, cloudController(newCloud(), ".*", server).SyncCloudNodes())
 	server.want("delete nodes node0", "list nodes")
 }
 
 // The kubelet may return between the list and the deletion, or register a new Node.
 func TestOnlyTheNodeThatWasCheckedIsDeleted(t *testing.T) {
 	node := cloudNode("node0")
-	node.ResourceVersion = "7"
 	server := newCluster(t, node)
-	if err := cloudController(newCloud(), ".*", server).SyncCloudNodes(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, cloudController(newCloud(), ".*", server).SyncCloudNodes())
 	for _, action := range server.Actions() {
 		if deletion, ok := action.(clienttesting.DeleteActionImpl); ok {
 			want := &metav1.Preconditions{UID: &node.UID, ResourceVersion: &node.ResourceVersion}
@@ -217,9 +204,7 @@ func TestKK71562_NotFoundForAForeignProviderID(t *testing.T) {
 			node.Spec.ProviderID = id
 			server, c := newCluster(t, node), newCloud()
 			c.EnableInstancesV2 = v2
-			if err := cloudController(c, ".*", server).SyncCloudNodes(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, cloudController(c, ".*", server).SyncCloudNodes())
 			server.want("list nodes")
 		}
 	}
@@ -240,9 +225,7 @@ func TestCPA1471_NotFoundAsAnError(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				server, provider := newCluster(t, cloudNode("node0")), newCloud()
 				provider.EnableInstancesV2, provider.ErrByProviderID = v2, c.err
-				if err := cloudController(provider, ".*", server).SyncCloudNodes(); err != nil {
-					t.Fatal(err)
-				}
+				must(t, cloudController(provider, ".*", server).SyncCloudNodes())
 				want := []string{"list nodes"}
 				if c.gone {
 					want = []string{"delete nodes node0", "list nodes", "list pods"}
@@ -267,9 +250,7 @@ func TestPopulateNodeAddresses(t *testing.T) {
 			provider := newCloud()
 			provider.Addresses, provider.Err = address, c.err
 			nodes, err := cloudController(provider, ".*", nil).PopulateAddresses(listOf("node0", "node1"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			for _, node := range nodes.Items {
 				if diff := cmp.Diff(c.want, node.Status.Addresses); diff != "" {
 					t.Errorf("%s (-want +got):\n%s", node.Name, diff)
@@ -286,9 +267,7 @@ func TestPopulateAddressesWithoutACloud(t *testing.T) {
 		}
 	}
 	nodes, err := NewNodeController(nil, "", nil, nil, nil, nil, 0, time.Minute, dns).PopulateAddresses(listOf("node0", "fd00::1", "node1"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for i, want := range []string{"10.0.0.1", "fd00::1", ""} {
 		got := ""
 		for _, a := range nodes.Items[i].Status.Addresses {

@@ -11,48 +11,44 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 	cloudprovider "k8s.io/cloud-provider"
 	fakecloud "k8s.io/cloud-provider/fake"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-var (
-	nodesResource  = v1.SchemeGroupVersion.WithResource("nodes")
-	leasesResource = coordinationv1.SchemeGroupVersion.WithResource("leases")
-)
+var nodesResource = v1.SchemeGroupVersion.WithResource("nodes")
 
-// cluster is a fake API server that records what is requested.
+// cluster is a fake API server with helpers for nodes.
 type cluster struct {
-	*fake.Clientset
+	*fakeapi.Server
 	t *testing.T
-	// leases are not in the fake, which takes 10 ms for a write.
-	leases map[string]*coordinationv1.Lease
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 func newCluster(t *testing.T, objects ...runtime.Object) *cluster {
-	c := &cluster{fake.NewClientset(objects...), t, map[string]*coordinationv1.Lease{}}
-	c.PrependReactor("list", "leases", func(clienttesting.Action) (bool, runtime.Object, error) { return true, c.listLeases(), nil })
-	c.PrependReactor("get", "leases", func(action clienttesting.Action) (bool, runtime.Object, error) {
-		name := action.(clienttesting.GetAction).GetName()
-		if lease := c.leases[name]; lease != nil {
-			return true, lease, nil
-		}
-		return true, nil, apierrors.NewNotFound(leasesResource.GroupResource(), name)
-	})
+	c := &cluster{fakeapi.New(objects...), t}
+	// Evictions succeed, and leave the pod in place.
+	c.PrependReactor("create", "pods/eviction", func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, nil })
 	// The fake knows no field selectors.
 	c.PrependReactor("list", "pods", func(action clienttesting.Action) (bool, runtime.Object, error) {
 		selector := action.(clienttesting.ListAction).GetListRestrictions().Fields.String()
-		all, err := c.Tracker().List(v1.SchemeGroupVersion.WithResource("pods"), v1.SchemeGroupVersion.WithKind("Pod"), "")
-		if err != nil {
-			return true, nil, err
+		pods := &v1.PodList{}
+		for _, pod := range fakeapi.List[v1.Pod](c.Server) {
+			if selector == "spec.nodeName="+pod.Spec.NodeName {
+				pods.Items = append(pods.Items, *pod)
+			}
 		}
-		pods := all.(*v1.PodList)
-		pods.Items = slices.DeleteFunc(pods.Items, func(pod v1.Pod) bool { return selector != "spec.nodeName="+pod.Spec.NodeName })
 		return true, pods, nil
 	})
 	return c
@@ -96,38 +92,24 @@ func (c *cluster) removals() []string {
 }
 
 func (c *cluster) node(name string) *v1.Node {
-	c.t.Helper()
-	node, err := c.Tracker().Get(nodesResource, "", name)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return node.(*v1.Node).DeepCopy()
+	return fakeapi.Get[v1.Node](c.Server, "", name)
 }
 
-// set creates or replaces a node behind the controller's back.
+// set creates or replaces a node, as another client.
 func (c *cluster) set(node *v1.Node) {
-	c.t.Helper()
-	err := c.Tracker().Create(nodesResource, node, "")
-	if apierrors.IsAlreadyExists(err) {
-		err = c.Tracker().Update(nodesResource, node, "")
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	fakeapi.Delete[v1.Node](c.Server, "", node.Name)
+	c.Add(node)
 }
 
-func (c *cluster) listLeases() *coordinationv1.LeaseList {
-	list := &coordinationv1.LeaseList{}
-	for _, lease := range c.leases {
-		list.Items = append(list.Items, *lease)
-	}
-	return list
+func (c *cluster) setLease(lease *coordinationv1.Lease) {
+	fakeapi.Delete[coordinationv1.Lease](c.Server, lease.Namespace, lease.Name)
+	c.Add(lease)
 }
 
 // renew is what a kubelet does every 10 seconds.
 func (c *cluster) renew(names ...string) {
 	for _, name := range names {
-		c.leases[name] = newLease(name, time.Now())
+		c.setLease(newLease(name, time.Now()))
 	}
 }
 
@@ -139,9 +121,7 @@ func (c *cluster) monitor(nc *NodeController, d time.Duration, alive ...string) 
 		if passed%(10*time.Second) == 0 {
 			c.renew(alive...)
 		}
-		if err := nc.MonitorNodeStatus(); err != nil {
-			c.t.Fatal(err)
-		}
+		must(c.t, nc.MonitorNodeStatus())
 		if passed >= d {
 			return
 		}

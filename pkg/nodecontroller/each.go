@@ -1,8 +1,6 @@
 package nodecontroller
 
 import (
-	"errors"
-
 	"golang.org/x/sync/errgroup"
 	"k8s.io/klog/v2"
 
@@ -32,14 +30,10 @@ func each[T any](nc *NodeController, what string, items []T, f func(item *T) err
 // logged calls f, and logs and returns its error. A panic, in a cloud provider for
 // instance, is an error too. What fails because the context ends is not logged.
 func (nc *NodeController) logged(what string, f func() error) error {
-	err := runner.Safely(f)
-	if err == nil || nc.ctx.Err() != nil {
-		return err
-	}
 	logger := klog.FromContext(nc.ctx)
-	if p, ok := errors.AsType[*runner.PanicError](err); ok {
-		logger = logger.WithValues("stack", string(p.Stack))
+	err := runner.Recover(logger, nil, f)
+	if err != nil && nc.ctx.Err() == nil {
+		logger.Error(err, "Failed to "+what)
 	}
-	logger.Error(err, "Failed to "+what)
 	return err
 }

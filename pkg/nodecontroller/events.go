@@ -1,8 +1,6 @@
 package nodecontroller
 
-import (
-	"k8s.io/apimachinery/pkg/runtime"
-)
+import "k8s.io/apimachinery/pkg/runtime"
 
 // The reasons of events.
 const (

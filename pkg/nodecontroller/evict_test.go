@@ -140,9 +140,7 @@ func TestRefusalsAndRemovalsAreReported(t *testing.T) {
 		})
 		recorder, registry := record.NewFakeRecorder(100), metrics.NewKubeRegistry()
 		nc := monitoring(server, time.Minute, WithEventRecorder(recorder), WithRegistry(registry))
-		if err := nc.metrics.register(registry); err != nil {
-			t.Fatal(err)
-		}
+		must(t, nc.metrics.register(registry))
 		server.monitor(nc, 70*time.Second, "node0", "node1")
 		close(recorder.Events)
 		got := map[string]int{}
@@ -155,9 +153,7 @@ func TestRefusalsAndRemovalsAreReported(t *testing.T) {
 			t.Errorf("events %v", got)
 		}
 		families, err := registry.Gather()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		values := map[string]float64{}
 		for _, family := range families {
 			for _, m := range family.Metric {

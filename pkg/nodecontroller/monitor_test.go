@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -124,21 +125,15 @@ func TestConditionsOfOthersStay(t *testing.T) {
 
 // A kubelet may be alive though what was listed is old: the Lease is read again.
 func TestKK85221_TheListOfLeasesIsOld(t *testing.T) {
-	for name, c := range map[string]struct {
-		fails bool
-		want  []string
-	}{
-		"the live Lease is fresh":       {want: []string{"get leases", "list leases", "list nodes"}},
-		"the live Lease cannot be read": {fails: true, want: []string{"get leases", "list leases", "list nodes"}},
-	} {
+	for name, fails := range map[string]bool{"the live Lease is fresh": false, "the live Lease cannot be read": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := newCluster(t, newNode("node0", v1.ConditionTrue), newPod("pod0", "node0"))
 				server.renew("node0")
-				old := server.listLeases()
+				old := &coordinationv1.LeaseList{Items: []coordinationv1.Lease{*newLease("node0", time.Now())}}
 				server.PrependReactor("list", "leases", func(clienttesting.Action) (bool, runtime.Object, error) { return true, old, nil })
 				server.PrependReactor("get", "leases", func(clienttesting.Action) (bool, runtime.Object, error) {
-					return c.fails, nil, errors.New("unavailable")
+					return fails, nil, errors.New("unavailable")
 				})
 				nc := monitoring(server, time.Minute)
 				server.monitor(nc, 0)
@@ -146,7 +141,7 @@ func TestKK85221_TheListOfLeasesIsOld(t *testing.T) {
 				time.Sleep(time.Hour)
 				server.renew("node0")
 				server.monitor(nc, 0)
-				server.want(c.want...)
+				server.want("get leases", "list leases", "list nodes")
 				if !ready(server, "node0") {
 					t.Error("the node is not Ready")
 				}
@@ -162,7 +157,7 @@ func TestKK6193_TheClockOfANode(t *testing.T) {
 			server := newCluster(t, newNode("node0", v1.ConditionTrue), newPod("pod0", "node0"))
 			nc := monitoring(server, time.Minute)
 			for range 100 {
-				server.leases["node0"] = newLease("node0", time.Now().Add(offset))
+				server.setLease(newLease("node0", time.Now().Add(offset)))
 				server.monitor(nc, 5*time.Second)
 				time.Sleep(5 * time.Second)
 			}
@@ -183,8 +178,9 @@ func TestKK6193_TheClockOfANode(t *testing.T) {
 func TestALeaseThatLastsForYears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newCluster(t, newNode("node0", v1.ConditionTrue), newNode("node1", v1.ConditionTrue), newPod("pod0", "node0"))
-		server.renew("node0")
-		*server.leases["node0"].Spec.LeaseDurationSeconds = math.MaxInt32
+		lease := newLease("node0", time.Now())
+		*lease.Spec.LeaseDurationSeconds = math.MaxInt32
+		server.setLease(lease)
 		nc := monitoring(server, time.Minute)
 		server.monitor(nc, 12*time.Minute+30*time.Second, "node1")
 		if !ready(server, "node0") {
@@ -232,9 +228,7 @@ func TestANodeThatIsCreatedAgainIsNew(t *testing.T) {
 		if got := server.removals(); len(got) > 0 {
 			t.Errorf("requests %v", got)
 		}
-		if err := server.Tracker().Delete(nodesResource, "", "node0"); err != nil {
-			t.Fatal(err)
-		}
+		must(t, server.Tracker().Delete(nodesResource, "", "node0"))
 		server.monitor(nc, 0, "node1")
 		if len(nc.health) != 1 {
 			t.Errorf("%d nodes are remembered, want 1", len(nc.health))

@@ -61,9 +61,7 @@ func TestSyncProbedNodeStatusTransitionTime(t *testing.T) {
 			node := newNode("node0", v1.ConditionTrue)
 			node.Status.Conditions[0].LastTransitionTime = long
 			server := newCluster(t, node)
-			if err := probing(server, &kubelets{result: c.result}, time.Hour).SyncProbedNodeStatus(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, probing(server, &kubelets{result: c.result}, time.Hour).SyncProbedNodeStatus())
 			server.want(c.want...)
 			if moved := !condition(server.node("node0"), v1.NodeReady).LastTransitionTime.Equal(&long); moved != c.moves {
 				t.Errorf("the transition time has moved: %v, want %v", moved, c.moves)
@@ -92,14 +90,10 @@ func TestSyncProbedNodeStatusDeletePods(t *testing.T) {
 				server := newCluster(t, newNode("node0", ""), newNode("node1", ""), newPod("pod0", "node0"))
 				k := perNode{"node0": &c.before, "node1": {result: ProbeSuccess}}
 				nc := probing(server, k, 5*time.Minute)
-				if err := nc.SyncProbedNodeStatus(); err != nil {
-					t.Fatal(err)
-				}
+				must(t, nc.SyncProbedNodeStatus())
 				time.Sleep(c.for_)
 				k["node0"] = &c.after
-				if err := nc.SyncProbedNodeStatus(); err != nil {
-					t.Fatal(err)
-				}
+				must(t, nc.SyncProbedNodeStatus())
 				if diff := cmp.Diff(c.want, server.removals(), equateEmpty); diff != "" {
 					t.Errorf("requests (-want +got):\n%s", diff)
 				}
@@ -124,9 +118,7 @@ func TestSyncProbedNodeStatus(t *testing.T) {
 		k := &kubelets{result: ProbeSuccess, info: NodeInfo{Capacity: capacity, NodeSystemInfo: v1.NodeSystemInfo{BootID: "b"}}}
 		nc := NewNodeController(provider, ".*", nil, nil, server, k, 0, time.Minute)
 		for range 2 {
-			if err := nc.SyncProbedNodeStatus(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, nc.SyncProbedNodeStatus())
 			server.want("list nodes", "patch nodes/status node0", "patch nodes/status node1")
 		}
 		for _, name := range []string{"node0", "node1"} {

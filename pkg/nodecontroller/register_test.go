@@ -63,9 +63,7 @@ func TestRegisterNodes(t *testing.T) {
 					t.Errorf("%d requests, want %d", asked, c.asked)
 				}
 				all, err := server.Tracker().List(nodesResource, v1.SchemeGroupVersion.WithKind("Node"), "")
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				got := namesOf(all.(*v1.NodeList))
 				slices.Sort(got)
 				if diff := cmp.Diff(append([]string{}, c.want...), got); diff != "" {
