@@ -7,13 +7,17 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 	cloudprovider "k8s.io/cloud-provider"
 	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
 const (
@@ -151,4 +155,73 @@ func (nc *NodeController) hasCloud() bool { return nc.cloud != nil && nc.matchRE
 // every calls sync until the context ends.
 func (nc *NodeController) every(period time.Duration, what string, sync func() error) {
 	wait.UntilWithContext(nc.ctx, func(context.Context) { _ = nc.logged(what, sync) }, max(period, minPeriod))
+}
+
+// Option changes how a controller works; see the functions that return one.
+type Option func(nc *NodeController)
+
+// FailedNode is a node that is not Ready.
+type FailedNode struct {
+	Name string
+	UID  types.UID
+	// Status of the Ready condition: False, or Unknown once the node has stopped
+	// responding.
+	Status v1.ConditionStatus
+	// For is how long the node has failed, as this process observed it.
+	For time.Duration
+}
+
+// WithContext ends the loops of Run, and all requests, when ctx ends. By default
+// nothing ends them.
+func WithContext(ctx context.Context) Option {
+	return func(nc *NodeController) { nc.ctx = ctx }
+}
+
+// WithObserveOnly makes the controller write nothing. After each check of the
+// nodes, report is called with all that fail at that time, or with none. It must
+// not block, nor call the controller.
+func WithObserveOnly(report func(failed []FailedNode)) Option {
+	return func(nc *NodeController) { nc.report = report }
+}
+
+// WithEventRecorder sets where events about nodes and pods go. Without it there
+// are none.
+func WithEventRecorder(recorder record.EventRecorder) Option {
+	return func(nc *NodeController) { nc.recorder = recorder }
+}
+
+// WithRegistry registers the metrics of the controller on registry.
+func WithRegistry(registry metrics.KubeRegistry) Option {
+	return func(nc *NodeController) { nc.registry = registry }
+}
+
+// parallelism is how many nodes, or pods of a node, are handled at once.
+const parallelism = 16
+
+// each calls f for every item, a bounded number at a time. What fails for one
+// item is logged and does not keep f from the others.
+func each[T any](nc *NodeController, what string, items []T, f func(item *T) error) {
+	var group errgroup.Group
+	group.SetLimit(parallelism)
+	for i := range items {
+		if nc.ctx.Err() != nil {
+			break
+		}
+		group.Go(func() error {
+			_ = nc.logged(what, func() error { return f(&items[i]) })
+			return nil
+		})
+	}
+	_ = group.Wait() // every error is logged
+}
+
+// logged calls f, and logs and returns its error. A panic, in a cloud provider for
+// instance, is an error too. What fails because the context ends is not logged.
+func (nc *NodeController) logged(what string, f func() error) error {
+	logger := klog.FromContext(nc.ctx)
+	err := runner.Recover(logger, nil, f)
+	if err != nil && nc.ctx.Err() == nil {
+		logger.Error(err, "Failed to "+what)
+	}
+	return err
 }

@@ -17,10 +17,6 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 )
 
-func monitoring(server *cluster, timeout time.Duration, opts ...Option) *NodeController {
-	return NewNodeController(nil, "", nil, nil, server, nil, 0, timeout, opts...)
-}
-
 // Time is what this process observes: the checks go on for as long as the node fails.
 // node1 is healthy, since without a Ready node no pod is removed.
 func TestMonitorNodeStatusEvictPods(t *testing.T) {

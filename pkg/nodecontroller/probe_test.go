@@ -136,11 +136,6 @@ func TestSyncProbedNodeStatus(t *testing.T) {
 	})
 }
 
-func ready(server *cluster, name string) bool {
-	c := condition(server.node(name), v1.NodeReady)
-	return c != nil && c.Status == v1.ConditionTrue
-}
-
 // Nothing is written about nodes that could not be probed.
 func TestProbingNeedsAKubeletClientAndInstances(t *testing.T) {
 	server, without := newCluster(t, newNode("node0", v1.ConditionTrue)), newCloud()

@@ -2,6 +2,8 @@ package nodecontroller
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	"go.uber.org/goleak"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,6 +23,19 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
+
+// No test asks a name server.
+func TestMain(m *testing.M) {
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("a test must set lookupIP")
+	}}
+	goleak.VerifyTestMain(m)
+}
+
+// noDNS finds no address of any name.
+func noDNS(nc *NodeController) {
+	nc.lookupIP = func(context.Context, string, string) ([]net.IP, error) { return nil, nil }
+}
 
 var nodesResource = v1.SchemeGroupVersion.WithResource("nodes")
 
@@ -200,3 +216,12 @@ func (k *kubelets) HealthCheck(string) (ProbeResult, error) { return k.result, k
 func (k *kubelets) GetNodeInfo(string) (*NodeInfo, error)   { return &k.info, k.err }
 
 var equateEmpty = cmpopts.EquateEmpty()
+
+func monitoring(server *cluster, timeout time.Duration, opts ...Option) *NodeController {
+	return NewNodeController(nil, "", nil, nil, server, nil, 0, timeout, opts...)
+}
+
+func ready(server *cluster, name string) bool {
+	c := condition(server.node(name), v1.NodeReady)
+	return c != nil && c.Status == v1.ConditionTrue
+}
