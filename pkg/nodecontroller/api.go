@@ -15,8 +15,7 @@ import (
 // requestTimeout bounds a write.
 const requestTimeout = 10 * time.Second
 
-// write is the one way to the API server for anything that changes something.
-// WithObserveOnly closes it.
+// write makes every mutating request, so that WithObserveOnly can suppress them all.
 func (nc *NodeController) write(request func(ctx context.Context) error) error {
 	if nc.report != nil {
 		return nil
@@ -26,9 +25,8 @@ func (nc *NodeController) write(request func(ctx context.Context) error) error {
 	return request(ctx)
 }
 
-// patchNode changes exactly the Node object that was read, of which version may be
-// empty for any, and replaces node by the result. node stays as it is if another
-// change came first: the next check takes that into account.
+// patchNode patches a Node, with its UID and a non-empty version as preconditions, and replaces *node
+// with the result. A conflict leaves node unchanged, for the next check to handle.
 func (nc *NodeController) patchNode(node *v1.Node, version string, kind types.PatchType, field string, value any, subresources ...string) error {
 	metadata := map[string]any{"uid": node.UID}
 	if version != "" {

@@ -51,16 +51,16 @@ func (nc *NodeController) GetCloudNodesWithSpec() (*v1.NodeList, error) {
 
 func (nc *NodeController) newCloudNode(name types.NodeName) v1.Node {
 	node := nc.newNode(string(name))
-	_ = nc.logged("find the provider ID of an instance", func() (err error) {
+	_ = nc.logError("find the provider ID of an instance", func() (err error) {
 		node.Spec.ProviderID, err = cloudprovider.GetInstanceProviderID(nc.ctx, nc.cloud, name)
 		return err
 	})
 	return node
 }
 
-// SyncCloudNodes creates a Node for each of the cloud's instances that has none, and
-// deletes those whose instance is gone, with their pods. That an instance is not
-// listed is no proof: the filter may be too narrow, or the answer incomplete.
+// SyncCloudNodes creates a Node for each cloud instance that has none, and deletes the Nodes and pods
+// of instances that are gone. Absence from the list is not proof of that: the filter may be too narrow,
+// or the list incomplete.
 func (nc *NodeController) SyncCloudNodes() error {
 	if nc.report != nil {
 		return nil
@@ -82,9 +82,9 @@ func (nc *NodeController) SyncCloudNodes() error {
 		listed.Insert(node)
 		return known.Has(node)
 	})
-	each(nc, "register an instance", instances, func(name *types.NodeName) error { return nc.createNode(nc.newCloudNode(*name)) })
+	forEach(nc, "register an instance", instances, func(name *types.NodeName) error { return nc.createNode(nc.newCloudNode(*name)) })
 	nodes.Items = slices.DeleteFunc(nodes.Items, func(node v1.Node) bool { return listed.Has(node.Name) })
-	each(nc, "check the instance of a node", nodes.Items, nc.deleteIfGone)
+	forEach(nc, "check the instance of a node", nodes.Items, nc.deleteIfGone)
 	return nil
 }
 
@@ -92,7 +92,7 @@ func (nc *NodeController) SyncCloudNodes() error {
 // instance.
 func (nc *NodeController) deleteIfGone(node *v1.Node) error {
 	if ready := condition(node, v1.NodeReady); ready != nil && ready.Status != v1.ConditionUnknown {
-		return nil // its kubelet runs, whatever the cloud answers
+		return nil // its kubelet is running, whatever the cloud reports
 	}
 	if exists, err := nc.instanceExists(node); err != nil || exists {
 		return err
@@ -113,8 +113,8 @@ func (nc *NodeController) deleteIfGone(node *v1.Node) error {
 	return nc.removePods(node, false, "")
 }
 
-// instanceExists reports whether the cloud has the instance of node, stopped ones
-// included. If this cannot be known, it does.
+// instanceExists reports whether the cloud has the node's instance, running or stopped. It returns true
+// when uncertain.
 func (nc *NodeController) instanceExists(node *v1.Node) (exists bool, err error) {
 	if !strings.HasPrefix(node.Spec.ProviderID, nc.cloud.ProviderName()+"://") {
 		return true, nil // it belongs to another cloud, or to none

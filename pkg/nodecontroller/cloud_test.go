@@ -28,7 +28,7 @@ func cloudNode(name string) *v1.Node {
 	return node
 }
 
-// A cloud reports no resources today: the capacity is that of staticResources.
+// The capacity comes from staticResources.
 func TestGetCloudNodesWithSpec(t *testing.T) {
 	capacity := v1.ResourceList{v1.ResourceMemory: resource.MustParse("3Gi")}
 	for name, machines := range map[string][]types.NodeName{
@@ -144,7 +144,7 @@ func TestSyncCloudNodesDeletePods(t *testing.T) {
 	}
 }
 
-// What looks as if all nodes were gone deletes none that may run.
+// An empty list from the cloud deletes no node that may be running.
 func TestNodesThatAreNotListedStay(t *testing.T) {
 	ready, notReady, unknown := cloudNode("node0"), cloudNode("node0"), cloudNode("node0")
 	ready.Status = newNode("", v1.ConditionTrue).Status
@@ -196,7 +196,7 @@ func TestOnlyTheNodeThatWasCheckedIsDeleted(t *testing.T) {
 	t.Error("the node was not deleted")
 }
 
-// That a cloud does not know an instance of another one proves nothing.
+// NotFound for another cloud's instance proves nothing.
 func TestKK71562_NotFoundForAForeignProviderID(t *testing.T) {
 	for _, id := range []string{"", "other://ext-node0", "ext-node0"} {
 		for _, v2 := range []bool{false, true} {
@@ -210,7 +210,7 @@ func TestKK71562_NotFoundForAForeignProviderID(t *testing.T) {
 	}
 }
 
-// A typed NotFound is an answer; any other error is none.
+// Only the typed InstanceNotFound means that the instance is gone.
 func TestCPA1471_NotFoundAsAnError(t *testing.T) {
 	for name, c := range map[string]struct {
 		err  error
@@ -236,7 +236,6 @@ func TestCPA1471_NotFoundAsAnError(t *testing.T) {
 	}
 }
 
-// The type of address is InternalIP today.
 func TestPopulateNodeAddresses(t *testing.T) {
 	address := []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: "1.2.3.4"}}
 	for name, c := range map[string]struct {

@@ -35,7 +35,7 @@ const (
 	minPeriod = time.Second
 )
 
-// What the methods of NodeController return.
+// Errors of NodeController's methods.
 var (
 	ErrRegistration   = errors.New("unable to register all nodes.")             //nolint:staticcheck // callers may compare the text
 	ErrQueryIPAddress = errors.New("unable to query IP address.")               //nolint:staticcheck // the same
@@ -43,7 +43,7 @@ var (
 	errNoKubelet      = errors.New("nodes cannot be probed without a KubeletClient")
 )
 
-// NodeResources are what a node has if nothing else reports it.
+// NodeResources are the default resources of a node.
 type NodeResources struct {
 	Capacity v1.ResourceList
 }
@@ -68,7 +68,7 @@ type NodeController struct {
 	metrics  *nodeMetrics
 	lookupIP func(ctx context.Context, network, host string) ([]net.IP, error)
 
-	// mu is held for a whole check of the nodes.
+	// mu serializes checks of the nodes.
 	mu     sync.Mutex
 	health map[string]*nodeHealth
 	zones  zones
@@ -105,11 +105,11 @@ func NewNodeController(
 	return nc
 }
 
-// Run returns at once. In the background it registers the initial nodes, and with
-// syncNodeList keeps the list of nodes as the cloud has it, every period.
+// Run starts the controller's goroutines and returns. They register the initial nodes and, with
+// syncNodeList, sync the nodes with the cloud every period.
 //
-// It also watches the nodes: with syncNodeStatus by probing each kubelet every
-// period, else by the heartbeats that the kubelets send.
+// With syncNodeStatus they probe each kubelet every period. Otherwise they monitor the kubelets'
+// heartbeats.
 func (nc *NodeController) Run(period time.Duration, syncNodeList, syncNodeStatus bool) {
 	if err := nc.metrics.register(nc.registry); err != nil {
 		klog.FromContext(nc.ctx).Error(err, "Some metrics are missing")
@@ -123,7 +123,7 @@ func (nc *NodeController) Run(period time.Duration, syncNodeList, syncNodeStatus
 		return
 	}
 	go func() {
-		_ = nc.logged("register the initial nodes", func() error { return nc.registerInitial(period, syncNodeList) })
+		_ = nc.logError("register the initial nodes", func() error { return nc.registerInitial(period, syncNodeList) })
 		if syncNodeList && nc.hasCloud() {
 			nc.every(period, "compare the nodes with the cloud's instances", nc.SyncCloudNodes)
 		}
@@ -143,7 +143,7 @@ func (nc *NodeController) registerInitial(period time.Duration, syncNodeList boo
 		return err
 	}
 	// A node without an address can be registered too.
-	_ = nc.logged("find the addresses of the initial nodes", func() error {
+	_ = nc.logError("find the addresses of the initial nodes", func() error {
 		_, err := nc.PopulateAddresses(nodes)
 		return err
 	})
@@ -154,7 +154,7 @@ func (nc *NodeController) hasCloud() bool { return nc.cloud != nil && nc.matchRE
 
 // every calls sync until the context ends.
 func (nc *NodeController) every(period time.Duration, what string, sync func() error) {
-	wait.UntilWithContext(nc.ctx, func(context.Context) { _ = nc.logged(what, sync) }, max(period, minPeriod))
+	wait.UntilWithContext(nc.ctx, func(context.Context) { _ = nc.logError(what, sync) }, max(period, minPeriod))
 }
 
 // Option changes how a controller works; see the functions that return one.
@@ -198,9 +198,8 @@ func WithRegistry(registry metrics.KubeRegistry) Option {
 // parallelism is how many nodes, or pods of a node, are handled at once.
 const parallelism = 16
 
-// each calls f for every item, a bounded number at a time. What fails for one
-// item is logged and does not keep f from the others.
-func each[T any](nc *NodeController, what string, items []T, f func(item *T) error) {
+// forEach calls f for all items, with bounded concurrency. It logs errors and continues.
+func forEach[T any](nc *NodeController, what string, items []T, f func(item *T) error) {
 	var group errgroup.Group
 	group.SetLimit(parallelism)
 	for i := range items {
@@ -208,16 +207,16 @@ func each[T any](nc *NodeController, what string, items []T, f func(item *T) err
 			break
 		}
 		group.Go(func() error {
-			_ = nc.logged(what, func() error { return f(&items[i]) })
+			_ = nc.logError(what, func() error { return f(&items[i]) })
 			return nil
 		})
 	}
 	_ = group.Wait() // every error is logged
 }
 
-// logged calls f, and logs and returns its error. A panic, in a cloud provider for
-// instance, is an error too. What fails because the context ends is not logged.
-func (nc *NodeController) logged(what string, f func() error) error {
+// logError calls f, and logs and returns its error, including a panic such as a cloud provider's. It
+// does not log errors after the context has ended.
+func (nc *NodeController) logError(what string, f func() error) error {
 	logger := klog.FromContext(nc.ctx)
 	err := runner.Recover(logger, nil, f)
 	if err != nil && nc.ctx.Err() == nil {

@@ -7,18 +7,17 @@
 //		nodecontroller.WithContext(ctx))
 //	nc.Run(10*time.Second, false, false)
 //
-// A node is healthy while its Lease in kube-node-lease is renewed, or its Ready
-// condition is posted again, as this process observes by its own monotonic
-// clock. The times that a node writes are only compared with each other. A node
-// that stops gets Ready=Unknown, and the taints that go with its conditions.
+// monitor.go treats a node as healthy while it renews its Lease or posts its Ready condition, timed by
+// this process's monotonic clock. The node's own timestamps are only compared with each other.
+// (probe.go polls kubelets instead.) A node that stops gets Ready=Unknown, and taints.go adds the
+// matching taints.
 //
-// The pods of a node that has failed for longer than the pod eviction timeout are
-// removed. While the node responds they are evicted, and disruption budgets are
-// respected. Otherwise they are deleted, never with grace period 0: they may still
-// run, and stay Terminating until the node returns or its Node object is deleted. Pods
-// that tolerate the failure without a time limit stay, those of DaemonSets among them.
+// After the pod eviction timeout, evict.go removes the node's pods. If the node still responds they are
+// evicted, which respects disruption budgets. Otherwise they are deleted, never with grace period 0:
+// they may still be running, so they stay Terminating until the node returns or its Node is deleted.
+// Pods that tolerate the failure indefinitely, such as those of DaemonSets, stay.
 //
-// Each zone has a limit of nodes per second. If no zone has a Ready node, the
-// cause is rather the network or the control plane, and no pod is removed. So a
-// cluster with a single node never loses its pods.
+// zones.go limits the nodes per second in each zone. If no zone has a Ready node, the likely cause is
+// the network or the control plane, and no pod is removed. So a single-node cluster never loses its
+// pods.
 package nodecontroller

@@ -39,8 +39,8 @@ func (nc *NodeController) handleFailures(nodes []v1.Node) {
 		nc.report(failed)
 		return
 	}
-	each(nc, "taint a node", nodes, nc.syncTaints)
-	each(nc, "remove the pods of a failed node", nc.toEvict(nodes, now), nc.evictNode)
+	forEach(nc, "taint a node", nodes, nc.syncTaints)
+	forEach(nc, "remove the pods of a failed node", nc.toEvict(nodes, now), nc.evictNode)
 }
 
 // toEvict returns the nodes that must lose their pods now.
@@ -52,7 +52,7 @@ func (nc *NodeController) toEvict(nodes []v1.Node, now time.Time) (due []v1.Node
 		if now.Sub(nc.zones.pausedAt) > nc.podEvictionTimeout {
 			klog.FromContext(nc.ctx).Info("No node is Ready. No pod is removed until one is")
 		}
-		// Nodes return one after the other: the timeout of all starts again.
+		// Nodes return one by one, so restart the timeout for all of them.
 		nc.zones.pausedAt = now
 	}
 	for i := range nodes {
@@ -96,8 +96,8 @@ func (nc *NodeController) evictNode(node *v1.Node) error {
 	return nc.removePods(node, false, v1.TaintNodeUnreachable)
 }
 
-// removePods evicts the pods of a node that responds, so that disruption budgets hold,
-// and deletes those of another. Pods that tolerate taint without a time limit stay.
+// removePods evicts the pods of a responding node, which respects disruption budgets, and otherwise
+// deletes them. Pods that tolerate taint indefinitely stay.
 func (nc *NodeController) removePods(node *v1.Node, responding bool, taint string) error {
 	pods, err := nc.kubeClient.CoreV1().Pods(v1.NamespaceAll).List(nc.ctx, metav1.ListOptions{
 		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node.Name).String(),
@@ -112,14 +112,14 @@ func (nc *NodeController) removePods(node *v1.Node, responding bool, taint strin
 	if responding {
 		remove = nc.evictPod
 	}
-	each(nc, "remove a pod", pods.Items, func(pod *v1.Pod) error {
+	forEach(nc, "remove a pod", pods.Items, func(pod *v1.Pod) error {
 		err := remove(pod)
 		switch {
 		case apierrors.IsNotFound(err), apierrors.IsConflict(err): // it is gone, perhaps replaced
 			return nil
 		case apierrors.IsTooManyRequests(err):
 			nc.metrics.pods.WithLabelValues("refused").Inc()
-			nc.event(pod, v1.EventTypeWarning, ReasonEvictionRefused, "Not evicted from node %s, which is not Ready, and retried: %v", node.Name, err)
+			nc.event(pod, v1.EventTypeWarning, ReasonEvictionRefused, "Eviction from node %s, which is not Ready, was refused; retrying: %v", node.Name, err)
 			return nil
 		case err != nil:
 			return fmt.Errorf("pod %s/%s on node %s: %w", pod.Namespace, pod.Name, node.Name, err)
@@ -149,8 +149,8 @@ func (nc *NodeController) evictPod(pod *v1.Pod) error {
 	})
 }
 
-// deletePod leaves the pod its grace period. With a period of 0 its replacement could
-// start while it still runs.
+// deletePod keeps the pod's grace period. With 0, a replacement could start while the pod is still
+// running.
 func (nc *NodeController) deletePod(pod *v1.Pod) error {
 	return nc.write(func(ctx context.Context) error {
 		return nc.kubeClient.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{

@@ -17,8 +17,8 @@ import (
 	"k8s.io/component-base/metrics"
 )
 
-// How pods are removed depends on whether the kubelet can still stop them. Either way only
-// the pod that was listed is meant, and it gets its own grace period.
+// The method depends on whether the kubelet can still stop pods. Both use the pod's UID and its own
+// grace period.
 func TestHowPodsAreRemoved(t *testing.T) {
 	for name, responding := range map[string]bool{"evicted while the node responds": true, "deleted when it does not": false} {
 		t.Run(name, func(t *testing.T) {

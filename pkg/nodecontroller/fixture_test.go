@@ -102,7 +102,7 @@ func (c *cluster) want(requests ...string) {
 	}
 }
 
-// removals are those among the requests that take pods away, or ask for them.
+// removals returns the requests for pods.
 func (c *cluster) removals() []string {
 	return slices.DeleteFunc(c.requests(), func(r string) bool { return !strings.Contains(r, " pods") })
 }

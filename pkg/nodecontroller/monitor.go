@@ -23,18 +23,17 @@ func (nc *NodeController) MonitorNodeStatus() error {
 	defer nc.mu.Unlock()
 	nodes, leases, err := nc.readHeartbeats()
 	if err != nil {
-		// Kubelets may not reach the API server either: the timeout of all nodes starts
-		// again.
+		// Kubelets may not reach the API server either, so restart all timeouts.
 		nc.zones.pausedAt = time.Now()
 		return err
 	}
 	now := time.Now()
-	nc.track(nodes.Items, now)
+	nc.syncHealthRecords(nodes.Items, now)
 	for i := range nodes.Items {
 		node := &nodes.Items[i]
 		nc.health[node.Name].observe(condition(node, v1.NodeReady), leases[node.Name], now)
 	}
-	each(nc, "check the heartbeat of a node", nodes.Items, nc.checkHeartbeat)
+	forEach(nc, "check the heartbeat of a node", nodes.Items, nc.checkHeartbeat)
 	nc.handleFailures(nodes.Items)
 	return nil
 }
@@ -74,13 +73,12 @@ func (nc *NodeController) checkHeartbeat(node *v1.Node) error {
 			return err
 		}
 	}
-	// Since the last sign of life, or nearly. The pods stay at least until the next check.
+	// Backdate the failure to about the last heartbeat, but keep the pods until at least the next check.
 	h.update(v1.ConditionUnknown, false, now.Add(-min(grace, nc.podEvictionTimeout)))
 	return nil
 }
 
-// renewed reads the node's Lease again, immediately before anything is done about a
-// node that seems to have stopped: the list may have been old.
+// renewed rereads a node's Lease just before acting on the node, because the list may be stale.
 func (nc *NodeController) renewed(node *v1.Node) (bool, error) {
 	lease, err := nc.kubeClient.CoordinationV1().Leases(v1.NamespaceNodeLease).Get(nc.ctx, node.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -94,7 +92,7 @@ func (nc *NodeController) renewed(node *v1.Node) (bool, error) {
 	return time.Since(h.observedAt) <= h.grace(true), nil
 }
 
-// postUnknown writes for a kubelet that no longer does. Conditions of others stay.
+// postUnknown sets the kubelet's conditions to Unknown, and keeps all others.
 func (nc *NodeController) postUnknown(node *v1.Node) error {
 	conditions := []v1.NodeCondition{}
 	for _, kind := range kubeletConditions {
@@ -119,10 +117,8 @@ func (nc *NodeController) postUnknown(node *v1.Node) error {
 
 // nodeHealth is what this process has observed of one Node object.
 //
-// The node's own times are only compared with each other: its clock may be wrong.
-// All else is measured by the monotonic clock of this process, which does not jump
-// when the wall clock is set. So these times never become a metav1.Time, which loses
-// the monotonic part.
+// The node's clock may be wrong, so its timestamps are only compared with each other. All other times
+// are monotonic, and must never be converted to metav1.Time, which drops the monotonic reading.
 type nodeHealth struct {
 	uid types.UID
 
@@ -131,18 +127,17 @@ type nodeHealth struct {
 	renewTime     time.Time
 	leaseDuration time.Duration
 
-	// observedAt is when the node last gave a sign of life, or was first listed.
+	// observedAt is when the last heartbeat was observed, or the node was first listed.
 	observedAt time.Time
 	// failedSince is zero unless the node fails.
 	failedSince time.Time
-	// responding is false once the last sign of life is too long ago.
+	// responding is false once the last heartbeat is older than the grace period.
 	responding bool
-	// evicting is true once the limit of the zone allows the removal of its pods.
+	// evicting is true once the zone's rate limit has admitted the node.
 	evicting bool
 }
 
-// observe records what the node has posted, and when that last changed. Only kubelets
-// post True and False. Unknown is written for them, and is no sign of life.
+// observe records the node's heartbeats. Ready=Unknown is not one: kubelets post only True and False.
 func (h *nodeHealth) observe(ready *v1.NodeCondition, lease *coordinationv1.Lease, now time.Time) {
 	if ready != nil && ready.Status != v1.ConditionUnknown && !ready.LastHeartbeatTime.Time.Equal(h.heartbeatTime) {
 		h.heartbeatTime, h.observedAt = ready.LastHeartbeatTime.Time, now
@@ -158,11 +153,10 @@ func (h *nodeHealth) observe(ready *v1.NodeCondition, lease *coordinationv1.Leas
 	}
 }
 
-// grace is how long the node may go without a sign of life. posted is whether it ever
-// posted its status.
+// grace is how long the node may go without a heartbeat. posted is whether it ever posted its status.
 //
-// A kubelet takes up to 45 seconds to notice that its connection to the API server is
-// dead, and its Lease lasts 40: so a Lease gets a quarter more.
+// A Lease gets an extra quarter: it lasts 40 seconds, but a kubelet needs up to 45 to notice a dead
+// connection.
 func (h *nodeHealth) grace(posted bool) time.Duration {
 	grace := nodeStartupGracePeriod
 	if posted {
@@ -171,8 +165,7 @@ func (h *nodeHealth) grace(posted bool) time.Duration {
 	return max(grace, h.leaseDuration*5/4)
 }
 
-// update records the result of a check: the status of the Ready condition, and since
-// when the node has failed if it did not fail before.
+// update records the result of a check. since is the start of the failure, if that is new.
 func (h *nodeHealth) update(status v1.ConditionStatus, responding bool, since time.Time) {
 	h.responding = responding
 	switch {
@@ -183,9 +176,8 @@ func (h *nodeHealth) update(status v1.ConditionStatus, responding bool, since ti
 	}
 }
 
-// track begins a check of nodes: each of them has a health afterwards, and no other
-// has. A Node that was created again under its name is another one.
-func (nc *NodeController) track(nodes []v1.Node, now time.Time) {
+// syncHealthRecords keeps one record for each listed node. A recreated Node gets a new one.
+func (nc *NodeController) syncHealthRecords(nodes []v1.Node, now time.Time) {
 	current := make(map[string]*nodeHealth, len(nodes))
 	for i := range nodes {
 		h := nc.health[nodes[i].Name]

@@ -17,16 +17,16 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 )
 
-// Time is what this process observes: the checks go on for as long as the node fails.
-// node1 is healthy, since without a Ready node no pod is removed.
+// Only observed time counts, so the checks run for the whole failure. node1 is healthy, because no pod
+// is removed without a Ready node.
 func TestMonitorNodeStatusEvictPods(t *testing.T) {
 	const timeout = 10 * time.Minute
 	for name, c := range map[string]struct {
 		status v1.ConditionStatus
 		// alive is whether the kubelet of node0 renews its Lease.
-		alive bool
-		for_  time.Duration
-		want  string
+		alive    bool
+		duration time.Duration
+		want     string
 	}{
 		"M1 a new node without status":      {"", false, 20 * time.Second, ""},
 		"M2 NotReady for exactly the limit": {v1.ConditionFalse, true, timeout, ""},
@@ -41,7 +41,7 @@ func TestMonitorNodeStatusEvictPods(t *testing.T) {
 				if c.alive {
 					alive = append(alive, "node0")
 				}
-				server.monitor(monitoring(server, timeout), c.for_, alive...)
+				server.monitor(monitoring(server, timeout), c.duration, alive...)
 				if got := server.removals(); (len(got) == 0) != (c.want == "") || len(got) > 0 && got[0] != c.want {
 					t.Errorf("requests %.3v, want first %q", got, c.want)
 				}
@@ -50,16 +50,15 @@ func TestMonitorNodeStatusEvictPods(t *testing.T) {
 	}
 }
 
-// The Leases are listed too. What is written to a node that stopped is its status, once,
-// and its taint.
+// A node that has stopped gets one status write and one taint write.
 func TestMonitorNodeStatusUpdateStatus(t *testing.T) {
 	check := []string{"list leases", "list nodes"}
 	stopped := append([]string{"get leases"}, append(check, "patch nodes node0", "patch nodes/status node0")...)
 	for name, c := range map[string]struct {
-		status v1.ConditionStatus
-		for_   time.Duration // since the first check, which is the first time that the node is seen
-		want   []string
-		reason string
+		status   v1.ConditionStatus
+		duration time.Duration // since the first check, which is the first time that the node is seen
+		want     []string
+		reason   string
 	}{
 		"U1 an old node without status": {"", time.Minute, stopped, "NodeStatusNeverUpdated: Kubelet never posted node status."},
 		"U2 a new node without status":  {"", 20 * time.Second, check, ""},
@@ -73,7 +72,7 @@ func TestMonitorNodeStatusUpdateStatus(t *testing.T) {
 				nc := monitoring(server, 2*time.Hour)
 				server.monitor(nc, 0)
 				server.want(check...)
-				time.Sleep(c.for_)
+				time.Sleep(c.duration)
 				server.monitor(nc, 0)
 				server.want(c.want...)
 				server.monitor(nc, 0)
@@ -119,7 +118,7 @@ func TestConditionsOfOthersStay(t *testing.T) {
 	})
 }
 
-// A kubelet may be alive though what was listed is old: the Lease is read again.
+// A stale list must not fail a live kubelet, so the Lease is reread.
 func TestKK85221_TheListOfLeasesIsOld(t *testing.T) {
 	for name, fails := range map[string]bool{"the live Lease is fresh": false, "the live Lease cannot be read": true} {
 		t.Run(name, func(t *testing.T) {
@@ -195,8 +194,7 @@ func TestALeaseThatLastsForYears(t *testing.T) {
 	})
 }
 
-// A wall clock that is set ahead by a day ages nothing: all that is measured has a
-// reading of the monotonic clock, which Go prefers.
+// All measured times have a monotonic reading, so setting the wall clock has no effect.
 func TestKK108844_TheWallClockIsSet(t *testing.T) {
 	server := newCluster(t, newNode("node0", v1.ConditionTrue), newNode("node1", v1.ConditionFalse))
 	server.renew("node0", "node1")

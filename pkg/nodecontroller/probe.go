@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// ProbeResult is what a kubelet answers when it is asked for its health.
+// ProbeResult is the result of a kubelet's health check.
 type ProbeResult string
 
 // The results of a probe.
@@ -26,16 +26,16 @@ type NodeInfo struct {
 	NodeSystemInfo v1.NodeSystemInfo
 }
 
-// KubeletClient asks kubelets. host is the name of the node. A call must end by
-// itself: one that hangs delays the check of all nodes.
+// KubeletClient queries kubelets; host is the node name. Calls need their own timeout, because a hung
+// call delays the check of all nodes.
 type KubeletClient interface {
 	// HealthCheck returns an error if the kubelet gave no answer.
 	HealthCheck(host string) (ProbeResult, error)
 	GetNodeInfo(host string) (*NodeInfo, error)
 }
 
-// DoCheck probes the kubelet of node, and returns the conditions that follow: Ready
-// alone. That a node is cordoned is not a condition but a taint. Nothing is written.
+// DoCheck probes a node's kubelet and returns its Ready condition, without writing it. Cordoning is a
+// taint, not a condition.
 func (nc *NodeController) DoCheck(node *v1.Node) []v1.NodeCondition {
 	now := metav1.Now()
 	ready := v1.NodeCondition{Type: v1.NodeReady, LastHeartbeatTime: now, LastTransitionTime: now}
@@ -66,7 +66,7 @@ func (nc *NodeController) PopulateNodesStatus(nodes *v1.NodeList) (*v1.NodeList,
 	if nc.kubeletClient == nil {
 		return nodes, errNoKubelet
 	}
-	each(nc, "probe a node", nodes.Items, func(node *v1.Node) error {
+	forEach(nc, "probe a node", nodes.Items, func(node *v1.Node) error {
 		for _, checked := range nc.DoCheck(node) {
 			if last := condition(node, checked.Type); last != nil {
 				*last = checked
@@ -108,8 +108,8 @@ func (nc *NodeController) SyncProbedNodeStatus() error {
 		return err
 	}
 	now := time.Now()
-	nc.track(nodes.Items, now)
-	each(nc, "write the status of a node", nodes.Items, func(node *v1.Node) error {
+	nc.syncHealthRecords(nodes.Items, now)
+	forEach(nc, "write the status of a node", nodes.Items, func(node *v1.Node) error {
 		h, ready := nc.health[node.Name], condition(node, v1.NodeReady)
 		responding := ready.Status != v1.ConditionUnknown
 		if responding {
@@ -120,14 +120,14 @@ func (nc *NodeController) SyncProbedNodeStatus() error {
 			"conditions": []v1.NodeCondition{*ready}, "capacity": node.Status.Capacity, "nodeInfo": node.Status.NodeInfo,
 		}
 		if len(node.Status.Addresses) > 0 {
-			// Merged by their type, several of one type would be mixed up.
+			// Replace the list: merging by type would mix up addresses of the same type.
 			addresses := []any{map[string]string{"$patch": "replace"}}
 			for _, a := range node.Status.Addresses {
 				addresses = append(addresses, a)
 			}
 			status["addresses"] = addresses
 		}
-		// Whatever else was changed during the probes does not concern the result.
+		// No version precondition: other changes during the probes do not affect the result.
 		return nc.patchNode(node, "", types.StrategicMergePatchType, "status", status, "status")
 	})
 	nc.handleFailures(nodes.Items)

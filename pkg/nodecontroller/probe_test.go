@@ -18,7 +18,7 @@ func probing(server *cluster, k KubeletClient, timeout time.Duration) *NodeContr
 	return NewNodeController(nil, "", nil, nil, server, k, 0, timeout, noDNS)
 }
 
-// There is no condition Schedulable today: a cordoned node has a taint.
+// Cordoning is a taint, not a condition.
 func TestNodeConditionsCheck(t *testing.T) {
 	for name, c := range map[string]struct {
 		kubelets kubelets
@@ -49,9 +49,9 @@ func TestNodeConditionsCheck(t *testing.T) {
 func TestSyncProbedNodeStatusTransitionTime(t *testing.T) {
 	long := metav1.Date(2012, 1, 1, 0, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
-		result ProbeResult
-		moves  bool
-		want   []string
+		result  ProbeResult
+		changes bool
+		want    []string
 	}{
 		"T1 the status stays": {ProbeSuccess, false, []string{"list nodes", "patch nodes/status node0"}},
 		// And the node is tainted.
@@ -63,20 +63,19 @@ func TestSyncProbedNodeStatusTransitionTime(t *testing.T) {
 			server := newCluster(t, node)
 			must(t, probing(server, &kubelets{result: c.result}, time.Hour).SyncProbedNodeStatus())
 			server.want(c.want...)
-			if moved := !condition(server.node("node0"), v1.NodeReady).LastTransitionTime.Equal(&long); moved != c.moves {
-				t.Errorf("the transition time has moved: %v, want %v", moved, c.moves)
+			if moved := !condition(server.node("node0"), v1.NodeReady).LastTransitionTime.Equal(&long); moved != c.changes {
+				t.Errorf("the transition time has moved: %v, want %v", moved, c.changes)
 			}
 		})
 	}
 }
 
-// How long a node fails is what this process has observed, so that a failure that began
-// in 2012 has to be watched for the timeout. Another node is healthy: without one no
-// pod is removed. In a node that gives no answer the pod is deleted, else evicted.
+// A failure must be observed for the whole timeout. node1 is healthy, because no pod is removed without
+// a Ready node.
 func TestSyncProbedNodeStatusDeletePods(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, after kubelets
-		for_          time.Duration
+		duration      time.Duration
 		want          []string
 	}{
 		"X1 healthy":            {kubelets{result: ProbeSuccess}, kubelets{result: ProbeSuccess}, time.Hour, nil},
@@ -91,7 +90,7 @@ func TestSyncProbedNodeStatusDeletePods(t *testing.T) {
 				k := perNode{"node0": &c.before, "node1": {result: ProbeSuccess}}
 				nc := probing(server, k, 5*time.Minute)
 				must(t, nc.SyncProbedNodeStatus())
-				time.Sleep(c.for_)
+				time.Sleep(c.duration)
 				k["node0"] = &c.after
 				must(t, nc.SyncProbedNodeStatus())
 				if diff := cmp.Diff(c.want, server.removals(), equateEmpty); diff != "" {

@@ -50,7 +50,7 @@ func (nc *NodeController) RegisterNodes(nodes *v1.NodeList, retryCount int, retr
 			}
 		}
 		pending = slices.DeleteFunc(pending, func(node v1.Node) bool {
-			return nc.logged("register a node", func() error { return nc.createNode(node) }) == nil
+			return nc.logError("register a node", func() error { return nc.createNode(node) }) == nil
 		})
 	}
 	return nil
@@ -68,9 +68,8 @@ func (nc *NodeController) createNode(node v1.Node) error {
 	return fmt.Errorf("creating node %s: %w", node.Name, err)
 }
 
-// PopulateAddresses replaces the addresses of nodes by those that the cloud reports, or
-// without a cloud by the one that their name stands for. A node whose addresses are
-// not found keeps those that it has.
+// PopulateAddresses sets the addresses of nodes from the cloud or, without a cloud, by resolving their
+// names. A node keeps its addresses if that fails.
 func (nc *NodeController) PopulateAddresses(nodes *v1.NodeList) (*v1.NodeList, error) {
 	find := nc.resolve
 	if nc.hasCloud() {
@@ -78,9 +77,9 @@ func (nc *NodeController) PopulateAddresses(nodes *v1.NodeList) (*v1.NodeList, e
 		if !ok {
 			return nodes, ErrCloudInstance
 		}
-		find = func(node *v1.Node) ([]v1.NodeAddress, error) { return nc.askCloud(instances, node) }
+		find = func(node *v1.Node) ([]v1.NodeAddress, error) { return nc.cloudAddresses(instances, node) }
 	}
-	each(nc, "find the addresses of a node", nodes.Items, func(node *v1.Node) error {
+	forEach(nc, "find the addresses of a node", nodes.Items, func(node *v1.Node) error {
 		addresses, err := find(node)
 		if err != nil {
 			return fmt.Errorf("node %s: %w", node.Name, err)
@@ -91,8 +90,8 @@ func (nc *NodeController) PopulateAddresses(nodes *v1.NodeList) (*v1.NodeList, e
 	return nodes, nil
 }
 
-// askCloud prefers the provider ID: the cloud may spell the name in capitals.
-func (nc *NodeController) askCloud(instances cloudprovider.Instances, node *v1.Node) ([]v1.NodeAddress, error) {
+// cloudAddresses prefers the provider ID, because the cloud's name may contain capitals.
+func (nc *NodeController) cloudAddresses(instances cloudprovider.Instances, node *v1.Node) ([]v1.NodeAddress, error) {
 	if node.Spec.ProviderID != "" {
 		return instances.NodeAddressesByProviderID(nc.ctx, node.Spec.ProviderID)
 	}

@@ -87,7 +87,6 @@ func TestRegisteringEndsWithTheContext(t *testing.T) {
 	}
 }
 
-// Capacity is a part of the status today.
 func TestGetStaticNodesWithSpec(t *testing.T) {
 	capacity := v1.ResourceList{v1.ResourceCPU: resource.MustParse("1")}
 	for name, c := range map[string]struct {

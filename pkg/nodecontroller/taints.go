@@ -22,8 +22,8 @@ func (nc *NodeController) syncTaints(node *v1.Node) error {
 	return nc.patchNode(node, node.ResourceVersion, types.MergePatchType, "spec", map[string]any{"taints": taints})
 }
 
-// taintsOf returns the taints that the node should have. Those with keys of others
-// stay, and NoExecute is never added: the pods are removed here.
+// taintsOf returns a node's desired taints, keeping those of other components. It never adds NoExecute,
+// because this controller removes the pods itself.
 func taintsOf(node *v1.Node) (taints []v1.Taint, changed bool) {
 	is := func(kind v1.NodeConditionType, status v1.ConditionStatus) bool {
 		c := condition(node, kind)

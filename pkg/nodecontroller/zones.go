@@ -13,8 +13,7 @@ import (
 // How many nodes of a zone may lose their pods, per second.
 const (
 	evictionRate rate.Limit = 0.1
-	// disruptedEvictionRate is for a large zone of which most nodes fail. In a small one
-	// no node may then.
+	// disruptedEvictionRate applies to a large zone in which most nodes fail. A small zone stops evicting.
 	disruptedEvictionRate rate.Limit = 0.01
 )
 
@@ -22,14 +21,14 @@ const (
 	largeZone      = 50
 	disruptedShare = 0.55
 
-	// labelExcludeDisruption takes a node out of the count of its zone.
+	// labelExcludeDisruption excludes a node from its zone's count.
 	labelExcludeDisruption = "node.kubernetes.io/exclude-disruption"
 )
 
 // zones limit how many nodes lose their pods.
 type zones struct {
 	limiters map[string]*rate.Limiter
-	// pausedAt is when last no zone had a Ready node, or the API server gave no answer.
+	// pausedAt is the last time that no zone had a Ready node, or the API server was unavailable.
 	pausedAt time.Time
 }
 
