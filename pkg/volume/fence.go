@@ -24,9 +24,13 @@ type FenceRecord struct {
 
 // Encode renders the record as the annotation's value.
 func (r FenceRecord) Encode() (string, error) {
-	b, err := json.Marshal(r)
+	return encode("fence record", r)
+}
+
+func encode(what string, record any) (string, error) {
+	b, err := json.Marshal(record)
 	if err != nil {
-		return "", fmt.Errorf("encoding fence record: %w", err)
+		return "", fmt.Errorf("encoding %s: %w", what, err)
 	}
 	return string(b), nil
 }
@@ -87,11 +91,7 @@ func (r HoldRecord) HeldSince(v HeldVolume) metav1.Time {
 
 // Encode renders the record as the annotation's value.
 func (r HoldRecord) Encode() (string, error) {
-	b, err := json.Marshal(r)
-	if err != nil {
-		return "", fmt.Errorf("encoding hold record: %w", err)
-	}
-	return string(b), nil
+	return encode("hold record", r)
 }
 
 // ParseHoldRecord reads the value of a Node annotation HoldKey(driver).

@@ -1,8 +1,6 @@
 package volume
 
-import (
-	v1 "k8s.io/api/core/v1"
-)
+import v1 "k8s.io/api/core/v1"
 
 // Handle is the identifier that the driver gave a volume: volume_id of the CSI
 // spec, spec.csi.volumeHandle of a PersistentVolume. It is opaque: never parsed,

@@ -84,11 +84,7 @@ func (r NetworkFenceRecord) Has(f NetworkFence) bool {
 
 // Encode renders the record as the annotation's value.
 func (r NetworkFenceRecord) Encode() (string, error) {
-	b, err := json.Marshal(r)
-	if err != nil {
-		return "", fmt.Errorf("encoding network fence record: %w", err)
-	}
-	return string(b), nil
+	return encode("network fence record", r)
 }
 
 // NetworkFenceRecordOf reads driver's record on a node; an absent one is empty.

@@ -41,11 +41,7 @@ type CleanVolume struct {
 
 // Encode renders the report as the annotation's value.
 func (r NodeReport) Encode() (string, error) {
-	b, err := json.Marshal(r)
-	if err != nil {
-		return "", fmt.Errorf("encoding node report: %w", err)
-	}
-	return string(b), nil
+	return encode("node report", r)
 }
 
 // ParseNodeReport reads the value of a CSINode annotation NodeReportKey(driver).
