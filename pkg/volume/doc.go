@@ -1,8 +1,6 @@
-// Package volume is the vocabulary that the other packages share: what a
-// volume is called, what was read about its health, what is believed about it,
-// and which attachments a failover concerns.
+// Package volume has the types that all other packages share: volume names, health readings and
+// verdicts, and the records that a failover stores.
 //
-// It is pure: values and functions on values, no client, no clock, no logger.
-// Interfaces between controllers use only types of this package, of the
-// Kubernetes API and of the CSI spec.
+// It has only values and pure functions: no client, clock or logger. Interfaces between controllers use
+// only types from this package, the Kubernetes API and the CSI spec.
 package volume

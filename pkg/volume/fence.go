@@ -9,17 +9,16 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// FenceRecord is the value of AnnotationFenced: the whole plan of a fenced
-// walk, written on every VolumeAttachment of the closure before the first
-// ControllerUnpublishVolume. From then on there is no way back: whoever leads
-// finishes the plan from the record alone.
+// FenceRecord is the value of AnnotationFenced: the whole plan of a fenced failover. It is written to
+// every VolumeAttachment of the closure before the first ControllerUnpublishVolume. After that the
+// failover cannot be canceled, and any leader can finish it from the record.
 type FenceRecord struct {
 	Node string `json:"node"`
 	// BootID is node.status.nodeInfo.bootID when the record was written.
 	BootID  string      `json:"bootID,omitempty"`
 	Time    metav1.Time `json:"time"`
 	Targets []Target    `json:"targets"`
-	// Reason is the sentence that the events of the walk carry.
+	// Reason is the explanation used in the failover's events.
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -36,15 +35,15 @@ func encode(what string, record any) (string, error) {
 	return string(b), nil
 }
 
-// Fenced reports whether the VolumeAttachment carries a fence record, readable
-// or not: an unreadable one still forbids publishing.
+// Fenced reports whether the VolumeAttachment has a fence record. Even an unreadable record forbids
+// publishing.
 func Fenced(va *storagev1.VolumeAttachment) bool {
 	_, ok := va.Annotations[AnnotationFenced]
 	return ok
 }
 
-// FenceRecordOf reads the record of a VolumeAttachment. ok is false where there
-// is none; err tells of one that cannot be read.
+// FenceRecordOf reads the record of a VolumeAttachment. ok is false if there is none, and err is set if
+// it is unreadable.
 func FenceRecordOf(va *storagev1.VolumeAttachment) (rec FenceRecord, ok bool, err error) {
 	value, ok := va.Annotations[AnnotationFenced]
 	if !ok {
@@ -61,11 +60,10 @@ func FenceRecordOf(va *storagev1.VolumeAttachment) (rec FenceRecord, ok bool, er
 type HoldRecord struct {
 	// Time is when the first of the volumes was held.
 	Time metav1.Time `json:"time"`
-	// BootID is the node's boot when it was last held for more; another one later
-	// proves that nothing of the old boot is mounted.
+	// BootID is the node's boot ID when the hold was last extended. A different ID later proves that the
+	// old mounts are gone.
 	BootID string `json:"bootID,omitempty"`
-	// Volumes are the PersistentVolumes held, by name, with what is still to be
-	// seen before the node may have them again.
+	// Volumes are the PersistentVolumes that the node is held for.
 	Volumes []HeldVolume `json:"volumes"`
 }
 
@@ -77,12 +75,12 @@ type HeldVolume struct {
 	// node may still have it mounted: the node must be proven clean before it may
 	// have the volume again.
 	Fenced bool `json:"fenced,omitempty"`
-	// Time is since when the node is held for this volume; zero, as in records
-	// of older versions, means since the record's own time.
+	// Time is when the hold for this volume began. Older versions leave it zero, which means the record's
+	// Time.
 	Time metav1.Time `json:"time,omitzero"`
 }
 
-// HeldSince is since when the node is held for v, a volume of the record.
+// HeldSince returns when the hold for v began.
 func (r HoldRecord) HeldSince(v HeldVolume) metav1.Time {
 	if v.Time.IsZero() {
 		return r.Time

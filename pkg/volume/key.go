@@ -14,8 +14,7 @@ type Key struct {
 	Node   string `json:"node,omitempty"`
 }
 
-// Everywhere reports whether k speaks of the volume and not of one node's way
-// to it.
+// Everywhere reports whether k is about the volume itself, not one node's access to it.
 func (k Key) Everywhere() bool { return k.Node == "" }
 
 // UniqueName is the name under which Kubernetes lists the volume in
@@ -24,10 +23,9 @@ func UniqueName(driver string, handle Handle) v1.UniqueVolumeName {
 	return v1.UniqueVolumeName("kubernetes.io/csi/" + driver + "^" + string(handle))
 }
 
-// Exclusive reports whether a PersistentVolume may be published to one node
-// only: every access mode that it lists is ReadWriteOnce or ReadWriteOncePod.
-// A volume that lists no mode is taken for exclusive, since not knowing must
-// not let two nodes write.
+// Exclusive reports whether a PersistentVolume may be published to only one node: all its access modes
+// are ReadWriteOnce or ReadWriteOncePod. A volume without modes is exclusive, so that missing
+// information never lets two nodes write.
 func Exclusive(pv *v1.PersistentVolume) bool {
 	for _, mode := range pv.Spec.AccessModes {
 		if mode != v1.ReadWriteOnce && mode != v1.ReadWriteOncePod {

@@ -1,6 +1,6 @@
 package volume
 
-// Annotations and labels that people set.
+// Annotations and labels that users set.
 const (
 	// ScopeKey is read on a pod (annotation over label), else on its namespace:
 	// "enabled" or "disabled".
@@ -8,20 +8,18 @@ const (
 	// AnnotationAllowUnsafe on a pod, "true": move it although it also uses a
 	// volume that we cannot fence.
 	AnnotationAllowUnsafe = "ha-sidecar.io/allow-unsafe-volumes"
-	// AnnotationAllowOwnerless on a pod, "true": move it although no controller
-	// will make it again.
+	// AnnotationAllowOwnerless on a pod, "true": move it although no controller will recreate it.
 	AnnotationAllowOwnerless = "ha-sidecar.io/allow-ownerless"
-	// AnnotationPaused on a CSIDriver, or on a Node for maintenance: any value,
-	// the reason. Nothing is moved meanwhile.
+	// AnnotationPaused on a CSIDriver or a Node pauses moves, for example for maintenance. The value is a
+	// free-form reason.
 	AnnotationPaused = "ha-sidecar.io/paused"
-	// AnnotationUnfence on a Node: its user declares that the node is clean, and has
-	// its hold released.
+	// AnnotationUnfence on a Node declares that the node is clean, which releases its hold.
 	AnnotationUnfence = "ha-sidecar.io/unfence"
 )
 
-// Names that we write.
+// Names that ha-sidecar writes.
 const (
-	// AnnotationFenced on a VolumeAttachment holds its FenceRecord.
+	// AnnotationFenced on a VolumeAttachment contains its FenceRecord.
 	AnnotationFenced = "ha-sidecar.io/fenced"
 	holdPrefix       = "fenced.ha-sidecar.io/"
 	networkPrefix    = "networkfence.ha-sidecar.io/"
@@ -32,8 +30,8 @@ const (
 	AnnotationNodeID = "csi.alpha.kubernetes.io/node-id"
 )
 
-// OutOfServiceValue is the value of the taint node.kubernetes.io/out-of-service where
-// ha-sidecar has set it: it reports nothing about the machine, and is no fence.
+// OutOfServiceValue is the value of the taint node.kubernetes.io/out-of-service when ha-sidecar sets
+// it. Such a taint is not evidence about the machine, and is not a fence.
 const OutOfServiceValue = "ha-sidecar"
 
 // HoldKey is the key of the NoSchedule taint, and of the Node annotation with

@@ -11,18 +11,17 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// ClusterParameter is the attribute of a volume that names its storage cluster, and the
-// parameter by which NetworkFence of csi-addons is told which one to fence.
+// ClusterParameter is both the volume attribute and the csi-addons NetworkFence parameter that names
+// the storage cluster.
 const ClusterParameter = "clusterID"
 
-// NetworkFenceRecord is the value of the Node annotation NetworkFenceKey(driver): all
-// that was fenced, or was about to be, and is to be lifted before the node may have
-// volumes of driver again.
+// NetworkFenceRecord is the value of the Node annotation NetworkFenceKey(driver). It lists the fences
+// that may be in place, which must be lifted before the node can use the driver's volumes again.
 type NetworkFenceRecord struct {
 	Fences []NetworkFence `json:"fences"`
 }
 
-// NetworkFence is what a storage cluster is asked: to refuse all access from a node.
+// NetworkFence is a request to a storage cluster to refuse all access from a node.
 type NetworkFence struct {
 	// CIDRs are the addresses that the node had, one each.
 	CIDRs []string `json:"cidrs"`
@@ -32,8 +31,8 @@ type NetworkFence struct {
 	Secret *v1.SecretReference `json:"secret,omitempty"`
 }
 
-// NetworkFenceOf is the fence that cuts node off from the storage cluster of a volume. Its
-// error says what is missing to know it, and what to do.
+// NetworkFenceOf returns the fence that cuts a node off from a volume's storage cluster. Its error
+// names the missing information.
 func NetworkFenceOf(node *v1.Node, source *v1.CSIPersistentVolumeSource) (NetworkFence, error) {
 	cluster := source.VolumeAttributes[ClusterParameter]
 	if cluster == "" {
@@ -46,7 +45,7 @@ func NetworkFenceOf(node *v1.Node, source *v1.CSIPersistentVolumeSource) (Networ
 		}
 		ip, err := netip.ParseAddr(address.Address)
 		if err != nil {
-			return NetworkFence{}, fmt.Errorf("the InternalIP %q of node %s is no IP address", address.Address, node.Name)
+			return NetworkFence{}, fmt.Errorf("the InternalIP %q of node %s is not an IP address", address.Address, node.Name)
 		}
 		ip = ip.Unmap().WithZone("")
 		fence.CIDRs = append(fence.CIDRs, netip.PrefixFrom(ip, ip.BitLen()).String())
@@ -59,8 +58,8 @@ func NetworkFenceOf(node *v1.Node, source *v1.CSIPersistentVolumeSource) (Networ
 	return fence, err
 }
 
-// controllerSecret is the secret for the driver's controller, which a fence is a call to.
-// That of the node is left out: it is often not allowed to change who has access.
+// controllerSecret returns the secret for controller calls, which include fencing. Node secrets are not
+// used: they often lack the permission to change access.
 func controllerSecret(source *v1.CSIPersistentVolumeSource) (*v1.SecretReference, error) {
 	switch {
 	case source.ControllerPublishSecretRef != nil:
@@ -68,7 +67,7 @@ func controllerSecret(source *v1.CSIPersistentVolumeSource) (*v1.SecretReference
 	case source.ControllerExpandSecretRef != nil:
 		return source.ControllerExpandSecretRef, nil
 	case source.NodeStageSecretRef != nil || source.NodePublishSecretRef != nil:
-		return nil, errors.New("its PersistentVolume has secrets for nodes alone; the fence needs spec.csi.controllerPublishSecretRef or controllerExpandSecretRef")
+		return nil, errors.New("its PersistentVolume has only node secrets; the fence needs spec.csi.controllerPublishSecretRef or controllerExpandSecretRef")
 	default:
 		return nil, nil
 	}

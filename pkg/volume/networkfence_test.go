@@ -41,10 +41,10 @@ func TestNetworkFenceOf(t *testing.T) {
 			addresses: ip("10.0.0.1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster, ControllerExpandSecretRef: expand, NodeStageSecretRef: stage},
 			want: NetworkFence{CIDRs: []string{"10.0.0.1/32"}, Parameters: map[string]string{"clusterID": "a"}, Secret: expand},
 		},
-		"secrets for nodes alone": {addresses: ip("10.0.0.1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster, NodeStageSecretRef: stage}, missing: "controllerPublishSecretRef"},
-		"no cluster":              {addresses: ip("10.0.0.1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: map[string]string{"pool": "p"}}, missing: "volumeAttributes.clusterID"},
-		"no address":              {addresses: ip(), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster}, missing: "no InternalIP"},
-		"an address of no form":   {addresses: ip("10.0.0.1", "node-1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster}, missing: `"node-1"`},
+		"only node secrets":     {addresses: ip("10.0.0.1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster, NodeStageSecretRef: stage}, missing: "controllerPublishSecretRef"},
+		"no cluster":            {addresses: ip("10.0.0.1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: map[string]string{"pool": "p"}}, missing: "volumeAttributes.clusterID"},
+		"no address":            {addresses: ip(), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster}, missing: "no InternalIP"},
+		"an address of no form": {addresses: ip("10.0.0.1", "node-1"), source: v1.CSIPersistentVolumeSource{VolumeAttributes: cluster}, missing: `"node-1"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := NetworkFenceOf(&v1.Node{Status: v1.NodeStatus{Addresses: c.addresses}}, &c.source)

@@ -13,12 +13,12 @@ type NodeReport struct {
 	// Time is when the report was written, by the node's clock. It changes with each report
 	// and is compared with the previous one only.
 	Time metav1.MicroTime `json:"time"`
-	// Interval is the time between two examinations of a volume. By so much later than another
-	// node's may a report about the same failure come.
+	// Interval is the time between two checks of a volume, and so the most by which two nodes' reports of
+	// one failure can differ.
 	Interval metav1.Duration `json:"interval,omitzero"`
 	// Pod is the namespace/name of the pod that the monitor runs in; empty if it runs in none.
 	Pod string `json:"pod,omitempty"`
-	// Volumes fail, or have recovered in the last minutes.
+	// Volumes are failing, or have recently recovered.
 	Volumes []VolumeReport `json:"volumes,omitempty"`
 	// Clean are fenced volumes of which nothing is left on the node.
 	Clean []CleanVolume `json:"clean,omitempty"`

@@ -2,7 +2,7 @@ package volume
 
 import "errors"
 
-// Outcome says what a failed CSI call leaves behind, and so what may follow.
+// Outcome classifies the effect of a CSI call, which decides what may follow.
 type Outcome string
 
 const (
@@ -20,8 +20,8 @@ const (
 // Outcomer is implemented by errors that know their outcome.
 type Outcomer interface{ Outcome() Outcome }
 
-// OutcomeOf finds the outcome of err. An error that does not tell is
-// uncertain: not knowing must never pass for "nothing happened".
+// OutcomeOf returns the outcome of err. An error without one is uncertain: it must never be treated as
+// "nothing happened".
 func OutcomeOf(err error) Outcome {
 	if err == nil {
 		return OutcomeOK

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// ErrNoHealth is the error of a sweep where the driver reports no volume health.
-// That is a property of the driver and no failure.
+// ErrNoHealth means that the driver does not report volume health. It is not a failure.
 var ErrNoHealth = errors.New("the driver reports no volume health")
 
 // ConditionKind is the category of an adverse health condition.
@@ -18,13 +17,12 @@ const (
 	// Inaccessible: the volume cannot be reached, from one node or from all
 	// (see Key.Everywhere).
 	Inaccessible ConditionKind = "Inaccessible"
-	// Damaged: what is mounted on the node is of no use any more, but a new mount of the
-	// volume there would be.
+	// Damaged: the mount is unusable, but remounting on the same node would fix it.
 	Damaged ConditionKind = "Damaged"
 	// Degraded: the volume works with reduced capability. Reported only.
 	Degraded ConditionKind = "Degraded"
-	// Abnormal is VolumeCondition.abnormal of CSI 1.3 to 1.12, which does not
-	// say what is wrong nor from where.
+	// Abnormal is VolumeCondition.abnormal of CSI 1.3 to 1.12, which names neither the problem nor the
+	// node.
 	Abnormal ConditionKind = "Abnormal"
 	// UnknownCondition is a category that this version does not know. It is
 	// not healthy, and it is no reason to act (CSI: an unknown
@@ -41,7 +39,7 @@ type Condition struct {
 	Message string `json:"message,omitempty"`
 }
 
-// Source says where a reading comes from.
+// Source is where a reading comes from.
 type Source string
 
 const (
@@ -65,11 +63,10 @@ const (
 	SourceNodeMonitor Source = "node-monitor"
 )
 
-// Polled reports whether the source is asked again and again, as opposed to
-// stored once on a change.
+// Polled reports whether the source is queried periodically, rather than stored on change.
 func (s Source) Polled() bool { return s == SourceController }
 
-// Reading is one answer about one volume. A failed call is no reading.
+// Reading is one report of a volume's health. A failed call produces no reading.
 type Reading struct {
 	Key    Key
 	Source Source
@@ -78,19 +75,18 @@ type Reading struct {
 	// Started is when the call began, or when a stored status was first seen,
 	// by this process's clock.
 	Started time.Time
-	// Spread is by how much later another node may report the same failure: that is waited
-	// for, since a failure of the storage must not be taken for that of one node.
+	// Spread is how much later another node may report the same failure. Confirmation waits that long, so
+	// that a storage failure is not treated as the failure of one node.
 	Spread time.Duration
 }
 
 // Healthy reports whether the reading is an explicit healthy answer.
 func (r Reading) Healthy() bool { return len(r.Conditions) == 0 }
 
-// Sweep is one pass over the driver's volumes.
+// Sweep is the result of querying all of the driver's volumes once.
 type Sweep struct {
 	Readings []Reading
-	// Complete is true when every page, or every volume, was answered. An
-	// incomplete sweep still carries what was read.
+	// Complete is true if every page or volume was read. An incomplete sweep has the partial readings.
 	Complete bool
 	// AbnormalOnly is true when the driver lists adverse volumes only, so that
 	// absence from two complete sweeps in a row is a recovery.

@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// stored reads what a release has written on an object. Those of version 1 are of commit
-// 4e29cd3, but for that of the network fence, which is newer.
+// stored reads a record as a release wrote it. Version 1 is from commit 4e29cd3, except for the newer
+// network fence.
 func stored(t *testing.T, name string) string {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join("testdata", name))
@@ -22,8 +22,7 @@ func stored(t *testing.T, name string) string {
 	return strings.TrimSpace(string(content))
 }
 
-// TestRecordsOfReleasesAreReadWhole: what was written when it was released is what is
-// written now.
+// Released records survive a round trip unchanged.
 func TestRecordsOfReleasesAreReadWhole(t *testing.T) {
 	hold, err := ParseHoldRecord(stored(t, "v1/hold.json"))
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestFoundD4_SizesAreComparedInOneUnit: what is rounded still shows which is larger.
-func TestFoundD4_SizesAreComparedInOneUnit(t *testing.T) {
+// Rounding still shows which size is larger.
+func TestSizesAreComparedInOneUnit(t *testing.T) {
 	const mi, gi = 1 << 20, 1 << 30
 	for _, c := range []struct {
 		a, b         int64

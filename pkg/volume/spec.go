@@ -10,7 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Spec says which volume is meant: exactly one of its fields is set.
+// Spec identifies a volume. Exactly one field is set.
 type Spec struct {
 	// PersistentVolume is the volume's API object. It is kept, not copied: it
 	// must not be changed any more.

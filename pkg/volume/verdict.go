@@ -2,17 +2,16 @@ package volume
 
 import "time"
 
-// State is what is believed about a volume, worst first in Severity.
+// State is the health of a volume. Severity orders the states.
 type State string
 
 const (
-	// StateUnknown: nothing usable was heard. Never a reason to act.
+	// StateUnknown: there is no usable reading. Never a reason to act.
 	StateUnknown State = "Unknown"
 	// StateHealthy: an explicit healthy answer, or two complete sweeps without
 	// the volume.
 	StateHealthy State = "Healthy"
-	// StateDegraded: works with reduced capability, or abnormal in a way the
-	// driver does not tell. Reported only.
+	// StateDegraded: reduced capability, or abnormal for an unspecified reason. Reported only.
 	StateDegraded State = "Degraded"
 	// StateInaccessible: cannot be reached from the verdict's node, or from
 	// anywhere when the key names no node.
@@ -38,8 +37,7 @@ func (s State) Severity() int {
 	}
 }
 
-// Verdict is what health believes of a volume, seen from a node or from
-// everywhere.
+// Verdict is the health monitor's conclusion about a volume, on one node or on all.
 type Verdict struct {
 	Key   Key
 	State State
@@ -51,23 +49,21 @@ type Verdict struct {
 	Since time.Time
 	// ConfirmedAt is when it was confirmed; zero while it is not.
 	ConfirmedAt time.Time
-	// SuspectUntil is set once nobody probes the key any more, since its
-	// VolumeAttachment is gone, or the pod that it failed: until then the node is
-	// not trusted with the volume. Zero while the key is being observed.
+	// SuspectUntil is set once the key is no longer observed, because its VolumeAttachment or the affected
+	// pod is gone. Until then the node is not trusted with the volume.
 	SuspectUntil time.Time
-	// MountFails is true where it is confirmed that a pod on the node waits for the
-	// volume, and that its mount fails: such a pod may be moved before it has started.
+	// MountFails is true if a pod on the node is confirmed to be stuck mounting the volume. Such a pod may
+	// be moved before it has started.
 	MountFails bool
-	// Remount is true where only what is mounted has failed: the node may have the volume
-	// again once it has unmounted it.
+	// Remount is true if only the mount has failed. The node may use the volume again after unmounting it.
 	Remount bool
 	Reason  string
 	Message string
 	Source  Source
 }
 
-// FailsFromNode reports whether the verdict is the one kind that a failover
-// may answer: confirmed inaccessible from one named node.
+// FailsFromNode reports whether the volume is confirmed inaccessible from one node, the only verdict
+// that can start a failover.
 func (v Verdict) FailsFromNode() bool {
 	return v.State == StateInaccessible && v.Confirmed && !v.Key.Everywhere()
 }
