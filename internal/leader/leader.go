@@ -1,10 +1,9 @@
-// Package leader holds one or several leases and tells, by this process's own
-// monotonic clock, whether they are held now.
+// Package leader holds several leases and reports, by this process's monotonic clock, whether all of
+// them are still held.
 //
-// Several leases: the project's own first, then those of the sidecars that it
-// replaces, so that an old one can never act beside it. Nothing acts until all
-// are held. All are watched from the start, so that those of a leader that died
-// run out together and not one after the other.
+// ha-sidecar's own lease is acquired first, then those of the sidecars it replaces, so that an old
+// sidecar can never act beside it. All are watched from the start, so that the leases of a dead leader
+// expire together, not one after another.
 package leader
 
 import (
@@ -12,37 +11,36 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/leaderelection"
-	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 )
 
-// ErrLost is returned by Run when a lease was held and has run out or was
-// taken. The caller must write nothing more.
+// ErrLost is returned by Run when a held lease has expired or has another holder. The caller must stop
+// writing.
 var ErrLost = errors.New("leadership lost")
 
-// ErrUnfinished is for lead to return, perhaps wrapped, when it leaves work
-// behind that may still act. No lease is released then: the others wait until
-// they run out, as they do for a leader that died.
+// ErrUnfinished is returned, possibly wrapped, by a Lead that leaves work in flight. The leases are
+// then left to expire, as if the leader had died.
 var ErrUnfinished = errors.New("work was left behind; the leases are not released")
 
-// Lead is the work of the leader. Its context ends when the work is to stop: with
-// the context of Run, or with the leadership. Held ends with the leadership
-// alone, for what must not be broken off by a mere stop.
+// Lead is the leader's work. ctx ends on shutdown or when leadership is lost. held ends only with the
+// leadership, and is for calls that a shutdown must not cancel.
 type Lead func(ctx, held context.Context) error
 
 // Config of an Elector.
 type Config struct {
-	// Client is used for leases alone, so that no other traffic delays a renewal.
+	// Client must be dedicated to leases, so that no other traffic delays a renewal.
 	Client    kubernetes.Interface
 	Namespace string
-	// Leases are taken in this order.
+	// Leases are acquired in this order.
 	Leases []string
 	// Identity is random when empty: a restarted process must not believe that
 	// it still holds what its predecessor held.
@@ -52,11 +50,10 @@ type Config struct {
 	LeaseDuration time.Duration
 	RenewDeadline time.Duration
 	RetryPeriod   time.Duration
-	// SettleAfter is how long work that a leader left behind may go on: a leader that
-	// led for longer leaves only its own.
+	// SettleAfter is how long the calls of an earlier leader may still take effect.
 	SettleAfter time.Duration
-	// Clean is asked once the work has ended without an error: whether nothing of it
-	// may still act, somewhere else. Nil: nothing does.
+	// Clean is called after Lead has returned nil. It reports whether none of this leader's calls can
+	// still take effect. Nil means true.
 	Clean func() bool
 	// Clock decides whether the lease is still held.
 	Clock clock.PassiveClock
@@ -69,7 +66,7 @@ func (c *Config) complete() error {
 	if c.Namespace == "" || len(c.Leases) == 0 {
 		return errors.New("leader: a namespace and at least one lease name are required")
 	}
-	// The lease tells the others its duration in whole seconds.
+	// A Lease stores its duration in whole seconds.
 	if c.LeaseDuration.Truncate(time.Second) <= c.RenewDeadline {
 		return fmt.Errorf("leader: the lease duration %v, in whole seconds, must be longer than the renew deadline %v", c.LeaseDuration, c.RenewDeadline)
 	}
@@ -80,7 +77,7 @@ func (c *Config) complete() error {
 	if c.Identity == "" {
 		c.Identity = uuid.NewString()
 		if host, err := os.Hostname(); err == nil {
-			c.Identity = host + "_" + c.Identity // so that people see which Pod it is
+			c.Identity = host + "_" + c.Identity // shows which Pod leads
 		}
 	}
 	if c.Clean == nil {
@@ -92,14 +89,13 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// Elector acquires the leases and watches over them.
+// Elector acquires and renews the leases.
 type Elector struct {
 	cfg   Config
 	locks []*watchedLock
 
-	mu   sync.RWMutex
-	all  bool
-	gone bool
+	// leading is true from when all leases are acquired until the term ends.
+	leading atomic.Bool
 }
 
 // New validates cfg.
@@ -114,15 +110,11 @@ func New(cfg Config) (*Elector, error) {
 	return e, nil
 }
 
-// IsLeader reports whether every lease is held at this moment: all were
-// acquired, none was lost, and none was last renewed longer ago than the renew
-// deadline, measured from the start of the request that renewed it. The others
-// wait for the longer lease duration, so the difference is the margin for
-// calls already on their way.
+// IsLeader reports whether every lease is held now: all were acquired, none was lost, and each was
+// renewed within the renew deadline, counted from the start of the request. Other candidates wait for
+// the longer lease duration; the difference is the margin for calls in flight.
 func (e *Elector) IsLeader() bool {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	if !e.all || e.gone {
+	if !e.leading.Load() {
 		return false
 	}
 	for _, l := range e.locks {
@@ -133,8 +125,8 @@ func (e *Elector) IsLeader() bool {
 	return true
 }
 
-// Waiting names the lease that another process holds and who holds it, for
-// /readyz and logs; empty when all are held.
+// Waiting names the first lease that another process holds, and its holder. It is empty if there is
+// none.
 func (e *Elector) Waiting() string {
 	for _, l := range e.locks {
 		if holder := l.otherHolder(); holder != "" {
@@ -144,15 +136,13 @@ func (e *Elector) Waiting() string {
 	return ""
 }
 
-// Run takes the leases in order, calls lead, keeps the leases for as long as
-// that takes, whatever has become of ctx, and releases them when lead has
-// returned, unless by ErrUnfinished. It returns nil when ctx ended first, lead's
-// error, or ErrLost. After ErrLost lead may still be running, and no lease is
-// released. A refusal that waiting cannot mend, such as missing RBAC, is
-// returned at once. Run is called once.
+// Run acquires the leases in order and calls lead. It renews them until lead returns, even after ctx
+// has ended, and then releases them unless lead returned ErrUnfinished. Call it once.
+//
+// Run returns lead's error, nil if ctx ended while it waited, an error for a permanent refusal such as
+// missing RBAC, or ErrLost. After ErrLost, lead may still be running and no lease is released.
 func (e *Elector) Run(ctx context.Context, lead Lead) error {
 	renew, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
 	lost := make(chan string, len(e.locks))
 	var electors sync.WaitGroup
 	defer electors.Wait()
@@ -170,12 +160,12 @@ func (e *Elector) Run(ctx context.Context, lead Lead) error {
 			return err
 		}
 	}
-	e.set(true, false)
-	klog.FromContext(ctx).Info("Leads", "leases", e.cfg.Leases, "identity", e.cfg.Identity)
+	e.leading.Store(true)
+	klog.FromContext(ctx).Info("Became the leader", "leases", e.cfg.Leases, "identity", e.cfg.Identity)
 	return e.lead(ctx, lost, lead)
 }
 
-// start lets one elector watch its lease. It takes it in its turn.
+// start runs client-go's elector for one lease. The returned channel is closed once the lease is held.
 func (e *Elector) start(renew context.Context, l *watchedLock, lost chan<- string, wg *sync.WaitGroup) (<-chan struct{}, error) {
 	started := make(chan struct{})
 	le, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
@@ -196,7 +186,7 @@ func (e *Elector) start(renew context.Context, l *watchedLock, lost chan<- strin
 // acquire gives the lease its turn and waits until it is held.
 func (e *Elector) acquire(ctx context.Context, l *watchedLock, started <-chan struct{}, lost <-chan string) error {
 	close(l.turn)
-	klog.FromContext(ctx).V(2).Info("Waits for lease", "lease", klog.KRef(e.cfg.Namespace, l.name))
+	klog.FromContext(ctx).V(2).Info("Waiting for lease", "lease", klog.KRef(e.cfg.Namespace, l.name))
 	select {
 	case <-started:
 		return nil
@@ -216,14 +206,14 @@ func (e *Elector) lead(ctx context.Context, lost <-chan string, work Lead) error
 	leading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	began := e.cfg.Clock.Now()
-	e.settle(false)
+	e.setHandover(false)
 	done := make(chan error, 1)
 	go func() { done <- work(leading, held) }()
-	expired := e.cfg.watchExpiry(held, e)
+	expired := e.watchExpiry(held)
 	var err error
 	select {
 	case err = <-done:
-		e.settle(err == nil && e.cfg.Clean() && (e.Settled() || e.cfg.Clock.Since(began) >= e.cfg.SettleAfter))
+		e.setHandover(err == nil && e.cfg.Clean() && (e.Settled() || e.cfg.Clock.Since(began) >= e.cfg.SettleAfter))
 		e.end(errors.Is(err, ErrUnfinished))
 		return err
 	case name := <-lost:
@@ -231,37 +221,82 @@ func (e *Elector) lead(ctx context.Context, lost <-chan string, work Lead) error
 	case <-expired:
 		err = fmt.Errorf("%w: no lease was renewed for %v", ErrLost, e.cfg.RenewDeadline)
 	}
-	// The work may be stuck in a call, and must not keep the process acting, so
-	// nobody waits for it, nor for the API server.
+	// The work may be stuck in a call, and the process must stop acting now. Wait for neither the work nor
+	// the API server.
 	e.end(true)
 	stop(err)
 	cancel(err)
 	return err
 }
 
-// end ends the leadership; the leases are released unless they are kept until
-// they run out.
+// end ends the term. With keep the leases are left to expire instead of being released.
 func (e *Elector) end(keep bool) {
-	e.set(false, true)
+	e.leading.Store(false)
 	if !keep {
 		return
 	}
 	for _, l := range e.locks {
-		l.end()
+		l.abandon()
 	}
 }
 
-// settle decides what the leases tell the next leader once they are released.
-func (e *Elector) settle(settled bool) {
-	for _, l := range e.locks {
-		l.settle(settled)
+// watchExpiry closes the returned channel when a lease has not been renewed in
+// time, whatever client-go's renewal loop is doing: it may be stuck in a
+// request, or the process may have been stopped and continued.
+func (e *Elector) watchExpiry(ctx context.Context) <-chan struct{} {
+	expired := make(chan struct{})
+	timers, ok := e.cfg.Clock.(clock.WithTicker)
+	if !ok {
+		timers = clock.RealClock{}
 	}
+	go func() {
+		for {
+			now := e.cfg.Clock.Now()
+			next := now.Add(e.cfg.RenewDeadline)
+			for _, l := range e.locks {
+				if at := l.expiresAt(e.cfg.RenewDeadline); at.Before(next) {
+					next = at
+				}
+			}
+			if !next.After(now) {
+				close(expired)
+				return
+			}
+			timer := timers.NewTimer(max(next.Sub(now), time.Millisecond))
+			select {
+			case <-timer.C():
+			case <-ctx.Done():
+				timer.Stop()
+				return
+			}
+		}
+	}()
+	return expired
 }
 
-func (e *Elector) set(all, gone bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.all, e.gone = all, gone
+var notInName = regexp.MustCompile("[^a-zA-Z0-9-]")
+
+// SanitizeName turns a lock name into a Lease name as the upstream sidecars do: invalid characters
+// become dashes, and an X follows a trailing dash.
+func SanitizeName(name string) string {
+	name = notInName.ReplaceAllString(name, "-")
+	if len(name) > 0 && name[len(name)-1] == '-' {
+		name += "X"
+	}
+	return name
 }
 
-var _ resourcelock.Interface = (*watchedLock)(nil)
+// None replaces the Elector when leader election is off. It always leads.
+type None struct{}
+
+// IsLeader is always true.
+func (None) IsLeader() bool { return true }
+
+// Settled is always false: without a lease it is unknown how the previous process ended.
+func (None) Settled() bool { return false }
+
+// Waiting is always empty.
+func (None) Waiting() string { return "" }
+
+// Run calls lead at once; its leadership never ends.
+func (None) Run(ctx context.Context, lead Lead) error { return lead(ctx, context.WithoutCancel(ctx)) }

@@ -18,29 +18,7 @@ const (
 	retry    = 2 * time.Second
 )
 
-func config(l *link, identity string, leases ...string) Config {
-	return Config{
-		Client: l, Namespace: ns, Leases: leases, Identity: identity,
-		LeaseDuration: duration, RenewDeadline: deadline, RetryPeriod: retry,
-	}
-}
-
-// end stops the replica and returns what Run returned.
-func (r *replica) end() error {
-	r.stop()
-	return <-r.done
-}
-
-func (r *replica) isLeading() bool {
-	select {
-	case <-r.leads:
-		return true
-	default:
-		return false
-	}
-}
-
-func TestLeasesAreTakenInOrderAndLeadsOnceAllAreHeld(t *testing.T) {
+func TestLeadsAfterAcquiringAllLeasesInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
 		s.give("second", "old-sidecar", 15)
@@ -83,13 +61,13 @@ func TestLeasesOfADeadLeaderRunOutTogether(t *testing.T) {
 		r := s.start(t, "me", leases...)
 		begun := time.Now()
 		<-r.leads
-		// client-go looks again after up to 2.2 retry periods.
+		// client-go retries after up to 2.2 retry periods.
 		if took := time.Since(begun); took < duration || took > duration+3*retry {
 			t.Errorf("it leads after %v, want that of one lease, %v, and not of each", took, duration)
 		}
-		var taken []string // at first; those already taken are renewed in between
-		for _, write := range s.log() {
-			if name := strings.Fields(write)[1]; !slices.Contains(taken, name) {
+		var taken []string // in order of the first write; later ones are renewals
+		for _, name := range s.log() {
+			if !slices.Contains(taken, name) {
 				taken = append(taken, name)
 			}
 		}
@@ -123,7 +101,7 @@ func TestReleaseAtTheEnd(t *testing.T) {
 			t.Errorf("Run() = %v, want nil", err)
 		}
 		if s.holder("a") != "" || s.holder("b") != "" {
-			t.Errorf("leases are held by %q and %q after the end, want nobody", s.holder("a"), s.holder("b"))
+			t.Errorf("leases are held by %q and %q after the end, want no holder", s.holder("a"), s.holder("b"))
 		}
 		if r.IsLeader() {
 			t.Error("IsLeader() = true after the end")
@@ -131,35 +109,16 @@ func TestReleaseAtTheEnd(t *testing.T) {
 	})
 }
 
-func TestReleasedOnlyOnceTheWorkHasEnded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newServer()
-		r := s.startWith(t, config(&link{server: s}, "me", "a"), func(ctx context.Context) error {
-			<-ctx.Done()
-			time.Sleep(30 * time.Second) // a long drain
-			if s.holder("a") != "me" {
-				t.Error("the lease was released, or ran out, during the drain")
-			}
-			return nil
-		})
-		<-r.leads
-		if err := r.end(); err != nil {
-			t.Errorf("Run() = %v, want nil", err)
-		}
-		if s.holder("a") != "" {
-			t.Error("the lease was not released after the drain")
-		}
-	})
-}
-
-// A stop is for the work to hear of; the leadership goes on until it has ended.
-func TestAStopLeavesTheLeadership(t *testing.T) {
+func TestLeadershipLastsThroughTheDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
 		var r *replica
 		r = s.startWith(t, config(&link{server: s}, "me", "a"), func(ctx context.Context) error {
 			<-ctx.Done()
 			time.Sleep(30 * time.Second) // a long drain
+			if s.holder("a") != "me" {
+				t.Error("the lease was released, or expired, during the drain")
+			}
 			if r.held.Err() != nil || !r.IsLeader() {
 				t.Errorf("during the drain the leadership has ended: %v, IsLeader() = %v", r.held.Err(), r.IsLeader())
 			}
@@ -169,10 +128,13 @@ func TestAStopLeavesTheLeadership(t *testing.T) {
 		if err := r.end(); err != nil || r.held.Err() == nil {
 			t.Errorf("Run() = %v, want nil; held ended by %v, want that it ends with Run", err, r.held.Err())
 		}
+		if s.holder("a") != "" {
+			t.Error("the lease was not released after the drain")
+		}
 	})
 }
 
-// What was left behind may still act: the next leader waits as for a dead one.
+// Unfinished calls may still take effect, so the next leader waits for the leases to expire.
 func TestUnfinishedWorkKeepsTheLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
@@ -212,7 +174,7 @@ func TestStopWhileWaitingReleasesWhatIsHeld(t *testing.T) {
 			t.Errorf("Run() = %v, led: %v; want nil and false", err, r.isLeading())
 		}
 		if s.holder("a") != "" || s.holder("b") != "other" {
-			t.Errorf("a is held by %q, b by %q; want nobody and other", s.holder("a"), s.holder("b"))
+			t.Errorf("a is held by %q, b by %q; want none and other", s.holder("a"), s.holder("b"))
 		}
 	})
 }
@@ -315,7 +277,7 @@ func TestConfigIsValidated(t *testing.T) {
 	}
 }
 
-// The names are those that the upstream sidecars make of theirs.
+// The names must match those of the upstream sidecars.
 func TestSanitizeName(t *testing.T) {
 	for name, want := range map[string]string{
 		"external-attacher-leader-ebs.csi.aws.com": "external-attacher-leader-ebs-csi-aws-com",
@@ -328,15 +290,4 @@ func TestSanitizeName(t *testing.T) {
 			t.Errorf("SanitizeName(%q) = %q, want %q", name, got, want)
 		}
 	}
-}
-
-// countWrites counts the requests of the log that write one of the names.
-func countWrites(log []string, name string) int {
-	n := 0
-	for _, w := range log {
-		if slices.Contains(strings.Fields(w), name) {
-			n++
-		}
-	}
-	return n
 }

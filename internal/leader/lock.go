@@ -2,42 +2,36 @@ package leader
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/utils/clock"
 )
 
-// watchedLock notes when the lease was last renewed, by our own clock and
-// counted from before the request: client-go keeps that to itself. A lease that
-// has run out stays lost: nothing is asked of it and nothing is written to it
-// any more, since client-go would take it again, or "release" it without having
-// seen that somebody else holds it by now.
+// watchedLock records when the lease was last renewed, by our clock and from the start of the request,
+// which client-go does not expose. An expired lease is never read or written again: client-go would
+// reacquire it, or release it without noticing that it has a new holder.
 type watchedLock struct {
-	resourcelock.Interface
-	// lease is what is behind the Interface.
-	lease    *resourcelock.LeaseLock
+	*resourcelock.LeaseLock
 	name     string
 	ns       string
 	deadline time.Duration
 	clock    clock.PassiveClock
 	denied   chan error
-	// turn is closed when the lease may be taken: all before it are held.
+	// turn is closed once all earlier leases are held, and this one may be acquired.
 	turn chan struct{}
 
-	mu      sync.RWMutex
-	held    bool
-	over    bool
-	renewed time.Time
-	holder  string
-	// before: the last term had left nothing under way; after: this one will have.
-	before, after bool
-	reads, writes access
+	mu        sync.RWMutex
+	held      bool
+	abandoned bool
+	renewed   time.Time
+	holder    string
+	// Whether the previous term ended with no call in flight, and whether this one will.
+	cleanBefore, cleanAfter bool
+	reads, writes           access
 }
 
 func newWatchedLock(cfg Config, name string) *watchedLock {
@@ -48,18 +42,18 @@ func newWatchedLock(cfg Config, name string) *watchedLock {
 		Labels:     cfg.Labels,
 	}
 	return &watchedLock{
-		Interface: lease, lease: lease,
-		name: name, ns: cfg.Namespace, deadline: cfg.RenewDeadline, clock: cfg.Clock, denied: make(chan error, 1), turn: make(chan struct{}),
+		LeaseLock: lease,
+		name:      name, ns: cfg.Namespace, deadline: cfg.RenewDeadline, clock: cfg.Clock, denied: make(chan error, 1), turn: make(chan struct{}),
 	}
 }
 
-// Get notes who holds the lease.
+// Get reads the lease and records its holder.
 func (l *watchedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
 	if err := l.usable(); err != nil {
 		return nil, nil, err
 	}
-	rec, raw, err := l.Interface.Get(ctx)
-	if err := l.note(&l.reads, err); err != nil {
+	rec, raw, err := l.LeaseLock.Get(ctx)
+	if err := l.trackAccess(&l.reads, err); err != nil {
 		return nil, nil, err
 	}
 	l.mu.Lock()
@@ -68,24 +62,24 @@ func (l *watchedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionReco
 	return rec, raw, nil
 }
 
-// Create takes a lease that does not exist yet.
+// Create acquires a lease that does not exist yet.
 func (l *watchedLock) Create(ctx context.Context, rec resourcelock.LeaderElectionRecord) error {
-	return l.renew(ctx, rec, func() error { return l.Interface.Create(ctx, rec) })
+	return l.renew(ctx, rec, func() error { return l.LeaseLock.Create(ctx, rec) })
 }
 
-// Update renews, takes or releases the lease. Only its holder may release it.
+// Update renews, acquires or releases the lease. Only its holder may release it.
 func (l *watchedLock) Update(ctx context.Context, rec resourcelock.LeaderElectionRecord) error {
 	if holder := l.otherHolder(); rec.HolderIdentity == "" && holder != "" {
 		return fmt.Errorf("%w: lease %s/%s is held by %s", ErrLost, l.ns, l.name, holder)
 	}
 	if rec.HolderIdentity == "" {
-		l.leave(rec)
+		l.labelHandover(rec)
 	}
-	return l.renew(ctx, rec, func() error { return l.Interface.Update(ctx, rec) })
+	return l.renew(ctx, rec, func() error { return l.LeaseLock.Update(ctx, rec) })
 }
 
-// renew writes when it is the lease's turn. What was read before a wait for that
-// is protected by the lease's resourceVersion.
+// renew waits for the lease's turn and writes. If the lease changed during the wait, its
+// resourceVersion fails the write.
 func (l *watchedLock) renew(ctx context.Context, rec resourcelock.LeaderElectionRecord, write func() error) error {
 	select {
 	case <-l.turn:
@@ -96,10 +90,10 @@ func (l *watchedLock) renew(ctx context.Context, rec resourcelock.LeaderElection
 		return err
 	}
 	if !l.wasHeld() {
-		l.readSettled(ctx)
+		l.readHandover(ctx)
 	}
 	begun := l.clock.Now()
-	if err := l.note(&l.writes, write()); err != nil {
+	if err := l.trackAccess(&l.writes, write()); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -112,12 +106,12 @@ func (l *watchedLock) renew(ctx context.Context, rec resourcelock.LeaderElection
 	return nil
 }
 
-// usable is ErrLost once the lease was held and has run out.
+// usable returns ErrLost once a held lease has expired or was abandoned.
 func (l *watchedLock) usable() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if l.over || (l.held && !l.freshLocked(l.deadline)) {
-		return fmt.Errorf("%w: lease %s/%s has run out", ErrLost, l.ns, l.name)
+	if l.abandoned || (l.held && !l.freshLocked(l.deadline)) {
+		return fmt.Errorf("%w: lease %s/%s has expired", ErrLost, l.ns, l.name)
 	}
 	return nil
 }
@@ -128,23 +122,12 @@ func (l *watchedLock) wasHeld() bool {
 	return l.held
 }
 
-// end lets go of the lease without releasing it: work that is stuck may still
-// go on, and the others wait for the lease to run out.
-func (l *watchedLock) end() {
+// abandon stops using the lease without releasing it: stuck work may continue, so other candidates must
+// wait for the lease to expire.
+func (l *watchedLock) abandon() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.over = true
-}
-
-// namespaceMissing tells a missing namespace from a missing lease, which is
-// simply made.
-func namespaceMissing(err error) bool {
-	var status apierrors.APIStatus
-	if !apierrors.IsNotFound(err) || !errors.As(err, &status) {
-		return false
-	}
-	details := status.Status().Details
-	return details != nil && details.Kind == "namespaces"
+	l.abandoned = true
 }
 
 func (l *watchedLock) freshWithin(d time.Duration) bool {

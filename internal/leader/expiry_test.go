@@ -3,18 +3,14 @@ package leader
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
-	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime/schema"
+	clocktesting "k8s.io/utils/clock/testing"
 )
 
-// hang holds a request up until its caller gives it up.
+// hang blocks a request until it is cancelled.
 func hang(ctx context.Context, _, _ string) error {
 	<-ctx.Done()
 	return ctx.Err()
@@ -22,9 +18,8 @@ func hang(ctx context.Context, _, _ string) error {
 
 func fail(context.Context, string, string) error { return errors.New("no route to host") }
 
-// The one thing that everything else stands on: whatever client-go's loop does,
-// IsLeader is false when the deadline has passed since the last renewal that
-// went through was begun.
+// Whatever client-go's loop does, IsLeader is false one deadline after the last successful renewal
+// began.
 func TestIsLeaderEndsWithTheDeadline(t *testing.T) {
 	for name, hook := range map[string]func(context.Context, string, string) error{
 		"renewals fail": fail,
@@ -88,7 +83,7 @@ func TestLostReturnsAtOnceWhateverHangs(t *testing.T) {
 		s := newServer()
 		stuck := make(chan struct{})
 		r := s.startWith(t, config(&link{server: s}, "me", "a", "b"), func(context.Context) error {
-			<-stuck // a call that heeds no context
+			<-stuck // a call that ignores its context
 			return nil
 		})
 		<-r.leads
@@ -133,7 +128,7 @@ func TestOneOfSeveralLost(t *testing.T) {
 	})
 }
 
-// A drain is no truce: what is under way is broken off when the lease runs out.
+// Calls in flight are cancelled when the lease expires, even during a drain.
 func TestLostDuringADrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
@@ -161,8 +156,8 @@ func TestLostDuringADrain(t *testing.T) {
 	})
 }
 
-// A process that was stopped and continued must not touch the lease, which is
-// another's by now: client-go would first "release" it, by what it last saw.
+// A resumed process must not touch a lease that has a new holder. client-go would release it based on a
+// stale read.
 func TestPausedLeaderWritesNothingMore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
@@ -172,7 +167,7 @@ func TestPausedLeaderWritesNothingMore(t *testing.T) {
 		r.link.on(func(context.Context, string, string) error { <-resumed; return nil })
 		time.Sleep(deadline - retry)
 		s.give("a", "other", 15)
-		before := countWrites(s.log(), "a")
+		before := len(s.log())
 		time.Sleep(time.Minute)
 		r.link.on(nil)
 		close(resumed)
@@ -183,16 +178,15 @@ func TestPausedLeaderWritesNothingMore(t *testing.T) {
 		if got := s.holder("a"); got != "other" {
 			t.Errorf("the lease is held by %q, want that other keeps it", got)
 		}
-		if after := countWrites(s.log(), "a"); after != before {
+		if after := len(s.log()); after != before {
 			t.Errorf("%d writes after the lease was lost: %v", after-before, s.log())
 		}
 		r.stop()
 	})
 }
 
-// The lease was free again in between: what this process believes is from
-// before, so it must not lead on as if nothing had been.
-func TestLostLeaseIsNotTakenAgain(t *testing.T) {
+// Even if the lease is free again, another process may have led in between.
+func TestLostLeaseIsNotReacquired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
 		cfg := config(&link{server: s}, "me", "a")
@@ -216,7 +210,7 @@ func TestLostLeaseIsNotTakenAgain(t *testing.T) {
 			t.Errorf("Get() = %v after the lease ran out, want ErrLost", err)
 		}
 		if err := l.Update(t.Context(), *rec); !errors.Is(err, ErrLost) || s.holder("a") != "" {
-			t.Errorf("Update() = %v and the lease is held by %q; want ErrLost and nobody", err, s.holder("a"))
+			t.Errorf("Update() = %v and the lease is held by %q; want ErrLost and no holder", err, s.holder("a"))
 		}
 	})
 }
@@ -237,57 +231,6 @@ func TestStolenLeaseIsNotReleased(t *testing.T) {
 	})
 }
 
-// What waiting cannot mend ends the process, with what to do.
-func TestRefusalEndsTheElection(t *testing.T) {
-	lease := coordinationv1.Resource("leases")
-	kind := schema.GroupKind{Group: "coordination.k8s.io", Kind: "Lease"}
-	for name, c := range map[string]struct {
-		verb string
-		err  error
-		want string
-	}{
-		"no access":      {"get", apierrors.NewForbidden(lease, "a", errors.New("RBAC")), "grant get, create and update on leases in that namespace"},
-		"no right to":    {"create", apierrors.NewForbidden(lease, "a", errors.New("RBAC")), "grant get, create and update"},
-		"bad token":      {"get", apierrors.NewUnauthorized("who"), "credentials"},
-		"bad name":       {"create", apierrors.NewInvalid(kind, "A", nil), "name"},
-		"no namespace":   {"create", apierrors.NewNotFound(v1.Resource("namespaces"), ns), "create the namespace"},
-		"server is away": {"get", errors.New("connection refused"), ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newServer()
-				l := &link{server: s}
-				l.on(func(_ context.Context, verb, lease string) error {
-					if verb == c.verb && lease == "b" {
-						return c.err
-					}
-					return nil
-				})
-				r := s.startWith(t, config(l, "me", "a", "b"), func(context.Context) error { return nil })
-				defer r.stop()
-				if c.want == "" {
-					time.Sleep(time.Hour)
-					select {
-					case err := <-r.done:
-						t.Fatalf("Run() = %v although the server may come back", err)
-					default:
-						_ = r.end()
-					}
-					return
-				}
-				err := <-r.done
-				if !errors.Is(err, c.err) || !strings.Contains(err.Error(), "lease csi/b") || !strings.Contains(err.Error(), c.want) {
-					t.Errorf("Run() = %v, want one that names lease csi/b and says %q", err, c.want)
-				}
-				if s.holder("a") != "" {
-					t.Error("the first lease was not released")
-				}
-			})
-		})
-	}
-}
-
-// While the second is waited for, the first may be lost.
 func TestFirstLostWhileWaitingForTheSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer()
@@ -305,4 +248,28 @@ func TestFirstLostWhileWaitingForTheSecond(t *testing.T) {
 		}
 		r.stop()
 	})
+}
+
+// After SIGCONT, IsLeader may run before any election goroutine, so the clock alone must decide.
+func TestIsLeaderDependsOnlyOnTheClock(t *testing.T) {
+	clk := clocktesting.NewFakePassiveClock(time.Unix(1000, 0))
+	cfg := config(&link{server: newServer()}, "me", "a", "b")
+	cfg.Clock = clk
+	e, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e.leading.Store(true)
+	for _, l := range e.locks {
+		l.held, l.renewed = true, clk.Now()
+	}
+	clk.SetTime(clk.Now().Add(deadline - time.Millisecond))
+	if !e.IsLeader() {
+		t.Error("IsLeader() = false before the deadline")
+	}
+	e.locks[0].renewed = clk.Now()
+	clk.SetTime(clk.Now().Add(time.Millisecond))
+	if e.IsLeader() {
+		t.Error("IsLeader() = true though one lease was not renewed within the deadline")
+	}
 }

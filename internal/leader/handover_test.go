@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestSettled: whoever leads next is told whether anything may still be under way.
-func TestSettled(t *testing.T) {
+// The next leader learns whether calls may still be in flight.
+func TestCleanHandover(t *testing.T) {
 	const settleAfter = time.Hour
 	quiet := func(ctx context.Context) error {
 		<-ctx.Done()
@@ -20,17 +20,17 @@ func TestSettled(t *testing.T) {
 		cfg.SettleAfter = settleAfter
 		r := s.startWith(t, cfg, work)
 		<-r.leads
-		settled := r.Settled()
+		clean := r.Settled()
 		time.Sleep(d)
 		_ = r.end()
-		return settled
+		return clean
 	}
 	for name, tc := range map[string]struct {
 		before func(t *testing.T, s *server)
 		want   bool
 	}{
-		"nobody led before": {func(*testing.T, *server) {}, false},
-		"it ended its work": {func(t *testing.T, s *server) { lead(t, s, "one", settleAfter, quiet) }, true},
+		"no previous leader": {func(*testing.T, *server) {}, false},
+		"it ended its work":  {func(t *testing.T, s *server) { lead(t, s, "one", settleAfter, quiet) }, true},
 		"that was long ago, and attachers without election may have led since": {func(t *testing.T, s *server) {
 			lead(t, s, "one", settleAfter, quiet)
 			time.Sleep(24 * time.Hour)
@@ -52,7 +52,7 @@ func TestSettled(t *testing.T) {
 				return ErrUnfinished
 			})
 		}, false},
-		"something of it may still act elsewhere": {func(t *testing.T, s *server) {
+		"one of its calls may still take effect": {func(t *testing.T, s *server) {
 			cfg := config(&link{server: s}, "one", "a", "b")
 			cfg.SettleAfter, cfg.Clean = settleAfter, func() bool { return false }
 			r := s.startWith(t, cfg, quiet)
@@ -66,7 +66,7 @@ func TestSettled(t *testing.T) {
 			<-peer.done
 			peer.stop()
 		}, false},
-		"somebody waited for the second lease and gave up": {func(t *testing.T, s *server) {
+		"a candidate waited for the second lease and gave up": {func(t *testing.T, s *server) {
 			lead(t, s, "one", settleAfter, quiet)
 			s.give("b", "other", 3600)
 			r := s.start(t, "two", "a", "b")

@@ -2,59 +2,67 @@ package leader
 
 import (
 	"context"
-	"strconv"
+	"slices"
 	"sync"
 	"testing"
 
+	"go.uber.org/goleak"
 	coordinationv1 "k8s.io/api/coordination/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	coordinationclient "k8s.io/client-go/kubernetes/typed/coordination/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// server keeps leases as the API server does, resourceVersion included, which
-// client-go's fake does not check.
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// server holds the leases of all replicas.
 type server struct {
-	mu     sync.Mutex
-	leases map[string]*coordinationv1.Lease
-	// writes are "VERB NAME HOLDER", in order.
+	api *fakeapi.Server
+	mu  sync.Mutex
+	// writes are the names of the leases that replicas have written, in order.
 	writes []string
-	last   int
 }
 
-func newServer() *server { return &server{leases: map[string]*coordinationv1.Lease{}} }
+func newServer() *server {
+	s := &server{api: fakeapi.New()}
+	s.api.Admit = func(_, lease fakeapi.Object) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.writes = append(s.writes, lease.GetName())
+		return nil
+	}
+	return s
+}
 
-// holder is who holds the lease, empty for nobody.
 func (s *server) holder(name string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if l := s.leases[name]; l != nil && l.Spec.HolderIdentity != nil {
-		return *l.Spec.HolderIdentity
+	if lease := fakeapi.Get[coordinationv1.Lease](s.api, ns, name); lease != nil {
+		return *lease.Spec.HolderIdentity
 	}
 	return ""
 }
 
-// give makes somebody else hold the lease.
+// give makes another process the holder of a lease.
 func (s *server) give(name, holder string, seconds int32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.last++
-	now := metav1.NowMicro()
-	s.leases[name] = &coordinationv1.Lease{
-		ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, ResourceVersion: strconv.Itoa(s.last)},
-		Spec:       coordinationv1.LeaseSpec{HolderIdentity: &holder, LeaseDurationSeconds: &seconds, RenewTime: &now, AcquireTime: &now},
+	if fakeapi.Get[coordinationv1.Lease](s.api, ns, name) == nil {
+		s.api.Add(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name}})
 	}
+	fakeapi.Edit(s.api, ns, name, func(lease *coordinationv1.Lease) {
+		now := metav1.NowMicro()
+		lease.Labels = nil
+		lease.Spec = coordinationv1.LeaseSpec{HolderIdentity: &holder, LeaseDurationSeconds: &seconds, RenewTime: &now, AcquireTime: &now}
+	})
 }
 
 func (s *server) log() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]string(nil), s.writes...)
+	return slices.Clone(s.writes)
 }
 
-// link is one process's way to the server. Its hook stands before each request
-// and may fail it, hold it up, or let it pass.
+// link is one replica's connection to the server. Its hook runs before each request. Unlike a fault of
+// fakeapi it gets the request's context, and may block.
 type link struct {
 	kubernetes.Interface
 	coordinationclient.CoordinationV1Interface
@@ -75,7 +83,7 @@ func (l *link) on(hook func(ctx context.Context, verb, name string) error) {
 	l.hook = hook
 }
 
-func (l *link) pass(ctx context.Context, verb, name string) error {
+func (l *link) intercept(ctx context.Context, verb, name string) error {
 	l.mu.Lock()
 	hook := l.hook
 	l.mu.Unlock()
@@ -88,53 +96,27 @@ func (l *link) pass(ctx context.Context, verb, name string) error {
 }
 
 func (l *link) Get(ctx context.Context, name string, _ metav1.GetOptions) (*coordinationv1.Lease, error) {
-	if err := l.pass(ctx, "get", name); err != nil {
+	if err := l.intercept(ctx, "get", name); err != nil {
 		return nil, err
 	}
-	l.server.mu.Lock()
-	defer l.server.mu.Unlock()
-	if lease := l.server.leases[name]; lease != nil {
-		return lease.DeepCopy(), nil
-	}
-	return nil, apierrors.NewNotFound(coordinationv1.Resource("leases"), name)
+	return l.server.api.CoordinationV1().Leases(ns).Get(ctx, name, metav1.GetOptions{})
 }
 
 func (l *link) Create(ctx context.Context, lease *coordinationv1.Lease, _ metav1.CreateOptions) (*coordinationv1.Lease, error) {
-	if err := l.pass(ctx, "create", lease.Name); err != nil {
+	if err := l.intercept(ctx, "create", lease.Name); err != nil {
 		return nil, err
 	}
-	l.server.mu.Lock()
-	defer l.server.mu.Unlock()
-	if l.server.leases[lease.Name] != nil {
-		return nil, apierrors.NewAlreadyExists(coordinationv1.Resource("leases"), lease.Name)
-	}
-	return l.server.put("create", lease), nil
+	return l.server.api.CoordinationV1().Leases(ns).Create(ctx, lease, metav1.CreateOptions{})
 }
 
 func (l *link) Update(ctx context.Context, lease *coordinationv1.Lease, _ metav1.UpdateOptions) (*coordinationv1.Lease, error) {
-	if err := l.pass(ctx, "update", lease.Name); err != nil {
+	if err := l.intercept(ctx, "update", lease.Name); err != nil {
 		return nil, err
 	}
-	l.server.mu.Lock()
-	defer l.server.mu.Unlock()
-	now := l.server.leases[lease.Name]
-	if now == nil || now.ResourceVersion != lease.ResourceVersion {
-		return nil, apierrors.NewConflict(coordinationv1.Resource("leases"), lease.Name, nil)
-	}
-	return l.server.put("update", lease), nil
+	return l.server.api.CoordinationV1().Leases(ns).Update(ctx, lease, metav1.UpdateOptions{})
 }
 
-// put stores a lease; the caller holds mu.
-func (s *server) put(verb string, lease *coordinationv1.Lease) *coordinationv1.Lease {
-	s.last++
-	stored := lease.DeepCopy()
-	stored.ResourceVersion = strconv.Itoa(s.last)
-	s.leases[lease.Name] = stored
-	s.writes = append(s.writes, verb+" "+lease.Name+" "+*lease.Spec.HolderIdentity)
-	return stored.DeepCopy()
-}
-
-// replica is an Elector with its link and what Run has come to.
+// replica is a running Elector.
 type replica struct {
 	*Elector
 	link *link
@@ -171,4 +153,26 @@ func (s *server) startWith(t *testing.T, cfg Config, work func(context.Context) 
 		})
 	}()
 	return r
+}
+
+func config(l *link, identity string, leases ...string) Config {
+	return Config{
+		Client: l, Namespace: ns, Leases: leases, Identity: identity,
+		LeaseDuration: duration, RenewDeadline: deadline, RetryPeriod: retry,
+	}
+}
+
+// end stops the replica and returns what Run returned.
+func (r *replica) end() error {
+	r.stop()
+	return <-r.done
+}
+
+func (r *replica) isLeading() bool {
+	select {
+	case <-r.leads:
+		return true
+	default:
+		return false
+	}
 }
