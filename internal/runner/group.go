@@ -1,3 +1,5 @@
+// Package runner runs the long-lived tasks of a process, stops them together, and turns panics into
+// errors.
 package runner
 
 import (
@@ -11,21 +13,19 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// ErrDrainTimeout is returned by Wait when parts were still running at the end
-// of the drain.
-var ErrDrainTimeout = errors.New("parts were still running at the end of the drain")
+// ErrDrainTimeout is returned by Wait when tasks outlast the drain.
+var ErrDrainTimeout = errors.New("tasks were still running at the end of the drain")
 
-// Group runs named parts until one fails or the context ends.
+// Group runs named tasks until one fails or the context ends.
 type Group struct {
 	ctx   context.Context
 	group *errgroup.Group
 	drain time.Duration
 }
 
-// NewGroup returns a Group whose parts get a context that ends with ctx, or
-// with the first failure. Drain bounds how long Wait waits after that; 0 is no
-// bound, for a group inside one that has one. Of nested groups the inner one
-// must give up first, or nobody hears what it has to say.
+// NewGroup returns a Group whose context ends with ctx or with the first failure. drain limits how long
+// Wait waits after that; 0 means no limit. A nested group must time out before the outer one, or its
+// error is lost.
 func NewGroup(ctx context.Context, drain time.Duration) *Group {
 	group, ctx := errgroup.WithContext(ctx)
 	return &Group{ctx: ctx, group: group, drain: drain}
@@ -34,16 +34,12 @@ func NewGroup(ctx context.Context, drain time.Duration) *Group {
 // Context ends with the group.
 func (g *Group) Context() context.Context { return g.ctx }
 
-// Go starts a part. A part that returns early without an error while the group
-// still runs is a failure: every part is meant to run as long as the group.
+// Go starts a task. A task must run as long as the group: returning early is a failure, even without an
+// error.
 func (g *Group) Go(name string, run func(context.Context) error) {
 	g.group.Go(func() error {
 		logger := klog.FromContext(g.ctx).WithValues("controller", name)
-		err := Safely(func() error { return run(klog.NewContext(g.ctx, logger)) })
-		var p *PanicError
-		if errors.As(err, &p) {
-			logger.Error(err, "Caught a panic", "stack", string(p.Stack))
-		}
+		err := Recover(logger, nil, func() error { return run(klog.NewContext(g.ctx, logger)) })
 		switch {
 		case g.ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
 			return nil
@@ -55,8 +51,7 @@ func (g *Group) Go(name string, run func(context.Context) error) {
 	})
 }
 
-// Wait returns the first error once every part has returned, or
-// ErrDrainTimeout when some have not within the drain after the group's end.
+// Wait returns the first error once every task has returned, or ErrDrainTimeout.
 func (g *Group) Wait() error {
 	done := make(chan error, 1)
 	go func() { done <- g.group.Wait() }()
@@ -65,19 +60,19 @@ func (g *Group) Wait() error {
 		return err
 	case <-g.ctx.Done():
 	}
-	var over <-chan time.Time
+	var timeout <-chan time.Time
 	if g.drain > 0 {
 		timer := time.NewTimer(g.drain)
 		defer timer.Stop()
-		over = timer.C
+		timeout = timer.C
 	}
 	select {
 	case err := <-done:
 		return err
-	case <-over:
+	case <-timeout:
 		cause := context.Cause(g.ctx)
 		if errors.Is(cause, context.Canceled) {
-			// A group outside would take it for the end that was asked for.
+			// An outer group would mistake context.Canceled for a normal shutdown.
 			return ErrDrainTimeout
 		}
 		return errors.Join(ErrDrainTimeout, cause)

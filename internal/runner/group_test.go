@@ -8,7 +8,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"go.uber.org/goleak"
+	"k8s.io/klog/v2"
+	"k8s.io/klog/v2/ktesting"
 )
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const drain = 20 * time.Second
 
@@ -18,18 +24,18 @@ func untilEnd(ctx context.Context) error {
 }
 
 func TestGroupEndsWithItsContext(t *testing.T) {
-	for name, part := range map[string]func(context.Context) error{
+	for name, task := range map[string]func(context.Context) error{
 		"nil":             untilEnd,
 		"context's error": func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			g := NewGroup(ctx, drain)
-			g.Go("a", part)
-			g.Go("b", part)
+			g.Go("a", task)
+			g.Go("b", task)
 			cancel()
 			if err := g.Wait(); err != nil {
-				t.Errorf("Wait() = %v, want nil: every part ended because it was told to", err)
+				t.Errorf("Wait() = %v, want nil after a shutdown", err)
 			}
 		})
 	}
@@ -43,14 +49,14 @@ func TestFirstFailureStopsTheOthers(t *testing.T) {
 	g.Go("bad", func(context.Context) error { return broken })
 	err := g.Wait()
 	if !errors.Is(err, broken) || err.Error() != "running bad: broken" {
-		t.Errorf("Wait() = %v, want the failure with the part's name", err)
+		t.Errorf("Wait() = %v, want the failure with the task's name", err)
 	}
 	if !stopped.Load() || g.Context().Err() == nil {
-		t.Error("the other part was not waited for")
+		t.Error("the other task was not waited for")
 	}
 }
 
-func TestErrorAtTheEndIsTold(t *testing.T) {
+func TestShutdownErrorIsReturned(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	g := NewGroup(ctx, drain)
 	g.Go("a", func(ctx context.Context) error { <-ctx.Done(); return errors.New("cannot flush") })
@@ -60,7 +66,7 @@ func TestErrorAtTheEndIsTold(t *testing.T) {
 	}
 }
 
-func TestPartThatEndsByItself(t *testing.T) {
+func TestEarlyReturnIsAFailure(t *testing.T) {
 	g := NewGroup(t.Context(), drain)
 	g.Go("a", untilEnd)
 	g.Go("b", func(context.Context) error { return nil })
@@ -70,16 +76,16 @@ func TestPartThatEndsByItself(t *testing.T) {
 }
 
 func TestPanicIsAFailure(t *testing.T) {
-	g := NewGroup(t.Context(), drain)
+	logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.BufferLogs(true)))
+	g := NewGroup(klog.NewContext(t.Context(), logger), drain)
 	g.Go("a", untilEnd)
 	g.Go("b", func(context.Context) error { panic("oh") })
 	err := g.Wait()
-	var p *PanicError
-	if !errors.As(err, &p) || err.Error() != "running b: panic: oh" {
+	if !errors.Is(err, ErrPanic) || err.Error() != "running b: panic: oh" {
 		t.Fatalf("Wait() = %v, want the panic as an error on one line", err)
 	}
-	if !strings.Contains(string(p.Stack), "TestPanicIsAFailure") {
-		t.Errorf("the stack does not show where: %s", p.Stack)
+	if log := logger.GetSink().(ktesting.Underlier).GetBuffer().String(); !strings.Contains(log, "TestPanicIsAFailure") {
+		t.Errorf("the log lacks the stack: %s", log)
 	}
 }
 
@@ -103,7 +109,7 @@ func TestDrainTimeout(t *testing.T) {
 	})
 }
 
-func TestDrainTimeoutAfterAFailureTellsBoth(t *testing.T) {
+func TestDrainTimeoutKeepsTheFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
 		broken := errors.New("broken")
@@ -117,7 +123,7 @@ func TestDrainTimeoutAfterAFailureTellsBoth(t *testing.T) {
 	})
 }
 
-func TestSlowPartWithinTheDrain(t *testing.T) {
+func TestSlowTaskWithinTheDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		g := NewGroup(ctx, drain)
@@ -129,7 +135,7 @@ func TestSlowPartWithinTheDrain(t *testing.T) {
 	})
 }
 
-func TestDrainTimeoutIsToldThroughNestedGroups(t *testing.T) {
+func TestDrainTimeoutPropagatesThroughNestedGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -159,19 +165,24 @@ func TestNoBound(t *testing.T) {
 		cancel()
 		began := time.Now()
 		if err := g.Wait(); err != nil || time.Since(began) != time.Hour {
-			t.Errorf("Wait() = %v after %v, want nil when the part has ended", err, time.Since(began))
+			t.Errorf("Wait() = %v after %v, want nil when the task has ended", err, time.Since(began))
 		}
 	})
 }
 
-func TestSafely(t *testing.T) {
+type counter int
+
+func (c *counter) Inc() { *c++ }
+
+func TestRecover(t *testing.T) {
+	var panics counter
 	broken := errors.New("broken")
-	if err := Safely(func() error { return broken }); err != broken { //nolint:errorlint // exactly this one
-		t.Errorf("Safely() = %v, want the error itself", err)
+	if err := Recover(klog.Logger{}, &panics, func() error { return broken }); err != broken { //nolint:errorlint // exactly this one
+		t.Errorf("Recover() = %v, want the error itself", err)
 	}
 	var none map[string]int
-	var p *PanicError
-	if err := Safely(func() error { none["a"] = 1; return nil }); !errors.As(err, &p) || !strings.Contains(err.Error(), "nil map") {
-		t.Errorf("Safely() = %v, want the panic", err)
+	err := Recover(klog.Logger{}, &panics, func() error { none["a"] = 1; return nil })
+	if !errors.Is(err, ErrPanic) || !strings.Contains(err.Error(), "nil map") || panics != 1 {
+		t.Errorf("Recover() = %v with %d panics counted, want the panic, once", err, panics)
 	}
 }
