@@ -1,6 +1,5 @@
-// Command ha-sidecar runs beside a CSI driver's controller plugin: it attaches
-// the driver's volumes, watches their health and moves stateful pods off
-// storage that has failed.
+// Command ha-sidecar runs beside a CSI driver's controller plugin. It provisions and attaches the
+// driver's volumes, watches their health, and moves stateful pods off failed storage.
 package main
 
 import (

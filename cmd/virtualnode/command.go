@@ -8,13 +8,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// usageError is a wrong command line.
+// usageError is an invalid command line.
 type usageError struct{ error }
 
 func (e *usageError) Unwrap() error { return e.error }
 
 func newCommand() *cobra.Command {
-	opts := newOptions()
+	opts := &options{}
 	cmd := &cobra.Command{
 		Use:           "virtualnode --name NODE --kubeconfig FILE --root-dir DIR",
 		Short:         "A Kubernetes node that runs pods as processes and mounts CSI volumes",

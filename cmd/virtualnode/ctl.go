@@ -17,7 +17,7 @@ func newCtlCommand() *cobra.Command {
 	var control string
 	cmd := &cobra.Command{
 		Use:   "ctl --control SOCKET status | release [FAULT...] | FAULT",
-		Short: "Ask a running virtual node, or make it fail",
+		Short: "Query a running virtual node, or inject a fault",
 		Long: "Faults: hang-kill, partition and hung-ping last until released; crash kills the agent,\n" +
 			"power-off the agent and its containers.",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -31,8 +31,6 @@ type options struct {
 	cpu, memory string
 }
 
-func newOptions() *options { return &options{} }
-
 func (o *options) addFlags(fs *pflag.FlagSet) {
 	c := &o.cfg
 	fs.StringVar(&c.Name, "name", "", "name of the node; the kubeconfig must authenticate as system:node:<name>")
@@ -48,7 +46,7 @@ func (o *options) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.cpu, "cpu", "4", "CPU capacity")
 	fs.StringVar(&o.memory, "memory", "8Gi", "memory capacity")
 	fs.Int64Var(&c.Pods, "pods", 110, "pod capacity")
-	fs.BoolVar(&c.KeepContainers, "keep-containers", false, "leave containers and mounts alone when the agent is stopped")
+	fs.BoolVar(&c.KeepContainers, "keep-containers", false, "keep containers and mounts when the agent stops")
 	for _, d := range []struct {
 		value    *time.Duration
 		name     string
@@ -59,14 +57,14 @@ func (o *options) addFlags(fs *pflag.FlagSet) {
 		{&c.LeaseRenewInterval, "lease-renew-interval", 10 * time.Second, "how often the Lease is renewed"},
 		{&c.PingTimeout, "ping-timeout", 5 * time.Second, "how long the node's health check may take before the Lease is not renewed"},
 		{&c.NodeStatusInterval, "node-status-interval", 5 * time.Minute, "how often an unchanged node status is written"},
-		{&c.VolumeHealthInterval, "volume-health-interval", time.Minute, "how often the health of mounted volumes is asked"},
-		{&c.HousekeepingInterval, "housekeeping-interval", 5 * time.Second, "how often leftovers are looked for"},
+		{&c.VolumeHealthInterval, "volume-health-interval", time.Minute, "how often the health of mounted volumes is polled"},
+		{&c.HousekeepingInterval, "housekeeping-interval", 5 * time.Second, "how often leftovers are cleaned up"},
 		{&c.RestartBackoff, "restart-backoff", 10 * time.Second, "delay of a container's second restart; doubles"},
 		{&c.RestartBackoffMax, "restart-backoff-max", 5 * time.Minute, "largest delay of a restart"},
 		{&c.CSITimeout, "csi-timeout", 2 * time.Minute, "deadline of a CSI call"},
 		{&c.AttachTimeout, "attach-timeout", 2 * time.Minute, "how long one attempt waits for a volume to be attached"},
 		{&c.APITimeout, "api-timeout", 10 * time.Second, "deadline of an API request"},
-		{&c.ShutdownGrace, "shutdown-grace", 30 * time.Second, "largest grace of containers when the agent is stopped"},
+		{&c.ShutdownGrace, "shutdown-grace", 30 * time.Second, "longest grace period of containers when the agent stops"},
 	} {
 		fs.DurationVar(d.value, d.name, d.fallback, d.usage)
 	}
@@ -138,8 +136,7 @@ func (o *options) serve(ctx context.Context, agent *virtualnode.Agent) error {
 	return group.Wait()
 }
 
-// newClient makes the connection pass through the faults. The rates are a
-// kubelet's.
+// newClient returns a client whose connections are subject to faults, with a kubelet's rate limit.
 func newClient(cfg *rest.Config, faults *virtualnode.Faults) (kubernetes.Interface, error) {
 	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 30 * time.Second}
 	cfg = rest.CopyConfig(cfg)
@@ -150,7 +147,7 @@ func newClient(cfg *rest.Config, faults *virtualnode.Faults) (kubernetes.Interfa
 	cfg.AcceptContentTypes = "application/vnd.kubernetes.protobuf,application/json"
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("making the client: %w", err)
+		return nil, fmt.Errorf("creating the client: %w", err)
 	}
 	return client, nil
 }

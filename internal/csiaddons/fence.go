@@ -1,12 +1,11 @@
-// Package csiaddons has the messages by which csi-addons cuts nodes off from a
-// storage cluster, and the names of the calls. The protocol is in the files
-// fence/fence.proto and identity/identity.proto of github.com/csi-addons/spec.
+// Package csiaddons has the messages and method names of the csi-addons network fence. The protocol is
+// defined in fence/fence.proto and identity/identity.proto of github.com/csi-addons/spec.
 package csiaddons
 
 import (
 	"fmt"
 
-	// It defines csi_secret, by which logs leave out what is secret.
+	// Defines csi_secret, which keeps secrets out of logs.
 	_ "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
@@ -17,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// The services and the methods of them that are used here.
+// The services and methods that ha-sidecar calls.
 const (
 	FenceService    = "fence.FenceController"
 	IdentityService = "identity.Identity"
@@ -29,8 +28,7 @@ const (
 	CapabilitiesMethod = "GetCapabilities"
 )
 
-// definition is the request that all methods of FenceController have in common. That
-// of ListClusterFence has no cidrs.
+// definition is the request that all FenceController methods share. ListClusterFence has no cidrs.
 const definition = `
 name: "fence.proto" package: "fence" syntax: "proto3"
 message_type {
@@ -69,7 +67,7 @@ func parse(definition string) (protoreflect.MessageDescriptor, error) {
 	return parsed.Messages().ByName("Request"), nil
 }
 
-// NewRequest is a request without content, to decode one into.
+// NewRequest returns an empty request to decode into.
 func NewRequest() (proto.Message, error) {
 	if errRequest != nil {
 		return nil, errRequest
@@ -77,8 +75,7 @@ func NewRequest() (proto.Message, error) {
 	return dynamicpb.NewMessage(request), nil
 }
 
-// FenceRequest asks to fence, or to unfence, the addresses in cidrs from the storage
-// cluster that the parameters name.
+// FenceRequest builds a request to fence or unfence cidrs at the storage cluster that parameters name.
 func FenceRequest(cidrs []string, parameters, secrets map[string]string) (proto.Message, error) {
 	m, err := NewRequest()
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The bytes are those that the protocol's own definition gives.
+// The expected bytes follow from fence.proto.
 func TestFenceRequestOnTheWire(t *testing.T) {
 	field := func(num protowire.Number, value []byte) []byte {
 		return protowire.AppendBytes(protowire.AppendTag(nil, num, protowire.BytesType), value)

@@ -1,32 +1,32 @@
-// Package events delivers events: best effort, aggregated, and never in the
-// way of the work that they tell of.
+// Package events records Kubernetes Events: best effort, aggregated, and without blocking the caller.
 package events
 
 import (
 	"context"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 )
 
-// Limits per object: an object that keeps changing its mind is heard of, and
-// does not drown the API server. Each failover says four things of a pod.
+// The rate limit per object keeps a flapping object from flooding the API server. One failover records
+// four events on a pod.
 const (
 	burstPerObject = 25
 	ratePerSecond  = 1.0 / 60
 )
 
-// Recorder is a record.EventRecorder with an end.
+// Recorder is a record.EventRecorder that can be shut down.
 type Recorder struct {
 	record.EventRecorder
 	broadcaster record.EventBroadcaster
 }
 
-// New returns a recorder that writes through client, a client of its own lane,
-// as component. Call Shutdown at the end.
+// New returns a recorder that writes as component. Give it a dedicated client, and call Shutdown when
+// done.
 func New(ctx context.Context, client kubernetes.Interface, component string) *Recorder {
 	b := record.NewBroadcaster(
 		record.WithContext(ctx),
@@ -35,5 +35,39 @@ func New(ctx context.Context, client kubernetes.Interface, component string) *Re
 	return &Recorder{EventRecorder: b.NewRecorder(scheme.Scheme, v1.EventSource{Component: component}), broadcaster: b}
 }
 
-// Shutdown drops what is not delivered yet.
+// Shutdown drops undelivered events.
 func (r *Recorder) Shutdown() { r.broadcaster.Shutdown() }
+
+// Route returns a recorder that sends events with the given reason to bulk and all others to normal, so
+// that a flood of routine events cannot delay the rest.
+func Route(normal, bulk record.EventRecorder, reason string) record.EventRecorder {
+	return router{EventRecorder: normal, bulk: bulk, reason: reason}
+}
+
+type router struct {
+	record.EventRecorder
+	bulk   record.EventRecorder
+	reason string
+}
+
+func (r router) recorderFor(reason string) record.EventRecorder {
+	if reason == r.reason {
+		return r.bulk
+	}
+	return r.EventRecorder
+}
+
+// Event implements record.EventRecorder.
+func (r router) Event(object runtime.Object, eventType, reason, message string) {
+	r.recorderFor(reason).Event(object, eventType, reason, message)
+}
+
+// Eventf implements record.EventRecorder.
+func (r router) Eventf(object runtime.Object, eventType, reason, format string, args ...any) {
+	r.recorderFor(reason).Eventf(object, eventType, reason, format, args...)
+}
+
+// AnnotatedEventf implements record.EventRecorder.
+func (r router) AnnotatedEventf(object runtime.Object, annotations map[string]string, eventType, reason, format string, args ...any) {
+	r.recorderFor(reason).AnnotatedEventf(object, annotations, eventType, reason, format, args...)
+}

@@ -6,12 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
+	"k8s.io/client-go/tools/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -33,7 +35,7 @@ func TestEventsAreDelivered(t *testing.T) {
 	}
 }
 
-// An object that keeps changing its mind does not drown the API server.
+// A flapping object must not flood the API server.
 func TestEventsOfOneObjectAreLimited(t *testing.T) {
 	client := fake.NewClientset()
 	var writes atomic.Int32
@@ -86,4 +88,28 @@ func TestRecordingNeverBlocks(t *testing.T) {
 	cancel()
 	close(hang)
 	r.Shutdown()
+}
+
+func TestRouteSplitsByReason(t *testing.T) {
+	normal, bulk := record.NewFakeRecorder(9), record.NewFakeRecorder(9)
+	r := Route(normal, bulk, "Done")
+	r.Event(&v1.Pod{}, v1.EventTypeNormal, "Done", "1")
+	r.Eventf(&v1.Pod{}, v1.EventTypeNormal, "Done", "%d", 2)
+	r.AnnotatedEventf(&v1.Pod{}, nil, v1.EventTypeNormal, "Done", "%d", 3)
+	r.Event(&v1.Pod{}, v1.EventTypeWarning, "Failed", "4")
+	r.Eventf(&v1.Pod{}, v1.EventTypeWarning, "Failed", "%d", 5)
+	r.AnnotatedEventf(&v1.Pod{}, nil, v1.EventTypeWarning, "Failed", "%d", 6)
+	for _, c := range []struct {
+		recorder *record.FakeRecorder
+		want     []string
+	}{{bulk, []string{"Normal Done 1", "Normal Done 2", "Normal Done 3"}}, {normal, []string{"Warning Failed 4", "Warning Failed 5", "Warning Failed 6"}}} {
+		close(c.recorder.Events)
+		var got []string
+		for e := range c.recorder.Events {
+			got = append(got, e)
+		}
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
+		}
+	}
 }

@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"k8s.io/klog/v2"
 )
 
-// shutdownGrace bounds how long requests under way may take at the end.
+// shutdownGrace is how long in-flight requests may delay a shutdown.
 const shutdownGrace = 5 * time.Second
 
 // Server is an HTTP server that lives as long as a context.
@@ -30,7 +31,7 @@ func Listen(ctx context.Context, address string) (*Server, error) {
 	return &Server{listener: l, mux: http.NewServeMux()}, nil
 }
 
-// Addr is the address that is listened on.
+// Addr returns the listening address.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
 // Handle serves pattern to everyone.
@@ -54,7 +55,7 @@ func (s *Server) Run(ctx context.Context) error {
 	srv := &http.Server{Handler: s.mux, ReadHeaderTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- srv.Serve(s.listener) }()
-	klog.FromContext(ctx).Info("Serves HTTP", "address", s.Addr().String())
+	klog.FromContext(ctx).Info("Serving HTTP", "address", s.Addr().String())
 	select {
 	case err := <-failed:
 		return fmt.Errorf("serving HTTP: %w", err)
@@ -67,4 +68,36 @@ func (s *Server) Run(ctx context.Context) error {
 		err = errors.Join(err, served)
 	}
 	return err
+}
+
+// Check is a named health check. The error of Do says what is wrong and what to do.
+type Check struct {
+	Name string
+	Do   func() error
+}
+
+// Checks answers 200 when every check passes, else 503 and the failing ones.
+// "?verbose" lists all. The checks run in their given order on each request.
+func Checks(checks ...Check) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var passing, failing strings.Builder
+		for _, c := range checks {
+			if err := c.Do(); err != nil {
+				fmt.Fprintf(&failing, "[-]%s: %v\n", c.Name, err)
+				continue
+			}
+			fmt.Fprintf(&passing, "[+]%s ok\n", c.Name)
+		}
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		switch {
+		case failing.Len() > 0:
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_, _ = fmt.Fprint(w, failing.String())
+		case r.URL.Query().Has("verbose"):
+			_, _ = fmt.Fprint(w, passing.String())
+		default:
+			_, _ = fmt.Fprintln(w, "ok")
+		}
+	})
 }

@@ -9,9 +9,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"go.uber.org/goleak"
 )
 
-func ask(h http.Handler, path, remote string) (int, string) {
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func serve(h http.Handler, path, remote string) (int, string) {
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(http.MethodGet, path, http.NoBody)
 	if remote != "" {
@@ -37,7 +41,7 @@ func TestChecks(t *testing.T) {
 		"all fail":         {checks: []Check{{"a", bad}, {"b", bad}}, query: "?verbose", code: 503, body: "[-]a: no socket; start the driver\n[-]b: no socket; start the driver\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			code, body := ask(Checks(c.checks...), "/readyz"+c.query, "")
+			code, body := serve(Checks(c.checks...), "/readyz"+c.query, "")
 			if code != c.code || body != c.body {
 				t.Errorf("%d %q, want %d %q", code, body, c.code, c.body)
 			}
@@ -45,11 +49,11 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-func TestChecksAreAskedEachTime(t *testing.T) {
+func TestChecksRunOnEachRequest(t *testing.T) {
 	n := 0
 	h := Checks(Check{"a", func() error { n++; return nil }})
-	ask(h, "/", "")
-	ask(h, "/", "")
+	serve(h, "/", "")
+	serve(h, "/", "")
 	if n != 2 {
 		t.Errorf("asked %d times, want 2", n)
 	}
@@ -74,7 +78,7 @@ func TestDebugPagesAreForThisHost(t *testing.T) {
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/debug/x", http.NoBody)
 		r.RemoteAddr = remote
-		// What a client says of itself does not count.
+		// A client can forge this header.
 		r.Header.Set("X-Forwarded-For", "127.0.0.1")
 		w := httptest.NewRecorder()
 		s.mux.ServeHTTP(w, r)
@@ -98,12 +102,12 @@ func get(url string) (int, string, error) {
 	return res.StatusCode, string(b), err
 }
 
-func TestRunServesAndFinishesWhatIsUnderWay(t *testing.T) {
+func TestRunFinishesRequestsInFlight(t *testing.T) {
 	s := listen(t)
-	entered, goOn := make(chan struct{}), make(chan struct{})
+	entered, resume := make(chan struct{}), make(chan struct{})
 	s.Handle("/slow", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		close(entered)
-		<-goOn
+		<-resume
 		_, _ = w.Write([]byte("done"))
 	}))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -114,7 +118,7 @@ func TestRunServesAndFinishesWhatIsUnderWay(t *testing.T) {
 	go func() { _, body, _ := get(url + "/slow"); answer <- body }()
 	<-entered
 	cancel()
-	// New ones are refused while the old one ends.
+	// New requests are refused while the first one finishes.
 	for {
 		if _, _, err := get(url + "/none"); err != nil {
 			break
@@ -125,7 +129,7 @@ func TestRunServesAndFinishesWhatIsUnderWay(t *testing.T) {
 		t.Fatalf("Run() = %v while a request was under way", err)
 	default:
 	}
-	close(goOn)
+	close(resume)
 	if body := <-answer; body != "done" {
 		t.Errorf("the request under way got %q, want done", body)
 	}
@@ -134,7 +138,7 @@ func TestRunServesAndFinishesWhatIsUnderWay(t *testing.T) {
 	}
 }
 
-func TestRunTellsThatItCannotServe(t *testing.T) {
+func TestRunReturnsServeError(t *testing.T) {
 	s := listen(t)
 	_ = s.listener.Close()
 	if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "serving HTTP") {
@@ -142,7 +146,7 @@ func TestRunTellsThatItCannotServe(t *testing.T) {
 	}
 }
 
-func TestListenTellsWhatIsWrong(t *testing.T) {
+func TestListenErrorNamesTheFlag(t *testing.T) {
 	s := listen(t)
 	defer func() { _ = s.listener.Close() }()
 	for _, address := range []string{"nonsense", ":99999999", s.Addr().String()} {

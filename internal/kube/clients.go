@@ -16,66 +16,61 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// What is sent per second where the server does not do priority and fairness.
+// The rate limit for servers without API Priority and Fairness, and for events.
 const (
 	fallbackQPS   = 50
 	fallbackBurst = 100
 )
 
-// What the lane of news may send per second.
+// The rate limit of Clients.BulkEvents.
 const (
-	newsQPS   = 10
-	newsBurst = 20
+	bulkQPS   = 10
+	bulkBurst = 20
 )
 
-// ErrNotLeader is what a gated client returns for a write after the lease has
-// run out.
+// ErrNotLeader is returned for a write after the lease has expired.
 var ErrNotLeader = errors.New("not the leader: the write was not sent")
 
 // Config of Clients.
 type Config struct {
 	// Kubeconfig is a path; empty means the Pod's own ServiceAccount.
 	Kubeconfig string
-	// Master is the server's URL; empty means the one that is named there.
+	// Master overrides the server's URL.
 	Master string
 	// QPS and Burst of 0 mean automatic: no limit where the server has API
 	// priority and fairness, 50 and 100 elsewhere.
 	QPS   float32
 	Burst int
-	// CapacityQPS and CapacityBurst limit the capacity lane alone, beside the
-	// above. 0: it is the work lane.
+	// CapacityQPS and CapacityBurst are a separate limit for Clients.Capacity. With 0 it is Clients.Work.
 	CapacityQPS   float32
 	CapacityBurst int
-	// UserAgent names the process; each lane adds its own name.
+	// UserAgent names the process. Some clients append their purpose.
 	UserAgent string
-	// LeaseTimeout bounds one request of the lease lane.
+	// LeaseTimeout is the request timeout of Clients.Lease.
 	LeaseTimeout time.Duration
-	// MayWrite is asked before each request that is not a read, on every lane
-	// but that of leases. It must be cheap.
+	// MayWrite is checked before each write of every client except Clients.Lease. It must be cheap.
 	MayWrite func() bool
 }
 
-// Clients are the lanes to the API server: a burst on one never delays
-// another.
+// Clients are separate API clients, so that a burst on one never delays another.
 type Clients struct {
-	// Lease carries lease renewals and nothing else.
+	// Lease is for leader election only.
 	Lease kubernetes.Interface
-	// Work carries everything the controllers read and write.
+	// Work is for the controllers' reads and writes.
 	Work kubernetes.Interface
-	// Heartbeats carries the watch of the nodes' Leases.
+	// Heartbeats watches the nodes' Leases.
 	Heartbeats kubernetes.Interface
-	// Capacity carries what is read and written of CSIStorageCapacity objects.
+	// Capacity is for CSIStorageCapacity objects.
 	Capacity kubernetes.Interface
-	// Dynamic is Work for what has no client of its own: objects of CRDs.
+	// Dynamic is for custom resources.
 	Dynamic dynamic.Interface
-	// Events carries events.
+	// Events is for Kubernetes Events.
 	Events kubernetes.Interface
-	// News carries events that nobody waits for, and lets them wait.
-	News kubernetes.Interface
+	// BulkEvents is for routine events that come in large numbers. It has a low rate limit.
+	BulkEvents kubernetes.Interface
 }
 
-// NewClients connects the lanes. It asks the server once whether it has
-// priority and fairness.
+// NewClients creates the clients. Unless cfg sets a rate limit, it waits for the API server.
 func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	base, err := restConfig(cfg.Master, cfg.Kubeconfig)
 	if err != nil {
@@ -90,57 +85,45 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	lease := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/lease")
 	lease.QPS, lease.Timeout = -1, cfg.LeaseTimeout
 	if clients.Lease, err = kubernetes.NewForConfig(lease); err != nil {
-		return nil, fmt.Errorf("making the lease client: %w", err)
+		return nil, fmt.Errorf("creating the lease client: %w", err)
 	}
-	if err := limit(ctx, cfg, base); err != nil {
+	if err := setRateLimit(ctx, cfg, base); err != nil {
 		return nil, err
 	}
 	if cfg.MayWrite != nil {
 		base.Wrap(func(next http.RoundTripper) http.RoundTripper { return gate{next: next, open: cfg.MayWrite} })
 	}
-	if clients.Work, err = kubernetes.NewForConfig(rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)); err != nil {
-		return nil, fmt.Errorf("making the client: %w", err)
-	}
-	heartbeats := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
+	work := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
+	heartbeats := rest.CopyConfig(work)
 	heartbeats.Dial = dialBatched
-	if clients.Heartbeats, err = kubernetes.NewForConfig(heartbeats); err != nil {
-		return nil, fmt.Errorf("making the client of heartbeats: %w", err)
+	limited := func(purpose string, qps float32, burst int) *rest.Config {
+		config := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/"+purpose)
+		config.QPS, config.Burst = qps, burst
+		return config
 	}
-	if clients.Capacity, err = capacityLane(cfg, base, clients.Work); err != nil {
-		return nil, err
+	for client, config := range map[*kubernetes.Interface]*rest.Config{
+		&clients.Work:       work,
+		&clients.Heartbeats: heartbeats,
+		&clients.Events:     limited("events", fallbackQPS, fallbackBurst),
+		&clients.BulkEvents: limited("events", bulkQPS, bulkBurst),
+	} {
+		if *client, err = kubernetes.NewForConfig(config); err != nil {
+			return nil, fmt.Errorf("creating an API client: %w", err)
+		}
 	}
-	untyped := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
-	if clients.Dynamic, err = dynamic.NewForConfig(untyped); err != nil {
-		return nil, fmt.Errorf("making the dynamic client: %w", err)
+	clients.Capacity = clients.Work
+	if cfg.CapacityQPS != 0 {
+		if clients.Capacity, err = kubernetes.NewForConfig(limited("capacity", cfg.CapacityQPS, cfg.CapacityBurst)); err != nil {
+			return nil, fmt.Errorf("creating the capacity client: %w", err)
+		}
 	}
-	events := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/events")
-	events.QPS, events.Burst = fallbackQPS, fallbackBurst
-	if clients.Events, err = kubernetes.NewForConfig(events); err != nil {
-		return nil, fmt.Errorf("making the events client: %w", err)
-	}
-	news := rest.CopyConfig(events)
-	news.QPS, news.Burst = newsQPS, newsBurst
-	if clients.News, err = kubernetes.NewForConfig(news); err != nil {
-		return nil, fmt.Errorf("making the client of news: %w", err)
+	if clients.Dynamic, err = dynamic.NewForConfig(work); err != nil {
+		return nil, fmt.Errorf("creating the dynamic client: %w", err)
 	}
 	return clients, nil
 }
 
-// capacityLane is a client with a limit of its own, where there is one.
-func capacityLane(cfg Config, base *rest.Config, work kubernetes.Interface) (kubernetes.Interface, error) {
-	if cfg.CapacityQPS == 0 {
-		return work, nil
-	}
-	own := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/capacity")
-	own.QPS, own.Burst = cfg.CapacityQPS, cfg.CapacityBurst
-	client, err := kubernetes.NewForConfig(own)
-	if err != nil {
-		return nil, fmt.Errorf("making the capacity client: %w", err)
-	}
-	return client, nil
-}
-
-// restConfig explains a missing file better than the loader does.
+// restConfig loads the client configuration. Its errors name the flag to fix.
 func restConfig(master, path string) (*rest.Config, error) {
 	switch {
 	case path == "" && master != "":

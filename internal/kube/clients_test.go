@@ -13,7 +13,6 @@ import (
 
 	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 )
 
 // apiServer answers /version with or without the header of API priority and
@@ -35,62 +34,7 @@ func apiServer(t *testing.T, fair bool, h http.HandlerFunc) *httptest.Server {
 	return srv
 }
 
-func TestLimit(t *testing.T) {
-	for name, c := range map[string]struct {
-		fair  bool
-		cfg   Config
-		qps   float32
-		burst int
-	}{
-		"priority and fairness":      {fair: true, qps: -1},
-		"none":                       {qps: fallbackQPS, burst: fallbackBurst},
-		"asked for":                  {cfg: Config{QPS: 7, Burst: 9}, qps: 7, burst: 9},
-		"asked for in spite of fair": {fair: true, cfg: Config{QPS: 7, Burst: 9}, qps: 7, burst: 9},
-	} {
-		t.Run(name, func(t *testing.T) {
-			srv := apiServer(t, c.fair, nil)
-			base := &rest.Config{Host: srv.URL}
-			if err := limit(t.Context(), c.cfg, base); err != nil {
-				t.Fatal(err)
-			}
-			if base.QPS != c.qps || base.Burst != c.burst {
-				t.Errorf("limit() gives %v and %d, want %v and %d", base.QPS, base.Burst, c.qps, c.burst)
-			}
-		})
-	}
-}
-
-func TestLimitTellsWhatIsWrong(t *testing.T) {
-	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
-	t.Cleanup(refuses.Close) // once the parallel cases have ended
-	// It keeps its port: what is asked of a free one may reach somebody else.
-	gone := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
-	t.Cleanup(gone.Close)
-	for name, c := range map[string]struct {
-		url, want string
-		// gaveUp is when the caller does; 0: it waits for a refusal that lasts.
-		gaveUp time.Duration
-	}{
-		"refused": {refuses.URL, "401", 0},
-		"gone":    {gone.URL, "EOF", 2 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-			defer cancel()
-			if c.gaveUp > 0 {
-				time.AfterFunc(c.gaveUp, cancel)
-			}
-			err := limit(ctx, Config{}, &rest.Config{Host: c.url})
-			if err == nil || !strings.Contains(err.Error(), c.url) || !strings.Contains(err.Error(), c.want) ||
-				!strings.Contains(err.Error(), "check the network and the credentials") {
-				t.Errorf("limit() = %v, want one that names %s, %q and what to check", err, c.url, c.want)
-			}
-		})
-	}
-}
-
-func TestLanes(t *testing.T) {
+func TestClientsHaveOwnAgentsAndLimits(t *testing.T) {
 	agents := make(chan string, 10)
 	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
 		agents <- r.UserAgent()
@@ -103,13 +47,13 @@ func TestLanes(t *testing.T) {
 	for agent, client := range map[string]kubernetes.Interface{
 		"ha-sidecar/1/lease": clients.Lease, "ha-sidecar/1": clients.Work, "ha-sidecar/1/events": clients.Events,
 	} {
-		_ = lane{t, client}.read()
+		_ = requester{t, client}.read()
 		if got := <-agents; !strings.HasSuffix(got, agent) {
 			t.Errorf("user agent %q, want one that ends with %q", got, agent)
 		}
 	}
 	if l := clients.Lease.CoreV1().RESTClient().GetRateLimiter(); l != nil {
-		t.Error("the lease lane is throttled")
+		t.Error("the lease client is throttled")
 	}
 	if l := clients.Work.CoreV1().RESTClient().GetRateLimiter(); l != nil {
 		t.Error("writes are throttled although the server has priority and fairness")
@@ -119,9 +63,7 @@ func TestLanes(t *testing.T) {
 	}
 }
 
-// Without a limit of its own capacity is work like any other; with one it alone is
-// held to it.
-func TestCapacityLane(t *testing.T) {
+func TestCapacityClientHasOwnLimit(t *testing.T) {
 	agents := make(chan string, 1)
 	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
 		agents <- r.UserAgent()
@@ -138,7 +80,7 @@ func TestCapacityLane(t *testing.T) {
 		return clients
 	}
 	if clients := connect(Config{}); clients.Capacity != clients.Work {
-		t.Error("without a limit there is a lane of its own")
+		t.Error("capacity has its own client without a limit")
 	}
 	clients := connect(Config{CapacityQPS: 0.5, CapacityBurst: 3})
 	limit := clients.Capacity.StorageV1().RESTClient().GetRateLimiter()
@@ -156,32 +98,31 @@ func TestCapacityLane(t *testing.T) {
 	if l := clients.Work.StorageV1().RESTClient().GetRateLimiter(); l != nil {
 		t.Error("the work is limited too")
 	}
-	// Writes are held back without the lease, as on the other lanes.
-	if err := (lane{t, clients.Capacity}).write(); !errors.Is(err, ErrNotLeader) {
+	// The gate applies to this client too.
+	if err := (requester{t, clients.Capacity}).write(); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("write() = %v", err)
 	}
-	_ = lane{t, connect(Config{CapacityQPS: 1, CapacityBurst: 1}).Capacity}.read()
+	_ = requester{t, connect(Config{CapacityQPS: 1, CapacityBurst: 1}).Capacity}.read()
 	if got := <-agents; !strings.HasSuffix(got, "ha-sidecar/1/capacity") {
 		t.Errorf("user agent %q", got)
 	}
 }
 
 // A renewal that hangs must leave time for another before the deadline.
-func TestLeaseLaneGivesUp(t *testing.T) {
-	hold := make(chan struct{})
-	srv := apiServer(t, true, func(http.ResponseWriter, *http.Request) { <-hold })
-	defer close(hold)
+func TestLeaseClientTimesOut(t *testing.T) {
+	unblock := make(chan struct{})
+	srv := apiServer(t, true, func(http.ResponseWriter, *http.Request) { <-unblock })
+	defer close(unblock)
 	clients, err := NewClients(t.Context(), Config{Kubeconfig: kubeconfig(t, srv.URL), LeaseTimeout: 50 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (lane{t, clients.Lease}).read(); err == nil || !errors.Is(err, context.DeadlineExceeded) {
+	if err := (requester{t, clients.Lease}).read(); err == nil || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("read() = %v, want a timeout", err)
 	}
 }
 
-// TestMaster: the server that is named goes before that of the kubeconfig, and
-// needs none.
+// --master overrides the kubeconfig's server, and works without a kubeconfig.
 func TestMaster(t *testing.T) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "")
 	t.Setenv("KUBECONFIG", "")
@@ -193,7 +134,7 @@ func TestMaster(t *testing.T) {
 	}
 }
 
-func TestRESTConfigTellsWhatIsWrong(t *testing.T) {
+func TestKubeconfigErrorNamesTheFlag(t *testing.T) {
 	dir := t.TempDir()
 	broken := filepath.Join(dir, "broken")
 	if err := os.WriteFile(broken, []byte("{"), 0o600); err != nil {

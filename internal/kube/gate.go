@@ -5,8 +5,8 @@ import (
 	"net/http"
 )
 
-// gate refuses writes once the lease has run out. It stands in the transport,
-// so that no code path can forget to ask.
+// gate refuses writes once the lease has expired. It wraps the transport, so no code path can bypass
+// it.
 type gate struct {
 	next http.RoundTripper
 	open func() bool

@@ -20,7 +20,7 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) { return t(r) }
 
-// body notes that it was closed, as a RoundTripper has to.
+// body records that it was closed, which a RoundTripper must do.
 type body struct {
 	io.Reader
 	closed bool
@@ -63,8 +63,7 @@ func TestGate(t *testing.T) {
 	}
 }
 
-// The gate stands on every lane but that of leases, whatever client is made of
-// it, and closes in the middle of the work.
+// The gate covers every client except Lease, and can close at any time.
 func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 	var writes atomic.Int32
 	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
@@ -79,7 +78,7 @@ func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, c := range map[string]lane{"work": {t, clients.Work}, "events": {t, clients.Events}} {
+	for name, c := range map[string]requester{"work": {t, clients.Work}, "events": {t, clients.Events}} {
 		may.Store(true)
 		if err := c.write(); err != nil {
 			t.Errorf("%s: a write failed while it was allowed: %v", name, err)
@@ -96,23 +95,23 @@ func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 			t.Errorf("%s: a read failed: %v", name, err)
 		}
 	}
-	if err := (lane{t, clients.Lease}).write(); err != nil {
-		t.Errorf("the lease lane was closed: %v", err)
+	if err := (requester{t, clients.Lease}).write(); err != nil {
+		t.Errorf("the lease client is gated: %v", err)
 	}
 }
 
-// lane is one client in use.
-type lane struct {
+// requester sends sample requests through a client.
+type requester struct {
 	t      *testing.T
 	client kubernetes.Interface
 }
 
-func (l lane) write() error {
+func (l requester) write() error {
 	_, err := l.client.CoreV1().ConfigMaps("b").Create(l.t.Context(), &v1.ConfigMap{}, metav1.CreateOptions{})
 	return err
 }
 
-func (l lane) read() error {
+func (l requester) read() error {
 	_, err := l.client.CoreV1().ConfigMaps("b").Get(l.t.Context(), "a", metav1.GetOptions{})
 	return err
 }

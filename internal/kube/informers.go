@@ -13,13 +13,13 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// NewInformers returns the one factory of the process. Nothing is resynced:
-// what must happen later has its own timer.
+// NewInformers returns the process's informer factory. It never resyncs: delayed work has its own
+// timers.
 func NewInformers(client kubernetes.Interface) informers.SharedInformerFactory {
 	return informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(newTransform()))
 }
 
-// newTransform makes objects small for a cache.
+// newTransform shrinks objects before they are cached.
 func newTransform() cache.TransformFunc {
 	var in interner
 	return func(obj any) (any, error) {
@@ -46,12 +46,11 @@ func NewLeaseInformer(client kubernetes.Interface) (cache.SharedIndexInformer, e
 	return inf, nil
 }
 
-// Trim drops what nobody here reads before an object enters a cache: for pods
-// that is most of their size.
+// Trim drops the fields that no controller reads, which are most of a pod's size.
 func Trim(obj any) (any, error) {
 	accessor, err := meta.Accessor(obj)
 	if err != nil {
-		return obj, nil //nolint:nilerr // a DeletedFinalStateUnknown carries a trimmed object
+		return obj, nil //nolint:nilerr // a DeletedFinalStateUnknown holds a trimmed object
 	}
 	accessor.SetManagedFields(nil)
 	if annotations := accessor.GetAnnotations(); annotations != nil {
@@ -72,7 +71,7 @@ func without[T any](list []T, drop func(T) bool) []T {
 }
 
 func trimPod(pod *v1.Pod) {
-	// Projected volumes hold no data, and that of the token has another name in each pod.
+	// Projected volumes hold no data, and the token volume's name differs in each pod.
 	projected := map[string]bool{}
 	pod.Spec.Volumes = without(pod.Spec.Volumes, func(vol v1.Volume) bool {
 		projected[vol.Name] = vol.Projected != nil
@@ -84,7 +83,7 @@ func trimPod(pod *v1.Pod) {
 			list[i] = v1.Container{
 				Name: c.Name, VolumeDevices: c.VolumeDevices,
 				VolumeMounts: without(c.VolumeMounts, func(m v1.VolumeMount) bool { return projected[m.Name] && len(m.BindMountOptions) == 0 }),
-				// What a scheduler reads: requests, host ports, and what a kubelet must be able to.
+				// Placement needs the requests, host ports and required kubelet features.
 				Resources:     v1.ResourceRequirements{Requests: c.Resources.Requests},
 				Ports:         without(c.Ports, func(p v1.ContainerPort) bool { return p.HostPort == 0 }),
 				RestartPolicy: c.RestartPolicy, RestartPolicyRules: c.RestartPolicyRules,
@@ -98,7 +97,7 @@ func trimPod(pod *v1.Pod) {
 		}}
 	}
 	pod.Spec.HostAliases, pod.Spec.ImagePullSecrets, pod.Spec.DNSConfig = nil, nil, nil
-	// While a pod is resized, what it occupies is not what it asks for.
+	// During a resize, a pod's allocated resources differ from its requests.
 	resized := slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
 	})

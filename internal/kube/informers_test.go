@@ -10,8 +10,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// needed is a pod with what the controllers read: health the statuses, failover
-// and hacontroller closure, scope and placement, attach the volumes.
+// needed returns a pod with the fields that the controllers read.
 func needed() *v1.Pod {
 	controller := true
 	grace := int64(30)
@@ -61,7 +60,7 @@ func trimmed(t *testing.T, obj any) any {
 
 func TestTrimKeepsWhatIsNeeded(t *testing.T) {
 	if diff := cmp.Diff(needed(), trimmed(t, needed())); diff != "" {
-		t.Errorf("Trim() took away what is needed (-want +got):\n%s", diff)
+		t.Errorf("Trim() dropped needed fields (-want +got):\n%s", diff)
 	}
 }
 
@@ -87,7 +86,7 @@ func TestTrimDropsTheRest(t *testing.T) {
 	pod.Status.EphemeralContainerStatuses = []v1.ContainerStatus{{Name: "debug"}}
 	want := needed()
 	if diff := cmp.Diff(want, trimmed(t, pod)); diff != "" {
-		t.Errorf("Trim() left what nobody reads (-want +got):\n%s", diff)
+		t.Errorf("Trim() kept unused fields (-want +got):\n%s", diff)
 	}
 
 	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", Labels: map[string]string{"zone": "a"}, ManagedFields: []metav1.ManagedFieldsEntry{{}}}}
@@ -103,7 +102,7 @@ func TestTrimDropsTheRest(t *testing.T) {
 	}
 }
 
-func TestTrimOfOtherThings(t *testing.T) {
+func TestTrimAttachmentAndTombstone(t *testing.T) {
 	va := &storagev1.VolumeAttachment{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: "va", ManagedFields: []metav1.ManagedFieldsEntry{{}}, Finalizers: []string{"external-attacher/d"},
@@ -120,35 +119,5 @@ func TestTrimOfOtherThings(t *testing.T) {
 	tombstone := cache.DeletedFinalStateUnknown{Key: "a/b", Obj: needed()}
 	if diff := cmp.Diff(tombstone, trimmed(t, tombstone)); diff != "" {
 		t.Errorf("Trim() of a tombstone (-want +got):\n%s", diff)
-	}
-}
-
-func TestReadings(t *testing.T) {
-	node := &v1.Node{}
-	if NodeReady(node) {
-		t.Error("a node without the condition is ready")
-	}
-	for status, want := range map[v1.ConditionStatus]bool{v1.ConditionTrue: true, v1.ConditionFalse: false, v1.ConditionUnknown: false} {
-		node.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeDiskPressure, Status: v1.ConditionTrue}, {Type: v1.NodeReady, Status: status}}
-		if NodeReady(node) != want {
-			t.Errorf("NodeReady() = %v for %s", !want, status)
-		}
-	}
-	node.Status.VolumesInUse = []v1.UniqueVolumeName{"a"}
-	if !VolumeInUse(node, "a") || VolumeInUse(node, "b") {
-		t.Error("VolumeInUse() is wrong")
-	}
-	pod := needed()
-	if diff := cmp.Diff(map[string]string{"data": "c", "scratch": "b-scratch"}, ClaimNames(pod)); diff != "" {
-		t.Errorf("ClaimNames() (-want +got):\n%s", diff)
-	}
-	for phase, want := range map[v1.PodPhase]bool{v1.PodPending: false, v1.PodRunning: false, v1.PodUnknown: false, v1.PodSucceeded: true, v1.PodFailed: true} {
-		pod.Status.Phase = phase
-		if Finished(pod) != want {
-			t.Errorf("Finished() = %v for %s", !want, phase)
-		}
-	}
-	if !IsMirror(pod) || IsMirror(&v1.Pod{}) {
-		t.Error("IsMirror() is wrong")
 	}
 }

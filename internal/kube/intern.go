@@ -19,15 +19,15 @@ type interner struct {
 
 var seed = maphash.MakeSeed()
 
-// intern changes obj, which only the caller may have. Afterwards it is read-only.
+// intern modifies obj, which must not be shared yet. Afterwards obj is read-only.
 func (in *interner) intern(obj any) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.visit(reflect.ValueOf(obj))
 }
 
-// visit interns the parts of v, then v, and returns its hash. What holds a time is rarely
-// repeated, and so is not common.
+// visit interns the parts of v, then v, and returns its hash. A value that contains a timestamp rarely
+// repeats, so it is not common and gets no slot.
 func (in *interner) visit(v reflect.Value) (hash uint64, common bool) {
 	common = true
 	add := func(part reflect.Value) {

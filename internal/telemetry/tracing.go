@@ -2,6 +2,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,24 +17,24 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// The variables that name a collector, from OpenTelemetry's specification of
-// the OTLP exporter. It reads their siblings (headers, certificates) too.
+// The standard variables that name an OTLP collector. The exporter also reads those for headers and
+// certificates.
 const (
 	EnvEndpoint       = "OTEL_EXPORTER_OTLP_ENDPOINT"
 	EnvTracesEndpoint = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 )
 
-// Tracing returns a provider that exports by OTLP over gRPC in the background
-// to the collector that the environment names, and its shutdown, which sends
-// what is left until its context ends. Without a collector nothing is recorded.
-// A collector that does not answer costs traces and nothing else.
+// Tracing returns a provider that exports asynchronously over OTLP/gRPC, and a shutdown function that
+// flushes it. If the environment names no collector, nothing is recorded. An unreachable collector only
+// loses traces.
 func Tracing(ctx context.Context, service, version string) (trace.TracerProvider, func(context.Context) error, error) {
-	if os.Getenv(EnvEndpoint) == "" && os.Getenv(EnvTracesEndpoint) == "" {
+	endpoint := cmp.Or(os.Getenv(EnvTracesEndpoint), os.Getenv(EnvEndpoint))
+	if endpoint == "" {
 		return noop.NewTracerProvider(), func(context.Context) error { return nil }, nil
 	}
 	exporter, err := otlptracegrpc.New(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("preparing the export of traces to %s: %w", endpoint(), err)
+		return nil, nil, fmt.Errorf("preparing the export of traces to %s: %w", endpoint, err)
 	}
 	// The attributes' names are those of OpenTelemetry's semantic conventions.
 	attributes, err := resource.New(ctx, resource.WithAttributes(
@@ -42,17 +43,10 @@ func Tracing(ctx context.Context, service, version string) (trace.TracerProvider
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("reading the OTEL_ variables: %w", err), exporter.Shutdown(ctx))
 	}
-	klog.FromContext(ctx).Info("Exports traces", "endpoint", endpoint())
+	klog.FromContext(ctx).Info("Exporting traces", "endpoint", endpoint)
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(attributes))
 	return provider, func(ctx context.Context) error {
-		// The provider gives up with ctx before it closes what it exports by.
+		// If ctx ends first, the provider does not close its exporter.
 		return errors.Join(provider.Shutdown(ctx), exporter.Shutdown(ctx))
 	}, nil
-}
-
-func endpoint() string {
-	if e := os.Getenv(EnvTracesEndpoint); e != "" {
-		return e
-	}
-	return os.Getenv(EnvEndpoint)
 }

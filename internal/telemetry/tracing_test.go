@@ -72,9 +72,14 @@ func TestWithoutACollectorNothingIsRecorded(t *testing.T) {
 	}
 }
 
-// A collector that is away must not hold up a process that has to end.
+// An unresponsive collector must not delay a shutdown.
 func TestShutdownEndsWithItsContext(t *testing.T) {
-	t.Setenv(EnvTracesEndpoint, "http://127.0.0.1:1")
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	t.Setenv(EnvTracesEndpoint, "http://"+silent.Addr().String())
 	provider, shutdown, err := Tracing(t.Context(), "ha-sidecar", "v1")
 	if err != nil {
 		t.Fatal(err)
@@ -84,6 +89,6 @@ func TestShutdownEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := shutdown(ctx); err == nil {
-		t.Error("nothing was lost, and nobody was there to take it")
+		t.Error("shutdown() = nil although the span was not delivered")
 	}
 }

@@ -1,4 +1,4 @@
-// Package version tells which build this is.
+// Package version identifies the build.
 package version
 
 import (
@@ -19,7 +19,7 @@ type Info struct {
 	Platform  string `json:"platform"`
 }
 
-// Get reads the build's own record.
+// Get returns the Info of this binary.
 func Get() Info {
 	info := Info{Version: version, GoVersion: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	build, ok := debug.ReadBuildInfo()
@@ -37,7 +37,7 @@ func Get() Info {
 	return info
 }
 
-// String is one line for people.
+// String formats the Info as one line.
 func (i Info) String() string {
 	s := "ha-sidecar " + i.Version
 	if i.Revision != "" {

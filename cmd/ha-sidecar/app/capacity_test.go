@@ -17,32 +17,30 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
-// TestCapacityIsBesideThePod: an owner is in the namespace of what it owns, wherever
-// the leases are.
-func TestCapacityIsBesideThePod(t *testing.T) {
+// An owner must be in the namespace of its dependents, wherever the leases are.
+func TestCapacityUsesThePodsNamespace(t *testing.T) {
 	driver := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_GET_CAPACITY)
 	client := connected(t, driver)
 	t.Setenv("POD_NAME", "pod")
 	for name, c := range map[string]struct{ namespace, podNamespace, want string }{
-		"as external-provisioner is told": {"told", "pods", "told"},
-		"the Pod's":                       {"", "pods", "pods"},
-		"outside a Pod":                   {"", "", "leases"},
+		"NAMESPACE":     {"explicit", "pods", "explicit"},
+		"the Pod's":     {"", "pods", "pods"},
+		"outside a Pod": {"", "", "leases"},
 	} {
 		t.Setenv("NAMESPACE", c.namespace)
 		t.Setenv("POD_NAMESPACE", c.podNamespace)
-		d := deps{opts: parse(t, "--enable-capacity"), driver: client, clients: &kube.Clients{Work: fake.NewClientset()}, namespace: "leases", made: kind{capacity: true}}
+		d := deps{opts: parse(t, "--enable-capacity"), driver: client, clients: &kube.Clients{Work: fake.NewClientset()}, namespace: "leases", builtFor: driverFeatures{capacity: true}}
 		_, err := newCapacity(t.Context(), d, topology.Fixed{topology.SegmentOf(nil)}, "me")
 		if err == nil || !strings.Contains(err.Error(), "getting pod "+c.want+"/pod") {
-			t.Errorf("%s: %v, want the pod to be looked for in namespace %s", name, err, c.want)
+			t.Errorf("%s: %v, want a lookup of the pod in namespace %s", name, err, c.want)
 		}
 	}
 }
 
-// TestFoundB10_DriverWithoutCapacityIsReported where the scheduler waits for it: on the
-// CSIDriver.
-func TestFoundB10_DriverWithoutCapacityIsReported(t *testing.T) {
-	client, waits := connected(t, csiclienttest.Start(t)), true
-	driver := &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: client.Name()}, Spec: storagev1.CSIDriverSpec{StorageCapacity: &waits}}
+// The event is on the CSIDriver, which makes the scheduler wait for capacity.
+func TestDriverWithoutCapacityIsReported(t *testing.T) {
+	client := connected(t, csiclienttest.Start(t))
+	driver := &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: client.Name()}, Spec: storagev1.CSIDriverSpec{StorageCapacity: new(true)}}
 	events := record.NewFakeRecorder(10)
 	c, err := newCapacity(t.Context(), deps{
 		opts: parse(t, "--enable-capacity"), driver: client, clients: &kube.Clients{Work: fake.NewClientset(driver)}, recorder: events,

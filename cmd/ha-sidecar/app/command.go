@@ -1,6 +1,11 @@
-// Package app is the composition root: flags, the connection to the driver,
-// the election, and the table of controllers. It is the only package that
-// knows everyone.
+// Package app wires ha-sidecar together. It is the only package that imports all controllers.
+//
+// command.go parses the flags of options.go, and validate.go checks them. run.go then opens the HTTP
+// endpoint (serve.go), connects to the driver (driver.go), builds the controllers in the table of
+// controllers.go, and starts their informers. Once the leases are held (election.go), drain.go runs the
+// controllers until shutdown.
+//
+// A controller's flags, validation, constructor and debug page are in the file of its name.
 package app
 
 import (
@@ -28,17 +33,16 @@ const (
 	exitUsage   = 2
 )
 
-// UsageError is a mistake in the command line.
+// UsageError is an invalid command line.
 type UsageError struct{ Err error }
 
-// Error tells all mistakes, separated by semicolons, on one line.
+// Error lists all problems on one line.
 func (e *UsageError) Error() string { return oneLine(e.Err) }
 
-// Unwrap gives the joined mistakes.
+// Unwrap returns the joined errors.
 func (e *UsageError) Unwrap() error { return e.Err }
 
-// Main runs the command line args and returns the exit code. What goes wrong
-// is one line on stderr.
+// Main runs a command line and returns the exit code. An error is printed as one line on stderr.
 func Main(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	cmd := newCommand(ctx)
 	cmd.SetArgs(twoDashes(cmd.Flags(), args))
@@ -76,13 +80,13 @@ func newCommand(ctx context.Context) *cobra.Command {
 				return &UsageError{err}
 			}
 			if err := logsapi.ValidateAndApply(opts.Logs, nil); err != nil {
-				return &UsageError{fmt.Errorf("the flags of logging, such as --logging-format: %w", err)}
+				return &UsageError{fmt.Errorf("invalid logging flags: %w", err)}
 			}
 			return Run(cmd.Context(), opts)
 		},
 	}
 	cmd.SetFlagErrorFunc(flagError)
-	opts.AddFlags(cmd.Flags())
+	setGroupedUsage(cmd, opts.addFlags(cmd.Flags()))
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.ReplaceAll(name, "_", "-"))
 	})
@@ -92,8 +96,31 @@ func newCommand(ctx context.Context) *cobra.Command {
 	return cmd
 }
 
-// twoDashes takes flags as Go's own package has them, with one dash: manifests of
-// external-attacher are often written so.
+// setGroupedUsage makes --help list cmd's flags by group. Subcommands keep cobra's layout.
+func setGroupedUsage(cmd *cobra.Command, groups []*pflag.FlagSet) {
+	standard := cmd.UsageFunc()
+	cmd.SetUsageFunc(func(c *cobra.Command) error {
+		if c != cmd {
+			return standard(c)
+		}
+		c.Print("Usage:\n  ha-sidecar [flags]\n  ha-sidecar COMMAND [flags]\n\nCommands:\n")
+		for _, sub := range c.Commands() {
+			c.Printf("  %-13s %s\n", sub.Name(), sub.Short)
+		}
+		other := pflag.NewFlagSet("Other", pflag.ContinueOnError)
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if !slices.ContainsFunc(groups, func(g *pflag.FlagSet) bool { return g.Lookup(f.Name) != nil }) {
+				other.AddFlag(f)
+			}
+		})
+		for _, group := range append(groups, other) {
+			c.Printf("\n%s flags:\n%s", group.Name(), group.FlagUsages())
+		}
+		return nil
+	})
+}
+
+// twoDashes rewrites -flag to --flag. Manifests of the upstream sidecars often use one dash.
 func twoDashes(flags *pflag.FlagSet, args []string) []string {
 	args = slices.Clone(args)
 	for i, arg := range args {
@@ -131,7 +158,7 @@ func newVersionCommand() *cobra.Command {
 			case "json":
 				return json.NewEncoder(cmd.OutOrStdout()).Encode(version.Get())
 			default:
-				return &UsageError{fmt.Errorf("--output=%q: only json is known", output)}
+				return &UsageError{fmt.Errorf("--output=%q: only json is supported", output)}
 			}
 		},
 	}
@@ -139,8 +166,7 @@ func newVersionCommand() *cobra.Command {
 	return cmd
 }
 
-// oneLine keeps an error to a line: a log collector takes each line for a
-// message of its own.
+// oneLine joins the lines of an error, because log collectors treat each line as a message.
 func oneLine(err error) string {
 	return strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' }), "; ")
 }

@@ -3,16 +3,19 @@ package app
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/pflag"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/version"
 )
 
-// main runs a command line that ends at once.
+// runMain runs a command line that ends at once.
 func runMain(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -20,11 +23,11 @@ func runMain(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errs.String()
 }
 
-// enforce is what may move pods, and is fine as it is.
+// enforce is a valid command line that moves pods.
 var enforce = []string{"--failover-mode=enforce", "--fence=unpublish"}
 
-// Each mistake is one line that names the flag and what to do, and exit code 2.
-func TestMistakesInTheCommandLine(t *testing.T) {
+// An invalid command line exits with 2 and one line that names the flag and what to do.
+func TestInvalidCommandLines(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		want []string
@@ -38,7 +41,7 @@ func TestMistakesInTheCommandLine(t *testing.T) {
 		{[]string{"--csi-address="}, []string{"--csi-address is empty", "give the path"}},
 		{[]string{"--csi-address=tcp://1.2.3.4:5"}, []string{"--csi-address=tcp://1.2.3.4:5", "only unix sockets"}},
 		{[]string{"--csi-address=csi.sock"}, []string{"--csi-address=csi.sock", "absolute"}},
-		{[]string{"--csi-address=unix:/csi.sock"}, []string{"--csi-address=unix:/csi.sock", "the path alone"}},
+		{[]string{"--csi-address=unix:/csi.sock"}, []string{"--csi-address=unix:/csi.sock", "use /path or unix:///path"}},
 		{[]string{"-no-such-flag"}, []string{"-no-such-flag"}},
 		{[]string{"--http-endpoint=8080"}, []string{"--http-endpoint=8080", "give :port"}},
 		{[]string{"--http-endpoint=:port"}, []string{"--http-endpoint=:port", "give :port"}},
@@ -47,7 +50,7 @@ func TestMistakesInTheCommandLine(t *testing.T) {
 		{[]string{"--csi-max-receive-bytes=0"}, []string{"--csi-max-receive-bytes=0", "positive"}},
 		{[]string{"--kube-api-qps=-1"}, []string{"--kube-api-qps=-1", "negative"}},
 		{[]string{"--kube-api-burst=-1"}, []string{"--kube-api-burst=-1", "negative"}},
-		{[]string{"--controllers=resizer"}, []string{"--controllers", `"resizer"`, "health, failover, provisioner, attacher"}},
+		{[]string{"--controllers=resizer"}, []string{"--controllers", `"resizer"`, "provisioner, attacher, health, failover"}},
 		{[]string{"--controllers=-health,-failover,-provisioner,-attacher,*"}, []string{"--controllers", "runs nothing"}},
 		{[]string{"--controllers=failover"}, []string{"--controllers", "failover needs health"}},
 		{[]string{"--controllers=*,nodecontroller"}, []string{"--controllers", "nodecontroller runs alone"}},
@@ -78,7 +81,7 @@ func TestMistakesInTheCommandLine(t *testing.T) {
 		{[]string{"--node-deployment-base-delay=2m"}, []string{"--node-deployment-base-delay=2m0s", "--node-deployment-max-delay=1m0s"}},
 		{[]string{"--node-deployment", "--leader-election"}, []string{"--leader-election with --node-deployment", "only one"}},
 		{append(enforce, "--node-deployment"), []string{"--failover-mode=enforce with --node-deployment", "one ha-sidecar for the cluster"}},
-		{[]string{"--node-deployment", "--controllers=attacher"}, []string{"--controllers", "the provisioner alone"}},
+		{[]string{"--node-deployment", "--controllers=attacher"}, []string{"--controllers", "only the provisioner"}},
 		{[]string{"--health-interval=0"}, []string{"--health-interval=0s", "positive"}},
 		{[]string{"--health-confirmations=0"}, []string{"--health-confirmations=0", "positive"}},
 		{[]string{"--health-confirm-after=0"}, []string{"--health-confirm-after=0s", "positive"}},
@@ -88,7 +91,6 @@ func TestMistakesInTheCommandLine(t *testing.T) {
 		{[]string{"--node-failure=ping"}, []string{"--node-failure=ping", "notready or lease"}},
 		{[]string{"--node-failure=lease"}, []string{"--node-failure=lease", "--fence=unpublish"}},
 		{[]string{"--failover-mode=on"}, []string{"--failover-mode=on", "off, observe or enforce"}},
-		{[]string{"--fence=stonith"}, []string{"--fence=stonith", "none, unpublish or network"}},
 		{[]string{"--max-failing-nodes=many"}, []string{"--max-failing-nodes=many", "percentage"}},
 		{[]string{"--max-failing-nodes=200%"}, []string{"--max-failing-nodes=200%", "between"}},
 		{[]string{"--moves-per-minute=0"}, []string{"--moves-per-minute=0", "at least 1"}},
@@ -114,10 +116,16 @@ func TestMistakesInTheCommandLine(t *testing.T) {
 		{[]string{"--metrics-path=/readyz"}, []string{"--metrics-path=/readyz", "none of"}},
 		{[]string{"--metrics-path=/{"}, []string{"--metrics-path=/{", "plain path"}},
 		{[]string{"--logging-format=xml"}, []string{"xml"}},
-		// All at once, not one after the other.
+		{[]string{"--max-entries=-1"}, []string{"--max-entries=-1", "between"}},
+		{[]string{"--reconcile-sync=10ms"}, []string{"--reconcile-sync=10ms", "at least 1s"}},
+		{[]string{"--detach-orphans", "--reconcile-sync=0"}, []string{"--detach-orphans needs --reconcile-sync"}},
+		// All problems are reported at once.
 		{[]string{"--timeout=0", "--fence=stonith", "--moves-per-minute=0"}, []string{"--timeout", "--fence", "--moves-per-minute"}},
 	} {
 		t.Run(strings.Join(c.args, " "), func(t *testing.T) {
+			if c.args[0] != "version" { // if validation misses the problem, stay away from the default socket
+				c.args = append([]string{"--csi-address=" + t.TempDir()}, c.args...)
+			}
 			code, _, stderr := runMain(t, c.args...)
 			if code != exitUsage {
 				t.Errorf("exit code %d, want %d", code, exitUsage)
@@ -132,17 +140,6 @@ func TestMistakesInTheCommandLine(t *testing.T) {
 			}
 		})
 	}
-}
-
-func parse(t *testing.T, args ...string) *Options {
-	t.Helper()
-	o := NewOptions()
-	fs := pflag.NewFlagSet("t", pflag.ContinueOnError)
-	o.AddFlags(fs)
-	if err := fs.Parse(args); err != nil {
-		t.Fatal(err)
-	}
-	return o
 }
 
 func TestGoodCommandLines(t *testing.T) {
@@ -177,11 +174,12 @@ func TestUnderscoresInFlags(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	code, stdout, stderr := runMain(t, "version")
-	if code != exitOK || stdout != version.Get().String()+"\n" || stderr != "" {
-		t.Errorf("%d, %q, %q", code, stdout, stderr)
+	for _, arg := range []string{"version", "--version"} {
+		if code, stdout, stderr := runMain(t, arg); code != exitOK || stdout != version.Get().String()+"\n" || stderr != "" {
+			t.Errorf("%s: %d, %q, %q", arg, code, stdout, stderr)
+		}
 	}
-	code, stdout, _ = runMain(t, "version", "-o", "json")
+	code, stdout, _ := runMain(t, "version", "-o", "json")
 	var info version.Info
 	if err := json.Unmarshal([]byte(stdout), &info); code != exitOK || err != nil || info != version.Get() {
 		t.Errorf("%d, %q, %v", code, stdout, err)
@@ -190,39 +188,36 @@ func TestVersion(t *testing.T) {
 
 func TestHelp(t *testing.T) {
 	code, stdout, stderr := runMain(t, "--help")
-	if code != exitOK || stderr != "" || !strings.Contains(stdout, "--csi-address") {
+	if code != exitOK || stderr != "" || !strings.Contains(stdout, "Main flags:\n      --csi-address") {
 		t.Errorf("%d, %q, %q", code, stdout, stderr)
+	}
+	newCommand(t.Context()).Flags().VisitAll(func(f *pflag.Flag) {
+		if n := len(regexp.MustCompile(`(?m)^ +(-., )?--`+f.Name+` `).FindAllString(stdout, -1)); n != 1 && !f.Hidden {
+			t.Errorf("--%s is listed %d times", f.Name, n)
+		}
+	})
+	if _, stdout, _ := runMain(t, "node-monitor", "--help"); !strings.Contains(stdout, "--kubelet-dir") || strings.Contains(stdout, "--fence") {
+		t.Errorf("node-monitor must list only its own flags:\n%s", stdout)
 	}
 }
 
-// Flags are an interface: manifests name them. A change here is one that users
-// see. Those of logging are not ours.
-func TestFlags(t *testing.T) {
-	o := NewOptions()
-	fs := pflag.NewFlagSet("t", pflag.ContinueOnError)
-	o.AddFlags(fs)
-	var got []string
-	fs.VisitAll(func(f *pflag.Flag) {
-		if f.Usage == "" {
-			t.Errorf("--%s has no description", f.Name)
-		}
-		if !strings.HasPrefix(f.Name, "log") && f.Name != "v" && f.Name != "vmodule" {
-			got = append(got, f.Name+"="+f.DefValue)
-		}
-	})
-	want := strings.Fields(`
-attacher-retry-interval-max=0s attacher-retry-interval-start=0s attacher-timeout=0s attacher-worker-threads=0 automaxprocs=false capacity-for-immediate-binding=false capacity-ownerref-level=1 capacity-poll-interval=1m0s capacity-threads=1 cloning-protection-threads=1 controller-publish-readonly=false
-controllers=[*] csi-addons-address= csi-address=/run/csi/socket csi-connect-timeout=2m0s csi-max-receive-bytes=16777216
-default-fstype= detach-orphans=false drain-timeout=20s enable-capacity=false enable-node-watcher=false enable-pprof=false evict-deadline=1m0s evict-grace-max=30s extra-create-metadata=false failover-mode=observe feature-gates= fence=none
-health-confirm-after=10s health-confirmations=3 health-interval=30s hold-off=15s http-endpoint= immediate-topology=true
-kube-api-burst=0 kube-api-capacity-burst=0 kube-api-capacity-qps=0 kube-api-qps=0 kubeconfig= leader-election=true leader-election-labels=
-leader-election-lease-duration=15s leader-election-namespace= leader-election-renew-deadline=10s leader-election-retry-period=2s
-lease-grace=20s legacy-abnormal=report list-volumes-interval=1m0s manual-detach-delay=0s master= max-entries=0 max-failing-nodes=20% max-grpc-log-length=-1 metrics-address= metrics-path=/metrics monitor-interval=1m0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s nodecontroller-nodes=[] override-pdb=false
-prevent-volume-mode-conversion=true provisioner-default-fstype= provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0
-reconcile-sync=1m0s resync=10m0s retry-interval-max=5m0s retry-interval-start=1s snapshot-orphan-sweep-interval=5m0s storm-cooldown=5m0s strict-topology=false suspect-for=10m0s timeout=15s volume-list-add-interval=1m0s
-volume-name-prefix=pvc volume-name-uuid-length=-1 worker-threads=10
-workload-backoff-initial=1m0s workload-backoff-max=30m0s workload-free-moves=3`)
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("flags (-want +got):\n%s", diff)
+func TestOneLine(t *testing.T) {
+	if got := oneLine(errors.Join(errors.New("a"), errors.New("b\n\nc\n"))); got != "a; b; c" {
+		t.Errorf("oneLine() = %q", got)
+	}
+}
+
+// A runtime failure, here a port in use, exits with 1.
+func TestFailureIsOneLine(t *testing.T) {
+	busy := httptest.NewServer(http.NotFoundHandler())
+	defer busy.Close()
+	address := busy.Listener.Addr().String()
+	code, _, stderr := runMain(t, "--csi-address="+t.TempDir()+"/csi.sock", "--http-endpoint="+address)
+	if code != exitFailure || strings.Count(stderr, "\nha-sidecar: ")+1 > 2 || !strings.Contains(stderr, "listening on --http-endpoint "+address) {
+		t.Errorf("%d, %q", code, stderr)
+	}
+	lines := strings.Split(strings.TrimSuffix(stderr, "\n"), "\n")
+	if last := lines[len(lines)-1]; !strings.HasPrefix(last, "ha-sidecar: ") {
+		t.Errorf("the last line is %q", last)
 	}
 }

@@ -4,85 +4,120 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
 	"go.opentelemetry.io/otel/trace"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
-	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
-	"github.com/ha-sidecar/ha-sidecar/pkg/networkfence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Names of controllers, as --controllers and the logs know them.
+// Controller names, as used by --controllers and in logs.
 const (
-	controllerHealth       = "health"
-	controllerFailover     = "failover"
-	controllerProvisioner  = "provisioner"
-	controllerAttacher     = "attacher"
-	controllerHAController = "hacontroller"
+	controllerProvisioner = "provisioner"
+	controllerAttacher    = "attacher"
+	controllerHealth      = "health"
+	controllerFailover    = "failover"
 )
 
-// legacyLeases are the locks of the sidecars that a controller replaces: held
-// too, so that an old one never acts beside it. The order is fixed, so that two
-// processes never wait for each other.
-var legacyLeases = []struct{ controller, prefix string }{
-	// external-provisioner's has the driver's name alone.
-	{controllerProvisioner, ""},
-	{controllerAttacher, "external-attacher-leader-"},
-	{controllerHealth, "external-health-monitor-leader-"},
+// descriptor is a row of controllerTable. name, build and withoutService are required.
+type descriptor struct {
+	name string
+	// build creates the controller. It must request its informers now, so that they sync before the election.
+	build    func(context.Context, deps, *controllers) ([]task, error)
+	addFlags func(*Options, *pflag.FlagSet)
+	validate func(*Options, *flagErrors)
+	// legacyLease is the lease of the sidecar that the controller replaces; %s is the driver's name.
+	// Holding it keeps that sidecar from acting.
+	legacyLease string
+	// debugPage is served at debugPath.
+	debugPath string
+	debugPage func(*controllers, *http.Request) (any, error)
+	// withoutService is logged if the driver has no controller service.
+	withoutService string
 }
 
-// known are the controllers that --controllers can name.
-var known = []string{controllerHealth, controllerFailover, controllerProvisioner, controllerAttacher}
+// controllerTable lists the controllers that run beside a driver. They are built, and their leases
+// acquired, in this order. Only append to it: two versions with different orders could deadlock.
+var controllerTable = []descriptor{
+	{
+		name: controllerProvisioner, build: buildProvisioner,
+		addFlags: (*Options).addProvisionerFlags, validate: (*Options).validateProvisioner,
+		legacyLease: "%s", debugPath: "/debug/provisioner", debugPage: showProvisioner,
+		withoutService: "creates and deletes no volumes",
+	},
+	{
+		name: controllerAttacher, build: buildAttacher,
+		addFlags: (*Options).addAttacherFlags, validate: (*Options).validateAttacher,
+		legacyLease: "external-attacher-leader-%s", debugPath: "/debug/attach", debugPage: showAttach,
+		withoutService: "marks VolumeAttachments as attached without calling the driver",
+	},
+	{
+		name: controllerHealth, build: buildHealth,
+		addFlags: (*Options).addHealthFlags, validate: (*Options).validateHealth,
+		legacyLease: "external-health-monitor-leader-%s", debugPath: "/debug/health", debugPage: showHealth,
+		withoutService: "cannot poll the driver, and relies on the reports of nodes",
+	},
+	{
+		name: controllerFailover, build: buildFailover,
+		addFlags: (*Options).addFailoverFlags, validate: (*Options).validateFailover,
+		debugPath: "/debug/failover", debugPage: showFailover,
+		withoutService: "cannot fence, and moves pods only by eviction",
+	},
+}
 
-func controllerNames() string { return strings.Join(known, ", ") }
+func controllerNames() (names []string) {
+	for _, row := range controllerTable {
+		names = append(names, row.name)
+	}
+	return names
+}
 
-// enabledControllers resolves --controllers as kube-controller-manager does: a
-// name, "-name", and "*" for all that are not taken out.
-func enabledControllers(selection []string) ([]string, error) {
-	enabled, err := selected(selection)
-	if err != nil {
-		return nil, err
+// descriptors returns the rows of the named controllers, in the table's order.
+func descriptors(names []string) []descriptor {
+	return slices.DeleteFunc(slices.Clone(controllerTable), func(row descriptor) bool { return !slices.Contains(names, row.name) })
+}
+
+// enabled resolves --controllers as kube-controller-manager does: "name" enables a controller,
+// "-name" disables it, and "*" enables all that are not disabled.
+func (o *Options) enabled() ([]string, error) {
+	listed := func(s string) bool { return slices.Contains(o.Controllers, s) }
+	if listed(controllerNode) {
+		if len(o.Controllers) > 1 || o.NodeDeployment.Enabled {
+			return nil, errors.New("--controllers: nodecontroller runs alone: give it a process of its own, without --node-deployment")
+		}
+		return o.Controllers, nil
 	}
-	if len(enabled) == 0 {
-		return nil, fmt.Errorf("--controllers=%s runs nothing; there are %s", strings.Join(selection, ","), controllerNames())
+	known := strings.Join(controllerNames(), ", ")
+	for _, s := range o.Controllers {
+		if name := strings.TrimPrefix(s, "-"); s != "*" && !slices.Contains(controllerNames(), name) {
+			return nil, fmt.Errorf("--controllers: no controller %q; choose from %s", name, known)
+		}
 	}
-	if slices.Contains(enabled, controllerFailover) && !slices.Contains(enabled, controllerHealth) {
-		return nil, errors.New("--controllers: failover needs health, which gives it its verdicts")
+	enabled := slices.DeleteFunc(controllerNames(), func(name string) bool { return listed("-"+name) || !listed("*") && !listed(name) })
+	switch {
+	case o.NodeDeployment.Enabled:
+		return onlyProvisioner(o.Controllers, enabled)
+	case len(enabled) == 0:
+		return nil, fmt.Errorf("--controllers=%s runs nothing; choose from %s", strings.Join(o.Controllers, ","), known)
+	case slices.Contains(enabled, controllerFailover) && !slices.Contains(enabled, controllerHealth):
+		return nil, errors.New("--controllers: failover needs health, whose verdicts it acts on")
 	}
 	return enabled, nil
 }
 
-// selected are the controllers that --controllers names, whether they can run
-// together or not.
-func selected(selection []string) (names []string, err error) {
-	for _, s := range selection {
-		if name := strings.TrimPrefix(s, "-"); s != "*" && !slices.Contains(known, name) {
-			return nil, fmt.Errorf("--controllers: no controller %q; there are %s", name, controllerNames())
-		}
-	}
-	for _, name := range known {
-		on := slices.Contains(selection, "*") || slices.Contains(selection, name)
-		if on && !slices.Contains(selection, "-"+name) {
-			names = append(names, name)
-		}
-	}
-	return names, nil
-}
-
-// deps is what controllers are made from.
+// deps are the shared dependencies of the controllers.
 type deps struct {
 	opts     *Options
 	driver   *csiclient.Client
@@ -90,176 +125,44 @@ type deps struct {
 	shared   informers.SharedInformerFactory
 	leases   cache.SharedIndexInformer
 	recorder record.EventRecorder
-	// news is for events that nobody waits for.
-	news     record.EventRecorder
-	registry metrics.KubeRegistry
-	leader   leadership
-	tracer   trace.Tracer
-	// node is the one that is provisioned for; nil: the whole cluster.
+	// bulkEvents records routine events at a low rate.
+	bulkEvents record.EventRecorder
+	registry   metrics.KubeRegistry
+	leader     leadership
+	tracer     trace.Tracer
+	// node is nil without --node-deployment.
 	node *node
-	// namespace is where our own objects are.
+	// namespace holds the leases and the journal.
 	namespace string
-	// started is when the process began.
-	started time.Time
-	// made is the kind of driver that all is made for.
-	made kind
+	started   time.Time
+	// builtFor are the driver's features at startup.
+	builtFor driverFeatures
 }
 
-func (d deps) guarded() guarded { return guarded{d.driver, d.leader, d.opts, d.made} }
+func (d deps) guarded() guarded { return guarded{d.driver, d.leader, d.opts, d.builtFor} }
 
-// build makes the enabled controllers: the whole table. Each takes its
-// informers in its constructor, so that they are warm before the election.
-func build(ctx context.Context, d deps, enabled []string) (*controllers, []part, error) {
-	var parts []part
+// build creates the enabled controllers and returns the tasks that the leader runs.
+func build(ctx context.Context, d deps, enabled []string) (*controllers, []task, error) {
+	var tasks []task
 	c := &controllers{}
-	var err error
-	if slices.Contains(enabled, controllerAttacher) {
-		if c.attacher, err = newAttacher(d, c); err != nil {
-			return nil, nil, fmt.Errorf("making the attacher: %w", err)
-		}
-		parts = append(parts, part{name: controllerAttacher, run: c.attacher.Run, drain: c.attacher.Drain})
-	}
-	if slices.Contains(enabled, controllerProvisioner) {
-		p, err := newProvisioner(ctx, d, c)
+	for _, row := range descriptors(enabled) {
+		more, err := row.build(ctx, d, c)
 		if err != nil {
-			return nil, nil, fmt.Errorf("making the provisioner: %w", err)
+			return nil, nil, fmt.Errorf("creating the %s controller: %w", row.name, err)
 		}
-		c.provisioner = p
-		parts = append(parts, part{name: controllerProvisioner, run: p.run, drain: p.controller.Drain})
+		tasks = append(tasks, more...)
 	}
-	if slices.Contains(enabled, controllerHealth) {
-		if c.monitor, err = newHealth(d); err != nil {
-			return nil, nil, fmt.Errorf("making the health controller: %w", err)
-		}
-		parts = append(parts, part{name: controllerHealth, run: c.monitor.Run})
-	}
-	if slices.Contains(enabled, controllerFailover) && d.opts.Failover.Mode != string(failover.ModeOff) {
-		more, err := newFailover(d, c)
-		if err != nil {
-			return nil, nil, fmt.Errorf("making the failover controller: %w", err)
-		}
-		parts = append(parts, more...)
-	}
-	return c, parts, nil
+	return c, tasks, nil
 }
 
-func newAttacher(d deps, c *controllers) (*attach.Controller, error) {
-	o := d.opts
-	var evidence attach.Evidence
-	if o.Attacher.ReconcileSync > 0 {
-		evidence = d.driver
-	}
-	return attach.New(attach.Config{
-		DriverName: d.driver.Name(), Driver: d.guarded(),
-		Capabilities: func() attach.Capabilities { return publishCapabilities(d.driver.Capabilities()) },
-		Trivial:      !d.made.attachable,
-		Evidence:     evidence, EvidenceInterval: o.Attacher.ReconcileSync, DetachOrphans: o.Attacher.DetachOrphans,
-		ResyncInterval: o.Attacher.Resync, ManualDetachDelay: o.Attacher.ManualDetachDelay,
-		DefaultFSType: o.Attacher.DefaultFSType,
-		Client:        d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry,
-		Clock: clock.RealClock{}, IsLeader: d.leader.IsLeader, Settled: d.leader.Settled,
-		Workers:            pick(o.Attacher.WorkerThreads, o.WorkerThreads),
-		Timeout:            pick(o.Attacher.Timeout, o.Timeout),
-		RetryIntervalStart: pick(o.Attacher.RetryIntervalStart, o.RetryIntervalStart),
-		RetryIntervalMax:   pick(o.Attacher.RetryIntervalMax, o.RetryIntervalMax),
-		HoldOff:            o.attachHoldOff(),
-		Released: func(h volume.Handle) {
-			if c.provisioner != nil {
-				c.provisioner.controller.Released(h)
-			}
-		},
-	})
+// controllers gives the controllers and debug pages access to each other. A disabled controller is nil.
+type controllers struct {
+	attacher    *attach.Controller
+	monitor     *health.Monitor
+	decider     *failover.Controller
+	provisioner *provisioning
 }
 
-func newHealth(d deps) (*health.Monitor, error) {
-	h := d.opts.Health
-	return health.New(health.Config{
-		DriverName: d.driver.Name(), Sweeper: d.driver,
-		Client: d.clients.Work, Informers: d.shared, LeaseInformer: d.leases,
-		Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
-		Interval: h.Interval, Confirmations: h.Confirmations, ConfirmAfter: h.ConfirmAfter,
-		SuspectFor: h.SuspectFor, LegacyAbnormal: health.LegacyAbnormal(h.LegacyAbnormal), LeaseGrace: h.LeaseGrace,
-		FailedByLease: d.opts.Failover.NodeFailure == nodeLease,
-	})
-}
-
-// newFailover makes the two ends of the failing-PV channel. Without the
-// attacher nothing can be fenced, and hacontroller is left out: it would have
-// no walk to do.
-func newFailover(d deps, c *controllers) ([]part, error) {
-	// Volumes that fail together are taken in together.
-	failing := make(chan string, 256)
-	policy := d.opts.policy(d.driver.Name())
-	if policy.Fence == failover.FenceNetwork && !d.made.networkFence {
-		policy.Fence, policy.FenceProblem = failover.FenceNone, noNetworkFence
-	}
-	decider, err := failover.New(failover.Config{
-		Policy: policy, Verdicts: c.monitor, Informers: d.shared,
-		Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
-	})
-	if err != nil {
-		return nil, err
-	}
-	c.decider = decider
-	parts := []part{{name: controllerFailover, run: decider.Run}}
-	if c.attacher == nil {
-		return parts, nil
-	}
-	f := d.opts.Failover
-	options := []hacontroller.Option{
-		hacontroller.WithAttacherName(d.driver.Name()),
-		hacontroller.WithEventRecorder(d.recorder),
-		hacontroller.WithLeaderElector(d.leader),
-		hacontroller.WithInformerFactory(d.shared),
-		hacontroller.WithTargets(decider),
-		hacontroller.WithStrictScope(),
-		hacontroller.WithRecovery(func(h volume.Handle, node string) bool {
-			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
-		}),
-		hacontroller.WithNodeClean(c.monitor.Clean),
-		hacontroller.WithRegistry(d.registry),
-		hacontroller.WithTracer(d.tracer),
-		hacontroller.WithFenceTimeout(d.opts.fenceTimeout()),
-		hacontroller.WithEvictDeadline(f.EvictDeadline),
-		hacontroller.WithEvictGraceMax(f.EvictGraceMax),
-	}
-	if f.NodeFailure == nodeLease {
-		options = append(options, hacontroller.WithNodeFailed(c.monitor.NodeFailed))
-	}
-	if f.OverridePDB {
-		options = append(options, hacontroller.WithOverridePDB())
-	}
-	switch policy.Fence {
-	case failover.FenceUnpublish:
-		options = append(options, hacontroller.WithFencer(unpublishFence{c.attacher}))
-	case failover.FenceNetwork:
-		fencer, err := newNetworkFence(d, c)
-		if err != nil {
-			return nil, fmt.Errorf("making the network fence: %w", err)
-		}
-		options = append(options, hacontroller.WithNetworkFencer(fencer))
-		parts = append(parts, part{name: "networkfence", run: fencer.Run})
-	}
-	mover := hacontroller.NewHAController(controllerHAController, d.clients.Work, failing, options...)
-	return append(parts, part{name: controllerHAController, run: mover.Run}), nil
-}
-
-func newNetworkFence(d deps, c *controllers) (*networkfence.Fencer, error) {
-	cfg := networkfence.Config{
-		DriverName: d.driver.Name(), Driver: d.guarded(), Client: d.clients.Work, Informers: d.shared,
-		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
-	}
-	if d.opts.Failover.NodeFailure == nodeLease {
-		cfg.NodeFailed = c.monitor.NodeFailed
-	}
-	return networkfence.New(cfg)
-}
-
-// pick returns own unless it is unset.
-func pick[T comparable](own, common T) T {
-	var unset T
-	if own == unset {
-		return common
-	}
-	return own
-}
+// clean reports whether no publish or unpublish call can still take effect. Other calls do not matter
+// for a handover: see docs/adr/0016.
+func (c *controllers) clean() bool { return c == nil || c.attacher == nil || c.attacher.Clean() }

@@ -9,38 +9,21 @@ import (
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
-	dynamicfake "k8s.io/client-go/dynamic/fake"
-	"k8s.io/client-go/kubernetes/fake"
-	"k8s.io/client-go/kubernetes/scheme"
-	"k8s.io/client-go/tools/record"
-	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 )
 
-// built makes the controllers that the flags enable, on a driver and a fake API.
+// built builds the controllers that the flags enable.
 func built(t *testing.T, flags ...string) *controllers {
 	t.Helper()
-	driver := csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME)
-	client := connected(t, driver)
-	api := fake.NewClientset()
-	leases, err := kube.NewLeaseInformer(api)
+	d := newDeps(t, csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME), parse(t, flags...))
+	enabled, err := d.opts.enabled()
 	if err != nil {
 		t.Fatal(err)
 	}
-	opts := parse(t, flags...)
-	enabled, err := enabledControllers(opts.Controllers)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, _, err := build(t.Context(), deps{
-		opts: opts, driver: client, clients: &kube.Clients{Work: api, Dynamic: dynamicfake.NewSimpleDynamicClient(scheme.Scheme)}, namespace: "csi", shared: kube.NewInformers(api), leases: leases,
-		recorder: record.NewFakeRecorder(10), registry: metrics.NewKubeRegistry(), leader: leads(true),
-		made: kindOf(client, opts),
-	}, enabled)
+	c, _, err := build(t.Context(), d, enabled)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,11 +51,7 @@ func pages(t *testing.T, d *debug) func(path string) (int, string) {
 	})
 	return func(path string) (int, string) {
 		t.Helper()
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+srv.Addr().String()+path, http.NoBody)
-		if err != nil {
-			t.Fatal(err)
-		}
-		res, err := client.Do(req)
+		res, err := client.Get("http://" + srv.Addr().String() + path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -98,7 +77,7 @@ func TestDebugPages(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/debug/failover", "/debug/health", "/debug/attach", "/debug/provisioner"} {
-		want(http.StatusServiceUnavailable, path, "not made yet")
+		want(http.StatusServiceUnavailable, path, "not created yet")
 	}
 	want(http.StatusOK, "/debug/leader", "waits: ")
 	d.elect.set(leader.None{})
@@ -130,13 +109,13 @@ func TestProfiles(t *testing.T) {
 	for path, want := range map[string]string{
 		"": "full goroutine stack dump", "heap?debug=1": "heap profile:", "goroutine?debug=1": "goroutine profile:", "cmdline": "app.test", "symbol": "num_symbols",
 	} {
-		if code, body := get(profiles + path); code != http.StatusOK || !strings.Contains(body, want) {
+		if code, body := get(pprofPath + path); code != http.StatusOK || !strings.Contains(body, want) {
 			t.Errorf("%s: %d %q, want %q", path, code, body, want)
 		}
 	}
 }
 
-func TestMetricsDoNotTakeADebugPage(t *testing.T) {
+func TestMetricsPathCannotBeADebugPage(t *testing.T) {
 	for _, path := range []string{"/debug/leader", "/debug/failover", "/debug/health", "/debug/attach", "/debug/provisioner"} {
 		o := parse(t)
 		o.MetricsPath = path

@@ -12,28 +12,26 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
-// closing is how long what follows a drain may take: releasing the leases, and
-// the last answers over HTTP.
-const closing = 10 * time.Second
+// shutdownGrace is the time after a drain for releasing the leases and finishing HTTP requests.
+const shutdownGrace = 10 * time.Second
 
-// part is a controller that is ready to run.
-type part struct {
+// task is a controller that is ready to run.
+type task struct {
 	name string
 	run  func(context.Context) error
-	// drain tells run to return once what is under way has ended. Nil: run
-	// breaks off when its context ends, and what it leaves is safe to go on from.
+	// drain makes run return once its calls in flight have finished. It is nil if run is safe to cancel at
+	// any time.
 	drain func()
 }
 
-// runParts runs the controllers until ctx ends or one fails, and then waits for
-// them, for as long as drain says. Calls to the driver that are under way go on
-// meanwhile, until held ends: one that is broken off may still land, perhaps
-// after the next leader has acted. If they outlast the drain the error is
-// leader.ErrUnfinished, which keeps the leases.
-func runParts(ctx, held context.Context, drain time.Duration, parts []part) error {
+// runTasks runs the tasks until ctx ends or one fails, then waits up to drain for them. Calls to the
+// driver continue until held ends, because a cancelled call could still take effect after the next
+// leader has acted. If they outlast the drain, the error is leader.ErrUnfinished, which keeps the
+// leases.
+func runTasks(ctx, held context.Context, drain time.Duration, tasks []task) error {
 	group := runner.NewGroup(ctx, drain)
-	for _, p := range parts {
-		group.Go(p.name, p.within(held))
+	for _, t := range tasks {
+		group.Go(t.name, t.within(held))
 	}
 	err := group.Wait()
 	if errors.Is(err, runner.ErrDrainTimeout) {
@@ -42,14 +40,14 @@ func runParts(ctx, held context.Context, drain time.Duration, parts []part) erro
 	return err
 }
 
-// within is run for a group: a part that drains is told so at the end of the
-// group's context, and gets held for its own.
-func (p part) within(held context.Context) func(context.Context) error {
-	if p.drain == nil {
-		return p.run
+// within adapts the task to a runner.Group. A task that can drain runs under held, and starts draining
+// when the group's context ends.
+func (t task) within(held context.Context) func(context.Context) error {
+	if t.drain == nil {
+		return t.run
 	}
 	return func(ctx context.Context) error {
-		defer context.AfterFunc(ctx, p.drain)()
-		return p.run(klog.NewContext(held, klog.FromContext(ctx)))
+		defer context.AfterFunc(ctx, t.drain)()
+		return t.run(klog.NewContext(held, klog.FromContext(ctx)))
 	}
 }

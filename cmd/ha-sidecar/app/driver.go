@@ -4,39 +4,37 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
-	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
-	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// kind is what controllers are made for. A driver that comes back as another one, after
-// an upgrade of its container, needs others: with the old ones a volume might be deleted
-// while a node has it.
-type kind struct{ attachable, topology, capacity, networkFence bool }
+// driverFeatures are the capabilities that decide how the controllers are built. If a driver upgrade
+// changes them, the old controllers could delete a volume that is still attached.
+type driverFeatures struct{ attachable, topology, capacity, networkFence bool }
 
-func kindOf(driver *csiclient.Client, o *Options) kind {
+func featuresOf(driver *csiclient.Client, o *Options) driverFeatures {
 	caps := driver.Capabilities()
-	return kind{attachable: attachable(caps), topology: hasTopology(caps, o), capacity: caps.Has(csi.ControllerServiceCapability_RPC_GET_CAPACITY),
+	return driverFeatures{attachable: attachable(caps), topology: hasTopology(caps, o), capacity: caps.Has(csi.ControllerServiceCapability_RPC_GET_CAPACITY),
 		networkFence: caps.NetworkFence()}
 }
 
-// errOtherKind ends the process, which starts anew.
-var errOtherKind = errors.New("the driver has come back with other capabilities (PUBLISH_UNPUBLISH_VOLUME, VOLUME_ACCESSIBILITY_CONSTRAINTS, GET_CAPACITY or NETWORK_FENCE); ha-sidecar starts anew")
+// errFeaturesChanged ends the process, so that its container restarts.
+var errFeaturesChanged = errors.New("the driver's capabilities have changed (PUBLISH_UNPUBLISH_VOLUME, VOLUME_ACCESSIBILITY_CONSTRAINTS, GET_CAPACITY or NETWORK_FENCE); exiting to restart with the new ones")
 
-// awaitOtherKind returns errOtherKind once the driver is of another kind than made, or
-// nil when ctx ends.
-func awaitOtherKind(ctx context.Context, driver *csiclient.Client, o *Options, made kind) error {
+// watchFeatures returns errFeaturesChanged once the driver's features differ from builtFor, or nil when
+// ctx ends.
+func watchFeatures(ctx context.Context, driver *csiclient.Client, o *Options, builtFor driverFeatures) error {
 	for {
 		changed := driver.Changed()
-		if kindOf(driver, o) != made {
-			return errOtherKind
+		if featuresOf(driver, o) != builtFor {
+			return errFeaturesChanged
 		}
 		select {
 		case <-changed:
@@ -46,21 +44,21 @@ func awaitOtherKind(ctx context.Context, driver *csiclient.Client, o *Options, m
 	}
 }
 
-// guarded refuses calls that change something at the driver once the lease has
-// run out, or the driver is of another kind: the last of the guards on the way.
+// guarded is the last check before a mutating call to the driver. It refuses the call if the lease has
+// expired or the driver's features have changed.
 type guarded struct {
 	*csiclient.Client
-	leader hacontroller.LeaderElector
-	opts   *Options
-	made   kind
+	leader   hacontroller.LeaderElector
+	opts     *Options
+	builtFor driverFeatures
 }
 
 func (g guarded) refuse(method string) error {
 	switch {
 	case !g.leader.IsLeader():
 		return notSent{method, kube.ErrNotLeader}
-	case kindOf(g.Client, g.opts) != g.made:
-		return notSent{method, errOtherKind}
+	case featuresOf(g.Client, g.opts) != g.builtFor:
+		return notSent{method, errFeaturesChanged}
 	default:
 		return nil
 	}
@@ -114,32 +112,20 @@ func (g guarded) UnfenceNetwork(ctx context.Context, cidrs []string, parameters,
 	return g.Client.UnfenceNetwork(ctx, cidrs, parameters, secrets)
 }
 
-// notSent is a call that was held back, and so had no effect.
+// notSent is the error of a refused call, which had no effect.
 type notSent struct {
 	method string
 	why    error
 }
 
-// Error tells what was held back, and why.
+// Error names the call and the reason.
 func (n notSent) Error() string { return fmt.Sprintf("%s: %v", n.method, n.why) }
 
-// Unwrap makes errors.Is find the reason.
+// Unwrap returns the reason.
 func (n notSent) Unwrap() error { return n.why }
 
-// Outcome is that nothing has happened.
+// Outcome implements volume.Outcomer.
 func (n notSent) Outcome() volume.Outcome { return volume.OutcomeRetry }
-
-// unpublishFence is --fence=unpublish: the operator's word that the driver's
-// ControllerUnpublishVolume revokes access.
-type unpublishFence struct{ attacher *attach.Controller }
-
-// Fence unpublishes in the lane that attach uses for the volume.
-func (f unpublishFence) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
-	return f.attacher.Fence(ctx, va)
-}
-
-// Unfence has nothing to lift: the next publish gives access again.
-func (f unpublishFence) Unfence(context.Context, string) error { return nil }
 
 // attachable reports whether volumes must be published before a node may use
 // them.
@@ -147,25 +133,29 @@ func attachable(caps csiclient.Capabilities) bool {
 	return caps.Has(csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME)
 }
 
-// publishCapabilities picks what shapes a publish request.
-func publishCapabilities(caps csiclient.Capabilities) attach.Capabilities {
-	return attach.Capabilities{
-		PublishReadOnly:       caps.Has(csi.ControllerServiceCapability_RPC_PUBLISH_READONLY),
-		SingleNodeMultiWriter: caps.Has(csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER),
-		TellsPublished:        caps.TellsPublished(),
+func hasTopology(caps csiclient.Capabilities, o *Options) bool {
+	return caps.HasService(csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS) && o.Upstream.gate("Topology")
+}
+
+// limitations returns log key/value pairs: what each enabled controller does if the driver has no
+// controller service.
+func limitations(caps csiclient.Capabilities, enabled []string) (list []any) {
+	if caps.ControllerService() {
+		return nil
 	}
+	for _, row := range descriptors(enabled) {
+		list = append(list, row.name, row.withoutService)
+	}
+	return list
 }
 
-// attachHoldOff is how long keys that an earlier leader may have calls under
-// way for are left alone: the longest deadline of such a call. That one's
-// --timeout is not known here, and may have been longer than ours; --hold-off
-// lets people say so.
-func (o *Options) attachHoldOff() time.Duration {
-	return max(pick(o.Attacher.Timeout, o.Timeout), o.Failover.Policy.HoldOff)
-}
-
-// fenceTimeout bounds one fence: what attach may have to wait for (the hold-off
-// and a call under way) and the call itself.
-func (o *Options) fenceTimeout() time.Duration {
-	return o.attachHoldOff() + 2*pick(o.Attacher.Timeout, o.Timeout)
+// logLimitations logs what cannot work with this driver, and the likely cause.
+func (p *process) logLimitations(ctx context.Context) {
+	if p.opts.Failover.Fence == string(failover.FenceNetwork) && !p.driver.Capabilities().NetworkFence() {
+		klog.FromContext(ctx).Error(nil, "Pods of failed nodes will not be moved", "driver", p.driver.Name(), "reason", noNetworkFence)
+	}
+	if list := limitations(p.driver.Capabilities(), p.enabled); list != nil {
+		klog.FromContext(ctx).Info("The driver has no CONTROLLER_SERVICE. If it should have one, set --csi-address to the socket of its controller plugin",
+			append([]any{"driver", p.driver.Name()}, list...)...)
+	}
 }

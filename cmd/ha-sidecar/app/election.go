@@ -2,27 +2,35 @@ package app
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"sync/atomic"
+	"time"
 
+	"github.com/spf13/pflag"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/tools/leaderelection"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
 )
 
-// elector is an election, held or not.
+// elector is a leader.Elector or leader.None.
 type elector interface {
-	IsLeader() bool
-	Settled() bool
+	leadership
 	Waiting() string
 	Run(ctx context.Context, lead leader.Lead) error
 }
 
-// leadership is what controllers ask of an election.
+// leadership is the part of an elector that controllers use.
 type leadership interface {
 	IsLeader() bool
 	Settled() bool
 }
 
-// election is the elector once it is known: the clients are made before it and
-// must already ask it. Until then nobody leads.
+// election forwards to an elector that is set later: the API clients need IsLeader, and the elector
+// needs a client. Until then the process does not lead.
 type election struct{ current atomic.Pointer[elector] }
 
 func (e *election) set(el elector) { e.current.Store(&el) }
@@ -33,14 +41,13 @@ func (e *election) IsLeader() bool {
 	return el != nil && (*el).IsLeader()
 }
 
-// Settled reports, once this process leads, whether the one before left no call to the
-// driver under way.
+// Settled reports a clean handover: the previous leader left no call to the driver in flight.
 func (e *election) Settled() bool {
 	el := e.current.Load()
 	return el != nil && (*el).Settled()
 }
 
-// Waiting names what is waited for.
+// Waiting names the lease that this process waits for.
 func (e *election) Waiting() string {
 	if el := e.current.Load(); el != nil {
 		return (*el).Waiting()
@@ -51,4 +58,92 @@ func (e *election) Waiting() string {
 // Run runs lead under the election.
 func (e *election) Run(ctx context.Context, lead leader.Lead) error {
 	return (*e.current.Load()).Run(ctx, lead)
+}
+
+// LeaderOptions configure the election.
+type LeaderOptions struct {
+	Enabled       bool
+	Namespace     string
+	LeaseDuration time.Duration
+	RenewDeadline time.Duration
+	RetryPeriod   time.Duration
+	Labels        map[string]string
+}
+
+func (o *Options) addLeaderFlags(fs *pflag.FlagSet) {
+	l := &o.Leader
+	fs.BoolVar(&l.Enabled, "leader-election", l.Enabled, "act only while holding the leases")
+	fs.StringVar(&l.Namespace, "leader-election-namespace", l.Namespace, "namespace of the leases and the journal; empty: the Pod's")
+	fs.DurationVar(&l.LeaseDuration, "leader-election-lease-duration", l.LeaseDuration, "how long a standby waits for an unrenewed lease")
+	fs.DurationVar(&l.RenewDeadline, "leader-election-renew-deadline", l.RenewDeadline, "how long the leader acts without a renewal")
+	fs.DurationVar(&l.RetryPeriod, "leader-election-retry-period", l.RetryPeriod, "time between attempts to acquire or renew a lease")
+	fs.Var(mapFlag{&l.Labels, "=:", "key=value,..."}, "leader-election-labels", "labels of the leases")
+}
+
+func (o *Options) validateLeader(errs *flagErrors) {
+	if !o.elects() {
+		return
+	}
+	l := o.Leader
+	// A Lease stores its duration in whole seconds.
+	errs.addIf(l.LeaseDuration.Truncate(time.Second) <= l.RenewDeadline,
+		"--leader-election-lease-duration=%v: must be longer, in whole seconds, than --leader-election-renew-deadline=%v", l.LeaseDuration, l.RenewDeadline)
+	errs.addIf(float64(l.RenewDeadline) <= leaderelection.JitterFactor*float64(l.RetryPeriod) || l.RetryPeriod <= 0,
+		"--leader-election-renew-deadline=%v: must be longer than %.1f times --leader-election-retry-period=%v, which must be positive",
+		l.RenewDeadline, leaderelection.JitterFactor, l.RetryPeriod)
+	for key, value := range l.Labels {
+		errs.addFirst(append(validation.IsQualifiedName(key), validation.IsValidLabelValue(value)...), "--leader-election-labels: %s=%s is not a valid label", key, value)
+	}
+	if l.Namespace != "" {
+		errs.addFirst(validation.IsDNS1123Label(l.Namespace), "--leader-election-namespace=%s: not a valid namespace", l.Namespace)
+	}
+}
+
+// elects reports whether a lease is needed to act.
+func (o *Options) elects() bool { return o.Leader.Enabled && !o.NodeDeployment.Enabled }
+
+// leaseNames lists our own lease first, then those of the replaced sidecars.
+func leaseNames(driver string, enabled []string) []string {
+	// A driver's name may have capitals, but a Lease's may not. The upstream sidecars cannot hold a lease
+	// for such a driver.
+	driver = strings.ToLower(driver)
+	names := []string{leader.SanitizeName("ha-sidecar-" + driver)}
+	for _, row := range descriptors(enabled) {
+		if row.legacyLease != "" {
+			names = append(names, leader.SanitizeName(fmt.Sprintf(row.legacyLease, driver)))
+		}
+	}
+	return names
+}
+
+func (p *process) prepareElection(clients *kube.Clients, leases []string) error {
+	o := p.opts.Leader
+	if !p.opts.elects() {
+		p.elect.set(leader.None{})
+		return nil
+	}
+	elector, err := leader.New(leader.Config{
+		Client: clients.Lease, Namespace: p.namespace, Leases: leases, Labels: o.Labels,
+		LeaseDuration: o.LeaseDuration, RenewDeadline: o.RenewDeadline, RetryPeriod: o.RetryPeriod,
+		SettleAfter: p.opts.attachHoldOff(), Clean: func() bool { return p.debug.built.Load().clean() },
+	})
+	if err != nil {
+		return fmt.Errorf("preparing the election: %w", err)
+	}
+	p.elect.set(elector)
+	return nil
+}
+
+// lead waits for the leases and runs the controllers under them.
+func (p *process) lead(ctx context.Context, tasks []task) error {
+	led := false
+	err := p.elect.Run(ctx, func(ctx, held context.Context) error {
+		led = true
+		return runTasks(ctx, held, p.opts.DrainTimeout, tasks)
+	})
+	if !led && apierrors.IsForbidden(err) {
+		// The roles name the leases, which are named after the driver.
+		return fmt.Errorf("%w; the driver calls itself %s: with the chart, driver.name must be the same", err, p.driver.Name())
+	}
+	return err
 }

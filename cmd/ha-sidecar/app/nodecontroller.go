@@ -2,13 +2,11 @@ package app
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
@@ -17,12 +15,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller"
 )
 
-// controllerNode is not known to "*": it runs alone, and without a driver.
+// controllerNode is not in controllerTable: it runs in a process of its own, without a driver.
 const controllerNode = "nodecontroller"
 
 const (
 	nodeControllerLease = "ha-sidecar-nodecontroller"
-	// How often, and after which time, the registration of nodes is tried.
+	// Retries of the registration of nodes.
 	registerRounds   = 10
 	registerInterval = 10 * time.Second
 )
@@ -35,30 +33,23 @@ type NodeControllerOptions struct {
 
 func (o *Options) addNodeControllerFlags(fs *pflag.FlagSet) {
 	n := &o.NodeController
-	fs.StringSliceVar(&n.Nodes, "nodecontroller-nodes", n.Nodes, "nodes that the nodecontroller registers, for kubelets that do not register themselves")
-	fs.DurationVar(&n.EvictionTimeout, "nodecontroller-eviction-timeout", n.EvictionTimeout, "how long a node may fail before the nodecontroller removes its pods")
+	fs.StringSliceVar(&n.Nodes, "nodecontroller-nodes", n.Nodes, "nodes to register, for kubelets that do not register themselves")
+	fs.DurationVar(&n.EvictionTimeout, "nodecontroller-eviction-timeout", n.EvictionTimeout, "how long a node may fail before its pods are removed")
 }
 
-func (o *Options) validateNodeController() []error {
-	var errs []error
-	if timeout := o.NodeController.EvictionTimeout; timeout <= 0 {
-		errs = append(errs, fmt.Errorf("--nodecontroller-eviction-timeout=%v: must be positive", timeout))
-	}
+func (o *Options) validateNodeController(errs *flagErrors) {
+	positive(errs, "nodecontroller-eviction-timeout", o.NodeController.EvictionTimeout)
 	for _, name := range o.NodeController.Nodes {
-		if problems := validation.IsDNS1123Subdomain(strings.ToLower(name)); len(problems) > 0 {
-			errs = append(errs, fmt.Errorf("--nodecontroller-nodes: %q cannot be the name of a node: %s", name, problems[0]))
-		}
+		errs.addFirst(validation.IsDNS1123Subdomain(strings.ToLower(name)), "--nodecontroller-nodes: %q is not a valid node name", name)
 	}
-	return errs
 }
 
 // runNodeController is Run for the nodecontroller.
 func runNodeController(ctx context.Context, opts *Options) error {
-	klog.FromContext(ctx).Info("Starts", "version", version.Get().Version, "controllers", controllerNode)
-	p := &process{opts: opts, registry: metrics.NewKubeRegistry(), elect: &election{}, calls: newCallMetrics()}
-	p.debug.elect = p.elect
-	p.debug.built.Store(&controllers{}) // none of those with a debug page
-	group := runner.NewGroup(ctx, closing)
+	klog.FromContext(ctx).Info("Starting", "version", version.Get().Version, "controllers", controllerNode)
+	p := newProcess(opts)
+	p.debug.built.Store(&controllers{}) // all debug pages report their controller as disabled
+	group := runner.NewGroup(ctx, shutdownGrace)
 	if err := p.serve(group); err != nil {
 		return err
 	}
@@ -68,14 +59,8 @@ func runNodeController(ctx context.Context, opts *Options) error {
 
 // watchNodes runs the nodecontroller while this process leads.
 func (p *process) watchNodes(ctx context.Context) error {
-	clients, err := p.newClients(ctx)
+	clients, err := p.connectAPI(ctx, []string{nodeControllerLease})
 	if err != nil {
-		return err
-	}
-	if err := p.findNamespace(); err != nil {
-		return err
-	}
-	if err := p.prepareElection(clients, []string{nodeControllerLease}); err != nil {
 		return err
 	}
 	recorder := events.New(context.WithoutCancel(ctx), clients.Events, "ha-sidecar "+controllerNode)

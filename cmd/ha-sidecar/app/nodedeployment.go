@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -18,7 +17,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -39,72 +37,38 @@ type NodeDeploymentOptions struct {
 	MaxDelay         time.Duration
 }
 
-func defaultNodeDeploymentOptions() NodeDeploymentOptions {
-	return NodeDeploymentOptions{ImmediateBinding: true, BaseDelay: nodeshare.DefaultBaseDelay, MaxDelay: nodeshare.DefaultMaxDelay}
-}
-
 func (o *Options) addNodeDeploymentFlags(fs *pflag.FlagSet) {
 	n := &o.NodeDeployment
-	fs.BoolVar(&n.Enabled, "node-deployment", n.Enabled, "provision for one node alone, that of the environment variable NODE_NAME, beside the driver there, whose NodeGetInfo must tell accessible_topology; one such process on each node, without a lease")
-	fs.BoolVar(&n.ImmediateBinding, "node-deployment-immediate-binding", n.ImmediateBinding, "with --node-deployment, share the claims also that wait for no pod; false: they are left to others")
-	fs.DurationVar(&n.BaseDelay, "node-deployment-base-delay", n.BaseDelay, "longest wait before a node first tries to take a claim that waits for no pod; doubled each time")
-	fs.DurationVar(&n.MaxDelay, "node-deployment-max-delay", n.MaxDelay, "longest wait between two tries to take a claim")
+	fs.BoolVar(&n.Enabled, "node-deployment", n.Enabled, "provision only for the node $NODE_NAME, without leader election")
+	fs.BoolVar(&n.ImmediateBinding, "node-deployment-immediate-binding", n.ImmediateBinding, "also compete for claims with immediate binding")
+	fs.DurationVar(&n.BaseDelay, "node-deployment-base-delay", n.BaseDelay, "longest delay before the first attempt at such a claim; doubles")
+	fs.DurationVar(&n.MaxDelay, "node-deployment-max-delay", n.MaxDelay, "longest delay between attempts at such a claim")
 }
 
-// enabled are the controllers that run.
-func (o *Options) enabled() ([]string, error) {
-	if slices.Contains(o.Controllers, controllerNode) {
-		if len(o.Controllers) > 1 || o.NodeDeployment.Enabled {
-			return nil, errors.New("--controllers: nodecontroller runs alone: give it a process of its own, without --node-deployment")
-		}
-		return o.Controllers, nil
-	}
-	if o.NodeDeployment.Enabled {
-		return nodeControllers(o.Controllers)
-	}
-	return enabledControllers(o.Controllers)
-}
-
-// nodeControllers resolves --controllers for one node: "*" is the provisioner.
-func nodeControllers(selection []string) ([]string, error) {
-	all, err := selected(selection)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range all {
+// onlyProvisioner narrows the enabled controllers for --node-deployment, where "*" means the provisioner.
+func onlyProvisioner(selection, enabled []string) ([]string, error) {
+	for _, name := range enabled {
 		if name != controllerProvisioner && slices.Contains(selection, name) {
-			return nil, fmt.Errorf("--controllers: --node-deployment is for the provisioner alone: run %s once for the cluster, and take it out here", name)
+			return nil, fmt.Errorf("--controllers: --node-deployment runs only the provisioner: run %s once for the cluster, and remove it here", name)
 		}
 	}
-	if !slices.Contains(all, controllerProvisioner) {
-		return nil, fmt.Errorf("--controllers=%s runs nothing with --node-deployment, which is for the provisioner alone", strings.Join(selection, ","))
+	if !slices.Contains(enabled, controllerProvisioner) {
+		return nil, fmt.Errorf("--controllers=%s runs nothing with --node-deployment, which runs only the provisioner", strings.Join(selection, ","))
 	}
 	return []string{controllerProvisioner}, nil
 }
 
-// validateNodeDeployment checks what goes with a provisioner for one node.
-func (o *Options) validateNodeDeployment() []error {
-	var errs []error
+func (o *Options) validateNodeDeployment(errs *flagErrors) {
 	n := o.NodeDeployment
-	if n.BaseDelay <= 0 || n.MaxDelay < n.BaseDelay {
-		errs = append(errs, fmt.Errorf("--node-deployment-base-delay=%v: must be positive, and at most --node-deployment-max-delay=%v", n.BaseDelay, n.MaxDelay))
-	}
-	if !n.Enabled {
-		return errs
-	}
-	if o.Leader.Enabled && o.given("leader-election") {
-		errs = append(errs, errors.New("--leader-election with --node-deployment: the process of each node acts, and nothing is elected; give only one of both"))
-	}
-	if o.Failover.Mode == string(failover.ModeEnforce) {
-		errs = append(errs, errors.New("--failover-mode=enforce with --node-deployment: the provisioner alone runs on each node; move pods by one ha-sidecar for the cluster"))
-	}
-	return errs
+	errs.addIf(n.BaseDelay <= 0 || n.MaxDelay < n.BaseDelay,
+		"--node-deployment-base-delay=%v: must be positive, and at most --node-deployment-max-delay=%v", n.BaseDelay, n.MaxDelay)
+	errs.addIf(n.Enabled && o.Leader.Enabled && o.given("leader-election"),
+		"--leader-election with --node-deployment: every node's process acts, so there is no leader; set only one of them")
+	errs.addIf(n.Enabled && o.Failover.Mode == string(failover.ModeEnforce),
+		"--failover-mode=enforce with --node-deployment: only the provisioner runs on each node; to move pods, run one ha-sidecar for the cluster")
 }
 
-// elects reports whether a lease is needed to act.
-func (o *Options) elects() bool { return o.Leader.Enabled && !o.NodeDeployment.Enabled }
-
-// ownNode is the node of this process; empty: it is for the whole cluster.
+// ownNode returns this process's node, or "" without --node-deployment.
 func (o *Options) ownNode() (string, error) {
 	if !o.NodeDeployment.Enabled {
 		return "", nil
@@ -116,23 +80,22 @@ func (o *Options) ownNode() (string, error) {
 	return name, nil
 }
 
-// node is what a provisioner for one node knows of it.
+// node is the name and topology of the node of --node-deployment.
 type node struct {
 	name string
 	here *topology.Here
 }
 
-// findNode asks the driver where the node is, for as long as it may take to answer
-// at the start; nil without --node-deployment. Without a place volumes cannot be
-// told apart: each process would delete those of all.
+// findNode gets the node's topology from the driver; it returns nil without --node-deployment. Topology
+// is required: without it, each process would delete the volumes of all nodes.
 func (p *process) findNode(ctx context.Context) (*node, error) {
 	if p.node == "" {
 		return nil, nil
 	}
 	if !hasTopology(p.driver.Capabilities(), p.opts) {
-		return nil, fmt.Errorf("--node-deployment needs a driver with VOLUME_ACCESSIBILITY_CONSTRAINTS, and the feature gate Topology: %s tells no place of its volumes, so that which are those of a node is not known; run one ha-sidecar for the cluster", p.driver.Name())
+		return nil, fmt.Errorf("--node-deployment needs a driver with VOLUME_ACCESSIBILITY_CONSTRAINTS, and the feature gate Topology: otherwise the volumes of %s cannot be matched to nodes; run one ha-sidecar for the cluster", p.driver.Name())
 	}
-	info, err := p.askNode(ctx)
+	info, err := p.nodeInfo(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -143,8 +106,8 @@ func (p *process) findNode(ctx context.Context) (*node, error) {
 	return &node{name: p.node, here: here}, nil
 }
 
-// askNode calls the driver until it tells, or refuses to, or takes too long.
-func (p *process) askNode(ctx context.Context) (csiclient.NodeInfo, error) {
+// nodeInfo retries NodeGetInfo until it succeeds, fails permanently, or --csi-connect-timeout expires.
+func (p *process) nodeInfo(ctx context.Context) (csiclient.NodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.opts.CSIConnectTimeout)
 	defer cancel()
 	var problem error
@@ -153,27 +116,26 @@ func (p *process) askNode(ctx context.Context) (csiclient.NodeInfo, error) {
 		if err == nil {
 			return info, nil
 		}
-		// What broke off the last call says less than how the one before failed. It
-		// may end a moment before ctx does.
+		// Prefer the previous error to a timeout. The call may time out just before ctx does.
 		if problem == nil || ctx.Err() == nil && status.Code(err) != codes.DeadlineExceeded {
 			problem = err
 		}
 		if volume.OutcomeOf(err) != volume.OutcomeRetry || ctx.Err() != nil {
-			return info, fmt.Errorf("asking the driver where node %s is: %w; with --node-deployment its socket must have the Node service too", p.node, problem)
+			return info, fmt.Errorf("getting the topology of node %s from the driver: %w; with --node-deployment its socket must have the Node service too", p.node, problem)
 		}
 		select {
 		case <-ctx.Done():
-		case <-clock.RealClock{}.After(p.opts.RetryIntervalStart):
+		case <-time.After(p.opts.RetryIntervalStart):
 		}
 	}
 }
 
-// nodeJournalName is journalName for one node. What becomes of the driver's name
-// has no dot, so that two pairs never have one name.
+// nodeJournalName is journalName for one node. The sanitized driver name has no dot, so the result is
+// unique for each driver and node.
 func nodeJournalName(driver, node string) string {
-	const most = validation.DNS1123SubdomainMaxLength - len("-00000")
+	const maxLength = validation.DNS1123SubdomainMaxLength - len("-00000")
 	name := journalName(driver) + "." + node
-	if len(name) <= most {
+	if len(name) <= maxLength {
 		return name
 	}
 	sum := sha256.Sum256([]byte(node))
@@ -181,7 +143,7 @@ func nodeJournalName(driver, node string) string {
 }
 
 // newSharer shares the claims with the other nodes.
-func newSharer(d deps, parts *csiParts) (*nodeshare.Sharer, error) {
+func newSharer(d deps, p *provisioning) (*nodeshare.Sharer, error) {
 	n := d.opts.NodeDeployment
 	at := d.node.here.Segment().Topology()
 	return nodeshare.New(nodeshare.Config{
@@ -190,8 +152,8 @@ func newSharer(d deps, parts *csiParts) (*nodeshare.Sharer, error) {
 			if !d.driver.Capabilities().Has(csi.ControllerServiceCapability_RPC_GET_CAPACITY) {
 				return true, nil
 			}
-			return parts.HasRoom(ctx, d.driver, claim, class, at)
+			return p.csi.HasRoom(ctx, d.driver, claim, class, at)
 		},
-		Client: d.clients.Work, Classes: d.shared.Storage().V1().StorageClasses().Lister(), Timeout: d.opts.provisionerTimeout(),
+		Client: d.clients.Work, Classes: d.shared.Storage().V1().StorageClasses().Lister(), Timeout: d.opts.provisionerCalls().Timeout,
 	})
 }

@@ -19,8 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 )
 
-// TestControllersOfOneNode: the provisioner alone, and naming another is a mistake.
-func TestControllersOfOneNode(t *testing.T) {
+func TestNodeDeploymentRunsOnlyTheProvisioner(t *testing.T) {
 	for selection, fails := range map[string]string{
 		"*":                    "",
 		"provisioner":          "",
@@ -48,8 +47,7 @@ func TestControllersOfOneNode(t *testing.T) {
 	}
 }
 
-// TestNothingIsElectedOnANode, whatever the flags of an election are.
-func TestNothingIsElectedOnANode(t *testing.T) {
+func TestNodeDeploymentHasNoElection(t *testing.T) {
 	for args, want := range map[string]bool{
 		"": true, "--leader-election": true, "--leader-election=false": false,
 		"--node-deployment": false, "--node-deployment --leader-election=false": false,
@@ -62,8 +60,7 @@ func TestNothingIsElectedOnANode(t *testing.T) {
 	}
 }
 
-// TestTheNodeHasToBeNamed, by the environment.
-func TestTheNodeHasToBeNamed(t *testing.T) {
+func TestNodeDeploymentNeedsNodeName(t *testing.T) {
 	for _, name := range []string{"", "Not A Node"} {
 		t.Setenv(envNodeName, name)
 		err := Run(t.Context(), parse(t, "--node-deployment"))
@@ -80,8 +77,7 @@ func TestTheNodeHasToBeNamed(t *testing.T) {
 	}
 }
 
-// TestJournalsOfNodes: no two pairs of driver and node share one, and each can be
-// the name of a ConfigMap.
+// Each driver and node has its own journal, with a valid ConfigMap name.
 func TestJournalsOfNodes(t *testing.T) {
 	long := strings.Repeat("n", 63) + "." + strings.Repeat("m", 63) + "." + strings.Repeat("o", 63) + "." + strings.Repeat("p", 61)
 	seen := map[string]string{}
@@ -100,12 +96,9 @@ func TestJournalsOfNodes(t *testing.T) {
 	}
 }
 
-// TestSourcesInTheJournalsOfOtherNodes are found, and those of our own and of other
-// drivers are none of them.
+// This node's journal and those of other drivers are not searched.
 func TestSourcesInTheJournalsOfOtherNodes(t *testing.T) {
-	driver := csiclienttest.New(t)
-	driver.Start()
-	client := connected(t, driver)
+	client := connected(t, csiclienttest.Start(t))
 	ref := source.Ref{Kind: source.Claim, Namespace: "default", Name: "src", UID: "1"}
 	for name, want := range map[string]bool{
 		nodeJournalName(client.Name(), "node-1"): false, nodeJournalName(client.Name(), "node-2"): true,
@@ -132,7 +125,6 @@ func TestSourcesInTheJournalsOfOtherNodes(t *testing.T) {
 	}
 }
 
-// TestFindNode: what a driver says of its node, and what then cannot be.
 func TestFindNode(t *testing.T) {
 	reply := func(segments map[string]string, err error) csiclienttest.Handler {
 		return func(context.Context, any) (any, error) {
@@ -150,7 +142,7 @@ func TestFindNode(t *testing.T) {
 		want     string // the segment
 		fails    string
 	}{
-		"a place": {handler: reply(map[string]string{"zone": "a"}, nil), want: "zone=a"},
+		"a segment": {handler: reply(map[string]string{"zone": "a"}, nil), want: "zone=a"},
 		"not at once": {handler: func(ctx context.Context, req any) (any, error) {
 			if busy--; busy >= 0 {
 				return nil, status.Error(codes.Unavailable, "busy")

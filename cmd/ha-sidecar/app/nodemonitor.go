@@ -1,10 +1,10 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"strings"
 	"time"
@@ -25,8 +25,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/nodemonitor"
 )
 
-// startsWithin is after which time nothing is started any more.
-const startsWithin = 30 * time.Second
+// startupPeriod is the time after which the startup code is no longer needed.
+const startupPeriod = 30 * time.Second
 
 // nodeMonitorOptions are the command line of "ha-sidecar node-monitor".
 type nodeMonitorOptions struct {
@@ -39,13 +39,13 @@ type nodeMonitorOptions struct {
 
 func (o *nodeMonitorOptions) addFlags(fs *pflag.FlagSet) {
 	m := &o.monitor
-	fs.StringVar(&m.DriverName, "driver-name", "", "name of the CSI driver whose volumes are monitored, as its GetPluginInfo returns it")
-	fs.StringVar(&o.csiAddress, "csi-address", "", "path or unix:// URL of the socket of the driver's node plugin, which is then asked for the health of each volume too; empty: it is not")
-	fs.StringVar(&m.NodeName, "node-name", "", "name of this node; empty: the environment variable NODE_NAME")
+	fs.StringVar(&m.DriverName, "driver-name", "", "name of the CSI driver, as its GetPluginInfo returns it")
+	fs.StringVar(&o.csiAddress, "csi-address", "", "path or unix:// URL of the node plugin's socket, to also poll it for volume health")
+	fs.StringVar(&m.NodeName, "node-name", "", "name of this node; empty: $NODE_NAME")
 	fs.StringVar(&m.KubeletDir, "kubelet-dir", nodemonitor.DefaultKubeletDir, "--root-dir of the kubelet, mounted at the same path with HostToContainer propagation")
-	fs.DurationVar(&m.Interval, "interval", nodemonitor.DefaultInterval, "time between two examinations of a volume")
+	fs.DurationVar(&m.Interval, "interval", nodemonitor.DefaultInterval, "time between checks of a volume")
 	fs.DurationVar(&m.Timeout, "timeout", nodemonitor.DefaultTimeout, "how long a volume may take to respond before it counts as failed")
-	fs.BoolVar(&m.WriteProbe, "write-probe", false, "also write a small hidden file to each volume, and wait until the storage has it")
+	fs.BoolVar(&m.WriteProbe, "write-probe", false, "also write and sync a small hidden file on each volume")
 	fs.StringVar(&o.kubeconfig, "kubeconfig", os.Getenv("KUBECONFIG"), "path of a kubeconfig; empty: the Pod's ServiceAccount")
 	fs.StringVar(&o.httpEndpoint, "http-endpoint", "", "address for /healthz, /readyz and /metrics, as in :8081; empty: none")
 	logsapi.AddFlags(o.logs, fs)
@@ -55,14 +55,14 @@ func newNodeMonitorCommand() *cobra.Command {
 	o := &nodeMonitorOptions{logs: logsapi.NewLoggingConfiguration()}
 	cmd := &cobra.Command{
 		Use:   "node-monitor",
-		Short: "Examine the driver's volumes that are mounted on this node, and report those that fail",
+		Short: "Check the driver's volumes on this node, and report those that fail",
 		Long: "node-monitor runs beside a CSI driver's node plugin. It needs nothing from the driver: it sees filesystems\n" +
 			"that became read-only, block devices that fail and mounts that do not respond, and reports them on the\n" +
 			"node's CSINode. ha-sidecar beside the controller plugin then moves the pods that use them.",
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := logsapi.ValidateAndApply(o.logs, nil); err != nil {
-				return &UsageError{fmt.Errorf("the flags of logging, such as --logging-format: %w", err)}
+				return &UsageError{fmt.Errorf("invalid logging flags: %w", err)}
 			}
 			return runNodeMonitor(cmd.Context(), o)
 		},
@@ -72,32 +72,19 @@ func newNodeMonitorCommand() *cobra.Command {
 	return cmd
 }
 
-// validate says what is wrong with the command line, in terms of its flags.
+// validate completes the options from the environment and checks them.
 func (o *nodeMonitorOptions) validate() error {
 	m := &o.monitor
-	if m.NodeName == "" {
-		m.NodeName = os.Getenv("NODE_NAME")
-	}
-	m.DriverName, m.NodeName = strings.TrimSpace(m.DriverName), strings.TrimSpace(m.NodeName)
+	m.DriverName, m.NodeName = strings.TrimSpace(m.DriverName), strings.TrimSpace(cmp.Or(m.NodeName, os.Getenv(envNodeName)))
 	if namespace, name := os.Getenv("POD_NAMESPACE"), os.Getenv("POD_NAME"); namespace != "" && name != "" {
 		m.Pod = namespace + "/" + name
 	}
-	var errs []error
-	if m.DriverName == "" {
-		errs = append(errs, errors.New("--driver-name is required: the name that the driver's GetPluginInfo returns"))
-	}
-	if m.NodeName == "" {
-		errs = append(errs, errors.New("--node-name is required, or the environment variable NODE_NAME"))
-	}
-	if !strings.HasPrefix(m.KubeletDir, "/") {
-		errs = append(errs, fmt.Errorf("--kubelet-dir=%q must be an absolute path", m.KubeletDir))
-	}
-	if m.Interval < nodemonitor.MinInterval {
-		errs = append(errs, fmt.Errorf("--interval=%v must be at least %v", m.Interval, nodemonitor.MinInterval))
-	}
-	if m.Timeout < nodemonitor.MinInterval {
-		errs = append(errs, fmt.Errorf("--timeout=%v must be at least %v", m.Timeout, nodemonitor.MinInterval))
-	}
+	var errs flagErrors
+	errs.addIf(m.DriverName == "", "--driver-name is required: the name that the driver's GetPluginInfo returns")
+	errs.addIf(m.NodeName == "", "--node-name is required, or the environment variable NODE_NAME")
+	errs.addIf(!strings.HasPrefix(m.KubeletDir, "/"), "--kubelet-dir=%q must be an absolute path", m.KubeletDir)
+	errs.addIf(m.Interval < nodemonitor.MinInterval, "--interval=%v must be at least %v", m.Interval, nodemonitor.MinInterval)
+	errs.addIf(m.Timeout < nodemonitor.MinInterval, "--timeout=%v must be at least %v", m.Timeout, nodemonitor.MinInterval)
 	return errors.Join(errs...)
 }
 
@@ -105,7 +92,7 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 	if err := o.validate(); err != nil {
 		return &UsageError{err}
 	}
-	klog.FromContext(ctx).Info("Starts", "version", version.Get().Version, "driver", o.monitor.DriverName, "node", o.monitor.NodeName)
+	klog.FromContext(ctx).Info("Starting", "version", version.Get().Version, "driver", o.monitor.DriverName, "node", o.monitor.NodeName)
 	registry := metrics.NewKubeRegistry()
 	clients, err := kube.NewClients(ctx, kube.Config{Kubeconfig: o.kubeconfig, UserAgent: "ha-sidecar-node-monitor/" + version.Get().Version})
 	if err != nil {
@@ -125,7 +112,7 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 		return err
 	}
 	defer logs.FlushLogs()
-	group := runner.NewGroup(ctx, closing)
+	group := runner.NewGroup(ctx, shutdownGrace)
 	if o.httpEndpoint != "" {
 		srv, err := httpserver.Listen(group.Context(), o.httpEndpoint)
 		if err != nil {
@@ -133,29 +120,27 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 		}
 		srv.Handle("/healthz", httpserver.Checks(httpserver.Check{Name: "examinations", Do: monitor.Alive}))
 		srv.Handle("/readyz", httpserver.Checks(httpserver.Check{Name: "report", Do: monitor.Ready}, httpserver.Check{Name: "examinations", Do: monitor.Alive}))
-		srv.Handle("/metrics", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
-		}))
+		srv.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 		group.Go("http", srv.Run)
 	}
 	if driver != nil {
 		group.Go("csiclient", func(ctx context.Context) error { return keepConnected(ctx, driver) })
 	}
 	group.Go("node-monitor", monitor.Run)
-	started := time.AfterFunc(startsWithin, func() {
+	started := time.AfterFunc(startupPeriod, func() {
 		if err := dropStartupCode(); err != nil {
-			klog.FromContext(ctx).V(2).Info("Memory was not given back", "err", err)
+			klog.FromContext(ctx).V(2).Info("Failed to release the memory of the startup code", "err", err)
 		}
 	})
 	defer started.Stop()
 	return group.Wait()
 }
 
-// keepConnected keeps the connection to the driver. Without it the volumes are examined all the same.
+// keepConnected maintains the connection to the driver. The volumes are checked even if it fails.
 func keepConnected(ctx context.Context, driver *csiclient.Client) error {
 	if err := driver.Connect(ctx); err != nil {
 		if ctx.Err() == nil {
-			klog.FromContext(ctx).Error(err, "The driver is not asked about its volumes")
+			klog.FromContext(ctx).Error(err, "Failed to connect to the driver; checking volumes without it")
 		}
 		<-ctx.Done()
 		return nil

@@ -1,7 +1,11 @@
 package app
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -10,10 +14,11 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/nodeshare"
 )
 
-// What the sidecars that are replaced take for the one of the two limits that is
-// not given.
+// The upstream sidecars' defaults apply if only one of --kube-api-qps and --kube-api-burst is set.
 const (
 	defaultQPS   = 5
 	defaultBurst = 10
@@ -30,15 +35,12 @@ type Options struct {
 	KubeAPIBurst       int
 	Controllers        []string
 
-	Timeout            time.Duration
-	WorkerThreads      int
-	RetryIntervalStart time.Duration
-	RetryIntervalMax   time.Duration
-	Attacher           AttacherOptions
-	Provisioner        ProvisionerOptions
-	NodeDeployment     NodeDeploymentOptions
-	Capacity           CapacityOptions
-	NodeController     NodeControllerOptions
+	CallOptions
+	Attacher       AttacherOptions
+	Provisioner    ProvisionerOptions
+	NodeDeployment NodeDeploymentOptions
+	Capacity       CapacityOptions
+	NodeController NodeControllerOptions
 
 	Health   HealthOptions
 	Failover FailoverOptions
@@ -51,63 +53,33 @@ type Options struct {
 	DrainTimeout time.Duration
 	Logs         *logsapi.LoggingConfiguration
 
-	// given tells whether a flag was on the command line.
+	// given reports whether a flag was on the command line.
 	given func(flag string) bool
 }
 
-// AttacherOptions override the plain flags for the attacher alone; zero means
-// "as the plain flag says".
-type AttacherOptions struct {
+// CallOptions govern calls to the driver. The provisioner and the attacher can override each of
+// them; 0 inherits the common value.
+type CallOptions struct {
 	Timeout            time.Duration
 	WorkerThreads      int
 	RetryIntervalStart time.Duration
 	RetryIntervalMax   time.Duration
-	DefaultFSType      string
-	ReconcileSync      time.Duration
-	Resync             time.Duration
-	MaxEntries         int
-	DetachOrphans      bool
-	ManualDetachDelay  time.Duration
 }
 
-// HealthOptions configure health.
-type HealthOptions struct {
-	Interval       time.Duration
-	Confirmations  int
-	ConfirmAfter   time.Duration
-	SuspectFor     time.Duration
-	LegacyAbnormal string
-	LeaseGrace     time.Duration
+func (c *CallOptions) inherit(common CallOptions) CallOptions {
+	return CallOptions{
+		Timeout:            cmp.Or(c.Timeout, common.Timeout),
+		WorkerThreads:      cmp.Or(c.WorkerThreads, common.WorkerThreads),
+		RetryIntervalStart: cmp.Or(c.RetryIntervalStart, common.RetryIntervalStart),
+		RetryIntervalMax:   cmp.Or(c.RetryIntervalMax, common.RetryIntervalMax),
+	}
 }
 
-// FailoverOptions configure failover and hacontroller.
-type FailoverOptions struct {
-	Mode            string
-	Fence           string
-	MaxFailingNodes string
-	// Policy holds the rest of what failover decides by.
-	Policy        failover.Policy
-	EvictDeadline time.Duration
-	EvictGraceMax time.Duration
-	OverridePDB   bool
-	// NodeFailure is by what a node counts as failed.
-	NodeFailure string
-}
-
-// What NodeFailure can be.
-const (
-	nodeNotReady = "notready"
-	nodeLease    = "lease"
-)
-
-// LeaderOptions configure the election.
-type LeaderOptions struct {
-	Enabled       bool
-	Namespace     string
-	LeaseDuration time.Duration
-	RenewDeadline time.Duration
-	RetryPeriod   time.Duration
-	Labels        map[string]string
+func (c *CallOptions) addOverrideFlags(fs *pflag.FlagSet, controller string) {
+	fs.DurationVar(&c.Timeout, controller+"-timeout", c.Timeout, "overrides --timeout")
+	fs.IntVar(&c.WorkerThreads, controller+"-worker-threads", c.WorkerThreads, "overrides --worker-threads")
+	fs.DurationVar(&c.RetryIntervalStart, controller+"-retry-interval-start", c.RetryIntervalStart, "overrides --retry-interval-start")
+	fs.DurationVar(&c.RetryIntervalMax, controller+"-retry-interval-max", c.RetryIntervalMax, "overrides --retry-interval-max")
 }
 
 // NewOptions returns the defaults.
@@ -115,9 +87,8 @@ func NewOptions() *Options {
 	policy := failover.DefaultPolicy("")
 	return &Options{
 		CSIAddress: "/run/csi/socket", CSIMaxReceiveBytes: 16 << 20, CSIConnectTimeout: 2 * time.Minute, Controllers: []string{"*"},
-		Timeout: 15 * time.Second, WorkerThreads: 10,
-		RetryIntervalStart: time.Second, RetryIntervalMax: 5 * time.Minute,
-		Attacher: AttacherOptions{ReconcileSync: time.Minute, Resync: 10 * time.Minute},
+		CallOptions: CallOptions{Timeout: 15 * time.Second, WorkerThreads: 10, RetryIntervalStart: time.Second, RetryIntervalMax: 5 * time.Minute},
+		Attacher:    AttacherOptions{ReconcileSync: time.Minute, Resync: 10 * time.Minute},
 		Health: HealthOptions{
 			Interval: 30 * time.Second, Confirmations: 3, ConfirmAfter: 10 * time.Second,
 			SuspectFor: 10 * time.Minute, LegacyAbnormal: string(health.LegacyReport), LeaseGrace: 20 * time.Second,
@@ -129,106 +100,122 @@ func NewOptions() *Options {
 		Leader: LeaderOptions{
 			Enabled: true, LeaseDuration: 15 * time.Second, RenewDeadline: 10 * time.Second, RetryPeriod: 2 * time.Second,
 		},
-		NodeDeployment: defaultNodeDeploymentOptions(), NodeController: NodeControllerOptions{EvictionTimeout: 5 * time.Minute},
-		Provisioner: defaultProvisionerOptions(), Capacity: defaultCapacityOptions(),
-		MetricsPath: "/metrics", DrainTimeout: 20 * time.Second,
+		Provisioner: ProvisionerOptions{
+			ImmediateTopology: true, PreventVolumeModeConversion: true, VolumeNamePrefix: "pvc", VolumeNameUUIDLength: -1,
+			CloningProtectionThreads: 1, SnapshotOrphanSweepInterval: 5 * time.Minute,
+		},
+		Capacity:       CapacityOptions{Threads: capacity.DefaultThreads, PollInterval: capacity.DefaultPollInterval, OwnerLevel: 1},
+		NodeDeployment: NodeDeploymentOptions{ImmediateBinding: true, BaseDelay: nodeshare.DefaultBaseDelay, MaxDelay: nodeshare.DefaultMaxDelay},
+		NodeController: NodeControllerOptions{EvictionTimeout: 5 * time.Minute},
+		MetricsPath:    "/metrics", DrainTimeout: 20 * time.Second,
 		Logs:  logs.NewOptions(),
 		given: func(string) bool { return false },
 	}
 }
 
-// AddFlags registers every flag.
-func (o *Options) AddFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&o.CSIAddress, "csi-address", o.CSIAddress, "path or unix:// URL of the CSI driver's socket")
-	fs.StringVar(&o.CSIAddonsAddress, "csi-addons-address", o.CSIAddonsAddress, "the same for the socket at which the driver serves csi-addons, for --fence=network; empty for --csi-address")
-	fs.IntVar(&o.CSIMaxReceiveBytes, "csi-max-receive-bytes", o.CSIMaxReceiveBytes, "largest reply accepted from the driver, in bytes")
-	fs.DurationVar(&o.CSIConnectTimeout, "csi-connect-timeout", o.CSIConnectTimeout, "how long the driver may take to answer at the start")
-	fs.StringVar(&o.Kubeconfig, "kubeconfig", o.Kubeconfig, "path of a kubeconfig; empty: that of the environment variable KUBECONFIG, else the Pod's ServiceAccount")
-	fs.Float32Var(&o.KubeAPIQPS, "kube-api-qps", o.KubeAPIQPS, fmt.Sprintf("requests per second to the API server; 0: %d with --kube-api-burst, else no limit where the server has priority and fairness, and 50 where not", defaultQPS))
-	fs.IntVar(&o.KubeAPIBurst, "kube-api-burst", o.KubeAPIBurst, fmt.Sprintf("burst of --kube-api-qps; 0: %d", defaultBurst))
-	fs.StringSliceVar(&o.Controllers, "controllers", o.Controllers, "controllers to run: "+controllerNames()+`; "*" is all, "-name" takes one out; or nodecontroller alone, which needs no driver`)
-	fs.DurationVar(&o.Timeout, "timeout", o.Timeout, "deadline of one call to the driver; when it is lowered, --hold-off must be at least the old value until all replicas have the new one")
-	fs.IntVar(&o.WorkerThreads, "worker-threads", o.WorkerThreads, fmt.Sprintf("volumes worked on at once, per lane; the provisioner takes %d unless this flag is given", defaultProvisionerThreads))
-	fs.DurationVar(&o.RetryIntervalStart, "retry-interval-start", o.RetryIntervalStart, "first wait after a failed operation; doubled each time")
-	fs.DurationVar(&o.RetryIntervalMax, "retry-interval-max", o.RetryIntervalMax, "longest wait after a failed operation")
-	fs.StringVar(&o.HTTPEndpoint, "http-endpoint", o.HTTPEndpoint, "address, such as :8080, of /healthz, /livez, /readyz, /metrics and, on the loopback interface, /debug; empty: none")
-	fs.StringVar(&o.MetricsPath, "metrics-path", o.MetricsPath, "path of the metrics")
-	fs.BoolVar(&o.Profiles, "enable-pprof", o.Profiles, "serve profiles of the process at /debug/pprof/ of --http-endpoint, on the loopback interface")
-	fs.DurationVar(&o.DrainTimeout, "drain-timeout", o.DrainTimeout, "how long calls to the driver under way may take to end on SIGTERM; give the Pod 10s more")
-	o.addAttacherFlags(fs)
-	o.addProvisionerFlags(fs)
-	o.addNodeDeploymentFlags(fs)
-	o.addCapacityFlags(fs)
-	o.addNodeControllerFlags(fs)
-	o.given = fs.Changed
-	o.addHealthFlags(fs)
-	o.addFailoverFlags(fs)
-	o.addLeaderFlags(fs)
+// addFlags registers every flag, and returns the groups that --help shows. A flag's help is one
+// short line; details go into hack/flags.sh.
+func (o *Options) addFlags(fs *pflag.FlagSet) (groups []*pflag.FlagSet) {
+	group := func(title string) *pflag.FlagSet {
+		g := pflag.NewFlagSet(title, pflag.ContinueOnError)
+		g.SortFlags = false
+		groups = append(groups, g)
+		return g
+	}
+	o.addMainFlags(group("Main"))
+	for _, row := range controllerTable {
+		if row.addFlags != nil {
+			row.addFlags(o, group(strings.ToUpper(row.name[:1])+row.name[1:]))
+		}
+	}
+	o.addCapacityFlags(group("Storage capacity (provisioner)"))
+	o.addNodeDeploymentFlags(group("Node deployment (provisioner)"))
+	o.addNodeControllerFlags(group("Node controller (--controllers=nodecontroller)"))
+	o.addDriverFlags(group("Driver"))
+	o.addLeaderFlags(group("Leader election"))
+	o.addServerFlags(group("API server and HTTP"))
+	for _, g := range groups {
+		fs.AddFlagSet(g)
+	}
 	o.addUpstreamFlags(fs)
 	logsapi.AddFlags(o.Logs, fs)
+	o.given = fs.Changed
+	return groups
 }
 
-func (o *Options) addAttacherFlags(fs *pflag.FlagSet) {
-	a := &o.Attacher
-	fs.DurationVar(&a.Timeout, "attacher-timeout", a.Timeout, "--timeout for the attacher alone; 0: the same")
-	fs.IntVar(&a.WorkerThreads, "attacher-worker-threads", a.WorkerThreads, "--worker-threads for the attacher alone; 0: the same")
-	fs.DurationVar(&a.RetryIntervalStart, "attacher-retry-interval-start", a.RetryIntervalStart, "--retry-interval-start for the attacher alone; 0: the same")
-	fs.DurationVar(&a.RetryIntervalMax, "attacher-retry-interval-max", a.RetryIntervalMax, "--retry-interval-max for the attacher alone; 0: the same; never more than a minute")
-	fs.DurationVar(&a.ReconcileSync, "reconcile-sync", a.ReconcileSync, "time between two looks at where the driver says that its volumes are published; 0: never")
-	fs.DurationVar(&a.Resync, "resync", a.Resync, "time between two looks at what is attached and should not be, or should be and is not; 0: never")
-	fs.IntVar(&a.MaxEntries, "max-entries", a.MaxEntries, "most entries per page of the driver's lists; 0: no limit")
-	fs.BoolVar(&a.DetachOrphans, "detach-orphans", a.DetachOrphans, "detach volumes of the cluster that the driver lists as published to one of its nodes, for no VolumeAttachment, twice in a row; else they are only told of")
-	fs.DurationVar(&a.ManualDetachDelay, "manual-detach-delay", a.ManualDetachDelay, "for how long at most a volume is not detached whose VolumeAttachment was deleted by hand while a Ready node uses it, so that its pods can be stopped first; 0: it is detached at once, and an event tells of it")
-	fs.StringVar(&a.DefaultFSType, "default-fstype", a.DefaultFSType, "filesystem type of volumes that name none; empty: the driver's own")
+func (o *Options) addMainFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&o.CSIAddress, "csi-address", o.CSIAddress, "path or unix:// URL of the CSI driver's socket")
+	fs.StringVar(&o.Failover.Mode, "failover-mode", o.Failover.Mode, "off, observe (only report) or enforce (move pods)")
+	fs.StringVar(&o.Failover.Fence, "fence", o.Failover.Fence, "how the driver revokes a node's access: none, unpublish or network")
+	fs.StringSliceVar(&o.Controllers, "controllers", o.Controllers, strings.Join(controllerNames(), ", ")+`; "*" is all, "-name" disables one`)
+	fs.StringVar(&o.HTTPEndpoint, "http-endpoint", o.HTTPEndpoint, "address for probes, metrics and debug pages, such as :8080")
 }
 
-func (o *Options) addHealthFlags(fs *pflag.FlagSet) {
-	h := &o.Health
-	fs.DurationVar(&h.Interval, "health-interval", h.Interval, "time between two sweeps over the driver's volumes")
-	fs.IntVar(&h.Confirmations, "health-confirmations", h.Confirmations, "consecutive sweeps that must agree before a verdict is acted on")
-	fs.DurationVar(&h.ConfirmAfter, "health-confirm-after", h.ConfirmAfter, "age that a status stored by the kubelet must reach before it is acted on; a mount that fails counts after 12 times as long")
-	fs.DurationVar(&h.SuspectFor, "suspect-for", h.SuspectFor, "how long a node that failed a volume is held for it, unless the volume recovers there before; doubles up to 1h")
-	fs.StringVar(&h.LegacyAbnormal, "legacy-abnormal", h.LegacyAbnormal, "what VolumeCondition.abnormal of CSI 1.12 and older means: report, or failover")
-	fs.DurationVar(&h.LeaseGrace, "lease-grace", h.LeaseGrace, "how old a node's heartbeat may be, by this process's clock, for its statuses to be believed, and with --node-failure=lease for the node not to count as failed")
+func (o *Options) addDriverFlags(fs *pflag.FlagSet) {
+	fs.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout of a call to the driver; see --hold-off before lowering it")
+	fs.IntVar(&o.WorkerThreads, "worker-threads", o.WorkerThreads, fmt.Sprintf("workers per queue; the provisioner has %d unless this is set", defaultProvisionerThreads))
+	fs.DurationVar(&o.RetryIntervalStart, "retry-interval-start", o.RetryIntervalStart, "first backoff after a failed operation; doubles")
+	fs.DurationVar(&o.RetryIntervalMax, "retry-interval-max", o.RetryIntervalMax, "longest backoff after a failed operation")
+	fs.DurationVar(&o.DrainTimeout, "drain-timeout", o.DrainTimeout, "time for calls in flight after SIGTERM; give the Pod 10s more")
+	fs.StringVar(&o.Attacher.DefaultFSType, "default-fstype", o.Attacher.DefaultFSType, "filesystem type of volumes that specify none; empty: the driver's")
+	fs.IntVar(&o.Attacher.MaxEntries, "max-entries", o.Attacher.MaxEntries, "page size of the driver's lists; 0: no limit")
+	fs.DurationVar(&o.CSIConnectTimeout, "csi-connect-timeout", o.CSIConnectTimeout, "how long to wait for the driver at startup")
+	fs.IntVar(&o.CSIMaxReceiveBytes, "csi-max-receive-bytes", o.CSIMaxReceiveBytes, "largest response accepted from the driver")
+	fs.StringVar(&o.CSIAddonsAddress, "csi-addons-address", o.CSIAddonsAddress, "csi-addons socket for --fence=network; empty: --csi-address")
 }
 
-func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
-	f := &o.Failover
-	fs.StringVar(&f.Mode, "failover-mode", f.Mode, "off; observe: report what would be done; enforce: move pods")
-	fs.StringVar(&f.Fence, "fence", f.Fence, "what counts as a fence: none; unpublish, if ControllerUnpublishVolume of this driver revokes access; network, if the driver serves NetworkFence of csi-addons, by which failed nodes are cut off")
-	fs.StringVar(&f.MaxFailingNodes, "max-failing-nodes", f.MaxFailingNodes, "limit of the circuit breaker: nodes that may fail, and that may be held, at once, as a number or a percentage of the nodes with the driver; never half or more; 100% switches it off")
-	fs.DurationVar(&f.Policy.StormCooldown, "storm-cooldown", f.Policy.StormCooldown, "pause of the open circuit breaker before one pod is moved as a trial; doubled after each failed trial, up to 1h")
-	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "how long nothing is moved after a start or a change of leader, and no call is made that a call of an earlier leader could undo; the latter at least --timeout, and not at all if that one has let its calls end")
-	fs.IntVar(&f.Policy.MovesPerMinute, "moves-per-minute", f.Policy.MovesPerMinute, "limit of pods moved per minute")
-	b := &f.Policy.Backoff
-	fs.IntVar(&b.Free, "workload-free-moves", b.Free, "moves of one workload in a row that are not delayed")
-	fs.DurationVar(&b.Initial, "workload-backoff-initial", b.Initial, "delay of a workload's next move after those; doubled each time")
-	fs.DurationVar(&b.Max, "workload-backoff-max", b.Max, "longest such delay")
-	fs.DurationVar(&f.EvictDeadline, "evict-deadline", f.EvictDeadline, "how long pods on a Ready node may take to go after being asked")
-	fs.DurationVar(&f.EvictGraceMax, "evict-grace-max", f.EvictGraceMax, "upper limit of the grace period that evicted pods get")
-	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "by what a node counts as failed: notready, once Kubernetes gives it up after about 50s, or lease, once it has not renewed its Lease for about 22s; that needs a fence")
-	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "fence and force pods that a PodDisruptionBudget protects, at the deadline")
+func (o *Options) addServerFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&o.Kubeconfig, "kubeconfig", o.Kubeconfig, "path of a kubeconfig; empty: $KUBECONFIG, else the Pod's ServiceAccount")
+	fs.Float32Var(&o.KubeAPIQPS, "kube-api-qps", o.KubeAPIQPS, "requests per second to the API server; 0: automatic")
+	fs.IntVar(&o.KubeAPIBurst, "kube-api-burst", o.KubeAPIBurst, "burst of --kube-api-qps")
+	fs.StringVar(&o.MetricsPath, "metrics-path", o.MetricsPath, "HTTP path of the metrics")
+	fs.BoolVar(&o.Profiles, "enable-pprof", o.Profiles, "serve /debug/pprof/ at --http-endpoint, on the loopback interface")
 }
 
-func (o *Options) addLeaderFlags(fs *pflag.FlagSet) {
-	l := &o.Leader
-	fs.BoolVar(&l.Enabled, "leader-election", l.Enabled, "act only while holding the leases")
-	fs.StringVar(&l.Namespace, "leader-election-namespace", l.Namespace, "namespace of the leases and of the provisioner's journal; empty: the Pod's own")
-	fs.DurationVar(&l.LeaseDuration, "leader-election-lease-duration", l.LeaseDuration, "how long others wait for a lease that is not renewed")
-	fs.DurationVar(&l.RenewDeadline, "leader-election-renew-deadline", l.RenewDeadline, "how long the leader acts without having renewed")
-	fs.DurationVar(&l.RetryPeriod, "leader-election-retry-period", l.RetryPeriod, "time between two attempts to take or renew a lease")
-	fs.Var(labelList{&l.Labels}, "leader-election-labels", "labels of the leases")
+func (o *Options) rateLimit() (qps float32, burst int) {
+	return completeRateLimit(o.KubeAPIQPS, o.KubeAPIBurst, defaultQPS, defaultBurst)
 }
 
-// limit is that of requests to the API server; zero both: none.
-func (o *Options) limit() (qps float32, burst int) {
-	return whole(o.KubeAPIQPS, o.KubeAPIBurst, defaultQPS, defaultBurst)
-}
-
-// whole completes a limit of which one half may be missing; zero both: no limit.
-func whole(qps float32, burst int, otherQPS float32, otherBurst int) (float32, int) {
+// completeRateLimit fills in the missing half of a rate limit. If both are 0, they stay 0.
+func completeRateLimit(qps float32, burst int, fallbackQPS float32, fallbackBurst int) (float32, int) {
 	if qps == 0 && burst == 0 {
 		return 0, 0
 	}
-	return pick(qps, otherQPS), pick(burst, otherBurst)
+	return cmp.Or(qps, fallbackQPS), cmp.Or(burst, fallbackBurst)
+}
+
+// mapFlag is a flag of the form key=value,key=value.
+type mapFlag struct {
+	pairs *map[string]string
+	// separators may stand between key and value. The upstream sidecars write labels as key:value.
+	separators string
+	syntax     string
+}
+
+// Type implements pflag.Value.
+func (f mapFlag) Type() string { return f.syntax }
+
+// String implements pflag.Value.
+func (f mapFlag) String() string {
+	var items []string
+	for _, key := range slices.Sorted(maps.Keys(*f.pairs)) {
+		items = append(items, key+"="+(*f.pairs)[key])
+	}
+	return strings.Join(items, ",")
+}
+
+// Set adds pairs. It ignores spaces around a pair and empty pairs, which charts often render.
+func (f mapFlag) Set(text string) error {
+	if *f.pairs == nil {
+		*f.pairs = map[string]string{}
+	}
+	for item := range strings.SplitSeq(text, ",") {
+		item = strings.TrimSpace(item)
+		if i := strings.IndexAny(item, f.separators); i >= 0 {
+			(*f.pairs)[item[:i]] = item[i+1:]
+		} else if item != "" {
+			return fmt.Errorf("%q has no value: write key=value", item)
+		}
+	}
+	return nil
 }

@@ -1,17 +1,19 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
+	"net/http"
 	"strings"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/tools/cache"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
@@ -24,24 +26,78 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// provisioning is the provisioner with what runs beside it.
-type provisioning struct {
-	controller *provisioner.ProvisionController
-	journal    *journal.Journal
-	// begun tells which volumes were begun.
-	begun *csiprovisioner.Provisioner
-	// beside run for as long as the controller does.
-	beside []func(context.Context) error
+// ProvisionerOptions configure the provisioner. Names and defaults are external-provisioner's.
+type ProvisionerOptions struct {
+	CallOptions
+	DefaultFSType string
+
+	StrictTopology              bool
+	ImmediateTopology           bool
+	ExtraCreateMetadata         bool
+	ControllerPublishReadOnly   bool
+	PreventVolumeModeConversion bool
+	VolumeNamePrefix            string
+	VolumeNameUUIDLength        int
+	CloningProtectionThreads    int
+	SnapshotOrphanSweepInterval time.Duration
 }
 
-// run ends when the controller has, or when one of the others cannot go on. The
-// journal is the last to stop: what has ended is still written down.
+func (o *Options) addProvisionerFlags(fs *pflag.FlagSet) {
+	p := &o.Provisioner
+	fs.BoolVar(&p.StrictTopology, "strict-topology", p.StrictTopology, "with delayed binding, allow only the selected node's topology")
+	fs.BoolVar(&p.ImmediateTopology, "immediate-topology", p.ImmediateTopology, "with immediate binding, send the cluster's topology to the driver")
+	fs.BoolVar(&p.ExtraCreateMetadata, "extra-create-metadata", p.ExtraCreateMetadata, "add the claim's and PersistentVolume's names to the parameters")
+	fs.BoolVar(&p.ControllerPublishReadOnly, "controller-publish-readonly", p.ControllerPublishReadOnly, "mark PersistentVolumes with only ReadOnlyMany as read-only")
+	fs.BoolVar(&p.PreventVolumeModeConversion, "prevent-volume-mode-conversion", p.PreventVolumeModeConversion, "require a claim to have its snapshot's volume mode")
+	fs.StringVar(&p.VolumeNamePrefix, "volume-name-prefix", p.VolumeNamePrefix, "prefix of volume names; never change it while claims are pending")
+	fs.IntVar(&p.VolumeNameUUIDLength, "volume-name-uuid-length", p.VolumeNameUUIDLength, "digits of the claim's UID in volume names: 8 to 32, or -1 for all")
+	fs.IntVar(&p.CloningProtectionThreads, "cloning-protection-threads", p.CloningProtectionThreads, "workers for the finalizers of data sources")
+	fs.DurationVar(&p.SnapshotOrphanSweepInterval, "snapshot-orphan-sweep-interval", p.SnapshotOrphanSweepInterval, "time between sweeps for leftover VolumeSnapshot finalizers; 0: never")
+	fs.StringVar(&p.DefaultFSType, "provisioner-default-fstype", p.DefaultFSType, "overrides --default-fstype")
+	p.addOverrideFlags(fs, controllerProvisioner)
+}
+
+func (o *Options) validateProvisioner(errs *flagErrors) {
+	p := o.Provisioner
+	o.validateOverrides(errs, controllerProvisioner, p.CallOptions)
+	notNegative(errs, "snapshot-orphan-sweep-interval", p.SnapshotOrphanSweepInterval)
+	positive(errs, "cloning-protection-threads", p.CloningProtectionThreads)
+	errs.addFirst(validation.IsDNS1123Subdomain(p.VolumeNamePrefix+"-0"), "--volume-name-prefix=%s: cannot begin the name of a PersistentVolume", p.VolumeNamePrefix)
+	n := p.VolumeNameUUIDLength
+	errs.addIf(n != -1 && (n < 8 || n > 32), "--volume-name-uuid-length=%d: use 8 to 32, or -1 for the whole UID: with fewer digits two claims could get the same volume", n)
+	o.validateCapacity(errs)
+	o.validateNodeDeployment(errs)
+}
+
+// defaultProvisionerThreads is external-provisioner's default.
+const defaultProvisionerThreads = 100
+
+func (o *Options) provisionerCalls() CallOptions {
+	common := o.CallOptions
+	if !o.given("worker-threads") {
+		common.WorkerThreads = defaultProvisionerThreads
+	}
+	return o.Provisioner.inherit(common)
+}
+
+// provisioning is the provision controller with its supporting components.
+type provisioning struct {
+	controller *provisioner.ProvisionController
+	csi        *csiprovisioner.Provisioner
+	journal    *journal.Journal
+	protection *source.Protection
+	capacity   *capacity.Controller // nil if disabled
+}
+
+// run returns when the controller stops or a component fails. The components outlive the
+// controller's drain, so that the journal records the last results.
 func (p *provisioning) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	lasting, stop := context.WithCancel(ctx)
-	group.Go(func() error { return p.journal.Run(lasting) })
-	for _, run := range p.beside {
-		group.Go(func() error { return run(lasting) })
+	supporting, stop := context.WithCancel(ctx)
+	group.Go(func() error { return p.journal.Run(supporting) })
+	group.Go(func() error { return p.protection.Run(supporting) })
+	if p.capacity != nil {
+		group.Go(func() error { return p.capacity.Run(supporting) })
 	}
 	group.Go(func() error {
 		defer stop()
@@ -50,64 +106,57 @@ func (p *provisioning) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// newProvisioner makes the provisioner and its parts.
-func newProvisioner(ctx context.Context, d deps, c *controllers) (*provisioning, error) {
-	o := &d.opts.Provisioner
-	retryStart, retryMax := pick(o.RetryIntervalStart, d.opts.RetryIntervalStart), pick(o.RetryIntervalMax, d.opts.RetryIntervalMax)
-	csiProvisioner, err := newCSIProvisioner(ctx, d)
+// refreshCapacity is called when a volume was created or deleted.
+func (p *provisioning) refreshCapacity(pv *v1.PersistentVolume) {
+	if p.capacity != nil {
+		p.capacity.Refresh(pv.Spec.StorageClassName, pv.Spec.NodeAffinity)
+	}
+}
+
+func buildProvisioner(ctx context.Context, d deps, c *controllers) ([]task, error) {
+	o, calls := &d.opts.Provisioner, d.opts.provisionerCalls()
+	p := &provisioning{}
+	scope, err := newScope(d, p)
 	if err != nil {
 		return nil, err
 	}
-	parts := &provisioning{journal: csiProvisioner.journal, begun: csiProvisioner.Provisioner, beside: csiProvisioner.beside}
+	if err := p.buildComponents(ctx, d, scope); err != nil {
+		return nil, err
+	}
 	options := []provisioner.Option{
 		provisioner.WithInformerFactory(d.shared),
-		provisioner.WithEventRecorder(events.Aside(d.recorder, d.news, provisioner.ReasonProvisioned)),
+		provisioner.WithEventRecorder(events.Route(d.recorder, d.bulkEvents, provisioner.ReasonProvisioned)),
 		provisioner.WithRegistry(d.registry),
-		provisioner.WithWorkers(d.opts.provisionerWorkers()),
-		provisioner.WithTimeout(d.opts.provisionerTimeout()),
-		provisioner.WithRetryInterval(retryStart, retryMax),
+		provisioner.WithWorkers(calls.WorkerThreads),
+		provisioner.WithTimeout(calls.Timeout),
+		provisioner.WithRetryInterval(calls.RetryIntervalStart, calls.RetryIntervalMax),
 		provisioner.WithoutRetryLimit(),
-		provisioner.WithAdditionalNames(csiProvisioner.AdditionalNames()...),
-		provisioner.WithTranslation(csiProvisioner.CSIVolume),
-		provisioner.WithSynced(csiProvisioner.synced),
-		provisioner.WithOnChange(refreshed(csiProvisioner.capacity)),
+		provisioner.WithAdditionalNames(p.csi.AdditionalNames()...),
+		provisioner.WithTranslation(p.csi.CSIVolume),
+		provisioner.WithSynced(scope.segments.HasSynced),
+		provisioner.WithOnChange(p.refreshCapacity),
 		provisioner.WithVolumeName(volumeNamer(o.VolumeNamePrefix, o.VolumeNameUUIDLength)),
 	}
-	if d.made.attachable {
-		var holds func(volume.Handle) bool
-		if c.attacher != nil {
-			holds = c.attacher.Holds
-		}
-		options = append(options, provisioner.WithVolumeAttachments(holds))
+	if d.builtFor.attachable {
+		// The attacher is built later, but before anything runs.
+		mayBeAttached := func(h volume.Handle) bool { return c.attacher != nil && c.attacher.Holds(h) }
+		options = append(options, provisioner.WithVolumeAttachments(mayBeAttached))
 	}
-	parts.controller = provisioner.NewProvisionController(d.clients.Work, 0, d.driver.Name(), csiProvisioner.Provisioner, "", true, 0, options...)
-	return parts, nil
+	p.controller = provisioner.NewProvisionController(d.clients.Work, 0, d.driver.Name(), p.csi, "", true, 0, options...)
+	c.provisioner = p
+	return []task{{name: controllerProvisioner, run: p.run, drain: p.controller.Drain}}, nil
 }
 
-// csiParts is the CSI provisioner with the parts that run beside it.
-type csiParts struct {
-	*csiprovisioner.Provisioner
-	journal  *journal.Journal
-	capacity *capacity.Controller
-	beside   []func(context.Context) error
-	// synced reports whether it is known where volumes can be.
-	synced cache.InformerSynced
-}
-
-func newCSIProvisioner(ctx context.Context, d deps) (*csiParts, error) {
-	o := &d.opts.Provisioner
-	timeout := d.opts.provisionerTimeout()
-	parts := &csiParts{}
-	local, err := newLocality(d, parts)
-	if err != nil {
-		return nil, err
-	}
-	parts.synced = local.segments.HasSynced
-	if parts.journal, err = journal.New(journal.Config{
-		Client: d.clients.Work, Namespace: d.namespace, Name: local.journal, Timeout: timeout, Outlast: timeout,
-		Found: func(ctx context.Context, records map[string]string) { parts.Found(ctx, records) },
+// buildComponents creates everything but the controller. p.csi comes last, so the others reach it
+// through closures.
+func (p *provisioning) buildComponents(ctx context.Context, d deps, scope *scope) (err error) {
+	o, calls := &d.opts.Provisioner, d.opts.provisionerCalls()
+	timeout := calls.Timeout
+	if p.journal, err = journal.New(journal.Config{
+		Client: d.clients.Work, Namespace: d.namespace, Name: scope.journal, Timeout: timeout, Outlast: timeout,
+		Found: func(ctx context.Context, records map[string]string) { p.csi.Found(ctx, records) },
 	}); err != nil {
-		return nil, err
+		return err
 	}
 	can := func(t csi.ControllerServiceCapability_RPC_Type) func() bool {
 		return func() bool { return d.driver.Capabilities().Has(t) }
@@ -117,41 +166,37 @@ func newCSIProvisioner(ctx context.Context, d deps) (*csiParts, error) {
 		CanSnapshot: can(csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT), CanClone: can(csi.ControllerServiceCapability_RPC_CLONE_VOLUME),
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	protection, err := source.NewProtection(source.ProtectionConfig{
+	p.protection, err = source.NewProtection(source.ProtectionConfig{
 		DriverName: d.driver.Name(), Dynamic: d.clients.Dynamic, Timeout: timeout,
 		Claims: d.shared.Core().V1().PersistentVolumeClaims(), Volumes: d.shared.Core().V1().PersistentVolumes(),
-		InUse: func(ref source.Ref) bool { return parts.Needs(ref) }, Elsewhere: local.elsewhere, Near: local.owns,
+		InUse: func(ref source.Ref) bool { return p.csi.Needs(ref) }, Elsewhere: scope.elsewhere, Near: scope.owns,
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, Threads: o.CloningProtectionThreads, SweepInterval: o.SnapshotOrphanSweepInterval,
-		RetryIntervalStart: pick(o.RetryIntervalStart, d.opts.RetryIntervalStart), RetryIntervalMax: pick(o.RetryIntervalMax, d.opts.RetryIntervalMax),
+		RetryIntervalStart: calls.RetryIntervalStart, RetryIntervalMax: calls.RetryIntervalMax,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	parts.beside = append(parts.beside, protection.Run)
-	if parts.capacity, err = newCapacity(ctx, d, local.segments, local.managedBy); err != nil {
-		return nil, err
+	if p.capacity, err = newCapacity(ctx, d, scope.segments, scope.managedBy); err != nil {
+		return err
 	}
-	if parts.capacity != nil {
-		parts.beside = append(parts.beside, parts.capacity.Run)
-	}
-	parts.Provisioner, err = csiprovisioner.New(csiprovisioner.Config{
+	p.csi, err = csiprovisioner.New(csiprovisioner.Config{
 		DriverName: d.driver.Name(), Driver: d.guarded(), Client: d.clients.Work, Recorder: d.recorder,
 		Capabilities: func() csiprovisioner.Capabilities { return d.opts.provisionCapabilities(d.driver.Capabilities()) },
 		Classes:      d.shared.Storage().V1().StorageClasses().Lister(), Volumes: d.shared.Core().V1().PersistentVolumes().Lister(),
-		Journal: parts.journal, Topology: local.requirements, Sources: sources, Protection: protection,
+		Journal: p.journal, Topology: scope.requirements, Sources: sources, Protection: p.protection,
 		Registry: d.registry, Timeout: timeout, HoldOff: max(timeout, d.opts.Failover.Policy.HoldOff),
-		GiveUpAfter:         giveUpAfter * pick(o.RetryIntervalMax, d.opts.RetryIntervalMax),
-		DefaultFSType:       pick(o.DefaultFSType, d.opts.Attacher.DefaultFSType),
+		GiveUpAfter:         giveUpAfter * calls.RetryIntervalMax,
+		DefaultFSType:       cmp.Or(o.DefaultFSType, d.opts.Attacher.DefaultFSType),
 		ExtraCreateMetadata: o.ExtraCreateMetadata, PublishReadOnly: o.ControllerPublishReadOnly,
-		Identity: identity(d), Share: local.share, Owns: local.owns, Mine: local.mine,
+		Identity: identity(d), Share: scope.share, Owns: scope.owns, Mine: scope.mine,
 	})
-	return parts, err
+	return err
 }
 
-// giveUpAfter is for how many of the longest pauses between two attempts a driver is asked
-// about the volume of a claim that is gone, while it answers and does not tell.
+// giveUpAfter is how long, in multiples of --retry-interval-max, the volume of a deleted claim is
+// retried while the driver responds but the result stays uncertain.
 const giveUpAfter = 6
 
 // identity is written into each volume; the form is external-provisioner's.
@@ -159,13 +204,12 @@ func identity(d deps) string {
 	return fmt.Sprintf("%d-%d-%s", d.started.UnixMilli(), rand.IntN(10000), d.driver.Name())
 }
 
-// journalName is what the ConfigMaps of the journal are called, but for a number.
+// journalName is the name prefix of the journal's ConfigMaps.
 func journalName(driver string) string {
 	return leader.SanitizeName("ha-sidecar-journal-" + strings.ToLower(driver))
 }
 
-// volumeNamer names PersistentVolumes, and their volumes, after their claims.
-// length < 0: the whole UID.
+// volumeNamer names a volume after its claim's UID. A negative length keeps the whole UID.
 func volumeNamer(prefix string, length int) func(*v1.PersistentVolumeClaim) string {
 	return func(claim *v1.PersistentVolumeClaim) string {
 		uid := string(claim.UID)
@@ -177,7 +221,7 @@ func volumeNamer(prefix string, length int) func(*v1.PersistentVolumeClaim) stri
 	}
 }
 
-// provisionCapabilities picks what shapes a create request.
+// provisionCapabilities selects the capabilities that the provisioner needs.
 func (o *Options) provisionCapabilities(caps csiclient.Capabilities) csiprovisioner.Capabilities {
 	return csiprovisioner.Capabilities{
 		CreateDelete:          caps.Has(csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME),
@@ -188,26 +232,46 @@ func (o *Options) provisionCapabilities(caps csiclient.Capabilities) csiprovisio
 	}
 }
 
-// gate is a feature gate of external-provisioner that is on unless it was
-// switched off.
-func (u UpstreamOptions) gate(name string) bool {
-	on, err := strconv.ParseBool(u.FeatureGates[name])
-	return err != nil || on
+// maxListed limits each list of the provisioner's page to its oldest entries. After an outage there may
+// be thousands.
+const maxListed = 200
+
+// provisionerPage shows the provisioner's unfinished operations. It omits requests and parameters,
+// which may contain secrets.
+type provisionerPage struct {
+	Journal journal.Status `json:"journal"`
+	// Begun are the records of the journal.
+	Begun        []csiprovisioner.Progress `json:"begun"`
+	BegunLeftOut int                       `json:"begunLeftOut,omitempty"`
+	// Pending are the claims in progress, including deleted ones.
+	Pending        []provisioner.Pending `json:"pending"`
+	PendingLeftOut int                   `json:"pendingLeftOut,omitempty"`
 }
 
-// defaultProvisionerThreads is external-provisioner's default.
-const defaultProvisionerThreads = 100
-
-// provisionerWorkers is how many claims, and volumes, are worked on at once.
-func (o *Options) provisionerWorkers() int {
-	common := defaultProvisionerThreads
-	if o.given("worker-threads") {
-		common = o.WorkerThreads
+// showProvisioner shows all claims, or with ?claim=NAMESPACE/NAME only that one.
+func showProvisioner(c *controllers, r *http.Request) (any, error) {
+	p := c.provisioner
+	if p == nil {
+		return nil, errDisabled
 	}
-	return pick(o.Provisioner.WorkerThreads, common)
+	claim := r.URL.Query().Get("claim")
+	page := provisionerPage{Journal: p.journal.Status()}
+	page.Begun, page.BegunLeftOut = atMost(p.csi.Progress(), func(b csiprovisioner.Progress) bool { return claim == "" || b.Claim == claim })
+	page.Pending, page.PendingLeftOut = atMost(p.controller.Pending(), func(b provisioner.Pending) bool { return claim == "" || b.Claim == claim })
+	return page, nil
 }
 
-// provisionerTimeout bounds a call of the provisioner.
-func (o *Options) provisionerTimeout() time.Duration {
-	return pick(o.Provisioner.Timeout, o.Timeout)
+// atMost returns the first maxListed wanted elements, and how many more there are.
+func atMost[T any](all []T, wanted func(T) bool) (kept []T, leftOut int) {
+	kept = []T{}
+	for _, one := range all {
+		switch {
+		case !wanted(one):
+		case len(kept) < maxListed:
+			kept = append(kept, one)
+		default:
+			leftOut++
+		}
+	}
+	return kept, leftOut
 }

@@ -9,24 +9,18 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	dynamicfake "k8s.io/client-go/dynamic/fake"
-	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/tools/record"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
-// TestInTreeVolumeOfAnotherPersistentVolume: a disk was taken over from its in-tree
-// PersistentVolume by hand, and is not deleted with that.
+// A disk that was moved by hand to a CSI PersistentVolume is not deleted with its old in-tree one.
 func TestInTreeVolumeOfAnotherPersistentVolume(t *testing.T) {
 	driver := csiclienttest.New(t)
 	driver.SetName("ebs.csi.aws.com")
 	driver.SetCapabilities(csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME)
 	driver.Start()
-	client := connected(t, driver)
 	old := &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: "old", UID: "old", Annotations: map[string]string{
 			provisioner.AnnotationProvisionedBy: "kubernetes.io/aws-ebs", provisioner.AnnotationClaimed: time.Time{}.Format(time.RFC3339),
@@ -39,34 +33,29 @@ func TestInTreeVolumeOfAnotherPersistentVolume(t *testing.T) {
 		},
 		Status: v1.PersistentVolumeStatus{Phase: v1.VolumeReleased},
 	}
-	taken := &v1.PersistentVolume{
+	successor := &v1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: "new", UID: "new"},
 		Spec: v1.PersistentVolumeSpec{PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimRetain, PersistentVolumeSource: v1.PersistentVolumeSource{
 			CSI: &v1.CSIPersistentVolumeSource{Driver: "ebs.csi.aws.com", VolumeHandle: "vol-1"},
 		}},
 		Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound},
 	}
-	work, events := fake.NewClientset(old, taken), record.NewFakeRecorder(100)
-	d := deps{
-		opts: parse(t), driver: client, clients: &kube.Clients{Work: work, Dynamic: dynamicfake.NewSimpleDynamicClient(runtime.NewScheme())},
-		shared: kube.NewInformers(work), recorder: events, leader: leads(true), namespace: "csi",
-		made: kindOf(client, parse(t)),
-	}
-	p, err := newProvisioner(t.Context(), d, &controllers{})
-	if err != nil {
+	d, c := newDeps(t, driver, parse(t), old, successor), &controllers{}
+	events := d.recorder.(*record.FakeRecorder)
+	if _, err := buildProvisioner(t.Context(), d, c); err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	d.shared.Start(ctx.Done())
 	ended := make(chan error, 1)
-	go func() { ended <- p.controller.RunContext(ctx) }()
+	go func() { ended <- c.provisioner.controller.RunContext(ctx) }()
 	select {
 	case event := <-events.Events:
 		if !strings.Contains(event, "PersistentVolume new stands for it too") {
 			t.Error(event)
 		}
 	case <-time.After(30 * time.Second):
-		t.Error("nothing is told of the volume")
+		t.Error("no event about the volume")
 	}
 	stop()
 	if err := <-ended; err != nil {
@@ -75,5 +64,55 @@ func TestInTreeVolumeOfAnotherPersistentVolume(t *testing.T) {
 	d.shared.Shutdown()
 	if n := len(driver.Requests("DeleteVolume")); n != 0 {
 		t.Errorf("the volume was deleted %d times", n)
+	}
+}
+
+// The provisioner keeps external-provisioner's default unless a flag is set.
+func TestProvisionerThreads(t *testing.T) {
+	for args, want := range map[string]int{
+		"":                                100,
+		"--worker-threads=7":              7,
+		"--worker-threads=10":             10,
+		"--provisioner-worker-threads=20": 20,
+		"--worker-threads=7 --provisioner-worker-threads=20": 20,
+	} {
+		o, _, err := parseAll(t, strings.Fields(args)...)
+		if err != nil || o.provisionerCalls().WorkerThreads != want {
+			t.Errorf("%q: %d threads, %v; want %d", args, o.provisionerCalls().WorkerThreads, err, want)
+		}
+	}
+}
+
+func TestVolumeNames(t *testing.T) {
+	claim := &v1.PersistentVolumeClaim{}
+	claim.UID = "0a1b2c3d-4e5f-6071-8293-a4b5c6d7e8f9"
+	for _, c := range []struct {
+		prefix string
+		length int
+		want   string
+	}{
+		{"pvc", -1, "pvc-0a1b2c3d-4e5f-6071-8293-a4b5c6d7e8f9"},
+		{"vol", 12, "vol-0a1b2c3d4e5f"},
+		{"vol", 32, "vol-0a1b2c3d4e5f60718293a4b5c6d7e8f9"},
+	} {
+		if got := volumeNamer(c.prefix, c.length)(claim); got != c.want {
+			t.Errorf("%s, %d: %s, want %s", c.prefix, c.length, got, c.want)
+		}
+	}
+}
+
+func TestListsOfThePageAreBounded(t *testing.T) {
+	for _, c := range []struct{ n, kept, leftOut int }{{0, 0, 0}, {2, 1, 0}, {2 * maxListed, maxListed, 0}, {2*maxListed + 7, maxListed, 3}} {
+		var all []int
+		for i := range c.n {
+			all = append(all, i)
+		}
+		kept, leftOut := atMost(all, func(i int) bool { return i%2 == 1 })
+		if kept == nil || len(kept) != c.kept || leftOut != c.leftOut {
+			t.Errorf("of %d: %d kept, %d left out; want %+v", c.n, len(kept), leftOut, c)
+		}
+		if len(kept) > 0 && (kept[0] != 1 || kept[len(kept)-1] != 2*len(kept)-1) {
+			t.Errorf("kept are %v", kept)
+		}
 	}
 }

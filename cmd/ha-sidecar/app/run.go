@@ -1,16 +1,15 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-base/metrics"
 	"k8s.io/klog/v2"
@@ -19,7 +18,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/telemetry"
 	"github.com/ha-sidecar/ha-sidecar/internal/version"
@@ -27,14 +25,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 )
 
-// Run is the whole life of the process: serve health, connect to the driver,
-// warm the caches, wait for the leases, run the controllers.
+// Run serves HTTP, connects to the driver, syncs the caches, acquires the leases and runs the
+// controllers.
 //
-// When ctx ends, on SIGTERM, nothing new is begun. Calls to the driver that are
-// under way may end, and their results are written, for as long as
-// --drain-timeout; then the leases are released, and Run returns nil. If calls
-// outlast the drain, Run returns an error and the leases are not released: the
-// next leader waits until they run out. A lost lease breaks everything off.
+// When ctx ends, no new work starts. Calls in flight get --drain-timeout to finish and have their
+// results written; then Run releases the leases and returns nil. If calls outlast the drain, Run
+// returns an error and leaves the leases to expire. Losing a lease cancels everything at once.
 func Run(ctx context.Context, opts *Options) error {
 	enabled, err := opts.enabled()
 	if err != nil {
@@ -47,13 +43,12 @@ func Run(ctx context.Context, opts *Options) error {
 	if err != nil {
 		return err
 	}
-	klog.FromContext(ctx).Info("Starts", "version", version.Get().Version, "controllers", enabled,
+	klog.FromContext(ctx).Info("Starting", "version", version.Get().Version, "controllers", enabled,
 		"failoverMode", opts.Failover.Mode, "fence", opts.Failover.Fence)
-	p := &process{opts: opts, enabled: enabled, registry: metrics.NewKubeRegistry(), elect: &election{}, started: time.Now(), node: node}
-	p.debug.elect = p.elect
-	p.calls = newCallMetrics()
+	p := newProcess(opts)
+	p.enabled, p.node = enabled, node
 	if p.driver, err = csiclient.New(csiclient.Config{
-		Address: opts.CSIAddress, Timeout: max(opts.Timeout, opts.provisionerTimeout(), pick(opts.Attacher.Timeout, opts.Timeout)), MaxReceiveBytes: opts.CSIMaxReceiveBytes,
+		Address: opts.CSIAddress, Timeout: max(opts.Timeout, opts.provisionerCalls().Timeout, opts.attacherCalls().Timeout), MaxReceiveBytes: opts.CSIMaxReceiveBytes,
 		ListEntries: opts.Attacher.MaxEntries, NetworkFence: opts.Failover.Fence == string(failover.FenceNetwork), AddonsAddress: opts.CSIAddonsAddress,
 		Metrics: p.calls, Registry: p.registry, Clock: clock.RealClock{},
 	}); err != nil {
@@ -66,7 +61,7 @@ func Run(ctx context.Context, opts *Options) error {
 	}
 	defer endTraces()
 
-	group := runner.NewGroup(ctx, opts.DrainTimeout+closing)
+	group := runner.NewGroup(ctx, opts.DrainTimeout+shutdownGrace)
 	if err := p.serve(group,
 		httpserver.Check{Name: "driver", Do: p.driver.Ready},
 		httpserver.Check{Name: "caches", Do: p.caches.ready}); err != nil {
@@ -77,7 +72,7 @@ func Run(ctx context.Context, opts *Options) error {
 	return group.Wait()
 }
 
-// process is what Run has made so far.
+// process is the state that Run builds up.
 type process struct {
 	opts     *Options
 	enabled  []string
@@ -89,14 +84,20 @@ type process struct {
 	debug    debug
 	tracer   trace.Tracer
 	started  time.Time
-	// node is the one that is provisioned for; empty: the whole cluster.
+	// node is empty without --node-deployment.
 	node string
-	// namespace is where leases and journal are; empty: not known.
+	// namespace holds the leases and the journal. It may be empty if neither is used.
 	namespace string
 }
 
-// trace begins to export traces where the environment names a collector. The
-// returned function sends what is left of them.
+func newProcess(opts *Options) *process {
+	p := &process{opts: opts, registry: metrics.NewKubeRegistry(), calls: newCallMetrics(), elect: &election{}, started: time.Now()}
+	p.debug.elect = p.elect
+	return p
+}
+
+// trace starts exporting traces if the environment names a collector. The returned function flushes
+// them.
 func (p *process) trace(ctx context.Context) (end func(), err error) {
 	provider, shutdown, err := telemetry.Tracing(ctx, "ha-sidecar", version.Get().Version)
 	if err != nil {
@@ -104,7 +105,7 @@ func (p *process) trace(ctx context.Context) (end func(), err error) {
 	}
 	p.tracer = provider.Tracer("github.com/ha-sidecar/ha-sidecar")
 	return func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closing/2)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace/2)
 		defer cancel()
 		if err := shutdown(ctx); err != nil {
 			klog.FromContext(ctx).Error(err, "Failed to send the last traces")
@@ -112,70 +113,72 @@ func (p *process) trace(ctx context.Context) (end func(), err error) {
 	}, nil
 }
 
-// main goes from the driver to the controllers.
+// main connects to the driver and the API server, then builds and runs the controllers.
 func (p *process) main(ctx context.Context) error {
 	if err := p.connect(ctx); err != nil {
 		return err
 	}
 	p.calls.SetDriverName(p.driver.Name())
-	p.reportLimits(ctx)
+	p.logLimitations(ctx)
 	node, err := p.findNode(ctx)
 	if err != nil {
 		return err
 	}
-	clients, err := p.newClients(ctx)
+	clients, err := p.connectAPI(ctx, leaseNames(p.driver.Name(), p.enabled))
 	if err != nil {
 		return err
 	}
-	if err := p.findNamespace(); err != nil {
-		return err
-	}
-	if err := p.prepareElection(clients, leaseNames(p.driver.Name(), p.enabled)); err != nil {
-		return err
-	}
-	// Events of the drain are told too.
+	// The recorders outlive ctx, for the events of the drain.
 	recorder := events.New(context.WithoutCancel(ctx), clients.Events, "ha-sidecar "+p.driver.Name())
 	defer recorder.Shutdown()
-	news := events.New(context.WithoutCancel(ctx), clients.News, "ha-sidecar "+p.driver.Name())
-	defer news.Shutdown()
+	bulkEvents := events.New(context.WithoutCancel(ctx), clients.BulkEvents, "ha-sidecar "+p.driver.Name())
+	defer bulkEvents.Shutdown()
 
 	shared := kube.NewInformers(clients.Work)
 	leases, err := kube.NewLeaseInformer(clients.Heartbeats)
 	if err != nil {
 		return err
 	}
-	made := kindOf(p.driver, p.opts)
-	built, parts, err := build(ctx, deps{
+	builtFor := featuresOf(p.driver, p.opts)
+	built, tasks, err := build(ctx, deps{
 		opts: p.opts, driver: p.driver, clients: clients, shared: shared, leases: leases,
-		recorder: recorder, news: news, registry: p.registry, leader: p.elect, tracer: p.tracer,
-		namespace: p.namespace, started: p.started, node: node, made: made,
+		recorder: recorder, bulkEvents: bulkEvents, registry: p.registry, leader: p.elect, tracer: p.tracer,
+		namespace: p.namespace, started: p.started, node: node, builtFor: builtFor,
 	}, p.enabled)
 	if err != nil {
 		return err
 	}
 	p.debug.built.Store(built)
-	group := runner.NewGroup(ctx, 0) // Run's group has the bound
+	group := runner.NewGroup(ctx, 0) // Run's group has the timeout
 	group.Go("csiclient", p.driver.Run)
-	group.Go("driver", func(ctx context.Context) error { return awaitOtherKind(ctx, p.driver, p.opts, made) })
+	group.Go("driver", func(ctx context.Context) error { return watchFeatures(ctx, p.driver, p.opts, builtFor) })
 	group.Go("informers", func(ctx context.Context) error { return p.caches.run(ctx, shared, p.heartbeats(leases)) })
-	group.Go("leader", func(ctx context.Context) error { return p.lead(ctx, parts) })
+	group.Go("leader", func(ctx context.Context) error { return p.lead(ctx, tasks) })
 	return group.Wait()
 }
 
-// newClients connects to the API server.
-func (p *process) newClients(ctx context.Context) (*kube.Clients, error) {
-	qps, burst := p.opts.limit()
-	capacityQPS, capacityBurst := p.opts.Capacity.limit()
-	return kube.NewClients(ctx, kube.Config{
+// connectAPI creates the API clients and prepares the election for the given leases.
+func (p *process) connectAPI(ctx context.Context, leases []string) (*kube.Clients, error) {
+	qps, burst := p.opts.rateLimit()
+	capacityQPS, capacityBurst := p.opts.Capacity.rateLimit()
+	clients, err := kube.NewClients(ctx, kube.Config{
 		Kubeconfig: p.opts.kubeconfig(), Master: p.opts.Upstream.Master, QPS: qps, Burst: burst,
 		CapacityQPS: capacityQPS, CapacityBurst: capacityBurst,
 		UserAgent:    "ha-sidecar/" + version.Get().Version,
 		LeaseTimeout: p.opts.Leader.RenewDeadline / 2, MayWrite: p.elect.IsLeader,
 	})
+	if err != nil {
+		return nil, err
+	}
+	p.namespace = cmp.Or(p.opts.Leader.Namespace, ownNamespace())
+	if p.namespace == "" && (p.opts.elects() || slices.Contains(p.enabled, controllerProvisioner)) {
+		return nil, &UsageError{errors.New("--leader-election-namespace is needed outside a Pod: it holds the leases and the provisioner's journal")}
+	}
+	return clients, p.prepareElection(clients, leases)
 }
 
-// heartbeats are watched for the health controller alone: without it the role
-// to read them is not given.
+// heartbeats returns the informer of node Leases if the health controller runs. Otherwise the chart
+// does not grant access to them.
 func (p *process) heartbeats(leases cache.SharedIndexInformer) map[string]cache.SharedIndexInformer {
 	if !slices.Contains(p.enabled, controllerHealth) {
 		return nil
@@ -183,73 +186,12 @@ func (p *process) heartbeats(leases cache.SharedIndexInformer) map[string]cache.
 	return map[string]cache.SharedIndexInformer{"Lease": leases}
 }
 
-// connect waits for the driver, not for ever: a container that exits with the
-// reason is easier to find than one that is silent.
+// connect waits for the driver, but not forever: a container that exits with a reason is easier to
+// notice than a silent one.
 func (p *process) connect(ctx context.Context) error {
 	bounded, cancel := context.WithTimeout(ctx, p.opts.CSIConnectTimeout)
 	defer cancel()
 	return p.driver.Connect(bounded)
-}
-
-// lead waits for the leases and runs the controllers under them.
-func (p *process) lead(ctx context.Context, parts []part) error {
-	led := false
-	err := p.elect.Run(ctx, func(ctx, held context.Context) error {
-		led = true
-		return runParts(ctx, held, p.opts.DrainTimeout, parts)
-	})
-	if !led && apierrors.IsForbidden(err) {
-		// The roles name the leases, which are named after the driver.
-		return fmt.Errorf("%w; the driver calls itself %s: with the chart, driver.name must be the same", err, p.driver.Name())
-	}
-	return err
-}
-
-// findNamespace decides where leases and journal are.
-func (p *process) findNamespace() error {
-	p.namespace = p.opts.Leader.Namespace
-	if p.namespace == "" {
-		p.namespace = ownNamespace()
-	}
-	if p.namespace == "" && (p.opts.elects() || slices.Contains(p.enabled, controllerProvisioner)) {
-		return &UsageError{errors.New("--leader-election-namespace is needed outside a Pod: leases, and the provisioner's journal, are there")}
-	}
-	return nil
-}
-
-// prepareElection makes the election that needs these leases.
-func (p *process) prepareElection(clients *kube.Clients, leases []string) error {
-	o := p.opts.Leader
-	if !p.opts.elects() {
-		p.elect.set(leader.None{})
-		return nil
-	}
-	elector, err := leader.New(leader.Config{
-		Client: clients.Lease, Namespace: p.namespace, Leases: leases, Labels: o.Labels,
-		LeaseDuration: o.LeaseDuration, RenewDeadline: o.RenewDeadline, RetryPeriod: o.RetryPeriod,
-		SettleAfter: p.opts.attachHoldOff(), Clean: func() bool { return p.debug.built.Load().clean() },
-	})
-	if err != nil {
-		return fmt.Errorf("preparing the election: %w", err)
-	}
-	p.elect.set(elector)
-	return nil
-}
-
-// leaseNames lists our own lease first, then those of the replaced sidecars.
-func leaseNames(driver string, enabled []string) []string {
-	// Capitals are allowed in a driver's name and not in that of a Lease; the
-	// replaced sidecars cannot hold one for such a driver.
-	driver = strings.ToLower(driver)
-	names := []string{leader.SanitizeName("ha-sidecar-" + driver)}
-	for _, legacy := range legacyLeases {
-		for _, name := range enabled {
-			if name == legacy.controller {
-				names = append(names, leader.SanitizeName(legacy.prefix+driver))
-			}
-		}
-	}
-	return names
 }
 
 // ownNamespace is the Pod's namespace, or empty outside a Pod.

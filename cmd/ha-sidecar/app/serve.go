@@ -9,12 +9,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-base/metrics"
-	"k8s.io/component-base/metrics/legacyregistry"
 	_ "k8s.io/component-base/metrics/prometheus/clientgo/leaderelection" // leader_election_master_status
 	_ "k8s.io/component-base/metrics/prometheus/workqueue"               // workqueue_*
 
@@ -23,11 +20,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/version"
 )
 
-// serve opens the HTTP endpoint before anything else, so that a probe is
-// answered while the driver is waited for. The process is ready when all of ready pass.
+// serve opens the HTTP endpoint. It runs first, so that probes are answered while the driver starts.
 func (p *process) serve(group *runner.Group, ready ...httpserver.Check) error {
 	info := metrics.NewGaugeVec(&metrics.GaugeOpts{
-		Name: "ha_sidecar_build_info", Help: "Always 1; the labels tell the build.", StabilityLevel: metrics.ALPHA,
+		Name: "ha_sidecar_build_info", Help: "Always 1; the labels identify the build.", StabilityLevel: metrics.ALPHA,
 	}, []string{"version", "revision", "go_version"})
 	if err := p.registry.Register(info); err != nil {
 		return err
@@ -43,8 +39,8 @@ func (p *process) serve(group *runner.Group, ready ...httpserver.Check) error {
 	}
 	alive := httpserver.Checks()
 	srv.Handle("/healthz", alive)
-	// The probe of the replaced sidecars' manifests, which asks whether the leader
-	// still renews: one that does not has ended.
+	// The upstream manifests probe this path to see that the leader still renews. Ours exits if it does
+	// not.
 	srv.Handle("/healthz/leader-election", alive)
 	srv.Handle("/livez", alive)
 	srv.Handle("/readyz", httpserver.Checks(ready...))
@@ -57,35 +53,27 @@ func (p *process) serve(group *runner.Group, ready ...httpserver.Check) error {
 	return nil
 }
 
-// metrics serves all registries; that of the calls to the driver is another once
-// the driver is known.
-func (p *process) metrics(w http.ResponseWriter, r *http.Request) {
-	gatherers := prometheus.Gatherers{p.registry, p.calls.registry(), legacyregistry.DefaultGatherer}
-	promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(w, r)
-}
-
-// caches starts the informers and knows when they are warm. They start before
-// the election: a standby that takes over needs no time to read the cluster.
+// caches runs the informers. They start before the election, so that a standby can lead at once.
 type caches struct {
 	warm atomic.Bool
-	// cold lists what is not read yet, for people; nil before the informers run.
+	// cold lists the unsynced kinds. It is nil until run starts.
 	cold atomic.Pointer[func() []string]
 }
 
-// run returns when ctx has ended and every informer has: those of the factory,
-// and those beside it, by what they read.
-func (c *caches) run(ctx context.Context, shared informers.SharedInformerFactory, beside map[string]cache.SharedIndexInformer) error {
-	cold := func() []string { return unsynced(shared, beside) }
+// run runs the factory's informers and the extra ones, keyed by kind, until ctx ends and all have
+// stopped.
+func (c *caches) run(ctx context.Context, shared informers.SharedInformerFactory, extra map[string]cache.SharedIndexInformer) error {
+	cold := func() []string { return unsynced(shared, extra) }
 	c.cold.Store(&cold)
 	var own sync.WaitGroup
 	defer own.Wait()
 	defer shared.Shutdown()
 	shared.Start(ctx.Done())
-	for _, inf := range beside {
+	for _, inf := range extra {
 		own.Go(func() { inf.Run(ctx.Done()) })
 	}
 	synced := true
-	for _, inf := range beside {
+	for _, inf := range extra {
 		synced = cache.WaitForCacheSync(ctx.Done(), inf.HasSynced) && synced
 	}
 	for _, ok := range shared.WaitForCacheSync(ctx.Done()) {
@@ -98,15 +86,15 @@ func (c *caches) run(ctx context.Context, shared informers.SharedInformerFactory
 }
 
 // unsynced lists the kinds that the informers have not read yet.
-func unsynced(shared informers.SharedInformerFactory, beside map[string]cache.SharedIndexInformer) (kinds []string) {
+func unsynced(shared informers.SharedInformerFactory, extra map[string]cache.SharedIndexInformer) (kinds []string) {
 	at := make(chan struct{})
-	close(at) // as it is now
+	close(at) // do not wait
 	for kind, synced := range shared.WaitForCacheSync(at) {
 		if !synced {
 			kinds = append(kinds, kind.Elem().Name())
 		}
 	}
-	for kind, inf := range beside {
+	for kind, inf := range extra {
 		if !inf.HasSynced() {
 			kinds = append(kinds, kind)
 		}

@@ -1,8 +1,7 @@
 package app
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
 	"os"
 	"slices"
 	"strconv"
@@ -12,19 +11,16 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// UpstreamOptions are flags of external-attacher, external-provisioner and
-// external-health-monitor-controller that are here for their manifests to work as
-// they are. What they choose is settled, or has another name; but the gates
-// Topology and VolumeAttributesClass can be switched off.
+// UpstreamOptions are deprecated flags that let the manifests of external-attacher,
+// external-provisioner and external-health-monitor-controller work unchanged.
 type UpstreamOptions struct {
 	MetricsAddress string
 	FeatureGates   map[string]string
 	Master         string
 }
 
-// upstreamGates are the feature gates of external-attacher and external-provisioner, of
-// older versions too.
-// Leases are always released on exit here, and the error code is always written.
+// upstreamGates are the current and former feature gates of external-attacher and external-provisioner.
+// Only Topology and VolumeAttributesClass can be switched off.
 var upstreamGates = []string{
 	"AllAlpha", "AllBeta", gateHonorPolicy, "MutableCSINodeAllocatableCount", "ReleaseLeaderElectionOnExit",
 	"Topology", "VolumeAttributesClass", gateCrossNamespace,
@@ -36,36 +32,31 @@ var healthMonitorIntervals = []string{
 }
 
 const (
-	// gateCrossNamespace is alpha, and there is none of it here.
+	// gateCrossNamespace is alpha and not implemented.
 	gateCrossNamespace = "CrossNamespaceVolumeDataSource"
 	// gateHonorPolicy is always on: without it volumes leak.
 	gateHonorPolicy = "HonorPVReclaimPolicy"
 )
 
-// addUpstreamFlags registers them: not in the help, and with a word on stderr
-// for whoever gives one.
+// addUpstreamFlags registers the deprecated flags. They are hidden, and print a warning when used.
 func (o *Options) addUpstreamFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.Upstream.Master, "master", "", "URL of the API server")
-	if err := fs.MarkDeprecated("master", "name the server in the file of --kubeconfig"); err != nil {
-		panic(err) // the name is not registered
-	}
 	fs.StringVar(&o.Upstream.MetricsAddress, "metrics-address", "", "address of the metrics")
-	fs.Var(gateList{&o.Upstream.FeatureGates}, "feature-gates", "feature gates of external-attacher and external-provisioner")
+	fs.Var(mapFlag{&o.Upstream.FeatureGates, "=", "gate=true|false,..."}, "feature-gates", "feature gates of external-attacher and external-provisioner")
 	fs.Bool("automaxprocs", false, "use no more threads than the container has CPUs")
 	fs.Int("max-grpc-log-length", -1, "longest logged call to the driver")
-	for _, flag := range healthMonitorIntervals {
-		fs.Duration(flag, time.Minute, "time between two looks of external-health-monitor-controller")
-	}
 	fs.Bool("enable-node-watcher", false, "events of failed nodes of external-health-monitor-controller")
 	deprecated := map[string]string{
-		"metrics-address":     "it is taken for --http-endpoint, which serves the same and more",
-		"feature-gates":       "only Topology=false and VolumeAttributesClass=false have an effect: what the others switch is always on",
+		"master":              "set the server in the file of --kubeconfig",
+		"metrics-address":     "it is an alias of --http-endpoint",
+		"feature-gates":       "only Topology=false and VolumeAttributesClass=false have an effect; the other features are always on",
 		"automaxprocs":        "it is always on",
-		"max-grpc-log-length": "calls to the driver are logged from -v=5 on, by their size alone where they are long",
+		"max-grpc-log-length": "calls to the driver are logged at -v=5, long ones only by their size",
 		"enable-node-watcher": "there are no events on claims about failed nodes",
 	}
 	for _, flag := range healthMonitorIntervals {
-		deprecated[flag] = "it has no effect: --health-interval is the time between two looks at all volumes"
+		fs.Duration(flag, time.Minute, "poll interval of external-health-monitor-controller")
+		deprecated[flag] = "it has no effect; use --health-interval"
 	}
 	for flag, instead := range deprecated {
 		if err := fs.MarkDeprecated(flag, instead); err != nil {
@@ -74,40 +65,24 @@ func (o *Options) addUpstreamFlags(fs *pflag.FlagSet) {
 	}
 }
 
-// kubeconfig is the path of a kubeconfig; empty: the Pod's ServiceAccount.
-func (o *Options) kubeconfig() string {
-	if o.Kubeconfig == "" {
-		return os.Getenv("KUBECONFIG")
-	}
-	return o.Kubeconfig
-}
+func (o *Options) kubeconfig() string { return cmp.Or(o.Kubeconfig, os.Getenv("KUBECONFIG")) }
 
-// endpoint is where to serve HTTP.
-func (o *Options) endpoint() string {
-	if o.HTTPEndpoint == "" {
-		return o.Upstream.MetricsAddress
-	}
-	return o.HTTPEndpoint
-}
+func (o *Options) endpoint() string { return cmp.Or(o.HTTPEndpoint, o.Upstream.MetricsAddress) }
 
-func (o *Options) validateUpstream() []error {
-	var errs []error
-	if o.HTTPEndpoint != "" && o.Upstream.MetricsAddress != "" {
-		errs = append(errs, errors.New("--metrics-address and --http-endpoint: give only --http-endpoint"))
-	}
+func (o *Options) validateUpstream(errs *flagErrors) {
+	errs.addIf(o.HTTPEndpoint != "" && o.Upstream.MetricsAddress != "", "--metrics-address and --http-endpoint: give only --http-endpoint")
 	for gate, value := range o.Upstream.FeatureGates {
-		if !slices.Contains(upstreamGates, gate) {
-			errs = append(errs, fmt.Errorf("--feature-gates: %s is none of external-attacher's or external-provisioner's (%s)", gate, strings.Join(upstreamGates, ", ")))
-		}
-		if _, err := strconv.ParseBool(value); err != nil {
-			errs = append(errs, fmt.Errorf("--feature-gates: %s=%s: must be true or false", gate, value))
-		}
-		if gate == gateHonorPolicy && !o.Upstream.gate(gate) {
-			errs = append(errs, fmt.Errorf("--feature-gates: %s=false would leave the volume behind where its PersistentVolume is deleted first: take it out", gate))
-		}
-		if gate == gateCrossNamespace && o.Upstream.gate(gate) {
-			errs = append(errs, fmt.Errorf("--feature-gates: %s is alpha and not supported: take it out", gate))
-		}
+		errs.addIf(!slices.Contains(upstreamGates, gate), "--feature-gates: %s is unknown; choose from %s", gate, strings.Join(upstreamGates, ", "))
+		_, err := strconv.ParseBool(value)
+		errs.addIf(err != nil, "--feature-gates: %s=%s: must be true or false", gate, value)
+		on := o.Upstream.gate(gate)
+		errs.addIf(gate == gateHonorPolicy && !on, "--feature-gates: %s=false would leak volumes whose PersistentVolume is deleted first: remove it", gate)
+		errs.addIf(gate == gateCrossNamespace && on, "--feature-gates: %s is alpha and not supported: remove it", gate)
 	}
-	return errs
+}
+
+// gate reports whether a feature gate is on, which is the default.
+func (u UpstreamOptions) gate(name string) bool {
+	on, err := strconv.ParseBool(u.FeatureGates[name])
+	return err != nil || on
 }

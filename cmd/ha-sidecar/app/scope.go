@@ -14,47 +14,47 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
-// locality is what differs between a provisioner for the whole cluster and one for
-// a node.
-type locality struct {
-	// journal is what the journal's ConfigMaps are called, but for a number.
+// scope holds the differences between a provisioner for the whole cluster and one for a node.
+type scope struct {
+	// journal is the name prefix of the journal's ConfigMaps.
 	journal string
-	// requirements tell the driver where a volume is to be.
+	// requirements computes the topology requirements of CreateVolume.
 	requirements csiprovisioner.Topology
-	// segments are where room is told of, managedBy signs that.
+	// segments are those for which capacity is published, with the label value managedBy.
 	segments  capacity.Segments
 	managedBy string
-	// share and mine are nil where all claims and volumes are ours.
-	share func(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, again time.Duration, err error)
-	mine  func(pv *v1.PersistentVolume) bool
-	// owns tells which claims are ours already, and elsewhere where another process
-	// needs a data source; nil likewise.
-	owns      func(claim *v1.PersistentVolumeClaim) bool
+
+	// The rest is nil for the whole cluster. share competes with other nodes for a claim.
+	share func(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, requeueAfter time.Duration, err error)
+	// mine and owns report whether a volume or claim belongs to this node.
+	mine func(pv *v1.PersistentVolume) bool
+	owns func(claim *v1.PersistentVolumeClaim) bool
+	// elsewhere names the journal of another process that needs a data source.
 	elsewhere func(ctx context.Context, ref source.Ref) (where string, err error)
 }
 
-// newLocality chooses by --node-deployment. parts need not be complete yet.
-func newLocality(d deps, parts *csiParts) (*locality, error) {
+// newScope selects the scope by --node-deployment. p may still be incomplete.
+func newScope(d deps, p *provisioning) (*scope, error) {
 	if d.node == nil {
-		return newCentral(d)
+		return newClusterScope(d)
 	}
-	sharer, err := newSharer(d, parts)
+	sharer, err := newSharer(d, p)
 	if err != nil {
 		return nil, err
 	}
 	here := d.node.here
-	return &locality{
+	return &scope{
 		journal: nodeJournalName(d.driver.Name(), d.node.name), requirements: here,
 		segments: topology.Fixed{here.Segment()}, managedBy: capacity.ManagedBy(d.node.name),
 		share: sharer.Share, owns: sharer.Owns, elsewhere: otherJournals(d), mine: func(pv *v1.PersistentVolume) bool { return here.Has(pv.Spec.NodeAffinity) },
 	}, nil
 }
 
-// otherJournals looks for a data source in the journals of all other nodes, and of
-// the process for the whole cluster that there may have been before.
+// otherJournals searches for a data source in the journals of all other nodes, and in that of an
+// earlier cluster-wide provisioner.
 func otherJournals(d deps) func(context.Context, source.Ref) (string, error) {
 	reader := journal.Reader{
-		Client: d.clients.Work, Namespace: d.namespace, Timeout: d.opts.provisionerTimeout(),
+		Client: d.clients.Work, Namespace: d.namespace, Timeout: d.opts.provisionerCalls().Timeout,
 		Name: journalName(d.driver.Name()), Except: nodeJournalName(d.driver.Name(), d.node.name),
 	}
 	return func(ctx context.Context, ref source.Ref) (where string, err error) {
@@ -68,7 +68,7 @@ func otherJournals(d deps) func(context.Context, source.Ref) (string, error) {
 	}
 }
 
-// anywhere is for a driver without topology: nobody asks where its volumes are to be.
+// anywhere is the topology of a driver that has none.
 type anywhere struct{}
 
 // Requirements are none.
@@ -76,27 +76,27 @@ func (anywhere) Requirements(string, []v1.TopologySelectorTerm, string) (*csi.To
 	return nil, nil
 }
 
-// newCentral is for the whole cluster, whose nodes it watches if they matter.
-func newCentral(d deps) (*locality, error) {
-	if !d.made.topology {
-		return &locality{
+// newClusterScope watches the nodes only if the driver has topology.
+func newClusterScope(d deps) (*scope, error) {
+	if !d.builtFor.topology {
+		return &scope{
 			journal: journalName(d.driver.Name()), requirements: anywhere{},
 			segments: topology.Fixed{topology.SegmentOf(nil)}, managedBy: capacity.ManagedByCentral,
 		}, nil
 	}
 	o := &d.opts.Provisioner
-	places, err := topology.New(topology.Config{
+	cluster, err := topology.New(topology.Config{
 		DriverName: d.driver.Name(), Strict: o.StrictTopology, Immediate: o.ImmediateTopology,
 		Nodes: d.shared.Core().V1().Nodes().Lister(), CSINodes: d.shared.Storage().V1().CSINodes().Lister(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	segments, err := topology.NewSource(places, d.shared.Core().V1().Nodes().Informer(), d.shared.Storage().V1().CSINodes().Informer())
+	segments, err := topology.NewSource(cluster, d.shared.Core().V1().Nodes().Informer(), d.shared.Storage().V1().CSINodes().Informer())
 	if err != nil {
 		return nil, err
 	}
-	return &locality{
-		journal: journalName(d.driver.Name()), requirements: places, segments: segments, managedBy: capacity.ManagedByCentral,
+	return &scope{
+		journal: journalName(d.driver.Name()), requirements: cluster, segments: segments, managedBy: capacity.ManagedByCentral,
 	}, nil
 }

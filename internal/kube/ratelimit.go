@@ -13,29 +13,25 @@ import (
 )
 
 const (
-	// answerBound is how long the API server may take to answer one of the first requests.
-	answerBound = 10 * time.Second
-	// answerPause is the time between two of them.
-	answerPause = time.Second
-	// refusedFor is how long it must refuse them before that is final: one that has just
-	// started refuses everything until it has read the roles.
-	refusedFor = 15 * time.Second
-	// waitLogInterval is how often the wait is logged.
+	probeTimeout    = 10 * time.Second
+	probeInterval   = time.Second
 	waitLogInterval = 10 * time.Second
+	// refusalGrace is how long refusals are retried: a starting API server refuses every request
+	// until it has loaded the RBAC roles.
+	refusalGrace = 15 * time.Second
 )
 
-// errRefused: the API server has answered, and not with what was asked for.
-var errRefused = errors.New("it refuses")
+// errRefused means that the API server responded with an error status.
+var errRefused = errors.New("request refused")
 
-// limit sets the client-side rate of base: what was asked for, or automatically
-// by whether the server does priority and fairness, which it tells in a header
-// of every answer.
-func limit(ctx context.Context, cfg Config, base *rest.Config) error {
+// setRateLimit applies cfg's rate limit to base. If cfg has none, the limit depends on whether the
+// server has API Priority and Fairness, which shows in a header of every response.
+func setRateLimit(ctx context.Context, cfg Config, base *rest.Config) error {
 	if cfg.QPS != 0 || cfg.Burst != 0 {
 		base.QPS, base.Burst = cfg.QPS, cfg.Burst
 		return nil
 	}
-	header, err := awaitAnswer(ctx, base)
+	header, err := waitForServer(ctx, base)
 	if err != nil {
 		return fmt.Errorf("reaching the API server at %s: %w; check the network and the credentials", base.Host, err)
 	}
@@ -46,16 +42,16 @@ func limit(ctx context.Context, cfg Config, base *rest.Config) error {
 	return nil
 }
 
-// awaitAnswer asks until the API server answers. It may be starting, too: only a refusal
-// that lasts is an error, or the end of ctx.
-func awaitAnswer(ctx context.Context, base *rest.Config) (http.Header, error) {
+// waitForServer polls the API server, which may be starting too, and returns its response header. It
+// fails only on a lasting refusal or when ctx ends.
+func waitForServer(ctx context.Context, base *rest.Config) (http.Header, error) {
 	client, err := rest.HTTPClientFor(base)
 	if err != nil {
 		return nil, err
 	}
 	var refusedSince, nextLog time.Time
 	for {
-		header, err := answerHeader(ctx, client, base)
+		header, err := probeServer(ctx, client, base)
 		now := time.Now()
 		switch {
 		case err == nil:
@@ -66,7 +62,7 @@ func awaitAnswer(ctx context.Context, base *rest.Config) (http.Header, error) {
 			refusedSince = time.Time{}
 		case refusedSince.IsZero():
 			refusedSince = now
-		case now.Sub(refusedSince) >= refusedFor:
+		case now.Sub(refusedSince) >= refusalGrace:
 			return nil, err
 		}
 		if !now.Before(nextLog) {
@@ -76,14 +72,14 @@ func awaitAnswer(ctx context.Context, base *rest.Config) (http.Header, error) {
 		select {
 		case <-ctx.Done():
 			return nil, err
-		case <-time.After(answerPause):
+		case <-time.After(probeInterval):
 		}
 	}
 }
 
-// answerHeader asks for /version, which every authenticated client may read.
-func answerHeader(ctx context.Context, client *http.Client, cfg *rest.Config) (http.Header, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerBound)
+// probeServer gets /version, which every authenticated client may read.
+func probeServer(ctx context.Context, client *http.Client, cfg *rest.Config) (http.Header, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	url, _, err := rest.DefaultServerUrlFor(cfg)
 	if err != nil {
@@ -99,7 +95,7 @@ func answerHeader(ctx context.Context, client *http.Client, cfg *rest.Config) (h
 	}
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%w: it answered %s", errRefused, res.Status)
+		return nil, fmt.Errorf("%w: %s", errRefused, res.Status)
 	}
 	return res.Header, nil
 }

@@ -3,6 +3,7 @@ package kube
 import (
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -39,5 +40,35 @@ func TestCSISource(t *testing.T) {
 				t.Fatalf("%q of driver %q, want %q of %q", handle, driver, c.handle, c.driver)
 			}
 		})
+	}
+}
+
+func TestNodeAndPodAccessors(t *testing.T) {
+	node := &v1.Node{}
+	if NodeReady(node) {
+		t.Error("a node without the condition is ready")
+	}
+	for status, want := range map[v1.ConditionStatus]bool{v1.ConditionTrue: true, v1.ConditionFalse: false, v1.ConditionUnknown: false} {
+		node.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeDiskPressure, Status: v1.ConditionTrue}, {Type: v1.NodeReady, Status: status}}
+		if NodeReady(node) != want {
+			t.Errorf("NodeReady() = %v for %s", !want, status)
+		}
+	}
+	node.Status.VolumesInUse = []v1.UniqueVolumeName{"a"}
+	if !VolumeInUse(node, "a") || VolumeInUse(node, "b") {
+		t.Error("VolumeInUse() is wrong")
+	}
+	pod := needed()
+	if diff := cmp.Diff(map[string]string{"data": "c", "scratch": "b-scratch"}, ClaimNames(pod)); diff != "" {
+		t.Errorf("ClaimNames() (-want +got):\n%s", diff)
+	}
+	for phase, want := range map[v1.PodPhase]bool{v1.PodPending: false, v1.PodRunning: false, v1.PodUnknown: false, v1.PodSucceeded: true, v1.PodFailed: true} {
+		pod.Status.Phase = phase
+		if Finished(pod) != want {
+			t.Errorf("Finished() = %v for %s", !want, phase)
+		}
+	}
+	if !IsMirror(pod) || IsMirror(&v1.Pod{}) {
+		t.Error("IsMirror() is wrong")
 	}
 }

@@ -15,9 +15,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestCallsTellMigrated as those of external-provisioner do: for a driver that took
-// an in-tree plugin's place, and for no other.
-func TestCallsTellMigrated(t *testing.T) {
+// As in external-provisioner, only a driver that replaces an in-tree plugin gets the label "migrated".
+func TestCallMetricsLabelMigratedDrivers(t *testing.T) {
 	const create, name = "/csi.v1.Controller/CreateVolume", "/csi.v1.Identity/GetPluginInfo"
 	count := func(driver, method, more string) string {
 		return `csi_sidecar_operations_seconds_count{driver_name="` + driver + `",grpc_status_code="OK",method_name="` + method + `"` + more + "} 1\n"
@@ -52,7 +51,7 @@ func TestCallsTellMigrated(t *testing.T) {
 				}
 			}
 			if strings.Contains(body, "migrated=") != (driver == "ebs.csi.aws.com") {
-				t.Errorf("the label migrated is of other drivers:\n%s", body)
+				t.Errorf("only migrated drivers must have the label:\n%s", body)
 			}
 			if n := strings.Count(body, "# TYPE csi_sidecar_operations_seconds "); n != 1 {
 				t.Errorf("the metric is there %d times", n)

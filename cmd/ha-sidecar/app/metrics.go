@@ -1,22 +1,24 @@
 package app
 
 import (
+	"net/http"
 	"sync/atomic"
 	"time"
 
 	csimetrics "github.com/kubernetes-csi/csi-lib-utils/metrics"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"k8s.io/component-base/metrics"
+	"k8s.io/component-base/metrics/legacyregistry"
 	csitrans "k8s.io/csi-translation-lib"
 )
 
-// callMetrics is csi_sidecar_operations_seconds. For a driver that took an in-tree
-// plugin's place it has one label more, as with external-provisioner and
-// external-attacher: migrated. Which labels there are is settled when a metric is
-// made, and whether it is such a driver is known only when it has told its name:
-// it is made anew then. What was recorded before, of asking for the name, is lost.
+// callMetrics is csi_sidecar_operations_seconds. As in the upstream sidecars, it has the extra label
+// "migrated" if the driver replaces an in-tree plugin. A metric's labels are fixed, so it is recreated
+// once such a driver has reported its name, which loses the calls recorded until then.
 type callMetrics struct{ current atomic.Pointer[manager] }
 
-// manager is a CSIMetricsManager, since an interface is none for an atomic.Pointer.
+// manager wraps the interface for atomic.Pointer.
 type manager struct{ csimetrics.CSIMetricsManager }
 
 func newCallMetrics() *callMetrics {
@@ -33,7 +35,7 @@ func newManager(driver string, more ...csimetrics.MetricsManagerOption) *manager
 	return &manager{csimetrics.NewCSIMetricsManagerWithOptions(driver, options...)}
 }
 
-// SetDriverName implements csiclient.Metrics. The driver keeps its name.
+// SetDriverName implements csiclient.Metrics. The name never changes.
 func (m *callMetrics) SetDriverName(name string) {
 	current := m.current.Load()
 	if !current.HaveAdditionalLabel(csimetrics.LabelMigrated) && csitrans.New().IsMigratedCSIDriverByName(name) {
@@ -58,5 +60,11 @@ func (m *callMetrics) WithLabelValues(labels map[string]string) (csimetrics.CSIM
 	return m.current.Load().WithLabelValues(labels)
 }
 
-// registry has the metric as it is now.
+// registry returns the registry of the current metric.
 func (m *callMetrics) registry() metrics.KubeRegistry { return m.current.Load().GetRegistry() }
+
+// metrics collects the registries for each request, because callMetrics may replace its own.
+func (p *process) metrics(w http.ResponseWriter, r *http.Request) {
+	gatherers := prometheus.Gatherers{p.registry, p.calls.registry(), legacyregistry.DefaultGatherer}
+	promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(w, r)
+}

@@ -1,0 +1,107 @@
+package app
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/spf13/pflag"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
+	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// AttacherOptions configure the attacher.
+type AttacherOptions struct {
+	CallOptions
+	DefaultFSType     string
+	ReconcileSync     time.Duration
+	Resync            time.Duration
+	MaxEntries        int
+	DetachOrphans     bool
+	ManualDetachDelay time.Duration
+}
+
+func (o *Options) addAttacherFlags(fs *pflag.FlagSet) {
+	a := &o.Attacher
+	fs.DurationVar(&a.ReconcileSync, "reconcile-sync", a.ReconcileSync, "time between checks of the driver's published volumes; 0: never")
+	fs.DurationVar(&a.Resync, "resync", a.Resync, "time between comparisons of actual and desired state; 0: never")
+	fs.BoolVar(&a.DetachOrphans, "detach-orphans", a.DetachOrphans, "detach volumes that are published without a VolumeAttachment")
+	fs.DurationVar(&a.ManualDetachDelay, "manual-detach-delay", a.ManualDetachDelay, "longest delay of a manual detach of a volume in use")
+	a.addOverrideFlags(fs, controllerAttacher)
+}
+
+func (o *Options) validateAttacher(errs *flagErrors) {
+	a := o.Attacher
+	o.validateOverrides(errs, controllerAttacher, a.CallOptions)
+	notNegative(errs, "manual-detach-delay", a.ManualDetachDelay)
+	errs.addIf(a.ReconcileSync != 0 && a.ReconcileSync < time.Second, "--reconcile-sync=%v: at least 1s, or 0 for never", a.ReconcileSync)
+	errs.addIf(a.Resync != 0 && a.Resync < time.Second, "--resync=%v: at least 1s, or 0 for never", a.Resync)
+	errs.addIf(a.DetachOrphans && a.ReconcileSync == 0, "--detach-orphans needs --reconcile-sync, which finds the orphans")
+}
+
+func (o *Options) attacherCalls() CallOptions { return o.Attacher.inherit(o.CallOptions) }
+
+// attachHoldOff is how long a call of the previous leader may still take effect. That leader's
+// --timeout is unknown and may have been longer than ours; --hold-off covers that case.
+func (o *Options) attachHoldOff() time.Duration {
+	return max(o.attacherCalls().Timeout, o.Failover.Policy.HoldOff)
+}
+
+func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
+	o, calls := d.opts, d.opts.attacherCalls()
+	var evidence attach.Evidence
+	if o.Attacher.ReconcileSync > 0 {
+		evidence = d.driver
+	}
+	attacher, err := attach.New(attach.Config{
+		DriverName: d.driver.Name(), Driver: d.guarded(),
+		Capabilities: func() attach.Capabilities { return publishCapabilities(d.driver.Capabilities()) },
+		Trivial:      !d.builtFor.attachable,
+		Evidence:     evidence, EvidenceInterval: o.Attacher.ReconcileSync, DetachOrphans: o.Attacher.DetachOrphans,
+		ResyncInterval: o.Attacher.Resync, ManualDetachDelay: o.Attacher.ManualDetachDelay,
+		DefaultFSType: o.Attacher.DefaultFSType,
+		Client:        d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry,
+		Clock: clock.RealClock{}, IsLeader: d.leader.IsLeader, Settled: d.leader.Settled,
+		Workers: calls.WorkerThreads, Timeout: calls.Timeout, HoldOff: o.attachHoldOff(),
+		RetryIntervalStart: calls.RetryIntervalStart, RetryIntervalMax: calls.RetryIntervalMax,
+		Released: func(h volume.Handle) {
+			if c.provisioner != nil {
+				c.provisioner.controller.Released(h)
+			}
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.attacher = attacher
+	return []task{{name: controllerAttacher, run: attacher.Run, drain: attacher.Drain}}, nil
+}
+
+// publishCapabilities selects the capabilities that the attacher needs.
+func publishCapabilities(caps csiclient.Capabilities) attach.Capabilities {
+	return attach.Capabilities{
+		PublishReadOnly:       caps.Has(csi.ControllerServiceCapability_RPC_PUBLISH_READONLY),
+		SingleNodeMultiWriter: caps.Has(csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER),
+		TellsPublished:        caps.TellsPublished(),
+	}
+}
+
+// showAttach lists the volumes that are or may be attached. With ?volume=HANDLE it shows whether that
+// one is.
+func showAttach(c *controllers, r *http.Request) (any, error) {
+	if c.attacher == nil {
+		return nil, errDisabled
+	}
+	handle := volume.Handle(r.URL.Query().Get("volume"))
+	if handle == "" {
+		return c.attacher.Volumes(), nil
+	}
+	return struct {
+		Volume volume.Handle `json:"volume"`
+		Holds  bool          `json:"holds"`
+	}{handle, c.attacher.Holds(handle)}, nil
+}

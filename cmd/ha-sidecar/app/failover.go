@@ -1,0 +1,191 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
+	"github.com/ha-sidecar/ha-sidecar/pkg/health"
+	"github.com/ha-sidecar/ha-sidecar/pkg/networkfence"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// FailoverOptions configure failover and hacontroller.
+type FailoverOptions struct {
+	Mode            string
+	Fence           string
+	MaxFailingNodes string
+	// Policy holds the flags that need no parsing.
+	Policy        failover.Policy
+	EvictDeadline time.Duration
+	EvictGraceMax time.Duration
+	OverridePDB   bool
+	// NodeFailure is nodeNotReady or nodeLease.
+	NodeFailure string
+}
+
+// The values of --node-failure.
+const (
+	nodeNotReady = "notready"
+	nodeLease    = "lease"
+)
+
+func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
+	f := &o.Failover
+	fs.StringVar(&f.MaxFailingNodes, "max-failing-nodes", f.MaxFailingNodes, "circuit breaker: number or percentage of nodes that may fail at once")
+	fs.DurationVar(&f.Policy.StormCooldown, "storm-cooldown", f.Policy.StormCooldown, "pause of the open circuit breaker before a trial move")
+	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout")
+	fs.IntVar(&f.Policy.MovesPerMinute, "moves-per-minute", f.Policy.MovesPerMinute, "most pods moved per minute")
+	b := &f.Policy.Backoff
+	fs.IntVar(&b.Free, "workload-free-moves", b.Free, "consecutive moves of a workload without backoff")
+	fs.DurationVar(&b.Initial, "workload-backoff-initial", b.Initial, "first backoff between further moves; doubles")
+	fs.DurationVar(&b.Max, "workload-backoff-max", b.Max, "longest backoff between moves of a workload")
+	fs.DurationVar(&f.EvictDeadline, "evict-deadline", f.EvictDeadline, "how long evicted pods on a Ready node may take to stop")
+	fs.DurationVar(&f.EvictGraceMax, "evict-grace-max", f.EvictGraceMax, "longest grace period of evicted pods")
+	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how a failed node is detected: notready or lease")
+	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "at --evict-deadline, fence and delete pods despite a PodDisruptionBudget")
+}
+
+func (o *Options) validateFailover(errs *flagErrors) {
+	f := o.Failover
+	positive(errs, "evict-deadline", f.EvictDeadline)
+	errs.addIf(f.EvictGraceMax < time.Second, "--evict-grace-max=%v: at least 1s, since 0 removes a pod that may still run", f.EvictGraceMax)
+	errs.addIf(f.NodeFailure != nodeNotReady && f.NodeFailure != nodeLease, "--node-failure=%s: use notready or lease", f.NodeFailure)
+	errs.addIf(f.NodeFailure == nodeLease && f.Fence == string(failover.FenceNone),
+		"--node-failure=lease needs --fence=unpublish or network: while a node is still Ready, only a fence ensures that it has stopped writing")
+	errs.addIf(o.CSIAddonsAddress != "" && f.Fence != string(failover.FenceNetwork), "--csi-addons-address needs --fence=network")
+	err := o.policy("driver.example.com").Validate()
+	errs.addIf(err != nil, "%w", err)
+}
+
+// policy builds the failover policy from the flags.
+func (o *Options) policy(driver string) failover.Policy {
+	policy := o.Failover.Policy
+	policy.DriverName = driver
+	policy.Mode, policy.Fence = failover.Mode(o.Failover.Mode), failover.Fence(o.Failover.Fence)
+	policy.MaxFailingNodes = intstr.Parse(o.Failover.MaxFailingNodes)
+	policy.StormWindow = health.ConfirmedWithin(o.Health.Interval, o.Health.Confirmations, o.Health.ConfirmAfter)
+	return policy
+}
+
+// fenceTimeout allows for the hold-off, one call in flight, and the unpublish call itself.
+func (o *Options) fenceTimeout() time.Duration {
+	return o.attachHoldOff() + 2*o.attacherCalls().Timeout
+}
+
+// noNetworkFence explains why failed nodes are not fenced. It is not fatal: volumes must still be
+// attached.
+const noNetworkFence = "--fence=network is set, but the driver does not serve NetworkFence of csi-addons: enable it in the driver, set --csi-addons-address if it has a socket of its own, or set another --fence"
+
+// buildFailover creates pkg/failover, which decides, and pkg/hacontroller, which moves the pods.
+// Without the attacher nothing can be fenced, so hacontroller is left out.
+func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
+	if d.opts.Failover.Mode == string(failover.ModeOff) {
+		return nil, nil
+	}
+	// The buffer lets hacontroller handle volumes that fail together as one batch.
+	failing := make(chan string, 256)
+	policy := d.opts.policy(d.driver.Name())
+	if policy.Fence == failover.FenceNetwork && !d.builtFor.networkFence {
+		policy.Fence, policy.FenceProblem = failover.FenceNone, noNetworkFence
+	}
+	decider, err := failover.New(failover.Config{
+		Policy: policy, Verdicts: c.monitor, Informers: d.shared,
+		Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.decider = decider
+	tasks := []task{{name: controllerFailover, run: decider.Run}}
+	if c.attacher == nil {
+		return tasks, nil
+	}
+	f := d.opts.Failover
+	options := []hacontroller.Option{
+		hacontroller.WithAttacherName(d.driver.Name()),
+		hacontroller.WithEventRecorder(d.recorder),
+		hacontroller.WithLeaderElector(d.leader),
+		hacontroller.WithInformerFactory(d.shared),
+		hacontroller.WithTargets(decider),
+		hacontroller.WithStrictScope(),
+		hacontroller.WithRecovery(func(h volume.Handle, node string) bool {
+			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
+		}),
+		hacontroller.WithNodeClean(c.monitor.Clean),
+		hacontroller.WithRegistry(d.registry),
+		hacontroller.WithTracer(d.tracer),
+		hacontroller.WithFenceTimeout(d.opts.fenceTimeout()),
+		hacontroller.WithEvictDeadline(f.EvictDeadline),
+		hacontroller.WithEvictGraceMax(f.EvictGraceMax),
+	}
+	if f.NodeFailure == nodeLease {
+		options = append(options, hacontroller.WithNodeFailed(c.monitor.NodeFailed))
+	}
+	if f.OverridePDB {
+		options = append(options, hacontroller.WithOverridePDB())
+	}
+	switch policy.Fence {
+	case failover.FenceUnpublish:
+		options = append(options, hacontroller.WithFencer(unpublishFence{c.attacher}))
+	case failover.FenceNetwork:
+		fencer, err := newNetworkFence(d, c)
+		if err != nil {
+			return nil, fmt.Errorf("creating the network fence: %w", err)
+		}
+		options = append(options, hacontroller.WithNetworkFencer(fencer))
+		tasks = append(tasks, task{name: "networkfence", run: fencer.Run})
+	}
+	mover := hacontroller.NewHAController("hacontroller", d.clients.Work, failing, options...)
+	return append(tasks, task{name: "hacontroller", run: mover.Run}), nil
+}
+
+func newNetworkFence(d deps, c *controllers) (*networkfence.Fencer, error) {
+	cfg := networkfence.Config{
+		DriverName: d.driver.Name(), Driver: d.guarded(), Client: d.clients.Work, Informers: d.shared,
+		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
+	}
+	if d.opts.Failover.NodeFailure == nodeLease {
+		cfg.NodeFailed = c.monitor.NodeFailed
+	}
+	return networkfence.New(cfg)
+}
+
+// unpublishFence implements --fence=unpublish, by which the user declares that
+// ControllerUnpublishVolume revokes access.
+type unpublishFence struct{ attacher *attach.Controller }
+
+// Fence unpublishes through the attacher, which serializes the calls for a volume.
+func (f unpublishFence) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
+	return f.attacher.Fence(ctx, va)
+}
+
+// Unfence has nothing to lift: the next publish gives access again.
+func (f unpublishFence) Unfence(context.Context, string) error { return nil }
+
+// showFailover shows the last decision, or with ?pod=NAMESPACE/NAME a fresh decision for that pod.
+func showFailover(c *controllers, r *http.Request) (any, error) {
+	if c.decider == nil {
+		return nil, errDisabled
+	}
+	pod := r.URL.Query().Get("pod")
+	if pod == "" {
+		return c.decider.Decisions(), nil
+	}
+	namespace, name, _ := strings.Cut(pod, "/")
+	answers, err := c.decider.Explain(namespace, name)
+	if answers == nil {
+		answers = []failover.Answer{}
+	}
+	return answers, err
+}

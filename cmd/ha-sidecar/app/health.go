@@ -1,0 +1,91 @@
+package app
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/spf13/pflag"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/health"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// HealthOptions configure the health controller.
+type HealthOptions struct {
+	Interval       time.Duration
+	Confirmations  int
+	ConfirmAfter   time.Duration
+	SuspectFor     time.Duration
+	LegacyAbnormal string
+	LeaseGrace     time.Duration
+}
+
+func (o *Options) addHealthFlags(fs *pflag.FlagSet) {
+	h := &o.Health
+	fs.DurationVar(&h.Interval, "health-interval", h.Interval, "time between sweeps over the driver's volumes")
+	fs.IntVar(&h.Confirmations, "health-confirmations", h.Confirmations, "consecutive sweeps that confirm a verdict")
+	fs.DurationVar(&h.ConfirmAfter, "health-confirm-after", h.ConfirmAfter, "age at which a kubelet's report is confirmed")
+	fs.DurationVar(&h.SuspectFor, "suspect-for", h.SuspectFor, "how long a node is held for a volume that failed there")
+	fs.StringVar(&h.LegacyAbnormal, "legacy-abnormal", h.LegacyAbnormal, "action on an abnormal VolumeCondition: report or failover")
+	fs.DurationVar(&h.LeaseGrace, "lease-grace", h.LeaseGrace, "heartbeat age after which a node's reports are not trusted")
+}
+
+func (o *Options) validateHealth(errs *flagErrors) {
+	h := o.Health
+	positive(errs, "health-interval", h.Interval)
+	positive(errs, "health-confirmations", h.Confirmations)
+	positive(errs, "health-confirm-after", h.ConfirmAfter)
+	positive(errs, "suspect-for", h.SuspectFor)
+	positive(errs, "lease-grace", h.LeaseGrace)
+	legacy := health.LegacyAbnormal(h.LegacyAbnormal)
+	errs.addIf(legacy != health.LegacyReport && legacy != health.LegacyFailover, "--legacy-abnormal=%s: use report or failover", legacy)
+}
+
+func buildHealth(_ context.Context, d deps, c *controllers) ([]task, error) {
+	h := d.opts.Health
+	monitor, err := health.New(health.Config{
+		DriverName: d.driver.Name(), Sweeper: d.driver,
+		Client: d.clients.Work, Informers: d.shared, LeaseInformer: d.leases,
+		Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
+		Interval: h.Interval, Confirmations: h.Confirmations, ConfirmAfter: h.ConfirmAfter,
+		SuspectFor: h.SuspectFor, LegacyAbnormal: health.LegacyAbnormal(h.LegacyAbnormal), LeaseGrace: h.LeaseGrace,
+		FailedByLease: d.opts.Failover.NodeFailure == nodeLease,
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.monitor = monitor
+	return []task{{name: controllerHealth, run: monitor.Run}}, nil
+}
+
+// healthStatus is a health.Status as the page shows it.
+type healthStatus struct {
+	Volume volume.Handle `json:"volume"`
+	// Node is empty for a report of the controller plugin, which applies to all nodes.
+	Node         string             `json:"node,omitempty"`
+	State        volume.State       `json:"state"`
+	Confirmed    bool               `json:"confirmed"`
+	WaitingFor   health.Waiting     `json:"waitingFor,omitempty"`
+	Since        time.Time          `json:"since,omitzero"`
+	ConfirmedAt  time.Time          `json:"confirmedAt,omitzero"`
+	SuspectUntil time.Time          `json:"suspectUntil,omitzero"`
+	Source       volume.Source      `json:"source"`
+	Conditions   []volume.Condition `json:"conditions,omitempty"`
+}
+
+// showHealth lists the unhealthy volumes.
+func showHealth(c *controllers, _ *http.Request) (any, error) {
+	if c.monitor == nil {
+		return nil, errDisabled
+	}
+	list := []healthStatus{}
+	for _, s := range c.monitor.Statuses() {
+		list = append(list, healthStatus{
+			Volume: s.Key.Handle, Node: s.Key.Node, State: s.State, Confirmed: s.Confirmed, WaitingFor: s.Waiting,
+			Since: s.Since, ConfirmedAt: s.ConfirmedAt, SuspectUntil: s.SuspectUntil, Source: s.Source, Conditions: s.Conditions,
+		})
+	}
+	return list, nil
+}

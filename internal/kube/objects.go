@@ -1,0 +1,104 @@
+// Package kube has the Kubernetes helpers that controllers share: clients, informers with small caches,
+// indexes, JSON patches and accessors for objects.
+package kube
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-helpers/storage/ephemeral"
+	csitranslation "k8s.io/csi-translation-lib"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// taintShutdown is set by cloud-controller-manager on a node whose instance is shut down.
+const taintShutdown = "node.cloudprovider.kubernetes.io/shutdown"
+
+// NodeReady reports whether the node's Ready condition is True. A node without
+// the condition is not ready.
+func NodeReady(node *v1.Node) bool {
+	for i := range node.Status.Conditions {
+		if c := &node.Status.Conditions[i]; c.Type == v1.NodeReady {
+			return c.Status == v1.ConditionTrue
+		}
+	}
+	return false
+}
+
+// PoweredOff returns the taint by which a user, or the cloud, reports that the machine of a
+// node is off; empty if there is none. It counts only while the node is not Ready: a machine
+// that starts again keeps its taints for a while.
+func PoweredOff(node *v1.Node) string {
+	for _, taint := range node.Spec.Taints {
+		ours := taint.Key == v1.TaintNodeOutOfService && taint.Value == volume.OutOfServiceValue
+		if (taint.Key == v1.TaintNodeOutOfService || taint.Key == taintShutdown) && !ours && !NodeReady(node) {
+			return taint.Key
+		}
+	}
+	return ""
+}
+
+// VolumeInUse reports whether the kubelet still names the volume in
+// node.status.volumesInUse.
+func VolumeInUse(node *v1.Node, name v1.UniqueVolumeName) bool {
+	return slices.Contains(node.Status.VolumesInUse, name)
+}
+
+// NodeReference returns the reference for events about a node, in the kubelet's form.
+func NodeReference(name string) *v1.ObjectReference {
+	return &v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: name, UID: types.UID(name)}
+}
+
+// ClaimNames maps a pod's volume names to its PersistentVolumeClaims, including generic ephemeral
+// volumes.
+func ClaimNames(pod *v1.Pod) map[string]string {
+	claims := map[string]string{}
+	for i := range pod.Spec.Volumes {
+		vol := &pod.Spec.Volumes[i]
+		switch {
+		case vol.PersistentVolumeClaim != nil:
+			claims[vol.Name] = vol.PersistentVolumeClaim.ClaimName
+		case vol.Ephemeral != nil:
+			claims[vol.Name] = ephemeral.VolumeClaimName(pod, vol)
+		}
+	}
+	return claims
+}
+
+// Finished reports whether a pod is in a terminal phase.
+func Finished(pod *v1.Pod) bool {
+	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
+}
+
+// IsMirror reports whether a pod mirrors a static pod. Deleting it stops no container.
+func IsMirror(pod *v1.Pod) bool {
+	_, ok := pod.Annotations[v1.MirrorPodAnnotationKey]
+	return ok
+}
+
+// AnnotationMigratedTo on an in-tree PersistentVolume names the CSI driver that replaces the plugin.
+// kube-controller-manager sets it.
+const AnnotationMigratedTo = "pv.kubernetes.io/migrated-to"
+
+// CSISource returns the CSI source of a PersistentVolume, translated if the volume was migrated from an
+// in-tree plugin, or nil. The result is read-only.
+func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
+	switch {
+	case pv == nil:
+		return nil
+	case pv.Spec.CSI != nil:
+		return pv.Spec.CSI
+	}
+	driver := pv.Annotations[AnnotationMigratedTo]
+	if driver == "" {
+		return nil
+	}
+	translated, err := csitranslation.New().TranslateInTreePVToCSI(klog.Background(), pv)
+	if err != nil || translated.Spec.CSI == nil || translated.Spec.CSI.Driver != driver {
+		return nil // the kubelet cannot mount it either
+	}
+	return translated.Spec.CSI
+}
