@@ -6,7 +6,7 @@ driver:
     repository: csi-example-local
     tag: v1.0.0
   args: ["--endpoint=$(CSI_ENDPOINT)", "--node-id=$(NODE_NAME)"]
-  # It mounts.
+  # The node plugin mounts volumes.
   securityContext: {privileged: true, allowPrivilegeEscalation: true, capabilities: null}
   volumeMounts:
     - {name: kubelet, mountPath: /var/lib/kubelet, mountPropagation: Bidirectional}
@@ -19,7 +19,7 @@ sidecar:
   controllers: [provisioner]
 provisioner:
   capacity: true
-  # At once, on one node.
+  # Per node.
   workerThreads: 5
   nodeDeployment:
     enabled: true

@@ -16,8 +16,7 @@ metadata:
 
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
-# What every controller needs: events, and a look at volumes and, unless it is for
-# one, at nodes.
+# Every controller records events and reads volumes. Cluster-wide controllers also read nodes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -42,8 +41,8 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
-# Provision and delete. Claims are patched to take one for a node, to ask for another
-# node, and to protect one that is copied.
+# Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
+# a clone.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -121,7 +120,7 @@ subjects:
 
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
-# The journal: what is about to be created.
+# The journal of volumes that are being created.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -141,7 +140,7 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
-# CSIStorageCapacity objects, and who owns them.
+# CSIStorageCapacity objects and their owners.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -227,7 +226,7 @@ spec:
     type: RollingUpdate
     rollingUpdate:
       maxUnavailable: 10%
-      # Never two on a node: they would take socket and journal from each other.
+      # Two pods on a node would compete for the socket and the journal.
       maxSurge: 0
   selector:
     matchLabels:
@@ -244,7 +243,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
     spec:
       serviceAccountName: csi-ha-sidecar
-      # At least --drain-timeout, in which calls to the driver end, and 10s for what comes after.
+      # At least --drain-timeout, plus 10s to shut down.
       terminationGracePeriodSeconds: 40
       priorityClassName: system-node-critical
       securityContext:
@@ -339,7 +338,7 @@ spec:
             name: registration
       volumes:
         - name: socket
-          # The kubelet calls the driver at it, too.
+          # The kubelet uses this socket too.
           hostPath:
             path: /var/lib/kubelet/plugins/local.csi.example.com
             type: DirectoryOrCreate

@@ -62,8 +62,7 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
-# What every controller needs: events, and a look at volumes and, unless it is for
-# one, at nodes.
+# Every controller records events and reads volumes. Cluster-wide controllers also read nodes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -88,7 +87,7 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
-# Deciding: reads only.
+# Failover decisions: read-only.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -110,8 +109,8 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
-# Moving: the dangerous verbs, all in this role. In observe mode they finish
-# walks that an enforcing leader has begun and recorded, and nothing else.
+# Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
+# that an enforcing leader has started and recorded.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -142,8 +141,8 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-health.yaml
-# Health: who uses which volume, what the kubelets say, and the heartbeats that
-# make it believable. It writes PVC.status.healthStatus only.
+# Health: reads which pods use which volumes, the kubelets' reports and their heartbeats. On claims it
+# writes only status.healthStatus.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -162,8 +161,8 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims/status]
     verbs: [patch]
-  # Why a pod waits for its volume on a node where the volume failed before, and
-  # the list of these nodes.
+  # Reads why a pod waits for its volume on a node where the volume failed before, and records those
+  # nodes on the PersistentVolume.
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
@@ -173,8 +172,8 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
-# Provision and delete. Claims are patched to take one for a node, to ask for another
-# node, and to protect one that is copied.
+# Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
+# a clone.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -354,7 +353,7 @@ metadata:
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
-  # A name cannot be given for create.
+  # resourceNames cannot restrict create.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -388,7 +387,7 @@ rules:
 
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
-# The journal: what is about to be created.
+# The journal of volumes that are being created.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -506,7 +505,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
     spec:
       serviceAccountName: csi-ha-sidecar
-      # At least --drain-timeout, in which calls to the driver end, and 10s for what comes after.
+      # At least --drain-timeout, plus 10s to shut down.
       terminationGracePeriodSeconds: 40
       securityContext:
         fsGroup: 65532

@@ -4,67 +4,32 @@ package chart
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 )
 
-// driver are the values that a chart cannot do without.
-var driver = []string{"driver.name=csi.example.com", "driver.image.repository=csi-example-driver", "driver.image.tag=v1", "sidecar.image.repository=ha-sidecar"}
-
-// template runs helm template on a chart with values as for --set-json where
-// they begin with a bracket, and else as for --set.
-func template(t *testing.T, chart string, values ...string) (string, error) {
-	t.Helper()
-	helm, err := rig.Program("helm")
-	if err != nil {
-		t.Fatal(err)
-	}
-	args := []string{"template", "csi", chart, "--namespace", "csi-example"}
-	for _, v := range values {
-		set := "--set"
-		if strings.Contains(v, "=[") {
-			set = "--set-json"
-		}
-		args = append(args, set, v)
-	}
-	out, err := exec.CommandContext(t.Context(), helm, args...).CombinedOutput()
-	return string(out), err
-}
-
-func path(t *testing.T) string {
-	t.Helper()
-	root, err := rig.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return filepath.Join(root, "deploy", "kubernetes", "ha-sidecar")
-}
-
-// with adds values to those that the chart cannot do without.
-func with(values ...string) []string { return append(append([]string{}, driver...), values...) }
-
-// What the program would refuse, or run without the roles it needs, is refused
-// before anything is installed.
+// Values that ha-sidecar would reject, or lack the roles for, fail before anything is installed.
 func TestBadValuesAreRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		values []string
 		want   string
 	}{
 		"no name":                {driver[1:], "driver.name is required"},
-		"a name that is none":    {append([]string{"driver.name=csi example"}, driver[1:]...), "does not match pattern"},
+		"an invalid name":        {append([]string{"driver.name=csi example"}, driver[1:]...), "does not match pattern"},
 		"no repository":          {driver[:1], "driver.image.repository is required"},
 		"no tag":                 {driver[:2], "driver.image.tag or driver.image.digest is required"},
 		"no image of ours":       {driver[:3], "sidecar.image.repository is required"},
 		"half of the nodes":      {with("failover.maxFailingNodes=50%"), "less than half"},
-		"a short end":            {with("terminationGracePeriodSeconds=29"), "at least 30"},
-		"a short end for a flag": {with("sidecar.extraArgs={--drain-timeout=1m}"), "at least 70"},
-		"capacity by nobody":     {with("driver.storageCapacity=true"), "needs provisioner.capacity=true"},
-		"csi-addons for nothing": {with("driver.addonsSocketName=a.sock"), "of no use without failover.fence=network"},
+		"a short grace period":   {with("terminationGracePeriodSeconds=29"), "at least 30"},
+		"a long drain":           {with("sidecar.extraArgs={--drain-timeout=1m}"), "at least 70"},
+		"capacity not published": {with("driver.storageCapacity=true"), "needs provisioner.capacity=true"},
+		"csi-addons for nothing": {with("driver.addonsSocketName=a.sock"), "needs failover.fence=network"},
 		"a numeric tag":          {with("driver.image.tag=1"), "want string"},
 		"an unknown value":       {with("failover.moed=enforce"), "not allowed"},
 		"an unknown mode":        {with("failover.mode=on"), "must be one of"},
@@ -85,19 +50,19 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"two, no election":       {with("sidecar.extraArgs={--leader-election=false}"), "needs replicas=1"},
 		"a mode by flag":         {with("sidecar.extraArgs={--failover_mode=enforce}"), "set failover.mode instead"},
 		"capacity by flag":       {with("sidecar.extraArgs={--enable-capacity}"), "set provisioner.capacity instead"},
-		"a socket by flag":       {with("sidecar.extraArgs={--csi-address=/csi/csi.sock}"), "set driver.socketName, the name of the file alone, instead of --csi-address"},
+		"a socket by flag":       {with("sidecar.extraArgs={--csi-address=/csi/csi.sock}"), "set driver.socketName (the file name only) instead of --csi-address"},
 		"a path for its name":    {with("driver.socketName=csi/csi.sock"), "does not match pattern"},
 		"several by flag":        {with("sidecar.extraArgs={--enable-capacity,--v=5,--http-endpoint=:80}"), "set provisioner.capacity instead of --enable-capacity; set sidecar.httpPort instead of --http-endpoint"},
 		"an account of no name":  {with("serviceAccount.create=false"), "needs serviceAccount.name"},
 		"a port by flag":         {with("sidecar.extraArgs={--metrics-address=:8080}"), "set sidecar.httpPort instead"},
 		"a namespace by flag":    {with("sidecar.extraArgs={--leader-election-namespace=kube-system}"), "install the release in the namespace"},
 		"per node by flag":       {with("sidecar.extraArgs={--node-deployment}"), "set provisioner.nodeDeployment.enabled instead"},
-		"per node, a health":     {perNode("sidecar.controllers={*,health}"), "take health out here, and run it once for the cluster"},
-		"per node, an attacher":  {perNode("sidecar.controllers={provisioner,attacher}"), "take attacher out here, and run it once for the cluster"},
+		"per node, a health":     {perNode("sidecar.controllers={*,health}"), "remove health here, and run it once for the cluster"},
+		"per node, an attacher":  {perNode("sidecar.controllers={provisioner,attacher}"), "remove attacher here, and run it once for the cluster"},
 		"per node, nothing runs": {perNode("sidecar.controllers={*,-provisioner}"), "runs nothing with provisioner.nodeDeployment"},
 		"per node, enforce":      {perNode("failover.mode=enforce"), "pods are moved by one ha-sidecar for the cluster"},
-		"per node, an election":  {perNode("sidecar.extraArgs={--leader-election}"), "take --leader-election out: with provisioner.nodeDeployment"},
-		"per node, a Deployment": {perNode("provisioner.capacityOwnerLevel=2"), "use 0, the Pod, or 1, the DaemonSet"},
+		"per node, an election":  {perNode("sidecar.extraArgs={--leader-election}"), "remove --leader-election: with provisioner.nodeDeployment"},
+		"per node, a Deployment": {perNode("provisioner.capacityOwnerLevel=2"), "use 0 (the Pod) or 1 (the DaemonSet)"},
 		"per node, no wait":      {perNode("provisioner.nodeDeployment.baseDelay=0s"), "baseDelay=0s: must be positive"},
 		"per node, a short wait": {perNode("provisioner.nodeDeployment.maxDelay=19.9s"), "maxDelay=19.9s: must not be shorter than baseDelay=20s"},
 		"per node, two at once":  {perNode("provisioner.nodeDeployment.maxSurge=1"), "not allowed"},
@@ -110,7 +75,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 				t.Fatalf("it was rendered with %v", c.values)
 			}
 			if !strings.Contains(out, c.want) {
-				t.Errorf("helm says %q, want %q in it", out, c.want)
+				t.Errorf("helm prints %q, want %q in it", out, c.want)
 			}
 		})
 	}
@@ -154,38 +119,7 @@ func TestGoodValuesAreRendered(t *testing.T) {
 	}
 }
 
-// parentChart is a chart with this one as a subchart, some values for that, and a
-// pod of its own that takes its container and the ServiceAccount's name from it.
-func parentChart(t *testing.T, values string) (dir string) {
-	t.Helper()
-	parent := t.TempDir()
-	for name, content := range map[string]string{
-		"Chart.yaml":  "apiVersion: v2\nname: my-driver\nversion: 0.0.1\nappVersion: v9\ndependencies: [{name: ha-sidecar, version: \">=0.1.0\"}]\n",
-		"values.yaml": "ha-sidecar:\n  deployment: {create: false}\n  driver: {name: csi.example.com}\n  sidecar: {image: {repository: ha-sidecar}}\n" + values,
-		"templates/controller.yaml": `kind: Pod
-spec:
-  serviceAccountName: {{ include "ha-sidecar.serviceAccountName" . }}
-  containers:
-    -
-      {{- include "ha-sidecar.container" . | nindent 6 }}
-`,
-	} {
-		file := filepath.Join(parent, name)
-		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.CopyFS(filepath.Join(parent, "charts", "ha-sidecar"), os.DirFS(path(t))); err != nil {
-		t.Fatal(err)
-	}
-	return parent
-}
-
-// A chart with a controller pod of its own takes the container, the
-// ServiceAccount's name and the roles from this one.
+// A parent chart gets the container, the ServiceAccount name and the roles.
 func TestASubchartGivesItsContainer(t *testing.T) {
 	parent := parentChart(t, "")
 	out, err := template(t, parent)
@@ -236,14 +170,10 @@ func TestNodeMonitorPrivileges(t *testing.T) {
 func TestASubchartGivesTheNodeMonitor(t *testing.T) {
 	parent := parentChart(t, "  nodeMonitor: {enabled: true, createDaemonSet: false, serviceAccountName: my-node}\n")
 	page, err := os.ReadFile("../../docs/nodemonitor.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	_, snippet, _ := strings.Cut(string(page), "```yaml\n")
 	snippet, _, _ = strings.Cut(snippet, "```")
-	if err := os.WriteFile(filepath.Join(parent, "templates/controller.yaml"), []byte("kind: Pod\n"+snippet), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(filepath.Join(parent, "templates/controller.yaml"), []byte("kind: Pod\n"+snippet), 0o600))
 	for value, want := range map[string]string{
 		"kubeletDir=/data/kubelet/":                   "--kubelet-dir=/data/kubelet\n",
 		"driverSocket=unix:///var/lib/kubelet/a.sock": "--csi-address=unix:///var/lib/kubelet/a.sock\n",
@@ -255,5 +185,116 @@ func TestASubchartGivesTheNodeMonitor(t *testing.T) {
 		if out, _ := template(t, parent, "ha-sidecar.nodeMonitor."+value); !strings.Contains(out, want) {
 			t.Errorf("with %s, %q is not in\n%s", value, want, out)
 		}
+	}
+}
+
+func podOf(t *testing.T, values ...string) v1.PodSpec {
+	t.Helper()
+	var deployment appsv1.Deployment
+	read(t, render(t, path(t), with(values...)...), "Deployment", &deployment)
+	return deployment.Spec.Template.Spec
+}
+
+// Some clusters admit the system priority classes only in kube-system.
+func TestSystemPriorityOnlyInKubeSystem(t *testing.T) {
+	if class := podOf(t).PriorityClassName; class != "" {
+		t.Errorf("priorityClassName is %s in the namespace csi-example", class)
+	}
+	if class := podOf(t, "priorityClassName=mine").PriorityClassName; class != "mine" {
+		t.Errorf("priorityClassName is %q, want the one that was asked for", class)
+	}
+	out, err := templateIn(t, "kube-system", path(t), driver...)
+	if err != nil || !strings.Contains(out, "priorityClassName: system-cluster-critical\n") {
+		t.Errorf("%v; no priority in kube-system:\n%s", err, out)
+	}
+}
+
+// With storageCapacity: true and a driver without GET_CAPACITY, no pod with a new volume is scheduled.
+func TestStorageCapacityIsOptIn(t *testing.T) {
+	for value, want := range map[string]bool{"driver.storageCapacity=false": false, "driver.storageCapacity=true": true} {
+		var driver storagev1.CSIDriver
+		read(t, render(t, path(t), with("driver.createCSIDriver=true", "provisioner.capacity=true", value)...), "CSIDriver", &driver)
+		if got := driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity; got != want {
+			t.Errorf("storageCapacity is %v with %s", got, value)
+		}
+	}
+}
+
+// The kubelet does not start a container as user 0 if it or its pod has runAsNonRoot.
+func TestUserZeroClearsRunAsNonRoot(t *testing.T) {
+	pod := podOf(t, "driver.securityContext.runAsUser=0", "sidecar.runAsUser=0")
+	for _, c := range pod.Containers {
+		if c.SecurityContext.RunAsNonRoot == nil || *c.SecurityContext.RunAsNonRoot {
+			t.Errorf("container %s: runAsUser 0 with runAsNonRoot %v", c.Name, c.SecurityContext.RunAsNonRoot)
+		}
+	}
+	if !*pod.SecurityContext.RunAsNonRoot {
+		t.Error("other containers of the pod may run as root, too")
+	}
+	if pod := podOf(t, "podSecurityContext.runAsUser=0"); *pod.SecurityContext.RunAsNonRoot {
+		t.Error("the pod has runAsUser 0 with runAsNonRoot")
+	}
+}
+
+// Objects outside the release's namespace must not collide with those of another release.
+func TestReleasesOfOneNameDoNotCollide(t *testing.T) {
+	owner := map[string]string{}
+	for _, namespace := range []string{"ceph-rbd", "ceph-fs"} {
+		out, err := templateIn(t, namespace, path(t), with("failover.mode=enforce", "rbac.secretNamespaces={keys}")...)
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		for _, obj := range parse(t, out) {
+			id := obj.GetKind() + " " + obj.GetNamespace() + "/" + obj.GetName()
+			if other := owner[id]; other != "" && other != namespace {
+				t.Errorf("both releases create %s", id)
+			}
+			owner[id] = namespace
+		}
+	}
+}
+
+// A chart may have this one as a subchart under another name, and twice for two drivers.
+func TestSubchartUnderAnAlias(t *testing.T) {
+	parent := parentChart(t, "")
+	edit := func(file string, pairs ...string) {
+		t.Helper()
+		name := filepath.Join(parent, file)
+		content, err := os.ReadFile(name)
+		must(t, err)
+		must(t, os.WriteFile(name, []byte(strings.NewReplacer(pairs...).Replace(string(content))), 0o600))
+	}
+	edit("Chart.yaml", `version: ">=0.1.0"`, `version: ">=0.1.0", alias: ha`)
+	edit("values.yaml", "ha-sidecar:\n", "ha:\n")
+	var pod v1.Pod
+	read(t, render(t, parent), "Pod", &pod)
+	if args := container(t, pod.Spec, "ha-sidecar").Args; !slices.Contains(args, "--failover-mode=observe") {
+		t.Errorf("flags are %v", args)
+	}
+	if pod.Spec.ServiceAccountName != "csi-ha" {
+		t.Errorf("the ServiceAccount is %q", pod.Spec.ServiceAccountName)
+	}
+
+	edit("Chart.yaml", `alias: ha}`, `alias: ha}, {name: ha-sidecar, version: ">=0.1.0", alias: other}`)
+	edit("values.yaml", "ha:\n", "other: {deployment: {create: false}, driver: {name: other.example.com}, sidecar: {image: {repository: ha-sidecar}}}\nha:\n")
+	if out, err := template(t, parent); err == nil || !strings.Contains(out, "ha, other are all ha-sidecar: name one") {
+		t.Errorf("%v; helm prints %s", err, out)
+	}
+	edit("templates/controller.yaml", `" . `, `" (index .Subcharts "other") `)
+	if out, err := template(t, parent); err != nil || !strings.Contains(out, "serviceAccountName: csi-other\n") {
+		t.Errorf("%v; helm prints %s", err, out)
+	}
+}
+
+// An NFS driver's controller plugin mounts, over the node's network.
+func TestControllerPluginThatMounts(t *testing.T) {
+	pod := podOf(t, "hostNetwork=true", "driver.securityContext.privileged=true", "driver.securityContext.allowPrivilegeEscalation=true",
+		"driver.securityContext.capabilities=null", "driver.securityContext.runAsUser=0")
+	if !pod.HostNetwork || pod.DNSPolicy != v1.DNSClusterFirstWithHostNet {
+		t.Errorf("hostNetwork is %v, dnsPolicy %s", pod.HostNetwork, pod.DNSPolicy)
+	}
+	context := container(t, pod, "driver").SecurityContext
+	if !*context.Privileged || *context.RunAsNonRoot || context.Capabilities != nil {
+		t.Errorf("the driver's security context is %+v", context)
 	}
 }

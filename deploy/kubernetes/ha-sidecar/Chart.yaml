@@ -7,5 +7,5 @@ appVersion: "0.1.0"
 kubeVersion: ">=1.31.0-0"
 keywords: [csi, storage, failover]
 annotations:
-  # By this a chart that has this one as a subchart finds it, under whatever alias.
+  # Lets a parent chart find this subchart under any alias.
   ha-sidecar.io/container: "true"

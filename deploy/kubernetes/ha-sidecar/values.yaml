@@ -1,32 +1,31 @@
 deployment:
-  # -- false: only the ServiceAccount and the roles, for a chart that includes
-  # the container in a pod of its own. No Deployment, and no DaemonSet either.
+  # -- false: create only the ServiceAccount and roles, and no Deployment or DaemonSet. For a parent
+  # chart that includes the container in its own pod.
   create: true
 
-# -- Controller pods. One acts, the others wait with warm caches. With
-# provisioner.nodeDeployment there is one on each node instead.
+# -- Controller pods. One leads, the others stand by with warm caches. Ignored with
+# provisioner.nodeDeployment.
 replicas: 2
 
 driver:
-  # -- The driver's name, as its GetPluginInfo tells it. Leases are named after it.
+  # -- The driver's name, as its GetPluginInfo returns it. Leases are named after it.
   name: ""
   # -- Required, with a tag or a digest, unless deployment.create=false.
   image:
     repository: ""
     tag: ""
-    # -- Wins over the tag, "sha256:...".
+    # -- "sha256:..."; overrides the tag.
     digest: ""
     pullPolicy: IfNotPresent
-  # -- Arguments of the driver's container. $(CSI_ENDPOINT) is the socket's URL,
-  # $(NODE_NAME), with provisioner.nodeDeployment, the name of the node.
+  # -- Arguments of the driver's container. $(CSI_ENDPOINT) is the socket's URL. With
+  # provisioner.nodeDeployment, $(NODE_NAME) is the node's name.
   args: ["--endpoint=$(CSI_ENDPOINT)"]
   env: []
   volumeMounts: []
-  # -- The file of the driver's socket. ha-sidecar looks for it in the volume
-  # socketVolume, at /run/csi; the other containers may mount that anywhere.
+  # -- File name of the driver's socket in socketVolume. ha-sidecar mounts that volume at /run/csi;
+  # other containers may mount it anywhere.
   socketName: socket
-  # -- The same for csi-addons, which failover.fence: network needs. Empty: the driver
-  # serves it at socketName.
+  # -- File name of the csi-addons socket, for failover.fence=network. Empty: socketName.
   addonsSocketName: ""
   # -- The pod's volume with the socket in it.
   socketVolume: socket
@@ -37,15 +36,15 @@ driver:
     allowPrivilegeEscalation: false
     capabilities: {drop: [ALL]}
     readOnlyRootFilesystem: true
-  # -- Make a CSIDriver object.
+  # -- Create a CSIDriver object.
   createCSIDriver: false
-  # -- What it says about attaching: false for a driver without
-  # PUBLISH_UNPUBLISH_VOLUME, as for NFS. It cannot be changed later. Pods on volumes
-  # that are not attached are not moved: nothing could fence their node.
+  # -- attachRequired of the CSIDriver; immutable. Set false for a driver without
+  # PUBLISH_UNPUBLISH_VOLUME, such as NFS. Pods on such volumes are not moved, because their node cannot
+  # be fenced.
   attachRequired: true
-  # -- What it says about capacity: true has the scheduler place pods only where a
-  # CSIStorageCapacity object shows room. It needs provisioner.capacity=true and a
-  # driver with GET_CAPACITY: without the objects no pod with a new volume starts.
+  # -- storageCapacity of the CSIDriver: the scheduler places pods only where a CSIStorageCapacity
+  # object shows enough capacity. Needs provisioner.capacity=true and a driver with GET_CAPACITY:
+  # without the objects no pod with a new volume starts.
   storageCapacity: false
 
 sidecar:
@@ -56,7 +55,7 @@ sidecar:
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
-  # -- Controllers to run: health, failover, provisioner, attacher; "*" is all, "-name" takes one out.
+  # -- Controllers to run: health, failover, provisioner, attacher; "*" is all, "-name" disables one.
   controllers: ["*"]
   timeout: 15s
   workerThreads: 10
@@ -64,47 +63,49 @@ sidecar:
   httpPort: 8080
   # -- klog verbosity.
   verbosity: 2
-  # -- Any further flags. Of one that a value above or below sets too, this one counts.
+  # -- Extra flags. They override the flags that other values set.
   extraArgs: []
-  # -- Further environment, such as OTEL_EXPORTER_OTLP_ENDPOINT for traces.
+  # -- Extra environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT for traces.
   env: []
+  # -- ha-sidecar uses about 64 MiB in a small cluster and 200 MiB with 10,000 volumes, which is more
+  # than this default requests. Raise the request to fit your cluster.
   resources:
     requests: {cpu: 10m, memory: 40Mi}
-  # -- The driver's user, if the socket admits nobody else. null: the pod's, or else 65532.
+  # -- Set to the driver's user if only that user can open the socket. null: the pod's user, else 65532.
   runAsUser: null
 
 provisioner:
-  # -- Claims worked on at once, and again volumes deleted.
+  # -- Concurrent provisions, and as many concurrent deletions.
   workerThreads: 100
-  # -- A volume that waited for a node is made where that node is, and nowhere else.
+  # -- With delayed binding, allow only the selected node's topology.
   strictTopology: false
-  # -- Tell the driver the names of claim and PersistentVolume.
+  # -- Pass the claim's and PersistentVolume's names to CreateVolume.
   extraCreateMetadata: false
-  # -- Make CSIStorageCapacity objects, which show where the driver has how much room.
-  # The scheduler reads them if the CSIDriver says so: driver.storageCapacity.
+  # -- Publish CSIStorageCapacity objects. The scheduler reads them only with driver.storageCapacity.
   capacity: false
-  # -- With whom the objects that tell so go: 2 is the Deployment of the Pod, 1 its
-  # DaemonSet, 0 the Pod itself, -1 nobody. null: 2, and with nodeDeployment 0: what
-  # is told of a node that is gone goes too.
+  # -- Owner of the CSIStorageCapacity objects: 0 the Pod, 1 its controller (such as the DaemonSet), 2
+  # the Deployment, -1 none. null: 2, or with nodeDeployment 0, so that a removed node's objects are
+  # deleted.
   capacityOwnerLevel: null
-  # For drivers whose volumes are on one node: see docs/provisioning.md.
+  # For drivers whose volumes are on one node: see docs/node-deployment.md.
   nodeDeployment:
-    # -- A DaemonSet in the place of the Deployment. driver is then the node plugin,
-    # with the Controller service too. The provisioner alone runs there.
+    # -- Run only the provisioner, in a DaemonSet instead of the Deployment. driver is then the node
+    # plugin, and must also serve the Controller service.
     enabled: false
-    # -- Share the claims also that wait for no pod; false: they are left to others.
+    # -- Also compete for claims with immediate binding. false: another component must select their
+    # node.
     immediateBinding: true
-    # -- Longest wait before a node first tries to take such a claim; doubled each time.
+    # -- Longest delay before a node's first attempt at such a claim; doubles with each attempt.
     baseDelay: 20s
-    # -- Longest wait between two tries.
+    # -- Longest delay between attempts.
     maxDelay: 60s
     # -- Nodes, as a number or a percentage, that are updated at once. A node's old
     # Pod is gone before it gets a new one.
     maxUnavailable: 1
-    # -- Directory of the node that is /run/csi in the Pod: the kubelet finds the
-    # driver at the file driver.socketName there. Empty: /var/lib/kubelet/plugins/<driver.name>.
+    # -- Host directory that is mounted at /run/csi, where the kubelet finds driver.socketName. Empty:
+    # /var/lib/kubelet/plugins/<driver.name>.
     socketDir: ""
-    # -- In the place of podSecurityContext below: that directory is root's.
+    # -- Replaces the top-level podSecurityContext, because socketDir belongs to root.
     podSecurityContext:
       runAsNonRoot: false
       runAsUser: 0
@@ -114,15 +115,15 @@ provisioner:
 failover:
   # -- off, observe (report what would be done) or enforce.
   mode: observe
-  # -- What counts as a fence: none; unpublish, if the driver's ControllerUnpublishVolume
-  # really revokes access; or network, if the driver serves NetworkFence of csi-addons. The
-  # secrets for the storage are read then, see rbac.secretNamespaces.
+  # -- none; unpublish, if the driver's ControllerUnpublishVolume really revokes access; or network, if
+  # the driver serves NetworkFence of csi-addons. network reads the storage's secrets: see
+  # rbac.secretNamespaces.
   fence: none
-  # -- A node has failed once Kubernetes gives it up, after about 50 s (notready), or once
-  # it has not renewed its Lease for about 22 s (lease, with a fence).
+  # -- When a node counts as failed. notready: when Kubernetes marks it so, after about 50 s. lease:
+  # when it has not renewed its Lease for about 22 s; needs a fence.
   nodeFailure: notready
-  # -- A number of nodes, or a percentage, less than half, of those that have the driver;
-  # 100% for no limit.
+  # -- Limit of the circuit breaker: a number, or a percentage below 50% of the nodes with the driver.
+  # 100% disables it.
   maxFailingNodes: "20%"
   movesPerMinute: 120
   evictDeadline: 60s
@@ -136,26 +137,26 @@ health:
 
 # Finds volumes that fail on a node, with any driver: see docs/nodemonitor.md.
 nodeMonitor:
-  # -- Run "ha-sidecar node-monitor" on the nodes, with the rights that it needs.
+  # -- Run "ha-sidecar node-monitor" on the nodes, with the permissions that it needs.
   enabled: false
-  # -- A DaemonSet of its own. false: the DaemonSet of the driver's node plugin includes
-  # the template ha-sidecar.nodeMonitorContainer.
+  # -- false: include the template ha-sidecar.nodeMonitorContainer in the DaemonSet of the driver's node
+  # plugin instead.
   createDaemonSet: true
-  # -- The account of the DaemonSet's pods. Empty: the release's name with -node-monitor.
-  # The chart creates it along with its own DaemonSet, and else only binds the roles to it.
+  # -- The monitor's ServiceAccount. Empty: the release's name with -node-monitor. With
+  # createDaemonSet=false the chart does not create it, and only binds the roles.
   serviceAccountName: ""
   # -- The kubelet's --root-dir.
   kubeletDir: /var/lib/kubelet
-  # -- The socket of the driver's node plugin, below kubeletDir, if the driver reports the
-  # health of volumes there, as /var/lib/kubelet/plugins/csi.example.com/csi.sock. Empty: it is not asked.
+  # -- Socket of the driver's node plugin, if that reports volume health. It must be below kubeletDir,
+  # such as /var/lib/kubelet/plugins/csi.example.com/csi.sock. Empty: the driver is not polled.
   driverSocket: ""
-  # -- Time between two examinations of a volume.
+  # -- Time between checks of a volume.
   interval: 10s
   # -- How long a volume may take to respond before it counts as failed.
   timeout: 15s
-  # -- Read a sector of each volume's block device, past the kernel's memory. It needs a
-  # privileged container. false: a device that fails is found once its filesystem fails,
-  # and the container has only the capability DAC_READ_SEARCH.
+  # -- Read a sector of each volume's block device, bypassing the page cache. Needs a privileged
+  # container. false: the container has only DAC_READ_SEARCH, and a failed device is found once its
+  # filesystem fails.
   readDevices: true
   # -- Also write a small hidden file to each volume. It needs the capability DAC_OVERRIDE.
   writeProbe: false
@@ -172,7 +173,7 @@ leaderElection:
   retryPeriod: 2s
 
 serviceAccount:
-  # -- false: the roles are bound to an account that there is, in the release's namespace.
+  # -- false: bind the roles to an existing ServiceAccount in the release's namespace.
   create: true
   # -- Empty: the release's name. Required with create=false.
   name: ""
@@ -180,26 +181,26 @@ serviceAccount:
 
 rbac:
   create: true
-  # -- Let provisioner, attacher and fence: network read the secrets that StorageClasses and
-  # PersistentVolumes name, in these namespaces. "*" alone is every namespace.
+  # -- Namespaces in which the provisioner, the attacher and the network fence may read the secrets that
+  # StorageClasses and PersistentVolumes name. ["*"] is every namespace.
   secretNamespaces: []
 
 imagePullSecrets: []
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# -- null: system-cluster-critical in the namespace kube-system, elsewhere none, since
-# some clusters refuse the system's classes there.
+# -- null: system-cluster-critical in kube-system, and none elsewhere, since some clusters refuse the
+# system classes in other namespaces.
 priorityClassName: null
-# -- Use the node's network, for a controller plugin that mounts over it. sidecar.httpPort
-# is the node's then.
+# -- Use the node's network, for a controller plugin that mounts over it. sidecar.httpPort is then a
+# host port.
 hostNetwork: false
-# -- ha-sidecar and the node monitor serve HTTP on the pod's IP address alone, for pods that
-# share a network. kubectl port-forward, which the pages below /debug need, does not work then.
+# -- Serve HTTP of ha-sidecar and the node monitor only on the pod's IP address, for pods that share a
+# network. This breaks kubectl port-forward, which the /debug pages need.
 listenOnPodIP: false
 # -- Empty: ClusterFirstWithHostNet with hostNetwork, else the cluster's default.
 dnsPolicy: ""
-# -- At least 10 s more than the flag --drain-timeout, which is 20s unless sidecar.extraArgs says otherwise.
+# -- At least 10 s more than --drain-timeout (20s unless set in sidecar.extraArgs).
 terminationGracePeriodSeconds: 40
 podAnnotations: {}
 podSecurityContext:
@@ -208,10 +209,10 @@ podSecurityContext:
   runAsGroup: 65532
   fsGroup: 65532
   seccompProfile: {type: RuntimeDefault}
-# -- Further volumes of the pod, for the driver.
+# -- Extra volumes of the pod, for the driver.
 volumes: []
-# -- Further containers of the pod, such as node-driver-registrar. The directory of
-# the driver's socket is the volume driver.socketVolume.
+# -- Extra containers, such as node-driver-registrar. The driver's socket is in the volume
+# driver.socketVolume.
 extraContainers: []
 
 podDisruptionBudget:

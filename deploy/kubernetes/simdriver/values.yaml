@@ -1,4 +1,4 @@
-# The subchart makes the Deployment of the controller plugin, the CSIDriver and all roles.
+# The subchart creates the Deployment of the controller plugin, the CSIDriver and all roles.
 ha-sidecar:
   driver:
     name: sim.csi.ha-sidecar.io

@@ -19,14 +19,13 @@ app.kubernetes.io/component: {{ ternary "csi-node" "csi-controller" .Values.prov
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
-{{/* The name of a role that two releases in two namespaces could both have: it is
-for the cluster, or in a namespace that is not the release's. */}}
+{{/* The name of a role outside the release's namespace. It includes that namespace, so that two
+releases of the same name do not collide. */}}
 {{- define "ha-sidecar.sharedName" -}}
 {{- printf "%s:%s" .Release.Namespace (include "ha-sidecar.fullname" .) -}}
 {{- end -}}
 
-{{/* Sets .self to the values and names of this chart: the ones given, or those of
-the one subchart that is this chart, under whatever alias. */}}
+{{/* Sets .self to this chart's context: .of itself, or its ha-sidecar subchart under any alias. */}}
 {{- define "ha-sidecar.find" -}}
 {{- $found := list -}}
 {{- range $name, $subchart := .of.Subcharts -}}
@@ -41,19 +40,19 @@ the one subchart that is this chart, under whatever alias. */}}
 {{- range $found }}{{ $_ := set $ "self" (index $.of.Subcharts .) }}{{ end -}}
 {{- end -}}
 
-{{/* Of this chart, or of a chart that has this one as a subchart. */}}
+{{/* Works from this chart and from a parent chart. */}}
 {{- define "ha-sidecar.serviceAccountName" -}}
 {{- $chart := dict "of" . -}}
 {{- include "ha-sidecar.find" $chart -}}
 {{- $self := $chart.self -}}
 {{- if not (or $self.Values.serviceAccount.create $self.Values.serviceAccount.name) -}}
-{{- fail "serviceAccount.create=false needs serviceAccount.name: the account that the pod has" -}}
+{{- fail "serviceAccount.create=false needs serviceAccount.name: the pod's existing ServiceAccount" -}}
 {{- end -}}
 {{- default (include "ha-sidecar.fullname" $self) $self.Values.serviceAccount.name -}}
 {{- end -}}
 
-{{/* The image .image as repository@digest or repository:tag; .tag is the tag
-where it names none, and .name what its values are called. */}}
+{{/* .image as repository@digest or repository:tag. .tag is the default tag, and .name the path of
+the values for error messages. */}}
 {{- define "ha-sidecar.image" -}}
 {{- $repository := required (printf "%s.repository is required" .name) .image.repository -}}
 {{- if .image.digest -}}
@@ -65,7 +64,7 @@ where it names none, and .name what its values are called. */}}
 {{- end -}}
 
 {{- define "ha-sidecar.driverName" -}}
-{{- required "driver.name is required: the name that the driver's GetPluginInfo tells" .Values.driver.name -}}
+{{- required "driver.name is required: the name that the driver's GetPluginInfo returns" .Values.driver.name -}}
 {{- end -}}
 
 {{/* "true" when sidecar.controllers names the controller .name, by the rules of --controllers. */}}
@@ -74,7 +73,7 @@ where it names none, and .name what its values are called. */}}
 {{- if and (or (has "*" $list) (has .name $list)) (not (has (printf "-%s" .name) $list)) -}}true{{- end -}}
 {{- end -}}
 
-{{/* "true" when the controller .name runs: for one node the provisioner alone. */}}
+{{/* "true" when the controller .name runs. With nodeDeployment only the provisioner does. */}}
 {{- define "ha-sidecar.runs" -}}
 {{- if or (eq .name "provisioner") (not .root.Values.provisioner.nodeDeployment.enabled) -}}
 {{- include "ha-sidecar.selected" . -}}
@@ -86,12 +85,12 @@ where it names none, and .name what its values are called. */}}
 /run/csi/{{ .Values.driver.socketName }}
 {{- end -}}
 
-{{/* The directory of the node with the driver's socket, as the kubelet knows it. */}}
+{{/* The host directory of the driver's socket. */}}
 {{- define "ha-sidecar.socketDir" -}}
 {{- default (printf "/var/lib/kubelet/plugins/%s" (include "ha-sidecar.driverName" .)) .Values.provisioner.nodeDeployment.socketDir -}}
 {{- end -}}
 
-{{/* With whom CSIStorageCapacity objects go, as --capacity-ownerref-level has it. */}}
+{{/* The value of --capacity-ownerref-level. */}}
 {{- define "ha-sidecar.capacityOwnerLevel" -}}
 {{- $level := .Values.provisioner.capacityOwnerLevel -}}
 {{- if kindIs "invalid" $level -}}
@@ -101,19 +100,15 @@ where it names none, and .name what its values are called. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* The name of the Lease for a lock, as the sidecars make it; a Lease has no
-capitals, which a driver's name may have. */}}
+{{/* The Lease name for a lock name: sanitized as the upstream sidecars do, and lowercased. */}}
 {{- define "ha-sidecar.leaseName" -}}
 {{- $name := regexReplaceAll "[^a-z0-9-]" (lower .) "-" -}}
 {{- if hasSuffix "-" $name -}}{{ $name }}X{{- else -}}{{ $name }}{{- end -}}
 {{- end -}}
 
-{{/*
-The container of ha-sidecar. A chart that has a controller pod of its own, or the
-DaemonSet of a node plugin, and this chart as a subchart includes it with its own
-".", and sets deployment.create=false here, and driver.socketVolume and
-driver.socketName to the volume with the driver's socket and the file there.
-*/}}
+{{/* The ha-sidecar container. A parent chart includes it in its own controller pod or node
+DaemonSet, passing its own ".". The parent sets deployment.create=false, and points
+driver.socketVolume and driver.socketName at the driver's socket. */}}
 {{- define "ha-sidecar.container" -}}
 {{- $chart := dict "of" . -}}
 {{- include "ha-sidecar.find" $chart -}}
@@ -121,8 +116,8 @@ driver.socketName to the volume with the driver's socket and the file there.
 {{- include "ha-sidecar.containerOf" $chart.self -}}
 {{- end -}}
 
-{{/* A security context. The kubelet starts no container as root that must not run as
-root, so whoever asks for user 0 has asked for both. */}}
+{{/* A security context in which runAsUser: 0 implies runAsNonRoot: false. Otherwise the kubelet
+would not start the container. */}}
 {{- define "ha-sidecar.securityContext" -}}
 {{- $context := deepCopy . -}}
 {{- if and (hasKey $context "runAsUser") (not (kindIs "invalid" $context.runAsUser)) -}}
@@ -193,8 +188,7 @@ volumeMounts:
   - {name: {{ .Values.driver.socketVolume }}, mountPath: /run/csi}
 {{- end -}}
 
-{{/* The flags of a provisioner for one node. Nothing is elected there, and nothing
-placed elsewhere. */}}
+{{/* The flags for nodeDeployment, which has no leader election and no choice of topology. */}}
 {{- define "ha-sidecar.nodeArgs" -}}
 - --node-deployment
 - --node-deployment-immediate-binding={{ .Values.provisioner.nodeDeployment.immediateBinding }}

@@ -3,11 +3,9 @@
 {{- default (printf "%s-node-monitor" (include "ha-sidecar.fullname" .)) .Values.nodeMonitor.serviceAccountName -}}
 {{- end -}}
 
-{{/*
-The container of the node monitor, for the DaemonSet of the driver's node plugin. A chart that
-has this one as a subchart includes it with its own ".", gives the pods the ServiceAccount
-nodeMonitor.serviceAccountName, and adds the volumes of "ha-sidecar.nodeMonitorVolumes".
-*/}}
+{{/* The node monitor container, for the DaemonSet of the driver's node plugin. A parent chart
+includes it with its own ".", runs the pods as nodeMonitor.serviceAccountName, and adds
+"ha-sidecar.nodeMonitorVolumes". */}}
 {{- define "ha-sidecar.nodeMonitorContainer" -}}
 {{- $chart := dict "of" . -}}
 {{- include "ha-sidecar.find" $chart -}}
@@ -58,12 +56,12 @@ livenessProbe:
 resources:
   {{- toYaml $monitor.resources | nindent 2 }}
 securityContext:
-  # The kubelet's directory is root's.
+  # The kubelet's directory belongs to root.
   runAsUser: 0
   runAsNonRoot: false
   readOnlyRootFilesystem: true
   {{- if $monitor.readDevices }}
-  # No less lets a container open block devices.
+  # Only a privileged container can open block devices.
   privileged: true
   {{- else }}
   allowPrivilegeEscalation: false
@@ -72,7 +70,7 @@ securityContext:
 # The default is below /dev, where no file can be created.
 terminationMessagePath: /termination-log
 volumeMounts:
-  # What the kubelet mounts later is seen too, at the kubelet's own path.
+  # Same path as on the host. The propagation makes later mounts visible.
   - {name: ha-sidecar-kubelet, mountPath: {{ clean $monitor.kubeletDir }}, mountPropagation: HostToContainer}
   {{- if $monitor.readDevices }}
   - {name: ha-sidecar-dev, mountPath: /dev, readOnly: true}

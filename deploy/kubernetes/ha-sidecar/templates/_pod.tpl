@@ -1,4 +1,4 @@
-{{/* Some clusters refuse the system's classes outside kube-system without a quota for them. */}}
+{{/* Some clusters admit the system priority classes outside kube-system only with a quota. */}}
 {{- define "ha-sidecar.priorityClassName" -}}
 {{- if not (kindIs "invalid" .Values.priorityClassName) -}}
 {{- .Values.priorityClassName -}}
@@ -19,7 +19,7 @@ metadata:
   {{- end }}
 spec:
   serviceAccountName: {{ include "ha-sidecar.serviceAccountName" . }}
-  # At least --drain-timeout, in which calls to the driver end, and 10s for what comes after.
+  # At least --drain-timeout, plus 10s to shut down.
   terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
   {{- with include "ha-sidecar.priorityClassName" . }}
   priorityClassName: {{ . }}
@@ -89,7 +89,7 @@ spec:
   volumes:
     - name: {{ .Values.driver.socketVolume }}
       {{- if $node.enabled }}
-      # The kubelet calls the driver at it, too.
+      # The kubelet uses this socket too.
       hostPath:
         path: {{ include "ha-sidecar.socketDir" . }}
         type: DirectoryOrCreate

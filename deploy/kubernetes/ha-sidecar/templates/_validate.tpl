@@ -1,7 +1,5 @@
-{{/*
-Refuses what the program would refuse, or what its rules would not permit: a
-container that does not start attaches nothing.
-*/}}
+{{/* Rejects values that ha-sidecar would reject or lack the permissions for. Failing the install is
+better than a container that does not start and attaches nothing. */}}
 {{- define "ha-sidecar.validate" -}}
 {{- if .Values.provisioner.nodeDeployment.enabled -}}
 {{- include "ha-sidecar.validateNode" . -}}
@@ -13,7 +11,7 @@ container that does not start attaches nothing.
 {{- include "ha-sidecar.validateElection" . -}}
 {{- include "ha-sidecar.validateDrain" . -}}
 {{- if and .Values.driver.addonsSocketName (ne .Values.failover.fence "network") -}}
-{{- fail "driver.addonsSocketName is of no use without failover.fence=network: set that, or leave the name empty" -}}
+{{- fail "driver.addonsSocketName needs failover.fence=network: set that, or leave the name empty" -}}
 {{- end -}}
 {{- with .Values.nodeMonitor -}}
 {{- if and .enabled (not .createDaemonSet) (not .serviceAccountName) -}}
@@ -23,15 +21,15 @@ container that does not start attaches nothing.
 {{- fail (printf "nodeMonitor.interval=%s and nodeMonitor.timeout=%s must be at least 1s" .interval .timeout) -}}
 {{- end -}}
 {{- if and .driverSocket (not (hasPrefix (printf "%s/" (clean .kubeletDir)) (trimPrefix "unix://" .driverSocket))) -}}
-{{- fail (printf "nodeMonitor.driverSocket=%s must be a full path below nodeMonitor.kubeletDir=%s, which is all that the node monitor has of the node" .driverSocket .kubeletDir) -}}
+{{- fail (printf "nodeMonitor.driverSocket=%s must be a full path below nodeMonitor.kubeletDir=%s, the only host directory in which the node monitor can reach a socket" .driverSocket .kubeletDir) -}}
 {{- end -}}
 {{- end -}}
 {{- if and .Values.driver.storageCapacity (not .Values.provisioner.capacity) -}}
-{{- fail "driver.storageCapacity=true needs provisioner.capacity=true: without the objects that it makes no pod with a new volume starts" -}}
+{{- fail "driver.storageCapacity=true needs provisioner.capacity=true: without CSIStorageCapacity objects no pod with a new volume starts" -}}
 {{- end -}}
 {{- end -}}
 
-{{/* After SIGTERM the calls to the driver end first, and then the rest. */}}
+{{/* The grace period must cover the drain and the shutdown after it. */}}
 {{- define "ha-sidecar.validateDrain" -}}
 {{- if .Values.deployment.create -}}
 {{- $drain := "20s" -}}
@@ -54,12 +52,12 @@ container that does not start attaches nothing.
 {{- fail "sidecar.controllers runs nothing" -}}
 {{- end -}}
 {{- if and $failover (not $health) -}}
-{{- fail "sidecar.controllers: failover needs health, which gives it its verdicts" -}}
+{{- fail "sidecar.controllers: failover needs health, whose verdicts it acts on" -}}
 {{- end -}}
 {{- with regexFind "^[0-9]+%$" (toString .Values.failover.maxFailingNodes) -}}
 {{- $share := trimSuffix "%" . | int -}}
 {{- if and (ge $share 50) (lt $share 100) -}}
-{{- fail (printf "failover.maxFailingNodes=%s: less than half, since the other nodes have to take the pods; or 100%%, for no limit" .) -}}
+{{- fail (printf "failover.maxFailingNodes=%s: must be less than half, since the other nodes have to run the pods; or 100%% for no limit" .) -}}
 {{- end -}}
 {{- end -}}
 {{- if and (eq .Values.failover.mode "enforce") (not (and $health $failover $attacher)) -}}
@@ -67,30 +65,28 @@ container that does not start attaches nothing.
 {{- end -}}
 {{- end -}}
 
-{{/* For one node: the provisioner alone. */}}
+{{/* nodeDeployment runs only the provisioner. */}}
 {{- define "ha-sidecar.validateNode" -}}
 {{- range $name := list "health" "failover" "attacher" -}}
 {{- if and (has $name $.Values.sidecar.controllers) (include "ha-sidecar.selected" (dict "root" $ "name" $name)) -}}
-{{- fail (printf "sidecar.controllers: provisioner.nodeDeployment is for the provisioner alone: take %s out here, and run it once for the cluster, by a release of its own with --set 'sidecar.controllers={*,-provisioner}'" $name) -}}
+{{- fail (printf "sidecar.controllers: provisioner.nodeDeployment runs only the provisioner: remove %s here, and run it once for the cluster, in a second release with --set 'sidecar.controllers={*,-provisioner}'" $name) -}}
 {{- end -}}
 {{- end -}}
 {{- if not (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) -}}
-{{- fail "sidecar.controllers runs nothing with provisioner.nodeDeployment, which is for the provisioner alone: add provisioner" -}}
+{{- fail "sidecar.controllers runs nothing with provisioner.nodeDeployment, which runs only the provisioner: add provisioner" -}}
 {{- end -}}
 {{- if eq .Values.failover.mode "enforce" -}}
-{{- fail "failover.mode=enforce with provisioner.nodeDeployment: pods are moved by one ha-sidecar for the cluster: set it in a release of its own with --set 'sidecar.controllers={*,-provisioner}'" -}}
+{{- fail "failover.mode=enforce with provisioner.nodeDeployment: pods are moved by one ha-sidecar for the cluster: set it in a second release with --set 'sidecar.controllers={*,-provisioner}'" -}}
 {{- end -}}
 {{- if gt (include "ha-sidecar.capacityOwnerLevel" . | int) 1 -}}
-{{- fail (printf "provisioner.capacityOwnerLevel=%v with provisioner.nodeDeployment: nothing controls a DaemonSet: use 0, the Pod, or 1, the DaemonSet" .Values.provisioner.capacityOwnerLevel) -}}
+{{- fail (printf "provisioner.capacityOwnerLevel=%v with provisioner.nodeDeployment: a DaemonSet has no owner: use 0 (the Pod) or 1 (the DaemonSet)" .Values.provisioner.capacityOwnerLevel) -}}
 {{- end -}}
 {{- end -}}
 
-{{/*
-What roles, probes and the mount of the socket depend on is told by values. Of any
-other flag that the chart sets too, the last one counts, which is that of extraArgs.
-*/}}
+{{/* Flags that roles, probes or the socket's mount depend on must be set through values. For any
+other flag, extraArgs overrides the chart. */}}
 {{- define "ha-sidecar.validateArgs" -}}
-{{- $values := dict "failover-mode" "failover.mode" "fence" "failover.fence" "controllers" "sidecar.controllers" "node-deployment" "provisioner.nodeDeployment.enabled" "enable-capacity" "provisioner.capacity" "capacity-ownerref-level" "provisioner.capacityOwnerLevel" "http-endpoint" "sidecar.httpPort" "metrics-address" "sidecar.httpPort" "csi-address" "driver.socketName, the name of the file alone," "csi-addons-address" "driver.addonsSocketName, the name of the file alone," -}}
+{{- $values := dict "failover-mode" "failover.mode" "fence" "failover.fence" "controllers" "sidecar.controllers" "node-deployment" "provisioner.nodeDeployment.enabled" "enable-capacity" "provisioner.capacity" "capacity-ownerref-level" "provisioner.capacityOwnerLevel" "http-endpoint" "sidecar.httpPort" "metrics-address" "sidecar.httpPort" "csi-address" "driver.socketName (the file name only)" "csi-addons-address" "driver.addonsSocketName (the file name only)" -}}
 {{- $refused := list -}}
 {{- range $arg := .Values.sidecar.extraArgs -}}
 {{- $flag := regexFind "^--?[^=]+" $arg | trimAll "-" | replace "_" "-" -}}
@@ -98,9 +94,9 @@ other flag that the chart sets too, the last one counts, which is that of extraA
 {{- if hasKey $values $flag -}}
 {{- $refused = append $refused (printf "set %s instead of --%s" (get $values $flag) $flag) -}}
 {{- else if and (eq $flag "leader-election-namespace") $.Values.rbac.create -}}
-{{- $refused = append $refused "take --leader-election-namespace out: leases and journal are in the release's namespace, where the roles for them are: install the release in the namespace that you want" -}}
+{{- $refused = append $refused "remove --leader-election-namespace and install the release in the namespace that you want: the roles for the leases and the journal are created there" -}}
 {{- else if and (eq $flag "leader-election") $.Values.provisioner.nodeDeployment.enabled (not $off) -}}
-{{- $refused = append $refused "take --leader-election out: with provisioner.nodeDeployment the Pod of each node acts, and nothing is elected" -}}
+{{- $refused = append $refused "remove --leader-election: with provisioner.nodeDeployment every node's Pod acts, so there is no leader" -}}
 {{- else if and (eq $flag "leader-election") $off (not $.Values.provisioner.nodeDeployment.enabled) -}}
 {{- if eq $.Values.failover.mode "enforce" -}}
 {{- $refused = append $refused "--leader-election=false with failover.mode=enforce: two processes could act at once" -}}
@@ -125,7 +121,7 @@ other flag that the chart sets too, the last one counts, which is that of extraA
 {{- fail (printf "provisioner.nodeDeployment.maxDelay=%s: must not be shorter than baseDelay=%s" $node.maxDelay $node.baseDelay) -}}
 {{- end -}}
 {{- if and (eq .Values.failover.nodeFailure "lease") (eq .Values.failover.fence "none") -}}
-{{- fail "failover.nodeFailure=lease needs failover.fence=unpublish or network: before Kubernetes gives a node up, nothing else can show that it has stopped" -}}
+{{- fail "failover.nodeFailure=lease needs failover.fence=unpublish or network: while a node is still Ready, only a fence ensures that it has stopped writing" -}}
 {{- end -}}
 {{- if lt (include "ha-sidecar.milliseconds" .Values.failover.evictGraceMax | int64) 1000 -}}
 {{- fail (printf "failover.evictGraceMax=%s: at least 1s, since 0 removes a pod that may still run" .Values.failover.evictGraceMax) -}}

@@ -11,7 +11,7 @@ spec:
     type: RollingUpdate
     rollingUpdate:
       maxUnavailable: {{ .Values.provisioner.nodeDeployment.maxUnavailable }}
-      # Never two on a node: they would take socket and journal from each other.
+      # Two pods on a node would compete for the socket and the journal.
       maxSurge: 0
   selector:
     matchLabels:

@@ -23,7 +23,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: {{ .Chart.Name }}-node-monitor, app.kubernetes.io/instance: {{ .Release.Name }}}
     spec:
-      # Its processes show whether a container still has a volume that the node was cut off from.
+      # Lets the monitor check whether any process still uses a fenced volume.
       hostPID: true
       serviceAccountName: {{ include "ha-sidecar.nodeMonitorAccount" . }}
       {{- with include "ha-sidecar.priorityClassName" . }}
@@ -37,7 +37,7 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      # On every node where the driver may be, whatever keeps other pods off it.
+      # The monitor must run wherever the driver may, regardless of taints.
       tolerations:
         {{- toYaml .Values.nodeMonitor.tolerations | nindent 8 }}
       containers:

@@ -12,7 +12,7 @@ metadata:
   labels:
     {{- include "ha-sidecar.labels" . | nindent 4 }}
 rules:
-  # A name cannot be given for create.
+  # resourceNames cannot restrict create.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -34,8 +34,7 @@ rules:
 {{ include "ha-sidecar.roleBinding" (dict "root" . "part" "leases" "namespace" .Release.Namespace) }}
 ---
 {{- end }}
-# What every controller needs: events, and a look at volumes and, unless it is for
-# one, at nodes.
+# Every controller records events and reads volumes. Cluster-wide controllers also read nodes.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "core") }}
 rules:
   - apiGroups: [""]

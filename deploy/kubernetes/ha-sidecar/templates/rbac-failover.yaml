@@ -1,5 +1,5 @@
 {{- if and .Values.rbac.create (ne .Values.failover.mode "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) }}
-# Deciding: reads only.
+# Failover decisions: read-only.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "failover") }}
 rules:
   - apiGroups: [""]
@@ -12,8 +12,8 @@ rules:
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "failover") }}
 {{- if include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
 ---
-# Moving: the dangerous verbs, all in this role. In observe mode they finish
-# walks that an enforcing leader has begun and recorded, and nothing else.
+# Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
+# that an enforcing leader has started and recorded.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "hacontroller") }}
 rules:
   - apiGroups: [""]

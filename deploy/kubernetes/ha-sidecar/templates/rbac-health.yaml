@@ -1,6 +1,6 @@
 {{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "health")) }}
-# Health: who uses which volume, what the kubelets say, and the heartbeats that
-# make it believable. It writes PVC.status.healthStatus only.
+# Health: reads which pods use which volumes, the kubelets' reports and their heartbeats. On claims it
+# writes only status.healthStatus.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "health") }}
 rules:
   - apiGroups: [""]
@@ -9,8 +9,8 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims/status]
     verbs: [patch]
-  # Why a pod waits for its volume on a node where the volume failed before, and
-  # the list of these nodes.
+  # Reads why a pod waits for its volume on a node where the volume failed before, and records those
+  # nodes on the PersistentVolume.
   - apiGroups: [""]
     resources: [events]
     verbs: [list]

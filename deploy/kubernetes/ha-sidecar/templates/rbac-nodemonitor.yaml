@@ -29,8 +29,8 @@ roleRef:
 subjects:
   - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.Namespace }}}
 ---
-# A role cannot say "its own". This keeps a node from reporting about another one, and from
-# changing anything else of a CSINode.
+# RBAC cannot limit a monitor to its own node. This policy does, and allows no other change to a
+# CSINode.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

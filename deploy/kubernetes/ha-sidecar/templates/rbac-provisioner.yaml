@@ -1,6 +1,6 @@
 {{- if and .Values.rbac.create (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) }}
-# Provision and delete. Claims are patched to take one for a node, to ask for another
-# node, and to protect one that is copied.
+# Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
+# a clone.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "provisioner") }}
 rules:
   - apiGroups: [""]
@@ -24,7 +24,7 @@ rules:
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "provisioner") }}
 ---
-# The journal: what is about to be created.
+# The journal of volumes that are being created.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -41,7 +41,7 @@ rules:
 {{- if .Values.provisioner.capacity }}
 {{- $level := include "ha-sidecar.capacityOwnerLevel" . | int }}
 ---
-# CSIStorageCapacity objects, and who owns them.
+# CSIStorageCapacity objects and their owners.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,10 +1,6 @@
 package chart
 
 import (
-	"bytes"
-	"errors"
-	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -12,75 +8,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
-// perNode are values for a provisioner on each node.
-func perNode(values ...string) []string {
-	return with(append([]string{"provisioner.nodeDeployment.enabled=true"}, values...)...)
-}
-
-// render gives the objects of a chart.
-func render(t *testing.T, chart string, values ...string) (objects []*unstructured.Unstructured) {
-	t.Helper()
-	out, err := template(t, chart, values...)
-	if err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	return parse(t, []byte(out))
-}
-
-// parse reads the objects of a manifest.
-func parse(t *testing.T, manifest []byte) (objects []*unstructured.Unstructured) {
-	t.Helper()
-	decoder := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(manifest), 4096)
-	for {
-		obj := &unstructured.Unstructured{}
-		if err := decoder.Decode(&obj.Object); errors.Is(err, io.EOF) {
-			return objects
-		} else if err != nil {
-			t.Fatalf("%v in %s", err, manifest)
-		}
-		if len(obj.Object) > 0 {
-			objects = append(objects, obj)
-		}
-	}
-}
-
-func kinds(objects []*unstructured.Unstructured) (names []string) {
-	for _, obj := range objects {
-		names = append(names, obj.GetKind()+" "+obj.GetName())
-	}
-	slices.Sort(names)
-	return names
-}
-
-// read takes the only object of a kind into what it is.
-func read(t *testing.T, objects []*unstructured.Unstructured, kind string, into any) {
-	t.Helper()
-	found := slices.DeleteFunc(slices.Clone(objects), func(o *unstructured.Unstructured) bool { return o.GetKind() != kind })
-	if len(found) != 1 {
-		t.Fatalf("there are %d of kind %s: %v", len(found), kind, kinds(objects))
-	}
-	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(found[0].Object, into); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func container(t *testing.T, pod v1.PodSpec, name string) v1.Container {
-	t.Helper()
-	at := slices.IndexFunc(pod.Containers, func(c v1.Container) bool { return c.Name == name })
-	if at < 0 {
-		t.Fatalf("there is no container %s", name)
-	}
-	return pod.Containers[at]
-}
-
-// The DaemonSet takes the place of all that a Deployment has.
-func TestADaemonSetInThePlaceOfTheDeployment(t *testing.T) {
+func TestNodeDeploymentRendersADaemonSet(t *testing.T) {
 	objects := render(t, path(t), perNode("replicas=3", "provisioner.capacity=true", "driver.createCSIDriver=true")...)
 	want := []string{
 		"CSIDriver csi.example.com",
@@ -95,7 +25,7 @@ func TestADaemonSetInThePlaceOfTheDeployment(t *testing.T) {
 	var set appsv1.DaemonSet
 	read(t, objects, "DaemonSet", &set)
 	if s := set.Spec.UpdateStrategy; s.Type != appsv1.RollingUpdateDaemonSetStrategyType || s.RollingUpdate.MaxSurge.String() != "0" || s.RollingUpdate.MaxUnavailable.String() != "1" {
-		t.Errorf("the strategy is %+v: two of one node would take socket and journal from each other", s)
+		t.Errorf("the strategy is %+v: two pods on a node would compete for socket and journal", s)
 	}
 	pod := set.Spec.Template.Spec
 	if len(pod.TopologySpreadConstraints) > 0 || *pod.SecurityContext.RunAsUser != 0 || pod.ServiceAccountName != "csi-ha-sidecar" {
@@ -107,9 +37,8 @@ func TestADaemonSetInThePlaceOfTheDeployment(t *testing.T) {
 	}
 }
 
-// Each container knows its node, and what is elected, moved or fenced is not told
-// of.
-func TestWhatAProvisionerOfANodeIsTold(t *testing.T) {
+// Each container gets its node's name. There are no flags for election or failover.
+func TestNodeDeploymentFlagsAndEnvironment(t *testing.T) {
 	var set appsv1.DaemonSet
 	read(t, render(t, path(t), perNode("provisioner.strictTopology=true")...), "DaemonSet", &set)
 	for name, fields := range map[string]map[string]string{
@@ -136,9 +65,8 @@ func TestWhatAProvisionerOfANodeIsTold(t *testing.T) {
 	}
 }
 
-// A token of this account is on each node: it may do what provisioning takes, and
-// nothing else.
-func TestWhatAProvisionerOfANodeMayDo(t *testing.T) {
+// Every node has a token of this account, so it may only provision.
+func TestNodeDeploymentPermissions(t *testing.T) {
 	core := []string{
 		"events: create patch",
 		"persistentvolumeclaims: get list watch patch update", "persistentvolumes: create delete patch", "persistentvolumes: get list watch",
@@ -168,41 +96,7 @@ func TestWhatAProvisionerOfANodeMayDo(t *testing.T) {
 	}
 }
 
-// granted are the rules of all roles, by resource.
-func granted(t *testing.T, objects []*unstructured.Unstructured) (rules []string) {
-	t.Helper()
-	for _, obj := range objects {
-		where := ""
-		if obj.GetKind() == "Role" {
-			where = " in " + obj.GetNamespace()
-		}
-		for _, rule := range rulesOf(t, obj) {
-			for _, resource := range rule.Resources {
-				if group := rule.APIGroups[0]; group != "" {
-					resource += "." + group
-				}
-				rules = append(rules, fmt.Sprintf("%s%s: %s", resource, where, strings.Join(rule.Verbs, " ")))
-			}
-		}
-	}
-	slices.Sort(rules)
-	return rules
-}
-
-// rulesOf are the rules of a role; nil for anything else.
-func rulesOf(t *testing.T, obj *unstructured.Unstructured) []rbacv1.PolicyRule {
-	t.Helper()
-	if obj.GetKind() != "Role" && obj.GetKind() != "ClusterRole" {
-		return nil
-	}
-	var role rbacv1.Role // a ClusterRole has the same rules
-	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(obj.Object, &role); err != nil {
-		t.Fatal(err)
-	}
-	return role.Rules
-}
-
-// A driver's own DaemonSet takes the container, and the roles of a provisioner.
+// A driver's own DaemonSet gets the container and the provisioner's roles.
 func TestASubchartGivesItsContainerToADaemonSet(t *testing.T) {
 	parent := parentChart(t, "  provisioner: {capacity: true, nodeDeployment: {enabled: true}}\n")
 	objects := render(t, parent)

@@ -14,22 +14,18 @@ import (
 )
 
 var (
-	// rightsRow is a row of the quickstart's table of rights: for what, role, rights.
+	// rightsRow is a row of the table in docs/rbac.md: for what, role, rights.
 	rightsRow = regexp.MustCompile("(?m)^\\| [^|]+ \\| ([a-z]+) \\| (`[^|]+) \\|$")
 	quoted    = regexp.MustCompile("`([^`]+)`")
 )
 
-// The quickstart lists what each role of the chart grants.
+// docs/rbac.md lists what each role of the chart grants.
 func TestRightsAreDocumented(t *testing.T) {
 	root, err := rig.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "quickstart.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, section, _ := strings.Cut(string(page), "\n### Rights\n")
+	must(t, err)
+	page, err := os.ReadFile(filepath.Join(root, "docs", "rbac.md"))
+	must(t, err)
+	_, section, _ := strings.Cut(string(page), "\n## Roles\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	documented := map[string][]string{}
 	for _, row := range rightsRow.FindAllStringSubmatch(section, -1) {
@@ -62,13 +58,13 @@ func TestRightsAreDocumented(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(given, documented); diff != "" {
-		t.Errorf("rights by role (-chart +docs/quickstart.md):\n%s", diff)
+		t.Errorf("rights by role (-chart +docs/rbac.md):\n%s", diff)
 	}
 }
 
-// The quickstart says what the roles of external-attacher lack for the attacher alone: the
-// nodes. Without events it works, silently.
-func TestFoundE6_RolesOfExternalAttacherForTheAttacherAlone(t *testing.T) {
+// As docs/migrating.md states, our attacher needs two rules that external-attacher's roles lack: nodes
+// and, optionally, events.
+func TestPermissionsBeyondExternalAttacher(t *testing.T) {
 	had := []string{
 		"persistentvolumes: get list watch", "persistentvolumes: patch", "csinodes.storage.k8s.io: get list watch",
 		"volumeattachments.storage.k8s.io: get list watch", "volumeattachments.storage.k8s.io: patch", "volumeattachments/status.storage.k8s.io: patch",
