@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# build.sh WHAT ARGUMENTS...: go build, which is silent, with a line every half
-# minute: what needs Kubernetes compiles a thousand packages the first time.
+# build.sh WHAT ARGUMENTS...: go build with a progress line every 30 s. A first build that imports
+# Kubernetes compiles a thousand packages.
 set -euo pipefail
 what=$1
 shift
@@ -9,7 +9,7 @@ tick() {
   local all
   while sleep "${TICK:-30}"; do
     all=${all:-$(${GO:-go} list -deps "${@: -1}" 2>/dev/null | wc -l)}
-    echo "  $what: after $SECONDS s, $(grep -c '^[^ :]*$' "$log") packages compiled, of $all less those that were before"
+    echo "  $what: after $SECONDS s, $(grep -c '^[^ :]*$' "$log") packages compiled, of $all (cached ones are skipped)"
   done
 }
 tick "$@" 2>/dev/null &

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# needs.sh: prints, on one line, what this machine lacks for programs that really
-# mount, and what to do; nothing if it has all. Called before anything is built.
+# needs.sh TARGET: prints, on one line, what this machine lacks for a make target and how to get it, or
+# nothing. Runs before anything is built.
 set -uo pipefail
 lacks=()
 if [ "$(uname -s)" != Linux ]; then
-  echo "it needs Linux, with root and /dev/fuse: the CSI driver of demonstration and tests really mounts"
+  echo "make ${1:-demo} needs Linux, root and /dev/fuse: its CSI driver really mounts"
   exit
 fi
 effective=$(awk '$1 == "CapEff:" {print $2}' /proc/self/status)
-# CAP_SYS_ADMIN, without which nobody mounts.
+# Mounting needs CAP_SYS_ADMIN.
 if [ $((0x$effective >> 21 & 1)) = 0 ]; then
   lacks+=("root, since its CSI driver really mounts: run sudo env \"PATH=\$PATH\" make ${1:-demo}")
 fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# released.sh: the last release, by the commit in test/compat/released, in
-# bin/released: its program, and its source in the folder source.
+# Builds the last release (the commit in test/compat/released) as bin/released/ha-sidecar, with its
+# source in bin/released/source.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=$(cat test/compat/released)

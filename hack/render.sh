@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Renders the chart with the values of an example: that of $1, or the first.
+# Renders the chart with the values file $1, by default example-values.yaml.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 values=deploy/kubernetes/${1:-example-values.yaml}

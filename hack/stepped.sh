@@ -37,6 +37,6 @@ func init() {
 }
 GO
 } > "$dir/time.go"
-grep -q 'sec += wallClockStep.Load()' "$dir/time.go" || { echo "stepped.sh: time.Now of this Go is not as it was: adapt this script" >&2; exit 1; }
+grep -q 'sec += wallClockStep.Load()' "$dir/time.go" || { echo "stepped.sh: time.Now has changed in this Go version: adapt this script" >&2; exit 1; }
 printf '{"Replace": {"%s": "%s"}}\n' "$original" "$dir/time.go" > "$dir/overlay.json"
 CGO_ENABLED=0 ./hack/build.sh "ha-sidecar with a clock to step" -overlay "$dir/overlay.json" -o "$1" ./cmd/ha-sidecar

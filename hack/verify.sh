@@ -5,8 +5,8 @@ cd "$(dirname "$0")/.."
 fail=0
 unformatted=$(git ls-files '*.go' | xargs gofmt -l)
 if [ -n "$unformatted" ]; then echo "not formatted by gofmt: $unformatted"; fail=1; fi
-# The modules tools and test/bench/peers/* list programs only; tidying them would ask
-# for what their tests need.
+# tools and test/bench/peers/* only pin programs. Tidying them would add the dependencies of their
+# tests.
 for module in . localcluster test/bench; do
   (cd "$module" && go mod tidy -diff >/dev/null) || { echo "go.mod of $module is not tidy: run go mod tidy there"; fail=1; }
 done

@@ -13,35 +13,27 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// alone stops all replicas and starts one, which leads.
-func alone(ctx context.Context, t *testing.T, r *rig.Rig, extra ...string) *rig.Sidecar {
+// singleReplica replaces all replicas by one, and waits until it leads.
+func singleReplica(ctx context.Context, t *testing.T, r *rig.Rig, extra ...string) *rig.Sidecar {
 	t.Helper()
 	for _, s := range r.Sidecars {
-		if err := s.Stop(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Stop())
 	}
 	r.Sidecars = nil
 	s, err := r.StartSidecar(ctx, extra...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	await(ctx, t, r, "the replica leads", func() bool { return r.Leader() == s })
 	return s
 }
 
-// hangingPublish asks for a new volume on node-1 and returns when the driver has
-// the call, which hangs until the fault is released.
+// hangingPublish attaches a new volume to node-1. It returns once the driver has the call, which hangs
+// until the fault is released.
 func hangingPublish(ctx context.Context, t *testing.T, r *rig.Rig, name string) (fault string) {
 	t.Helper()
 	pv, err := r.NewVolume(ctx, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	fault, err = r.Driver.Inject(ctx, simctl.Fault{Method: "ControllerPublishVolume", Volume: pv.Spec.CSI.VolumeHandle, Hang: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() {
 		if err := r.Driver.Clear(context.WithoutCancel(ctx), fault); err != nil {
 			t.Error(err)
@@ -54,45 +46,40 @@ func hangingPublish(ctx context.Context, t *testing.T, r *rig.Rig, name string) 
 	return fault
 }
 
-// terminate sends SIGTERM and returns when the replica has taken it in.
+// terminate sends SIGTERM and waits until the replica starts to shut down.
 func terminate(ctx context.Context, t *testing.T, r *rig.Rig, s *rig.Sidecar) {
 	t.Helper()
-	if err := s.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Signal(syscall.SIGTERM))
 	await(ctx, t, r, "the replica stops", func() bool { return s.Get("/livez") != nil })
 }
 
 func attached(ctx context.Context, t *testing.T, r *rig.Rig, pv string) bool {
 	t.Helper()
 	va, err := r.Client.StorageV1().VolumeAttachments().Get(ctx, "va-"+pv, metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return va.Status.Attached
 }
 
-func heldByNobody(held map[string]string) bool {
-	for _, holder := range held {
+func wantReleased(ctx context.Context, t *testing.T, r *rig.Rig) {
+	t.Helper()
+	for name, holder := range holders(ctx, t, r) {
 		if holder != "" {
-			return false
+			t.Errorf("lease %s is still held by %s", name, holder)
 		}
 	}
-	return true
 }
 
-// A call that is under way ends, what it did is written, and only then are the
-// leases released.
+// A call in flight finishes and its result is written before the leases are released.
 func TestStopDrainsACall(t *testing.T) {
-	r, ctx := world(t), bounded(t)
-	s := alone(ctx, t, r)
+	r, ctx := sharedRig(t), bounded(t)
+	s := singleReplica(ctx, t, r)
 	fault := hangingPublish(ctx, t, r, "drained")
 	before := holders(ctx, t, r)
 	terminate(ctx, t, r, s)
-	// Longer than it takes to renew: the lease must not run out meanwhile.
+	// Wait longer than the lease lasts, to see that it is still renewed.
 	select {
 	case <-s.Done():
-		t.Fatalf("the replica ended with a call under way: %s", s.Tail())
+		t.Fatalf("the replica ended with a call in flight: %s", s.Tail())
 	case <-time.After(leaseDuration + time.Second):
 	}
 	for name, holder := range holders(ctx, t, r) {
@@ -100,36 +87,32 @@ func TestStopDrainsACall(t *testing.T) {
 			t.Errorf("during the drain lease %s is held by %q, was by %q", name, holder, before[name])
 		}
 	}
-	if err := r.Driver.Release(ctx, fault); err != nil {
-		t.Fatal(err)
-	}
-	if code := ended(ctx, t, s.Process); code != 0 {
+	must(t, r.Driver.Release(ctx, fault))
+	if code := exitCode(ctx, t, s.Process); code != 0 {
 		t.Errorf("the replica ended with %d, want 0: %s", code, s.Tail())
 	}
 	r.Sidecars = nil
 	if !attached(ctx, t, r, "drained") {
-		t.Error("what the call did was not written")
+		t.Error("the call's result was not written")
 	}
 	if now, err := r.Driver.AwaitHits(ctx, fault, 1); err != nil || now.Hits != 1 {
 		t.Errorf("%d calls, %v; want one", now.Hits, err)
 	}
-	if after := holders(ctx, t, r); !heldByNobody(after) {
-		t.Errorf("leases are still held: %v", after)
-	}
+	wantReleased(ctx, t, r)
 }
 
-// A call that outlasts the drain may still land: the next leader has to wait as
-// for one that died.
+// A call that outlasts the drain may still take effect, so the next leader must wait for the leases to
+// expire.
 func TestStopGivesUpOnACallThatHangs(t *testing.T) {
-	r, ctx := world(t), bounded(t)
+	r, ctx := sharedRig(t), bounded(t)
 	const drain = time.Second
-	s := alone(ctx, t, r, "--drain-timeout="+drain.String())
+	s := singleReplica(ctx, t, r, "--drain-timeout="+drain.String())
 	fault := hangingPublish(ctx, t, r, "hangs")
 	before := holders(ctx, t, r)
-	told := time.Now()
+	signalled := time.Now()
 	terminate(ctx, t, r, s)
-	code := ended(ctx, t, s.Process)
-	if took := time.Since(told); took < drain || took > drain+5*time.Second {
+	code := exitCode(ctx, t, s.Process)
+	if took := time.Since(signalled); took < drain || took > drain+5*time.Second {
 		t.Errorf("the replica ended after %v, want about %v", took, drain)
 	}
 	after := holders(ctx, t, r)
@@ -137,7 +120,7 @@ func TestStopGivesUpOnACallThatHangs(t *testing.T) {
 		t.Errorf("the replica ended with %d, want 1", code)
 	}
 	if tail := s.Tail(); !strings.Contains(tail, "ha-sidecar: ") || !strings.Contains(tail, "--drain-timeout=1s") || strings.Contains(tail, "goroutine ") {
-		t.Errorf("the last words: %s", tail)
+		t.Errorf("the log ends with: %s", tail)
 	}
 	for name, holder := range after {
 		if holder == "" || holder != before[name] {
@@ -145,16 +128,40 @@ func TestStopGivesUpOnACallThatHangs(t *testing.T) {
 		}
 	}
 	if attached(ctx, t, r, "hangs") {
-		t.Error("the call hangs, and the volume is told to be attached")
+		t.Error("the volume is marked attached although the call hangs")
 	}
-	// The next leader goes on when the leases have run out.
+	// The next leader resumes once the leases have expired.
 	r.Sidecars = nil
-	if err := r.Driver.Release(ctx, fault); err != nil {
-		t.Fatal(err)
-	}
-	alone(ctx, t, r)
-	if took := time.Since(told); took < renewDeadline {
+	must(t, r.Driver.Release(ctx, fault))
+	singleReplica(ctx, t, r)
+	if took := time.Since(signalled); took < renewDeadline {
 		t.Errorf("the next one leads %v after the stop, before the leases have run out", took)
 	}
 	await(ctx, t, r, "the volume is attached", func() bool { return attached(ctx, t, r, "hangs") })
+}
+
+func TestStopReleasesTheLeases(t *testing.T) {
+	r, ctx := sharedRig(t), bounded(t)
+	leader, standby := pair(ctx, t, r)
+	before := holders(ctx, t, r)
+	if len(before) != 4 {
+		t.Errorf("leases %v, want ours and those of three replaced sidecars", before)
+	}
+	must(t, leader.Signal(syscall.SIGTERM))
+	if code := exitCode(ctx, t, leader.Process); code != 0 {
+		t.Errorf("the leader ended with %d, want 0: %s", code, leader.Tail())
+	}
+	r.Sidecars = []*rig.Sidecar{standby}
+	await(ctx, t, r, "the standby leads", func() bool { return r.Leader() == standby })
+	for name, holder := range holders(ctx, t, r) {
+		if holder == "" || holder == before[name] {
+			t.Errorf("lease %s is held by %q, was by %q; want the standby", name, holder, before[name])
+		}
+	}
+	must(t, standby.Signal(syscall.SIGTERM))
+	if code := exitCode(ctx, t, standby.Process); code != 0 {
+		t.Errorf("the last replica ended with %d, want 0: %s", code, standby.Tail())
+	}
+	wantReleased(ctx, t, r)
+	r.Sidecars = nil
 }

@@ -14,68 +14,61 @@ import (
 
 func TestUnknownFlag(t *testing.T) {
 	t.Parallel()
-	ends(t, 2, []string{"--no-such-flag"}, "--no-such-flag", "--help")
+	wantExit(t, 2, []string{"--no-such-flag"}, "--no-such-flag", "--help")
 }
 
 func TestFlagsThatContradict(t *testing.T) {
 	t.Parallel()
-	ends(t, 2, []string{"--failover-mode=enforce", "--leader-election=false"}, "--failover-mode=enforce", "--leader-election=false")
+	wantExit(t, 2, []string{"--failover-mode=enforce", "--leader-election=false"}, "--failover-mode=enforce", "--leader-election=false")
 }
 
-func TestSocketIsNone(t *testing.T) {
+func TestAddressIsNotASocket(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	ends(t, 1, []string{"--csi-address=" + file}, file, "regular file", "set --csi-address")
-	ends(t, 1, []string{"--csi-address=" + dir}, dir, "directory", "set --csi-address")
+	must(t, os.WriteFile(file, nil, 0o600))
+	wantExit(t, 1, []string{"--csi-address=" + file}, file, "regular file", "set --csi-address")
+	wantExit(t, 1, []string{"--csi-address=" + dir}, dir, "directory", "set --csi-address")
 }
 
-func TestNobodyAnswersAtTheSocket(t *testing.T) {
+func TestNoDriverAtTheSocket(t *testing.T) {
 	t.Parallel()
 	missing := filepath.Join(t.TempDir(), "none.sock")
-	ends(t, 1, []string{"--csi-address=" + missing, "--csi-connect-timeout=1s"}, missing, "start the driver")
-	mute := csiclienttest.Mute(t, "")
-	ends(t, 1, []string{"--csi-address=" + mute, "--csi-connect-timeout=1s"}, mute, "does not answer")
+	wantExit(t, 1, []string{"--csi-address=" + missing, "--csi-connect-timeout=1s"}, missing, "start the driver")
+	silent := csiclienttest.Mute(t, "")
+	wantExit(t, 1, []string{"--csi-address=" + silent, "--csi-connect-timeout=1s"}, silent, "does not answer")
 	web := csiclienttest.Mute(t, "HTTP/1.1 400 Bad Request\r\n\r\n")
-	ends(t, 1, []string{"--csi-address=" + web, "--csi-connect-timeout=1s"}, web, "gRPC")
+	wantExit(t, 1, []string{"--csi-address=" + web, "--csi-connect-timeout=1s"}, web, "gRPC")
 }
 
 func TestDriverThatCannotBeUsed(t *testing.T) {
 	t.Parallel()
 	driver := csiclienttest.Start(t)
 	driver.SetName("not a name")
-	ends(t, 1, []string{"--csi-address=" + driver.Path}, driver.Path, "not a name", "GetPluginInfo")
+	wantExit(t, 1, []string{"--csi-address=" + driver.Path}, driver.Path, "not a name", "GetPluginInfo")
 }
 
-func TestNoWayToTheServer(t *testing.T) {
+func TestMissingKubeconfig(t *testing.T) {
 	t.Parallel()
 	driver := csiclienttest.Start(t)
 	address := "--csi-address=" + driver.Path
-	ends(t, 1, []string{address, "--kubeconfig=/nonexistent"}, "--kubeconfig", "/nonexistent")
-	ends(t, 1, []string{address}, "--kubeconfig") // outside a cluster
+	wantExit(t, 1, []string{address, "--kubeconfig=/nonexistent"}, "--kubeconfig", "/nonexistent")
+	wantExit(t, 1, []string{address}, "--kubeconfig") // outside a cluster
 }
 
-// TestFoundE5_NoAccessToTheLease: the chart's roles name the leases, which are named after
-// the driver, so that a mistyped driver.name ends here.
-func TestFoundE5_NoAccessToTheLease(t *testing.T) {
-	r, ctx := world(t), bounded(t)
+// The chart's roles name the leases after the driver, so a mistyped driver.name fails like this.
+func TestNoAccessToTheLease(t *testing.T) {
+	r, ctx := sharedRig(t), bounded(t)
 	_, err := r.Client.CoreV1().ServiceAccounts(rig.SidecarNamespace).Create(ctx,
-		&v1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "nobody"}}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	nobody, err := r.Cluster.ServiceAccountKubeconfig(ctx, rig.SidecarNamespace, "nobody")
-	if err != nil {
-		t.Fatal(err)
-	}
+		&v1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "unprivileged"}}, metav1.CreateOptions{})
+	must(t, err)
+	unprivileged, err := r.Cluster.ServiceAccountKubeconfig(ctx, rig.SidecarNamespace, "unprivileged")
+	must(t, err)
 	address := "--csi-address=" + driverSocket()
-	ends(t, 1, []string{address, "--kubeconfig=" + nobody, "--leader-election-namespace=" + rig.SidecarNamespace},
+	wantExit(t, 1, []string{address, "--kubeconfig=" + unprivileged, "--leader-election-namespace=" + rig.SidecarNamespace},
 		"no access to lease csi-sim/ha-sidecar-sim-csi-ha-sidecar-io", "grant get, create and update on leases in that namespace",
 		"the driver calls itself sim.csi.ha-sidecar.io", "driver.name must be the same")
-	ends(t, 1, []string{address, "--kubeconfig=" + r.Cluster.Kubeconfig(), "--leader-election-namespace=nowhere"},
+	wantExit(t, 1, []string{address, "--kubeconfig=" + r.Cluster.Kubeconfig(), "--leader-election-namespace=nowhere"},
 		"lease nowhere/", "create the namespace")
-	ends(t, 2, []string{address, "--kubeconfig=" + r.Cluster.Kubeconfig()}, "--leader-election-namespace")
+	wantExit(t, 2, []string{address, "--kubeconfig=" + r.Cluster.Kubeconfig()}, "--leader-election-namespace")
 }

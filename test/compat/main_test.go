@@ -1,7 +1,6 @@
-// Package compat holds this version to the last release, whose commit is in the
-// file released: it takes over what that one has left behind in the middle of its
-// work, and gives it back, and everything that could be called, set or given is still
-// there.
+// Package compat tests this version against the last release, whose commit is in the file "released".
+// Each must resume the other's interrupted work, and no exported name, flag, chart value, event or
+// metric may disappear.
 package compat
 
 import (
@@ -30,7 +29,7 @@ func TestMain(m *testing.M) {
 	os.Exit(rig.RunTests(context.Background(), m, func(context.Context) {}, func(bool) error { return nil }))
 }
 
-// root is the repository's.
+// root returns the repository's root directory.
 func root(t *testing.T) string {
 	t.Helper()
 	dir, err := rig.Root()

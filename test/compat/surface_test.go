@@ -17,13 +17,13 @@ import (
 
 const module = "github.com/ha-sidecar/ha-sidecar"
 
-// What is different on purpose, and why. A release empties these.
+// Intended differences from the last release, with reasons. Empty these at each release.
 var (
 	changedAPI    = map[string]string{}
 	changedFlags  = map[string]string{}
 	changedValues = map[string]string{
 		"priorityClassName":        "some clusters admit no pod with the old one outside kube-system",
-		"sidecar.image.repository": "the old one was the name of somebody else's image",
+		"sidecar.image.repository": "the old default named a third party's image",
 	}
 )
 
@@ -43,7 +43,6 @@ func output(t *testing.T, dir, program string, args ...string) string {
 	return string(out)
 }
 
-// Whoever builds on the packages still can.
 func TestExportedAPIStays(t *testing.T) {
 	old := filepath.Join(root(t), "bin", "released", "source")
 	for line := range strings.Lines(output(t, root(t), "apidiff", old, ".", "./pkg/...")) {
@@ -54,12 +53,12 @@ func TestExportedAPIStays(t *testing.T) {
 	}
 }
 
-// flagLine is a line of --help: the flag, its type, and what it says.
+// flagLine is a line of --help: the flag, its type, and its description.
 var flagLine = regexp.MustCompile(`^\s+(?:-\w, )?--([a-z0-9-]+)(?: (\S+))?\s{2,}(.*)$`)
 
 var defaultOf = regexp.MustCompile(`\(default (.*)\)$`)
 
-// flagsOf are type and default of each flag.
+// flagsOf returns the type and default of each flag.
 func flagsOf(help string) map[string]string {
 	flags := map[string]string{}
 	for line := range strings.Lines(help) {
@@ -88,11 +87,11 @@ func TestFlagsStay(t *testing.T) {
 	}
 }
 
-// leaves are the values of a chart by their path.
-func leaves(at string, value any, into map[string]any) {
+// flatten stores a chart's values by their dotted path.
+func flatten(at string, value any, into map[string]any) {
 	if m, ok := value.(map[string]any); ok && len(m) > 0 {
 		for key, v := range m {
-			leaves(strings.TrimPrefix(at+"."+key, "."), v, into)
+			flatten(strings.TrimPrefix(at+"."+key, "."), v, into)
 		}
 		return
 	}
@@ -110,7 +109,7 @@ func valuesOf(t *testing.T, chart string) map[string]any {
 		t.Fatal(err)
 	}
 	found := map[string]any{}
-	leaves("", values, found)
+	flatten("", values, found)
 	return found
 }
 
@@ -123,12 +122,12 @@ func TestChartValuesStay(t *testing.T) {
 			t.Errorf("%s is %v, was %v", name, is, was)
 		}
 	}
-	// Who has written down all values of the last release can keep them.
+	// A full copy of the last release's values still renders.
 	out := output(t, root(t), "helm", "template", "csi", rig.Current.Chart, "--namespace", "csi-example",
 		"--values", filepath.Join(last.Chart, "values.yaml"),
 		"--set", "driver.name=csi.example.com,driver.image.repository=driver,driver.image.tag=v1,priorityClassName=system-cluster-critical")
 	if !strings.Contains(out, "priorityClassName: system-cluster-critical") {
-		t.Error("the old priority cannot be had any more")
+		t.Error("the old priority class can no longer be set")
 	}
 }
 
@@ -137,11 +136,10 @@ var (
 	metricName = regexp.MustCompile(`\b(?:ha_sidecar|csi_sidecar|controller_persistent|csistoragecapacities)_[a-z_]*[a-z]`)
 )
 
-// named are the events and metrics that docs/operations.md names: test/docs holds
-// that page to the code, then as now.
-func named(t *testing.T, root string) map[string]bool {
+// named returns the events and metrics in a page of docs/, which test/docs checks against the code.
+func named(t *testing.T, root, file string) map[string]bool {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(root, "docs", "operations.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", file))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -157,15 +155,15 @@ func named(t *testing.T, root string) map[string]bool {
 	return names
 }
 
-// Alerts and scripts go by them.
+// Alerts and scripts depend on these names.
 func TestEventsAndMetricsStay(t *testing.T) {
-	old := named(t, filepath.Join(root(t), "bin", "released", "source"))
+	old := named(t, filepath.Join(root(t), "bin", "released", "source"), "operations.md")
 	if len(old) < 60 {
 		t.Fatalf("the last release names %d events and metrics", len(old))
 	}
-	now := named(t, root(t))
+	events, metrics, objects := named(t, root(t), "events.md"), named(t, root(t), "metrics.md"), named(t, root(t), "objects.md")
 	for name := range old {
-		if !now[name] {
+		if !events[name] && !metrics[name] && !objects[name] {
 			t.Errorf("%s is gone", name)
 		}
 	}

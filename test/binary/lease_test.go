@@ -2,7 +2,6 @@ package binary
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -10,13 +9,10 @@ import (
 	"testing"
 	"time"
 
-	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// write is a request of a replica, told apart by its token, that is no read.
+// write is a mutating request. credential identifies the replica.
 type write struct {
 	at         time.Time
 	credential string
@@ -28,9 +24,7 @@ type write struct {
 func audited(t *testing.T) (writes []write) {
 	t.Helper()
 	f, err := os.Open(filepath.Join(common.dir, "audit.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer func() { _ = f.Close() }()
 	scanner := bufio.NewScanner(f)
 	scanner.Buffer(nil, 1<<20)
@@ -61,26 +55,19 @@ func audited(t *testing.T) (writes []write) {
 			writes = append(writes, write{at: e.At, credential: credential[0], verb: e.Verb, uri: e.URI, code: e.Status.Code})
 		}
 	}
-	if err := scanner.Err(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, scanner.Err())
 	return writes
 }
 
-// W5: a leader that is stopped for longer than its lease, and goes on while
-// another one leads, ends, and writes nothing more: not the attachment that waits
-// for it, and not the lease, which is another's.
+// W5: a leader that is paused beyond its lease exits when it resumes. It writes neither the pending
+// attachment nor the lease, which has a new holder.
 func TestLostLease(t *testing.T) {
-	r, ctx := world(t), bounded(t)
+	r, ctx := sharedRig(t), bounded(t)
 	old, other := pair(ctx, t, r)
 	_, err := r.NewVolume(ctx, "lost-lease")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	identity := holders(ctx, t, r)
-	if err := old.Pause(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, old.Pause())
 	paused := time.Now()
 	r.Sidecars = []*rig.Sidecar{other} // the paused one does not answer
 	defer func() { r.Sidecars = append(r.Sidecars, old) }()
@@ -89,41 +76,25 @@ func TestLostLease(t *testing.T) {
 		t.Errorf("the other replica leads after %v, before the paused one has stopped believing that it does", took)
 	}
 	attach(ctx, t, r, "lost-lease")
-	taken := holders(ctx, t, r)
+	newHolders := holders(ctx, t, r)
 
-	if err := old.Continue(); err != nil {
-		t.Fatal(err)
-	}
-	if code := ended(ctx, t, old.Process); code != 1 {
+	must(t, old.Continue())
+	if code := exitCode(ctx, t, old.Process); code != 1 {
 		t.Errorf("the old leader ended with %d, want 1", code)
 	}
 	if tail := old.Tail(); !strings.Contains(tail, "ha-sidecar: ") || !strings.Contains(tail, "leadership lost") || strings.Contains(tail, "goroutine ") {
-		t.Errorf("the old leader's last words: %s", tail)
+		t.Errorf("the old leader's log ends with: %s", tail)
 	}
 	await(ctx, t, r, "the volume is attached", func() bool {
 		va := r.Attachment("lost-lease", "node-1")
 		return va != nil && va.Status.Attached
 	})
 	for name, holder := range holders(ctx, t, r) {
-		if holder != taken[name] || holder == identity[name] {
-			t.Errorf("lease %s is held by %q, was taken by %q", name, holder, taken[name])
+		if holder != newHolders[name] || holder == identity[name] {
+			t.Errorf("lease %s is held by %q, was taken by %q", name, holder, newHolders[name])
 		}
 	}
 	checkWrites(t, paused)
-}
-
-// attach asks for the volume on node-1.
-func attach(ctx context.Context, t *testing.T, r *rig.Rig, pv string) {
-	t.Helper()
-	_, err := r.Client.StorageV1().VolumeAttachments().Create(ctx, &storagev1.VolumeAttachment{
-		ObjectMeta: metav1.ObjectMeta{Name: "va-" + pv},
-		Spec: storagev1.VolumeAttachmentSpec{
-			Attacher: rig.Driver, NodeName: "node-1", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: &pv},
-		},
-	}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // checkWrites finds the old leader by the last renewal before it was paused.
