@@ -48,7 +48,7 @@ linters:
       forbid:
         - {pattern: '^os\.Exit$', msg: "only main exits"}
         - {pattern: '^klog\.(Fatal|Exit|FlushAndExit).*$', msg: "return the error"}
-        - {pattern: '^context\.(Background|TODO)$', msg: "take the caller's context"}
+        - {pattern: '^context\.(Background|TODO)$', msg: "use the caller's context"}
         - {pattern: '^time\.Sleep$', msg: "wait for the event"}
       analyze-types: true
     depguard:
@@ -61,88 +61,25 @@ linters:
           files: ["**/pkg/failover/placement/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd, k8s.io/api, k8s.io/apimachinery, k8s.io/component-helpers, k8s.io/csi-translation-lib, k8s.io/utils, github.com/go-logr/logr]
-        internal:
-          files: ["**/ha-sidecar/internal/**", "**/internal/**/*.go", "!**/localcluster/**", "!$test"]
-          list-mode: lax
-          allow: [github.com/ha-sidecar/ha-sidecar/pkg/volume]
-          deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg, desc: "internal does not import pkg, but for pkg/volume"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-        health: &controller
-          files: ["**/pkg/health/*.go", "!$test"]
+        product:
+          files: ["**/cmd/ha-sidecar/**", "**/cmd/virtualnode/**", "**/pkg/**", "**/internal/**", "!**/localcluster/**", "!**/test/**/internal/**", "!$test"]
           list-mode: lax
           deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/csiclient, desc: "app hands the driver in"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/failover, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/hacontroller, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/attach, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/kri, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/provisioner, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller, desc: "controllers do not import one another"}
-        failover:
-          <<: *controller
-          files: ["**/pkg/failover/*.go", "!$test"]
+            - {pkg: github.com/ha-sidecar/ha-sidecar/test, desc: "only tests and cmd/simdriver import test/"}
+        # Covers internal/ and every package in pkg/, including new ones.
+        controllers: &controllers
+          files: ["**/pkg/**", "**/internal/**", "!**/localcluster/**", "!$test",
+                  "!**/pkg/attach/**", "!**/pkg/failover/**", "!**/pkg/kri/**", "!**/pkg/provisioner/**"]
+          list-mode: lax
+          allow: [&volume github.com/ha-sidecar/ha-sidecar/pkg/volume]
           deny:
+            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg, desc: "only pkg/volume is shared; declare an interface and let app pass it in"}
             - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/csiclient, desc: "app hands the driver in"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/health, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/hacontroller, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/attach, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/kri, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/provisioner, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller, desc: "controllers do not import one another"}
-        hacontroller:
-          <<: *controller
-          files: ["**/pkg/hacontroller/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/csiclient, desc: "app hands the driver in"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/health, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/failover, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/attach, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/kri, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/provisioner, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller, desc: "controllers do not import one another"}
-        attach:
-          <<: *controller
-          files: ["**/pkg/attach/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/csiclient, desc: "app hands the driver in"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/health, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/failover, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/hacontroller, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/kri, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/provisioner, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller, desc: "controllers do not import one another"}
-        provisioner:
-          <<: *controller
-          files: ["**/pkg/provisioner/**", "!$test"]
-          deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/csiclient, desc: "app hands the driver in"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/health, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/failover, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/hacontroller, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/attach, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/kri, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller, desc: "controllers do not import one another"}
-        nodecontroller:
-          <<: *controller
-          files: ["**/pkg/nodecontroller/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/csiclient, desc: "app hands the driver in"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/health, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/failover, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/hacontroller, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/attach, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/kri, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/provisioner, desc: "controllers do not import one another"}
-        networkfence:
-          <<: *controller
-          files: ["**/pkg/networkfence/*.go", "!$test"]
+        # The same rule for packages that also import their own subpackages.
+        attach: {<<: *controllers, files: ["**/pkg/attach/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/attach]}
+        failover: {<<: *controllers, files: ["**/pkg/failover/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/failover]}
+        kri: {<<: *controllers, files: ["**/pkg/kri/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/kri]}
+        provisioner: {<<: *controllers, files: ["**/pkg/provisioner/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/provisioner]}
         caches:
           files: ["**/pkg/attach/cache/*.go", "**/pkg/attach/operationexecutor/*.go", "**/pkg/attach/types/*.go", "!$test"]
           list-mode: strict
@@ -154,17 +91,6 @@ linters:
             - github.com/ha-sidecar/ha-sidecar/pkg/volume
             - github.com/ha-sidecar/ha-sidecar/pkg/attach/operationexecutor
             - github.com/ha-sidecar/ha-sidecar/pkg/attach/types
-        rest:
-          files: ["**/pkg/csiclient/**", "**/pkg/kri/**", "!$test"]
-          list-mode: lax
-          deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/health, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/failover, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/hacontroller, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/attach, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/provisioner, desc: "controllers do not import one another"}
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg/nodecontroller, desc: "controllers do not import one another"}
         kubernetes:
           files: ["**/cmd/**", "**/pkg/**", "**/internal/**", "**/test/**", "!**/localcluster/**"]
           list-mode: lax
@@ -172,18 +98,18 @@ linters:
             - {pkg: k8s.io/kubernetes, desc: "only localcluster and test/bench are built from Kubernetes"}
             - {pkg: k8s.io/apiserver, desc: "only localcluster and test/bench are built from Kubernetes"}
             - {pkg: sigs.k8s.io/controller-runtime, desc: "see docs/adr/0001"}
-            - {pkg: sigs.k8s.io/sig-storage-lib-external-provisioner, desc: "what it does is what this project exists for"}
+            - {pkg: sigs.k8s.io/sig-storage-lib-external-provisioner, desc: "pkg/provisioner replaces it"}
   exclusions:
     rules:
       - {path: _test\.go, linters: [funlen, gocyclo, gosec, noctx, bodyclose, errcheck]}
       - {path: _test\.go, linters: [forbidigo], text: "context|os.Exit"}
       # The name may be followed by a colon.
       - {linters: [revive], text: "should be of the form"}
-      # Time in a synctest bubble: a sleep there is an event.
+      # Inside a synctest bubble, time.Sleep only advances the fake clock.
       - {path: "(internal/[a-z]+|pkg/[a-z]+|test/histories)/.*_test\\.go", linters: [forbidigo], text: time}
       # Servers on unix sockets and programs that outlive a call.
       - {path: "^(test/(simdriver|testcluster|process|rig)|pkg/csiclient/csiclienttest)/", linters: [noctx]}
-      # A mapped gate word.
+      # The gate is an integer in shared memory.
       - {path: test/simdriver/gate/, linters: [gosec], text: G103}
       - {path: "^(cmd/.*/main|test/.*/main|localcluster/main)\\.go$", linters: [forbidigo]}
 formatters:
