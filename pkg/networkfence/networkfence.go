@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/retry"
 
@@ -61,7 +60,7 @@ type Fencer struct {
 // New makes it, and has deleted nodes reported.
 func New(cfg Config) (*Fencer, error) {
 	f := &Fencer{cfg: cfg, alone: make(chan struct{})}
-	_, err := cfg.Informers.Core().V1().Nodes().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: f.nodeDeleted})
+	_, err := cfg.Informers.Core().V1().Nodes().Informer().AddEventHandler(kube.OnChange(f.nodeDeleted))
 	if err != nil {
 		return nil, fmt.Errorf("watching nodes: %w", err)
 	}
@@ -245,18 +244,14 @@ func (f *Fencer) secrets(ctx context.Context, fence volume.NetworkFence) (map[st
 
 // nodeDeleted reports a node that is deleted while it is cut off. The record is gone with
 // it, and nothing shows that its machine is off: so the storage goes on refusing it.
-func (f *Fencer) nodeDeleted(obj any) {
-	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-		obj = gone.Obj
-	}
-	node, ok := obj.(*v1.Node)
-	if !ok || !f.cfg.IsLeader() {
+func (f *Fencer) nodeDeleted(node, after *v1.Node) {
+	if after != nil || !f.cfg.IsLeader() {
 		return
 	}
 	value, fenced := node.Annotations[volume.NetworkFenceKey(f.cfg.DriverName)]
 	if !fenced {
 		return
 	}
-	f.cfg.Recorder.Eventf(&v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: node.Name, UID: types.UID(node.Name)}, v1.EventTypeWarning, ReasonNodeDeleted,
+	f.cfg.Recorder.Eventf(kube.NodeReference(node.Name), v1.EventTypeWarning, ReasonNodeDeleted,
 		"The Node was deleted while its addresses were fenced, and they stay fenced. Once its machine is off, allow them at the storage, or no machine with these addresses can use it: %s", value)
 }
