@@ -8,6 +8,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 )
 
 // Reasons of events.
@@ -34,9 +37,6 @@ const (
 	// announcementKept is how long it is remembered what a pod was told after no
 	// decision concerns it any more: a volume that comes and goes is no news.
 	announcementKept = 5 * time.Minute
-	// announceAgain is when a pod is told the same once more. The API server
-	// keeps events for an hour unless told otherwise.
-	announceAgain = 30 * time.Minute
 	// waitPatience is how long a pod waits without an event for what mostly ends by
 	// itself in that time.
 	waitPatience = time.Minute
@@ -45,19 +45,20 @@ const (
 // announcer tells an object's owner once what is decided, until it changes.
 type announcer struct {
 	recorder record.EventRecorder
-	told     map[types.UID]announcement
+	states   map[types.UID]announcement
+	reported events.Dedup[types.UID, string]
 	// state is the state of the circuit breaker that was last reported.
 	state BreakerState
 }
 
 type announcement struct {
 	key string
-	// since is when the key was first seen, and at when it was last reported.
-	since, at, seen time.Time
+	// since and seen are the times of the first and the latest decision with this key.
+	since, seen time.Time
 }
 
 func newAnnouncer(recorder record.EventRecorder) *announcer {
-	return &announcer{recorder: recorder, told: map[types.UID]announcement{}, state: BreakerClosed}
+	return &announcer{recorder: recorder, states: map[types.UID]announcement{}, state: BreakerClosed}
 }
 
 // announce emits the events that the decision calls for.
@@ -65,9 +66,10 @@ func (n *announcer) announce(mode Mode, d Decision, now time.Time) {
 	if n.recorder == nil {
 		return
 	}
-	for uid, told := range n.told {
-		if now.Sub(told.seen) > announcementKept {
-			delete(n.told, uid)
+	for uid, state := range n.states {
+		if now.Sub(state.seen) > announcementKept {
+			delete(n.states, uid)
+			n.reported.Forget(uid)
 		}
 	}
 	for _, a := range d.Answers {
@@ -80,16 +82,16 @@ func (n *announcer) announce(mode Mode, d Decision, now time.Time) {
 			key = event + "/" + string(a.Primary().Code)
 		}
 		for _, object := range subjects(a) {
-			told := n.told[object.UID]
-			if key != told.key {
-				told = announcement{key: key, since: now}
+			state := n.states[object.UID]
+			if key != state.key {
+				state = announcement{key: key, since: now}
+				n.reported.Forget(object.UID)
 			}
-			told.seen = now
-			if key != "" && now.Sub(told.since) >= patience(a) && (told.at.IsZero() || now.Sub(told.at) >= announceAgain) {
-				told.at = now
+			state.seen = now
+			n.states[object.UID] = state
+			if key != "" && now.Sub(state.since) >= patience(a) && n.reported.Due(object.UID, key, now) {
 				n.recorder.Event(object, v1.EventTypeWarning, event, message)
 			}
-			n.told[object.UID] = told
 		}
 	}
 }
@@ -169,11 +171,7 @@ func sentences(reasons []Reason) string {
 	for i, r := range reasons {
 		parts[i] = string(r.Code) + ": " + r.Message
 	}
-	text := strings.Join(parts, ". ")
-	if len(text) > maxMessage {
-		text = strings.ToValidUTF8(text[:maxMessage], "") + "..."
-	}
-	return text
+	return text.Truncate(strings.Join(parts, ". "), maxMessage)
 }
 
 // breaker emits an event on the driver's CSIDriver when the state of the circuit

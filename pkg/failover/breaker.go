@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -114,11 +115,8 @@ func (b Breaker) failed(now time.Time, cooldown time.Duration) Breaker {
 		return b
 	}
 	b.Failures++
-	pause, longest := cooldown, max(cooldown, maxPause)
-	for i := 0; i < b.Failures && pause < longest; i++ {
-		pause *= 2
-	}
-	b.Trials, b.Calm, b.Until = 0, time.Time{}, now.Add(min(pause, longest))
+	b.Trials, b.Calm = 0, time.Time{}
+	b.Until = now.Add(backoff.Exponential(cooldown, max(cooldown, maxPause), b.Failures+1))
 	return b
 }
 

@@ -15,6 +15,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -38,8 +39,8 @@ type Controller struct {
 	memory    Memory
 	// sent is when a PersistentVolume's name was sent last.
 	sent map[string]time.Time
-	// told is what was last logged and counted per key.
-	told map[string]string
+	// logged has the action and reason that were last logged and counted, by node and handle.
+	logged events.Dedup[string, string]
 
 	// mu guards what others ask for.
 	mu      sync.Mutex
@@ -58,11 +59,7 @@ func New(cfg Config) (*Controller, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}
-	c := &Controller{
-		cfg:       cfg,
-		announcer: newAnnouncer(cfg.Recorder),
-		told:      map[string]string{},
-	}
+	c := &Controller{cfg: cfg, announcer: newAnnouncer(cfg.Recorder)}
 	var err error
 	if c.metrics, err = newMetrics(cfg.Registry); err != nil {
 		return nil, err
@@ -138,7 +135,7 @@ func (c *Controller) loop(ctx context.Context) {
 // the names that are to be sent then, of which unsent were to be sent before. Where it
 // fails, nothing is to be moved but what has begun.
 func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.Time, names []string) {
-	err := runner.Safely(func() error {
+	err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
 		now := c.cfg.Clock.Now()
 		d := Decide(c.gatherer.gather(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory), now)
 		c.memory = d.Memory
@@ -150,18 +147,13 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		c.announcer.announce(c.cfg.Mode, d, now)
 		c.announcer.breaker(c.cfg.DriverName, c.gatherer.driverUID(), d.Brake)
 		due, names = d.Look, c.toSend(d, unsent, before, now)
-		if again := now.Add(announceAgain); len(d.Answers) > 0 && (due.IsZero() || again.Before(due)) {
+		if again := now.Add(events.RepeatAfter); len(d.Answers) > 0 && (due.IsZero() || again.Before(due)) {
 			due = again
 		}
 		return nil
 	})
 	if err == nil {
 		return due, names
-	}
-	var p *runner.PanicError
-	if errors.As(err, &p) {
-		c.metrics.panics.Inc()
-		err = fmt.Errorf("%w\n%s", err, p.Stack)
 	}
 	klog.FromContext(ctx).Error(err, "Failed to decide, looking again later")
 	c.keep(true, Decision{})
@@ -224,22 +216,20 @@ func (c *Controller) tell(ctx context.Context, d Decision) {
 		key := a.Key.Node + "/" + string(a.Key.Handle)
 		current[key] = true
 		primary := a.Primary()
-		state := string(a.Action) + "/" + string(primary.Code)
-		if c.told[key] == state {
+		if !c.logged.Changed(key, string(a.Action)+"/"+string(primary.Code)) {
 			continue
 		}
-		c.told[key] = state
 		c.metrics.decided(a)
 		logger.Info("Decided", "action", a.Action, "reason", primary.Code, "message", primary.Message,
 			"volumeHandle", a.Key.Handle, "node", a.Key.Node, "persistentVolume", a.PV,
 			"pods", len(a.Closure.Pods), "volumes", len(a.Closure.Volumes))
 	}
-	for key := range c.told {
+	c.logged.ForgetFunc(func(key, _ string) bool {
 		if !current[key] {
-			delete(c.told, key)
 			logger.Info("Settled, nothing is left to decide", "key", key)
 		}
-	}
+		return !current[key]
+	})
 }
 
 // Targets returns the closure of a volume that is to be moved, one target per

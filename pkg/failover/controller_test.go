@@ -18,6 +18,7 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -494,7 +495,7 @@ func TestRefusalIsToldAgain(t *testing.T) {
 			if events := r.events.take(); len(events) != want {
 				t.Fatalf("events %q, want %d", events, want)
 			}
-			time.Sleep(announceAgain + time.Minute)
+			time.Sleep(events.RepeatAfter + time.Minute)
 			r.settle()
 		}
 		r.events.take()

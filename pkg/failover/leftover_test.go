@@ -1,6 +1,8 @@
 package failover
 
-import "testing"
+import (
+	"testing"
+)
 
 // A failing volume whose pod was deleted is Kubernetes' to detach. If its node does not
 // unmount it in time, it is fenced, Ready or not; without a fence that is reported.

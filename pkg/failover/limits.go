@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -190,14 +191,7 @@ func (b Backoff) after(moves int) time.Duration {
 	if moves < b.Free {
 		return 0
 	}
-	delay := b.Initial
-	for range moves - b.Free {
-		if delay >= b.Max {
-			break
-		}
-		delay *= 2
-	}
-	return min(delay, b.Max)
+	return backoff.Exponential(b.Initial, b.Max, moves-b.Free+1)
 }
 
 // workloadOf names what a pod is an incarnation of.

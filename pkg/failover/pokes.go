@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
@@ -39,63 +41,47 @@ type pokes struct {
 func newPokes(f informers.SharedInformerFactory) (*pokes, error) {
 	p := &pokes{c: make(chan struct{}, 1)}
 	core, storage := f.Core().V1(), f.Storage().V1()
-	active := func(any) bool { return p.nodes.Load() != nil }
-	for _, on := range []struct {
-		informer cache.SharedIndexInformer
-		what     string
-		relevant func(obj any) bool
-	}{
-		{core.Pods().Informer(), "pods", p.podRelevant},
-		{storage.VolumeAttachments().Informer(), "VolumeAttachments", p.attachmentRelevant},
-		{core.PersistentVolumes().Informer(), "PersistentVolumes", active},
-		{core.PersistentVolumeClaims().Informer(), "PersistentVolumeClaims", active},
-		{core.Namespaces().Informer(), "Namespaces", active},
-		{storage.CSIDrivers().Informer(), "CSIDrivers", active},
-		{storage.CSINodes().Informer(), "CSINodes", active},
-		{core.Nodes().Informer(), "Nodes", func(any) bool { return true }},
+	for kind, informer := range map[string]cache.SharedIndexInformer{
+		"pods":                   core.Pods().Informer(),
+		"VolumeAttachments":      storage.VolumeAttachments().Informer(),
+		"PersistentVolumes":      core.PersistentVolumes().Informer(),
+		"PersistentVolumeClaims": core.PersistentVolumeClaims().Informer(),
+		"Namespaces":             core.Namespaces().Informer(),
+		"CSIDrivers":             storage.CSIDrivers().Informer(),
+		"CSINodes":               storage.CSINodes().Informer(),
+		"Nodes":                  core.Nodes().Informer(),
 	} {
-		reg, err := on.informer.AddEventHandler(p.handler(on.relevant))
+		reg, err := informer.AddEventHandler(kube.OnChange(p.onChange))
 		if err != nil {
-			return nil, fmt.Errorf("watching %s: %w", on.what, err)
+			return nil, fmt.Errorf("watching %s: %w", kind, err)
 		}
 		p.synced = append(p.synced, reg.HasSynced)
 	}
 	return p, nil
 }
 
-func (p *pokes) handler(relevant func(obj any) bool) cache.ResourceEventHandler {
-	return cache.ResourceEventHandlerFuncs{
-		AddFunc: func(obj any) {
-			if relevant(obj) || p.frees(nil, obj) {
-				p.poke()
-			}
-		},
-		UpdateFunc: func(before, after any) {
-			if !heartbeat(before, after) && (relevant(after) || p.frees(before, after)) {
-				p.poke()
-			}
-		},
-		DeleteFunc: func(obj any) {
-			if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-				obj = gone.Obj
-			}
-			if relevant(obj) || p.frees(obj, nil) {
-				p.poke()
-			}
-		},
+// onChange triggers a decision if the change concerns the last one. It does so after capacityDelay
+// if the change may only have freed a node for a stranded pod.
+func (p *pokes) onChange(before, after any) {
+	nodes := ptr.Deref(p.nodes.Load(), nil)
+	relevant := nodes != nil
+	switch obj := cmp.Or(after, before).(type) {
+	case *v1.Node:
+		relevant = !heartbeat(before, after)
+	case *v1.Pod:
+		relevant = nodes[obj.Spec.NodeName]
+	case *storagev1.VolumeAttachment:
+		relevant = nodes[obj.Spec.NodeName]
 	}
-}
-
-// frees sees to it that a change which may have made a node fit for a stranded pod
-// is followed up soon. It reports false, since nothing is due at once.
-func (p *pokes) frees(before, after any) bool {
-	if p.stranded.Load() && matters(before, after) && p.delayed.CompareAndSwap(false, true) {
+	switch {
+	case relevant:
+		p.poke()
+	case p.stranded.Load() && matters(before, after) && p.delayed.CompareAndSwap(false, true):
 		time.AfterFunc(capacityDelay, func() {
 			p.delayed.Store(false)
 			p.poke()
 		})
 	}
-	return false
 }
 
 // matters reports whether a change of a pod or of an attachment, either of which may
@@ -143,21 +129,6 @@ func (p *pokes) watch(d Decision) {
 	// What happened on a node before it was watched may have been missed by
 	// the decision just made.
 	p.poke()
-}
-
-func (p *pokes) onNode(name string) bool {
-	nodes := p.nodes.Load()
-	return nodes != nil && (*nodes)[name]
-}
-
-func (p *pokes) podRelevant(obj any) bool {
-	pod, ok := obj.(*v1.Pod)
-	return ok && p.onNode(pod.Spec.NodeName)
-}
-
-func (p *pokes) attachmentRelevant(obj any) bool {
-	va, ok := obj.(*storagev1.VolumeAttachment)
-	return ok && p.onNode(va.Spec.NodeName)
 }
 
 // heartbeat reports whether an update of a node changes nothing that is read

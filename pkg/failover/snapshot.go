@@ -1,7 +1,7 @@
 package failover
 
 import (
-	"fmt"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -13,7 +13,6 @@ import (
 	"k8s.io/client-go/informers"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
@@ -51,80 +50,55 @@ type Snapshot struct {
 	Memory Memory
 }
 
-// Indexes of this package on the shared informers: a decision concerns a few nodes
-// and must not read all pods of the cluster.
-const (
-	// indexPodNode holds pods by their node, and under "" those without one.
-	indexPodNode = "failover-pod-node"
-	// indexPodRepels holds, under repels, the pods that keep others away from more
-	// than their own node.
-	indexPodRepels = "failover-pod-repels"
-	indexVANode    = "failover-attachment-node"
-	indexPVHandle  = "failover-volume-handle"
-)
-
-const repels = "repels"
-
 // gatherer reads snapshots out of the informers' caches.
 type gatherer struct {
-	driver      string
-	pods        cache.Indexer
-	attachments cache.Indexer
-	volumes     cache.Indexer
-	claims      corelisters.PersistentVolumeClaimLister
-	nodes       corelisters.NodeLister
-	namespaces  corelisters.NamespaceLister
-	csiNodes    storagelisters.CSINodeLister
-	csiDrivers  storagelisters.CSIDriverLister
+	driver     string
+	pods       corelisters.PodLister
+	volumes    corelisters.PersistentVolumeLister
+	claims     corelisters.PersistentVolumeClaimLister
+	nodes      corelisters.NodeLister
+	namespaces corelisters.NamespaceLister
+	csiNodes   storagelisters.CSINodeLister
+	csiDrivers storagelisters.CSIDriverLister
+
+	// podsByNode has the unfinished pods; those without a node are under "".
+	podsByNode kube.Index[v1.Pod]
+	// repellingPods has, under "", the pods for which placement.Repels is true.
+	repellingPods     kube.Index[v1.Pod]
+	attachmentsByNode kube.Index[storagev1.VolumeAttachment]
+	// volumesByHandle is not a compact index, because decisions look it up often.
+	volumesByHandle kube.Index[v1.PersistentVolume]
 }
 
-// newGatherer takes the informers and adds the indexes to them.
+// newGatherer adds the indexes that let a decision about a few nodes avoid reading all pods.
 func newGatherer(driver string, f informers.SharedInformerFactory) (*gatherer, error) {
 	core, storage := f.Core().V1(), f.Storage().V1()
-	pods, vas, pvs := core.Pods().Informer(), storage.VolumeAttachments().Informer(), core.PersistentVolumes().Informer()
-	for _, index := range []struct {
-		informer cache.SharedIndexInformer
-		name     string
-		keys     func(obj any) []string
-	}{
-		{pods, indexPodNode, func(obj any) []string {
-			if pod, ok := obj.(*v1.Pod); ok && !kube.Finished(pod) {
-				return []string{pod.Spec.NodeName}
-			}
-			return nil
-		}},
-		{pods, indexPodRepels, func(obj any) []string {
-			if pod, ok := obj.(*v1.Pod); ok && placement.Repels(pod) {
-				return []string{repels}
-			}
-			return nil
-		}},
-		{vas, indexVANode, func(obj any) []string {
-			if va, ok := obj.(*storagev1.VolumeAttachment); ok {
-				return []string{va.Spec.NodeName}
-			}
-			return nil
-		}},
-		{pvs, indexPVHandle, func(obj any) []string {
-			if pv, ok := obj.(*v1.PersistentVolume); ok {
-				if handle, ours := handleOf(pv, driver); ours {
-					return []string{string(handle)}
-				}
-			}
-			return nil
-		}},
-	} {
-		err := index.informer.AddIndexers(cache.Indexers{index.name: func(obj any) ([]string, error) { return index.keys(obj), nil }})
-		if err != nil {
-			return nil, fmt.Errorf("adding index %s: %w", index.name, err)
-		}
-	}
-	return &gatherer{
-		driver: driver,
-		pods:   pods.GetIndexer(), attachments: vas.GetIndexer(), volumes: pvs.GetIndexer(),
+	g := &gatherer{
+		driver: driver, pods: core.Pods().Lister(), volumes: core.PersistentVolumes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
 		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(),
-	}, nil
+	}
+	var errs [4]error
+	g.podsByNode, errs[0] = kube.NewIndex(core.Pods().Informer(), "failover/node", func(pod *v1.Pod) []string {
+		if kube.Finished(pod) {
+			return nil
+		}
+		return []string{pod.Spec.NodeName}
+	})
+	g.repellingPods, errs[1] = kube.NewIndex(core.Pods().Informer(), "failover/repels", func(pod *v1.Pod) []string {
+		if placement.Repels(pod) {
+			return []string{""}
+		}
+		return nil
+	})
+	g.volumesByHandle, errs[2] = kube.NewIndex(core.PersistentVolumes().Informer(), "failover/handle/"+driver, func(pv *v1.PersistentVolume) []string {
+		if handle, ours := handleOf(pv, driver); ours {
+			return []string{string(handle)}
+		}
+		return nil
+	})
+	g.attachmentsByNode, errs[3] = kube.AttachmentsByNode(storage.VolumeAttachments().Informer())
+	return g, errors.Join(errs[:]...)
 }
 
 // gather builds the snapshot for the verdicts. An object that the caches do not have is not
@@ -181,8 +155,8 @@ func (g *gatherer) gather(p Policy, started time.Time, verdicts []volume.Verdict
 // onNode reads the pods and attachments of a node, and what they refer to; of no
 // node, the pods that wait for one.
 func (g *gatherer) onNode(s *Snapshot, node string) {
-	s.Pods[node] = indexed[*v1.Pod](g.pods, indexPodNode, node)
-	s.Attachments[node] = indexed[*storagev1.VolumeAttachment](g.attachments, indexVANode, node)
+	s.Pods[node] = g.podsByNode(node)
+	s.Attachments[node] = g.attachmentsByNode(node)
 	for _, pod := range s.Pods[node] {
 		if ns := found(g.namespaces.Get(pod.Namespace)); ns != nil {
 			s.Namespaces[pod.Namespace] = ns
@@ -200,15 +174,14 @@ func (g *gatherer) claim(s *Snapshot, key types.NamespacedName) {
 		return
 	}
 	s.Claims[key] = pvc
-	obj, _, _ := g.volumes.GetByKey(pvc.Spec.VolumeName)
-	if pv, ok := obj.(*v1.PersistentVolume); ok {
+	if pv := found(g.volumes.Get(pvc.Spec.VolumeName)); pv != nil {
 		s.Volumes[pv.Name] = pv
 	}
 }
 
 // byHandle reads the volumes of a handle.
 func (g *gatherer) byHandle(s *Snapshot, handle volume.Handle) {
-	for _, pv := range indexed[*v1.PersistentVolume](g.volumes, indexPVHandle, string(handle)) {
+	for _, pv := range g.volumesByHandle(string(handle)) {
 		s.Volumes[pv.Name] = pv
 	}
 }
@@ -255,19 +228,6 @@ func once[K comparable, V any](m map[K]V, key K, read func() V) V {
 	return value
 }
 
-// indexed lists the objects of an index that newGatherer has made sure of, which
-// is all that could fail.
-func indexed[T any](indexer cache.Indexer, index, key string) []T {
-	found, _ := indexer.ByIndex(index, key)
-	objects := make([]T, 0, len(found))
-	for _, obj := range found {
-		if object, ok := obj.(T); ok {
-			objects = append(objects, object)
-		}
-	}
-	return objects
-}
-
 // found returns an object of a cache, and nil for one that is not there: a cache
 // has no other error.
 func found[T any](obj *T, err error) *T {
@@ -303,27 +263,24 @@ func (o *objects) Claim(key types.NamespacedName) *v1.PersistentVolumeClaim {
 }
 
 func (o *objects) Volume(name string) *v1.PersistentVolume {
-	return once(o.volumes, name, func() *v1.PersistentVolume {
-		obj, _, _ := o.g.volumes.GetByKey(name)
-		pv, _ := obj.(*v1.PersistentVolume)
-		return pv
-	})
+	return once(o.volumes, name, func() *v1.PersistentVolume { return found(o.g.volumes.Get(name)) })
 }
 
 func (o *objects) AttachmentsOn(node string) []*storagev1.VolumeAttachment {
-	return once(o.attachments, node, func() []*storagev1.VolumeAttachment {
-		return indexed[*storagev1.VolumeAttachment](o.g.attachments, indexVANode, node)
+	return once(o.attachments, node, func() []*storagev1.VolumeAttachment { return o.g.attachmentsByNode(node) })
+}
+
+func (o *objects) PodsOn(node string) []*v1.Pod {
+	return once(o.pods, [2]string{"node", node}, func() []*v1.Pod { return o.g.podsByNode(node) })
+}
+
+func (o *objects) PodsIn(namespace string) []*v1.Pod {
+	return once(o.pods, [2]string{"namespace", namespace}, func() []*v1.Pod {
+		pods, _ := o.g.pods.Pods(namespace).List(labels.Everything())
+		return pods
 	})
 }
 
-func (o *objects) podsBy(index, key string) []*v1.Pod {
-	return once(o.pods, [2]string{index, key}, func() []*v1.Pod { return indexed[*v1.Pod](o.g.pods, index, key) })
+func (o *objects) PodsRepelling() []*v1.Pod {
+	return once(o.pods, [2]string{"repels"}, func() []*v1.Pod { return o.g.repellingPods("") })
 }
-
-func (o *objects) PodsOn(node string) []*v1.Pod { return o.podsBy(indexPodNode, node) }
-
-func (o *objects) PodsIn(namespace string) []*v1.Pod {
-	return o.podsBy(cache.NamespaceIndex, namespace)
-}
-
-func (o *objects) PodsRepelling() []*v1.Pod { return o.podsBy(indexPodRepels, repels) }

@@ -1,6 +1,8 @@
 package failover
 
-import "testing"
+import (
+	"testing"
+)
 
 // A pod that was deleted before it had a node gets none any more, though a finalizer may
 // keep the object for ever. Nothing has to stay where it is for its sake.
