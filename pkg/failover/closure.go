@@ -41,8 +41,9 @@ type use struct {
 	// pv is nil where the claim or its PersistentVolume is not known, or the
 	// latter is another claim's.
 	pv *v1.PersistentVolume
-	// ours is true for a volume of our driver.
-	ours bool
+	// ours is true for a volume of the driver. Only then is handle set.
+	ours   bool
+	handle volume.Handle
 }
 
 // closure is what moves together.
@@ -112,23 +113,19 @@ func (d *decider) podView(pod *v1.Pod) *podView {
 		if pvc := d.s.Claims[u.claim]; pvc != nil && pvc.Spec.VolumeName != "" {
 			u.pv = d.s.Volumes[pvc.Spec.VolumeName]
 		}
-		if u.pv != nil && claimedByOther(u.pv, u.claim) {
-			u.pv = nil
+		// A claim can name any PersistentVolume, but no kubelet mounts one that is bound to another
+		// claim. checkClaim compares the UIDs.
+		if u.pv != nil {
+			if ref := u.pv.Spec.ClaimRef; ref != nil && (ref.Namespace != pod.Namespace || ref.Name != claim) {
+				u.pv = nil
+			}
 		}
 		if u.pv != nil {
-			_, u.ours = d.handleOf(u.pv)
+			u.handle, u.ours = handleOf(u.pv, d.s.Policy.DriverName)
 		}
 		p.uses = append(p.uses, u)
 	}
 	return p
-}
-
-// claimedByOther reports whether the volume says that it is another claim's.
-// Anybody may name any volume in a claim of their own, and no kubelet mounts it
-// for that. (Of the name that the volume does say, checkClaim asks for the UID.)
-func claimedByOther(pv *v1.PersistentVolume, claim types.NamespacedName) bool {
-	ref := pv.Spec.ClaimRef
-	return ref != nil && (ref.Namespace != claim.Namespace || ref.Name != claim.Name)
 }
 
 // closure follows pods to volumes and volumes to pods up to the fix point.
@@ -145,10 +142,7 @@ func (d *decider) closure(view *nodeView, seeds []*v1.PersistentVolume) *closure
 			}
 		}
 	}
-	return reach(view, seeds, func(pv *v1.PersistentVolume) []*v1.PersistentVolume {
-		handle, _ := d.handleOf(pv)
-		return d.sharing(handle)
-	})
+	return reach(view, seeds, func(u use) []*v1.PersistentVolume { return d.sharing(u.handle) })
 }
 
 // sharing lists the PersistentVolumes of a handle, in order of their names.
@@ -163,7 +157,7 @@ func (d *decider) sharing(handle volume.Handle) []*v1.PersistentVolume {
 
 // reach collects what hangs together with the seeds: a pod goes with the
 // volumes that follow yields for each one of the driver that it uses.
-func reach(view *nodeView, seeds []*v1.PersistentVolume, follow func(*v1.PersistentVolume) []*v1.PersistentVolume) *closure {
+func reach(view *nodeView, seeds []*v1.PersistentVolume, follow func(use) []*v1.PersistentVolume) *closure {
 	c := &closure{node: view.name}
 	volumes, pods := map[string]bool{}, map[types.UID]bool{}
 	for queue := slices.Clone(seeds); len(queue) > 0; queue = queue[1:] {
@@ -183,7 +177,7 @@ func reach(view *nodeView, seeds []*v1.PersistentVolume, follow func(*v1.Persist
 			c.pods = append(c.pods, p)
 			for _, u := range p.uses {
 				if u.ours {
-					queue = append(queue, follow(u.pv)...)
+					queue = append(queue, follow(u)...)
 				}
 			}
 		}
@@ -193,16 +187,6 @@ func reach(view *nodeView, seeds []*v1.PersistentVolume, follow func(*v1.Persist
 		return cmp.Or(cmp.Compare(a.pod.Namespace, b.pod.Namespace), cmp.Compare(a.pod.Name, b.pod.Name))
 	})
 	return c
-}
-
-// member finds a volume of the closure.
-func (c *closure) member(pv string) *member {
-	for _, m := range c.volumes {
-		if m.pv.Name == pv {
-			return m
-		}
-	}
-	return nil
 }
 
 // refs renders the closure as plain names.
@@ -224,16 +208,16 @@ func (c *closure) refs() Closure {
 	return refs
 }
 
-// handleOf returns the handle of a volume of our driver, be it one that was
-// migrated from an in-tree plugin.
-func (d *decider) handleOf(pv *v1.PersistentVolume) (volume.Handle, bool) {
-	return handleOf(pv, d.s.Policy.DriverName)
-}
-
 func handleOf(pv *v1.PersistentVolume, driver string) (volume.Handle, bool) {
 	source := kube.CSISource(pv)
 	if source == nil || source.Driver != driver {
 		return "", false
 	}
 	return volume.Handle(source.VolumeHandle), true
+}
+
+// ready reports whether there is a node of that name that responds.
+func (d *decider) ready(name string) bool {
+	node := d.s.Nodes[name]
+	return node != nil && kube.NodeReady(node) && !d.down[name]
 }

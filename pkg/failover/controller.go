@@ -219,7 +219,7 @@ func (c *Controller) tell(ctx context.Context, d Decision) {
 		if !c.logged.Changed(key, string(a.Action)+"/"+string(primary.Code)) {
 			continue
 		}
-		c.metrics.decided(a)
+		c.metrics.decisions.WithLabelValues(string(a.Action), string(primary.Code)).Inc()
 		logger.Info("Decided", "action", a.Action, "reason", primary.Code, "message", primary.Message,
 			"volumeHandle", a.Key.Handle, "node", a.Key.Node, "persistentVolume", a.PV,
 			"pods", len(a.Closure.Pods), "volumes", len(a.Closure.Volumes))

@@ -110,12 +110,10 @@ func (a Answer) Against() []Reason {
 // add puts in a reason; the strongest one makes the action.
 func (a *Answer) add(action Action, code Code, look time.Time, message string) {
 	a.Reasons = append(a.Reasons, Reason{Code: code, Action: action, Message: message, Look: look})
-	if action.rank() > a.Action.rank() {
+	if precedence[action] > precedence[a.Action] {
 		a.Action = action
 	}
-	if !look.IsZero() && (a.Look.IsZero() || look.Before(a.Look)) {
-		a.Look = look
-	}
+	a.Look = earlier(a.Look, look)
 }
 
 // Action is what is to be done about one unwell volume.
@@ -133,19 +131,8 @@ const (
 	ActionReport Action = "report"
 )
 
-// rank orders actions: of all reasons the strongest one decides.
-func (a Action) rank() int {
-	switch a {
-	case ActionReport:
-		return 3
-	case ActionRefuse:
-		return 2
-	case ActionWait:
-		return 1
-	default:
-		return 0
-	}
-}
+// precedence orders the actions: the reason with the highest one decides.
+var precedence = map[Action]int{ActionWait: 1, ActionRefuse: 2, ActionReport: 3}
 
 // Reason is one argument for or against a move.
 type Reason struct {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -73,14 +74,19 @@ func (d *decider) checkDestinations(a *Answer, c *closure) {
 // have left and it has unmounted them.
 func (d *decider) remounts(c *closure) bool {
 	return d.ready(c.node) && !slices.ContainsFunc(c.volumes, func(m *member) bool {
-		handle, _ := d.handleOf(m.pv)
-		v, ok := d.verdicts[volume.Key{Handle: handle, Node: c.node}]
+		v, ok := d.verdicts[volume.Key{Handle: m.handle, Node: c.node}]
 		return ok && v.State == volume.StateInaccessible && !v.Remount
 	})
 }
 
 // groups splits the pods of a closure into those that need one node.
 func groups(c *closure, view *nodeView) [][]*podView {
+	exclusive := func(u use) []*v1.PersistentVolume {
+		if u.ours && volume.Exclusive(u.pv) {
+			return []*v1.PersistentVolume{u.pv}
+		}
+		return nil
+	}
 	var groups [][]*podView
 	done := map[*podView]bool{}
 	for _, p := range c.pods {
@@ -88,7 +94,11 @@ func groups(c *closure, view *nodeView) [][]*podView {
 			continue
 		}
 		group := []*podView{p}
-		if seeds := exclusiveVolumes(p); len(seeds) > 0 {
+		var seeds []*v1.PersistentVolume
+		for _, u := range p.uses {
+			seeds = append(seeds, exclusive(u)...)
+		}
+		if len(seeds) > 0 {
 			group = reach(view, seeds, exclusive).pods
 		}
 		for _, member := range group {
@@ -97,24 +107,6 @@ func groups(c *closure, view *nodeView) [][]*podView {
 		groups = append(groups, group)
 	}
 	return groups
-}
-
-// exclusive yields the volume itself if one node alone may have it.
-func exclusive(pv *v1.PersistentVolume) []*v1.PersistentVolume {
-	if volume.Exclusive(pv) {
-		return []*v1.PersistentVolume{pv}
-	}
-	return nil
-}
-
-func exclusiveVolumes(p *podView) []*v1.PersistentVolume {
-	var pvs []*v1.PersistentVolume
-	for _, u := range p.uses {
-		if u.ours {
-			pvs = append(pvs, exclusive(u.pv)...)
-		}
-	}
-	return pvs
 }
 
 // departures lists what earlier answers move.
@@ -139,7 +131,7 @@ func (d *decider) departures() (moves []placement.Move) {
 // refuseNowhere says why no other node can take the pods.
 func (d *decider) refuseNowhere(a *Answer, group []*podView, view *nodeView, nodes []string) {
 	for _, p := range group {
-		tied := slices.IndexFunc(view.pods, func(other *podView) bool { return other != p && d.cluster().Tied(p.pod, other.pod) })
+		tied := slices.IndexFunc(view.pods, func(other *podView) bool { return other != p && d.s.Cluster.Tied(p.pod, other.pod) })
 		if tied >= 0 {
 			a.add(ActionRefuse, CodePodAffinity, time.Time{}, fmt.Sprintf("pod %s requires (podAffinity) to run on the node of pod %s, so it cannot be placed elsewhere; move both by hand, or prefer instead of require", podName(p.pod), podName(view.pods[tied].pod)))
 			return
@@ -155,7 +147,7 @@ func (d *decider) refuseNowhere(a *Answer, group []*podView, view *nodeView, nod
 // excluded says for every other node why it cannot take the group.
 func (d *decider) excluded(group []*podView, from *v1.Node, moves []placement.Move) []string {
 	var why []string
-	asked := d.cluster().Group(podsOf(group), moves)
+	asked := d.placementGroup(group, moves)
 	others := 0
 	for _, name := range d.nodes {
 		if name == from.Name {
@@ -177,7 +169,7 @@ func (d *decider) excluded(group []*podView, from *v1.Node, moves []placement.Mo
 // destination finds another node, not among those of held, that can take the group.
 // It is empty if there is none.
 func (d *decider) destination(group []*podView, from *v1.Node, held map[string]bool, moves []placement.Move) string {
-	asked := d.cluster().Group(podsOf(group), moves)
+	asked := d.placementGroup(group, moves)
 	for _, name := range d.nodes {
 		if (from == nil || name != from.Name) && !held[name] && d.misfit(asked, group, d.s.Nodes[name]) == "" {
 			return name
@@ -189,13 +181,7 @@ func (d *decider) destination(group []*podView, from *v1.Node, held map[string]b
 // fits reports whether the node could take all pods of the group together, when
 // they have left from, which is nil for pods without a node.
 func (d *decider) fits(group []*podView, node, from *v1.Node) bool {
-	return (from == nil || node.Name != from.Name) && d.misfit(d.cluster().Group(podsOf(group), nil), group, node) == ""
-}
-
-// canRun reports whether a node could take all pods of the group together if the
-// nodes of held were held as well.
-func (d *decider) canRun(group []*podView, from *v1.Node, held map[string]bool) bool {
-	return d.destination(group, from, held, nil) != ""
+	return (from == nil || node.Name != from.Name) && d.misfit(d.placementGroup(group, nil), group, node) == ""
 }
 
 // misfit says why a node cannot take the group, empty if it can: the rules of
@@ -204,27 +190,7 @@ func (d *decider) misfit(asked *placement.Group, group []*podView, node *v1.Node
 	ours := slices.ContainsFunc(group, func(p *podView) bool {
 		return slices.ContainsFunc(p.uses, func(u use) bool { return u.ours })
 	})
-	if why := d.nodeFault(node, ours); why != "" {
-		return why
-	}
-	for _, p := range group {
-		for _, u := range p.uses {
-			if !u.ours {
-				continue
-			}
-			handle, _ := d.handleOf(u.pv)
-			if v, ok := d.verdicts[volume.Key{Handle: handle, Node: node.Name}]; ok && v.State.Severity() >= volume.StateInaccessible.Severity() {
-				return "is suspected not to reach PersistentVolume " + u.pv.Name
-			}
-		}
-	}
-	return asked.Misfit(node.Name)
-}
-
-// nodeFault says why a node takes no pod, or none with a volume of the driver,
-// whatever the pod tolerates.
-func (d *decider) nodeFault(node *v1.Node, ours bool) string {
-	switch {
+	switch { // whatever the pods tolerate
 	case node.DeletionTimestamp != nil:
 		return "is being deleted"
 	case !d.ready(node.Name):
@@ -234,38 +200,35 @@ func (d *decider) nodeFault(node *v1.Node, ours bool) string {
 	case ours && !d.carries(node.Name):
 		return "does not run the driver"
 	}
-	return ""
+	for _, p := range group {
+		for _, u := range p.uses {
+			if u.ours && d.adverse(volume.Key{Handle: u.handle, Node: node.Name}) {
+				return "is suspected not to reach PersistentVolume " + u.pv.Name
+			}
+		}
+	}
+	return asked.Misfit(node.Name)
 }
 
 // carries reports whether the driver is registered on the node.
 func (d *decider) carries(node string) bool {
 	csiNode := d.s.CSINodes[node]
-	if csiNode == nil {
-		return false
-	}
-	for i := range csiNode.Spec.Drivers {
-		if csiNode.Spec.Drivers[i].Name == d.s.Policy.DriverName {
-			return true
-		}
-	}
-	return false
+	return csiNode != nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(driver storagev1.CSINodeDriver) bool {
+		return driver.Name == d.s.Policy.DriverName
+	})
 }
 
-func podsOf(group []*podView) []*v1.Pod {
-	pods := make([]*v1.Pod, len(group))
-	for i, p := range group {
-		pods[i] = p.pod
-	}
-	return pods
-}
-
-// cluster is what the choice of a node needs to know.
-func (d *decider) cluster() *placement.Cluster {
+// placementGroup prepares the scheduler's filters for pods that need the same node.
+func (d *decider) placementGroup(group []*podView, moves []placement.Move) *placement.Group {
 	if d.s.Cluster == nil {
 		d.s.Cluster = placement.New(&placement.Static{
 			ByName: d.s.Nodes, Spaces: d.s.Namespaces, CSINodes: d.s.CSINodes, Claims: d.s.Claims, Volumes: d.s.Volumes,
 			Attachments: d.s.Attachments, Pods: d.s.Pods,
 		})
 	}
-	return d.s.Cluster
+	pods := make([]*v1.Pod, len(group))
+	for i, p := range group {
+		pods[i] = p.pod
+	}
+	return d.s.Cluster.Group(pods, moves)
 }

@@ -73,8 +73,8 @@ func TestCanRun(t *testing.T) {
 		for _, name := range strings.Fields(held) {
 			nodes[name] = true
 		}
-		if got := d.canRun(group, nil, nodes); got != want {
-			t.Errorf("canRun() without %q = %v, want %v", held, got, want)
+		if got := d.destination(group, nil, nodes, nil) != ""; got != want {
+			t.Errorf("has a destination without %q = %v, want %v", held, got, want)
 		}
 	}
 	w.add("node n2 without-driver")

@@ -102,8 +102,7 @@ func (d *decider) applyLimits(a *Answer, c *closure) {
 	if a.Action == ActionMove {
 		d.checkHolds(a, c)
 	}
-	fresh := d.ungranted(c)
-	granted := len(fresh) == 0 && d.grantedAll(c)
+	fresh, granted := d.ungranted(c)
 	if !granted {
 		d.checkBackoff(a, fresh)
 		d.checkRate(a, len(fresh))
@@ -213,28 +212,16 @@ func workloadOf(p *podView) Workload {
 	return w
 }
 
-// ungranted lists the pods of a closure that have not passed the limits.
-func (d *decider) ungranted(c *closure) []*podView {
-	var fresh []*podView
+// ungranted lists the pods of a closure that have not passed the limits. granted is true if all its
+// pods and attachments have.
+func (d *decider) ungranted(c *closure) (fresh []*podView, granted bool) {
+	has := func(uid types.UID) bool { _, ok := d.memory.Grants[uid]; return ok }
 	for _, p := range c.pods {
-		if _, ok := d.memory.Grants[p.pod.UID]; !ok {
+		if !has(p.pod.UID) {
 			fresh = append(fresh, p)
 		}
 	}
-	return fresh
-}
-
-// grantedAll reports whether every attachment of the closure has passed.
-func (d *decider) grantedAll(c *closure) bool {
-	for _, m := range c.volumes {
-		if m.attachment == nil {
-			return false
-		}
-		if _, ok := d.memory.Grants[m.attachment.UID]; !ok {
-			return false
-		}
-	}
-	return true
+	return fresh, len(fresh) == 0 && !slices.ContainsFunc(c.volumes, func(m *member) bool { return m.attachment == nil || !has(m.attachment.UID) })
 }
 
 // grant spends what the move costs.
@@ -255,11 +242,6 @@ func (d *decider) grant(c *closure, fresh []*podView) {
 	}
 }
 
-// touch keeps the grants of a closure that still fails.
-func (d *decider) touch(c Closure) {
-	d.eachGrant(c, func(g *Grant) { g.Seen, g.Moving = d.now, false })
-}
-
 // eachGrant changes the grants of a closure.
 func (d *decider) eachGrant(c Closure, change func(*Grant)) {
 	apply := func(uid types.UID) {
@@ -274,4 +256,102 @@ func (d *decider) eachGrant(c Closure, change func(*Grant)) {
 	for _, vol := range c.Volumes {
 		apply(vol.AttachmentUID)
 	}
+}
+
+// successorWithin is how long after a pod was moved its successor may take to be
+// made. Until then the pod counts as one that waits for a node.
+const successorWithin = 10 * time.Second
+
+// countHolds collects the nodes that are held, or about to be: a move that was
+// granted holds its node before the first pod goes.
+func (d *decider) countHolds() {
+	d.holds = map[string]bool{}
+	for name, node := range d.s.Nodes {
+		if d.held(node) {
+			d.holds[name] = true
+		}
+	}
+	there := map[types.UID]bool{}
+	for node := range d.s.Pods {
+		for _, pod := range d.s.Pods[node] {
+			there[pod.UID] = true
+		}
+		for _, va := range d.s.Attachments[node] {
+			there[va.UID] = true
+		}
+	}
+	for uid, g := range d.memory.Grants {
+		switch {
+		case !there[uid] && g.Gone.IsZero():
+			g.Gone = d.now
+		case there[uid]:
+			g.Gone = time.Time{}
+			if g.Moving && d.s.Nodes[g.Node] != nil {
+				d.holds[g.Node] = true
+			}
+		}
+		d.memory.Grants[uid] = g
+	}
+}
+
+// checkHolds keeps the nodes that are held within the limit of the circuit breaker,
+// and leaves every pod that waits for a node one to go to. Nodes that fail in the
+// same second are decided about together, before any of them is held.
+func (d *decider) checkHolds(a *Answer, c *closure) {
+	from := d.s.Nodes[c.node]
+	held := maps.Clone(d.holds)
+	held[c.node] = true
+	comesBack := d.remounts(c) // The hold is over as soon as the volumes are unmounted.
+	for _, group := range groups(c, d.view(c.node)) {
+		if !comesBack && d.destination(group, from, held, nil) == "" {
+			a.add(ActionWait, CodeNodesHeld, time.Time{}, fmt.Sprintf(
+				"the nodes that could take pod %s are held, or about to be, after a failover (%s). The pod is moved when one of these holds comes off", podName(group[0].pod), someOf(slices.Sorted(maps.Keys(d.holds)))))
+			return
+		}
+	}
+	if d.holds[c.node] || from == nil { // a Node that was deleted is not held
+		return
+	}
+	// Nodes that are not Ready do not count: they accept no pods anyway, and their repair may take long.
+	up := slices.DeleteFunc(slices.Sorted(maps.Keys(d.holds)), func(name string) bool { return !d.ready(name) })
+	if d.brake.Limit >= 0 && len(up) >= d.brake.Limit {
+		a.add(ActionWait, CodeHoldLimit, time.Time{}, fmt.Sprintf(
+			"moving it would hold node %s. Held after a failover, though Ready: %s, and no more than %d may be (--max-failing-nodes=%s). The pod is moved when one of these holds comes off",
+			c.node, someOf(up), d.brake.Limit, d.s.Policy.MaxFailingNodes.String()))
+		return
+	}
+	if pod := d.stranded(c, held); pod != nil && !comesBack {
+		a.add(ActionWait, CodeLastNode, time.Time{}, fmt.Sprintf(
+			"pod %s waits for a node, and %s is the only one left that could take it. Uncordon or repair another node for it", podName(pod), c.node))
+	}
+}
+
+// stranded finds a pod that would have no node left if the closure's node were held too: a pending
+// pod with a volume of the driver, or a pod that another move is taking off its node.
+func (d *decider) stranded(c *closure, held map[string]bool) *v1.Pod {
+	needsNode := func(p *podView, from *v1.Node) bool {
+		group := []*podView{p}
+		return d.fits(group, d.s.Nodes[c.node], from) && d.destination(group, from, held, nil) == ""
+	}
+	for _, p := range d.pending {
+		if slices.ContainsFunc(p.uses, func(u use) bool { return u.ours }) && needsNode(p, nil) {
+			return p.pod
+		}
+	}
+	for _, uid := range slices.Sorted(maps.Keys(d.memory.Grants)) {
+		g := d.memory.Grants[uid]
+		own := slices.ContainsFunc(c.pods, func(p *podView) bool { return p.pod.UID == uid })
+		if g.Pod == nil || own || !g.Moving || !g.Gone.IsZero() && d.now.Sub(g.Gone) >= successorWithin {
+			continue
+		}
+		if from := d.s.Nodes[g.Node]; from != nil && needsNode(d.podView(g.Pod), from) {
+			return g.Pod
+		}
+	}
+	return nil
+}
+
+// held reports whether our own taint keeps pods off the node.
+func (d *decider) held(node *v1.Node) bool {
+	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == volume.HoldKey(d.s.Policy.DriverName) })
 }

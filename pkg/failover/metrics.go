@@ -82,11 +82,6 @@ func (m *failoverMetrics) seen(d Decision, took time.Duration) {
 	}
 }
 
-// decided counts one change of an answer.
-func (m *failoverMetrics) decided(a Answer) {
-	m.decisions.WithLabelValues(string(a.Action), string(a.Primary().Code)).Inc()
-}
-
 func oneIf(is bool) float64 {
 	if is {
 		return 1

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -72,18 +72,9 @@ func (d *decider) checkAttachment(a *Answer, c *closure, m *member) {
 		a.add(ActionWait, CodeAttachmentMissing, time.Time{}, fmt.Sprintf("PersistentVolume %s has no VolumeAttachment on node %s, so it cannot be fenced there; Kubernetes makes it again while a pod uses the volume", m.pv.Name, c.node))
 	case volume.Fenced(va):
 		a.add(ActionWait, CodeInProgress, time.Time{}, fmt.Sprintf("VolumeAttachment %s is being fenced already", va.Name))
-	case !va.Status.Attached && !mayBePublished(va):
+	case !va.Status.Attached && !slices.ContainsFunc(va.Finalizers, func(f string) bool { return strings.HasPrefix(f, attacherFinalizer) }):
 		a.add(ActionWait, CodeAttachmentMissing, time.Time{}, fmt.Sprintf("VolumeAttachment %s of PersistentVolume %s was never attached", va.Name, m.pv.Name))
 	}
-}
-
-func mayBePublished(va *storagev1.VolumeAttachment) bool {
-	for _, finalizer := range va.Finalizers {
-		if strings.HasPrefix(finalizer, attacherFinalizer) {
-			return true
-		}
-	}
-	return false
 }
 
 // checkUsable asks whether the volume can be used from anywhere at all: the
@@ -167,20 +158,12 @@ func (d *decider) checkKind(a *Answer, p *podView) {
 	case owner == nil:
 		a.add(ActionRefuse, CodeOwnerless, time.Time{}, fmt.Sprintf("pod %s has no controller that would make it again; annotate it %s=true to have it deleted all the same", podName(pod), volume.AnnotationAllowOwnerless))
 	}
-	if pod.Status.Phase == v1.PodPending && !d.mountFails(p) {
+	mountFails := func(u use) bool {
+		return u.ours && d.verdicts[volume.Key{Handle: u.handle, Node: pod.Spec.NodeName}].MountFails
+	}
+	if pod.Status.Phase == v1.PodPending && !slices.ContainsFunc(p.uses, mountFails) {
 		a.add(ActionRefuse, CodeNotStarted, time.Time{}, "pod "+podName(pod)+" has not started yet; if it cannot start here, delete it by hand")
 	}
-}
-
-// mountFails reports whether the pod waits for a volume that its node cannot mount.
-func (d *decider) mountFails(p *podView) bool {
-	return slices.ContainsFunc(p.uses, func(u use) bool {
-		if !u.ours {
-			return false
-		}
-		handle, _ := d.handleOf(u.pv)
-		return d.verdicts[volume.Key{Handle: handle, Node: p.pod.Spec.NodeName}].MountFails
-	})
 }
 
 // checkStopping leaves alone a pod that its kubelet is stopping, unless we have
@@ -202,8 +185,6 @@ func (d *decider) checkStopping(a *Answer, pod *v1.Pod, view *nodeView) {
 		a.add(ActionMove, CodeStopStuck, time.Time{}, fmt.Sprintf("pod %s should have stopped by %s", podName(pod), stamp(pod.DeletionTimestamp.Time)))
 	}
 }
-
-func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
 
 // checkUnsafe looks for what a pod can write and we cannot fence (R4): the old
 // instance could go on writing there beside the new one.
@@ -245,7 +226,7 @@ func unsafeSource(vol *v1.Volume) string {
 	case src.HostPath != nil:
 		return "hostPath " + src.HostPath.Path
 	case src.CSI != nil:
-		if src.CSI.ReadOnly != nil && *src.CSI.ReadOnly {
+		if ptr.Deref(src.CSI.ReadOnly, false) {
 			return ""
 		}
 		return "inline volume of driver " + src.CSI.Driver

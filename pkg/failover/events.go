@@ -11,6 +11,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Reasons of events.
@@ -209,3 +210,20 @@ func someOf(names []string) string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// detail renders what the driver said, for the middle of a sentence.
+func detail(v volume.Verdict) string {
+	switch {
+	case v.Reason != "" && v.Message != "":
+		return " (" + v.Reason + ": " + v.Message + ")"
+	case v.Reason+v.Message != "":
+		return " (" + v.Reason + v.Message + ")"
+	default:
+		return ""
+	}
+}
+
+// stamp renders a time for a sentence.
+func stamp(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }
+
+func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
