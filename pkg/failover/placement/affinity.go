@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -87,10 +88,7 @@ func (c *Cluster) matchesAll(of []term, pod *v1.Pod) bool {
 
 // spacesOf lists the namespaces that a term may find pods in.
 func (c *Cluster) spacesOf(t *term) map[string]bool {
-	found := map[string]bool{}
-	for ns := range t.namespaces {
-		found[ns] = true
-	}
+	found := maps.Clone(t.namespaces)
 	for ns := range c.objects.Namespaces() {
 		if t.spaces.Matches(c.namespaceLabels(ns)) {
 			found[ns] = true

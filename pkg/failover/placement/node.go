@@ -1,27 +1,41 @@
 package placement
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/go-logr/logr"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/component-helpers/nodedeclaredfeatures"
+	resourcehelpers "k8s.io/component-helpers/resource"
 	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
 )
 
-func (m *member) cordoned(node *v1.Node) string {
+// filterNode applies the filters that do not depend on other pods. Like every filter it returns
+// why the node does not fit, or "".
+func (m *member) filterNode(node *v1.Node) string {
 	if node.Spec.Unschedulable && !tolerates(m.pod, &v1.Taint{Key: v1.TaintNodeUnschedulable, Effect: v1.TaintEffectNoSchedule}) {
 		return "is cordoned"
 	}
-	return ""
-}
-
-func (m *member) tainted(node *v1.Node) string {
 	if taint := untolerated(m.pod, node); taint != nil {
 		return "is tainted " + taint.ToString()
 	}
-	return ""
+	if !m.selects(node) {
+		return "does not match the pod's node selector or affinity"
+	}
+	for _, feature := range m.features {
+		if !slices.Contains(node.Status.DeclaredFeatures, feature) {
+			return "does not have the feature " + feature
+		}
+	}
+	if why := m.unreachable(node); why != "" {
+		return why
+	}
+	return m.otherZone(node)
 }
 
 // untolerated finds a taint that keeps the pod off the node.
@@ -46,13 +60,6 @@ func tolerates(pod *v1.Pod, taint *v1.Taint) bool {
 func (m *member) selects(node *v1.Node) bool {
 	ok, err := m.selector.Match(node)
 	return ok && err == nil
-}
-
-func (m *member) unselected(node *v1.Node) string {
-	if !m.selects(node) {
-		return "does not match the pod's node selector or affinity"
-	}
-	return ""
 }
 
 // featuresOf lists the features that a node must declare to run the pod. A
@@ -88,11 +95,135 @@ func (c *Cluster) declares() bool {
 	return false
 }
 
-func (m *member) featureless(node *v1.Node) string {
-	for _, feature := range m.features {
-		if !slices.Contains(node.Status.DeclaredFeatures, feature) {
-			return "does not have the feature " + feature
+// amounts are quantities as the scheduler counts them: thousandths of a CPU, and
+// whole units of everything else.
+type amounts map[v1.ResourceName]int64
+
+func amountsOf(list v1.ResourceList) amounts {
+	a := make(amounts, len(list))
+	for name, quantity := range list {
+		if name == v1.ResourceCPU {
+			a[name] = quantity.MilliValue()
+		} else {
+			a[name] = quantity.Value()
+		}
+	}
+	return a
+}
+
+// requests sums up what a pod asks for: init containers, overhead and requests of
+// the pod as a whole included. On a node the larger one of what it has and what it
+// asks for counts while it is being resized; its successor gets what it asks for.
+func requests(pod *v1.Pod, onNode bool) amounts {
+	return amountsOf(resourcehelpers.PodRequests(pod, resourcehelpers.PodResourcesOptions{
+		UseStatusResources: onNode, InPlacePodLevelResourcesVerticalScalingEnabled: onNode,
+	}))
+}
+
+// plain reports whether a pod occupies what its containers ask for and nothing else.
+// Most pods do, and in a large cluster their number counts.
+func plain(pod *v1.Pod) bool {
+	return len(pod.Spec.InitContainers) == 0 && pod.Spec.Resources == nil && pod.Spec.Overhead == nil &&
+		pod.Status.Resources == nil && !slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool {
+		return s.AllocatedResources != nil || s.Resources != nil
+	})
+}
+
+// request is what the pod occupies of one resource.
+func (p *podInfo) request(name v1.ResourceName) int64 {
+	if p.requests != nil {
+		return p.requests[name]
+	}
+	var sum resource.Quantity
+	for i := range p.pod.Spec.Containers {
+		if quantity, ok := p.pod.Spec.Containers[i].Resources.Requests[name]; ok {
+			sum.Add(quantity)
+		}
+	}
+	if name == v1.ResourceCPU {
+		return sum.MilliValue()
+	}
+	return sum.Value()
+}
+
+// short finds a resource of which the node has too little left.
+func (m *member) short(s *seat) string {
+	allocatable := amountsOf(s.node.Status.Allocatable)
+	if most := allocatable[v1.ResourcePods]; int64(len(s.pods)) >= most {
+		return fmt.Sprintf("has no place for another pod (%d of %d)", len(s.pods), most)
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.requests)) {
+		need := m.requests[name]
+		if need == 0 || m.claimed(name) && allocatable[name] == 0 {
+			continue
+		}
+		free := allocatable[name]
+		for _, other := range s.pods {
+			free -= other.request(name)
+		}
+		if need > free {
+			return fmt.Sprintf("has too little %s (%s needed, %s free)", name, show(name, need), show(name, max(free, 0)))
 		}
 	}
 	return ""
+}
+
+// claimed reports whether the pod got an extended resource through a
+// ResourceClaim, of which a node's allocatable resources do not tell.
+func (m *member) claimed(name v1.ResourceName) bool {
+	status := m.pod.Status.ExtendedResourceClaimStatus
+	return status != nil && slices.ContainsFunc(status.RequestMappings, func(r v1.ContainerExtendedResourceRequest) bool {
+		return r.ResourceName == string(name)
+	})
+}
+
+func show(name v1.ResourceName, amount int64) string {
+	switch name {
+	case v1.ResourceCPU:
+		return resource.NewMilliQuantity(amount, resource.DecimalSI).String()
+	case v1.ResourceMemory, v1.ResourceEphemeralStorage:
+		return resource.NewQuantity(amount, resource.BinarySI).String()
+	}
+	return resource.NewQuantity(amount, resource.DecimalSI).String()
+}
+
+// hostPorts lists the ports of the node that a pod takes as long as it runs.
+func hostPorts(pod *v1.Pod) []v1.ContainerPort {
+	var ports []v1.ContainerPort
+	add := func(c *v1.Container) {
+		for _, port := range c.Ports {
+			if port.HostPort > 0 {
+				ports = append(ports, port)
+			}
+		}
+	}
+	for i := range pod.Spec.InitContainers {
+		if c := &pod.Spec.InitContainers[i]; c.RestartPolicy != nil && *c.RestartPolicy == v1.ContainerRestartPolicyAlways {
+			add(c)
+		}
+	}
+	for i := range pod.Spec.Containers {
+		add(&pod.Spec.Containers[i])
+	}
+	return ports
+}
+
+func (m *member) portTaken(s *seat) string {
+	for _, port := range m.ports {
+		by := first(s.pods, func(other *podInfo) bool {
+			return slices.ContainsFunc(other.ports, func(taken v1.ContainerPort) bool { return collide(port, taken) })
+		})
+		if by != "" {
+			return fmt.Sprintf("has host port %d taken by pod %s", port.HostPort, by)
+		}
+	}
+	return ""
+}
+
+// collide reports whether two containers cannot have these ports on one node. No
+// protocol means TCP, no address means all.
+func collide(a, b v1.ContainerPort) bool {
+	protocol := func(p v1.ContainerPort) v1.Protocol { return cmp.Or(p.Protocol, v1.ProtocolTCP) }
+	all := func(p v1.ContainerPort) bool { return p.HostIP == "" || p.HostIP == "0.0.0.0" }
+	return a.HostPort == b.HostPort && protocol(a) == protocol(b) && (all(a) || all(b) || a.HostIP == b.HostIP)
 }

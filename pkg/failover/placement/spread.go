@@ -31,21 +31,15 @@ func spreadsOf(pod *v1.Pod) []*spread {
 		}
 		sp := &spread{TopologySpreadConstraint: c, pods: selector(c.LabelSelector)}
 		for _, key := range c.MatchLabelKeys {
-			if value, ok := pod.Labels[key]; ok {
-				sp.narrow(key, value)
+			// A selector that selects nothing has no requirements to add to.
+			requirements, selectable := sp.pods.Requirements()
+			if value, ok := pod.Labels[key]; ok && selectable {
+				sp.pods = labels.SelectorFromSet(labels.Set{key: value}).Add(requirements...)
 			}
 		}
 		found = append(found, sp)
 	}
 	return found
-}
-
-// narrow adds a label to the selector. One that selects nothing has no
-// requirements to add to.
-func (sp *spread) narrow(key, value string) {
-	if requirements, selectable := sp.pods.Requirements(); selectable {
-		sp.pods = labels.SelectorFromSet(labels.Set{key: value}).Add(requirements...)
-	}
 }
 
 // uneven applies the constraints: with the pod, the node's domain may have at

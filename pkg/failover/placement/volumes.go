@@ -51,9 +51,6 @@ func (c *Cluster) claimsOf(pod *v1.Pod) []claim {
 	return claims
 }
 
-// annSelectedNode is where the volume of a claim is being made.
-const annSelectedNode = "volume.kubernetes.io/selected-node"
-
 // unreachable applies the node affinity of the pod's volumes, and finds claims
 // that keep the pod from running anywhere. Where the volume of a claim without
 // one can be made is for its StorageClass to say, which is not known here.
@@ -72,7 +69,7 @@ func (m *member) unreachable(node *v1.Node) string {
 		case pvc.Status.Phase == v1.ClaimLost:
 			return "cannot run the pod: claim " + c.key.String() + " has lost its PersistentVolume"
 		case pvc.Spec.VolumeName == "":
-			if at, ok := pvc.Annotations[annSelectedNode]; ok && at != node.Name {
+			if at, ok := pvc.Annotations[volumehelpers.AnnSelectedNode]; ok && at != node.Name {
 				return "cannot run the pod: the volume of claim " + c.key.String() + " is being made for node " + at
 			}
 			continue
@@ -94,7 +91,7 @@ func (m *member) unreachable(node *v1.Node) string {
 // each other. Kubernetes confirms that with an annotation in the same second.
 func bound(pvc *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) bool {
 	ref := pv.Spec.ClaimRef
-	return metav1.HasAnnotation(pvc.ObjectMeta, "pv.kubernetes.io/bind-completed") ||
+	return metav1.HasAnnotation(pvc.ObjectMeta, volumehelpers.AnnBindCompleted) ||
 		ref != nil && ref.Namespace == pvc.Namespace && ref.Name == pvc.Name && ref.UID == pvc.UID
 }
 
@@ -135,24 +132,21 @@ func (m *member) otherZone(node *v1.Node) string {
 			continue
 		}
 		for key, present := range zoneLabels {
-			zones, ok := c.pv.Labels[key]
-			if !ok || !valid(zones) {
+			zones := strings.Split(c.pv.Labels[key], "__")
+			if slices.Contains(zones, "") { // the label is absent or malformed
 				continue
 			}
 			value, ok := node.Labels[key]
 			if !ok {
 				value, ok = node.Labels[present]
 			}
-			if !ok || !slices.Contains(strings.Split(zones, "__"), value) {
+			if !ok || !slices.Contains(zones, value) {
 				return "is not in the zone of PersistentVolume " + c.pv.Name
 			}
 		}
 	}
 	return ""
 }
-
-// valid reports whether a label names zones, joined by two underscores.
-func valid(zones string) bool { return !slices.Contains(strings.Split(zones, "__"), "") }
 
 // inUse finds what another pod does not share: a claim for one pod alone, which
 // counts wherever that pod is, and a disk that the pod names without a claim.
