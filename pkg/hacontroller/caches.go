@@ -3,6 +3,7 @@ package hacontroller
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -16,17 +17,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// The indices carry the package's name: other controllers may index the same
-// shared informers.
-const (
-	vasByNode   = "hacontroller/node"
-	pendingPods = "hacontroller/pending"
-	// These exist only in standalone mode.
-	podsByClaim = "hacontroller/claim"
-	claimsByPV  = "hacontroller/pv"
-	vasByPV     = "hacontroller/pv"
-)
-
 // caches are what is known without asking. They find names; whether to act on
 // those is decided by live reads.
 type caches struct {
@@ -38,6 +28,14 @@ type caches struct {
 	nodeLister corelisters.NodeLister
 	pvLister   corelisters.PersistentVolumeLister
 	pvs        cache.SharedIndexInformer
+
+	vasByNode kube.Index[storagev1.VolumeAttachment]
+	// pendingPods has, under "", the pods that have a node and do not run yet.
+	pendingPods kube.Index[v1.Pod]
+	// These exist only in standalone mode: an index with a key for each volume is large.
+	podsByClaim kube.Index[v1.Pod]
+	claimsByPV  kube.Index[v1.PersistentVolumeClaim]
+	vasBySource kube.Index[storagev1.VolumeAttachment]
 }
 
 func newCaches(factory informers.SharedInformerFactory, withTargets bool) (caches, error) {
@@ -46,19 +44,35 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 		claims: factory.Core().V1().PersistentVolumeClaims().Informer(),
 		vas:    factory.Storage().V1().VolumeAttachments().Informer(),
 	}
-	err := errors.Join(c.pods.AddIndexers(cache.Indexers{pendingPods: indexPendingPod}), c.vas.AddIndexers(cache.Indexers{vasByNode: indexVAByNode}))
+	var errs [5]error
+	c.vasByNode, errs[0] = kube.AttachmentsByNode(c.vas)
+	c.pendingPods, errs[1] = kube.NewIndex(c.pods, "hacontroller/pending", func(pod *v1.Pod) []string {
+		if pod.Spec.NodeName != "" && pod.Status.Phase == v1.PodPending {
+			return []string{""}
+		}
+		return nil
+	})
 	if withTargets {
 		c.nodes = factory.Core().V1().Nodes().Informer()
 		c.nodeLister = factory.Core().V1().Nodes().Lister()
 		c.pvs = factory.Core().V1().PersistentVolumes().Informer()
 		c.pvLister = factory.Core().V1().PersistentVolumes().Lister()
-	} else { // an index with a key for each volume is large
-		err = errors.Join(err,
-			c.pods.AddIndexers(cache.Indexers{podsByClaim: indexPodByClaim}),
-			c.claims.AddIndexers(cache.Indexers{claimsByPV: indexClaimByPV}),
-			c.vas.AddIndexers(cache.Indexers{vasByPV: indexVAByPV}))
+	} else {
+		c.vasBySource, errs[2] = kube.AttachmentsBySource(c.vas)
+		c.podsByClaim, errs[3] = kube.NewIndex(c.pods, "hacontroller/claim", func(pod *v1.Pod) (keys []string) {
+			for _, claim := range kube.ClaimNames(pod) {
+				keys = append(keys, pod.Namespace+"/"+claim)
+			}
+			return keys
+		})
+		c.claimsByPV, errs[4] = kube.NewIndex(c.claims, "hacontroller/pv", func(claim *v1.PersistentVolumeClaim) []string {
+			if claim.Spec.VolumeName == "" {
+				return nil
+			}
+			return []string{claim.Spec.VolumeName}
+		})
 	}
-	if err != nil {
+	if err := errors.Join(errs[:]...); err != nil {
 		return caches{}, fmt.Errorf("hacontroller: indexing an informer: %w", err)
 	}
 	return c, nil
@@ -73,47 +87,6 @@ func stripManagedFields(obj any) (any, error) {
 	return obj, nil
 }
 
-// indexPendingPod holds, under "", the pods that have a node and do not run yet.
-func indexPendingPod(obj any) ([]string, error) {
-	if pod, ok := obj.(*v1.Pod); ok && pod.Spec.NodeName != "" && pod.Status.Phase == v1.PodPending {
-		return []string{""}, nil
-	}
-	return nil, nil
-}
-
-func indexPodByClaim(obj any) ([]string, error) {
-	pod, ok := obj.(*v1.Pod)
-	if !ok {
-		return nil, nil
-	}
-	var keys []string
-	for _, claim := range kube.ClaimNames(pod) {
-		keys = append(keys, pod.Namespace+"/"+claim)
-	}
-	return keys, nil
-}
-
-func indexClaimByPV(obj any) ([]string, error) {
-	if claim, ok := obj.(*v1.PersistentVolumeClaim); ok && claim.Spec.VolumeName != "" {
-		return []string{claim.Spec.VolumeName}, nil
-	}
-	return nil, nil
-}
-
-func indexVAByPV(obj any) ([]string, error) {
-	if va, ok := obj.(*storagev1.VolumeAttachment); ok && pvOf(va) != "" {
-		return []string{pvOf(va)}, nil
-	}
-	return nil, nil
-}
-
-func indexVAByNode(obj any) ([]string, error) {
-	if va, ok := obj.(*storagev1.VolumeAttachment); ok {
-		return []string{va.Spec.NodeName}, nil
-	}
-	return nil, nil
-}
-
 // pvOf is the PersistentVolume that va attaches, or "" for an inline volume,
 // which no failing name can mean.
 func pvOf(va *storagev1.VolumeAttachment) string {
@@ -123,25 +96,17 @@ func pvOf(va *storagev1.VolumeAttachment) string {
 	return ""
 }
 
-// attachments lists the driver's VolumeAttachments under an index value.
-func (hac *HAController) attachments(index, value string) []*storagev1.VolumeAttachment {
-	objs, err := hac.caches.vas.GetIndexer().ByIndex(index, value)
-	if err != nil {
-		return nil // the index is ours and exists
-	}
-	vas := make([]*storagev1.VolumeAttachment, 0, len(objs))
-	for _, obj := range objs {
-		if va, ok := obj.(*storagev1.VolumeAttachment); ok && (hac.driver == "" || va.Spec.Attacher == hac.driver) {
-			vas = append(vas, va)
-		}
-	}
-	return vas
+// attachments lists the driver's VolumeAttachments on node.
+func (hac *HAController) attachments(node string) []*storagev1.VolumeAttachment {
+	return slices.DeleteFunc(hac.caches.vasByNode(node), func(va *storagev1.VolumeAttachment) bool {
+		return hac.driver != "" && va.Spec.Attacher != hac.driver
+	})
 }
 
 // attachedTo returns the UIDs of the driver's VolumeAttachments on node.
 func (hac *HAController) attachedTo(node string) sets.Set[types.UID] {
 	uids := sets.New[types.UID]()
-	for _, va := range hac.attachments(vasByNode, node) {
+	for _, va := range hac.attachments(node) {
 		uids.Insert(va.UID)
 	}
 	return uids
@@ -150,20 +115,9 @@ func (hac *HAController) attachedTo(node string) sets.Set[types.UID] {
 // users lists the pods that use pv, on whatever node, and whether any claim is
 // bound to it.
 func (hac *HAController) users(pv string) (pods []*v1.Pod, claimed bool) {
-	claims, err := hac.caches.claims.GetIndexer().IndexKeys(claimsByPV, pv)
-	if err != nil {
-		return nil, false // the index is ours and exists
-	}
+	claims := hac.caches.claimsByPV(pv)
 	for _, claim := range claims {
-		objs, err := hac.caches.pods.GetIndexer().ByIndex(podsByClaim, claim)
-		if err != nil {
-			continue
-		}
-		for _, obj := range objs {
-			if pod, ok := obj.(*v1.Pod); ok {
-				pods = append(pods, pod)
-			}
-		}
+		pods = append(pods, hac.caches.podsByClaim(claim.Namespace+"/"+claim.Name)...)
 	}
 	return pods, len(claims) > 0
 }

@@ -22,6 +22,8 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -77,7 +79,7 @@ type HAController struct {
 	requests map[string]*request // by PersistentVolume, where there is a Targeter
 	marks    map[string]*mark    // the same where the sender vouches
 	progress map[types.UID]*progress
-	refused  map[types.UID]refusal
+	refused  events.Dedup[types.UID, Reason]
 	// slots bound the fences in flight, by node.
 	slots map[string]chan struct{}
 	// outOfServiceFor has the hold, by node, for which the node had the taint out-of-service.
@@ -109,7 +111,6 @@ func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailing
 		requests:      map[string]*request{},
 		marks:         map[string]*mark{},
 		progress:      map[types.UID]*progress{},
-		refused:       map[types.UID]refusal{},
 	}
 	for _, opt := range opts {
 		opt(hac)
@@ -226,7 +227,7 @@ func (hac *HAController) receive(ctx context.Context) error {
 		}
 		nodes, received := sets.New[string](), hac.clock.Now()
 		for _, pv := range pvs {
-			if err := caught(hac.metrics, func() error { accept(ctx, pv, received, nodes); return nil }); err != nil {
+			if err := runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { accept(ctx, pv, received, nodes); return nil }); err != nil {
 				klog.FromContext(ctx).Error(err, "Failed to handle a failing volume", "persistentVolume", pv)
 			}
 		}

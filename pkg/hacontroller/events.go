@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -131,30 +130,14 @@ type object interface {
 	metav1.Object
 }
 
-// refusal is what was last said about an object.
-type refusal struct {
-	reason Reason
-	at     time.Time
-}
-
-// refuseAgain is when the same refusal is told once more. The API server keeps
-// events for an hour unless told otherwise.
-const refuseAgain = 30 * time.Minute
-
 // isNew notes a refusal, counts it, and reports whether an event is due.
 func (hac *HAController) isNew(obj object, reason Reason) bool {
-	now := hac.clock.Now()
-	hac.mu.Lock()
-	defer hac.mu.Unlock()
-	last := hac.refused[obj.GetUID()]
-	if last.reason == reason && now.Sub(last.at) < refuseAgain {
-		return false
-	}
-	hac.refused[obj.GetUID()] = refusal{reason, now}
-	if last.reason != reason {
+	last, _ := hac.refused.Last(obj.GetUID())
+	due := hac.refused.Due(obj.GetUID(), reason, hac.clock.Now())
+	if due && last != reason {
 		hac.metrics.refusals.WithLabelValues(string(reason)).Inc()
 	}
-	return true
+	return due
 }
 
 // refuse makes a refusal seen: once per object and reason, until another reason
@@ -177,13 +160,6 @@ func (hac *HAController) assurance() string {
 		return ""
 	}
 	return "; the driver has acknowledged that the node cannot write any more"
-}
-
-// clearRefusal forgets the refusals about objects that are no longer refused.
-func (hac *HAController) clearRefusal(obj object) {
-	hac.mu.Lock()
-	defer hac.mu.Unlock()
-	delete(hac.refused, obj.GetUID())
 }
 
 func podName(pod *v1.Pod) string { return fmt.Sprintf("%s/%s", pod.Namespace, pod.Name) }

@@ -12,6 +12,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
 const (
@@ -64,7 +67,7 @@ func (hac *HAController) evictPods(ctx context.Context, _ *live, op *operation) 
 
 // evictPod evicts one pod and remembers the answer.
 func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Pod) {
-	err := caught(hac.metrics, func() error { return hac.evict(ctx, pod, evictGrace(pod, hac.evictGraceMax)) })
+	err := runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { return hac.evict(ctx, pod, evictGrace(pod, hac.evictGraceMax)) })
 	hac.evicting.Add(-1)
 	if ctx.Err() != nil {
 		return
@@ -78,7 +81,7 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	a.reason = refusal
 	a.next = now.Add(hac.evictDeadline)
 	if refusal != "" {
-		a.next = now.Add(doubling(evictAgainFirst, evictAgainMax, a.tries))
+		a.next = now.Add(backoff.Exponential(evictAgainFirst, evictAgainMax, a.tries+1))
 		if s, ok := apierrors.SuggestsClientDelay(err); ok && s > 0 {
 			a.next = now.Add(min(time.Duration(s)*time.Second, evictAgainMax))
 		}
@@ -95,7 +98,7 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	case refusal != "":
 		logger.V(1).Info("Eviction is refused for now", "reason", refusal, "tries", a.tries)
 	case !gone:
-		hac.clearRefusal(pod)
+		hac.refused.Forget(pod.UID)
 		hac.reached(ctx, p, op.pvs, MilestoneAsked)
 		hac.event(pod, v1.EventTypeWarning, PodEvictEventReason, "Evicted, since a volume that it uses fails on node %s", op.node)
 		return // its end wakes the node
@@ -171,7 +174,7 @@ func (hac *HAController) pauseEvictions(ctx context.Context, _ *live, op *operat
 	p := op.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	op.next.wait = doubling(askAgainFirst, askAgainMax, p.rounds)
+	op.next.wait = backoff.Exponential(askAgainFirst, askAgainMax, p.rounds+1)
 	p.rounds++
 	p.notBefore = hac.clock.Now().Add(op.next.wait)
 	p.askedSince = time.Time{}

@@ -15,7 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -42,7 +44,7 @@ func (hac *HAController) record(ctx context.Context, l *live, op *operation) err
 	}
 	op.record, op.outdated = rec, true
 	op.progress.finish(op, time.Time{})
-	err = each(hac.metrics, op.vas, func(_ int, va *storagev1.VolumeAttachment) error {
+	err = each(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
 		if volume.Fenced(va) {
 			return nil
 		}
@@ -143,7 +145,7 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 	t.mu.Lock()
 	f.running, f.acked = false, err == nil
 	f.tries++
-	pause := doubling(fenceAgainFirst, fenceAgainMax, f.tries-1)
+	pause := backoff.Exponential(fenceAgainFirst, fenceAgainMax, f.tries)
 	f.next = now.Add(pause)
 	all := true
 	for _, other := range op.vas {
@@ -193,7 +195,7 @@ func (hac *HAController) callFencer(ctx context.Context, va *storagev1.VolumeAtt
 	}
 	ctx, cancel := context.WithTimeout(ctx, hac.fenceTimeout)
 	defer cancel()
-	return caught(hac.metrics, func() error { return hac.fencer.Fence(ctx, va.DeepCopy()) })
+	return runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { return hac.fencer.Fence(ctx, va.DeepCopy()) })
 }
 
 // fenceFailed makes a fence that is not acknowledged seen: at first, and then
@@ -212,9 +214,8 @@ func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *sto
 
 // waiting lists the pods on other nodes that wait for the operation's volumes.
 func (hac *HAController) waiting(op *operation) (pods []*v1.Pod) {
-	pending, _ := hac.caches.pods.GetIndexer().ByIndex(pendingPods, "") // the index exists
-	for _, obj := range pending {
-		if pod, ok := obj.(*v1.Pod); ok && pod.Spec.NodeName != op.node && hac.volumesOf(pod).HasAny(op.pvs...) {
+	for _, pod := range hac.caches.pendingPods("") {
+		if pod.Spec.NodeName != op.node && hac.volumesOf(pod).HasAny(op.pvs...) {
 			pods = append(pods, pod)
 		}
 	}

@@ -58,7 +58,7 @@ func (hac *HAController) stillReported(p *progress, pvs []string) bool {
 		return false // The Node is gone, and its status with it.
 	}
 	attached := map[string]bool{}
-	for _, va := range hac.attachments(vasByNode, p.node) {
+	for _, va := range hac.attachments(p.node) {
 		attached[pvOf(va)] = true
 	}
 	listed := slices.DeleteFunc(slices.Clone(pvs), func(name string) bool {

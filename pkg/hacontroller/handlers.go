@@ -1,6 +1,7 @@
 package hacontroller
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -25,90 +26,62 @@ func (hac *HAController) subscribe() (synced []cache.DoneChecker, unsubscribe fu
 			f()
 		}
 	}
-	add := func(informer cache.SharedIndexInformer, wake func(old, obj any)) error {
-		reg, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(obj any) { wake(nil, obj) },
-			UpdateFunc: wake,
-			DeleteFunc: func(obj any) {
-				if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-					obj = gone.Obj
-				}
-				hac.forget(obj)
-				wake(nil, obj)
-			},
-		})
+	watched := []cache.SharedIndexInformer{hac.caches.pods, hac.caches.vas}
+	synced = append(synced, hac.caches.claims.HasSyncedChecker())
+	if hac.caches.nodes != nil {
+		watched = append(watched, hac.caches.nodes)
+		synced = append(synced, hac.caches.pvs.HasSyncedChecker())
+	}
+	for _, informer := range watched {
+		reg, err := informer.AddEventHandler(kube.OnChange(hac.onChange))
 		if err != nil {
-			return fmt.Errorf("watching: %w", err)
+			return nil, unsubscribe, fmt.Errorf("watching: %w", err)
 		}
 		undo = append(undo, func() { _ = informer.RemoveEventHandler(reg) })
 		synced = append(synced, reg.HasSyncedChecker())
-		return nil
-	}
-	if err := add(hac.caches.pods, hac.wakePod); err != nil {
-		return nil, unsubscribe, err
-	}
-	if err := add(hac.caches.vas, hac.wakeVA); err != nil {
-		return nil, unsubscribe, err
-	}
-	synced = append(synced, hac.caches.claims.HasSyncedChecker())
-	if hac.caches.nodes != nil {
-		if err := add(hac.caches.nodes, hac.wakeNode); err != nil {
-			return nil, unsubscribe, err
-		}
-		synced = append(synced, hac.caches.pvs.HasSyncedChecker())
 	}
 	return synced, unsubscribe, nil
 }
 
-func (hac *HAController) wakePod(_, obj any) {
-	if pod, ok := obj.(*v1.Pod); ok {
-		hac.wakeIfActive(pod.Spec.NodeName)
+// onChange queues the node that a change concerns, and forgets deleted objects.
+func (hac *HAController) onChange(before, after object) {
+	if after == nil {
+		hac.refused.Forget(before.GetUID())
 	}
-}
-
-// wakeVA resumes an operation whose record is found, whoever wrote it.
-func (hac *HAController) wakeVA(_, obj any) {
-	va, ok := obj.(*storagev1.VolumeAttachment)
-	if !ok {
-		return
+	switch obj := cmp.Or(after, before).(type) {
+	case *v1.Pod:
+		hac.wakeIfActive(obj.Spec.NodeName)
+	case *storagev1.VolumeAttachment:
+		if hac.targeter != nil && obj.Spec.Attacher == hac.driver && volume.Fenced(obj) {
+			hac.queue.Add(obj.Spec.NodeName) // this also resumes the operations of an earlier leader
+		} else {
+			hac.wakeIfActive(obj.Spec.NodeName)
+		}
+	case *v1.Node:
+		old, _ := before.(*v1.Node)
+		if after == nil {
+			hac.keepHold(obj)
+			hac.returned.forget(obj.Name)
+			old = nil
+		}
+		hac.wakeNode(old, obj)
 	}
-	if hac.targeter != nil && va.Spec.Attacher == hac.driver && volume.Fenced(va) {
-		hac.queue.Add(va.Spec.NodeName)
-		return
-	}
-	hac.wakeIfActive(va.Spec.NodeName)
 }
 
 // wakeNode looks after nodes that are held, or that a person gave a word about:
 // at once where the node's readiness changed, on which the way of a move depends.
 // A hold that has come on or grown, mostly by this controller, is no hurry.
-func (hac *HAController) wakeNode(old, obj any) {
-	node, ok := obj.(*v1.Node)
-	if !ok {
-		return
-	}
+func (hac *HAController) wakeNode(before, node *v1.Node) {
 	key := volume.HoldKey(hac.driver)
-	before, known := old.(*v1.Node)
 	switch {
 	case !hac.matters(node):
 		hac.wakeIfActive(node.Name)
-	case !known || kube.NodeReady(before) != kube.NodeReady(node):
+	case before == nil || kube.NodeReady(before) != kube.NodeReady(node):
 		hac.queue.Add(node.Name)
 	case before.Annotations[key] != node.Annotations[key] && slices.ContainsFunc(node.Spec.Taints, isHold(key)):
 		hac.queue.AddAfter(node.Name, changesTogether)
 	default:
 		hac.queue.AddAfter(node.Name, hac.wakePause(node.Name))
-	}
-}
-
-// forget drops what is remembered about an object that is gone.
-func (hac *HAController) forget(obj any) {
-	if o, ok := obj.(object); ok {
-		hac.clearRefusal(o)
-	}
-	if node, ok := obj.(*v1.Node); ok {
-		hac.keepHold(node)
-		hac.returned.forget(node.Name)
 	}
 }
 
@@ -140,7 +113,7 @@ func (hac *HAController) wakeIfActive(node string) {
 // each look costs the API server a list of the node's pods, just when it is moving
 // many. With a record the next step is this controller's own.
 func (hac *HAController) wakePause(node string) time.Duration {
-	if hac.evicting.Load() == 0 || slices.ContainsFunc(hac.attachments(vasByNode, node), volume.Fenced) {
+	if hac.evicting.Load() == 0 || slices.ContainsFunc(hac.attachments(node), volume.Fenced) {
 		return 0
 	}
 	return changesTogether

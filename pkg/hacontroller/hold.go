@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -64,7 +65,7 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			if p.holds > 0 {
 				hac.refuse(ctx, node, ReasonHoldLost, RefusedEventReason)
 			}
-			pause = doubling(holdAgainFirst, holdAgainMax, p.holds)
+			pause = backoff.Exponential(holdAgainFirst, holdAgainMax, p.holds+1)
 			p.nextHold = hac.clock.Now().Add(pause)
 			p.holds++
 		}

@@ -30,7 +30,7 @@ func apply(t *testing.T, node *v1.Node, p *nodePatch) *v1.Node {
 
 func tryApply(t *testing.T, node *v1.Node, p *nodePatch) (*v1.Node, error) {
 	t.Helper()
-	encoded, err := p.encode()
+	encoded, err := json.Marshal(slices.Concat(p.tests, p.changes))
 	if err != nil {
 		t.Fatal(err)
 	}

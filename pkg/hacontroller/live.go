@@ -74,7 +74,7 @@ func (l *live) putPod(pod *v1.Pod) {
 // read returns a node and its operations as the API server has them now; nil if the caches
 // show nothing to do there. A record always wins: a request that overlaps it waits for its end.
 func (hac *HAController) read(ctx context.Context, node string, requested []*operation) (*live, []*operation, error) {
-	names := hac.vaNames(node, append(hac.recorded(ctx, node, hac.attachments(vasByNode, node)), requested...))
+	names := hac.vaNames(node, append(hac.recorded(ctx, node, hac.attachments(node)), requested...))
 	cached, err := hac.caches.nodeLister.Get(node)
 	exists := err == nil
 	if len(requested) == 0 && len(names) == 0 && (!exists || !hac.matters(cached)) {
@@ -128,7 +128,7 @@ func (hac *HAController) vaNames(node string, ops []*operation) sets.Set[string]
 	for _, op := range ops {
 		targeted.Insert(attachmentUIDs(op.targets)...)
 	}
-	for _, va := range hac.attachments(vasByNode, node) {
+	for _, va := range hac.attachments(node) {
 		if targeted.Has(va.UID) || volume.Fenced(va) {
 			names.Insert(va.Name)
 		}
@@ -183,7 +183,7 @@ func (hac *HAController) readPods(ctx context.Context, l *live, node string, ops
 	if len(left) >= listFrom {
 		return hac.listPods(ctx, l, node)
 	}
-	return each(hac.metrics, left, func(_ int, known *v1.Pod) error {
+	return each(ctx, hac.metrics, left, func(known *v1.Pod) error {
 		pod, err := get(ctx, hac.client.CoreV1().Pods(known.Namespace).Get, "pod", known.Name)
 		if pod != nil && pod.UID == known.UID {
 			l.putPod(pod)

@@ -2,16 +2,14 @@ package hacontroller
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // nodePatch is a JSON patch (RFC 6902) of a Node that is refused whole when
@@ -21,14 +19,7 @@ import (
 // would lose against them again and again.
 type nodePatch struct {
 	node           *v1.Node
-	tests, changes []patchOp
-}
-
-// patchOp is one operation. A test for null holds where there is nothing.
-type patchOp struct {
-	Op    string `json:"op"`
-	Path  string `json:"path"`
-	Value any    `json:"value"`
+	tests, changes []kube.PatchOp
 }
 
 const (
@@ -38,82 +29,57 @@ const (
 
 func newNodePatch(node *v1.Node) *nodePatch {
 	p := &nodePatch{node: node}
-	p.test("/metadata/uid", string(node.UID))
+	p.tests = append(p.tests, kube.Test("/metadata/uid", string(node.UID)))
 	if len(node.Annotations) == 0 {
-		p.test(annotationsPath, nil)
-		p.change("add", annotationsPath, map[string]string{})
+		p.tests = append(p.tests, kube.Test(annotationsPath, nil))
+		p.changes = append(p.changes, kube.Add(annotationsPath, map[string]string{}))
 	}
 	return p
-}
-
-func (p *nodePatch) test(path string, value any) {
-	p.tests = append(p.tests, patchOp{"test", path, value})
-}
-
-func (p *nodePatch) change(op, path string, value any) {
-	p.changes = append(p.changes, patchOp{op, path, value})
 }
 
 // unchangedSince binds the patch to the version that was read after all: for a
 // change that depends on the Node's status.
 func (p *nodePatch) unchangedSince() {
-	p.test("/metadata/resourceVersion", p.node.ResourceVersion)
+	p.tests = append(p.tests, kube.Test("/metadata/resourceVersion", p.node.ResourceVersion))
 }
 
 func (p *nodePatch) setAnnotation(key, value string) {
 	p.testAnnotation(key)
-	p.change("add", annotationPath(key), value)
+	p.changes = append(p.changes, kube.Add(kube.AnnotationPath(key), value))
 }
 
 func (p *nodePatch) removeAnnotation(key string) {
 	p.testAnnotation(key)
 	if _, ok := p.node.Annotations[key]; ok {
-		p.change("remove", annotationPath(key), nil)
+		p.changes = append(p.changes, kube.Remove(kube.AnnotationPath(key)))
 	}
 }
 
 func (p *nodePatch) testAnnotation(key string) {
 	if old, ok := p.node.Annotations[key]; ok {
-		p.test(annotationPath(key), old)
+		p.tests = append(p.tests, kube.Test(kube.AnnotationPath(key), old))
 	} else if len(p.node.Annotations) > 0 {
-		p.test(annotationPath(key), nil)
+		p.tests = append(p.tests, kube.Test(kube.AnnotationPath(key), nil))
 	}
-}
-
-func annotationPath(key string) string {
-	return annotationsPath + "/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(key)
 }
 
 // setTaints replaces the taints, which are one atomic list.
 func (p *nodePatch) setTaints(taints []v1.Taint) {
 	if len(p.node.Spec.Taints) == 0 {
-		p.test(taintsPath, nil)
+		p.tests = append(p.tests, kube.Test(taintsPath, nil))
 	} else {
-		p.test(taintsPath, p.node.Spec.Taints)
+		p.tests = append(p.tests, kube.Test(taintsPath, p.node.Spec.Taints))
 	}
 	if !slices.Equal(taints, p.node.Spec.Taints) {
-		p.change("add", taintsPath, taints)
+		p.changes = append(p.changes, kube.Add(taintsPath, taints))
 	}
-}
-
-func (p *nodePatch) encode() ([]byte, error) {
-	patch, err := json.Marshal(slices.Concat(p.tests, p.changes))
-	if err != nil {
-		return nil, fmt.Errorf("encoding a patch of node %s: %w", p.node.Name, err)
-	}
-	return patch, nil
 }
 
 // patchNode applies p. A Node that is not what p was made from is a conflict.
 func (hac *HAController) patchNode(ctx context.Context, p *nodePatch) (*v1.Node, error) {
-	patch, err := p.encode()
-	if err != nil {
-		return nil, err
-	}
 	var updated *v1.Node
-	err = hac.write(ctx, func(ctx context.Context) error {
-		var err error
-		updated, err = hac.client.CoreV1().Nodes().Patch(ctx, p.node.Name, types.JSONPatchType, patch, metav1.PatchOptions{})
+	err := hac.write(ctx, func(ctx context.Context) (err error) {
+		updated, err = kube.JSONPatch(ctx, hac.client.CoreV1().Nodes(), p.node.Name, slices.Concat(p.tests, p.changes)...)
 		return err
 	})
 	if testFailed(err) {

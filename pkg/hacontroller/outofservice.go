@@ -112,8 +112,8 @@ func (l *live) terminating() bool {
 
 // anyAttached reports whether the node has a VolumeAttachment, of whatever driver.
 func (hac *HAController) anyAttached(ctx context.Context, node string) (bool, error) {
-	if keys, err := hac.caches.vas.GetIndexer().IndexKeys(vasByNode, node); err != nil || len(keys) > 0 {
-		return true, err
+	if len(hac.caches.vasByNode(node)) > 0 {
+		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()

@@ -210,18 +210,6 @@ func (p *progress) timeline() map[string]string {
 	return out
 }
 
-// doubling is first*2^n, at most limit.
-func doubling(first, limit time.Duration, n int) time.Duration {
-	d := first
-	for range n {
-		if d >= limit {
-			break
-		}
-		d *= 2
-	}
-	return min(d, limit)
-}
-
 // One span covers a failover from its signal to its end, with a milestone as an
 // event each. It begins with the first of them, since what is only refused is
 // no failover, and is dated back to the signal.

@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
 const (
@@ -64,10 +64,10 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		// In place of any of these.
 		stepRefuse: hac.refuseOperation,
 	}
-	stepErr := each(hac.metrics, ops, func(_ int, op *operation) (err error) {
+	stepErr := each(ctx, hac.metrics, ops, func(op *operation) (err error) {
 		if op.next.step.endsRefusals() {
 			for _, pod := range op.pods {
-				hac.clearRefusal(pod)
+				hac.refused.Forget(pod.UID)
 			}
 		}
 		if take := steps[op.next.step]; take != nil {
@@ -99,7 +99,7 @@ func (hac *HAController) process(ctx context.Context, node string) {
 	logger := klog.FromContext(ctx).WithValues("node", node)
 	ctx = klog.NewContext(ctx, logger)
 	var r result
-	err := caught(hac.metrics, func() (err error) {
+	err := runner.Recover(logger, hac.metrics.panics, func() (err error) {
 		switch {
 		case hac.targeter == nil:
 			r.wait, err = hac.reconcileStandalone(ctx, node)
@@ -161,7 +161,7 @@ func (hac *HAController) write(ctx context.Context, call func(ctx context.Contex
 // each calls f for every item, a bounded number at a time, and joins the errors.
 // A panic in one call becomes its error: recovering further up does not help,
 // since a panic in a goroutine of its own ends the process.
-func each[T any](m *stepMetrics, items []T, f func(i int, item T) error) error {
+func each[T any](ctx context.Context, m *stepMetrics, items []T, f func(T) error) error {
 	errs := make([]error, len(items))
 	slots := make(chan struct{}, callsPerNode)
 	var wg sync.WaitGroup
@@ -169,20 +169,9 @@ func each[T any](m *stepMetrics, items []T, f func(i int, item T) error) error {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			errs[i] = caught(m, func() error { return f(i, item) })
+			errs[i] = runner.Recover(klog.FromContext(ctx), m.panics, func() error { return f(item) })
 		})
 	}
 	wg.Wait()
 	return errors.Join(errs...)
-}
-
-// caught calls f and turns a panic into an error.
-func caught(m *stepMetrics, f func() error) (err error) {
-	defer func() {
-		if r := recover(); r != nil {
-			m.panics.Inc()
-			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
-		}
-	}()
-	return f()
 }

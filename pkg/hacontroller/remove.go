@@ -19,7 +19,7 @@ import (
 // their volumes any more, so nothing is lost by not waiting for it.
 func (hac *HAController) removePods(ctx context.Context, _ *live, op *operation) error {
 	op.outdated = true
-	return each(hac.metrics, op.pods, func(_ int, pod *v1.Pod) error {
+	return each(ctx, hac.metrics, op.pods, func(pod *v1.Pod) error {
 		if forced(pod) {
 			return nil
 		}
@@ -113,7 +113,7 @@ func (hac *HAController) deletePod(ctx context.Context, pod *v1.Pod) error {
 func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *operation) error {
 	op.outdated = true
 	hac.reached(ctx, op.progress, op.pvs, MilestonePodsGone)
-	err := each(hac.metrics, op.vas, func(_ int, va *storagev1.VolumeAttachment) error {
+	err := each(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
 		if va.DeletionTimestamp != nil {
 			return nil
 		}

@@ -48,8 +48,8 @@ func (hac *HAController) mark(ctx context.Context, pv string, received time.Time
 // bind makes the mark of a failing volume, or says why the name means nothing.
 func (hac *HAController) bind(ctx context.Context, pv string) (m *mark, why string) {
 	var current []*storagev1.VolumeAttachment
-	for _, va := range hac.attachments(vasByPV, pv) {
-		if va.DeletionTimestamp == nil {
+	for _, va := range hac.caches.vasBySource(pv) {
+		if pv != "" && pvOf(va) == pv && (hac.driver == "" || va.Spec.Attacher == hac.driver) && va.DeletionTimestamp == nil {
 			current = append(current, va)
 		}
 	}
@@ -132,7 +132,7 @@ func (hac *HAController) reconcileStandalone(ctx context.Context, node string) (
 	if len(marks) > 0 && !hac.leads() {
 		return hac.interval, nil // by then this process may lead
 	}
-	err := each(hac.metrics, marks, func(_ int, m *mark) error { return hac.moveStandalone(ctx, m) })
+	err := each(ctx, hac.metrics, marks, func(m *mark) error { return hac.moveStandalone(ctx, m) })
 	if err != nil {
 		return 0, err
 	}
@@ -213,7 +213,7 @@ func (hac *HAController) vetoStandalone(m *mark, users []*v1.Pod) (*v1.Pod, Reas
 
 // deleteStandalone deletes the pods that are not deleted yet.
 func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, m *mark, users []*v1.Pod) error {
-	return each(hac.metrics, users, func(_ int, pod *v1.Pod) error {
+	return each(ctx, hac.metrics, users, func(pod *v1.Pod) error {
 		if forced(pod) {
 			return nil
 		}
@@ -230,7 +230,7 @@ func (hac *HAController) liveUsers(ctx context.Context, pv string, va *storagev1
 	candidates, _ := hac.users(pv)
 	var mu sync.Mutex
 	var users []*v1.Pod
-	err := each(hac.metrics, candidates, func(_ int, pod *v1.Pod) error {
+	err := each(ctx, hac.metrics, candidates, func(pod *v1.Pod) error {
 		if !usesHere(pod, va) {
 			return nil
 		}

@@ -89,7 +89,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left volume.HoldR
 		return fmt.Errorf("releasing the hold of node %s: %w", node.Name, err)
 	}
 	l.putNode(updated, hac.driver)
-	hac.clearRefusal(node)
+	hac.refused.Forget(node.UID)
 	if reason := node.Annotations[volume.AnnotationUnfence]; reason != "" {
 		hac.event(node, v1.EventTypeNormal, UnfenceEventReason, "The node is taken as clean of the volumes of %s, as annotated: %s", hac.driver, reason)
 	}
