@@ -49,6 +49,7 @@ type HAController struct {
 	interval       time.Duration
 	targeter       Targeter
 	fencer         Fencer
+	cutsOffNodes   bool // the fencer is a network fence
 	factory        informers.SharedInformerFactory
 	ownFactory     bool
 	strict         bool

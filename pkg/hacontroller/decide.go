@@ -2,10 +2,14 @@ package hacontroller
 
 import (
 	"cmp"
+	"fmt"
+	"strconv"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -28,12 +32,6 @@ const (
 	stepPods        step = "pods"        // force-delete the pods
 	stepAttachments step = "attachments" // delete the attachments
 )
-
-// endsRefusals reports whether earlier refusals about the pods are over once the step is
-// decided. An eviction ends them only when it is accepted.
-func (s step) endsRefusals() bool {
-	return s == stepHold || s == stepFence || s == stepPods
-}
 
 // view is all that a decision depends on: what was read live and when things
 // were tried.
@@ -98,17 +96,12 @@ type decision struct {
 	wait   time.Duration
 }
 
-// decide says what an operation does next. It is pure.
+// decide returns the next step of an operation. It is pure. Until the record is written, the
+// operation can still be abandoned.
 func decide(v view) decision {
-	if v.recorded > 0 {
-		return decideRecorded(v)
-	}
-	return decideAsked(v)
-}
-
-// decideAsked is the part with a way back.
-func decideAsked(v view) decision {
 	switch {
+	case v.recorded > 0:
+		return decideRecorded(v)
 	case v.attachments == 0:
 		return decision{step: stepDone}
 	case v.held && v.nodeReady && len(v.pods) == 0 && (!v.leftover || !v.canFence):
@@ -221,7 +214,7 @@ func (hac *HAController) view(op *operation, l *live) view {
 		nodeReady:     l.ready(),
 		canFence:      hac.canFence(op, l),
 		attachments:   len(op.vas),
-		leftover:      len(op.planned()) == 0,
+		leftover:      len(op.planned) == 0,
 		missing:       op.record == nil && op.incomplete,
 		askedSince:    op.progress.askedSince,
 		notBefore:     op.progress.notBefore,
@@ -294,4 +287,66 @@ func outOfScope(pod *v1.Pod) Reason {
 		return ReasonDaemonSet
 	}
 	return ""
+}
+
+// forced reports whether only finalizers keep the pod: it is already deleted
+// without grace.
+func forced(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
+}
+
+// canFence reports whether something can keep the node from writing. A fence that cuts off
+// whole nodes is none for one that is Ready, unless op has a record: from there on there is
+// no way back.
+func (hac *HAController) canFence(op *operation, l *live) bool {
+	return poweredOff(l.node) || hac.fencer != nil && (!hac.cutsOffNodes || !l.ready() || op.record != nil)
+}
+
+// poweredOff reports whether nothing can write on the node, which was read live.
+func poweredOff(node *v1.Node) bool { return node != nil && kube.PoweredOff(node) != "" }
+
+// podSelector evaluates list options on pods already in hand. The informer is
+// not restricted by them: the pods that are not selected decide as well, since
+// no volume may be detached under one of them.
+type podSelector struct {
+	labels labels.Selector
+	fields fields.Selector
+}
+
+func newPodSelector(opts metav1.ListOptions) (podSelector, error) {
+	byLabel, err := labels.Parse(opts.LabelSelector)
+	if err != nil {
+		return podSelector{}, fmt.Errorf("hacontroller: reading the pods' label selector: %w", err)
+	}
+	byField, err := fields.ParseSelector(opts.FieldSelector)
+	if err != nil {
+		return podSelector{}, fmt.Errorf("hacontroller: reading the pods' field selector: %w", err)
+	}
+	known := podFields(&v1.Pod{})
+	for _, r := range byField.Requirements() {
+		if !known.Has(r.Field) {
+			return podSelector{}, fmt.Errorf("hacontroller: pods have no selectable field %q", r.Field)
+		}
+	}
+	return podSelector{labels: byLabel, fields: byField}, nil
+}
+
+func (s podSelector) selects(pod *v1.Pod) bool {
+	return s.labels.Matches(labels.Set(pod.Labels)) && s.fields.Matches(podFields(pod))
+}
+
+// podFields are the fields that the API server selects pods by.
+func podFields(pod *v1.Pod) fields.Set {
+	return fields.Set{
+		"metadata.name":            pod.Name,
+		"metadata.namespace":       pod.Namespace,
+		"spec.nodeName":            pod.Spec.NodeName,
+		"spec.restartPolicy":       string(pod.Spec.RestartPolicy),
+		"spec.schedulerName":       pod.Spec.SchedulerName,
+		"spec.serviceAccountName":  pod.Spec.ServiceAccountName,
+		"spec.hostNetwork":         strconv.FormatBool(pod.Spec.HostNetwork),
+		"status.phase":             string(pod.Status.Phase),
+		"status.podIP":             pod.Status.PodIP,
+		"status.nominatedNodeName": pod.Status.NominatedNodeName,
+	}
 }

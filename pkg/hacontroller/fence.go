@@ -16,7 +16,6 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -122,16 +121,6 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	op.next.wait = fenceWait(v)
 	return err
 }
-
-// canFence reports whether something can keep the node from writing. A fence that cuts off
-// whole nodes is none for one that is Ready, unless op has a record: from there on there is
-// no way back.
-func (hac *HAController) canFence(op *operation, l *live) bool {
-	return poweredOff(l.node) || hac.fencer != nil && (!hac.cutsOffNodes() || !l.ready() || op.record != nil)
-}
-
-// poweredOff reports whether nothing can write on the node, which was read live.
-func poweredOff(node *v1.Node) bool { return node != nil && kube.PoweredOff(node) != "" }
 
 // fenceOne calls the Fencer for one attachment, unless the node is off, and wakes the node
 // with the answer.

@@ -102,6 +102,10 @@ func (hac *HAController) read(ctx context.Context, node string, requested []*ope
 		}
 	}
 	for _, op := range ops {
+		op.planned = sets.New[types.UID]()
+		for _, t := range op.targets {
+			op.planned.Insert(t.PodUIDs...)
+		}
 		op.progress = hac.progressOf(slices.Min(attachmentUIDs(op.targets)), node, first(op.received, hac.clock.Now()))
 	}
 	if err := hac.readPods(ctx, l, node, ops); err != nil {
@@ -174,11 +178,18 @@ func (hac *HAController) readNode(ctx context.Context, node string, down bool, v
 func (hac *HAController) readPods(ctx context.Context, l *live, node string, ops []*operation) error {
 	var left []*v1.Pod
 	for _, op := range ops {
-		pods, known := op.progress.podsLeft(op.planned())
-		if op.record == nil || !known {
+		if op.record == nil {
 			return hac.listPods(ctx, l, node)
 		}
-		left = append(left, pods...)
+		for uid := range op.planned {
+			pod, known := op.progress.pods[uid]
+			if !known {
+				return hac.listPods(ctx, l, node)
+			}
+			if pod != nil { // a pod that was gone does not come back
+				left = append(left, pod)
+			}
+		}
 	}
 	if len(left) >= listFrom {
 		return hac.listPods(ctx, l, node)

@@ -32,6 +32,8 @@ type operation struct {
 	received time.Time
 	progress *progress
 
+	// planned are the UIDs of the targets' pods.
+	planned sets.Set[types.UID]
 	// pvs are the names of the targets' PersistentVolumes, sorted.
 	pvs []string
 	// pods and vas are those of the targets that exist, as read live; incomplete: a
@@ -158,12 +160,11 @@ func (op *operation) fill(l *live, uses map[types.UID]sets.Set[string]) {
 		}
 	}
 	op.pvs = sets.List(pvs)
-	planned := op.planned()
 	for uid, pod := range l.pods {
 		switch {
-		case planned[uid] && op.inTheWay(pod):
+		case op.planned.Has(uid) && op.inTheWay(pod):
 			op.pods = append(op.pods, pod)
-		case !planned[uid] && !kube.Finished(pod) && uses[uid].HasAny(op.pvs...):
+		case !op.planned.Has(uid) && !kube.Finished(pod) && uses[uid].HasAny(op.pvs...):
 			op.unplanned = append(op.unplanned, pod)
 		}
 	}
@@ -184,17 +185,6 @@ func first(a, b time.Time) time.Time {
 		return b
 	}
 	return a
-}
-
-// planned are the UIDs of the pods of the plan.
-func (op *operation) planned() map[types.UID]bool {
-	uids := map[types.UID]bool{}
-	for _, t := range op.targets {
-		for _, uid := range t.PodUIDs {
-			uids[uid] = true
-		}
-	}
-	return uids
 }
 
 // inTheWay reports whether a pod of the plan has to go before the attachments. One

@@ -2,6 +2,7 @@ package hacontroller
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -12,6 +13,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // The milestones of an operation, in their order; label of the histogram.
@@ -44,10 +48,11 @@ type StepEvent struct {
 type progress struct {
 	node     string
 	received time.Time
-	// holds counts how often the node was held for the operation, and nextHold is when it may
-	// be again. Only the worker that has the node uses them.
-	holds    int
-	nextHold time.Time
+
+	// Only the node's worker uses the next three fields.
+	holds    int                   // how often the hold was written
+	nextHold time.Time             // when it may be written again
+	pods     map[types.UID]*v1.Pod // the planned pods as last read; nil if gone
 
 	mu   sync.Mutex
 	seen map[string]time.Duration
@@ -62,8 +67,6 @@ type progress struct {
 	failures int
 	asks     map[types.UID]ask
 	fences   map[types.UID]*fencing
-	// pods has every pod of the plan that was looked for; nil if it was gone.
-	pods map[types.UID]*v1.Pod
 	// finishing: only the end of these attachments is still waited for.
 	finishing bool
 	vas       []types.UID
@@ -95,7 +98,7 @@ func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pods = map[types.UID]*v1.Pod{}
-	for uid := range op.planned() {
+	for uid := range op.planned {
 		p.pods[uid] = there[uid]
 	}
 	if op.record != nil {
@@ -110,30 +113,6 @@ func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
 		p.askedSince = time.Time{}
 		clear(p.asks)
 	}
-}
-
-// podsLeft are the planned pods that may still be there, if each was looked for before: one
-// that was gone does not come back.
-func (p *progress) podsLeft(planned map[types.UID]bool) (left []*v1.Pod, known bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for uid := range planned {
-		pod, looked := p.pods[uid]
-		if !looked {
-			return nil, false
-		}
-		if pod != nil {
-			left = append(left, pod)
-		}
-	}
-	return left, true
-}
-
-// waitsFor says which attachments' end is waited for, and names their volumes.
-func (p *progress) waitsFor(now time.Time) (vas []types.UID, pvs []string, finishing bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.vas, p.pvs, p.finishing && (p.watchUntil.IsZero() || now.Before(p.watchUntil))
 }
 
 // ask is the last eviction tried for a pod.
@@ -183,15 +162,21 @@ func (hac *HAController) reached(ctx context.Context, p *progress, pvs []string,
 	now := hac.clock.Now()
 	since := now.Sub(p.received)
 	p.mu.Lock()
-	_, known := p.seen[step]
-	if !known {
-		p.seen[step] = since
-		hac.traceStep(ctx, p, pvs, step, now)
-	}
-	p.mu.Unlock()
-	if known {
+	if _, known := p.seen[step]; known {
+		p.mu.Unlock()
 		return
 	}
+	p.seen[step] = since
+	// The span starts at the first milestone, so that a mere refusal has none, and is dated back to the signal.
+	if p.span == nil {
+		_, p.span = hac.tracer.Start(ctx, "failover", trace.WithNewRoot(), trace.WithTimestamp(p.received), trace.WithAttributes(
+			attribute.String("k8s.node.name", p.node),
+			attribute.String("csi.driver", hac.driver),
+			attribute.StringSlice("k8s.persistentvolumes", pvs),
+		))
+	}
+	p.span.AddEvent(step, trace.WithTimestamp(now))
+	p.mu.Unlock()
 	hac.metrics.steps.WithLabelValues(step).Observe(since.Seconds())
 	klog.FromContext(ctx).Info("Failover step", "step", step, "persistentVolumes", pvs, "sinceSignal", since)
 	if hac.observer != nil {
@@ -208,22 +193,6 @@ func (p *progress) timeline() map[string]string {
 		out[step] = d.Round(time.Millisecond).String()
 	}
 	return out
-}
-
-// One span covers a failover from its signal to its end, with a milestone as an
-// event each. It begins with the first of them, since what is only refused is
-// no failover, and is dated back to the signal.
-
-// traceStep adds a milestone to the span of p, with p.mu held.
-func (hac *HAController) traceStep(ctx context.Context, p *progress, pvs []string, step string, at time.Time) {
-	if p.span == nil {
-		_, p.span = hac.tracer.Start(ctx, "failover", trace.WithNewRoot(), trace.WithTimestamp(p.received), trace.WithAttributes(
-			attribute.String("k8s.node.name", p.node),
-			attribute.String("csi.driver", hac.driver),
-			attribute.StringSlice("k8s.persistentvolumes", pvs),
-		))
-	}
-	p.span.AddEvent(step, trace.WithTimestamp(at))
 }
 
 // traceEnd ends the span of p, if there is one. An operation that is given up did not
@@ -249,4 +218,89 @@ func (hac *HAController) endTraces() {
 	for _, p := range hac.progress {
 		hac.traceEnd(p, "left to the next leader")
 	}
+}
+
+// stillReportedAfter is how long kube-controller-manager may report a volume as
+// attached whose VolumeAttachment is gone, before an event says what to do. It checks
+// every minute.
+const stillReportedAfter = 2 * time.Minute
+
+// reportFinished reports the operations that came to their end, and forgets those of
+// node that are neither in operations nor still being watched to their end. It returns
+// whether any is.
+func (hac *HAController) reportFinished(ctx context.Context, node string, ops []*operation) (watching bool) {
+	existing := hac.attachedTo(node)
+	keep := map[*progress]bool{}
+	for _, op := range ops {
+		keep[op.progress] = true
+	}
+	hac.mu.Lock()
+	all := maps.Clone(hac.progress)
+	hac.mu.Unlock()
+	for _, p := range all {
+		p.mu.Lock()
+		vas, pvs := p.vas, p.pvs
+		finishing := p.finishing && (p.watchUntil.IsZero() || hac.clock.Now().Before(p.watchUntil))
+		p.mu.Unlock()
+		if p.node != node || keep[p] || !finishing {
+			continue
+		}
+		if existing.HasAny(vas...) || hac.stillReported(p, pvs) {
+			keep[p], watching = true, true
+			continue
+		}
+		hac.reached(ctx, p, pvs, MilestoneDone)
+		klog.FromContext(ctx).Info("Finished failover", "persistentVolumes", pvs, "timeline", p.timeline())
+		hac.event(kube.NodeReference(node), v1.EventTypeNormal, DoneEventReason,
+			"Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
+	}
+	hac.pruneProgress(node, keep)
+	return watching
+}
+
+// stillReported reports whether the Node's volumesAttached lists a volume of the operation,
+// whose attachments are gone. Until it does not, kube-controller-manager attaches the
+// volume nowhere else. If it was restarted before it saw the detach, it waits for an
+// unmount that may never come. A volume that is attached there anew does not count.
+func (hac *HAController) stillReported(p *progress, pvs []string) bool {
+	node, err := hac.caches.nodeLister.Get(p.node)
+	if err != nil {
+		return false // The Node is gone, and its status with it.
+	}
+	attached := map[string]bool{}
+	for _, va := range hac.attachments(p.node) {
+		attached[pvOf(va)] = true
+	}
+	listed := slices.DeleteFunc(slices.Clone(pvs), func(name string) bool {
+		pv, err := hac.caches.pvLister.Get(name)
+		source := kube.CSISource(pv)
+		if err != nil || source == nil || attached[name] {
+			return true
+		}
+		unique := volume.UniqueName(hac.driver, volume.Handle(source.VolumeHandle))
+		return !slices.ContainsFunc(node.Status.VolumesAttached, func(a v1.AttachedVolume) bool { return a.Name == unique })
+	})
+	if len(listed) == 0 {
+		return false
+	}
+	if p.overdue(hac.clock.Now()) {
+		hac.event(kube.NodeReference(p.node), v1.EventTypeWarning, StillReportedEventReason,
+			"Volumes %v are detached from this node, but kube-controller-manager still reports them in status.volumesAttached and attaches them to no other node. Reboot this node", listed)
+	}
+	return true
+}
+
+// overdue notes that only the Node's status is still waited for, and reports once that
+// this takes too long.
+func (p *progress) overdue(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.detachedAt.IsZero() {
+		p.detachedAt = now
+	}
+	if p.overdueTold || now.Sub(p.detachedAt) < stillReportedAfter {
+		return false
+	}
+	p.overdueTold = true
+	return true
 }

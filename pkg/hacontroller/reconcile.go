@@ -65,7 +65,8 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		stepRefuse: hac.refuseOperation,
 	}
 	stepErr := each(ctx, hac.metrics, ops, func(op *operation) (err error) {
-		if op.next.step.endsRefusals() {
+		// These steps end earlier refusals. An eviction ends them only once it is accepted.
+		if s := op.next.step; s == stepHold || s == stepFence || s == stepPods {
 			for _, pod := range op.pods {
 				hac.refused.Forget(pod.UID)
 			}

@@ -79,15 +79,14 @@ func (hac *HAController) failPod(ctx context.Context, pod *v1.Pod, message strin
 	})
 }
 
-// forced reports whether only finalizers keep the pod: it is already deleted
-// without grace.
-func forced(pod *v1.Pod) bool {
-	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
-}
-
 // forceDelete deletes a pod and says so where it really did.
 func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted bool, err error) {
-	err = hac.deletePod(ctx, pod)
+	err = hac.write(ctx, func(ctx context.Context) error {
+		return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+			GracePeriodSeconds: new(int64),
+			Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
+		})
+	})
 	switch {
 	case apierrors.IsNotFound(err):
 		return false, nil
@@ -96,17 +95,6 @@ func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted 
 	}
 	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, hac.assurance())
 	return true, nil
-}
-
-// deletePod removes the pod of this UID at once. What still runs on the node is
-// cut off from the volume by then.
-func (hac *HAController) deletePod(ctx context.Context, pod *v1.Pod) error {
-	return hac.write(ctx, func(ctx context.Context) error {
-		return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
-			GracePeriodSeconds: new(int64),
-			Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
-		})
-	})
 }
 
 // removeAttachments deletes the attachments back to back.
@@ -128,7 +116,11 @@ func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *ope
 
 // detach deletes a VolumeAttachment and says so where it really did.
 func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachment) error {
-	err := hac.deleteVA(ctx, va)
+	err := hac.write(ctx, func(ctx context.Context) error {
+		return hac.client.StorageV1().VolumeAttachments().Delete(ctx, va.Name, metav1.DeleteOptions{
+			Preconditions: metav1.NewUIDPreconditions(string(va.UID)),
+		})
+	})
 	switch {
 	case apierrors.IsNotFound(err):
 		return nil
@@ -137,14 +129,4 @@ func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachm
 	}
 	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, hac.assurance())
 	return nil
-}
-
-// deleteVA removes the VolumeAttachment of this UID. Its finalizer keeps it
-// until the driver has let go.
-func (hac *HAController) deleteVA(ctx context.Context, va *storagev1.VolumeAttachment) error {
-	return hac.write(ctx, func(ctx context.Context) error {
-		return hac.client.StorageV1().VolumeAttachments().Delete(ctx, va.Name, metav1.DeleteOptions{
-			Preconditions: metav1.NewUIDPreconditions(string(va.UID)),
-		})
-	})
 }

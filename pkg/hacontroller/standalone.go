@@ -247,3 +247,13 @@ func (hac *HAController) liveUsers(ctx context.Context, pv string, va *storagev1
 	})
 	return users, err
 }
+
+// users lists the pods that use pv, on whatever node, and whether any claim is
+// bound to it.
+func (hac *HAController) users(pv string) (pods []*v1.Pod, claimed bool) {
+	claims := hac.caches.claimsByPV(pv)
+	for _, claim := range claims {
+		pods = append(pods, hac.caches.podsByClaim(claim.Namespace+"/"+claim.Name)...)
+	}
+	return pods, len(claims) > 0
+}

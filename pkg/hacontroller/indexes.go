@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/informers"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
@@ -112,43 +113,24 @@ func (hac *HAController) attachedTo(node string) sets.Set[types.UID] {
 	return uids
 }
 
-// users lists the pods that use pv, on whatever node, and whether any claim is
-// bound to it.
-func (hac *HAController) users(pv string) (pods []*v1.Pod, claimed bool) {
-	claims := hac.caches.claimsByPV(pv)
-	for _, claim := range claims {
-		pods = append(pods, hac.caches.podsByClaim(claim.Namespace+"/"+claim.Name)...)
-	}
-	return pods, len(claims) > 0
-}
-
 // volumesOf names the PersistentVolumes that pod uses. Claims are bound once and
 // for all, so the cache is good enough. Anybody may make a claim that names a
 // PersistentVolume; it is used by the one that the PersistentVolume names too.
 func (hac *HAController) volumesOf(pod *v1.Pod) sets.Set[string] {
 	pvs := sets.New[string]()
-	for _, claim := range kube.ClaimNames(pod) {
-		obj, ok, err := hac.caches.claims.GetIndexer().GetByKey(pod.Namespace + "/" + claim)
-		if err != nil || !ok {
+	for _, name := range kube.ClaimNames(pod) {
+		obj, _, _ := hac.caches.claims.GetIndexer().GetByKey(pod.Namespace + "/" + name)
+		claim, ok := obj.(*v1.PersistentVolumeClaim)
+		if !ok || claim.Spec.VolumeName == "" {
 			continue
 		}
-		if c, ok := obj.(*v1.PersistentVolumeClaim); ok && c.Spec.VolumeName != "" && !hac.boundToAnother(c) {
-			pvs.Insert(c.Spec.VolumeName)
+		if hac.caches.pvLister != nil {
+			pv, err := hac.caches.pvLister.Get(claim.Spec.VolumeName)
+			if err == nil && pv.Spec.ClaimRef != nil && !volumehelpers.IsVolumeBoundToClaim(pv, claim) {
+				continue
+			}
 		}
+		pvs.Insert(claim.Spec.VolumeName)
 	}
 	return pvs
-}
-
-// boundToAnother reports whether the PersistentVolume that claim names is known
-// to be bound to another claim.
-func (hac *HAController) boundToAnother(claim *v1.PersistentVolumeClaim) bool {
-	if hac.caches.pvLister == nil {
-		return false
-	}
-	pv, err := hac.caches.pvLister.Get(claim.Spec.VolumeName)
-	if err != nil || pv.Spec.ClaimRef == nil {
-		return false
-	}
-	ref := pv.Spec.ClaimRef
-	return ref.Namespace != claim.Namespace || ref.Name != claim.Name || ref.UID != "" && ref.UID != claim.UID
 }

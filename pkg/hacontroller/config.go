@@ -101,22 +101,14 @@ func WithTargets(t Targeter) Option {
 // WithFencer sets the fence. Without one a failed node is refused, and pods on
 // a Ready node are only asked.
 func WithFencer(f Fencer) Option {
-	return func(hac *HAController) { hac.fencer = f }
+	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, false }
 }
 
 // WithNetworkFencer sets a fence that cuts off whole nodes, for WithFencer's. It is used for
 // failed nodes alone: on a Ready one pods are only asked. Unfence is called, and has to be
 // acknowledged, before pods may use the node again.
 func WithNetworkFencer(f Fencer) Option {
-	return func(hac *HAController) { hac.fencer = networkFencer{f} }
-}
-
-// networkFencer marks a Fencer that cuts off whole nodes.
-type networkFencer struct{ Fencer }
-
-func (hac *HAController) cutsOffNodes() bool {
-	_, ok := hac.fencer.(networkFencer)
-	return ok
+	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, f != nil }
 }
 
 // WithInformerFactory uses the informers of f, which somebody else starts.
