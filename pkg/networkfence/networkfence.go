@@ -1,6 +1,6 @@
-// Package networkfence cuts failed nodes off from the storage cluster of a volume, by
-// NetworkFence of csi-addons. What it asks the driver for is first written on the Node:
-// the address of the node may be another one after its reboot, and the volume may be gone.
+// Package networkfence cuts failed nodes off from the storage cluster of a volume, using the
+// NetworkFence service of csi-addons. Each fence is recorded on the Node before the driver is called:
+// by the time it is lifted, the node may have a new address and the volume may be gone.
 package networkfence
 
 import (
@@ -28,13 +28,13 @@ import (
 // ReasonNodeDeleted is the event on a Node that was deleted while it was cut off.
 const ReasonNodeDeleted = "DeletedWhileFenced"
 
-// Driver is the CSI driver. nil means acknowledged by the storage.
+// Driver is the CSI driver. A nil error means that the storage has acknowledged the call.
 type Driver interface {
 	FenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error
 	UnfenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error
 }
 
-// Config of a Fencer. All but NodeFailed is required.
+// Config configures a Fencer. Only NodeFailed is optional.
 type Config struct {
 	DriverName string
 	Driver     Driver
@@ -44,22 +44,22 @@ type Config struct {
 	IsLeader   func() bool
 	// NodeFailed reports nodes that have failed though they are still Ready.
 	NodeFailed func(ctx context.Context, node string) (bool, error)
-	// HoldOff is for how long after Run began a call of an earlier leader may still land.
+	// HoldOff is how long after the start of Run a call of an earlier leader may still take effect.
 	HoldOff time.Duration
 }
 
 // Fencer fences nodes.
 type Fencer struct {
 	cfg Config
-	// calls are those under way. Volumes of one storage cluster share a call.
+	// calls lets the volumes of one storage cluster share a call that is in flight.
 	calls singleflight.Group
-	// alone is closed when the calls of an earlier leader have ended.
-	alone chan struct{}
+	// holdOffOver is closed when the calls of an earlier leader have ended.
+	holdOffOver chan struct{}
 }
 
-// New makes it, and has deleted nodes reported.
+// New returns a Fencer that also reports Nodes that are deleted while fenced.
 func New(cfg Config) (*Fencer, error) {
-	f := &Fencer{cfg: cfg, alone: make(chan struct{})}
+	f := &Fencer{cfg: cfg, holdOffOver: make(chan struct{})}
 	_, err := cfg.Informers.Core().V1().Nodes().Informer().AddEventHandler(kube.OnChange(f.nodeDeleted))
 	if err != nil {
 		return nil, fmt.Errorf("watching nodes: %w", err)
@@ -71,26 +71,26 @@ func New(cfg Config) (*Fencer, error) {
 func (f *Fencer) Run(ctx context.Context) error {
 	select {
 	case <-time.After(f.cfg.HoldOff):
-		close(f.alone)
+		close(f.holdOffOver)
 		<-ctx.Done()
 	case <-ctx.Done():
 	}
 	return nil
 }
 
-// awaitAlone waits until no call of an earlier leader can undo one of ours. Calls are made
-// only for a node with a record.
-func (f *Fencer) awaitAlone(ctx context.Context) error {
+// awaitHoldOff waits until no call of an earlier leader can undo one of ours. Such a call can only
+// exist for a node that has a record.
+func (f *Fencer) awaitHoldOff(ctx context.Context) error {
 	select {
-	case <-f.alone:
+	case <-f.holdOffOver:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("waiting until calls of an earlier leader have ended: %w", context.Cause(ctx))
 	}
 }
 
-// Fence cuts the node of va off from the storage cluster of its volume. It refuses a node
-// that is Ready, unless this was begun before.
+// Fence cuts the node of va off from the storage cluster of its volume. It refuses a Ready node,
+// unless the fence is already recorded.
 func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	source, err := f.source(ctx, va)
 	if err != nil {
@@ -115,7 +115,7 @@ func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) erro
 	})
 }
 
-// source is the volume of va, read live.
+// source reads the volume of va from the API server.
 func (f *Fencer) source(ctx context.Context, va *storagev1.VolumeAttachment) (*v1.CSIPersistentVolumeSource, error) {
 	name := va.Spec.Source.PersistentVolumeName
 	if name == nil {
@@ -150,7 +150,7 @@ func (f *Fencer) record(ctx context.Context, node *v1.Node, fence volume.Network
 		return err
 	}
 	if rec.Has(fence) {
-		return f.awaitAlone(ctx)
+		return f.awaitHoldOff(ctx)
 	}
 	if err := f.mustHaveFailed(ctx, node); err != nil {
 		return err
@@ -186,8 +186,8 @@ func (f *Fencer) mustHaveFailed(ctx context.Context, node *v1.Node) error {
 	return fmt.Errorf("node %s is Ready, so it is not cut off: its pods are asked to stop", node.Name)
 }
 
-// Unfence lifts all that was fenced for a node. It changes nothing on the Node: the
-// record is removed together with the node's hold.
+// Unfence lifts all fences of a node. It does not change the Node: the record is removed together with
+// the node's hold.
 func (f *Fencer) Unfence(ctx context.Context, name string) error {
 	node, err := f.cfg.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -203,7 +203,7 @@ func (f *Fencer) Unfence(ctx context.Context, name string) error {
 	if len(rec.Fences) == 0 {
 		return nil
 	}
-	if err := f.awaitAlone(ctx); err != nil {
+	if err := f.awaitHoldOff(ctx); err != nil {
 		return err
 	}
 	for _, fence := range rec.Fences {
@@ -242,8 +242,8 @@ func (f *Fencer) secrets(ctx context.Context, fence volume.NetworkFence) (map[st
 	return secrets, nil
 }
 
-// nodeDeleted reports a node that is deleted while it is cut off. The record is gone with
-// it, and nothing shows that its machine is off: so the storage goes on refusing it.
+// nodeDeleted reports a Node that was deleted while fenced. The record is lost with the Node and the
+// machine may still be running, so the fence stays in place.
 func (f *Fencer) nodeDeleted(node, after *v1.Node) {
 	if after != nil || !f.cfg.IsLeader() {
 		return
