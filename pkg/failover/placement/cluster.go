@@ -1,14 +1,13 @@
-// Package placement answers whether a node can run a pod, by the hard filters
-// that the default scheduler applies to such a pod. It changes nothing, and
-// scores do not matter here.
+// Package placement checks whether a node can run a pod, using the default scheduler's filters. It
+// changes nothing and does not score nodes.
 //
-// A pod that is bound to a node is judged as its successor: it does not count on
-// the node that it leaves. Pods that must run on one node are judged together,
-// and pods that leave for other nodes at the same time count there.
+// A pod that is bound to a node is checked as its successor, and does not count on the node that it
+// leaves. Pods that need the same node are checked together. Pods that move at the same time count on
+// their destinations.
 //
-// Not known are the scheduler's configuration (added node affinity, default
-// spread constraints, extenders), other schedulers, dynamic resource claims and
-// storage classes. Unchecked names what of that concerns a pod.
+// The package does not know the scheduler's configuration (added node affinity, default spread
+// constraints, extenders), other schedulers, dynamic resource claims or storage classes. Unchecked
+// lists which of these affect a pod.
 package placement
 
 import (
@@ -22,9 +21,8 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
-// Objects reads a cluster. Its answers stay the same for as long as a Cluster
-// uses them. They belong to a cache: nobody changes them. What does not exist is
-// nil.
+// Objects gives access to a cluster's objects. Results must not change while a Cluster uses them, and
+// must not be modified. A missing object is nil.
 type Objects interface {
 	Nodes() map[string]*v1.Node
 	Namespaces() map[string]*v1.Namespace
@@ -41,8 +39,7 @@ type Objects interface {
 	PodsRepelling() []*v1.Pod
 }
 
-// Cluster remembers what it has worked out about the objects. It is not safe for
-// concurrent use.
+// Cluster caches values that are derived from the objects. It is not safe for concurrent use.
 type Cluster struct {
 	objects Objects
 	nodes   map[string]*v1.Node
@@ -54,25 +51,24 @@ func New(objects Objects) *Cluster {
 	return &Cluster{objects: objects, nodes: objects.Nodes(), infos: map[*v1.Pod]*podInfo{}}
 }
 
-// podInfo is what a pod on a node means for others.
+// podInfo describes how a pod affects other pods on its node.
 type podInfo struct {
 	pod *v1.Pod
-	// requests are nil where the containers' add up to them; see request.
-	requests amounts
-	ports    []v1.ContainerPort
-	// repels are the terms of its required anti-affinity.
-	repels []term
+	// requests is nil if it is just the sum of the containers' requests; see request.
+	requests          amounts
+	ports             []v1.ContainerPort
+	antiAffinityTerms []term
 	// volumes are those that count for a driver's limit; see volumesOf.
 	volumes map[volumeID]bool
-	// elsewhere is true for the successor of a pod that leaves its node.
-	elsewhere bool
+	// isSuccessor is true for the successor of a pod that leaves its node.
+	isSuccessor bool
 }
 
 func (c *Cluster) info(pod *v1.Pod) *podInfo {
 	info, ok := c.infos[pod]
 	if !ok {
-		info = &podInfo{pod: pod, ports: hostPorts(pod), repels: terms(pod, antiAffinity(pod))}
-		if !plain(pod) {
+		info = &podInfo{pod: pod, ports: hostPorts(pod), antiAffinityTerms: terms(pod, antiAffinity(pod))}
+		if !onlyContainerRequests(pod) {
 			info.requests = requests(pod, true)
 		}
 		c.infos[pod] = info
@@ -80,11 +76,10 @@ func (c *Cluster) info(pod *v1.Pod) *podInfo {
 	return info
 }
 
-// successor is what the pod means where its successor runs: that one has none of
-// the resources that the pod was given or keeps beyond its spec.
+// successor describes the pod's replacement, which gets only the resources in the spec.
 func (c *Cluster) successor(pod *v1.Pod) *podInfo {
 	info := *c.info(pod)
-	info.requests, info.volumes, info.elsewhere = requests(pod, false), nil, true
+	info.requests, info.volumes, info.isSuccessor = requests(pod, false), nil, true
 	return &info
 }
 
@@ -106,33 +101,32 @@ type Move struct {
 	To  string
 }
 
-// Group are pods that must run on one node.
+// Group is a set of pods that must run on the same node.
 type Group struct {
 	c       *Cluster
 	members []*member
-	// left are the pods that do not count any more where they are bound.
+	// left has the pods that no longer count on their current node.
 	left map[types.UID]bool
 	// arrived are the pods of the moves, by the node they go to.
 	arrived map[string][]*podInfo
 }
 
-// member is a pod that looks for a node, and what its requirements amount to in
-// this cluster. What needs more than the node itself is worked out on demand.
+// member is a pod that needs a node, with its parsed requirements. Counts across the cluster are
+// computed on demand.
 type member struct {
 	*podInfo
-	g        *Group
-	selector nodeaffinity.RequiredNodeAffinity
-	features []string
-	claims   []claim
-	// needs are the terms of its required affinity.
-	needs   []term
-	near    tally
-	apart   tally
-	spreads []*spread
+	g              *Group
+	selector       nodeaffinity.RequiredNodeAffinity
+	features       []string
+	claims         []claim
+	affinityTerms  []term
+	affinityCounts domainCounts
+	conflictCounts domainCounts
+	spreads        []*spread
 }
 
-// Group prepares the question where pods can run together, in this order, after
-// the moves. What they occupy now is free by then.
+// Group prepares to place pods on one node, in the given order and after the moves. The resources that
+// they use now count as free.
 func (c *Cluster) Group(pods []*v1.Pod, moves []Move) *Group {
 	g := &Group{c: c, left: map[types.UID]bool{}, arrived: map[string][]*podInfo{}}
 	for _, pod := range pods {
@@ -147,25 +141,25 @@ func (c *Cluster) Group(pods []*v1.Pod, moves []Move) *Group {
 	for _, pod := range pods {
 		g.members = append(g.members, &member{
 			podInfo: c.successor(pod), g: g, selector: nodeaffinity.GetRequiredNodeAffinity(pod),
-			features: c.featuresOf(pod), claims: c.claimsOf(pod), needs: terms(pod, affinity(pod)), spreads: spreadsOf(pod),
+			features: c.featuresOf(pod), claims: c.claimsOf(pod), affinityTerms: terms(pod, affinity(pod)), spreads: spreadsOf(pod),
 		})
 	}
 	return g
 }
 
-// seat is a node as a member finds it.
-type seat struct {
+// nodeState is a candidate node with the pods that a member would find there.
+type nodeState struct {
 	node *v1.Node
 	pods []*podInfo
-	// came and went are how the pods differ from what the Group knows of the
-	// cluster: members that are there already, and pods that are preempted.
-	came, went []*podInfo
+	// added and preempted correct the Group's counts: members that were already placed here, and pods that
+	// they preempt.
+	added, preempted []*podInfo
 }
 
-// Misfit says why the pods cannot all run on the node, to be put behind the
-// node's name. It is empty if they can.
+// Misfit returns why the pods cannot all run on the node, or "" if they can. The text is written to
+// follow the node's name.
 func (g *Group) Misfit(node string) string {
-	s := &seat{node: g.c.nodes[node]}
+	s := &nodeState{node: g.c.nodes[node]}
 	if s.node == nil {
 		return "does not exist"
 	}
@@ -181,56 +175,55 @@ func (g *Group) Misfit(node string) string {
 	}
 	s.pods = append(s.pods, g.arrived[node]...)
 	for _, m := range g.members {
-		why, final := m.crowded(s)
+		why, final := m.filterPods(s)
 		if why != "" && !final && s.preempt(m.pod) {
-			why, _ = m.crowded(s)
+			why, _ = m.filterPods(s)
 		}
 		if why != "" {
 			return why
 		}
-		s.pods, s.came = append(s.pods, m.podInfo), append(s.came, m.podInfo)
+		s.pods, s.added = append(s.pods, m.podInfo), append(s.added, m.podInfo)
 	}
 	return ""
 }
 
-// crowded applies what depends on other pods. The order matters: for a pod that only
-// lacks the company that it needs, the scheduler preempts none.
-func (m *member) crowded(s *seat) (why string, final bool) {
-	for _, check := range []func(*seat) string{m.portTaken, m.short, m.inUse, m.overLimit, m.uneven} {
+// filterPods applies the filters that depend on other pods. final means that preemption cannot help.
+// The order matters: the scheduler does not preempt for a pod that only fails its pod affinity.
+func (m *member) filterPods(s *nodeState) (why string, final bool) {
+	for _, check := range []func(*nodeState) string{m.filterPorts, m.filterResources, m.filterVolumeConflicts, m.filterVolumeLimits, m.filterSpread} {
 		if why := check(s); why != "" {
 			return why, false
 		}
 	}
-	if why := m.lonely(s); why != "" {
+	if why := m.filterAffinity(s); why != "" {
 		return why, true
 	}
-	return m.repelled(s), false
+	return m.filterAntiAffinity(s), false
 }
 
-// preempt takes away the pods that the scheduler would delete for this one, and
-// reports whether there are any. Disruption budgets do not prevent it: the
-// scheduler only prefers pods without.
-func (s *seat) preempt(pod *v1.Pod) bool {
+// preempt removes the pods that the scheduler would preempt for this one, and reports whether there
+// were any. Disruption budgets are only a preference in preemption.
+func (s *nodeState) preempt(pod *v1.Pod) bool {
 	if pod.Spec.PreemptionPolicy != nil && *pod.Spec.PreemptionPolicy == v1.PreemptNever {
 		return false
 	}
 	var stay []*podInfo
-	before := len(s.went)
+	before := len(s.preempted)
 	for i, other := range s.pods {
-		member := i >= len(s.pods)-len(s.came)
+		member := i >= len(s.pods)-len(s.added)
 		if !member && schedulinghelpers.PodPriority(other.pod) < schedulinghelpers.PodPriority(pod) {
-			s.went = append(s.went, other)
+			s.preempted = append(s.preempted, other)
 			continue
 		}
 		stay = append(stay, other)
 	}
 	s.pods = stay
-	return len(s.went) > before
+	return len(s.preempted) > before
 }
 
-// each yields the pods of the namespaces with their nodes, as they are after the
+// eachPod yields the pods of the namespaces with their nodes, as they are after the
 // moves.
-func (g *Group) each(namespaces map[string]bool, yield func(*v1.Pod, *v1.Node)) {
+func (g *Group) eachPod(namespaces map[string]bool, yield func(*v1.Pod, *v1.Node)) {
 	for ns := range namespaces {
 		for _, pod := range g.c.objects.PodsIn(ns) {
 			if node := g.c.nodes[pod.Spec.NodeName]; node != nil && occupies(pod) && !g.left[pod.UID] {
@@ -247,22 +240,21 @@ func (g *Group) each(namespaces map[string]bool, yield func(*v1.Pod, *v1.Node)) 
 	}
 }
 
-// name is how messages name a pod.
-func name(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
+func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
 
-// first returns the name that sorts first of the pods for which match is true,
-// so that a message does not depend on the order of a cache.
-func first(infos []*podInfo, match func(*podInfo) bool) string {
+// firstName returns the lowest name among the matching pods, so that messages do not depend on cache
+// order.
+func firstName(infos []*podInfo, match func(*podInfo) bool) string {
 	found := ""
 	for _, info := range infos {
-		if match(info) && (found == "" || name(info.pod) < found) {
-			found = name(info.pod)
+		if match(info) && (found == "" || podName(info.pod) < found) {
+			found = podName(info.pod)
 		}
 	}
 	return found
 }
 
-// Unchecked names what decides on the pod's node and is not known here.
+// Unchecked lists the pod's scheduling constraints that this package cannot evaluate.
 func Unchecked(pod *v1.Pod) []string {
 	var found []string
 	if name := pod.Spec.SchedulerName; name != "" && name != v1.DefaultSchedulerName {

@@ -32,10 +32,10 @@ func (m *member) filterNode(node *v1.Node) string {
 			return "does not have the feature " + feature
 		}
 	}
-	if why := m.unreachable(node); why != "" {
+	if why := m.filterVolumeBinding(node); why != "" {
 		return why
 	}
-	return m.otherZone(node)
+	return m.filterVolumeZone(node)
 }
 
 // untolerated finds a taint that keeps the pod off the node.
@@ -49,8 +49,8 @@ func untolerated(pod *v1.Pod, node *v1.Node) *v1.Taint {
 	return nil
 }
 
-// tolerates includes the operators Lt and Gt: the API server admits them only
-// where the scheduler knows them.
+// tolerates enables the operators Lt and Gt: the API server admits them only if the scheduler supports
+// them.
 func tolerates(pod *v1.Pod, taint *v1.Taint) bool {
 	return schedulinghelpers.TolerationsTolerateTaint(logr.Discard(), pod.Spec.Tolerations, taint, true)
 }
@@ -77,7 +77,7 @@ func (c *Cluster) featuresOf(pod *v1.Pod) []string {
 		return nil
 	}
 	from := c.nodes[pod.Spec.NodeName]
-	if from == nil && !c.declares() {
+	if from == nil && !c.anyDeclaresFeatures() {
 		return nil
 	}
 	return slices.DeleteFunc(names, func(name string) bool {
@@ -85,8 +85,8 @@ func (c *Cluster) featuresOf(pod *v1.Pod) []string {
 	})
 }
 
-// declares reports whether any node declares features.
-func (c *Cluster) declares() bool {
+// anyDeclaresFeatures reports whether any node declares features.
+func (c *Cluster) anyDeclaresFeatures() bool {
 	for _, node := range c.nodes {
 		if len(node.Status.DeclaredFeatures) > 0 {
 			return true
@@ -111,18 +111,16 @@ func amountsOf(list v1.ResourceList) amounts {
 	return a
 }
 
-// requests sums up what a pod asks for: init containers, overhead and requests of
-// the pod as a whole included. On a node the larger one of what it has and what it
-// asks for counts while it is being resized; its successor gets what it asks for.
+// requests sums a pod's requests, including init containers, overhead and pod-level requests. On its
+// node, a pod that is being resized counts with the larger of spec and status.
 func requests(pod *v1.Pod, onNode bool) amounts {
 	return amountsOf(resourcehelpers.PodRequests(pod, resourcehelpers.PodResourcesOptions{
 		UseStatusResources: onNode, InPlacePodLevelResourcesVerticalScalingEnabled: onNode,
 	}))
 }
 
-// plain reports whether a pod occupies what its containers ask for and nothing else.
-// Most pods do, and in a large cluster their number counts.
-func plain(pod *v1.Pod) bool {
+// onlyContainerRequests selects the fast path of request, which most pods of a large cluster take.
+func onlyContainerRequests(pod *v1.Pod) bool {
 	return len(pod.Spec.InitContainers) == 0 && pod.Spec.Resources == nil && pod.Spec.Overhead == nil &&
 		pod.Status.Resources == nil && !slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool {
 		return s.AllocatedResources != nil || s.Resources != nil
@@ -146,15 +144,15 @@ func (p *podInfo) request(name v1.ResourceName) int64 {
 	return sum.Value()
 }
 
-// short finds a resource of which the node has too little left.
-func (m *member) short(s *seat) string {
+// filterResources finds a resource of which the node has too little left.
+func (m *member) filterResources(s *nodeState) string {
 	allocatable := amountsOf(s.node.Status.Allocatable)
 	if most := allocatable[v1.ResourcePods]; int64(len(s.pods)) >= most {
 		return fmt.Sprintf("has no place for another pod (%d of %d)", len(s.pods), most)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.requests)) {
 		need := m.requests[name]
-		if need == 0 || m.claimed(name) && allocatable[name] == 0 {
+		if need == 0 || m.fromResourceClaim(name) && allocatable[name] == 0 {
 			continue
 		}
 		free := allocatable[name]
@@ -162,22 +160,22 @@ func (m *member) short(s *seat) string {
 			free -= other.request(name)
 		}
 		if need > free {
-			return fmt.Sprintf("has too little %s (%s needed, %s free)", name, show(name, need), show(name, max(free, 0)))
+			return fmt.Sprintf("has too little %s (%s needed, %s free)", name, formatAmount(name, need), formatAmount(name, max(free, 0)))
 		}
 	}
 	return ""
 }
 
-// claimed reports whether the pod got an extended resource through a
-// ResourceClaim, of which a node's allocatable resources do not tell.
-func (m *member) claimed(name v1.ResourceName) bool {
+// fromResourceClaim reports whether the pod got an extended resource through a ResourceClaim. Such a
+// resource is not in the node's allocatable list.
+func (m *member) fromResourceClaim(name v1.ResourceName) bool {
 	status := m.pod.Status.ExtendedResourceClaimStatus
 	return status != nil && slices.ContainsFunc(status.RequestMappings, func(r v1.ContainerExtendedResourceRequest) bool {
 		return r.ResourceName == string(name)
 	})
 }
 
-func show(name v1.ResourceName, amount int64) string {
+func formatAmount(name v1.ResourceName, amount int64) string {
 	switch name {
 	case v1.ResourceCPU:
 		return resource.NewMilliQuantity(amount, resource.DecimalSI).String()
@@ -187,7 +185,7 @@ func show(name v1.ResourceName, amount int64) string {
 	return resource.NewQuantity(amount, resource.DecimalSI).String()
 }
 
-// hostPorts lists the ports of the node that a pod takes as long as it runs.
+// hostPorts lists the host ports that a pod occupies while it runs.
 func hostPorts(pod *v1.Pod) []v1.ContainerPort {
 	var ports []v1.ContainerPort
 	add := func(c *v1.Container) {
@@ -208,9 +206,9 @@ func hostPorts(pod *v1.Pod) []v1.ContainerPort {
 	return ports
 }
 
-func (m *member) portTaken(s *seat) string {
+func (m *member) filterPorts(s *nodeState) string {
 	for _, port := range m.ports {
-		by := first(s.pods, func(other *podInfo) bool {
+		by := firstName(s.pods, func(other *podInfo) bool {
 			return slices.ContainsFunc(other.ports, func(taken v1.ContainerPort) bool { return collide(port, taken) })
 		})
 		if by != "" {

@@ -42,9 +42,9 @@ func spreadsOf(pod *v1.Pod) []*spread {
 	return found
 }
 
-// uneven applies the constraints: with the pod, the node's domain may have at
+// filterSpread applies the constraints: with the pod, the node's domain may have at
 // most maxSkew pods more than the smallest one.
-func (m *member) uneven(s *seat) string {
+func (m *member) filterSpread(s *nodeState) string {
 	for _, sp := range m.spreads {
 		value, ok := s.node.Labels[sp.TopologyKey]
 		if !ok {
@@ -56,11 +56,11 @@ func (m *member) uneven(s *seat) string {
 		there := sp.count[value]
 		least := sp.least[0].pods
 		if sp.eligible[s.node.Name] {
-			for _, info := range s.came {
+			for _, info := range s.added {
 				there += m.weight(sp, info.pod)
 			}
-			for _, info := range s.went {
-				if info.pod.DeletionTimestamp == nil || info.elsewhere { // as they were counted
+			for _, info := range s.preempted {
+				if info.pod.DeletionTimestamp == nil || info.isSuccessor { // as they were counted
 					there -= m.weight(sp, info.pod)
 				}
 			}
@@ -95,12 +95,12 @@ func (m *member) weight(sp *spread, pod *v1.Pod) int {
 func (m *member) count(sp *spread) {
 	sp.eligible, sp.count = map[string]bool{}, map[string]int{}
 	for _, node := range m.g.c.nodes {
-		if m.compares(sp, node) {
+		if m.eligible(sp, node) {
 			sp.eligible[node.Name] = true
 			sp.count[node.Labels[sp.TopologyKey]] += 0
 		}
 	}
-	m.g.each(map[string]bool{m.pod.Namespace: true}, func(pod *v1.Pod, node *v1.Node) {
+	m.g.eachPod(map[string]bool{m.pod.Namespace: true}, func(pod *v1.Pod, node *v1.Node) {
 		// A pod that is being deleted does not count, but the successor of one does.
 		if sp.eligible[node.Name] && (pod.DeletionTimestamp == nil || m.g.left[pod.UID]) {
 			sp.count[node.Labels[sp.TopologyKey]] += m.weight(sp, pod)
@@ -118,9 +118,9 @@ func (m *member) count(sp *spread) {
 	}
 }
 
-// compares reports whether a node's domain takes part: the node has the labels of
-// all constraints, and is what the constraint's policies ask for.
-func (m *member) compares(sp *spread, node *v1.Node) bool {
+// eligible reports whether the node counts for the constraint: it has the topology keys of all
+// constraints, and meets the constraint's inclusion policies.
+func (m *member) eligible(sp *spread, node *v1.Node) bool {
 	for _, other := range m.spreads {
 		if _, ok := node.Labels[other.TopologyKey]; !ok {
 			return false

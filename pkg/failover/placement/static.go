@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Static are Objects that are all in memory.
+// Static implements Objects with maps.
 type Static struct {
 	ByName      map[string]*v1.Node
 	Spaces      map[string]*v1.Namespace
@@ -18,8 +18,8 @@ type Static struct {
 	// Pods are all pods by the node that they are bound to.
 	Pods map[string][]*v1.Pod
 
-	bySpace   map[string][]*v1.Pod
-	repelling []*v1.Pod
+	byNamespace map[string][]*v1.Pod
+	repelling   []*v1.Pod
 }
 
 // Nodes implements Objects, as the other methods do.
@@ -49,7 +49,7 @@ func (s *Static) PodsOn(node string) []*v1.Pod { return s.Pods[node] }
 // PodsIn lists the pods of a namespace.
 func (s *Static) PodsIn(namespace string) []*v1.Pod {
 	s.index()
-	return s.bySpace[namespace]
+	return s.byNamespace[namespace]
 }
 
 // PodsRepelling lists the pods for which Repels is true.
@@ -59,13 +59,13 @@ func (s *Static) PodsRepelling() []*v1.Pod {
 }
 
 func (s *Static) index() {
-	if s.bySpace != nil {
+	if s.byNamespace != nil {
 		return
 	}
-	s.bySpace = map[string][]*v1.Pod{}
+	s.byNamespace = map[string][]*v1.Pod{}
 	for _, pods := range s.Pods {
 		for _, pod := range pods {
-			s.bySpace[pod.Namespace] = append(s.bySpace[pod.Namespace], pod)
+			s.byNamespace[pod.Namespace] = append(s.byNamespace[pod.Namespace], pod)
 			if Repels(pod) {
 				s.repelling = append(s.repelling, pod)
 			}

@@ -22,11 +22,10 @@ type claim struct {
 	pvc *v1.PersistentVolumeClaim
 	// pv is nil where the claim has none yet.
 	pv *v1.PersistentVolume
-	// anew is true for a generic ephemeral volume of a pod that leaves: the
+	// recreated is true for a generic ephemeral volume of a pod that leaves: the
 	// successor gets a claim and a volume of its own, wherever it runs.
-	anew bool
-	// foreign is true for a claim that has the name of an ephemeral volume's and
-	// belongs to somebody else.
+	recreated bool
+	// foreign is true for a claim that has the name of the pod's ephemeral volume but another owner.
 	foreign bool
 }
 
@@ -38,7 +37,7 @@ func (c *Cluster) claimsOf(pod *v1.Pod) []claim {
 		case vol.PersistentVolumeClaim != nil:
 			found.key.Name = vol.PersistentVolumeClaim.ClaimName
 		case vol.Ephemeral != nil:
-			found.key.Name, found.anew = ephemeral.VolumeClaimName(pod, vol), pod.Spec.NodeName != ""
+			found.key.Name, found.recreated = ephemeral.VolumeClaimName(pod, vol), pod.Spec.NodeName != ""
 		default:
 			continue
 		}
@@ -51,12 +50,12 @@ func (c *Cluster) claimsOf(pod *v1.Pod) []claim {
 	return claims
 }
 
-// unreachable applies the node affinity of the pod's volumes, and finds claims
-// that keep the pod from running anywhere. Where the volume of a claim without
-// one can be made is for its StorageClass to say, which is not known here.
-func (m *member) unreachable(node *v1.Node) string {
+// filterVolumeBinding checks the node affinity of the pod's volumes, and finds claims that keep the
+// pod from running anywhere. The topology of an unbound claim depends on its StorageClass and is not
+// checked.
+func (m *member) filterVolumeBinding(node *v1.Node) string {
 	for _, c := range m.claims {
-		if c.anew {
+		if c.recreated {
 			continue
 		}
 		switch pvc := c.pvc; {
@@ -95,9 +94,8 @@ func bound(pvc *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) bool {
 		ref != nil && ref.Namespace == pvc.Namespace && ref.Name == pvc.Name && ref.UID == pvc.UID
 }
 
-// translated is the volume as a CSI driver has it, if the node leaves the volumes
-// of its in-tree plugin to one. The scheduler places no pod with a volume that cannot
-// be translated.
+// translated returns the volume in CSI form if the node has migrated its in-tree plugin. The scheduler
+// rejects a pod whose volume cannot be translated.
 func (c *claim) translated(csiNode *storagev1.CSINode) (*v1.PersistentVolume, error) {
 	if c.pv.Spec.CSI != nil || csiNode == nil {
 		return c.pv, nil
@@ -117,8 +115,8 @@ var zoneLabels = map[string]string{
 	v1.LabelFailureDomainBetaZone: v1.LabelTopologyZone, v1.LabelFailureDomainBetaRegion: v1.LabelTopologyRegion,
 }
 
-// otherZone applies these labels. A node without any is in every zone.
-func (m *member) otherZone(node *v1.Node) string {
+// filterVolumeZone compares zoneLabels. A node that has none of them is in every zone.
+func (m *member) filterVolumeZone(node *v1.Node) string {
 	zoned := false
 	for key := range zoneLabels {
 		_, ok := node.Labels[key]
@@ -128,7 +126,7 @@ func (m *member) otherZone(node *v1.Node) string {
 		return ""
 	}
 	for _, c := range m.claims {
-		if c.anew || c.pv == nil {
+		if c.recreated || c.pv == nil {
 			continue
 		}
 		for key, present := range zoneLabels {
@@ -148,11 +146,11 @@ func (m *member) otherZone(node *v1.Node) string {
 	return ""
 }
 
-// inUse finds what another pod does not share: a claim for one pod alone, which
-// counts wherever that pod is, and a disk that the pod names without a claim.
-func (m *member) inUse(s *seat) string {
+// filterVolumeConflicts finds volumes that another pod uses exclusively: a ReadWriteOncePod claim on
+// any node, or an inline disk on this node.
+func (m *member) filterVolumeConflicts(s *nodeState) string {
 	for _, c := range m.claims {
-		if c.anew || c.pvc == nil || !slices.Contains(c.pvc.Spec.AccessModes, v1.ReadWriteOncePod) {
+		if c.recreated || c.pvc == nil || !slices.Contains(c.pvc.Spec.AccessModes, v1.ReadWriteOncePod) {
 			continue
 		}
 		if by := m.user(s, c.key.Name); by != "" {
@@ -161,7 +159,7 @@ func (m *member) inUse(s *seat) string {
 	}
 	for i := range m.pod.Spec.Volumes {
 		vol := &m.pod.Spec.Volumes[i]
-		by := first(s.pods, func(other *podInfo) bool {
+		by := firstName(s.pods, func(other *podInfo) bool {
 			return slices.ContainsFunc(other.pod.Spec.Volumes, func(theirs v1.Volume) bool { return sameDisk(vol, &theirs) })
 		})
 		if by != "" {
@@ -172,26 +170,26 @@ func (m *member) inUse(s *seat) string {
 }
 
 // user finds another pod that uses a claim.
-func (m *member) user(s *seat, name string) string {
+func (m *member) user(s *nodeState, name string) string {
 	uses := func(info *podInfo) bool {
 		return info.pod.Namespace == m.pod.Namespace && slices.ContainsFunc(info.pod.Spec.Volumes, func(vol v1.Volume) bool {
 			return vol.PersistentVolumeClaim != nil && vol.PersistentVolumeClaim.ClaimName == name
 		})
 	}
-	went := map[types.UID]bool{}
-	for _, info := range s.went {
-		went[info.pod.UID] = true
+	preempted := map[types.UID]bool{}
+	for _, info := range s.preempted {
+		preempted[info.pod.UID] = true
 	}
-	all := slices.Clone(s.came)
-	m.g.each(map[string]bool{m.pod.Namespace: true}, func(pod *v1.Pod, _ *v1.Node) {
-		if !went[pod.UID] {
+	all := slices.Clone(s.added)
+	m.g.eachPod(map[string]bool{m.pod.Namespace: true}, func(pod *v1.Pod, _ *v1.Node) {
+		if !preempted[pod.UID] {
 			all = append(all, &podInfo{pod: pod})
 		}
 	})
-	return first(all, uses)
+	return firstName(all, uses)
 }
 
-// sameDisk reports whether two volumes are one disk that is not shared so.
+// sameDisk reports whether two volumes use one disk in modes that conflict.
 func sameDisk(a, b *v1.Volume) bool {
 	switch {
 	case a.GCEPersistentDisk != nil && b.GCEPersistentDisk != nil:
@@ -209,12 +207,10 @@ func sameDisk(a, b *v1.Volume) bool {
 	return false
 }
 
-// volumeID tells a driver's volumes apart.
 type volumeID struct{ driver, handle string }
 
-// volumesOf lists the volumes of a pod that count for the limits of their
-// drivers. In-tree volumes that a driver has taken over are among them, as false. The
-// driver of a claim without a volume is not known.
+// volumesOf lists the pod's volumes that count towards their drivers' limits. The value is false for
+// migrated in-tree volumes. Unbound claims are left out because their driver is unknown.
 func (c *Cluster) volumesOf(info *podInfo) map[volumeID]bool {
 	if info.volumes != nil {
 		return info.volumes
@@ -229,7 +225,7 @@ func (c *Cluster) volumesOf(info *podInfo) map[volumeID]bool {
 	for _, cl := range c.claimsOf(info.pod) {
 		switch {
 		case cl.pv == nil:
-		case cl.pv.Spec.CSI != nil && info.elsewhere && cl.anew:
+		case cl.pv.Spec.CSI != nil && info.isSuccessor && cl.recreated:
 			info.volumes[volumeID{cl.pv.Spec.CSI.Driver, "new for " + cl.key.String()}] = true
 		case cl.pv.Spec.CSI != nil:
 			info.volumes[volumeID{cl.pv.Spec.CSI.Driver, cl.pv.Spec.CSI.VolumeHandle}] = true
@@ -245,9 +241,9 @@ func (c *Cluster) volumesOf(info *podInfo) map[volumeID]bool {
 	return info.volumes
 }
 
-// overLimit applies the limits that drivers have for the node. A volume counts
+// filterVolumeLimits applies the limits that drivers have for the node. A volume counts
 // once, however many pods use it, and also while it is attached without a pod.
-func (m *member) overLimit(s *seat) string {
+func (m *member) filterVolumeLimits(s *nodeState) string {
 	own := m.g.c.volumesOf(m.podInfo)
 	if len(own) == 0 {
 		return ""
@@ -256,10 +252,10 @@ func (m *member) overLimit(s *seat) string {
 	missing := ""
 	for id, native := range own {
 		if csiNode == nil && !native {
-			continue // Without a CSINode the scheduler takes the volume for one of the in-tree plugin.
+			continue // Without a CSINode the scheduler treats the volume as in-tree.
 		}
 		driver := m.g.c.objects.CSIDriver(id.driver)
-		if driver != nil && ptr.Deref(driver.Spec.PreventPodSchedulingIfMissing, false) && !runs(csiNode, id.driver) && (missing == "" || id.driver < missing) {
+		if driver != nil && ptr.Deref(driver.Spec.PreventPodSchedulingIfMissing, false) && !hasDriver(csiNode, id.driver) && (missing == "" || id.driver < missing) {
 			missing = id.driver
 		}
 	}
@@ -288,13 +284,13 @@ func (m *member) overLimit(s *seat) string {
 	return ""
 }
 
-func runs(csiNode *storagev1.CSINode, driver string) bool {
+func hasDriver(csiNode *storagev1.CSINode, driver string) bool {
 	return csiNode != nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == driver })
 }
 
 // used lists the driver's volumes on the node: true for those that a pod uses,
 // false for those that are merely attached.
-func (c *Cluster) used(s *seat, driver string) map[volumeID]bool {
+func (c *Cluster) used(s *nodeState, driver string) map[volumeID]bool {
 	used := map[volumeID]bool{}
 	for _, va := range c.objects.AttachmentsOn(s.node.Name) {
 		if source := va.Spec.Source.PersistentVolumeName; va.Spec.Attacher == driver && source != nil {
