@@ -18,10 +18,9 @@ import (
 // longer.
 const maxPause = time.Hour
 
-// Breaker is the memory of the circuit breaker. Its zero value is closed.
+// Breaker is the state of the circuit breaker. The zero value is closed.
 type Breaker struct {
-	// Open is true from when too many nodes fail until the breaker closes. It is
-	// half-open while Trials is above zero.
+	// Open is true in the open and the half-open state. The breaker is half-open if Trials is above zero.
 	Open bool `json:"open"`
 	// Since is when it opened.
 	Since time.Time `json:"since,omitzero"`
@@ -31,8 +30,8 @@ type Breaker struct {
 	Trials int `json:"trials,omitempty"`
 	// Failures counts the trials that failed in a row; each doubles the pause.
 	Failures int `json:"failures,omitempty"`
-	// Calm is since when, in open state, nothing fails; in half-open state, since when
-	// the failing nodes are within the limit and no trial is under way. Zero: neither.
+	// Calm is when the condition for closing began to hold, or zero. If open: no node fails. If half-open:
+	// the failing nodes are within the limit and no trial is running.
 	Calm time.Time `json:"calm,omitzero"`
 }
 
@@ -41,11 +40,11 @@ type BreakerState string
 
 // The states of the circuit breaker.
 const (
-	// BreakerClosed lets moves pass.
+	// BreakerClosed allows moves.
 	BreakerClosed BreakerState = "closed"
-	// BreakerOpen lets none pass.
+	// BreakerOpen blocks all moves.
 	BreakerOpen BreakerState = "open"
-	// BreakerHalfOpen lets a few pass, as trials.
+	// BreakerHalfOpen allows a few moves, as trials.
 	BreakerHalfOpen BreakerState = "half-open"
 )
 
@@ -61,8 +60,8 @@ func (b Breaker) State() BreakerState {
 	}
 }
 
-// next is the breaker after a look at the cluster: failing nodes, of which limit
-// may fail (-1: any number), and the trials under way.
+// next returns the new state, given the number of failing nodes, their limit (-1 for none) and the
+// number of running trials.
 func (b Breaker) next(now time.Time, cooldown time.Duration, failing, limit, underWay int) Breaker {
 	if limit < 0 {
 		return Breaker{}
@@ -74,7 +73,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, failing, limit, und
 		b = Breaker{Open: true, Since: now, Until: now.Add(cooldown)}
 	}
 	if b.Trials == 0 {
-		// After failed trials the pause is long: it is over once nothing fails.
+		// Failed trials make the pause long, so end it early once nothing fails.
 		switch {
 		case failing > 0:
 			b.Calm = time.Time{}
@@ -94,23 +93,20 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, failing, limit, und
 	case b.Calm.IsZero():
 		b.Calm = now
 	}
-	// What fails within the limit and stays, such as a node that is off for good, is
-	// no mass failure.
+	// Lasting failures within the limit, such as a dead node, are not a mass failure.
 	if !b.Calm.IsZero() && (failing == 0 || now.Sub(b.Calm) >= cooldown) {
 		return Breaker{}
 	}
 	return b
 }
 
-// succeeded is the breaker after a trial that succeeded: two moves may take the
-// place of each.
+// succeeded returns the state after a successful trial, which is replaced by two.
 func (b Breaker) succeeded() Breaker {
 	b.Trials, b.Failures = max(b.Trials, 1)+1, 0
 	return b
 }
 
-// failed is the breaker after a trial that failed. It is open already where another
-// trial failed before.
+// failed returns the state after a failed trial. Trials that fail together count once.
 func (b Breaker) failed(now time.Time, cooldown time.Duration) Breaker {
 	if b.Trials == 0 {
 		return b
@@ -128,22 +124,22 @@ func limit(share intstr.IntOrString, nodes int) int {
 	}
 	allowed, err := intstr.GetScaledValueFromIntOrPercent(&share, nodes, false)
 	if err != nil {
-		// Validate has let no such value in; the strictest limit is safe.
+		// Validate rejects such values. Fall back to the strictest limit.
 		allowed = 0
 	}
-	// Never half or more: the rest could not carry what moves, and an outage
-	// that hits half of the nodes is hardly the nodes' own.
+	// Stay below half: the other nodes could not run all the pods, and such an outage is unlikely to be
+	// caused by the nodes.
 	return max(1, min(allowed, (nodes-1)/2))
 }
 
-// countNodes moves the breaker on. A node counts once, with all its volumes, if it
-// is not Ready or any volume is observed to be inaccessible from it now. A hold, and
-// what is only remembered of a node, does not count: see checkHolds.
-func (d *decider) countNodes() {
+// updateBreaker counts the failing nodes and advances the breaker. A node counts once if it is not
+// Ready or a volume is currently inaccessible from it. Holds and suspect verdicts do not count; see
+// checkHolds.
+func (d *decider) updateBreaker() {
 	failing := map[string]bool{}
 	for name := range d.s.Nodes {
-		if d.carries(name) {
-			d.brake.Carriers++
+		if d.hasDriver(name) {
+			d.status.Carriers++
 			if !d.ready(name) {
 				failing[name] = true
 			}
@@ -156,16 +152,16 @@ func (d *decider) countNodes() {
 			failing[key.Node] = true
 		case d.down[key.Node] && !failing[key.Node]:
 			// It had the driver until it was deleted.
-			d.brake.Carriers++
+			d.status.Carriers++
 			failing[key.Node] = true
 		}
 	}
-	d.brake.Failing = slices.Sorted(maps.Keys(failing))
-	d.brake.Limit = limit(d.s.Policy.MaxFailingNodes, d.brake.Carriers)
-	// Half a list of nodes proves neither a mass failure nor its end.
+	d.status.Failing = slices.Sorted(maps.Keys(failing))
+	d.status.Limit = limit(d.s.Policy.MaxFailingNodes, d.status.Carriers)
+	// An incomplete list of nodes proves neither a mass failure nor its end.
 	if d.s.Synced {
-		d.judgeTrials()
-		d.memory.Breaker = d.memory.Breaker.next(d.now, d.s.Policy.StormCooldown, len(failing), d.brake.Limit, d.trialsUnderWay())
+		d.updateTrials()
+		d.memory.Breaker = d.memory.Breaker.next(d.now, d.s.Policy.StormCooldown, len(failing), d.status.Limit, d.trialsUnderWay())
 	}
 	if !d.memory.Breaker.Open {
 		d.memory.Trials = nil
@@ -173,9 +169,8 @@ func (d *decider) countNodes() {
 	d.unconfirmed = d.unconfirmedNodes()
 }
 
-// unconfirmedNodes lists the nodes that would count if what is observed on them were
-// confirmed: in an outage of the storage the nodes do not confirm in the same
-// instant, and the first must not be moved while the others are about to.
+// unconfirmedNodes lists the nodes that will count as failing once their verdicts are confirmed. In a
+// storage outage they are confirmed one by one, and the first node's pods must not move meanwhile.
 func (d *decider) unconfirmedNodes() []string {
 	nodes := map[string]bool{}
 	for key, v := range d.verdicts {
@@ -184,7 +179,7 @@ func (d *decider) unconfirmedNodes() []string {
 			nodes[key.Node] = true
 		}
 	}
-	for _, name := range d.brake.Failing {
+	for _, name := range d.status.Failing {
 		delete(nodes, name)
 	}
 	return slices.Sorted(maps.Keys(nodes))
@@ -192,22 +187,22 @@ func (d *decider) unconfirmedNodes() []string {
 
 // checkBreaker makes a move wait while too many nodes fail, or are about to.
 func (d *decider) checkBreaker(a *Answer) {
-	b, limit := d.memory.Breaker, d.brake.Limit
+	b, limit := d.memory.Breaker, d.status.Limit
 	failing := fmt.Sprintf("too many nodes failed at once, at %s. Of %d nodes with the driver %d fail now (%s), and %d may (--max-failing-nodes=%s)",
-		stamp(b.Since), d.brake.Carriers, len(d.brake.Failing), someOf(d.brake.Failing), limit, d.s.Policy.MaxFailingNodes.String())
-	const byHand = "To move this pod now, cordon its node and delete the pod"
+		formatTime(b.Since), d.status.Carriers, len(d.status.Failing), formatNames(d.status.Failing), limit, d.s.Policy.MaxFailingNodes.String())
+	const manualHint = "To move this pod now, cordon its node and delete the pod"
 	switch b.State() {
 	case BreakerOpen:
 		a.add(ActionWait, CodeBreakerOpen, b.Until, fmt.Sprintf(
 			"%s. Check the storage system, and what these nodes have in common. At %s one pod is moved as a trial, and the others follow if it runs. %s",
-			failing, stamp(b.Until), byHand))
+			failing, formatTime(b.Until), manualHint))
 	case BreakerHalfOpen:
 		if d.trialOf(a.Closure) < 0 && d.trialsUnderWay() >= b.Trials {
 			a.add(ActionWait, CodeBreakerHalfOpen, time.Time{}, fmt.Sprintf(
-				"%s. Other pods are being moved as a trial, and this one follows if they run. %s", failing, byHand))
+				"%s. Other pods are being moved as a trial, and this one follows if they run. %s", failing, manualHint))
 		}
 	case BreakerClosed:
-		if more := d.unconfirmed; limit >= 0 && len(more) > 0 && len(d.brake.Failing)+len(more) > limit {
+		if more := d.unconfirmed; limit >= 0 && len(more) > 0 && len(d.status.Failing)+len(more) > limit {
 			a.add(ActionWait, CodeStormSuspected, time.Time{}, fmt.Sprintf(
 				"volumes may be inaccessible from %s as well, which is not confirmed; together that would be more nodes than may fail (%d)", strings.Join(more, ", "), limit))
 		}
@@ -215,14 +210,14 @@ func (d *decider) checkBreaker(a *Answer) {
 }
 
 const (
-	// trialTimeout is how long the pods of a trial may take to run elsewhere. It is
-	// long enough for a fence, and for the pauses of a kubelet whose mounts fail.
+	// trialTimeout is how long the pods of a trial may take to run elsewhere. It covers a fence and the
+	// kubelet's backoff after failed mounts.
 	trialTimeout = 5 * time.Minute
-	// trialRuns is how long the pods must have run before the trial has succeeded: a
-	// container that cannot use its volume ends sooner.
-	trialRuns = 10 * time.Second
-	// trialAgain is the time between two looks at the pods of a trial.
-	trialAgain = time.Second
+	// trialMinRunTime is how long the pods must run for the trial to succeed. A container that cannot use
+	// its volume exits sooner.
+	trialMinRunTime = 10 * time.Second
+	// trialPollInterval is how often the pods of a trial are checked.
+	trialPollInterval = time.Second
 )
 
 // Trial is a move that the half-open circuit breaker let through.
@@ -231,22 +226,19 @@ type Trial struct {
 	Node    string
 	Volumes []volume.Handle
 	At      time.Time
-	// Runs is since when all pods that use the volumes run and can reach them; zero
-	// while they do not.
+	// Runs is the time since which all pods of the volumes have been running and healthy, or zero.
 	Runs time.Time
-	// Over is true once the trial has failed. Should its pods run later, it has
-	// succeeded after all.
+	// Over is true once the trial has failed. It still succeeds if its pods run later.
 	Over bool
 }
 
-// judgeTrials looks at what has become of the trials, and returns how many are under
-// way.
-func (d *decider) judgeTrials() {
+// updateTrials ends the trials that have succeeded or timed out, and updates the breaker.
+func (d *decider) updateTrials() {
 	b, cooldown := &d.memory.Breaker, d.s.Policy.StormCooldown
 	var left []Trial
 	for _, t := range d.memory.Trials {
 		users := d.usersOf(t.Volumes)
-		runs := len(users) > 0 && !slices.ContainsFunc(users, func(p *podView) bool { return !d.runsWell(p) })
+		runs := len(users) > 0 && !slices.ContainsFunc(users, func(p *podView) bool { return !d.runsHealthy(p) })
 		switch {
 		case !runs:
 			t.Runs = time.Time{}
@@ -254,7 +246,7 @@ func (d *decider) judgeTrials() {
 			t.Runs = d.now
 		}
 		switch {
-		case runs && d.now.Sub(t.Runs) >= trialRuns:
+		case runs && d.now.Sub(t.Runs) >= trialMinRunTime:
 			for _, handle := range t.Volumes {
 				if key := (volume.Key{Handle: handle, Node: t.Node}); d.verdicts[key].Suspect() {
 					d.memory.Cleared[key] = struct{}{}
@@ -266,10 +258,10 @@ func (d *decider) judgeTrials() {
 			continue
 		case !t.Over && d.now.Sub(t.At) >= trialTimeout:
 			if len(users) == 0 {
-				continue // Somebody has deleted what used the volumes.
+				continue // The workload was deleted.
 			}
 			t.Over = true
-			// Pods that never left say nothing about the storage.
+			// Pods that never left their node prove nothing about the storage.
 			if slices.ContainsFunc(users, func(p *podView) bool { return p.pod.Spec.NodeName != t.Node }) {
 				*b = b.failed(d.now, cooldown)
 			}
@@ -279,7 +271,7 @@ func (d *decider) judgeTrials() {
 	d.memory.Trials = left
 }
 
-// usersOf lists the pods of all nodes, and of none, that use one of the volumes.
+// usersOf lists the pods, scheduled or not, that use one of the volumes.
 func (d *decider) usersOf(handles []volume.Handle) []*podView {
 	pods := slices.Clone(d.pending)
 	for _, node := range d.nodes {
@@ -290,9 +282,9 @@ func (d *decider) usersOf(handles []volume.Handle) []*podView {
 	})
 }
 
-// runsWell reports whether the containers of a pod run, and no volume of the driver is
+// runsHealthy reports whether the containers of a pod run, and no volume of the driver is
 // reported inaccessible to them, confirmed or not.
-func (d *decider) runsWell(p *podView) bool {
+func (d *decider) runsHealthy(p *podView) bool {
 	return p.pod.Status.Phase == v1.PodRunning && p.pod.DeletionTimestamp == nil &&
 		!slices.ContainsFunc(p.pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running == nil }) &&
 		!slices.ContainsFunc(p.uses, func(u use) bool {
@@ -322,8 +314,8 @@ func (d *decider) trialsUnderWay() (n int) {
 	return n
 }
 
-// try makes the move of a closure a trial, while the breaker is half-open.
-func (d *decider) try(c Closure) {
+// startTrial makes the move of a closure a trial, while the breaker is half-open.
+func (d *decider) startTrial(c Closure) {
 	if d.memory.Breaker.State() != BreakerHalfOpen || d.trialOf(c) >= 0 {
 		return
 	}
@@ -345,9 +337,8 @@ func (d *decider) failedTrials(key volume.Key) (n int) {
 	return n
 }
 
-// breakerLook is when the circuit breaker may change though nothing in the cluster
-// does; zero for never.
-func (d *decider) breakerLook() (at time.Time) {
+// breakerDeadline is when the circuit breaker may change without a change in the cluster, or zero.
+func (d *decider) breakerDeadline() (at time.Time) {
 	b := d.memory.Breaker
 	switch b.State() {
 	case BreakerOpen:
@@ -361,9 +352,9 @@ func (d *decider) breakerLook() (at time.Time) {
 		}
 	}
 	for _, t := range d.memory.Trials {
-		again := lookAgain
+		again := resyncPeriod
 		if !t.Over || !t.Runs.IsZero() {
-			again = trialAgain
+			again = trialPollInterval
 		}
 		at = earlier(at, d.now.Add(again))
 	}

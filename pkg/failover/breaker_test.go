@@ -11,16 +11,16 @@ import (
 
 func TestLimit(t *testing.T) {
 	for _, tc := range []struct {
-		share    string
-		carriers int
-		want     int
+		share string
+		nodes int
+		want  int
 	}{
 		{"20%", 0, 1}, {"20%", 1, 1}, {"20%", 2, 1}, {"20%", 3, 1}, {"20%", 9, 1}, {"20%", 10, 2}, {"20%", 14, 2},
 		{"90%", 2, 1}, {"90%", 3, 1}, {"90%", 4, 1}, {"90%", 5, 2}, {"50%", 10, 4}, {"99%", 100, 49},
 		{"100%", 3, -1}, {"1%", 10, 1}, {"3", 10, 3}, {"3", 6, 2}, {"100", 10, 4},
 	} {
-		if got := limit(intstr.Parse(tc.share), tc.carriers); got != tc.want {
-			t.Errorf("%s of %d nodes: %d may fail, want %d", tc.share, tc.carriers, got, tc.want)
+		if got := limit(intstr.Parse(tc.share), tc.nodes); got != tc.want {
+			t.Errorf("%s of %d nodes: %d may fail, want %d", tc.share, tc.nodes, got, tc.want)
 		}
 	}
 }

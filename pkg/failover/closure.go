@@ -12,18 +12,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// nodeView is one failing node: its pods, what they use, what is attached.
+// nodeView is a node with its pods and attachments.
 type nodeView struct {
 	name  string
 	node  *v1.Node
 	ready bool
 	// pods are those that have not finished, in order of their names.
 	pods []*podView
-	// users are the pods by the PV that they use, volumes of our driver only.
+	// users has the pods by PersistentVolume, for the driver's volumes only.
 	users map[string][]*podView
 	// attachments are by PV.
 	attachments map[string]*storagev1.VolumeAttachment
-	// departures are what the answers so far move off the node.
+	// departures are the moves off the node that earlier answers have planned.
 	departures []departure
 }
 
@@ -33,20 +33,20 @@ type podView struct {
 	uses []use
 }
 
-// use is a pod's volume that stands for a claim.
+// use is a pod's volume that refers to a claim.
 type use struct {
-	// volume is the pod's own name for it.
+	// volume is the name in the pod's spec.
 	volume string
 	claim  types.NamespacedName
-	// pv is nil where the claim or its PersistentVolume is not known, or the
-	// latter is another claim's.
+	// pv is nil if the claim or its PersistentVolume is missing, or the PersistentVolume is bound to
+	// another claim.
 	pv *v1.PersistentVolume
 	// ours is true for a volume of the driver. Only then is handle set.
 	ours   bool
 	handle volume.Handle
 }
 
-// closure is what moves together.
+// closure is the set of pods and volumes that must move together.
 type closure struct {
 	node    string
 	pods    []*podView
@@ -57,7 +57,7 @@ type closure struct {
 type member struct {
 	pv     *v1.PersistentVolume
 	handle volume.Handle
-	// attachment is nil where there is none.
+	// attachment may be nil.
 	attachment *storagev1.VolumeAttachment
 	users      []*podView
 }
@@ -128,25 +128,24 @@ func (d *decider) podView(pod *v1.Pod) *podView {
 	return p
 }
 
-// closure follows pods to volumes and volumes to pods up to the fix point.
-// PersistentVolumes that share a handle belong together: a fence takes the
-// handle from the pods of all of them. A network fence cuts off a failed node as
-// a whole, so that all it carries of the driver belongs together.
-func (d *decider) closure(view *nodeView, seeds []*v1.PersistentVolume) *closure {
+// closure follows volumes to pods and pods to volumes until nothing is added. It includes
+// PersistentVolumes with the same handle, because a fence affects them all. A network fence cuts off a
+// whole node, so on a failed node it includes every volume of the driver.
+func (d *decider) closure(view *nodeView, roots []*v1.PersistentVolume) *closure {
 	if d.s.Policy.Fence == FenceNetwork && !view.ready {
 		for _, p := range view.pods {
 			for _, u := range p.uses {
 				if u.ours {
-					seeds = append(seeds, u.pv)
+					roots = append(roots, u.pv)
 				}
 			}
 		}
 	}
-	return reach(view, seeds, func(u use) []*v1.PersistentVolume { return d.sharing(u.handle) })
+	return reach(view, roots, func(u use) []*v1.PersistentVolume { return d.volumesWithHandle(u.handle) })
 }
 
-// sharing lists the PersistentVolumes of a handle, in order of their names.
-func (d *decider) sharing(handle volume.Handle) []*v1.PersistentVolume {
+// volumesWithHandle lists the PersistentVolumes of a handle, in order of their names.
+func (d *decider) volumesWithHandle(handle volume.Handle) []*v1.PersistentVolume {
 	names := d.pvByHandle[handle]
 	pvs := make([]*v1.PersistentVolume, len(names))
 	for i, name := range names {
@@ -155,12 +154,12 @@ func (d *decider) sharing(handle volume.Handle) []*v1.PersistentVolume {
 	return pvs
 }
 
-// reach collects what hangs together with the seeds: a pod goes with the
-// volumes that follow yields for each one of the driver that it uses.
-func reach(view *nodeView, seeds []*v1.PersistentVolume, follow func(use) []*v1.PersistentVolume) *closure {
+// reach collects the pods and volumes that are reachable from roots. follow returns the volumes to
+// visit for each of the driver's volumes in a pod.
+func reach(view *nodeView, roots []*v1.PersistentVolume, follow func(use) []*v1.PersistentVolume) *closure {
 	c := &closure{node: view.name}
 	volumes, pods := map[string]bool{}, map[types.UID]bool{}
-	for queue := slices.Clone(seeds); len(queue) > 0; queue = queue[1:] {
+	for queue := slices.Clone(roots); len(queue) > 0; queue = queue[1:] {
 		pv := queue[0]
 		if volumes[pv.Name] {
 			continue
@@ -216,7 +215,7 @@ func handleOf(pv *v1.PersistentVolume, driver string) (volume.Handle, bool) {
 	return volume.Handle(source.VolumeHandle), true
 }
 
-// ready reports whether there is a node of that name that responds.
+// ready reports whether the node exists and responds.
 func (d *decider) ready(name string) bool {
 	node := d.s.Nodes[name]
 	return node != nil && kube.NodeReady(node) && !d.down[name]

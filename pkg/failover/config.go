@@ -14,15 +14,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Verdicts is what is believed of the driver's volumes.
+// Verdicts provides the health of the driver's volumes.
 type Verdicts interface {
 	// Verdicts returns a copy that the caller may keep.
 	Verdicts() []volume.Verdict
-	// Changed delivers after something has changed since the last look.
+	// Changed signals that the verdicts have changed.
 	Changed() <-chan struct{}
 }
 
-// Config is what New needs.
+// Config configures a Controller.
 type Config struct {
 	Policy
 	Verdicts Verdicts
@@ -37,7 +37,7 @@ type Config struct {
 	Recorder record.EventRecorder
 	// Registry may be nil: no metrics.
 	Registry metrics.KubeRegistry
-	// Clock may be nil: the real one.
+	// Clock defaults to the real clock.
 	Clock clock.Clock
 }
 
@@ -55,7 +55,7 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// Mode says how far decisions go.
+// Mode selects whether decisions are made and acted on.
 type Mode string
 
 const (
@@ -67,14 +67,14 @@ const (
 	ModeEnforce Mode = "enforce"
 )
 
-// Fence says what revokes a node's access to a volume.
+// Fence is the way in which a node's access to a volume is revoked.
 type Fence string
 
 const (
-	// FenceNone: nothing does, so pods can only be asked to go.
+	// FenceNone: access cannot be revoked, so pods can only be evicted.
 	FenceNone Fence = "none"
-	// FenceUnpublish: the operator declares that the driver's
-	// ControllerUnpublishVolume does (CSI itself does not promise it).
+	// FenceUnpublish: the operator declares that the driver's ControllerUnpublishVolume revokes access.
+	// CSI does not guarantee it.
 	FenceUnpublish Fence = "unpublish"
 	// FenceNetwork: a NetworkFence cuts off the whole node, so that a failed
 	// node's closure is every pod there that uses the driver.
@@ -93,14 +93,13 @@ type Backoff struct {
 	Max time.Duration
 }
 
-// Policy is what the operator has asked for. All of it is data for Decide.
+// Policy has the operator's settings for Decide.
 type Policy struct {
 	// DriverName is the CSI driver's name.
 	DriverName string
 	Mode       Mode
 	Fence      Fence
-	// FenceProblem is why the fence that the operator declared cannot be used, and what to
-	// do; Fence is none then.
+	// FenceProblem explains why the configured fence is unusable, and what to do. Fence is then FenceNone.
 	FenceProblem string
 	// MaxFailingNodes is how many nodes may fail before the circuit breaker opens,
 	// and how many may be held: a percentage of the nodes with the driver, or a
@@ -110,10 +109,9 @@ type Policy struct {
 	// StormCooldown is the pause of the open circuit breaker before one pod is moved
 	// as a trial. A failed trial doubles it.
 	StormCooldown time.Duration
-	// StormWindow is how long an unconfirmed verdict on a further node counts as
-	// a sign of a mass failure. It must not be shorter than a failure takes to be
-	// confirmed, and it ends, since a stored status of a kubelet that died is
-	// never confirmed and must not hold up the others for ever.
+	// StormWindow is how long an unconfirmed verdict on another node counts as a sign of a mass failure.
+	// It must cover the time needed to confirm a failure. It is finite because the stale status of a dead
+	// kubelet is never confirmed.
 	StormWindow time.Duration
 	// HoldOff is how long nothing moves after Run starts, which is after every
 	// start of the process and every change of leader.
@@ -156,7 +154,7 @@ func (p Policy) Validate() error {
 	default:
 		errs = append(errs, fmt.Errorf("--fence=%s: must be none, unpublish or network", p.Fence))
 	}
-	if err := validShare(p.MaxFailingNodes); err != nil {
+	if err := validateNodeLimit(p.MaxFailingNodes); err != nil {
 		errs = append(errs, err)
 	}
 	if p.MovesPerMinute < 1 {
@@ -185,8 +183,7 @@ func (p Policy) Validate() error {
 	return errors.Join(errs...)
 }
 
-// validShare checks a limit of nodes.
-func validShare(share intstr.IntOrString) error {
+func validateNodeLimit(share intstr.IntOrString) error {
 	value, err := intstr.GetScaledValueFromIntOrPercent(&share, 100, false)
 	switch {
 	case err != nil:

@@ -21,28 +21,27 @@ import (
 )
 
 const (
-	// settle is how long informer events are collected before the next look.
-	settle = 50 * time.Millisecond
-	// sendAgain is when a name goes out once more that is still to be moved, in
-	// case its receiver gave up on it.
-	sendAgain = time.Minute
+	// debounce is how long informer events are collected before the next decision.
+	debounce = 50 * time.Millisecond
+	// resendAfter is when the name of an unfinished move is sent again, in case the receiver dropped it.
+	resendAfter = time.Minute
 )
 
 // Controller decides again whenever something relevant changes.
 type Controller struct {
-	cfg       Config
-	gatherer  *gatherer
-	announcer *announcer
-	metrics   *failoverMetrics
-	pokes     *pokes
-	started   time.Time
-	memory    Memory
+	cfg      Config
+	caches   *caches
+	reporter *reporter
+	metrics  *failoverMetrics
+	trigger  *trigger
+	started  time.Time
+	memory   Memory
 	// sent is when a PersistentVolume's name was sent last.
 	sent map[string]time.Time
 	// logged has the action and reason that were last logged and counted, by node and handle.
 	logged events.Dedup[string, string]
 
-	// mu guards what others ask for.
+	// mu guards the published decision.
 	mu      sync.Mutex
 	running bool
 	last    Decision
@@ -50,8 +49,8 @@ type Controller struct {
 	moves map[string][]Closure
 }
 
-// New validates the configuration and takes the informers; the caller starts
-// them. It registers handlers and metrics, and starts nothing.
+// New validates the configuration and registers indexes, event handlers and metrics. The caller starts
+// the informers.
 func New(cfg Config) (*Controller, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("configuring failover: %w", err)
@@ -59,22 +58,21 @@ func New(cfg Config) (*Controller, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}
-	c := &Controller{cfg: cfg, announcer: newAnnouncer(cfg.Recorder)}
+	c := &Controller{cfg: cfg, reporter: newReporter(cfg.Recorder)}
 	var err error
 	if c.metrics, err = newMetrics(cfg.Registry); err != nil {
 		return nil, err
 	}
-	if c.gatherer, err = newGatherer(cfg.DriverName, cfg.Informers); err != nil {
+	if c.caches, err = newCaches(cfg.DriverName, cfg.Informers); err != nil {
 		return nil, err
 	}
-	if c.pokes, err = newPokes(cfg.Informers); err != nil {
+	if c.trigger, err = newTrigger(cfg.Informers); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// Run decides until ctx ends, and returns once its goroutines have. The
-// hold-off starts with it.
+// Run makes decisions until ctx ends. The hold-off starts when Run is called.
 func (c *Controller) Run(ctx context.Context) error {
 	logger := klog.FromContext(ctx).WithName("failover")
 	ctx = klog.NewContext(ctx, logger)
@@ -84,18 +82,18 @@ func (c *Controller) Run(ctx context.Context) error {
 		return nil
 	}
 	c.started = c.cfg.Clock.Now()
-	if !cache.WaitForCacheSync(ctx.Done(), c.pokes.synced...) {
+	if !cache.WaitForCacheSync(ctx.Done(), c.trigger.synced...) {
 		return nil
 	}
 	logger.Info("Started", "mode", c.cfg.Mode, "fence", c.cfg.Fence, "holdOff", c.cfg.HoldOff)
-	c.keep(true, Decision{})
-	defer c.keep(false, Decision{})
+	c.publish(true, Decision{})
+	defer c.publish(false, Decision{})
 	c.loop(ctx)
 	return nil
 }
 
-// loop looks at once when a verdict changes, and shortly after an object did. In
-// between it sends what is to be moved, which a slow receiver does not hold up.
+// loop reconciles immediately when a verdict changes, and after debounce when an object changes. In
+// between it sends the names to move, without blocking on a slow receiver.
 func (c *Controller) loop(ctx context.Context) {
 	timer := c.cfg.Clock.NewTimer(0)
 	defer timer.Stop()
@@ -115,37 +113,36 @@ func (c *Controller) loop(ctx context.Context) {
 			continue
 		case <-c.cfg.Verdicts.Changed():
 		case <-timer.C():
-		case <-c.pokes.c:
-			soon := c.cfg.Clock.Now().Add(settle)
+		case <-c.trigger.c:
+			soon := c.cfg.Clock.Now().Add(debounce)
 			if due.IsZero() || soon.Before(due) {
 				due = soon
-				timer.Reset(settle)
+				timer.Reset(debounce)
 			}
 			continue
 		}
 		due, unsent = c.reconcile(ctx, unsent)
 		timer.Stop()
 		if !due.IsZero() {
-			timer.Reset(max(due.Sub(c.cfg.Clock.Now()), settle))
+			timer.Reset(max(due.Sub(c.cfg.Clock.Now()), debounce))
 		}
 	}
 }
 
-// reconcile decides once and reports the outcome. It returns when to decide again, and
-// the names that are to be sent then, of which unsent were to be sent before. Where it
-// fails, nothing is to be moved but what has begun.
+// reconcile makes one decision and reports it. It returns when to decide again, and the names to send
+// in place of unsent. After a panic all targets are withdrawn.
 func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.Time, names []string) {
 	err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
 		now := c.cfg.Clock.Now()
-		d := Decide(c.gatherer.gather(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory), now)
+		d := Decide(c.caches.snapshot(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory), now)
 		c.memory = d.Memory
-		c.metrics.seen(d, c.cfg.Clock.Since(now))
+		c.metrics.observe(d, c.cfg.Clock.Since(now))
 		before := c.moves
-		c.keep(true, d)
-		c.pokes.watch(d)
-		c.tell(ctx, d)
-		c.announcer.announce(c.cfg.Mode, d, now)
-		c.announcer.breaker(c.cfg.DriverName, c.gatherer.driverUID(), d.Brake)
+		c.publish(true, d)
+		c.trigger.watch(d)
+		c.logAnswers(ctx, d)
+		c.reporter.reportAnswers(c.cfg.Mode, d, now)
+		c.reporter.reportBreaker(c.cfg.DriverName, c.caches.driverUID(), d.Brake)
 		due, names = d.Look, c.toSend(d, unsent, before, now)
 		if again := now.Add(events.RepeatAfter); len(d.Answers) > 0 && (due.IsZero() || again.Before(due)) {
 			due = again
@@ -156,12 +153,12 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		return due, names
 	}
 	klog.FromContext(ctx).Error(err, "Failed to decide, looking again later")
-	c.keep(true, Decision{})
-	return c.cfg.Clock.Now().Add(lookAgain), nil
+	c.publish(true, Decision{})
+	return c.cfg.Clock.Now().Add(resyncPeriod), nil
 }
 
-// keep makes d the answer to questions from now on.
-func (c *Controller) keep(running bool, d Decision) {
+// publish makes d the decision that Targets, Decisions and Explain return.
+func (c *Controller) publish(running bool, d Decision) {
 	moves := map[string][]Closure{}
 	for _, a := range d.Answers {
 		if a.Action == ActionMove && c.cfg.Mode == ModeEnforce {
@@ -173,9 +170,8 @@ func (c *Controller) keep(running bool, d Decision) {
 	c.running, c.last, c.moves = running, d, moves
 }
 
-// toSend lists the names of what is to be moved and was not sent yet, or long ago, in
-// case its receiver gave up on it. One name speaks for a closure; it is sent anew when
-// more belongs to that than before.
+// toSend lists one name for each closure to move that is new, has grown, is still unsent, or was last
+// sent resendAfter ago.
 func (c *Controller) toSend(d Decision, unsent []string, before map[string][]Closure, now time.Time) (names []string) {
 	sent := map[string]time.Time{}
 	for _, a := range d.Answers {
@@ -185,7 +181,7 @@ func (c *Controller) toSend(d Decision, unsent []string, before map[string][]Clo
 	}
 	for _, pv := range slices.Sorted(maps.Keys(sent)) {
 		more := !uidsOf(before[pv]).IsSuperset(uidsOf(c.moves[pv]))
-		if more || now.Sub(sent[pv]) >= sendAgain || slices.Contains(unsent, pv) {
+		if more || now.Sub(sent[pv]) >= resendAfter || slices.Contains(unsent, pv) {
 			names = append(names, pv)
 			sent[pv] = now
 		}
@@ -194,7 +190,7 @@ func (c *Controller) toSend(d Decision, unsent []string, before map[string][]Clo
 	return names
 }
 
-// uidsOf are the UIDs of all that is to be moved, pods and VolumeAttachments.
+// uidsOf returns the UIDs of the closures' pods and VolumeAttachments.
 func uidsOf(closures []Closure) sets.Set[types.UID] {
 	uids := sets.New[types.UID]()
 	for _, c := range closures {
@@ -208,8 +204,8 @@ func uidsOf(closures []Closure) sets.Set[types.UID] {
 	return uids
 }
 
-// tell logs and counts every answer once until it changes.
-func (c *Controller) tell(ctx context.Context, d Decision) {
+// logAnswers logs and counts every answer once until it changes.
+func (c *Controller) logAnswers(ctx context.Context, d Decision) {
 	logger := klog.FromContext(ctx)
 	current := map[string]bool{}
 	for _, a := range d.Answers {
@@ -232,11 +228,9 @@ func (c *Controller) tell(ctx context.Context, d Decision) {
 	})
 }
 
-// Targets returns the closure of a volume that is to be moved, one target per
-// VolumeAttachment; a volume that fails from several nodes has one closure on each, and
-// its targets name their nodes. It returns false where the volume is not (any more) to
-// be moved: the verdict has recovered, the closure has come under a veto, too many nodes
-// fail.
+// Targets returns the closure of a volume that should move, with one target for each VolumeAttachment.
+// A volume that fails on several nodes has a closure on each. The result is false if the volume should
+// not move, for example after a recovery, a veto or a mass failure.
 func (c *Controller) Targets(pv string) ([]volume.Target, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -247,8 +241,7 @@ func (c *Controller) Targets(pv string) ([]volume.Target, bool) {
 	return targets, len(targets) > 0
 }
 
-// TargetsOf is Targets for many volumes. What is not to be moved is missing from the
-// answer.
+// TargetsOf is Targets for many volumes. It omits those that should not move.
 func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
 	all := map[string][]volume.Target{}
 	for _, pv := range pvs {
@@ -259,9 +252,8 @@ func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
 	return all
 }
 
-// Cleared reports whether the node may have the volume again though it is still
-// suspected: the volume failed from many nodes at once, and a pod that was moved off this
-// one runs with it elsewhere.
+// Cleared reports whether the node may use the volume again despite a suspect verdict. That is so
+// after a mass failure, once a trial has moved the volume off this node successfully.
 func (c *Controller) Cleared(handle volume.Handle, node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -269,10 +261,9 @@ func (c *Controller) Cleared(handle volume.Handle, node string) bool {
 	return ok
 }
 
-// errNotRunning is why there is no answer outside Run.
 var errNotRunning = errors.New("failover is not running")
 
-// Decisions returns the last decision, for people.
+// Decisions returns the last decision, for display.
 func (c *Controller) Decisions() Decision {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -181,7 +181,7 @@ func TestMoveIsFedWithinMilliseconds(t *testing.T) {
 			t.Errorf("events %q", events)
 		}
 		// It goes out again only in case its receiver has given up.
-		if pv := r.received(sendAgain - time.Second); pv != "" {
+		if pv := r.received(resendAfter - time.Second); pv != "" {
 			t.Errorf("received %q again", pv)
 		}
 		if pv := r.received(time.Minute); pv != "data" {
@@ -335,7 +335,7 @@ ha_sidecar_failover_breaker_open 1
 		r.wantEvents("CSIDriver/"+testDriver+" Normal FailoverBreakerHalfOpen",
 			"Pod/b-0 Warning FailoverDelayed: BreakerHalfOpen", "Pod/c-0 Warning FailoverDelayed: BreakerHalfOpen")
 		r.health.set()
-		if pv := r.received(trialRuns + 2*time.Second); pv != "" {
+		if pv := r.received(trialMinRunTime + 2*time.Second); pv != "" {
 			t.Fatalf("received %q after the recovery", pv)
 		}
 		r.wantEvents("CSIDriver/" + testDriver + " Normal FailoverBreakerClosed")
@@ -364,10 +364,10 @@ func (r *rig) wantEvents(want ...string) {
 func TestFoundD5_OtherWaitsHaveAnEventToo(t *testing.T) {
 	run(t, cluster("remove attached data n1"), func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
-		time.Sleep(waitPatience - time.Second)
+		time.Sleep(waitEventDelay - time.Second)
 		synctest.Wait()
 		r.wantEvents()
-		time.Sleep(lookAgain + time.Second)
+		time.Sleep(resyncPeriod + time.Second)
 		synctest.Wait()
 		r.wantEvents("Pod/db-0 Warning FailoverDelayed: AttachmentMissing")
 	})
@@ -499,13 +499,13 @@ func TestRefusalIsToldAgain(t *testing.T) {
 			r.settle()
 		}
 		r.events.take()
-		for _, calm := range []time.Duration{announcementKept / 2, announcementKept + time.Minute} {
+		for _, calm := range []time.Duration{eventStateTTL / 2, eventStateTTL + time.Minute} {
 			r.health.set()
 			r.settle()
 			time.Sleep(calm)
 			r.health.set(fails("data", "n1"))
 			r.settle()
-			if told := len(r.events.take()) == 1; told != (calm > announcementKept) {
+			if told := len(r.events.take()) == 1; told != (calm > eventStateTTL) {
 				t.Errorf("after %v without failure: told %v", calm, told)
 			}
 		}

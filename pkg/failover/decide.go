@@ -17,12 +17,10 @@ import (
 )
 
 const (
-	// lookAgain bounds how long an answer stands without a second look, in case
-	// a change was missed.
-	lookAgain = 30 * time.Second
-	// grantKept is how long a granted move is remembered after no decision has
-	// concerned it any more.
-	grantKept = 10 * time.Minute
+	// resyncPeriod is the longest time for which an answer stands, in case a change was missed.
+	resyncPeriod = 30 * time.Second
+	// grantTTL is how long a grant is kept after the last decision that involved it.
+	grantTTL = 10 * time.Minute
 	// stopSlack is how long after its grace period a pod on a Ready node may
 	// still be terminating before its kubelet counts as stuck. (Deletion
 	// timestamps are of the API server's clock.)
@@ -30,8 +28,8 @@ const (
 	// idleGrace is how long Kubernetes may take to detach a failing volume that
 	// no pod uses any more.
 	idleGrace = 30 * time.Second
-	// flushGrace is the same for a volume that may not be failing. It is how long
-	// kube-controller-manager waits for an unmount before it detaches by force.
+	// flushGrace replaces idleGrace if the failure is unconfirmed. kube-controller-manager waits as long
+	// for an unmount before it detaches by force.
 	flushGrace = 6 * time.Minute
 )
 
@@ -40,13 +38,12 @@ type decider struct {
 	s      Snapshot
 	now    time.Time
 	memory Memory
-	brake  Brake
+	status Brake
 	// unconfirmed are the nodes that may soon count as failing as well.
 	unconfirmed []string
 	// holds are the nodes that are held, or about to be.
 	holds map[string]bool
-	// pending are the pods that have no node, but for those that were deleted: they get
-	// none any more.
+	// pending are the unscheduled pods that are not being deleted.
 	pending []*podView
 
 	// nodes are the names of all nodes, in order.
@@ -54,13 +51,13 @@ type decider struct {
 	verdicts   map[volume.Key]volume.Verdict
 	views      map[string]*nodeView
 	pvByHandle map[volume.Handle][]string
-	led        map[string]bool
+	hasLead    map[string]bool
 	// down are nodes that do not respond, which their Ready condition may not show yet.
 	down map[string]bool
 }
 
-// Decide answers for every unwell volume of the snapshot. It is pure: the same
-// snapshot and time give the same decision, and the snapshot is not changed.
+// Decide returns an answer for every unhealthy volume. It is pure: the same snapshot and time give the
+// same decision, and the snapshot is not modified.
 func Decide(s Snapshot, now time.Time) Decision {
 	d := &decider{
 		s: s, now: now,
@@ -69,7 +66,7 @@ func Decide(s Snapshot, now time.Time) Decision {
 		verdicts:   map[volume.Key]volume.Verdict{},
 		views:      map[string]*nodeView{},
 		pvByHandle: map[volume.Handle][]string{},
-		led:        map[string]bool{},
+		hasLead:    map[string]bool{},
 		down:       map[string]bool{},
 	}
 	d.memory.Spent = slices.DeleteFunc(d.memory.Spent, func(s Spending) bool { return now.Sub(s.At) >= rateWindow })
@@ -98,28 +95,28 @@ func Decide(s Snapshot, now time.Time) Decision {
 		}
 	}
 	slices.SortFunc(d.pending, func(a, b *podView) int { return cmp.Compare(podName(a.pod), podName(b.pod)) })
-	d.countNodes()
+	d.updateBreaker()
 	d.countHolds()
 	decision := Decision{}
 	for _, v := range d.inOrder() {
 		if answer, ok := d.answer(v); ok {
 			if !answer.Look.IsZero() && !answer.Look.After(now) {
-				// A time that has passed without effect must not be waited for.
-				answer.Look = now.Add(lookAgain)
+				// Requeueing for a time in the past would be a hot loop.
+				answer.Look = now.Add(resyncPeriod)
 			}
 			decision.Answers = append(decision.Answers, answer)
 			decision.Look = earlier(decision.Look, answer.Look)
 		}
 	}
-	decision.Look = earlier(decision.Look, d.breakerLook())
-	d.forget()
-	d.brake.Breaker, d.brake.State = d.memory.Breaker, d.memory.Breaker.State()
-	decision.Brake, decision.Memory = d.brake, d.memory
+	decision.Look = earlier(decision.Look, d.breakerDeadline())
+	d.pruneMemory()
+	d.status.Breaker, d.status.State = d.memory.Breaker, d.memory.Breaker.State()
+	decision.Brake, decision.Memory = d.status, d.memory
 	return decision
 }
 
-// inOrder lists the verdicts, those confirmed first in front, so that the
-// limits let the longest failing go first; but last what was tried without success.
+// inOrder sorts the verdicts so that the limits admit the oldest failures first, and volumes with
+// failed trials last.
 func (d *decider) inOrder() []volume.Verdict {
 	return slices.SortedFunc(maps.Values(d.verdicts), func(a, b volume.Verdict) int {
 		return cmp.Or(
@@ -131,8 +128,7 @@ func (d *decider) inOrder() []volume.Verdict {
 	})
 }
 
-// answer sorts out what a move does not help against (R9), and passes on the
-// rest.
+// answer handles the verdicts for which a move does not help, and calls checkMove for the rest.
 func (d *decider) answer(v volume.Verdict) (Answer, bool) {
 	a := Answer{Key: v.Key, Action: ActionMove}
 	left := v.Suspect() && d.leftAttached(v.Key)
@@ -148,59 +144,56 @@ func (d *decider) answer(v volume.Verdict) (Answer, bool) {
 		return Answer{}, false
 	case v.Key.Everywhere():
 		a.add(ActionReport, CodeEverywhere, time.Time{}, "the volume may be inaccessible from every node"+detail(v)+"; a move cannot help, look at the storage itself")
-	case v.Suspect() && !left && !d.begun(v.Key):
-		a.add(ActionReport, CodeSuspect, v.SuspectUntil, "nobody observes the volume on node "+v.Key.Node+" any more, since it was detached or the pod that it failed is gone; the node is not trusted with it until "+stamp(v.SuspectUntil))
+	case v.Suspect() && !left && !d.moveStarted(v.Key):
+		a.add(ActionReport, CodeSuspect, v.SuspectUntil, "nobody observes the volume on node "+v.Key.Node+" any more, since it was detached or the pod that it failed is gone; the node is not trusted with it until "+formatTime(v.SuspectUntil))
 	case !v.Confirmed && !left:
-		a.add(ActionWait, CodeUnconfirmed, d.now.Add(lookAgain), "inaccessible from node "+v.Key.Node+detail(v)+", which is not confirmed yet")
+		a.add(ActionWait, CodeUnconfirmed, d.now.Add(resyncPeriod), "inaccessible from node "+v.Key.Node+detail(v)+", which is not confirmed yet")
 	case d.s.Policy.Mode == ModeOff:
 		a.add(ActionReport, CodeModeOff, time.Time{}, "failover is switched off; --failover-mode=observe shows what it would do")
 	default:
-		d.candidate(&a, v)
+		d.checkMove(&a, v)
 	}
 	return a, true
 }
 
-// begun reports whether a move of the volume off the node is under way. It may
-// outlive the pod that the volume failed, and is not broken off for that; but for
-// a pod that has come since, that one's word is no evidence.
-func (d *decider) begun(key volume.Key) bool {
-	c := d.closure(d.view(key.Node), d.sharing(key.Handle))
+// moveStarted reports whether the volume is already being moved off the node. A move continues after
+// the pod that reported the failure is gone, but that report is no evidence against a newer pod.
+func (d *decider) moveStarted(key volume.Key) bool {
+	c := d.closure(d.view(key.Node), d.volumesWithHandle(key.Handle))
 	_, granted := d.ungranted(c)
 	return len(c.volumes) > 0 && granted
 }
 
-// leftAttached reports whether the volume is still attached to the node that it fails
-// on, and no pod there uses it: it was deleted before the node had unmounted the volume.
-// That it cannot is as good as a report.
+// leftAttached reports whether the volume is still attached to the node although its pods are gone. A
+// node that cannot unmount the volume is evidence of the failure.
 func (d *decider) leftAttached(key volume.Key) bool {
-	c := d.closure(d.view(key.Node), d.sharing(key.Handle))
+	c := d.closure(d.view(key.Node), d.volumesWithHandle(key.Handle))
 	return len(c.pods) == 0 && slices.ContainsFunc(c.volumes, func(m *member) bool { return m.attachment != nil })
 }
 
-// candidate weighs a confirmed verdict on one node: what must be known, what
-// the closure says, and the brakes last, so that nothing is spent on a move
-// that cannot be.
-func (d *decider) candidate(a *Answer, v volume.Verdict) {
-	confirmed := "confirmed " + stamp(v.ConfirmedAt)
+// checkMove applies the rules to a confirmed failure on one node. The limits come last, so that a
+// refused move does not count against them.
+func (d *decider) checkMove(a *Answer, v volume.Verdict) {
+	confirmed := "confirmed " + formatTime(v.ConfirmedAt)
 	if !v.Confirmed {
 		confirmed = "its pod was deleted before this was confirmed"
 	}
 	a.add(ActionMove, CodeConfirmedInaccessible, time.Time{},
-		fmt.Sprintf("inaccessible from node %s since %s%s, %s", v.Key.Node, stamp(v.Since), detail(v), confirmed))
-	a.Look = d.now.Add(lookAgain)
+		fmt.Sprintf("inaccessible from node %s since %s%s, %s", v.Key.Node, formatTime(v.Since), detail(v), confirmed))
+	a.Look = d.now.Add(resyncPeriod)
 	view := d.view(v.Key.Node)
-	seeds := d.find(a, view)
-	if len(seeds) == 0 {
+	roots := d.find(a, view)
+	if len(roots) == 0 {
 		return
 	}
-	c := d.closure(view, seeds)
+	c := d.closure(view, roots)
 	a.Closure = c.refs()
 	id := c.node
 	for _, m := range c.volumes {
 		id += "/" + m.pv.Name
 	}
-	a.Lead, d.led[id] = !d.led[id], true
-	if view.attachments[seeds[0].Name] == nil && len(c.pods) == 0 {
+	a.Lead, d.hasLead[id] = !d.hasLead[id], true
+	if view.attachments[roots[0].Name] == nil && len(c.pods) == 0 {
 		a.add(ActionReport, CodeNotAttached, time.Time{}, "the volume is not attached to node "+c.node+" and no pod there uses it; nothing to move")
 		return
 	}
@@ -217,29 +210,29 @@ func (d *decider) candidate(a *Answer, v volume.Verdict) {
 	}
 }
 
-// find looks up what everything else hangs on: the volumes of the handle. It
-// returns none where the answer is given without them.
+// find returns the PersistentVolumes of the failing handle. It returns none if the snapshot lacks an
+// object that the rules need.
 func (d *decider) find(a *Answer, view *nodeView) []*v1.PersistentVolume {
-	seeds := d.sharing(a.Key.Handle)
+	roots := d.volumesWithHandle(a.Key.Handle)
 	switch {
 	case !d.s.Synced:
 		a.add(ActionWait, CodeNotSynced, time.Time{}, "the caches are not filled yet")
 		return nil
 	case view.node == nil && d.down[view.name] && d.s.Policy.Fence == FenceUnpublish:
-		// It was deleted while it was down, and is not awaited any more. A network fence
-		// would need its addresses.
+		// The Node was deleted while it was down, so do not wait for it. A network fence would need its
+		// addresses.
 		view.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: view.name}}
 	case view.node == nil:
 		a.add(ActionWait, CodeNodeMissing, time.Time{}, "there is no Node "+view.name)
 		return nil
-	case len(seeds) == 0:
+	case len(roots) == 0:
 		a.add(ActionWait, CodeVolumeMissing, time.Time{}, "no PersistentVolume has the handle "+string(a.Key.Handle))
 		return nil
 	}
-	return seeds
+	return roots
 }
 
-// checkDriver asks for a driver whose volumes are attached (R5).
+// checkDriver requires a driver that uses attachments and is not paused.
 func (d *decider) checkDriver(a *Answer) {
 	driver := d.s.CSIDriver
 	if driver == nil {
@@ -254,8 +247,8 @@ func (d *decider) checkDriver(a *Answer) {
 	}
 }
 
-// checkNode waits for a node that is down and was cordoned: it is expected back. What
-// is reported about the volume itself is no matter of the node.
+// checkNode refuses a paused node, and waits for a node that is down and cordoned, which suggests
+// maintenance. A failure of the volume itself does not wait.
 func (d *decider) checkNode(a *Answer, v volume.Verdict, view *nodeView) {
 	if reason, ok := view.node.Annotations[volume.AnnotationPaused]; ok {
 		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover off node %s is paused (%s); remove annotation %s from the Node to go on", view.name, reason, volume.AnnotationPaused))
@@ -265,8 +258,7 @@ func (d *decider) checkNode(a *Answer, v volume.Verdict, view *nodeView) {
 	}
 }
 
-// checkFence asks whether the node can be kept from writing (R1): with a fence
-// always; without one only a Ready node's kubelet can be asked.
+// checkFence requires a way to stop the node's writes: a fence, or the kubelet of a Ready node.
 func (d *decider) checkFence(a *Answer, c *closure, view *nodeView) {
 	canFence := d.canFence(view)
 	switch taint := kube.PoweredOff(view.node); {
@@ -283,8 +275,8 @@ func (d *decider) checkFence(a *Answer, c *closure, view *nodeView) {
 	}
 }
 
-// checkClusters asks whether it is known of each volume which storage cluster has to refuse
-// the node: a fence of another one would protect nothing.
+// checkClusters requires each volume's storage cluster to be known. Fencing another cluster would
+// protect nothing.
 func (d *decider) checkClusters(a *Answer, c *closure, view *nodeView) {
 	for _, m := range c.volumes {
 		if _, err := volume.NetworkFenceOf(view.node, kube.CSISource(m.pv)); err != nil {
@@ -293,10 +285,9 @@ func (d *decider) checkClusters(a *Answer, c *closure, view *nodeView) {
 	}
 }
 
-// checkIdle gives Kubernetes time to detach a volume whose pod is gone: that is
-// the usual way. If it hangs, the node cannot unmount the volume, and the attachment
-// keeps the next pod from starting: then the volume is fenced, Ready or not. Where the
-// failure was not confirmed, the node may still be writing out what it has cached.
+// checkIdle gives Kubernetes time to detach a volume whose pod is gone. If the node cannot unmount the
+// volume, the attachment blocks the next pod, so the volume is fenced even on a Ready node. An
+// unconfirmed failure gets more time, because the node may still be flushing its cache.
 func (d *decider) checkIdle(a *Answer, c *closure, canFence bool) {
 	since := d.now
 	for _, m := range c.volumes {
@@ -314,15 +305,15 @@ func (d *decider) checkIdle(a *Answer, c *closure, canFence bool) {
 	}
 	switch until := since.Add(grace); {
 	case !d.now.Before(until) && !canFence:
-		a.add(ActionReport, CodeNotDetached, time.Time{}, "no pod on node "+c.node+" has used the volume since "+stamp(since)+", but the node has not unmounted it, so Kubernetes attaches it to no other node; reboot the node, or set --fence")
+		a.add(ActionReport, CodeNotDetached, time.Time{}, "no pod on node "+c.node+" has used the volume since "+formatTime(since)+", but the node has not unmounted it, so Kubernetes attaches it to no other node; reboot the node, or set --fence")
 	case !canFence:
 		a.add(ActionReport, CodeNoUser, until, "no pod on node "+c.node+" uses the volume, and without a fence there is no pod to evict")
 	case d.now.Before(until):
-		a.add(ActionWait, CodeDetaching, until, "no pod on node "+c.node+" uses the volume any more; Kubernetes has until "+stamp(until)+" to detach it")
+		a.add(ActionWait, CodeDetaching, until, "no pod on node "+c.node+" uses the volume any more; Kubernetes has until "+formatTime(until)+" to detach it")
 	}
 }
 
-// canFence reports whether something acknowledged can revoke the node's access.
+// canFence reports whether the node's access can be revoked.
 func (d *decider) canFence(view *nodeView) bool {
 	switch d.s.Policy.Fence {
 	case FenceUnpublish:
@@ -334,10 +325,10 @@ func (d *decider) canFence(view *nodeView) bool {
 	}
 }
 
-// forget drops what has been out of use for long enough.
-func (d *decider) forget() {
+// pruneMemory drops expired grants and workload histories.
+func (d *decider) pruneMemory() {
 	m := &d.memory
-	maps.DeleteFunc(m.Grants, func(_ types.UID, g Grant) bool { return d.now.Sub(g.Seen) > grantKept })
+	maps.DeleteFunc(m.Grants, func(_ types.UID, g Grant) bool { return d.now.Sub(g.Seen) > grantTTL })
 	for uid, g := range m.Grants {
 		if g.Gone.IsZero() && !g.Seen.Equal(d.now) {
 			g.Moving = false
@@ -349,8 +340,8 @@ func (d *decider) forget() {
 	})
 }
 
-// worse orders two verdicts on one key: the worst state wins, of equal ones
-// the unconfirmed, so that doubt is never lost.
+// worse orders two verdicts with the same key. The more severe state wins; on a tie the unconfirmed
+// verdict does, so that uncertainty is kept.
 func worse(a, b volume.Verdict) bool {
 	if a.State != b.State {
 		return a.State.Severity() > b.State.Severity()

@@ -10,46 +10,44 @@ import (
 
 // Decision is the answer to one Snapshot.
 type Decision struct {
-	// Answers are one per unwell (volume, node), those confirmed first in
-	// front.
+	// Answers has one entry for each unhealthy volume and node, the earliest confirmed first.
 	Answers []Answer `json:"answers"`
 	Brake   Brake    `json:"brake"`
-	// Look is when to decide again though nothing has changed; zero for never.
+	// Look is when to decide again even if nothing changes; zero for never.
 	Look time.Time `json:"look,omitzero"`
 	// Memory goes into the next Snapshot.
 	Memory Memory `json:"-"`
 }
 
-// Brake is what the circuit breaker saw.
+// Brake is the status of the circuit breaker.
 type Brake struct {
 	Breaker
 	State BreakerState `json:"state"`
-	// Failing are the nodes that count, by name.
+	// Failing has the names of the failing nodes.
 	Failing []string `json:"failing,omitempty"`
-	// Carriers is how many nodes carry the driver.
+	// Carriers is the number of nodes with the driver.
 	Carriers int `json:"carriers"`
 	// Limit is how many may fail; -1 when the breaker is switched off.
 	Limit int `json:"limit"`
 }
 
-// Answer is what is to be done about one volume on one node.
+// Answer is the decision about one volume on one node.
 type Answer struct {
 	Key volume.Key `json:"key"`
-	// PV is empty where no single PersistentVolume has the handle.
+	// PV is empty unless exactly one PersistentVolume has the handle.
 	PV     string `json:"pv,omitempty"`
 	Action Action `json:"action"`
 	// Reasons are the arguments for and against, in the order of the rules.
 	Reasons []Reason `json:"reasons"`
-	// Closure is what a move would concern.
+	// Closure has the objects that a move would affect.
 	Closure Closure `json:"closure"`
-	// Lead is true for the answer that speaks for its closure: several volumes
-	// of one closure may fail at once.
+	// Lead is true for the first answer about a closure. Several of its volumes may fail at once.
 	Lead bool `json:"lead,omitempty"`
-	// Look is when to look again, zero when only a change matters.
+	// Look is when to check again; zero if only a change can alter the answer.
 	Look time.Time `json:"look,omitzero"`
 }
 
-// Closure is, on one node, the pods and volumes that can only move together.
+// Closure is the set of pods and volumes on one node that must move together.
 type Closure struct {
 	Node    string      `json:"node,omitempty"`
 	Pods    []PodRef    `json:"pods,omitempty"`
@@ -63,8 +61,7 @@ type PodRef struct {
 	UID       types.UID `json:"uid"`
 }
 
-// VolumeRef names a volume of a closure and its attachment, the latter empty
-// where there is none.
+// VolumeRef names a volume of a closure and its attachment, if it has one.
 type VolumeRef struct {
 	PV            string        `json:"pv"`
 	Handle        volume.Handle `json:"handle"`
@@ -73,8 +70,7 @@ type VolumeRef struct {
 	PodUIDs       []types.UID   `json:"podUIDs,omitempty"`
 }
 
-// Targets renders the closure for the package that moves it: one target per
-// VolumeAttachment.
+// Targets returns one target for each VolumeAttachment of the closure.
 func (c Closure) Targets() []volume.Target {
 	targets := make([]volume.Target, 0, len(c.Volumes))
 	for _, vol := range c.Volumes {
@@ -85,8 +81,7 @@ func (c Closure) Targets() []volume.Target {
 	return targets
 }
 
-// Primary is the reason that decided: the first one that asks for the answer's
-// action.
+// Primary returns the deciding reason: the first one with the answer's action.
 func (a Answer) Primary() Reason {
 	for _, r := range a.Reasons {
 		if r.Action == a.Action {
@@ -96,7 +91,7 @@ func (a Answer) Primary() Reason {
 	return Reason{Action: a.Action}
 }
 
-// Against lists the reasons that speak against a move.
+// Against lists the reasons against a move.
 func (a Answer) Against() []Reason {
 	var against []Reason
 	for _, r := range a.Reasons {
@@ -107,27 +102,26 @@ func (a Answer) Against() []Reason {
 	return against
 }
 
-// add puts in a reason; the strongest one makes the action.
-func (a *Answer) add(action Action, code Code, look time.Time, message string) {
-	a.Reasons = append(a.Reasons, Reason{Code: code, Action: action, Message: message, Look: look})
+// add appends a reason, and updates the answer's action and requeue time.
+func (a *Answer) add(action Action, code Code, requeueAt time.Time, message string) {
+	a.Reasons = append(a.Reasons, Reason{Code: code, Action: action, Message: message, Look: requeueAt})
 	if precedence[action] > precedence[a.Action] {
 		a.Action = action
 	}
-	a.Look = earlier(a.Look, look)
+	a.Look = earlier(a.Look, requeueAt)
 }
 
-// Action is what is to be done about one unwell volume.
+// Action is what to do about an unhealthy volume.
 type Action string
 
 const (
-	// ActionMove: the PV's name goes into the failing-PV channel (enforce), or
-	// an event says that it would (observe).
+	// ActionMove sends the PersistentVolume's name (enforce) or emits an event (observe).
 	ActionMove Action = "move"
-	// ActionWait: not now; the answer says when to look again.
+	// ActionWait postpones the move.
 	ActionWait Action = "wait"
-	// ActionRefuse: not until somebody changes something; the reason says what.
+	// ActionRefuse blocks the move until a user fixes the cause.
 	ActionRefuse Action = "refuse"
-	// ActionReport: a move is no answer to this at all.
+	// ActionReport only reports the failure, because a move would not help.
 	ActionReport Action = "report"
 )
 
@@ -137,12 +131,11 @@ var precedence = map[Action]int{ActionWait: 1, ActionRefuse: 2, ActionReport: 3}
 // Reason is one argument for or against a move.
 type Reason struct {
 	Code Code `json:"code"`
-	// Action is what this reason alone asks for; ActionMove is an argument for.
+	// Action is the action that this reason alone would cause.
 	Action Action `json:"action"`
-	// Message is a sentence for people, with the next step where there is one.
+	// Message explains the reason to users, and what they can do.
 	Message string `json:"message"`
-	// Look is when the reason may have passed by itself; zero when only a
-	// change of the cluster can end it.
+	// Look is when the reason may expire; zero if only a change in the cluster can end it.
 	Look time.Time `json:"look,omitzero"`
 }
 
@@ -159,7 +152,7 @@ const (
 	CodeStopStuck             Code = "StopStuck"
 )
 
-// What a move does not help against.
+// Reasons to only report.
 const (
 	CodeEverywhere  Code = "InaccessibleEverywhere"
 	CodeDataLoss    Code = "DataLoss"

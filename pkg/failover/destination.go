@@ -13,24 +13,22 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// CodeUnchecked is a remark on a move: something that is not known here also
-// decides where the pod can run.
+// CodeUnchecked notes that the pod has scheduling constraints that could not be checked.
 const CodeUnchecked Code = "DestinationUnchecked"
 
 // reasonsShown bounds how many nodes a NowhereToGo explains.
 const reasonsShown = 4
 
-// departure is a move as one answer has it. It counts for later answers if that
-// answer is to move.
+// departure has the destinations that one answer has planned. Later answers count them if that
+// answer's action is to move.
 type departure struct {
 	answer *Answer
 	moves  []placement.Move
 }
 
-// checkDestinations asks whether every pod can run elsewhere (R8). Those that
-// share an exclusive volume need one and the same node. The pods of a Ready node
-// need places side by side, and beside the pods that earlier answers move; those
-// of a failed node are down already, and each is better off where it can run.
+// checkDestinations requires another node for every pod. Pods that share an exclusive volume need the
+// same node. The pods of a Ready node must all fit together, on top of earlier moves. The pods of a
+// failed node are already down, so each is checked on its own.
 func (d *decider) checkDestinations(a *Answer, c *closure) {
 	if d.remounts(c) {
 		return // The pods may come back.
@@ -41,8 +39,7 @@ func (d *decider) checkDestinations(a *Answer, c *closure) {
 	view := d.view(c.node)
 	moves := d.departures()
 	var planned []placement.Move
-	// One pod may depend on another of the closure (podAffinity), so that those
-	// without a place are asked about again once the others have theirs.
+	// A pod may depend on another pod of the closure (podAffinity), so retry while there is progress.
 	waiting, progress := groups(c, view), true
 	for progress {
 		progress = false
@@ -70,8 +67,7 @@ func (d *decider) checkDestinations(a *Answer, c *closure) {
 	view.departures = append(view.departures, departure{answer: a, moves: planned})
 }
 
-// remounts reports whether the node can have all volumes of the closure again, once its pods
-// have left and it has unmounted them.
+// remounts reports whether mounting the closure's volumes again on the same node would fix them.
 func (d *decider) remounts(c *closure) bool {
 	return d.ready(c.node) && !slices.ContainsFunc(c.volumes, func(m *member) bool {
 		v, ok := d.verdicts[volume.Key{Handle: m.handle, Node: c.node}]
@@ -94,12 +90,12 @@ func groups(c *closure, view *nodeView) [][]*podView {
 			continue
 		}
 		group := []*podView{p}
-		var seeds []*v1.PersistentVolume
+		var roots []*v1.PersistentVolume
 		for _, u := range p.uses {
-			seeds = append(seeds, exclusive(u)...)
+			roots = append(roots, exclusive(u)...)
 		}
-		if len(seeds) > 0 {
-			group = reach(view, seeds, exclusive).pods
+		if len(roots) > 0 {
+			group = reach(view, roots, exclusive).pods
 		}
 		for _, member := range group {
 			done[member] = true
@@ -109,10 +105,10 @@ func groups(c *closure, view *nodeView) [][]*podView {
 	return groups
 }
 
-// departures lists what earlier answers move.
+// departures lists the moves of earlier answers.
 func (d *decider) departures() (moves []placement.Move) {
 	var left []string
-	for name, view := range d.views { // during trials all nodes have one
+	for name, view := range d.views { // during trials every node has a view
 		if len(view.departures) > 0 {
 			left = append(left, name)
 		}
@@ -128,7 +124,7 @@ func (d *decider) departures() (moves []placement.Move) {
 	return moves
 }
 
-// refuseNowhere says why no other node can take the pods.
+// refuseNowhere refuses the move of pods that no other node can run.
 func (d *decider) refuseNowhere(a *Answer, group []*podView, view *nodeView, nodes []string) {
 	for _, p := range group {
 		tied := slices.IndexFunc(view.pods, func(other *podView) bool { return other != p && d.s.Cluster.Tied(p.pod, other.pod) })
@@ -144,17 +140,17 @@ func (d *decider) refuseNowhere(a *Answer, group []*podView, view *nodeView, nod
 	a.add(ActionRefuse, CodeNowhereToGo, time.Time{}, fmt.Sprintf("no other node can take pod %s: %s", strings.Join(names, " with "), strings.Join(nodes, "; ")))
 }
 
-// excluded says for every other node why it cannot take the group.
+// excluded explains why the other nodes cannot run the group.
 func (d *decider) excluded(group []*podView, from *v1.Node, moves []placement.Move) []string {
 	var why []string
-	asked := d.placementGroup(group, moves)
+	filters := d.placementGroup(group, moves)
 	others := 0
 	for _, name := range d.nodes {
 		if name == from.Name {
 			continue
 		}
 		if others++; others <= reasonsShown {
-			why = append(why, name+" "+d.misfit(asked, group, d.s.Nodes[name]))
+			why = append(why, name+" "+d.misfit(filters, group, d.s.Nodes[name]))
 		}
 	}
 	switch {
@@ -166,27 +162,26 @@ func (d *decider) excluded(group []*podView, from *v1.Node, moves []placement.Mo
 	return why
 }
 
-// destination finds another node, not among those of held, that can take the group.
-// It is empty if there is none.
+// destination returns a node that can run the group and is neither from nor in held, or "".
 func (d *decider) destination(group []*podView, from *v1.Node, held map[string]bool, moves []placement.Move) string {
-	asked := d.placementGroup(group, moves)
+	filters := d.placementGroup(group, moves)
 	for _, name := range d.nodes {
-		if (from == nil || name != from.Name) && !held[name] && d.misfit(asked, group, d.s.Nodes[name]) == "" {
+		if (from == nil || name != from.Name) && !held[name] && d.misfit(filters, group, d.s.Nodes[name]) == "" {
 			return name
 		}
 	}
 	return ""
 }
 
-// fits reports whether the node could take all pods of the group together, when
-// they have left from, which is nil for pods without a node.
+// fits reports whether node could run the group after it leaves from, which is nil for unscheduled
+// pods.
 func (d *decider) fits(group []*podView, node, from *v1.Node) bool {
 	return (from == nil || node.Name != from.Name) && d.misfit(d.placementGroup(group, nil), group, node) == ""
 }
 
-// misfit says why a node cannot take the group, empty if it can: the rules of
-// failover first, then those of the scheduler.
-func (d *decider) misfit(asked *placement.Group, group []*podView, node *v1.Node) string {
+// misfit returns why a node cannot run the group, or "". It applies the rules of failover first, then
+// the scheduler's.
+func (d *decider) misfit(filters *placement.Group, group []*podView, node *v1.Node) string {
 	ours := slices.ContainsFunc(group, func(p *podView) bool {
 		return slices.ContainsFunc(p.uses, func(u use) bool { return u.ours })
 	})
@@ -197,7 +192,7 @@ func (d *decider) misfit(asked *placement.Group, group []*podView, node *v1.Node
 		return "is not Ready"
 	case d.held(node):
 		return "is held after a failover"
-	case ours && !d.carries(node.Name):
+	case ours && !d.hasDriver(node.Name):
 		return "does not run the driver"
 	}
 	for _, p := range group {
@@ -207,11 +202,11 @@ func (d *decider) misfit(asked *placement.Group, group []*podView, node *v1.Node
 			}
 		}
 	}
-	return asked.Misfit(node.Name)
+	return filters.Misfit(node.Name)
 }
 
-// carries reports whether the driver is registered on the node.
-func (d *decider) carries(node string) bool {
+// hasDriver reports whether the driver is registered on the node.
+func (d *decider) hasDriver(node string) bool {
 	csiNode := d.s.CSINodes[node]
 	return csiNode != nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(driver storagev1.CSINodeDriver) bool {
 		return driver.Name == d.s.Policy.DriverName

@@ -118,11 +118,11 @@ func TestFoundD9_MigratedVolume(t *testing.T) {
 	}
 }
 
-// gathered fills the caches of a gatherer with the world.
-func gathered(tb testing.TB, w *world) *gatherer {
+// filledCaches fills the caches of a gatherer with the world.
+func filledCaches(tb testing.TB, w *world) *caches {
 	tb.Helper()
 	f := informers.NewSharedInformerFactory(fake.NewClientset(), 0)
-	g, err := newGatherer(testDriver, f)
+	g, err := newCaches(testDriver, f)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -182,12 +182,12 @@ func BenchmarkDestinations(b *testing.B) {
 		{"Nowhere", func() { cpu(db, "2") }, ActionRefuse},
 	} {
 		bc.change()
-		g := gathered(b, w)
+		g := filledCaches(b, w)
 		verdicts := w.snapshot().Verdicts
 		b.Run(bc.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				s := g.gather(w.policy, w.started, verdicts, Memory{})
+				s := g.snapshot(w.policy, w.started, verdicts, Memory{})
 				if a := Decide(s, w.now).Answers[0]; a.Action != bc.want {
 					b.Fatal(a)
 				}

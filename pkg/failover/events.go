@@ -16,14 +16,12 @@ import (
 
 // Reasons of events.
 const (
-	// EventRefused on a pod: its volume fails and it is not moved; the message
-	// says why and what to do. On a VolumeAttachment, where there is no pod that
-	// could be told: Kubernetes does not detach the volume.
+	// EventRefused on a pod: its volume is failing, but the pod is not moved. On a VolumeAttachment: the
+	// pod is gone, but Kubernetes does not detach the volume.
 	EventRefused = "FailoverRefused"
 	// EventWouldMove on a pod: enforce would move it.
 	EventWouldMove = "FailoverWouldMove"
-	// EventDelayed on a pod: its volume fails and it is to be moved, but not yet; the
-	// message says what it waits for.
+	// EventDelayed on a pod: its volume is failing, and the move has to wait.
 	EventDelayed = "FailoverDelayed"
 	// EventBreakerOpen on the CSIDriver: too many nodes fail, or a trial has failed;
 	// nothing moves.
@@ -35,42 +33,40 @@ const (
 )
 
 const (
-	// announcementKept is how long it is remembered what a pod was told after no
-	// decision concerns it any more: a volume that comes and goes is no news.
-	announcementKept = 5 * time.Minute
-	// waitPatience is how long a pod waits without an event for what mostly ends by
-	// itself in that time.
-	waitPatience = time.Minute
+	// eventStateTTL is how long an object's last event is remembered after its volume recovers, so that a
+	// flapping volume does not repeat the event.
+	eventStateTTL = 5 * time.Minute
+	// waitEventDelay suppresses the events about waits that usually end on their own within this time.
+	waitEventDelay = time.Minute
 )
 
-// announcer tells an object's owner once what is decided, until it changes.
-type announcer struct {
+// reporter emits an event when the decision about an object changes.
+type reporter struct {
 	recorder record.EventRecorder
-	states   map[types.UID]announcement
+	states   map[types.UID]eventState
 	reported events.Dedup[types.UID, string]
 	// state is the state of the circuit breaker that was last reported.
 	state BreakerState
 }
 
-type announcement struct {
+type eventState struct {
 	key string
 	// since and seen are the times of the first and the latest decision with this key.
 	since, seen time.Time
 }
 
-func newAnnouncer(recorder record.EventRecorder) *announcer {
-	return &announcer{recorder: recorder, states: map[types.UID]announcement{}, state: BreakerClosed}
+func newReporter(recorder record.EventRecorder) *reporter {
+	return &reporter{recorder: recorder, states: map[types.UID]eventState{}, state: BreakerClosed}
 }
 
-// announce emits the events that the decision calls for.
-func (n *announcer) announce(mode Mode, d Decision, now time.Time) {
-	if n.recorder == nil {
+func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
+	if r.recorder == nil {
 		return
 	}
-	for uid, state := range n.states {
-		if now.Sub(state.seen) > announcementKept {
-			delete(n.states, uid)
-			n.reported.Forget(uid)
+	for uid, state := range r.states {
+		if now.Sub(state.seen) > eventStateTTL {
+			delete(r.states, uid)
+			r.reported.Forget(uid)
 		}
 	}
 	for _, a := range d.Answers {
@@ -83,22 +79,22 @@ func (n *announcer) announce(mode Mode, d Decision, now time.Time) {
 			key = event + "/" + string(a.Primary().Code)
 		}
 		for _, object := range subjects(a) {
-			state := n.states[object.UID]
+			state := r.states[object.UID]
 			if key != state.key {
-				state = announcement{key: key, since: now}
-				n.reported.Forget(object.UID)
+				state = eventState{key: key, since: now}
+				r.reported.Forget(object.UID)
 			}
 			state.seen = now
-			n.states[object.UID] = state
-			if key != "" && now.Sub(state.since) >= patience(a) && n.reported.Due(object.UID, key, now) {
-				n.recorder.Event(object, v1.EventTypeWarning, event, message)
+			r.states[object.UID] = state
+			if key != "" && now.Sub(state.since) >= eventDelay(a) && r.reported.Due(object.UID, key, now) {
+				r.recorder.Event(object, v1.EventTypeWarning, event, message)
 			}
 		}
 	}
 }
 
-// subjects are those whose owners an answer concerns: its pods, or what is still
-// attached where no pod is left.
+// subjects returns the objects that get an answer's events: its pods, or its attachments if no pod is
+// left.
 func subjects(a Answer) (objects []*v1.ObjectReference) {
 	for _, pod := range a.Closure.Pods {
 		objects = append(objects, &v1.ObjectReference{
@@ -118,23 +114,23 @@ func subjects(a Answer) (objects []*v1.ObjectReference) {
 	return objects
 }
 
-// eventOf renders an answer for its subjects; empty where they need not know.
+// eventOf returns the event for an answer, or "" if it needs none.
 func eventOf(mode Mode, a Answer) (event, message string) {
 	volume := fmt.Sprintf("Volume %s%s is inaccessible from node %s", a.Key.Handle, persistentVolumes(a), a.Key.Node)
 	switch {
 	case a.Action == ActionRefuse:
-		return EventRefused, volume + ", but its pods are not moved: " + sentences(a.Against())
+		return EventRefused, volume + ", but its pods are not moved: " + formatReasons(a.Against())
 	case a.Action == ActionReport && a.Primary().Code == CodeNotDetached:
-		return EventRefused, volume + "; " + sentences(a.Against())
+		return EventRefused, volume + "; " + formatReasons(a.Against())
 	case a.Action == ActionMove && mode == ModeObserve:
 		return EventWouldMove, fmt.Sprintf("%s; --failover-mode=enforce would move %d pods off the node", volume, len(a.Closure.Pods))
 	case a.Action == ActionWait:
-		return EventDelayed, volume + ", and its pods are not moved yet: " + sentences(a.Against())
+		return EventDelayed, volume + ", and its pods are not moved yet: " + formatReasons(a.Against())
 	}
 	return "", ""
 }
 
-// persistentVolumes names those of the failing volume, in brackets.
+// persistentVolumes formats the names of the failing volume's PersistentVolumes.
 func persistentVolumes(a Answer) string {
 	var names []string
 	for _, v := range a.Closure.Volumes {
@@ -151,8 +147,8 @@ func persistentVolumes(a Answer) string {
 	return " (PersistentVolumes " + strings.Join(names, ", ") + ")"
 }
 
-// patience is how long an answer must last before the pods have an event of it.
-func patience(a Answer) time.Duration {
+// eventDelay is how long an answer must last before it is reported.
+func eventDelay(a Answer) time.Duration {
 	if a.Action != ActionWait {
 		return 0
 	}
@@ -160,14 +156,14 @@ func patience(a Answer) time.Duration {
 	case CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance:
 		return 0
 	default:
-		return waitPatience
+		return waitEventDelay
 	}
 }
 
 // maxMessage bounds an event's message below the 1024 bytes of the API.
 const maxMessage = 700
 
-func sentences(reasons []Reason) string {
+func formatReasons(reasons []Reason) string {
 	parts := make([]string, len(reasons))
 	for i, r := range reasons {
 		parts[i] = string(r.Code) + ": " + r.Message
@@ -175,35 +171,35 @@ func sentences(reasons []Reason) string {
 	return text.Truncate(strings.Join(parts, ". "), maxMessage)
 }
 
-// breaker emits an event on the driver's CSIDriver when the state of the circuit
+// reportBreaker emits an event on the driver's CSIDriver when the state of the circuit
 // breaker changes.
-func (n *announcer) breaker(driver string, uid types.UID, brake Brake) {
-	if n.recorder == nil || n.state == brake.State {
+func (r *reporter) reportBreaker(driver string, uid types.UID, status Brake) {
+	if r.recorder == nil || r.state == status.State {
 		return
 	}
-	before := n.state
-	n.state = brake.State
+	before := r.state
+	r.state = status.State
 	object := &v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: driver, UID: uid}
 	failing := fmt.Sprintf("%d of %d nodes with the driver fail, %d may (--max-failing-nodes): %s",
-		len(brake.Failing), brake.Carriers, brake.Limit, someOf(brake.Failing))
+		len(status.Failing), status.Carriers, status.Limit, formatNames(status.Failing))
 	switch {
-	case brake.State == BreakerClosed:
-		n.recorder.Event(object, v1.EventTypeNormal, EventBreakerClosed, "Failing nodes are within the limit again; failover goes on")
-	case brake.State == BreakerHalfOpen:
-		n.recorder.Event(object, v1.EventTypeNormal, EventBreakerHalfOpen, failing+
+	case status.State == BreakerClosed:
+		r.recorder.Event(object, v1.EventTypeNormal, EventBreakerClosed, "Failing nodes are within the limit again; failover goes on")
+	case status.State == BreakerHalfOpen:
+		r.recorder.Event(object, v1.EventTypeNormal, EventBreakerHalfOpen, failing+
 			". One pod is moved now as a trial; if it runs elsewhere with its volume, the others follow, twice as many at a time")
 	case before == BreakerHalfOpen:
-		n.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
+		r.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
 			"A pod that was moved as a trial does not run elsewhere. %s. Nothing is moved until %s, when the next trial begins. Check the storage system, and the events of the pods that do not start",
-			failing, stamp(brake.Until)))
+			failing, formatTime(status.Until)))
 	default:
-		n.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
-			"%s. Nothing is moved until %s, when one pod is moved as a trial. Check the storage system, and what these nodes have in common", failing, stamp(brake.Until)))
+		r.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
+			"%s. Nothing is moved until %s, when one pod is moved as a trial. Check the storage system, and what these nodes have in common", failing, formatTime(status.Until)))
 	}
 }
 
-// someOf lists the first names.
-func someOf(names []string) string {
+// formatNames lists the first names.
+func formatNames(names []string) string {
 	const shown = 10
 	if len(names) > shown {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
@@ -211,7 +207,7 @@ func someOf(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// detail renders what the driver said, for the middle of a sentence.
+// detail formats the driver's reason and message, in parentheses.
 func detail(v volume.Verdict) string {
 	switch {
 	case v.Reason != "" && v.Message != "":
@@ -223,7 +219,6 @@ func detail(v volume.Verdict) string {
 	}
 }
 
-// stamp renders a time for a sentence.
-func stamp(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }
+func formatTime(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }
 
 func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }

@@ -18,28 +18,26 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// capacityDelay is how long events are collected that may give a pod a node to go
-// to. There are many of them, and each makes all nodes be checked.
+// capacityDelay debounces changes that may free a node for a stranded pod. They are frequent, and each
+// such decision checks all nodes.
 const capacityDelay = 5 * time.Second
 
-// pokes turns informer events into "look again". While no volume is unwell,
-// only nodes matter, for the breaker; and of pods and attachments only those
-// on the nodes in question do. Those of other nodes matter while pods have nowhere
-// to go.
-type pokes struct {
+// trigger turns informer events into reconciles. While all volumes are healthy only Nodes matter, for
+// the circuit breaker. Pods and attachments matter on the failing nodes, and on other nodes while a
+// pod is stranded.
+type trigger struct {
 	c      chan struct{}
 	synced []cache.InformerSynced
-	// nodes are those that the last decision was about; nil when it was about
-	// nothing.
+	// nodes has the nodes of the last decision's answers; nil if there were none.
 	nodes atomic.Pointer[map[string]bool]
-	// stranded is true when some pods could go nowhere at the last decision.
+	// stranded is true if the last decision found a pod that no node can run.
 	stranded atomic.Bool
-	// delayed is true while a poke is due after capacityDelay.
+	// delayed is true while the timer for capacityDelay runs.
 	delayed atomic.Bool
 }
 
-func newPokes(f informers.SharedInformerFactory) (*pokes, error) {
-	p := &pokes{c: make(chan struct{}, 1)}
+func newTrigger(f informers.SharedInformerFactory) (*trigger, error) {
+	t := &trigger{c: make(chan struct{}, 1)}
 	core, storage := f.Core().V1(), f.Storage().V1()
 	for kind, informer := range map[string]cache.SharedIndexInformer{
 		"pods":                   core.Pods().Informer(),
@@ -51,23 +49,23 @@ func newPokes(f informers.SharedInformerFactory) (*pokes, error) {
 		"CSINodes":               storage.CSINodes().Informer(),
 		"Nodes":                  core.Nodes().Informer(),
 	} {
-		reg, err := informer.AddEventHandler(kube.OnChange(p.onChange))
+		reg, err := informer.AddEventHandler(kube.OnChange(t.onChange))
 		if err != nil {
 			return nil, fmt.Errorf("watching %s: %w", kind, err)
 		}
-		p.synced = append(p.synced, reg.HasSynced)
+		t.synced = append(t.synced, reg.HasSynced)
 	}
-	return p, nil
+	return t, nil
 }
 
 // onChange triggers a decision if the change concerns the last one. It does so after capacityDelay
 // if the change may only have freed a node for a stranded pod.
-func (p *pokes) onChange(before, after any) {
-	nodes := ptr.Deref(p.nodes.Load(), nil)
+func (t *trigger) onChange(before, after any) {
+	nodes := ptr.Deref(t.nodes.Load(), nil)
 	relevant := nodes != nil
 	switch obj := cmp.Or(after, before).(type) {
 	case *v1.Node:
-		relevant = !heartbeat(before, after)
+		relevant = !onlyHeartbeat(before, after)
 	case *v1.Pod:
 		relevant = nodes[obj.Spec.NodeName]
 	case *storagev1.VolumeAttachment:
@@ -75,18 +73,17 @@ func (p *pokes) onChange(before, after any) {
 	}
 	switch {
 	case relevant:
-		p.poke()
-	case p.stranded.Load() && matters(before, after) && p.delayed.CompareAndSwap(false, true):
+		t.fire()
+	case t.stranded.Load() && affectsPlacement(before, after) && t.delayed.CompareAndSwap(false, true):
 		time.AfterFunc(capacityDelay, func() {
-			p.delayed.Store(false)
-			p.poke()
+			t.delayed.Store(false)
+			t.fire()
 		})
 	}
 }
 
-// matters reports whether a change of a pod or of an attachment, either of which may
-// be missing before or after, can make a difference to pods that look for a node.
-func matters(before, after any) bool {
+// affectsPlacement reports whether a change to a pod or attachment can affect where other pods fit.
+func affectsPlacement(before, after any) bool {
 	was, wasPod := before.(*v1.Pod)
 	is, isPod := after.(*v1.Pod)
 	switch {
@@ -102,38 +99,36 @@ func matters(before, after any) bool {
 	return attachment && after == nil
 }
 
-func (p *pokes) poke() {
+func (t *trigger) fire() {
 	select {
-	case p.c <- struct{}{}:
+	case t.c <- struct{}{}:
 	default:
 	}
 }
 
-// watch narrows the events down to what the decision was about.
-func (p *pokes) watch(d Decision) {
-	p.stranded.Store(slices.ContainsFunc(d.Answers, func(a Answer) bool {
+// watch limits the trigger to changes that concern d.
+func (t *trigger) watch(d Decision) {
+	t.stranded.Store(slices.ContainsFunc(d.Answers, func(a Answer) bool {
 		return slices.ContainsFunc(a.Reasons, func(r Reason) bool { return r.Code == CodeNowhereToGo || r.Code == CodePodAffinity })
 	}))
 	if len(d.Answers) == 0 {
-		p.nodes.Store(nil)
+		t.nodes.Store(nil)
 		return
 	}
 	nodes := map[string]bool{}
 	for _, a := range d.Answers {
 		nodes[a.Key.Node] = true
 	}
-	if old := p.nodes.Load(); old != nil && maps.Equal(*old, nodes) {
+	if old := t.nodes.Load(); old != nil && maps.Equal(*old, nodes) {
 		return
 	}
-	p.nodes.Store(&nodes)
-	// What happened on a node before it was watched may have been missed by
-	// the decision just made.
-	p.poke()
+	t.nodes.Store(&nodes)
+	// The decision may have missed changes on a node that was not yet watched.
+	t.fire()
 }
 
-// heartbeat reports whether an update of a node changes nothing that is read
-// here.
-func heartbeat(before, after any) bool {
+// onlyHeartbeat reports whether a Node update changes no field that decisions use.
+func onlyHeartbeat(before, after any) bool {
 	a, ok := before.(*v1.Node)
 	if !ok {
 		return false

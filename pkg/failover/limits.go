@@ -14,14 +14,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Memory is what one decision leaves for the next.
+// Memory is the state that one decision hands to the next.
 type Memory struct {
 	Breaker Breaker
 	// Trials are the moves that the half-open circuit breaker let through, until
 	// they have succeeded.
 	Trials []Trial
-	// Cleared are volumes that a successful trial moved off their node: the node is
-	// suspected of them no longer.
+	// Cleared has the volumes that a successful trial moved off their node. Their suspect verdicts are
+	// ignored.
 	Cleared map[volume.Key]struct{}
 	// Spent are the moves of the last minute, oldest first.
 	Spent []Spending
@@ -30,7 +30,7 @@ type Memory struct {
 	Grants map[types.UID]Grant
 	// Workloads are the moves of a workload so far.
 	Workloads map[Workload]History
-	// Idle tells since when an attachment of a failing volume has had no pod.
+	// Idle is the time since which each attachment of a failing volume has had no pod.
 	Idle map[types.UID]time.Time
 }
 
@@ -45,7 +45,7 @@ type Grant struct {
 	At time.Time
 	// Seen is when a decision last concerned it.
 	Seen time.Time
-	// Node is the one that is left.
+	// Node is the node that the object leaves.
 	Node string
 	// Moving is true while the last answer was to move it.
 	Moving bool
@@ -55,13 +55,12 @@ type Grant struct {
 	Gone time.Time
 }
 
-// Workload names what fails over again and again, across the pods that come
-// and go.
+// Workload identifies a pod across its replacements.
 type Workload struct {
 	// Owner is the UID of the pods' controller, or of a pod without one.
 	Owner types.UID
-	// Member tells apart the pods of one owner that keep their volume: the
-	// pod's name in a StatefulSet, else the name of the first claim.
+	// Member distinguishes the pods of one owner: the pod's name in a StatefulSet, otherwise the name of
+	// its first claim.
 	Member string
 }
 
@@ -71,8 +70,8 @@ type History struct {
 	Last  time.Time
 }
 
-// clone makes a copy that may be changed. Cleared and Idle start empty: only what is
-// still suspected, or idle now, is carried over.
+// clone returns a mutable copy. Cleared and Idle start empty, and Decide adds back the entries that
+// still apply.
 func (m Memory) clone() Memory {
 	c := Memory{
 		Breaker:   m.Breaker,
@@ -91,13 +90,12 @@ func (m Memory) clone() Memory {
 // rateWindow is the time over which Policy.MovesPerMinute counts.
 const rateWindow = time.Minute
 
-// applyLimits lets a move pass that nothing else speaks against, or makes it
-// wait. What has passed once is not counted again in the rate, but a mass failure
-// stops it still.
+// applyLimits grants or postpones a move that all other rules allow. A granted move counts towards the
+// rate only once, but a mass failure still stops it.
 func (d *decider) applyLimits(a *Answer, c *closure) {
 	d.checkBreaker(a)
 	if until := d.s.Started.Add(d.s.Policy.HoldOff); d.now.Before(until) {
-		a.add(ActionWait, CodeHoldOff, until, "nothing moves until "+stamp(until)+" after a start or a change of leader (--hold-off)")
+		a.add(ActionWait, CodeHoldOff, until, "nothing moves until "+formatTime(until)+" after a start or a change of leader (--hold-off)")
 	}
 	if a.Action == ActionMove {
 		d.checkHolds(a, c)
@@ -116,37 +114,35 @@ func (d *decider) applyLimits(a *Answer, c *closure) {
 		d.grant(c, fresh)
 	}
 	d.eachGrant(a.Closure, func(g *Grant) { g.Moving = true })
-	d.try(a.Closure)
+	d.startTrial(a.Closure)
 	d.holds[c.node] = true
 }
 
-// checkRate lets through what the last minute leaves room for, and a closure
-// larger than the rate once nothing else was moved.
+// checkRate limits the pods moved per minute. A closure larger than the limit moves after a minute
+// without other moves.
 func (d *decider) checkRate(a *Answer, pods int) {
 	all := slices.Concat(d.inherited(), d.memory.Spent)
 	spent := 0
 	for _, s := range all {
 		spent += s.Pods
 	}
-	room := d.s.Policy.MovesPerMinute - spent
-	if pods == 0 || pods <= room || spent == 0 {
+	capacity := d.s.Policy.MovesPerMinute - spent
+	if pods == 0 || pods <= capacity || spent == 0 {
 		return
 	}
 	until := d.now
 	for _, s := range all {
-		room += s.Pods
+		capacity += s.Pods
 		until = s.At.Add(rateWindow)
-		if pods <= room {
+		if pods <= capacity {
 			break
 		}
 	}
 	a.add(ActionWait, CodeRateLimited, until, fmt.Sprintf("%d pods were moved within a minute (--moves-per-minute=%d)", spent, d.s.Policy.MovesPerMinute))
 }
 
-// inherited lists what earlier leaders have moved within the minute, oldest
-// first, so that a process which dies and starts again has not its full rate each
-// time. What they remembered is lost, but each volume was held before its pods
-// went: a held volume counts as a pod.
+// inherited estimates the moves of earlier leaders in the last minute, oldest first, so that a restart
+// does not reset the rate. Each volume in a hold record counts as one pod.
 func (d *decider) inherited() []Spending {
 	if d.now.Sub(d.s.Started) >= rateWindow {
 		return nil
@@ -159,7 +155,7 @@ func (d *decider) inherited() []Spending {
 		}
 		record, err := volume.ParseHoldRecord(value)
 		if err != nil {
-			continue // Who walks says so.
+			continue // hacontroller reports unreadable records.
 		}
 		for _, held := range record.Volumes {
 			if at := record.HeldSince(held).Time; at.Before(d.s.Started) && d.now.Sub(at) < rateWindow {
@@ -171,8 +167,8 @@ func (d *decider) inherited() []Spending {
 	return spent
 }
 
-// checkBackoff makes a workload wait that was moved again and again: the next
-// node does not help it.
+// checkBackoff delays a workload that has been moved repeatedly, since another node is unlikely to
+// help.
 func (d *decider) checkBackoff(a *Answer, fresh []*podView) {
 	for _, p := range fresh {
 		h, ok := d.s.Memory.Workloads[workloadOf(p)]
@@ -180,7 +176,7 @@ func (d *decider) checkBackoff(a *Answer, fresh []*podView) {
 			continue
 		}
 		if until := h.Last.Add(d.s.Policy.Backoff.after(h.Moves)); d.now.Before(until) {
-			a.add(ActionWait, CodeBackoff, until, fmt.Sprintf("pod %s or its predecessors were moved %d times, last at %s; the next move is not before %s", podName(p.pod), h.Moves, stamp(h.Last), stamp(until)))
+			a.add(ActionWait, CodeBackoff, until, fmt.Sprintf("pod %s or its predecessors were moved %d times, last at %s; the next move is not before %s", podName(p.pod), h.Moves, formatTime(h.Last), formatTime(until)))
 		}
 	}
 }
@@ -193,7 +189,6 @@ func (b Backoff) after(moves int) time.Duration {
 	return backoff.Exponential(b.Initial, b.Max, moves-b.Free+1)
 }
 
-// workloadOf names what a pod is an incarnation of.
 func workloadOf(p *podView) Workload {
 	owner := metav1.GetControllerOf(p.pod)
 	switch {
@@ -224,7 +219,7 @@ func (d *decider) ungranted(c *closure) (fresh []*podView, granted bool) {
 	return fresh, len(fresh) == 0 && !slices.ContainsFunc(c.volumes, func(m *member) bool { return m.attachment == nil || !has(m.attachment.UID) })
 }
 
-// grant spends what the move costs.
+// grant charges the move to the rate and to its workloads.
 func (d *decider) grant(c *closure, fresh []*podView) {
 	m := &d.memory
 	if len(fresh) > 0 {
@@ -232,8 +227,7 @@ func (d *decider) grant(c *closure, fresh []*podView) {
 	}
 	for _, p := range fresh {
 		m.Grants[p.pod.UID] = Grant{At: d.now, Seen: d.now, Node: c.node, Pod: p.pod}
-		// History counts against the snapshot: the replicas of one owner that
-		// go together are one move.
+		// Count from the snapshot, so that replicas that move together count as one move.
 		w := workloadOf(p)
 		m.Workloads[w] = History{Moves: d.s.Memory.Workloads[w].Moves + 1, Last: d.now}
 	}
@@ -258,9 +252,8 @@ func (d *decider) eachGrant(c Closure, change func(*Grant)) {
 	}
 }
 
-// successorWithin is how long after a pod was moved its successor may take to be
-// made. Until then the pod counts as one that waits for a node.
-const successorWithin = 10 * time.Second
+// successorTimeout is how long a moved pod counts as pending while its replacement is being created.
+const successorTimeout = 10 * time.Second
 
 // countHolds collects the nodes that are held, or about to be: a move that was
 // granted holds its node before the first pod goes.
@@ -294,9 +287,9 @@ func (d *decider) countHolds() {
 	}
 }
 
-// checkHolds keeps the nodes that are held within the limit of the circuit breaker,
-// and leaves every pod that waits for a node one to go to. Nodes that fail in the
-// same second are decided about together, before any of them is held.
+// checkHolds keeps the number of held nodes within the circuit breaker's limit, and leaves a node for
+// every pending pod. It counts planned holds too, because nodes that fail together are handled before
+// any is held.
 func (d *decider) checkHolds(a *Answer, c *closure) {
 	from := d.s.Nodes[c.node]
 	held := maps.Clone(d.holds)
@@ -305,7 +298,7 @@ func (d *decider) checkHolds(a *Answer, c *closure) {
 	for _, group := range groups(c, d.view(c.node)) {
 		if !comesBack && d.destination(group, from, held, nil) == "" {
 			a.add(ActionWait, CodeNodesHeld, time.Time{}, fmt.Sprintf(
-				"the nodes that could take pod %s are held, or about to be, after a failover (%s). The pod is moved when one of these holds comes off", podName(group[0].pod), someOf(slices.Sorted(maps.Keys(d.holds)))))
+				"the nodes that could take pod %s are held, or about to be, after a failover (%s). The pod is moved when one of these holds comes off", podName(group[0].pod), formatNames(slices.Sorted(maps.Keys(d.holds)))))
 			return
 		}
 	}
@@ -314,10 +307,10 @@ func (d *decider) checkHolds(a *Answer, c *closure) {
 	}
 	// Nodes that are not Ready do not count: they accept no pods anyway, and their repair may take long.
 	up := slices.DeleteFunc(slices.Sorted(maps.Keys(d.holds)), func(name string) bool { return !d.ready(name) })
-	if d.brake.Limit >= 0 && len(up) >= d.brake.Limit {
+	if d.status.Limit >= 0 && len(up) >= d.status.Limit {
 		a.add(ActionWait, CodeHoldLimit, time.Time{}, fmt.Sprintf(
 			"moving it would hold node %s. Held after a failover, though Ready: %s, and no more than %d may be (--max-failing-nodes=%s). The pod is moved when one of these holds comes off",
-			c.node, someOf(up), d.brake.Limit, d.s.Policy.MaxFailingNodes.String()))
+			c.node, formatNames(up), d.status.Limit, d.s.Policy.MaxFailingNodes.String()))
 		return
 	}
 	if pod := d.stranded(c, held); pod != nil && !comesBack {
@@ -341,7 +334,7 @@ func (d *decider) stranded(c *closure, held map[string]bool) *v1.Pod {
 	for _, uid := range slices.Sorted(maps.Keys(d.memory.Grants)) {
 		g := d.memory.Grants[uid]
 		own := slices.ContainsFunc(c.pods, func(p *podView) bool { return p.pod.UID == uid })
-		if g.Pod == nil || own || !g.Moving || !g.Gone.IsZero() && d.now.Sub(g.Gone) >= successorWithin {
+		if g.Pod == nil || own || !g.Moving || !g.Gone.IsZero() && d.now.Sub(g.Gone) >= successorTimeout {
 			continue
 		}
 		if from := d.s.Nodes[g.Node]; from != nil && needsNode(d.podView(g.Pod), from) {

@@ -169,10 +169,10 @@ func TestRateOutlivesTheLeader(t *testing.T) {
 	}
 	s := time.Second
 	for _, tc := range []struct {
-		name   string
-		record string
-		led    time.Duration
-		look   time.Duration // zero: it moves
+		name    string
+		record  string
+		hasLead time.Duration
+		look    time.Duration // zero: it moves
 	}{
 		{"no holds", "", 15 * s, 0},
 		{"an unreadable one", "{", 15 * s, 0},
@@ -186,7 +186,7 @@ func TestRateOutlivesTheLeader(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newWorld(append(base(), "policy moves-per-minute=2 max-failing-nodes=100%", "node n4 held")...)
 			w.nodes["n4"].Annotations[volume.HoldKey(testDriver)] = tc.record
-			w.started = w.now.Add(-tc.led)
+			w.started = w.now.Add(-tc.hasLead)
 			a, _ := answerTo(w.decide(), "data", "n1")
 			if tc.look == 0 {
 				if a.Action != ActionMove {
@@ -278,7 +278,7 @@ func TestPolicyMessages(t *testing.T) {
 // counted once.
 func TestGrantLastsAsLongAsItsFailure(t *testing.T) {
 	w := newWorld(base()...)
-	for w.decide(); w.now.Before(noon.Add(time.Hour)); w.now = w.now.Add(lookAgain) {
+	for w.decide(); w.now.Before(noon.Add(time.Hour)); w.now = w.now.Add(resyncPeriod) {
 		w.decide()
 	}
 	if h := w.memory.Workloads[Workload{Owner: "owner-db", Member: "db-0"}]; h.Moves != 1 {

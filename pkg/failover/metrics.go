@@ -7,8 +7,7 @@ import (
 	"k8s.io/component-base/metrics"
 )
 
-// failoverMetrics are the numbers of this package. Their labels are actions and
-// codes only.
+// failoverMetrics are labelled only with actions and codes.
 type failoverMetrics struct {
 	decisions    *metrics.CounterVec
 	answers      *metrics.GaugeVec
@@ -20,8 +19,7 @@ type failoverMetrics struct {
 	panics       *metrics.Counter
 }
 
-// newMetrics makes the metrics and registers them; a nil registry leaves them
-// without effect.
+// newMetrics creates and registers the metrics. With a nil registry they do nothing.
 func newMetrics(registry metrics.KubeRegistry) (*failoverMetrics, error) {
 	m := &failoverMetrics{
 		decisions: metrics.NewCounterVec(&metrics.CounterOpts{
@@ -69,8 +67,8 @@ func newMetrics(registry metrics.KubeRegistry) (*failoverMetrics, error) {
 	return m, nil
 }
 
-// seen records one look.
-func (m *failoverMetrics) seen(d Decision, took time.Duration) {
+// observe records one decision.
+func (m *failoverMetrics) observe(d Decision, took time.Duration) {
 	m.duration.Observe(took.Seconds())
 	m.failingNodes.Set(float64(len(d.Brake.Failing)))
 	m.nodeLimit.Set(float64(d.Brake.Limit))

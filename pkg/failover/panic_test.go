@@ -33,7 +33,7 @@ func TestPanicDecidesNothingAndIsTriedAgain(t *testing.T) {
 		if err := store.Delete(bad); err != nil {
 			t.Fatal(err)
 		}
-		if pv := r.received(2 * lookAgain); pv == "" {
+		if pv := r.received(2 * resyncPeriod); pv == "" {
 			t.Error("no name was sent although the next look could decide")
 		}
 	})

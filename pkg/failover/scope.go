@@ -15,12 +15,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// attacherFinalizer starts the finalizer that says "this may be published":
-// it is written before ControllerPublishVolume is called.
+// attacherFinalizer is the prefix of the finalizer that is added before ControllerPublishVolume. An
+// attachment that has it may be published.
 const attacherFinalizer = "external-attacher/"
 
-// checkVolumes asks of every volume of the closure whether it is what it seems,
-// whether it is attached, and whether it is of use anywhere.
+// checkVolumes requires every volume of the closure to be unambiguous, bound, attached, and usable on
+// some node.
 func (d *decider) checkVolumes(a *Answer, c *closure) {
 	d.checkHandles(a, c)
 	for _, m := range c.volumes {
@@ -30,8 +30,7 @@ func (d *decider) checkVolumes(a *Answer, c *closure) {
 	}
 }
 
-// checkHandles refuses volumes that share a handle: which of them a fence would
-// take it from is not to be told.
+// checkHandles refuses PersistentVolumes that share a handle, because a fence cannot distinguish them.
 func (d *decider) checkHandles(a *Answer, c *closure) {
 	seen := map[volume.Handle]bool{}
 	for _, m := range c.volumes {
@@ -42,8 +41,8 @@ func (d *decider) checkHandles(a *Answer, c *closure) {
 	}
 }
 
-// checkClaim refuses a PersistentVolume and a claim that do not point at each
-// other: whose data it is would be a guess.
+// checkClaim refuses a PersistentVolume and a claim that do not refer to each other, because the
+// data's owner is unclear.
 func (d *decider) checkClaim(a *Answer, pv *v1.PersistentVolume) {
 	ref := pv.Spec.ClaimRef
 	if ref == nil {
@@ -61,9 +60,8 @@ func (d *decider) checkClaim(a *Answer, pv *v1.PersistentVolume) {
 	}
 }
 
-// checkAttachment asks for a VolumeAttachment that a fence can work with: one
-// that the driver has published or may have. One of several PersistentVolumes of
-// a handle need not have any: the volume is attached through another.
+// checkAttachment requires a VolumeAttachment that is or may be published, so that it can be fenced.
+// For PersistentVolumes that share a handle, one attachment is enough.
 func (d *decider) checkAttachment(a *Answer, c *closure, m *member) {
 	va := m.attachment
 	switch {
@@ -77,8 +75,8 @@ func (d *decider) checkAttachment(a *Answer, c *closure, m *member) {
 	}
 }
 
-// checkUsable asks whether the volume can be used from anywhere at all: the
-// worst of two verdicts is taken for true.
+// checkUsable blocks the move of a volume that no node could use. The worse of the cluster-wide and
+// the node's verdict counts.
 func (d *decider) checkUsable(a *Answer, m *member) {
 	keys := []volume.Key{{Handle: m.handle}}
 	if a.Key.Node != "" {
@@ -104,8 +102,7 @@ const (
 	scopeDisabled = "disabled"
 )
 
-// checkPods asks of every pod of the closure whether it may be touched (R4,
-// R6). One that may not vetoes the whole.
+// checkPods requires every pod of the closure to be movable. One pod vetoes the whole closure.
 func (d *decider) checkPods(a *Answer, c *closure, view *nodeView) {
 	for _, p := range c.pods {
 		d.checkScope(a, p.pod)
@@ -115,8 +112,8 @@ func (d *decider) checkPods(a *Answer, c *closure, view *nodeView) {
 	}
 }
 
-// checkScope reads the opt-out: on the pod, annotation over label, else on its
-// namespace. A value that is neither word is no consent.
+// checkScope applies the opt-out. The pod overrides its namespace, and an annotation overrides a
+// label. An unknown value refuses the move.
 func (d *decider) checkScope(a *Answer, pod *v1.Pod) {
 	value, where := scopeOf(pod), "pod"
 	if value == "" {
@@ -166,8 +163,7 @@ func (d *decider) checkKind(a *Answer, p *podView) {
 	}
 }
 
-// checkStopping leaves alone a pod that its kubelet is stopping, unless we have
-// asked for that, or it takes so long that the kubelet must be stuck.
+// checkStopping waits for a terminating pod, unless this move evicted it or its kubelet appears stuck.
 func (d *decider) checkStopping(a *Answer, pod *v1.Pod, view *nodeView) {
 	if pod.DeletionTimestamp == nil || !view.ready {
 		return
@@ -178,16 +174,16 @@ func (d *decider) checkStopping(a *Answer, pod *v1.Pod, view *nodeView) {
 	until := pod.DeletionTimestamp.Add(stopSlack)
 	switch {
 	case d.now.Before(until):
-		a.add(ActionWait, CodeBeingStopped, until, fmt.Sprintf("pod %s is being stopped by the kubelet, which has until %s", podName(pod), stamp(until)))
+		a.add(ActionWait, CodeBeingStopped, until, fmt.Sprintf("pod %s is being stopped by the kubelet, which has until %s", podName(pod), formatTime(until)))
 	case !d.canFence(view):
-		a.add(ActionRefuse, CodeCannotStop, time.Time{}, fmt.Sprintf("pod %s should have stopped by %s and nothing can be fenced; set --fence, or power off node %s and taint it %s", podName(pod), stamp(pod.DeletionTimestamp.Time), view.name, v1.TaintNodeOutOfService))
+		a.add(ActionRefuse, CodeCannotStop, time.Time{}, fmt.Sprintf("pod %s should have stopped by %s and nothing can be fenced; set --fence, or power off node %s and taint it %s", podName(pod), formatTime(pod.DeletionTimestamp.Time), view.name, v1.TaintNodeOutOfService))
 	default:
-		a.add(ActionMove, CodeStopStuck, time.Time{}, fmt.Sprintf("pod %s should have stopped by %s", podName(pod), stamp(pod.DeletionTimestamp.Time)))
+		a.add(ActionMove, CodeStopStuck, time.Time{}, fmt.Sprintf("pod %s should have stopped by %s", podName(pod), formatTime(pod.DeletionTimestamp.Time)))
 	}
 }
 
-// checkUnsafe looks for what a pod can write and we cannot fence (R4): the old
-// instance could go on writing there beside the new one.
+// checkUnsafe refuses a pod with writable volumes that cannot be fenced: the old and the new pod could
+// both write to them.
 func (d *decider) checkUnsafe(a *Answer, p *podView) {
 	var unsafe []string
 	for i := range p.pod.Spec.Volumes {
@@ -215,8 +211,8 @@ func (d *decider) checkUnsafe(a *Answer, p *podView) {
 	}
 }
 
-// unsafeSource names a volume that is not a claim and outlives the pod, empty
-// for one that does not matter. An unknown kind matters.
+// unsafeSource describes an inline volume that outlives the pod, or returns "" for a harmless one.
+// Unknown types are unsafe.
 func unsafeSource(vol *v1.Volume) string {
 	src := &vol.VolumeSource
 	switch {
@@ -253,8 +249,7 @@ func foreign(pv *v1.PersistentVolume) string {
 	}
 }
 
-// readOnlyVolume reports whether every access mode of the volume is for
-// readers.
+// readOnlyVolume reports whether all access modes of the volume are read-only.
 func readOnlyVolume(pv *v1.PersistentVolume) bool {
 	return len(pv.Spec.AccessModes) > 0 && !slices.ContainsFunc(pv.Spec.AccessModes, func(m v1.PersistentVolumeAccessMode) bool {
 		return m != v1.ReadOnlyMany

@@ -19,8 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Snapshot is everything that Decide may know. It is read-only once built: the
-// objects belong to the informers' caches.
+// Snapshot is the input of Decide. It is read-only: the objects belong to the informers' caches.
 type Snapshot struct {
 	Policy Policy
 	// Synced is false while a cache has not been filled.
@@ -38,20 +37,19 @@ type Snapshot struct {
 	// that the pods and attachments below refer to.
 	Volumes map[string]*v1.PersistentVolume
 	Claims  map[types.NamespacedName]*v1.PersistentVolumeClaim
-	// Pods and Attachments are those of the nodes that a verdict names, by node.
-	// Under "" are the pods that wait for a node, of everybody.
+	// Pods and Attachments are by node, for the nodes that a verdict names. All unscheduled pods are under
+	// "".
 	Pods        map[string][]*v1.Pod
 	Attachments map[string][]*storagev1.VolumeAttachment
-	// Cluster answers where pods can run. It reads what the maps leave out, pods of
-	// other nodes above all, once it is asked about it. Nil means that the maps hold
-	// the whole cluster.
+	// Cluster checks where pods can run. It reads objects that the maps omit on demand, mainly the pods of
+	// other nodes. If it is nil, the maps hold the whole cluster.
 	Cluster *placement.Cluster
 
 	Memory Memory
 }
 
-// gatherer reads snapshots out of the informers' caches.
-type gatherer struct {
+// caches builds snapshots from the informers.
+type caches struct {
 	driver     string
 	pods       corelisters.PodLister
 	volumes    corelisters.PersistentVolumeLister
@@ -70,58 +68,57 @@ type gatherer struct {
 	volumesByHandle kube.Index[v1.PersistentVolume]
 }
 
-// newGatherer adds the indexes that let a decision about a few nodes avoid reading all pods.
-func newGatherer(driver string, f informers.SharedInformerFactory) (*gatherer, error) {
+// newCaches adds the indexes that let a decision about a few nodes avoid reading all pods.
+func newCaches(driver string, f informers.SharedInformerFactory) (*caches, error) {
 	core, storage := f.Core().V1(), f.Storage().V1()
-	g := &gatherer{
+	c := &caches{
 		driver: driver, pods: core.Pods().Lister(), volumes: core.PersistentVolumes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
 		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(),
 	}
 	var errs [4]error
-	g.podsByNode, errs[0] = kube.NewIndex(core.Pods().Informer(), "failover/node", func(pod *v1.Pod) []string {
+	c.podsByNode, errs[0] = kube.NewIndex(core.Pods().Informer(), "failover/node", func(pod *v1.Pod) []string {
 		if kube.Finished(pod) {
 			return nil
 		}
 		return []string{pod.Spec.NodeName}
 	})
-	g.repellingPods, errs[1] = kube.NewIndex(core.Pods().Informer(), "failover/repels", func(pod *v1.Pod) []string {
+	c.repellingPods, errs[1] = kube.NewIndex(core.Pods().Informer(), "failover/repels", func(pod *v1.Pod) []string {
 		if placement.Repels(pod) {
 			return []string{""}
 		}
 		return nil
 	})
-	g.volumesByHandle, errs[2] = kube.NewIndex(core.PersistentVolumes().Informer(), "failover/handle/"+driver, func(pv *v1.PersistentVolume) []string {
+	c.volumesByHandle, errs[2] = kube.NewIndex(core.PersistentVolumes().Informer(), "failover/handle/"+driver, func(pv *v1.PersistentVolume) []string {
 		if handle, ours := handleOf(pv, driver); ours {
 			return []string{string(handle)}
 		}
 		return nil
 	})
-	g.attachmentsByNode, errs[3] = kube.AttachmentsByNode(storage.VolumeAttachments().Informer())
-	return g, errors.Join(errs[:]...)
+	c.attachmentsByNode, errs[3] = kube.AttachmentsByNode(storage.VolumeAttachments().Informer())
+	return c, errors.Join(errs[:]...)
 }
 
-// gather builds the snapshot for the verdicts. An object that the caches do not have is not
-// in it; reading them has no other error.
-func (g *gatherer) gather(p Policy, started time.Time, verdicts []volume.Verdict, m Memory) Snapshot {
+// snapshot reads the objects that the verdicts concern. Missing objects are left out.
+func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict, m Memory) Snapshot {
 	s := Snapshot{
 		Policy: p, Synced: true, Started: started, Verdicts: verdicts, Memory: m,
 		Nodes: map[string]*v1.Node{}, CSINodes: map[string]*storagev1.CSINode{}, Namespaces: map[string]*v1.Namespace{},
 		Volumes: map[string]*v1.PersistentVolume{}, Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{},
 		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{},
 	}
-	all, _ := g.nodes.List(labels.Everything())
+	all, _ := c.nodes.List(labels.Everything())
 	for _, node := range all {
 		s.Nodes[node.Name] = node
 	}
-	csiNodes, _ := g.csiNodes.List(labels.Everything())
+	csiNodes, _ := c.csiNodes.List(labels.Everything())
 	for _, csiNode := range csiNodes {
 		s.CSINodes[csiNode.Name] = csiNode
 	}
-	s.CSIDriver = found(g.csiDrivers.Get(g.driver))
+	s.CSIDriver = found(c.csiDrivers.Get(c.driver))
 	nodes := map[string]bool{}
 	for _, v := range verdicts {
-		g.byHandle(&s, v.Key.Handle)
+		c.byHandle(&s, v.Key.Handle)
 		if !v.Key.Everywhere() && v.State == volume.StateInaccessible {
 			nodes[v.Key.Node] = true
 		}
@@ -132,73 +129,73 @@ func (g *gatherer) gather(p Policy, started time.Time, verdicts []volume.Verdict
 		}
 	}
 	for name := range nodes {
-		g.onNode(&s, name)
+		c.onNode(&s, name)
 	}
 	if len(nodes) > 0 {
-		s.Cluster = placement.New(g.objects(&s))
-		g.onNode(&s, "")
+		s.Cluster = placement.New(c.objects(&s))
+		c.onNode(&s, "")
 		s.Pods[""] = slices.DeleteFunc(s.Pods[""], func(pod *v1.Pod) bool { return len(pod.Spec.SchedulingGates) > 0 })
 	}
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
-		if handle, ours := handleOf(pv, g.driver); ours {
-			g.byHandle(&s, handle)
+		if handle, ours := handleOf(pv, c.driver); ours {
+			c.byHandle(&s, handle)
 		}
 	}
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
 		if ref := pv.Spec.ClaimRef; ref != nil {
-			g.claim(&s, types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+			c.claim(&s, types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
 		}
 	}
 	return s
 }
 
-// onNode reads the pods and attachments of a node, and what they refer to; of no
-// node, the pods that wait for one.
-func (g *gatherer) onNode(s *Snapshot, node string) {
-	s.Pods[node] = g.podsByNode(node)
-	s.Attachments[node] = g.attachmentsByNode(node)
+// onNode reads a node's pods and attachments, and the objects they refer to. The node "" has the
+// unscheduled pods.
+func (c *caches) onNode(s *Snapshot, node string) {
+	s.Pods[node] = c.podsByNode(node)
+	s.Attachments[node] = c.attachmentsByNode(node)
 	for _, pod := range s.Pods[node] {
-		if ns := found(g.namespaces.Get(pod.Namespace)); ns != nil {
+		if ns := found(c.namespaces.Get(pod.Namespace)); ns != nil {
 			s.Namespaces[pod.Namespace] = ns
 		}
 		for _, claim := range kube.ClaimNames(pod) {
-			g.claim(s, types.NamespacedName{Namespace: pod.Namespace, Name: claim})
+			c.claim(s, types.NamespacedName{Namespace: pod.Namespace, Name: claim})
 		}
 	}
 }
 
 // claim reads a claim and the volume that it names.
-func (g *gatherer) claim(s *Snapshot, key types.NamespacedName) {
-	pvc := found(g.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
+func (c *caches) claim(s *Snapshot, key types.NamespacedName) {
+	pvc := found(c.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
 	if pvc == nil || s.Claims[key] != nil {
 		return
 	}
 	s.Claims[key] = pvc
-	if pv := found(g.volumes.Get(pvc.Spec.VolumeName)); pv != nil {
+	if pv := found(c.volumes.Get(pvc.Spec.VolumeName)); pv != nil {
 		s.Volumes[pv.Name] = pv
 	}
 }
 
 // byHandle reads the volumes of a handle.
-func (g *gatherer) byHandle(s *Snapshot, handle volume.Handle) {
-	for _, pv := range g.volumesByHandle(string(handle)) {
+func (c *caches) byHandle(s *Snapshot, handle volume.Handle) {
+	for _, pv := range c.volumesByHandle(string(handle)) {
 		s.Volumes[pv.Name] = pv
 	}
 }
 
 // driverUID is the UID of the CSIDriver, empty where there is none.
-func (g *gatherer) driverUID() types.UID {
-	driver, err := g.csiDrivers.Get(g.driver)
+func (c *caches) driverUID() types.UID {
+	driver, err := c.csiDrivers.Get(c.driver)
 	if err != nil {
 		return ""
 	}
 	return driver.UID
 }
 
-// objects reads the informers' caches for the choice of another node. What it has
-// read once stays as it was, so that a Snapshot with it can be decided on again.
+// objects implements placement.Objects. It memoizes its reads, so that a Snapshot always gives the
+// same decision.
 type objects struct {
-	g           *gatherer
+	c           *caches
 	nodes       map[string]*v1.Node
 	csiNodes    map[string]*storagev1.CSINode
 	namespaces  map[string]*v1.Namespace
@@ -210,15 +207,15 @@ type objects struct {
 	pods map[[2]string][]*v1.Pod
 }
 
-func (g *gatherer) objects(s *Snapshot) *objects {
+func (c *caches) objects(s *Snapshot) *objects {
 	return &objects{
-		g: g, nodes: s.Nodes, csiNodes: s.CSINodes, drivers: map[string]*storagev1.CSIDriver{},
+		c: c, nodes: s.Nodes, csiNodes: s.CSINodes, drivers: map[string]*storagev1.CSIDriver{},
 		claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, volumes: map[string]*v1.PersistentVolume{},
 		attachments: map[string][]*storagev1.VolumeAttachment{}, pods: map[[2]string][]*v1.Pod{},
 	}
 }
 
-// once reads what is not in the map yet.
+// once memoizes read in m.
 func once[K comparable, V any](m map[K]V, key K, read func() V) V {
 	value, ok := m[key]
 	if !ok {
@@ -228,8 +225,7 @@ func once[K comparable, V any](m map[K]V, key K, read func() V) V {
 	return value
 }
 
-// found returns an object of a cache, and nil for one that is not there: a cache
-// has no other error.
+// found turns a lister's NotFound, its only error, into nil.
 func found[T any](obj *T, err error) *T {
 	if err != nil {
 		return nil
@@ -244,7 +240,7 @@ func (o *objects) CSINode(node string) *storagev1.CSINode { return o.csiNodes[no
 func (o *objects) Namespaces() map[string]*v1.Namespace {
 	if o.namespaces == nil {
 		o.namespaces = map[string]*v1.Namespace{}
-		all, _ := o.g.namespaces.List(labels.Everything())
+		all, _ := o.c.namespaces.List(labels.Everything())
 		for _, ns := range all {
 			o.namespaces[ns.Name] = ns
 		}
@@ -253,34 +249,34 @@ func (o *objects) Namespaces() map[string]*v1.Namespace {
 }
 
 func (o *objects) CSIDriver(name string) *storagev1.CSIDriver {
-	return once(o.drivers, name, func() *storagev1.CSIDriver { return found(o.g.csiDrivers.Get(name)) })
+	return once(o.drivers, name, func() *storagev1.CSIDriver { return found(o.c.csiDrivers.Get(name)) })
 }
 
 func (o *objects) Claim(key types.NamespacedName) *v1.PersistentVolumeClaim {
 	return once(o.claims, key, func() *v1.PersistentVolumeClaim {
-		return found(o.g.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
+		return found(o.c.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
 	})
 }
 
 func (o *objects) Volume(name string) *v1.PersistentVolume {
-	return once(o.volumes, name, func() *v1.PersistentVolume { return found(o.g.volumes.Get(name)) })
+	return once(o.volumes, name, func() *v1.PersistentVolume { return found(o.c.volumes.Get(name)) })
 }
 
 func (o *objects) AttachmentsOn(node string) []*storagev1.VolumeAttachment {
-	return once(o.attachments, node, func() []*storagev1.VolumeAttachment { return o.g.attachmentsByNode(node) })
+	return once(o.attachments, node, func() []*storagev1.VolumeAttachment { return o.c.attachmentsByNode(node) })
 }
 
 func (o *objects) PodsOn(node string) []*v1.Pod {
-	return once(o.pods, [2]string{"node", node}, func() []*v1.Pod { return o.g.podsByNode(node) })
+	return once(o.pods, [2]string{"node", node}, func() []*v1.Pod { return o.c.podsByNode(node) })
 }
 
 func (o *objects) PodsIn(namespace string) []*v1.Pod {
 	return once(o.pods, [2]string{"namespace", namespace}, func() []*v1.Pod {
-		pods, _ := o.g.pods.Pods(namespace).List(labels.Everything())
+		pods, _ := o.c.pods.Pods(namespace).List(labels.Everything())
 		return pods
 	})
 }
 
 func (o *objects) PodsRepelling() []*v1.Pod {
-	return once(o.pods, [2]string{"repels"}, func() []*v1.Pod { return o.g.repellingPods("") })
+	return once(o.pods, [2]string{"repels"}, func() []*v1.Pod { return o.c.repellingPods("") })
 }
