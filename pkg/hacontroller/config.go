@@ -25,40 +25,37 @@ const (
 	DefaultWorkers           = 8
 )
 
-// Option changes how a controller works; see the functions that return one.
+// Option configures a controller.
 type Option func(hac *HAController)
 
-// LeaderElector tells whether this process leads now.
+// LeaderElector reports whether this process is the leader.
 type LeaderElector interface{ IsLeader() bool }
 
 // Target is one VolumeAttachment of a closure and the pods that go with it.
 type Target = volume.Target
 
-// Targeter says what has to move when a PersistentVolume is said to fail.
+// Targeter decides what to move when a PersistentVolume is reported as failing.
 type Targeter interface {
-	// Targets is the closure of pv as it is now, one Target per
-	// VolumeAttachment. ok=false: do not move it, or not any more. It is asked
-	// again in every pass until a record is written.
+	// Targets returns the current closure of pv, with one Target for each VolumeAttachment. ok is false if
+	// pv should not move. Every reconcile calls it until a record is written.
 	Targets(pv string) (targets []Target, ok bool)
 }
 
 // BatchTargeter is a Targeter that answers for many names at once.
 //
-// Deprecated: Targets is asked for each name.
+// Deprecated: The controller calls Targets for each name.
 type BatchTargeter interface {
 	Targeter
-	// TargetsOf is Targets for each of pvs. What is not to be moved is missing
-	// from the answer.
+	// TargetsOf is Targets for each of pvs. It omits those that should not move.
 	TargetsOf(pvs []string) map[string][]Target
 }
 
 // Fencer revokes a node's access to volumes.
 type Fencer interface {
-	// Fence revokes the access that va grants. The record is on va when it is
-	// called. nil: acknowledged by the storage, the node can not write.
+	// Fence revokes the access that va grants. va already has the record. A nil error means that the
+	// storage has acknowledged that the node cannot write.
 	Fence(ctx context.Context, va *storagev1.VolumeAttachment) error
-	// Unfence gives a clean node its access back. Only fences that cut off the
-	// whole node have something to do here.
+	// Unfence restores a clean node's access. It does nothing unless the fence cuts off whole nodes.
 	Unfence(ctx context.Context, node string) error
 }
 
@@ -74,8 +71,8 @@ func WithEventRecorder(ev record.EventRecorder) Option {
 	return func(hac *HAController) { hac.recorder = ev }
 }
 
-// WithLeaderElector makes every write depend on leading at that moment. A
-// follower keeps what it was told, and writes nothing.
+// WithLeaderElector checks leadership before every write. A follower keeps its requests and writes
+// nothing.
 func WithLeaderElector(el LeaderElector) Option {
 	return func(hac *HAController) { hac.elector = el }
 }
@@ -87,32 +84,31 @@ func WithPodSelector(opts metav1.ListOptions) Option {
 	return func(hac *HAController) { hac.podListOptions = opts }
 }
 
-// WithReconcileInterval sets the longest time between two looks at the same
-// unfinished work. 10 s by default.
+// WithReconcileInterval sets the longest time between reconciles of unfinished work. 10 s by default.
 func WithReconcileInterval(d time.Duration) Option {
 	return func(hac *HAController) { hac.interval = d }
 }
 
-// WithTargets makes a failing name a hint and t the judge; see the package.
+// WithTargets lets t decide what to move for each failing name; see the package documentation.
 func WithTargets(t Targeter) Option {
 	return func(hac *HAController) { hac.targeter = t }
 }
 
-// WithFencer sets the fence. Without one a failed node is refused, and pods on
-// a Ready node are only asked.
+// WithFencer sets the fence. Without one, pods on a failed node are not moved, and pods on a Ready
+// node are only evicted.
 func WithFencer(f Fencer) Option {
 	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, false }
 }
 
-// WithNetworkFencer sets a fence that cuts off whole nodes, for WithFencer's. It is used for
-// failed nodes alone: on a Ready one pods are only asked. Unfence is called, and has to be
-// acknowledged, before pods may use the node again.
+// WithNetworkFencer is WithFencer for a fence that cuts off whole nodes. It is used only on failed
+// nodes; pods on a Ready node are only evicted. Unfence must succeed before pods may use the node
+// again.
 func WithNetworkFencer(f Fencer) Option {
 	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, f != nil }
 }
 
-// WithInformerFactory uses the informers of f, which somebody else starts.
-// Without it the controller runs its own.
+// WithInformerFactory uses the informers of f, which the caller starts. By default the controller runs
+// its own.
 func WithInformerFactory(f informers.SharedInformerFactory) Option {
 	return func(hac *HAController) { hac.factory, hac.ownFactory = f, false }
 }
@@ -142,21 +138,20 @@ func WithOverridePDB() Option {
 	return func(hac *HAController) { hac.overridePDB = true }
 }
 
-// WithRecovery tells whether a volume works again as seen from a node, so that
-// the node's hold may come off once it is clean. Without it a clean, Ready node
-// counts as recovered.
+// WithRecovery sets the check of whether a volume works again on a node, which releasing the hold
+// requires. By default a clean, Ready node counts as recovered.
 func WithRecovery(recovered func(handle volume.Handle, node string) bool) Option {
 	return func(hac *HAController) { hac.recovered = recovered }
 }
 
-// WithNodeClean reports nodes that have nothing left of a fenced volume, no mount and no
-// device, for which they have been held since then. Without it only a reboot proves that.
+// WithNodeClean sets the check that a node has no mount or device left of a volume that was fenced at
+// heldSince. By default only a reboot proves that.
 func WithNodeClean(clean func(handle volume.Handle, node string, heldSince time.Time) bool) Option {
 	return func(hac *HAController) { hac.nodeClean = clean }
 }
 
-// WithNodeFailed reports nodes that have failed though they are still Ready: their pods are
-// not evicted but fenced. It is asked in every pass, and has to read that live.
+// WithNodeFailed sets the check for nodes that have failed but are still Ready. Their pods are fenced
+// instead of evicted. Every reconcile calls it, and it must not use a cache.
 func WithNodeFailed(failed func(ctx context.Context, node string) (bool, error)) Option {
 	return func(hac *HAController) { hac.nodeFailed = failed }
 }
@@ -181,8 +176,7 @@ func WithWorkers(n int) Option {
 	return func(hac *HAController) { hac.workers = n }
 }
 
-// WithTracer records a span for each failover, with a milestone as an event
-// each.
+// WithTracer records a span for each failover, with an event for each milestone.
 func WithTracer(t trace.Tracer) Option {
 	return func(hac *HAController) { hac.tracer = t }
 }

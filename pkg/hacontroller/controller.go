@@ -28,15 +28,14 @@ import (
 )
 
 const (
-	// How many calls of a kind are in flight for one node.
+	// callsPerNode limits the concurrent calls of one kind for a node.
 	callsPerNode = 16
 
 	retryBase = 100 * time.Millisecond
 	retryMax  = 30 * time.Second
 )
 
-// HAController moves pods off failing volumes. NewHAController makes one, and Run
-// is all there is to call.
+// HAController moves pods off failing volumes. Create it with NewHAController, then call Run.
 type HAController struct {
 	name    string
 	client  kubernetes.Interface
@@ -66,36 +65,34 @@ type HAController struct {
 	observer       func(StepEvent)
 	tracer         trace.Tracer
 
-	// fault is what was wrong at construction; Run returns it.
-	fault    error
-	selector podSelector
-	caches   caches
-	metrics  *stepMetrics
-	queue    workqueue.TypedRateLimitingInterface[string]
+	// configErr is returned by Run.
+	configErr error
+	selector  podSelector
+	caches    caches
+	metrics   *stepMetrics
+	queue     workqueue.TypedRateLimitingInterface[string]
 	// calls are the evictions and fences in flight.
 	calls sync.WaitGroup
 
-	// mu guards what is remembered between two passes.
-	mu       sync.Mutex
-	requests map[string]*request // by PersistentVolume, where there is a Targeter
-	marks    map[string]*mark    // the same where the sender vouches
-	progress map[types.UID]*progress
-	refused  events.Dedup[types.UID, Reason]
+	// mu guards the maps below.
+	mu         sync.Mutex
+	requests   map[string]*request           // by PersistentVolume, where there is a Targeter
+	standalone map[string]*standaloneRequest // the same in standalone mode
+	progress   map[types.UID]*progress
+	refused    events.Dedup[types.UID, Reason]
 	// slots bound the fences in flight, by node.
 	slots map[string]chan struct{}
-	// outOfServiceFor has the hold, by node, for which the node had the taint out-of-service.
+	// outOfServiceFor has, by node, the hold record for which the out-of-service taint was last set.
 	outOfServiceFor sync.Map
-	// returned has the nodes that were down when they were read last, or until lately.
-	returned returns
+	recoveries      recoveries
 	// deleted has the Nodes that were held when they were deleted, by name.
 	deleted sync.Map
-	// evicting counts the evictions that wait for their answers.
+	// evicting counts the evictions in flight.
 	evicting atomic.Int32
 }
 
-// NewHAController creates a controller called name, which is used in logs, that
-// acts on the PersistentVolume names received from pvWithFailingVAUpdates. What
-// is wrong with the arguments is returned by Run.
+// NewHAController returns a controller that acts on the PersistentVolume names from
+// pvWithFailingVAUpdates. name appears in logs. Run reports invalid arguments.
 func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailingVAUpdates <-chan string, opts ...Option) *HAController {
 	hac := &HAController{
 		name: name, client: kubeClient, failing: pvWithFailingVAUpdates,
@@ -108,20 +105,20 @@ func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailing
 		workers:       DefaultWorkers,
 		tracer:        noop.NewTracerProvider().Tracer(""),
 		slots:         map[string]chan struct{}{},
-		returned:      returns{since: map[string]time.Time{}},
+		recoveries:    recoveries{since: map[string]time.Time{}},
 		requests:      map[string]*request{},
-		marks:         map[string]*mark{},
+		standalone:    map[string]*standaloneRequest{},
 		progress:      map[types.UID]*progress{},
 	}
 	for _, opt := range opts {
 		opt(hac)
 	}
-	hac.fault = hac.complete()
+	hac.configErr = hac.complete()
 	return hac
 }
 
-// complete checks the options and takes the informers, so that a shared factory
-// can be started before Run is called.
+// complete validates the options and registers the informers, so that a shared factory can be started
+// before Run.
 func (hac *HAController) complete() error {
 	switch {
 	case hac.client == nil:
@@ -158,17 +155,17 @@ func (hac *HAController) complete() error {
 	return hac.metrics.register(hac.registry)
 }
 
-// Run works until ctx ends, and returns its error; or until the channel of
-// failing volumes is closed, which is an error. It waits for all it started.
+// Run returns ctx's error when ctx ends, or an error if the channel of failing volumes is closed. It
+// waits for its goroutines.
 func (hac *HAController) Run(ctx context.Context) error {
-	if hac.fault != nil {
-		return hac.fault
+	if hac.configErr != nil {
+		return hac.configErr
 	}
 	logger := klog.FromContext(ctx).WithValues("controller", hac.name)
 	ctx, cancel := context.WithCancel(klog.NewContext(ctx, logger))
 	var wg sync.WaitGroup
 	defer hac.endTraces()
-	defer hac.calls.Wait() // after the workers, which begin them
+	defer hac.calls.Wait() // after the workers, which start the calls
 	defer wg.Wait()
 	defer cancel()
 
@@ -200,8 +197,8 @@ func (hac *HAController) Run(ctx context.Context) error {
 	return hac.receive(ctx)
 }
 
-// leads reports whether this process may write now.
-func (hac *HAController) leads() bool {
+// isLeader reports whether this process may write now.
+func (hac *HAController) isLeader() bool {
 	return hac.elector == nil || hac.elector.IsLeader()
 }
 
@@ -210,7 +207,7 @@ func (hac *HAController) leads() bool {
 func (hac *HAController) receive(ctx context.Context) error {
 	accept := hac.request
 	if hac.targeter == nil {
-		accept = hac.mark
+		accept = hac.requestStandalone
 	}
 	for {
 		var pvs []string

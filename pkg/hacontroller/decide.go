@@ -22,48 +22,43 @@ type step string
 const (
 	stepDone        step = "done"        // the attachments are gone
 	stepWait        step = "wait"        // nothing to do until a change, or for wait
-	stepRefuse      step = "refuse"      // something stands in the way
+	stepRefuse      step = "refuse"      // the move is blocked
 	stepHold        step = "hold"        // keep new pods off the node
 	stepEvict       step = "evict"       // evict the pods that are due
-	stepEnd         step = "end"         // end this round of asking, without a record
-	stepDrained     step = "drained"     // the pods are gone in the ordinary way
+	stepPause       step = "pause"       // end this round of evictions without a record
+	stepDrained     step = "drained"     // the pods have stopped normally
 	stepRecord      step = "record"      // write the plan
-	stepFence       step = "fence"       // revoke access, and ask where there is a kubelet
+	stepFence       step = "fence"       // revoke access; on a Ready node also evict
 	stepPods        step = "pods"        // force-delete the pods
 	stepAttachments step = "attachments" // delete the attachments
 )
 
-// view is all that a decision depends on: what was read live and when things
-// were tried.
+// view is the input of decide: the live state and the times of earlier attempts.
 type view struct {
 	now time.Time
-	// nodeReady is the Node as read live; one that does not exist is not Ready.
+	// nodeReady is false if the Node does not exist.
 	nodeReady bool
-	// held is true when taint and annotation cover the operation's volumes; once
-	// recorded, as fenced ones.
-	held bool
-	// canFence is whether there is a Fencer at all.
+	// held is true if the hold covers the operation's volumes. After the record it must list them as
+	// fenced.
+	held     bool
 	canFence bool
 
 	pods []podView
-	// attachments is how many of the plan exist, and deleting how many of those
-	// carry a deletion timestamp.
+	// attachments counts the planned attachments that exist, and deleting those with a deletion timestamp.
 	attachments, deleting int
-	// leftover is true when no pod is in the plan: its user was deleted, and the volume
-	// stays attached.
+	// leftover is true if the plan has no pods: they were deleted, but the volume is still attached.
 	leftover bool
-	// missing is true before the record when an attachment of the plan is not
-	// known here.
+	// missing is true if a planned attachment was not found and there is no record yet.
 	missing bool
 	// recorded and fenced count the attachments with the record, and those whose
 	// fence was acknowledged.
 	recorded, fenced int
-	// nextFence is the earliest next try of a fence that failed.
+	// nextFence is the earliest retry of a failed fence.
 	nextFence time.Time
 	// veto is why the closure must not be touched, before the record.
 	veto Reason
 
-	askedSince    time.Time
+	evictingSince time.Time
 	notBefore     time.Time
 	evictDeadline time.Duration
 	overridePDB   bool
@@ -75,21 +70,21 @@ type podView struct {
 	// terminating: it has a deletion timestamp; forced: without grace, so that
 	// only finalizers keep it.
 	terminating, forced bool
-	// asking: its eviction is under way.
-	asking bool
+	// evicting: its eviction is under way.
+	evicting bool
 	// refusal is why its last eviction was not accepted, and next when to try
 	// again.
 	refusal Reason
 	next    time.Time
 }
 
-// due reports whether the pod should be asked now.
+// due reports whether the pod should be evicted now.
 func (p podView) due(now time.Time) bool {
-	return !p.terminating && !p.asking && !now.Before(p.next)
+	return !p.terminating && !p.evicting && !now.Before(p.next)
 }
 
-// decision is the next step, with the reason of a refusal and the longest time
-// until the next look; 0 leaves that to the reconcile interval.
+// decision is the next step, the reason for a refusal, and when to requeue (0: after the reconcile
+// interval).
 type decision struct {
 	step   step
 	reason Reason
@@ -118,30 +113,30 @@ func decide(v view) decision {
 		return decision{step: stepHold}
 	case !v.nodeReady, v.leftover:
 		return decision{step: stepRecord}
-	case v.askedSince.IsZero():
+	case v.evictingSince.IsZero():
 		return decision{step: stepEvict}
 	}
-	if deadline := v.askedSince.Add(v.evictDeadline); v.now.Before(deadline) {
-		return askUntil(v, deadline)
+	if deadline := v.evictingSince.Add(v.evictDeadline); v.now.Before(deadline) {
+		return decideEvicting(v, deadline)
 	}
 	return decideOverdue(v)
 }
 
-// askUntil asks the pods that are due, or waits for those that were asked.
-func askUntil(v view, deadline time.Time) decision {
+// decideEvicting evicts the pods that are due, or waits for the next retry or the deadline.
+func decideEvicting(v view, deadline time.Time) decision {
 	next := deadline
 	for _, p := range v.pods {
 		switch {
 		case p.due(v.now):
 			return decision{step: stepEvict}
-		case !p.terminating && !p.asking && p.next.Before(next):
+		case !p.terminating && !p.evicting && p.next.Before(next):
 			next = p.next
 		}
 	}
 	return decision{step: stepWait, wait: next.Sub(v.now)}
 }
 
-// decideOverdue is the choice at the deadline, on a Ready node.
+// decideOverdue handles pods that are still on a Ready node at the eviction deadline.
 func decideOverdue(v view) decision {
 	refusal := ReasonNotStopped
 	for _, p := range v.pods {
@@ -156,11 +151,11 @@ func decideOverdue(v view) decision {
 		refusal == ReasonSeveralBudgets && v.canFence && v.overridePDB:
 		return decision{step: stepRecord}
 	default:
-		return decision{step: stepEnd, reason: refusal}
+		return decision{step: stepPause, reason: refusal}
 	}
 }
 
-// decideRecorded is the part without a way back.
+// decideRecorded handles an operation that has a record and must run to completion.
 func decideRecorded(v view) decision {
 	switch {
 	case v.attachments == 0:
@@ -189,12 +184,12 @@ func decideRecorded(v view) decision {
 	}
 }
 
-// fenceWait is when a fence, or on a Ready node an eviction, is tried again.
+// fenceWait is the time until the next retry of a fence or, on a Ready node, of an eviction.
 func fenceWait(v view) time.Duration {
 	next := v.nextFence
 	if v.nodeReady {
 		for _, p := range v.pods {
-			if !p.terminating && !p.asking && !p.next.IsZero() && (next.IsZero() || p.next.Before(next)) {
+			if !p.terminating && !p.evicting && !p.next.IsZero() && (next.IsZero() || p.next.Before(next)) {
 				next = p.next
 			}
 		}
@@ -205,7 +200,7 @@ func fenceWait(v view) time.Duration {
 	return max(next.Sub(v.now), time.Millisecond)
 }
 
-// view is what the decision about op depends on.
+// view collects the input of decide for op.
 func (hac *HAController) view(op *operation, l *live) view {
 	op.progress.mu.Lock()
 	defer op.progress.mu.Unlock()
@@ -216,7 +211,7 @@ func (hac *HAController) view(op *operation, l *live) view {
 		attachments:   len(op.vas),
 		leftover:      len(op.planned) == 0,
 		missing:       op.record == nil && op.incomplete,
-		askedSince:    op.progress.askedSince,
+		evictingSince: op.progress.evictingSince,
 		notBefore:     op.progress.notBefore,
 		evictDeadline: hac.evictDeadline,
 		overridePDB:   hac.overridePDB,
@@ -241,10 +236,10 @@ func (hac *HAController) view(op *operation, l *live) view {
 		}
 	}
 	for _, pod := range op.pods {
-		a := op.progress.asks[pod.UID]
+		a := op.progress.evictions[pod.UID]
 		v.pods = append(v.pods, podView{
 			uid: pod.UID, terminating: pod.DeletionTimestamp != nil, forced: forced(pod),
-			asking: a.running, refusal: a.reason, next: a.next,
+			evicting: a.running, refusal: a.reason, next: a.next,
 		})
 	}
 	if op.record == nil {
@@ -253,8 +248,8 @@ func (hac *HAController) view(op *operation, l *live) view {
 	return v
 }
 
-// veto finds what forbids the closure, from the live pods: the Targeter has
-// decided from caches.
+// veto finds a pod that blocks the closure. It checks the live pods, because the Targeter decided from
+// caches.
 func (hac *HAController) veto(op *operation, ready bool) (*v1.Pod, Reason) {
 	for _, pod := range op.pods {
 		switch {
@@ -295,19 +290,17 @@ func forced(pod *v1.Pod) bool {
 	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
 }
 
-// canFence reports whether something can keep the node from writing. A fence that cuts off
-// whole nodes is none for one that is Ready, unless op has a record: from there on there is
-// no way back.
+// canFence reports whether the node can be kept from writing. A network fence is not used on a Ready
+// node, unless op already has a record.
 func (hac *HAController) canFence(op *operation, l *live) bool {
 	return poweredOff(l.node) || hac.fencer != nil && (!hac.cutsOffNodes || !l.ready() || op.record != nil)
 }
 
-// poweredOff reports whether nothing can write on the node, which was read live.
+// poweredOff reports whether the node is known to be off, and so cannot write.
 func poweredOff(node *v1.Node) bool { return node != nil && kube.PoweredOff(node) != "" }
 
-// podSelector evaluates list options on pods already in hand. The informer is
-// not restricted by them: the pods that are not selected decide as well, since
-// no volume may be detached under one of them.
+// podSelector applies list options on the client. The informer is not filtered, because a volume must
+// not be detached from an unselected pod.
 type podSelector struct {
 	labels labels.Selector
 	fields fields.Selector

@@ -21,13 +21,13 @@ func ready(change ...func(*view)) view {
 	return v
 }
 
-func askedFor(d time.Duration) func(*view) { return func(v *view) { v.askedSince = t0.Add(-d) } }
-func failed(v *view)                       { v.nodeReady = false }
-func terminating(v *view)                  { v.pods[0].terminating = true }
-func noFence(v *view)                      { v.canFence = false }
-func noPods(v *view)                       { v.pods = nil }
-func written(n int) func(*view)            { return func(v *view) { v.recorded = n } }
-func acked(n int) func(*view)              { return func(v *view) { v.recorded, v.fenced = 2, n } }
+func evictingFor(d time.Duration) func(*view) { return func(v *view) { v.evictingSince = t0.Add(-d) } }
+func failed(v *view)                          { v.nodeReady = false }
+func terminating(v *view)                     { v.pods[0].terminating = true }
+func noFence(v *view)                         { v.canFence = false }
+func noPods(v *view)                          { v.pods = nil }
+func written(n int) func(*view)               { return func(v *view) { v.recorded = n } }
+func acked(n int) func(*view)                 { return func(v *view) { v.recorded, v.fenced = 2, n } }
 func refusedBy(r Reason, in time.Duration) func(*view) {
 	return func(v *view) { v.pods[0].refusal, v.pods[0].next = r, t0.Add(in) }
 }
@@ -51,19 +51,19 @@ func TestDecide(t *testing.T) {
 		"ask":                     {ready(), decision{step: stepEvict}},
 		"drained":                 {ready(noPods), decision{step: stepDrained}},
 		"drained and half gone":   {ready(noPods, func(v *view) { v.missing = true }), decision{step: stepDrained}},
-		"stopping":                {ready(askedFor(time.Second), terminating), decision{step: stepWait, wait: 59 * time.Second}},
-		"ask again, not yet":      {ready(askedFor(time.Second), refusedBy(ReasonDisruptionBudget, 2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
-		"ask again":               {ready(askedFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEvict}},
-		"eviction under way":      {ready(askedFor(time.Second), func(v *view) { v.pods[0].asking = true }), decision{step: stepWait, wait: time.Minute - time.Second}},
-		"failed while asked":      {ready(askedFor(time.Second), terminating, failed), decision{step: stepRecord}},
-		"overdue":                 {ready(askedFor(time.Minute), terminating), decision{step: stepRecord}},
-		"overdue without a fence": {ready(askedFor(time.Minute), terminating, noFence), decision{step: stepEnd, reason: ReasonNotStopped}},
-		"budget at the deadline":  {ready(askedFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEnd, reason: ReasonDisruptionBudget}},
-		"budget overridden":       {ready(askedFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0), override), decision{step: stepRecord}},
-		"two budgets overridden":  {ready(askedFor(time.Minute), refusedBy(ReasonSeveralBudgets, 0), override), decision{step: stepRecord}},
-		"override without fence":  {ready(askedFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0), override, noFence), decision{step: stepEnd, reason: ReasonDisruptionBudget}},
-		"throttled to the end":    {ready(askedFor(time.Minute), refusedBy(ReasonThrottled, 0), override), decision{step: stepEnd, reason: ReasonThrottled}},
-		"never answered":          {ready(askedFor(time.Minute)), decision{step: stepEnd, reason: ReasonEvictionFailed}},
+		"stopping":                {ready(evictingFor(time.Second), terminating), decision{step: stepWait, wait: 59 * time.Second}},
+		"ask again, not yet":      {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
+		"ask again":               {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEvict}},
+		"eviction under way":      {ready(evictingFor(time.Second), func(v *view) { v.pods[0].evicting = true }), decision{step: stepWait, wait: time.Minute - time.Second}},
+		"failed while asked":      {ready(evictingFor(time.Second), terminating, failed), decision{step: stepRecord}},
+		"overdue":                 {ready(evictingFor(time.Minute), terminating), decision{step: stepRecord}},
+		"overdue without a fence": {ready(evictingFor(time.Minute), terminating, noFence), decision{step: stepPause, reason: ReasonNotStopped}},
+		"budget at the deadline":  {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepPause, reason: ReasonDisruptionBudget}},
+		"budget overridden":       {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0), override), decision{step: stepRecord}},
+		"two budgets overridden":  {ready(evictingFor(time.Minute), refusedBy(ReasonSeveralBudgets, 0), override), decision{step: stepRecord}},
+		"override without fence":  {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0), override, noFence), decision{step: stepPause, reason: ReasonDisruptionBudget}},
+		"throttled to the end":    {ready(evictingFor(time.Minute), refusedBy(ReasonThrottled, 0), override), decision{step: stepPause, reason: ReasonThrottled}},
+		"never answered":          {ready(evictingFor(time.Minute)), decision{step: stepPause, reason: ReasonEvictionFailed}},
 
 		"half a record":           {ready(written(1)), decision{step: stepRecord}},
 		"record without a fencer": {ready(written(2), noFence), decision{step: stepRefuse, reason: ReasonNoFence}},
@@ -114,7 +114,7 @@ func drawView(t *rapid.T) view {
 		nodeReady: rapid.Bool().Draw(t, "ready"), held: rapid.Bool().Draw(t, "held"),
 		canFence: rapid.Bool().Draw(t, "canFence"), overridePDB: rapid.Bool().Draw(t, "override"),
 		missing: rapid.Bool().Draw(t, "missing"), attachments: rapid.IntRange(0, 3).Draw(t, "attachments"),
-		askedSince: ago("asked"), notBefore: ago("notBefore"), nextFence: ago("nextFence"),
+		evictingSince: ago("asked"), notBefore: ago("notBefore"), nextFence: ago("nextFence"),
 		veto: rapid.SampledFrom([]Reason{"", "", ReasonDaemonSet}).Draw(t, "veto"),
 	}
 	v.recorded = rapid.IntRange(0, v.attachments).Draw(t, "recorded")
@@ -160,7 +160,7 @@ func TestDecideNever(t *testing.T) {
 					violated("a pod of a Ready node that was never evicted")
 				}
 			}
-		case stepEnd:
+		case stepPause:
 			if v.recorded > 0 || d.reason == "" {
 				violated("an end after the record, or without a reason")
 			}

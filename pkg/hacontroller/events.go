@@ -12,7 +12,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Reasons of events, for machines.
+// Event reasons.
 const (
 	// PodDeleteEventReason: a pod was deleted because a volume failed.
 	PodDeleteEventReason = "ForceDeleted"
@@ -20,42 +20,38 @@ const (
 	VADeleteEventReason = "ForceDetached"
 	// PodEvictEventReason: a pod was evicted because a volume failed.
 	PodEvictEventReason = "FailoverEvicted"
-	// RefusedEventReason: something stands in the way of moving a pod.
+	// RefusedEventReason: the move of a pod is blocked.
 	RefusedEventReason = "FailoverRefused"
-	// EndedEventReason: asking did not help by the deadline; it is asked again.
+	// EndedEventReason: the pod was not gone by the eviction deadline; eviction is retried later.
 	EndedEventReason = "FailoverEnded"
 	// FenceFailedEventReason: the storage did not acknowledge a fence yet.
 	FenceFailedEventReason = "FenceFailed"
-	// StepFailedEventReason: the API server does not take a step; it is tried
-	// again.
+	// StepFailedEventReason: a request to the API server failed and is retried.
 	StepFailedEventReason = "FailoverStepFailed"
 	// WaitsEventReason: a pod waits for a volume that is still being detached from a
 	// failing node.
 	WaitsEventReason = "WaitsForFailover"
 	// DoneEventReason, on the Node: the volumes are off it.
 	DoneEventReason = "FailoverDone"
-	// StillReportedEventReason, on the Node: a volume is off it, and Kubernetes does not
-	// know.
+	// StillReportedEventReason, on the Node: a volume is detached, but the Node's status still lists it.
 	StillReportedEventReason = "FailoverStillReported"
-	// HeldEventReason and UnheldEventReason, on the Node: its hold came or went.
+	// HeldEventReason and UnheldEventReason, on the Node: its hold was set or released.
 	HeldEventReason   = "FailoverHold"
 	UnheldEventReason = "FailoverHoldReleased"
 	// UnfenceEventReason, on the Node: its unfence annotation was applied.
 	UnfenceEventReason = "UnfenceAccepted"
-	// UnfenceFailedEventReason, on the Node: the storage does not give it access again yet.
+	// UnfenceFailedEventReason, on the Node: restoring its access to the storage failed.
 	UnfenceFailedEventReason = "UnfenceFailed"
 	// UnfenceWaitsEventReason, on the Node: the annotation is applied later.
 	UnfenceWaitsEventReason = "UnfenceDelayed"
-	// UnfenceOutdatedEventReason, on the Node: the annotation was removed, since it
-	// is older than what the node is held for.
+	// UnfenceOutdatedEventReason, on the Node: the annotation was removed because it predates the hold.
 	UnfenceOutdatedEventReason = "UnfenceOutdated"
 
 	// DisruptionReason is the reason of the DisruptionTarget condition.
 	DisruptionReason = "DeletionByHASidecar"
 )
 
-// Reason says, for machines, why something is not done. It is a label of the
-// metric of refusals.
+// Reason identifies why a move is blocked. It is a label of the refusals metric.
 type Reason string
 
 // The refusals.
@@ -85,7 +81,7 @@ const (
 	ReasonUnfenceFailed      Reason = "UnfenceFailed"
 )
 
-// sentences say each refusal to a person, with the next step.
+// sentences explain each refusal, and what the user can do.
 var sentences = map[Reason]string{
 	ReasonMirrorPod:          "it is a static pod, which only its node can stop",
 	ReasonDaemonSet:          "a pod of a DaemonSet would come back on the same node",
@@ -110,7 +106,7 @@ var sentences = map[Reason]string{
 	ReasonUnfenceWaits:       "volumes are still being moved off this node; the annotation ha-sidecar.io/unfence is applied when that is over",
 }
 
-// Sentence says the reason to a person.
+// Sentence explains the reason to users.
 func (r Reason) Sentence() string {
 	if s, ok := sentences[r]; ok {
 		return s
@@ -124,14 +120,14 @@ func (hac *HAController) event(obj runtime.Object, eventtype, reason, format str
 	}
 }
 
-// object is what an event or a refusal can be about.
+// object is the subject of an event.
 type object interface {
 	runtime.Object
 	metav1.Object
 }
 
-// isNew notes a refusal, counts it, and reports whether an event is due.
-func (hac *HAController) isNew(obj object, reason Reason) bool {
+// shouldReport counts a new refusal, and reports whether an event is due.
+func (hac *HAController) shouldReport(obj object, reason Reason) bool {
 	last, _ := hac.refused.Last(obj.GetUID())
 	due := hac.refused.Due(obj.GetUID(), reason, hac.clock.Now())
 	if due && last != reason {
@@ -140,10 +136,9 @@ func (hac *HAController) isNew(obj object, reason Reason) bool {
 	return due
 }
 
-// refuse makes a refusal seen: once per object and reason, until another reason
-// takes its place or the event is about to be forgotten.
+// refuse reports a refusal when its reason changes, and again before the event expires.
 func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, eventReason string) {
-	if !hac.isNew(obj, reason) {
+	if !hac.shouldReport(obj, reason) {
 		return
 	}
 	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", reason, "explanation", reason.Sentence())
@@ -154,8 +149,8 @@ func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, 
 	hac.event(obj, v1.EventTypeWarning, eventReason, format, reason.Sentence())
 }
 
-// assurance is why it is safe to remove what a fenced node may still use.
-func (hac *HAController) assurance() string {
+// fencedNote explains in an event why a deletion was safe.
+func (hac *HAController) fencedNote() string {
 	if hac.targeter == nil {
 		return ""
 	}
@@ -164,9 +159,8 @@ func (hac *HAController) assurance() string {
 
 func podName(pod *v1.Pod) string { return fmt.Sprintf("%s/%s", pod.Namespace, pod.Name) }
 
-// reportStep reports a step that fails: at first, and then each time the number of
-// attempts has doubled. A conflict only means that an object has changed, and is
-// reported if it keeps happening.
+// reportStep reports a failing step at attempts 1, 2, 4, 8 and so on. Conflicts are reported only if
+// they persist.
 func (hac *HAController) reportStep(ctx context.Context, op *operation, err error) {
 	if ctx.Err() != nil || errors.Is(err, errNotLeader) {
 		return
@@ -188,7 +182,7 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 	}
 }
 
-// refuseOperation reports why op does not go on: on the pod that vetoes it, or else on all of it.
+// refuseOperation reports why op is blocked, on the pod that vetoes it or else on all its subjects.
 func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *operation) error {
 	subjects := op.subjects()
 	if pod, veto := hac.veto(op, l.ready()); op.record == nil && veto == op.next.reason {

@@ -18,44 +18,42 @@ import (
 )
 
 const (
-	// A refused eviction is tried again after this, doubling.
-	evictAgainFirst = time.Second
-	evictAgainMax   = 15 * time.Second
-	// A round of asking that ended is begun again after this, doubling.
-	askAgainFirst = 30 * time.Second
-	askAgainMax   = 10 * time.Minute
+	// Backoff of a refused eviction.
+	evictRetryBase = time.Second
+	evictRetryMax  = 15 * time.Second
+	// Backoff between rounds of evictions.
+	roundRetryBase = 30 * time.Second
+	roundRetryMax  = 10 * time.Minute
 
-	// The end of an operation that was only asked for is watched for so many deadlines.
-	watchAsked = 10
+	// An operation without a record is watched for this many eviction deadlines.
+	watchDeadlines = 10
 
-	graceWithoutSpec = 30 * time.Second
+	defaultGrace = 30 * time.Second
 )
 
-// evictPods begins to evict the pods that are due. It does not wait for the
-// answers, which may take long when many pods go at once: what fails meanwhile on
-// the same node must not wait for them either.
+// evictPods starts the evictions that are due. They run in goroutines: many evictions can take long,
+// and must not delay other failures on the node.
 func (hac *HAController) evictPods(ctx context.Context, _ *live, op *operation) error {
 	now := hac.clock.Now()
 	p := op.progress
 	var due []*v1.Pod
 	p.mu.Lock()
-	begins := p.askedSince.IsZero()
+	begins := p.evictingSince.IsZero()
 	if begins {
-		p.askedSince = now
+		p.evictingSince = now
 	}
 	for _, pod := range op.pods {
-		a := p.asks[pod.UID]
+		a := p.evictions[pod.UID]
 		if pod.DeletionTimestamp == nil && !a.running && !now.Before(a.next) {
 			a.running = true
 			due = append(due, pod)
 		}
-		p.asks[pod.UID] = a // the round is about this pod, whoever stops it
+		p.evictions[pod.UID] = a // the pod belongs to this round even if it is already terminating
 	}
 	p.mu.Unlock()
 	if begins {
-		// However the pods go, asked, by somebody else or not before the round
-		// ends: the end of the move is told.
-		p.finish(op, now.Add(watchAsked*hac.evictDeadline))
+		// Report the end of the move even if the pods are deleted in another way or after this round.
+		p.watchForEnd(op, now.Add(watchDeadlines*hac.evictDeadline))
 	}
 	hac.evicting.Add(int32(len(due)))
 	for _, pod := range due {
@@ -65,29 +63,29 @@ func (hac *HAController) evictPods(ctx context.Context, _ *live, op *operation) 
 	return nil
 }
 
-// evictPod evicts one pod and remembers the answer.
+// evictPod evicts one pod and records the result.
 func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Pod) {
 	err := runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { return hac.evict(ctx, pod, evictGrace(pod, hac.evictGraceMax)) })
 	hac.evicting.Add(-1)
 	if ctx.Err() != nil {
 		return
 	}
-	refusal, gone := evicted(err)
+	refusal, gone := classifyEviction(err)
 	now := hac.clock.Now()
 	p := op.progress
 	p.mu.Lock()
-	a := p.asks[pod.UID]
+	a := p.evictions[pod.UID]
 	a.running = false
 	a.reason = refusal
 	a.next = now.Add(hac.evictDeadline)
 	if refusal != "" {
-		a.next = now.Add(backoff.Exponential(evictAgainFirst, evictAgainMax, a.tries+1))
+		a.next = now.Add(backoff.Exponential(evictRetryBase, evictRetryMax, a.attempts+1))
 		if s, ok := apierrors.SuggestsClientDelay(err); ok && s > 0 {
-			a.next = now.Add(min(time.Duration(s)*time.Second, evictAgainMax))
+			a.next = now.Add(min(time.Duration(s)*time.Second, evictRetryMax))
 		}
 	}
-	a.tries++
-	p.asks[pod.UID] = a
+	a.attempts++
+	p.evictions[pod.UID] = a
 	p.mu.Unlock()
 
 	logger := klog.FromContext(ctx).WithValues("pod", klog.KObj(pod))
@@ -96,12 +94,12 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	case refusal == ReasonEvictionFailed:
 		logger.Error(fmt.Errorf("evicting pod: %w", err), "Failed to evict, will retry")
 	case refusal != "":
-		logger.V(1).Info("Eviction is refused for now", "reason", refusal, "tries", a.tries)
+		logger.V(1).Info("Eviction is refused for now", "reason", refusal, "tries", a.attempts)
 	case !gone:
 		hac.refused.Forget(pod.UID)
 		hac.reached(ctx, p, op.pvs, MilestoneAsked)
 		hac.event(pod, v1.EventTypeWarning, PodEvictEventReason, "Evicted, since a volume that it uses fails on node %s", op.node)
-		return // its end wakes the node
+		return // the pod's deletion queues the node
 	}
 	if gone {
 		hac.queue.Add(op.node)
@@ -110,7 +108,7 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	hac.queue.AddAfter(op.node, a.next.Sub(now))
 }
 
-// evict asks for the pod of this UID to be stopped, within grace.
+// evict sends the eviction, with the pod's UID as a precondition.
 func (hac *HAController) evict(ctx context.Context, pod *v1.Pod, grace time.Duration) error {
 	seconds := int64(grace / time.Second)
 	return hac.write(ctx, func(ctx context.Context) error {
@@ -124,27 +122,27 @@ func (hac *HAController) evict(ctx context.Context, pod *v1.Pod, grace time.Dura
 	})
 }
 
-// evictGrace is how long an evicted pod may take: its own period, at most limit.
-// Never below a second, since 0 would remove the object while it still runs.
+// evictGrace caps the pod's grace period at limit. It is at least a second, because 0 would delete the
+// object while the containers still run.
 func evictGrace(pod *v1.Pod, limit time.Duration) time.Duration {
-	grace := graceWithoutSpec
+	grace := defaultGrace
 	if s := pod.Spec.TerminationGracePeriodSeconds; s != nil {
 		grace = time.Duration(*s) * time.Second
 	}
 	return max(min(grace, limit), time.Second).Truncate(time.Second)
 }
 
-// evicted classifies the answer to an eviction. again is true when the pod that
-// was read is not there any more.
-func evicted(err error) (refusal Reason, again bool) {
+// classifyEviction interprets an eviction's error. gone is true if the pod with that UID no longer
+// exists.
+func classifyEviction(err error) (refusal Reason, gone bool) {
 	switch {
 	case err == nil:
 		return "", false
 	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
 		return "", true
 	case apierrors.IsTooManyRequests(err):
-		// Both a budget and an overloaded server answer 429. Only the budget
-		// names itself as the cause, and older servers do so in the message.
+		// Both a disruption budget and an overloaded server return 429. A budget is named in the cause or, by
+		// older servers, in the message.
 		if apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause) || strings.Contains(err.Error(), "disruption budget") {
 			return ReasonDisruptionBudget, false
 		}
@@ -161,7 +159,7 @@ func evicted(err error) (refusal Reason, again bool) {
 // as usual. The operation is reported as finished when it has.
 func (hac *HAController) awaitDetach(ctx context.Context, _ *live, op *operation) error {
 	hac.reached(ctx, op.progress, op.pvs, MilestonePodsGone)
-	op.progress.finish(op, time.Time{})
+	op.progress.watchForEnd(op, time.Time{})
 	return nil
 }
 
@@ -174,10 +172,10 @@ func (hac *HAController) pauseEvictions(ctx context.Context, _ *live, op *operat
 	p := op.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	op.next.wait = backoff.Exponential(askAgainFirst, askAgainMax, p.rounds+1)
+	op.next.wait = backoff.Exponential(roundRetryBase, roundRetryMax, p.rounds+1)
 	p.rounds++
 	p.notBefore = hac.clock.Now().Add(op.next.wait)
-	p.askedSince = time.Time{}
-	clear(p.asks)
+	p.evictingSince = time.Time{}
+	clear(p.evictions)
 	return nil
 }

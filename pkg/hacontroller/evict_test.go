@@ -52,7 +52,7 @@ func TestEvictedNamesEveryAnswer(t *testing.T) {
 		"forbidden":      {apierrors.NewForbidden(gr, "p", errors.New("namespace is terminating")), ReasonEvictionForbidden, false},
 		"no such answer": {errors.New("connection refused"), ReasonEvictionFailed, false},
 	} {
-		got, again := evicted(tc.err)
+		got, again := classifyEviction(tc.err)
 		if got != tc.want || again != tc.again {
 			t.Errorf("%s: %q, %v, want %q, %v", name, got, again, tc.want, tc.again)
 		}
@@ -215,7 +215,7 @@ func TestChangesAreCollectedWhileEvictionsAreUnanswered(t *testing.T) {
 		signal, stop := s.with(WithFencer(s.fencer))
 		defer stop()
 		signal("a")
-		pass(changesTogether)
+		pass(debounce)
 		changes := func() int32 {
 			before := looks.Load()
 			for i := range 5 {
@@ -232,7 +232,7 @@ func TestChangesAreCollectedWhileEvictionsAreUnanswered(t *testing.T) {
 			t.Errorf("%d looks at once while an eviction is not answered", n)
 		}
 		before := looks.Load()
-		pass(changesTogether)
+		pass(debounce)
 		if n := looks.Load() - before; n != 1 {
 			t.Errorf("%d looks at what was collected", n)
 		}

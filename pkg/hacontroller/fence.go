@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	fenceAgainFirst = time.Second
-	fenceAgainMax   = time.Minute
+	fenceRetryBase = time.Second
+	fenceRetryMax  = time.Minute
 )
 
 // record writes the plan on every attachment of the closure that has none.
@@ -42,8 +42,8 @@ func (hac *HAController) record(ctx context.Context, l *live, op *operation) err
 		return err
 	}
 	op.record, op.outdated = rec, true
-	op.progress.finish(op, time.Time{})
-	err = each(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
+	op.progress.watchForEnd(op, time.Time{})
+	err = forEach(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
 		if volume.Fenced(va) {
 			return nil
 		}
@@ -81,29 +81,27 @@ func (hac *HAController) recordVA(ctx context.Context, va *storagev1.VolumeAttac
 	return updated, err
 }
 
-// fence starts the fences that are due, each on its own: the storage may take
-// long, and no other node waits for it, nor do the next callsPerNode-1 volumes
-// of this one.
-// Where there is a kubelet it is asked too, since its unmount is what many a
-// storage waits for.
+// fence starts the fences that are due. They run in goroutines, callsPerNode at a time, so that slow
+// storage delays no other node. On a Ready node it also evicts the pods, because some storage waits
+// for the unmount.
 func (hac *HAController) fence(ctx context.Context, l *live, op *operation) error {
-	if !hac.leads() {
+	if !hac.isLeader() {
 		return errNotLeader
 	}
 	for _, pod := range hac.waiting(op) {
-		if hac.isNew(pod, ReasonStillAttached) {
+		if hac.shouldReport(pod, ReasonStillAttached) {
 			hac.event(pod, v1.EventTypeWarning, WaitsEventReason,
 				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being fenced and detached there", op.node)
 		}
 	}
 	now, off := hac.clock.Now(), poweredOff(l.node)
-	t := op.progress
-	t.mu.Lock()
+	p := op.progress
+	p.mu.Lock()
 	for _, va := range op.vas {
-		f := t.fences[va.UID]
+		f := p.fences[va.UID]
 		if f == nil {
 			f = &fencing{}
-			t.fences[va.UID] = f
+			p.fences[va.UID] = f
 		}
 		if f.acked || f.running || now.Before(f.next) {
 			continue
@@ -111,7 +109,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 		f.running = true
 		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f, off) })
 	}
-	t.mu.Unlock()
+	p.mu.Unlock()
 
 	v := hac.view(op, l)
 	var err error
@@ -122,26 +120,25 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	return err
 }
 
-// fenceOne calls the Fencer for one attachment, unless the node is off, and wakes the node
-// with the answer.
+// fenceOne calls the Fencer for one attachment, unless the node is off, and then requeues the node.
 func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, f *fencing, off bool) {
 	var err error
 	if !off {
 		err = hac.callFencer(ctx, va)
 	}
 	now := hac.clock.Now()
-	t := op.progress
-	t.mu.Lock()
+	p := op.progress
+	p.mu.Lock()
 	f.running, f.acked = false, err == nil
-	f.tries++
-	pause := backoff.Exponential(fenceAgainFirst, fenceAgainMax, f.tries)
+	f.attempts++
+	pause := backoff.Exponential(fenceRetryBase, fenceRetryMax, f.attempts)
 	f.next = now.Add(pause)
 	all := true
 	for _, other := range op.vas {
-		o := t.fences[other.UID]
+		o := p.fences[other.UID]
 		all = all && o != nil && o.acked
 	}
-	t.mu.Unlock()
+	p.mu.Unlock()
 
 	switch {
 	case ctx.Err() != nil:
@@ -150,12 +147,12 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 		hac.queue.AddAfter(op.node, hac.interval)
 		return
 	case err != nil:
-		hac.fenceFailed(ctx, op, va, err, f.tries, pause)
+		hac.fenceFailed(ctx, op, va, err, f.attempts, pause)
 		hac.queue.AddAfter(op.node, pause)
 		return
 	}
 	if all {
-		hac.reached(ctx, t, op.pvs, MilestoneFenced)
+		hac.reached(ctx, p, op.pvs, MilestoneFenced)
 	}
 	hac.queue.Add(op.node)
 }
@@ -170,7 +167,7 @@ func (hac *HAController) slotsOf(node string) chan struct{} {
 	return hac.slots[node]
 }
 
-// callFencer makes one bounded call, when there is room for it.
+// callFencer waits for a free slot, and calls the Fencer with a timeout.
 func (hac *HAController) callFencer(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	slots := hac.slotsOf(va.Spec.NodeName)
 	select {
@@ -179,7 +176,7 @@ func (hac *HAController) callFencer(ctx context.Context, va *storagev1.VolumeAtt
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !hac.leads() {
+	if !hac.isLeader() {
 		return errNotLeader
 	}
 	ctx, cancel := context.WithTimeout(ctx, hac.fenceTimeout)
@@ -187,17 +184,16 @@ func (hac *HAController) callFencer(ctx context.Context, va *storagev1.VolumeAtt
 	return runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { return hac.fencer.Fence(ctx, va.DeepCopy()) })
 }
 
-// fenceFailed makes a fence that is not acknowledged seen: at first, and then
-// each time the number of tries has doubled.
-func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, err error, tries int, pause time.Duration) {
-	klog.FromContext(ctx).Error(err, "Failed to fence a volume, will retry", "volumeAttachment", va.Name, "tries", tries, "after", pause)
-	if bits.OnesCount(uint(tries)) != 1 {
+// fenceFailed logs a failed fence, and emits events at attempts 1, 2, 4, 8 and so on.
+func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, err error, attempts int, pause time.Duration) {
+	klog.FromContext(ctx).Error(err, "Failed to fence a volume, will retry", "volumeAttachment", va.Name, "tries", attempts, "after", pause)
+	if bits.OnesCount(uint(attempts)) != 1 {
 		return
 	}
 	const format = "Volume %s is not cut off from node %s yet, nothing is deleted before; tries: %d; the storage says: %v"
-	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, tries, err)
+	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, attempts, err)
 	for _, pod := range slices.Concat(op.pods, hac.waiting(op)) {
-		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, tries, err)
+		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, attempts, err)
 	}
 }
 

@@ -50,15 +50,15 @@ func TestGuardRecordVersion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				s := newScene(t, aNode(false), []string{"a"}, aPod("p", "a"))
-				tries := 0
+				attempts := 0
 				s.client.PrependReactor("patch", "volumeattachments", func(clienttesting.Action) (bool, runtime.Object, error) {
-					if tries++; tries == 1 {
+					if attempts++; attempts == 1 {
 						replace(s)
 					}
 					return false, nil, nil
 				})
 				s.before = func(line string) error {
-					if strings.HasPrefix(line, "patch volumeattachments") && tries == 1 {
+					if strings.HasPrefix(line, "patch volumeattachments") && attempts == 1 {
 						t.Errorf("%q went onto another version than the one that was read", line)
 					}
 					return nil
@@ -67,7 +67,7 @@ func TestGuardRecordVersion(t *testing.T) {
 				signal("a")
 				pass(time.Minute)
 				stop()
-				if tries == 0 {
+				if attempts == 0 {
 					t.Error("no record was tried")
 				}
 			})
@@ -122,7 +122,7 @@ func forEachView(f func(view)) {
 								v.veto = ReasonDaemonSet
 							}
 							if is(5) {
-								v.askedSince = t0.Add(-time.Hour)
+								v.evictingSince = t0.Add(-time.Hour)
 							}
 							f(v)
 						}

@@ -14,11 +14,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// changesTogether is how long changes are collected while pods are being evicted.
-const changesTogether = 250 * time.Millisecond
+// debounce is how long changes are collected while pods are being evicted.
+const debounce = 250 * time.Millisecond
 
-// subscribe makes changes wake the nodes that they concern. The returned
-// function undoes it.
+// subscribe adds the event handlers. unsubscribe removes them.
 func (hac *HAController) subscribe() (synced []cache.DoneChecker, unsubscribe func(), err error) {
 	var undo []func()
 	unsubscribe = func() {
@@ -50,71 +49,69 @@ func (hac *HAController) onChange(before, after object) {
 	}
 	switch obj := cmp.Or(after, before).(type) {
 	case *v1.Pod:
-		hac.wakeIfActive(obj.Spec.NodeName)
+		hac.enqueueIfActive(obj.Spec.NodeName)
 	case *storagev1.VolumeAttachment:
 		if hac.targeter != nil && obj.Spec.Attacher == hac.driver && volume.Fenced(obj) {
 			hac.queue.Add(obj.Spec.NodeName) // this also resumes the operations of an earlier leader
 		} else {
-			hac.wakeIfActive(obj.Spec.NodeName)
+			hac.enqueueIfActive(obj.Spec.NodeName)
 		}
 	case *v1.Node:
 		old, _ := before.(*v1.Node)
 		if after == nil {
-			hac.keepHold(obj)
-			hac.returned.forget(obj.Name)
+			hac.rememberHold(obj)
+			hac.recoveries.forget(obj.Name)
 			old = nil
 		}
-		hac.wakeNode(old, obj)
+		hac.enqueueNode(old, obj)
 	}
 }
 
-// wakeNode looks after nodes that are held, or that a person gave a word about:
-// at once where the node's readiness changed, on which the way of a move depends.
-// A hold that has come on or grown, mostly by this controller, is no hurry.
-func (hac *HAController) wakeNode(before, node *v1.Node) {
+// enqueueNode queues a changed Node. A change of readiness is urgent, because it decides between
+// eviction and fence. A new or extended hold is usually this controller's own write, and is debounced.
+func (hac *HAController) enqueueNode(before, node *v1.Node) {
 	key := volume.HoldKey(hac.driver)
 	switch {
-	case !hac.matters(node):
-		hac.wakeIfActive(node.Name)
+	case !hac.needsReconcile(node):
+		hac.enqueueIfActive(node.Name)
 	case before == nil || kube.NodeReady(before) != kube.NodeReady(node):
 		hac.queue.Add(node.Name)
 	case before.Annotations[key] != node.Annotations[key] && slices.ContainsFunc(node.Spec.Taints, isHold(key)):
-		hac.queue.AddAfter(node.Name, changesTogether)
+		hac.queue.AddAfter(node.Name, debounce)
 	default:
-		hac.queue.AddAfter(node.Name, hac.wakePause(node.Name))
+		hac.queue.AddAfter(node.Name, hac.enqueueDelay(node.Name))
 	}
 }
 
-// matters reports whether the node is held, or was when it was deleted, has our taint
-// out-of-service, or its user has annotated it.
-func (hac *HAController) matters(node *v1.Node) bool {
+// needsReconcile reports whether the node has a hold (or had one when it was deleted), our
+// out-of-service taint, or the unfence annotation.
+func (hac *HAController) needsReconcile(node *v1.Node) bool {
 	_, wasHeld := hac.deleted.Load(node.Name)
 	return wasHeld || held(node, hac.driver) || ourOutOfService(node) || node.Annotations[volume.AnnotationUnfence] != ""
 }
 
-// wakeIfActive queues a node that has unsettled work.
-func (hac *HAController) wakeIfActive(node string) {
+// enqueueIfActive queues a node that has unfinished work.
+func (hac *HAController) enqueueIfActive(node string) {
 	hac.mu.Lock()
 	active := false
-	for _, m := range hac.marks {
-		active = active || m.node == node
+	for _, r := range hac.standalone {
+		active = active || r.node == node
 	}
 	for _, p := range hac.progress {
 		active = active || p.node == node
 	}
 	hac.mu.Unlock()
 	if active {
-		hac.queue.AddAfter(node, hac.wakePause(node))
+		hac.queue.AddAfter(node, hac.enqueueDelay(node))
 	}
 }
 
-// wakePause is how long a change on node is collected with others before the next
-// look. While evictions wait for their answers no other step of theirs is due, and
-// each look costs the API server a list of the node's pods, just when it is moving
-// many. With a record the next step is this controller's own.
-func (hac *HAController) wakePause(node string) time.Duration {
+// enqueueDelay debounces changes while evictions are in flight: no step is due then, and each
+// reconcile lists the node's pods while the API server is busy. A node with a fence record is not
+// delayed, because its next step is up to this controller.
+func (hac *HAController) enqueueDelay(node string) time.Duration {
 	if hac.evicting.Load() == 0 || slices.ContainsFunc(hac.attachments(node), volume.Fenced) {
 		return 0
 	}
-	return changesTogether
+	return debounce
 }

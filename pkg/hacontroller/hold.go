@@ -17,15 +17,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A hold that did not stay is put on again after this, doubling.
+// Backoff for restoring a hold that was removed.
 const (
-	holdAgainFirst = time.Second
-	holdAgainMax   = time.Minute
+	holdRetryBase = time.Second
+	holdRetryMax  = time.Minute
 )
 
-// hold keeps new pods off the node before the first pod leaves it, by a taint and an annotation
-// of the same key. The Node that the write returns is as good as a live read, so the operations
-// that waited for the hold get their next step.
+// hold keeps new pods off the node before the first pod leaves, with a taint and an annotation of the
+// same key. The patched Node counts as a live read, so the waiting operations get their next step
+// right away.
 func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) error {
 	var more []volume.HeldVolume
 	var waiting []*operation
@@ -67,7 +67,7 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			if p.holds > 0 {
 				hac.refuse(ctx, node, ReasonHoldLost, RefusedEventReason)
 			}
-			pause = backoff.Exponential(holdAgainFirst, holdAgainMax, p.holds+1)
+			pause = backoff.Exponential(holdRetryBase, holdRetryMax, p.holds+1)
 			p.nextHold = hac.clock.Now().Add(pause)
 			p.holds++
 		}
@@ -77,7 +77,7 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 		}
 	}
 	if l.ready() != wasReady {
-		// That the node was down may be all that speaks for a move.
+		// The node's failure may have been the only reason to move.
 		for _, op := range ops {
 			op.next, op.outdated = decision{step: stepWait}, true
 		}
@@ -94,8 +94,7 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 	return nil
 }
 
-// handleOf is the driver's name of the volume; "" for a PersistentVolume that is
-// gone, which no node can need to be kept from.
+// handleOf returns the volume handle, or "" if the PersistentVolume is gone.
 func (hac *HAController) handleOf(ctx context.Context, name string) (volume.Handle, error) {
 	pv, err := hac.caches.pvLister.Get(name)
 	if err != nil {
@@ -107,15 +106,14 @@ func (hac *HAController) handleOf(ctx context.Context, name string) (volume.Hand
 	return "", err
 }
 
-// held reports whether anything of driver's hold is on node.
+// held reports whether node has the taint or the annotation of driver's hold.
 func held(node *v1.Node, driver string) bool {
 	key := volume.HoldKey(driver)
 	_, annotated := node.Annotations[key]
 	return annotated || slices.ContainsFunc(node.Spec.Taints, isHold(key))
 }
 
-// cutOff reports whether the storage was asked to refuse all access from node, and has not
-// been asked since to give it back.
+// cutOff reports whether a network fence is recorded on node.
 func cutOff(node *v1.Node, driver string) bool {
 	_, ok := node.Annotations[volume.NetworkFenceKey(driver)]
 	return ok
@@ -134,17 +132,16 @@ func holdRecordOf(node *v1.Node, driver string) (volume.HoldRecord, error) {
 	return volume.ParseHoldRecord(value)
 }
 
-// hold is a driver's hold of a node, read once for all the operations that ask.
+// hold is a driver's hold on a node, parsed once for all operations.
 type hold struct {
 	tainted bool
-	// volumes are those it was made for, by the names of their PersistentVolumes;
-	// true for those that the node must be clean of.
+	// volumes has the held PersistentVolumes by name. The value is true if the volume is fenced.
 	volumes map[string]bool
 }
 
-// holdOn reads the hold of driver on node. One that cannot be read covers nothing.
-// A volume counts as fenced in the current boot only: the next boot may have mounted
-// it again before the fence was acknowledged.
+// holdOn parses driver's hold on node. An unreadable hold covers nothing. A volume counts as fenced
+// only within the recorded boot: after a reboot the node may have mounted it again before the fence
+// was acknowledged.
 func holdOn(node *v1.Node, driver string) hold {
 	h := hold{volumes: map[string]bool{}}
 	rec, err := holdRecordOf(node, driver)
@@ -158,8 +155,7 @@ func holdOn(node *v1.Node, driver string) hold {
 	return h
 }
 
-// covers reports whether the node is held for all of pvs; with fenced, as volumes
-// that it must be clean of.
+// covers reports whether the hold includes all pvs and, if fenced is set, lists them as fenced.
 func (h hold) covers(pvs []string, fenced bool) bool {
 	return h.tainted && !slices.ContainsFunc(pvs, func(pv string) bool {
 		asFenced, ok := h.volumes[pv]
@@ -167,9 +163,8 @@ func (h hold) covers(pvs []string, fenced bool) bool {
 	})
 }
 
-// addHold is the patch that holds node for more volumes; those already there
-// stay, and a volume once fenced stays fenced. The user's unfence annotation is
-// removed: it is older than what is added, and cannot speak for it.
+// addHold returns the patch that adds volumes to the hold. Held volumes stay, and fenced ones stay
+// fenced until a reboot. The patch removes the unfence annotation, which predates the added volumes.
 func addHold(node *v1.Node, driver string, more []volume.HeldVolume, now metav1.Time) (*nodePatch, error) {
 	rec, err := holdRecordOf(node, driver)
 	if err != nil {
@@ -193,7 +188,7 @@ func addHold(node *v1.Node, driver string, more []volume.HeldVolume, now metav1.
 			continue
 		}
 		if v.Fenced && !rec.Volumes[i].Fenced {
-			// What the node monitor has reported since is about an earlier mount.
+			// Earlier reports of the node monitor are about a previous mount.
 			rec.Volumes[i].Fenced, rec.Volumes[i].Time = true, now
 		}
 	}
@@ -208,7 +203,7 @@ func holdPatch(node *v1.Node, driver string, rec volume.HoldRecord, dropUnfence 
 	if len(rec.Volumes) == 0 {
 		taints = slices.DeleteFunc(taints, isHold(key))
 		p.removeAnnotation(key)
-		// It was lifted before, see unfence.
+		// unfence has already lifted the fence.
 		p.removeAnnotation(volume.NetworkFenceKey(driver))
 	} else {
 		value, err := rec.Encode()
@@ -227,24 +222,22 @@ func holdPatch(node *v1.Node, driver string, rec volume.HoldRecord, dropUnfence 
 	return p, nil
 }
 
-// rebooted reports whether node was booted since it was held, after which nothing of
-// before is mounted.
+// rebooted reports whether node has rebooted since it was held, which clears its old mounts.
 func rebooted(node *v1.Node, rec volume.HoldRecord) bool {
 	boot := node.Status.NodeInfo.BootID
 	return boot != "" && rec.BootID != "" && boot != rec.BootID
 }
 
-// keepHold remembers the hold of a Node that was deleted: it goes with the object, but what
-// is mounted on the machine does not.
-func (hac *HAController) keepHold(node *v1.Node) {
+// rememberHold saves the hold of a deleted Node, because the machine's mounts outlive the object.
+func (hac *HAController) rememberHold(node *v1.Node) {
 	if held(node, hac.driver) {
 		hac.deleted.Store(node.Name, node)
 	}
 }
 
-// holdAgain holds a Node that was deleted and has registered anew, unless it was rebooted.
-// What was cut off from the storage is held even then: the release of the hold ends that.
-func (hac *HAController) holdAgain(ctx context.Context, l *live) error {
+// restoreHold restores the hold of a Node that was deleted and has registered again without a reboot.
+// A node with a network fence is held even after a reboot, because releasing the hold lifts the fence.
+func (hac *HAController) restoreHold(ctx context.Context, l *live) error {
 	if l.node == nil {
 		return nil
 	}
@@ -253,7 +246,7 @@ func (hac *HAController) holdAgain(ctx context.Context, l *live) error {
 	if !ok {
 		return nil
 	}
-	rec, err := holdRecordOf(before, hac.driver) // one that cannot be read stays as it is, and is reported
+	rec, err := holdRecordOf(before, hac.driver) // an unreadable record is copied, and reported later
 	if !held(l.node, hac.driver) && (err != nil || !rebooted(l.node, rec) || cutOff(before, hac.driver)) {
 		key := volume.HoldKey(hac.driver)
 		patch := newNodePatch(l.node)
@@ -274,11 +267,9 @@ func (hac *HAController) holdAgain(ctx context.Context, l *live) error {
 	return nil
 }
 
-// nodePatch is a JSON patch (RFC 6902) of a Node that is refused whole when
-// anything that it replaces is not what it was made from. The rest of the Node
-// may change meanwhile. Its agent and kube-controller-manager see to that all the
-// time, most of all while many volumes leave it: a patch bound to the version
-// would lose against them again and again.
+// nodePatch is a JSON patch that fails if any field it replaces has changed. Other fields may change:
+// the kubelet and kube-controller-manager update a Node constantly while volumes leave it, so a
+// precondition on the resource version would keep failing.
 type nodePatch struct {
 	node           *v1.Node
 	tests, changes []kube.PatchOp
@@ -299,9 +290,9 @@ func newNodePatch(node *v1.Node) *nodePatch {
 	return p
 }
 
-// unchangedSince binds the patch to the version that was read after all: for a
-// change that depends on the Node's status.
-func (p *nodePatch) unchangedSince() {
+// requireVersion makes the resource version a precondition, for changes that depend on the Node's
+// status.
+func (p *nodePatch) requireVersion() {
 	p.tests = append(p.tests, kube.Test("/metadata/resourceVersion", p.node.ResourceVersion))
 }
 
@@ -337,7 +328,7 @@ func (p *nodePatch) setTaints(taints []v1.Taint) {
 	}
 }
 
-// patchNode applies p. A Node that is not what p was made from is a conflict.
+// patchNode applies p, and returns a failed precondition as a conflict.
 func (hac *HAController) patchNode(ctx context.Context, p *nodePatch) (*v1.Node, error) {
 	var updated *v1.Node
 	err := hac.write(ctx, func(ctx context.Context) (err error) {
@@ -350,9 +341,8 @@ func (hac *HAController) patchNode(ctx context.Context, p *nodePatch) (*v1.Node,
 	return updated, err
 }
 
-// testFailed reports whether a test of a JSON patch did not hold. The API server
-// answers that the request is invalid and names no field, as it does for what is
-// really invalid.
+// testFailed reports whether a JSON patch failed a test. The API server then returns Invalid without
+// naming a field, unlike for a validation error.
 func testFailed(err error) bool {
 	var status apierrors.APIStatus
 	if !apierrors.IsInvalid(err) || !errors.As(err, &status) {

@@ -109,7 +109,7 @@ func TestReleaseIsBoundToTheVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	release.unchangedSince()
+	release.requireVersion()
 	if held(apply(t, heldNode, release), driver) {
 		t.Error("still held")
 	}
@@ -248,7 +248,7 @@ func TestReleaseHold(t *testing.T) {
 				recovered: func(volume.Handle, string) bool { return !tc.sick },
 				nodeClean: func(volume.Handle, string, time.Time) bool { return tc.left },
 			}
-			got := hac.releaseHold(aNode(tc.ready, tc.node...), rec, func(string) bool { return tc.moving })
+			got := hac.remainingHold(aNode(tc.ready, tc.node...), rec, func(string) bool { return tc.moving })
 			if diff := cmp.Diff(tc.want, got.Volumes); diff != "" {
 				t.Errorf("left (-want +got):\n%s", diff)
 			}

@@ -83,10 +83,10 @@ func TestFenceAgainAfterTheRecordWasTakenAway(t *testing.T) {
 func TestConflictOnDeleteIsNoHotLoop(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newScene(t, aNode(false), []string{"a"}, aPod("p", "a"))
-		tries := 0
+		attempts := 0
 		s.before = func(line string) error {
 			if strings.HasPrefix(line, "delete pods") {
-				tries++
+				attempts++
 				return apierrors.NewConflict(podsGVR.GroupResource(), "p", errors.New("denied by a webhook"))
 			}
 			return nil
@@ -95,8 +95,8 @@ func TestConflictOnDeleteIsNoHotLoop(t *testing.T) {
 		signal("a")
 		pass(10 * time.Minute)
 		stop()
-		if tries < 5 || tries > 100 {
-			t.Errorf("%d deletions in ten minutes", tries)
+		if attempts < 5 || attempts > 100 {
+			t.Errorf("%d deletions in ten minutes", attempts)
 		}
 		if n := s.told("FailoverStepFailed p "); n < 2 || n > 10 {
 			t.Errorf("told %d times", n)

@@ -18,13 +18,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// caches are what is known without asking. They find names; whether to act on
-// those is decided by live reads.
+// caches are used to find objects. Decisions to act on them use live reads.
 type caches struct {
 	pods   cache.SharedIndexInformer
 	claims cache.SharedIndexInformer
 	vas    cache.SharedIndexInformer
-	// nodes and pvs are nil when the sender vouches: neither is read then.
+	// Nodes and PersistentVolumes are not watched in standalone mode.
 	nodes      cache.SharedIndexInformer
 	nodeLister corelisters.NodeLister
 	pvLister   corelisters.PersistentVolumeLister
@@ -79,17 +78,16 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 	return c, nil
 }
 
-// stripManagedFields keeps out of memory what nobody here reads.
+// stripManagedFields saves memory in the controller's own informers.
 func stripManagedFields(obj any) (any, error) {
-	// What has none is not written to: a fake clientset hands out its own object.
+	// Avoid needless writes: a fake clientset shares its objects.
 	if o, ok := obj.(metav1.Object); ok && len(o.GetManagedFields()) > 0 {
 		o.SetManagedFields(nil)
 	}
 	return obj, nil
 }
 
-// pvOf is the PersistentVolume that va attaches, or "" for an inline volume,
-// which no failing name can mean.
+// pvOf returns the name of va's PersistentVolume, or "" for an inline volume.
 func pvOf(va *storagev1.VolumeAttachment) string {
 	if name := va.Spec.Source.PersistentVolumeName; name != nil {
 		return *name
@@ -113,9 +111,8 @@ func (hac *HAController) attachedTo(node string) sets.Set[types.UID] {
 	return uids
 }
 
-// volumesOf names the PersistentVolumes that pod uses. Claims are bound once and
-// for all, so the cache is good enough. Anybody may make a claim that names a
-// PersistentVolume; it is used by the one that the PersistentVolume names too.
+// volumesOf returns the PersistentVolumes that pod uses. Bindings never change, so the cache suffices.
+// A claim can name any PersistentVolume, so one that is bound to another claim does not count.
 func (hac *HAController) volumesOf(pod *v1.Pod) sets.Set[string] {
 	pvs := sets.New[string]()
 	for _, name := range kube.ClaimNames(pod) {

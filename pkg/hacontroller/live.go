@@ -23,14 +23,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// live is one node as it was read just now, past every cache.
+// live is the state of one node, read from the API server rather than from caches.
 type live struct {
-	// node is nil when the Node object does not exist; hold is what is on it.
+	// node is nil if the Node does not exist.
 	node *v1.Node
 	hold hold
 	// failed: the node is down, though its Ready condition may not show it yet.
 	failed bool
-	// listed: pods are all of the node, not only some that were asked for.
+	// listed: pods has all pods of the node.
 	listed bool
 
 	mu   sync.Mutex
@@ -40,7 +40,7 @@ type live struct {
 	read sets.Set[string]
 }
 
-// ready reports whether there is a node that responds.
+// ready reports whether the node exists and responds.
 func (l *live) ready() bool { return l.node != nil && kube.NodeReady(l.node) && !l.failed }
 
 // attachments are the attachments that exist, in the order of their names.
@@ -52,40 +52,38 @@ func (l *live) attachments() []*storagev1.VolumeAttachment {
 	})
 }
 
-// putNode keeps what a read or a write answered.
+// putNode stores the result of a read or a write.
 func (l *live) putNode(node *v1.Node, driver string) {
 	l.node, l.hold = node, holdOn(node, driver)
 }
 
-// putVA keeps what a write answered, which is as good as a read.
 func (l *live) putVA(va *storagev1.VolumeAttachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.vas[va.UID] = va
 }
 
-// putPod keeps a pod that is on the node.
 func (l *live) putPod(pod *v1.Pod) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pods[pod.UID] = pod
 }
 
-// read returns a node and its operations as the API server has them now; nil if the caches
-// show nothing to do there. A record always wins: a request that overlaps it waits for its end.
+// read returns the live state of a node and its operations, or nil if the caches show no work there. A
+// request that overlaps a recorded operation waits until that operation ends.
 func (hac *HAController) read(ctx context.Context, node string, requested []*operation) (*live, []*operation, error) {
 	names := hac.vaNames(node, append(hac.recorded(ctx, node, hac.attachments(node)), requested...))
 	cached, err := hac.caches.nodeLister.Get(node)
 	exists := err == nil
-	if len(requested) == 0 && len(names) == 0 && (!exists || !hac.matters(cached)) {
+	if len(requested) == 0 && len(names) == 0 && (!exists || !hac.needsReconcile(cached)) {
 		return nil, nil, nil
 	}
 	l, err := hac.readNode(ctx, node, exists && !kube.NodeReady(cached), names)
 	if err != nil {
 		return nil, nil, err
 	}
-	// This cannot wait for further reads, which may fail.
-	if err := hac.holdAgain(ctx, l); err != nil {
+	// Restore the hold first, because the next reads may fail.
+	if err := hac.restoreHold(ctx, l); err != nil {
 		return nil, nil, err
 	}
 	recorded := hac.recorded(ctx, node, l.attachments())
@@ -96,7 +94,7 @@ func (hac *HAController) read(ctx context.Context, node string, requested []*ope
 	ops := recorded
 	for _, op := range requested {
 		if i := slices.IndexFunc(recorded, op.overlaps); i >= 0 {
-			recorded[i].received = first(recorded[i].received, op.received)
+			recorded[i].received = earlier(recorded[i].received, op.received)
 		} else {
 			ops = append(ops, op)
 		}
@@ -106,7 +104,7 @@ func (hac *HAController) read(ctx context.Context, node string, requested []*ope
 		for _, t := range op.targets {
 			op.planned.Insert(t.PodUIDs...)
 		}
-		op.progress = hac.progressOf(slices.Min(attachmentUIDs(op.targets)), node, first(op.received, hac.clock.Now()))
+		op.progress = hac.progressOf(slices.Min(attachmentUIDs(op.targets)), node, earlier(op.received, hac.clock.Now()))
 	}
 	if err := hac.readPods(ctx, l, node, ops); err != nil {
 		return nil, nil, err
@@ -140,8 +138,8 @@ func (hac *HAController) vaNames(node string, ops []*operation) sets.Set[string]
 	return names
 }
 
-// readNode reads the Node and its attachments side by side, since every step waits for them.
-// down is what the cache says of the node.
+// readNode reads the Node and its attachments concurrently, because every step waits for them. down is
+// the node's state in the cache.
 func (hac *HAController) readNode(ctx context.Context, node string, down bool, vaNames sets.Set[string]) (*live, error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
@@ -164,17 +162,16 @@ func (hac *HAController) readNode(ctx context.Context, node string, down bool, v
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	if hac.returned.only(node, down, l.ready(), hac.clock.Now()) && len(vaNames) > 0 && !slices.ContainsFunc(l.attachments(), volume.Fenced) {
-		// That the node was down may be all that speaks for the move.
+	if hac.recoveries.justRecovered(node, down, l.ready(), hac.clock.Now()) && len(vaNames) > 0 && !slices.ContainsFunc(l.attachments(), volume.Fenced) {
+		// The node's failure may have been the only reason to move.
 		return nil, apierrors.NewConflict(v1.Resource("nodes"), node, errors.New("the node responds again"))
 	}
 	return l, nil
 }
 
-// readPods reads the pods that the operations are about. Until there is a record those are all
-// of the node, since another may use the volumes by now. After it they are those of the plan
-// that were there before, and a few are read one by one: a list waits up to 0.1 s until the
-// API server's cache is as new as etcd.
+// readPods reads the operations' pods. Before the record it lists all pods of the node, because a new
+// pod may use the volumes. After the record only the remaining planned pods matter. If they are few it
+// gets each one, because a list waits up to 0.1 s for the API server's watch cache.
 func (hac *HAController) readPods(ctx context.Context, l *live, node string, ops []*operation) error {
 	var left []*v1.Pod
 	for _, op := range ops {
@@ -191,10 +188,10 @@ func (hac *HAController) readPods(ctx context.Context, l *live, node string, ops
 			}
 		}
 	}
-	if len(left) >= listFrom {
+	if len(left) >= listThreshold {
 		return hac.listPods(ctx, l, node)
 	}
-	return each(ctx, hac.metrics, left, func(known *v1.Pod) error {
+	return forEach(ctx, hac.metrics, left, func(known *v1.Pod) error {
 		pod, err := get(ctx, hac.client.CoreV1().Pods(known.Namespace).Get, "pod", known.Name)
 		if pod != nil && pod.UID == known.UID {
 			l.putPod(pod)
@@ -226,19 +223,19 @@ func (hac *HAController) listPods(ctx context.Context, l *live, node string) err
 }
 
 const (
-	// listFrom is from how many objects on a list may be cheaper than reading each, and
-	// listShare how many VolumeAttachments of it may then be read in vain for each.
-	listFrom  = 4
-	listShare = 20
+	// A list replaces single reads from listThreshold objects on. For VolumeAttachments it must also
+	// return at most listShare objects for each one needed.
+	listThreshold = 4
+	listShare     = 20
 )
 
-// readAttachments adds those of the named VolumeAttachments to l that were not read yet. A list
-// cannot be selected by node, so it is used only where it costs the API server less.
+// readAttachments reads the named VolumeAttachments that l does not have yet. A list cannot be
+// filtered by node, so it is used only if it is cheaper.
 func (hac *HAController) readAttachments(ctx context.Context, l *live, names sets.Set[string]) error {
 	names = names.Difference(l.read)
 	l.read = l.read.Union(names)
 	client := hac.client.StorageV1().VolumeAttachments()
-	if len(names) < listFrom || len(hac.caches.vas.GetStore().ListKeys()) > len(names)*listShare {
+	if len(names) < listThreshold || len(hac.caches.vas.GetStore().ListKeys()) > len(names)*listShare {
 		g, ctx := errgroup.WithContext(ctx)
 		g.SetLimit(callsPerNode)
 		for name := range names {
@@ -280,18 +277,18 @@ func get[T any](ctx context.Context, call func(context.Context, string, metav1.G
 	return obj, nil
 }
 
-// backFor is how long a node has to respond again before a decision counts as made since.
-const backFor = time.Second
+// recoveryDelay is the time that the Targeter gets to notice that a node is back.
+const recoveryDelay = time.Second
 
-// returns has the nodes that were down, and since when they respond again; zero: not yet.
-type returns struct {
+// recoveries has the time at which each failed node responded again; zero while it is down.
+type recoveries struct {
 	mu    sync.Mutex
 	since map[string]time.Time
 }
 
-// only reports whether the node responds, but has not for long. down is what was known of
-// it, and ready what was read.
-func (r *returns) only(node string, down, ready bool, now time.Time) bool {
+// justRecovered reports whether the node came back less than recoveryDelay ago. down is from the
+// cache, and ready from a live read.
+func (r *recoveries) justRecovered(node string, down, ready bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	since, known := r.since[node]
@@ -304,14 +301,14 @@ func (r *returns) only(node string, down, ready bool, now time.Time) bool {
 	case since.IsZero():
 		r.since[node] = now
 		return true
-	case now.Sub(since) < backFor:
+	case now.Sub(since) < recoveryDelay:
 		return true
 	}
 	delete(r.since, node)
 	return false
 }
 
-func (r *returns) forget(node string) {
+func (r *recoveries) forget(node string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.since, node)

@@ -26,7 +26,7 @@ type request struct{ received time.Time }
 type operation struct {
 	node    string
 	targets []volume.Target
-	// record is the plan as written; nil while there is a way back.
+	// record is the plan as written; nil while the operation can be abandoned.
 	record *volume.FenceRecord
 	// received is when its first request came; zero for an operation that was resumed.
 	received time.Time
@@ -36,8 +36,8 @@ type operation struct {
 	planned sets.Set[types.UID]
 	// pvs are the names of the targets' PersistentVolumes, sorted.
 	pvs []string
-	// pods and vas are those of the targets that exist, as read live; incomplete: a
-	// VolumeAttachment does not. unplanned are other pods that use the volumes.
+	// pods and vas are the targets that exist in the live read. unplanned are other pods that use the
+	// volumes. incomplete is true if a VolumeAttachment is missing.
 	pods, unplanned []*v1.Pod
 	vas             []*storagev1.VolumeAttachment
 	incomplete      bool
@@ -100,7 +100,7 @@ func merge(ops []*operation, op *operation) []*operation {
 			apart = append(apart, other)
 			continue
 		}
-		op.received = first(op.received, other.received)
+		op.received = earlier(op.received, other.received)
 		for _, t := range other.targets {
 			if i := op.index(t); i < 0 {
 				op.targets = append(op.targets, t)
@@ -130,7 +130,7 @@ func (hac *HAController) recorded(ctx context.Context, node string, vas []*stora
 		rec, ok, err := volume.FenceRecordOf(va)
 		switch {
 		case !ok || va.Spec.NodeName != node || va.Spec.Attacher != hac.driver:
-		case err != nil || rec.Node != node || !plansFor(&rec, va):
+		case err != nil || rec.Node != node || !recordBelongsTo(&rec, va):
 			hac.refuse(ctx, va, ReasonUnreadableRecord, RefusedEventReason)
 		case !planned.HasAny(attachmentUIDs(rec.Targets)...): // each attachment of a plan has the whole plan
 			planned.Insert(attachmentUIDs(rec.Targets)...)
@@ -148,7 +148,7 @@ func attachmentUIDs(targets []volume.Target) []types.UID {
 	return uids
 }
 
-// fill puts into op its part of what was read live; uses has the PersistentVolumes of each pod.
+// fill sets op's objects from the live read. uses has the PersistentVolumes of each pod.
 func (op *operation) fill(l *live, uses map[types.UID]sets.Set[string]) {
 	pvs := sets.New[string]()
 	for _, t := range op.targets {
@@ -162,7 +162,7 @@ func (op *operation) fill(l *live, uses map[types.UID]sets.Set[string]) {
 	op.pvs = sets.List(pvs)
 	for uid, pod := range l.pods {
 		switch {
-		case op.planned.Has(uid) && op.inTheWay(pod):
+		case op.planned.Has(uid) && op.blocksDetach(pod):
 			op.pods = append(op.pods, pod)
 		case !op.planned.Has(uid) && !kube.Finished(pod) && uses[uid].HasAny(op.pvs...):
 			op.unplanned = append(op.unplanned, pod)
@@ -171,30 +171,30 @@ func (op *operation) fill(l *live, uses map[types.UID]sets.Set[string]) {
 	slices.SortFunc(op.pods, func(a, b *v1.Pod) int { return cmp.Compare(a.UID, b.UID) })
 }
 
-// plansFor reports whether the record is va's own: va is in the plan, and all of
-// the plan is about one node. A copy on another attachment is nobody's plan.
-func plansFor(rec *volume.FenceRecord, va *storagev1.VolumeAttachment) bool {
+// recordBelongsTo reports whether the plan includes va and concerns a single node. A record that was
+// copied to another attachment is invalid.
+func recordBelongsTo(rec *volume.FenceRecord, va *storagev1.VolumeAttachment) bool {
 	mine := func(t volume.Target) bool { return t.VolumeAttachmentUID == va.UID }
 	elsewhere := func(t volume.Target) bool { return t.Node != rec.Node }
 	return slices.ContainsFunc(rec.Targets, mine) && !slices.ContainsFunc(rec.Targets, elsewhere)
 }
 
-// first is the earlier of two times, of which zero is none.
-func first(a, b time.Time) time.Time {
+// earlier returns the earlier of two times, ignoring a zero time.
+func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
 }
 
-// inTheWay reports whether a pod of the plan has to go before the attachments. One
-// that has finished has not, but for what the operation itself has marked Failed, and what
-// its node may never finish deleting.
-func (op *operation) inTheWay(pod *v1.Pod) bool {
+// blocksDetach reports whether a planned pod must be deleted before the attachments. A finished pod
+// need not be, unless this operation may have set it to Failed or its node may never complete its
+// deletion.
+func (op *operation) blocksDetach(pod *v1.Pod) bool {
 	return !kube.Finished(pod) || op.record != nil && (pod.Status.Phase == v1.PodFailed || pod.DeletionTimestamp != nil)
 }
 
-// subjects are what events about the operation belong to: its pods, else its attachments.
+// subjects returns the objects that get the operation's events: its pods, or else its attachments.
 func (op *operation) subjects() (objects []object) {
 	for _, pod := range op.pods {
 		objects = append(objects, pod)

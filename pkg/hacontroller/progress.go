@@ -30,7 +30,7 @@ const (
 	MilestoneDone       = "done"
 )
 
-// StepEvent is one milestone of one operation, told once.
+// StepEvent reports that an operation has reached a milestone.
 type StepEvent struct {
 	// Step is a Milestone constant.
 	Step string
@@ -43,8 +43,7 @@ type StepEvent struct {
 	Since time.Duration
 }
 
-// progress is what one process remembers of an operation between passes: when something
-// was tried. Losing it costs time and nothing else.
+// progress is an operation's in-memory state between reconciles. Losing it only costs time.
 type progress struct {
 	node     string
 	received time.Time
@@ -58,30 +57,29 @@ type progress struct {
 	seen map[string]time.Duration
 	// span is nil before the first milestone and after the end.
 	span trace.Span
-	// askedSince is when this round of asking began, zero before it.
-	askedSince time.Time
+	// evictingSince is when this round of evictions began, or zero.
+	evictingSince time.Time
 	// notBefore is when the next round may begin, after rounds that ended.
 	notBefore time.Time
 	rounds    int
-	// failures counts the passes in a row in which its step failed.
-	failures int
-	asks     map[types.UID]ask
-	fences   map[types.UID]*fencing
-	// finishing: only the end of these attachments is still waited for.
+	// failures counts the consecutive reconciles in which the step failed.
+	failures  int
+	evictions map[types.UID]eviction
+	fences    map[types.UID]*fencing
+	// finishing: the operation ends when vas are gone.
 	finishing bool
 	vas       []types.UID
 	pvs       []string
-	// detachedAt is since when the attachments are gone and the Node's status still
-	// lists the volumes; overdueTold: an event has said so.
-	detachedAt  time.Time
-	overdueTold bool
-	// watchUntil bounds the watch over pods that were only asked; zero: no bound.
+	// detachedAt is when the attachments were first found gone while the Node's status still listed the
+	// volumes.
+	detachedAt      time.Time
+	overdueReported bool
+	// watchUntil is when to stop waiting for the end of an operation without a record; zero for never.
 	watchUntil time.Time
 }
 
-// finish remembers what to wait for, and to name, at the end of op; until is when
-// to stop waiting, zero for never.
-func (p *progress) finish(op *operation, until time.Time) {
+// watchForEnd lets reportFinished report the end of op, up to the time until (zero: no limit).
+func (p *progress) watchForEnd(op *operation, until time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.finishing = true
@@ -90,10 +88,10 @@ func (p *progress) finish(op *operation, until time.Time) {
 	p.vas = attachmentUIDs(op.targets)
 }
 
-// observe updates the progress from a live read, which has found the pods there.
+// observe updates the progress from the pods of a live read.
 func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
 	if op.record != nil {
-		p.finish(op, time.Time{}) // it ends with its attachments, however they go
+		p.watchForEnd(op, time.Time{}) // it ends with its attachments, however they go
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,25 +106,25 @@ func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
 	clear(p.fences)
 	// The Targeter may withdraw its targets while evicted pods are stopping, and name them
 	// again if they do not stop: their deadline goes on. Other pods get a new round.
-	evicted := func(pod *v1.Pod) bool { _, ok := p.asks[pod.UID]; return ok }
-	if !p.askedSince.IsZero() && len(op.pods) > 0 && !slices.ContainsFunc(op.pods, evicted) {
-		p.askedSince = time.Time{}
-		clear(p.asks)
+	evicted := func(pod *v1.Pod) bool { _, ok := p.evictions[pod.UID]; return ok }
+	if !p.evictingSince.IsZero() && len(op.pods) > 0 && !slices.ContainsFunc(op.pods, evicted) {
+		p.evictingSince = time.Time{}
+		clear(p.evictions)
 	}
 }
 
-// ask is the last eviction tried for a pod.
-type ask struct {
-	running bool
-	tries   int
-	next    time.Time
-	reason  Reason // why it was not accepted; "" when it was
+// eviction is the state of one pod's eviction.
+type eviction struct {
+	running  bool
+	attempts int
+	next     time.Time
+	reason   Reason // why it was not accepted; "" when it was
 }
 
 // fencing is the state of one attachment's fence.
 type fencing struct {
 	running, acked bool
-	tries          int
+	attempts       int
 	next           time.Time
 }
 
@@ -138,7 +136,7 @@ func (hac *HAController) progressOf(key types.UID, node string, received time.Ti
 	if p == nil {
 		p = &progress{
 			node: node, received: received,
-			seen: map[string]time.Duration{}, asks: map[types.UID]ask{}, fences: map[types.UID]*fencing{},
+			seen: map[string]time.Duration{}, evictions: map[types.UID]eviction{}, fences: map[types.UID]*fencing{},
 		}
 		hac.progress[key] = p
 	}
@@ -157,7 +155,7 @@ func (hac *HAController) pruneProgress(node string, keep map[*progress]bool) {
 	}
 }
 
-// reached tells of a milestone, once per operation.
+// reached reports a milestone, once for each operation.
 func (hac *HAController) reached(ctx context.Context, p *progress, pvs []string, step string) {
 	now := hac.clock.Now()
 	since := now.Sub(p.received)
@@ -195,8 +193,7 @@ func (p *progress) timeline() map[string]string {
 	return out
 }
 
-// traceEnd ends the span of p, if there is one. An operation that is given up did not
-// reach MilestoneDone, and says why.
+// traceEnd ends the span of p, if any. why is the error status of an operation that did not finish.
 func (hac *HAController) traceEnd(p *progress, why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,14 +217,12 @@ func (hac *HAController) endTraces() {
 	}
 }
 
-// stillReportedAfter is how long kube-controller-manager may report a volume as
-// attached whose VolumeAttachment is gone, before an event says what to do. It checks
-// every minute.
+// stillReportedAfter is how long a Node's status may list a detached volume before a warning is
+// emitted. kube-controller-manager checks every minute.
 const stillReportedAfter = 2 * time.Minute
 
-// reportFinished reports the operations that came to their end, and forgets those of
-// node that are neither in operations nor still being watched to their end. It returns
-// whether any is.
+// reportFinished reports the node's finished operations, and drops the progress of those that are
+// neither in ops nor watched. It returns whether any is still watched.
 func (hac *HAController) reportFinished(ctx context.Context, node string, ops []*operation) (watching bool) {
 	existing := hac.attachedTo(node)
 	keep := map[*progress]bool{}
@@ -258,10 +253,9 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 	return watching
 }
 
-// stillReported reports whether the Node's volumesAttached lists a volume of the operation,
-// whose attachments are gone. Until it does not, kube-controller-manager attaches the
-// volume nowhere else. If it was restarted before it saw the detach, it waits for an
-// unmount that may never come. A volume that is attached there anew does not count.
+// stillReported reports whether the Node's volumesAttached still lists a detached volume, which keeps
+// kube-controller-manager from attaching it elsewhere. If kube-controller-manager restarted before it
+// saw the detach, it may wait for an unmount forever. Reattached volumes do not count.
 func (hac *HAController) stillReported(p *progress, pvs []string) bool {
 	node, err := hac.caches.nodeLister.Get(p.node)
 	if err != nil {
@@ -290,17 +284,16 @@ func (hac *HAController) stillReported(p *progress, pvs []string) bool {
 	return true
 }
 
-// overdue notes that only the Node's status is still waited for, and reports once that
-// this takes too long.
+// overdue returns true once, stillReportedAfter after its first call.
 func (p *progress) overdue(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.detachedAt.IsZero() {
 		p.detachedAt = now
 	}
-	if p.overdueTold || now.Sub(p.detachedAt) < stillReportedAfter {
+	if p.overdueReported || now.Sub(p.detachedAt) < stillReportedAfter {
 		return false
 	}
-	p.overdueTold = true
+	p.overdueReported = true
 	return true
 }

@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// releaseAgain is when the release of a hold is retried that met a changed Node.
-	releaseAgain = time.Second
+	// releaseRetry is the delay after a conflict while releasing a hold.
+	releaseRetry = time.Second
 	// reconcilesInARow bounds how often a node is reconciled before other nodes have their turn.
 	reconcilesInARow = 8
-	// conflictsExpected is how often in a row a step may meet objects that changed.
+	// conflictsExpected is the number of consecutive conflicts at which they are reported.
 	conflictsExpected = 4
 )
 
-// result says when a node is to be reconciled next.
+// result is when to reconcile a node next.
 type result struct {
-	// again: what was read is outdated by a write, so at once.
-	again bool
-	// wait is the longest time until then; 0 sets no limit.
-	wait time.Duration
+	// requeue: a write has made the live read stale, so reconcile again immediately.
+	requeue bool
+	// requeueAfter is the longest delay; 0 means no requeue.
+	requeueAfter time.Duration
 }
 
-// reconcile reads a node live, decides the next step of each of its operations, and takes
-// those steps. The table has them in the order in which an operation meets them.
+// reconcile reads a node live, decides the next step of each operation, and runs those steps. The
+// table lists them in order.
 func (hac *HAController) reconcile(ctx context.Context, node string) (result, error) {
 	l, ops, err := hac.read(ctx, node, hac.requested(ctx, node))
 	if err != nil {
@@ -40,7 +40,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 	}
 	if watching := hac.reportFinished(ctx, node, ops); l == nil {
 		if watching {
-			return result{wait: hac.interval}, nil
+			return result{requeueAfter: hac.interval}, nil
 		}
 		return result{}, nil
 	}
@@ -55,7 +55,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		// The node responds: its kubelet stops the pods and unmounts.
 		stepEvict:   hac.evictPods,
 		stepDrained: hac.awaitDetach,
-		stepEnd:     hac.pauseEvictions,
+		stepPause:   hac.pauseEvictions,
 		// The node has failed, or does not stop the pods.
 		stepRecord:      hac.record,
 		stepFence:       hac.fence,
@@ -64,32 +64,32 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		// In place of any of these.
 		stepRefuse: hac.refuseOperation,
 	}
-	stepErr := each(ctx, hac.metrics, ops, func(op *operation) (err error) {
+	stepErr := forEach(ctx, hac.metrics, ops, func(op *operation) (err error) {
 		// These steps end earlier refusals. An eviction ends them only once it is accepted.
 		if s := op.next.step; s == stepHold || s == stepFence || s == stepPods {
 			for _, pod := range op.pods {
 				hac.refused.Forget(pod.UID)
 			}
 		}
-		if take := steps[op.next.step]; take != nil {
-			err = take(ctx, l, op)
+		if run := steps[op.next.step]; run != nil {
+			err = run(ctx, l, op)
 		}
 		hac.reportStep(ctx, op, err)
 		return err
 	})
-	nodeErr := hac.unhold(ctx, l, ops)
+	nodeErr := hac.syncRelease(ctx, l, ops)
 	if nodeErr == nil {
 		nodeErr = hac.syncOutOfService(ctx, l)
 	}
 
-	r := result{wait: hac.interval}
+	r := result{requeueAfter: hac.interval}
 	if apierrors.IsConflict(nodeErr) {
 		// A backoff of the whole node would slow its operations down.
-		r.wait, nodeErr = min(r.wait, releaseAgain), nil
+		r.requeueAfter, nodeErr = min(r.requeueAfter, releaseRetry), nil
 	}
 	for _, op := range ops {
-		r.again = r.again || op.outdated
-		r.wait = min(r.wait, cmp.Or(op.next.wait, r.wait))
+		r.requeue = r.requeue || op.outdated
+		r.requeueAfter = min(r.requeueAfter, cmp.Or(op.next.wait, r.requeueAfter))
 	}
 	return r, errors.Join(stepErr, nodeErr)
 }
@@ -103,10 +103,10 @@ func (hac *HAController) process(ctx context.Context, node string) {
 	err := runner.Recover(logger, hac.metrics.panics, func() (err error) {
 		switch {
 		case hac.targeter == nil:
-			r.wait, err = hac.reconcileStandalone(ctx, node)
-		case hac.leads():
-			r.again = true
-			for i := 0; i < reconcilesInARow && r.again && err == nil; i++ {
+			r.requeueAfter, err = hac.reconcileStandalone(ctx, node)
+		case hac.isLeader():
+			r.requeue = true
+			for i := 0; i < reconcilesInARow && r.requeue && err == nil; i++ {
 				r, err = hac.reconcile(ctx, node)
 			}
 		case len(hac.requested(ctx, node)) > 0:
@@ -118,7 +118,7 @@ func (hac *HAController) process(ctx context.Context, node string) {
 	case ctx.Err() != nil:
 		return
 	case errors.Is(err, errNotLeader):
-		r.wait = hac.interval // by then this process may lead
+		r.requeueAfter = hac.interval // by then this process may lead
 	case conflicts(err):
 		logger.V(2).Info("Objects changed meanwhile, starting over", "reason", err.Error())
 		hac.queue.AddRateLimited(node)
@@ -127,16 +127,16 @@ func (hac *HAController) process(ctx context.Context, node string) {
 		logger.Error(err, "Failed to work on node, will retry", "retries", hac.queue.NumRequeues(node))
 		hac.queue.AddRateLimited(node)
 		return
-	case r.again:
-		r.wait = retryBase
+	case r.requeue:
+		r.requeueAfter = retryBase
 	}
 	hac.queue.Forget(node)
-	if r.wait > 0 {
-		hac.queue.AddAfter(node, r.wait)
+	if r.requeueAfter > 0 {
+		hac.queue.AddAfter(node, r.requeueAfter)
 	}
 }
 
-// conflicts reports whether err is a conflict, or many and nothing else.
+// conflicts reports whether err consists only of conflicts.
 func conflicts(err error) bool {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
@@ -145,13 +145,12 @@ func conflicts(err error) bool {
 	return !slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return !conflicts(err) })
 }
 
-// errNotLeader ends a pass: the lease went away between two steps.
+// errNotLeader ends a reconcile when the lease is lost between two steps.
 var errNotLeader = errors.New("not the leader")
 
-// write is the one way to the API server for anything that changes something:
-// the lease is looked at immediately before.
+// write wraps every write to the API server, and checks the lease immediately before it.
 func (hac *HAController) write(ctx context.Context, call func(ctx context.Context) error) error {
-	if !hac.leads() {
+	if !hac.isLeader() {
 		return errNotLeader
 	}
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
@@ -159,10 +158,9 @@ func (hac *HAController) write(ctx context.Context, call func(ctx context.Contex
 	return call(ctx)
 }
 
-// each calls f for every item, a bounded number at a time, and joins the errors.
-// A panic in one call becomes its error: recovering further up does not help,
-// since a panic in a goroutine of its own ends the process.
-func each[T any](ctx context.Context, m *stepMetrics, items []T, f func(T) error) error {
+// forEach calls f for every item, callsPerNode at a time, and joins the errors. Each goroutine
+// recovers from its own panic, which the caller could not.
+func forEach[T any](ctx context.Context, m *stepMetrics, items []T, f func(T) error) error {
 	errs := make([]error, len(items))
 	slots := make(chan struct{}, callsPerNode)
 	var wg sync.WaitGroup

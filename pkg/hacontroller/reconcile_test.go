@@ -618,7 +618,7 @@ func TestWalkNodeIsBackBeforeTheDecisionKnows(t *testing.T) {
 		signal("a")
 		pass(5 * time.Second)
 		update(s.world, nodesGVR, "", node1, func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionTrue })
-		pass(backFor / 2)
+		pass(recoveryDelay / 2)
 		s.targets.withdraw("a")
 		pass(time.Minute)
 		if s.logged("evict p") != 0 {

@@ -17,8 +17,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// unhold releases what may be released of the node's hold.
-func (hac *HAController) unhold(ctx context.Context, l *live, ops []*operation) error {
+// syncRelease releases the volumes of the node's hold that no longer need it.
+func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operation) error {
 	node := l.node
 	if node == nil {
 		return nil
@@ -42,12 +42,12 @@ func (hac *HAController) unhold(ctx context.Context, l *live, ops []*operation) 
 	rec, err := holdRecordOf(node, hac.driver)
 	if err != nil && (!unfence || len(moving) > 0) {
 		hac.refuse(ctx, node, ReasonUnreadableHold, RefusedEventReason)
-		return nil // the user has to act; the event says so
+		return nil // only the user can fix this
 	}
 	if rec, err = hac.withHandles(ctx, rec); err != nil {
 		return err
 	}
-	left := hac.releaseHold(node, rec, moving.Has)
+	left := hac.remainingHold(node, rec, moving.Has)
 	if len(left.Volumes) > 0 && slices.Equal(left.Volumes, rec.Volumes) {
 		if unfence {
 			hac.refuse(ctx, node, ReasonUnfenceWaits, UnfenceWaitsEventReason)
@@ -57,8 +57,8 @@ func (hac *HAController) unhold(ctx context.Context, l *live, ops []*operation) 
 	return hac.release(ctx, l, left)
 }
 
-// withHandles fills in the handles that the record of an older version left out, those of
-// migrated volumes: a volume without one counts as gone.
+// withHandles adds the handles of migrated volumes, which older versions did not record. A volume
+// without a handle counts as gone.
 func (hac *HAController) withHandles(ctx context.Context, rec volume.HoldRecord) (volume.HoldRecord, error) {
 	rec.Volumes = slices.Clone(rec.Volumes)
 	for i, v := range rec.Volumes {
@@ -86,7 +86,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left volume.HoldR
 	if err != nil {
 		return err
 	}
-	patch.unchangedSince()
+	patch.requireVersion()
 	updated, err := hac.patchNode(ctx, patch)
 	if err != nil {
 		return fmt.Errorf("releasing the hold of node %s: %w", node.Name, err)
@@ -118,7 +118,7 @@ func (hac *HAController) dropUnusedUnfence(ctx context.Context, node *v1.Node) e
 	if err != nil {
 		return err
 	}
-	patch.unchangedSince()
+	patch.requireVersion()
 	if _, err := hac.patchNode(ctx, patch); err != nil {
 		return fmt.Errorf("removing annotation %s of node %s: %w", volume.AnnotationUnfence, node.Name, err)
 	}
@@ -126,12 +126,12 @@ func (hac *HAController) dropUnusedUnfence(ctx context.Context, node *v1.Node) e
 	return nil
 }
 
-// unfence gives the node its access back, before its hold comes off. Where the fence is
-// an unpublish, there is nothing to give back and the Fencer says so at once.
+// unfence restores the node's access before its hold is released. For an unpublish fence the Fencer
+// has nothing to do.
 func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 	var err error
 	switch {
-	case !hac.leads():
+	case !hac.isLeader():
 		return errNotLeader
 	case cutOff(node, hac.driver) && !hac.cutsOffNodes:
 		err = errors.New("ha-sidecar cannot do it without --fence=network, nor if the driver does not serve NetworkFence")
@@ -145,17 +145,16 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 	if err == nil {
 		return nil
 	}
-	if hac.isNew(node, ReasonUnfenceFailed) {
+	if hac.shouldReport(node, ReasonUnfenceFailed) {
 		hac.event(node, v1.EventTypeWarning, UnfenceFailedEventReason,
 			"The storage still refuses this node, so pods are kept off it. Giving it access again failed, retrying: %v", err)
 	}
 	return fmt.Errorf("lifting the fence of node %s: %w", node.Name, err)
 }
 
-// clean reports whether it is proven that node has nothing left of a fenced volume,
-// no mount and no device, so that the volume may be published there again: the node was
-// booted, or its monitor has looked. An empty volumesInUse proves nothing: a kubelet that
-// was restarted leaves out what volumesAttached does not list, mounted or not.
+// clean reports whether node provably has no mount or device left of a fenced volume, so that the
+// volume may be published there again. A reboot or the node monitor proves that. An empty volumesInUse
+// does not: a restarted kubelet omits mounted volumes that volumesAttached does not list.
 func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.HeldVolume) bool {
 	// Without a handle the PersistentVolume was gone when the node was held, and
 	// nothing can name the volume to the driver.
@@ -163,11 +162,10 @@ func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.He
 		hac.nodeClean != nil && hac.nodeClean(v.Handle, node.Name, rec.HeldSince(v).Time)
 }
 
-// releaseHold returns what is left of the record. Volumes that are being moved stay.
-// Of the others the user's unfence annotation releases all. Without it a fenced volume
-// stays fenced until the node is clean; one that is not fenced is released once it has
-// recovered, in use or not.
-func (hac *HAController) releaseHold(node *v1.Node, rec volume.HoldRecord, moving func(pv string) bool) volume.HoldRecord {
+// remainingHold returns the part of the record that must stay. Volumes that are being moved always
+// stay. The unfence annotation releases all others. Otherwise a volume stays fenced until the node is
+// clean, and is then released once it has recovered, even if it is in use.
+func (hac *HAController) remainingHold(node *v1.Node, rec volume.HoldRecord, moving func(pv string) bool) volume.HoldRecord {
 	unfence := node.Annotations[volume.AnnotationUnfence] != ""
 	left := rec
 	left.Volumes = nil
@@ -201,18 +199,17 @@ func unfenceDone(node *v1.Node, driver string, left volume.HoldRecord) bool {
 	return true
 }
 
-// outOfServiceMax is how long after the last volume was held the taint may be there.
-// Kubernetes evicts the other pods of a node five minutes after it has failed.
+// outOfServiceMax limits how long the taint stays after the last volume was held. It is below the five
+// minutes after which Kubernetes evicts a failed node's other pods.
 const outOfServiceMax = 3 * time.Minute
 
 func isOutOfService(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService }
 
-// syncOutOfService spares the next pods up to a minute. That often kube-controller-manager
-// checks whether the volumes of a failed node are still attached, but at once if the node
-// has the taint out-of-service.
+// syncOutOfService saves the replacement pods up to a minute. kube-controller-manager checks a failed
+// node's attachments once a minute, but immediately if the node has the out-of-service taint.
 //
-// The taint is about the whole node: Kubernetes then detaches all volumes, and deletes all
-// pods that are terminating there. So it is set only when neither can hit anybody.
+// The taint also makes Kubernetes detach all volumes of the node and delete its terminating pods, so
+// it is set only if there are no such volumes or pods.
 func (hac *HAController) syncOutOfService(ctx context.Context, l *live) error {
 	node := l.node
 	if node == nil {
@@ -251,7 +248,7 @@ func (hac *HAController) syncOutOfService(ctx context.Context, l *live) error {
 	}
 	patch := newNodePatch(node)
 	patch.setTaints(taints)
-	patch.unchangedSince()
+	patch.requireVersion()
 	updated, err := hac.patchNode(ctx, patch)
 	if err != nil {
 		return fmt.Errorf("changing the taint %s of node %s: %w", v1.TaintNodeOutOfService, node.Name, err)

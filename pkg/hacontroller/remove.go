@@ -19,7 +19,7 @@ import (
 // their volumes any more, so nothing is lost by not waiting for it.
 func (hac *HAController) removePods(ctx context.Context, _ *live, op *operation) error {
 	op.outdated = true
-	return each(ctx, hac.metrics, op.pods, func(pod *v1.Pod) error {
+	return forEach(ctx, hac.metrics, op.pods, func(pod *v1.Pod) error {
 		if forced(pod) {
 			return nil
 		}
@@ -34,9 +34,8 @@ func (hac *HAController) removePods(ctx context.Context, _ *live, op *operation)
 	})
 }
 
-// markFailed reports the disruption to the pod's owner, unless the pod has finished by
-// itself. Where that is not permitted the pod is deleted all the same: it must not stay
-// for want of a nicety.
+// markFailed reports the disruption to the owner of an unfinished pod. This is a courtesy: if the
+// update is not permitted, the pod is still deleted.
 func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.Pod) error {
 	if kube.Finished(pod) {
 		return nil
@@ -79,7 +78,8 @@ func (hac *HAController) failPod(ctx context.Context, pod *v1.Pod, message strin
 	})
 }
 
-// forceDelete deletes a pod and says so where it really did.
+// forceDelete deletes the pod with this UID without a grace period. Its containers can no longer write
+// to the volume.
 func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted bool, err error) {
 	err = hac.write(ctx, func(ctx context.Context) error {
 		return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
@@ -93,7 +93,7 @@ func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted 
 	case err != nil: // a conflict: the pod of this UID is gone, which the next read shows
 		return false, fmt.Errorf("deleting pod %s: %w", podName(pod), err)
 	}
-	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, hac.assurance())
+	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, hac.fencedNote())
 	return true, nil
 }
 
@@ -101,7 +101,7 @@ func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted 
 func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *operation) error {
 	op.outdated = true
 	hac.reached(ctx, op.progress, op.pvs, MilestonePodsGone)
-	err := each(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
+	err := forEach(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
 		if va.DeletionTimestamp != nil {
 			return nil
 		}
@@ -114,7 +114,8 @@ func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *ope
 	return nil
 }
 
-// detach deletes a VolumeAttachment and says so where it really did.
+// detach deletes the VolumeAttachment with this UID. Its finalizer keeps it until the volume is
+// unpublished.
 func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	err := hac.write(ctx, func(ctx context.Context) error {
 		return hac.client.StorageV1().VolumeAttachments().Delete(ctx, va.Name, metav1.DeleteOptions{
@@ -127,6 +128,6 @@ func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachm
 	case err != nil: // a conflict: the one of this UID is gone, which the next read shows
 		return fmt.Errorf("deleting VolumeAttachment %s: %w", va.Name, err)
 	}
-	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, hac.assurance())
+	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, hac.fencedNote())
 	return nil
 }

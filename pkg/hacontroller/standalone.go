@@ -14,10 +14,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// mark is one failing PersistentVolume whose sender vouches that its user cannot write,
-// since there is no Targeter to ask. What was meant is bound when the name arrives: one
-// attachment, and the pods that used it then. What replaces them needs a new signal.
-type mark struct {
+// standaloneRequest is a failing PersistentVolume in standalone mode. It is bound to the attachment
+// and the pods that exist when the name arrives. Their replacements need a new signal.
+type standaloneRequest struct {
 	pv       string
 	received time.Time
 	// vaName, va and node are the attachment's name, UID and node.
@@ -27,26 +26,25 @@ type mark struct {
 	pods   sets.Set[types.UID]
 }
 
-// mark binds one name, and adds the node that has to be worked on. One that means
-// nothing is dropped.
-func (hac *HAController) mark(ctx context.Context, pv string, received time.Time, nodes sets.Set[string]) {
-	m, why := hac.bind(ctx, pv)
-	if m == nil {
+// requestStandalone stores a request for pv, if there is anything to move, and adds its node to nodes.
+func (hac *HAController) requestStandalone(ctx context.Context, pv string, received time.Time, nodes sets.Set[string]) {
+	r, why := hac.bind(ctx, pv)
+	if r == nil {
 		klog.FromContext(ctx).Info("Ignored a failing volume", "persistentVolume", pv, "reason", why)
 		return
 	}
-	m.received = received
+	r.received = received
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
-	if old := hac.marks[pv]; old != nil && old.va == m.va { // it goes on
-		m.received, m.pods = old.received, m.pods.Union(old.pods)
+	if old := hac.standalone[pv]; old != nil && old.va == r.va { // the same failover continues
+		r.received, r.pods = old.received, r.pods.Union(old.pods)
 	}
-	hac.marks[pv] = m
-	nodes.Insert(m.node)
+	hac.standalone[pv] = r
+	nodes.Insert(r.node)
 }
 
-// bind makes the mark of a failing volume, or says why the name means nothing.
-func (hac *HAController) bind(ctx context.Context, pv string) (m *mark, why string) {
+// bind returns the request for a failing volume, or why there is none.
+func (hac *HAController) bind(ctx context.Context, pv string) (r *standaloneRequest, why string) {
 	var current []*storagev1.VolumeAttachment
 	for _, va := range hac.caches.vasBySource(pv) {
 		if pv != "" && pvOf(va) == pv && (hac.driver == "" || va.Spec.Attacher == hac.driver) && va.DeletionTimestamp == nil {
@@ -64,43 +62,42 @@ func (hac *HAController) bind(ctx context.Context, pv string) (m *mark, why stri
 		return nil, "no claim is bound to it"
 	}
 	va := current[0]
-	m = &mark{pv: pv, vaName: va.Name, va: va.UID, node: va.Spec.NodeName, pods: sets.New[types.UID]()}
+	r = &standaloneRequest{pv: pv, vaName: va.Name, va: va.UID, node: va.Spec.NodeName, pods: sets.New[types.UID]()}
 	for _, pod := range pods {
 		if usesHere(pod, va) {
-			m.pods.Insert(pod.UID)
+			r.pods.Insert(pod.UID)
 		}
 	}
-	return m, ""
+	return r, ""
 }
 
-// marksOn lists the marks of a node whose attachments exist, and drops the others.
-func (hac *HAController) marksOn(node string) (marks []*mark) {
+// standaloneOn lists the node's requests whose attachments exist, and drops the others.
+func (hac *HAController) standaloneOn(node string) (requests []*standaloneRequest) {
 	attached := hac.attachedTo(node)
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
-	for pv, m := range hac.marks {
+	for pv, r := range hac.standalone {
 		switch {
-		case m.node != node:
-		case attached.Has(m.va):
-			marks = append(marks, m)
+		case r.node != node:
+		case attached.Has(r.va):
+			requests = append(requests, r)
 		default:
-			delete(hac.marks, pv)
+			delete(hac.standalone, pv)
 		}
 	}
-	return marks
+	return requests
 }
 
-// drop forgets m, unless a newer one about the same volume took its place.
-func (hac *HAController) drop(m *mark) {
+// drop forgets r, unless a newer request has replaced it.
+func (hac *HAController) drop(r *standaloneRequest) {
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
-	if hac.marks[m.pv] == m {
-		delete(hac.marks, m.pv)
+	if hac.standalone[r.pv] == r {
+		delete(hac.standalone, r.pv)
 	}
 }
 
-// refuseAll shows a refusal on the pods, or where there are none on the
-// attachments.
+// refuseAll reports a refusal on the pods, or on the attachments if there are no pods.
 func (hac *HAController) refuseAll(ctx context.Context, vas []*storagev1.VolumeAttachment, pods []*v1.Pod, reason Reason) {
 	for _, pod := range pods {
 		hac.refuse(ctx, pod, reason, RefusedEventReason)
@@ -126,48 +123,48 @@ func usesHere(pod *v1.Pod, va *storagev1.VolumeAttachment) bool {
 	return va.Spec.NodeName == "" || pod.Spec.NodeName == va.Spec.NodeName
 }
 
-// reconcileStandalone works off the marks of one node, side by side.
+// reconcileStandalone handles the requests of one node concurrently.
 func (hac *HAController) reconcileStandalone(ctx context.Context, node string) (time.Duration, error) {
-	marks := hac.marksOn(node)
-	if len(marks) > 0 && !hac.leads() {
+	requests := hac.standaloneOn(node)
+	if len(requests) > 0 && !hac.isLeader() {
 		return hac.interval, nil // by then this process may lead
 	}
-	err := each(ctx, hac.metrics, marks, func(m *mark) error { return hac.moveStandalone(ctx, m) })
+	err := forEach(ctx, hac.metrics, requests, func(r *standaloneRequest) error { return hac.moveStandalone(ctx, r) })
 	if err != nil {
 		return 0, err
 	}
-	if len(hac.marksOn(node)) == 0 {
+	if len(hac.standaloneOn(node)) == 0 {
 		hac.pruneProgress(node, nil)
 		return 0, nil
 	}
 	return hac.interval, nil
 }
 
-// moveStandalone takes one mark as far as it goes now.
-func (hac *HAController) moveStandalone(ctx context.Context, m *mark) error {
-	va, err := get(ctx, hac.client.StorageV1().VolumeAttachments().Get, "VolumeAttachment", m.vaName)
+// moveStandalone deletes the request's pods and, once they are gone, its attachment.
+func (hac *HAController) moveStandalone(ctx context.Context, r *standaloneRequest) error {
+	va, err := get(ctx, hac.client.StorageV1().VolumeAttachments().Get, "VolumeAttachment", r.vaName)
 	if err != nil {
 		return err
 	}
-	if va == nil || va.UID != m.va {
-		hac.finishStandalone(ctx, m)
+	if va == nil || va.UID != r.va {
+		hac.finishStandalone(ctx, r)
 		return nil
 	}
-	p := hac.progressOf(va.UID, va.Spec.NodeName, m.received)
-	users, err := hac.liveUsers(ctx, m.pv, va)
+	p := hac.progressOf(va.UID, va.Spec.NodeName, r.received)
+	users, err := hac.liveUsers(ctx, r.pv, va)
 	if err != nil {
 		return err
 	}
-	if pod, reason := hac.vetoStandalone(m, users); reason != "" {
+	if pod, reason := hac.vetoStandalone(r, users); reason != "" {
 		hac.refuse(ctx, pod, reason, RefusedEventReason)
-		hac.drop(m)
+		hac.drop(r)
 		return nil
 	}
 	if len(users) > 0 {
-		if err := hac.deleteStandalone(ctx, p, m, users); err != nil {
+		if err := hac.deleteStandalone(ctx, p, r, users); err != nil {
 			return err
 		}
-		if users, err = hac.liveUsers(ctx, m.pv, va); err != nil {
+		if users, err = hac.liveUsers(ctx, r.pv, va); err != nil {
 			return err
 		}
 		if len(users) > 0 {
@@ -177,30 +174,30 @@ func (hac *HAController) moveStandalone(ctx context.Context, m *mark) error {
 			return nil
 		}
 	}
-	hac.reached(ctx, p, []string{m.pv}, MilestonePodsGone)
+	hac.reached(ctx, p, []string{r.pv}, MilestonePodsGone)
 	if va.DeletionTimestamp == nil {
 		if err := hac.detach(ctx, va); err != nil {
 			return err
 		}
 	}
-	hac.reached(ctx, p, []string{m.pv}, MilestoneVADeleted)
-	hac.finishStandalone(ctx, m)
+	hac.reached(ctx, p, []string{r.pv}, MilestoneVADeleted)
+	hac.finishStandalone(ctx, r)
 	return nil
 }
 
-// finishStandalone ends a mark: its attachment is deleted or gone.
-func (hac *HAController) finishStandalone(ctx context.Context, m *mark) {
-	klog.FromContext(ctx).Info("Finished failover", "persistentVolume", m.pv, "took", hac.clock.Since(m.received))
-	hac.drop(m)
+// finishStandalone ends a request whose attachment is deleted.
+func (hac *HAController) finishStandalone(ctx context.Context, r *standaloneRequest) {
+	klog.FromContext(ctx).Info("Finished failover", "persistentVolume", r.pv, "took", hac.clock.Since(r.received))
+	hac.drop(r)
 }
 
 // vetoStandalone finds a pod that must not lose the volume.
-func (hac *HAController) vetoStandalone(m *mark, users []*v1.Pod) (*v1.Pod, Reason) {
+func (hac *HAController) vetoStandalone(r *standaloneRequest, users []*v1.Pod) (*v1.Pod, Reason) {
 	for _, pod := range users {
 		switch {
 		case !hac.selector.selects(pod):
 			return pod, ReasonNotSelected
-		case !m.pods.Has(pod.UID):
+		case !r.pods.Has(pod.UID):
 			return pod, ReasonReplaced
 		case hac.strict:
 			if reason := outOfScope(pod); reason != "" {
@@ -212,25 +209,25 @@ func (hac *HAController) vetoStandalone(m *mark, users []*v1.Pod) (*v1.Pod, Reas
 }
 
 // deleteStandalone deletes the pods that are not deleted yet.
-func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, m *mark, users []*v1.Pod) error {
-	return each(ctx, hac.metrics, users, func(pod *v1.Pod) error {
+func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, r *standaloneRequest, users []*v1.Pod) error {
+	return forEach(ctx, hac.metrics, users, func(pod *v1.Pod) error {
 		if forced(pod) {
 			return nil
 		}
 		deleted, err := hac.forceDelete(ctx, pod)
 		if deleted {
-			hac.reached(ctx, p, []string{m.pv}, MilestonePodDeleted)
+			hac.reached(ctx, p, []string{r.pv}, MilestonePodDeleted)
 		}
 		return err
 	})
 }
 
-// liveUsers reads anew the pods that use pv through va.
+// liveUsers reads the pods that use pv through va from the API server.
 func (hac *HAController) liveUsers(ctx context.Context, pv string, va *storagev1.VolumeAttachment) ([]*v1.Pod, error) {
 	candidates, _ := hac.users(pv)
 	var mu sync.Mutex
 	var users []*v1.Pod
-	err := each(ctx, hac.metrics, candidates, func(pod *v1.Pod) error {
+	err := forEach(ctx, hac.metrics, candidates, func(pod *v1.Pod) error {
 		if !usesHere(pod, va) {
 			return nil
 		}
