@@ -12,9 +12,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// small is a cluster of two nodes in two zones. The pod "db" leaves the node "old";
-// whether "new" can take it is the question.
-type small struct {
+// fixture has two nodes in two zones. The tests check whether the pod "db" can move from "old" to
+// "new".
+type fixture struct {
 	*Static
 	db, web  *v1.Pod
 	from, to *v1.Node
@@ -23,7 +23,7 @@ type small struct {
 	pv       *v1.PersistentVolume
 }
 
-func newSmall() *small {
+func newFixture() *fixture {
 	node := func(name, zone string) *v1.Node {
 		return &v1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name, v1.LabelTopologyZone: zone}},
@@ -38,7 +38,7 @@ func newSmall() *small {
 			Spec:       v1.PodSpec{NodeName: on, Containers: []v1.Container{{Name: "main"}}, Affinity: &v1.Affinity{}},
 		}
 	}
-	s := &small{db: pod("db", "old"), web: pod("web", "new"), from: node("old", "a"), to: node("new", "b")}
+	s := &fixture{db: pod("db", "old"), web: pod("web", "new"), from: node("old", "a"), to: node("new", "b")}
 	s.db.Spec.Volumes = []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	s.claim = &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "data", UID: "claim"}, Spec: v1.PersistentVolumeClaimSpec{VolumeName: "pv"}}
 	s.pv = &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv", Labels: map[string]string{}}}
@@ -55,7 +55,7 @@ func newSmall() *small {
 }
 
 // makeEphemeral makes the volume an ephemeral one of the pod.
-func (s *small) makeEphemeral() {
+func (s *fixture) makeEphemeral() {
 	delete(s.Claims, types.NamespacedName{Namespace: "a", Name: "data"})
 	s.db.Spec.Volumes[0].VolumeSource = v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}
 	s.claim.Name, s.pv.Spec.ClaimRef.Name = "db-data", "db-data"
@@ -65,116 +65,114 @@ func (s *small) makeEphemeral() {
 
 // makeInTree makes the volume one of an in-tree plugin, in the zones of the label, to
 // which the new node belongs.
-func (s *small) makeInTree(zones string) {
+func (s *fixture) makeInTree(zones string) {
 	s.pv.Spec.CSI, s.pv.Spec.GCEPersistentDisk = nil, &v1.GCEPersistentDiskVolumeSource{PDName: "pd"}
 	s.pv.Labels[v1.LabelTopologyZone] = zones
 	s.to.Labels[v1.LabelTopologyZone], _, _ = strings.Cut(zones, "__")
 }
 
 // requireDriver keeps pods off nodes without the driver.
-func (s *small) requireDriver(name string) {
+func (s *fixture) requireDriver(name string) {
 	s.CSIDrivers = map[string]*storagev1.CSIDriver{name: {Spec: storagev1.CSIDriverSpec{PreventPodSchedulingIfMissing: ptr.To(true)}}}
 }
 
-// needs makes a container ask for CPU.
-func needs(pod *v1.Pod, cpu string) {
+func requestCPU(pod *v1.Pod, cpu string) {
 	pod.Spec.Containers[0].Resources.Requests = v1.ResourceList{v1.ResourceCPU: resource.MustParse(cpu)}
 }
 
-func near(key, app string) []v1.PodAffinityTerm {
+func termsFor(key, app string) []v1.PodAffinityTerm {
 	return []v1.PodAffinityTerm{{TopologyKey: key, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}}}
 }
 
-// TestMisfit changes one thing of a cluster in which the pod fits, and names what is
-// said of the node.
+// Each case changes one thing in a cluster in which the pod fits.
 func TestMisfit(t *testing.T) {
 	for name, tc := range map[string]struct {
-		change func(*small)
+		change func(*fixture)
 		want   string
 	}{
-		"nothing":          {func(*small) {}, ""},
-		"cordoned":         {func(s *small) { s.to.Spec.Unschedulable = true }, "is cordoned"},
-		"taint":            {func(s *small) { s.to.Spec.Taints = []v1.Taint{{Key: "k", Effect: v1.TaintEffectNoExecute}} }, "is tainted k:NoExecute"},
-		"node selector":    {func(s *small) { s.db.Spec.NodeSelector = map[string]string{"disk": "fast"} }, "does not match the pod's node selector"},
-		"cpu":              {func(s *small) { needs(s.db, "1500m"); needs(s.web, "1") }, "has too little cpu (1500m needed, 1 free)"},
-		"cpu that it left": {func(s *small) { needs(s.db, "2"); s.to, s.from = s.from, s.to }, ""},
-		"preemption": {func(s *small) {
-			needs(s.db, "1500m")
-			needs(s.web, "1")
+		"nothing":          {func(*fixture) {}, ""},
+		"cordoned":         {func(s *fixture) { s.to.Spec.Unschedulable = true }, "is cordoned"},
+		"taint":            {func(s *fixture) { s.to.Spec.Taints = []v1.Taint{{Key: "k", Effect: v1.TaintEffectNoExecute}} }, "is tainted k:NoExecute"},
+		"node selector":    {func(s *fixture) { s.db.Spec.NodeSelector = map[string]string{"disk": "fast"} }, "does not match the pod's node selector"},
+		"cpu":              {func(s *fixture) { requestCPU(s.db, "1500m"); requestCPU(s.web, "1") }, "has too little cpu (1500m needed, 1 free)"},
+		"cpu that it left": {func(s *fixture) { requestCPU(s.db, "2"); s.to, s.from = s.from, s.to }, ""},
+		"preemption": {func(s *fixture) {
+			requestCPU(s.db, "1500m")
+			requestCPU(s.web, "1")
 			s.db.Spec.Priority = ptr.To(int32(1))
 		}, ""},
-		"no preemption": {func(s *small) {
-			needs(s.db, "1500m")
-			needs(s.web, "1")
+		"no preemption": {func(s *fixture) {
+			requestCPU(s.db, "1500m")
+			requestCPU(s.web, "1")
 			s.db.Spec.Priority, s.db.Spec.PreemptionPolicy = ptr.To(int32(1)), ptr.To(v1.PreemptNever)
 		}, "has too little cpu"},
-		"places": {func(s *small) { s.to.Status.Allocatable[v1.ResourcePods] = resource.MustParse("1") }, "has no place for another pod (1 of 1)"},
-		"host port": {func(s *small) {
+		"places": {func(s *fixture) { s.to.Status.Allocatable[v1.ResourcePods] = resource.MustParse("1") }, "has no place for another pod (1 of 1)"},
+		"host port": {func(s *fixture) {
 			for _, pod := range []*v1.Pod{s.db, s.web} {
 				pod.Spec.Containers[0].Ports = []v1.ContainerPort{{HostPort: 80}}
 			}
 		}, "has host port 80 taken by pod a/web"},
-		"anti-affinity": {func(s *small) {
-			s.db.Spec.Affinity.PodAntiAffinity = &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: near(v1.LabelHostname, "web")}
+		"anti-affinity": {func(s *fixture) {
+			s.db.Spec.Affinity.PodAntiAffinity = &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: termsFor(v1.LabelHostname, "web")}
 		}, "runs pod a/web, with which the pod may not share a node"},
-		"anti-affinity of the other": {func(s *small) {
-			s.web.Spec.Affinity.PodAntiAffinity = &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: near(v1.LabelTopologyZone, "db")}
+		"anti-affinity of the other": {func(s *fixture) {
+			s.web.Spec.Affinity.PodAntiAffinity = &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: termsFor(v1.LabelTopologyZone, "db")}
 		}, "shares topology.kubernetes.io/zone=b with a pod that this pod must be apart from"},
-		"anti-affinity to itself": {func(s *small) {
-			s.db.Spec.Affinity.PodAntiAffinity = &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: near(v1.LabelHostname, "db")}
+		"anti-affinity to itself": {func(s *fixture) {
+			s.db.Spec.Affinity.PodAntiAffinity = &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: termsFor(v1.LabelHostname, "db")}
 		}, ""},
-		"affinity": {func(s *small) {
-			s.db.Spec.Affinity.PodAffinity = &v1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: near(v1.LabelHostname, "cache")}
+		"affinity": {func(s *fixture) {
+			s.db.Spec.Affinity.PodAffinity = &v1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: termsFor(v1.LabelHostname, "cache")}
 		}, "is outside the pod's required affinity by kubernetes.io/hostname"},
-		"spread": {func(s *small) {
+		"spread": {func(s *fixture) {
 			s.web.Labels["app"] = "db"
 			s.db.Spec.TopologySpreadConstraints = []v1.TopologySpreadConstraint{{
 				MaxSkew: 1, TopologyKey: v1.LabelTopologyZone, WhenUnsatisfiable: v1.DoNotSchedule, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}},
 			}}
 		}, "would have too many of these pods by topology.kubernetes.io/zone"},
-		"volume limit": {func(s *small) {
+		"volume limit": {func(s *fixture) {
 			s.csiNode.Spec.Drivers[0].Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(0))}
 		},
 			"may have 0 volumes of driver sim and has 0"},
-		"driver missing": {func(s *small) {
+		"driver missing": {func(s *fixture) {
 			s.requireDriver("sim")
 			s.csiNode.Spec.Drivers = nil
 		}, "does not run driver sim"},
-		"driver of an in-tree volume missing": {func(s *small) {
+		"driver of an in-tree volume missing": {func(s *fixture) {
 			s.makeInTree("eu-west-b")
 			s.requireDriver("pd.csi.storage.gke.io")
 		}, "does not run driver pd.csi.storage.gke.io"},
-		"in-tree volume on a node without CSINode": {func(s *small) {
+		"in-tree volume on a node without CSINode": {func(s *fixture) {
 			s.makeInTree("eu-west-b")
 			s.requireDriver("pd.csi.storage.gke.io")
 			delete(s.CSINodes, "new")
 		}, ""},
-		"in-tree volume that cannot be translated": {func(s *small) {
+		"in-tree volume that cannot be translated": {func(s *fixture) {
 			s.makeInTree("b__c")
 			s.csiNode.Annotations = map[string]string{v1.MigratedPluginsAnnotationKey: "kubernetes.io/gce-pd"}
 		}, "cannot run the pod: PersistentVolume pv cannot be translated for its CSI driver: "},
-		"volume affinity": {func(s *small) {
+		"volume affinity": {func(s *fixture) {
 			s.pv.Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{{
 				MatchExpressions: []v1.NodeSelectorRequirement{{Key: v1.LabelTopologyZone, Operator: v1.NodeSelectorOpIn, Values: []string{"a"}}},
 			}}}}
 		}, "cannot reach PersistentVolume pv"},
-		"zone label": {func(s *small) { s.pv.Labels[v1.LabelFailureDomainBetaZone] = "a" }, "is not in the zone of PersistentVolume pv"},
-		"one pod alone": {func(s *small) {
+		"zone label": {func(s *fixture) { s.pv.Labels[v1.LabelFailureDomainBetaZone] = "a" }, "is not in the zone of PersistentVolume pv"},
+		"one pod alone": {func(s *fixture) {
 			s.claim.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteOncePod}
 			s.web.Spec.Volumes = s.db.Spec.Volumes
 		}, "cannot run the pod: claim a/data is for one pod (ReadWriteOncePod), and pod a/web uses it"},
-		"claim gone": {func(s *small) { delete(s.Claims, types.NamespacedName{Namespace: "a", Name: "data"}) }, "cannot run the pod: claim a/data does not exist"},
-		"claim goes": {func(s *small) { s.claim.DeletionTimestamp = ptr.To(metav1.Now()) }, "cannot run the pod: claim a/data is being deleted"},
-		"claim of another pod": {func(s *small) {
+		"claim gone": {func(s *fixture) { delete(s.Claims, types.NamespacedName{Namespace: "a", Name: "data"}) }, "cannot run the pod: claim a/data does not exist"},
+		"claim goes": {func(s *fixture) { s.claim.DeletionTimestamp = ptr.To(metav1.Now()) }, "cannot run the pod: claim a/data is being deleted"},
+		"claim of another pod": {func(s *fixture) {
 			s.makeEphemeral()
 			s.db.Spec.NodeName, s.claim.OwnerReferences[0].UID = "", "another"
 		}, "cannot run the pod: claim a/db-data does not belong to the pod"},
-		"claim of another":     {func(s *small) { s.pv.Spec.ClaimRef.UID = "earlier" }, "cannot run the pod: claim a/data is not bound to PersistentVolume pv"},
-		"a pod that has ended": {func(s *small) { needs(s.db, "2"); needs(s.web, "2"); s.web.Status.Phase = v1.PodFailed }, ""},
-		"no such node":         {func(s *small) { delete(s.ByName, "new") }, "does not exist"},
+		"claim of another":     {func(s *fixture) { s.pv.Spec.ClaimRef.UID = "earlier" }, "cannot run the pod: claim a/data is not bound to PersistentVolume pv"},
+		"a pod that has ended": {func(s *fixture) { requestCPU(s.db, "2"); requestCPU(s.web, "2"); s.web.Status.Phase = v1.PodFailed }, ""},
+		"no such node":         {func(s *fixture) { delete(s.ByName, "new") }, "does not exist"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSmall()
+			s := newFixture()
 			tc.change(s)
 			got := New(s).Group([]*v1.Pod{s.db}, nil).Misfit(s.to.Name)
 			if (got == "") != (tc.want == "") || !strings.HasPrefix(got, tc.want) {
@@ -184,14 +182,14 @@ func TestMisfit(t *testing.T) {
 	}
 }
 
-// TestTogether: pods that need one node count for each other there, and so does a pod
+// Pods that need one node count for each other there, and so does a pod
 // that moves there at the same time.
 func TestTogether(t *testing.T) {
-	s := newSmall()
+	s := newFixture()
 	second := s.db.DeepCopy()
 	second.Name, second.UID = "db-2", "db-2"
-	needs(s.db, "1")
-	needs(second, "1500m")
+	requestCPU(s.db, "1")
+	requestCPU(second, "1500m")
 	s.Pods["old"] = append(s.Pods["old"], second)
 	c := New(s)
 	if got := c.Group([]*v1.Pod{second}, nil).Misfit("new"); got != "" {
@@ -206,14 +204,13 @@ func TestTogether(t *testing.T) {
 	}
 }
 
-// TestMoveOfAResizedPod: a pod that moves takes what it asks for with it, and not what
-// it still has on its old node.
+// A moved pod counts with the requests in its spec, not with its allocation on the old node.
 func TestMoveOfAResizedPod(t *testing.T) {
-	s := newSmall()
+	s := newFixture()
 	resized := s.db.DeepCopy()
 	resized.Name, resized.UID = "resized", "resized"
-	needs(s.db, "1")
-	needs(resized, "1")
+	requestCPU(s.db, "1")
+	requestCPU(resized, "1")
 	has := v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
 	resized.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "main", AllocatedResources: has, Resources: &v1.ResourceRequirements{Requests: has}}}
 	s.Pods["old"] = append(s.Pods["old"], resized)
@@ -226,10 +223,10 @@ func TestMoveOfAResizedPod(t *testing.T) {
 	}
 }
 
-// TestSpreadAfterPreemption: the successor of a pod that is being deleted counts for the
+// The successor of a pod that is being deleted counts for the
 // spread where it goes, and no more once it is preempted there.
 func TestSpreadAfterPreemption(t *testing.T) {
-	s := newSmall()
+	s := newFixture()
 	moved := s.db.DeepCopy()
 	moved.Name, moved.UID, moved.DeletionTimestamp = "moved", "moved", ptr.To(metav1.Now())
 	s.Pods["old"] = append(s.Pods["old"], moved)
@@ -246,10 +243,10 @@ func TestSpreadAfterPreemption(t *testing.T) {
 	}
 }
 
-// TestNewVolumeOfAMove: a pod that moves gets a new ephemeral volume, which counts
+// A pod that moves gets a new ephemeral volume, which counts
 // beside the old one for as long as that is attached.
 func TestNewVolumeOfAMove(t *testing.T) {
-	s := newSmall()
+	s := newFixture()
 	s.makeEphemeral()
 	next := s.web.DeepCopy()
 	next.Name, next.UID, next.Spec.NodeName = "next", "next", "old"
@@ -266,9 +263,8 @@ func TestNewVolumeOfAMove(t *testing.T) {
 	}
 }
 
-// TestUnchecked names what only others know.
 func TestUnchecked(t *testing.T) {
-	pod := newSmall().db
+	pod := newFixture().db
 	if got := Unchecked(pod); len(got) > 0 {
 		t.Errorf("an ordinary pod: %q", got)
 	}
