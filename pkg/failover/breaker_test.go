@@ -25,8 +25,7 @@ func TestLimit(t *testing.T) {
 	}
 }
 
-// TestWhatCounts names what makes a node count for the breaker.
-func TestWhatCounts(t *testing.T) {
+func TestWhichNodesCountAsFailing(t *testing.T) {
 	nodes := []string{"node n1", "node n2", "node n3", "node n4", "node n5"}
 	for _, tc := range []struct {
 		name  string
@@ -54,9 +53,8 @@ func TestWhatCounts(t *testing.T) {
 	}
 }
 
-// TestAllVolumesAbnormalAtOnce is an outage of the array, or of its API, that
-// makes every volume look inaccessible from its node: nothing may move while the
-// breaker is open, and all is forgotten once it has passed.
+// An outage of the array or its API makes every volume inaccessible. Nothing moves while the breaker
+// is open, and it closes after the outage.
 func TestAllVolumesAbnormalAtOnce(t *testing.T) {
 	w := newWorld()
 	for i := range 10 {
@@ -81,7 +79,7 @@ func TestAllVolumesAbnormalAtOnce(t *testing.T) {
 		w.add(fmt.Sprintf("remove verdict v%d n%d", i, i))
 	}
 	if d := w.decide(); d.Brake.State != BreakerOpen || d.Look != opened.Add(w.policy.StormCooldown) {
-		t.Fatalf("right after the outage: %+v, look %s", d.Brake, d.Look)
+		t.Fatalf("right after the outage: %+v, requeue at %s", d.Brake, d.Look)
 	}
 	w.now = opened.Add(w.policy.StormCooldown)
 	if d := w.decide(); d.Brake.State != BreakerClosed || len(d.Answers) != 0 {
@@ -89,29 +87,20 @@ func TestAllVolumesAbnormalAtOnce(t *testing.T) {
 	}
 }
 
-// TestStormStopsGrantedMove: the first node of a storm may have passed before
-// the storm was seen. Its walk asks again, and must be told no.
-func TestStormStopsGrantedMove(t *testing.T) {
-	w := newWorld(append(base(), "volume b", "pod b-0 on=n2 uses=b", "attached b n2")...)
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
-		t.Fatalf("first: %s %v", a.Action, codes(a))
-	}
+// The first node's move may be granted before the mass failure is visible. It is then withdrawn.
+func TestMassFailureStopsGrantedMove(t *testing.T) {
+	w := base("volume b", "pod b-0 on=n2 uses=b", "attached b n2")
+	wantAnswer(t, w.decide(), "data", ActionMove)
 	w.add("verdict b n2 unconfirmed age=0s")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionWait || a.Primary().Code != CodeStormSuspected {
-		t.Fatalf("while n2 is about to fail: %s %v", a.Action, codes(a))
-	}
+	wantAnswer(t, w.decide(), "data", ActionWait, CodeStormSuspected)
 	w.add("verdict b n2")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionWait || a.Primary().Code != CodeBreakerOpen {
-		t.Fatalf("once n2 fails: %s %v", a.Action, codes(a))
-	}
+	wantAnswer(t, w.decide(), "data", ActionWait, CodeBreakerOpen)
 }
 
-// TestStaleSuspicionBlocksNobody: a stored status that is never confirmed, as
-// of a kubelet that died, counts for a while only: for as long as a failure may
-// take to be confirmed.
-func TestStaleSuspicionBlocksNobody(t *testing.T) {
+// A verdict that is never confirmed, such as a dead kubelet's, counts only for StormWindow.
+func TestUnconfirmedVerdictStopsCounting(t *testing.T) {
 	for age, want := range map[string]Action{"61s": ActionWait, "99s": ActionWait, "100s": ActionMove} {
-		w := newWorld(append(base(), "verdict b n2 unconfirmed age="+age)...)
+		w := base("verdict b n2 unconfirmed age=" + age)
 		w.policy.StormWindow = 100 * time.Second
 		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != want {
 			t.Errorf("%s: %s %v", age, a.Action, codes(a))
@@ -119,27 +108,26 @@ func TestStaleSuspicionBlocksNobody(t *testing.T) {
 	}
 }
 
-// TestBreakerStates walks through the states of the circuit breaker.
 func TestBreakerStates(t *testing.T) {
 	const cooldown = 5 * time.Minute
 	at := func(minutes int) time.Time { return noon.Add(time.Duration(minutes) * time.Minute) }
 	b := Breaker{}
-	look := func(minute, failing, underWay int, want BreakerState) {
+	step := func(minute, failing, underWay int, want BreakerState) {
 		t.Helper()
 		if b = b.next(at(minute), cooldown, failing, 2, underWay); b.State() != want {
 			t.Fatalf("minute %d: %s %+v, want %s", minute, b.State(), b, want)
 		}
 	}
-	look(0, 2, 0, BreakerClosed)
-	look(1, 3, 0, BreakerOpen)
-	look(5, 0, 0, BreakerOpen)
-	look(6, 3, 0, BreakerHalfOpen)
-	look(8, 3, 1, BreakerHalfOpen)
+	step(0, 2, 0, BreakerClosed)
+	step(1, 3, 0, BreakerOpen)
+	step(5, 0, 0, BreakerOpen)
+	step(6, 3, 0, BreakerHalfOpen)
+	step(8, 3, 1, BreakerHalfOpen)
 	if b = b.failed(at(8), cooldown).failed(at(8), cooldown); b.Until != at(18) {
 		t.Fatalf("after two trials that failed together: open until %s, want 12:18", b.Until)
 	}
-	look(17, 3, 0, BreakerOpen)
-	look(18, 3, 0, BreakerHalfOpen)
+	step(17, 3, 0, BreakerOpen)
+	step(18, 3, 0, BreakerHalfOpen)
 	for minute, pause := range []int{20, 40, 60, 60} {
 		if b = b.failed(at(minute), cooldown); b.Until != at(minute+pause) {
 			t.Fatalf("failure %d: a pause of %s, want %d minutes", minute+2, b.Until.Sub(at(minute)), pause)
@@ -155,13 +143,13 @@ func TestBreakerStates(t *testing.T) {
 		}
 	}
 	// Two nodes that stay broken are within the limit, and no mass failure.
-	look(200, 2, 1, BreakerHalfOpen)
-	look(201, 2, 0, BreakerHalfOpen)
-	look(205, 2, 0, BreakerHalfOpen)
-	look(206, 2, 0, BreakerClosed)
-	look(207, 3, 0, BreakerOpen)
-	look(212, 0, 0, BreakerClosed)
-	look(213, 3, 0, BreakerOpen)
+	step(200, 2, 1, BreakerHalfOpen)
+	step(201, 2, 0, BreakerHalfOpen)
+	step(205, 2, 0, BreakerHalfOpen)
+	step(206, 2, 0, BreakerClosed)
+	step(207, 3, 0, BreakerOpen)
+	step(212, 0, 0, BreakerClosed)
+	step(213, 3, 0, BreakerOpen)
 	// A trial that failed, and whose pod runs after all, begins the next ones.
 	if b = b.succeeded(); b.State() != BreakerHalfOpen || b.Trials != 2 {
 		t.Fatalf("after a late success: %+v", b)
@@ -171,11 +159,10 @@ func TestBreakerStates(t *testing.T) {
 	}
 }
 
-// TestFoundB3_AHeldNodeThatRecoveredStopsNothing: the node is held, its volume is in use
-// there again and well. It does not count as failing, and a node that fails is acted on
-// once the hold is off.
-func TestFoundB3_AHeldNodeThatRecoveredStopsNothing(t *testing.T) {
-	w := newWorld(append(base(), "node n2 held", "volume old", "pod old-0 on=n2 uses=old tolerates=*", "attached old n2")...)
+// A held node whose volume has recovered does not count as failing. Another node's pods move once the
+// hold is released.
+func TestAHeldNodeThatRecoveredStopsNothing_B3(t *testing.T) {
+	w := base("node n2 held", "volume old", "pod old-0 on=n2 uses=old tolerates=*", "attached old n2")
 	for _, line := range []string{"verdict old n2 suspect=9m", "remove verdict old n2"} {
 		d := w.add(line).decide()
 		if !slices.Equal(d.Brake.Failing, []string{"n1"}) || d.Brake.State != BreakerClosed {
@@ -186,9 +173,7 @@ func TestFoundB3_AHeldNodeThatRecoveredStopsNothing(t *testing.T) {
 		}
 	}
 	w.add("node n2")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
-		t.Fatalf("after the hold: %s %v", a.Action, codes(a))
-	}
+	wantAnswer(t, w.decide(), "data", ActionMove)
 }
 
 // A long pause after failed trials does not outlast the outage: the first volume that fails
@@ -201,7 +186,36 @@ func TestOpenBreakerClosesOnceNothingFails(t *testing.T) {
 		w.decide()
 	}
 	w.add("verdict data n1")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
-		t.Errorf("nothing has failed for 50 minutes, and the first volume that does is not moved: %v", codes(a))
+	wantAnswer(t, w.decide(), "data", ActionMove)
+}
+
+// Nodes that are deleted while they are down, as a cloud does with machines that are gone,
+// fail like others: their pods move, unless too many do at once.
+func TestDeletedNodesFailToo(t *testing.T) {
+	for deleted, want := range map[int]Action{2: ActionMove, 3: ActionWait} {
+		w := newWorld()
+		for i := range 10 {
+			w.add(fmt.Sprintf("node n%d", i))
+		}
+		for i := range deleted {
+			w.add(
+				fmt.Sprintf("volume v%d", i), fmt.Sprintf("pod db-%d on=n%d uses=v%d", i, i, i), fmt.Sprintf("attached v%d n%d", i, i),
+				fmt.Sprintf("verdict v%d n%d source=node", i, i), fmt.Sprintf("remove node n%d", i),
+			)
+			delete(w.csiNodes, fmt.Sprintf("n%d", i))
+		}
+		d := w.decide()
+		for i := range deleted {
+			if a, _ := answerTo(d, fmt.Sprintf("v%d", i), fmt.Sprintf("n%d", i)); a.Action != want {
+				t.Errorf("%d of 10 nodes are deleted: %s %v, want %s", deleted, a.Action, codes(a), want)
+			}
+		}
+	}
+	for _, fence := range []Fence{FenceNone, FenceNetwork} {
+		w := base("verdict data n1 source=node", "remove node n1")
+		w.policy.Fence = fence
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Primary().Code != CodeNodeMissing {
+			t.Errorf("--fence=%s: %s %v, want %s", fence, a.Action, codes(a), CodeNodeMissing)
+		}
 	}
 }

@@ -1,23 +1,17 @@
 package failover
 
 import (
+	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// base is a cluster in which "data" fails from n1 and db-0 moves.
-func base() []string {
-	return []string{
-		"node n1", "node n2", "node n3", "volume data", "pod db-0 on=n1 uses=data",
-		"attached data n1", "verdict data n1",
-	}
-}
-
-// TestRules changes one thing of a cluster in which the pod moves, and names
-// the reasons that are given beside the verdict itself.
+// Each case changes one thing in a cluster in which the pod moves, and lists the reasons other than
+// the verdict.
 func TestRules(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
@@ -27,7 +21,7 @@ func TestRules(t *testing.T) {
 	}{
 		{"the base moves", nil, ActionMove, nil},
 
-		// R1: a fence, or somebody who can be asked.
+		// A fence, or a kubelet that can stop the pod.
 		{"no fence, node Ready", []string{"policy fence=none"}, ActionMove, nil},
 		{"no fence, node not Ready", []string{"policy fence=none", "node n1 not-ready"}, ActionRefuse, []Code{CodeNoFence}},
 		{"a fence, node not Ready", []string{"node n1 not-ready"}, ActionMove, nil},
@@ -44,33 +38,33 @@ func TestRules(t *testing.T) {
 		{"a fence, out of service and not Ready", []string{"node n1 not-ready taint=node.kubernetes.io/out-of-service=x:NoExecute"}, ActionMove, []Code{CodeOutOfService}},
 		{"our own out-of-service taint", []string{"policy fence=none", "node n1 not-ready taint=node.kubernetes.io/out-of-service=ha-sidecar:NoExecute"}, ActionRefuse, []Code{CodeNoFence}},
 
-		// R3: only what is on the node.
+		// Only what is on the node.
 		{"a pod elsewhere is no user", []string{"pod db-0 on=n2 uses=data", "remove attached data n1"}, ActionReport, []Code{CodeNotAttached}},
 		{"an opted-out pod elsewhere is no veto", []string{"volume data modes=RWX", "pod web on=n2 uses=data annotation=ha-sidecar.io/failover=disabled"}, ActionMove, nil},
 
-		// R4: what nothing fences.
+		// Volumes that cannot be fenced.
 		{"hostPath", []string{"pod db-0 on=n1 uses=data has=hostPath"}, ActionRefuse, []Code{CodeUnsafeVolume}},
 		{"hostPath, read-only", []string{"pod db-0 on=n1 uses=data has=hostPath:ro"}, ActionMove, nil},
 		{"harmless volumes", []string{"pod db-0 on=n1 uses=data has=emptyDir,configMap,secret,projected,downwardAPI"}, ActionMove, nil},
 		{"inline volume", []string{"pod db-0 on=n1 uses=data has=inline"}, ActionRefuse, []Code{CodeUnsafeVolume}},
 		{"inline volume, read-only", []string{"pod db-0 on=n1 uses=data has=inline:source-ro"}, ActionMove, nil},
 		{"nfs", []string{"pod db-0 on=n1 uses=data has=nfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"a kind nobody lists", []string{"pod db-0 on=n1 uses=data has=cephfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"an unknown volume type", []string{"pod db-0 on=n1 uses=data has=cephfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
 		{"another driver", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b"}, ActionRefuse, []Code{CodeUnsafeVolume}},
 		{"another driver, read-only mount", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:ro"}, ActionMove, nil},
 		{"another driver, read-only source", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:source-ro"}, ActionMove, nil},
 		{"another driver, for readers only", []string{"volume b driver=b.example.com modes=ROX", "pod db-0 on=n1 uses=data,b"}, ActionMove, nil},
 		{"another driver, as a device", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:block"}, ActionRefuse, []Code{CodeUnsafeVolume}},
 		{"another driver, allowed", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionMove, []Code{CodeUnsafeAllowed}},
-		{"allowed by a word that is not true", []string{"pod db-0 on=n1 uses=data has=hostPath annotation=ha-sidecar.io/allow-unsafe-volumes=yes"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"allowed by a value that is not true", []string{"pod db-0 on=n1 uses=data has=hostPath annotation=ha-sidecar.io/allow-unsafe-volumes=yes"}, ActionRefuse, []Code{CodeUnsafeVolume}},
 		{"local volume", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk"}, ActionRefuse, []Code{CodeUnsafeVolume, CodeNowhereToGo}},
 		{"local volume, allowed, has nowhere to go", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionRefuse, []Code{CodeUnsafeAllowed, CodeNowhereToGo}},
 		{"our own block device is fenced", []string{"pod db-0 on=n1 uses=data:block"}, ActionMove, nil},
 
-		// R5.
+		// Attachments.
 		{"attachRequired=false", []string{"driver attach-not-required"}, ActionRefuse, []Code{CodeAttachNotRequired}},
 
-		// R6: pods that are left alone.
+		// Pods that are left alone.
 		{"DaemonSet", []string{"pod db-0 on=n1 uses=data owner=DaemonSet/d"}, ActionRefuse, []Code{CodeDaemonSet}},
 		{"mirror pod", []string{"pod db-0 on=n1 uses=data annotation=kubernetes.io/config.mirror=x"}, ActionRefuse, []Code{CodeMirror}},
 		{"owned by its node", []string{"pod db-0 on=n1 uses=data owner=Node/n1"}, ActionRefuse, []Code{CodeMirror}},
@@ -104,14 +98,14 @@ func TestRules(t *testing.T) {
 		{"annotation over label", []string{"pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=disabled annotation=ha-sidecar.io/failover=enabled"}, ActionMove, nil},
 		{"opted out by namespace", []string{"namespace default label=ha-sidecar.io/failover=disabled"}, ActionRefuse, []Code{CodeOptedOut}},
 		{"pod over namespace", []string{"namespace default label=ha-sidecar.io/failover=disabled", "pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=enabled"}, ActionMove, nil},
-		{"a word that is neither", []string{"pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=no"}, ActionRefuse, []Code{CodeScopeInvalid}},
+		{"a value that is neither", []string{"pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=no"}, ActionRefuse, []Code{CodeScopeInvalid}},
 
 		// Pauses.
 		{"driver paused", []string{"driver annotation=ha-sidecar.io/paused=upgrade"}, ActionRefuse, []Code{CodePaused}},
 		{"node paused", []string{"node n1 annotation=ha-sidecar.io/paused=disk_swap"}, ActionRefuse, []Code{CodePaused}},
 		{"another node paused", []string{"node n2 annotation=ha-sidecar.io/paused=disk_swap"}, ActionMove, nil},
 
-		// R8.
+		// Destinations.
 		{"one other node is enough", []string{"node n2 cordoned"}, ActionMove, nil},
 		{"all others cordoned", []string{"node n2 cordoned", "node n3 cordoned"}, ActionRefuse, []Code{CodeNowhereToGo}},
 		{"all others without the driver", []string{"node n2 without-driver", "node n3 without-driver", "policy max-failing-nodes=100%"}, ActionRefuse, []Code{CodeNowhereToGo}},
@@ -121,7 +115,7 @@ func TestRules(t *testing.T) {
 		{"suspect elsewhere", []string{"node n3 cordoned", "verdict data n2 suspect=5m", "policy max-failing-nodes=100%"}, ActionRefuse, []Code{CodeNowhereToGo}},
 		{"another volume suspect elsewhere", []string{"node n3 cordoned", "verdict b n2 suspect=5m", "policy max-failing-nodes=100%"}, ActionMove, nil},
 
-		// R9.
+		// Failures that a move does not fix.
 		{"inaccessible everywhere as well", []string{"verdict data everywhere"}, ActionRefuse, []Code{CodeVolumeUnusable}},
 		{"perhaps inaccessible everywhere", []string{"verdict data everywhere unconfirmed"}, ActionWait, []Code{CodeMaybeEverywhere}},
 		{"data lost as well", []string{"verdict data everywhere state=DataLoss"}, ActionRefuse, []Code{CodeVolumeUnusable}},
@@ -129,30 +123,30 @@ func TestRules(t *testing.T) {
 		{"healthy from the controller", []string{"verdict data everywhere state=Healthy"}, ActionMove, nil},
 
 		// Whose volume it is.
-		{"claim of an earlier life", []string{"volume data claim-ref=claim-old"}, ActionRefuse, []Code{CodeClaimMismatch}},
+		{"claim was recreated", []string{"volume data claim-ref=claim-old"}, ActionRefuse, []Code{CodeClaimMismatch}},
 		{"claim names another volume", []string{"volume data2", "volume data names=data2"}, ActionRefuse, []Code{CodeClaimMismatch, CodeDetaching}},
-		{"a stranger's claim names the volume", []string{
+		{"a foreign claim names the volume", []string{
 			"namespace shy annotation=ha-sidecar.io/failover=disabled", "claim grab ns=shy names=data", "pod grab ns=shy on=n1 uses=grab phase=Pending",
 		}, ActionMove, nil},
-		{"a stranger's claim of the same name", []string{
+		{"a foreign claim of the same name", []string{
 			"namespace shy annotation=ha-sidecar.io/failover=disabled", "claim data ns=shy", "pod grab ns=shy on=n1 uses=data phase=Pending",
 		}, ActionMove, nil},
-		{"a pod of the closure uses a claim that grabs", []string{"claim grab names=data", "pod db-0 on=n1 uses=data,grab"}, ActionWait, []Code{CodeClaimMissing}},
+		{"a pod of the closure uses a claim that names another's volume", []string{"claim grab names=data", "pod db-0 on=n1 uses=data,grab"}, ActionWait, []Code{CodeClaimMissing}},
 		{"unclaimed", []string{"volume data unclaimed"}, ActionRefuse, []Code{CodeClaimMismatch}},
-		{"two volumes with one handle", []string{"volume twin handle=h-data"}, ActionRefuse, []Code{CodeAmbiguousHandle}},
+		{"two volumes with one handle (D15)", []string{"volume alias handle=h-data"}, ActionRefuse, []Code{CodeAmbiguousHandle}},
 
-		{"a volume of the closure has a twin", []string{
-			"volume logs", "volume twin handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1",
+		{"a volume of the closure shares its handle", []string{
+			"volume logs", "volume alias handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1",
 		}, ActionRefuse, []Code{CodeAmbiguousHandle}},
-		{"a pod elsewhere uses the twin", []string{
-			"volume logs", "volume twin handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1", "pod web on=n2 uses=twin",
+		{"a pod elsewhere uses the shared handle", []string{
+			"volume logs", "volume alias handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1", "pod web on=n2 uses=alias",
 		}, ActionRefuse, []Code{CodeAmbiguousHandle}},
-		{"an opted-out pod uses the twin", []string{
-			"volume logs", "volume twin handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1",
-			"pod web on=n1 uses=twin annotation=ha-sidecar.io/failover=disabled", "attached twin n1",
+		{"an opted-out pod uses the shared handle", []string{
+			"volume logs", "volume alias handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1",
+			"pod web on=n1 uses=alias annotation=ha-sidecar.io/failover=disabled", "attached alias n1",
 		}, ActionRefuse, []Code{CodeAmbiguousHandle, CodeOptedOut}},
 
-		// Not knowing is never a reason to delete.
+		// Missing objects.
 		{"caches not synced", []string{"unsynced"}, ActionWait, []Code{CodeNotSynced}},
 		{"no CSIDriver", []string{"driver absent"}, ActionRefuse, []Code{CodeDriverMissing}},
 		{"no Node", []string{"remove node n1"}, ActionWait, []Code{CodeNodeMissing}},
@@ -183,7 +177,7 @@ func TestRules(t *testing.T) {
 		{"just started", []string{"started"}, ActionWait, []Code{CodeHoldOff}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(base()...).add(tc.lines...)
+			w := base().add(tc.lines...)
 			a, ok := answerTo(w.decide(), "data", "n1")
 			if !ok {
 				t.Fatal("no answer")
@@ -197,15 +191,14 @@ func TestRules(t *testing.T) {
 			}
 			for _, r := range a.Reasons {
 				if r.Message == "" {
-					t.Errorf("%s has nothing to say", r.Code)
+					t.Errorf("%s has no message", r.Code)
 				}
 			}
 		})
 	}
 }
 
-// TestPodsOfAnExclusiveVolumeGoTogether: each of the two could go somewhere,
-// but to no node both.
+// Each pod fits on some node, but no node fits both.
 func TestPodsOfAnExclusiveVolumeGoTogether(t *testing.T) {
 	for modes, want := range map[string]Action{"RWO": ActionRefuse, "RWX": ActionMove} {
 		w := newWorld("node n1", "node n2", "node n3", "volume shared modes="+modes,
@@ -218,10 +211,9 @@ func TestPodsOfAnExclusiveVolumeGoTogether(t *testing.T) {
 	}
 }
 
-// TestNetworkFenceTakesTheWholeNode: it cuts off all that the driver has there,
-// so one pod that must stay vetoes all of it; but only on a failed node.
+// A network fence affects all pods of a failed node, so any of them can veto it.
 func TestNetworkFenceTakesTheWholeNode(t *testing.T) {
-	w := newWorld(append(base(), "policy fence=network", "volume b", "attached b n1", "pod b-0 on=n1 uses=b", "pod other on=n1 has=emptyDir")...)
+	w := base("policy fence=network", "volume b", "attached b n1", "pod b-0 on=n1 uses=b", "pod other on=n1 has=emptyDir")
 	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove || len(a.Closure.Pods) != 1 {
 		t.Fatalf("Ready: %s %+v", a.Action, a.Closure)
 	}
@@ -230,17 +222,102 @@ func TestNetworkFenceTakesTheWholeNode(t *testing.T) {
 		t.Fatalf("not Ready: %s %+v", a.Action, a.Closure)
 	}
 	w.add("pod b-0 on=n1 uses=b owner=none")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionRefuse || a.Primary().Code != CodeOwnerless {
-		t.Fatalf("vetoed: %s %v", a.Action, codes(a))
-	}
+	wantAnswer(t, w.decide(), "data", ActionRefuse, CodeOwnerless)
 }
 
-// TestStrayPod: a pod filed under another node than its own is nobody's.
-func TestStrayPod(t *testing.T) {
-	w := newWorld(append(base(), "volume data modes=RWX", "pod web on=n2 uses=data")...)
+func TestPodOfAnotherNodeIsIgnored(t *testing.T) {
+	w := base("volume data modes=RWX", "pod web on=n2 uses=data")
 	s := w.snapshot()
 	s.Pods["n1"] = append(s.Pods["n1"], w.pods["default/web"])
 	if a, _ := answerTo(Decide(s, w.now), "data", "n1"); len(a.Closure.Pods) != 1 {
 		t.Errorf("closure %+v", a.Closure)
+	}
+}
+
+// A node that is cordoned and down is expected back, unless the volume itself is reported as failing.
+func TestMaintenanceIsWaitedFor(t *testing.T) {
+	for line, want := range map[string]Code{
+		"verdict data n1 source=node":       CodeMaintenance,
+		"verdict data n1 source=pod-status": CodeConfirmedInaccessible,
+	} {
+		w := base("node n1 not-ready cordoned", line)
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Primary().Code != want {
+			t.Errorf("%s: %s %v, want %s", line, a.Action, codes(a), want)
+		}
+		w.add("node n1 not-ready")
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
+			t.Errorf("%s, uncordoned: %s %v", line, a.Action, codes(a))
+		}
+	}
+}
+
+// A failing volume whose pod was deleted is Kubernetes' to detach. If its node does not
+// unmount it in time, it is fenced, Ready or not; without a fence that is reported.
+func TestLeftoverAttachment_B6(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lines       []string
+		first, last Action
+		code        Code
+	}{
+		"ready":             {nil, ActionWait, ActionMove, CodeConfirmedInaccessible},
+		"not ready":         {[]string{"node n1 not-ready"}, ActionWait, ActionMove, CodeConfirmedInaccessible},
+		"ready, no fence":   {[]string{"policy fence=none"}, ActionReport, ActionReport, CodeNotDetached},
+		"another pod there": {[]string{"pod db-1 on=n1 uses=data"}, ActionMove, ActionMove, CodeConfirmedInaccessible},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := base("remove pod db-0").add(tc.lines...)
+			if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != tc.first {
+				t.Errorf("at first: %s %v", a.Action, codes(a))
+			}
+			w.now = w.now.Add(idleGrace)
+			if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != tc.last || a.Primary().Code != tc.code {
+				t.Errorf("after %v: %s %v, want %s %s", idleGrace, a.Action, codes(a), tc.last, tc.code)
+			}
+		})
+	}
+}
+
+// After the pod is deleted, a volume that stays attached is evidence of the failure, confirmed or not.
+func TestLeftoverOfADeletedPodIsMovedWhenSuspect_B6(t *testing.T) {
+	for verdict, grace := range map[string]time.Duration{
+		"verdict data n1 suspect=10m":             idleGrace,
+		"verdict data n1 suspect=10m unconfirmed": flushGrace, // it may be writing
+	} {
+		w := base("remove pod db-0", verdict)
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionWait || a.Primary().Code != CodeDetaching {
+			t.Errorf("%s: %s %v", verdict, a.Action, codes(a))
+		}
+		w.now = w.now.Add(grace - time.Second)
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionWait {
+			t.Errorf("%s, a second too early: %s %v", verdict, a.Action, codes(a))
+		}
+		w.now = w.now.Add(time.Second)
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
+			t.Errorf("%s: %s %v", verdict, a.Action, codes(a))
+		}
+		// For a pod that came later the old report is no evidence.
+		w.add("pod db-1 on=n1 uses=data")
+		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action == ActionMove {
+			t.Errorf("%s: moved a pod that came later: %v", verdict, codes(a))
+		}
+	}
+}
+
+// BenchmarkDecide decides on 100 failing volumes of one node among 5,000.
+func BenchmarkDecide(b *testing.B) {
+	w := newWorld("policy max-failing-nodes=100% moves-per-minute=1000")
+	for i := range 5000 {
+		w.add(fmt.Sprintf("node n%d", i))
+	}
+	for i := range 100 {
+		w.add(fmt.Sprintf("volume v%d", i), fmt.Sprintf("pod p-%d on=n1 uses=v%d", i, i),
+			fmt.Sprintf("attached v%d n1", i), fmt.Sprintf("verdict v%d n1", i))
+	}
+	s := w.snapshot()
+	b.ReportAllocs()
+	for b.Loop() {
+		if d := Decide(s, w.now); d.Answers[0].Action != ActionMove {
+			b.Fatal(d.Answers[0])
+		}
 	}
 }

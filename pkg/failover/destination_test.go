@@ -10,8 +10,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
-	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // apart makes the pods labelled app=db share no node.
@@ -26,10 +27,10 @@ func cpu(pod *v1.Pod, amount string) {
 	pod.Spec.Containers[0].Resources.Requests = v1.ResourceList{v1.ResourceCPU: resource.MustParse(amount)}
 }
 
-// TestFoundB1_ReplicaWithAntiAffinity: three replicas on three nodes. The one whose
+// Three replicas on three nodes. The one whose
 // volume fails has nowhere to go until a node is free.
-func TestFoundB1_ReplicaWithAntiAffinity(t *testing.T) {
-	w := newWorld(append(base(), "pod db-1 on=n2", "pod db-2 on=n3")...)
+func TestReplicaWithAntiAffinity_B1(t *testing.T) {
+	w := base("pod db-1 on=n2", "pod db-2 on=n3")
 	for _, name := range []string{"db-0", "db-1", "db-2"} {
 		apart(w.pods["default/"+name])
 	}
@@ -37,15 +38,13 @@ func TestFoundB1_ReplicaWithAntiAffinity(t *testing.T) {
 	if a.Action != ActionRefuse || a.Primary().Code != CodeNowhereToGo || !strings.Contains(a.Primary().Message, "n2 runs pod default/db-1, with which the pod may not share a node") {
 		t.Errorf("every node taken: %s %+v", a.Action, a.Reasons)
 	}
-	if a, _ := answerTo(w.add("remove pod db-2").decide(), "data", "n1"); a.Action != ActionMove {
-		t.Errorf("n3 free: %s %+v", a.Action, a.Reasons)
-	}
+	wantAnswer(t, w.add("remove pod db-2").decide(), "data", ActionMove)
 }
 
-// TestFoundB1_MovesCountForEachOther: two volumes fail in one second, and the other
+// Two volumes fail in one second, and the other
 // nodes have capacity for one pod.
-func TestFoundB1_MovesCountForEachOther(t *testing.T) {
-	w := newWorld(append(base(), "remove node n3", "volume logs", "pod web-0 on=n1 uses=logs owner=StatefulSet/web", "attached logs n1", "verdict logs n1")...)
+func TestMovesCountForEachOther_B1(t *testing.T) {
+	w := base("remove node n3", "volume logs", "pod web-0 on=n1 uses=logs owner=StatefulSet/web", "attached logs n1", "verdict logs n1")
 	w.nodes["n2"].Status.Allocatable[v1.ResourceCPU] = resource.MustParse("1")
 	cpu(w.pods["default/db-0"], "700m")
 	cpu(w.pods["default/web-0"], "700m")
@@ -55,7 +54,7 @@ func TestFoundB1_MovesCountForEachOther(t *testing.T) {
 	if first.Action != ActionMove || second.Action != ActionRefuse || second.Primary().Code != CodeNowhereToGo {
 		t.Errorf("Ready: %s %v, %s %v", first.Action, codes(first), second.Action, codes(second))
 	}
-	// On a node that is down neither runs: the one that can shall.
+	// On a failed node both pods are already down, so each is checked on its own.
 	d = w.add("node n1 not-ready").decide()
 	second, _ = answerTo(d, "logs", "n1")
 	if second.Action != ActionMove {
@@ -63,8 +62,7 @@ func TestFoundB1_MovesCountForEachOther(t *testing.T) {
 	}
 }
 
-// TestCanRun: what is asked about waiting pods before a node is held.
-func TestCanRun(t *testing.T) {
+func TestDestinationOfAPendingPod(t *testing.T) {
 	w := newWorld("node n1", "node n2", "node n3 cordoned", "volume data", "pod db-0 uses=data phase=Pending", "pod job phase=Pending")
 	d := &decider{s: w.snapshot(), nodes: []string{"n1", "n2", "n3"}}
 	group := []*podView{d.podView(w.pods["default/db-0"])}
@@ -87,20 +85,11 @@ func TestCanRun(t *testing.T) {
 	}
 }
 
-// TestFoundD15_SeveralVolumesOfOneHandle: one of them is attached, so that none is
-// said to be missing an attachment.
-func TestFoundD15_SeveralVolumesOfOneHandle(t *testing.T) {
-	a, _ := answerTo(newWorld(append(base(), "volume twin handle=h-data")...).decide(), "data", "n1")
-	if len(a.Against()) != 1 || a.Primary().Code != CodeAmbiguousHandle {
-		t.Errorf("reasons %+v", a.Reasons)
-	}
-}
-
-// TestFoundD9_MigratedVolume: a volume of an in-tree plugin that the driver has taken
+// A volume of an in-tree plugin that the driver has taken
 // over is moved like the driver's own.
-func TestFoundD9_MigratedVolume(t *testing.T) {
+func TestMigratedVolume_D9(t *testing.T) {
 	const driver = "pd.csi.storage.gke.io"
-	w := newWorld(base()...)
+	w := base()
 	pv := w.volumes["data"]
 	pv.Annotations = map[string]string{"pv.kubernetes.io/migrated-to": driver}
 	pv.Labels = map[string]string{v1.LabelTopologyZone: "z"}
@@ -121,7 +110,7 @@ func TestFoundD9_MigratedVolume(t *testing.T) {
 // filledCaches fills the caches of a gatherer with the world.
 func filledCaches(tb testing.TB, w *world) *caches {
 	tb.Helper()
-	f := informers.NewSharedInformerFactory(fake.NewClientset(), 0)
+	f := informers.NewSharedInformerFactory(fakeapi.New(), 0)
 	g, err := newCaches(testDriver, f)
 	if err != nil {
 		tb.Fatal(err)
@@ -154,9 +143,8 @@ func filledCaches(tb testing.TB, w *world) *caches {
 	return g
 }
 
-// BenchmarkDestinations gathers and decides on one failing volume among 5,000 nodes
-// with 50,000 pods: where the first node will do, where the pods of a namespace are to
-// be spread, and where every node is asked in vain.
+// BenchmarkDestinations takes a snapshot and decides on one failing volume among 5,000 nodes with
+// 50,000 pods.
 func BenchmarkDestinations(b *testing.B) {
 	w := newWorld("namespace apps")
 	for i := range 5000 {

@@ -10,21 +10,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// movedFrom lists the nodes that pods are to leave.
-func movedFrom(d Decision) []string {
-	from := map[string]bool{}
-	for _, a := range d.Answers {
-		if a.Action == ActionMove {
-			from[a.Key.Node] = true
-		}
-	}
-	return slices.Sorted(maps.Keys(from))
-}
-
-// TestFoundB2_NodesThatFailInTheSameSecond: two databases that may run on two nodes
+// Two databases that may run on two nodes
 // only, each failing on its own. Moving both would leave both without a node. Nor may a
 // third one, which could run anywhere, have the last of the two held.
-func TestFoundB2_NodesThatFailInTheSameSecond(t *testing.T) {
+func TestNodesThatFailInTheSameSecond_B2(t *testing.T) {
 	w := newWorld("policy max-failing-nodes=2", "node n1", "node n2", "node n3", "node n4", "node n5",
 		"volume a nodes=n1,n2", "pod a-0 on=n1 uses=a", "attached a n1", "verdict a n1",
 		"volume b nodes=n1,n2", "pod b-0 on=n2 uses=b", "attached b n2", "verdict b n2",
@@ -52,9 +41,9 @@ func TestFoundB2_NodesThatFailInTheSameSecond(t *testing.T) {
 	}
 }
 
-// TestFoundB2_FiveNodesInTheSameSecond: however they are reported, never more than two
+// However they are reported, never more than two
 // nodes are held.
-func TestFoundB2_FiveNodesInTheSameSecond(t *testing.T) {
+func TestFiveNodesInTheSameSecond_B2(t *testing.T) {
 	w := newWorld("policy max-failing-nodes=2")
 	for i := range 5 {
 		w.add(fmt.Sprintf("node n%d", i), fmt.Sprintf("volume v%d", i), fmt.Sprintf("pod p-%d on=n%d uses=v%d", i, i, i), fmt.Sprintf("attached v%d n%d", i, i))
@@ -75,7 +64,7 @@ func TestFoundB2_FiveNodesInTheSameSecond(t *testing.T) {
 	if d := w.decide(); len(movedFrom(d)) > 0 || d.Brake.State != BreakerOpen {
 		t.Fatalf("%s, and pods leave %v", d.Brake.State, movedFrom(d))
 	}
-	// Two at once, while a third one is held: there is room for one more.
+	// Two fail while a third is held: the limit allows one more hold.
 	w.memory = Memory{}
 	w.add("remove verdict v2 n2", "remove verdict v3 n3", "remove verdict v4 n4", "node n4 held")
 	if got := movedFrom(w.decide()); !slices.Equal(got, []string{"n0"}) {
@@ -83,7 +72,7 @@ func TestFoundB2_FiveNodesInTheSameSecond(t *testing.T) {
 	}
 }
 
-// TestNodesThatAreCutOffInTurn: a network that fails here and there has each node come back
+// A network that fails here and there has each node come back
 // and be held. That must not use up the cluster.
 func TestNodesThatAreCutOffInTurn(t *testing.T) {
 	w := newWorld("policy max-failing-nodes=2", "node n1 held", "node n3", "node n4", "node n5", "node n6",
@@ -103,9 +92,9 @@ func TestNodesThatAreCutOffInTurn(t *testing.T) {
 	}
 }
 
-// TestFoundB2_TheLastNodeIsNotHeld: with the limit switched off too, a pod that waits
+// With the limit switched off too, a pod that waits
 // keeps a node to go to.
-func TestFoundB2_TheLastNodeIsNotHeld(t *testing.T) {
+func TestTheLastNodeIsNotHeld_B2(t *testing.T) {
 	w := newWorld("policy max-failing-nodes=100%")
 	for i := range 3 {
 		w.add(fmt.Sprintf("node n%d", i), fmt.Sprintf("volume v%d", i), fmt.Sprintf("pod p-%d on=n%d uses=v%d", i, i, i),
@@ -121,14 +110,14 @@ func TestFoundB2_TheLastNodeIsNotHeld(t *testing.T) {
 		"pod new-0 on=n1 uses=new phase=Pending":                              CodeConfirmedInaccessible,
 		"pod new-0 has=emptyDir phase=Pending":                                CodeConfirmedInaccessible,
 	} {
-		w := newWorld(append(base(), "volume new nodes=n1", pod)...)
+		w := base("volume new nodes=n1", pod)
 		if a, _ := answerTo(w.decide(), "data", "n1"); a.Primary().Code != want {
 			t.Errorf("%s: %s %v, want %s", pod, a.Action, codes(a), want)
 		}
 	}
 }
 
-// TestHoldsStayWithinTheLimit: whatever fails whenever, and whatever becomes of the
+// Whatever fails whenever, and whatever becomes of the
 // moves, no more nodes are held than may be.
 func TestHoldsStayWithinTheLimit(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -150,4 +139,38 @@ func TestHoldsStayWithinTheLimit(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A dead node may be held for days and does not count towards the hold limit. A held node that is
+// Ready does.
+func TestHeldNodeThatIsDeadBlocksNoMove(t *testing.T) {
+	for state, moves := range map[string]bool{"held not-ready": true, "held": false} {
+		w := newWorld()
+		for i := range 9 {
+			w.add(fmt.Sprintf("node n%d", i))
+		}
+		w.add("node n0 " + state)
+		w.decide()
+		w.now = w.now.Add(48 * time.Hour)
+		w.add("volume data", "pod db-0 on=n1 uses=data", "attached data n1", "verdict data n1")
+		var a Answer
+		for range 60 {
+			w.now = w.now.Add(time.Minute)
+			if a, _ = answerTo(w.decide(), "data", "n1"); a.Action == ActionMove {
+				break
+			}
+		}
+		if (a.Action == ActionMove) != moves {
+			t.Errorf("another node is %s: %s %v", state, a.Action, codes(a))
+		}
+	}
+}
+
+// A pod that was deleted before it had a node gets none any more, though a finalizer may
+// keep the object for ever. Nothing has to stay where it is for its sake.
+func TestDeletedPodWaitsForNoNode(t *testing.T) {
+	w := base("volume other nodes=n1", "pod gone phase=Pending uses=other")
+	wantAnswer(t, w.decide(), "data", ActionWait, CodeLastNode)
+	w.add("pod gone phase=Pending uses=other stop=-1h")
+	wantAnswer(t, w.decide(), "data", ActionMove)
 }

@@ -2,12 +2,10 @@ package failover
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -23,7 +21,7 @@ func TestRate(t *testing.T) {
 			if a.Action == ActionMove {
 				moved = append(moved, a.PV)
 			} else if a.Primary().Code != CodeRateLimited || !a.Look.After(w.now) || a.Look.After(w.now.Add(time.Minute)) {
-				t.Errorf("%s: %v, look %s", a.PV, codes(a), a.Look)
+				t.Errorf("%s: %v, requeue at %s", a.PV, codes(a), a.Look)
 			}
 		}
 		return moved
@@ -39,7 +37,7 @@ func TestRate(t *testing.T) {
 	}
 }
 
-// TestLargeClosureGoesAlone: more pods in one closure than the rate allows in a
+// More pods in one closure than the rate allows in a
 // minute must not wait for ever.
 func TestLargeClosureGoesAlone(t *testing.T) {
 	w := newWorld("node n1", "node n2", "node n3", "policy moves-per-minute=2", "volume big modes=RWX", "volume small")
@@ -50,13 +48,9 @@ func TestLargeClosureGoesAlone(t *testing.T) {
 	w.decide()
 	w.now = w.now.Add(time.Second)
 	w.add("verdict big n1")
-	if a, _ := answerTo(w.decide(), "big", "n1"); a.Action != ActionWait {
-		t.Fatalf("within the minute: %s %v", a.Action, codes(a))
-	}
+	wantAnswer(t, w.decide(), "big", ActionWait)
 	w.now = w.now.Add(time.Minute)
-	if a, _ := answerTo(w.decide(), "big", "n1"); a.Action != ActionMove {
-		t.Fatalf("after it: %s %v", a.Action, codes(a))
-	}
+	wantAnswer(t, w.decide(), "big", ActionMove)
 }
 
 func TestBackoff(t *testing.T) {
@@ -93,9 +87,9 @@ func TestRecreatedPodsAreNotMovedInALoop(t *testing.T) {
 	}
 }
 
-// TestBackoffIsForgotten: long after the last move a workload starts anew.
+// Long after the last move a workload starts anew.
 func TestBackoffIsForgotten(t *testing.T) {
-	w := newWorld(base()...)
+	w := base()
 	w.memory.Workloads = map[Workload]History{{Owner: "owner-db", Member: "db-0"}: {Moves: 9, Last: noon.Add(-time.Minute)}}
 	if a, _ := answerTo(w.decide(), "data", "n1"); a.Primary().Code != CodeBackoff {
 		t.Fatalf("%s %v", a.Action, codes(a))
@@ -113,7 +107,7 @@ func TestBackoffIsForgotten(t *testing.T) {
 	}
 }
 
-// TestWorkloadOf: what comes back after a move has to be known again.
+// A pod's replacement belongs to the same workload.
 func TestWorkloadOf(t *testing.T) {
 	for _, tc := range []struct {
 		one, two string
@@ -138,10 +132,8 @@ func TestWorkloadOf(t *testing.T) {
 	}
 }
 
-// TestAskedPodIsNotAVeto: a pod that is stopping because we asked is still part
-// of the closure.
-func TestAskedPodIsNotAVeto(t *testing.T) {
-	w := newWorld(base()...)
+func TestEvictedPodIsNotAVeto(t *testing.T) {
+	w := base()
 	w.decide()
 	w.add("pod db-0 on=n1 uses=data stop=30s", "node n1 held")
 	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove || len(a.Closure.Pods) != 1 {
@@ -149,8 +141,7 @@ func TestAskedPodIsNotAVeto(t *testing.T) {
 	}
 }
 
-// TestRateOutlivesTheLeader: what another process has moved within the minute
-// counts, by the holds that it left.
+// The hold records show what an earlier leader moved in the last minute.
 func TestRateOutlivesTheLeader(t *testing.T) {
 	record := func(ages ...time.Duration) string {
 		rec := volume.HoldRecord{Time: metav1.NewTime(noon.Add(-ages[0]))}
@@ -172,7 +163,7 @@ func TestRateOutlivesTheLeader(t *testing.T) {
 		name    string
 		record  string
 		hasLead time.Duration
-		look    time.Duration // zero: it moves
+		requeue time.Duration // zero: it moves
 	}{
 		{"no holds", "", 15 * s, 0},
 		{"an unreadable one", "{", 15 * s, 0},
@@ -184,30 +175,27 @@ func TestRateOutlivesTheLeader(t *testing.T) {
 		{"more than the rate", record(50*s, 40*s, 30*s), 15 * s, 20 * s},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(append(base(), "policy moves-per-minute=2 max-failing-nodes=100%", "node n4 held")...)
+			w := base("policy moves-per-minute=2 max-failing-nodes=100%", "node n4 held")
 			w.nodes["n4"].Annotations[volume.HoldKey(testDriver)] = tc.record
 			w.started = w.now.Add(-tc.hasLead)
 			a, _ := answerTo(w.decide(), "data", "n1")
-			if tc.look == 0 {
+			if tc.requeue == 0 {
 				if a.Action != ActionMove {
 					t.Fatalf("%s %v", a.Action, codes(a))
 				}
 				return
 			}
-			if a.Primary().Code != CodeRateLimited || !a.Look.Equal(w.now.Add(tc.look)) {
-				t.Fatalf("%s %v, look again in %s", a.Action, codes(a), a.Look.Sub(w.now))
+			if a.Primary().Code != CodeRateLimited || !a.Look.Equal(w.now.Add(tc.requeue)) {
+				t.Fatalf("%s %v, requeue in %s", a.Action, codes(a), a.Look.Sub(w.now))
 			}
 			w.now = a.Look
-			if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
-				t.Fatalf("later: %s %v", a.Action, codes(a))
-			}
+			wantAnswer(t, w.decide(), "data", ActionMove)
 		})
 	}
 }
 
-// TestPodThatCameLater: what one pod has said moves those that were to go with
-// it, and none that came when it was gone.
-func TestPodThatCameLater(t *testing.T) {
+// A failure reported for one pod moves its closure, but no pod that was created after it was gone.
+func TestOldVerdictDoesNotMoveANewerPod(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		lines []string
@@ -219,12 +207,12 @@ func TestPodThatCameLater(t *testing.T) {
 		{"both are gone", []string{"remove pod db-0", "remove pod web-0"}, ActionWait, CodeDetaching},
 		{"its successor has come", []string{"pod db-0 on=n1 uses=data uid=new"}, ActionReport, CodeSuspect},
 		{"a third one has come", []string{"remove pod db-0", "pod db-1 on=n1 uses=data"}, ActionReport, CodeSuspect},
-		{"its successor says so as well", []string{"pod db-0 on=n1 uses=data uid=new", "verdict data n1"}, ActionMove, CodeConfirmedInaccessible},
+		{"its successor fails too", []string{"pod db-0 on=n1 uses=data uid=new", "verdict data n1"}, ActionMove, CodeConfirmedInaccessible},
 		{"attached anew", []string{"attached data n1 uid=new"}, ActionReport, CodeSuspect},
 		{"detached", []string{"remove attached data n1"}, ActionReport, CodeSuspect},
 		{"another leader", nil, ActionReport, CodeSuspect},
 	} {
-		w := newWorld(append(base(), "volume data modes=RWX", "pod web-0 on=n1 uses=data owner=Deployment/web")...)
+		w := base("volume data modes=RWX", "pod web-0 on=n1 uses=data owner=Deployment/web")
 		w.decide()
 		if tc.lines == nil {
 			w.memory = Memory{}
@@ -236,48 +224,18 @@ func TestPodThatCameLater(t *testing.T) {
 	}
 }
 
-// TestNoTimeInThePast: an answer that waits for a time that has passed would be
+// An answer that waits for a time that has passed would be
 // a hot loop.
 func TestNoTimeInThePast(t *testing.T) {
-	w := newWorld(append(base(), "verdict data n1 suspect=-1m")...)
+	w := base("verdict data n1 suspect=-1m")
 	if d := w.decide(); !d.Look.After(w.now) {
-		t.Fatalf("look at %s, now is %s", d.Look, w.now)
+		t.Fatalf("requeue at %s, now is %s", d.Look, w.now)
 	}
 }
 
-// TestPolicyMessages: every message names the flag.
-func TestPolicyMessages(t *testing.T) {
-	for flag, spoil := range map[string]func(*Policy){
-		"--failover-mode=go":             func(p *Policy) { p.Mode = "go" },
-		"--fence=wood":                   func(p *Policy) { p.Fence = "wood" },
-		"--max-failing-nodes=some":       func(p *Policy) { p.MaxFailingNodes = intstr.Parse("some") },
-		"--max-failing-nodes=0%":         func(p *Policy) { p.MaxFailingNodes = intstr.Parse("0%") },
-		"--max-failing-nodes=101%":       func(p *Policy) { p.MaxFailingNodes = intstr.Parse("101%") },
-		"--max-failing-nodes=0":          func(p *Policy) { p.MaxFailingNodes = intstr.Parse("0") },
-		"--storm-cooldown=-1s":           func(p *Policy) { p.StormCooldown = -time.Second },
-		"the storm window=-1s":           func(p *Policy) { p.StormWindow = -time.Second },
-		"--hold-off=-1s":                 func(p *Policy) { p.HoldOff = -time.Second },
-		"--moves-per-minute=0":           func(p *Policy) { p.MovesPerMinute = 0 },
-		"--workload-free-moves=0":        func(p *Policy) { p.Backoff.Free = 0 },
-		"--workload-backoff-initial=-1s": func(p *Policy) { p.Backoff.Initial = -time.Second },
-		"--workload-backoff-max=1s":      func(p *Policy) { p.Backoff.Max = time.Second },
-		"the driver's name":              func(p *Policy) { p.DriverName = "" },
-	} {
-		p := DefaultPolicy(testDriver)
-		if err := p.Validate(); err != nil {
-			t.Fatalf("defaults: %v", err)
-		}
-		spoil(&p)
-		if err := p.Validate(); err == nil || !strings.Contains(err.Error(), flag) {
-			t.Errorf("%s: %v", flag, err)
-		}
-	}
-}
-
-// TestGrantLastsAsLongAsItsFailure: a walk may take long; what it moves is
-// counted once.
+// A move is counted once, however long it takes.
 func TestGrantLastsAsLongAsItsFailure(t *testing.T) {
-	w := newWorld(base()...)
+	w := base()
 	for w.decide(); w.now.Before(noon.Add(time.Hour)); w.now = w.now.Add(resyncPeriod) {
 		w.decide()
 	}

@@ -61,7 +61,7 @@ func drawWorld(t *rapid.T) *world {
 	return w
 }
 
-// freeze copies a snapshot to the bottom.
+// freeze returns a deep copy.
 func freeze(s Snapshot) Snapshot {
 	c := s
 	c.Verdicts = slices.Clone(s.Verdicts)
@@ -101,12 +101,12 @@ func copied[K comparable, V any](m map[K]V, deep func(V) V) map[K]V {
 	return out
 }
 
-// TestDecideIsPure: the same snapshot, in whatever order, gives the same
+// The same snapshot, in whatever order, gives the same
 // decision, and is left as it was.
 func TestDecideIsPure(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t)
-		w.decide() // so that there is a memory to spoil
+		w.decide() // so that there is a Memory that could be modified
 		w.now = w.now.Add(time.Duration(rapid.IntRange(0, 120).Draw(t, "pause")) * time.Second)
 		s := w.snapshot()
 		before := freeze(s)
@@ -128,21 +128,16 @@ func TestDecideIsPure(t *testing.T) {
 	})
 }
 
-// TestNeverMoreNodesThanMay: whatever happens, pods leave no more nodes than
+// Whatever happens, pods leave no more nodes than
 // may fail, and none at all once more than that fail, but for trials.
-func TestNeverMoreNodesThanMay(t *testing.T) {
+func TestNodeLimitIsNeverExceeded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t)
 		for range 4 {
 			d := w.decide()
-			from := map[string]bool{}
-			for _, a := range d.Answers {
-				if a.Action == ActionMove {
-					from[a.Key.Node] = true
-				}
-			}
+			from := movedFrom(d)
 			if d.Brake.Limit >= 0 && (len(from) > d.Brake.Limit || len(from) > 0 && len(d.Brake.Failing) > d.Brake.Limit && d.Brake.State != BreakerHalfOpen) {
-				t.Fatalf("moves off %v, %v fail, %d may", slices.Sorted(maps.Keys(from)), d.Brake.Failing, d.Brake.Limit)
+				t.Fatalf("moves off %v, %v fail, %d may", from, d.Brake.Failing, d.Brake.Limit)
 			}
 			if d.Brake.Limit >= 0 && d.Brake.Carriers > 2 && 2*d.Brake.Limit >= d.Brake.Carriers {
 				t.Fatalf("%d of %d nodes may fail", d.Brake.Limit, d.Brake.Carriers)
@@ -153,9 +148,8 @@ func TestNeverMoreNodesThanMay(t *testing.T) {
 	})
 }
 
-// TestLessEvidenceNeverMovesMore: with evidence taken away, or a limit more, nothing is moved
-// that was not moved with it. What is not moved may leave its place to others, so there is room
-// for all.
+// Less evidence or a stricter limit never causes an additional move. The cluster has capacity for all
+// pods, so that one refusal cannot enable another move.
 func TestLessEvidenceNeverMovesMore(t *testing.T) {
 	moved := func(w *world) map[volume.Key]bool {
 		w.memory = Memory{}
@@ -196,7 +190,7 @@ func TestLessEvidenceNeverMovesMore(t *testing.T) {
 	})
 }
 
-// TestRateIsNeverExceeded: in no minute are more pods granted than the rate
+// In no minute are more pods granted than the rate
 // allows, a single closure excepted.
 func TestRateIsNeverExceeded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -292,8 +286,7 @@ func slowClosure(w *world, key volume.Key) map[string]bool {
 	return in
 }
 
-// TestOneClosureOneAnswer: volumes that can only move together are answered
-// alike, and one of them speaks for all.
+// All volumes of a closure get the same action, and exactly one answer is the lead.
 func TestOneClosureOneAnswer(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t)
@@ -313,13 +306,13 @@ func TestOneClosureOneAnswer(t *testing.T) {
 		}
 		for closure := range actions {
 			if leads[closure] != 1 {
-				t.Fatalf("%s is spoken for %d times", closure, leads[closure])
+				t.Fatalf("%s has %d leads", closure, leads[closure])
 			}
 		}
 	})
 }
 
-// TestVetoYieldsNoTargets: a move never concerns a pod that may not be touched,
+// A move never concerns a pod that may not be touched,
 // a volume that is not attached to the node, or a pod of another node.
 func TestVetoYieldsNoTargets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -353,7 +346,7 @@ func TestVetoYieldsNoTargets(t *testing.T) {
 	})
 }
 
-// untouchable is the test's own word on a drawn pod.
+// untouchable returns why a pod must not be moved, independently of the product's rules.
 func untouchable(pod *v1.Pod, node *v1.Node) string {
 	owner := ""
 	if len(pod.OwnerReferences) > 0 {

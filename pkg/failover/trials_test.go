@@ -12,8 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// outage is a cluster with what else acts in it, played second by second: the storage,
-// the kubelets that report it, whoever moves pods, the StatefulSets and the scheduler.
+// outage simulates the storage, kubelets, hacontroller, StatefulSets and scheduler, one second at a
+// time.
 type outage struct {
 	world *world
 	nodes []string
@@ -80,7 +80,7 @@ func (o *outage) second() Decision {
 	return d
 }
 
-// report is what the kubelets say of the volumes that are mounted.
+// report updates the verdicts about the mounted volumes.
 func (o *outage) report() {
 	w := o.world
 	for name, node := range o.pods {
@@ -168,9 +168,9 @@ func (o *outage) play(done func(Decision) bool) time.Duration {
 	return o.world.now.Sub(begun)
 }
 
-// TestFoundB4_AllPodsLeaveDeadMounts: the storage was away for two minutes, and then every
+// The storage was away for two minutes, and then every
 // mount of before stays dead, on all nodes. Every pod is moved in the end, few at a time.
-func TestFoundB4_AllPodsLeaveDeadMounts(t *testing.T) {
+func TestAllPodsLeaveDeadMounts_B4(t *testing.T) {
 	for _, tc := range []struct {
 		nodes, pods int
 		down        int
@@ -203,7 +203,7 @@ func TestFoundB4_AllPodsLeaveDeadMounts(t *testing.T) {
 	}
 }
 
-// TestTrialsDuringAnOutage: while the storage is away the trials fail, and take one pod
+// While the storage is away the trials fail, and take one pod
 // each, with longer and longer pauses. When it comes back the pods of the trials show it.
 func TestTrialsDuringAnOutage(t *testing.T) {
 	o := newOutage(5, 2)
@@ -227,7 +227,7 @@ func TestTrialsDuringAnOutage(t *testing.T) {
 	}
 }
 
-// TestOneBadNodeStaysHeld: in closed state a node that failed is not trusted again soon,
+// In closed state a node that failed is not trusted again soon,
 // though its pods run elsewhere.
 func TestOneBadNodeStaysHeld(t *testing.T) {
 	o := newOutage(3, 1)
@@ -241,9 +241,9 @@ func TestOneBadNodeStaysHeld(t *testing.T) {
 	}
 }
 
-// TestTrialThatSaysNothing: a pod that does not leave its node, and one that somebody has
-// deleted, are no evidence against the storage; the next pod is tried.
-func TestTrialThatSaysNothing(t *testing.T) {
+// A pod that stays on its node or is deleted proves nothing about the storage, so the next pod gets a
+// trial.
+func TestInconclusiveTrial(t *testing.T) {
 	for _, lines := range [][]string{nil, {"remove pod a-0", "remove attached a n1"}} {
 		w := newWorld("node n1", "node n2", "node n3", "volume a", "pod a-0 on=n1 uses=a", "attached a n1", "verdict a n1",
 			"volume b", "pod b-0 on=n1 uses=b", "attached b n1", "verdict b n1",

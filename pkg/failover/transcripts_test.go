@@ -2,7 +2,6 @@ package failover
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,22 +10,16 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestStories runs the transcripts in testdata: a cluster in lines of text, and
+// TestTranscripts runs the transcripts in testdata: a cluster in lines of text, and
 // what is decided about it. "go test -rewrite" writes them anew.
 //
 //	cluster   adds to the cluster, or replaces what has the same name
 //	decide    lets time pass (after=10s) and decides
-func TestStories(t *testing.T) {
-	paths, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(paths) == 0 {
-		t.Fatalf("stories: %v, %v", paths, err)
-	}
-	for _, path := range paths {
-		t.Run(filepath.Base(path), func(t *testing.T) { tell(t, path) })
-	}
+func TestTranscripts(t *testing.T) {
+	datadriven.Walk(t, "testdata", runTranscript)
 }
 
-func tell(t *testing.T, path string) {
+func runTranscript(t *testing.T, path string) {
 	w := newWorld()
 	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 		switch d.Cmd {
@@ -53,7 +46,7 @@ func tell(t *testing.T, path string) {
 
 func renderDecision(d Decision, now time.Time) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s, %d of %d nodes fail, %s\n", now.Format("15:04:05"), len(d.Brake.Failing), d.Brake.Carriers, renderBrake(d.Brake))
+	fmt.Fprintf(&b, "%s, %d of %d nodes fail, %s\n", now.Format("15:04:05"), len(d.Brake.Failing), d.Brake.Carriers, renderBreaker(d.Brake))
 	if len(d.Answers) == 0 {
 		b.WriteString("nothing to decide\n")
 	}
@@ -64,7 +57,7 @@ func renderDecision(d Decision, now time.Time) string {
 		}
 		fmt.Fprintf(&b, "%s from %s: %s", a.Key.Handle, node, strings.ToUpper(string(a.Action)))
 		if !a.Lead && len(a.Closure.Volumes) > 0 {
-			b.WriteString(" (its closure is spoken for)")
+			b.WriteString(" (not the lead of its closure)")
 		}
 		b.WriteString("\n")
 		for _, r := range a.Reasons {
@@ -78,13 +71,13 @@ func renderDecision(d Decision, now time.Time) string {
 			fmt.Fprintf(&b, "  closure: %s\n", renderClosure(a.Closure))
 		}
 		if !a.Look.IsZero() {
-			fmt.Fprintf(&b, "  look again in %s\n", a.Look.Sub(now))
+			fmt.Fprintf(&b, "  requeue in %s\n", a.Look.Sub(now))
 		}
 	}
 	return b.String()
 }
 
-func renderBrake(b Brake) string {
+func renderBreaker(b Brake) string {
 	switch {
 	case b.Limit < 0:
 		return "breaker off"

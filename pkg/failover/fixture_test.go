@@ -5,8 +5,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
+	"go.uber.org/goleak"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -18,12 +20,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
 const testDriver = "sim.example.com"
 
-// noon is when every story begins.
+// noon is the start time of every test.
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// world is a cluster written in lines of text; see (*world).line for the words.
+// world is a cluster described by lines of text; see world.line for the syntax.
 type world struct {
 	now         time.Time
 	policy      Policy
@@ -57,11 +61,11 @@ func newWorld(lines ...string) *world {
 	return w
 }
 
-// add puts the lines' objects in place of what had their names.
+// add creates or replaces the objects that the lines describe.
 func (w *world) add(lines ...string) *world {
 	for _, line := range lines {
 		if fields := strings.Fields(line); len(fields) > 0 {
-			if err := w.line(fields[0], words(fields[1:])); err != nil {
+			if err := w.line(fields[0], lineArgs(fields[1:])); err != nil {
 				panic(fmt.Sprintf("%q: %v", line, err))
 			}
 		}
@@ -69,110 +73,109 @@ func (w *world) add(lines ...string) *world {
 	return w
 }
 
-type words []string
+type lineArgs []string
 
-// flag reports whether the bare word is there.
-func (ws words) flag(word string) bool { return slices.Contains(ws, word) }
+func (args lineArgs) flag(arg string) bool { return slices.Contains(args, arg) }
 
-// values lists what follows key= in every such word.
-func (ws words) values(key string) []string {
+// values returns the values of all key=value arguments.
+func (args lineArgs) values(key string) []string {
 	var out []string
-	for _, word := range ws {
-		if value, ok := strings.CutPrefix(word, key+"="); ok {
+	for _, arg := range args {
+		if value, ok := strings.CutPrefix(arg, key+"="); ok {
 			out = append(out, value)
 		}
 	}
 	return out
 }
 
-func (ws words) value(key, otherwise string) string {
-	if values := ws.values(key); len(values) > 0 {
+func (args lineArgs) value(key, otherwise string) string {
+	if values := args.values(key); len(values) > 0 {
 		return values[0]
 	}
 	return otherwise
 }
 
-func (ws words) pairs(key string) map[string]string {
+func (args lineArgs) pairs(key string) map[string]string {
 	out := map[string]string{}
-	for _, pair := range ws.values(key) {
+	for _, pair := range args.values(key) {
 		k, v, _ := strings.Cut(pair, "=")
 		out[k] = strings.ReplaceAll(v, "_", " ")
 	}
 	return out
 }
 
-func (w *world) line(kind string, ws words) error {
+func (w *world) line(kind string, args lineArgs) error {
 	switch kind {
 	case "policy":
-		return w.setPolicy(ws)
+		return w.setPolicy(args)
 	case "unsynced":
 		w.synced = false
 	case "started":
 		w.started = w.now
 	case "driver":
-		w.driver = &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: testDriver, UID: "csidriver", Annotations: ws.pairs("annotation")}}
-		required := !ws.flag("attach-not-required")
+		w.driver = &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: testDriver, UID: "csidriver", Annotations: args.pairs("annotation")}}
+		required := !args.flag("attach-not-required")
 		w.driver.Spec.AttachRequired = &required
-		if ws.flag("absent") {
+		if args.flag("absent") {
 			w.driver = nil
 		}
 	case "namespace":
-		w.namespaces[ws[0]] = &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ws[0], Labels: ws.pairs("label"), Annotations: ws.pairs("annotation")}}
+		w.namespaces[args[0]] = &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: args[0], Labels: args.pairs("label"), Annotations: args.pairs("annotation")}}
 	case "node":
-		w.addNode(ws)
+		w.addNode(args)
 	case "volume":
-		w.addVolume(ws)
+		w.addVolume(args)
 	case "claim":
-		w.addClaim(ws)
+		w.addClaim(args)
 	case "pod":
-		return w.addPod(ws)
+		return w.addPod(args)
 	case "attached":
-		w.addAttachment(ws)
+		w.addAttachment(args)
 	case "verdict":
-		return w.addVerdict(ws)
+		return w.addVerdict(args)
 	case "remove":
-		return w.remove(ws[0], ws[1:])
+		return w.remove(args[0], args[1:])
 	default:
-		return fmt.Errorf("unknown word %s", kind)
+		return fmt.Errorf("unknown kind %s", kind)
 	}
 	return nil
 }
 
-func (w *world) setPolicy(ws words) error {
+func (w *world) setPolicy(args lineArgs) error {
 	p := &w.policy
-	p.Mode, p.Fence = Mode(ws.value("mode", string(p.Mode))), Fence(ws.value("fence", string(p.Fence)))
-	p.MaxFailingNodes = intstr.Parse(ws.value("max-failing-nodes", p.MaxFailingNodes.String()))
-	if _, err := fmt.Sscan(ws.value("moves-per-minute", fmt.Sprint(p.MovesPerMinute)), &p.MovesPerMinute); err != nil {
+	p.Mode, p.Fence = Mode(args.value("mode", string(p.Mode))), Fence(args.value("fence", string(p.Fence)))
+	p.MaxFailingNodes = intstr.Parse(args.value("max-failing-nodes", p.MaxFailingNodes.String()))
+	if _, err := fmt.Sscan(args.value("moves-per-minute", fmt.Sprint(p.MovesPerMinute)), &p.MovesPerMinute); err != nil {
 		return err
 	}
 	return p.Validate()
 }
 
-func (w *world) addNode(ws words) {
-	name := ws[0]
-	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("node-" + name), Labels: ws.pairs("label"), Annotations: ws.pairs("annotation")}}
+func (w *world) addNode(args lineArgs) {
+	name := args[0]
+	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("node-" + name), Labels: args.pairs("label"), Annotations: args.pairs("annotation")}}
 	node.Labels[v1.LabelHostname] = name
 	ready := v1.ConditionTrue
-	if ws.flag("not-ready") {
+	if args.flag("not-ready") {
 		ready = v1.ConditionUnknown
 	}
 	node.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: ready}}
-	if !ws.flag("without-address") {
+	if !args.flag("without-address") {
 		node.Status.Addresses = []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: "10.0.0.1"}}
 	}
-	node.Status.Allocatable = v1.ResourceList{v1.ResourcePods: resource.MustParse(ws.value("places", "110"))}
-	node.Spec.Unschedulable = ws.flag("cordoned")
-	if ws.flag("held") {
+	node.Status.Allocatable = v1.ResourceList{v1.ResourcePods: resource.MustParse(args.value("places", "110"))}
+	node.Spec.Unschedulable = args.flag("cordoned")
+	if args.flag("held") {
 		node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: volume.HoldKey(testDriver), Effect: v1.TaintEffectNoSchedule})
 	}
-	for _, taint := range ws.values("taint") {
+	for _, taint := range args.values("taint") {
 		key, effect, _ := strings.Cut(taint, ":")
 		key, value, _ := strings.Cut(key, "=")
 		node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: key, Value: value, Effect: v1.TaintEffect(effect)})
 	}
 	w.nodes[name] = node
 	w.csiNodes[name] = &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: name}}
-	if !ws.flag("without-driver") {
+	if !args.flag("without-driver") {
 		w.csiNodes[name].Spec.Drivers = []storagev1.CSINodeDriver{{Name: "other.example.com", NodeID: name}, {Name: testDriver, NodeID: name}}
 	}
 }
@@ -185,55 +188,55 @@ func onNodes(names []string) *v1.VolumeNodeAffinity {
 
 // addVolume adds a PersistentVolume and a claim of the same name, bound to each
 // other. A claim alone may name any volume.
-func (w *world) addVolume(ws words) {
-	name, ns := ws[0], ws.value("ns", "default")
+func (w *world) addVolume(args lineArgs) {
+	name, ns := args[0], args.value("ns", "default")
 	pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}}
-	for _, mode := range strings.Split(ws.value("modes", "RWO"), ",") {
+	for _, mode := range strings.Split(args.value("modes", "RWO"), ",") {
 		pv.Spec.AccessModes = append(pv.Spec.AccessModes, map[string]v1.PersistentVolumeAccessMode{
 			"RWO": v1.ReadWriteOnce, "RWX": v1.ReadWriteMany, "ROX": v1.ReadOnlyMany, "RWOP": v1.ReadWriteOncePod,
 		}[mode])
 	}
-	if nodes := ws.value("nodes", ""); nodes != "" {
+	if nodes := args.value("nodes", ""); nodes != "" {
 		pv.Spec.NodeAffinity = onNodes(strings.Split(nodes, ","))
 	}
-	switch local := ws.value("local", ""); {
+	switch local := args.value("local", ""); {
 	case local != "":
 		pv.Spec.Local = &v1.LocalVolumeSource{Path: "/disk"}
 		pv.Spec.NodeAffinity = onNodes([]string{local})
 	default:
-		pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: ws.value("driver", testDriver), VolumeHandle: ws.value("handle", "h-"+name)}
-		if !ws.flag("without-cluster") {
+		pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: args.value("driver", testDriver), VolumeHandle: args.value("handle", "h-"+name)}
+		if !args.flag("without-cluster") {
 			pv.Spec.CSI.VolumeAttributes = map[string]string{volume.ClusterParameter: "a"}
 		}
 	}
-	if !ws.flag("unclaimed") {
-		pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: ns, Name: name, UID: types.UID(ws.value("claim-ref", "claim-"+name))}
+	if !args.flag("unclaimed") {
+		pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: ns, Name: name, UID: types.UID(args.value("claim-ref", "claim-"+name))}
 	}
 	w.volumes[name] = pv
-	w.addClaim(ws)
+	w.addClaim(args)
 }
 
-func (w *world) addClaim(ws words) {
-	name, ns := ws[0], ws.value("ns", "default")
+func (w *world) addClaim(args lineArgs) {
+	name, ns := args[0], args.value("ns", "default")
 	w.claims[ns+"/"+name] = &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, UID: types.UID("claim-" + name)},
-		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: ws.value("names", name)},
+		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: args.value("names", name)},
 	}
 }
 
-func (w *world) addPod(ws words) error {
-	name, ns := ws[0], ws.value("ns", "default")
+func (w *world) addPod(args lineArgs) error {
+	name, ns := args[0], args.value("ns", "default")
 	pod := &v1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, UID: types.UID(ws.value("uid", "uid-"+name)), Labels: ws.pairs("label"), Annotations: ws.pairs("annotation")},
-		Spec:       v1.PodSpec{NodeName: ws.value("on", ""), NodeSelector: ws.pairs("selector"), Containers: []v1.Container{{Name: "main"}}},
-		Status:     v1.PodStatus{Phase: v1.PodPhase(ws.value("phase", "Running"))},
+		ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, UID: types.UID(args.value("uid", "uid-"+name)), Labels: args.pairs("label"), Annotations: args.pairs("annotation")},
+		Spec:       v1.PodSpec{NodeName: args.value("on", ""), NodeSelector: args.pairs("selector"), Containers: []v1.Container{{Name: "main"}}},
+		Status:     v1.PodStatus{Phase: v1.PodPhase(args.value("phase", "Running"))},
 	}
-	if owner := ws.value("owner", "StatefulSet/db"); owner != "none" {
+	if owner := args.value("owner", "StatefulSet/db"); owner != "none" {
 		kind, of, _ := strings.Cut(owner, "/")
 		yes := true
 		pod.OwnerReferences = []metav1.OwnerReference{{Kind: kind, Name: of, UID: types.UID("owner-" + of), Controller: &yes}}
 	}
-	if stop := ws.value("stop", ""); stop != "" {
+	if stop := args.value("stop", ""); stop != "" {
 		d, err := time.ParseDuration(stop)
 		if err != nil {
 			return err
@@ -241,24 +244,24 @@ func (w *world) addPod(ws words) error {
 		at := metav1.NewTime(w.now.Add(d))
 		pod.DeletionTimestamp = &at
 	}
-	for _, key := range ws.values("tolerates") {
+	for _, key := range args.values("tolerates") {
 		pod.Spec.Tolerations = append(pod.Spec.Tolerations, v1.Toleration{Key: strings.TrimSuffix(key, "*"), Operator: v1.TolerationOpExists})
 	}
 	for _, topology := range []string{v1.LabelHostname, v1.LabelTopologyZone} {
-		if near := ws.pairs("near-" + topology); len(near) > 0 {
+		if near := args.pairs("near-" + topology); len(near) > 0 {
 			pod.Spec.Affinity = &v1.Affinity{PodAffinity: &v1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []v1.PodAffinityTerm{{
 				TopologyKey: topology, LabelSelector: &metav1.LabelSelector{MatchLabels: near},
 			}}}}
 		}
 	}
-	w.mount(pod, ws)
+	w.mount(pod, args)
 	w.pods[ns+"/"+name] = pod
 	return nil
 }
 
 // mount gives the pod its volumes: uses=a,b:ro for claims, has=KIND[:ro] for
 // the rest.
-func (w *world) mount(pod *v1.Pod, ws words) {
+func (w *world) mount(pod *v1.Pod, args lineArgs) {
 	put := func(spec string, source v1.VolumeSource) {
 		_, mode, _ := strings.Cut(spec, ":")
 		name := fmt.Sprintf("vol-%d", len(pod.Spec.Volumes))
@@ -270,13 +273,13 @@ func (w *world) mount(pod *v1.Pod, ws words) {
 		}
 		c.VolumeMounts = append(c.VolumeMounts, v1.VolumeMount{Name: name, ReadOnly: mode == "ro"})
 	}
-	for _, list := range ws.values("uses") {
+	for _, list := range args.values("uses") {
 		for _, spec := range strings.Split(list, ",") {
 			claim, mode, _ := strings.Cut(spec, ":")
 			put(spec, v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim, ReadOnly: mode == "source-ro"}})
 		}
 	}
-	for _, list := range ws.values("has") {
+	for _, list := range args.values("has") {
 		for _, spec := range strings.Split(list, ",") {
 			kind, mode, _ := strings.Cut(spec, ":")
 			put(spec, map[string]v1.VolumeSource{
@@ -289,57 +292,50 @@ func (w *world) mount(pod *v1.Pod, ws words) {
 				"secret":      {Secret: &v1.SecretVolumeSource{}},
 				"projected":   {Projected: &v1.ProjectedVolumeSource{}},
 				"downwardAPI": {DownwardAPI: &v1.DownwardAPIVolumeSource{}},
-				"inline":      {CSI: &v1.CSIVolumeSource{Driver: "inline.example.com", ReadOnly: ptrIf(mode == "source-ro")}},
+				"inline":      {CSI: &v1.CSIVolumeSource{Driver: "inline.example.com", ReadOnly: map[string]*bool{"source-ro": new(true)}[mode]}},
 			}[kind])
 		}
 	}
 }
 
-func ptrIf(b bool) *bool {
-	if !b {
-		return nil
-	}
-	return &b
-}
-
-func (w *world) addAttachment(ws words) {
-	pv, node := ws[0], ws[1]
+func (w *world) addAttachment(args lineArgs) {
+	pv, node := args[0], args[1]
 	name := "va-" + pv + "-" + node
 	va := &storagev1.VolumeAttachment{
-		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(ws.value("uid", "uid-"+name)), Annotations: ws.pairs("annotation")},
+		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(args.value("uid", "uid-"+name)), Annotations: args.pairs("annotation")},
 		Spec: storagev1.VolumeAttachmentSpec{
-			Attacher: ws.value("driver", testDriver), NodeName: node,
+			Attacher: args.value("driver", testDriver), NodeName: node,
 			Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: &pv},
 		},
-		Status: storagev1.VolumeAttachmentStatus{Attached: !ws.flag("not-yet")},
+		Status: storagev1.VolumeAttachmentStatus{Attached: !args.flag("not-yet")},
 	}
-	if ws.flag("finalizer") {
+	if args.flag("finalizer") {
 		va.Finalizers = []string{"external-attacher/sim-example-com"}
 	}
-	if ws.flag("fenced") {
+	if args.flag("fenced") {
 		va.Annotations[volume.AnnotationFenced] = "{}"
 	}
 	w.attachments[name] = va
 }
 
-func (w *world) addVerdict(ws words) error {
-	key := volume.Key{Handle: volume.Handle("h-" + ws[0]), Node: ws[1]}
+func (w *world) addVerdict(args lineArgs) error {
+	key := volume.Key{Handle: volume.Handle("h-" + args[0]), Node: args[1]}
 	if key.Node == "everywhere" {
 		key.Node = ""
 	}
-	age, err := time.ParseDuration(ws.value("age", "10s"))
+	age, err := time.ParseDuration(args.value("age", "10s"))
 	if err != nil {
 		return err
 	}
 	v := volume.Verdict{
-		Key: key, State: volume.State(ws.value("state", "Inaccessible")), Confirmed: !ws.flag("unconfirmed"),
-		Since: w.now.Add(-age), ConfirmedAt: w.now, Reason: "PathLost", Source: volume.Source(ws.value("source", string(volume.SourcePodStatus))),
+		Key: key, State: volume.State(args.value("state", "Inaccessible")), Confirmed: !args.flag("unconfirmed"),
+		Since: w.now.Add(-age), ConfirmedAt: w.now, Reason: "PathLost", Source: volume.Source(args.value("source", string(volume.SourcePodStatus))),
 	}
-	v.Remount = ws.flag("remount")
+	v.Remount = args.flag("remount")
 	if !v.Confirmed {
 		v.ConfirmedAt = time.Time{}
 	}
-	if suspect := ws.value("suspect", ""); suspect != "" {
+	if suspect := args.value("suspect", ""); suspect != "" {
 		d, err := time.ParseDuration(suspect)
 		if err != nil {
 			return err
@@ -350,22 +346,22 @@ func (w *world) addVerdict(ws words) error {
 	return nil
 }
 
-func (w *world) remove(kind string, ws words) error {
+func (w *world) remove(kind string, args lineArgs) error {
 	switch kind {
 	case "pod":
-		delete(w.pods, ws.value("ns", "default")+"/"+ws[0])
+		delete(w.pods, args.value("ns", "default")+"/"+args[0])
 	case "node":
-		delete(w.nodes, ws[0])
+		delete(w.nodes, args[0])
 	case "namespace":
-		delete(w.namespaces, ws[0])
+		delete(w.namespaces, args[0])
 	case "claim":
-		delete(w.claims, "default/"+ws[0])
+		delete(w.claims, "default/"+args[0])
 	case "volume":
-		delete(w.volumes, ws[0])
+		delete(w.volumes, args[0])
 	case "attached":
-		delete(w.attachments, "va-"+ws[0]+"-"+ws[1])
+		delete(w.attachments, "va-"+args[0]+"-"+args[1])
 	case "verdict":
-		key := volume.Key{Handle: volume.Handle("h-" + ws[0]), Node: ws[1]}
+		key := volume.Key{Handle: volume.Handle("h-" + args[0]), Node: args[1]}
 		if key.Node == "everywhere" {
 			key.Node = ""
 		}
@@ -445,4 +441,31 @@ func codes(a Answer) []Code {
 		out = append(out, r.Code)
 	}
 	return out
+}
+
+// wantAnswer checks the action for a volume on n1 and, if given, the deciding reason.
+func wantAnswer(t *testing.T, d Decision, vol string, action Action, code ...Code) {
+	t.Helper()
+	if a, _ := answerTo(d, vol, "n1"); a.Action != action || len(code) > 0 && a.Primary().Code != code[0] {
+		t.Fatalf("%s: %s %v, want %s %v", vol, a.Action, codes(a), action, code)
+	}
+}
+
+func cluster(lines ...string) *world {
+	w := newWorld("node n1", "node n2", "node n3", "volume data", "pod db-0 on=n1 uses=data", "attached data n1")
+	return w.add(lines...)
+}
+
+// base is a cluster in which "data" fails from n1 and db-0 moves.
+func base(lines ...string) *world { return cluster("verdict data n1").add(lines...) }
+
+// movedFrom lists the nodes that pods are to leave.
+func movedFrom(d Decision) []string {
+	from := map[string]bool{}
+	for _, a := range d.Answers {
+		if a.Action == ActionMove {
+			from[a.Key.Node] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(from))
 }
