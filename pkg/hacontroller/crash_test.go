@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,27 +13,16 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 var errCrash = errors.New("the process is dead")
 
-// raceOnce lets somebody else in before the first matching request.
-func raceOnce(raced *bool, change func()) clienttesting.ReactionFunc {
-	return func(clienttesting.Action) (bool, runtime.Object, error) {
-		if !*raced {
-			*raced = true
-			change()
-		}
-		return false, nil, nil
-	}
-}
-
-// crashAt runs a controller that dies at the n-th write, before or after it took
-// effect, and then a successor on what is left. It says whether it got that far.
-func crashAt(t *testing.T, s *scene, n int, applied, signalAgain bool) (died bool) {
+// crashAt runs a controller that crashes at the n-th write, before or after the write takes effect,
+// and then its successor. It reports whether the crash happened.
+func crashAt(t *testing.T, s *fixture, n int, applied, signalAgain bool, opts ...Option) (died bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	count := 0
@@ -60,64 +50,63 @@ func crashAt(t *testing.T, s *scene, n int, applied, signalAgain bool) (died boo
 	s.mu.Unlock()
 	failing := make(chan string, 1)
 	failing <- "a"
-	hac := NewHAController("first", s.client, failing, append([]Option{WithEventRecorder(s), WithFencer(s.fencer)}, s.opts...)...)
+	hac := NewHAController("first", s.client, failing, slices.Concat([]Option{WithEventRecorder(s)}, s.opts, opts)...)
 	done := make(chan error, 1)
 	go func() { done <- hac.Run(ctx) }()
 	synctest.Wait()
-	pass(2 * time.Minute)
+	advance(2 * time.Minute)
 	cancel()
 	<-done
 	s.mu.Lock()
 	s.before, s.after = nil, nil
 	s.mu.Unlock()
 
-	signal, stop := s.with(WithFencer(s.fencer))
-	if signalAgain {
-		signal("a")
+	s.start(opts...)
+	// In standalone mode a signal after the detach would be about the new attachment.
+	if signalAgain && (s.hac.targeter != nil || s.uid(vasGVR, "", "va-a-n1") != "") {
+		s.signal("a")
 	}
-	pass(5 * time.Minute)
-	stop()
+	advance(5 * time.Minute)
+	s.stop()
 	return died
 }
 
-// A StatefulSet makes the pod again under its name as soon as it is gone. It and
-// its attachment must survive whatever happens.
-func withStatefulSet(s *scene) {
+// withStatefulSet recreates each pod and attachment on n2 as soon as it is gone. The replacements must
+// never be deleted.
+func withStatefulSet(s *fixture) {
 	s.gone = func(obj runtime.Object) {
 		switch o := obj.(type) {
 		case *v1.Pod:
 			if strings.HasPrefix(string(o.UID), "uid-") {
 				again := aPod(o.Name, "a", "b")
 				again.UID, again.Spec.NodeName = "again-"+o.UID, "n2"
-				s.add(again)
+				s.client.Add(again)
 			}
 		case *storagev1.VolumeAttachment:
 			if o.Spec.NodeName == node1 {
-				s.add(anAttachment(pvOf(o), "n2"))
+				s.client.Add(anAttachment(pvOf(o), "n2"))
 			}
 		}
 	}
 }
 
-func TestCrashAtEveryWriteOfAFencedWalk(t *testing.T) {
+func TestCrashAtEveryWriteOfAFencedOperation(t *testing.T) {
 	for _, ready := range []bool{false, true} {
 		for _, applied := range []bool{false, true} {
 			for n := 1; ; n++ {
 				died := false
 				name := fmt.Sprintf("ready=%v/applied=%v/write=%d", ready, applied, n)
-				t.Run(name, func(t *testing.T) {
-					inBubble(t, func(t *testing.T) {
-						s := newScene(t, aNode(ready), []string{"a", "b"}, aPod("p", "a", "b"), aPod("q", "b"))
-						withStatefulSet(s)
-						died = crashAt(t, s, n, applied, true)
-						checkFinished(t, s)
-					})
+				runCase(t, name, func(t *testing.T) {
+					s := newFixture(t, aNode(ready), []string{"a", "b"}, aPod("p", "a", "b"), aPod("q", "b"))
+					withStatefulSet(s)
+					died = crashAt(t, s, n, applied, true, WithFencer(s.fencer))
+					checkFinished(t, s)
 				})
 				if t.Failed() || !died {
 					break
 				}
 				if n > 50 {
-					t.Fatal("the walk does not end")
+					t.Fatal("the operation does not end")
 				}
 			}
 		}
@@ -126,18 +115,16 @@ func TestCrashAtEveryWriteOfAFencedWalk(t *testing.T) {
 
 // checkFinished checks that the old pods and attachments are gone, each deleted
 // once at most, and the new ones untouched.
-func checkFinished(t *testing.T, s *scene) {
+func checkFinished(t *testing.T, s *fixture) {
 	t.Helper()
 	for _, name := range []string{"p", "q"} {
 		if got := s.uid(podsGVR, "ns", name); string(got) != "again-uid-"+name {
 			t.Errorf("pod %s is %q, want the replacement; writes:\n%s", name, got, strings.Join(s.log(), "\n"))
 		}
-		if n := s.logged("delete pods " + name + " uid-"); n > 1 {
+		if n := s.writeCount("delete pods " + name + " uid-"); n > 1 {
 			t.Errorf("pod %s deleted %d times", name, n)
 		}
-		if n := s.logged("delete pods " + name + " again"); n > 0 {
-			t.Errorf("the replacement of %s was deleted", name)
-		}
+		s.wantWrites(0, "delete pods "+name+" again")
 	}
 	for _, pv := range []string{"a", "b"} {
 		s.exists("va-"+pv+"-n1", false)
@@ -145,95 +132,109 @@ func checkFinished(t *testing.T, s *scene) {
 	}
 }
 
-// After the record a successor needs no word from anybody; before it, it must
-// forget.
+// After the record a successor resumes without a signal. Before the record it does nothing.
 func TestCrashWithoutASecondSignal(t *testing.T) {
 	for n := 1; n <= 12; n++ {
-		t.Run(fmt.Sprintf("write=%d", n), func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				s := newScene(t, aNode(false), []string{"a", "b"}, aPod("p", "a", "b"), aPod("q", "b"))
-				withStatefulSet(s)
-				recorded := false
-				crashAt(t, s, n, true, false)
-				for _, line := range s.log() {
-					recorded = recorded || strings.HasPrefix(line, "patch volumeattachments")
-				}
-				if recorded {
-					checkFinished(t, s)
-					return
-				}
-				if s.logged("delete")+s.logged("fence") != 0 {
-					t.Errorf("wrote %q", s.log())
-				}
-			})
+		runCase(t, fmt.Sprintf("write=%d", n), func(t *testing.T) {
+			s := newFixture(t, aNode(false), []string{"a", "b"}, aPod("p", "a", "b"), aPod("q", "b"))
+			withStatefulSet(s)
+			crashAt(t, s, n, true, false, WithFencer(s.fencer))
+			if s.writeCount("patch volumeattachments") > 0 {
+				checkFinished(t, s)
+				return
+			}
+			s.wantWrites(0, "delete", "fence")
 		})
 	}
 }
 
-func TestCrashVouched(t *testing.T) {
+func TestCrashStandalone(t *testing.T) {
 	for _, applied := range []bool{false, true} {
 		for n := 1; n <= 3; n++ {
-			t.Run(fmt.Sprintf("applied=%v/write=%d", applied, n), func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
-					s := newScene(t, nil, []string{"a", "b"}, aPod("p", "a", "b"))
-					withStatefulSet(s)
-					s.opts = nil
-					s.fencer = nil
-					s.runVouchedCrash(n, applied)
-					if n := s.logged("delete pods p again"); n > 0 {
-						t.Error("the replacement was deleted")
-					}
-					s.exists("va-a-n1", false)
-					s.exists("va-b-n1", true)
-				})
+			runCase(t, fmt.Sprintf("applied=%v/write=%d", applied, n), func(t *testing.T) {
+				s := newFixture(t, nil, []string{"a", "b"}, aPod("p", "a", "b"))
+				withStatefulSet(s)
+				s.opts = nil
+				crashAt(t, s, n, applied, true)
+				s.wantWrites(0, "delete pods p again")
+				s.exists("va-a-n1", false)
+				s.exists("va-b-n1", true)
 			})
 		}
 	}
 }
 
-// runVouchedCrash is crashAt for a controller alone.
-func (s *scene) runVouchedCrash(n int, applied bool) {
-	ctx, cancel := context.WithCancel(s.t.Context())
-	defer cancel()
-	count := 0
-	die := func(string) error {
-		if count++; count >= n {
-			cancel()
-			return errCrash
+func TestOperationResumesARecordOnItsOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inUse := func(n *v1.Node) {
+			n.Status.VolumesInUse = []v1.UniqueVolumeName{volume.UniqueName(driver, "h-a"), volume.UniqueName(driver, "h-b")}
 		}
-		return nil
-	}
-	if applied {
-		s.after = die
-	} else {
-		s.before = die
-	}
-	failing := make(chan string, 1)
-	failing <- "a"
-	done := make(chan error, 1)
-	go func() { done <- NewHAController("first", s.client, failing).Run(ctx) }()
-	pass(time.Minute)
-	cancel()
-	<-done
-	s.before, s.after = nil, nil
-	signal, stop := s.with()
-	if s.uid(vasGVR, "", "va-a-n1") != "" {
-		signal("a")
-	}
-	pass(time.Minute)
-	stop()
+		s := newFixture(t, aNode(true, inUse), []string{"a", "b"}, aPod("p", "a", "b"))
+		rec := volume.FenceRecord{Node: node1, BootID: "boot-1", Targets: s.targets.byPV["a"], Reason: "because"}
+		value, err := rec.Encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		fakeapi.Edit(s.client, "", "va-b-n1", func(va *storagev1.VolumeAttachment) {
+			va.Annotations = map[string]string{volume.AnnotationFenced: value}
+		})
+		s.targets.withdraw("a")
+		s.targets.withdraw("b")
+		s.start(WithFencer(s.fencer))
+		synctest.Wait()
+		s.stop()
+		for _, name := range []string{"p", "va-a-n1", "va-b-n1"} {
+			s.exists(name, false)
+		}
+		if len(s.fencer.fenced) != 2 || !holds(s.node(), driver, []string{"a", "b"}, true) {
+			t.Errorf("fenced %q, node %+v", s.fencer.fenced, s.node())
+		}
+	})
 }
 
-func TestRecordSurvivesItsEncoding(t *testing.T) {
-	rec := volume.FenceRecord{Node: node1, Targets: targetsOf([]string{"a"}, "u").byPV["a"]}
-	value, err := rec.Encode()
-	if err != nil {
-		t.Fatal(err)
-	}
-	va := anAttachment("a", node1)
-	va.Annotations = map[string]string{volume.AnnotationFenced: value}
-	got, ok, err := volume.FenceRecordOf(va)
-	if !ok || err != nil || got.Targets[0].VolumeAttachmentUID != va.UID {
-		t.Errorf("read back %+v, %v, %v", got, ok, err)
-	}
+func TestOperationShowsARecordThatItCannotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		fakeapi.Edit(s.client, "", "va-a-n1", func(va *storagev1.VolumeAttachment) {
+			va.Annotations = map[string]string{volume.AnnotationFenced: "{"}
+		})
+		s.failover()
+		advance(25 * time.Minute)
+		s.stop()
+		s.wantWrites(0, "delete", "fence")
+		s.wantEvents(1, "FailoverRefused va-a-n1 ")
+	})
+}
+
+func TestOperationRecordWithoutAFencerIsShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		fakeapi.Edit(s.client, "", "va-a-n1", withRecord(t, s.targets.byPV["a"]...))
+		s.start()
+		advance(25 * time.Minute)
+		s.stop()
+		s.wrote()
+		s.wantEvents(1, "FailoverRefused p ")
+	})
+}
+
+// The attach/detach controller makes an attachment anew while the pod is there.
+func TestOperationLeavesTheReplacementAttachmentAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.gone = func(obj runtime.Object) {
+			if va, ok := obj.(*storagev1.VolumeAttachment); ok && va.UID == "uid-va-a-n1" {
+				again := anAttachment("a", node1)
+				again.UID = "uid-again"
+				s.client.Add(again)
+			}
+		}
+		s.failover()
+		advance(time.Hour)
+		s.stop()
+		s.exists("p", false)
+		if got := s.uid(vasGVR, "", "va-a-n1"); got != "uid-again" {
+			t.Errorf("the new attachment is %q", got)
+		}
+	})
 }

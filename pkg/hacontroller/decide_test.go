@@ -9,7 +9,7 @@ import (
 
 var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// ready is a view of a walk on a Ready node, held, with one running pod.
+// ready is the view of an operation on a held, Ready node with one running pod.
 func ready(change ...func(*view)) view {
 	v := view{
 		now: t0, nodeReady: true, held: true, canFence: true,
@@ -48,14 +48,14 @@ func TestDecide(t *testing.T) {
 		"failed without a fence":  {ready(unheld, failed, noFence), decision{step: stepRefuse, reason: ReasonNoFence}},
 		"failed":                  {ready(failed), decision{step: stepRecord}},
 		"failed without pods":     {ready(failed, noPods), decision{step: stepRecord}},
-		"ask":                     {ready(), decision{step: stepEvict}},
+		"evict":                   {ready(), decision{step: stepEvict}},
 		"drained":                 {ready(noPods), decision{step: stepDrained}},
 		"drained and half gone":   {ready(noPods, func(v *view) { v.missing = true }), decision{step: stepDrained}},
 		"stopping":                {ready(evictingFor(time.Second), terminating), decision{step: stepWait, wait: 59 * time.Second}},
-		"ask again, not yet":      {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
-		"ask again":               {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEvict}},
+		"evict again, not yet":    {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
+		"evict again":             {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEvict}},
 		"eviction under way":      {ready(evictingFor(time.Second), func(v *view) { v.pods[0].evicting = true }), decision{step: stepWait, wait: time.Minute - time.Second}},
-		"failed while asked":      {ready(evictingFor(time.Second), terminating, failed), decision{step: stepRecord}},
+		"failed while evicting":   {ready(evictingFor(time.Second), terminating, failed), decision{step: stepRecord}},
 		"overdue":                 {ready(evictingFor(time.Minute), terminating), decision{step: stepRecord}},
 		"overdue without a fence": {ready(evictingFor(time.Minute), terminating, noFence), decision{step: stepPause, reason: ReasonNotStopped}},
 		"budget at the deadline":  {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepPause, reason: ReasonDisruptionBudget}},
@@ -129,8 +129,7 @@ func drawView(t *rapid.T) view {
 	return v
 }
 
-// What must never be decided, whatever the world looks like.
-func TestDecideNever(t *testing.T) {
+func TestDecideInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := drawView(t)
 		d := decide(v)
@@ -146,7 +145,7 @@ func TestDecideNever(t *testing.T) {
 			}
 		case stepEvict:
 			if !v.nodeReady || !v.held || v.veto != "" {
-				violated("a pod is asked without a kubelet, a hold, or against a veto")
+				violated("a pod is evicted without a kubelet, a hold, or against a veto")
 			}
 		case stepRecord:
 			if v.recorded > 0 {
@@ -173,4 +172,62 @@ func TestDecideNever(t *testing.T) {
 			violated("negative wait")
 		}
 	})
+}
+
+// Every view of up to two attachments and one pod: what is irreversible waits
+// for every fence, attachments wait for the pods, and until the record a veto
+// or an unknown attachment keeps everything where it is.
+func TestDecideIsSafeForEveryView(t *testing.T) {
+	views := 0
+	forEachView(func(v view) {
+		views++
+		d := decide(v)
+		fenced := v.recorded > 0 && v.fenced >= v.attachments
+		switch d.step {
+		case stepPods:
+			if !fenced {
+				t.Errorf("a pod is deleted before every fence: %+v", v)
+			}
+		case stepAttachments:
+			if !fenced || len(v.pods) > 0 {
+				t.Errorf("an attachment is deleted under a pod or before every fence: %+v", v)
+			}
+		case stepHold, stepEvict, stepRecord, stepFence:
+			if v.recorded == 0 && (v.veto != "" || v.missing) {
+				t.Errorf("%s against a veto: %+v", d.step, v)
+			}
+		}
+	})
+	if views < 6_000 {
+		t.Errorf("only %d views", views)
+	}
+}
+
+func forEachView(f func(view)) {
+	pods := [][]podView{nil, {{uid: "p"}}, {{uid: "p", terminating: true}}, {{uid: "p", terminating: true, forced: true}}}
+	for bits := range 1 << 6 {
+		is := func(n int) bool { return bits>>n&1 == 1 }
+		for attachments := range 3 {
+			for recorded := range attachments + 1 {
+				for fenced := range recorded + 1 {
+					for deleting := range attachments + 1 {
+						for _, p := range pods {
+							v := view{
+								now: t0, evictDeadline: time.Minute, pods: p,
+								nodeReady: is(0), held: is(1), canFence: is(2), missing: is(3),
+								attachments: attachments, recorded: recorded, fenced: fenced, deleting: deleting,
+							}
+							if is(4) {
+								v.veto = ReasonDaemonSet
+							}
+							if is(5) {
+								v.evictingSince = t0.Add(-time.Hour)
+							}
+							f(v)
+						}
+					}
+				}
+			}
+		}
+	}
 }

@@ -12,6 +12,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 func TestEvictGrace(t *testing.T) {
@@ -35,7 +37,7 @@ func TestEvictGrace(t *testing.T) {
 	}
 }
 
-func TestEvictedNamesEveryAnswer(t *testing.T) {
+func TestClassifyEviction(t *testing.T) {
 	gr := podsGVR.GroupResource()
 	for name, tc := range map[string]struct {
 		err   error
@@ -45,7 +47,7 @@ func TestEvictedNamesEveryAnswer(t *testing.T) {
 		"accepted":       {nil, "", false},
 		"gone":           {apierrors.NewNotFound(gr, "p"), "", true},
 		"replaced":       {apierrors.NewConflict(gr, "p", errors.New("UID")), "", true},
-		"budget":         {budgetSays(), ReasonDisruptionBudget, false},
+		"budget":         {budgetError(), ReasonDisruptionBudget, false},
 		"overloaded":     {apierrors.NewTooManyRequests("slow down", 1), ReasonThrottled, false},
 		"several":        {apierrors.NewInternalError(errors.New("this pod has more than one PodDisruptionBudget")), ReasonSeveralBudgets, false},
 		"internal":       {apierrors.NewInternalError(errors.New("etcd")), ReasonEvictionFailed, false},
@@ -59,188 +61,144 @@ func TestEvictedNamesEveryAnswer(t *testing.T) {
 	}
 }
 
-func TestEveryReasonHasASentence(t *testing.T) {
-	for reason, sentence := range sentences {
-		if reason.Sentence() != sentence || sentence == "" {
-			t.Errorf("%s has no sentence", reason)
-		}
-	}
-	if got := Reason("X").Sentence(); got != "X" {
-		t.Errorf("an unknown reason says %q", got)
-	}
-}
-
-func TestAskTriesAgainAndGoesThroughOnceTheBudgetAllows(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(true), []string{"a"}, aPod("p", "a"), aPod("q", "a"))
-		s.budgets["p"] = budgetSays()
-		signal, stop := s.with(WithFencer(s.fencer))
-		signal("a")
-		if s.logged("evict q") != 1 || s.logged("evict p") != 0 {
-			t.Errorf("wrote %q", s.log())
-		}
-		s.stop(podsGVR, "ns", "q")
+func TestEvictionIsRetriedUntilTheBudgetAllowsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"), aPod("q", "a"))
+		s.budgets["p"] = budgetError()
+		s.failover()
+		s.wantWrites(1, "evict q")
+		s.wantWrites(0, "evict p")
+		s.remove(podsGVR, "ns", "q")
 		s.allow("p")
-		pass(2 * time.Second)
-		if s.logged("evict p") != 1 {
-			t.Errorf("wrote %q, want the refused one asked again", s.log())
-		}
-		s.stop(podsGVR, "ns", "p")
+		advance(2 * time.Second)
+		s.wantWrites(1, "evict p")
+		s.remove(podsGVR, "ns", "p")
 		synctest.Wait()
-		stop()
-		if s.logged("delete")+s.logged("fence") != 0 {
-			t.Errorf("wrote %q", s.log())
-		}
+		s.stop()
+		s.wantWrites(0, "delete", "fence")
 	})
 }
 
-func TestAskNeverHitsTheReplacement(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(true), []string{"a"}, aPod("p", "a"))
-		raced := false
-		s.client.PrependReactor("create", "pods/eviction", raceOnce(&raced, func() {
+func TestEvictionNeverHitsTheReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+		s.client.PrependReactor("create", "pods/eviction", raceOnce(func() {
 			again := aPod("p", "a")
 			again.UID, again.Spec.NodeName = "again", "n2"
-			s.stop(podsGVR, "ns", "p")
-			s.add(again)
+			s.remove(podsGVR, "ns", "p")
+			s.client.Add(again)
 		}))
-		signal, stop := s.with(WithFencer(s.fencer))
-		signal("a")
-		pass(time.Hour)
-		stop()
+		s.failover()
+		advance(time.Hour)
+		s.stop()
 		s.wrote("patch nodes n1")
 		s.exists("p", true)
 	})
 }
 
-// What was off the node and fails there again, by a pod that tolerates the hold,
-// is a new walk on the same attachment.
-func TestAskAgainAfterItDrained(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(true), []string{"a"}, aPod("p", "a"))
-		signal, stop := s.with(WithFencer(s.fencer))
-		signal("a")
-		s.stop(podsGVR, "ns", "p")
-		pass(time.Minute)
+// A new pod that tolerates the hold and fails starts a new operation on the same attachment.
+func TestNewPodOnTheSameAttachmentIsEvicted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+		s.failover()
+		s.remove(podsGVR, "ns", "p")
+		advance(time.Minute)
 		again := aPod("again", "a")
 		again.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}
-		s.add(again)
-		pass(time.Hour)
-		if s.logged("evict again") != 0 {
-			t.Error("moved a pod that nobody spoke of")
-		}
-		s.targets.mu.Lock()
-		s.targets.byPV = targetsOf([]string{"a"}, "uid-again").byPV
-		s.targets.mu.Unlock()
-		signal("a")
-		signal("a") // said twice is said once
-		pass(10 * time.Second)
-		stop()
-		if s.logged("evict again") != 1 || s.logged("delete") != 0 {
-			t.Errorf("wrote %q", s.log())
-		}
+		s.client.Add(again)
+		advance(time.Hour)
+		s.wantWrites(0, "evict again")
+		s.targets.set(targetsOf([]string{"a"}, "uid-again").byPV)
+		s.signal("a")
+		s.signal("a") // a duplicate changes nothing
+		advance(10 * time.Second)
+		s.stop()
+		s.wantWrites(1, "evict again")
+		s.wantWrites(0, "delete")
 	})
 }
 
-// The judge says nothing of pods that are stopping as they should, and speaks up
-// again when one does not stop. The deadline is one and the same.
-func TestAskDeadlineOutlivesAWithdrawal(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(true), []string{"a"}, aPod("p", "a"))
+// The Targeter withdraws pods while they stop normally, and names them again if they hang. The
+// deadline does not restart.
+func TestEvictionDeadlineOutlivesAWithdrawal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
 		closure := s.targets.byPV
-		signal, stop := s.with(WithFencer(s.fencer))
-		signal("a")
+		s.failover()
 		s.targets.withdraw("a")
-		pass(35 * time.Second)
-		s.targets.mu.Lock()
-		s.targets.byPV = closure
-		s.targets.mu.Unlock()
-		signal("a")
-		pass(20 * time.Second)
-		if s.logged("fence") != 0 || s.logged("evict") != 1 {
-			t.Errorf("wrote %q before the deadline", s.log())
-		}
-		pass(6 * time.Second)
-		stop()
+		advance(35 * time.Second)
+		s.targets.set(closure)
+		s.signal("a")
+		advance(20 * time.Second)
+		s.wantWrites(0, "fence")
+		s.wantWrites(1, "evict")
+		advance(6 * time.Second)
+		s.stop()
 		s.exists("p", false)
 		s.exists("va-a-n1", false)
-		if s.told("FailoverDone n1") != 1 {
-			t.Errorf("events %q", s.events)
-		}
+		s.wantEvents(1, "FailoverDone n1")
 	})
 }
 
-func TestAskWithdrawnIsReportedWhenTheAttachmentGoes(t *testing.T) {
+func TestEvictionWithdrawnIsReportedWhenTheAttachmentGoes(t *testing.T) {
 	for name, tc := range map[string]struct {
-		after time.Duration
-		told  int
+		after      time.Duration
+		eventCount int
 	}{
 		"soon":       {20 * time.Second, 1},
-		"much later": {24 * time.Hour, 0}, // it has nothing to do with the walk
+		"much later": {24 * time.Hour, 0}, // unrelated to the operation
 	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				s := newScene(t, aNode(true), []string{"a"}, aPod("p", "a"))
-				signal, stop := s.with(WithFencer(s.fencer))
-				signal("a")
-				s.targets.withdraw("a")
-				pass(tc.after)
-				s.stop(podsGVR, "ns", "p")
-				s.stop(vasGVR, "", "va-a-n1")
-				synctest.Wait()
-				stop()
-				if got := s.told("FailoverDone n1"); got != tc.told {
-					t.Errorf("told %d times, want %d; %q", got, tc.told, s.events)
-				}
-				if s.logged("fence")+s.logged("delete") != 0 {
-					t.Errorf("wrote %q", s.log())
-				}
-			})
+		runCase(t, name, func(t *testing.T) {
+			s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+			s.failover()
+			s.targets.withdraw("a")
+			advance(tc.after)
+			s.remove(podsGVR, "ns", "p")
+			s.remove(vasGVR, "", "va-a-n1")
+			synctest.Wait()
+			s.stop()
+			s.wantEvents(tc.eventCount, "FailoverDone n1")
+			s.wantWrites(0, "fence", "delete")
 		})
 	}
 }
 
-// TestChangesAreCollectedWhileEvictionsAreUnanswered: each look costs the API
-// server a list, and there are many changes while many pods move.
+// Each reconcile lists pods, and there are many changes while many pods move.
 func TestChangesAreCollectedWhileEvictionsAreUnanswered(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(true), []string{"a"}, aPod("p", "a"))
-		var looks atomic.Int32
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+		var lists atomic.Int32
 		s.client.PrependReactor("list", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
 			if !a.(clienttesting.ListAction).GetListRestrictions().Fields.Empty() {
-				looks.Add(1)
+				lists.Add(1)
 			}
 			return false, nil, nil
 		})
-		signal, stop := s.with(WithFencer(s.fencer))
-		defer stop()
-		signal("a")
-		pass(debounce)
+		s.failover()
+		advance(debounce)
 		changes := func() int32 {
-			before := looks.Load()
+			before := lists.Load()
 			for i := range 5 {
-				update(s.world, podsGVR, "ns", "p", func(p *v1.Pod) { p.Labels = map[string]string{"n": strconv.Itoa(i)} })
+				fakeapi.Edit(s.client, "ns", "p", func(p *v1.Pod) { p.Labels = map[string]string{"n": strconv.Itoa(i)} })
 				synctest.Wait()
 			}
-			return looks.Load() - before
+			return lists.Load() - before
 		}
 		if n := changes(); n != 5 {
-			t.Errorf("%d looks at 5 changes", n)
+			t.Errorf("%d reconciles for 5 changes", n)
 		}
 		s.hac.evicting.Add(1)
 		if n := changes(); n != 0 {
-			t.Errorf("%d looks at once while an eviction is not answered", n)
+			t.Errorf("%d immediate reconciles while an eviction is not answered", n)
 		}
-		before := looks.Load()
-		pass(debounce)
-		if n := looks.Load() - before; n != 1 {
-			t.Errorf("%d looks at what was collected", n)
+		before := lists.Load()
+		advance(debounce)
+		if n := lists.Load() - before; n != 1 {
+			t.Errorf("%d reconciles after the debounce", n)
 		}
 		s.hac.evicting.Add(-1)
-		update(s.world, nodesGVR, "", "n1", func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionUnknown })
+		s.editNode(func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionUnknown })
 		synctest.Wait()
-		if s.logged("fence va-a-n1") != 1 {
-			t.Errorf("the node's readiness is not looked at: %q", s.log())
-		}
+		s.wantWrites(1, "fence va-a-n1")
 	})
 }

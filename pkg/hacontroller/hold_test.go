@@ -1,24 +1,24 @@
 package hacontroller
 
 import (
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// apply does to node what the API server does with a patch of ours.
+// apply returns node with the patch applied.
 func apply(t *testing.T, node *v1.Node, p *nodePatch) *v1.Node {
 	t.Helper()
 	out, err := tryApply(t, node, p)
@@ -29,32 +29,24 @@ func apply(t *testing.T, node *v1.Node, p *nodePatch) *v1.Node {
 }
 
 func tryApply(t *testing.T, node *v1.Node, p *nodePatch) (*v1.Node, error) {
-	t.Helper()
-	encoded, err := json.Marshal(slices.Concat(p.tests, p.changes))
-	if err != nil {
+	api := fakeapi.New()
+	if err := api.Tracker().Add(node); err != nil { // unlike api.Add, this keeps the resource version
 		t.Fatal(err)
 	}
-	patch, err := jsonpatch.DecodePatch(encoded)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, err := json.Marshal(node)
-	if err != nil {
-		t.Fatal(err)
-	}
-	after, err := patch.Apply(before)
-	if err != nil {
-		return nil, err
-	}
-	out := &v1.Node{}
-	if err := json.Unmarshal(after, out); err != nil {
-		t.Fatal(err)
-	}
-	return out, nil
+	return (&HAController{client: api}).patchNode(t.Context(), p)
 }
 
-// TestHoldIsBoundToWhatItReplaces: everybody else's changes survive, and only
-// those of the same parts are in the way.
+// withHold returns node with the volumes added to its hold.
+func withHold(t *testing.T, node *v1.Node, now metav1.Time, volumes ...volume.HeldVolume) *v1.Node {
+	t.Helper()
+	p, err := addHold(node, driver, volumes, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return apply(t, node, p)
+}
+
+// Concurrent changes survive, and conflict only if they touch the same fields.
 func TestHoldIsBoundToWhatItReplaces(t *testing.T) {
 	key := volume.HoldKey(driver)
 	bare := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", ResourceVersion: "7"}}
@@ -97,14 +89,9 @@ func TestHoldIsBoundToWhatItReplaces(t *testing.T) {
 	}
 }
 
-// TestReleaseIsBoundToTheVersion: it is decided by the status, which anybody may
-// have changed.
+// A release depends on the Node's status, which may have changed.
 func TestReleaseIsBoundToTheVersion(t *testing.T) {
-	patch, err := addHold(aNode(true, versioned), driver, []volume.HeldVolume{{PV: "a"}}, metav1.Unix(100, 0))
-	if err != nil {
-		t.Fatal(err)
-	}
-	heldNode := apply(t, aNode(true, versioned), patch)
+	heldNode := withHold(t, aNode(true, versioned), metav1.Unix(100, 0), volume.HeldVolume{PV: "a"})
 	release, err := holdPatch(heldNode, driver, volume.HoldRecord{}, false)
 	if err != nil {
 		t.Fatal(err)
@@ -124,35 +111,27 @@ func versioned(n *v1.Node) { n.ResourceVersion = "7" }
 func TestAddHold(t *testing.T) {
 	now := metav1.Unix(100, 0)
 	node := aNode(true, versioned)
-	hold := func(n *v1.Node, vols ...volume.HeldVolume) *v1.Node {
-		t.Helper()
-		patch, err := addHold(n, driver, vols, now)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return apply(t, n, patch)
-	}
 	if holds(node, driver, []string{"a"}, false) {
 		t.Error("a fresh node is held")
 	}
-	one := hold(node, volume.HeldVolume{PV: "a", Handle: "h-a"})
+	one := withHold(t, node, now, volume.HeldVolume{PV: "a", Handle: "h-a"})
 	if !holds(one, driver, []string{"a"}, false) || holds(one, driver, []string{"a"}, true) || holds(one, driver, []string{"a", "b"}, false) {
 		t.Errorf("held wrongly: %+v", one)
 	}
 	if one.Spec.Taints[0] != node.Spec.Taints[0] || len(one.Spec.Taints) != 2 {
 		t.Errorf("taints %v", one.Spec.Taints)
 	}
-	two := hold(one, volume.HeldVolume{PV: "b", Handle: "h-b", Fenced: true})
+	two := withHold(t, one, now, volume.HeldVolume{PV: "b", Handle: "h-b", Fenced: true})
 	if !holds(two, driver, []string{"a", "b"}, false) || !holds(two, driver, []string{"b"}, true) || len(two.Spec.Taints) != 2 {
 		t.Errorf("held wrongly: %+v", two)
 	}
-	again := hold(two, volume.HeldVolume{PV: "b", Handle: "h-b"})
+	again := withHold(t, two, now, volume.HeldVolume{PV: "b", Handle: "h-b"})
 	if !holds(again, driver, []string{"b"}, true) {
 		t.Error("a fenced volume lost its fence by being held again")
 	}
 	booted := two.DeepCopy()
 	booted.Status.NodeInfo.BootID = "boot-2"
-	booted = hold(booted, volume.HeldVolume{PV: "c", Handle: "h-c", Fenced: true})
+	booted = withHold(t, booted, now, volume.HeldVolume{PV: "c", Handle: "h-c", Fenced: true})
 	if holds(booted, driver, []string{"b"}, true) || !holds(booted, driver, []string{"c"}, true) {
 		t.Error("what was fenced before the boot is still unclean")
 	}
@@ -168,14 +147,10 @@ func TestAddHoldRefusesWhatItCannotRead(t *testing.T) {
 	}
 }
 
-func TestAddHoldDropsAStaleWord(t *testing.T) {
+func TestAddHoldRemovesAStaleUnfenceAnnotation(t *testing.T) {
 	node := aNode(true, versioned, func(n *v1.Node) { n.Annotations = map[string]string{volume.AnnotationUnfence: "last year"} })
-	patch, err := addHold(node, driver, []volume.HeldVolume{{PV: "a", Fenced: true}}, metav1.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := apply(t, node, patch); got.Annotations[volume.AnnotationUnfence] != "" {
-		t.Error("a word from before the hold would release it")
+	if got := withHold(t, node, metav1.Now(), volume.HeldVolume{PV: "a", Fenced: true}); got.Annotations[volume.AnnotationUnfence] != "" {
+		t.Error("an annotation from before the hold would release it")
 	}
 }
 
@@ -190,11 +165,7 @@ func TestAVolumeThatIsFencedAgainNeedsANewReport(t *testing.T) {
 	node := aNode(true, versioned, func(n *v1.Node) { n.Annotations = map[string]string{volume.HoldKey(driver): value} })
 	hac := &HAController{nodeClean: func(_ volume.Handle, _ string, since time.Time) bool { return since.Equal(first.Time) }}
 	for _, now := range []metav1.Time{again, metav1.NewTime(again.Add(time.Hour))} { // the second changes nothing
-		patch, err := addHold(node, driver, []volume.HeldVolume{{PV: "a", Handle: "h-a", Fenced: true}}, now)
-		if err != nil {
-			t.Fatal(err)
-		}
-		node = apply(t, node, patch)
+		node = withHold(t, node, now, volume.HeldVolume{PV: "a", Handle: "h-a", Fenced: true})
 		rec, err := holdRecordOf(node, driver)
 		if err != nil {
 			t.Fatal(err)
@@ -205,47 +176,47 @@ func TestAVolumeThatIsFencedAgainNeedsANewReport(t *testing.T) {
 	}
 }
 
-func TestReleaseHold(t *testing.T) {
+func TestRemainingHold(t *testing.T) {
 	fenced := volume.HeldVolume{PV: "a", Handle: "h-a", Fenced: true}
 	evicted := volume.HeldVolume{PV: "a", Handle: "h-a"}
 	booted := func(n *v1.Node) { n.Status.NodeInfo.BootID = "boot-2" }
-	unfence := func(n *v1.Node) { n.Annotations = map[string]string{volume.AnnotationUnfence: "I looked"} }
+	unfence := func(n *v1.Node) { n.Annotations = map[string]string{volume.AnnotationUnfence: "checked"} }
 	left := func(v ...volume.HeldVolume) []volume.HeldVolume { return v }
 	for name, tc := range map[string]struct {
-		ready  bool
-		node   []func(*v1.Node)
-		vol    volume.HeldVolume
-		sick   bool
-		moving bool
-		left   bool // as the node monitor has reported
-		want   []volume.HeldVolume
+		ready     bool
+		node      []func(*v1.Node)
+		vol       volume.HeldVolume
+		unhealthy bool
+		moving    bool
+		left      bool // as the node monitor has reported
+		want      []volume.HeldVolume
 	}{
-		"fenced and in use":             {ready: true, node: []func(*v1.Node){use}, vol: fenced, want: left(fenced)},
-		"fenced, not in use":            {ready: true, vol: fenced, want: left(fenced)},
-		"fenced, on its way":            {ready: true, vol: fenced, moving: true, want: left(fenced)},
-		"fenced, booted, not ready":     {node: []func(*v1.Node){use, booted}, vol: fenced, want: left(evicted)},
-		"fenced, booted, ready":         {ready: true, node: []func(*v1.Node){booted}, vol: fenced},
-		"fenced, booted, sick":          {ready: true, node: []func(*v1.Node){booted}, vol: fenced, sick: true, want: left(evicted)},
-		"fenced, booted, on its way":    {ready: true, node: []func(*v1.Node){booted}, vol: fenced, moving: true, want: left(fenced)},
-		"fenced, annotated":             {ready: true, node: []func(*v1.Node){use, unfence}, vol: fenced},
-		"fenced, annotated, sick":       {ready: true, node: []func(*v1.Node){use, unfence}, vol: fenced, sick: true},
-		"fenced, annotated, on its way": {ready: true, node: []func(*v1.Node){unfence}, vol: fenced, moving: true, want: left(fenced)},
-		"fenced, left the node":         {ready: true, vol: fenced, left: true},
-		"fenced, left the node, sick":   {ready: true, vol: fenced, left: true, sick: true, want: left(evicted)},
-		"fenced, left it, on its way":   {ready: true, vol: fenced, left: true, moving: true, want: left(fenced)},
-		"evicted and in use":            {ready: true, node: []func(*v1.Node){use}, vol: evicted},
-		"evicted and sick":              {ready: true, vol: evicted, sick: true, want: left(evicted)},
-		"evicted, sick, annotated":      {ready: true, node: []func(*v1.Node){unfence}, vol: evicted, sick: true},
-		"evicted, annotated, not ready": {node: []func(*v1.Node){unfence}, vol: evicted},
-		"evicted and recovered":         {ready: true, vol: evicted},
-		"evicted, not ready":            {vol: evicted, want: left(evicted)},
-		"evicted, on its way":           {ready: true, vol: evicted, moving: true, want: left(evicted)},
-		"the volume is gone":            {ready: true, vol: volume.HeldVolume{PV: "a", Fenced: true}},
+		"fenced and in use":                {ready: true, node: []func(*v1.Node){use}, vol: fenced, want: left(fenced)},
+		"fenced, not in use":               {ready: true, vol: fenced, want: left(fenced)},
+		"fenced, moving":                   {ready: true, vol: fenced, moving: true, want: left(fenced)},
+		"fenced, booted, not ready":        {node: []func(*v1.Node){use, booted}, vol: fenced, want: left(evicted)},
+		"fenced, booted, ready":            {ready: true, node: []func(*v1.Node){booted}, vol: fenced},
+		"fenced, booted, unhealthy":        {ready: true, node: []func(*v1.Node){booted}, vol: fenced, unhealthy: true, want: left(evicted)},
+		"fenced, booted, moving":           {ready: true, node: []func(*v1.Node){booted}, vol: fenced, moving: true, want: left(fenced)},
+		"fenced, annotated":                {ready: true, node: []func(*v1.Node){use, unfence}, vol: fenced},
+		"fenced, annotated, unhealthy":     {ready: true, node: []func(*v1.Node){use, unfence}, vol: fenced, unhealthy: true},
+		"fenced, annotated, moving":        {ready: true, node: []func(*v1.Node){unfence}, vol: fenced, moving: true, want: left(fenced)},
+		"fenced, left the node":            {ready: true, vol: fenced, left: true},
+		"fenced, left the node, unhealthy": {ready: true, vol: fenced, left: true, unhealthy: true, want: left(evicted)},
+		"fenced, left it, moving":          {ready: true, vol: fenced, left: true, moving: true, want: left(fenced)},
+		"evicted and in use":               {ready: true, node: []func(*v1.Node){use}, vol: evicted},
+		"evicted and unhealthy":            {ready: true, vol: evicted, unhealthy: true, want: left(evicted)},
+		"evicted, unhealthy, annotated":    {ready: true, node: []func(*v1.Node){unfence}, vol: evicted, unhealthy: true},
+		"evicted, annotated, not ready":    {node: []func(*v1.Node){unfence}, vol: evicted},
+		"evicted and recovered":            {ready: true, vol: evicted},
+		"evicted, not ready":               {vol: evicted, want: left(evicted)},
+		"evicted, moving":                  {ready: true, vol: evicted, moving: true, want: left(evicted)},
+		"the volume is gone":               {ready: true, vol: volume.HeldVolume{PV: "a", Fenced: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rec := volume.HoldRecord{BootID: "boot-1", Volumes: []volume.HeldVolume{tc.vol}}
 			hac := &HAController{
-				recovered: func(volume.Handle, string) bool { return !tc.sick },
+				recovered: func(volume.Handle, string) bool { return !tc.unhealthy },
 				nodeClean: func(volume.Handle, string, time.Time) bool { return tc.left },
 			}
 			got := hac.remainingHold(aNode(tc.ready, tc.node...), rec, func(string) bool { return tc.moving })
@@ -303,22 +274,20 @@ func holds(node *v1.Node, driver string, pvs []string, fenced bool) bool {
 }
 
 func TestNodeIsHeldAgainThoughItsPodsCannotBeRead(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(false), []string{"a"}, aPod("p", "a"))
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
 		s.fencer.failures = 1000
 		var away atomic.Bool
 		s.client.PrependReactor("*", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return away.Load(), nil, errors.New("timeout")
 		})
-		signal, stop := s.with(WithFencer(s.fencer))
-		defer stop()
-		signal("a")
-		pass(5 * time.Second)
+		s.failover()
+		advance(5 * time.Second)
 		away.Store(true)
-		s.stop(nodesGVR, "", node1)
-		pass(time.Second)
-		s.add(aNode(true, func(n *v1.Node) { n.UID = "made-again" }))
-		pass(time.Minute)
+		s.remove(nodesGVR, "", node1)
+		advance(time.Second)
+		s.client.Add(aNode(true, func(n *v1.Node) { n.UID = "made-again" }))
+		advance(time.Minute)
 		if !held(s.node(), driver) {
 			t.Error("the new Node is not held")
 		}
@@ -327,8 +296,8 @@ func TestNodeIsHeldAgainThoughItsPodsCannotBeRead(t *testing.T) {
 
 // Volume a waits for its record when the hold for b shows that the node is back.
 func TestHoldShowsThatTheNodeIsBack(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		s := newScene(t, aNode(false), []string{"a", "b"}, aPod("p", "a"), aPod("q", "b"))
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a", "b"}, aPod("p", "a"), aPod("q", "b"))
 		targets := targetsOf([]string{"a"}, "uid-p")
 		targets.byPV["b"] = targetsOf([]string{"b"}, "uid-q").byPV["b"]
 		var holds atomic.Int32
@@ -337,17 +306,56 @@ func TestHoldShowsThatTheNodeIsBack(t *testing.T) {
 		})
 		s.client.PrependReactor("patch", "nodes", func(clienttesting.Action) (bool, runtime.Object, error) {
 			if holds.Add(1) == 2 {
-				update(s.world, nodesGVR, "", node1, func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionTrue })
+				s.editNode(setReady)
 			}
 			return false, nil, nil
 		})
-		signal, stop := s.with(WithFencer(s.fencer), WithTargets(targets))
-		defer stop()
-		signal("a")
-		signal("b")
-		pass(500 * time.Millisecond)
-		if holds.Load() != 2 || s.logged("fence")+s.logged("evict") > 0 {
+		s.failover(WithTargets(targets))
+		s.signal("b")
+		advance(500 * time.Millisecond)
+		if holds.Load() != 2 || s.writeCount("fence")+s.writeCount("evict") > 0 {
 			t.Errorf("want two holds, and no fence or eviction on the node that is back: %v", s.log())
 		}
 	})
+}
+
+// Another controller keeps removing the taint.
+func TestHoldThatDoesNotStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+		patches := 0
+		s.after = func(line string) error {
+			if line == "patch nodes n1" && patches < 60 { // or a hot loop would never end
+				patches++
+				s.editNode(func(n *v1.Node) { n.Spec.Taints = nil })
+			}
+			return nil
+		}
+		s.failover()
+		advance(10 * time.Minute)
+		s.stop()
+		if patches < 5 || patches > 30 {
+			t.Errorf("%d patches in ten minutes", patches)
+		}
+		s.wantEvents(1, "FailoverRefused n1 ")
+	})
+}
+
+func at(minute int) metav1.Time { return metav1.Unix(int64(60*minute), 0) }
+
+// A new leader uses these times to decide how long each volume stays suspect.
+func TestEachHeldVolumeHasItsTime(t *testing.T) {
+	node := aNode(false, versioned)
+	for i, pv := range []string{"a", "b"} {
+		node = withHold(t, node, at(i), volume.HeldVolume{PV: pv})
+	}
+	rec, err := holdRecordOf(node, driver)
+	if err != nil || len(rec.Volumes) != 2 {
+		t.Fatal(rec, err)
+	}
+	for i, v := range rec.Volumes {
+		if since, want := rec.HeldSince(v), at(i); !since.Equal(&want) {
+			t.Errorf("%s is held since %v, want %v", v.PV, since, want)
+		}
+	}
 }

@@ -16,65 +16,40 @@ import (
 	"k8s.io/client-go/informers"
 )
 
-// elector leads while it is true.
-type elector struct{ atomic.Bool }
-
-func (e *elector) IsLeader() bool { return e.Load() }
-
-// inBubble runs a test on fake time.
-func inBubble(t *testing.T, f func(t *testing.T)) {
-	t.Helper()
-	synctest.Test(t, f)
-}
-
-func (w *world) exists(what string, want bool) {
-	w.t.Helper()
-	gvr, ns := podsGVR, "ns"
-	if strings.HasPrefix(what, "va-") {
-		gvr, ns = vasGVR, ""
-	}
-	_, err := w.tracker.Get(gvr, ns, what)
-	if got := !apierrors.IsNotFound(err); got != want {
-		w.t.Errorf("%s exists: %v, want %v; writes:\n%s", what, got, want, strings.Join(w.log(), "\n"))
-	}
-}
-
-func TestVouchedDeletesPodThenAttachment(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
-		signal, stop := w.run()
-		signal("a")
-		stop()
+func TestStandaloneDeletesPodThenAttachment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
+		w.start()
+		w.signal("a")
+		w.stop()
 		want := "delete pods p uid-p\ndelete volumeattachments va-a-n1 uid-va-a-n1"
 		if got := strings.Join(w.log(), "\n"); got != want {
 			t.Errorf("writes:\n%s\nwant:\n%s", got, want)
 		}
-		if w.told("ForceDeleted p ") != 1 || w.told("ForceDetached va-a-n1 ") != 1 {
-			t.Errorf("events: %q", w.events)
-		}
+		w.wantEvents(1, "ForceDeleted p ", "ForceDetached va-a-n1 ")
 	})
 }
 
-func TestVouchedSecondFailoverOfTheSameVolume(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
-		signal, stop := w.run()
-		signal("a")
+func TestStandaloneSecondFailoverOfTheSameVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
+		w.start()
+		w.signal("a")
 		w.exists("p", false)
 		second := aPod("p", "a")
 		second.UID, second.Spec.NodeName = "uid-2", "n2"
-		w.add(second, anAttachment("a", "n2"))
+		w.client.Add(second, anAttachment("a", "n2"))
 		synctest.Wait()
-		signal("a")
-		stop()
+		w.signal("a")
+		w.stop()
 		w.exists("p", false)
 		w.exists("va-a-n2", false)
 	})
 }
 
-func TestVouchedRetriesUntilTheAttachmentIsDeleted(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
+func TestStandaloneRetriesUntilTheAttachmentIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
 		failures := 3
 		w.before = func(line string) error {
 			if strings.HasPrefix(line, "delete volumeattachments") && failures > 0 {
@@ -83,21 +58,20 @@ func TestVouchedRetriesUntilTheAttachmentIsDeleted(t *testing.T) {
 			}
 			return nil
 		}
-		signal, stop := w.run()
-		signal("a")
+		w.start()
+		w.signal("a")
 		w.exists("va-a-n1", true)
-		pass(time.Minute)
-		stop()
+		advance(time.Minute)
+		w.stop()
 		w.exists("va-a-n1", false)
-		if w.logged("delete pods") != 1 || w.told("ForceDeleted") != 1 || w.told("ForceDetached") != 1 {
-			t.Errorf("writes %q, events %q", w.log(), w.events)
-		}
+		w.wantWrites(1, "delete pods")
+		w.wantEvents(1, "ForceDeleted", "ForceDetached")
 	})
 }
 
-func TestVouchedKeepsTheAttachmentWhileThePodCannotBeDeleted(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
+func TestStandaloneKeepsTheAttachmentWhileThePodCannotBeDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
 		var refuse atomic.Bool
 		refuse.Store(true)
 		w.before = func(line string) error {
@@ -106,83 +80,82 @@ func TestVouchedKeepsTheAttachmentWhileThePodCannotBeDeleted(t *testing.T) {
 			}
 			return nil
 		}
-		signal, stop := w.run()
-		signal("a")
-		pass(5 * time.Minute)
+		w.start()
+		w.signal("a")
+		advance(5 * time.Minute)
 		w.exists("va-a-n1", true)
-		if w.told("ForceDeleted") != 0 {
-			t.Error("an event tells of a deletion that did not happen")
-		}
+		w.wantEvents(0, "ForceDeleted")
 		refuse.Store(false)
-		pass(time.Minute)
-		stop()
+		advance(time.Minute)
+		w.stop()
 		w.exists("p", false)
 		w.exists("va-a-n1", false)
 	})
 }
 
-func TestVouchedFollowerNeverHitsTheReplacement(t *testing.T) {
-	for name, replace := range map[string]func(w *world){
-		"on another node": func(w *world) {
+func TestStandaloneFollowerNeverHitsTheReplacement(t *testing.T) {
+	for name, replace := range map[string]func(w *cluster){
+		"on another node": func(w *cluster) {
 			second := aPod("p", "a")
 			second.UID, second.Spec.NodeName = "uid-2", "n2"
-			w.stop(podsGVR, "ns", "p")
-			w.add(second, anAttachment("a", "n2")) // before the old one is gone
-			w.stop(vasGVR, "", "va-a-n1")
+			w.remove(podsGVR, "ns", "p")
+			w.client.Add(second, anAttachment("a", "n2")) // before the old one is gone
+			w.remove(vasGVR, "", "va-a-n1")
 		},
-		"on the same node under the same names": func(w *world) {
+		"on the same node under the same names": func(w *cluster) {
 			second, va := aPod("p", "a"), anAttachment("a", node1)
 			second.UID, va.UID = "uid-2", "uid-va-2"
-			w.stop(podsGVR, "ns", "p")
-			w.stop(vasGVR, "", "va-a-n1")
-			w.add(second, va)
+			w.remove(podsGVR, "ns", "p")
+			w.remove(vasGVR, "", "va-a-n1")
+			w.client.Add(second, va)
 		},
-		"of the pod alone": func(w *world) {
+		"of the pod alone": func(w *cluster) {
 			second := aPod("p", "a")
 			second.UID = "uid-2"
-			w.stop(podsGVR, "ns", "p")
-			w.add(second)
+			w.remove(podsGVR, "ns", "p")
+			w.client.Add(second)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
-				var el elector
-				signal, stop := w.run(WithLeaderElector(&el))
-				signal("a")
-				pass(time.Minute)
-				replace(w)
-				synctest.Wait()
-				el.Store(true)
-				pass(5 * time.Minute)
-				stop()
-				if len(w.log()) != 0 {
-					t.Errorf("wrote %q", w.log())
-				}
-				w.exists("p", true)
-			})
+		runCase(t, name, func(t *testing.T) {
+			w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
+			var el elector
+			w.start(WithLeaderElector(&el))
+			w.signal("a")
+			advance(time.Minute)
+			replace(w)
+			synctest.Wait()
+			el.Store(true)
+			advance(5 * time.Minute)
+			w.stop()
+			w.wrote()
+			w.exists("p", true)
 		})
 	}
 }
 
-func TestVouchedFollowerActsOnceItLeads(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
+func TestStandaloneFollowerActsOnceItLeads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
 		var el elector
-		signal, stop := w.run(WithLeaderElector(&el))
-		signal("a")
-		pass(time.Minute)
+		w.start(WithLeaderElector(&el))
+		w.signal("a")
+		advance(time.Minute)
 		w.exists("p", true)
 		el.Store(true)
-		pass(DefaultReconcileInterval)
-		stop()
+		advance(DefaultReconcileInterval)
+		w.stop()
 		w.exists("p", false)
 		w.exists("va-a-n1", false)
 	})
 }
 
-func TestVouchedScope(t *testing.T) {
+func TestStandaloneScope(t *testing.T) {
 	type want struct{ pod, va bool } // left
+	withPod := func(edit func(*v1.Pod)) func() []runtime.Object {
+		pod := aPod("p", "a")
+		edit(pod)
+		return func() []runtime.Object { return append(aVolume("a"), pod) }
+	}
 	for name, tc := range map[string]struct {
 		objs  func() []runtime.Object
 		opts  []Option
@@ -206,34 +179,18 @@ func TestVouchedScope(t *testing.T) {
 			event: "FailoverRefused q ",
 		},
 		"a pod on another node": {
-			objs: func() []runtime.Object {
-				pod := aPod("p", "a")
-				pod.Spec.NodeName = "n2"
-				return append(aVolume("a"), pod)
-			},
+			objs: withPod(func(pod *v1.Pod) { pod.Spec.NodeName = "n2" }),
 			want: want{pod: true},
 		},
 		"a pod without a node": {
-			objs: func() []runtime.Object {
-				pod := aPod("p", "a")
-				pod.Spec.NodeName = ""
-				return append(aVolume("a"), pod)
-			},
+			objs: withPod(func(pod *v1.Pod) { pod.Spec.NodeName = "" }),
 		},
 		"a pod never scheduled": {
-			objs: func() []runtime.Object {
-				pod := aPod("p", "a")
-				pod.Spec.NodeName, pod.Status.Phase = "", v1.PodPending
-				return append(aVolume("a"), pod)
-			},
+			objs: withPod(func(pod *v1.Pod) { pod.Spec.NodeName, pod.Status.Phase = "", v1.PodPending }),
 			want: want{pod: true},
 		},
 		"a finished pod": {
-			objs: func() []runtime.Object {
-				pod := aPod("p", "a")
-				pod.Status.Phase = v1.PodSucceeded
-				return append(aVolume("a"), pod)
-			},
+			objs: withPod(func(pod *v1.Pod) { pod.Status.Phase = v1.PodSucceeded }),
 			want: want{pod: true},
 		},
 		"an ephemeral volume": {
@@ -271,41 +228,35 @@ func TestVouchedScope(t *testing.T) {
 			event: "FailoverRefused va-a-n1 ",
 		},
 		"strict, without an owner": {
-			objs: func() []runtime.Object {
-				pod := aPod("p", "a")
-				pod.OwnerReferences = nil
-				return append(aVolume("a"), pod)
-			},
+			objs:  withPod(func(pod *v1.Pod) { pod.OwnerReferences = nil }),
 			opts:  []Option{WithStrictScope()},
 			want:  want{true, true},
 			event: "FailoverRefused p ",
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				w := newWorld(t, tc.objs()...)
-				signal, stop := w.run(tc.opts...)
-				signal("a")
-				pass(time.Minute)
-				stop()
-				w.exists("p", tc.want.pod)
-				w.exists("va-a-n1", tc.want.va)
-				if tc.event != "" && w.told(tc.event) != 1 {
-					t.Errorf("events %q, want one %q", w.events, tc.event)
-				}
-			})
+		runCase(t, name, func(t *testing.T) {
+			w := newCluster(t, tc.objs()...)
+			w.start(tc.opts...)
+			w.signal("a")
+			advance(time.Minute)
+			w.stop()
+			w.exists("p", tc.want.pod)
+			w.exists("va-a-n1", tc.want.va)
+			if tc.event != "" && w.eventCount(tc.event) != 1 {
+				t.Errorf("events %q, want one %q", w.events, tc.event)
+			}
 		})
 	}
 }
 
-func TestVouchedAllPodsOfTheVolumeOnTheNodeGoFirst(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+func TestStandaloneAllPodsOfTheVolumeOnTheNodeGoFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		other := aPod("elsewhere", "a")
 		other.Spec.NodeName = "n2"
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"), aPod("q", "a"), other)...)
-		signal, stop := w.run()
-		signal("a")
-		stop()
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"), aPod("q", "a"), other)...)
+		w.start()
+		w.signal("a")
+		w.stop()
 		log := w.log()
 		if len(log) != 3 || !strings.HasPrefix(log[2], "delete volumeattachments") {
 			t.Errorf("writes %q, want two pods and then the attachment", log)
@@ -314,76 +265,69 @@ func TestVouchedAllPodsOfTheVolumeOnTheNodeGoFirst(t *testing.T) {
 	})
 }
 
-func TestVouchedWaitsForFinalizers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+func TestStandaloneWaitsForFinalizers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		pod := aPod("p", "a")
 		pod.Finalizers = []string{"example.com/keep"}
-		w := newWorld(t, append(aVolume("a"), pod)...)
-		signal, stop := w.run()
-		signal("a")
-		pass(25 * time.Minute)
+		w := newCluster(t, append(aVolume("a"), pod)...)
+		w.start()
+		w.signal("a")
+		advance(25 * time.Minute)
 		w.exists("va-a-n1", true)
-		if n := w.logged("delete pods"); n != 1 {
-			t.Errorf("deleted the pod %d times", n)
-		}
-		if n := w.told("FailoverRefused p "); n != 1 {
-			t.Errorf("told %d times of the finalizer", n)
-		}
-		w.stop(podsGVR, "ns", "p")
+		w.wantWrites(1, "delete pods")
+		w.wantEvents(1, "FailoverRefused p ")
+		w.remove(podsGVR, "ns", "p")
 		synctest.Wait()
-		stop()
+		w.stop()
 		w.exists("va-a-n1", false)
 	})
 }
 
-func TestVouchedTellsOnlyOfWhatItDeleted(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
+func TestStandaloneReportsOnlyItsOwnDeletions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
 		w.before = func(line string) error {
 			if strings.HasPrefix(line, "delete pods") {
-				w.stop(podsGVR, "ns", "p") // somebody else was faster
+				w.remove(podsGVR, "ns", "p") // another client was faster
 				return apierrors.NewNotFound(podsGVR.GroupResource(), "p")
 			}
 			return nil
 		}
-		signal, stop := w.run()
-		signal("a")
-		stop()
+		w.start()
+		w.signal("a")
+		w.stop()
 		w.exists("va-a-n1", false)
-		if w.told("ForceDeleted") != 0 || w.told("ForceDetached") != 1 {
-			t.Errorf("events %q", w.events)
-		}
+		w.wantEvents(0, "ForceDeleted")
+		w.wantEvents(1, "ForceDetached")
 	})
 }
 
-func TestVouchedUnknownNamesAreHarmless(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
-		signal, stop := w.run()
+func TestStandaloneUnknownNamesAreHarmless(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
+		w.start()
 		for _, name := range []string{"", "no such volume", "../a", "A"} {
-			signal(name)
+			w.signal(name)
 		}
-		pass(time.Minute)
-		stop()
-		if len(w.log()) != 0 {
-			t.Errorf("wrote %q", w.log())
-		}
+		advance(time.Minute)
+		w.stop()
+		w.wrote()
 	})
 }
 
-func TestVouchedOnSharedInformers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		w := newWorld(t, append(aVolume("a"), aPod("p", "a"))...)
+func TestStandaloneOnSharedInformers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
 		factory := informers.NewSharedInformerFactory(w.client, 0)
 		option := WithInformerFactory(factory)
 		started := make(chan struct{})
 		defer factory.Shutdown()
 		defer close(started)
-		signal, stop := w.run(option)
+		w.start(option)
 		factory.Start(started)
 		synctest.Wait()
-		signal("a")
-		stop()
+		w.signal("a")
+		w.stop()
 		w.exists("va-a-n1", false)
 	})
 }

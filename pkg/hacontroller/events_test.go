@@ -1,0 +1,52 @@
+package hacontroller
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+)
+
+func TestStepsThatAreForbiddenAreReported(t *testing.T) {
+	for verb, about := range map[string]string{
+		"patch nodes": "p", "patch volumeattachments": "p", "delete pods": "p", "delete volumeattachments": "va-a-n1",
+	} {
+		runCase(t, verb, func(t *testing.T) {
+			s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+			s.failWrites(verb, apierrors.NewForbidden(podsGVR.GroupResource(), "p", errors.New("RBAC")))
+			s.failover()
+			advance(time.Hour)
+			s.stop()
+			if n := s.eventCount("FailoverStepFailed " + about + " "); n < 1 || n > 12 {
+				t.Errorf("reported %d times in an hour: %q", n, s.events)
+			}
+		})
+	}
+}
+
+// Events expire after an hour, so a lasting refusal is reported again.
+func TestALastingRefusalIsReportedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.start() // without a fence
+		s.signal("a")
+		advance(6*time.Hour + time.Minute)
+		s.stop()
+		if n := s.eventCount("FailoverRefused p "); n < 6 || n > 13 {
+			t.Errorf("reported %d times in six hours", n)
+		}
+	})
+}
+
+func TestEveryReasonHasASentence(t *testing.T) {
+	for reason, sentence := range sentences {
+		if reason.Sentence() != sentence || sentence == "" {
+			t.Errorf("%s has no sentence", reason)
+		}
+	}
+	if got := Reason("X").Sentence(); got != "X" {
+		t.Errorf("an unknown reason is %q", got)
+	}
+}
