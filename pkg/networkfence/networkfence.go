@@ -119,7 +119,7 @@ func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) erro
 func (f *Fencer) source(ctx context.Context, va *storagev1.VolumeAttachment) (*v1.CSIPersistentVolumeSource, error) {
 	name := va.Spec.Source.PersistentVolumeName
 	if name == nil {
-		return nil, errors.New("it attaches no PersistentVolume, so its storage cluster is not known")
+		return nil, errors.New("the VolumeAttachment has no PersistentVolume, so its storage cluster is unknown")
 	}
 	pv, err := f.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, *name, metav1.GetOptions{})
 	if err != nil {
@@ -183,7 +183,7 @@ func (f *Fencer) mustHaveFailed(ctx context.Context, node *v1.Node) error {
 			return err
 		}
 	}
-	return fmt.Errorf("node %s is Ready, so it is not cut off: its pods are asked to stop", node.Name)
+	return fmt.Errorf("node %s is Ready, so its pods are evicted instead of fenced", node.Name)
 }
 
 // Unfence lifts all fences of a node. It does not change the Node: the record is removed together with
