@@ -142,7 +142,7 @@ func DefaultPolicy(driver string) Policy {
 func (p Policy) Validate() error {
 	var errs []error
 	if p.DriverName == "" {
-		errs = append(errs, errors.New("the driver's name is not known: failover starts after the driver has told it"))
+		errs = append(errs, errors.New("the driver's name is not known: failover starts after the driver has reported it"))
 	}
 	switch p.Mode {
 	case ModeOff, ModeObserve, ModeEnforce:

@@ -152,7 +152,7 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 	if err == nil {
 		return due, names
 	}
-	klog.FromContext(ctx).Error(err, "Failed to decide, looking again later")
+	klog.FromContext(ctx).Error(err, "Failed to decide, will retry")
 	c.publish(true, Decision{})
 	return c.cfg.Clock.Now().Add(resyncPeriod), nil
 }
@@ -222,7 +222,7 @@ func (c *Controller) logAnswers(ctx context.Context, d Decision) {
 	}
 	c.logged.ForgetFunc(func(key, _ string) bool {
 		if !current[key] {
-			logger.Info("Settled, nothing is left to decide", "key", key)
+			logger.Info("Volume no longer needs a decision", "key", key)
 		}
 		return !current[key]
 	})

@@ -139,13 +139,13 @@ func (d *decider) answer(v volume.Verdict) (Answer, bool) {
 	case v.State == volume.StateDataLoss:
 		a.add(ActionReport, CodeDataLoss, time.Time{}, "the driver reports lost data"+detail(v)+"; a move cannot bring it back, restore from a copy")
 	case v.State == volume.StateDegraded:
-		a.add(ActionReport, CodeDegraded, time.Time{}, "the volume works with reduced capability"+detail(v)+"; nothing is moved for that")
+		a.add(ActionReport, CodeDegraded, time.Time{}, "the volume works with reduced capability"+detail(v)+"; degraded volumes are not moved")
 	case v.State != volume.StateInaccessible:
 		return Answer{}, false
 	case v.Key.Everywhere():
-		a.add(ActionReport, CodeEverywhere, time.Time{}, "the volume may be inaccessible from every node"+detail(v)+"; a move cannot help, look at the storage itself")
+		a.add(ActionReport, CodeEverywhere, time.Time{}, "the volume may be inaccessible from every node"+detail(v)+"; a move cannot help, check the storage system")
 	case v.Suspect() && !left && !d.moveStarted(v.Key):
-		a.add(ActionReport, CodeSuspect, v.SuspectUntil, "nobody observes the volume on node "+v.Key.Node+" any more, since it was detached or the pod that it failed is gone; the node is not trusted with it until "+formatTime(v.SuspectUntil))
+		a.add(ActionReport, CodeSuspect, v.SuspectUntil, "the volume is no longer monitored on node "+v.Key.Node+" because it was detached or its pod is gone; the node stays suspect until "+formatTime(v.SuspectUntil))
 	case !v.Confirmed && !left:
 		a.add(ActionWait, CodeUnconfirmed, d.now.Add(resyncPeriod), "inaccessible from node "+v.Key.Node+detail(v)+", which is not confirmed yet")
 	case d.s.Policy.Mode == ModeOff:
@@ -240,10 +240,10 @@ func (d *decider) checkDriver(a *Answer) {
 		return
 	}
 	if !ptr.Deref(driver.Spec.AttachRequired, true) {
-		a.add(ActionRefuse, CodeAttachNotRequired, time.Time{}, "the driver does without attachments (attachRequired=false), so nothing would keep the old node from writing; move the pod by hand once the node is off")
+		a.add(ActionRefuse, CodeAttachNotRequired, time.Time{}, "the driver does not use attachments (attachRequired=false), so nothing would keep the old node from writing; move the pod by hand once the node is off")
 	}
 	if reason, ok := driver.Annotations[volume.AnnotationPaused]; ok {
-		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover of driver %s is paused (%s); remove annotation %s from the CSIDriver to go on", d.s.Policy.DriverName, reason, volume.AnnotationPaused))
+		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover of driver %s is paused (%s); remove annotation %s from the CSIDriver to resume", d.s.Policy.DriverName, reason, volume.AnnotationPaused))
 	}
 }
 
@@ -251,10 +251,10 @@ func (d *decider) checkDriver(a *Answer) {
 // maintenance. A failure of the volume itself does not wait.
 func (d *decider) checkNode(a *Answer, v volume.Verdict, view *nodeView) {
 	if reason, ok := view.node.Annotations[volume.AnnotationPaused]; ok {
-		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover off node %s is paused (%s); remove annotation %s from the Node to go on", view.name, reason, volume.AnnotationPaused))
+		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover off node %s is paused (%s); remove annotation %s from the Node to resume", view.name, reason, volume.AnnotationPaused))
 	}
 	if v.Source == volume.SourceNode && view.node.Spec.Unschedulable {
-		a.add(ActionWait, CodeMaintenance, time.Time{}, "node "+view.name+" is cordoned and does not respond, which is taken for maintenance. If it does not come back, uncordon it: then the pods are moved")
+		a.add(ActionWait, CodeMaintenance, time.Time{}, "node "+view.name+" is cordoned and does not respond, which suggests maintenance. If the node will not come back, uncordon it to move the pods")
 	}
 }
 
@@ -265,7 +265,7 @@ func (d *decider) checkFence(a *Answer, c *closure, view *nodeView) {
 	case taint != "":
 		a.add(ActionMove, CodeOutOfService, time.Time{}, "node "+view.name+" is off, by its taint "+taint)
 	case !view.ready && !canFence:
-		a.add(ActionRefuse, CodeNoFence, time.Time{}, "node "+view.name+" is not Ready, so its pods cannot be asked to stop, and nothing fences it; "+cmp.Or(d.s.Policy.FenceProblem, "set --fence")+", or power it off and taint it "+v1.TaintNodeOutOfService)
+		a.add(ActionRefuse, CodeNoFence, time.Time{}, "node "+view.name+" is not Ready, so its pods cannot be evicted, and no fence is available; "+cmp.Or(d.s.Policy.FenceProblem, "set --fence")+", or power it off and taint it "+v1.TaintNodeOutOfService)
 	}
 	if d.s.Policy.Fence == FenceNetwork && canFence && kube.PoweredOff(view.node) == "" {
 		d.checkClusters(a, c, view)

@@ -61,7 +61,7 @@ func (d *decider) checkDestinations(a *Answer, c *closure) {
 	}
 	for _, p := range c.pods {
 		if unchecked := placement.Unchecked(p.pod); len(unchecked) > 0 && a.Action == ActionMove {
-			a.add(ActionMove, CodeUnchecked, time.Time{}, fmt.Sprintf("not known for pod %s: %s", podName(p.pod), strings.Join(unchecked, "; ")))
+			a.add(ActionMove, CodeUnchecked, time.Time{}, fmt.Sprintf("not checked for pod %s: %s", podName(p.pod), strings.Join(unchecked, "; ")))
 		}
 	}
 	view.departures = append(view.departures, departure{answer: a, moves: planned})
@@ -129,7 +129,7 @@ func (d *decider) refuseNowhere(a *Answer, group []*podView, view *nodeView, nod
 	for _, p := range group {
 		tied := slices.IndexFunc(view.pods, func(other *podView) bool { return other != p && d.s.Cluster.Tied(p.pod, other.pod) })
 		if tied >= 0 {
-			a.add(ActionRefuse, CodePodAffinity, time.Time{}, fmt.Sprintf("pod %s requires (podAffinity) to run on the node of pod %s, so it cannot be placed elsewhere; move both by hand, or prefer instead of require", podName(p.pod), podName(view.pods[tied].pod)))
+			a.add(ActionRefuse, CodePodAffinity, time.Time{}, fmt.Sprintf("pod %s requires (podAffinity) to run on the node of pod %s, so it cannot be placed elsewhere; move both by hand, or make the affinity preferred", podName(p.pod), podName(view.pods[tied].pod)))
 			return
 		}
 	}

@@ -184,7 +184,7 @@ func (r *reporter) reportBreaker(driver string, uid types.UID, status Brake) {
 		len(status.Failing), status.Carriers, status.Limit, formatNames(status.Failing))
 	switch {
 	case status.State == BreakerClosed:
-		r.recorder.Event(object, v1.EventTypeNormal, EventBreakerClosed, "Failing nodes are within the limit again; failover goes on")
+		r.recorder.Event(object, v1.EventTypeNormal, EventBreakerClosed, "Failing nodes are within the limit again; failover resumes")
 	case status.State == BreakerHalfOpen:
 		r.recorder.Event(object, v1.EventTypeNormal, EventBreakerHalfOpen, failing+
 			". One pod is moved now as a trial; if it runs elsewhere with its volume, the others follow, twice as many at a time")

@@ -298,7 +298,7 @@ func (d *decider) checkHolds(a *Answer, c *closure) {
 	for _, group := range groups(c, d.view(c.node)) {
 		if !comesBack && d.destination(group, from, held, nil) == "" {
 			a.add(ActionWait, CodeNodesHeld, time.Time{}, fmt.Sprintf(
-				"the nodes that could take pod %s are held, or about to be, after a failover (%s). The pod is moved when one of these holds comes off", podName(group[0].pod), formatNames(slices.Sorted(maps.Keys(d.holds)))))
+				"the nodes that could take pod %s are held, or about to be, after a failover (%s). The pod is moved when one of these holds is released", podName(group[0].pod), formatNames(slices.Sorted(maps.Keys(d.holds)))))
 			return
 		}
 	}
@@ -309,7 +309,7 @@ func (d *decider) checkHolds(a *Answer, c *closure) {
 	up := slices.DeleteFunc(slices.Sorted(maps.Keys(d.holds)), func(name string) bool { return !d.ready(name) })
 	if d.status.Limit >= 0 && len(up) >= d.status.Limit {
 		a.add(ActionWait, CodeHoldLimit, time.Time{}, fmt.Sprintf(
-			"moving it would hold node %s. Held after a failover, though Ready: %s, and no more than %d may be (--max-failing-nodes=%s). The pod is moved when one of these holds comes off",
+			"the move would hold node %s, but these Ready nodes are already held: %s. The limit is %d (--max-failing-nodes=%s). The pod is moved when one of these holds is released",
 			c.node, formatNames(up), d.status.Limit, d.s.Policy.MaxFailingNodes.String()))
 		return
 	}

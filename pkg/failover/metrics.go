@@ -28,7 +28,7 @@ func newMetrics(registry metrics.KubeRegistry) (*failoverMetrics, error) {
 		}, []string{"action", "reason"}),
 		answers: metrics.NewGaugeVec(&metrics.GaugeOpts{
 			Name: "ha_sidecar_failover_answers", StabilityLevel: metrics.ALPHA,
-			Help: "Unwell volumes by what is decided about them now.",
+			Help: "Unhealthy volumes by current action and reason.",
 		}, []string{"action", "reason"}),
 		breakerOpen: metrics.NewGauge(&metrics.GaugeOpts{
 			Name: "ha_sidecar_failover_breaker_open", StabilityLevel: metrics.ALPHA,

@@ -36,7 +36,7 @@ func (d *decider) checkHandles(a *Answer, c *closure) {
 	for _, m := range c.volumes {
 		if names := d.pvByHandle[m.handle]; len(names) > 1 && !seen[m.handle] {
 			seen[m.handle] = true
-			a.add(ActionRefuse, CodeAmbiguousHandle, time.Time{}, fmt.Sprintf("the PersistentVolumes %s share one handle, so their attachments cannot be told apart; keep one of them", strings.Join(names, ", ")))
+			a.add(ActionRefuse, CodeAmbiguousHandle, time.Time{}, fmt.Sprintf("the PersistentVolumes %s share one handle, so their attachments cannot be distinguished; keep one of them", strings.Join(names, ", ")))
 		}
 	}
 }
@@ -52,7 +52,7 @@ func (d *decider) checkClaim(a *Answer, pv *v1.PersistentVolume) {
 	pvc := d.s.Claims[types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}]
 	switch {
 	case pvc == nil:
-		a.add(ActionWait, CodeClaimMissing, time.Time{}, fmt.Sprintf("the claim %s/%s of PersistentVolume %s is not there", ref.Namespace, ref.Name, pv.Name))
+		a.add(ActionWait, CodeClaimMissing, time.Time{}, fmt.Sprintf("the claim %s/%s of PersistentVolume %s does not exist", ref.Namespace, ref.Name, pv.Name))
 	case pvc.UID != ref.UID:
 		a.add(ActionRefuse, CodeClaimMismatch, time.Time{}, fmt.Sprintf("PersistentVolume %s is bound to an earlier claim of the name %s/%s; bind it again", pv.Name, ref.Namespace, ref.Name))
 	case pvc.Spec.VolumeName != pv.Name:
@@ -67,7 +67,7 @@ func (d *decider) checkAttachment(a *Answer, c *closure, m *member) {
 	switch {
 	case va == nil && slices.ContainsFunc(c.volumes, func(other *member) bool { return other.handle == m.handle && other.attachment != nil }):
 	case va == nil:
-		a.add(ActionWait, CodeAttachmentMissing, time.Time{}, fmt.Sprintf("PersistentVolume %s has no VolumeAttachment on node %s, so it cannot be fenced there; Kubernetes makes it again while a pod uses the volume", m.pv.Name, c.node))
+		a.add(ActionWait, CodeAttachmentMissing, time.Time{}, fmt.Sprintf("PersistentVolume %s has no VolumeAttachment on node %s, so it cannot be fenced there; Kubernetes recreates the attachment while a pod uses the volume", m.pv.Name, c.node))
 	case volume.Fenced(va):
 		a.add(ActionWait, CodeInProgress, time.Time{}, fmt.Sprintf("VolumeAttachment %s is being fenced already", va.Name))
 	case !va.Status.Attached && !slices.ContainsFunc(va.Finalizers, func(f string) bool { return strings.HasPrefix(f, attacherFinalizer) }):
@@ -87,9 +87,9 @@ func (d *decider) checkUsable(a *Answer, m *member) {
 		switch {
 		case !ok:
 		case v.State == volume.StateDataLoss:
-			a.add(ActionRefuse, CodeVolumeUnusable, time.Time{}, fmt.Sprintf("PersistentVolume %s has lost data%s; its pod would not be better off elsewhere", m.pv.Name, detail(v)))
+			a.add(ActionRefuse, CodeVolumeUnusable, time.Time{}, fmt.Sprintf("PersistentVolume %s has lost data%s; moving its pod would not help", m.pv.Name, detail(v)))
 		case v.State == volume.StateInaccessible && key.Everywhere() && v.Confirmed:
-			a.add(ActionRefuse, CodeVolumeUnusable, time.Time{}, fmt.Sprintf("PersistentVolume %s may be inaccessible from every node%s; look at the storage itself", m.pv.Name, detail(v)))
+			a.add(ActionRefuse, CodeVolumeUnusable, time.Time{}, fmt.Sprintf("PersistentVolume %s may be inaccessible from every node%s; check the storage system", m.pv.Name, detail(v)))
 		case v.State == volume.StateInaccessible && key.Everywhere():
 			a.add(ActionWait, CodeMaybeEverywhere, time.Time{}, fmt.Sprintf("PersistentVolume %s may be inaccessible from every node%s, which is not confirmed yet", m.pv.Name, detail(v)))
 		}
@@ -149,11 +149,11 @@ func (d *decider) checkKind(a *Answer, p *podView) {
 	case kube.IsMirror(pod) || owner != nil && owner.Kind == "Node":
 		a.add(ActionRefuse, CodeMirror, time.Time{}, "pod "+podName(pod)+" is static: its kubelet runs it from a file and a deletion does not stop it")
 	case owner != nil && owner.Kind == "DaemonSet":
-		a.add(ActionRefuse, CodeDaemonSet, time.Time{}, "pod "+podName(pod)+" belongs to a DaemonSet and would be made again on the same node")
+		a.add(ActionRefuse, CodeDaemonSet, time.Time{}, "pod "+podName(pod)+" belongs to a DaemonSet and would be recreated on the same node")
 	case owner == nil && pod.Annotations[volume.AnnotationAllowOwnerless] == "true":
-		a.add(ActionMove, CodeOwnerlessAllowed, time.Time{}, "pod "+podName(pod)+" has no controller and allows to be deleted for good")
+		a.add(ActionMove, CodeOwnerlessAllowed, time.Time{}, "pod "+podName(pod)+" has no controller and is annotated to allow its permanent deletion")
 	case owner == nil:
-		a.add(ActionRefuse, CodeOwnerless, time.Time{}, fmt.Sprintf("pod %s has no controller that would make it again; annotate it %s=true to have it deleted all the same", podName(pod), volume.AnnotationAllowOwnerless))
+		a.add(ActionRefuse, CodeOwnerless, time.Time{}, fmt.Sprintf("pod %s has no controller to recreate it; annotate it %s=true to have it deleted anyway", podName(pod), volume.AnnotationAllowOwnerless))
 	}
 	mountFails := func(u use) bool {
 		return u.ours && d.verdicts[volume.Key{Handle: u.handle, Node: pod.Spec.NodeName}].MountFails
@@ -197,7 +197,7 @@ func (d *decider) checkUnsafe(a *Answer, p *podView) {
 		}
 		switch u := p.uses[j]; {
 		case u.pv == nil:
-			a.add(ActionWait, CodeClaimMissing, time.Time{}, fmt.Sprintf("the claim %s of pod %s, or its PersistentVolume, is not there, or they are not bound to each other", u.claim, podName(p.pod)))
+			a.add(ActionWait, CodeClaimMissing, time.Time{}, fmt.Sprintf("the claim %s of pod %s, or its PersistentVolume, does not exist, or they are not bound to each other", u.claim, podName(p.pod)))
 		case !u.ours && !readOnlyVolume(u.pv) && writable(p.pod, vol):
 			unsafe = append(unsafe, fmt.Sprintf("%s (%s)", vol.Name, foreign(u.pv)))
 		}
@@ -205,9 +205,9 @@ func (d *decider) checkUnsafe(a *Answer, p *podView) {
 	switch {
 	case len(unsafe) == 0:
 	case p.pod.Annotations[volume.AnnotationAllowUnsafe] == "true":
-		a.add(ActionMove, CodeUnsafeAllowed, time.Time{}, fmt.Sprintf("pod %s allows to leave behind what nothing fences: %s", podName(p.pod), strings.Join(unsafe, ", ")))
+		a.add(ActionMove, CodeUnsafeAllowed, time.Time{}, fmt.Sprintf("pod %s is annotated to move despite volumes that cannot be fenced: %s", podName(p.pod), strings.Join(unsafe, ", ")))
 	default:
-		a.add(ActionRefuse, CodeUnsafeVolume, time.Time{}, fmt.Sprintf("pod %s can write to what nothing fences: %s; mount it read-only, or annotate the pod %s=true", podName(p.pod), strings.Join(unsafe, ", "), volume.AnnotationAllowUnsafe))
+		a.add(ActionRefuse, CodeUnsafeVolume, time.Time{}, fmt.Sprintf("pod %s can write to volumes that cannot be fenced: %s; mount them read-only, or annotate the pod %s=true", podName(p.pod), strings.Join(unsafe, ", "), volume.AnnotationAllowUnsafe))
 	}
 }
 
@@ -231,7 +231,7 @@ func unsafeSource(vol *v1.Volume) string {
 	case src.ISCSI != nil:
 		return "iscsi"
 	default:
-		return "a volume without VolumeAttachment of ours"
+		return "not attached by this driver"
 	}
 }
 
