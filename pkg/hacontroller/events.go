@@ -85,24 +85,24 @@ const (
 var sentences = map[Reason]string{
 	ReasonMirrorPod:          "it is a static pod, which only its node can stop",
 	ReasonDaemonSet:          "a pod of a DaemonSet would come back on the same node",
-	ReasonOwnerless:          "no controller would make it again; annotate it ha-sidecar.io/allow-ownerless=true to move it all the same",
-	ReasonNotSelected:        "the pod selector does not select it, and its volume must not be detached under it",
+	ReasonOwnerless:          "no controller would recreate it; annotate it ha-sidecar.io/allow-ownerless=true to move it anyway",
+	ReasonNotSelected:        "the pod selector does not select it, and its volume must not be detached while it runs",
 	ReasonNotUsingVolume:     "it does not use a volume that is to be moved",
-	ReasonReplaced:           "it took the place of the pod that was marked; it takes a new signal to move it",
-	ReasonClosureChanged:     "it uses the volume on this node and was not known when the move was decided; it is being decided again",
+	ReasonReplaced:           "it replaced the pod whose volume failed, and is moved only if the failure is reported again",
+	ReasonClosureChanged:     "it uses the volume on this node and was not known when the move was decided; waiting for a new decision",
 	ReasonSeveralAttachments: "the volume is attached to several nodes, and the signal does not say which one fails",
 	ReasonNoFence:            "nothing can cut the node off from the volume; declare a fence with --fence, or have the node powered off and tainted out-of-service",
-	ReasonFinalizers:         "it is deleted, and its finalizers keep it",
-	ReasonDisruptionBudget:   "a disruption budget does not allow its eviction; --override-pdb would",
+	ReasonFinalizers:         "its finalizers block its deletion",
+	ReasonDisruptionBudget:   "a disruption budget does not allow its eviction; set --override-pdb to move it anyway",
 	ReasonSeveralBudgets:     "more than one disruption budget selects it, which eviction does not support",
 	ReasonThrottled:          "the API server throttles evictions",
 	ReasonEvictionForbidden:  "its eviction is forbidden",
 	ReasonEvictionFailed:     "its eviction failed",
 	ReasonNotStopped:         "it was evicted and did not stop in time",
 	ReasonUnreadableHold:     "the annotation that holds the node cannot be read; annotate the node ha-sidecar.io/unfence once it is clean",
-	ReasonUnreadableRecord:   "its fence record cannot be read or is another's; remove the annotation once you know that the node does not use the volume",
-	ReasonAttachmentUnknown:  "a VolumeAttachment of the move is not known here yet",
-	ReasonHoldLost:           "the taint or the annotation that holds the node is taken away again and again; find out by whom",
+	ReasonUnreadableRecord:   "its fence record cannot be read or belongs to another attachment; remove the annotation once you know that the node does not use the volume",
+	ReasonAttachmentUnknown:  "a VolumeAttachment of the move was not found yet",
+	ReasonHoldLost:           "the taint or the annotation that holds the node keeps being removed; find the controller or webhook that removes it",
 	ReasonUnfenceWaits:       "volumes are still being moved off this node; the annotation ha-sidecar.io/unfence is applied when that is over",
 }
 
@@ -178,7 +178,7 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 	hac.metrics.failures.Inc()
 	for _, obj := range op.subjects() {
 		hac.event(obj, v1.EventTypeWarning, StepFailedEventReason,
-			"The next step of moving it off node %s fails and is tried again, %d times so far: %v", op.node, n, err)
+			"Moving off node %s failed (attempt %d), retrying: %v", op.node, n, err)
 	}
 }
 

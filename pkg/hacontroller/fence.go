@@ -190,7 +190,7 @@ func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *sto
 	if bits.OnesCount(uint(attempts)) != 1 {
 		return
 	}
-	const format = "Volume %s is not cut off from node %s yet, nothing is deleted before; tries: %d; the storage says: %v"
+	const format = "Fencing volume %s on node %s failed (attempt %d); nothing is deleted until a retry succeeds: %v"
 	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, attempts, err)
 	for _, pod := range slices.Concat(op.pods, hac.waiting(op)) {
 		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, attempts, err)

@@ -29,7 +29,7 @@ func newStepMetrics() *stepMetrics {
 		}, []string{"reason"}),
 		failures: metrics.NewCounter(&metrics.CounterOpts{
 			Name:           "ha_sidecar_failover_step_failures_total",
-			Help:           "Steps of failovers that failed as often as to be told of.",
+			Help:           "Failed failover steps that were reported in an event.",
 			StabilityLevel: metrics.ALPHA,
 		}),
 		panics: metrics.NewCounter(&metrics.CounterOpts{

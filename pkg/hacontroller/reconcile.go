@@ -124,7 +124,7 @@ func (hac *HAController) process(ctx context.Context, node string) {
 		hac.queue.AddRateLimited(node)
 		return
 	case err != nil:
-		logger.Error(err, "Failed to work on node, will retry", "retries", hac.queue.NumRequeues(node))
+		logger.Error(err, "Failed to reconcile node, will retry", "retries", hac.queue.NumRequeues(node))
 		hac.queue.AddRateLimited(node)
 		return
 	case r.requeue:

@@ -94,7 +94,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left volume.HoldR
 	l.putNode(updated, hac.driver)
 	hac.refused.Forget(node.UID)
 	if reason := node.Annotations[volume.AnnotationUnfence]; reason != "" {
-		hac.event(node, v1.EventTypeNormal, UnfenceEventReason, "The node is taken as clean of the volumes of %s, as annotated: %s", hac.driver, reason)
+		hac.event(node, v1.EventTypeNormal, UnfenceEventReason, "The node is considered clean of the volumes of %s, as annotated: %s", hac.driver, reason)
 	}
 	if len(left.Volumes) == 0 {
 		hac.event(node, v1.EventTypeNormal, UnheldEventReason, "Pods may use volumes of %s here again", hac.driver)
@@ -134,9 +134,9 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 	case !hac.isLeader():
 		return errNotLeader
 	case cutOff(node, hac.driver) && !hac.cutsOffNodes:
-		err = errors.New("ha-sidecar cannot do it without --fence=network, nor if the driver does not serve NetworkFence")
+		err = errors.New("lifting the fence requires --fence=network and a driver that serves NetworkFence")
 	case cutOff(node, hac.driver) && len(hac.slotsOf(node.Name)) > 0:
-		err = errors.New("a call that cuts it off is still under way")
+		err = errors.New("a call to fence the node is still in flight")
 	case hac.fencer != nil:
 		ctx, cancel := context.WithTimeout(ctx, hac.fenceTimeout)
 		defer cancel()

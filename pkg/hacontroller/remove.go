@@ -45,7 +45,7 @@ func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.
 	case err == nil, apierrors.IsNotFound(err):
 		return nil
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
-		klog.FromContext(ctx).Error(err, "Failed to mark a pod as disrupted, deleting it without", "pod", klog.KObj(pod))
+		klog.FromContext(ctx).Error(err, "Failed to mark a pod as disrupted, deleting it anyway", "pod", klog.KObj(pod))
 		return nil
 	}
 	return fmt.Errorf("marking pod %s as disrupted: %w", podName(pod), err)
