@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -12,155 +14,142 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// lookAgain is how long a deletion waits for an event that may have been missed.
-const lookAgain = 15 * time.Second
+// pollInterval is how often a wait is checked, in case an event was missed.
+const pollInterval = 15 * time.Second
 
-// deleteVolume deletes the volume of a PersistentVolume, and then the
-// PersistentVolume. What it goes by is read live: an informer that lags must
-// not cost data.
-func (ctrl *ProvisionController) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) (err error) {
+// reconcileVolume deletes the volume of a Released PersistentVolume, and maintains the finalizer
+// and AnnotationClaimed of any other.
+func (ctrl *ProvisionController) reconcileVolume(ctx context.Context, name string) error {
+	pv, _ := ctrl.volumes.Get(name) // a lister fails only with NotFound
+	if pv == nil {
+		return nil
+	}
+	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("persistentVolume", name))
+	if !ctrl.ownsVolume(ctx, pv) {
+		return nil
+	}
+	if ctrl.rules.shouldDelete(pv) {
+		if err := ctrl.waitForInherited(pv); err != nil {
+			return err
+		}
+		return ctrl.reclaim(ctx, pv)
+	}
+	switch ctrl.rules.finalizerFor(pv) {
+	case addFinalizer:
+		return ctrl.patchPV(ctx, pv, withFinalizer)
+	case removeFinalizer:
+		if err := ctrl.waitForInherited(pv); err != nil {
+			return err
+		}
+		return ctrl.patchPV(ctx, pv, ctrl.rules.withoutUnneededFinalizer)
+	}
+	if ctrl.lacksClaimed(pv) {
+		return ctrl.patchPV(ctx, pv, withClaimed)
+	}
+	if reason := ctrl.rules.stuckReason(pv); reason != "" {
+		return ctrl.refuseDeletion(pv, "The volume is not deleted: "+reason)
+	}
+	return nil
+}
+
+// ownsVolume reports whether this process is responsible for a PersistentVolume.
+func (ctrl *ProvisionController) ownsVolume(ctx context.Context, pv *v1.PersistentVolume) bool {
+	guard, ok := ctrl.provisioner.(DeletionGuard)
+	return !ok || guard.ShouldDelete(ctx, pv)
+}
+
+// reclaim deletes the volume and then the PersistentVolume. The cache is enough to refuse, but
+// whatever permits the deletion is read from the API server: a stale cache must not cost data.
+func (ctrl *ProvisionController) reclaim(ctx context.Context, pv *v1.PersistentVolume) (err error) {
 	defer ctrl.forgetIfGone(pv)
-	defer func() { ctrl.tellUnread(pv, ReasonVolumeFailedDelete, err) }()
-	deleted, told := ctrl.ops.wasDeleted(pv.UID)
-	if told && pv.DeletionTimestamp != nil && hasFinalizer(pv) {
-		// Somebody put it on after we had looked; or else the informer lags.
-		return ctrl.takeFinalizer(ctx, pv)
+	defer func() { ctrl.reportForbiddenRead(pv, ReasonVolumeFailedDelete, err) }()
+	switch deleted := ctrl.volumeRecords.get(pv.UID).deleted; {
+	case deleted == pvDeleted && pv.DeletionTimestamp != nil && hasFinalizer(pv):
+		// Another process has added the finalizer after our read, or the cache is stale.
+		return ctrl.patchPV(ctx, pv, withoutFinalizer)
+	case deleted == pvDeleted:
+		return nil // the cache is stale
+	case deleted == volumeDeleted:
+		return ctrl.deletePV(ctx, pv)
 	}
-	if told {
-		return nil // the informer lags
+	if ctrl.restored(pv) {
+		return ctrl.keepRestored(pv)
 	}
-	if !deleted {
-		if ctrl.restored(pv) {
-			return ctrl.keepRestored(pv)
-		}
-		// The informer is enough to wait by; what speaks for the deletion is read live.
-		if by, err := ctrl.attached(pv); err == nil && by != "" {
-			return ctrl.waitsForDetach(pv, by)
-		}
-		live, err := ctrl.livePV(ctx, pv.Name)
-		if err != nil {
-			return err
-		}
-		if live == nil || live.UID != pv.UID || !ctrl.rules.shouldDelete(live) {
-			return nil
-		}
-		if ctrl.usedAgain(live) {
-			return nil
-		}
-		pv = live
-		if err := ctrl.claimIsGone(ctx, pv); err != nil {
-			return err
-		}
-		if done, err := ctrl.deleteOnce(ctx, pv); !done || err != nil {
-			return err
-		}
+	if inUse, ok := errors.AsType[*InUseError](ctrl.checkDetached(pv)); ok {
+		return ctrl.waitForDetach(pv, inUse.Reason)
+	}
+	live, err := ctrl.livePV(ctx, pv.Name)
+	if err != nil {
+		return err
+	}
+	if live == nil || live.UID != pv.UID || !ctrl.rules.shouldDelete(live) || ctrl.markedForReuse(live) {
+		return nil
+	}
+	pv = live
+	if err := ctrl.checkUnclaimed(ctx, pv); err != nil {
+		return err
+	}
+	if done, err := ctrl.deleteOnce(ctx, pv); !done || err != nil {
+		return err
 	}
 	return ctrl.deletePV(ctx, pv)
 }
 
-// forgetIfGone drops what is remembered of a PersistentVolume that went while it
-// was worked on: no event of it will follow.
-func (ctrl *ProvisionController) forgetIfGone(pv *v1.PersistentVolume) {
-	if known, err := ctrl.volumes.Get(pv.Name); err != nil || known.UID != pv.UID {
-		ctrl.ops.gone(pv.UID)
-		ctrl.told.forget(pv.UID)
+// deleteOnce deletes a volume unless another PersistentVolume still needs it. If several refer to
+// the volume and all are due, the first deletes it for all. done reports whether the volume is
+// deleted.
+func (ctrl *ProvisionController) deleteOnce(ctx context.Context, pv *v1.PersistentVolume) (done bool, err error) {
+	src := ctrl.csiVolume(pv)
+	if src == nil {
+		return ctrl.deleteVolume(ctx, pv)
 	}
-}
-
-// usedAgain reports whether somebody has taken the claim off a PersistentVolume, or its
-// UID alone, so that another, or one of its name, can have the volume:
-// kube-controller-manager has not seen it yet, and makes it Available. Where there is no
-// CSI volume it is deleted, as by sig-storage-lib-external-provisioner.
-func (ctrl *ProvisionController) usedAgain(pv *v1.PersistentVolume) bool {
-	ref := pv.Spec.ClaimRef
-	return (ref == nil || ref.UID == "") && ctrl.csiVolume(pv) != nil
-}
-
-// claimIsGone refuses to delete the volume of a Released PersistentVolume that a claim
-// still has or asks for.
-func (ctrl *ProvisionController) claimIsGone(ctx context.Context, pv *v1.PersistentVolume) error {
-	claim, err := ctrl.claimOf(ctx, pv)
-	if err != nil || claim == nil {
-		return err
+	name := csiName(src)
+	if !ctrl.volumeLocks.tryLock(name, pv.Name) {
+		return false, &requeueError{reason: "the volume is being deleted for another PersistentVolume", after: pollInterval}
 	}
-	return ctrl.refuse(pv, whyKept(pv, claim, "delete the claim"))
-}
-
-// whyKept says what a claim has to do with a Released PersistentVolume, and what to do,
-// also to have the volume deleted.
-func whyKept(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim, toDelete string) string {
-	ref, name := pv.Spec.ClaimRef, claim.Namespace+"/"+claim.Name
-	const asks = "The volume is not deleted: claim %s asks for PersistentVolume %s by spec.volumeName, but %s. To give the volume to the claim, %s; to have the volume deleted, %s"
-	switch {
-	case ref == nil, ref.UID == "", ref.UID == claim.UID:
-		// kube-controller-manager had not seen it yet, and is about to bind the claim.
-		return fmt.Sprintf("The volume is not deleted: PersistentVolume %s is Released, yet its claim %s exists", pv.Name, name)
-	case ref.Namespace == claim.Namespace && ref.Name == claim.Name:
-		return fmt.Sprintf(asks, name, pv.Name, "the uid in its spec.claimRef is that of an earlier claim",
-			// Without any uid a claim that was bound when it was exported stays Lost.
-			fmt.Sprintf(`set that uid to the claim's (kubectl patch pv %s -p '{"spec":{"claimRef":{"uid":"%s"}}}')`, pv.Name, claim.UID), toDelete)
-	default:
-		return fmt.Sprintf(asks, name, pv.Name, fmt.Sprintf("its spec.claimRef names claim %s/%s, which is gone", ref.Namespace, ref.Name),
-			fmt.Sprintf(`remove claimRef (kubectl patch pv %s --type=json -p '[{"op":"remove","path":"/spec/claimRef"}]')`, pv.Name), toDelete)
-	}
-}
-
-// claimOf reads the claim that a PersistentVolume is bound to, or that asks for it by
-// spec.volumeName; nil if there is none. Whoever asks by name has data there: the UID in
-// claimRef is an old one where objects were made again from their manifests.
-//
-// The claim that claimRef names is read live, whatever its UID. Any other is one that the
-// informer knows.
-func (ctrl *ProvisionController) claimOf(ctx context.Context, pv *v1.PersistentVolume) (*v1.PersistentVolumeClaim, error) {
-	ref := pv.Spec.ClaimRef
-	if ref == nil {
-		ref = &v1.ObjectReference{}
-	}
-	if ref.Name != "" {
-		claim, err := ctrl.readClaim(ctx, ref.Namespace, ref.Name)
-		if err != nil {
-			return nil, err
+	defer func() {
+		for _, waiting := range ctrl.volumeLocks.unlock(name) {
+			// Not addChanged: two that both fail must not end each other's backoff.
+			ctrl.volumeQueue.Add(waiting)
 		}
-		if claim != nil && (claim.Spec.VolumeName == pv.Name || claim.Spec.VolumeName == "" && claim.UID == ref.UID) {
-			return claim, nil
+	}()
+	if ctrl.volumeRecords.get(pv.UID).deleted != nothingDeleted {
+		return true, nil
+	}
+	// Listing PersistentVolumes for each deletion would be too expensive, so this uses the cache. One
+	// watch delivers all changes in order, so the cache has every PersistentVolume that was created
+	// before pv became due. It can miss a newer one, and an in-tree one whose translated handle
+	// differs from the driver's.
+	others := slices.DeleteFunc(ctrl.volumesByHandle(name), func(other *v1.PersistentVolume) bool { return other.UID == pv.UID })
+	for _, other := range others {
+		if err := ctrl.checkOtherPV(ctx, pv, other); err != nil {
+			return false, err
 		}
 	}
-	for _, known := range ctrl.claimsByVolume(pv.Name) {
-		if known.Namespace == ref.Namespace && known.Name == ref.Name {
-			continue // read above
-		}
-		claim, err := ctrl.readClaim(ctx, known.Namespace, known.Name)
-		if err != nil || claim != nil && claim.Spec.VolumeName == pv.Name {
-			return claim, err
-		}
+	if done, err = ctrl.deleteVolume(ctx, pv); !done {
+		return false, err
 	}
-	return nil, nil
+	for _, other := range others {
+		ctrl.setDeleted(other.UID, volumeDeleted)
+		ctrl.forgetIfGone(other)
+		ctrl.volumeQueue.Add(other.Name)
+	}
+	return true, nil
 }
 
-// refuse tells why a volume is not deleted, and has it looked at again.
-func (ctrl *ProvisionController) refuse(pv *v1.PersistentVolume, message string) error {
-	if ctrl.told.news(pv.UID, message, ctrl.clock.Now()) {
-		ctrl.recorder.Event(pv, v1.EventTypeWarning, ReasonVolumeDeleteRefused, message)
-	}
-	return &waitError{Reason: message, For: lookAgain}
-}
-
-// deleteIt deletes the volume; done is false where it was left alone.
-func (ctrl *ProvisionController) deleteIt(ctx context.Context, pv *v1.PersistentVolume) (done bool, err error) {
-	began := ctrl.clock.Now()
-	by, err := ctrl.attached(pv)
-	if err == nil && by != "" {
-		err = &InUseError{Reason: by}
-	}
+// deleteVolume has the provisioner delete a detached volume, and reports the result.
+func (ctrl *ProvisionController) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) (done bool, err error) {
+	start := ctrl.clock.Now()
+	err = ctrl.checkDetached(pv)
 	if err == nil {
-		err = ctrl.deleteAsset(ctx, pv)
+		err = ctrl.callDelete(ctx, pv)
 	}
 	var ignored *IgnoredError
 	var inUse *InUseError
 	switch {
 	case err == nil:
-		ctrl.ops.setDeleted(pv.UID, false)
-		ctrl.metrics.deleted(pv, ctrl.clock.Since(began))
+		ctrl.setDeleted(pv.UID, volumeDeleted)
+		ctrl.metrics.deleted(pv, ctrl.clock.Since(start))
 		klog.FromContext(ctx).Info("Deleted the volume")
 		ctrl.onChange(pv)
 		return true, nil
@@ -168,7 +157,7 @@ func (ctrl *ProvisionController) deleteIt(ctx context.Context, pv *v1.Persistent
 		klog.FromContext(ctx).V(2).Info("The volume is not deleted here", "reason", ignored.Reason)
 		return false, nil
 	case errors.As(err, &inUse):
-		return false, ctrl.waitsForDetach(pv, inUse.Reason)
+		return false, ctrl.waitForDetach(pv, inUse.Reason)
 	default:
 		ctrl.metrics.deleteFailed(pv)
 		ctrl.recorder.Event(pv, v1.EventTypeWarning, ReasonVolumeFailedDelete, err.Error())
@@ -176,42 +165,70 @@ func (ctrl *ProvisionController) deleteIt(ctx context.Context, pv *v1.Persistent
 	}
 }
 
-// waitsForDetach tells why a volume is not deleted yet.
-func (ctrl *ProvisionController) waitsForDetach(pv *v1.PersistentVolume, by string) error {
-	if ctrl.told.news(pv.UID, by, ctrl.clock.Now()) {
-		ctrl.recorder.Event(pv, v1.EventTypeNormal, ReasonVolumeDelete, "The volume is deleted once it is detached: "+by)
-	}
-	return &waitError{Reason: (&InUseError{Reason: by}).Error(), For: lookAgain}
-}
-
-// deleteAsset calls the provisioner in the best way that it has.
-func (ctrl *ProvisionController) deleteAsset(ctx context.Context, pv *v1.PersistentVolume) error {
+// callDelete calls DeleteExt or Delete.
+func (ctrl *ProvisionController) callDelete(ctx context.Context, pv *v1.PersistentVolume) error {
 	if d, ok := ctrl.provisioner.(ContextDeleter); ok {
 		return d.DeleteExt(ctx, pv)
 	}
 	return ctrl.provisioner.Delete(pv)
 }
 
-// deletePV takes our finalizer off and deletes the object. In this order: once it
-// is Terminating, others take their finalizers off at the same time as we.
+// deletePV removes our finalizer and then deletes the object. In the other order, the patch would
+// race with other controllers that remove their finalizers.
 func (ctrl *ProvisionController) deletePV(ctx context.Context, pv *v1.PersistentVolume) error {
-	if hasFinalizer(pv) {
-		if err := ctrl.takeFinalizer(ctx, pv); err != nil {
-			return err
-		}
+	if err := ctrl.patchPV(ctx, pv, withoutFinalizer); err != nil {
+		return err
 	}
 	if pv.DeletionTimestamp != nil {
-		ctrl.ops.setDeleted(pv.UID, true)
+		ctrl.setDeleted(pv.UID, pvDeleted)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, ctrl.timeout)
 	defer cancel()
 	err := ctrl.client.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, *metav1.NewPreconditionDeleteOptions(string(pv.UID)))
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		err = fmt.Errorf("deleting PersistentVolume %s, whose volume is deleted: %w", pv.Name, allow(err, "delete of persistentvolumes"))
+		err = fmt.Errorf("deleting PersistentVolume %s, whose volume is deleted: %w", pv.Name, withPermissionHint(err, "delete of persistentvolumes"))
 		ctrl.recorder.Event(pv, v1.EventTypeWarning, ReasonVolumeFailedDelete, err.Error())
 		return err
 	}
-	ctrl.ops.setDeleted(pv.UID, true)
+	ctrl.setDeleted(pv.UID, pvDeleted)
 	return nil
+}
+
+// forgetIfGone forgets a PersistentVolume that was deleted during its reconcile. No further event
+// would do that.
+func (ctrl *ProvisionController) forgetIfGone(pv *v1.PersistentVolume) {
+	if cached, err := ctrl.volumes.Get(pv.Name); err != nil || cached.UID != pv.UID {
+		ctrl.volumeRecords.delete(pv.UID)
+		ctrl.reported.Forget(pv.UID)
+	}
+}
+
+// volumeLocks keep two PersistentVolumes of one volume from deleting it at the same time.
+type volumeLocks struct {
+	mu sync.Mutex
+	// waiting has an entry for each locked volume: the PersistentVolumes that failed to lock it.
+	waiting map[string][]string
+}
+
+func (l *volumeLocks) tryLock(volume, pv string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if waiting, locked := l.waiting[volume]; locked {
+		l.waiting[volume] = append(waiting, pv)
+		return false
+	}
+	if l.waiting == nil {
+		l.waiting = map[string][]string{}
+	}
+	l.waiting[volume] = nil
+	return true
+}
+
+func (l *volumeLocks) unlock(volume string) (waiting []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	waiting = l.waiting[volume]
+	delete(l.waiting, volume)
+	return waiting
 }

@@ -244,7 +244,7 @@ func TestDriverSaysInUse(t *testing.T) {
 			t.Errorf("events: %q", events)
 		}
 		m.mends()
-		time.Sleep(lookAgain)
+		time.Sleep(pollInterval)
 		w.rest(1)
 		if len(w.pvs()) != 0 {
 			t.Error("not deleted once it can be")
@@ -375,7 +375,7 @@ func TestWholeWayOfAVolume(t *testing.T) {
 				w.rest(25)
 				w.api.bind("claim-1", savedName)
 				w.rest(25)
-				if w.ctrl.ops.savedAs("uid-1-1") != "" {
+				if w.ctrl.claimRecords.get("uid-1-1").savedAs != "" {
 					t.Error("still remembered as saved once it is bound")
 				}
 				w.api.dropClaim("claim-1")

@@ -1,51 +1,36 @@
-// Package provisioner makes PersistentVolumes for PersistentVolumeClaims and
-// deletes them again: the controller, for any Provisioner. The Provisioner of CSI
-// drivers is pkg/provisioner/csiprovisioner.
+// Package provisioner creates and deletes PersistentVolumes for PersistentVolumeClaims, with any
+// Provisioner. Package csiprovisioner is the Provisioner for CSI drivers.
 //
-// The files go from the pure to the effectful: should.go decides what is ours
-// to do, operation.go remembers what was begun, claims.go and volumes.go are the
-// two queues, provision.go and save.go make a volume and its PersistentVolume,
-// delete.go, twins.go and finalizer.go take them away, and restored.go keeps those that may
-// come from a backup.
+// # From a claim to its PersistentVolume
 //
-// A volume is never forgotten once it may exist. While the outcome of a call is
-// not known, the same call is made again, whatever becomes of the claim; when it
-// has succeeded, the PersistentVolume is saved, and if the claim has gone
-// meanwhile it says Delete, so that the volume goes the one way that all go.
+//  1. handlers.go queues the claim if rules.go finds that it is ours.
+//  2. A worker (queue.go) calls reconcileClaim in reconcile.go, which checks the claim and calls
+//     the Provisioner.
+//  3. save.go creates the PersistentVolume.
 //
-// # Where the seed and today differ
+// The controller keeps one record for the claim (records.go). If the Provisioner fails, failure.go
+// records whether the volume may exist. If it may, resume.go calls the Provisioner again until the
+// outcome is known, even after the claim is deleted. The unused volume of a deleted claim is saved
+// with the reclaim policy Delete, and is then deleted like any other. recheck.go ends a backoff
+// early when the cause of the failure may have been fixed.
 //
-// NewProvisionController keeps the parameters of the controller that
-// external-storage had in 2017, and what they say holds:
+// # From a Released PersistentVolume to its deletion
 //
-//   - serverGitVersion: before 1.5 the class's provisioner decides whose a claim
-//     is, from 1.5 on the claim's annotation alone; before 1.5 a volume that
-//     Failed is deleted as one that is Released; before 1.6 the class is named by
-//     the annotation volume.beta.kubernetes.io/storage-class on the
-//     PersistentVolume as well. A version that cannot be read panicked there; here
-//     Run tells of it.
-//   - exponentialBackOffOnError: true doubles the pause after each failure, from
-//     500 ms to 2 min; false tries again every resyncPeriod. There a retry waited
-//     for an event or a resync; here it has its own timer.
-//   - failedRetryThreshold: so many failures of a claim's Provision, and it is
-//     left alone until the process starts again; 0 gives up after the first. What
-//     may have been made is never given up.
+// reconcileVolume in delete.go deletes the volume, unless it is still in use (inuse.go) or may come
+// from a backup (restored.go). It then removes the finalizer (finalizer.go) and the PersistentVolume.
 //
-// For the rest today's rules hold:
+// # Differences from kubernetes-incubator/external-storage
 //
-//   - The annotation volume.kubernetes.io/storage-provisioner, then its beta form,
-//     names the provisioner; the seed looked for pv.kubernetes.io/provisioned-by on
-//     the claim, by mistake.
-//   - The class is that of the beta annotation, then spec.storageClassName.
-//   - Claims of a class with WaitForFirstConsumer wait for a selected node.
-//   - The reclaim policy is the class's, and mount options, volume mode and class
-//     name are copied; the seed always said Delete.
-//   - A PersistentVolume that cannot be saved is tried for ever. The seed deleted
-//     the volume after five times, and also after AlreadyExists, when the
-//     PersistentVolume was there.
-//   - PersistentVolumes carry a finalizer until their volume is deleted, and
-//     volumes that were Released before the start are deleted too, but for CSI volumes
-//     that no claim of this cluster is known to have had.
-//   - One process acts, and the caller sees to that: it calls Run while it holds a
-//     lease. The seed held an election for each claim.
+// NewProvisionController accepts the arguments of that project's controller of 2017, but follows
+// the rules of current Kubernetes:
+//
+//   - The annotation volume.kubernetes.io/storage-provisioner, or else its beta form, names the
+//     provisioner. The beta annotation, or else spec.storageClassName, names the class.
+//   - A claim of a WaitForFirstConsumer class waits for a selected node.
+//   - The reclaim policy comes from the class.
+//   - Retries have their own timer, and do not wait for a resync.
+//   - Saving a PersistentVolume is retried for as long as the claim exists.
+//   - A PersistentVolume has a finalizer until its volume is deleted. Volumes that were Released
+//     before the start are deleted too, except CSI volumes that may come from a backup.
+//   - There is no election for each claim. The caller must hold a lease while it calls Run.
 package provisioner

@@ -116,7 +116,7 @@ func TestFinalizersChangeWithoutEnd(t *testing.T) {
 		again = func() {
 			n++
 			w.api.editPV("volume-1", func(v *v1.PersistentVolume) { v.Finalizers = []string{"a/" + strings.Repeat("b", n)} })
-			if n < patchTries {
+			if n < maxWriteAttempts {
 				w.api.mu.Lock()
 				w.api.between = again
 				w.api.mu.Unlock()
@@ -127,7 +127,7 @@ func TestFinalizersChangeWithoutEnd(t *testing.T) {
 		w.api.mu.Unlock()
 		w.api.add(pv("volume-1", v1.VolumeBound, del, ourName, csiVolume(ourName, "h")))
 		w.rest(2)
-		if events := w.told(); n != patchTries || len(events) != 1 {
+		if events := w.told(); n != maxWriteAttempts || len(events) != 1 {
 			t.Errorf("%d changes, events %q", n, events)
 		}
 		w.rest(20)

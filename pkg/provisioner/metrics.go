@@ -4,11 +4,13 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-base/metrics"
+	"k8s.io/utils/ptr"
 )
 
-// controllerMetrics have the names of external-provisioner, but for the last
-// three. The label class is spec.storageClassName, as there.
+// controllerMetrics use external-provisioner's names and labels, except for panics. The label class
+// is spec.storageClassName.
 type controllerMetrics struct {
 	provisionTotal, provisionFailedTotal *metrics.CounterVec
 	provisionSeconds                     *metrics.HistogramVec
@@ -44,13 +46,10 @@ func newMetrics() *controllerMetrics {
 }
 
 func labels(claim *v1.PersistentVolumeClaim) (class, source string) {
-	if claim.Spec.StorageClassName != nil {
-		class = *claim.Spec.StorageClassName
-	}
 	if claim.Spec.DataSource != nil {
 		source = claim.Spec.DataSource.Kind
 	}
-	return class, source
+	return ptr.Deref(claim.Spec.StorageClassName, ""), source
 }
 
 func (m *controllerMetrics) provisioned(claim *v1.PersistentVolumeClaim, took time.Duration) {
@@ -73,7 +72,7 @@ func (m *controllerMetrics) deleteFailed(pv *v1.PersistentVolume) {
 	m.deleteFailedTotal.WithLabelValues(pv.Spec.StorageClassName).Inc()
 }
 
-// register registers everything; a counter that is not registered counts nothing.
+// register registers the metrics. Without a registry they count nothing.
 func (ctrl *ProvisionController) register(r metrics.KubeRegistry) error {
 	if r == nil {
 		return nil
@@ -86,36 +85,39 @@ func (ctrl *ProvisionController) register(r metrics.KubeRegistry) error {
 			return err
 		}
 	}
-	return r.CustomRegister(newCollector(ctrl.ops))
+	return r.CustomRegister(newCollector(&ctrl.claimRecords))
 }
 
-// collector counts what is under way when it is scraped.
+// collector counts the operations when it is scraped.
 type collector struct {
 	metrics.BaseStableCollector
-	ops                 *operations
-	background, unsaved *metrics.Desc
+	records            *table[types.UID, claimRecord]
+	uncertain, unsaved *metrics.Desc
 }
 
-func newCollector(ops *operations) *collector {
+func newCollector(records *table[types.UID, claimRecord]) *collector {
 	desc := func(name, help string) *metrics.Desc {
 		return metrics.NewDesc(name, help, nil, nil, metrics.ALPHA, "")
 	}
 	return &collector{
-		ops:        ops,
-		background: desc("ha_sidecar_provisioner_background_volumes", "Volumes that may exist, and whose creation is tried until that is known."),
-		unsaved:    desc("ha_sidecar_provisioner_unsaved_volumes", "Volumes that exist, and whose PersistentVolume could not be saved yet."),
+		records:   records,
+		uncertain: desc("ha_sidecar_provisioner_background_volumes", "Volumes that may exist, and whose creation is tried until that is known."),
+		unsaved:   desc("ha_sidecar_provisioner_unsaved_volumes", "Volumes that exist, and whose PersistentVolume could not be saved yet."),
 	}
 }
 
 // DescribeWithStability implements metrics.StableCollector.
 func (c *collector) DescribeWithStability(ch chan<- *metrics.Desc) {
-	ch <- c.background
+	ch <- c.uncertain
 	ch <- c.unsaved
 }
 
 // CollectWithStability implements metrics.StableCollector.
 func (c *collector) CollectWithStability(ch chan<- metrics.Metric) {
-	background, unsaved := c.ops.background()
-	ch <- metrics.NewLazyConstMetric(c.background, metrics.GaugeValue, float64(background))
-	ch <- metrics.NewLazyConstMetric(c.unsaved, metrics.GaugeValue, float64(unsaved))
+	count := map[phase]float64{}
+	for _, r := range c.records.all {
+		count[r.phase]++
+	}
+	ch <- metrics.NewLazyConstMetric(c.uncertain, metrics.GaugeValue, count[uncertain]+count[awaitingNode]+count[awaitingLateCalls])
+	ch <- metrics.NewLazyConstMetric(c.unsaved, metrics.GaugeValue, count[unsaved])
 }

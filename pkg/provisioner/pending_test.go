@@ -6,7 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -84,8 +83,8 @@ func TestPending(t *testing.T) {
 		if got := w.ctrl.Pending(); len(got) != 1 || got[0].UID != "uid-2" {
 			t.Errorf("what has ended is still there: %+v", got)
 		}
-		if n := len(w.ctrl.ops.problems); n != 1 {
-			t.Errorf("%d failures are remembered", n)
+		if op := w.ctrl.claimRecords.get("uid-1").operation; op != (operation{}) {
+			t.Errorf("still remembered: %+v", op)
 		}
 	})
 }
@@ -112,13 +111,11 @@ func TestPendingIsSorted(t *testing.T) {
 }
 
 func TestLongFailureIsCut(t *testing.T) {
-	for _, text := range []string{"", "short", strings.Repeat("x", maxFailure), strings.Repeat("ü", maxFailure), "x" + strings.Repeat("ü", maxFailure)} {
-		got := cut(text)
-		if len(got) > maxFailure+3 || !utf8.ValidString(got) || !strings.HasPrefix(text, strings.TrimSuffix(got, "...")) {
-			t.Errorf("cut(%d bytes) is %d bytes: %q", len(text), len(got), got)
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, setup{objects: oneClaim(), maker: script(outcome{ProvisioningInBackground, errors.New(strings.Repeat("ü", maxFailure))})})
+		w.rest(1)
+		if got := w.ctrl.Pending()[0].LastFailure; len(got) > maxFailure || !strings.HasSuffix(got, "ü...") {
+			t.Errorf("%d bytes: %q", len(got), got)
 		}
-		if len(text) <= maxFailure && got != text {
-			t.Errorf("cut(%q) = %q", text, got)
-		}
-	}
+	})
 }

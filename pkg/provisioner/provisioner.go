@@ -10,141 +10,136 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Provisioner makes volumes and deletes them.
+// Provisioner creates and deletes volumes. It may implement any of the interfaces below.
 type Provisioner interface {
-	// Provision makes the volume and returns its PersistentVolume, which the
-	// controller saves. An *IgnoredError says that nothing was done since the
-	// claim is not this provisioner's.
+	// Provision creates the volume and returns its PersistentVolume, which the controller saves. It
+	// returns an *IgnoredError for a claim of another provisioner.
 	Provision(VolumeOptions) (*v1.PersistentVolume, error)
-	// Delete removes the volume that Provision made; the PersistentVolume is the
-	// controller's. An *IgnoredError says that nothing was done: it is no failure.
+	// Delete deletes the volume; the controller deletes the PersistentVolume. An *IgnoredError means
+	// that nothing was done, and is not a failure.
 	Delete(*v1.PersistentVolume) error
 }
 
-// StatefulProvisioner tells how far it came. It is asked in place of Provision.
+// StatefulProvisioner reports whether a failed call may have created the volume. ProvisionExt is
+// called instead of Provision.
 type StatefulProvisioner interface {
 	ProvisionExt(ctx context.Context, options VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error)
 }
 
-// ContextDeleter is asked in place of Delete.
+// ContextDeleter is called instead of Delete.
 type ContextDeleter interface {
 	DeleteExt(ctx context.Context, pv *v1.PersistentVolume) error
 }
 
-// BlockProvisioner can say that it makes block volumes. Claims for one are
-// refused for any other provisioner.
+// BlockProvisioner declares support for block volumes. Without it, block claims are refused.
 type BlockProvisioner interface {
 	SupportsBlock(ctx context.Context) bool
 }
 
-// Qualifier can leave claims to others.
+// Qualifier can leave claims to other provisioners.
 type Qualifier interface {
 	ShouldProvision(ctx context.Context, claim *v1.PersistentVolumeClaim) bool
 }
 
-// Sharer shares the claims with other processes, one on each node. It is asked in
-// place of Qualifier.
+// Sharer divides the claims among several processes, one on each node. It is called instead of
+// Qualifier.
 type Sharer interface {
-	// Share reports whether the claim is this process's to provision. If it is
-	// not, it is asked again when the claim or its class changes, and, where again
-	// is positive, after that time at the latest. It may be asked earlier. An error
-	// is logged, not told to the claim, and asked about again after a pause.
+	// Share reports whether this process provisions the claim. If not, Share is called again when the
+	// claim or its class changes and, if again is positive, after that time at the latest. An error
+	// is logged and retried with backoff; only Forbidden causes an event.
 	Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, again time.Duration, err error)
-	// Owns reports whether the claim is this process's already, as far as the claim
-	// itself tells. It calls nothing and writes nothing.
+	// Owns reports whether the claim is already assigned to this process. It sends no request.
 	Owns(claim *v1.PersistentVolumeClaim) bool
 }
 
-// DeletionGuard can leave PersistentVolumes to others. What it leaves is not
-// touched at all: neither deleted nor given a finalizer. It goes by what does not
-// change of a PersistentVolume.
+// DeletionGuard can leave PersistentVolumes to other processes: the controller neither deletes them
+// nor adds a finalizer. ShouldDelete must depend only on immutable fields.
 type DeletionGuard interface {
 	ShouldDelete(ctx context.Context, pv *v1.PersistentVolume) bool
 }
 
-// DurableProvisioner remembers across restarts which volumes it has begun.
+// DurableProvisioner remembers across restarts which volumes it has begun to create.
 type DurableProvisioner interface {
 	StatefulProvisioner
-	// Begun returns the claims whose volume may exist without a
-	// PersistentVolume, as they were at the time. later is told of those that
-	// show up after it has returned; it does not block.
+	// Begun returns the claims whose volume may exist without a PersistentVolume, as they were
+	// recorded. Claims that are found after Begun has returned go to later, which does not block.
 	Begun(ctx context.Context, later func(*v1.PersistentVolumeClaim)) ([]*v1.PersistentVolumeClaim, error)
-	// BegunAs is the PVName that the volume of a claim was begun with; empty: none
-	// was. It may be another than it would be now, since how volumes are named can
-	// be changed between two processes.
+	// BegunAs returns the PVName that the claim's volume was requested with, or "". The previous
+	// leader may have used another naming scheme.
 	BegunAs(claim types.UID) string
-	// Settle says that the volume of the claim is accounted for or deleted.
+	// Settle is called when the claim's volume has a PersistentVolume or is deleted.
 	Settle(claim types.UID)
 }
 
-// Dependent is a Provisioner whose success depends on objects that the controller does
-// not watch, such as secrets. What failed is tried again soon after one of them changes.
+// LateCaller is a DurableProvisioner that knows how much longer a call of the previous leader can
+// take effect. Without it, the controller assumes its own timeout, counted from the start of Run.
+type LateCaller interface {
+	LateFor() time.Duration
+}
+
+// Dependent is a Provisioner that reads objects which the controller does not watch, such as
+// Secrets. A failed call is retried soon after one of them changes.
 type Dependent interface {
-	// Dependencies begins a check, and returns how to ask about one claim or
-	// PersistentVolume. An object that many depend on is read once in a check.
+	// Dependencies starts a check. Within a check, each object is read only once.
 	Dependencies(ctx context.Context) Dependencies
 }
 
-// Dependencies summarize what Provision or Delete would read now. A summary that differs
-// from the one before says that trying again may end otherwise. An empty one says that
-// there is nothing to wait for. They only read.
+// Dependencies return a fingerprint of the objects that Provision or Delete would read now, or ""
+// if there are none. When the fingerprint changes, a retry may succeed. They write nothing.
 type Dependencies struct {
 	OfClaim  func(VolumeOptions) string
 	OfVolume func(*v1.PersistentVolume) string
 }
 
-// SourceKeeper protects what volumes are copies of while they are being made.
+// SourceKeeper protects the data sources of volumes that are being created.
 type SourceKeeper interface {
-	// KeepSources puts the protection back where another component has removed it. It is
-	// called again and again while the controller runs.
+	// KeepSources restores protection that another component has removed. It is called periodically.
 	KeepSources(ctx context.Context)
 }
 
-// ProvisioningState is what Provision left behind.
+// ProvisioningState is the state of the volume after ProvisionExt.
 type ProvisioningState string
 
 // States of a volume that is being provisioned.
 const (
-	// ProvisioningFinished: the volume exists if there is no error, and does not
-	// and will not if there is one.
+	// ProvisioningFinished means that the result is final: the volume exists unless there is an
+	// error.
 	ProvisioningFinished ProvisioningState = "Finished"
-	// ProvisioningInBackground: the volume may exist, now or later. Provision is
-	// called again until it is Finished, also when the claim has gone.
+	// ProvisioningInBackground means that the volume may exist, now or later. The call is repeated
+	// until it is Finished, even if the claim is deleted.
 	ProvisioningInBackground ProvisioningState = "Background"
-	// ProvisioningNoChange: nothing was done; what was in the background still is.
+	// ProvisioningNoChange means that the call did nothing, so the previous state still applies.
 	ProvisioningNoChange ProvisioningState = "NoChange"
-	// ProvisioningReschedule: there is no volume and cannot be on the selected
-	// node; the scheduler is to choose another. A DurableProvisioner may still have
-	// the volume as begun: then it may exist, and Provision is called again once
-	// another node is selected, or the claim has gone.
+	// ProvisioningReschedule means that the scheduler must select another node. If BegunAs still
+	// returns a name, the volume may exist, and the call is repeated once another node is selected or
+	// the claim is deleted.
 	ProvisioningReschedule ProvisioningState = "Reschedule"
 )
 
-// VolumeOptions say what volume is wanted.
+// VolumeOptions describe the volume to provision.
 type VolumeOptions struct {
-	// PersistentVolumeReclaimPolicy the PersistentVolume is to have.
+	// PersistentVolumeReclaimPolicy is the policy for the PersistentVolume.
 	PersistentVolumeReclaimPolicy v1.PersistentVolumeReclaimPolicy
-	// PVName the PersistentVolume is to have.
+	// PVName is the name for the PersistentVolume.
 	PVName string
-	// PVC is the claim. It may have gone already where a volume is in the
-	// background. It must not be changed.
+	// PVC is the claim, read-only. After ProvisioningInBackground it may no longer exist.
 	PVC *v1.PersistentVolumeClaim
 	// Parameters of the class.
 	Parameters map[string]string
-	// StorageClass of the claim. Nil only where a volume is in the background
-	// and the class has gone. It must not be changed.
+	// StorageClass is the claim's class, read-only. It is nil only if the volume may exist and the
+	// class was deleted.
 	StorageClass *storagev1.StorageClass
 	// SelectedNode is the name of the node that the scheduler chose, or empty.
 	SelectedNode string
-	// Since is when the claim was queued: what was read of the cluster after it is new
-	// enough for the claim. Zero: now.
+	// Since is when the claim was queued: a read of the cluster after that is recent enough. Zero
+	// means now.
 	Since time.Time
-	// Abandoned: the claim has gone or has another volume, and a volume that it has is only to be made
-	// known, so that it can be deleted.
+	// Abandoned means that the claim is deleted or bound to another volume. The call only serves to
+	// find the volume, so that it can be deleted.
 	Abandoned bool
 }
 
-// IgnoredError says that a call was not for this provisioner, and did nothing.
+// IgnoredError means that a call was not for this provisioner, and did nothing.
 type IgnoredError struct {
 	Reason string
 }
@@ -152,9 +147,8 @@ type IgnoredError struct {
 // Error implements error.
 func (e *IgnoredError) Error() string { return fmt.Sprintf("ignored because %s", e.Reason) }
 
-// Infeasible is implemented by errors of Provision that the same claim and class
-// meet again and again: it is tried again only after the longest pause, or when
-// one of them changes.
+// Infeasible is implemented by errors of Provision that will recur with the same claim and class.
+// The call is retried after the maximum backoff, or when the claim or the class changes.
 type Infeasible interface{ Infeasible() bool }
 
 // InUseError is an error of Delete: the volume is still attached. The deletion

@@ -9,63 +9,76 @@ import (
 
 	"k8s.io/utils/clock"
 	"pgregory.net/rapid"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 )
 
-// newTestQueue is a queue whose keys are taken by the test.
-func newTestQueue(pause func(int) time.Duration) *queue {
-	return newQueue("", clock.RealClock{}, pause)
+// testQueue is a queue whose worker hands each key to the test.
+type testQueue struct {
+	*queue
+	work chan func(key string)
 }
 
-// got takes what is there now; work is done with it before it is handed back.
-func got(q *queue, work func(key string)) (keys []string) {
-	synctest.Wait()
-	for q.Len() > 0 {
-		key, _ := q.Get()
-		if q.take(key) {
-			keys = append(keys, key)
+func newTestQueue(t *testing.T, delay func(int) time.Duration) testQueue {
+	q := testQueue{newQueue("", clock.RealClock{}, delay), make(chan func(string))}
+	q.Start()
+	t.Cleanup(func() { q.ShutDown(); close(q.work) })
+	go func() {
+		for key := range q.Items(t.Context()) {
+			work := <-q.work
+			q.keys.update(key, func(s *keyState) { s.changed = false })
 			if work != nil {
 				work(key)
 			}
 		}
-		q.Done(key)
+	}()
+	return q
+}
+
+// serve calls work, which may be nil, for the keys that are due, and returns their number.
+func (q testQueue) serve(work func(key string)) (n int) {
+	for ; ; n++ {
 		synctest.Wait()
+		select {
+		case q.work <- work:
+		default:
+			return n
+		}
 	}
-	return keys
 }
 
 // TestQueue: what ends a backoff, and what does not.
 func TestQueue(t *testing.T) {
 	constant := func(int) time.Duration { return time.Minute }
-	fails := func(q *queue) func(string) { return func(key string) { q.fail(key, 0) } }
+	fails := func(q testQueue) func(string) { return func(key string) { q.backOff(key, 0) } }
 	for name, c := range map[string]struct {
 		// step is done in the middle of the backoff of a key.
-		step func(q *queue)
+		step func(q testQueue)
 		// soon and late are how often it is handed out after that, and after the
 		// backoff.
 		soon, late int
 	}{
-		"nothing: its time comes":                    {step: func(*queue) {}, late: 1},
-		"add does not shorten it":                    {step: func(q *queue) { q.add("a") }, late: 1},
-		"renew ends it":                              {step: func(q *queue) { q.renew("a") }, soon: 1, late: 1},
-		"renew and forget: the timer runs out still": {step: func(q *queue) { q.renew("a"); q.forget("a") }, soon: 1, late: 1},
-		"Add by another way does not shorten it":     {step: func(q *queue) { q.Add("a") }, late: 1},
-		"later in its place":                         {step: func(q *queue) { q.later("a", time.Second) }, late: 1},
+		"nothing: its time comes":             {step: func(testQueue) {}, late: 1},
+		"add does not shorten it":             {step: func(q testQueue) { q.Add("a") }, late: 1},
+		"a change ends it":                    {step: func(q testQueue) { q.addChanged("a") }, soon: 1, late: 1},
+		"after a reset the timer still fires": {step: func(q testQueue) { q.addChanged("a"); q.reset("a") }, soon: 1, late: 1},
+		"AddAfter does not shorten it":        {step: func(q testQueue) { q.AddAfter("a", 0) }, late: 1},
+		"requeueAfter replaces it":            {step: func(q testQueue) { q.requeueAfter("a", time.Second) }, late: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q := newTestQueue(constant)
-				defer q.ShutDown()
-				q.add("a")
-				if n := len(got(q, fails(q))); n != 1 {
+				q := newTestQueue(t, constant)
+				q.Add("a")
+				if n := q.serve(fails(q)); n != 1 {
 					t.Fatalf("handed out %d times", n)
 				}
 				time.Sleep(30 * time.Second)
 				c.step(q)
-				if n := len(got(q, nil)); n != c.soon {
+				if n := q.serve(nil); n != c.soon {
 					t.Errorf("handed out %d times within the backoff, want %d", n, c.soon)
 				}
 				time.Sleep(time.Minute)
-				if n := len(got(q, nil)); n != c.late {
+				if n := q.serve(nil); n != c.late {
 					t.Errorf("handed out %d times after the backoff, want %d", n, c.late)
 				}
 			})
@@ -77,20 +90,19 @@ func TestQueue(t *testing.T) {
 // says nothing of it.
 func TestRenewedWhileWorkedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newTestQueue(func(int) time.Duration { return time.Hour })
-		defer q.ShutDown()
-		q.add("a")
+		q := newTestQueue(t, func(int) time.Duration { return time.Hour })
+		q.Add("a")
 		n := 0
-		keys := got(q, func(key string) {
+		served := q.serve(func(key string) {
 			if n++; n == 1 {
-				q.renew(key)
-				if d := q.fail(key, time.Hour); d != 0 {
+				q.addChanged(key)
+				if d := q.backOff(key, time.Hour); d != 0 {
 					t.Errorf("pause %v", d)
 				}
 			}
 		})
-		if len(keys) != 2 || q.failed("a") != 0 {
-			t.Errorf("handed out %d times, failed %d times", len(keys), q.failed("a"))
+		if served != 2 || q.Failures("a") != 0 {
+			t.Errorf("handed out %d times, failed %d times", served, q.Failures("a"))
 		}
 	})
 }
@@ -98,46 +110,35 @@ func TestRenewedWhileWorkedOn(t *testing.T) {
 // TestTimerOfAnEarlierBackoff: it runs out within a later one, which counts.
 func TestTimerOfAnEarlierBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		q := newTestQueue(func(int) time.Duration { return time.Minute })
-		defer q.ShutDown()
-		q.add("a")
-		got(q, func(key string) { q.fail(key, 0) })
-		q.renew("a")
-		got(q, func(key string) { q.fail(key, time.Hour) })
-		for time.Since(began) < time.Hour {
-			if n := len(got(q, nil)); n > 0 {
-				t.Fatalf("handed out after %v", time.Since(began))
+		start := time.Now()
+		q := newTestQueue(t, func(int) time.Duration { return time.Minute })
+		q.Add("a")
+		q.serve(func(key string) { q.backOff(key, 0) })
+		q.addChanged("a")
+		q.serve(func(key string) { q.backOff(key, time.Hour) })
+		for time.Since(start) < time.Hour {
+			if n := q.serve(nil); n > 0 {
+				t.Fatalf("handed out after %v", time.Since(start))
 			}
 			time.Sleep(time.Minute)
 		}
-		if n := len(got(q, nil)); n != 1 {
+		if n := q.serve(nil); n != 1 {
 			t.Errorf("handed out %d times after the longer backoff", n)
 		}
 	})
 }
 
-// TestPauses: they double up to the longest, and jitter adds at most a fifth.
+// Jitter adds at most a fifth, and the caller's minimum applies.
 func TestPauses(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		first := time.Duration(rapid.Int64Range(1, int64(time.Hour)).Draw(t, "first"))
-		longest := first + time.Duration(rapid.Int64Range(0, int64(time.Hour)).Draw(t, "more"))
+		unit := time.Duration(rapid.Int64Range(1, int64(time.Hour)).Draw(t, "unit"))
 		least := time.Duration(rapid.Int64Range(0, int64(2*time.Hour)).Draw(t, "least"))
-		pause := exponential(first, longest)
-		q := newTestQueue(pause)
-		defer q.ShutDown()
+		q := newQueue("", clock.RealClock{}, func(failures int) time.Duration { return time.Duration(failures) * unit })
 		for failures := 1; failures < 40; failures++ {
-			want := pause(failures)
-			if want < first || want > longest || failures == 1 && want != first || failures > 1 && want < min(2*pause(failures-1), longest) {
-				t.Fatalf("pause %d is %v, of %v to %v", failures, want, first, longest)
+			d, want := q.backOff("a", least), q.delay(failures)
+			if d < max(want, least) || d > max(time.Duration(float64(want)*(1+jitter)), least) || q.Failures("a") != failures {
+				t.Fatalf("delay %d is %v, want %v plus jitter, and at least %v", failures, d, want, least)
 			}
-			d := q.fail("a", least)
-			if d < max(want, least) || d > max(time.Duration(float64(want)*(1+jitter)), least) || q.failed("a") != failures {
-				t.Fatalf("pause %d is %v, want %v, at least %v, with a jitter of %v", failures, d, want, least, jitter)
-			}
-		}
-		if pause(1<<20) != longest {
-			t.Fatalf("pause in the end is %v, want %v", pause(1<<20), longest)
 		}
 	})
 }
@@ -146,10 +147,10 @@ func TestPauses(t *testing.T) {
 // unless it was renewed, and none is lost.
 func TestQueueIsFair(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		steps := rapid.SliceOfN(rapid.SampledFrom([]string{"add", "fail", "renew", "renew and fail", "renew and be refused"}), 1, 40).Draw(rt, "steps")
+		steps := rapid.SliceOfN(rapid.SampledFrom([]string{"add", "fail", "change", "change and fail", "change and be refused"}), 1, 40).Draw(rt, "steps")
 		naps := rapid.SliceOfN(rapid.IntRange(0, 90), len(steps), len(steps)).Draw(rt, "naps")
 		fault := ""
-		synctest.Test(t, func(*testing.T) { fault = playQueue(steps, naps) })
+		synctest.Test(t, func(t *testing.T) { fault = playQueue(t, steps, naps) })
 		if fault != "" {
 			rt.Fatal(fault)
 		}
@@ -158,38 +159,35 @@ func TestQueueIsFair(t *testing.T) {
 
 // playQueue plays steps on one key with naps of so many seconds in between. It
 // returns what was wrong.
-func playQueue(steps []string, naps []int) (fault string) {
-	q := newTestQueue(exponential(10*time.Second, time.Minute))
-	defer q.ShutDown()
+func playQueue(t *testing.T, steps []string, naps []int) (fault string) {
+	q := newTestQueue(t, func(n int) time.Duration { return backoff.Exponential(10*time.Second, time.Minute, n) })
 	var due time.Time // zero: there is no backoff
 	serve := func(fails bool, least time.Duration) {
-		for range got(q, func(key string) {
+		q.serve(func(key string) {
 			if time.Now().Before(due) {
 				fault = fmt.Sprintf("handed out %v before its time", time.Until(due))
 			}
 			due = time.Time{}
 			if fails {
 				fails = false
-				due = time.Now().Add(q.fail(key, least))
+				due = time.Now().Add(q.backOff(key, least))
 			}
-		}) {
-			continue
-		}
+		})
 		if !due.IsZero() && !time.Now().Before(due) {
 			fault = fmt.Sprintf("not handed out %v after its time", time.Since(due))
 		}
 	}
 	for i, step := range steps {
-		if strings.HasPrefix(step, "renew") {
-			q.renew("a")
+		if strings.HasPrefix(step, "change") {
+			q.addChanged("a")
 			due = time.Time{}
 		} else {
-			q.add("a")
+			q.Add("a")
 		}
 		switch step {
-		case "fail", "renew and fail":
+		case "fail", "change and fail":
 			serve(true, 0)
-		case "renew and be refused":
+		case "change and be refused":
 			serve(true, 2*time.Minute)
 		default:
 			serve(false, 0)

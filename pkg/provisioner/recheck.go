@@ -1,31 +1,30 @@
 package provisioner
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 )
 
 const (
-	// recheckInterval is the time between two checks whether what failed items wait for
-	// has come.
+	// recheckInterval is how often the dependencies of failed keys are checked.
 	recheckInterval = 10 * time.Second
-	// triesPerRecheck bounds how many items are tried again in each check since a right
-	// may have been granted, of which no event tells. The others follow the first that
-	// gets further.
+	// triesPerRecheck limits how many forbidden keys each check retries. No event signals a granted
+	// permission; the other keys follow when one succeeds.
 	triesPerRecheck = 10
-	// quickFailure is how long a failed try may take for what it read to be what is there
-	// after it.
+	// quickFailure is the longest attempt during which dependencies are assumed not to change.
 	quickFailure = time.Second
 )
 
-// recheckEach ends the pauses of items whose next try is far away once what they may wait
-// for has changed: a person who has corrected something need not wait for a backoff.
-func (ctrl *ProvisionController) recheckEach(ctx context.Context) {
+// recheckLoop ends long backoffs when a dependency has changed, so that a user who has fixed the
+// cause need not wait.
+func (ctrl *ProvisionController) recheckLoop(ctx context.Context) {
 	ticker := ctrl.clock.NewTicker(recheckInterval)
 	defer ticker.Stop()
 	for {
@@ -37,48 +36,52 @@ func (ctrl *ProvisionController) recheckEach(ctx context.Context) {
 		if keeper, ok := ctrl.provisioner.(SourceKeeper); ok {
 			keeper.KeepSources(ctx)
 		}
-		ask := ctrl.dependencies(ctx)
-		claims := ctrl.claims.paused(recheckInterval)
-		for _, uid := range ctrl.slow.waiting(ctrl.clock.Now()) {
-			claims[string(uid)] = claims[string(uid)]
+		deps := ctrl.dependencies(ctx)
+		claims := sets.New(ctrl.claimQueue.inBackoff(recheckInterval)...)
+		for uid, r := range ctrl.claimRecords.all {
+			if r.infeasible != nil && ctrl.clock.Now().Before(r.infeasible.until) {
+				claims.Insert(string(uid))
+			}
 		}
-		ctrl.recheck(ctx, ctrl.claims, claims, ask)
-		ctrl.recheck(ctx, ctrl.deletions, ctrl.deletions.paused(recheckInterval), ask)
+		ctrl.recheck(ctx, ctrl.claimQueue, claims.UnsortedList(), deps)
+		ctrl.recheck(ctx, ctrl.volumeQueue, ctrl.volumeQueue.inBackoff(recheckInterval), deps)
 	}
 }
 
-// recheck checks paused items of a queue, each with whether it waits for a right.
-func (ctrl *ProvisionController) recheck(ctx context.Context, q *queue, paused map[string]bool, ask Dependencies) {
+// recheck retries the keys whose dependencies have changed, and a few that lack a permission.
+func (ctrl *ProvisionController) recheck(ctx context.Context, q *queue, keys []string, deps Dependencies) {
 	tries := 0
-	for key, forbidden := range paused {
+	for _, key := range keys {
 		if ctx.Err() != nil {
 			return
 		}
-		summary := ctrl.dependsOn(ctx, q, key, ask)
-		known, changed := q.saw(key, summary)
+		fingerprint := ctrl.fingerprint(ctx, q, key, deps)
+		var last keyState
+		q.keys.update(key, func(s *keyState) { last, s.fingerprint = *s, &fingerprint })
 		switch {
-		case changed, !known && summary != "":
-		case forbidden && tries < triesPerRecheck:
+		case fingerprint != ptr.Deref(last.fingerprint, ""):
+		case last.forbidden && tries < triesPerRecheck:
 			tries++
 		default:
 			continue
 		}
 		klog.FromContext(ctx).V(2).Info("Trying again before the backoff ends: what the item depends on may have changed", "item", key)
-		ctrl.slow.forget(types.UID(key))
-		q.hurry(key)
+		ctrl.forgetInfeasible(types.UID(key))
+		q.retryNow(key)
 	}
 }
 
-// noteDependencies notes what an item depends on that has just failed, unless that is
-// known from before. After a try that took long it may have changed meanwhile: then the
-// next check has the item tried once more.
-func (ctrl *ProvisionController) noteDependencies(ctx context.Context, q *queue, key string, took time.Duration) {
-	if took < quickFailure && !q.hasSeen(key) {
-		q.saw(key, ctrl.dependsOn(ctx, q, key, ctrl.dependencies(ctx)))
+// recordDependencies stores the first fingerprint of a failed key. After a slow attempt it stores
+// none, because the dependencies may have changed in the meantime; the next check then retries the
+// key.
+func (ctrl *ProvisionController) recordDependencies(ctx context.Context, q *queue, key string, took time.Duration) {
+	if took < quickFailure && q.keys.get(key).fingerprint == nil {
+		fingerprint := ctrl.fingerprint(ctx, q, key, ctrl.dependencies(ctx))
+		q.keys.update(key, func(s *keyState) { s.fingerprint = &fingerprint })
 	}
 }
 
-// dependencies begins a check; of a Provisioner that has none it finds nothing.
+// dependencies starts a check.
 func (ctrl *ProvisionController) dependencies(ctx context.Context) Dependencies {
 	if dependent, ok := ctrl.provisioner.(Dependent); ok {
 		return dependent.Dependencies(ctx)
@@ -89,31 +92,22 @@ func (ctrl *ProvisionController) dependencies(ctx context.Context) Dependencies 
 	}
 }
 
-// dependsOn summarizes what an item of a queue depends on; empty: nothing, or it is gone.
-func (ctrl *ProvisionController) dependsOn(ctx context.Context, q *queue, key string, ask Dependencies) string {
-	if q == ctrl.deletions {
+// fingerprint summarizes the dependencies of a key. It is empty if there are none, or the object is
+// gone.
+func (ctrl *ProvisionController) fingerprint(ctx context.Context, q *queue, key string, deps Dependencies) string {
+	if q == ctrl.volumeQueue {
 		pv, err := ctrl.volumes.Get(key)
 		if err != nil {
 			return ""
 		}
-		return ask.OfVolume(pv)
+		return deps.OfVolume(pv)
 	}
-	claim, err := ctrl.claimByUID(types.UID(key))
-	if op, begun := ctrl.ops.get(types.UID(key)); claim == nil && begun {
-		claim = op.claim
-	}
-	if err != nil || claim == nil {
+	claim := cmp.Or(ctrl.cachedClaim(types.UID(key)), ctrl.claimRecords.get(types.UID(key)).claim)
+	if claim == nil {
 		return ""
 	}
-	if ctrl.guardAttached && mixesAccessModes(claim) && !ctrl.attaches(ctx) {
+	if ctrl.guardAttached && mixesAccessModes(claim) && !ctrl.attachRequired(ctx) {
 		return "The volume need not be attached."
 	}
-	class, err := ctrl.class(claim)
-	if err != nil && !apierrors.IsNotFound(err) {
-		return ""
-	}
-	if err != nil {
-		class = nil
-	}
-	return ask.OfClaim(VolumeOptions{PVName: ctrl.nameOf(claim), PVC: claim, StorageClass: class, SelectedNode: selectedNode(claim)})
+	return deps.OfClaim(VolumeOptions{PVName: ctrl.pvName(claim), PVC: claim, StorageClass: ctrl.cachedClass(claim), SelectedNode: SelectedNode(claim)})
 }

@@ -128,7 +128,7 @@ func TestDeletionsThatARelistTellsOf(t *testing.T) {
 				}
 				l.cut(func() { c.gone(w) })
 				// Less than lookAgain: nothing is polled by then.
-				time.Sleep(lookAgain - 2*time.Second)
+				time.Sleep(pollInterval - 2*time.Second)
 				synctest.Wait()
 				if l.listed() != 2 {
 					t.Errorf("%d lists, want one more than at the start", l.listed())

@@ -76,9 +76,9 @@ func (s *times) get() []time.Duration {
 
 // timed makes a provisioner that always fails, and notes when.
 func timed(answer func(n int) error) (*maker, *times) {
-	began, s := time.Now(), &times{}
+	start, s := time.Now(), &times{}
 	return &maker{provision: func(o VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
-		s.note(began)
+		s.note(start)
 		if err := answer(len(s.get())); err != nil {
 			return nil, ProvisioningFinished, err
 		}
@@ -193,10 +193,6 @@ func TestEventsDoNotShortenABackoff(t *testing.T) {
 		}
 	})
 }
-
-type infeasibleError struct{ error }
-
-func (infeasibleError) Infeasible() bool { return true }
 
 // TestInfeasibleRetry: a refusal that only a change mends is repeated after the
 // longest pause alone, or at once when something has changed.
@@ -319,7 +315,7 @@ func TestBlockIsToldOnceInALongWhile(t *testing.T) {
 
 // TestErrorsOfProvisioning: they can be told apart through all that is wrapped.
 func TestErrorsOfProvisioning(t *testing.T) {
-	err := fmt.Errorf("a: %w", permanent{fmt.Errorf("b: %w", errFake)})
+	err := fmt.Errorf("a: %w", infeasibleError{fmt.Errorf("b: %w", errFake)})
 	if !infeasible(err) || !errors.Is(err, errFake) || infeasible(errFake) {
 		t.Errorf("%v: infeasible %t, is the fake %t", err, infeasible(err), errors.Is(err, errFake))
 	}

@@ -248,8 +248,8 @@ func TestMetricsRegisteredTwice(t *testing.T) {
 	registry := metrics.NewKubeRegistry()
 	for i := range 2 {
 		ctrl := NewProvisionController(fake.NewClientset(), 0, ourName, &maker{}, server, true, 0, WithRegistry(registry))
-		if (ctrl.mistaken != nil) != (i == 1) {
-			t.Errorf("controller %d: %v", i, ctrl.mistaken)
+		if (ctrl.configErr != nil) != (i == 1) {
+			t.Errorf("controller %d: %v", i, ctrl.configErr)
 		}
 	}
 }
@@ -354,7 +354,7 @@ func TestWhatTheProvisionerReadsIsWaitedFor(t *testing.T) {
 		if made, removed := w.maker.calls(); made+removed != 0 {
 			t.Errorf("%d volumes were made and %d deleted before", made, removed)
 		}
-		time.Sleep(lookAgain)
+		time.Sleep(pollInterval)
 		synctest.Wait()
 		if made, removed := w.maker.calls(); made != 0 || removed != 1 {
 			t.Errorf("%d volumes were made and %d deleted without nodes, want none and one", made, removed)
@@ -363,7 +363,7 @@ func TestWhatTheProvisionerReadsIsWaitedFor(t *testing.T) {
 			t.Errorf("events %q", told)
 		}
 		heard.Store(true)
-		time.Sleep(lookAgain)
+		time.Sleep(pollInterval)
 		synctest.Wait()
 		if made, _ := w.maker.calls(); made != 1 {
 			t.Errorf("provisioned %d times after", made)
@@ -382,7 +382,7 @@ func TestBegunVolumeWaitsForNodesToo(t *testing.T) {
 			objects: []runtime.Object{storageClass("class-1", ourName), there}, options: []Option{WithSynced(heard.Load)},
 			maker: &maker{begun: []*v1.PersistentVolumeClaim{there, gone}},
 		})
-		time.Sleep(2 * lookAgain)
+		time.Sleep(2 * pollInterval)
 		synctest.Wait()
 		for _, asked := range w.maker.asked() {
 			if asked.PVC.UID == there.UID {
@@ -393,7 +393,7 @@ func TestBegunVolumeWaitsForNodesToo(t *testing.T) {
 			t.Error("the volume of the claim that has gone waits for nodes")
 		}
 		heard.Store(true)
-		time.Sleep(2 * lookAgain)
+		time.Sleep(2 * pollInterval)
 		synctest.Wait()
 		if pvs := w.pvs(); pvs["pvc-uid-1-1"] == nil {
 			t.Errorf("PersistentVolumes %v", pvs)

@@ -12,22 +12,22 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// save writes the PersistentVolume of a volume that was made. It is tried until it
-// succeeds: a volume is never deleted because its PersistentVolume cannot be
-// saved, while the claim waits for it.
-func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) error {
-	op, _ := ctrl.ops.get(claim.UID)
-	if op.useless != nil {
-		return ctrl.discard(ctx, claim, pv, op.useless)
+// save creates the PersistentVolume of an operation in phase unsaved. While the claim waits for the
+// volume, a failure to save is retried, and is no reason to delete the volume.
+func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
+	op := ctrl.claimRecords.get(claim.UID).operation
+	pv := op.pv
+	if op.discardReason != nil {
+		return ctrl.discard(ctx, claim, pv, op.discardReason)
 	}
-	if op.perhapsSaved {
-		// A server that rejects it now would not say that it is there.
-		there, err := ctrl.livePV(ctx, pv.Name)
+	if op.maybeSaved {
+		// Read first: a server that rejects the request would not answer AlreadyExists.
+		existing, err := ctrl.livePV(ctx, pv.Name)
 		if err != nil {
 			return err
 		}
-		if there != nil {
-			return ctrl.taken(ctx, claim, pv, there)
+		if existing != nil {
+			return ctrl.handleExisting(ctx, claim, pv, existing)
 		}
 	}
 	gone, err := ctrl.abandoned(ctx, claim, pv)
@@ -35,11 +35,11 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 		return fmt.Errorf("%w; volume %s exists, and saving its PersistentVolume is tried again", err, pv.Name)
 	}
 	pv = pv.DeepCopy()
-	if gone && !op.perhapsSaved {
-		// Nobody has used the volume: there is nothing to retain.
+	if gone && !op.maybeSaved {
+		// The volume was never used, so there is nothing to retain.
 		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimDelete
 	}
-	if ctrl.addFinalizer && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete && !hasFinalizer(pv) {
+	if ctrl.rules.finalizer && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete && !hasFinalizer(pv) {
 		pv.Finalizers = append(pv.Finalizers, Finalizer)
 	}
 	if ctrl.csiVolume(pv) != nil {
@@ -51,155 +51,133 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 	switch {
 	case err == nil:
 		ctrl.correctClaimed(ctx, created)
-		return ctrl.isSaved(ctx, claim, pv)
+		return ctrl.handleSaved(ctx, claim, pv)
 	case apierrors.IsAlreadyExists(err):
-		return ctrl.saveAgain(ctx, claim, pv)
+		return ctrl.handleAlreadyExists(ctx, claim, pv)
 	case gone && rejected(err):
-		return ctrl.rejectedAtLast(ctx, claim, pv, err)
+		return ctrl.handleRejected(ctx, claim, pv, err)
 	default:
 		if !rejected(err) {
-			ctrl.ops.perhapsSaved(claim.UID)
+			ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.maybeSaved = true })
 		}
-		err = fmt.Errorf("saving PersistentVolume %s: %w; the volume exists, and saving it is tried again", pv.Name, allow(err, "create of persistentvolumes, or what the policy forbids"))
+		err = fmt.Errorf("saving PersistentVolume %s: %w; the volume exists, and saving it is tried again", pv.Name, withPermissionHint(err, "create of persistentvolumes, or what the policy forbids"))
 		ctrl.recorder.Eventf(claim, v1.EventTypeWarning, ReasonProvisioningFailed, "Error creating provisioned PV object for claim %s/%s: %v", claim.Namespace, claim.Name, err)
 		return err
 	}
 }
 
-// rejected reports whether the server will not have a PersistentVolume as it is.
+// rejected reports whether the API server has definitely refused an object.
 func rejected(err error) bool {
 	return apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsForbidden(err) || apierrors.IsRequestEntityTooLargeError(err)
 }
 
-// abandoned reports whether the claim of a volume is gone, or has another volume
-// by now. What the informer does not have is looked for at the server, and so is
-// every claim whose volume would outlive it.
-func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) (bool, error) {
-	known, err := ctrl.claimByUID(claim.UID)
-	if err != nil {
-		return false, err
-	}
-	if known == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
-		if known, err = ctrl.liveClaim(ctx, claim.Namespace, claim.Name, claim.UID); err != nil {
+// abandoned reports whether a claim is deleted or bound to another volume. It reads the claim from
+// the API server if it is not cached, or if its volume would outlive it.
+func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) (gone bool, err error) {
+	current := ctrl.cachedClaim(claim.UID)
+	if current == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+		if current, err = ctrl.liveClaim(ctx, claim); err != nil {
 			return false, err
 		}
 	}
-	return known == nil || boundElsewhere(known, pv.Name), nil
+	return current == nil || boundElsewhere(current, pv.Name), nil
 }
 
-// isSaved tells of a PersistentVolume that was saved.
-func (ctrl *ProvisionController) isSaved(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) error {
+// handleSaved reports the success and finishes the operation.
+func (ctrl *ProvisionController) handleSaved(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) error {
 	ctrl.recorder.Eventf(claim, v1.EventTypeNormal, ReasonProvisioned, "Successfully provisioned volume %s", pv.Name)
 	klog.FromContext(ctx).Info("Provisioned", "persistentVolume", pv.Name)
 	ctrl.onChange(pv)
-	return ctrl.accounted(claim, pv.Name)
+	return ctrl.finish(claim, pv.Name)
 }
 
-// accounted ends the operation of a claim whose PersistentVolume is there, or was. Not
-// while a call of an earlier process may still take effect: if the volume is deleted before
-// that, it is made again, and the record has it looked for.
-func (ctrl *ProvisionController) accounted(claim *v1.PersistentVolumeClaim, pv string) error {
-	if op, _ := ctrl.ops.get(claim.UID); op.found && ctrl.late() > 0 {
-		ctrl.ops.begin(claim.UID, operation{claim: claim, accounted: true})
-		return waitForLateCalls(ctrl.late())
+// finish ends an operation whose PersistentVolume was saved. An inherited operation first waits for
+// late calls of the previous leader, which could recreate the volume after its deletion.
+func (ctrl *ProvisionController) finish(claim *v1.PersistentVolumeClaim, pvName string) error {
+	if ctrl.claimRecords.get(claim.UID).inherited && ctrl.lateCallWindow() > 0 {
+		ctrl.setPhase(claim, awaitingLateCalls, nil)
+		return waitForLateCalls(ctrl.lateCallWindow())
 	}
-	ctrl.ops.save(claim.UID, pv)
-	// It is remembered until the claim is bound or gone, which no event may tell any more.
-	if known, err := ctrl.claimByUID(claim.UID); err == nil && (known == nil || known.Spec.VolumeName != "") {
-		ctrl.ops.unsave(claim.UID)
+	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.savedAs, r.provisionFailures = pvName, 0 })
+	// If the claim is already bound or deleted, no further event may clear savedAs.
+	if cached := ctrl.cachedClaim(claim.UID); cached == nil || cached.Spec.VolumeName != "" {
+		ctrl.forgetSaved(claim.UID)
 	}
-	ctrl.settle(claim.UID)
+	ctrl.resolve(claim.UID)
 	return nil
 }
 
-// saveAgain answers AlreadyExists: the PersistentVolume is ours and an answer was
-// lost, or it is somebody else's.
-func (ctrl *ProvisionController) saveAgain(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) error {
-	there, err := ctrl.livePV(ctx, pv.Name)
+// handleAlreadyExists reads the existing PersistentVolume. It is ours if a response was lost.
+func (ctrl *ProvisionController) handleAlreadyExists(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) error {
+	existing, err := ctrl.livePV(ctx, pv.Name)
 	switch {
 	case err != nil:
 		return err
-	case there == nil:
+	case existing == nil:
 		return fmt.Errorf("PersistentVolume %s existed a moment ago and does not any more", pv.Name)
 	default:
-		return ctrl.taken(ctx, claim, pv, there)
+		return ctrl.handleExisting(ctx, claim, pv, existing)
 	}
 }
 
-// rejectedAtLast answers a rejection when the claim has gone. A server rejects
-// before it looks at what is there: an earlier attempt may have been heard, its
-// answer lost, and the claim may have come and gone with the volume since.
-func (ctrl *ProvisionController) rejectedAtLast(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, why error) error {
-	there, err := ctrl.livePV(ctx, pv.Name)
+// handleRejected handles the rejected PersistentVolume of an abandoned claim. The API server
+// rejects a request before it checks for an existing object, so an earlier attempt may have
+// succeeded, and the volume may have been used since.
+func (ctrl *ProvisionController) handleRejected(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
+	existing, err := ctrl.livePV(ctx, pv.Name)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w; volume %s is not deleted: %w", why, pv.Name, err)
-	case there == nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete:
-		return fmt.Errorf("saving PersistentVolume %s: %w; its volume may have been used and is to be retained: saving it is tried again", pv.Name, why)
-	case there == nil:
-		return ctrl.discard(ctx, claim, pv, why)
+		return fmt.Errorf("%w; volume %s is not deleted: %w", reason, pv.Name, err)
+	case existing == nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete:
+		return fmt.Errorf("saving PersistentVolume %s: %w; its volume may have been used and is to be retained: saving it is tried again", pv.Name, reason)
+	case existing == nil:
+		return ctrl.discard(ctx, claim, pv, reason)
 	default:
-		return ctrl.taken(ctx, claim, pv, there)
+		return ctrl.handleExisting(ctx, claim, pv, existing)
 	}
 }
 
-// taken ends the operation of a claim whose PersistentVolume's name is taken.
-func (ctrl *ProvisionController) taken(ctx context.Context, claim *v1.PersistentVolumeClaim, pv, there *v1.PersistentVolume) error {
+// handleExisting decides what happens to a new volume when the name of its PersistentVolume is in
+// use.
+func (ctrl *ProvisionController) handleExisting(ctx context.Context, claim *v1.PersistentVolumeClaim, pv, existing *v1.PersistentVolume) error {
 	switch {
-	case ctrl.sameVolume(there, pv) && claimedBy(there, claim):
-		return ctrl.isSaved(ctx, claim, pv)
-	case ctrl.sameVolume(there, pv):
-		// The volume is accounted for, though not for this claim.
-		ctrl.ops.end(claim.UID)
-		ctrl.settle(claim.UID)
-		return ctrl.failed(claim, fmt.Errorf("PersistentVolume %s exists already and names the same volume for another claim", pv.Name))
+	case ctrl.sameVolume(existing, pv) && claimedBy(existing, claim):
+		return ctrl.handleSaved(ctx, claim, pv)
+	case ctrl.sameVolume(existing, pv):
+		// The volume has a PersistentVolume, though not for this claim.
+		ctrl.resolve(claim.UID)
+		return ctrl.reportFailure(claim, fmt.Errorf("PersistentVolume %s exists already and names the same volume for another claim", pv.Name))
 	default:
 		return ctrl.discard(ctx, claim, pv, fmt.Errorf("PersistentVolume %s exists already with another volume", pv.Name))
 	}
 }
 
-// sameVolume reports whether the PersistentVolume that is there stands for the volume
-// that pv was made for. Only CSI tells volumes apart by a handle. What any other source
-// leaves out is filled in by the server, and so they do not compare: one that we
-// provisioned under this name is that of the volume.
-func (ctrl *ProvisionController) sameVolume(there, pv *v1.PersistentVolume) bool {
-	if there.Spec.CSI != nil && pv.Spec.CSI != nil {
-		return csiName(there.Spec.CSI) == csiName(pv.Spec.CSI)
+// sameVolume reports whether existing refers to the volume of pv. Only CSI sources have a handle.
+// The API server adds defaults to other sources, so they may differ; one that we provisioned under
+// this name counts as the same.
+func (ctrl *ProvisionController) sameVolume(existing, pv *v1.PersistentVolume) bool {
+	if existing.Spec.CSI != nil && pv.Spec.CSI != nil {
+		return csiName(existing.Spec.CSI) == csiName(pv.Spec.CSI)
 	}
-	return ctrl.rules.ours(there.Annotations[AnnotationProvisionedBy]) ||
-		equality.Semantic.DeepEqual(there.Spec.PersistentVolumeSource, pv.Spec.PersistentVolumeSource)
+	return ctrl.rules.ours(existing.Annotations[AnnotationProvisionedBy]) ||
+		equality.Semantic.DeepEqual(existing.Spec.PersistentVolumeSource, pv.Spec.PersistentVolumeSource)
 }
 
-// discard deletes a volume that no PersistentVolume will ever stand for.
-func (ctrl *ProvisionController) discard(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, why error) error {
-	others, err := ctrl.withVolumeOf(pv)
-	if err != nil {
-		return err
+// discard deletes a volume that will never get a PersistentVolume.
+func (ctrl *ProvisionController) discard(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
+	if others := ctrl.pvsOfSameVolume(pv); len(others) > 0 {
+		ctrl.resolve(claim.UID)
+		return ctrl.reportFailure(claim, fmt.Errorf("%w; the volume that was made is that of PersistentVolume %s, and stays", reason, others[0].Name))
 	}
-	if len(others) > 0 {
-		ctrl.ops.end(claim.UID)
-		ctrl.settle(claim.UID)
-		return ctrl.failed(claim, fmt.Errorf("%w; the volume that was made is that of PersistentVolume %s, and stays", why, others[0].Name))
-	}
-	ctrl.ops.spoil(claim.UID, why)
-	err = ctrl.deleteAsset(ctx, pv)
+	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.discardReason = reason })
+	err := ctrl.callDelete(ctx, pv)
 	var ignored *IgnoredError
 	if err != nil && !errors.As(err, &ignored) {
-		err = fmt.Errorf("%w; deleting the volume that was made: %w; it is tried again", why, err)
+		err = fmt.Errorf("%w; deleting the volume that was made: %w; it is tried again", reason, err)
 		ctrl.recorder.Eventf(claim, v1.EventTypeWarning, ReasonCleanupFailed, "Error cleaning provisioned volume for claim %s/%s: %v", claim.Namespace, claim.Name, err)
 		return err
 	}
-	ctrl.ops.end(claim.UID)
-	ctrl.settle(claim.UID)
+	ctrl.resolve(claim.UID)
 	ctrl.onChange(pv)
-	return ctrl.failed(claim, fmt.Errorf("%w; the volume that was made is deleted again", why))
-}
-
-// withVolumeOf lists the PersistentVolumes that stand for the same CSI volume.
-func (ctrl *ProvisionController) withVolumeOf(pv *v1.PersistentVolume) (others []*v1.PersistentVolume, err error) {
-	src := ctrl.csiVolume(pv)
-	if src == nil {
-		return nil, nil
-	}
-	return ctrl.volumesByHandle(csiName(src)), nil
+	return ctrl.reportFailure(claim, fmt.Errorf("%w; the volume that was made is deleted again", reason))
 }

@@ -57,8 +57,8 @@ func TestSaveFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, setup{objects: oneClaim(), before: failing("create", "persistentvolumes", times), noResync: true, exponential: true})
 			w.rest(1)
-			if background, unsaved := w.ctrl.ops.background(); background != 0 || unsaved != 1 {
-				t.Errorf("%d in the background and %d unsaved, want one that is unsaved", background, unsaved)
+			if got := w.ctrl.Pending(); len(got) != 1 || got[0].State != PendingUnsaved {
+				t.Errorf("pending %+v, want one unsaved volume", got)
 			}
 			if events := w.told(); len(events) != 1 || !strings.Contains(events[0], "Error creating provisioned PV object for claim default/claim-1") {
 				t.Errorf("events: %q", events)
@@ -122,13 +122,13 @@ func TestClaimGoesWhileUnsaved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				began := time.Now()
+				start := time.Now()
 				w := newWorld(t, setup{objects: []runtime.Object{
 					storageClass("class-1", ourName, withPolicy(retain)), claim("claim-1", "uid-1-1", "class-1", ourName),
 				}, before: func(f *fake.Clientset) {
 					f.PrependReactor("create", "persistentvolumes", func(clienttesting.Action) (bool, runtime.Object, error) {
 						err := c.err
-						if time.Since(began) >= time.Second {
+						if time.Since(start) >= time.Second {
 							err = c.later
 						}
 						return err != nil, nil, err
@@ -524,13 +524,13 @@ func TestClaimReplacedUnseen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, setup{objects: oneClaim()})
 		w.rest(2)
-		if w.ctrl.ops.savedAs("uid-1-1") == "" {
+		if w.ctrl.claimRecords.get("uid-1-1").savedAs == "" {
 			t.Fatal("not remembered as saved")
 		}
 		edit(w.api, &v1.PersistentVolumeClaim{}, "claim-1", func(c *v1.PersistentVolumeClaim) { c.UID = "uid-1-2" })
 		edit(w.api, &v1.PersistentVolume{}, savedName, func(v *v1.PersistentVolume) { v.Status.Phase = v1.VolumeReleased })
 		w.rest(2)
-		if w.ctrl.ops.savedAs("uid-1-1") != "" {
+		if w.ctrl.claimRecords.get("uid-1-1").savedAs != "" {
 			t.Error("the first claim is still remembered")
 		}
 		pvs := w.pvs()

@@ -312,10 +312,10 @@ func TestShouldProvision(t *testing.T) {
 			}
 			r := rules{names: append([]string{ourName}, c.names...), server: version.MustParseSemantic(c.server), finalizer: true}
 			var found *storagev1.StorageClass
-			if className(c.claim) == c.class.Name {
+			if ClassName(c.claim) == c.class.Name {
 				found = c.class
 			}
-			if got := r.addressed(c.claim) && r.mayProvision(c.claim, found); got != c.want {
+			if got := r.ourClaim(c.claim) && r.mayProvision(c.claim, found); got != c.want {
 				t.Errorf("provisions: %t, want %t", got, c.want)
 			}
 		})
@@ -376,7 +376,7 @@ func TestIsOnlyRecordUpdate(t *testing.T) {
 		"only the class":       {with("a", "class-1"), with("a", "class-2"), false},
 		"the first record":     {claim("c", "u", "class-1", ourName), with("a", "class-1"), true},
 	} {
-		if got := !changed(c.was, c.is); got != c.only {
+		if got := !claimChanged(c.was, c.is); got != c.only {
 			t.Errorf("%s: nothing new %v, want %v", name, got, c.only)
 		}
 	}

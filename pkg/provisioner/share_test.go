@@ -22,14 +22,14 @@ type sharing struct {
 	mu    sync.Mutex
 	share func(*v1.PersistentVolumeClaim) (bool, time.Duration, error)
 	asked map[string][]time.Duration
-	began time.Time
+	start time.Time
 	guard func(*v1.PersistentVolume) bool
 }
 
 func (s *sharing) Share(_ context.Context, claim *v1.PersistentVolumeClaim) (bool, time.Duration, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked[claim.Name] = append(s.asked[claim.Name], time.Since(s.began))
+	s.asked[claim.Name] = append(s.asked[claim.Name], time.Since(s.start))
 	return s.share(claim)
 }
 
@@ -47,7 +47,7 @@ func (s *sharing) ShouldProvision(context.Context, *v1.PersistentVolumeClaim) bo
 
 func runSharing(t *testing.T, s *sharing, objects ...runtime.Object) (*fake.Clientset, *record.FakeRecorder) {
 	t.Helper()
-	s.maker, s.asked, s.began = &maker{}, map[string][]time.Duration{}, time.Now()
+	s.maker, s.asked, s.start = &maker{}, map[string][]time.Duration{}, time.Now()
 	client, events := fake.NewClientset(objects...), record.NewFakeRecorder(100)
 	ctrl := NewProvisionController(client, 0, ourName, s, "", true, 0, WithEventRecorder(events), WithWorkers(1), WithoutRetryLimit())
 	stop, ended := make(chan struct{}), make(chan struct{})
@@ -123,11 +123,11 @@ func TestNotKnowingWhoseAClaimIs(t *testing.T) {
 
 // notKnowing bounds the tries within a minute: a right that is missing is tried every ten
 // seconds, for no event tells that it is granted.
-func notKnowing(t *testing.T, why error, told, most int) {
+func notKnowing(t *testing.T, reason error, told, most int) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &sharing{share: func(*v1.PersistentVolumeClaim) (bool, time.Duration, error) {
-			return false, time.Nanosecond, why
+			return false, time.Nanosecond, reason
 		}}
 		_, events := runSharing(t, s, storageClass("class-1", ourName), claim("a", "uid-a", "class-1", ourName))
 		time.Sleep(time.Minute)

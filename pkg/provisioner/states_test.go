@@ -52,10 +52,11 @@ var (
 )
 
 // inProgress are the claims whose volume may exist.
-func (w *world) inProgress() []types.UID {
-	w.ctrl.ops.mu.Lock()
-	defer w.ctrl.ops.mu.Unlock()
-	return slices.Sorted(maps.Keys(w.ctrl.ops.begun))
+func (w *world) inProgress() (uids []types.UID) {
+	for _, p := range w.ctrl.Pending() {
+		uids = append(uids, p.UID)
+	}
+	return uids
 }
 
 // TestClaimsInProgress: what is remembered after each kind of answer.
@@ -182,18 +183,27 @@ func TestClaimDeletedWhileProvisioning(t *testing.T) {
 // nothingRemembered holds once nothing is in the cluster any more.
 func nothingRemembered(t *testing.T, w *world) {
 	t.Helper()
-	o := w.ctrl.ops
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if n := len(o.begun) + len(o.saved) + len(o.failures) + len(o.deleted) + len(o.claimed) + len(o.locked) + len(w.ctrl.slow.claims) + len(w.ctrl.told.last); n > 0 {
-		t.Errorf("remembered: begun %v, saved %v, failures %v, deleted %v, claimed %v, locked %v, slow %v, told %v", o.begun, o.saved, o.failures, o.deleted, o.claimed, o.locked, w.ctrl.slow.claims, w.ctrl.told.last)
+	c := w.ctrl
+	claims, volumes := maps.Collect(c.claimRecords.all), maps.Collect(c.volumeRecords.all)
+	c.volumeLocks.mu.Lock()
+	defer c.volumeLocks.mu.Unlock()
+	if len(claims)+len(volumes)+len(c.volumeLocks.waiting) > 0 {
+		t.Errorf("remembered: claims %v, volumes %v, locks %v", claims, volumes, c.volumeLocks.waiting)
 	}
-	for name, q := range map[string]*queue{"claims": w.ctrl.claims, "volumes": w.ctrl.deletions} {
-		q.mu.Lock()
-		if n := len(q.failures) + len(q.due) + len(q.renewed); n > 0 {
-			t.Errorf("queue of %s: failures %v, due %v, renewed %v", name, q.failures, q.due, q.renewed)
+	c.reported.ForgetFunc(func(uid types.UID, message string) bool {
+		t.Errorf("remembered: event %q of %s", message, uid)
+		return false
+	})
+	for _, q := range []*queue{c.claimQueue, c.volumeQueue} {
+		left := q.Failed()
+		for key, s := range q.keys.all {
+			if s.changed {
+				left = append(left, key)
+			}
 		}
-		q.mu.Unlock()
+		if len(left) > 0 {
+			t.Errorf("remembered: keys %q", left)
+		}
 	}
 }
 
@@ -255,7 +265,7 @@ func TestSelectedNode(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if node := selectedNode(got); node != c.want {
+				if node := SelectedNode(got); node != c.want {
 					t.Errorf("selected node %q, want %q", node, c.want)
 				}
 				if busy := len(w.inProgress()) > 0; busy != (c.answer == background) {
@@ -313,8 +323,8 @@ func TestRescheduleIsForbidden(t *testing.T) {
 			t.Errorf("events: %q", events)
 		}
 		got, err := w.client.CoreV1().PersistentVolumeClaims("default").Get(t.Context(), "claim-1", metav1.GetOptions{})
-		if err != nil || selectedNode(got) != "" {
-			t.Errorf("the selected node is %q, %v", selectedNode(got), err)
+		if err != nil || SelectedNode(got) != "" {
+			t.Errorf("the selected node is %q, %v", SelectedNode(got), err)
 		}
 	})
 }

@@ -204,7 +204,7 @@ func TestManyReleasedPersistentVolumesOfOneVolume(t *testing.T) {
 						return nil
 					}}
 					w := newWorld(t, setup{objects: objects, maker: m, noResync: true, exponential: true, options: []Option{WithWorkers(workers)}})
-					time.Sleep(lookAgain - time.Second) // before anything is polled
+					time.Sleep(pollInterval - time.Second) // before anything is polled
 					synctest.Wait()
 					if _, removed := m.calls(); worked.Load() != 1 || removed != int(c.failures)+1 || len(w.pvs()) != 0 {
 						t.Errorf("deleted %d times in %d calls, left %v", worked.Load(), removed, w.pvs())
@@ -287,7 +287,7 @@ func TestVolumeThatWentWhileItsPersistentVolumeWasRead(t *testing.T) {
 		w := newWorld(t, setup{noResync: true})
 		w.rest(1)
 		mine := released()
-		w.ctrl.ops.setDeleted(mine.UID, false)
+		w.ctrl.setDeleted(mine.UID, volumeDeleted)
 		done, err := w.ctrl.deleteOnce(t.Context(), mine)
 		if _, removed := w.maker.calls(); !done || err != nil || removed != 0 {
 			t.Errorf("done %v, %v; deleted %d times", done, err, removed)

@@ -1,0 +1,136 @@
+package provisioner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// checkDetached returns an *InUseError while a volume may be attached. CSI forbids deleting a
+// published volume.
+func (ctrl *ProvisionController) checkDetached(pv *v1.PersistentVolume) error {
+	if !ctrl.guardAttached {
+		return nil
+	}
+	if !ctrl.attachmentInformer.HasSynced() {
+		return errors.New("the API server has not told of all VolumeAttachments, and the volume may be attached: allow list and watch of volumeattachments")
+	}
+	// A VolumeAttachment can name any PersistentVolume of the volume, or have the volume inline.
+	sources, src := []string{pv.Name}, ctrl.csiVolume(pv)
+	if src != nil {
+		for _, other := range ctrl.volumesByHandle(csiName(src)) {
+			sources = append(sources, other.Name)
+		}
+		slices.Sort(sources)
+		sources = append(slices.Compact(sources), csiName(src))
+	}
+	for _, source := range sources {
+		if found := ctrl.attachmentsBySource(source); len(found) > 0 {
+			return &InUseError{Reason: fmt.Sprintf("VolumeAttachment %s attaches it to node %s", found[0].Name, found[0].Spec.NodeName)}
+		}
+	}
+	if ctrl.maybeAttached != nil && src != nil && ctrl.maybeAttached(volume.Handle(src.VolumeHandle)) {
+		return &InUseError{Reason: "it is not certain that it is detached from all nodes"}
+	}
+	return nil
+}
+
+// markedForReuse reports whether a user has removed claimRef or its UID, so that another claim can
+// have the volume. kube-controller-manager is about to make the PersistentVolume Available. A
+// volume that is not CSI is deleted anyway, as in sig-storage-lib-external-provisioner.
+func (ctrl *ProvisionController) markedForReuse(pv *v1.PersistentVolume) bool {
+	ref := pv.Spec.ClaimRef
+	return (ref == nil || ref.UID == "") && ctrl.csiVolume(pv) != nil
+}
+
+// checkUnclaimed refuses the deletion while a claim is bound to the PersistentVolume or names it.
+func (ctrl *ProvisionController) checkUnclaimed(ctx context.Context, pv *v1.PersistentVolume) error {
+	claim, err := ctrl.claimOf(ctx, pv)
+	if err != nil || claim == nil {
+		return err
+	}
+	return ctrl.refuseDeletion(pv, claimedMessage(pv, claim, "delete the claim"))
+}
+
+// claimOf returns the claim that is bound to a PersistentVolume or names it in spec.volumeName, or
+// nil. The name is enough, because objects that were recreated from manifests have an old UID in
+// claimRef.
+//
+// The claim in claimRef is always read from the API server. Other claims are found through the
+// cache.
+func (ctrl *ProvisionController) claimOf(ctx context.Context, pv *v1.PersistentVolume) (*v1.PersistentVolumeClaim, error) {
+	ref := pv.Spec.ClaimRef
+	if ref == nil {
+		ref = &v1.ObjectReference{}
+	}
+	if ref.Name != "" {
+		claim, err := ctrl.liveClaimByName(ctx, ref.Namespace, ref.Name)
+		if err != nil {
+			return nil, err
+		}
+		if claim != nil && (claim.Spec.VolumeName == pv.Name || claim.Spec.VolumeName == "" && claim.UID == ref.UID) {
+			return claim, nil
+		}
+	}
+	for _, cached := range ctrl.claimsByVolume(pv.Name) {
+		if cached.Namespace == ref.Namespace && cached.Name == ref.Name {
+			continue // read above
+		}
+		claim, err := ctrl.liveClaimByName(ctx, cached.Namespace, cached.Name)
+		if err != nil || claim != nil && claim.Spec.VolumeName == pv.Name {
+			return claim, err
+		}
+	}
+	return nil, nil
+}
+
+// checkOtherPV refuses to delete the volume of pv unless other, which refers to the same volume, is
+// due for deletion by us as well. The cache is enough to refuse, but not to permit.
+func (ctrl *ProvisionController) checkOtherPV(ctx context.Context, pv, other *v1.PersistentVolume) error {
+	if !ctrl.dueForDeletion(ctx, other) {
+		return ctrl.keptBy(pv, other, "is "+stateOf(other))
+	}
+	live, err := ctrl.livePV(ctx, other.Name)
+	if err != nil {
+		return err
+	}
+	if live == nil || live.UID != other.UID {
+		return nil
+	}
+	if !ctrl.dueForDeletion(ctx, live) {
+		return ctrl.keptBy(pv, live, "is "+stateOf(live))
+	}
+	if ctrl.markedForReuse(live) {
+		return ctrl.keptBy(pv, live, "is for another claim to use")
+	}
+	if ctrl.restored(live) {
+		return ctrl.keptBy(pv, live, "may come from a backup")
+	}
+	claim, err := ctrl.claimOf(ctx, live)
+	if err != nil {
+		return err
+	}
+	if claim != nil {
+		return ctrl.keptBy(pv, live, fmt.Sprintf("has the claim %s/%s", claim.Namespace, claim.Name))
+	}
+	return nil
+}
+
+// dueForDeletion reports whether this process should delete the volume of a PersistentVolume.
+func (ctrl *ProvisionController) dueForDeletion(ctx context.Context, pv *v1.PersistentVolume) bool {
+	return ctrl.rules.shouldDelete(pv) && ctrl.ownsVolume(ctx, pv)
+}
+
+func stateOf(pv *v1.PersistentVolume) string {
+	return fmt.Sprintf("%s with the policy %s", pv.Status.Phase, pv.Spec.PersistentVolumeReclaimPolicy)
+}
+
+// keptBy refuses to delete a volume that another PersistentVolume needs.
+func (ctrl *ProvisionController) keptBy(pv, other *v1.PersistentVolume, reason string) error {
+	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: PersistentVolume %s stands for it too and %s. To give up PersistentVolume %s alone, set its persistentVolumeReclaimPolicy to Retain and delete it", other.Name, reason, pv.Name))
+}

@@ -1,0 +1,128 @@
+package provisioner
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/klog/v2"
+)
+
+// loadOperations queues the operations that the previous leader has left. It retries until they can
+// be read.
+func (ctrl *ProvisionController) loadOperations(ctx context.Context) {
+	durable, ok := ctrl.provisioner.(DurableProvisioner)
+	if !ok {
+		return
+	}
+	begun, err := durable.Begun(ctx, ctrl.inherit)
+	for failures := 1; err != nil && ctx.Err() == nil; failures++ {
+		err = fmt.Errorf("reading which volumes were begun: %w; nothing is provisioned or deleted before that", err)
+		delay := min(ctrl.retryDelay(failures), defaultRetry)
+		klog.FromContext(ctx).Error(err, "Failed, trying again", "failures", failures, "after", delay)
+		ctrl.reportNotStarted(ctx, err.Error())
+		select {
+		case <-ctx.Done():
+		case <-ctrl.clock.After(delay):
+		}
+		begun, err = durable.Begun(ctx, ctrl.inherit)
+	}
+	// No event handler was there to forget the objects that were deleted in the meantime.
+	ctrl.reported.ForgetFunc(func(types.UID, string) bool { return true })
+	for _, claim := range begun {
+		ctrl.inherit(claim)
+	}
+}
+
+func (ctrl *ProvisionController) inherit(claim *v1.PersistentVolumeClaim) {
+	ctrl.ensureOperation(claim, true)
+	ctrl.claimQueue.addChanged(string(claim.UID))
+}
+
+// resume continues an operation. claim is nil if it is not in the cache.
+func (ctrl *ProvisionController) resume(ctx context.Context, op operation, claim *v1.PersistentVolumeClaim) error {
+	last := op.claim
+	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("claim", klog.KObj(last)))
+	if op.inherited && op.phase != unsaved {
+		// The previous leader may have saved the PersistentVolume, and may have seen claims that our
+		// cache does not have yet.
+		if claim == nil {
+			var err error
+			if claim, err = ctrl.liveClaim(ctx, last); err != nil {
+				return err
+			}
+		}
+		if saved, err := ctrl.alreadySaved(ctx, op, claim); saved || err != nil {
+			return err
+		}
+	}
+	abandoned := claim == nil || boundElsewhere(claim, ctrl.pvName(last))
+	if late := ctrl.lateCallWindow(); op.inherited && abandoned && late > 0 {
+		return waitForLateCalls(late)
+	}
+	if claim == nil {
+		claim = last
+	}
+	if op.phase == unsaved {
+		return ctrl.save(ctx, claim)
+	}
+	class := ctrl.cachedClass(claim)
+	if op.phase == awaitingNode && !abandoned && class != nil && !ctrl.rules.mayProvision(claim, class) {
+		return nil // selecting a node or deleting the claim queues it again
+	}
+	return ctrl.provision(ctx, claim, class, abandoned)
+}
+
+// alreadySaved finishes an inherited operation whose PersistentVolume exists, or whose claim is
+// bound to it.
+//
+// The volume handle is unknown, because the operation was recorded before the call. But a driver
+// has one volume for each name, so a PersistentVolume that we provisioned under this name for this
+// claim refers to it. For any other, the call is repeated and save compares the handles.
+func (ctrl *ProvisionController) alreadySaved(ctx context.Context, op operation, claim *v1.PersistentVolumeClaim) (bool, error) {
+	last, name := op.claim, ctrl.pvName(op.claim)
+	seen := op.phase == awaitingLateCalls
+	if seen && (claim == nil || claim.Spec.VolumeName != "") {
+		// A user may since have rebound the PersistentVolume, or deleted it and kept the volume.
+		// Repeating the call would find that volume and delete it.
+		return true, ctrl.finish(last, name)
+	}
+	pv, err := ctrl.livePV(ctx, name)
+	if err != nil {
+		return false, err
+	}
+	if pv == nil && (claim == nil || claim.Spec.VolumeName != name) || pv != nil && !seen && !ctrl.provisionedFor(pv, last) {
+		return false, nil
+	}
+	return true, ctrl.finish(last, name)
+}
+
+// provisionedFor reports whether we provisioned a PersistentVolume for this claim.
+func (ctrl *ProvisionController) provisionedFor(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) bool {
+	return claimedBy(pv, claim) && ctrl.rules.ours(pv.Annotations[AnnotationProvisionedBy]) &&
+		(pv.Spec.CSI == nil || ctrl.rules.ours(pv.Spec.CSI.Driver))
+}
+
+// lateCallWindow is how much longer a call of the previous leader can take effect, and so recreate
+// a deleted volume.
+func (ctrl *ProvisionController) lateCallWindow() time.Duration {
+	if l, ok := ctrl.provisioner.(LateCaller); ok {
+		return l.LateFor()
+	}
+	return ctrl.timeout - ctrl.clock.Since(ctrl.startedAt)
+}
+
+func waitForLateCalls(late time.Duration) error {
+	return &requeueError{reason: "a call of an earlier process may be under way, and make the volume again once it is deleted", after: late}
+}
+
+// waitForInherited keeps a PersistentVolume and its volume until the inherited operation of its
+// claim has ended. The operation needs the PersistentVolume as proof that it succeeded.
+func (ctrl *ProvisionController) waitForInherited(pv *v1.PersistentVolume) error {
+	if ref := pv.Spec.ClaimRef; ref != nil && ctrl.claimRecords.get(ref.UID).inherited {
+		return &requeueError{reason: "the previous leader's operation for the claim has not ended yet", after: time.Second}
+	}
+	return nil
+}
