@@ -101,7 +101,7 @@ func badInputs() map[string]badInput {
 		"source: claim too large": {caps: able, claim: claims{from("", "PersistentVolumeClaim", "src")}, sources: []runtime.Object{claimToClone("Bound", "5Gi")}, what: "the claim requests 1Gi", object: "PersistentVolumeClaim ns/src", do: "of at least 5Gi"},
 		"source: itself":          {caps: able, claim: claims{from("", "PersistentVolumeClaim", "data")}, what: "the claim names itself", object: "data source", do: "with another one"},
 		"source: another namespace": {caps: able, claim: claims{func(c *v1.PersistentVolumeClaim) {
-			c.Spec.DataSourceRef = &v1.TypedObjectReference{Kind: "PersistentVolumeClaim", Name: "src", Namespace: ptr("other")}
+			c.Spec.DataSourceRef = &v1.TypedObjectReference{Kind: "PersistentVolumeClaim", Name: "src", Namespace: new("other")}
 		}}, what: "not supported", object: "PersistentVolumeClaim other/src", do: "make the claim in namespace other"},
 	}
 }

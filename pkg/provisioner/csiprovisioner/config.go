@@ -1,6 +1,7 @@
 package csiprovisioner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,13 +24,12 @@ import (
 const (
 	// DefaultTimeout bounds one call to the driver.
 	DefaultTimeout = 15 * time.Second
-	// DefaultGiveUpAfter is Config.GiveUpAfter.
+	// DefaultGiveUpAfter is the default of Config.GiveUpAfter.
 	DefaultGiveUpAfter = 30 * time.Minute
 )
 
-// Driver is what is needed of a CSI driver. An error tells by volume.OutcomeOf
-// what the call left behind; one that does not tell counts as uncertain.
-// status.FromError of grpc finds its code.
+// Driver is the part of a CSI driver that is needed here. Its errors should work with
+// volume.OutcomeOf and gRPC's status.FromError; an error without an outcome counts as uncertain.
 type Driver interface {
 	CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error)
 	DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error)
@@ -37,15 +37,15 @@ type Driver interface {
 
 // Capabilities of the driver that shape a request.
 type Capabilities struct {
-	// CreateDelete: CREATE_DELETE_VOLUME. Without it nothing is provisioned.
+	// CreateDelete is CREATE_DELETE_VOLUME. Without it nothing is provisioned.
 	CreateDelete bool
-	// Topology: VOLUME_ACCESSIBILITY_CONSTRAINTS, and the feature is on.
+	// Topology is VOLUME_ACCESSIBILITY_CONSTRAINTS, with the feature gate enabled.
 	Topology bool
-	// Modify: MODIFY_VOLUME.
+	// Modify is MODIFY_VOLUME.
 	Modify bool
-	// NoAttributes: claims count as if they named no VolumeAttributesClass.
+	// NoAttributes refuses claims that name a VolumeAttributesClass.
 	NoAttributes bool
-	// SingleNodeMultiWriter: SINGLE_NODE_MULTI_WRITER.
+	// SingleNodeMultiWriter is SINGLE_NODE_MULTI_WRITER.
 	SingleNodeMultiWriter bool
 }
 
@@ -54,13 +54,13 @@ type Journal interface {
 	Open(ctx context.Context) (map[string]string, error)
 	Put(ctx context.Context, key, value string) error
 	Remove(key string)
-	// Page is the ConfigMap that a record is on, nil for none.
+	// Page returns the ConfigMap that contains a record, or nil.
 	Page(key string) *v1.ObjectReference
-	// Unread is what Open found that may be records and that it could not read.
+	// Unread returns the entries that Open could not read.
 	Unread() []journal.Unread
 }
 
-// Topology tells where a volume may and should be.
+// Topology computes the accessibility requirements of a volume.
 type Topology interface {
 	Requirements(claimName string, allowed []v1.TopologySelectorTerm, selectedNode string) (*csi.TopologyRequirement, error)
 }
@@ -70,8 +70,8 @@ type Sources interface {
 	Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim, provisionerName string) (*source.Source, error)
 }
 
-// Protection keeps a source while a volume is made of it. user is the claim. An
-// error that is a *source.Unprotected does not keep from making it.
+// Protection keeps a data source from being deleted while it is copied. user is the UID of the new
+// claim. Provisioning continues after a *source.Unprotected error.
 type Protection interface {
 	Protect(ctx context.Context, ref source.Ref, user types.UID) error
 	Release(ref source.Ref, user types.UID)
@@ -81,62 +81,51 @@ type Protection interface {
 type Config struct {
 	DriverName string
 	Driver     Driver
-	// Capabilities is asked for each volume, since a driver may come back with
-	// others.
+	// Capabilities is called for each volume, because they can change when the driver restarts.
 	Capabilities func() Capabilities
 	Client       kubernetes.Interface
-	// Classes serve the secrets of volumes whose PersistentVolume does not name
-	// them.
+	// Classes provide the deletion secret if a PersistentVolume does not name it.
 	Classes  storagelisters.StorageClassLister
 	Journal  Journal
 	Topology Topology
 	Sources  Sources
 	Protection
-	// Volumes tell which volumes are in use, lest one be deleted for another's
-	// fault.
-	Volumes corelisters.PersistentVolumeLister
-	// Recorder gets the events of a claim that is left to a populator, or whose
-	// source cannot be protected, and of a ConfigMap whose records cannot be read.
+	// Volumes are checked before a leftover volume is deleted, in case it is in use.
+	Volumes  corelisters.PersistentVolumeLister
 	Recorder record.EventRecorder
-	// Registry gets the metrics. Nil: they are not registered.
+	// Registry may be nil.
 	Registry metrics.KubeRegistry
-	// Clock is the real one if nil.
+	// Clock defaults to the real clock.
 	Clock clock.PassiveClock
 
-	// Timeout bounds one call to the driver. Zero takes the default.
+	// Timeout limits each call to the driver. Zero means DefaultTimeout.
 	Timeout time.Duration
-	// HoldOff is for how long after Begun a call of an earlier process may still take
-	// effect, where the journal does not tell that it is longer. It may be zero.
+	// HoldOff is how long after Begun a call of the previous leader can take effect, unless the
+	// journal records a longer time. It may be zero.
 	HoldOff time.Duration
-	// GiveUpAfter is for how long a driver is asked about the volume of a claim that is
-	// gone, while it answers and does not tell. Zero takes the default.
+	// GiveUpAfter limits the search for a deleted claim's volume while the driver answers with
+	// errors. Zero means DefaultGiveUpAfter.
 	GiveUpAfter time.Duration
-	// DefaultFSType is used where the class names none; it may be empty.
+	// DefaultFSType applies if the class names no filesystem. It may be empty.
 	DefaultFSType string
 	// ExtraCreateMetadata adds the names of claim and PersistentVolume to the
 	// parameters.
 	ExtraCreateMetadata bool
-	// PublishReadOnly marks volumes read-only that can only be read.
+	// PublishReadOnly marks a volume read-only if its only access mode is ReadOnlyMany.
 	PublishReadOnly bool
 	// Identity is written into the attributes of each volume.
 	Identity string
-	// Share tells whether a claim is to be provisioned by this process, see
-	// provisioner.Sharer. Nil: all are.
+	// Share is provisioner.Sharer's Share. If nil, this process provisions all claims.
 	Share func(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, again time.Duration, err error)
-	// Owns tells, calling and writing nothing, whether a claim is this process's
-	// already. Nil: all are.
+	// Owns is provisioner.Sharer's Owns. If nil, this process owns all claims.
 	Owns func(claim *v1.PersistentVolumeClaim) bool
-	// Mine tells whether a volume is to be deleted by this process. Nil: all are.
+	// Mine reports whether this process deletes a volume. If nil, it deletes all.
 	Mine func(pv *v1.PersistentVolume) bool
 }
 
 func (cfg Config) withDefaults() (Config, error) {
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
-	if cfg.GiveUpAfter == 0 {
-		cfg.GiveUpAfter = DefaultGiveUpAfter
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.GiveUpAfter = cmp.Or(cfg.GiveUpAfter, DefaultGiveUpAfter)
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}

@@ -19,7 +19,7 @@ func TestReadsOfAClassAreShared(t *testing.T) {
 		classes, reads := w.client.StorageV1().StorageClasses(), 0
 		check := func(what string, c *storagev1.StorageClass, since time.Time, wantRead bool, refusal string) {
 			t.Helper()
-			err := w.p.isCurrent(t.Context(), c, since)
+			err := w.p.checkClassIsCurrent(t.Context(), c, since)
 			if (err == nil) != (refusal == "") || err != nil && !strings.Contains(err.Error(), refusal) {
 				t.Errorf("%s: %v, want %q", what, err, refusal)
 			}

@@ -50,7 +50,7 @@ func TestSecretsToDeleteWith(t *testing.T) {
 		"none, by the PersistentVolume":              {pv: volume1(annotatedSecret("", "")), class: class(named("s", "sys"))},
 		"of the class":                               {pv: volume1(), class: class(named("s", "sys")), want: secret},
 		"of the class, deprecated":                   {pv: volume1(), class: class(map[string]string{"csiProvisionerSecretName": "s", "csiProvisionerSecretNamespace": "sys"}), want: secret},
-		"of the class, for all":                      {pv: volume1(), class: class(map[string]string{anySecret.name: "s", anySecret.namespace: "sys"}), want: secret},
+		"of the class, for all":                      {pv: volume1(), class: class(map[string]string{defaultSecret.name: "s", defaultSecret.namespace: "sys"}), want: secret},
 		"of the class, by the names":                 {pv: volume1(), class: class(named("${pvc.name}-${pv.name}", "${pvc.namespace}")), want: map[string]string{"password": "by names"}},
 		"of the class, one annotation":               {pv: volume1(func(pv *v1.PersistentVolume) { pv.Annotations[annotationDeletionSecretName] = "x" }), class: class(named("s", "sys")), want: secret},
 		"of the class, by annotations":               {pv: volume1(), class: class(named("${pvc.annotations['a']}", "sys")), err: "name it in the annotations " + annotationDeletionSecretName},

@@ -13,30 +13,29 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
-// Reads of one check: many more objects take longer, and do not load the API server.
+// The rate limit for the reads of one check.
 const (
 	readsPerSecond = 50
 	readsAtOnce    = 100
 )
 
-// Dependencies implements provisioner.Dependent. Objects are read live, one after the
-// other.
+// Dependencies implements provisioner.Dependent. It reads the objects from the API server, one at a
+// time.
 func (p *Provisioner) Dependencies(ctx context.Context) provisioner.Dependencies {
 	c := &check{p: p, ctx: ctx, limit: flowcontrol.NewTokenBucketRateLimiter(readsPerSecond, readsAtOnce), versions: map[string]string{}}
 	return provisioner.Dependencies{OfClaim: c.ofClaim, OfVolume: c.ofVolume}
 }
 
-// check is one check of what failed claims and PersistentVolumes depend on.
+// check computes the fingerprints of failed claims and PersistentVolumes.
 type check struct {
 	p     *Provisioner
 	ctx   context.Context //nolint:containedctx // a check lasts no longer than its context
 	limit flowcontrol.RateLimiter
-	// versions are of the objects that were read in this check.
+	// versions caches the objects that this check has read.
 	versions map[string]string
 }
 
-// ofClaim summarizes the secret, the VolumeAttributesClass and the data source of a claim,
-// and what keeps its volume from having a place.
+// ofClaim covers the claim's secret, VolumeAttributesClass, data source and topology error.
 func (c *check) ofClaim(options provisioner.VolumeOptions) string {
 	claim, class := options.PVC, options.StorageClass
 	parts := []string{c.secret(c.p.secretOf(c.ctx, options))}
@@ -56,7 +55,7 @@ func (c *check) ofClaim(options provisioner.VolumeOptions) string {
 	return strings.TrimSpace(strings.Join(parts, "\n"))
 }
 
-// ofVolume summarizes the secret that the volume is deleted with.
+// ofVolume covers the deletion secret.
 func (c *check) ofVolume(pv *v1.PersistentVolume) string {
 	ref, err := c.p.deletionSecretRef(c.ctx, pv)
 	if err != nil {
@@ -65,8 +64,8 @@ func (c *check) ofVolume(pv *v1.PersistentVolume) string {
 	return c.secret(ref)
 }
 
-// secretOf is what CreateVolume for a claim is called with: as it was begun, or else as
-// its class says now. Nil: none, or it cannot be told, which only claim or class mend.
+// secretOf returns the secret of the claim's intent, or else that of its class. It returns nil
+// after an error, which only a change of the claim or the class can fix.
 func (p *Provisioner) secretOf(ctx context.Context, options provisioner.VolumeOptions) *v1.SecretReference {
 	p.mu.Lock()
 	in := p.intents[options.PVC.UID]
@@ -97,7 +96,7 @@ func (c *check) secret(ref *v1.SecretReference) string {
 	})
 }
 
-// source is how the data source of a claim resolves: that depends on the claim, too.
+// source resolves the data source. The result depends on the claim, so it is not cached.
 func (c *check) source(claim *v1.PersistentVolumeClaim) string {
 	if err := c.limit.Wait(c.ctx); err != nil {
 		return err.Error()
@@ -112,7 +111,7 @@ func (c *check) source(claim *v1.PersistentVolumeClaim) string {
 	return fmt.Sprintf("%s %s %s", src.Ref, src.Ref.UID, src.Content)
 }
 
-// version reads which version of an object there is, or why there is none.
+// version returns the UID and resource version of an object, or the reason why the read failed.
 func (c *check) version(name string, get func(context.Context) (metav1.Object, error)) string {
 	if known, ok := c.versions[name]; ok {
 		return known

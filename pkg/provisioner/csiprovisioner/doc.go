@@ -1,15 +1,22 @@
-// Package csiprovisioner provisions the volumes of one CSI driver: it is the
-// Provisioner that pkg/provisioner drives.
+// Package csiprovisioner is the provisioner.Provisioner for one CSI driver.
 //
-// One reading: provision.go is the way of a claim. plan.go makes the whole
-// request from claim, class and cluster (parameters.go, secrets.go,
-// capability.go, attributes.go, migration.go), intent.go and records.go put it into the
-// journal, create.go calls the driver, reply.go looks at the answer and volume.go
-// makes the PersistentVolume of it. delete.go is the way back.
+// # From a claim to its volume
 //
-// Before CreateVolume is called its whole request is in the journal, secrets by
-// reference. The record stays until it is known what the request has made, whoever
-// leads: uncertain.go has what an answer proves. Once the driver has answered, the
-// request is made anew from what claim, class and node say then; earlier.go finds and
-// deletes what the one before may have made.
+// provision.go has the steps:
+//
+//  1. Build the intent: the whole CreateVolume request, and as much of the PersistentVolume as is
+//     known (request.go, with secrets.go and migration.go).
+//  2. Write the intent to the journal, with references in place of secrets (records.go; intent.go
+//     has the format).
+//  3. Call CreateVolume, check the response, and return the PersistentVolume.
+//
+// The controller saves the PersistentVolume and calls Settle, which removes the record. delete.go
+// deletes the volume when the claim is gone.
+//
+// # When a call fails
+//
+// The record stays, across leaders, until it is known what the request has created. uncertain.go
+// decides what an error proves. Once the driver has answered, the request is rebuilt from the
+// current claim, class and node, and earlier.go finds and deletes what the replaced request may
+// have created. sources.go protects the data source in the meantime.
 package csiprovisioner

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -13,40 +12,38 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
-// An earlier request is one that another has taken the place of, for the same claim and
-// under the same name, while it was uncertain. Its record says that it is of a claim whose
-// UID is that of the real one and earlierMark and a number: there is no such claim, and so
-// whoever reads the journal, of whatever version, looks for the volume and deletes it.
-const earlierMark = ".earlier-"
+// An earlier request is an uncertain request that was replaced by another for the same claim and
+// volume name. The claim UID in its record ends with earlierSuffix and a number. No claim has that
+// UID, so every version that reads the journal finds the volume and deletes it.
+const earlierSuffix = ".earlier-"
 
-// errEarlierAtWork: of the requests of a claim one is asked for at a time.
-var errEarlierAtWork = errors.New("what an earlier request for the volume has made is being deleted")
+func (in *intent) isEarlier() bool { return strings.Contains(string(in.Claim.UID), earlierSuffix) }
 
-// errReplaced is why a volume of an earlier request is deleted.
-var errReplaced = errors.New("the volume is that of an earlier request, which another has taken the place of")
-
-// owner is the UID of the claim that an intent is for, earlier whether it is an earlier
-// request of that one.
-func (in *intent) owner() (claim types.UID, earlier bool) {
-	uid, _, earlier := strings.Cut(string(in.Claim.UID), earlierMark)
-	return types.UID(uid), earlier
+// owner returns the UID of the real claim.
+func (in *intent) owner() types.UID {
+	uid, _, _ := strings.Cut(string(in.Claim.UID), earlierSuffix)
+	return types.UID(uid)
 }
 
-// earlierOf lists the earlier requests of a claim that are uncertain, the latest first.
+// number orders the earlier requests of a claim, starting at 1.
+func (in *intent) number() int {
+	_, digits, _ := strings.Cut(string(in.Claim.UID), earlierSuffix)
+	n, _ := strconv.Atoi(digits) // an invalid number counts as the oldest
+	return n
+}
+
+// earlierOf lists the earlier requests of a claim, newest first.
 func (p *Provisioner) earlierOf(claim types.UID) (all []*intent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, in := range p.intents {
-		if owner, earlier := in.owner(); earlier && owner == claim {
+		if in.isEarlier() && in.owner() == claim {
 			all = append(all, in)
 		}
 	}
@@ -54,16 +51,8 @@ func (p *Provisioner) earlierOf(claim types.UID) (all []*intent) {
 	return all
 }
 
-// number is the place of an earlier request among those of its claim, from 1 on.
-func (in *intent) number() int {
-	_, digits, _ := strings.Cut(string(in.Claim.UID), earlierMark)
-	n, _ := strconv.Atoi(digits) // none: it is not the latest
-	return n
-}
-
-// isSame reports whether what is wanted now is still what was asked for. Where nobody
-// has chosen another class or node, other nodes that came or went since are no reason to
-// ask for something else.
+// isSame reports whether a rebuilt intent requests the same volume. With the same class and
+// selected node, other nodes that were added or removed do not count.
 func (in *intent) isSame(now *intent) bool {
 	asked, wanted := in.Request, now.Request
 	if in.class == now.class && in.SelectedNode == now.SelectedNode {
@@ -71,26 +60,26 @@ func (in *intent) isSame(now *intent) bool {
 		wanted.AccessibilityRequirements = asked.GetAccessibilityRequirements()
 	}
 	volume := now.Volume.DeepCopy()
-	volume.Spec.CSI.VolumeAttributes = in.Volume.Spec.CSI.VolumeAttributes // who asks
+	volume.Spec.CSI.VolumeAttributes = in.Volume.Spec.CSI.VolumeAttributes // the identity differs between processes
 	return proto.Equal(asked, wanted) && equality.Semantic.DeepEqual(in.Secret, now.Secret) && equality.Semantic.DeepEqual(in.Volume, volume)
 }
 
-// replace puts another request in the place of one that the driver is through with.
-func (p *Provisioner) replace(ctx context.Context, was, in *intent) error {
-	if proto.Equal(was.Request, in.Request) {
-		in.uncertainty = was.uncertainty
-	} else if err := p.keepEarlier(ctx, was); err != nil {
+// replace replaces an intent whose calls have ended.
+func (p *Provisioner) replace(ctx context.Context, previous, in *intent) error {
+	if proto.Equal(previous.Request, in.Request) {
+		in.uncertainty = previous.uncertainty
+	} else if err := p.keepEarlier(ctx, previous); err != nil {
 		return err
 	}
-	in.replaces, in.Since = was, was.Since
-	if err := p.start(ctx, in); err != nil {
+	in.Since = previous.Since
+	if err := p.begin(ctx, previous, in); err != nil {
 		return err
 	}
-	if was.Source != nil && (in.Source == nil || *was.Source != *in.Source) {
-		p.cfg.Release(*was.Source, was.Claim.UID)
+	if previous.Source != nil && (in.Source == nil || *previous.Source != *in.Source) {
+		p.cfg.Release(*previous.Source, previous.Claim.UID)
 	}
 	for _, earlier := range p.earlierOf(in.Claim.UID) {
-		if proto.Equal(earlier.Request, in.Request) { // it is asked for again
+		if proto.Equal(earlier.Request, in.Request) { // it is the current request again
 			in.uncertain = true
 			p.Settle(earlier.Claim.UID)
 		}
@@ -98,8 +87,8 @@ func (p *Provisioner) replace(ctx context.Context, was, in *intent) error {
 	return nil
 }
 
-// keepEarlier writes down what is to become an earlier request, unless it is there
-// already, or has made nothing.
+// keepEarlier records an intent as an earlier request, unless it created nothing or is already
+// recorded.
 func (p *Provisioner) keepEarlier(ctx context.Context, in *intent) error {
 	all := p.earlierOf(in.Claim.UID)
 	if !in.uncertain || slices.ContainsFunc(all, func(e *intent) bool { return proto.Equal(e.Request, in.Request) }) {
@@ -113,15 +102,14 @@ func (p *Provisioner) keepEarlier(ctx context.Context, in *intent) error {
 		Claim: in.Claim, Request: in.Request, Secret: in.Secret, Volume: in.Volume, Migrated: in.Migrated, Topology: in.Topology,
 		SelectedNode: in.SelectedNode, Since: in.Since, state: StateInDoubt, uncertainty: in.uncertainty,
 	}
-	earlier.Claim.UID += types.UID(earlierMark + strconv.Itoa(number))
-	return p.write(ctx, earlier)
+	earlier.Claim.UID += types.UID(earlierSuffix + strconv.Itoa(number))
+	return p.writeIntent(ctx, nil, earlier)
 }
 
-// resolveSamePlace ends the earlier requests of a claim that were for the same place: a
-// driver has one volume of a name, and that is known now. Some have one in each place, or
-// in each pool that the parameters name: after other parameters the driver is asked once
-// more.
-func (p *Provisioner) resolveSamePlace(in *intent) {
+// resolveSameTopology ends the earlier requests that can only have created the volume that in has
+// returned. Some drivers have one volume of a name in each zone or pool, so a request with another
+// topology stays, and one with other parameters is sent once more.
+func (p *Provisioner) resolveSameTopology(in *intent) {
 	for _, earlier := range p.earlierOf(in.Claim.UID) {
 		switch {
 		case !proto.Equal(earlier.Request.GetAccessibilityRequirements(), in.Request.GetAccessibilityRequirements()):
@@ -133,12 +121,12 @@ func (p *Provisioner) resolveSamePlace(in *intent) {
 	}
 }
 
-// deleteEarlier looks for the volume of a claim by the earlier requests, and deletes it.
-// It reports whether one of them is resolved.
+// deleteEarlier repeats the earlier requests of a claim until one finds its volume, and deletes
+// that volume.
 func (p *Provisioner) deleteEarlier(ctx context.Context, claim types.UID) (resolved bool, err error) {
 	var errs []error
 	for _, in := range p.earlierOf(claim) {
-		_, state, err := p.resume(ctx, in, provisioner.VolumeOptions{Abandoned: true})
+		_, state, err := p.repeat(ctx, in, provisioner.VolumeOptions{Abandoned: true})
 		if state == provisioner.ProvisioningFinished {
 			return true, nil
 		}
@@ -147,43 +135,33 @@ func (p *Provisioner) deleteEarlier(ctx context.Context, claim types.UID) (resol
 	return false, errors.Join(errs...)
 }
 
-// resolve is deleteEarlier for one request whose claim has its volume, or is gone.
-func (p *Provisioner) resolve(ctx context.Context, in *intent) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+// resolveEarlier finds and deletes the volume of an earlier request, after the claim has got its
+// own volume or was deleted.
+func (p *Provisioner) resolveEarlier(ctx context.Context, in *intent) (provisioner.ProvisioningState, error) {
 	if !p.reserve(in) {
-		return nil, provisioner.ProvisioningNoChange, errors.New("the claim is asking for its volume again: what an earlier request has made is deleted after that")
+		return provisioner.ProvisioningNoChange, errors.New("the claim is asking for its volume again: what an earlier request has made is deleted after that")
 	}
 	defer p.unreserve(in)
-	_, state, err := p.find(ctx, in)
+	_, state, err := p.findAbandoned(ctx, in)
 	if state == provisioner.ProvisioningFinished {
-		return nil, state, nil // whatever it said about the volume that is deleted
+		return state, nil // the error only describes the deleted volume
 	}
 	if status.Code(err) == codes.AlreadyExists {
-		// The name is that of another volume. If that is the claim's, there is no more.
-		known, problem := p.isSaved(ctx, in.Volume.Name)
-		if known {
+		// Another volume has the name. If that is the claim's volume, this request created none.
+		pv, problem := p.livePV(ctx, in.Volume.Name)
+		if pv != nil {
 			p.Settle(in.Claim.UID)
-			return nil, provisioner.ProvisioningFinished, nil
+			return provisioner.ProvisioningFinished, nil
 		}
 		err = errors.Join(err, problem)
 	}
-	return nil, state, err
+	return state, err
 }
 
-// isSaved reports whether there is a PersistentVolume of that name.
-func (p *Provisioner) isSaved(ctx context.Context, name string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
-	defer cancel()
-	_, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return false, fmt.Errorf("reading PersistentVolume %s: %w", name, err)
-	}
-	return err == nil, nil
-}
-
-// reserve keeps the claim of an earlier request from asking for its volume, which might
-// be the one that is deleted. It fails while the claim does.
+// reserve keeps the claim from sending a request, which could return the volume that is being
+// deleted. It fails while the claim has an intent.
 func (p *Provisioner) reserve(in *intent) bool {
-	owner, _ := in.owner()
+	owner := in.owner()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.intents[owner] != nil {
@@ -194,24 +172,10 @@ func (p *Provisioner) reserve(in *intent) bool {
 }
 
 func (p *Provisioner) unreserve(in *intent) {
-	owner, _ := in.owner()
+	owner := in.owner()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.reserved[owner]--; p.reserved[owner] == 0 {
 		delete(p.reserved, owner)
 	}
-}
-
-// createOver is create where a volume of the name may be there that an earlier request
-// has made: it is deleted first.
-func (p *Provisioner) createOver(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	pv, state, err := p.create(ctx, in, a)
-	if status.Code(err) != codes.AlreadyExists || state == provisioner.ProvisioningFinished || len(p.earlierOf(in.Claim.UID)) == 0 {
-		return pv, state, err
-	}
-	resolved, problem := p.deleteEarlier(ctx, in.Claim.UID)
-	if !resolved {
-		return nil, state, fmt.Errorf("%w; looking for it by the request that was made before: %w", err, problem)
-	}
-	return p.create(ctx, in, a)
 }

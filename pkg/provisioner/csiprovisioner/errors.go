@@ -1,53 +1,73 @@
 package csiprovisioner
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
-// refused is an error that only a change of the claim, its class or what they
-// name can mend: the driver is not called.
-type refused struct{ text string }
+var (
+	errLateCall  = errors.New("a call of an earlier process may still make the volume: it is looked for once more")
+	errInherited = errors.New("an earlier leader has begun the volume already: its request is gone on with")
+	errReserved  = errors.New("what an earlier request for the volume has made is being deleted")
+	errReplaced  = errors.New("the volume is that of an earlier request, which another has taken the place of")
+	errNoSecret  = errors.New("the secret does not exist")
+)
 
-func refusef(format string, args ...any) error { return refused{fmt.Sprintf(format, args...)} }
+// infeasibleError will recur until the claim, its class or an object that they name changes.
+type infeasibleError struct{ error }
 
-// refuseClassf is refusef for a fault of a class, whose parameters nobody can change.
+// Unwrap returns the cause.
+func (i infeasibleError) Unwrap() error { return i.error }
+
+// Infeasible implements provisioner.Infeasible.
+func (i infeasibleError) Infeasible() bool { return true }
+
+// refusef refuses a request before the driver is called.
+func refusef(format string, args ...any) error { return infeasibleError{fmt.Errorf(format, args...)} }
+
+// refuseClassf is refusef for a mistake in the parameters of a class, which are immutable.
 func refuseClassf(class, format string, args ...any) error {
 	return refusef("StorageClass %q: %s; then replace the class, as kubectl replace --force does, and the claim goes on", class, fmt.Sprintf(format, args...))
 }
 
-// Error implements error.
-func (r refused) Error() string { return r.text }
+// staleClassError means that the cached class may not be the current one.
+type staleClassError struct{ error }
 
-// Infeasible implements provisioner.Infeasible.
-func (r refused) Infeasible() bool { return true }
+// Unwrap returns the cause.
+func (u staleClassError) Unwrap() error { return u.error }
 
-// infeasible is an error of the driver that says that the request will not do.
-type infeasible struct{ error }
+// truncated limits text from the driver to what fits in an event.
+func truncated(s string) string { return text.Truncate(s, 1<<10) }
 
-// Unwrap returns the driver's error.
-func (i infeasible) Unwrap() error { return i.error }
-
-// Infeasible implements provisioner.Infeasible.
-func (i infeasible) Infeasible() bool { return true }
-
-// plannedState is what an error before the driver was called says of the volume:
-// this request has made none. begun: an earlier one may have.
-func plannedState(err error, begun bool) provisioner.ProvisioningState {
-	var no refused
-	var source *source.Refused
+// buildFailed handles an error of buildIntent. previous is the claim's existing intent, or nil.
+func (p *Provisioner) buildFailed(ctx context.Context, previous *intent, options provisioner.VolumeOptions, err error) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	var foreign *source.Foreign
 	switch {
+	case previous == nil && errors.As(err, &foreign):
+		p.cfg.Recorder.Event(options.PVC, v1.EventTypeNormal, provisioner.ReasonProvisioning, source.PopulatorMessage)
+		return nil, provisioner.ProvisioningFinished, &provisioner.IgnoredError{Reason: foreign.Error()}
 	case errors.Is(err, topology.ErrNodeGone):
-		return provisioner.ProvisioningReschedule
-	case begun:
-		return provisioner.ProvisioningNoChange
-	case errors.As(err, &no), errors.As(err, &source):
-		return provisioner.ProvisioningFinished
-	default:
-		return provisioner.ProvisioningNoChange
+		if previous != nil && previous.uncertain {
+			err = fmt.Errorf("%w; the driver may have made volume %s for node %s: it is looked for, and deleted, once the claim has its volume", err, previous.Request.Name, previous.SelectedNode)
+		}
+		return nil, provisioner.ProvisioningReschedule, err
+	case previous == nil && (errors.As(err, new(infeasibleError)) || errors.As(err, new(*source.Refused))):
+		return nil, provisioner.ProvisioningFinished, err
+	case previous == nil || errors.As(err, new(staleClassError)):
+		return nil, provisioner.ProvisioningNoChange, err
 	}
+	// An object that the request needs may be gone, although the volume exists.
+	pv, state, repeatErr := p.repeat(ctx, previous, options)
+	if repeatErr != nil {
+		repeatErr = fmt.Errorf("%w; it was asked for as before, since %v", repeatErr, err) //nolint:errorlint // only the first error decides the backoff
+	}
+	return pv, state, repeatErr
 }

@@ -17,69 +17,61 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 )
 
-// intent is a CreateVolume that was begun, as the journal keeps it: all that is
-// needed to make the same request again, and a PersistentVolume of its answer.
-// Secrets are named, not kept.
+// intent is the record of a CreateVolume call. Its exported fields are stored in the journal, and
+// suffice to repeat the request and to build the PersistentVolume.
 type intent struct {
-	// Claim is as much of the claim as is needed to refer to it.
 	Claim v1.ObjectReference `json:"claim"`
-	// Request is the whole request, but for the secrets.
+	// Request has no secrets; Secret refers to them.
 	Request *csi.CreateVolumeRequest `json:"-"`
-	// Secret is what the driver is to be called with.
-	Secret *v1.SecretReference `json:"secret,omitempty"`
-	// Source is what the volume is a copy of.
-	Source *source.Ref `json:"source,omitempty"`
-	// Volume is the PersistentVolume, as far as it is known before the answer.
+	Secret  *v1.SecretReference      `json:"secret,omitempty"`
+	Source  *source.Ref              `json:"source,omitempty"`
+	// Volume is the PersistentVolume without the fields from the response.
 	Volume *v1.PersistentVolume `json:"volume"`
-	// Migrated: the volume is to be one of the in-tree plugin.
+	// Migrated means that the PersistentVolume is saved in its in-tree form.
 	Migrated bool `json:"migrated,omitempty"`
-	// Topology: the answer tells where the volume can be used.
+	// Topology means that the response determines the node affinity.
 	Topology bool `json:"topology,omitempty"`
 	// SelectedNode is the node that the request is for, or empty.
 	SelectedNode string `json:"selectedNode,omitempty"`
 
-	// Since is when it was begun, by the clock of the process that did. Records of
-	// before there was this field do not tell.
+	// Since is when the first request was written. It is zero in records of older versions.
 	Since time.Time `json:"since,omitzero"`
 
-	// state is for people; it is guarded by Provisioner.mu once others know of the
-	// intent.
+	// state is shown by Progress. Provisioner.mu guards it once the intent is in Provisioner.intents.
 	state State
 	uncertainty
-	// found: an earlier process has written it.
-	found bool
-	// class is the StorageClass that the request was made from, with the topologies that
-	// it allowed then; empty: another process made the request.
+	// inherited means that the previous leader wrote the record.
+	inherited bool
+	// class identifies the StorageClass and its allowed topologies. It is empty in an inherited
+	// intent.
 	class string
-	// replaces is the intent of the same volume whose place this one takes.
-	replaces *intent
-	// corrected: the claim has its volume in the same place, by other parameters.
+	// corrected marks an earlier request whose claim got a volume with the same topology but other
+	// parameters.
 	corrected bool
-	// sourceless: the claim is gone, and Source is not kept for it any more. It is
-	// guarded by Provisioner.mu.
-	sourceless bool
-	// stray is a volume that was made, cannot be had and could not be deleted yet,
-	// and useless says why. It belongs to who works on the claim, too.
-	stray   *csi.Volume
-	useless error
-	// early: the stray was made, or found, while a late call could still make another.
-	early bool
+	// sourceReleased means that the claim is gone and Source is no longer protected. Provisioner.mu
+	// guards it.
+	sourceReleased bool
+	// leftover is an unusable volume that is not deleted yet. Only the claim's worker accesses it.
+	leftover       *csi.Volume
+	leftoverReason error
+	// leftoverFoundEarly means that a late call could still create another volume when leftover was
+	// found.
+	leftoverFoundEarly bool
 }
 
 const (
-	// packFrom is the size from which a request is kept packed. Those with the
-	// topology of thousands of nodes would fill a page of the journal each, and
-	// say much the same many times.
+	// packFrom is the size from which a request is compressed. The topology of thousands of nodes is
+	// repetitive, and would fill a whole ConfigMap.
 	packFrom = 4 << 10
-	// maxRequest bounds a request that is unpacked.
+	// maxRequest limits the size of a decompressed request.
 	maxRequest = 64 << 20
 )
 
-// stored is the form of an intent in the journal. Of the requests there is one.
+// stored is an intent in the journal. It has either Request or Packed.
 type stored struct {
 	*intent
 	Request json.RawMessage `json:"request,omitempty"`
-	// Packed is the request by gzip.
+	// Packed is the gzipped request.
 	Packed []byte `json:"packedRequest,omitempty"`
 }
 
@@ -127,8 +119,8 @@ func unpack(packed []byte) ([]byte, error) {
 	return data, nil
 }
 
-// decodeIntent reads the record with that key. What this version does not know is
-// not dropped silently: the request, or the volume, would be another one.
+// decodeIntent decodes a record. It fails on unknown fields, because dropping one would change the
+// request or the volume.
 func decodeIntent(key, record string) (*intent, error) {
 	s := stored{intent: &intent{}}
 	d := json.NewDecoder(bytes.NewReader([]byte(record)))
@@ -148,7 +140,7 @@ func decodeIntent(key, record string) (*intent, error) {
 	}
 	s.intent.Request = &csi.CreateVolumeRequest{}
 	if err := protojson.Unmarshal(request, s.intent.Request); err != nil {
-		// The library quotes what it does not understand, which may be any value.
+		// Not wrapped: the error quotes the input, which may be confidential.
 		return nil, errors.New("reading the request of an intent: it is no CreateVolumeRequest of the CSI version that this version knows")
 	}
 	switch {
@@ -160,7 +152,7 @@ func decodeIntent(key, record string) (*intent, error) {
 	return s.intent, nil
 }
 
-// claim is the claim of an intent as the controller has it, by the key of the record.
+// claim returns a stand-in for the intent's claim. Its UID is the key of the record.
 func (in *intent) claim() *v1.PersistentVolumeClaim {
 	return &v1.PersistentVolumeClaim{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "PersistentVolumeClaim"},
@@ -171,11 +163,4 @@ func (in *intent) claim() *v1.PersistentVolumeClaim {
 			VolumeMode: in.Volume.Spec.VolumeMode, AccessModes: in.Volume.Spec.AccessModes, StorageClassName: &in.Volume.Spec.StorageClassName,
 		},
 	}
-}
-
-// subject is the real claim, for events.
-func (in *intent) subject() *v1.PersistentVolumeClaim {
-	claim := in.claim()
-	claim.UID, _ = in.owner()
-	return claim
 }

@@ -67,7 +67,7 @@ func drawIntent(t *rapid.T) *intent {
 		Volume: &v1.PersistentVolume{
 			ObjectMeta: metav1.ObjectMeta{Name: "pv", Annotations: stringMaps.Draw(t, "annotations")},
 			Spec: v1.PersistentVolumeSpec{
-				MountOptions: []string{"a"}, VolumeMode: ptr(v1.PersistentVolumeBlock),
+				MountOptions: []string{"a"}, VolumeMode: new(v1.PersistentVolumeBlock),
 				PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeAttributes: map[string]string{attributeIdentity: "me"}}},
 			},
 		},
@@ -131,7 +131,7 @@ func TestGarbageIsNoIntent(t *testing.T) {
 		if err == nil && (got.Request == nil || got.Request.Name == "" || got.Volume.Spec.CSI == nil || got.Claim.UID != in.Claim.UID) {
 			t.Fatalf("half an intent was read: %+v", got)
 		}
-		unreadOf(string(bytes))
+		parseUnreadable(string(bytes))
 	})
 }
 

@@ -203,7 +203,7 @@ func TestNoRoomOnTheNode(t *testing.T) {
 		}
 		c.driver.mu.Unlock()
 		if _, err := c.client.StorageV1().StorageClasses().Create(t.Context(), class(nil, func(c *storagev1.StorageClass) {
-			c.VolumeBindingMode = ptr(storagev1.VolumeBindingWaitForFirstConsumer)
+			c.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
 		}), metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}

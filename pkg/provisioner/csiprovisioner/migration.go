@@ -11,11 +11,11 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// migration turns what is left of an in-tree plugin into what the CSI driver that
-// took its place understands, and back.
+// migration translates between the objects of an in-tree plugin and those of the CSI driver that
+// replaces it.
 type migration struct {
 	translator csitrans.CSITranslator
-	// inTree is the plugin's name; empty: the driver took no plugin's place.
+	// inTree is the plugin's name, or empty if the driver replaces none.
 	inTree string
 }
 
@@ -27,15 +27,15 @@ func newMigration(driver string) migration {
 	return m
 }
 
-// names are what the provisioner answers to beside the driver's name.
-func (m migration) names() []string {
-	if m.inTree == "" {
+// AdditionalNames returns the in-tree provisioners that were migrated to the driver.
+func (p *Provisioner) AdditionalNames() []string {
+	if p.migration.inTree == "" {
 		return nil
 	}
-	return []string{m.inTree}
+	return []string{p.migration.inTree}
 }
 
-// class returns a class as one of the CSI driver's.
+// class returns the CSI form of a class.
 func (m migration) class(ctx context.Context, class *storagev1.StorageClass) (csiClass *storagev1.StorageClass, migrated bool, err error) {
 	if m.inTree == "" || class.Provisioner != m.inTree {
 		return class, false, nil
@@ -47,8 +47,8 @@ func (m migration) class(ctx context.Context, class *storagev1.StorageClass) (cs
 	return translated, true, nil
 }
 
-// toInTree returns a PersistentVolume as one of the in-tree plugin's.
-func (m migration) toInTree(_ context.Context, pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
+// toInTree returns the in-tree form of a PersistentVolume.
+func (m migration) toInTree(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
 	inTree, err := m.translator.TranslateCSIPVToInTree(pv)
 	if err != nil {
 		return nil, fmt.Errorf("translating PersistentVolume %s to %s: %s", pv.Name, m.inTree, withoutObject(err))
@@ -56,8 +56,7 @@ func (m migration) toInTree(_ context.Context, pv *v1.PersistentVolume) (*v1.Per
 	return inTree, nil
 }
 
-// toCSI returns a PersistentVolume as one of a CSI driver's, where there is a driver
-// for it. It is pv itself or a copy.
+// toCSI returns the CSI form of a migratable PersistentVolume, and otherwise pv itself.
 func (m migration) toCSI(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
 	if pv.Spec.CSI != nil || !m.translator.IsPVMigratable(pv) {
 		return pv, nil
@@ -69,9 +68,8 @@ func (m migration) toCSI(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) 
 	return translated, nil
 }
 
-// CSIVolume is the CSI volume that a PersistentVolume stands for, also where an
-// in-tree plugin made it. Nil: there is none, or it cannot be told, and then DeleteExt
-// deletes nothing.
+// CSIVolume returns the CSI volume of a CSI or in-tree PersistentVolume. It returns nil if there is
+// none or the translation fails, in which case DeleteExt deletes nothing.
 func (p *Provisioner) CSIVolume(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
 	csiPV, err := p.migration.toCSI(pv)
 	if err != nil {
@@ -80,9 +78,8 @@ func (p *Provisioner) CSIVolume(pv *v1.PersistentVolume) *v1.CSIPersistentVolume
 	return csiPV.Spec.CSI
 }
 
-// withoutObject is the text of an error of the translator, which may hold the whole
-// PersistentVolume: that is no message for people, and the driver's attributes are
-// not for events.
+// withoutObject removes the dump of the PersistentVolume from an error of the translator. The dump
+// is long, and the volume attributes do not belong in events.
 func withoutObject(err error) string {
 	text := err.Error()
 	from, to := strings.Index(text, "PV:"), strings.LastIndex(text, "Error:")

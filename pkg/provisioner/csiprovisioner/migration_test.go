@@ -185,7 +185,7 @@ func TestInTreeVolumesAreDeletedByTheDriver(t *testing.T) {
 		if err := w.pvs.Add(pv); err != nil {
 			t.Fatal(err)
 		}
-		if other, err := w.p.standsFor(t.Context(), "none", c.want); err != nil || other != "pv-1" {
+		if other, err := w.p.pvOfHandle(t.Context(), "none", c.want); err != nil || other != "pv-1" {
 			t.Errorf("%s: the volume is %q's, %v", name, other, err)
 		}
 	}
@@ -262,7 +262,7 @@ func TestAnswerLostForAnInTreeVolume(t *testing.T) {
 			}
 			lost = true
 			pv := action.(clienttesting.CreateAction).GetObject().DeepCopyObject().(*v1.PersistentVolume)
-			pv.Spec.AzureDisk.CachingMode = ptr(v1.AzureDataDiskCachingReadWrite)
+			pv.Spec.AzureDisk.CachingMode = new(v1.AzureDataDiskCachingReadWrite)
 			if err := c.client.Tracker().Create(action.GetResource(), pv, ""); err != nil {
 				t.Error(err)
 			}

@@ -41,7 +41,7 @@ func attributesClassOf(driver string) *storagev1.VolumeAttributesClass {
 	return &storagev1.VolumeAttributesClass{ObjectMeta: metav1.ObjectMeta{Name: "gold"}, DriverName: driver, Parameters: map[string]string{"iops": "9"}}
 }
 
-func gold(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = ptr("gold") }
+func gold(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = new("gold") }
 
 // TestWholeRequestAndVolume has every field of both for a claim that uses all that
 // there is.
@@ -59,12 +59,12 @@ func TestWholeRequestAndVolume(t *testing.T) {
 		"type": "ssd", parameterFSType: "xfs", provisionerSecret.name: "${pvc.annotations['team/secret']}", provisionerSecret.namespace: "sys",
 		nodeStageSecret.name: "stage", nodeStageSecret.namespace: "${pvc.namespace}",
 	}, func(c *storagev1.StorageClass) {
-		c.MountOptions, c.ReclaimPolicy = []string{"noatime", "ro"}, ptr(v1.PersistentVolumeReclaimRetain)
+		c.MountOptions, c.ReclaimPolicy = []string{"noatime", "ro"}, new(v1.PersistentVolumeReclaimRetain)
 		c.AllowedTopologies = []v1.TopologySelectorTerm{{}, {}}
 	})
 	c := claim(gold, sized("2Gi"), modes(v1.ReadWriteOnce, v1.ReadOnlyMany), func(c *v1.PersistentVolumeClaim) {
 		c.Annotations["team/secret"] = "blue"
-		c.Spec.VolumeMode = ptr(v1.PersistentVolumeFilesystem)
+		c.Spec.VolumeMode = new(v1.PersistentVolumeFilesystem)
 	})
 	pv := w.made(onNode(options(c, sc), "node-1"))
 
@@ -95,7 +95,7 @@ func TestWholeRequestAndVolume(t *testing.T) {
 			Capacity:                      v1.ResourceList{v1.ResourceStorage: *resource.NewQuantity(2<<30+1, resource.BinarySI)},
 			AccessModes:                   []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce, v1.ReadOnlyMany},
 			PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimRetain, StorageClassName: "fast", MountOptions: []string{"noatime", "ro"},
-			VolumeMode: ptr(v1.PersistentVolumeFilesystem), VolumeAttributesClassName: ptr("gold"),
+			VolumeMode: new(v1.PersistentVolumeFilesystem), VolumeAttributesClassName: new("gold"),
 			PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{
 				Driver: testDriver, VolumeHandle: "vol-7", FSType: "xfs",
 				VolumeAttributes:   map[string]string{"share": "x", "storage.kubernetes.io/csiProvisionerIdentity": "me"},
@@ -210,16 +210,16 @@ func TestSizeThatIsAskedFor(t *testing.T) {
 	for size, want := range map[string]int64{
 		"1": 1, "1Gi": 1 << 30, "1G": 1e9, "1.5": 2, "100m": 1, "1500m": 2, "1023.1Mi": 1072798106, "8Ei": math.MaxInt64, "100Ei": math.MaxInt64,
 	} {
-		got, err := requested(claim(sized(size)))
+		got, err := requestedBytes(claim(sized(size)))
 		if err != nil || got != want {
 			t.Errorf("%s: %d, %v, want %d", size, got, err, want)
 		}
 	}
 	for _, size := range []string{"0", "-1", "-1Gi", "-100m"} {
-		_, err := requested(claim(sized(size)))
+		_, err := requestedBytes(claim(sized(size)))
 		wantRefused(t, err, "claim ns/data asks for "+size)
 	}
-	_, err := requested(claim(func(c *v1.PersistentVolumeClaim) { c.Spec.Resources.Requests = nil }))
+	_, err := requestedBytes(claim(func(c *v1.PersistentVolumeClaim) { c.Spec.Resources.Requests = nil }))
 	wantRefused(t, err, "asks for no size")
 }
 

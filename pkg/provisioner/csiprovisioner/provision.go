@@ -1,40 +1,50 @@
 package csiprovisioner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sync/singleflight"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Provisioner makes and deletes the volumes of one CSI driver. See the package.
+// Provisioner creates and deletes the volumes of one CSI driver.
 type Provisioner struct {
 	cfg       Config
 	migration migration
-	classes   sightings
+	// The claims of a burst share one read of their class.
+	classReads    singleflight.Group
+	lastClassRead sync.Map // class name -> classRead
 
-	mu      sync.Mutex
-	intents map[types.UID]*intent
-	later   func(*v1.PersistentVolumeClaim)
-	// unreadable are records of the journal that could not be read, by claim.
-	unreadable map[types.UID]unread
-	// reserved are claims of which an earlier request is being resolved.
+	mu sync.Mutex
+	// intents and unreadable are the records of the journal, by claim.
+	intents    map[types.UID]*intent
+	unreadable map[types.UID]unreadableRecord
+	// reserved counts, for each claim, the earlier requests that are being resolved.
 	reserved map[types.UID]int
-	// opened: all that the journal knew is in the two.
+	// enqueue hands a record to the controller.
+	enqueue func(*v1.PersistentVolumeClaim)
+	// opened is set once the journal is loaded.
 	opened   bool
 	openedAt time.Time
 }
 
-// New returns a Provisioner. The error tells what is wrong with the config.
+// New validates the config and returns a Provisioner.
 func New(cfg Config) (*Provisioner, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -42,8 +52,7 @@ func New(cfg Config) (*Provisioner, error) {
 	}
 	p := &Provisioner{
 		cfg: cfg, migration: newMigration(cfg.DriverName), intents: map[types.UID]*intent{},
-		unreadable: map[types.UID]unread{}, reserved: map[types.UID]int{}, later: func(*v1.PersistentVolumeClaim) {},
-		classes: sightings{last: map[string]sighting{}},
+		unreadable: map[types.UID]unreadableRecord{}, reserved: map[types.UID]int{}, enqueue: func(*v1.PersistentVolumeClaim) {},
 	}
 	if err := p.register(cfg.Registry); err != nil {
 		return nil, fmt.Errorf("registering metrics of the journal: %w", err)
@@ -51,17 +60,13 @@ func New(cfg Config) (*Provisioner, error) {
 	return p, nil
 }
 
-// AdditionalNames are the in-tree provisioners whose volumes have moved to the
-// driver.
-func (p *Provisioner) AdditionalNames() []string { return p.migration.names() }
-
-// SupportsBlock implements provisioner.BlockProvisioner: the driver itself refuses
-// what it cannot make.
+// SupportsBlock implements provisioner.BlockProvisioner. The driver itself refuses what it does not
+// support.
 func (p *Provisioner) SupportsBlock(context.Context) bool { return true }
 
 // Share implements provisioner.Sharer.
 func (p *Provisioner) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, again time.Duration, err error) {
-	if !p.ofDriver(claim) {
+	if !p.isForDriver(claim) {
 		return false, 0, nil
 	}
 	return p.cfg.Share(ctx, claim)
@@ -69,18 +74,13 @@ func (p *Provisioner) Share(ctx context.Context, claim *v1.PersistentVolumeClaim
 
 // Owns implements provisioner.Sharer.
 func (p *Provisioner) Owns(claim *v1.PersistentVolumeClaim) bool {
-	return p.ofDriver(claim) && p.cfg.Owns(claim)
+	return p.isForDriver(claim) && p.cfg.Owns(claim)
 }
 
-// ofDriver reports whether a claim is for the driver. One of the in-tree plugin is
-// only once Kubernetes says that it has moved.
-func (p *Provisioner) ofDriver(claim *v1.PersistentVolumeClaim) bool {
+// isForDriver reports whether a claim is for the driver. A claim of the in-tree plugin counts only
+// once Kubernetes has marked it as migrated.
+func (p *Provisioner) isForDriver(claim *v1.PersistentVolumeClaim) bool {
 	return provisioner.StorageProvisioner(claim) == p.cfg.DriverName || claim.Annotations[provisioner.AnnotationMigratedTo] == p.cfg.DriverName
-}
-
-// ShouldDelete implements provisioner.DeletionGuard.
-func (p *Provisioner) ShouldDelete(_ context.Context, pv *v1.PersistentVolume) bool {
-	return p.cfg.Mine(pv)
 }
 
 // Provision implements provisioner.Provisioner.
@@ -88,143 +88,175 @@ func (p *Provisioner) Provision(provisioner.VolumeOptions) (*v1.PersistentVolume
 	return nil, errors.New("csiprovisioner: call ProvisionExt")
 }
 
-// ProvisionExt implements provisioner.StatefulProvisioner. While a call with the
-// request of an earlier attempt may be under way, the same request is made. After that
-// the one counts that claim, class and node ask for now.
-func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	pv, state, err := p.provision(ctx, options)
+// ProvisionExt implements provisioner.StatefulProvisioner. It repeats the same request while an
+// earlier call may be in flight. After that it follows the current claim, class and node.
+func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.VolumeOptions) (pv *v1.PersistentVolume, state provisioner.ProvisioningState, err error) {
+	previous, err := p.intentOf(options.PVC)
+	switch {
+	case err != nil:
+		state = provisioner.ProvisioningNoChange
+	case previous == nil && options.Abandoned:
+		// The attempt ended before its intent was written.
+		state, err = provisioner.ProvisioningFinished, fmt.Errorf("no volume was begun for claim %s/%s, which has gone or has another one", options.PVC.Namespace, options.PVC.Name)
+	case previous != nil && previous.isEarlier():
+		state, err = p.resolveEarlier(ctx, previous)
+	case options.Abandoned && !previous.uncertain:
+		// This request created nothing. Settle queues the claim's earlier requests.
+		p.Settle(previous.Claim.UID)
+		state = provisioner.ProvisioningFinished
+	case options.Abandoned:
+		pv, state, err = p.findAbandoned(ctx, previous)
+	case previous != nil && !p.mayReplace(previous, options):
+		pv, state, err = p.repeat(ctx, previous, options)
+	default:
+		pv, state, err = p.provision(ctx, previous, options)
+	}
 	if pv == nil && state == provisioner.ProvisioningFinished && p.BegunAs(options.PVC.UID) != "" {
-		// See Settle.
+		// Settle has kept the record.
 		state, err = provisioner.ProvisioningInBackground, errors.Join(err, errLateCall)
 	}
 	return pv, state, err
 }
 
-// errLateCall: there is no volume now, and there may be one again.
-var errLateCall = errors.New("a call of an earlier process may still make the volume: it is looked for once more")
-
-func (p *Provisioner) provision(ctx context.Context, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	was, err := p.begun(options.PVC)
+// provision builds an intent from the current objects, writes it to the journal and calls the
+// driver. previous is the claim's existing intent, or nil.
+func (p *Provisioner) provision(ctx context.Context, previous *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	in, err := p.buildIntent(ctx, options)
+	if err != nil {
+		return p.buildFailed(ctx, previous, options, err)
+	}
+	if previous != nil && previous.isSame(in) {
+		previous.class = in.class
+		return p.repeat(ctx, previous, options)
+	}
+	// Read the secret first, so that a missing one leaves no record.
+	secrets, err := p.readSecret(ctx, in.Secret)
 	if err != nil {
 		return nil, provisioner.ProvisioningNoChange, err
 	}
-	if was == nil && options.Abandoned {
-		// What was thought to be begun came to nothing before it was written down.
-		return nil, provisioner.ProvisioningFinished, fmt.Errorf("no volume was begun for claim %s/%s, which has gone or has another one", options.PVC.Namespace, options.PVC.Name)
-	}
-	if was != nil {
-		if _, earlier := was.owner(); earlier {
-			return p.resolve(ctx, was)
-		}
-		if options.Abandoned && !was.uncertain {
-			// Its own requests have made nothing; earlier ones are worked on from now on.
-			p.Settle(was.Claim.UID)
-			return nil, provisioner.ProvisioningFinished, nil
-		}
-		if options.Abandoned {
-			return p.find(ctx, was)
-		}
-		if !p.mayAskAnew(was, options) {
-			return p.resume(ctx, was, options)
-		}
-	}
-	return p.askAnew(ctx, was, options)
-}
-
-// mayAskAnew reports whether it counts what claim, class and node ask for now.
-func (p *Provisioner) mayAskAnew(was *intent, options provisioner.VolumeOptions) bool {
-	chosen := was.SelectedNode == "" || options.SelectedNode != ""
-	return options.StorageClass != nil && chosen && was.stray == nil && p.isOver(was)
-}
-
-// askAnew makes the request of a claim from what there is now. was is the one before, or
-// nil.
-func (p *Provisioner) askAnew(ctx context.Context, was *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	in, err := p.plan(ctx, options)
-	var foreign *source.Foreign
-	var unread unreadClass
-	switch {
-	case was == nil && errors.As(err, &foreign):
-		p.cfg.Recorder.Event(options.PVC, v1.EventTypeNormal, provisioner.ReasonProvisioning, source.PopulatorMessage)
-		return nil, provisioner.ProvisioningFinished, &provisioner.IgnoredError{Reason: foreign.Error()}
-	case was != nil && was.uncertain && errors.Is(err, topology.ErrNodeGone):
-		return nil, provisioner.ProvisioningReschedule, fmt.Errorf("%w; the driver may have made volume %s for node %s: it is looked for, and deleted, once the claim has its volume", err, was.Request.Name, was.SelectedNode)
-	case err != nil && (was == nil || errors.Is(err, topology.ErrNodeGone) || errors.As(err, &unread)):
-		return nil, plannedState(err, was != nil), err
-	case err != nil:
-		// What it needs may have gone, and the volume may be there.
-		pv, state, failed := p.resume(ctx, was, options)
-		if failed != nil {
-			failed = fmt.Errorf("%w; it was asked for as before, since %v", failed, err) //nolint:errorlint // how soon it is tried again depends on the first alone
-		}
-		return pv, state, failed
-	}
-	in.class = fmt.Sprint(options.StorageClass.UID, options.StorageClass.AllowedTopologies)
-	if was != nil && was.isSame(in) {
-		was.class = in.class
-		return p.resume(ctx, was, options)
-	}
-	// Read before anything is written down, so that a claim whose secret is
-	// missing leaves nothing.
-	secrets, err := p.secret(ctx, in.Secret)
-	if err != nil {
-		return nil, provisioner.ProvisioningNoChange, err
-	}
-	if was == nil {
-		err = p.start(ctx, in)
+	if previous == nil {
+		err = p.begin(ctx, nil, in)
 	} else {
-		err = p.replace(ctx, was, in)
+		err = p.replace(ctx, previous, in)
 	}
 	if err != nil {
 		return nil, provisioner.ProvisioningNoChange, err
 	}
-	return p.createOver(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode})
+	return p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode})
 }
 
-// resume makes the request of an intent once more.
-func (p *Provisioner) resume(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	secrets, missing := p.secret(ctx, in.Secret)
-	// Without its secret the driver may tell of the volume all the same, so that it
-	// can be deleted; nobody is going to use it.
-	without := options.Abandoned && (errors.Is(missing, errNoSecret) || apierrors.IsForbidden(missing))
-	if missing != nil && !without {
-		return nil, provisioner.ProvisioningNoChange, missing
-	}
-	if in.stray != nil {
-		// Another call might make another one.
-		return p.deleteStray(ctx, in, in.stray, secrets, in.useless)
-	}
-	pv, state, err := p.createOver(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode, abandoned: options.Abandoned})
-	if err != nil && without {
-		err = fmt.Errorf("%w; called without secrets, since %w", err, missing)
-	}
-	return pv, state, err
+// attempt has the inputs of a call that are not part of its intent.
+type attempt struct {
+	secrets map[string]string
+	// selectedNode is the scheduler's current choice, or empty.
+	selectedNode string
+	abandoned    bool
 }
 
-// find is resume for a volume that nobody wants, and that is to be deleted.
-func (p *Provisioner) find(ctx context.Context, in *intent) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	pv, state, err := p.resume(ctx, in, provisioner.VolumeOptions{Abandoned: true})
-	if err != nil && state == provisioner.ProvisioningInBackground && p.givenUp(ctx, in, err) {
-		return nil, provisioner.ProvisioningFinished, nil
+// create is callCreate, but if the volume of an earlier request occupies the name, it deletes that
+// volume and calls again.
+func (p *Provisioner) create(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	pv, state, err := p.callCreate(ctx, in, a)
+	if status.Code(err) != codes.AlreadyExists || state == provisioner.ProvisioningFinished || len(p.earlierOf(in.Claim.UID)) == 0 {
+		return pv, state, err
 	}
-	return pv, state, err
+	resolved, problem := p.deleteEarlier(ctx, in.Claim.UID)
+	if !resolved {
+		return nil, state, fmt.Errorf("%w; looking for it by the request that was made before: %w", err, problem)
+	}
+	return p.callCreate(ctx, in, a)
 }
 
-// start protects the source and writes the intent down.
-func (p *Provisioner) start(ctx context.Context, in *intent) error {
-	if in.Source != nil {
-		err := p.cfg.Protect(ctx, *in.Source, in.Claim.UID)
-		var unprotected *source.Unprotected
-		switch {
-		case errors.As(err, &unprotected):
-			p.cfg.Recorder.Event(in.claim(), v1.EventTypeWarning, provisioner.ReasonSourceUnprotected, err.Error())
-		case err != nil:
-			return err
+// callCreate calls CreateVolume, and returns the PersistentVolume for the response.
+func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	request := proto.CloneOf(in.Request)
+	request.Secrets = a.secrets
+	// From here on the volume may exist, even after a panic.
+	wasUncertain := in.uncertain
+	in.uncertain = true
+	if wasUncertain {
+		p.setState(in, StateSentAgain)
+	} else {
+		p.setState(in, StateSent)
+	}
+	bounded, cancel := context.WithTimeout(volume.WithMigrated(ctx, in.Migrated), p.cfg.Timeout)
+	defer cancel()
+	response, err := p.cfg.Driver.CreateVolume(bounded, request)
+	p.setState(in, StateInDoubt)
+	if err != nil {
+		state := p.createFailed(in, a, wasUncertain, err)
+		if state == provisioner.ProvisioningFinished && status.Code(err) == codes.InvalidArgument {
+			err = infeasibleError{err}
+		}
+		if status.Code(err) == codes.AlreadyExists {
+			err = fmt.Errorf("%w; there is a volume %s at the driver already, and it is not what is asked for: delete it if nobody needs it, or make the claim anew", err, request.Name)
+		}
+		return nil, state, err
+	}
+	created := response.GetVolume()
+	if created.GetVolumeId() == "" {
+		err := fmt.Errorf("driver %s answered CreateVolume %s without a volume ID; this is a fault of the driver, and the volume may exist", p.cfg.DriverName, request.Name)
+		return nil, p.createFailed(in, a, wasUncertain, err), err
+	}
+	in.answered = true
+	if in.isEarlier() {
+		return p.deleteLeftover(ctx, in, created, a.secrets, errReplaced)
+	}
+	pv, problem := p.buildPV(in, created)
+	if problem != nil {
+		return p.deleteLeftover(ctx, in, created, a.secrets, problem)
+	}
+	if !in.Migrated && !p.cfg.Mine(pv) {
+		// No other node's process could delete this volume.
+		return p.deleteLeftover(ctx, in, created, a.secrets, errors.New("the driver made the volume where this node is not"))
+	}
+	p.resolveSameTopology(in)
+	p.setState(in, StateMade)
+	return pv, provisioner.ProvisioningFinished, nil
+}
+
+// maxResponse limits the driver's description of a volume, in bytes. A PersistentVolume above
+// etcd's limit of 1.5 MiB could never be saved, and CSI allows only 4 KiB for the largest field.
+const maxResponse = 1 << 20
+
+// buildPV returns the PersistentVolume for a volume. An error is permanent: the claim cannot use
+// this volume.
+func (p *Provisioner) buildPV(in *intent, created *csi.Volume) (*v1.PersistentVolume, error) {
+	if size := proto.Size(created); size > maxResponse {
+		return nil, fmt.Errorf("the driver said %d bytes about the volume, more than the %d that a PersistentVolume could hold", size, maxResponse)
+	}
+	wanted := in.Request.GetCapacityRange().GetRequiredBytes()
+	size := cmp.Or(created.GetCapacityBytes(), wanted) // in CSI, 0 means unknown but large enough
+	switch {
+	case size < 0:
+		return nil, fmt.Errorf("the driver made a volume of %d bytes", size)
+	case size < wanted:
+		has, needs := volume.SizeTexts(size, wanted)
+		return nil, fmt.Errorf("the driver made a volume of %s, fewer than the %s that the claim asks for", has, needs)
+	case in.Request.GetVolumeContentSource() != nil && created.GetContentSource() == nil:
+		return nil, errors.New("the driver made an empty volume, not a copy of the data source: it does not say content_source")
+	}
+	pv := in.Volume.DeepCopy()
+	pv.Spec.Capacity = v1.ResourceList{v1.ResourceStorage: *resource.NewQuantity(size, resource.BinarySI)}
+	src := pv.Spec.CSI
+	src.VolumeHandle = created.GetVolumeId()
+	// The driver's keys override ours, so that it gets its context back unchanged.
+	if src.VolumeAttributes == nil {
+		src.VolumeAttributes = map[string]string{}
+	}
+	maps.Copy(src.VolumeAttributes, created.GetVolumeContext())
+	if in.Topology {
+		if err := topology.Check(created.GetAccessibleTopology()); err != nil {
+			return nil, errors.New(truncated(err.Error()))
+		}
+		pv.Spec.NodeAffinity = topology.NodeAffinity(created.GetAccessibleTopology())
+		err := topology.CheckPlace(in.Request.GetAccessibilityRequirements().GetRequisite(), created.GetAccessibleTopology())
+		if err != nil && p.cfg.Mine(pv) { // otherwise callCreate reports the wrong node
+			return nil, errors.New(truncated(err.Error()))
 		}
 	}
-	err := p.begin(ctx, in)
-	if err != nil && in.Source != nil {
-		p.cfg.Release(*in.Source, in.Claim.UID)
+	if in.Migrated {
+		return p.migration.toInTree(pv)
 	}
-	return err
+	return pv, nil
 }

@@ -1,103 +1,19 @@
 package csiprovisioner
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// unread is a record of the journal that could not be read: it may be a newer
-// version's. Its claim is left alone, since its volume may exist.
-type unread struct {
-	record string
-	// claim is whose it is, as far as that can be read.
-	claim v1.ObjectReference
-	// source is what the volume may be a copy of; any: it may be of anything.
-	source *source.Ref
-	any    bool
-}
-
-func unreadOf(record string) unread {
-	var s struct {
-		Source *source.Ref `json:"source"`
-	}
-	err := json.Unmarshal([]byte(record), &s)
-	// For people alone: as much of it as can be read.
-	var c struct {
-		Claim struct{ Namespace, Name string } `json:"claim"`
-	}
-	_ = json.Unmarshal([]byte(record), &c)
-	return unread{
-		record: record, claim: v1.ObjectReference{Namespace: c.Claim.Namespace, Name: c.Claim.Name}, source: s.Source, any: err != nil,
-	}
-}
-
-// errBegunBefore: while an intent was written down, one of an earlier leader for
-// the same claim came to light.
-var errBegunBefore = errors.New("an earlier leader has begun the volume already: its request is gone on with")
-
-// begin makes the intent of a claim durable.
-func (p *Provisioner) begin(ctx context.Context, in *intent) error {
-	uid := in.Claim.UID
-	p.mu.Lock()
-	reserved := p.reserved[uid] > 0
-	p.mu.Unlock()
-	if reserved {
-		return errEarlierAtWork
-	}
-	if in.Since.IsZero() {
-		in.Since = p.cfg.Clock.Now().UTC().Truncate(time.Second)
-	}
-	in.state = StateWritten
-	return p.write(ctx, in)
-}
-
-// write makes an intent durable and known.
-func (p *Provisioner) write(ctx context.Context, in *intent) error {
-	record, err := in.encode()
-	if err != nil {
-		return err
-	}
-	uid := in.Claim.UID
-	if err := p.cfg.Journal.Put(ctx, string(uid), record); err != nil {
-		return fmt.Errorf("writing down what is about to be created: %w", err)
-	}
-	p.mu.Lock()
-	before := p.intents[uid]
-	found := before != nil && before != in.replaces
-	unread, unreadable := p.unreadable[uid]
-	if !found && !unreadable {
-		p.intents[uid] = in
-	}
-	p.mu.Unlock()
-	in.replaces = nil
-	switch {
-	case found:
-		if record, err = before.encode(); err != nil {
-			return err
-		}
-	case unreadable:
-		record = unread.record
-	default:
-		return nil
-	}
-	// Ours took its place.
-	if err := p.cfg.Journal.Put(ctx, string(uid), record); err != nil {
-		return fmt.Errorf("writing down again what an earlier leader has begun: %w", err)
-	}
-	return errBegunBefore
-}
-
-// begun finds the intent of a claim. The error tells that there is one that cannot
-// be read.
-func (p *Provisioner) begun(claim *v1.PersistentVolumeClaim) (*intent, error) {
+// intentOf returns the intent of a claim, or nil. It fails if the claim's record is unreadable.
+func (p *Provisioner) intentOf(claim *v1.PersistentVolumeClaim) (*intent, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, unreadable := p.unreadable[claim.UID]; unreadable {
@@ -116,18 +32,80 @@ func (p *Provisioner) BegunAs(uid types.UID) string {
 	return ""
 }
 
-// Settle implements provisioner.DurableProvisioner. A record of an earlier process stays
-// while a call of that one may still make the volume again.
+// begin protects the data source and writes a claim's intent. previous is the intent that it
+// replaces, or nil.
+func (p *Provisioner) begin(ctx context.Context, previous, in *intent) (err error) {
+	if in.Source != nil {
+		if err := p.protectSource(ctx, in); err != nil {
+			return err
+		}
+		defer func() {
+			if err != nil {
+				p.cfg.Release(*in.Source, in.Claim.UID)
+			}
+		}()
+	}
+	p.mu.Lock()
+	reserved := p.reserved[in.Claim.UID] > 0
+	p.mu.Unlock()
+	if reserved {
+		return errReserved
+	}
+	if in.Since.IsZero() {
+		in.Since = p.cfg.Clock.Now().UTC().Truncate(time.Second)
+	}
+	in.state = StateWritten
+	return p.writeIntent(ctx, previous, in)
+}
+
+// writeIntent puts an intent in the journal and then in memory.
+func (p *Provisioner) writeIntent(ctx context.Context, previous, in *intent) error {
+	record, err := in.encode()
+	if err != nil {
+		return err
+	}
+	uid := in.Claim.UID
+	if err := p.cfg.Journal.Put(ctx, string(uid), record); err != nil {
+		return fmt.Errorf("writing down what is about to be created: %w", err)
+	}
+	p.mu.Lock()
+	existing := p.intents[uid]
+	found := existing != nil && existing != previous
+	u, unreadable := p.unreadable[uid]
+	if !found && !unreadable {
+		p.intents[uid] = in
+	}
+	p.mu.Unlock()
+	switch {
+	case found:
+		if record, err = existing.encode(); err != nil {
+			return err
+		}
+	case unreadable:
+		record = u.record
+	default:
+		return nil
+	}
+	// A record of the previous leader was found during our write, which has overwritten it. Restore
+	// it.
+	if err := p.cfg.Journal.Put(ctx, string(uid), record); err != nil {
+		return fmt.Errorf("writing down again what an earlier leader has begun: %w", err)
+	}
+	return errInherited
+}
+
+// Settle implements provisioner.DurableProvisioner. An inherited record stays while a call of the
+// previous leader can recreate the volume.
 func (p *Provisioner) Settle(uid types.UID) {
 	late := p.LateFor() > 0
 	p.mu.Lock()
-	if in := p.intents[uid]; in != nil && in.found && (late || in.early) {
-		in.uncertainty, in.stray, in.early = uncertainty{uncertain: true}, nil, false
+	in, enqueue := p.intents[uid], p.enqueue
+	if in != nil && in.inherited && (late || in.leftoverFoundEarly) {
+		in.uncertainty, in.leftover, in.leftoverFoundEarly = uncertainty{uncertain: true}, nil, false
 		p.mu.Unlock()
-		p.announce(in.claim())
+		enqueue(in.claim())
 		return
 	}
-	in := p.intents[uid]
 	delete(p.intents, uid)
 	p.mu.Unlock()
 	if in == nil {
@@ -137,32 +115,24 @@ func (p *Provisioner) Settle(uid types.UID) {
 	if in.Source != nil {
 		p.cfg.Release(*in.Source, uid)
 	}
-	// They waited for the claim.
+	// The earlier requests have waited for this one.
 	for _, earlier := range p.earlierOf(uid) {
-		p.announce(earlier.claim())
+		enqueue(earlier.claim())
 	}
 }
 
-// announce has the controller work on a record.
-func (p *Provisioner) announce(claim *v1.PersistentVolumeClaim) {
-	p.mu.Lock()
-	later := p.later
-	p.mu.Unlock()
-	later(claim)
-}
-
-// Begun implements provisioner.DurableProvisioner: it takes the journal over.
+// Begun implements provisioner.DurableProvisioner. It opens the journal and loads its records.
 func (p *Provisioner) Begun(ctx context.Context, later func(*v1.PersistentVolumeClaim)) ([]*v1.PersistentVolumeClaim, error) {
 	p.mu.Lock()
-	p.later = later
+	p.enqueue = later
 	p.mu.Unlock()
 	records, err := p.cfg.Journal.Open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	unread := unreadRecords{}
-	p.keepUnread(ctx, p.cfg.Journal.Unread(), records, unread)
-	claims := p.acquire(ctx, records, unread)
+	unread := unreadableKeys{}
+	p.loadUnreadable(ctx, p.cfg.Journal.Unread(), records, unread)
+	claims := p.load(ctx, records, unread)
 	unread.report(p.cfg.Recorder)
 	p.mu.Lock()
 	p.opened, p.openedAt = true, p.cfg.Clock.Now()
@@ -170,8 +140,54 @@ func (p *Provisioner) Begun(ctx context.Context, later func(*v1.PersistentVolume
 	return claims, nil
 }
 
-// LateFor implements provisioner.LateCaller. The journal tells what the timeout of its
-// earlier holders was, which may have been longer than ours.
+// Found loads records that the previous leader wrote late. Use it as journal.Config.Found. It does
+// not block.
+func (p *Provisioner) Found(ctx context.Context, records map[string]string) {
+	unread := unreadableKeys{}
+	claims := p.load(ctx, records, unread)
+	unread.report(p.cfg.Recorder)
+	p.mu.Lock()
+	enqueue := p.enqueue
+	p.mu.Unlock()
+	for _, claim := range claims {
+		enqueue(claim)
+	}
+}
+
+// load decodes records, and returns the claims to reconcile. It adds the keys of unreadable records
+// to unread. The data sources already have their finalizer, and Needs keeps it there.
+func (p *Provisioner) load(ctx context.Context, records map[string]string, unread unreadableKeys) (claims []*v1.PersistentVolumeClaim) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var fresh []*intent
+	for key, record := range records {
+		uid := types.UID(key)
+		in, err := decodeIntent(key, record)
+		if err != nil {
+			p.unreadable[uid] = parseUnreadable(record)
+			unread.add(p.cfg.Journal.Page(key), key)
+			logUnreadable(ctx, err, key)
+			continue
+		}
+		if p.intents[uid] != nil {
+			// This process already has a request with the same name.
+			continue
+		}
+		in.inherited, in.uncertain, in.state = true, true, StateInDoubt
+		p.intents[uid] = in
+		fresh = append(fresh, in)
+	}
+	for _, in := range fresh {
+		// An earlier request waits for the claim's current one.
+		if !in.isEarlier() || p.intents[in.owner()] == nil {
+			claims = append(claims, in.claim())
+		}
+	}
+	return claims
+}
+
+// LateFor implements provisioner.LateCaller. The journal records the timeout of previous leaders,
+// which may be longer than ours.
 func (p *Provisioner) LateFor() time.Duration {
 	late := p.cfg.HoldOff
 	if j, ok := p.cfg.Journal.(interface{ Outlasting() time.Duration }); ok {
@@ -185,78 +201,64 @@ func (p *Provisioner) LateFor() time.Duration {
 	return late - p.cfg.Clock.Since(p.openedAt)
 }
 
-// Needs reports whether a volume that was begun is a copy of the source, and has use
-// for it. Before the journal is read every source may be needed.
-func (p *Provisioner) Needs(ref source.Ref) bool {
+// State is the progress of a record, for display.
+type State string
+
+// States of a record.
+const (
+	// StateWritten means that the driver has not been called yet.
+	StateWritten State = "Written"
+	// StateSent means that the first call is in flight.
+	StateSent State = "Sent"
+	// StateInDoubt means that the outcome of a call is uncertain: the volume may exist.
+	StateInDoubt State = "InDoubt"
+	// StateSentAgain means that an uncertain call is being repeated.
+	StateSentAgain State = "SentAgain"
+	// StateMade means that the volume exists, but its PersistentVolume is not saved yet.
+	StateMade State = "Made"
+	// StateUnreadable means that the record cannot be read.
+	StateUnreadable State = "Unreadable"
+)
+
+func (p *Provisioner) setState(in *intent, state State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.opened {
-		return true
-	}
-	for _, in := range p.intents {
-		if !in.sourceless && isSource(in.Source, ref) {
-			return true
-		}
-	}
-	for _, u := range p.unreadable {
-		if u.needs(ref) {
-			return true
-		}
-	}
-	return false
+	in.state = state
 }
 
-// RecordNeeds reports whether a record of the journal, of whatever process and
-// version, is of a volume that may be a copy of the source.
-func RecordNeeds(record string, ref source.Ref) bool { return unreadOf(record).needs(ref) }
-
-func (u unread) needs(ref source.Ref) bool { return u.any || isSource(u.source, ref) }
-
-// isSource leaves the UID out: a claim may name what was made anew.
-func isSource(s *source.Ref, ref source.Ref) bool {
-	return s != nil && s.Kind == ref.Kind && s.Namespace == ref.Namespace && s.Name == ref.Name
+// Progress describes a record. It contains nothing of the request, which may be confidential.
+type Progress struct {
+	// Claim is NAMESPACE/NAME, or empty if unknown.
+	Claim string    `json:"claim,omitempty"`
+	UID   types.UID `json:"uid"`
+	// PersistentVolume is the name of the PersistentVolume, which may not exist yet.
+	PersistentVolume string `json:"persistentVolume,omitempty"`
+	// Since is when the record was first written, or zero if unknown.
+	Since time.Time `json:"since,omitzero"`
+	State State     `json:"state"`
 }
 
-// Found acquires records that an earlier leader wrote late. It is what the journal
-// is to be given as Config.Found, and does not block.
-func (p *Provisioner) Found(ctx context.Context, records map[string]string) {
-	unread := unreadRecords{}
-	claims := p.acquire(ctx, records, unread)
-	unread.report(p.cfg.Recorder)
-	for _, claim := range claims {
-		p.announce(claim)
-	}
-}
-
-// acquire remembers intents of the journal, and returns the claims to work on. One that
-// cannot be read stays there, and is noted in unread. Their sources have the finalizer
-// already, and keep it since Needs speaks for them.
-func (p *Provisioner) acquire(ctx context.Context, records map[string]string, unread unreadRecords) (claims []*v1.PersistentVolumeClaim) {
+// Progress lists the records, oldest first.
+func (p *Provisioner) Progress() []Progress {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	var fresh []*intent
-	for key, record := range records {
-		uid := types.UID(key)
-		in, err := decodeIntent(key, record)
-		if err != nil {
-			p.unreadable[uid] = unreadOf(record)
-			unread.add(p.cfg.Journal.Page(key), key)
-			logUnread(ctx, err, key)
-			continue
-		}
-		if p.intents[uid] != nil {
-			// We are at it ourselves, with a request of the same name.
-			continue
-		}
-		in.found, in.uncertain, in.state = true, true, StateInDoubt
-		p.intents[uid] = in
-		fresh = append(fresh, in)
+	list := make([]Progress, 0, len(p.intents)+len(p.unreadable))
+	for uid, in := range p.intents {
+		list = append(list, Progress{Claim: claimName(in.Claim), UID: uid, PersistentVolume: in.Volume.Name, Since: in.Since, State: in.state})
 	}
-	for _, in := range fresh {
-		// An earlier request waits for its claim.
-		if owner, earlier := in.owner(); !earlier || p.intents[owner] == nil {
-			claims = append(claims, in.claim())
-		}
+	for uid, u := range p.unreadable {
+		list = append(list, Progress{Claim: claimName(u.claim), UID: uid, State: StateUnreadable})
 	}
-	return claims
+	p.mu.Unlock()
+	slices.SortFunc(list, func(a, b Progress) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Claim, b.Claim), cmp.Compare(a.UID, b.UID), cmp.Compare(a.State, b.State))
+	})
+	return list
+}
+
+// claimName returns NAMESPACE/NAME if both are valid. An unreadable record may contain anything.
+func claimName(ref v1.ObjectReference) string {
+	if len(validation.IsDNS1123Label(ref.Namespace)) > 0 || len(validation.IsDNS1123Subdomain(ref.Name)) > 0 {
+		return ""
+	}
+	return ref.Namespace + "/" + ref.Name
 }

@@ -58,7 +58,7 @@ func TestSameRequestWhateverHasChanged(t *testing.T) {
 				w := newWorld(t, func(c *Config) { c.ExtraCreateMetadata = true }, attributesClassOf(testDriver), secretOf("sys", "s", canary))
 				w.caps = Capabilities{CreateDelete: true, Topology: true, Modify: true}
 				w.topology.answer, w.sources.answer = zones("a", "b"), copyOf("snap")
-				o := onNode(options(claim(gold), class(named("s", "sys"), func(c *storagev1.StorageClass) { c.ReclaimPolicy = ptr(v1.PersistentVolumeReclaimRetain) })), "node-1")
+				o := onNode(options(claim(gold), class(named("s", "sys"), func(c *storagev1.StorageClass) { c.ReclaimPolicy = new(v1.PersistentVolumeReclaimRetain) })), "node-1")
 				for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Aborted, codes.Unavailable} {
 					w.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return nil, answered(code) }
 					w.fails(o, provisioner.ProvisioningInBackground, code.String())
@@ -266,12 +266,12 @@ func TestManyAtOnce(t *testing.T) {
 			for j := range 20 {
 				c := claim(func(c *v1.PersistentVolumeClaim) { c.UID = types.UID(fmt.Sprintf("uid-%d-%d", i, j)) })
 				in := &intent{Claim: v1.ObjectReference{UID: c.UID}, Request: &csi.CreateVolumeRequest{Name: "n"}, Volume: &v1.PersistentVolume{}, Source: &copyOf("snap").Ref}
-				if err := w.p.begin(t.Context(), in); err != nil {
+				if err := w.p.begin(t.Context(), nil, in); err != nil {
 					t.Error(err)
 				}
 				w.p.Needs(copyOf("snap").Ref)
 				w.p.Found(t.Context(), map[string]string{string(c.UID) + "-x": "garbage"})
-				if got, err := w.p.begun(c); got != in || err != nil {
+				if got, err := w.p.intentOf(c); got != in || err != nil {
 					t.Errorf("%v, %v", got, err)
 				}
 				w.p.Settle(c.UID)

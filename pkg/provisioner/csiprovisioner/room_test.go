@@ -55,7 +55,7 @@ func TestHasRoom(t *testing.T) {
 		{"an error", nil, broken, false},
 	} {
 		driver := &roomy{reply: c.reply, err: c.err}
-		got, err := p.HasRoom(t.Context(), driver, claim, class, at)
+		got, err := p.HasCapacity(t.Context(), driver, claim, class, at)
 		if got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: %v, %v; want %v, %v", c.name, got, err, c.want, c.err)
 		}
@@ -74,7 +74,7 @@ func TestHasRoom(t *testing.T) {
 	driver := &roomy{}
 	wrong := class.DeepCopy()
 	wrong.Parameters["csi.storage.k8s.io/nonsense"] = "x"
-	if _, err := p.HasRoom(t.Context(), driver, claim, wrong, at); err == nil || !strings.Contains(err.Error(), "nonsense") || driver.asked != nil {
+	if _, err := p.HasCapacity(t.Context(), driver, claim, wrong, at); err == nil || !strings.Contains(err.Error(), "nonsense") || driver.asked != nil {
 		t.Errorf("a class that cannot be used: %v, the driver was asked %v", err, driver.asked)
 	}
 }

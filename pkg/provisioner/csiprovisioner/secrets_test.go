@@ -49,10 +49,10 @@ func TestSecretThatAClassNames(t *testing.T) {
 		"empty name":                 {named("", "sys"), nil, "needs both"},
 		"empty namespace":            {named("s", ""), nil, "needs both"},
 		"both empty":                 {named("", ""), nil, "needs both"},
-		"that of all":                {map[string]string{anySecret.name: "s", anySecret.namespace: "sys"}, ref("s", "sys"), ""},
-		"its own before that of all": {map[string]string{anySecret.name: "x", anySecret.namespace: "x", provisionerSecret.name: "s", provisionerSecret.namespace: "sys"}, ref("s", "sys"), ""},
-		"that of all, half":          {map[string]string{anySecret.name: "s"}, nil, `set the parameters "csi.storage.k8s.io/secret-name" and "csi.storage.k8s.io/secret-namespace"`},
-		"half its own, and of all":   {map[string]string{anySecret.name: "x", anySecret.namespace: "x", provisionerSecret.name: "s"}, nil, "needs both"},
+		"that of all":                {map[string]string{defaultSecret.name: "s", defaultSecret.namespace: "sys"}, ref("s", "sys"), ""},
+		"its own before that of all": {map[string]string{defaultSecret.name: "x", defaultSecret.namespace: "x", provisionerSecret.name: "s", provisionerSecret.namespace: "sys"}, ref("s", "sys"), ""},
+		"that of all, half":          {map[string]string{defaultSecret.name: "s"}, nil, `set the parameters "csi.storage.k8s.io/secret-name" and "csi.storage.k8s.io/secret-namespace"`},
+		"half its own, and of all":   {map[string]string{defaultSecret.name: "x", defaultSecret.namespace: "x", provisionerSecret.name: "s"}, nil, "needs both"},
 		"all tokens of a name":       {named("${pv.name}-${pvc.namespace}-${pvc.name}-${pvc.annotations['team/secret']}", "sys"), ref("pvc-uid-1-ns-data-blue", "sys"), ""},
 		"all tokens of a namespace":  {named("s", "${pvc.namespace}-${pv.name}"), ref("s", "ns-pvc-uid-1"), ""},
 		"claim's name as namespace":  {named("s", "${pvc.name}"), nil, `the namespace of the provisioner secret, "${pvc.name}", has tokens that cannot be resolved: ${pvc.name}; use one of ${pv.name} and ${pvc.namespace}`},
@@ -89,11 +89,11 @@ func TestSecretThatAClassNames(t *testing.T) {
 func TestSecretsOfEveryKind(t *testing.T) {
 	deprecated := 0
 	for _, k := range secretKinds[1:] {
-		got, err := secretRef("fast", k, map[string]string{k.name: "s", k.namespace: "n", anySecret.name: "x", anySecret.namespace: "x"}, "pv", claim())
+		got, err := secretRef("fast", k, map[string]string{k.name: "s", k.namespace: "n", defaultSecret.name: "x", defaultSecret.namespace: "x"}, "pv", claim())
 		if err != nil || *got != (v1.SecretReference{Name: "s", Namespace: "n"}) {
 			t.Errorf("%s: %v, %v", k, got, err)
 		}
-		if got, err = secretRef("fast", k, map[string]string{anySecret.name: "x", anySecret.namespace: "y"}, "pv", claim()); err != nil || *got != (v1.SecretReference{Name: "x", Namespace: "y"}) {
+		if got, err = secretRef("fast", k, map[string]string{defaultSecret.name: "x", defaultSecret.namespace: "y"}, "pv", claim()); err != nil || *got != (v1.SecretReference{Name: "x", Namespace: "y"}) {
 			t.Errorf("%s of all: %v, %v", k, got, err)
 		}
 		if k.deprecatedName == "" {

@@ -2,11 +2,14 @@ package csiprovisioner
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -14,30 +17,26 @@ import (
 )
 
 const (
-	// silentCalls is after how many times the longest call a driver that does not answer
-	// is no longer waited for: no call of this process can be under way any more.
+	// silentCalls is the number of timeouts after which an unanswered call is assumed to have ended.
 	silentCalls = 10
-	// silentFactor is how much longer the record of a deleted claim is kept while the
-	// driver does not answer at all: it may be down, and tell when it is back.
+	// silentFactor extends GiveUpAfter while the driver does not answer at all, because it may be
+	// down.
 	silentFactor = 48
 )
 
-// uncertainty is what is not known about the calls of one request. It belongs to
-// who works on the claim.
+// uncertainty tracks the calls of one request. Only the claim's worker accesses it.
 type uncertainty struct {
-	// uncertain: a call may have made the volume.
+	// uncertain means that a call may have created the volume.
 	uncertain bool
-	// answered: the driver has answered the last call, so that it is through with it.
+	// answered means that the driver has finished the last call.
 	answered bool
-	// silentSince is when the first call ended that was not answered, of those after
-	// the last answer.
+	// silentSince is when the first of the current series of unanswered calls ended.
 	silentSince time.Time
-	// unwantedSince is when the first call failed after the claim was gone.
-	unwantedSince time.Time
+	// abandonedSince is when the first call failed after the claim was deleted.
+	abandonedSince time.Time
 }
 
-// hasAnswered reports whether the driver is through with a call. After the other
-// codes it may still be at it.
+// hasAnswered reports whether an error shows that the driver has finished the call.
 func hasAnswered(err error) bool {
 	switch status.Code(err) {
 	case codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.Aborted:
@@ -47,10 +46,10 @@ func hasAnswered(err error) bool {
 	}
 }
 
-// ended notes how a call has ended that reached the driver. proof: the call itself has
-// made nothing, which says nothing of the calls before it.
-func (u *uncertainty) ended(answered, proof, before bool, now time.Time) {
-	u.answered, u.uncertain = answered, before || !proof
+// ended records a failed call that reached the driver. proof means that this call created nothing,
+// which proves nothing about earlier calls.
+func (u *uncertainty) ended(answered, proof, wasUncertain bool, now time.Time) {
+	u.answered, u.uncertain = answered, wasUncertain || !proof
 	switch {
 	case answered:
 		u.silentSince = time.Time{}
@@ -59,34 +58,37 @@ func (u *uncertainty) ended(answered, proof, before bool, now time.Time) {
 	}
 }
 
-// isOver reports whether no call with the request is under way, as far as can be known:
-// what waits for the end of it need not wait any longer.
-func (p *Provisioner) isOver(in *intent) bool {
+// callsEnded reports whether no call with this request can still be in flight.
+func (p *Provisioner) callsEnded(in *intent) bool {
 	return !in.uncertain || in.answered || !in.silentSince.IsZero() && p.cfg.Clock.Since(in.silentSince) >= silentCalls*p.cfg.Timeout
 }
 
-// createFailed takes in a call that failed: it tells what is left of the request, and
-// forgets it where that is nothing. before: a call before this one may have made the
-// volume.
-func (p *Provisioner) createFailed(in *intent, a attempt, before bool, err error) provisioner.ProvisioningState {
+// mayReplace reports whether an intent may be rebuilt from the current claim, class and node.
+func (p *Provisioner) mayReplace(previous *intent, options provisioner.VolumeOptions) bool {
+	chosen := previous.SelectedNode == "" || options.SelectedNode != ""
+	return options.StorageClass != nil && chosen && previous.leftover == nil && p.callsEnded(previous)
+}
+
+// createFailed returns the state of the volume after a failed call, and removes the record if no
+// volume can exist. wasUncertain is in.uncertain before the call.
+func (p *Provisioner) createFailed(in *intent, a attempt, wasUncertain bool, err error) provisioner.ProvisioningState {
 	outcome := volume.OutcomeOf(err)
 	if outcome == volume.OutcomeRetry {
-		in.uncertain = before // not sent
-		if p.madeNothing(in) {
-			// The claim may change before it is tried again.
+		in.uncertain = wasUncertain // not sent
+		if p.createdNothing(in) {
+			// The claim may change before the retry.
 			p.Settle(in.Claim.UID)
 		}
 		return provisioner.ProvisioningNoChange
 	}
 	refused := outcome == volume.OutcomeFinal
-	in.ended(hasAnswered(err), refused, before, p.cfg.Clock.Now())
+	in.ended(hasAnswered(err), refused, wasUncertain, p.cfg.Clock.Now())
 	state := provisioner.ProvisioningInBackground
-	if p.madeNothing(in) {
+	if p.createdNothing(in) {
 		p.Settle(in.Claim.UID)
 		state = provisioner.ProvisioningFinished
 	}
-	// Another node helps if the request was for this one. If the scheduler has
-	// chosen another meanwhile, that one was not asked about.
+	// Do not reschedule if another node was selected in the meantime: that node may have capacity.
 	chosen := in.Topology && in.SelectedNode != "" && in.SelectedNode == a.selectedNode
 	if refused && !a.abandoned && chosen && status.Code(err) == codes.ResourceExhausted {
 		return provisioner.ProvisioningReschedule
@@ -94,55 +96,73 @@ func (p *Provisioner) createFailed(in *intent, a attempt, before bool, err error
 	return state
 }
 
-// madeNothing reports whether no volume can have come of a claim so far.
-func (p *Provisioner) madeNothing(in *intent) bool {
+// createdNothing reports whether no request of the claim can have created a volume.
+func (p *Provisioner) createdNothing(in *intent) bool {
 	return !in.uncertain && len(p.earlierOf(in.Claim.UID)) == 0
 }
 
-// givenUp takes in a failed attempt to find and delete the volume of a claim that is gone.
-// After long enough it ends the record and returns true: the driver may fail for ever.
-func (p *Provisioner) givenUp(ctx context.Context, in *intent, err error) bool {
-	if p.isOver(in) {
-		p.leaveSource(in)
+// repeat sends the request of an intent again.
+func (p *Provisioner) repeat(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	secrets, secretErr := p.readSecret(ctx, in.Secret)
+	// The driver may find an abandoned volume even without the secret, so that it can be deleted.
+	withoutSecret := options.Abandoned && (errors.Is(secretErr, errNoSecret) || apierrors.IsForbidden(secretErr))
+	if secretErr != nil && !withoutSecret {
+		return nil, provisioner.ProvisioningNoChange, secretErr
+	}
+	if in.leftover != nil {
+		// Another CreateVolume could create a second volume.
+		return p.deleteLeftover(ctx, in, in.leftover, secrets, in.leftoverReason)
+	}
+	pv, state, err := p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode, abandoned: options.Abandoned})
+	if err != nil && withoutSecret {
+		err = fmt.Errorf("%w; called without secrets, since %w", err, secretErr)
+	}
+	return pv, state, err
+}
+
+// findAbandoned repeats the request for a volume that is only needed in order to delete it.
+func (p *Provisioner) findAbandoned(ctx context.Context, in *intent) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	pv, state, err := p.repeat(ctx, in, provisioner.VolumeOptions{Abandoned: true})
+	if err != nil && state == provisioner.ProvisioningInBackground && p.giveUp(ctx, in, err) {
+		return nil, provisioner.ProvisioningFinished, nil
+	}
+	return pv, state, err
+}
+
+// giveUp handles a failed search for an abandoned volume. The driver may fail forever, so after a
+// timeout it removes the record and returns true.
+func (p *Provisioner) giveUp(ctx context.Context, in *intent, err error) bool {
+	if p.callsEnded(in) {
+		p.releaseSource(in)
 	}
 	if in.corrected && in.answered {
-		// Most likely it was refused for the mistake that is corrected now.
+		// Most likely the request fails because of the mistake that has since been corrected.
 		p.Settle(in.Claim.UID)
 		klog.FromContext(ctx).Info("The volume was asked for by other parameters of its class before, and the driver does not say whether it made one: if those name another pool or server, look for the name there too",
 			"volume", in.Request.Name, "claim", klog.KRef(in.Claim.Namespace, in.Claim.Name))
 		return true
 	}
 	now := p.cfg.Clock.Now()
-	if in.unwantedSince.IsZero() {
-		in.unwantedSince = now
+	if in.abandonedSince.IsZero() {
+		in.abandonedSince = now
 	}
-	patience := p.cfg.GiveUpAfter
+	timeout := p.cfg.GiveUpAfter
 	if !in.answered {
-		patience *= silentFactor
+		timeout *= silentFactor
 	}
-	if now.Sub(in.unwantedSince) < patience {
+	if now.Sub(in.abandonedSince) < timeout {
 		return false
 	}
 	for _, earlier := range p.earlierOf(in.Claim.UID) {
-		earlier.unwantedSince = in.unwantedSince // they were looked for as well
+		earlier.abandonedSince = in.abandonedSince // they were part of the search
 	}
 	p.Settle(in.Claim.UID)
 	klog.FromContext(ctx).Error(err, "A volume may be left at the storage system: look for it by its name, and delete it if no PersistentVolume has it",
 		"volume", in.Request.Name, "claim", klog.KRef(in.Claim.Namespace, in.Claim.Name), "node", in.SelectedNode)
-	p.cfg.Recorder.Eventf(in.subject(), v1.EventTypeWarning, provisioner.ReasonCleanupFailed,
+	claim := in.claim()
+	claim.UID = in.owner()
+	p.cfg.Recorder.Eventf(claim, v1.EventTypeWarning, provisioner.ReasonCleanupFailed,
 		"Volume %s may be left at the storage system: driver %s was asked for %v to find and delete it. Look for a volume of this name, and delete it if no PersistentVolume has it. The last attempt failed: %v",
-		in.Request.Name, p.cfg.DriverName, patience, quoted(err.Error()))
+		in.Request.Name, p.cfg.DriverName, timeout, truncated(err.Error()))
 	return true
-}
-
-// leaveSource no longer keeps the source of a volume that is only looked for to be
-// deleted. Its namespace may be waiting to go.
-func (p *Provisioner) leaveSource(in *intent) {
-	p.mu.Lock()
-	first := in.Source != nil && !in.sourceless
-	in.sourceless = true
-	p.mu.Unlock()
-	if first {
-		p.cfg.Release(*in.Source, in.Claim.UID)
-	}
 }

@@ -279,11 +279,11 @@ func TestFoundC1_ClaimIsDeletedInstead(t *testing.T) {
 				c.driver.mu.Unlock()
 				c.rest(5 * time.Second)
 				c.deleteClaim()
-				patience := DefaultGiveUpAfter
+				timeout := DefaultGiveUpAfter
 				if code == codes.DeadlineExceeded {
-					patience *= silentFactor
+					timeout *= silentFactor
 				}
-				c.rest(patience - time.Minute)
+				c.rest(timeout - time.Minute)
 				c.wantJournal("uid-1")
 				events := c.rest(3 * retryMax)
 				if len(events) != 1 || !strings.Contains(events[0], "ProvisioningCleanupFailed Volume pvc-uid-1 may be left at the storage system") {

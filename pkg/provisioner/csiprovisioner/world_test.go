@@ -131,12 +131,10 @@ func (w *world) wantCalls(created, deleted int) {
 	}
 }
 
-func ptr[T any](v T) *T { return &v }
-
 func class(parameters map[string]string, change ...func(*storagev1.StorageClass)) *storagev1.StorageClass {
 	c := &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "fast", UID: "class-uid"}, Provisioner: testDriver, Parameters: parameters,
-		ReclaimPolicy: ptr(v1.PersistentVolumeReclaimDelete),
+		ReclaimPolicy: new(v1.PersistentVolumeReclaimDelete),
 	}
 	for _, f := range change {
 		f(c)
@@ -151,7 +149,7 @@ func claim(change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim 
 			Annotations: map[string]string{provisioner.AnnotationStorageProvisioner: testDriver},
 		},
 		Spec: v1.PersistentVolumeClaimSpec{
-			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: ptr("fast"),
+			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: new("fast"),
 			Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")}},
 		},
 		Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimPending},
@@ -172,7 +170,7 @@ func modes(m ...v1.PersistentVolumeAccessMode) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) { c.Spec.AccessModes = m }
 }
 
-func block(c *v1.PersistentVolumeClaim) { c.Spec.VolumeMode = ptr(v1.PersistentVolumeBlock) }
+func block(c *v1.PersistentVolumeClaim) { c.Spec.VolumeMode = new(v1.PersistentVolumeBlock) }
 
 // options are what the controller asks with.
 func options(c *v1.PersistentVolumeClaim, sc *storagev1.StorageClass) provisioner.VolumeOptions {

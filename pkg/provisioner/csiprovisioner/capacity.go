@@ -14,17 +14,16 @@ type Capacity interface {
 	GetCapacity(ctx context.Context, req *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error)
 }
 
-// HasRoom asks the driver whether it could make the volume of a claim at a place
-// now, with the parameters and capabilities that CreateVolume would have. What the
-// driver says of the largest volume counts, and only where it says nothing, of the
-// whole room: so does the scheduler. An error is the driver's, or says why the
-// volume could not be made anywhere.
-func (p *Provisioner) HasRoom(ctx context.Context, driver Capacity, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, at *csi.Topology) (bool, error) {
+// HasCapacity asks the driver whether the claim's volume fits in a topology segment, with the
+// parameters and capabilities that CreateVolume would get. Like the scheduler, it prefers the
+// maximum volume size to the available capacity. An error comes from the driver, or means that the
+// request is invalid everywhere.
+func (p *Provisioner) HasCapacity(ctx context.Context, driver Capacity, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, at *csi.Topology) (bool, error) {
 	class, _, err := p.migration.class(ctx, class)
 	if err != nil {
 		return false, err
 	}
-	size, err := requested(claim)
+	size, err := requestedBytes(claim)
 	if err != nil {
 		return false, err
 	}
@@ -42,12 +41,12 @@ func (p *Provisioner) HasRoom(ctx context.Context, driver Capacity, claim *v1.Pe
 	}
 	bounded, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
 	defer cancel()
-	room, err := driver.GetCapacity(bounded, &csi.GetCapacityRequest{VolumeCapabilities: capabilities, Parameters: parameters, AccessibleTopology: at})
+	capacity, err := driver.GetCapacity(bounded, &csi.GetCapacityRequest{VolumeCapabilities: capabilities, Parameters: parameters, AccessibleTopology: at})
 	if err != nil {
 		return false, fmt.Errorf("asking the driver for room: %w", err)
 	}
-	if largest := room.GetMaximumVolumeSize(); largest != nil {
+	if largest := capacity.GetMaximumVolumeSize(); largest != nil {
 		return size <= largest.GetValue(), nil
 	}
-	return size <= room.GetAvailableCapacity(), nil
+	return size <= capacity.GetAvailableCapacity(), nil
 }
