@@ -12,8 +12,7 @@ import (
 	"k8s.io/component-base/metrics/testutil"
 )
 
-// TestMetrics: names and labels are external-provisioner's; dashboards rely on
-// them.
+// Dashboards rely on external-provisioner's names and labels.
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fromSnapshot := func(c *v1.PersistentVolumeClaim) {
@@ -21,7 +20,7 @@ func TestMetrics(t *testing.T) {
 			c.Spec.StorageClassName = &class
 			c.Spec.DataSource = &v1.TypedLocalObjectReference{Kind: "VolumeSnapshot", Name: "s"}
 		}
-		m := &maker{
+		m := &stub{
 			provision: func(o VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
 				switch o.PVC.Name {
 				case "claim-3":
@@ -40,15 +39,15 @@ func TestMetrics(t *testing.T) {
 		}
 		inClass := func(v *v1.PersistentVolume) { v.Spec.StorageClassName = "class-1" }
 		registry := metrics.NewKubeRegistry()
-		w := newWorld(t, setup{
+		f := newFixture(t, setup{
 			objects: []runtime.Object{
 				storageClass("class-1", ourName), claim("claim-1", "uid-1-1", "class-1", ourName, fromSnapshot),
 				claim("claim-2", "uid-1-2", "class-1", ourName), claim("claim-3", "uid-1-3", "class-1", ourName),
 				pv("volume-1", v1.VolumeReleased, del, ourName, inClass), pv("volume-2", v1.VolumeReleased, del, ourName, inClass),
 			},
-			maker: m, noResync: true, exponential: true, options: []Option{WithRegistry(registry), WithRetryInterval(time.Hour, time.Hour)},
+			stub: m, noResync: true, exponential: true, options: []Option{WithRegistry(registry), WithRetryInterval(time.Hour, time.Hour)},
 		})
-		w.rest(2)
+		f.advance(2)
 		want := `
 # HELP controller_persistentvolume_delete_failed_total [ALPHA] Attempts to delete a volume that failed.
 # TYPE controller_persistentvolume_delete_failed_total counter
@@ -91,12 +90,12 @@ ha_sidecar_provisioner_unsaved_volumes 0
 	})
 }
 
-// TestIgnoredIsCountedAsFailed: upstream does.
+// external-provisioner does the same.
 func TestIgnoredIsCountedAsFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, setup{objects: oneClaim(), maker: script(ignored), noResync: true, options: []Option{WithRegistry(metrics.NewKubeRegistry())}})
-		w.rest(2)
-		if n, err := testutil.GetCounterMetricValue(w.ctrl.metrics.provisionFailedTotal.WithLabelValues("", "")); err != nil || n != 1 {
+		f := newFixture(t, setup{objects: oneClaim(), stub: script(ignored), noResync: true, options: []Option{WithRegistry(metrics.NewKubeRegistry())}})
+		f.advance(2)
+		if n, err := testutil.GetCounterMetricValue(f.ctrl.metrics.provisionFailedTotal.WithLabelValues("", "")); err != nil || n != 1 {
 			t.Errorf("%v failures counted, %v", n, err)
 		}
 	})

@@ -47,8 +47,7 @@ func (q testQueue) serve(work func(key string)) (n int) {
 	}
 }
 
-// TestQueue: what ends a backoff, and what does not.
-func TestQueue(t *testing.T) {
+func TestWhatEndsABackoff(t *testing.T) {
 	constant := func(int) time.Duration { return time.Minute }
 	fails := func(q testQueue) func(string) { return func(key string) { q.backOff(key, 0) } }
 	for name, c := range map[string]struct {
@@ -65,30 +64,26 @@ func TestQueue(t *testing.T) {
 		"AddAfter does not shorten it":        {step: func(q testQueue) { q.AddAfter("a", 0) }, late: 1},
 		"requeueAfter replaces it":            {step: func(q testQueue) { q.requeueAfter("a", time.Second) }, late: 1},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				q := newTestQueue(t, constant)
-				q.Add("a")
-				if n := q.serve(fails(q)); n != 1 {
-					t.Fatalf("handed out %d times", n)
-				}
-				time.Sleep(30 * time.Second)
-				c.step(q)
-				if n := q.serve(nil); n != c.soon {
-					t.Errorf("handed out %d times within the backoff, want %d", n, c.soon)
-				}
-				time.Sleep(time.Minute)
-				if n := q.serve(nil); n != c.late {
-					t.Errorf("handed out %d times after the backoff, want %d", n, c.late)
-				}
-			})
+		runInBubble(t, name, func(t *testing.T) {
+			q := newTestQueue(t, constant)
+			q.Add("a")
+			if n := q.serve(fails(q)); n != 1 {
+				t.Fatalf("handed out %d times", n)
+			}
+			time.Sleep(30 * time.Second)
+			c.step(q)
+			if n := q.serve(nil); n != c.soon {
+				t.Errorf("handed out %d times within the backoff, want %d", n, c.soon)
+			}
+			time.Sleep(time.Minute)
+			if n := q.serve(nil); n != c.late {
+				t.Errorf("handed out %d times after the backoff, want %d", n, c.late)
+			}
 		})
 	}
 }
 
-// TestRenewedWhileWorkedOn: the failure of an attempt that did not see the change
-// says nothing of it.
-func TestRenewedWhileWorkedOn(t *testing.T) {
+func TestChangeDuringReconcileSkipsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newTestQueue(t, func(int) time.Duration { return time.Hour })
 		q.Add("a")
@@ -107,8 +102,7 @@ func TestRenewedWhileWorkedOn(t *testing.T) {
 	})
 }
 
-// TestTimerOfAnEarlierBackoff: it runs out within a later one, which counts.
-func TestTimerOfAnEarlierBackoff(t *testing.T) {
+func TestOldTimerDoesNotEndNewBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		q := newTestQueue(t, func(int) time.Duration { return time.Minute })
@@ -128,8 +122,7 @@ func TestTimerOfAnEarlierBackoff(t *testing.T) {
 	})
 }
 
-// Jitter adds at most a fifth, and the caller's minimum applies.
-func TestPauses(t *testing.T) {
+func TestBackoffJitterAndMinimum(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		unit := time.Duration(rapid.Int64Range(1, int64(time.Hour)).Draw(t, "unit"))
 		least := time.Duration(rapid.Int64Range(0, int64(2*time.Hour)).Draw(t, "least"))
@@ -143,8 +136,7 @@ func TestPauses(t *testing.T) {
 	})
 }
 
-// TestQueueIsFair: whatever happens, no key is handed out within its backoff
-// unless it was renewed, and none is lost.
+// No key is lost, and none is served during its backoff unless it has changed.
 func TestQueueIsFair(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		steps := rapid.SliceOfN(rapid.SampledFrom([]string{"add", "fail", "change", "change and fail", "change and be refused"}), 1, 40).Draw(rt, "steps")
@@ -157,8 +149,7 @@ func TestQueueIsFair(t *testing.T) {
 	})
 }
 
-// playQueue plays steps on one key with naps of so many seconds in between. It
-// returns what was wrong.
+// playQueue applies steps to one key, sleeps naps seconds after each, and returns any violation.
 func playQueue(t *testing.T, steps []string, naps []int) (fault string) {
 	q := newTestQueue(t, func(n int) time.Duration { return backoff.Exponential(10*time.Second, time.Minute, n) })
 	var due time.Time // zero: there is no backoff

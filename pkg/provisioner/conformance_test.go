@@ -2,13 +2,11 @@ package provisioner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -19,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// The signatures of the seed: a change of one does not compile.
+// These signatures must not change.
 var (
 	_ func(kubernetes.Interface, time.Duration, string, Provisioner, string, bool, int, ...Option) *ProvisionController = NewProvisionController
 	_ func(*ProvisionController, <-chan struct{})                                                                       = (*ProvisionController).Run
@@ -39,17 +37,7 @@ var (
 	}
 )
 
-func bad() *maker {
-	return &maker{
-		provision: func(VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
-			return nil, ProvisioningFinished, errors.New("fake error")
-		},
-		remove: func(*v1.PersistentVolume) error { return errors.New("fake error") },
-	}
-}
-
-// TestController has the cases of the seed's test of that name, and those that
-// came later with its descendants.
+// The cases follow those of external-storage and its successors.
 func TestController(t *testing.T) {
 	const recycle = v1.PersistentVolumeReclaimRecycle
 	class1, class2 := storageClass("class-1", ourName), storageClass("class-2", otherName)
@@ -58,13 +46,13 @@ func TestController(t *testing.T) {
 	for name, c := range map[string]struct {
 		setup
 		want []string
-		// check looks at more than the names of what is there.
-		check func(t *testing.T, w *world, pvs map[string]*v1.PersistentVolume)
+		// check makes further assertions.
+		check func(t *testing.T, f *fixture, pvs map[string]*v1.PersistentVolume)
 	}{
 		"provision for claim-1 but not claim-2": {
 			setup: setup{objects: []runtime.Object{class1, class2, claim1, claim("claim-2", "uid-1-2", "class-2", otherName)}},
 			want:  []string{"pvc-uid-1-1"},
-			check: func(t *testing.T, _ *world, pvs map[string]*v1.PersistentVolume) {
+			check: func(t *testing.T, _ *fixture, pvs map[string]*v1.PersistentVolume) {
 				pv := pvs["pvc-uid-1-1"]
 				want := map[string]string{AnnotationProvisionedBy: ourName, annotationStorageClass: "class-1"}
 				if diff := cmp.Diff(want, pv.Annotations); diff != "" {
@@ -89,49 +77,42 @@ func TestController(t *testing.T) {
 		"don't delete volume-1 because its reclaim policy is not delete": {
 			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, retain, ourName)}}, want: []string{"volume-1"},
 		},
-		"provisioner fails to provision for claim-1: no pv is created": {setup: setup{objects: []runtime.Object{class1, claim1}, maker: bad()}},
+		"provisioner fails to provision for claim-1: no pv is created": {setup: setup{objects: []runtime.Object{class1, claim1}, stub: failingStub()}},
 		"provisioner fails to delete volume-1: pv is not deleted": {
-			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName)}, maker: bad()}, want: []string{"volume-1"},
+			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName)}, stub: failingStub()}, want: []string{"volume-1"},
 		},
 		"try to provision for claim-1 but fail to save the pv object": {
 			setup: setup{objects: []runtime.Object{class1, claim1}, before: failing("create", "persistentvolumes", 0)},
-			check: func(t *testing.T, w *world, _ map[string]*v1.PersistentVolume) {
-				if made, removed := w.maker.calls(); made != 1 || removed != 0 {
-					t.Errorf("%d volumes made and %d deleted, want the one kept until it can be saved", made, removed)
-				}
+			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+				f.wantProvisions(1)
+				f.wantDeletes(0)
 			},
 		},
 		"try to delete volume-1 but fail to delete the pv object": {
 			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName)}, before: failing("delete", "persistentvolumes", 0)},
 			want:  []string{"volume-1"},
-			check: func(t *testing.T, w *world, _ map[string]*v1.PersistentVolume) {
-				if _, removed := w.maker.calls(); removed != 1 {
-					t.Errorf("the volume was deleted %d times, want once", removed)
-				}
+			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+				f.wantDeletes(1)
 			},
 		},
 		"don't provision, volume already exists": {
 			setup: setup{objects: []runtime.Object{class1, claim1, pv("pvc-uid-1-1", v1.VolumeAvailable, del, ourName)}},
 			want:  []string{"pvc-uid-1-1"},
-			check: func(t *testing.T, w *world, _ map[string]*v1.PersistentVolume) {
-				if made, _ := w.maker.calls(); made != 0 {
-					t.Errorf("%d volumes made", made)
-				}
+			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+				f.wantProvisions(0)
 			},
 		},
 		"don't provision, provisioner does not support raw block": {
 			setup: setup{objects: []runtime.Object{class1, claim("claim-1", "uid-1-1", "class-1", ourName, block)}},
-			check: func(t *testing.T, w *world, _ map[string]*v1.PersistentVolume) {
-				if made, _ := w.maker.calls(); made != 0 {
-					t.Errorf("the provisioner was asked %d times", made)
-				}
-				if events := w.told(); len(events) == 0 || !strings.Contains(events[0], "does not support block volume provisioning") {
+			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+				f.wantProvisions(0)
+				if events := f.drainEvents(); len(events) == 0 || !strings.Contains(events[0], "does not support block volume provisioning") {
 					t.Errorf("events: %q", events)
 				}
 			},
 		},
 		"provision raw block where the provisioner supports it": {
-			setup: setup{objects: []runtime.Object{class1, claim("claim-1", "uid-1-1", "class-1", ourName, block)}, maker: &maker{block: true}},
+			setup: setup{objects: []runtime.Object{class1, claim("claim-1", "uid-1-1", "class-1", ourName, block)}, stub: &stub{block: true}},
 			want:  []string{"pvc-uid-1-1"},
 		},
 		"storage class provisioner name distinct from controller name": {
@@ -140,25 +121,25 @@ func TestController(t *testing.T) {
 				options: []Option{WithAdditionalNames("in.tree/name")},
 			},
 			want: []string{"pvc-uid-1-1"},
-			check: func(t *testing.T, _ *world, pvs map[string]*v1.PersistentVolume) {
+			check: func(t *testing.T, _ *fixture, pvs map[string]*v1.PersistentVolume) {
 				if by := pvs["pvc-uid-1-1"].Annotations[AnnotationProvisionedBy]; by != "in.tree/name" {
 					t.Errorf("provisioned by %q", by)
 				}
 			},
 		},
 		"don't provision, because it is ignored": {
-			setup: setup{objects: []runtime.Object{class1, claim1}, maker: &maker{provision: func(VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
+			setup: setup{objects: []runtime.Object{class1, claim1}, stub: &stub{provision: func(VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
 				return nil, ProvisioningFinished, fmt.Errorf("here: %w", &IgnoredError{Reason: "it is not ours"})
 			}}},
-			check: func(t *testing.T, w *world, _ map[string]*v1.PersistentVolume) {
-				if events := w.told(); len(events) != 0 {
+			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+				if events := f.drainEvents(); len(events) != 0 {
 					t.Errorf("events: %q", events)
 				}
 			},
 		},
 		"provision with Retain reclaim policy": {
 			setup: setup{objects: []runtime.Object{storageClass("class-1", ourName, withPolicy(retain)), claim1}}, want: []string{"pvc-uid-1-1"},
-			check: func(t *testing.T, _ *world, pvs map[string]*v1.PersistentVolume) {
+			check: func(t *testing.T, _ *fixture, pvs map[string]*v1.PersistentVolume) {
 				if pv := pvs["pvc-uid-1-1"]; pv.Spec.PersistentVolumeReclaimPolicy != retain || len(pv.Finalizers) != 0 {
 					t.Errorf("policy %s, finalizers %v", pv.Spec.PersistentVolumeReclaimPolicy, pv.Finalizers)
 				}
@@ -202,80 +183,66 @@ func TestController(t *testing.T) {
 			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName, withFinalizers(Finalizer))}},
 		},
 		"Delete fails: PV and finalizer are kept": {
-			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName, withFinalizers(Finalizer))}, maker: bad()},
+			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName, withFinalizers(Finalizer))}, stub: failingStub()},
 			want:  []string{"volume-1"}, check: finalizersAre("volume-1", Finalizer),
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, c.setup)
-				w.rest(30)
-				pvs := w.pvs()
-				if diff := cmp.Diff(c.want, slices.Sorted(maps.Keys(pvs))); diff != "" {
-					t.Errorf("PersistentVolumes (-want +got):\n%s", diff)
-				}
-				if c.check != nil && !t.Failed() {
-					c.check(t, w, pvs)
-				}
-			})
+		runInBubble(t, name, func(t *testing.T) {
+			f := newFixture(t, c.setup)
+			f.advance(30)
+			pvs := f.pvs()
+			if diff := cmp.Diff(c.want, slices.Sorted(maps.Keys(pvs))); diff != "" {
+				t.Errorf("PersistentVolumes (-want +got):\n%s", diff)
+			}
+			if c.check != nil && !t.Failed() {
+				c.check(t, f, pvs)
+			}
 		})
 	}
 }
 
-func finalizersAre(name string, want ...string) func(*testing.T, *world, map[string]*v1.PersistentVolume) {
-	return func(t *testing.T, _ *world, pvs map[string]*v1.PersistentVolume) {
+func finalizersAre(name string, want ...string) func(*testing.T, *fixture, map[string]*v1.PersistentVolume) {
+	return func(t *testing.T, _ *fixture, pvs map[string]*v1.PersistentVolume) {
 		if !slices.Equal(pvs[name].Finalizers, want) {
 			t.Errorf("finalizers of %s are %v, want %v", name, pvs[name].Finalizers, want)
 		}
 	}
 }
 
-// TestCanProvision: only a provisioner that says that it can is asked for a block
-// volume. A claim without a mode is for a filesystem.
 func TestCanProvision(t *testing.T) {
-	for name, p := range map[string]struct{ seedOnly, block bool }{
-		"no BlockProvisioner":          {seedOnly: true},
+	for name, p := range map[string]struct{ plainOnly, block bool }{
+		"no BlockProvisioner":          {plainOnly: true},
 		"BlockProvisioner that can":    {block: true},
 		"BlockProvisioner that cannot": {},
 	} {
 		for mode, can := range map[v1.PersistentVolumeMode]bool{"": true, v1.PersistentVolumeFilesystem: true, v1.PersistentVolumeBlock: p.block} {
-			t.Run(name+" "+string(mode), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					c := claim("claim-1", "uid-1-1", "class-1", ourName)
-					if mode != "" {
-						c.Spec.VolumeMode = &mode
-					}
-					w := newWorld(t, setup{objects: []runtime.Object{storageClass("class-1", ourName), c}, maker: &maker{block: p.block}, seedOnly: p.seedOnly})
-					w.rest(1)
-					refused := "Warning " + ReasonProvisioningFailed + " " + ourName + " does not support block volume provisioning"
-					if made, _ := w.maker.calls(); (made == 1) != can || slices.Contains(w.told(), refused) == can {
-						t.Errorf("%d calls of the provisioner, want it asked: %v, or else the claim told", made, can)
-					}
-				})
+			runInBubble(t, name+" "+string(mode), func(t *testing.T) {
+				c := claim("claim-1", "uid-1-1", "class-1", ourName)
+				if mode != "" {
+					c.Spec.VolumeMode = &mode
+				}
+				f := newFixture(t, setup{objects: []runtime.Object{storageClass("class-1", ourName), c}, stub: &stub{block: p.block}, plainOnly: p.plainOnly})
+				f.advance(1)
+				refused := "Warning " + ReasonProvisioningFailed + " " + ourName + " does not support block volume provisioning"
+				if made, _ := f.stub.calls(); (made == 1) != can || slices.Contains(f.drainEvents(), refused) == can {
+					t.Errorf("%d calls of the provisioner, want a call: %v, or else an event", made, can)
+				}
 			})
 		}
 	}
 }
 
-// TestMultipleControllers: in the seed, five controllers elected one for each
-// claim. One process acts now, so it is one controller of which all that an
-// event repeats must not make it provision twice.
+// Only the leader acts, so it is enough that resyncs do not make one controller provision twice.
 func TestMultipleControllers(t *testing.T) {
-	t.Run("call provision exactly once", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, setup{objects: []runtime.Object{storageClass("class-1", ourName), claim("claim-1", "uid-1-1", "class-1", ourName)}})
-			w.rest(30) // client-go resyncs each second at most
-			if made, _ := w.maker.calls(); made != 1 {
-				t.Errorf("Provision was called %d times, want once", made)
-			}
-		})
+	runInBubble(t, "call provision exactly once", func(t *testing.T) {
+		f := newFixture(t, setup{objects: oneClaim()})
+		f.advance(30) // client-go resyncs each second at most
+		f.wantProvisions(1)
 	})
 }
 
 func TestShouldProvision(t *testing.T) {
-	class := func(name, provisioner string, change ...func(*storagev1.StorageClass)) *storagev1.StorageClass {
-		return storageClass(name, provisioner, change...)
-	}
+	class := storageClass
 	byField := func(c *v1.PersistentVolumeClaim) { name := "class-1"; c.Spec.StorageClassName = &name }
 	for name, c := range map[string]struct {
 		claim  *v1.PersistentVolumeClaim
@@ -335,7 +302,7 @@ func TestShouldDelete(t *testing.T) {
 		"volume still bound":                      {pv: pv("v", v1.VolumeBound, del, ourName)},
 		"non-delete reclaim policy":               {pv: pv("v", v1.VolumeReleased, retain, ourName)},
 		"not this provisioner's job":              {pv: pv("v", v1.VolumeReleased, del, otherName)},
-		"nobody's":                                {pv: pv("v", v1.VolumeReleased, del, "")},
+		"no provisioner":                          {pv: pv("v", v1.VolumeReleased, del, "")},
 		"static CSI":                              {pv: pv("v", v1.VolumeReleased, del, "", csiVolume(ourName, "h")), want: true},
 		"static CSI without finalizers":           {pv: pv("v", v1.VolumeReleased, del, "", csiVolume(ourName, "h")), noFinalizers: true},
 		"Terminating without our finalizer":       {pv: pv("v", v1.VolumeReleased, del, ourName, terminating)},
@@ -360,8 +327,7 @@ func TestShouldDelete(t *testing.T) {
 	}
 }
 
-// TestIsOnlyRecordUpdate: what provisioners of the seed's time write on a claim to
-// elect one of them says nothing new.
+// The leader election record of old provisioners does not count as a change.
 func TestIsOnlyRecordUpdate(t *testing.T) {
 	with := func(leader, class string) *v1.PersistentVolumeClaim {
 		return claim("c", "u", class, ourName, annotated(annotationLeader, leader))
