@@ -1,41 +1,44 @@
 package csiprovisioner
 
 import (
+	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
 	"k8s.io/client-go/informers"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// retryMax is the longest pause of a cluster's controller.
 const retryMax = 5 * time.Minute
 
-// cluster is a world that the real controller drives, with the real topology and
-// the real data sources, in a bubble of time.
+// cluster is a fixture with the real controller, topology and data sources, in a synctest bubble.
 type cluster struct {
-	*world
+	*fixture
 	stop func()
 }
 
-// newCluster starts one, and ends it with the bubble. sources are what data sources
-// are looked for among, untyped.
+// newCluster starts a cluster. sources are the objects of the dynamic client.
 func newCluster(t *testing.T, caps Capabilities, sources []runtime.Object, objects ...runtime.Object) *cluster {
 	t.Helper()
-	c := &cluster{world: newWorld(t, nil, objects...)}
+	c := &cluster{fixture: newFixture(t, nil, objects...)}
 	c.caps = caps
 	yes := func() bool { return caps.CreateDelete }
 	client := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{}, sources...)
@@ -72,7 +75,7 @@ func (c *cluster) start() {
 	shared.Start(stop)
 	go func() {
 		defer close(ended)
-		time.Sleep(time.Millisecond) // until the test rests: it says before what the driver does
+		time.Sleep(time.Millisecond) // lets the test script the driver first
 		ctrl.Run(stop)
 	}()
 	c.stop = sync.OnceFunc(func() {
@@ -82,8 +85,8 @@ func (c *cluster) start() {
 	})
 }
 
-// rest lets time pass, and returns the events of it.
-func (c *cluster) rest(d time.Duration) (events []string) {
+// advance lets time pass, and returns the new events.
+func (c *cluster) advance(d time.Duration) (events []string) {
 	c.t.Helper()
 	time.Sleep(d)
 	synctest.Wait()
@@ -91,7 +94,7 @@ func (c *cluster) rest(d time.Duration) (events []string) {
 		select {
 		case e := <-c.events.Events:
 			if strings.Contains(e, canary) {
-				c.t.Errorf("an event tells a secret: %s", e)
+				c.t.Errorf("an event leaks a secret: %s", e)
 			}
 			events = append(events, e)
 		default:
@@ -100,31 +103,24 @@ func (c *cluster) rest(d time.Duration) (events []string) {
 	}
 }
 
-// untyped is an object as the dynamic client has it.
 func untyped(apiVersion, kind, namespace, name, uid string, fields map[string]any) *unstructured.Unstructured {
 	metadata := map[string]any{"name": name, "uid": uid}
 	if namespace != "" {
 		metadata["namespace"] = namespace
 	}
 	object := map[string]any{"apiVersion": apiVersion, "kind": kind, "metadata": metadata}
-	for key, value := range fields {
-		object[key] = value
-	}
+	maps.Copy(object, fields)
 	return &unstructured.Unstructured{Object: object}
 }
 
 const snapshots = "snapshot.storage.k8s.io/v1"
 
-// snapshotOf is a VolumeSnapshot ns/snap with its content.
+// snapshotOf is the VolumeSnapshot ns/snap and its content.
 func snapshotOf(driver string, status map[string]any, ref map[string]any) []runtime.Object {
 	all := map[string]any{"boundVolumeSnapshotContentName": "content", "readyToUse": true, "restoreSize": "1Gi"}
-	for key, value := range status {
-		all[key] = value
-	}
+	maps.Copy(all, status)
 	back := map[string]any{"namespace": "ns", "name": "snap", "uid": "snap-uid"}
-	for key, value := range ref {
-		back[key] = value
-	}
+	maps.Copy(back, ref)
 	return []runtime.Object{
 		untyped(snapshots, "VolumeSnapshot", "ns", "snap", "snap-uid", map[string]any{"status": all}),
 		untyped(snapshots, "VolumeSnapshotContent", "", "content", "content-uid", map[string]any{
@@ -134,7 +130,6 @@ func snapshotOf(driver string, status map[string]any, ref map[string]any) []runt
 	}
 }
 
-// claimToClone is a claim ns/src that is bound.
 func claimToClone(phase, size string) runtime.Object {
 	return untyped("v1", "PersistentVolumeClaim", "ns", "src", "src-uid", map[string]any{
 		"spec":   map[string]any{"storageClassName": "fast", "volumeName": "pv-src", "resources": map[string]any{"requests": map[string]any{"storage": size}}},
@@ -142,7 +137,6 @@ func claimToClone(phase, size string) runtime.Object {
 	})
 }
 
-// volumeToClone is the PersistentVolume of that claim, as far as the UID says so.
 func volumeToClone(driver, uid string) runtime.Object {
 	return untyped("v1", "PersistentVolume", "", "pv-src", "pv-uid", map[string]any{
 		"spec": map[string]any{
@@ -152,8 +146,8 @@ func volumeToClone(driver, uid string) runtime.Object {
 	})
 }
 
-// going has the first of the objects deleted, and others hold it.
-func going(objects ...runtime.Object) []runtime.Object {
+// terminating marks the first object as being deleted.
+func terminating(objects ...runtime.Object) []runtime.Object {
 	if u, ok := objects[0].(*unstructured.Unstructured); ok {
 		now := metav1.Now()
 		u.SetDeletionTimestamp(&now)
@@ -162,7 +156,7 @@ func going(objects ...runtime.Object) []runtime.Object {
 	return objects
 }
 
-// without takes a field out of the last of the objects.
+// without removes a field from the last object.
 func without(objects []runtime.Object, field ...string) []runtime.Object {
 	if u, ok := objects[len(objects)-1].(*unstructured.Unstructured); ok {
 		unstructured.RemoveNestedField(u.Object, field...)
@@ -193,5 +187,75 @@ func csiNode(name string, keys ...string) *storagev1.CSINode {
 func allowing(key string, values ...string) func(*storagev1.StorageClass) {
 	return func(c *storagev1.StorageClass) {
 		c.AllowedTopologies = append(c.AllowedTopologies, v1.TopologySelectorTerm{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{{Key: key, Values: values}}})
+	}
+}
+
+// pv returns the only PersistentVolume, or nil.
+func (c *cluster) pv() *v1.PersistentVolume {
+	c.t.Helper()
+	list, err := c.client.CoreV1().PersistentVolumes().List(c.t.Context(), metav1.ListOptions{})
+	if err != nil || len(list.Items) > 1 {
+		c.t.Fatalf("%v, %v", list.Items, err)
+	}
+	if len(list.Items) == 0 {
+		return nil
+	}
+	return &list.Items[0]
+}
+
+func (c *cluster) deleteClaim() { fakeapi.Delete[v1.PersistentVolumeClaim](c.client, "ns", "data") }
+
+// script makes CreateVolume create the volume but fail with each code in turn, and then succeed.
+func (c *cluster) script(fail ...codes.Code) {
+	c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		reply := c.driver.make(req)
+		if len(fail) == 0 {
+			return reply, nil
+		}
+		code := fail[0]
+		fail = fail[1:]
+		return nil, answered(code)
+	})
+}
+
+// createAndFail makes the driver create each volume but return an error.
+func (c *cluster) createAndFail(code codes.Code) {
+	c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		c.driver.make(req)
+		return nil, answered(code)
+	})
+}
+
+func (c *cluster) selectNode(name string) { fakeapi.Edit(c.client, "ns", "data", selected(name)) }
+
+func (c *cluster) selectedNode() string {
+	return provisioner.SelectedNode(fakeapi.Get[v1.PersistentVolumeClaim](c.client, "ns", "data"))
+}
+
+func (c *cluster) replaceClass(parameters map[string]string) {
+	fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast")
+	c.client.Add(class(parameters, func(c *storagev1.StorageClass) { c.UID = types.UID(fmt.Sprint("class of ", parameters)) }))
+}
+
+// release marks the PersistentVolume as Released, and waits for its deletion.
+func (c *cluster) release() {
+	c.t.Helper()
+	pv := c.pv()
+	if pv == nil {
+		c.t.Fatalf("there is no PersistentVolume of what the driver has: %v", c.driver.left())
+	}
+	c.setReleased(pv)
+	c.advance(10 * time.Second)
+}
+
+func (c *cluster) setReleased(pv *v1.PersistentVolume) {
+	fakeapi.Edit(c.client, "", pv.Name, func(pv *v1.PersistentVolume) { pv.Status.Phase = v1.VolumeReleased })
+}
+
+func (c *cluster) wantNothingLeft() {
+	c.t.Helper()
+	c.wantJournal()
+	if left := c.driver.left(); len(left) > 0 || c.pv() != nil {
+		c.t.Errorf("the volumes %v and PersistentVolume %v are left", left, c.pv())
 	}
 }

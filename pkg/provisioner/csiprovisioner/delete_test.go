@@ -42,7 +42,7 @@ func TestSecretsToDeleteWith(t *testing.T) {
 		class *storagev1.StorageClass
 		want  map[string]string
 		err   string
-		// without: a person is told to look, since the driver may need the secret.
+		// without expects a warning that the driver was called without its secret.
 		without bool
 	}{
 		"named by the PersistentVolume":              {pv: volume1(annotatedSecret("s", "sys")), want: secret},
@@ -63,29 +63,29 @@ func TestSecretsToDeleteWith(t *testing.T) {
 		"the secret may not be read":                 {pv: volume1(annotatedSecret("hidden", "sys")), without: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, nil, secretOf("sys", "s", canary), secretOf("ns", "data-pv-1", "by names"))
+			f := newFixture(t, nil, secretOf("sys", "s", canary), secretOf("ns", "data-pv-1", "by names"))
 			if c.class != nil {
-				if err := w.classes.Add(c.class); err != nil {
+				if err := f.classes.Add(c.class); err != nil {
 					t.Fatal(err)
 				}
 			}
-			err := w.p.DeleteExt(t.Context(), c.pv)
+			err := f.p.DeleteExt(t.Context(), c.pv)
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) || strings.Contains(err.Error(), canary) {
 					t.Errorf("error %v, want %q", err, c.err)
 				}
-				w.wantCalls(0, 0)
+				f.wantCalls(0, 0)
 				return
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			w.wantCalls(0, 1)
-			if got := w.driver.deleted[0]; got.VolumeId != "vol-7" || !cmp.Equal(c.want, got.Secrets) {
+			f.wantCalls(0, 1)
+			if got := f.driver.deleted[0]; got.VolumeId != "vol-7" || !cmp.Equal(c.want, got.Secrets) {
 				t.Errorf("the request is %v", got)
 			}
-			if told := len(w.events.Events) == 1 && strings.Contains(<-w.events.Events, "look whether the volume is gone"); told != c.without {
-				t.Errorf("told that there was no secret: %v", told)
+			if reported := len(f.events.Events) == 1 && strings.Contains(<-f.events.Events, "look whether the volume is gone"); reported != c.without {
+				t.Errorf("warned about the missing secret: %v", reported)
 			}
 		})
 	}
@@ -110,40 +110,51 @@ func TestVolumesThatAreNotDeleted(t *testing.T) {
 		"that the driver cannot delete": {volume1(), Capabilities{}, []string{"does not have CREATE_DELETE_VOLUME", "delete volume vol-7 by hand"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, nil)
-			w.caps = c.caps
-			err := w.p.DeleteExt(t.Context(), c.pv)
+			f := newFixture(t, nil)
+			f.caps = c.caps
+			err := f.p.DeleteExt(t.Context(), c.pv)
 			for _, text := range c.texts {
 				if err == nil || !strings.Contains(err.Error(), text) {
 					t.Errorf("%v does not say %q", err, text)
 				}
 			}
-			w.wantCalls(0, 0)
+			f.wantCalls(0, 0)
 		})
 	}
 }
 
 func TestDriversRefusalToDelete(t *testing.T) {
-	w := newWorld(t, nil)
+	f := newFixture(t, nil)
 	refusal := answered(codes.FailedPrecondition)
-	w.driver.remove = func(*csi.DeleteVolumeRequest) error { return refusal }
-	if err := w.p.DeleteExt(t.Context(), volume1()); !errors.Is(err, refusal) {
+	f.driver.remove = func(*csi.DeleteVolumeRequest) error { return refusal }
+	if err := f.p.DeleteExt(t.Context(), volume1()); !errors.Is(err, refusal) {
 		t.Errorf("error %v", err)
 	}
 	// It may be called again after it has succeeded.
-	w.driver.remove = nil
+	f.driver.remove = nil
 	for range 2 {
-		if err := w.p.DeleteExt(t.Context(), volume1()); err != nil {
+		if err := f.p.DeleteExt(t.Context(), volume1()); err != nil {
 			t.Errorf("error %v", err)
 		}
 	}
 }
 
 func TestVolumeOfAnotherNodeIsLeftToIt(t *testing.T) {
-	w := newWorld(t, func(c *Config) { c.Mine = func(pv *v1.PersistentVolume) bool { return pv.Name != "pv-1" } })
+	f := newFixture(t, func(c *Config) { c.Mine = func(pv *v1.PersistentVolume) bool { return pv.Name != "pv-1" } })
 	var ignored *provisioner.IgnoredError
-	if err := w.p.DeleteExt(t.Context(), volume1()); !errors.As(err, &ignored) {
+	if err := f.p.DeleteExt(t.Context(), volume1()); !errors.As(err, &ignored) {
 		t.Errorf("error %v", err)
 	}
-	w.wantCalls(0, 0)
+	f.wantCalls(0, 0)
+}
+
+func TestDeletionIsForTheNodeOfTheVolume(t *testing.T) {
+	f := newFixture(t, func(cfg *Config) { cfg.Mine = func(pv *v1.PersistentVolume) bool { return pv.Name == "mine" } })
+	for name, want := range map[string]bool{"mine": true, "other": false} {
+		pv := &v1.PersistentVolume{}
+		pv.Name = name
+		if got := f.p.ShouldDelete(t.Context(), pv); got != want {
+			t.Errorf("ShouldDelete(%s) = %v", name, got)
+		}
+	}
 }

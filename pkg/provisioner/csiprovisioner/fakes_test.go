@@ -22,7 +22,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// callError is an error of the driver as pkg/csiclient makes it of a code.
+// callError is a driver error as pkg/csiclient classifies it.
 type callError struct {
 	code    codes.Code
 	outcome volume.Outcome
@@ -33,15 +33,16 @@ func answered(code codes.Code) error {
 	return callError{code, outcome}
 }
 
-// unsent never left this process.
+// unsent is the error of a call that never left this process.
 func unsent() error { return callError{codes.Unavailable, volume.OutcomeRetry} }
 
-func (e callError) Error() string              { return "the driver says " + e.code.String() }
-func (e callError) Outcome() volume.Outcome    { return e.outcome }
+func (e callError) Error() string { return "the driver says " + e.code.String() }
+
+func (e callError) Outcome() volume.Outcome { return e.outcome }
+
 func (e callError) GRPCStatus() *status.Status { return status.New(e.code, "") }
 
-// fakeDriver has volumes by name, as CSI wants: the same request finds its volume.
-// A script may answer in its place.
+// fakeDriver has one volume for each name. create and remove override its responses.
 type fakeDriver struct {
 	mu      sync.Mutex
 	create  func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error)
@@ -49,7 +50,7 @@ type fakeDriver struct {
 	volumes map[string]*csi.Volume
 	created []*csi.CreateVolumeRequest
 	deleted []*csi.DeleteVolumeRequest
-	// migrated is what the metric of each call is to tell.
+	// migrated is the metric label of each call.
 	migrated []bool
 }
 
@@ -64,7 +65,7 @@ func (d *fakeDriver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 	return d.make(req), nil
 }
 
-// make makes the volume of a request, or finds it.
+// make creates or finds the volume of a request.
 func (d *fakeDriver) make(req *csi.CreateVolumeRequest) *csi.CreateVolumeResponse {
 	if d.volumes[req.Name] == nil {
 		if d.volumes == nil {
@@ -91,14 +92,12 @@ func (d *fakeDriver) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequ
 	return &csi.DeleteVolumeResponse{}, nil
 }
 
-// calls are how often the driver was called.
 func (d *fakeDriver) calls() (created, deleted int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.created), len(d.deleted)
 }
 
-// wantMigrated compares what the metrics of all calls would tell.
 func (d *fakeDriver) wantMigrated(t *testing.T, want ...bool) {
 	t.Helper()
 	d.mu.Lock()
@@ -114,7 +113,7 @@ func (d *fakeDriver) left() []string {
 	return slices.Sorted(maps.Keys(d.volumes))
 }
 
-// fakeJournal keeps records in memory. It outlives the Provisioners that use it.
+// fakeJournal keeps records in memory, and outlives the Provisioners that use it.
 type fakeJournal struct {
 	mu      sync.Mutex
 	records map[string]string
@@ -179,7 +178,6 @@ func (j *fakeJournal) keys() []string {
 	return slices.Sorted(maps.Keys(j.records))
 }
 
-// fakeTopology answers always the same.
 type fakeTopology struct {
 	answer *csi.TopologyRequirement
 	err    error
@@ -191,7 +189,6 @@ func (f *fakeTopology) Requirements(claim string, allowed []v1.TopologySelectorT
 	return proto.Clone(f.answer).(*csi.TopologyRequirement), f.err
 }
 
-// fakeSources answers always the same.
 type fakeSources struct {
 	answer *source.Source
 	err    error
@@ -203,16 +200,15 @@ func (f *fakeSources) Resolve(_ context.Context, _ *v1.PersistentVolumeClaim, dr
 	return f.answer, f.err
 }
 
-// fakeProtection notes who holds what, and complains of a release too many.
 type fakeProtection struct {
-	mu       sync.Mutex
-	err      error
-	held     map[string]int
-	released map[string]int
+	mu        sync.Mutex
+	err       error
+	protected map[string]int
+	released  map[string]int
 }
 
 func newFakeProtection() *fakeProtection {
-	return &fakeProtection{held: map[string]int{}, released: map[string]int{}}
+	return &fakeProtection{protected: map[string]int{}, released: map[string]int{}}
 }
 
 func (f *fakeProtection) Protect(_ context.Context, ref source.Ref, user types.UID) error {
@@ -222,7 +218,7 @@ func (f *fakeProtection) Protect(_ context.Context, ref source.Ref, user types.U
 	if f.err != nil && !errors.As(f.err, &unprotected) {
 		return f.err
 	}
-	f.held[ref.String()+" for "+string(user)]++
+	f.protected[ref.String()+" for "+string(user)]++
 	return f.err
 }
 
@@ -232,15 +228,45 @@ func (f *fakeProtection) Release(ref source.Ref, user types.UID) {
 	f.released[ref.String()+" for "+string(user)]++
 }
 
-// counts are how often all sources were protected and released.
-func (f *fakeProtection) counts() (held, released int) {
+func (f *fakeProtection) counts() (protected, released int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, n := range f.held {
-		held += n
+	for _, n := range f.protected {
+		protected += n
 	}
 	for _, n := range f.released {
 		released += n
 	}
-	return held, released
+	return protected, released
+}
+
+// makeAt is make with a location. With eachPlace, names are unique only within a location.
+func (d *fakeDriver) makeAt(req *csi.CreateVolumeRequest, at string, eachPlace bool) (*csi.CreateVolumeResponse, error) {
+	named := proto.CloneOf(req)
+	if eachPlace {
+		named.Name += " at " + at
+	}
+	if there := d.volumes[named.Name]; there != nil && there.VolumeId != "id at "+at {
+		return nil, answered(codes.AlreadyExists)
+	}
+	reply := d.make(named)
+	reply.Volume.VolumeId = "id at " + at
+	reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: map[string]string{"host": at}}}
+	return reply, nil
+}
+
+func (d *fakeDriver) setCreate(create func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.create = create
+}
+
+func (d *fakeDriver) failWith(err error) {
+	d.setCreate(func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return nil, err })
+}
+
+func (d *fakeDriver) respondWith(v *csi.Volume) {
+	d.setCreate(func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		return &csi.CreateVolumeResponse{Volume: v}, nil
+	})
 }

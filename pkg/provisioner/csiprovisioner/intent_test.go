@@ -3,6 +3,8 @@ package csiprovisioner
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -81,7 +83,6 @@ func drawIntent(t *rapid.T) *intent {
 	return in
 }
 
-// TestIntentIsReadAsItWasWritten, for any request.
 func TestIntentIsReadAsItWasWritten(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := drawIntent(t)
@@ -107,7 +108,6 @@ func TestIntentIsReadAsItWasWritten(t *testing.T) {
 	})
 }
 
-// TestGarbageIsNoIntent: nothing panics, and whatever is read back is whole.
 func TestGarbageIsNoIntent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := drawIntent(t)
@@ -135,7 +135,7 @@ func TestGarbageIsNoIntent(t *testing.T) {
 	})
 }
 
-// TestRecordsThatCannotBeRead are kept, and their claim and source are let be.
+// The record is kept, its claim is not provisioned, and its source stays protected.
 func TestRecordsThatCannotBeRead(t *testing.T) {
 	whole, err := (&intent{
 		Claim: v1.ObjectReference{Namespace: "ns", Name: "data", UID: "uid-1"}, Request: &csi.CreateVolumeRequest{Name: "pv"}, Source: &copyOf("snap").Ref,
@@ -152,7 +152,7 @@ func TestRecordsThatCannotBeRead(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		record string
-		// any: it may be a copy of anything.
+		// any means that every source counts as needed.
 		any bool
 	}{
 		"empty":                       {"", true},
@@ -174,40 +174,39 @@ func TestRecordsThatCannotBeRead(t *testing.T) {
 		"an intent whose claim is []": {replaced(`"claim":{`, `"claim":[],"was":{`), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, nil)
-			w.journal.records["uid-1"] = c.record
-			if begun := w.restart(); len(begun) > 0 {
+			f := newFixture(t, nil)
+			f.journal.records["uid-1"] = c.record
+			if begun := f.restart(); len(begun) > 0 {
 				t.Errorf("it was read: %v", begun)
 			}
-			w.fails(options(claim(), class(nil)), "NoChange", "the journal has a record of claim ns/data that this version cannot read")
-			w.p.Settle("uid-1")
-			w.wantCalls(0, 0)
-			if got := w.journal.records["uid-1"]; got != c.record {
+			f.fails(options(claim(), class(nil)), "NoChange", "the journal has a record of claim ns/data that this version cannot read")
+			f.p.Settle("uid-1")
+			f.wantCalls(0, 0)
+			if got := f.journal.records["uid-1"]; got != c.record {
 				t.Errorf("the record is now %q", got)
 			}
-			if got := w.p.Needs(source.Ref{Kind: source.Snapshot, Namespace: "ns", Name: "foreign"}); got != c.any {
+			if got := f.p.Needs(source.Ref{Kind: source.Snapshot, Namespace: "ns", Name: "foreign"}); got != c.any {
 				t.Errorf("every source is needed: %v, want %v", got, c.any)
 			}
-			if strings.Contains(c.record, `"source":{`) && !w.p.Needs(copyOf("snap").Ref) {
+			if strings.Contains(c.record, `"source":{`) && !f.p.Needs(copyOf("snap").Ref) {
 				t.Error("its source is not needed")
 			}
 			// The others are not held up.
-			w.made(options(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-3" }), class(nil)))
+			f.succeeds(options(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-3" }), class(nil)))
 		})
 	}
 }
 
-// TestRequestForThousandsOfNodesFitsIntoThePage of the journal, many times.
 func TestRequestForThousandsOfNodesFitsIntoThePage(t *testing.T) {
 	var names []string
 	for i := range 5000 {
 		names = append(names, fmt.Sprintf("ip-10-%d-%d-%d.eu-west-1.compute.internal", i/2500, i/50%50, i*7919%256))
 	}
-	w := newWorld(t, nil)
-	w.caps.Topology, w.topology.answer = true, zones(names...)
-	w.made(options(claim(), class(nil)))
-	record := w.journal.records["uid-1"]
-	plain, err := protojson.Marshal(w.driver.created[0])
+	f := newFixture(t, nil)
+	f.caps.Topology, f.topology.answer = true, zones(names...)
+	f.succeeds(options(claim(), class(nil)))
+	record := f.journal.records["uid-1"]
+	plain, err := protojson.Marshal(f.driver.created[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,21 +214,20 @@ func TestRequestForThousandsOfNodesFitsIntoThePage(t *testing.T) {
 	if len(plain) < journal.DefaultPageBytes || len(record) > journal.DefaultPageBytes/4 {
 		t.Errorf("%d bytes of the request are %d in the journal", len(plain), len(record))
 	}
-	w.restart()
-	w.made(options(claim(), class(nil)))
-	if !proto.Equal(w.driver.created[0], w.driver.created[1]) {
+	f.restart()
+	f.succeeds(options(claim(), class(nil)))
+	if !proto.Equal(f.driver.created[0], f.driver.created[1]) {
 		t.Error("the request is another one")
 	}
 }
 
-// TestRecordHasTheFieldsThatItHad: a journal outlives an update, so a name in it
-// does not change.
-func TestRecordHasTheFieldsThatItHad(t *testing.T) {
-	w := newWorld(t, func(c *Config) { c.Clock = clocktesting.NewFakePassiveClock(began) }, secretOf("sys", "s", canary))
-	w.caps.Topology, w.topology.answer, w.sources.answer = true, zones("a"), copyOf("snap")
-	w.made(onNode(options(claim(), class(named("s", "sys"))), "node-1"))
+// The journal outlives an upgrade.
+func TestRecordFormatIsStable(t *testing.T) {
+	f := newFixture(t, func(c *Config) { c.Clock = clocktesting.NewFakePassiveClock(began) }, secretOf("sys", "s", canary))
+	f.caps.Topology, f.topology.answer, f.sources.answer = true, zones("a"), copyOf("snap")
+	f.succeeds(onNode(options(claim(), class(named("s", "sys"))), "node-1"))
 	var got map[string]any
-	if err := json.Unmarshal([]byte(w.journal.ever[0]), &got); err != nil {
+	if err := json.Unmarshal([]byte(f.journal.ever[0]), &got); err != nil {
 		t.Fatal(err)
 	}
 	delete(got, "volume")
@@ -246,5 +244,30 @@ func TestRecordHasTheFieldsThatItHad(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+// Each file is a record as a release wrote it, named by its key. Version 1 is commit 4e29cd3.
+func TestRecordsOfReleasesAreRead(t *testing.T) {
+	files, err := filepath.Glob("testdata/v*/intent-*.json")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("%v, %v", files, err)
+	}
+	for _, file := range files {
+		record, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := strings.TrimSuffix(strings.TrimPrefix(filepath.Base(file), "intent-"), ".json")
+		in, err := decodeIntent(key, string(record))
+		if err != nil {
+			t.Errorf("%s: %v", file, err)
+			continue
+		}
+		// New records must have no more fields, because that release rejects unknown ones.
+		again, err := in.encode()
+		if err != nil || len(again) > len(strings.TrimSpace(string(record))) {
+			t.Errorf("%s is written as %s, %v", file, again, err)
+		}
 	}
 }

@@ -1,102 +1,266 @@
 package csiprovisioner
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-base/metrics"
+	"k8s.io/component-base/metrics/testutil"
+	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// TestSameRequestWhateverHasChanged: while the driver may still be at a request, no other
-// is made, in this process and the next.
+var began = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+
+func (f *fixture) wantProgress(want ...string) {
+	f.t.Helper()
+	got := []string{}
+	for _, p := range f.p.Progress() {
+		got = append(got, fmt.Sprintf("%s %s %s %s", p.Claim, p.UID, p.PersistentVolume, p.State))
+	}
+	if diff := cmp.Diff(append([]string{}, want...), got); diff != "" {
+		f.t.Errorf("progress (-want +got):\n%s", diff)
+	}
+}
+
+func TestProgressOfAVolume(t *testing.T) {
+	clock := clocktesting.NewFakePassiveClock(began)
+	f := newFixture(t, func(c *Config) { c.Clock = clock }, secretOf("sys", "s", canary))
+	f.wantProgress()
+	is := func(state State) { f.t.Helper(); f.wantProgress("ns/data uid-1 pvc-uid-1 " + string(state)) }
+	f.journal.put = func(string, string) error {
+		f.wantProgress() // it is not in the cluster yet
+		return nil
+	}
+	during := StateSent
+	answer := answered(codes.DeadlineExceeded)
+	f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		is(during)
+		if answer != nil {
+			return nil, answer
+		}
+		return f.driver.make(req), nil
+	}
+	o := options(claim(), class(named("s", "sys")))
+	f.fails(o, provisioner.ProvisioningInBackground, "DeadlineExceeded")
+	is(StateInDoubt)
+	during = StateSentAgain
+	f.fails(o, provisioner.ProvisioningInBackground, "DeadlineExceeded")
+	is(StateInDoubt)
+
+	clock.SetTime(began.Add(time.Hour))
+	f.restart()
+	is(StateInDoubt)
+	if got := f.p.Progress()[0].Since; !got.Equal(began) {
+		t.Errorf("since %v, want %v", got, began)
+	}
+	answer = unsent()
+	f.fails(o, provisioner.ProvisioningNoChange, "Unavailable")
+	is(StateInDoubt)
+	answer = nil
+	f.succeeds(o)
+	is(StateMade)
+	f.p.Settle("uid-1")
+	f.wantProgress()
+}
+
+func TestProgressOfALeftoverVolume(t *testing.T) {
+	f := newFixture(t, nil)
+	f.driver.respondWith(&csi.Volume{VolumeId: "v", CapacityBytes: 1})
+	f.driver.remove = func(*csi.DeleteVolumeRequest) error { return answered(codes.Internal) }
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "deleting volume v again")
+	f.wantProgress("ns/data uid-1 pvc-uid-1 InDoubt")
+}
+
+// Records without a time come first, then the oldest.
+func TestProgressIsSorted(t *testing.T) {
+	clock := clocktesting.NewFakePassiveClock(began)
+	f := newFixture(t, func(c *Config) { c.Clock = clock })
+	f.driver.failWith(answered(codes.Aborted))
+	for i, name := range []string{"z", "b", "a", "c"} {
+		if i < 3 { // the last two are begun at once
+			clock.SetTime(began.Add(time.Duration(i) * time.Minute))
+		}
+		f.fails(options(claim(func(c *v1.PersistentVolumeClaim) { c.Name, c.UID = name, types.UID("uid-"+name) }), class(nil)), provisioner.ProvisioningInBackground, "Aborted")
+	}
+	f.journal.records["uid-0"] = `{"newer":true,"claim":{"namespace":"ns","name":"newer"}}`
+	f.restart()
+	f.wantProgress("ns/newer uid-0  Unreadable", "ns/z uid-z pvc-uid-z InDoubt", "ns/b uid-b pvc-uid-b InDoubt", "ns/a uid-a pvc-uid-a InDoubt", "ns/c uid-c pvc-uid-c InDoubt")
+}
+
+func TestProgressLeaksNoParameter(t *testing.T) {
+	f := newFixture(t, nil, secretOf("sys", "s", canary))
+	parameters := named("s", "sys")
+	parameters["password"] = canary
+	f.driver.failWith(answered(codes.Aborted))
+	f.fails(options(claim(), class(parameters)), provisioner.ProvisioningInBackground, "Aborted")
+	if !strings.Contains(f.journal.records["uid-1"], canary) {
+		t.Fatal("the record does not have the parameter, so that this test cannot fail")
+	}
+	f.journal.records["uid-2"] = `{"claim":{"namespace":"` + canary + `","name":"` + canary + ` with spaces"}}`
+	f.journal.records["uid-3"] = `{"claim":{"namespace":"ns","name":"n"},"volume":{},"request":{"name":"x","parameters":{"a":` + `{"` + canary + `":1}}}}`
+	f.restart()
+	page, err := json.Marshal(f.p.Progress())
+	if err != nil || strings.Contains(string(page), canary) {
+		t.Errorf("%v, %s", err, page)
+	}
+	f.wantProgress(" uid-2  Unreadable", "ns/n uid-3  Unreadable", "ns/data uid-1 pvc-uid-1 InDoubt")
+	if _, err := decodeIntent("uid-3", f.journal.records["uid-3"]); err == nil || strings.Contains(err.Error(), canary) {
+		t.Errorf("the error is %v", err)
+	}
+	for len(f.events.Events) > 0 {
+		if e := <-f.events.Events; strings.Contains(e, canary) {
+			t.Errorf("the event is %s", e)
+		}
+	}
+}
+
+func TestUnreadableRecordsAreCountedAndReported(t *testing.T) {
+	count := func(r metrics.KubeRegistry, want int) {
+		t.Helper()
+		text := fmt.Sprintf("# HELP ha_sidecar_provisioner_journal_unreadable_records [ALPHA] Records of the journal that this version cannot read: they are kept, and their claims left alone.\n# TYPE ha_sidecar_provisioner_journal_unreadable_records gauge\nha_sidecar_provisioner_journal_unreadable_records %d\n", want)
+		if err := testutil.GatherAndCompare(r, strings.NewReader(text)); err != nil {
+			t.Error(err)
+		}
+	}
+	registry := metrics.NewKubeRegistry()
+	f := newFixture(t, func(c *Config) { c.Registry = registry })
+	count(registry, 0)
+	f.journal.records["uid-4"], f.journal.records["uid-3"] = "garbage", `{"newer":true}`
+	f.journal.records["uid-5"] = recordOf(t, "1Gi")
+	f.journal.records["uid-5"] = strings.ReplaceAll(f.journal.records["uid-5"], "uid-1", "uid-5")
+	page := func(name string) v1.ObjectReference {
+		return v1.ObjectReference{APIVersion: "v1", Kind: "ConfigMap", Namespace: "csi", Name: name}
+	}
+	f.journal.unread = []journal.Unread{
+		{Key: "uid-1", ConfigMap: page("journal-1"), Why: "it is binary data"},
+		{Key: "uid-2", ConfigMap: *f.journal.Page("uid-3"), Why: "it is binary data"}, // one event with the others there
+		{Key: "uid-5", ConfigMap: page("copy"), Why: "it is a copy"},                  // which can be read elsewhere
+	}
+	registry = metrics.NewKubeRegistry()
+	f.cfg.Registry = registry
+	if begun := f.restart(); len(begun) != 1 || begun[0].UID != "uid-5" {
+		t.Errorf("begun is %v", begun)
+	}
+	count(registry, 4)
+	var events []string
+	for len(f.events.Events) > 0 {
+		events = append(events, <-f.events.Events)
+	}
+	const advice = "Their claims are left alone, for the volumes may exist: for each, run the version that wrote it, or look for the volume at the driver and, with all sidecars stopped, delete the key"
+	want := []string{
+		"Warning JournalUnreadable Records that this version cannot read, and that are kept: 3, the first under the key uid-2. " + advice,
+		"Warning JournalUnreadable Records that this version cannot read, and that are kept: 1, the first under the key uid-1. " + advice,
+	}
+	if diff := cmp.Diff(want, events); diff != "" {
+		t.Errorf("events (-want +got):\n%s", diff)
+	}
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "cannot read")
+	f.wantCalls(0, 0)
+	// An unreadable record may need any source.
+	if !f.p.Needs(copyOf("snap").Ref) {
+		t.Error("a source is not needed though a volume of it may be on its way")
+	}
+}
+
+func TestMetricsOfTwoProvisioners(t *testing.T) {
+	f := newFixture(t, func(c *Config) { c.Registry = metrics.NewKubeRegistry() })
+	if _, err := New(f.cfg); err == nil || errors.Unwrap(err) == nil || !strings.Contains(err.Error(), "registering metrics") {
+		t.Errorf("New() = %v", err)
+	}
+}
+
+// While a call may be in flight, neither this leader nor the next sends another request.
 func TestSameRequestWhateverHasChanged(t *testing.T) {
-	for name, change := range map[string]func(w *world, o *provisioner.VolumeOptions){
-		"nothing": func(*world, *provisioner.VolumeOptions) {},
-		"claim": func(_ *world, o *provisioner.VolumeOptions) {
+	for name, change := range map[string]func(f *fixture, o *provisioner.VolumeOptions){
+		"nothing": func(*fixture, *provisioner.VolumeOptions) {},
+		"claim": func(_ *fixture, o *provisioner.VolumeOptions) {
 			o.PVC = claim(sized("5Gi"), modes(v1.ReadWriteMany), block, func(c *v1.PersistentVolumeClaim) { c.Spec.Selector = &metav1.LabelSelector{} })
 		},
-		"claim gone": func(_ *world, o *provisioner.VolumeOptions) { o.Abandoned = true },
-		"class": func(_ *world, o *provisioner.VolumeOptions) {
+		"claim gone": func(_ *fixture, o *provisioner.VolumeOptions) { o.Abandoned = true },
+		"class": func(_ *fixture, o *provisioner.VolumeOptions) {
 			o.StorageClass = class(map[string]string{"type": "tape"})
 		},
-		"class broken": func(_ *world, o *provisioner.VolumeOptions) {
+		"class broken": func(_ *fixture, o *provisioner.VolumeOptions) {
 			o.StorageClass = class(map[string]string{parameterPrefix: ""})
 		},
-		"class gone":            func(_ *world, o *provisioner.VolumeOptions) { o.StorageClass = nil },
-		"node":                  func(w *world, o *provisioner.VolumeOptions) { o.SelectedNode, w.topology.answer = "node-2", zones("c") },
-		"node gone":             func(w *world, _ *provisioner.VolumeOptions) { w.topology.err = topology.ErrNodeGone },
-		"no node":               func(_ *world, o *provisioner.VolumeOptions) { o.SelectedNode = "" },
-		"source":                func(w *world, _ *provisioner.VolumeOptions) { w.sources.answer = copyOf("other") },
-		"source gone":           func(w *world, _ *provisioner.VolumeOptions) { w.sources.err = &source.Refused{What: "gone"} },
-		"source cannot be kept": func(w *world, _ *provisioner.VolumeOptions) { w.protection.err = errors.New("it is being deleted") },
-		"attributes class gone": func(w *world, _ *provisioner.VolumeOptions) {
-			if err := w.client.StorageV1().VolumeAttributesClasses().Delete(w.t.Context(), "gold", metav1.DeleteOptions{}); err != nil {
-				w.t.Fatal(err)
-			}
+		"class gone": func(_ *fixture, o *provisioner.VolumeOptions) { o.StorageClass = nil },
+		"node": func(f *fixture, o *provisioner.VolumeOptions) {
+			o.SelectedNode, f.topology.answer = "node-2", zones("c")
 		},
-		"capabilities": func(w *world, _ *provisioner.VolumeOptions) { w.caps = Capabilities{} },
-		"default filesystem": func(w *world, _ *provisioner.VolumeOptions) {
-			w.cfg.DefaultFSType, w.cfg.ExtraCreateMetadata, w.cfg.Identity = "btrfs", false, "other"
+		"node gone":             func(f *fixture, _ *provisioner.VolumeOptions) { f.topology.err = topology.ErrNodeGone },
+		"no node":               func(_ *fixture, o *provisioner.VolumeOptions) { o.SelectedNode = "" },
+		"source":                func(f *fixture, _ *provisioner.VolumeOptions) { f.sources.answer = copyOf("other") },
+		"source gone":           func(f *fixture, _ *provisioner.VolumeOptions) { f.sources.err = &source.Refused{What: "gone"} },
+		"source cannot be kept": func(f *fixture, _ *provisioner.VolumeOptions) { f.protection.err = errors.New("it is being deleted") },
+		"attributes class gone": func(f *fixture, _ *provisioner.VolumeOptions) {
+			fakeapi.Delete[storagev1.VolumeAttributesClass](f.client, "", "gold")
+		},
+		"capabilities": func(f *fixture, _ *provisioner.VolumeOptions) { f.caps = Capabilities{} },
+		"default filesystem": func(f *fixture, _ *provisioner.VolumeOptions) {
+			f.cfg.DefaultFSType, f.cfg.ExtraCreateMetadata, f.cfg.Identity = "btrfs", false, "other"
 		},
 	} {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, restart %v", name, restart), func(t *testing.T) {
-				w := newWorld(t, func(c *Config) { c.ExtraCreateMetadata = true }, attributesClassOf(testDriver), secretOf("sys", "s", canary))
-				w.caps = Capabilities{CreateDelete: true, Topology: true, Modify: true}
-				w.topology.answer, w.sources.answer = zones("a", "b"), copyOf("snap")
+				f := newFixture(t, func(c *Config) { c.ExtraCreateMetadata = true }, attributesClassOf(testDriver), secretOf("sys", "s", canary))
+				f.caps = Capabilities{CreateDelete: true, Topology: true, Modify: true}
+				f.topology.answer, f.sources.answer = zones("a", "b"), copyOf("snap")
 				o := onNode(options(claim(gold), class(named("s", "sys"), func(c *storagev1.StorageClass) { c.ReclaimPolicy = new(v1.PersistentVolumeReclaimRetain) })), "node-1")
 				for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Aborted, codes.Unavailable} {
-					w.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return nil, answered(code) }
-					w.fails(o, provisioner.ProvisioningInBackground, code.String())
-					change(w, &o)
+					f.driver.failWith(answered(code))
+					f.fails(o, provisioner.ProvisioningInBackground, code.String())
+					change(f, &o)
 					if restart {
-						if begun := w.restart(); len(begun) != 1 || begun[0].UID != "uid-1" || begun[0].Name != "data" || begun[0].Namespace != "ns" || *begun[0].Spec.StorageClassName != "fast" {
+						if begun := f.restart(); len(begun) != 1 || begun[0].UID != "uid-1" || begun[0].Name != "data" || begun[0].Namespace != "ns" || *begun[0].Spec.StorageClassName != "fast" {
 							t.Fatalf("begun is %v", begun)
 						}
 					}
-					if !w.p.Needs(copyOf("snap").Ref) {
+					if !f.p.Needs(copyOf("snap").Ref) {
 						t.Error("the source is not needed any more")
 					}
-					if name == "attributes class gone" {
-						change = func(*world, *provisioner.VolumeOptions) {}
+				}
+				f.driver.create = nil
+				pv := f.succeeds(o)
+				for i, req := range f.driver.created {
+					if !proto.Equal(req, f.driver.created[0]) {
+						t.Errorf("request %d is %v, the first was %v", i, req, f.driver.created[0])
 					}
 				}
-				w.driver.create = nil
-				pv := w.made(o)
-				for i, req := range w.driver.created {
-					if !proto.Equal(req, w.driver.created[0]) {
-						t.Errorf("request %d is %v, the first was %v", i, req, w.driver.created[0])
-					}
-				}
-				if w.driver.created[0].Secrets["password"] != canary {
+				if f.driver.created[0].Secrets["password"] != canary {
 					t.Error("called without secrets")
 				}
 				if pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimRetain || pv.Spec.StorageClassName != "fast" || pv.Spec.CSI.VolumeAttributes[attributeIdentity] != "me" || *pv.Spec.VolumeAttributesClassName != "gold" {
 					t.Errorf("PersistentVolume %+v", pv.Spec)
 				}
-				w.wantJournal("uid-1")
-				w.p.Settle("uid-1")
-				w.p.Settle("uid-1")
-				w.wantJournal()
-				// The next process did not hold it, and tells of its end all the same.
-				if held, released := w.protection.counts(); held != 1 || released != 1 {
-					t.Errorf("the source was held %d times and released %d times", held, released)
+				f.wantJournal("uid-1")
+				f.p.Settle("uid-1")
+				f.p.Settle("uid-1")
+				f.wantJournal()
+				// The next leader releases the source, although it did not protect it.
+				if protected, released := f.protection.counts(); protected != 1 || released != 1 {
+					t.Errorf("the source was protected %d times and released %d times", protected, released)
 				}
-				if w.p.Needs(copyOf("snap").Ref) {
+				if f.p.Needs(copyOf("snap").Ref) {
 					t.Error("the source is still needed")
 				}
 			})
@@ -104,68 +268,50 @@ func TestSameRequestWhateverHasChanged(t *testing.T) {
 	}
 }
 
-// TestSecretIsReadForEachCall: it may have been rotated, and is kept nowhere.
-func TestSecretIsReadForEachCall(t *testing.T) {
-	w := newWorld(t, nil, secretOf("sys", "s", "old"))
-	o := options(claim(), class(named("s", "sys")))
-	w.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return nil, answered(codes.Aborted) }
-	w.fails(o, provisioner.ProvisioningInBackground, "Aborted")
-	if _, err := w.client.CoreV1().Secrets("sys").Update(t.Context(), secretOf("sys", "s", "new"), metav1.UpdateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	w.driver.create = nil
-	w.made(o)
-	if got := w.driver.created[0].Secrets["password"] + " " + w.driver.created[1].Secrets["password"]; got != "old new" {
-		t.Errorf("the secrets were %s", got)
-	}
-}
-
-// TestNothingIsCalledBeforeItIsWrittenDown, by a journal that takes its time.
-func TestNothingIsCalledBeforeItIsWrittenDown(t *testing.T) {
+func TestCreateWaitsForJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, nil)
-		w.sources.answer = copyOf("snap")
+		f := newFixture(t, nil)
+		f.sources.answer = copyOf("snap")
 		acknowledge := make(chan struct{})
-		w.journal.put = func(string, string) error {
+		f.journal.put = func(string, string) error {
 			<-acknowledge
 			return nil
 		}
 		var done sync.WaitGroup
-		done.Go(func() { w.made(options(claim(), class(nil))) })
+		done.Go(func() { f.succeeds(options(claim(), class(nil))) })
 		synctest.Wait()
-		w.wantCalls(0, 0)
-		if held, _ := w.protection.counts(); held != 1 {
+		f.wantCalls(0, 0)
+		if protected, _ := f.protection.counts(); protected != 1 {
 			t.Error("the source is not protected before the volume is begun")
 		}
 		close(acknowledge)
 		done.Wait()
-		w.wantCalls(1, 0)
+		f.wantCalls(1, 0)
 	})
 }
 
-// TestJournalThatFails: no call, nothing held, and the claim is tried again.
 func TestJournalThatFails(t *testing.T) {
-	w := newWorld(t, nil)
-	w.sources.answer = copyOf("snap")
-	w.journal.put = func(string, string) error { return errors.New("forbidden") }
-	w.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "writing down what is about to be created: forbidden")
-	w.wantCalls(0, 0)
-	if held, released := w.protection.counts(); held != 1 || released != 1 {
-		t.Errorf("the source was held %d times and released %d times", held, released)
+	f := newFixture(t, nil)
+	f.sources.answer = copyOf("snap")
+	f.journal.put = func(string, string) error { return errors.New("forbidden") }
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "writing down what is about to be created: forbidden")
+	f.wantCalls(0, 0)
+	if protected, released := f.protection.counts(); protected != 1 || released != 1 {
+		t.Errorf("the source was protected %d times and released %d times", protected, released)
 	}
-	w.journal.put = nil
-	w.made(options(claim(), class(nil)))
-	w.wantCalls(1, 0)
+	f.journal.put = nil
+	f.succeeds(options(claim(), class(nil)))
+	f.wantCalls(1, 0)
 }
 
-// TestJournalThatCannotBeOpened: everything is needed until it is.
+// Every source counts as needed until the journal is open.
 func TestJournalThatCannotBeOpened(t *testing.T) {
-	w := newWorld(t, nil)
-	p, err := New(w.cfg)
+	f := newFixture(t, nil)
+	p, err := New(f.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.journal.opens = 1
+	f.journal.opens = 1
 	ref := copyOf("snap").Ref
 	if _, err := p.Begun(t.Context(), nil); err == nil || !p.Needs(ref) {
 		t.Errorf("error %v, the source is needed: %v", err, p.Needs(ref))
@@ -175,112 +321,108 @@ func TestJournalThatCannotBeOpened(t *testing.T) {
 	}
 }
 
-// recordOf is what an earlier leader wrote for a claim of another size.
+// recordOf returns the previous leader's record for a claim of that size.
 func recordOf(t *testing.T, size string) string {
 	t.Helper()
-	w := newWorld(t, nil)
-	w.made(options(claim(sized(size)), class(nil)))
-	return w.journal.records["uid-1"]
+	f := newFixture(t, nil)
+	f.succeeds(options(claim(sized(size)), class(nil)))
+	return f.journal.records["uid-1"]
 }
 
-// TestRecordsThatAreFoundLate are gone on with.
 func TestRecordsThatAreFoundLate(t *testing.T) {
-	w := newWorld(t, nil)
-	var told []types.UID
-	if _, err := w.p.Begun(t.Context(), func(c *v1.PersistentVolumeClaim) { told = append(told, c.UID) }); err != nil {
+	f := newFixture(t, nil)
+	var reported []types.UID
+	if _, err := f.p.Begun(t.Context(), func(c *v1.PersistentVolumeClaim) { reported = append(reported, c.UID) }); err != nil {
 		t.Fatal(err)
 	}
 	record := recordOf(t, "3Gi")
-	w.p.Found(t.Context(), map[string]string{"uid-1": record, "uid-2": "garbage"})
-	if len(told) != 1 || told[0] != "uid-1" {
-		t.Errorf("told of %v", told)
+	f.p.Found(t.Context(), map[string]string{"uid-1": record, "uid-2": "garbage"})
+	if len(reported) != 1 || reported[0] != "uid-1" {
+		t.Errorf("notified of %v", reported)
 	}
 	// Once more: nothing new.
-	w.p.Found(t.Context(), map[string]string{"uid-1": record})
-	if len(told) != 1 {
-		t.Errorf("told of %v", told)
+	f.p.Found(t.Context(), map[string]string{"uid-1": record})
+	if len(reported) != 1 {
+		t.Errorf("notified of %v", reported)
 	}
-	w.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return nil, unsent() }
-	w.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "Unavailable")
-	if got := w.driver.created[0].CapacityRange.RequiredBytes; got != 3<<30 {
+	f.driver.failWith(unsent())
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "Unavailable")
+	if got := f.driver.created[0].CapacityRange.RequiredBytes; got != 3<<30 {
 		t.Errorf("%d bytes were asked for", got)
 	}
-	if w.p.begunCount() != 1 {
+	if f.p.begunCount() != 1 {
 		t.Error("a volume that may exist was forgotten")
 	}
 }
 
-// TestRecordThatIsFoundWhileTheClaimIsBegun: the earlier request counts, and is
-// what the journal has in the end.
+// The previous leader's request wins, and ends up in the journal.
 func TestRecordThatIsFoundWhileTheClaimIsBegun(t *testing.T) {
 	for name, found := range map[string]string{"readable": recordOf(t, "3Gi"), "not": "garbage"} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, nil)
-			once := sync.OnceFunc(func() { w.p.Found(t.Context(), map[string]string{"uid-1": found}) })
-			w.journal.put = func(string, string) error {
+			f := newFixture(t, nil)
+			once := sync.OnceFunc(func() { f.p.Found(t.Context(), map[string]string{"uid-1": found}) })
+			f.journal.put = func(string, string) error {
 				once()
 				return nil
 			}
-			w.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "an earlier leader has begun the volume already")
-			w.wantCalls(0, 0)
-			if got := w.journal.records["uid-1"]; !strings.Contains(got, "3221225472") && got != found {
+			f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "an earlier leader has begun the volume already")
+			f.wantCalls(0, 0)
+			if got := f.journal.records["uid-1"]; !strings.Contains(got, "3221225472") && got != found {
 				t.Errorf("the journal has %s", got)
 			}
 			if name == "not" {
-				w.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "cannot read")
+				f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "cannot read")
 				return
 			}
-			w.made(options(claim(), class(nil)))
-			if got := w.driver.created[0].CapacityRange.RequiredBytes; got != 3<<30 {
+			f.succeeds(options(claim(), class(nil)))
+			if got := f.driver.created[0].CapacityRange.RequiredBytes; got != 3<<30 {
 				t.Errorf("%d bytes were asked for", got)
 			}
 		})
 	}
 }
 
-// TestOwnIntentIsNotReplaced by one that an earlier leader wrote for the same claim.
 func TestOwnIntentIsNotReplaced(t *testing.T) {
-	w := newWorld(t, nil)
+	f := newFixture(t, nil)
 	o := options(claim(), class(nil))
-	w.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-		w.p.Found(t.Context(), map[string]string{"uid-1": recordOf(t, "3Gi")})
+	f.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		f.p.Found(t.Context(), map[string]string{"uid-1": recordOf(t, "3Gi")})
 		return nil, answered(codes.Aborted)
 	}
-	w.fails(o, provisioner.ProvisioningInBackground, "Aborted")
-	w.driver.create = nil
-	w.made(o)
-	if !proto.Equal(w.driver.created[0], w.driver.created[1]) {
-		t.Errorf("the requests were %v and %v", w.driver.created[0], w.driver.created[1])
+	f.fails(o, provisioner.ProvisioningInBackground, "Aborted")
+	f.driver.create = nil
+	f.succeeds(o)
+	if !proto.Equal(f.driver.created[0], f.driver.created[1]) {
+		t.Errorf("the requests were %v and %v", f.driver.created[0], f.driver.created[1])
 	}
 }
 
-// TestManyAtOnce is for the race detector: claims are worked on side by side, while
-// others ask.
+// This test is for the race detector.
 func TestManyAtOnce(t *testing.T) {
-	w := newWorld(t, nil)
-	w.sources.answer = copyOf("snap")
-	w.sources.asked = nil
+	f := newFixture(t, nil)
+	f.sources.answer = copyOf("snap")
+	f.sources.asked = nil
 	var work sync.WaitGroup
 	for i := range 8 {
 		work.Go(func() {
 			for j := range 20 {
 				c := claim(func(c *v1.PersistentVolumeClaim) { c.UID = types.UID(fmt.Sprintf("uid-%d-%d", i, j)) })
 				in := &intent{Claim: v1.ObjectReference{UID: c.UID}, Request: &csi.CreateVolumeRequest{Name: "n"}, Volume: &v1.PersistentVolume{}, Source: &copyOf("snap").Ref}
-				if err := w.p.begin(t.Context(), nil, in); err != nil {
+				if err := f.p.begin(t.Context(), nil, in); err != nil {
 					t.Error(err)
 				}
-				w.p.Needs(copyOf("snap").Ref)
-				w.p.Found(t.Context(), map[string]string{string(c.UID) + "-x": "garbage"})
-				if got, err := w.p.intentOf(c); got != in || err != nil {
+				f.p.Needs(copyOf("snap").Ref)
+				f.p.Found(t.Context(), map[string]string{string(c.UID) + "-x": "garbage"})
+				if got, err := f.p.intentOf(c); got != in || err != nil {
 					t.Errorf("%v, %v", got, err)
 				}
-				w.p.Settle(c.UID)
+				f.p.Settle(c.UID)
 			}
 		})
 	}
 	work.Wait()
-	w.wantJournal()
-	if n := w.p.begunCount(); n != 0 {
+	f.wantJournal()
+	if n := f.p.begunCount(); n != 0 {
 		t.Errorf("%d intents are left", n)
 	}
 }
@@ -291,57 +433,27 @@ func (p *Provisioner) begunCount() int {
 	return len(p.intents)
 }
 
-// TestNameThatAVolumeWasBegunWith is known to the next process, which may name
-// volumes in another way, until it is settled.
+// The next leader may use another naming scheme.
 func TestNameThatAVolumeWasBegunWith(t *testing.T) {
-	w := newWorld(t, nil)
-	if got := w.p.BegunAs("uid-1"); got != "" {
+	f := newFixture(t, nil)
+	if got := f.p.BegunAs("uid-1"); got != "" {
 		t.Errorf("%q before it is begun", got)
 	}
 	o := options(claim(), class(nil))
 	o.PVName = "vol-1"
-	w.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return nil, answered(codes.Aborted) }
-	w.fails(o, provisioner.ProvisioningInBackground, "Aborted")
-	w.restart()
-	if got := w.p.BegunAs("uid-1"); got != "vol-1" {
+	f.driver.failWith(answered(codes.Aborted))
+	f.fails(o, provisioner.ProvisioningInBackground, "Aborted")
+	f.restart()
+	if got := f.p.BegunAs("uid-1"); got != "vol-1" {
 		t.Errorf("%q in the next process", got)
 	}
-	w.driver.create = nil
-	o.PVName = w.p.BegunAs("uid-1")
-	if pv := w.made(o); pv.Name != "vol-1" {
+	f.driver.create = nil
+	o.PVName = f.p.BegunAs("uid-1")
+	if pv := f.succeeds(o); pv.Name != "vol-1" {
 		t.Errorf("PersistentVolume %s", pv.Name)
 	}
-	w.p.Settle("uid-1")
-	if got := w.p.BegunAs("uid-1"); got != "" {
+	f.p.Settle("uid-1")
+	if got := f.p.BegunAs("uid-1"); got != "" {
 		t.Errorf("%q after it is settled", got)
-	}
-}
-
-// TestRecordNeeds: a record of any process tells of its source, and one that says
-// nothing that can be read may be of any.
-func TestRecordNeeds(t *testing.T) {
-	w := newWorld(t, nil)
-	w.sources.answer = copyOf("snap")
-	w.made(options(claim(), class(nil)))
-	ref := copyOf("snap").Ref
-	anew, other, kind := ref, ref, ref
-	anew.UID, other.Name, kind.Kind = "another", "other", source.Claim
-	for _, c := range []struct {
-		record string
-		ref    source.Ref
-		want   bool
-	}{
-		{w.journal.records["uid-1"], ref, true},
-		{w.journal.records["uid-1"], anew, true},
-		{w.journal.records["uid-1"], other, false},
-		{w.journal.records["uid-1"], kind, false},
-		{recordOf(t, "1Gi"), ref, false},
-		{`{"newer":true,"source":{"kind":"VolumeSnapshot","namespace":"ns","name":"snap","more":1}}`, ref, true},
-		{`{"newer":true}`, ref, false},
-		{"garbage", ref, true},
-	} {
-		if got := RecordNeeds(c.record, c.ref); got != c.want {
-			t.Errorf("%s needs %v: %v", c.record, c.ref, got)
-		}
 	}
 }

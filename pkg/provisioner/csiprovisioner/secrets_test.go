@@ -8,8 +8,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -114,8 +116,8 @@ func TestSecretsOfAVolume(t *testing.T) {
 	for i, k := range secretKinds[1:] {
 		parameters[k.name], parameters[k.namespace] = fmt.Sprintf("s%d", i), "sys"
 	}
-	w := newWorld(t, nil, secretOf("sys", "s0", canary))
-	pv := w.made(options(claim(), class(parameters)))
+	f := newFixture(t, nil, secretOf("sys", "s0", canary))
+	pv := f.succeeds(options(claim(), class(parameters)))
 	src := pv.Spec.CSI
 	for i, ref := range []*v1.SecretReference{
 		{Name: pv.Annotations[annotationDeletionSecretName], Namespace: pv.Annotations[annotationDeletionSecretNamespace]},
@@ -126,15 +128,14 @@ func TestSecretsOfAVolume(t *testing.T) {
 			t.Errorf("the %s is %v", secretKinds[1+i], ref)
 		}
 	}
-	if diff := cmp.Diff(map[string]string{"password": canary}, w.driver.created[0].Secrets); diff != "" {
+	if diff := cmp.Diff(map[string]string{"password": canary}, f.driver.created[0].Secrets); diff != "" {
 		t.Errorf("the driver got other secrets (-want +got):\n%s", diff)
 	}
-	if strings.Contains(strings.Join(w.journal.ever, ""), canary) || strings.Contains(pv.String(), canary) {
+	if strings.Contains(strings.Join(f.journal.ever, ""), canary) || strings.Contains(pv.String(), canary) {
 		t.Error("a secret is in the journal or in the PersistentVolume")
 	}
 }
 
-// TestSecretThatCannotBeRead: nothing is begun, and the message says what to do.
 func TestSecretThatCannotBeRead(t *testing.T) {
 	gr := schema.GroupResource{Resource: "secrets"}
 	for name, c := range map[string]struct {
@@ -146,24 +147,22 @@ func TestSecretThatCannotBeRead(t *testing.T) {
 		"away":      {errors.New("connection refused"), []string{"reading secret sys/s", "connection refused"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, nil)
-			w.sources.answer = copyOf("snap")
-			w.client.PrependReactor("get", "secrets", func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, c.err })
+			f := newFixture(t, nil)
+			f.sources.answer = copyOf("snap")
+			f.client.PrependReactor("get", "secrets", func(clienttesting.Action) (bool, runtime.Object, error) { return true, nil, c.err })
 			for _, text := range c.texts {
-				w.fails(options(claim(), class(named("s", "sys"))), provisioner.ProvisioningNoChange, text)
+				f.fails(options(claim(), class(named("s", "sys"))), provisioner.ProvisioningNoChange, text)
 			}
-			w.wantCalls(0, 0)
-			w.wantJournal()
-			if held, _ := w.protection.counts(); held != 0 {
-				t.Errorf("%d sources are held", held)
+			f.wantCalls(0, 0)
+			f.wantJournal()
+			if protected, _ := f.protection.counts(); protected != 0 {
+				t.Errorf("%d sources are held", protected)
 			}
 		})
 	}
 }
 
-// TestHostileTemplates: whatever a template says, what comes out has no token left,
-// and nothing of the template that looks like one was dropped.
-func TestHostileTemplates(t *testing.T) {
+func TestRandomTemplatesExpandFullyOrFail(t *testing.T) {
 	whole := regexp.MustCompile(`\$\{(pv\.name|pvc\.namespace|pvc\.name|pvc\.annotations\['[^']*'\])\}`)
 	piece := rapid.OneOf(
 		rapid.SampledFrom([]string{"$", "{", "}", "${", "$$", "${}", "${pv.name}", "${pvc.name}", "${pvc.annotations['team/secret']}", "${pvc.annotations['bad']}", "${*}", "$1", "a", "-", ".", "\x00", "\xff", "%s"}),
@@ -184,4 +183,20 @@ func TestHostileTemplates(t *testing.T) {
 			t.Fatalf("%q was let through as %q", template, ref.Name)
 		}
 	})
+}
+
+// The secret may have been rotated.
+func TestSecretIsReadForEachCall(t *testing.T) {
+	f := newFixture(t, nil, secretOf("sys", "s", "old"))
+	o := options(claim(), class(named("s", "sys")))
+	f.driver.failWith(answered(codes.Aborted))
+	f.fails(o, provisioner.ProvisioningInBackground, "Aborted")
+	if _, err := f.client.CoreV1().Secrets("sys").Update(t.Context(), secretOf("sys", "s", "new"), metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	f.driver.create = nil
+	f.succeeds(o)
+	if got := f.driver.created[0].Secrets["password"] + " " + f.driver.created[1].Secrets["password"]; got != "old new" {
+		t.Errorf("the secrets were %s", got)
+	}
 }

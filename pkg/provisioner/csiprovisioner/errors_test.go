@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// badInput is what is wrong with a claim, its class, or what they name.
+// badInput is a mistake in a claim, its class, or an object that they name.
 type badInput struct {
 	claim   []func(*v1.PersistentVolumeClaim)
 	class   map[string]string
@@ -22,14 +21,12 @@ type badInput struct {
 	sources []runtime.Object
 	objects []runtime.Object
 	noClass bool
-	// what is wrong, in which object, and what to do about it: all three are said.
+	// The event must contain all three.
 	what, object, do string
-	// soon: it may mend by itself, or by an object that we do not watch, and so is
-	// tried again soon.
+	// soon means that the error may be transient, so the normal backoff applies.
 	soon bool
 }
 
-// badInputs are the cases by their names. The message is that of the claim's event.
 func badInputs() map[string]badInput {
 	type claims = []func(*v1.PersistentVolumeClaim)
 	able, placed, modify := Capabilities{CreateDelete: true}, Capabilities{CreateDelete: true, Topology: true}, Capabilities{CreateDelete: true, Modify: true}
@@ -84,9 +81,9 @@ func badInputs() map[string]badInput {
 		"source: snapshot of another": {caps: able, claim: claims{from(group, "VolumeSnapshot", "snap")}, sources: snapshotOf("x.example.com", nil, nil), what: "is of the CSI driver x.example.com", object: "VolumeSnapshotContent content", do: "with a StorageClass of x.example.com"},
 		"source: snapshot not bound":  {caps: able, claim: claims{from(group, "VolumeSnapshot", "snap")}, sources: snapshotOf(testDriver, nil, map[string]any{"uid": "other"}), what: "is bound to VolumeSnapshot ns/snap (UID other)", object: "VolumeSnapshotContent content", do: "with a snapshot that is bound"},
 		"source: another mode":        {caps: able, claim: claims{block, from(group, "VolumeSnapshot", "snap")}, sources: snapshotOf(testDriver, nil, nil), what: "the claim's volumeMode is Block", object: "VolumeSnapshotContent content", do: "with volumeMode Filesystem"},
-		"source: snapshot goes":       {caps: able, claim: claims{from(group, "VolumeSnapshot", "snap")}, sources: going(snapshotOf(testDriver, nil, nil)...), what: "is being deleted", object: "VolumeSnapshot ns/snap", do: "with another data source"},
+		"source: snapshot goes":       {caps: able, claim: claims{from(group, "VolumeSnapshot", "snap")}, sources: terminating(snapshotOf(testDriver, nil, nil)...), what: "is being deleted", object: "VolumeSnapshot ns/snap", do: "with another data source"},
 		"source: no handle":           {caps: able, claim: claims{from(group, "VolumeSnapshot", "snap")}, sources: without(snapshotOf(testDriver, nil, nil), "status", "snapshotHandle"), what: "has no status.snapshotHandle yet", object: "VolumeSnapshotContent content of VolumeSnapshot ns/snap", do: "see its status and events", soon: true},
-		"source: claim goes":          {caps: able, claim: claims{from("", "PersistentVolumeClaim", "src")}, sources: going(claimToClone("Bound", "1Gi")), what: "is being deleted", object: "PersistentVolumeClaim ns/src", do: "make it again with another data source"},
+		"source: claim goes":          {caps: able, claim: claims{from("", "PersistentVolumeClaim", "src")}, sources: terminating(claimToClone("Bound", "1Gi")), what: "is being deleted", object: "PersistentVolumeClaim ns/src", do: "make it again with another data source"},
 		"source: claim lost":          {caps: able, claim: claims{from("", "PersistentVolumeClaim", "src")}, sources: []runtime.Object{claimToClone("Lost", "1Gi")}, what: "has lost its PersistentVolume", object: "PersistentVolumeClaim ns/src", do: "with another data source"},
 		"source: claim classless": {caps: able, claim: claims{from("", "PersistentVolumeClaim", "src")}, sources: without([]runtime.Object{claimToClone("Bound", "1Gi")}, "spec", "storageClassName"),
 			what: "has no spec.storageClassName", object: "PersistentVolumeClaim ns/src", do: "with another data source"},
@@ -106,43 +103,40 @@ func badInputs() map[string]badInput {
 	}
 }
 
-// TestBadInputIsToldOnTheClaim drives each through the controller: the event says
-// what is wrong, where, and what to do; the driver is not called, and nothing is
-// written down.
-func TestBadInputIsToldOnTheClaim(t *testing.T) {
+// The event names the mistake, the object and the fix. Neither the driver nor the journal is
+// called.
+func TestBadInputIsReportedOnTheClaim(t *testing.T) {
 	for name, c := range badInputs() {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				objects := append([]runtime.Object{claim(c.claim...), secretOf("sys", "hidden", canary)}, c.objects...)
-				if !c.noClass {
-					objects = append(objects, class(c.class, c.change...))
+		runInBubble(t, name, func(t *testing.T) {
+			objects := append([]runtime.Object{claim(c.claim...), secretOf("sys", "hidden", canary)}, c.objects...)
+			if !c.noClass {
+				objects = append(objects, class(c.class, c.change...))
+			}
+			f := newCluster(t, c.caps, c.sources, objects...)
+			first := f.advance(100 * time.Millisecond)
+			// The event is repeated if the class arrives after the claim.
+			if len(slices.Compact(slices.Clone(first))) != 1 || !strings.HasPrefix(first[0], "Warning ProvisioningFailed ") {
+				t.Fatalf("the events are %q", first)
+			}
+			for _, text := range []string{c.what, c.object, c.do} {
+				if !strings.Contains(first[0], text) {
+					t.Errorf("%q is not said: %s", text, first[0])
 				}
-				w := newCluster(t, c.caps, c.sources, objects...)
-				first := w.rest(100 * time.Millisecond)
-				// The class is heard of after the claim, and then it is looked at again.
-				if len(slices.Compact(slices.Clone(first))) != 1 || !strings.HasPrefix(first[0], "Warning ProvisioningFailed ") {
-					t.Fatalf("the events are %q", first)
-				}
-				for _, text := range []string{c.what, c.object, c.do} {
-					if !strings.Contains(first[0], text) {
-						t.Errorf("%q is not said: %s", text, first[0])
-					}
-				}
-				if again := len(w.rest(retryMax/2)) > 0; again != c.soon {
-					t.Errorf("tried again soon: %v, want %v", again, c.soon)
-				}
-				if again := w.rest(retryMax); len(again) == 0 {
-					t.Error("it is never tried again")
-				}
-				w.wantCalls(0, 0)
-				if len(w.journal.ever) > 0 {
-					t.Error("something was written down")
-				}
-				pvs, err := w.client.CoreV1().PersistentVolumes().List(t.Context(), metav1.ListOptions{})
-				if err != nil || len(pvs.Items) > 0 {
-					t.Errorf("PersistentVolumes %v, %v", pvs.Items, err)
-				}
-			})
+			}
+			if again := len(f.advance(retryMax/2)) > 0; again != c.soon {
+				t.Errorf("tried again soon: %v, want %v", again, c.soon)
+			}
+			if again := f.advance(retryMax); len(again) == 0 {
+				t.Error("it is never tried again")
+			}
+			f.wantCalls(0, 0)
+			if len(f.journal.ever) > 0 {
+				t.Error("the journal was written")
+			}
+			pvs, err := f.client.CoreV1().PersistentVolumes().List(t.Context(), metav1.ListOptions{})
+			if err != nil || len(pvs.Items) > 0 {
+				t.Errorf("PersistentVolumes %v, %v", pvs.Items, err)
+			}
 		})
 	}
 }

@@ -4,7 +4,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"go.uber.org/goleak"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -12,8 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes/fake"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	clienttesting "k8s.io/client-go/testing"
@@ -21,16 +22,18 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 const (
 	testDriver = "csi.example.com"
-	// canary is what must never be seen but by the driver.
+	// canary is a secret that only the driver may see.
 	canary = "hunter2-canary"
 )
 
-// world is a Provisioner with all that it needs, faked.
-type world struct {
+// fixture is a Provisioner with fake dependencies.
+type fixture struct {
 	t          *testing.T
 	p          *Provisioner
 	driver     *fakeDriver
@@ -38,7 +41,7 @@ type world struct {
 	topology   *fakeTopology
 	sources    *fakeSources
 	protection *fakeProtection
-	client     *fake.Clientset
+	client     *fakeapi.Server
 	classes    cache.Indexer
 	pvs        cache.Indexer
 	events     *record.FakeRecorder
@@ -46,88 +49,82 @@ type world struct {
 	cfg        Config
 }
 
-// newWorld makes one whose driver can create and delete, and no more.
-func newWorld(t *testing.T, change func(*Config), objects ...runtime.Object) *world {
+func newFixture(t *testing.T, change func(*Config), objects ...runtime.Object) *fixture {
 	t.Helper()
-	w := &world{
+	f := &fixture{
 		t: t, driver: &fakeDriver{}, journal: newFakeJournal(), topology: &fakeTopology{}, sources: &fakeSources{}, protection: newFakeProtection(),
-		client: fake.NewClientset(objects...), events: record.NewFakeRecorder(1000), caps: Capabilities{CreateDelete: true},
+		client: fakeapi.New(objects...), events: record.NewFakeRecorder(1000), caps: Capabilities{CreateDelete: true},
 		classes: cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil), pvs: cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil),
 	}
-	w.cfg = Config{
-		DriverName: testDriver, Driver: w.driver, Capabilities: func() Capabilities { return w.caps }, Client: w.client,
-		Classes: storagelisters.NewStorageClassLister(w.classes), Volumes: corelisters.NewPersistentVolumeLister(w.pvs),
-		Journal: w.journal, Topology: w.topology, Sources: w.sources, Protection: w.protection, Recorder: w.events, Identity: "me",
+	f.cfg = Config{
+		DriverName: testDriver, Driver: f.driver, Capabilities: func() Capabilities { return f.caps }, Client: f.client,
+		Classes: storagelisters.NewStorageClassLister(f.classes), Volumes: corelisters.NewPersistentVolumeLister(f.pvs),
+		Journal: f.journal, Topology: f.topology, Sources: f.sources, Protection: f.protection, Recorder: f.events, Identity: "me",
 	}
-	hide(w.client)
-	stamp(w.client)
+	hide(f.client)
 	if change != nil {
-		change(&w.cfg)
+		change(&f.cfg)
 	}
-	w.restart()
-	return w
+	f.restart()
+	return f
 }
 
-// restart puts a new Provisioner in the place of the old one, as a new leader does.
-func (w *world) restart() (begun []*v1.PersistentVolumeClaim) {
-	w.t.Helper()
+// restart replaces the Provisioner, as a change of leader does.
+func (f *fixture) restart() (begun []*v1.PersistentVolumeClaim) {
+	f.t.Helper()
 	var err error
-	if w.p, err = New(w.cfg); err != nil {
-		w.t.Fatal(err)
+	if f.p, err = New(f.cfg); err != nil {
+		f.t.Fatal(err)
 	}
-	begun, err = w.p.Begun(w.t.Context(), func(*v1.PersistentVolumeClaim) {})
+	begun, err = f.p.Begun(f.t.Context(), func(*v1.PersistentVolumeClaim) {})
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return begun
 }
 
-func (w *world) provision(o provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	w.t.Helper()
+func (f *fixture) provision(o provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	f.t.Helper()
 	if o.StorageClass != nil { // the informer is up to date
-		_ = w.client.Tracker().Delete(storagev1.SchemeGroupVersion.WithResource("storageclasses"), "", o.StorageClass.Name) // there may be none
-		if err := w.client.Tracker().Add(o.StorageClass); err != nil {
-			w.t.Fatal(err)
-		}
+		fakeapi.Delete[storagev1.StorageClass](f.client, "", o.StorageClass.Name)
+		f.client.Add(o.StorageClass)
 	}
-	return w.p.ProvisionExt(w.t.Context(), o)
+	return f.p.ProvisionExt(f.t.Context(), o)
 }
 
-// made provisions and wants a volume.
-func (w *world) made(o provisioner.VolumeOptions) *v1.PersistentVolume {
-	w.t.Helper()
-	pv, state, err := w.provision(o)
+func (f *fixture) succeeds(o provisioner.VolumeOptions) *v1.PersistentVolume {
+	f.t.Helper()
+	pv, state, err := f.provision(o)
 	if err != nil || state != provisioner.ProvisioningFinished {
-		w.t.Fatalf("state %s, %v", state, err)
+		f.t.Fatalf("state %s, %v", state, err)
 	}
 	return pv
 }
 
-// fails provisions and wants an error with a text, in a state.
-func (w *world) fails(o provisioner.VolumeOptions, want provisioner.ProvisioningState, text string) error {
-	w.t.Helper()
-	pv, state, err := w.provision(o)
+// fails provisions, and expects a state and an error that contains text.
+func (f *fixture) fails(o provisioner.VolumeOptions, want provisioner.ProvisioningState, text string) error {
+	f.t.Helper()
+	pv, state, err := f.provision(o)
 	if err == nil || pv != nil || state != want || !strings.Contains(err.Error(), text) {
-		w.t.Fatalf("PersistentVolume %v, state %s, error %v; want state %s and an error with %q", pv, state, err, want, text)
+		f.t.Fatalf("PersistentVolume %v, state %s, error %v; want state %s and an error with %q", pv, state, err, want, text)
 	}
 	if strings.Contains(err.Error(), canary) {
-		w.t.Errorf("the error tells a secret: %v", err)
+		f.t.Errorf("the error leaks a secret: %v", err)
 	}
 	return err
 }
 
-// wantJournal compares the keys of the journal.
-func (w *world) wantJournal(want ...string) {
-	w.t.Helper()
-	if got := w.journal.keys(); strings.Join(got, " ") != strings.Join(want, " ") {
-		w.t.Errorf("the journal has %q, want %q", got, want)
+func (f *fixture) wantJournal(want ...string) {
+	f.t.Helper()
+	if got := f.journal.keys(); strings.Join(got, " ") != strings.Join(want, " ") {
+		f.t.Errorf("the journal has %q, want %q", got, want)
 	}
 }
 
-func (w *world) wantCalls(created, deleted int) {
-	w.t.Helper()
-	if c, d := w.driver.calls(); c != created || d != deleted {
-		w.t.Errorf("the driver was called %d times to create and %d times to delete, want %d and %d", c, d, created, deleted)
+func (f *fixture) wantCalls(created, deleted int) {
+	f.t.Helper()
+	if c, d := f.driver.calls(); c != created || d != deleted {
+		f.t.Errorf("the driver was called %d times to create and %d times to delete, want %d and %d", c, d, created, deleted)
 	}
 }
 
@@ -172,7 +169,6 @@ func modes(m ...v1.PersistentVolumeAccessMode) func(*v1.PersistentVolumeClaim) {
 
 func block(c *v1.PersistentVolumeClaim) { c.Spec.VolumeMode = new(v1.PersistentVolumeBlock) }
 
-// options are what the controller asks with.
 func options(c *v1.PersistentVolumeClaim, sc *storagev1.StorageClass) provisioner.VolumeOptions {
 	o := provisioner.VolumeOptions{PVName: "pvc-" + string(c.UID), PVC: c, StorageClass: sc, PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimDelete}
 	if sc != nil {
@@ -198,13 +194,13 @@ func secretOf(namespace, name, value string) *v1.Secret {
 	return &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Data: map[string][]byte{"password": []byte(value)}}
 }
 
-// named are the parameters of the provisioner's secret.
+// named returns the class parameters for a provisioner secret.
 func named(name, namespace string) map[string]string {
 	return map[string]string{provisionerSecret.name: name, provisionerSecret.namespace: namespace}
 }
 
-// hide makes the secret "hidden" one that may not be read.
-func hide(client *fake.Clientset) {
+// hide forbids reading the secret "hidden".
+func hide(client *fakeapi.Server) {
 	client.PrependReactor("get", "secrets", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		if get, ok := a.(clienttesting.GetAction); !ok || get.GetName() != "hidden" {
 			return false, nil, nil
@@ -213,14 +209,28 @@ func hide(client *fake.Clientset) {
 	})
 }
 
-// stamp gives PersistentVolumes what the API server gives every object that is created.
-func stamp(client *fake.Clientset) {
-	client.PrependReactor("create", "persistentvolumes", func(a clienttesting.Action) (bool, runtime.Object, error) {
-		if create, ok := a.(clienttesting.CreateAction); ok {
-			if pv, ok := create.GetObject().(*v1.PersistentVolume); ok {
-				pv.UID, pv.CreationTimestamp = types.UID("uid-of-"+pv.Name), metav1.Now()
-			}
-		}
-		return false, nil, nil
-	})
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func copyOf(name string) *source.Source {
+	return &source.Source{
+		Ref: source.Ref{Kind: source.Snapshot, Namespace: "ns", Name: name, UID: "snap-uid"},
+		Content: &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Snapshot{
+			Snapshot: &csi.VolumeContentSource_SnapshotSource{SnapshotId: "sid-" + name},
+		}},
+	}
+}
+
+// wantRefused expects an infeasible error that contains text.
+func wantRefused(t *testing.T, err error, text string) {
+	t.Helper()
+	var late provisioner.Infeasible
+	if err == nil || !strings.Contains(err.Error(), text) || !errors.As(err, &late) || !late.Infeasible() {
+		t.Fatalf("error %v, want an infeasible one with %q", err, text)
+	}
+}
+
+// runInBubble runs a subtest with simulated time.
+func runInBubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }

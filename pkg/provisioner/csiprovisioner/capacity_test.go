@@ -15,19 +15,18 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// roomy is a driver that tells of room.
-type roomy struct {
+type fakeCapacity struct {
 	reply *csi.GetCapacityResponse
 	err   error
 	asked *csi.GetCapacityRequest
 }
 
-func (r *roomy) GetCapacity(_ context.Context, req *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
+func (r *fakeCapacity) GetCapacity(_ context.Context, req *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
 	r.asked = req
 	return r.reply, r.err
 }
 
-func TestHasRoom(t *testing.T) {
+func TestHasCapacity(t *testing.T) {
 	p := &Provisioner{cfg: Config{
 		Timeout: DefaultTimeout, DefaultFSType: "xfs", Capabilities: func() Capabilities { return Capabilities{} },
 	}}
@@ -54,7 +53,7 @@ func TestHasRoom(t *testing.T) {
 		{"the largest volume counts", &csi.GetCapacityResponse{AvailableCapacity: 5, MaximumVolumeSize: wrapperspb.Int64(10)}, nil, true},
 		{"an error", nil, broken, false},
 	} {
-		driver := &roomy{reply: c.reply, err: c.err}
+		driver := &fakeCapacity{reply: c.reply, err: c.err}
 		got, err := p.HasCapacity(t.Context(), driver, claim, class, at)
 		if got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: %v, %v; want %v, %v", c.name, got, err, c.want, c.err)
@@ -70,8 +69,8 @@ func TestHasRoom(t *testing.T) {
 			t.Errorf("%s: the request (-want +got):\n%s", c.name, diff)
 		}
 	}
-	// What no driver could make is an error, and no driver is asked.
-	driver := &roomy{}
+	// An invalid request fails without a call.
+	driver := &fakeCapacity{}
 	wrong := class.DeepCopy()
 	wrong.Parameters["csi.storage.k8s.io/nonsense"] = "x"
 	if _, err := p.HasCapacity(t.Context(), driver, claim, wrong, at); err == nil || !strings.Contains(err.Error(), "nonsense") || driver.asked != nil {

@@ -1,0 +1,354 @@
+package csiprovisioner
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
+)
+
+// No other node could delete a volume that this node's driver has created elsewhere.
+func TestVolumeThatIsElsewhere(t *testing.T) {
+	here, err := topology.NewHere(map[string]string{"node": "n1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		at    map[string]string
+		stays bool
+	}{"here": {map[string]string{"node": "n1"}, true}, "elsewhere": {map[string]string{"node": "n2"}, false}, "everywhere": {nil, true}} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, func(cfg *Config) {
+				cfg.Topology = here
+				cfg.Mine = func(pv *v1.PersistentVolume) bool { return here.Has(pv.Spec.NodeAffinity) }
+			})
+			f.caps.Topology = true
+			f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+				reply := f.driver.make(req)
+				reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: c.at}}
+				return reply, nil
+			}
+			o := onNode(options(claim(), class(nil)), "n1")
+			if c.stays {
+				f.succeeds(o)
+				f.wantCalls(1, 0)
+				return
+			}
+			f.fails(o, provisioner.ProvisioningFinished, "where this node is not")
+			f.wantCalls(1, 1)
+			f.wantJournal()
+			if left := f.driver.left(); len(left) > 0 {
+				t.Errorf("%q are left", left)
+			}
+		})
+	}
+}
+
+func TestUnusableVolumeIsDeleted(t *testing.T) {
+	for name, c := range map[string]struct {
+		reply *csi.Volume
+		text  string
+	}{
+		"too small":        {&csi.Volume{VolumeId: "v", CapacityBytes: 1<<30 - 1, ContentSource: copyOf("snap").Content}, "made a volume of 1073741823 bytes, fewer than the 1073741824 that the claim asks for"},
+		"negative":         {&csi.Volume{VolumeId: "v", CapacityBytes: -1, ContentSource: copyOf("snap").Content}, "made a volume of -1 bytes"},
+		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "it does not say content_source"},
+		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"not a key": "x"}}}}, `"not a key" is no label key`},
+		"at no value ever": {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"k": "not a value"}}}}, `"not a value"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, nil, secretOf("sys", "s", canary))
+			f.caps.Topology, f.sources.answer = true, copyOf("snap")
+			f.driver.respondWith(c.reply)
+			f.fails(options(claim(), class(named("s", "sys"))), provisioner.ProvisioningFinished, c.text)
+			if got := f.driver.deleted; len(got) != 1 || got[0].VolumeId != "v" || got[0].Secrets["password"] != canary {
+				t.Errorf("deleted %v", got)
+			}
+			f.wantJournal()
+			if protected, released := f.protection.counts(); protected != 1 || released != 1 {
+				t.Errorf("the source was protected %d times and released %d times", protected, released)
+			}
+		})
+	}
+}
+
+// Its PersistentVolume could never be saved. The error stays short.
+func TestOversizedResponseIsRefused(t *testing.T) {
+	large := strings.Repeat("x", 2<<20)
+	var keys []*csi.Topology
+	for i := range 10000 {
+		keys = append(keys, &csi.Topology{Segments: map[string]string{fmt.Sprintf("not a key %d", i): "x"}})
+	}
+	for name, c := range map[string]struct {
+		reply *csi.Volume
+		text  string
+	}{
+		"volume ID":      {&csi.Volume{VolumeId: large}, "more than the 1048576"},
+		"context":        {&csi.Volume{VolumeId: "v", VolumeContext: map[string]string{"k": large}}, "more than the 1048576"},
+		"topology":       {&csi.Volume{VolumeId: "v", AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"k": large}}}}, "more than the 1048576"},
+		"wrong topology": {&csi.Volume{VolumeId: "v", AccessibleTopology: keys}, `"not a key 0" is no label key`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, nil)
+			f.caps.Topology = true
+			f.driver.respondWith(c.reply)
+			_, state, err := f.provision(options(claim(), class(nil)))
+			if err == nil || state != provisioner.ProvisioningFinished {
+				t.Fatalf("state %s, error %v", state, err)
+			}
+			if text := err.Error(); !strings.Contains(text, c.text) || len(text) > 4<<10 {
+				t.Errorf("error of %d bytes: %.300s", len(text), text)
+			}
+			if got := f.driver.deleted; len(got) != 1 || got[0].VolumeId != c.reply.VolumeId {
+				t.Errorf("%d volumes deleted", len(got))
+			}
+			f.wantJournal()
+		})
+	}
+}
+
+func TestCapacityComesFromResponse(t *testing.T) {
+	for name, c := range map[string]struct {
+		bytes int64
+		want  string
+	}{
+		"unknown size": {0, "1Gi"}, "as asked": {1 << 30, "1Gi"}, "a byte more": {1<<30 + 1, "1073741825"}, "twice": {2 << 30, "2Gi"},
+	} {
+		f := newFixture(t, nil)
+		f.driver.respondWith(&csi.Volume{VolumeId: "v", CapacityBytes: c.bytes, AccessibleTopology: []*csi.Topology{{}}})
+		pv := f.succeeds(options(claim(), class(nil)))
+		if size := pv.Spec.Capacity[v1.ResourceStorage]; size.String() != c.want {
+			t.Errorf("%s: the capacity is %s, want %s", name, size.String(), c.want)
+		}
+	}
+}
+
+// The volume may exist, so the request is repeated.
+func TestReplyWithoutAVolume(t *testing.T) {
+	for name, reply := range map[string]*csi.CreateVolumeResponse{"no reply": nil, "no volume": {}, "no ID": {Volume: &csi.Volume{CapacityBytes: 1 << 30}}} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, nil)
+			f.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { return reply, nil }
+			o := options(claim(), class(nil))
+			f.fails(o, provisioner.ProvisioningInBackground, "without a volume ID; this is a fault of the driver")
+			f.wantJournal("uid-1")
+			f.driver.create = nil
+			f.succeeds(abandoned(o))
+			f.wantCalls(2, 0)
+		})
+	}
+}
+
+func TestVolumeContextOverridesIdentity(t *testing.T) {
+	f := newFixture(t, nil)
+	f.driver.respondWith(&csi.Volume{VolumeId: "v", VolumeContext: map[string]string{attributeIdentity: "the driver's"}})
+	pv := f.succeeds(options(claim(), class(nil)))
+	if got := pv.Spec.CSI.VolumeAttributes[attributeIdentity]; got != "the driver's" {
+		t.Errorf("the driver gets %q back", got)
+	}
+}
+
+func TestLeftoverDeletionIsRetried(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprintf("restart %v", restart), func(t *testing.T) {
+			f := newFixture(t, nil)
+			f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+				reply := f.driver.make(req)
+				reply.Volume.CapacityBytes = 1
+				return reply, nil
+			}
+			failures := 2
+			f.driver.remove = func(*csi.DeleteVolumeRequest) error {
+				if failures--; failures >= 0 {
+					return answered(codes.Unavailable)
+				}
+				return nil
+			}
+			o := options(claim(), class(nil))
+			f.fails(o, provisioner.ProvisioningInBackground, "deleting volume id-of-pvc-uid-1 again")
+			f.wantJournal("uid-1")
+			if restart {
+				f.restart()
+			}
+			f.fails(abandoned(o), provisioner.ProvisioningInBackground, "it is tried again")
+			f.fails(abandoned(o), provisioner.ProvisioningFinished, "is deleted again")
+			f.wantJournal()
+			if left := f.driver.left(); len(left) > 0 {
+				t.Errorf("volumes %v are left", left)
+			}
+			// Another call might make another one. After a restart only that finds it.
+			if created, _ := f.driver.calls(); !restart && created != 1 {
+				t.Errorf("%d calls of CreateVolume, want one", created)
+			}
+		})
+	}
+}
+
+func TestLeftoverWithPVIsNotDeleted(t *testing.T) {
+	f := newFixture(t, nil)
+	f.driver.respondWith(&csi.Volume{VolumeId: "precious", CapacityBytes: 1})
+	if err := f.pvs.Add(&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "old"}, Spec: v1.PersistentVolumeSpec{PersistentVolumeSource: v1.PersistentVolumeSource{
+		CSI: &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeHandle: "precious"},
+	}}}); err != nil {
+		t.Fatal(err)
+	}
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "volume precious is that of PersistentVolume old, and so is not deleted")
+	f.wantCalls(1, 0)
+	f.wantJournal()
+}
+
+// A refusal proves nothing about an uncertain call before it.
+func TestOutcomesOfCreate(t *testing.T) {
+	const finished, background, reschedule = provisioner.ProvisioningFinished, provisioner.ProvisioningInBackground, provisioner.ProvisioningReschedule
+	refusals := []codes.Code{
+		codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.PermissionDenied, codes.ResourceExhausted,
+		codes.FailedPrecondition, codes.OutOfRange, codes.Unimplemented, codes.Unauthenticated,
+	}
+	for code := codes.Canceled; code <= codes.Unauthenticated+1; code++ {
+		for _, topological := range []bool{false, true} {
+			for _, node := range []string{"", "node-1"} {
+				for _, uncertain := range []bool{false, true} {
+					t.Run(fmt.Sprintf("%s topology %v node %q tried %v", code, topological, node, uncertain), func(t *testing.T) {
+						f := newFixture(t, nil)
+						f.caps.Topology, f.topology.answer, f.sources.answer = topological, zones("a"), copyOf("snap")
+						o := onNode(options(claim(), class(nil)), node)
+						expect := background
+						if slices.Contains(refusals, code) && !uncertain {
+							expect = finished
+						}
+						if uncertain {
+							f.driver.failWith(errors.New("no status"))
+							f.fails(o, background, "no status")
+						}
+						if code == codes.ResourceExhausted && topological && node != "" {
+							expect = reschedule
+						}
+						f.driver.failWith(answered(code))
+						err := f.fails(o, expect, "the driver says")
+						var late provisioner.Infeasible
+						if got := errors.As(err, &late); got != (code == codes.InvalidArgument && !uncertain) {
+							t.Errorf("it is tried again late: %v", got)
+						}
+						stays := expect == background || uncertain
+						if stays {
+							f.wantJournal("uid-1")
+						} else {
+							f.wantJournal()
+						}
+						if protected, released := f.protection.counts(); protected != 1 || (released == 1) == stays {
+							t.Errorf("the source was protected %d times and released %d times", protected, released)
+						}
+					})
+				}
+			}
+		}
+	}
+}
+
+// The call changes nothing about what may exist.
+func TestCallThatWasNotSent(t *testing.T) {
+	f := newFixture(t, nil)
+	o := options(claim(), class(nil))
+	f.driver.failWith(unsent())
+	f.fails(o, provisioner.ProvisioningNoChange, "Unavailable")
+	f.wantJournal()
+	f.driver.failWith(answered(codes.DeadlineExceeded))
+	f.fails(o, provisioner.ProvisioningInBackground, "DeadlineExceeded")
+	f.driver.failWith(unsent())
+	f.fails(o, provisioner.ProvisioningNoChange, "Unavailable")
+	f.wantJournal("uid-1")
+}
+
+func TestPanicOfACallProvesNothing(t *testing.T) {
+	f := newFixture(t, nil)
+	o := options(claim(), class(nil))
+	f.driver.create = func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) { panic("bug") }
+	func() {
+		defer func() {
+			if recover() == nil {
+				t.Error("no panic")
+			}
+		}()
+		_, _, _ = f.provision(o)
+	}()
+	f.driver.failWith(unsent())
+	f.fails(o, provisioner.ProvisioningNoChange, "Unavailable")
+	f.wantJournal("uid-1")
+}
+
+func TestNewlySelectedNodeIsNotRescheduled(t *testing.T) {
+	f := newFixture(t, nil)
+	f.caps.Topology, f.topology.answer = true, zones("a")
+	o := options(claim(), class(nil))
+	f.driver.failWith(answered(codes.Aborted))
+	f.fails(onNode(o, "node-1"), provisioner.ProvisioningInBackground, "Aborted")
+	f.restart()
+	f.driver.failWith(answered(codes.ResourceExhausted))
+	f.fails(onNode(o, "node-2"), provisioner.ProvisioningInBackground, "ResourceExhausted")
+}
+
+// The driver is called anyway, and its refusal proves nothing about the original request.
+func TestAbandonedWithoutItsSecret(t *testing.T) {
+	f := newFixture(t, nil, secretOf("sys", "s", canary))
+	o := options(claim(), class(named("s", "sys")))
+	f.driver.failWith(answered(codes.DeadlineExceeded))
+	f.fails(o, provisioner.ProvisioningInBackground, "DeadlineExceeded")
+	fakeapi.Delete[v1.Secret](f.client, "sys", "s")
+	f.fails(o, provisioner.ProvisioningNoChange, "secret sys/s for the driver")
+	f.wantCalls(1, 0)
+	f.driver.failWith(answered(codes.InvalidArgument))
+	f.fails(abandoned(o), provisioner.ProvisioningInBackground, "called without secrets, since secret sys/s")
+	f.wantJournal("uid-1")
+	f.driver.create = nil
+	f.succeeds(abandoned(o))
+	if last := f.driver.created[2]; last.Secrets != nil {
+		t.Errorf("secrets %v", last.Secrets)
+	}
+	if slices.ContainsFunc(f.journal.ever, func(s string) bool { return strings.Contains(s, canary) }) {
+		t.Error("a secret is in the journal")
+	}
+}
+
+// The previous leader has saved a clone. The new leader has a stale cache and calls again, and this
+// time the driver omits content_source.
+func TestLeftoverWithUncachedPVIsNotDeleted(t *testing.T) {
+	f := newFixture(t, nil, &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pvc-uid-1"}, Spec: v1.PersistentVolumeSpec{
+		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeHandle: "id"}},
+	}})
+	f.sources.answer = copyOf("snap")
+	f.driver.respondWith(&csi.Volume{VolumeId: "id", CapacityBytes: 1 << 30})
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is that of PersistentVolume pvc-uid-1, and so is not deleted")
+	f.wantCalls(1, 0)
+}
+
+func TestFoundD10_VolumeElsewhereIsDeletedAgain(t *testing.T) {
+	f := newFixture(t, nil)
+	f.caps.Topology = true
+	f.topology.answer = &csi.TopologyRequirement{Requisite: []*csi.Topology{{Segments: map[string]string{"zone": "a"}}}}
+	f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		reply := f.driver.make(req)
+		reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: map[string]string{"zone": "b"}}}
+		return reply, nil
+	}
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "made the volume at zone=b, and it was requested at zone=a")
+	f.wantCalls(1, 1)
+	f.wantJournal()
+}
+
+func TestConfigReportsAllMissingFields(t *testing.T) {
+	_, err := New(Config{Timeout: -1})
+	for _, what := range []string{"DriverName", "Driver ", "Capabilities", "Client", "Classes", "Journal", "Topology", "Sources", "Protection", "Recorder", "Volumes", "timeout"} {
+		if err == nil || !strings.Contains(err.Error(), what) {
+			t.Errorf("%v does not mention %s", err, what)
+		}
+	}
+}
