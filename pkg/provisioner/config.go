@@ -115,7 +115,7 @@ func (ctrl *ProvisionController) validate() error {
 		errs = append(errs, errors.New("the number of workers and the timeout must be positive, resyncPeriod not negative"))
 	}
 	if ctrl.retryStart <= 0 || ctrl.retryMax < ctrl.retryStart {
-		errs = append(errs, fmt.Errorf("the first pause after a failure, %v, must be positive and at most the longest, %v", ctrl.retryStart, ctrl.retryMax))
+		errs = append(errs, fmt.Errorf("the initial retry interval, %v, must be positive and at most the longest, %v", ctrl.retryStart, ctrl.retryMax))
 	}
 	return errors.Join(errs...)
 }

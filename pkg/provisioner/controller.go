@@ -163,7 +163,7 @@ func (ctrl *ProvisionController) setUpInformers() (err error) {
 func (ctrl *ProvisionController) Run(stopCh <-chan struct{}) {
 	ctx := wait.ContextForChannel(stopCh)
 	if err := ctrl.RunContext(ctx); err != nil {
-		klog.FromContext(ctx).Error(err, "The provision controller does not run", "provisioner", ctrl.name)
+		klog.FromContext(ctx).Error(err, "Cannot start the provision controller", "provisioner", ctrl.name)
 	}
 }
 
@@ -236,7 +236,7 @@ func (ctrl *ProvisionController) waitForCaches(ctx context.Context) bool {
 		case allSynced(required...):
 			return true
 		}
-		ctrl.reportNotStarted(ctx, "the API server has not told of all claims, PersistentVolumes and StorageClasses, and nothing is provisioned or deleted before that: allow list and watch of them")
+		ctrl.reportNotStarted(ctx, "provisioning and deletion wait until claims, PersistentVolumes and StorageClasses can be listed: allow list and watch of them")
 	}
 }
 

@@ -138,12 +138,12 @@ func (ctrl *ProvisionController) reschedule(ctx context.Context, claim *v1.Persi
 	}
 	switch {
 	case err == nil:
-		klog.FromContext(ctx).Info("The scheduler is asked for another node", "was", node)
+		klog.FromContext(ctx).Info("Asked the scheduler to select another node", "was", node)
 		return nil
 	case apierrors.IsNotFound(err), apierrors.IsInvalid(err):
 		return nil // the claim is gone, or has another node
 	default:
-		return fmt.Errorf("taking the selected node %s off claim %s/%s: %w", node, claim.Namespace, claim.Name, withPermissionHint(err, "patch or update of persistentvolumeclaims"))
+		return fmt.Errorf("removing the selected node %s from claim %s/%s: %w", node, claim.Namespace, claim.Name, withPermissionHint(err, "patch or update of persistentvolumeclaims"))
 	}
 }
 

@@ -395,7 +395,7 @@ func TestRescheduleIsForbidden(t *testing.T) {
 		})
 		f.advance(50)
 		events := f.drainEvents()
-		if len(events) != 3 || !strings.Contains(events[0], "taking the selected node n off claim default/claim-1") || !strings.Contains(events[0], "allow patch or update of persistentvolumeclaims") {
+		if len(events) != 3 || !strings.Contains(events[0], "removing the selected node n from claim default/claim-1") || !strings.Contains(events[0], "allow patch or update of persistentvolumeclaims") {
 			t.Errorf("events: %q", events)
 		}
 		got, err := f.client.CoreV1().PersistentVolumeClaims("default").Get(t.Context(), "claim-1", metav1.GetOptions{})

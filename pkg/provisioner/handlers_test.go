@@ -98,7 +98,7 @@ func TestDeletionFoundByRelistIsHandled(t *testing.T) {
 			gone:    func(f *fixture) { f.deletePV(savedName) },
 		},
 		"PersistentVolume of the same volume": {
-			res: "persistentvolumes", waits: "PersistentVolume volume-2 stands for it too", removed: 1,
+			res: "persistentvolumes", waits: "PersistentVolume volume-2 refers to the same volume", removed: 1,
 			objects: []runtime.Object{released(), otherPV(v1.VolumeAvailable, retain, withFinalizers())},
 			gone:    func(f *fixture) { f.deletePV("volume-2") },
 		},

@@ -18,7 +18,7 @@ func (ctrl *ProvisionController) checkDetached(pv *v1.PersistentVolume) error {
 		return nil
 	}
 	if !ctrl.attachmentInformer.HasSynced() {
-		return errors.New("the API server has not told of all VolumeAttachments, and the volume may be attached: allow list and watch of volumeattachments")
+		return errors.New("VolumeAttachments have not been listed yet, so the volume may still be attached: allow list and watch of volumeattachments")
 	}
 	// A VolumeAttachment can name any PersistentVolume of the volume, or have the volume inline.
 	sources, src := []string{pv.Name}, ctrl.csiVolume(pv)
@@ -35,7 +35,7 @@ func (ctrl *ProvisionController) checkDetached(pv *v1.PersistentVolume) error {
 		}
 	}
 	if ctrl.maybeAttached != nil && src != nil && ctrl.maybeAttached(volume.Handle(src.VolumeHandle)) {
-		return &InUseError{Reason: "it is not certain that it is detached from all nodes"}
+		return &InUseError{Reason: "it may still be attached to a node"}
 	}
 	return nil
 }
@@ -106,7 +106,7 @@ func (ctrl *ProvisionController) checkOtherPV(ctx context.Context, pv, other *v1
 		return ctrl.keptBy(pv, live, "is "+stateOf(live))
 	}
 	if ctrl.markedForReuse(live) {
-		return ctrl.keptBy(pv, live, "is for another claim to use")
+		return ctrl.keptBy(pv, live, "is being made available to another claim")
 	}
 	if ctrl.restored(live) {
 		return ctrl.keptBy(pv, live, "may come from a backup")
@@ -132,5 +132,5 @@ func stateOf(pv *v1.PersistentVolume) string {
 
 // keptBy refuses to delete a volume that another PersistentVolume needs.
 func (ctrl *ProvisionController) keptBy(pv, other *v1.PersistentVolume, reason string) error {
-	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: PersistentVolume %s stands for it too and %s. To give up PersistentVolume %s alone, set its persistentVolumeReclaimPolicy to Retain and delete it", other.Name, reason, pv.Name))
+	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: PersistentVolume %s refers to the same volume and %s. To give up PersistentVolume %s alone, set its persistentVolumeReclaimPolicy to Retain and delete it", other.Name, reason, pv.Name))
 }

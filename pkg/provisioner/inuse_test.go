@@ -99,7 +99,7 @@ func TestPossiblyAttachedVolumeIsNotDeleted(t *testing.T) {
 			}})
 			f.ctrl.Released("h") // too early to matter
 			f.advance(5)
-			if events := f.drainEvents(); len(events) != 1 || !strings.Contains(events[0], "it is not certain that it is detached from all nodes") {
+			if events := f.drainEvents(); len(events) != 1 || !strings.Contains(events[0], "it may still be attached to a node") {
 				t.Errorf("events: %q", events)
 			}
 			f.ctrl.Released("another")
@@ -265,7 +265,7 @@ func TestVolumeOfAnotherPersistentVolumeIsNotDeleted(t *testing.T) {
 			}
 			var reported []string
 			for _, e := range f.drainEvents() {
-				if strings.Contains(e, "PersistentVolume volume-2 stands for it too") {
+				if strings.Contains(e, "PersistentVolume volume-2 refers to the same volume") {
 					reported = append(reported, e)
 				}
 			}

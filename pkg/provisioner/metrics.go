@@ -101,7 +101,7 @@ func newCollector(records *table[types.UID, claimRecord]) *collector {
 	}
 	return &collector{
 		records:   records,
-		uncertain: desc("ha_sidecar_provisioner_background_volumes", "Volumes that may exist, and whose creation is tried until that is known."),
+		uncertain: desc("ha_sidecar_provisioner_background_volumes", "Volumes whose creation has an uncertain outcome and is being retried."),
 		unsaved:   desc("ha_sidecar_provisioner_unsaved_volumes", "Volumes that exist, and whose PersistentVolume could not be saved yet."),
 	}
 }

@@ -61,7 +61,7 @@ controller_persistentvolumeclaim_provision_failed_total{class="",source=""} 2
 # HELP controller_persistentvolumeclaim_provision_total [ALPHA] Volumes provisioned.
 # TYPE controller_persistentvolumeclaim_provision_total counter
 controller_persistentvolumeclaim_provision_total{class="class-1",source="VolumeSnapshot"} 1
-# HELP ha_sidecar_provisioner_background_volumes [ALPHA] Volumes that may exist, and whose creation is tried until that is known.
+# HELP ha_sidecar_provisioner_background_volumes [ALPHA] Volumes whose creation has an uncertain outcome and is being retried.
 # TYPE ha_sidecar_provisioner_background_volumes gauge
 ha_sidecar_provisioner_background_volumes 1
 # HELP ha_sidecar_provisioner_panics_total [ALPHA] Panics caught while working on an item.

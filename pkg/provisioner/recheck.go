@@ -65,7 +65,7 @@ func (ctrl *ProvisionController) recheck(ctx context.Context, q *queue, keys []s
 		default:
 			continue
 		}
-		klog.FromContext(ctx).V(2).Info("Trying again before the backoff ends: what the item depends on may have changed", "item", key)
+		klog.FromContext(ctx).V(2).Info("Retrying early because a dependency may have changed", "item", key)
 		ctrl.forgetInfeasible(types.UID(key))
 		q.retryNow(key)
 	}

@@ -71,7 +71,7 @@ func (ctrl *ProvisionController) reconcileClaim(ctx context.Context, key string)
 // operation is resumed and the class was deleted.
 func (ctrl *ProvisionController) provision(ctx context.Context, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, abandoned bool) error {
 	if !abandoned && !allSynced(ctrl.provisionerSynced...) {
-		return ctrl.reportFailure(claim, errors.New("the API server has not told of all that decides where volumes can be: allow list and watch of nodes and csinodes"))
+		return ctrl.reportFailure(claim, errors.New("the topology is unknown because Nodes and CSINodes have not been listed yet: allow list and watch of nodes and csinodes"))
 	}
 	// After a panic the volume may exist, and the claim may be deleted before the retry.
 	panicked := true
@@ -119,7 +119,7 @@ func (ctrl *ProvisionController) classToProvision(ctx context.Context, claim *v1
 	}
 	r := ctrl.claimRecords.get(claim.UID)
 	if !ctrl.retryForever && r.provisionFailures >= max(ctrl.threshold, 1) {
-		klog.FromContext(ctx).V(2).Info("A claim has failed too often and is left alone", "failures", r.provisionFailures)
+		klog.FromContext(ctx).V(2).Info("Giving up on a claim that has failed too often", "failures", r.provisionFailures)
 		return nil, nil
 	}
 	class := ctrl.cachedClass(claim)

@@ -36,7 +36,7 @@ func TestPending(t *testing.T) {
 		})
 		f.advance(1)
 		want := []Pending{
-			{Claim: "default/fine", UID: "uid-2", PersistentVolume: "pvc-uid-2", State: PendingUnsaved, Failures: 1, LastFailure: "saving PersistentVolume pvc-uid-2: fake error; the volume exists, and saving it is tried again"},
+			{Claim: "default/fine", UID: "uid-2", PersistentVolume: "pvc-uid-2", State: PendingUnsaved, Failures: 1, LastFailure: "saving PersistentVolume pvc-uid-2: fake error; the volume exists, and saving will be retried"},
 			{Claim: "default/slow", UID: "uid-1", PersistentVolume: "pvc-uid-1", State: PendingBackground, Failures: 1, LastFailure: `failed to provision volume with StorageClass "class-1": the driver is slow`},
 		}
 		compare := func() {

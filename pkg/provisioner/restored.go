@@ -60,7 +60,7 @@ func (ctrl *ProvisionController) correctClaimed(ctx context.Context, pv *v1.Pers
 		return
 	}
 	if err := ctrl.patchPV(ctx, pv, withClaimed); err != nil {
-		klog.FromContext(ctx).Error(err, "The annotation is set once the PersistentVolume is bound", "annotation", AnnotationClaimed)
+		klog.FromContext(ctx).Error(err, "Cannot set the annotation; will retry once the PersistentVolume is bound", "annotation", AnnotationClaimed)
 	}
 }
 

@@ -19,7 +19,7 @@ func (ctrl *ProvisionController) loadOperations(ctx context.Context) {
 	}
 	begun, err := durable.Begun(ctx, ctrl.inherit)
 	for failures := 1; err != nil && ctx.Err() == nil; failures++ {
-		err = fmt.Errorf("reading which volumes were begun: %w; nothing is provisioned or deleted before that", err)
+		err = fmt.Errorf("loading unfinished operations: %w; nothing is provisioned or deleted until this succeeds", err)
 		delay := min(ctrl.retryDelay(failures), defaultRetry)
 		klog.FromContext(ctx).Error(err, "Failed, trying again", "failures", failures, "after", delay)
 		ctrl.reportNotStarted(ctx, err.Error())
@@ -115,7 +115,7 @@ func (ctrl *ProvisionController) lateCallWindow() time.Duration {
 }
 
 func waitForLateCalls(late time.Duration) error {
-	return &requeueError{reason: "a call of an earlier process may be under way, and make the volume again once it is deleted", after: late}
+	return &requeueError{reason: "waiting for calls of the previous leader, which could recreate the volume after its deletion", after: late}
 }
 
 // waitForInherited keeps a PersistentVolume and its volume until the inherited operation of its

@@ -300,7 +300,7 @@ func TestReleasedWaitsForTheRecords(t *testing.T) {
 			wrap:    func(m *stub) Provisioner { return &unreadableStub{stub: m, times: 3} },
 		})
 		f.advance(2)
-		if events := f.drainEvents(); len(events) != 1 || !strings.Contains(events[0], ReasonVolumeFailedDelete) || !strings.Contains(events[0], "nothing is provisioned or deleted before that") {
+		if events := f.drainEvents(); len(events) != 1 || !strings.Contains(events[0], ReasonVolumeFailedDelete) || !strings.Contains(events[0], "nothing is provisioned or deleted until this succeeds") {
 			t.Errorf("events: %q, want one that says why it waits", events)
 		}
 		f.advance(10)

@@ -121,9 +121,9 @@ func (r rules) stuckReason(pv *v1.PersistentVolume) string {
 		return ""
 	case phase == v1.VolumeFailed && !r.before(5):
 		// For example after the policy Recycle. kube-controller-manager leaves it Failed.
-		return fmt.Sprintf("PersistentVolume %s is Failed, not Released; if its data may go, set its status.phase to Released (kubectl edit pv %[1]s --subresource=status)", pv.Name)
+		return fmt.Sprintf("PersistentVolume %s is Failed, not Released; if its data may be deleted, set its status.phase to Released (kubectl edit pv %[1]s --subresource=status)", pv.Name)
 	case pv.DeletionTimestamp != nil && hasFinalizer(pv) && (phase == v1.VolumeAvailable || phase == v1.VolumePending):
-		return fmt.Sprintf("PersistentVolume %s is being deleted while it is %s, not Released; set its persistentVolumeReclaimPolicy to Retain, and it goes while the volume stays at the storage system", pv.Name, phase)
+		return fmt.Sprintf("PersistentVolume %s is being deleted while it is %s, not Released; set its persistentVolumeReclaimPolicy to Retain to remove it and keep the volume on the storage system", pv.Name, phase)
 	default:
 		return ""
 	}

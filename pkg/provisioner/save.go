@@ -32,7 +32,7 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 	}
 	gone, err := ctrl.abandoned(ctx, claim, pv)
 	if err != nil {
-		return fmt.Errorf("%w; volume %s exists, and saving its PersistentVolume is tried again", err, pv.Name)
+		return fmt.Errorf("%w; volume %s exists, and saving its PersistentVolume will be retried", err, pv.Name)
 	}
 	pv = pv.DeepCopy()
 	if gone && !op.maybeSaved {
@@ -60,7 +60,7 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 		if !rejected(err) {
 			ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.maybeSaved = true })
 		}
-		err = fmt.Errorf("saving PersistentVolume %s: %w; the volume exists, and saving it is tried again", pv.Name, withPermissionHint(err, "create of persistentvolumes, or what the policy forbids"))
+		err = fmt.Errorf("saving PersistentVolume %s: %w; the volume exists, and saving will be retried", pv.Name, withPermissionHint(err, "create of persistentvolumes, or what the policy forbids"))
 		ctrl.recorder.Eventf(claim, v1.EventTypeWarning, ReasonProvisioningFailed, "Error creating provisioned PV object for claim %s/%s: %v", claim.Namespace, claim.Name, err)
 		return err
 	}
@@ -129,7 +129,7 @@ func (ctrl *ProvisionController) handleRejected(ctx context.Context, claim *v1.P
 	case err != nil:
 		return fmt.Errorf("%w; volume %s is not deleted: %w", reason, pv.Name, err)
 	case existing == nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete:
-		return fmt.Errorf("saving PersistentVolume %s: %w; its volume may have been used and is to be retained: saving it is tried again", pv.Name, reason)
+		return fmt.Errorf("saving PersistentVolume %s: %w; its volume may have been used and must be retained, so saving will be retried", pv.Name, reason)
 	case existing == nil:
 		return ctrl.discard(ctx, claim, pv, reason)
 	default:
@@ -167,17 +167,17 @@ func (ctrl *ProvisionController) sameVolume(existing, pv *v1.PersistentVolume) b
 func (ctrl *ProvisionController) discard(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
 	if others := ctrl.pvsOfSameVolume(pv); len(others) > 0 {
 		ctrl.resolve(claim.UID)
-		return ctrl.reportFailure(claim, fmt.Errorf("%w; the volume that was made is that of PersistentVolume %s, and stays", reason, others[0].Name))
+		return ctrl.reportFailure(claim, fmt.Errorf("%w; the new volume is that of PersistentVolume %s, and stays", reason, others[0].Name))
 	}
 	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.discardReason = reason })
 	err := ctrl.callDelete(ctx, pv)
 	var ignored *IgnoredError
 	if err != nil && !errors.As(err, &ignored) {
-		err = fmt.Errorf("%w; deleting the volume that was made: %w; it is tried again", reason, err)
+		err = fmt.Errorf("%w; deleting the new volume: %w; will retry", reason, err)
 		ctrl.recorder.Eventf(claim, v1.EventTypeWarning, ReasonCleanupFailed, "Error cleaning provisioned volume for claim %s/%s: %v", claim.Namespace, claim.Name, err)
 		return err
 	}
 	ctrl.resolve(claim.UID)
 	ctrl.onChange(pv)
-	return ctrl.reportFailure(claim, fmt.Errorf("%w; the volume that was made is deleted again", reason))
+	return ctrl.reportFailure(claim, fmt.Errorf("%w; the new volume was deleted", reason))
 }

@@ -135,7 +135,7 @@ func TestAlreadyExists(t *testing.T) {
 		},
 		"other volume: ours is deleted": {
 			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), claimed("uid-1-1")), discarded: true,
-			event: "exists already with another volume; the volume that was made is deleted again",
+			event: "exists already with another volume; the new volume was deleted",
 		},
 		"other driver's volume of that handle: ours is deleted": {
 			there: pv(savedName, v1.VolumeAvailable, del, otherName, csiVolume(otherName, "h"), claimed("other")), discarded: true,
