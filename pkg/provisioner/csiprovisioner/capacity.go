@@ -43,7 +43,7 @@ func (p *Provisioner) HasCapacity(ctx context.Context, driver Capacity, claim *v
 	defer cancel()
 	capacity, err := driver.GetCapacity(bounded, &csi.GetCapacityRequest{VolumeCapabilities: capabilities, Parameters: parameters, AccessibleTopology: at})
 	if err != nil {
-		return false, fmt.Errorf("asking the driver for room: %w", err)
+		return false, fmt.Errorf("getting the driver's capacity: %w", err)
 	}
 	if largest := capacity.GetMaximumVolumeSize(); largest != nil {
 		return size <= largest.GetValue(), nil

@@ -68,7 +68,7 @@ func (p *Provisioner) DeleteExt(ctx context.Context, pv *v1.PersistentVolume) er
 	}
 	klog.FromContext(ctx).Info("The volume is deleted without its secret", "reason", withoutSecret.Error())
 	p.cfg.Recorder.Eventf(pv, v1.EventTypeWarning, provisioner.ReasonVolumeDelete,
-		"The driver says that volume %s is deleted. It was called without its secret (%v): if it cannot delete without, look whether the volume is gone", csiPV.Spec.CSI.VolumeHandle, withoutSecret)
+		"The driver reported volume %s as deleted, but was called without its secret (%v). If the driver needs the secret, check that the volume is gone", csiPV.Spec.CSI.VolumeHandle, withoutSecret)
 	return nil
 }
 
@@ -128,9 +128,9 @@ func (p *Provisioner) deleteLeftover(ctx context.Context, in *intent, created *c
 	bounded, cancel := context.WithTimeout(volume.WithMigrated(ctx, in.Migrated), p.cfg.Timeout)
 	defer cancel()
 	if _, err := p.cfg.Driver.DeleteVolume(bounded, &csi.DeleteVolumeRequest{VolumeId: created.GetVolumeId(), Secrets: secrets}); err != nil {
-		return nil, provisioner.ProvisioningInBackground, fmt.Errorf("%w; deleting volume %s again: %w; it is tried again", problem, id, err)
+		return nil, provisioner.ProvisioningInBackground, fmt.Errorf("%w; deleting volume %s again: %w; will retry", problem, id, err)
 	}
-	klog.FromContext(ctx).Info("Deleted a volume that was not as asked for", "volume", id, "reason", problem.Error())
+	klog.FromContext(ctx).Info("Deleted a volume that the claim cannot use", "volume", id, "reason", problem.Error())
 	p.Settle(in.Claim.UID)
 	return nil, provisioner.ProvisioningFinished, fmt.Errorf("%w; volume %s is deleted again", problem, id)
 }

@@ -84,7 +84,7 @@ func TestSecretsToDeleteWith(t *testing.T) {
 			if got := f.driver.deleted[0]; got.VolumeId != "vol-7" || !cmp.Equal(c.want, got.Secrets) {
 				t.Errorf("the request is %v", got)
 			}
-			if reported := len(f.events.Events) == 1 && strings.Contains(<-f.events.Events, "look whether the volume is gone"); reported != c.without {
+			if reported := len(f.events.Events) == 1 && strings.Contains(<-f.events.Events, "check that the volume is gone"); reported != c.without {
 				t.Errorf("warned about the missing secret: %v", reported)
 			}
 		})

@@ -139,7 +139,7 @@ func (p *Provisioner) deleteEarlier(ctx context.Context, claim types.UID) (resol
 // own volume or was deleted.
 func (p *Provisioner) resolveEarlier(ctx context.Context, in *intent) (provisioner.ProvisioningState, error) {
 	if !p.reserve(in) {
-		return provisioner.ProvisioningNoChange, errors.New("the claim is asking for its volume again: what an earlier request has made is deleted after that")
+		return provisioner.ProvisioningNoChange, errors.New("the volume of an earlier request will be deleted after the claim's current request has finished")
 	}
 	defer p.unreserve(in)
 	_, state, err := p.findAbandoned(ctx, in)

@@ -14,10 +14,10 @@ import (
 )
 
 var (
-	errLateCall  = errors.New("a call of an earlier process may still make the volume: it is looked for once more")
-	errInherited = errors.New("an earlier leader has begun the volume already: its request is gone on with")
-	errReserved  = errors.New("what an earlier request for the volume has made is being deleted")
-	errReplaced  = errors.New("the volume is that of an earlier request, which another has taken the place of")
+	errLateCall  = errors.New("a call of the previous leader may still create the volume, so it will be checked again")
+	errInherited = errors.New("the previous leader has already requested the volume; resuming its request")
+	errReserved  = errors.New("waiting until the volume of an earlier request is deleted")
+	errReplaced  = errors.New("the volume belongs to a request that was replaced")
 	errNoSecret  = errors.New("the secret does not exist")
 )
 
@@ -35,7 +35,7 @@ func refusef(format string, args ...any) error { return infeasibleError{fmt.Erro
 
 // refuseClassf is refusef for a mistake in the parameters of a class, which are immutable.
 func refuseClassf(class, format string, args ...any) error {
-	return refusef("StorageClass %q: %s; then replace the class, as kubectl replace --force does, and the claim goes on", class, fmt.Sprintf(format, args...))
+	return refusef("StorageClass %q: %s; then replace the class with kubectl replace --force, and provisioning will resume", class, fmt.Sprintf(format, args...))
 }
 
 // staleClassError means that the cached class may not be the current one.
@@ -56,7 +56,7 @@ func (p *Provisioner) buildFailed(ctx context.Context, previous *intent, options
 		return nil, provisioner.ProvisioningFinished, &provisioner.IgnoredError{Reason: foreign.Error()}
 	case errors.Is(err, topology.ErrNodeGone):
 		if previous != nil && previous.uncertain {
-			err = fmt.Errorf("%w; the driver may have made volume %s for node %s: it is looked for, and deleted, once the claim has its volume", err, previous.Request.Name, previous.SelectedNode)
+			err = fmt.Errorf("%w; the driver may have created volume %s for node %s; that volume will be deleted once the claim has a new one", err, previous.Request.Name, previous.SelectedNode)
 		}
 		return nil, provisioner.ProvisioningReschedule, err
 	case previous == nil && (errors.As(err, new(infeasibleError)) || errors.As(err, new(*source.Refused))):
@@ -67,7 +67,7 @@ func (p *Provisioner) buildFailed(ctx context.Context, previous *intent, options
 	// An object that the request needs may be gone, although the volume exists.
 	pv, state, repeatErr := p.repeat(ctx, previous, options)
 	if repeatErr != nil {
-		repeatErr = fmt.Errorf("%w; it was asked for as before, since %v", repeatErr, err) //nolint:errorlint // only the first error decides the backoff
+		repeatErr = fmt.Errorf("%w; the previous request was repeated because %v", repeatErr, err) //nolint:errorlint // only the first error decides the backoff
 	}
 	return pv, state, repeatErr
 }

@@ -10,7 +10,7 @@ func (p *Provisioner) register(r metrics.KubeRegistry) error {
 		return nil
 	}
 	return r.CustomRegister(&collector{p: p, unread: metrics.NewDesc("ha_sidecar_provisioner_journal_unreadable_records",
-		"Records of the journal that this version cannot read: they are kept, and their claims left alone.", nil, nil, metrics.ALPHA, "")})
+		"Journal records that this version cannot read. Their claims are not provisioned.", nil, nil, metrics.ALPHA, "")})
 }
 
 // collector counts the unreadable records when it is scraped.

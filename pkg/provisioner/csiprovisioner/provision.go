@@ -97,7 +97,7 @@ func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.Volu
 		state = provisioner.ProvisioningNoChange
 	case previous == nil && options.Abandoned:
 		// The attempt ended before its intent was written.
-		state, err = provisioner.ProvisioningFinished, fmt.Errorf("no volume was begun for claim %s/%s, which has gone or has another one", options.PVC.Namespace, options.PVC.Name)
+		state, err = provisioner.ProvisioningFinished, fmt.Errorf("no volume was requested for claim %s/%s, which is deleted or bound to another volume", options.PVC.Namespace, options.PVC.Name)
 	case previous != nil && previous.isEarlier():
 		state, err = p.resolveEarlier(ctx, previous)
 	case options.Abandoned && !previous.uncertain:
@@ -162,7 +162,7 @@ func (p *Provisioner) create(ctx context.Context, in *intent, a attempt) (*v1.Pe
 	}
 	resolved, problem := p.deleteEarlier(ctx, in.Claim.UID)
 	if !resolved {
-		return nil, state, fmt.Errorf("%w; looking for it by the request that was made before: %w", err, problem)
+		return nil, state, fmt.Errorf("%w; repeating the earlier request to find it: %w", err, problem)
 	}
 	return p.callCreate(ctx, in, a)
 }
@@ -189,7 +189,7 @@ func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v
 			err = infeasibleError{err}
 		}
 		if status.Code(err) == codes.AlreadyExists {
-			err = fmt.Errorf("%w; there is a volume %s at the driver already, and it is not what is asked for: delete it if nobody needs it, or make the claim anew", err, request.Name)
+			err = fmt.Errorf("%w; the driver already has a different volume named %s: delete that volume if it is unused, or recreate the claim", err, request.Name)
 		}
 		return nil, state, err
 	}
@@ -208,7 +208,7 @@ func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v
 	}
 	if !in.Migrated && !p.cfg.Mine(pv) {
 		// No other node's process could delete this volume.
-		return p.deleteLeftover(ctx, in, created, a.secrets, errors.New("the driver made the volume where this node is not"))
+		return p.deleteLeftover(ctx, in, created, a.secrets, errors.New("the driver created a volume that this node cannot access"))
 	}
 	p.resolveSameTopology(in)
 	p.setState(in, StateMade)
@@ -223,7 +223,7 @@ const maxResponse = 1 << 20
 // this volume.
 func (p *Provisioner) buildPV(in *intent, created *csi.Volume) (*v1.PersistentVolume, error) {
 	if size := proto.Size(created); size > maxResponse {
-		return nil, fmt.Errorf("the driver said %d bytes about the volume, more than the %d that a PersistentVolume could hold", size, maxResponse)
+		return nil, fmt.Errorf("the driver's response has %d bytes, more than the %d that a PersistentVolume could hold", size, maxResponse)
 	}
 	wanted := in.Request.GetCapacityRange().GetRequiredBytes()
 	size := cmp.Or(created.GetCapacityBytes(), wanted) // in CSI, 0 means unknown but large enough
@@ -234,7 +234,7 @@ func (p *Provisioner) buildPV(in *intent, created *csi.Volume) (*v1.PersistentVo
 		has, needs := volume.SizeTexts(size, wanted)
 		return nil, fmt.Errorf("the driver made a volume of %s, fewer than the %s that the claim asks for", has, needs)
 	case in.Request.GetVolumeContentSource() != nil && created.GetContentSource() == nil:
-		return nil, errors.New("the driver made an empty volume, not a copy of the data source: it does not say content_source")
+		return nil, errors.New("the driver made an empty volume, not a copy of the data source: its response has no content_source")
 	}
 	pv := in.Volume.DeepCopy()
 	pv.Spec.Capacity = v1.ResourceList{v1.ResourceStorage: *resource.NewQuantity(size, resource.BinarySI)}

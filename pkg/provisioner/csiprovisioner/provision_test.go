@@ -44,7 +44,7 @@ func TestVolumeThatIsElsewhere(t *testing.T) {
 				f.wantCalls(1, 0)
 				return
 			}
-			f.fails(o, provisioner.ProvisioningFinished, "where this node is not")
+			f.fails(o, provisioner.ProvisioningFinished, "this node cannot access")
 			f.wantCalls(1, 1)
 			f.wantJournal()
 			if left := f.driver.left(); len(left) > 0 {
@@ -61,7 +61,7 @@ func TestUnusableVolumeIsDeleted(t *testing.T) {
 	}{
 		"too small":        {&csi.Volume{VolumeId: "v", CapacityBytes: 1<<30 - 1, ContentSource: copyOf("snap").Content}, "made a volume of 1073741823 bytes, fewer than the 1073741824 that the claim asks for"},
 		"negative":         {&csi.Volume{VolumeId: "v", CapacityBytes: -1, ContentSource: copyOf("snap").Content}, "made a volume of -1 bytes"},
-		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "it does not say content_source"},
+		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "its response has no content_source"},
 		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"not a key": "x"}}}}, `"not a key" is no label key`},
 		"at no value ever": {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"k": "not a value"}}}}, `"not a value"`},
 	} {
@@ -179,7 +179,7 @@ func TestLeftoverDeletionIsRetried(t *testing.T) {
 			if restart {
 				f.restart()
 			}
-			f.fails(abandoned(o), provisioner.ProvisioningInBackground, "it is tried again")
+			f.fails(abandoned(o), provisioner.ProvisioningInBackground, "will retry")
 			f.fails(abandoned(o), provisioner.ProvisioningFinished, "is deleted again")
 			f.wantJournal()
 			if left := f.driver.left(); len(left) > 0 {

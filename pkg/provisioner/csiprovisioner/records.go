@@ -66,7 +66,7 @@ func (p *Provisioner) writeIntent(ctx context.Context, previous, in *intent) err
 	}
 	uid := in.Claim.UID
 	if err := p.cfg.Journal.Put(ctx, string(uid), record); err != nil {
-		return fmt.Errorf("writing down what is about to be created: %w", err)
+		return fmt.Errorf("writing the request to the journal: %w", err)
 	}
 	p.mu.Lock()
 	existing := p.intents[uid]
@@ -89,7 +89,7 @@ func (p *Provisioner) writeIntent(ctx context.Context, previous, in *intent) err
 	// A record of the previous leader was found during our write, which has overwritten it. Restore
 	// it.
 	if err := p.cfg.Journal.Put(ctx, string(uid), record); err != nil {
-		return fmt.Errorf("writing down again what an earlier leader has begun: %w", err)
+		return fmt.Errorf("restoring the previous leader's journal record: %w", err)
 	}
 	return errInherited
 }

@@ -137,7 +137,7 @@ func TestProgressLeaksNoParameter(t *testing.T) {
 func TestUnreadableRecordsAreCountedAndReported(t *testing.T) {
 	count := func(r metrics.KubeRegistry, want int) {
 		t.Helper()
-		text := fmt.Sprintf("# HELP ha_sidecar_provisioner_journal_unreadable_records [ALPHA] Records of the journal that this version cannot read: they are kept, and their claims left alone.\n# TYPE ha_sidecar_provisioner_journal_unreadable_records gauge\nha_sidecar_provisioner_journal_unreadable_records %d\n", want)
+		text := fmt.Sprintf("# HELP ha_sidecar_provisioner_journal_unreadable_records [ALPHA] Journal records that this version cannot read. Their claims are not provisioned.\n# TYPE ha_sidecar_provisioner_journal_unreadable_records gauge\nha_sidecar_provisioner_journal_unreadable_records %d\n", want)
 		if err := testutil.GatherAndCompare(r, strings.NewReader(text)); err != nil {
 			t.Error(err)
 		}
@@ -166,7 +166,7 @@ func TestUnreadableRecordsAreCountedAndReported(t *testing.T) {
 	for len(f.events.Events) > 0 {
 		events = append(events, <-f.events.Events)
 	}
-	const advice = "Their claims are left alone, for the volumes may exist: for each, run the version that wrote it, or look for the volume at the driver and, with all sidecars stopped, delete the key"
+	const advice = "Their claims are not provisioned, because the volumes may exist. For each record, run the version that wrote it, or look for the volume at the driver and, with all sidecars stopped, delete the key"
 	want := []string{
 		"Warning JournalUnreadable Records that this version cannot read, and that are kept: 3, the first under the key uid-2. " + advice,
 		"Warning JournalUnreadable Records that this version cannot read, and that are kept: 1, the first under the key uid-1. " + advice,
@@ -294,7 +294,7 @@ func TestJournalThatFails(t *testing.T) {
 	f := newFixture(t, nil)
 	f.sources.answer = copyOf("snap")
 	f.journal.put = func(string, string) error { return errors.New("forbidden") }
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "writing down what is about to be created: forbidden")
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "writing the request to the journal: forbidden")
 	f.wantCalls(0, 0)
 	if protected, released := f.protection.counts(); protected != 1 || released != 1 {
 		t.Errorf("the source was protected %d times and released %d times", protected, released)
@@ -365,7 +365,7 @@ func TestRecordThatIsFoundWhileTheClaimIsBegun(t *testing.T) {
 				once()
 				return nil
 			}
-			f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "an earlier leader has begun the volume already")
+			f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "the previous leader has already requested the volume")
 			f.wantCalls(0, 0)
 			if got := f.journal.records["uid-1"]; !strings.Contains(got, "3221225472") && got != found {
 				t.Errorf("the journal has %s", got)

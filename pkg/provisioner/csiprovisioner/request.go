@@ -77,7 +77,7 @@ func (p *Provisioner) buildIntent(ctx context.Context, options provisioner.Volum
 	}
 	if in.Topology {
 		if in.Request.AccessibilityRequirements, err = p.cfg.Topology.Requirements(claim.Name, class.AllowedTopologies, options.SelectedNode); err != nil {
-			return nil, fmt.Errorf("choosing where the volume is to be: %w", err)
+			return nil, fmt.Errorf("choosing the volume's topology: %w", err)
 		}
 	}
 	return in, nil
@@ -133,7 +133,7 @@ func requestedBytes(claim *v1.PersistentVolumeClaim) (int64, error) {
 	// Value rounds a fraction of a byte up.
 	bytes := size.Value()
 	if bytes <= 0 {
-		return 0, refusef("claim %s/%s asks for %s, which is no size: set spec.resources.requests.storage", claim.Namespace, claim.Name, size.String())
+		return 0, refusef("claim %s/%s asks for %s, which is not a positive size: set spec.resources.requests.storage", claim.Namespace, claim.Name, size.String())
 	}
 	return bytes, nil
 }
@@ -165,9 +165,9 @@ func (p *Provisioner) mutableParameters(ctx context.Context, claim *v1.Persisten
 	switch caps := p.cfg.Capabilities(); {
 	case caps.NoAttributes:
 		// The name cannot be ignored: Kubernetes binds the claim only to a volume of that class.
-		return nil, refusef("claim %s/%s names VolumeAttributesClass %q, and --feature-gates=VolumeAttributesClass=false: take the gate back, or make the claim anew without spec.volumeAttributesClassName", claim.Namespace, claim.Name, name)
+		return nil, refusef("claim %s/%s names VolumeAttributesClass %q, and --feature-gates=VolumeAttributesClass=false: enable the feature gate, or recreate the claim without spec.volumeAttributesClassName", claim.Namespace, claim.Name, name)
 	case !caps.Modify:
-		return nil, refusef("claim %s/%s names VolumeAttributesClass %q, and driver %s does not have MODIFY_VOLUME: make the claim anew without spec.volumeAttributesClassName", claim.Namespace, claim.Name, name, p.cfg.DriverName)
+		return nil, refusef("claim %s/%s names VolumeAttributesClass %q, and driver %s does not have MODIFY_VOLUME: recreate the claim without spec.volumeAttributesClassName", claim.Namespace, claim.Name, name, p.cfg.DriverName)
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
 	defer cancel()
@@ -225,7 +225,7 @@ func fsType(class string, parameters map[string]string, fallback string) (string
 	}
 	if len(named) == 1 {
 		if name := parameters[named[0]]; strings.ContainsFunc(name, unicode.IsSpace) {
-			return "", refuseClassf(class, "the parameter %q is %q, and no filesystem has a blank in its name: remove it", named[0], name)
+			return "", refuseClassf(class, "the parameter %q is %q, which contains whitespace: remove the whitespace", named[0], name)
 		} else if name != "" {
 			return name, nil
 		}
@@ -260,7 +260,7 @@ func (p *Provisioner) checkClassIsCurrent(ctx context.Context, class *storagev1.
 	case err != nil:
 		return staleClassError{fmt.Errorf("reading StorageClass %q: %w", class.Name, err)}
 	case seen.uid != class.UID:
-		return staleClassError{fmt.Errorf("StorageClass %q was replaced just now: the new one is about to be taken", class.Name)}
+		return staleClassError{fmt.Errorf("StorageClass %q was replaced just now; will retry with the new one", class.Name)}
 	}
 	return nil
 }

@@ -381,7 +381,7 @@ func TestRefusedBeforeTheDriver(t *testing.T) {
 		"a source that will not do":  {fixture: func(f *fixture) { f.sources.err = &source.Refused{What: "it is too small", Do: "ask for more"} }, state: finished, text: "it is too small; ask for more", infeasible: true},
 		"a source that is not ready": {fixture: func(f *fixture) { f.sources.err = errors.New("it is not ready yet") }, state: noChange, text: "not ready yet"},
 		"a node that is gone":        {fixture: func(f *fixture) { f.caps.Topology, f.topology.err = true, topology.ErrNodeGone }, state: reschedule, text: "the selected node is gone"},
-		"a node without labels":      {fixture: func(f *fixture) { f.caps.Topology, f.topology.err = true, errors.New("node n lacks labels") }, state: noChange, text: "choosing where the volume is to be: node n lacks labels"},
+		"a node without labels":      {fixture: func(f *fixture) { f.caps.Topology, f.topology.err = true, errors.New("node n lacks labels") }, state: noChange, text: "choosing the volume's topology: node n lacks labels"},
 		"a source that cannot be kept": {fixture: func(f *fixture) {
 			f.sources.answer, f.protection.err = copyOf("snap"), errors.New("it is being deleted")
 		},

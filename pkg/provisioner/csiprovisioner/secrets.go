@@ -172,7 +172,7 @@ func expand(class string, k secretKind, what, template string, tokens map[string
 		return "", refuseClassf(class, "the %s of the %s, %q, has a $ that begins no token: write tokens as ${pv.name}", what, k, template)
 	}
 	if problems := check(value); len(problems) > 0 {
-		return "", refuseClassf(class, "the %s of the %s, %q, resolves to %q, which cannot be one: %s; correct it", what, k, template, value, problems[0])
+		return "", refuseClassf(class, "the %s of the %s, %q, resolves to %q, which is invalid: %s; correct it", what, k, template, value, problems[0])
 	}
 	return value, nil
 }

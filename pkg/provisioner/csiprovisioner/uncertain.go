@@ -138,7 +138,7 @@ func (p *Provisioner) giveUp(ctx context.Context, in *intent, err error) bool {
 	if in.corrected && in.answered {
 		// Most likely the request fails because of the mistake that has since been corrected.
 		p.Settle(in.Claim.UID)
-		klog.FromContext(ctx).Info("The volume was asked for by other parameters of its class before, and the driver does not say whether it made one: if those name another pool or server, look for the name there too",
+		klog.FromContext(ctx).Info("An earlier request with other class parameters may have created a volume. If those parameters name another pool or server, check it for a volume of this name",
 			"volume", in.Request.Name, "claim", klog.KRef(in.Claim.Namespace, in.Claim.Name))
 		return true
 	}
@@ -162,7 +162,7 @@ func (p *Provisioner) giveUp(ctx context.Context, in *intent, err error) bool {
 	claim := in.claim()
 	claim.UID = in.owner()
 	p.cfg.Recorder.Eventf(claim, v1.EventTypeWarning, provisioner.ReasonCleanupFailed,
-		"Volume %s may be left at the storage system: driver %s was asked for %v to find and delete it. Look for a volume of this name, and delete it if no PersistentVolume has it. The last attempt failed: %v",
+		"Volume %s may be left at the storage system: driver %s failed to find and delete it for %v. Look for a volume of this name, and delete it if no PersistentVolume has it. The last attempt failed: %v",
 		in.Request.Name, p.cfg.DriverName, timeout, truncated(err.Error()))
 	return true
 }

@@ -300,10 +300,10 @@ func TestSlowLeftoverDeletionRepeatsSearch(t *testing.T) {
 		f.restart()
 		f.driver.respondWith(&csi.Volume{VolumeId: "v", CapacityBytes: 1})
 		f.driver.remove = func(*csi.DeleteVolumeRequest) error { return answered(codes.DeadlineExceeded) }
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "it is tried again")
+		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "will retry")
 		time.Sleep(f.cfg.HoldOff)
 		f.driver.remove = nil
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "a call of an earlier process may still make the volume")
+		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "a call of the previous leader may still create the volume")
 		f.wantJournal("uid-1")
 		f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is deleted again")
 		f.wantJournal()
@@ -318,7 +318,7 @@ func TestFoundA7_UselessVolumeOfAnEarlierLeader(t *testing.T) {
 		f.cfg.HoldOff = 5 * time.Minute
 		f.restart()
 		f.driver.respondWith(&csi.Volume{VolumeId: "v", CapacityBytes: 1})
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "a call of an earlier process may still make the volume")
+		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "a call of the previous leader may still create the volume")
 		f.wantJournal("uid-1")
 		time.Sleep(f.cfg.HoldOff)
 		f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is deleted again")

@@ -64,7 +64,7 @@ func (p *Provisioner) loadUnreadable(ctx context.Context, found []journal.Unread
 }
 
 func logUnreadable(ctx context.Context, err error, key string) {
-	klog.FromContext(ctx).Error(err, "A record of the journal cannot be read and is kept; its claim is left alone, for the volume may exist: "+unreadableAdvice, "key", key)
+	klog.FromContext(ctx).Error(err, "A record of the journal cannot be read and is kept; its claim is not provisioned, because the volume may exist: "+unreadableAdvice, "key", key)
 }
 
 // unreadableKeys are the keys of unreadable records, by ConfigMap.
@@ -83,7 +83,7 @@ func (o unreadableKeys) report(recorder record.EventRecorder) {
 		keys := o[page]
 		slices.Sort(keys)
 		recorder.Eventf(&page, v1.EventTypeWarning, provisioner.ReasonJournalUnreadable,
-			"Records that this version cannot read, and that are kept: %d, the first under the key %s. Their claims are left alone, for the volumes may exist: for each, %s", len(keys), keys[0], unreadableAdvice)
+			"Records that this version cannot read, and that are kept: %d, the first under the key %s. Their claims are not provisioned, because the volumes may exist. For each record, %s", len(keys), keys[0], unreadableAdvice)
 	}
 }
 
