@@ -271,7 +271,7 @@ func TestVolumeOfAnotherPersistentVolumeIsNotDeleted(t *testing.T) {
 			}
 			if removed != 0 || len(reported) != 1 || !strings.HasPrefix(reported[0], "Warning VolumeDeleteRefused The volume is not deleted") ||
 				!strings.Contains(reported[0], c.wants) || !strings.Contains(reported[0], "PersistentVolume volume-1 alone, set its persistentVolumeReclaimPolicy to Retain and delete it") {
-				t.Errorf("deleted %d times, events %q", removed, reported)
+				t.Fatalf("deleted %d times, events %q", removed, reported)
 			}
 			if strings.Contains(c.wants, "has the claim") {
 				f.deleteClaim("claim-1")
