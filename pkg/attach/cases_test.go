@@ -195,7 +195,7 @@ func TestEA761_HangingDetachesDoNotStarveAttaches(t *testing.T) {
 				r.api.remove(vaResource, n)
 			}
 			r.settle(time.Second)
-			if n, _ := r.c.lanes.detach.depth(); n != 10 {
+			if n, _ := r.c.queues.detach.Backlog(); n != 10 {
 				t.Errorf("%d detaches wait, want 10: the workers' number less than all", n)
 			}
 			r.api.add(va("fresh", "fresh", "n1"))
@@ -307,15 +307,15 @@ func TestEA706_BacklogIsSeen(t *testing.T) {
 		r.driver.set(behaviour{effect: true, takes: time.Second})
 		r.run(t, func(t *testing.T) {
 			r.settle(100 * time.Second)
-			if n, oldest := r.c.lanes.attach.depth(); n < 90 || oldest < longWait {
+			if n, oldest := r.c.queues.attach.Backlog(); n < 90 || oldest < longWait {
 				t.Errorf("%d wait, the oldest for %v", n, oldest)
 			}
 			log := logger.GetSink().(ktesting.Underlier).GetBuffer().String()
-			if n := strings.Count(log, "Work waits long"); n < 1 || n > 3 || !strings.Contains(log, `lane="attach"`) {
+			if n := strings.Count(log, "Work is backing up"); n < 1 || n > 3 || !strings.Contains(log, `lane="attach"`) {
 				t.Errorf("told %d times in the first 100 s:\n%s", n, log)
 			}
 			r.settle(10 * time.Minute)
-			if n, _ := r.c.lanes.attach.depth(); n != 0 {
+			if n, _ := r.c.queues.attach.Backlog(); n != 0 {
 				t.Errorf("%d still wait", n)
 			}
 		})

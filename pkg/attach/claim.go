@@ -331,6 +331,6 @@ func (v *volumeEntry) wake(changed bool) []parked {
 
 func requeue(list []parked) {
 	for _, p := range list {
-		p.lane.add(p.item)
+		p.queue.Add(p.item)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -23,13 +24,16 @@ func (c *Controller) compare(ctx context.Context) {
 		case <-c.cfg.Clock.After(c.cfg.EvidenceInterval):
 		}
 		if c.cfg.Capabilities().TellsPublished && c.mayAct() == nil {
-			c.compareOnce(ctx)
+			// Recover logs a panic, and the next interval tries again.
+			_ = runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
+				c.compareOnce(ctx)
+				return nil
+			})
 		}
 	}
 }
 
 func (c *Controller) compareOnce(ctx context.Context) {
-	defer c.recovered(ctx, "comparing with the driver", func() {})
 	began := c.cfg.Clock.Now()
 	published, err := c.cfg.Evidence.Published(ctx, c.ledger.handles())
 	if ctx.Err() != nil {

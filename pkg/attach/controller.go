@@ -24,7 +24,7 @@ type Controller struct {
 	ledger    *ledger
 	metrics   *controllerMetrics
 
-	lanes *lanes
+	queues queues
 
 	vaInformer, pvInformer, csiNodeInformer, nodeInformer cache.SharedIndexInformer
 
@@ -55,7 +55,7 @@ func New(cfg Config) (*Controller, error) {
 		cfg:             cfg,
 		finalizer:       FinalizerName(cfg.DriverName),
 		metrics:         newMetrics(),
-		lanes:           newLanes(cfg.Clock, cfg.RetryIntervalStart, cfg.RetryIntervalMax),
+		queues:          newQueues(cfg.Clock),
 		vaInformer:      storage.VolumeAttachments().Informer(),
 		pvInformer:      core.PersistentVolumes().Informer(),
 		csiNodeInformer: storage.CSINodes().Informer(),
@@ -87,8 +87,10 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	defer close(c.stopped)
 	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithName("attach"))
-	c.lanes.open()
-	defer c.lanes.shutDown()
+	for _, q := range c.queues.all() {
+		q.Start()
+	}
+	defer c.queues.shutDown()
 	intake, stop := c.drain.intake(ctx)
 	defer stop()
 	began := c.cfg.Clock.Now()
@@ -107,18 +109,18 @@ func (c *Controller) Run(ctx context.Context) error {
 	close(c.rebuilt)
 
 	var workers sync.WaitGroup
-	for _, l := range c.lanes.all() {
+	for _, q := range c.queues.all() {
 		for range c.cfg.Workers {
-			workers.Go(func() { c.worker(ctx, l) })
+			workers.Go(func() { c.worker(ctx, q) })
 		}
 	}
-	workers.Go(func() { c.lanes.watch(intake) })
+	workers.Go(func() { c.logBacklog(intake) })
 	workers.Go(func() { c.compare(intake) })
 	workers.Go(func() { c.reconcile(intake) })
 	klog.FromContext(ctx).Info("Started", "driver", c.cfg.DriverName, "workers", c.cfg.Workers, "trivial", c.cfg.Trivial)
 	foreign := c.awaitForeigner(intake)
 	c.Drain()
-	c.lanes.shutDown()
+	c.queues.shutDown()
 	workers.Wait()
 	c.drain.calls.Wait()
 	return foreign
@@ -184,5 +186,15 @@ func (c *Controller) dropGhosts(ctx context.Context) {
 		if live == nil && ctx.Err() == nil {
 			c.onAttachmentGone(va)
 		}
+	}
+}
+
+// sleep waits for d, and returns false if ctx ends first.
+func (c *Controller) sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-c.cfg.Clock.After(d):
+		return true
 	}
 }

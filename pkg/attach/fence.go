@@ -9,6 +9,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -28,7 +29,7 @@ func (c *Controller) Fence(ctx context.Context, va *storagev1.VolumeAttachment) 
 	if err := c.fence(ctx, va); err != nil {
 		c.metrics.fence("error")
 		if errors.Is(err, errNoNodeID) {
-			c.tell(va, v1.EventTypeWarning, ReasonNodeIDUnknown, cut("Cannot fence: "+err.Error()))
+			c.tell(va, v1.EventTypeWarning, ReasonNodeIDUnknown, text.Truncate("Cannot fence: "+err.Error(), maxMessage))
 		}
 		return fmt.Errorf("fencing VolumeAttachment %s: %w", va.Name, err)
 	}

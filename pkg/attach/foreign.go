@@ -10,6 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -49,7 +50,7 @@ func (c *Controller) awaitForeigner(ctx context.Context) error {
 			}
 			if name := c.foreignManager(live); name != "" {
 				message := fmt.Sprintf("another attacher for %s is at work: %q wrote finalizer and node ID of this VolumeAttachment; ha-sidecar stops, so that not both call the driver: remove the other one, or run ha-sidecar with --controllers=*,-attacher", c.cfg.DriverName, name)
-				c.tell(live, v1.EventTypeWarning, ReasonForeignAttacher, cut(message))
+				c.tell(live, v1.EventTypeWarning, ReasonForeignAttacher, text.Truncate(message, maxMessage))
 				return fmt.Errorf("VolumeAttachment %s: %s", live.Name, message)
 			}
 		}

@@ -132,13 +132,3 @@ func (c *Controller) uses(node *v1.Node, h volume.Handle) bool {
 	return kube.VolumeInUse(node, name) && slices.ContainsFunc(node.Status.VolumesAttached, attached) &&
 		kube.NodeReady(node) && !slices.ContainsFunc(node.Spec.Taints, outOfService)
 }
-
-// wakeKept brings back what was kept back for a node that does not use it any
-// more; a nil one is gone.
-func (c *Controller) wakeKept(name string, node *v1.Node) {
-	for _, k := range c.guard.kept(name) {
-		if node == nil || !c.uses(node, k.Handle) {
-			c.enqueue(item{key: k}, false)
-		}
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -29,6 +30,8 @@ type ledger struct {
 	byNode map[string]map[volume.Handle]struct{}
 	refs   map[types.UID]*ref
 	byPV   map[string][]*ref
+	// reported is the last event of each VolumeAttachment in refs.
+	reported events.Dedup[types.UID, string]
 	// holdOffUntil is when the calls of a former leader have ended for sure.
 	holdOffUntil time.Time
 	// unheld are the nodes that a live read showed without a hold after that.
@@ -51,8 +54,8 @@ type volumeEntry struct {
 
 // parked is an item that waits for its volume, and the lane it goes back to.
 type parked struct {
-	lane *lane
-	item item
+	queue *queue
+	item  item
 }
 
 // keyEntry is one volume on one node.
@@ -88,9 +91,6 @@ type ref struct {
 	// durable: the newest version has our finalizer.
 	durable bool
 	gone    bool
-	// told is what was last said of it in an event, and toldAt when.
-	told   string
-	toldAt time.Time
 	// keptSince is when it was first found kept back by a fence record.
 	keptSince time.Time
 }
@@ -132,6 +132,15 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 	(*m)[key] = value
 }
 
+// find returns the key's entry, or nil.
+func (l *ledger) find(k volume.Key) *keyEntry {
+	if v := l.volumes[k.Handle]; v != nil {
+		return v.keys[k.Node]
+	}
+	return nil
+}
+
+// entry returns the key's entry, creating it if needed.
 func (l *ledger) entry(k volume.Key) *keyEntry {
 	v := l.volume(k.Handle)
 	e, ok := v.keys[k.Node]
@@ -280,6 +289,7 @@ func (l *ledger) forget(uid types.UID) (key volume.Key, resolved bool) {
 		return volume.Key{}, false
 	}
 	delete(l.refs, uid)
+	l.reported.Forget(uid)
 	if pv := pvName(r.va); pv != "" {
 		l.byPV[pv] = slices.DeleteFunc(l.byPV[pv], func(other *ref) bool { return other == r })
 		if len(l.byPV[pv]) == 0 {

@@ -56,7 +56,6 @@ func (m *controllerMetrics) compared(err error) {
 	}
 	m.lists.WithLabelValues(result).Inc()
 }
-func (m *controllerMetrics) panicked() { m.panics.Inc() }
 
 // register registers everything; a counter that is not registered counts nothing.
 func (c *Controller) register(r metrics.KubeRegistry) error {
@@ -107,10 +106,10 @@ func (k *collector) DescribeWithStability(ch chan<- *metrics.Desc) {
 
 // CollectWithStability implements metrics.StableCollector.
 func (k *collector) CollectWithStability(ch chan<- metrics.Metric) {
-	for _, l := range k.c.lanes.all() {
-		n, oldest := l.depth()
-		ch <- metrics.NewLazyConstMetric(k.depth, metrics.GaugeValue, float64(n), l.name)
-		ch <- metrics.NewLazyConstMetric(k.oldest, metrics.GaugeValue, oldest.Seconds(), l.name)
+	for _, q := range k.c.queues.all() {
+		n, oldest := q.Backlog()
+		ch <- metrics.NewLazyConstMetric(k.depth, metrics.GaugeValue, float64(n), q.label)
+		ch <- metrics.NewLazyConstMetric(k.oldest, metrics.GaugeValue, oldest.Seconds(), q.label)
 	}
 	counts, detached := k.c.ledger.count()
 	for _, s := range states {

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -111,7 +112,7 @@ func (c *Controller) tellOfOrphan(ctx context.Context, o orphan, pv *v1.Persiste
 	message := fmt.Sprintf("The driver has the volume published to node %s (%s), for which there is no VolumeAttachment; %s", o.key.Node, o.nodeID, next)
 	klog.FromContext(ctx).Info("A volume is published for no VolumeAttachment", "persistentVolume", klog.KObj(pv), "volume", o.key.Handle, "node", o.key.Node, "nodeID", o.nodeID, "detach", c.cfg.DetachOrphans || own)
 	if c.cfg.Recorder != nil {
-		c.cfg.Recorder.Event(pv, v1.EventTypeWarning, ReasonOrphaned, cut(message))
+		c.cfg.Recorder.Event(pv, v1.EventTypeWarning, ReasonOrphaned, text.Truncate(message, maxMessage))
 	}
 }
 

@@ -2,7 +2,6 @@ package attach
 
 import (
 	"slices"
-	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -75,22 +74,12 @@ func (l *ledger) usersOf(pv string) []types.UID {
 	return uids
 }
 
-// tellAgain is when the same is told once more of a VolumeAttachment. The API
-// server keeps events for an hour unless told otherwise.
-const tellAgain = 30 * time.Minute
-
 // firstTold reports whether the message was not the last one said of the
 // VolumeAttachment, or not lately, and notes it.
 func (l *ledger) firstTold(uid types.UID, message string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r, ok := l.refs[uid]
-	now := l.now()
-	if !ok || r.told == message && now.Sub(r.toldAt) < tellAgain {
-		return false
-	}
-	r.told, r.toldAt = message, now
-	return true
+	return l.refs[uid] != nil && l.reported.Due(uid, message, l.now())
 }
 
 // unsettledOn lists the keys of a node that are not attached, or are to leave it, or
@@ -177,4 +166,12 @@ func (l *ledger) attachments() (vas []*storagev1.VolumeAttachment) {
 		}
 	}
 	return vas
+}
+
+// unwanted reports whether the key is known and no VolumeAttachment wants it.
+func (l *ledger) unwanted(k volume.Key) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e := l.find(k)
+	return e != nil && !e.wanted()
 }

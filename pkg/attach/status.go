@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -15,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -35,20 +34,6 @@ const (
 	ReasonOrphaned = "PublishedForNobody"
 )
 
-// cut makes a message fit for the API: valid UTF-8, at most maxMessage bytes,
-// and no rune cut in two.
-func cut(message string) string {
-	message = strings.ToValidUTF8(message, "\uFFFD")
-	if len(message) <= maxMessage {
-		return message
-	}
-	end := maxMessage - len("...")
-	for !utf8.RuneStart(message[end]) {
-		end--
-	}
-	return message[:end] + "..."
-}
-
 // codeOf is the gRPC code of an error of the driver; ok is false for others.
 func codeOf(err error) (code codes.Code, ok bool) {
 	st, ok := status.FromError(err)
@@ -60,7 +45,7 @@ func codeOf(err error) (code codes.Code, ok bool) {
 
 // volumeError renders an error for the status.
 func volumeError(now metav1.Time, err error) *storagev1.VolumeError {
-	verr := &storagev1.VolumeError{Time: now, Message: cut(err.Error())}
+	verr := &storagev1.VolumeError{Time: now, Message: text.Truncate(err.Error(), maxMessage)}
 	if code, ok := codeOf(err); ok {
 		number := int32(code)
 		verr.ErrorCode = &number

@@ -15,9 +15,9 @@ func (c *Controller) workTrivial(ctx context.Context, it item, va *storagev1.Vol
 	err := c.trivial(ctx, va)
 	switch {
 	case err == nil:
-		c.lanes.forget(it)
+		c.queues.forget(it)
 	case isNotFoundVA(err):
-		c.lanes.forget(it)
+		c.queues.forget(it)
 		c.ledger.vanished(va.UID)
 	default:
 		if apierrors.IsConflict(err) {
@@ -25,7 +25,7 @@ func (c *Controller) workTrivial(ctx context.Context, it item, va *storagev1.Vol
 		} else {
 			klog.FromContext(ctx).Error(err, "Failed to mark a VolumeAttachment", "volumeAttachment", klog.KObj(va))
 		}
-		c.lanes.fail(c.lanes.attach, it, c.cfg.RetryIntervalMax)
+		c.backOff(c.queues.attach, it, err)
 	}
 }
 

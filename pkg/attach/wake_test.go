@@ -7,6 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // A held Node that went while the watch was broken: its informer has no more than a
@@ -26,7 +28,7 @@ func TestHeldNodeGoesUnwatched(t *testing.T) {
 			must(err)
 			r.api.remove(nodeResource, "n1")
 			must(r.c.nodeInformer.GetStore().Delete(obj))
-			r.c.onNodeGone(cache.DeletedFinalStateUnknown{Key: "n1", Obj: obj})
+			kube.OnChange(r.c.onNodeChange).OnDelete(cache.DeletedFinalStateUnknown{Key: "n1", Obj: obj})
 			r.settle(time.Second)
 			wantAttached(t, r, "va", true)
 		})

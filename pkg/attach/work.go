@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
@@ -13,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -20,55 +19,46 @@ import (
 // most (unpublish, publish, commit), and conflicts come on top.
 const maxSteps = 8
 
-// worker takes items from a lane until it is shut down.
-func (c *Controller) worker(ctx context.Context, l *lane) {
-	for {
-		it, ok := l.get()
-		if !ok {
-			return
+// worker reconciles the items of a queue until it is shut down. A panic only backs off its item.
+func (c *Controller) worker(ctx context.Context, q *queue) {
+	for it := range q.Items(ctx) {
+		if c.draining() {
+			continue // a queue that was shut down still yields its remaining items
 		}
-		c.process(ctx, l, it)
-	}
-}
-
-// process works on one item. A panic in it is caught and backs the item off:
-// one bad object must not stop the others.
-func (c *Controller) process(ctx context.Context, l *lane, it item) {
-	defer l.done(it)
-	defer c.recovered(ctx, "working on an item", func() { c.lanes.fail(l, it, c.cfg.RetryIntervalMax) })
-	// A lane that is shut down still hands out what it holds.
-	if ctx.Err() != nil || c.draining() {
-		return
-	}
-	switch {
-	case it.pv != "":
-		c.workPV(ctx, it)
-	case it.uid != "":
-		c.workAttachment(ctx, it)
-	default:
-		c.workKey(ctx, l, it)
-	}
-}
-
-// recovered is deferred: it catches a panic, shows it, and does what follows.
-func (c *Controller) recovered(ctx context.Context, during string, then func()) {
-	if r := recover(); r != nil {
-		c.metrics.panicked()
-		klog.FromContext(ctx).Error(fmt.Errorf("panic: %v", r), "Panicked", "during", during, "stack", string(debug.Stack()))
-		then()
+		err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
+			switch {
+			case it.pv != "":
+				c.workPV(ctx, it)
+			case it.uid != "":
+				c.workAttachment(ctx, it)
+			default:
+				c.workKey(ctx, q, it)
+			}
+			return nil
+		})
+		if err != nil {
+			c.backOff(q, it, err)
+		}
 	}
 }
 
 // workKey takes a key as far as it goes: until there is nothing to do, something
 // to wait for, or a failure.
-func (c *Controller) workKey(ctx context.Context, l *lane, it item) {
+func (c *Controller) workKey(ctx context.Context, q *queue, it item) {
 	for range maxSteps {
-		s, cl, handed := c.nextStep(ctx, l, it)
-		if handed {
+		s, cl := c.ledger.next(it.key, c.facts(it.key), parked{queue: q, item: it}, c.cfg.Clock.Now())
+		if s.Kind.Waits() {
+			c.await(ctx, q, it, s)
 			return
 		}
-		if s.Kind.Waits() {
-			c.await(ctx, l, it, s)
+		if right := c.queues.forKind(s.Kind); q != right && q != right.retry {
+			cl.release()
+			right.route(it)
+			return
+		}
+		if wait := c.guardFor(ctx, s); wait > 0 {
+			cl.release()
+			q.AddAfter(it, wait)
 			return
 		}
 		err := c.carryOut(ctx, cl)
@@ -77,41 +67,13 @@ func (c *Controller) workKey(ctx context.Context, l *lane, it item) {
 			return
 		}
 		if err == nil {
-			c.lanes.forget(it)
+			c.queues.forget(it)
 			if s.Kind.Detaches() && !c.Holds(it.key.Handle) {
 				c.cfg.Released(it.key.Handle)
 			}
 		}
 	}
-	c.lanes.fail(l, it, c.cfg.RetryIntervalMax)
-}
-
-// laneOf is where a step of that kind belongs.
-func (c *Controller) laneOf(k Kind) *lane {
-	if k.Detaches() {
-		return c.lanes.detach
-	}
-	return c.lanes.attach
-}
-
-// nextStep decides and claims. Work of the other lane is handed over, and so is
-// to the clock what the guard keeps back.
-func (c *Controller) nextStep(ctx context.Context, l *lane, it item) (s step, cl *claim, handed bool) {
-	s, cl = c.ledger.next(it.key, c.facts(it.key), parked{lane: l, item: it}, c.cfg.Clock.Now())
-	if cl == nil {
-		return s, nil, false
-	}
-	if right := c.laneOf(s.Kind); l != right && l != right.retry {
-		cl.release()
-		c.lanes.add(right, it)
-		return s, nil, true
-	}
-	if wait := c.guardFor(ctx, s); wait > 0 {
-		cl.release()
-		l.addAfter(it, wait)
-		return s, nil, true
-	}
-	return s, cl, false
+	c.backOff(q, it, errChanged)
 }
 
 // carryOut does one step under its claim.
@@ -136,7 +98,7 @@ func (c *Controller) carryOut(ctx context.Context, cl *claim) error {
 
 // await leaves the item to what will wake it, and shows why where a person may
 // wonder.
-func (c *Controller) await(ctx context.Context, l *lane, it item, s step) {
+func (c *Controller) await(ctx context.Context, q *queue, it item, s step) {
 	switch s.Kind {
 	case AwaitDetach:
 		message := fmt.Sprintf("Waiting for detach from node %s: the volume may be on one node only", s.Node)
@@ -152,8 +114,8 @@ func (c *Controller) await(ctx context.Context, l *lane, it item, s step) {
 		}
 	case AwaitRecord:
 		if s.wait > 0 {
-			c.lanes.forget(it)
-			l.addAfter(it, s.wait)
+			c.queues.forget(it)
+			q.AddAfter(it, s.wait)
 			return
 		}
 		c.reportRecord(ctx, it, s)
@@ -162,11 +124,11 @@ func (c *Controller) await(ctx context.Context, l *lane, it item, s step) {
 			c.fail(ctx, it, s, err)
 			return
 		}
-		l.addAfter(it, s.wait)
+		q.AddAfter(it, s.wait)
 	case Nothing:
-		c.lanes.forget(it)
+		c.queues.forget(it)
 		if s.wait > 0 {
-			l.addAfter(it, s.wait)
+			q.AddAfter(it, s.wait)
 		}
 	}
 }
@@ -193,10 +155,10 @@ func (c *Controller) reportRecord(ctx context.Context, it item, s step) {
 	err := recordError(s.va)
 	news, unwritten := c.report(ctx, s.va, false, err)
 	if unwritten != nil {
-		c.lanes.fail(c.lanes.attach, it, c.cfg.RetryIntervalMax)
+		c.backOff(c.queues.attach, it, unwritten)
 		return
 	}
-	c.lanes.forget(it)
+	c.queues.forget(it)
 	if news {
 		c.metrics.heldBack("record")
 		klog.FromContext(ctx).Info("A fence record keeps a volume from being attached", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "reason", err.Error())
@@ -228,11 +190,11 @@ func (c *Controller) mend(ctx context.Context, s step, err error) bool {
 
 // fail backs the item off and shows the error.
 func (c *Controller) fail(ctx context.Context, it item, s step, err error) {
-	defer func() { c.lanes.fail(c.laneOf(s.Kind), it, c.retryLimit(err)) }()
+	defer c.backOff(c.queues.forKind(s.Kind), it, err)
 	if errors.Is(err, errNotLeader) || errors.Is(err, errDraining) || ctx.Err() != nil {
 		return
 	}
-	klog.FromContext(ctx).Error(err, "Failed to reconcile an attachment", "step", s.Kind, "volume", s.key.Handle, "node", s.key.Node, "failures", c.lanes.failed(it)+1)
+	klog.FromContext(ctx).Error(err, "Failed to reconcile an attachment", "step", s.Kind, "volume", s.key.Handle, "node", s.key.Node, "failures", c.queues.failures(it)+1)
 	if s.va == nil || errors.Is(err, errHeld) || c.passing(it, err) {
 		return
 	}
@@ -241,21 +203,12 @@ func (c *Controller) fail(ctx context.Context, it item, s step, err error) {
 	}
 }
 
-// retryLimit is the longest backoff after an error. Nobody tells when a secret
-// appears, since secrets are not watched.
-func (c *Controller) retryLimit(err error) time.Duration {
-	if errors.Is(err, errNoSecret) {
-		return secretRetryMax
-	}
-	return c.cfg.RetryIntervalMax
-}
-
 // passing reports whether an error may well be gone at the next attempt, and so
 // is not shown at the first: kube-controller-manager answers each attachError by
 // a backoff of its own, of up to two minutes, and would see the success late.
 // ResourceExhausted is never held back, since the kubelet acts on it.
 func (c *Controller) passing(it item, err error) bool {
-	if c.lanes.failed(it) > 0 {
+	if c.queues.failures(it) > 0 {
 		return false
 	}
 	if apierrors.IsConflict(err) || errors.Is(err, errNoPV) {
@@ -273,7 +226,7 @@ func (c *Controller) workAttachment(ctx context.Context, it item) {
 	va, key, resolved, ok := c.ledger.lookup(it.uid)
 	switch {
 	case !ok:
-		c.lanes.forget(it)
+		c.queues.forget(it)
 	case c.cfg.Trivial:
 		c.workTrivial(ctx, it, va)
 	case resolved:
@@ -288,18 +241,18 @@ func (c *Controller) workAttachment(ctx context.Context, it item) {
 func (c *Controller) workUnresolved(ctx context.Context, it item, va *storagev1.VolumeAttachment) {
 	res, err := c.resolve(va)
 	if err == nil {
-		c.lanes.forget(it)
+		c.queues.forget(it)
 		c.ledger.observe(va, res)
 		c.enqueue(item{key: res.key}, true)
 		return
 	}
 	deleting := va.DeletionTimestamp != nil
 	if deleting && !hasFinalizer(va.Finalizers, c.finalizer) || c.mayAct() != nil {
-		c.lanes.forget(it)
+		c.queues.forget(it)
 		return
 	}
 	if c.passing(it, err) {
-		c.lanes.fail(c.lanes.attach, it, c.cfg.RetryIntervalMax)
+		c.backOff(c.queues.attach, it, err)
 		if _, err := c.resolve(va); err == nil {
 			c.enqueue(it, true) // it came before the backoff did, which its event would have ended
 		}
@@ -307,8 +260,8 @@ func (c *Controller) workUnresolved(ctx context.Context, it item, va *storagev1.
 	}
 	klog.FromContext(ctx).Info("Cannot tell which volume a VolumeAttachment is for", "volumeAttachment", klog.KObj(va), "reason", err.Error())
 	if _, unwritten := c.report(ctx, va, deleting, err); unwritten != nil {
-		c.lanes.fail(c.lanes.attach, it, c.cfg.RetryIntervalMax)
+		c.backOff(c.queues.attach, it, unwritten)
 		return
 	}
-	c.lanes.forget(it)
+	c.queues.forget(it)
 }

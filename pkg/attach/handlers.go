@@ -1,0 +1,156 @@
+package attach
+
+import (
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// subscribe registers the handlers; the result takes them back, and tells when
+// they have seen all there is.
+func (c *Controller) subscribe() (synced []cache.InformerSynced, unsubscribe func(), err error) {
+	var undo []func()
+	unsubscribe = func() {
+		for _, f := range undo {
+			f()
+		}
+	}
+	add := func(inf cache.SharedIndexInformer, h cache.ResourceEventHandler) {
+		if err != nil {
+			return
+		}
+		var reg cache.ResourceEventHandlerRegistration
+		if reg, err = inf.AddEventHandler(h); err != nil {
+			return
+		}
+		synced = append(synced, reg.HasSynced)
+		undo = append(undo, func() { _ = inf.RemoveEventHandler(reg) }) // fails only for a foreign registration
+	}
+	add(c.vaInformer, kube.OnChange(c.onAttachmentChange))
+	add(c.pvInformer, kube.OnChange(c.onPVChange))
+	add(c.nodeInformer, kube.OnChange(c.onNodeChange))
+	add(c.csiNodeInformer, kube.OnChange(c.onCSINodeChange))
+	return synced, unsubscribe, err
+}
+
+func (c *Controller) onAttachmentChange(before, after *storagev1.VolumeAttachment) {
+	if after == nil {
+		c.onAttachmentGone(before)
+	} else {
+		c.onAttachment(after)
+	}
+}
+
+// onAttachment takes in a VolumeAttachment from the informer or a list.
+func (c *Controller) onAttachment(va *storagev1.VolumeAttachment) {
+	if va.Spec.Attacher != c.cfg.DriverName {
+		return
+	}
+	res := resolution{}
+	if !c.cfg.Trivial {
+		// Why it cannot be resolved is told by the worker.
+		res, _ = c.resolve(va)
+	}
+	fresh, foreign := c.ledger.observe(va, res)
+	if foreign {
+		c.suspect(va)
+	}
+	_, key, resolved, ok := c.ledger.lookup(va.UID)
+	switch {
+	case !ok:
+	case resolved:
+		c.enqueue(item{key: key}, fresh)
+	case fresh || c.cfg.Trivial:
+		c.enqueue(item{uid: va.UID}, fresh)
+	}
+}
+
+// onAttachmentGone forgets a VolumeAttachment. A volume that was still there
+// without it, since somebody took our finalizer off, is unpublished.
+func (c *Controller) onAttachmentGone(va *storagev1.VolumeAttachment) {
+	if va.Spec.Attacher != c.cfg.DriverName {
+		return
+	}
+	key, resolved := c.ledger.forget(va.UID)
+	c.queues.forget(item{uid: va.UID})
+	c.guard.forget(va.UID)
+	if resolved {
+		c.enqueue(item{key: key}, true)
+		if !c.Holds(key.Handle) {
+			c.cfg.Released(key.Handle)
+		}
+	}
+	if pv, err := c.pvs.Get(pvName(va)); err == nil && c.leaving(pv) {
+		c.enqueue(item{pv: pv.Name}, true)
+	}
+}
+
+// onPVChange queues the removal of our finalizer, and the VolumeAttachments that were waiting for
+// the PersistentVolume.
+func (c *Controller) onPVChange(before, pv *v1.PersistentVolume) {
+	if pv == nil {
+		return
+	}
+	if c.leaving(pv) {
+		c.enqueue(item{pv: pv.Name}, false)
+	}
+	for _, uid := range c.ledger.usersOf(pv.Name) {
+		switch _, key, resolved, ok := c.ledger.lookup(uid); {
+		case ok && !resolved && !c.cfg.Trivial:
+			c.enqueue(item{uid: uid}, true)
+		case resolved && before == nil:
+			c.enqueue(item{key: key}, true)
+		}
+	}
+}
+
+// onNodeChange queues the keys that were waiting for the Node's hold or for an unmount.
+func (c *Controller) onNodeChange(before, after *v1.Node) {
+	if before == nil {
+		return
+	}
+	if after == nil {
+		c.ledger.nodeGone(before.Name)
+		c.wakeNode(before.Name)
+	} else {
+		key := volume.HoldKey(c.cfg.DriverName)
+		oldHold, wasHeld := before.Annotations[key]
+		if hold, held := after.Annotations[key]; held != wasHeld || hold != oldHold {
+			c.wakeNode(before.Name)
+		}
+	}
+	for _, k := range c.guard.kept(before.Name) {
+		if after == nil || !c.uses(after, k.Handle) {
+			c.enqueue(item{key: k}, false)
+		}
+	}
+}
+
+// onCSINodeChange queues the keys that were waiting for a node ID.
+func (c *Controller) onCSINodeChange(before, after *storagev1.CSINode) {
+	if after != nil && c.idIn(before) != c.idIn(after) {
+		c.wakeNode(after.Name)
+	}
+}
+
+func (c *Controller) idIn(n *storagev1.CSINode) string {
+	if n == nil {
+		return ""
+	}
+	for i := range n.Spec.Drivers {
+		if n.Spec.Drivers[i].Name == c.cfg.DriverName {
+			return n.Spec.Drivers[i].NodeID
+		}
+	}
+	return ""
+}
+
+// wakeNode ends the backoff of every key of the node that is not at rest.
+func (c *Controller) wakeNode(node string) {
+	for _, k := range c.ledger.unsettledOn(node) {
+		c.enqueue(item{key: k}, true)
+	}
+}
