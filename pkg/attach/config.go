@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,21 +126,11 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}
-	if cfg.Workers == 0 {
-		cfg.Workers = DefaultWorkers
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
-	if cfg.RetryIntervalStart == 0 {
-		cfg.RetryIntervalStart = DefaultRetryIntervalStart
-	}
-	if cfg.RetryIntervalMax == 0 {
-		cfg.RetryIntervalMax = max(DefaultRetryIntervalMax, cfg.RetryIntervalStart)
-	}
-	if cfg.EvidenceInterval == 0 {
-		cfg.EvidenceInterval = DefaultEvidenceInterval
-	}
+	cfg.Workers = cmp.Or(cfg.Workers, DefaultWorkers)
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.RetryIntervalStart = cmp.Or(cfg.RetryIntervalStart, DefaultRetryIntervalStart)
+	cfg.RetryIntervalMax = cmp.Or(cfg.RetryIntervalMax, max(DefaultRetryIntervalMax, cfg.RetryIntervalStart))
+	cfg.EvidenceInterval = cmp.Or(cfg.EvidenceInterval, DefaultEvidenceInterval)
 	if cfg.IsLeader == nil {
 		cfg.IsLeader = func() bool { return true }
 	}

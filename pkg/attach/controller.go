@@ -135,10 +135,8 @@ func (c *Controller) rebuild(ctx context.Context, began time.Time) (unsubscribe 
 		c.ledger.holdOffUntil = began.Add(c.cfg.HoldOff)
 	}
 	for c.listLive(ctx) != nil {
-		select {
-		case <-ctx.Done():
+		if !c.sleep(ctx, c.cfg.RetryIntervalStart) {
 			return func() {}, nil
-		case <-c.cfg.Clock.After(c.cfg.RetryIntervalStart):
 		}
 	}
 	synced, unsubscribe, err := c.subscribe()
@@ -177,10 +175,7 @@ func (c *Controller) dropGhosts(ctx context.Context) {
 		}
 		live, err := c.liveVA(ctx, va.Name, va.UID)
 		for err != nil && !apierrors.IsNotFound(err) && ctx.Err() == nil {
-			select {
-			case <-ctx.Done():
-			case <-c.cfg.Clock.After(c.cfg.RetryIntervalStart):
-			}
+			c.sleep(ctx, c.cfg.RetryIntervalStart)
 			live, err = c.liveVA(ctx, va.Name, va.UID)
 		}
 		if live == nil && ctx.Err() == nil {
@@ -196,5 +191,22 @@ func (c *Controller) sleep(ctx context.Context, d time.Duration) bool {
 		return false
 	case <-c.cfg.Clock.After(d):
 		return true
+	}
+}
+
+// reconcile holds the desired against the actual state, time and again, and
+// queues what differs. Events of the API queue everything as it comes; this is for
+// what was lost on the way, by a defect of ours or of a watch, and would otherwise
+// be lost until the next leader. Who is in backoff or at work already is not
+// disturbed by it.
+func (c *Controller) reconcile(ctx context.Context) {
+	if c.cfg.ResyncInterval == 0 || c.cfg.Trivial {
+		return
+	}
+	for c.sleep(ctx, c.cfg.ResyncInterval) {
+		for _, k := range c.ledger.outOfStep() {
+			klog.FromContext(ctx).V(2).Info("A volume is not as it should be, and is looked at again", "volume", k.Handle, "node", k.Node)
+			c.enqueue(item{key: k}, false)
+		}
 	}
 }

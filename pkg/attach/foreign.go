@@ -17,10 +17,6 @@ import (
 // fieldManager is the name under which the API server keeps what we write.
 const fieldManager = "ha-sidecar"
 
-// ReasonForeignAttacher is the event on a VolumeAttachment that somebody else
-// works on.
-const ReasonForeignAttacher = "ForeignAttacher"
-
 // suspect notes that a VolumeAttachment which was known without our finalizer has
 // it now, and this process did not write it: an external-attacher without leader
 // election may be at work beside us. Informers call it, so that it does not wait.

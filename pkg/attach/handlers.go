@@ -136,18 +136,6 @@ func (c *Controller) onCSINodeChange(before, after *storagev1.CSINode) {
 	}
 }
 
-func (c *Controller) idIn(n *storagev1.CSINode) string {
-	if n == nil {
-		return ""
-	}
-	for i := range n.Spec.Drivers {
-		if n.Spec.Drivers[i].Name == c.cfg.DriverName {
-			return n.Spec.Drivers[i].NodeID
-		}
-	}
-	return ""
-}
-
 // wakeNode ends the backoff of every key of the node that is not at rest.
 func (c *Controller) wakeNode(node string) {
 	for _, k := range c.ledger.unsettledOn(node) {

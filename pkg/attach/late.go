@@ -1,10 +1,10 @@
 package attach
 
 import (
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -25,7 +25,12 @@ func mayLand(err error) bool {
 		return false
 	}
 	code, ok := codeOf(err)
-	return !ok || slices.Contains([]codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Unavailable, codes.Aborted}, code)
+	return !ok || interrupted(code)
+}
+
+// interrupted reports whether a gRPC code means that the call ended without a result.
+func interrupted(code codes.Code) bool {
+	return code == codes.DeadlineExceeded || code == codes.Canceled || code == codes.Unavailable || code == codes.Aborted
 }
 
 // lateUntil is until when calls of each kind may still take effect: those of a former
@@ -107,4 +112,21 @@ func (e *keyEntry) remembered(now time.Time) bool {
 // the driver lists the volume there, that has happened.
 func (e *keyEntry) detached() bool {
 	return !e.unclear.IsZero() && len(e.refs) == 0 && !e.state().MayHold()
+}
+
+// answers reports whether an error is the driver's answer to a call that it has
+// finished with, as opposed to one that was broken off, or is still at work, or
+// never came to it.
+func answers(err error) bool {
+	code, ok := codeOf(err)
+	return ok && !interrupted(code) && code != codes.ResourceExhausted
+}
+
+// codeOf is the gRPC code of an error of the driver; ok is false for others.
+func codeOf(err error) (code codes.Code, ok bool) {
+	st, ok := status.FromError(err)
+	if !ok || st.Code() == codes.OK {
+		return codes.OK, false
+	}
+	return st.Code(), true
 }

@@ -1,8 +1,8 @@
 package attach
 
 import (
+	"cmp"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 
@@ -178,7 +178,7 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 	case r.gone || older(va, r.va):
 		return false, false
 	default:
-		foreign = !r.intent && !hasFinalizer(r.va.Finalizers, l.finalizer) && hasFinalizer(va.Finalizers, l.finalizer)
+		foreign = !r.intent && !slices.Contains(r.va.Finalizers, l.finalizer) && slices.Contains(va.Finalizers, l.finalizer)
 		fresh = (va.DeletionTimestamp != nil) != (r.va.DeletionTimestamp != nil) || volume.Fenced(va) != volume.Fenced(r.va)
 		if r.stripped(va, l.finalizer) {
 			r.intent, fresh = false, true
@@ -195,12 +195,12 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 	}
 	switch {
 	case !r.resolved || r.intent:
-	case hasFinalizer(va.Finalizers, l.finalizer):
+	case slices.Contains(va.Finalizers, l.finalizer):
 		l.inherit(r, res.exclusive || !res.ok)
 	case doubtOf(va).Unpublish: // a former leader has waited with it
 		l.entry(r.key).late.extend(Late{Unpublish: true}, l.holdOffUntil)
 	}
-	r.durable = hasFinalizer(r.va.Finalizers, l.finalizer)
+	r.durable = slices.Contains(r.va.Finalizers, l.finalizer)
 	l.desire(r)
 	return fresh, foreign
 }
@@ -208,7 +208,7 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 // stripped reports whether somebody else took our finalizer off one that stays: it
 // is to be put back, or a later leader would know nothing of the volume.
 func (r *ref) stripped(now *storagev1.VolumeAttachment, finalizer string) bool {
-	return r.intent && r.durable && now.DeletionTimestamp == nil && !hasFinalizer(now.Finalizers, finalizer)
+	return r.intent && r.durable && now.DeletionTimestamp == nil && !slices.Contains(now.Finalizers, finalizer)
 }
 
 // desire takes over into the desired state what the VolumeAttachment wants.
@@ -254,7 +254,7 @@ func (l *ledger) observeWrite(va *storagev1.VolumeAttachment) {
 	if va.DeletionTimestamp != nil && len(va.Finalizers) == 0 {
 		r.gone = true
 	}
-	r.durable = hasFinalizer(va.Finalizers, l.finalizer)
+	r.durable = slices.Contains(va.Finalizers, l.finalizer)
 	l.desire(r)
 }
 
@@ -338,12 +338,8 @@ func toRef(r *ref) Ref {
 
 func sorted(refs []*ref) []*ref {
 	list := slices.Clone(refs)
-	sort.Slice(list, func(i, j int) bool {
-		a, b := list[i].va, list[j].va
-		if !a.CreationTimestamp.Equal(&b.CreationTimestamp) {
-			return a.CreationTimestamp.Before(&b.CreationTimestamp)
-		}
-		return a.UID < b.UID
+	slices.SortFunc(list, func(a, b *ref) int {
+		return cmp.Or(a.va.CreationTimestamp.Compare(b.va.CreationTimestamp.Time), cmp.Compare(a.va.UID, b.va.UID))
 	})
 	return list
 }
@@ -352,11 +348,4 @@ func sorted(refs []*ref) []*ref {
 func older(a, b *storagev1.VolumeAttachment) bool {
 	c, err := resourceversion.CompareResourceVersion(a.ResourceVersion, b.ResourceVersion)
 	return err == nil && c < 0
-}
-
-func pvName(va *storagev1.VolumeAttachment) string {
-	if va.Spec.Source.PersistentVolumeName == nil {
-		return ""
-	}
-	return *va.Spec.Source.PersistentVolumeName
 }

@@ -1,10 +1,6 @@
 package attach
 
-import (
-	"k8s.io/component-base/metrics"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
-)
+import "k8s.io/component-base/metrics"
 
 const (
 	namespace = "ha_sidecar"
@@ -42,19 +38,6 @@ func newMetrics() *controllerMetrics {
 			Help: "Panics caught while working on an item.",
 		}),
 	}
-}
-
-func (m *controllerMetrics) operation(name string, o volume.Outcome) {
-	m.operations.WithLabelValues(name, string(o)).Inc()
-}
-func (m *controllerMetrics) fence(result string)   { m.fences.WithLabelValues(result).Inc() }
-func (m *controllerMetrics) heldBack(cause string) { m.held.WithLabelValues(cause).Inc() }
-func (m *controllerMetrics) compared(err error) {
-	result := "ok"
-	if err != nil {
-		result = "error"
-	}
-	m.lists.WithLabelValues(result).Inc()
 }
 
 // register registers everything; a counter that is not registered counts nothing.

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -99,7 +100,7 @@ func TestIntentInDoubtDoesNotKeep(t *testing.T) {
 		})
 		r.api.remove(vaResource, "va1")
 		r.settle(10 * time.Millisecond)
-		if a := r.api.va("va1"); a == nil && d.has("h-a", "id-n1") && !hasFinalizer(r.api.va("va2").Finalizers, finalizer) {
+		if a := r.api.va("va1"); a == nil && d.has("h-a", "id-n1") && !slices.Contains(r.api.va("va2").Finalizers, finalizer) {
 			t.Error("no durable intent for a volume that is there")
 		}
 		r.stop()
@@ -125,7 +126,7 @@ func TestStrippedFinalizerIsPutBack(t *testing.T) {
 		r.settle(time.Second)
 		r.api.change(vaResource, "va1", func(o runtime.Object) { o.(*storagev1.VolumeAttachment).Finalizers = nil })
 		r.settle(time.Second)
-		if !hasFinalizer(r.api.va("va1").Finalizers, finalizer) {
+		if !slices.Contains(r.api.va("va1").Finalizers, finalizer) {
 			t.Error("not put back")
 		}
 		r.stop()
@@ -155,7 +156,7 @@ func TestStrippedInUseUnderAnotherID(t *testing.T) {
 			r.api.change(vaResource, "va", func(o runtime.Object) { o.(*storagev1.VolumeAttachment).Finalizers = nil })
 			r.settle(time.Minute)
 			wantCalls(t, r, "publish h-a id-n1")
-			if a := wantAttached(t, r, "va", true); !hasFinalizer(a.Finalizers, finalizer) {
+			if a := wantAttached(t, r, "va", true); !slices.Contains(a.Finalizers, finalizer) {
 				t.Error("the finalizer was not put back")
 			}
 		})

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -68,16 +67,7 @@ func (o *orphanage) count() (n int) {
 
 // lookForOrphans finds, tells of and, if wanted, detaches orphans.
 func (c *Controller) lookForOrphans(ctx context.Context, published map[volume.Handle][]string) {
-	pvs, err := c.volumesHere()
-	if err != nil {
-		klog.FromContext(ctx).Error(err, "Cannot look for volumes published for no VolumeAttachment")
-		return
-	}
-	nodes, err := c.nodesHere()
-	if err != nil {
-		klog.FromContext(ctx).Error(err, "Cannot look for volumes published for no VolumeAttachment")
-		return
-	}
+	pvs, nodes := c.volumesHere(), c.nodesHere()
 	now, known := map[orphan]struct{}{}, c.ledger.listedNodes(c.listedAs)
 	for handle, nodeIDs := range published {
 		for _, id := range nodeIDs {
@@ -98,21 +88,6 @@ func (c *Controller) lookForOrphans(ctx context.Context, published map[volume.Ha
 	}
 	if err := c.detachOrphans(ctx, sure, pvs); err != nil {
 		klog.FromContext(ctx).Error(err, "Cannot detach volumes published for no VolumeAttachment")
-	}
-}
-
-func (c *Controller) tellOfOrphan(ctx context.Context, o orphan, pv *v1.PersistentVolume) {
-	next, own := "nothing is done: detach it at the storage system, or set --detach-orphans", c.ledger.publishedLate(o)
-	switch {
-	case own:
-		next = "a ControllerPublishVolume of ha-sidecar took effect late. Detaching now"
-	case c.cfg.DetachOrphans:
-		next = "it is detached now (--detach-orphans)"
-	}
-	message := fmt.Sprintf("The driver has the volume published to node %s (%s), for which there is no VolumeAttachment; %s", o.key.Node, o.nodeID, next)
-	klog.FromContext(ctx).Info("A volume is published for no VolumeAttachment", "persistentVolume", klog.KObj(pv), "volume", o.key.Handle, "node", o.key.Node, "nodeID", o.nodeID, "detach", c.cfg.DetachOrphans || own)
-	if c.cfg.Recorder != nil {
-		c.cfg.Recorder.Event(pv, v1.EventTypeWarning, ReasonOrphaned, text.Truncate(message, maxMessage))
 	}
 }
 
@@ -148,54 +123,42 @@ func (c *Controller) couldMean(va *storagev1.VolumeAttachment, pvs map[volume.Ha
 	if va.Spec.Attacher != c.cfg.DriverName {
 		return nil
 	}
-	handles := map[volume.Handle]struct{}{volume.Handle(va.Annotations[AnnotationHandle]): {}}
+	handles := []volume.Handle{volume.Handle(va.Annotations[AnnotationHandle])}
 	if res, err := c.resolve(va); err == nil {
-		handles[res.key.Handle] = struct{}{}
+		handles = append(handles, res.key.Handle)
 	} else {
-		// Nobody knows what it means: it keeps every volume from being detached there.
-		maps.Insert(handles, func(yield func(volume.Handle, struct{}) bool) {
-			for h := range pvs {
-				if !yield(h, struct{}{}) {
-					return
-				}
-			}
-		})
+		// It could refer to any volume, so it protects all volumes on its node.
+		handles = slices.AppendSeq(handles, maps.Keys(pvs))
 	}
-	for h := range handles {
+	for _, h := range handles {
 		keys = append(keys, volume.Key{Handle: h, Node: va.Spec.NodeName})
 	}
 	return keys
 }
 
 // volumesHere are the driver's volumes that have a PersistentVolume.
-func (c *Controller) volumesHere() (map[volume.Handle]*v1.PersistentVolume, error) {
-	list, err := c.pvs.List(labels.Everything())
-	if err != nil {
-		return nil, fmt.Errorf("listing PersistentVolumes: %w", err)
-	}
+func (c *Controller) volumesHere() map[volume.Handle]*v1.PersistentVolume {
+	list, _ := c.pvs.List(labels.Everything()) // listing a cache cannot fail
 	pvs := map[volume.Handle]*v1.PersistentVolume{}
 	for _, pv := range list {
-		csiPV, err := c.translated(pv)
+		csiPV, err := translated(pv)
 		if err == nil && c.ours(csiPV) == nil {
 			pvs[volume.Handle(csiPV.Spec.CSI.VolumeHandle)] = csiPV
 		}
 	}
-	return pvs, nil
+	return pvs
 }
 
 // nodesHere are the names of the cluster's nodes by their ID.
-func (c *Controller) nodesHere() (map[string]string, error) {
-	list, err := c.csiNodes.List(labels.Everything())
-	if err != nil {
-		return nil, fmt.Errorf("listing CSINodes: %w", err)
-	}
+func (c *Controller) nodesHere() map[string]string {
+	list, _ := c.csiNodes.List(labels.Everything()) // listing a cache cannot fail
 	names := map[string]string{}
 	for _, n := range list {
 		if id := c.idIn(n); id != "" {
 			names[id] = n.Name
 		}
 	}
-	return names, nil
+	return names
 }
 
 // listedNodes are the node IDs of all volumes known, by the handle that the driver

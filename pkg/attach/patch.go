@@ -5,8 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
-	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -14,6 +15,46 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
+
+// AnnotationHandle on a VolumeAttachment is the handle of the volume that it
+// was published with. It is written with the intent, so that the volume can be
+// unpublished though its PersistentVolume is gone or names another one.
+const AnnotationHandle = "ha-sidecar.io/volume-handle"
+
+// AnnotationDoubt on a VolumeAttachment tells a new leader that a call may be in
+// flight which nothing else on it gives away. See LateCalls.
+const AnnotationDoubt = "ha-sidecar.io/in-doubt"
+
+// Values of AnnotationDoubt. A publish leaves the volume where the VolumeAttachment says
+// it is; an unpublish may have taken it away.
+const (
+	doubtPublish   = "publish"
+	doubtUnpublish = "unpublish"
+)
+
+// FinalizerName is the finalizer on VolumeAttachments and PersistentVolumes:
+// external-attacher's, by its rule, so that either takes over from the other.
+func FinalizerName(driver string) string { return "external-attacher/" + sanitize(driver) }
+
+// sanitize makes a driver's name fit for a finalizer, as external-attacher does.
+func sanitize(driver string) string {
+	name := strings.Map(func(r rune) rune {
+		switch {
+		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '-':
+			return r
+		default:
+			return '-'
+		}
+	}, driver)
+	if strings.HasSuffix(name, "-") {
+		name += "X"
+	}
+	return name
+}
+
+func without(finalizers []string, name string) []string {
+	return slices.DeleteFunc(slices.Clone(finalizers), func(f string) bool { return f == name })
+}
 
 // errNotLeader: the lease has run out. Nothing is written or called any more.
 var errNotLeader = errors.New("no longer the leader")
@@ -66,9 +107,9 @@ func (c *Controller) patchVA(ctx context.Context, va *storagev1.VolumeAttachment
 // not being deleted, not fenced.
 func (c *Controller) writeIntent(ctx context.Context, va *storagev1.VolumeAttachment, nodeID string, handle volume.Handle) (*storagev1.VolumeAttachment, error) {
 	meta := object{"annotations": object{volume.AnnotationNodeID: nodeID, AnnotationHandle: handle}}
-	had := hasFinalizer(va.Finalizers, c.finalizer)
+	had := slices.Contains(va.Finalizers, c.finalizer)
 	if !had {
-		meta["finalizers"] = append(append([]string{}, va.Finalizers...), c.finalizer)
+		meta["finalizers"] = append(slices.Clone(va.Finalizers), c.finalizer)
 	}
 	c.ledger.setIntent(va.UID, true)
 	got, err := c.patchVA(ctx, va, true, meta, nil)
@@ -124,7 +165,7 @@ func refusedWrite(err error) bool {
 }
 
 func (c *Controller) hasIntent(va *storagev1.VolumeAttachment, nodeID string, handle volume.Handle) bool {
-	return hasFinalizer(va.Finalizers, c.finalizer) && va.Annotations[volume.AnnotationNodeID] == nodeID &&
+	return slices.Contains(va.Finalizers, c.finalizer) && va.Annotations[volume.AnnotationNodeID] == nodeID &&
 		va.Annotations[AnnotationHandle] == string(handle)
 }
 
@@ -163,17 +204,12 @@ func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 	return heldOn(node, c.cfg.DriverName, k.Handle), nil
 }
 
-// patchPVFinalizers replaces the finalizers of exactly this version.
-func (c *Controller) patchPVFinalizers(ctx context.Context, pv *v1.PersistentVolume, finalizers []string) error {
-	if err := c.mayAct(); err != nil {
-		return err
+// isNotFoundVA reports whether the error says that the VolumeAttachment is gone.
+func isNotFoundVA(err error) bool {
+	var st apierrors.APIStatus
+	if !errors.As(err, &st) || !apierrors.IsNotFound(err) {
+		return false
 	}
-	body, err := json.Marshal(object{"metadata": object{"uid": pv.UID, "resourceVersion": pv.ResourceVersion, "finalizers": finalizers}})
-	if err != nil {
-		return fmt.Errorf("encoding patch: %w", err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	_, err = c.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, body, metav1.PatchOptions{FieldManager: fieldManager})
-	return err
+	d := st.Status().Details
+	return d != nil && d.Kind == storagev1.Resource("volumeattachments").Resource
 }

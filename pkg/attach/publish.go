@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -104,38 +104,6 @@ func (c *Controller) resolveUsers(pv *v1.PersistentVolume) (found bool) {
 	return found
 }
 
-// protectPV keeps the PersistentVolume, and with it handle and secret, for as
-// long as a VolumeAttachment may need it.
-func (c *Controller) protectPV(ctx context.Context, pv *v1.PersistentVolume) error {
-	if isInline(pv) || hasFinalizer(pv.Finalizers, c.finalizer) {
-		return nil
-	}
-	err := c.patchPVFinalizers(ctx, pv, append(append([]string{}, pv.Finalizers...), c.finalizer))
-	if apierrors.IsConflict(err) {
-		err = c.protectLivePV(ctx, pv)
-	}
-	if err != nil {
-		return fmt.Errorf("writing finalizer on PersistentVolume %s: %w", pv.Name, err)
-	}
-	return nil
-}
-
-// protectLivePV does the same by a live read, where the informer lags behind.
-func (c *Controller) protectLivePV(ctx context.Context, pv *v1.PersistentVolume) error {
-	getCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	live, err := c.cfg.Client.CoreV1().PersistentVolumes().Get(getCtx, pv.Name, getOptions)
-	switch {
-	case err != nil:
-		return err
-	case live.UID != pv.UID || live.DeletionTimestamp != nil:
-		return errors.New("it was deleted")
-	case hasFinalizer(live.Finalizers, c.finalizer):
-		return nil
-	}
-	return c.patchPVFinalizers(ctx, live, append(append([]string{}, live.Finalizers...), c.finalizer))
-}
-
 // intend makes sure that finalizer and node ID are on the live VolumeAttachment
 // and that nothing forbids publishing it. Where a write of the intent does not
 // prove that, live reads do.
@@ -185,7 +153,7 @@ func (c *Controller) callPublish(ctx context.Context, cl *claim, req *csi.Contro
 	c.answered(err)
 	outcome := volume.OutcomeOf(err)
 	cl.end(AfterPublish(cl.before, outcome), resp.GetPublishContext(), Late{Publish: true}, err, func(p *proof) { p.published(outcome) })
-	c.metrics.operation("publish", outcome)
+	c.metrics.operations.WithLabelValues("publish", string(outcome)).Inc()
 	if err != nil {
 		return nil, fmt.Errorf("publishing volume: %w", err)
 	}
@@ -198,7 +166,7 @@ func (c *Controller) adopt(ctx context.Context, cl *claim) error {
 	s := cl.step
 	va := s.va
 	nodeID := s.nodeID
-	if nodeID == "" && !hasFinalizer(va.Finalizers, c.finalizer) {
+	if nodeID == "" && !slices.Contains(va.Finalizers, c.finalizer) {
 		if nodeID = s.facts.nodeID; nodeID == "" {
 			return fmt.Errorf("volume on node %s: %w", s.key.Node, errNoNodeID)
 		}
@@ -225,14 +193,4 @@ func (c *Controller) adopt(ctx context.Context, cl *claim) error {
 		return fmt.Errorf("the volume is attached, but writing so failed: %w", err)
 	}
 	return nil
-}
-
-// isNotFoundVA reports whether the error says that the VolumeAttachment is gone.
-func isNotFoundVA(err error) bool {
-	var st apierrors.APIStatus
-	if !errors.As(err, &st) || !apierrors.IsNotFound(err) {
-		return false
-	}
-	d := st.Status().Details
-	return d != nil && d.Kind == storagev1.Resource("volumeattachments").Resource
 }

@@ -2,22 +2,25 @@ package attach
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 	csitranslation "k8s.io/csi-translation-lib"
 	"k8s.io/klog/v2"
 )
 
-var getOptions = metav1.GetOptions{}
-
 // leaving reports whether our finalizer is to come off: the PersistentVolume is
 // being deleted, or its in-tree plugin has taken it back, by which nobody would
 // be left to do it.
 func (c *Controller) leaving(pv *v1.PersistentVolume) bool {
-	if !hasFinalizer(pv.Finalizers, c.finalizer) {
+	if !slices.Contains(pv.Finalizers, c.finalizer) {
 		return false
 	}
 	takenBack := pv.Annotations[storagehelpers.AnnMigratedTo] != c.cfg.DriverName && csitranslation.New().IsPVMigratable(pv)
@@ -28,11 +31,7 @@ func (c *Controller) leaving(pv *v1.PersistentVolume) bool {
 // VolumeAttachment names it. The deletion of the last one brings it back.
 func (c *Controller) workPV(ctx context.Context, it item) {
 	pv, err := c.pvs.Get(it.pv)
-	if apierrors.IsNotFound(err) || err == nil && (!c.leaving(pv) || len(c.ledger.usersOf(it.pv)) > 0) {
-		c.queues.forget(it)
-		return
-	}
-	if err == nil {
+	if err == nil && c.leaving(pv) && len(c.ledger.usersOf(it.pv)) == 0 {
 		err = c.unprotectPV(ctx, pv)
 	}
 	if err == nil || apierrors.IsNotFound(err) {
@@ -54,9 +53,56 @@ func (c *Controller) unprotectPV(ctx context.Context, pv *v1.PersistentVolume) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	live, err := c.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, pv.Name, getOptions)
+	live, err := c.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, pv.Name, metav1.GetOptions{})
 	if err != nil || live.UID != pv.UID || !c.leaving(live) {
 		return err
 	}
 	return c.patchPVFinalizers(ctx, live, without(live.Finalizers, c.finalizer))
+}
+
+// protectPV keeps the PersistentVolume, and with it handle and secret, for as
+// long as a VolumeAttachment may need it.
+func (c *Controller) protectPV(ctx context.Context, pv *v1.PersistentVolume) error {
+	if isInline(pv) || slices.Contains(pv.Finalizers, c.finalizer) {
+		return nil
+	}
+	err := c.patchPVFinalizers(ctx, pv, append(slices.Clone(pv.Finalizers), c.finalizer))
+	if apierrors.IsConflict(err) {
+		err = c.protectLivePV(ctx, pv)
+	}
+	if err != nil {
+		return fmt.Errorf("writing finalizer on PersistentVolume %s: %w", pv.Name, err)
+	}
+	return nil
+}
+
+// protectLivePV does the same by a live read, where the informer lags behind.
+func (c *Controller) protectLivePV(ctx context.Context, pv *v1.PersistentVolume) error {
+	getCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	live, err := c.cfg.Client.CoreV1().PersistentVolumes().Get(getCtx, pv.Name, metav1.GetOptions{})
+	switch {
+	case err != nil:
+		return err
+	case live.UID != pv.UID || live.DeletionTimestamp != nil:
+		return errors.New("it was deleted")
+	case slices.Contains(live.Finalizers, c.finalizer):
+		return nil
+	}
+	return c.patchPVFinalizers(ctx, live, append(slices.Clone(live.Finalizers), c.finalizer))
+}
+
+// patchPVFinalizers replaces the finalizers of exactly this version.
+func (c *Controller) patchPVFinalizers(ctx context.Context, pv *v1.PersistentVolume, finalizers []string) error {
+	if err := c.mayAct(); err != nil {
+		return err
+	}
+	body, err := json.Marshal(object{"metadata": object{"uid": pv.UID, "resourceVersion": pv.ResourceVersion, "finalizers": finalizers}})
+	if err != nil {
+		return fmt.Errorf("encoding patch: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	_, err = c.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, body, metav1.PatchOptions{FieldManager: fieldManager})
+	return err
 }

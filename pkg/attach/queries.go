@@ -1,13 +1,87 @@
 package attach
 
 import (
+	"cmp"
+	"maps"
 	"slices"
+	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
+
+// VolumeStatus is what this process knows of one volume, for people. It has
+// neither publish contexts nor anything else that may be secret.
+type VolumeStatus struct {
+	Handle volume.Handle `json:"volume"`
+	// Holds: a node has or may have the volume, so it must not be deleted. One
+	// fenced off its node counts for as long as its VolumeAttachment exists.
+	Holds bool         `json:"holds"`
+	Nodes []NodeStatus `json:"nodes"`
+}
+
+// NodeStatus is one node of a volume.
+type NodeStatus struct {
+	Node  string `json:"node"`
+	State State  `json:"state"`
+	// Wanted: a VolumeAttachment wants the volume there.
+	Wanted bool `json:"wanted"`
+	// Late: a call for it that nobody waits for any more may still take effect.
+	Late bool `json:"late,omitempty"`
+	// Attachments are the names of the VolumeAttachments.
+	Attachments []string `json:"volumeAttachments"`
+}
+
+// Volumes lists what is known, in the order of handles and nodes: nothing while
+// another process leads.
+func (c *Controller) Volumes() []VolumeStatus {
+	l := c.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	list := make([]VolumeStatus, 0, len(l.volumes))
+	for _, h := range slices.Sorted(maps.Keys(l.volumes)) {
+		v := l.volumes[h]
+		s := VolumeStatus{Handle: h, Holds: v.holds(), Nodes: []NodeStatus{}}
+		for _, node := range slices.Sorted(maps.Keys(v.keys)) {
+			e := v.keys[node]
+			n := NodeStatus{Node: node, State: e.state(), Wanted: e.wanted(), Late: e.remembered(l.now()), Attachments: []string{}}
+			for _, r := range sorted(e.refs) {
+				if !r.gone {
+					n.Attachments = append(n.Attachments, r.va.Name)
+				}
+			}
+			s.Nodes = append(s.Nodes, n)
+		}
+		list = append(list, s)
+	}
+	return list
+}
+
+// Holds reports whether a node has or may have the volume, as far as this
+// process knows: it must not be deleted then. A volume fenced off its node
+// counts for as long as its VolumeAttachment exists.
+func (c *Controller) Holds(h volume.Handle) bool {
+	c.ledger.mu.Lock()
+	defer c.ledger.mu.Unlock()
+	v, ok := c.ledger.volumes[h]
+	return ok && v.holds()
+}
+
+func (v *volumeEntry) holds() bool {
+	for _, e := range v.keys {
+		if s := e.state(); s != Absent && s != Fenced {
+			return true
+		}
+		for _, r := range e.refs {
+			if !r.gone {
+				return true
+			}
+		}
+	}
+	return len(v.calls) > 0
+}
 
 // lookup returns the newest version of a VolumeAttachment and its key.
 func (l *ledger) lookup(uid types.UID) (va *storagev1.VolumeAttachment, key volume.Key, resolved, ok bool) {
@@ -25,35 +99,28 @@ func (l *ledger) lookup(uid types.UID) (va *storagev1.VolumeAttachment, key volu
 func (l *ledger) sourceFor(k volume.Key) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	v, ok := l.volumes[k.Handle]
-	if !ok || v.keys[k.Node] == nil {
+	e := l.find(k)
+	if e == nil {
 		return ""
 	}
-	e := v.keys[k.Node]
 	name := ""
 	for _, r := range sorted(e.refs) {
 		if toRef(r).wanted() {
 			return sourceName(r.va)
 		}
-		if name == "" {
-			name = sourceName(r.va)
-		}
+		name = cmp.Or(name, sourceName(r.va))
 	}
-	if name == "" {
-		return e.source
-	}
-	return name
+	return cmp.Or(name, e.source)
 }
 
 // sourcesOf names all volumes, see sourceName, that the key has to do with.
 func (l *ledger) sourcesOf(k volume.Key) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	v, ok := l.volumes[k.Handle]
-	if !ok || v.keys[k.Node] == nil {
+	e := l.find(k)
+	if e == nil {
 		return nil
 	}
-	e := v.keys[k.Node]
 	names := []string{e.source}
 	for _, r := range e.refs {
 		names = append(names, sourceName(r.va))
@@ -72,14 +139,6 @@ func (l *ledger) usersOf(pv string) []types.UID {
 		}
 	}
 	return uids
-}
-
-// firstTold reports whether the message was not the last one said of the
-// VolumeAttachment, or not lately, and notes it.
-func (l *ledger) firstTold(uid types.UID, message string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.refs[uid] != nil && l.reported.Due(uid, message, l.now())
 }
 
 // unsettledOn lists the keys of a node that are not attached, or are to leave it, or
@@ -136,8 +195,8 @@ func (l *ledger) count() (byState map[State]int, detached int) {
 func (l *ledger) state(k volume.Key) State {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if v := l.volumes[k.Handle]; v != nil && v.keys[k.Node] != nil {
-		return v.keys[k.Node].state()
+	if e := l.find(k); e != nil {
+		return e.state()
 	}
 	return Absent
 }
@@ -146,8 +205,8 @@ func (l *ledger) state(k volume.Key) State {
 func (l *ledger) attachmentsOf(k volume.Key) (vas []*storagev1.VolumeAttachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if v := l.volumes[k.Handle]; v != nil && v.keys[k.Node] != nil {
-		for _, r := range sorted(v.keys[k.Node].refs) {
+	if e := l.find(k); e != nil {
+		for _, r := range sorted(e.refs) {
 			if !r.gone {
 				vas = append(vas, r.va)
 			}
@@ -174,4 +233,33 @@ func (l *ledger) unwanted(k volume.Key) bool {
 	defer l.mu.Unlock()
 	e := l.find(k)
 	return e != nil && !e.wanted()
+}
+
+// outOfStep lists the keys whose states differ.
+func (l *ledger) outOfStep() (keys []volume.Key) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for h, v := range l.volumes {
+		for node, e := range v.keys {
+			if e.outOfStep() {
+				keys = append(keys, volume.Key{Handle: h, Node: node})
+			}
+		}
+	}
+	return keys
+}
+
+// oldestUncertain is for how long the first of the uncertain keys has been so.
+func (l *ledger) oldestUncertain() (oldest time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := l.now()
+	for _, v := range l.volumes {
+		for _, e := range v.keys {
+			if e.state() == Uncertain {
+				oldest = max(oldest, now.Sub(e.proof.uncertainSince))
+			}
+		}
+	}
+	return oldest
 }

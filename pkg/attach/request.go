@@ -1,9 +1,11 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -16,51 +18,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// errNoPV: the informer does not have it. It may lag behind that of VolumeAttachments.
-var errNoPV = errors.New("does not exist")
-
 // errNoSecret: without it the driver cannot be called.
 var errNoSecret = errors.New("the secret does not exist")
 
 // secretRetryMax is the longest pause before a secret that was missing is looked
 // for again.
 const secretRetryMax = 30 * time.Second
-
-// resolve tells which volume on which node a VolumeAttachment speaks of. The
-// error is for people: nothing but a change of the PersistentVolume mends it.
-func (c *Controller) resolve(va *storagev1.VolumeAttachment) (resolution, error) {
-	pv, err := c.sourceOf(va)
-	recorded := volume.Handle(va.Annotations[AnnotationHandle])
-	switch {
-	case recorded != "" && hasFinalizer(va.Finalizers, c.finalizer):
-		// What it was published as counts, whatever has become of the
-		// PersistentVolume: it may be gone, or made again for another volume.
-		exclusive := err != nil || pv.Spec.CSI == nil || pv.Spec.CSI.VolumeHandle != string(recorded) || volume.Exclusive(pv)
-		return resolution{ok: true, exclusive: exclusive, key: volume.Key{Handle: recorded, Node: va.Spec.NodeName}}, nil //nolint:nilerr // see above
-	case apierrors.IsNotFound(err):
-		return resolution{}, fmt.Errorf("PersistentVolume %s %w", pvName(va), errNoPV)
-	case err != nil:
-		return resolution{}, err
-	}
-	if err := c.ours(pv); err != nil {
-		return resolution{}, err
-	}
-	return resolution{ok: true, exclusive: volume.Exclusive(pv), key: volume.Key{Handle: volume.Handle(pv.Spec.CSI.VolumeHandle), Node: va.Spec.NodeName}}, nil
-}
-
-// ours tells why a PersistentVolume is none of this driver's, or nil.
-func (c *Controller) ours(pv *v1.PersistentVolume) error {
-	switch {
-	case pv.Spec.CSI == nil:
-		return fmt.Errorf("PersistentVolume %s is not a CSI volume", pv.Name)
-	case pv.Spec.CSI.Driver != c.cfg.DriverName:
-		return fmt.Errorf("PersistentVolume %s belongs to driver %s, not %s", pv.Name, pv.Spec.CSI.Driver, c.cfg.DriverName)
-	case pv.Spec.CSI.VolumeHandle == "":
-		return fmt.Errorf("PersistentVolume %s has no volume handle", pv.Name)
-	default:
-		return nil
-	}
-}
 
 // facts reads from the listers what a decision about the key depends on.
 func (c *Controller) facts(k volume.Key) facts {
@@ -84,30 +47,17 @@ func heldOn(node *v1.Node, driver string, h volume.Handle) bool {
 		return false
 	}
 	rec, err := volume.ParseHoldRecord(value)
-	if err != nil {
-		return true
-	}
-	for _, held := range rec.Volumes {
-		if held.Handle == h && held.Fenced {
-			return true
-		}
-	}
-	return false
+	return err != nil || slices.ContainsFunc(rec.Volumes, func(v volume.HeldVolume) bool { return v.Handle == h && v.Fenced })
 }
 
 // nodeID is the ID that the driver's node plugin gave the node.
 func (c *Controller) nodeID(node string) (string, error) {
 	csiNode, err := c.csiNodes.Get(node)
-	if err != nil {
-		if apierrors.IsNotFound(err) {
-			return "", fmt.Errorf("CSINode %s does not exist: the driver's node plugin is not registered there", node)
-		}
-		return "", fmt.Errorf("reading CSINode %s: %w", node, err)
+	if err != nil { // a lister only fails with NotFound
+		return "", fmt.Errorf("CSINode %s does not exist: the driver's node plugin is not registered there", node)
 	}
-	for i := range csiNode.Spec.Drivers {
-		if d := &csiNode.Spec.Drivers[i]; d.Name == c.cfg.DriverName && d.NodeID != "" {
-			return d.NodeID, nil
-		}
+	if id := c.idIn(csiNode); id != "" {
+		return id, nil
 	}
 	return "", fmt.Errorf("CSINode %s has no node ID for driver %s: its node plugin is not registered there", node, c.cfg.DriverName)
 }
@@ -144,10 +94,7 @@ func volumeCapability(pv *v1.PersistentVolume, defaultFSType string, singleNodeM
 		vc.AccessType = &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}}
 		return vc, nil
 	}
-	fsType := pv.Spec.CSI.FSType
-	if fsType == "" {
-		fsType = defaultFSType
-	}
+	fsType := cmp.Or(pv.Spec.CSI.FSType, defaultFSType)
 	vc.AccessType = &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{FsType: fsType, MountFlags: pv.Spec.MountOptions}}
 	return vc, nil
 }
@@ -173,4 +120,16 @@ func (c *Controller) secrets(ctx context.Context, pv *v1.PersistentVolume) (map[
 		data[k] = string(v)
 	}
 	return data, nil
+}
+
+func (c *Controller) idIn(n *storagev1.CSINode) string {
+	if n == nil {
+		return ""
+	}
+	for i := range n.Spec.Drivers {
+		if n.Spec.Drivers[i].Name == c.cfg.DriverName {
+			return n.Spec.Drivers[i].NodeID
+		}
+	}
+	return ""
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	csitranslation "k8s.io/csi-translation-lib"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -44,7 +46,7 @@ func (c *Controller) source(name string) (*v1.PersistentVolume, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.translated(pv)
+	return translated(pv)
 }
 
 // sourceOf is source for a VolumeAttachment that need not be known yet.
@@ -75,7 +77,7 @@ func isInline(pv *v1.PersistentVolume) bool { return pv.Name == "" }
 
 // translated gives a PersistentVolume of an in-tree plugin that was migrated to
 // CSI the form of a CSI volume.
-func (c *Controller) translated(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
+func translated(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
 	translator := csitranslation.New()
 	if pv.Spec.CSI != nil || !translator.IsPVMigratable(pv) {
 		return pv, nil
@@ -106,4 +108,47 @@ func (c *Controller) listedAs(h volume.Handle, nodeID string) volume.Handle {
 		return h // of another form than the translation's, and so the driver's own
 	}
 	return volume.Handle(repaired)
+}
+
+func pvName(va *storagev1.VolumeAttachment) string {
+	return ptr.Deref(va.Spec.Source.PersistentVolumeName, "")
+}
+
+// errNoPV: the informer does not have it. It may lag behind that of VolumeAttachments.
+var errNoPV = errors.New("does not exist")
+
+// resolve tells which volume on which node a VolumeAttachment speaks of. The
+// error is for people: nothing but a change of the PersistentVolume mends it.
+func (c *Controller) resolve(va *storagev1.VolumeAttachment) (resolution, error) {
+	pv, err := c.sourceOf(va)
+	recorded := volume.Handle(va.Annotations[AnnotationHandle])
+	switch {
+	case recorded != "" && slices.Contains(va.Finalizers, c.finalizer):
+		// What it was published as counts, whatever has become of the
+		// PersistentVolume: it may be gone, or made again for another volume.
+		exclusive := err != nil || pv.Spec.CSI == nil || pv.Spec.CSI.VolumeHandle != string(recorded) || volume.Exclusive(pv)
+		return resolution{ok: true, exclusive: exclusive, key: volume.Key{Handle: recorded, Node: va.Spec.NodeName}}, nil //nolint:nilerr // see above
+	case apierrors.IsNotFound(err):
+		return resolution{}, fmt.Errorf("PersistentVolume %s %w", pvName(va), errNoPV)
+	case err != nil:
+		return resolution{}, err
+	}
+	if err := c.ours(pv); err != nil {
+		return resolution{}, err
+	}
+	return resolution{ok: true, exclusive: volume.Exclusive(pv), key: volume.Key{Handle: volume.Handle(pv.Spec.CSI.VolumeHandle), Node: va.Spec.NodeName}}, nil
+}
+
+// ours tells why a PersistentVolume is none of this driver's, or nil.
+func (c *Controller) ours(pv *v1.PersistentVolume) error {
+	switch {
+	case pv.Spec.CSI == nil:
+		return fmt.Errorf("PersistentVolume %s is not a CSI volume", pv.Name)
+	case pv.Spec.CSI.Driver != c.cfg.DriverName:
+		return fmt.Errorf("PersistentVolume %s belongs to driver %s, not %s", pv.Name, pv.Spec.CSI.Driver, c.cfg.DriverName)
+	case pv.Spec.CSI.VolumeHandle == "":
+		return fmt.Errorf("PersistentVolume %s has no volume handle", pv.Name)
+	default:
+		return nil
+	}
 }

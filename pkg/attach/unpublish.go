@@ -1,9 +1,11 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -23,10 +25,7 @@ var errNoNodeID = errors.New("the node ID it was published with is not recorded 
 // it off is NotFound enough, see docs/adr/0015.
 func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
 	s := cl.step
-	nodeID := s.nodeID
-	if nodeID == "" {
-		nodeID = s.facts.nodeID
-	}
+	nodeID := cmp.Or(s.nodeID, s.facts.nodeID)
 	if nodeID == "" {
 		return fmt.Errorf("volume on node %s: %w", s.key.Node, errNoNodeID)
 	}
@@ -60,7 +59,7 @@ func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
 		metadata = nil
 	}
 	cl.end(after, metadata, Late{Unpublish: true}, err, func(p *proof) { p.unpublished(err) })
-	c.metrics.operation("unpublish", outcome)
+	c.metrics.operations.WithLabelValues("unpublish", string(outcome)).Inc()
 	for _, key := range cl.doubtOthers(nodeID) {
 		c.enqueue(item{key: key}, true)
 	}
@@ -101,14 +100,14 @@ func (c *Controller) handOver(ctx context.Context, cl *claim) {
 // last one, the status is told that the volume is detached.
 func (c *Controller) letGo(ctx context.Context, cl *claim) error {
 	va := cl.step.va
-	if !hasFinalizer(va.Finalizers, c.finalizer) {
+	if !slices.Contains(va.Finalizers, c.finalizer) {
 		live, err := c.liveVA(ctx, va.Name, va.UID)
 		if err != nil {
 			return err
 		}
 		va = live
 	}
-	if hasFinalizer(va.Finalizers, c.finalizer) {
+	if slices.Contains(va.Finalizers, c.finalizer) {
 		got, err := c.patchVA(ctx, va, true, object{"finalizers": without(va.Finalizers, c.finalizer)}, nil)
 		if err != nil {
 			return fmt.Errorf("removing finalizer: %w", err)

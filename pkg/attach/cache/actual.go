@@ -89,3 +89,197 @@ func (w *actualStateOfWorld) changeReport(nodeName string, f func(*node)) error 
 	}
 	return fmt.Errorf("nothing was ever reported as attached to node %q", nodeName)
 }
+
+func (w *actualStateOfWorld) AddVolumeNode(volumeSpec *volume.Spec, nodeName string, devicePath string) (v1.UniqueVolumeName, error) {
+	return w.AddVolumeNodeAs("", volumeSpec, nodeName, devicePath, true)
+}
+
+func (w *actualStateOfWorld) MarkVolumeAsAttached(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string, devicePath string) error {
+	if w.mode == Seed {
+		volumeName = "" // the seed asks the plugin, whatever the name
+	}
+	_, err := w.AddVolumeNodeAs(volumeName, volumeSpec, nodeName, devicePath, true)
+	return err
+}
+
+func (w *actualStateOfWorld) MarkVolumeAsUncertain(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string) error {
+	_, err := w.AddVolumeNodeAs(volumeName, volumeSpec, nodeName, "", false)
+	return err
+}
+
+func (w *actualStateOfWorld) AddVolumeNodeAs(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string, devicePath string, attached bool) (v1.UniqueVolumeName, error) {
+	if volumeName == "" {
+		var err error
+		if volumeName, err = w.plugins.UniqueVolumeName(volumeSpec); err != nil {
+			return "", err
+		}
+	}
+	w.add(&pair{
+		node: w.nodeOf(nodeName), volume: volumeName, spec: volumeSpec, devicePath: devicePath, confirmed: attached,
+	})
+	return volumeName, nil
+}
+
+// add records a pair as it is now, in place of what was known of it.
+func (w *actualStateOfWorld) add(now *pair) {
+	s := w.volumes.of(now.volume)
+	s.Lock()
+	defer s.Unlock()
+	at := s.m[now.volume]
+	p := at.on(now.node.name)
+	isNew := p == nil
+	if isNew {
+		p = now
+		p.volume = at.name(p.volume)
+	}
+
+	// The seed knows one spec and one device path for all nodes of a volume.
+	buf := [1]*pair{p}
+	touched := buf[:]
+	if w.mode == Seed && (at.more != nil || isNew && at.one != nil) {
+		touched = at.inOrder(p, nil)
+	}
+	for _, t := range touched {
+		t.node.mu.Lock()
+	}
+	if isNew {
+		w.place(p)
+	}
+	for _, t := range touched {
+		if w.mode == Seed || t == p {
+			t.update(now)
+		}
+	}
+	p.confirmed = now.confirmed
+	if p.confirmed {
+		w.report(p)
+	}
+	for _, t := range touched {
+		t.node.mu.Unlock()
+	}
+	if isNew {
+		s.m[p.volume] = at.with(p)
+	}
+}
+
+// update takes over what was told anew. Where only the name was told, the spec
+// known so far is still the best there is.
+func (p *pair) update(now *pair) {
+	p.devicePath = now.devicePath
+	if now.spec != nil {
+		p.spec = now.spec
+	}
+}
+
+// place puts a new pair on its node. The seed takes it for mounted until the
+// node says otherwise. Modern goes by the node's list: a kubelet lists a volume
+// before it mounts it, and until it is unmounted.
+func (w *actualStateOfWorld) place(p *pair) {
+	n := p.node
+	n.insert(p)
+	if w.mode == Seed {
+		p.mounted = true
+		return
+	}
+	if _, ok := n.inUse[p.volume]; ok {
+		p.mounted, p.claimed = true, true
+		delete(n.inUse, p.volume)
+	}
+}
+
+func (w *actualStateOfWorld) MarkVolumeAsDetached(volumeName v1.UniqueVolumeName, nodeName string) {
+	w.DeleteVolumeNode(volumeName, nodeName)
+}
+
+func (w *actualStateOfWorld) DeleteVolumeNode(volumeName v1.UniqueVolumeName, nodeName string) {
+	s := w.volumes.of(volumeName)
+	s.Lock()
+	defer s.Unlock()
+	at := s.m[volumeName]
+	p := at.on(nodeName)
+	if p == nil {
+		return
+	}
+	w.displace(p)
+	if at = at.without(p); at.empty() {
+		delete(s.m, volumeName)
+	} else {
+		s.m[volumeName] = at
+	}
+}
+
+// displace takes a pair off its node and its report. What the node's list says
+// outlives the pair.
+func (w *actualStateOfWorld) displace(p *pair) {
+	n := p.node
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.remove(p)
+	w.unreport(p)
+	if w.mode == Modern && p.claimed {
+		if n.inUse == nil {
+			n.inUse = map[v1.UniqueVolumeName]struct{}{}
+		}
+		n.inUse[p.volume] = struct{}{}
+	}
+}
+
+func (w *actualStateOfWorld) SetVolumeMountedByNode(volumeName v1.UniqueVolumeName, nodeName string, mounted bool) error {
+	return w.change(volumeName, nodeName, func(p *pair) {
+		switch {
+		case w.mode == Modern:
+			p.mounted, p.claimed = mounted, p.claimed && mounted
+		case mounted:
+			p.mounted, p.claimed = true, true
+		case p.claimed:
+			p.mounted = false
+		}
+	})
+}
+
+func (w *actualStateOfWorld) SetVolumesMountedByNode(volumeNames []v1.UniqueVolumeName, nodeName string) {
+	n, ok := w.nodes.get(nodeName)
+	if !ok {
+		if w.mode == Seed || len(volumeNames) == 0 {
+			return
+		}
+		n = w.nodeOf(nodeName)
+	}
+	said := make(map[v1.UniqueVolumeName]struct{}, len(volumeNames))
+	for _, name := range volumeNames {
+		said[name] = struct{}{}
+	}
+	defer w.lockNode(n)()
+	for _, p := range n.pairs {
+		_, p.mounted = said[p.volume]
+		p.claimed = p.mounted || w.mode == Seed && p.claimed
+		delete(said, p.volume)
+	}
+	if n.inUse = nil; w.mode == Modern && len(said) > 0 {
+		n.inUse = said
+	}
+}
+
+func (w *actualStateOfWorld) SetDetachRequestTime(volumeName v1.UniqueVolumeName, nodeName string) (elapsed time.Duration, err error) {
+	err = w.change(volumeName, nodeName, func(p *pair) {
+		since := max(w.clock.Since(w.start), 0)
+		if p.detachAt == 0 {
+			p.detachAt = int64(since) + 1
+		}
+		elapsed = since - time.Duration(p.detachAt-1)
+	})
+	return elapsed, err
+}
+
+// detachRequestedTime is zero if there is no request.
+func (w *actualStateOfWorld) detachRequestedTime(p *pair) time.Time {
+	if p.detachAt == 0 {
+		return time.Time{}
+	}
+	return w.start.Add(time.Duration(p.detachAt - 1))
+}
+
+func (w *actualStateOfWorld) ResetDetachRequestTime(volumeName v1.UniqueVolumeName, nodeName string) {
+	// Without the pair there is no request either.
+	_ = w.change(volumeName, nodeName, func(p *pair) { p.detachAt = 0 })
+}

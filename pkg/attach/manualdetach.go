@@ -8,16 +8,13 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
-
-// ReasonDeletedInUse is the event on a VolumeAttachment that a person has deleted
-// while a node that works uses the volume.
-const ReasonDeletedInUse = "DeletedWhileInUse"
 
 // guard knows the VolumeAttachments that are being deleted and have been looked
 // at. kube-controller-manager takes a volume out of the Node's volumesAttached
@@ -103,7 +100,7 @@ func (c *Controller) deletedInUse(ctx context.Context, s step) (until time.Time)
 	next := "under them now: do not delete VolumeAttachments by hand, or leave time to stop the pods by --manual-detach-delay"
 	if delay > 0 {
 		next = fmt.Sprintf("within %v: stop the pods that use it there, and it is detached as soon as the node has unmounted it", delay.Round(time.Second))
-		c.metrics.heldBack("use")
+		c.metrics.held.WithLabelValues("use").Inc()
 	}
 	c.tell(s.va, v1.EventTypeWarning, ReasonDeletedInUse, fmt.Sprintf("Deleted by hand: node %s is Ready and uses the volume, and Kubernetes itself would have waited for the unmount. It is detached %s", s.key.Node, next))
 	klog.FromContext(ctx).Info("A VolumeAttachment was deleted while a Ready node uses the volume", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "detachedWithin", delay)
@@ -120,7 +117,7 @@ func (c *Controller) usedByListed(k volume.Key) bool {
 func (c *Controller) usedByLive(ctx context.Context, k volume.Key) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	node, err := c.cfg.Client.CoreV1().Nodes().Get(ctx, k.Node, getOptions)
+	node, err := c.cfg.Client.CoreV1().Nodes().Get(ctx, k.Node, metav1.GetOptions{})
 	return err == nil && c.uses(node, k.Handle)
 }
 
