@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes/fake"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // drained calls Drain and tells how long Run took to return.
@@ -19,50 +24,37 @@ func (r *rig) drained() time.Duration {
 	return time.Since(began)
 }
 
-func slow(method string, d time.Duration) func(method, handle, nodeID string) behaviour {
-	return func(m, _, _ string) behaviour {
-		if m == method {
-			return behaviour{effect: true, takes: d}
-		}
-		return healthy
-	}
-}
-
 func TestDrainLetsAPublishEnd(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a", "h-b", "h-c"), objects(rwo("a"), rwo("b"), rwo("c"), node("n1"))...)
-		r.config = func(cfg *Config) { cfg.Workers = 1 }
-		r.driver.setFunc(slow("publish", 5*time.Second))
-		r.run(t, func(t *testing.T) {
-			r.api.add(va("va1", "a", "n1"))
-			r.settle(time.Second)
-			r.api.add(va("va2", "b", "n1")) // waits for the one worker
-			r.settle(time.Second)
-			r.c.Drain()
-			r.api.add(va("va3", "c", "n1"))
-			if took := r.drained(); took != 3*time.Second {
-				t.Errorf("Run returned %v after Drain, want the rest of the call, 3s", took)
+	r := newRig(newFakeDriver("h-a", "h-b", "h-c"), rwo("a"), rwo("b"), rwo("c"), node("n1"))
+	r.config = func(cfg *Config) { cfg.Workers = 1 }
+	r.driver.setFor("publish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
+	r.test(t, func(t *testing.T) {
+		r.attach("va1", "a", "n1")
+		r.api.Add(va("va2", "b", "n1")) // waits for the one worker
+		r.settle(time.Second)
+		r.c.Drain()
+		r.api.Add(va("va3", "c", "n1"))
+		if took := r.drained(); took != 3*time.Second {
+			t.Errorf("Run returned %v after Drain, want the rest of the call, 3s", took)
+		}
+		wantAttached(t, r, "va1", true)
+		for _, name := range []string{"va2", "va3"} {
+			if a := wantAttached(t, r, name, false); len(a.Finalizers) > 0 {
+				t.Errorf("%s has an intent: the next leader would hold off for it", name)
 			}
-			wantAttached(t, r, "va1", true)
-			for _, name := range []string{"va2", "va3"} {
-				if a := wantAttached(t, r, name, false); len(a.Finalizers) > 0 {
-					t.Errorf("%s has an intent: the next leader would hold off for it", name)
-				}
-			}
-			wantCalls(t, r, "publish h-a id-n1")
-		})
+		}
+		wantCalls(t, r, "publish h-a id-n1")
 	})
 }
 
 func TestDrainLetsAnUnpublishEnd(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a"), objects(rwo("a"), node("n1"), node("n2"))...)
-		r.driver.setFunc(slow("unpublish", 5*time.Second))
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+		r.driver.setFor("unpublish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
 		r.run(t, func(t *testing.T) {
-			r.api.add(va("va1", "a", "n1"))
-			r.settle(time.Second)
-			r.api.add(va("va2", "a", "n2"))
-			r.api.remove(vaResource, "va1")
+			r.attach("va1", "a", "n1")
+			r.api.Add(va("va2", "a", "n2"))
+			r.deleteVA("va1")
 			r.settle(time.Second)
 			r.drained()
 			wantGone(t, r, "va1")
@@ -78,106 +70,91 @@ func TestDrainLetsAnUnpublishEnd(t *testing.T) {
 }
 
 func TestDrainShowsTheErrorOfTheCall(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a"), objects(rwo("a"), node("n1"))...)
-		r.driver.set(behaviour{err: errRefused, takes: 5 * time.Second})
-		r.run(t, func(t *testing.T) {
-			r.api.add(va("va", "a", "n1"))
-			r.settle(time.Second)
-			r.drained()
-			if a := wantAttached(t, r, "va", false); a.Status.AttachError == nil {
-				t.Error("the status does not tell how the call ended")
-			}
-			wantCalls(t, r, "publish h-a id-n1")
-		})
+	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r.driver.set(behaviour{err: errRefused, takes: 5 * time.Second})
+	r.test(t, func(t *testing.T) {
+		r.attach("va", "a", "n1")
+		r.drained()
+		if a := wantAttached(t, r, "va", false); a.Status.AttachError == nil {
+			t.Error("the status does not tell how the call ended")
+		}
+		wantCalls(t, r, "publish h-a id-n1")
 	})
 }
 
 // A drain that takes too long, or a lost lease: Run's context ends.
 func TestEndOfTheContextCutsADrainShort(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a"), objects(rwo("a"), node("n1"))...)
-		r.driver.set(behaviour{effect: true, takes: 10 * time.Second})
-		r.run(t, func(t *testing.T) {
-			r.api.add(va("va", "a", "n1"))
-			r.settle(time.Second)
-			r.c.Drain()
-			began := time.Now()
-			r.stop()
-			if took := time.Since(began); took != 0 {
-				t.Errorf("Run returned %v after its context ended, want at once", took)
-			}
-			wantAttached(t, r, "va", false)
-			if e := r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}); e.state() != Uncertain {
-				t.Errorf("the volume is %s after a call that was broken off, want Uncertain", e.state())
-			}
-			r.start() // for the rig to stop
-		})
+	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r.driver.set(behaviour{effect: true, takes: 10 * time.Second})
+	r.test(t, func(t *testing.T) {
+		r.attach("va", "a", "n1")
+		r.c.Drain()
+		began := time.Now()
+		r.stop()
+		if took := time.Since(began); took != 0 {
+			t.Errorf("Run returned %v after its context ended, want at once", took)
+		}
+		wantAttached(t, r, "va", false)
+		if e := r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}); e.state() != Uncertain {
+			t.Errorf("the volume is %s after a call that was broken off, want Uncertain", e.state())
+		}
+		r.start() // for the rig to stop
 	})
 }
 
 // Who asked for the fence may be told to stop before the driver answers; a call
 // that is broken off is uncertain.
 func TestFenceOutlivesItsCaller(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a", "h-b"), objects(rwo("a"), rwo("b"), node("n1"))...)
-		r.driver.setFunc(slow("unpublish", 5*time.Second))
-		r.run(t, func(t *testing.T) {
-			r.api.add(va("va1", "a", "n1"))
-			r.api.add(va("va2", "b", "n1"))
-			r.settle(time.Second)
-			r.record("va1")
-			r.record("va2")
-			ctx, cancel := context.WithCancel(t.Context())
-			fenced := make(chan error, 1)
-			go func() { fenced <- r.c.Fence(ctx, r.api.va("va1")) }()
-			r.settle(time.Second)
-			cancel()
-			if err := r.c.Fence(ctx, r.api.va("va2")); !errors.Is(err, context.Canceled) {
-				t.Errorf("Fence() = %v for a caller that has given up, want that no call is begun", err)
-			}
-			if took := r.drained(); took != 4*time.Second {
-				t.Errorf("Run returned %v after Drain, want the rest of the fence, 4s", took)
-			}
-			if err := <-fenced; err != nil {
-				t.Errorf("Fence() = %v, want the driver's answer", err)
-			}
-			if r.driver.has("h-a", "id-n1") || r.driver.count("unpublish") != 1 {
-				t.Errorf("calls: %s", r.driver.log())
-			}
-			if err := r.fence("va2"); err == nil {
-				t.Error("a fence succeeds after the end")
-			}
-		})
+	r := newRig(newFakeDriver("h-a", "h-b"), rwo("a"), rwo("b"), node("n1"))
+	r.driver.setFor("unpublish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
+	r.test(t, func(t *testing.T) {
+		r.api.Add(va("va1", "a", "n1"))
+		r.attach("va2", "b", "n1")
+		r.record("va1")
+		r.record("va2")
+		ctx, cancel := context.WithCancel(t.Context())
+		fenced := make(chan error, 1)
+		go func() { fenced <- r.c.Fence(ctx, r.va("va1")) }()
+		r.settle(time.Second)
+		cancel()
+		if err := r.c.Fence(ctx, r.va("va2")); !errors.Is(err, context.Canceled) {
+			t.Errorf("Fence() = %v for a caller that has given up, want that no call is begun", err)
+		}
+		if took := r.drained(); took != 4*time.Second {
+			t.Errorf("Run returned %v after Drain, want the rest of the fence, 4s", took)
+		}
+		if err := <-fenced; err != nil {
+			t.Errorf("Fence() = %v, want the driver's answer", err)
+		}
+		if r.driver.has("h-a", "id-n1") || r.driver.count("unpublish") != 1 {
+			t.Errorf("calls: %s", r.driver.log())
+		}
+		if err := r.fence("va2"); err == nil {
+			t.Error("a fence succeeds after the end")
+		}
 	})
 }
 
 func TestFenceIsRefusedDuringADrain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a", "h-b"), objects(rwo("a"), rwo("b"), node("n1"))...)
-		r.run(t, func(t *testing.T) {
-			r.api.add(va("va1", "a", "n1"))
-			r.settle(time.Second)
-			r.driver.setFunc(slow("publish", 5*time.Second))
-			r.api.add(va("va2", "b", "n1"))
-			r.settle(time.Second)
-			r.record("va1")
-			r.c.Drain()
-			if err := r.fence("va1"); !errors.Is(err, errDraining) {
-				t.Errorf("Fence() = %v, want errDraining", err)
-			}
-			if !r.driver.has("h-a", "id-n1") {
-				t.Error("the volume was unpublished")
-			}
-		})
+	r := newRig(newFakeDriver("h-a", "h-b"), rwo("a"), rwo("b"), node("n1"))
+	r.test(t, func(t *testing.T) {
+		r.attach("va1", "a", "n1")
+		r.driver.setFor("publish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
+		r.attach("va2", "b", "n1")
+		r.record("va1")
+		r.c.Drain()
+		if err := r.fence("va1"); !errors.Is(err, errDraining) {
+			t.Errorf("Fence() = %v, want errDraining", err)
+		}
+		wantPublished(t, r, "h-a", "id-n1", true)
 	})
 }
 
 // Nothing may keep Run from returning that has not begun yet.
 func TestDrainBeforeTheStart(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, begun := range []bool{false, true} {
-			api := newFakeAPI()
+			api := fakeapi.New()
 			c, err := New(Config{DriverName: testDriver, Driver: newFakeDriver(), Client: api, Informers: informers.NewSharedInformerFactory(api, 0)})
 			must(err)
 			if !begun {
@@ -195,4 +172,75 @@ func TestDrainBeforeTheStart(t *testing.T) {
 			c.Drain()
 		}
 	})
+}
+
+// lead runs one replica under a real election, and returns what SIGTERM does to it.
+func (r *rig) lead(leases *fake.Clientset, identity string) (sigterm func()) {
+	var c *Controller
+	e, err := leader.New(leader.Config{
+		Client: leases, Namespace: "ns", Leases: []string{"ha-sidecar"}, Identity: identity,
+		LeaseDuration: 15 * time.Second, RenewDeadline: 10 * time.Second, RetryPeriod: 2 * time.Second,
+		SettleAfter: 15 * time.Second, Clean: func() bool { return c.Clean() },
+	})
+	must(err)
+	factory := informers.NewSharedInformerFactory(r.api, 0)
+	c, err = New(Config{
+		DriverName: testDriver, Driver: r.driver, Client: r.api, Informers: factory, HoldOff: 15 * time.Second,
+		IsLeader: e.IsLeader, Settled: e.Settled,
+	})
+	must(err)
+	ctx, cancel := context.WithCancel(context.Background())
+	factory.Start(ctx.Done())
+	done := make(chan error, 1)
+	go func() {
+		done <- e.Run(ctx, func(ctx, held context.Context) error {
+			defer context.AfterFunc(ctx, c.Drain)()
+			return c.Run(held)
+		})
+	}()
+	return func() {
+		cancel()
+		must(<-done)
+		factory.Shutdown()
+	}
+}
+
+// A drain lets calls end, but one that ends without the driver's answer may go on at the
+// storage system: the next leader is not told that nothing is under way.
+func TestDrainThatLeavesACallBehind(t *testing.T) {
+	for name, tc := range map[string]struct {
+		answer behaviour
+		lands  time.Duration // after the call began
+		waits  bool
+	}{
+		"the driver's container ends too": {behaviour{err: &callError{codes.Unavailable, volume.OutcomeUncertain, "error reading from server: EOF"}, takes: time.Second}, 10 * time.Second, true},
+		"the driver is slow":              {behaviour{err: errTimeout, takes: time.Hour}, 20 * time.Second, true},
+		"the driver answers":              {behaviour{takes: time.Second}, time.Second, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+				leases := fake.NewClientset()
+				sigterm := r.lead(leases, "one")
+				r.settle(time.Minute)
+				r.driver.set(tc.answer)
+				r.api.Add(va("va1", "a", "n1"))
+				time.AfterFunc(tc.lands, func() { r.driver.alter("publish", "h-a", "id-n1") })
+				r.settle(500 * time.Millisecond)
+				sigterm()
+				r.driver.set(healthy)
+				r.deleteVA("va1")
+				r.api.Add(va("va2", "a", "n2"))
+				sigterm = r.lead(leases, "two")
+				r.settle(5 * time.Second)
+				wantAttached(t, r, "va2", !tc.waits)
+				r.settle(time.Minute)
+				wantAttached(t, r, "va2", true)
+				sigterm()
+				if err := r.driver.check(); err != nil {
+					t.Errorf("%v\n%s", err, r.driver.log())
+				}
+			})
+		})
+	}
 }

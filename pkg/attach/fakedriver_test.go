@@ -220,3 +220,20 @@ func (d *fakeDriver) listed() int {
 	defer d.mu.Unlock()
 	return d.lists
 }
+
+const anyNode = ""
+
+// setFor sets the behaviour of one method on a node. All other calls are healthy.
+func (d *fakeDriver) setFor(method, nodeID string, b behaviour) {
+	d.setFunc(func(called, _, id string) behaviour {
+		if called == method && (nodeID == anyNode || id == nodeID) {
+			return b
+		}
+		return healthy
+	})
+}
+
+// lateBy makes the calls of a method get no answer in time, and take effect that much later.
+func (d *fakeDriver) lateBy(method string, by time.Duration) {
+	d.setFor(method, anyNode, behaviour{takes: time.Hour, late: by})
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // What external-attacher's own unit tests hold, in so far as no other test here
@@ -35,31 +37,13 @@ func runParity(t *testing.T, cases map[string]parity) {
 	t.Helper()
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				r := newRig(newFakeDriver("h-a"), c.objs...)
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(newFakeDriver("h-a"), c.objs)
 				r.config = c.config
 				r.run(t, func(t *testing.T) { c.do(t, r) })
 			})
 		})
 	}
-}
-
-// failing makes the first patches of the kind fail before they are done.
-func (r *rig) failing(resource, subresource string, times int) {
-	r.api.setFault(func(res, sub string) (error, error) {
-		if res == resource && sub == subresource && times > 0 {
-			times--
-			return errAborted, nil
-		}
-		return nil, nil
-	})
-}
-
-func (r *rig) attach(t *testing.T, name, pv, node string) {
-	t.Helper()
-	r.api.add(va(name, pv, node))
-	r.settle(time.Second)
-	wantAttached(t, r, name, true)
 }
 
 func readOnly(p *v1.PersistentVolume) *v1.PersistentVolume {
@@ -83,13 +67,13 @@ func TestParityAttach(t *testing.T) {
 	without.Spec.Drivers[0].Name = "other.csi.example.com"
 	runParity(t, map[string]parity{
 		"read-only where the driver can": {objects(readOnly(rwo("a")), node("n1")), withCapabilities(Capabilities{PublishReadOnly: true}), func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
+			r.mustAttach(t, "va", "a", "n1")
 			if !r.driver.requests[0].Readonly {
 				t.Error("published for writing")
 			}
 		}},
 		"read-only where the driver cannot": {objects(readOnly(rwo("a")), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
+			r.mustAttach(t, "va", "a", "n1")
 			if r.driver.requests[0].Readonly {
 				t.Error("the driver was asked for what it has no capability for")
 			}
@@ -98,7 +82,7 @@ func TestParityAttach(t *testing.T) {
 			a := inlineVA("va", "h-a", "n1")
 			a.Spec.Source.InlineVolumeSpec.CSI.ReadOnly = true
 			a.Spec.Source.InlineVolumeSpec.CSI.VolumeAttributes = map[string]string{"pool": "fast"}
-			r.api.add(a)
+			r.api.Add(a)
 			r.settle(time.Second)
 			wantAttached(t, r, "va", true)
 			if q := r.driver.requests[0]; !q.Readonly || q.VolumeContext["pool"] != "fast" || len(q.Secrets) != 0 {
@@ -106,10 +90,8 @@ func TestParityAttach(t *testing.T) {
 			}
 		}},
 		"an empty secret": {objects(emptySecret(rwo("a")), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
-			r.api.remove(vaResource, "va")
-			r.settle(time.Second)
-			wantGone(t, r, "va")
+			r.mustAttach(t, "va", "a", "n1")
+			r.mustDetach(t, "va")
 			if len(r.driver.secrets[0])+len(r.driver.secrets[1]) != 0 {
 				t.Errorf("secrets %v", r.driver.secrets)
 			}
@@ -120,56 +102,52 @@ func TestParityAttach(t *testing.T) {
 			if e := a.Status.AttachError; e == nil || !strings.Contains(e.Message, "is being deleted") || e.ErrorCode != nil {
 				t.Errorf("attachError %v", e)
 			}
-			if len(a.Finalizers) > 0 || slices.Contains(r.api.pv("a").Finalizers, finalizer) {
+			if len(a.Finalizers) > 0 || slices.Contains(r.pv("a").Finalizers, finalizer) {
 				t.Error("finalizers were written")
 			}
-			wantCalls(t, r, "")
+			wantCalls(t, r)
 		}},
 		"a node without the driver": {objects(rwo("a"), without, va("va", "a", "n1")), nil, func(t *testing.T, r *rig) {
 			r.settle(time.Minute)
-			if e := wantAttached(t, r, "va", false).Status.AttachError; e == nil || !strings.Contains(e.Message, "no node ID for driver") {
-				t.Errorf("attachError %v", e)
-			}
+			wantError(t, wantAttached(t, r, "va", false).Status.AttachError, "no node ID for driver")
 		}},
 		"the volume's finalizer cannot be written at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
 			r.failing("persistentvolumes", "", 2)
-			r.api.add(va("va", "a", "n1"))
+			r.api.Add(va("va", "a", "n1"))
 			r.settle(time.Second / 2)
-			wantCalls(t, r, "")
+			wantCalls(t, r)
 			r.settle(10 * time.Second)
 			wantAttached(t, r, "va", true)
 			wantCalls(t, r, "publish h-a id-n1")
 		}},
 		"the intent cannot be written at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
 			r.failing("volumeattachments", "", 2)
-			r.api.add(va("va", "a", "n1"))
+			r.api.Add(va("va", "a", "n1"))
 			r.settle(time.Second / 2)
-			wantCalls(t, r, "")
+			wantCalls(t, r)
 			r.settle(10 * time.Second)
 			wantAttached(t, r, "va", true)
 			wantCalls(t, r, "publish h-a id-n1")
 		}},
 		"the error about an unknown volume cannot be written at first": {objects(node("n1")), nil, func(t *testing.T, r *rig) {
 			r.failing("volumeattachments", "status", 2)
-			r.api.add(va("va", "none", "n1"))
+			r.api.Add(va("va", "none", "n1"))
 			r.settle(time.Minute)
-			if e := wantAttached(t, r, "va", false).Status.AttachError; e == nil || !strings.Contains(e.Message, "none does not exist") {
-				t.Errorf("attachError %v", e)
-			}
-			if n := r.api.patched("volumeattachments/status"); n != 1 {
+			wantError(t, wantAttached(t, r, "va", false).Status.AttachError, "none does not exist")
+			if n := r.api.Served("patch", "volumeattachments/status"); n != 1 {
 				t.Errorf("written %d times", n)
 			}
 		}},
 		"another driver's": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
 			a := va("va", "a", "n1")
 			a.Spec.Attacher = "other.csi.example.com"
-			r.api.add(a)
+			r.api.Add(a)
 			r.settle(time.Minute)
-			wantCalls(t, r, "")
+			wantCalls(t, r)
 		}},
 		"metadata of others": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
-			writes := r.api.patched("volumeattachments/") + r.api.patched("volumeattachments/status")
+			r.mustAttach(t, "va", "a", "n1")
+			writes := r.vaPatches()
 			for _, change := range []func(*storagev1.VolumeAttachment){
 				func(a *storagev1.VolumeAttachment) { a.Labels = map[string]string{"a": "b"} },
 				func(a *storagev1.VolumeAttachment) { a.Annotations["a"] = "b" },
@@ -177,14 +155,14 @@ func TestParityAttach(t *testing.T) {
 				func(a *storagev1.VolumeAttachment) { a.Status.DetachError = &storagev1.VolumeError{Message: "old"} },
 				func(a *storagev1.VolumeAttachment) { a.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "x"}} },
 			} {
-				r.api.change(vaResource, "va", func(o runtime.Object) { change(o.(*storagev1.VolumeAttachment)) })
+				fakeapi.Edit(r.api, "", "va", change)
 				r.settle(time.Minute)
 			}
 			wantCalls(t, r, "publish h-a id-n1")
-			if n := r.api.patched("volumeattachments/") + r.api.patched("volumeattachments/status"); n != writes {
+			if n := r.vaPatches(); n != writes {
 				t.Errorf("%d writes in answer", n-writes)
 			}
-			r.api.remove(vaResource, "va")
+			r.deleteVA("va")
 			r.settle(time.Second)
 			a := wantAttached(t, r, "va", false)
 			if !slices.Equal(a.Finalizers, []string{"example.com/keeps"}) || a.Status.DetachError != nil || len(a.Status.AttachmentMetadata) > 0 {
@@ -204,8 +182,8 @@ func TestParityDetach(t *testing.T) {
 	runParity(t, map[string]parity{
 		"detached already": {objects(rwo("a"), node("n1"), leaving(func(a *storagev1.VolumeAttachment) { a.Finalizers = []string{"example.com/keeps"} })), nil, func(t *testing.T, r *rig) {
 			r.settle(time.Minute)
-			wantCalls(t, r, "")
-			if n := r.api.patched("volumeattachments/") + r.api.patched("volumeattachments/status"); n != 0 {
+			wantCalls(t, r)
+			if n := r.vaPatches(); n != 0 {
 				t.Errorf("%d writes", n)
 			}
 		}},
@@ -221,40 +199,34 @@ func TestParityDetach(t *testing.T) {
 		}},
 		"without annotation and node": {objects(rwo("a"), leaving(func(a *storagev1.VolumeAttachment) { a.Annotations = nil })), nil, func(t *testing.T, r *rig) {
 			r.settle(time.Hour)
-			if e := wantAttached(t, r, "va", true).Status.DetachError; e == nil || !strings.Contains(e.Message, "not recorded") {
-				t.Errorf("detachError %v", e)
-			}
-			wantCalls(t, r, "")
-			r.api.add(csiNode("n1", "id-now"))
+			wantError(t, wantAttached(t, r, "va", true).Status.DetachError, "not recorded")
+			wantCalls(t, r)
+			r.api.Add(csiNode("n1", "id-now"))
 			r.settle(time.Second)
 			wantGone(t, r, "va")
 		}},
 		"a source that is none": {objects(node("n1"), leaving(func(a *storagev1.VolumeAttachment) { a.Spec.Source = storagev1.VolumeAttachmentSource{} })), nil, func(t *testing.T, r *rig) {
 			r.settle(time.Hour)
-			if e := wantAttached(t, r, "va", true).Status.DetachError; e == nil || !strings.Contains(e.Message, "exactly one") {
-				t.Errorf("detachError %v", e)
-			}
-			wantCalls(t, r, "")
+			wantError(t, wantAttached(t, r, "va", true).Status.DetachError, "exactly one")
+			wantCalls(t, r)
 		}},
 		"the error about an unknown volume cannot be written at first": {objects(node("n1"), leaving(func(*storagev1.VolumeAttachment) {})), nil, func(t *testing.T, r *rig) {
 			r.failing("volumeattachments", "status", 2)
 			r.settle(time.Hour)
-			if e := wantAttached(t, r, "va", true).Status.DetachError; e == nil || !strings.Contains(e.Message, "a does not exist") {
-				t.Errorf("detachError %v", e)
-			}
+			wantError(t, wantAttached(t, r, "va", true).Status.DetachError, "a does not exist")
 		}},
 		"the finalizer cannot be removed at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
+			r.mustAttach(t, "va", "a", "n1")
 			r.failing("volumeattachments", "", 3)
-			r.api.remove(vaResource, "va")
+			r.deleteVA("va")
 			r.settle(time.Minute)
 			wantGone(t, r, "va")
 			wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
 		}},
 		"times out": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
+			r.mustAttach(t, "va", "a", "n1")
 			r.driver.set(behaviour{err: errTimeout})
-			r.api.remove(vaResource, "va")
+			r.deleteVA("va")
 			r.settle(10 * time.Second)
 			if a := wantAttached(t, r, "va", true); a.Status.DetachError == nil || !slices.Contains(a.Finalizers, finalizer) {
 				t.Errorf("%v %v", a.Finalizers, a.Status)
@@ -267,8 +239,8 @@ func TestParityDetach(t *testing.T) {
 			r.failing("volumeattachments", "status", 2)
 			other := va("other", "a", "n1")
 			other.Spec.Attacher = "other.csi.example.com"
-			r.api.add(other)
-			r.api.add(va("late", "a", "n1"))
+			r.api.Add(other)
+			r.api.Add(va("late", "a", "n1"))
 			r.settle(time.Minute)
 			wantAttached(t, r, "va", true)
 			wantAttached(t, r, "late", true)
@@ -337,10 +309,10 @@ func TestParityFinalizers(t *testing.T) {
 	}
 	foreign := ours()
 	foreign.Spec.CSI.Driver, foreign.Finalizers = "other.csi.example.com", []string{"external-attacher/other-csi-example-com"}
-	remove := func(r *rig) { r.api.remove(pvResource, "a"); r.settle(time.Second) }
+	remove := func(r *rig) { fakeapi.Delete[v1.PersistentVolume](r.api, "", "a"); r.settle(time.Second) }
 	want := func(t *testing.T, r *rig, finalizers ...string) {
 		t.Helper()
-		if p := r.api.pv("a"); p == nil || !slices.Equal(p.Finalizers, finalizers) {
+		if p := r.pv("a"); p == nil || !slices.Equal(p.Finalizers, finalizers) {
 			t.Errorf("PersistentVolume %v, want it with %v", p, finalizers)
 		}
 	}
@@ -356,17 +328,17 @@ func TestParityFinalizers(t *testing.T) {
 			want(t, r, "example.com/last")
 		}},
 		"not deleted": {objects(ours(), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
-			r.api.remove(vaResource, "va")
+			r.mustAttach(t, "va", "a", "n1")
+			r.deleteVA("va")
 			r.settle(time.Minute)
 			want(t, r, finalizer, "example.com/last")
 		}},
 		"deleted, in use": {objects(ours(), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.attach(t, "va", "a", "n1")
+			r.mustAttach(t, "va", "a", "n1")
 			remove(r)
 			r.settle(time.Hour)
 			want(t, r, finalizer, "example.com/last")
-			r.api.remove(vaResource, "va")
+			r.deleteVA("va")
 			r.settle(time.Second)
 			want(t, r, "example.com/last")
 		}},
@@ -387,29 +359,25 @@ func TestParityFinalizers(t *testing.T) {
 // A volume of an in-tree plugin that is not migrated any more is let go, once
 // nobody uses it by CSI.
 func TestParityMigrationIsRolledBack(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := migrated(newFakeDriver(), gcePV("pv"))
-		r.run(t, func(t *testing.T) {
-			a := va("va", "pv", "n1")
-			a.Spec.Attacher = gceDriver
-			r.api.add(a)
-			r.settle(time.Second)
-			wantAttached(t, r, "va", true)
-			back := func(o runtime.Object) { o.(*v1.PersistentVolume).Annotations = map[string]string{"other": "thing"} }
-			r.api.change(pvResource, "pv", back)
-			r.settle(time.Minute)
-			if f := r.api.pv("pv").Finalizers; !slices.Contains(f, FinalizerName(gceDriver)) {
-				t.Errorf("finalizers %v while it is attached", f)
-			}
-			if a := r.api.va("va"); a.Annotations[volume.AnnotationNodeID] == "" {
-				t.Error("no intent")
-			}
-			r.api.remove(vaResource, "va")
-			r.settle(time.Second)
-			wantGone(t, r, "va")
-			if f := r.api.pv("pv").Finalizers; len(f) != 0 {
-				t.Errorf("finalizers %v after the way back to the in-tree plugin", f)
-			}
-		})
+	r := migrated(newFakeDriver(), gcePV("pv"))
+	r.test(t, func(t *testing.T) {
+		a := va("va", "pv", "n1")
+		a.Spec.Attacher = gceDriver
+		r.api.Add(a)
+		r.settle(time.Second)
+		wantAttached(t, r, "va", true)
+		back := func(o *v1.PersistentVolume) { o.Annotations = map[string]string{"other": "thing"} }
+		fakeapi.Edit(r.api, "", "pv", back)
+		r.settle(time.Minute)
+		if f := r.pv("pv").Finalizers; !slices.Contains(f, FinalizerName(gceDriver)) {
+			t.Errorf("finalizers %v while it is attached", f)
+		}
+		if a := r.va("va"); a.Annotations[volume.AnnotationNodeID] == "" {
+			t.Error("no intent")
+		}
+		r.mustDetach(t, "va")
+		if f := r.pv("pv").Finalizers; len(f) != 0 {
+			t.Errorf("finalizers %v after the way back to the in-tree plugin", f)
+		}
 	})
 }

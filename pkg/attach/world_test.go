@@ -102,27 +102,25 @@ func (l *ledger) checkWorld() error {
 func TestReconcile(t *testing.T) {
 	for name, interval := range map[string]time.Duration{"at intervals": 10 * time.Minute, "never": 0} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				r := newRig(newFakeDriver("h-a"), objects(rwo("a"), node("n1"))...)
-				r.config = func(cfg *Config) { cfg.ResyncInterval = interval }
-				r.run(t, func(t *testing.T) {
-					r.api.add(va("va", "a", "n1"))
-					r.settle(time.Minute)
-					r.c.ledger.mu.Lock()
-					r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}).become(Uncertain)
-					r.c.ledger.mu.Unlock()
-					r.settle(8 * time.Minute)
+			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+			r.config = func(cfg *Config) { cfg.ResyncInterval = interval }
+			r.test(t, func(t *testing.T) {
+				r.api.Add(va("va", "a", "n1"))
+				r.settle(time.Minute)
+				r.c.ledger.mu.Lock()
+				r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}).become(Uncertain)
+				r.c.ledger.mu.Unlock()
+				r.settle(8 * time.Minute)
+				wantCalls(t, r, "publish h-a id-n1")
+				r.settle(2 * time.Minute)
+				if interval > 0 {
+					wantCalls(t, r, "publish h-a id-n1\npublish h-a id-n1")
+				} else {
 					wantCalls(t, r, "publish h-a id-n1")
-					r.settle(2 * time.Minute)
-					if interval > 0 {
-						wantCalls(t, r, "publish h-a id-n1\npublish h-a id-n1")
-					} else {
-						wantCalls(t, r, "publish h-a id-n1")
-					}
-					calls := r.driver.log()
-					r.settle(time.Hour)
-					wantCalls(t, r, calls) // at rest
-				})
+				}
+				calls := r.driver.log()
+				r.settle(time.Hour)
+				wantCalls(t, r, calls) // at rest
 			})
 		})
 	}

@@ -5,17 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // act is one thing that happens to the controller; the script of a run is drawn
@@ -58,21 +57,21 @@ type machine struct {
 func (m *machine) do(a act) {
 	switch a.what {
 	case "create":
-		if m.api.va(a.va()) == nil {
-			m.api.add(va(a.va(), a.pv, a.node))
+		if m.va(a.va()) == nil {
+			m.api.Add(va(a.va(), a.pv, a.node))
 		}
 	case "delete":
-		m.api.remove(vaResource, a.va())
+		m.deleteVA(a.va())
 	case "fence":
 		m.startFence(a)
 	case "fault":
 		m.driver.set(faults[a.nth%len(faults)])
 	case "heal":
 		m.driver.set(healthy)
-		m.api.setFault(nil)
+		m.api.SetFault(nil)
 	case "apifault":
 		n := 0
-		m.api.setFault(func(_, _ string) (error, error) {
+		m.onPatch(func(_, _ string) (error, error) {
 			n++
 			switch (n + a.nth) % 4 {
 			case 0:
@@ -88,8 +87,8 @@ func (m *machine) do(a act) {
 	case "wait":
 		m.settle(waits[a.nth%len(waits)])
 	case "node gone":
-		m.api.remove(nodeResource, a.node)
-		m.api.remove(csiNodeResource, a.node)
+		fakeapi.Delete[v1.Node](m.api, "", a.node)
+		fakeapi.Delete[storagev1.CSINode](m.api, "", a.node)
 	case "node back":
 		m.nodeBack(a.node, fmt.Sprintf("-%d", a.nth))
 	case "strip", "touch":
@@ -115,40 +114,39 @@ var listFaults = []func(context.Context, publications) (publications, error){
 
 // lose lets the storage forget a publication by itself.
 func (m *machine) lose(a act) {
-	if attachment := m.api.va(a.va()); attachment != nil {
+	if attachment := m.va(a.va()); attachment != nil {
 		m.driver.alter("unpublish", "h-"+a.pv, attachment.Annotations[volume.AnnotationNodeID])
 	}
 }
 
 func (m *machine) tryHold(node string, handles ...volume.Handle) {
-	if _, err := m.api.Tracker().Get(nodeResource, "", node); err == nil {
+	if fakeapi.Get[v1.Node](m.api, "", node) != nil {
 		m.hold(node, handles...)
 	}
 }
 
 func (m *machine) nodeBack(node, suffix string) {
-	if _, err := m.api.Tracker().Get(nodeResource, "", node); err == nil {
+	if fakeapi.Get[v1.Node](m.api, "", node) != nil {
 		return
 	}
-	m.api.add(&v1.Node{ObjectMeta: csiNode(node, "").ObjectMeta})
-	m.api.add(csiNode(node, "id-"+node+suffix))
+	m.api.Add(&v1.Node{ObjectMeta: csiNode(node, "").ObjectMeta})
+	m.api.Add(csiNode(node, "id-"+node+suffix))
 }
 
 // touch changes a VolumeAttachment behind the controller's back. Our finalizer
 // is stripped only at rest and with a live process: nobody can know of a
 // publication that neither the API nor the memory tells of.
 func (m *machine) touch(a act) {
-	if m.api.va(a.va()) == nil {
+	if m.va(a.va()) == nil {
 		return
 	}
 	if a.what == "strip" {
 		m.settle(time.Minute)
-		if m.api.va(a.va()) == nil {
+		if m.va(a.va()) == nil {
 			return
 		}
 	}
-	m.api.change(vaResource, a.va(), func(o runtime.Object) {
-		attachment := o.(*storagev1.VolumeAttachment)
+	fakeapi.Edit(m.api, "", a.va(), func(attachment *storagev1.VolumeAttachment) {
 		if attachment.Labels == nil {
 			attachment.Labels = map[string]string{}
 		}
@@ -157,10 +155,10 @@ func (m *machine) touch(a act) {
 			attachment.Finalizers = nil
 		}
 	})
-	if a.what == "strip" && len(m.api.va(a.va()).Finalizers) == 0 {
-		m.api.remove(vaResource, a.va())
+	if a.what == "strip" && len(m.va(a.va()).Finalizers) == 0 {
+		m.deleteVA(a.va())
 		m.driver.set(healthy)
-		m.api.setFault(nil)
+		m.api.SetFault(nil)
 		m.settle(time.Hour)
 	}
 }
@@ -168,7 +166,7 @@ func (m *machine) touch(a act) {
 // startFence does what hacontroller does: record, Fence, and, once it is
 // acknowledged, the deletion.
 func (m *machine) startFence(a act) {
-	if m.api.va(a.va()) == nil {
+	if m.va(a.va()) == nil {
 		return
 	}
 	attachment := m.record(a.va())
@@ -183,7 +181,7 @@ func (m *machine) startFence(a act) {
 		defer cancel()
 		id := attachment.Annotations[volume.AnnotationNodeID]
 		if c.Fence(ctx, attachment) == nil {
-			if live := m.api.va(a.va()); live == nil || live.UID == attachment.UID {
+			if live := m.va(a.va()); live == nil || live.UID == attachment.UID {
 				if id != "" && m.driver.has("h-"+a.pv, id) {
 					m.driver.mu.Lock()
 					m.driver.wrong = append(m.driver.wrong, "acknowledged fence of "+a.va()+" and the volume is there")
@@ -191,7 +189,7 @@ func (m *machine) startFence(a act) {
 				}
 			}
 		}
-		m.api.remove(vaResource, a.va())
+		m.deleteVA(a.va())
 	}()
 }
 
@@ -212,7 +210,7 @@ func (m *machine) check() error {
 func (m *machine) heal() {
 	m.driver.set(healthy)
 	m.driver.setList(nil)
-	m.api.setFault(nil)
+	m.api.SetFault(nil)
 	for _, n := range []string{"n1", "n2", "n3"} {
 		m.nodeBack(n, "-last")
 		m.hold(n)
@@ -240,7 +238,7 @@ func (m *machine) rest() error {
 func (m *machine) checkVolume(pv string) error {
 	wanted, attached := 0, 0
 	for _, node := range []string{"n1", "n2", "n3"} {
-		a := m.api.va(pv + "-" + node)
+		a := m.va(pv + "-" + node)
 		if a == nil {
 			continue
 		}
@@ -268,38 +266,34 @@ func (m *machine) checkVolume(pv string) error {
 	return nil
 }
 
-func runScript(t *testing.T, script []act) (calls string, err error) {
-	synctest.Test(t, func(*testing.T) {
-		objs := objects(rwo("a"), pv("shared", v1.ReadWriteMany), node("n1"), node("n2"), node("n3"))
-		m := &machine{rig: comparing(newFakeDriver("h-a"), func(cfg *Config) { cfg.DetachOrphans = true }, objs...)}
-		m.start()
-		defer func() { m.stop() }()
-		for _, a := range script {
-			m.do(a)
-			if err = m.check(); err != nil {
-				break
+// checkScripts runs random scripts. It checks invariant after each action, and converged at the end.
+func checkScripts(t *testing.T, scripts *rapid.Generator[[]act], setUp func() *rig, invariant, converged func(*machine) error) {
+	rapid.Check(t, func(rt *rapid.T) {
+		script, m := scripts.Draw(rt, "script"), &machine{rig: setUp()}
+		var err error
+		synctest.Test(t, func(*testing.T) {
+			m.start()
+			defer func() { m.stop() }()
+			for _, a := range script {
+				m.do(a)
+				if err = invariant(m); err != nil {
+					break
+				}
 			}
+			err = errors.Join(err, converged(m))
+		})
+		if err != nil {
+			rt.Fatalf("%v\nscript: %q\ncalls:\n%s", err, script, m.driver.log())
 		}
-		restErr := m.rest()
-		if err == nil {
-			err = restErr
-		}
-		calls = m.driver.log()
 	})
-	return calls, err
 }
 
 // TestAnyOrder runs scripts of everything that people, nodes, the API and the
 // driver may do, in any order, against the driver's own record of the truth.
 func TestAnyOrder(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
-		script := rapid.SliceOfN(genAct, 1, 40).Draw(rt, "script")
-		if calls, err := runScript(t, script); err != nil {
-			lines := make([]string, len(script))
-			for i, a := range script {
-				lines[i] = a.String()
-			}
-			rt.Fatalf("%v\nscript:\n%s\ncalls:\n%s", err, strings.Join(lines, "\n"), calls)
-		}
-	})
+	setUp := func() *rig {
+		return comparing(newFakeDriver("h-a"), func(cfg *Config) { cfg.DetachOrphans = true },
+			rwo("a"), pv("shared", v1.ReadWriteMany), node("n1"), node("n2"), node("n3"))
+	}
+	checkScripts(t, rapid.SliceOfN(genAct, 1, 40), setUp, (*machine).check, (*machine).rest)
 }
