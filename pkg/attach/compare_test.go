@@ -15,9 +15,9 @@ import (
 
 type publications = map[volume.Handle][]string
 
-// comparing is a rig whose driver tells where its volumes are published.
-func comparing(d *fakeDriver, change func(*Config), objs ...any) *rig {
-	r := newRig(d, objs...)
+// newListingFixture returns a fixture whose driver lists its publications.
+func newListingFixture(d *fakeDriver, change func(*Config), objs ...any) *fixture {
+	r := newFixture(d, objs...)
 	r.config = func(cfg *Config) {
 		cfg.Evidence = d
 		cfg.Capabilities = func() Capabilities { return Capabilities{TellsPublished: true} }
@@ -28,23 +28,22 @@ func comparing(d *fakeDriver, change func(*Config), objs ...any) *rig {
 	return r
 }
 
-// ea#291: what the driver lists as attached is published once, and what was
-// attached while the list was read is not missed in it.
+// ea#291: neither a listed volume nor one attached during the list is published again.
 func TestEA291_ListedIsNotPublishedAgain(t *testing.T) {
 	d := newFakeDriver("h-a")
-	r := comparing(d, nil, rwo("a"), rwo("b"), node("n1"))
+	r := newListingFixture(d, nil, rwo("a"), rwo("b"), node("n1"))
 	d.setList(func(_ context.Context, truth publications) (publications, error) {
-		time.Sleep(30 * time.Second) // what follows happens meanwhile
+		time.Sleep(30 * time.Second) // the test continues during the list
 		truth["h-b"] = nil
 		return truth, nil
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(DefaultEvidenceInterval) // the first list begins
+		r.advance(DefaultEvidenceInterval) // the first list begins
 		for range 4 {
-			r.settle(10 * time.Second)
+			r.advance(10 * time.Second)
 			r.api.Add(va("vb", "b", "n1"))
-			r.settle(DefaultEvidenceInterval + 20*time.Second)
+			r.advance(DefaultEvidenceInterval + 20*time.Second)
 			r.deleteVA("vb")
 		}
 		if d.listed() < 3 {
@@ -59,77 +58,72 @@ func TestEA291_ListedIsNotPublishedAgain(t *testing.T) {
 	})
 }
 
-// A list that began before a call ended counts neither for nor against it.
-func TestListThatBeganBeforeACallEnded(t *testing.T) {
+func TestListOlderThanTheLastCallIsIgnored(t *testing.T) {
 	d := newFakeDriver("h-a", "h-b")
-	r := comparing(d, nil, rwo("a"), rwo("b"), node("n1"))
+	r := newListingFixture(d, nil, rwo("a"), rwo("b"), node("n1"))
 	d.setList(func(_ context.Context, truth publications) (publications, error) {
-		truth["h-b"] = slices.Clip(truth["h-b"]) // nowhere, where it is not known yet
+		truth["h-b"] = slices.Clip(truth["h-b"]) // list it even before its first publish
 		time.Sleep(10 * time.Second)
 		return truth, nil
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(DefaultEvidenceInterval) // the first list begins
+		r.advance(DefaultEvidenceInterval) // the first list begins
 		r.api.Add(va("vb", "b", "n1"))
-		r.settle(10 * time.Second) // and ends
+		r.advance(10 * time.Second) // and ends
 		d.alter("unpublish", "h-b", "id-n1")
-		r.settle(DefaultEvidenceInterval + 10*time.Second)
+		r.advance(DefaultEvidenceInterval + 10*time.Second)
 		if n := d.listed(); n != 2 || d.has("h-b", "id-n1") {
 			t.Fatalf("published again after %d lists", n)
 		}
-		r.settle(DefaultEvidenceInterval + 10*time.Second)
+		r.advance(DefaultEvidenceInterval + 10*time.Second)
 		wantPublished(t, r, "h-b", "id-n1", true)
 	})
 }
 
-// What the storage has lost is published again, and is never said to be detached
-// meanwhile.
-func TestLostPublicationIsMadeAgain(t *testing.T) {
+func TestLostPublicationIsRepublished(t *testing.T) {
 	d := newFakeDriver("h-a")
-	r := comparing(d, nil, rwo("a"), node("n1"))
+	r := newListingFixture(d, nil, rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		d.alter("unpublish", "h-a", "id-n1")
-		r.settle(DefaultEvidenceInterval)
+		r.advance(DefaultEvidenceInterval)
 		if d.has("h-a", "id-n1") {
 			t.Fatal("one list was enough")
 		}
-		r.settle(DefaultEvidenceInterval)
+		r.advance(DefaultEvidenceInterval)
 		wantPublished(t, r, "h-a", "id-n1", true)
 		wantAttached(t, r, "va", true)
 	})
 }
 
-// ea#416, vsphere#2534: a driver that lists other IDs than it is called with is
-// not called every minute.
+// ea#416, vsphere#2534: a driver that lists different node IDs is not called every minute.
 func TestEA416_ContradictionIsDamped(t *testing.T) {
 	d := newFakeDriver("h-a")
-	r := comparing(d, nil, rwo("a"), node("n1"))
+	r := newListingFixture(d, nil, rwo("a"), node("n1"))
 	d.setList(func(context.Context, publications) (publications, error) {
 		return publications{"h-a": {"zone/id-n1"}}, nil
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(2 * time.Hour)
-		if n := d.count("publish"); n != 1+repairsAtMost {
-			t.Errorf("%d publishes in two hours, want %d", n, 1+repairsAtMost)
+		r.advance(2 * time.Hour)
+		if n := d.count("publish"); n != 1+maxRepairs {
+			t.Errorf("%d publishes in two hours, want %d", n, 1+maxRepairs)
 		}
-		if n := strings.Count(strings.Join(r.told(), "\n"), ReasonContradiction); n != 1 {
+		if n := strings.Count(strings.Join(r.drainEvents(), "\n"), ReasonContradiction); n != 1 {
 			t.Errorf("%d events", n)
 		}
 		wantAttached(t, r, "va", true)
-		// Once it lists as it is called, it is believed again.
+		// A correct list resets the count.
 		d.setList(nil)
-		r.settle(2 * DefaultEvidenceInterval)
+		r.advance(2 * DefaultEvidenceInterval)
 		d.alter("unpublish", "h-a", "id-n1")
-		r.settle(3 * DefaultEvidenceInterval)
+		r.advance(3 * DefaultEvidenceInterval)
 		wantPublished(t, r, "h-a", "id-n1", true)
 	})
 }
 
-// ea#599, ea#356: no conclusion from a list that failed, nor about a volume that
-// it tells nothing of.
+// ea#599, ea#356: a list that fails or omits the volume changes nothing.
 func TestEA599_NoAnswerProvesNothing(t *testing.T) {
 	for name, list := range map[string]func(context.Context, publications) (publications, error){
 		"failed":   func(context.Context, publications) (publications, error) { return nil, errors.New("deadline exceeded") },
@@ -138,19 +132,18 @@ func TestEA599_NoAnswerProvesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newFakeDriver("h-a")
 			d.setList(list)
-			r := comparing(d, nil, rwo("a"), node("n1"))
+			r := newListingFixture(d, nil, rwo("a"), node("n1"))
 			r.test(t, func(t *testing.T) {
 				r.attach("va", "a", "n1")
 				d.alter("unpublish", "h-a", "id-n1")
-				r.settle(10 * DefaultEvidenceInterval)
+				r.advance(10 * DefaultEvidenceInterval)
 				wantCalls(t, r, "publish h-a id-n1")
 			})
 		})
 	}
 }
 
-// linstor-csi#52: an unpublish that the driver answers with an error, of a volume
-// that it lists as detached, does not hold the volume for ever.
+// linstor-csi#52: a volume listed as detached is released even though its unpublish fails.
 func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 	for name, tc := range map[string]struct {
 		publish, unpublish behaviour
@@ -162,7 +155,7 @@ func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newFakeDriver("h-a")
-			r := comparing(d, nil, rwo("a"), node("n1"), node("n2"))
+			r := newListingFixture(d, nil, rwo("a"), node("n1"), node("n2"))
 			d.setFunc(func(method, _, nodeID string) behaviour {
 				switch {
 				case nodeID != "id-n1":
@@ -178,7 +171,7 @@ func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 				d.alter("unpublish", "h-a", "id-n1")
 				r.deleteVA("va")
 				r.api.Add(va("va2", "a", "n2"))
-				r.settle(time.Hour)
+				r.advance(time.Hour)
 				wantAttached(t, r, "va2", tc.released)
 				if gone := r.va("va") == nil; gone != tc.released {
 					t.Errorf("the first one is gone: %v, want %v", gone, tc.released)
@@ -188,34 +181,32 @@ func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
 	}
 }
 
-// A list that shows a node without a volume frees it for nobody while a publish of a
-// former leader may still put it there.
+// A list does not release a volume while a previous leader's publish may still take effect.
 func TestListsOfTheHoldOffFreeNothing(t *testing.T) {
 	d := newFakeDriver("h-a")
-	r := comparing(d, func(cfg *Config) { cfg.HoldOff = 10 * time.Minute }, rwo("a"), node("n1"), node("n2"), published("va1", "a", "n1", false))
+	r := newListingFixture(d, func(cfg *Config) { cfg.HoldOff = 10 * time.Minute }, rwo("a"), node("n1"), node("n2"), published("va1", "a", "n1", false))
 	r.deleteVA("va1")
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(9 * time.Minute)
+		r.advance(9 * time.Minute)
 		if d.listed() < 5 {
 			t.Fatalf("%d lists", d.listed())
 		}
 		wantCalls(t, r)
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantAttached(t, r, "va2", true)
 		wantCalls(t, r, "unpublish h-a id-n1", "publish h-a id-n2")
 	})
 }
 
-// Two nodes of a volume that other nodes may have too are weighed apart.
-func TestSharedVolumeIsWeighedByNode(t *testing.T) {
+func TestSharedVolumeIsComparedPerNode(t *testing.T) {
 	d := newFakeDriver()
-	r := comparing(d, nil, pv("a", v1.ReadWriteMany), node("n1"), node("n2"))
+	r := newListingFixture(d, nil, pv("a", v1.ReadWriteMany), node("n1"), node("n2"))
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
 		r.attach("va2", "a", "n2")
 		d.alter("unpublish", "h-a", "id-n2")
-		r.settle(5 * DefaultEvidenceInterval)
+		r.advance(5 * DefaultEvidenceInterval)
 		if n := strings.Count(d.log(), "id-n1"); n != 1 {
 			t.Errorf("%d calls for the node that has it", n)
 		}

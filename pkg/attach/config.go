@@ -26,13 +26,12 @@ const (
 	DefaultEvidenceInterval   = time.Minute
 )
 
-// retryMax bounds RetryIntervalMax: a pod may wait for any attach or detach, and is to
-// wait for a minute at most once the cause of a failure is gone. Pauses vary by a fifth.
+// retryMax caps RetryIntervalMax so that, with 20% jitter, a pod waits at most a minute after the cause
+// of a failure is fixed.
 const retryMax = 50 * time.Second
 
-// Driver is what attach needs of a CSI driver. An error tells by
-// volume.OutcomeOf what the call left behind; one that does not tell counts as
-// uncertain. status.FromError of grpc finds its code.
+// Driver is the part of a CSI driver that the controller calls. Errors are classified by
+// volume.OutcomeOf, which defaults to uncertain, and by gRPC's status.FromError.
 type Driver interface {
 	ControllerPublish(ctx context.Context, req *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error)
 	ControllerUnpublish(ctx context.Context, req *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error)
@@ -46,15 +45,14 @@ type Capabilities struct {
 	// SingleNodeMultiWriter: SINGLE_NODE_MULTI_WRITER. With it ReadWriteOnce
 	// and ReadWriteOncePod become the finer access modes of CSI 1.5.
 	SingleNodeMultiWriter bool
-	// TellsPublished: Evidence can be asked.
+	// TellsPublished: the driver supports Config.Evidence.
 	TellsPublished bool
 }
 
-// Evidence is where a driver says that its volumes are published.
+// Evidence reports where the driver has published its volumes.
 type Evidence interface {
-	// Published returns node IDs by volume, at least for those of handles that
-	// the driver tells of. A volume that is left out is one of which nothing is
-	// known; an error means that nothing is known at all.
+	// Published returns node IDs by volume, for at least those handles that the driver reports. The state
+	// of an omitted volume is unknown. After an error, all states are unknown.
 	Published(ctx context.Context, handles []volume.Handle) (map[volume.Handle][]string, error)
 }
 
@@ -63,22 +61,18 @@ type Config struct {
 	// DriverName is the name that VolumeAttachments give as spec.attacher.
 	DriverName string
 	Driver     Driver
-	// Capabilities is asked before each publish, since a driver may come back
-	// with others. Nil: none.
+	// Capabilities is called before each publish, because a driver restart may change them. Nil: none.
 	Capabilities func() Capabilities
-	// Evidence is asked every EvidenceInterval, if Capabilities says that it can
-	// be. Nil: never.
+	// Evidence is polled every EvidenceInterval if the driver supports it. Nil: never.
 	Evidence         Evidence
 	EvidenceInterval time.Duration
-	// ResyncInterval is the time between two looks at what is not as it should be.
-	// Zero: never.
+	// ResyncInterval is how often keys that differ from the desired state are requeued. Zero: never.
 	ResyncInterval time.Duration
-	// DetachOrphans: a volume that is published to a node of the cluster for no
-	// VolumeAttachment is unpublished, once that was seen twice.
+	// DetachOrphans unpublishes volumes that two consecutive lists show on a node of this cluster without
+	// a VolumeAttachment.
 	DetachOrphans bool
-	// ManualDetachDelay is for how long at most a volume is not detached whose
-	// VolumeAttachment was deleted by hand while a Ready node uses it. 0: it is
-	// detached at once, and told of.
+	// ManualDetachDelay is the longest delay of a detach after a user deleted the VolumeAttachment while
+	// a Ready node uses the volume. Zero: report it and detach at once.
 	ManualDetachDelay time.Duration
 	// Trivial is for a driver without PUBLISH_UNPUBLISH_VOLUME:
 	// VolumeAttachments are marked attached without a call, and finalizers that
@@ -96,32 +90,26 @@ type Config struct {
 	// Clock defaults to the real one.
 	Clock clock.WithTicker
 
-	// Workers is the number of workers of the attach lane, and again of the
-	// detach lane.
+	// Workers is the number of workers of each queue.
 	Workers int
 	// Timeout bounds each CSI call, and each request to the API server.
 	Timeout time.Duration
 	// RetryIntervalStart and RetryIntervalMax bound the backoff of a key, which is
 	// never longer than a minute.
 	RetryIntervalStart, RetryIntervalMax time.Duration
-	// HoldOff is for how long after Run began no call is made for a key that a
-	// former leader may have a call in flight for: the longest deadline of a
-	// publish that any leader may have set. It is raised to Timeout.
+	// HoldOff is how long after the start of Run a previous leader's calls may still take effect. Set it
+	// to the longest publish timeout of any leader. It is raised to Timeout.
 	HoldOff time.Duration
-	// Settled is asked when Run begins: whether the former leader, and those before
-	// it, have no call in flight any more, so that there is nothing to hold off for.
-	// Nil: that is not known.
+	// Settled is called when Run starts. It reports whether all calls of previous leaders have ended, so
+	// that HoldOff can be skipped. Nil: unknown.
 	Settled func() bool
-	// Released is told of a volume that no node has any more, see Holds. It must
-	// not block. Nil: nobody is told.
+	// Released, if set, is called when Holds becomes false for a volume. It must not block.
 	Released func(volume.Handle)
-	// IsLeader is asked before each write and each CSI call; it goes by this
-	// process's monotonic clock. Nil: always the leader.
+	// IsLeader is checked before each write and CSI call, and must use the monotonic clock. Nil: always the leader.
 	IsLeader func() bool
 }
 
-// withDefaults returns the config with defaults filled in, or what is wrong
-// with it.
+// withDefaults fills in the defaults and validates the config.
 func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}

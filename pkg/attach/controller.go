@@ -17,7 +17,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Controller attaches and detaches the volumes of one driver. See the package.
+// Controller attaches and detaches the volumes of one driver.
 type Controller struct {
 	cfg       Config
 	finalizer string
@@ -32,19 +32,17 @@ type Controller struct {
 	nodes    corelisters.NodeLister
 	csiNodes storagelisters.CSINodeLister
 
-	orphans orphanage
-	guard   guard
+	orphans        orphanTracker
+	manualDetaches manualDetaches
 	// suspects are VolumeAttachments that another attacher may have written.
 	suspects chan *storagev1.VolumeAttachment
 	started  atomic.Bool
 	drain    drain
-	// rebuilt is closed once the ledger knows all that the API knows, stopped
-	// once Run has returned.
+	// rebuilt is closed once the ledger is in sync with the API, and stopped once Run has returned.
 	rebuilt, stopped chan struct{}
 }
 
-// New makes a Controller and asks the factory for its informers, which the
-// caller starts. The error tells what is wrong with the config.
+// New validates the config and returns a Controller. The caller then starts the informer factory.
 func New(cfg Config) (*Controller, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -75,12 +73,12 @@ func New(cfg Config) (*Controller, error) {
 	return c, nil
 }
 
-// Run attaches and detaches until Drain is called or ctx ends, and waits for its
-// workers and for every call to the driver. It is to be called once, when the
-// lease has been won. Calls in flight are cancelled with ctx, and so become
-// uncertain: it is to end only when the lease is lost, or when a drain takes too
-// long. Run returns nil after either, and an error if another attacher is at
-// work for the driver, after a drain.
+// Run attaches and detaches until Drain is called or ctx ends, then waits for its workers and all CSI
+// calls. Call it once, after acquiring the lease.
+//
+// Cancelling ctx leaves the calls in flight uncertain, so cancel it only if the lease is lost or a drain
+// takes too long. Run then returns nil. If it detects another attacher for the driver, it drains and
+// returns an error.
 func (c *Controller) Run(ctx context.Context) error {
 	if c.started.Swap(true) {
 		return errors.New("attach: Run was called twice")
@@ -116,9 +114,9 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	workers.Go(func() { c.logBacklog(intake) })
 	workers.Go(func() { c.compare(intake) })
-	workers.Go(func() { c.reconcile(intake) })
+	workers.Go(func() { c.resync(intake) })
 	klog.FromContext(ctx).Info("Started", "driver", c.cfg.DriverName, "workers", c.cfg.Workers, "trivial", c.cfg.Trivial)
-	foreign := c.awaitForeigner(intake)
+	foreign := c.awaitForeignAttacher(intake)
 	c.Drain()
 	c.queues.shutDown()
 	workers.Wait()
@@ -126,9 +124,8 @@ func (c *Controller) Run(ctx context.Context) error {
 	return foreign
 }
 
-// rebuild fills the ledger from the API: first by a live list, since the
-// informer of a standby may lag behind the last writes of the former leader,
-// then by the informer's events.
+// rebuild fills the ledger and subscribes to the informers. It starts with a live list, because a
+// standby's informer may lag behind the previous leader's last writes.
 func (c *Controller) rebuild(ctx context.Context, began time.Time) (unsubscribe func(), err error) {
 	c.ledger.holdOffUntil = began
 	if !c.cfg.Settled() {
@@ -145,7 +142,7 @@ func (c *Controller) rebuild(ctx context.Context, began time.Time) (unsubscribe 
 		return nil, fmt.Errorf("watching for attachments: %w", err)
 	}
 	cache.WaitForCacheSync(ctx.Done(), synced...)
-	c.dropGhosts(ctx)
+	c.forgetDeleted(ctx)
 	return unsubscribe, nil
 }
 
@@ -165,11 +162,11 @@ func (c *Controller) listLive(ctx context.Context) error {
 	return nil
 }
 
-// dropGhosts forgets what the live list has told of and the informer has seen go
-// before it was listened to: it will not tell of that.
-func (c *Controller) dropGhosts(ctx context.Context) {
+// forgetDeleted drops VolumeAttachments that were deleted between the live list and subscribe. The
+// informer sends no event for them.
+func (c *Controller) forgetDeleted(ctx context.Context) {
 	for _, va := range c.ledger.attachments() {
-		obj, known, _ := c.vaInformer.GetStore().GetByKey(va.Name) // it fails for no name
+		obj, known, _ := c.vaInformer.GetStore().GetByKey(va.Name) // cannot fail
 		if is, ok := obj.(*storagev1.VolumeAttachment); known && ok && is.UID == va.UID {
 			continue
 		}
@@ -194,17 +191,14 @@ func (c *Controller) sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// reconcile holds the desired against the actual state, time and again, and
-// queues what differs. Events of the API queue everything as it comes; this is for
-// what was lost on the way, by a defect of ours or of a watch, and would otherwise
-// be lost until the next leader. Who is in backoff or at work already is not
-// disturbed by it.
-func (c *Controller) reconcile(ctx context.Context) {
+// resync periodically queues the keys whose actual and desired states differ. It is a safety net for
+// events lost to a bug or a broken watch, and does not reset backoffs.
+func (c *Controller) resync(ctx context.Context) {
 	if c.cfg.ResyncInterval == 0 || c.cfg.Trivial {
 		return
 	}
 	for c.sleep(ctx, c.cfg.ResyncInterval) {
-		for _, k := range c.ledger.outOfStep() {
+		for _, k := range c.ledger.outOfSync() {
 			klog.FromContext(ctx).V(2).Info("A volume is not as it should be, and is looked at again", "volume", k.Handle, "node", k.Node)
 			c.enqueue(item{key: k}, false)
 		}

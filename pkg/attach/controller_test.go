@@ -24,7 +24,7 @@ import (
 )
 
 func TestAttachAndDetach(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		a := wantAttached(t, r, "va", true)
@@ -52,7 +52,7 @@ func TestAttachAndDetach(t *testing.T) {
 			t.Error("Holds is true after the detach")
 		}
 		fakeapi.Delete[v1.PersistentVolume](r.api, "", "a")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if p := r.pv("a"); p != nil {
 			t.Errorf("the PersistentVolume stays: %v", p.Finalizers)
 		}
@@ -69,7 +69,7 @@ func TestPublishRequest(t *testing.T) {
 	p.Spec.CSI.FSType, p.Spec.CSI.ReadOnly, p.Spec.MountOptions = "xfs", true, []string{"noatime"}
 	p.Spec.CSI.ControllerPublishSecretRef = &v1.SecretReference{Namespace: "ns", Name: "s"}
 	secret := &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}, Data: map[string][]byte{"password": []byte("hunter2")}}
-	r := newRig(newFakeDriver(), p, node("n1"), secret)
+	r := newFixture(newFakeDriver(), p, node("n1"), secret)
 	r.config = func(cfg *Config) {
 		cfg.Capabilities = func() Capabilities { return Capabilities{PublishReadOnly: true} }
 	}
@@ -83,7 +83,7 @@ func TestPublishRequest(t *testing.T) {
 			t.Errorf("request is %v", req)
 		}
 		r.deleteVA("va")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if got := r.driver.secrets[1]["password"]; got != "hunter2" {
 			t.Errorf("unpublish had the secret %q", got)
 		}
@@ -91,39 +91,38 @@ func TestPublishRequest(t *testing.T) {
 }
 
 func TestSecondNodeWaitsForDetach(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 		wantAttached(t, r, "va2", false)
 		wantCalls(t, r, "publish h-a id-n1")
-		if e := r.told()[0]; !strings.Contains(e, ReasonWaitingForDetach) || !strings.Contains(e, "n1") {
+		if e := r.drainEvents()[0]; !strings.Contains(e, ReasonWaitingForDetach) || !strings.Contains(e, "n1") {
 			t.Errorf("event is %q", e)
 		}
 		r.deleteVA("va1")
-		r.settle(10 * time.Millisecond) // driven by the event, not by a poll
+		r.advance(10 * time.Millisecond) // driven by the event, not by a poll
 		wantAttached(t, r, "va2", true)
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1", "publish h-a id-n2")
 	})
 }
 
 func TestSharedVolumeGoesToTwoNodesAtOnce(t *testing.T) {
-	r := newRig(newFakeDriver(), pv("a", v1.ReadWriteMany), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver(), pv("a", v1.ReadWriteMany), node("n1"), node("n2"))
 	r.driver.set(behaviour{effect: true, takes: 5 * time.Second})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(6 * time.Second)
+		r.advance(6 * time.Second)
 		wantAttached(t, r, "va1", true)
 		wantAttached(t, r, "va2", true)
 	})
 }
 
-// ALREADY_EXISTS: the driver has the volume on the node, in a way that nobody
-// asked for and no VolumeAttachment tells of. It comes off there first.
+// ALREADY_EXISTS means that the node has the volume, with incompatible parameters.
 func TestIncompatiblePublicationIsUnpublishedBeforeAnother(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.driver.apply("publish", "h-a", "id-n1")
 	r.driver.setFunc(func(method, _, nodeID string) behaviour {
 		if outcome, _ := csiclient.Classify(csiclient.Publish, codes.AlreadyExists); method == "publish" && nodeID == "id-n1" {
@@ -133,29 +132,29 @@ func TestIncompatiblePublicationIsUnpublishedBeforeAnother(t *testing.T) {
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantCalls(t, r, "publish h-a id-n1")
 		r.deleteVA("va1")
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "va2", true)
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1", "publish h-a id-n2")
 	})
 }
 
-func TestRefusedNodeKeepsNobodyAway(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+func TestRefusedNodeDoesNotBlockOthers(t *testing.T) {
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.driver.setFor("publish", "id-n1", behaviour{err: errRefused})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		a := wantAttached(t, r, "va1", false)
 		if a.Status.AttachError == nil || a.Status.AttachError.ErrorCode == nil || *a.Status.AttachError.ErrorCode != 3 {
 			t.Errorf("attachError is %v, want code 3", a.Status.AttachError)
 		}
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		wantAttached(t, r, "va2", true)
 		r.mustDetach(t, "va1")
 		if !strings.HasSuffix(r.driver.log(), "unpublish h-a id-n1") {
@@ -165,37 +164,35 @@ func TestRefusedNodeKeepsNobodyAway(t *testing.T) {
 	})
 }
 
-// The first passing failure is not shown, so that kube-controller-manager does
-// not back off; the second is.
-func TestPassingErrorIsShownAtTheSecondTime(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"), node("n1"))
+// Reporting the first one would make kube-controller-manager back off.
+func TestTransientErrorIsReportedOnSecondFailure(t *testing.T) {
+	r := newFixture(newFakeDriver(), rwo("a"), node("n1"))
 	r.driver.set(behaviour{err: errAborted})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		if e := r.va("va").Status.AttachError; e != nil {
 			t.Errorf("shown at once: %v", e)
 		}
-		r.settle(2 * time.Second)
+		r.advance(2 * time.Second)
 		wantError(t, r.va("va").Status.AttachError, "busy")
 		r.driver.set(healthy)
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		if a := wantAttached(t, r, "va", true); a.Status.AttachError != nil {
 			t.Errorf("the error stays: %v", a.Status.AttachError)
 		}
 	})
 }
 
-// A status write that failed is made up for without another call.
 func TestCommitIsRetriedWithoutACall(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"), node("n1"))
-	r.failing("volumeattachments", "status", always)
+	r := newFixture(newFakeDriver(), rwo("a"), node("n1"))
+	r.failPatches("volumeattachments", "status", always)
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(5 * time.Second)
+		r.advance(5 * time.Second)
 		wantAttached(t, r, "va", false)
 		r.api.SetFault(nil)
-		r.settle(20 * time.Second)
+		r.advance(20 * time.Second)
 		a := wantAttached(t, r, "va", true)
 		if a.Status.AttachmentMetadata["device"] == "" {
 			t.Error("the publish context is lost")
@@ -204,9 +201,8 @@ func TestCommitIsRetriedWithoutACall(t *testing.T) {
 	})
 }
 
-// An intent whose write got no answer is found again.
 func TestLostAnswerToTheIntent(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver(), rwo("a"), node("n1"))
 	lost := false
 	r.onPatch(func(resource, sub string) (error, error) {
 		if resource == "volumeattachments" && sub == "" && !lost {
@@ -217,13 +213,13 @@ func TestLostAnswerToTheIntent(t *testing.T) {
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(5 * time.Second)
+		r.advance(5 * time.Second)
 		wantAttached(t, r, "va", true)
 		wantCalls(t, r, "publish h-a id-n1")
 	})
 }
 
-// What cannot be attached says why, once, and is attached when it can be.
+// An unusable VolumeAttachment reports its error once, and is attached when it becomes usable.
 func TestUnusableAttachments(t *testing.T) {
 	other := rwo("other")
 	other.Spec.CSI.Driver = "other.example.com"
@@ -238,10 +234,10 @@ func TestUnusableAttachments(t *testing.T) {
 	both.Spec.Source.InlineVolumeSpec = &v1.PersistentVolumeSpec{}
 	foreign := va("foreign", "late", "n1")
 	foreign.Spec.Attacher = "other.example.com"
-	r := newRig(newFakeDriver(), other, nohandle, local, node("n1"), inline, neither, both, foreign,
+	r := newFixture(newFakeDriver(), other, nohandle, local, node("n1"), inline, neither, both, foreign,
 		va("other", "other", "n1"), va("nohandle", "nohandle", "n1"), va("local", "local", "n1"), va("late", "late", "n1"))
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		for name, want := range map[string]string{
 			"other": "belongs to driver", "nohandle": "no volume handle", "local": "not a CSI volume", "late": "does not exist",
 			"inline": "names no CSI volume", "neither": "exactly one", "both": "exactly one",
@@ -257,7 +253,7 @@ func TestUnusableAttachments(t *testing.T) {
 			t.Error("another driver's was touched")
 		}
 		r.api.Add(rwo("late"))
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		if a := wantAttached(t, r, "late", true); a.Status.AttachError != nil {
 			t.Errorf("the error stays: %v", a.Status.AttachError)
 		}
@@ -265,15 +261,14 @@ func TestUnusableAttachments(t *testing.T) {
 	})
 }
 
-// The watch of PersistentVolumes lags behind that of VolumeAttachments: no error is
-// shown, which would keep kube-controller-manager away for a while.
-func TestVolumeIsHeardOfLate(t *testing.T) {
-	r := newRig(newFakeDriver(), node("n1"))
+// An attachError would make kube-controller-manager back off.
+func TestLaggingPVInformerCausesNoError(t *testing.T) {
+	r := newFixture(newFakeDriver(), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(50 * time.Millisecond)
+		r.advance(50 * time.Millisecond)
 		r.api.Add(rwo("a"))
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "va", true)
 		if n := r.statusPatches(); n != 1 {
 			t.Errorf("%d status writes, want the one that it is attached", n)
@@ -283,16 +278,16 @@ func TestVolumeIsHeardOfLate(t *testing.T) {
 
 func TestTrivial(t *testing.T) {
 	leftover := published("old", "a", "n1", true)
-	r := newRig(newFakeDriver(), leftover, va("va", "a", "n1"))
+	r := newFixture(newFakeDriver(), leftover, va("va", "a", "n1"))
 	r.config = func(cfg *Config) { cfg.Trivial, cfg.Driver = true, nil }
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if a := wantAttached(t, r, "va", true); len(a.Finalizers) > 0 {
 			t.Errorf("finalizers %v", a.Finalizers)
 		}
 		r.deleteVA("va")
 		r.deleteVA("old")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantGone(t, r, "va")
 		wantGone(t, r, "old")
 		wantCalls(t, r)
@@ -301,10 +296,10 @@ func TestTrivial(t *testing.T) {
 
 // W5: without the lease nothing is written and nothing called.
 func TestNotLeader(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"), node("n1"), va("va", "a", "n1"), va("bad", "none", "n1"))
+	r := newFixture(newFakeDriver(), rwo("a"), node("n1"), va("va", "a", "n1"), va("bad", "none", "n1"))
 	r.config = func(cfg *Config) { cfg.IsLeader = func() bool { return false } }
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantCalls(t, r)
 		for _, action := range r.api.Actions() {
 			if action.GetVerb() == "patch" {
@@ -316,7 +311,7 @@ func TestNotLeader(t *testing.T) {
 
 // A driver that panics the worker leaves an uncertain key, and the rest works.
 func TestPanicIsContained(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"), node("n2"))
 	first := true
 	r.driver.setFunc(func(_, handle, _ string) behaviour {
 		if handle == "h-a" && first {
@@ -329,12 +324,12 @@ func TestPanicIsContained(t *testing.T) {
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
 		r.api.Add(va("vb", "b", "n1"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		wantAttached(t, r, "vb", true)
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(100 * time.Millisecond)
+		r.advance(100 * time.Millisecond)
 		wantAttached(t, r, "va2", false)
-		r.settle(5 * time.Second)
+		r.advance(5 * time.Second)
 		wantAttached(t, r, "va", true)
 	})
 }
@@ -366,15 +361,15 @@ func TestConfigIsValidated(t *testing.T) {
 func TestKK84169_NoRequestsAtRest(t *testing.T) {
 	d := newFakeDriver()
 	objs := objects(node("n1"), manyAttachments(200))
-	r := comparing(d, nil, objs)
+	r := newListingFixture(d, nil, objs)
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		if n := d.count("publish"); n != 200 {
 			t.Fatalf("%d publishes", n)
 		}
 		r.api.ClearActions()
 		lists := d.listed()
-		r.settle(3*DefaultEvidenceInterval + time.Second)
+		r.advance(3*DefaultEvidenceInterval + time.Second)
 		if d.listed() < lists+3 {
 			t.Fatalf("%d lists of the driver's", d.listed()-lists)
 		}
@@ -384,9 +379,8 @@ func TestKK84169_NoRequestsAtRest(t *testing.T) {
 	})
 }
 
-// The API server does not take the publish context.
 func TestPublishContextIsRefused(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	var refused atomic.Int64
 	r.api.PrependReactor("patch", "volumeattachments", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		p := a.(clienttesting.PatchAction)
@@ -398,10 +392,10 @@ func TestPublishContextIsRefused(t *testing.T) {
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 		a := wantAttached(t, r, "va", false)
 		if a.Status.AttachError == nil || refused.Load() > 20 || r.statusPatches() > 20 {
-			t.Error("hot or silent")
+			t.Error("want an attachError and at most 20 writes")
 		}
 		wantCalls(t, r, "publish h-a id-n1")
 		r.mustDetach(t, "va")
@@ -409,18 +403,17 @@ func TestPublishContextIsRefused(t *testing.T) {
 	})
 }
 
-// The node registers under another ID between the decision and the call: the volume
-// is not published by an ID that nobody decided about, or it would be there by both.
+// Publishing with an ID that Decide has not seen could leave the volume published under two IDs.
 func TestNodeIDChangesBeforeTheCall(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		for _, decidedBy := range []string{"", "id-old"} {
 			s := step{
 				Action: Action{Kind: Publish}, key: volume.Key{Handle: "h-a", Node: "n1"}, va: va("va", "a", "n1"),
 				facts: facts{nodeID: decidedBy},
 			}
-			if err := r.c.publish(t.Context(), &claim{step: s}); !errors.Is(err, errChanged) {
+			if err := r.c.publish(t.Context(), &keyLock{step: s}); !errors.Is(err, errChanged) {
 				t.Errorf("decided by %q: %v, want %v", decidedBy, err, errChanged)
 			}
 		}

@@ -1,21 +1,22 @@
-// Package attach makes VolumeAttachments true: it calls
-// ControllerPublishVolume and ControllerUnpublishVolume of one CSI driver and
-// records the results, as external-attacher does and under the same names.
+// Package attach reconciles the VolumeAttachments of one CSI driver by calling
+// ControllerPublishVolume and ControllerUnpublishVolume. It replaces external-attacher, and uses the
+// same finalizer and node ID annotation.
 //
-// It reconciles two caches, see pkg/attach/cache. The desired state is read from
-// the API alone: a VolumeAttachment that is neither being deleted nor fenced
-// wants its volume on its node. The actual state is what calls to the driver
-// left behind. A new process or a new leader rebuilds both from the
-// VolumeAttachments: our finalizer with the node ID is the intent, written
-// before the driver is called; status.attached is the commit, written after.
+// A single-node volume is never published to a second node while the first may still have it, even
+// after a timeout, a restart or a change of leader. To that end the controller writes an intent (its
+// finalizer and the node ID) before each publish, and commits (status.attached) afterwards. A new
+// leader rebuilds its state from these two.
 //
-// The files go from the pure to the effectful: transition.go decides (and is
-// searched exhaustively by its tests), world.go holds the states, ledger.go who
-// speaks of them, claim.go lets one call at a time through, work.go drives,
-// publish.go, unpublish.go and fence.go talk to the driver, patch.go and
-// status.go to the API.
+// The path of one VolumeAttachment:
 //
-// A volume that may be on one node only is never published to a second one
-// while the first may still have it: not after a timeout, whose effect nobody
-// knows, not across a restart, and not across a change of leader.
+//  1. handlers.go gets the informer event, and source.go resolves it to a key: a volume on a node.
+//  2. ledger.go records it, world.go updates the desired state, and queue.go queues the key.
+//  3. reconcile.go asks lock.go for the next step. The pure function Decide in transition.go chooses it.
+//  4. publish.go builds the request (request.go), protects the PersistentVolume (pv.go), writes the
+//     intent (patch.go), calls the driver, and commits (status.go).
+//  5. After the deletion, unpublish.go calls the driver and removes the finalizer. It may first have to
+//     wait for abandoned calls (late.go) or for an unmount (manualdetach.go).
+//
+// Outside that path, fence.go unpublishes for a failover, compare.go and orphans.go check the ledger
+// against the driver's list, foreign.go detects a second attacher, and drain.go shuts down.
 package attach

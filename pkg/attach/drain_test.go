@@ -16,8 +16,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// drained calls Drain and tells how long Run took to return.
-func (r *rig) drained() time.Duration {
+// drained calls Drain and returns how long Run took to return.
+func (r *fixture) drained() time.Duration {
 	began := time.Now()
 	r.c.Drain()
 	<-r.c.stopped
@@ -25,13 +25,13 @@ func (r *rig) drained() time.Duration {
 }
 
 func TestDrainLetsAPublishEnd(t *testing.T) {
-	r := newRig(newFakeDriver("h-a", "h-b", "h-c"), rwo("a"), rwo("b"), rwo("c"), node("n1"))
+	r := newFixture(newFakeDriver("h-a", "h-b", "h-c"), rwo("a"), rwo("b"), rwo("c"), node("n1"))
 	r.config = func(cfg *Config) { cfg.Workers = 1 }
 	r.driver.setFor("publish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
 		r.api.Add(va("va2", "b", "n1")) // waits for the one worker
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.c.Drain()
 		r.api.Add(va("va3", "c", "n1"))
 		if took := r.drained(); took != 3*time.Second {
@@ -49,34 +49,34 @@ func TestDrainLetsAPublishEnd(t *testing.T) {
 
 func TestDrainLetsAnUnpublishEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+		r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 		r.driver.setFor("unpublish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
 		r.run(t, func(t *testing.T) {
 			r.attach("va1", "a", "n1")
 			r.api.Add(va("va2", "a", "n2"))
 			r.deleteVA("va1")
-			r.settle(time.Second)
+			r.advance(time.Second)
 			r.drained()
 			wantGone(t, r, "va1")
 			wantAttached(t, r, "va2", false)
 			wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
 		})
-		// The next leader finds nothing in doubt.
+		// The next leader finds nothing uncertain.
 		r.run(t, func(t *testing.T) {
-			r.settle(time.Second)
+			r.advance(time.Second)
 			wantAttached(t, r, "va2", true)
 		})
 	})
 }
 
 func TestDrainShowsTheErrorOfTheCall(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.driver.set(behaviour{err: errRefused, takes: 5 * time.Second})
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		r.drained()
 		if a := wantAttached(t, r, "va", false); a.Status.AttachError == nil {
-			t.Error("the status does not tell how the call ended")
+			t.Error("the status lacks the call's error")
 		}
 		wantCalls(t, r, "publish h-a id-n1")
 	})
@@ -84,7 +84,7 @@ func TestDrainShowsTheErrorOfTheCall(t *testing.T) {
 
 // A drain that takes too long, or a lost lease: Run's context ends.
 func TestEndOfTheContextCutsADrainShort(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.driver.set(behaviour{effect: true, takes: 10 * time.Second})
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
@@ -98,24 +98,23 @@ func TestEndOfTheContextCutsADrainShort(t *testing.T) {
 		if e := r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}); e.state() != Uncertain {
 			t.Errorf("the volume is %s after a call that was broken off, want Uncertain", e.state())
 		}
-		r.start() // for the rig to stop
+		r.start() // for the fixture to stop
 	})
 }
 
-// Who asked for the fence may be told to stop before the driver answers; a call
-// that is broken off is uncertain.
+// Cancelling the call along with its caller would leave the volume uncertain.
 func TestFenceOutlivesItsCaller(t *testing.T) {
-	r := newRig(newFakeDriver("h-a", "h-b"), rwo("a"), rwo("b"), node("n1"))
+	r := newFixture(newFakeDriver("h-a", "h-b"), rwo("a"), rwo("b"), node("n1"))
 	r.driver.setFor("unpublish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
 		r.attach("va2", "b", "n1")
-		r.record("va1")
-		r.record("va2")
+		r.addFenceRecord("va1")
+		r.addFenceRecord("va2")
 		ctx, cancel := context.WithCancel(t.Context())
 		fenced := make(chan error, 1)
 		go func() { fenced <- r.c.Fence(ctx, r.va("va1")) }()
-		r.settle(time.Second)
+		r.advance(time.Second)
 		cancel()
 		if err := r.c.Fence(ctx, r.va("va2")); !errors.Is(err, context.Canceled) {
 			t.Errorf("Fence() = %v for a caller that has given up, want that no call is begun", err)
@@ -136,12 +135,12 @@ func TestFenceOutlivesItsCaller(t *testing.T) {
 }
 
 func TestFenceIsRefusedDuringADrain(t *testing.T) {
-	r := newRig(newFakeDriver("h-a", "h-b"), rwo("a"), rwo("b"), node("n1"))
+	r := newFixture(newFakeDriver("h-a", "h-b"), rwo("a"), rwo("b"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
 		r.driver.setFor("publish", anyNode, behaviour{effect: true, takes: 5 * time.Second})
 		r.attach("va2", "b", "n1")
-		r.record("va1")
+		r.addFenceRecord("va1")
 		r.c.Drain()
 		if err := r.fence("va1"); !errors.Is(err, errDraining) {
 			t.Errorf("Fence() = %v, want errDraining", err)
@@ -150,7 +149,6 @@ func TestFenceIsRefusedDuringADrain(t *testing.T) {
 	})
 }
 
-// Nothing may keep Run from returning that has not begun yet.
 func TestDrainBeforeTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, begun := range []bool{false, true} {
@@ -175,7 +173,7 @@ func TestDrainBeforeTheStart(t *testing.T) {
 }
 
 // lead runs one replica under a real election, and returns what SIGTERM does to it.
-func (r *rig) lead(leases *fake.Clientset, identity string) (sigterm func()) {
+func (r *fixture) lead(leases *fake.Clientset, identity string) (sigterm func()) {
 	var c *Controller
 	e, err := leader.New(leader.Config{
 		Client: leases, Namespace: "ns", Leases: []string{"ha-sidecar"}, Identity: identity,
@@ -205,8 +203,7 @@ func (r *rig) lead(leases *fake.Clientset, identity string) (sigterm func()) {
 	}
 }
 
-// A drain lets calls end, but one that ends without the driver's answer may go on at the
-// storage system: the next leader is not told that nothing is under way.
+// An unanswered call may continue in the storage system, so the next leader must still wait.
 func TestDrainThatLeavesACallBehind(t *testing.T) {
 	for name, tc := range map[string]struct {
 		answer behaviour
@@ -219,22 +216,22 @@ func TestDrainThatLeavesACallBehind(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+				r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 				leases := fake.NewClientset()
 				sigterm := r.lead(leases, "one")
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				r.driver.set(tc.answer)
 				r.api.Add(va("va1", "a", "n1"))
 				time.AfterFunc(tc.lands, func() { r.driver.alter("publish", "h-a", "id-n1") })
-				r.settle(500 * time.Millisecond)
+				r.advance(500 * time.Millisecond)
 				sigterm()
 				r.driver.set(healthy)
 				r.deleteVA("va1")
 				r.api.Add(va("va2", "a", "n2"))
 				sigterm = r.lead(leases, "two")
-				r.settle(5 * time.Second)
+				r.advance(5 * time.Second)
 				wantAttached(t, r, "va2", !tc.waits)
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				wantAttached(t, r, "va2", true)
 				sigterm()
 				if err := r.driver.check(); err != nil {

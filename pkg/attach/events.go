@@ -25,18 +25,15 @@ const (
 	ReasonContradiction    = "DriverContradictsItself"
 	// ReasonOrphaned is on the PersistentVolume.
 	ReasonOrphaned = "PublishedForNobody"
-	// ReasonForeignAttacher is the event on a VolumeAttachment that somebody else
-	// works on.
+	// ReasonForeignAttacher: another attacher is handling the VolumeAttachment.
 	ReasonForeignAttacher = "ForeignAttacher"
-	// ReasonDeletedInUse is the event on a VolumeAttachment that a person has deleted
-	// while a node that works uses the volume.
+	// ReasonDeletedInUse: a user deleted the VolumeAttachment while a Ready node uses the volume.
 	ReasonDeletedInUse = "DeletedWhileInUse"
 )
 
-// tell makes an event, unless the same was the last one of this VolumeAttachment, and
-// is not about to be forgotten.
-func (c *Controller) tell(va *storagev1.VolumeAttachment, eventType, reason, message string) (first bool) {
-	if !c.ledger.firstTold(va.UID, reason+" "+message) {
+// event records an event and returns true, unless it would repeat a recent one.
+func (c *Controller) event(va *storagev1.VolumeAttachment, eventType, reason, message string) (first bool) {
+	if !c.ledger.eventDue(va.UID, reason+" "+message) {
 		return false
 	}
 	if c.cfg.Recorder != nil {
@@ -45,48 +42,46 @@ func (c *Controller) tell(va *storagev1.VolumeAttachment, eventType, reason, mes
 	return true
 }
 
-// firstTold reports whether the message was not the last one said of the
-// VolumeAttachment, or not lately, and notes it.
-func (l *ledger) firstTold(uid types.UID, message string) bool {
+// eventDue deduplicates events. It is false for unknown VolumeAttachments, whose entries would leak.
+func (l *ledger) eventDue(uid types.UID, message string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.refs[uid] != nil && l.reported.Due(uid, message, l.now())
 }
 
-// reportHoldOff shows that a VolumeAttachment waits for late calls. One that is to be
-// attached tells the next leader too: what detached the volume before it is gone.
+// reportHoldOff reports that a VolumeAttachment is waiting for late calls. A late unpublish is also
+// annotated for the next leader, because the VolumeAttachment that caused it may be gone.
 func (c *Controller) reportHoldOff(ctx context.Context, s step) error {
 	if s.va == nil {
 		return nil
 	}
 	message := fmt.Sprintf("An earlier call to the driver for this volume got no answer, or was made by an earlier leader, and may still take effect. Waiting for that, %v at most", c.cfg.HoldOff)
-	if c.tell(s.va, v1.EventTypeNormal, ReasonWaitingForCalls, message) {
+	if c.event(s.va, v1.EventTypeNormal, ReasonWaitingForCalls, message) {
 		c.metrics.held.WithLabelValues("call").Inc()
 		klog.FromContext(ctx).Info("Waiting until late calls can no longer take effect", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "for", s.wait)
 	}
 	if s.late.Unpublish && toRef(&ref{va: s.va}).wanted() {
-		return c.doubt(ctx, s.va, doubtUnpublish)
+		return c.markUncertain(ctx, s.va, uncertainUnpublish)
 	}
 	return nil
 }
 
-// reportRecord shows that a fence record has kept a VolumeAttachment back for long.
+// reportRecord reports that a fence record has blocked a VolumeAttachment for recordReportDelay.
 func (c *Controller) reportRecord(ctx context.Context, it item, s step) {
 	err := recordError(s.va)
-	news, unwritten := c.report(ctx, s.va, false, err)
-	if unwritten != nil {
-		c.backOff(c.queues.attach, it, unwritten)
+	fresh, writeErr := c.reportError(ctx, s.va, false, err)
+	if writeErr != nil {
+		c.backOff(c.queues.attach, it, writeErr)
 		return
 	}
 	c.queues.forget(it)
-	if news {
+	if fresh {
 		c.metrics.held.WithLabelValues("record").Inc()
 		klog.FromContext(ctx).Info("A fence record keeps a volume from being attached", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "reason", err.Error())
 	}
 }
 
-// recordError says why a VolumeAttachment with a fence record is not attached,
-// and what to do if that lasts.
+// recordError explains why a VolumeAttachment with a fence record is not attached.
 func recordError(va *storagev1.VolumeAttachment) error {
 	rec, _, err := volume.FenceRecordOf(va)
 	own := slices.ContainsFunc(rec.Targets, func(t volume.Target) bool { return t.VolumeAttachmentUID == va.UID })
@@ -100,16 +95,15 @@ func recordError(va *storagev1.VolumeAttachment) error {
 	return fmt.Errorf("not attached because of annotation %s: %s, and Kubernetes makes it again where a pod needs it", volume.AnnotationFenced, why)
 }
 
-// contradict shows that publishing again does not make the driver list it.
-func (c *Controller) contradict(ctx context.Context, key volume.Key) {
+func (c *Controller) reportContradiction(ctx context.Context, key volume.Key) {
 	const message = "The driver goes on to list the volume as not published to node %s, though ControllerPublishVolume has succeeded again %d times; it is taken for attached. Its ListVolumes may use other IDs than its calls"
 	klog.FromContext(ctx).Info("The driver contradicts itself about where a volume is published", "volume", key.Handle, "node", key.Node)
 	for _, va := range c.ledger.attachmentsOf(key) {
-		c.tell(va, v1.EventTypeWarning, ReasonContradiction, fmt.Sprintf(message, key.Node, repairsAtMost))
+		c.event(va, v1.EventTypeWarning, ReasonContradiction, fmt.Sprintf(message, key.Node, maxRepairs))
 	}
 }
 
-func (c *Controller) tellOfOrphan(ctx context.Context, o orphan, pv *v1.PersistentVolume) {
+func (c *Controller) reportOrphan(ctx context.Context, o orphan, pv *v1.PersistentVolume) {
 	next, own := "nothing is done: detach it at the storage system, or set --detach-orphans", c.ledger.publishedLate(o)
 	switch {
 	case own:

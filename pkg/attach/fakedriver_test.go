@@ -38,17 +38,15 @@ var (
 type behaviour struct {
 	err    error
 	effect bool
-	// takes is how long it takes; a call that is cancelled meanwhile ends as a
-	// timeout, with effect if effect is set.
+	// takes is the call's duration. A cancelled call ends as a timeout, and effect still applies.
 	takes time.Duration
-	// late is how long after its end the call takes effect, though nobody waits any more.
+	// late is how long after its end the call takes effect.
 	late time.Duration
 }
 
 var healthy = behaviour{effect: true}
 
-// fakeDriver knows the truth: which volume is on which node ID. It notes every
-// break of the rules by itself.
+// fakeDriver tracks where volumes really are, and records safety violations.
 type fakeDriver struct {
 	mu        sync.Mutex
 	exclusive map[string]bool
@@ -56,13 +54,13 @@ type fakeDriver struct {
 	inFlight  map[string]int             // handle, and handle/node
 	calls     []string
 	secrets   []map[string]string
-	// migrated is what the metric of each call is to tell.
-	migrated []bool
-	requests []*csi.ControllerPublishVolumeRequest
-	wrong    []string
-	behave   func(method, handle, nodeID string) behaviour
-	lists    int
-	list     func(context.Context, map[volume.Handle][]string) (map[volume.Handle][]string, error)
+	// migrated is each call's metric label.
+	migrated   []bool
+	requests   []*csi.ControllerPublishVolumeRequest
+	violations []string
+	behave     func(method, handle, nodeID string) behaviour
+	lists      int
+	list       func(context.Context, map[volume.Handle][]string) (map[volume.Handle][]string, error)
 }
 
 func newFakeDriver(exclusive ...string) *fakeDriver {
@@ -73,7 +71,7 @@ func newFakeDriver(exclusive ...string) *fakeDriver {
 	return d
 }
 
-// set makes every call behave so.
+// set sets the behaviour of all calls.
 func (d *fakeDriver) set(b behaviour) { d.setFunc(func(_, _, _ string) behaviour { return b }) }
 
 func (d *fakeDriver) setFunc(f func(method, handle, nodeID string) behaviour) {
@@ -115,7 +113,7 @@ func (d *fakeDriver) call(ctx context.Context, method, handle, nodeID string, se
 	d.migrated = append(d.migrated, volume.Migrated(ctx))
 	d.inFlight[op]++
 	if d.inFlight[op] > 1 {
-		d.wrong = append(d.wrong, fmt.Sprintf("two calls in flight for %s", op))
+		d.violations = append(d.violations, fmt.Sprintf("two calls in flight for %s", op))
 	}
 	d.mu.Unlock()
 
@@ -154,7 +152,7 @@ func (d *fakeDriver) apply(method, handle, nodeID string) {
 	}
 	for other := range nodes {
 		if other != nodeID && d.exclusive[handle] {
-			d.wrong = append(d.wrong, fmt.Sprintf("W1: %s published to %s while on %s", handle, nodeID, other))
+			d.violations = append(d.violations, fmt.Sprintf("W1: %s published to %s while on %s", handle, nodeID, other))
 		}
 	}
 	nodes[nodeID] = true
@@ -175,17 +173,17 @@ func (d *fakeDriver) log() string {
 
 func (d *fakeDriver) count(method string) int { return strings.Count("\n"+d.log(), "\n"+method+" ") }
 
-// check tells what rule was broken.
+// check returns the violations so far.
 func (d *fakeDriver) check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.wrong) > 0 {
-		return errors.New(strings.Join(d.wrong, "; "))
+	if len(d.violations) > 0 {
+		return errors.New(strings.Join(d.violations, "; "))
 	}
 	return nil
 }
 
-// Published tells the truth, unless list says otherwise.
+// Published returns the real publications, filtered through list.
 func (d *fakeDriver) Published(ctx context.Context, _ []volume.Handle) (map[volume.Handle][]string, error) {
 	d.mu.Lock()
 	truth := map[volume.Handle][]string{}
@@ -201,14 +199,13 @@ func (d *fakeDriver) Published(ctx context.Context, _ []volume.Handle) (map[volu
 	return list(ctx, truth)
 }
 
-// setList changes what Published answers, given the truth at its beginning.
 func (d *fakeDriver) setList(f func(context.Context, map[volume.Handle][]string) (map[volume.Handle][]string, error)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.list = f
 }
 
-// alter makes the truth another one, behind everybody's back.
+// alter publishes or unpublishes a volume without the controller's knowledge.
 func (d *fakeDriver) alter(method, handle, nodeID string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -233,7 +230,7 @@ func (d *fakeDriver) setFor(method, nodeID string, b behaviour) {
 	})
 }
 
-// lateBy makes the calls of a method get no answer in time, and take effect that much later.
+// lateBy makes a method time out and then take effect after a delay.
 func (d *fakeDriver) lateBy(method string, by time.Duration) {
 	d.setFor(method, anyNode, behaviour{takes: time.Hour, late: by})
 }

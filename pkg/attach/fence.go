@@ -15,23 +15,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Fence unpublishes the volume of a VolumeAttachment that carries a fence
-// record, by the node ID recorded at publish, and returns nil only once the
-// driver has acknowledged that. From then on the volume is not published to
-// that node again before live reads show neither record nor hold, and its
-// VolumeAttachment is released without another call when it is deleted.
+// Fence unpublishes the volume of a VolumeAttachment that has a fence record, using the node ID recorded
+// at publish. It returns nil only after the driver has acknowledged the call. The volume is then not
+// published to that node again until live reads show neither record nor hold, and deleting the
+// VolumeAttachment needs no further call.
 //
-// It waits for a call in flight for the volume to end, at most for its deadline;
-// after a change of leader it also waits, for a key of the former leader, until
-// that one's calls have ended: a publish of it could land after the fence. ctx
-// bounds these waits; the call, once begun, goes on to its own deadline,
-// Config.Timeout, though ctx ends. An error means that the node may still have
-// the volume; the call may be made again.
+// Fence first waits for the volume's calls in flight and for late publishes, including a previous
+// leader's, which could undo the fence. ctx bounds these waits. The call itself runs for up to
+// Config.Timeout even if ctx ends. After an error the node may still have the volume, and Fence may be
+// retried.
 func (c *Controller) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	if err := c.fence(ctx, va); err != nil {
 		c.metrics.fences.WithLabelValues("error").Inc()
 		if errors.Is(err, errNoNodeID) {
-			c.tell(va, v1.EventTypeWarning, ReasonNodeIDUnknown, text.Truncate("Cannot fence: "+err.Error(), maxMessage))
+			c.event(va, v1.EventTypeWarning, ReasonNodeIDUnknown, text.Truncate("Cannot fence: "+err.Error(), maxMessage))
 		}
 		return fmt.Errorf("fencing VolumeAttachment %s: %w", va.Name, err)
 	}
@@ -56,29 +53,26 @@ func (c *Controller) fence(ctx context.Context, va *storagev1.VolumeAttachment) 
 	c.ledger.observeWrite(va)
 	f := c.facts(res.key)
 	f.exclusive = res.exclusive
-	cl, err := c.ledger.claimForFence(ctx, res.key, f, c.cfg.Clock.Now, c.cfg.Clock.After)
+	lock, err := c.ledger.lockForFence(ctx, res.key, f, c.cfg.Clock.Now, c.cfg.Clock.After)
 	if err != nil {
 		return err
 	}
-	// A key without a VolumeAttachment has nobody else to bring it to the lanes,
-	// which are to forget it in time.
+	// Nothing else queues a key without a VolumeAttachment, so it would never expire.
 	defer c.enqueue(item{key: res.key}, false)
-	defer cl.release()
-	if cl.before == Fenced {
+	defer lock.release()
+	if lock.before == Fenced {
 		return nil
 	}
-	return c.fenceClaimed(ctx, cl, va)
+	return c.fenceLocked(ctx, lock, va)
 }
 
-// fenceClaimed does the rest of a fence under its claim.
-func (c *Controller) fenceClaimed(ctx context.Context, cl *claim, va *storagev1.VolumeAttachment) error {
+func (c *Controller) fenceLocked(ctx context.Context, lock *keyLock, va *storagev1.VolumeAttachment) error {
 	getCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	live, err := c.cfg.Client.StorageV1().VolumeAttachments().Get(getCtx, va.Name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		// Nobody asks for the volume there any more; the driver's word is
-		// wanted nevertheless.
+		// The VolumeAttachment is gone, but the fence still needs the driver's acknowledgement.
 	case err != nil:
 		return fmt.Errorf("reading it before the fence: %w", err)
 	case live.UID != va.UID:
@@ -89,18 +83,16 @@ func (c *Controller) fenceClaimed(ctx context.Context, cl *claim, va *storagev1.
 		c.ledger.observeWrite(live)
 		va = live
 	}
-	// What the ledger knows is what this process or the API recorded last; for
-	// a key that it holds to be absent the record is all there is.
-	if cl.step.nodeID == "" || !cl.before.MayHold() {
+	// Prefer the ledger's node ID, which is the latest, unless the ledger knows of no publication.
+	if lock.step.nodeID == "" || !lock.before.MayHold() {
 		if recorded := va.Annotations[volume.AnnotationNodeID]; recorded != "" {
-			cl.step.nodeID = recorded
+			lock.step.nodeID = recorded
 		}
 	}
-	cl.step.fenced = true
-	return c.unpublish(ctx, cl)
+	lock.step.fenced = true
+	return c.unpublish(ctx, lock)
 }
 
-// awaitRebuilt waits until Run has rebuilt the ledger.
 func (c *Controller) awaitRebuilt(ctx context.Context) error {
 	select {
 	case <-c.stopped:
@@ -117,14 +109,12 @@ func (c *Controller) awaitRebuilt(ctx context.Context) error {
 	}
 }
 
-// fencedMemory is how long a fenced key is remembered that no VolumeAttachment
-// speaks of any more. Until then a publish reads the Node's hold live; after it
-// the informer tells of the hold, whatever became of its watch: none lasts as long.
-const fencedMemory = 10 * time.Minute
+// fencedRetention is how long a fenced key is kept after its last VolumeAttachment. Until then a publish
+// reads the Node's hold live. By then the informer has the hold: no watch lasts that long.
+const fencedRetention = 10 * time.Minute
 
-// fade forgets a fenced key in time, and returns how long that is still to take. One
-// for which a late call may take effect is checked again when that is over.
-func (l *ledger) fade(k volume.Key, e *keyEntry, now time.Time) time.Duration {
+// expire drops an idle key that is no longer needed. A positive result is when to check it again.
+func (l *ledger) expire(k volume.Key, e *keyEntry, now time.Time) time.Duration {
 	if left := e.late.left(now); left > 0 {
 		return left
 	}
@@ -135,31 +125,31 @@ func (l *ledger) fade(k volume.Key, e *keyEntry, now time.Time) time.Duration {
 		l.prune(k)
 		return 0
 	}
-	if e.leftAt.IsZero() {
-		e.leftAt = now
+	if e.unreferencedAt.IsZero() {
+		e.unreferencedAt = now
 	}
-	left := e.leftAt.Add(fencedMemory).Sub(now)
+	left := e.unreferencedAt.Add(fencedRetention).Sub(now)
 	if left <= 0 {
-		e.become(Absent)
+		e.setState(Absent)
 		l.prune(k)
 	}
 	return left
 }
 
-// recordPatience is how long a fence record may keep a VolumeAttachment back
-// before that is shown. A walk at work deletes it in seconds.
-const recordPatience = time.Minute
+// recordReportDelay is how long a fence record may block a VolumeAttachment before that is reported. A
+// running failover deletes the VolumeAttachment within seconds.
+const recordReportDelay = time.Minute
 
-// patience is what is left of recordPatience.
-func (r *ref) patience(now time.Time) time.Duration {
-	if r.keptSince.IsZero() {
-		r.keptSince = now
+// untilReport returns the rest of recordReportDelay, counted from the first call.
+func (r *ref) untilReport(now time.Time) time.Duration {
+	if r.blockedSince.IsZero() {
+		r.blockedSince = now
 	}
-	return r.keptSince.Add(recordPatience).Sub(now)
+	return r.blockedSince.Add(recordReportDelay).Sub(now)
 }
 
-// noHold notes that a live read that began then showed the node without a hold.
-func (l *ledger) noHold(node string, began time.Time) {
+// markUnheld records that a live read, started at began, found no hold on the node.
+func (l *ledger) markUnheld(node string, began time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !began.Before(l.holdOffUntil) {
@@ -167,7 +157,7 @@ func (l *ledger) noHold(node string, began time.Time) {
 	}
 }
 
-// holdKnown reports whether the informer does for a first publish onto the node.
+// holdKnown reports whether a first publish to the node may trust the informer about holds.
 func (l *ledger) holdKnown(node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,7 +165,6 @@ func (l *ledger) holdKnown(node string) bool {
 	return ok
 }
 
-// nodeGone forgets what was read of a node.
 func (l *ledger) nodeGone(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -21,19 +21,19 @@ import (
 )
 
 func TestFence(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
 		r.api.Add(va("va2", "a", "n2"))
 		fakeapi.Delete[v1.Node](r.api, "", "n1")
 		fakeapi.Delete[storagev1.CSINode](r.api, "", "n1")
-		r.record("va1")
-		r.settle(time.Second)
+		r.addFenceRecord("va1")
+		r.advance(time.Second)
 		wantCalls(t, r, "publish h-a id-n1") // the record alone unpublishes nothing
 		r.mustFence(t, "va1")
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "va2", true)
-		wantAttached(t, r, "va1", true) // its deletion says that it is detached
+		wantAttached(t, r, "va1", true) // until it is deleted
 		if err := r.fence("va1"); err != nil {
 			t.Errorf("a second time: %v", err)
 		}
@@ -42,75 +42,74 @@ func TestFence(t *testing.T) {
 	})
 }
 
-// A fence waits for the publish in flight, so that this cannot land after it.
+// Otherwise the publish could undo the fence.
 func TestFenceWaitsForThePublishInFlight(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.driver.setFor("publish", anyNode, behaviour{effect: true, takes: time.Hour})
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
-		r.record("va")
+		r.addFenceRecord("va")
 		began := time.Now()
 		r.mustFence(t, "va")
 		if d := time.Since(began); d < 28*time.Second || d > 30*time.Second {
 			t.Errorf("the fence took %v, want the rest of the call's 15 s, and 15 s in which it may take effect", d)
 		}
 		wantPublished(t, r, "h-a", "id-n1", false)
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
 	})
 }
 
 func TestFenceThatFails(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
 		r.api.Add(va("va2", "a", "n2"))
-		r.record("va1")
+		r.addFenceRecord("va1")
 		r.driver.set(behaviour{err: errRefused})
 		if err := r.fence("va1"); !errors.Is(err, error(errRefused)) {
 			t.Fatalf("error is %v", err)
 		}
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantAttached(t, r, "va2", false)
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
 		r.driver.set(healthy)
 		r.mustFence(t, "va1")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va2", true)
 	})
 }
 
 // The node gets the volume back only once the hold is gone, by a live read.
 func TestFencedNodeIsHeld(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		r.hold("n1", "h-a")
-		r.record("va")
+		r.addFenceRecord("va")
 		r.mustFence(t, "va")
 		r.deleteVA("va")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if r.c.Holds("h-a") {
 			t.Error("a fenced key without a VolumeAttachment holds its volume")
 		}
 		r.api.Add(va("va", "a", "n1"))
 		r.api.Add(va("vb", "b", "n1"))
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantAttached(t, r, "va", false)
 		wantAttached(t, r, "vb", true) // the hold names another volume
 		r.hold("n1")
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "va", true)
 	})
 }
 
-// A fenced key is remembered for a while after its VolumeAttachment is gone, and
-// then forgotten, also one of which nothing but the fence is known.
+// A fenced key expires after fencedRetention, even if Fence itself created it.
 func TestFencedKeyIsForgotten(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
-		r.record("va")
+		r.addFenceRecord("va")
 		r.mustFence(t, "va")
 		r.deleteVA("va")
 		gone := published("vb", "b", "n1", true)
@@ -122,43 +121,42 @@ func TestFencedKeyIsForgotten(t *testing.T) {
 			byState, _ := r.c.ledger.count()
 			return byState[Fenced]
 		}
-		r.settle(fencedMemory / 2)
+		r.advance(fencedRetention / 2)
 		if n := fenced(); n != 2 {
 			t.Errorf("%d fenced keys, want both", n)
 		}
-		r.api.Add(va("va", "a", "n1")) // starts again with the next departure
-		r.settle(time.Second)
+		r.api.Add(va("va", "a", "n1")) // restarts the retention
+		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
-		r.record("va")
+		r.addFenceRecord("va")
 		r.mustFence(t, "va")
 		r.deleteVA("va")
-		r.settle(fencedMemory/2 + time.Minute)
+		r.advance(fencedRetention/2 + time.Minute)
 		if n := fenced(); n != 1 {
 			t.Errorf("%d fenced keys, want the one that was fenced last", n)
 		}
-		r.settle(fencedMemory)
+		r.advance(fencedRetention)
 		if n := fenced(); n != 0 || len(r.c.Volumes()) != 0 {
 			t.Errorf("%d fenced keys are never forgotten: %+v", n, r.c.Volumes())
 		}
 	})
 }
 
-// The same where the fence was a former leader's, and where the hold cannot be
-// read.
+// A previous leader's hold blocks a publish, and so does an unreadable hold.
 func TestHoldAfterRestart(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.hold("n1", "h-a")
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantCalls(t, r)
 		fakeapi.Edit(r.api, "", "n1", func(o *v1.Node) {
 			annotate(o, volume.HoldKey(testDriver), "{nonsense")
 		})
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantCalls(t, r)
 		r.hold("n1")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
 	})
 }
@@ -166,9 +164,9 @@ func TestHoldAfterRestart(t *testing.T) {
 func TestRecordForbidsPublish(t *testing.T) {
 	fenced := va("va", "a", "n1")
 	annotate(fenced, volume.AnnotationFenced, "unreadable")
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), fenced)
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), fenced)
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantCalls(t, r)
 		// Never published and no ID recorded: the node's own is used.
 		r.mustFence(t, "va")
@@ -176,35 +174,33 @@ func TestRecordForbidsPublish(t *testing.T) {
 	})
 }
 
-// A record that keeps a VolumeAttachment back and that nobody acts on is shown,
-// once.
-func TestRecordThatLastsIsShown(t *testing.T) {
+func TestLastingFenceRecordIsReportedOnce(t *testing.T) {
 	for what, value := range map[string]string{
 		"was written for another one": `{"node":"n1","targets":[{"pv":"a","node":"n1","volumeAttachmentUID":"old"}]}`,
 		"has not finished":            `{"node":"n1","targets":[{"pv":"a","node":"n1","volumeAttachmentUID":"mine"}]}`,
 		"cannot be read":              "nonsense",
 	} {
 		t.Run(what, func(t *testing.T) {
-			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 			r.test(t, func(t *testing.T) {
 				a := va("va", "a", "n1")
 				a.UID = "mine"
 				annotate(a, volume.AnnotationFenced, value)
 				r.api.Add(a)
-				r.settle(50 * time.Second)
+				r.advance(50 * time.Second)
 				if e := r.va("va").Status.AttachError; e != nil || len(r.events.Events) > 0 {
 					t.Errorf("shown at once: %v", e)
 				}
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				r.restart()
-				r.settle(time.Hour)
+				r.advance(time.Hour)
 				wantError(t, r.va("va").Status.AttachError, what)
 				if n := len(r.events.Events); n != 1 || r.statusPatches() != 1 {
 					t.Errorf("%d events, %d writes of the status, want one of each", n, r.statusPatches())
 				}
 				wantCalls(t, r)
 				fakeapi.Edit(r.api, "", "va", func(o *storagev1.VolumeAttachment) { annotate(o, "other", "") })
-				r.settle(time.Second)
+				r.advance(time.Second)
 				if e := wantAttached(t, r, "va", true).Status.AttachError; e != nil {
 					t.Errorf("attachError stays: %v", e)
 				}
@@ -213,9 +209,7 @@ func TestRecordThatLastsIsShown(t *testing.T) {
 	}
 }
 
-// A record that lands between the decision to publish and the intent makes the
-// intent conflict, and nothing is published; so does a VolumeAttachment that was
-// deleted and made again under the same name.
+// A change between the decision and the intent causes a conflict, and nothing is published.
 func TestIntentConflicts(t *testing.T) {
 	for name, meanwhile := range map[string]func(*storagev1.VolumeAttachment){
 		"fence record": func(a *storagev1.VolumeAttachment) { annotate(a, volume.AnnotationFenced, "{}") },
@@ -225,7 +219,7 @@ func TestIntentConflicts(t *testing.T) {
 		"successor": func(a *storagev1.VolumeAttachment) { a.UID = "another"; annotate(a, volume.AnnotationFenced, "{}") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 			done := false
 			r.onPatch(func(resource, sub string) (error, error) {
 				if resource == "volumeattachments" && sub == "" && !done {
@@ -236,7 +230,7 @@ func TestIntentConflicts(t *testing.T) {
 			})
 			r.test(t, func(t *testing.T) {
 				r.api.Add(va("va", "a", "n1"))
-				r.settle(time.Hour)
+				r.advance(time.Hour)
 				wantCalls(t, r)
 				if f := r.va("va").Finalizers; !done || slices.Contains(f, finalizer) {
 					t.Errorf("the intent was written: %v, finalizers %v", done, f)
@@ -246,10 +240,9 @@ func TestIntentConflicts(t *testing.T) {
 	}
 }
 
-// A publish that is not the first one goes by a live read: the informer may not
-// know of the record yet.
+// The informer may not have the fence record yet.
 func TestRepublishReadsLive(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.driver.set(behaviour{err: errTimeout})
 	r.api.PrependReactor("get", "volumeattachments", func(clienttesting.Action) (bool, runtime.Object, error) {
 		live := r.va("va")
@@ -258,17 +251,16 @@ func TestRepublishReadsLive(t *testing.T) {
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		r.driver.set(healthy)
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantCalls(t, r, "publish h-a id-n1")
 	})
 }
 
-// So does the first one onto a node: the hold may be a former leader's last
-// write. Once that one can write no more, one read of a node is enough.
+// The hold may be the previous leader's last write. After the hold-off, one read per node is enough.
 func TestFirstPublishReadsTheHoldLive(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"), rwo("b"), rwo("c"), rwo("d"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver(), rwo("a"), rwo("b"), rwo("c"), rwo("d"), node("n1"), node("n2"))
 	var reads atomic.Int64
 	var held atomic.Bool
 	held.Store(true)
@@ -287,21 +279,21 @@ func TestFirstPublishReadsTheHoldLive(t *testing.T) {
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
 		r.api.Add(va("vb", "b", "n1")) // the hold names another volume
-		r.settle(20 * time.Minute)
+		r.advance(20 * time.Minute)
 		wantCalls(t, r, "publish h-b id-n1")
 		wantAttached(t, r, "va", false)
 		held.Store(false)
-		r.settle(20 * time.Minute)
+		r.advance(20 * time.Minute)
 		wantAttached(t, r, "va", true)
 		r.api.Add(va("vb2", "b", "n2"))
 		r.api.Add(va("vd", "d", "n2"))
 		r.deleteVA("vb")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		before := reads.Load()
 		r.api.Add(va("vc", "c", "n1"))
 		r.api.Add(va("vc2", "c", "n2"))
 		r.deleteVA("vd")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.attach("vd", "d", "n1")
 		wantAttached(t, r, "vc", true)
 		wantAttached(t, r, "vd", true)
@@ -319,9 +311,9 @@ func TestFenceRefuses(t *testing.T) {
 		annotate(nowhere, volume.AnnotationFenced, "{}")
 		foreign := va("foreign", "a", "n1")
 		foreign.Spec.Attacher = "other.example.com"
-		r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), va("bare", "a", "n1"), unknown, nowhere, foreign)
+		r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), va("bare", "a", "n1"), unknown, nowhere, foreign)
 		r.run(t, func(t *testing.T) {
-			r.settle(time.Second)
+			r.advance(time.Second)
 			calls := r.driver.log()
 			for name, want := range map[string]string{
 				"bare": "no fence record", "unknown": "node ID", "nowhere": "does not exist", "foreign": "belongs to",
@@ -330,9 +322,9 @@ func TestFenceRefuses(t *testing.T) {
 					t.Errorf("%s: error is %v, want %q", name, err, want)
 				}
 			}
-			stale := r.record("bare")
+			stale := r.addFenceRecord("bare")
 			r.deleteVA("bare")
-			r.settle(time.Second)
+			r.advance(time.Second)
 			r.attach("bare", "a", "n1")
 			if err := r.c.Fence(context.Background(), stale); err == nil || !strings.Contains(err.Error(), "made again") {
 				t.Errorf("fence of a predecessor: %v", err)
@@ -349,11 +341,11 @@ func TestFenceRefuses(t *testing.T) {
 }
 
 func TestFenceIsBoundedByItsContext(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), published("va", "a", "n1", false))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), published("va", "a", "n1", false))
 	r.driver.set(behaviour{err: errTimeout})
 	r.test(t, func(t *testing.T) {
 		calls := r.driver.log()
-		r.record("va")
+		r.addFenceRecord("va")
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if err := r.c.Fence(ctx, r.va("va")); !errors.Is(err, context.DeadlineExceeded) {

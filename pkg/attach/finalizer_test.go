@@ -16,10 +16,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// A node is gone, the driver does not know it any more, and answers each detach
-// with an error. A person takes the finalizer off the VolumeAttachment. The word of
-// both lets the volume go; that of a driver which says anything else does not.
-func TestFinalizerTakenOffADeadNode(t *testing.T) {
+// Every unpublish from a dead node fails. The volume is released only if a user removes the finalizer
+// and the driver returns NotFound.
+func TestFinalizerRemovedForADeadNode(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		err  *callError
@@ -30,7 +29,7 @@ func TestFinalizerTakenOffADeadNode(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			d := newFakeDriver("h-a")
-			r := newRig(d, rwo("a"), node("n1"), node("n2"))
+			r := newFixture(d, rwo("a"), node("n1"), node("n2"))
 			var released []volume.Handle
 			r.config = func(cfg *Config) { cfg.Released = func(h volume.Handle) { released = append(released, h) } }
 			r.test(t, func(t *testing.T) {
@@ -39,28 +38,27 @@ func TestFinalizerTakenOffADeadNode(t *testing.T) {
 				d.alter("unpublish", "h-a", "id-n1") // with the machine
 				fakeapi.Delete[v1.Node](r.api, "", "n1")
 				r.deleteVA("va1")
-				r.settle(time.Hour)
+				r.advance(time.Hour)
 				if r.va("va1") == nil || !r.c.Holds("h-a") {
-					t.Fatal("let go on the driver's word alone")
+					t.Fatal("released although the finalizer is still there")
 				}
 				r.stripFinalizers("va1")
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				if r.c.Holds("h-a") == tc.free || (len(released) > 0) != tc.free {
-					t.Errorf("Holds is %v, told as released: %q; want it free: %v", r.c.Holds("h-a"), released, tc.free)
+					t.Errorf("Holds is %v, reported as released: %q; want it free: %v", r.c.Holds("h-a"), released, tc.free)
 				}
 				r.api.Add(va("va2", "a", "n2"))
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				wantAttached(t, r, "va2", tc.free)
 			})
 		})
 	}
 }
 
-// A publish that got no answer may still land on the node that the driver does not
-// know at the moment: then NotFound proves nothing.
-func TestFinalizerTakenOffAPublishInDoubt(t *testing.T) {
+// NotFound proves nothing while an unanswered publish may still take effect.
+func TestFinalizerRemovedDuringUncertainPublish(t *testing.T) {
 	d := newFakeDriver("h-a")
-	r := newRig(d, rwo("a"), node("n1"), node("n2"))
+	r := newFixture(d, rwo("a"), node("n1"), node("n2"))
 	r.test(t, func(t *testing.T) {
 		d.setFunc(func(method, _, id string) behaviour {
 			switch {
@@ -74,52 +72,50 @@ func TestFinalizerTakenOffAPublishInDoubt(t *testing.T) {
 		})
 		r.attach("va1", "a", "n1")
 		r.deleteVA("va1")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.stripFinalizers("va1")
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantAttached(t, r, "va2", false)
 	})
 }
 
-// EP1217 (external-provisioner, EA PR 707): somebody else's finalizer comes and goes while ours is written; none
-// is lost, and none is brought back that the API server would refuse.
+// EP1217, EA PR 707: concurrent changes to other finalizers are neither lost nor reverted.
 func TestEP1217_FinalizersOfOthersAreKept(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
-		races := 0
+		edits := 0
 		theirs := func(o *v1.PersistentVolume) {
-			races++
-			o.Finalizers = append(o.Finalizers, fmt.Sprint("example.com/", races))
+			edits++
+			o.Finalizers = append(o.Finalizers, fmt.Sprint("example.com/", edits))
 		}
 		fakeapi.Edit(r.api, "", "a", theirs)
 		r.api.Add(va("va", "a", "n1"))
 		fakeapi.Edit(r.api, "", "a", theirs)
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
 		if f := r.pv("a").Finalizers; len(f) != 3 || !slices.Contains(f, finalizer) {
 			t.Errorf("finalizers %v", f)
 		}
 		r.deleteVA("va")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		fakeapi.Delete[v1.PersistentVolume](r.api, "", "a")
 		fakeapi.Edit(r.api, "", "a", func(o *v1.PersistentVolume) {
 			f := &o.Finalizers
 			*f = slices.DeleteFunc(*f, func(s string) bool { return strings.HasPrefix(s, "example.com/") })
 		})
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if p := r.pv("a"); p != nil {
 			t.Errorf("the PersistentVolume stays: %v", p.Finalizers)
 		}
 	})
 }
 
-// Intent that may not have landed does not keep.
-func TestIntentInDoubtDoesNotKeep(t *testing.T) {
+func TestUncertainIntentDoesNotKeepTheVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDriver("h-a")
-		twin := rwoWithHandle("b", "h-a")
-		r := newRig(d, rwo("a"), twin, node("n1"), node("n2"))
+		second := rwoWithHandle("b", "h-a")
+		r := newFixture(d, rwo("a"), second, node("n1"), node("n2"))
 		r.start()
 		r.mustAttach(t, "va1", "a", "n1")
 		r.onPatch(func(resource, sub string) (error, error) {
@@ -129,7 +125,7 @@ func TestIntentInDoubtDoesNotKeep(t *testing.T) {
 			return nil, nil
 		})
 		r.api.Add(va("va2", "b", "n1"))
-		r.settle(100 * time.Millisecond)
+		r.advance(100 * time.Millisecond)
 		n := 0
 		r.onPatch(func(_, _ string) (error, error) {
 			if n++; n > 1 {
@@ -138,7 +134,7 @@ func TestIntentInDoubtDoesNotKeep(t *testing.T) {
 			return nil, nil
 		})
 		r.deleteVA("va1")
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		if a := r.va("va1"); a == nil && d.has("h-a", "id-n1") && !slices.Contains(r.va("va2").Finalizers, finalizer) {
 			t.Error("no durable intent for a volume that is there")
 		}
@@ -147,7 +143,7 @@ func TestIntentInDoubtDoesNotKeep(t *testing.T) {
 		r.deleteVA("va2")
 		r.api.Add(va("va3", "a", "n2"))
 		r.start()
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.stop()
 		if err := d.check(); err != nil {
 			t.Error(err)
@@ -155,15 +151,14 @@ func TestIntentInDoubtDoesNotKeep(t *testing.T) {
 	})
 }
 
-// A finalizer stripped off a live VA is put back.
 func TestStrippedFinalizerIsPutBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDriver("h-a")
-		r := newRig(d, rwo("a"), node("n1"), node("n2"))
+		r := newFixture(d, rwo("a"), node("n1"), node("n2"))
 		r.start()
 		r.attach("va1", "a", "n1")
 		r.stripFinalizers("va1")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if !slices.Contains(r.va("va1").Finalizers, finalizer) {
 			t.Error("not put back")
 		}
@@ -171,7 +166,7 @@ func TestStrippedFinalizerIsPutBack(t *testing.T) {
 		r.deleteVA("va1")
 		r.api.Add(va("va2", "a", "n2"))
 		r.start()
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.stop()
 		if err := d.check(); err != nil {
 			t.Error(err)
@@ -179,16 +174,15 @@ func TestStrippedFinalizerIsPutBack(t *testing.T) {
 	})
 }
 
-// A volume in use stays where it is, though its node has another ID by now and
-// somebody takes our finalizer off its VolumeAttachment.
+// A volume in use stays published if its node ID changes and our finalizer is removed.
 func TestStrippedInUseUnderAnotherID(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		r.setNodeID("n1", "id-new")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.stripFinalizers("va")
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantCalls(t, r, "publish h-a id-n1")
 		if a := wantAttached(t, r, "va", true); !slices.Contains(a.Finalizers, finalizer) {
 			t.Error("the finalizer was not put back")
@@ -196,9 +190,9 @@ func TestStrippedInUseUnderAnotherID(t *testing.T) {
 	})
 }
 
-// A finalizer taken off by hand leaks nothing while this process lives.
+// Removing the finalizer externally does not leak the volume while this process runs.
 func TestFinalizerStripped(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		r.stripFinalizers("va")
@@ -208,20 +202,19 @@ func TestFinalizerStripped(t *testing.T) {
 	})
 }
 
-// A publish that was in doubt, and has succeeded since, does not keep a volume on a dead
-// node for ever.
-func TestFinalizerTakenOffAfterAnOldDoubt(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"), published("va1", "a", "n1", false))
+// An uncertain publish that later succeeded does not pin the volume to a dead node.
+func TestFinalizerRemovedAfterResolvedUncertainty(t *testing.T) {
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"), published("va1", "a", "n1", false))
 	r.test(t, func(t *testing.T) {
 		r.untilAttached("va1")
-		r.settle(24 * time.Hour)
+		r.advance(24 * time.Hour)
 		r.driver.setFor("unpublish", anyNode, behaviour{err: &callError{codes.NotFound, volume.OutcomeFinal, "no such node"}})
 		r.driver.alter("unpublish", "h-a", "id-n1") // the machine is gone for good
 		r.deleteVA("va1")
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.stripFinalizers("va1")
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(24 * time.Hour)
+		r.advance(24 * time.Hour)
 		wantAttached(t, r, "va2", true)
 	})
 }

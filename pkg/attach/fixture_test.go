@@ -33,8 +33,8 @@ const (
 	finalizer  = "external-attacher/csi-example-com"
 )
 
-// rig is a controller on a fake API and a fake driver, inside a synctest bubble.
-type rig struct {
+// fixture is a controller on a fake API and a fake driver, inside a synctest bubble.
+type fixture struct {
 	api    *fakeapi.Server
 	driver *fakeDriver
 	events *record.FakeRecorder
@@ -49,7 +49,7 @@ type rig struct {
 }
 
 // newFixture takes objects and slices of objects.
-func newRig(driver *fakeDriver, objs ...any) *rig {
+func newFixture(driver *fakeDriver, objs ...any) *fixture {
 	api := fakeapi.New(objects(objs...)...)
 	api.Admit = func(_, obj fakeapi.Object) error {
 		if a, ok := obj.(*storagev1.VolumeAttachment); ok {
@@ -61,11 +61,11 @@ func newRig(driver *fakeDriver, objs ...any) *rig {
 		}
 		return nil
 	}
-	return &rig{api: api, driver: driver, events: record.NewFakeRecorder(10000)}
+	return &fixture{api: api, driver: driver, events: record.NewFakeRecorder(10000)}
 }
 
 // start runs a controller, which is a new process or a new leader.
-func (r *rig) start() {
+func (r *fixture) start() {
 	ctx, cancel := context.WithCancel(klog.NewContext(context.Background(), r.logger))
 	factory := informers.NewSharedInformerFactory(r.api, 0)
 	cfg := Config{DriverName: testDriver, Driver: r.driver, Client: r.api, Informers: factory, Recorder: r.events, HoldOff: 15 * time.Second}
@@ -83,23 +83,23 @@ func (r *rig) start() {
 		must(<-done)
 		factory.Shutdown()
 	}
-	r.settle(2 * time.Second)
+	r.advance(2 * time.Second)
 }
 
 // restart ends one process and starts the next.
-func (r *rig) restart() {
+func (r *fixture) restart() {
 	r.stop()
 	r.start()
 }
 
-// settle lets d pass and everything that is due happen.
-func (r *rig) settle(d time.Duration) {
+// advance lets d pass and waits until the controller is idle.
+func (r *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 // run runs f with a started controller.
-func (r *rig) run(t *testing.T, f func(t *testing.T)) {
+func (r *fixture) run(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	r.start()
 	defer func() { r.stop() }()
@@ -109,8 +109,8 @@ func (r *rig) run(t *testing.T, f func(t *testing.T)) {
 	}
 }
 
-// test is run in a new synctest bubble.
-func (r *rig) test(t *testing.T, body func(t *testing.T)) {
+// test calls run in a new synctest bubble.
+func (r *fixture) test(t *testing.T, body func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { r.run(t, body) })
 }
@@ -197,8 +197,8 @@ func objects(lists ...any) []runtime.Object {
 	return out
 }
 
-// record puts a fence record on a VolumeAttachment, as hacontroller does.
-func (r *rig) record(name string) (a *storagev1.VolumeAttachment) {
+// addFenceRecord puts a fence record on a VolumeAttachment, as hacontroller does.
+func (r *fixture) addFenceRecord(name string) (a *storagev1.VolumeAttachment) {
 	fakeapi.Edit(r.api, "", name, func(o *storagev1.VolumeAttachment) {
 		a = o
 		if a.Annotations == nil {
@@ -212,7 +212,7 @@ func (r *rig) record(name string) (a *storagev1.VolumeAttachment) {
 }
 
 // hold puts hacontroller's hold for volumes on a node; without any it lifts it.
-func (r *rig) hold(node string, handles ...volume.Handle) {
+func (r *fixture) hold(node string, handles ...volume.Handle) {
 	fakeapi.Edit(r.api, "", node, func(n *v1.Node) {
 		key := volume.HoldKey(testDriver)
 		if len(handles) == 0 {
@@ -229,26 +229,26 @@ func (r *rig) hold(node string, handles ...volume.Handle) {
 	})
 }
 
-func (r *rig) va(name string) *storagev1.VolumeAttachment {
+func (r *fixture) va(name string) *storagev1.VolumeAttachment {
 	return fakeapi.Get[storagev1.VolumeAttachment](r.api, "", name)
 }
 
-func (r *rig) pv(name string) *v1.PersistentVolume {
+func (r *fixture) pv(name string) *v1.PersistentVolume {
 	return fakeapi.Get[v1.PersistentVolume](r.api, "", name)
 }
 
-func (r *rig) deleteVA(name string) { fakeapi.Delete[storagev1.VolumeAttachment](r.api, "", name) }
+func (r *fixture) deleteVA(name string) { fakeapi.Delete[storagev1.VolumeAttachment](r.api, "", name) }
 
-func (r *rig) stripFinalizers(name string) {
+func (r *fixture) stripFinalizers(name string) {
 	fakeapi.Edit(r.api, "", name, func(a *storagev1.VolumeAttachment) { a.Finalizers = nil })
 }
 
-func (r *rig) setNodeID(node, id string) {
+func (r *fixture) setNodeID(node, id string) {
 	fakeapi.Edit(r.api, "", node, func(n *storagev1.CSINode) { n.Spec.Drivers[0].NodeID = id })
 }
 
 // patches counts patch requests, including failed ones.
-func (r *rig) patches(resource, subresource string) (n int) {
+func (r *fixture) patches(resource, subresource string) (n int) {
 	for _, a := range r.api.Actions() {
 		if a.Matches("patch", resource) && a.GetSubresource() == subresource {
 			n++
@@ -257,11 +257,11 @@ func (r *rig) patches(resource, subresource string) (n int) {
 	return n
 }
 
-func (r *rig) statusPatches() int { return r.patches("volumeattachments", "status") }
-func (r *rig) vaPatches() int     { return r.patches("volumeattachments", "") + r.statusPatches() }
+func (r *fixture) statusPatches() int { return r.patches("volumeattachments", "status") }
+func (r *fixture) vaPatches() int     { return r.patches("volumeattachments", "") + r.statusPatches() }
 
 // onPatch sets a fakeapi.Fault for patches. Its calls are serialized.
-func (r *rig) onPatch(fault func(resource, subresource string) (before, after error)) {
+func (r *fixture) onPatch(fault func(resource, subresource string) (before, after error)) {
 	var mu sync.Mutex
 	r.api.SetFault(func(a clienttesting.Action) (before, after error) {
 		if a.GetVerb() != "patch" {
@@ -275,8 +275,8 @@ func (r *rig) onPatch(fault func(resource, subresource string) (before, after er
 
 const always = 1 << 30
 
-// failing makes the first patches of the kind fail before they are done.
-func (r *rig) failing(resource, subresource string, times int) {
+// failPatches fails the next patches of a resource without applying them.
+func (r *fixture) failPatches(resource, subresource string, times int) {
 	r.onPatch(func(res, sub string) (error, error) {
 		if res == resource && sub == subresource && times > 0 {
 			times--
@@ -286,8 +286,8 @@ func (r *rig) failing(resource, subresource string, times int) {
 	})
 }
 
-// told are the events so far.
-func (r *rig) told() (all []string) {
+// drainEvents returns the events since its last call.
+func (r *fixture) drainEvents() (all []string) {
 	for {
 		select {
 		case e := <-r.events.Events:
@@ -298,8 +298,7 @@ func (r *rig) told() (all []string) {
 	}
 }
 
-// fence calls Fence and waits for its result.
-func (r *rig) fence(name string) error {
+func (r *fixture) fence(name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	return r.c.Fence(ctx, r.va(name))
@@ -310,25 +309,25 @@ func annotate(obj metav1.Object, key, value string) {
 }
 
 // attach creates a VolumeAttachment and gives the controller a second.
-func (r *rig) attach(name, pv, node string) {
+func (r *fixture) attach(name, pv, node string) {
 	r.api.Add(va(name, pv, node))
-	r.settle(time.Second)
+	r.advance(time.Second)
 }
 
-func (r *rig) mustAttach(t *testing.T, name, pv, node string) {
+func (r *fixture) mustAttach(t *testing.T, name, pv, node string) {
 	t.Helper()
 	r.attach(name, pv, node)
 	wantAttached(t, r, name, true)
 }
 
-func (r *rig) mustDetach(t *testing.T, name string) {
+func (r *fixture) mustDetach(t *testing.T, name string) {
 	t.Helper()
 	r.deleteVA(name)
-	r.settle(time.Second)
+	r.advance(time.Second)
 	wantGone(t, r, name)
 }
 
-func (r *rig) mustFence(t *testing.T, name string) {
+func (r *fixture) mustFence(t *testing.T, name string) {
 	t.Helper()
 	if err := r.fence(name); err != nil {
 		t.Fatal(err)
@@ -342,21 +341,21 @@ func wantError(t *testing.T, got *storagev1.VolumeError, want string) {
 	}
 }
 
-func wantPublished(t *testing.T, r *rig, handle, nodeID string, want bool) {
+func wantPublished(t *testing.T, r *fixture, handle, nodeID string, want bool) {
 	t.Helper()
 	if got := r.driver.has(handle, nodeID); got != want {
 		t.Errorf("%s published to %s: %v, want %v; calls:\n%s", handle, nodeID, got, want, r.driver.log())
 	}
 }
 
-func wantCalls(t *testing.T, r *rig, want ...string) {
+func wantCalls(t *testing.T, r *fixture, want ...string) {
 	t.Helper()
 	if diff := cmp.Diff(strings.Join(want, "\n"), r.driver.log()); diff != "" {
 		t.Errorf("calls (-want +got):\n%s", diff)
 	}
 }
 
-func wantAttached(t *testing.T, r *rig, name string, want bool) *storagev1.VolumeAttachment {
+func wantAttached(t *testing.T, r *fixture, name string, want bool) *storagev1.VolumeAttachment {
 	t.Helper()
 	a := r.va(name)
 	if a == nil {
@@ -368,7 +367,7 @@ func wantAttached(t *testing.T, r *rig, name string, want bool) *storagev1.Volum
 	return a
 }
 
-func wantGone(t *testing.T, r *rig, name string) {
+func wantGone(t *testing.T, r *fixture, name string) {
 	t.Helper()
 	if a := r.va(name); a != nil {
 		t.Errorf("VolumeAttachment %s is still there: %v", name, a.Finalizers)

@@ -14,30 +14,27 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// fieldManager is the name under which the API server keeps what we write.
 const fieldManager = "ha-sidecar"
 
-// suspect notes that a VolumeAttachment which was known without our finalizer has
-// it now, and this process did not write it: an external-attacher without leader
-// election may be at work beside us. Informers call it, so that it does not wait.
+// suspect reports, without blocking, that another writer may have added our finalizer. That could be an
+// external-attacher running without leader election.
 func (c *Controller) suspect(va *storagev1.VolumeAttachment) {
 	select {
 	case c.suspects <- va:
-	default: // One is looked at already.
+	default: // A check is already pending.
 	}
 }
 
-// awaitForeigner returns once another attacher was found at work, with what there
-// is to do about it, or nil when ctx ends. Two attachers know nothing of each
-// other's calls, so that either may publish what the other is about to unpublish.
-func (c *Controller) awaitForeigner(ctx context.Context) error {
+// awaitForeignAttacher returns an error once it detects another attacher, or nil when ctx ends. Two
+// attachers are unsafe: one may publish a volume that the other is unpublishing.
+func (c *Controller) awaitForeignAttacher(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case va := <-c.suspects:
-			if c.mayAct() != nil || c.cfg.Clock.Now().Before(c.ledger.holdOffUntil) {
-				continue // a leader before or after us
+			if c.checkLeader() != nil || c.cfg.Clock.Now().Before(c.ledger.holdOffUntil) {
+				continue // the writer may be the previous or the next leader
 			}
 			live, err := c.liveVA(ctx, va.Name, va.UID)
 			if err != nil {
@@ -46,15 +43,15 @@ func (c *Controller) awaitForeigner(ctx context.Context) error {
 			}
 			if name := c.foreignManager(live); name != "" {
 				message := fmt.Sprintf("another attacher for %s is at work: %q wrote finalizer and node ID of this VolumeAttachment; ha-sidecar stops, so that not both call the driver: remove the other one, or run ha-sidecar with --controllers=*,-attacher", c.cfg.DriverName, name)
-				c.tell(live, v1.EventTypeWarning, ReasonForeignAttacher, text.Truncate(message, maxMessage))
+				c.event(live, v1.EventTypeWarning, ReasonForeignAttacher, text.Truncate(message, maxMessage))
 				return fmt.Errorf("VolumeAttachment %s: %s", live.Name, message)
 			}
 		}
 	}
 }
 
-// foreignManager is who else wrote both finalizer and node ID, as an attacher
-// does in one write and no person by hand; "" for nobody.
+// foreignManager returns another field manager that wrote both finalizer and node ID, or "". An attacher
+// writes both at once; a manual edit does not.
 func (c *Controller) foreignManager(va *storagev1.VolumeAttachment) string {
 	finalizer := strconv.Quote("v:" + strconv.Quote(c.finalizer))
 	nodeID := `"f:` + volume.AnnotationNodeID + `"`

@@ -13,7 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// writtenBy is a write of finalizer and annotations as the API server notes it.
+// writtenBy writes finalizer and annotations, with the managed fields that the API server would add.
 func writtenBy(manager string, annotations ...string) func(*storagev1.VolumeAttachment) {
 	return func(a *storagev1.VolumeAttachment) {
 		a.Finalizers = []string{finalizer}
@@ -28,8 +28,7 @@ func writtenBy(manager string, annotations ...string) func(*storagev1.VolumeAtta
 	}
 }
 
-// An external-attacher that runs without leader election is noticed by what it
-// writes, and both do not go on to call the driver.
+// The controller stops when it sees the writes of an external-attacher without leader election.
 func TestForeignAttacher(t *testing.T) {
 	for name, tc := range map[string]struct {
 		manager     string
@@ -43,15 +42,15 @@ func TestForeignAttacher(t *testing.T) {
 		"a person":                        {"kubectl-edit", nil, time.Minute, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			// The node is not registered, so that ours has nothing to write.
-			r := newRig(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
+			// The node is not registered, so the controller writes no intent.
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
 			r.test(t, func(t *testing.T) {
-				r.settle(tc.after)
+				r.advance(tc.after)
 				r.attach("va", "a", "n2")
-				r.told()
+				r.drainEvents()
 				write := writtenBy(tc.manager, tc.annotations...)
 				fakeapi.Edit(r.api, "", "va", write)
-				r.settle(time.Second)
+				r.advance(time.Second)
 				select {
 				case err := <-r.done:
 					if err == nil || !strings.Contains(err.Error(), `"csi-attacher"`) || !strings.Contains(err.Error(), "--controllers=*,-attacher") {
@@ -61,16 +60,16 @@ func TestForeignAttacher(t *testing.T) {
 					if !tc.stops {
 						t.Error("it stopped")
 					}
-					if told := r.told(); len(told) != 1 || !strings.Contains(told[0], ReasonForeignAttacher) {
-						t.Errorf("events %q", told)
+					if reported := r.drainEvents(); len(reported) != 1 || !strings.Contains(reported[0], ReasonForeignAttacher) {
+						t.Errorf("events %q", reported)
 					}
 					calls := r.driver.log()
 					r.api.Add(va("vb", "b", "n1"))
-					r.settle(time.Minute)
+					r.advance(time.Minute)
 					wantCalls(t, r, calls)
 				default:
 					if tc.stops {
-						t.Error("it goes on")
+						t.Error("the controller is still running")
 					}
 				}
 			})
@@ -78,9 +77,9 @@ func TestForeignAttacher(t *testing.T) {
 	}
 }
 
-// Of two attachers that write the same finalizer at once the slower one tells.
+// Losing the race for the finalizer also reveals the other attacher.
 func TestForeignAttacherIsFaster(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	write, done := writtenBy("csi-attacher", volume.AnnotationNodeID), false
 	r.onPatch(func(resource, sub string) (error, error) {
 		if resource == "volumeattachments" && sub == "" && !done {
@@ -90,9 +89,9 @@ func TestForeignAttacherIsFaster(t *testing.T) {
 		return nil, nil
 	})
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		select {
 		case err := <-r.done:
 			if err == nil {
@@ -100,21 +99,21 @@ func TestForeignAttacherIsFaster(t *testing.T) {
 			}
 			r.done <- nil
 		default:
-			t.Error("it goes on")
+			t.Error("the controller is still running")
 		}
 	})
 }
 
-// What an external-attacher has left to us is none of a foreigner's doing.
+// VolumeAttachments left by a replaced external-attacher do not stop the controller.
 func TestTakeoverIsNotForeign(t *testing.T) {
 	left := published("va", "a", "n1", true)
 	writtenBy("csi-attacher", volume.AnnotationNodeID)(left)
 	left.Annotations[volume.AnnotationNodeID] = "id-n1"
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), left)
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), left)
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		fakeapi.Edit(r.api, "", "va", func(o *storagev1.VolumeAttachment) { o.Labels = map[string]string{"touched": "1"} })
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.mustDetach(t, "va")
 	})
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// subscribe registers the handlers; the result takes them back, and tells when
-// they have seen all there is.
+// subscribe registers the event handlers. unsubscribe is valid even after an error.
 func (c *Controller) subscribe() (synced []cache.InformerSynced, unsubscribe func(), err error) {
 	var undo []func()
 	unsubscribe = func() {
@@ -44,14 +43,14 @@ func (c *Controller) onAttachmentChange(before, after *storagev1.VolumeAttachmen
 	}
 }
 
-// onAttachment takes in a VolumeAttachment from the informer or a list.
+// onAttachment records and queues a VolumeAttachment from the informer or a live list.
 func (c *Controller) onAttachment(va *storagev1.VolumeAttachment) {
 	if va.Spec.Attacher != c.cfg.DriverName {
 		return
 	}
 	res := resolution{}
 	if !c.cfg.Trivial {
-		// Why it cannot be resolved is told by the worker.
+		// The worker reports the error.
 		res, _ = c.resolve(va)
 	}
 	fresh, foreign := c.ledger.observe(va, res)
@@ -68,22 +67,22 @@ func (c *Controller) onAttachment(va *storagev1.VolumeAttachment) {
 	}
 }
 
-// onAttachmentGone forgets a VolumeAttachment. A volume that was still there
-// without it, since somebody took our finalizer off, is unpublished.
+// onAttachmentGone forgets a VolumeAttachment. If our finalizer was removed externally, the volume is
+// still published, so its key is queued.
 func (c *Controller) onAttachmentGone(va *storagev1.VolumeAttachment) {
 	if va.Spec.Attacher != c.cfg.DriverName {
 		return
 	}
 	key, resolved := c.ledger.forget(va.UID)
 	c.queues.forget(item{uid: va.UID})
-	c.guard.forget(va.UID)
+	c.manualDetaches.forget(va.UID)
 	if resolved {
 		c.enqueue(item{key: key}, true)
 		if !c.Holds(key.Handle) {
 			c.cfg.Released(key.Handle)
 		}
 	}
-	if pv, err := c.pvs.Get(pvName(va)); err == nil && c.leaving(pv) {
+	if pv, err := c.pvs.Get(pvName(va)); err == nil && c.pvFinalizerObsolete(pv) {
 		c.enqueue(item{pv: pv.Name}, true)
 	}
 }
@@ -94,7 +93,7 @@ func (c *Controller) onPVChange(before, pv *v1.PersistentVolume) {
 	if pv == nil {
 		return
 	}
-	if c.leaving(pv) {
+	if c.pvFinalizerObsolete(pv) {
 		c.enqueue(item{pv: pv.Name}, false)
 	}
 	for _, uid := range c.ledger.usersOf(pv.Name) {
@@ -114,15 +113,15 @@ func (c *Controller) onNodeChange(before, after *v1.Node) {
 	}
 	if after == nil {
 		c.ledger.nodeGone(before.Name)
-		c.wakeNode(before.Name)
+		c.enqueueNode(before.Name)
 	} else {
 		key := volume.HoldKey(c.cfg.DriverName)
 		oldHold, wasHeld := before.Annotations[key]
 		if hold, held := after.Annotations[key]; held != wasHeld || hold != oldHold {
-			c.wakeNode(before.Name)
+			c.enqueueNode(before.Name)
 		}
 	}
-	for _, k := range c.guard.kept(before.Name) {
+	for _, k := range c.manualDetaches.delayedOn(before.Name) {
 		if after == nil || !c.uses(after, k.Handle) {
 			c.enqueue(item{key: k}, false)
 		}
@@ -131,14 +130,14 @@ func (c *Controller) onNodeChange(before, after *v1.Node) {
 
 // onCSINodeChange queues the keys that were waiting for a node ID.
 func (c *Controller) onCSINodeChange(before, after *storagev1.CSINode) {
-	if after != nil && c.idIn(before) != c.idIn(after) {
-		c.wakeNode(after.Name)
+	if after != nil && c.nodeIDIn(before) != c.nodeIDIn(after) {
+		c.enqueueNode(after.Name)
 	}
 }
 
-// wakeNode ends the backoff of every key of the node that is not at rest.
-func (c *Controller) wakeNode(node string) {
-	for _, k := range c.ledger.unsettledOn(node) {
+// enqueueNode queues the node's pending keys and resets their backoff.
+func (c *Controller) enqueueNode(node string) {
+	for _, k := range c.ledger.pendingOn(node) {
 		c.enqueue(item{key: k}, true)
 	}
 }

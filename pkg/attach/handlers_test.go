@@ -20,10 +20,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// A held Node that went while the watch was broken: its informer has no more than a
-// tombstone, and the hold went with it all the same.
+// A Node's hold ends with the Node, even if the informer only delivers a tombstone.
 func TestHeldNodeGoesUnwatched(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.hold("n1", "h-a")
 	r.api.PrependWatchReactor("nodes", func(clienttesting.Action) (bool, watch.Interface, error) {
 		return true, watch.NewFake(), nil
@@ -36,35 +35,33 @@ func TestHeldNodeGoesUnwatched(t *testing.T) {
 		fakeapi.Delete[v1.Node](r.api, "", "n1")
 		must(r.c.nodeInformer.GetStore().Delete(obj))
 		kube.OnChange(r.c.onNodeChange).OnDelete(cache.DeletedFinalStateUnknown{Key: "n1", Obj: obj})
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
 	})
 }
 
-// A second VolumeAttachment of a volume that is there already waits for the hold of
-// its node, and is attached when that is lifted.
+// A second VolumeAttachment of a published volume also waits for the node's hold.
 func TestHoldIsLiftedForTheSecondOne(t *testing.T) {
-	twin := rwoWithHandle("b", "h-a")
+	second := rwoWithHandle("b", "h-a")
 	d := newFakeDriver("h-a")
 	d.alter("publish", "h-a", "id-n1")
-	r := newRig(d, rwo("a"), twin, node("n1"), published("va1", "a", "n1", true))
+	r := newFixture(d, rwo("a"), second, node("n1"), published("va1", "a", "n1", true))
 	r.hold("n1", "h-a")
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va2", "b", "n1"))
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantAttached(t, r, "va2", false)
 		r.hold("n1")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va2", true)
 	})
 }
 
-// Who waits for a volume while a call for another node is in flight goes on once that
-// has been refused, again.
+// A key that waits for another node's call is woken even if that node's state stays Refused.
 func TestRefusedAgain(t *testing.T) {
 	for method, calls := range map[string]int{"publish": 2, "unpublish": 1} {
 		t.Run(method, func(t *testing.T) {
-			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 			r.driver.setFunc(func(_, _, id string) behaviour {
 				if id == "id-n1" {
 					return behaviour{err: errRefused, takes: 2 * time.Second}
@@ -73,15 +70,15 @@ func TestRefusedAgain(t *testing.T) {
 			})
 			r.test(t, func(t *testing.T) {
 				r.api.Add(va("va1", "a", "n1"))
-				r.settle(2500 * time.Millisecond) // refused once
+				r.advance(2500 * time.Millisecond) // refused once
 				if method == "unpublish" {
 					r.deleteVA("va1")
 				}
 				for r.driver.count(method) < calls {
-					r.settle(100 * time.Millisecond)
+					r.advance(100 * time.Millisecond)
 				}
 				r.api.Add(va("va2", "a", "n2"))
-				r.settle(30 * time.Second)
+				r.advance(30 * time.Second)
 				wantAttached(t, r, "va2", true)
 			})
 		})
@@ -90,25 +87,24 @@ func TestRefusedAgain(t *testing.T) {
 
 // The node plugin registers late: its CSINode ends the backoff.
 func TestEA102_CSINodeAppears(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"))
+	r := newFixture(newFakeDriver(), rwo("a"))
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantError(t, wantAttached(t, r, "va", false).Status.AttachError, "CSINode n1")
 		if f := r.va("va").Finalizers; len(f) > 0 {
 			t.Errorf("finalizers %v before there is a node ID", f)
 		}
 		r.api.Add(csiNode("n1", "id-n1"))
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "va", true)
 	})
 }
 
-// The list of CSINodes is slow to come at the start, and nothing is said of nodes
-// before it is there.
+// No error is reported before the CSINode informer has synced.
 func TestEA102_KK71052_CSINodesComeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(newFakeDriver(), rwo("a"), node("n1"), va("va", "a", "n1"))
+		r := newFixture(newFakeDriver(), rwo("a"), node("n1"), va("va", "a", "n1"))
 		ctx, cancel := context.WithCancel(t.Context())
 		factory := informers.NewSharedInformerFactory(r.api, 0)
 		c, err := New(Config{DriverName: testDriver, Driver: r.driver, Client: r.api, Informers: factory, Recorder: r.events})
@@ -122,20 +118,20 @@ func TestEA102_KK71052_CSINodesComeLate(t *testing.T) {
 			running.Go(func() { inf.Run(ctx.Done()) })
 		}
 		running.Go(func() { must(c.Run(ctx)) })
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		if e := wantAttached(t, r, "va", false).Status.AttachError; e != nil {
 			t.Errorf("attachError %v", e)
 		}
 		running.Go(func() { c.csiNodeInformer.Run(ctx.Done()) })
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantAttached(t, r, "va", true)
-		if told := r.told(); len(told) > 0 {
-			t.Errorf("events %q", told)
+		if reported := r.drainEvents(); len(reported) > 0 {
+			t.Errorf("events %q", reported)
 		}
 	})
 }
 
-// EA682: VolumeAttachments of other drivers are nothing to talk about.
+// EA682: VolumeAttachments of other drivers cause no logs or events.
 func TestEA682_ForeignAttachments(t *testing.T) {
 	logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.BufferLogs(true), ktesting.Verbosity(4)))
 	objs := objects(node("n1"))
@@ -144,36 +140,36 @@ func TestEA682_ForeignAttachments(t *testing.T) {
 		foreign.Spec.Attacher = "csi.example.org"
 		objs = append(objs, foreign)
 	}
-	r := newRig(newFakeDriver(), objs)
+	r := newFixture(newFakeDriver(), objs)
 	r.logger = logger
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.deleteVA("va1")
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		if n := strings.Count(logger.GetSink().(ktesting.Underlier).GetBuffer().String(), "\n"); n > 5 {
 			t.Errorf("%d lines in the log", n)
 		}
-		if len(r.c.ledger.refs) > 0 || len(r.told()) > 0 {
+		if len(r.c.ledger.refs) > 0 || len(r.drainEvents()) > 0 {
 			t.Error("they are taken for ours")
 		}
 	})
 }
 
-// External-attacher left va1 attached, without a handle; its PersistentVolume
-// comes late, and the event of another VolumeAttachment sooner than that of it.
+// external-attacher left va1 attached without a recorded handle. The event of va2 arrives before that of
+// their PersistentVolume.
 func TestPersistentVolumeComesLate(t *testing.T) {
 	d := newFakeDriver("h-a")
 	d.alter("publish", "h-a", "id-n1")
-	r := newRig(d, published("va1", "a", "n1", true), node("n1"), node("n2"))
+	r := newFixture(d, published("va1", "a", "n1", true), node("n1"), node("n2"))
 	r.api.PrependWatchReactor("persistentvolumes", func(clienttesting.Action) (bool, watch.Interface, error) {
 		return true, watch.NewFake(), nil
 	})
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.api.Add(rwo("a"))
 		must(r.c.pvInformer.GetStore().Add(r.pv("a")))
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		wantAttached(t, r, "va1", true)
 		wantAttached(t, r, "va2", false)
 		wantCalls(t, r)

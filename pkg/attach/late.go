@@ -9,17 +9,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// graceMax bounds how long a call without an answer makes others wait after it ended
-// here. The call's own deadline has passed by then, or the driver has gone.
+// graceMax limits how long an unanswered call delays other calls. Its deadline has already passed, or
+// the driver has exited.
 const graceMax = time.Minute
 
-// rechecks are the times after a publish without a clear answer at which a volume that
-// was detached since is detached again. A driver that works on past every deadline may
-// have attached it meanwhile, and no VolumeAttachment says so any more.
+// rechecks are the delays after an uncertain publish at which a detached volume is unpublished again. A
+// driver that ignores deadlines may have published it after its VolumeAttachment was deleted.
 var rechecks = [...]time.Duration{time.Minute, 5 * time.Minute, 20 * time.Minute}
 
-// mayLand reports whether a call that ended with err may still take effect. An answer
-// of the driver to this very call ends it, whatever it did.
+// mayLand reports whether a call that ended with err may still take effect. A call that the driver
+// answered cannot.
 func mayLand(err error) bool {
 	if volume.OutcomeOf(err) != volume.OutcomeUncertain {
 		return false
@@ -33,15 +32,13 @@ func interrupted(code codes.Code) bool {
 	return code == codes.DeadlineExceeded || code == codes.Canceled || code == codes.Unavailable || code == codes.Aborted
 }
 
-// lateUntil is until when calls of each kind may still take effect: those of a former
-// leader, and our own that got no answer.
+// lateUntil holds the time until which each kind of Late call may take effect.
 type lateUntil struct{ publish, unpublish time.Time }
 
 func (u lateUntil) at(now time.Time) Late {
 	return Late{Publish: now.Before(u.publish), Unpublish: now.Before(u.unpublish)}
 }
 
-// extend adds calls that may take effect until then.
 func (u *lateUntil) extend(kinds Late, until time.Time) {
 	if kinds.Publish && until.After(u.publish) {
 		u.publish = until
@@ -51,7 +48,7 @@ func (u *lateUntil) extend(kinds Late, until time.Time) {
 	}
 }
 
-// left is how long it takes until one kind fewer may take effect; 0: none may now.
+// left returns the time until the next deadline, or 0 if both have passed.
 func (u lateUntil) left(now time.Time) time.Duration {
 	publish, unpublish := max(u.publish.Sub(now), 0), max(u.unpublish.Sub(now), 0)
 	if publish == 0 || unpublish == 0 {
@@ -60,8 +57,7 @@ func (u lateUntil) left(now time.Time) time.Duration {
 	return min(publish, unpublish)
 }
 
-// lateAt is for a key and for the same machine by another name: the driver knows the
-// node ID alone.
+// lateAt includes the late calls of other nodes with the same ID, which are one node to the driver.
 func (v *volumeEntry) lateAt(e *keyEntry, nodeID string) lateUntil {
 	late := e.late
 	for _, o := range v.keys {
@@ -73,28 +69,27 @@ func (v *volumeEntry) lateAt(e *keyEntry, nodeID string) lateUntil {
 	return late
 }
 
-// leftBehind notes what a call of ours that ended with err may still do.
-func (e *keyEntry) leftBehind(kind Late, err error, now time.Time, grace time.Duration) {
+// recordLate records what a call that ended with err may still do.
+func (e *keyEntry) recordLate(kind Late, err error, now time.Time, grace time.Duration) {
 	if mayLand(err) {
 		e.late.extend(kind, now.Add(grace))
 	}
 	if kind.Publish && volume.OutcomeOf(err) == volume.OutcomeUncertain {
-		e.unclear = now
+		e.uncertainAt = now
 	}
-	if err == nil || answers(err) {
+	if err == nil || isFinalAnswer(err) {
 		e.answeredAt = now
 	}
 }
 
-// recheck is how long it takes until a detached volume that no VolumeAttachment speaks
-// of is to be detached once more: 0 or less if that is due. ok is false if it never is.
-// A call that the driver has not answered, since it was down, is made again.
+// recheck returns the time until a detached key is unpublished again, or at most 0 if that is due. ok is
+// false if no recheck is left. A recheck stays due until the driver answers or it lapses.
 func (e *keyEntry) recheck(now time.Time) (wait time.Duration, ok bool) {
 	if !e.detached() {
 		return 0, false
 	}
 	for _, after := range rechecks {
-		at, lapses := e.unclear.Add(after), e.unclear.Add(2*after)
+		at, lapses := e.uncertainAt.Add(after), e.uncertainAt.Add(2*after)
 		if at.After(e.answeredAt) && now.Before(lapses) {
 			return at.Sub(now), true
 		}
@@ -102,22 +97,19 @@ func (e *keyEntry) recheck(now time.Time) (wait time.Duration, ok bool) {
 	return 0, false
 }
 
-// remembered reports whether the key is kept for late calls though nothing is there.
+// remembered reports whether late calls or rechecks keep the key in the ledger.
 func (e *keyEntry) remembered(now time.Time) bool {
 	_, again := e.recheck(now)
 	return again || e.late.at(now) != Late{}
 }
 
-// detached reports whether the key is kept only since a publish may take effect late: if
-// the driver lists the volume there, that has happened.
+// detached reports whether the key is kept only because a publish may take effect late.
 func (e *keyEntry) detached() bool {
-	return !e.unclear.IsZero() && len(e.refs) == 0 && !e.state().MayHold()
+	return !e.uncertainAt.IsZero() && len(e.refs) == 0 && !e.state().MayHold()
 }
 
-// answers reports whether an error is the driver's answer to a call that it has
-// finished with, as opposed to one that was broken off, or is still at work, or
-// never came to it.
-func answers(err error) bool {
+// isFinalAnswer reports whether err proves that the driver received and finished the call.
+func isFinalAnswer(err error) bool {
 	code, ok := codeOf(err)
 	return ok && !interrupted(code) && code != codes.ResourceExhausted
 }

@@ -14,14 +14,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// ledger is what this process knows of every volume on every node: the two
-// caches, the VolumeAttachments that speak of them, and the calls in flight. All
-// of it is rebuilt from the API.
+// ledger tracks every volume on every node: the desired and actual states, the VolumeAttachments, and
+// the calls in flight. Each leader rebuilds it from the API.
 type ledger struct {
 	finalizer string
 	now       func() time.Time
 	world     *world
-	// grace is for how long a call of ours that got no answer may still take effect.
+	// grace is how long one of our unanswered calls may still take effect.
 	grace time.Duration
 
 	mu      sync.Mutex
@@ -32,28 +31,28 @@ type ledger struct {
 	byPV   map[string][]*ref
 	// reported is the last event of each VolumeAttachment in refs.
 	reported events.Dedup[types.UID, string]
-	// holdOffUntil is when the calls of a former leader have ended for sure.
+	// holdOffUntil is when the previous leader's calls have certainly ended.
 	holdOffUntil time.Time
-	// unheld are the nodes that a live read showed without a hold after that.
-	// Holds that came later are of this process: it knows what it has fenced.
+	// unheld are the nodes that had no hold in a live read after holdOffUntil. Later holds come from this
+	// process, which knows what it has fenced.
 	unheld map[string]struct{}
 }
 
-// volumeEntry is one volume: its nodes, the calls in flight, and who waits.
+// volumeEntry is one volume with its nodes, locks and waiters.
 type volumeEntry struct {
 	keys map[string]*keyEntry
-	// calls are the claims held, by node.
-	calls map[string]claimed
-	// free is closed when a claim is released; nil while no fence waits for that.
-	free chan struct{}
-	// fences counts the Fence calls that wait for a claim: the lanes let them pass.
+	// locks are the keyLocks that are held, by node.
+	locks map[string]lockScope
+	// unlocked is closed when a lock is released; nil unless a fence is waiting.
+	unlocked chan struct{}
+	// fences counts the Fence calls that wait for a lock. They have priority over workers.
 	fences int
-	// forClaim wait for a claim to be released, forState for a key to change.
-	forClaim, forState map[parked]struct{}
+	// lockWaiters wait for a lock to be released, stateWaiters for a key to change state.
+	lockWaiters, stateWaiters map[waiter]struct{}
 }
 
-// parked is an item that waits for its volume, and the lane it goes back to.
-type parked struct {
+// waiter is a blocked item and the queue that it returns to.
+type waiter struct {
 	queue *queue
 	item  item
 }
@@ -61,25 +60,23 @@ type parked struct {
 // keyEntry is one volume on one node.
 type keyEntry struct {
 	pair
-	// nodeID and metadata are of the last publish.
+	// nodeID and metadata come from the last publish.
 	nodeID   string
 	metadata map[string]string
-	// exclusive: published, perhaps, or since given to a VolumeAttachment, as a
-	// volume for one node only.
+	// exclusive: the volume may have been published, or reported attached, for this node only.
 	exclusive bool
-	// orphan: the driver lists it, and no VolumeAttachment has ever spoken of it.
+	// orphan: the key comes from the driver's list and never had a VolumeAttachment.
 	orphan bool
-	// late is until when calls for the key may take effect that nobody waits for any more.
-	late lateUntil
-	// unclear is when the last publish ended without telling what it did, and answeredAt
-	// when the driver last answered a call for the key; see recheck.
-	unclear, answeredAt time.Time
-	// source names the volume that the last publish went by, see sourceName.
+	late   lateUntil
+	// uncertainAt is when the last uncertain publish ended, and answeredAt when the driver last answered
+	// a call. See recheck.
+	uncertainAt, answeredAt time.Time
+	// source is the sourceName of the last publish.
 	source string
 	refs   []*ref
-	// leftAt is when a fenced one was first seen without a VolumeAttachment.
-	leftAt time.Time
-	proof  proof
+	// unreferencedAt is when a fenced key was first seen without a VolumeAttachment.
+	unreferencedAt time.Time
+	proof          proof
 }
 
 // ref is one VolumeAttachment, in the newest version that was seen or written.
@@ -91,11 +88,11 @@ type ref struct {
 	// durable: the newest version has our finalizer.
 	durable bool
 	gone    bool
-	// keptSince is when it was first found kept back by a fence record.
-	keptSince time.Time
+	// blockedSince is when a fence record first blocked the attach.
+	blockedSince time.Time
 }
 
-// resolution is what a VolumeAttachment speaks of.
+// resolution identifies the volume and node of a VolumeAttachment.
 type resolution struct {
 	ok        bool
 	key       volume.Key
@@ -124,7 +121,7 @@ func (l *ledger) volume(h volume.Handle) *volumeEntry {
 	return v
 }
 
-// put adds to a map that is nil while it is empty, as those of a volume at rest are.
+// put allocates the map on demand, so that idle volumes need none.
 func put[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
@@ -157,12 +154,11 @@ func (l *ledger) entry(k volume.Key) *keyEntry {
 	return e
 }
 
-// observe takes in a version of a VolumeAttachment, from the informer, a live
-// read or an answer to a write. Older versions than the one known are ignored,
-// so that the ledger always reads its own writes. fresh tells of something that
-// a backoff must not delay: a new VolumeAttachment, a deletion, a fence record
-// that came or went; foreign of our finalizer on one that was known without it,
-// and that this process did not write.
+// observe records a version of a VolumeAttachment. It ignores stale versions, so the ledger always sees
+// its own writes.
+//
+// fresh reports a change that should reset the backoff, such as a creation, a deletion, or a fence
+// record added or removed. foreign reports that another writer added our finalizer.
 func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh, foreign bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -186,52 +182,51 @@ func (l *ledger) observe(va *storagev1.VolumeAttachment, res resolution) (fresh,
 		r.va = va
 	}
 	if !volume.Fenced(va) {
-		r.keptSince = time.Time{}
+		r.blockedSince = time.Time{}
 	}
 	if !r.resolved && res.ok {
 		r.resolved, r.key, fresh = true, res.key, true
 		e := l.entry(res.key)
-		e.refs, e.leftAt = append(e.refs, r), time.Time{}
+		e.refs, e.unreferencedAt = append(e.refs, r), time.Time{}
 	}
 	switch {
 	case !r.resolved || r.intent:
 	case slices.Contains(va.Finalizers, l.finalizer):
 		l.inherit(r, res.exclusive || !res.ok)
-	case doubtOf(va).Unpublish: // a former leader has waited with it
+	case uncertainCalls(va).Unpublish: // the previous leader was waiting for a late unpublish
 		l.entry(r.key).late.extend(Late{Unpublish: true}, l.holdOffUntil)
 	}
 	r.durable = slices.Contains(r.va.Finalizers, l.finalizer)
-	l.desire(r)
+	l.updateDesired(r)
 	return fresh, foreign
 }
 
-// stripped reports whether somebody else took our finalizer off one that stays: it
-// is to be put back, or a later leader would know nothing of the volume.
+// stripped reports whether our finalizer was removed externally from a VolumeAttachment that is not
+// being deleted. It must be restored, or the next leader would not know about the volume.
 func (r *ref) stripped(now *storagev1.VolumeAttachment, finalizer string) bool {
 	return r.intent && r.durable && now.DeletionTimestamp == nil && !slices.Contains(now.Finalizers, finalizer)
 }
 
-// desire takes over into the desired state what the VolumeAttachment wants.
-func (l *ledger) desire(r *ref) {
+func (l *ledger) updateDesired(r *ref) {
 	if r.resolved {
-		l.entry(r.key).want(r.va.UID, toRef(r).wanted())
+		l.entry(r.key).setWanted(r.va.UID, toRef(r).wanted())
 	}
 }
 
-// inherit takes over an intent that this process did not write.
+// inherit records an intent that another process wrote.
 func (l *ledger) inherit(r *ref, exclusive bool) {
 	r.intent = true
 	e := l.entry(r.key)
 	before := e.state()
-	attached, doubt, deleting := r.va.Status.Attached, doubtOf(r.va), r.va.DeletionTimestamp != nil
-	e.become(Inherit(before, attached && !doubt.Unpublish, deleting))
-	late := LateCalls(attached, doubt, volume.Fenced(r.va), deleting)
+	attached, uncertain, deleting := r.va.Status.Attached, uncertainCalls(r.va), r.va.DeletionTimestamp != nil
+	e.setState(Inherit(before, attached && !uncertain.Unpublish, deleting))
+	late := LateCalls(attached, uncertain, volume.Fenced(r.va), deleting)
 	e.late.extend(late, l.holdOffUntil)
 	if late.Publish {
-		e.unclear = l.now()
+		e.uncertainAt = l.now()
 	}
 	e.proof.callEnded(e.state(), l.now())
-	e.proof.doubtful = e.proof.doubtful || late.Publish
+	e.proof.publishUncertain = e.proof.publishUncertain || late.Publish
 	e.exclusive = e.exclusive && before.MayHold() || exclusive
 	if before.MayHold() {
 		return
@@ -241,8 +236,7 @@ func (l *ledger) inherit(r *ref, exclusive bool) {
 	e.source = sourceName(r.va)
 }
 
-// observeWrite takes in the answer to a write or a live read of a
-// VolumeAttachment that is known; one that was forgotten stays so.
+// observeWrite records the result of a write or live read. It never revives a forgotten VolumeAttachment.
 func (l *ledger) observeWrite(va *storagev1.VolumeAttachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -255,12 +249,11 @@ func (l *ledger) observeWrite(va *storagev1.VolumeAttachment) {
 		r.gone = true
 	}
 	r.durable = slices.Contains(va.Finalizers, l.finalizer)
-	l.desire(r)
+	l.updateDesired(r)
 }
 
-// setIntent notes that our finalizer is, or may be, on the VolumeAttachment.
-// It is called before the write, so that the informer cannot report as somebody
-// else's what is ours.
+// setIntent records whether our finalizer may be on the VolumeAttachment. Set it before the write, so
+// that the informer event does not look like another attacher's.
 func (l *ledger) setIntent(uid types.UID, intent bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -269,18 +262,17 @@ func (l *ledger) setIntent(uid types.UID, intent bool) {
 	}
 }
 
-// vanished notes that the API no longer knows the VolumeAttachment.
-func (l *ledger) vanished(uid types.UID) {
+// markGone records that the VolumeAttachment no longer exists in the API.
+func (l *ledger) markGone(uid types.UID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if r, ok := l.refs[uid]; ok {
 		r.gone = true
-		l.desire(r)
+		l.updateDesired(r)
 	}
 }
 
-// forget drops a VolumeAttachment whose deletion the informer saw. It returns
-// its key, where that is known.
+// forget drops a VolumeAttachment after its delete event, and returns its key.
 func (l *ledger) forget(uid types.UID) (key volume.Key, resolved bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -301,12 +293,12 @@ func (l *ledger) forget(uid types.UID) (key volume.Key, resolved bool) {
 	}
 	e := l.entry(r.key)
 	e.refs = slices.DeleteFunc(e.refs, func(other *ref) bool { return other == r })
-	e.want(uid, false)
+	e.setWanted(uid, false)
 	l.prune(r.key)
 	return r.key, true
 }
 
-// prune drops what says no more than its absence would.
+// prune drops the entries of the key and its volume if they hold no information.
 func (l *ledger) prune(k volume.Key) {
 	v, ok := l.volumes[k.Handle]
 	if !ok {
@@ -319,7 +311,7 @@ func (l *ledger) prune(k volume.Key) {
 			delete(l.byNode, k.Node)
 		}
 	}
-	if len(v.keys) == 0 && len(v.calls) == 0 && v.fences == 0 && len(v.forClaim) == 0 {
+	if len(v.keys) == 0 && len(v.locks) == 0 && v.fences == 0 && len(v.lockWaiters) == 0 {
 		delete(l.volumes, k.Handle)
 	}
 }
@@ -332,7 +324,7 @@ func toRef(r *ref) Ref {
 		Intent:    r.intent && !r.gone,
 		Durable:   r.durable && !r.gone,
 		Committed: r.va.Status.Attached,
-		Doubted:   doubted(r.va),
+		Doubted:   markedUncertain(r.va),
 	}
 }
 
@@ -344,7 +336,7 @@ func sorted(refs []*ref) []*ref {
 	return list
 }
 
-// older reports whether a is for certain an older version than b.
+// older reports whether a is certainly an older version than b.
 func older(a, b *storagev1.VolumeAttachment) bool {
 	c, err := resourceversion.CompareResourceVersion(a.ResourceVersion, b.ResourceVersion)
 	return err == nil && c < 0

@@ -10,59 +10,54 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// facts is what a decision needs beside the ledger, read from the listers.
+// facts are the inputs of a decision that come from the listers.
 type facts struct {
-	// shared are those PersistentVolumes of the key that more nodes than one
-	// may have; what is not among them is exclusive.
+	// shared is true for the key's sources that allow several nodes. All others are exclusive.
 	shared map[string]bool
-	// exclusive: the key is, by any of its VolumeAttachments.
+	// exclusive: at least one of the key's VolumeAttachments is exclusive.
 	exclusive bool
-	// nodeID is the node's ID now; empty where it has none.
+	// nodeID is the node's current ID, if any.
 	nodeID string
 	// held: the Node's hold names the volume as fenced.
 	held bool
 }
 
-// claim is the right to work on a key: one at a time for an exclusive volume,
-// and one at a time for each node, and each node ID, of a shared one. It is held
-// over the writes and the call of one step, and must be released.
-type claim struct {
+// keyLock is held during the writes and the call of one step. An exclusive volume allows one lock at a
+// time. A shared volume allows one per node and node ID.
+type keyLock struct {
 	ledger *ledger
 	key    volume.Key
 	before State
 	step   step
-	// called: a call was made, during which others may have begun to wait for the key.
+	// called: a CSI call started, so other keys may be waiting for its result.
 	called bool
 }
 
-// step is a decision with what is needed to carry it out.
+// step is an Action with the data needed to execute it.
 type step struct {
 	Action
 	key volume.Key
 	va  *storagev1.VolumeAttachment
-	// nodeID and metadata are of the last publish of the key.
+	// nodeID and metadata come from the last publish.
 	nodeID   string
 	metadata map[string]string
 	facts    facts
-	// exclusive: the VolumeAttachment's own PersistentVolume is.
+	// exclusive: va's own PersistentVolume is exclusive.
 	exclusive bool
-	// fenced: the key is, or a VolumeAttachment of it carries a fence record.
+	// fenced: the key is Fenced, or one of its VolumeAttachments has a fence record.
 	fenced bool
-	// forsaken: no VolumeAttachment speaks of the key any more, though the volume may
-	// be there, so somebody took our finalizer off; and no publish is in doubt.
-	forsaken bool
+	// finalizerRemoved: the key has outlived its VolumeAttachments, so our finalizer was removed
+	// externally. It is false while a publish is uncertain.
+	finalizerRemoved bool
 	// late are the calls for the key that may still take effect.
 	late Late
-	// wait is for AwaitHoldOff, for AwaitRecord until it is to be shown, and for
-	// Nothing until a fenced key is to be forgotten.
+	// wait is the requeue delay of AwaitHoldOff, AwaitRecord and Nothing.
 	wait time.Duration
 }
 
-// next decides about a key and, if there is something to do, claims it. Where
-// the step has to wait for its volume, the item is parked, in the same breath,
-// so that no wake-up can be lost. The claim is nil unless the step is one to
-// carry out by lane.
-func (l *ledger) next(k volume.Key, f facts, p parked, now time.Time) (step, *claim) {
+// next decides the key's next step, and locks the key unless the step waits. A blocked item is
+// registered as a waiter under the same mutex, so no wake-up is lost.
+func (l *ledger) next(k volume.Key, f facts, p waiter, now time.Time) (step, *keyLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	v, ok := l.volumes[k.Handle]
@@ -72,32 +67,32 @@ func (l *ledger) next(k volume.Key, f facts, p parked, now time.Time) (step, *cl
 	e := v.keys[k.Node]
 	f.exclusive = e.exclusiveBy(f)
 	s, late := e.step(Decide(l.view(v, k, f, now)), k, f), v.lateAt(e, f.nodeID)
-	s.forsaken, s.late = len(e.refs) == 0 && !e.proof.doubtful && !e.orphan, late.at(now)
+	s.finalizerRemoved, s.late = len(e.refs) == 0 && !e.proof.publishUncertain && !e.orphan, late.at(now)
 	switch s.Kind {
 	case AwaitHoldOff:
 		s.wait = late.left(now)
 		return s, nil
 	case AwaitDetach, AwaitNode:
-		put(&v.forState, p, struct{}{})
+		put(&v.stateWaiters, p, struct{}{})
 		return s, nil
 	case AwaitRecord:
-		s.wait = l.refs[s.UID].patience(now)
+		s.wait = l.refs[s.UID].untilReport(now)
 		return s, nil
 	case Nothing:
-		s.wait = l.fade(k, e, now)
+		s.wait = l.expire(k, e, now)
 		return s, nil
 	}
-	if s.Kind == AwaitCall || v.fences > 0 || !v.claimable(e, s) {
-		put(&v.forClaim, p, struct{}{})
+	if s.Kind == AwaitCall || v.fences > 0 || !v.canLock(e, s) {
+		put(&v.lockWaiters, p, struct{}{})
 		s.Kind = AwaitCall
 		return s, nil
 	}
-	return s, l.take(v, e, s)
+	return s, l.acquire(v, e, s)
 }
 
-func (l *ledger) take(v *volumeEntry, e *keyEntry, s step) *claim {
-	put(&v.calls, s.key.Node, claimed{exclusive: s.facts.exclusive || e.exclusive, nodeID: s.callID()})
-	return &claim{ledger: l, key: s.key, before: e.state(), step: s}
+func (l *ledger) acquire(v *volumeEntry, e *keyEntry, s step) *keyLock {
+	put(&v.locks, s.key.Node, lockScope{exclusive: s.facts.exclusive || e.exclusive, nodeID: s.callNodeID()})
+	return &keyLock{ledger: l, key: s.key, before: e.state(), step: s}
 }
 
 func (e *keyEntry) step(a Action, k volume.Key, f facts) step {
@@ -111,20 +106,19 @@ func (e *keyEntry) step(a Action, k volume.Key, f facts) step {
 	return s
 }
 
-// exclusiveBy reports whether anybody wants, or has, the volume on this node as
-// one that no other node may have. Several PersistentVolumes may name one
-// volume, and the strictest counts.
+// exclusiveBy reports whether the key is wanted or published exclusively. If several PersistentVolumes
+// refer to the volume, the strictest counts.
 func (e *keyEntry) exclusiveBy(f facts) bool {
-	asked := false
+	requested := false
 	for _, r := range e.refs {
 		if ref := toRef(r); ref.wanted() || ref.Intent {
 			if !f.shared[sourceName(r.va)] {
 				return true
 			}
-			asked = true
+			requested = true
 		}
 	}
-	return !asked && !f.shared[e.source]
+	return !requested && !f.shared[e.source]
 }
 
 func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View {
@@ -151,7 +145,7 @@ func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View
 	return view
 }
 
-// kept reports whether somebody wants the volume here and says so durably.
+// kept reports whether a VolumeAttachment with a durable intent wants the key.
 func (e *keyEntry) kept() bool {
 	for _, r := range e.refs {
 		if ref := toRef(r); ref.wanted() && ref.Intent && ref.Durable {
@@ -161,25 +155,23 @@ func (e *keyEntry) kept() bool {
 	return false
 }
 
-// claimed is what a claim that is held keeps to itself.
-type claimed struct {
+// lockScope determines which other locks a keyLock conflicts with.
+type lockScope struct {
 	exclusive bool
-	// nodeID is by what the driver is called, if it is.
-	nodeID string
+	nodeID    string
 }
 
-// callID is the node ID that a call of this step names.
-func (s step) callID() string {
+// callNodeID is the node ID that the step passes to the driver.
+func (s step) callNodeID() string {
 	if s.nodeID == "" || s.Kind == Publish || s.Kind == Republish {
 		return s.facts.nodeID
 	}
 	return s.nodeID
 }
 
-// claimable reports whether a call may start beside those in flight.
-func (v *volumeEntry) claimable(e *keyEntry, s step) bool {
-	exclusive, nodeID := s.facts.exclusive || e.exclusive, s.callID()
-	for other, c := range v.calls {
+func (v *volumeEntry) canLock(e *keyEntry, s step) bool {
+	exclusive, nodeID := s.facts.exclusive || e.exclusive, s.callNodeID()
+	for other, c := range v.locks {
 		if exclusive || c.exclusive || other == s.key.Node || nodeID != "" && c.nodeID == nodeID {
 			return false
 		}
@@ -187,10 +179,9 @@ func (v *volumeEntry) claimable(e *keyEntry, s step) bool {
 	return true
 }
 
-// claimForFence waits until no call is in the way, and where a late publish could
-// land after the fence, until it cannot any more.
-// Lanes start nothing for the volume meanwhile.
-func (l *ledger) claimForFence(ctx context.Context, k volume.Key, f facts, now func() time.Time, after func(time.Duration) <-chan time.Time) (*claim, error) {
+// lockForFence waits until no call in flight and no late publish can undo a fence, then locks the key.
+// Workers start nothing for the volume in the meantime.
+func (l *ledger) lockForFence(ctx context.Context, k volume.Key, f facts, now func() time.Time, after func(time.Duration) <-chan time.Time) (*keyLock, error) {
 	l.mu.Lock()
 	v, e := l.volume(k.Handle), l.entry(k)
 	v.fences++
@@ -208,13 +199,13 @@ func (l *ledger) claimForFence(ctx context.Context, k volume.Key, f facts, now f
 		switch {
 		case late > 0:
 			due = after(late)
-		case v.claimable(e, s):
-			return l.take(v, e, s), nil
+		case v.canLock(e, s):
+			return l.acquire(v, e, s), nil
 		}
-		if v.free == nil {
-			v.free = make(chan struct{})
+		if v.unlocked == nil {
+			v.unlocked = make(chan struct{})
 		}
-		free := v.free
+		free := v.unlocked
 		l.mu.Unlock()
 		var err error
 		select {
@@ -227,39 +218,38 @@ func (l *ledger) claimForFence(ctx context.Context, k volume.Key, f facts, now f
 		if err != nil {
 			return nil, err
 		}
-		// The entry may have been pruned and made anew while nobody looked.
+		// The entry may have been pruned while the mutex was released.
 		e = l.entry(k)
 	}
 }
 
-// begin notes, before a call, what it may leave behind.
-func (c *claim) begin(s State, update func(*keyEntry)) {
+// begin records that a call is about to start.
+func (c *keyLock) begin(s State, update func(*keyEntry)) {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
 	e := c.ledger.entry(c.key)
-	e.become(s)
+	e.setState(s)
 	c.called = true
 	if update != nil {
 		update(e)
 	}
 }
 
-// exclude notes that a VolumeAttachment is about to be told that no other node
-// has the volume. It stays so until the next unpublish.
-func (c *claim) exclude() {
+// markExclusive keeps the volume off other nodes until the next unpublish. Call it before reporting an
+// exclusive VolumeAttachment as attached.
+func (c *keyLock) markExclusive() {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
 	c.ledger.entry(c.key).exclusive = true
 }
 
-// end notes, after a call of that kind, the state that it left. prove takes what else the
-// call proves; err tells what it may still do.
-func (c *claim) end(s State, metadata map[string]string, kind Late, err error, prove func(*proof)) {
+// end records the result of a call of the given kind. prove updates the key's proof.
+func (c *keyLock) end(s State, metadata map[string]string, kind Late, err error, prove func(*proof)) {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
 	e := c.ledger.entry(c.key)
-	e.leftBehind(kind, err, c.ledger.now(), c.ledger.grace)
-	e.become(s)
+	e.recordLate(kind, err, c.ledger.now(), c.ledger.grace)
+	e.setState(s)
 	e.metadata = metadata
 	if !s.MayHold() {
 		e.exclusive = false
@@ -267,43 +257,42 @@ func (c *claim) end(s State, metadata map[string]string, kind Late, err error, p
 	before := e.proof
 	e.proof.callEnded(s, c.ledger.now())
 	if kind.Unpublish && before.answered {
-		e.proof.absent = before.absent // one more of them has put the volume nowhere
+		e.proof.absent = before.absent // another unpublish does not invalidate earlier lists
 	}
 	prove(&e.proof)
 }
 
-// doubtOthers makes uncertain the other nodes of the volume that were taken for
-// attached by the ID that was unpublished just now.
-func (c *claim) doubtOthers(nodeID string) (doubted []volume.Key) {
+// invalidateAliases follows an unpublish. It makes other attached nodes with the same ID uncertain.
+func (c *keyLock) invalidateAliases(nodeID string) (uncertain []volume.Key) {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
 	for node, o := range c.ledger.volume(c.key.Handle).keys {
 		if node != c.key.Node && o.nodeID == nodeID && o.state() == Attached {
-			o.become(Uncertain)
+			o.setState(Uncertain)
 			o.proof.callEnded(Uncertain, c.ledger.now())
-			doubted = append(doubted, volume.Key{Handle: c.key.Handle, Node: node})
+			uncertain = append(uncertain, volume.Key{Handle: c.key.Handle, Node: node})
 		}
 	}
-	return doubted
+	return uncertain
 }
 
-// release gives the claim back and wakes who waits for it. A call that did not
-// report its end, since its worker panicked, is uncertain.
-func (c *claim) release() {
+// release unlocks the key and requeues its waiters. A call that is still in flight has panicked, and
+// becomes uncertain.
+func (c *keyLock) release() {
 	l := c.ledger
 	l.mu.Lock()
 	v, e := l.volume(c.key.Handle), l.entry(c.key)
 	if e.state().inFlight() {
-		e.become(Uncertain)
+		e.setState(Uncertain)
 		e.proof.callEnded(Uncertain, l.now())
-		e.proof.doubtful = true
+		e.proof.publishUncertain = true
 	}
-	if delete(v.calls, c.key.Node); len(v.calls) == 0 {
-		v.calls = nil
+	if delete(v.locks, c.key.Node); len(v.locks) == 0 {
+		v.locks = nil
 	}
-	if v.free != nil {
-		close(v.free)
-		v.free = nil
+	if v.unlocked != nil {
+		close(v.unlocked)
+		v.unlocked = nil
 	}
 	wake := v.wake(e.state() != c.before || c.called && !e.state().MayHold())
 	l.prune(c.key)
@@ -311,25 +300,24 @@ func (c *claim) release() {
 	requeue(wake)
 }
 
-// wake takes out those that wait for a claim and, if a state changed, those
-// that wait for one. Without the difference two items that are kept back by a
-// third would wake one another for ever.
-func (v *volumeEntry) wake(changed bool) []parked {
-	var list []parked
-	for p := range v.forClaim {
+// wake removes and returns the lock waiters and, if changed, the state waiters. Without that
+// distinction, two items blocked by a third would wake each other forever.
+func (v *volumeEntry) wake(changed bool) []waiter {
+	var list []waiter
+	for p := range v.lockWaiters {
 		list = append(list, p)
 	}
-	v.forClaim = nil
+	v.lockWaiters = nil
 	if changed {
-		for p := range v.forState {
+		for p := range v.stateWaiters {
 			list = append(list, p)
 		}
-		v.forState = nil
+		v.stateWaiters = nil
 	}
 	return list
 }
 
-func requeue(list []parked) {
+func requeue(list []waiter) {
 	for _, p := range list {
 		p.queue.Add(p.item)
 	}

@@ -16,47 +16,45 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// guard knows the VolumeAttachments that are being deleted and have been looked
-// at. kube-controller-manager takes a volume out of the Node's volumesAttached
-// before it deletes the VolumeAttachment, and, unless the node has failed, waits
-// until it is not in volumesInUse. Where a Ready node has it in both, somebody
-// else has deleted it, and pods would lose the volume under their mounts.
-type guard struct {
+// manualDetaches tracks deleted VolumeAttachments that were checked for manual deletion.
+//
+// kube-controller-manager removes a volume from the Node's volumesAttached before it deletes the
+// VolumeAttachment. Unless the node has failed, it also waits for the volume to leave volumesInUse. If a
+// Ready node lists the volume in both, the deletion was manual, and pods would lose their mounts.
+type manualDetaches struct {
 	mu   sync.Mutex
-	seen map[types.UID]guarded
+	seen map[types.UID]manualDetach
 }
 
-// guarded is one of them.
-type guarded struct {
+type manualDetach struct {
 	key volume.Key
-	// until is when it is detached at the latest; zero: nothing keeps it back.
+	// until is when the delay ends; zero if the detach is not delayed.
 	until time.Time
 }
 
-func (g *guard) find(uid types.UID) (guarded, bool) {
+func (g *manualDetaches) find(uid types.UID) (manualDetach, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	x, ok := g.seen[uid]
 	return x, ok
 }
 
-func (g *guard) note(uid types.UID, x guarded) {
+func (g *manualDetaches) set(uid types.UID, x manualDetach) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.seen == nil {
-		g.seen = map[types.UID]guarded{}
+		g.seen = map[types.UID]manualDetach{}
 	}
 	g.seen[uid] = x
 }
 
-func (g *guard) forget(uid types.UID) {
+func (g *manualDetaches) forget(uid types.UID) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.seen, uid)
 }
 
-// kept lists the keys on a node that are kept back.
-func (g *guard) kept(node string) (keys []volume.Key) {
+func (g *manualDetaches) delayedOn(node string) (keys []volume.Key) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, x := range g.seen {
@@ -67,32 +65,31 @@ func (g *guard) kept(node string) (keys []volume.Key) {
 	return keys
 }
 
-// guardFor is how long the step is still to be kept back. It is never a fence's,
-// which does not come this way, and never that of a VolumeAttachment with a record.
-func (c *Controller) guardFor(ctx context.Context, s step) time.Duration {
+// manualDetachDelay returns how much longer the step must wait. Fenced keys never wait.
+func (c *Controller) manualDetachDelay(ctx context.Context, s step) time.Duration {
 	if s.Kind != Unpublish || s.va == nil || s.va.DeletionTimestamp == nil || s.fenced {
 		return 0
 	}
-	x, seen := c.guard.find(s.va.UID)
+	x, seen := c.manualDetaches.find(s.va.UID)
 	if !seen {
-		x = guarded{key: s.key}
-		if c.usedByListed(s.key) && c.usedByLive(ctx, s.key) {
-			x.until = c.deletedInUse(ctx, s)
+		x = manualDetach{key: s.key}
+		if c.inUseCached(s.key) && c.inUseLive(ctx, s.key) {
+			x.until = c.reportDeletedInUse(ctx, s)
 		}
-	} else if !c.usedByListed(s.key) {
+	} else if !c.inUseCached(s.key) {
 		x.until = time.Time{}
 	}
 	left := x.until.Sub(c.cfg.Clock.Now())
 	if left <= 0 {
 		x.until = time.Time{}
 	}
-	c.guard.note(s.va.UID, x)
+	c.manualDetaches.set(s.va.UID, x)
 	return max(left, 0)
 }
 
-// deletedInUse tells of it, and until when it is kept back: what a former leader
-// has waited counts.
-func (c *Controller) deletedInUse(ctx context.Context, s step) (until time.Time) {
+// reportDeletedInUse reports a manual deletion and returns the end of the delay. The delay runs from the
+// deletion, so a change of leader does not restart it.
+func (c *Controller) reportDeletedInUse(ctx context.Context, s step) (until time.Time) {
 	delay, now := c.cfg.ManualDetachDelay, c.cfg.Clock.Now()
 	if delay > 0 {
 		delay -= min(max(now.Sub(s.va.DeletionTimestamp.Time), 0), delay)
@@ -102,26 +99,26 @@ func (c *Controller) deletedInUse(ctx context.Context, s step) (until time.Time)
 		next = fmt.Sprintf("within %v: stop the pods that use it there, and it is detached as soon as the node has unmounted it", delay.Round(time.Second))
 		c.metrics.held.WithLabelValues("use").Inc()
 	}
-	c.tell(s.va, v1.EventTypeWarning, ReasonDeletedInUse, fmt.Sprintf("Deleted by hand: node %s is Ready and uses the volume, and Kubernetes itself would have waited for the unmount. It is detached %s", s.key.Node, next))
+	c.event(s.va, v1.EventTypeWarning, ReasonDeletedInUse, fmt.Sprintf("Deleted by hand: node %s is Ready and uses the volume, and Kubernetes itself would have waited for the unmount. It is detached %s", s.key.Node, next))
 	klog.FromContext(ctx).Info("A VolumeAttachment was deleted while a Ready node uses the volume", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "detachedWithin", delay)
 	return now.Add(delay)
 }
 
-func (c *Controller) usedByListed(k volume.Key) bool {
+func (c *Controller) inUseCached(k volume.Key) bool {
 	node, err := c.nodes.Get(k.Node)
 	return err == nil && c.uses(node, k.Handle)
 }
 
-// usedByLive reads the Node: the informer may not have seen yet what
-// kube-controller-manager wrote before it deleted the VolumeAttachment.
-func (c *Controller) usedByLive(ctx context.Context, k volume.Key) bool {
+// inUseLive bypasses the informer, which may not yet have the Node update that kube-controller-manager
+// made before deleting the VolumeAttachment.
+func (c *Controller) inUseLive(ctx context.Context, k volume.Key) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	node, err := c.cfg.Client.CoreV1().Nodes().Get(ctx, k.Node, metav1.GetOptions{})
 	return err == nil && c.uses(node, k.Handle)
 }
 
-// uses reports whether the node works and has the volume, attached and in use.
+// uses reports whether the node is healthy and has the volume attached and in use.
 func (c *Controller) uses(node *v1.Node, h volume.Handle) bool {
 	name := volume.UniqueName(c.cfg.DriverName, h)
 	outOfService := func(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService }

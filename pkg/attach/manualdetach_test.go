@@ -25,71 +25,69 @@ func nodeUsing(name string) []runtime.Object {
 	return objs
 }
 
-func guarding(delay time.Duration) *rig {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), nodeUsing("n1"), node("n2"))
+func newInUseFixture(delay time.Duration) *fixture {
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), nodeUsing("n1"), node("n2"))
 	r.config = func(cfg *Config) { cfg.ManualDetachDelay = delay }
 	return r
 }
 
 const attachedAndDetached = "publish h-a id-n1\nunpublish h-a id-n1"
 
-// Without the delay it is only told of.
-func TestKK106710_ManualDetachIsTold(t *testing.T) {
-	r := guarding(0)
+func TestKK106710_ManualDetachIsReported(t *testing.T) {
+	r := newInUseFixture(0)
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
-		r.told()
+		r.drainEvents()
 		r.mustDetach(t, "va")
 		wantCalls(t, r, attachedAndDetached)
-		if told := r.told(); len(told) != 1 || !strings.Contains(told[0], "Warning "+ReasonDeletedInUse) || !strings.Contains(told[0], "--manual-detach-delay") {
-			t.Errorf("events %q", told)
+		if reported := r.drainEvents(); len(reported) != 1 || !strings.Contains(reported[0], "Warning "+ReasonDeletedInUse) || !strings.Contains(reported[0], "--manual-detach-delay") {
+			t.Errorf("events %q", reported)
 		}
-		if n := len(r.c.guard.seen); n != 0 {
+		if n := len(r.c.manualDetaches.seen); n != 0 {
 			t.Errorf("%d are remembered for ever", n)
 		}
 	})
 }
 
-// With it the detach waits: for the node to be rid of the volume, or to fail,
-// and no longer than that.
+// The delay ends early when the node unmounts the volume or fails.
 func TestKK106710_ManualDetachWaits(t *testing.T) {
-	for name, end := range map[string]func(*rig){
-		"unmounted":  func(r *rig) { fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Status.VolumesInUse = nil }) },
-		"unreported": func(r *rig) { fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Status.VolumesAttached = nil }) },
-		"not ready": func(r *rig) {
+	for name, end := range map[string]func(*fixture){
+		"unmounted":  func(r *fixture) { fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Status.VolumesInUse = nil }) },
+		"unreported": func(r *fixture) { fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Status.VolumesAttached = nil }) },
+		"not ready": func(r *fixture) {
 			fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionUnknown })
 		},
-		"out of order": func(r *rig) {
+		"out of order": func(r *fixture) {
 			fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Spec.Taints = []v1.Taint{{Key: v1.TaintNodeOutOfService}} })
 		},
-		"gone":          func(r *rig) { fakeapi.Delete[v1.Node](r.api, "", "n1") },
-		"time is up":    func(r *rig) { r.settle(30 * time.Second) },
-		"fence on it":   func(r *rig) { r.record("va") },
+		"gone":          func(r *fixture) { fakeapi.Delete[v1.Node](r.api, "", "n1") },
+		"time is up":    func(r *fixture) { r.advance(30 * time.Second) },
+		"fence on it":   func(r *fixture) { r.addFenceRecord("va") },
 		"other changes": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := guarding(time.Minute)
+			r := newInUseFixture(time.Minute)
 			r.test(t, func(t *testing.T) {
 				r.attach("va", "a", "n1")
-				r.told()
+				r.drainEvents()
 				r.deleteVA("va")
 				r.api.Add(va("va2", "a", "n2"))
 				for range 30 {
-					r.settle(time.Second)
+					r.advance(time.Second)
 					fakeapi.Edit(r.api, "", "n1", func(n *v1.Node) { n.Status.Images = append(n.Status.Images, v1.ContainerImage{}) })
 				}
 				wantAttached(t, r, "va", true)
 				wantCalls(t, r, "publish h-a id-n1")
-				if told := strings.Join(r.told(), "\n"); strings.Count(told, ReasonDeletedInUse) != 1 || !strings.Contains(told, "within 1m0s") {
-					t.Errorf("events %q", told)
+				if reported := strings.Join(r.drainEvents(), "\n"); strings.Count(reported, ReasonDeletedInUse) != 1 || !strings.Contains(reported, "within 1m0s") {
+					t.Errorf("events %q", reported)
 				}
 				if end == nil {
-					r.settle(25 * time.Second)
+					r.advance(25 * time.Second)
 					wantCalls(t, r, "publish h-a id-n1")
-					end = func(r *rig) { r.settle(10 * time.Second) }
+					end = func(r *fixture) { r.advance(10 * time.Second) }
 				}
 				end(r)
-				r.settle(time.Millisecond)
+				r.advance(time.Millisecond)
 				wantGone(t, r, "va")
 				wantAttached(t, r, "va2", true)
 			})
@@ -97,71 +95,68 @@ func TestKK106710_ManualDetachWaits(t *testing.T) {
 	}
 }
 
-// What Kubernetes detaches is not kept back, though the informer of nodes lags
-// behind that of VolumeAttachments; nor is what cannot be looked at.
+// A regular detach is not delayed if the Node informer lags or the live read fails.
 func TestKK106710_KubernetesDetachesAtOnce(t *testing.T) {
 	for name, live := range map[string]func() (runtime.Object, error){
 		"the informer lags": func() (runtime.Object, error) { return node("n1")[0], nil },
 		"no answer":         func() (runtime.Object, error) { return nil, errTimeout },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := guarding(time.Hour)
+			r := newInUseFixture(time.Hour)
 			r.test(t, func(t *testing.T) {
 				r.api.Add(va("va", "a", "n1"))
-				r.settle(time.Minute)
-				r.told()
+				r.advance(time.Minute)
+				r.drainEvents()
 				r.api.PrependReactor("get", "nodes", func(clienttesting.Action) (bool, runtime.Object, error) {
 					n, err := live()
 					return true, n, err
 				})
 				r.mustDetach(t, "va")
-				if told := r.told(); len(told) > 0 {
-					t.Errorf("events %q", told)
+				if reported := r.drainEvents(); len(reported) > 0 {
+					t.Errorf("events %q", reported)
 				}
 			})
 		})
 	}
 }
 
-// A fence is not kept back, though the VolumeAttachment is being deleted already.
-func TestKK106710_FenceIsNotKeptBack(t *testing.T) {
-	r := guarding(time.Hour)
+func TestKK106710_FenceIsNotDelayed(t *testing.T) {
+	r := newInUseFixture(time.Hour)
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.deleteVA("va")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantCalls(t, r, "publish h-a id-n1")
 		began := time.Now()
-		if err := r.c.Fence(t.Context(), r.record("va")); err != nil {
+		if err := r.c.Fence(t.Context(), r.addFenceRecord("va")); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("the fence took %v", took)
 		}
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantGone(t, r, "va")
 	})
 }
 
-// A new leader does not begin anew, and what the driver fails is not kept back
-// once more.
-func TestKK106710_DelayIsOne(t *testing.T) {
-	r := guarding(time.Minute)
+// Neither a new leader nor a failed unpublish restarts the delay.
+func TestKK106710_DelayDoesNotRestart(t *testing.T) {
+	r := newInUseFixture(time.Minute)
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.deleteVA("va")
-		r.settle(40 * time.Second)
+		r.advance(40 * time.Second)
 		r.restart()
 		wantCalls(t, r, "publish h-a id-n1")
 		r.driver.set(behaviour{err: errAborted})
-		r.settle(20 * time.Second)
+		r.advance(20 * time.Second)
 		if n := r.driver.count("unpublish"); n == 0 {
 			t.Error("it is kept back for longer than a minute")
 		}
 		r.driver.set(healthy)
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		wantGone(t, r, "va")
 	})
 }

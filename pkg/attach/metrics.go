@@ -7,8 +7,7 @@ const (
 	subsystem = "attach"
 )
 
-// controllerMetrics are the counters; what can be counted at scrape time is in
-// collector.
+// controllerMetrics are the counters. The gauges are in collector.
 type controllerMetrics struct {
 	operations *metrics.CounterVec
 	fences     *metrics.CounterVec
@@ -40,7 +39,6 @@ func newMetrics() *controllerMetrics {
 	}
 }
 
-// register registers everything; a counter that is not registered counts nothing.
 func (c *Controller) register(r metrics.KubeRegistry) error {
 	if r == nil {
 		return nil
@@ -54,7 +52,7 @@ func (c *Controller) register(r metrics.KubeRegistry) error {
 	return r.CustomRegister(newCollector(c))
 }
 
-// collector reads lanes and ledger when it is scraped.
+// collector reads the queues and the ledger at scrape time.
 type collector struct {
 	metrics.BaseStableCollector
 	c                                                 *Controller

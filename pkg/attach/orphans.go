@@ -16,45 +16,42 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// sightingsNeeded is how many answers in a row must show an orphan before it is
-// told of, and detached where that is wanted: a VolumeAttachment may just be gone.
+// sightingsNeeded is how many consecutive lists confirm an orphan. A single list may race with a detach.
 const sightingsNeeded = 2
 
-// orphan is a publication that no VolumeAttachment accounts for, of a volume that
-// the cluster has a PersistentVolume of, to a node of the cluster. Others are
-// nobody's business here: one array may serve several clusters.
+// orphan is a publication without a VolumeAttachment. Both its PersistentVolume and its node must be in
+// this cluster, because one storage system may serve several clusters.
 type orphan struct {
 	key    volume.Key
 	nodeID string
 }
 
-// orphanage remembers orphans from one answer to the next.
-type orphanage struct {
+// orphanTracker counts the consecutive sightings of each orphan.
+type orphanTracker struct {
 	mu   sync.Mutex
 	seen map[orphan]int
 }
 
-// sight replaces what was seen by what is seen now, and returns those that have
-// been seen often enough, and of them those that are new.
-func (o *orphanage) sight(now map[orphan]struct{}) (sure, news []orphan) {
+// update records the orphans of one list. It returns all confirmed orphans, and the newly confirmed.
+func (o *orphanTracker) update(now map[orphan]struct{}) (confirmed, fresh []orphan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	seen := map[orphan]int{}
 	for x := range now {
 		seen[x] = o.seen[x] + 1
 		if seen[x] >= sightingsNeeded {
-			sure = append(sure, x)
+			confirmed = append(confirmed, x)
 		}
 		if seen[x] == sightingsNeeded {
-			news = append(news, x)
+			fresh = append(fresh, x)
 		}
 	}
 	o.seen = seen
-	return sure, news
+	return confirmed, fresh
 }
 
-// count is how many are sure.
-func (o *orphanage) count() (n int) {
+// count returns the number of confirmed orphans.
+func (o *orphanTracker) count() (n int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, times := range o.seen {
@@ -65,9 +62,9 @@ func (o *orphanage) count() (n int) {
 	return n
 }
 
-// lookForOrphans finds, tells of and, if wanted, detaches orphans.
-func (c *Controller) lookForOrphans(ctx context.Context, published map[volume.Handle][]string) {
-	pvs, nodes := c.volumesHere(), c.nodesHere()
+// reconcileOrphans reports orphans. It detaches our own late publishes, and all with DetachOrphans.
+func (c *Controller) reconcileOrphans(ctx context.Context, published map[volume.Handle][]string) {
+	pvs, nodes := c.pvsByHandle(), c.nodesByID()
 	now, known := map[orphan]struct{}{}, c.ledger.listedNodes(c.listedAs)
 	for handle, nodeIDs := range published {
 		for _, id := range nodeIDs {
@@ -78,48 +75,47 @@ func (c *Controller) lookForOrphans(ctx context.Context, published map[volume.Ha
 			}
 		}
 	}
-	sure, news := c.orphans.sight(now)
-	for _, o := range news {
-		c.tellOfOrphan(ctx, o, pvs[o.key.Handle])
+	confirmed, fresh := c.orphans.update(now)
+	for _, o := range fresh {
+		c.reportOrphan(ctx, o, pvs[o.key.Handle])
 	}
-	sure = slices.DeleteFunc(sure, func(o orphan) bool { return !c.cfg.DetachOrphans && !c.ledger.publishedLate(o) })
-	if len(sure) == 0 {
+	confirmed = slices.DeleteFunc(confirmed, func(o orphan) bool { return !c.cfg.DetachOrphans && !c.ledger.publishedLate(o) })
+	if len(confirmed) == 0 {
 		return
 	}
-	if err := c.detachOrphans(ctx, sure, pvs); err != nil {
+	if err := c.detachOrphans(ctx, confirmed, pvs); err != nil {
 		klog.FromContext(ctx).Error(err, "Cannot detach volumes published for no VolumeAttachment")
 	}
 }
 
-// detachOrphans hands orphans to the lanes, as volumes that nobody asks for,
-// after a live read: the informer may not know a new VolumeAttachment yet.
-func (c *Controller) detachOrphans(ctx context.Context, sure []orphan, pvs map[volume.Handle]*v1.PersistentVolume) error {
+// detachOrphans queues orphans as unwanted keys. It lists VolumeAttachments live first, because the
+// informer may lack a new one.
+func (c *Controller) detachOrphans(ctx context.Context, confirmed []orphan, pvs map[volume.Handle]*v1.PersistentVolume) error {
 	listCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	list, err := c.cfg.Client.StorageV1().VolumeAttachments().List(listCtx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("listing VolumeAttachments: %w", err)
 	}
-	asked := map[volume.Key]bool{}
+	requested := map[volume.Key]bool{}
 	for i := range list.Items {
-		for _, key := range c.couldMean(&list.Items[i], pvs) {
-			asked[key] = true
+		for _, key := range c.possibleKeys(&list.Items[i], pvs) {
+			requested[key] = true
 		}
 	}
-	for _, o := range sure {
-		if asked[o.key] || c.mayAct() != nil {
+	for _, o := range confirmed {
+		if requested[o.key] || c.checkLeader() != nil {
 			continue
 		}
-		if c.ledger.adopt(o, pvs[o.key.Handle]) {
+		if c.ledger.addOrphan(o, pvs[o.key.Handle]) {
 			c.enqueue(item{key: o.key}, true)
 		}
 	}
 	return nil
 }
 
-// couldMean lists the keys that a VolumeAttachment may speak of: by the handle
-// that it was published with, and by its PersistentVolume.
-func (c *Controller) couldMean(va *storagev1.VolumeAttachment, pvs map[volume.Handle]*v1.PersistentVolume) (keys []volume.Key) {
+// possibleKeys lists the keys that a VolumeAttachment may refer to, by annotation or by source.
+func (c *Controller) possibleKeys(va *storagev1.VolumeAttachment, pvs map[volume.Handle]*v1.PersistentVolume) (keys []volume.Key) {
 	if va.Spec.Attacher != c.cfg.DriverName {
 		return nil
 	}
@@ -136,33 +132,32 @@ func (c *Controller) couldMean(va *storagev1.VolumeAttachment, pvs map[volume.Ha
 	return keys
 }
 
-// volumesHere are the driver's volumes that have a PersistentVolume.
-func (c *Controller) volumesHere() map[volume.Handle]*v1.PersistentVolume {
+// pvsByHandle returns the driver's PersistentVolumes.
+func (c *Controller) pvsByHandle() map[volume.Handle]*v1.PersistentVolume {
 	list, _ := c.pvs.List(labels.Everything()) // listing a cache cannot fail
 	pvs := map[volume.Handle]*v1.PersistentVolume{}
 	for _, pv := range list {
 		csiPV, err := translated(pv)
-		if err == nil && c.ours(csiPV) == nil {
+		if err == nil && c.validatePV(csiPV) == nil {
 			pvs[volume.Handle(csiPV.Spec.CSI.VolumeHandle)] = csiPV
 		}
 	}
 	return pvs
 }
 
-// nodesHere are the names of the cluster's nodes by their ID.
-func (c *Controller) nodesHere() map[string]string {
+// nodesByID maps node IDs to node names.
+func (c *Controller) nodesByID() map[string]string {
 	list, _ := c.csiNodes.List(labels.Everything()) // listing a cache cannot fail
 	names := map[string]string{}
 	for _, n := range list {
-		if id := c.idIn(n); id != "" {
+		if id := c.nodeIDIn(n); id != "" {
 			names[id] = n.Name
 		}
 	}
 	return names
 }
 
-// listedNodes are the node IDs of all volumes known, by the handle that the driver
-// lists them under, which for one that was migrated is not its own.
+// listedNodes returns the ledger's node IDs by listed handle, which differs for migrated volumes.
 func (l *ledger) listedNodes(listedAs func(h volume.Handle, nodeID string) volume.Handle) map[volume.Handle]map[string]bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,20 +177,19 @@ func (l *ledger) listedNodes(listedAs func(h volume.Handle, nodeID string) volum
 	return nodes
 }
 
-// accountsFor reports whether anything is known of the volume on the node, by its
-// name or by its ID: then it is no orphan.
+// accountsFor reports whether the ledger has the volume on the node, by name or by ID.
 func (l *ledger) accountsFor(k volume.Key, nodeID string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.knows(k, nodeID)
+	return l.accountsForLocked(k, nodeID)
 }
 
-func (l *ledger) knows(k volume.Key, nodeID string) bool {
+func (l *ledger) accountsForLocked(k volume.Key, nodeID string) bool {
 	v, ok := l.volumes[k.Handle]
 	if !ok {
 		return false
 	}
-	if _, busy := v.calls[k.Node]; busy {
+	if _, busy := v.locks[k.Node]; busy {
 		return true
 	}
 	for node, e := range v.keys {
@@ -206,8 +200,7 @@ func (l *ledger) knows(k volume.Key, nodeID string) bool {
 	return false
 }
 
-// publishedLate reports whether this process has published the volume there, and was
-// never told what became of that.
+// publishedLate reports whether the orphan may result from one of our uncertain publishes.
 func (l *ledger) publishedLate(o orphan) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,22 +209,22 @@ func (l *ledger) publishedLate(o orphan) bool {
 		return false
 	}
 	for _, e := range v.keys {
-		if e.nodeID == o.nodeID && !e.unclear.IsZero() {
+		if e.nodeID == o.nodeID && !e.uncertainAt.IsZero() {
 			return true
 		}
 	}
 	return false
 }
 
-// adopt takes an orphan in as a volume that is there and that nobody asks for.
-func (l *ledger) adopt(o orphan, pv *v1.PersistentVolume) bool {
+// addOrphan adds an orphan as an unwanted key, unless the ledger accounts for it by now.
+func (l *ledger) addOrphan(o orphan, pv *v1.PersistentVolume) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.knows(o.key, o.nodeID) {
+	if l.accountsForLocked(o.key, o.nodeID) {
 		return false
 	}
 	e := l.entry(o.key)
-	e.become(Uncertain)
+	e.setState(Uncertain)
 	e.orphan = true
 	delete(l.unheld, o.key.Node) // it may have been fenced there
 	e.nodeID, e.source, e.exclusive = o.nodeID, pv.Name, volume.Exclusive(pv)

@@ -17,20 +17,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// What external-attacher's own unit tests hold, in so far as no other test here
-// does: in one table for attach, one for detach, and one for PersistentVolumes.
-// By name, those that others cover: inline volumes TestInlineVolume, secrets
-// TestPublishRequest, a missing one TestRook16956, a migrated volume TestEA217, bad
-// sources TestUnusableAttachments and TestSourcesThatAreNone, a missing CSINode
-// TestEA102, an attach that fails or times out TestRefusedNodeKeepsNobodyAway and
-// TestEA337, a detach that does TestEA164, a commit that fails
-// TestCommitIsRetriedWithoutACall, what is attached already TestRestartAtRest, a
-// PersistentVolume that is gone TestEA235, a node that is gone TestEA83, the codes
-// of errors TestOutcomes, and comparing with the driver's list compare_test.go.
+// parity is a case from external-attacher's unit tests that no other test in this package covers.
 type parity struct {
 	objs   []runtime.Object
 	config func(*Config)
-	do     func(t *testing.T, r *rig)
+	do     func(t *testing.T, r *fixture)
 }
 
 func runParity(t *testing.T, cases map[string]parity) {
@@ -38,7 +29,7 @@ func runParity(t *testing.T, cases map[string]parity) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(newFakeDriver("h-a"), c.objs)
+				r := newFixture(newFakeDriver("h-a"), c.objs)
 				r.config = c.config
 				r.run(t, func(t *testing.T) { c.do(t, r) })
 			})
@@ -66,38 +57,38 @@ func TestParityAttach(t *testing.T) {
 	without := csiNode("n1", "id-n1")
 	without.Spec.Drivers[0].Name = "other.csi.example.com"
 	runParity(t, map[string]parity{
-		"read-only where the driver can": {objects(readOnly(rwo("a")), node("n1")), withCapabilities(Capabilities{PublishReadOnly: true}), func(t *testing.T, r *rig) {
+		"read-only where the driver can": {objects(readOnly(rwo("a")), node("n1")), withCapabilities(Capabilities{PublishReadOnly: true}), func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			if !r.driver.requests[0].Readonly {
 				t.Error("published for writing")
 			}
 		}},
-		"read-only where the driver cannot": {objects(readOnly(rwo("a")), node("n1")), nil, func(t *testing.T, r *rig) {
+		"read-only where the driver cannot": {objects(readOnly(rwo("a")), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			if r.driver.requests[0].Readonly {
 				t.Error("the driver was asked for what it has no capability for")
 			}
 		}},
-		"read-only and written into the attachment": {objects(node("n1"), &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}}), withCapabilities(Capabilities{PublishReadOnly: true}), func(t *testing.T, r *rig) {
+		"read-only and written into the attachment": {objects(node("n1"), &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}}), withCapabilities(Capabilities{PublishReadOnly: true}), func(t *testing.T, r *fixture) {
 			a := inlineVA("va", "h-a", "n1")
 			a.Spec.Source.InlineVolumeSpec.CSI.ReadOnly = true
 			a.Spec.Source.InlineVolumeSpec.CSI.VolumeAttributes = map[string]string{"pool": "fast"}
 			r.api.Add(a)
-			r.settle(time.Second)
+			r.advance(time.Second)
 			wantAttached(t, r, "va", true)
 			if q := r.driver.requests[0]; !q.Readonly || q.VolumeContext["pool"] != "fast" || len(q.Secrets) != 0 {
 				t.Errorf("request %v", q)
 			}
 		}},
-		"an empty secret": {objects(emptySecret(rwo("a")), node("n1")), nil, func(t *testing.T, r *rig) {
+		"an empty secret": {objects(emptySecret(rwo("a")), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			r.mustDetach(t, "va")
 			if len(r.driver.secrets[0])+len(r.driver.secrets[1]) != 0 {
 				t.Errorf("secrets %v", r.driver.secrets)
 			}
 		}},
-		"a volume that is being deleted": {objects(deleting, node("n1"), va("va", "a", "n1")), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Minute)
+		"a volume that is being deleted": {objects(deleting, node("n1"), va("va", "a", "n1")), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Minute)
 			a := wantAttached(t, r, "va", false)
 			if e := a.Status.AttachError; e == nil || !strings.Contains(e.Message, "is being deleted") || e.ErrorCode != nil {
 				t.Errorf("attachError %v", e)
@@ -107,45 +98,45 @@ func TestParityAttach(t *testing.T) {
 			}
 			wantCalls(t, r)
 		}},
-		"a node without the driver": {objects(rwo("a"), without, va("va", "a", "n1")), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Minute)
+		"a node without the driver": {objects(rwo("a"), without, va("va", "a", "n1")), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Minute)
 			wantError(t, wantAttached(t, r, "va", false).Status.AttachError, "no node ID for driver")
 		}},
-		"the volume's finalizer cannot be written at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.failing("persistentvolumes", "", 2)
+		"the volume's finalizer cannot be written at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *fixture) {
+			r.failPatches("persistentvolumes", "", 2)
 			r.api.Add(va("va", "a", "n1"))
-			r.settle(time.Second / 2)
+			r.advance(time.Second / 2)
 			wantCalls(t, r)
-			r.settle(10 * time.Second)
+			r.advance(10 * time.Second)
 			wantAttached(t, r, "va", true)
 			wantCalls(t, r, "publish h-a id-n1")
 		}},
-		"the intent cannot be written at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
-			r.failing("volumeattachments", "", 2)
+		"the intent cannot be written at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *fixture) {
+			r.failPatches("volumeattachments", "", 2)
 			r.api.Add(va("va", "a", "n1"))
-			r.settle(time.Second / 2)
+			r.advance(time.Second / 2)
 			wantCalls(t, r)
-			r.settle(10 * time.Second)
+			r.advance(10 * time.Second)
 			wantAttached(t, r, "va", true)
 			wantCalls(t, r, "publish h-a id-n1")
 		}},
-		"the error about an unknown volume cannot be written at first": {objects(node("n1")), nil, func(t *testing.T, r *rig) {
-			r.failing("volumeattachments", "status", 2)
+		"the error about an unknown volume cannot be written at first": {objects(node("n1")), nil, func(t *testing.T, r *fixture) {
+			r.failPatches("volumeattachments", "status", 2)
 			r.api.Add(va("va", "none", "n1"))
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			wantError(t, wantAttached(t, r, "va", false).Status.AttachError, "none does not exist")
 			if n := r.api.Served("patch", "volumeattachments/status"); n != 1 {
 				t.Errorf("written %d times", n)
 			}
 		}},
-		"another driver's": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
+		"another driver's": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *fixture) {
 			a := va("va", "a", "n1")
 			a.Spec.Attacher = "other.csi.example.com"
 			r.api.Add(a)
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			wantCalls(t, r)
 		}},
-		"metadata of others": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
+		"metadata of others": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			writes := r.vaPatches()
 			for _, change := range []func(*storagev1.VolumeAttachment){
@@ -156,14 +147,14 @@ func TestParityAttach(t *testing.T) {
 				func(a *storagev1.VolumeAttachment) { a.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "x"}} },
 			} {
 				fakeapi.Edit(r.api, "", "va", change)
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 			}
 			wantCalls(t, r, "publish h-a id-n1")
 			if n := r.vaPatches(); n != writes {
 				t.Errorf("%d writes in answer", n-writes)
 			}
 			r.deleteVA("va")
-			r.settle(time.Second)
+			r.advance(time.Second)
 			a := wantAttached(t, r, "va", false)
 			if !slices.Equal(a.Finalizers, []string{"example.com/keeps"}) || a.Status.DetachError != nil || len(a.Status.AttachmentMetadata) > 0 {
 				t.Errorf("detached, and it says %v %v", a.Finalizers, a.Status)
@@ -173,75 +164,75 @@ func TestParityAttach(t *testing.T) {
 }
 
 func TestParityDetach(t *testing.T) {
-	leaving := func(change func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttachment {
+	deleted := func(change func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttachment {
 		a := published("va", "a", "n1", true)
 		a.DeletionTimestamp = &metav1.Time{Time: time.Now()}
 		change(a)
 		return a
 	}
 	runParity(t, map[string]parity{
-		"detached already": {objects(rwo("a"), node("n1"), leaving(func(a *storagev1.VolumeAttachment) { a.Finalizers = []string{"example.com/keeps"} })), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Minute)
+		"detached already": {objects(rwo("a"), node("n1"), deleted(func(a *storagev1.VolumeAttachment) { a.Finalizers = []string{"example.com/keeps"} })), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Minute)
 			wantCalls(t, r)
 			if n := r.vaPatches(); n != 0 {
 				t.Errorf("%d writes", n)
 			}
 		}},
-		"by the annotation, though the node has another ID now": {objects(rwo("a"), csiNode("n1", "id-new"), leaving(func(*storagev1.VolumeAttachment) {})), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Minute)
+		"by the annotation, though the node has another ID now": {objects(rwo("a"), csiNode("n1", "id-new"), deleted(func(*storagev1.VolumeAttachment) {})), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Minute)
 			wantGone(t, r, "va")
 			wantCalls(t, r, "unpublish h-a id-n1")
 		}},
-		"without annotation, by the node": {objects(rwo("a"), csiNode("n1", "id-now"), leaving(func(a *storagev1.VolumeAttachment) { a.Annotations = nil })), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Minute)
+		"without annotation, by the node": {objects(rwo("a"), csiNode("n1", "id-now"), deleted(func(a *storagev1.VolumeAttachment) { a.Annotations = nil })), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Minute)
 			wantGone(t, r, "va")
 			wantCalls(t, r, "unpublish h-a id-now")
 		}},
-		"without annotation and node": {objects(rwo("a"), leaving(func(a *storagev1.VolumeAttachment) { a.Annotations = nil })), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Hour)
+		"without annotation and node": {objects(rwo("a"), deleted(func(a *storagev1.VolumeAttachment) { a.Annotations = nil })), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Hour)
 			wantError(t, wantAttached(t, r, "va", true).Status.DetachError, "not recorded")
 			wantCalls(t, r)
 			r.api.Add(csiNode("n1", "id-now"))
-			r.settle(time.Second)
+			r.advance(time.Second)
 			wantGone(t, r, "va")
 		}},
-		"a source that is none": {objects(node("n1"), leaving(func(a *storagev1.VolumeAttachment) { a.Spec.Source = storagev1.VolumeAttachmentSource{} })), nil, func(t *testing.T, r *rig) {
-			r.settle(time.Hour)
+		"an empty source": {objects(node("n1"), deleted(func(a *storagev1.VolumeAttachment) { a.Spec.Source = storagev1.VolumeAttachmentSource{} })), nil, func(t *testing.T, r *fixture) {
+			r.advance(time.Hour)
 			wantError(t, wantAttached(t, r, "va", true).Status.DetachError, "exactly one")
 			wantCalls(t, r)
 		}},
-		"the error about an unknown volume cannot be written at first": {objects(node("n1"), leaving(func(*storagev1.VolumeAttachment) {})), nil, func(t *testing.T, r *rig) {
-			r.failing("volumeattachments", "status", 2)
-			r.settle(time.Hour)
+		"the error about an unknown volume cannot be written at first": {objects(node("n1"), deleted(func(*storagev1.VolumeAttachment) {})), nil, func(t *testing.T, r *fixture) {
+			r.failPatches("volumeattachments", "status", 2)
+			r.advance(time.Hour)
 			wantError(t, wantAttached(t, r, "va", true).Status.DetachError, "a does not exist")
 		}},
-		"the finalizer cannot be removed at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
+		"the finalizer cannot be removed at first": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
-			r.failing("volumeattachments", "", 3)
+			r.failPatches("volumeattachments", "", 3)
 			r.deleteVA("va")
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			wantGone(t, r, "va")
 			wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
 		}},
-		"times out": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *rig) {
+		"times out": {objects(rwo("a"), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			r.driver.set(behaviour{err: errTimeout})
 			r.deleteVA("va")
-			r.settle(10 * time.Second)
+			r.advance(10 * time.Second)
 			if a := wantAttached(t, r, "va", true); a.Status.DetachError == nil || !slices.Contains(a.Finalizers, finalizer) {
 				t.Errorf("%v %v", a.Finalizers, a.Status)
 			}
 			r.driver.set(healthy)
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			wantGone(t, r, "va")
 		}},
-		"trivial: another driver's, and a write that fails": {objects(va("va", "a", "n1")), func(cfg *Config) { cfg.Trivial, cfg.Driver = true, nil }, func(t *testing.T, r *rig) {
-			r.failing("volumeattachments", "status", 2)
+		"trivial: another driver's, and a write that fails": {objects(va("va", "a", "n1")), func(cfg *Config) { cfg.Trivial, cfg.Driver = true, nil }, func(t *testing.T, r *fixture) {
+			r.failPatches("volumeattachments", "status", 2)
 			other := va("other", "a", "n1")
 			other.Spec.Attacher = "other.csi.example.com"
 			r.api.Add(other)
 			r.api.Add(va("late", "a", "n1"))
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			wantAttached(t, r, "va", true)
 			wantAttached(t, r, "late", true)
 			wantAttached(t, r, "other", false)
@@ -255,7 +246,7 @@ func TestParityAccessModes(t *testing.T) {
 	const none = csi.VolumeCapability_AccessMode_UNKNOWN
 	for _, c := range []struct {
 		modes modes
-		// plain is what a driver is asked for, finer one with SINGLE_NODE_MULTI_WRITER.
+		// plain is the expected mode without SINGLE_NODE_MULTI_WRITER, and finer the mode with it.
 		plain, finer csi.VolumeCapability_AccessMode_Mode
 	}{
 		{modes{rwx}, csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER, csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
@@ -309,66 +300,65 @@ func TestParityFinalizers(t *testing.T) {
 	}
 	foreign := ours()
 	foreign.Spec.CSI.Driver, foreign.Finalizers = "other.csi.example.com", []string{"external-attacher/other-csi-example-com"}
-	remove := func(r *rig) { fakeapi.Delete[v1.PersistentVolume](r.api, "", "a"); r.settle(time.Second) }
-	want := func(t *testing.T, r *rig, finalizers ...string) {
+	remove := func(r *fixture) { fakeapi.Delete[v1.PersistentVolume](r.api, "", "a"); r.advance(time.Second) }
+	want := func(t *testing.T, r *fixture, finalizers ...string) {
 		t.Helper()
 		if p := r.pv("a"); p == nil || !slices.Equal(p.Finalizers, finalizers) {
 			t.Errorf("PersistentVolume %v, want it with %v", p, finalizers)
 		}
 	}
 	runParity(t, map[string]parity{
-		"deleted, used by nobody": {objects(ours("example.com/first")), nil, func(t *testing.T, r *rig) {
+		"deleted, unused": {objects(ours("example.com/first")), nil, func(t *testing.T, r *fixture) {
 			remove(r)
 			want(t, r, "example.com/first", "example.com/last")
 		}},
-		"deleted before we came": {objects(ours()), nil, func(t *testing.T, r *rig) {
+		"deleted before we came": {objects(ours()), nil, func(t *testing.T, r *fixture) {
 			r.stop()
 			remove(r)
 			r.start()
 			want(t, r, "example.com/last")
 		}},
-		"not deleted": {objects(ours(), node("n1")), nil, func(t *testing.T, r *rig) {
+		"not deleted": {objects(ours(), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			r.deleteVA("va")
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			want(t, r, finalizer, "example.com/last")
 		}},
-		"deleted, in use": {objects(ours(), node("n1")), nil, func(t *testing.T, r *rig) {
+		"deleted, in use": {objects(ours(), node("n1")), nil, func(t *testing.T, r *fixture) {
 			r.mustAttach(t, "va", "a", "n1")
 			remove(r)
-			r.settle(time.Hour)
+			r.advance(time.Hour)
 			want(t, r, finalizer, "example.com/last")
 			r.deleteVA("va")
-			r.settle(time.Second)
+			r.advance(time.Second)
 			want(t, r, "example.com/last")
 		}},
-		"the write fails at first": {objects(ours()), nil, func(t *testing.T, r *rig) {
-			r.failing("persistentvolumes", "", 3)
+		"the write fails at first": {objects(ours()), nil, func(t *testing.T, r *fixture) {
+			r.failPatches("persistentvolumes", "", 3)
 			remove(r)
 			want(t, r, finalizer, "example.com/last")
-			r.settle(time.Minute)
+			r.advance(time.Minute)
 			want(t, r, "example.com/last")
 		}},
-		"of another driver": {objects(foreign), nil, func(t *testing.T, r *rig) {
+		"of another driver": {objects(foreign), nil, func(t *testing.T, r *fixture) {
 			remove(r)
 			want(t, r, "external-attacher/other-csi-example-com")
 		}},
 	})
 }
 
-// A volume of an in-tree plugin that is not migrated any more is let go, once
-// nobody uses it by CSI.
+// After a rollback of CSI migration, the finalizer is removed with the last VolumeAttachment.
 func TestParityMigrationIsRolledBack(t *testing.T) {
-	r := migrated(newFakeDriver(), gcePV("pv"))
+	r := newMigratedFixture(newFakeDriver(), gcePV("pv"))
 	r.test(t, func(t *testing.T) {
 		a := va("va", "pv", "n1")
 		a.Spec.Attacher = gceDriver
 		r.api.Add(a)
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
 		back := func(o *v1.PersistentVolume) { o.Annotations = map[string]string{"other": "thing"} }
 		fakeapi.Edit(r.api, "", "pv", back)
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		if f := r.pv("pv").Finalizers; !slices.Contains(f, FinalizerName(gceDriver)) {
 			t.Errorf("finalizers %v while it is attached", f)
 		}

@@ -16,24 +16,22 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// AnnotationHandle on a VolumeAttachment is the handle of the volume that it
-// was published with. It is written with the intent, so that the volume can be
-// unpublished though its PersistentVolume is gone or names another one.
+// AnnotationHandle records on a VolumeAttachment which volume was published. It is part of the intent,
+// so the volume can be unpublished even if its PersistentVolume is deleted or replaced.
 const AnnotationHandle = "ha-sidecar.io/volume-handle"
 
-// AnnotationDoubt on a VolumeAttachment tells a new leader that a call may be in
-// flight which nothing else on it gives away. See LateCalls.
+// AnnotationDoubt on a VolumeAttachment warns the next leader of an uncertain call that the other fields
+// do not reveal. See LateCalls.
 const AnnotationDoubt = "ha-sidecar.io/in-doubt"
 
-// Values of AnnotationDoubt. A publish leaves the volume where the VolumeAttachment says
-// it is; an unpublish may have taken it away.
+// Values of AnnotationDoubt. Only an unpublish can make status.attached wrong.
 const (
-	doubtPublish   = "publish"
-	doubtUnpublish = "unpublish"
+	uncertainPublish   = "publish"
+	uncertainUnpublish = "unpublish"
 )
 
-// FinalizerName is the finalizer on VolumeAttachments and PersistentVolumes:
-// external-attacher's, by its rule, so that either takes over from the other.
+// FinalizerName returns the finalizer of VolumeAttachments and PersistentVolumes. It matches
+// external-attacher's, so either can replace the other.
 func FinalizerName(driver string) string { return "external-attacher/" + sanitize(driver) }
 
 // sanitize makes a driver's name fit for a finalizer, as external-attacher does.
@@ -56,25 +54,23 @@ func without(finalizers []string, name string) []string {
 	return slices.DeleteFunc(slices.Clone(finalizers), func(f string) bool { return f == name })
 }
 
-// errNotLeader: the lease has run out. Nothing is written or called any more.
 var errNotLeader = errors.New("no longer the leader")
 
 type object = map[string]any
 
-// mayAct is asked before each write and each CSI call.
-func (c *Controller) mayAct() error {
+// checkLeader must precede each write and each CSI call.
+func (c *Controller) checkLeader() error {
 	if !c.cfg.IsLeader() {
 		return errNotLeader
 	}
 	return nil
 }
 
-// patchVA sends a merge patch of a VolumeAttachment, bound to its UID and, if
-// exact, to the very version that the decision was made by; another one is a
-// conflict. Lists are replaced whole by a merge patch, so that patches of
-// finalizers must be exact. The answer goes to the ledger.
+// patchVA merge-patches a VolumeAttachment and records the result in the ledger. The UID is a
+// precondition and, if exact, so is the resource version. Finalizer patches must be exact, because a
+// merge patch replaces the whole list.
 func (c *Controller) patchVA(ctx context.Context, va *storagev1.VolumeAttachment, exact bool, meta object, status object, subresources ...string) (*storagev1.VolumeAttachment, error) {
-	if err := c.mayAct(); err != nil {
+	if err := c.checkLeader(); err != nil {
 		return nil, err
 	}
 	if meta == nil {
@@ -102,9 +98,8 @@ func (c *Controller) patchVA(ctx context.Context, va *storagev1.VolumeAttachment
 	return got, nil
 }
 
-// writeIntent puts finalizer, node ID and handle on the VolumeAttachment in one
-// write. That it succeeds proves that the version decided by is the live one:
-// not being deleted, not fenced.
+// writeIntent writes finalizer, node ID and handle in one patch. Success proves that va was the live
+// version, and so neither deleted nor fenced.
 func (c *Controller) writeIntent(ctx context.Context, va *storagev1.VolumeAttachment, nodeID string, handle volume.Handle) (*storagev1.VolumeAttachment, error) {
 	meta := object{"annotations": object{volume.AnnotationNodeID: nodeID, AnnotationHandle: handle}}
 	had := slices.Contains(va.Finalizers, c.finalizer)
@@ -116,29 +111,27 @@ func (c *Controller) writeIntent(ctx context.Context, va *storagev1.VolumeAttach
 	if err != nil {
 		if !had && refusedWrite(err) {
 			c.ledger.setIntent(va.UID, false)
-			c.suspect(va) // whoever was faster
+			c.suspect(va) // another attacher may have won the race
 		}
 		return nil, fmt.Errorf("writing finalizer and node ID: %w", err)
 	}
 	return got, nil
 }
 
-// doubt writes on a VolumeAttachment that its volume is about to be published again, or
-// unpublished, though it stays: a new leader cannot tell otherwise that such a call may
-// be in flight, see LateCalls.
-func (c *Controller) doubt(ctx context.Context, va *storagev1.VolumeAttachment, about string) error {
-	if was := va.Annotations[AnnotationDoubt]; was == about || was == doubtUnpublish {
+// markUncertain sets AnnotationDoubt before a call that the next leader could not otherwise infer.
+func (c *Controller) markUncertain(ctx context.Context, va *storagev1.VolumeAttachment, call string) error {
+	if was := va.Annotations[AnnotationDoubt]; was == call || was == uncertainUnpublish {
 		return nil
 	}
-	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: about}}, nil); err != nil {
+	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: call}}, nil); err != nil {
 		return fmt.Errorf("writing that the attachment is in doubt: %w", err)
 	}
 	return nil
 }
 
-// settle takes the doubt back once the volume is attached and nothing is in flight.
-func (c *Controller) settle(ctx context.Context, va *storagev1.VolumeAttachment, late Late) error {
-	if !doubted(va) || late.Publish {
+// clearUncertain removes AnnotationDoubt from an attached volume once no late publish is possible.
+func (c *Controller) clearUncertain(ctx context.Context, va *storagev1.VolumeAttachment, late Late) error {
+	if !markedUncertain(va) || late.Publish {
 		return nil
 	}
 	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: nil}}, nil); err != nil {
@@ -147,15 +140,15 @@ func (c *Controller) settle(ctx context.Context, va *storagev1.VolumeAttachment,
 	return nil
 }
 
-func doubted(va *storagev1.VolumeAttachment) bool {
+func markedUncertain(va *storagev1.VolumeAttachment) bool {
 	_, ok := va.Annotations[AnnotationDoubt]
 	return ok
 }
 
-// doubtOf is what calls AnnotationDoubt tells of.
-func doubtOf(va *storagev1.VolumeAttachment) Late {
+// uncertainCalls parses AnnotationDoubt.
+func uncertainCalls(va *storagev1.VolumeAttachment) Late {
 	value, ok := va.Annotations[AnnotationDoubt]
-	return Late{Publish: ok, Unpublish: ok && value != doubtPublish}
+	return Late{Publish: ok, Unpublish: ok && value != uncertainPublish}
 }
 
 // refusedWrite reports whether an error proves that the write did not happen.
@@ -169,8 +162,7 @@ func (c *Controller) hasIntent(va *storagev1.VolumeAttachment, nodeID string, ha
 		va.Annotations[AnnotationHandle] == string(handle)
 }
 
-// liveVA reads a VolumeAttachment from the API server, and is NotFound for
-// another one of the same name.
+// liveVA reads a VolumeAttachment from the API server. A different UID counts as NotFound.
 func (c *Controller) liveVA(ctx context.Context, name string, uid types.UID) (*storagev1.VolumeAttachment, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -186,7 +178,6 @@ func (c *Controller) liveVA(ctx context.Context, name string, uid types.UID) (*s
 }
 
 // liveHold reads from the API server whether the node's hold names the volume.
-// Once a former leader can write no more, what was read is known of the node.
 func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -199,12 +190,11 @@ func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 		return false, fmt.Errorf("reading Node %s: %w", k.Node, err)
 	}
 	if _, held := node.Annotations[volume.HoldKey(c.cfg.DriverName)]; !held {
-		c.ledger.noHold(k.Node, began)
+		c.ledger.markUnheld(k.Node, began)
 	}
 	return heldOn(node, c.cfg.DriverName, k.Handle), nil
 }
 
-// isNotFoundVA reports whether the error says that the VolumeAttachment is gone.
 func isNotFoundVA(err error) bool {
 	var st apierrors.APIStatus
 	if !errors.As(err, &st) || !apierrors.IsNotFound(err) {

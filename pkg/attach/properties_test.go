@@ -17,8 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// act is one thing that happens to the controller; the script of a run is drawn
-// before it starts, so that the run itself is plain code in a bubble.
+// act is one action of a script. Scripts are drawn in advance, outside the synctest bubble.
 type act struct {
 	what     string
 	pv, node string
@@ -46,11 +45,11 @@ var faults = []behaviour{
 	{takes: time.Hour, effect: true}, {takes: 3 * time.Second, effect: true}, {takes: time.Hour, late: 10 * time.Second},
 }
 
-var waits = []time.Duration{0, time.Millisecond, 500 * time.Millisecond, 5 * time.Second, 20 * time.Second, 6 * time.Minute}
+var pauses = []time.Duration{0, time.Millisecond, 500 * time.Millisecond, 5 * time.Second, 20 * time.Second, 6 * time.Minute}
 
 // machine runs a script.
 type machine struct {
-	*rig
+	*fixture
 	pending []chan struct{}
 }
 
@@ -85,7 +84,7 @@ func (m *machine) do(a act) {
 	case "restart":
 		m.restart()
 	case "wait":
-		m.settle(waits[a.nth%len(waits)])
+		m.advance(pauses[a.nth%len(pauses)])
 	case "node gone":
 		fakeapi.Delete[v1.Node](m.api, "", a.node)
 		fakeapi.Delete[storagev1.CSINode](m.api, "", a.node)
@@ -104,8 +103,7 @@ func (m *machine) do(a act) {
 	}
 }
 
-// listFaults are lists that are no use: a failed one, one that tells of nothing,
-// and one with IDs of another form. The last is none at all.
+// listFaults are a failing list, an empty list, and no fault.
 var listFaults = []func(context.Context, publications) (publications, error){
 	func(context.Context, publications) (publications, error) { return nil, errTimeout },
 	func(context.Context, publications) (publications, error) { return publications{}, nil },
@@ -133,15 +131,14 @@ func (m *machine) nodeBack(node, suffix string) {
 	m.api.Add(csiNode(node, "id-"+node+suffix))
 }
 
-// touch changes a VolumeAttachment behind the controller's back. Our finalizer
-// is stripped only at rest and with a live process: nobody can know of a
-// publication that neither the API nor the memory tells of.
+// touch edits a VolumeAttachment. It strips our finalizer only while the controller is idle, and lets it
+// react: a publication that is neither in the API nor in memory cannot be tracked.
 func (m *machine) touch(a act) {
 	if m.va(a.va()) == nil {
 		return
 	}
 	if a.what == "strip" {
-		m.settle(time.Minute)
+		m.advance(time.Minute)
 		if m.va(a.va()) == nil {
 			return
 		}
@@ -159,7 +156,7 @@ func (m *machine) touch(a act) {
 		m.deleteVA(a.va())
 		m.driver.set(healthy)
 		m.api.SetFault(nil)
-		m.settle(time.Hour)
+		m.advance(time.Hour)
 	}
 }
 
@@ -169,9 +166,9 @@ func (m *machine) startFence(a act) {
 	if m.va(a.va()) == nil {
 		return
 	}
-	attachment := m.record(a.va())
+	attachment := m.addFenceRecord(a.va())
 	if attachment == nil {
-		return // it went meanwhile
+		return // already deleted
 	}
 	c, done := m.c, make(chan struct{})
 	m.pending = append(m.pending, done)
@@ -184,7 +181,7 @@ func (m *machine) startFence(a act) {
 			if live := m.va(a.va()); live == nil || live.UID == attachment.UID {
 				if id != "" && m.driver.has("h-"+a.pv, id) {
 					m.driver.mu.Lock()
-					m.driver.wrong = append(m.driver.wrong, "acknowledged fence of "+a.va()+" and the volume is there")
+					m.driver.violations = append(m.driver.violations, "acknowledged fence of "+a.va()+" and the volume is there")
 					m.driver.mu.Unlock()
 				}
 			}
@@ -218,11 +215,11 @@ func (m *machine) heal() {
 	for _, done := range m.pending {
 		<-done
 	}
-	m.settle(2 * time.Hour)
+	m.advance(2 * time.Hour)
 }
 
-// rest heals everything and checks that what is there is what is wanted (I10).
-func (m *machine) rest() error {
+// converge heals all faults and checks that the actual state reaches the desired state.
+func (m *machine) converge() error {
 	m.heal()
 	if err := m.check(); err != nil {
 		return err
@@ -267,9 +264,9 @@ func (m *machine) checkVolume(pv string) error {
 }
 
 // checkScripts runs random scripts. It checks invariant after each action, and converged at the end.
-func checkScripts(t *testing.T, scripts *rapid.Generator[[]act], setUp func() *rig, invariant, converged func(*machine) error) {
+func checkScripts(t *testing.T, scripts *rapid.Generator[[]act], setUp func() *fixture, invariant, converged func(*machine) error) {
 	rapid.Check(t, func(rt *rapid.T) {
-		script, m := scripts.Draw(rt, "script"), &machine{rig: setUp()}
+		script, m := scripts.Draw(rt, "script"), &machine{fixture: setUp()}
 		var err error
 		synctest.Test(t, func(*testing.T) {
 			m.start()
@@ -291,9 +288,9 @@ func checkScripts(t *testing.T, scripts *rapid.Generator[[]act], setUp func() *r
 // TestAnyOrder runs scripts of everything that people, nodes, the API and the
 // driver may do, in any order, against the driver's own record of the truth.
 func TestAnyOrder(t *testing.T) {
-	setUp := func() *rig {
-		return comparing(newFakeDriver("h-a"), func(cfg *Config) { cfg.DetachOrphans = true },
+	setUp := func() *fixture {
+		return newListingFixture(newFakeDriver("h-a"), func(cfg *Config) { cfg.DetachOrphans = true },
 			rwo("a"), pv("shared", v1.ReadWriteMany), node("n1"), node("n2"), node("n3"))
 	}
-	checkScripts(t, rapid.SliceOfN(genAct, 1, 40), setUp, (*machine).check, (*machine).rest)
+	checkScripts(t, rapid.SliceOfN(genAct, 1, 40), setUp, (*machine).check, (*machine).converge)
 }

@@ -14,19 +14,18 @@ import (
 )
 
 var (
-	// errChanged: there is another picture by now than the decision was made by;
-	// ledger and listers have it, and it is decided anew.
+	// errChanged: the step was based on stale data and must be decided again.
 	errChanged = errors.New("the VolumeAttachment or its node has changed")
 	// errHeld: the Node is held, and the informer does not know it yet.
 	errHeld = errors.New("the Node is held for this volume")
 )
 
-// publish carries out Publish and Republish: intent, call, commit.
-func (c *Controller) publish(ctx context.Context, cl *claim) error {
+// publish executes Publish and Republish: write the intent, call the driver, commit.
+func (c *Controller) publish(ctx context.Context, lock *keyLock) error {
 	if c.draining() {
-		return errDraining // an intent without a call would only hold the next leader off
+		return errDraining // an intent without a call would only delay the next leader
 	}
-	s := cl.step
+	s := lock.step
 	pv, err := c.attachablePV(s)
 	if err != nil {
 		return err
@@ -39,7 +38,7 @@ func (c *Controller) publish(ctx context.Context, cl *claim) error {
 		return err
 	}
 	if nodeID != s.facts.nodeID {
-		return errChanged // another one than the decision was made by, which may forbid it
+		return errChanged // Decide may not allow a publish with the new ID
 	}
 	req, err := c.publishRequest(ctx, pv, nodeID)
 	if err != nil {
@@ -48,17 +47,17 @@ func (c *Controller) publish(ctx context.Context, cl *claim) error {
 	if err := c.protectPV(ctx, pv); err != nil {
 		return err
 	}
-	va, err := c.intend(ctx, s, nodeID)
+	va, err := c.ensureIntent(ctx, s, nodeID)
 	if err != nil {
 		return err
 	}
 	// A late call may outlive this process, too.
 	if va.Status.Attached || s.late.Publish {
-		if err := c.doubt(ctx, va, doubtPublish); err != nil {
+		if err := c.markUncertain(ctx, va, uncertainPublish); err != nil {
 			return err
 		}
 	}
-	metadata, err := c.callPublish(ctx, cl, req)
+	metadata, err := c.callPublish(ctx, lock, req)
 	if err != nil {
 		return err
 	}
@@ -68,13 +67,12 @@ func (c *Controller) publish(ctx context.Context, cl *claim) error {
 	return nil
 }
 
-// attachablePV is the PersistentVolume of a VolumeAttachment that is to be attached.
 func (c *Controller) attachablePV(s step) (*v1.PersistentVolume, error) {
 	pv, err := c.sourceOf(s.va)
 	if err != nil {
 		return nil, fmt.Errorf("reading what is to be attached: %w", err)
 	}
-	if err := c.ours(pv); err != nil {
+	if err := c.validatePV(pv); err != nil {
 		return nil, err
 	}
 	if pv.DeletionTimestamp != nil {
@@ -86,9 +84,8 @@ func (c *Controller) attachablePV(s step) (*v1.PersistentVolume, error) {
 	return pv, nil
 }
 
-// resolveUsers takes in the VolumeAttachments of a PersistentVolume that came
-// before it did: one of them may have the volume on another node. It reports
-// whether there were any.
+// resolveUsers resolves VolumeAttachments that arrived before their PersistentVolume, and reports
+// whether there were any. One of them may have the volume on another node.
 func (c *Controller) resolveUsers(pv *v1.PersistentVolume) (found bool) {
 	for _, uid := range c.ledger.usersOf(pv.Name) {
 		va, _, resolved, ok := c.ledger.lookup(uid)
@@ -104,10 +101,9 @@ func (c *Controller) resolveUsers(pv *v1.PersistentVolume) (found bool) {
 	return found
 }
 
-// intend makes sure that finalizer and node ID are on the live VolumeAttachment
-// and that nothing forbids publishing it. Where a write of the intent does not
-// prove that, live reads do.
-func (c *Controller) intend(ctx context.Context, s step, nodeID string) (*storagev1.VolumeAttachment, error) {
+// ensureIntent makes sure that the live VolumeAttachment has the intent and may be published. It uses
+// live reads where writing the intent does not prove that.
+func (c *Controller) ensureIntent(ctx context.Context, s step, nodeID string) (*storagev1.VolumeAttachment, error) {
 	va := s.va
 	again := s.Kind == Republish || c.hasIntent(va, nodeID, s.key.Handle)
 	if again {
@@ -120,8 +116,8 @@ func (c *Controller) intend(ctx context.Context, s step, nodeID string) (*storag
 		}
 		va = live
 	}
-	// The first publish onto a node since this process leads as well: the
-	// informer may not have the last hold of a former leader yet.
+	// This leader's first publish to a node also reads the hold live: the informer may not have the
+	// previous leader's last write yet.
 	if again || !c.ledger.holdKnown(s.key.Node) {
 		held, err := c.liveHold(ctx, s.key)
 		if err != nil {
@@ -137,22 +133,21 @@ func (c *Controller) intend(ctx context.Context, s step, nodeID string) (*storag
 	return c.writeIntent(ctx, va, nodeID, s.key.Handle)
 }
 
-// callPublish makes the call and notes in the ledger what it left behind. The
-// publish context is the driver's answer.
-func (c *Controller) callPublish(ctx context.Context, cl *claim, req *csi.ControllerPublishVolumeRequest) (map[string]string, error) {
+// callPublish calls the driver, records the outcome, and returns the publish context.
+func (c *Controller) callPublish(ctx context.Context, lock *keyLock, req *csi.ControllerPublishVolumeRequest) (map[string]string, error) {
 	call, ended, err := c.startCall(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer ended()
-	cl.begin(Publishing, func(e *keyEntry) {
-		e.nodeID, e.source, e.exclusive = req.NodeId, sourceName(cl.step.va), e.exclusive || cl.step.facts.exclusive
+	lock.begin(Publishing, func(e *keyEntry) {
+		e.nodeID, e.source, e.exclusive = req.NodeId, sourceName(lock.step.va), e.exclusive || lock.step.facts.exclusive
 		e.orphan = false
 	})
-	resp, err := c.cfg.Driver.ControllerPublish(c.marked(call, sourceName(cl.step.va)), req)
-	c.answered(err)
+	resp, err := c.cfg.Driver.ControllerPublish(c.withMigrated(call, sourceName(lock.step.va)), req)
+	c.finishCall(err)
 	outcome := volume.OutcomeOf(err)
-	cl.end(AfterPublish(cl.before, outcome), resp.GetPublishContext(), Late{Publish: true}, err, func(p *proof) { p.published(outcome) })
+	lock.end(AfterPublish(lock.before, outcome), resp.GetPublishContext(), Late{Publish: true}, err, func(p *proof) { p.published(outcome) })
 	c.metrics.operations.WithLabelValues("publish", string(outcome)).Inc()
 	if err != nil {
 		return nil, fmt.Errorf("publishing volume: %w", err)
@@ -160,10 +155,9 @@ func (c *Controller) callPublish(ctx context.Context, cl *claim, req *csi.Contro
 	return resp.GetPublishContext(), nil
 }
 
-// adopt carries out Commit: the volume is attached, and the VolumeAttachment is
-// to say so, durably.
-func (c *Controller) adopt(ctx context.Context, cl *claim) error {
-	s := cl.step
+// markAttached executes Commit: it writes intent and status for a volume that is already published.
+func (c *Controller) markAttached(ctx context.Context, lock *keyLock) error {
+	s := lock.step
 	va := s.va
 	nodeID := s.nodeID
 	if nodeID == "" && !slices.Contains(va.Finalizers, c.finalizer) {
@@ -178,14 +172,14 @@ func (c *Controller) adopt(ctx context.Context, cl *claim) error {
 		}
 	}
 	if s.exclusive {
-		cl.exclude()
+		lock.markExclusive()
 	}
 	if va.Status.Attached {
-		return c.settle(ctx, va, s.late)
+		return c.clearUncertain(ctx, va, s.late)
 	}
 	if s.late.Publish {
-		// Once it says that it is attached, nothing else tells the leader after this one.
-		if err := c.doubt(ctx, va, doubtPublish); err != nil {
+		// After the commit, only the annotation warns the next leader of the late publish.
+		if err := c.markUncertain(ctx, va, uncertainPublish); err != nil {
 			return err
 		}
 	}

@@ -16,10 +16,9 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// leaving reports whether our finalizer is to come off: the PersistentVolume is
-// being deleted, or its in-tree plugin has taken it back, by which nobody would
-// be left to do it.
-func (c *Controller) leaving(pv *v1.PersistentVolume) bool {
+// pvFinalizerObsolete reports whether our finalizer should be removed, because the PersistentVolume is
+// being deleted or its CSI migration was rolled back. The in-tree plugin would never remove it.
+func (c *Controller) pvFinalizerObsolete(pv *v1.PersistentVolume) bool {
 	if !slices.Contains(pv.Finalizers, c.finalizer) {
 		return false
 	}
@@ -27,11 +26,11 @@ func (c *Controller) leaving(pv *v1.PersistentVolume) bool {
 	return pv.DeletionTimestamp != nil || takenBack
 }
 
-// workPV takes our finalizer off a PersistentVolume that is leaving, once no
-// VolumeAttachment names it. The deletion of the last one brings it back.
-func (c *Controller) workPV(ctx context.Context, it item) {
+// reconcilePV removes an obsolete finalizer once the PersistentVolume has no VolumeAttachments. Deleting
+// the last of them queues the item again.
+func (c *Controller) reconcilePV(ctx context.Context, it item) {
 	pv, err := c.pvs.Get(it.pv)
-	if err == nil && c.leaving(pv) && len(c.ledger.usersOf(it.pv)) == 0 {
+	if err == nil && c.pvFinalizerObsolete(pv) && len(c.ledger.usersOf(it.pv)) == 0 {
 		err = c.unprotectPV(ctx, pv)
 	}
 	if err == nil || apierrors.IsNotFound(err) {
@@ -44,8 +43,7 @@ func (c *Controller) workPV(ctx context.Context, it item) {
 	c.backOff(c.queues.detach, it, err)
 }
 
-// unprotectPV patches the cached version and, where that has changed, the live
-// one.
+// unprotectPV removes our finalizer, and retries with a live read if the cache is stale.
 func (c *Controller) unprotectPV(ctx context.Context, pv *v1.PersistentVolume) error {
 	err := c.patchPVFinalizers(ctx, pv, without(pv.Finalizers, c.finalizer))
 	if !apierrors.IsConflict(err) && !apierrors.IsInvalid(err) {
@@ -54,14 +52,13 @@ func (c *Controller) unprotectPV(ctx context.Context, pv *v1.PersistentVolume) e
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	live, err := c.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, pv.Name, metav1.GetOptions{})
-	if err != nil || live.UID != pv.UID || !c.leaving(live) {
+	if err != nil || live.UID != pv.UID || !c.pvFinalizerObsolete(live) {
 		return err
 	}
 	return c.patchPVFinalizers(ctx, live, without(live.Finalizers, c.finalizer))
 }
 
-// protectPV keeps the PersistentVolume, and with it handle and secret, for as
-// long as a VolumeAttachment may need it.
+// protectPV adds our finalizer, so that handle and secret reference outlive the VolumeAttachments.
 func (c *Controller) protectPV(ctx context.Context, pv *v1.PersistentVolume) error {
 	if isInline(pv) || slices.Contains(pv.Finalizers, c.finalizer) {
 		return nil
@@ -76,7 +73,7 @@ func (c *Controller) protectPV(ctx context.Context, pv *v1.PersistentVolume) err
 	return nil
 }
 
-// protectLivePV does the same by a live read, where the informer lags behind.
+// protectLivePV is the fallback for a stale cache.
 func (c *Controller) protectLivePV(ctx context.Context, pv *v1.PersistentVolume) error {
 	getCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -94,7 +91,7 @@ func (c *Controller) protectLivePV(ctx context.Context, pv *v1.PersistentVolume)
 
 // patchPVFinalizers replaces the finalizers of exactly this version.
 func (c *Controller) patchPVFinalizers(ctx context.Context, pv *v1.PersistentVolume, finalizers []string) error {
-	if err := c.mayAct(); err != nil {
+	if err := c.checkLeader(); err != nil {
 		return err
 	}
 	body, err := json.Marshal(object{"metadata": object{"uid": pv.UID, "resourceVersion": pv.ResourceVersion, "finalizers": finalizers}})

@@ -12,12 +12,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// VolumeStatus is what this process knows of one volume, for people. It has
-// neither publish contexts nor anything else that may be secret.
+// VolumeStatus describes a volume for debugging. It omits publish contexts and other secrets.
 type VolumeStatus struct {
 	Handle volume.Handle `json:"volume"`
-	// Holds: a node has or may have the volume, so it must not be deleted. One
-	// fenced off its node counts for as long as its VolumeAttachment exists.
+	// Holds is the result of Controller.Holds.
 	Holds bool         `json:"holds"`
 	Nodes []NodeStatus `json:"nodes"`
 }
@@ -28,14 +26,13 @@ type NodeStatus struct {
 	State State  `json:"state"`
 	// Wanted: a VolumeAttachment wants the volume there.
 	Wanted bool `json:"wanted"`
-	// Late: a call for it that nobody waits for any more may still take effect.
+	// Late: an abandoned call may still take effect.
 	Late bool `json:"late,omitempty"`
 	// Attachments are the names of the VolumeAttachments.
 	Attachments []string `json:"volumeAttachments"`
 }
 
-// Volumes lists what is known, in the order of handles and nodes: nothing while
-// another process leads.
+// Volumes lists the known volumes, sorted by handle and node. It is empty on a standby.
 func (c *Controller) Volumes() []VolumeStatus {
 	l := c.ledger
 	l.mu.Lock()
@@ -80,7 +77,7 @@ func (v *volumeEntry) holds() bool {
 			}
 		}
 	}
-	return len(v.calls) > 0
+	return len(v.locks) > 0
 }
 
 // lookup returns the newest version of a VolumeAttachment and its key.
@@ -94,8 +91,8 @@ func (l *ledger) lookup(uid types.UID) (va *storagev1.VolumeAttachment, key volu
 	return r.va, r.key, r.resolved, true
 }
 
-// sourceFor names the volume, see sourceName, that a call for the key goes by: that of who
-// wants it, else of whoever names it, else that of the last publish.
+// sourceFor returns the sourceName to use for a call. It prefers a VolumeAttachment that wants the key,
+// then any other, then the last publish.
 func (l *ledger) sourceFor(k volume.Key) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,7 +110,7 @@ func (l *ledger) sourceFor(k volume.Key) string {
 	return cmp.Or(name, e.source)
 }
 
-// sourcesOf names all volumes, see sourceName, that the key has to do with.
+// sourcesOf returns every sourceName of the key.
 func (l *ledger) sourcesOf(k volume.Key) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -141,15 +138,14 @@ func (l *ledger) usersOf(pv string) []types.UID {
 	return uids
 }
 
-// unsettledOn lists the keys of a node that are not attached, or are to leave it, or
-// whose volume something waits for.
-func (l *ledger) unsettledOn(node string) []volume.Key {
+// pendingOn lists the node's keys that are not attached, not wanted, or whose volume has waiters.
+func (l *ledger) pendingOn(node string) []volume.Key {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var keys []volume.Key
 	for h := range l.byNode[node] {
 		v := l.volumes[h]
-		if e := v.keys[node]; e.state() != Attached || e.outOfStep() || len(v.forState) > 0 {
+		if e := v.keys[node]; e.state() != Attached || e.outOfSync() || len(v.stateWaiters) > 0 {
 			keys = append(keys, volume.Key{Handle: h, Node: node})
 		}
 	}
@@ -173,8 +169,7 @@ func (l *ledger) handles() []volume.Handle {
 	return handles
 }
 
-// count counts the keys by state, and apart from them those that are kept only since a
-// publish may take effect late.
+// count counts the keys by state. Keys that are kept only for rechecks are counted separately.
 func (l *ledger) count() (byState map[State]int, detached int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,7 +186,6 @@ func (l *ledger) count() (byState map[State]int, detached int) {
 	return byState, detached
 }
 
-// state is what is known of a key.
 func (l *ledger) state(k volume.Key) State {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -201,7 +195,6 @@ func (l *ledger) state(k volume.Key) State {
 	return Absent
 }
 
-// attachmentsOf lists the VolumeAttachments of a key.
 func (l *ledger) attachmentsOf(k volume.Key) (vas []*storagev1.VolumeAttachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -215,7 +208,6 @@ func (l *ledger) attachmentsOf(k volume.Key) (vas []*storagev1.VolumeAttachment)
 	return vas
 }
 
-// attachments lists all VolumeAttachments that are known.
 func (l *ledger) attachments() (vas []*storagev1.VolumeAttachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -235,13 +227,12 @@ func (l *ledger) unwanted(k volume.Key) bool {
 	return e != nil && !e.wanted()
 }
 
-// outOfStep lists the keys whose states differ.
-func (l *ledger) outOfStep() (keys []volume.Key) {
+func (l *ledger) outOfSync() (keys []volume.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for h, v := range l.volumes {
 		for node, e := range v.keys {
-			if e.outOfStep() {
+			if e.outOfSync() {
 				keys = append(keys, volume.Key{Handle: h, Node: node})
 			}
 		}
@@ -249,7 +240,7 @@ func (l *ledger) outOfStep() (keys []volume.Key) {
 	return keys
 }
 
-// oldestUncertain is for how long the first of the uncertain keys has been so.
+// oldestUncertain returns the longest time that any current key has been uncertain.
 func (l *ledger) oldestUncertain() (oldest time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,7 +15,7 @@ func TestVolumes(t *testing.T) {
 	secret := &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}, Data: map[string][]byte{"password": []byte("hunter2")}}
 	a := rwo("a")
 	a.Spec.CSI.ControllerPublishSecretRef = &v1.SecretReference{Namespace: "ns", Name: "s"}
-	r := newRig(newFakeDriver("h-a", "h-b"), a, rwo("b"), secret, node("n1"), node("n2"), published("va3", "b", "n2", true))
+	r := newFixture(newFakeDriver("h-a", "h-b"), a, rwo("b"), secret, node("n1"), node("n2"), published("va3", "b", "n2", true))
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
 		r.attach("va2", "a", "n2")
@@ -38,7 +38,7 @@ func TestVolumes(t *testing.T) {
 		for _, name := range []string{"va1", "va2", "va3"} {
 			r.deleteVA(name)
 		}
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		if got := r.c.Volumes(); len(got) != 0 || got == nil {
 			t.Errorf("Volumes() = %v after all detaches, want an empty list", got)
 		}

@@ -15,13 +15,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// However long the driver has failed, and whatever the flags say: once it works, the pod
-// waits for a minute at most, for an attach as for the detach before it. Until then the
-// status has the time of the last attempt.
-func TestFoundC6_LongestPauseIsAMinute(t *testing.T) {
+// Whatever the flags, a pod waits at most a minute after the driver recovers. Until then the status has
+// the time of the last attempt.
+func TestBackoffIsAtMostAMinute(t *testing.T) {
 	for _, method := range []string{"publish", "unpublish"} {
 		t.Run(method, func(t *testing.T) {
-			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 			r.config = func(cfg *Config) { cfg.RetryIntervalMax = time.Hour }
 			r.test(t, func(t *testing.T) {
 				var last time.Time
@@ -33,14 +32,14 @@ func TestFoundC6_LongestPauseIsAMinute(t *testing.T) {
 					return behaviour{err: &callError{13, volume.OutcomeUncertain, "status is reserved"}}
 				})
 				r.api.Add(va("va1", "a", "n1"))
-				r.settle(time.Second / 2)
+				r.advance(time.Second / 2)
 				waits := "va1"
 				if method == "unpublish" {
 					r.deleteVA("va1")
 					r.api.Add(va("va2", "a", "n2"))
 					waits = "va2"
 				}
-				r.settle(5 * time.Hour)
+				r.advance(5 * time.Hour)
 				e := r.va("va1").Status.AttachError
 				if method == "unpublish" {
 					e = r.va("va1").Status.DetachError
@@ -49,7 +48,7 @@ func TestFoundC6_LongestPauseIsAMinute(t *testing.T) {
 					t.Errorf("the last attempt was at %v, the status has %v", last, e)
 				}
 				r.driver.set(healthy)
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				wantAttached(t, r, waits, true)
 			})
 		})
@@ -59,12 +58,12 @@ func TestFoundC6_LongestPauseIsAMinute(t *testing.T) {
 // ea#337: our own status writes and those of others to managed fields do not
 // defeat the backoff.
 func TestEA337_BackoffHolds(t *testing.T) {
-	r := newRig(newFakeDriver(), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver(), rwo("a"), node("n1"))
 	r.driver.set(behaviour{err: errTimeout, takes: time.Second}) // time passes without a backoff, too
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
 		for range 60 {
-			r.settle(500 * time.Millisecond)
+			r.advance(500 * time.Millisecond)
 			fakeapi.Edit(r.api, "", "va", func(o *storagev1.VolumeAttachment) {
 				o.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: r.driver.log()}}
 			})
@@ -74,7 +73,7 @@ func TestEA337_BackoffHolds(t *testing.T) {
 		}
 		r.driver.set(healthy)
 		r.deleteVA("va")
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantGone(t, r, "va")
 	})
 }
@@ -85,33 +84,32 @@ func TestEA761_HangingDetachesDoNotStarveAttaches(t *testing.T) {
 	for _, n := range strings.Fields("a b c d e f g h i j k l m n o p q r s t") {
 		objs = append(objs, rwo(n), va(n, n, "n1"))
 	}
-	r := newRig(newFakeDriver(), objs)
+	r := newFixture(newFakeDriver(), objs)
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.driver.setFor("unpublish", anyNode, behaviour{takes: time.Hour})
 		for _, n := range strings.Fields("a b c d e f g h i j k l m n o p q r s t") {
 			r.deleteVA(n)
 		}
-		r.settle(time.Second)
+		r.advance(time.Second)
 		if n, _ := r.c.queues.detach.Backlog(); n != 10 {
 			t.Errorf("%d detaches wait, want 10: the workers' number less than all", n)
 		}
 		r.api.Add(va("fresh", "fresh", "n1"))
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "fresh", true)
 		r.driver.set(healthy)
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 	})
 }
 
-// An attach that has failed once does not wait behind detaches that hang again and
-// again (I8).
+// An attach retry does not wait behind detaches that keep hanging.
 func TestEA761_HangingDetachesDoNotStarveRetries(t *testing.T) {
 	const detaches = 100
 	objs := objects(node("n1"), rwo("x"), manyAttachments(detaches))
-	r := newRig(newFakeDriver(), objs)
+	r := newFixture(newFakeDriver(), objs)
 	r.test(t, func(t *testing.T) {
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		var failed atomic.Bool
 		r.driver.setFunc(func(method, handle, _ string) behaviour {
 			switch {
@@ -125,44 +123,42 @@ func TestEA761_HangingDetachesDoNotStarveRetries(t *testing.T) {
 		for i := range detaches {
 			r.deleteVA(fmt.Sprint("va", i))
 		}
-		r.settle(10 * time.Minute) // all have failed
+		r.advance(10 * time.Minute) // all have failed
 		r.api.Add(va("vax", "x", "n1"))
-		r.settle(5 * time.Second)
+		r.advance(5 * time.Second)
 		wantAttached(t, r, "vax", true)
 		r.driver.set(healthy)
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 	})
 }
 
-// EA706: a backlog is seen: in the metrics, and in the log.
+// EA706: a backlog appears in the metrics and the log.
 func TestEA706_BacklogIsSeen(t *testing.T) {
 	logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.BufferLogs(true)))
 	objs := objects(node("n1"), manyAttachments(200))
-	r := newRig(newFakeDriver(), objs)
+	r := newFixture(newFakeDriver(), objs)
 	r.logger = logger
 	r.config = func(cfg *Config) { cfg.Workers = 1 }
 	r.driver.set(behaviour{effect: true, takes: time.Second})
 	r.test(t, func(t *testing.T) {
-		r.settle(100 * time.Second)
+		r.advance(100 * time.Second)
 		if n, oldest := r.c.queues.attach.Backlog(); n < 90 || oldest < longWait {
 			t.Errorf("%d wait, the oldest for %v", n, oldest)
 		}
 		log := logger.GetSink().(ktesting.Underlier).GetBuffer().String()
 		if n := strings.Count(log, "Work is backing up"); n < 1 || n > 3 || !strings.Contains(log, `lane="attach"`) {
-			t.Errorf("told %d times in the first 100 s:\n%s", n, log)
+			t.Errorf("reported %d times in the first 100 s:\n%s", n, log)
 		}
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 		if n, _ := r.c.queues.attach.Backlog(); n != 0 {
 			t.Errorf("%d still wait", n)
 		}
 	})
 }
 
-// Calls that hang again and again are tried again beside fresh work, and not
-// before it.
 func TestRetriesDoNotStarveFreshWork(t *testing.T) {
 	objs := objects(node("n1"), rwo("fresh"), rwo("late"), manyAttachments(20))
-	r := newRig(newFakeDriver(), objs)
+	r := newFixture(newFakeDriver(), objs)
 	r.driver.setFunc(func(_, handle, _ string) behaviour {
 		if strings.HasPrefix(handle, "h-a") {
 			return behaviour{takes: time.Hour}
@@ -170,20 +166,20 @@ func TestRetriesDoNotStarveFreshWork(t *testing.T) {
 		return healthy
 	})
 	r.test(t, func(t *testing.T) {
-		r.settle(5 * time.Minute) // by now all of them have failed
+		r.advance(5 * time.Minute) // by now all of them have failed
 		for range 50 {
 			r.api.Add(va("fresh", "fresh", "n1"))
-			r.settle(10 * time.Millisecond)
+			r.advance(10 * time.Millisecond)
 			wantAttached(t, r, "fresh", true)
 			r.deleteVA("fresh")
-			r.settle(7 * time.Second)
+			r.advance(7 * time.Second)
 			wantGone(t, r, "fresh")
 		}
 		if r.driver.count("publish") < 100 {
-			t.Error("what hangs is not tried again")
+			t.Error("hanging calls are not retried")
 		}
 		r.driver.set(healthy)
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 		for i := range 20 {
 			wantAttached(t, r, fmt.Sprint("va", i), true)
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// maxSteps bounds the steps that an item takes in one go; a key needs three at
-// most (unpublish, publish, commit), and conflicts come on top.
+// maxSteps bounds the steps of one reconcile. A key needs at most three (unpublish, publish, commit),
+// plus retries after conflicts.
 const maxSteps = 8
 
 // worker reconciles the items of a queue until it is shut down. A panic only backs off its item.
@@ -28,11 +28,11 @@ func (c *Controller) worker(ctx context.Context, q *queue) {
 		err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
 			switch {
 			case it.pv != "":
-				c.workPV(ctx, it)
+				c.reconcilePV(ctx, it)
 			case it.uid != "":
-				c.workAttachment(ctx, it)
+				c.reconcileAttachment(ctx, it)
 			default:
-				c.workKey(ctx, q, it)
+				c.reconcileKey(ctx, q, it)
 			}
 			return nil
 		})
@@ -42,27 +42,26 @@ func (c *Controller) worker(ctx context.Context, q *queue) {
 	}
 }
 
-// workKey takes a key as far as it goes: until there is nothing to do, something
-// to wait for, or a failure.
-func (c *Controller) workKey(ctx context.Context, q *queue, it item) {
+// reconcileKey executes steps until the key is in sync, has to wait, or fails.
+func (c *Controller) reconcileKey(ctx context.Context, q *queue, it item) {
 	for range maxSteps {
-		s, cl := c.ledger.next(it.key, c.facts(it.key), parked{queue: q, item: it}, c.cfg.Clock.Now())
+		s, lock := c.ledger.next(it.key, c.facts(it.key), waiter{queue: q, item: it}, c.cfg.Clock.Now())
 		if s.Kind.Waits() {
 			c.await(ctx, q, it, s)
 			return
 		}
 		if right := c.queues.forKind(s.Kind); q != right && q != right.retry {
-			cl.release()
+			lock.release()
 			right.route(it)
 			return
 		}
-		if wait := c.guardFor(ctx, s); wait > 0 {
-			cl.release()
+		if wait := c.manualDetachDelay(ctx, s); wait > 0 {
+			lock.release()
 			q.AddAfter(it, wait)
 			return
 		}
-		err := c.carryOut(ctx, cl)
-		if err != nil && !c.mend(ctx, s, err) {
+		err := c.execute(ctx, lock)
+		if err != nil && !c.refreshStale(ctx, s, err) {
 			c.fail(ctx, it, s, err)
 			return
 		}
@@ -76,39 +75,38 @@ func (c *Controller) workKey(ctx context.Context, q *queue, it item) {
 	c.backOff(q, it, errChanged)
 }
 
-// carryOut does one step under its claim.
-func (c *Controller) carryOut(ctx context.Context, cl *claim) error {
-	defer cl.release()
-	switch cl.step.Kind {
+// execute runs the lock's step and releases the lock.
+func (c *Controller) execute(ctx context.Context, lock *keyLock) error {
+	defer lock.release()
+	switch lock.step.Kind {
 	case Publish, Republish:
-		return c.publish(ctx, cl)
+		return c.publish(ctx, lock)
 	case Commit:
-		return c.adopt(ctx, cl)
+		return c.markAttached(ctx, lock)
 	case Unpublish:
-		return c.unpublish(ctx, cl)
+		return c.unpublish(ctx, lock)
 	case HandOver:
-		c.handOver(ctx, cl)
+		c.handOver(ctx, lock)
 		return nil
 	case Release:
-		return c.letGo(ctx, cl)
+		return c.removeFinalizer(ctx, lock)
 	default:
-		return fmt.Errorf("no way to carry out %s", cl.step.Kind)
+		return fmt.Errorf("no way to carry out %s", lock.step.Kind)
 	}
 }
 
-// await leaves the item to what will wake it, and shows why where a person may
-// wonder.
+// await reports why a step waits, and requeues the item if the wait has a deadline.
 func (c *Controller) await(ctx context.Context, q *queue, it item, s step) {
 	switch s.Kind {
 	case AwaitDetach:
 		message := fmt.Sprintf("Waiting for detach from node %s: the volume may be on one node only", s.Node)
-		if s.va != nil && c.tell(s.va, v1.EventTypeNormal, ReasonWaitingForDetach, message) {
+		if s.va != nil && c.event(s.va, v1.EventTypeNormal, ReasonWaitingForDetach, message) {
 			c.metrics.held.WithLabelValues("detach").Inc()
 			klog.FromContext(ctx).Info("Waiting for detach from another node", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "otherNode", s.Node)
 		}
 	case AwaitNode:
 		message := fmt.Sprintf("Node %s is held (annotation %s): it may still have the volume mounted from before a fence", s.key.Node, volume.HoldKey(c.cfg.DriverName))
-		if s.va != nil && c.tell(s.va, v1.EventTypeNormal, ReasonNodeHeld, message) {
+		if s.va != nil && c.event(s.va, v1.EventTypeNormal, ReasonNodeHeld, message) {
 			c.metrics.held.WithLabelValues("node").Inc()
 			klog.FromContext(ctx).Info("Waiting for a node's hold to be lifted", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node)
 		}
@@ -133,21 +131,21 @@ func (c *Controller) await(ctx context.Context, q *queue, it item, s step) {
 	}
 }
 
-// mend answers errors that only say that the world has moved on: the ledger is
-// brought up to date, and the key decided anew.
-func (c *Controller) mend(ctx context.Context, s step, err error) bool {
+// refreshStale updates the ledger after an error caused by stale data. It reports whether the key can be
+// decided again right away.
+func (c *Controller) refreshStale(ctx context.Context, s step, err error) bool {
 	switch {
 	case s.va == nil:
 		return false
 	case errors.Is(err, errChanged):
 		return true
 	case isNotFoundVA(err):
-		c.ledger.vanished(s.va.UID)
+		c.ledger.markGone(s.va.UID)
 		return true
 	case apierrors.IsConflict(err):
 		_, lerr := c.liveVA(ctx, s.va.Name, s.va.UID)
 		if isNotFoundVA(lerr) {
-			c.ledger.vanished(s.va.UID)
+			c.ledger.markGone(s.va.UID)
 			return true
 		}
 		return lerr == nil
@@ -156,14 +154,14 @@ func (c *Controller) mend(ctx context.Context, s step, err error) bool {
 	}
 }
 
-// fail backs the item off and shows the error.
+// fail reports the error and backs the item off.
 func (c *Controller) fail(ctx context.Context, it item, s step, err error) {
 	defer c.backOff(c.queues.forKind(s.Kind), it, err)
 	if errors.Is(err, errNotLeader) || errors.Is(err, errDraining) || ctx.Err() != nil {
 		return
 	}
 	klog.FromContext(ctx).Error(err, "Failed to reconcile an attachment", "step", s.Kind, "volume", s.key.Handle, "node", s.key.Node, "failures", c.queues.failures(it)+1)
-	if s.va == nil || errors.Is(err, errHeld) || c.passing(it, err) {
+	if s.va == nil || errors.Is(err, errHeld) || c.firstTransientError(it, err) {
 		return
 	}
 	if va, _, _, ok := c.ledger.lookup(s.va.UID); ok {
@@ -171,11 +169,10 @@ func (c *Controller) fail(ctx context.Context, it item, s step, err error) {
 	}
 }
 
-// passing reports whether an error may well be gone at the next attempt, and so
-// is not shown at the first: kube-controller-manager answers each attachError by
-// a backoff of its own, of up to two minutes, and would see the success late.
-// ResourceExhausted is never held back, since the kubelet acts on it.
-func (c *Controller) passing(it item, err error) bool {
+// firstTransientError reports whether to keep an error out of the status for one attempt.
+// kube-controller-manager backs off for up to two minutes after an attachError, and would see the
+// success late. ResourceExhausted is always reported, because the kubelet acts on it.
+func (c *Controller) firstTransientError(it item, err error) bool {
 	if c.queues.failures(it) > 0 {
 		return false
 	}
@@ -186,24 +183,24 @@ func (c *Controller) passing(it item, err error) bool {
 	return interrupted(code)
 }
 
-// workAttachment is for VolumeAttachments without a known key.
-func (c *Controller) workAttachment(ctx context.Context, it item) {
+// reconcileAttachment handles a VolumeAttachment that was queued without a key.
+func (c *Controller) reconcileAttachment(ctx context.Context, it item) {
 	va, key, resolved, ok := c.ledger.lookup(it.uid)
 	switch {
 	case !ok:
 		c.queues.forget(it)
 	case c.cfg.Trivial:
-		c.workTrivial(ctx, it, va)
+		c.reconcileTrivial(ctx, it, va)
 	case resolved:
 		c.enqueue(item{key: key}, false)
 	default:
-		c.workUnresolved(ctx, it, va)
+		c.reconcileUnresolved(ctx, it, va)
 	}
 }
 
-// workUnresolved shows why nothing can be done. Once that is written, it is not
-// tried again before the PersistentVolume changes.
-func (c *Controller) workUnresolved(ctx context.Context, it item, va *storagev1.VolumeAttachment) {
+// reconcileUnresolved resolves a VolumeAttachment, or reports why it cannot. After the report it is
+// retried only when the PersistentVolume changes.
+func (c *Controller) reconcileUnresolved(ctx context.Context, it item, va *storagev1.VolumeAttachment) {
 	res, err := c.resolve(va)
 	if err == nil {
 		c.queues.forget(it)
@@ -212,38 +209,37 @@ func (c *Controller) workUnresolved(ctx context.Context, it item, va *storagev1.
 		return
 	}
 	deleting := va.DeletionTimestamp != nil
-	if deleting && !slices.Contains(va.Finalizers, c.finalizer) || c.mayAct() != nil {
+	if deleting && !slices.Contains(va.Finalizers, c.finalizer) || c.checkLeader() != nil {
 		c.queues.forget(it)
 		return
 	}
-	if c.passing(it, err) {
+	if c.firstTransientError(it, err) {
 		c.backOff(c.queues.attach, it, err)
 		if _, err := c.resolve(va); err == nil {
-			c.enqueue(it, true) // it came before the backoff did, which its event would have ended
+			c.enqueue(it, true) // the PersistentVolume's event came too early to reset this backoff
 		}
 		return
 	}
 	klog.FromContext(ctx).Info("Cannot tell which volume a VolumeAttachment is for", "volumeAttachment", klog.KObj(va), "reason", err.Error())
-	if _, unwritten := c.report(ctx, va, deleting, err); unwritten != nil {
-		c.backOff(c.queues.attach, it, unwritten)
+	if _, writeErr := c.reportError(ctx, va, deleting, err); writeErr != nil {
+		c.backOff(c.queues.attach, it, writeErr)
 		return
 	}
 	c.queues.forget(it)
 }
 
-// workTrivial is for a driver that has nothing to publish: the VolumeAttachment
-// is attached because it exists, and a finalizer of an older setup comes off.
-func (c *Controller) workTrivial(ctx context.Context, it item, va *storagev1.VolumeAttachment) {
-	err := c.trivial(ctx, va)
+// reconcileTrivial serves drivers without ControllerPublishVolume. See Config.Trivial.
+func (c *Controller) reconcileTrivial(ctx context.Context, it item, va *storagev1.VolumeAttachment) {
+	err := c.patchTrivial(ctx, va)
 	switch {
 	case err == nil:
 		c.queues.forget(it)
 	case isNotFoundVA(err):
 		c.queues.forget(it)
-		c.ledger.vanished(va.UID)
+		c.ledger.markGone(va.UID)
 	default:
 		if apierrors.IsConflict(err) {
-			_, _ = c.liveVA(ctx, va.Name, va.UID) // the next attempt tells
+			_, _ = c.liveVA(ctx, va.Name, va.UID) // the next attempt reports any error
 		} else {
 			klog.FromContext(ctx).Error(err, "Failed to mark a VolumeAttachment", "volumeAttachment", klog.KObj(va))
 		}
@@ -251,7 +247,7 @@ func (c *Controller) workTrivial(ctx context.Context, it item, va *storagev1.Vol
 	}
 }
 
-func (c *Controller) trivial(ctx context.Context, va *storagev1.VolumeAttachment) error {
+func (c *Controller) patchTrivial(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	switch {
 	case va.DeletionTimestamp == nil && !va.Status.Attached:
 		if err := c.commit(ctx, va, nil); err != nil {

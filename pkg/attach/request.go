@@ -18,14 +18,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// errNoSecret: without it the driver cannot be called.
 var errNoSecret = errors.New("the secret does not exist")
 
-// secretRetryMax is the longest pause before a secret that was missing is looked
-// for again.
+// secretRetryMax caps the backoff after errNoSecret, because Secrets are not watched.
 const secretRetryMax = 30 * time.Second
 
-// facts reads from the listers what a decision about the key depends on.
 func (c *Controller) facts(k volume.Key) facts {
 	f := facts{shared: map[string]bool{}}
 	for _, name := range c.ledger.sourcesOf(k) {
@@ -39,8 +36,7 @@ func (c *Controller) facts(k volume.Key) facts {
 	return f
 }
 
-// heldOn reports whether the Node's hold keeps the volume away from it. A hold
-// that cannot be read keeps all away.
+// heldOn reports whether the Node's hold blocks the volume. An unreadable hold blocks all volumes.
 func heldOn(node *v1.Node, driver string, h volume.Handle) bool {
 	value, ok := node.Annotations[volume.HoldKey(driver)]
 	if !ok {
@@ -56,13 +52,12 @@ func (c *Controller) nodeID(node string) (string, error) {
 	if err != nil { // a lister only fails with NotFound
 		return "", fmt.Errorf("CSINode %s does not exist: the driver's node plugin is not registered there", node)
 	}
-	if id := c.idIn(csiNode); id != "" {
+	if id := c.nodeIDIn(csiNode); id != "" {
 		return id, nil
 	}
 	return "", fmt.Errorf("CSINode %s has no node ID for driver %s: its node plugin is not registered there", node, c.cfg.DriverName)
 }
 
-// publishRequest makes the request; it reads the secret live.
 func (c *Controller) publishRequest(ctx context.Context, pv *v1.PersistentVolume, nodeID string) (*csi.ControllerPublishVolumeRequest, error) {
 	caps := c.cfg.Capabilities()
 	capability, err := volumeCapability(pv, c.cfg.DefaultFSType, caps.SingleNodeMultiWriter)
@@ -83,7 +78,6 @@ func (c *Controller) publishRequest(ctx context.Context, pv *v1.PersistentVolume
 	}, nil
 }
 
-// volumeCapability tells CSI how a PersistentVolume is to be used.
 func volumeCapability(pv *v1.PersistentVolume, defaultFSType string, singleNodeMultiWriter bool) (*csi.VolumeCapability, error) {
 	mode, err := accessmodes.ToCSIAccessMode(pv.Spec.AccessModes, singleNodeMultiWriter)
 	if err != nil {
@@ -99,8 +93,7 @@ func volumeCapability(pv *v1.PersistentVolume, defaultFSType string, singleNodeM
 	return vc, nil
 }
 
-// secrets reads the secret that publish and unpublish of a volume need, or nil.
-// It is never kept, and never part of an error.
+// secrets reads the volume's publish secret live, if it has one. The data is never cached or put in an error.
 func (c *Controller) secrets(ctx context.Context, pv *v1.PersistentVolume) (map[string]string, error) {
 	ref := pv.Spec.CSI.ControllerPublishSecretRef
 	if ref == nil {
@@ -122,7 +115,7 @@ func (c *Controller) secrets(ctx context.Context, pv *v1.PersistentVolume) (map[
 	return data, nil
 }
 
-func (c *Controller) idIn(n *storagev1.CSINode) string {
+func (c *Controller) nodeIDIn(n *storagev1.CSINode) string {
 	if n == nil {
 		return ""
 	}

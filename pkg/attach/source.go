@@ -19,12 +19,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// inlinePrefix begins the names of sources that are in the VolumeAttachment
-// itself; no PersistentVolume has such a name.
+// inlinePrefix starts the sourceName of inline volumes. It is invalid in PersistentVolume names.
 const inlinePrefix = "inline:"
 
-// sourceName names what a VolumeAttachment attaches: a PersistentVolume, or the
-// volume that is written into the VolumeAttachment, by its UID.
+// sourceName identifies a VolumeAttachment's PersistentVolume or inline volume.
 func sourceName(va *storagev1.VolumeAttachment) string {
 	if va.Spec.Source.InlineVolumeSpec != nil {
 		return inlinePrefix + string(va.UID)
@@ -32,8 +30,7 @@ func sourceName(va *storagev1.VolumeAttachment) string {
 	return pvName(va)
 }
 
-// source finds what sourceName names, in the form that CSI has for it. A volume
-// that is written into a VolumeAttachment comes without a name.
+// source returns the CSI PersistentVolume for a sourceName. That of an inline volume has no name.
 func (c *Controller) source(name string) (*v1.PersistentVolume, error) {
 	if uid, ok := strings.CutPrefix(name, inlinePrefix); ok {
 		va, _, _, known := c.ledger.lookup(types.UID(uid))
@@ -49,7 +46,7 @@ func (c *Controller) source(name string) (*v1.PersistentVolume, error) {
 	return translated(pv)
 }
 
-// sourceOf is source for a VolumeAttachment that need not be known yet.
+// sourceOf is like source, but does not need the VolumeAttachment to be in the ledger.
 func (c *Controller) sourceOf(va *storagev1.VolumeAttachment) (*v1.PersistentVolume, error) {
 	src := va.Spec.Source
 	switch {
@@ -62,9 +59,8 @@ func (c *Controller) sourceOf(va *storagev1.VolumeAttachment) (*v1.PersistentVol
 	}
 }
 
-// inline makes a volume that is written into a VolumeAttachment look like a
-// PersistentVolume. kube-controller-manager writes those of in-tree plugins that
-// were migrated to CSI, translated already.
+// inline wraps an inline volume in a PersistentVolume. kube-controller-manager has already translated it
+// from its in-tree form.
 func inline(va *storagev1.VolumeAttachment) (*v1.PersistentVolume, error) {
 	spec := va.Spec.Source.InlineVolumeSpec
 	if spec == nil || spec.CSI == nil {
@@ -75,8 +71,7 @@ func inline(va *storagev1.VolumeAttachment) (*v1.PersistentVolume, error) {
 
 func isInline(pv *v1.PersistentVolume) bool { return pv.Name == "" }
 
-// translated gives a PersistentVolume of an in-tree plugin that was migrated to
-// CSI the form of a CSI volume.
+// translated converts a migrated in-tree PersistentVolume to CSI.
 func translated(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
 	translator := csitranslation.New()
 	if pv.Spec.CSI != nil || !translator.IsPVMigratable(pv) {
@@ -89,15 +84,13 @@ func translated(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
 	return csiPV, nil
 }
 
-// marked notes in ctx whether the volume that sourceName names is an in-tree
-// plugin's: the metric of the call to the driver tells it.
-func (c *Controller) marked(ctx context.Context, name string) context.Context {
+// withMigrated labels the call's metric with whether the source is an in-tree volume.
+func (c *Controller) withMigrated(ctx context.Context, name string) context.Context {
 	pv, err := c.pvs.Get(name)
 	return volume.WithMigrated(ctx, err == nil && pv.Spec.CSI == nil)
 }
 
-// listedAs is the handle by which the driver lists a volume: that of a migrated
-// one may leave open what the driver knows, such as the zone.
+// listedAs returns the handle that the driver lists. A migrated handle may omit parts such as the zone.
 func (c *Controller) listedAs(h volume.Handle, nodeID string) volume.Handle {
 	translator := csitranslation.New()
 	if !translator.IsMigratedCSIDriverByName(c.cfg.DriverName) {
@@ -105,7 +98,7 @@ func (c *Controller) listedAs(h volume.Handle, nodeID string) volume.Handle {
 	}
 	repaired, err := translator.RepairVolumeHandle(c.cfg.DriverName, string(h), nodeID)
 	if err != nil {
-		return h // of another form than the translation's, and so the driver's own
+		return h // not a translated handle
 	}
 	return volume.Handle(repaired)
 }
@@ -114,18 +107,16 @@ func pvName(va *storagev1.VolumeAttachment) string {
 	return ptr.Deref(va.Spec.Source.PersistentVolumeName, "")
 }
 
-// errNoPV: the informer does not have it. It may lag behind that of VolumeAttachments.
+// errNoPV may be transient: the PersistentVolume informer can lag behind that of VolumeAttachments.
 var errNoPV = errors.New("does not exist")
 
-// resolve tells which volume on which node a VolumeAttachment speaks of. The
-// error is for people: nothing but a change of the PersistentVolume mends it.
+// resolve finds the key of a VolumeAttachment. Only a change of the PersistentVolume can fix an error.
 func (c *Controller) resolve(va *storagev1.VolumeAttachment) (resolution, error) {
 	pv, err := c.sourceOf(va)
 	recorded := volume.Handle(va.Annotations[AnnotationHandle])
 	switch {
 	case recorded != "" && slices.Contains(va.Finalizers, c.finalizer):
-		// What it was published as counts, whatever has become of the
-		// PersistentVolume: it may be gone, or made again for another volume.
+		// The recorded handle wins: the PersistentVolume may be gone, or recreated for another volume.
 		exclusive := err != nil || pv.Spec.CSI == nil || pv.Spec.CSI.VolumeHandle != string(recorded) || volume.Exclusive(pv)
 		return resolution{ok: true, exclusive: exclusive, key: volume.Key{Handle: recorded, Node: va.Spec.NodeName}}, nil //nolint:nilerr // see above
 	case apierrors.IsNotFound(err):
@@ -133,14 +124,14 @@ func (c *Controller) resolve(va *storagev1.VolumeAttachment) (resolution, error)
 	case err != nil:
 		return resolution{}, err
 	}
-	if err := c.ours(pv); err != nil {
+	if err := c.validatePV(pv); err != nil {
 		return resolution{}, err
 	}
 	return resolution{ok: true, exclusive: volume.Exclusive(pv), key: volume.Key{Handle: volume.Handle(pv.Spec.CSI.VolumeHandle), Node: va.Spec.NodeName}}, nil
 }
 
-// ours tells why a PersistentVolume is none of this driver's, or nil.
-func (c *Controller) ours(pv *v1.PersistentVolume) error {
+// validatePV checks that the PersistentVolume is a usable volume of this driver.
+func (c *Controller) validatePV(pv *v1.PersistentVolume) error {
 	switch {
 	case pv.Spec.CSI == nil:
 		return fmt.Errorf("PersistentVolume %s is not a CSI volume", pv.Name)

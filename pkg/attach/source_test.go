@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// inlineVA is a VolumeAttachment that has its volume written into it, as
-// kube-controller-manager makes it for an in-tree volume of a pod.
+// inlineVA is the VolumeAttachment that kube-controller-manager creates for a pod's in-tree volume.
 func inlineVA(name, handle, node string) *storagev1.VolumeAttachment {
 	a := va(name, "", node)
 	a.Spec.Source = storagev1.VolumeAttachmentSource{InlineVolumeSpec: &v1.PersistentVolumeSpec{
@@ -31,18 +30,18 @@ func inlineVA(name, handle, node string) *storagev1.VolumeAttachment {
 
 func TestInlineVolume(t *testing.T) {
 	secret := &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}, Data: map[string][]byte{"password": []byte("hunter2")}}
-	r := newRig(newFakeDriver("h-inline"), node("n1"), node("n2"), secret)
+	r := newFixture(newFakeDriver("h-inline"), node("n1"), node("n2"), secret)
 	r.test(t, func(t *testing.T) {
 		r.api.Add(inlineVA("va", "h-inline", "n1"))
 		r.api.Add(inlineVA("va2", "h-inline", "n2"))
-		r.settle(time.Second)
+		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
 		wantAttached(t, r, "va2", false) // the same volume, for one node only
 		if got := r.driver.requests[0].VolumeCapability.GetMount().GetFsType(); got != "xfs" {
 			t.Errorf("fsType %q", got)
 		}
 		r.restart()
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		r.mustDetach(t, "va")
 		wantAttached(t, r, "va2", true)
 		wantCalls(t, r, "publish h-inline id-n1", "unpublish h-inline id-n1", "publish h-inline id-n2")
@@ -52,7 +51,7 @@ func TestInlineVolume(t *testing.T) {
 			}
 		}
 		if slices.Contains(r.driver.migrated, true) {
-			t.Error("a call is told of as of a migrated volume")
+			t.Error("a call is labelled as migrated")
 		}
 		if n := r.patches("persistentvolumes", ""); n != 0 {
 			t.Errorf("%d writes of PersistentVolumes", n)
@@ -73,9 +72,9 @@ func gcePV(name string) *v1.PersistentVolume {
 	}
 }
 
-// migrated is a rig for the CSI driver of an in-tree plugin.
-func migrated(d *fakeDriver, objs ...any) *rig {
-	r := comparing(d, func(cfg *Config) { cfg.DriverName, cfg.DetachOrphans = gceDriver, true }, objs...)
+// newMigratedFixture returns a fixture for the CSI driver of an in-tree plugin.
+func newMigratedFixture(d *fakeDriver, objs ...any) *fixture {
+	r := newListingFixture(d, func(cfg *Config) { cfg.DriverName, cfg.DetachOrphans = gceDriver, true }, objs...)
 	r.api.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
 	n := csiNode("n1", "projects/p/zones/z/instances/n1")
 	n.Spec.Drivers[0].Name = gceDriver
@@ -83,32 +82,31 @@ func migrated(d *fakeDriver, objs ...any) *rig {
 	return r
 }
 
-// EA217: a PersistentVolume of an in-tree plugin that was migrated is attached,
-// detached and let go, and the driver's own form of its handle is understood.
+// EA217: a migrated volume is attached, recognized in the driver's list, and detached.
 func TestEA217_MigratedVolume(t *testing.T) {
 	const handle, nodeID = "projects/UNSPECIFIED/zones/UNSPECIFIED/disks/disk", "projects/p/zones/z/instances/n1"
 	d := newFakeDriver(handle)
 	d.setList(func(_ context.Context, truth publications) (publications, error) {
 		return publications{"projects/p/zones/z/disks/disk": truth[handle]}, nil
 	})
-	r := migrated(d, gcePV("pv"))
+	r := newMigratedFixture(d, gcePV("pv"))
 	r.test(t, func(t *testing.T) {
 		a := va("va", "pv", "n1")
 		a.Spec.Attacher = gceDriver
 		r.api.Add(a)
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 		wantAttached(t, r, "va", true)
 		wantCalls(t, r, "publish "+handle+" "+nodeID)
 		if f := r.pv("pv").Finalizers; !slices.Contains(f, FinalizerName(gceDriver)) {
 			t.Errorf("finalizers %v", f)
 		}
 		d.alter("unpublish", handle, nodeID)
-		r.settle(3 * DefaultEvidenceInterval)
+		r.advance(3 * DefaultEvidenceInterval)
 		wantPublished(t, r, handle, nodeID, true)
 		fakeapi.Delete[v1.PersistentVolume](r.api, "", "pv")
 		r.mustDetach(t, "va")
 		if len(d.migrated) < 2 || slices.Contains(d.migrated, false) {
-			t.Errorf("of the calls %v are told of as of a migrated volume, want all", d.migrated)
+			t.Errorf("of the calls %v are labelled as migrated, want all", d.migrated)
 		}
 		if d.has(handle, nodeID) || r.pv("pv") != nil {
 			t.Error("the volume, or its PersistentVolume, is still there")
@@ -116,8 +114,7 @@ func TestEA217_MigratedVolume(t *testing.T) {
 	})
 }
 
-// What is nothing that CSI can attach is said so.
-func TestSourcesThatAreNone(t *testing.T) {
+func TestNonCSISourcesAreReported(t *testing.T) {
 	empty := va("empty", "", "n1")
 	empty.Spec.Source = storagev1.VolumeAttachmentSource{InlineVolumeSpec: &v1.PersistentVolumeSpec{}}
 	empty.Spec.Attacher = gceDriver
@@ -125,11 +122,11 @@ func TestSourcesThatAreNone(t *testing.T) {
 	hostPath.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/"}}
 	onHost := va("host", "host", "n1")
 	onHost.Spec.Attacher = gceDriver
-	r := migrated(newFakeDriver(), hostPath)
+	r := newMigratedFixture(newFakeDriver(), hostPath)
 	r.test(t, func(t *testing.T) {
 		r.api.Add(empty)
 		r.api.Add(onHost)
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		for name, want := range map[string]string{"empty": "names no CSI volume", "host": "not a CSI volume"} {
 			wantError(t, r.va(name).Status.AttachError, want)
 		}
@@ -137,7 +134,6 @@ func TestSourcesThatAreNone(t *testing.T) {
 	})
 }
 
-// A handle of another form than the translation's is the driver's own.
 func TestListedAs(t *testing.T) {
 	c := &Controller{cfg: Config{DriverName: gceDriver}}
 	for handle, want := range map[volume.Handle]volume.Handle{

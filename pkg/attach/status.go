@@ -13,11 +13,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
 )
 
-// maxMessage is the longest message, in bytes, that the API server takes in a
-// VolumeError.
+// maxMessage is the API server's limit for a VolumeError message, in bytes.
 const maxMessage = 1024
 
-// volumeError renders an error for the status.
 func volumeError(now metav1.Time, err error) *storagev1.VolumeError {
 	verr := &storagev1.VolumeError{Time: now, Message: text.Truncate(err.Error(), maxMessage)}
 	if code, ok := codeOf(err); ok {
@@ -26,10 +24,8 @@ func volumeError(now metav1.Time, err error) *storagev1.VolumeError {
 	return verr
 }
 
-// report shows an error in the VolumeAttachment's status and as an event, once
-// for as long as it stays the same. It tells whether it was news, and why it could
-// not be written.
-func (c *Controller) report(ctx context.Context, va *storagev1.VolumeAttachment, detach bool, err error) (news bool, unwritten error) {
+// reportError writes an error to the status and records an event, unless the status already has it.
+func (c *Controller) reportError(ctx context.Context, va *storagev1.VolumeAttachment, detach bool, err error) (fresh bool, writeErr error) {
 	known := va.Status.AttachError
 	if detach {
 		known = va.Status.DetachError
@@ -40,9 +36,9 @@ func (c *Controller) report(ctx context.Context, va *storagev1.VolumeAttachment,
 	return c.reportAttempt(ctx, va, detach, err)
 }
 
-// reportAttempt is report for an error of a call that is made again: its time is that of
-// the last attempt. The caller must back off, since the write brings the item back.
-func (c *Controller) reportAttempt(ctx context.Context, va *storagev1.VolumeAttachment, detach bool, err error) (news bool, unwritten error) {
+// reportAttempt is like reportError, but always writes, so the status has the time of the last attempt.
+// The caller must back off, because the write requeues the item.
+func (c *Controller) reportAttempt(ctx context.Context, va *storagev1.VolumeAttachment, detach bool, err error) (fresh bool, writeErr error) {
 	verr := volumeError(metav1.NewTime(c.cfg.Clock.Now()), err)
 	field, reason := "attachError", ReasonAttachFailed
 	if detach {
@@ -51,22 +47,21 @@ func (c *Controller) reportAttempt(ctx context.Context, va *storagev1.VolumeAtta
 	if !c.cfg.IsLeader() {
 		return false, nil
 	}
-	c.tell(va, v1.EventTypeWarning, reason, verr.Message)
-	// A null code takes away one of an earlier error, which a merge would keep.
+	c.event(va, v1.EventTypeWarning, reason, verr.Message)
+	// An explicit null clears the code of an earlier error.
 	patch := object{"time": verr.Time, "message": verr.Message, "errorCode": verr.ErrorCode}
-	_, unwritten = c.patchVA(ctx, va, false, nil, object{field: patch}, "status")
-	if apierrors.IsNotFound(unwritten) || apierrors.IsConflict(unwritten) {
-		return true, nil // another one, or none: nobody is to be told
+	_, writeErr = c.patchVA(ctx, va, false, nil, object{field: patch}, "status")
+	if apierrors.IsNotFound(writeErr) || apierrors.IsConflict(writeErr) {
+		return true, nil // deleted or recreated
 	}
-	if unwritten != nil {
-		klog.FromContext(ctx).Error(unwritten, "Failed to show an error in the status", "volumeAttachment", klog.KObj(va), "error", verr.Message)
+	if writeErr != nil {
+		klog.FromContext(ctx).Error(writeErr, "Failed to show an error in the status", "volumeAttachment", klog.KObj(va), "error", verr.Message)
 	}
-	return true, unwritten
+	return true, writeErr
 }
 
-// commit records that the volume is attached, and with which publish context.
-// It is bound to the UID alone: it is true whatever else has been written
-// meanwhile.
+// commit sets status.attached and the publish context. Its only precondition is the UID, because the
+// volume is attached regardless of concurrent writes.
 func (c *Controller) commit(ctx context.Context, va *storagev1.VolumeAttachment, metadata map[string]string) error {
 	fields := object{}
 	for k := range va.Status.AttachmentMetadata {

@@ -12,22 +12,21 @@ import (
 type State string
 
 const (
-	// Absent: not published; unpublished with the driver's OK, or never tried.
+	// Absent: never published, or successfully unpublished.
 	Absent State = "Absent"
-	// Refused: tried from Absent, and the driver said that nothing happened. It
-	// keeps nobody away, but is unpublished once before the finalizer goes.
+	// Refused: the driver rejected a publish without effect. The key does not block other nodes, but is
+	// unpublished once before the finalizer is removed.
 	Refused State = "Refused"
 	// Publishing: ControllerPublishVolume is in flight.
 	Publishing State = "Publishing"
 	// Attached: the last call that ended was a publish, and it succeeded.
 	Attached State = "Attached"
-	// Uncertain: a call ended without telling what it did.
+	// Uncertain: a call ended with an unknown effect.
 	Uncertain State = "Uncertain"
 	// Unpublishing: ControllerUnpublishVolume is in flight.
 	Unpublishing State = "Unpublishing"
-	// Fenced: unpublished with the driver's OK under a fence record. The node
-	// may still have the volume mounted, so that it gets it back only after
-	// live reads show neither record nor hold.
+	// Fenced: successfully unpublished under a fence record. The node may still have the volume mounted,
+	// so it is published again only after live reads show neither record nor hold.
 	Fenced State = "Fenced"
 )
 
@@ -47,18 +46,17 @@ type Ref struct {
 	UID types.UID
 	// Deleting: it has a deletionTimestamp, or is gone.
 	Deleting bool
-	// Fenced: it carries a fence record.
+	// Fenced: it has a fence record.
 	Fenced bool
-	// Intent: it carries our finalizer, or may, since a write of it got no answer.
+	// Intent: it has our finalizer, or may have it after an unanswered write.
 	Intent bool
 	// Durable: it was seen with our finalizer.
 	Durable bool
 	// Committed: status.attached is true.
 	Committed bool
-	// Doubted: it carries AnnotationDoubt.
+	// Doubted: it has AnnotationDoubt.
 	Doubted bool
-	// Exclusive: its PersistentVolume may be on one node only. Another one of
-	// the same volume may say otherwise.
+	// Exclusive: its PersistentVolume allows only one node. PersistentVolumes of one volume may differ.
 	Exclusive bool
 }
 
@@ -69,16 +67,14 @@ type Other struct {
 	Node      string
 	State     State
 	Exclusive bool
-	// SameNodeID: it was published there by the ID that this key was published by,
-	// as on a machine that was registered anew under another name.
+	// SameNodeID: both nodes were published with one ID, as when a machine registers under a new name.
 	SameNodeID bool
-	// Kept: somebody wants it there and says so durably.
+	// Kept: a VolumeAttachment with a durable intent wants the volume there.
 	Kept bool
 }
 
-// heir reports whether the other node has what an unpublish of this one would take
-// from it, and will have it unpublished itself.
-func (o Other) heir() bool { return o.SameNodeID && o.Kept && o.State.MayHold() }
+// isSuccessor reports whether the other node still needs the same publication, and will unpublish it.
+func (o Other) isSuccessor() bool { return o.SameNodeID && o.Kept && o.State.MayHold() }
 
 // View is all that a decision about one key may depend on.
 type View struct {
@@ -87,64 +83,60 @@ type View struct {
 	Refs []Ref
 	// Others are the other nodes of the volume.
 	Others []Other
-	// Exclusive: somebody wants the volume on no other node.
+	// Exclusive: a VolumeAttachment needs the volume on this node only.
 	Exclusive bool
-	// NodeIDChanged: the node has another ID now than it was published with.
+	// NodeIDChanged: the node's ID has changed since the publish.
 	NodeIDChanged bool
 	// Held: the Node's hold names this volume as fenced.
 	Held bool
 	// Late are the calls for the key that may still take effect.
 	Late Late
-	// Recheck: a publish that never told what it did may have taken effect since the
-	// volume was detached, and no VolumeAttachment speaks of the key.
+	// Recheck: the key has no VolumeAttachment, and an uncertain publish may have taken effect since the detach.
 	Recheck bool
 }
 
-// Late are kinds of calls that may still take effect though nobody waits for them: a
-// former leader's, and our own that got no answer.
+// Late lists the kinds of abandoned calls that may still take effect: a previous leader's, and our own
+// unanswered ones.
 type Late struct{ Publish, Unpublish bool }
 
-// LateCalls tells what a former leader may have had in flight for a
-// VolumeAttachment with our finalizer. One that is attached is not published again,
-// and one that stays is not unpublished, before that is written on it: doubtful is
-// AnnotationDoubt, fenced a fence record.
-func LateCalls(attached bool, doubt Late, fenced, deleting bool) Late {
-	return Late{Publish: !attached || doubt.Publish, Unpublish: doubt.Unpublish || fenced || deleting}
+// LateCalls infers which calls a previous leader may have had in flight for a VolumeAttachment with our
+// finalizer. A leader republishes an attached volume, or unpublishes one that is not being deleted, only
+// after AnnotationDoubt (uncertain) or a fence record (fenced) was written.
+func LateCalls(attached bool, uncertain Late, fenced, deleting bool) Late {
+	return Late{Publish: !attached || uncertain.Publish, Unpublish: uncertain.Unpublish || fenced || deleting}
 }
 
-// Kind says what to do about a key.
+// Kind is the kind of an Action.
 type Kind string
 
 const (
-	// Nothing: what is there is what is wanted.
+	// Nothing: the key is in sync.
 	Nothing Kind = "Nothing"
-	// Publish: for the first time, the intent is still to be written.
+	// Publish: write the intent and publish for the first time.
 	Publish Kind = "Publish"
-	// Republish: not for the first time, so only after live reads.
+	// Republish: publish again, after live reads.
 	Republish Kind = "Republish"
-	// Commit: the volume is there; a VolumeAttachment does not say so yet.
+	// Commit: update a VolumeAttachment whose volume is already published.
 	Commit Kind = "Commit"
-	// Unpublish: by the node ID that it was published with.
+	// Unpublish: unpublish with the node ID of the publish.
 	Unpublish Kind = "Unpublish"
-	// HandOver: no call, since the driver knows another node that has the volume by
-	// the same ID; it is that node's from now on.
+	// HandOver: leave the publication to another node with the same ID, without a call.
 	HandOver Kind = "HandOver"
-	// Release: take our finalizer off a VolumeAttachment that is being deleted.
+	// Release: remove our finalizer from a VolumeAttachment that is being deleted.
 	Release Kind = "Release"
 	// AwaitCall: a call for the key is in flight.
 	AwaitCall Kind = "AwaitCall"
 	// AwaitDetach: Action.Node may have the exclusive volume.
 	AwaitDetach Kind = "AwaitDetach"
-	// AwaitNode: the Node's hold has to come off first.
+	// AwaitNode: the Node's hold must be lifted first.
 	AwaitNode Kind = "AwaitNode"
-	// AwaitRecord: a fence record keeps a VolumeAttachment from being attached,
-	// and it is not being deleted.
+	// AwaitRecord: a fence record blocks a VolumeAttachment that is not being deleted.
 	AwaitRecord Kind = "AwaitRecord"
 	// AwaitHoldOff: a late call could undo this one.
 	AwaitHoldOff Kind = "AwaitHoldOff"
 )
 
-// Detaches reports whether the work belongs to the detach lane.
+// Detaches reports whether the work belongs in the detach queue.
 func (k Kind) Detaches() bool { return k == Unpublish || k == HandOver || k == Release }
 
 // Waits reports whether there is nothing to do but wait for a change.
@@ -160,20 +152,18 @@ func (k Kind) Waits() bool {
 // Action is the answer of Decide.
 type Action struct {
 	Kind Kind
-	// UID names the VolumeAttachment that the action is for; empty where
-	// nobody asks any more and the volume is still there.
+	// UID identifies the VolumeAttachment. It is empty if the key has none left.
 	UID types.UID
 	// Node is the other node of AwaitDetach.
 	Node string
 }
 
-// Decide tells the next step for a key. It is pure, and it is the only place
-// that allows a call to the driver.
+// Decide returns the next step for a key. It is pure, and workers call the driver only on its decision.
 func Decide(v View) Action {
 	if v.State.inFlight() {
 		return Action{Kind: AwaitCall}
 	}
-	var wanted, leaving []Ref
+	var wanted, deleted []Ref
 	keeper, fenced, kept, stripped := false, false, types.UID(""), types.UID("")
 	for _, r := range v.Refs {
 		switch {
@@ -184,7 +174,7 @@ func Decide(v View) Action {
 				stripped = r.UID
 			}
 		case r.Deleting && r.Intent:
-			leaving = append(leaving, r)
+			deleted = append(deleted, r)
 		case r.Fenced && !r.Deleting:
 			fenced = true
 			if !r.Committed {
@@ -192,13 +182,12 @@ func Decide(v View) Action {
 			}
 		}
 	}
-	// One that is in use, and says no longer durably that it is: that comes first,
-	// since for want of a finalizer nothing is unpublished under its pods.
+	// Restore the finalizer of a volume in use first, so that its absence never causes an unpublish.
 	if stripped != "" && !keeper && v.State == Attached {
 		return Action{Kind: Commit, UID: stripped}
 	}
-	if len(leaving) > 0 {
-		return decideLeaving(v, leaving[0], keeper)
+	if len(deleted) > 0 {
+		return decideDeleting(v, deleted[0], keeper)
 	}
 	if len(wanted) > 0 {
 		return decideWanted(v, wanted, keeper)
@@ -206,24 +195,23 @@ func Decide(v View) Action {
 	return decideUnwanted(v, fenced, kept)
 }
 
-// decideUnwanted is about a key that only fenced VolumeAttachments name, if any; kept is
-// one whose record is not written yet.
+// decideUnwanted handles a key whose VolumeAttachments, if any, are all fenced. kept is one of them that
+// is not attached.
 func decideUnwanted(v View, fenced bool, kept types.UID) Action {
 	if kept != "" {
 		return Action{Kind: AwaitRecord, UID: kept}
 	}
-	// A fenced VolumeAttachment that is not being deleted is Fence's to unpublish.
+	// Fence itself unpublishes a fenced VolumeAttachment that is not being deleted.
 	if fenced || !v.Recheck && (v.State == Absent || v.State == Fenced) {
 		return Action{Kind: Nothing}
 	}
 	return unpublish(v, "")
 }
 
-// decideLeaving is about a VolumeAttachment that is being deleted. Where
-// another one wants the same volume on the same node and says so durably, it
-// goes without a call.
-func decideLeaving(v View, r Ref, keeper bool) Action {
-	// It may be the only one that tells of a late publish.
+// decideDeleting handles a VolumeAttachment that is being deleted. No call is needed if there is a
+// keeper: another VolumeAttachment that wants the key and has a durable intent.
+func decideDeleting(v View, r Ref, keeper bool) Action {
+	// This VolumeAttachment may be the only record of the late publish.
 	if keeper && v.Late.Publish && v.State.MayHold() {
 		return Action{Kind: AwaitHoldOff, UID: r.UID}
 	}
@@ -237,13 +225,13 @@ func unpublish(v View, uid types.UID) Action {
 	if v.Late.Publish {
 		return Action{Kind: AwaitHoldOff, UID: uid}
 	}
-	if slices.ContainsFunc(v.Others, Other.heir) {
+	if slices.ContainsFunc(v.Others, Other.isSuccessor) {
 		return Action{Kind: HandOver, UID: uid}
 	}
 	return Action{Kind: Unpublish, UID: uid}
 }
 
-// decideWanted is about a key that somebody wants and nobody is leaving.
+// decideWanted handles a wanted key without pending deletions.
 func decideWanted(v View, wanted []Ref, keeper bool) Action {
 	first := wanted[0]
 	if v.State == Attached {
@@ -262,9 +250,8 @@ func decideWanted(v View, wanted []Ref, keeper bool) Action {
 		return Action{Kind: AwaitNode, UID: first.UID}
 	}
 	if other, blocked := v.blocker(v.Exclusive); blocked {
-		// Of two nodes that are both uncertain each would wait for the other
-		// for ever. One that was never said to be attached is used by nobody,
-		// and is made certain by an unpublish.
+		// Two uncertain nodes would wait for each other forever. No pod uses a key that was never reported
+		// attached, so unpublishing it safely breaks the tie.
 		if v.State == Uncertain && !slices.ContainsFunc(wanted, func(r Ref) bool { return r.Committed }) {
 			return unpublish(v, first.UID)
 		}
@@ -276,8 +263,8 @@ func decideWanted(v View, wanted []Ref, keeper bool) Action {
 	return Action{Kind: Republish, UID: first.UID}
 }
 
-// decideCommit is about a key that is attached. That it is there for one
-// VolumeAttachment does not make it right for another that wants it nowhere else.
+// decideCommit handles an attached key. Each VolumeAttachment is checked separately, because an
+// exclusive one may have to wait where a shared one does not.
 func decideCommit(v View, wanted []Ref) Action {
 	wait := Action{Kind: Nothing}
 	for _, r := range wanted {
@@ -319,9 +306,8 @@ func AfterPublish(before State, o volume.Outcome) State {
 	}
 }
 
-// AfterUnpublish is the state after an unpublish that began in state before;
-// fenced tells whether the key had a fence record. A failed one does not put a
-// volume where it was not.
+// AfterUnpublish is the state after an unpublish that began in state before, under a fence record if
+// fenced. A failure does not make an unpublished volume uncertain.
 func AfterUnpublish(before State, o volume.Outcome, fenced bool) State {
 	switch {
 	case o == volume.OutcomeOK && fenced:
@@ -335,11 +321,9 @@ func AfterUnpublish(before State, o volume.Outcome, fenced bool) State {
 	}
 }
 
-// AfterAbsence is the state once the driver has said twice in a row, each time
-// asked after the last call for the key had ended, that the node does not have the
-// volume. answered tells that this call was an unpublish to which the driver gave
-// an answer, though an error, and that no publish before it is in doubt: then
-// nothing is on its way any more that could put the volume there.
+// AfterAbsence is the state after two consecutive lists, both requested after the key's last call, show
+// the volume as unpublished. answered means that this call was an unpublish with a final error and that
+// no publish is uncertain, so nothing can still publish the volume.
 func AfterAbsence(before State, answered bool) State {
 	switch {
 	case before == Attached:
@@ -351,10 +335,9 @@ func AfterAbsence(before State, answered bool) State {
 	}
 }
 
-// Inherit is the state after a VolumeAttachment was seen with our finalizer
-// that this process did not write: a former leader's or another process's. Of one
-// that is being deleted that one may have begun to unpublish the volume. committed:
-// it says that the volume is attached, and of no doubt about that.
+// Inherit is the state after finding our finalizer written by another process. If deleting, that process
+// may have started an unpublish. committed means that status.attached is true and no unpublish is
+// uncertain.
 func Inherit(before State, committed, deleting bool) State {
 	switch {
 	case before == Attached && deleting:

@@ -7,27 +7,25 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// place is one node in the small world: what the API says, what the ledger
-// says, and what is true.
+// place is one node of the model: its VolumeAttachment, its ledger entry, and the real state.
 type place struct {
 	exists, deleting, fenced, intent, committed bool
-	doubt                                       Late
+	uncertain                                   Late
 	memory
 }
 
-// memory is what a place has though no VolumeAttachment speaks of it.
+// memory is the part of a place that outlives its VolumeAttachment.
 type memory struct {
 	state State
 	there bool
-	// late is what the ledger takes for possible, flying what is true.
-	late, flying Late
+	// late is what the ledger assumes, inFlight what is true.
+	late, inFlight Late
 }
 
-// smallWorld is one volume and two nodes. It is comparable, so that the search
-// knows where it has been.
+// smallWorld models one volume and two nodes. It is comparable, so the search can skip visited states.
 type smallWorld [2]place
 
-// rules say what the volume and the two nodes are like.
+// rules are the parameters of the model.
 type rules struct {
 	// exclusive: the volume may be on one node only.
 	exclusive bool
@@ -47,7 +45,7 @@ func (w smallWorld) view(n int, r rules) View {
 		SameNodeID: r.sameID, Kept: o.exists && !o.deleting && !o.fenced && o.intent,
 	}}}
 	if p.exists {
-		v.Refs = []Ref{{UID: "u", Deleting: p.deleting, Fenced: p.fenced, Intent: p.intent, Durable: p.intent, Committed: p.committed, Doubted: p.doubt != (Late{}), Exclusive: exclusive}}
+		v.Refs = []Ref{{UID: "u", Deleting: p.deleting, Fenced: p.fenced, Intent: p.intent, Durable: p.intent, Committed: p.committed, Doubted: p.uncertain != (Late{}), Exclusive: exclusive}}
 	}
 	return v
 }
@@ -75,16 +73,15 @@ type successor struct {
 	w    smallWorld
 }
 
-// restart is a new process: the ledger from the API alone. Unpublishes of the leader
-// before the last have ended: two have to die within one hold-off for another outcome,
-// and the worst of it is a volume that has to be attached again.
+// restart rebuilds the ledger from the API. It assumes that older leaders' unpublishes have ended.
+// Otherwise two leaders died within one hold-off, and at worst the volume must be attached again.
 func (w smallWorld) restart() smallWorld {
 	for n := range w {
 		p := &w[n]
-		p.state, p.late, p.flying.Unpublish = Absent, Late{}, false
+		p.state, p.late, p.inFlight.Unpublish = Absent, Late{}, false
 		if p.exists && p.intent {
-			p.state = Inherit(Absent, p.committed && !p.doubt.Unpublish, p.deleting)
-			p.late = LateCalls(p.committed, p.doubt, p.fenced, p.deleting)
+			p.state = Inherit(Absent, p.committed && !p.uncertain.Unpublish, p.deleting)
+			p.late = LateCalls(p.committed, p.uncertain, p.fenced, p.deleting)
 		}
 	}
 	return w
@@ -97,16 +94,16 @@ func (w smallWorld) late(sameID bool) []successor {
 	over := w
 	for n := range w {
 		over[n].late = Late{}
-		if f := w[n].flying; f.Publish {
+		if f := w[n].inFlight; f.Publish {
 			next := w
-			next[n].flying.Publish = false
+			next[n].inFlight.Publish = false
 			out = append(out, successor{fmt.Sprintf("late publish %d fails", n), next})
 			next.put(n, true, sameID)
 			out = append(out, successor{fmt.Sprintf("late publish %d", n), next})
 		}
-		if f := w[n].flying; f.Unpublish {
+		if f := w[n].inFlight; f.Unpublish {
 			next := w
-			next[n].flying.Unpublish = false
+			next[n].inFlight.Unpublish = false
 			out = append(out, successor{fmt.Sprintf("late unpublish %d fails", n), next})
 			next.put(n, false, sameID)
 			out = append(out, successor{fmt.Sprintf("late unpublish %d", n), next})
@@ -118,20 +115,20 @@ func (w smallWorld) late(sameID bool) []successor {
 	return out
 }
 
-// leave notes what a call of that kind on n has left under way: nobody waits for it.
+// leave records an abandoned call on n.
 func (w *smallWorld) leave(n int, kind Late, r reply) {
 	if !r.late {
 		return
 	}
 	m := &w[n].memory
 	m.late = Late{Publish: m.late.Publish || kind.Publish, Unpublish: m.late.Unpublish || kind.Unpublish}
-	m.flying = Late{Publish: m.flying.Publish || kind.Publish, Unpublish: m.flying.Unpublish || kind.Unpublish}
+	m.inFlight = Late{Publish: m.inFlight.Publish || kind.Publish, Unpublish: m.inFlight.Unpublish || kind.Unpublish}
 }
 
-// flies is a crash while a call of kind is in flight on n.
-func (w smallWorld) flies(n int, kind Late) successor {
+// crashDuring is a crash while a call of kind is in flight on n.
+func (w smallWorld) crashDuring(n int, kind Late) successor {
 	w = w.restart()
-	f := &w[n].flying
+	f := &w[n].inFlight
 	f.Publish, f.Unpublish = f.Publish || kind.Publish, f.Unpublish || kind.Unpublish
 	return successor{fmt.Sprintf("crash with %+v in flight on %d", kind, n), w}
 }
@@ -167,7 +164,7 @@ func (w smallWorld) absences() []successor {
 	var out []successor
 	for n := range w {
 		for _, answered := range []bool{true, false} {
-			// After a publish in doubt, a former leader's too, no answer is enough.
+			// No answer is enough after an uncertain publish, including a previous leader's.
 			if next := w; !w[n].there && (!answered || !w[n].late.Publish && !w[1-n].late.Publish) {
 				next[n].state = AfterAbsence(w[n].state, answered)
 				out = append(out, successor{fmt.Sprintf("absent %d", n), next})
@@ -181,11 +178,11 @@ func (w smallWorld) absences() []successor {
 func (w smallWorld) unpublish(n int, fenced, sameID bool) []successor {
 	var out []successor
 	if w[n].exists && !w[n].deleting && !fenced {
-		w[n].doubt = Late{Publish: true, Unpublish: true}
+		w[n].uncertain = Late{Publish: true, Unpublish: true}
 	}
-	// One without our finalizer was never published: there is nothing to take long.
+	// Without our finalizer the volume was never published, so the call cannot be slow.
 	if w[n].intent {
-		out = append(out, w.flies(n, Late{Unpublish: true}))
+		out = append(out, w.crashDuring(n, Late{Unpublish: true}))
 	}
 	for _, r := range replies {
 		next := w
@@ -202,7 +199,6 @@ func (w smallWorld) unpublish(n int, fenced, sameID bool) []successor {
 	return out
 }
 
-// put makes the volume be on n, or not.
 func (w *smallWorld) put(n int, there, sameID bool) {
 	w[n].there = there
 	if sameID {
@@ -210,7 +206,7 @@ func (w *smallWorld) put(n int, there, sameID bool) {
 	}
 }
 
-// recheck lists what it may end in that a volume is detached once more.
+// recheck lists the possible results of a recheck on n.
 func (w smallWorld) recheck(t *testing.T, n int, rules rules) []successor {
 	t.Helper()
 	if w[n].exists || w[n].state.MayHold() {
@@ -218,17 +214,17 @@ func (w smallWorld) recheck(t *testing.T, n int, rules rules) []successor {
 	}
 	v := w.view(n, rules)
 	v.Recheck = true
-	return w.carryOut(t, n, rules, Decide(v))
+	return w.execute(t, n, rules, Decide(v))
 }
 
 // step lists what the controller's next step on n may end in.
 func (w smallWorld) step(t *testing.T, n int, rules rules) []successor {
 	t.Helper()
-	return w.carryOut(t, n, rules, Decide(w.view(n, rules)))
+	return w.execute(t, n, rules, Decide(w.view(n, rules)))
 }
 
-// carryOut does a step on n, and fails the test where it must never be taken.
-func (w smallWorld) carryOut(t *testing.T, n int, rules rules, a Action) []successor {
+// execute runs a step on n, and fails the test if the step is unsafe.
+func (w smallWorld) execute(t *testing.T, n int, rules rules, a Action) []successor {
 	t.Helper()
 	p, o := w[n], w[1-n]
 	inUse := rules.sameID && o.exists && !o.deleting && !o.fenced && o.committed && o.state.MayHold()
@@ -239,15 +235,15 @@ func (w smallWorld) carryOut(t *testing.T, n int, rules rules, a Action) []succe
 			t.Fatalf("W1: %s on %d while the volume is on the other node: %+v", a.Kind, n, w)
 		}
 		if p.fenced || p.deleting || !p.exists {
-			t.Fatalf("%s for nobody or against a record: %+v", a.Kind, w)
+			t.Fatalf("%s without a VolumeAttachment or against a record: %+v", a.Kind, w)
 		}
 		if p.state == Fenced && a.Kind == Publish {
 			t.Fatalf("publish of a fenced key without live reads: %+v", w)
 		}
 		next[n].intent = true
 		out := []successor{{fmt.Sprintf("intent %d, crash", n), next.restart()}}
-		next[n].doubt.Publish = p.doubt.Publish || p.committed || p.late.Publish || rules.sameID && o.late.Publish
-		out = append(out, next.flies(n, Late{Publish: true}))
+		next[n].uncertain.Publish = p.uncertain.Publish || p.committed || p.late.Publish || rules.sameID && o.late.Publish
+		out = append(out, next.crashDuring(n, Late{Publish: true}))
 		for _, r := range replies {
 			done := next
 			done.put(n, p.there || r.effect, rules.sameID)
@@ -262,7 +258,7 @@ func (w smallWorld) carryOut(t *testing.T, n int, rules rules, a Action) []succe
 			t.Fatalf("commit of what is not there: %+v", w)
 		}
 		if p.committed && !p.late.Publish {
-			next[n].doubt = Late{}
+			next[n].uncertain = Late{}
 		}
 		next[n].intent, next[n].committed = true, true
 		return []successor{{fmt.Sprintf("commit %d", n), next}}
@@ -296,8 +292,8 @@ func (w smallWorld) fence(n int, sameID bool) []successor {
 	return w.unpublish(n, true, sameID)
 }
 
-// settle lets a healthy driver, and hacontroller, finish what there is to do.
-func (w smallWorld) settle(t *testing.T, r rules) smallWorld {
+// converge lets a healthy driver, and hacontroller, finish what there is to do.
+func (w smallWorld) converge(t *testing.T, r rules) smallWorld {
 	t.Helper()
 	for range 20 {
 		moved := false
@@ -310,8 +306,7 @@ func (w smallWorld) settle(t *testing.T, r rules) smallWorld {
 				}
 			}
 		}
-		// Only the driver's list tells that a fence under another name, followed by
-		// a crash, has taken the volume.
+		// Only the driver's list reveals a fence under the other name that was followed by a crash.
 		for n := range w {
 			if r.sameID && w[n].state == Attached && !w[n].there {
 				w[n].state, moved = AfterAbsence(Attached, false), true
@@ -337,10 +332,10 @@ func checkRest(t *testing.T, from, w smallWorld, r rules) {
 		case p.exists && !p.fenced && !p.there:
 			waiting++
 			if o := w[1-n]; !r.exclusive || !o.there {
-				t.Fatalf("wanted, nobody in the way, and not attached:\nfrom %+v\nto   %+v", from, w)
+				t.Fatalf("wanted, not blocked, and not attached:\nfrom %+v\nto   %+v", from, w)
 			}
 		case p.exists && !p.fenced && !p.committed:
-			t.Fatalf("attached and not said so:\nfrom %+v\nto   %+v", from, w)
+			t.Fatalf("attached but not committed:\nfrom %+v\nto   %+v", from, w)
 		case !p.exists && p.there && (!r.sameID || !w[1-n].exists):
 			t.Fatalf("leaked:\nfrom %+v\nto   %+v", from, w)
 		}
@@ -350,14 +345,13 @@ func checkRest(t *testing.T, from, w smallWorld, r rules) {
 	}
 }
 
-// TestTransitionsExhaustively walks every world that two nodes can get into by
-// any order of creations, deletions, fence records, fences, crashes and replies
-// of the driver, and checks each step and where each world comes to rest.
+// TestTransitionsExhaustively visits every state that two nodes can reach through creations, deletions,
+// fences, crashes and driver replies. It checks each step, and that each state converges.
 func TestTransitionsExhaustively(t *testing.T) {
 	for _, r := range []rules{{exclusive: true}, {}, {sameID: true}} {
 		t.Run(fmt.Sprintf("exclusive=%v,sameID=%v", r.exclusive, r.sameID), func(t *testing.T) {
 			start := smallWorld{{memory: memory{state: Absent}}, {memory: memory{state: Absent}}}
-			// seen has for each world what led there, and from which one.
+			// seen maps each state to its predecessor and the step between them.
 			seen := map[smallWorld]successor{start: {}}
 			queue := []smallWorld{start}
 			w := start
@@ -373,8 +367,8 @@ func TestTransitionsExhaustively(t *testing.T) {
 					t.Fatalf("W1: on both nodes: %+v", w)
 				}
 				late := w.late(r.sameID)
-				if len(late) == 1 && w[0].flying == (Late{}) && w[1].flying == (Late{}) {
-					checkRest(t, w, late[0].w.settle(t, r), r)
+				if len(late) == 1 && w[0].inFlight == (Late{}) && w[1].inFlight == (Late{}) {
+					checkRest(t, w, late[0].w.converge(t, r), r)
 				}
 				next := append(append(w.users(), w.absences()...), late...)
 				for n := range w {
@@ -402,11 +396,11 @@ func TestTransitionsExhaustively(t *testing.T) {
 func TestDecide(t *testing.T) {
 	live := Ref{UID: "a", Intent: true, Durable: true, Committed: true}
 	fresh := Ref{UID: "b"}
-	leaving := Ref{UID: "c", Intent: true, Deleting: true}
+	deleted := Ref{UID: "c", Intent: true, Deleting: true}
 	fenced := Ref{UID: "d", Intent: true, Fenced: true, Committed: true}
 	stripped := Ref{UID: "i", Committed: true}
-	alone := Ref{UID: "f", Exclusive: true}
-	doubted := Ref{UID: "j", Intent: true, Durable: true, Committed: true, Doubted: true}
+	exclusive := Ref{UID: "f", Exclusive: true}
+	uncertain := Ref{UID: "j", Intent: true, Durable: true, Committed: true, Doubted: true}
 	sharing := func(s State) []Other { return []Other{{Node: "n2", State: s}} }
 	machine := func(s State, kept bool) []Other { return []Other{{Node: "n2", State: s, SameNodeID: true, Kept: kept}} }
 	elsewhere := func(s State) []Other { return []Other{{Node: "n2", State: s, Exclusive: true}} }
@@ -417,21 +411,21 @@ func TestDecide(t *testing.T) {
 	}{
 		{"fresh", View{State: Absent, Refs: []Ref{fresh}}, Action{Kind: Publish, UID: "b"}},
 		{"at rest", View{State: Attached, Refs: []Ref{live}}, Action{Kind: Nothing}},
-		{"uncertain is tried again after live reads", View{State: Uncertain, Refs: []Ref{live}}, Action{Kind: Republish, UID: "a"}},
-		{"refused is tried again after live reads", View{State: Refused, Refs: []Ref{live}}, Action{Kind: Republish, UID: "a"}},
-		{"a second VolumeAttachment is adopted", View{State: Attached, Refs: []Ref{live, fresh}}, Action{Kind: Commit, UID: "b"}},
-		{"the last one leaves by a call", View{State: Attached, Refs: []Ref{leaving}}, Action{Kind: Unpublish, UID: "c"}},
-		{"one of two leaves without a call", View{State: Attached, Refs: []Ref{live, leaving}}, Action{Kind: Release, UID: "c"}},
-		{"one that has said nothing durable keeps nothing", View{State: Attached, Refs: []Ref{fresh, leaving}}, Action{Kind: Unpublish, UID: "c"}},
+		{"uncertain is retried after live reads", View{State: Uncertain, Refs: []Ref{live}}, Action{Kind: Republish, UID: "a"}},
+		{"refused is retried after live reads", View{State: Refused, Refs: []Ref{live}}, Action{Kind: Republish, UID: "a"}},
+		{"a second VolumeAttachment is committed", View{State: Attached, Refs: []Ref{live, fresh}}, Action{Kind: Commit, UID: "b"}},
+		{"the last one leaves by a call", View{State: Attached, Refs: []Ref{deleted}}, Action{Kind: Unpublish, UID: "c"}},
+		{"one of two leaves without a call", View{State: Attached, Refs: []Ref{live, deleted}}, Action{Kind: Release, UID: "c"}},
+		{"only a durable intent keeps the volume", View{State: Attached, Refs: []Ref{fresh, deleted}}, Action{Kind: Unpublish, UID: "c"}},
 		{"one in use without our finalizer gets it again", View{State: Attached, Refs: []Ref{stripped}}, Action{Kind: Commit, UID: "i"}},
 		{"even under another ID", View{State: Attached, NodeIDChanged: true, Refs: []Ref{stripped}}, Action{Kind: Commit, UID: "i"}},
-		{"even before another one goes", View{State: Attached, Refs: []Ref{leaving, stripped}}, Action{Kind: Commit, UID: "i"}},
-		{"refused is unpublished before it is released", View{State: Refused, Refs: []Ref{leaving}}, Action{Kind: Unpublish, UID: "c"}},
-		{"unpublished is released", View{State: Absent, Refs: []Ref{leaving}}, Action{Kind: Release, UID: "c"}},
-		{"an acknowledged fence needs no second call", View{State: Fenced, Refs: []Ref{leaving}}, Action{Kind: Release, UID: "c"}},
+		{"even before another one goes", View{State: Attached, Refs: []Ref{deleted, stripped}}, Action{Kind: Commit, UID: "i"}},
+		{"refused is unpublished before it is released", View{State: Refused, Refs: []Ref{deleted}}, Action{Kind: Unpublish, UID: "c"}},
+		{"unpublished is released", View{State: Absent, Refs: []Ref{deleted}}, Action{Kind: Release, UID: "c"}},
+		{"an acknowledged fence needs no second call", View{State: Fenced, Refs: []Ref{deleted}}, Action{Kind: Release, UID: "c"}},
 		{"a fenced one is left to Fence", View{State: Attached, Refs: []Ref{fenced}}, Action{Kind: Nothing}},
 		{"a record on one that was never attached", View{State: Absent, Refs: []Ref{{UID: "g", Fenced: true}}}, Action{Kind: AwaitRecord, UID: "g"}},
-		{"a record on one that nobody said was attached", View{State: Uncertain, Refs: []Ref{{UID: "g", Intent: true, Fenced: true}}}, Action{Kind: AwaitRecord, UID: "g"}},
+		{"a record on one that is not committed", View{State: Uncertain, Refs: []Ref{{UID: "g", Intent: true, Fenced: true}}}, Action{Kind: AwaitRecord, UID: "g"}},
 		{"fenced with a new VolumeAttachment", View{State: Fenced, Refs: []Ref{fresh}}, Action{Kind: Republish, UID: "b"}},
 		{"stripped by hand", View{State: Attached}, Action{Kind: Unpublish}},
 		{"another node is attached", View{State: Absent, Exclusive: true, Refs: []Ref{fresh}, Others: elsewhere(Attached)}, Action{Kind: AwaitDetach, UID: "b", Node: "n2"}},
@@ -441,27 +435,27 @@ func TestDecide(t *testing.T) {
 		{"another node was refused", View{State: Absent, Exclusive: true, Refs: []Ref{fresh}, Others: elsewhere(Refused)}, Action{Kind: Publish, UID: "b"}},
 		{"another node is fenced", View{State: Absent, Exclusive: true, Refs: []Ref{fresh}, Others: elsewhere(Fenced)}, Action{Kind: Publish, UID: "b"}},
 		{"shared here, exclusive there", View{State: Absent, Refs: []Ref{fresh}, Others: elsewhere(Attached)}, Action{Kind: AwaitDetach, UID: "b", Node: "n2"}},
-		{"another node has it, for a new one that shares", View{State: Attached, Exclusive: true, Refs: []Ref{alone, fresh}, Others: sharing(Attached)}, Action{Kind: Commit, UID: "b"}},
-		{"another node has it, for a new one that does not share", View{State: Attached, Exclusive: true, Refs: []Ref{live, alone}, Others: sharing(Attached)}, Action{Kind: AwaitDetach, UID: "f", Node: "n2"}},
-		{"nobody else has it, for a new one that does not share", View{State: Attached, Exclusive: true, Refs: []Ref{live, alone}, Others: sharing(Refused)}, Action{Kind: Commit, UID: "f"}},
+		{"another node has it, for a new one that shares", View{State: Attached, Exclusive: true, Refs: []Ref{exclusive, fresh}, Others: sharing(Attached)}, Action{Kind: Commit, UID: "b"}},
+		{"another node has it, for a new one that does not share", View{State: Attached, Exclusive: true, Refs: []Ref{live, exclusive}, Others: sharing(Attached)}, Action{Kind: AwaitDetach, UID: "f", Node: "n2"}},
+		{"no other node has it, for a new one that does not share", View{State: Attached, Exclusive: true, Refs: []Ref{live, exclusive}, Others: sharing(Refused)}, Action{Kind: Commit, UID: "f"}},
 		{"held", View{State: Absent, Held: true, Refs: []Ref{fresh}}, Action{Kind: AwaitNode, UID: "b"}},
 		{"held and there, for a new one", View{State: Attached, Held: true, Refs: []Ref{fresh}}, Action{Kind: AwaitNode, UID: "b"}},
-		{"a hold does not stop a detach", View{State: Attached, Held: true, Refs: []Ref{leaving}}, Action{Kind: Unpublish, UID: "c"}},
+		{"a hold does not stop a detach", View{State: Attached, Held: true, Refs: []Ref{deleted}}, Action{Kind: Unpublish, UID: "c"}},
 		{"a late unpublish stops a publish", View{State: Uncertain, Late: Late{Unpublish: true}, Refs: []Ref{live}}, Action{Kind: AwaitHoldOff, UID: "a"}},
 		{"a late publish stops no publish", View{State: Uncertain, Late: Late{Publish: true}, Refs: []Ref{live}}, Action{Kind: Republish, UID: "a"}},
-		{"a late publish stops an unpublish", View{State: Attached, Late: Late{Publish: true}, Refs: []Ref{leaving}}, Action{Kind: AwaitHoldOff, UID: "c"}},
-		{"a late publish keeps one of two, which may alone tell of it", View{State: Attached, Late: Late{Publish: true}, Refs: []Ref{live, leaving}}, Action{Kind: AwaitHoldOff, UID: "c"}},
+		{"a late publish stops an unpublish", View{State: Attached, Late: Late{Publish: true}, Refs: []Ref{deleted}}, Action{Kind: AwaitHoldOff, UID: "c"}},
+		{"a late publish keeps one of two, which may be its only record", View{State: Attached, Late: Late{Publish: true}, Refs: []Ref{live, deleted}}, Action{Kind: AwaitHoldOff, UID: "c"}},
 		{"a late publish stops an orphan's unpublish", View{State: Attached, Late: Late{Publish: true}}, Action{Kind: AwaitHoldOff}},
-		{"a late unpublish stops no unpublish", View{State: Attached, Late: Late{Unpublish: true}, Refs: []Ref{leaving}}, Action{Kind: Unpublish, UID: "c"}},
-		{"a doubt is taken back", View{State: Attached, Refs: []Ref{doubted}}, Action{Kind: Commit, UID: "j"}},
-		{"a doubt stays while a publish may be late", View{State: Attached, Late: Late{Publish: true}, Refs: []Ref{doubted}}, Action{Kind: Nothing}},
-		{"in flight", View{State: Publishing, Refs: []Ref{leaving}}, Action{Kind: AwaitCall}},
+		{"a late unpublish stops no unpublish", View{State: Attached, Late: Late{Unpublish: true}, Refs: []Ref{deleted}}, Action{Kind: Unpublish, UID: "c"}},
+		{"the annotation is removed", View{State: Attached, Refs: []Ref{uncertain}}, Action{Kind: Commit, UID: "j"}},
+		{"the annotation stays while a publish may be late", View{State: Attached, Late: Late{Publish: true}, Refs: []Ref{uncertain}}, Action{Kind: Nothing}},
+		{"in flight", View{State: Publishing, Refs: []Ref{deleted}}, Action{Kind: AwaitCall}},
 		{"uncertain under another ID", View{State: Uncertain, NodeIDChanged: true, Refs: []Ref{live}}, Action{Kind: Unpublish, UID: "a"}},
 		{"attached under another ID, in use", View{State: Attached, NodeIDChanged: true, Refs: []Ref{live}}, Action{Kind: Nothing}},
 		{"attached under another ID, for a new one", View{State: Attached, NodeIDChanged: true, Refs: []Ref{fresh}}, Action{Kind: Unpublish, UID: "b"}},
-		{"the machine has it under another name", View{State: Attached, Refs: []Ref{leaving}, Others: machine(Attached, true)}, Action{Kind: HandOver, UID: "c"}},
-		{"the machine had it under another name", View{State: Attached, Refs: []Ref{leaving}, Others: machine(Refused, true)}, Action{Kind: Unpublish, UID: "c"}},
-		{"the machine has it under another name that nobody keeps", View{State: Attached, Refs: []Ref{leaving}, Others: machine(Attached, false)}, Action{Kind: Unpublish, UID: "c"}},
+		{"the machine has it under another name", View{State: Attached, Refs: []Ref{deleted}, Others: machine(Attached, true)}, Action{Kind: HandOver, UID: "c"}},
+		{"the machine had it under another name", View{State: Attached, Refs: []Ref{deleted}, Others: machine(Refused, true)}, Action{Kind: Unpublish, UID: "c"}},
+		{"the machine has it under another name without an intent", View{State: Attached, Refs: []Ref{deleted}, Others: machine(Attached, false)}, Action{Kind: Unpublish, UID: "c"}},
 		{"nothing at all", View{State: Absent}, Action{Kind: Nothing}},
 		{"a publish may have taken effect late", View{State: Absent, Recheck: true}, Action{Kind: Unpublish}},
 		{"it may do so under a fence", View{State: Fenced, Recheck: true}, Action{Kind: Unpublish}},

@@ -15,16 +15,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// errNoNodeID: nothing tells by which ID the volume was published.
 var errNoNodeID = errors.New("the node ID it was published with is not recorded on the VolumeAttachment and the node is not registered")
 
-// unpublish makes the call by the node ID that the volume was published with,
-// whatever has become of the Node, and notes in the ledger what it left behind.
-// An error of any kind, NotFound included, leaves the finalizer where it is:
-// CSI demands OK for a volume that is not published. Only where a person has taken
-// it off is NotFound enough, see docs/adr/0015.
-func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
-	s := cl.step
+// unpublish calls the driver with the node ID of the publish, even if the Node is gone, and records the
+// outcome. Every error keeps the finalizer, because CSI requires OK for an unpublished volume. NotFound
+// counts as success only if the finalizer was removed externally; see docs/adr/0015.
+func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
+	s := lock.step
 	nodeID := cmp.Or(s.nodeID, s.facts.nodeID)
 	if nodeID == "" {
 		return fmt.Errorf("volume on node %s: %w", s.key.Node, errNoNodeID)
@@ -34,7 +31,7 @@ func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
 		return err
 	}
 	if s.va != nil && toRef(&ref{va: s.va}).wanted() {
-		if err := c.doubt(ctx, s.va, doubtUnpublish); err != nil {
+		if err := c.markUncertain(ctx, s.va, uncertainUnpublish); err != nil {
 			return err
 		}
 	}
@@ -43,14 +40,14 @@ func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
 		return err
 	}
 	defer ended()
-	call = c.marked(call, c.ledger.sourceFor(s.key))
-	cl.begin(Unpublishing, nil)
+	call = c.withMigrated(call, c.ledger.sourceFor(s.key))
+	lock.begin(Unpublishing, nil)
 	_, err = c.cfg.Driver.ControllerUnpublish(call, req)
-	c.answered(err)
+	c.finishCall(err)
 	outcome := volume.OutcomeOf(err)
-	after := AfterUnpublish(cl.before, outcome, s.fenced)
+	after := AfterUnpublish(lock.before, outcome, s.fenced)
 	code, _ := codeOf(err)
-	unknown := s.forsaken && code == codes.NotFound
+	unknown := s.finalizerRemoved && code == codes.NotFound
 	if unknown {
 		after = Absent
 	}
@@ -58,9 +55,9 @@ func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
 	if !after.MayHold() {
 		metadata = nil
 	}
-	cl.end(after, metadata, Late{Unpublish: true}, err, func(p *proof) { p.unpublished(err) })
+	lock.end(after, metadata, Late{Unpublish: true}, err, func(p *proof) { p.unpublished(err) })
 	c.metrics.operations.WithLabelValues("unpublish", string(outcome)).Inc()
-	for _, key := range cl.doubtOthers(nodeID) {
+	for _, key := range lock.invalidateAliases(nodeID) {
 		c.enqueue(item{key: key}, true)
 	}
 	switch {
@@ -72,8 +69,7 @@ func (c *Controller) unpublish(ctx context.Context, cl *claim) error {
 	return nil
 }
 
-// unpublishSecrets fills in the secret that the PersistentVolume names. Where
-// the PersistentVolume is gone, the driver has to do without.
+// unpublishSecrets adds the PersistentVolume's secret to the request, unless the PersistentVolume is gone.
 func (c *Controller) unpublishSecrets(ctx context.Context, k volume.Key, req *csi.ControllerUnpublishVolumeRequest) error {
 	name := c.ledger.sourceFor(k)
 	pv, err := c.source(name)
@@ -90,16 +86,15 @@ func (c *Controller) unpublishSecrets(ctx context.Context, k volume.Key, req *cs
 }
 
 // handOver leaves the volume to another node that the driver knows by the same ID.
-func (c *Controller) handOver(ctx context.Context, cl *claim) {
-	s := cl.step
+func (c *Controller) handOver(ctx context.Context, lock *keyLock) {
+	s := lock.step
 	klog.FromContext(ctx).Info("Not unpublishing a volume: it is attached to another node that has the same ID", "volume", s.key.Handle, "node", s.key.Node, "nodeID", s.nodeID)
-	cl.end(Absent, nil, Late{}, nil, func(*proof) {})
+	lock.end(Absent, nil, Late{}, nil, func(*proof) {})
 }
 
-// letGo carries out Release: the finalizer comes off, and if that was not the
-// last one, the status is told that the volume is detached.
-func (c *Controller) letGo(ctx context.Context, cl *claim) error {
-	va := cl.step.va
+// removeFinalizer executes Release. If other finalizers remain, it also clears status.attached.
+func (c *Controller) removeFinalizer(ctx context.Context, lock *keyLock) error {
+	va := lock.step.va
 	if !slices.Contains(va.Finalizers, c.finalizer) {
 		live, err := c.liveVA(ctx, va.Name, va.UID)
 		if err != nil {
@@ -116,14 +111,14 @@ func (c *Controller) letGo(ctx context.Context, cl *claim) error {
 	}
 	if len(va.Finalizers) == 0 {
 		c.ledger.setIntent(va.UID, false)
-		c.ledger.vanished(va.UID)
+		c.ledger.markGone(va.UID)
 		return nil
 	}
 	_, err := c.patchVA(ctx, va, false, nil, object{"attached": false, "detachError": nil, "attachmentMetadata": nil}, "status")
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("the volume is detached, but writing so failed: %w", err)
 	}
-	// Not before: it is what brings the status here again after a failure.
+	// Clear the intent last, so that a failed status write is retried.
 	c.ledger.setIntent(va.UID, false)
 	return nil
 }

@@ -17,19 +17,19 @@ import (
 // kk#124334: a publish that timed out may have worked, so that the other node
 // waits for an unpublish of the first.
 func TestKK124334_UncertainNodeIsUnpublishedBeforeAnother(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 	r.driver.set(behaviour{effect: true, err: errTimeout})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
-		r.settle(500 * time.Millisecond)
+		r.advance(500 * time.Millisecond)
 		r.driver.set(healthy)
 		r.api.Add(va("va2", "a", "n2"))
-		r.settle(10 * time.Millisecond)
+		r.advance(10 * time.Millisecond)
 		wantCalls(t, r, "publish h-a id-n1")
 		r.deleteVA("va1")
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		wantCalls(t, r, "publish h-a id-n1") // which may still take effect
-		r.settle(5 * time.Second)
+		r.advance(5 * time.Second)
 		wantGone(t, r, "va1")
 		wantAttached(t, r, "va2", true)
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1", "publish h-a id-n2")
@@ -39,30 +39,29 @@ func TestKK124334_UncertainNodeIsUnpublishedBeforeAnother(t *testing.T) {
 // ea#83, ea#215: a node that is gone is detached by the recorded ID, and only
 // on the deletion of its VolumeAttachment.
 func TestEA83_NodeGone(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		fakeapi.Delete[v1.Node](r.api, "", "n1")
 		fakeapi.Delete[storagev1.CSINode](r.api, "", "n1")
-		r.settle(10 * time.Minute)
+		r.advance(10 * time.Minute)
 		wantAttached(t, r, "va", true)
 		r.mustDetach(t, "va")
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
 	})
 }
 
-// ea#164, linstor-csi#52: no error of an unpublish passes for success, and the
-// driver is not asked without end.
+// ea#164, linstor-csi#52: no unpublish error counts as success, and retries back off.
 func TestEA164_DetachErrorKeepsTheFinalizer(t *testing.T) {
 	for _, err := range []*callError{{5, volume.OutcomeFinal, "not found"}, {13, volume.OutcomeUncertain, strings.Repeat("é", 5000) + "\xff"}} {
 		t.Run(err.code.String(), func(t *testing.T) {
-			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
 			r.test(t, func(t *testing.T) {
 				r.attach("va", "a", "n1")
 				r.driver.set(behaviour{err: err})
 				r.deleteVA("va")
 				r.api.Add(va("va2", "a", "n2"))
-				r.settle(time.Hour)
+				r.advance(time.Hour)
 				a := wantAttached(t, r, "va", true)
 				if a.Status.DetachError == nil || len(a.Status.DetachError.Message) > 1024 || *a.Status.DetachError.ErrorCode != int32(err.code) {
 					t.Errorf("detachError is %v", a.Status.DetachError)
@@ -72,7 +71,7 @@ func TestEA164_DetachErrorKeepsTheFinalizer(t *testing.T) {
 				}
 				wantAttached(t, r, "va2", false)
 				r.driver.set(healthy)
-				r.settle(10 * time.Minute)
+				r.advance(10 * time.Minute)
 				wantGone(t, r, "va")
 				wantAttached(t, r, "va2", true)
 			})
@@ -83,7 +82,7 @@ func TestEA164_DetachErrorKeepsTheFinalizer(t *testing.T) {
 // ea#235: a volume whose PersistentVolume is gone is detached by what is
 // recorded on its VolumeAttachment, even after a restart.
 func TestEA235_PVGone(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"), published("old", "nowhere", "n1", true))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), published("old", "nowhere", "n1", true))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		fakeapi.Edit(r.api, "", "a", func(o *v1.PersistentVolume) { o.Finalizers = nil })
@@ -91,7 +90,7 @@ func TestEA235_PVGone(t *testing.T) {
 		r.restart()
 		r.deleteVA("va")
 		r.deleteVA("old")
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		wantGone(t, r, "va")
 		wantError(t, wantAttached(t, r, "old", true).Status.DetachError, "nowhere")
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1")
@@ -100,11 +99,11 @@ func TestEA235_PVGone(t *testing.T) {
 
 // kk#141541: two VolumeAttachments of one volume and node share one publication.
 func TestKK141541_TwoAttachmentsOfOneKey(t *testing.T) {
-	twin := rwoWithHandle("twin", "h-a")
-	r := newRig(newFakeDriver("h-a"), rwo("a"), twin, node("n1"))
+	second := rwoWithHandle("second", "h-a")
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), second, node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va1", "a", "n1")
-		r.attach("va2", "twin", "n1")
+		r.attach("va2", "second", "n1")
 		if a := wantAttached(t, r, "va2", true); !slices.Contains(a.Finalizers, finalizer) || a.Annotations[volume.AnnotationNodeID] != "id-n1" {
 			t.Errorf("attached without an intent: %v %v", a.Finalizers, a.Annotations)
 		}
@@ -115,57 +114,54 @@ func TestKK141541_TwoAttachmentsOfOneKey(t *testing.T) {
 	})
 }
 
-// Rook16956: a secret that is gone when the volume is to be detached is named, is
-// waited for, and nothing is let go meanwhile.
+// Rook16956: a detach reports a missing secret, keeps the finalizer, and resumes when the secret returns.
 func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 	p := rwo("a")
 	p.Spec.CSI.ControllerPublishSecretRef = &v1.SecretReference{Namespace: "ns", Name: "s"}
 	secret := &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}}
-	r := newRig(newFakeDriver("h-a"), p, node("n1"), secret)
+	r := newFixture(newFakeDriver("h-a"), p, node("n1"), secret)
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		fakeapi.Delete[v1.Secret](r.api, "ns", "s")
 		r.deleteVA("va")
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		a := wantAttached(t, r, "va", true)
 		wantError(t, a.Status.DetachError, "ns/s")
 		wantCalls(t, r, "publish h-a id-n1")
 		r.api.Add(&v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "s"}})
-		r.settle(2 * secretRetryMax)
+		r.advance(2 * secretRetryMax)
 		wantGone(t, r, "va")
 	})
 }
 
-// The status after the release is written though the first write fails.
-func TestStatusOfTheReleasedIsTriedAgain(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+func TestDetachedStatusIsRetried(t *testing.T) {
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		a := va("va", "a", "n1")
 		a.Finalizers = []string{"other/x"}
 		r.api.Add(a)
-		r.settle(time.Second)
-		r.failing("volumeattachments", "status", 1)
+		r.advance(time.Second)
+		r.failPatches("volumeattachments", "status", 1)
 		r.deleteVA("va")
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantAttached(t, r, "va", false)
 	})
 }
 
-// A machine that is registered anew under another name keeps what it has when the
-// VolumeAttachment of its old name goes, and loses it with the last one.
+// A machine with two node names keeps the volume until its last VolumeAttachment is deleted.
 func TestMachineUnderTwoNames(t *testing.T) {
 	d := newFakeDriver()
-	r := newRig(d, pv("a", v1.ReadWriteMany), node("n1"))
+	r := newFixture(d, pv("a", v1.ReadWriteMany), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		r.api.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1-again"}})
 		r.api.Add(csiNode("n1-again", "id-n1"))
 		r.api.Add(va("va2", "a", "n1-again"))
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		wantAttached(t, r, "va2", true)
 		r.deleteVA("va1")
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		if r.va("va1") != nil {
 			t.Error("the VolumeAttachment of the old name stays")
 		}
@@ -173,26 +169,25 @@ func TestMachineUnderTwoNames(t *testing.T) {
 		wantCalls(t, r, "publish h-a id-n1", "publish h-a id-n1")
 		r.restart()
 		r.deleteVA("va2")
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantCalls(t, r, "publish h-a id-n1", "publish h-a id-n1", "unpublish h-a id-n1")
 	})
 }
 
-// While the volume is taken from a machine under its old name it is not given to it
-// under the new one: the later call of the two is to be the one that counts.
+// A publish for a machine's new name waits for the unpublish for its old name.
 func TestMachineUnderTwoNamesOneCallAtATime(t *testing.T) {
 	d := newFakeDriver()
-	r := newRig(d, pv("a", v1.ReadWriteMany), node("n1"))
+	r := newFixture(d, pv("a", v1.ReadWriteMany), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va1", "a", "n1"))
-		r.settle(10 * time.Second)
+		r.advance(10 * time.Second)
 		d.set(behaviour{effect: true, takes: 5 * time.Second})
 		r.deleteVA("va1")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.api.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1-again"}})
 		r.api.Add(csiNode("n1-again", "id-n1"))
 		r.api.Add(va("va2", "a", "n1-again"))
-		r.settle(time.Minute)
+		r.advance(time.Minute)
 		wantAttached(t, r, "va2", true)
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1", "publish h-a id-n1")
 		wantPublished(t, r, "h-a", "id-n1", true)
@@ -201,13 +196,13 @@ func TestMachineUnderTwoNamesOneCallAtATime(t *testing.T) {
 
 // A node that came back under another ID is unpublished by the old one.
 func TestNodeCameBackUnderAnotherID(t *testing.T) {
-	r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 	r.test(t, func(t *testing.T) {
 		r.attach("va", "a", "n1")
 		r.setNodeID("n1", "id-new")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.deleteVA("va")
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.mustAttach(t, "va", "a", "n1")
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1", "publish h-a id-new")
 	})

@@ -9,9 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// world is which volumes should be on which nodes, and which are: what the
-// ledger decides by. A VolumeAttachment that wants its volume stands in the
-// desired state for the pods that do.
+// world holds the desired and the actual state. In the desired state, VolumeAttachments stand in for pods.
 type world struct {
 	driver  string
 	desired cache.DesiredStateOfWorld
@@ -27,30 +25,25 @@ func newWorld(driver string) *world {
 	}
 }
 
-// spec names a volume to the caches by no more than its handle: whatever
-// PersistentVolumes name it, it is one volume.
+// spec identifies a volume by handle only, because several PersistentVolumes may refer to it.
 func (w *world) spec(h volume.Handle) *volume.Spec {
 	return &volume.Spec{InlineVolumeSpec: &v1.PersistentVolumeSpec{PersistentVolumeSource: v1.PersistentVolumeSource{
 		CSI: &v1.CSIPersistentVolumeSource{Driver: w.driver, VolumeHandle: string(h)},
 	}}}
 }
 
-// pair is a volume and a node in the two caches, with the state where that is
-// one that they do not know. The ledger's lock guards it.
+// pair is a key in the two caches, plus the states that they cannot express. ledger.mu guards it.
 type pair struct {
 	world  *world
 	volume v1.UniqueVolumeName
 	handle volume.Handle
 	node   string
-	// call is Publishing or Unpublishing while that is in flight: for the actual
-	// state the pair is uncertain then.
+	// call is Publishing or Unpublishing, which the actual state stores as uncertain.
 	call State
-	// past is Refused or Fenced, where nothing is on the node: for the actual
-	// state the pair is not there.
+	// past is Refused or Fenced, which the actual state stores as detached.
 	past State
 }
 
-// state is what is known of the pair.
 func (p *pair) state() State {
 	if p.call != "" {
 		return p.call
@@ -67,8 +60,7 @@ func (p *pair) state() State {
 	return Absent
 }
 
-// become sets the state.
-func (p *pair) become(s State) {
+func (p *pair) setState(s State) {
 	p.call, p.past = "", ""
 	switch s {
 	case Publishing, Unpublishing:
@@ -80,30 +72,29 @@ func (p *pair) become(s State) {
 		p.world.actual.DeleteVolumeNode(p.volume, p.node)
 		return
 	}
-	// With the name given the spec is not looked at, and nothing can fail.
+	// This cannot fail when a name is given.
 	_, _ = p.world.actual.AddVolumeNodeAs(p.volume, nil, p.node, "", s == Attached)
 }
 
-// want notes whether a VolumeAttachment wants the volume on the node.
-func (p *pair) want(uid k8stypes.UID, wanted bool) {
+func (p *pair) setWanted(uid k8stypes.UID, wanted bool) {
 	pod, desired := types.UniquePodName("va/"+uid), p.world.desired
 	if wanted {
 		desired.AddNode(p.node)
 		spec := p.world.spec(p.handle)
-		// It fails for a node that was not added, or another driver's volume.
+		// This fails only for an unknown node or another driver's volume.
 		_, _ = desired.AddPod(pod, nil, spec, p.node)
-		*spec = volume.Spec{} // the cache has taken the name, and would keep 500 unused bytes
+		*spec = volume.Spec{} // the cache only needed the name, and would retain 500 unused bytes
 		return
 	}
 	desired.DeletePod(pod, p.volume, p.node)
-	_ = desired.DeleteNode(p.node) // It stays for as long as it has volumes.
+	_ = desired.DeleteNode(p.node) // fails while the node has other volumes
 }
 
 // wanted reports whether any VolumeAttachment wants the volume on the node.
 func (p *pair) wanted() bool { return p.world.desired.VolumeExists(p.volume, p.node) }
 
-// outOfStep reports whether what is differs from what should be.
-func (p *pair) outOfStep() bool {
+// outOfSync reports whether the actual state differs from the desired state.
+func (p *pair) outOfSync() bool {
 	s := p.state()
 	if p.wanted() {
 		return s != Attached

@@ -12,15 +12,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Whatever a pair was before, it is what it became; and the actual state has it
-// if, and only if, the node may hold the volume.
+// Every state round-trips, and the actual state has the pair exactly if the node may have the volume.
 func TestPair(t *testing.T) {
 	for _, before := range states {
 		for _, after := range states {
 			w := newWorld("d.example")
 			p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), handle: "h", node: "n"}
-			p.become(before)
-			p.become(after)
+			p.setState(before)
+			p.setState(after)
 			if got := p.state(); got != after {
 				t.Errorf("from %s to %s: it is %s", before, after, got)
 			}
@@ -38,8 +37,7 @@ func TestPair(t *testing.T) {
 	}
 }
 
-// A volume is wanted for as long as any VolumeAttachment wants it, and a node
-// nobody wants anything on is not kept.
+// A volume stays in the desired state until its last VolumeAttachment goes, and so does its node.
 func TestPairWanted(t *testing.T) {
 	w := newWorld("d.example")
 	p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), handle: "h", node: "n"}
@@ -48,31 +46,29 @@ func TestPairWanted(t *testing.T) {
 		want   bool
 		wanted bool
 	}{{"1", true, true}, {"1", true, true}, {"2", true, true}, {"1", false, true}, {"1", false, true}, {"2", false, false}, {"3", false, false}} {
-		p.want(step.uid, step.want)
+		p.setWanted(step.uid, step.want)
 		if p.wanted() != step.wanted || w.desired.NodeExists("n") != step.wanted {
 			t.Errorf("step %d: wanted %v, node %v, want %v", i, p.wanted(), w.desired.NodeExists("n"), step.wanted)
 		}
 	}
 }
 
-// What is wanted must be attached, and what is not must be gone for sure.
-func TestOutOfStep(t *testing.T) {
+func TestOutOfSync(t *testing.T) {
 	rest := map[bool][]State{true: {Attached}, false: {Absent, Fenced}}
 	for wanted, atRest := range rest {
 		for _, s := range states {
 			w := newWorld("d.example")
 			p := &pair{world: w, volume: volume.UniqueName("d.example", "h"), handle: "h", node: "n"}
-			p.want("1", wanted)
-			p.become(s)
-			if got, want := p.outOfStep(), !slices.Contains(atRest, s); got != want {
+			p.setWanted("1", wanted)
+			p.setState(s)
+			if got, want := p.outOfSync(), !slices.Contains(atRest, s); got != want {
 				t.Errorf("wanted %v and %s: out of step %v, want %v", wanted, s, got, want)
 			}
 		}
 	}
 }
 
-// checkWorld holds the desired state against the VolumeAttachments, and the
-// index of nodes against the entries.
+// checkWorld compares the desired state with the VolumeAttachments, and byNode with the entries.
 func (l *ledger) checkWorld() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,28 +94,27 @@ func (l *ledger) checkWorld() error {
 	return nil
 }
 
-// What no event tells of is found by holding the desired against the actual state.
-func TestReconcile(t *testing.T) {
+func TestResyncFindsMissedChanges(t *testing.T) {
 	for name, interval := range map[string]time.Duration{"at intervals": 10 * time.Minute, "never": 0} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(newFakeDriver("h-a"), rwo("a"), node("n1"))
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
 			r.config = func(cfg *Config) { cfg.ResyncInterval = interval }
 			r.test(t, func(t *testing.T) {
 				r.api.Add(va("va", "a", "n1"))
-				r.settle(time.Minute)
+				r.advance(time.Minute)
 				r.c.ledger.mu.Lock()
-				r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}).become(Uncertain)
+				r.c.ledger.entry(volume.Key{Handle: "h-a", Node: "n1"}).setState(Uncertain)
 				r.c.ledger.mu.Unlock()
-				r.settle(8 * time.Minute)
+				r.advance(8 * time.Minute)
 				wantCalls(t, r, "publish h-a id-n1")
-				r.settle(2 * time.Minute)
+				r.advance(2 * time.Minute)
 				if interval > 0 {
 					wantCalls(t, r, "publish h-a id-n1\npublish h-a id-n1")
 				} else {
 					wantCalls(t, r, "publish h-a id-n1")
 				}
 				calls := r.driver.log()
-				r.settle(time.Hour)
+				r.advance(time.Hour)
 				wantCalls(t, r, calls) // at rest
 			})
 		})

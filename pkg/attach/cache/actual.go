@@ -20,7 +20,7 @@ type actualStateOfWorld struct {
 	dirty   dirtyNodes
 }
 
-// NewActualStateOfWorld makes one in which nothing is attached.
+// NewActualStateOfWorld returns an empty ActualStateOfWorld.
 func NewActualStateOfWorld(volumePluginMgr *volume.VolumePluginMgr, opts ...Option) ActualStateOfWorld {
 	o := optionsOf(opts)
 	return &actualStateOfWorld{
@@ -33,7 +33,7 @@ func NewActualStateOfWorld(volumePluginMgr *volume.VolumePluginMgr, opts ...Opti
 	}
 }
 
-// nodeOf finds the node, or makes it.
+// nodeOf returns the node, creating it if needed.
 func (w *actualStateOfWorld) nodeOf(nodeName string) *node {
 	if n, ok := w.nodes.get(nodeName); ok {
 		return n
@@ -65,8 +65,8 @@ func (w *actualStateOfWorld) change(name v1.UniqueVolumeName, nodeName string, f
 	return nil
 }
 
-// lockNode locks a node for a change that concerns no one volume. The stripe is
-// any one, so long as whoever has all of them is alone.
+// lockNode locks a node for a change that is not about one volume. Any stripe will do: it only has to
+// exclude callers that lock all stripes.
 func (w *actualStateOfWorld) lockNode(n *node) (unlock func()) {
 	s := w.volumes.of(v1.UniqueVolumeName(n.name))
 	s.Lock()
@@ -96,7 +96,7 @@ func (w *actualStateOfWorld) AddVolumeNode(volumeSpec *volume.Spec, nodeName str
 
 func (w *actualStateOfWorld) MarkVolumeAsAttached(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string, devicePath string) error {
 	if w.mode == Seed {
-		volumeName = "" // the seed asks the plugin, whatever the name
+		volumeName = "" // mode Seed always asks the plugin
 	}
 	_, err := w.AddVolumeNodeAs(volumeName, volumeSpec, nodeName, devicePath, true)
 	return err
@@ -120,7 +120,7 @@ func (w *actualStateOfWorld) AddVolumeNodeAs(volumeName v1.UniqueVolumeName, vol
 	return volumeName, nil
 }
 
-// add records a pair as it is now, in place of what was known of it.
+// add inserts or updates a pair.
 func (w *actualStateOfWorld) add(now *pair) {
 	s := w.volumes.of(now.volume)
 	s.Lock()
@@ -133,7 +133,7 @@ func (w *actualStateOfWorld) add(now *pair) {
 		p.volume = at.name(p.volume)
 	}
 
-	// The seed knows one spec and one device path for all nodes of a volume.
+	// In mode Seed, all nodes of a volume share one spec and device path.
 	buf := [1]*pair{p}
 	touched := buf[:]
 	if w.mode == Seed && (at.more != nil || isNew && at.one != nil) {
@@ -162,8 +162,7 @@ func (w *actualStateOfWorld) add(now *pair) {
 	}
 }
 
-// update takes over what was told anew. Where only the name was told, the spec
-// known so far is still the best there is.
+// update copies device path and spec. A nil spec never replaces a known one.
 func (p *pair) update(now *pair) {
 	p.devicePath = now.devicePath
 	if now.spec != nil {
@@ -171,9 +170,8 @@ func (p *pair) update(now *pair) {
 	}
 }
 
-// place puts a new pair on its node. The seed takes it for mounted until the
-// node says otherwise. Modern goes by the node's list: a kubelet lists a volume
-// before it mounts it, and until it is unmounted.
+// place adds a new pair to its node. Mode Seed assumes that it is mounted. Mode Modern trusts
+// volumesInUse, where the kubelet lists a volume from before the mount until after the unmount.
 func (w *actualStateOfWorld) place(p *pair) {
 	n := p.node
 	n.insert(p)
@@ -182,7 +180,7 @@ func (w *actualStateOfWorld) place(p *pair) {
 		return
 	}
 	if _, ok := n.inUse[p.volume]; ok {
-		p.mounted, p.claimed = true, true
+		p.mounted, p.seenInUse = true, true
 		delete(n.inUse, p.volume)
 	}
 }
@@ -208,15 +206,14 @@ func (w *actualStateOfWorld) DeleteVolumeNode(volumeName v1.UniqueVolumeName, no
 	}
 }
 
-// displace takes a pair off its node and its report. What the node's list says
-// outlives the pair.
+// displace removes a pair from its node and the report. Its volumesInUse entry outlives it.
 func (w *actualStateOfWorld) displace(p *pair) {
 	n := p.node
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.remove(p)
 	w.unreport(p)
-	if w.mode == Modern && p.claimed {
+	if w.mode == Modern && p.seenInUse {
 		if n.inUse == nil {
 			n.inUse = map[v1.UniqueVolumeName]struct{}{}
 		}
@@ -228,10 +225,10 @@ func (w *actualStateOfWorld) SetVolumeMountedByNode(volumeName v1.UniqueVolumeNa
 	return w.change(volumeName, nodeName, func(p *pair) {
 		switch {
 		case w.mode == Modern:
-			p.mounted, p.claimed = mounted, p.claimed && mounted
+			p.mounted, p.seenInUse = mounted, p.seenInUse && mounted
 		case mounted:
-			p.mounted, p.claimed = true, true
-		case p.claimed:
+			p.mounted, p.seenInUse = true, true
+		case p.seenInUse:
 			p.mounted = false
 		}
 	})
@@ -245,18 +242,18 @@ func (w *actualStateOfWorld) SetVolumesMountedByNode(volumeNames []v1.UniqueVolu
 		}
 		n = w.nodeOf(nodeName)
 	}
-	said := make(map[v1.UniqueVolumeName]struct{}, len(volumeNames))
+	inUse := make(map[v1.UniqueVolumeName]struct{}, len(volumeNames))
 	for _, name := range volumeNames {
-		said[name] = struct{}{}
+		inUse[name] = struct{}{}
 	}
 	defer w.lockNode(n)()
 	for _, p := range n.pairs {
-		_, p.mounted = said[p.volume]
-		p.claimed = p.mounted || w.mode == Seed && p.claimed
-		delete(said, p.volume)
+		_, p.mounted = inUse[p.volume]
+		p.seenInUse = p.mounted || w.mode == Seed && p.seenInUse
+		delete(inUse, p.volume)
 	}
-	if n.inUse = nil; w.mode == Modern && len(said) > 0 {
-		n.inUse = said
+	if n.inUse = nil; w.mode == Modern && len(inUse) > 0 {
+		n.inUse = inUse
 	}
 }
 

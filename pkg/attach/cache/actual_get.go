@@ -6,7 +6,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach/operationexecutor"
 )
 
-// attached describes the pair.
 func (p *pair) attached() operationexecutor.AttachedVolume {
 	return operationexecutor.AttachedVolume{
 		VolumeName:         p.volume,

@@ -14,7 +14,7 @@ func (w *actualStateOfWorld) report(p *pair) {
 	}
 }
 
-// unreport takes the pair, whose locks are held, out of its node's report.
+// unreport removes the pair, whose locks are held, from its node's report.
 func (w *actualStateOfWorld) unreport(p *pair) (was bool) {
 	if was = p.reported; was {
 		p.reported = false
@@ -24,7 +24,7 @@ func (w *actualStateOfWorld) unreport(p *pair) (was bool) {
 }
 
 func (w *actualStateOfWorld) AddVolumeToReportAsAttached(volumeName v1.UniqueVolumeName, nodeName string) {
-	// A volume that is gone by now is not to be reported.
+	// A missing pair needs no report.
 	_ = w.change(volumeName, nodeName, w.report)
 }
 
@@ -43,8 +43,7 @@ func (w *actualStateOfWorld) SetNodeStatusUpdateNeeded(nodeName string) error {
 
 func (w *actualStateOfWorld) ResetNodeStatusUpdateNeeded(nodeName string) error {
 	return w.changeReport(nodeName, func(n *node) {
-		// The flag may have been set since the report was taken. Only the seed
-		// resets it for all that.
+		// The flag may have been set again since the report was read. Only mode Seed ignores that.
 		if w.mode == Seed {
 			w.dirty.unflag(n)
 		}
@@ -79,7 +78,7 @@ func (w *actualStateOfWorld) reports() map[string][]v1.AttachedVolume {
 }
 
 func (w *actualStateOfWorld) GetVolumesToReportAttachedForNode(nodeName string) (needed bool, list []v1.AttachedVolume) {
-	// A node of which nothing is known does not have to be reported.
+	// An unknown node needs no report.
 	_ = w.changeReport(nodeName, func(n *node) {
 		if needed = n.flagged; needed {
 			list = n.report()

@@ -11,18 +11,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Mode says which rules the methods of the seed follow. The package comment
-// lists the differences.
+// Mode selects the semantics of the actual state. The package comment lists the differences.
 type Mode int
 
 const (
-	// Seed are the rules of Kubernetes 1.4, from which the interfaces are.
+	// Seed follows Kubernetes 1.4.
 	Seed Mode = iota
-	// Modern are the rules that Kubernetes has come to since.
+	// Modern follows current Kubernetes.
 	Modern
 )
 
-// Option changes how a cache is made.
+// Option configures a cache.
 type Option func(*options)
 
 type options struct {
@@ -30,7 +29,7 @@ type options struct {
 	clock clock.PassiveClock
 }
 
-// WithMode chooses the rules; without it they are those of Seed.
+// WithMode sets the mode. The default is Seed.
 func WithMode(mode Mode) Option { return func(o *options) { o.mode = mode } }
 
 // WithClock replaces the clock that times detach requests.
@@ -48,8 +47,7 @@ func optionsOf(opts []Option) options {
 type AttachedVolume struct {
 	operationexecutor.AttachedVolume
 
-	// MountedByNode is true where the node has the volume mounted, as far as is
-	// known, so that it is not safe to detach.
+	// MountedByNode means that the node may have the volume mounted, so a detach is unsafe.
 	MountedByNode bool
 
 	// DetachRequestedTime is when SetDetachRequestTime was first called since
@@ -57,9 +55,8 @@ type AttachedVolume struct {
 	DetachRequestedTime time.Time
 }
 
-// ActualStateOfWorld is what is known of which volumes are attached to which
-// nodes. Its methods may be called from any goroutine, and each takes effect at
-// one instant. What they return is the caller's own, but for the VolumeSpecs.
+// ActualStateOfWorld tracks which volumes are attached to which nodes. Its methods are atomic and safe
+// for concurrent use. Results are copies, except for the VolumeSpecs.
 type ActualStateOfWorld interface {
 	operationexecutor.ActualStateOfWorldAttacherUpdater
 
@@ -72,25 +69,23 @@ type ActualStateOfWorld interface {
 	// In mode Seed false has no effect unless true came before.
 	SetVolumeMountedByNode(volumeName v1.UniqueVolumeName, nodeName string, mounted bool) error
 
-	// ResetNodeStatusUpdateNeeded tells that the node's status.volumesAttached
-	// was written. It is an error if nothing was ever reported for the node. In
-	// mode Modern it changes nothing: taking the report has reset the flag.
+	// ResetNodeStatusUpdateNeeded records that the node's status.volumesAttached was written. It fails if
+	// nothing was ever reported for the node. In mode Modern it changes nothing, because reading the
+	// report resets the flag.
 	ResetNodeStatusUpdateNeeded(nodeName string) error
 
 	// ResetDetachRequestTime ends a detach request; without the pair it does
 	// nothing.
 	ResetDetachRequestTime(volumeName v1.UniqueVolumeName, nodeName string)
 
-	// SetDetachRequestTime begins a detach request, unless one is going on, and
-	// returns how long it has been going on. It is an error if there is no such
-	// pair.
+	// SetDetachRequestTime starts a detach request unless one is pending, and returns its age. It fails
+	// if the pair does not exist.
 	SetDetachRequestTime(volumeName v1.UniqueVolumeName, nodeName string) (time.Duration, error)
 
-	// DeleteVolumeNode forgets the pair, and takes it out of the report; without
-	// the pair it does nothing.
+	// DeleteVolumeNode removes the pair, if it exists, from the cache and the report.
 	DeleteVolumeNode(volumeName v1.UniqueVolumeName, nodeName string)
 
-	// VolumeNodeExists reports whether the pair is recorded, be it uncertain.
+	// VolumeNodeExists reports whether the pair exists, even if it is uncertain.
 	VolumeNodeExists(volumeName v1.UniqueVolumeName, nodeName string) bool
 
 	// GetAttachedVolumes returns all pairs, in any order.
@@ -99,11 +94,10 @@ type ActualStateOfWorld interface {
 	// GetAttachedVolumesForNode returns the node's pairs, in any order.
 	GetAttachedVolumesForNode(nodeName string) []AttachedVolume
 
-	// GetVolumesToReportAttached returns, for each node whose
-	// status.volumesAttached has to be written, what to write: an empty list
-	// too, and nil if there is no such node. In mode Seed nodes come again until
-	// ResetNodeStatusUpdateNeeded; in mode Modern they come once, and whoever
-	// fails to write calls SetNodeStatusUpdateNeeded.
+	// GetVolumesToReportAttached returns the new, possibly empty, status.volumesAttached of each node
+	// that needs an update, or nil if none does. Mode Seed repeats a node until
+	// ResetNodeStatusUpdateNeeded. Mode Modern returns it once: call SetNodeStatusUpdateNeeded if the
+	// write fails.
 	GetVolumesToReportAttached() map[string][]v1.AttachedVolume
 
 	AttachStates
@@ -117,25 +111,20 @@ const (
 	AttachStateDetached AttachState = iota
 	// AttachStateAttached: an attach was confirmed.
 	AttachStateAttached
-	// AttachStateUncertain: an attach or a detach was begun, and its end is not
-	// known.
+	// AttachStateUncertain: the result of an attach or detach is unknown.
 	AttachStateUncertain
 )
 
-// AttachStates is what ActualStateOfWorld has beyond the seed. These methods do
-// the same in both modes.
+// AttachStates are the methods that Kubernetes 1.4 lacked. Both modes support them.
 type AttachStates interface {
-	// AddVolumeNodeAs is AddVolumeNode for a pair that may be uncertain: then
-	// attached is false, and the pair is not reported, or stays reported if it
-	// was. With a volumeName the spec is not looked at, and may be nil.
+	// AddVolumeNodeAs is like AddVolumeNode. If attached is false, the pair is uncertain and the report
+	// is unchanged. If volumeName is set, the spec may be nil.
 	AddVolumeNodeAs(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string, devicePath string, attached bool) (v1.UniqueVolumeName, error)
 
-	// MarkVolumeAsUncertain tells that the volume may be attached to the node.
-	// Its device path is forgotten.
+	// MarkVolumeAsUncertain records that the volume may be attached, and clears its device path.
 	MarkVolumeAsUncertain(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string) error
 
-	// GetAttachState is to be read after, not before, the caller has made sure
-	// that no operation on the volume is going on.
+	// GetAttachState returns the pair's state. First make sure that the volume has no pending operation.
 	GetAttachState(volumeName v1.UniqueVolumeName, nodeName string) AttachState
 
 	// SetVolumesMountedByNode sets MountedByNode of all pairs of the node from
@@ -143,12 +132,12 @@ type AttachStates interface {
 	// added later, until the next call.
 	SetVolumesMountedByNode(volumeNames []v1.UniqueVolumeName, nodeName string)
 
-	// SetNodeStatusUpdateNeeded makes the node be reported again. It is an error
-	// if nothing was ever reported for it.
+	// SetNodeStatusUpdateNeeded flags the node for another report. It fails if nothing was ever reported
+	// for the node.
 	SetNodeStatusUpdateNeeded(nodeName string) error
 
-	// GetVolumesToReportAttachedForNode takes the report of one node, and is
-	// false if its status.volumesAttached does not have to be written.
+	// GetVolumesToReportAttachedForNode returns one node's report and resets its flag. It returns false
+	// if the node needs no update.
 	GetVolumesToReportAttachedForNode(nodeName string) (bool, []v1.AttachedVolume)
 
 	// GetAttachedVolumesPerNode returns the pairs that are not uncertain.
@@ -171,12 +160,10 @@ type PodToAdd struct {
 	NodeName   string
 }
 
-// DesiredStateOfWorld is which volumes should be attached to which nodes, and
-// the pods for which. Its methods may be called from any goroutine, and each
-// takes effect at one instant. The modes do not differ here.
+// DesiredStateOfWorld tracks which volumes should be attached to which nodes, and for which pods. Its
+// methods are atomic and safe for concurrent use. It has no modes.
 type DesiredStateOfWorld interface {
-	// AddNode begins to manage the node; its volumes stay if it is managed
-	// already.
+	// AddNode starts managing the node. It does nothing if the node is already managed.
 	AddNode(nodeName string)
 
 	// AddPod records that the pod on the node uses the volume, and returns the
@@ -185,12 +172,10 @@ type DesiredStateOfWorld interface {
 	// or the spec names no volume of an attachable driver.
 	AddPod(podName types.UniquePodName, pod *v1.Pod, volumeSpec *volume.Spec, nodeName string) (v1.UniqueVolumeName, error)
 
-	// DeleteNode ends managing the node. It is an error if volumes should be
-	// attached to it; a node that is not managed is none.
+	// DeleteNode stops managing the node. It fails only if the node still has volumes to attach.
 	DeleteNode(nodeName string) error
 
-	// DeletePod forgets that the pod uses the volume on the node, and with its
-	// last pod the volume. Without them it does nothing.
+	// DeletePod removes the pod, if present, from the volume on the node. The volume is removed with its last pod.
 	DeletePod(podName types.UniquePodName, volumeName v1.UniqueVolumeName, nodeName string)
 
 	// NodeExists reports whether the node is managed.
@@ -202,21 +187,18 @@ type DesiredStateOfWorld interface {
 	// GetVolumesToAttach returns what should be attached, in any order.
 	GetVolumesToAttach() []VolumeToAttach
 
-	// GetPodToAdd returns each pod once, with one of its volumes: whoever
-	// deletes what it returns has deleted a pod with n volumes after n times.
+	// GetPodToAdd returns each pod once, with only one of its volumes.
 	GetPodToAdd() map[types.UniquePodName]PodToAdd
 
 	MultiAttach
 }
 
-// MultiAttach is what DesiredStateOfWorld has beyond the seed: what is needed
-// to tell of a volume that cannot be attached because it is in use elsewhere.
+// MultiAttach helps to report volumes that cannot be attached because another node uses them.
 type MultiAttach interface {
-	// SetMultiAttachError notes that this was told; it is forgotten with the
-	// volume on the node.
+	// SetMultiAttachError records that the error was reported, until the volume leaves the node.
 	SetMultiAttachError(volumeName v1.UniqueVolumeName, nodeName string)
 
-	// MultiAttachErrorReported reports whether it was noted.
+	// MultiAttachErrorReported reports whether SetMultiAttachError was called.
 	MultiAttachErrorReported(volumeName v1.UniqueVolumeName, nodeName string) bool
 
 	// GetVolumePodsOnNodes returns the pods that use the volume on the nodes.

@@ -109,8 +109,7 @@ func BenchmarkAddDelete(b *testing.B) {
 	}
 }
 
-// BenchmarkFill tells bytes/entry, of the cache alone, names included, and the
-// time per entry.
+// BenchmarkFill reports the cache's bytes per entry, including names, and the time per entry.
 func BenchmarkFill(b *testing.B) {
 	atSizes(b, func(b *testing.B, l load, _ ActualStateOfWorld) {
 		mode := Seed

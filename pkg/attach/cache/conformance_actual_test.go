@@ -10,7 +10,7 @@ import (
 // The cases of Kubernetes' own tests of 1.4 and 1.37, under their names.
 
 func Test_AddVolumeNode_Positive_NewVolumeNewNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantState("v", "n", AttachStateAttached)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
@@ -18,7 +18,7 @@ func Test_AddVolumeNode_Positive_NewVolumeNewNode(t *testing.T) {
 }
 
 func Test_AddVolumeNode_Positive_ExistingVolumeNewNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n1", dev)
 		w.add("v", "n2", dev)
 		w.wantState("v", "n1", AttachStateAttached)
@@ -28,7 +28,7 @@ func Test_AddVolumeNode_Positive_ExistingVolumeNewNode(t *testing.T) {
 }
 
 func Test_AddVolumeNode_Positive_ExistingVolumeExistingNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.add("v", "n", dev)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
@@ -36,7 +36,7 @@ func Test_AddVolumeNode_Positive_ExistingVolumeExistingNode(t *testing.T) {
 }
 
 func Test_DeleteVolumeNode_Positive_VolumeExistsNodeExists(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.DeleteVolumeNode(nameOf("v"), "n")
 		w.wantState("v", "n", AttachStateDetached)
@@ -46,7 +46,7 @@ func Test_DeleteVolumeNode_Positive_VolumeExistsNodeExists(t *testing.T) {
 }
 
 func Test_DeleteVolumeNode_Positive_VolumeDoesntExistNodeDoesntExist(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.DeleteVolumeNode(nameOf("v"), "n")
 		w.wantState("v", "n", AttachStateDetached)
 		w.want()
@@ -54,7 +54,7 @@ func Test_DeleteVolumeNode_Positive_VolumeDoesntExistNodeDoesntExist(t *testing.
 }
 
 func Test_DeleteVolumeNode_Positive_TwoNodesOneDeleted(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n1", dev)
 		w.add("v", "n2", dev)
 		w.DeleteVolumeNode(nameOf("v"), "n1")
@@ -65,7 +65,7 @@ func Test_DeleteVolumeNode_Positive_TwoNodesOneDeleted(t *testing.T) {
 }
 
 func Test_VolumeNodeExists_Positive_VolumeExistsNodeExists(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantState("v", "n", AttachStateAttached)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
@@ -73,7 +73,7 @@ func Test_VolumeNodeExists_Positive_VolumeExistsNodeExists(t *testing.T) {
 }
 
 func Test_VolumeNodeExists_Positive_VolumeExistsNodeDoesntExist(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n1", dev)
 		w.wantState("v", "n2", AttachStateDetached)
 		w.want(entry{"v", "n1", dev, w.assumed(), false})
@@ -81,25 +81,25 @@ func Test_VolumeNodeExists_Positive_VolumeExistsNodeDoesntExist(t *testing.T) {
 }
 
 func Test_VolumeNodeExists_Positive_VolumeAndNodeDontExist(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.wantState("v", "n", AttachStateDetached)
 		w.want()
 	})
 }
 
 func Test_GetAttachedVolumes_Positive_NoVolumesOrNodes(t *testing.T) {
-	inBothModes(t, func(w *world) { w.want() })
+	inBothModes(t, func(w *fixture) { w.want() })
 }
 
 func Test_GetAttachedVolumes_Positive_OneVolumeOneNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
 	})
 }
 
 func Test_GetAttachedVolumes_Positive_TwoVolumeTwoNodes(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v1", "n1", dev)
 		w.add("v2", "n2", dev)
 		w.want(entry{"v1", "n1", dev, w.assumed(), false}, entry{"v2", "n2", dev, w.assumed(), false})
@@ -107,7 +107,7 @@ func Test_GetAttachedVolumes_Positive_TwoVolumeTwoNodes(t *testing.T) {
 }
 
 func Test_GetAttachedVolumes_Positive_OneVolumeTwoNodes(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n1", dev)
 		w.add("v", "n2", dev)
 		w.want(entry{"v", "n1", dev, w.assumed(), false}, entry{"v", "n2", dev, w.assumed(), false})
@@ -115,7 +115,7 @@ func Test_GetAttachedVolumes_Positive_OneVolumeTwoNodes(t *testing.T) {
 }
 
 func Test_SetVolumeMountedByNode_Positive_Set(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
 		w.setMounted("v", "n", true)
@@ -124,7 +124,7 @@ func Test_SetVolumeMountedByNode_Positive_Set(t *testing.T) {
 }
 
 func Test_SetVolumeMountedByNode_Positive_UnsetWithInitialSet(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setMounted("v", "n", true)
 		w.setMounted("v", "n", false)
@@ -132,9 +132,9 @@ func Test_SetVolumeMountedByNode_Positive_UnsetWithInitialSet(t *testing.T) {
 	})
 }
 
-// The mode decides: to the seed, what was never mounted is.
+// Mode Seed treats a volume that was never mounted as mounted.
 func Test_SetVolumeMountedByNode_Positive_UnsetWithoutInitialSet(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setMounted("v", "n", false)
 		w.want(entry{"v", "n", dev, w.mode == Seed, false})
@@ -142,7 +142,7 @@ func Test_SetVolumeMountedByNode_Positive_UnsetWithoutInitialSet(t *testing.T) {
 }
 
 func Test_SetVolumeMountedByNode_Positive_UnsetWithInitialSetAddVolumeNodeNotReset(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setMounted("v", "n", true)
 		w.setMounted("v", "n", false)
@@ -152,7 +152,7 @@ func Test_SetVolumeMountedByNode_Positive_UnsetWithInitialSetAddVolumeNodeNotRes
 }
 
 func Test_SetVolumeMountedByNode_Positive_UnsetWithInitialSetVerifyDetachRequestedTimePerserved(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.detachRequested("v", "n")
 		w.unreport("v", "n")
@@ -168,14 +168,14 @@ func Test_SetVolumeMountedByNode_Positive_UnsetWithInitialSetVerifyDetachRequest
 }
 
 func Test_RemoveVolumeFromReportAsAttached_Positive_Set(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
 	})
 }
 
 func Test_RemoveVolumeFromReportAsAttached_Positive_Marked(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.detachRequested("v", "n")
 		w.unreport("v", "n")
@@ -184,7 +184,7 @@ func Test_RemoveVolumeFromReportAsAttached_Positive_Marked(t *testing.T) {
 }
 
 func Test_MarkDesireToDetach_Positive_MarkedAddVolumeNodeReset(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.detachRequested("v", "n")
 		w.unreport("v", "n")
@@ -196,7 +196,7 @@ func Test_MarkDesireToDetach_Positive_MarkedAddVolumeNodeReset(t *testing.T) {
 }
 
 func Test_RemoveVolumeFromReportAsAttached_Positive_UnsetWithInitialSetVolumeMountedByNodePreserved(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setMounted("v", "n", true)
 		w.setMounted("v", "n", false)
@@ -207,7 +207,7 @@ func Test_RemoveVolumeFromReportAsAttached_Positive_UnsetWithInitialSetVolumeMou
 }
 
 func Test_RemoveVolumeFromReportAsAttached(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.unreport("v", "n")
 		w.wantReport("n: []")
@@ -215,7 +215,7 @@ func Test_RemoveVolumeFromReportAsAttached(t *testing.T) {
 }
 
 func Test_RemoveVolumeFromReportAsAttached_AddVolumeToReportAsAttached_Positive(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.unreport("v", "n")
 		w.wantReport("n: []")
@@ -225,7 +225,7 @@ func Test_RemoveVolumeFromReportAsAttached_AddVolumeToReportAsAttached_Positive(
 }
 
 func Test_RemoveVolumeFromReportAsAttached_Delete_AddVolumeNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.unreport("v", "n")
 		w.wantReport("n: []")
@@ -236,7 +236,7 @@ func Test_RemoveVolumeFromReportAsAttached_Delete_AddVolumeNode(t *testing.T) {
 }
 
 func Test_SetDetachRequestTime_Positive(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.clock.SetTime(w.clock.Now().Add(time.Hour))
 		begun := w.clock.Now()
@@ -254,18 +254,18 @@ func Test_SetDetachRequestTime_Positive(t *testing.T) {
 }
 
 func Test_GetAttachedVolumesForNode_Positive_NoVolumesOrNodes(t *testing.T) {
-	inBothModes(t, func(w *world) { w.wantOn("n") })
+	inBothModes(t, func(w *fixture) { w.wantOn("n") })
 }
 
 func Test_GetAttachedVolumesForNode_Positive_OneVolumeOneNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantOn("n", entry{"v", "n", dev, w.assumed(), false})
 	})
 }
 
 func Test_GetAttachedVolumesForNode_Positive_TwoVolumeTwoNodes(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v1", "n1", dev)
 		w.add("v2", "n2", dev)
 		w.wantOn("n2", entry{"v2", "n2", dev, w.assumed(), false})
@@ -273,16 +273,16 @@ func Test_GetAttachedVolumesForNode_Positive_TwoVolumeTwoNodes(t *testing.T) {
 }
 
 func Test_GetAttachedVolumesForNode_Positive_OneVolumeTwoNodes(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n1", dev)
 		w.add("v", "n2", dev)
 		w.wantOn("n1", entry{"v", "n1", dev, w.assumed(), false})
 	})
 }
 
-// The mode decides: the seed has one device path for all nodes of a volume.
+// Mode Seed has one device path for all nodes of a volume.
 func Test_OneVolumeTwoNodes_TwoDevicePaths(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n1", "dev1")
 		w.add("v", "n2", "dev2")
 		w.wantOn("n2", entry{"v", "n2", "dev2", w.assumed(), false})
@@ -296,7 +296,7 @@ func Test_OneVolumeTwoNodes_TwoDevicePaths(t *testing.T) {
 }
 
 func Test_MarkVolumeAsAttached(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.ok(w.MarkVolumeAsAttached(nameOf("v"), specOf("v"), "n", dev))
 		w.wantState("v", "n", AttachStateAttached)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
@@ -306,9 +306,9 @@ func Test_MarkVolumeAsAttached(t *testing.T) {
 	})
 }
 
-// The mode decides: the seed names the volume by its spec alone.
+// Mode Seed names the volume by its spec only.
 func TestMarkVolumeAsAttachedByAnotherName(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.ok(w.MarkVolumeAsAttached(nameOf("other"), specOf("v"), "n", dev))
 		want := map[Mode]v1.UniqueVolumeName{Seed: nameOf("v"), Modern: nameOf("other")}[w.mode]
 		if got := w.GetAttachedVolumes()[0].VolumeName; got != want {

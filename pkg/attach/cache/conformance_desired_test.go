@@ -14,17 +14,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// wish is a DesiredStateOfWorld, and what tests ask of it.
-type wish struct {
+// desiredFixture is a DesiredStateOfWorld with assertions.
+type desiredFixture struct {
 	DesiredStateOfWorld
 	t *testing.T
 }
 
 // desired runs a case of the conformance list in each mode, with some nodes.
-func desired(t *testing.T, f func(w *wish), nodes ...string) {
+func desired(t *testing.T, f func(w *desiredFixture), nodes ...string) {
 	for _, mode := range []Mode{Seed, Modern} {
 		t.Run(modeNames[mode], func(t *testing.T) {
-			w := &wish{NewDesiredStateOfWorld(volume.NewVolumePluginMgr(driver), WithMode(mode)), t}
+			w := &desiredFixture{NewDesiredStateOfWorld(volume.NewVolumePluginMgr(driver), WithMode(mode)), t}
 			for _, n := range nodes {
 				w.AddNode(n)
 			}
@@ -37,7 +37,7 @@ func podOf(uid string) *v1.Pod {
 	return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "pod-" + uid, UID: k8stypes.UID(uid)}}
 }
 
-func (w *wish) add(uid, handle, node string) {
+func (w *desiredFixture) add(uid, handle, node string) {
 	w.t.Helper()
 	got, err := w.AddPod(types.UniquePodName(uid), podOf(uid), specOf(handle), node)
 	if err != nil || got != nameOf(handle) {
@@ -45,7 +45,7 @@ func (w *wish) add(uid, handle, node string) {
 	}
 }
 
-func (w *wish) remove(uid, handle, node string) {
+func (w *desiredFixture) remove(uid, handle, node string) {
 	w.DeletePod(types.UniquePodName(uid), nameOf(handle), node)
 }
 
@@ -59,7 +59,7 @@ func uids(pods []*v1.Pod) string {
 }
 
 // want compares what is to be attached: "volume node: pods", in order.
-func (w *wish) want(lines ...string) {
+func (w *desiredFixture) want(lines ...string) {
 	w.t.Helper()
 	got := []string{}
 	for _, v := range w.GetVolumesToAttach() {
@@ -75,8 +75,8 @@ func (w *wish) want(lines ...string) {
 	}
 }
 
-// wantPods compares the pods of GetPodToAdd, and that each is where it says.
-func (w *wish) wantPods(want ...types.UniquePodName) {
+// wantPods checks the pods of GetPodToAdd, and their volumes and nodes.
+func (w *desiredFixture) wantPods(want ...types.UniquePodName) {
 	w.t.Helper()
 	pods := w.GetPodToAdd()
 	if got := slices.Sorted(maps.Keys(pods)); !slices.Equal(got, want) {
@@ -89,14 +89,14 @@ func (w *wish) wantPods(want ...types.UniquePodName) {
 	}
 }
 
-func (w *wish) wantNode(node string, exists bool) {
+func (w *desiredFixture) wantNode(node string, exists bool) {
 	w.t.Helper()
 	if w.NodeExists(node) != exists {
 		w.t.Errorf("that node %s exists is %v", node, !exists)
 	}
 }
 
-func (w *wish) wantVolume(handle, node string, exists bool) {
+func (w *desiredFixture) wantVolume(handle, node string, exists bool) {
 	w.t.Helper()
 	if w.VolumeExists(nameOf(handle), node) != exists {
 		w.t.Errorf("that %s should be on %s is %v", handle, node, !exists)
@@ -104,7 +104,7 @@ func (w *wish) wantVolume(handle, node string, exists bool) {
 }
 
 func Test_AddNode_Positive_NewNode(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.AddNode("n")
 		w.wantNode("n", true)
 		w.want()
@@ -112,7 +112,7 @@ func Test_AddNode_Positive_NewNode(t *testing.T) {
 }
 
 func Test_AddNode_Positive_ExistingNode(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.AddNode("n")
 		w.wantNode("n", true)
 		w.want()
@@ -123,7 +123,7 @@ func Test_AddNode_Positive_ExistingNode(t *testing.T) {
 }
 
 func Test_AddPod_Positive_NewPodNodeExistsVolumeDoesntExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.wantVolume("v", "n", false)
 		w.add("p", "v", "n")
 		w.want("v n: p")
@@ -131,7 +131,7 @@ func Test_AddPod_Positive_NewPodNodeExistsVolumeDoesntExist(t *testing.T) {
 }
 
 func Test_AddPod_Positive_NewPodNodeExistsVolumeExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v", "n")
 		w.want("v n: p1")
 		w.add("p2", "v", "n")
@@ -141,7 +141,7 @@ func Test_AddPod_Positive_NewPodNodeExistsVolumeExists(t *testing.T) {
 }
 
 func Test_AddPod_Positive_PodExistsNodeExistsVolumeExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		first := w.GetVolumesToAttach()[0]
 		w.add("p", "v", "n")
@@ -154,7 +154,7 @@ func Test_AddPod_Positive_PodExistsNodeExistsVolumeExists(t *testing.T) {
 }
 
 func Test_AddPod_Negative_NewPodNodeDoesntExistVolumeDoesntExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		// The node's error comes first.
 		for _, spec := range []*volume.Spec{specOf("v"), nil} {
 			name, err := w.AddPod("p", podOf("p"), spec, "n")
@@ -169,7 +169,7 @@ func Test_AddPod_Negative_NewPodNodeDoesntExistVolumeDoesntExist(t *testing.T) {
 }
 
 func Test_DeleteNode_Positive_NodeExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		if err := w.DeleteNode("n"); err != nil {
 			t.Error(err)
 		}
@@ -179,7 +179,7 @@ func Test_DeleteNode_Positive_NodeExists(t *testing.T) {
 }
 
 func Test_DeleteNode_Positive_NodeDoesntExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		if err := w.DeleteNode("x"); err != nil {
 			t.Error(err)
 		}
@@ -189,7 +189,7 @@ func Test_DeleteNode_Positive_NodeDoesntExist(t *testing.T) {
 }
 
 func Test_DeleteNode_Negative_NodeExistsHasChildVolumes(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		if err := w.DeleteNode("n"); err == nil {
 			t.Error("no error")
@@ -205,7 +205,7 @@ func Test_DeleteNode_Negative_NodeExistsHasChildVolumes(t *testing.T) {
 }
 
 func Test_DeletePod_Positive_PodExistsNodeExistsVolumeExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		w.remove("p", "v", "n")
 		w.wantVolume("v", "n", false)
@@ -215,7 +215,7 @@ func Test_DeletePod_Positive_PodExistsNodeExistsVolumeExists(t *testing.T) {
 }
 
 func Test_DeletePod_Positive_2PodsExistNodeExistsVolumesExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v", "n")
 		w.add("p2", "v", "n")
 		w.remove("p1", "v", "n")
@@ -225,7 +225,7 @@ func Test_DeletePod_Positive_2PodsExistNodeExistsVolumesExist(t *testing.T) {
 }
 
 func Test_DeletePod_Positive_PodDoesNotExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		w.remove("x", "v", "n")
 		w.want("v n: p")
@@ -233,7 +233,7 @@ func Test_DeletePod_Positive_PodDoesNotExist(t *testing.T) {
 }
 
 func Test_DeletePod_Positive_NodeDoesNotExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		w.remove("p", "v", "x")
 		w.wantNode("x", false) // nor does it by now
@@ -243,7 +243,7 @@ func Test_DeletePod_Positive_NodeDoesNotExist(t *testing.T) {
 }
 
 func Test_DeletePod_Positive_VolumeDoesNotExist(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		w.remove("p", "x", "n")
 		w.wantVolume("x", "n", false)
@@ -252,15 +252,15 @@ func Test_DeletePod_Positive_VolumeDoesNotExist(t *testing.T) {
 }
 
 func Test_NodeExists_Positive_NodeExists(t *testing.T) {
-	desired(t, func(w *wish) { w.wantNode("n", true) }, "n")
+	desired(t, func(w *desiredFixture) { w.wantNode("n", true) }, "n")
 }
 
 func Test_NodeExists_Positive_NodeDoesntExist(t *testing.T) {
-	desired(t, func(w *wish) { w.wantNode("n", false) })
+	desired(t, func(w *desiredFixture) { w.wantNode("n", false) })
 }
 
 func Test_VolumeExists_Positive_VolumeExistsNodeExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		w.wantVolume("v", "n", true)
 		w.want("v n: p")
@@ -268,7 +268,7 @@ func Test_VolumeExists_Positive_VolumeExistsNodeExists(t *testing.T) {
 }
 
 func Test_VolumeExists_Positive_VolumeDoesntExistNodeExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n")
 		w.wantVolume("x", "n", false)
 		w.want("v n: p")
@@ -276,22 +276,22 @@ func Test_VolumeExists_Positive_VolumeDoesntExistNodeExists(t *testing.T) {
 }
 
 func Test_VolumeExists_Positive_VolumeDoesntExistNodeDoesntExists(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.wantVolume("v", "n", false)
 		w.want()
 	})
 }
 
 func Test_GetVolumesToAttach_Positive_NoNodes(t *testing.T) {
-	desired(t, func(w *wish) { w.want() })
+	desired(t, func(w *desiredFixture) { w.want() })
 }
 
 func Test_GetVolumesToAttach_Positive_TwoNodes(t *testing.T) {
-	desired(t, func(w *wish) { w.want() }, "n1", "n2")
+	desired(t, func(w *desiredFixture) { w.want() }, "n1", "n2")
 }
 
 func Test_GetVolumesToAttach_Positive_TwoNodesOneVolumeEach(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v1", "n1")
 		w.add("p2", "v2", "n2")
 		w.want("v1 n1: p1", "v2 n2: p2")
@@ -299,7 +299,7 @@ func Test_GetVolumesToAttach_Positive_TwoNodesOneVolumeEach(t *testing.T) {
 }
 
 func Test_GetVolumesToAttach_Positive_TwoNodesOneVolumeEachExtraPod(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v1", "n1")
 		w.add("p2", "v2", "n2")
 		w.add("p3", "v2", "n2")
@@ -309,7 +309,7 @@ func Test_GetVolumesToAttach_Positive_TwoNodesOneVolumeEachExtraPod(t *testing.T
 }
 
 func Test_GetVolumesToAttach_Positive_TwoNodesThreeVolumes(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v1", "n1")
 		w.add("p2", "v2", "n2")
 		w.add("p3", "v2", "n2")
@@ -319,7 +319,7 @@ func Test_GetVolumesToAttach_Positive_TwoNodesThreeVolumes(t *testing.T) {
 }
 
 func Test_GetPodsOnNodes(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v1", "n1")
 		w.add("p2", "v2", "n2")
 		if got := uids(w.GetVolumePodsOnNodes([]string{"n1", "n2", "n3", "unknown"}, nameOf("v1"))); got != "p1" {

@@ -9,9 +9,8 @@ import (
 
 // The cases that only the tests of Kubernetes 1.37 have, under their names.
 
-// confirmed are the nodes of the volume that are not uncertain, by both ways to
-// ask.
-func (w *world) wantConfirmed(handle string, nodes ...string) {
+// wantConfirmed returns the volume's confirmed nodes, using both getters.
+func (w *fixture) wantConfirmed(handle string, nodes ...string) {
 	w.t.Helper()
 	got := w.GetNodesForAttachedVolume(nameOf(handle))
 	slices.Sort(got)
@@ -30,7 +29,7 @@ func (w *world) wantConfirmed(handle string, nodes ...string) {
 }
 
 func Test_AddVolumeNode_Positive_NewVolumeNewNodeWithFalseAttached(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.addAs("v", "n", dev, false)
 		w.wantState("v", "n", AttachStateUncertain)
 		w.want(entry{"v", "n", dev, w.assumed(), false})
@@ -47,7 +46,7 @@ func Test_AddVolumeNode_Positive_NewVolumeNewNodeWithFalseAttached(t *testing.T)
 }
 
 func Test_AddVolumeNode_Positive_NewVolumeTwoNodesWithFalseAttached(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.addAs("v", "n1", dev, false)
 		w.addAs("v", "n2", dev, true)
 		w.wantState("v", "n1", AttachStateUncertain)
@@ -59,14 +58,14 @@ func Test_AddVolumeNode_Positive_NewVolumeTwoNodesWithFalseAttached(t *testing.T
 }
 
 func Test_SetNodeStatusUpdateNeededError(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.fails(w.SetNodeStatusUpdateNeeded("n"))
 		w.wantReport()
 	})
 }
 
 func Test_updateNodeStatusUpdateNeeded(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantReport("n: [v=" + dev + "]")
 		w.ok(w.ResetNodeStatusUpdateNeeded("n"))
@@ -77,7 +76,7 @@ func Test_updateNodeStatusUpdateNeeded(t *testing.T) {
 }
 
 func Test_updateNodeStatusUpdateNeededError(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.fails(w.ResetNodeStatusUpdateNeeded("n"))
 		w.addAs("v", "n", dev, false) // known, but not to the reports
 		w.fails(w.ResetNodeStatusUpdateNeeded("n"))
@@ -87,7 +86,7 @@ func Test_updateNodeStatusUpdateNeededError(t *testing.T) {
 }
 
 func Test_MarkVolumeAsUncertain(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.ok(w.MarkVolumeAsUncertain(nameOf("v"), specOf("v"), "n"))
 		w.wantState("v", "n", AttachStateUncertain)
 		w.want(entry{"v", "n", "", w.assumed(), false})
@@ -95,7 +94,7 @@ func Test_MarkVolumeAsUncertain(t *testing.T) {
 }
 
 func Test_GetVolumesToReportAttachedForNode_Positive(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantReportOf("n", true, "[v="+dev+"]")
 		w.wantReportOf("n", false, "[]")
@@ -106,10 +105,10 @@ func Test_GetVolumesToReportAttachedForNode_Positive(t *testing.T) {
 }
 
 func Test_GetVolumesToReportAttachedForNode_UnknownNode(t *testing.T) {
-	inBothModes(t, func(w *world) { w.wantReportOf("n", false, "[]") })
+	inBothModes(t, func(w *fixture) { w.wantReportOf("n", false, "[]") })
 }
 
-func (w *world) wantReportOf(node string, needed bool, list string) {
+func (w *fixture) wantReportOf(node string, needed bool, list string) {
 	w.t.Helper()
 	got, volumes := w.GetVolumesToReportAttachedForNode(node)
 	if got != needed || listText(volumes) != list || (volumes != nil) != needed {
@@ -117,7 +116,7 @@ func (w *world) wantReportOf(node string, needed bool, list string) {
 	}
 }
 
-func (w *world) setAllMounted(node string, handles ...string) {
+func (w *fixture) setAllMounted(node string, handles ...string) {
 	var names []v1.UniqueVolumeName
 	for _, h := range handles {
 		names = append(names, nameOf(h))
@@ -126,7 +125,7 @@ func (w *world) setAllMounted(node string, handles ...string) {
 }
 
 func Test_SetVolumesMountedByNode_Positive_Set(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setAllMounted("n", "v")
 		w.want(entry{"v", "n", dev, true, false})
@@ -134,7 +133,7 @@ func Test_SetVolumesMountedByNode_Positive_Set(t *testing.T) {
 }
 
 func Test_SetVolumesMountedByNode_Positive_UnsetWithInitialSet(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setAllMounted("n", "v")
 		w.setAllMounted("n")
@@ -143,7 +142,7 @@ func Test_SetVolumesMountedByNode_Positive_UnsetWithInitialSet(t *testing.T) {
 }
 
 func Test_SetVolumesMountedByNode_Positive_UnsetWithoutInitialSet(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setAllMounted("n")
 		w.want(entry{"v", "n", dev, false, false})
@@ -151,7 +150,7 @@ func Test_SetVolumesMountedByNode_Positive_UnsetWithoutInitialSet(t *testing.T) 
 }
 
 func Test_SetVolumesMountedByNode_Positive_UnsetWithInitialSetAddVolumeNodeNotReset(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setAllMounted("n", "v")
 		w.setAllMounted("n")
@@ -161,7 +160,7 @@ func Test_SetVolumesMountedByNode_Positive_UnsetWithInitialSetAddVolumeNodeNotRe
 }
 
 func Test_SetVolumesMountedByNode_Positive_UnsetWithInitialSetVerifyDetachRequestedTimePerserved(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.detachRequested("v", "n")
 		w.unreport("v", "n")
@@ -176,7 +175,7 @@ func Test_SetVolumesMountedByNode_Positive_UnsetWithInitialSetVerifyDetachReques
 }
 
 func Test_RemoveVolumeFromReportAsAttached_Positive_UnsetWithInitialSetVolumesMountedByNodePreserved(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setAllMounted("n", "v")
 		w.setAllMounted("n")

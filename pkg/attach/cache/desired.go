@@ -22,7 +22,7 @@ type desiredVolumes map[v1.UniqueVolumeName]*desiredVolume
 
 type desiredVolume struct {
 	spec *volume.Spec
-	// pods is a list and not a map: a node has room for few.
+	// pods is a slice because a node runs few pods.
 	pods             []scheduledPod
 	multiAttachError bool
 }
@@ -32,7 +32,7 @@ type scheduledPod struct {
 	pod  *v1.Pod
 }
 
-// NewDesiredStateOfWorld makes one without nodes.
+// NewDesiredStateOfWorld returns an empty DesiredStateOfWorld.
 func NewDesiredStateOfWorld(volumePluginMgr *volume.VolumePluginMgr, _ ...Option) DesiredStateOfWorld {
 	return &desiredStateOfWorld{plugins: volumePluginMgr, nodes: newStriped[string, desiredVolumes]()}
 }
@@ -70,8 +70,7 @@ func (w *desiredStateOfWorld) DeleteNode(nodeName string) error {
 }
 
 func (w *desiredStateOfWorld) AddPod(podName types.UniquePodName, pod *v1.Pod, volumeSpec *volume.Spec, nodeName string) (v1.UniqueVolumeName, error) {
-	// The node is looked for before the volume is named, for its error to come
-	// first, and again under the lock, since it may be gone by then.
+	// Check the node first so that its error has precedence, and again under the lock.
 	if !w.NodeExists(nodeName) {
 		return "", errNotManaged(nodeName)
 	}

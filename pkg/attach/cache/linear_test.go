@@ -15,8 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// history makes the given calls from as many goroutines at once as there are
-// lists, and returns what was answered and when.
+// history runs each list of calls in its own goroutine, and returns the timed results.
 func history(calls [][]op, run func(op) string) []porcupine.Operation {
 	var now atomic.Int64
 	var wg sync.WaitGroup
@@ -44,8 +43,7 @@ func history(calls [][]op, run func(op) string) []porcupine.Operation {
 	return all
 }
 
-// linearizable fails unless there is an order of the calls, each of them between
-// its begin and its end, in which the model answers the same.
+// linearizable fails the test unless the history is linearizable with respect to the model.
 func linearizable(t *testing.T, initial func() model, byVolume bool, h []porcupine.Operation) {
 	t.Helper()
 	m := porcupine.Model{
@@ -80,9 +78,7 @@ func linearizable(t *testing.T, initial func() model, byVolume bool, h []porcupi
 	t.Fatalf("no order explains:\n%s", strings.Join(lines, "\n"))
 }
 
-// randomCalls draws n calls for each of the clients. Unlike those of the other
-// properties they need not be found again: which calls meet is up to the
-// scheduler in any case.
+// randomCalls draws n calls per client. They need not be reproducible, because the interleaving is not.
 func randomCalls(clients, n int, volumes, nodes, kinds []string) [][]op {
 	pick := func(list []string) string { return list[rand.IntN(len(list))] }
 	calls := make([][]op, clients)
@@ -108,7 +104,7 @@ func checkActual(t *testing.T, rounds, clients, n int, byVolume bool, volumes, n
 	for _, mode := range []Mode{Seed, Modern} {
 		t.Run(modeNames[mode], func(t *testing.T) {
 			for range rounds {
-				w := newWorld(t, mode)
+				w := newFixture(t, mode)
 				h := history(randomCalls(clients, n, volumes, nodes, kinds), func(o op) string {
 					return runActual(w, epoch, o)
 				})

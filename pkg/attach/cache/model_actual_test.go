@@ -8,8 +8,7 @@ import (
 
 type pairKey struct{ volume, node string }
 
-// pairModel is a pair. mounted is what was said of it, or nil if nothing was
-// since it was added or its node last had a list.
+// pairModel models a pair. mounted is nil unless it was set since the add or the node's last list.
 type pairModel struct {
 	dev, spec string
 	confirmed bool

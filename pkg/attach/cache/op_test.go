@@ -12,8 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// op is one call of either cache. What a call answers is put as text, so that a
-// cache and its model can be compared.
+// op is one call of either cache. Results are rendered as text for comparison with the model.
 type op struct {
 	kind              string
 	volume, node, pod string
@@ -23,12 +22,12 @@ type op struct {
 	list              []string
 }
 
-// model is the plainest thing that behaves like a cache.
+// model is a naive reference implementation of a cache.
 type model interface {
-	// apply changes the model, and says what the call answers.
+	// apply runs the call and returns its result.
 	apply(o op) string
 	clone() model
-	// text is the same for models that are.
+	// text is equal for equal models.
 	text() string
 }
 
@@ -186,7 +185,7 @@ func runDesired(w DesiredStateOfWorld, o op) string {
 		}
 		return sorted(lines)
 	case "pods":
-		// Which of its volumes a pod comes with is not settled.
+		// Which of a pod's volumes is returned is unspecified.
 		for name := range w.GetPodToAdd() {
 			lines = append(lines, string(name))
 		}

@@ -21,22 +21,21 @@ type pair struct {
 	// detachAt is one more than the nanoseconds from the cache's start to the
 	// detach request, or 0 if there is none: a time.Time takes three times that.
 	detachAt int64
-	at       int32 // where it is in node.pairs
+	at       int32 // index in node.pairs
 	// confirmed is false where the pair is uncertain.
 	confirmed bool
-	// reported: it is to be in the node's status.volumesAttached.
+	// reported: the pair belongs in the node's status.volumesAttached.
 	reported bool
 	mounted  bool
-	// claimed: in mode Seed, SetVolumeMountedByNode(true) came at least once; in
-	// mode Modern, the node's last list names the volume.
-	claimed bool
+	// seenInUse: in mode Seed, the pair was reported mounted at least once; in mode Modern, it is in the
+	// node's latest volumesInUse.
+	seenInUse bool
 }
 
-// placement is the pairs of one volume. Nearly all volumes are on one node: only
-// those on more take a map.
+// placement holds the pairs of one volume. It avoids a map in the common case of a single node.
 type placement struct {
 	one  *pair
-	more map[string]*pair // by node; nil where one is not
+	more map[string]*pair // by node; nil if one is set
 }
 
 // on is the pair on the node, or nil.
@@ -47,7 +46,6 @@ func (at placement) on(nodeName string) *pair {
 	return at.more[nodeName]
 }
 
-// each calls yield for all pairs.
 func (at placement) each(yield func(*pair) bool) {
 	if at.one != nil {
 		yield(at.one)
@@ -82,7 +80,7 @@ func (at placement) with(p *pair) placement {
 	return at
 }
 
-// without takes a pair out, and the map away with the last but one.
+// without removes a pair, and drops the map when only one is left.
 func (at placement) without(p *pair) placement {
 	if at.more == nil {
 		return placement{}
@@ -109,19 +107,17 @@ func (at placement) inOrder(p *pair, buf []*pair) []*pair {
 	return buf
 }
 
-// node is a node's pairs, and whether they have to be reported. It stays when
-// its last pair is gone: that there is nothing left has to be reported as well,
-// and again if that fails.
+// node holds a node's pairs and report state. It outlives its last pair, because an empty list must also
+// be reported, and retried.
 type node struct {
 	name  string
 	mu    sync.RWMutex
 	pairs []*pair
-	// inUse is what the node's last list names without there being a pair.
+	// inUse are the entries of the latest volumesInUse that have no pair.
 	inUse map[v1.UniqueVolumeName]struct{}
 	// known: something was reported at least once.
 	known bool
-	// flagged: the report has changed since it was last taken. Exactly then the
-	// node is among dirtyNodes, at dirtyAt.
+	// flagged: the report has changed since it was last read, and the node is dirtyNodes.list[dirtyAt].
 	flagged bool
 	dirtyAt int32
 }
@@ -150,15 +146,13 @@ func (n *node) report() []v1.AttachedVolume {
 	return list
 }
 
-// dirtyNodes are the nodes that are flagged. Their number can be read without
-// any lock: that is what an idle tick costs.
+// dirtyNodes are the flagged nodes. An idle tick only reads count, without a lock.
 type dirtyNodes struct {
 	count atomic.Int64
 	mu    sync.Mutex
 	list  []*node
 }
 
-// flag notes that the node has to be reported.
 func (d *dirtyNodes) flag(n *node) {
 	if n.flagged {
 		return
@@ -171,7 +165,6 @@ func (d *dirtyNodes) flag(n *node) {
 	d.count.Store(int64(len(d.list)))
 }
 
-// unflag notes that the node does not have to be reported.
 func (d *dirtyNodes) unflag(n *node) {
 	if !n.flagged {
 		return

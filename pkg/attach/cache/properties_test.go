@@ -27,7 +27,7 @@ var (
 	someNodes   = []string{"n1", "n2", "n3"}
 )
 
-// drawOp draws a call out of few volumes, nodes and pods, so that they meet.
+// drawOp draws a call from few volumes, nodes and pods, so that calls collide.
 func drawOp(t *rapid.T, kinds []string, list []string) op {
 	return op{
 		kind:   rapid.SampledFrom(kinds).Draw(t, "call"),
@@ -42,8 +42,7 @@ func drawOp(t *rapid.T, kinds []string, list []string) op {
 	}
 }
 
-// compare makes the call of both, and then asks both for all they know, but for
-// what asking would change.
+// compare runs the call on cache and model, then compares all read-only queries.
 func compare(t *rapid.T, m model, run func(op) string, o op, reads []string) {
 	if got, want := run(o), m.apply(o); got != want {
 		t.Fatalf("%+v answers %q, want %q", o, got, want)
@@ -66,8 +65,7 @@ func compare(t *rapid.T, m model, run func(op) string, o op, reads []string) {
 	}
 }
 
-// TestActualIsItsModel: after any calls the answers are those of plain maps.
-func TestActualIsItsModel(t *testing.T) {
+func TestActualMatchesModel(t *testing.T) {
 	for _, mode := range []Mode{Seed, Modern} {
 		t.Run(modeNames[mode], func(t *testing.T) {
 			reads := []string{"state", "exists", "nodes", "all", "on", "perNode"}
@@ -94,9 +92,7 @@ func TestActualIsItsModel(t *testing.T) {
 	}
 }
 
-// TestDesiredIsItsModel: after any calls the answers are those of plain maps,
-// and a pod is where GetPodToAdd says.
-func TestDesiredIsItsModel(t *testing.T) {
+func TestDesiredMatchesModel(t *testing.T) {
 	for _, mode := range []Mode{Seed, Modern} {
 		t.Run(modeNames[mode], func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// The signatures of the seed, one by one: a change of one does not compile.
+// The signatures of Kubernetes 1.4. Changing one breaks the build.
 var (
 	_ func(*volume.VolumePluginMgr, ...cache.Option) cache.ActualStateOfWorld  = cache.NewActualStateOfWorld
 	_ func(*volume.VolumePluginMgr, ...cache.Option) cache.DesiredStateOfWorld = cache.NewDesiredStateOfWorld
@@ -46,8 +46,7 @@ var (
 	_ = volume.Spec{PersistentVolume: (*v1.PersistentVolume)(nil)}
 )
 
-// The interfaces of the seed. Interfaces are assignable both ways only if their
-// methods are the same.
+// The interfaces of Kubernetes 1.4. Interfaces are assignable both ways only if their methods are equal.
 type seedUpdater interface {
 	MarkVolumeAsAttached(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string, devicePath string) error
 	MarkVolumeAsDetached(volumeName v1.UniqueVolumeName, nodeName string)
@@ -80,12 +79,12 @@ type seedDesired interface {
 	GetPodToAdd() map[types.UniquePodName]cache.PodToAdd
 }
 
-func TestInterfacesAreTheSeeds(t *testing.T) {
+func TestInterfacesMatchKubernetes14(t *testing.T) {
 	var updater operationexecutor.ActualStateOfWorldAttacherUpdater
 	var seed seedUpdater = updater
 	updater = seed
 
-	// Beyond the seed there is what AttachStates and MultiAttach name, and no more.
+	// AttachStates and MultiAttach are the only additions.
 	var actual cache.ActualStateOfWorld
 	var actualAndMore interface {
 		seedActual
@@ -103,7 +102,6 @@ func TestInterfacesAreTheSeeds(t *testing.T) {
 	}
 }
 
-// TestSeedIsTheDefault: without an option the rules are the seed's.
 func TestSeedIsTheDefault(t *testing.T) {
 	spec := &volume.Spec{PersistentVolume: &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{
 		PersistentVolumeSource: v1.PersistentVolumeSource{

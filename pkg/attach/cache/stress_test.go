@@ -13,14 +13,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// TestManyAtOnce makes all calls of both caches from many goroutines, for the
-// race detector and for a deadlock to show, and then looks whether what hangs on
-// volumes is what hangs on nodes.
+// TestManyAtOnce runs all calls concurrently to expose races and deadlocks, then checks that the volume
+// and node indexes agree.
 func TestManyAtOnce(t *testing.T) {
 	epoch := time.Now()
 	for _, mode := range []Mode{Seed, Modern} {
 		t.Run(modeNames[mode], func(t *testing.T) {
-			w := newWorld(t, mode)
+			w := newFixture(t, mode)
 			d := NewDesiredStateOfWorld(volume.NewVolumePluginMgr(driver), WithMode(mode))
 			names := func(prefix string, n int) (list []string) {
 				for i := range n {
@@ -66,14 +65,13 @@ func TestManyAtOnce(t *testing.T) {
 	}
 }
 
-// TestNoReportIsLost: what is added while the reports are taken is in those, or
-// in the next, as Modern promises.
+// In mode Modern, a volume added during a report is in that report or the next.
 func TestNoReportIsLost(t *testing.T) {
 	const rounds, writers = 3000, 3
-	w := newWorld(t, Modern)
+	w := newFixture(t, Modern)
 	w.add("v", "busy", dev)
 	for round := range rounds {
-		// There is something to report, lest the call return at once.
+		// Flag a node, so that the call does not return early.
 		w.ok(w.SetNodeStatusUpdateNeeded("busy"))
 		handle := fmt.Sprint("v", round)
 		start := make(chan struct{})
@@ -100,10 +98,9 @@ func TestNoReportIsLost(t *testing.T) {
 	}
 }
 
-// TestIdleTickAllocatesNothing. Other goroutines' allocations count as well, so
-// that one run of several without any is the proof.
+// Other goroutines' allocations count too, so one run without any is enough.
 func TestIdleTickAllocatesNothing(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		for i := range 100 {
 			w.add(fmt.Sprint("v", i), fmt.Sprint("n", i%10), dev)
 		}

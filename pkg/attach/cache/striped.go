@@ -5,11 +5,10 @@ import (
 	"sync"
 )
 
-// stripeCount is far more than there are processors, so that two writers
-// seldom meet, and few enough for all stripes to be locked within microseconds.
+// stripeCount is high enough to make contention rare, and low enough to lock all stripes in microseconds.
 const stripeCount = 64
 
-// striped is a map in stripes, by hash of the key, each under a lock of its own.
+// striped is a map that is sharded by key hash, with one lock per stripe.
 type striped[K ~string, V any] struct {
 	seed    maphash.Seed
 	stripes [stripeCount]stripe[K, V]

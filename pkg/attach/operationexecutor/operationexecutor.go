@@ -1,6 +1,4 @@
-// Package operationexecutor holds what whoever carries attach and detach
-// operations out needs of the caches of pkg/attach/cache: the description of
-// its work, and where to tell what came of it.
+// Package operationexecutor has the types that attach and detach operations share with pkg/attach/cache.
 package operationexecutor
 
 import (
@@ -9,18 +7,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// ActualStateOfWorldAttacherUpdater is told what attach and detach operations
-// did.
+// ActualStateOfWorldAttacherUpdater records the results of attach and detach operations.
 type ActualStateOfWorldAttacherUpdater interface {
-	// MarkVolumeAsAttached tells that the volume is attached to the node.
+	// MarkVolumeAsAttached records that the volume is attached to the node.
 	MarkVolumeAsAttached(volumeName v1.UniqueVolumeName, volumeSpec *volume.Spec, nodeName string, devicePath string) error
 
-	// MarkVolumeAsDetached tells that the volume is detached from the node.
+	// MarkVolumeAsDetached records that the volume is detached from the node.
 	MarkVolumeAsDetached(volumeName v1.UniqueVolumeName, nodeName string)
 
-	// RemoveVolumeFromReportAsAttached takes the volume out of what is to be
-	// written to the node's status.volumesAttached. It is called before a
-	// detach, so that the node does not mount a volume on its way out.
+	// RemoveVolumeFromReportAsAttached removes the volume from the node's next status.volumesAttached.
+	// Call it before a detach, so that the node does not mount the volume.
 	RemoveVolumeFromReportAsAttached(volumeName v1.UniqueVolumeName, nodeName string) error
 
 	// AddVolumeToReportAsAttached undoes RemoveVolumeFromReportAsAttached,

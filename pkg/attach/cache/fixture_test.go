@@ -36,30 +36,30 @@ func nameOf(handle string) v1.UniqueVolumeName {
 	return volume.UniqueName(driver, volume.Handle(handle))
 }
 
-// world is an ActualStateOfWorld with a clock, and what tests ask of it.
-type world struct {
+// fixture is an ActualStateOfWorld with a fake clock and assertions.
+type fixture struct {
 	ActualStateOfWorld
 	t     *testing.T
 	mode  Mode
 	clock *testingclock.FakePassiveClock
 }
 
-func newWorld(t *testing.T, mode Mode) *world {
+func newFixture(t *testing.T, mode Mode) *fixture {
 	c := testingclock.NewFakePassiveClock(time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC))
-	return &world{NewActualStateOfWorld(volume.NewVolumePluginMgr(driver), WithMode(mode), WithClock(c)), t, mode, c}
+	return &fixture{NewActualStateOfWorld(volume.NewVolumePluginMgr(driver), WithMode(mode), WithClock(c)), t, mode, c}
 }
 
 // inBothModes runs a case of the conformance list in each mode.
-func inBothModes(t *testing.T, f func(w *world)) {
+func inBothModes(t *testing.T, f func(w *fixture)) {
 	for _, mode := range []Mode{Seed, Modern} {
-		t.Run(modeNames[mode], func(t *testing.T) { f(newWorld(t, mode)) })
+		t.Run(modeNames[mode], func(t *testing.T) { f(newFixture(t, mode)) })
 	}
 }
 
 // assumed is MountedByNode of a new pair.
-func (w *world) assumed() bool { return w.mode == Seed }
+func (w *fixture) assumed() bool { return w.mode == Seed }
 
-func (w *world) add(handle, node, devicePath string) {
+func (w *fixture) add(handle, node, devicePath string) {
 	w.t.Helper()
 	got, err := w.AddVolumeNode(specOf(handle), node, devicePath)
 	if err != nil || got != nameOf(handle) {
@@ -67,7 +67,7 @@ func (w *world) add(handle, node, devicePath string) {
 	}
 }
 
-func (w *world) addAs(handle, node, devicePath string, attached bool) {
+func (w *fixture) addAs(handle, node, devicePath string, attached bool) {
 	w.t.Helper()
 	got, err := w.AddVolumeNodeAs("", specOf(handle), node, devicePath, attached)
 	if err != nil || got != nameOf(handle) {
@@ -75,44 +75,44 @@ func (w *world) addAs(handle, node, devicePath string, attached bool) {
 	}
 }
 
-func (w *world) ok(err error) {
+func (w *fixture) ok(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) fails(err error) {
+func (w *fixture) fails(err error) {
 	w.t.Helper()
 	if err == nil {
 		w.t.Error("no error")
 	}
 }
 
-func (w *world) setMounted(handle, node string, mounted bool) {
+func (w *fixture) setMounted(handle, node string, mounted bool) {
 	w.t.Helper()
 	w.ok(w.SetVolumeMountedByNode(nameOf(handle), node, mounted))
 }
 
-func (w *world) detachRequested(handle, node string) time.Duration {
+func (w *fixture) detachRequested(handle, node string) time.Duration {
 	w.t.Helper()
 	elapsed, err := w.SetDetachRequestTime(nameOf(handle), node)
 	w.ok(err)
 	return elapsed
 }
 
-func (w *world) unreport(handle, node string) {
+func (w *fixture) unreport(handle, node string) {
 	w.t.Helper()
 	w.ok(w.RemoveVolumeFromReportAsAttached(nameOf(handle), node))
 }
 
-// entry is what AttachedVolume says, but for what is the same for all.
+// entry holds the fields of AttachedVolume that vary.
 type entry struct {
 	handle, node, dev string
 	mounted, timer    bool
 }
 
-func (w *world) wantState(handle, node string, want AttachState) {
+func (w *fixture) wantState(handle, node string, want AttachState) {
 	w.t.Helper()
 	if got := w.GetAttachState(nameOf(handle), node); got != want {
 		w.t.Errorf("%s on %s is in state %v, want %v", handle, node, got, want)
@@ -122,17 +122,17 @@ func (w *world) wantState(handle, node string, want AttachState) {
 	}
 }
 
-func (w *world) want(entries ...entry) {
+func (w *fixture) want(entries ...entry) {
 	w.t.Helper()
 	w.wantList("attached", w.GetAttachedVolumes(), entries)
 }
 
-func (w *world) wantOn(node string, entries ...entry) {
+func (w *fixture) wantOn(node string, entries ...entry) {
 	w.t.Helper()
 	w.wantList("attached to "+node, w.GetAttachedVolumesForNode(node), entries)
 }
 
-func (w *world) wantList(what string, got []AttachedVolume, want []entry) {
+func (w *fixture) wantList(what string, got []AttachedVolume, want []entry) {
 	w.t.Helper()
 	entries := make([]entry, 0, len(got))
 	for _, a := range got {
@@ -172,7 +172,7 @@ func listText(list []v1.AttachedVolume) string {
 }
 
 // wantReport compares what is to be reported. A node's line is "n: [v=dev]".
-func (w *world) wantReport(lines ...string) {
+func (w *fixture) wantReport(lines ...string) {
 	w.t.Helper()
 	got := w.GetVolumesToReportAttached()
 	for node, list := range got {

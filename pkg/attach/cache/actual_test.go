@@ -13,7 +13,7 @@ import (
 // Rules that Kubernetes' own tests do not cover.
 
 func TestAddVolumeNodeNotAttachable(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		other := specOf("v")
 		other.PersistentVolume.Spec.CSI.Driver = "other.example"
 		for _, spec := range []*volume.Spec{nil, {}, other} {
@@ -32,7 +32,7 @@ func TestAddVolumeNodeNotAttachable(t *testing.T) {
 // TestMissingPair: each method that names a pair, where there is none, or only
 // its volume, or only its node.
 func TestMissingPair(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.add("v2", "n2", dev)
 		w.wantReport("n: [v="+dev+"]", "n2: [v2="+dev+"]")
@@ -59,7 +59,7 @@ func TestMissingPair(t *testing.T) {
 
 // TestRemovedFromReportTwice: the second time is an error, and flags nothing.
 func TestRemovedFromReportTwice(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.unreport("v", "n")
 		w.wantReport("n: []")
@@ -72,7 +72,7 @@ func TestRemovedFromReportTwice(t *testing.T) {
 
 // TestAddedToReportTwice: what is reported already flags nothing.
 func TestAddedToReportTwice(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantReport("n: [v=" + dev + "]")
 		w.ok(w.ResetNodeStatusUpdateNeeded("n"))
@@ -85,7 +85,7 @@ func TestAddedToReportTwice(t *testing.T) {
 // TestUnknownNodeStaysUnknown: SetNodeStatusUpdateNeeded of Kubernetes 1.5
 // stored an entry without a map, and the next add to that node panicked.
 func TestUnknownNodeStaysUnknown(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.fails(w.SetNodeStatusUpdateNeeded("n"))
 		w.fails(w.SetNodeStatusUpdateNeeded("n"))
 		w.add("v", "n", dev)
@@ -93,10 +93,9 @@ func TestUnknownNodeStaysUnknown(t *testing.T) {
 	})
 }
 
-// TestAddedWhileReported: a volume that is added while the node's status is
-// being written. The seed loses it, Modern does not.
+// Mode Seed loses a volume that is added while the node's status is being written. Modern does not.
 func TestAddedWhileReported(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v1", "n", dev)
 		w.wantReport("n: [v1=" + dev + "]")
 		w.add("v2", "n", dev)
@@ -109,10 +108,9 @@ func TestAddedWhileReported(t *testing.T) {
 	})
 }
 
-// TestReportComesAgain: the seed repeats a report until it is told that it was
-// written; Modern gives it once.
+// Mode Seed repeats a report until it is reset. Modern returns it once.
 func TestReportComesAgain(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.wantReport("n: [v=" + dev + "]")
 		if w.mode == Seed {
@@ -125,10 +123,9 @@ func TestReportComesAgain(t *testing.T) {
 	})
 }
 
-// TestReportOfAnEmptyNode: that nothing is attached has to be written, too, and
-// again if that fails.
+// An empty list must also be reported, and retried.
 func TestReportOfAnEmptyNode(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.ok(w.ResetNodeStatusUpdateNeeded("n"))
 		w.DeleteVolumeNode(nameOf("v"), "n")
@@ -139,10 +136,9 @@ func TestReportOfAnEmptyNode(t *testing.T) {
 	})
 }
 
-// TestUncertainStaysReported: a pair that becomes uncertain is on its node's
-// list until it is taken off.
+// A pair that becomes uncertain stays in the report until it is removed.
 func TestUncertainStaysReported(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.ok(w.MarkVolumeAsUncertain(nameOf("v"), nil, "n"))
 		w.wantState("v", "n", AttachStateUncertain)
@@ -154,11 +150,10 @@ func TestUncertainStaysReported(t *testing.T) {
 	})
 }
 
-// TestWhatANodeSaysComesFirst: Modern takes a list for what is not attached yet,
-// and keeps it for what is detached and attached again.
-func TestWhatANodeSaysComesFirst(t *testing.T) {
-	w := newWorld(t, Modern)
-	w.setAllMounted("n") // of a node without anything nothing is kept
+// Mode Modern applies volumesInUse to pairs that are added, or added again, later.
+func TestVolumesInUseApplyToLaterPairs(t *testing.T) {
+	w := newFixture(t, Modern)
+	w.setAllMounted("n") // an empty node is not stored
 	w.setAllMounted("n", "v1", "v2")
 	w.add("v1", "n", dev)
 	w.add("v3", "n", dev)
@@ -171,9 +166,8 @@ func TestWhatANodeSaysComesFirst(t *testing.T) {
 	w.want(entry{"v1", "n", dev, false, false}, entry{"v2", "n", dev, false, false}, entry{"v3", "n", dev, false, false})
 }
 
-// TestWhatIsSaidOfAPairEndsWithIt, unless it was said of the node.
-func TestWhatIsSaidOfAPairEndsWithIt(t *testing.T) {
-	w := newWorld(t, Modern)
+func TestMountedFlagIsDeletedWithItsPair(t *testing.T) {
+	w := newFixture(t, Modern)
 	w.add("v", "n", dev)
 	w.setMounted("v", "n", true)
 	w.DeleteVolumeNode(nameOf("v"), "n")
@@ -186,19 +180,18 @@ func TestWhatIsSaidOfAPairEndsWithIt(t *testing.T) {
 	w.want(entry{"v", "n", dev, false, false})
 }
 
-// TestSeedListThenUnset: in mode Seed a list counts as a word of the node.
+// In mode Seed, SetVolumesMountedByNode counts as SetVolumeMountedByNode(true).
 func TestSeedListThenUnset(t *testing.T) {
-	w := newWorld(t, Seed)
-	w.setAllMounted("n", "v") // too early for the seed
+	w := newFixture(t, Seed)
+	w.setAllMounted("n", "v") // too early for mode Seed
 	w.add("v", "n", dev)
 	w.setAllMounted("n", "v")
 	w.setMounted("v", "n", false)
 	w.want(entry{"v", "n", dev, false, false})
 }
 
-// TestNothingOfAPairOutlivesIt: a pair that is deleted and added again is new.
-func TestNothingOfAPairOutlivesIt(t *testing.T) {
-	inBothModes(t, func(w *world) {
+func TestReaddedPairIsNew(t *testing.T) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		w.setMounted("v", "n", !w.assumed())
 		w.detachRequested("v", "n")
@@ -209,9 +202,8 @@ func TestNothingOfAPairOutlivesIt(t *testing.T) {
 	})
 }
 
-// TestResultsAreTheCallers: what a caller does with a result changes nothing.
-func TestResultsAreTheCallers(t *testing.T) {
-	inBothModes(t, func(w *world) {
+func TestResultsAreCopies(t *testing.T) {
+	inBothModes(t, func(w *fixture) {
 		w.add("v", "n", dev)
 		report := w.GetVolumesToReportAttached()
 		report["n"][0] = v1.AttachedVolume{}
@@ -229,7 +221,7 @@ func TestResultsAreTheCallers(t *testing.T) {
 
 // TestManyNodes: a volume on many nodes goes through all its representations.
 func TestManyNodes(t *testing.T) {
-	inBothModes(t, func(w *world) {
+	inBothModes(t, func(w *fixture) {
 		nodes := []string{"n1", "n2", "n3", "n4"}
 		for range 2 {
 			for _, n := range nodes {

@@ -9,7 +9,7 @@ import (
 // Rules of the desired state that Kubernetes' own tests do not cover.
 
 func TestAddPodNotAttachable(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		other := specOf("v")
 		other.PersistentVolume.Spec.CSI = nil
 		if name, err := w.AddPod("p", podOf("p"), other, "n"); err == nil || name != "" {
@@ -23,20 +23,19 @@ func TestAddPodNotAttachable(t *testing.T) {
 	}, "n")
 }
 
-// TestPodWithManyVolumes: GetPodToAdd has one of its volumes at a time, so that
-// whoever deletes what it names is done after as many passes.
+// GetPodToAdd returns one volume at a time, so deleting a pod with n volumes needs n rounds.
 func TestPodWithManyVolumes(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v1", "n")
 		w.add("p", "v2", "n")
 		w.add("p", "v3", "n")
-		for pass := range 3 {
+		for round := range 3 {
 			w.wantPods("p")
 			for name, p := range w.GetPodToAdd() {
 				w.DeletePod(name, p.VolumeName, p.NodeName)
 			}
-			if got := len(w.GetVolumesToAttach()); got != 2-pass {
-				t.Errorf("%d volumes after pass %d", got, pass)
+			if got := len(w.GetVolumesToAttach()); got != 2-round {
+				t.Errorf("%d volumes after round %d", got, round)
 			}
 		}
 		w.wantPods()
@@ -45,7 +44,7 @@ func TestPodWithManyVolumes(t *testing.T) {
 }
 
 func TestMultiAttachError(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p", "v", "n1")
 		w.add("p", "v", "n2")
 		for _, pair := range [][2]string{{"v", "n1"}, {"v", "x"}, {"x", "n1"}} {
@@ -53,7 +52,7 @@ func TestMultiAttachError(t *testing.T) {
 		}
 		for pair, want := range map[[2]string]bool{{"v", "n1"}: true, {"v", "n2"}: false, {"v", "x"}: false, {"x", "n1"}: false} {
 			if got := w.MultiAttachErrorReported(nameOf(pair[0]), pair[1]); got != want {
-				t.Errorf("of %v it was told: %v", pair, got)
+				t.Errorf("%v reported: %v", pair, got)
 			}
 		}
 		w.wantNode("x", false)
@@ -66,7 +65,7 @@ func TestMultiAttachError(t *testing.T) {
 }
 
 func TestPodsOfAVolumeOnSeveralNodes(t *testing.T) {
-	desired(t, func(w *wish) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v", "n1")
 		w.add("p2", "v", "n1")
 		w.add("p3", "v", "n2")
@@ -79,10 +78,8 @@ func TestPodsOfAVolumeOnSeveralNodes(t *testing.T) {
 	}, "n1", "n2")
 }
 
-// TestDesiredResultsAreTheCallers: what a caller does with a result changes
-// nothing, and a change does nothing to an earlier result.
-func TestDesiredResultsAreTheCallers(t *testing.T) {
-	desired(t, func(w *wish) {
+func TestDesiredResultsAreCopies(t *testing.T) {
+	desired(t, func(w *desiredFixture) {
 		w.add("p1", "v", "n")
 		w.add("p2", "v", "n")
 		before := w.GetVolumesToAttach()[0].ScheduledPods
