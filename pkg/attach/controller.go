@@ -199,7 +199,7 @@ func (c *Controller) resync(ctx context.Context) {
 	}
 	for c.sleep(ctx, c.cfg.ResyncInterval) {
 		for _, k := range c.ledger.outOfSync() {
-			klog.FromContext(ctx).V(2).Info("A volume is not as it should be, and is looked at again", "volume", k.Handle, "node", k.Node)
+			klog.FromContext(ctx).V(2).Info("Requeuing a volume that differs from its desired state", "volume", k.Handle, "node", k.Node)
 			c.enqueue(item{key: k}, false)
 		}
 	}

@@ -55,7 +55,7 @@ func (c *Controller) reportHoldOff(ctx context.Context, s step) error {
 	if s.va == nil {
 		return nil
 	}
-	message := fmt.Sprintf("An earlier call to the driver for this volume got no answer, or was made by an earlier leader, and may still take effect. Waiting for that, %v at most", c.cfg.HoldOff)
+	message := fmt.Sprintf("An unanswered CSI call for this volume, or a call of the previous leader, may still take effect. Waiting up to %v", c.cfg.HoldOff)
 	if c.event(s.va, v1.EventTypeNormal, ReasonWaitingForCalls, message) {
 		c.metrics.held.WithLabelValues("call").Inc()
 		klog.FromContext(ctx).Info("Waiting until late calls can no longer take effect", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "for", s.wait)
@@ -90,13 +90,13 @@ func recordError(va *storagev1.VolumeAttachment) error {
 	case err != nil:
 		why = "it cannot be read; delete this VolumeAttachment"
 	case !own:
-		why = "it was written for another one, so that nobody acts on it; delete this VolumeAttachment"
+		why = "it was written for another one and is ignored; delete this VolumeAttachment"
 	}
-	return fmt.Errorf("not attached because of annotation %s: %s, and Kubernetes makes it again where a pod needs it", volume.AnnotationFenced, why)
+	return fmt.Errorf("not attached because of annotation %s: %s (Kubernetes recreates it if a pod needs it)", volume.AnnotationFenced, why)
 }
 
 func (c *Controller) reportContradiction(ctx context.Context, key volume.Key) {
-	const message = "The driver goes on to list the volume as not published to node %s, though ControllerPublishVolume has succeeded again %d times; it is taken for attached. Its ListVolumes may use other IDs than its calls"
+	const message = "The driver still lists the volume as not published to node %s after %d successful republishes. Treating it as attached. Check that ListVolumes returns the IDs that ControllerPublishVolume uses"
 	klog.FromContext(ctx).Info("The driver contradicts itself about where a volume is published", "volume", key.Handle, "node", key.Node)
 	for _, va := range c.ledger.attachmentsOf(key) {
 		c.event(va, v1.EventTypeWarning, ReasonContradiction, fmt.Sprintf(message, key.Node, maxRepairs))
@@ -104,15 +104,15 @@ func (c *Controller) reportContradiction(ctx context.Context, key volume.Key) {
 }
 
 func (c *Controller) reportOrphan(ctx context.Context, o orphan, pv *v1.PersistentVolume) {
-	next, own := "nothing is done: detach it at the storage system, or set --detach-orphans", c.ledger.publishedLate(o)
+	next, own := "detach it in the storage system, or set --detach-orphans", c.ledger.publishedLate(o)
 	switch {
 	case own:
 		next = "a ControllerPublishVolume of ha-sidecar took effect late. Detaching now"
 	case c.cfg.DetachOrphans:
-		next = "it is detached now (--detach-orphans)"
+		next = "detaching now (--detach-orphans)"
 	}
 	message := fmt.Sprintf("The driver has the volume published to node %s (%s), for which there is no VolumeAttachment; %s", o.key.Node, o.nodeID, next)
-	klog.FromContext(ctx).Info("A volume is published for no VolumeAttachment", "persistentVolume", klog.KObj(pv), "volume", o.key.Handle, "node", o.key.Node, "nodeID", o.nodeID, "detach", c.cfg.DetachOrphans || own)
+	klog.FromContext(ctx).Info("A volume is published without a VolumeAttachment", "persistentVolume", klog.KObj(pv), "volume", o.key.Handle, "node", o.key.Node, "nodeID", o.nodeID, "detach", c.cfg.DetachOrphans || own)
 	if c.cfg.Recorder != nil {
 		c.cfg.Recorder.Event(pv, v1.EventTypeWarning, ReasonOrphaned, text.Truncate(message, maxMessage))
 	}

@@ -76,9 +76,9 @@ func (c *Controller) fenceLocked(ctx context.Context, lock *keyLock, va *storage
 	case err != nil:
 		return fmt.Errorf("reading it before the fence: %w", err)
 	case live.UID != va.UID:
-		return errors.New("it was deleted and made again; the new one is not fenced")
+		return errors.New("it was deleted and recreated; the new one is not fenced")
 	case !volume.Fenced(live):
-		return errors.New("it carries no fence record, so that it could be published again at once")
+		return errors.New("it has no fence record, so it could be published again at once")
 	default:
 		c.ledger.observeWrite(live)
 		va = live

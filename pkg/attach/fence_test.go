@@ -326,7 +326,7 @@ func TestFenceRefuses(t *testing.T) {
 			r.deleteVA("bare")
 			r.advance(time.Second)
 			r.attach("bare", "a", "n1")
-			if err := r.c.Fence(context.Background(), stale); err == nil || !strings.Contains(err.Error(), "made again") {
+			if err := r.c.Fence(context.Background(), stale); err == nil || !strings.Contains(err.Error(), "recreated") {
 				t.Errorf("fence of a predecessor: %v", err)
 			}
 			wantAttached(t, r, "bare", true)

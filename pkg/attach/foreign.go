@@ -38,11 +38,11 @@ func (c *Controller) awaitForeignAttacher(ctx context.Context) error {
 			}
 			live, err := c.liveVA(ctx, va.Name, va.UID)
 			if err != nil {
-				klog.FromContext(ctx).V(2).Info("Cannot look at who wrote a VolumeAttachment", "volumeAttachment", klog.KObj(va), "reason", err.Error())
+				klog.FromContext(ctx).V(2).Info("Cannot check who wrote a VolumeAttachment", "volumeAttachment", klog.KObj(va), "reason", err.Error())
 				continue
 			}
 			if name := c.foreignManager(live); name != "" {
-				message := fmt.Sprintf("another attacher for %s is at work: %q wrote finalizer and node ID of this VolumeAttachment; ha-sidecar stops, so that not both call the driver: remove the other one, or run ha-sidecar with --controllers=*,-attacher", c.cfg.DriverName, name)
+				message := fmt.Sprintf("another attacher for %s is running: %q wrote the finalizer and node ID of this VolumeAttachment. ha-sidecar is stopping to avoid conflicting calls. Remove the other attacher, or run ha-sidecar with --controllers=*,-attacher", c.cfg.DriverName, name)
 				c.event(live, v1.EventTypeWarning, ReasonForeignAttacher, text.Truncate(message, maxMessage))
 				return fmt.Errorf("VolumeAttachment %s: %s", live.Name, message)
 			}

@@ -94,12 +94,12 @@ func (c *Controller) reportDeletedInUse(ctx context.Context, s step) (until time
 	if delay > 0 {
 		delay -= min(max(now.Sub(s.va.DeletionTimestamp.Time), 0), delay)
 	}
-	next := "under them now: do not delete VolumeAttachments by hand, or leave time to stop the pods by --manual-detach-delay"
+	next := "now; pods on the node will lose the volume. Do not delete VolumeAttachments manually, or set --manual-detach-delay to allow time to stop the pods"
 	if delay > 0 {
-		next = fmt.Sprintf("within %v: stop the pods that use it there, and it is detached as soon as the node has unmounted it", delay.Round(time.Second))
+		next = fmt.Sprintf("within %v, or as soon as the node unmounts the volume: stop the pods that use it there", delay.Round(time.Second))
 		c.metrics.held.WithLabelValues("use").Inc()
 	}
-	c.event(s.va, v1.EventTypeWarning, ReasonDeletedInUse, fmt.Sprintf("Deleted by hand: node %s is Ready and uses the volume, and Kubernetes itself would have waited for the unmount. It is detached %s", s.key.Node, next))
+	c.event(s.va, v1.EventTypeWarning, ReasonDeletedInUse, fmt.Sprintf("The VolumeAttachment was deleted manually while node %s is Ready and uses the volume. Detaching %s", s.key.Node, next))
 	klog.FromContext(ctx).Info("A VolumeAttachment was deleted while a Ready node uses the volume", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "detachedWithin", delay)
 	return now.Add(delay)
 }

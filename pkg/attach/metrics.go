@@ -24,9 +24,9 @@ func newMetrics() *controllerMetrics {
 		}, labels)
 	}
 	return &controllerMetrics{
-		operations: vec("operations_total", "Calls to the driver to publish or unpublish a volume, by what they left behind.", "operation", "outcome"),
-		fences:     vec("fences_total", "Fences of a VolumeAttachment asked for, by result.", "result"),
-		held:       vec("held_back_total", "VolumeAttachments that were kept waiting, by what for: the detach from another node, the hold of a node, a fence record, or use by a node that works.", "cause"),
+		operations: vec("operations_total", "Calls to the driver to publish or unpublish a volume, by outcome.", "operation", "outcome"),
+		fences:     vec("fences_total", "Requests to fence a VolumeAttachment, by result.", "result"),
+		held:       vec("held_back_total", "VolumeAttachments that had to wait, by cause: a detach from another node, a node's hold, a fence record, a late call, or use by a Ready node.", "cause"),
 		lists:      vec("published_lists_total", "Times the driver was asked where its volumes are published, by result.", "result"),
 		repaired: metrics.NewCounter(&metrics.CounterOpts{
 			Namespace: namespace, Subsystem: subsystem, Name: "repairs_total", StabilityLevel: metrics.ALPHA,
@@ -65,13 +65,13 @@ func newCollector(c *Controller) *collector {
 	}
 	return &collector{
 		c:      c,
-		depth:  desc("lane_depth", "Items that wait for a worker of the lane.", "lane"),
-		oldest: desc("lane_oldest_seconds", "How long the first of them has waited.", "lane"),
+		depth:  desc("lane_depth", "Items waiting for a worker, by queue.", "lane"),
+		oldest: desc("lane_oldest_seconds", "How long the oldest item has waited for a worker, by queue.", "lane"),
 		keys:   desc("keys", "Volumes on nodes, by state.", "state"),
 
-		uncertain: desc("uncertain_oldest_seconds", "How long the first of the volumes on nodes whose last call did not tell what it did has been so."),
-		orphans:   desc("orphans", "Volumes published to a node of the cluster for no VolumeAttachment, seen twice in a row."),
-		rechecks:  desc("rechecks", "Volumes detached from a node after a publish that never told what it did. They are detached again, in case it takes effect late."),
+		uncertain: desc("uncertain_oldest_seconds", "How long the oldest uncertain attachment has been uncertain."),
+		orphans:   desc("orphans", "Volumes published to a node of the cluster without a VolumeAttachment, seen twice in a row."),
+		rechecks:  desc("rechecks", "Volumes detached from a node after an uncertain publish. They are detached again, in case it takes effect late."),
 	}
 }
 

@@ -84,7 +84,7 @@ func (c *Controller) reconcileOrphans(ctx context.Context, published map[volume.
 		return
 	}
 	if err := c.detachOrphans(ctx, confirmed, pvs); err != nil {
-		klog.FromContext(ctx).Error(err, "Cannot detach volumes published for no VolumeAttachment")
+		klog.FromContext(ctx).Error(err, "Cannot detach volumes published without a VolumeAttachment")
 	}
 }
 

@@ -124,7 +124,7 @@ func (c *Controller) markUncertain(ctx context.Context, va *storagev1.VolumeAtta
 		return nil
 	}
 	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: call}}, nil); err != nil {
-		return fmt.Errorf("writing that the attachment is in doubt: %w", err)
+		return fmt.Errorf("marking the attachment as uncertain: %w", err)
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (c *Controller) clearUncertain(ctx context.Context, va *storagev1.VolumeAtt
 		return nil
 	}
 	if _, err := c.patchVA(ctx, va, false, object{"annotations": object{AnnotationDoubt: nil}}, nil); err != nil {
-		return fmt.Errorf("the volume is attached, but taking back that this is in doubt failed: %w", err)
+		return fmt.Errorf("the volume is attached, but clearing its uncertain state failed: %w", err)
 	}
 	return nil
 }

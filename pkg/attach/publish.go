@@ -62,7 +62,7 @@ func (c *Controller) publish(ctx context.Context, lock *keyLock) error {
 		return err
 	}
 	if err := c.commit(ctx, va, metadata); err != nil {
-		return fmt.Errorf("the volume is attached, but writing so failed: %w", err)
+		return fmt.Errorf("the volume is attached, but updating the status failed: %w", err)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func (c *Controller) publish(ctx context.Context, lock *keyLock) error {
 func (c *Controller) attachablePV(s step) (*v1.PersistentVolume, error) {
 	pv, err := c.sourceOf(s.va)
 	if err != nil {
-		return nil, fmt.Errorf("reading what is to be attached: %w", err)
+		return nil, fmt.Errorf("reading the volume to attach: %w", err)
 	}
 	if err := c.validatePV(pv); err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (c *Controller) attachablePV(s step) (*v1.PersistentVolume, error) {
 		return nil, fmt.Errorf("PersistentVolume %s is being deleted", pv.Name)
 	}
 	if pv.Spec.CSI.VolumeHandle != string(s.key.Handle) {
-		return nil, fmt.Errorf("PersistentVolume %s was made again for another volume", pv.Name)
+		return nil, fmt.Errorf("PersistentVolume %s was recreated for another volume", pv.Name)
 	}
 	return pv, nil
 }
@@ -184,7 +184,7 @@ func (c *Controller) markAttached(ctx context.Context, lock *keyLock) error {
 		}
 	}
 	if err := c.commit(ctx, va, s.metadata); err != nil {
-		return fmt.Errorf("the volume is attached, but writing so failed: %w", err)
+		return fmt.Errorf("the volume is attached, but updating the status failed: %w", err)
 	}
 	return nil
 }

@@ -91,7 +91,7 @@ func (c *Controller) execute(ctx context.Context, lock *keyLock) error {
 	case Release:
 		return c.removeFinalizer(ctx, lock)
 	default:
-		return fmt.Errorf("no way to carry out %s", lock.step.Kind)
+		return fmt.Errorf("unknown step %s", lock.step.Kind)
 	}
 }
 
@@ -220,7 +220,7 @@ func (c *Controller) reconcileUnresolved(ctx context.Context, it item, va *stora
 		}
 		return
 	}
-	klog.FromContext(ctx).Info("Cannot tell which volume a VolumeAttachment is for", "volumeAttachment", klog.KObj(va), "reason", err.Error())
+	klog.FromContext(ctx).Info("Cannot resolve the volume of a VolumeAttachment", "volumeAttachment", klog.KObj(va), "reason", err.Error())
 	if _, writeErr := c.reportError(ctx, va, deleting, err); writeErr != nil {
 		c.backOff(c.queues.attach, it, writeErr)
 		return

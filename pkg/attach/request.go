@@ -104,7 +104,7 @@ func (c *Controller) secrets(ctx context.Context, pv *v1.PersistentVolume) (map[
 	secret, err := c.cfg.Client.CoreV1().Secrets(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil, fmt.Errorf("%w: make %s/%s, which the PersistentVolume names for the driver", errNoSecret, ref.Namespace, ref.Name)
+		return nil, fmt.Errorf("%w: create %s/%s, the PersistentVolume's controllerPublishSecretRef", errNoSecret, ref.Namespace, ref.Name)
 	case err != nil:
 		return nil, fmt.Errorf("reading secret %s/%s for the driver: %w", ref.Namespace, ref.Name, err)
 	}

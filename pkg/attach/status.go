@@ -55,7 +55,7 @@ func (c *Controller) reportAttempt(ctx context.Context, va *storagev1.VolumeAtta
 		return true, nil // deleted or recreated
 	}
 	if writeErr != nil {
-		klog.FromContext(ctx).Error(writeErr, "Failed to show an error in the status", "volumeAttachment", klog.KObj(va), "error", verr.Message)
+		klog.FromContext(ctx).Error(writeErr, "Failed to write an error to the status", "volumeAttachment", klog.KObj(va), "error", verr.Message)
 	}
 	return true, writeErr
 }

@@ -62,7 +62,7 @@ func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
 	}
 	switch {
 	case unknown:
-		klog.FromContext(ctx).Info("Taking a volume for detached: its VolumeAttachment is gone without our doing, and the driver does not know volume or node", "volume", s.key.Handle, "node", s.key.Node, "nodeID", nodeID, "reason", err.Error())
+		klog.FromContext(ctx).Info("Treating a volume as detached: the finalizer was removed externally and the driver returned NotFound", "volume", s.key.Handle, "node", s.key.Node, "nodeID", nodeID, "reason", err.Error())
 	case err != nil:
 		return fmt.Errorf("unpublishing volume: %w", err)
 	}
@@ -116,7 +116,7 @@ func (c *Controller) removeFinalizer(ctx context.Context, lock *keyLock) error {
 	}
 	_, err := c.patchVA(ctx, va, false, nil, object{"attached": false, "detachError": nil, "attachmentMetadata": nil}, "status")
 	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("the volume is detached, but writing so failed: %w", err)
+		return fmt.Errorf("the volume is detached, but updating the status failed: %w", err)
 	}
 	// Clear the intent last, so that a failed status write is retried.
 	c.ledger.setIntent(va.UID, false)

@@ -63,7 +63,7 @@ func (w *desiredStateOfWorld) DeleteNode(nodeName string) error {
 	s.Lock()
 	defer s.Unlock()
 	if n := len(s.m[nodeName]); n > 0 {
-		return fmt.Errorf("node %q is still to have %d volumes", nodeName, n)
+		return fmt.Errorf("node %q still has %d volumes to attach", nodeName, n)
 	}
 	delete(s.m, nodeName)
 	return nil
