@@ -36,10 +36,12 @@ func (c *Controller) subscribe() (synced []cache.InformerSynced, unsubscribe fun
 }
 
 func (c *Controller) onAttachmentChange(before, after *storagev1.VolumeAttachment) {
-	if after == nil {
-		c.onAttachmentGone(before)
-	} else {
+	if after != nil {
 		c.onAttachment(after)
+	}
+	// After a relist, a VolumeAttachment that was deleted and recreated arrives as an update.
+	if before != nil && (after == nil || after.UID != before.UID) {
+		c.onAttachmentGone(before)
 	}
 }
 

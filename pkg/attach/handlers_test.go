@@ -10,6 +10,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/informers"
 	clienttesting "k8s.io/client-go/testing"
@@ -173,5 +174,23 @@ func TestPersistentVolumeComesLate(t *testing.T) {
 		wantAttached(t, r, "va1", true)
 		wantAttached(t, r, "va2", false)
 		wantCalls(t, r)
+	})
+}
+
+// After a relist, a recreated VolumeAttachment arrives as an update. Its predecessor must not keep
+// the volume published.
+func TestRecreatedAttachmentReplacesItsPredecessor(t *testing.T) {
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
+	r.test(t, func(t *testing.T) {
+		r.mustAttach(t, "va", "a", "n1")
+		fakeapi.Edit(r.api, "", "va", func(a *storagev1.VolumeAttachment) {
+			*a = *va("va", "a", "n1")
+			a.UID = "recreated"
+		})
+		r.advance(time.Second)
+		wantAttached(t, r, "va", true)
+		wantCalls(t, r, "publish h-a id-n1")
+		r.mustDetach(t, "va")
+		wantPublished(t, r, "h-a", "id-n1", false)
 	})
 }
