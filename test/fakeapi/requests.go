@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/utils/ptr"
 )
@@ -98,7 +99,7 @@ func (s *Server) create(resource schema.GroupVersionResource, obj Object) error 
 	if obj.GetName() == "" {
 		obj.SetName(obj.GetGenerateName() + version)
 	}
-	return s.Tracker().Create(resource, obj, obj.GetNamespace())
+	return s.write(watch.Added, resource, obj)
 }
 
 func (s *Server) update(action clienttesting.Action, name string, change func(old Object) (Object, error)) (runtime.Object, error) {
@@ -130,7 +131,7 @@ func (s *Server) update(action clienttesting.Action, name string, change func(ol
 func (s *Server) delete(resource schema.GroupVersionResource, obj Object) error {
 	switch {
 	case len(obj.GetFinalizers()) == 0:
-		return s.Tracker().Delete(resource, obj.GetNamespace(), obj.GetName())
+		return s.write(watch.Deleted, resource, obj)
 	case obj.GetDeletionTimestamp() != nil:
 		return nil
 	}
@@ -142,9 +143,9 @@ func (s *Server) delete(resource schema.GroupVersionResource, obj Object) error 
 func (s *Server) store(resource schema.GroupVersionResource, obj Object) error {
 	s.nextVersion(obj)
 	if obj.GetDeletionTimestamp() != nil && len(obj.GetFinalizers()) == 0 && ptr.Deref(obj.GetDeletionGracePeriodSeconds(), 0) == 0 {
-		return s.Tracker().Delete(resource, obj.GetNamespace(), obj.GetName())
+		return s.write(watch.Deleted, resource, obj)
 	}
-	return s.Tracker().Update(resource, obj, obj.GetNamespace())
+	return s.write(watch.Modified, resource, obj)
 }
 
 func (s *Server) nextVersion(obj Object) string {

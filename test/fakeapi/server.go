@@ -36,6 +36,7 @@ type Server struct {
 	version int
 	fault   Fault
 	served  map[string]int
+	log     *changeLog // nil unless the server is from NewWithLog
 }
 
 // New returns a server with these objects.

@@ -1,0 +1,223 @@
+package fakeapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
+	clienttesting "k8s.io/client-go/testing"
+)
+
+// ErrNotServed, returned by Intercept, is answered like a request for a CRD that is not installed.
+var ErrNotServed = errors.New("404 page not found")
+
+// Connection lets real clients, typed or dynamic, use a server from NewWithLog without a socket. It serves
+// the types in client-go's scheme, to which a test may add its own. An update needs a resource version.
+// Lists and watches return all objects of a resource, and bypass the server's Fault.
+type Connection struct {
+	Server *Server
+	// Lag is how far the lists and watches of each resource are behind.
+	Lag map[string]time.Duration
+	// Intercept, if set, wraps each request. No lock is held, so it may sleep. An error that is not an API
+	// status reaches the client as a broken connection.
+	Intercept func(r Request, serve func() error) error
+}
+
+// Request describes a request to Intercept.
+type Request struct {
+	// Method is that of HTTP, or LIST or WATCH.
+	Method                    string
+	Resource, Namespace, Name string
+
+	gvr         schema.GroupVersionResource
+	subresource string
+}
+
+// Config configures a client to use the connection.
+func (c *Connection) Config() *rest.Config {
+	content := rest.ContentConfig{ContentType: runtime.ContentTypeJSON, AcceptContentTypes: runtime.ContentTypeJSON}
+	return &rest.Config{Host: "http://api.invalid", Transport: c, QPS: -1, ContentConfig: content}
+}
+
+var apiPath = regexp.MustCompile(`^/(?:api|apis/([^/]+))/([^/]+)/(?:namespaces/([^/]+)/)?([^/]+)/?([^/]*)/?(.*)`)
+
+func parse(req *http.Request) Request {
+	part := apiPath.FindStringSubmatch(req.URL.Path)
+	r := Request{Method: req.Method, Namespace: part[3], Resource: part[4], Name: part[5], subresource: part[6]}
+	r.gvr = schema.GroupVersionResource{Group: part[1], Version: part[2], Resource: r.Resource}
+	if req.URL.Query().Has("watch") {
+		r.Method = "WATCH"
+	} else if r.Method == http.MethodGet && r.Name == "" {
+		r.Method = "LIST"
+	}
+	return r
+}
+
+func (r Request) kind() schema.GroupVersionKind {
+	for name := range scheme.Scheme.KnownTypes(r.gvr.GroupVersion()) {
+		kind := r.gvr.GroupVersion().WithKind(name)
+		if resource, _ := meta.UnsafeGuessKindToResource(kind); resource == r.gvr {
+			return kind
+		}
+	}
+	panic("not in client-go's scheme: " + r.gvr.String())
+}
+
+// RoundTrip implements http.RoundTripper.
+func (c *Connection) RoundTrip(req *http.Request) (*http.Response, error) {
+	r := parse(req)
+	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {runtime.ContentTypeJSON}}}
+	serve := func() (err error) {
+		resp.Body, err = c.serve(req, r)
+		return err
+	}
+	var err error
+	if c.Intercept == nil {
+		err = serve()
+	} else {
+		err = c.Intercept(r, serve)
+	}
+	if err != nil && resp.Body != nil {
+		must(resp.Body.Close()) // the response is lost
+	}
+	switch status, ok := errors.AsType[*apierrors.StatusError](err); {
+	case ok:
+		resp.StatusCode, resp.Body = int(status.ErrStatus.Code), encode(withKind(&status.ErrStatus))
+	case errors.Is(err, ErrNotServed):
+		resp.Header.Set("Content-Type", "text/plain")
+		resp.StatusCode, resp.Body = http.StatusNotFound, io.NopCloser(strings.NewReader(err.Error()))
+	case err != nil:
+		return nil, err
+	}
+	return resp, nil
+}
+
+func (c *Connection) serve(req *http.Request, r Request) (io.ReadCloser, error) {
+	query := req.URL.Query()
+	number := func(key string) int {
+		n, _ := strconv.Atoi(query.Get(key)) // 0 if absent
+		return n
+	}
+	switch {
+	case query.Has("sendInitialEvents"): // the informer falls back to a list
+		return nil, apierrors.NewInvalid(schema.GroupKind{Kind: "ListOptions"}, "", nil)
+	case r.Method == "WATCH":
+		events, w := io.Pipe()
+		go func() { _ = w.CloseWithError(c.watch(req.Context(), w, r.Resource, number("resourceVersion"))) }()
+		return events, nil
+	case r.Method == "LIST":
+		return encode(c.list(r, number("continue"), number("limit"))), nil
+	}
+	action, err := c.action(req, r)
+	if err != nil {
+		return nil, apierrors.NewBadRequest(err.Error())
+	}
+	_, obj, err := c.Server.react(action)
+	if obj == nil {
+		obj = &metav1.Status{Status: metav1.StatusSuccess}
+	}
+	return encode(withKind(obj)), err
+}
+
+// action decodes a request for one object.
+func (c *Connection) action(req *http.Request, r Request) (clienttesting.Action, error) {
+	switch r.Method {
+	case http.MethodGet:
+		return clienttesting.NewGetAction(r.gvr, r.Namespace, r.Name), nil
+	case http.MethodPatch:
+		patch, err := io.ReadAll(req.Body)
+		patchType := types.PatchType(req.Header.Get("Content-Type"))
+		return clienttesting.NewPatchSubresourceAction(r.gvr, r.Namespace, r.Name, patchType, patch, r.subresource), err
+	case http.MethodDelete:
+		var options metav1.DeleteOptions
+		err := json.NewDecoder(req.Body).Decode(&options)
+		return clienttesting.NewDeleteActionWithOptions(r.gvr, r.Namespace, r.Name, options), err
+	}
+	obj, err := scheme.Scheme.New(r.kind())
+	must(err)
+	// An object that was added as Unstructured stays so, and keeps fields that its Go type lacks.
+	stored, _ := c.Server.Tracker().Get(r.gvr, r.Namespace, r.Name)
+	if untyped, ok := stored.(runtime.Unstructured); ok {
+		obj = untyped.NewEmptyInstance()
+	}
+	switch err := json.NewDecoder(req.Body).Decode(obj); {
+	case err != nil:
+		return nil, err
+	case r.Method == http.MethodPost:
+		return clienttesting.NewCreateSubresourceAction(r.gvr, r.Name, r.subresource, r.Namespace, obj), nil
+	case obj.(Object).GetResourceVersion() == "":
+		return nil, errors.New("an update needs a resourceVersion")
+	}
+	return clienttesting.NewUpdateSubresourceAction(r.gvr, r.subresource, r.Namespace, obj), nil
+}
+
+// delay is how long readers of a resource must still wait for a change. It never exceeds the lag: inside a
+// synctest bubble, a change that was made outside is years in the future.
+func (c *Connection) delay(resource string, change Change) time.Duration {
+	return c.Lag[resource] - max(time.Since(change.At), 0)
+}
+
+// list returns one page of the objects, as they were before the lag.
+func (c *Connection) list(r Request, offset, limit int) any {
+	changes := c.Server.Changes()
+	for len(changes) > 0 && c.delay(r.Resource, changes[len(changes)-1]) > 0 {
+		changes = changes[:len(changes)-1]
+	}
+	metadata := metav1.ListMeta{ResourceVersion: "0"}
+	if len(changes) > 0 {
+		metadata.ResourceVersion = strconv.Itoa(changes[len(changes)-1].version)
+	}
+	items := Replay(changes, r.Resource)
+	items = items[min(offset, len(items)):]
+	if limit > 0 && len(items) > limit {
+		items, metadata.Continue = items[:limit], strconv.Itoa(offset+limit)
+	}
+	return map[string]any{"apiVersion": r.gvr.GroupVersion().String(), "kind": r.kind().Kind + "List", "metadata": metadata, "items": items}
+}
+
+// watch sends each change after version, delayed by the lag, until ctx ends.
+func (c *Connection) watch(ctx context.Context, w io.Writer, resource string, version int) error {
+	for read := 0; ; {
+		changes, next := c.Server.changesAfter(read)
+		read += len(changes)
+		for _, change := range changes {
+			if change.Resource != resource || change.version <= version {
+				continue
+			}
+			select {
+			case <-time.After(c.delay(resource, change)):
+			case <-ctx.Done():
+				return nil
+			}
+			if err := json.NewEncoder(w).Encode(map[string]any{"type": change.Type, "object": change.Object}); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func encode(v any) io.ReadCloser {
+	body, err := json.Marshal(v)
+	must(err)
+	return io.NopCloser(bytes.NewReader(body))
+}
