@@ -13,36 +13,36 @@ import (
 // protection is the finalizer that keeps a PersistentVolume while it is bound.
 const protection = "kubernetes.io/pv-protection"
 
-// bind is one round of kube-controller-manager and of the scheduler: claims get nodes and
-// PersistentVolumes, and these a phase.
+// bind is one round of kube-controller-manager and the scheduler: it selects nodes, binds claims and updates
+// phases.
 func (w *world) bind() {
-	for _, pv := range all[v1.PersistentVolume](w.there(), volumes) {
+	for _, pv := range all[v1.PersistentVolume](w.state(), volumes) {
 		was := pv.DeepCopy()
 		pv.Status.Phase = w.phaseOf(pv)
 		if pv.DeletionTimestamp != nil && pv.Status.Phase != v1.VolumeBound {
 			pv.Finalizers = slices.DeleteFunc(pv.Finalizers, func(f string) bool { return f == protection })
 		}
 		if !equality.Semantic.DeepEqual(was, pv) {
-			w.tell("%s is %s", pv.Name, pv.Status.Phase)
+			w.logf("%s is %s", pv.Name, pv.Status.Phase)
 			must(w.client.CoreV1().PersistentVolumes().Update(w.ctx, pv, metav1.UpdateOptions{}))
 		}
 	}
-	there := w.there()
-	hosts := all[v1.Node](there, nodes)
-	for _, claim := range all[v1.PersistentVolumeClaim](there, claims) {
+	state := w.state()
+	hosts := all[v1.Node](state, nodes)
+	for _, claim := range all[v1.PersistentVolumeClaim](state, claims) {
 		node := pick(w, hosts)
 		if node != nil && claim.Spec.VolumeName == "" && claim.Annotations[provisioner.AnnotationSelectedNode] == "" && claim.DeletionTimestamp == nil {
-			w.tell("the scheduler chooses %s for %s", node.Name, claim.Name)
+			w.logf("the scheduler chooses %s for %s", node.Name, claim.Name)
 			claim.Annotations[provisioner.AnnotationSelectedNode] = node.Name
 			w.update(claim)
 		}
 	}
 }
 
-// phaseOf returns the phase that a PersistentVolume comes to, and binds its claim.
+// phaseOf returns the next phase of a PersistentVolume, and binds its claim.
 func (w *world) phaseOf(pv *v1.PersistentVolume) v1.PersistentVolumePhase {
 	if pv.Spec.ClaimRef == nil && pv.DeletionTimestamp == nil {
-		pv.Spec.ClaimRef = w.waiting(pv.Spec.StorageClassName)
+		pv.Spec.ClaimRef = w.pendingClaim(pv.Spec.StorageClassName)
 	}
 	ref := pv.Spec.ClaimRef
 	if ref == nil {
@@ -56,7 +56,7 @@ func (w *world) phaseOf(pv *v1.PersistentVolume) v1.PersistentVolumePhase {
 	case ref.UID != "" && (claim == nil || claim.UID != ref.UID):
 		return v1.VolumeReleased
 	case bindable:
-		w.tell("%s is bound to %s", claim.Name, pv.Name)
+		w.logf("%s is bound to %s", claim.Name, pv.Name)
 		claim.Spec.VolumeName, claim.Status.Phase, ref.UID = pv.Name, v1.ClaimBound, claim.UID
 		w.update(claim)
 		return v1.VolumeBound
@@ -64,18 +64,18 @@ func (w *world) phaseOf(pv *v1.PersistentVolume) v1.PersistentVolumePhase {
 		return v1.VolumeBound
 	case claim.Spec.VolumeName == "":
 		return pv.Status.Phase
-	case pv.Spec.PersistentVolumeReclaimPolicy == drop:
+	case pv.Spec.PersistentVolumeReclaimPolicy == policyDelete:
 		return v1.VolumeReleased
-	default: // its claim has another
+	default: // its claim is bound to another volume
 		ref.UID = ""
 		return v1.VolumeAvailable
 	}
 }
 
-// waiting refers to a claim that any PersistentVolume of the class suits. The provisioner
-// may be making another one for it.
-func (w *world) waiting(class string) *v1.ObjectReference {
-	for _, claim := range all[v1.PersistentVolumeClaim](w.there(), claims) {
+// pendingClaim finds a claim that any PersistentVolume of the class satisfies. The provisioner may already be
+// creating a volume for it.
+func (w *world) pendingClaim(class string) *v1.ObjectReference {
+	for _, claim := range all[v1.PersistentVolumeClaim](w.state(), claims) {
 		if !w.nodes && claim.Spec.VolumeName == "" && *claim.Spec.StorageClassName == class {
 			return &v1.ObjectReference{Kind: claim.Kind, Namespace: namespace, Name: claim.Name, UID: claim.UID}
 		}
@@ -85,7 +85,7 @@ func (w *world) waiting(class string) *v1.ObjectReference {
 
 // claim returns the claim of a name, nil if there is none.
 func (w *world) claim(name string) *v1.PersistentVolumeClaim {
-	if u := w.there()[id{claims, namespace, name}]; u != nil {
+	if u := w.state()[id{claims, namespace, name}]; u != nil {
 		return typed[v1.PersistentVolumeClaim](u)
 	}
 	return nil

@@ -20,14 +20,13 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// fate is what becomes of a request, or of a call to the driver.
+// fate is what happens to an API request or a driver call.
 type fate int
 
 const (
 	answered fate = iota
-	unsent
-	// unheard: it is carried out, and the answer is lost.
-	unheard
+	requestLost
+	responseLost
 )
 
 var errCut = errors.New("the connection is cut")
@@ -57,14 +56,14 @@ func (c *connection) RoundTrip(req *http.Request) (*http.Response, error) {
 	// Short, so that hardly anything comes between what is read and what is done upon it.
 	time.Sleep(c.within(req.URL.Path, 100*time.Nanosecond))
 	outcome := c.fate(method + " " + of.resource + " " + of.name)
-	if outcome == unsent {
+	if outcome == requestLost {
 		return nil, errCut
 	}
 	body, err := c.serve(req, method, of)
 	if method != http.MethodGet && method != "LIST" {
-		c.tell("    %s %s %s: %v%s%s", method, of.resource, of.name, err, map[fate]string{unheard: ", unheard"}[outcome], c.records(of))
+		c.logf("    %s %s %s: %v%s%s", method, of.resource, of.name, err, map[fate]string{responseLost: ", unheard"}[outcome], c.records(of))
 	}
-	if outcome == unheard {
+	if outcome == responseLost {
 		return nil, errCut
 	}
 	code := http.StatusOK
@@ -78,7 +77,7 @@ func (c *connection) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // records are the keys that a page of the journal has now, for the trace.
 func (c *connection) records(of id) string {
-	page := c.there()[of]
+	page := c.state()[of]
 	if page == nil || of.resource != "configmaps" {
 		return ""
 	}

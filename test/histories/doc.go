@@ -1,11 +1,9 @@
-// Package histories plays the provisioner through histories that nobody has thought of:
-// claims, PersistentVolumes and nodes come, change and go at any time, while processes
-// die, requests and their answers are lost, and watches lag. No volume may ever be
-// deleted that somebody wants, and in the end each claim has its volume, each volume its
-// PersistentVolume, and nothing is left under way.
+// Package histories runs the provisioner through random histories: claims, PersistentVolumes and nodes are
+// created, changed and deleted at any time, while processes die, requests and responses are lost, and watches
+// lag. A volume that is in use or retained must never be deleted. At the end each claim has a volume, each
+// volume has a PersistentVolume, and no operation is left in progress.
 //
-// All parts of the provisioner are real. Around them are an API server below HTTP, as much
-// of kube-controller-manager as binds, a driver, and people. Time is that of a synctest
-// bubble, and whatever is left to chance is drawn from the seed of the history, so that
-// one that fails can be played again: go test ./test/histories -first SEED -histories 1.
+// The provisioner is real. The API server (test/fakeapi), the binder of kube-controller-manager, the driver
+// and the users are simulated in a synctest bubble. Every random choice derives from the history's seed, so a
+// failure can be repeated: go test ./test/histories -first SEED -histories 1.
 package histories

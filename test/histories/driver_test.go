@@ -1,25 +1,31 @@
 package histories
 
 import (
+	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// driver answers as CSI allows.
+// driver gives any response that CSI allows.
 type driver struct {
 	*world
 	mu      sync.Mutex
-	volumes map[string]*csi.Volume // by the names that they were asked for with, see keyOf
-	asked   map[string]string      // what for, by the same
+	volumes map[string]*csi.Volume // by the key from keyOf
+	specs   map[string]string      // by the same key
 	busy    map[string]bool
 	calls   int
 }
 
-// After one of the uncertain codes the volume may exist. The others refuse a request,
-// whether or not a call before it has made the volume.
+// After an uncertain code the volume may exist. A refusal rejects the request, even if an earlier call created
+// the volume.
 var (
 	uncertain = []codes.Code{codes.DeadlineExceeded, codes.Internal, codes.Unavailable, codes.Aborted, codes.Unknown, codes.Canceled}
 	refusals  = []codes.Code{
@@ -33,41 +39,41 @@ func (d *driver) create(req *csi.CreateVolumeRequest) (*csi.Volume, codes.Code) 
 	defer d.mu.Unlock()
 	d.calls++
 	what, chance := "reply to CreateVolume "+req.GetName(), 100
-	if !d.calm.Load() {
+	if !d.healthy.Load() {
 		chance = d.draw(what, 100)
 	}
 	key, spec := d.keyOf(req)
 	vol := d.volumes[key]
-	if vol != nil && d.asked[key] != spec {
+	if vol != nil && d.specs[key] != spec {
 		return nil, codes.AlreadyExists
 	}
 	if vol == nil && (chance < 15 || chance >= 35) {
 		vol = &csi.Volume{VolumeId: fmt.Sprintf("volume-%d", d.calls), CapacityBytes: req.GetCapacityRange().GetRequiredBytes(), ContentSource: req.GetVolumeContentSource()}
-		d.volumes[key], d.asked[key] = vol, spec
+		d.volumes[key], d.specs[key] = vol, spec
 	}
 	switch {
 	case chance < 25:
 		return nil, uncertain[d.draw(what, len(uncertain))]
 	case chance < 35:
 		return nil, refusals[d.draw(what, len(refusals))]
-	case d.odd && chance < 60:
+	case d.wrongSizes && chance < 60:
 		return &csi.Volume{VolumeId: vol.GetVolumeId(), CapacityBytes: vol.GetCapacityBytes() - 1, ContentSource: vol.GetContentSource()}, codes.OK
 	}
 	return vol, codes.OK
 }
 
-// keyOf is what a driver goes by that looks for the volume of a request, and what else has
-// to be right about it. Some drivers look only where the volume is asked for.
+// keyOf returns the key under which the driver finds a request's volume, and the spec that the volume must
+// match. Some drivers search only the requested segment.
 func (d *driver) keyOf(req *csi.CreateVolumeRequest) (key, spec string) {
-	place := ""
+	segment := ""
 	if at := req.GetAccessibilityRequirements().GetPreferred(); len(at) > 0 {
-		place = at[0].GetSegments()["host"]
+		segment = at[0].GetSegments()["host"]
 	}
 	key = req.GetName()
-	if d.eachPlace {
-		key += " at " + place
+	if d.namesPerSegment {
+		key += " at " + segment
 	}
-	return key, fmt.Sprint(place, req.GetParameters())
+	return key, fmt.Sprint(segment, req.GetParameters())
 }
 
 func (d *driver) remove(id string, first int) codes.Code {
@@ -75,7 +81,7 @@ func (d *driver) remove(id string, first int) codes.Code {
 	defer d.mu.Unlock()
 	d.calls++
 	chance := 100
-	if !d.calm.Load() {
+	if !d.healthy.Load() {
 		chance = d.draw("reply to DeleteVolume "+id, 100)
 	}
 	if chance < 10 {
@@ -83,7 +89,7 @@ func (d *driver) remove(id string, first int) codes.Code {
 	}
 	for name, vol := range d.volumes {
 		if vol.GetVolumeId() == id {
-			d.mayGo(id, first)
+			d.checkDeletable(id, first)
 			delete(d.volumes, name)
 		}
 	}
@@ -93,7 +99,7 @@ func (d *driver) remove(id string, first int) codes.Code {
 	return codes.OK
 }
 
-// begin reports whether no other call for the name is under way.
+// begin returns false if another call for the name is in flight.
 func (d *driver) begin(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -109,3 +115,88 @@ func (d *driver) end(name string) {
 	defer d.mu.Unlock()
 	delete(d.busy, name)
 }
+
+// caller is one process's connection to the driver.
+type caller struct {
+	*driver
+	by *replica
+}
+
+// CreateVolume implements csiprovisioner.Driver. The call continues after the caller has timed out or died.
+func (c caller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+	what := "CreateVolume " + req.GetName()
+	fate := c.by.fate(what)
+	if fate == requestLost {
+		return nil, callError{codes.Unavailable, volume.OutcomeRetry}
+	}
+	// Each process has its own driver instance, which does not see the calls to other instances.
+	busy := fmt.Sprintf("%s of %p", req.GetName(), c.by)
+	if !c.begin(busy) {
+		return nil, failed(csiclient.Create, codes.Aborted)
+	}
+	var created *csi.Volume
+	code, done := codes.OK, make(chan struct{})
+	go func() {
+		defer close(done)
+		time.Sleep(c.callDuration(what))
+		created, code = c.create(req)
+		c.logf("%s: %v, %s", what, created, code)
+		c.end(busy)
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+		return nil, failed(csiclient.Create, codes.DeadlineExceeded)
+	}
+	if fate == responseLost {
+		code = codes.Unavailable
+	}
+	return &csi.CreateVolumeResponse{Volume: created}, failed(csiclient.Create, code)
+}
+
+// DeleteVolume implements csiprovisioner.Driver. It deletes immediately, while the caller's live reads are
+// still true.
+func (c caller) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
+	what := "DeleteVolume " + req.GetVolumeId()
+	fate := c.by.fate(what)
+	if fate == requestLost {
+		return nil, callError{codes.Unavailable, volume.OutcomeRetry}
+	}
+	code := c.remove(req.GetVolumeId(), c.by.first)
+	c.logf("%s: %s", what, code)
+	pause(ctx, c.callDuration(what))
+	if fate == responseLost || ctx.Err() != nil {
+		code = codes.DeadlineExceeded
+	}
+	return &csi.DeleteVolumeResponse{}, failed(csiclient.Delete, code)
+}
+
+// longestCall bounds a call at the driver, regardless of the caller's timeout.
+const longestCall = 20 * time.Second
+
+// callDuration is usually short, and sometimes exceeds the caller's timeout.
+func (w *world) callDuration(what string) time.Duration {
+	most := []time.Duration{time.Millisecond, 3 * time.Second, longestCall}[max(0, w.draw(what, 10)-7)]
+	if w.healthy.Load() {
+		most = time.Millisecond
+	}
+	return w.within(what, most)
+}
+
+// callError imitates the errors of pkg/csiclient.
+type callError struct {
+	code    codes.Code
+	outcome volume.Outcome
+}
+
+func failed(class csiclient.Class, code codes.Code) error {
+	if code == codes.OK {
+		return nil
+	}
+	outcome, _ := csiclient.Classify(class, code)
+	return callError{code, outcome}
+}
+
+func (e callError) Error() string              { return "the driver returned " + e.code.String() }
+func (e callError) Outcome() volume.Outcome    { return e.outcome }
+func (e callError) GRPCStatus() *status.Status { return status.New(e.code, "") }

@@ -22,8 +22,8 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	runtime.GOMAXPROCS(1) // or what happens at the same time would have another order each time
-	// The second of them waits by the time of the last error, which may be that of another history.
+	runtime.GOMAXPROCS(1) // makes the order of simultaneous events repeatable
+	// The second handler sleeps relative to the last error, which may be from another history.
 	utilruntime.ErrorHandlers = utilruntime.ErrorHandlers[:1]
 	goleak.VerifyTestMain(m)
 }
@@ -32,13 +32,13 @@ func TestMain(m *testing.M) {
 func TestHistories(t *testing.T) {
 	for seed := *first; seed < *first+*count && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			rand.Seed(int64(seed)) //nolint:staticcheck // what Kubernetes' retries are spread by
+			rand.Seed(int64(seed)) //nolint:staticcheck // client-go's jitter uses the global source
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t.Context(), seed)
 				w.play()
 				t.Logf("the history of seed %d:\n%s", seed, &w.trace)
-				if len(w.wrong) > 0 {
-					t.Errorf("seed %d:\n%s", seed, strings.Join(w.wrong, "\n"))
+				if len(w.violations) > 0 {
+					t.Errorf("seed %d:\n%s", seed, strings.Join(w.violations, "\n"))
 				}
 			})
 		})
@@ -48,7 +48,7 @@ func TestHistories(t *testing.T) {
 const (
 	steps    = 80
 	retryMax = 30 * time.Second
-	// giveUpAfter is more than all steps take, and less than settle gives.
+	// giveUpAfter is longer than all steps together, and shorter than converge.
 	giveUpAfter = 3 * time.Minute
 )
 
@@ -60,36 +60,36 @@ func (w *world) play() {
 		time.Sleep(w.within("step", 2*time.Second) / time.Duration(1+w.draw("step", 10)))
 		synctest.Wait()
 	}
-	w.tell("nothing fails any more")
-	w.calm.Store(true)
+	w.logf("nothing fails any more")
+	w.healthy.Store(true)
 	w.newNodes()
 	if w.replica != nil && w.draw("end", 2) == 0 {
-		w.end()
+		w.kill()
 	}
-	w.settle()
-	w.bound()
-	w.accounted()
-	w.tell("all claims are deleted")
-	for _, claim := range all[v1.PersistentVolumeClaim](w.there(), claims) {
+	w.converge()
+	w.checkBound()
+	w.checkLeaks()
+	w.logf("all claims are deleted")
+	for _, claim := range all[v1.PersistentVolumeClaim](w.state(), claims) {
 		w.remove(claim.Name)
 	}
-	w.settle()
-	w.accounted()
-	w.gone()
-	w.rests()
-	w.end()
-	time.Sleep(time.Hour) // until all that it was at has ended
+	w.converge()
+	w.checkLeaks()
+	w.checkCleanedUp()
+	w.checkIdle()
+	w.kill()
+	time.Sleep(time.Hour) // lets its calls finish
 }
 
-// step has one thing happen.
+// step performs one random action.
 func (w *world) step() {
 	switch {
 	case w.replica != nil && w.replica.dead.Load():
-		w.end()
+		w.kill()
 	case w.replica == nil && w.draw("start", 3) == 0:
 		w.start()
 	case w.draw("act", 2) == 0:
-		if !w.idle || w.draw("bind", 8) == 0 {
+		if !w.slowBinder || w.draw("bind", 8) == 0 {
 			w.bind()
 		}
 	default:
@@ -97,10 +97,10 @@ func (w *world) step() {
 	}
 }
 
-// settle gives everything the time to come about.
-func (w *world) settle() {
+// converge runs a process and the binder long enough to finish all work.
+func (w *world) converge() {
 	if w.replica != nil && w.replica.dead.Load() {
-		w.end()
+		w.kill()
 	}
 	if w.replica == nil {
 		w.start()
@@ -112,12 +112,12 @@ func (w *world) settle() {
 	}
 }
 
-// rests finds calls and writes when there is nothing to do.
-func (w *world) rests() {
+// checkIdle finds calls and writes while there is nothing to do.
+func (w *world) checkIdle() {
 	changes, calls := len(w.api.changes), w.driver.calls
 	time.Sleep(time.Hour)
 	synctest.Wait()
 	if len(w.api.changes) != changes || w.driver.calls != calls {
-		w.violated("%d calls and %d writes in an hour of rest", w.driver.calls-calls, len(w.api.changes)-changes)
+		w.violated("%d calls and %d writes in an idle hour", w.driver.calls-calls, len(w.api.changes)-changes)
 	}
 }

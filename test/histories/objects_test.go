@@ -25,14 +25,14 @@ type objects map[id]*unstructured.Unstructured
 
 // after returns what there is after changes.
 func after(changes []change) objects {
-	there := objects{}
+	state := objects{}
 	for _, c := range changes {
-		there[c.id] = c.is
+		state[c.id] = c.is
 		if c.what == watch.Deleted {
-			delete(there, c.id)
+			delete(state, c.id)
 		}
 	}
-	return there
+	return state
 }
 
 // last returns what an object is after changes, nil if there is none.
@@ -48,10 +48,10 @@ func last(changes []change, of id) *unstructured.Unstructured {
 }
 
 // all returns the objects of a resource, in the order of their names.
-func all[T any](there objects, resource string) (found []*T) {
-	for _, of := range slices.SortedFunc(maps.Keys(there), func(x, y id) int { return strings.Compare(x.name, y.name) }) {
+func all[T any](state objects, resource string) (found []*T) {
+	for _, of := range slices.SortedFunc(maps.Keys(state), func(x, y id) int { return strings.Compare(x.name, y.name) }) {
 		if of.resource == resource {
-			found = append(found, typed[T](there[of]))
+			found = append(found, typed[T](state[of]))
 		}
 	}
 	return found
@@ -74,13 +74,13 @@ func check(err error) {
 	}
 }
 
-// there is what there is now.
-func (w *world) there() objects {
+// state is what there is now.
+func (w *world) state() objects {
 	changes, _ := w.api.since(0)
 	return after(changes)
 }
 
-// pick returns any of them, nil if there is none.
+// pick returns a random element, or nil.
 func pick[T any](w *world, from []*T) *T {
 	if len(from) == 0 {
 		return nil

@@ -22,31 +22,31 @@ import (
 // replica is a process with a provisioner.
 type replica struct {
 	*world
-	// first is how many changes there were when it began.
+	// first is the number of API changes before it started.
 	first int
-	// left is by which write or call from now on it dies; by none from 0 on.
-	left atomic.Int64
-	dead atomic.Bool
-	stop context.CancelFunc
+	// lifetime counts down the writes and calls until it dies. If it starts at 0, the process survives.
+	lifetime atomic.Int64
+	dead     atomic.Bool
+	stop     context.CancelFunc
 }
 
-// fate decides about a request or a call of the replica, which may die by it.
+// fate decides the fate of a request or call, and may kill the replica.
 func (r *replica) fate(what string) fate {
 	list, read := strings.HasPrefix(what, "LIST"), strings.HasPrefix(what, "GET")
 	chance := r.draw(what, 50)
 	switch {
 	case r.dead.Load():
-		return unsent
-	case list || r.calm.Load():
+		return requestLost
+	case list || r.healthy.Load():
 		return answered
-	case !read && r.left.Add(-1) == 0:
+	case !read && r.lifetime.Add(-1) == 0:
 		r.dead.Store(true)
-		r.tell("the process dies by %s", what)
-		return []fate{unsent, unheard}[chance%2]
+		r.logf("the process dies by %s", what)
+		return []fate{requestLost, responseLost}[chance%2]
 	case chance < 2:
-		return unsent
+		return requestLost
 	case chance < 4:
-		return unheard
+		return responseLost
 	}
 	return answered
 }
@@ -55,19 +55,19 @@ func (w *world) start() {
 	r := &replica{world: w, first: len(w.api.changes)}
 	lag := map[string]time.Duration{}
 	for _, resource := range []string{volumes, claims, classes} {
-		// Always a little, so that things happen one after the other.
+		// A small lag keeps events in a fixed order.
 		lag[resource] = w.within("lag", time.Millisecond)
-		if w.lags && !w.calm.Load() && w.draw("lag", 2) == 0 {
+		if w.lags && !w.healthy.Load() && w.draw("lag", 2) == 0 {
 			lag[resource] = w.within("lag", 8*time.Second)
 		}
 	}
-	if !w.calm.Load() && w.draw("life", 3) > 0 {
-		r.left.Store(int64(1 + w.draw("life", 12)))
+	if !w.healthy.Load() && w.draw("life", 3) > 0 {
+		r.lifetime.Store(int64(1 + w.draw("life", 12)))
 	}
-	w.tell("a process starts, to die by write or call %d, lag %v", r.left.Load(), lag)
+	w.logf("a process starts, to die by write or call %d, lag %v", r.lifetime.Load(), lag)
 	log := funcr.New(func(_, args string) {
 		if !r.dead.Load() {
-			w.tell("    %s", args)
+			w.logf("    %s", args)
 		}
 	}, funcr.Options{})
 	ctx, stop := context.WithCancel(klog.NewContext(w.ctx, log))
@@ -76,9 +76,9 @@ func (w *world) start() {
 	w.replica = r
 }
 
-// end kills the process. What it was at may take a while to notice, and does no more.
-func (w *world) end() {
-	w.tell("the process is gone")
+// kill kills the process. Its goroutines may linger, but their requests are no longer sent.
+func (w *world) kill() {
+	w.logf("the process is gone")
 	w.replica.dead.Store(true)
 	w.replica.stop()
 	w.replica = nil

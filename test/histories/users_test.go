@@ -16,74 +16,74 @@ import (
 )
 
 const (
-	mostClaims = 3
-	keep       = v1.PersistentVolumeReclaimRetain
-	drop       = v1.PersistentVolumeReclaimDelete
+	maxClaims    = 3
+	policyRetain = v1.PersistentVolumeReclaimRetain
+	policyDelete = v1.PersistentVolumeReclaimDelete
 )
 
-// edit is something that people do, or that happens to them.
+// edit performs a random user action or failure.
 func (w *world) edit() {
-	pv, claim := pick(w, all[v1.PersistentVolume](w.there(), volumes)), pick(w, all[v1.PersistentVolumeClaim](w.there(), claims))
+	pv, claim := pick(w, all[v1.PersistentVolume](w.state(), volumes)), pick(w, all[v1.PersistentVolumeClaim](w.state(), claims))
 	switch n := w.draw("edit", 50); {
 	case n < 15:
 		w.newClaim(claim)
 	case n < 23 && claim != nil:
-		w.tell("claim %s is deleted", claim.Name)
+		w.logf("claim %s is deleted", claim.Name)
 		w.remove(claim.Name)
 	case n >= 23 && n < 41 && pv != nil:
 		w.editVolume(pv, n-23)
 	case n >= 41 && n < 44 && w.replica != nil:
-		w.end()
+		w.kill()
 	case n >= 44 && n < 47 && w.nodes:
 		w.changeNodes()
 	case n >= 47:
-		w.correctClass()
+		w.recreateClass()
 	}
 }
 
-// correctClass puts a class with other parameters in the place of one.
-func (w *world) correctClass() {
-	class := pick(w, all[storagev1.StorageClass](w.there(), classes))
-	w.corrected++
-	w.tell("class %s is corrected, time %d", class.Name, w.corrected)
+// recreateClass recreates a class with other parameters.
+func (w *world) recreateClass() {
+	class := pick(w, all[storagev1.StorageClass](w.state(), classes))
+	w.classVersion++
+	w.logf("class %s is recreated, version %d", class.Name, w.classVersion)
 	check(w.client.StorageV1().StorageClasses().Delete(w.ctx, class.Name, metav1.DeleteOptions{}))
 	class.ObjectMeta = metav1.ObjectMeta{Name: class.Name}
-	class.Parameters = map[string]string{"corrected": fmt.Sprint(w.corrected)}
+	class.Parameters = map[string]string{"corrected": fmt.Sprint(w.classVersion)}
 	must(w.client.StorageV1().StorageClasses().Create(w.ctx, class, metav1.CreateOptions{}))
 }
 
-// editVolume does one of 18 things to a PersistentVolume; from the tenth on it is deleted.
+// editVolume applies one of 18 edits to a PersistentVolume. Edits from 10 on also delete it.
 func (w *world) editVolume(pv *v1.PersistentVolume, n int) {
 	policy, ref := &pv.Spec.PersistentVolumeReclaimPolicy, pv.Spec.ClaimRef
 	switch {
 	case n < 8 && pv.DeletionTimestamp == nil:
-		*policy = []v1.PersistentVolumeReclaimPolicy{drop, keep}[n%2]
+		*policy = []v1.PersistentVolumeReclaimPolicy{policyDelete, policyRetain}[n%2]
 	case n >= 8 && n < 10 && pv.Status.Phase == v1.VolumeReleased: // its volume can be used again
 		pv.Spec.ClaimRef = nil
-	case n >= 10 && n < 15: // the data is to stay, and nothing else
-		if ref != nil && uses(w.there(), ref, "", pv.Name) {
+	case n >= 10 && n < 15: // keep only the data
+		if ref != nil && uses(w.state(), ref, "", pv.Name) {
 			w.remove(ref.Name)
 		}
-		*policy = keep
+		*policy = policyRetain
 	}
-	w.tell("%s gets the policy %s, for %v", pv.Name, *policy, pv.Spec.ClaimRef)
+	w.logf("%s gets the policy %s, for %v", pv.Name, *policy, pv.Spec.ClaimRef)
 	must(w.client.CoreV1().PersistentVolumes().Update(w.ctx, pv, metav1.UpdateOptions{}))
-	// Where it has neither this policy nor our finalizer, its volume is leaked, as documented.
-	if n >= 10 && (*policy == keep || slices.Contains(pv.Finalizers, provisioner.Finalizer)) {
-		w.tell("%s is deleted", pv.Name)
+	// Without Retain or our finalizer, deletion leaks the volume, as documented.
+	if n >= 10 && (*policy == policyRetain || slices.Contains(pv.Finalizers, provisioner.Finalizer)) {
+		w.logf("%s is deleted", pv.Name)
 		check(w.client.CoreV1().PersistentVolumes().Delete(w.ctx, pv.Name, metav1.DeleteOptions{}))
 	}
 }
 
-// newClaim makes a claim, which may be a clone of another.
+// newClaim creates a claim, which may be a clone of source.
 func (w *world) newClaim(source *v1.PersistentVolumeClaim) {
-	name := fmt.Sprintf("claim-%d", w.draw("claim", mostClaims))
+	name := fmt.Sprintf("claim-%d", w.draw("claim", maxClaims))
 	if w.claim(name) != nil {
 		return
 	}
-	w.made++
+	w.claimsCreated++
 	claim := &v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(fmt.Sprint(w.made)), Annotations: map[string]string{provisioner.AnnotationStorageProvisioner: driverName}},
+		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(fmt.Sprint(w.claimsCreated)), Annotations: map[string]string{provisioner.AnnotationStorageProvisioner: driverName}},
 		Spec: v1.PersistentVolumeClaimSpec{
 			AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: ptr.To([]string{"retain", "delete"}[w.draw("class", 2)]),
 			Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")}},
@@ -93,7 +93,7 @@ func (w *world) newClaim(source *v1.PersistentVolumeClaim) {
 	if w.clones && source != nil && w.draw("clone", 3) == 0 {
 		claim.Spec.DataSource = &v1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: source.Name}
 	}
-	w.tell("claim %s (%s) is made, of class %s, from %v", name, claim.UID, *claim.Spec.StorageClassName, claim.Spec.DataSource)
+	w.logf("claim %s (%s) is created, of class %s, from %v", name, claim.UID, *claim.Spec.StorageClassName, claim.Spec.DataSource)
 	must(w.client.CoreV1().PersistentVolumeClaims(namespace).Create(w.ctx, claim, metav1.CreateOptions{}))
 }
 
@@ -106,16 +106,16 @@ func (w *world) newClasses() {
 	if w.nodes {
 		mode = storagev1.VolumeBindingWaitForFirstConsumer
 	}
-	for _, policy := range []v1.PersistentVolumeReclaimPolicy{keep, drop} {
+	for _, policy := range []v1.PersistentVolumeReclaimPolicy{policyRetain, policyDelete} {
 		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: strings.ToLower(string(policy))}, Provisioner: driverName, ReclaimPolicy: &policy, VolumeBindingMode: &mode}
 		must(w.client.StorageV1().StorageClasses().Create(w.ctx, class, metav1.CreateOptions{}))
 	}
 }
 
-// changeNodes takes a node away, or makes those that are gone.
+// changeNodes deletes a node, or recreates all nodes if none is left.
 func (w *world) changeNodes() {
-	if node := pick(w, all[v1.Node](w.there(), nodes)); node != nil {
-		w.tell("node %s goes", node.Name)
+	if node := pick(w, all[v1.Node](w.state(), nodes)); node != nil {
+		w.logf("node %s is deleted", node.Name)
 		check(w.client.CoreV1().Nodes().Delete(w.ctx, node.Name, metav1.DeleteOptions{}))
 		check(w.client.StorageV1().CSINodes().Delete(w.ctx, node.Name, metav1.DeleteOptions{}))
 		return
@@ -125,7 +125,7 @@ func (w *world) changeNodes() {
 
 func (w *world) newNodes() {
 	for _, name := range []string{"node-1", "node-2", "node-3"} {
-		if !w.nodes || w.there()[id{resource: nodes, name: name}] != nil {
+		if !w.nodes || w.state()[id{resource: nodes, name: name}] != nil {
 			continue
 		}
 		meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{"host": name}}
