@@ -5,9 +5,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // protection is the finalizer that keeps a PersistentVolume while it is bound.
@@ -16,7 +16,7 @@ const protection = "kubernetes.io/pv-protection"
 // bind is one round of kube-controller-manager and the scheduler: it selects nodes, binds claims and updates
 // phases.
 func (w *world) bind() {
-	for _, pv := range all[v1.PersistentVolume](w.state(), volumes) {
+	for _, pv := range all[v1.PersistentVolume](w.api.Changes(), volumes) {
 		was := pv.DeepCopy()
 		pv.Status.Phase = w.phaseOf(pv)
 		if pv.DeletionTimestamp != nil && pv.Status.Phase != v1.VolumeBound {
@@ -24,10 +24,10 @@ func (w *world) bind() {
 		}
 		if !equality.Semantic.DeepEqual(was, pv) {
 			w.logf("%s is %s", pv.Name, pv.Status.Phase)
-			must(w.client.CoreV1().PersistentVolumes().Update(w.ctx, pv, metav1.UpdateOptions{}))
+			fakeapi.Edit(w.api, "", pv.Name, pv.DeepCopyInto)
 		}
 	}
-	state := w.state()
+	state := w.api.Changes()
 	hosts := all[v1.Node](state, nodes)
 	for _, claim := range all[v1.PersistentVolumeClaim](state, claims) {
 		node := pick(w, hosts)
@@ -75,7 +75,7 @@ func (w *world) phaseOf(pv *v1.PersistentVolume) v1.PersistentVolumePhase {
 // pendingClaim finds a claim that any PersistentVolume of the class satisfies. The provisioner may already be
 // creating a volume for it.
 func (w *world) pendingClaim(class string) *v1.ObjectReference {
-	for _, claim := range all[v1.PersistentVolumeClaim](w.state(), claims) {
+	for _, claim := range all[v1.PersistentVolumeClaim](w.api.Changes(), claims) {
 		if !w.nodes && claim.Spec.VolumeName == "" && *claim.Spec.StorageClassName == class {
 			return &v1.ObjectReference{Kind: claim.Kind, Namespace: namespace, Name: claim.Name, UID: claim.UID}
 		}
@@ -85,12 +85,18 @@ func (w *world) pendingClaim(class string) *v1.ObjectReference {
 
 // claim returns the claim of a name, nil if there is none.
 func (w *world) claim(name string) *v1.PersistentVolumeClaim {
-	if u := w.state()[id{claims, namespace, name}]; u != nil {
-		return typed[v1.PersistentVolumeClaim](u)
-	}
-	return nil
+	return fakeapi.Get[v1.PersistentVolumeClaim](w.api, namespace, name)
 }
 
+// update writes spec and status together.
 func (w *world) update(claim *v1.PersistentVolumeClaim) {
-	must(w.client.CoreV1().PersistentVolumeClaims(namespace).Update(w.ctx, claim, metav1.UpdateOptions{}))
+	fakeapi.Edit(w.api, namespace, claim.Name, claim.DeepCopyInto)
+}
+
+// admit completes a new PersistentVolume as the API server does.
+func admit(old, obj fakeapi.Object) error {
+	if pv, ok := obj.(*v1.PersistentVolume); ok && old == nil {
+		pv.Finalizers, pv.Status.Phase = append(pv.Finalizers, protection), v1.VolumePending
+	}
+	return nil
 }

@@ -200,3 +200,11 @@ func failed(class csiclient.Class, code codes.Code) error {
 func (e callError) Error() string              { return "the driver returned " + e.code.String() }
 func (e callError) Outcome() volume.Outcome    { return e.outcome }
 func (e callError) GRPCStatus() *status.Status { return status.New(e.code, "") }
+
+// pause returns sooner if the context ends.
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -70,7 +70,7 @@ func (w *world) play() {
 	w.checkBound()
 	w.checkLeaks()
 	w.logf("all claims are deleted")
-	for _, claim := range all[v1.PersistentVolumeClaim](w.state(), claims) {
+	for _, claim := range all[v1.PersistentVolumeClaim](w.api.Changes(), claims) {
 		w.remove(claim.Name)
 	}
 	w.converge()
@@ -114,10 +114,10 @@ func (w *world) converge() {
 
 // checkIdle finds calls and writes while there is nothing to do.
 func (w *world) checkIdle() {
-	changes, calls := len(w.api.changes), w.driver.calls
+	changes, calls := len(w.api.Changes()), w.driver.calls
 	time.Sleep(time.Hour)
 	synctest.Wait()
-	if len(w.api.changes) != changes || w.driver.calls != calls {
-		w.violated("%d calls and %d writes in an idle hour", w.driver.calls-calls, len(w.api.changes)-changes)
+	if len(w.api.Changes()) != changes || w.driver.calls != calls {
+		w.violated("%d calls and %d writes in an idle hour", w.driver.calls-calls, len(w.api.Changes())-changes)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // checkDeletable fails the history if a volume is in use or retained. The deleting process started after the given
@@ -16,22 +17,23 @@ func (w *world) checkDeletable(volume string, first int) {
 	if _, wanted := w.retained(volume, first); wanted {
 		w.violated("%s is deleted although it was retained", volume)
 	}
-	for _, pv := range all[v1.PersistentVolume](w.state(), volumes) {
+	for _, pv := range all[v1.PersistentVolume](w.api.Changes(), volumes) {
 		ref := pv.Spec.ClaimRef
 		switch {
 		case pv.Spec.CSI.VolumeHandle != volume:
 		case pv.Spec.PersistentVolumeReclaimPolicy == policyRetain:
 			w.violated("%s is deleted, and %s retains it", volume, pv.Name)
-		case ref != nil && uses(w.state(), ref, pv.Name, ""):
+		case ref != nil && uses(w.api.Changes(), ref, pv.Name, ""):
 			w.violated("%s is deleted, and %s has the claim %s", volume, pv.Name, ref.Name)
 		}
 	}
 }
 
 // uses reports whether the referenced claim exists and is bound to one of the given PersistentVolumes.
-func uses(state objects, ref *v1.ObjectReference, bound ...string) bool {
-	u := state[id{claims, namespace, ref.Name}]
-	return u != nil && u.GetUID() == ref.UID && slices.Contains(bound, typed[v1.PersistentVolumeClaim](u).Spec.VolumeName)
+func uses(changes []fakeapi.Change, ref *v1.ObjectReference, bound ...string) bool {
+	return slices.ContainsFunc(all[v1.PersistentVolumeClaim](changes, claims), func(claim *v1.PersistentVolumeClaim) bool {
+		return claim.Name == ref.Name && claim.UID == ref.UID && slices.Contains(bound, claim.Spec.VolumeName)
+	})
 }
 
 // retained reports whether a deleted PersistentVolume with policy Retain left the volume behind, so that it may
@@ -39,18 +41,19 @@ func uses(state objects, ref *v1.ObjectReference, bound ...string) bool {
 // it: a process that never saw the PersistentVolume cannot know about it then. A process that started after
 // the given number of changes has seen the PersistentVolume if it removed our finalizer.
 func (w *world) retained(volume string, first int) (behind, wanted bool) {
-	changes, _ := w.api.since(0)
+	changes := w.api.Changes()
 	for i, c := range changes {
-		if c.resource != volumes || c.what != watch.Deleted {
+		if c.Resource != volumes || c.Type != watch.Deleted {
 			continue
 		}
-		pv := typed[v1.PersistentVolume](c.is)
+		pv := c.Object.(*v1.PersistentVolume)
 		if pv.Spec.CSI.VolumeHandle != volume || pv.Spec.PersistentVolumeReclaimPolicy != policyRetain {
 			continue
 		}
-		state, ref := after(changes[:i]), pv.Spec.ClaimRef
-		atStart := after(changes[:first])[c.id]
-		seen := i >= first && atStart != nil && slices.Contains(atStart.GetFinalizers(), provisioner.Finalizer)
+		state, ref := changes[:i], pv.Spec.ClaimRef
+		seen := i >= first && slices.ContainsFunc(fakeapi.Replay(changes[:first], volumes), func(atStart fakeapi.Object) bool {
+			return atStart.GetName() == pv.Name && slices.Contains(atStart.GetFinalizers(), provisioner.Finalizer)
+		})
 		behind = true
 		wanted = wanted || ref != nil && ref.UID != "" && !uses(state, ref, "") && (seen || !recorded(state, pv))
 	}
@@ -59,7 +62,7 @@ func (w *world) retained(volume string, first int) (behind, wanted bool) {
 
 // recorded reports whether the journal has a record for the volume's current claim, or for the claim it is
 // named after.
-func recorded(state objects, pv *v1.PersistentVolume) bool {
+func recorded(state []fakeapi.Change, pv *v1.PersistentVolume) bool {
 	return slices.ContainsFunc(all[v1.ConfigMap](state, "configmaps"), func(page *v1.ConfigMap) bool {
 		return page.Data[string(pv.Spec.ClaimRef.UID)] != "" || page.Data[strings.TrimPrefix(pv.Name, "pvc-")] != ""
 	})
@@ -68,7 +71,7 @@ func recorded(state objects, pv *v1.PersistentVolume) bool {
 // checkLeaks finds leaked volumes and stale journal records.
 func (w *world) checkLeaks() {
 	known := map[string]bool{}
-	for _, pv := range all[v1.PersistentVolume](w.state(), volumes) {
+	for _, pv := range all[v1.PersistentVolume](w.api.Changes(), volumes) {
 		known[pv.Spec.CSI.VolumeHandle] = true
 	}
 	for name, vol := range w.driver.volumes {
@@ -76,7 +79,7 @@ func (w *world) checkLeaks() {
 			w.violated("%s of %s is leaked", vol.GetVolumeId(), name)
 		}
 	}
-	for _, page := range all[v1.ConfigMap](w.state(), "configmaps") {
+	for _, page := range all[v1.ConfigMap](w.api.Changes(), "configmaps") {
 		for uid, record := range page.Data {
 			if !w.pendingWithWarning(uid) {
 				w.violated("the journal has a record: %s", record)
@@ -88,14 +91,14 @@ func (w *world) checkLeaks() {
 // pendingWithWarning reports whether a claim is unbound and has a warning. Its record is for a request that may have
 // created a volume.
 func (w *world) pendingWithWarning(uid string) bool {
-	return w.warned("pvc-"+uid) && slices.ContainsFunc(all[v1.PersistentVolumeClaim](w.state(), claims), func(claim *v1.PersistentVolumeClaim) bool {
+	return w.warned("pvc-"+uid) && slices.ContainsFunc(all[v1.PersistentVolumeClaim](w.api.Changes(), claims), func(claim *v1.PersistentVolumeClaim) bool {
 		return string(claim.UID) == uid && claim.Spec.VolumeName == ""
 	})
 }
 
 // checkBound finds unbound claims. Clones are exempt, because their source may be gone.
 func (w *world) checkBound() {
-	for _, claim := range all[v1.PersistentVolumeClaim](w.state(), claims) {
+	for _, claim := range all[v1.PersistentVolumeClaim](w.api.Changes(), claims) {
 		if claim.Spec.VolumeName == "" && claim.Spec.DataSource == nil && !w.warned("pvc-"+string(claim.UID)) {
 			w.violated("claim %s is not bound", claim.Name)
 		}
@@ -104,10 +107,10 @@ func (w *world) checkBound() {
 
 // checkCleanedUp finds objects that remain after all claims were deleted.
 func (w *world) checkCleanedUp() {
-	for _, claim := range all[v1.PersistentVolumeClaim](w.state(), claims) {
+	for _, claim := range all[v1.PersistentVolumeClaim](w.api.Changes(), claims) {
 		w.violated("claim %s is left, with finalizers %v", claim.Name, claim.Finalizers)
 	}
-	for _, pv := range all[v1.PersistentVolume](w.state(), volumes) {
+	for _, pv := range all[v1.PersistentVolume](w.api.Changes(), volumes) {
 		reclaimed := pv.Spec.PersistentVolumeReclaimPolicy == policyDelete && pv.Status.Phase == v1.VolumeReleased
 		if (reclaimed || pv.DeletionTimestamp != nil) && !w.warned(pv.Name) {
 			w.violated("%s is left, %s, with finalizers %v", pv.Name, pv.Status.Phase, pv.Finalizers)

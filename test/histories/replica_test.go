@@ -2,13 +2,19 @@ package histories
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-logr/logr/funcr"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -17,6 +23,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // replica is a process with a provisioner.
@@ -32,7 +39,7 @@ type replica struct {
 
 // fate decides the fate of a request or call, and may kill the replica.
 func (r *replica) fate(what string) fate {
-	list, read := strings.HasPrefix(what, "LIST"), strings.HasPrefix(what, "GET")
+	list, read := strings.HasPrefix(what, "LIST") || strings.HasPrefix(what, "WATCH"), strings.HasPrefix(what, "GET")
 	chance := r.draw(what, 50)
 	switch {
 	case r.dead.Load():
@@ -52,7 +59,7 @@ func (r *replica) fate(what string) fate {
 }
 
 func (w *world) start() {
-	r := &replica{world: w, first: len(w.api.changes)}
+	r := &replica{world: w, first: len(w.api.Changes())}
 	lag := map[string]time.Duration{}
 	for _, resource := range []string{volumes, claims, classes} {
 		// A small lag keeps events in a fixed order.
@@ -72,7 +79,7 @@ func (w *world) start() {
 	}, funcr.Options{})
 	ctx, stop := context.WithCancel(klog.NewContext(w.ctx, log))
 	r.stop = stop
-	r.run(ctx, &connection{w, lag, r.fate})
+	r.run(ctx, w.connect(lag, r.fate))
 	w.replica = r
 }
 
@@ -85,8 +92,8 @@ func (w *world) kill() {
 }
 
 // run starts the parts of the process as cmd/ha-sidecar/app does.
-func (r *replica) run(ctx context.Context, conn *connection) {
-	client, untyped := kubernetes.NewForConfigOrDie(conn.config()), dynamic.NewForConfigOrDie(conn.config())
+func (r *replica) run(ctx context.Context, conn *rest.Config) {
+	client, untyped := kubernetes.NewForConfigOrDie(conn), dynamic.NewForConfigOrDie(conn)
 	shared := kube.NewInformers(client)
 	core, storage := shared.Core().V1(), shared.Storage().V1()
 	var p *csiprovisioner.Provisioner
@@ -114,4 +121,47 @@ func (r *replica) run(ctx context.Context, conn *connection) {
 	for _, run := range []func(context.Context) error{controller.RunContext, records.Run, protection.Run} {
 		go func() { _ = run(ctx) }()
 	}
+}
+
+// fate is what happens to an API request or a driver call.
+type fate int
+
+const (
+	answered fate = iota
+	requestLost
+	responseLost
+)
+
+var errCut = errors.New("the connection is cut")
+
+// connect returns a connection to the API server that lags, and loses the requests and responses that decide picks.
+func (w *world) connect(lag map[string]time.Duration, decide func(what string) fate) *rest.Config {
+	conn := &fakeapi.Connection{Server: w.api, Lag: lag}
+	conn.Intercept = func(r fakeapi.Request, serve func() error) error {
+		what := r.Method + " " + r.Resource + " " + r.Name
+		// Short, so that little happens between a live read and the action that depends on it.
+		time.Sleep(w.within("latency of "+what, 100*time.Nanosecond))
+		outcome := decide(what)
+		if outcome == requestLost {
+			return errCut
+		}
+		err := serve()
+		if r.Method != "GET" && r.Method != "LIST" && r.Method != "WATCH" {
+			w.logf("    %s: %v%s%s", what, err, map[fate]string{responseLost: ", response lost"}[outcome], w.records(r.Name))
+		}
+		if outcome == responseLost {
+			return errCut
+		}
+		return err
+	}
+	return conn.Config()
+}
+
+// records lists the keys on a page of the journal, for the trace.
+func (w *world) records(name string) string {
+	page := fakeapi.Get[v1.ConfigMap](w.api, namespace, name)
+	if page == nil {
+		return ""
+	}
+	return fmt.Sprintf(", records %v", slices.Sorted(maps.Keys(page.Data)))
 }

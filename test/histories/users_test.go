@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 
 // edit performs a random user action or failure.
 func (w *world) edit() {
-	pv, claim := pick(w, all[v1.PersistentVolume](w.state(), volumes)), pick(w, all[v1.PersistentVolumeClaim](w.state(), claims))
+	pv, claim := pick(w, all[v1.PersistentVolume](w.api.Changes(), volumes)), pick(w, all[v1.PersistentVolumeClaim](w.api.Changes(), claims))
 	switch n := w.draw("edit", 50); {
 	case n < 15:
 		w.newClaim(claim)
@@ -43,7 +44,7 @@ func (w *world) edit() {
 
 // recreateClass recreates a class with other parameters.
 func (w *world) recreateClass() {
-	class := pick(w, all[storagev1.StorageClass](w.state(), classes))
+	class := pick(w, all[storagev1.StorageClass](w.api.Changes(), classes))
 	w.classVersion++
 	w.logf("class %s is recreated, version %d", class.Name, w.classVersion)
 	check(w.client.StorageV1().StorageClasses().Delete(w.ctx, class.Name, metav1.DeleteOptions{}))
@@ -61,7 +62,7 @@ func (w *world) editVolume(pv *v1.PersistentVolume, n int) {
 	case n >= 8 && n < 10 && pv.Status.Phase == v1.VolumeReleased: // its volume can be used again
 		pv.Spec.ClaimRef = nil
 	case n >= 10 && n < 15: // keep only the data
-		if ref != nil && uses(w.state(), ref, "", pv.Name) {
+		if ref != nil && uses(w.api.Changes(), ref, "", pv.Name) {
 			w.remove(ref.Name)
 		}
 		*policy = policyRetain
@@ -114,7 +115,7 @@ func (w *world) newClasses() {
 
 // changeNodes deletes a node, or recreates all nodes if none is left.
 func (w *world) changeNodes() {
-	if node := pick(w, all[v1.Node](w.state(), nodes)); node != nil {
+	if node := pick(w, all[v1.Node](w.api.Changes(), nodes)); node != nil {
 		w.logf("node %s is deleted", node.Name)
 		check(w.client.CoreV1().Nodes().Delete(w.ctx, node.Name, metav1.DeleteOptions{}))
 		check(w.client.StorageV1().CSINodes().Delete(w.ctx, node.Name, metav1.DeleteOptions{}))
@@ -125,7 +126,7 @@ func (w *world) changeNodes() {
 
 func (w *world) newNodes() {
 	for _, name := range []string{"node-1", "node-2", "node-3"} {
-		if !w.nodes || w.state()[id{resource: nodes, name: name}] != nil {
+		if !w.nodes || fakeapi.Get[v1.Node](w.api, "", name) != nil {
 			continue
 		}
 		meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{"host": name}}

@@ -13,13 +13,15 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // world is the state of one history.
 type world struct {
 	seed   uint64
 	ctx    context.Context
-	api    *apiServer
+	api    *fakeapi.Server
 	client kubernetes.Interface // for users and kube-controller-manager
 	driver *driver
 	events *record.FakeRecorder
@@ -42,8 +44,9 @@ type world struct {
 
 func newWorld(ctx context.Context, seed uint64) *world {
 	w := &world{seed: seed, ctx: ctx, events: record.NewFakeRecorder(10000), drawn: map[string]int{}}
-	w.api = &apiServer{next: make(chan struct{})}
-	w.client = kubernetes.NewForConfigOrDie((&connection{world: w, fate: func(string) fate { return answered }}).config())
+	w.api = fakeapi.NewWithLog()
+	w.api.Admit = admit
+	w.client = kubernetes.NewForConfigOrDie(w.connect(nil, func(string) fate { return answered }))
 	w.driver = &driver{world: w, volumes: map[string]*csi.Volume{}, specs: map[string]string{}, busy: map[string]bool{}}
 	for setting, on := range map[string]*bool{"lags": &w.lags, "nodes": &w.nodes, "clones": &w.clones, "wrong sizes": &w.wrongSizes, "slow binder": &w.slowBinder, "names per segment": &w.namesPerSegment} {
 		*on = w.draw(setting, 2) == 0
@@ -81,4 +84,41 @@ func (w *world) violated(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.violations = append(w.violations, fmt.Sprintf(format, args...))
+}
+
+const (
+	volumes = "persistentvolumes"
+	claims  = "persistentvolumeclaims"
+	classes = "storageclasses"
+	nodes   = "nodes"
+
+	namespace  = "ns"
+	driverName = "csi.example.com"
+)
+
+// all returns copies of the objects of a resource that exist after the changes, sorted by name.
+func all[T any](changes []fakeapi.Change, resource string) (found []*T) {
+	for _, obj := range fakeapi.Replay(changes, resource) {
+		found = append(found, any(obj.DeepCopyObject()).(*T))
+	}
+	return found
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// pick returns a random element, or nil.
+func pick[T any](w *world, from []*T) *T {
+	if len(from) == 0 {
+		return nil
+	}
+	return from[w.draw("pick", len(from))]
 }
