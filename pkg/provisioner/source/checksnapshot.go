@@ -9,7 +9,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// snapshotChecks are the rules for a snapshot as a source.
 type snapshotChecks struct {
 	// provisioner is the CSI driver of the claim's class.
 	provisioner string
@@ -18,13 +17,13 @@ type snapshotChecks struct {
 	keepMode bool
 }
 
-// bound checks what the snapshot alone tells, and returns the name of its content.
-func (snapshotChecks) bound(snap *snapshotv1.VolumeSnapshot) (content string, err error) {
+// boundContent checks a snapshot and returns the name of its content.
+func (snapshotChecks) boundContent(snap *snapshotv1.VolumeSnapshot) (content string, err error) {
 	name := key{Snapshot, snap.Namespace, snap.Name}
 	if snap.DeletionTimestamp != nil && !slices.Contains(snap.Finalizers, SnapshotFinalizer) {
 		return "", &Refused{
 			What: fmt.Sprintf("%s is being deleted", name),
-			Do:   "make the claim again with another data source",
+			Do:   "recreate the claim with another data source",
 		}
 	}
 	if snap.Status == nil || snap.Status.BoundVolumeSnapshotContentName == nil || *snap.Status.BoundVolumeSnapshotContentName == "" {
@@ -33,17 +32,16 @@ func (snapshotChecks) bound(snap *snapshotv1.VolumeSnapshot) (content string, er
 	return *snap.Status.BoundVolumeSnapshotContentName, nil
 }
 
-// handle checks a snapshot with its content against the claim, and returns the
-// snapshot's ID at the driver.
-func (c snapshotChecks) handle(claim *v1.PersistentVolumeClaim, snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapshotContent) (string, error) {
+// checkSnapshot checks a snapshot and its content against the claim, and returns the driver's snapshot ID.
+func (c snapshotChecks) checkSnapshot(claim *v1.PersistentVolumeClaim, snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapshotContent) (string, error) {
 	name := key{Snapshot, snap.Namespace, snap.Name}
 	if content.Spec.Driver != c.provisioner {
 		return "", &Refused{
-			What: fmt.Sprintf("VolumeSnapshotContent %s of %s is of the CSI driver %s, and the claim's StorageClass of %s", content.Name, name, content.Spec.Driver, c.provisioner),
-			Do:   fmt.Sprintf("make the claim again with a StorageClass of %s", content.Spec.Driver),
+			What: fmt.Sprintf("VolumeSnapshotContent %s of %s belongs to the CSI driver %s, but the claim has a StorageClass of %s", content.Name, name, content.Spec.Driver, c.provisioner),
+			Do:   fmt.Sprintf("recreate the claim with a StorageClass of %s", content.Spec.Driver),
 		}
 	}
-	if err := boundBack(snap, content); err != nil {
+	if err := checkBackReference(snap, content); err != nil {
 		return "", err
 	}
 	if snap.Status.ReadyToUse == nil || !*snap.Status.ReadyToUse {
@@ -53,7 +51,7 @@ func (c snapshotChecks) handle(claim *v1.PersistentVolumeClaim, snap *snapshotv1
 		return "", fmt.Errorf("VolumeSnapshotContent %s of %s has no status.snapshotHandle yet; see its status and events", content.Name, name)
 	}
 	if size := snap.Status.RestoreSize; size != nil {
-		if err := largeEnough(claim, size.Value(), name); err != nil {
+		if err := checkSize(claim, size.Value(), name); err != nil {
 			return "", err
 		}
 	}
@@ -63,9 +61,9 @@ func (c snapshotChecks) handle(claim *v1.PersistentVolumeClaim, snap *snapshotv1
 	return *content.Status.SnapshotHandle, nil
 }
 
-// boundBack checks that the content names the snapshot too. Without that, anybody
-// who may write a VolumeSnapshot could read the snapshots of others.
-func boundBack(snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapshotContent) error {
+// checkBackReference checks that the content refers back to the snapshot. Otherwise any user who can create a
+// VolumeSnapshot could read the snapshots of others.
+func checkBackReference(snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapshotContent) error {
 	back := content.Spec.VolumeSnapshotRef
 	if back.Namespace == snap.Namespace && back.Name == snap.Name {
 		switch back.UID {
@@ -78,11 +76,11 @@ func boundBack(snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapsh
 	return &Refused{
 		What: fmt.Sprintf("VolumeSnapshotContent %s is bound to VolumeSnapshot %s/%s (UID %s), and not to %s/%s (UID %s)",
 			content.Name, back.Namespace, back.Name, back.UID, snap.Namespace, snap.Name, snap.UID),
-		Do: "make the claim again with a snapshot that is bound",
+		Do: "recreate the claim with a snapshot that is bound",
 	}
 }
 
-// mode checks that the new volume has the mode of the one that was snapshotted.
+// mode checks that the new volume has the mode of the snapshotted volume, unless the content allows a change.
 func (c snapshotChecks) mode(claim *v1.PersistentVolumeClaim, content *snapshotv1.VolumeSnapshotContent) error {
 	if !c.keepMode || content.Spec.SourceVolumeMode == nil {
 		return nil
@@ -96,13 +94,12 @@ func (c snapshotChecks) mode(claim *v1.PersistentVolumeClaim, content *snapshotv
 		return nil
 	}
 	return &Refused{
-		What: fmt.Sprintf("the claim's volumeMode is %s, and VolumeSnapshotContent %s is of a volume with volumeMode %s", to, content.Name, from),
-		Do: fmt.Sprintf("make the claim again with volumeMode %s, or, if the data may be read so, set the content's annotation %s, which is %q, to \"true\"",
+		What: fmt.Sprintf("the claim's volumeMode is %s, but VolumeSnapshotContent %s comes from a volume with volumeMode %s", to, content.Name, from),
+		Do: fmt.Sprintf("recreate the claim with volumeMode %s, or, to allow the conversion, set the content's annotation %s, which is %q, to \"true\"",
 			from, AnnotationAllowModeChange, text),
 	}
 }
 
-// modeOf is the volume mode, which is Filesystem where none is given.
 func modeOf(mode *v1.PersistentVolumeMode) v1.PersistentVolumeMode {
 	if mode == nil {
 		return v1.PersistentVolumeFilesystem

@@ -13,8 +13,7 @@ import (
 
 func claimUID(name string) types.UID { return types.UID("claim-" + name) }
 
-// Whether the finalizer of a claim comes off, with what is there.
-func TestCloneFinalizerComesOff(t *testing.T) {
+func TestCloneFinalizerRemoval(t *testing.T) {
 	type objects struct {
 		src, user *v1.PersistentVolumeClaim
 		pv        *v1.PersistentVolume
@@ -23,9 +22,9 @@ func TestCloneFinalizerComesOff(t *testing.T) {
 		change func(o *objects)
 		off    bool
 	}{
-		"deleted, and nobody clones it": {off: true},
-		"not deleted":                   {change: func(o *objects) { o.src.DeletionTimestamp = nil }},
-		"a claim waits for its clone":   {change: func(o *objects) { o.user = clone("a") }},
+		"deleted, and has no pending clone": {off: true},
+		"not deleted":                       {change: func(o *objects) { o.src.DeletionTimestamp = nil }},
+		"a claim waits for its clone":       {change: func(o *objects) { o.user = clone("a") }},
 		"a claim that is deleted itself waits for its clone": {change: func(o *objects) {
 			o.user = clone("a")
 			terminating(&o.user.ObjectMeta, "x")
@@ -70,8 +69,8 @@ func TestCloneFinalizerComesOff(t *testing.T) {
 			o.pv = nil
 			o.src.Annotations = map[string]string{annProvisioner: otherDriver}
 		}},
-		"volume gone, nobody's": {off: true, change: func(o *objects) { o.pv = nil }},
-		"an in-tree volume":     {change: func(o *objects) { o.pv.Spec.CSI = nil }},
+		"volume gone, no annotation": {off: true, change: func(o *objects) { o.pv = nil }},
+		"an in-tree volume":          {change: func(o *objects) { o.pv.Spec.CSI = nil }},
 		"a volume migrated to us": {off: true, change: func(o *objects) {
 			o.pv.Spec.CSI, o.pv.Annotations = nil, map[string]string{annMigratedTo: testDriver}
 		}},
@@ -89,11 +88,11 @@ func TestCloneFinalizerComesOff(t *testing.T) {
 			if o.pv != nil {
 				objs = append(objs, o.pv)
 			}
-			r := newRig(objs...)
+			r := newFixture(objs...)
 			r.run(t, func(t *testing.T) {
-				r.settle(6 * minute)
+				r.advance(6 * minute)
 				if got := !r.has(srcID, CloneFinalizer); got != c.off {
-					t.Errorf("it came off: %v, want %v", got, c.off)
+					t.Errorf("finalizer removed: %v, want %v", got, c.off)
 				}
 				if !r.has(srcID, "kubernetes.io/pvc-protection") {
 					t.Error("another finalizer is gone")
@@ -103,13 +102,12 @@ func TestCloneFinalizerComesOff(t *testing.T) {
 	}
 }
 
-// The story of one clone, and of its source's deletion meanwhile.
 func TestSourceClaimStaysWhileItIsCloned(t *testing.T) {
-	r := newRig(sourceClaim(), sourceVolume(), clone("a"), clone("b"))
+	r := newFixture(sourceClaim(), sourceVolume(), clone("a"), clone("b"))
 	r.run(t, func(t *testing.T) {
 		want := func(protected bool, when string) {
 			t.Helper()
-			r.settle(minute)
+			r.advance(minute)
 			if got := r.has(srcID, CloneFinalizer); got != protected {
 				t.Errorf("%s: protected is %v, want %v", when, got, protected)
 			}
@@ -132,15 +130,14 @@ func TestSourceClaimStaysWhileItIsCloned(t *testing.T) {
 	})
 }
 
-// Clones of a claim that stays cost no writes when they end.
 func TestClonesOfALivingSourceCostOneWrite(t *testing.T) {
-	r := newRig(sourceClaim(), sourceVolume(), clone("a"), clone("b"))
+	r := newFixture(sourceClaim(), sourceVolume(), clone("a"), clone("b"))
 	r.run(t, func(t *testing.T) {
 		for _, user := range []string{"a", "b"} {
 			r.protect(t, srcRef, user)
 			r.bind(user)
 			r.p.Release(srcRef, claimUID(user))
-			r.settle(minute)
+			r.advance(minute)
 		}
 		if puts, gets := r.api.count("PUT persistentvolumeclaims"), r.api.count("GET persistentvolumeclaims"); puts != 1 || gets != 2 {
 			t.Errorf("%d writes and %d reads, want 1 and 2", puts, gets)
@@ -148,30 +145,29 @@ func TestClonesOfALivingSourceCostOneWrite(t *testing.T) {
 	})
 }
 
-// Long after it was cloned, a claim is deleted.
 func TestSourceClaimCanBeDeletedLater(t *testing.T) {
 	src := sourceClaim()
 	src.Finalizers = append(src.Finalizers, CloneFinalizer)
-	r := newRig(src, sourceVolume())
+	r := newFixture(src, sourceVolume())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		if !r.has(srcID, CloneFinalizer) {
 			t.Error("it is not deleted yet")
 		}
 		r.api.remove(srcID)
-		r.settle(0)
+		r.advance(0)
 		if r.has(srcID, CloneFinalizer) {
-			t.Error("it is deleted, and nobody clones it")
+			t.Error("it is deleted, and has no pending clone")
 		}
 	})
 }
 
-// The informer still has an older claim of the name, which was being deleted.
+// The informer still has a terminating claim of the same name.
 func TestCloneFinalizerIsJudgedByTheLiveClaim(t *testing.T) {
 	src := sourceClaim()
 	src.Finalizers = append(src.Finalizers, CloneFinalizer)
-	r := newRig(src, sourceVolume())
+	r := newFixture(src, sourceVolume())
 	r.run(t, func(t *testing.T) {
 		older := sourceClaim()
 		older.UID = "older"
@@ -179,25 +175,24 @@ func TestCloneFinalizerIsJudgedByTheLiveClaim(t *testing.T) {
 		if err := r.p.claims.GetStore().Update(older); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.p.look(r.ctx, srcRef.key()); err != nil || !r.has(srcID, CloneFinalizer) {
+		if _, err := r.p.reconcile(r.ctx, srcRef.key()); err != nil || !r.has(srcID, CloneFinalizer) {
 			t.Errorf("it is gone, with error %v", err)
 		}
 	})
 }
 
-// The claim of a clone is gone while the driver does not say what has become of its volume.
-// The source waits for that, and is told so, now and then.
-func TestSourceIsToldWhyItStays(t *testing.T) {
+// The clone's claim is gone while the result of CreateVolume is uncertain.
+func TestBlockedDeletionIsReportedPeriodically(t *testing.T) {
 	src := sourceClaim()
 	terminating(&src.ObjectMeta, CloneFinalizer)
-	r := newRig(src, sourceVolume())
+	r := newFixture(src, sourceVolume())
 	events := record.NewFakeRecorder(100)
 	r.config = func(cfg *ProtectionConfig) { cfg.Recorder = events }
 	r.intent(srcRef, 1)
 	r.run(t, func(t *testing.T) {
-		r.settle(2 * time.Hour)
-		if told := len(events.Events); !r.has(srcID, CloneFinalizer) || told < 3 || told > 5 {
-			t.Errorf("protected: %v, told %d times in two hours", r.has(srcID, CloneFinalizer), told)
+		r.advance(2 * time.Hour)
+		if reported := len(events.Events); !r.has(srcID, CloneFinalizer) || reported < 3 || reported > 5 {
+			t.Errorf("protected: %v, reported %d times in two hours", r.has(srcID, CloneFinalizer), reported)
 		}
 	})
 }

@@ -17,7 +17,7 @@ type others struct {
 	where string
 	err   error
 	asked []Ref
-	// meanwhile happens while they are asked.
+	// meanwhile runs during Elsewhere.
 	meanwhile func()
 }
 
@@ -37,78 +37,74 @@ func (o *others) config(cfg *ProtectionConfig) {
 	}
 }
 
-// set changes what they say.
 func (o *others) set(where string, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.where, o.err, o.meanwhile = where, err, nil
 }
 
-// times is how often they were asked.
 func (o *others) times() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.asked)
 }
 
-// TestIntentOfAnotherProcessKeepsTheSource: a clone that another node makes, of a
-// claim that was deleted since, is in that node's journal alone. Not knowing keeps
-// the source too.
+// Only the other node's journal knows of a clone whose claim was deleted. A failure to read it also keeps the
+// source.
 func TestIntentOfAnotherProcessKeepsTheSource(t *testing.T) {
 	for name, o := range map[string]*others{"in use there": {where: "ConfigMap x"}, "not known": {err: errors.New("the API server is away")}} {
 		t.Run(name, func(t *testing.T) {
 			src := sourceClaim()
 			terminating(&src.ObjectMeta, CloneFinalizer)
-			r := newRig(src, sourceVolume())
+			r := newFixture(src, sourceVolume())
 			r.config = o.config
 			r.run(t, func(t *testing.T) {
-				r.settle(10 * minute)
+				r.advance(10 * minute)
 				if !r.has(srcID, CloneFinalizer) || o.times() < 2 || o.asked[0] != srcRef {
 					t.Errorf("protected %v, asked %d times", r.has(srcID, CloneFinalizer), o.times())
 				}
-				if name == "in use there" && !strings.Contains(r.log(), "another process makes of it") {
+				if name == "in use there" && !strings.Contains(r.log(), "another process is copying") {
 					t.Errorf("the log does not say why: %s", r.log())
 				}
 				o.set("", nil)
-				r.settle(6 * minute) // the longest pause after an error is five
+				r.advance(6 * minute) // the backoff is at most five minutes
 				if r.has(srcID, CloneFinalizer) {
-					t.Error("protected for nobody")
+					t.Error("still protected")
 				}
 			})
 		})
 	}
 }
 
-// TestOthersAreNotAskedWithoutNeed: a list of all journals is dear.
-func TestOthersAreNotAskedWithoutNeed(t *testing.T) {
+// Listing all journals is expensive.
+func TestOtherJournalsAreReadOnlyBeforeARemoval(t *testing.T) {
 	o := &others{}
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content(), restore("a"))
+	r := newFixture(snap, content(), restore("a"))
 	r.config = o.config
 	r.run(t, func(t *testing.T) {
 		r.intent(snapRef, 1)
 		r.bind("a")
-		r.settle(minute / 2)
+		r.advance(minute / 2)
 		if o.times() > 0 {
 			t.Error("asked for what is in use here")
 		}
 		r.intent(snapRef, -1)
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(0)
+		r.advance(0)
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(10 * minute)
+		r.advance(10 * minute)
 		if r.wantProtected(t, false, "released"); o.times() != 1 {
 			t.Errorf("asked %d times for one removal", o.times())
 		}
 	})
 }
 
-// TestClaimThatComesWhileOthersAreAsked keeps its source.
-func TestClaimThatComesWhileOthersAreAsked(t *testing.T) {
+func TestClaimCreatedDuringReconcileKeepsTheSource(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content())
+	r := newFixture(snap, content())
 	o := &others{meanwhile: func() {
 		r.api.add(restore("a"))
 		time.Sleep(time.Second)
@@ -116,26 +112,24 @@ func TestClaimThatComesWhileOthersAreAsked(t *testing.T) {
 	r.config = o.config
 	r.run(t, func(t *testing.T) {
 		r.p.Release(snapRef, "gone")
-		r.settle(10 * minute)
+		r.advance(10 * minute)
 		if r.wantProtected(t, true, "a claim waits for it"); o.times() != 1 {
 			t.Errorf("asked %d times", o.times())
 		}
 		o.set("", nil)
 		r.bind("a")
-		r.settle(0)
+		r.advance(0)
 		r.wantProtected(t, false, "bound")
 	})
 }
 
-// TestProcessesThatAreNotNearLookLater: of all that hear that a claim needs its
-// source no more, the one whose claim it was goes first.
-func TestProcessesThatAreNotNearLookLater(t *testing.T) {
+func TestOtherProcessesReconcileLater(t *testing.T) {
 	for _, near := range []bool{true, false} {
 		src := sourceClaim()
 		terminating(&src.ObjectMeta)
 		snap := snapshot()
 		snap.Finalizers = []string{SnapshotFinalizer}
-		r := newRig(snap, content(), restore("a"), restore("b"), src, sourceVolume())
+		r := newFixture(snap, content(), restore("a"), restore("b"), src, sourceVolume())
 		r.config = func(cfg *ProtectionConfig) {
 			cfg.SweepInterval = 0
 			cfg.Near = func(*v1.PersistentVolumeClaim) bool { return near }
@@ -144,12 +138,12 @@ func TestProcessesThatAreNotNearLookLater(t *testing.T) {
 			before := r.api.count("GET volumesnapshots")
 			r.bind("a")
 			r.api.remove(claimID("b"))
-			r.settle(minute - 2*time.Second)
+			r.advance(minute - 2*time.Second)
 			r.wantProtected(t, !near, "within a minute")
-			if looked := r.api.count("GET volumesnapshots") > before; looked != near {
-				t.Errorf("near %v: looked at it: %v", near, looked)
+			if reconciled := r.api.count("GET volumesnapshots") > before; reconciled != near {
+				t.Errorf("near %v: reconciled: %v", near, reconciled)
 			}
-			r.settle(minute + 2*time.Second)
+			r.advance(minute + 2*time.Second)
 			r.wantProtected(t, false, "after two")
 		})
 	}

@@ -8,8 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Foreign is a source of a kind that no CSI driver copies: a volume populator's,
-// which then makes the volume too.
+// Foreign is the error for a source that no CSI driver can copy. A volume populator provisions such a claim.
 type Foreign struct {
 	Group, Kind, Namespace, Name string
 }
@@ -27,34 +26,31 @@ func foreign(apiGroup *string, kind, namespace, name string) *Foreign {
 	return f
 }
 
-// Refused is a source that will not do: nothing comes of trying again before an
-// object, or the driver, has changed.
+// Refused is the error for an unusable source. Retrying does not help until an object or the driver changes.
 type Refused struct {
 	// What is wrong, in which object, and what to Do about it.
 	What, Do string
 }
 
-// Error says what is wrong and what to do.
+// Error returns the problem and the remedy.
 func (r *Refused) Error() string { return r.What + "; " + r.Do }
 
-// Infeasible implements provisioner.Infeasible: it is not tried again soon.
+// Infeasible implements provisioner.Infeasible, which slows down retries.
 func (r *Refused) Infeasible() bool { return true }
 
-// Unprotected is a VolumeSnapshot that cannot be kept from being deleted while a
-// volume is made of it.
+// Unprotected is the error for a VolumeSnapshot that cannot be protected from deletion while it is restored.
 type Unprotected struct{ Err error }
 
-// Error says why, and what to do.
+// Error returns the cause and the remedy.
 func (u *Unprotected) Error() string {
-	return "the data source may be deleted while the volume is made of it: " + u.Err.Error()
+	return "the data source may be deleted while it is being copied: " + u.Err.Error()
 }
 
 // Unwrap returns the server's refusal.
 func (u *Unprotected) Unwrap() error { return u.Err }
 
-// noSuchAPI reports whether an error says that the server does not know the kind
-// at all, rather than that there is no such object. Both are 404, but only an
-// object's comes from the API machinery.
+// noSuchAPI distinguishes an unknown resource from a missing object. Both are 404, but only the latter comes
+// with an API status.
 func noSuchAPI(err error) bool {
 	return apierrors.IsNotFound(err) && apierrors.HasStatusCause(err, metav1.CauseTypeUnexpectedServerResponse)
 }
@@ -65,7 +61,7 @@ func readError(err error, what string, gr schema.GroupResource) error {
 	case noSuchAPI(err):
 		return fmt.Errorf("reading %s: the API server does not serve %s; install the CRDs of external-snapshotter: %w", what, gr, err)
 	case apierrors.IsNotFound(err):
-		return fmt.Errorf("%s does not exist; create it, or make the claim again with another data source: %w", what, err)
+		return fmt.Errorf("%s does not exist; create it, or recreate the claim with another data source: %w", what, err)
 	case apierrors.IsForbidden(err):
 		return fmt.Errorf("reading %s: %w; grant the sidecar's ServiceAccount get on %s", what, err, gr)
 	default:

@@ -39,8 +39,8 @@ type fakeAPI struct {
 	fault func(method, resource string) error
 	// lose may fail a request after it was done.
 	lose func(method, resource string) error
-	// written sees each update that is about to happen.
-	written func(was, is *unstructured.Unstructured)
+	// checkUpdate sees each update that is about to happen.
+	checkUpdate func(was, is *unstructured.Unstructured)
 	// pause is called before and after each request, for time to pass.
 	pause func()
 	// requests counts requests by method and resource.
@@ -270,8 +270,8 @@ func (a *fakeAPI) replace(gr schema.GroupResource, key id, is *unstructured.Unst
 			}
 		}
 	}
-	if a.written != nil {
-		a.written(was, is)
+	if a.checkUpdate != nil {
+		a.checkUpdate(was, is)
 	}
 	a.put("MODIFIED", is)
 	return is.Object, nil

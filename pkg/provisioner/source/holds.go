@@ -7,27 +7,25 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// holds are the sources that this process protects for somebody now. They also
-// keep apart who puts a finalizer on and who takes it off: else the one could find
-// it there just before the other removes it.
-type holds struct {
+// reservations tracks the sources that this process is using. It also serializes adding and removing a finalizer:
+// otherwise Protect could see a finalizer that is about to be removed.
+type reservations struct {
 	mu    sync.Mutex
-	byKey map[key]*hold
+	byKey map[key]*reservation
 }
 
-type hold struct {
+type reservation struct {
 	users map[types.UID]struct{}
-	// removing is closed once a removal that is going on has ended; nil if none is.
+	// removing is closed when the removal in progress ends. It is nil if there is none.
 	removing chan struct{}
 }
 
-func newHolds() *holds { return &holds{byKey: map[key]*hold{}} }
+func newReservations() *reservations { return &reservations{byKey: map[key]*reservation{}} }
 
-// add enters a user, after any removal that is going on. Fresh is whether it was
-// not there before.
-func (h *holds) add(ctx context.Context, k key, user types.UID) (fresh bool, err error) {
+// add waits for any removal in progress, reserves the source, and reports whether the reservation is new.
+func (r *reservations) add(ctx context.Context, k key, user types.UID) (fresh bool, err error) {
 	for {
-		fresh, wait := h.tryAdd(k, user)
+		fresh, wait := r.tryAdd(k, user)
 		if wait == nil {
 			return fresh, nil
 		}
@@ -39,13 +37,13 @@ func (h *holds) add(ctx context.Context, k key, user types.UID) (fresh bool, err
 	}
 }
 
-func (h *holds) tryAdd(k key, user types.UID) (fresh bool, wait <-chan struct{}) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	entry := h.byKey[k]
+func (r *reservations) tryAdd(k key, user types.UID) (fresh bool, wait <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	entry := r.byKey[k]
 	if entry == nil {
-		entry = &hold{users: map[types.UID]struct{}{}}
-		h.byKey[k] = entry
+		entry = &reservation{users: map[types.UID]struct{}{}}
+		r.byKey[k] = entry
 	}
 	if entry.removing != nil {
 		return false, entry.removing
@@ -55,38 +53,38 @@ func (h *holds) tryAdd(k key, user types.UID) (fresh bool, wait <-chan struct{})
 	return !had, nil
 }
 
-// drop takes a user out; one that is not there is fine.
-func (h *holds) drop(k key, user types.UID) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if entry := h.byKey[k]; entry != nil {
+// drop ends the user's reservation, if any.
+func (r *reservations) drop(k key, user types.UID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if entry := r.byKey[k]; entry != nil {
 		delete(entry.users, user)
-		h.tidy(k, entry)
+		r.tidy(k, entry)
 	}
 }
 
-// beginRemoval keeps new users waiting until end is called. It is not ok while
-// there is a user or another removal.
-func (h *holds) beginRemoval(k key) (end func(), ok bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.byKey[k] != nil {
+// beginRemoval blocks new reservations until end is called. It fails if the source is reserved or another
+// removal is in progress.
+func (r *reservations) beginRemoval(k key) (end func(), ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byKey[k] != nil {
 		return nil, false
 	}
-	entry := &hold{users: map[types.UID]struct{}{}, removing: make(chan struct{})}
-	h.byKey[k] = entry
+	entry := &reservation{users: map[types.UID]struct{}{}, removing: make(chan struct{})}
+	r.byKey[k] = entry
 	return func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
+		r.mu.Lock()
+		defer r.mu.Unlock()
 		close(entry.removing)
 		entry.removing = nil
-		h.tidy(k, entry)
+		r.tidy(k, entry)
 	}, true
 }
 
 // tidy forgets an entry that says nothing. Callers hold mu.
-func (h *holds) tidy(k key, entry *hold) {
+func (r *reservations) tidy(k key, entry *reservation) {
 	if len(entry.users) == 0 && entry.removing == nil {
-		delete(h.byKey, k)
+		delete(r.byKey, k)
 	}
 }

@@ -16,9 +16,8 @@ import (
 // DefaultTimeout bounds one request to the API server.
 const DefaultTimeout = 15 * time.Second
 
-// live reads and writes at the API server. The dynamic client gives and takes
-// objects whole: an update loses no field that this build does not know, and
-// needs no other permission than external-provisioner's.
+// live accesses the API server through the dynamic client, so an update keeps fields that this build does not
+// know and needs only external-provisioner's permissions.
 type live struct {
 	client  dynamic.Interface
 	timeout time.Duration
@@ -38,7 +37,7 @@ func (l live) get(ctx context.Context, gvr schema.GroupVersionResource, namespac
 	return l.resource(gvr, namespace).Get(ctx, name, metav1.GetOptions{})
 }
 
-// update replaces exactly the version that was read; any other is a conflict.
+// update fails with a conflict if the object has changed since it was read.
 func (l live) update(ctx context.Context, k key, obj *unstructured.Unstructured) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
@@ -46,7 +45,7 @@ func (l live) update(ctx context.Context, k key, obj *unstructured.Unstructured)
 	return err
 }
 
-// list is one page of a list over all namespaces.
+// list returns one page of the objects in all namespaces.
 func (l live) list(ctx context.Context, gvr schema.GroupVersionResource, page string) (*unstructured.UnstructuredList, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
@@ -54,15 +53,15 @@ func (l live) list(ctx context.Context, gvr schema.GroupVersionResource, page st
 }
 
 func (l live) snapshot(ctx context.Context, k key) (*snapshotv1.VolumeSnapshot, error) {
-	return typed[snapshotv1.VolumeSnapshot](ctx, l, snapshotResource, k.namespace, k.name, k.String())
+	return getTyped[snapshotv1.VolumeSnapshot](ctx, l, snapshotResource, k.namespace, k.name, k.String())
 }
 
 func (l live) content(ctx context.Context, name string) (*snapshotv1.VolumeSnapshotContent, error) {
-	return typed[snapshotv1.VolumeSnapshotContent](ctx, l, contentResource, "", name, "VolumeSnapshotContent "+name)
+	return getTyped[snapshotv1.VolumeSnapshotContent](ctx, l, contentResource, "", name, "VolumeSnapshotContent "+name)
 }
 
-// typed reads an object and gives it its type.
-func typed[T any](ctx context.Context, l live, gvr schema.GroupVersionResource, namespace, name, what string) (*T, error) {
+// getTyped reads an object and converts it to T.
+func getTyped[T any](ctx context.Context, l live, gvr schema.GroupVersionResource, namespace, name, what string) (*T, error) {
 	u, err := l.get(ctx, gvr, namespace, name)
 	if err != nil {
 		return nil, readError(err, what, gvr.GroupResource())

@@ -7,12 +7,12 @@ import (
 
 // Names that external-provisioner and external-snapshotter use; they must stay.
 const (
-	// SnapshotFinalizer on a VolumeSnapshot: a volume is being made of it.
+	// SnapshotFinalizer protects a VolumeSnapshot while it is restored.
 	SnapshotFinalizer = "provisioner.storage.kubernetes.io/volumesnapshot-as-source-protection"
-	// CloneFinalizer on a PersistentVolumeClaim: its volume is or was cloned.
+	// CloneFinalizer protects a PersistentVolumeClaim that is or was being cloned.
 	CloneFinalizer = "provisioner.storage.kubernetes.io/cloning-protection"
-	// AnnotationAllowModeChange on a VolumeSnapshotContent, "true": a volume of
-	// another volumeMode may be made of it.
+	// AnnotationAllowModeChange, if "true" on a VolumeSnapshotContent, allows restoring it with another
+	// volumeMode.
 	AnnotationAllowModeChange = "snapshot.storage.kubernetes.io/allow-volume-mode-change"
 )
 

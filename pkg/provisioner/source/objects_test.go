@@ -21,7 +21,7 @@ func storage(size string) v1.VolumeResourceRequirements {
 	return v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse(size)}}
 }
 
-// pending is a claim that waits for a volume made of nothing.
+// pending returns an unbound claim without a data source.
 func pending(name string) *v1.PersistentVolumeClaim {
 	return &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: name, UID: types.UID("claim-" + name)},
@@ -30,7 +30,7 @@ func pending(name string) *v1.PersistentVolumeClaim {
 	}
 }
 
-// of makes the claim one of a source, as the API server completes it.
+// of sets both data source fields, as the API server does.
 func of(claim *v1.PersistentVolumeClaim, kind Kind, name string) *v1.PersistentVolumeClaim {
 	var group *string
 	if kind == Snapshot {
@@ -41,7 +41,7 @@ func of(claim *v1.PersistentVolumeClaim, kind Kind, name string) *v1.PersistentV
 	return claim
 }
 
-// restore and clone are claims of the objects below.
+// restore and clone return claims whose sources are the objects below.
 func restore(name string) *v1.PersistentVolumeClaim { return of(pending(name), Snapshot, "snap") }
 func clone(name string) *v1.PersistentVolumeClaim   { return of(pending(name), Claim, "src") }
 
@@ -84,7 +84,7 @@ func sourceVolume() *v1.PersistentVolume {
 	}
 }
 
-// terminating marks an object as being deleted; with a finalizer, as the API has it.
+// terminating sets the deletion timestamp and adds finalizers.
 func terminating(meta *metav1.ObjectMeta, finalizers ...string) {
 	meta.DeletionTimestamp = &metav1.Time{Time: time.Unix(1000, 0)}
 	meta.Finalizers = append(meta.Finalizers, finalizers...)

@@ -12,11 +12,10 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// conflictsTolerated is how often an update is tried again at once after
-// somebody else was faster. Each time the object is read again.
-const conflictsTolerated = 5
+// maxConflicts bounds the immediate read-and-update attempts after conflicts.
+const maxConflicts = 5
 
-// writeError is an update that failed, rather than a read.
+// writeError distinguishes a failed update from a failed read.
 type writeError struct {
 	of  key
 	err error
@@ -31,23 +30,21 @@ func (e *writeError) Error() string {
 }
 func (e *writeError) Unwrap() error { return e.err }
 
-// Protect puts the finalizer on the source that user, by its UID, is about to
-// have a volume made of. Until Release for the same user it does not come off.
-// It is to be called before CreateVolume, and is nil once the source is protected:
-// read live, it is there, the one that was resolved, and not about to go.
+// Protect adds the finalizer to a source, and keeps it there until Release is called for the same user. Call
+// it before CreateVolume. It returns nil if a live read shows that the source is the resolved one and is
+// protected.
 //
-// Where VolumeSnapshots may not be updated it returns an *Unprotected: the source
-// is held, and its volume may be made, as external-provisioner does, for the
-// permission is an optional one. After any other error the source must be resolved
-// again; it is held only if it was before.
+// The permission to update VolumeSnapshots is optional, as for external-provisioner. Without it Protect
+// reserves the source and returns *Unprotected, and the volume may still be created. Any other error leaves no
+// new reservation, and the source must be resolved again.
 func (p *Protection) Protect(ctx context.Context, ref Ref, user types.UID) error {
 	k := ref.key()
-	fresh, err := p.holds.add(ctx, k, user)
+	fresh, err := p.reservations.add(ctx, k, user)
 	if err != nil {
 		return fmt.Errorf("protecting %s: %w", ref, err)
 	}
 	err = p.edit(ctx, k, func(obj *unstructured.Unstructured) (bool, error) {
-		return protect(ref, obj)
+		return addFinalizer(ref, obj)
 	})
 	var w *writeError
 	if k.kind == Snapshot && errors.As(err, &w) && apierrors.IsForbidden(err) {
@@ -66,14 +63,14 @@ func (p *Protection) Protect(ctx context.Context, ref Ref, user types.UID) error
 // warn says once that snapshots are not protected, and again after it was better.
 func (p *Protection) warn(ctx context.Context, err error) {
 	if !p.warned.Swap(true) {
-		klog.FromContext(ctx).Error(err, "Volumes are made of VolumeSnapshots that may be deleted meanwhile")
+		klog.FromContext(ctx).Error(err, "Restoring VolumeSnapshots without protection; they may be deleted meanwhile")
 	}
 }
 
-// protect adds the finalizer to the object, if it is the one and stays for now.
-func protect(ref Ref, obj *unstructured.Unstructured) (changed bool, err error) {
+// addFinalizer adds the finalizer, unless the object was recreated or is being deleted.
+func addFinalizer(ref Ref, obj *unstructured.Unstructured) (changed bool, err error) {
 	if obj.GetUID() != ref.UID {
-		return false, fmt.Errorf("it was made anew since (UID %s, was %s)", obj.GetUID(), ref.UID)
+		return false, fmt.Errorf("it was recreated (UID %s, was %s)", obj.GetUID(), ref.UID)
 	}
 	finalizers := obj.GetFinalizers()
 	if slices.Contains(finalizers, ref.key().finalizer()) {
@@ -86,9 +83,9 @@ func protect(ref Ref, obj *unstructured.Unstructured) (changed bool, err error) 
 	return true, nil
 }
 
-// edit reads an object, has it changed, and writes it if it was.
+// edit reads an object, applies change, and writes the object if it changed.
 func (p *Protection) edit(ctx context.Context, k key, change func(*unstructured.Unstructured) (bool, error)) error {
-	for range conflictsTolerated {
+	for range maxConflicts {
 		obj, err := p.live.get(ctx, k.resource(), k.namespace, k.name)
 		if err != nil {
 			return readError(err, k.String(), k.resource().GroupResource())
@@ -111,5 +108,5 @@ func (p *Protection) edit(ctx context.Context, k key, change func(*unstructured.
 			return &writeError{k, err}
 		}
 	}
-	return fmt.Errorf("others changed %s %d times while its finalizers were to be updated", k, conflictsTolerated)
+	return fmt.Errorf("updating the finalizers of %s conflicted %d times", k, maxConflicts)
 }

@@ -29,12 +29,12 @@ const (
 
 const (
 	fieldManager = "ha-sidecar"
-	// recheckInterval is the longest time until a source is looked at again that an
-	// intent still needs, though nobody told of the intent's end.
+	// recheckInterval is the longest time between checks of a source that an intent needs. The intent may end
+	// without a Release.
 	recheckInterval = time.Minute
-	// looksUntilEvent is how often a source is looked at in vain, at most a minute
-	// apart, before that is told, and looksPerEvent until it is told again.
-	looksUntilEvent, looksPerEvent = 10, 30
+	// A source that an intent needs gets an event after checksUntilEvent checks, and then every
+	// checksPerEvent.
+	checksUntilEvent, checksPerEvent = 10, 30
 	// pageSize of a sweep's lists.
 	pageSize = 500
 )
@@ -44,36 +44,34 @@ const ReasonSourceKept = "SourceKept"
 
 var errNotLeader = errors.New("no longer the leader")
 
-// ProtectionConfig configures Protection. Zero numbers take the defaults above,
-// but for SweepInterval.
+// ProtectionConfig configures Protection. Zero numbers select the defaults, except for SweepInterval.
 type ProtectionConfig struct {
-	// DriverName is the CSI driver whose sources these are: the finalizers bear no
-	// driver's name, and another driver's are its own provisioner's.
+	// DriverName limits finalizer removal to the sources of this CSI driver. All drivers use the same
+	// finalizer names.
 	DriverName string
 	Dynamic    dynamic.Interface
-	// Claims gets an index. Run waits for it and for Volumes to have synced.
+	// Claims gets an index. Run waits until Claims and Volumes have synced.
 	Claims  coreinformers.PersistentVolumeClaimInformer
 	Volumes coreinformers.PersistentVolumeInformer
-	// InUse reports whether an intent, of this or a former leader, needs the
-	// source. It must say yes for as long as that is not known.
+	// InUse reports whether an intent of this or a former leader needs the source. It must return true while
+	// that is unknown.
 	InUse func(Ref) bool
-	// Elsewhere is where an intent of another process needs the source, for people;
-	// empty: nowhere. It is asked last before a finalizer comes off, after InUse,
-	// and its error keeps the finalizer on. Nil: all intents are in InUse.
+	// Elsewhere describes where an intent of another process needs the source, or returns "". It is called
+	// after InUse, just before a finalizer is removed, and an error keeps the finalizer. If nil, InUse covers
+	// all intents.
 	Elsewhere func(context.Context, Ref) (where string, err error)
-	// Near reports whether this process is the first to look after what a claim
-	// says of its sources, or of itself as one. The others look later, when there
-	// is mostly nothing left to do. Nil: it is for all claims.
+	// Near reports whether this process handles a change of the claim immediately. Other processes handle it
+	// later, when there is usually nothing left to do. Nil means all claims.
 	Near func(*v1.PersistentVolumeClaim) bool
-	// Recorder gets events on sources that are deleted and stay. Nil: no events.
+	// Recorder, if set, gets events about sources whose deletion is blocked.
 	Recorder record.EventRecorder
-	// IsLeader is asked before each write. Nil: always the leader.
+	// IsLeader is checked before each write. Nil means always true.
 	IsLeader func() bool
-	// Threads take finalizers off (--cloning-protection-threads).
+	// Threads is the number of workers that remove finalizers (--cloning-protection-threads).
 	Threads int
-	// SweepInterval is the time between two looks at all VolumeSnapshots for
-	// finalizers that nobody needs (--snapshot-orphan-sweep-interval). The first is
-	// at the start. 0: never; then those that a process left behind stay.
+	// SweepInterval is the time between sweeps for unneeded finalizers on VolumeSnapshots
+	// (--snapshot-orphan-sweep-interval). The first sweep runs at the start. 0 disables sweeps, so finalizers
+	// left by a crash remain.
 	SweepInterval time.Duration
 	// RetryIntervalStart and RetryIntervalMax bound the backoff of a source.
 	RetryIntervalStart, RetryIntervalMax time.Duration
@@ -110,13 +108,13 @@ func (cfg ProtectionConfig) withDefaults() (ProtectionConfig, error) {
 	}
 	var errs []error
 	if cfg.DriverName == "" {
-		errs = append(errs, errors.New("no DriverName is given"))
+		errs = append(errs, errors.New("the DriverName must be set"))
 	}
 	if cfg.Dynamic == nil || cfg.Claims == nil || cfg.Volumes == nil {
-		errs = append(errs, errors.New("no Dynamic, no Claims or no Volumes are given"))
+		errs = append(errs, errors.New("the Dynamic, Claims and Volumes must be set"))
 	}
 	if cfg.InUse == nil {
-		errs = append(errs, errors.New("no InUse is given"))
+		errs = append(errs, errors.New("InUse must be set"))
 	}
 	if cfg.Threads < 0 {
 		errs = append(errs, fmt.Errorf("the number of Threads is %d, must be positive", cfg.Threads))
@@ -133,21 +131,21 @@ func (cfg ProtectionConfig) withDefaults() (ProtectionConfig, error) {
 	return cfg, nil
 }
 
-// Protection puts the finalizers on sources, and takes them off again.
+// Protection adds finalizers to data sources and removes them.
 type Protection struct {
-	cfg     ProtectionConfig
-	live    live
-	claims  cache.SharedIndexInformer
-	volumes corelisters.PersistentVolumeLister
-	holds   *holds
-	// rechecks paces the looks at a source that an intent needs: at first that may be
-	// said because the journal is not read yet, and the source's end waits for us.
+	cfg          ProtectionConfig
+	live         live
+	claims       cache.SharedIndexInformer
+	volumes      corelisters.PersistentVolumeLister
+	reservations *reservations
+	// rechecks paces the checks of a source that an intent needs. The first checks come quickly, because InUse
+	// may be true only until the journal is read, and a deletion may be waiting.
 	rechecks workqueue.TypedRateLimiter[key]
-	// warned: it was said that snapshots cannot be protected.
+	// warned is set once the missing permission to update snapshots was logged. A successful update clears it.
 	warned atomic.Bool
 
 	mu sync.Mutex
-	// queue is there while Run runs; what was to be looked at before is in early.
+	// queue is created by Run. Until then, early collects the keys.
 	queue workqueue.TypedRateLimitingInterface[key]
 	early map[key]struct{}
 }
@@ -159,13 +157,13 @@ func NewProtection(cfg ProtectionConfig) (*Protection, error) {
 		return nil, err
 	}
 	p := &Protection{
-		cfg:      cfg,
-		live:     live{cfg.Dynamic, cfg.Timeout},
-		claims:   cfg.Claims.Informer(),
-		volumes:  cfg.Volumes.Lister(),
-		holds:    newHolds(),
-		rechecks: workqueue.NewTypedItemExponentialFailureRateLimiter[key](cfg.RetryIntervalStart, recheckInterval),
-		early:    map[key]struct{}{},
+		cfg:          cfg,
+		live:         live{cfg.Dynamic, cfg.Timeout},
+		claims:       cfg.Claims.Informer(),
+		volumes:      cfg.Volumes.Lister(),
+		reservations: newReservations(),
+		rechecks:     workqueue.NewTypedItemExponentialFailureRateLimiter[key](cfg.RetryIntervalStart, recheckInterval),
+		early:        map[key]struct{}{},
 	}
 	if err := p.claims.AddIndexers(indexers()); err != nil {
 		return nil, fmt.Errorf("indexing claims by their data source: %w", err)
@@ -173,18 +171,16 @@ func NewProtection(cfg ProtectionConfig) (*Protection, error) {
 	return p, nil
 }
 
-// Release says that user needs the source no more: its volume is made, or will
-// not be, and no call for it is in flight. The finalizer comes off in the
-// background unless somebody else needs it; that of a claim only once the claim
-// is being deleted. The end of an intent that another process protected the
-// source for is told in the same way.
+// Release ends the user's reservation. Call it when provisioning has succeeded or was abandoned and no call is
+// in flight, also for an intent of another process. The finalizer is removed asynchronously once the source is
+// unused; a claim keeps it until the claim is deleted.
 func (p *Protection) Release(ref Ref, user types.UID) {
-	p.holds.drop(ref.key(), user)
+	p.reservations.drop(ref.key(), user)
 	p.enqueue(ref.key())
 }
 
-// heard has a source looked at of which an event of a claim tells.
-func (p *Protection) heard(claim *v1.PersistentVolumeClaim, k key) {
+// enqueueFor queues a source after a change of the claim: immediately if the claim is Near, otherwise later.
+func (p *Protection) enqueueFor(claim *v1.PersistentVolumeClaim, k key) {
 	if p.cfg.Near(claim) {
 		p.enqueue(k)
 		return
@@ -196,7 +192,6 @@ func (p *Protection) heard(claim *v1.PersistentVolumeClaim, k key) {
 	}
 }
 
-// enqueue has a source looked at.
 func (p *Protection) enqueue(k key) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,33 +21,33 @@ import (
 const minute = time.Minute
 
 // bind is what kube-controller-manager does once the volume is there.
-func (r *rig) bind(name string) {
+func (r *fixture) bind(name string) {
 	r.api.change(claimID(name), func(u *unstructured.Unstructured) {
 		_ = unstructured.SetNestedField(u.Object, "pv-"+name, "spec", "volumeName")
 		_ = unstructured.SetNestedField(u.Object, string(v1.ClaimBound), "status", "phase")
 	})
 }
 
-func (r *rig) protect(t *testing.T, ref Ref, user string) {
+func (r *fixture) protect(t *testing.T, ref Ref, user string) {
 	t.Helper()
 	if err := r.p.Protect(r.ctx, ref, claimUID(user)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestSnapshotIsProtectedWhileAVolumeIsMadeOfIt(t *testing.T) {
+func TestSnapshotIsProtectedDuringARestore(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{"first", "second"}
-	r := newRig(snap, content(), restore("a"))
+	r := newFixture(snap, content(), restore("a"))
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
-		r.settle(11 * minute) // two sweeps
+		r.advance(11 * minute) // two sweeps
 		r.wantProtected(t, true, "while it is made")
 		r.bind("a")
-		r.settle(0)
+		r.advance(0)
 		r.wantProtected(t, true, "bound, but not released")
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(0)
+		r.advance(0)
 		r.wantProtected(t, false, "released")
 		if got := r.api.get(snapID).GetFinalizers(); !slices.Equal(got, []string{"first", "second"}) {
 			t.Errorf("the finalizers are %v", got)
@@ -59,25 +59,24 @@ func TestSnapshotIsProtectedWhileAVolumeIsMadeOfIt(t *testing.T) {
 }
 
 func TestReleasedSnapshotIsFreedOnceItsClaimIsBound(t *testing.T) {
-	r := newRig(snapshot(), content(), restore("a"))
+	r := newFixture(snapshot(), content(), restore("a"))
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(minute)
+		r.advance(minute)
 		r.wantProtected(t, true, "the claim still waits")
 		r.bind("a")
-		r.settle(0)
+		r.advance(0)
 		r.wantProtected(t, false, "bound")
 	})
 }
 
-// Of many volumes of one snapshot the last one counts.
 func TestSnapshotIsProtectedForTheLastOfMany(t *testing.T) {
 	var objs []runtime.Object
 	for i := range 20 {
 		objs = append(objs, restore(fmt.Sprint(i)))
 	}
-	r := newRig(append(objs, snapshot(), content())...)
+	r := newFixture(append(objs, snapshot(), content())...)
 	r.run(t, func(t *testing.T) {
 		failed := make(chan error, 20)
 		for i := range 20 {
@@ -92,7 +91,7 @@ func TestSnapshotIsProtectedForTheLastOfMany(t *testing.T) {
 			r.wantProtected(t, true, "before the last")
 			r.bind(fmt.Sprint(i))
 			r.p.Release(snapRef, claimUID(fmt.Sprint(i)))
-			r.settle(minute)
+			r.advance(minute)
 		}
 		r.wantProtected(t, false, "after the last")
 	})
@@ -108,27 +107,27 @@ func TestClaimNeedsWhatDataSourceRefAloneNames(t *testing.T) {
 			needed := where == "ns" || namespace != nil
 			snap := snapshot()
 			snap.Finalizers = []string{SnapshotFinalizer}
-			r := newRig(snap, content(), claim)
+			r := newFixture(snap, content(), claim)
 			r.run(t, func(t *testing.T) {
-				r.settle(6 * minute)
+				r.advance(6 * minute)
 				r.wantProtected(t, needed, fmt.Sprintf("a claim in %s, dataSourceRef.namespace %v", where, namespace))
 				r.api.remove(id{"persistentvolumeclaims", where, "a"})
-				r.settle(0)
+				r.advance(0)
 				r.wantProtected(t, false, "the claim is gone")
 			})
 		}
 	}
 }
 
-// base1507: killed after the finalizer was put on; the claim is deleted meanwhile.
+// base1507: the process is killed after adding the finalizer, and then the claim is deleted.
 func TestFinalizerLeftByAKilledProcessIsSweptAway(t *testing.T) {
-	r := newRig(snapshot(), content(), restore("a"))
+	r := newFixture(snapshot(), content(), restore("a"))
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.stop()
 		r.api.remove(claimID("a"))
 		r.start()
-		r.settle(5 * minute)
+		r.advance(5 * minute)
 		r.wantProtected(t, false, "an interval later")
 		r.api.remove(snapID)
 		if r.api.get(snapID) != nil {
@@ -137,16 +136,15 @@ func TestFinalizerLeftByAKilledProcessIsSweptAway(t *testing.T) {
 	})
 }
 
-// The same while the process runs on: who waits for nothing is told by the claim.
 func TestFinalizerGoesWithTheClaim(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content(), restore("a"))
+	r := newFixture(snap, content(), restore("a"))
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.wantProtected(t, true, "the claim waits")
 		r.api.remove(claimID("a"))
-		r.settle(0)
+		r.advance(0)
 		r.wantProtected(t, false, "the claim is gone")
 	})
 }
@@ -154,10 +152,10 @@ func TestFinalizerGoesWithTheClaim(t *testing.T) {
 func TestNothingIsSweptWithoutAnInterval(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content())
+	r := newFixture(snap, content())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		r.wantProtected(t, true, "after an hour")
 		if n := r.api.count("LIST volumesnapshots"); n != 0 {
 			t.Errorf("%d lists", n)
@@ -165,89 +163,87 @@ func TestNothingIsSweptWithoutAnInterval(t *testing.T) {
 	})
 }
 
-// base1449, T8: snapshot and claim are deleted while the volume is made; sweeps
-// come and go, and so does a process.
+// base1449, T8: snapshot and claim are deleted during the restore, which spans sweeps and a restart.
 func TestIntentOfADeletedClaimKeepsTheSnapshot(t *testing.T) {
-	r := newRig(snapshot(), content(), restore("a"))
+	r := newFixture(snapshot(), content(), restore("a"))
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.intent(snapRef, 1)
 		r.api.remove(claimID("a"))
 		r.api.remove(snapID)
-		r.settle(11 * minute)
+		r.advance(11 * minute)
 		r.wantProtected(t, true, "in progress")
 		r.restart()
-		r.settle(11 * minute)
+		r.advance(11 * minute)
 		r.wantProtected(t, true, "in progress, by the journal alone")
 		r.intent(snapRef, -1)
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(0)
+		r.advance(0)
 		if r.api.get(snapID) != nil {
 			t.Error("the snapshot is still there")
 		}
 	})
 }
 
-// Nobody tells of the intent's end.
-func TestIntentThatEndsUntoldIsNoticed(t *testing.T) {
+func TestIntentThatEndsWithoutReleaseIsNoticed(t *testing.T) {
 	src := sourceClaim()
 	terminating(&src.ObjectMeta, CloneFinalizer)
-	r := newRig(src, sourceVolume())
+	r := newFixture(src, sourceVolume())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.intent(srcRef, 1)
 	r.run(t, func(t *testing.T) {
-		r.settle(10 * minute)
+		r.advance(10 * minute)
 		if !r.has(srcID, CloneFinalizer) {
 			t.Error("an intent needs it")
 		}
 		r.intent(srcRef, -1)
-		r.settle(recheckInterval)
+		r.advance(recheckInterval)
 		if r.has(srcID, CloneFinalizer) {
-			t.Error("nobody needs it")
+			t.Error("the unused source is still protected")
 		}
 	})
 }
 
-// Until the journal is read every source is said to be in use. A claim that is being
-// deleted goes soon after that, and not a minute later.
+// InUse is true until the journal is read. A terminating claim must be freed soon afterwards, not a minute
+// later.
 func TestSourceGoesOnceTheJournalIsRead(t *testing.T) {
 	src := sourceClaim()
 	terminating(&src.ObjectMeta, CloneFinalizer)
-	r := newRig(src, sourceVolume())
+	r := newFixture(src, sourceVolume())
 	r.intent(srcRef, 1)
 	r.run(t, func(t *testing.T) {
 		if !r.has(srcID, CloneFinalizer) {
 			t.Error("it is not known whether an intent needs it")
 		}
 		r.intent(srcRef, -1)
-		r.settle(5 * time.Second)
+		r.advance(5 * time.Second)
 		if r.has(srcID, CloneFinalizer) {
-			t.Error("nobody needs it")
+			t.Error("the unused source is still protected")
 		}
 	})
 }
 
-// An intent for an older object of the name says nothing of the newer one.
+// An intent for an older object of the same name does not protect the new one.
 func TestIntentIsForOneObject(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content())
+	r := newFixture(snap, content())
 	r.intent(Ref{Snapshot, "ns", "snap", "older"}, 1)
 	r.run(t, func(t *testing.T) {
 		r.wantProtected(t, false, "after the first sweep")
 	})
 }
 
-// The finalizer's name is every driver's.
+// All drivers use the same finalizer names.
 func TestSourcesOfOtherDriversAreLeftAlone(t *testing.T) {
 	snap, con := snapshot(), content()
 	snap.Finalizers, con.Spec.Driver = []string{SnapshotFinalizer}, otherDriver
 	src, pv := sourceClaim(), sourceVolume()
 	terminating(&src.ObjectMeta, CloneFinalizer)
 	pv.Spec.CSI.Driver = otherDriver
-	r := newRig(snap, con, src, pv)
+	r := newFixture(snap, con, src, pv)
 	r.run(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		if !r.protected() || !r.has(srcID, CloneFinalizer) {
 			t.Error("a finalizer of another driver's source is gone")
 		}
@@ -261,26 +257,26 @@ func TestSnapshotWithoutContentIsFreed(t *testing.T) {
 		if unbind {
 			snap.Status = nil
 		}
-		r := newRig(snap)
+		r := newFixture(snap)
 		r.run(t, func(t *testing.T) { r.wantProtected(t, false, name) })
 	}
 }
 
 func TestProtectRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(r *rig)
-		says   string
+		change  func(r *fixture)
+		wantErr string
 	}{
-		"made anew": {func(r *rig) { r.api.change(snapID, func(u *unstructured.Unstructured) { u.SetUID("newer") }) }, "made anew"},
-		"being deleted": {func(r *rig) {
+		"recreated": {func(r *fixture) { r.api.change(snapID, func(u *unstructured.Unstructured) { u.SetUID("newer") }) }, "recreated"},
+		"being deleted": {func(r *fixture) {
 			r.api.change(snapID, func(u *unstructured.Unstructured) { u.SetFinalizers([]string{"other"}) })
 			r.api.remove(snapID)
 		}, "being deleted"},
-		"gone":            {func(r *rig) { r.api.remove(snapID) }, "does not exist"},
-		"not the leader":  {func(r *rig) { r.lead(false) }, "leader"},
-		"not to be read":  {func(r *rig) { r.fault(forbid("GET volumesnapshots")) }, "grant"},
-		"API server away": {func(r *rig) { r.fault(unavailable("PUT volumesnapshots")) }, "updating the finalizers of VolumeSnapshot ns/snap"},
-		"always changing": {func(r *rig) {
+		"gone":            {func(r *fixture) { r.api.remove(snapID) }, "does not exist"},
+		"not the leader":  {func(r *fixture) { r.lead(false) }, "leader"},
+		"not to be read":  {func(r *fixture) { r.fault(forbid("GET volumesnapshots")) }, "grant"},
+		"API server away": {func(r *fixture) { r.fault(unavailable("PUT volumesnapshots")) }, "updating the finalizers of VolumeSnapshot ns/snap"},
+		"always changing": {func(r *fixture) {
 			r.fault(func(method, resource string) error {
 				if method == "PUT" {
 					return apierrors.NewConflict(schema.GroupResource{Resource: resource}, "snap", errors.New("modified"))
@@ -290,16 +286,16 @@ func TestProtectRefuses(t *testing.T) {
 		}, "5 times"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(snapshot(), content())
+			r := newFixture(snapshot(), content())
 			r.run(t, func(t *testing.T) {
 				c.change(r)
 				err := r.p.Protect(r.ctx, snapRef, "u")
-				if err == nil || !strings.Contains(err.Error(), c.says) {
-					t.Errorf("got %v, want one that says %q", err, c.says)
+				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+					t.Errorf("got %v, want one that contains %q", err, c.wantErr)
 				}
-				r.settle(0)
-				if _, free := r.p.holds.beginRemoval(snapRef.key()); !free {
-					t.Error("it is still held")
+				r.advance(0)
+				if _, free := r.p.reservations.beginRemoval(snapRef.key()); !free {
+					t.Error("the source is still reserved")
 				}
 			})
 		})
@@ -309,17 +305,17 @@ func TestProtectRefuses(t *testing.T) {
 func TestSnapshotBeingDeletedIsProtectedFurther(t *testing.T) {
 	snap := snapshot()
 	terminating(&snap.ObjectMeta, SnapshotFinalizer)
-	r := newRig(snap, content(), restore("a"), restore("b"))
+	r := newFixture(snap, content(), restore("a"), restore("b"))
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.bind("b")
-		r.settle(6 * minute)
+		r.advance(6 * minute)
 		r.wantProtected(t, true, "one left")
 	})
 }
 
-func TestConflictsAreTriedAgain(t *testing.T) {
-	r := newRig(snapshot(), content())
+func TestConflictsAreRetried(t *testing.T) {
+	r := newFixture(snapshot(), content())
 	r.run(t, func(t *testing.T) {
 		n := 0
 		r.fault(func(method, resource string) error {
@@ -332,15 +328,15 @@ func TestConflictsAreTriedAgain(t *testing.T) {
 		r.wantProtected(t, true, "after conflicts")
 		r.api.set(func() { n = 0 })
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(0)
+		r.advance(0)
 		r.wantProtected(t, false, "after conflicts")
 	})
 }
 
-// The permission is an optional one.
+// The permission is optional.
 func TestSnapshotsThatMayNotBeUpdatedAreUsedUnprotected(t *testing.T) {
-	const said = "may be deleted meanwhile"
-	r := newRig(snapshot(), content())
+	const message = "may be deleted meanwhile"
+	r := newFixture(snapshot(), content())
 	r.run(t, func(t *testing.T) {
 		r.fault(forbid("PUT volumesnapshots"))
 		unprotected := func() {
@@ -354,29 +350,29 @@ func TestSnapshotsThatMayNotBeUpdatedAreUsedUnprotected(t *testing.T) {
 		for range 3 {
 			unprotected()
 		}
-		if n := r.logs(said); n != 1 {
-			t.Errorf("it was said %d times, want once", n)
+		if n := r.logs(message); n != 1 {
+			t.Errorf("it was logged %d times, want once", n)
 		}
 		r.fault(nil)
 		r.protect(t, snapRef, "a")
 		r.wantProtected(t, true, "granted")
 		r.fault(forbid("PUT volumesnapshots"))
 		r.p.Release(snapRef, claimUID("a"))
-		r.settle(minute)
+		r.advance(minute)
 		r.wantProtected(t, true, "denied again")
 		r.fault(nil)
-		r.settle(5 * minute)
+		r.advance(5 * minute)
 		r.wantProtected(t, false, "granted again")
 		r.fault(forbid("PUT volumesnapshots"))
 		unprotected()
-		if n := r.logs(said); n != 2 {
-			t.Errorf("it was said %d times, want once more", n)
+		if n := r.logs(message); n != 2 {
+			t.Errorf("it was logged %d times, want once more", n)
 		}
 	})
 }
 
 func TestClaimsMustBeProtected(t *testing.T) {
-	r := newRig(sourceClaim(), sourceVolume())
+	r := newFixture(sourceClaim(), sourceVolume())
 	r.run(t, func(t *testing.T) {
 		r.fault(forbid("PUT persistentvolumeclaims"))
 		if err := r.p.Protect(r.ctx, srcRef, "a"); !apierrors.IsForbidden(err) || !strings.HasSuffix(err.Error(), "; grant the sidecar's ServiceAccount update on persistentvolumeclaims") {
@@ -390,9 +386,8 @@ func TestClaimsMustBeProtected(t *testing.T) {
 	})
 }
 
-// A write keeps what this build knows nothing of.
 func TestUnknownFieldsSurvive(t *testing.T) {
-	r := newRig(sourceClaim(), sourceVolume())
+	r := newFixture(sourceClaim(), sourceVolume())
 	r.run(t, func(t *testing.T) {
 		r.api.change(srcID, func(u *unstructured.Unstructured) {
 			_ = unstructured.SetNestedField(u.Object, "kept", "spec", "fieldOfTheFuture")
@@ -404,22 +399,22 @@ func TestUnknownFieldsSurvive(t *testing.T) {
 	})
 }
 
-// T26: no snapshots at all, and then they come.
+// T26: the snapshot CRDs are installed after the start.
 func TestSweepWithoutTheAPI(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content(), restore("a"), sourceClaim(), sourceVolume())
+	r := newFixture(snap, content(), restore("a"), sourceClaim(), sourceVolume())
 	r.api.snapshots = false
 	r.run(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		r.api.remove(claimID("a"))
-		r.protect(t, srcRef, "b") // claims go on
-		r.settle(minute)
+		r.protect(t, srcRef, "b") // cloning still works
+		r.advance(minute)
 		if n := r.logs("no VolumeSnapshots"); n != 1 || strings.Contains(r.log(), "Cannot") {
-			t.Errorf("said %d times, want once and nothing else:\n%s", n, r.log())
+			t.Errorf("logged %d times, want once and nothing else:\n%s", n, r.log())
 		}
 		r.api.set(func() { r.api.snapshots = true })
-		r.settle(5 * minute)
+		r.advance(5 * minute)
 		r.wantProtected(t, false, "the API is there")
 	})
 }
@@ -427,21 +422,21 @@ func TestSweepWithoutTheAPI(t *testing.T) {
 func TestSweepWithoutPermission(t *testing.T) {
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(snap, content())
+	r := newFixture(snap, content())
 	r.api.fault = forbid("LIST volumesnapshots")
 	r.run(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		if n := r.logs("grant the sidecar's ServiceAccount list on volumesnapshots"); n != 1 {
-			t.Errorf("said %d times, want once:\n%s", n, r.log())
+			t.Errorf("logged %d times, want once:\n%s", n, r.log())
 		}
 		r.fault(nil)
-		r.settle(5 * minute)
+		r.advance(5 * minute)
 		r.wantProtected(t, false, "granted")
 	})
 }
 
-func TestSweepTakesAllPages(t *testing.T) {
-	r := newRig(content())
+func TestSweepReadsAllPages(t *testing.T) {
+	r := newFixture(content())
 	for i := range pageSize + 3 {
 		snap := snapshot()
 		snap.Name, snap.Finalizers = fmt.Sprintf("snap-%04d", i), []string{SnapshotFinalizer, "other"}
@@ -464,20 +459,20 @@ func TestFollowerWritesNothing(t *testing.T) {
 	terminating(&src.ObjectMeta, CloneFinalizer)
 	snap := snapshot()
 	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newRig(src, sourceVolume(), snap, content())
+	r := newFixture(src, sourceVolume(), snap, content())
 	r.leader = false
 	r.run(t, func(t *testing.T) {
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		if !r.protected() || !r.has(srcID, CloneFinalizer) {
-			t.Error("a follower took a finalizer off")
+			t.Error("a follower removed a finalizer")
 		}
 		if n := r.api.count("GET volumesnapshots") + r.api.count("LIST volumesnapshots") + r.api.count("GET persistentvolumeclaims"); n != 0 {
 			t.Errorf("a follower read %d times", n)
 		}
 		r.lead(true)
-		r.settle(5 * minute)
+		r.advance(5 * minute)
 		if r.protected() || r.has(srcID, CloneFinalizer) {
-			t.Error("a leader did not take them off")
+			t.Error("a leader did not remove the finalizers")
 		}
 	})
 }
@@ -487,7 +482,7 @@ func TestPanicBacksOff(t *testing.T) {
 	bad, good := snapshot(), snapshot()
 	bad.Name, bad.UID = "bad", "bad-uid"
 	bad.Finalizers, good.Finalizers = []string{SnapshotFinalizer}, []string{SnapshotFinalizer}
-	r := newRig(bad, good, content())
+	r := newFixture(bad, good, content())
 	var calls atomic.Int32
 	r.config = func(cfg *ProtectionConfig) {
 		cfg.InUse = func(ref Ref) bool {
@@ -504,19 +499,18 @@ func TestPanicBacksOff(t *testing.T) {
 		if n := calls.Load(); n > 2 {
 			t.Errorf("%d calls within a second", n)
 		}
-		r.settle(minute)
+		r.advance(minute)
 		if r.has(id{"volumesnapshots", "ns", "bad"}, SnapshotFinalizer) {
 			t.Error("the bad one was given up")
 		}
 		if r.logs("Caught a panic") != 4 {
-			t.Errorf("the panics are not told:\n%s", r.log())
+			t.Errorf("the panics are not logged:\n%s", r.log())
 		}
 	})
 }
 
-// What is told between the making and the running of a Protection is not lost.
 func TestReleaseBeforeRun(t *testing.T) {
-	r := newRig(snapshot(), content())
+	r := newFixture(snapshot(), content())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.stop()
@@ -532,31 +526,31 @@ func TestReleaseBeforeRun(t *testing.T) {
 	})
 }
 
-func TestReleaseOfWhatIsGone(t *testing.T) {
-	r := newRig()
+func TestReleaseOfADeletedSource(t *testing.T) {
+	r := newFixture()
 	r.run(t, func(t *testing.T) {
 		r.p.Release(snapRef, "a")
 		r.p.Release(srcRef, "a")
-		r.settle(time.Hour)
+		r.advance(time.Hour)
 		if r.logs("Cannot") != 0 {
 			t.Error(r.log())
 		}
 	})
 }
 
-// Between a removal's read and its write the finalizer is still there to be seen.
-func TestProtectDoesNotTrustAFinalizerThatIsComingOff(t *testing.T) {
+// The finalizer is still visible between a removal's read and its write.
+func TestProtectWaitsForARemovalInProgress(t *testing.T) {
 	const request = 10 * time.Millisecond // before it is served, and again after
-	r := newRig(snapshot(), content())
+	r := newFixture(snapshot(), content())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.api.set(func() { r.api.pause = func() { time.Sleep(request) } })
 		r.p.Release(snapRef, "claim-a")
 		// Read: the snapshot at 10ms, its content at 30ms. Written: at 50ms.
-		r.settle(25 * time.Millisecond)
+		r.advance(25 * time.Millisecond)
 		r.protect(t, snapRef, "b") // would read at 35ms
-		r.settle(time.Second)
+		r.advance(time.Second)
 		r.wantProtected(t, true, "a volume is made of it")
 		if n := r.api.count("PUT volumesnapshots"); n != 3 {
 			t.Errorf("%d updates, want 3: on, off and on", n)
@@ -565,11 +559,11 @@ func TestProtectDoesNotTrustAFinalizerThatIsComingOff(t *testing.T) {
 }
 
 func TestProtectWaitsNoLongerThanItsContext(t *testing.T) {
-	r := newRig(snapshot(), content())
+	r := newFixture(snapshot(), content())
 	r.run(t, func(t *testing.T) {
-		end, ok := r.p.holds.beginRemoval(snapRef.key())
+		end, ok := r.p.reservations.beginRemoval(snapRef.key())
 		if !ok {
-			t.Fatal("nobody holds it")
+			t.Fatal("the source is reserved")
 		}
 		defer end()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

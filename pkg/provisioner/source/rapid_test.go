@@ -17,8 +17,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// act is one thing that happens; the script of a run is drawn before it starts, so
-// that the run itself is plain code in a bubble.
+// act is one step of a script. Scripts are drawn in advance, outside the synctest bubble.
 type act struct {
 	what   string
 	user   string
@@ -33,7 +32,7 @@ var (
 	genAct = rapid.Custom(func(t *rapid.T) act {
 		return act{
 			what: rapid.SampledFrom([]string{
-				"create", "create", "bind", "remove", "begin", "begin", "begin", "end", "end", "end", "pass", "pass",
+				"create", "create", "bind", "remove", "begin", "begin", "begin", "end", "end", "end", "overlap", "overlap",
 				"remove source", "make source", "foreign", "fault", "heal", "restart", "wait",
 			}).Draw(t, "what"),
 			user:   rapid.SampledFrom(users).Draw(t, "user"),
@@ -43,44 +42,42 @@ var (
 	})
 )
 
-// attempt is one try to have a volume made, from a Protect that succeeded to the
-// Release.
+// attempt lasts from a successful Protect to its Release.
 type attempt struct {
 	user string
 	ref  Ref
-	// token is the user by which it protects: of two at once each ends by itself.
+	// token is the user passed to Protect, so that concurrent attempts end independently.
 	token types.UID
-	// journalled: it outlives the process.
+	// A journalled attempt survives a restart.
 	journalled bool
 }
 
-// machine runs a script and keeps the model: who needs which source.
+// machine runs a script, and models which sources are needed.
 type machine struct {
-	*rig
+	*fixture
 
-	// modelMu guards what follows; it is taken within the fake API's.
-	modelMu  sync.Mutex
-	attempts []attempt
-	process  int
-	begun    int
-	wrong    []string
-	made     int
-	// created is when a claim was last made, by its user. The controller need not
-	// have heard of one that was made less than unheard ago.
+	// modelMu guards the fields below. It is acquired after the API server's lock.
+	modelMu    sync.Mutex
+	attempts   []attempt
+	process    int
+	begun      int
+	violations []string
+	made       int
+	// created is when each user's claim was last created. The controller may miss a claim younger than
+	// informerLag.
 	created map[string]time.Time
 }
 
-const unheard = time.Second
+const informerLag = time.Second
 
 func (m *machine) complain(format string, args ...any) {
 	m.modelMu.Lock()
 	defer m.modelMu.Unlock()
-	m.wrong = append(m.wrong, fmt.Sprintf(format, args...))
+	m.violations = append(m.violations, fmt.Sprintf(format, args...))
 }
 
-// written judges an update of ours: it may change our finalizer alone, and take it
-// off only if nobody in the model needs the source.
-func (m *machine) written(was, is *unstructured.Unstructured) {
+// checkUpdate checks that an update changes only our finalizer, and removes it only from an unneeded source.
+func (m *machine) checkUpdate(was, is *unstructured.Unstructured) {
 	k := key{Kind(was.GetKind()), was.GetNamespace(), was.GetName()}
 	others := func(u *unstructured.Unstructured) *unstructured.Unstructured {
 		u = u.DeepCopy()
@@ -104,18 +101,18 @@ func (m *machine) written(was, is *unstructured.Unstructured) {
 	defer m.modelMu.Unlock()
 	for _, user := range users {
 		claim := m.api.objects[claimID(user)] // the API is locked
-		if claim != nil && time.Since(m.created[user]) > unheard && claimNeeds(claim, k) {
-			m.wrong = append(m.wrong, fmt.Sprintf("%s was freed though claim %s waits", k, user))
+		if claim != nil && time.Since(m.created[user]) > informerLag && claimNeeds(claim, k) {
+			m.violations = append(m.violations, fmt.Sprintf("%s was freed though claim %s waits", k, user))
 		}
 	}
 	for _, at := range m.attempts {
 		if at.ref == k.ref(was.GetUID()) {
-			m.wrong = append(m.wrong, fmt.Sprintf("%s was freed though a volume is made of it: %+v", k, at))
+			m.violations = append(m.violations, fmt.Sprintf("%s was freed though a volume is made of it: %+v", k, at))
 		}
 	}
 }
 
-// claimNeeds is written apart from what it is to check.
+// claimNeeds is deliberately independent of the code under test.
 func claimNeeds(claim *unstructured.Unstructured, k key) bool {
 	bound, _, _ := unstructured.NestedString(claim.Object, "spec", "volumeName")
 	kind, _, _ := unstructured.NestedString(claim.Object, "spec", "dataSourceRef", "kind")
@@ -165,7 +162,7 @@ func (m *machine) do(a act) {
 		m.begin(a.user, a)
 	case "end":
 		m.end(a.user)
-	case "pass":
+	case "overlap":
 		// One begins as another ends, without a pause between.
 		m.begin(users[(slices.Index(users, a.user)+1)%len(users)], a)
 		m.end(a.user)
@@ -183,11 +180,11 @@ func (m *machine) do(a act) {
 	case "restart":
 		m.crash()
 	case "wait":
-		m.settle([]time.Duration{0, time.Millisecond, time.Second, time.Minute, 6 * time.Minute, time.Hour}[a.nth])
+		m.advance([]time.Duration{0, time.Millisecond, time.Second, time.Minute, 6 * time.Minute, time.Hour}[a.nth])
 	}
 }
 
-// foreign adds or removes somebody else's finalizer.
+// foreign toggles another controller's finalizer.
 func (m *machine) foreign(u *unstructured.Unstructured, nth int) {
 	finalizers, name := u.GetFinalizers(), fmt.Sprintf("other-%d", nth%2)
 	switch {
@@ -231,8 +228,7 @@ func losses(nth int) func(method, resource string) error {
 	}
 }
 
-// begin is what a provisioner does before CreateVolume. It has its own time: what
-// follows in the script comes in between.
+// begin calls Protect concurrently with the next steps of the script.
 func (m *machine) begin(user string, a act) {
 	ref := m.live(a.source)
 	m.modelMu.Lock()
@@ -253,7 +249,7 @@ func (m *machine) begin(user string, a act) {
 	}()
 }
 
-// end is what it does after CreateVolume.
+// end calls Release.
 func (m *machine) end(user string) {
 	m.modelMu.Lock()
 	i := slices.IndexFunc(m.attempts, func(at attempt) bool { return at.user == user })
@@ -267,7 +263,7 @@ func (m *machine) end(user string) {
 	m.p.Release(at.ref, at.token)
 }
 
-// crash ends the process, and with it what is not in the journal.
+// crash restarts the process, which forgets attempts that are not journalled.
 func (m *machine) crash() {
 	m.modelMu.Lock()
 	m.process++
@@ -288,7 +284,7 @@ func (m *machine) makeSource(ref Ref, uid types.UID) {
 	m.api.add(src)
 }
 
-// check asks, of what is at rest, for what the attempts were promised.
+// check verifies that the source of each attempt is protected.
 func (m *machine) check() {
 	m.modelMu.Lock()
 	attempts := slices.Clone(m.attempts)
@@ -301,10 +297,10 @@ func (m *machine) check() {
 	}
 }
 
-// finish ends all, after which no finalizer of ours may be left.
+// finish ends all attempts and claims, after which our finalizers must be gone.
 func (m *machine) finish() {
 	m.api.set(func() { m.api.fault, m.api.lose = nil, nil })
-	m.settle(time.Hour)
+	m.advance(time.Hour)
 	m.check()
 	for _, user := range users {
 		m.api.remove(claimID(user))
@@ -312,7 +308,7 @@ func (m *machine) finish() {
 			m.end(user)
 		}
 	}
-	m.settle(time.Hour)
+	m.advance(time.Hour)
 	if m.has(snapID, SnapshotFinalizer) {
 		m.complain("the snapshot is left with our finalizer")
 	}
@@ -321,16 +317,14 @@ func (m *machine) finish() {
 	}
 }
 
-// Our finalizer is there for as long as a volume is made, whatever comes in
-// between; it comes off only when nobody needs the source, and then it does; and
-// nothing else of an object is ever changed.
-func TestProtectionHolds(t *testing.T) {
+// The finalizer stays while a source is needed and is removed afterwards. Nothing else in the object changes.
+func TestProtectionInvariants(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		script := rapid.SliceOfN(genAct, 1, 60).Draw(rt, "script")
 		seed := rapid.Int64().Draw(rt, "seed")
-		m := &machine{rig: newRig(content(), sourceVolume(), snapshot(), sourceClaim()), created: map[string]time.Time{}}
+		m := &machine{fixture: newFixture(content(), sourceVolume(), snapshot(), sourceClaim()), created: map[string]time.Time{}}
 		m.config = func(cfg *ProtectionConfig) { cfg.InUse, cfg.Threads = m.inJournal, 2 }
-		m.api.written = m.written
+		m.api.checkUpdate = m.checkUpdate
 		random, randomMu := rand.New(rand.NewSource(seed)), sync.Mutex{}
 		m.api.pause = func() {
 			randomMu.Lock()
@@ -341,13 +335,13 @@ func TestProtectionHolds(t *testing.T) {
 		m.run(t, func(*testing.T) {
 			for _, a := range script {
 				m.do(a)
-				m.settle(time.Duration(a.nth*a.nth) * time.Millisecond)
+				m.advance(time.Duration(a.nth*a.nth) * time.Millisecond)
 				m.check()
 			}
 			m.finish()
 		})
-		if len(m.wrong) > 0 {
-			rt.Fatalf("%s\nscript: %+v\nlog:\n%s", m.wrong, script, m.log())
+		if len(m.violations) > 0 {
+			rt.Fatalf("%s\nscript: %+v\nlog:\n%s", m.violations, script, m.log())
 		}
 	})
 }

@@ -17,8 +17,7 @@ const (
 	Claim    Kind = "PersistentVolumeClaim"
 )
 
-// Ref names the object that a volume is made of, so that it can be kept with an
-// intent.
+// Ref identifies a data source. It is stored with an intent.
 type Ref struct {
 	Kind      Kind      `json:"kind"`
 	Namespace string    `json:"namespace"`
@@ -26,12 +25,12 @@ type Ref struct {
 	UID       types.UID `json:"uid,omitempty"`
 }
 
-// String names the object for people.
+// String returns the kind, namespace and name.
 func (r Ref) String() string { return r.key().String() }
 
 func (r Ref) key() key { return key{r.Kind, r.Namespace, r.Name} }
 
-// key is a Ref as claims have it: they name their source without its UID.
+// key is a Ref without the UID, which claims do not specify.
 type key struct {
 	kind            Kind
 	namespace, name string
@@ -41,7 +40,6 @@ func (k key) String() string { return fmt.Sprintf("%s %s/%s", k.kind, k.namespac
 
 func (k key) ref(uid types.UID) Ref { return Ref{k.kind, k.namespace, k.name, uid} }
 
-// finalizer is the one that protects objects of the kind.
 func (k key) finalizer() string {
 	if k.kind == Snapshot {
 		return SnapshotFinalizer
@@ -56,7 +54,7 @@ func (k key) resource() schema.GroupVersionResource {
 	return claimResource
 }
 
-// kindOf is the kind of what a claim names, if a CSI driver can copy it.
+// kindOf returns false for a kind that no CSI driver can copy.
 func kindOf(apiGroup *string, kind string) (Kind, bool) {
 	group := ""
 	if apiGroup != nil {
@@ -72,9 +70,8 @@ func kindOf(apiGroup *string, kind string) (Kind, bool) {
 	}
 }
 
-// keyOf is the source of a claim. spec.dataSource goes before
-// spec.dataSourceRef; the API server sets both alike unless the latter names a
-// namespace. Found is false for a claim without a source.
+// keyOf returns the source of a claim, if it has one. spec.dataSource has precedence over spec.dataSourceRef;
+// the API server keeps them equal unless the latter has a namespace.
 func keyOf(claim *v1.PersistentVolumeClaim) (k key, found bool, err error) {
 	if src := claim.Spec.DataSource; src != nil {
 		kind, ok := kindOf(src.APIGroup, src.Kind)
@@ -96,7 +93,7 @@ func keyOf(claim *v1.PersistentVolumeClaim) (k key, found bool, err error) {
 	if namespace != claim.Namespace {
 		return k, true, &Refused{
 			What: fmt.Sprintf("spec.dataSourceRef names %s, in another namespace than the claim's, which is not supported", k),
-			Do:   fmt.Sprintf("make the claim in namespace %s, or its source in namespace %s", namespace, claim.Namespace),
+			Do:   fmt.Sprintf("create the claim in namespace %s, or its source in namespace %s", namespace, claim.Namespace),
 		}
 	}
 	return k, true, nil
@@ -109,9 +106,9 @@ func namespaceOf(claim *v1.PersistentVolumeClaim, src *v1.TypedObjectReference) 
 	return claim.Namespace
 }
 
-// mentions are all sources that a claim names, in either field and any
-// namespace: who needs a source is asked more widely than what is copied.
-func mentions(claim *v1.PersistentVolumeClaim) (keys []key) {
+// namedSources returns the sources that a claim names in either field and in any namespace. Protection
+// deliberately covers more than what is copied.
+func namedSources(claim *v1.PersistentVolumeClaim) (keys []key) {
 	if src := claim.Spec.DataSource; src != nil {
 		if kind, ok := kindOf(src.APIGroup, src.Kind); ok {
 			keys = append(keys, key{kind, claim.Namespace, src.Name})

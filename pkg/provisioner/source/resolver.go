@@ -13,30 +13,28 @@ import (
 
 // Config configures a Resolver.
 type Config struct {
-	// Dynamic reads claims, PersistentVolumes, VolumeSnapshots and their contents.
-	// It need not be able to read the latter two: then claims with a snapshot fail.
+	// Dynamic reads claims, PersistentVolumes, VolumeSnapshots and their contents. Without access to the last
+	// two, only claims with a snapshot fail.
 	Dynamic dynamic.Interface
-	// AllowVolumeModeConversion lets a claim have another volumeMode than the
-	// volume that its snapshot was taken of, whatever the content says. False is
-	// --prevent-volume-mode-conversion, the default.
+	// AllowVolumeModeConversion lets a claim's volumeMode differ from that of the snapshotted volume without
+	// AnnotationAllowModeChange. It is the opposite of --prevent-volume-mode-conversion.
 	AllowVolumeModeConversion bool
-	// CanSnapshot and CanClone say whether the driver has the capability
-	// CREATE_DELETE_SNAPSHOT or CLONE_VOLUME. They are asked for each claim, since
-	// a driver may come back with others.
+	// CanSnapshot and CanClone report the capabilities CREATE_DELETE_SNAPSHOT and CLONE_VOLUME. They are
+	// called for each claim, because a restarted driver may have other capabilities.
 	CanSnapshot, CanClone func() bool
 	// Timeout bounds one request to the API server; DefaultTimeout if zero.
 	Timeout time.Duration
 }
 
-// Source is what a new volume begins as a copy of.
+// Source is a resolved data source.
 type Source struct {
 	// Content is for the CreateVolumeRequest.
 	Content *csi.VolumeContentSource
-	// Ref is what Protect protects.
+	// Ref is the argument for Protect.
 	Ref Ref
 }
 
-// Resolver turns the data source of a claim into what CreateVolume wants.
+// Resolver converts the data source of a claim for CreateVolume.
 type Resolver struct {
 	cfg  Config
 	live live
@@ -46,10 +44,10 @@ type Resolver struct {
 func New(cfg Config) (*Resolver, error) {
 	var errs []error
 	if cfg.Dynamic == nil {
-		errs = append(errs, errors.New("no Dynamic is given"))
+		errs = append(errs, errors.New("the Dynamic client must be set"))
 	}
 	if cfg.CanSnapshot == nil || cfg.CanClone == nil {
-		errs = append(errs, errors.New("no CanSnapshot or no CanClone is given"))
+		errs = append(errs, errors.New("CanSnapshot and CanClone must be set"))
 	}
 	if cfg.Timeout < 0 {
 		errs = append(errs, fmt.Errorf("the Timeout is %v, must not be negative", cfg.Timeout))
@@ -63,15 +61,12 @@ func New(cfg Config) (*Resolver, error) {
 	return &Resolver{cfg: cfg, live: live{cfg.Dynamic, cfg.Timeout}}, nil
 }
 
-// Resolve returns the source of a claim whose class is of the CSI driver
-// provisioner, or nil if the claim has none. All that it goes by, but for the
-// claim itself, is read live.
+// Resolve returns the source of a claim, or nil if it has none. provisioner is the CSI driver of the claim's
+// class. All objects except the claim are read live; call Protect to keep the source from being deleted
+// afterwards.
 //
-// The error is a *Foreign if the claim is an external populator's, a *Refused if
-// only a change of the objects or of the driver helps, and another one if the
-// source may yet become what is needed, or could not be read.
-//
-// What was found holds at the time of reading; Protect makes it last.
+// The error is a *Foreign if an external populator handles the claim, and a *Refused if an object or the
+// driver must change. After any other error a retry may succeed.
 func (r *Resolver) Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim, provisioner string) (*Source, error) {
 	k, found, err := keyOf(claim)
 	switch {
@@ -88,14 +83,14 @@ func (r *Resolver) Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim,
 
 func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolumeClaim, k key, provisioner string) (*Source, error) {
 	if !r.cfg.CanSnapshot() {
-		return nil, cannot(provisioner, k, "CREATE_DELETE_SNAPSHOT")
+		return nil, missingCapability(provisioner, k, "CREATE_DELETE_SNAPSHOT")
 	}
 	snap, err := r.live.snapshot(ctx, k)
 	if err != nil {
 		return nil, err
 	}
 	checks := snapshotChecks{provisioner: provisioner, keepMode: !r.cfg.AllowVolumeModeConversion}
-	name, err := checks.bound(snap)
+	name, err := checks.boundContent(snap)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +98,7 @@ func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolu
 	if err != nil {
 		return nil, fmt.Errorf("for %s: %w", k, err)
 	}
-	handle, err := checks.handle(claim, snap, content)
+	handle, err := checks.checkSnapshot(claim, snap, content)
 	if err != nil {
 		return nil, err
 	}
@@ -117,19 +112,19 @@ func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolu
 
 func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeClaim, k key, provisioner string) (*Source, error) {
 	if !r.cfg.CanClone() {
-		return nil, cannot(provisioner, k, "CLONE_VOLUME")
+		return nil, missingCapability(provisioner, k, "CLONE_VOLUME")
 	}
 	if k.name == claim.Name {
-		return nil, &Refused{What: "the claim names itself as its data source", Do: "make it again with another one, or with none"}
+		return nil, &Refused{What: "the claim names itself as its data source", Do: "recreate the claim with another data source, or with none"}
 	}
-	src, err := typed[v1.PersistentVolumeClaim](ctx, r.live, claimResource, k.namespace, k.name, k.String())
+	src, err := getTyped[v1.PersistentVolumeClaim](ctx, r.live, claimResource, k.namespace, k.name, k.String())
 	if err != nil {
 		return nil, err
 	}
 	if err := checkSourceClaim(claim, src); err != nil {
 		return nil, err
 	}
-	pv, err := typed[v1.PersistentVolume](ctx, r.live, volumeResource, "", src.Spec.VolumeName, "PersistentVolume "+src.Spec.VolumeName)
+	pv, err := getTyped[v1.PersistentVolume](ctx, r.live, volumeResource, "", src.Spec.VolumeName, "PersistentVolume "+src.Spec.VolumeName)
 	if err != nil {
 		return nil, fmt.Errorf("for %s: %w", k, err)
 	}
@@ -145,9 +140,9 @@ func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeC
 	}, nil
 }
 
-func cannot(driver string, k key, capability string) error {
+func missingCapability(driver string, k key, capability string) error {
 	return &Refused{
-		What: fmt.Sprintf("the claim is to be made of %s, and the CSI driver %s cannot: it has no capability %s", k, driver, capability),
-		Do:   "make the claim again without a data source, or with a StorageClass of another driver",
+		What: fmt.Sprintf("cannot copy %s: the CSI driver %s lacks the capability %s", k, driver, capability),
+		Do:   "recreate the claim without a data source, or with a StorageClass of another driver",
 	}
 }

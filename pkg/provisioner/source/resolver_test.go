@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// scene is what a claim is resolved in; cases change what differs.
+// scene is the input of Resolve, which each case modifies.
 type scene struct {
 	claim     *v1.PersistentVolumeClaim
 	snap      *snapshotv1.VolumeSnapshot
@@ -27,7 +27,7 @@ type scene struct {
 	fault     func(method, resource string) error
 }
 
-// verdict of Resolve: what it found, or the kind of its error.
+// The outcomes of Resolve other than a handle.
 const (
 	nothing    = "nothing"
 	refused    = "refused"
@@ -38,10 +38,10 @@ const (
 type resolveCase struct {
 	name   string
 	change func(s *scene)
-	// want is a verdict, or a handle.
+	// want is an outcome or a handle.
 	want string
-	// says must be in the error.
-	says string
+	// wantErr must be in the error.
+	wantErr string
 }
 
 func newScene(claim *v1.PersistentVolumeClaim) *scene {
@@ -93,17 +93,17 @@ func runCases(t *testing.T, claim func(string) *v1.PersistentVolumeClaim, cases 
 				c.change(s)
 			}
 			got, _, err := s.resolve(t)
-			if v := verdictOf(got, err); v != c.want {
+			if v := outcomeOf(got, err); v != c.want {
 				t.Errorf("got %s (%v), want %s", v, err, c.want)
 			}
-			if err != nil && (c.says == "" || !strings.Contains(err.Error(), c.says)) {
-				t.Errorf("the error %q should say %q", err, c.says)
+			if err != nil && (c.wantErr == "" || !strings.Contains(err.Error(), c.wantErr)) {
+				t.Errorf("the error %q should contain %q", err, c.wantErr)
 			}
 		})
 	}
 }
 
-func verdictOf(got *Source, err error) string {
+func outcomeOf(got *Source, err error) string {
 	var f *Foreign
 	var r *Refused
 	switch {
@@ -146,29 +146,29 @@ func TestResolveWithoutCSISource(t *testing.T) {
 		{name: "no data source, and a driver that can copy nothing", want: nothing, change: func(s *scene) {
 			s.cfg.CanClone, s.cfg.CanSnapshot = no, no
 		}},
-		{name: "a kind of a populator", want: populators, says: "populator", change: func(s *scene) {
+		{name: "a kind of a populator", want: populators, wantErr: "populator", change: func(s *scene) {
 			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
 		}},
-		{name: "a kind of a populator in dataSource too", want: populators, says: "example.com", change: func(s *scene) {
+		{name: "a kind of a populator in dataSource too", want: populators, wantErr: "example.com", change: func(s *scene) {
 			s.claim.Spec.DataSource = &v1.TypedLocalObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
 			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
 		}},
-		{name: "a populator's source in another namespace", want: populators, says: "elsewhere/b", change: func(s *scene) {
+		{name: "a populator's source in another namespace", want: populators, wantErr: "elsewhere/b", change: func(s *scene) {
 			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b", Namespace: ptr("elsewhere")}
 		}},
-		{name: "a VolumeSnapshot of another API group", want: populators, says: "snapshots.example.com", change: func(s *scene) {
+		{name: "a VolumeSnapshot of another API group", want: populators, wantErr: "snapshots.example.com", change: func(s *scene) {
 			of(s.claim, Snapshot, "snap").Spec.DataSource.APIGroup = ptr("snapshots.example.com")
 		}},
-		{name: "a VolumeSnapshot without API group", want: populators, says: "populator", change: func(s *scene) {
+		{name: "a VolumeSnapshot without API group", want: populators, wantErr: "populator", change: func(s *scene) {
 			of(s.claim, Snapshot, "snap").Spec.DataSource.APIGroup = nil
 		}},
-		{name: "another kind of the snapshots' API group", want: populators, says: "VolumeGroupSnapshot", change: func(s *scene) {
+		{name: "another kind of the snapshots' API group", want: populators, wantErr: "VolumeGroupSnapshot", change: func(s *scene) {
 			of(s.claim, Snapshot, "snap").Spec.DataSource.Kind = "VolumeGroupSnapshot"
 		}},
-		{name: "a PersistentVolumeClaim of another API group", want: populators, says: "example.com", change: func(s *scene) {
+		{name: "a PersistentVolumeClaim of another API group", want: populators, wantErr: "example.com", change: func(s *scene) {
 			of(s.claim, Claim, "src").Spec.DataSource.APIGroup = ptr("example.com")
 		}},
-		{name: "a populator is nobody's fault, whatever the driver can", want: populators, says: "populator", change: func(s *scene) {
+		{name: "a populator needs no driver capability", want: populators, wantErr: "populator", change: func(s *scene) {
 			s.cfg.CanClone, s.cfg.CanSnapshot = no, no
 			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
 		}},
@@ -191,61 +191,61 @@ func TestResolveSnapshot(t *testing.T) {
 		{name: "dataSourceRef with an empty namespace", want: "sid", change: func(s *scene) {
 			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("")
 		}},
-		{name: "dataSourceRef with another namespace", want: refused, says: "make the claim in namespace elsewhere", change: func(s *scene) {
+		{name: "dataSourceRef with another namespace", want: refused, wantErr: "create the claim in namespace elsewhere", change: func(s *scene) {
 			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("elsewhere")
 		}},
-		{name: "driver without CREATE_DELETE_SNAPSHOT", want: refused, says: "CREATE_DELETE_SNAPSHOT", change: func(s *scene) { s.cfg.CanSnapshot = no }},
+		{name: "driver without CREATE_DELETE_SNAPSHOT", want: refused, wantErr: "CREATE_DELETE_SNAPSHOT", change: func(s *scene) { s.cfg.CanSnapshot = no }},
 		{name: "driver without CLONE_VOLUME", want: "sid", change: func(s *scene) { s.cfg.CanClone = no }},
-		{name: "no snapshot", want: notYet, says: "VolumeSnapshot ns/snap does not exist", change: func(s *scene) { s.snap = nil }},
-		{name: "a snapshot of the name in another namespace", want: notYet, says: "does not exist", change: func(s *scene) { s.snap.Namespace = "elsewhere" }},
-		{name: "no content", want: notYet, says: "VolumeSnapshotContent content does not exist", change: func(s *scene) { s.content = nil }},
-		{name: "API of snapshots not served (T26)", want: notYet, says: "install the CRDs", change: func(s *scene) { s.noSnapAPI = true }},
-		{name: "snapshots may not be read (T26)", want: notYet, says: "grant the sidecar's ServiceAccount get on volumesnapshots.snapshot.storage.k8s.io", change: func(s *scene) {
+		{name: "no snapshot", want: notYet, wantErr: "VolumeSnapshot ns/snap does not exist", change: func(s *scene) { s.snap = nil }},
+		{name: "a snapshot of the name in another namespace", want: notYet, wantErr: "does not exist", change: func(s *scene) { s.snap.Namespace = "elsewhere" }},
+		{name: "no content", want: notYet, wantErr: "VolumeSnapshotContent content does not exist", change: func(s *scene) { s.content = nil }},
+		{name: "API of snapshots not served (T26)", want: notYet, wantErr: "install the CRDs", change: func(s *scene) { s.noSnapAPI = true }},
+		{name: "snapshots may not be read (T26)", want: notYet, wantErr: "grant the sidecar's ServiceAccount get on volumesnapshots.snapshot.storage.k8s.io", change: func(s *scene) {
 			s.fault = forbid("GET volumesnapshots")
 		}},
-		{name: "contents may not be read (T26)", want: notYet, says: "get on volumesnapshotcontents", change: func(s *scene) { s.fault = forbid("GET volumesnapshotcontents") }},
-		{name: "API server away while reading the snapshot", want: notYet, says: "reading VolumeSnapshot ns/snap: etcd is away", change: func(s *scene) {
+		{name: "contents may not be read (T26)", want: notYet, wantErr: "get on volumesnapshotcontents", change: func(s *scene) { s.fault = forbid("GET volumesnapshotcontents") }},
+		{name: "API server away while reading the snapshot", want: notYet, wantErr: "reading VolumeSnapshot ns/snap: etcd is away", change: func(s *scene) {
 			s.fault = unavailable("GET volumesnapshots")
 		}},
-		{name: "API server away while reading the content", want: notYet, says: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET volumesnapshotcontents") }},
-		{name: "no status", want: notYet, says: "not bound", change: func(s *scene) { s.snap.Status = nil }},
-		{name: "not bound", want: notYet, says: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = nil }},
-		{name: "bound to nothing", want: notYet, says: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = ptr("") }},
-		{name: "bound to another content", want: notYet, says: "VolumeSnapshotContent other does not exist", change: func(s *scene) {
+		{name: "API server away while reading the content", want: notYet, wantErr: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET volumesnapshotcontents") }},
+		{name: "no status", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status = nil }},
+		{name: "not bound", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = nil }},
+		{name: "bound to nothing", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = ptr("") }},
+		{name: "bound to another content", want: notYet, wantErr: "VolumeSnapshotContent other does not exist", change: func(s *scene) {
 			s.snap.Status.BoundVolumeSnapshotContentName = ptr("other")
 		}},
-		{name: "not ready", want: notYet, says: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = ptr(false) }},
-		{name: "readiness not known", want: notYet, says: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = nil }},
-		{name: "content without status", want: notYet, says: "no status.snapshotHandle", change: func(s *scene) { s.content.Status = nil }},
-		{name: "content without handle", want: notYet, says: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = nil }},
-		{name: "content with an empty handle", want: notYet, says: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = ptr("") }},
-		{name: "content of another driver", want: refused, says: "StorageClass of csi.other.example.com", change: func(s *scene) { s.content.Spec.Driver = otherDriver }},
-		{name: "class of another driver", want: refused, says: "StorageClass of csi.example.com", change: func(s *scene) { s.driver = otherDriver }},
-		{name: "content of another driver, not ready either: the worse is told", want: refused, says: otherDriver, change: func(s *scene) {
+		{name: "not ready", want: notYet, wantErr: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = ptr(false) }},
+		{name: "readiness not known", want: notYet, wantErr: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = nil }},
+		{name: "content without status", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status = nil }},
+		{name: "content without handle", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = nil }},
+		{name: "content with an empty handle", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = ptr("") }},
+		{name: "content of another driver", want: refused, wantErr: "StorageClass of csi.other.example.com", change: func(s *scene) { s.content.Spec.Driver = otherDriver }},
+		{name: "class of another driver", want: refused, wantErr: "StorageClass of csi.example.com", change: func(s *scene) { s.driver = otherDriver }},
+		{name: "content of another driver, not ready either: the refusal wins", want: refused, wantErr: otherDriver, change: func(s *scene) {
 			s.content.Spec.Driver, s.snap.Status.ReadyToUse = otherDriver, nil
 		}},
-		{name: "content bound to an older snapshot of the name", want: refused, says: "UID older", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.UID = "older" }},
-		{name: "content bound to another snapshot", want: refused, says: "VolumeSnapshot ns/other", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.Name = "other" }},
-		{name: "content bound to a snapshot elsewhere", want: refused, says: "VolumeSnapshot elsewhere/snap", change: func(s *scene) {
+		{name: "content bound to an older snapshot of the name", want: refused, wantErr: "UID older", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.UID = "older" }},
+		{name: "content bound to another snapshot", want: refused, wantErr: "VolumeSnapshot ns/other", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.Name = "other" }},
+		{name: "content bound to a snapshot elsewhere", want: refused, wantErr: "VolumeSnapshot elsewhere/snap", change: func(s *scene) {
 			s.content.Spec.VolumeSnapshotRef.Namespace = "elsewhere"
 		}},
-		{name: "content not bound back yet", want: notYet, says: "not bound to VolumeSnapshot", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.UID = "" }},
-		{name: "content meant for another, not bound back yet", want: refused, says: "ns/other", change: func(s *scene) {
+		{name: "content not bound back yet", want: notYet, wantErr: "not bound to VolumeSnapshot", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.UID = "" }},
+		{name: "content meant for another, not bound back yet", want: refused, wantErr: "ns/other", change: func(s *scene) {
 			s.content.Spec.VolumeSnapshotRef.UID, s.content.Spec.VolumeSnapshotRef.Name = "", "other"
 		}},
 		{name: "no restoreSize", want: "sid", change: func(s *scene) { s.snap.Status.RestoreSize = nil }},
 		{name: "restoreSize of zero", want: "sid", change: func(s *scene) { s.snap.Status.RestoreSize = ptr(resource.MustParse("0")) }},
 		{name: "just enough", want: "sid", change: func(s *scene) { s.claim.Spec.Resources = storage("1Gi") }},
-		{name: "a byte too little", want: refused, says: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823") }},
+		{name: "a byte too little", want: refused, wantErr: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823") }},
 		{name: "a fraction of a byte is rounded up, as it is for the driver", want: "sid", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823500m") }},
-		{name: "nothing requested", want: refused, says: "the claim requests 0", change: func(s *scene) { s.claim.Spec.Resources = v1.VolumeResourceRequirements{} }},
+		{name: "nothing requested", want: refused, wantErr: "the claim requests 0", change: func(s *scene) { s.claim.Spec.Resources = v1.VolumeResourceRequirements{} }},
 		{name: "content of unknown mode for a block volume", want: "sid", change: func(s *scene) { s.claim.Spec.VolumeMode = block }},
 		{name: "block to block", want: "sid", change: func(s *scene) { s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, block }},
 		{name: "filesystem to none given", want: "sid", change: func(s *scene) { s.content.Spec.SourceVolumeMode = filesystem }},
-		{name: "filesystem to block", want: refused, says: "volumeMode is Block", change: func(s *scene) {
+		{name: "filesystem to block", want: refused, wantErr: "volumeMode is Block", change: func(s *scene) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 		}},
-		{name: "block to none given", want: refused, says: "with volumeMode Block", change: func(s *scene) { s.content.Spec.SourceVolumeMode = block }},
+		{name: "block to none given", want: refused, wantErr: "with volumeMode Block", change: func(s *scene) { s.content.Spec.SourceVolumeMode = block }},
 		{name: "filesystem to block, allowed by the content", want: "sid", change: func(s *scene) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 			s.content.Annotations = map[string]string{AnnotationAllowModeChange: "true"}
@@ -254,15 +254,15 @@ func TestResolveSnapshot(t *testing.T) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 			s.content.Annotations = map[string]string{AnnotationAllowModeChange: "T"}
 		}},
-		{name: "filesystem to block, denied by the content", want: refused, says: `which is "false"`, change: func(s *scene) {
+		{name: "filesystem to block, denied by the content", want: refused, wantErr: `which is "false"`, change: func(s *scene) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 			s.content.Annotations = map[string]string{AnnotationAllowModeChange: "false"}
 		}},
-		{name: "filesystem to block, an annotation that is no truth value", want: refused, says: `which is "yes"`, change: func(s *scene) {
+		{name: "filesystem to block, an annotation that is no truth value", want: refused, wantErr: `which is "yes"`, change: func(s *scene) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 			s.content.Annotations = map[string]string{AnnotationAllowModeChange: "yes"}
 		}},
-		{name: "the annotation on the snapshot, which its owner could set, does not count", want: refused, says: "VolumeSnapshotContent content", change: func(s *scene) {
+		{name: "the annotation on the snapshot, which its owner could set, does not count", want: refused, wantErr: "VolumeSnapshotContent content", change: func(s *scene) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 			s.snap.Annotations = map[string]string{AnnotationAllowModeChange: "true"}
 		}},
@@ -270,9 +270,9 @@ func TestResolveSnapshot(t *testing.T) {
 			s.claim.Spec.VolumeMode, s.content.Spec.SourceVolumeMode = block, filesystem
 			s.cfg.AllowVolumeModeConversion = true
 		}},
-		{name: "being deleted", want: refused, says: "being deleted", change: func(s *scene) { terminating(&s.snap.ObjectMeta, "other") }},
+		{name: "being deleted", want: refused, wantErr: "being deleted", change: func(s *scene) { terminating(&s.snap.ObjectMeta, "other") }},
 		{name: "being deleted, protected by us", want: "sid", change: func(s *scene) { terminating(&s.snap.ObjectMeta, "other", SnapshotFinalizer) }},
-		{name: "being deleted, protected by the snapshotter only", want: refused, says: "being deleted", change: func(s *scene) {
+		{name: "being deleted, protected by the snapshotter only", want: refused, wantErr: "being deleted", change: func(s *scene) {
 			terminating(&s.snap.ObjectMeta, "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection")
 		}},
 	})
@@ -289,58 +289,57 @@ func TestResolveClone(t *testing.T) {
 		{name: "dataSource goes before dataSourceRef", want: "vid", change: func(s *scene) {
 			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
 		}},
-		{name: "dataSourceRef with another namespace", want: refused, says: "another namespace", change: func(s *scene) {
+		{name: "dataSourceRef with another namespace", want: refused, wantErr: "another namespace", change: func(s *scene) {
 			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("elsewhere")
 		}},
-		{name: "driver without CLONE_VOLUME", want: refused, says: "CLONE_VOLUME", change: func(s *scene) { s.cfg.CanClone = no }},
+		{name: "driver without CLONE_VOLUME", want: refused, wantErr: "CLONE_VOLUME", change: func(s *scene) { s.cfg.CanClone = no }},
 		{name: "driver without CREATE_DELETE_SNAPSHOT", want: "vid", change: func(s *scene) { s.cfg.CanSnapshot = no }},
 		{name: "API of snapshots not served (T26)", want: "vid", change: func(s *scene) { s.noSnapAPI = true }},
-		{name: "itself", want: refused, says: "itself", change: func(s *scene) { s.claim.Name = "src" }},
-		{name: "no source", want: notYet, says: "PersistentVolumeClaim ns/src does not exist", change: func(s *scene) { s.src = nil }},
-		{name: "a claim of the name in another namespace", want: notYet, says: "does not exist", change: func(s *scene) { s.src.Namespace = "elsewhere" }},
-		{name: "no volume", want: notYet, says: "PersistentVolume pv does not exist", change: func(s *scene) { s.pv = nil }},
-		{name: "claims may not be read", want: notYet, says: "grant", change: func(s *scene) { s.fault = forbid("GET persistentvolumeclaims") }},
-		{name: "volumes may not be read", want: notYet, says: "grant", change: func(s *scene) { s.fault = forbid("GET persistentvolumes") }},
-		{name: "API server away while reading the claim", want: notYet, says: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET persistentvolumeclaims") }},
-		{name: "API server away while reading the volume", want: notYet, says: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET persistentvolumes") }},
-		{name: "pending", want: notYet, says: "not bound", change: func(s *scene) { s.src.Status.Phase, s.src.Spec.VolumeName = v1.ClaimPending, "" }},
-		{name: "pending with a volume name", want: notYet, says: "not bound", change: func(s *scene) { s.src.Status.Phase = v1.ClaimPending }},
-		{name: "without a phase", want: notYet, says: "not bound", change: func(s *scene) { s.src.Status.Phase = "" }},
-		{name: "bound to nothing", want: notYet, says: "not bound", change: func(s *scene) { s.src.Spec.VolumeName = "" }},
-		{name: "lost", want: refused, says: "lost", change: func(s *scene) { s.src.Status.Phase = v1.ClaimLost }},
-		{name: "being deleted", want: refused, says: "being deleted", change: func(s *scene) { terminating(&s.src.ObjectMeta) }},
-		{name: "being deleted, though protected by us", want: refused, says: "delete this claim", change: func(s *scene) { terminating(&s.src.ObjectMeta, CloneFinalizer) }},
+		{name: "itself", want: refused, wantErr: "itself", change: func(s *scene) { s.claim.Name = "src" }},
+		{name: "no source", want: notYet, wantErr: "PersistentVolumeClaim ns/src does not exist", change: func(s *scene) { s.src = nil }},
+		{name: "a claim of the name in another namespace", want: notYet, wantErr: "does not exist", change: func(s *scene) { s.src.Namespace = "elsewhere" }},
+		{name: "no volume", want: notYet, wantErr: "PersistentVolume pv does not exist", change: func(s *scene) { s.pv = nil }},
+		{name: "claims may not be read", want: notYet, wantErr: "grant", change: func(s *scene) { s.fault = forbid("GET persistentvolumeclaims") }},
+		{name: "volumes may not be read", want: notYet, wantErr: "grant", change: func(s *scene) { s.fault = forbid("GET persistentvolumes") }},
+		{name: "API server away while reading the claim", want: notYet, wantErr: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET persistentvolumeclaims") }},
+		{name: "API server away while reading the volume", want: notYet, wantErr: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET persistentvolumes") }},
+		{name: "pending", want: notYet, wantErr: "not bound", change: func(s *scene) { s.src.Status.Phase, s.src.Spec.VolumeName = v1.ClaimPending, "" }},
+		{name: "pending with a volume name", want: notYet, wantErr: "not bound", change: func(s *scene) { s.src.Status.Phase = v1.ClaimPending }},
+		{name: "without a phase", want: notYet, wantErr: "not bound", change: func(s *scene) { s.src.Status.Phase = "" }},
+		{name: "bound to nothing", want: notYet, wantErr: "not bound", change: func(s *scene) { s.src.Spec.VolumeName = "" }},
+		{name: "lost", want: refused, wantErr: "lost", change: func(s *scene) { s.src.Status.Phase = v1.ClaimLost }},
+		{name: "being deleted", want: refused, wantErr: "being deleted", change: func(s *scene) { terminating(&s.src.ObjectMeta) }},
+		{name: "being deleted, though protected by us", want: refused, wantErr: "delete this claim", change: func(s *scene) { terminating(&s.src.ObjectMeta, CloneFinalizer) }},
 		{name: "other classes", want: "vid", change: func(s *scene) { s.claim.Spec.StorageClassName, s.src.Spec.StorageClassName = ptr("a"), ptr("b") }},
 		{name: "empty class of the source", want: "vid", change: func(s *scene) { s.src.Spec.StorageClassName = ptr("") }},
-		{name: "no class", want: refused, says: "the claim has no spec.storageClassName", change: func(s *scene) { s.claim.Spec.StorageClassName = nil }},
-		{name: "no class of the source", want: refused, says: "ns/src has no spec.storageClassName", change: func(s *scene) { s.src.Spec.StorageClassName = nil }},
+		{name: "no class", want: refused, wantErr: "the claim has no spec.storageClassName", change: func(s *scene) { s.claim.Spec.StorageClassName = nil }},
+		{name: "no class of the source", want: refused, wantErr: "ns/src has no spec.storageClassName", change: func(s *scene) { s.src.Spec.StorageClassName = nil }},
 		{name: "same size", want: "vid", change: func(s *scene) { s.claim.Spec.Resources = storage("1Gi") }},
-		{name: "a byte too little", want: refused, says: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823") }},
-		{name: "nothing requested", want: refused, says: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = v1.VolumeResourceRequirements{} }},
+		{name: "a byte too little", want: refused, wantErr: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823") }},
+		{name: "nothing requested", want: refused, wantErr: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = v1.VolumeResourceRequirements{} }},
 		{name: "source of unknown size", want: "vid", change: func(s *scene) { s.src.Spec.Resources = v1.VolumeResourceRequirements{} }},
 		{name: "block to block", want: "vid", change: func(s *scene) { s.claim.Spec.VolumeMode, s.src.Spec.VolumeMode = block, block }},
 		{name: "filesystem to none given", want: "vid", change: func(s *scene) { s.src.Spec.VolumeMode = filesystem }},
 		{name: "none given to filesystem", want: "vid", change: func(s *scene) { s.claim.Spec.VolumeMode = filesystem }},
-		{name: "filesystem to block", want: refused, says: "volumeMode is Block", change: func(s *scene) { s.claim.Spec.VolumeMode, s.src.Spec.VolumeMode = block, filesystem }},
-		{name: "none given to block", want: refused, says: "volumeMode is Block", change: func(s *scene) { s.claim.Spec.VolumeMode = block }},
-		{name: "block to none given", want: refused, says: "with volumeMode Block", change: func(s *scene) { s.src.Spec.VolumeMode = block }},
-		{name: "volume of another driver", want: refused, says: "CSI driver csi.other.example.com", change: func(s *scene) { s.pv.Spec.CSI.Driver = otherDriver }},
-		{name: "class of another driver", want: refused, says: "StorageClass of csi.other.example.com", change: func(s *scene) { s.driver = otherDriver }},
-		{name: "volume of no CSI driver", want: refused, says: "no CSI driver", change: func(s *scene) {
+		{name: "filesystem to block", want: refused, wantErr: "volumeMode is Block", change: func(s *scene) { s.claim.Spec.VolumeMode, s.src.Spec.VolumeMode = block, filesystem }},
+		{name: "none given to block", want: refused, wantErr: "volumeMode is Block", change: func(s *scene) { s.claim.Spec.VolumeMode = block }},
+		{name: "block to none given", want: refused, wantErr: "with volumeMode Block", change: func(s *scene) { s.src.Spec.VolumeMode = block }},
+		{name: "volume of another driver", want: refused, wantErr: "CSI driver csi.other.example.com", change: func(s *scene) { s.pv.Spec.CSI.Driver = otherDriver }},
+		{name: "class of another driver", want: refused, wantErr: "StorageClass of csi.other.example.com", change: func(s *scene) { s.driver = otherDriver }},
+		{name: "volume of no CSI driver", want: refused, wantErr: "no CSI driver", change: func(s *scene) {
 			s.pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{Server: "s", Path: "/"}}
 		}},
-		{name: "volume bound to nobody", want: refused, says: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef = nil }},
-		{name: "volume bound to an older claim of the name", want: refused, says: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef.UID = "older" }},
-		{name: "volume bound to a claim elsewhere", want: refused, says: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef.Namespace = "elsewhere" }},
-		{name: "volume bound to another claim", want: refused, says: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef.Name = "other" }},
-		{name: "volume available", want: notYet, says: "is Available and not Bound", change: func(s *scene) { s.pv.Status.Phase = v1.VolumeAvailable }},
-		{name: "volume released", want: notYet, says: "is Released and not Bound yet; see the events of both", change: func(s *scene) { s.pv.Status.Phase = v1.VolumeReleased }},
-		{name: "volume without a handle", want: notYet, says: "no volumeHandle", change: func(s *scene) { s.pv.Spec.CSI.VolumeHandle = "" }},
+		{name: "volume without claimRef", want: refused, wantErr: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef = nil }},
+		{name: "volume bound to an older claim of the name", want: refused, wantErr: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef.UID = "older" }},
+		{name: "volume bound to a claim elsewhere", want: refused, wantErr: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef.Namespace = "elsewhere" }},
+		{name: "volume bound to another claim", want: refused, wantErr: "not bound to", change: func(s *scene) { s.pv.Spec.ClaimRef.Name = "other" }},
+		{name: "volume available", want: notYet, wantErr: "is Available and not Bound", change: func(s *scene) { s.pv.Status.Phase = v1.VolumeAvailable }},
+		{name: "volume released", want: notYet, wantErr: "is Released and not Bound yet; see the events of both", change: func(s *scene) { s.pv.Status.Phase = v1.VolumeReleased }},
+		{name: "volume without a handle", want: notYet, wantErr: "no volumeHandle", change: func(s *scene) { s.pv.Spec.CSI.VolumeHandle = "" }},
 	})
 }
 
-// What Protect and a journal need of a source.
-func TestResolveTellsWhichObject(t *testing.T) {
+func TestResolveReturnsTheRef(t *testing.T) {
 	for _, c := range []struct {
 		claim *v1.PersistentVolumeClaim
 		want  Ref
@@ -352,7 +351,7 @@ func TestResolveTellsWhichObject(t *testing.T) {
 	}
 }
 
-// A snapshot API, or a permission, that comes later is used without a restart.
+// CRDs and permissions that are added later work without a restart.
 func TestResolveOnceSnapshotsCanBeRead(t *testing.T) {
 	api := newFakeAPI(snapshot(), content())
 	api.snapshots = false
@@ -361,7 +360,7 @@ func TestResolveOnceSnapshotsCanBeRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	try := func() string { return verdictOf(r.Resolve(context.Background(), restore("new"), testDriver)) }
+	try := func() string { return outcomeOf(r.Resolve(context.Background(), restore("new"), testDriver)) }
 	if got := try(); got != notYet {
 		t.Errorf("without the API: %s", got)
 	}

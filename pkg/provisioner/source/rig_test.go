@@ -16,8 +16,8 @@ import (
 	"k8s.io/klog/v2/textlogger"
 )
 
-// rig is a Protection on a fake API, inside a synctest bubble.
-type rig struct {
+// fixture is a Protection on a fake API, inside a synctest bubble.
+type fixture struct {
 	api    *fakeAPI
 	config func(*ProtectionConfig)
 
@@ -34,47 +34,47 @@ type rig struct {
 	stop func()
 }
 
-func newRig(objs ...runtime.Object) *rig {
-	return &rig{api: newFakeAPI(objs...), intents: map[Ref]int{}, leader: true}
+func newFixture(objs ...runtime.Object) *fixture {
+	return &fixture{api: newFakeAPI(objs...), intents: map[Ref]int{}, leader: true}
 }
 
-// Write takes the log.
-func (r *rig) Write(b []byte) (int, error) {
+// Write collects the log.
+func (r *fixture) Write(b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.logged.Write(b)
 }
 
-func (r *rig) log() string {
+func (r *fixture) log() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.logged.String()
 }
 
-func (r *rig) inUse(ref Ref) bool {
+func (r *fixture) inUse(ref Ref) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.intents[ref] > 0
 }
 
-func (r *rig) intent(ref Ref, n int) {
+func (r *fixture) intent(ref Ref, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.intents[ref] += n
 }
 
-func (r *rig) lead(yes bool) {
+func (r *fixture) lead(yes bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leader = yes
 }
 
-func (r *rig) fault(f func(method, resource string) error) {
+func (r *fixture) fault(f func(method, resource string) error) {
 	r.api.set(func() { r.api.fault = f })
 }
 
 // start begins a process.
-func (r *rig) start() {
+func (r *fixture) start() {
 	logger := textlogger.NewLogger(textlogger.NewConfig(textlogger.Output(r), textlogger.Verbosity(2)))
 	ctx, cancel := context.WithCancel(klog.NewContext(context.Background(), logger))
 	factory := informers.NewSharedInformerFactory(r.api.client(), 0)
@@ -103,22 +103,22 @@ func (r *rig) start() {
 		}
 		factory.Shutdown()
 	}
-	r.settle(time.Second)
+	r.advance(time.Second)
 }
 
-func (r *rig) restart() {
+func (r *fixture) restart() {
 	r.stop()
 	r.start()
 }
 
-// settle lets d pass and all that is due happen.
-func (r *rig) settle(d time.Duration) {
+// advance moves the clock and waits for all work that is due.
+func (r *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 // run runs f with a started Protection.
-func (r *rig) run(t *testing.T, f func(t *testing.T)) {
+func (r *fixture) run(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r.start()
@@ -128,19 +128,19 @@ func (r *rig) run(t *testing.T, f func(t *testing.T)) {
 }
 
 // has reports whether the object is there and has the finalizer.
-func (r *rig) has(key id, finalizer string) bool {
+func (r *fixture) has(key id, finalizer string) bool {
 	u := r.api.get(key)
 	return u != nil && slices.Contains(u.GetFinalizers(), finalizer)
 }
 
-func (r *rig) protected() bool { return r.has(snapID, SnapshotFinalizer) }
+func (r *fixture) protected() bool { return r.has(snapID, SnapshotFinalizer) }
 
-func (r *rig) wantProtected(t *testing.T, want bool, when string) {
+func (r *fixture) wantProtected(t *testing.T, want bool, when string) {
 	t.Helper()
 	if got := r.protected(); got != want {
 		t.Errorf("%s: the snapshot is protected: %v, want %v\n%s", when, got, want, r.log())
 	}
 }
 
-// logs counts the lines of the log that say something.
-func (r *rig) logs(what string) int { return strings.Count(r.log(), what) }
+// logs counts the occurrences of a text in the log.
+func (r *fixture) logs(what string) int { return strings.Count(r.log(), what) }

@@ -7,9 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// TestFoundD3_CloneNeedsTheSizeOfItsSource: not what the source requests, which may be an
-// expansion that never comes.
-func TestFoundD3_CloneNeedsTheSizeOfItsSource(t *testing.T) {
+// The source may request more than its size, for an expansion that never happens.
+func TestCloneNeedsTheSizeOfItsSource(t *testing.T) {
 	expanding := func(capacity string) func(*scene) {
 		return func(s *scene) {
 			s.src.Spec.Resources = storage("10Pi")
@@ -19,14 +18,14 @@ func TestFoundD3_CloneNeedsTheSizeOfItsSource(t *testing.T) {
 	}
 	runCases(t, clone, []resolveCase{
 		{name: "expansion that cannot be had", want: "vid", change: expanding("1Gi")},
-		{name: "larger than it requests", want: refused, says: "the claim requests 1Gi, and PersistentVolumeClaim ns/src needs 2Gi", change: expanding("2Gi")},
+		{name: "larger than it requests", want: refused, wantErr: "the claim requests 1Gi, and PersistentVolumeClaim ns/src needs 2Gi", change: expanding("2Gi")},
 	})
 }
 
-// TestFoundD4_SizesOfAClaimAndItsSnapshot are given in one unit.
-func TestFoundD4_SizesOfAClaimAndItsSnapshot(t *testing.T) {
+// Both sizes are given in the same unit.
+func TestSizeErrorUsesOneUnit(t *testing.T) {
 	runCases(t, restore, []resolveCase{
-		{name: "a fraction of a byte", want: refused, says: "the claim requests 102.4Mi, and VolumeSnapshot ns/snap needs 108Mi", change: func(s *scene) {
+		{name: "a fraction of a byte", want: refused, wantErr: "the claim requests 102.4Mi, and VolumeSnapshot ns/snap needs 108Mi", change: func(s *scene) {
 			s.claim.Spec.Resources, s.snap.Status.RestoreSize = storage("107374182400m"), ptr(resource.MustParse("108Mi"))
 		}},
 	})

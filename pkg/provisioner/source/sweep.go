@@ -12,17 +12,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
-// sweepEach sweeps at once and then at each interval, until ctx ends.
-func (p *Protection) sweepEach(ctx context.Context) {
+// runSweeps sweeps immediately and then periodically, until ctx ends.
+func (p *Protection) runSweeps(ctx context.Context) {
 	if p.cfg.SweepInterval == 0 {
 		<-ctx.Done()
 		return
 	}
 	ticker := p.cfg.Clock.NewTicker(p.cfg.SweepInterval)
 	defer ticker.Stop()
-	said := ""
+	last := ""
 	for {
-		said = p.sweepOnce(ctx, said)
+		last = p.sweepOnce(ctx, last)
 		select {
 		case <-ctx.Done():
 			return
@@ -31,10 +31,8 @@ func (p *Protection) sweepEach(ctx context.Context) {
 	}
 }
 
-// sweepOnce sweeps, and returns what kept it from that. It is logged only when it
-// is another one than said before: a server without the API of snapshots is none
-// to be told of each time.
-func (p *Protection) sweepOnce(ctx context.Context, said string) (says string) {
+// sweepOnce sweeps, and returns the kind of failure. It logs only a failure that differs from the last one.
+func (p *Protection) sweepOnce(ctx context.Context, last string) (failure string) {
 	err := runner.Safely(func() error { return p.sweep(ctx) })
 	if err == nil || ctx.Err() != nil {
 		return ""
@@ -45,18 +43,18 @@ func (p *Protection) sweepOnce(ctx context.Context, said string) (says string) {
 	case errors.As(err, &caught):
 		logger.Error(err, "Caught a panic", "stack", string(caught.Stack))
 		return ""
-	case kind == said:
-		return said
+	case kind == last:
+		return last
 	case noSuchAPI(err):
-		logger.V(2).Info("The API server has no VolumeSnapshots; volumes can be made of them once it has")
+		logger.V(2).Info("The API server has no VolumeSnapshots; install the CRDs to restore snapshots")
 		return kind
 	default:
-		logger.Error(err, "Cannot look for finalizers that were left on VolumeSnapshots")
+		logger.Error(err, "Cannot sweep leftover finalizers from VolumeSnapshots")
 		return kind
 	}
 }
 
-// kindOfFailure is the same for two failures of which one need be told.
+// kindOfFailure is equal for failures that are logged only once.
 func kindOfFailure(err error) string {
 	if noSuchAPI(err) {
 		return "no such API"
@@ -64,8 +62,8 @@ func kindOfFailure(err error) string {
 	return string(apierrors.ReasonForError(err))
 }
 
-// sweep has all VolumeSnapshots looked at that have our finalizer. Most of them
-// are in no cache: a snapshot is needed once in a while, and by few.
+// sweep queues all VolumeSnapshots that have our finalizer. Snapshots are needed too rarely to justify an
+// informer.
 func (p *Protection) sweep(ctx context.Context) error {
 	if !p.cfg.IsLeader() {
 		return nil

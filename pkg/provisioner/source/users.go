@@ -17,16 +17,16 @@ func waits(claim *v1.PersistentVolumeClaim) bool {
 	return claim.Spec.VolumeName == "" && claim.Status.Phase != v1.ClaimBound && claim.Status.Phase != v1.ClaimLost
 }
 
-// needs are the sources that a claim still needs.
-func needs(claim *v1.PersistentVolumeClaim) []key {
+// neededSources are the sources that a claim still needs.
+func neededSources(claim *v1.PersistentVolumeClaim) []key {
 	if !waits(claim) {
 		return nil
 	}
-	return mentions(claim)
+	return namedSources(claim)
 }
 
-// leavingSource reports whether a claim waits for our finalizer to come off.
-func leavingSource(claim *v1.PersistentVolumeClaim) bool {
+// deletionBlocked reports whether our finalizer blocks the deletion of a claim.
+func deletionBlocked(claim *v1.PersistentVolumeClaim) bool {
 	return claim.DeletionTimestamp != nil && slices.Contains(claim.Finalizers, CloneFinalizer)
 }
 
@@ -37,7 +37,7 @@ func indexers() cache.Indexers {
 			return nil, fmt.Errorf("indexing a %T, want a PersistentVolumeClaim", obj)
 		}
 		var index []string
-		for _, k := range needs(claim) {
+		for _, k := range neededSources(claim) {
 			index = append(index, k.String())
 		}
 		return index, nil
@@ -50,8 +50,8 @@ func (p *Protection) handler() cache.ResourceEventHandler {
 	claimKey := func(c *v1.PersistentVolumeClaim) key { return key{Claim, c.Namespace, c.Name} }
 	return cache.ResourceEventHandlerFuncs{
 		AddFunc: func(obj any) {
-			if claim, ok := obj.(*v1.PersistentVolumeClaim); ok && leavingSource(claim) {
-				p.heard(claim, claimKey(claim))
+			if claim, ok := obj.(*v1.PersistentVolumeClaim); ok && deletionBlocked(claim) {
+				p.enqueueFor(claim, claimKey(claim))
 			}
 		},
 		UpdateFunc: func(was, is any) {
@@ -60,13 +60,13 @@ func (p *Protection) handler() cache.ResourceEventHandler {
 			if !ok1 || !ok2 {
 				return
 			}
-			if leavingSource(after) {
-				p.heard(after, claimKey(after))
+			if deletionBlocked(after) {
+				p.enqueueFor(after, claimKey(after))
 			}
-			still := needs(after)
-			for _, k := range needs(before) {
+			still := neededSources(after)
+			for _, k := range neededSources(before) {
 				if !slices.Contains(still, k) {
-					p.heard(after, k)
+					p.enqueueFor(after, k)
 				}
 			}
 		},
@@ -75,16 +75,16 @@ func (p *Protection) handler() cache.ResourceEventHandler {
 				obj = gone.Obj
 			}
 			if claim, ok := obj.(*v1.PersistentVolumeClaim); ok {
-				for _, k := range needs(claim) {
-					p.heard(claim, k)
+				for _, k := range neededSources(claim) {
+					p.enqueueFor(claim, k)
 				}
 			}
 		},
 	}
 }
 
-// waitedFor names a claim that waits for a volume and needs the source; empty: none.
-func (p *Protection) waitedFor(k key) (string, error) {
+// pendingClaim names a claim that waits for a volume and needs the source; empty: none.
+func (p *Protection) pendingClaim(k key) (string, error) {
 	keys, err := p.claims.GetIndexer().IndexKeys(userIndex, k.String())
 	if err != nil {
 		return "", fmt.Errorf("looking for claims that need %s: %w", k, err)
@@ -102,6 +102,6 @@ func (p *Protection) tellKept(k key, user string) {
 	}
 	obj, known, _ := p.claims.GetIndexer().GetByKey(k.namespace + "/" + k.name) // it fails for no name
 	if claim, ok := obj.(*v1.PersistentVolumeClaim); known && ok && k.kind == Claim && user != "" {
-		p.cfg.Recorder.Eventf(claim, v1.EventTypeNormal, ReasonSourceKept, "The claim stays until claim %s has its volume, which is to be a copy of this one's, or is deleted", user)
+		p.cfg.Recorder.Eventf(claim, v1.EventTypeNormal, ReasonSourceKept, "Deletion is blocked until claim %s, a clone of this claim, has its volume or is deleted", user)
 	}
 }

@@ -18,12 +18,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
-// Run takes finalizers off until ctx ends. It may be called once.
+// Run removes unneeded finalizers until ctx ends. Call it only once.
 func (p *Protection) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), p.claims.HasSynced, p.cfg.Volumes.Informer().HasSynced) {
 		return nil // ctx ended
 	}
-	queue := p.open()
+	queue := p.startQueue()
 	registration, err := p.claims.AddEventHandler(p.handler())
 	if err != nil {
 		queue.ShutDown()
@@ -32,21 +32,21 @@ func (p *Protection) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	for range p.cfg.Threads {
 		workers.Go(func() {
-			for p.next(ctx, queue) {
+			for p.processNext(ctx, queue) {
 			}
 		})
 	}
-	p.sweepEach(ctx)
+	p.runSweeps(ctx)
 	queue.ShutDown()
 	workers.Wait()
 	if err := p.claims.RemoveEventHandler(registration); err != nil {
-		return fmt.Errorf("no longer watching claims for their data sources: %w", err)
+		return fmt.Errorf("removing the event handler for claims: %w", err)
 	}
 	return nil
 }
 
-// open makes the queue, which has goroutines until it is shut down.
-func (p *Protection) open() workqueue.TypedRateLimitingInterface[key] {
+// startQueue creates the queue, whose goroutines run until it is shut down.
+func (p *Protection) startQueue() workqueue.TypedRateLimitingInterface[key] {
 	queue := workqueue.NewTypedRateLimitingQueueWithConfig(
 		workqueue.NewTypedItemExponentialFailureRateLimiter[key](p.cfg.RetryIntervalStart, p.cfg.RetryIntervalMax),
 		workqueue.TypedRateLimitingQueueConfig[key]{Clock: p.cfg.Clock},
@@ -61,17 +61,16 @@ func (p *Protection) open() workqueue.TypedRateLimitingInterface[key] {
 	return queue
 }
 
-// next works on one source. A panic in it is caught and backs the source off: one
-// bad object must not stop the others.
-func (p *Protection) next(ctx context.Context, queue workqueue.TypedRateLimitingInterface[key]) bool {
+// processNext reconciles one source. It returns false once the queue is shut down.
+func (p *Protection) processNext(ctx context.Context, queue workqueue.TypedRateLimitingInterface[key]) bool {
 	k, shutdown := queue.Get()
 	if shutdown {
 		return false
 	}
 	defer queue.Done(k)
-	var again time.Duration
+	var requeueAfter time.Duration
 	err := runner.Safely(func() (err error) {
-		again, err = p.look(ctx, k)
+		requeueAfter, err = p.reconcile(ctx, k)
 		return err
 	})
 	logger := klog.FromContext(ctx).WithValues("source", k.String())
@@ -79,8 +78,8 @@ func (p *Protection) next(ctx context.Context, queue workqueue.TypedRateLimiting
 	switch {
 	case err == nil:
 		queue.Forget(k)
-		if again > 0 {
-			queue.AddAfter(k, again)
+		if requeueAfter > 0 {
+			queue.AddAfter(k, requeueAfter)
 		} else {
 			p.rechecks.Forget(k)
 		}
@@ -88,40 +87,39 @@ func (p *Protection) next(ctx context.Context, queue workqueue.TypedRateLimiting
 	case errors.As(err, &caught):
 		logger.Error(err, "Caught a panic", "stack", string(caught.Stack))
 	case ctx.Err() == nil:
-		logger.Error(err, "Cannot take the finalizer off a data source that nobody needs; trying again")
+		logger.Error(err, "Cannot remove the finalizer from an unused data source, retrying")
 	}
 	queue.AddRateLimited(k)
 	return true
 }
 
-// look takes the finalizer off a source that nobody needs. Again is when to look
-// again though nothing was heard; zero is not at all.
-func (p *Protection) look(ctx context.Context, k key) (again time.Duration, err error) {
+// reconcile removes the finalizer from a source that is no longer needed.
+func (p *Protection) reconcile(ctx context.Context, k key) (requeueAfter time.Duration, err error) {
 	if !p.cfg.IsLeader() {
 		return recheckInterval, nil
 	}
 	if k.kind == Claim && !p.leaves(k) {
 		return 0, nil
 	}
-	// Whoever holds it, or waits for it, is heard of when that ends.
-	end, ok := p.holds.beginRemoval(k)
+	// The source is queued again when the reservation ends or the pending claim changes.
+	end, ok := p.reservations.beginRemoval(k)
 	if !ok {
 		return 0, nil
 	}
 	defer end()
-	if waited, err := p.waitedFor(k); err != nil || waited != "" {
-		p.tellKept(k, waited)
+	if pending, err := p.pendingClaim(k); err != nil || pending != "" {
+		p.tellKept(k, pending)
 		return 0, err
 	}
 	err = p.edit(ctx, k, func(obj *unstructured.Unstructured) (bool, error) {
-		again = 0
+		requeueAfter = 0
 		finalizers := obj.GetFinalizers()
 		if !slices.Contains(finalizers, k.finalizer()) || k.kind == Claim && obj.GetDeletionTimestamp() == nil {
 			return false, nil
 		}
 		ref := k.ref(obj.GetUID())
 		if p.cfg.InUse(ref) {
-			again = p.later(k, obj)
+			requeueAfter = p.recheckAfter(k, obj)
 			return false, nil
 		}
 		if ours, err := p.ours(ctx, k, obj); err != nil || !ours {
@@ -130,44 +128,43 @@ func (p *Protection) look(ctx context.Context, k key) (again time.Duration, err 
 		if needed, err := p.neededElsewhere(ctx, ref); err != nil {
 			return false, err
 		} else if needed {
-			again = p.later(k, obj)
+			requeueAfter = p.recheckAfter(k, obj)
 			return false, nil
 		}
-		// Asking took a while.
-		if waited, err := p.waitedFor(k); err != nil || waited != "" {
+		// A claim may have been created during the requests above.
+		if pending, err := p.pendingClaim(k); err != nil || pending != "" {
 			return false, err
 		}
-		klog.FromContext(ctx).V(2).Info("Nobody needs a data source any more", "source", k.String(), "finalizer", k.finalizer())
+		klog.FromContext(ctx).V(2).Info("Removing the finalizer from an unused data source", "source", k.String(), "finalizer", k.finalizer())
 		obj.SetFinalizers(slices.DeleteFunc(finalizers, func(f string) bool { return f == k.finalizer() }))
 		return true, nil
 	})
 	if apierrors.IsNotFound(err) {
 		return 0, nil
 	}
-	return again, err
+	return requeueAfter, err
 }
 
-// later is when to look again at a source that an intent needs. That is told to one
-// that is being deleted once it has taken some minutes, and each half an hour.
-func (p *Protection) later(k key, obj *unstructured.Unstructured) time.Duration {
-	again := p.rechecks.When(k)
-	if p.rechecks.NumRequeues(k)%looksPerEvent == looksUntilEvent && obj.GetDeletionTimestamp() != nil && p.cfg.Recorder != nil {
-		p.cfg.Recorder.Event(obj, v1.EventTypeWarning, ReasonSourceKept, "It stays until the driver says what has become of a volume that was to be a copy of it, and whose claim is gone: see the driver's log")
+// recheckAfter returns when to recheck a source that an intent needs. If the source is being deleted, it gets an
+// event after a few minutes and then every half hour.
+func (p *Protection) recheckAfter(k key, obj *unstructured.Unstructured) time.Duration {
+	requeueAfter := p.rechecks.When(k)
+	if p.rechecks.NumRequeues(k)%checksPerEvent == checksUntilEvent && obj.GetDeletionTimestamp() != nil && p.cfg.Recorder != nil {
+		p.cfg.Recorder.Event(obj, v1.EventTypeWarning, ReasonSourceKept, "Deletion is blocked: the driver may still be copying this data source for a deleted claim. Check the driver's log")
 	}
-	return again
+	return requeueAfter
 }
 
-// neededElsewhere asks for the intents of other processes. They speak for claims that
-// are gone; for those that are there the informer does, asked before and after.
-// Neither speaks for a claim that another process has heard of, and begins for after
-// we have asked it, while our informer lags.
+// neededElsewhere checks the intents of other processes, which cover deleted claims. The informer covers
+// existing claims, and is checked before and after. One gap remains: another process may start on a new claim
+// after this check, while our informer lags.
 func (p *Protection) neededElsewhere(ctx context.Context, ref Ref) (bool, error) {
 	where, err := p.cfg.Elsewhere(ctx, ref)
 	if err != nil {
-		return false, fmt.Errorf("asking who else needs %s: %w", ref, err)
+		return false, fmt.Errorf("checking whether another process needs %s: %w", ref, err)
 	}
 	if where != "" {
-		klog.FromContext(ctx).V(2).Info("A data source is kept for a volume that another process makes of it", "source", ref.String(), "where", where)
+		klog.FromContext(ctx).V(2).Info("Keeping a data source that another process is copying", "source", ref.String(), "where", where)
 	}
 	return where != "", nil
 }
@@ -177,11 +174,11 @@ func (p *Protection) neededElsewhere(ctx context.Context, ref Ref) (bool, error)
 func (p *Protection) leaves(k key) bool {
 	obj, found, err := p.claims.GetStore().GetByKey(k.namespace + "/" + k.name)
 	claim, ok := obj.(*v1.PersistentVolumeClaim)
-	return err == nil && found && ok && leavingSource(claim)
+	return err == nil && found && ok && deletionBlocked(claim)
 }
 
-// ours reports whether the driver of a source is ours. Of one whose volume or
-// content is gone nothing can be made any more, by nobody.
+// ours reports whether a source belongs to our driver. If its volume or content is gone, no driver can copy
+// it, so it counts as ours.
 func (p *Protection) ours(ctx context.Context, k key, obj *unstructured.Unstructured) (bool, error) {
 	if k.kind == Claim {
 		return p.ourClaim(obj)
