@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
 )
 
 func claimUID(name string) types.UID { return types.UID("claim-" + name) }
@@ -55,24 +56,24 @@ func TestCloneFinalizerRemoval(t *testing.T) {
 		}},
 		"a claim waits for what a populator makes": {off: true, change: func(o *objects) {
 			o.user = clone("a")
-			o.user.Spec.DataSource.APIGroup, o.user.Spec.DataSourceRef.APIGroup = ptr("example.com"), ptr("example.com")
+			o.user.Spec.DataSource.APIGroup, o.user.Spec.DataSourceRef.APIGroup = new("example.com"), new("example.com")
 		}},
 		"volume gone, ours by the annotation": {off: true, change: func(o *objects) {
 			o.pv = nil
-			o.src.Annotations = map[string]string{annProvisioner: testDriver, annBetaProvisioner: otherDriver}
+			o.src.Annotations = map[string]string{storagehelpers.AnnStorageProvisioner: testDriver, storagehelpers.AnnBetaStorageProvisioner: otherDriver}
 		}},
 		"volume gone, ours by the older annotation": {off: true, change: func(o *objects) {
 			o.pv = nil
-			o.src.Annotations = map[string]string{annBetaProvisioner: testDriver}
+			o.src.Annotations = map[string]string{storagehelpers.AnnBetaStorageProvisioner: testDriver}
 		}},
 		"volume gone, another driver's by the annotation": {change: func(o *objects) {
 			o.pv = nil
-			o.src.Annotations = map[string]string{annProvisioner: otherDriver}
+			o.src.Annotations = map[string]string{storagehelpers.AnnStorageProvisioner: otherDriver}
 		}},
 		"volume gone, no annotation": {off: true, change: func(o *objects) { o.pv = nil }},
 		"an in-tree volume":          {change: func(o *objects) { o.pv.Spec.CSI = nil }},
 		"a volume migrated to us": {off: true, change: func(o *objects) {
-			o.pv.Spec.CSI, o.pv.Annotations = nil, map[string]string{annMigratedTo: testDriver}
+			o.pv.Spec.CSI, o.pv.Annotations = nil, map[string]string{storagehelpers.AnnMigratedTo: testDriver}
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

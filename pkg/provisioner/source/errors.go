@@ -1,6 +1,7 @@
 package source
 
 import (
+	"errors"
 	"fmt"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -16,14 +17,6 @@ type Foreign struct {
 // Error names the source.
 func (f *Foreign) Error() string {
 	return fmt.Sprintf("the data source %s %s/%s of API group %q is for an external populator", f.Kind, f.Namespace, f.Name, f.Group)
-}
-
-func foreign(apiGroup *string, kind, namespace, name string) *Foreign {
-	f := &Foreign{Kind: kind, Namespace: namespace, Name: name}
-	if apiGroup != nil {
-		f.Group = *apiGroup
-	}
-	return f
 }
 
 // Refused is the error for an unusable source. Retrying does not help until an object or the driver changes.
@@ -68,3 +61,21 @@ func readError(err error, what string, gr schema.GroupResource) error {
 		return fmt.Errorf("reading %s: %w", what, err)
 	}
 }
+
+var errNotLeader = errors.New("no longer the leader")
+
+// writeError distinguishes a failed update from a failed read.
+type writeError struct {
+	of  key
+	err error
+}
+
+func (e *writeError) Error() string {
+	text := "updating the finalizers of " + e.of.String() + ": " + e.err.Error()
+	if apierrors.IsForbidden(e.err) {
+		text += "; grant the sidecar's ServiceAccount update on " + e.of.resource().GroupResource().String()
+	}
+	return text
+}
+
+func (e *writeError) Unwrap() error { return e.err }

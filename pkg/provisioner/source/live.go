@@ -23,25 +23,17 @@ type live struct {
 	timeout time.Duration
 }
 
-// resource is the client of one kind; the namespace is empty where there is none.
-func (l live) resource(gvr schema.GroupVersionResource, namespace string) dynamic.ResourceInterface {
-	if namespace == "" {
-		return l.client.Resource(gvr)
-	}
-	return l.client.Resource(gvr).Namespace(namespace)
-}
-
 func (l live) get(ctx context.Context, gvr schema.GroupVersionResource, namespace, name string) (*unstructured.Unstructured, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
-	return l.resource(gvr, namespace).Get(ctx, name, metav1.GetOptions{})
+	return l.client.Resource(gvr).Namespace(namespace).Get(ctx, name, metav1.GetOptions{})
 }
 
 // update fails with a conflict if the object has changed since it was read.
 func (l live) update(ctx context.Context, k key, obj *unstructured.Unstructured) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
-	_, err := l.resource(k.resource(), k.namespace).Update(ctx, obj, metav1.UpdateOptions{FieldManager: fieldManager})
+	_, err := l.client.Resource(k.resource()).Namespace(k.namespace).Update(ctx, obj, metav1.UpdateOptions{FieldManager: fieldManager})
 	return err
 }
 
@@ -50,10 +42,6 @@ func (l live) list(ctx context.Context, gvr schema.GroupVersionResource, page st
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	return l.client.Resource(gvr).List(ctx, metav1.ListOptions{Limit: pageSize, Continue: page})
-}
-
-func (l live) snapshot(ctx context.Context, k key) (*snapshotv1.VolumeSnapshot, error) {
-	return getTyped[snapshotv1.VolumeSnapshot](ctx, l, snapshotResource, k.namespace, k.name, k.String())
 }
 
 func (l live) content(ctx context.Context, name string) (*snapshotv1.VolumeSnapshotContent, error) {

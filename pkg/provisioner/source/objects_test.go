@@ -15,8 +15,6 @@ const (
 	otherDriver = "csi.other.example.com"
 )
 
-func ptr[T any](v T) *T { return &v }
-
 func storage(size string) v1.VolumeResourceRequirements {
 	return v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse(size)}}
 }
@@ -25,7 +23,7 @@ func storage(size string) v1.VolumeResourceRequirements {
 func pending(name string) *v1.PersistentVolumeClaim {
 	return &v1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: name, UID: types.UID("claim-" + name)},
-		Spec:       v1.PersistentVolumeClaimSpec{StorageClassName: ptr("fast"), Resources: storage("2Gi")},
+		Spec:       v1.PersistentVolumeClaimSpec{StorageClassName: new("fast"), Resources: storage("2Gi")},
 		Status:     v1.PersistentVolumeClaimStatus{Phase: v1.ClaimPending},
 	}
 }
@@ -34,7 +32,7 @@ func pending(name string) *v1.PersistentVolumeClaim {
 func of(claim *v1.PersistentVolumeClaim, kind Kind, name string) *v1.PersistentVolumeClaim {
 	var group *string
 	if kind == Snapshot {
-		group = ptr(snapshotGroup)
+		group = new(snapshotGroup)
 	}
 	claim.Spec.DataSource = &v1.TypedLocalObjectReference{APIGroup: group, Kind: string(kind), Name: name}
 	claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: group, Kind: string(kind), Name: name}
@@ -49,7 +47,7 @@ func snapshot() *snapshotv1.VolumeSnapshot {
 	return &snapshotv1.VolumeSnapshot{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "snap", UID: "snap-uid"},
 		Status: &snapshotv1.VolumeSnapshotStatus{
-			BoundVolumeSnapshotContentName: ptr("content"), ReadyToUse: ptr(true), RestoreSize: ptr(resource.MustParse("1Gi")),
+			BoundVolumeSnapshotContentName: new("content"), ReadyToUse: new(true), RestoreSize: new(resource.MustParse("1Gi")),
 		},
 	}
 }
@@ -61,13 +59,13 @@ func content() *snapshotv1.VolumeSnapshotContent {
 			Driver:            testDriver,
 			VolumeSnapshotRef: v1.ObjectReference{Namespace: "ns", Name: "snap", UID: "snap-uid"},
 		},
-		Status: &snapshotv1.VolumeSnapshotContentStatus{SnapshotHandle: ptr("sid"), ReadyToUse: ptr(true)},
+		Status: &snapshotv1.VolumeSnapshotContentStatus{SnapshotHandle: new("sid"), ReadyToUse: new(true)},
 	}
 }
 
 func sourceClaim() *v1.PersistentVolumeClaim {
 	src := pending("src")
-	src.Spec.StorageClassName, src.Spec.VolumeName, src.Spec.Resources = ptr("slow"), "pv", storage("1Gi")
+	src.Spec.StorageClassName, src.Spec.VolumeName, src.Spec.Resources = new("slow"), "pv", storage("1Gi")
 	src.Status.Phase = v1.ClaimBound
 	src.Finalizers = []string{"kubernetes.io/pvc-protection"}
 	return src

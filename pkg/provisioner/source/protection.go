@@ -4,140 +4,31 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/client-go/dynamic"
-	coreinformers "k8s.io/client-go/informers/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/workqueue"
-	"k8s.io/utils/clock"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
-
-// Defaults of ProtectionConfig; the numbers are external-provisioner's.
-const (
-	DefaultThreads            = 1
-	DefaultRetryIntervalStart = time.Second
-	DefaultRetryIntervalMax   = 5 * time.Minute
-)
-
-const (
-	fieldManager = "ha-sidecar"
-	// recheckInterval is the longest time between checks of a source that an intent needs. The intent may end
-	// without a Release.
-	recheckInterval = time.Minute
-	// A source that an intent needs gets an event after checksUntilEvent checks, and then every
-	// checksPerEvent.
-	checksUntilEvent, checksPerEvent = 10, 30
-	// pageSize of a sweep's lists.
-	pageSize = 500
-)
-
-// ReasonSourceKept is the event on a source that is deleted while it is needed.
-const ReasonSourceKept = "SourceKept"
-
-var errNotLeader = errors.New("no longer the leader")
-
-// ProtectionConfig configures Protection. Zero numbers select the defaults, except for SweepInterval.
-type ProtectionConfig struct {
-	// DriverName limits finalizer removal to the sources of this CSI driver. All drivers use the same
-	// finalizer names.
-	DriverName string
-	Dynamic    dynamic.Interface
-	// Claims gets an index. Run waits until Claims and Volumes have synced.
-	Claims  coreinformers.PersistentVolumeClaimInformer
-	Volumes coreinformers.PersistentVolumeInformer
-	// InUse reports whether an intent of this or a former leader needs the source. It must return true while
-	// that is unknown.
-	InUse func(Ref) bool
-	// Elsewhere describes where an intent of another process needs the source, or returns "". It is called
-	// after InUse, just before a finalizer is removed, and an error keeps the finalizer. If nil, InUse covers
-	// all intents.
-	Elsewhere func(context.Context, Ref) (where string, err error)
-	// Near reports whether this process handles a change of the claim immediately. Other processes handle it
-	// later, when there is usually nothing left to do. Nil means all claims.
-	Near func(*v1.PersistentVolumeClaim) bool
-	// Recorder, if set, gets events about sources whose deletion is blocked.
-	Recorder record.EventRecorder
-	// IsLeader is checked before each write. Nil means always true.
-	IsLeader func() bool
-	// Threads is the number of workers that remove finalizers (--cloning-protection-threads).
-	Threads int
-	// SweepInterval is the time between sweeps for unneeded finalizers on VolumeSnapshots
-	// (--snapshot-orphan-sweep-interval). The first sweep runs at the start. 0 disables sweeps, so finalizers
-	// left by a crash remain.
-	SweepInterval time.Duration
-	// RetryIntervalStart and RetryIntervalMax bound the backoff of a source.
-	RetryIntervalStart, RetryIntervalMax time.Duration
-	// Timeout bounds one request to the API server.
-	Timeout time.Duration
-	// Clock defaults to the real one.
-	Clock clock.WithTicker
-}
-
-func (cfg ProtectionConfig) withDefaults() (ProtectionConfig, error) {
-	if cfg.Threads == 0 {
-		cfg.Threads = DefaultThreads
-	}
-	if cfg.RetryIntervalStart == 0 {
-		cfg.RetryIntervalStart = DefaultRetryIntervalStart
-	}
-	if cfg.RetryIntervalMax == 0 {
-		cfg.RetryIntervalMax = max(DefaultRetryIntervalMax, cfg.RetryIntervalStart)
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
-	if cfg.Clock == nil {
-		cfg.Clock = clock.RealClock{}
-	}
-	if cfg.Elsewhere == nil {
-		cfg.Elsewhere = func(context.Context, Ref) (string, error) { return "", nil }
-	}
-	if cfg.Near == nil {
-		cfg.Near = func(*v1.PersistentVolumeClaim) bool { return true }
-	}
-	if cfg.IsLeader == nil {
-		cfg.IsLeader = func() bool { return true }
-	}
-	var errs []error
-	if cfg.DriverName == "" {
-		errs = append(errs, errors.New("the DriverName must be set"))
-	}
-	if cfg.Dynamic == nil || cfg.Claims == nil || cfg.Volumes == nil {
-		errs = append(errs, errors.New("the Dynamic, Claims and Volumes must be set"))
-	}
-	if cfg.InUse == nil {
-		errs = append(errs, errors.New("InUse must be set"))
-	}
-	if cfg.Threads < 0 {
-		errs = append(errs, fmt.Errorf("the number of Threads is %d, must be positive", cfg.Threads))
-	}
-	if cfg.SweepInterval < 0 || cfg.Timeout < 0 {
-		errs = append(errs, fmt.Errorf("the SweepInterval is %v and Timeout %v, must not be negative", cfg.SweepInterval, cfg.Timeout))
-	}
-	if cfg.RetryIntervalStart < 0 || cfg.RetryIntervalMax < cfg.RetryIntervalStart {
-		errs = append(errs, fmt.Errorf("the RetryIntervalStart %v must be positive and at most RetryIntervalMax %v", cfg.RetryIntervalStart, cfg.RetryIntervalMax))
-	}
-	if err := errors.Join(errs...); err != nil {
-		return cfg, fmt.Errorf("source protection config: %w", err)
-	}
-	return cfg, nil
-}
 
 // Protection adds finalizers to data sources and removes them.
 type Protection struct {
-	cfg          ProtectionConfig
-	live         live
-	claims       cache.SharedIndexInformer
-	volumes      corelisters.PersistentVolumeLister
-	reservations *reservations
+	cfg           ProtectionConfig
+	live          live
+	claims        cache.SharedIndexInformer
+	claimsNeeding kube.Index[v1.PersistentVolumeClaim]
+	volumes       corelisters.PersistentVolumeLister
+	reservations  *reservations
 	// rechecks paces the checks of a source that an intent needs. The first checks come quickly, because InUse
 	// may be true only until the journal is read, and a deletion may be waiting.
 	rechecks workqueue.TypedRateLimiter[key]
@@ -147,7 +38,7 @@ type Protection struct {
 	mu sync.Mutex
 	// queue is created by Run. Until then, early collects the keys.
 	queue workqueue.TypedRateLimitingInterface[key]
-	early map[key]struct{}
+	early sets.Set[key]
 }
 
 // NewProtection returns a Protection, and adds its index to the informer of claims.
@@ -161,14 +52,92 @@ func NewProtection(cfg ProtectionConfig) (*Protection, error) {
 		live:         live{cfg.Dynamic, cfg.Timeout},
 		claims:       cfg.Claims.Informer(),
 		volumes:      cfg.Volumes.Lister(),
-		reservations: newReservations(),
+		reservations: &reservations{byKey: map[key]*reservation{}},
 		rechecks:     workqueue.NewTypedItemExponentialFailureRateLimiter[key](cfg.RetryIntervalStart, recheckInterval),
-		early:        map[key]struct{}{},
+		early:        sets.Set[key]{},
 	}
-	if err := p.claims.AddIndexers(indexers()); err != nil {
+	if p.claimsNeeding, err = kube.NewIndex(p.claims, userIndex, indexKeys); err != nil {
 		return nil, fmt.Errorf("indexing claims by their data source: %w", err)
 	}
 	return p, nil
+}
+
+// maxConflicts bounds the immediate read-and-update attempts after conflicts.
+const maxConflicts = 5
+
+// Protect adds the finalizer to a source, and keeps it there until Release is called for the same user. Call
+// it before CreateVolume. It returns nil if a live read shows that the source is the resolved one and is
+// protected.
+//
+// The permission to update VolumeSnapshots is optional, as for external-provisioner. Without it Protect
+// reserves the source and returns *Unprotected, and the volume may still be created. Any other error leaves no
+// new reservation, and the source must be resolved again.
+func (p *Protection) Protect(ctx context.Context, ref Ref, user types.UID) error {
+	k := ref.key()
+	fresh, err := p.reservations.add(ctx, k, user)
+	if err != nil {
+		return fmt.Errorf("protecting %s: %w", ref, err)
+	}
+	err = p.edit(ctx, k, func(obj *unstructured.Unstructured) (bool, error) {
+		return addFinalizer(ref, obj)
+	})
+	if _, write := errors.AsType[*writeError](err); write && k.kind == Snapshot && apierrors.IsForbidden(err) {
+		if !p.warned.Swap(true) {
+			klog.FromContext(ctx).Error(err, "Restoring VolumeSnapshots without protection; they may be deleted meanwhile")
+		}
+		return &Unprotected{Err: err}
+	}
+	if err != nil {
+		if fresh {
+			p.Release(ref, user)
+		}
+		return fmt.Errorf("protecting %s: %w", ref, err)
+	}
+	return nil
+}
+
+// addFinalizer adds the finalizer, unless the object was recreated or is being deleted.
+func addFinalizer(ref Ref, obj *unstructured.Unstructured) (changed bool, err error) {
+	if obj.GetUID() != ref.UID {
+		return false, fmt.Errorf("it was recreated (UID %s, was %s)", obj.GetUID(), ref.UID)
+	}
+	finalizers := obj.GetFinalizers()
+	if slices.Contains(finalizers, ref.key().finalizer()) {
+		return false, nil
+	}
+	if obj.GetDeletionTimestamp() != nil {
+		return false, errors.New("it is being deleted")
+	}
+	obj.SetFinalizers(append(finalizers, ref.key().finalizer()))
+	return true, nil
+}
+
+// edit reads an object, applies change, and writes the object if it changed.
+func (p *Protection) edit(ctx context.Context, k key, change func(*unstructured.Unstructured) (bool, error)) error {
+	for range maxConflicts {
+		obj, err := p.live.get(ctx, k.resource(), k.namespace, k.name)
+		if err != nil {
+			return readError(err, k.String(), k.resource().GroupResource())
+		}
+		changed, err := change(obj)
+		if err != nil || !changed {
+			return err
+		}
+		if !p.cfg.IsLeader() {
+			return errNotLeader
+		}
+		err = p.live.update(ctx, k, obj)
+		if err == nil {
+			if k.kind == Snapshot {
+				p.warned.Store(false)
+			}
+			return nil
+		}
+		if !apierrors.IsConflict(err) {
+			return &writeError{k, err}
+		}
+	}
+	return fmt.Errorf("updating the finalizers of %s conflicted %d times", k, maxConflicts)
 }
 
 // Release ends the user's reservation. Call it when provisioning has succeeded or was abandoned and no call is
@@ -177,27 +146,4 @@ func NewProtection(cfg ProtectionConfig) (*Protection, error) {
 func (p *Protection) Release(ref Ref, user types.UID) {
 	p.reservations.drop(ref.key(), user)
 	p.enqueue(ref.key())
-}
-
-// enqueueFor queues a source after a change of the claim: immediately if the claim is Near, otherwise later.
-func (p *Protection) enqueueFor(claim *v1.PersistentVolumeClaim, k key) {
-	if p.cfg.Near(claim) {
-		p.enqueue(k)
-		return
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.queue != nil {
-		p.queue.AddAfter(k, wait.Jitter(recheckInterval, 1))
-	}
-}
-
-func (p *Protection) enqueue(k key) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.queue == nil {
-		p.early[k] = struct{}{}
-		return
-	}
-	p.queue.Add(k)
 }

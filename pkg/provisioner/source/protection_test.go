@@ -99,7 +99,7 @@ func TestSnapshotIsProtectedForTheLastOfMany(t *testing.T) {
 
 // T9: the claim names its source in dataSourceRef alone, with or without a namespace.
 func TestClaimNeedsWhatDataSourceRefAloneNames(t *testing.T) {
-	for _, namespace := range []*string{nil, ptr("ns")} {
+	for _, namespace := range []*string{nil, new("ns")} {
 		for _, where := range []string{"ns", "elsewhere"} {
 			claim := restore("a")
 			claim.Namespace = where

@@ -1,11 +1,36 @@
 package source
 
 import (
+	"cmp"
 	"fmt"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+)
+
+// Names that external-provisioner and external-snapshotter use; they must stay.
+const (
+	// SnapshotFinalizer protects a VolumeSnapshot while it is restored.
+	SnapshotFinalizer = "provisioner.storage.kubernetes.io/volumesnapshot-as-source-protection"
+	// CloneFinalizer protects a PersistentVolumeClaim that is or was being cloned.
+	CloneFinalizer = "provisioner.storage.kubernetes.io/cloning-protection"
+	// AnnotationAllowModeChange, if "true" on a VolumeSnapshotContent, allows restoring it with another
+	// volumeMode.
+	AnnotationAllowModeChange = "snapshot.storage.kubernetes.io/allow-volume-mode-change"
+)
+
+// PopulatorMessage is the message of the event on a claim whose source is Foreign.
+const PopulatorMessage = "Assuming an external populator will provision the volume"
+
+const snapshotGroup = "snapshot.storage.k8s.io"
+
+var (
+	snapshotResource = schema.GroupVersionResource{Group: snapshotGroup, Version: "v1", Resource: "volumesnapshots"}
+	contentResource  = schema.GroupVersionResource{Group: snapshotGroup, Version: "v1", Resource: "volumesnapshotcontents"}
+	claimResource    = v1.SchemeGroupVersion.WithResource("persistentvolumeclaims")
+	volumeResource   = v1.SchemeGroupVersion.WithResource("persistentvolumes")
 )
 
 // Kind is the kind of a source.
@@ -56,11 +81,7 @@ func (k key) resource() schema.GroupVersionResource {
 
 // kindOf returns false for a kind that no CSI driver can copy.
 func kindOf(apiGroup *string, kind string) (Kind, bool) {
-	group := ""
-	if apiGroup != nil {
-		group = *apiGroup
-	}
-	switch {
+	switch group := ptr.Deref(apiGroup, ""); {
 	case group == snapshotGroup && kind == string(Snapshot):
 		return Snapshot, true
 	case group == v1.GroupName && kind == string(Claim):
@@ -76,7 +97,7 @@ func keyOf(claim *v1.PersistentVolumeClaim) (k key, found bool, err error) {
 	if src := claim.Spec.DataSource; src != nil {
 		kind, ok := kindOf(src.APIGroup, src.Kind)
 		if !ok {
-			return key{}, true, foreign(src.APIGroup, src.Kind, claim.Namespace, src.Name)
+			return key{}, true, &Foreign{ptr.Deref(src.APIGroup, ""), src.Kind, claim.Namespace, src.Name}
 		}
 		return key{kind, claim.Namespace, src.Name}, true, nil
 	}
@@ -87,7 +108,7 @@ func keyOf(claim *v1.PersistentVolumeClaim) (k key, found bool, err error) {
 	namespace := namespaceOf(claim, src)
 	kind, ok := kindOf(src.APIGroup, src.Kind)
 	if !ok {
-		return key{}, true, foreign(src.APIGroup, src.Kind, namespace, src.Name)
+		return key{}, true, &Foreign{ptr.Deref(src.APIGroup, ""), src.Kind, namespace, src.Name}
 	}
 	k = key{kind, namespace, src.Name}
 	if namespace != claim.Namespace {
@@ -100,10 +121,7 @@ func keyOf(claim *v1.PersistentVolumeClaim) (k key, found bool, err error) {
 }
 
 func namespaceOf(claim *v1.PersistentVolumeClaim, src *v1.TypedObjectReference) string {
-	if src.Namespace != nil && *src.Namespace != "" {
-		return *src.Namespace
-	}
-	return claim.Namespace
+	return cmp.Or(ptr.Deref(src.Namespace, ""), claim.Namespace)
 }
 
 // namedSources returns the sources that a claim names in either field and in any namespace. Protection

@@ -1,12 +1,14 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/dynamic"
 )
@@ -55,9 +57,7 @@ func New(cfg Config) (*Resolver, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("source config: %w", err)
 	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
 	return &Resolver{cfg: cfg, live: live{cfg.Dynamic, cfg.Timeout}}, nil
 }
 
@@ -85,12 +85,11 @@ func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolu
 	if !r.cfg.CanSnapshot() {
 		return nil, missingCapability(provisioner, k, "CREATE_DELETE_SNAPSHOT")
 	}
-	snap, err := r.live.snapshot(ctx, k)
+	snap, err := getTyped[snapshotv1.VolumeSnapshot](ctx, r.live, snapshotResource, k.namespace, k.name, k.String())
 	if err != nil {
 		return nil, err
 	}
-	checks := snapshotChecks{provisioner: provisioner, keepMode: !r.cfg.AllowVolumeModeConversion}
-	name, err := checks.boundContent(snap)
+	name, err := boundContent(snap)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +97,7 @@ func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolu
 	if err != nil {
 		return nil, fmt.Errorf("for %s: %w", k, err)
 	}
-	handle, err := checks.checkSnapshot(claim, snap, content)
+	handle, err := r.checkSnapshot(provisioner, claim, snap, content)
 	if err != nil {
 		return nil, err
 	}

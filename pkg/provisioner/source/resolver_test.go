@@ -147,17 +147,17 @@ func TestResolveWithoutCSISource(t *testing.T) {
 			s.cfg.CanClone, s.cfg.CanSnapshot = no, no
 		}},
 		{name: "a kind of a populator", want: populators, wantErr: "populator", change: func(s *scene) {
-			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
+			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Book", Name: "b"}
 		}},
 		{name: "a kind of a populator in dataSource too", want: populators, wantErr: "example.com", change: func(s *scene) {
-			s.claim.Spec.DataSource = &v1.TypedLocalObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
-			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
+			s.claim.Spec.DataSource = &v1.TypedLocalObjectReference{APIGroup: new("example.com"), Kind: "Book", Name: "b"}
+			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Book", Name: "b"}
 		}},
 		{name: "a populator's source in another namespace", want: populators, wantErr: "elsewhere/b", change: func(s *scene) {
-			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b", Namespace: ptr("elsewhere")}
+			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Book", Name: "b", Namespace: new("elsewhere")}
 		}},
 		{name: "a VolumeSnapshot of another API group", want: populators, wantErr: "snapshots.example.com", change: func(s *scene) {
-			of(s.claim, Snapshot, "snap").Spec.DataSource.APIGroup = ptr("snapshots.example.com")
+			of(s.claim, Snapshot, "snap").Spec.DataSource.APIGroup = new("snapshots.example.com")
 		}},
 		{name: "a VolumeSnapshot without API group", want: populators, wantErr: "populator", change: func(s *scene) {
 			of(s.claim, Snapshot, "snap").Spec.DataSource.APIGroup = nil
@@ -166,11 +166,11 @@ func TestResolveWithoutCSISource(t *testing.T) {
 			of(s.claim, Snapshot, "snap").Spec.DataSource.Kind = "VolumeGroupSnapshot"
 		}},
 		{name: "a PersistentVolumeClaim of another API group", want: populators, wantErr: "example.com", change: func(s *scene) {
-			of(s.claim, Claim, "src").Spec.DataSource.APIGroup = ptr("example.com")
+			of(s.claim, Claim, "src").Spec.DataSource.APIGroup = new("example.com")
 		}},
 		{name: "a populator needs no driver capability", want: populators, wantErr: "populator", change: func(s *scene) {
 			s.cfg.CanClone, s.cfg.CanSnapshot = no, no
-			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
+			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Book", Name: "b"}
 		}},
 	})
 }
@@ -178,21 +178,21 @@ func TestResolveWithoutCSISource(t *testing.T) {
 func no() bool { return false }
 
 func TestResolveSnapshot(t *testing.T) {
-	block := ptr(v1.PersistentVolumeBlock)
-	filesystem := ptr(v1.PersistentVolumeFilesystem)
+	block := new(v1.PersistentVolumeBlock)
+	filesystem := new(v1.PersistentVolumeFilesystem)
 	runCases(t, restore, []resolveCase{
 		{name: "bound and ready", want: "sid"},
 		{name: "only dataSourceRef", want: "sid", change: func(s *scene) { s.claim.Spec.DataSource = nil }},
 		{name: "only dataSource", want: "sid", change: func(s *scene) { s.claim.Spec.DataSourceRef = nil }},
 		{name: "dataSource goes before dataSourceRef", want: "sid", change: func(s *scene) { s.claim.Spec.DataSourceRef.Name = "other" }},
 		{name: "dataSourceRef with the claim's own namespace", want: "sid", change: func(s *scene) {
-			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("ns")
+			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, new("ns")
 		}},
 		{name: "dataSourceRef with an empty namespace", want: "sid", change: func(s *scene) {
-			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("")
+			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, new("")
 		}},
 		{name: "dataSourceRef with another namespace", want: refused, wantErr: "create the claim in namespace elsewhere", change: func(s *scene) {
-			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("elsewhere")
+			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, new("elsewhere")
 		}},
 		{name: "driver without CREATE_DELETE_SNAPSHOT", want: refused, wantErr: "CREATE_DELETE_SNAPSHOT", change: func(s *scene) { s.cfg.CanSnapshot = no }},
 		{name: "driver without CLONE_VOLUME", want: "sid", change: func(s *scene) { s.cfg.CanClone = no }},
@@ -210,15 +210,15 @@ func TestResolveSnapshot(t *testing.T) {
 		{name: "API server away while reading the content", want: notYet, wantErr: "etcd is away", change: func(s *scene) { s.fault = unavailable("GET volumesnapshotcontents") }},
 		{name: "no status", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status = nil }},
 		{name: "not bound", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = nil }},
-		{name: "bound to nothing", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = ptr("") }},
+		{name: "bound to nothing", want: notYet, wantErr: "not bound", change: func(s *scene) { s.snap.Status.BoundVolumeSnapshotContentName = new("") }},
 		{name: "bound to another content", want: notYet, wantErr: "VolumeSnapshotContent other does not exist", change: func(s *scene) {
-			s.snap.Status.BoundVolumeSnapshotContentName = ptr("other")
+			s.snap.Status.BoundVolumeSnapshotContentName = new("other")
 		}},
-		{name: "not ready", want: notYet, wantErr: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = ptr(false) }},
+		{name: "not ready", want: notYet, wantErr: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = new(false) }},
 		{name: "readiness not known", want: notYet, wantErr: "not ready", change: func(s *scene) { s.snap.Status.ReadyToUse = nil }},
 		{name: "content without status", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status = nil }},
 		{name: "content without handle", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = nil }},
-		{name: "content with an empty handle", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = ptr("") }},
+		{name: "content with an empty handle", want: notYet, wantErr: "no status.snapshotHandle", change: func(s *scene) { s.content.Status.SnapshotHandle = new("") }},
 		{name: "content of another driver", want: refused, wantErr: "StorageClass of csi.other.example.com", change: func(s *scene) { s.content.Spec.Driver = otherDriver }},
 		{name: "class of another driver", want: refused, wantErr: "StorageClass of csi.example.com", change: func(s *scene) { s.driver = otherDriver }},
 		{name: "content of another driver, not ready either: the refusal wins", want: refused, wantErr: otherDriver, change: func(s *scene) {
@@ -234,7 +234,7 @@ func TestResolveSnapshot(t *testing.T) {
 			s.content.Spec.VolumeSnapshotRef.UID, s.content.Spec.VolumeSnapshotRef.Name = "", "other"
 		}},
 		{name: "no restoreSize", want: "sid", change: func(s *scene) { s.snap.Status.RestoreSize = nil }},
-		{name: "restoreSize of zero", want: "sid", change: func(s *scene) { s.snap.Status.RestoreSize = ptr(resource.MustParse("0")) }},
+		{name: "restoreSize of zero", want: "sid", change: func(s *scene) { s.snap.Status.RestoreSize = new(resource.MustParse("0")) }},
 		{name: "just enough", want: "sid", change: func(s *scene) { s.claim.Spec.Resources = storage("1Gi") }},
 		{name: "a byte too little", want: refused, wantErr: "at least 1Gi", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823") }},
 		{name: "a fraction of a byte is rounded up, as it is for the driver", want: "sid", change: func(s *scene) { s.claim.Spec.Resources = storage("1073741823500m") }},
@@ -279,18 +279,18 @@ func TestResolveSnapshot(t *testing.T) {
 }
 
 func TestResolveClone(t *testing.T) {
-	block := ptr(v1.PersistentVolumeBlock)
-	filesystem := ptr(v1.PersistentVolumeFilesystem)
+	block := new(v1.PersistentVolumeBlock)
+	filesystem := new(v1.PersistentVolumeFilesystem)
 	runCases(t, clone, []resolveCase{
 		{name: "bound", want: "vid"},
 		{name: "only dataSourceRef", want: "vid", change: func(s *scene) { s.claim.Spec.DataSource = nil }},
 		{name: "only dataSource", want: "vid", change: func(s *scene) { s.claim.Spec.DataSourceRef = nil }},
-		{name: "API group given as empty", want: "vid", change: func(s *scene) { s.claim.Spec.DataSource.APIGroup = ptr("") }},
+		{name: "API group given as empty", want: "vid", change: func(s *scene) { s.claim.Spec.DataSource.APIGroup = new("") }},
 		{name: "dataSource goes before dataSourceRef", want: "vid", change: func(s *scene) {
-			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: ptr("example.com"), Kind: "Book", Name: "b"}
+			s.claim.Spec.DataSourceRef = &v1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Book", Name: "b"}
 		}},
 		{name: "dataSourceRef with another namespace", want: refused, wantErr: "another namespace", change: func(s *scene) {
-			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, ptr("elsewhere")
+			s.claim.Spec.DataSource, s.claim.Spec.DataSourceRef.Namespace = nil, new("elsewhere")
 		}},
 		{name: "driver without CLONE_VOLUME", want: refused, wantErr: "CLONE_VOLUME", change: func(s *scene) { s.cfg.CanClone = no }},
 		{name: "driver without CREATE_DELETE_SNAPSHOT", want: "vid", change: func(s *scene) { s.cfg.CanSnapshot = no }},
@@ -310,8 +310,8 @@ func TestResolveClone(t *testing.T) {
 		{name: "lost", want: refused, wantErr: "lost", change: func(s *scene) { s.src.Status.Phase = v1.ClaimLost }},
 		{name: "being deleted", want: refused, wantErr: "being deleted", change: func(s *scene) { terminating(&s.src.ObjectMeta) }},
 		{name: "being deleted, though protected by us", want: refused, wantErr: "delete this claim", change: func(s *scene) { terminating(&s.src.ObjectMeta, CloneFinalizer) }},
-		{name: "other classes", want: "vid", change: func(s *scene) { s.claim.Spec.StorageClassName, s.src.Spec.StorageClassName = ptr("a"), ptr("b") }},
-		{name: "empty class of the source", want: "vid", change: func(s *scene) { s.src.Spec.StorageClassName = ptr("") }},
+		{name: "other classes", want: "vid", change: func(s *scene) { s.claim.Spec.StorageClassName, s.src.Spec.StorageClassName = new("a"), new("b") }},
+		{name: "empty class of the source", want: "vid", change: func(s *scene) { s.src.Spec.StorageClassName = new("") }},
 		{name: "no class", want: refused, wantErr: "the claim has no spec.storageClassName", change: func(s *scene) { s.claim.Spec.StorageClassName = nil }},
 		{name: "no class of the source", want: refused, wantErr: "ns/src has no spec.storageClassName", change: func(s *scene) { s.src.Spec.StorageClassName = nil }},
 		{name: "same size", want: "vid", change: func(s *scene) { s.claim.Spec.Resources = storage("1Gi") }},

@@ -26,7 +26,7 @@ func TestCloneNeedsTheSizeOfItsSource(t *testing.T) {
 func TestSizeErrorUsesOneUnit(t *testing.T) {
 	runCases(t, restore, []resolveCase{
 		{name: "a fraction of a byte", want: refused, wantErr: "the claim requests 102.4Mi, and VolumeSnapshot ns/snap needs 108Mi", change: func(s *scene) {
-			s.claim.Spec.Resources, s.snap.Status.RestoreSize = storage("107374182400m"), ptr(resource.MustParse("108Mi"))
+			s.claim.Spec.Resources, s.snap.Status.RestoreSize = storage("107374182400m"), new(resource.MustParse("108Mi"))
 		}},
 	})
 }

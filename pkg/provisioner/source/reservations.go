@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 // reservations tracks the sources that this process is using. It also serializes adding and removing a finalizer:
@@ -15,12 +16,10 @@ type reservations struct {
 }
 
 type reservation struct {
-	users map[types.UID]struct{}
+	users sets.Set[types.UID]
 	// removing is closed when the removal in progress ends. It is nil if there is none.
 	removing chan struct{}
 }
-
-func newReservations() *reservations { return &reservations{byKey: map[key]*reservation{}} }
 
 // add waits for any removal in progress, reserves the source, and reports whether the reservation is new.
 func (r *reservations) add(ctx context.Context, k key, user types.UID) (fresh bool, err error) {
@@ -42,14 +41,14 @@ func (r *reservations) tryAdd(k key, user types.UID) (fresh bool, wait <-chan st
 	defer r.mu.Unlock()
 	entry := r.byKey[k]
 	if entry == nil {
-		entry = &reservation{users: map[types.UID]struct{}{}}
+		entry = &reservation{users: sets.Set[types.UID]{}}
 		r.byKey[k] = entry
 	}
 	if entry.removing != nil {
 		return false, entry.removing
 	}
-	_, had := entry.users[user]
-	entry.users[user] = struct{}{}
+	had := entry.users.Has(user)
+	entry.users.Insert(user)
 	return !had, nil
 }
 
@@ -59,7 +58,9 @@ func (r *reservations) drop(k key, user types.UID) {
 	defer r.mu.Unlock()
 	if entry := r.byKey[k]; entry != nil {
 		delete(entry.users, user)
-		r.tidy(k, entry)
+		if len(entry.users) == 0 && entry.removing == nil {
+			delete(r.byKey, k)
+		}
 	}
 }
 
@@ -71,20 +72,12 @@ func (r *reservations) beginRemoval(k key) (end func(), ok bool) {
 	if r.byKey[k] != nil {
 		return nil, false
 	}
-	entry := &reservation{users: map[types.UID]struct{}{}, removing: make(chan struct{})}
+	entry := &reservation{users: sets.Set[types.UID]{}, removing: make(chan struct{})}
 	r.byKey[k] = entry
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		close(entry.removing)
-		entry.removing = nil
-		r.tidy(k, entry)
-	}, true
-}
-
-// tidy forgets an entry that says nothing. Callers hold mu.
-func (r *reservations) tidy(k key, entry *reservation) {
-	if len(entry.users) == 0 && entry.removing == nil {
 		delete(r.byKey, k)
-	}
+	}, true
 }

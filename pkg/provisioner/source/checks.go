@@ -1,0 +1,191 @@
+package source
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// checkSourceClaim checks the claim that is to be cloned.
+func checkSourceClaim(claim, src *v1.PersistentVolumeClaim) error {
+	name := key{Claim, src.Namespace, src.Name}
+	switch {
+	case src.DeletionTimestamp != nil:
+		return &Refused{
+			What: fmt.Sprintf("%s is being deleted", name),
+			Do:   "delete this claim, which may be blocking that deletion, and recreate it with another data source",
+		}
+	case claim.Spec.StorageClassName == nil:
+		return &Refused{
+			What: fmt.Sprintf("the claim has no spec.storageClassName, without which %s cannot be cloned", name),
+			Do:   "recreate the claim with one",
+		}
+	case src.Spec.StorageClassName == nil:
+		return &Refused{
+			What: fmt.Sprintf("%s has no spec.storageClassName, without which it cannot be cloned", name),
+			Do:   "recreate the claim with another data source",
+		}
+	case src.Status.Phase == v1.ClaimLost:
+		return &Refused{
+			What: fmt.Sprintf("%s has lost its PersistentVolume %s", name, src.Spec.VolumeName),
+			Do:   "recreate the claim with another data source",
+		}
+	case src.Status.Phase != v1.ClaimBound || src.Spec.VolumeName == "":
+		return fmt.Errorf("%s is not bound yet; see its events", name)
+	}
+	if err := checkSize(claim, sizeOf(src), name); err != nil {
+		return err
+	}
+	if from, to := modeOf(src.Spec.VolumeMode), modeOf(claim.Spec.VolumeMode); from != to {
+		return &Refused{
+			What: fmt.Sprintf("the claim's volumeMode is %s, and that of %s is %s", to, name, from),
+			Do:   fmt.Sprintf("recreate the claim with volumeMode %s", from),
+		}
+	}
+	return nil
+}
+
+// sizeOf returns the size of a claim's volume in bytes. The request may be larger, if an expansion is pending.
+func sizeOf(claim *v1.PersistentVolumeClaim) int64 {
+	size, ok := claim.Status.Capacity[v1.ResourceStorage]
+	if !ok {
+		size = claim.Spec.Resources.Requests[v1.ResourceStorage]
+	}
+	return size.Value()
+}
+
+// checkSize refuses a claim that requests less than its data source needs, in bytes.
+func checkSize(claim *v1.PersistentVolumeClaim, needed int64, source key) error {
+	size := claim.Spec.Resources.Requests[v1.ResourceStorage]
+	if size.Value() >= needed {
+		return nil
+	}
+	requests, neededSources := volume.SizeTexts(size.Value(), needed)
+	return &Refused{
+		What: fmt.Sprintf("the claim requests %s, and %s needs %s", requests, source, neededSources),
+		Do:   fmt.Sprintf("recreate the claim with spec.resources.requests.storage of at least %s", volume.SizeText(needed)),
+	}
+}
+
+// checkSourceVolume checks the volume of the claim that is to be cloned, and returns its handle. The volume
+// must refer back to the claim, because any user can set spec.volumeName.
+func checkSourceVolume(src *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, provisioner string) (string, error) {
+	name := key{Claim, src.Namespace, src.Name}
+	if pv.Spec.CSI == nil || pv.Spec.CSI.Driver != provisioner {
+		driver := "no CSI driver"
+		if pv.Spec.CSI != nil {
+			driver = "the CSI driver " + pv.Spec.CSI.Driver
+		}
+		return "", &Refused{
+			What: fmt.Sprintf("PersistentVolume %s of %s belongs to %s, but the claim has a StorageClass of %s", pv.Name, name, driver, provisioner),
+			Do:   "recreate the claim with a StorageClass of the source's driver, or with another data source",
+		}
+	}
+	ref := pv.Spec.ClaimRef
+	if ref == nil || ref.Namespace != src.Namespace || ref.Name != src.Name || ref.UID != src.UID {
+		return "", &Refused{
+			What: fmt.Sprintf("PersistentVolume %s is not bound to %s, whose spec.volumeName names it", pv.Name, name),
+			Do:   "recreate the claim with another data source",
+		}
+	}
+	if pv.Status.Phase != v1.VolumeBound {
+		return "", fmt.Errorf("PersistentVolume %s of %s is %s and not Bound yet; see the events of both", pv.Name, name, pv.Status.Phase)
+	}
+	if pv.Spec.CSI.VolumeHandle == "" {
+		return "", fmt.Errorf("PersistentVolume %s of %s has no volumeHandle", pv.Name, name)
+	}
+	return pv.Spec.CSI.VolumeHandle, nil
+}
+
+// boundContent checks a snapshot and returns the name of its content.
+func boundContent(snap *snapshotv1.VolumeSnapshot) (content string, err error) {
+	name := key{Snapshot, snap.Namespace, snap.Name}
+	if snap.DeletionTimestamp != nil && !slices.Contains(snap.Finalizers, SnapshotFinalizer) {
+		return "", &Refused{
+			What: fmt.Sprintf("%s is being deleted", name),
+			Do:   "recreate the claim with another data source",
+		}
+	}
+	if snap.Status == nil || ptr.Deref(snap.Status.BoundVolumeSnapshotContentName, "") == "" {
+		return "", fmt.Errorf("%s is not bound to a VolumeSnapshotContent yet; see its status and events", name)
+	}
+	return *snap.Status.BoundVolumeSnapshotContentName, nil
+}
+
+// checkSnapshot checks a snapshot and its content against the claim, and returns the driver's snapshot ID.
+func (r *Resolver) checkSnapshot(provisioner string, claim *v1.PersistentVolumeClaim, snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapshotContent) (string, error) {
+	name := key{Snapshot, snap.Namespace, snap.Name}
+	if content.Spec.Driver != provisioner {
+		return "", &Refused{
+			What: fmt.Sprintf("VolumeSnapshotContent %s of %s belongs to the CSI driver %s, but the claim has a StorageClass of %s", content.Name, name, content.Spec.Driver, provisioner),
+			Do:   fmt.Sprintf("recreate the claim with a StorageClass of %s", content.Spec.Driver),
+		}
+	}
+	if err := checkBackReference(snap, content); err != nil {
+		return "", err
+	}
+	if !ptr.Deref(snap.Status.ReadyToUse, false) {
+		return "", fmt.Errorf("%s is not ready to use yet; see its status and events", name)
+	}
+	if content.Status == nil || ptr.Deref(content.Status.SnapshotHandle, "") == "" {
+		return "", fmt.Errorf("VolumeSnapshotContent %s of %s has no status.snapshotHandle yet; see its status and events", content.Name, name)
+	}
+	if size := snap.Status.RestoreSize; size != nil {
+		if err := checkSize(claim, size.Value(), name); err != nil {
+			return "", err
+		}
+	}
+	if err := r.checkMode(claim, content); err != nil {
+		return "", err
+	}
+	return *content.Status.SnapshotHandle, nil
+}
+
+// checkBackReference checks that the content refers back to the snapshot. Otherwise any user who can create a
+// VolumeSnapshot could read the snapshots of others.
+func checkBackReference(snap *snapshotv1.VolumeSnapshot, content *snapshotv1.VolumeSnapshotContent) error {
+	back := content.Spec.VolumeSnapshotRef
+	if back.Namespace == snap.Namespace && back.Name == snap.Name {
+		switch back.UID {
+		case snap.UID:
+			return nil
+		case "":
+			return fmt.Errorf("VolumeSnapshotContent %s is not bound to VolumeSnapshot %s/%s yet; see their status and events", content.Name, snap.Namespace, snap.Name)
+		}
+	}
+	return &Refused{
+		What: fmt.Sprintf("VolumeSnapshotContent %s is bound to VolumeSnapshot %s/%s (UID %s), and not to %s/%s (UID %s)",
+			content.Name, back.Namespace, back.Name, back.UID, snap.Namespace, snap.Name, snap.UID),
+		Do: "recreate the claim with a snapshot that is bound",
+	}
+}
+
+// checkMode checks that the new volume has the mode of the snapshotted volume, unless the content allows a change.
+func (r *Resolver) checkMode(claim *v1.PersistentVolumeClaim, content *snapshotv1.VolumeSnapshotContent) error {
+	if r.cfg.AllowVolumeModeConversion || content.Spec.SourceVolumeMode == nil {
+		return nil
+	}
+	from, to := *content.Spec.SourceVolumeMode, modeOf(claim.Spec.VolumeMode)
+	if from == to {
+		return nil
+	}
+	text := content.Annotations[AnnotationAllowModeChange]
+	if allowed, err := strconv.ParseBool(text); err == nil && allowed {
+		return nil
+	}
+	return &Refused{
+		What: fmt.Sprintf("the claim's volumeMode is %s, but VolumeSnapshotContent %s comes from a volume with volumeMode %s", to, content.Name, from),
+		Do: fmt.Sprintf("recreate the claim with volumeMode %s, or, to allow the conversion, set the content's annotation %s, which is %q, to \"true\"",
+			from, AnnotationAllowModeChange, text),
+	}
+}
+
+func modeOf(mode *v1.PersistentVolumeMode) v1.PersistentVolumeMode {
+	return ptr.Deref(mode, v1.PersistentVolumeFilesystem)
+}
