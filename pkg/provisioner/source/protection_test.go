@@ -10,30 +10,14 @@ import (
 	"testing"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/informers"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
-
-const minute = time.Minute
-
-// bind is what kube-controller-manager does once the volume is there.
-func (r *fixture) bind(name string) {
-	r.api.change(claimID(name), func(u *unstructured.Unstructured) {
-		_ = unstructured.SetNestedField(u.Object, "pv-"+name, "spec", "volumeName")
-		_ = unstructured.SetNestedField(u.Object, string(v1.ClaimBound), "status", "phase")
-	})
-}
-
-func (r *fixture) protect(t *testing.T, ref Ref, user string) {
-	t.Helper()
-	if err := r.p.Protect(r.ctx, ref, claimUID(user)); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestSnapshotIsProtectedDuringARestore(t *testing.T) {
 	snap := snapshot()
@@ -49,10 +33,10 @@ func TestSnapshotIsProtectedDuringARestore(t *testing.T) {
 		r.p.Release(snapRef, claimUID("a"))
 		r.advance(0)
 		r.wantProtected(t, false, "released")
-		if got := r.api.get(snapID).GetFinalizers(); !slices.Equal(got, []string{"first", "second"}) {
+		if got := r.get(snapID).GetFinalizers(); !slices.Equal(got, []string{"first", "second"}) {
 			t.Errorf("the finalizers are %v", got)
 		}
-		if n := r.api.count("PUT volumesnapshots"); n != 2 {
+		if n := r.count("PUT volumesnapshots"); n != 2 {
 			t.Errorf("%d updates, want 2", n)
 		}
 	})
@@ -105,13 +89,11 @@ func TestClaimNeedsWhatDataSourceRefAloneNames(t *testing.T) {
 			claim.Namespace = where
 			claim.Spec.DataSource, claim.Spec.DataSourceRef.Namespace = nil, namespace
 			needed := where == "ns" || namespace != nil
-			snap := snapshot()
-			snap.Finalizers = []string{SnapshotFinalizer}
-			r := newFixture(snap, content(), claim)
+			r := newFixture(protectedSnapshot(), content(), claim)
 			r.run(t, func(t *testing.T) {
 				r.advance(6 * minute)
 				r.wantProtected(t, needed, fmt.Sprintf("a claim in %s, dataSourceRef.namespace %v", where, namespace))
-				r.api.remove(id{"persistentvolumeclaims", where, "a"})
+				r.remove(key{Claim, where, "a"})
 				r.advance(0)
 				r.wantProtected(t, false, "the claim is gone")
 			})
@@ -125,39 +107,35 @@ func TestFinalizerLeftByAKilledProcessIsSweptAway(t *testing.T) {
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.stop()
-		r.api.remove(claimID("a"))
+		r.remove(claimID("a"))
 		r.start()
 		r.advance(5 * minute)
 		r.wantProtected(t, false, "an interval later")
-		r.api.remove(snapID)
-		if r.api.get(snapID) != nil {
+		r.remove(snapID)
+		if r.get(snapID) != nil {
 			t.Error("the snapshot cannot be deleted")
 		}
 	})
 }
 
 func TestFinalizerGoesWithTheClaim(t *testing.T) {
-	snap := snapshot()
-	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newFixture(snap, content(), restore("a"))
+	r := newFixture(protectedSnapshot(), content(), restore("a"))
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.wantProtected(t, true, "the claim waits")
-		r.api.remove(claimID("a"))
+		r.remove(claimID("a"))
 		r.advance(0)
 		r.wantProtected(t, false, "the claim is gone")
 	})
 }
 
 func TestNothingIsSweptWithoutAnInterval(t *testing.T) {
-	snap := snapshot()
-	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newFixture(snap, content())
+	r := newFixture(protectedSnapshot(), content())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.advance(time.Hour)
 		r.wantProtected(t, true, "after an hour")
-		if n := r.api.count("LIST volumesnapshots"); n != 0 {
+		if n := r.count("LIST volumesnapshots"); n != 0 {
 			t.Errorf("%d lists", n)
 		}
 	})
@@ -169,8 +147,8 @@ func TestIntentOfADeletedClaimKeepsTheSnapshot(t *testing.T) {
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
 		r.intent(snapRef, 1)
-		r.api.remove(claimID("a"))
-		r.api.remove(snapID)
+		r.remove(claimID("a"))
+		r.remove(snapID)
 		r.advance(11 * minute)
 		r.wantProtected(t, true, "in progress")
 		r.restart()
@@ -179,55 +157,41 @@ func TestIntentOfADeletedClaimKeepsTheSnapshot(t *testing.T) {
 		r.intent(snapRef, -1)
 		r.p.Release(snapRef, claimUID("a"))
 		r.advance(0)
-		if r.api.get(snapID) != nil {
+		if r.get(snapID) != nil {
 			t.Error("the snapshot is still there")
 		}
 	})
 }
 
 func TestIntentThatEndsWithoutReleaseIsNoticed(t *testing.T) {
-	src := sourceClaim()
-	terminating(&src.ObjectMeta, CloneFinalizer)
-	r := newFixture(src, sourceVolume())
+	r := newFixture(blockedSource(), sourceVolume())
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.intent(srcRef, 1)
 	r.run(t, func(t *testing.T) {
 		r.advance(10 * minute)
-		if !r.has(srcID, CloneFinalizer) {
-			t.Error("an intent needs it")
-		}
+		r.wantCloneProtected(t, true, "an intent needs it")
 		r.intent(srcRef, -1)
 		r.advance(recheckInterval)
-		if r.has(srcID, CloneFinalizer) {
-			t.Error("the unused source is still protected")
-		}
+		r.wantCloneProtected(t, false, "the intent has ended")
 	})
 }
 
 // InUse is true until the journal is read. A terminating claim must be freed soon afterwards, not a minute
 // later.
 func TestSourceGoesOnceTheJournalIsRead(t *testing.T) {
-	src := sourceClaim()
-	terminating(&src.ObjectMeta, CloneFinalizer)
-	r := newFixture(src, sourceVolume())
+	r := newFixture(blockedSource(), sourceVolume())
 	r.intent(srcRef, 1)
 	r.run(t, func(t *testing.T) {
-		if !r.has(srcID, CloneFinalizer) {
-			t.Error("it is not known whether an intent needs it")
-		}
+		r.wantCloneProtected(t, true, "it is not known whether an intent needs it")
 		r.intent(srcRef, -1)
 		r.advance(5 * time.Second)
-		if r.has(srcID, CloneFinalizer) {
-			t.Error("the unused source is still protected")
-		}
+		r.wantCloneProtected(t, false, "the intent has ended")
 	})
 }
 
 // An intent for an older object of the same name does not protect the new one.
 func TestIntentIsForOneObject(t *testing.T) {
-	snap := snapshot()
-	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newFixture(snap, content())
+	r := newFixture(protectedSnapshot(), content())
 	r.intent(Ref{Snapshot, "ns", "snap", "older"}, 1)
 	r.run(t, func(t *testing.T) {
 		r.wantProtected(t, false, "after the first sweep")
@@ -252,8 +216,7 @@ func TestSourcesOfOtherDriversAreLeftAlone(t *testing.T) {
 
 func TestSnapshotWithoutContentIsFreed(t *testing.T) {
 	for name, unbind := range map[string]bool{"content gone": false, "never bound": true} {
-		snap := snapshot()
-		snap.Finalizers = []string{SnapshotFinalizer}
+		snap := protectedSnapshot()
 		if unbind {
 			snap.Status = nil
 		}
@@ -267,22 +230,17 @@ func TestProtectRefuses(t *testing.T) {
 		change  func(r *fixture)
 		wantErr string
 	}{
-		"recreated": {func(r *fixture) { r.api.change(snapID, func(u *unstructured.Unstructured) { u.SetUID("newer") }) }, "recreated"},
+		"recreated": {func(r *fixture) { r.edit(snapID, func(u fakeapi.Object) { u.SetUID("newer") }) }, "recreated"},
 		"being deleted": {func(r *fixture) {
-			r.api.change(snapID, func(u *unstructured.Unstructured) { u.SetFinalizers([]string{"other"}) })
-			r.api.remove(snapID)
-		}, "being deleted"},
-		"gone":            {func(r *fixture) { r.api.remove(snapID) }, "does not exist"},
+			r.edit(snapID, func(u fakeapi.Object) { u.SetFinalizers([]string{"other"}) })
+			r.remove(snapID)
+		}, "ns/snap: it is being deleted"},
+		"gone":            {func(r *fixture) { r.remove(snapID) }, "does not exist"},
 		"not the leader":  {func(r *fixture) { r.lead(false) }, "leader"},
 		"not to be read":  {func(r *fixture) { r.fault(forbid("GET volumesnapshots")) }, "grant"},
 		"API server away": {func(r *fixture) { r.fault(unavailable("PUT volumesnapshots")) }, "updating the finalizers of VolumeSnapshot ns/snap"},
 		"always changing": {func(r *fixture) {
-			r.fault(func(method, resource string) error {
-				if method == "PUT" {
-					return apierrors.NewConflict(schema.GroupResource{Resource: resource}, "snap", errors.New("modified"))
-				}
-				return nil
-			})
+			r.fault(failing("PUT volumesnapshots", apierrors.NewConflict(schema.GroupResource{}, "snap", errors.New("modified"))))
 		}, "5 times"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -326,7 +284,7 @@ func TestConflictsAreRetried(t *testing.T) {
 		})
 		r.protect(t, snapRef, "a")
 		r.wantProtected(t, true, "after conflicts")
-		r.api.set(func() { n = 0 })
+		r.locked(func() { n = 0 })
 		r.p.Release(snapRef, claimUID("a"))
 		r.advance(0)
 		r.wantProtected(t, false, "after conflicts")
@@ -381,49 +339,44 @@ func TestClaimsMustBeProtected(t *testing.T) {
 		r.fault(nil)
 		r.protect(t, srcRef, "a")
 		if !r.has(srcID, CloneFinalizer) || !r.has(srcID, "kubernetes.io/pvc-protection") {
-			t.Errorf("the finalizers are %v", r.api.get(srcID).GetFinalizers())
+			t.Errorf("the finalizers are %v", r.get(srcID).GetFinalizers())
 		}
 	})
 }
 
 func TestUnknownFieldsSurvive(t *testing.T) {
-	r := newFixture(sourceClaim(), sourceVolume())
+	src := untyped(sourceClaim())
+	_ = unstructured.SetNestedField(src.Object, "kept", "spec", "fieldOfTheFuture")
+	r := newFixture(src, sourceVolume())
 	r.run(t, func(t *testing.T) {
-		r.api.change(srcID, func(u *unstructured.Unstructured) {
-			_ = unstructured.SetNestedField(u.Object, "kept", "spec", "fieldOfTheFuture")
-		})
 		r.protect(t, srcRef, "a")
-		if got, _, _ := unstructured.NestedString(r.api.get(srcID).Object, "spec", "fieldOfTheFuture"); got != "kept" {
-			t.Errorf("it is %q", got)
+		if got, _, _ := unstructured.NestedString(untyped(r.get(srcID)).Object, "spec", "fieldOfTheFuture"); got != "kept" {
+			t.Errorf("the field is %q", got)
 		}
 	})
 }
 
 // T26: the snapshot CRDs are installed after the start.
 func TestSweepWithoutTheAPI(t *testing.T) {
-	snap := snapshot()
-	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newFixture(snap, content(), restore("a"), sourceClaim(), sourceVolume())
-	r.api.snapshots = false
+	r := newFixture(protectedSnapshot(), content(), restore("a"), sourceClaim(), sourceVolume())
+	r.fault(noSnapshotAPI)
 	r.run(t, func(t *testing.T) {
 		r.advance(time.Hour)
-		r.api.remove(claimID("a"))
+		r.remove(claimID("a"))
 		r.protect(t, srcRef, "b") // cloning still works
 		r.advance(minute)
 		if n := r.logs("no VolumeSnapshots"); n != 1 || strings.Contains(r.log(), "Cannot") {
 			t.Errorf("logged %d times, want once and nothing else:\n%s", n, r.log())
 		}
-		r.api.set(func() { r.api.snapshots = true })
+		r.fault(nil)
 		r.advance(5 * minute)
 		r.wantProtected(t, false, "the API is there")
 	})
 }
 
 func TestSweepWithoutPermission(t *testing.T) {
-	snap := snapshot()
-	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newFixture(snap, content())
-	r.api.fault = forbid("LIST volumesnapshots")
+	r := newFixture(protectedSnapshot(), content())
+	r.fail = forbid("LIST volumesnapshots")
 	r.run(t, func(t *testing.T) {
 		r.advance(time.Hour)
 		if n := r.logs("grant the sidecar's ServiceAccount list on volumesnapshots"); n != 1 {
@@ -440,33 +393,29 @@ func TestSweepReadsAllPages(t *testing.T) {
 	for i := range pageSize + 3 {
 		snap := snapshot()
 		snap.Name, snap.Finalizers = fmt.Sprintf("snap-%04d", i), []string{SnapshotFinalizer, "other"}
-		r.api.add(snap)
+		r.api.Add(snap)
 	}
 	r.run(t, func(t *testing.T) {
 		for i := range pageSize + 3 {
-			if name := fmt.Sprintf("snap-%04d", i); r.has(id{"volumesnapshots", "ns", name}, SnapshotFinalizer) {
+			if name := fmt.Sprintf("snap-%04d", i); r.has(key{Snapshot, "ns", name}, SnapshotFinalizer) {
 				t.Fatalf("%s still has its finalizer", name)
 			}
 		}
-		if n := r.api.count("LIST volumesnapshots"); n != 2 {
+		if n := r.count("LIST volumesnapshots"); n != 2 {
 			t.Errorf("%d lists, want 2", n)
 		}
 	})
 }
 
 func TestFollowerWritesNothing(t *testing.T) {
-	src := sourceClaim()
-	terminating(&src.ObjectMeta, CloneFinalizer)
-	snap := snapshot()
-	snap.Finalizers = []string{SnapshotFinalizer}
-	r := newFixture(src, sourceVolume(), snap, content())
+	r := newFixture(blockedSource(), sourceVolume(), protectedSnapshot(), content())
 	r.leader = false
 	r.run(t, func(t *testing.T) {
 		r.advance(time.Hour)
 		if !r.protected() || !r.has(srcID, CloneFinalizer) {
 			t.Error("a follower removed a finalizer")
 		}
-		if n := r.api.count("GET volumesnapshots") + r.api.count("LIST volumesnapshots") + r.api.count("GET persistentvolumeclaims"); n != 0 {
+		if n := r.count("GET volumesnapshots") + r.count("LIST volumesnapshots") + r.count("GET persistentvolumeclaims"); n != 0 {
 			t.Errorf("a follower read %d times", n)
 		}
 		r.lead(true)
@@ -500,7 +449,7 @@ func TestPanicBacksOff(t *testing.T) {
 			t.Errorf("%d calls within a second", n)
 		}
 		r.advance(minute)
-		if r.has(id{"volumesnapshots", "ns", "bad"}, SnapshotFinalizer) {
+		if r.has(key{Snapshot, "ns", "bad"}, SnapshotFinalizer) {
 			t.Error("the bad one was given up")
 		}
 		if r.logs("Caught a panic") != 4 {
@@ -545,14 +494,14 @@ func TestProtectWaitsForARemovalInProgress(t *testing.T) {
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.protect(t, snapRef, "a")
-		r.api.set(func() { r.api.pause = func() { time.Sleep(request) } })
+		r.locked(func() { r.pause = func() { time.Sleep(request) } })
 		r.p.Release(snapRef, "claim-a")
 		// Read: the snapshot at 10ms, its content at 30ms. Written: at 50ms.
 		r.advance(25 * time.Millisecond)
 		r.protect(t, snapRef, "b") // would read at 35ms
 		r.advance(time.Second)
 		r.wantProtected(t, true, "a volume is made of it")
-		if n := r.api.count("PUT volumesnapshots"); n != 3 {
+		if n := r.count("PUT volumesnapshots"); n != 3 {
 			t.Errorf("%d updates, want 3: on, off and on", n)
 		}
 	})
@@ -575,9 +524,9 @@ func TestProtectWaitsNoLongerThanItsContext(t *testing.T) {
 }
 
 func TestConfigOfProtection(t *testing.T) {
-	factory := informers.NewSharedInformerFactory(newFakeAPI().client(), 0)
+	factory := informers.NewSharedInformerFactory(newFixture().client, 0)
 	good := ProtectionConfig{
-		DriverName: testDriver, Dynamic: newFakeAPI().dynamic(), InUse: func(Ref) bool { return false },
+		DriverName: testDriver, Dynamic: newFixture().dynamic, InUse: func(Ref) bool { return false },
 		Volumes: factory.Core().V1().PersistentVolumes(),
 	}
 	for name, change := range map[string]func(*ProtectionConfig){
@@ -594,7 +543,7 @@ func TestConfigOfProtection(t *testing.T) {
 		"RetryIntervalMax":   func(c *ProtectionConfig) { c.RetryIntervalStart, c.RetryIntervalMax = time.Second, time.Millisecond },
 	} {
 		cfg := good
-		cfg.Claims = informers.NewSharedInformerFactory(newFakeAPI().client(), 0).Core().V1().PersistentVolumeClaims()
+		cfg.Claims = informers.NewSharedInformerFactory(newFixture().client, 0).Core().V1().PersistentVolumeClaims()
 		change(&cfg)
 		if _, err := NewProtection(cfg); (err != nil) != (name != "") || err != nil && !strings.Contains(err.Error(), name) {
 			t.Errorf("%q: got %v", name, err)

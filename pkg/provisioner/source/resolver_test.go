@@ -3,28 +3,27 @@ package source
 import (
 	"context"
 	"errors"
+	"reflect"
 	"strings"
 	"testing"
 
 	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/runtime"
 )
 
 // scene is the input of Resolve, which each case modifies.
 type scene struct {
-	claim     *v1.PersistentVolumeClaim
-	snap      *snapshotv1.VolumeSnapshot
-	content   *snapshotv1.VolumeSnapshotContent
-	src       *v1.PersistentVolumeClaim
-	pv        *v1.PersistentVolume
-	cfg       Config
-	driver    string
-	noSnapAPI bool
-	fault     func(method, resource string) error
+	claim   *v1.PersistentVolumeClaim
+	snap    *snapshotv1.VolumeSnapshot
+	content *snapshotv1.VolumeSnapshotContent
+	src     *v1.PersistentVolumeClaim
+	pv      *v1.PersistentVolume
+	cfg     Config
+	driver  string
+	fault   func(method, resource string) error
 }
 
 // The outcomes of Resolve other than a handle.
@@ -52,36 +51,26 @@ func newScene(claim *v1.PersistentVolumeClaim) *scene {
 	}
 }
 
-func (s *scene) resolve(t *testing.T) (*Source, *fakeAPI, error) {
+func (s *scene) resolve(t *testing.T) (*Source, error) {
 	t.Helper()
-	api := newFakeAPI()
-	if s.snap != nil {
-		api.add(s.snap)
+	f := newFixture()
+	for _, obj := range []runtime.Object{s.snap, s.content, s.src, s.pv} {
+		if !reflect.ValueOf(obj).IsNil() {
+			f.api.Add(obj)
+		}
 	}
-	if s.content != nil {
-		api.add(s.content)
-	}
-	if s.src != nil {
-		api.add(s.src)
-	}
-	if s.pv != nil {
-		api.add(s.pv)
-	}
-	api.snapshots, api.fault = !s.noSnapAPI, s.fault
-	s.cfg.Dynamic = api.dynamic()
-	r, err := New(s.cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f.fault(s.fault)
+	s.cfg.Dynamic = f.dynamic
+	r := must(New(s.cfg))
 	before := s.claim.DeepCopy()
 	got, err := r.Resolve(context.Background(), s.claim, s.driver)
 	if !equality.Semantic.DeepEqual(before, s.claim) {
 		t.Error("Resolve changed the claim")
 	}
-	if n := api.count("PUT volumesnapshots") + api.count("PUT persistentvolumeclaims"); n > 0 {
+	if n := f.count("PUT volumesnapshots") + f.count("PUT persistentvolumeclaims"); n > 0 {
 		t.Errorf("Resolve wrote %d times", n)
 	}
-	return got, api, err
+	return got, err
 }
 
 func runCases(t *testing.T, claim func(string) *v1.PersistentVolumeClaim, cases []resolveCase) {
@@ -92,7 +81,7 @@ func runCases(t *testing.T, claim func(string) *v1.PersistentVolumeClaim, cases 
 			if c.change != nil {
 				c.change(s)
 			}
-			got, _, err := s.resolve(t)
+			got, err := s.resolve(t)
 			if v := outcomeOf(got, err); v != c.want {
 				t.Errorf("got %s (%v), want %s", v, err, c.want)
 			}
@@ -119,24 +108,6 @@ func outcomeOf(got *Source, err error) string {
 		return got.Content.GetSnapshot().SnapshotId
 	default:
 		return got.Content.GetVolume().GetVolumeId()
-	}
-}
-
-func forbid(what string) func(string, string) error {
-	return func(method, resource string) error {
-		if method+" "+resource == what {
-			return apierrors.NewForbidden(schema.GroupResource{Resource: resource}, "x", errors.New("no RBAC policy matched"))
-		}
-		return nil
-	}
-}
-
-func unavailable(what string) func(string, string) error {
-	return func(method, resource string) error {
-		if method+" "+resource == what {
-			return apierrors.NewServiceUnavailable("etcd is away")
-		}
-		return nil
 	}
 }
 
@@ -199,7 +170,7 @@ func TestResolveSnapshot(t *testing.T) {
 		{name: "no snapshot", want: notYet, wantErr: "VolumeSnapshot ns/snap does not exist", change: func(s *scene) { s.snap = nil }},
 		{name: "a snapshot of the name in another namespace", want: notYet, wantErr: "does not exist", change: func(s *scene) { s.snap.Namespace = "elsewhere" }},
 		{name: "no content", want: notYet, wantErr: "VolumeSnapshotContent content does not exist", change: func(s *scene) { s.content = nil }},
-		{name: "API of snapshots not served (T26)", want: notYet, wantErr: "install the CRDs", change: func(s *scene) { s.noSnapAPI = true }},
+		{name: "API of snapshots not served (T26)", want: notYet, wantErr: "install the CRDs", change: func(s *scene) { s.fault = noSnapshotAPI }},
 		{name: "snapshots may not be read (T26)", want: notYet, wantErr: "grant the sidecar's ServiceAccount get on volumesnapshots.snapshot.storage.k8s.io", change: func(s *scene) {
 			s.fault = forbid("GET volumesnapshots")
 		}},
@@ -294,7 +265,7 @@ func TestResolveClone(t *testing.T) {
 		}},
 		{name: "driver without CLONE_VOLUME", want: refused, wantErr: "CLONE_VOLUME", change: func(s *scene) { s.cfg.CanClone = no }},
 		{name: "driver without CREATE_DELETE_SNAPSHOT", want: "vid", change: func(s *scene) { s.cfg.CanSnapshot = no }},
-		{name: "API of snapshots not served (T26)", want: "vid", change: func(s *scene) { s.noSnapAPI = true }},
+		{name: "API of snapshots not served (T26)", want: "vid", change: func(s *scene) { s.fault = noSnapshotAPI }},
 		{name: "itself", want: refused, wantErr: "itself", change: func(s *scene) { s.claim.Name = "src" }},
 		{name: "no source", want: notYet, wantErr: "PersistentVolumeClaim ns/src does not exist", change: func(s *scene) { s.src = nil }},
 		{name: "a claim of the name in another namespace", want: notYet, wantErr: "does not exist", change: func(s *scene) { s.src.Namespace = "elsewhere" }},
@@ -344,7 +315,7 @@ func TestResolveReturnsTheRef(t *testing.T) {
 		claim *v1.PersistentVolumeClaim
 		want  Ref
 	}{{restore("new"), snapRef}, {clone("new"), srcRef}} {
-		got, _, err := newScene(c.claim).resolve(t)
+		got, err := newScene(c.claim).resolve(t)
 		if err != nil || got.Ref != c.want {
 			t.Errorf("got %+v, %v, want %+v", got, err, c.want)
 		}
@@ -353,29 +324,26 @@ func TestResolveReturnsTheRef(t *testing.T) {
 
 // CRDs and permissions that are added later work without a restart.
 func TestResolveOnceSnapshotsCanBeRead(t *testing.T) {
-	api := newFakeAPI(snapshot(), content())
-	api.snapshots = false
+	f := newFixture(snapshot(), content())
+	f.fault(noSnapshotAPI)
 	yes := func() bool { return true }
-	r, err := New(Config{Dynamic: api.dynamic(), CanSnapshot: yes, CanClone: yes})
-	if err != nil {
-		t.Fatal(err)
-	}
+	r := must(New(Config{Dynamic: f.dynamic, CanSnapshot: yes, CanClone: yes}))
 	try := func() string { return outcomeOf(r.Resolve(context.Background(), restore("new"), testDriver)) }
 	if got := try(); got != notYet {
 		t.Errorf("without the API: %s", got)
 	}
-	api.set(func() { api.snapshots, api.fault = true, forbid("GET volumesnapshots") })
+	f.fault(forbid("GET volumesnapshots"))
 	if got := try(); got != notYet {
 		t.Errorf("without permission: %s", got)
 	}
-	api.set(func() { api.fault = nil })
+	f.fault(nil)
 	if got := try(); got != "sid" {
 		t.Errorf("with both: %s", got)
 	}
 }
 
 func TestConfigOfResolver(t *testing.T) {
-	good := Config{Dynamic: newFakeAPI().dynamic(), CanSnapshot: no, CanClone: no}
+	good := Config{Dynamic: newFixture().dynamic, CanSnapshot: no, CanClone: no}
 	for name, change := range map[string]func(*Config){
 		"":            func(*Config) {},
 		"Dynamic":     func(c *Config) { c.Dynamic = nil },
@@ -389,4 +357,28 @@ func TestConfigOfResolver(t *testing.T) {
 			t.Errorf("%q: got %v", name, err)
 		}
 	}
+}
+
+// The source may request more than its size, for an expansion that never happens.
+func TestCloneNeedsTheSizeOfItsSource(t *testing.T) {
+	expanding := func(capacity string) func(*scene) {
+		return func(s *scene) {
+			s.src.Spec.Resources = storage("10Pi")
+			s.src.Status.Capacity = v1.ResourceList{v1.ResourceStorage: resource.MustParse(capacity)}
+			s.claim.Spec.Resources = storage("1Gi")
+		}
+	}
+	runCases(t, clone, []resolveCase{
+		{name: "expansion that cannot be had", want: "vid", change: expanding("1Gi")},
+		{name: "larger than it requests", want: refused, wantErr: "the claim requests 1Gi, and PersistentVolumeClaim ns/src needs 2Gi", change: expanding("2Gi")},
+	})
+}
+
+// Both sizes are given in the same unit.
+func TestSizeErrorUsesOneUnit(t *testing.T) {
+	runCases(t, restore, []resolveCase{
+		{name: "a fraction of a byte", want: refused, wantErr: "the claim requests 102.4Mi, and VolumeSnapshot ns/snap needs 108Mi", change: func(s *scene) {
+			s.claim.Spec.Resources, s.snap.Status.RestoreSize = storage("107374182400m"), new(resource.MustParse("108Mi"))
+		}},
+	})
 }

@@ -9,12 +9,16 @@ import (
 	"testing"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	clienttesting "k8s.io/client-go/testing"
 	"pgregory.net/rapid"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // act is one step of a script. Scripts are drawn in advance, outside the synctest bubble.
@@ -100,7 +104,7 @@ func (m *machine) checkUpdate(was, is *unstructured.Unstructured) {
 	m.modelMu.Lock()
 	defer m.modelMu.Unlock()
 	for _, user := range users {
-		claim := m.api.objects[claimID(user)] // the API is locked
+		claim := fakeapi.Get[v1.PersistentVolumeClaim](m.api, "ns", user)
 		if claim != nil && time.Since(m.created[user]) > informerLag && claimNeeds(claim, k) {
 			m.violations = append(m.violations, fmt.Sprintf("%s was freed though claim %s waits", k, user))
 		}
@@ -113,11 +117,8 @@ func (m *machine) checkUpdate(was, is *unstructured.Unstructured) {
 }
 
 // claimNeeds is deliberately independent of the code under test.
-func claimNeeds(claim *unstructured.Unstructured, k key) bool {
-	bound, _, _ := unstructured.NestedString(claim.Object, "spec", "volumeName")
-	kind, _, _ := unstructured.NestedString(claim.Object, "spec", "dataSourceRef", "kind")
-	name, _, _ := unstructured.NestedString(claim.Object, "spec", "dataSourceRef", "name")
-	return bound == "" && kind == string(k.kind) && name == k.name
+func claimNeeds(claim *v1.PersistentVolumeClaim, k key) bool {
+	return claim.Spec.VolumeName == "" && claim.Spec.DataSourceRef.Kind == string(k.kind) && claim.Spec.DataSourceRef.Name == k.name
 }
 
 func (m *machine) inJournal(ref Ref) bool {
@@ -126,16 +127,8 @@ func (m *machine) inJournal(ref Ref) bool {
 	return slices.ContainsFunc(m.attempts, func(at attempt) bool { return at.journalled && at.ref == ref })
 }
 
-// sourceID is where a source is, and live the one that is there now.
-func sourceID(ref Ref) id {
-	if ref.Kind == Snapshot {
-		return snapID
-	}
-	return srcID
-}
-
 func (m *machine) live(ref Ref) Ref {
-	if u := m.api.get(sourceID(ref)); u != nil {
+	if u := m.get(ref.key()); u != nil {
 		ref.UID = u.GetUID()
 	}
 	return ref
@@ -148,16 +141,16 @@ func (m *machine) do(a act) {
 		if a.nth%2 == 0 {
 			claim.Spec.DataSource = nil
 		}
-		if m.api.get(claimID(a.user)) == nil {
+		if m.get(claimID(a.user)) == nil {
 			m.modelMu.Lock()
 			m.created[a.user] = time.Now()
 			m.modelMu.Unlock()
-			m.api.add(claim)
+			m.api.Add(claim)
 		}
 	case "bind":
 		m.bind(a.user)
 	case "remove":
-		m.api.remove(claimID(a.user))
+		m.remove(claimID(a.user))
 	case "begin":
 		m.begin(a.user, a)
 	case "end":
@@ -167,16 +160,18 @@ func (m *machine) do(a act) {
 		m.begin(users[(slices.Index(users, a.user)+1)%len(users)], a)
 		m.end(a.user)
 	case "remove source":
-		m.api.remove(sourceID(a.source))
+		m.remove(a.source.key())
 	case "make source":
 		m.made++
 		m.makeSource(a.source, types.UID(fmt.Sprintf("made-%d", m.made)))
 	case "foreign":
-		m.api.change(sourceID(a.source), func(u *unstructured.Unstructured) { m.foreign(u, a.nth) })
+		m.edit(a.source.key(), func(u fakeapi.Object) { m.foreign(u, a.nth) })
 	case "fault":
-		m.api.set(func() { m.api.fault, m.api.lose = faults(a.nth), losses(a.nth) })
+		m.fault(faults(a.nth))
+		m.api.SetFault(losses(a.nth))
 	case "heal":
-		m.api.set(func() { m.api.fault, m.api.lose = nil, nil })
+		m.fault(nil)
+		m.api.SetFault(nil)
 	case "restart":
 		m.crash()
 	case "wait":
@@ -185,7 +180,7 @@ func (m *machine) do(a act) {
 }
 
 // foreign toggles another controller's finalizer.
-func (m *machine) foreign(u *unstructured.Unstructured, nth int) {
+func (m *machine) foreign(u fakeapi.Object, nth int) {
 	finalizers, name := u.GetFinalizers(), fmt.Sprintf("other-%d", nth%2)
 	switch {
 	case slices.Contains(finalizers, name):
@@ -216,15 +211,12 @@ func faults(nth int) func(method, resource string) error {
 	}
 }
 
-func losses(nth int) func(method, resource string) error {
-	if nth < 4 {
-		return nil
-	}
-	return func(method, _ string) error {
-		if method == "PUT" {
-			return apierrors.NewInternalError(errors.New("the answer is lost"))
+func losses(nth int) fakeapi.Fault {
+	return func(action clienttesting.Action) (before, after error) {
+		if nth >= 4 && action.GetVerb() == "update" {
+			return nil, apierrors.NewInternalError(errors.New("the response is lost"))
 		}
-		return nil
+		return nil, nil
 	}
 }
 
@@ -273,15 +265,11 @@ func (m *machine) crash() {
 }
 
 func (m *machine) makeSource(ref Ref, uid types.UID) {
-	if ref.Kind == Snapshot {
-		snap, con := snapshot(), content()
-		snap.UID, con.Spec.VolumeSnapshotRef.UID = uid, uid
-		m.api.add(snap)
-		return
+	if m.get(ref.key()) == nil {
+		obj := map[Kind]fakeapi.Object{Snapshot: snapshot(), Claim: sourceClaim()}[ref.Kind]
+		obj.SetUID(uid)
+		m.api.Add(obj)
 	}
-	src := sourceClaim()
-	src.UID = uid
-	m.api.add(src)
 }
 
 // check verifies that the source of each attempt is protected.
@@ -290,7 +278,7 @@ func (m *machine) check() {
 	attempts := slices.Clone(m.attempts)
 	m.modelMu.Unlock()
 	for _, at := range attempts {
-		u := m.api.get(sourceID(at.ref))
+		u := m.get(at.ref.key())
 		if u == nil || u.GetUID() != at.ref.UID || !slices.Contains(u.GetFinalizers(), at.ref.key().finalizer()) {
 			m.complain("%s is not protected, for %+v", at.ref, at)
 		}
@@ -299,11 +287,12 @@ func (m *machine) check() {
 
 // finish ends all attempts and claims, after which our finalizers must be gone.
 func (m *machine) finish() {
-	m.api.set(func() { m.api.fault, m.api.lose = nil, nil })
+	m.fault(nil)
+	m.api.SetFault(nil)
 	m.advance(time.Hour)
 	m.check()
 	for _, user := range users {
-		m.api.remove(claimID(user))
+		m.remove(claimID(user))
 		for range m.begun {
 			m.end(user)
 		}
@@ -312,7 +301,7 @@ func (m *machine) finish() {
 	if m.has(snapID, SnapshotFinalizer) {
 		m.complain("the snapshot is left with our finalizer")
 	}
-	if u := m.api.get(srcID); u != nil && u.GetDeletionTimestamp() != nil && m.has(srcID, CloneFinalizer) {
+	if u := m.get(srcID); u != nil && u.GetDeletionTimestamp() != nil && m.has(srcID, CloneFinalizer) {
 		m.complain("the claim is left with our finalizer")
 	}
 }
@@ -324,9 +313,12 @@ func TestProtectionInvariants(t *testing.T) {
 		seed := rapid.Int64().Draw(rt, "seed")
 		m := &machine{fixture: newFixture(content(), sourceVolume(), snapshot(), sourceClaim()), created: map[string]time.Time{}}
 		m.config = func(cfg *ProtectionConfig) { cfg.InUse, cfg.Threads = m.inJournal, 2 }
-		m.api.checkUpdate = m.checkUpdate
+		m.api.Admit = func(old, obj fakeapi.Object) error {
+			m.checkUpdate(untyped(old), untyped(obj))
+			return nil
+		}
 		random, randomMu := rand.New(rand.NewSource(seed)), sync.Mutex{}
-		m.api.pause = func() {
+		m.pause = func() {
 			randomMu.Lock()
 			d := time.Duration(random.Intn(20)) * time.Millisecond
 			randomMu.Unlock()

@@ -1,18 +1,20 @@
 package source
 
 import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
-)
 
-func claimUID(name string) types.UID { return types.UID("claim-" + name) }
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
+)
 
 func TestCloneFinalizerRemoval(t *testing.T) {
 	type objects struct {
@@ -109,23 +111,21 @@ func TestSourceClaimStaysWhileItIsCloned(t *testing.T) {
 		want := func(protected bool, when string) {
 			t.Helper()
 			r.advance(minute)
-			if got := r.has(srcID, CloneFinalizer); got != protected {
-				t.Errorf("%s: protected is %v, want %v", when, got, protected)
-			}
+			r.wantCloneProtected(t, protected, when)
 		}
 		r.protect(t, srcRef, "a")
 		r.protect(t, srcRef, "b")
-		r.api.remove(srcID)
+		r.remove(srcID)
 		want(true, "two are cloning")
 		r.bind("a")
 		r.p.Release(srcRef, claimUID("a"))
 		want(true, "one is cloning")
-		r.api.remove(claimID("b"))
+		r.remove(claimID("b"))
 		want(true, "its claim is gone, the call is not")
 		r.p.Release(srcRef, claimUID("b"))
 		want(false, "none is cloning")
-		r.api.change(srcID, func(u *unstructured.Unstructured) { u.SetFinalizers(nil) })
-		if r.api.get(srcID) != nil {
+		r.edit(srcID, func(u fakeapi.Object) { u.SetFinalizers(nil) })
+		if r.get(srcID) != nil {
 			t.Error("the source cannot be deleted")
 		}
 	})
@@ -140,7 +140,7 @@ func TestClonesOfALivingSourceCostOneWrite(t *testing.T) {
 			r.p.Release(srcRef, claimUID(user))
 			r.advance(minute)
 		}
-		if puts, gets := r.api.count("PUT persistentvolumeclaims"), r.api.count("GET persistentvolumeclaims"); puts != 1 || gets != 2 {
+		if puts, gets := r.count("PUT persistentvolumeclaims"), r.count("GET persistentvolumeclaims"); puts != 1 || gets != 2 {
 			t.Errorf("%d writes and %d reads, want 1 and 2", puts, gets)
 		}
 	})
@@ -153,14 +153,10 @@ func TestSourceClaimCanBeDeletedLater(t *testing.T) {
 	r.config = func(cfg *ProtectionConfig) { cfg.SweepInterval = 0 }
 	r.run(t, func(t *testing.T) {
 		r.advance(time.Hour)
-		if !r.has(srcID, CloneFinalizer) {
-			t.Error("it is not deleted yet")
-		}
-		r.api.remove(srcID)
+		r.wantCloneProtected(t, true, "it is not deleted yet")
+		r.remove(srcID)
 		r.advance(0)
-		if r.has(srcID, CloneFinalizer) {
-			t.Error("it is deleted, and has no pending clone")
-		}
+		r.wantCloneProtected(t, false, "it is deleted, and has no pending clone")
 	})
 }
 
@@ -184,9 +180,7 @@ func TestCloneFinalizerIsJudgedByTheLiveClaim(t *testing.T) {
 
 // The clone's claim is gone while the result of CreateVolume is uncertain.
 func TestBlockedDeletionIsReportedPeriodically(t *testing.T) {
-	src := sourceClaim()
-	terminating(&src.ObjectMeta, CloneFinalizer)
-	r := newFixture(src, sourceVolume())
+	r := newFixture(blockedSource(), sourceVolume())
 	events := record.NewFakeRecorder(100)
 	r.config = func(cfg *ProtectionConfig) { cfg.Recorder = events }
 	r.intent(srcRef, 1)
@@ -196,4 +190,132 @@ func TestBlockedDeletionIsReportedPeriodically(t *testing.T) {
 			t.Errorf("protected: %v, reported %d times in two hours", r.has(srcID, CloneFinalizer), reported)
 		}
 	})
+}
+
+// others are the processes of other nodes.
+type others struct {
+	mu    sync.Mutex
+	where string
+	err   error
+	asked []Ref
+	// meanwhile runs during Elsewhere.
+	meanwhile func()
+}
+
+func (o *others) config(cfg *ProtectionConfig) {
+	cfg.SweepInterval = 0
+	cfg.Elsewhere = func(_ context.Context, ref Ref) (string, error) {
+		o.mu.Lock()
+		o.asked = append(o.asked, ref)
+		meanwhile := o.meanwhile
+		o.mu.Unlock()
+		if meanwhile != nil {
+			meanwhile()
+		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		return o.where, o.err
+	}
+}
+
+func (o *others) set(where string, err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.where, o.err, o.meanwhile = where, err, nil
+}
+
+func (o *others) times() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.asked)
+}
+
+// Only the other node's journal knows of a clone whose claim was deleted. A failure to read it also keeps the
+// source.
+func TestIntentOfAnotherProcessKeepsTheSource(t *testing.T) {
+	for name, o := range map[string]*others{"in use there": {where: "ConfigMap x"}, "not known": {err: errors.New("the API server is away")}} {
+		t.Run(name, func(t *testing.T) {
+			r := newFixture(blockedSource(), sourceVolume())
+			r.config = o.config
+			r.run(t, func(t *testing.T) {
+				r.advance(10 * minute)
+				if !r.has(srcID, CloneFinalizer) || o.times() < 2 || o.asked[0] != srcRef {
+					t.Errorf("protected %v, asked %d times", r.has(srcID, CloneFinalizer), o.times())
+				}
+				if name == "in use there" && !strings.Contains(r.log(), "another process is copying") {
+					t.Errorf("the log does not say why: %s", r.log())
+				}
+				o.set("", nil)
+				r.advance(6 * minute) // the backoff is at most five minutes
+				r.wantCloneProtected(t, false, "still protected")
+			})
+		})
+	}
+}
+
+// Listing all journals is expensive.
+func TestOtherJournalsAreReadOnlyBeforeARemoval(t *testing.T) {
+	o := &others{}
+	r := newFixture(protectedSnapshot(), content(), restore("a"))
+	r.config = o.config
+	r.run(t, func(t *testing.T) {
+		r.intent(snapRef, 1)
+		r.bind("a")
+		r.advance(minute / 2)
+		if o.times() > 0 {
+			t.Error("asked for what is in use here")
+		}
+		r.intent(snapRef, -1)
+		r.p.Release(snapRef, claimUID("a"))
+		r.advance(0)
+		r.p.Release(snapRef, claimUID("a"))
+		r.advance(10 * minute)
+		if r.wantProtected(t, false, "released"); o.times() != 1 {
+			t.Errorf("asked %d times for one removal", o.times())
+		}
+	})
+}
+
+func TestClaimCreatedDuringReconcileKeepsTheSource(t *testing.T) {
+	r := newFixture(protectedSnapshot(), content())
+	o := &others{meanwhile: func() {
+		r.api.Add(restore("a"))
+		time.Sleep(time.Second)
+	}}
+	r.config = o.config
+	r.run(t, func(t *testing.T) {
+		r.p.Release(snapRef, "gone")
+		r.advance(10 * minute)
+		if r.wantProtected(t, true, "a claim waits for it"); o.times() != 1 {
+			t.Errorf("asked %d times", o.times())
+		}
+		o.set("", nil)
+		r.bind("a")
+		r.advance(0)
+		r.wantProtected(t, false, "bound")
+	})
+}
+
+func TestOtherProcessesReconcileLater(t *testing.T) {
+	for _, near := range []bool{true, false} {
+		src := sourceClaim()
+		terminating(&src.ObjectMeta)
+		r := newFixture(protectedSnapshot(), content(), restore("a"), restore("b"), src, sourceVolume())
+		r.config = func(cfg *ProtectionConfig) {
+			cfg.SweepInterval = 0
+			cfg.Near = func(*v1.PersistentVolumeClaim) bool { return near }
+		}
+		r.run(t, func(t *testing.T) {
+			before := r.count("GET volumesnapshots")
+			r.bind("a")
+			r.remove(claimID("b"))
+			r.advance(minute - 2*time.Second)
+			r.wantProtected(t, !near, "within a minute")
+			if reconciled := r.count("GET volumesnapshots") > before; reconciled != near {
+				t.Errorf("near %v: reconciled: %v", near, reconciled)
+			}
+			r.advance(minute + 2*time.Second)
+			r.wantProtected(t, false, "after two")
+		})
+	}
 }
