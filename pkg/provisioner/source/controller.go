@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
@@ -107,32 +108,23 @@ func (p *Protection) runSweeps(ctx context.Context) {
 	}
 	ticker := p.cfg.Clock.NewTicker(p.cfg.SweepInterval)
 	defer ticker.Stop()
-	last := ""
+	logger := klog.FromContext(ctx).WithValues("again", p.cfg.SweepInterval)
+	var logged events.Dedup[Kind, string]
 	for {
-		last = p.sweepOnce(ctx, last)
+		switch err := runner.Recover(logger, nil, func() error { return p.sweep(ctx) }); {
+		case err == nil || ctx.Err() != nil || errors.Is(err, runner.ErrPanic):
+			logged.Forget(Snapshot)
+		case !logged.Changed(Snapshot, kindOfFailure(err)):
+		case noSuchAPI(err):
+			logger.V(2).Info("The API server has no VolumeSnapshots; install the CRDs to restore snapshots")
+		default:
+			logger.Error(err, "Cannot sweep leftover finalizers from VolumeSnapshots")
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C():
 		}
-	}
-}
-
-// sweepOnce sweeps, and returns the kind of failure. It logs only a failure that differs from the last one.
-func (p *Protection) sweepOnce(ctx context.Context, last string) (failure string) {
-	logger := klog.FromContext(ctx).WithValues("again", p.cfg.SweepInterval)
-	err := runner.Recover(logger, nil, func() error { return p.sweep(ctx) })
-	switch kind := kindOfFailure(err); {
-	case err == nil || ctx.Err() != nil || errors.Is(err, runner.ErrPanic):
-		return ""
-	case kind == last:
-		return last
-	case noSuchAPI(err):
-		logger.V(2).Info("The API server has no VolumeSnapshots; install the CRDs to restore snapshots")
-		return kind
-	default:
-		logger.Error(err, "Cannot sweep leftover finalizers from VolumeSnapshots")
-		return kind
 	}
 }
 

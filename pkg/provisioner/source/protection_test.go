@@ -550,3 +550,14 @@ func TestConfigOfProtection(t *testing.T) {
 		}
 	}
 }
+
+func TestSweepLogsANetworkErrorOnce(t *testing.T) {
+	r := newFixture()
+	r.fault(failing("LIST volumesnapshots", errors.New("no route")))
+	r.run(t, func(t *testing.T) {
+		r.advance(time.Hour)
+		if n := r.logs("Cannot sweep"); n != 1 {
+			t.Errorf("logged %d times, want once:\n%s", n, r.log())
+		}
+	})
+}
