@@ -12,13 +12,12 @@ import (
 	"k8s.io/utils/clock"
 )
 
-// maxRest bounds how long a verb that was refused is left alone: a permission that
-// was granted is to be noticed soon.
-const maxRest = time.Minute
+// maxVerbBackoff bounds the backoff of a refused verb, so that a newly granted permission is noticed soon.
+const maxVerbBackoff = time.Minute
 
-// access knows which verbs the API server refuses us, for want of a permission
-// or of the resource. A write that was refused is left alone for a while, so
-// that not each item asks the driver for something that nobody will read.
+// access tracks the verbs that the API server refuses because a permission or the resource is missing. A
+// refused verb has one backoff for all items, so that they do not call the driver for results that cannot be
+// written.
 type access struct {
 	clock      clock.PassiveClock
 	start, max time.Duration
@@ -28,115 +27,114 @@ type access struct {
 
 	mu      sync.Mutex
 	refused map[string]refusal
-	// waiting are the items that need a verb which was refused.
-	waiting map[string]map[item]bool
-	// telling serializes reports, so that the last one is true.
-	telling sync.Mutex
+	// blocked has the items that need each refused verb.
+	blocked map[string]map[item]bool
+	// reporting serializes reports, so that the last one is current.
+	reporting sync.Mutex
 }
 
 type refusal struct {
-	err   error
-	rest  time.Duration
-	until time.Time
+	err       error
+	remaining time.Duration
+	until     time.Time
 }
 
 func newAccess(cfg Config) *access {
 	return &access{
-		clock: cfg.Clock, start: cfg.RetryIntervalStart, max: max(cfg.RetryIntervalStart, min(cfg.RetryIntervalMax, maxRest)),
+		clock: cfg.Clock, start: cfg.RetryIntervalStart, max: max(cfg.RetryIntervalStart, min(cfg.RetryIntervalMax, maxVerbBackoff)),
 		namespace: cfg.Namespace, report: cfg.Report, logger: klog.Background(),
-		refused: map[string]refusal{}, waiting: map[string]map[item]bool{},
+		refused: map[string]refusal{}, blocked: map[string]map[item]bool{},
 	}
 }
 
-// refused reports whether the API server has neither permission nor resource for us.
+// refused reports whether a permission or the resource is missing.
 func refused(err error) bool {
 	return apierrors.IsForbidden(err) || apierrors.IsMethodNotSupported(err) || apierrors.IsNotFound(err)
 }
 
-// saw takes the result of a request. It returns whether it was refused.
-func (a *access) saw(verb string, err error) bool {
-	// A delete or a patch finds nothing where the object is gone.
+// observe records the result of a request, and reports whether it was refused.
+func (a *access) observe(verb string, err error) bool {
+	// For a delete or a patch, NotFound only means that the object is gone.
 	missing := apierrors.IsNotFound(err) && verb != "delete" && verb != "patch"
-	is := refused(err) && (missing || !apierrors.IsNotFound(err))
-	if err != nil && !is {
+	isRefused := refused(err) && (missing || !apierrors.IsNotFound(err))
+	if err != nil && !isRefused {
 		return false
 	}
-	a.telling.Lock()
-	defer a.telling.Unlock()
+	a.reporting.Lock()
+	defer a.reporting.Unlock()
 	a.mu.Lock()
-	was, before := a.refused[verb]
-	if is {
-		was.rest = min(max(was.rest*2, a.start), a.max)
-		was.until = a.clock.Now().Add(was.rest)
-		was.err = a.explain(verb, err, missing)
-		a.refused[verb] = was
+	r, wasRefused := a.refused[verb]
+	if isRefused {
+		r.remaining = min(max(r.remaining*2, a.start), a.max)
+		r.until = a.clock.Now().Add(r.remaining)
+		r.err = a.explain(verb, err, missing)
+		a.refused[verb] = r
 	} else {
 		delete(a.refused, verb)
 	}
-	now := a.errLocked()
+	all := a.errLocked()
 	a.mu.Unlock()
-	if before == is {
-		return is
+	if wasRefused == isRefused {
+		return isRefused
 	}
 	switch {
-	case is:
-		a.logger.Error(now, "The scheduler is not told of free capacity")
-	case now != nil:
-		// The rest has been told of.
-		a.logger.Info("The API server allows more again", "verb", verb)
-		return is
+	case isRefused:
+		a.logger.Error(all, "Cannot publish storage capacity")
+	case all != nil:
+		// The remaining refusals were already reported.
+		a.logger.Info("The API server allows a refused verb again", "verb", verb)
+		return isRefused
 	default:
-		a.logger.Info("The scheduler is told of free capacity again")
+		a.logger.Info("Publishing storage capacity again")
 	}
-	a.report(now)
-	return is
+	a.report(all)
+	return isRefused
 }
 
-// waits notes that an item needs a verb which was refused.
-func (a *access) waits(it item, verb string) {
+// block records that an item needs a refused verb.
+func (a *access) block(it item, verb string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.waiting[verb] == nil {
-		a.waiting[verb] = map[item]bool{}
+	if a.blocked[verb] == nil {
+		a.blocked[verb] = map[item]bool{}
 	}
-	a.waiting[verb][it] = true
+	a.blocked[verb][it] = true
 }
 
-// needsNothing notes that an item is as it should be. A verb that no item needs any
-// more is not missing, whatever the server would say to it.
-func (a *access) needsNothing(it item) {
-	a.telling.Lock()
-	defer a.telling.Unlock()
+// unblock records that an item is up to date. A refusal is cleared once no item needs its verb.
+func (a *access) unblock(it item) {
+	a.reporting.Lock()
+	defer a.reporting.Unlock()
 	a.mu.Lock()
-	over := false
-	for verb, items := range a.waiting {
+	cleared := false
+	for verb, items := range a.blocked {
 		if !items[it] {
 			continue
 		}
 		delete(items, it)
-		if _, was := a.refused[verb]; was && len(items) == 0 {
+		if _, ok := a.refused[verb]; ok && len(items) == 0 {
 			delete(a.refused, verb)
-			over = true
+			cleared = true
 		}
 	}
-	now := a.errLocked()
+	all := a.errLocked()
 	a.mu.Unlock()
-	if over {
-		a.logger.Info("Nothing needs any more what the API server refused")
-		a.report(now)
+	if cleared {
+		a.logger.Info("A refused verb is no longer needed")
+		a.report(all)
 	}
 }
 
-// explain says what is wrong, and what to do.
+// explain adds the remedy to a refusal.
 func (a *access) explain(verb string, err error, missing bool) error {
 	if missing {
-		return fmt.Errorf("the API server does not know CSIStorageCapacity of storage.k8s.io/v1, or there is no namespace %s (%s): Kubernetes 1.24 or later has it; switch capacity off where it is missing: %w", a.namespace, verb, err)
+		return fmt.Errorf("the API server does not know CSIStorageCapacity of storage.k8s.io/v1, or there is no namespace %s (%s): use Kubernetes 1.24 or later, or disable capacity tracking: %w", a.namespace, verb, err)
 	}
-	return fmt.Errorf("may not %s csistoragecapacities of storage.k8s.io in namespace %s: grant get, list, watch, create, update, patch and delete to this service account by a Role, if it is not a quota or a namespace that is being deleted: %w", verb, a.namespace, err)
+	return fmt.Errorf("may not %s csistoragecapacities of storage.k8s.io in namespace %s: grant get, list, watch, create, update, patch and delete to this service account by a Role, or check for a quota or a terminating namespace: %w", verb, a.namespace, err)
 }
 
-// rest is how long a verb is still to be left alone.
-func (a *access) rest(verb string) time.Duration {
+// remaining returns how long the verb's backoff still lasts.
+func (a *access) remaining(verb string) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r, ok := a.refused[verb]
@@ -146,7 +144,7 @@ func (a *access) rest(verb string) time.Duration {
 	return r.until.Sub(a.clock.Now())
 }
 
-// errLocked is all that is refused, or nil. The caller holds mu.
+// errLocked joins the errors of all refused verbs. The caller holds mu.
 func (a *access) errLocked() error {
 	var errs []error
 	for _, verb := range a.verbsLocked() {

@@ -27,36 +27,34 @@ const (
 	DefaultRetryIntervalMax   = 5 * time.Minute
 )
 
-// Driver is what capacity needs of a CSI driver, which must have GET_CAPACITY.
+// Driver is a CSI driver with GET_CAPACITY.
 type Driver interface {
 	GetCapacity(ctx context.Context, req *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error)
 }
 
-// Segments is where the driver is. topology.Source and topology.Fixed are such;
-// for a driver without topology it is topology.Fixed{{}}, which is one place.
+// Segments provides the topology segments of the driver; see topology.Source and topology.Fixed. A driver
+// without topology uses topology.Fixed{{}}, a single segment.
 type Segments interface {
-	// Segments returns all places now. An error means that they are not known.
+	// Segments returns the current segments, or an error if they are unknown.
 	Segments() ([]topology.Segment, error)
-	// HasSynced reports whether Segments can be believed.
+	// HasSynced reports whether Segments is complete.
 	HasSynced() bool
-	// Subscribe has changed called whenever Segments may have another answer.
+	// Subscribe calls changed whenever the segments may have changed.
 	Subscribe(changed func()) (unsubscribe func(), err error)
 }
 
-// Config configures a Controller. Zero numbers take the defaults above.
+// Config configures a Controller. Zero numbers select the defaults.
 type Config struct {
 	// DriverName is the provisioner of the storage classes, and the value of
 	// LabelDriver.
 	DriverName string
-	// ManagedBy is the value of LabelManagedBy, see there.
+	// ManagedBy is the value of LabelManagedBy.
 	ManagedBy string
-	// Namespace is where the objects are, and no others of ours.
+	// Namespace contains all objects that the controller manages.
 	Namespace string
-	// Owner is set as the owner of each object, so that they go when it goes; see
-	// FindOwner. Nil: nobody owns them.
+	// Owner, if set, owns each object, for garbage collection. See FindOwner.
 	Owner *metav1.OwnerReference
-	// AwaitOwner, unless nil, is asked by Run for the Owner until it answers: nothing
-	// is told of free capacity before that.
+	// AwaitOwner, if set, provides Owner. Run retries it, and publishes nothing until it succeeds.
 	AwaitOwner func(ctx context.Context) (*metav1.OwnerReference, error)
 
 	Driver   Driver
@@ -65,33 +63,30 @@ type Config struct {
 	// storage.k8s.io/v1.
 	Client  kubernetes.Interface
 	Classes storageinformers.StorageClassInformer
-	// ImmediateBinding: classes with immediate binding get objects too. Usually
-	// only those with WaitForFirstConsumer do, since nobody reads the others.
+	// ImmediateBinding also publishes capacity for classes with immediate binding, which the scheduler does
+	// not read.
 	ImmediateBinding bool
 
-	// Threads is how many items are worked on at once.
+	// Threads is the number of workers.
 	Threads int
-	// PollInterval is the time between two looks at an item, give or take a fifth.
+	// PollInterval is the time between GetCapacity calls for an item, with 20% jitter.
 	PollInterval time.Duration
 	// Timeout bounds each GetCapacity and each write.
 	Timeout time.Duration
 	// RetryIntervalStart and RetryIntervalMax bound the backoff of an item.
 	RetryIntervalStart, RetryIntervalMax time.Duration
-	// IsLeader is asked before each call to the driver and each write. Nil: always
-	// the leader.
+	// IsLeader is checked before each driver call and each write. Nil means always true.
 	IsLeader func() bool
-	// Report is told when the API server refuses to let us work, with all that it
-	// refuses and what to grant, and with nil once it refuses nothing any more. It
-	// must not block. Nil: it is only logged. A Teller makes events of it.
+	// Report, if set, receives all current refusals of the API server with their remedies, and nil once they
+	// have cleared. It must not block. A Reporter turns the calls into events.
 	Report func(err error)
-	// Registry gets the metrics. Nil: they are not registered.
+	// Registry, if set, gets the metrics.
 	Registry metrics.KubeRegistry
 	// Clock defaults to the real one.
 	Clock clock.WithTicker
 }
 
-// withDefaults returns the config with defaults filled in, or what is wrong with
-// it.
+// withDefaults fills in defaults and validates the config.
 func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
@@ -126,7 +121,7 @@ func (cfg Config) validate() error {
 		if value == "" {
 			errs = append(errs, fmt.Errorf("%s must be set", name))
 		} else if problems := validation.IsValidLabelValue(value); len(problems) > 0 {
-			errs = append(errs, fmt.Errorf("%s is %q, which is no label value: %s", name, value, strings.Join(problems, ", ")))
+			errs = append(errs, fmt.Errorf("%s is %q, which is not a valid label value: %s", name, value, strings.Join(problems, ", ")))
 		}
 	}
 	if cfg.Namespace == "" {

@@ -16,35 +16,34 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
-// settle is how long the plan waits for more of the same: nodes come in crowds.
-const settle = 100 * time.Millisecond
+// debounce delays a new plan, because nodes tend to change in bursts.
+const debounce = 100 * time.Millisecond
 
-// Controller keeps the CSIStorageCapacity objects of one driver. See the package.
+// Controller maintains the CSIStorageCapacity objects of one driver.
 type Controller struct {
 	cfg      Config
 	metrics  *controllerMetrics
 	informer cache.SharedIndexInformer
-	// filled reports whether table has all that the informer had at first.
-	filled  func() bool
-	table   *table
-	goals   goals
-	backlog *backlog
-	access  *access
-	changed chan struct{}
-	started atomic.Bool
-	// unsupported runs instead of all else for a driver without GET_CAPACITY.
+	// storeSynced reports whether the store has the informer's initial list.
+	storeSynced func() bool
+	store       *store
+	desired     desired
+	backlog     *backlog
+	access      *access
+	changed     chan struct{}
+	started     atomic.Bool
+	// unsupported, if set, replaces the controller for a driver without GET_CAPACITY.
 	unsupported *unsupported
 }
 
-// New makes a Controller and asks for the informer of classes, which the caller
-// starts. The error tells what is wrong with the config.
+// New validates the config and returns a Controller. The caller starts the StorageClass informer afterwards.
 func New(cfg Config) (*Controller, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
 	c := &Controller{
-		cfg: cfg, table: newTable(), backlog: newBacklog(cfg), access: newAccess(cfg), metrics: newMetrics(),
+		cfg: cfg, store: newStore(), backlog: newBacklog(cfg), access: newAccess(cfg), metrics: newMetrics(),
 		changed: make(chan struct{}, 1),
 	}
 	cfg.Classes.Informer()
@@ -54,21 +53,20 @@ func New(cfg Config) (*Controller, error) {
 	registration, err := c.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    c.onObject,
 		UpdateFunc: func(_, obj any) { c.onObject(obj) },
-		DeleteFunc: c.onObjectGone,
+		DeleteFunc: c.onObjectDeleted,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watching CSIStorageCapacity objects: %w", err)
 	}
-	c.filled = registration.HasSynced
+	c.storeSynced = registration.HasSynced
 	if err := c.register(cfg.Registry); err != nil {
 		return nil, fmt.Errorf("registering metrics of capacity: %w", err)
 	}
 	return c, nil
 }
 
-// Run keeps the objects until ctx ends, and waits for its workers. It is to be
-// called once, when the lease has been won. While the API server does not let it
-// list the objects it waits, see Config.Report. It returns nil at the end of ctx.
+// Run maintains the objects until ctx ends, then waits for its workers and returns nil. Call it once, after
+// acquiring the lease. It waits while it may not list the objects; see Config.Report.
 func (c *Controller) Run(ctx context.Context) error {
 	if c.started.Swap(true) {
 		return errors.New("capacity: Run was called twice")
@@ -89,7 +87,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		return nil
 	}
 	parts.Go(func() { c.informer.RunWithContext(ctx) })
-	if !cache.WaitForCacheSync(ctx.Done(), c.filled, c.cfg.Classes.Informer().HasSynced, c.cfg.Segments.HasSynced) {
+	if !cache.WaitForCacheSync(ctx.Done(), c.storeSynced, c.cfg.Classes.Informer().HasSynced, c.cfg.Segments.HasSynced) {
 		return nil
 	}
 	unsubscribe, err := c.subscribe()
@@ -100,32 +98,32 @@ func (c *Controller) Run(ctx context.Context) error {
 	if !c.firstPlan(ctx) {
 		return nil
 	}
-	parts.Go(func() { c.planAgain(ctx) })
+	parts.Go(func() { c.runPlanner(ctx) })
 	for range c.cfg.Threads {
 		parts.Go(func() { c.worker(ctx, queue) })
 	}
-	logger.Info("Started", "driver", c.cfg.DriverName, "namespace", c.cfg.Namespace, "items", len(c.goals.all()), "pollInterval", c.cfg.PollInterval)
+	logger.Info("Started", "driver", c.cfg.DriverName, "namespace", c.cfg.Namespace, "items", len(c.desired.all()), "pollInterval", c.cfg.PollInterval)
 	<-ctx.Done()
 	return nil
 }
 
-// awaitOwner asks who is to own the objects; it returns false at the end of ctx.
+// awaitOwner retries Config.AwaitOwner. It returns false if ctx ends first.
 func (c *Controller) awaitOwner(ctx context.Context) bool {
 	if c.cfg.AwaitOwner == nil {
 		return true
 	}
-	for told := ""; ; {
+	for reported := ""; ; {
 		owner, err := c.cfg.AwaitOwner(ctx)
 		if err == nil {
 			c.cfg.Owner = owner
-			if told != "" {
+			if reported != "" {
 				c.cfg.Report(nil)
 			}
 			return true
 		}
-		if err.Error() != told {
-			told = err.Error()
-			klog.FromContext(ctx).Error(err, "The scheduler is not told of free capacity")
+		if err.Error() != reported {
+			reported = err.Error()
+			klog.FromContext(ctx).Error(err, "Cannot publish storage capacity")
 			c.cfg.Report(err)
 		}
 		if !c.pause(ctx, c.access.max) {
@@ -134,34 +132,32 @@ func (c *Controller) awaitOwner(ctx context.Context) bool {
 	}
 }
 
-// Refresh has the room looked at that a volume of the class came to or went from:
-// in all places that its affinity admits, whatever the class, since classes share
-// it; or, without an affinity, everywhere for the class. It never blocks, and does
-// nothing while Run does not run.
+// Refresh updates the capacity after a volume was created or deleted. With an affinity it updates all classes
+// in the matching segments, because classes share storage. Without one it updates the class in all segments.
+// It never blocks, and has no effect outside Run.
 func (c *Controller) Refresh(class string, affinity *v1.VolumeNodeAffinity) {
 	placed := affinity != nil && affinity.Required != nil
 	admits := topology.Matcher(affinity)
-	answers := map[topology.Segment]bool{}
-	for it := range c.goals.all() {
+	matching := map[topology.Segment]bool{}
+	for it := range c.desired.all() {
 		if !placed || it.segment == (topology.Segment{}) {
 			if it.class == class {
 				c.backlog.refresh(it)
 			}
 			continue
 		}
-		answer, known := answers[it.segment]
+		matches, known := matching[it.segment]
 		if !known {
-			answer = admits(it.segment.Labels())
-			answers[it.segment] = answer
+			matches = admits(it.segment.Labels())
+			matching[it.segment] = matches
 		}
-		if answer {
+		if matches {
 			c.backlog.refresh(it)
 		}
 	}
 }
 
-// poke has the plan made anew.
-func (c *Controller) poke() {
+func (c *Controller) triggerPlan() {
 	select {
 	case c.changed <- struct{}{}:
 	default:
@@ -169,7 +165,7 @@ func (c *Controller) poke() {
 }
 
 func (c *Controller) subscribe() (unsubscribe func(), err error) {
-	fromSegments, err := c.cfg.Segments.Subscribe(c.poke)
+	fromSegments, err := c.cfg.Segments.Subscribe(c.triggerPlan)
 	if err != nil {
 		return nil, fmt.Errorf("watching the segments of the driver: %w", err)
 	}
@@ -192,47 +188,47 @@ func (c *Controller) subscribe() (unsubscribe func(), err error) {
 	}, nil
 }
 
-// firstPlan makes the first plan, however long it takes, and has all objects seen
-// to that are not in it. It returns false at the end of ctx.
+// firstPlan retries until there is a plan, and queues the obsolete objects. It returns false if ctx ends
+// first.
 func (c *Controller) firstPlan(ctx context.Context) bool {
 	for !c.replan(ctx) {
 		if !c.pause(ctx, c.cfg.RetryIntervalStart) {
 			return false
 		}
 	}
-	for it, count := range c.table.items() {
-		if wanted, _ := c.goals.wants(it); !wanted || count > 1 {
+	for it, count := range c.store.items() {
+		if wanted, _ := c.desired.wants(it); !wanted || count > 1 {
 			c.backlog.add(it)
 		}
 	}
 	return true
 }
 
-// planAgain makes the plan anew whenever something has changed.
-func (c *Controller) planAgain(ctx context.Context) {
+// runPlanner replans after each change of segments or classes.
+func (c *Controller) runPlanner(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.changed:
 		}
-		if !c.pause(ctx, settle) {
+		if !c.pause(ctx, debounce) {
 			return
 		}
 		select {
-		case <-c.changed: // it is in this plan
+		case <-c.changed: // this plan covers it
 		default:
 		}
 		if !c.replan(ctx) {
 			if !c.pause(ctx, c.cfg.RetryIntervalStart) {
 				return
 			}
-			c.poke()
+			c.triggerPlan()
 		}
 	}
 }
 
-// pause waits; it returns false at the end of ctx.
+// pause returns false if ctx ends first.
 func (c *Controller) pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -242,8 +238,7 @@ func (c *Controller) pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// replan makes the plan and has all items seen to that it changes. Without an
-// answer from a lister the plan stays as it is.
+// replan computes the desired items and queues those that changed. If a lister fails, the old plan stays.
 func (c *Controller) replan(ctx context.Context) bool {
 	logger := klog.FromContext(ctx)
 	var changed []item
@@ -256,11 +251,11 @@ func (c *Controller) replan(ctx context.Context) bool {
 		if err != nil {
 			return fmt.Errorf("listing storage classes: %w", err)
 		}
-		changed = c.goals.set(c.cfg.plan(classes, segments))
+		changed = c.desired.set(c.cfg.plan(classes, segments))
 		return nil
 	})
 	if err != nil {
-		logger.Error(err, "Failed to tell which CSIStorageCapacity objects there should be, leaving all as they are")
+		logger.Error(err, "Cannot determine the desired CSIStorageCapacity objects, keeping the existing ones")
 		return false
 	}
 	for _, it := range changed {
@@ -268,7 +263,7 @@ func (c *Controller) replan(ctx context.Context) bool {
 		c.backlog.add(it)
 	}
 	if len(changed) > 0 {
-		logger.V(2).Info("Places or classes have changed", "changed", len(changed), "items", len(c.goals.all()))
+		logger.V(2).Info("Segments or classes have changed", "changed", len(changed), "items", len(c.desired.all()))
 	}
 	return true
 }

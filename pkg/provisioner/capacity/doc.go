@@ -1,19 +1,13 @@
-// Package capacity tells the scheduler how much room a driver has where: it
-// keeps a CSIStorageCapacity object for each place of the driver and each of its
-// storage classes, and asks GetCapacity for what to write there.
+// Package capacity publishes a driver's free capacity for the scheduler. It maintains one CSIStorageCapacity
+// object for each item, which is a pair of topology segment and StorageClass.
 //
-// An item is a place and a class. There is one object for an item, and one
-// piece of work: items are values, so that one which is queued already is not
-// queued again, and a driver that is slow or fails makes no queue longer than
-// the items are many.
+// When a class or segment appears (handlers.go), plan.go computes the desired items and queues the new ones.
+// Items are compared by value, so a slow or failing driver cannot grow the queue beyond their number.
+// reconcile.go finds the item's objects in store.go and calls GetCapacity, and write.go creates or patches the
+// object. queue.go schedules the next poll. If the API server refuses a request, access.go backs off that verb
+// and events.go reports it.
 //
-// Not knowing deletes nothing and writes nothing: an item whose GetCapacity
-// fails keeps its object as it is, and while the nodes cannot be read all stay.
-// No room at all is something known: zero is published. Objects that nobody
-// wants any more are deleted, and of two for one item the younger; only those
-// that carry our labels, and only as we saw them.
-//
-// goal.go decides what there should be, table.go knows what there is,
-// backlog.go when to look again, access.go what the API server lets us do, which
-// teller.go tells people, and work.go does it.
+// Unknown state causes no write: an object stays unchanged while GetCapacity fails or the nodes cannot be
+// read. A capacity of zero is known, and is published. Obsolete objects and younger duplicates are deleted,
+// but only if they have our labels and have not changed since they were read.
 package capacity

@@ -189,8 +189,8 @@ func (a *fakeAPI) objects() []storagev1.CSIStorageCapacity {
 	return list.(*storagev1.CSIStorageCapacityList).Items
 }
 
-// told is what the objects say, as "segment class bytes[/largest]", sorted.
-func (a *fakeAPI) told() []string {
+// published is what the objects have, as "segment class bytes[/largest]", sorted.
+func (a *fakeAPI) published() []string {
 	var out []string
 	for _, obj := range a.objects() {
 		line := fmt.Sprintf("%s %s %d", itemOf(&obj).segment, obj.StorageClassName, obj.Capacity.Value())

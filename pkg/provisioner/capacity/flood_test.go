@@ -9,15 +9,13 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 )
 
-// base1161, topolvm/issues/1201, T20 and T21: hundreds of places and classes with a
-// GetCapacity of 100 ms that fails every other time, polled each second, by a
-// driver that cannot keep up with one call at a time. The queue is never longer
-// than the items are many, one item has one worker at a time (the driver of the
-// test sees to that), and there is one object for an item.
-func TestADriverThatCannotKeepUpMakesNoQueueGrow(t *testing.T) {
+// base1161, topolvm/issues/1201, T20 and T21: hundreds of items are polled each second, while GetCapacity
+// takes 100 ms and fails every other time. The queue is bounded by the number of items, and each item has one
+// object and one call at a time (fakeDriver checks that).
+func TestQueueIsBoundedWithASlowDriver(t *testing.T) {
 	for threads, segments := range map[int]int{1: 150, 8: 100} {
 		t.Run(fmt.Sprint(threads, " threads"), func(t *testing.T) {
-			bubble(t, func(r *rig) {
+			bubble(t, func(r *fixture) {
 				const storageClasses = 5
 				items := segments * storageClasses
 				r.tune = func(cfg *Config) {
@@ -27,7 +25,7 @@ func TestADriverThatCannotKeepUpMakesNoQueueGrow(t *testing.T) {
 				for i := range segments {
 					zones = append(zones, fmt.Sprintf("zone=%d", i))
 				}
-				r.places.set(nil, zones...)
+				r.segments.set(nil, zones...)
 				for i := range storageClasses {
 					r.class(fmt.Sprintf("c%d", i), nil)
 				}
@@ -43,7 +41,7 @@ func TestADriverThatCannotKeepUpMakesNoQueueGrow(t *testing.T) {
 				longest := 0
 				look := func(seconds int) {
 					for range seconds {
-						r.pass(time.Second)
+						r.advance(time.Second)
 						longest = max(longest, queue.Len())
 						if n := r.c.backlog.failing(); n > items {
 							t.Fatalf("%d items in backoff", n)
@@ -51,12 +49,12 @@ func TestADriverThatCannotKeepUpMakesNoQueueGrow(t *testing.T) {
 					}
 				}
 				look(600 * segments / 500)
-				r.places.set(nil, zones...) // as a resync would
+				r.segments.set(nil, zones...) // as a resync would
 				for i := range storageClasses {
 					r.c.Refresh(fmt.Sprintf("c%d", i), nil)
 				}
 				look(600 * segments / 500)
-				t.Logf("%d items, the queue was %d long at most, %d calls, %d at once", items, longest, r.driver.calledAtAll(), r.driver.most)
+				t.Logf("%d items, the queue was %d long at most, %d calls, %d at once", items, longest, r.driver.totalCalls(), r.driver.most)
 				if longest > items {
 					t.Errorf("the queue was %d long, of %d items", longest, items)
 				}

@@ -9,26 +9,24 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
-// item is what one object is for: the room of a class in a place. It is a value
-// and serves as a key.
+// item is the segment and class that one object describes.
 type item struct {
 	segment topology.Segment
 	class   string
-	// stray is set instead for an object with our labels that is for no item, as
-	// one that somebody edited.
-	stray types.UID
+	// malformed is set instead for an object that has our labels but no valid segment or class, for example after
+	// a manual edit.
+	malformed types.UID
 }
 
-// itemOf tells what an object is for.
 func itemOf(obj *storagev1.CSIStorageCapacity) item {
 	if obj.NodeTopology == nil || len(obj.NodeTopology.MatchExpressions) > 0 || obj.StorageClassName == "" {
-		return item{stray: obj.UID}
+		return item{malformed: obj.UID}
 	}
 	return item{segment: topology.SegmentOf(obj.NodeTopology.MatchLabels), class: obj.StorageClassName}
 }
 
-// counts reports whether there are objects for a class.
-func (cfg *Config) counts(class *storagev1.StorageClass) bool {
+// publishes reports whether a class gets CSIStorageCapacity objects.
+func (cfg *Config) publishes(class *storagev1.StorageClass) bool {
 	if class.Provisioner != cfg.DriverName {
 		return false
 	}
@@ -36,12 +34,11 @@ func (cfg *Config) counts(class *storagev1.StorageClass) bool {
 	return late || cfg.ImmediateBinding
 }
 
-// plan tells which items there should be, each with the UID of its class: under
-// another UID the name stands for another class.
+// plan returns the desired items. Each has the UID of its class, to detect a recreated class.
 func (cfg *Config) plan(classes []*storagev1.StorageClass, segments []topology.Segment) map[item]types.UID {
 	items := map[item]types.UID{}
 	for _, class := range classes {
-		if !cfg.counts(class) {
+		if !cfg.publishes(class) {
 			continue
 		}
 		for _, segment := range segments {
@@ -51,16 +48,15 @@ func (cfg *Config) plan(classes []*storagev1.StorageClass, segments []topology.S
 	return items
 }
 
-// goals holds the last plan.
-type goals struct {
+// desired is the latest plan.
+type desired struct {
 	mu sync.RWMutex
-	// items is nil until the first plan, and then replaced, never changed.
+	// items is nil until the first plan. It is replaced, never modified.
 	items map[item]types.UID
 }
 
-// set takes a new plan and returns the items that it changes: those that are
-// new, or of a new class, and those that are gone.
-func (g *goals) set(items map[item]types.UID) (changed []item) {
+// set replaces the plan, and returns the items that were added or removed, or whose class was recreated.
+func (g *desired) set(items map[item]types.UID) (changed []item) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for it, uid := range items {
@@ -77,16 +73,15 @@ func (g *goals) set(items map[item]types.UID) (changed []item) {
 	return changed
 }
 
-// all returns the plan, which must not be changed; nil if there is none yet.
-func (g *goals) all() map[item]types.UID {
+// all returns the plan, or nil before the first one. Do not modify it.
+func (g *desired) all() map[item]types.UID {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	return g.items
 }
 
-// wants reports whether the item should have an object; known is whether that can
-// be told.
-func (g *goals) wants(it item) (wanted, known bool) {
+// wants reports whether the item should have an object. known is false before the first plan.
+func (g *desired) wants(it item) (wanted, known bool) {
 	items := g.all()
 	_, wanted = items[it]
 	return wanted, items != nil

@@ -14,19 +14,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
-// ourLabels are on each of our objects, and on no others.
+// ourLabels identify the objects that this controller manages.
 func (cfg *Config) ourLabels() labels.Set {
 	return labels.Set{LabelDriver: cfg.DriverName, LabelManagedBy: cfg.ManagedBy}
 }
 
-// isOurs reports whether an object is one that this controller may touch.
 func (cfg *Config) isOurs(obj *storagev1.CSIStorageCapacity) bool {
 	return obj.Namespace == cfg.Namespace && labels.SelectorFromSet(cfg.ourLabels()).Matches(labels.Set(obj.Labels))
 }
 
-// newInformer watches our objects. It is not of the shared factory, since nobody
-// else reads them, and since the cluster may not let us: a factory would wait for
-// it.
+// newInformer watches our objects. It is not in the shared factory: no other controller needs it, and without
+// permission it would block the factory's sync.
 func newInformer(cfg Config, access *access) (cache.SharedIndexInformer, error) {
 	api := cfg.Client.StorageV1().CSIStorageCapacities(cfg.Namespace)
 	selector := cfg.ourLabels().String()
@@ -34,13 +32,13 @@ func newInformer(cfg Config, access *access) (cache.SharedIndexInformer, error) 
 		ListWithContextFunc: func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
 			options.LabelSelector = selector
 			list, err := api.List(ctx, options)
-			access.saw("list", err)
+			access.observe("list", err)
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
 			options.LabelSelector = selector
 			w, err := api.Watch(ctx, options)
-			access.saw("watch", err)
+			access.observe("watch", err)
 			return w, err
 		},
 	}
@@ -50,7 +48,7 @@ func newInformer(cfg Config, access *access) (cache.SharedIndexInformer, error) 
 	}
 	err := informer.SetWatchErrorHandlerWithContext(func(ctx context.Context, r *cache.Reflector, err error) {
 		if refused(err) {
-			return // access has told of it, once
+			return // access has already reported it
 		}
 		cache.DefaultWatchErrorHandler(ctx, r, err)
 	})
@@ -60,20 +58,20 @@ func newInformer(cfg Config, access *access) (cache.SharedIndexInformer, error) 
 	return informer, nil
 }
 
-// onObject takes an object that there is, and has it seen to if it should not be.
+// onObject stores an object, and queues its item if the object is obsolete or a duplicate.
 func (c *Controller) onObject(obj any) {
 	capacity, ok := obj.(*storagev1.CSIStorageCapacity)
 	if !ok || !c.cfg.isOurs(capacity) {
 		return
 	}
-	it, count := c.table.put(capacity)
-	if wanted, known := c.goals.wants(it); known && (!wanted || count > 1) {
+	it, count := c.store.put(capacity)
+	if wanted, known := c.desired.wants(it); known && (!wanted || count > 1) {
 		c.backlog.add(it)
 	}
 }
 
-// onObjectGone has an item seen to whose last object has gone.
-func (c *Controller) onObjectGone(obj any) {
+// onObjectDeleted queues a desired item that has lost its last object.
+func (c *Controller) onObjectDeleted(obj any) {
 	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
 		obj = gone.Obj
 	}
@@ -81,22 +79,22 @@ func (c *Controller) onObjectGone(obj any) {
 	if !ok {
 		return
 	}
-	it, count, known := c.table.remove(capacity.UID)
+	it, count, known := c.store.remove(capacity.UID)
 	if !known {
-		// We have deleted it ourselves; the item may be wanted again since.
-		it, count = itemOf(capacity), len(c.table.of(itemOf(capacity)))
+		// We deleted the object, but its item may be desired again.
+		it, count = itemOf(capacity), len(c.store.of(itemOf(capacity)))
 	}
-	if wanted, _ := c.goals.wants(it); wanted && count == 0 {
+	if wanted, _ := c.desired.wants(it); wanted && count == 0 {
 		c.backlog.add(it)
 	}
 }
 
-// onClass has the plan made anew if a class of ours comes, changes or goes.
+// onClass triggers a new plan when one of the driver's classes changes.
 func (c *Controller) onClass(obj any) {
 	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
 		obj = gone.Obj
 	}
 	if class, ok := obj.(*storagev1.StorageClass); !ok || class.Provisioner == c.cfg.DriverName {
-		c.poke()
+		c.triggerPlan()
 	}
 }

@@ -8,8 +8,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Its second handler sleeps until a millisecond after the last error, which may
-	// have been years later, in another bubble of time.
+	// The second handler sleeps relative to the last error, which may be years ahead in another synctest
+	// bubble.
 	utilruntime.ErrorHandlers = utilruntime.ErrorHandlers[:1]
 	goleak.VerifyTestMain(m)
 }

@@ -4,8 +4,7 @@ import (
 	"k8s.io/component-base/metrics"
 )
 
-// controllerMetrics are the counters; what can be counted at scrape time is in
-// collector.
+// controllerMetrics are the counters. collector computes the gauges.
 type controllerMetrics struct {
 	lookups *metrics.CounterVec
 	writes  *metrics.CounterVec
@@ -16,7 +15,7 @@ func newMetrics() *controllerMetrics {
 	return &controllerMetrics{
 		lookups: metrics.NewCounterVec(&metrics.CounterOpts{
 			Name: "ha_sidecar_capacity_lookups_total", StabilityLevel: metrics.ALPHA,
-			Help: "Times the driver was asked for its capacity, by result.",
+			Help: "GetCapacity calls, by result.",
 		}, []string{"result"}),
 		writes: metrics.NewCounterVec(&metrics.CounterOpts{
 			Name: "ha_sidecar_capacity_writes_total", StabilityLevel: metrics.ALPHA,
@@ -41,7 +40,6 @@ func (m *controllerMetrics) wrote(verb string, err error) {
 	m.writes.WithLabelValues(verb, result(err)).Inc()
 }
 
-// register registers everything; a counter that is not registered counts nothing.
 func (c *Controller) register(r metrics.KubeRegistry) error {
 	if r == nil {
 		return nil
@@ -54,8 +52,7 @@ func (c *Controller) register(r metrics.KubeRegistry) error {
 	return r.CustomRegister(newCollector(c))
 }
 
-// collector reads plan and table when it is scraped. The names of the first three
-// are external-provisioner's.
+// collector computes gauges at scrape time. The first three have external-provisioner's names.
 type collector struct {
 	metrics.BaseStableCollector
 	c                                         *Controller
@@ -68,11 +65,11 @@ func newCollector(c *Controller) *collector {
 	}
 	return &collector{
 		c:        c,
-		goal:     desc("csistoragecapacities_desired_goal", "CSIStorageCapacity objects that there should be."),
-		current:  desc("csistoragecapacities_desired_current", "Those of them that there are."),
-		obsolete: desc("csistoragecapacities_obsolete", "CSIStorageCapacity objects of ours that there should not be and that are being deleted."),
-		failing:  desc("ha_sidecar_capacity_failing", "Objects whose capacity could not be found out or written at the last try."),
-		refused:  desc("ha_sidecar_capacity_refused", "1 for each verb that the API server refuses us on CSIStorageCapacity objects.", "verb"),
+		goal:     desc("csistoragecapacities_desired_goal", "Desired CSIStorageCapacity objects."),
+		current:  desc("csistoragecapacities_desired_current", "Desired CSIStorageCapacity objects that exist."),
+		obsolete: desc("csistoragecapacities_obsolete", "Obsolete CSIStorageCapacity objects that await deletion."),
+		failing:  desc("ha_sidecar_capacity_failing", "CSIStorageCapacity objects whose last GetCapacity call or write failed."),
+		refused:  desc("ha_sidecar_capacity_refused", "1 for each verb that the API server refuses on CSIStorageCapacity objects.", "verb"),
 	}
 }
 
@@ -94,11 +91,11 @@ func (k *collector) CollectWithStability(ch chan<- metrics.Metric) {
 	}
 }
 
-// counts is how many objects there should be, how many of these there are, and how
-// many there are that should not be; none of the last before the first plan.
+// counts returns the numbers of desired, existing desired, and obsolete objects. Nothing is obsolete before
+// the first plan.
 func (c *Controller) counts() (goal, current, obsolete int) {
-	items := c.goals.all()
-	for it, count := range c.table.items() {
+	items := c.desired.all()
+	for it, count := range c.store.items() {
 		if _, wanted := items[it]; wanted {
 			current++
 			obsolete += count - 1

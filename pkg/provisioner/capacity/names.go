@@ -7,35 +7,32 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// Names on the objects; all are external-provisioner's, so that one takes over
-// the objects of the other.
+// These names are external-provisioner's, so that either program can manage the other's objects.
 const (
-	// LabelDriver holds the name of the driver.
+	// LabelDriver is the name of the driver.
 	LabelDriver = "csi.storage.k8s.io/drivername"
-	// LabelManagedBy holds who writes the object: ManagedByCentral, or ManagedBy of
-	// the node with --node-deployment.
+	// LabelManagedBy identifies the controller: ManagedByCentral, or ManagedBy(node) with --node-deployment.
 	LabelManagedBy = "csi.storage.k8s.io/managed-by"
-	// ManagedByCentral is for one controller for the whole cluster.
+	// ManagedByCentral identifies a controller for the whole cluster.
 	ManagedByCentral = "external-provisioner"
 
 	namePrefix = "csisc-"
 )
 
-// ManagedBy is the value of LabelManagedBy for the controller of a node:
-// ManagedByCentral, a dash and the name. Where that is too long for a label, the
-// first part is cut and a hash of it put in, and where the name leaves no room for
-// that, a hash of the whole takes its place.
+// ManagedBy returns the value of LabelManagedBy for a node's controller: ManagedByCentral, a dash and the node
+// name. If that is too long for a label, the prefix is shortened and hashed. If it is still too long, a hash
+// of the whole replaces the node name.
 func ManagedBy(node string) string {
 	const hashLength = 8
 	full := ManagedByCentral + "-" + node
 	if len(full) <= validation.LabelValueMaxLength {
 		return full
 	}
-	room := validation.LabelValueMaxLength - len(node) - hashLength - 2
-	if room <= 0 {
+	keep := validation.LabelValueMaxLength - len(node) - hashLength - 2
+	if keep <= 0 {
 		return ManagedByCentral + "-" + shortHash(full)
 	}
-	return ManagedByCentral[:room] + "-" + shortHash(ManagedByCentral) + "-" + node
+	return ManagedByCentral[:keep] + "-" + shortHash(ManagedByCentral) + "-" + node
 }
 
 // shortHash is FNV-1a of 32 bits, in eight digits.

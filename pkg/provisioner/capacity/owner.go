@@ -8,18 +8,16 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// FindOwner finds who is to own the objects (--capacity-ownerref-level): for level
-// 0 the pod that this process runs in, for 1 what controls it, as a StatefulSet, a
-// DaemonSet or a ReplicaSet, for 2 what controls that, as a Deployment, and so on;
-// nil for a negative level. With the owner the objects go. It needs get on pods,
-// and, above level 1, on the apps between.
+// FindOwner returns the owner for --capacity-ownerref-level: 0 is this pod, 1 its controller (such as a
+// StatefulSet or ReplicaSet), 2 that object's controller (such as a Deployment), and so on. A negative level
+// returns nil. It needs get on pods and, above level 1, on the intermediate objects.
 func FindOwner(ctx context.Context, client kubernetes.Interface, namespace, pod string, level int) (*metav1.OwnerReference, error) {
 	if level < 0 {
 		return nil, nil
 	}
 	object, err := client.CoreV1().Pods(namespace).Get(ctx, pod, metav1.GetOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("getting pod %s/%s, which is to lead to the owner of CSIStorageCapacity objects: %w", namespace, pod, err)
+		return nil, fmt.Errorf("getting pod %s/%s to find the owner of CSIStorageCapacity objects: %w", namespace, pod, err)
 	}
 	owner := &metav1.OwnerReference{APIVersion: "v1", Kind: "Pod", Name: object.Name, UID: object.UID}
 	for at := 1; at <= level; at++ {
@@ -37,7 +35,7 @@ func FindOwner(ctx context.Context, client kubernetes.Interface, namespace, pod 
 	return owner, nil
 }
 
-// controllerOf returns what controls an object, nil for none.
+// controllerOf returns the controller of an object, or nil.
 func controllerOf(ctx context.Context, client kubernetes.Interface, namespace string, ref *metav1.OwnerReference) (*metav1.OwnerReference, error) {
 	var object metav1.Object
 	var err error
@@ -52,13 +50,13 @@ func controllerOf(ctx context.Context, client kubernetes.Interface, namespace st
 	case "apps/v1/DaemonSet":
 		object, err = apps.DaemonSets(namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	default:
-		return nil, fmt.Errorf("what controls a %s of %s is not known: set --capacity-ownerref-level so that this, %s, is the owner of CSIStorageCapacity objects", ref.Kind, ref.APIVersion, ref.Name)
+		return nil, fmt.Errorf("cannot find the controller of kind %s of %s: set --capacity-ownerref-level so that %s is the owner of CSIStorageCapacity objects", ref.Kind, ref.APIVersion, ref.Name)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("getting %s %s/%s, which is to lead to the owner of CSIStorageCapacity objects: %w", ref.Kind, namespace, ref.Name, err)
+		return nil, fmt.Errorf("getting %s %s/%s to find the owner of CSIStorageCapacity objects: %w", ref.Kind, namespace, ref.Name, err)
 	}
 	if object.GetUID() != ref.UID {
-		return nil, fmt.Errorf("%s %s/%s is another one than the pod's owner: it was deleted and made anew", ref.Kind, namespace, ref.Name)
+		return nil, fmt.Errorf("%s %s/%s was recreated and no longer owns the pod", ref.Kind, namespace, ref.Name)
 	}
 	return metav1.GetControllerOf(object), nil
 }

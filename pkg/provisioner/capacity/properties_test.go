@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// act is one thing that happens; a run's script is drawn before it begins.
+// act is one step of a script, which is drawn in advance.
 type act struct {
 	what        string
 	zone, class string
@@ -26,8 +26,8 @@ type act struct {
 var genAct = rapid.Custom(func(t *rapid.T) act {
 	return act{
 		what: rapid.SampledFrom([]string{
-			"place", "no place", "class", "no class", "room", "room", "fail", "heal", "delete", "add", "lose", "refuse", "forgive",
-			"unknown places", "refresh", "restart", "wait", "wait", "wait",
+			"segment", "no segment", "class", "no class", "capacity", "capacity", "fail", "heal", "delete", "add", "lose", "refuse", "forgive",
+			"unknown segments", "refresh", "restart", "wait", "wait", "wait",
 		}).Draw(t, "what"),
 		zone:  rapid.SampledFrom([]string{"zone=a", "zone=b", "zone=c"}).Draw(t, "zone"),
 		class: rapid.SampledFrom([]string{"x", "y"}).Draw(t, "class"),
@@ -35,22 +35,22 @@ var genAct = rapid.Custom(func(t *rapid.T) act {
 	}
 })
 
-var waits = []time.Duration{0, 10 * time.Millisecond, time.Second, 20 * time.Second, 10 * time.Minute}
+var delays = []time.Duration{0, 10 * time.Millisecond, time.Second, 20 * time.Second, 10 * time.Minute}
 
-// world is what a script has made of the surroundings.
+// world is the state that a script has produced.
 type world struct {
-	places  map[string]bool
-	classes map[string]int
-	made    int
+	segments map[string]bool
+	classes  map[string]int
+	made     int
 }
 
-func (w *world) play(r *rig, a act) {
+func (w *world) play(r *fixture, a act) {
 	switch a.what {
-	case "place", "no place":
-		w.places[a.zone] = a.what == "place"
-		r.places.set(nil, w.zones()...)
-	case "unknown places":
-		r.places.set(errors.New("not now"))
+	case "segment", "no segment":
+		w.segments[a.zone] = a.what == "segment"
+		r.segments.set(nil, w.zones()...)
+	case "unknown segments":
+		r.segments.set(errors.New("not now"))
 	case "class":
 		if w.classes[a.class] == 0 {
 			w.made++
@@ -60,10 +60,10 @@ func (w *world) play(r *rig, a act) {
 	case "no class":
 		if w.classes[a.class] > 0 {
 			w.classes[a.class] = 0
-			r.noClass(a.class)
+			r.deleteClass(a.class)
 		}
-	case "room":
-		r.driver.set(func(d *fakeDriver) { d.room[a.zone] = int64(a.n) })
+	case "capacity":
+		r.driver.set(func(d *fakeDriver) { d.available[a.zone] = int64(a.n) })
 	case "fail":
 		r.driver.set(func(d *fakeDriver) {
 			d.answer = func(ctx context.Context, _, _ string, n int) (*csi.GetCapacityResponse, error) {
@@ -105,13 +105,13 @@ func (w *world) play(r *rig, a act) {
 	case "restart":
 		r.restart()
 	case "wait":
-		r.pass(waits[a.n])
+		r.advance(delays[a.n])
 	}
 }
 
 func (w *world) zones() []string {
 	var zones []string
-	for z, is := range w.places {
+	for z, is := range w.segments {
 		if is {
 			zones = append(zones, z)
 		}
@@ -120,42 +120,41 @@ func (w *world) zones() []string {
 	return zones
 }
 
-// Whatever happens, once it has stopped happening there is exactly one object for
-// each place and class, and it says what the driver says; and others' objects are
-// as they were.
+// After any script, each item ends up with one object that has the driver's value. Other controllers' objects
+// are unchanged.
 func TestInTheEndThereIsOneObjectForEachItem(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		script := rapid.SliceOfN(genAct, 1, 40).Draw(rt, "script")
-		bubble(t, func(r *rig) {
-			other := r.api.add(object("zone=a", "x", driverName, "somebody-else"))
-			w := &world{places: map[string]bool{"zone=a": true}, classes: map[string]int{}}
-			r.places.set(nil, w.zones()...)
+		bubble(t, func(r *fixture) {
+			other := r.api.add(object("zone=a", "x", driverName, "another"))
+			w := &world{segments: map[string]bool{"zone=a": true}, classes: map[string]int{}}
+			r.segments.set(nil, w.zones()...)
 			r.start()
 			for _, a := range script {
 				w.play(r, a)
 			}
 			r.api.setFault(nil)
 			r.driver.set(func(d *fakeDriver) { d.answer = nil })
-			r.places.set(nil, w.zones()...)
-			r.pass(20 * time.Minute)
+			r.segments.set(nil, w.zones()...)
+			r.advance(20 * time.Minute)
 			want := []string{"zone=a x 1"} // the other's
 			for _, z := range w.zones() {
 				for class, uid := range w.classes {
 					if uid > 0 {
-						want = append(want, fmt.Sprintf("%s %s %d", z, class, r.driver.room[z]))
+						want = append(want, fmt.Sprintf("%s %s %d", z, class, r.driver.available[z]))
 					}
 				}
 			}
 			slices.Sort(want)
-			if got := r.api.told(); !slices.Equal(got, want) {
-				rt.Errorf("after %v the objects say %q, want %q", script, got, want)
+			if got := r.api.published(); !slices.Equal(got, want) {
+				rt.Errorf("after %v the objects have %q, want %q", script, got, want)
 			}
 			if got, err := r.api.get(namespace, other.Name); err != nil || got.ResourceVersion != other.ResourceVersion {
 				rt.Errorf("the other's object is %v, %v", got, err)
 			}
 			// And then it is quiet.
 			before := r.api.writes()
-			r.pass(5 * time.Minute)
+			r.advance(5 * time.Minute)
 			if n := r.api.writes() - before; n > 0 {
 				rt.Errorf("%d writes without a cause", n)
 			}

@@ -37,8 +37,7 @@ func at(labels string) topology.Segment {
 	return topology.SegmentOf(m)
 }
 
-// places is where the driver is.
-type places struct {
+type fakeSegments struct {
 	mu       sync.Mutex
 	segments []topology.Segment
 	err      error
@@ -46,15 +45,15 @@ type places struct {
 	next     int
 }
 
-func (p *places) Segments() ([]topology.Segment, error) {
+func (p *fakeSegments) Segments() ([]topology.Segment, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.segments), p.err
 }
 
-func (p *places) HasSynced() bool { return true }
+func (p *fakeSegments) HasSynced() bool { return true }
 
-func (p *places) Subscribe(changed func()) (func(), error) {
+func (p *fakeSegments) Subscribe(changed func()) (func(), error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id := p.next
@@ -70,7 +69,7 @@ func (p *places) Subscribe(changed func()) (func(), error) {
 	}, nil
 }
 
-func (p *places) set(err error, labels ...string) {
+func (p *fakeSegments) set(err error, labels ...string) {
 	p.mu.Lock()
 	p.segments, p.err = nil, err
 	for _, l := range labels {
@@ -87,10 +86,10 @@ func (p *places) set(err error, labels ...string) {
 type fakeDriver struct {
 	t  *testing.T
 	mu sync.Mutex
-	// room is the answer for "segment" or for "segment class".
-	room    map[string]int64
-	largest map[string]int64
-	// answer replaces all that, where it is set.
+	// available is keyed by "segment" or "segment class".
+	available map[string]int64
+	largest   map[string]int64
+	// answer, if set, overrides the maps.
 	answer func(ctx context.Context, segment, class string, n int) (*csi.GetCapacityResponse, error)
 
 	calls    map[string]int
@@ -125,9 +124,9 @@ func (d *fakeDriver) GetCapacity(ctx context.Context, req *csi.GetCapacityReques
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	bytes, ok := d.room[key]
+	bytes, ok := d.available[key]
 	if !ok {
-		bytes = d.room[segment]
+		bytes = d.available[segment]
 	}
 	resp := &csi.GetCapacityResponse{AvailableCapacity: bytes}
 	if size, ok := d.largest[segment]; ok {
@@ -148,7 +147,7 @@ func (d *fakeDriver) called(key string) int {
 	return d.calls[key]
 }
 
-func (d *fakeDriver) calledAtAll() int {
+func (d *fakeDriver) totalCalls() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := 0
@@ -158,12 +157,12 @@ func (d *fakeDriver) calledAtAll() int {
 	return n
 }
 
-// rig runs controllers against a fake API in a bubble of time.
-type rig struct {
+// fixture runs controllers against a fake API server.
+type fixture struct {
 	t        *testing.T
 	api      *fakeAPI
 	driver   *fakeDriver
-	places   *places
+	segments *fakeSegments
 	registry metrics.KubeRegistry
 	tune     func(*Config)
 
@@ -174,13 +173,13 @@ type rig struct {
 	stop func()
 }
 
-// bubble runs a test with a rig.
-func bubble(t *testing.T, f func(r *rig)) {
+// bubble runs a test with a fixture in a synctest bubble.
+func bubble(t *testing.T, f func(r *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{
-			t: t, api: newFakeAPI(), places: &places{}, registry: metrics.NewKubeRegistry(), tune: func(*Config) {},
-			driver: &fakeDriver{t: t, room: map[string]int64{}, largest: map[string]int64{}, calls: map[string]int{}, times: map[string][]time.Time{}, inFlight: map[string]bool{}},
+		r := &fixture{
+			t: t, api: newFakeAPI(), segments: &fakeSegments{}, registry: metrics.NewKubeRegistry(), tune: func(*Config) {},
+			driver: &fakeDriver{t: t, available: map[string]int64{}, largest: map[string]int64{}, calls: map[string]int{}, times: map[string][]time.Time{}, inFlight: map[string]bool{}},
 			stop:   func() {},
 		}
 		defer func() { r.stop() }()
@@ -188,7 +187,7 @@ func bubble(t *testing.T, f func(r *rig)) {
 	})
 }
 
-func (r *rig) class(name string, change func(*storagev1.StorageClass)) {
+func (r *fixture) class(name string, change func(*storagev1.StorageClass)) {
 	late := storagev1.VolumeBindingWaitForFirstConsumer
 	class := &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("class-" + name)}, Provisioner: driverName,
@@ -202,13 +201,12 @@ func (r *rig) class(name string, change func(*storagev1.StorageClass)) {
 	}
 }
 
-func (r *rig) noClass(name string) { must(r.api.Tracker().Delete(classes, "", name)) }
+func (r *fixture) deleteClass(name string) { must(r.api.Tracker().Delete(classes, "", name)) }
 
-// config is what start makes a controller of.
-func (r *rig) config() (Config, informers.SharedInformerFactory) {
+func (r *fixture) config() (Config, informers.SharedInformerFactory) {
 	factory := informers.NewSharedInformerFactory(r.api, 0)
 	cfg := Config{
-		DriverName: driverName, ManagedBy: ManagedByCentral, Namespace: namespace, Driver: r.driver, Segments: r.places,
+		DriverName: driverName, ManagedBy: ManagedByCentral, Namespace: namespace, Driver: r.driver, Segments: r.segments,
 		Client: r.api, Classes: factory.Storage().V1().StorageClasses(), Registry: r.registry,
 		Report: func(err error) {
 			r.mu.Lock()
@@ -220,14 +218,14 @@ func (r *rig) config() (Config, informers.SharedInformerFactory) {
 	return cfg, factory
 }
 
-func (r *rig) reported() []string {
+func (r *fixture) reported() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.reports)
 }
 
-// start runs a controller and lets all that needs no time happen.
-func (r *rig) start() {
+// start runs a controller for a second.
+func (r *fixture) start() {
 	r.t.Helper()
 	cfg, factory := r.config()
 	c, err := New(cfg)
@@ -247,11 +245,11 @@ func (r *rig) start() {
 		factory.Shutdown()
 		r.stop = func() {}
 	}
-	r.pass(time.Second)
+	r.advance(time.Second)
 }
 
-// restart is another process.
-func (r *rig) restart() {
+// restart simulates a new process.
+func (r *fixture) restart() {
 	r.stop()
 	r.registry = metrics.NewKubeRegistry()
 	r.mu.Lock()
@@ -260,22 +258,22 @@ func (r *rig) restart() {
 	r.start()
 }
 
-// pass lets time go by.
-func (r *rig) pass(d time.Duration) {
+// advance moves the clock and waits for all work that is due.
+func (r *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func (r *rig) expect(want ...string) {
+func (r *fixture) expect(want ...string) {
 	r.t.Helper()
 	slices.Sort(want)
-	if got := r.api.told(); !slices.Equal(got, want) {
-		r.t.Errorf("the objects say\n%s, want\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	if got := r.api.published(); !slices.Equal(got, want) {
+		r.t.Errorf("the objects have\n%s, want\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 
 // metric reads a number, with its labels as "name{label=value}".
-func (r *rig) metric(name string) float64 {
+func (r *fixture) metric(name string) float64 {
 	r.t.Helper()
 	families, err := r.registry.Gather()
 	if err != nil {
@@ -299,7 +297,7 @@ func (r *rig) metric(name string) float64 {
 	return 0
 }
 
-func (r *rig) expectMetric(name string, want float64) {
+func (r *fixture) expectMetric(name string, want float64) {
 	r.t.Helper()
 	if got := r.metric(name); got != want {
 		r.t.Errorf("%s is %v, want %v", name, got, want)

@@ -22,64 +22,64 @@ const (
 	ReasonAllowed = "CapacityAllowed"
 )
 
-// Teller tells people by events what the API server refuses us: on the owner of
-// the objects or, where they have none, on each class that they are for. What is
-// told is told once, to a class that is made later too, until it is over.
-type Teller struct {
+// Reporter emits events about the requests that the API server refuses: on the owner of the objects or, without
+// an owner, on each affected StorageClass. Each refusal is reported once, also on classes that are created
+// while it lasts.
+type Reporter struct {
 	cfg      Config
 	recorder record.EventRecorder
 
 	mu sync.Mutex
-	// refused is what is refused now, nil for nothing.
+	// refused is the current refusal, or nil.
 	refused error
-	// told is whom we have told of it, by UID.
-	told map[types.UID]*v1.ObjectReference
+	// reported has the objects that got a warning.
+	reported map[types.UID]*v1.ObjectReference
 }
 
-// NewTeller makes a Teller for a Controller of that config; its Report is to be
-// the config's. It watches the classes, whose informer the caller starts.
-func NewTeller(cfg Config, recorder record.EventRecorder) (*Teller, error) {
-	t := &Teller{cfg: cfg, recorder: recorder, told: map[types.UID]*v1.ObjectReference{}}
+// NewReporter returns a Reporter, whose Report method is meant for cfg.Report. The caller starts the
+// StorageClass informer.
+func NewReporter(cfg Config, recorder record.EventRecorder) (*Reporter, error) {
+	r := &Reporter{cfg: cfg, recorder: recorder, reported: map[types.UID]*v1.ObjectReference{}}
 	if cfg.Owner != nil {
-		return t, nil
+		return r, nil
 	}
 	_, err := cfg.Classes.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    t.onClass,
-		UpdateFunc: func(_, obj any) { t.onClass(obj) },
-		DeleteFunc: t.onClassGone,
+		AddFunc:    r.onClass,
+		UpdateFunc: func(_, obj any) { r.onClass(obj) },
+		DeleteFunc: r.onClassGone,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watching storage classes: %w", err)
 	}
-	return t, nil
+	return r, nil
 }
 
-// Report takes what is refused now, nil for nothing any more.
-func (t *Teller) Report(refused error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.refused = refused
+// Report receives the current refusal, or nil once it has cleared.
+func (r *Reporter) Report(refused error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.refused = refused
 	if refused == nil {
-		for _, object := range sorted(t.told) {
-			t.recorder.Event(object, v1.EventTypeNormal, ReasonAllowed, "The scheduler is told of free capacity again")
+		for _, object := range sorted(r.reported) {
+			r.recorder.Event(object, v1.EventTypeNormal, ReasonAllowed, "Publishing storage capacity again")
 		}
-		clear(t.told)
+		clear(r.reported)
 		return
 	}
-	for _, object := range t.listeners() {
-		t.tell(object)
+	for _, object := range r.targets() {
+		r.warn(object)
 	}
 }
 
-// listeners are the objects whose readers care.
-func (t *Teller) listeners() []*v1.ObjectReference {
-	if o := t.cfg.Owner; o != nil {
-		return []*v1.ObjectReference{{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: t.cfg.Namespace, Name: o.Name, UID: o.UID}}
+// targets returns the objects that get the events.
+func (r *Reporter) targets() []*v1.ObjectReference {
+	if o := r.cfg.Owner; o != nil {
+		return []*v1.ObjectReference{{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: r.cfg.Namespace, Name: o.Name, UID: o.UID}}
 	}
 	var all []*v1.ObjectReference
-	// Those that the informer does not have yet come by onClass.
-	for _, obj := range t.cfg.Classes.Informer().GetStore().List() {
-		if class, ok := obj.(*storagev1.StorageClass); ok && t.cfg.counts(class) {
+	// onClass handles classes that the informer receives later.
+	for _, obj := range r.cfg.Classes.Informer().GetStore().List() {
+		if class, ok := obj.(*storagev1.StorageClass); ok && r.cfg.publishes(class) {
 			all = append(all, classRef(class))
 		}
 	}
@@ -91,33 +91,33 @@ func classRef(class *storagev1.StorageClass) *v1.ObjectReference {
 	return &v1.ObjectReference{APIVersion: storagev1.SchemeGroupVersion.String(), Kind: "StorageClass", Name: class.Name, UID: class.UID}
 }
 
-// tell says what is refused. The caller holds mu.
-func (t *Teller) tell(object *v1.ObjectReference) {
-	t.told[object.UID] = object
-	t.recorder.Eventf(object, v1.EventTypeWarning, ReasonRefused, "The scheduler is not told of free capacity: %v", t.refused)
+// warn emits the current refusal. The caller holds mu.
+func (r *Reporter) warn(object *v1.ObjectReference) {
+	r.reported[object.UID] = object
+	r.recorder.Eventf(object, v1.EventTypeWarning, ReasonRefused, "Cannot publish storage capacity: %v", r.refused)
 }
 
-// onClass tells a class that has not heard yet.
-func (t *Teller) onClass(obj any) {
+// onClass warns about a class that has no warning yet.
+func (r *Reporter) onClass(obj any) {
 	class, ok := obj.(*storagev1.StorageClass)
-	if !ok || !t.cfg.counts(class) {
+	if !ok || !r.cfg.publishes(class) {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.refused != nil && t.told[class.UID] == nil {
-		t.tell(classRef(class))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.refused != nil && r.reported[class.UID] == nil {
+		r.warn(classRef(class))
 	}
 }
 
-func (t *Teller) onClassGone(obj any) {
+func (r *Reporter) onClassGone(obj any) {
 	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
 		obj = gone.Obj
 	}
 	if class, ok := obj.(*storagev1.StorageClass); ok {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.told, class.UID)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.reported, class.UID)
 	}
 }
 

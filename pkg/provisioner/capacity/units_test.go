@@ -19,8 +19,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The values are those that external-provisioner gives such nodes, but for the
-// last, which would begin with a dash.
+// The values match external-provisioner's, except the last, which there would begin with a dash.
 func TestManagedByIsALabelValue(t *testing.T) {
 	node := func(n int) string { return "node" + strings.Repeat("a", n) }
 	for name, test := range map[string]struct{ node, want string }{
@@ -28,7 +27,7 @@ func TestManagedByIsALabelValue(t *testing.T) {
 		"just fits":      {node(38), "external-provisioner-" + node(38)},
 		"one too long":   {node(39), "external-p-53f40b57-" + node(39)},
 		"far too long":   {node(63), "external-provisioner-df38e37f"},
-		"no room at all": {node(49), "external-provisioner-" + shortHash("external-provisioner-"+node(49))},
+		"no prefix fits": {node(49), "external-provisioner-" + shortHash("external-provisioner-"+node(49))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := ManagedBy(test.node)
@@ -46,7 +45,7 @@ func TestManagedByIsALabelValue(t *testing.T) {
 }
 
 func TestAConfigIsChecked(t *testing.T) {
-	bubble(t, func(r *rig) {
+	bubble(t, func(r *fixture) {
 		for name, change := range map[string]func(*Config){
 			"DriverName must be set":   func(c *Config) { c.DriverName = "" },
 			"DriverName is \"a/b\"":    func(c *Config) { c.DriverName = "a/b" },
@@ -72,7 +71,7 @@ func TestAConfigIsChecked(t *testing.T) {
 			cfg, _ := r.config()
 			change(&cfg)
 			if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), name) {
-				t.Errorf("want an error that says %q, got %v", name, err)
+				t.Errorf("want an error that contains %q, got %v", name, err)
 			}
 		}
 		cfg, _ := r.config()
@@ -112,26 +111,26 @@ func TestTheOwnerIsFound(t *testing.T) {
 		want  string
 		err   string
 	}{
-		"none":                           {"pod", -1, "", ""},
-		"the pod":                        {"pod", 0, "v1 Pod pod", ""},
-		"its ReplicaSet":                 {"pod", 1, "apps/v1 ReplicaSet rs", ""},
-		"its Deployment":                 {"pod", 2, "apps/v1 Deployment deploy", ""},
-		"what controls that":             {"pod", 3, "example.com/v1 Operator operator", ""},
-		"beyond what is known":           {"pod", 4, "", "what controls a Operator of example.com/v1 is not known"},
-		"of a bare pod":                  {"bare", 0, "v1 Pod bare", ""},
-		"above a bare pod":               {"bare", 1, "", "nothing controls Pod storage/bare, so CSIStorageCapacity objects have no owner at level 1 above pod bare: set --capacity-ownerref-level to 0"},
-		"a StatefulSet":                  {"of-set", 1, "apps/v1 StatefulSet set", ""},
-		"above a StatefulSet":            {"of-set", 2, "", "--capacity-ownerref-level to 1"},
-		"above a DaemonSet":              {"of-daemon", 2, "example.com/v1 Operator operator", ""},
-		"a ReplicaSet that is made anew": {"of-old", 2, "", "another one than the pod's owner"},
-		"a ReplicaSet that is gone":      {"orphan", 2, "", "getting ReplicaSet storage/gone"},
-		"a pod that is gone":             {"nobody", 0, "", "getting pod storage/nobody"},
+		"none":                            {"pod", -1, "", ""},
+		"the pod":                         {"pod", 0, "v1 Pod pod", ""},
+		"its ReplicaSet":                  {"pod", 1, "apps/v1 ReplicaSet rs", ""},
+		"its Deployment":                  {"pod", 2, "apps/v1 Deployment deploy", ""},
+		"what controls that":              {"pod", 3, "example.com/v1 Operator operator", ""},
+		"beyond what is known":            {"pod", 4, "", "cannot find the controller of kind Operator of example.com/v1"},
+		"of a bare pod":                   {"bare", 0, "v1 Pod bare", ""},
+		"above a bare pod":                {"bare", 1, "", "nothing controls Pod storage/bare, so CSIStorageCapacity objects have no owner at level 1 above pod bare: set --capacity-ownerref-level to 0"},
+		"a StatefulSet":                   {"of-set", 1, "apps/v1 StatefulSet set", ""},
+		"above a StatefulSet":             {"of-set", 2, "", "--capacity-ownerref-level to 1"},
+		"above a DaemonSet":               {"of-daemon", 2, "example.com/v1 Operator operator", ""},
+		"a ReplicaSet that was recreated": {"of-old", 2, "", "no longer owns the pod"},
+		"a ReplicaSet that is gone":       {"orphan", 2, "", "getting ReplicaSet storage/gone"},
+		"a pod that is gone":              {"missing", 0, "", "getting pod storage/missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := FindOwner(t.Context(), fake.NewClientset(objects...), namespace, test.pod, test.level)
 			if test.err != "" {
 				if err == nil || !strings.Contains(err.Error(), test.err) {
-					t.Fatalf("got %v, want an error that says %q", err, test.err)
+					t.Fatalf("got %v, want an error that contains %q", err, test.err)
 				}
 				return
 			}
@@ -151,8 +150,7 @@ func TestTheOwnerIsFound(t *testing.T) {
 	}
 }
 
-// Level 1 needs no more than the pod: it says who controls it.
-func TestTheOwnerOfThePodNeedsNoPermissionOnIt(t *testing.T) {
+func TestOwnerAtLevelOneReadsOnlyThePod(t *testing.T) {
 	client := fake.NewClientset(&v1.Pod{ObjectMeta: meta("pod", controlled("rs", "ReplicaSet", "apps/v1"))})
 	client.PrependReactor("get", "replicasets", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return true, nil, errors.New("forbidden")
@@ -168,41 +166,41 @@ func version(uid types.UID, v, segment string) *storagev1.CSIStorageCapacity {
 	return o
 }
 
-// What our own write answered is not undone by an older event.
-func TestTheTableKeepsTheLatest(t *testing.T) {
-	tab := newTable()
+// An older informer event does not overwrite the response to our write.
+func TestStoreKeepsTheNewestVersion(t *testing.T) {
+	s := newStore()
 	a := item{segment: at("zone=a"), class: "c"}
-	if it, n := tab.put(version("u", "5", "zone=a")); it != a || n != 1 {
+	if it, n := s.put(version("u", "5", "zone=a")); it != a || n != 1 {
 		t.Errorf("got %v, %d", it, n)
 	}
-	tab.put(version("u", "10", "zone=a"))
-	if it, n := tab.put(version("u", "9", "zone=a")); it != a || n != 1 {
+	s.put(version("u", "10", "zone=a"))
+	if it, n := s.put(version("u", "9", "zone=a")); it != a || n != 1 {
 		t.Errorf("got %v, %d", it, n)
 	}
-	if got := tab.of(a)[0].ResourceVersion; got != "10" {
+	if got := s.of(a)[0].ResourceVersion; got != "10" {
 		t.Errorf("version %s is kept", got)
 	}
-	tab.put(version("v", "11", "zone=a"))
-	if got := tab.of(a); len(got) != 2 || got[0].Name != "u" {
+	s.put(version("v", "11", "zone=a"))
+	if got := s.of(a); len(got) != 2 || got[0].Name != "u" {
 		t.Errorf("got %v", got)
 	}
-	tab.put(version("v", "what", "zone=b")) // no order is known
-	if n := len(tab.of(a)); n != 1 {
+	s.put(version("v", "what", "zone=b")) // no order is known
+	if n := len(s.of(a)); n != 1 {
 		t.Errorf("%d objects", n)
 	}
-	if it, n, known := tab.remove("v"); it.segment != at("zone=b") || n != 0 || !known {
+	if it, n, known := s.remove("v"); it.segment != at("zone=b") || n != 0 || !known {
 		t.Errorf("got %v, %d, %v", it, n, known)
 	}
-	if _, _, known := tab.remove("v"); known {
+	if _, _, known := s.remove("v"); known {
 		t.Error("it is still known")
 	}
-	tab.remove("u")
-	if len(tab.items()) != 0 || len(tab.byUID) != 0 {
+	s.remove("u")
+	if len(s.items()) != 0 || len(s.byUID) != 0 {
 		t.Error("something is left")
 	}
 }
 
-func TestWhatAnObjectIsFor(t *testing.T) {
+func TestItemOf(t *testing.T) {
 	everywhere := version("u", "1", "zone=a")
 	everywhere.NodeTopology = &metav1.LabelSelector{}
 	if it := itemOf(everywhere); it != (item{class: "c"}) {
@@ -217,7 +215,7 @@ func TestWhatAnObjectIsFor(t *testing.T) {
 	} {
 		o := version("u", "1", "zone=a")
 		change(o)
-		if it := itemOf(o); it != (item{stray: "u"}) {
+		if it := itemOf(o); it != (item{malformed: "u"}) {
 			t.Errorf("%s: got %v", name, it)
 		}
 	}

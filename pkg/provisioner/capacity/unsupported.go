@@ -27,7 +27,7 @@ const (
 	unsupportedAgain = 30 * time.Minute
 )
 
-// unsupported is what Run does for a driver without GET_CAPACITY.
+// unsupported is the controller for a driver without GET_CAPACITY.
 type unsupported struct {
 	driver   string
 	client   kubernetes.Interface
@@ -36,8 +36,8 @@ type unsupported struct {
 	timeout  time.Duration
 }
 
-// NewUnsupported makes a Controller for a driver without GET_CAPACITY. It keeps no objects:
-// it only reports where the scheduler waits for them.
+// NewUnsupported returns a Controller for a driver without GET_CAPACITY. It publishes nothing, and only warns
+// if the CSIDriver makes the scheduler wait for capacity.
 func NewUnsupported(cfg Config, recorder record.EventRecorder) (*Controller, error) {
 	if cfg.DriverName == "" || cfg.Client == nil || recorder == nil {
 		return nil, errors.New("capacity config: the DriverName, Client and recorder must be set")
@@ -56,7 +56,7 @@ func NewUnsupported(cfg Config, recorder record.EventRecorder) (*Controller, err
 func (u *unsupported) run(ctx context.Context) error {
 	ticker := u.clock.NewTicker(unsupportedInterval)
 	defer ticker.Stop()
-	var told types.UID
+	var reported types.UID
 	var at time.Time
 	for {
 		driver, err := u.waitsForCapacity(ctx)
@@ -64,9 +64,9 @@ func (u *unsupported) run(ctx context.Context) error {
 		case err != nil:
 			klog.FromContext(ctx).V(2).Info("Cannot check whether the scheduler waits for free capacity", "reason", err.Error())
 		case driver == nil:
-			told = ""
-		case driver.UID != told || u.clock.Since(at) >= unsupportedAgain:
-			told, at = driver.UID, u.clock.Now()
+			reported = ""
+		case driver.UID != reported || u.clock.Since(at) >= unsupportedAgain:
+			reported, at = driver.UID, u.clock.Now()
 			u.report(ctx, driver)
 		}
 		select {
@@ -77,7 +77,7 @@ func (u *unsupported) run(ctx context.Context) error {
 	}
 }
 
-// waitsForCapacity reads the CSIDriver; nil unless it has the scheduler wait.
+// waitsForCapacity returns the CSIDriver if it has storageCapacity set, and otherwise nil.
 func (u *unsupported) waitsForCapacity(ctx context.Context) (*storagev1.CSIDriver, error) {
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()

@@ -13,9 +13,8 @@ import (
 	"k8s.io/client-go/tools/record"
 )
 
-// TestFoundB10_SchedulerWaitsForCapacityThatNobodyReports: the event is on the CSIDriver,
-// which the scheduler goes by, and comes only while that has it wait.
-func TestFoundB10_SchedulerWaitsForCapacityThatNobodyReports(t *testing.T) {
+// The event is on the CSIDriver, and only while storageCapacity is true.
+func TestUnsupportedCapacityIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const name = "csi.example.com"
 		client, recorder := fake.NewClientset(), record.NewFakeRecorder(100)
@@ -40,15 +39,15 @@ func TestFoundB10_SchedulerWaitsForCapacityThatNobodyReports(t *testing.T) {
 		if n := events(time.Hour); n != 0 {
 			t.Errorf("%d events without a CSIDriver", n)
 		}
-		waits, driver := true, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "uid"}}
-		driver.Spec.StorageCapacity = &waits
+		delays, driver := true, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "uid"}}
+		driver.Spec.StorageCapacity = &delays
 		if _, err := client.StorageV1().CSIDrivers().Create(ctx, driver, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		if n := events(10 * time.Minute); n != 1 {
 			t.Errorf("%d events while the scheduler waits, want 1", n)
 		}
-		waits = false
+		delays = false
 		if _, err := client.StorageV1().CSIDrivers().Update(ctx, driver, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}

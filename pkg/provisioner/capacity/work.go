@@ -18,13 +18,13 @@ import (
 
 var errNotLeader = errors.New("this process does not hold the lease")
 
-// resting is the error of an item that needs a verb which was refused.
-type resting struct {
+// backoffError is the error of an item that needs a refused verb.
+type backoffError struct {
 	verb string
 	wait time.Duration
 }
 
-func (r *resting) Error() string {
+func (r *backoffError) Error() string {
 	return fmt.Sprintf("%s was refused, trying again in %v", r.verb, r.wait)
 }
 
@@ -40,7 +40,7 @@ func (c *Controller) worker(ctx context.Context, queue workqueue.TypedDelayingIn
 	}
 }
 
-// process works on an item and decides when to look at it again.
+// process reconciles an item and requeues it.
 func (c *Controller) process(ctx context.Context, it item) {
 	if ctx.Err() != nil {
 		return
@@ -48,50 +48,50 @@ func (c *Controller) process(ctx context.Context, it item) {
 	logger := klog.FromContext(ctx).WithValues("segment", it.segment, "storageClass", it.class)
 	var wanted, first bool
 	err := c.caught(logger, func() (err error) {
-		wanted, first, err = c.sync(klog.NewContext(ctx, logger), it)
+		wanted, first, err = c.reconcile(klog.NewContext(ctx, logger), it)
 		return err
 	})
 	if err == nil {
-		c.access.needsNothing(it)
+		c.access.unblock(it)
 	}
-	var rest *resting
+	var blocked *backoffError
 	switch {
 	case ctx.Err() != nil:
 	case err == nil && wanted:
 		c.backlog.settled(it, first)
 	case err == nil:
 		c.backlog.drop(it)
-	case errors.As(err, &rest):
-		c.access.waits(it, rest.verb)
-		// Never before its time: it would be back again and again.
-		c.backlog.addAfter(it, rest.wait+around(c.cfg.RetryIntervalStart))
+	case errors.As(err, &blocked):
+		c.access.block(it, blocked.verb)
+		// The jitter only lengthens the wait: an earlier retry would just be requeued.
+		c.backlog.addAfter(it, blocked.wait+around(c.cfg.RetryIntervalStart))
 	case c.backlog.fail(it) == 1 && !apierrors.IsConflict(err) && !errors.Is(err, errNotLeader):
-		logger.Error(err, "Failed to tell the scheduler of free capacity, its last word stands; trying again")
+		logger.Error(err, "Failed to update storage capacity, keeping the last value and retrying")
 	default:
-		logger.V(2).Info("Failed again to tell the scheduler of free capacity", "err", err)
+		logger.V(2).Info("Failed again to update storage capacity", "err", err)
 	}
 }
 
-// sync makes the objects of an item as they should be. wanted is whether the item
-// is to be looked at again, and first whether the driver had not been asked before.
-func (c *Controller) sync(ctx context.Context, it item) (wanted, first bool, err error) {
-	objects := c.table.of(it)
-	wanted, known := c.goals.wants(it)
+// reconcile brings the objects of an item up to date. wanted reports whether to keep polling, and first whether
+// this was the item's first GetCapacity.
+func (c *Controller) reconcile(ctx context.Context, it item) (wanted, first bool, err error) {
+	objects := c.store.of(it)
+	wanted, known := c.desired.wants(it)
 	if !known {
-		return true, false, errors.New("not known yet which objects there should be")
+		return true, false, errors.New("the desired objects are not known yet")
 	}
 	if !wanted {
 		return false, false, c.deleteAll(ctx, objects)
 	}
 	if len(objects) > 1 {
-		var rest *resting
-		if err := c.deleteAll(ctx, objects[1:]); err != nil && !errors.As(err, &rest) {
+		var blocked *backoffError
+		if err := c.deleteAll(ctx, objects[1:]); err != nil && !errors.As(err, &blocked) {
 			return true, false, err
 		}
 	}
 	class, err := c.cfg.Classes.Lister().Get(it.class)
-	if apierrors.IsNotFound(err) || err == nil && !c.cfg.counts(class) {
-		return false, false, nil // the next plan says so too, and has its objects deleted
+	if apierrors.IsNotFound(err) || err == nil && !c.cfg.publishes(class) {
+		return false, false, nil // the next plan deletes its objects
 	} else if err != nil {
 		return true, false, fmt.Errorf("getting storage class %q: %w", it.class, err)
 	}
@@ -99,61 +99,60 @@ func (c *Controller) sync(ctx context.Context, it item) (wanted, first bool, err
 	if len(objects) > 0 {
 		verb, object = "patch", objects[0]
 	}
-	if wait := c.access.rest(verb); wait > 0 {
-		return true, false, &resting{verb, wait}
+	if wait := c.access.remaining(verb); wait > 0 {
+		return true, false, &backoffError{verb, wait}
 	}
 	if !c.cfg.IsLeader() {
 		return true, false, errNotLeader
 	}
 	first = c.backlog.looking(it)
-	room, err := c.ask(ctx, it, class)
+	size, err := c.getCapacity(ctx, it, class)
 	if err != nil {
 		return true, first, err
 	}
-	return true, first, c.publish(ctx, it, object, room)
+	return true, first, c.publish(ctx, it, object, size)
 }
 
-// room is the answer of a driver, in bytes.
-type room struct {
+// sizes is the result of GetCapacity, in bytes.
+type sizes struct {
 	available int64
-	// largest is the size of the largest volume, or nil if the driver does not tell.
+	// largest is the maximum volume size, if the driver reports one.
 	largest *int64
 }
 
-// ask asks the driver. The parameters are those of the class as they are, the
-// csi.storage.k8s.io/ keys that CreateVolume does not get among them: so drivers
-// know it from external-provisioner, and CSI gives the call no secrets. No
-// volume capabilities are named, since the class does not know them.
-func (c *Controller) ask(ctx context.Context, it item, class *storagev1.StorageClass) (room, error) {
+// getCapacity calls the driver. Like external-provisioner it passes the class's parameters unchanged, including the
+// csi.storage.k8s.io/ keys that CreateVolume does not get. CSI defines no secrets for this call, and a class
+// has no volume capabilities.
+func (c *Controller) getCapacity(ctx context.Context, it item, class *storagev1.StorageClass) (sizes, error) {
 	callCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	resp, err := c.cfg.Driver.GetCapacity(callCtx, &csi.GetCapacityRequest{
 		Parameters: maps.Clone(class.Parameters), AccessibleTopology: it.segment.Topology(),
 	})
-	var answer room
+	var size sizes
 	if err == nil {
-		answer, err = read(resp)
+		size, err = parseResponse(resp)
 	}
 	c.metrics.asked(err)
 	if err != nil {
-		return room{}, fmt.Errorf("asking the driver for its capacity: %w", err)
+		return sizes{}, fmt.Errorf("asking the driver for its capacity: %w", err)
 	}
-	return answer, nil
+	return size, nil
 }
 
-// read takes an answer apart. The API server takes no negative sizes.
-func read(resp *csi.GetCapacityResponse) (room, error) {
+// parseResponse validates a response. The API server rejects negative sizes.
+func parseResponse(resp *csi.GetCapacityResponse) (sizes, error) {
 	if resp == nil {
-		return room{}, errors.New("the driver answered GetCapacity with nothing")
+		return sizes{}, errors.New("GetCapacity returned no response")
 	}
-	answer := room{available: resp.GetAvailableCapacity()}
-	if size := resp.GetMaximumVolumeSize(); size != nil {
-		answer.largest = &size.Value
+	size := sizes{available: resp.GetAvailableCapacity()}
+	if largest := resp.GetMaximumVolumeSize(); largest != nil {
+		size.largest = &largest.Value
 	}
-	if answer.available < 0 || answer.largest != nil && *answer.largest < 0 {
-		return room{}, fmt.Errorf("the driver answered GetCapacity with a negative size: available_capacity %d, maximum_volume_size %v", answer.available, resp.GetMaximumVolumeSize())
+	if size.available < 0 || size.largest != nil && *size.largest < 0 {
+		return sizes{}, fmt.Errorf("the driver answered GetCapacity with a negative size: available_capacity %d, maximum_volume_size %v", size.available, resp.GetMaximumVolumeSize())
 	}
-	return answer, nil
+	return size, nil
 }
 
 // caught calls f and returns a panic in it as an error, counted and logged with

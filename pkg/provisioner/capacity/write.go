@@ -17,38 +17,37 @@ import (
 
 func quantity(bytes int64) *resource.Quantity { return resource.NewQuantity(bytes, resource.BinarySI) }
 
-// publish writes what the driver said, if the object says something else.
-func (c *Controller) publish(ctx context.Context, it item, object *storagev1.CSIStorageCapacity, room room) error {
+// publish creates or patches the object, unless it is up to date.
+func (c *Controller) publish(ctx context.Context, it item, object *storagev1.CSIStorageCapacity, size sizes) error {
 	if object == nil {
-		return c.create(ctx, it, room)
+		return c.create(ctx, it, size)
 	}
 	owned := c.cfg.Owner == nil || slices.ContainsFunc(object.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == c.cfg.Owner.UID })
-	if owned && says(object, room) {
+	if owned && hasSizes(object, size) {
 		return nil
 	}
-	return c.patch(ctx, object, room, owned)
+	return c.patch(ctx, object, size, owned)
 }
 
-// says reports whether the object tells just that.
-func says(object *storagev1.CSIStorageCapacity, room room) bool {
-	if object.Capacity == nil || object.Capacity.Cmp(*quantity(room.available)) != 0 {
+func hasSizes(object *storagev1.CSIStorageCapacity, size sizes) bool {
+	if object.Capacity == nil || object.Capacity.Cmp(*quantity(size.available)) != 0 {
 		return false
 	}
-	if object.MaximumVolumeSize == nil || room.largest == nil {
-		return object.MaximumVolumeSize == nil && room.largest == nil
+	if object.MaximumVolumeSize == nil || size.largest == nil {
+		return object.MaximumVolumeSize == nil && size.largest == nil
 	}
-	return object.MaximumVolumeSize.Cmp(*quantity(*room.largest)) == 0
+	return object.MaximumVolumeSize.Cmp(*quantity(*size.largest)) == 0
 }
 
-func (c *Controller) create(ctx context.Context, it item, room room) error {
+func (c *Controller) create(ctx context.Context, it item, size sizes) error {
 	object := &storagev1.CSIStorageCapacity{
 		ObjectMeta:       metav1.ObjectMeta{GenerateName: namePrefix, Namespace: c.cfg.Namespace, Labels: c.cfg.ourLabels()},
 		NodeTopology:     it.segment.NodeSelector(),
 		StorageClassName: it.class,
-		Capacity:         quantity(room.available),
+		Capacity:         quantity(size.available),
 	}
-	if room.largest != nil {
-		object.MaximumVolumeSize = quantity(*room.largest)
+	if size.largest != nil {
+		object.MaximumVolumeSize = quantity(*size.largest)
 	}
 	if c.cfg.Owner != nil {
 		object.OwnerReferences = []metav1.OwnerReference{*c.cfg.Owner}
@@ -61,21 +60,21 @@ func (c *Controller) create(ctx context.Context, it item, room room) error {
 	if err != nil {
 		return err
 	}
-	c.table.put(created)
-	klog.FromContext(ctx).V(2).Info("Created CSIStorageCapacity", "name", created.Name, "bytes", room.available)
+	c.store.put(created)
+	klog.FromContext(ctx).V(2).Info("Created CSIStorageCapacity", "name", created.Name, "bytes", size.available)
 	return nil
 }
 
-// patch writes into an object if it is still the one that was seen. An owner that
-// is not ours is replaced: the objects were another's before.
-func (c *Controller) patch(ctx context.Context, object *storagev1.CSIStorageCapacity, room room, owned bool) error {
+// patch updates an object unless it has changed since it was read. It replaces the owner that an earlier
+// deployment set.
+func (c *Controller) patch(ctx context.Context, object *storagev1.CSIStorageCapacity, size sizes, owned bool) error {
 	metadata := map[string]any{"uid": object.UID, "resourceVersion": object.ResourceVersion}
 	if !owned {
 		metadata["ownerReferences"] = []metav1.OwnerReference{*c.cfg.Owner}
 	}
-	body := map[string]any{"metadata": metadata, "capacity": quantity(room.available), "maximumVolumeSize": nil}
-	if room.largest != nil {
-		body["maximumVolumeSize"] = quantity(*room.largest)
+	body := map[string]any{"metadata": metadata, "capacity": quantity(size.available), "maximumVolumeSize": nil}
+	if size.largest != nil {
+		body["maximumVolumeSize"] = quantity(*size.largest)
 	}
 	patch, err := json.Marshal(body)
 	if err != nil {
@@ -87,23 +86,22 @@ func (c *Controller) patch(ctx context.Context, object *storagev1.CSIStorageCapa
 		return err
 	})
 	if apierrors.IsNotFound(err) {
-		c.table.remove(object.UID) // the next look makes another
+		c.store.remove(object.UID) // the retry creates a new object
 	}
 	if err != nil {
 		return fmt.Errorf("CSIStorageCapacity %s: %w", object.Name, err)
 	}
-	c.table.put(patched)
-	klog.FromContext(ctx).V(2).Info("Changed CSIStorageCapacity", "name", patched.Name, "bytes", room.available)
+	c.store.put(patched)
+	klog.FromContext(ctx).V(2).Info("Changed CSIStorageCapacity", "name", patched.Name, "bytes", size.available)
 	return nil
 }
 
-// deleteAll deletes objects as they were seen: one that somebody has changed since
-// is looked at again.
+// deleteAll deletes objects unless they have changed since they were read.
 func (c *Controller) deleteAll(ctx context.Context, objects []*storagev1.CSIStorageCapacity) error {
 	var errs []error
 	for _, object := range objects {
-		if wait := c.access.rest("delete"); wait > 0 {
-			return &resting{"delete", wait}
+		if wait := c.access.remaining("delete"); wait > 0 {
+			return &backoffError{"delete", wait}
 		}
 		err := c.write(ctx, "delete", func(ctx context.Context) error {
 			return c.cfg.Client.StorageV1().CSIStorageCapacities(object.Namespace).Delete(ctx, object.Name, metav1.DeleteOptions{
@@ -114,13 +112,13 @@ func (c *Controller) deleteAll(ctx context.Context, objects []*storagev1.CSIStor
 			errs = append(errs, fmt.Errorf("CSIStorageCapacity %s: %w", object.Name, err))
 			continue
 		}
-		c.table.remove(object.UID)
-		klog.FromContext(ctx).V(2).Info("Deleted CSIStorageCapacity that nobody needs", "name", object.Name)
+		c.store.remove(object.UID)
+		klog.FromContext(ctx).V(2).Info("Deleted obsolete CSIStorageCapacity", "name", object.Name)
 	}
 	return errors.Join(errs...)
 }
 
-// write makes a request to write, and takes its result to account.
+// write sends a write request and records its result.
 func (c *Controller) write(ctx context.Context, verb string, request func(context.Context) error) error {
 	if !c.cfg.IsLeader() {
 		return errNotLeader
@@ -129,8 +127,8 @@ func (c *Controller) write(ctx context.Context, verb string, request func(contex
 	defer cancel()
 	err := request(ctx)
 	c.metrics.wrote(verb, err)
-	if c.access.saw(verb, err) {
-		return errors.Join(&resting{verb, c.access.rest(verb)}, err)
+	if c.access.observe(verb, err) {
+		return errors.Join(&backoffError{verb, c.access.remaining(verb)}, err)
 	}
 	if err != nil {
 		return fmt.Errorf("trying to %s a CSIStorageCapacity in namespace %s: %w", verb, c.cfg.Namespace, err)
