@@ -3,6 +3,7 @@ package capacity
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 )
 
 // maxVerbBackoff bounds the backoff of a refused verb, so that a newly granted permission is noticed soon.
@@ -34,9 +37,9 @@ type access struct {
 }
 
 type refusal struct {
-	err       error
-	remaining time.Duration
-	until     time.Time
+	err   error
+	count int
+	until time.Time
 }
 
 func newAccess(cfg Config) *access {
@@ -65,8 +68,8 @@ func (a *access) observe(verb string, err error) bool {
 	a.mu.Lock()
 	r, wasRefused := a.refused[verb]
 	if isRefused {
-		r.remaining = min(max(r.remaining*2, a.start), a.max)
-		r.until = a.clock.Now().Add(r.remaining)
+		r.count++
+		r.until = a.clock.Now().Add(backoff.Exponential(a.start, a.max, r.count))
 		r.err = a.explain(verb, err, missing)
 		a.refused[verb] = r
 	} else {
@@ -147,24 +150,25 @@ func (a *access) remaining(verb string) time.Duration {
 // errLocked joins the errors of all refused verbs. The caller holds mu.
 func (a *access) errLocked() error {
 	var errs []error
-	for _, verb := range a.verbsLocked() {
+	for _, verb := range slices.Sorted(maps.Keys(a.refused)) {
 		errs = append(errs, a.refused[verb].err)
 	}
 	return errors.Join(errs...)
-}
-
-func (a *access) verbsLocked() []string {
-	var verbs []string
-	for verb := range a.refused {
-		verbs = append(verbs, verb)
-	}
-	slices.Sort(verbs)
-	return verbs
 }
 
 // verbs returns the verbs that are refused, sorted.
 func (a *access) verbs() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.verbsLocked()
+	return slices.Sorted(maps.Keys(a.refused))
+}
+
+// backoffError is the error of an item that needs a refused verb.
+type backoffError struct {
+	verb string
+	wait time.Duration
+}
+
+func (r *backoffError) Error() string {
+	return fmt.Sprintf("%s was refused, trying again in %v", r.verb, r.wait)
 }

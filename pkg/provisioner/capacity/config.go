@@ -1,6 +1,7 @@
 package capacity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,21 +92,11 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}
-	if cfg.Threads == 0 {
-		cfg.Threads = DefaultThreads
-	}
-	if cfg.PollInterval == 0 {
-		cfg.PollInterval = DefaultPollInterval
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
-	if cfg.RetryIntervalStart == 0 {
-		cfg.RetryIntervalStart = DefaultRetryIntervalStart
-	}
-	if cfg.RetryIntervalMax == 0 {
-		cfg.RetryIntervalMax = max(DefaultRetryIntervalMax, cfg.RetryIntervalStart)
-	}
+	cfg.Threads = cmp.Or(cfg.Threads, DefaultThreads)
+	cfg.PollInterval = cmp.Or(cfg.PollInterval, DefaultPollInterval)
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.RetryIntervalStart = cmp.Or(cfg.RetryIntervalStart, DefaultRetryIntervalStart)
+	cfg.RetryIntervalMax = cmp.Or(cfg.RetryIntervalMax, max(DefaultRetryIntervalMax, cfg.RetryIntervalStart))
 	if cfg.IsLeader == nil {
 		cfg.IsLeader = func() bool { return true }
 	}

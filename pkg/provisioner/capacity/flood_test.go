@@ -3,6 +3,7 @@ package capacity
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,31 +30,38 @@ func TestQueueIsBoundedWithASlowDriver(t *testing.T) {
 				for i := range storageClasses {
 					r.class(fmt.Sprintf("c%d", i), nil)
 				}
+				var instant atomic.Bool
 				r.driver.answer = func(_ context.Context, _, _ string, n int) (*csi.GetCapacityResponse, error) {
-					time.Sleep(100 * time.Millisecond)
+					if !instant.Load() {
+						time.Sleep(100 * time.Millisecond)
+					}
 					if n%2 == 1 {
 						return nil, errDriver
 					}
 					return &csi.GetCapacityResponse{AvailableCapacity: 1000}, nil
 				}
 				r.start()
-				queue := r.c.backlog.queue
 				longest := 0
-				look := func(seconds int) {
+				// overload lets the queue fill up, and then measures it: an instant driver drains it before any item is due again.
+				overload := func(seconds int) {
 					for range seconds {
 						r.advance(time.Second)
-						longest = max(longest, queue.Len())
-						if n := r.c.backlog.failing(); n > items {
+						if n := len(r.c.queue.Failed()); n > items {
 							t.Fatalf("%d items in backoff", n)
 						}
 					}
+					before := r.driver.totalCalls()
+					instant.Store(true)
+					r.advance(100 * time.Millisecond)
+					instant.Store(false)
+					longest = max(longest, r.driver.totalCalls()-before)
 				}
-				look(600 * segments / 500)
+				overload(600 * segments / 500)
 				r.segments.set(nil, zones...) // as a resync would
 				for i := range storageClasses {
 					r.c.Refresh(fmt.Sprintf("c%d", i), nil)
 				}
-				look(600 * segments / 500)
+				overload(600 * segments / 500)
 				t.Logf("%d items, the queue was %d long at most, %d calls, %d at once", items, longest, r.driver.totalCalls(), r.driver.most)
 				if longest > items {
 					t.Errorf("the queue was %d long, of %d items", longest, items)

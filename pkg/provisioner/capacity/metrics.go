@@ -35,11 +35,6 @@ func result(err error) string {
 	return "ok"
 }
 
-func (m *controllerMetrics) asked(err error) { m.lookups.WithLabelValues(result(err)).Inc() }
-func (m *controllerMetrics) wrote(verb string, err error) {
-	m.writes.WithLabelValues(verb, result(err)).Inc()
-}
-
 func (c *Controller) register(r metrics.KubeRegistry) error {
 	if r == nil {
 		return nil
@@ -83,7 +78,7 @@ func (k *collector) DescribeWithStability(ch chan<- *metrics.Desc) {
 // CollectWithStability implements metrics.StableCollector.
 func (k *collector) CollectWithStability(ch chan<- metrics.Metric) {
 	goal, current, obsolete := k.c.counts()
-	for d, n := range map[*metrics.Desc]int{k.goal: goal, k.current: current, k.obsolete: obsolete, k.failing: k.c.backlog.failing()} {
+	for d, n := range map[*metrics.Desc]int{k.goal: goal, k.current: current, k.obsolete: obsolete, k.failing: len(k.c.queue.Failed())} {
 		ch <- metrics.NewLazyConstMetric(d, metrics.GaugeValue, float64(n))
 	}
 	for _, verb := range k.c.access.verbs() {

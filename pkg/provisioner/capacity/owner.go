@@ -3,10 +3,59 @@ package capacity
 import (
 	"context"
 	"fmt"
+	"hash/fnv"
 
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/klog/v2"
 )
+
+// These names are external-provisioner's, so that either program can manage the other's objects.
+const (
+	// LabelDriver is the name of the driver.
+	LabelDriver = "csi.storage.k8s.io/drivername"
+	// LabelManagedBy identifies the controller: ManagedByCentral, or ManagedBy(node) with --node-deployment.
+	LabelManagedBy = "csi.storage.k8s.io/managed-by"
+	// ManagedByCentral identifies a controller for the whole cluster.
+	ManagedByCentral = "external-provisioner"
+
+	namePrefix = "csisc-"
+)
+
+// ManagedBy returns the value of LabelManagedBy for a node's controller: ManagedByCentral, a dash and the node
+// name. If that is too long for a label, the prefix is shortened and hashed. If it is still too long, a hash
+// of the whole replaces the node name.
+func ManagedBy(node string) string {
+	const hashLength = 8
+	full := ManagedByCentral + "-" + node
+	if len(full) <= validation.LabelValueMaxLength {
+		return full
+	}
+	keep := validation.LabelValueMaxLength - len(node) - hashLength - 2
+	if keep <= 0 {
+		return ManagedByCentral + "-" + shortHash(full)
+	}
+	return ManagedByCentral[:keep] + "-" + shortHash(ManagedByCentral) + "-" + node
+}
+
+// shortHash is FNV-1a of 32 bits, in eight digits.
+func shortHash(s string) string {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(s)) // it never fails
+	return fmt.Sprintf("%08x", h.Sum32())
+}
+
+// ourLabels identify the objects that this controller manages.
+func (cfg *Config) ourLabels() labels.Set {
+	return labels.Set{LabelDriver: cfg.DriverName, LabelManagedBy: cfg.ManagedBy}
+}
+
+func (cfg *Config) isOurs(obj *storagev1.CSIStorageCapacity) bool {
+	return obj.Namespace == cfg.Namespace && labels.SelectorFromSet(cfg.ourLabels()).Matches(labels.Set(obj.Labels))
+}
 
 // FindOwner returns the owner for --capacity-ownerref-level: 0 is this pod, 1 its controller (such as a
 // StatefulSet or ReplicaSet), 2 that object's controller (such as a Deployment), and so on. A negative level
@@ -59,4 +108,29 @@ func controllerOf(ctx context.Context, client kubernetes.Interface, namespace st
 		return nil, fmt.Errorf("%s %s/%s was recreated and no longer owns the pod", ref.Kind, namespace, ref.Name)
 	}
 	return metav1.GetControllerOf(object), nil
+}
+
+// awaitOwner retries Config.AwaitOwner. It returns false if ctx ends first.
+func (c *Controller) awaitOwner(ctx context.Context) bool {
+	if c.cfg.AwaitOwner == nil {
+		return true
+	}
+	for reported := ""; ; {
+		owner, err := c.cfg.AwaitOwner(ctx)
+		if err == nil {
+			c.cfg.Owner = owner
+			if reported != "" {
+				c.cfg.Report(nil)
+			}
+			return true
+		}
+		if err.Error() != reported {
+			reported = err.Error()
+			klog.FromContext(ctx).Error(err, "Cannot publish storage capacity")
+			c.cfg.Report(err)
+		}
+		if !c.pause(ctx, c.access.max) {
+			return false
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package capacity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,18 +15,13 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 )
 
-// ReasonUnsupported is the event on a CSIDriver that has the scheduler wait for free
-// capacity which the driver cannot report.
-const ReasonUnsupported = "CapacityUnsupported"
-
-const (
-	// unsupportedInterval is the time between two checks of the CSIDriver.
-	unsupportedInterval = time.Minute
-	// unsupportedAgain is when the event comes again: the API server keeps it for an hour.
-	unsupportedAgain = 30 * time.Minute
-)
+// unsupportedInterval is the time between checks of the CSIDriver.
+const unsupportedInterval = time.Minute
 
 // unsupported is the controller for a driver without GET_CAPACITY.
 type unsupported struct {
@@ -42,12 +38,9 @@ func NewUnsupported(cfg Config, recorder record.EventRecorder) (*Controller, err
 	if cfg.DriverName == "" || cfg.Client == nil || recorder == nil {
 		return nil, errors.New("capacity config: the DriverName, Client and recorder must be set")
 	}
-	u := &unsupported{driver: cfg.DriverName, client: cfg.Client, recorder: recorder, clock: cfg.Clock, timeout: cfg.Timeout}
+	u := &unsupported{driver: cfg.DriverName, client: cfg.Client, recorder: recorder, clock: cfg.Clock, timeout: cmp.Or(cfg.Timeout, DefaultTimeout)}
 	if u.clock == nil {
 		u.clock = clock.RealClock{}
-	}
-	if u.timeout == 0 {
-		u.timeout = DefaultTimeout
 	}
 	return &Controller{unsupported: u}, nil
 }
@@ -56,17 +49,15 @@ func NewUnsupported(cfg Config, recorder record.EventRecorder) (*Controller, err
 func (u *unsupported) run(ctx context.Context) error {
 	ticker := u.clock.NewTicker(unsupportedInterval)
 	defer ticker.Stop()
-	var reported types.UID
-	var at time.Time
+	var reported events.Dedup[string, types.UID]
 	for {
 		driver, err := u.waitsForCapacity(ctx)
 		switch {
 		case err != nil:
 			klog.FromContext(ctx).V(2).Info("Cannot check whether the scheduler waits for free capacity", "reason", err.Error())
 		case driver == nil:
-			reported = ""
-		case driver.UID != reported || u.clock.Since(at) >= unsupportedAgain:
-			reported, at = driver.UID, u.clock.Now()
+			reported.Forget(u.driver)
+		case reported.Due(u.driver, driver.UID, u.clock.Now()):
 			u.report(ctx, driver)
 		}
 		select {
@@ -85,7 +76,7 @@ func (u *unsupported) waitsForCapacity(ctx context.Context) (*storagev1.CSIDrive
 	if err != nil {
 		return nil, fmt.Errorf("reading CSIDriver %s: %w", u.driver, err)
 	}
-	if driver.Spec.StorageCapacity == nil || !*driver.Spec.StorageCapacity {
+	if !ptr.Deref(driver.Spec.StorageCapacity, false) {
 		return nil, nil
 	}
 	return driver, nil

@@ -126,7 +126,7 @@ func (c *Controller) write(ctx context.Context, verb string, request func(contex
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	err := request(ctx)
-	c.metrics.wrote(verb, err)
+	c.metrics.writes.WithLabelValues(verb, result(err)).Inc()
 	if c.access.observe(verb, err) {
 		return errors.Join(&backoffError{verb, c.access.remaining(verb)}, err)
 	}

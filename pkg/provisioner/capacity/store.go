@@ -2,6 +2,7 @@ package capacity
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 
@@ -32,12 +33,11 @@ func (s *store) put(obj *storagev1.CSIStorageCapacity) (it item, count int) {
 	defer s.mu.Unlock()
 	it = itemOf(obj)
 	if known := s.byUID[obj.UID]; known != nil {
-		if !older(obj, known) {
-			s.drop(known)
-		} else {
+		if older(obj, known) {
 			it = itemOf(known)
 			return it, len(s.byItem[it])
 		}
+		s.drop(known)
 	}
 	s.byUID[obj.UID] = obj
 	if s.byItem[it] == nil {
@@ -79,14 +79,9 @@ func (s *store) drop(obj *storagev1.CSIStorageCapacity) {
 func (s *store) of(it item) []*storagev1.CSIStorageCapacity {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	objects := make([]*storagev1.CSIStorageCapacity, 0, len(s.byItem[it]))
-	for _, obj := range s.byItem[it] {
-		objects = append(objects, obj)
-	}
-	slices.SortFunc(objects, func(a, b *storagev1.CSIStorageCapacity) int {
+	return slices.SortedFunc(maps.Values(s.byItem[it]), func(a, b *storagev1.CSIStorageCapacity) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 	})
-	return objects
 }
 
 // items returns how many objects each item has.

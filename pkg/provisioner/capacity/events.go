@@ -9,17 +9,20 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // Reasons of events.
 const (
-	// ReasonRefused: the API server refuses us what we need on CSIStorageCapacity
-	// objects, so that the scheduler does not hear of free capacity.
+	// ReasonRefused: capacity is not published, because the API server refuses a request.
 	ReasonRefused = "CapacityRefused"
-	// ReasonAllowed: that is over.
+	// ReasonAllowed: capacity is published again.
 	ReasonAllowed = "CapacityAllowed"
+	// ReasonUnsupported: the CSIDriver makes the scheduler wait for capacity that the driver cannot report.
+	ReasonUnsupported = "CapacityUnsupported"
 )
 
 // Reporter emits events about the requests that the API server refuses: on the owner of the objects or, without
@@ -33,21 +36,17 @@ type Reporter struct {
 	// refused is the current refusal, or nil.
 	refused error
 	// reported has the objects that got a warning.
-	reported map[types.UID]*v1.ObjectReference
+	reported events.Dedup[types.UID, *v1.ObjectReference]
 }
 
 // NewReporter returns a Reporter, whose Report method is meant for cfg.Report. The caller starts the
 // StorageClass informer.
 func NewReporter(cfg Config, recorder record.EventRecorder) (*Reporter, error) {
-	r := &Reporter{cfg: cfg, recorder: recorder, reported: map[types.UID]*v1.ObjectReference{}}
+	r := &Reporter{cfg: cfg, recorder: recorder}
 	if cfg.Owner != nil {
 		return r, nil
 	}
-	_, err := cfg.Classes.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    r.onClass,
-		UpdateFunc: func(_, obj any) { r.onClass(obj) },
-		DeleteFunc: r.onClassGone,
-	})
+	_, err := cfg.Classes.Informer().AddEventHandler(kube.OnChange(r.onClass))
 	if err != nil {
 		return nil, fmt.Errorf("watching storage classes: %w", err)
 	}
@@ -60,10 +59,15 @@ func (r *Reporter) Report(refused error) {
 	defer r.mu.Unlock()
 	r.refused = refused
 	if refused == nil {
-		for _, object := range sorted(r.reported) {
+		var warned []*v1.ObjectReference
+		r.reported.ForgetFunc(func(_ types.UID, object *v1.ObjectReference) bool {
+			warned = append(warned, object)
+			return true
+		})
+		slices.SortFunc(warned, byName)
+		for _, object := range warned {
 			r.recorder.Event(object, v1.EventTypeNormal, ReasonAllowed, "Publishing storage capacity again")
 		}
-		clear(r.reported)
 		return
 	}
 	for _, object := range r.targets() {
@@ -93,42 +97,19 @@ func classRef(class *storagev1.StorageClass) *v1.ObjectReference {
 
 // warn emits the current refusal. The caller holds mu.
 func (r *Reporter) warn(object *v1.ObjectReference) {
-	r.reported[object.UID] = object
+	r.reported.Changed(object.UID, object)
 	r.recorder.Eventf(object, v1.EventTypeWarning, ReasonRefused, "Cannot publish storage capacity: %v", r.refused)
 }
 
 // onClass warns about a class that has no warning yet.
-func (r *Reporter) onClass(obj any) {
-	class, ok := obj.(*storagev1.StorageClass)
-	if !ok || !r.cfg.publishes(class) {
-		return
-	}
+func (r *Reporter) onClass(before, after *storagev1.StorageClass) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.refused != nil && r.reported[class.UID] == nil {
-		r.warn(classRef(class))
+	if after == nil {
+		r.reported.Forget(before.UID)
+	} else if _, warned := r.reported.Last(after.UID); !warned && r.refused != nil && r.cfg.publishes(after) {
+		r.warn(classRef(after))
 	}
-}
-
-func (r *Reporter) onClassGone(obj any) {
-	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-		obj = gone.Obj
-	}
-	if class, ok := obj.(*storagev1.StorageClass); ok {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.reported, class.UID)
-	}
-}
-
-// sorted are the objects by their names.
-func sorted(objects map[types.UID]*v1.ObjectReference) []*v1.ObjectReference {
-	all := make([]*v1.ObjectReference, 0, len(objects))
-	for _, object := range objects {
-		all = append(all, object)
-	}
-	slices.SortFunc(all, byName)
-	return all
 }
 
 func byName(a, b *v1.ObjectReference) int { return cmp.Compare(a.Name, b.Name) }

@@ -10,44 +10,19 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/client-go/util/workqueue"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 )
 
 var errNotLeader = errors.New("this process does not hold the lease")
 
-// backoffError is the error of an item that needs a refused verb.
-type backoffError struct {
-	verb string
-	wait time.Duration
-}
-
-func (r *backoffError) Error() string {
-	return fmt.Sprintf("%s was refused, trying again in %v", r.verb, r.wait)
-}
-
-// worker works on one item after the other.
-func (c *Controller) worker(ctx context.Context, queue workqueue.TypedDelayingInterface[item]) {
-	for {
-		it, ok := c.backlog.get(queue)
-		if !ok {
-			return
-		}
-		c.process(ctx, it)
-		queue.Done(it)
-	}
-}
-
 // process reconciles an item and requeues it.
 func (c *Controller) process(ctx context.Context, it item) {
-	if ctx.Err() != nil {
-		return
-	}
 	logger := klog.FromContext(ctx).WithValues("segment", it.segment, "storageClass", it.class)
 	var wanted, first bool
-	err := c.caught(logger, func() (err error) {
+	err := runner.Recover(logger, c.metrics.panics, func() (err error) {
 		wanted, first, err = c.reconcile(klog.NewContext(ctx, logger), it)
 		return err
 	})
@@ -58,17 +33,22 @@ func (c *Controller) process(ctx context.Context, it item) {
 	switch {
 	case ctx.Err() != nil:
 	case err == nil && wanted:
-		c.backlog.settled(it, first)
+		c.queue.schedulePoll(it, first)
 	case err == nil:
-		c.backlog.drop(it)
+		c.queue.reset(it)
 	case errors.As(err, &blocked):
 		c.access.block(it, blocked.verb)
 		// The jitter only lengthens the wait: an earlier retry would just be requeued.
-		c.backlog.addAfter(it, blocked.wait+around(c.cfg.RetryIntervalStart))
-	case c.backlog.fail(it) == 1 && !apierrors.IsConflict(err) && !errors.Is(err, errNotLeader):
-		logger.Error(err, "Failed to update storage capacity, keeping the last value and retrying")
+		c.queue.AddAfter(it, blocked.wait+backoff.Jitter(c.cfg.RetryIntervalStart))
 	default:
-		logger.V(2).Info("Failed again to update storage capacity", "err", err)
+		c.queue.Fail(it, func(failures int) time.Duration {
+			return backoff.Jitter(backoff.Exponential(c.cfg.RetryIntervalStart, c.cfg.RetryIntervalMax, failures))
+		})
+		if c.queue.Failures(it) == 1 && !apierrors.IsConflict(err) && !errors.Is(err, errNotLeader) {
+			logger.Error(err, "Failed to update storage capacity, keeping the last value and retrying")
+		} else {
+			logger.V(2).Info("Failed again to update storage capacity", "err", err)
+		}
 	}
 }
 
@@ -105,7 +85,7 @@ func (c *Controller) reconcile(ctx context.Context, it item) (wanted, first bool
 	if !c.cfg.IsLeader() {
 		return true, false, errNotLeader
 	}
-	first = c.backlog.looking(it)
+	first = c.queue.recordPoll(it)
 	size, err := c.getCapacity(ctx, it, class)
 	if err != nil {
 		return true, first, err
@@ -133,7 +113,7 @@ func (c *Controller) getCapacity(ctx context.Context, it item, class *storagev1.
 	if err == nil {
 		size, err = parseResponse(resp)
 	}
-	c.metrics.asked(err)
+	c.metrics.lookups.WithLabelValues(result(err)).Inc()
 	if err != nil {
 		return sizes{}, fmt.Errorf("asking the driver for its capacity: %w", err)
 	}
@@ -153,16 +133,4 @@ func parseResponse(resp *csi.GetCapacityResponse) (sizes, error) {
 		return sizes{}, fmt.Errorf("the driver answered GetCapacity with a negative size: available_capacity %d, maximum_volume_size %v", size.available, resp.GetMaximumVolumeSize())
 	}
 	return size, nil
-}
-
-// caught calls f and returns a panic in it as an error, counted and logged with
-// its stack: one bad object, or one bad answer, does not stop the rest.
-func (c *Controller) caught(logger klog.Logger, f func() error) error {
-	err := runner.Safely(f)
-	var p *runner.PanicError
-	if errors.As(err, &p) {
-		c.metrics.panics.Inc()
-		logger.Error(err, "Caught a panic", "stack", string(p.Stack))
-	}
-	return err
 }

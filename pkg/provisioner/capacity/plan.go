@@ -1,11 +1,18 @@
 package capacity
 
 import (
+	"context"
+	"fmt"
 	"sync"
+	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
@@ -30,7 +37,7 @@ func (cfg *Config) publishes(class *storagev1.StorageClass) bool {
 	if class.Provisioner != cfg.DriverName {
 		return false
 	}
-	late := class.VolumeBindingMode != nil && *class.VolumeBindingMode == storagev1.VolumeBindingWaitForFirstConsumer
+	late := ptr.Deref(class.VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
 	return late || cfg.ImmediateBinding
 }
 
@@ -85,4 +92,84 @@ func (g *desired) wants(it item) (wanted, known bool) {
 	items := g.all()
 	_, wanted = items[it]
 	return wanted, items != nil
+}
+
+// debounce delays a new plan, because nodes tend to change in bursts.
+const debounce = 100 * time.Millisecond
+
+func (c *Controller) triggerPlan() {
+	select {
+	case c.changed <- struct{}{}:
+	default:
+	}
+}
+
+// firstPlan retries until there is a plan, and queues the obsolete objects. It returns false if ctx ends
+// first.
+func (c *Controller) firstPlan(ctx context.Context) bool {
+	for !c.replan(ctx) {
+		if !c.pause(ctx, c.cfg.RetryIntervalStart) {
+			return false
+		}
+	}
+	for it, count := range c.store.items() {
+		if wanted, _ := c.desired.wants(it); !wanted || count > 1 {
+			c.queue.Add(it)
+		}
+	}
+	return true
+}
+
+// runPlanner replans after each change of segments or classes.
+func (c *Controller) runPlanner(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.changed:
+		}
+		if !c.pause(ctx, debounce) {
+			return
+		}
+		select {
+		case <-c.changed: // this plan covers it
+		default:
+		}
+		if !c.replan(ctx) {
+			if !c.pause(ctx, c.cfg.RetryIntervalStart) {
+				return
+			}
+			c.triggerPlan()
+		}
+	}
+}
+
+// replan computes the desired items and queues those that changed. If a lister fails, the old plan stays.
+func (c *Controller) replan(ctx context.Context) bool {
+	logger := klog.FromContext(ctx)
+	var changed []item
+	err := runner.Recover(logger, c.metrics.panics, func() error {
+		segments, err := c.cfg.Segments.Segments()
+		if err != nil {
+			return fmt.Errorf("finding the segments of the driver: %w", err)
+		}
+		classes, err := c.cfg.Classes.Lister().List(labels.Everything())
+		if err != nil {
+			return fmt.Errorf("listing storage classes: %w", err)
+		}
+		changed = c.desired.set(c.cfg.plan(classes, segments))
+		return nil
+	})
+	if err != nil {
+		logger.Error(err, "Cannot determine the desired CSIStorageCapacity objects, keeping the existing ones")
+		return false
+	}
+	for _, it := range changed {
+		c.queue.reset(it)
+		c.queue.Add(it)
+	}
+	if len(changed) > 0 {
+		logger.V(2).Info("Segments or classes have changed", "changed", len(changed), "items", len(c.desired.all()))
+	}
+	return true
 }

@@ -6,22 +6,12 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
-
-// ourLabels identify the objects that this controller manages.
-func (cfg *Config) ourLabels() labels.Set {
-	return labels.Set{LabelDriver: cfg.DriverName, LabelManagedBy: cfg.ManagedBy}
-}
-
-func (cfg *Config) isOurs(obj *storagev1.CSIStorageCapacity) bool {
-	return obj.Namespace == cfg.Namespace && labels.SelectorFromSet(cfg.ourLabels()).Matches(labels.Set(obj.Labels))
-}
 
 // newInformer watches our objects. It is not in the shared factory: no other controller needs it, and without
 // permission it would block the factory's sync.
@@ -59,42 +49,49 @@ func newInformer(cfg Config, access *access) (cache.SharedIndexInformer, error) 
 }
 
 // onObject stores an object, and queues its item if the object is obsolete or a duplicate.
-func (c *Controller) onObject(obj any) {
-	capacity, ok := obj.(*storagev1.CSIStorageCapacity)
-	if !ok || !c.cfg.isOurs(capacity) {
-		return
-	}
-	it, count := c.store.put(capacity)
-	if wanted, known := c.desired.wants(it); known && (!wanted || count > 1) {
-		c.backlog.add(it)
+func (c *Controller) onObject(before, after *storagev1.CSIStorageCapacity) {
+	if after == nil {
+		c.onObjectDeleted(before)
+	} else if c.cfg.isOurs(after) {
+		it, count := c.store.put(after)
+		if wanted, known := c.desired.wants(it); known && (!wanted || count > 1) {
+			c.queue.Add(it)
+		}
 	}
 }
 
 // onObjectDeleted queues a desired item that has lost its last object.
-func (c *Controller) onObjectDeleted(obj any) {
-	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-		obj = gone.Obj
-	}
-	capacity, ok := obj.(*storagev1.CSIStorageCapacity)
-	if !ok {
-		return
-	}
+func (c *Controller) onObjectDeleted(capacity *storagev1.CSIStorageCapacity) {
 	it, count, known := c.store.remove(capacity.UID)
 	if !known {
 		// We deleted the object, but its item may be desired again.
 		it, count = itemOf(capacity), len(c.store.of(itemOf(capacity)))
 	}
 	if wanted, _ := c.desired.wants(it); wanted && count == 0 {
-		c.backlog.add(it)
+		c.queue.Add(it)
 	}
 }
 
 // onClass triggers a new plan when one of the driver's classes changes.
-func (c *Controller) onClass(obj any) {
-	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
-		obj = gone.Obj
-	}
-	if class, ok := obj.(*storagev1.StorageClass); !ok || class.Provisioner == c.cfg.DriverName {
+func (c *Controller) onClass(before, after *storagev1.StorageClass) {
+	if before != nil && before.Provisioner == c.cfg.DriverName || after != nil && after.Provisioner == c.cfg.DriverName {
 		c.triggerPlan()
 	}
+}
+
+func (c *Controller) subscribe() (unsubscribe func(), err error) {
+	fromSegments, err := c.cfg.Segments.Subscribe(c.triggerPlan)
+	if err != nil {
+		return nil, fmt.Errorf("watching the segments of the driver: %w", err)
+	}
+	classes := c.cfg.Classes.Informer()
+	registration, err := classes.AddEventHandler(kube.OnChange(c.onClass))
+	if err != nil {
+		fromSegments()
+		return nil, fmt.Errorf("watching storage classes: %w", err)
+	}
+	return func() {
+		fromSegments()
+		_ = classes.RemoveEventHandler(registration) // it fails for another informer's handler only
+	}, nil
 }
