@@ -2,36 +2,11 @@ package capacity
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
-
-func refuse(err error, verbs ...string) func(string) (before, after error) {
-	return func(verb string) (before, after error) {
-		for _, v := range verbs {
-			if v == verb {
-				return err, nil
-			}
-		}
-		return nil, nil
-	}
-}
-
-func (r *fixture) expectReports(want ...string) {
-	r.t.Helper()
-	got := r.reported()
-	if len(got) != len(want) {
-		r.t.Fatalf("reported %q, want %q", got, want)
-	}
-	for i := range want {
-		if !strings.Contains(got[i], want[i]) {
-			r.t.Errorf("report %d is %q, want one that contains %q", i, got[i], want[i])
-		}
-	}
-}
 
 // The driver is not polled in vain, one report names the permission, and granting it is enough to recover.
 func TestForbiddenCreateIsReportedOnceAndRecovers(t *testing.T) {
@@ -43,7 +18,7 @@ func TestForbiddenCreateIsReportedOnceAndRecovers(t *testing.T) {
 		}
 		r.segments.set(nil, zones...)
 		r.class("c", nil)
-		r.api.setFault(refuse(forbidden(), "create"))
+		r.setFault(refuse(forbidden(), "create"))
 		r.start()
 		r.advance(10 * time.Minute)
 		r.expectReports("may not create csistoragecapacities of storage.k8s.io in namespace storage: grant get, list, watch")
@@ -52,7 +27,7 @@ func TestForbiddenCreateIsReportedOnceAndRecovers(t *testing.T) {
 		if n := r.driver.totalCalls(); n > 20 {
 			t.Errorf("the driver was asked %d times for what cannot be written", n)
 		}
-		r.api.setFault(nil)
+		r.setFault(nil)
 		r.advance(2 * time.Minute)
 		r.expectReports("may not create", "<nil>")
 		r.expect(want...)
@@ -61,20 +36,18 @@ func TestForbiddenCreateIsReportedOnceAndRecovers(t *testing.T) {
 }
 
 func TestForbiddenDeleteBlocksNothingElse(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
-		r.api.add(object("zone=gone", "c", driverName, ManagedByCentral))
-		r.api.add(object("zone=a", "c", driverName, ManagedByCentral))
-		r.api.add(object("zone=a", "c", driverName, ManagedByCentral))
-		r.api.setFault(refuse(forbidden(), "delete"))
+	withItems(t, "zone=a", func(r *fixture) {
+		r.add(object("zone=gone", "c", driverName, ManagedByCentral))
+		r.add(object("zone=a", "c", driverName, ManagedByCentral))
+		r.add(object("zone=a", "c", driverName, ManagedByCentral))
+		r.setFault(refuse(forbidden(), "delete"))
 		r.driver.available["zone=a"] = 5
 		r.start()
 		r.advance(5 * time.Minute)
 		r.expectReports("may not delete")
 		r.expect("zone=a c 1", "zone=a c 5", "zone=gone c 1")
 		r.expectMetric("csistoragecapacities_obsolete", 2)
-		r.api.setFault(nil)
+		r.setFault(nil)
 		r.advance(5 * time.Minute)
 		r.expectReports("may not delete", "<nil>")
 		r.expect("zone=a c 5")
@@ -83,15 +56,13 @@ func TestForbiddenDeleteBlocksNothingElse(t *testing.T) {
 }
 
 func TestAMissingPermissionToPatch(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
+	withItems(t, "zone=a", func(r *fixture) {
 		r.start()
-		r.api.setFault(refuse(forbidden(), "patch"))
+		r.setFault(refuse(forbidden(), "patch"))
 		r.driver.set(func(d *fakeDriver) { d.available["zone=a"] = 5 })
 		r.advance(5 * time.Minute)
 		r.expectReports("may not patch")
-		r.api.setFault(nil)
+		r.setFault(nil)
 		r.advance(5 * time.Minute)
 		r.expectReports("may not patch", "<nil>")
 		r.expect("zone=a c 5")
@@ -105,14 +76,12 @@ func TestWithoutAListNothingIsDone(t *testing.T) {
 		message string
 	}{
 		"forbidden":       {forbidden(), "may not list"},
-		"an old server":   {apierrors.NewNotFound(capacities.GroupResource(), ""), "does not know CSIStorageCapacity of storage.k8s.io/v1"},
+		"an old server":   {apierrors.NewNotFound(capacities, ""), "does not know CSIStorageCapacity of storage.k8s.io/v1"},
 		"a passing fault": {apierrors.NewInternalError(errDriver), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(r *fixture) {
-				r.segments.set(nil, "zone=a")
-				r.class("c", nil)
-				r.api.setFault(refuse(test.err, "list"))
+			withItems(t, "zone=a", func(r *fixture) {
+				r.setFault(refuse(test.err, "list"))
 				r.start()
 				r.advance(10 * time.Minute)
 				want := []string{}
@@ -124,7 +93,7 @@ func TestWithoutAListNothingIsDone(t *testing.T) {
 				if n := r.driver.totalCalls(); n > 0 {
 					t.Errorf("the driver was asked %d times", n)
 				}
-				r.api.setFault(nil)
+				r.setFault(nil)
 				r.advance(2 * time.Minute)
 				if test.message != "" {
 					want = append(want, "<nil>")
@@ -137,14 +106,12 @@ func TestWithoutAListNothingIsDone(t *testing.T) {
 }
 
 func TestMissingNamespaceIsReported(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
-		r.api.setFault(refuse(apierrors.NewNotFound(capacities.GroupResource(), ""), "create"))
+	withItems(t, "zone=a", func(r *fixture) {
+		r.setFault(refuse(apierrors.NewNotFound(capacities, ""), "create"))
 		r.start()
 		r.advance(5 * time.Minute)
 		r.expectReports("there is no namespace storage")
-		r.api.setFault(nil)
+		r.setFault(nil)
 		r.advance(5 * time.Minute)
 		r.expect("zone=a c 0")
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,8 +17,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
+	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 func TestOneObjectPerSegmentAndClass(t *testing.T) {
@@ -35,9 +38,8 @@ func TestOneObjectPerSegmentAndClass(t *testing.T) {
 		r.start()
 		// Zero is published too.
 		r.expect("zone=a fast 1099511627776/5", "zone=a slow 7/5", "zone=b fast 0", "zone=b slow 0")
-		for _, obj := range r.api.objects() {
-			obj.ManagedFields, obj.TypeMeta = nil, metav1.TypeMeta{} // the fake's own
-			want := storagev1.CSIStorageCapacity{
+		for _, obj := range r.objects() {
+			want := &storagev1.CSIStorageCapacity{
 				ObjectMeta: metav1.ObjectMeta{
 					Name: obj.Name, GenerateName: "csisc-", Namespace: namespace, UID: obj.UID, ResourceVersion: obj.ResourceVersion, CreationTimestamp: obj.CreationTimestamp,
 					Labels:          map[string]string{"csi.storage.k8s.io/drivername": driverName, "csi.storage.k8s.io/managed-by": "external-provisioner"},
@@ -104,7 +106,7 @@ func TestDriverWithoutTopologyHasOneSegment(t *testing.T) {
 		r.driver.available[""] = 9
 		r.start()
 		r.expect("c 9")
-		if obj := r.api.objects()[0]; obj.NodeTopology == nil || len(obj.NodeTopology.MatchLabels) > 0 {
+		if obj := r.objects()[0]; obj.NodeTopology == nil || len(obj.NodeTopology.MatchLabels) > 0 {
 			t.Errorf("the object is for %v, want all nodes", obj.NodeTopology)
 		}
 		if r.driver.last.GetAccessibleTopology() != nil {
@@ -112,7 +114,7 @@ func TestDriverWithoutTopologyHasOneSegment(t *testing.T) {
 		}
 		r.restart()
 		r.expect("c 9")
-		if n := r.api.writes(); n != 1 {
+		if n := r.writes(); n != 1 {
 			t.Errorf("%d writes", n)
 		}
 		// The single segment is refreshed regardless of the affinity.
@@ -127,16 +129,14 @@ func TestDriverWithoutTopologyHasOneSegment(t *testing.T) {
 }
 
 func TestOnlyAChangeIsWritten(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
+	withItems(t, "zone=a", func(r *fixture) {
 		r.driver.available["zone=a"] = 1
 		r.start()
 		r.advance(time.Hour)
 		if n := r.driver.called("zone=a c"); n < 50 || n > 76 {
 			t.Errorf("asked %d times in an hour", n)
 		}
-		if n := r.api.writes(); n != 1 {
+		if n := r.writes(); n != 1 {
 			t.Errorf("%d writes of the same", n)
 		}
 		for _, step := range []struct {
@@ -149,11 +149,11 @@ func TestOnlyAChangeIsWritten(t *testing.T) {
 			{func(d *fakeDriver) { delete(d.largest, "zone=a") }, "zone=a c 2"},
 			{func(d *fakeDriver) { d.available["zone=a"] = 0 }, "zone=a c 0"},
 		} {
-			before := r.api.writes()
+			before := r.writes()
 			r.driver.set(step.do)
 			r.advance(10 * time.Minute)
 			r.expect(step.want)
-			if n := r.api.writes() - before; n != 1 {
+			if n := r.writes() - before; n != 1 {
 				t.Errorf("%s: %d writes", step.want, n)
 			}
 		}
@@ -172,9 +172,7 @@ func TestFailedGetCapacityKeepsTheObject(t *testing.T) {
 		"a panic": func() (*csi.GetCapacityResponse, error) { panic("oh") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(r *fixture) {
-				r.segments.set(nil, "zone=a", "zone=b")
-				r.class("c", nil)
+			withItems(t, "zone=a zone=b", func(r *fixture) {
 				r.driver.available = map[string]int64{"zone=a": 1, "zone=b": 1}
 				r.start()
 				r.driver.set(func(d *fakeDriver) {
@@ -211,10 +209,8 @@ func TestFailedGetCapacityKeepsTheObject(t *testing.T) {
 
 // pull/688: a hanging call times out, so other items proceed.
 func TestAHangingCallIsEnded(t *testing.T) {
-	bubble(t, func(r *fixture) {
+	withItems(t, "zone=a zone=b zone=c", func(r *fixture) {
 		r.tune = func(cfg *Config) { cfg.Timeout = 5 * time.Second }
-		r.segments.set(nil, "zone=a", "zone=b", "zone=c")
-		r.class("c", nil)
 		r.driver.answer = func(ctx context.Context, segment, _ string, _ int) (*csi.GetCapacityResponse, error) {
 			if segment == "zone=b" {
 				<-ctx.Done()
@@ -230,10 +226,8 @@ func TestAHangingCallIsEnded(t *testing.T) {
 }
 
 func TestAStopEndsACall(t *testing.T) {
-	bubble(t, func(r *fixture) {
+	withItems(t, "zone=a", func(r *fixture) {
 		r.tune = func(cfg *Config) { cfg.Timeout = time.Hour }
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
 		r.driver.answer = func(ctx context.Context, _, _ string, _ int) (*csi.GetCapacityResponse, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
@@ -260,11 +254,11 @@ func TestObsoleteObjectsAreDeleted(t *testing.T) {
 		r.segments.set(nil, "zone=b", "zone=c")
 		r.advance(time.Second)
 		r.expect("zone=b one 0", "zone=c one 0")
-		before := r.api.writes()
+		before := r.writes()
 		r.segments.set(errors.New("not now"))
 		r.advance(10 * time.Minute)
 		r.expect("zone=b one 0", "zone=c one 0")
-		if n := r.api.writes() - before; n > 0 {
+		if n := r.writes() - before; n > 0 {
 			t.Errorf("%d writes while nothing was known", n)
 		}
 		r.segments.set(nil)
@@ -283,9 +277,7 @@ func TestObsoleteObjectsAreDeleted(t *testing.T) {
 }
 
 func TestRecreatedClassEndsTheBackoff(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
+	withItems(t, "zone=a", func(r *fixture) {
 		r.driver.answer = func(_ context.Context, _, class string, _ int) (*csi.GetCapacityResponse, error) {
 			if class == "c" {
 				return nil, errDriver
@@ -306,17 +298,8 @@ func TestRecreatedClassEndsTheBackoff(t *testing.T) {
 	})
 }
 
-func object(segment, class, driver, managedBy string) *storagev1.CSIStorageCapacity {
-	return &storagev1.CSIStorageCapacity{
-		ObjectMeta:       metav1.ObjectMeta{GenerateName: "csisc-", Namespace: namespace, Labels: map[string]string{LabelDriver: driver, LabelManagedBy: managedBy}},
-		StorageClassName: class, NodeTopology: at(segment).NodeSelector(), Capacity: quantity(1),
-	}
-}
-
 func TestOnlyOurObjectsAreTouched(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
+	withItems(t, "zone=a", func(r *fixture) {
 		var kept []types.UID
 		for _, o := range []*storagev1.CSIStorageCapacity{
 			object("zone=a", "c", "other.example.com", ManagedByCentral),
@@ -324,16 +307,16 @@ func TestOnlyOurObjectsAreTouched(t *testing.T) {
 			object("zone=z", "c", driverName, "another"),
 			{ObjectMeta: metav1.ObjectMeta{GenerateName: "x-", Namespace: namespace}, StorageClassName: "gone", Capacity: quantity(1)},
 		} {
-			kept = append(kept, r.api.add(o).UID)
+			kept = append(kept, r.add(o).UID)
 		}
 		elsewhere := object("zone=z", "c", driverName, ManagedByCentral)
 		elsewhere.Namespace = "elsewhere"
-		kept = append(kept, r.api.add(elsewhere).UID)
+		kept = append(kept, r.add(elsewhere).UID)
 		r.start()
-		kept = append(kept, r.api.add(object("zone=a", "c", driverName, ManagedBy("n2"))).UID)
+		kept = append(kept, r.add(object("zone=a", "c", driverName, ManagedBy("n2"))).UID)
 		r.advance(time.Hour)
 		left := map[types.UID]bool{}
-		for _, o := range r.api.objects() {
+		for _, o := range r.objects() {
 			left[o.UID] = true
 		}
 		for _, uid := range kept {
@@ -348,60 +331,54 @@ func TestOnlyOurObjectsAreTouched(t *testing.T) {
 }
 
 func TestExistingObjectsAreReused(t *testing.T) {
-	bubble(t, func(r *fixture) {
+	withItems(t, "zone=a", func(r *fixture) {
 		owner := &metav1.OwnerReference{APIVersion: "apps/v1", Kind: "Deployment", Name: "new", UID: "new"}
 		r.tune = func(cfg *Config) { cfg.Owner = owner }
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
 		old := object("zone=a", "c", driverName, ManagedByCentral)
 		old.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "old", UID: "old"}}
-		first := r.api.add(old)
+		first := r.add(old)
 		younger := object("zone=a", "c", driverName, ManagedByCentral)
 		younger.CreationTimestamp = metav1.NewTime(time.Now().Add(time.Second))
-		r.api.add(younger)
-		r.api.add(object("zone=gone", "c", driverName, ManagedByCentral))
-		r.api.add(object("zone=a", "gone", driverName, ManagedByCentral))
+		r.add(younger)
+		r.add(object("zone=gone", "c", driverName, ManagedByCentral))
+		r.add(object("zone=a", "gone", driverName, ManagedByCentral))
 		malformed := object("zone=a", "c", driverName, ManagedByCentral)
 		malformed.NodeTopology.MatchExpressions = []metav1.LabelSelectorRequirement{{Key: "x", Operator: metav1.LabelSelectorOpExists}}
-		r.api.add(malformed)
+		r.add(malformed)
 		nowhere := object("zone=a", "c", driverName, ManagedByCentral)
 		nowhere.NodeTopology = nil
-		r.api.add(nowhere)
+		r.add(nowhere)
 		r.driver.available["zone=a"] = 1
 		r.start()
 		r.expect("zone=a c 1")
-		if got := r.api.objects()[0]; got.UID != first.UID || len(got.OwnerReferences) != 1 || got.OwnerReferences[0].UID != "new" {
+		if got := r.objects()[0]; got.UID != first.UID || len(got.OwnerReferences) != 1 || got.OwnerReferences[0].UID != "new" {
 			t.Errorf("%s of %v is left", got.UID, got.OwnerReferences)
 		}
-		if n := r.api.count("create"); n > 0 {
+		if n := r.count("create"); n > 0 {
 			t.Errorf("%d created", n)
 		}
-		writes := r.api.writes()
+		writes := r.writes()
 		r.restart()
 		r.advance(10 * time.Minute)
-		if n := r.api.writes() - writes; n > 0 {
+		if n := r.writes() - writes; n > 0 {
 			t.Errorf("%d writes of a process that had nothing to change", n)
 		}
 	})
 }
 
 func TestManualChangesAreReverted(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
+	withItems(t, "zone=a", func(r *fixture) {
 		r.driver.available["zone=a"] = 3
 		r.start()
-		must(r.api.Tracker().Delete(capacities, namespace, r.api.objects()[0].Name))
+		fakeapi.Delete[storagev1.CSIStorageCapacity](r.api, namespace, r.objects()[0].Name)
 		r.advance(time.Second)
 		r.expect("zone=a c 3")
 		r.advance(time.Second)
-		r.api.add(object("zone=a", "c", driverName, ManagedByCentral))
-		r.api.add(object("zone=b", "c", driverName, ManagedByCentral))
+		r.add(object("zone=a", "c", driverName, ManagedByCentral))
+		r.add(object("zone=b", "c", driverName, ManagedByCentral))
 		r.advance(2 * time.Second)
 		r.expect("zone=a c 3")
-		edited := r.api.objects()[0]
-		edited.Capacity = quantity(99)
-		r.api.add(&edited)
+		fakeapi.Edit(r.api, namespace, r.objects()[0].Name, func(o *storagev1.CSIStorageCapacity) { o.Capacity = quantity(99) })
 		r.advance(2 * time.Minute)
 		r.expect("zone=a c 3")
 	})
@@ -411,11 +388,9 @@ func TestManualChangesAreReverted(t *testing.T) {
 func TestALostReplyLeavesOneObject(t *testing.T) {
 	for _, verb := range []string{"create", "patch", "delete"} {
 		t.Run(verb, func(t *testing.T) {
-			bubble(t, func(r *fixture) {
-				r.segments.set(nil, "zone=a", "zone=b")
-				r.class("c", nil)
+			withItems(t, "zone=a zone=b", func(r *fixture) {
 				lost := 0
-				r.api.setFault(func(v string) (before, after error) {
+				r.setFault(func(v string) (before, after error) {
 					if v == verb && lost < 3 {
 						lost++
 						return nil, errors.New("connection reset")
@@ -450,7 +425,7 @@ func TestALaggingInformerMakesNoSecondObject(t *testing.T) {
 		r.segments.set(nil, "zone=b")
 		r.advance(time.Second)
 		r.expect("zone=b c 0")
-		if created, all := r.api.count("create"), r.api.writes(); created != 2 || all != 8 {
+		if created, all := r.count("create"), r.writes(); created != 2 || all != 8 {
 			t.Errorf("%d created, %d writes in all", created, all)
 		}
 		r.expectMetric("ha_sidecar_capacity_writes_total{result=error,verb=patch}", 0)
@@ -458,12 +433,10 @@ func TestALaggingInformerMakesNoSecondObject(t *testing.T) {
 }
 
 func TestAConflictIsNotForced(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
+	withItems(t, "zone=a", func(r *fixture) {
 		r.start()
 		conflicts := 0
-		r.api.setFault(func(verb string) (before, after error) {
+		r.setFault(func(verb string) (before, after error) {
 			if verb != "create" && conflicts < 2 {
 				conflicts++
 				return conflict("x"), nil
@@ -488,11 +461,11 @@ func TestAFollowerDoesNothing(t *testing.T) {
 		}
 		r.segments.set(nil, "zone=a")
 		r.class("c", nil)
-		r.api.add(object("zone=gone", "c", driverName, ManagedByCentral))
+		r.add(object("zone=gone", "c", driverName, ManagedByCentral))
 		r.start()
 		r.advance(10 * time.Minute)
-		if r.driver.totalCalls() > 0 || r.api.writes() > 0 {
-			t.Errorf("%d calls and %d writes", r.driver.totalCalls(), r.api.writes())
+		if r.driver.totalCalls() > 0 || r.writes() > 0 {
+			t.Errorf("%d calls and %d writes", r.driver.totalCalls(), r.writes())
 		}
 		<-leads
 		leads <- true
@@ -510,132 +483,40 @@ func TestRunIsCalledOnce(t *testing.T) {
 	})
 }
 
-func zone(value string) *v1.VolumeNodeAffinity {
-	return topology.NodeAffinity([]*csi.Topology{{Segments: map[string]string{"zone": value}}})
-}
-
-func TestRefreshPollsOnlyAffectedItems(t *testing.T) {
+func TestAConfigIsChecked(t *testing.T) {
 	bubble(t, func(r *fixture) {
-		r.tune = func(cfg *Config) { cfg.PollInterval = 10000 * time.Hour }
-		r.segments.set(nil, "zone=a", "zone=b")
-		r.class("one", nil)
-		r.class("two", nil)
-		r.start()
-		r.c.Refresh("unknown", nil)
-		r.advance(time.Second)
-		asked := func(what string, do func(), want ...string) {
-			t.Helper()
-			r.advance(2 * time.Second)
-			before := map[string]int{}
-			all := []string{"zone=a one", "zone=a two", "zone=b one", "zone=b two"}
-			for _, key := range all {
-				before[key] = r.driver.called(key)
-			}
-			do()
-			r.advance(10 * time.Millisecond)
-			got := []string(nil)
-			for _, key := range all {
-				if r.driver.called(key) > before[key] {
-					got = append(got, key)
+		for name, change := range map[string]func(*Config){
+			"DriverName must be set":   func(c *Config) { c.DriverName = "" },
+			"DriverName is \"a/b\"":    func(c *Config) { c.DriverName = "a/b" },
+			"ManagedBy must be set":    func(c *Config) { c.ManagedBy = "" },
+			"ManagedBy is":             func(c *Config) { c.ManagedBy = strings.Repeat("x", 64) },
+			"Namespace must be set":    func(c *Config) { c.Namespace = "" },
+			"Driver, Segments, Client": func(c *Config) { c.Driver = nil },
+			"Segments, Client":         func(c *Config) { c.Segments = nil },
+			"Client and":               func(c *Config) { c.Client = nil },
+			"Classes must":             func(c *Config) { c.Classes = nil },
+			"Threads is -1":            func(c *Config) { c.Threads = -1 },
+			"PollInterval -1s":         func(c *Config) { c.PollInterval = -time.Second },
+			"Timeout -1s":              func(c *Config) { c.Timeout = -time.Second },
+			"RetryIntervalStart 10m0s": func(c *Config) { c.RetryIntervalStart, c.RetryIntervalMax = 10*time.Minute, time.Minute },
+			"RetryIntervalStart -1s":   func(c *Config) { c.RetryIntervalStart = -time.Second },
+			"duplicate metrics collector": func(c *Config) {
+				if _, err := New(*c); err != nil {
+					t.Fatal(err)
 				}
-			}
-			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("%s: %s", what, diff)
-			}
-		}
-		asked("a volume in zone a, of whatever class", func() { r.c.Refresh("one", zone("a")) }, "zone=a one", "zone=a two")
-		asked("a volume anywhere of class two", func() { r.c.Refresh("two", nil) }, "zone=a two", "zone=b two")
-		asked("a volume in a segment that the driver has not", func() { r.c.Refresh("one", zone("x")) })
-		asked("a volume of a class without objects", func() { r.c.Refresh("x", &v1.VolumeNodeAffinity{}) })
-	})
-}
-
-func TestRefreshesAreRateLimited(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.tune = func(cfg *Config) { cfg.PollInterval = time.Hour }
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
-		r.start()
-		r.advance(time.Second)
-		before := r.driver.called("zone=a c")
-		for range 1000 {
-			r.c.Refresh("c", zone("a"))
-			r.advance(10 * time.Millisecond)
-		}
-		r.advance(2 * time.Second)
-		if n := r.driver.called("zone=a c") - before; n < 10 || n > 12 {
-			t.Errorf("%d polls for 1000 volumes in 10 seconds", n)
-		}
-	})
-}
-
-func TestRefreshRespectsBackoff(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
-		r.driver.answer = func(context.Context, string, string, int) (*csi.GetCapacityResponse, error) { return nil, errDriver }
-		r.start()
-		for range 600 {
-			r.c.Refresh("c", nil)
-			r.advance(time.Second)
-		}
-		if n := r.driver.called("zone=a c"); n > 13 {
-			t.Errorf("%d polls in ten minutes, each of which failed", n)
-		}
-	})
-}
-
-func TestRefreshOutsideRunHasNoEffect(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		cfg, factory := r.config()
-		c, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c.Refresh("c", nil)
-		factory.Shutdown()
-		r.registry = nil
-		r.segments.set(nil, "zone=a")
-		r.class("c", nil)
-		r.tune = func(cfg *Config) { cfg.Registry, cfg.PollInterval = nil, 10000*time.Hour }
-		r.start()
-		r.stop()
-		r.c.Refresh("c", nil)
-		r.advance(time.Minute)
-		if n := r.driver.totalCalls(); n != 1 {
-			t.Errorf("asked %d times", n)
-		}
-	})
-}
-
-// All items start together, but must not be polled together.
-func TestPollsAreSpread(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		var zones []string
-		for i := range 300 {
-			zones = append(zones, fmt.Sprintf("zone=%d", i))
-		}
-		r.segments.set(nil, zones...)
-		r.class("c", nil)
-		r.start()
-		r.advance(5 * time.Minute)
-		perSecond := map[int]int{}
-		began := time.Time{}
-		for _, times := range r.driver.times {
-			if began.IsZero() {
-				began = times[0]
-			}
-			if len(times) < 4 || len(times) > 8 {
-				t.Errorf("%d polls in five minutes", len(times))
-			}
-			for _, at := range times[1:] {
-				perSecond[int(at.Sub(began).Seconds())]++
+			},
+		} {
+			r.registry = metrics.NewKubeRegistry()
+			cfg, _ := r.config()
+			change(&cfg)
+			if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), name) {
+				t.Errorf("want an error that contains %q, got %v", name, err)
 			}
 		}
-		for second, n := range perSecond {
-			if n > 30 { // 5 on average
-				t.Errorf("%d polls in second %d", n, second)
-			}
+		cfg, _ := r.config()
+		cfg, err := cfg.withDefaults()
+		if err != nil || cfg.Threads != 1 || cfg.PollInterval != time.Minute || cfg.RetryIntervalStart != time.Second || cfg.RetryIntervalMax != 5*time.Minute || cfg.Timeout != 10*time.Second {
+			t.Errorf("defaults are %+v, %v", cfg, err)
 		}
 	})
 }

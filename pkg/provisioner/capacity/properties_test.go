@@ -11,9 +11,10 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 	"pgregory.net/rapid"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // act is one step of a script, which is drawn in advance.
@@ -79,27 +80,25 @@ func (w *world) play(r *fixture, a act) {
 	case "heal":
 		r.driver.set(func(d *fakeDriver) { d.answer = nil })
 	case "delete":
-		for i, obj := range r.api.objects() {
-			if r.c.cfg.isOurs(&obj) && (i+a.n)%2 == 0 {
-				if err := r.api.Tracker().Delete(capacities, namespace, obj.Name); !apierrors.IsNotFound(err) { // the controller may be at it too
-					must(err)
-				}
+		for i, obj := range r.objects() {
+			if r.c.cfg.isOurs(obj) && (i+a.n)%2 == 0 {
+				fakeapi.Delete[storagev1.CSIStorageCapacity](r.api, namespace, obj.Name)
 			}
 		}
 	case "add":
-		r.api.add(object(a.zone, a.class, driverName, ManagedByCentral))
+		r.add(object(a.zone, a.class, driverName, ManagedByCentral))
 	case "lose":
 		n := 0
-		r.api.setFault(func(string) (before, after error) {
+		r.setFault(func(string) (before, after error) {
 			if n++; n <= a.n {
 				return nil, errors.New("connection reset")
 			}
 			return nil, nil
 		})
 	case "refuse":
-		r.api.setFault(refuse(forbidden(), []string{"create", "patch", "delete", "list", "none"}[a.n]))
+		r.setFault(refuse(forbidden(), []string{"create", "patch", "delete", "list", "none"}[a.n]))
 	case "forgive":
-		r.api.setFault(nil)
+		r.setFault(nil)
 	case "refresh":
 		r.c.Refresh(a.class, zone(strings.TrimPrefix(a.zone, "zone=")))
 	case "restart":
@@ -126,14 +125,14 @@ func TestInTheEndThereIsOneObjectForEachItem(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		script := rapid.SliceOfN(genAct, 1, 40).Draw(rt, "script")
 		bubble(t, func(r *fixture) {
-			other := r.api.add(object("zone=a", "x", driverName, "another"))
+			other := r.add(object("zone=a", "x", driverName, "another"))
 			w := &world{segments: map[string]bool{"zone=a": true}, classes: map[string]int{}}
 			r.segments.set(nil, w.zones()...)
 			r.start()
 			for _, a := range script {
 				w.play(r, a)
 			}
-			r.api.setFault(nil)
+			r.setFault(nil)
 			r.driver.set(func(d *fakeDriver) { d.answer = nil })
 			r.segments.set(nil, w.zones()...)
 			r.advance(20 * time.Minute)
@@ -146,16 +145,16 @@ func TestInTheEndThereIsOneObjectForEachItem(t *testing.T) {
 				}
 			}
 			slices.Sort(want)
-			if got := r.api.published(); !slices.Equal(got, want) {
+			if got := r.published(); !slices.Equal(got, want) {
 				rt.Errorf("after %v the objects have %q, want %q", script, got, want)
 			}
-			if got, err := r.api.get(namespace, other.Name); err != nil || got.ResourceVersion != other.ResourceVersion {
-				rt.Errorf("the other's object is %v, %v", got, err)
+			if got := fakeapi.Get[storagev1.CSIStorageCapacity](r.api, namespace, other.Name); got == nil || got.ResourceVersion != other.ResourceVersion {
+				rt.Errorf("the other's object is %v", got)
 			}
 			// And then it is quiet.
-			before := r.api.writes()
+			before := r.writes()
 			r.advance(5 * time.Minute)
-			if n := r.api.writes() - before; n > 0 {
+			if n := r.writes() - before; n > 0 {
 				rt.Errorf("%d writes without a cause", n)
 			}
 			if reports := r.reported(); len(reports) > 0 && reports[len(reports)-1] != "<nil>" {

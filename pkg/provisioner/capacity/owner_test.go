@@ -1,22 +1,18 @@
 package capacity
 
 import (
-	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/kubernetes/fake"
-	clienttesting "k8s.io/client-go/testing"
-	"k8s.io/component-base/metrics"
 	"pgregory.net/rapid"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // The values match external-provisioner's, except the last, which there would begin with a dash.
@@ -40,44 +36,6 @@ func TestManagedByIsALabelValue(t *testing.T) {
 		name := rapid.StringMatching(`[a-z0-9]([a-z0-9.-]{0,250}[a-z0-9])?`).Draw(t, "node")
 		if errs := validation.IsValidLabelValue(ManagedBy(name)); len(errs) > 0 {
 			t.Fatalf("%s: %v", ManagedBy(name), errs)
-		}
-	})
-}
-
-func TestAConfigIsChecked(t *testing.T) {
-	bubble(t, func(r *fixture) {
-		for name, change := range map[string]func(*Config){
-			"DriverName must be set":   func(c *Config) { c.DriverName = "" },
-			"DriverName is \"a/b\"":    func(c *Config) { c.DriverName = "a/b" },
-			"ManagedBy must be set":    func(c *Config) { c.ManagedBy = "" },
-			"ManagedBy is":             func(c *Config) { c.ManagedBy = strings.Repeat("x", 64) },
-			"Namespace must be set":    func(c *Config) { c.Namespace = "" },
-			"Driver, Segments, Client": func(c *Config) { c.Driver = nil },
-			"Segments, Client":         func(c *Config) { c.Segments = nil },
-			"Client and":               func(c *Config) { c.Client = nil },
-			"Classes must":             func(c *Config) { c.Classes = nil },
-			"Threads is -1":            func(c *Config) { c.Threads = -1 },
-			"PollInterval -1s":         func(c *Config) { c.PollInterval = -time.Second },
-			"Timeout -1s":              func(c *Config) { c.Timeout = -time.Second },
-			"RetryIntervalStart 10m0s": func(c *Config) { c.RetryIntervalStart, c.RetryIntervalMax = 10*time.Minute, time.Minute },
-			"RetryIntervalStart -1s":   func(c *Config) { c.RetryIntervalStart = -time.Second },
-			"duplicate metrics collector": func(c *Config) {
-				if _, err := New(*c); err != nil {
-					t.Fatal(err)
-				}
-			},
-		} {
-			r.registry = metrics.NewKubeRegistry()
-			cfg, _ := r.config()
-			change(&cfg)
-			if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), name) {
-				t.Errorf("want an error that contains %q, got %v", name, err)
-			}
-		}
-		cfg, _ := r.config()
-		cfg, err := cfg.withDefaults()
-		if err != nil || cfg.Threads != 1 || cfg.PollInterval != time.Minute || cfg.RetryIntervalStart != time.Second || cfg.RetryIntervalMax != 5*time.Minute || cfg.Timeout != 10*time.Second {
-			t.Errorf("defaults are %+v, %v", cfg, err)
 		}
 	})
 }
@@ -127,7 +85,7 @@ func TestTheOwnerIsFound(t *testing.T) {
 		"a pod that is gone":              {"missing", 0, "", "getting pod storage/missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := FindOwner(t.Context(), fake.NewClientset(objects...), namespace, test.pod, test.level)
+			got, err := FindOwner(t.Context(), fakeapi.New(objects...), namespace, test.pod, test.level)
 			if test.err != "" {
 				if err == nil || !strings.Contains(err.Error(), test.err) {
 					t.Fatalf("got %v, want an error that contains %q", err, test.err)
@@ -151,72 +109,8 @@ func TestTheOwnerIsFound(t *testing.T) {
 }
 
 func TestOwnerAtLevelOneReadsOnlyThePod(t *testing.T) {
-	client := fake.NewClientset(&v1.Pod{ObjectMeta: meta("pod", controlled("rs", "ReplicaSet", "apps/v1"))})
-	client.PrependReactor("get", "replicasets", func(clienttesting.Action) (bool, runtime.Object, error) {
-		return true, nil, errors.New("forbidden")
-	})
-	if _, err := FindOwner(t.Context(), client, namespace, "pod", 1); err != nil {
-		t.Error(err)
-	}
-}
-
-func version(uid types.UID, v, segment string) *storagev1.CSIStorageCapacity {
-	o := object(segment, "c", driverName, ManagedByCentral)
-	o.UID, o.ResourceVersion, o.Name = uid, v, string(uid)
-	return o
-}
-
-// An older informer event does not overwrite the response to our write.
-func TestStoreKeepsTheNewestVersion(t *testing.T) {
-	s := newStore()
-	a := item{segment: at("zone=a"), class: "c"}
-	if it, n := s.put(version("u", "5", "zone=a")); it != a || n != 1 {
-		t.Errorf("got %v, %d", it, n)
-	}
-	s.put(version("u", "10", "zone=a"))
-	if it, n := s.put(version("u", "9", "zone=a")); it != a || n != 1 {
-		t.Errorf("got %v, %d", it, n)
-	}
-	if got := s.of(a)[0].ResourceVersion; got != "10" {
-		t.Errorf("version %s is kept", got)
-	}
-	s.put(version("v", "11", "zone=a"))
-	if got := s.of(a); len(got) != 2 || got[0].Name != "u" {
-		t.Errorf("got %v", got)
-	}
-	s.put(version("v", "what", "zone=b")) // no order is known
-	if n := len(s.of(a)); n != 1 {
-		t.Errorf("%d objects", n)
-	}
-	if it, n, known := s.remove("v"); it.segment != at("zone=b") || n != 0 || !known {
-		t.Errorf("got %v, %d, %v", it, n, known)
-	}
-	if _, _, known := s.remove("v"); known {
-		t.Error("it is still known")
-	}
-	s.remove("u")
-	if len(s.items()) != 0 || len(s.byUID) != 0 {
-		t.Error("something is left")
-	}
-}
-
-func TestItemOf(t *testing.T) {
-	everywhere := version("u", "1", "zone=a")
-	everywhere.NodeTopology = &metav1.LabelSelector{}
-	if it := itemOf(everywhere); it != (item{class: "c"}) {
-		t.Errorf("got %v", it)
-	}
-	for name, change := range map[string]func(*storagev1.CSIStorageCapacity){
-		"no topology": func(o *storagev1.CSIStorageCapacity) { o.NodeTopology = nil },
-		"no class":    func(o *storagev1.CSIStorageCapacity) { o.StorageClassName = "" },
-		"expressions": func(o *storagev1.CSIStorageCapacity) {
-			o.NodeTopology.MatchExpressions = []metav1.LabelSelectorRequirement{{Key: "x", Operator: metav1.LabelSelectorOpExists}}
-		},
-	} {
-		o := version("u", "1", "zone=a")
-		change(o)
-		if it := itemOf(o); it != (item{malformed: "u"}) {
-			t.Errorf("%s: got %v", name, it)
-		}
+	client := fakeapi.New(&v1.Pod{ObjectMeta: meta("pod", controlled("rs", "ReplicaSet", "apps/v1"))})
+	if _, err := FindOwner(t.Context(), client, namespace, "pod", 1); err != nil || len(client.Actions()) != 1 {
+		t.Errorf("got %v after requests %v", err, client.Actions())
 	}
 }

@@ -9,12 +9,16 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/record"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // eventLog records events as "type reason apiVersion kind/namespace/name(uid): message".
@@ -107,7 +111,7 @@ func TestTheOwnerIsAwaited(t *testing.T) {
 		r.advance(10 * time.Minute)
 		r.wantEvents(h, [2]string{"Normal CapacityAllowed storage.k8s.io/v1 StorageClass//c", "again"})
 		r.expect("zone=a c 0")
-		if owners := r.api.objects()[0].OwnerReferences; len(owners) != 1 || owners[0].UID != "csi-uid" {
+		if owners := r.objects()[0].OwnerReferences; len(owners) != 1 || owners[0].UID != "csi-uid" {
 			t.Errorf("owners %v", owners)
 		}
 	})
@@ -115,32 +119,30 @@ func TestTheOwnerIsAwaited(t *testing.T) {
 
 // The owner gets one event for each new refusal, and one when all have cleared.
 func TestOwnerGetsOneEventPerRefusal(t *testing.T) {
-	bubble(t, func(r *fixture) {
+	withItems(t, "zone=a zone=b", func(r *fixture) {
 		h := r.recordEvents(deployment())
-		r.segments.set(nil, "zone=a", "zone=b")
-		r.class("c", nil)
-		r.api.setFault(refuse(forbidden(), "create"))
+		r.setFault(refuse(forbidden(), "create"))
 		r.start()
 		r.advance(20 * time.Minute)
 		r.wantEvents(h, [2]string{ownerWarned, "may not create csistoragecapacities of storage.k8s.io in namespace storage: " + grantIt})
 
-		r.api.setFault(refuse(forbidden(), "create", "delete"))
-		r.api.add(object("zone=gone", "c", driverName, ManagedByCentral))
+		r.setFault(refuse(forbidden(), "create", "delete"))
+		r.add(object("zone=gone", "c", driverName, ManagedByCentral))
 		r.advance(10 * time.Minute)
 		r.wantEvents(h, [2]string{ownerWarned, "may not delete"})
 
 		// Granting one of two verbs causes no event.
-		r.api.setFault(refuse(forbidden(), "delete"))
+		r.setFault(refuse(forbidden(), "delete"))
 		r.advance(10 * time.Minute)
 		r.wantEvents(h)
 		r.expect("zone=a c 0", "zone=b c 0", "zone=gone c 1")
 
-		r.api.setFault(nil)
+		r.setFault(nil)
 		r.advance(10 * time.Minute)
 		r.wantEvents(h, [2]string{ownerCleared, "Publishing storage capacity again"})
 		r.expect("zone=a c 0", "zone=b c 0")
 
-		r.api.setFault(refuse(forbidden(), "patch"))
+		r.setFault(refuse(forbidden(), "patch"))
 		r.driver.set(func(d *fakeDriver) { d.available["zone=a"] = 5 })
 		r.advance(10 * time.Minute)
 		r.wantEvents(h, [2]string{ownerWarned, "may not patch"})
@@ -162,7 +164,7 @@ func TestClassesGetEventsWithoutAnOwner(t *testing.T) {
 		r.class("a", nil)
 		r.class("immediate", func(c *storagev1.StorageClass) { c.VolumeBindingMode = nil })
 		r.class("foreign", func(c *storagev1.StorageClass) { c.Provisioner = "other.example.com" })
-		r.api.setFault(refuse(forbidden(), "list"))
+		r.setFault(refuse(forbidden(), "list"))
 		r.start()
 		r.advance(20 * time.Minute)
 		// The refusal may precede the classes, which arrive in any order.
@@ -175,16 +177,58 @@ func TestClassesGetEventsWithoutAnOwner(t *testing.T) {
 		r.deleteClass("a")
 		r.advance(time.Second)
 		r.wantEvents(h, [2]string{warned("later"), "may not list"})
-		r.class("b", func(c *storagev1.StorageClass) { c.Labels = map[string]string{"changed": "yes"} })
+		fakeapi.Edit(r.api, "", "b", func(c *storagev1.StorageClass) { c.Labels = map[string]string{"changed": "yes"} })
 		r.advance(time.Minute)
 		r.wantEvents(h)
 
-		r.api.setFault(nil)
+		r.setFault(nil)
 		r.advance(5 * time.Minute)
 		r.wantEvents(h, [2]string{cleared("b"), ""}, [2]string{cleared("later"), ""})
 		r.expect("zone=a b 0", "zone=a later 0")
 		r.class("after", nil)
 		r.advance(time.Minute)
 		r.wantEvents(h)
+	})
+}
+
+// The event is on the CSIDriver, and only while storageCapacity is true.
+func TestUnsupportedCapacityIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const name = "csi.example.com"
+		client, recorder := fakeapi.New(), record.NewFakeRecorder(100)
+		c, err := NewUnsupported(Config{DriverName: name, Client: client}, recorder)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- c.Run(ctx) }()
+		events := func(after time.Duration) int {
+			time.Sleep(after)
+			synctest.Wait()
+			n := len(recorder.Events)
+			for range n {
+				if e := <-recorder.Events; !strings.Contains(e, ReasonUnsupported) || !strings.Contains(e, `kubectl patch csidriver `+name) {
+					t.Errorf("event %q", e)
+				}
+			}
+			return n
+		}
+		if n := events(time.Hour); n != 0 {
+			t.Errorf("%d events without a CSIDriver", n)
+		}
+		client.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: storagev1.CSIDriverSpec{StorageCapacity: new(true)}})
+		if n := events(10 * time.Minute); n != 1 {
+			t.Errorf("%d events while the scheduler waits, want 1", n)
+		}
+		fakeapi.Edit(client, "", name, func(d *storagev1.CSIDriver) { *d.Spec.StorageCapacity = false })
+		if n := events(2 * time.Hour); n != 0 {
+			t.Errorf("%d events after the correction", n)
+		}
+		c.Refresh("class", nil)
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
 	})
 }

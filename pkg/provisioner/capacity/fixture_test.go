@@ -1,7 +1,9 @@
 package capacity
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,15 +15,28 @@ import (
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"go.uber.org/goleak"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/informers"
+	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
+
+func TestMain(m *testing.M) {
+	// The second handler sleeps relative to the last error, which may be years ahead in another synctest
+	// bubble.
+	utilruntime.ErrorHandlers = utilruntime.ErrorHandlers[:1]
+	goleak.VerifyTestMain(m)
+}
 
 const (
 	driverName = "sim.example.com"
@@ -160,7 +175,7 @@ func (d *fakeDriver) totalCalls() int {
 // fixture runs controllers against a fake API server.
 type fixture struct {
 	t        *testing.T
-	api      *fakeAPI
+	api      *fakeapi.Server
 	driver   *fakeDriver
 	segments *fakeSegments
 	registry metrics.KubeRegistry
@@ -178,10 +193,11 @@ func bubble(t *testing.T, f func(r *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &fixture{
-			t: t, api: newFakeAPI(), segments: &fakeSegments{}, registry: metrics.NewKubeRegistry(), tune: func(*Config) {},
+			t: t, api: fakeapi.New(), segments: &fakeSegments{}, registry: metrics.NewKubeRegistry(), tune: func(*Config) {},
 			driver: &fakeDriver{t: t, available: map[string]int64{}, largest: map[string]int64{}, calls: map[string]int{}, times: map[string][]time.Time{}, inFlight: map[string]bool{}},
 			stop:   func() {},
 		}
+		r.setFault(nil)
 		defer func() { r.stop() }()
 		f(r)
 	})
@@ -196,12 +212,10 @@ func (r *fixture) class(name string, change func(*storagev1.StorageClass)) {
 	if change != nil {
 		change(class)
 	}
-	if r.api.Tracker().Create(classes, class, "") != nil {
-		must(r.api.Tracker().Update(classes, class, ""))
-	}
+	r.api.Add(class)
 }
 
-func (r *fixture) deleteClass(name string) { must(r.api.Tracker().Delete(classes, "", name)) }
+func (r *fixture) deleteClass(name string) { fakeapi.Delete[storagev1.StorageClass](r.api, "", name) }
 
 func (r *fixture) config() (Config, informers.SharedInformerFactory) {
 	factory := informers.NewSharedInformerFactory(r.api, 0)
@@ -267,7 +281,7 @@ func (r *fixture) advance(d time.Duration) {
 func (r *fixture) expect(want ...string) {
 	r.t.Helper()
 	slices.Sort(want)
-	if got := r.api.published(); !slices.Equal(got, want) {
+	if got := r.published(); !slices.Equal(got, want) {
 		r.t.Errorf("the objects have\n%s, want\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
@@ -305,3 +319,121 @@ func (r *fixture) expectMetric(name string, want float64) {
 }
 
 var errDriver = errors.New("the array is on fire")
+
+func forbidden() error {
+	return apierrors.NewForbidden(capacities, "", errors.New("RBAC"))
+}
+
+func conflict(name string) error {
+	return apierrors.NewConflict(capacities, name, errors.New("the object has been modified"))
+}
+
+// published returns the objects as "segment class bytes[/largest]", sorted.
+func (r *fixture) published() []string {
+	var out []string
+	for _, obj := range r.objects() {
+		line := fmt.Sprintf("%s %s %d", itemOf(obj).segment, obj.StorageClassName, obj.Capacity.Value())
+		if obj.MaximumVolumeSize != nil {
+			line += fmt.Sprintf("/%d", obj.MaximumVolumeSize.Value())
+		}
+		out = append(out, strings.TrimSpace(line))
+	}
+	slices.Sort(out)
+	return out
+}
+
+func object(segment, class, driver, managedBy string) *storagev1.CSIStorageCapacity {
+	return &storagev1.CSIStorageCapacity{
+		ObjectMeta:       metav1.ObjectMeta{GenerateName: "csisc-", Namespace: namespace, Labels: map[string]string{LabelDriver: driver, LabelManagedBy: managedBy}},
+		StorageClassName: class, NodeTopology: at(segment).NodeSelector(), Capacity: quantity(1),
+	}
+}
+
+func zone(value string) *v1.VolumeNodeAffinity {
+	return topology.NodeAffinity([]*csi.Topology{{Segments: map[string]string{"zone": value}}})
+}
+
+func refuse(err error, verbs ...string) func(string) (before, after error) {
+	return func(verb string) (before, after error) {
+		if slices.Contains(verbs, verb) {
+			return err, nil
+		}
+		return nil, nil
+	}
+}
+
+func (r *fixture) expectReports(want ...string) {
+	r.t.Helper()
+	got := r.reported()
+	if len(got) != len(want) {
+		r.t.Fatalf("reported %q, want %q", got, want)
+	}
+	for i := range want {
+		if !strings.Contains(got[i], want[i]) {
+			r.t.Errorf("report %d is %q, want one that contains %q", i, got[i], want[i])
+		}
+	}
+}
+
+var capacities = storagev1.Resource("csistoragecapacities")
+
+// setFault fails requests for CSIStorageCapacity objects. Unsafe writes always fail the test.
+func (r *fixture) setFault(fault func(verb string) (before, after error)) {
+	r.api.SetFault(func(action clienttesting.Action) (before, after error) {
+		if !safe(action) {
+			r.t.Errorf("unsafe request: %+v", action)
+		}
+		if fault == nil || action.GetResource().GroupResource() != capacities {
+			return nil, nil
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if before, after = fault(action.GetVerb()); action.GetVerb() == "list" {
+			return before, nil
+		}
+		return before, after
+	})
+}
+
+// safe requires a generated name and a valid size of a create, and both preconditions of other writes.
+func safe(action clienttesting.Action) bool {
+	switch a := action.(type) {
+	case clienttesting.CreateActionImpl:
+		obj := a.Object.(*storagev1.CSIStorageCapacity)
+		return obj.Name == "" && obj.UID == "" && obj.Capacity != nil && obj.Capacity.Sign() >= 0
+	case clienttesting.PatchActionImpl:
+		var patch metav1.PartialObjectMetadata
+		return json.Unmarshal(a.Patch, &patch) == nil && patch.UID != "" && patch.ResourceVersion != ""
+	case clienttesting.DeleteActionImpl:
+		p := a.DeleteOptions.Preconditions
+		return p != nil && p.UID != nil && p.ResourceVersion != nil
+	}
+	return true
+}
+
+// count returns the number of requests with these verbs, including failed ones.
+func (r *fixture) count(verbs ...string) int {
+	return len(slices.DeleteFunc(r.api.Actions(), func(a clienttesting.Action) bool { return !slices.Contains(verbs, a.GetVerb()) }))
+}
+
+func (r *fixture) writes() int { return r.count("create", "patch", "delete") }
+
+func (r *fixture) objects() []*storagev1.CSIStorageCapacity {
+	return fakeapi.List[storagev1.CSIStorageCapacity](r.api)
+}
+
+func (r *fixture) add(obj *storagev1.CSIStorageCapacity) *storagev1.CSIStorageCapacity {
+	obj.CreationTimestamp = cmp.Or(obj.CreationTimestamp, metav1.Now())
+	r.api.Add(obj)
+	return obj
+}
+
+// withItems is bubble with class c and these segments.
+func withItems(t *testing.T, segments string, f func(r *fixture)) {
+	t.Helper()
+	bubble(t, func(r *fixture) {
+		r.segments.set(nil, strings.Fields(segments)...)
+		r.class("c", nil)
+		f(r)
+	})
+}
