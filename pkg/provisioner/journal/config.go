@@ -13,9 +13,9 @@ import (
 
 // Defaults of Config.
 const (
-	// DefaultPageBytes is half of what a ConfigMap may hold.
+	// DefaultPageBytes is half the size limit of a ConfigMap.
 	DefaultPageBytes = 512 << 10
-	// DefaultRemoveWithin is how long removals may wait for a write to go with.
+	// DefaultRemoveWithin is how long a removal may wait to be batched with a Put.
 	DefaultRemoveWithin = time.Second
 	// DefaultTimeout bounds one request.
 	DefaultTimeout = 15 * time.Second
@@ -23,25 +23,24 @@ const (
 	DefaultRetryMax = 5 * time.Second
 )
 
-// Config configures a Journal. Zero numbers take the defaults above.
+// Config configures a Journal. Zero numbers select the defaults.
 type Config struct {
 	Client kubernetes.Interface
 	// Namespace of the ConfigMaps.
 	Namespace string
-	// Name is what the names of the pages begin with; "-0" and so on follows. It
-	// is also the value of their label LabelJournal where it is short enough, a
-	// hash of it otherwise.
+	// Name is the prefix of the page names, followed by "-0", "-1" and so on. It is also the value of
+	// LabelJournal, hashed if it is too long.
 	Name string
 
 	PageBytes    int
 	RemoveWithin time.Duration
 	Timeout      time.Duration
 	RetryMax     time.Duration
-	// Outlast is for how long what a record is about may go on after its holder has
-	// ended. The next holder can ask for it: see Journal.Outlasting. It may be zero.
+	// Outlast is how long a recorded operation may continue after this process has ended. The next holder
+	// reads it with Journal.Outlasting. It may be zero.
 	Outlast time.Duration
-	// Found is told of records that an earlier holder has written after Open: they
-	// are the journal's from then on. It must not block. Nil: they are kept only.
+	// Found, if set, receives records that an earlier holder wrote after Open. The journal keeps them either
+	// way. Found must not block.
 	Found func(ctx context.Context, records map[string]string)
 	// Clock is the real one if nil.
 	Clock clock.WithTicker

@@ -1,16 +1,13 @@
-// Package journal keeps small records durable in ConfigMaps, many in one write.
+// Package journal stores small records durably in ConfigMaps, and batches the writes.
 //
-// A record is put before something is begun that must not be forgotten, and
-// removed once that is settled. Put returns when the record is in the cluster;
-// all records that are put while a write is under way go into the next one, with
-// the removals that have gathered: under load a record costs a small fraction
-// of a write. A removal alone is written a little later, since a record too many
-// only makes the next leader look once more.
+// A caller puts a record before an operation that must not be forgotten, and removes it afterwards. Put
+// (journal.go) queues the record and returns once the API server has it. Run (run.go) writes all queued
+// records and removals together, so under load a record costs a fraction of a write. A lone removal is
+// delayed, because a stale record costs the next leader only one extra check.
 //
-// The records are spread over pages, ConfigMaps of a bounded size. Each carries
-// an epoch. Open reads all pages and writes each of them anew under the next
-// epoch, so that a write of an earlier holder that is still on its way meets a
-// conflict. A new page gets records only after the epoch of the first was checked.
-// A page that an earlier release has added without that check is found when its name
-// is needed, and its records are handed over then.
+// Records are spread over pages (page.go): ConfigMaps of bounded size, each with an epoch. Open (open.go)
+// rewrites all pages with the next epoch, so that a late write of an earlier holder conflicts. A new page gets
+// records only after the first page's epoch was checked. A page that an earlier release added without that
+// check is discovered when its name is needed, and its records go to Config.Found. Records from a backup are
+// quarantined (unreadable.go).
 package journal

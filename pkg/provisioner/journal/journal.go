@@ -24,28 +24,27 @@ var (
 	errClosed = errors.New("the journal is closed")
 )
 
-// Journal is a set of records by key. Open comes first, then Run beside the rest.
+// Journal is a set of records by key. Call Open first, and keep Run running while the journal is used.
 type Journal struct {
 	cfg    Config
 	holder string
-	// epoch and pages belong to Open, then to Run, which read them without mu and
-	// change them with it.
+	// Only Open and then Run modify epoch and pages. They read both without mu.
 	epoch int64
 	pages []*page
-	// outlasting is what earlier holders have left, since openedAt.
+	// outlasting is how long operations of earlier holders may continue, counted from openedAt.
 	outlasting time.Duration
 	openedAt   time.Time
 	// opened is closed by Open.
 	opened   chan struct{}
 	openOnce sync.Once
-	// finding makes the calls of Config.Found follow one another.
-	finding sync.Mutex
+	// foundMu serializes the calls of Config.Found.
+	foundMu sync.Mutex
 
 	mu       sync.Mutex
 	puts     []*put
 	removals map[string]bool
 	closed   error
-	// where says which page a record is on, once it was written.
+	// where maps each written record to its page.
 	where map[string]*page
 	// unread is what Open could not read.
 	unread []Unread
@@ -70,9 +69,8 @@ func New(cfg Config) (*Journal, error) {
 	}, nil
 }
 
-// Put makes a record durable. With a nil error it is in the cluster; with any
-// other it may be, until its page is written next. A record that is there already is
-// replaced in one write: until then, and if that fails, the cluster has the old one.
+// Put stores a record durably. After an error the record may still be stored, until its page is next written.
+// An existing record is replaced atomically, and is not removed if the replacement fails.
 func (j *Journal) Put(ctx context.Context, key, value string) error {
 	if problems := validation.IsConfigMapKey(key); len(problems) > 0 {
 		return fmt.Errorf("%q cannot be the key of a record: %s", key, problems[0])
@@ -95,7 +93,7 @@ func (j *Journal) Put(ctx context.Context, key, value string) error {
 	select {
 	case err := <-p.done:
 		if err != nil && !replaces {
-			j.Remove(key) // it may have been about to be removed
+			j.Remove(key) // Put may have cancelled a pending removal
 		}
 		return err
 	case <-ctx.Done():
@@ -106,8 +104,7 @@ func (j *Journal) Put(ctx context.Context, key, value string) error {
 	}
 }
 
-// Remove takes a record out. It returns at once and is written with the next
-// batch, or within Config.RemoveWithin.
+// Remove queues the removal of a record, for the next batch or within Config.RemoveWithin.
 func (j *Journal) Remove(key string) {
 	j.mu.Lock()
 	j.removals[key] = true
@@ -115,7 +112,7 @@ func (j *Journal) Remove(key string) {
 	j.signal()
 }
 
-// Records is a copy of what the cluster holds, as far as it was acknowledged.
+// Records returns a copy of the acknowledged records.
 func (j *Journal) Records() map[string]string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -128,8 +125,8 @@ func (j *Journal) Records() map[string]string {
 	return records
 }
 
-// Outlasting is for how long, after Open, what earlier holders have begun may still go on.
-// It is zero where they did not tell.
+// Outlasting returns how long after Open the operations of earlier holders may continue, or zero if they did
+// not record it.
 func (j *Journal) Outlasting() time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -143,14 +140,14 @@ func (j *Journal) signal() {
 	}
 }
 
-// batch is what one round of writes is to bring about.
+// batch is the input of one round of writes.
 type batch struct {
 	puts     []*put
 	removals map[string]bool
 }
 
-// next takes what has gathered.
-func (j *Journal) next() batch {
+// nextBatch dequeues the pending puts, and copies the pending removals.
+func (j *Journal) nextBatch() batch {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	b := batch{puts: j.puts, removals: maps.Clone(j.removals)}
@@ -158,14 +155,14 @@ func (j *Journal) next() batch {
 	return b
 }
 
-// waiting reports whether there are records to put, and removals.
-func (j *Journal) waiting() (puts, removals bool) {
+// pending reports whether puts and removals are queued.
+func (j *Journal) pending() (puts, removals bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return len(j.puts) > 0, len(j.removals) > 0
 }
 
-// close refuses everything from now on.
+// close fails all pending and future puts.
 func (j *Journal) close(err error) {
 	j.mu.Lock()
 	puts := j.puts
@@ -176,7 +173,7 @@ func (j *Journal) close(err error) {
 	}
 }
 
-// begin notes the epoch that we write under, before any page is taken.
+// begin resets the journal to a new epoch, before any page is acquired.
 func (j *Journal) begin(epoch int64, outlasting time.Duration, unread []Unread) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -193,18 +190,18 @@ func (j *Journal) addPage(p *page) {
 	j.pages = append(j.pages, p)
 }
 
-// written notes what a page holds now, and which ConfigMap it is.
+// written records a page's stored content and identity.
 func (j *Journal) written(p *page, cm *v1.ConfigMap, records map[string]string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	before := p.records
 	p.version, p.uid = cm.ResourceVersion, cm.UID
-	p.hold(records)
+	p.setRecords(records)
 	for key := range before {
 		if _, stays := records[key]; stays {
 			continue
 		}
-		if other := j.holding(key); other != nil {
+		if other := j.findPage(key); other != nil {
 			j.where[key] = other
 			continue
 		}
@@ -216,10 +213,10 @@ func (j *Journal) written(p *page, cm *v1.ConfigMap, records map[string]string) 
 	}
 }
 
-// holding finds a page that holds a record; nil: there is none.
-func (j *Journal) holding(key string) *page {
+// findPage returns a page that has the record, or nil.
+func (j *Journal) findPage(key string) *page {
 	for _, p := range j.pages {
-		if _, there := p.records[key]; there {
+		if _, ok := p.records[key]; ok {
 			return p
 		}
 	}

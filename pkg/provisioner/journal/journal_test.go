@@ -21,8 +21,7 @@ const name = "ha-sidecar-journal-sim"
 
 func config(a *api) Config { return Config{Client: a, Namespace: "csi", Name: name} }
 
-// open makes a journal, opens it and runs it; the result ends it and returns
-// what Run did.
+// open opens and runs a journal. The returned function stops it and returns Run's error.
 func open(t testing.TB, cfg Config) (*Journal, map[string]string, func() error) {
 	t.Helper()
 	j, err := New(cfg)
@@ -64,14 +63,14 @@ func TestRecordIsDurableWhenPutReturns(t *testing.T) {
 	must(t, stop())
 }
 
-func TestRecordsThatGatherGoIntoOneWrite(t *testing.T) {
+func TestConcurrentPutsAreBatched(t *testing.T) {
 	a := newAPI()
 	j, _, stop := open(t, config(a))
 	before := a.written()
-	begun, goOn := make(chan struct{}), make(chan struct{})
+	begun, resume := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	a.before = func(*v1.ConfigMap) error {
-		once.Do(func() { close(begun); <-goOn })
+		once.Do(func() { close(begun); <-resume })
 		return nil
 	}
 	var puts sync.WaitGroup
@@ -88,7 +87,7 @@ func TestRecordsThatGatherGoIntoOneWrite(t *testing.T) {
 			break
 		}
 	}
-	close(goOn)
+	close(resume)
 	puts.Wait()
 	if n := a.written() - before; n != 2 {
 		t.Errorf("101 records took %d writes, want 2", n)
@@ -106,7 +105,7 @@ func TestRemovalGoesWithTheNextWriteOrWithinItsTime(t *testing.T) {
 		must(t, j.Put(t.Context(), "a", "1"))
 		j.Remove("a")
 		synctest.Wait()
-		if _, there := a.data()["a"]; !there {
+		if _, ok := a.data()["a"]; !ok {
 			t.Error("a removal was written on its own at once")
 		}
 		must(t, j.Put(t.Context(), "b", "2"))
@@ -133,7 +132,7 @@ func TestStopWritesWhatIsLeft(t *testing.T) {
 		t.Errorf("a removal was lost: %v", a.data())
 	}
 	if err := j.Put(t.Context(), "b", "2"); err == nil {
-		t.Error("a closed journal takes a record")
+		t.Error("a closed journal accepts a record")
 	}
 }
 
@@ -151,11 +150,11 @@ func TestPagesAreBounded(t *testing.T) {
 	if err := j.Put(t.Context(), "big", strings.Repeat("x", 100)); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("Put() of a large record = %v, want ErrTooLarge", err)
 	}
-	// Room is used again.
+	// Freed space is reused.
 	j.Remove("k0")
 	must(t, j.Put(t.Context(), "k10", strings.Repeat("x", 40)))
-	if _, there := a.maps[name+"-0"].Data["k10"]; !there {
-		t.Errorf("a new record did not take the room of an old one")
+	if _, ok := a.maps[name+"-0"].Data["k10"]; !ok {
+		t.Errorf("a new record did not reuse the space of an old one")
 	}
 	must(t, stop())
 	_, records, stop := open(t, cfg)
@@ -184,12 +183,11 @@ func TestFirstPagesAreSmallAndFew(t *testing.T) {
 func TestBadKeyIsRefused(t *testing.T) {
 	j, _, stop := open(t, config(newAPI()))
 	if err := j.Put(t.Context(), "no key", "x"); err == nil {
-		t.Error("a key that no ConfigMap can have was taken")
+		t.Error("an invalid key was accepted")
 	}
 	must(t, stop())
 }
 
-// A write of the earlier holder that is late conflicts, and ends it.
 func TestEarlierHolderCannotWriteAfterATakeover(t *testing.T) {
 	a := newAPI()
 	old, _, stopOld := open(t, config(a))
@@ -204,14 +202,13 @@ func TestEarlierHolderCannotWriteAfterATakeover(t *testing.T) {
 	if err := stopOld(); !errors.Is(err, ErrTakenOver) {
 		t.Errorf("Run() of the earlier holder = %v, want ErrTakenOver", err)
 	}
-	if _, there := a.data()["b"]; there {
+	if _, ok := a.data()["b"]; ok {
 		t.Error("the earlier holder wrote")
 	}
 	must(t, stop())
 }
 
-// A page that the earlier holder began just then is found when its number is
-// needed.
+// A page that the earlier holder created late is found when its number is needed.
 func TestLatePageOfTheEarlierHolderIsFound(t *testing.T) {
 	a := newAPI()
 	cfg := config(a)
@@ -220,7 +217,7 @@ func TestLatePageOfTheEarlierHolderIsFound(t *testing.T) {
 	var found map[string]string
 	cfg.Found = func(_ context.Context, records map[string]string) { found = records }
 	j, _, stop := open(t, cfg)
-	// The page is created although the lease has gone: it was on its way.
+	// The request was in flight when the lease was lost.
 	old.addPage(&page{number: 1})
 	if err := old.writePage(t.Context(), old.pages[1], map[string]string{"late": "x"}, nil); err != nil {
 		t.Fatal(err)
@@ -240,7 +237,7 @@ func TestLatePageOfTheEarlierHolderIsFound(t *testing.T) {
 	must(t, stop())
 }
 
-func TestLostAnswerIsNoConflictWithOthers(t *testing.T) {
+func TestLostResponseIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
 		cfg := config(a)
@@ -261,7 +258,7 @@ func TestLostAnswerIsNoConflictWithOthers(t *testing.T) {
 	})
 }
 
-func TestForbiddenWriteIsToldAndRecovers(t *testing.T) {
+func TestForbiddenWriteFailsAndRecovers(t *testing.T) {
 	a := newAPI()
 	j, _, stop := open(t, config(a))
 	a.before = func(cm *v1.ConfigMap) error {
@@ -279,7 +276,7 @@ func TestForbiddenWriteIsToldAndRecovers(t *testing.T) {
 	must(t, stop())
 }
 
-func TestDeletedPageIsMadeAgain(t *testing.T) {
+func TestDeletedPageIsRecreated(t *testing.T) {
 	a := newAPI()
 	j, _, stop := open(t, config(a))
 	must(t, j.Put(t.Context(), "a", "1"))
@@ -324,7 +321,7 @@ func TestPutGivesUpWithItsContextAndLeavesNothing(t *testing.T) {
 	})
 }
 
-// TestRecordIsReplaced in one write, and stays where that is given up.
+// A cancelled replacement must not remove the record.
 func TestRecordIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
@@ -362,8 +359,7 @@ func TestConfigIsValidated(t *testing.T) {
 	}
 }
 
-// Whatever is put and removed, and whenever the holder dies: what was
-// acknowledged and not removed is found by the next, as it was put.
+// After any sequence of puts, removals and restarts, the next holder finds exactly the acknowledged records.
 func TestNothingAcknowledgedIsEverLost(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a := newAPI()
@@ -377,7 +373,7 @@ func TestNothingAcknowledgedIsEverLost(t *testing.T) {
 			case "put":
 				n++
 				key := fmt.Sprintf("k%d", rapid.IntRange(0, 8).Draw(rt, "key"))
-				if _, there := want[key]; there {
+				if _, ok := want[key]; ok {
 					continue
 				}
 				value := fmt.Sprintf("%d-%s", n, strings.Repeat("x", rapid.IntRange(0, 30).Draw(rt, "size")))

@@ -15,9 +15,8 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Open takes the journal over: it reads all pages, and writes each under a new
-// epoch. It returns the records. It is to be called when the lease is held, and
-// gives up on the first error; it may be called again then.
+// Open acquires the journal by rewriting all pages with a new epoch, and returns the records. Call it while
+// holding the lease. It stops at the first error, and may be retried.
 func (j *Journal) Open(ctx context.Context) (map[string]string, error) {
 	list, err := j.list(ctx)
 	if err != nil {
@@ -34,7 +33,7 @@ func (j *Journal) Open(ctx context.Context) (map[string]string, error) {
 			continue
 		}
 		if restored(cm) {
-			kept, err := j.setAside(ctx, cm)
+			kept, err := j.quarantine(ctx, cm)
 			if err != nil {
 				return nil, err
 			}
@@ -43,7 +42,7 @@ func (j *Journal) Open(ctx context.Context) (map[string]string, error) {
 		epoch, outlasting = max(epoch, epochOf(cm)), max(outlasting, outlastOf(cm))
 		pages[number] = pageOf(number, cm)
 	}
-	// The first page holds the epoch, and so is always there.
+	// The first page stores the epoch, so it must exist.
 	if pages[0] == nil {
 		pages[0] = &page{}
 	}
@@ -54,11 +53,11 @@ func (j *Journal) Open(ctx context.Context) (map[string]string, error) {
 	for _, number := range slices.Sorted(maps.Keys(pages)) {
 		p := pages[number]
 		j.addPage(p)
-		if err := j.take(ctx, p); err != nil {
+		if err := j.acquire(ctx, p); err != nil {
 			return nil, err
 		}
 	}
-	// The earlier holder could add pages until the first one was taken.
+	// The earlier holder could add pages until we acquired the first one.
 	if list, err = j.list(ctx); err != nil {
 		return nil, err
 	}
@@ -84,15 +83,14 @@ func pageOf(number int, cm *v1.ConfigMap) *page {
 	p := &page{number: number, version: cm.ResourceVersion, uid: cm.UID, holder: cm.Annotations[AnnotationHolder], binary: cm.BinaryData}
 	records := cm.Data
 	if restored(cm) {
-		records = nil // they are set aside
+		records = nil // they are quarantined
 	}
-	p.hold(records)
+	p.setRecords(records)
 	return p
 }
 
-// take writes a page under our epoch. An earlier holder may still write to it
-// meanwhile: what it wrote is taken too.
-func (j *Journal) take(ctx context.Context, p *page) error {
+// acquire writes a page with our epoch, including records that an earlier holder adds meanwhile.
+func (j *Journal) acquire(ctx context.Context, p *page) error {
 	for {
 		cm, err := j.send(ctx, p, p.records)
 		switch {
@@ -108,25 +106,25 @@ func (j *Journal) take(ctx context.Context, p *page) error {
 			return err
 		}
 		p.version, p.uid, p.binary = fresh.version, fresh.uid, fresh.binary
-		p.hold(fresh.records)
+		p.setRecords(fresh.records)
 	}
 }
 
-// reread reads a page that is not as we thought. One that is gone has no version
-// and, as far as the cluster goes, no records.
+// reread fetches a page and checks its epoch. A deleted page is returned with our records and no version, so
+// that it is recreated.
 func (j *Journal) reread(ctx context.Context, p *page) (*page, error) {
 	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
 	defer cancel()
 	cm, err := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace).Get(ctx, j.pageName(p.number), metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		klog.FromContext(ctx).Info("A page of the journal was deleted, and is made again", "configMap", klog.KRef(j.cfg.Namespace, j.pageName(p.number)), "records", len(p.records))
+		klog.FromContext(ctx).Info("Recreating a deleted page of the journal", "configMap", klog.KRef(j.cfg.Namespace, j.pageName(p.number)), "records", len(p.records))
 		return &page{number: p.number, records: p.records, binary: p.binary}, nil
 	case err != nil:
 		return nil, j.explain("reading", j.pageName(p.number), err)
 	case restored(cm):
-		// Nor does its epoch say anything.
-		_, err := j.setAside(ctx, cm)
+		// The epoch of a restored page is meaningless.
+		_, err := j.quarantine(ctx, cm)
 		return pageOf(p.number, cm), err
 	case epochOf(cm) > j.epoch:
 		return nil, fmt.Errorf("%w: ConfigMap %s/%s has epoch %d, ours is %d", ErrTakenOver, cm.Namespace, cm.Name, epochOf(cm), j.epoch)
@@ -134,8 +132,8 @@ func (j *Journal) reread(ctx context.Context, p *page) (*page, error) {
 	return pageOf(p.number, cm), nil
 }
 
-// send creates or updates a page and returns it as it is then. A new page is
-// created empty: its records are to come with its UID.
+// send creates or updates a page, and returns the result. A page is created empty, because its records must be
+// written together with its UID.
 func (j *Journal) send(ctx context.Context, p *page, records map[string]string) (*v1.ConfigMap, error) {
 	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
 	defer cancel()
@@ -149,7 +147,7 @@ func (j *Journal) send(ctx context.Context, p *page, records map[string]string) 
 		stored = &page{number: p.number, version: cm.ResourceVersion, uid: cm.UID, binary: p.binary}
 	}
 	if p.isNew {
-		// No conflict shows that there is a later holder, which would not know this page.
+		// A new page cannot conflict with a later holder, so check the epoch of the first page.
 		if _, err := j.reread(ctx, &page{number: 0}); err != nil {
 			return nil, err
 		}
@@ -162,7 +160,7 @@ func (j *Journal) send(ctx context.Context, p *page, records map[string]string) 
 	return cm, nil
 }
 
-// explain says what to do about an error of the API server.
+// explain adds context and a remedy to an API error.
 func (j *Journal) explain(doing, name string, err error) error {
 	if apierrors.IsForbidden(err) {
 		return fmt.Errorf("%s the journal, ConfigMap %s/%s: %w; allow get, list, create and update of configmaps there", doing, j.cfg.Namespace, name, err)

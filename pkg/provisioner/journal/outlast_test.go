@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestOutlasting: each holder learns for how long what those before it have begun may go on,
-// also where the last of them came to write nothing but the pages.
+// Each holder learns how long earlier operations may continue, including those from before the previous
+// holder.
 func TestOutlasting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
@@ -30,7 +30,7 @@ func TestOutlasting(t *testing.T) {
 		j.Remove("uid-1")
 		must(t, stop())
 		holder(0, 0) // nothing was left
-		// What cannot be read, or be true, is nobody's timeout.
+		// Invalid values are ignored or clamped.
 		for text, want := range map[string]time.Duration{"": 0, "long": 0, "-5m": 0, "1000000h": maxOutlast} {
 			a.mu.Lock()
 			a.maps[firstPage].Annotations[annotationOutlast] = text

@@ -19,43 +19,41 @@ import (
 const (
 	// LabelJournal on a ConfigMap names the journal that it is a page of.
 	LabelJournal = "ha-sidecar.io/journal"
-	// AnnotationEpoch on a page counts the holders: a higher one has taken over.
+	// AnnotationEpoch on a page increases with each holder.
 	AnnotationEpoch = "ha-sidecar.io/journal-epoch"
 	// AnnotationHolder on a page names the process that wrote it last.
 	AnnotationHolder = "ha-sidecar.io/journal-holder"
-	// annotationOutlast on a page is for how long what its holders have begun may go on
-	// after the last of them has ended. Versions before there was it do not tell.
+	// annotationOutlast on a page is how long its holders' operations may continue after the last holder has
+	// ended. Older releases do not set it.
 	annotationOutlast = "ha-sidecar.io/journal-outlast"
 	// AnnotationUID on a page is the UID of the ConfigMap itself: see restored.
 	AnnotationUID = "ha-sidecar.io/journal-uid"
 )
 
-// maxOutlast bounds what a page may say, whoever wrote it.
+// maxOutlast bounds the value that is read from a page.
 const maxOutlast = 24 * time.Hour
 
-// page is one ConfigMap as it is in the cluster, as far as we know.
+// page is the last known state of one ConfigMap.
 type page struct {
 	number int
-	// version is its resourceVersion; empty: it is not there yet.
+	// version is the resourceVersion, or empty if the ConfigMap does not exist yet.
 	version string
-	// holder is who wrote it last, where it was just read.
+	// holder is the last writer. It is set only on a freshly read page.
 	holder  string
 	records map[string]string
-	// binary is what else the page holds. We write no such records, and so cannot
-	// read them: they stay on the page as they are.
+	// binary is the page's BinaryData, which this version preserves but never reads.
 	binary map[string][]byte
-	// uid is that of the ConfigMap; empty: it is not there yet.
-	uid   types.UID
-	bytes int
+	uid    types.UID
+	bytes  int
 	// uncertain has the size of each record that was put since its last acknowledged write.
 	uncertain map[string]int
-	// isNew is true until records are first sent to it; denied, if it may not be created.
+	// isNew is true until records are first sent to the page. denied is true if creating it was forbidden.
 	isNew, denied bool
 }
 
 func recordBytes(key, value string) int { return len(key) + len(value) }
 
-// changed returns what the page is to hold after a batch.
+// changed returns the page's records after a batch.
 func (p *page) changed(puts map[string]string, removals map[string]bool) map[string]string {
 	records := make(map[string]string, len(p.records)+len(puts))
 	for key, value := range p.records {
@@ -67,7 +65,7 @@ func (p *page) changed(puts map[string]string, removals map[string]bool) map[str
 	return records
 }
 
-func (p *page) hold(records map[string]string) {
+func (p *page) setRecords(records map[string]string) {
 	p.records, p.bytes = records, 0
 	for key, value := range records {
 		p.bytes += recordBytes(key, value)
@@ -102,7 +100,7 @@ func (j *Journal) configMap(p *page, records map[string]string) *v1.ConfigMap {
 
 func (j *Journal) pageName(number int) string { return fmt.Sprintf("%s-%d", j.cfg.Name, number) }
 
-// pageNumber reads the number off a ConfigMap's name.
+// pageNumber parses the name of a page.
 func (j *Journal) pageNumber(name string) (int, bool) {
 	digits, ok := strings.CutPrefix(name, j.cfg.Name+"-")
 	if !ok {
@@ -112,8 +110,8 @@ func (j *Journal) pageNumber(name string) (int, bool) {
 	return number, err == nil && number >= 0 && j.pageName(number) == name
 }
 
-// epochOf reads the epoch of a page. One that cannot be read, or that none can
-// follow, is the lowest: the page is written anew.
+// epochOf returns the epoch of a page. An epoch that is invalid or cannot be incremented counts as 0, and is
+// overwritten.
 func epochOf(cm *v1.ConfigMap) int64 {
 	epoch, err := strconv.ParseInt(cm.Annotations[AnnotationEpoch], 10, 64)
 	if err != nil || epoch < 0 || epoch == math.MaxInt64 {
@@ -122,8 +120,8 @@ func epochOf(cm *v1.ConfigMap) int64 {
 	return epoch
 }
 
-// outlastOf reads for how long what the holders of a page have begun may go on; zero where
-// there is nothing on it, or that cannot be read.
+// outlastOf reads annotationOutlast. It returns zero if the value is invalid, or the page is empty or
+// restored.
 func outlastOf(cm *v1.ConfigMap) time.Duration {
 	outlast, err := time.ParseDuration(cm.Annotations[annotationOutlast])
 	if err != nil || len(cm.Data) == 0 || restored(cm) {

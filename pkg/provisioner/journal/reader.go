@@ -14,21 +14,20 @@ import (
 // pagesAtOnce bounds a list of pages, each of which may be DefaultPageBytes large.
 const pagesAtOnce = 50
 
-// Reader reads what other processes have written, and writes nothing. It reads at
-// the API server, so that what was acknowledged to any of them is seen.
+// Reader reads the journals of other processes. It uses live reads, so it sees every acknowledged record.
 type Reader struct {
 	Client    kubernetes.Interface
 	Namespace string
-	// Name of a journal; those are read too whose name is this one, a dot and more.
+	// Name selects the journal of that name, and those whose names start with Name and a dot.
 	Name string
-	// Except is the name of a journal that is left out: one's own.
+	// Except names a journal to skip, usually the caller's own.
 	Except string
-	// Timeout bounds one request. Zero takes the default.
+	// Timeout bounds one request. Zero means DefaultTimeout.
 	Timeout time.Duration
 }
 
-// Each shows each record, with the ConfigMap that it is in, until visit returns
-// false. After an error it is not known what else there is.
+// Each calls visit with each record and its ConfigMap, until visit returns false. After an error, records may
+// have been missed.
 func (r Reader) Each(ctx context.Context, visit func(configMap, record string) bool) error {
 	next := ""
 	for {
@@ -63,14 +62,13 @@ func (r Reader) list(ctx context.Context, next string) (*v1.ConfigMapList, error
 	return r.Client.CoreV1().ConfigMaps(r.Namespace).List(ctx, metav1.ListOptions{LabelSelector: LabelJournal, Limit: pagesAtOnce, Continue: next})
 }
 
-// reads reports whether a ConfigMap is a page of a journal that is read.
+// reads reports whether a ConfigMap belongs to a selected journal.
 func (r Reader) reads(configMap string) bool {
 	i := strings.LastIndex(configMap, "-")
 	if i < 0 {
 		return false
 	}
-	// One whose number is none is read as well: what it says, if anything, is not
-	// to be missed.
+	// Accept an invalid page number too, rather than miss a record.
 	of := configMap[:i]
 	return of != r.Except && (of == r.Name || strings.HasPrefix(configMap, r.Name+"."))
 }

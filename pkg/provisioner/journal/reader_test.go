@@ -17,8 +17,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 )
 
-// TestReaderReadsTheJournalsOfOthers: those of all nodes and the one for the whole
-// cluster, however long the names, and none of other drivers, nor one's own.
+// It reads the central journal and those of nodes, even with long names, but not its own or another driver's.
 func TestReaderReadsTheJournalsOfOthers(t *testing.T) {
 	a := newAPI()
 	want := map[string]string{}
@@ -59,7 +58,7 @@ func TestReaderReadsTheJournalsOfOthers(t *testing.T) {
 	}
 }
 
-// TestReaderReadsAllPagesOfAList, and does not take half of one for all.
+// A list that fails halfway is an error.
 func TestReaderReadsAllPagesOfAList(t *testing.T) {
 	lists := map[string]*v1.ConfigMapList{}
 	for i := range 3 {

@@ -9,8 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// restore puts a page into the cluster as a tool for backups does: with all but its
-// UID.
+// restore recreates a page as a backup tool does, with a new UID.
 func (a *api) restore(cm string, data map[string]string) {
 	a.put(cm, data, nil, "3")
 	a.mu.Lock()
@@ -29,13 +28,12 @@ func (a *api) on(cm string) map[string]string {
 }
 
 const (
-	firstPage = name + "-0"
-	aside     = firstPage + ".restored.uid of h" // as long as a part of a UID
+	firstPage   = name + "-0"
+	quarantined = firstPage + ".restored.uid of h" // the first 8 bytes of the UID
 )
 
-// TestRestoredRecordsAreNotTakenUp: what a backup says was begun may have been used
-// since, in this cluster or in another one.
-func TestRestoredRecordsAreNotTakenUp(t *testing.T) {
+// The volume of a restored record may be in use by now, in this cluster or another.
+func TestRestoredRecordsAreQuarantined(t *testing.T) {
 	a := newAPI()
 	old := map[string]string{"uid-a": "1", "uid-b": "2"}
 	a.restore(firstPage, old)
@@ -55,20 +53,20 @@ func TestRestoredRecordsAreNotTakenUp(t *testing.T) {
 	for _, holder := range []string{"the first", "the next"} {
 		j, records, stop := open(t, config(a))
 		if len(records) != 0 {
-			t.Errorf("%s holder takes up %v", holder, records)
+			t.Errorf("%s holder resumes %v", holder, records)
 		}
-		if diff := cmp.Diff(old, a.on(aside)); diff != "" {
-			t.Errorf("%s holder: set aside (-want +got):\n%s", holder, diff)
+		if diff := cmp.Diff(old, a.on(quarantined)); diff != "" {
+			t.Errorf("%s holder: quarantined (-want +got):\n%s", holder, diff)
 		}
 		var keys []string
 		for _, u := range j.Unread() {
 			keys = append(keys, u.Key)
-			if u.ConfigMap.Name != aside || !strings.Contains(u.Why, "backup") {
+			if u.ConfigMap.Name != quarantined || !strings.Contains(u.Why, "backup") {
 				t.Errorf("%s holder: %+v", holder, u)
 			}
 		}
 		if diff := cmp.Diff([]string{"uid-a", "uid-b"}, keys); diff != "" {
-			t.Errorf("%s holder tells of other keys (-want +got):\n%s", holder, diff)
+			t.Errorf("%s holder reports other keys (-want +got):\n%s", holder, diff)
 		}
 		must(t, j.Put(t.Context(), "uid-c", "3"))
 		j.Remove("uid-c")
@@ -76,7 +74,7 @@ func TestRestoredRecordsAreNotTakenUp(t *testing.T) {
 	}
 }
 
-// TestPageIsRestoredMeanwhile: our own records stay, those of the backup go aside.
+// Our records stay, and those of the backup are quarantined.
 func TestPageIsRestoredMeanwhile(t *testing.T) {
 	a := newAPI()
 	cfg := config(a)
@@ -87,14 +85,13 @@ func TestPageIsRestoredMeanwhile(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"uid-a": "1", "uid-b": "2"}, a.on(firstPage)); diff != "" {
 		t.Errorf("the page (-want +got):\n%s", diff)
 	}
-	if diff := cmp.Diff(map[string]string{"uid-old": "0"}, a.on(aside)); diff != "" {
-		t.Errorf("set aside (-want +got):\n%s", diff)
+	if diff := cmp.Diff(map[string]string{"uid-old": "0"}, a.on(quarantined)); diff != "" {
+		t.Errorf("quarantined (-want +got):\n%s", diff)
 	}
 	must(t, stop())
 }
 
-// TestRecordsComeWithTheUIDOfTheirPage, from its first write on: a page that was
-// saved before it had one would pass for ours.
+// Otherwise a backup made before the UID was written would be mistaken for our page.
 func TestRecordsComeWithTheUIDOfTheirPage(t *testing.T) {
 	a := newAPI()
 	cfg := config(a)

@@ -16,18 +16,17 @@ import (
 )
 
 const (
-	// retryStart is the first pause after a write that failed for a while.
+	// retryStart is the first delay after a transient write error.
 	retryStart = 50 * time.Millisecond
-	// A page is written whole and sent to all who watch ConfigMaps, so the first pages are filled
-	// to smallPageBytes only. Later ones are filled whole: pages are never deleted, and each new
-	// leader writes all of them.
+	// Each write sends the whole page to all watchers of ConfigMaps, so the first pages are limited to
+	// smallPageBytes. Later ones are filled completely, because pages are never deleted and each new leader
+	// rewrites all of them.
 	smallPages, smallPageBytes = 32, 16 << 10
 	writesAtOnce               = 16
 )
 
-// Run writes what is put and removed, once the journal is open, until ctx ends,
-// and then what is left, for as long as one request may take. It returns ErrTakenOver if another process
-// holds the journal, nil otherwise.
+// Run waits for Open, and writes batches until ctx ends. It then flushes the rest, for at most Config.Timeout.
+// It returns ErrTakenOver if another process has opened the journal, and otherwise nil.
 func (j *Journal) Run(ctx context.Context) error {
 	select {
 	case <-j.opened:
@@ -40,14 +39,14 @@ func (j *Journal) Run(ctx context.Context) error {
 		return nil
 	}
 	for j.await(ctx) {
-		if err := j.write(ctx, j.next()); err != nil {
+		if err := j.write(ctx, j.nextBatch()); err != nil {
 			j.close(err)
 			return err
 		}
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.cfg.Timeout)
 	defer cancel()
-	err := j.write(last, j.next())
+	err := j.write(last, j.nextBatch())
 	j.close(errClosed)
 	if errors.Is(err, ErrTakenOver) {
 		return err
@@ -55,11 +54,11 @@ func (j *Journal) Run(ctx context.Context) error {
 	return nil
 }
 
-// await returns true when there is something to write, false at the end.
+// await returns true when a batch is due, and false when ctx ends.
 func (j *Journal) await(ctx context.Context) bool {
 	var soon <-chan time.Time
 	for {
-		puts, removals := j.waiting()
+		puts, removals := j.pending()
 		switch {
 		case ctx.Err() != nil:
 			return false
@@ -80,8 +79,8 @@ func (j *Journal) await(ctx context.Context) bool {
 	}
 }
 
-// write writes the pages of a batch side by side and answers those who wait. It returns
-// an error only if nothing more may be written.
+// write writes the pages of a batch concurrently, and passes the results to the waiting puts. It returns an
+// error only if the journal must not be written again.
 func (j *Journal) write(ctx context.Context, b batch) error {
 	var pages errgroup.Group
 	pages.SetLimit(writesAtOnce)
@@ -118,15 +117,15 @@ func (j *Journal) forgetUnknown(b batch) {
 	}
 }
 
-// change is what one page gets of a batch.
+// change is one page's part of a batch.
 type change struct {
 	page    *page
 	puts    map[string]string
 	waiting []*put
 }
 
-// assign spreads a batch over the pages: a record stays on its page, a new one
-// goes to the first with room.
+// assign spreads a batch over the pages. An existing record stays on its page, and a new one goes to the first
+// page where it fits.
 func (j *Journal) assign(b batch) []*change {
 	byPage := map[*page]*change{}
 	var changes []*change
@@ -137,8 +136,8 @@ func (j *Journal) assign(b batch) []*change {
 		}
 		return byPage[p]
 	}
-	// A failed write may have left records on a page. It is written until they are certainly gone,
-	// and one that is put again goes there too, so that no older copy stays beside it.
+	// A failed write may have left records on a page. Rewrite the page until they are certainly gone, and send
+	// a retried record to the same page, so that no stale copy remains.
 	uncertain, bytes := map[string]*page{}, map[*page]int{}
 	for _, p := range j.pages {
 		for key, size := range p.uncertain {
@@ -146,11 +145,11 @@ func (j *Journal) assign(b batch) []*change {
 			bytes[p] += size
 		}
 	}
-	// A record may be on two pages: we put it on one, and an earlier holder began
-	// the other with it. What stayed there would come up with each leader.
+	// A record is on two pages if an earlier holder created a page with it. Remove both copies, or each new
+	// leader would find the record again.
 	for key := range b.removals {
 		for _, p := range j.pages {
-			if value, there := p.records[key]; there {
+			if value, ok := p.records[key]; ok {
 				of(p)
 				bytes[p] -= recordBytes(key, value)
 			}
@@ -159,7 +158,7 @@ func (j *Journal) assign(b batch) []*change {
 	for _, w := range b.puts {
 		p := cmp.Or(j.where[w.key], uncertain[w.key])
 		if p == nil {
-			p = j.room(bytes, recordBytes(w.key, w.value))
+			p = j.allocate(bytes, recordBytes(w.key, w.value))
 		}
 		if p.uncertain == nil {
 			p.uncertain = map[string]int{}
@@ -173,9 +172,9 @@ func (j *Journal) assign(b batch) []*change {
 	return changes
 }
 
-// room finds a page for so many bytes more, or begins one.
-func (j *Journal) room(change map[*page]int, bytes int) *page {
-	// Under a quota of ConfigMaps the existing pages have to do.
+// allocate returns a page with enough free bytes, and adds one if necessary.
+func (j *Journal) allocate(change map[*page]int, bytes int) *page {
+	// If a quota forbids more ConfigMaps, fill the existing pages completely.
 	next, quota := 0, slices.ContainsFunc(j.pages, func(p *page) bool { return p.denied })
 	for _, p := range j.pages {
 		limit := j.cfg.PageBytes
@@ -192,9 +191,8 @@ func (j *Journal) room(change map[*page]int, bytes int) *page {
 	return p
 }
 
-// writePage writes a page until the cluster has it or refuses it, or for as long
-// as one request may take: whoever waits is to hear of a server that fails on, and
-// may come again. An answer that was lost shows as a conflict with ourselves.
+// writePage retries a write until it succeeds or is refused, but for at most Config.Timeout, so that callers
+// learn of a lasting failure. A lost response shows up as a conflict with our own write.
 func (j *Journal) writePage(ctx context.Context, p *page, puts map[string]string, removals map[string]bool) error {
 	backoff := wait.Backoff{Duration: retryStart, Factor: 2, Jitter: 0.2, Steps: 1 << 20, Cap: j.cfg.RetryMax}
 	began := j.cfg.Clock.Now()
@@ -206,7 +204,7 @@ func (j *Journal) writePage(ctx context.Context, p *page, puts map[string]string
 			j.written(p, cm, records)
 			return nil
 		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err) && p.version != "":
-			if err = j.adopt(ctx, p); err == nil {
+			if err = j.merge(ctx, p); err == nil {
 				continue
 			}
 		}
@@ -223,17 +221,15 @@ func (j *Journal) writePage(ctx context.Context, p *page, puts map[string]string
 	}
 }
 
-// refused reports whether trying the same again is of no use for now: whoever
-// waits is told, and may come again.
+// refused reports whether an immediate retry is pointless.
 func refused(err error) bool {
 	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) ||
 		apierrors.IsNotFound(err) || apierrors.IsRequestEntityTooLargeError(err)
 }
 
-// adopt takes a page as it is in the cluster, with what an earlier holder wrote on
-// it. What we wrote ourselves, with the answer lost, is put again by whoever
-// waits for it. Our records stay, whoever took them out.
-func (j *Journal) adopt(ctx context.Context, p *page) error {
+// merge rereads a page and adds the records that an earlier holder wrote. It skips our own unacknowledged
+// records, which their callers put again. Our acknowledged records stay, even if they were removed externally.
+func (j *Journal) merge(ctx context.Context, p *page) error {
 	fresh, err := j.reread(ctx, p)
 	if err != nil {
 		return err
@@ -248,8 +244,8 @@ func (j *Journal) adopt(ctx context.Context, p *page) error {
 	p.binary = fresh.binary
 	j.written(p, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{ResourceVersion: fresh.version, UID: fresh.uid}}, records)
 	if len(found) > 0 {
-		j.finding.Lock()
-		defer j.finding.Unlock()
+		j.foundMu.Lock()
+		defer j.foundMu.Unlock()
 		j.cfg.Found(ctx, found)
 	}
 	return nil

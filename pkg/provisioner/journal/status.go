@@ -8,26 +8,24 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Status is what can be told of a journal without its records.
+// Status summarizes a journal.
 type Status struct {
-	// Namespace and Name are those of the ConfigMaps, the latter but for a number.
+	// Namespace and Name identify the ConfigMaps. Name lacks the page number.
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
-	// Opened: the journal is this process's, under the epoch. Before that nothing
-	// else is known.
+	// Opened is true once this process has acquired the journal. Until then the fields below are zero.
 	Opened bool  `json:"opened"`
 	Epoch  int64 `json:"epoch"`
-	// ConfigMaps are as many as there are, or are to be.
+	// ConfigMaps counts the pages, including those not created yet.
 	ConfigMaps int `json:"configMaps"`
-	// Records are those in the cluster that are not to be removed, Bytes what they
-	// take.
+	// Records and Bytes measure the stored records, without pending removals.
 	Records int `json:"records"`
 	Bytes   int `json:"bytes"`
-	// Waiting are records that are about to be written.
+	// Waiting counts the queued puts.
 	Waiting int `json:"waiting"`
 }
 
-// Status tells how large the journal is.
+// Status returns the journal's current size.
 func (j *Journal) Status() Status {
 	s := Status{Namespace: j.cfg.Namespace, Name: j.cfg.Name}
 	select {
@@ -47,25 +45,24 @@ func (j *Journal) Status() Status {
 	return s
 }
 
-// Unread is something in the cluster that may be a record and cannot be read: it is
-// of another version, or somebody has changed it. It stays as it is.
+// Unread is an entry that may be a record but is unreadable, because another version wrote it or it was
+// edited. It is left unchanged.
 type Unread struct {
-	Key string
-	// ConfigMap is where it is.
+	Key       string
 	ConfigMap v1.ObjectReference
-	// Why says what is wrong with it.
+	// Why describes the problem.
 	Why string
 }
 
-// Unread is what Open has found, by ConfigMap and key. Records that are not what
-// the caller of Put makes are not among them.
+// Unread returns the unreadable entries that Open found, sorted by ConfigMap and key. The journal does not
+// validate the values of records.
 func (j *Journal) Unread() []Unread {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return slices.Clone(j.unread)
 }
 
-// Page is the ConfigMap that a record is on; nil if it is on none.
+// Page returns the ConfigMap that has a record, or nil.
 func (j *Journal) Page(key string) *v1.ObjectReference {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -81,18 +78,17 @@ func pageRef(namespace, name string, uid types.UID) v1.ObjectReference {
 	return v1.ObjectReference{APIVersion: "v1", Kind: "ConfigMap", Namespace: namespace, Name: name, UID: uid}
 }
 
-// unreadOn lists what cannot be read on a ConfigMap that bears the journal's label.
-// stray: it does not have the name of a page. There is none on nil.
-func unreadOn(cm *v1.ConfigMap, stray bool) []Unread {
+// unreadOn lists the unreadable entries of a ConfigMap with the journal's label. cm may be nil.
+func unreadOn(cm *v1.ConfigMap, notAPage bool) []Unread {
 	if cm == nil {
 		return nil
 	}
 	ref := pageRef(cm.Namespace, cm.Name, cm.UID)
 	var unread []Unread
-	if stray {
+	if notAPage {
 		why := "the ConfigMap has the label of the journal and not the name of a page"
-		if cm.Annotations[AnnotationUID] == setAsideUID {
-			why = "it comes from a backup, or from a copy of the journal, and may be over for long"
+		if cm.Annotations[AnnotationUID] == quarantineUID {
+			why = "it comes from a backup, or from a copy of the journal, and its operation may have ended long ago"
 		}
 		for _, key := range slices.Sorted(maps.Keys(cm.Data)) {
 			unread = append(unread, Unread{Key: key, ConfigMap: ref, Why: why})

@@ -65,17 +65,16 @@ func TestStatus(t *testing.T) {
 	must(t, stop())
 }
 
-// TestWhatCannotBeReadStays as it is and where it is, through takeovers, writes of
-// the page, conflicts and its deletion, and is told of.
-func TestWhatCannotBeReadStays(t *testing.T) {
+// Unreadable entries are reported, and survive takeovers, writes, conflicts and deletion of the page.
+func TestUnreadableEntriesArePreserved(t *testing.T) {
 	a := newAPI()
-	odd := map[string][]byte{"uid-b": {0xff, 0}}
-	a.put(name+"-0", map[string]string{"uid-a": "1"}, odd, "3")
+	binary := map[string][]byte{"uid-b": {0xff, 0}}
+	a.put(name+"-0", map[string]string{"uid-a": "1"}, binary, "3")
 	a.put(name+"-00", map[string]string{"uid-c": "2", "uid-d": "3"}, map[string][]byte{"uid-e": {1}}, "99")
 	a.put(name+"-backup", nil, nil, "99")
 	stays := func(when string) {
 		t.Helper()
-		if diff := cmp.Diff(odd, a.binary(name+"-0")); diff != "" {
+		if diff := cmp.Diff(binary, a.binary(name+"-0")); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", when, diff)
 		}
 		if diff := cmp.Diff(map[string]string{"uid-c": "2", "uid-d": "3"}, a.maps[name+"-00"].Data); diff != "" || len(a.binary(name+"-00")) != 1 {
@@ -94,8 +93,8 @@ func TestWhatCannotBeReadStays(t *testing.T) {
 		got = append(got, u.ConfigMap.Name+" "+string(u.ConfigMap.UID)+" "+u.Key+": "+u.Why)
 	}
 	page, other := name+"-0 uid of "+name+"-0 ", name+"-00 uid of "+name+"-00 "
-	const stray = ": the ConfigMap has the label of the journal and not the name of a page"
-	want := []string{page + "uid-b: it is binary data", other + "uid-c" + stray, other + "uid-d" + stray, other + "uid-e: it is binary data"}
+	const notAPage = ": the ConfigMap has the label of the journal and not the name of a page"
+	want := []string{page + "uid-b: it is binary data", other + "uid-c" + notAPage, other + "uid-d" + notAPage, other + "uid-e: it is binary data"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("unread (-want +got):\n%s", diff)
 	}
@@ -111,12 +110,12 @@ func TestWhatCannotBeReadStays(t *testing.T) {
 	must(t, j.Put(t.Context(), "uid-h", "6"))
 	stays("after the page was deleted")
 
-	// An earlier holder of another version gets one more in.
+	// An earlier holder of another version adds an entry.
 	a.mu.Lock()
 	late := a.maps[name+"-0"].DeepCopy()
 	a.mu.Unlock()
-	odd = map[string][]byte{"uid-b": {0xff, 0}, "uid-i": {2}}
-	a.put(name+"-0", late.Data, odd, "3")
+	binary = map[string][]byte{"uid-b": {0xff, 0}, "uid-i": {2}}
+	a.put(name+"-0", late.Data, binary, "3")
 	must(t, j.Put(t.Context(), "uid-j", "7"))
 	stays("after a conflict")
 	must(t, stop())
@@ -128,8 +127,7 @@ func TestWhatCannotBeReadStays(t *testing.T) {
 	must(t, stop())
 }
 
-// TestBinaryRecordsTakeRoom of the page.
-func TestBinaryRecordsTakeRoom(t *testing.T) {
+func TestBinaryDataCountsTowardsPageSize(t *testing.T) {
 	a := newAPI()
 	cfg := config(a)
 	cfg.PageBytes = 50
@@ -142,8 +140,7 @@ func TestBinaryRecordsTakeRoom(t *testing.T) {
 	must(t, stop())
 }
 
-// TestEpochThatCannotBeRead is no reason to give the journal up.
-func TestEpochThatCannotBeRead(t *testing.T) {
+func TestInvalidEpochIsOverwritten(t *testing.T) {
 	for _, epoch := range []string{"", "soon", "-7", "9223372036854775807", "9223372036854775808"} {
 		a := newAPI()
 		a.put(name+"-0", map[string]string{"k": "v"}, nil, epoch)

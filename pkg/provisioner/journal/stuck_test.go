@@ -13,10 +13,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-// TestServerThatFailsIsTold: whoever waits for a record hears of a server that
-// fails on, as one whose webhook for ConfigMaps does not answer, and may come
-// again. It must not wait for ever, without a word.
-func TestServerThatFailsIsTold(t *testing.T) {
+// Put must not block forever, for example on a broken webhook for ConfigMaps.
+func TestPutReturnsALastingServerError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
 		j, _, stop := open(t, config(a))
@@ -26,7 +24,7 @@ func TestServerThatFailsIsTold(t *testing.T) {
 		select {
 		case err := <-put:
 			if err == nil || !strings.Contains(err.Error(), "failed calling webhook") {
-				t.Errorf("Put() = %v, want what the server says", err)
+				t.Errorf("Put() = %v, want the server's error", err)
 			}
 		case <-time.After(2 * DefaultTimeout):
 			t.Errorf("Put() still waits after %v", 2*DefaultTimeout)
@@ -42,7 +40,6 @@ func TestServerThatFailsIsTold(t *testing.T) {
 	})
 }
 
-// TestRemovalOutlastsAServerThatFails: it is written once the server lets us.
 func TestRemovalOutlastsAServerThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
@@ -61,7 +58,7 @@ func TestRemovalOutlastsAServerThatFails(t *testing.T) {
 	})
 }
 
-// TestRemovalOutlastsAPutThatFails: nobody asks for the removal again.
+// The caller does not repeat the removal.
 func TestRemovalOutlastsAPutThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
@@ -82,7 +79,7 @@ func TestRemovalOutlastsAPutThatFails(t *testing.T) {
 	})
 }
 
-// TestOpenedAtTheSecondAttempt: what counts is in the cluster then, not what the first one saw.
+// The second attempt discards what the first one read.
 func TestOpenedAtTheSecondAttempt(t *testing.T) {
 	a := newAPI()
 	cfg := config(a)
@@ -106,14 +103,14 @@ func TestOpenedAtTheSecondAttempt(t *testing.T) {
 	delete(a.maps, name+"-0")
 	records, err := j.Open(t.Context())
 	must(t, err)
-	if _, there := records["first"]; there || len(records) != 1 {
+	if _, ok := records["first"]; ok || len(records) != 1 {
 		t.Errorf("Open() = %v", records)
 	}
 }
 
-// TestNamespaceThatIsNotThere: a list there is empty and a create is NotFound, as after
-// a slip in --leader-election-namespace. That is told, and not tried without a pause.
-func TestNamespaceThatIsNotThere(t *testing.T) {
+// After a typo in --leader-election-namespace, lists are empty and creates return NotFound. Open must fail
+// rather than loop.
+func TestOpenFailsInAMissingNamespace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
 		a.before = func(*v1.ConfigMap) error {

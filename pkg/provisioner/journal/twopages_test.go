@@ -13,9 +13,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-// onTwoPages makes a journal in which one record is on both pages: the earlier
-// holder began the second with it, late, when the new one had put it on the
-// first.
+// onTwoPages returns a journal with one record on two pages: the new holder put it on the first, and then the
+// earlier holder created the second.
 func onTwoPages(t *testing.T, a *api, found *map[string]string) (j *Journal, stop func() error) {
 	t.Helper()
 	cfg := config(a)
@@ -37,20 +36,17 @@ func onTwoPages(t *testing.T, a *api, found *map[string]string) (j *Journal, sto
 	return j, stop
 }
 
-// TestRecordOnTwoPagesIsRemovedFromBoth: what stayed on one would come up again
-// with each leader, long after its volume was settled.
 func TestRecordOnTwoPagesIsRemovedFromBoth(t *testing.T) {
 	var found map[string]string
 	a := newAPI()
 	j, stop := onTwoPages(t, a, &found)
 	j.Remove("twice")
 	must(t, stop())
-	if _, there := a.data()["twice"]; there {
+	if _, ok := a.data()["twice"]; ok {
 		t.Errorf("the record stays: %v", a.data())
 	}
 }
 
-// TestRecordOnTwoPagesIsRemovedByTheNextHolder: the one that finds them so.
 func TestRecordOnTwoPagesIsRemovedByTheNextHolder(t *testing.T) {
 	var found map[string]string
 	a := newAPI()
@@ -62,13 +58,12 @@ func TestRecordOnTwoPagesIsRemovedByTheNextHolder(t *testing.T) {
 	}
 	j.Remove("twice")
 	must(t, stop())
-	if _, there := a.data()["twice"]; there {
+	if _, ok := a.data()["twice"]; ok {
 		t.Errorf("the record stays: %v", a.data())
 	}
 }
 
-// TestRemovalFromOnePageOfTwoIsGoneOnWith: the other page could not be written.
-func TestRemovalFromOnePageOfTwoIsGoneOnWith(t *testing.T) {
+func TestPartialRemovalIsRetried(t *testing.T) {
 	for _, fails := range []string{name + "-0", name + "-1"} {
 		t.Run(fails, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -88,7 +83,7 @@ func TestRemovalFromOnePageOfTwoIsGoneOnWith(t *testing.T) {
 				denied.Store(false)
 				time.Sleep(3 * DefaultRemoveWithin)
 				synctest.Wait()
-				if _, there := a.data()["twice"]; there {
+				if _, ok := a.data()["twice"]; ok {
 					t.Errorf("the record stays: %v", a.data())
 				}
 				must(t, stop())
