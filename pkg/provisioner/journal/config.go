@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,18 +48,10 @@ type Config struct {
 }
 
 func (cfg Config) withDefaults() (Config, error) {
-	if cfg.PageBytes == 0 {
-		cfg.PageBytes = DefaultPageBytes
-	}
-	if cfg.RemoveWithin == 0 {
-		cfg.RemoveWithin = DefaultRemoveWithin
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
-	if cfg.RetryMax == 0 {
-		cfg.RetryMax = DefaultRetryMax
-	}
+	cfg.PageBytes = cmp.Or(cfg.PageBytes, DefaultPageBytes)
+	cfg.RemoveWithin = cmp.Or(cfg.RemoveWithin, DefaultRemoveWithin)
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.RetryMax = cmp.Or(cfg.RetryMax, DefaultRetryMax)
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}

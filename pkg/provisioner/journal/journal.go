@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"time"
 
@@ -140,28 +139,6 @@ func (j *Journal) signal() {
 	}
 }
 
-// batch is the input of one round of writes.
-type batch struct {
-	puts     []*put
-	removals map[string]bool
-}
-
-// nextBatch dequeues the pending puts, and copies the pending removals.
-func (j *Journal) nextBatch() batch {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	b := batch{puts: j.puts, removals: maps.Clone(j.removals)}
-	j.puts = nil
-	return b
-}
-
-// pending reports whether puts and removals are queued.
-func (j *Journal) pending() (puts, removals bool) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return len(j.puts) > 0, len(j.removals) > 0
-}
-
 // close fails all pending and future puts.
 func (j *Journal) close(err error) {
 	j.mu.Lock()
@@ -171,17 +148,6 @@ func (j *Journal) close(err error) {
 	for _, p := range puts {
 		p.done <- err
 	}
-}
-
-// begin resets the journal to a new epoch, before any page is acquired.
-func (j *Journal) begin(epoch int64, outlasting time.Duration, unread []Unread) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if now := j.cfg.Clock.Now(); outlasting > j.outlasting-now.Sub(j.openedAt) {
-		j.outlasting, j.openedAt = outlasting, now
-	}
-	j.epoch, j.pages, j.unread = epoch, nil, unread
-	clear(j.where)
 }
 
 func (j *Journal) addPage(p *page) {
@@ -221,4 +187,52 @@ func (j *Journal) findPage(key string) *page {
 		}
 	}
 	return nil
+}
+
+// Status summarizes a journal.
+type Status struct {
+	// Namespace and Name identify the ConfigMaps. Name lacks the page number.
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	// Opened is true once this process has acquired the journal. Until then the fields below are zero.
+	Opened bool  `json:"opened"`
+	Epoch  int64 `json:"epoch"`
+	// ConfigMaps counts the pages, including those not created yet.
+	ConfigMaps int `json:"configMaps"`
+	// Records and Bytes measure the stored records, without pending removals.
+	Records int `json:"records"`
+	Bytes   int `json:"bytes"`
+	// Waiting counts the queued puts.
+	Waiting int `json:"waiting"`
+}
+
+// Status returns the journal's current size.
+func (j *Journal) Status() Status {
+	s := Status{Namespace: j.cfg.Namespace, Name: j.cfg.Name}
+	select {
+	case <-j.opened:
+	default:
+		return s
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	s.Opened, s.Epoch, s.ConfigMaps, s.Waiting = true, j.epoch, len(j.pages), len(j.puts)
+	for key, p := range j.where {
+		if !j.removals[key] {
+			s.Records++
+			s.Bytes += recordBytes(key, p.records[key])
+		}
+	}
+	return s
+}
+
+// Page returns the ConfigMap that has a record, or nil.
+func (j *Journal) Page(key string) *v1.ObjectReference {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	p := j.where[key]
+	if p == nil {
+		return nil
+	}
+	return new(pageRef(j.cfg.Namespace, j.pageName(p.number), p.uid))
 }

@@ -3,7 +3,6 @@ package journal
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -12,7 +11,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/klog/v2"
 )
 
 // Open acquires the journal by rewriting all pages with a new epoch, and returns the records. Call it while
@@ -79,16 +77,6 @@ func (j *Journal) list(ctx context.Context) (*v1.ConfigMapList, error) {
 	return list, nil
 }
 
-func pageOf(number int, cm *v1.ConfigMap) *page {
-	p := &page{number: number, version: cm.ResourceVersion, uid: cm.UID, holder: cm.Annotations[AnnotationHolder], binary: cm.BinaryData}
-	records := cm.Data
-	if restored(cm) {
-		records = nil // they are quarantined
-	}
-	p.setRecords(records)
-	return p
-}
-
 // acquire writes a page with our epoch, including records that an earlier holder adds meanwhile.
 func (j *Journal) acquire(ctx context.Context, p *page) error {
 	for {
@@ -110,60 +98,13 @@ func (j *Journal) acquire(ctx context.Context, p *page) error {
 	}
 }
 
-// reread fetches a page and checks its epoch. A deleted page is returned with our records and no version, so
-// that it is recreated.
-func (j *Journal) reread(ctx context.Context, p *page) (*page, error) {
-	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
-	defer cancel()
-	cm, err := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace).Get(ctx, j.pageName(p.number), metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		klog.FromContext(ctx).Info("Recreating a deleted page of the journal", "configMap", klog.KRef(j.cfg.Namespace, j.pageName(p.number)), "records", len(p.records))
-		return &page{number: p.number, records: p.records, binary: p.binary}, nil
-	case err != nil:
-		return nil, j.explain("reading", j.pageName(p.number), err)
-	case restored(cm):
-		// The epoch of a restored page is meaningless.
-		_, err := j.quarantine(ctx, cm)
-		return pageOf(p.number, cm), err
-	case epochOf(cm) > j.epoch:
-		return nil, fmt.Errorf("%w: ConfigMap %s/%s has epoch %d, ours is %d", ErrTakenOver, cm.Namespace, cm.Name, epochOf(cm), j.epoch)
+// begin resets the journal to a new epoch, before any page is acquired.
+func (j *Journal) begin(epoch int64, outlasting time.Duration, unread []Unread) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if now := j.cfg.Clock.Now(); outlasting > j.outlasting-now.Sub(j.openedAt) {
+		j.outlasting, j.openedAt = outlasting, now
 	}
-	return pageOf(p.number, cm), nil
-}
-
-// send creates or updates a page, and returns the result. A page is created empty, because its records must be
-// written together with its UID.
-func (j *Journal) send(ctx context.Context, p *page, records map[string]string) (*v1.ConfigMap, error) {
-	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
-	defer cancel()
-	pages := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace)
-	stored := p
-	if p.version == "" {
-		cm, err := pages.Create(ctx, j.configMap(&page{number: p.number}, nil), metav1.CreateOptions{})
-		if p.denied = apierrors.IsForbidden(err); err != nil {
-			return nil, err
-		}
-		stored = &page{number: p.number, version: cm.ResourceVersion, uid: cm.UID, binary: p.binary}
-	}
-	if p.isNew {
-		// A new page cannot conflict with a later holder, so check the epoch of the first page.
-		if _, err := j.reread(ctx, &page{number: 0}); err != nil {
-			return nil, err
-		}
-		p.isNew = false
-	}
-	cm, err := pages.Update(ctx, j.configMap(stored, records), metav1.UpdateOptions{})
-	if err != nil {
-		return nil, err
-	}
-	return cm, nil
-}
-
-// explain adds context and a remedy to an API error.
-func (j *Journal) explain(doing, name string, err error) error {
-	if apierrors.IsForbidden(err) {
-		return fmt.Errorf("%s the journal, ConfigMap %s/%s: %w; allow get, list, create and update of configmaps there", doing, j.cfg.Namespace, name, err)
-	}
-	return fmt.Errorf("%s the journal, ConfigMap %s/%s: %w", doing, j.cfg.Namespace, name, err)
+	j.epoch, j.pages, j.unread = epoch, nil, unread
+	clear(j.where)
 }

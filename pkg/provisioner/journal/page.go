@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -11,9 +12,11 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/klog/v2"
 )
 
 const (
@@ -128,4 +131,72 @@ func outlastOf(cm *v1.ConfigMap) time.Duration {
 		return 0
 	}
 	return min(max(outlast, 0), maxOutlast)
+}
+
+func pageOf(number int, cm *v1.ConfigMap) *page {
+	p := &page{number: number, version: cm.ResourceVersion, uid: cm.UID, holder: cm.Annotations[AnnotationHolder], binary: cm.BinaryData}
+	records := cm.Data
+	if restored(cm) {
+		records = nil // they are quarantined
+	}
+	p.setRecords(records)
+	return p
+}
+
+func pageRef(namespace, name string, uid types.UID) v1.ObjectReference {
+	return v1.ObjectReference{APIVersion: "v1", Kind: "ConfigMap", Namespace: namespace, Name: name, UID: uid}
+}
+
+// send creates or updates a page, and returns the result. A page is created empty, because its records must be
+// written together with its UID.
+func (j *Journal) send(ctx context.Context, p *page, records map[string]string) (*v1.ConfigMap, error) {
+	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
+	defer cancel()
+	pages := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace)
+	stored := p
+	if p.version == "" {
+		cm, err := pages.Create(ctx, j.configMap(&page{number: p.number}, nil), metav1.CreateOptions{})
+		if p.denied = apierrors.IsForbidden(err); err != nil {
+			return nil, err
+		}
+		stored = &page{number: p.number, version: cm.ResourceVersion, uid: cm.UID, binary: p.binary}
+	}
+	if p.isNew {
+		// A new page cannot conflict with a later holder, so check the epoch of the first page.
+		if _, err := j.reread(ctx, &page{number: 0}); err != nil {
+			return nil, err
+		}
+		p.isNew = false
+	}
+	return pages.Update(ctx, j.configMap(stored, records), metav1.UpdateOptions{})
+}
+
+// reread fetches a page and checks its epoch. A deleted page is returned with our records and no version, so
+// that it is recreated.
+func (j *Journal) reread(ctx context.Context, p *page) (*page, error) {
+	ctx, cancel := context.WithTimeout(ctx, j.cfg.Timeout)
+	defer cancel()
+	cm, err := j.cfg.Client.CoreV1().ConfigMaps(j.cfg.Namespace).Get(ctx, j.pageName(p.number), metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		klog.FromContext(ctx).Info("Recreating a deleted page of the journal", "configMap", klog.KRef(j.cfg.Namespace, j.pageName(p.number)), "records", len(p.records))
+		return &page{number: p.number, records: p.records, binary: p.binary}, nil
+	case err != nil:
+		return nil, j.explain("reading", j.pageName(p.number), err)
+	case restored(cm):
+		// The epoch of a restored page is meaningless.
+		_, err := j.quarantine(ctx, cm)
+		return pageOf(p.number, cm), err
+	case epochOf(cm) > j.epoch:
+		return nil, fmt.Errorf("%w: ConfigMap %s/%s has epoch %d, ours is %d", ErrTakenOver, cm.Namespace, cm.Name, epochOf(cm), j.epoch)
+	}
+	return pageOf(p.number, cm), nil
+}
+
+// explain adds context and a remedy to an API error.
+func (j *Journal) explain(doing, name string, err error) error {
+	if apierrors.IsForbidden(err) {
+		return fmt.Errorf("%s the journal, ConfigMap %s/%s: %w; allow get, list, create and update of configmaps there", doing, j.cfg.Namespace, name, err)
+	}
+	return fmt.Errorf("%s the journal, ConfigMap %s/%s: %w", doing, j.cfg.Namespace, name, err)
 }

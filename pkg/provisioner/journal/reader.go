@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -53,11 +54,7 @@ func (r Reader) Each(ctx context.Context, visit func(configMap, record string) b
 }
 
 func (r Reader) list(ctx context.Context, next string) (*v1.ConfigMapList, error) {
-	timeout := r.Timeout
-	if timeout == 0 {
-		timeout = DefaultTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.Timeout, DefaultTimeout))
 	defer cancel()
 	return r.Client.CoreV1().ConfigMaps(r.Namespace).List(ctx, metav1.ListOptions{LabelSelector: LabelJournal, Limit: pagesAtOnce, Continue: next})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -46,12 +47,8 @@ func (j *Journal) Run(ctx context.Context) error {
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.cfg.Timeout)
 	defer cancel()
-	err := j.write(last, j.nextBatch())
-	j.close(errClosed)
-	if errors.Is(err, ErrTakenOver) {
-		return err
-	}
-	return nil
+	defer j.close(errClosed)
+	return j.write(last, j.nextBatch())
 }
 
 // await returns true when a batch is due, and false when ctx ends.
@@ -249,4 +246,26 @@ func (j *Journal) merge(ctx context.Context, p *page) error {
 		j.cfg.Found(ctx, found)
 	}
 	return nil
+}
+
+// batch is the input of one round of writes.
+type batch struct {
+	puts     []*put
+	removals map[string]bool
+}
+
+// nextBatch dequeues the pending puts, and copies the pending removals.
+func (j *Journal) nextBatch() batch {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	b := batch{puts: j.puts, removals: maps.Clone(j.removals)}
+	j.puts = nil
+	return b
+}
+
+// pending reports whether puts and removals are queued.
+func (j *Journal) pending() (puts, removals bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return len(j.puts) > 0, len(j.removals) > 0
 }

@@ -3,12 +3,53 @@ package journal
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
 )
+
+// Unread is an entry that may be a record but is unreadable, because another version wrote it or it was
+// edited. It is left unchanged.
+type Unread struct {
+	Key       string
+	ConfigMap v1.ObjectReference
+	// Why describes the problem.
+	Why string
+}
+
+// Unread returns the unreadable entries that Open found, sorted by ConfigMap and key. The journal does not
+// validate the values of records.
+func (j *Journal) Unread() []Unread {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Clone(j.unread)
+}
+
+// unreadOn lists the unreadable entries of a ConfigMap with the journal's label. cm may be nil.
+func unreadOn(cm *v1.ConfigMap, notAPage bool) []Unread {
+	if cm == nil {
+		return nil
+	}
+	ref := pageRef(cm.Namespace, cm.Name, cm.UID)
+	var unread []Unread
+	if notAPage {
+		why := "the ConfigMap has the label of the journal and not the name of a page"
+		if cm.Annotations[AnnotationUID] == quarantineUID {
+			why = "it comes from a backup, or from a copy of the journal, and its operation may have ended long ago"
+		}
+		for _, key := range slices.Sorted(maps.Keys(cm.Data)) {
+			unread = append(unread, Unread{Key: key, ConfigMap: ref, Why: why})
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(cm.BinaryData)) {
+		unread = append(unread, Unread{Key: key, ConfigMap: ref, Why: "it is binary data"})
+	}
+	return unread
+}
 
 const (
 	// labelNoBackup keeps Velero from saving a page.
