@@ -14,52 +14,18 @@ import (
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
 	"pgregory.net/rapid"
 )
-
-const name = "ha-sidecar-journal-sim"
-
-func config(a *api) Config { return Config{Client: a, Namespace: "csi", Name: name} }
-
-// open opens and runs a journal. The returned function stops it and returns Run's error.
-func open(t testing.TB, cfg Config) (*Journal, map[string]string, func() error) {
-	t.Helper()
-	j, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	records, err := j.Open(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- j.Run(ctx) }()
-	return j, records, func() error {
-		cancel()
-		return <-done
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestRecordIsDurableWhenPutReturns(t *testing.T) {
 	a := newAPI()
 	j, _, stop := open(t, config(a))
 	must(t, j.Put(t.Context(), "uid-1", "one"))
-	if diff := cmp.Diff(map[string]string{"uid-1": "one"}, a.data()); diff != "" {
-		t.Errorf("in the cluster (-want +got):\n%s", diff)
-	}
+	equal(t, "in the cluster", map[string]string{"uid-1": "one"}, a.data())
 	must(t, stop())
 	_, records, stop := open(t, config(a))
-	if diff := cmp.Diff(map[string]string{"uid-1": "one"}, records); diff != "" {
-		t.Errorf("the next holder finds (-want +got):\n%s", diff)
-	}
+	equal(t, "the next holder finds", map[string]string{"uid-1": "one"}, records)
 	must(t, stop())
 }
 
@@ -69,10 +35,10 @@ func TestConcurrentPutsAreBatched(t *testing.T) {
 	before := a.written()
 	begun, resume := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	a.before = func(*v1.ConfigMap) error {
+	a.beforeWrite(func(*v1.ConfigMap) error {
 		once.Do(func() { close(begun); <-resume })
 		return nil
-	}
+	})
 	var puts sync.WaitGroup
 	puts.Go(func() { must(t, j.Put(t.Context(), "first", "x")) })
 	<-begun
@@ -109,9 +75,7 @@ func TestRemovalGoesWithTheNextWriteOrWithinItsTime(t *testing.T) {
 			t.Error("a removal was written on its own at once")
 		}
 		must(t, j.Put(t.Context(), "b", "2"))
-		if diff := cmp.Diff(map[string]string{"b": "2"}, a.data()); diff != "" {
-			t.Errorf("after the next write (-want +got):\n%s", diff)
-		}
+		equal(t, "after the next write", map[string]string{"b": "2"}, a.data())
 		j.Remove("b")
 		time.Sleep(DefaultRemoveWithin)
 		synctest.Wait()
@@ -144,7 +108,7 @@ func TestPagesAreBounded(t *testing.T) {
 	for i := range 10 {
 		must(t, j.Put(t.Context(), fmt.Sprintf("k%d", i), strings.Repeat("x", 40)))
 	}
-	if n := len(a.maps); n != 5 {
+	if n := len(a.pages()); n != 5 {
 		t.Errorf("%d pages, want 5", n)
 	}
 	if err := j.Put(t.Context(), "big", strings.Repeat("x", 100)); !errors.Is(err, ErrTooLarge) {
@@ -153,7 +117,7 @@ func TestPagesAreBounded(t *testing.T) {
 	// Freed space is reused.
 	j.Remove("k0")
 	must(t, j.Put(t.Context(), "k10", strings.Repeat("x", 40)))
-	if _, ok := a.maps[name+"-0"].Data["k10"]; !ok {
+	if _, ok := a.page(name + "-0").Data["k10"]; !ok {
 		t.Errorf("a new record did not reuse the space of an old one")
 	}
 	must(t, stop())
@@ -174,7 +138,7 @@ func TestFirstPagesAreSmallAndFew(t *testing.T) {
 	}
 	must(t, errors.Join(puts.Wait(), stop()))
 	for number, want := range map[int]int{0: 1, 1: 4, smallPages - 1: 4, smallPages: 200 - 4*(smallPages-1)} {
-		if got := len(a.maps[j.pageName(number)].Data); got != want {
+		if got := len(a.page(j.pageName(number)).Data); got != want {
 			t.Errorf("page %d has %d records, want %d", number, got, want)
 		}
 	}
@@ -188,72 +152,17 @@ func TestBadKeyIsRefused(t *testing.T) {
 	must(t, stop())
 }
 
-func TestEarlierHolderCannotWriteAfterATakeover(t *testing.T) {
-	a := newAPI()
-	old, _, stopOld := open(t, config(a))
-	must(t, old.Put(t.Context(), "a", "1"))
-	_, records, stop := open(t, config(a))
-	if records["a"] != "1" {
-		t.Errorf("the new holder finds %v", records)
-	}
-	if err := old.Put(t.Context(), "b", "2"); !errors.Is(err, ErrTakenOver) {
-		t.Errorf("Put() of the earlier holder = %v, want ErrTakenOver", err)
-	}
-	if err := stopOld(); !errors.Is(err, ErrTakenOver) {
-		t.Errorf("Run() of the earlier holder = %v, want ErrTakenOver", err)
-	}
-	if _, ok := a.data()["b"]; ok {
-		t.Error("the earlier holder wrote")
-	}
-	must(t, stop())
-}
-
-// A page that the earlier holder created late is found when its number is needed.
-func TestLatePageOfTheEarlierHolderIsFound(t *testing.T) {
-	a := newAPI()
-	cfg := config(a)
-	cfg.PageBytes = 50
-	old, _, stopOld := open(t, cfg)
-	var found map[string]string
-	cfg.Found = func(_ context.Context, records map[string]string) { found = records }
-	j, _, stop := open(t, cfg)
-	// The request was in flight when the lease was lost.
-	old.addPage(&page{number: 1})
-	if err := old.writePage(t.Context(), old.pages[1], map[string]string{"late": "x"}, nil); err != nil {
-		t.Fatal(err)
-	}
-	must(t, j.Put(t.Context(), "a", strings.Repeat("x", 40)))
-	must(t, j.Put(t.Context(), "b", strings.Repeat("x", 40)))
-	if diff := cmp.Diff(map[string]string{"late": "x"}, found); diff != "" {
-		t.Errorf("found (-want +got):\n%s", diff)
-	}
-	if data := a.data(); len(data) != 3 || data["late"] != "x" {
-		t.Errorf("in the cluster: %v", data)
-	}
-	if data := j.Records(); len(data) != 3 {
-		t.Errorf("Records() = %v", data)
-	}
-	_ = stopOld()
-	must(t, stop())
-}
-
 func TestLostResponseIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
 		cfg := config(a)
 		cfg.Found = func(_ context.Context, records map[string]string) { t.Errorf("Found(%v) of our own records", records) }
 		j, _, stop := open(t, cfg)
-		lost := 0
-		a.after = func(*v1.ConfigMap) error {
-			if lost++; lost == 1 {
-				return apierrors.NewTimeoutError("the answer is lost", 1)
-			}
-			return nil
-		}
+		before := a.written()
+		a.loseResponse(apierrors.NewTimeoutError("the response is lost", 1))
 		must(t, j.Put(t.Context(), "a", "1"))
-		if diff := cmp.Diff(map[string]string{"a": "1"}, a.data()); diff != "" || lost != 2 {
-			t.Errorf("after %d writes (-want +got):\n%s", lost, diff)
-		}
+		equal(t, "in the cluster", map[string]string{"a": "1"}, a.data())
+		equal(t, "writes", 2, a.written()-before)
 		must(t, stop())
 	})
 }
@@ -261,14 +170,14 @@ func TestLostResponseIsRetried(t *testing.T) {
 func TestForbiddenWriteFailsAndRecovers(t *testing.T) {
 	a := newAPI()
 	j, _, stop := open(t, config(a))
-	a.before = func(cm *v1.ConfigMap) error {
+	a.beforeWrite(func(cm *v1.ConfigMap) error {
 		return apierrors.NewForbidden(v1.Resource("configmaps"), cm.Name, errors.New("no role"))
-	}
+	})
 	err := j.Put(t.Context(), "a", "1")
 	if err == nil || !strings.Contains(err.Error(), "allow get, list, create and update of configmaps") {
 		t.Errorf("Put() = %v, want what to do", err)
 	}
-	a.before = nil
+	a.SetFault(nil)
 	must(t, j.Put(t.Context(), "a", "1"))
 	if a.data()["a"] != "1" {
 		t.Errorf("in the cluster: %v", a.data())
@@ -280,13 +189,9 @@ func TestDeletedPageIsRecreated(t *testing.T) {
 	a := newAPI()
 	j, _, stop := open(t, config(a))
 	must(t, j.Put(t.Context(), "a", "1"))
-	a.mu.Lock()
-	clear(a.maps)
-	a.mu.Unlock()
+	a.delete(firstPage)
 	must(t, j.Put(t.Context(), "b", "2"))
-	if diff := cmp.Diff(map[string]string{"a": "1", "b": "2"}, a.data()); diff != "" {
-		t.Errorf("in the cluster (-want +got):\n%s", diff)
-	}
+	equal(t, "in the cluster", map[string]string{"a": "1", "b": "2"}, a.data())
 	must(t, stop())
 }
 
@@ -294,24 +199,13 @@ func TestPutGivesUpWithItsContextAndLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI()
 		j, _, stop := open(t, config(a))
-		var mu sync.Mutex
-		down := true
-		a.before = func(*v1.ConfigMap) error {
-			mu.Lock()
-			defer mu.Unlock()
-			if down {
-				return apierrors.NewServiceUnavailable("no server")
-			}
-			return nil
-		}
+		a.fail(apierrors.NewServiceUnavailable("no server"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := j.Put(ctx, "a", "1"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Put() = %v", err)
 		}
-		mu.Lock()
-		down = false
-		mu.Unlock()
+		a.SetFault(nil)
 		time.Sleep(2 * DefaultRetryMax)
 		synctest.Wait()
 		if len(a.data()) != 0 {
@@ -393,13 +287,7 @@ func TestNothingAcknowledgedIsEverLost(t *testing.T) {
 					rt.Fatalf("the next holder finds (-want +got):\n%s", diff)
 				}
 			case "lose":
-				var once sync.Once
-				a.mu.Lock()
-				a.after = func(*v1.ConfigMap) (err error) {
-					once.Do(func() { err = apierrors.NewConflict(v1.Resource("configmaps"), "", nil) })
-					return err
-				}
-				a.mu.Unlock()
+				a.loseResponse(apierrors.NewConflict(v1.Resource("configmaps"), "", nil))
 			}
 		}
 		must(t, stop())
@@ -407,4 +295,30 @@ func TestNothingAcknowledgedIsEverLost(t *testing.T) {
 			rt.Fatalf("at the end (-want +got):\n%s", diff)
 		}
 	})
+}
+
+func TestStatus(t *testing.T) {
+	a := newAPI()
+	cfg := config(a)
+	cfg.PageBytes = 20
+	a.put(name+"-0", map[string]string{"k": "v"}, nil, "6")
+	j, err := New(cfg)
+	must(t, err)
+	equal(t, "before it is open", Status{Namespace: "csi", Name: name}, j.Status())
+	j, _, stop := open(t, cfg)
+	must(t, j.Put(t.Context(), "key-1", strings.Repeat("x", 14)))
+	must(t, j.Put(t.Context(), "key-2", strings.Repeat("x", 14)))
+	j.Remove("key-2")
+	want := Status{Namespace: "csi", Name: name, Opened: true, Epoch: 7, ConfigMaps: 3, Records: 2, Bytes: 2 + 19}
+	equal(t, "status", want, j.Status())
+	if page := j.Page("key-1"); page == nil || page.Name != name+"-1" || page.Namespace != "csi" || page.Kind != "ConfigMap" {
+		t.Errorf("Page() = %v", page)
+	}
+	if page := j.Page("k"); page == nil || page.UID != types.UID("uid of "+name+"-0") {
+		t.Errorf("Page() = %v, want one with its UID", page)
+	}
+	if page := j.Page("none"); page != nil {
+		t.Errorf("Page() of no record = %v", page)
+	}
+	must(t, stop())
 }
