@@ -1,4 +1,4 @@
-package nodeshare
+package nodedeployment
 
 import (
 	storagev1 "k8s.io/api/storage/v1"

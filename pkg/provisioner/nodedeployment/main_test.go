@@ -1,4 +1,4 @@
-package nodeshare
+package nodedeployment
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package nodeshare
+package nodedeployment
 
 import (
 	"context"
@@ -96,7 +96,7 @@ func (cfg Config) validate() error {
 		errs = append(errs, fmt.Errorf("the Timeout is %v, must be positive", cfg.Timeout))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("nodeshare config: %w", err)
+		return fmt.Errorf("nodedeployment config: %w", err)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package nodeshare shares the claims of a driver among processes that provision
+// Package nodedeployment shares the claims of a driver among processes that provision
 // for one node each (--node-deployment). They do not know one another; what they
 // agree by is the claim.
 //
@@ -11,4 +11,4 @@
 // has no room loses the annotation again, and is open to all.
 //
 // decide.go is the decision, races.go remembers when to try, take.go writes.
-package nodeshare
+package nodedeployment
