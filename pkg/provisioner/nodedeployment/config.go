@@ -21,29 +21,26 @@ const (
 	DefaultTimeout   = 15 * time.Second
 )
 
-// Place is where the node is; topology.Here is one.
+// Place is the node's topology segment. topology.Here implements it.
 type Place interface {
-	// Admitted reports whether the allowedTopologies of a class admit volumes
-	// here.
+	// Admitted reports whether the allowedTopologies of a class include the segment.
 	Admitted(allowed []v1.TopologySelectorTerm) (bool, error)
 }
 
-// Config configures a Sharer. Zero durations take the defaults above.
+// Config configures a Sharer. Zero durations select the defaults.
 type Config struct {
 	// Node is the name of the Node object (NODE_NAME).
 	Node  string
 	Place Place
-	// Immediate: claims that wait for no pod are shared too
-	// (--node-deployment-immediate-binding). Without it they are left to somebody
-	// else.
+	// Immediate makes the node compete for claims with immediate binding
+	// (--node-deployment-immediate-binding). Otherwise another component must select their nodes.
 	Immediate bool
-	// BaseDelay is the longest wait before the first attempt to take a claim. It
-	// doubles with each one, up to MaxDelay.
+	// BaseDelay is the maximum delay before the first attempt to acquire a claim. It doubles with each
+	// attempt, up to MaxDelay.
 	BaseDelay, MaxDelay time.Duration
-	// HasRoom asks the driver whether the volume of a claim fits here. An error
-	// that tells by volume.OutcomeRetry that asking again can help has the claim
-	// wait; after any other it is taken, so that provisioning it fails where people
-	// look. Nil: that is not known.
+	// HasRoom, if set, reports whether the driver has capacity for a claim on this node. After an error with
+	// volume.OutcomeRetry the claim is requeued. After any other error it is acquired, so that provisioning
+	// reports the failure.
 	HasRoom func(ctx context.Context, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass) (bool, error)
 	// Client writes claims: patch where that is allowed, else get and update.
 	Client  kubernetes.Interface
@@ -52,7 +49,7 @@ type Config struct {
 	Timeout time.Duration
 	// Clock is the real one if nil.
 	Clock clock.PassiveClock
-	// Random is uniform in [0, 1). Nil: the usual one.
+	// Random returns a uniform number in [0, 1). It defaults to rand.Float64.
 	Random func() float64
 }
 
@@ -88,7 +85,7 @@ func (cfg Config) validate() error {
 	if cfg.Place == nil || cfg.Client == nil || cfg.Classes == nil {
 		errs = append(errs, errors.New("the Place, Client and Classes must be set"))
 	}
-	// Without any wait a lost race would be run again at once, for ever.
+	// Without a delay, conflicts would cause a hot loop.
 	if cfg.BaseDelay < 0 || cfg.MaxDelay < cfg.BaseDelay {
 		errs = append(errs, fmt.Errorf("BaseDelay %v must be positive and at most MaxDelay %v", cfg.BaseDelay, cfg.MaxDelay))
 	}

@@ -4,40 +4,39 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 )
 
-// verdict is what a claim is to a node.
-type verdict int
+// decision is what a node does with a claim.
+type decision int
 
 const (
-	// leave: another node's, or nobody's that we may take.
-	leave verdict = iota
-	// provision: ours.
+	// ignore: the claim belongs to another node, or this node may not acquire it.
+	ignore decision = iota
+	// provision: the claim belongs to this node.
 	provision
-	// compete: whoever is first.
+	// compete: the first node to annotate the claim gets it.
 	compete
 )
 
-// situation is all that a verdict goes by.
+// situation is the input of decide.
 type situation struct {
-	// node is ours, selected is the claim's; empty: none yet.
+	// node is this node. selected is the claim's selected node, if any.
 	node, selected string
-	// class of the claim; nil: there is none of that name, as far as we know.
+	// class is nil if the claim's StorageClass is not in the cache.
 	class *storagev1.StorageClass
-	// immediate: claims that wait for no pod are shared too.
+	// immediate is Config.Immediate.
 	immediate bool
-	// admitted: the class admits volumes here.
+	// admitted is true if the class allows this node's segment.
 	admitted bool
 }
 
-// decide tells what a claim is to us. The selected node alone says that it is
-// ours, whatever the class: what is wrong with that is told by provisioning.
-func decide(s situation) verdict {
+// decide assigns a claim to its selected node regardless of the class: provisioning reports any mismatch.
+func decide(s situation) decision {
 	switch {
 	case s.selected == s.node:
 		return provision
 	case s.selected != "", s.class == nil, !s.immediate, !s.admitted:
-		return leave
+		return ignore
 	case s.class.VolumeBindingMode != nil && *s.class.VolumeBindingMode != storagev1.VolumeBindingImmediate:
-		return leave
+		return ignore
 	default:
 		return compete
 	}

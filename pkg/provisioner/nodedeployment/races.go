@@ -7,117 +7,110 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// kept is how long, in longest waits, a race is remembered that nobody asked
-// about. A claim that is still open is asked about after one.
-const kept = 4
+// retention is how long an unused entry is kept, in multiples of the maximum delay. A pending claim is requeued
+// within one.
+const retention = 4
 
-// races are the claims that this node tries, or has tried, to take.
-type races struct {
-	base, longest time.Duration
-	random        func() float64
+// backoffs schedules this node's attempts to acquire claims.
+type backoffs struct {
+	base, limit time.Duration
+	random      func() float64
 
 	mu      sync.Mutex
-	byClaim map[types.UID]race
+	byClaim map[types.UID]claimBackoff
 	swept   time.Time
 }
 
-// race is for one claim.
-type race struct {
-	// tries that were made.
-	tries int
-	// due is when the next is; zero: it is not drawn yet.
-	due time.Time
-	// asked is when somebody asked last.
-	asked time.Time
-	// reason is what was last said of why the claim is not taken.
+type claimBackoff struct {
+	attempts int
+	// due is the time of the next attempt, or zero if none is scheduled.
+	due      time.Time
+	lastUsed time.Time
+	// reason is the last logged reason for not acquiring the claim.
 	reason string
 }
 
-func newRaces(base, longest time.Duration, random func() float64) *races {
-	return &races{base: base, longest: longest, random: random, byClaim: map[types.UID]race{}}
+func newBackoffs(base, limit time.Duration, random func() float64) *backoffs {
+	return &backoffs{base: base, limit: limit, random: random, byClaim: map[types.UID]claimBackoff{}}
 }
 
-// wait is how long it is until the next try; 0: it is time. The first to ask draws
-// it: from nothing up to the base, doubled for each try before.
-func (r *races) wait(uid types.UID, now time.Time) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.sweep(now)
-	race := r.byClaim[uid]
-	if race.due.IsZero() {
-		race.due = now.Add(time.Duration(r.random() * float64(r.window(race.tries))))
+// wait returns the time until the next attempt. If none is scheduled, it picks a random time within the
+// window.
+func (b *backoffs) wait(uid types.UID, now time.Time) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.sweep(now)
+	entry := b.byClaim[uid]
+	if entry.due.IsZero() {
+		entry.due = now.Add(time.Duration(b.random() * float64(b.window(entry.attempts))))
 	}
-	race.asked = now
-	r.byClaim[uid] = race
-	return max(0, race.due.Sub(now))
+	entry.lastUsed = now
+	b.byClaim[uid] = entry
+	return max(0, entry.due.Sub(now))
 }
 
-// again counts a try that did not get the claim, and draws the next. It is at
-// least half the longest wait away where patient: nobody else is in a hurry.
-func (r *races) again(uid types.UID, now time.Time, patient bool) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	race := r.byClaim[uid]
-	race.tries++
-	least, window := time.Duration(0), r.window(race.tries)
-	if patient {
-		least, window = r.longest/2, r.longest/2
+// fail counts a failed attempt and schedules the next. Without capacity the delay is at least half the
+// maximum, since an early retry would not help.
+func (b *backoffs) fail(uid types.UID, now time.Time, noCapacity bool) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	entry := b.byClaim[uid]
+	entry.attempts++
+	least, window := time.Duration(0), b.window(entry.attempts)
+	if noCapacity {
+		least, window = b.limit/2, b.limit/2
 	}
-	// A wait of nothing would be none.
-	d := max(time.Nanosecond, least+time.Duration(r.random()*float64(window)))
-	race.due, race.asked = now.Add(d), now
-	r.byClaim[uid] = race
+	// Zero would mean no requeue.
+	d := max(time.Nanosecond, least+time.Duration(b.random()*float64(window)))
+	entry.due, entry.lastUsed = now.Add(d), now
+	b.byClaim[uid] = entry
 	return d
 }
 
-// won counts a try that got the claim. Should we have to give it back, the others
-// come before us.
-func (r *races) won(uid types.UID, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.byClaim[uid] = race{tries: r.byClaim[uid].tries + 1, asked: now}
+// succeed counts a successful attempt, so that other nodes go first if this node has to release the claim.
+func (b *backoffs) succeed(uid types.UID, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.byClaim[uid] = claimBackoff{attempts: b.byClaim[uid].attempts + 1, lastUsed: now}
 }
 
-// forget drops a claim that is another's.
-func (r *races) forget(uid types.UID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.byClaim, uid)
+func (b *backoffs) forget(uid types.UID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.byClaim, uid)
 }
 
-// news notes why a claim is not taken, and reports whether that was not said
-// before.
-func (r *races) news(uid types.UID, reason string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	race := r.byClaim[uid]
-	if race.reason == reason {
+// reasonChanged records why a claim was not acquired, and reports whether the reason is new.
+func (b *backoffs) reasonChanged(uid types.UID, reason string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	entry := b.byClaim[uid]
+	if entry.reason == reason {
 		return false
 	}
-	race.reason = reason
-	r.byClaim[uid] = race
+	entry.reason = reason
+	b.byClaim[uid] = entry
 	return true
 }
 
-// window is the longest wait after so many tries.
-func (r *races) window(tries int) time.Duration {
-	d := r.base
-	for ; tries > 0 && d < r.longest; tries-- {
+// window is the maximum delay after a number of attempts.
+func (b *backoffs) window(attempts int) time.Duration {
+	d := b.base
+	for ; attempts > 0 && d < b.limit; attempts-- {
 		d *= 2
 	}
-	return min(d, r.longest)
+	return min(d, b.limit)
 }
 
-// sweep forgets claims that nobody asks about any more: they are gone. Callers
-// hold mu.
-func (r *races) sweep(now time.Time) {
-	if now.Sub(r.swept) < r.longest {
+// sweep drops unused entries, whose claims are gone. The caller holds mu.
+func (b *backoffs) sweep(now time.Time) {
+	if now.Sub(b.swept) < b.limit {
 		return
 	}
-	r.swept = now
-	for uid, race := range r.byClaim {
-		if now.Sub(race.asked) > kept*r.longest {
-			delete(r.byClaim, uid)
+	b.swept = now
+	for uid, entry := range b.byClaim {
+		if now.Sub(entry.lastUsed) > retention*b.limit {
+			delete(b.byClaim, uid)
 		}
 	}
 }

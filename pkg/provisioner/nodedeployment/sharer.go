@@ -14,26 +14,25 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Sharer decides for one node which claims are its own, and takes those that it
-// may. It is safe for concurrent use, but not for one claim.
+// Sharer decides which claims belong to one node, and acquires unassigned ones. It is safe for concurrent use
+// on different claims.
 type Sharer struct {
-	cfg   Config
-	races *races
+	cfg      Config
+	backoffs *backoffs
 }
 
-// New returns a Sharer. The error tells what is wrong with the config.
+// New validates the config and returns a Sharer.
 func New(cfg Config) (*Sharer, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	return &Sharer{cfg: cfg, races: newRaces(cfg.BaseDelay, cfg.MaxDelay, cfg.Random)}, nil
+	return &Sharer{cfg: cfg, backoffs: newBackoffs(cfg.BaseDelay, cfg.MaxDelay, cfg.Random)}, nil
 }
 
-// Share implements provisioner.Sharer. It never waits itself. A claim that it has
-// taken is ours only once it is seen to be: its change has the claim asked about
-// again.
-func (s *Sharer) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, again time.Duration, err error) {
+// Share implements provisioner.Sharer. It never sleeps. An acquired claim counts as ours only once the
+// informer delivers the change, which requeues the claim.
+func (s *Sharer) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, requeueAfter time.Duration, err error) {
 	class, err := s.class(claim)
 	if err != nil {
 		return false, 0, err
@@ -41,30 +40,30 @@ func (s *Sharer) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mi
 	switch decide(s.situation(ctx, claim, class)) {
 	case provision:
 		return true, 0, nil
-	case leave:
-		s.races.forget(claim.UID)
+	case ignore:
+		s.backoffs.forget(claim.UID)
 		return false, 0, nil
 	}
-	if wait := s.races.wait(claim.UID, s.cfg.Clock.Now()); wait > 0 {
+	if wait := s.backoffs.wait(claim.UID, s.cfg.Clock.Now()); wait > 0 {
 		return false, wait, nil
 	}
 	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("claim", klog.KObj(claim), "node", s.cfg.Node))
 	if !s.fits(ctx, claim, class) {
-		return false, s.races.again(claim.UID, s.cfg.Clock.Now(), true), nil
+		return false, s.backoffs.fail(claim.UID, s.cfg.Clock.Now(), true), nil
 	}
-	switch err := s.take(ctx, claim); {
+	switch err := s.acquire(ctx, claim); {
 	case err == nil:
-		s.races.won(claim.UID, s.cfg.Clock.Now())
-		klog.FromContext(ctx).V(2).Info("Took the claim")
+		s.backoffs.succeed(claim.UID, s.cfg.Clock.Now())
+		klog.FromContext(ctx).V(2).Info("Acquired the claim")
 		return false, 0, nil
 	case apierrors.IsNotFound(err):
-		s.races.forget(claim.UID)
+		s.backoffs.forget(claim.UID)
 		return false, 0, nil
 	case apierrors.IsConflict(err):
 		klog.FromContext(ctx).V(4).Info("The claim has changed meanwhile")
-		return false, s.races.again(claim.UID, s.cfg.Clock.Now(), false), nil
+		return false, s.backoffs.fail(claim.UID, s.cfg.Clock.Now(), false), nil
 	default:
-		return false, 0, fmt.Errorf("taking claim %s/%s for node %s: %w", claim.Namespace, claim.Name, s.cfg.Node, err)
+		return false, 0, fmt.Errorf("acquiring claim %s/%s for node %s: %w", claim.Namespace, claim.Name, s.cfg.Node, err)
 	}
 }
 
@@ -99,22 +98,22 @@ func (s *Sharer) situation(ctx context.Context, claim *v1.PersistentVolumeClaim,
 	return sit
 }
 
-// fits reports whether a claim is to be tried for here. Why it is not is logged
-// once: all nodes may find the same.
+// fits reports whether to try to acquire a claim. It logs each reason only once, because every node may find
+// the same.
 func (s *Sharer) fits(ctx context.Context, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass) bool {
-	room, err := s.cfg.HasRoom(ctx, claim, class)
-	reason := "the driver has no room for it here"
+	hasCapacity, err := s.cfg.HasRoom(ctx, claim, class)
+	reason := "the driver has no capacity for the claim on this node"
 	switch {
-	case err == nil && room:
+	case err == nil && hasCapacity:
 		return true
 	case err != nil && volume.OutcomeOf(err) != volume.OutcomeRetry:
-		klog.FromContext(ctx).V(2).Info("The driver does not tell whether it has room, the claim is taken all the same", "reason", err.Error())
+		klog.FromContext(ctx).V(2).Info("Cannot check the driver's capacity, acquiring the claim anyway", "reason", err.Error())
 		return true
 	case err != nil:
 		reason = err.Error()
 	}
-	if s.races.news(claim.UID, reason) {
-		klog.FromContext(ctx).Info("The claim is not taken for now", "reason", reason)
+	if s.backoffs.reasonChanged(claim.UID, reason) {
+		klog.FromContext(ctx).Info("Not acquiring the claim for now", "reason", reason)
 	}
 	return false
 }

@@ -69,8 +69,8 @@ func at(t *testing.T, segments map[string]string) *topology.Here {
 	return here
 }
 
-// stage is one sharer, whose time is the test's. Its first wait is 10 s.
-type stage struct {
+// fixture is one Sharer with a fake clock. Its first delay is 10 s.
+type fixture struct {
 	t      *testing.T
 	api    *api
 	clock  *testingclock.FakeClock
@@ -78,9 +78,9 @@ type stage struct {
 	claim  *v1.PersistentVolumeClaim
 }
 
-func newStage(t *testing.T, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, change ...func(*Config)) *stage {
+func newFixture(t *testing.T, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, change ...func(*Config)) *fixture {
 	t.Helper()
-	s := &stage{t: t, api: newAPI(claim), clock: testingclock.NewFakeClock(start), claim: claim}
+	s := &fixture{t: t, api: newAPI(claim), clock: testingclock.NewFakeClock(start), claim: claim}
 	cfg := Config{
 		Node: "n1", Place: at(t, map[string]string{"zone": "a"}), Immediate: true, Client: s.api, Classes: lister(class),
 		Clock: s.clock, Random: func() float64 { return 0.5 },
@@ -95,26 +95,26 @@ func newStage(t *testing.T, claim *v1.PersistentVolumeClaim, class *storagev1.St
 	return s
 }
 
-// share asks about the claim as it was at first.
-func (s *stage) share() (bool, time.Duration) {
+// share calls Share with s.claim, which may be stale.
+func (s *fixture) share() (bool, time.Duration) {
 	s.t.Helper()
-	mine, again, err := s.sharer.Share(s.t.Context(), s.claim)
+	mine, requeueAfter, err := s.sharer.Share(s.t.Context(), s.claim)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return mine, again
+	return mine, requeueAfter
 }
 
-// due lets the first wait go by.
-func (s *stage) due() {
+// due waits out the first delay.
+func (s *fixture) due() {
 	s.t.Helper()
-	if mine, again := s.share(); mine || again != 10*time.Second {
-		s.t.Fatalf("Share() = %v, %v at first, want a wait of 10s", mine, again)
+	if mine, requeueAfter := s.share(); mine || requeueAfter != 10*time.Second {
+		s.t.Fatalf("Share() = %v, %v at first, want a wait of 10s", mine, requeueAfter)
 	}
 	s.clock.Step(10 * time.Second)
 }
 
-func (s *stage) live() *v1.PersistentVolumeClaim {
+func (s *fixture) live() *v1.PersistentVolumeClaim {
 	s.t.Helper()
 	claim, err := s.api.live(s.claim.Namespace, s.claim.Name)
 	if err != nil {
@@ -123,31 +123,29 @@ func (s *stage) live() *v1.PersistentVolumeClaim {
 	return claim
 }
 
-// TestAClaimIsTaken, and only once that is seen it is ours. Nothing else of it
-// changes.
-func TestAClaimIsTaken(t *testing.T) {
+// The claim is ours only once the change is observed. Its other annotations stay.
+func TestClaimIsAcquired(t *testing.T) {
 	for name, updatesOnly := range map[string]bool{"by patch": false, "by update, where that is all that is allowed": true} {
 		t.Run(name, func(t *testing.T) {
-			s := newStage(t, newClaim("c", "fast"), newClass("fast"))
+			s := newFixture(t, newClaim("c", "fast"), newClass("fast"))
 			s.api.updatesOnly = updatesOnly
 			s.due()
-			if mine, again := s.share(); mine || again != 0 {
-				t.Errorf("Share() = %v, %v, want to wait for the change alone", mine, again)
+			if mine, requeueAfter := s.share(); mine || requeueAfter != 0 {
+				t.Errorf("Share() = %v, %v, want to wait for the change alone", mine, requeueAfter)
 			}
 			s.claim = s.live()
 			if s.claim.Annotations[provisioner.AnnotationSelectedNode] != "n1" || s.claim.Annotations["kept"] == "" || s.api.writes != 1 {
 				t.Errorf("after %d writes the claim has annotations %v", s.api.writes, s.claim.Annotations)
 			}
 			if mine, _ := s.share(); !mine {
-				t.Error("the claim that we took is not ours")
+				t.Error("the claim that we acquired is not ours")
 			}
 		})
 	}
 }
 
-// TestWhoseAClaimIs is told without a call, a write or a wait.
-func TestWhoseAClaimIs(t *testing.T) {
-	s := newStage(t, newClaim("c", "fast"), newClass("fast"), func(cfg *Config) {
+func TestOwnsHasNoSideEffects(t *testing.T) {
+	s := newFixture(t, newClaim("c", "fast"), newClass("fast"), func(cfg *Config) {
 		cfg.HasRoom = func(context.Context, *v1.PersistentVolumeClaim, *storagev1.StorageClass) (bool, error) {
 			t.Error("the driver was asked")
 			return true, nil
@@ -158,27 +156,25 @@ func TestWhoseAClaimIs(t *testing.T) {
 			t.Errorf("selected node %q: ours %v", node, got)
 		}
 	}
-	if s.sharer.Owns(s.claim) || s.api.writes > 0 || len(s.sharer.races.byClaim) > 0 {
-		t.Errorf("a claim that may become ours: %d writes, %d races", s.api.writes, len(s.sharer.races.byClaim))
+	if s.sharer.Owns(s.claim) || s.api.writes > 0 || len(s.sharer.backoffs.byClaim) > 0 {
+		t.Errorf("a claim that may become ours: %d writes, %d backoffs", s.api.writes, len(s.sharer.backoffs.byClaim))
 	}
 }
 
-// TestAClaimWithTheClassInAnAnnotation alone, as of before Kubernetes 1.6, is
-// shared like any other (T22).
+// T22: the class is given only by the beta annotation.
 func TestAClaimWithTheClassInAnAnnotation(t *testing.T) {
-	s := newStage(t, newClaim("c", "", func(c *v1.PersistentVolumeClaim) {
+	s := newFixture(t, newClaim("c", "", func(c *v1.PersistentVolumeClaim) {
 		c.Spec.StorageClassName = nil
 		c.Annotations["volume.beta.kubernetes.io/storage-class"] = "fast"
 	}), newClass("fast"))
 	s.due()
 	s.share()
 	if s.live().Annotations[provisioner.AnnotationSelectedNode] != "n1" {
-		t.Error("the claim was not taken")
+		t.Error("the claim was not acquired")
 	}
 }
 
-// TestClaimsThatAreLeftAlone: no wait, no call, no write.
-func TestClaimsThatAreLeftAlone(t *testing.T) {
+func TestIneligibleClaimsAreIgnored(t *testing.T) {
 	delayed := storagev1.VolumeBindingWaitForFirstConsumer
 	elsewhere := func(c *storagev1.StorageClass) {
 		c.AllowedTopologies = []v1.TopologySelectorTerm{{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{{Key: "zone", Values: []string{"b"}}}}}
@@ -199,7 +195,7 @@ func TestClaimsThatAreLeftAlone(t *testing.T) {
 		"when immediate binding off": {claim: newClaim("c", "fast"), class: newClass("fast"), off: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newStage(t, c.claim, c.class, func(cfg *Config) {
+			s := newFixture(t, c.claim, c.class, func(cfg *Config) {
 				cfg.Immediate = !c.off
 				cfg.HasRoom = func(context.Context, *v1.PersistentVolumeClaim, *storagev1.StorageClass) (bool, error) {
 					t.Error("the driver was asked")
@@ -207,104 +203,101 @@ func TestClaimsThatAreLeftAlone(t *testing.T) {
 				}
 			})
 			for range 3 {
-				if mine, again := s.share(); mine || again != 0 {
-					t.Errorf("Share() = %v, %v", mine, again)
+				if mine, requeueAfter := s.share(); mine || requeueAfter != 0 {
+					t.Errorf("Share() = %v, %v", mine, requeueAfter)
 				}
 				s.clock.Step(time.Hour)
 			}
-			if s.api.writes > 0 || len(s.sharer.races.byClaim) > 0 {
-				t.Errorf("%d writes, %d races", s.api.writes, len(s.sharer.races.byClaim))
+			if s.api.writes > 0 || len(s.sharer.backoffs.byClaim) > 0 {
+				t.Errorf("%d writes, %d backoffs", s.api.writes, len(s.sharer.backoffs.byClaim))
 			}
 		})
 	}
 }
 
-// TestWhoIsTooLateLooksAgain, after a longer wait, and leaves the claim once it
-// sees whose it is.
-func TestWhoIsTooLateLooksAgain(t *testing.T) {
+// The node retries after a longer delay, and stops once it sees the winner.
+func TestConflictRequeuesTheClaim(t *testing.T) {
 	for name, updatesOnly := range map[string]bool{"by patch": false, "by update": true} {
 		t.Run(name, func(t *testing.T) {
-			s := newStage(t, newClaim("c", "fast"), newClass("fast"))
+			s := newFixture(t, newClaim("c", "fast"), newClass("fast"))
 			s.api.updatesOnly = updatesOnly
 			s.due()
 			s.api.change("default", "c", selectedBy("n2"))
-			if mine, again := s.share(); mine || again != 20*time.Second {
-				t.Errorf("Share() = %v, %v; want half of a window of 40s", mine, again)
+			if mine, requeueAfter := s.share(); mine || requeueAfter != 20*time.Second {
+				t.Errorf("Share() = %v, %v; want half of a window of 40s", mine, requeueAfter)
 			}
 			if got := s.live().Annotations[provisioner.AnnotationSelectedNode]; got != "n2" || s.api.writes > 0 {
 				t.Errorf("the claim is that of %q after %d writes of ours", got, s.api.writes)
 			}
 			s.claim = s.live()
-			if mine, again := s.share(); mine || again != 0 {
-				t.Errorf("Share() = %v, %v of another's claim", mine, again)
+			if mine, requeueAfter := s.share(); mine || requeueAfter != 0 {
+				t.Errorf("Share() = %v, %v of another's claim", mine, requeueAfter)
 			}
 		})
 	}
 }
 
-// TestRoom: what the driver says of its room, and what follows.
-func TestRoom(t *testing.T) {
+func TestCapacityCheck(t *testing.T) {
 	for name, c := range map[string]struct {
-		room  bool
-		err   error
-		takes bool
+		capacity bool
+		err      error
+		acquires bool
 	}{
-		"room":                   {room: true, takes: true},
-		"no room":                {},
+		"capacity":               {capacity: true, acquires: true},
+		"no capacity":            {},
 		"not ready":              {err: outcome(volume.OutcomeRetry)},
-		"refuses the parameters": {err: outcome(volume.OutcomeFinal), takes: true},
-		"an error of our own":    {err: errors.New("the claim has no size"), takes: true},
+		"refuses the parameters": {err: outcome(volume.OutcomeFinal), acquires: true},
+		"an error of our own":    {err: errors.New("the claim has no size"), acquires: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			asked := 0
-			s := newStage(t, newClaim("c", "fast"), newClass("fast"), func(cfg *Config) {
+			calls := 0
+			s := newFixture(t, newClaim("c", "fast"), newClass("fast"), func(cfg *Config) {
 				cfg.HasRoom = func(context.Context, *v1.PersistentVolumeClaim, *storagev1.StorageClass) (bool, error) {
-					asked++
-					return c.room, c.err
+					calls++
+					return c.capacity, c.err
 				}
 			})
 			s.due()
-			if asked > 0 {
+			if calls > 0 {
 				t.Error("the driver was asked before it was time")
 			}
-			_, again := s.share()
-			if took := s.live().Annotations[provisioner.AnnotationSelectedNode] == "n1"; took != c.takes {
-				t.Errorf("taken: %v, want %v", took, c.takes)
+			_, requeueAfter := s.share()
+			if acquired := s.live().Annotations[provisioner.AnnotationSelectedNode] == "n1"; acquired != c.acquires {
+				t.Errorf("acquired: %v, want %v", acquired, c.acquires)
 			}
-			if want := 45 * time.Second; !c.takes && again != want {
-				t.Errorf("looks again after %v, want %v", again, want)
+			if want := 45 * time.Second; !c.acquires && requeueAfter != want {
+				t.Errorf("requeued after %v, want %v", requeueAfter, want)
 			}
-			if c.takes {
+			if c.acquires {
 				return
 			}
-			// It may have room later.
-			c.room, c.err = true, nil
-			s.clock.Step(again)
+			// Capacity may become available later.
+			c.capacity, c.err = true, nil
+			s.clock.Step(requeueAfter)
 			s.share()
 			if s.live().Annotations[provisioner.AnnotationSelectedNode] != "n1" {
-				t.Error("not taken once there is room")
+				t.Error("not acquired once there is capacity")
 			}
 		})
 	}
 }
 
-// outcome is an error that tells its outcome.
 type outcome volume.Outcome
 
 func (o outcome) Error() string           { return "outcome " + string(o) }
 func (o outcome) Outcome() volume.Outcome { return volume.Outcome(o) }
 
 func TestWritesThatFail(t *testing.T) {
-	s := newStage(t, newClaim("c", "fast"), newClass("fast"))
+	s := newFixture(t, newClaim("c", "fast"), newClass("fast"))
 	s.due()
 	s.api.fail = apierrors.NewForbidden(claimGroup, "c", errors.New("no"))
-	_, again, err := s.sharer.Share(t.Context(), s.claim)
-	if err == nil || again != 0 || !strings.Contains(err.Error(), "default/c") || !strings.Contains(err.Error(), "allow patch or update of persistentvolumeclaims") {
-		t.Errorf("forbidden: %v, %v", again, err)
+	_, requeueAfter, err := s.sharer.Share(t.Context(), s.claim)
+	if err == nil || requeueAfter != 0 || !strings.Contains(err.Error(), "default/c") || !strings.Contains(err.Error(), "allow patch or update of persistentvolumeclaims") {
+		t.Errorf("forbidden: %v, %v", requeueAfter, err)
 	}
 	s.api.fail = apierrors.NewNotFound(claimGroup, "c")
-	if mine, again := s.share(); mine || again != 0 || len(s.sharer.races.byClaim) > 0 {
-		t.Errorf("a claim that is gone: %v, %v", mine, again)
+	if mine, requeueAfter := s.share(); mine || requeueAfter != 0 || len(s.sharer.backoffs.byClaim) > 0 {
+		t.Errorf("a claim that is gone: %v, %v", mine, requeueAfter)
 	}
 }
 

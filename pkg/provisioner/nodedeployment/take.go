@@ -14,11 +14,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
-// take writes our node into a claim, provided that it is as we know it: a conflict
-// tells that it is not. It is a patch, since what we have of the claim may lack
-// what informers drop; where the role allows only updates, as upstream's does, the
-// whole claim is read first.
-func (s *Sharer) take(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
+// acquire sets the selected node, or returns a conflict if the claim has changed. It patches, because the cached
+// claim may be trimmed. If the role allows only updates, as external-provisioner's does, it reads the whole
+// claim first.
+func (s *Sharer) acquire(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": claim.UID, "resourceVersion": claim.ResourceVersion,
 		"annotations": map[string]string{provisioner.AnnotationSelectedNode: s.cfg.Node},
