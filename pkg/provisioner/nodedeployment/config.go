@@ -1,6 +1,7 @@
 package nodedeployment
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,15 +55,9 @@ type Config struct {
 }
 
 func (cfg Config) withDefaults() (Config, error) {
-	if cfg.BaseDelay == 0 {
-		cfg.BaseDelay = DefaultBaseDelay
-	}
-	if cfg.MaxDelay == 0 {
-		cfg.MaxDelay = max(DefaultMaxDelay, cfg.BaseDelay)
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = DefaultTimeout
-	}
+	cfg.BaseDelay = cmp.Or(cfg.BaseDelay, DefaultBaseDelay)
+	cfg.MaxDelay = cmp.Or(cfg.MaxDelay, max(DefaultMaxDelay, cfg.BaseDelay))
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}

@@ -19,7 +19,7 @@ import (
 
 var (
 	claimResource = v1.SchemeGroupVersion.WithResource("persistentvolumeclaims")
-	claimGroup    = schema.GroupResource{Resource: "persistentvolumeclaims"}
+	claimGroup    = v1.Resource("persistentvolumeclaims")
 )
 
 // api is a fake API server that, unlike client-go's, counts versions of claims and

@@ -2,12 +2,15 @@ package nodedeployment
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -33,9 +36,10 @@ func New(cfg Config) (*Sharer, error) {
 // Share implements provisioner.Sharer. It never sleeps. An acquired claim counts as ours only once the
 // informer delivers the change, which requeues the claim.
 func (s *Sharer) Share(ctx context.Context, claim *v1.PersistentVolumeClaim) (mine bool, requeueAfter time.Duration, err error) {
-	class, err := s.class(claim)
-	if err != nil {
-		return false, 0, err
+	name := provisioner.ClassName(claim)
+	class, err := s.cfg.Classes.Get(name)
+	if err != nil && !apierrors.IsNotFound(err) {
+		return false, 0, fmt.Errorf("reading StorageClass %q: %w", name, err)
 	}
 	switch decide(s.situation(ctx, claim, class)) {
 	case provision:
@@ -72,19 +76,6 @@ func (s *Sharer) Owns(claim *v1.PersistentVolumeClaim) bool {
 	return provisioner.SelectedNode(claim) == s.cfg.Node
 }
 
-// class reads the class of a claim; nil if there is none.
-func (s *Sharer) class(claim *v1.PersistentVolumeClaim) (*storagev1.StorageClass, error) {
-	name := provisioner.ClassName(claim)
-	class, err := s.cfg.Classes.Get(name)
-	if apierrors.IsNotFound(err) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("reading StorageClass %q: %w", name, err)
-	}
-	return class, nil
-}
-
 func (s *Sharer) situation(ctx context.Context, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass) situation {
 	sit := situation{node: s.cfg.Node, selected: provisioner.SelectedNode(claim), class: class, immediate: s.cfg.Immediate}
 	if class == nil || sit.selected != "" {
@@ -116,4 +107,74 @@ func (s *Sharer) fits(ctx context.Context, claim *v1.PersistentVolumeClaim, clas
 		klog.FromContext(ctx).Info("Not acquiring the claim for now", "reason", reason)
 	}
 	return false
+}
+
+// decision is what a node does with a claim.
+type decision int
+
+const (
+	// ignore: the claim belongs to another node, or this node may not acquire it.
+	ignore decision = iota
+	// provision: the claim belongs to this node.
+	provision
+	// compete: the first node to annotate the claim gets it.
+	compete
+)
+
+// situation is the input of decide.
+type situation struct {
+	// node is this node. selected is the claim's selected node, if any.
+	node, selected string
+	// class is nil if the claim's StorageClass is not in the cache.
+	class *storagev1.StorageClass
+	// immediate is Config.Immediate.
+	immediate bool
+	// admitted is true if the class allows this node's segment.
+	admitted bool
+}
+
+// decide assigns a claim to its selected node regardless of the class: provisioning reports any mismatch.
+func decide(s situation) decision {
+	switch {
+	case s.selected == s.node:
+		return provision
+	case s.selected != "", s.class == nil, !s.immediate, !s.admitted:
+		return ignore
+	case s.class.VolumeBindingMode != nil && *s.class.VolumeBindingMode != storagev1.VolumeBindingImmediate:
+		return ignore
+	default:
+		return compete
+	}
+}
+
+// acquire sets the selected node, or returns a conflict if the claim has changed. It patches, because the cached
+// claim may be trimmed. If the role allows only updates, as external-provisioner's does, it reads the whole
+// claim first.
+func (s *Sharer) acquire(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"uid": claim.UID, "resourceVersion": claim.ResourceVersion,
+		"annotations": map[string]string{provisioner.AnnotationSelectedNode: s.cfg.Node},
+	}})
+	if err != nil {
+		return fmt.Errorf("encoding a patch: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	claims := s.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace)
+	_, err = claims.Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	if !apierrors.IsForbidden(err) {
+		return err
+	}
+	live, err := claims.Get(ctx, claim.Name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	if live.UID != claim.UID || live.ResourceVersion != claim.ResourceVersion {
+		return apierrors.NewConflict(v1.Resource("persistentvolumeclaims"), claim.Name, fmt.Errorf("it has changed"))
+	}
+	metav1.SetMetaDataAnnotation(&live.ObjectMeta, provisioner.AnnotationSelectedNode, s.cfg.Node)
+	if _, err = claims.Update(ctx, live, metav1.UpdateOptions{}); apierrors.IsForbidden(err) {
+		err = fmt.Errorf("%w; allow patch or update of persistentvolumeclaims", err)
+	}
+	return err
 }

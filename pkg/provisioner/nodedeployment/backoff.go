@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 )
 
 // retention is how long an unused entry is kept, in multiples of the maximum delay. A pending claim is requeued
@@ -95,11 +97,7 @@ func (b *backoffs) reasonChanged(uid types.UID, reason string) bool {
 
 // window is the maximum delay after a number of attempts.
 func (b *backoffs) window(attempts int) time.Duration {
-	d := b.base
-	for ; attempts > 0 && d < b.limit; attempts-- {
-		d *= 2
-	}
-	return min(d, b.limit)
+	return backoff.Exponential(b.base, b.limit, attempts+1)
 }
 
 // sweep drops unused entries, whose claims are gone. The caller holds mu.
