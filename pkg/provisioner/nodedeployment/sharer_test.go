@@ -10,118 +10,11 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-	storagelisters "k8s.io/client-go/listers/storage/v1"
-	"k8s.io/client-go/tools/cache"
-	testingclock "k8s.io/utils/clock/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
-
-const driver = "d.example.com"
-
-func newClass(name string, change ...func(*storagev1.StorageClass)) *storagev1.StorageClass {
-	mode := storagev1.VolumeBindingImmediate
-	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: driver, VolumeBindingMode: &mode}
-	for _, f := range change {
-		f(class)
-	}
-	return class
-}
-
-func newClaim(name, class string, change ...func(*v1.PersistentVolumeClaim)) *v1.PersistentVolumeClaim {
-	claim := &v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "default", Name: name, UID: types.UID("uid-" + name), ResourceVersion: "1",
-			Annotations: map[string]string{provisioner.AnnotationStorageProvisioner: driver, "kept": "as it is"},
-		},
-		Spec: v1.PersistentVolumeClaimSpec{StorageClassName: &class},
-	}
-	for _, f := range change {
-		f(claim)
-	}
-	return claim
-}
-
-func selectedBy(node string) func(*v1.PersistentVolumeClaim) {
-	return func(c *v1.PersistentVolumeClaim) { c.Annotations[provisioner.AnnotationSelectedNode] = node }
-}
-
-func lister(classes ...*storagev1.StorageClass) storagelisters.StorageClassLister {
-	indexer := cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{})
-	for _, class := range classes {
-		if err := indexer.Add(class); err != nil {
-			panic(err)
-		}
-	}
-	return storagelisters.NewStorageClassLister(indexer)
-}
-
-func at(t *testing.T, segments map[string]string) *topology.Here {
-	t.Helper()
-	here, err := topology.NewHere(segments)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return here
-}
-
-// fixture is one Sharer with a fake clock. Its first delay is 10 s.
-type fixture struct {
-	t      *testing.T
-	api    *api
-	clock  *testingclock.FakeClock
-	sharer *Sharer
-	claim  *v1.PersistentVolumeClaim
-}
-
-func newFixture(t *testing.T, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, change ...func(*Config)) *fixture {
-	t.Helper()
-	s := &fixture{t: t, api: newAPI(claim), clock: testingclock.NewFakeClock(start), claim: claim}
-	cfg := Config{
-		Node: "n1", Place: at(t, map[string]string{"zone": "a"}), Immediate: true, Client: s.api, Classes: lister(class),
-		Clock: s.clock, Random: func() float64 { return 0.5 },
-	}
-	for _, f := range change {
-		f(&cfg)
-	}
-	var err error
-	if s.sharer, err = New(cfg); err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
-
-// share calls Share with s.claim, which may be stale.
-func (s *fixture) share() (bool, time.Duration) {
-	s.t.Helper()
-	mine, requeueAfter, err := s.sharer.Share(s.t.Context(), s.claim)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return mine, requeueAfter
-}
-
-// due waits out the first delay.
-func (s *fixture) due() {
-	s.t.Helper()
-	if mine, requeueAfter := s.share(); mine || requeueAfter != 10*time.Second {
-		s.t.Fatalf("Share() = %v, %v at first, want a wait of 10s", mine, requeueAfter)
-	}
-	s.clock.Step(10 * time.Second)
-}
-
-func (s *fixture) live() *v1.PersistentVolumeClaim {
-	s.t.Helper()
-	claim, err := s.api.live(s.claim.Namespace, s.claim.Name)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return claim
-}
 
 // The claim is ours only once the change is observed. Its other annotations stay.
 func TestClaimIsAcquired(t *testing.T) {
@@ -134,8 +27,8 @@ func TestClaimIsAcquired(t *testing.T) {
 				t.Errorf("Share() = %v, %v, want to wait for the change alone", mine, requeueAfter)
 			}
 			s.claim = s.live()
-			if s.claim.Annotations[provisioner.AnnotationSelectedNode] != "n1" || s.claim.Annotations["kept"] == "" || s.api.writes != 1 {
-				t.Errorf("after %d writes the claim has annotations %v", s.api.writes, s.claim.Annotations)
+			if s.claim.Annotations[provisioner.AnnotationSelectedNode] != "n1" || s.claim.Annotations["kept"] == "" || s.api.writes.Load() != 1 {
+				t.Errorf("after %d writes the claim has annotations %v", s.api.writes.Load(), s.claim.Annotations)
 			}
 			if mine, _ := s.share(); !mine {
 				t.Error("the claim that we acquired is not ours")
@@ -156,8 +49,8 @@ func TestOwnsHasNoSideEffects(t *testing.T) {
 			t.Errorf("selected node %q: ours %v", node, got)
 		}
 	}
-	if s.sharer.Owns(s.claim) || s.api.writes > 0 || len(s.sharer.backoffs.byClaim) > 0 {
-		t.Errorf("a claim that may become ours: %d writes, %d backoffs", s.api.writes, len(s.sharer.backoffs.byClaim))
+	if s.sharer.Owns(s.claim) || s.api.writes.Load() > 0 || len(s.sharer.backoffs.byClaim) > 0 {
+		t.Errorf("a claim that may become ours: %d writes, %d backoffs", s.api.writes.Load(), len(s.sharer.backoffs.byClaim))
 	}
 }
 
@@ -208,8 +101,8 @@ func TestIneligibleClaimsAreIgnored(t *testing.T) {
 				}
 				s.clock.Step(time.Hour)
 			}
-			if s.api.writes > 0 || len(s.sharer.backoffs.byClaim) > 0 {
-				t.Errorf("%d writes, %d backoffs", s.api.writes, len(s.sharer.backoffs.byClaim))
+			if s.api.writes.Load() > 0 || len(s.sharer.backoffs.byClaim) > 0 {
+				t.Errorf("%d writes, %d backoffs", s.api.writes.Load(), len(s.sharer.backoffs.byClaim))
 			}
 		})
 	}
@@ -222,12 +115,12 @@ func TestConflictRequeuesTheClaim(t *testing.T) {
 			s := newFixture(t, newClaim("c", "fast"), newClass("fast"))
 			s.api.updatesOnly = updatesOnly
 			s.due()
-			s.api.change("default", "c", selectedBy("n2"))
+			fakeapi.Edit(s.api.Server, "default", "c", selectedBy("n2"))
 			if mine, requeueAfter := s.share(); mine || requeueAfter != 20*time.Second {
 				t.Errorf("Share() = %v, %v; want half of a window of 40s", mine, requeueAfter)
 			}
-			if got := s.live().Annotations[provisioner.AnnotationSelectedNode]; got != "n2" || s.api.writes > 0 {
-				t.Errorf("the claim is that of %q after %d writes of ours", got, s.api.writes)
+			if got := s.live().Annotations[provisioner.AnnotationSelectedNode]; got != "n2" || s.api.writes.Load() > 0 {
+				t.Errorf("the claim is that of %q after %d writes of ours", got, s.api.writes.Load())
 			}
 			s.claim = s.live()
 			if mine, requeueAfter := s.share(); mine || requeueAfter != 0 {
@@ -322,5 +215,37 @@ func TestConfigIsChecked(t *testing.T) {
 	cfg, err := Config{Node: "n", Place: good.Place, Client: good.Client, Classes: good.Classes, BaseDelay: time.Hour}.withDefaults()
 	if err != nil || cfg.MaxDelay != time.Hour {
 		t.Errorf("%v, %v", cfg.MaxDelay, err)
+	}
+}
+
+func TestDecide(t *testing.T) {
+	immediate, delayed := storagev1.VolumeBindingImmediate, storagev1.VolumeBindingWaitForFirstConsumer
+	class := func(mode *storagev1.VolumeBindingMode) *storagev1.StorageClass {
+		return &storagev1.StorageClass{VolumeBindingMode: mode}
+	}
+	open := situation{node: "n1", class: class(&immediate), immediate: true, admitted: true}
+	for name, c := range map[string]struct {
+		change func(*situation)
+		want   decision
+	}{
+		"open to all":                        {func(*situation) {}, compete},
+		"no mode is immediate binding":       {func(s *situation) { s.class = class(nil) }, compete},
+		"waits for a pod":                    {func(s *situation) { s.class = class(&delayed) }, ignore},
+		"no class":                           {func(s *situation) { s.class = nil }, ignore},
+		"elsewhere by the class":             {func(s *situation) { s.admitted = false }, ignore},
+		"immediate binding is for others":    {func(s *situation) { s.immediate = false }, ignore},
+		"another's":                          {func(s *situation) { s.selected = "n2" }, ignore},
+		"ours":                               {func(s *situation) { s.selected = "n1" }, provision},
+		"ours, and waited for a pod":         {func(s *situation) { s.selected, s.class = "n1", class(&delayed) }, provision},
+		"ours, though the class is gone":     {func(s *situation) { s.selected, s.class = "n1", nil }, provision},
+		"ours, though the class has it not":  {func(s *situation) { s.selected, s.admitted = "n1", false }, provision},
+		"ours, though others share such":     {func(s *situation) { s.selected, s.immediate = "n1", false }, provision},
+		"another's, though waited for a pod": {func(s *situation) { s.selected, s.class = "n2", class(&delayed) }, ignore},
+	} {
+		s := open
+		c.change(&s)
+		if got := decide(s); got != c.want {
+			t.Errorf("%s: %d, want %d", name, got, c.want)
+		}
 	}
 }

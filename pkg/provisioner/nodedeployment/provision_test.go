@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // nodeDriver provisions on one node until its capacity is used up.
@@ -112,9 +113,8 @@ func (c *cluster) check(t *testing.T, claims int) {
 		t.Errorf("%d of %d claims were provisioned", len(created), claims)
 	}
 	for claim, node := range created {
-		live, err := c.api.live("default", claim)
-		if err != nil || live.Annotations[provisioner.AnnotationSelectedNode] != node {
-			t.Errorf("claim %s was provisioned on %s and names %v, %v", claim, node, live.Annotations, err)
+		if got := provisioner.SelectedNode(c.api.claim(claim)); got != node {
+			t.Errorf("claim %s was provisioned on %s and names %s", claim, node, got)
 		}
 		pv, err := c.api.CoreV1().PersistentVolumes().Get(t.Context(), "pvc-uid-"+claim, metav1.GetOptions{})
 		if err != nil || pv.Spec.CSI.VolumeHandle != node+"/"+pv.Name {
@@ -150,8 +150,8 @@ func TestExactlyOneNodeProvisions(t *testing.T) {
 			for _, node := range c.nodes {
 				calls += node.calls
 			}
-			conflicts += c.api.conflicts
-			t.Logf("seed %d: %d claims, capacities %v, GET_CAPACITY %v: %d calls, %d writes, %d conflicts", seed, claims, capacities, getCapacity, calls, c.api.writes, c.api.conflicts)
+			conflicts += c.api.conflicts()
+			t.Logf("seed %d: %d claims, capacities %v, GET_CAPACITY %v: %d calls, %d writes, %d conflicts", seed, claims, capacities, getCapacity, calls, c.api.writes.Load(), c.api.conflicts())
 		})
 	}
 	if conflicts < 10 {
@@ -181,22 +181,19 @@ func TestDelayedBindingFollowsTheScheduler(t *testing.T) {
 		a := newAPI(class, newClaim("c", "fast"))
 		c := newCluster(t, a, []int{0, 1}, true)
 		choose := func(node string) {
-			a.change("default", "c", selectedBy(node))
+			fakeapi.Edit(a.Server, "default", "c", selectedBy(node))
 			time.Sleep(time.Second)
 			synctest.Wait()
 		}
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		if a.writes > 0 {
+		if a.writes.Load() > 0 {
 			t.Fatal("a node acquired a claim that waits for a pod")
 		}
 		choose("node-0")
-		live, err := a.live("default", "c")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if node, still := live.Annotations[provisioner.AnnotationSelectedNode]; still || a.writes > 0 || c.nodes[0].calls != 1 {
-			t.Errorf("the claim names %q, after %d tries and %d writes", node, c.nodes[0].calls, a.writes)
+		live := a.claim("c")
+		if node, still := live.Annotations[provisioner.AnnotationSelectedNode]; still || a.writes.Load() > 0 || c.nodes[0].calls != 1 {
+			t.Errorf("the claim names %q, after %d tries and %d writes", node, c.nodes[0].calls, a.writes.Load())
 		}
 		choose("node-1")
 		c.check(t, 1)

@@ -9,8 +9,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-
 func TestWindowsDouble(t *testing.T) {
 	b := newBackoffs(20*time.Second, time.Minute, rand.Float64)
 	for attempts, want := range []time.Duration{20 * time.Second, 40 * time.Second, time.Minute, time.Minute} {
