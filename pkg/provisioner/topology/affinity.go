@@ -13,11 +13,9 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
-// NodeAffinity turns Volume.accessible_topology of a driver's reply into
-// spec.nodeAffinity of a PersistentVolume: a term for each distinct topology,
-// with its keys in order. Nil if the reply says nothing: no topologies, or only
-// such without segments, of which the API server would reject the affinity. One
-// topology without segments among others says nothing either, and is left out.
+// NodeAffinity converts Volume.accessible_topology to a PersistentVolume's node affinity, with one term for
+// each distinct topology and sorted keys. It skips topologies without segments, which the API server would
+// reject, and returns nil if none remains.
 func NodeAffinity(accessible []*csi.Topology) *v1.VolumeNodeAffinity {
 	var segments []Segment
 	for _, t := range accessible {
@@ -42,18 +40,17 @@ func NodeAffinity(accessible []*csi.Topology) *v1.VolumeNodeAffinity {
 	return &v1.VolumeNodeAffinity{Required: selector}
 }
 
-// Check tells what is wrong with accessible_topology of a driver's reply: keys
-// and values that cannot be labels. The API server would reject the
-// PersistentVolume for them, again and again.
+// Check rejects an accessible_topology whose keys or values are not valid labels. The API server would never
+// accept the PersistentVolume.
 func Check(accessible []*csi.Topology) error {
 	var errs []error
 	for _, t := range accessible {
 		for _, key := range slices.Sorted(maps.Keys(t.GetSegments())) {
 			for _, problem := range validation.IsQualifiedName(key) {
-				errs = append(errs, fmt.Errorf("the topology key %q is no label key: %s", key, problem))
+				errs = append(errs, fmt.Errorf("the topology key %q is not a valid label key: %s", key, problem))
 			}
 			for _, problem := range validation.IsValidLabelValue(t.GetSegments()[key]) {
-				errs = append(errs, fmt.Errorf("the value %q of the topology key %q is no label value: %s", t.GetSegments()[key], key, problem))
+				errs = append(errs, fmt.Errorf("the value %q of the topology key %q is not a valid label value: %s", t.GetSegments()[key], key, problem))
 			}
 		}
 	}
@@ -63,22 +60,21 @@ func Check(accessible []*csi.Topology) error {
 	return nil
 }
 
-// CheckPlace refuses a volume that is in none of the places that it was requested for. A
-// driver may say more or less of a place than it was asked about: only a key that both
-// name tells them apart.
+// CheckPlace rejects a volume that is in none of the requisite segments. A driver may report more or fewer
+// keys than requested, so only common keys are compared.
 func CheckPlace(requisite, accessible []*csi.Topology) error {
 	if len(requisite) == 0 || len(accessible) == 0 {
 		return nil
 	}
-	for _, is := range accessible {
-		if slices.ContainsFunc(requisite, func(wanted *csi.Topology) bool { return agree(wanted.GetSegments(), is.GetSegments()) }) {
+	for _, actual := range accessible {
+		if slices.ContainsFunc(requisite, func(wanted *csi.Topology) bool { return agree(wanted.GetSegments(), actual.GetSegments()) }) {
 			return nil
 		}
 	}
-	return fmt.Errorf("the driver made the volume at %s, and it was requested at %s", joined(segmentsOf(accessible)), joined(segmentsOf(requisite)))
+	return fmt.Errorf("the driver created the volume at %s, but it was requested at %s", joined(segmentsOf(accessible)), joined(segmentsOf(requisite)))
 }
 
-// agree reports whether no key has two values.
+// agree reports whether all common keys have equal values.
 func agree(a, b map[string]string) bool {
 	for key, value := range a {
 		if other, ok := b[key]; ok && other != value {
@@ -96,8 +92,8 @@ func segmentsOf(topologies []*csi.Topology) []Segment {
 	return segments
 }
 
-// Matches reports whether the affinity admits a node with these labels. None
-// admits every node, and one that cannot be parsed none.
+// Matches reports whether the affinity admits a node with these labels. A nil affinity admits every node, and
+// an invalid one admits none.
 func Matches(affinity *v1.VolumeNodeAffinity, labels map[string]string) bool {
 	return Matcher(affinity)(labels)
 }

@@ -54,26 +54,26 @@ func TestNodeAffinity(t *testing.T) {
 	}
 }
 
-func TestAReplyThatNoNodeCanHaveIsTold(t *testing.T) {
+func TestCheckRejectsInvalidLabels(t *testing.T) {
 	for name, test := range map[string]struct {
-		reply []*csi.Topology
-		says  string
+		reply   []*csi.Topology
+		wantErr string
 	}{
 		"nothing":     {nil, ""},
 		"good":        {reply("topology.example.com/zone=a_1.x", "zone="), ""},
 		"no segments": {reply("-"), ""},
-		"bad key":     {reply("a/b/c=d"), `"a/b/c" is no label key`},
-		"empty key":   {reply("=d"), `"" is no label key`},
+		"bad key":     {reply("a/b/c=d"), `"a/b/c" is not a valid label key`},
+		"empty key":   {reply("=d"), `"" is not a valid label key`},
 		"bad value":   {reply("zone=a", "zone=a b"), `"a b" of the topology key "zone"`},
-		"long value":  {reply("zone=" + strings.Repeat("x", 64)), "no label value"},
+		"long value":  {reply("zone=" + strings.Repeat("x", 64)), "not a valid label value"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := Check(test.reply)
-			if (err == nil) != (test.says == "") {
+			if (err == nil) != (test.wantErr == "") {
 				t.Fatal(err)
 			}
-			if err != nil && !strings.Contains(err.Error(), test.says) {
-				t.Errorf("%v does not say %s", err, test.says)
+			if err != nil && !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("%v does not say %s", err, test.wantErr)
 			}
 		})
 	}

@@ -14,21 +14,18 @@ import (
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 )
 
-// ErrNodeGone is wrapped by an error of Requirements when the Node or the
-// CSINode of the selected node does not exist: the claim has to be scheduled
-// again. Every other error is one that waiting, or a person, can mend.
+// ErrNodeGone is wrapped by Requirements if the selected node has no Node or CSINode, so the claim must be
+// rescheduled. Other errors clear with time or a user's correction.
 var ErrNodeGone = errors.New("the selected node is gone")
 
 // Config configures a Builder.
 type Config struct {
 	// DriverName is the name that CSINodes give the driver.
 	DriverName string
-	// Strict: a volume for a selected node is to be where that node is, and
-	// nowhere else (--strict-topology).
+	// Strict restricts a volume to the segment of its selected node (--strict-topology).
 	Strict bool
-	// Immediate: a volume that no node was selected for may be in any place of
-	// the cluster, and the driver is told of all (--immediate-topology). Without
-	// it, it is told nothing unless the class has allowedTopologies.
+	// Immediate passes all segments of the cluster for a claim without a selected node (--immediate-topology).
+	// Otherwise such a claim has requirements only if its class has allowedTopologies.
 	Immediate bool
 	Nodes     corelisters.NodeLister
 	CSINodes  storagelisters.CSINodeLister
@@ -37,7 +34,7 @@ type Config struct {
 // Builder builds requirements for one driver. It is safe for concurrent use.
 type Builder struct{ cfg Config }
 
-// New makes a Builder; the error tells what is wrong with the config.
+// New validates the config and returns a Builder.
 func New(cfg Config) (*Builder, error) {
 	switch {
 	case cfg.DriverName == "":
@@ -48,8 +45,7 @@ func New(cfg Config) (*Builder, error) {
 	return &Builder{cfg: cfg}, nil
 }
 
-// keysOf returns the topology keys that the driver has registered on a node,
-// sorted and in memory of their own; none if it has not.
+// keysOf returns a sorted copy of the topology keys that the driver has registered on a node.
 func (b *Builder) keysOf(node *storagev1.CSINode) []string {
 	for i := range node.Spec.Drivers {
 		if driver := &node.Spec.Drivers[i]; driver.Name == b.cfg.DriverName {
@@ -61,8 +57,7 @@ func (b *Builder) keysOf(node *storagev1.CSINode) []string {
 	return nil
 }
 
-// segmentOf reads the keys from the labels of a node; missing are the keys that
-// it has no label for.
+// segmentOf returns the node's labels for the keys, and the keys that have no label.
 func segmentOf(node *v1.Node, keys []string) (segment map[string]string, missing []string) {
 	segment = make(map[string]string, len(keys))
 	for _, key := range keys {
@@ -96,7 +91,7 @@ func (b *Builder) selected(name string) (keys []string, segment map[string]strin
 	}
 	for _, key := range keys {
 		if errs := validation.IsQualifiedName(key); len(errs) > 0 {
-			return nil, nil, fmt.Errorf("CSINode %q has for driver %q the topology key %q, which is no label key (%s): the driver's node plugin has to report another one", name, b.cfg.DriverName, key, errs[0])
+			return nil, nil, fmt.Errorf("CSINode %q has for driver %q the topology key %q, which is not a valid label key (%s): the driver's node plugin has to report another one", name, b.cfg.DriverName, key, errs[0])
 		}
 	}
 	segment, missing := segmentOf(node, keys)
@@ -109,11 +104,11 @@ func (b *Builder) selected(name string) (keys []string, segment map[string]strin
 // driverNode is a node where the driver has registered.
 type driverNode struct {
 	node *v1.Node
-	// keys are the topology keys that the driver has there; it may have none.
+	// keys are the driver's topology keys on the node, if any.
 	keys []string
 }
 
-// driverNodes lists them. One whose Node is gone is left out.
+// driverNodes skips CSINodes whose Node is gone.
 func (b *Builder) driverNodes() ([]driverNode, error) {
 	csiNodes, err := b.cfg.CSINodes.List(labels.Everything())
 	if err != nil {
@@ -135,10 +130,9 @@ func (b *Builder) driverNodes() ([]driverNode, error) {
 	return nodes, nil
 }
 
-// segmentsBy returns the segments of the nodes that have labels for all of the
-// keys. Only those count where the driver has registered all of them, whatever
-// else it has there: a label alone may have been set for somebody else, and a
-// volume in a place without the driver is of no use.
+// segmentsBy returns the segments of the nodes where all the keys are both labelled and registered by the
+// driver. A label alone may belong to another component, and a volume is useless in a segment without the
+// driver.
 func segmentsBy(keys []string, nodes []driverNode) []Segment {
 	var segments []Segment
 	for _, n := range nodes {
@@ -152,10 +146,8 @@ func segmentsBy(keys []string, nodes []driverNode) []Segment {
 	return distinct(segments)
 }
 
-// Segments returns the places where the driver is: the distinct segments of its
-// nodes, sorted. A node counts with the keys that its CSINode has for the driver
-// and its labels for them; one that lacks a label, or whose Node is gone, is
-// left out until it is complete.
+// Segments returns the sorted, distinct segments of the nodes with the driver. It skips a node that lacks a
+// label for one of its CSINode's keys, or whose Node is gone.
 func (b *Builder) Segments() ([]Segment, error) {
 	nodes, err := b.driverNodes()
 	if err != nil {

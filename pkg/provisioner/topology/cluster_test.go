@@ -14,7 +14,7 @@ import (
 
 const driver = "sim.example.com"
 
-// cluster is nodes and CSINodes as informers would hold them.
+// cluster is the informer caches of Nodes and CSINodes.
 type cluster struct{ nodes, csiNodes cache.Indexer }
 
 func newCluster() *cluster {
@@ -24,9 +24,8 @@ func newCluster() *cluster {
 	}
 }
 
-// of makes a cluster of lines "name labels keys", where labels are
-// "key=value,..." and keys "key,...": "-" is none of them, and "!" no such object.
-// Keys "," are the driver without any, where "-" is no driver.
+// of parses lines of the form "name key=value,... key,...": a node's labels and its topology keys. "-" means
+// no labels or no driver, "!" no Node or CSINode, and "," a driver without keys.
 func of(lines ...string) *cluster {
 	c := newCluster()
 	for _, line := range lines {
@@ -86,8 +85,7 @@ func pairs(s string) map[string]string {
 	return m
 }
 
-// allowed reads terms "key=value|value,..." apart by ";"; "" is no term, and "-"
-// one without expressions.
+// allowed parses terms "key=value|value,...", separated by ";". "-" is a term without expressions.
 func allowed(s string) []v1.TopologySelectorTerm {
 	if s == "" {
 		return nil
@@ -110,8 +108,7 @@ func allowed(s string) []v1.TopologySelectorTerm {
 	return terms
 }
 
-// said writes topologies as segments apart by "; ".
-func said(topologies []*csi.Topology) string {
+func format(topologies []*csi.Topology) string {
 	var out []string
 	for _, t := range topologies {
 		out = append(out, SegmentOf(t.GetSegments()).String())

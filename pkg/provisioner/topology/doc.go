@@ -1,14 +1,11 @@
-// Package topology turns what the cluster knows of places into what CSI calls
-// topology, and back.
+// Package topology converts between node labels and CSI topology.
 //
-// Requirements tells a driver where the volume of a claim may be
-// (CreateVolumeRequest.accessibility_requirements); NodeAffinity turns the
-// driver's answer (Volume.accessible_topology) into the affinity of the
-// PersistentVolume; Segments are the places that a driver has, for
-// CSIStorageCapacity objects.
+// For a claim, Requirements (requirements.go) builds CreateVolume's accessibility_requirements from the class
+// and the nodes (builder.go), or from the local node alone (here.go). NodeAffinity (affinity.go) converts the
+// driver's accessible_topology to the PersistentVolume's affinity. Source (source.go) provides the segments
+// for CSIStorageCapacity objects.
 //
-// Nothing here remembers anything: every call looks at the listers afresh, so a
-// label that came late counts at once, and equal states give equal answers. A
-// caller that must repeat a request word for word keeps the request. Nothing
-// that a lister returned is changed, and no two results share memory.
+// The package keeps no state: each call reads the listers, so a new label counts immediately and equal inputs
+// give equal results. A caller that must repeat a request exactly has to store it. Cached objects are never
+// modified, and results share no memory.
 package topology

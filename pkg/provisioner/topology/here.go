@@ -8,19 +8,18 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Here is the one place of a controller that provisions for its own node alone
-// (--node-deployment). Its requirements name that place and no other, and need no
-// look at the cluster: a process on each node must not watch all nodes.
+// Here is the segment of a provisioner that serves only its own node (--node-deployment). It needs no listers,
+// because a process on each node must not watch all nodes.
 type Here struct {
 	segment Segment
 	labels  map[string]string
 }
 
-// NewHere makes a Here of what the driver says of its node (NodeGetInfo,
-// accessible_topology). It may not be empty, nor anything that no node can have.
+// NewHere returns a Here for the accessible_topology from NodeGetInfo, which must consist of one or more valid
+// labels.
 func NewHere(segments map[string]string) (*Here, error) {
 	if len(segments) == 0 {
-		return nil, errors.New("the driver does not say where its node is")
+		return nil, errors.New("the driver reports no topology for its node")
 	}
 	segment := SegmentOf(segments)
 	if err := Check([]*csi.Topology{segment.Topology()}); err != nil {
@@ -29,12 +28,11 @@ func NewHere(segments map[string]string) (*Here, error) {
 	return &Here{segment: segment, labels: segment.Labels()}, nil
 }
 
-// Segment is the place.
+// Segment returns the node's segment.
 func (h *Here) Segment() Segment { return h.segment }
 
-// Requirements has the driver make the volume here. It fails where the class
-// admits no volumes here. The name of the claim makes no difference, and neither
-// does the selected node, which is ours.
+// Requirements requires the node's segment, and fails if the class does not allow it. It ignores the claim
+// name and the selected node.
 func (h *Here) Requirements(_ string, allowed []v1.TopologySelectorTerm, _ string) (*csi.TopologyRequirement, error) {
 	admits, err := h.Admitted(allowed)
 	switch {
@@ -46,8 +44,8 @@ func (h *Here) Requirements(_ string, allowed []v1.TopologySelectorTerm, _ strin
 	return requirement([]Segment{h.segment}, 0), nil
 }
 
-// Admitted reports whether the allowedTopologies of a class admit volumes here.
-// None admit every place. An error says what is wrong with them.
+// Admitted reports whether allowedTopologies is empty or includes the node's segment. It fails if the terms
+// are invalid.
 func (h *Here) Admitted(allowed []v1.TopologySelectorTerm) (bool, error) {
 	permitted, err := flatten(allowed)
 	if err != nil {
@@ -61,6 +59,5 @@ func (h *Here) Admitted(allowed []v1.TopologySelectorTerm) (bool, error) {
 	return len(permitted) == 0, nil
 }
 
-// Has reports whether a volume of that affinity can be used here. One without an
-// affinity can be used everywhere.
+// Has reports whether a volume with this affinity, which may be nil, is accessible from the node.
 func (h *Here) Has(affinity *v1.VolumeNodeAffinity) bool { return Matches(affinity, h.labels) }

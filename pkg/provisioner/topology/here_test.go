@@ -53,11 +53,11 @@ func TestRequirementsOfOneNode(t *testing.T) {
 	}
 }
 
-func TestNoNodeIsThere(t *testing.T) {
+func TestNewHereRejectsInvalidTopology(t *testing.T) {
 	for want, segments := range map[string]map[string]string{
-		"does not say where": nil,
-		"no label key":       {"a b": "x"},
-		"no label value":     {"zone": "a b"},
+		"reports no topology":     nil,
+		"not a valid label key":   {"a b": "x"},
+		"not a valid label value": {"zone": "a b"},
 	} {
 		if _, err := NewHere(segments); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("NewHere(%v) = %v, want %q", segments, err, want)
@@ -65,9 +65,7 @@ func TestNoNodeIsThere(t *testing.T) {
 	}
 }
 
-// TestVolumesBelongToTheirNode: whatever the driver says of a volume that it made
-// by our requirements, as a whole or with fewer keys, the volume is ours; and one
-// that another node made is not, unless it says that it can be used here too.
+// A volume belongs to the node exactly if its topology is a subset of the node's.
 func TestVolumesBelongToTheirNode(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		label := rapid.StringMatching(`[a-c]`)
@@ -76,14 +74,14 @@ func TestVolumesBelongToTheirNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		told := map[string]string{}
+		reported := map[string]string{}
 		for key, value := range mine {
-			if rapid.Bool().Draw(t, "told "+key) {
-				told[key] = value
+			if rapid.Bool().Draw(t, "reported "+key) {
+				reported[key] = value
 			}
 		}
-		if !h.Has(NodeAffinity([]*csi.Topology{{Segments: told}})) {
-			t.Fatalf("a volume at %v is not that of the node at %v", told, mine)
+		if !h.Has(NodeAffinity([]*csi.Topology{{Segments: reported}})) {
+			t.Fatalf("a volume at %v is not that of the node at %v", reported, mine)
 		}
 		other := rapid.MapOfN(label, label, 1, 3).Draw(t, "other")
 		usable := true

@@ -6,10 +6,9 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 )
 
-// TestFoundD11_TopologiesThatNoNodeHas: a key that no node of the driver has a label for
-// cannot be right; a value that none has yet may be that of a node to come.
-func TestFoundD11_TopologiesThatNoNodeHas(t *testing.T) {
-	table(t, []wanted{
+// An unknown key is an error. An unknown value may belong to a future node.
+func TestUnknownTopologyKeysAreRejected(t *testing.T) {
+	table(t, []requirementsCase{
 		{name: "unknown key", cluster: zones(), allowed: "typo=a", err: `have the keys ["typo"]`},
 		{name: "unknown key in each term", cluster: zones(), allowed: "typo=a|b;zone=a,typo=c", err: `have the keys ["typo"]`},
 		{name: "unknown key beside a known one", cluster: zones(), allowed: "typo=a;zone=a", want: "typo=a; zone=a"},
@@ -18,8 +17,7 @@ func TestFoundD11_TopologiesThatNoNodeHas(t *testing.T) {
 	})
 }
 
-// TestFoundD10_PlaceThatWasNotRequested is told apart by the keys that both name.
-func TestFoundD10_PlaceThatWasNotRequested(t *testing.T) {
+func TestCheckPlaceComparesCommonKeys(t *testing.T) {
 	at := func(labels ...string) (topologies []*csi.Topology) {
 		for _, l := range labels {
 			topologies = append(topologies, &csi.Topology{Segments: pairs(l)})
@@ -37,7 +35,7 @@ func TestFoundD10_PlaceThatWasNotRequested(t *testing.T) {
 		"the whole zone of the rack": {at("zone=a,rack=1"), at("zone=a"), false},
 		"a rack of the zone":         {at("zone=a"), at("zone=a,rack=2"), false},
 		"nothing requested":          {nil, at("zone=a"), false},
-		"the driver says nothing":    {at("zone=a"), nil, false},
+		"the driver reports nothing": {at("zone=a"), nil, false},
 		"everywhere":                 {at("zone=a"), []*csi.Topology{{}}, false},
 	} {
 		if err := CheckPlace(c.requested, c.is); (err != nil) != c.refused {

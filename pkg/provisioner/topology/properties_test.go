@@ -75,7 +75,7 @@ func frozen(indexers ...cache.Indexer) map[string]runtime.Object {
 	return out
 }
 
-// scribble writes into all that a requirement holds.
+// scribble overwrites all memory of a requirement.
 func scribble(r *csi.TopologyRequirement) {
 	for _, list := range [][]*csi.Topology{r.GetRequisite(), r.GetPreferred()} {
 		for i, topology := range list {
@@ -85,8 +85,8 @@ func scribble(r *csi.TopologyRequirement) {
 	}
 }
 
-// base1465: a retry asks for the same as the first call did, whatever became of
-// the first request; nothing that was passed in or is cached changes.
+// base1465: a retry gets the same requirement even if the first was modified. Inputs and caches stay
+// unchanged.
 func TestARepeatedRequirementIsTheSameAndTouchesNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c, terms := drawCluster(t), drawAllowed(t)
@@ -120,8 +120,7 @@ func TestARepeatedRequirementIsTheSameAndTouchesNothing(t *testing.T) {
 	})
 }
 
-// What CSI and the class demand of every requirement.
-func TestARequirementKeepsItsPromises(t *testing.T) {
+func TestRequirementsSatisfyCSIAndTheClass(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c, terms := drawCluster(t), drawAllowed(t)
 		node := rapid.SampledFrom([]string{"", "n0", "n1", "n2"}).Draw(t, "node")
@@ -143,9 +142,9 @@ func TestARequirementKeepsItsPromises(t *testing.T) {
 		if at := slices.Index(requisite, preferred[0]); !slices.Equal(preferred, append(slices.Clone(requisite[at:]), requisite[:at]...)) {
 			t.Fatalf("preferred %q is no rotation of %q", preferred, requisite)
 		}
-		for _, place := range got.GetRequisite() {
-			if len(terms) == 0 && !c.serves(place.GetSegments()) {
-				t.Fatalf("the driver is not at %v", place)
+		for _, segment := range got.GetRequisite() {
+			if len(terms) == 0 && !c.serves(segment.GetSegments()) {
+				t.Fatalf("the driver is not at %v", segment)
 			}
 		}
 		if node == "" {
@@ -168,13 +167,13 @@ func TestARequirementKeepsItsPromises(t *testing.T) {
 	})
 }
 
-// serves reports whether the driver has registered the keys of a place on a node there.
-func (c *cluster) serves(place map[string]string) bool {
+// serves reports whether a node in the segment has the driver, with the segment's keys.
+func (c *cluster) serves(segment map[string]string) bool {
 	return slices.ContainsFunc(c.csiNodes.List(), func(obj any) bool {
 		csiNode := obj.(*storagev1.CSINode)
 		node, ok, _ := c.nodes.GetByKey(csiNode.Name)
-		return ok && within(node.(*v1.Node).Labels, SegmentOf(place)) && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool {
-			for key := range place {
+		return ok && within(node.(*v1.Node).Labels, SegmentOf(segment)) && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool {
+			for key := range segment {
 				if !slices.Contains(d.TopologyKeys, key) {
 					return false
 				}
@@ -200,7 +199,7 @@ func mustNode(t *rapid.T, c *cluster, name string) *v1.Node {
 	return obj.(*v1.Node)
 }
 
-// admits is what allowedTopologies mean to the scheduler.
+// admits evaluates allowedTopologies as the scheduler does.
 func admits(terms []v1.TopologySelectorTerm, labels map[string]string) bool {
 	return slices.ContainsFunc(terms, func(term v1.TopologySelectorTerm) bool {
 		for _, e := range term.MatchLabelExpressions {
@@ -212,7 +211,6 @@ func admits(terms []v1.TopologySelectorTerm, labels map[string]string) bool {
 	})
 }
 
-// flatten means what the scheduler means.
 func TestFlattenedTermsAdmitTheSameNodes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		terms := drawAllowed(t)
@@ -225,7 +223,6 @@ func TestFlattenedTermsAdmitTheSameNodes(t *testing.T) {
 	})
 }
 
-// A segment is its labels, whatever they are, and nothing else.
 func TestASegmentIsItsLabels(t *testing.T) {
 	text := rapid.OneOf(rapid.String(), rapid.StringOfN(rapid.SampledFrom([]rune("a%2C3D5=,")), 0, 8, -1))
 	labels := rapid.MapOf(text.Filter(func(s string) bool { return s != "" }), text)
@@ -250,25 +247,25 @@ func TestASegmentIsItsLabels(t *testing.T) {
 }
 
 // An affinity of a reply admits a node exactly if one of its topologies does.
-func TestAnAffinityAdmitsWhatTheReplySays(t *testing.T) {
+func TestAffinityMatchesAccessibleTopology(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var reply []*csi.Topology
-		says := false
+		constrained := false
 		labels := rapid.MapOf(genKey, genValue).Draw(t, "labels")
 		admitted := false
 		for range rapid.IntRange(0, 4).Draw(t, "topologies") {
 			s := rapid.MapOfN(genKey, genValue, 0, 2).Draw(t, "segments")
 			reply = append(reply, &csi.Topology{Segments: s})
 			if len(s) > 0 {
-				says = true
+				constrained = true
 				admitted = admitted || within(labels, SegmentOf(s))
 			}
 		}
 		got := NodeAffinity(reply)
-		if (got != nil) != says {
+		if (got != nil) != constrained {
 			t.Fatalf("%v became %v", reply, got)
 		}
-		if Matches(got, labels) != (admitted || !says) {
+		if Matches(got, labels) != (admitted || !constrained) {
 			t.Fatalf("%v and %v: %v", reply, labels, got)
 		}
 		shuffled := rapid.Permutation(reply).Draw(t, "shuffled")

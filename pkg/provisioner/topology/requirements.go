@@ -11,25 +11,22 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Requirements tells where the volume of a claim may be, and where it had best
-// be. Nil without an error: there is nothing to say to the driver.
+// Requirements returns the requisite and preferred segments for a claim, or nil if there are no requirements.
 //
-// allowed are the allowedTopologies of the class, and selectedNode is the node
-// that the scheduler has chosen, or empty for immediate binding. The terms of
-// requisite are sorted and distinct; preferred is the same terms, beginning with
-// that of the selected node, or with one that the name of the claim decides. An
-// error is ErrNodeGone or says what is missing in which object.
+// allowed is the class's allowedTopologies. selectedNode is empty for immediate binding. Requisite is sorted
+// and distinct. Preferred is the same list, rotated to the selected node's segment or to one derived from the
+// claim name. An error wraps ErrNodeGone or names the incomplete object.
 func (b *Builder) Requirements(claimName string, allowed []v1.TopologySelectorTerm, selectedNode string) (*csi.TopologyRequirement, error) {
 	permitted, err := flatten(allowed)
 	if err != nil {
 		return nil, err
 	}
 	if selectedNode != "" {
-		return b.delayed(allowed, permitted, selectedNode)
+		return b.forSelectedNode(allowed, permitted, selectedNode)
 	}
 	switch {
 	case len(allowed) > 0:
-		err = b.known(permitted)
+		err = b.checkKeys(permitted)
 	case !b.cfg.Immediate:
 		return nil, nil
 	default:
@@ -41,8 +38,7 @@ func (b *Builder) Requirements(claimName string, allowed []v1.TopologySelectorTe
 	return requirement(permitted, spread(claimName, len(permitted))), nil
 }
 
-// delayed answers for a selected node.
-func (b *Builder) delayed(allowed []v1.TopologySelectorTerm, permitted []Segment, name string) (*csi.TopologyRequirement, error) {
+func (b *Builder) forSelectedNode(allowed []v1.TopologySelectorTerm, permitted []Segment, name string) (*csi.TopologyRequirement, error) {
 	keys, labels, err := b.selected(name)
 	if err != nil {
 		return nil, err
@@ -54,7 +50,7 @@ func (b *Builder) delayed(allowed []v1.TopologySelectorTerm, permitted []Segment
 	case b.cfg.Strict:
 		requisite = []Segment{here}
 	case len(allowed) > 0:
-		// All terms are empty. They select nothing, and neither do they say anything.
+		// All terms are empty, so there is nothing to require.
 		return nil, nil
 	default:
 		nodes, err := b.driverNodes()
@@ -74,10 +70,10 @@ func (b *Builder) delayed(allowed []v1.TopologySelectorTerm, permitted []Segment
 	return requirement(requisite, first), nil
 }
 
-// known refuses segments of a class of which each has a key that no node of the driver has
-// a label for: no pod could use the volume. A value that no node has may be one of a node
-// to come, and so may all where the driver is on no node yet.
-func (b *Builder) known(permitted []Segment) error {
+// checkKeys fails if every permitted segment has a key that no node with the driver has as a label, because no pod
+// could use the volume. Unknown values are accepted, since such a node may join later. So is any key while no
+// node has the driver.
+func (b *Builder) checkKeys(permitted []Segment) error {
 	nodes, err := b.driverNodes()
 	if err != nil || len(nodes) == 0 {
 		return err
@@ -104,7 +100,7 @@ func (b *Builder) known(permitted []Segment) error {
 		slices.Sorted(maps.Keys(unknown)), b.cfg.DriverName)
 }
 
-// requirement makes the message; preferred begins with the segment at first.
+// requirement builds the CSI message, with segments[first] preferred.
 func requirement(segments []Segment, first int) *csi.TopologyRequirement {
 	if len(segments) == 0 {
 		return nil
@@ -134,20 +130,18 @@ func joined(segments []Segment) string {
 	return strings.Join(names, "; ")
 }
 
-// aggregate returns the places of the whole cluster, for a volume that no node
-// was selected for; none if the driver reports no topology on any node: CSI lets
-// its volumes be used on all of them.
+// aggregate returns all segments of the cluster, for a claim without a selected node. It returns none if no
+// node reports topology: CSI then allows the volume on all nodes.
 //
-// Nodes may have registered different keys. The places of each set of keys are
-// named side by side, as external-provisioner does: with one set alone the volume
-// could not be on nodes that have another.
+// Nodes may have different sets of keys. Like external-provisioner it includes the segments of each set, so
+// that no nodes are excluded.
 func (b *Builder) aggregate() ([]Segment, error) {
 	nodes, err := b.driverNodes()
 	if err != nil {
 		return nil, err
 	}
 	if len(nodes) == 0 {
-		return nil, fmt.Errorf("driver %q is in no node's CSINode, so that no place is known for a volume: check that the driver's node plugin runs, and that the kubelet there has registered it", b.cfg.DriverName)
+		return nil, fmt.Errorf("driver %q is in no node's CSINode, so no topology is known for the volume: check that the driver's node plugin runs, and that the kubelet there has registered it", b.cfg.DriverName)
 	}
 	var segments []Segment
 	keySets := map[string]bool{}
@@ -163,11 +157,10 @@ func (b *Builder) aggregate() ([]Segment, error) {
 	return distinct(segments), nil
 }
 
-// maxSegments bounds what allowedTopologies may stand for: the product of a few
-// long lists would fill memory, and no driver could read it.
+// maxSegments bounds the expansion of allowedTopologies: the product of a few long lists would exhaust memory.
 const maxSegments = 10000
 
-var errTooMany = fmt.Errorf("the allowedTopologies of the class stand for more than %d segments: name fewer values", maxSegments)
+var errTooMany = fmt.Errorf("the allowedTopologies of the class expand to more than %d segments: name fewer values", maxSegments)
 
 // flatten turns allowedTopologies, an OR of ANDs of ORs, into an OR of segments.
 // A term without expressions selects nothing, as it does for the scheduler.
@@ -179,25 +172,25 @@ func flatten(allowed []v1.TopologySelectorTerm) ([]Segment, error) {
 			continue
 		}
 		expressions = true
-		places := []map[string]string{{}}
+		product := []map[string]string{{}}
 		for _, expression := range term.MatchLabelExpressions {
 			var next []map[string]string
-			for _, place := range places {
+			for _, labels := range product {
 				for _, value := range expression.Values {
-					if have, ok := place[expression.Key]; ok && have != value {
+					if have, ok := labels[expression.Key]; ok && have != value {
 						continue // no node has two values for a key
 					}
-					more := maps.Clone(place)
+					more := maps.Clone(labels)
 					more[expression.Key] = value
 					if next = append(next, more); len(next) > maxSegments {
 						return nil, errTooMany
 					}
 				}
 			}
-			places = next
+			product = next
 		}
-		for _, place := range places {
-			out = append(out, SegmentOf(place))
+		for _, labels := range product {
+			out = append(out, SegmentOf(labels))
 		}
 		if len(out) > maxSegments {
 			return nil, errTooMany

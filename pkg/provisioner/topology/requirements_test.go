@@ -10,7 +10,7 @@ import (
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 )
 
-type wanted struct {
+type requirementsCase struct {
 	name    string
 	cluster *cluster
 	strict  bool
@@ -24,12 +24,12 @@ type wanted struct {
 	err             string
 }
 
-func (w wanted) run(t *testing.T) {
+func (w requirementsCase) run(t *testing.T) {
 	t.Helper()
 	got, err := w.cluster.builder(t, w.strict, !w.lazy).Requirements(w.claim, allowed(w.allowed), w.node)
 	if w.err != "" {
 		if err == nil || !strings.Contains(err.Error(), w.err) {
-			t.Fatalf("got error %v, want one that says %q", err, w.err)
+			t.Fatalf("got error %v, want one that contains %q", err, w.err)
 		}
 		return
 	}
@@ -38,19 +38,19 @@ func (w wanted) run(t *testing.T) {
 	}
 	if w.want == "" {
 		if got != nil {
-			t.Fatalf("got %v, want nothing to say", got)
+			t.Fatalf("got %v, want no requirement", got)
 		}
 		return
 	}
-	if is := said(got.GetRequisite()); is != w.want {
+	if is := format(got.GetRequisite()); is != w.want {
 		t.Errorf("requisite is\n%s, want\n%s", is, w.want)
 	}
-	if is := said(got.GetPreferred()); w.preferred != "" && is != w.preferred {
+	if is := format(got.GetPreferred()); w.preferred != "" && is != w.preferred {
 		t.Errorf("preferred is\n%s, want\n%s", is, w.preferred)
 	}
 }
 
-func table(t *testing.T, tests []wanted) {
+func table(t *testing.T, tests []requirementsCase) {
 	t.Helper()
 	for _, w := range tests {
 		t.Run(w.name, w.run)
@@ -65,7 +65,7 @@ const all = "rack=1,zone=a; rack=1,zone=b; rack=2,zone=a"
 
 func TestAllowedTopologies(t *testing.T) {
 	c := zones()
-	table(t, []wanted{
+	table(t, []requirementsCase{
 		{name: "one expression", cluster: c, allowed: "zone=b|a", want: "zone=a; zone=b"},
 		{name: "one expression, one value", cluster: c, allowed: "zone=b", want: "zone=b"},
 		{name: "AND of ORs", cluster: c, allowed: "zone=a|b,rack=1|2", want: "rack=1,zone=a; rack=1,zone=b; rack=2,zone=a; rack=2,zone=b"},
@@ -106,10 +106,10 @@ func TestTopologyAggregation(t *testing.T) {
 	partly := of("n0 zone=a zone", "n1 zone=a zone", "n2 zone=b -", "n3 zone=c !", "n4 zone=d ,", "n5 zone=e,rack=1 rack")
 	more := of("n1 zone=a zone", "n2 zone=b zone", "n3 zone=c,rack=1 zone,rack", "n4 zone=d,rack=1 rack,zone,row")
 	bare := of("n1 - zone", "n2 - zone")
-	table(t, []wanted{
+	table(t, []requirementsCase{
 		{name: "immediate: same values", cluster: same, want: "zone=a", preferred: "zone=a"},
 		{name: "immediate: distinct values", cluster: zones(), want: all},
-		{name: "immediate: the places of each set of keys", cluster: mixed, want: "rack=1,zone=a; rack=1,zone=b; zone=a; zone=b; zone=c"},
+		{name: "immediate: the segments of each set of keys", cluster: mixed, want: "rack=1,zone=a; rack=1,zone=b; zone=a; zone=b; zone=c"},
 		{name: "immediate: nodes with nothing in common", cluster: of("n1 zone=a zone", "n2 rack=1 rack"), want: "rack=1; zone=a"},
 		{name: "immediate: keys that no node has do not count", cluster: of("n1 - rack", "n2 - rack", "n3 ! rack", "n4 zone=a zone"), want: "zone=a"},
 		{name: "immediate: labels where the driver has not registered the key do not count", cluster: partly, want: "rack=1; zone=a"},
@@ -134,7 +134,7 @@ func TestTopologyAggregation(t *testing.T) {
 		{name: "delayed: no keys", cluster: none, node: "n1", err: `CSINode "n1" has no topologyKeys for driver "sim.example.com"`},
 		{name: "delayed: no label", cluster: bare, node: "n1", err: `node "n1" lacks the labels ["zone"]`},
 		{name: "delayed: one label of two", cluster: of("n1 zone=a zone,rack"), node: "n1", err: `lacks the labels ["rack"]`},
-		{name: "delayed: a key that is none", cluster: of("n1 zone=a zone,-x/y/z"), node: "n1", err: `the topology key "-x/y/z", which is no label key`},
+		{name: "delayed: a key that is none", cluster: of("n1 zone=a zone,-x/y/z"), node: "n1", err: `the topology key "-x/y/z", which is not a valid label key`},
 
 		{name: "strict: same values", cluster: same, strict: true, node: "n1", want: "zone=a", preferred: "zone=a"},
 		{name: "strict: distinct values", cluster: zones(), strict: true, node: "n3", want: "rack=1,zone=b", preferred: "rack=1,zone=b"},
@@ -147,7 +147,7 @@ func TestTopologyAggregation(t *testing.T) {
 
 func TestPreferredTopologies(t *testing.T) {
 	c := zones()
-	table(t, []wanted{
+	table(t, []requirementsCase{
 		{name: "allowed, rotated to the selected node", cluster: c, node: "n3", allowed: "zone=a|b|c", want: "zone=a; zone=b; zone=c", preferred: "zone=b; zone=c; zone=a"},
 		{name: "allowed in full, rotated", cluster: c, node: "n2", allowed: "zone=a|b,rack=1|2", want: "rack=1,zone=a; rack=1,zone=b; rack=2,zone=a; rack=2,zone=b", preferred: "rack=2,zone=a; rack=2,zone=b; rack=1,zone=a; rack=1,zone=b"},
 		{name: "allowed, and the node is outside", cluster: c, node: "n3", allowed: "zone=a", err: `"n3" is at rack=1,zone=b, which none of the allowedTopologies of the class admits (zone=a)`},
@@ -191,7 +191,7 @@ func TestDeletedNodeFromCache(t *testing.T) {
 	}
 }
 
-// base1478: what comes late counts at the next call, and what goes too.
+// base1478: each call sees the current labels and keys.
 func TestNodeTopologyLabelFallback(t *testing.T) {
 	c := of("n1 - zone", "n2 zone=b zone")
 	b := c.builder(t, true, true)
@@ -200,11 +200,11 @@ func TestNodeTopologyLabelFallback(t *testing.T) {
 		got, err := b.Requirements("c", nil, "n1")
 		if fails != "" {
 			if err == nil || !strings.Contains(err.Error(), fails) {
-				t.Fatalf("got %v, want an error that says %q", err, fails)
+				t.Fatalf("got %v, want an error that contains %q", err, fails)
 			}
 			return
 		}
-		if err != nil || said(got.GetRequisite()) != want {
+		if err != nil || format(got.GetRequisite()) != want {
 			t.Fatalf("got %v, %v, want %s", got, err, want)
 		}
 	}

@@ -10,12 +10,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Segment is a place in the cluster: labels that a node there has. Two segments
-// are equal exactly if their labels are, so that it can be a key. The zero
-// Segment has no labels and means everywhere.
+// Segment is a set of topology labels. It is comparable, so it can be a map key. The zero Segment has no
+// labels and matches all nodes.
 type Segment struct {
-	// canonical is "key=value,key=value", sorted by key. Labels hold neither "="
-	// nor ","; what else a driver may say is escaped.
+	// canonical is "key=value,key=value", sorted by key. Valid labels contain neither "=" nor ",", but a
+	// driver may send them, so they are escaped.
 	canonical string
 }
 
@@ -38,10 +37,10 @@ func SegmentOf(labels map[string]string) Segment {
 	return Segment{canonical: s.String()}
 }
 
-// String is "key=value,key=value", sorted by key; empty for everywhere.
+// String returns "key=value,key=value", sorted by key.
 func (s Segment) String() string { return s.canonical }
 
-// Labels returns the labels, in a map that is the caller's.
+// Labels returns the labels in a new map.
 func (s Segment) Labels() map[string]string {
 	labels := map[string]string{}
 	if s.canonical == "" {
@@ -54,7 +53,7 @@ func (s Segment) Labels() map[string]string {
 	return labels
 }
 
-// Topology is the segment as CSI says it; nil for everywhere.
+// Topology returns the CSI message, or nil for the zero Segment.
 func (s Segment) Topology() *csi.Topology {
 	if s.canonical == "" {
 		return nil
@@ -62,8 +61,8 @@ func (s Segment) Topology() *csi.Topology {
 	return &csi.Topology{Segments: s.Labels()}
 }
 
-// NodeSelector selects the nodes in the segment; for everywhere it is empty and
-// not nil, since an empty selector selects all and a nil one nothing.
+// NodeSelector selects the nodes in the segment. For the zero Segment it is empty, because a nil selector
+// would select nothing.
 func (s Segment) NodeSelector() *metav1.LabelSelector {
 	if s.canonical == "" {
 		return &metav1.LabelSelector{}
@@ -71,14 +70,13 @@ func (s Segment) NodeSelector() *metav1.LabelSelector {
 	return &metav1.LabelSelector{MatchLabels: s.Labels()}
 }
 
-// distinct sorts the segments and drops those that come twice, in place.
+// distinct sorts and deduplicates in place.
 func distinct(segments []Segment) []Segment {
 	slices.SortFunc(segments, func(a, b Segment) int { return cmp.Compare(a.canonical, b.canonical) })
 	return slices.Compact(segments)
 }
 
-// topologies makes each segment a message of its own, beginning with the one at
-// first and going round.
+// topologies converts segments to CSI messages, rotated to start at first.
 func topologies(segments []Segment, first int) []*csi.Topology {
 	out := make([]*csi.Topology, 0, len(segments))
 	for i := range segments {

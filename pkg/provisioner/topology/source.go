@@ -11,13 +11,13 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// Source is the segments of a driver with word of their changes.
+// Source provides the segments of a driver, and notifies subscribers of changes.
 type Source struct {
 	builder         *Builder
 	nodes, csiNodes cache.SharedIndexInformer
 }
 
-// NewSource makes a Source of a Builder and the informers that its listers read.
+// NewSource returns a Source for a Builder and the informers behind its listers.
 func NewSource(builder *Builder, nodes, csiNodes cache.SharedIndexInformer) (*Source, error) {
 	if builder == nil || nodes == nil || csiNodes == nil {
 		return nil, errors.New("topology source: the builder and both informers must be set")
@@ -25,15 +25,14 @@ func NewSource(builder *Builder, nodes, csiNodes cache.SharedIndexInformer) (*So
 	return &Source{builder: builder, nodes: nodes, csiNodes: csiNodes}, nil
 }
 
-// Segments returns the segments now, see Builder.
+// Segments calls Builder.Segments.
 func (s *Source) Segments() ([]Segment, error) { return s.builder.Segments() }
 
-// HasSynced reports whether the informers know all that there is.
+// HasSynced reports whether both informers have synced.
 func (s *Source) HasSynced() bool { return s.nodes.HasSynced() && s.csiNodes.HasSynced() }
 
-// Subscribe has changed called whenever Segments may have another answer:
-// heartbeats of nodes are not passed on. It must not block. The error tells that
-// an informer has been stopped.
+// Subscribe calls changed whenever the segments may have changed, but not for node heartbeats. changed must
+// not block. Subscribe fails if an informer has stopped.
 func (s *Source) Subscribe(changed func()) (unsubscribe func(), err error) {
 	onNode, err := s.nodes.AddEventHandler(handler(changed, func(a, b *v1.Node) bool { return maps.Equal(a.Labels, b.Labels) }))
 	if err != nil {
@@ -52,7 +51,7 @@ func (s *Source) Subscribe(changed func()) (unsubscribe func(), err error) {
 	}, nil
 }
 
-// handler passes on everything but an update between equal objects.
+// handler calls changed for every event except an update between equal objects.
 func handler[T any](changed func(), equal func(a, b T) bool) cache.ResourceEventHandler {
 	return cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(any) { changed() },
@@ -72,11 +71,11 @@ func handler[T any](changed func(), equal func(a, b T) bool) cache.ResourceEvent
 // Segment, for a driver without topology.
 type Fixed []Segment
 
-// Segments returns them.
+// Segments returns the sorted, distinct segments.
 func (f Fixed) Segments() ([]Segment, error) { return distinct(slices.Clone(f)), nil }
 
 // HasSynced is always true.
 func (Fixed) HasSynced() bool { return true }
 
-// Subscribe never calls.
+// Subscribe does nothing.
 func (Fixed) Subscribe(func()) (unsubscribe func(), err error) { return func() {}, nil }

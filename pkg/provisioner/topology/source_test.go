@@ -73,7 +73,7 @@ func TestSegmentsAreThoseOfTheDriver(t *testing.T) {
 }
 
 // A lister that fails is an error, not an empty set, which would delete objects.
-func TestWhatCannotBeListedIsNotNothing(t *testing.T) {
+func TestListerErrorsAreReturned(t *testing.T) {
 	c := zones()
 	broken := errors.New("broken")
 	for name, cfg := range map[string]Config{
@@ -112,7 +112,7 @@ type brokenCSINodes struct {
 func (b brokenCSINodes) Get(string) (*storagev1.CSINode, error)             { return nil, b.err }
 func (b brokenCSINodes) List(labels.Selector) ([]*storagev1.CSINode, error) { return nil, b.err }
 
-func TestASourceTellsOfChangesAndOfNothingElse(t *testing.T) {
+func TestSourceNotifiesOnlyOfRelevantChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		client := fake.NewClientset()
@@ -142,42 +142,42 @@ func TestASourceTellsOfChangesAndOfNothingElse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		told := func(what string, want bool, err error) {
+		notified := func(what string, want bool, err error) {
 			t.Helper()
 			if err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
 			if got := calls.Swap(0) > 0; got != want {
-				t.Errorf("%s: told %v, want %v", what, got, want)
+				t.Errorf("%s: notified %v, want %v", what, got, want)
 			}
 		}
 		node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: pairs("zone=a")}}
 		csiNode := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{{Name: driver, TopologyKeys: []string{"zone", "rack"}}}}}
 		_, err = client.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{})
-		told("a new node", true, err)
+		notified("a new node", true, err)
 		_, err = client.StorageV1().CSINodes().Create(ctx, csiNode, metav1.CreateOptions{})
-		told("a new CSINode", true, err)
+		notified("a new CSINode", true, err)
 		node.Status.Phase = v1.NodeRunning
 		_, err = client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
-		told("a heartbeat", false, err)
+		notified("a heartbeat", false, err)
 		node.Labels["rack"] = "1"
 		_, err = client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
-		told("a label", true, err)
+		notified("a label", true, err)
 		if got := listed(t, source); got != "rack=1,zone=a" {
 			t.Errorf("segments are %s", got)
 		}
 		csiNode.Spec.Drivers = append(csiNode.Spec.Drivers, storagev1.CSINodeDriver{Name: "other"})
 		_, err = client.StorageV1().CSINodes().Update(ctx, csiNode, metav1.UpdateOptions{})
-		told("another driver", false, err)
+		notified("another driver", false, err)
 		csiNode.Spec.Drivers[0].TopologyKeys = []string{"zone"}
 		_, err = client.StorageV1().CSINodes().Update(ctx, csiNode, metav1.UpdateOptions{})
-		told("other keys", true, err)
-		told("a CSINode gone", true, client.StorageV1().CSINodes().Delete(ctx, "n1", metav1.DeleteOptions{}))
+		notified("other keys", true, err)
+		notified("a CSINode gone", true, client.StorageV1().CSINodes().Delete(ctx, "n1", metav1.DeleteOptions{}))
 		unsubscribe()
 		synctest.Wait()
 		calls.Store(0)
-		told("a node gone, after the end", false, client.CoreV1().Nodes().Delete(ctx, "n1", metav1.DeleteOptions{}))
+		notified("a node gone, after the end", false, client.CoreV1().Nodes().Delete(ctx, "n1", metav1.DeleteOptions{}))
 	})
 }
 

@@ -6,15 +6,12 @@ import (
 	"strings"
 )
 
-// spread tells which of n places is preferred for a claim, so that the claims
-// of a StatefulSet go to one place after the other.
+// spread picks one of n segments for a claim, so that the claims of a StatefulSet are distributed round-robin.
 //
-// These are named <template>-<set>-<ordinal>. The hash is of the last part of
-// the name before the ordinal, so that two templates of one set agree, and the
-// volumes of a pod are together; the ordinal is added. Other claims go by a
-// hash of their whole name. The hash, FNV-1 of 32 bits, is that of
-// external-provisioner, so that a set begun with it goes on; it wraps in 32 bits
-// there, and not here, where it would put two neighbours in one place.
+// Such claims are named <template>-<set>-<ordinal>. The ordinal is added to a hash of the part just before it,
+// so that all volumes of a pod share a segment. Other claims use a hash of the whole name. The hash is
+// external-provisioner's 32-bit FNV-1, so that existing sets continue their sequence. Here the sum does not
+// wrap at 32 bits, which could put consecutive replicas in one segment.
 func spread(claimName string, n int) int {
 	if n == 0 {
 		return 0
