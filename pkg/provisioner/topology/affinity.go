@@ -84,14 +84,6 @@ func agree(a, b map[string]string) bool {
 	return true
 }
 
-func segmentsOf(topologies []*csi.Topology) []Segment {
-	segments := make([]Segment, 0, len(topologies))
-	for _, t := range topologies {
-		segments = append(segments, SegmentOf(t.GetSegments()))
-	}
-	return segments
-}
-
 // Matches reports whether the affinity admits a node with these labels. A nil affinity admits every node, and
 // an invalid one admits none.
 func Matches(affinity *v1.VolumeNodeAffinity, labels map[string]string) bool {

@@ -3,6 +3,7 @@ package topology
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
@@ -51,12 +52,7 @@ func (h *Here) Admitted(allowed []v1.TopologySelectorTerm) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	for _, s := range permitted {
-		if within(h.labels, s) {
-			return true, nil
-		}
-	}
-	return len(permitted) == 0, nil
+	return len(permitted) == 0 || slices.ContainsFunc(permitted, func(s Segment) bool { return within(h.labels, s) }), nil
 }
 
 // Has reports whether a volume with this affinity, which may be nil, is accessible from the node.

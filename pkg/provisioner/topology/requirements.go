@@ -3,8 +3,10 @@ package topology
 import (
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -108,28 +110,6 @@ func requirement(segments []Segment, first int) *csi.TopologyRequirement {
 	return &csi.TopologyRequirement{Requisite: topologies(segments, 0), Preferred: topologies(segments, first)}
 }
 
-// within reports whether a node with these labels is in the segment.
-func within(labels map[string]string, s Segment) bool {
-	for key, value := range s.Labels() {
-		if have, ok := labels[key]; !ok || have != value {
-			return false
-		}
-	}
-	return true
-}
-
-func joined(segments []Segment) string {
-	const most = 10
-	var names []string
-	for _, s := range segments[:min(most, len(segments))] {
-		names = append(names, s.String())
-	}
-	if len(segments) > most {
-		names = append(names, "...")
-	}
-	return strings.Join(names, "; ")
-}
-
 // aggregate returns all segments of the cluster, for a claim without a selected node. It returns none if no
 // node reports topology: CSI then allows the volume on all nodes.
 //
@@ -200,4 +180,26 @@ func flatten(allowed []v1.TopologySelectorTerm) ([]Segment, error) {
 		return nil, errors.New("the allowedTopologies of the class admit no node at all: a key has no values, or two expressions of a term contradict each other; correct the class")
 	}
 	return distinct(out), nil
+}
+
+// spread picks one of n segments for a claim, so that the claims of a StatefulSet are distributed round-robin.
+//
+// Such claims are named <template>-<set>-<ordinal>. The ordinal is added to a hash of the part just before it,
+// so that all volumes of a pod share a segment. Other claims use a hash of the whole name. The hash is
+// external-provisioner's 32-bit FNV-1, so that existing sets continue their sequence. Here the sum does not
+// wrap at 32 bits, which could put consecutive replicas in one segment.
+func spread(claimName string, n int) int {
+	if n == 0 {
+		return 0
+	}
+	name, ordinal := claimName, uint64(0)
+	if dash := strings.LastIndexByte(claimName, '-'); dash >= 0 {
+		if number, err := strconv.ParseUint(claimName[dash+1:], 10, 32); err == nil {
+			name, ordinal = claimName[:dash], number
+			name = name[strings.LastIndexByte(name, '-')+1:]
+		}
+	}
+	hash := fnv.New32()
+	_, _ = hash.Write([]byte(name)) // it never fails
+	return int((uint64(hash.Sum32()) + ordinal) % uint64(n))
 }

@@ -84,3 +84,33 @@ func topologies(segments []Segment, first int) []*csi.Topology {
 	}
 	return out
 }
+
+func segmentsOf(topologies []*csi.Topology) []Segment {
+	segments := make([]Segment, 0, len(topologies))
+	for _, t := range topologies {
+		segments = append(segments, SegmentOf(t.GetSegments()))
+	}
+	return segments
+}
+
+// within reports whether a node with these labels is in the segment.
+func within(labels map[string]string, s Segment) bool {
+	for key, value := range s.Labels() {
+		if have, ok := labels[key]; !ok || have != value {
+			return false
+		}
+	}
+	return true
+}
+
+func joined(segments []Segment) string {
+	const most = 10
+	var names []string
+	for _, s := range segments[:min(most, len(segments))] {
+		names = append(names, s.String())
+	}
+	if len(segments) > most {
+		names = append(names, "...")
+	}
+	return strings.Join(names, "; ")
+}

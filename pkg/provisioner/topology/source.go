@@ -9,6 +9,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // Source provides the segments of a driver, and notifies subscribers of changes.
@@ -52,19 +54,12 @@ func (s *Source) Subscribe(changed func()) (unsubscribe func(), err error) {
 }
 
 // handler calls changed for every event except an update between equal objects.
-func handler[T any](changed func(), equal func(a, b T) bool) cache.ResourceEventHandler {
-	return cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(any) { changed() },
-		DeleteFunc: func(any) { changed() },
-		UpdateFunc: func(before, after any) {
-			a, okA := before.(T)
-			b, okB := after.(T)
-			if okA && okB && equal(a, b) {
-				return
-			}
+func handler[T any](changed func(), equal func(a, b *T) bool) cache.ResourceEventHandler {
+	return kube.OnChange(func(before, after *T) {
+		if before == nil || after == nil || !equal(before, after) {
 			changed()
-		},
-	}
+		}
+	})
 }
 
 // Fixed is a source whose segments never change: for one node, or, with the zero
