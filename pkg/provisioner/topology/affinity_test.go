@@ -9,14 +9,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-func reply(segments ...string) []*csi.Topology {
-	var out []*csi.Topology
-	for _, s := range segments {
-		out = append(out, &csi.Topology{Segments: pairs(s)})
-	}
-	return out
-}
-
 func affinity(terms ...string) *v1.VolumeNodeAffinity {
 	required := &v1.NodeSelector{}
 	for _, s := range terms {
@@ -100,5 +92,26 @@ func TestMatches(t *testing.T) {
 				t.Errorf("got %v", got)
 			}
 		})
+	}
+}
+
+func TestCheckPlaceComparesCommonKeys(t *testing.T) {
+	for name, c := range map[string]struct {
+		requested, is []*csi.Topology
+		refused       bool
+	}{
+		"one of those requested":     {reply("zone=a", "zone=b"), reply("zone=b"), false},
+		"elsewhere":                  {reply("zone=a", "zone=b"), reply("zone=c"), true},
+		"there and elsewhere":        {reply("zone=a"), reply("zone=c", "zone=a"), false},
+		"another rack of the zone":   {reply("zone=a,rack=1"), reply("zone=a,rack=2"), true},
+		"the whole zone of the rack": {reply("zone=a,rack=1"), reply("zone=a"), false},
+		"a rack of the zone":         {reply("zone=a"), reply("zone=a,rack=2"), false},
+		"nothing requested":          {nil, reply("zone=a"), false},
+		"the driver reports nothing": {reply("zone=a"), nil, false},
+		"everywhere":                 {reply("zone=a"), []*csi.Topology{{}}, false},
+	} {
+		if err := CheckPlace(c.requested, c.is); (err != nil) != c.refused {
+			t.Errorf("%s: %v, want refused: %v", name, err, c.refused)
+		}
 	}
 }

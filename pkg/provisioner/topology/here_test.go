@@ -20,10 +20,6 @@ func here(t *testing.T, segments map[string]string) *Here {
 	return h
 }
 
-func selects(key string, values ...string) v1.TopologySelectorTerm {
-	return v1.TopologySelectorTerm{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{{Key: key, Values: values}}}
-}
-
 func TestRequirementsOfOneNode(t *testing.T) {
 	h := here(t, map[string]string{"zone": "a", "node": "n1"})
 	only := []*csi.Topology{{Segments: map[string]string{"zone": "a", "node": "n1"}}}
@@ -33,11 +29,11 @@ func TestRequirementsOfOneNode(t *testing.T) {
 	}{
 		"any":                {},
 		"empty terms":        {allowed: []v1.TopologySelectorTerm{{}}},
-		"the node's zone":    {allowed: []v1.TopologySelectorTerm{selects("zone", "b", "a")}},
-		"one of the terms":   {allowed: []v1.TopologySelectorTerm{selects("zone", "b"), selects("node", "n1")}},
-		"another zone":       {allowed: []v1.TopologySelectorTerm{selects("zone", "b")}, fails: "none of the allowedTopologies"},
-		"a key it has not":   {allowed: []v1.TopologySelectorTerm{selects("rack", "1")}, fails: "none of the allowedTopologies"},
-		"nothing can fulfil": {allowed: []v1.TopologySelectorTerm{selects("zone")}, fails: "admit no node at all"},
+		"the node's zone":    {allowed: allowed("zone=b|a")},
+		"one of the terms":   {allowed: allowed("zone=b;node=n1")},
+		"another zone":       {allowed: allowed("zone=b"), fails: "none of the allowedTopologies"},
+		"a key it has not":   {allowed: allowed("rack=1"), fails: "none of the allowedTopologies"},
+		"nothing can fulfil": {allowed: allowed("zone="), fails: "admit no node at all"},
 	} {
 		got, err := h.Requirements("data-0", c.allowed, "node-1")
 		if c.fails != "" {

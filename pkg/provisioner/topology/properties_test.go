@@ -12,8 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/tools/cache"
 	"pgregory.net/rapid"
 )
 
@@ -33,21 +31,17 @@ func drawCluster(t *rapid.T) *cluster {
 					labels = append(labels, k+"="+genValue.Draw(t, "value"))
 				}
 			}
-			c.node(name, cmpOr(strings.Join(labels, ","), "-"))
+			c.node(name, strings.Join(labels, ","))
 		}
 		if rapid.IntRange(0, 9).Draw(t, "csinode") > 0 {
 			keys := rapid.SliceOfN(genKey, 0, 3).Draw(t, "keys")
-			c.csiNode(name, cmpOr(strings.Join(keys, ","), rapid.SampledFrom([]string{"-", ","}).Draw(t, "without keys")))
+			if len(keys) == 0 && rapid.Bool().Draw(t, "without the driver") {
+				keys = []string{"-"}
+			}
+			c.csiNode(name, strings.Join(keys, ","))
 		}
 	}
 	return c
-}
-
-func cmpOr(s, or string) string {
-	if s == "" {
-		return or
-	}
-	return s
 }
 
 func drawAllowed(t *rapid.T) []v1.TopologySelectorTerm {
@@ -62,17 +56,6 @@ func drawAllowed(t *rapid.T) []v1.TopologySelectorTerm {
 		terms = append(terms, term)
 	}
 	return terms
-}
-
-func frozen(indexers ...cache.Indexer) map[string]runtime.Object {
-	out := map[string]runtime.Object{}
-	for i, indexer := range indexers {
-		for _, key := range indexer.ListKeys() {
-			obj, _, _ := indexer.GetByKey(key)
-			out[fmt.Sprint(i, key)] = obj.(runtime.Object).DeepCopyObject()
-		}
-	}
-	return out
 }
 
 // scribble overwrites all memory of a requirement.
@@ -181,14 +164,6 @@ func (c *cluster) serves(segment map[string]string) bool {
 			return d.Name == driver
 		})
 	})
-}
-
-func segments(topologies []*csi.Topology) []string {
-	var out []string
-	for _, t := range topologies {
-		out = append(out, SegmentOf(t.GetSegments()).String())
-	}
-	return out
 }
 
 func mustNode(t *rapid.T, c *cluster, name string) *v1.Node {

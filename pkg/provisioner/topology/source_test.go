@@ -8,14 +8,16 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/informers"
-	"k8s.io/client-go/kubernetes/fake"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 func listed(t *testing.T, source interface{ Segments() ([]Segment, error) }) string {
@@ -43,12 +45,8 @@ func TestSegmentsAreASet(t *testing.T) {
 	if got, want := listed(t, c.builder(t, false, true)), "rack=0,zone=0; rack=0,zone=1; rack=0,zone=2; rack=1,zone=0; rack=1,zone=1; rack=1,zone=2"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	for key, obj := range before {
-		was := obj.(*storagev1.CSINode).Spec.Drivers[1].TopologyKeys
-		is, _, _ := c.csiNodes.GetByKey(strings.TrimPrefix(key, "0"))
-		if fmt.Sprint(was) != fmt.Sprint(is.(*storagev1.CSINode).Spec.Drivers[1].TopologyKeys) {
-			t.Fatalf("the cached CSINode %s was sorted", key)
-		}
+	if diff := cmp.Diff(before, frozen(c.csiNodes)); diff != "" {
+		t.Errorf("the cached CSINodes have changed: %s", diff)
 	}
 }
 
@@ -114,8 +112,7 @@ func (b brokenCSINodes) List(labels.Selector) ([]*storagev1.CSINode, error) { re
 
 func TestSourceNotifiesOnlyOfRelevantChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx := t.Context()
-		client := fake.NewClientset()
+		client := fakeapi.New()
 		factory := informers.NewSharedInformerFactory(client, 0)
 		nodes, csiNodes := factory.Core().V1().Nodes(), factory.Storage().V1().CSINodes()
 		b, err := New(Config{DriverName: driver, Nodes: nodes.Lister(), CSINodes: csiNodes.Lister()})
@@ -142,42 +139,35 @@ func TestSourceNotifiesOnlyOfRelevantChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		notified := func(what string, want bool, err error) {
+		notified := func(what string, want bool) {
 			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
 			synctest.Wait()
 			if got := calls.Swap(0) > 0; got != want {
 				t.Errorf("%s: notified %v, want %v", what, got, want)
 			}
 		}
-		node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: pairs("zone=a")}}
-		csiNode := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{{Name: driver, TopologyKeys: []string{"zone", "rack"}}}}}
-		_, err = client.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{})
-		notified("a new node", true, err)
-		_, err = client.StorageV1().CSINodes().Create(ctx, csiNode, metav1.CreateOptions{})
-		notified("a new CSINode", true, err)
-		node.Status.Phase = v1.NodeRunning
-		_, err = client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
-		notified("a heartbeat", false, err)
-		node.Labels["rack"] = "1"
-		_, err = client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
-		notified("a label", true, err)
+		client.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: pairs("zone=a")}})
+		notified("a new node", true)
+		drivers := []storagev1.CSINodeDriver{{Name: driver, TopologyKeys: []string{"zone", "rack"}}}
+		client.Add(&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: storagev1.CSINodeSpec{Drivers: drivers}})
+		notified("a new CSINode", true)
+		fakeapi.Edit(client, "", "n1", func(n *v1.Node) { n.Status.Phase = v1.NodeRunning })
+		notified("a heartbeat", false)
+		fakeapi.Edit(client, "", "n1", func(n *v1.Node) { n.Labels["rack"] = "1" })
+		notified("a label", true)
 		if got := listed(t, source); got != "rack=1,zone=a" {
 			t.Errorf("segments are %s", got)
 		}
-		csiNode.Spec.Drivers = append(csiNode.Spec.Drivers, storagev1.CSINodeDriver{Name: "other"})
-		_, err = client.StorageV1().CSINodes().Update(ctx, csiNode, metav1.UpdateOptions{})
-		notified("another driver", false, err)
-		csiNode.Spec.Drivers[0].TopologyKeys = []string{"zone"}
-		_, err = client.StorageV1().CSINodes().Update(ctx, csiNode, metav1.UpdateOptions{})
-		notified("other keys", true, err)
-		notified("a CSINode gone", true, client.StorageV1().CSINodes().Delete(ctx, "n1", metav1.DeleteOptions{}))
+		fakeapi.Edit(client, "", "n1", func(n *storagev1.CSINode) { n.Spec.Drivers = append(drivers, storagev1.CSINodeDriver{Name: "other"}) })
+		notified("another driver", false)
+		fakeapi.Edit(client, "", "n1", func(n *storagev1.CSINode) { n.Spec.Drivers[0].TopologyKeys = []string{"zone"} })
+		notified("other keys", true)
+		fakeapi.Delete[storagev1.CSINode](client, "", "n1")
+		notified("a deleted CSINode", true)
 		unsubscribe()
 		synctest.Wait()
-		calls.Store(0)
-		notified("a node gone, after the end", false, client.CoreV1().Nodes().Delete(ctx, "n1", metav1.DeleteOptions{}))
+		fakeapi.Delete[v1.Node](client, "", "n1")
+		notified("a deleted node, after unsubscribing", false)
 	})
 }
 

@@ -1,16 +1,22 @@
 package topology
 
 import (
+	"fmt"
 	"strings"
+	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"go.uber.org/goleak"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 )
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const driver = "sim.example.com"
 
@@ -108,10 +114,35 @@ func allowed(s string) []v1.TopologySelectorTerm {
 	return terms
 }
 
-func format(topologies []*csi.Topology) string {
+func format(topologies []*csi.Topology) string { return strings.Join(segments(topologies), "; ") }
+
+func segments(topologies []*csi.Topology) []string {
 	var out []string
 	for _, t := range topologies {
 		out = append(out, SegmentOf(t.GetSegments()).String())
 	}
-	return strings.Join(out, "; ")
+	return out
+}
+
+func frozen(indexers ...cache.Indexer) map[string]runtime.Object {
+	out := map[string]runtime.Object{}
+	for i, indexer := range indexers {
+		for _, key := range indexer.ListKeys() {
+			obj, _, _ := indexer.GetByKey(key)
+			out[fmt.Sprint(i, key)] = obj.(runtime.Object).DeepCopyObject()
+		}
+	}
+	return out
+}
+
+func reply(segments ...string) []*csi.Topology {
+	var out []*csi.Topology
+	for _, s := range segments {
+		out = append(out, &csi.Topology{Segments: pairs(s)})
+	}
+	return out
+}
+
+func zones() *cluster {
+	return of("n1 zone=a,rack=1 zone,rack", "n2 zone=a,rack=2 zone,rack", "n3 zone=b,rack=1 zone,rack")
 }
