@@ -17,43 +17,42 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// batch are VolumeAttachments and their PersistentVolumes, the i-th on volume i of
-// the driver and node i.
+// batch is a set of VolumeAttachments and their PersistentVolumes. The i-th uses driver volume
+// i and node i.
 type batch struct {
-	w *stage
+	w *testbed
 	// names are those of the VolumeAttachments, volumes of the PersistentVolumes.
 	names, volumes []string
-	// ask has the i-th attached, leave has it detached.
-	ask, leave func(ctx context.Context, i int) error
+	// request triggers the i-th attach, release the i-th detach.
+	request, release func(ctx context.Context, i int) error
 	// first is the first volume of the driver.
 	first int
 	// finalizers are those of the PersistentVolumes.
 	finalizers []string
 }
 
-// newBatch makes PersistentVolumes that nobody has attached before.
-func (w *stage) newBatch(ctx context.Context, first, volumes int) (*batch, error) {
+// newBatch creates PersistentVolumes that have never been attached.
+func (w *testbed) newBatch(ctx context.Context, first, volumes int) (*batch, error) {
 	return w.batchOf(ctx, first, volumes)
 }
 
-// usedBatch makes PersistentVolumes as both sides leave them once they were
-// attached: with their finalizer.
-func (w *stage) usedBatch(ctx context.Context, first, volumes int) (*batch, error) {
+// usedBatch creates PersistentVolumes with the finalizer that an earlier attach leaves.
+func (w *testbed) usedBatch(ctx context.Context, first, volumes int) (*batch, error) {
 	return w.batchOf(ctx, first, volumes, "external-attacher/"+strings.ReplaceAll(rig.Driver, ".", "-"))
 }
 
-func (w *stage) batchOf(ctx context.Context, first, volumes int, finalizers ...string) (*batch, error) {
+func (w *testbed) batchOf(ctx context.Context, first, volumes int, finalizers ...string) (*batch, error) {
 	b := w.plan(first, volumes)
-	b.names, b.ask, b.leave, b.finalizers = b.volumes, b.attach, b.detach, finalizers
+	b.names, b.request, b.release, b.finalizers = b.volumes, b.attach, b.detach, finalizers
 	return b, world.Each(volumes, func(i int) error { return b.create(ctx, i, nil) })
 }
 
 // plan names the PersistentVolumes of a batch.
-func (w *stage) plan(first, volumes int) *batch {
-	w.turns++
+func (w *testbed) plan(first, volumes int) *batch {
+	w.batches++
 	b := &batch{w: w, first: first}
 	for i := range volumes {
-		b.volumes = append(b.volumes, fmt.Sprintf("bench-%d-%04d", w.turns, i))
+		b.volumes = append(b.volumes, fmt.Sprintf("bench-%d-%04d", w.batches, i))
 	}
 	return b
 }
@@ -94,8 +93,8 @@ func (b *batch) detach(ctx context.Context, i int) error {
 	return b.w.admin.StorageV1().VolumeAttachments().Delete(ctx, b.names[i], metav1.DeleteOptions{})
 }
 
-// remove takes the PersistentVolumes away, finalizers and all, once nobody runs
-// who would do it. What claims there are stay: nothing reads them any more.
+// remove deletes the PersistentVolumes and their finalizers without relying on an attacher.
+// Claims stay, since nothing reads them.
 func (b *batch) remove(ctx context.Context) error {
 	volumes := b.w.admin.CoreV1().PersistentVolumes()
 	return world.Each(len(b.volumes), func(i int) error {

@@ -13,22 +13,22 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// Burst is many attaches, or many detaches, that are asked for at once.
+// Burst is a set of attaches or detaches requested at once.
 type Burst struct {
-	// Begun is before the first request, Ended when a watch told of the last
-	// outcome, Settled when nothing more has happened for a while.
-	Begun   time.Time `json:"begun"`
+	// Started precedes the first request, Ended is the watch event of the last outcome, and Idle
+	// is the end of the quiet period after it.
+	Started time.Time `json:"begun"`
 	Ended   time.Time `json:"ended"`
-	Settled time.Time `json:"settled"`
-	// PerSecond is their number by the time from Begun to Ended.
+	Idle    time.Time `json:"settled"`
+	// PerSecond is the throughput from Started to Ended.
 	PerSecond float64 `json:"perSecond"`
-	// Latency is from before the request for one to its outcome.
+	// Latency is the time from each request to its outcome.
 	Latency stats.Durations `json:"latencySeconds"`
-	// Calls of the driver for them.
+	// Calls counts the driver calls.
 	Calls int `json:"driverCalls"`
-	// CPU is what was used from Begun to Ended, in seconds, by program.
+	// CPU is the CPU seconds of each program from Started to Ended.
 	CPU usage.CPU `json:"cpuSeconds"`
-	// Requests of the side to the API server from Begun to Settled.
+	// Requests are the side's API requests from Started to Idle.
 	Requests audit.Requests `json:"requests"`
 }
 
@@ -44,13 +44,12 @@ type Run struct {
 	side side
 }
 
-// runBound is far above what any run takes.
-const runBound = 10 * time.Minute
+const runTimeout = 10 * time.Minute
 
 // run starts a side, lets it attach and detach volumes that are new to it, and
 // stops it.
-func (w *stage) run(ctx context.Context, s side, set setting, volumes int) (_ *Run, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, runBound, fmt.Errorf("a run of %s took longer than %v", s.title, runBound))
+func (w *testbed) run(ctx context.Context, s side, set setting, volumes int) (_ *Run, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, fmt.Errorf("a run of %s took longer than %v", s.title, runTimeout))
 	defer cancel()
 	prepare := w.newBatch
 	switch {
@@ -80,20 +79,20 @@ func (w *stage) run(ctx context.Context, s side, set setting, volumes int) (_ *R
 	return result, nil
 }
 
-func (r *Run) measure(ctx context.Context, w *stage, b *batch, p *program, backlog bool) (err error) {
+func (r *Run) measure(ctx context.Context, w *testbed, b *batch, p *program, backlog bool) (err error) {
 	t, err := trackAttachments(ctx, w.admin)
 	if err != nil {
 		return err
 	}
 	defer t.Stop()
-	if r.Attach, err = burst(ctx, t, p, b.names, publish, backlog, attached, func(i int) error { return b.ask(ctx, i) }); err != nil {
+	if r.Attach, err = burst(ctx, t, p, b.names, publish, backlog, attached, func(i int) error { return b.request(ctx, i) }); err != nil {
 		return fmt.Errorf("attaching with %s: %w", r.Side, err)
 	}
 	before, err := usage.ReadMemory(p.Pid())
 	if err != nil {
 		return err
 	}
-	if r.Detach, err = burst(ctx, t, p, b.names, unpublish, backlog, track.Gone, func(i int) error { return b.leave(ctx, i) }); err != nil {
+	if r.Detach, err = burst(ctx, t, p, b.names, unpublish, backlog, track.Gone, func(i int) error { return b.release(ctx, i) }); err != nil {
 		return fmt.Errorf("detaching with %s: %w", r.Side, err)
 	}
 	after, err := usage.ReadMemory(p.Pid())
@@ -101,27 +100,27 @@ func (r *Run) measure(ctx context.Context, w *stage, b *batch, p *program, backl
 	return err
 }
 
-// burst asks for all at once and waits until all is done. A backlog is all asked
-// for before the program goes on.
+// burst issues all requests at once and waits for their outcomes. With backlog, the program is
+// paused until all are issued.
 func burst(ctx context.Context, t *track.Tracker, p *program, names []string, method string, backlog bool,
-	what string, ask func(i int) error) (b Burst, err error) {
+	what string, request func(i int) error) (b Burst, err error) {
 	before, err := p.calls(method)
 	if err != nil {
 		return b, err
 	}
 	if backlog {
-		if err := errors.Join(p.Pause(), world.Each(len(names), ask), p.Continue()); err != nil {
+		if err := errors.Join(p.Pause(), world.Each(len(names), request), p.Continue()); err != nil {
 			return b, err
 		}
-		ask = func(int) error { return nil }
+		request = func(int) error { return nil }
 	}
-	asked, used := make([]time.Time, len(names)), usage.ReadCPU()
+	requested, used := make([]time.Time, len(names)), usage.ReadCPU()
 	failed := make(chan error, 1)
-	b.Begun = time.Now()
+	b.Started = time.Now()
 	go func() {
 		failed <- world.Each(len(names), func(i int) error {
-			asked[i] = time.Now()
-			return ask(i)
+			requested[i] = time.Now()
+			return request(i)
 		})
 	}()
 	outcomes, err := t.Await(ctx, names, what)
@@ -131,14 +130,14 @@ func burst(ctx context.Context, t *track.Tracker, p *program, names []string, me
 	}
 	latencies := make([]time.Duration, len(names))
 	for i, at := range outcomes {
-		latencies[i] = at.Sub(asked[i])
+		latencies[i] = at.Sub(requested[i])
 		if at.After(b.Ended) {
 			b.Ended = at
 		}
 	}
 	b.Latency = stats.Of(latencies)
-	b.PerSecond = float64(len(names)) / b.Ended.Sub(b.Begun).Seconds()
-	after, err := p.settle(ctx, method)
-	b.Calls, b.Settled = after-before, time.Now()
+	b.PerSecond = float64(len(names)) / b.Ended.Sub(b.Started).Seconds()
+	after, err := p.awaitIdle(ctx, method)
+	b.Calls, b.Idle = after-before, time.Now()
 	return b, err
 }

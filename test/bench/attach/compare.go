@@ -9,7 +9,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 )
 
-// ratios are how many times the rate of external-attacher ours must have.
+// ratios are the required speedups over external-attacher.
 type ratios struct{ attach, detach float64 }
 
 var bars = map[string]ratios{
@@ -17,18 +17,18 @@ var bars = map[string]ratios{
 	tuned.name:   {1.5, 1.9},
 }
 
-// share is how many runs of how many volumes a side makes.
-type share struct{ runs, volumes int }
+// workload is a side's number of runs and of volumes per run.
+type workload struct{ runs, volumes int }
 
 // comparison lets both sides run in turn.
-func comparison(s setting, mine, peer share, progress io.Writer) plan {
+func comparison(s setting, mine, peer workload, progress io.Writer) plan {
 	p := plan{name: s.name, title: s.title, volumes: max(mine.volumes, peer.volumes)}
 	p.config.ClusterArgs = s.clusterArgs()
-	p.measure = func(ctx context.Context, w *stage, phase *Phase) error {
+	p.measure = func(ctx context.Context, w *testbed, phase *Phase) error {
 		for i := range max(mine.runs, peer.runs) {
 			for _, turn := range []struct {
 				side side
-				share
+				workload
 			}{{ours, mine}, {theirs, peer}} {
 				if i >= turn.runs {
 					continue
@@ -51,7 +51,7 @@ func comparison(s setting, mine, peer share, progress io.Writer) plan {
 	return p
 }
 
-// Row is what a side did over its runs.
+// Row summarizes the runs of one side.
 type Row struct {
 	Side    string `json:"side"`
 	Runs    int    `json:"runs"`
@@ -109,19 +109,15 @@ func rowOf(runs []*Run, s side) *Row {
 		{&row.Reads, func(r *Run) float64 { return r.perVolume(r.Attach.Requests.Reads + r.Detach.Requests.Reads) }},
 		{&row.Resident, func(r *Run) float64 { return r.ResidentMiB }},
 	} {
-		values := make([]float64, 0, len(mine))
-		for _, r := range mine {
-			values = append(values, column.of(r))
-		}
-		*column.into = stats.SpreadOf(values)
+		*column.into = stats.SpreadBy(mine, column.of)
 	}
 	return row
 }
 
 func (r *Run) perVolume(n int) float64 { return float64(n) / float64(r.Volumes) }
 
-// judge sets the bars of a comparison.
-func (p *Phase) judge() {
+// checkBars evaluates the bars of a comparison.
+func (p *Phase) checkBars() {
 	mine, peer := rowOf(p.Runs, ours), rowOf(p.Runs, theirs)
 	if mine.Runs == 0 || peer.Runs == 0 {
 		return

@@ -14,9 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 )
 
-// Floor is how fast the API server takes the writes that no attacher can do
-// without, when the bench makes them itself: no watch to wait for, and no driver.
-// It is the limit of everybody's rates where the server has no CPU to spare.
+// Floor is the throughput when the benchmark issues the unavoidable writes itself, without a
+// watch or a driver. It bounds any attacher when the API server is CPU-bound.
 type Floor struct {
 	Attach stats.Spread `json:"attachesPerSecond"`
 	Detach stats.Spread `json:"detachesPerSecond"`
@@ -29,7 +28,7 @@ const (
 	floorGone      = `{"metadata":{"finalizers":null}}`
 )
 
-func (w *stage) floor(ctx context.Context, volumes, runs int, progress io.Writer) (*Floor, error) {
+func (w *testbed) floor(ctx context.Context, volumes, runs int, progress io.Writer) (*Floor, error) {
 	var attaches, detaches []float64
 	for i := range runs {
 		b, err := w.newBatch(ctx, 0, volumes)
@@ -53,7 +52,7 @@ func (w *stage) floor(ctx context.Context, volumes, runs int, progress io.Writer
 	return &Floor{stats.SpreadOf(attaches), stats.SpreadOf(detaches)}, nil
 }
 
-// rate does something to all of a batch and tells how many were done per second.
+// rate applies an operation to the whole batch and returns operations per second.
 func (b *batch) rate(ctx context.Context, what string, do func(ctx context.Context, i int) error) (float64, error) {
 	t, err := trackAttachments(ctx, b.w.admin)
 	if err != nil {

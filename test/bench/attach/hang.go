@@ -15,20 +15,18 @@ import (
 )
 
 const (
-	// arrivals are attaches that are asked for one after the other while others
-	// hang, and every is the time between two.
-	arrivals = 200
-	every    = 50 * time.Millisecond
-	// hangBar is how long an attach may take then.
-	hangBar = 2 * time.Second
-	// hangBound is far above what the phase takes.
-	hangBound = 5 * time.Minute
+	// arrivals attaches are requested, arrivalInterval apart, while the detaches hang.
+	arrivals        = 200
+	arrivalInterval = 50 * time.Millisecond
+	// hangBar is the latency limit of those attaches.
+	hangBar     = 2 * time.Second
+	hangTimeout = 5 * time.Minute
 )
 
 // Hang is how long attaches take while the driver answers no
 // ControllerUnpublishVolume.
 type Hang struct {
-	// Hanging detaches are asked for, Attached is of the attaches meanwhile.
+	// Hanging is the number of detaches requested, Attached the attach latency meanwhile.
 	Hanging  int             `json:"hanging"`
 	Attached stats.Durations `json:"attachSeconds"`
 	// Calls is how many of the detaches have reached the driver, and hung, by the
@@ -38,16 +36,16 @@ type Hang struct {
 	Recovered float64 `json:"recoveredSeconds"`
 }
 
-// hanging measures attaches beside detaches that hang, with the defaults.
+// hanging measures attaches while detaches hang, with default flags.
 func hanging(n int, progress io.Writer) plan {
 	p := plan{
 		name:    "HANG",
-		title:   fmt.Sprintf("%d detaches hang in the driver, %d attaches are asked for, one each %v; shipped defaults", n, arrivals, every),
+		title:   fmt.Sprintf("%d detaches hang in the driver, %d attaches are requested, one every %v; shipped defaults", n, arrivals, arrivalInterval),
 		volumes: n + arrivals,
 	}
 	p.config.ClusterArgs = shipped.clusterArgs()
-	p.measure = func(ctx context.Context, w *stage, phase *Phase) (err error) {
-		ctx, cancel := context.WithTimeoutCause(ctx, hangBound, fmt.Errorf("it took longer than %v", hangBound))
+	p.measure = func(ctx context.Context, w *testbed, phase *Phase) (err error) {
+		ctx, cancel := context.WithTimeoutCause(ctx, hangTimeout, fmt.Errorf("it took longer than %v", hangTimeout))
 		defer cancel()
 		program, err := w.start(ctx, ours, shipped.flags)
 		if err != nil {
@@ -66,7 +64,7 @@ func hanging(n int, progress io.Writer) plan {
 	return p
 }
 
-func (w *stage) hang(ctx context.Context, n int) (*Hang, error) {
+func (w *testbed) hang(ctx context.Context, n int) (*Hang, error) {
 	t, err := trackAttachments(ctx, w.admin)
 	if err != nil {
 		return nil, err
@@ -110,19 +108,18 @@ func (w *stage) hang(ctx context.Context, n int) (*Hang, error) {
 	return h, err
 }
 
-// arrive asks for one attach after the other, in its time, however long those
-// before it take.
-func (w *stage) arrive(ctx context.Context, t *track.Tracker, first int) (stats.Durations, error) {
+// arrive requests attaches at a fixed rate, without waiting for earlier ones.
+func (w *testbed) arrive(ctx context.Context, t *track.Tracker, first int) (stats.Durations, error) {
 	b, err := w.newBatch(ctx, first, arrivals)
 	if err != nil {
 		return stats.Durations{}, err
 	}
-	asked := make([]time.Time, arrivals)
+	requested := make([]time.Time, arrivals)
 	errs := make(chan error, arrivals)
-	ticker := time.NewTicker(every)
+	ticker := time.NewTicker(arrivalInterval)
 	defer ticker.Stop()
 	for i := range arrivals {
-		asked[i] = time.Now()
+		requested[i] = time.Now()
 		go func() { errs <- b.attach(ctx, i) }()
 		<-ticker.C
 	}
@@ -137,7 +134,7 @@ func (w *stage) arrive(ctx context.Context, t *track.Tracker, first int) (stats.
 	}
 	latencies := make([]time.Duration, arrivals)
 	for i, at := range outcomes {
-		latencies[i] = at.Sub(asked[i])
+		latencies[i] = at.Sub(requested[i])
 	}
 	return stats.Of(latencies), nil
 }

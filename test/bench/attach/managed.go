@@ -14,8 +14,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// managed has pods, for which kube-controller-manager makes and deletes the
-// VolumeAttachments. Whoever attaches then waits for it: there is no bar.
+// managed has kube-controller-manager create and delete the VolumeAttachments for pods. That
+// is the bottleneck for any attacher, so there is no bar.
 var managed = setting{
 	name: "MANAGED",
 	title: "VolumeAttachments made by kube-controller-manager for pods, with its shipped 20 requests/s; " +
@@ -25,11 +25,10 @@ var managed = setting{
 	pods:    true,
 }
 
-// newManaged makes claims with their volumes. The binder is off, so that they
-// are made as it leaves them.
-func (w *stage) newManaged(ctx context.Context, first, volumes int) (*batch, error) {
+// newManaged creates claims and volumes already bound, because the binder is disabled.
+func (w *testbed) newManaged(ctx context.Context, first, volumes int) (*batch, error) {
 	b := w.plan(first, volumes)
-	b.ask, b.leave = b.createPod, b.deletePod
+	b.request, b.release = b.createPod, b.deletePod
 	for i := range volumes {
 		b.names = append(b.names, attachmentName(state.VolumeID(volumeName(first+i)), nodeName(first+i)))
 	}
@@ -60,7 +59,7 @@ func attachmentName(handle, node string) string {
 	return fmt.Sprintf("csi-%x", sha256.Sum256([]byte(handle+rig.Driver+node)))
 }
 
-// createPod makes a pod that is on its node already.
+// createPod creates an already scheduled pod.
 func (b *batch) createPod(ctx context.Context, i int) error {
 	no := false
 	pod := &v1.Pod{
@@ -77,7 +76,7 @@ func (b *batch) createPod(ctx context.Context, i int) error {
 	return err
 }
 
-// deletePod is done at once, since no kubelet has to agree.
+// deletePod deletes immediately, since there is no kubelet.
 func (b *batch) deletePod(ctx context.Context, i int) error {
 	now := int64(0)
 	return b.w.admin.CoreV1().Pods(rig.Namespace).Delete(ctx, b.volumes[i], metav1.DeleteOptions{GracePeriodSeconds: &now})

@@ -14,7 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// Phase is what was measured in one world.
+// Phase holds the results from one testbed.
 type Phase struct {
 	Name  string `json:"name"`
 	Title string `json:"title"`
@@ -28,23 +28,22 @@ type Phase struct {
 	Bars       []report.Bar `json:"bars,omitempty"`
 }
 
-// plan says what a phase measures.
+// plan describes a phase.
 type plan struct {
 	name, title string
 	config      rig.Config
-	// volumes are needed at the driver.
+	// volumes is the number of driver volumes to create.
 	volumes int
-	measure func(context.Context, *stage, *Phase) error
+	measure func(context.Context, *testbed, *Phase) error
 }
 
-// do builds the world of a plan, measures in it, and counts the requests once it
-// has ended.
+// do starts a testbed, measures, stops it and counts the API requests.
 func (p plan) do(ctx context.Context, out string, progress io.Writer) (*Phase, error) {
 	_, _ = fmt.Fprintf(progress, "\n%s: %s\n", p.name, p.title)
 	phase := &Phase{Name: p.name, Title: p.title, LoadBefore: usage.Load()}
 	return phase, world.Within(filepath.Join(out, "attach-logs", p.name), func(dir string) error {
 		p.config.Dir, p.config.AuditLog = dir, filepath.Join(dir, "audit.log")
-		w, err := enter(ctx, p.config, p.volumes)
+		w, err := startTestbed(ctx, p.config, p.volumes)
 		if err != nil {
 			return err
 		}
@@ -64,7 +63,7 @@ func (p *Phase) count(auditLog string) error {
 	}
 	for _, r := range p.Runs {
 		for _, b := range []*Burst{&r.Attach, &r.Detach} {
-			b.Requests = audit.Count(requests, r.side.agent(), b.Begun, b.Settled)
+			b.Requests = audit.Count(requests, r.side.agent(), b.Started, b.Idle)
 		}
 	}
 	return nil

@@ -8,27 +8,23 @@ import (
 	"strings"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// program is a side that runs.
+// program is a running side.
 type program struct {
 	*rig.Sidecar
 	side side
 }
 
-// start runs a side under the chart's ServiceAccount and waits until it has
-// attached and detached a first volume: its caches are warm then, and
-// its connections made.
-func (w *stage) start(ctx context.Context, s side, flags []string) (*program, error) {
-	// The leases that an earlier run has left would have to run out first.
-	err := w.admin.CoordinationV1().Leases(rig.SidecarNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
+// start runs a side under the chart's ServiceAccount, and warms up its caches and connections
+// with one attach and detach.
+func (w *testbed) start(ctx context.Context, s side, flags []string) (*program, error) {
+	err := world.DeleteLeases(ctx, w.admin, rig.SidecarNamespace)
 	if err != nil {
-		return nil, fmt.Errorf("deleting old leases: %w", err)
+		return nil, err
 	}
 	p := &program{side: s}
 	if s == ours {
@@ -39,16 +35,15 @@ func (w *stage) start(ctx context.Context, s side, flags []string) (*program, er
 	if err != nil {
 		return nil, fmt.Errorf("starting %s: %w", s.title, err)
 	}
-	if err := errors.Join(s.startUp(ctx), w.warm(ctx)); err != nil {
+	if err := errors.Join(s.awaitHoldOff(ctx), w.warmUp(ctx)); err != nil {
 		return nil, errors.Join(fmt.Errorf("the first volume of %s: %w", s.title, err), p.Stop())
 	}
 	return p, nil
 }
 
-// startUp waits until a side works as it does most of the time. Ours reads each
-// Node before it publishes for as long as a former leader might still write, which
-// is --hold-off after the start.
-func (s side) startUp(ctx context.Context) error {
+// awaitHoldOff waits for ha-sidecar's steady state. During --hold-off it reads the Node before
+// each publish, because a former leader might still write.
+func (s side) awaitHoldOff(ctx context.Context) error {
 	if s != ours {
 		return nil
 	}
@@ -58,11 +53,10 @@ func (s side) startUp(ctx context.Context) error {
 // holdOff is the chart's default.
 const holdOff = 15 * time.Second
 
-// refill is how long a limit of 5 requests/s with a burst of 10 takes to forget
-// the first volume.
+// refill is how long a rate limiter with 5 QPS and burst 10 takes to refill after the warm-up.
 const refill = 2 * time.Second
 
-func (w *stage) warm(ctx context.Context) error {
+func (w *testbed) warmUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it took longer than a minute"))
 	defer cancel()
 	t, err := trackAttachments(ctx, w.admin)
@@ -95,8 +89,7 @@ const (
 	unpublish = "/csi.v1.Controller/ControllerUnpublishVolume"
 )
 
-// calls is how many calls of the driver have ended, by the metric that both
-// sides have.
+// calls returns the number of completed driver calls, from the metric that both sides export.
 func (p *program) calls(method string) (int, error) {
 	body, err := p.Body("/metrics")
 	if err != nil {
@@ -122,16 +115,15 @@ func countCalls(metrics, method string) (calls int, err error) {
 }
 
 const (
-	// quiet is how long nothing must have happened for a run to be over.
-	quiet = 2 * time.Second
-	look  = 250 * time.Millisecond
+	// quietPeriod is the time without activity that ends a run.
+	quietPeriod  = 2 * time.Second
+	pollInterval = 250 * time.Millisecond
 )
 
-// settle waits until no call of the driver has ended for a while and gives their
-// number.
-func (p *program) settle(ctx context.Context, method string) (calls int, err error) {
+// awaitIdle returns the number of driver calls once it has been stable for quietPeriod.
+func (p *program) awaitIdle(ctx context.Context, method string) (calls int, err error) {
 	calls = -1
-	for last := time.Now(); time.Since(last) < quiet; {
+	for last := time.Now(); time.Since(last) < quietPeriod; {
 		now, err := p.calls(method)
 		if err != nil {
 			return 0, err
@@ -139,7 +131,7 @@ func (p *program) settle(ctx context.Context, method string) (calls int, err err
 		if now != calls {
 			calls, last = now, time.Now()
 		}
-		if err := world.Pause(ctx, look); err != nil {
+		if err := world.Pause(ctx, pollInterval); err != nil {
 			return 0, err
 		}
 	}

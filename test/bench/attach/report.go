@@ -9,21 +9,19 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 )
 
-const preamble = `Attach and detach on a real control plane, ha-sidecar and external-attacher in turn: the same API
-server, the same driver, which answers at once, and the same ServiceAccount, that of the chart.
-The bench makes and deletes the VolumeAttachments itself, on PersistentVolumes that nobody has
-attached before, so kube-controller-manager's attach-detach controller is off; only in MANAGED it is
-on, and makes and deletes them for pods of the bench: there is no bar then. ha-sidecar runs with
-the chart's flags and its leases, and is measured once --hold-off has passed since its start; until
-then it reads each Node before a publish. external-attacher has no election, as is its default.
-  attaches/s   number of volumes by the time from before the first create to when a watch tells of the last "attached"
-  detaches/s   the same from before the first delete to when the last is gone
-  p50, p99     from before the create of one to "attached"; all are asked for at once
-  publish, unpublish   calls of the driver for them, from csi_sidecar_operations_seconds
-  writes       requests to the API server per volume, from its audit log, leases and events left out
-Figures are medians of the runs, with the lowest and the highest. Last in TUNED, the bench makes the
-writes of attaches and detaches itself, with no driver and no watch to wait for: no attacher that
-writes as much gets beyond that.
+const preamble = `Attach and detach on a real control plane. ha-sidecar and external-attacher take turns with the same
+API server, the same zero-latency driver and the chart's ServiceAccount. The benchmark creates and
+deletes VolumeAttachments for new PersistentVolumes, with the attach-detach controller disabled.
+In MANAGED, which has no bar, that controller creates and deletes them for pods.
+ha-sidecar runs with the chart's flags and leases. It is measured after --hold-off, during which it
+reads the Node before each publish. external-attacher runs without leader election, its default.
+  attaches/s   volumes divided by the time from the first create to the last "attached" watch event
+  detaches/s   the same, from the first delete until the last VolumeAttachment is gone
+  p50, p99     time from a create to "attached"; all attaches are requested at once
+  publish, unpublish   driver calls, from csi_sidecar_operations_seconds
+  writes       API writes per volume, from the audit log, excluding leases and events
+Figures are medians over the runs, with minimum and maximum. At the end of TUNED the benchmark issues
+the writes itself, without a driver or a watch: an upper bound for any attacher with the same writes.
 `
 
 // Result is attach.json.
@@ -75,7 +73,7 @@ func (p *Phase) print(w io.Writer) {
 	}
 }
 
-// printBars prints the verdicts and reports whether all bars are met.
+// printBars prints the bars and reports whether all are met.
 func (r *Result) printBars(w io.Writer) bool {
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
 	var bars []report.Bar

@@ -37,7 +37,7 @@ func TestJudge(t *testing.T) {
 			}
 			p.Runs[0].Attach.Calls = tc.calls // one run is enough
 			p.summarize()
-			p.judge()
+			p.checkBars()
 			var out strings.Builder
 			result := &Result{Phases: []*Phase{p}}
 			if met := result.printBars(&out); met != (tc.missed == "") {

@@ -4,11 +4,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/audit"
 )
 
-// side is who attaches.
+// side is an attacher under test.
 type side struct {
-	// name is the program's in bin/, and its user agent.
-	name string
-	// title is for people.
+	// name is the binary in bin/ and its user agent.
+	name  string
 	title string
 }
 
@@ -20,7 +19,7 @@ var (
 	theirs = side{"csi-attacher", "csi-attacher v4.13.0"}
 )
 
-// setting is how everyone is set.
+// setting configures the sides and the control plane for a phase.
 type setting struct {
 	name, title string
 	// flags are the same for both sides.
@@ -29,10 +28,10 @@ type setting struct {
 	manager []string
 	// pods: kube-controller-manager makes the VolumeAttachments, for pods.
 	pods bool
-	// backlog: all is asked for while the side is stopped, on volumes that were
-	// attached before, and timed from when it goes on.
+	// backlog queues all requests, for previously attached volumes, while the program is paused.
+	// Timing starts when it resumes.
 	backlog bool
-	// floor: what the API server can take is measured too.
+	// floor also measures the API server's own limit.
 	floor bool
 }
 
@@ -40,7 +39,7 @@ type setting struct {
 var (
 	shipped = setting{
 		name:    "DEFAULT",
-		title:   "everyone's shipped defaults: csi-attacher with 5 requests/s, burst 10, 10 threads; ha-sidecar as its chart sets it",
+		title:   "shipped defaults: csi-attacher with 5 requests/s, burst 10, 10 threads; ha-sidecar as its chart sets it",
 		manager: []string{"--kube-api-qps=20", "--kube-api-burst=30"},
 	}
 	tuned = setting{
@@ -50,21 +49,20 @@ var (
 		manager: []string{"--kube-api-qps=2000", "--kube-api-burst=4000"},
 		floor:   true,
 	}
-	// waiting leaves out what the requests for the VolumeAttachments cost, which the
-	// sides' own work shares the machine with in the others.
-	waiting = setting{
+	// backlogged excludes the cost of creating and deleting the VolumeAttachments, which otherwise
+	// competes with the attacher for CPU.
+	backlogged = setting{
 		name:    "BACKLOG",
-		title:   "as TUNED, on volumes that were attached before; all is asked for while the side is stopped, and timed from when it goes on",
+		title:   "as TUNED, on volumes that were attached before; requests queue up while the program is paused, and timing starts when it resumes",
 		flags:   tuned.flags,
 		manager: tuned.manager,
 		backlog: true,
 	}
 )
 
-// clusterArgs keep kube-controller-manager away from what the bench makes by
-// hand: its attach-detach controller would detach what no pod uses, and its
-// node lifecycle controller would taint nodes that have no kubelet. The binder
-// and the protection of volumes would write to the PersistentVolumes meanwhile.
+// clusterArgs disables the controllers that would interfere: attach-detach would detach
+// volumes without pods, node lifecycle would taint nodes without kubelets, and the binder and
+// PV protection would write to the PersistentVolumes.
 func (s setting) clusterArgs() []string {
 	off := "-node-lifecycle-controller,-persistentvolume-binder-controller,-persistentvolume-protection-controller"
 	if !s.pods {

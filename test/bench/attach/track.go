@@ -11,10 +11,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
 )
 
-// attached is what a VolumeAttachment becomes.
+// attached is the tracked state of a VolumeAttachment.
 const attached = "attached"
 
-// trackAttachments times what becomes of VolumeAttachments from now on.
+// trackAttachments starts timing the state changes of VolumeAttachments.
 func trackAttachments(ctx context.Context, client kubernetes.Interface) (*track.Tracker, error) {
 	attachments := client.StorageV1().VolumeAttachments()
 	return track.Start(ctx, track.Kind{
@@ -24,7 +24,7 @@ func trackAttachments(ctx context.Context, client kubernetes.Interface) (*track.
 		},
 		Watch: attachments.Watch,
 		Name:  func(o runtime.Object) string { return o.(*storagev1.VolumeAttachment).Name },
-		Marks: func(o runtime.Object) []string {
+		States: func(o runtime.Object) []string {
 			if o.(*storagev1.VolumeAttachment).Status.Attached {
 				return []string{attached}
 			}

@@ -15,16 +15,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Requests to the API server, leases left out.
+// Requests counts API requests, excluding those for Leases.
 type Requests struct {
 	// Kinds by verb, resource and subresource: "patch volumeattachments/status".
 	Kinds map[string]int `json:"kinds"`
-	// Total is the number of all writes but events, Events that of the events,
-	// Reads that of the gets and lists.
+	// Total counts writes other than events, Events the event writes, Reads the gets and lists.
 	Total  int `json:"total"`
 	Events int `json:"events"`
 	Reads  int `json:"reads"`
-	// Refused is how many of all were answered with an error.
+	// Refused counts the error responses.
 	Refused int `json:"refused"`
 }
 
@@ -51,7 +50,7 @@ func Program(name string) Agent {
 	return func(q *Request) bool { return strings.HasPrefix(q.UserAgent, name+"/") }
 }
 
-// Read reads the requests of any of the agents that were answered.
+// Read returns the completed requests that match any of the agents.
 func Read(r io.Reader, agents ...Agent) (all []Request, err error) {
 	decoder := json.NewDecoder(bufio.NewReaderSize(r, 1<<20))
 	for {
@@ -67,7 +66,7 @@ func Read(r io.Reader, agents ...Agent) (all []Request, err error) {
 	}
 }
 
-// counts is whether a line tells of a request once, and of one that matters.
+// counts filters out duplicate stages and irrelevant requests.
 func (q *Request) counts() bool {
 	return q.Stage == "ResponseComplete" && q.ObjectRef != nil && q.ObjectRef.Resource != "leases"
 }
@@ -86,7 +85,7 @@ func ReadFile(path string, agents ...Agent) ([]Request, error) {
 	return all, errors.Join(err, f.Close())
 }
 
-// Count sums up what an agent has asked in that time.
+// Count sums an agent's requests in a time range.
 func Count(all []Request, by Agent, from, to time.Time) Requests {
 	c := Requests{Kinds: map[string]int{}}
 	for i := range all {

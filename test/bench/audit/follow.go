@@ -13,7 +13,7 @@ import (
 type Follower struct {
 	path   string
 	offset int64
-	// rest is a line that was not whole yet.
+	// rest is an incomplete last line.
 	rest []byte
 }
 
@@ -38,7 +38,7 @@ func (f *Follower) Writes(agents ...Agent) (writes int, err error) {
 	return writes, nil
 }
 
-// lines reads on to the end of the last whole line.
+// lines reads up to the end of the last complete line.
 func (f *Follower) lines() (_ []byte, err error) {
 	file, err := os.Open(f.path)
 	if err != nil {

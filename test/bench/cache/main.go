@@ -1,6 +1,5 @@
-// Command cache measures the caches of pkg/attach/cache, in mode Modern, beside
-// those of Kubernetes' attach-detach controller: the same attachments in both,
-// in turn.
+// Command cache benchmarks pkg/attach/cache in mode Modern against the caches of Kubernetes'
+// attach-detach controller, with the same attachments.
 package main
 
 import (

@@ -33,18 +33,17 @@ type Run struct {
 	Busy       float64 `json:"busyTickNanoseconds"`
 	Add        float64 `json:"addNanoseconds"`
 	Delete     float64 `json:"deleteNanoseconds"`
-	// Bytes is of the heap for each attachment, without its name, its spec and
-	// its device path.
+	// Bytes is the heap per attachment, excluding its name, spec and device path.
 	Bytes float64 `json:"bytesPerAttachment"`
 }
 
-// for each measurement, at least so long and so often.
+// The minimum duration and iterations of a measurement.
 const (
 	atLeast    = 50 * time.Millisecond
 	leastTimes = 10
 )
 
-// timed gives the nanoseconds of one do.
+// timed returns the nanoseconds per call of do.
 func timed(do func(i int)) float64 {
 	do(0)
 	for n := leastTimes; ; n *= 2 {
@@ -58,7 +57,7 @@ func timed(do func(i int)) float64 {
 	}
 }
 
-// measure fills a cache and asks it everything.
+// measure fills a cache and times each operation.
 func measure(w world, all []attachment, make func() subject) (r Run, err error) {
 	before := heap()
 	s := make()
@@ -121,7 +120,7 @@ func churn(s subject, all []attachment) (add, remove float64) {
 	return float64(adding.Nanoseconds()) / (block * blocks), float64(removing.Nanoseconds()) / (block * blocks)
 }
 
-// heap is what is in use after garbage is gone.
+// heap returns the live heap after garbage collection.
 func heap() int64 {
 	var m runtime.MemStats
 	runtime.GC()
@@ -130,7 +129,7 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// allocations of one do, over many.
+// allocations returns the average allocations per call of do.
 func allocations(do func()) float64 {
 	const times = 100
 	var before, after runtime.MemStats

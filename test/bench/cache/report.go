@@ -13,7 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 )
 
-// errMissed tells that all was measured and a bar was missed.
+// errMissed means that the benchmark completed but missed a bar.
 var errMissed = errors.New("a bar is missed")
 
 type options struct {
@@ -37,7 +37,7 @@ type Result struct {
 	Worlds  []*World  `json:"worlds"`
 }
 
-// World is what was measured in one.
+// World holds the results for one cluster size.
 type World struct {
 	world
 	Ours   []Run  `json:"ours"`
@@ -61,7 +61,7 @@ type Bar struct {
 	Met      bool    `json:"met"`
 }
 
-// The rows, by their places in World.Rows.
+// Indexes into World.Rows.
 const (
 	forNode = iota
 	idle

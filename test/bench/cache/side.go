@@ -13,8 +13,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// subject is what both caches can do. Volumes are added by their names, so that
-// neither side asks its plugins.
+// subject is the common interface of both caches. Volumes are added by name, so that neither
+// calls its plugins.
 type subject interface {
 	add(a *attachment) error
 	delete(a *attachment)
@@ -22,13 +22,12 @@ type subject interface {
 	forNode(node string) int
 	// tick gives the number of nodes to be reported.
 	tick() int
-	// unreport and report are what a detach that fails does to the report.
+	// unreport and report mimic the status updates of a failed detach.
 	unreport(a *attachment) error
 	report(a *attachment)
 }
 
-// attachment has all that is given to the caches, made before anything is
-// measured and shared by both.
+// attachment is the input of both caches, allocated before measuring.
 type attachment struct {
 	name   v1.UniqueVolumeName
 	node   string

@@ -12,70 +12,68 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// ClassParameter is the parameter of a StorageClass that tells the driver which
-// class it is asked about.
+// ClassParameter is the StorageClass parameter that identifies the class to the driver.
 const ClassParameter = "class"
 
-// available is what each place has room for, for ever: nobody has to write twice.
+// available is the capacity of every segment. It is constant, so no object needs an update.
 const available = 1 << 40
 
 // Capacity is how a driver answers GetCapacity.
 type Capacity struct {
-	// Key is that of the topology; each of its values is a place.
+	// Key is the topology key. Each value is a segment.
 	Key string
 	// Latency is how long each call takes.
 	Latency time.Duration
-	// Failing is the part of the calls that fail, from 0 to 1; which do is left to
-	// chance.
+	// Failing is the probability that a call fails, from 0 to 1.
 	Failing float64
 }
 
 func (c *Capacity) check() error {
 	if c != nil && (c.Key == "" || c.Latency < 0 || c.Failing < 0 || c.Failing > 1) {
-		return errors.New("a driver that tells its capacity needs a key of the topology, a latency of 0 or more, and a failing part from 0 to 1")
+		return errors.New("capacity reporting needs a topology key, a latency of 0 or more, and a failure rate from 0 to 1")
 	}
 	return nil
 }
 
-// Item is what GetCapacity is asked about.
+// Item is the segment and class of a GetCapacity call.
 type Item struct {
 	Segment string `json:"segment"`
 	Class   string `json:"class"`
 }
 
-// capacities is what GetCapacity has done; the driver's lock guards it.
+// capacities records the GetCapacity calls. The driver's lock guards it.
 type capacities struct {
-	asked  int
-	told   map[Item]int // answered without an error
-	silent bool
+	asked    int
+	reported map[Item]int // answered without an error
+	silent   bool
 }
 
-// ForgetCapacity begins to count anew, and answers again after SilenceCapacity.
+// ForgetCapacity resets the counts and undoes SilenceCapacity.
 func (d *Driver) ForgetCapacity() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.capacities = capacities{told: map[Item]int{}}
+	d.capacities = capacities{reported: map[Item]int{}}
 }
 
-// SilenceCapacity lets all calls fail from now on, those under way among them.
+// SilenceCapacity fails all calls from now on, including those in flight.
 func (d *Driver) SilenceCapacity() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.silent = true
 }
 
-// CapacityCalls gives the calls since ForgetCapacity: how many have arrived, and
-// how many of each item were answered without an error.
-func (d *Driver) CapacityCalls() (asked int, told map[Item]int) {
+// CapacityCalls returns the calls received since ForgetCapacity, and the successful calls per
+// item.
+func (d *Driver) CapacityCalls() (asked int, reported map[Item]int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.asked, maps.Clone(d.told)
+	return d.asked, maps.Clone(d.reported)
 }
 
 func (c controller) GetCapacity(ctx context.Context, request *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
 	d, cfg := c.driver, c.driver.cfg.Capacity
 	if cfg == nil {
-		return nil, status.Error(codes.Unimplemented, "this driver does not tell its capacity")
+		return nil, status.Error(codes.Unimplemented, "this driver does not report capacity")
 	}
 	it := Item{Segment: request.GetAccessibleTopology().GetSegments()[cfg.Key], Class: request.GetParameters()[ClassParameter]}
 	if it.Segment == "" || it.Class == "" {
@@ -92,6 +90,6 @@ func (c controller) GetCapacity(ctx context.Context, request *csi.GetCapacityReq
 	if d.silent || rand.Float64() < cfg.Failing {
 		return nil, status.Error(codes.Unavailable, "the backend does not answer")
 	}
-	d.told[it]++
+	d.reported[it]++
 	return &csi.GetCapacityResponse{AvailableCapacity: available}, nil
 }

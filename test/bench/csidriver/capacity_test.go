@@ -21,7 +21,7 @@ func askRoom(segment, class string) *csi.GetCapacityRequest {
 	}
 }
 
-func TestGetCapacityCountsWhatItHasTold(t *testing.T) {
+func TestGetCapacityCountsResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, begun := memory(0), time.Now()
 		c.driver.cfg.Capacity = &Capacity{Key: segmentKey, Latency: time.Second}
@@ -38,18 +38,18 @@ func TestGetCapacityCountsWhatItHasTold(t *testing.T) {
 				t.Errorf("%v: %v, want InvalidArgument", bad, err)
 			}
 		}
-		// One that is under way when the driver falls silent has told nothing.
+		// A call in flight during SilenceCapacity does not count as reported.
 		time.AfterFunc(time.Second/2, c.driver.SilenceCapacity)
 		if _, err := c.GetCapacity(t.Context(), askRoom("b", "x")); status.Code(err) != codes.Unavailable {
 			t.Errorf("%v, want Unavailable", err)
 		}
-		asked, told := c.driver.CapacityCalls()
-		if diff := cmp.Diff(map[Item]int{{"a", "x"}: 2}, told); diff != "" || asked != 3 {
-			t.Errorf("%d calls, want 3; told: want -, got +\n%s", asked, diff)
+		asked, reported := c.driver.CapacityCalls()
+		if diff := cmp.Diff(map[Item]int{{"a", "x"}: 2}, reported); diff != "" || asked != 3 {
+			t.Errorf("%d calls, want 3; reported: want -, got +\n%s", asked, diff)
 		}
 		c.driver.ForgetCapacity()
-		if asked, told := c.driver.CapacityCalls(); asked != 0 || len(told) != 0 {
-			t.Errorf("%d calls, %v after all was forgotten", asked, told)
+		if asked, reported := c.driver.CapacityCalls(); asked != 0 || len(reported) != 0 {
+			t.Errorf("%d calls, %v after all was forgotten", asked, reported)
 		}
 		if _, err := c.GetCapacity(t.Context(), askRoom("b", "x")); err != nil {
 			t.Errorf("silent for ever: %v", err)
@@ -57,7 +57,7 @@ func TestGetCapacityCountsWhatItHasTold(t *testing.T) {
 	})
 }
 
-func TestGetCapacityFailsThePartItIsTold(t *testing.T) {
+func TestGetCapacityFailsAtTheConfiguredRate(t *testing.T) {
 	for failing, within := range map[float64][2]int{0: {0, 0}, 1: {1000, 1000}, 0.5: {350, 650}} {
 		c, failed := memory(0), 0
 		c.driver.cfg.Capacity = &Capacity{Key: segmentKey, Failing: failing}
@@ -72,7 +72,7 @@ func TestGetCapacityFailsThePartItIsTold(t *testing.T) {
 	}
 }
 
-// TestCapacityOnDemand: only a driver that is told to has topology and capacity.
+// The driver has topology and capacity only if configured.
 func TestCapacityOnDemand(t *testing.T) {
 	for _, capacity := range []*Capacity{nil, {Key: segmentKey}} {
 		c := memory(0)

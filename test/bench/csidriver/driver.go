@@ -1,5 +1,5 @@
-// Package csidriver is a CSI driver of nothing, for benches: its volumes are names
-// in memory, it answers when it is told to, and it counts the calls for each.
+// Package csidriver is an in-memory CSI driver for benchmarks. It has a configurable latency
+// and counts the calls for each volume.
 package csidriver
 
 import (
@@ -16,7 +16,7 @@ import (
 
 // Config of a Driver.
 type Config struct {
-	// Name is the driver's.
+	// Name is the driver name.
 	Name string
 	// Socket is the path of its unix socket.
 	Socket string
@@ -76,23 +76,23 @@ func (d *Driver) Stop() error {
 // VolumeID is the ID of the volume of that name.
 func VolumeID(name string) string { return "vol-" + name }
 
-// Forget begins to count the calls anew. The volumes stay.
+// Forget resets the call counts and keeps the volumes.
 func (d *Driver) Forget() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.creates, d.deletes = map[string]int{}, map[string]int{}
 }
 
-// Calls of one kind. A call counts when it arrives, whatever becomes of it.
+// Calls counts the calls of one method on arrival, whatever their outcome.
 type Calls struct {
-	// Total is of all volumes, those that nobody asked about among them.
+	// Total covers all volumes, named or not.
 	Total int `json:"total"`
-	// Least and Most are of one volume, of those that were asked about.
+	// Least and Most are the minimum and maximum among the named volumes.
 	Least int `json:"leastOfAVolume"`
 	Most  int `json:"mostOfAVolume"`
 }
 
-// Calls gives those since Forget; names are of the volumes that are asked about.
+// Calls returns the counts since Forget for the named volumes.
 func (d *Driver) Calls(names []string) (creates, deletes Calls) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -130,7 +130,7 @@ func (d *Driver) AwaitEmpty(ctx context.Context) error {
 	}
 }
 
-// change does something to the volumes under the lock.
+// change modifies the volumes under the lock.
 func (d *Driver) change(do func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

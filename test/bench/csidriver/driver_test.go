@@ -23,18 +23,18 @@ func memory(latency time.Duration) controller {
 	return controller{driver: d}
 }
 
-func ask(name string, size int64) *csi.CreateVolumeRequest {
+func createRequest(name string, size int64) *csi.CreateVolumeRequest {
 	return &csi.CreateVolumeRequest{Name: name, CapacityRange: &csi.CapacityRange{RequiredBytes: size}}
 }
 
 func TestCalls(t *testing.T) {
 	c, ctx := memory(0), t.Context()
 	for _, name := range []string{"a", "b", "b", "stray"} {
-		if answer, err := c.CreateVolume(ctx, ask(name, 5)); err != nil || answer.GetVolume().GetVolumeId() != VolumeID(name) || answer.GetVolume().GetCapacityBytes() != 5 {
+		if answer, err := c.CreateVolume(ctx, createRequest(name, 5)); err != nil || answer.GetVolume().GetVolumeId() != VolumeID(name) || answer.GetVolume().GetCapacityBytes() != 5 {
 			t.Errorf("%v, %v", answer, err)
 		}
 	}
-	if _, err := c.CreateVolume(ctx, ask("b", 6)); status.Code(err) != codes.AlreadyExists {
+	if _, err := c.CreateVolume(ctx, createRequest("b", 6)); status.Code(err) != codes.AlreadyExists {
 		t.Errorf("a volume grew: %v", err)
 	}
 	for range 2 {
@@ -51,7 +51,7 @@ func TestCalls(t *testing.T) {
 		t.Errorf("%+v after all was forgotten", creates)
 	}
 	for _, err := range []error{
-		second(c.CreateVolume(ctx, ask("", 5))),
+		second(c.CreateVolume(ctx, createRequest("", 5))),
 		second(c.DeleteVolume(ctx, &csi.DeleteVolumeRequest{})),
 	} {
 		if status.Code(err) != codes.InvalidArgument {
@@ -65,7 +65,7 @@ func second[T any](_ T, err error) error { return err }
 func TestLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, begun := memory(time.Second), time.Now()
-		if _, err := c.CreateVolume(t.Context(), ask("a", 5)); err != nil || time.Since(begun) != time.Second {
+		if _, err := c.CreateVolume(t.Context(), createRequest("a", 5)); err != nil || time.Since(begun) != time.Second {
 			t.Errorf("%v after %v", err, time.Since(begun))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
@@ -83,7 +83,7 @@ func TestLatency(t *testing.T) {
 	})
 }
 
-// TestServes: the driver answers at its socket what a sidecar asks at its start.
+// The driver serves the calls that a sidecar makes at startup.
 func TestServes(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	d, err := Start(t.Context(), Config{Name: "d.example.com", Socket: socket})

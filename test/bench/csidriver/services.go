@@ -41,8 +41,8 @@ type controller struct {
 	driver *Driver
 }
 
-// ControllerGetCapabilities tells of publishing too, as most drivers do: the
-// sidecars then look at the VolumeAttachments before they delete.
+// ControllerGetCapabilities includes publishing, as most drivers do, so the sidecars check
+// VolumeAttachments before deleting.
 func (c controller) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
 	kinds := []csi.ControllerServiceCapability_RPC_Type{
 		csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
@@ -103,8 +103,7 @@ func (controller) ControllerUnpublishVolume(context.Context, *csi.ControllerUnpu
 	return &csi.ControllerUnpublishVolumeResponse{}, nil
 }
 
-// work takes the time that the driver is told to take. Who gives up before it is
-// over has changed nothing.
+// work waits for the configured latency. A call canceled meanwhile has no effect.
 func work(ctx context.Context, latency time.Duration) error {
 	if latency > 0 {
 		timer := time.NewTimer(latency)

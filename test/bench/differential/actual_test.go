@@ -83,13 +83,13 @@ var actualOps = map[string]func(a *actual, o op) error{
 	},
 	"mounted": func(a *actual, o op) error {
 		names := make([]v1.UniqueVolumeName, 0, len(o.Mounted))
-		told := map[v1.UniqueVolumeName]bool{}
+		inUse := map[v1.UniqueVolumeName]bool{}
 		for _, i := range o.Mounted {
 			names = append(names, nameOf(i))
-			told[nameOf(i)] = true
+			inUse[nameOf(i)] = true
 		}
 		delete(a.assumed, nodeOf(o.Node))
-		a.told[nodeOf(o.Node)] = told
+		a.inUse[nodeOf(o.Node)] = inUse
 		a.ours.SetVolumesMountedByNode(names, nodeOf(o.Node))
 		a.theirs.SetVolumesMountedByNode(a.log, names, theirNode(o.Node))
 		return nil

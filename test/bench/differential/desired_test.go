@@ -89,7 +89,7 @@ var desiredOps = map[string]func(d *desired, w want) error{
 	},
 }
 
-// podNames tell pods apart, and their versions.
+// podNames distinguishes pods and their versions.
 func podNames(list []*v1.Pod) []string {
 	all := make([]string, 0, len(list))
 	for _, pod := range list {
@@ -99,7 +99,7 @@ func podNames(list []*v1.Pod) []string {
 	return all
 }
 
-// runDesired does the operations on both and says where they first differ.
+// runDesired applies the operations to both caches and reports the first difference.
 func runDesired(ours cache.DesiredStateOfWorld, theirs kubecache.DesiredStateOfWorld, ops []want) error {
 	d := &desired{ours, theirs}
 	for i, w := range ops {
@@ -113,15 +113,15 @@ func runDesired(ours cache.DesiredStateOfWorld, theirs kubecache.DesiredStateOfW
 	return nil
 }
 
-// compare looks at all that the caches show.
+// compare compares all that can be read without modifying the caches.
 func (d *desired) compare() error {
 	got, want := map[string][]string{}, map[string][]string{}
 	for _, v := range d.ours.GetVolumesToAttach() {
-		key := fmt.Sprintf("%s %s spec %s told %t", v.VolumeName, v.NodeName, v.VolumeSpec.Name(), d.ours.MultiAttachErrorReported(v.VolumeName, v.NodeName))
+		key := fmt.Sprintf("%s %s spec %s reported %t", v.VolumeName, v.NodeName, v.VolumeSpec.Name(), d.ours.MultiAttachErrorReported(v.VolumeName, v.NodeName))
 		got[key] = podNames(v.ScheduledPods)
 	}
 	for _, v := range d.theirs.GetVolumesToAttach() {
-		key := fmt.Sprintf("%s %s spec %s told %t", v.VolumeName, v.NodeName, v.VolumeSpec.Name(), v.MultiAttachErrorReported)
+		key := fmt.Sprintf("%s %s spec %s reported %t", v.VolumeName, v.NodeName, v.VolumeSpec.Name(), v.MultiAttachErrorReported)
 		want[key] = podNames(v.ScheduledPods)
 	}
 	if err := same(got, want); err != nil {
@@ -140,14 +140,14 @@ func (d *desired) compare() error {
 	return d.comparePods()
 }
 
-// comparePods compares which pods there are. Which of its volumes a pod comes
-// with is left open on both sides, but it must be one.
+// comparePods compares the sets of pods. Either cache may return a pod with any one of its
+// volumes.
 func (d *desired) comparePods() error {
 	var got, want []string
 	for uid, p := range d.ours.GetPodToAdd() {
 		got = append(got, string(uid)+" "+p.Pod.ResourceVersion)
 		if !d.theirs.VolumeExists(p.VolumeName, k8stypes.NodeName(p.NodeName)) {
-			return fmt.Errorf("GetPodToAdd tells of %s on %s, which is not to be attached", p.VolumeName, p.NodeName)
+			return fmt.Errorf("GetPodToAdd returns %s on %s, which is not to be attached", p.VolumeName, p.NodeName)
 		}
 	}
 	for uid, p := range d.theirs.GetPodToAdd() {

@@ -12,8 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach/cache"
 )
 
-// steps is the largest length of a sequence of operations, and half of it the least:
-// of short ones few show anything.
+// steps is the maximum length of a sequence. The minimum is half of it, since short sequences
+// find little.
 const steps = 60
 
 // actualSequence draws operations of ActualStateOfWorld.
@@ -30,7 +30,7 @@ var actualSequence = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) op {
 	}
 }), steps/2, steps)
 
-// runActual does the operations on both and says where they first differ.
+// runActual applies the operations to both caches and reports the first difference.
 func runActual(ours cache.ActualStateOfWorld, theirs kubecache.ActualStateOfWorld, ops []op) error {
 	a := newActual(ours, theirs)
 	for i, o := range ops {
@@ -48,8 +48,7 @@ func ourActual() cache.ActualStateOfWorld {
 	return cache.NewActualStateOfWorld(ourManager(), cache.WithMode(cache.Modern))
 }
 
-// TestActualStateOfWorld compares in a bubble, where the time of both is the
-// same to the nanosecond.
+// A synctest bubble gives both caches identical timestamps.
 func TestActualStateOfWorld(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		ops, theirs := actualSequence.Draw(r, "operations"), kubecache.NewActualStateOfWorld(theirManager(t))

@@ -1,10 +1,9 @@
-// Package differential holds the caches of pkg/attach/cache, in mode Modern,
-// against those of Kubernetes' attach-detach controller: the same random
-// operations on both, and after each of them everything that can be seen.
+// Package differential tests pkg/attach/cache in mode Modern against the caches of Kubernetes'
+// attach-detach controller. It applies the same random operations to both and compares all
+// observable state after each.
 //
-// One difference is meant: Kubernetes takes a volume for mounted from the moment
-// it is added until the node tells otherwise, and ours only what the node has
-// told. The comparison takes those assumptions out, see assumed. What Kubernetes
-// does not have any more, such as SetVolumeMountedByNode for one pair, is not
-// compared.
+// One difference is intended: Kubernetes assumes that a new volume is mounted until the node
+// reports otherwise, while ours relies on the node's reports alone. The comparison discounts
+// this; see assumed. Methods that Kubernetes has removed, such as SetVolumeMountedByNode, are
+// not compared.
 package differential

@@ -12,7 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// within is in how many sequences a planted fault must show.
+// within is the number of sequences in which an injected fault must be detected.
 const within = 100
 
 // planted are faults of an actual state, by embedding a sound one.
@@ -84,12 +84,12 @@ func (f unreportsTwice) RemoveVolumeFromReportAsAttached(name v1.UniqueVolumeNam
 
 type addsToList struct {
 	cache.ActualStateOfWorld
-	told []v1.UniqueVolumeName
+	inUse []v1.UniqueVolumeName
 }
 
 func (f *addsToList) SetVolumesMountedByNode(names []v1.UniqueVolumeName, node string) {
-	f.told = append(f.told, names...)
-	f.ActualStateOfWorld.SetVolumesMountedByNode(f.told, node)
+	f.inUse = append(f.inUse, names...)
+	f.ActualStateOfWorld.SetVolumesMountedByNode(f.inUse, node)
 }
 
 func (f deletesAll) DeleteVolumeNode(name v1.UniqueVolumeName, _ string) {

@@ -19,10 +19,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// Capacity is what the programs make of a driver that tells its capacity, and
-// fails to half of the time.
+// Capacity holds the results with a driver whose GetCapacity fails half of the time.
 type Capacity struct {
-	// Items are pairs of a segment and a class: there can be an object of each.
+	// Items is the number of segment and class pairs. Each can have one object.
 	Segments int            `json:"segments"`
 	Classes  int            `json:"classes"`
 	Items    int            `json:"items"`
@@ -33,16 +32,14 @@ type Capacity struct {
 type CapacityRun struct {
 	Side    string `json:"side"`
 	Threads int    `json:"threads"`
-	// Begun is before the side was started, Ended once it was looked at for long
-	// enough. All figures but those of the objects are of the time between.
-	Begun time.Time `json:"begun"`
-	Ended time.Time `json:"ended"`
+	// Started precedes the program's start. All figures except Objects cover the time until Ended.
+	Started time.Time `json:"begun"`
+	Ended   time.Time `json:"ended"`
 	// Depth is that of the side's workqueue.
 	Depth Depth `json:"depth"`
 	// Calls of GetCapacity.
 	Calls int `json:"getCapacityCalls"`
-	// Objects are counted once the driver answers nobody and the side has written
-	// what it knew.
+	// Objects are counted after the driver is silenced and the side has finished writing.
 	Objects  Objects        `json:"objects"`
 	Requests audit.Requests `json:"requests"`
 	CPU      float64        `json:"cpuSeconds"`
@@ -60,23 +57,20 @@ type Depth struct {
 
 func (d *Depth) add(n int) { d.Samples, d.Most, d.Last = d.Samples+1, max(d.Most, n), n }
 
-// Objects are the CSIStorageCapacity objects beside the items that the driver ever
-// answered.
+// Objects compares the CSIStorageCapacity objects with the items that the driver reported.
 type Objects struct {
 	Total int `json:"total"`
-	// Told are the items that the driver has answered at least once, Missing those
-	// of them that have no object.
-	Told    int `json:"itemsTold"`
-	Missing int `json:"missing"`
-	// Duplicates are objects beyond the first of an item, Strange those of an item
-	// that the driver never answered.
+	// Reported counts the items reported at least once, Missing those of them without an object.
+	Reported int `json:"itemsTold"`
+	Missing  int `json:"missing"`
+	// Duplicates counts an item's objects beyond the first, Unexpected the objects of unreported
+	// items.
 	Duplicates int `json:"duplicates"`
-	Strange    int `json:"strange"`
+	Unexpected int `json:"strange"`
 }
 
-// compareObjects compares what there is with what the driver has told.
-func compareObjects(all []storagev1.CSIStorageCapacity, told map[csidriver.Item]int) Objects {
-	o := Objects{Total: len(all), Told: len(told)}
+func compareObjects(all []storagev1.CSIStorageCapacity, reported map[csidriver.Item]int) Objects {
+	o := Objects{Total: len(all), Reported: len(reported)}
 	seen := map[csidriver.Item]bool{}
 	for i := range all {
 		it := csidriver.Item{Class: all[i].StorageClassName}
@@ -84,14 +78,14 @@ func compareObjects(all []storagev1.CSIStorageCapacity, told map[csidriver.Item]
 			it.Segment = all[i].NodeTopology.MatchLabels[segmentKey]
 		}
 		switch {
-		case told[it] == 0:
-			o.Strange++
+		case reported[it] == 0:
+			o.Unexpected++
 		case seen[it]:
 			o.Duplicates++
 		}
 		seen[it] = true
 	}
-	for it := range told {
+	for it := range reported {
 		if !seen[it] {
 			o.Missing++
 		}
@@ -102,21 +96,21 @@ func compareObjects(all []storagev1.CSIStorageCapacity, told map[csidriver.Item]
 const (
 	capacityLatency = 100 * time.Millisecond
 	capacityFailing = 0.5
-	// sampled is how often the workqueue is looked at.
-	sampled = time.Second
+	// sampleInterval is how often the workqueue depth is read.
+	sampleInterval = time.Second
 )
 
 // threads are the settings of --capacity-threads: the default of both, and more.
 var threads = []int{1, 10}
 
-// telling measures the two programs, one at a time, with each number of threads.
-func telling(s setting, o options) plan {
+// capacityPlan measures each program with each number of threads.
+func capacityPlan(s setting, o options) plan {
 	p := plan{
 		name: s.name, clusterArgs: s.clusterArgs(),
 		title:    fmt.Sprintf("%s; %d segments, %d classes, %v each, GetCapacity of %v, failing half of the time", s.title, o.segments, classes, o.capacity, capacityLatency),
 		capacity: &csidriver.Capacity{Key: segmentKey, Latency: capacityLatency, Failing: capacityFailing},
 	}
-	p.measure = func(ctx context.Context, w *stage, phase *Phase) error {
+	p.measure = func(ctx context.Context, w *testbed, phase *Phase) error {
 		if err := w.spread(ctx, o.segments); err != nil {
 			return err
 		}
@@ -126,7 +120,7 @@ func telling(s setting, o options) plan {
 				if side.key == floor.key {
 					continue
 				}
-				r, err := w.tell(ctx, side, append(slices.Clone(s.flagsOf(side)), fmt.Sprintf("--capacity-threads=%d", n)), o.capacity)
+				r, err := w.runCapacity(ctx, side, append(slices.Clone(s.flagsOf(side)), fmt.Sprintf("--capacity-threads=%d", n)), o.capacity)
 				if err != nil {
 					return fmt.Errorf("%s with %d threads: %w", side.title, n, err)
 				}
@@ -141,25 +135,25 @@ func telling(s setting, o options) plan {
 	return p
 }
 
-// tell starts a side, looks at it for a time, and stops it. Its objects go, too.
-func (w *stage) tell(ctx context.Context, s side, flags []string, lasting time.Duration) (*CapacityRun, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, lasting+runBound, fmt.Errorf("a run of %s took longer than %v", s.title, lasting+runBound))
+// runCapacity starts a side, samples it for the duration, stops it and deletes its objects.
+func (w *testbed) runCapacity(ctx context.Context, s side, flags []string, duration time.Duration) (*CapacityRun, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, duration+runTimeout, fmt.Errorf("a run of %s took longer than %v", s.title, duration+runTimeout))
 	defer cancel()
 	w.driver.ForgetCapacity()
-	r := &CapacityRun{Side: s.title, side: s, Begun: time.Now()}
+	r := &CapacityRun{Side: s.title, side: s, Started: time.Now()}
 	p, err := w.startProgram(ctx, s, flags)
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(r.measure(ctx, w, p, lasting), p.stop()); err != nil {
+	if err := errors.Join(r.measure(ctx, w, p, duration), p.stop()); err != nil {
 		return nil, err
 	}
 	return r, w.admin.StorageV1().CSIStorageCapacities(leaseNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
 }
 
-func (r *CapacityRun) measure(ctx context.Context, w *stage, p *program, lasting time.Duration) (err error) {
-	// Every second, counted from the start, so that a slow answer delays no other.
-	for at := r.Begun.Add(sampled); !at.After(r.Begun.Add(lasting)); at = at.Add(sampled) {
+func (r *CapacityRun) measure(ctx context.Context, w *testbed, p *program, duration time.Duration) (err error) {
+	// Sample on a fixed schedule, so that a slow response does not shift later samples.
+	for at := r.Started.Add(sampleInterval); !at.After(r.Started.Add(duration)); at = at.Add(sampleInterval) {
 		if err := world.Pause(ctx, time.Until(at)); err != nil {
 			return err
 		}
@@ -176,31 +170,31 @@ func (r *CapacityRun) measure(ctx context.Context, w *stage, p *program, lasting
 	r.Ended = time.Now()
 	r.Calls, _ = w.driver.CapacityCalls()
 	w.driver.SilenceCapacity()
-	if err := w.rest(ctx, r.side); err != nil {
+	if err := w.awaitIdle(ctx, r.side); err != nil {
 		return err
 	}
 	list, err := w.admin.StorageV1().CSIStorageCapacities(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
-	_, told := w.driver.CapacityCalls()
-	r.Objects = compareObjects(list.Items, told)
+	_, reported := w.driver.CapacityCalls()
+	r.Objects = compareObjects(list.Items, reported)
 	return nil
 }
 
-// queueName is the workqueue's of both programs.
+// queueName is the workqueue name in both programs.
 const queueName = "csistoragecapacity"
 
-// depth asks a program for that of its workqueue.
+// depth returns the program's workqueue depth.
 func (p *program) depth(ctx context.Context) (int, error) {
 	var answer bytes.Buffer
 	if err := world.Get(ctx, p.url+"/metrics", &answer); err != nil {
-		return 0, errors.Join(fmt.Errorf("asking for the metrics: %w", err), p.Err())
+		return 0, errors.Join(fmt.Errorf("fetching metrics: %w", err), p.Err())
 	}
 	return depthOf(answer.Bytes())
 }
 
-// depthOf finds it in metrics as Prometheus writes them.
+// depthOf parses the depth from Prometheus text format.
 func depthOf(metrics []byte) (int, error) {
 	for line := range bytes.Lines(metrics) {
 		value, found := bytes.CutPrefix(line, []byte(`workqueue_depth{name="`+queueName+`"} `))
@@ -213,12 +207,12 @@ func depthOf(metrics []byte) (int, error) {
 		}
 		return int(depth), nil
 	}
-	return 0, fmt.Errorf("the metrics tell no depth of workqueue %s", queueName)
+	return 0, fmt.Errorf("the metrics have no depth for workqueue %s", queueName)
 }
 
-// count takes the runs' requests out of the audit log.
+// count counts each run's requests in the audit log.
 func (c *Capacity) count(requests []audit.Request) {
 	for _, r := range c.Runs {
-		r.Requests = audit.Count(requests, r.side.agent(), r.Begun, r.Ended)
+		r.Requests = audit.Count(requests, r.side.agent(), r.Started, r.Ended)
 	}
 }

@@ -22,19 +22,19 @@ func objectOf(segment, class string) storagev1.CSIStorageCapacity {
 }
 
 func TestCompareObjects(t *testing.T) {
-	told := map[csidriver.Item]int{{Segment: "a", Class: "x"}: 3, {Segment: "b", Class: "x"}: 1}
+	reported := map[csidriver.Item]int{{Segment: "a", Class: "x"}: 3, {Segment: "b", Class: "x"}: 1}
 	a, b := objectOf("a", "x"), objectOf("b", "x")
 	for name, tc := range map[string]struct {
 		all  []storagev1.CSIStorageCapacity
 		want Objects
 	}{
-		"one of each":        {[]storagev1.CSIStorageCapacity{a, b}, Objects{Total: 2, Told: 2}},
-		"one is missing":     {[]storagev1.CSIStorageCapacity{b}, Objects{Total: 1, Told: 2, Missing: 1}},
-		"a second and third": {[]storagev1.CSIStorageCapacity{a, b, a, a}, Objects{Total: 4, Told: 2, Duplicates: 2}},
-		"never told":         {[]storagev1.CSIStorageCapacity{a, b, objectOf("a", "y"), {StorageClassName: "x"}}, Objects{Total: 4, Told: 2, Strange: 2}},
-		"none":               {nil, Objects{Told: 2, Missing: 2}},
+		"one of each":        {[]storagev1.CSIStorageCapacity{a, b}, Objects{Total: 2, Reported: 2}},
+		"one is missing":     {[]storagev1.CSIStorageCapacity{b}, Objects{Total: 1, Reported: 2, Missing: 1}},
+		"a second and third": {[]storagev1.CSIStorageCapacity{a, b, a, a}, Objects{Total: 4, Reported: 2, Duplicates: 2}},
+		"never reported":     {[]storagev1.CSIStorageCapacity{a, b, objectOf("a", "y"), {StorageClassName: "x"}}, Objects{Total: 4, Reported: 2, Unexpected: 2}},
+		"none":               {nil, Objects{Reported: 2, Missing: 2}},
 	} {
-		if got := compareObjects(tc.all, told); got != tc.want {
+		if got := compareObjects(tc.all, reported); got != tc.want {
 			t.Errorf("%s: %+v, want %+v", name, got, tc.want)
 		}
 	}
@@ -59,11 +59,11 @@ func TestDepthOf(t *testing.T) {
 	}
 }
 
-// capacityRun is one as it should be, of 10 items.
+// capacityRun returns a passing run of 10 items.
 func capacityRun(s side, threads int) *CapacityRun {
 	return &CapacityRun{
 		Side: s.title, side: s, Threads: threads, Calls: 21, CPU: 1.25, Memory: usage.Memory{Resident: 40, Peak: 60},
-		Objects: Objects{Total: 10, Told: 10}, Depth: Depth{Samples: 30, Most: 10, Last: 2},
+		Objects: Objects{Total: 10, Reported: 10}, Depth: Depth{Samples: 30, Most: 10, Last: 2},
 	}
 }
 
@@ -73,10 +73,10 @@ func TestJudgeCapacity(t *testing.T) {
 		missed string
 	}{
 		"as it should be":    {func(*CapacityRun) {}, ""},
-		"nothing happened":   {func(r *CapacityRun) { r.Objects = Objects{} }, "items that the driver has told"},
+		"nothing happened":   {func(r *CapacityRun) { r.Objects = Objects{} }, "items reported by the driver"},
 		"missing":            {func(r *CapacityRun) { r.Objects.Missing = 1 }, "have no object"},
 		"a second one":       {func(r *CapacityRun) { r.Objects.Duplicates = 1 }, "second objects"},
-		"one of nothing":     {func(r *CapacityRun) { r.Objects.Strange = 1 }, "never told"},
+		"one of nothing":     {func(r *CapacityRun) { r.Objects.Unexpected = 1 }, "never reported"},
 		"more than there is": {func(r *CapacityRun) { r.Depth.Most = 11 }, "workqueue, of 10"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestJudgeCapacity(t *testing.T) {
 			for _, peer := range []int{1, 3} {
 				p.Capacity.Runs[peer].Depth.Most = 5000 // no bar of theirs
 			}
-			p.judge()
+			p.checkBars()
 			if len(p.Bars) != 10 {
 				t.Errorf("%d bars, want 10", len(p.Bars))
 			}
@@ -104,13 +104,13 @@ func TestJudgeCapacity(t *testing.T) {
 	}
 }
 
-// TestCapacityRequests: those of the side, and of its time alone.
+// Only the side's own requests during the run count.
 func TestCapacityRequests(t *testing.T) {
 	r := capacityRun(ours, 1)
-	r.Begun = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	r.Ended = r.Begun.Add(time.Minute)
+	r.Started = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	r.Ended = r.Started.Add(time.Minute)
 	request := func(agent string, after time.Duration) audit.Request {
-		q := audit.Request{Stage: "ResponseComplete", Verb: "create", UserAgent: agent + "/v1", Received: metav1.NewMicroTime(r.Begun.Add(after))}
+		q := audit.Request{Stage: "ResponseComplete", Verb: "create", UserAgent: agent + "/v1", Received: metav1.NewMicroTime(r.Started.Add(after))}
 		q.ObjectRef = &struct{ Resource, Subresource, Name string }{Resource: "csistoragecapacities"}
 		return q
 	}
@@ -130,7 +130,7 @@ func TestCapacityRequests(t *testing.T) {
 	}
 }
 
-// TestFlagsOfEachSide: nobody is held back in TUNED, ours by its defaults.
+// TUNED throttles neither side. ha-sidecar needs no flags for that.
 func TestFlagsOfEachSide(t *testing.T) {
 	flags := map[string]map[string][]string{}
 	for _, s := range settings {

@@ -7,7 +7,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/report"
 )
 
-// bars of the runs of ours. The peer's are shown beside.
+// bars evaluates ha-sidecar's runs only.
 func (c *Capacity) bars(name string) (bars []report.Bar) {
 	for _, r := range c.Runs {
 		if r.side.key != ours.key {
@@ -16,26 +16,26 @@ func (c *Capacity) bars(name string) (bars []report.Bar) {
 		of := fmt.Sprintf("%s, %d threads: ", name, r.Threads)
 		bars = append(bars,
 			// Without this one the next could be met by a program that does nothing.
-			report.AtLeast(of+"items that the driver has told", float64(r.Objects.Told), 1),
-			report.AtMost(of+"items that it has told and that have no object", float64(r.Objects.Missing), 0),
+			report.AtLeast(of+"items reported by the driver", float64(r.Objects.Reported), 1),
+			report.AtMost(of+"reported items that have no object", float64(r.Objects.Missing), 0),
 			report.AtMost(of+"second objects of an item", float64(r.Objects.Duplicates), 0),
-			report.AtMost(of+"objects of items that it has never told", float64(r.Objects.Strange), 0),
+			report.AtMost(of+"objects of items never reported", float64(r.Objects.Unexpected), 0),
 			report.AtMost(fmt.Sprintf("%sitems in the workqueue, of %d", of, c.Items), float64(r.Depth.Most), float64(c.Items)),
 		)
 	}
 	return bars
 }
 
-// figures of a run, in the order in which they are printed.
+// capacityFigures are the rows of the table.
 var capacityFigures = []struct {
 	what, format string
 	of           func(*CapacityRun) float64
 }{
-	{"items told by the driver", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Told) }},
+	{"items reported", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Reported) }},
 	{"objects", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Total) }},
 	{"  missing", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Missing) }},
 	{"  duplicates", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Duplicates) }},
-	{"  of items never told", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Strange) }},
+	{"  of items never reported", "%.0f", func(r *CapacityRun) float64 { return float64(r.Objects.Unexpected) }},
 	{"in the workqueue, most", "%.0f", func(r *CapacityRun) float64 { return float64(r.Depth.Most) }},
 	{"in the workqueue, at last", "%.0f", func(r *CapacityRun) float64 { return float64(r.Depth.Last) }},
 	{"GetCapacity calls", "%.0f", func(r *CapacityRun) float64 { return float64(r.Calls) }},

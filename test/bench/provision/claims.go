@@ -14,31 +14,31 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
 )
 
-// What claims and PersistentVolumes become.
+// The tracked states of claims and PersistentVolumes.
 const (
 	made  = "made"
 	bound = "bound"
 )
 
-// batch are claims of the StorageClass.
+// batch is a set of claims.
 type batch struct {
-	w     *stage
+	w     *testbed
 	names []string
 	// uids are known once the claims are created.
 	uids []types.UID
 }
 
 // newBatch names claims; none exists yet.
-func (w *stage) newBatch(claims int) *batch {
-	w.turns++
+func (w *testbed) newBatch(claims int) *batch {
+	w.batches++
 	b := &batch{w: w, uids: make([]types.UID, claims)}
 	for i := range claims {
-		b.names = append(b.names, fmt.Sprintf("bench-%d-%05d", w.turns, i))
+		b.names = append(b.names, fmt.Sprintf("bench-%d-%05d", w.batches, i))
 	}
 	return b
 }
 
-// claim is the i-th, as a person writes it.
+// claim returns the i-th claim as a user would create it.
 func (b *batch) claim(i int) *v1.PersistentVolumeClaim {
 	class := className
 	return &v1.PersistentVolumeClaim{
@@ -84,7 +84,7 @@ func trackClaims(ctx context.Context, client kubernetes.Interface) (*track.Track
 		List:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return claims.List(ctx, o) },
 		Watch: claims.Watch,
 		Name:  func(o runtime.Object) string { return o.(*v1.PersistentVolumeClaim).Name },
-		Marks: func(o runtime.Object) []string {
+		States: func(o runtime.Object) []string {
 			if o.(*v1.PersistentVolumeClaim).Status.Phase == v1.ClaimBound {
 				return []string{bound}
 			}
@@ -106,6 +106,6 @@ func trackVolumes(ctx context.Context, client kubernetes.Interface) (*track.Trac
 			}
 			return ""
 		},
-		Marks: func(runtime.Object) []string { return []string{made} },
+		States: func(runtime.Object) []string { return []string{made} },
 	})
 }

@@ -10,11 +10,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 )
 
-// comparison lets the sides run in turn, each as often first as the others: a
-// control plane is slower when it is new.
+// comparison rotates which side runs first, because a new control plane is slower.
 func comparison(s setting, o options, claims int) plan {
 	p := plan{name: s.name, title: s.title, clusterArgs: s.clusterArgs(), latency: o.latency}
-	p.measure = func(ctx context.Context, w *stage, phase *Phase) error {
+	p.measure = func(ctx context.Context, w *testbed, phase *Phase) error {
 		for i := range o.runs {
 			for _, side := range slices.Concat(o.who[i%len(o.who):], o.who[:i%len(o.who)]) {
 				r, err := w.run(ctx, side, s.flagsOf(side), claims)
@@ -23,7 +22,7 @@ func comparison(s setting, o options, claims int) plan {
 				}
 				phase.Runs = append(phase.Runs, r)
 				progress(os.Stdout, i, side, fmt.Sprintf("%4d claims: %6.1f PVs/s %6.1f bound/s %6.1f deleted/s, %d and %d calls",
-					claims, r.Provision.Made.PerSecond, r.Provision.Bound.PerSecond, r.Delete.Gone.PerSecond, r.Creates.Total, r.Deletes.Total))
+					claims, r.Provision.Created.PerSecond, r.Provision.Bound.PerSecond, r.Delete.Gone.PerSecond, r.Creates.Total, r.Deletes.Total))
 			}
 		}
 		return nil
@@ -31,7 +30,7 @@ func comparison(s setting, o options, claims int) plan {
 	return p
 }
 
-// Row is what a side did over its runs.
+// Row summarizes the runs of one side.
 type Row struct {
 	Side   string `json:"side"`
 	Runs   int    `json:"runs"`
@@ -42,37 +41,37 @@ type Row struct {
 
 // column is a figure of every run.
 type column struct {
-	// name is the figure's in provision.json, what the same for people.
+	// name is the key in provision.json, what the printed label.
 	name, what, format string
 	of                 func(*Run) float64
-	// programs: the floor has none.
+	// programs is set for figures that the floor lacks.
 	programs bool
 }
 
 // The names of the figures that bars are set on.
 const (
-	madePerSecond  = "volumesPerSecond"
-	boundPerSecond = "boundPerSecond"
-	gonePerSecond  = "deletedPerSecond"
-	provisionCPU   = "provisionCPUSeconds"
-	deleteCPU      = "deleteCPUSeconds"
-	createCalls    = "createVolumeCalls"
-	deleteCalls    = "deleteVolumeCalls"
-	createMost     = "createVolumeCallsMostOfAVolume"
-	createLeast    = "createVolumeCallsLeastOfAVolume"
-	deleteMost     = "deleteVolumeCallsMostOfAVolume"
-	deleteLeast    = "deleteVolumeCallsLeastOfAVolume"
+	createdPerSecond = "volumesPerSecond"
+	boundPerSecond   = "boundPerSecond"
+	gonePerSecond    = "deletedPerSecond"
+	provisionCPU     = "provisionCPUSeconds"
+	deleteCPU        = "deleteCPUSeconds"
+	createCalls      = "createVolumeCalls"
+	deleteCalls      = "deleteVolumeCalls"
+	createMost       = "createVolumeCallsMostOfAVolume"
+	createLeast      = "createVolumeCallsLeastOfAVolume"
+	deleteMost       = "deleteVolumeCallsMostOfAVolume"
+	deleteLeast      = "deleteVolumeCallsLeastOfAVolume"
 )
 
 var columns = []column{
-	{name: madePerSecond, what: "PVs/s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.Made.PerSecond }},
+	{name: createdPerSecond, what: "PVs/s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.Created.PerSecond }},
 	{name: boundPerSecond, what: "bound/s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.Bound.PerSecond }},
 	{name: gonePerSecond, what: "deleted/s", format: "%.1f", of: func(r *Run) float64 { return r.Delete.Gone.PerSecond }},
 	{name: provisionCPU, what: "CPU of all, provision, s", format: "%.1f", of: func(r *Run) float64 { return r.Provision.CPU.Total() }},
 	{name: "cpuWithEventsSeconds", what: "  until the last event", format: "%.1f", of: func(r *Run) float64 { return r.Provision.CPUWithEvents.Total() }},
 	{name: deleteCPU, what: "CPU of all, delete, s", format: "%.1f", of: func(r *Run) float64 { return r.Delete.CPU.Total() }},
-	{name: "madeP50Seconds", what: "PV after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Made.Latency.P50 }},
-	{name: "madeP99Seconds", what: "PV after, p99, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Made.Latency.P99 }},
+	{name: "madeP50Seconds", what: "PV after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Created.Latency.P50 }},
+	{name: "madeP99Seconds", what: "PV after, p99, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Created.Latency.P99 }},
 	{name: "boundP50Seconds", what: "bound after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Bound.Latency.P50 }},
 	{name: "boundP99Seconds", what: "bound after, p99, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.Bound.Latency.P99 }},
 	{name: "goneP50Seconds", what: "gone after, p50, s", format: "%.2f", of: func(r *Run) float64 { return r.Delete.Gone.Latency.P50 }},
@@ -121,11 +120,7 @@ func rowOf(runs []*Run, s side) *Row {
 		if c.programs && s.key == floor.key {
 			continue
 		}
-		values := make([]float64, 0, len(mine))
-		for _, r := range mine {
-			values = append(values, c.of(r))
-		}
-		row.Figures[c.name] = stats.SpreadOf(values)
+		row.Figures[c.name] = stats.SpreadBy(mine, c.of)
 	}
 	return row
 }
@@ -142,16 +137,16 @@ var bars = map[string]struct {
 	ratios []ratio
 }{
 	"DEFAULT": {floor, []ratio{
-		{madePerSecond, "PVs/s", report.AtLeast, 0.95}, {boundPerSecond, "bound/s", report.AtLeast, 0.95}, {gonePerSecond, "deleted/s", report.AtLeast, 0.95},
+		{createdPerSecond, "PVs/s", report.AtLeast, 0.95}, {boundPerSecond, "bound/s", report.AtLeast, 0.95}, {gonePerSecond, "deleted/s", report.AtLeast, 0.95},
 	}},
 	"TUNED": {theirs, []ratio{
-		{madePerSecond, "PVs/s", report.AtLeast, 1}, {boundPerSecond, "bound/s", report.AtLeast, 1.1},
+		{createdPerSecond, "PVs/s", report.AtLeast, 1}, {boundPerSecond, "bound/s", report.AtLeast, 1.1},
 		{provisionCPU, "CPU seconds of all to provision", report.AtMost, 1}, {deleteCPU, "CPU seconds of all to delete", report.AtMost, 1},
 	}},
 }
 
-// judge sets the bars of a phase, if those that it compares have run.
-func (p *Phase) judge() {
+// checkBars evaluates the bars whose sides have run.
+func (p *Phase) checkBars() {
 	if p.Capacity != nil {
 		p.Bars = append(p.Bars, p.Capacity.bars(p.Name)...)
 	}

@@ -21,10 +21,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// floorProvisioner never waits: it creates the PersistentVolume as soon as the
-// claim names it the provisioner, and deletes that as soon as it is released. It
-// calls no driver, records no event and sets no finalizer. What it reaches is what
-// kube-controller-manager and the API server let anybody reach.
+// floorProvisioner creates a PersistentVolume as soon as the claim is annotated, and deletes
+// it as soon as it is released, without a driver, events or finalizers. It shows the limit set
+// by kube-controller-manager and the API server.
 type floorProvisioner struct {
 	client  kubernetes.Interface
 	claims  corelisters.PersistentVolumeClaimLister
@@ -33,7 +32,7 @@ type floorProvisioner struct {
 	under   sync.WaitGroup
 
 	mu sync.Mutex
-	// begun are the claims and the volumes that something is done for, or was.
+	// begun are the claims and volumes whose handling has started.
 	begun map[types.UID]bool
 	errs  []error
 }
@@ -73,7 +72,7 @@ func startFloorWith(ctx context.Context, client kubernetes.Interface) (running, 
 	return f, nil
 }
 
-// memory is that of the bench, and nothing to compare with.
+// memory is not measured, because the floor runs inside the benchmark.
 func (f *floorProvisioner) memory() (usage.Memory, error) { return usage.Memory{}, nil }
 
 func (f *floorProvisioner) stop() error {
@@ -85,8 +84,7 @@ func (f *floorProvisioner) stop() error {
 	return errors.Join(f.errs...)
 }
 
-// once does something for an object unless it was begun before, side by side with
-// all else.
+// once handles an object in the background, at most once.
 func (f *floorProvisioner) once(ctx context.Context, uid types.UID, do func(context.Context) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

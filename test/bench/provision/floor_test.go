@@ -71,7 +71,7 @@ func TestFloor(t *testing.T) {
 	})
 }
 
-// TestFloorFails: what the floor could not do, its figures must not hide.
+// The floor reports its failures.
 func TestFloorFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, refused := fake.NewClientset(), errors.New("refused")

@@ -16,37 +16,36 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// Span is a time in which something is asked for all claims at once.
+// Span is a period in which all claims are created, or deleted, at once.
 type Span struct {
-	// Begun is before the first request, Ended when a watch told of the last
-	// outcome, Settled when nobody wrote any more.
-	Begun   time.Time `json:"begun"`
+	// Started precedes the first request, Ended is the watch event of the last outcome, and Idle
+	// is the end of the quiet period after it.
+	Started time.Time `json:"begun"`
 	Ended   time.Time `json:"ended"`
-	Settled time.Time `json:"settled"`
-	// CPU is what was used from Begun to Ended, in seconds, by program.
+	Idle    time.Time `json:"settled"`
+	// CPU is the CPU seconds of each program from Started to Ended.
 	CPU usage.CPU `json:"cpuSeconds"`
-	// CPUWithEvents is the same until Settled: with late events, and the idle time between them.
+	// CPUWithEvents is the same until Idle, including late events and the time between them.
 	CPUWithEvents usage.CPU `json:"cpuWithEventsSeconds"`
-	// Requests of the side to the API server from Begun to Settled, and those of
-	// kube-controller-manager's binder and protection of volumes and claims.
+	// Requests are the side's API requests from Started to Idle. Manager are those of the binder
+	// and the PV and PVC protection controllers.
 	Requests audit.Requests `json:"requests"`
 	Manager  audit.Requests `json:"managerRequests"`
 }
 
-// Rate is how fast all became something.
+// Rate is how fast the objects reached a state.
 type Rate struct {
-	// PerSecond is their number by the time from Begun to the last.
+	// PerSecond is the throughput from Started to the last outcome.
 	PerSecond float64 `json:"perSecond"`
-	// Latency is from before the request for one to its outcome.
+	// Latency is the time from each request to its outcome.
 	Latency stats.Durations `json:"latencySeconds"`
 }
 
-// rateOf is of the times at which each was asked for and became something; it
-// tells of the last, too.
-func rateOf(begun time.Time, asked, became []time.Time) (r Rate, last time.Time) {
+// rateOf returns the Rate and the time of the last outcome.
+func rateOf(begun time.Time, requested, became []time.Time) (r Rate, last time.Time) {
 	latencies := make([]time.Duration, len(became))
 	for i, at := range became {
-		latencies[i] = at.Sub(asked[i])
+		latencies[i] = at.Sub(requested[i])
 		if at.After(last) {
 			last = at
 		}
@@ -58,18 +57,18 @@ func rateOf(begun time.Time, asked, became []time.Time) (r Rate, last time.Time)
 	return r, last
 }
 
-// Provision is what became of claims that were created.
+// Provision holds the results of creating the claims.
 type Provision struct {
 	Span
-	// Made is of the PersistentVolumes, Bound of the claims.
-	Made  Rate `json:"made"`
-	Bound Rate `json:"bound"`
+	// Created is the rate of PersistentVolumes, Bound that of claims.
+	Created Rate `json:"made"`
+	Bound   Rate `json:"bound"`
 }
 
-// Deletion is what became of claims that were deleted.
+// Deletion holds the results of deleting the claims.
 type Deletion struct {
 	Span
-	// Gone is of the PersistentVolumes.
+	// Gone is the rate of PersistentVolume deletions.
 	Gone Rate `json:"gone"`
 	// Emptied is how long it took until the driver had no volume, in seconds.
 	Emptied float64 `json:"emptiedSeconds"`
@@ -90,12 +89,11 @@ type Run struct {
 	side side
 }
 
-// runBound is far above what any run takes.
-const runBound = 30 * time.Minute
+const runTimeout = 30 * time.Minute
 
 // run starts a side, lets it provision and delete, and stops it.
-func (w *stage) run(ctx context.Context, s side, flags []string, claims int) (_ *Run, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, runBound, fmt.Errorf("a run of %s took longer than %v", s.title, runBound))
+func (w *testbed) run(ctx context.Context, s side, flags []string, claims int) (_ *Run, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, fmt.Errorf("a run of %s took longer than %v", s.title, runTimeout))
 	defer cancel()
 	p, err := w.start(ctx, s, flags)
 	if err != nil {
@@ -108,8 +106,8 @@ func (w *stage) run(ctx context.Context, s side, flags []string, claims int) (_ 
 	return r, nil
 }
 
-func (r *Run) measure(ctx context.Context, w *stage, p running) (err error) {
-	if err := w.warm(ctx, r.side); err != nil {
+func (r *Run) measure(ctx context.Context, w *testbed, p running) (err error) {
+	if err := w.warmUp(ctx, r.side); err != nil {
 		return err
 	}
 	w.driver.Forget()
@@ -130,17 +128,17 @@ func (r *Run) measure(ctx context.Context, w *stage, p running) (err error) {
 	return err
 }
 
-// asking does something to all of a batch side by side and remembers when.
-func (b *batch) asking(ctx context.Context, do func(context.Context, int) error) (asked []time.Time, done <-chan error) {
-	asked = make([]time.Time, len(b.names))
+// requestAll calls do concurrently for each claim and records the start times.
+func (b *batch) requestAll(ctx context.Context, do func(context.Context, int) error) (requested []time.Time, done <-chan error) {
+	requested = make([]time.Time, len(b.names))
 	result := make(chan error, 1)
 	go func() {
 		result <- world.Each(len(b.names), func(i int) error {
-			asked[i] = time.Now()
+			requested[i] = time.Now()
 			return do(ctx, i)
 		})
 	}()
-	return asked, result
+	return requested, result
 }
 
 // provision creates the claims and waits until all are bound.
@@ -151,8 +149,8 @@ func (b *batch) provision(ctx context.Context, s side, volumes *track.Tracker) (
 	}
 	defer claims.Stop()
 	used := usage.ReadCPU()
-	p.Begun = time.Now()
-	asked, done := b.asking(ctx, b.create)
+	p.Started = time.Now()
+	requested, done := b.requestAll(ctx, b.create)
 	boundAt, failed := claims.Await(ctx, b.names, bound)
 	if err := errors.Join(failed, <-done); err != nil {
 		return p, err
@@ -162,10 +160,10 @@ func (b *batch) provision(ctx context.Context, s side, volumes *track.Tracker) (
 	if err != nil {
 		return p, err
 	}
-	p.Made, _ = rateOf(p.Begun, asked, madeAt)
-	p.Bound, p.Ended = rateOf(p.Begun, asked, boundAt)
-	err = b.w.rest(ctx, s)
-	p.Settled, p.CPUWithEvents = time.Now(), usage.ReadCPU().Since(used)
+	p.Created, _ = rateOf(p.Started, requested, madeAt)
+	p.Bound, p.Ended = rateOf(p.Started, requested, boundAt)
+	err = b.w.awaitIdle(ctx, s)
+	p.Idle, p.CPUWithEvents = time.Now(), usage.ReadCPU().Since(used)
 	return p, err
 }
 
@@ -173,19 +171,19 @@ func (b *batch) provision(ctx context.Context, s side, volumes *track.Tracker) (
 // server nor at the driver.
 func (b *batch) remove(ctx context.Context, s side, volumes *track.Tracker) (d Deletion, err error) {
 	used := usage.ReadCPU()
-	d.Begun = time.Now()
-	asked, done := b.asking(ctx, b.delete)
+	d.Started = time.Now()
+	requested, done := b.requestAll(ctx, b.delete)
 	goneAt, failed := volumes.Await(ctx, b.names, track.Gone)
 	if err := errors.Join(failed, <-done, b.w.driver.AwaitEmpty(ctx)); err != nil {
 		return d, err
 	}
-	d.Emptied = time.Since(d.Begun).Seconds()
+	d.Emptied = time.Since(d.Started).Seconds()
 	d.CPU = usage.ReadCPU().Since(used)
-	d.Gone, d.Ended = rateOf(d.Begun, asked, goneAt)
-	if err := b.w.rest(ctx, s); err != nil {
+	d.Gone, d.Ended = rateOf(d.Started, requested, goneAt)
+	if err := b.w.awaitIdle(ctx, s); err != nil {
 		return d, err
 	}
-	d.Settled, d.CPUWithEvents = time.Now(), usage.ReadCPU().Since(used)
+	d.Idle, d.CPUWithEvents = time.Now(), usage.ReadCPU().Since(used)
 	left, err := b.w.admin.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return d, err

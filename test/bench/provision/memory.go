@@ -17,7 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// Memory is what the programs have beside many bound claims.
+// Memory is the programs' memory use with many bound claims.
 type Memory struct {
 	// Pairs of a PersistentVolume and a claim are in the cluster.
 	Pairs int          `json:"pairs"`
@@ -28,26 +28,24 @@ type Memory struct {
 type SideMemory struct {
 	Side string `json:"side"`
 	Runs int    `json:"runs"`
-	// Resident is once it is at rest, Peak the most that it has had by then.
+	// Resident is measured when idle. Peak is the maximum until then.
 	Resident stats.Spread `json:"residentMiB"`
 	Peak     stats.Spread `json:"peakMiB"`
 }
 
-// atRest is how long a program has nothing to do before its memory is read: the
-// garbage of its start has been collected by then.
+// atRest is the idle time before memory is read, so that startup garbage is collected.
 const atRest = 30 * time.Second
 
-// memoryBound is far above what the phase takes.
-const memoryBound = time.Hour
+const memoryTimeout = time.Hour
 
-// remembering measures the memory of the two programs, one at a time.
-func remembering(s setting, o options) plan {
+// memoryPlan measures the memory of each program in turn.
+func memoryPlan(s setting, o options) plan {
 	p := plan{name: s.name, title: fmt.Sprintf("%s; %d of each", s.title, o.memory), clusterArgs: s.clusterArgs()}
-	p.measure = func(ctx context.Context, w *stage, phase *Phase) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, memoryBound, fmt.Errorf("it took longer than %v", memoryBound))
+	p.measure = func(ctx context.Context, w *testbed, phase *Phase) error {
+		ctx, cancel := context.WithTimeoutCause(ctx, memoryTimeout, fmt.Errorf("it took longer than %v", memoryTimeout))
 		defer cancel()
 		b := w.newBatch(o.memory)
-		if err := world.Each(o.memory, func(i int) error { return b.furnish(ctx, i) }); err != nil {
+		if err := world.Each(o.memory, func(i int) error { return b.createBound(ctx, i) }); err != nil {
 			return err
 		}
 		phase.Memory = &Memory{Pairs: o.memory}
@@ -90,7 +88,7 @@ func progress(w io.Writer, run int, s side, figures string) {
 }
 
 // memoryOf starts a side, sees that it works, and reads its memory at rest.
-func (w *stage) memoryOf(ctx context.Context, s side, flags []string) (m usage.Memory, err error) {
+func (w *testbed) memoryOf(ctx context.Context, s side, flags []string) (m usage.Memory, err error) {
 	p, err := w.start(ctx, s, flags)
 	if err != nil {
 		return m, err
@@ -102,10 +100,9 @@ func (w *stage) memoryOf(ctx context.Context, s side, flags []string) (m usage.M
 	return m, errors.Join(err, p.stop())
 }
 
-// furnish makes the i-th claim and its volume as they are once all is done: both
-// bound, with the annotations and the finalizer that a provisioner and
-// kube-controller-manager leave.
-func (b *batch) furnish(ctx context.Context, i int) error {
+// createBound creates the i-th claim and its volume bound, with the annotations and finalizer
+// that provisioning leaves.
+func (b *batch) createBound(ctx context.Context, i int) error {
 	claims, volumes := b.w.admin.CoreV1().PersistentVolumeClaims(namespace), b.w.admin.CoreV1().PersistentVolumes()
 	claim := b.claim(i)
 	claim.Annotations = map[string]string{
@@ -138,11 +135,10 @@ func (b *batch) furnish(ctx context.Context, i int) error {
 	return nil
 }
 
-// probe has a side provision for one claim, which shows that its caches are full
-// and that it leads, and takes both away again. The binder is off, so that the
-// bench gives the claim the annotation that asks for it.
-func (w *stage) probe(ctx context.Context, s side) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, warmBound, fmt.Errorf("the first volume of %s took longer than %v", s.title, warmBound))
+// probe provisions and deletes one claim, to prove that the side has synced and is the leader.
+// It annotates the claim itself, because the binder is disabled.
+func (w *testbed) probe(ctx context.Context, s side) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, warmUpTimeout, fmt.Errorf("the first volume of %s took longer than %v", s.title, warmUpTimeout))
 	defer cancel()
 	tracker, err := trackVolumes(ctx, w.admin)
 	if err != nil {

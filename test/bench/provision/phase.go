@@ -16,7 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/usage"
 )
 
-// Phase is what was measured in one world.
+// Phase holds the results from one testbed.
 type Phase struct {
 	Name  string `json:"name"`
 	Title string `json:"title"`
@@ -30,30 +30,28 @@ type Phase struct {
 	Bars       []report.Bar `json:"bars,omitempty"`
 }
 
-// plan says what a phase measures.
+// plan describes a phase.
 type plan struct {
 	name, title string
 	clusterArgs []string
-	// latency of the driver.
-	latency time.Duration
-	// capacity, unless nil, makes it a driver with topology and capacity.
+	latency     time.Duration
+	// capacity, if set, enables topology and capacity in the driver.
 	capacity *csidriver.Capacity
-	measure  func(context.Context, *stage, *Phase) error
+	measure  func(context.Context, *testbed, *Phase) error
 }
 
-// do builds the world of a plan, measures in it, and counts the requests once it
-// has ended.
+// do starts a testbed, measures, stops it and counts the API requests.
 func (p plan) do(ctx context.Context, out string, progress io.Writer) (*Phase, error) {
 	_, _ = fmt.Fprintf(progress, "\n%s: %s\n", p.name, p.title)
 	phase := &Phase{Name: p.name, Title: p.title, LoadBefore: usage.Load()}
 	return phase, world.Within(logsOf(out, p.name), func(dir string) error {
-		w, err := enter(ctx, dir, p)
+		w, err := startTestbed(ctx, dir, p)
 		if err != nil {
 			return err
 		}
 		err = p.measure(ctx, w, phase)
 		phase.LoadAfter = usage.Load()
-		if err := errors.Join(err, w.leave()); err != nil {
+		if err := errors.Join(err, w.stop()); err != nil {
 			return err
 		}
 		return phase.count(filepath.Join(dir, auditLog))
@@ -63,8 +61,7 @@ func (p plan) do(ctx context.Context, out string, progress io.Writer) (*Phase, e
 // manager is kube-controller-manager's name in the figures.
 const manager = "kube-controller-manager"
 
-// binding picks the requests of the controllers of kube-controller-manager that
-// have to do with claims and volumes.
+// binding matches the requests of the binder and the PV and PVC protection controllers.
 func binding(q *audit.Request) bool {
 	if !strings.HasPrefix(q.UserAgent, manager+"/") {
 		return false
@@ -87,8 +84,8 @@ func (p *Phase) count(path string) error {
 	}
 	for _, r := range p.Runs {
 		for _, s := range []*Span{&r.Provision.Span, &r.Delete.Span} {
-			s.Requests = audit.Count(requests, r.side.agent(), s.Begun, s.Settled)
-			s.Manager = audit.Count(requests, binding, s.Begun, s.Settled)
+			s.Requests = audit.Count(requests, r.side.agent(), s.Started, s.Idle)
+			s.Manager = audit.Count(requests, binding, s.Started, s.Idle)
 		}
 	}
 	if p.Capacity != nil {

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/ha-sidecar/ha-sidecar/test/bench/track"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 	"github.com/ha-sidecar/ha-sidecar/test/process"
@@ -20,15 +18,14 @@ import (
 
 // running is a side that provisions.
 type running interface {
-	// memory is that of the side's own process, nothing where it has none.
+	// memory returns the memory of the side's process, or zero if it has none.
 	memory() (usage.Memory, error)
-	// stop ends it; the error is also that of having ended before, or of failing at
-	// what it had to do.
+	// stop also reports an early exit or an earlier failure.
 	stop() error
 }
 
 // start starts a side and waits until it works.
-func (w *stage) start(ctx context.Context, s side, flags []string) (running, error) {
+func (w *testbed) start(ctx context.Context, s side, flags []string) (running, error) {
 	if s.key == floor.key {
 		return startFloor(ctx, w.cluster.RESTConfig())
 	}
@@ -36,10 +33,9 @@ func (w *stage) start(ctx context.Context, s side, flags []string) (running, err
 }
 
 // startProgram starts a side of bin/.
-func (w *stage) startProgram(ctx context.Context, s side, flags []string) (*program, error) {
-	// The lease that an earlier run has left would have to run out first.
-	if err := w.admin.CoordinationV1().Leases(leaseNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
-		return nil, fmt.Errorf("deleting old leases: %w", err)
+func (w *testbed) startProgram(ctx context.Context, s side, flags []string) (*program, error) {
+	if err := world.DeleteLeases(ctx, w.admin, leaseNamespace); err != nil {
+		return nil, err
 	}
 	path, err := rig.Program(s.name)
 	if err != nil {
@@ -59,7 +55,7 @@ func (w *stage) startProgram(ctx context.Context, s side, flags []string) (*prog
 		return nil, errors.Join(err, log.Close())
 	}
 	r := &program{Process: p, log: log, url: "http://" + endpoint}
-	if err := r.answers(ctx, r.url+s.ready); err != nil {
+	if err := r.awaitReady(ctx, r.url+s.ready); err != nil {
 		return nil, errors.Join(fmt.Errorf("starting %s: %w", s.title, err), r.stop())
 	}
 	return r, nil
@@ -74,13 +70,13 @@ type program struct {
 }
 
 const (
-	readyBound = time.Minute
-	stopBound  = 30 * time.Second
+	readyTimeout = time.Minute
+	stopTimeout  = 30 * time.Second
 )
 
-// answers waits until a path of its HTTP endpoint does.
-func (p *program) answers(ctx context.Context, url string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyBound, fmt.Errorf("%s does not answer after %v", url, readyBound))
+// awaitReady polls url until it returns 200.
+func (p *program) awaitReady(ctx context.Context, url string) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("%s does not answer after %v", url, readyTimeout))
 	defer cancel()
 	for {
 		select {
@@ -91,8 +87,8 @@ func (p *program) answers(ctx context.Context, url string) error {
 		if world.Get(ctx, url, io.Discard) == nil {
 			return nil
 		}
-		if err := world.Pause(ctx, look); err != nil {
-			return fmt.Errorf("%w; it has said: %s", err, p.Tail())
+		if err := world.Pause(ctx, pollInterval); err != nil {
+			return fmt.Errorf("%w; last output: %s", err, p.Tail())
 		}
 	}
 }
@@ -101,16 +97,15 @@ func (p *program) memory() (usage.Memory, error) { return usage.ReadMemory(p.Pid
 
 func (p *program) stop() error {
 	early := p.Err()
-	return errors.Join(early, p.Stop(stopBound), p.log.Close())
+	return errors.Join(early, p.Stop(stopTimeout), p.log.Close())
 }
 
-// warmBound is far above what a first volume takes.
-const warmBound = 2 * time.Minute
+const warmUpTimeout = 2 * time.Minute
 
-// warm has a first claim provisioned and deleted: the caches of the side are warm
-// then, its connections made, and it leads if it has to.
-func (w *stage) warm(ctx context.Context, s side) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, warmBound, fmt.Errorf("the first volume of %s took longer than %v", s.title, warmBound))
+// warmUp provisions and deletes one claim, so that the side is synced, connected and the
+// leader.
+func (w *testbed) warmUp(ctx context.Context, s side) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, warmUpTimeout, fmt.Errorf("the first volume of %s took longer than %v", s.title, warmUpTimeout))
 	defer cancel()
 	claims, err := trackClaims(ctx, w.admin)
 	if err != nil {
@@ -135,5 +130,5 @@ func (w *stage) warm(ctx context.Context, s side) error {
 	if _, err := volumes.Await(ctx, b.names, track.Gone); err != nil {
 		return err
 	}
-	return errors.Join(w.driver.AwaitEmpty(ctx), w.rest(ctx, s))
+	return errors.Join(w.driver.AwaitEmpty(ctx), w.awaitIdle(ctx, s))
 }

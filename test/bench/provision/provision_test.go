@@ -35,7 +35,7 @@ func TestRateOf(t *testing.T) {
 func runOf(s side, made, bound, deleted float64) *Run {
 	once := csidriver.Calls{Total: 500, Least: 1, Most: 1}
 	r := &Run{Side: s.title, side: s, Claims: 500, Creates: once, Deletes: once, Memory: usage.Memory{Resident: 40, Peak: 60}}
-	r.Provision.Made.PerSecond, r.Provision.Bound.PerSecond, r.Delete.Gone.PerSecond = made, bound, deleted
+	r.Provision.Created.PerSecond, r.Provision.Bound.PerSecond, r.Delete.Gone.PerSecond = made, bound, deleted
 	r.Provision.Requests = audit.Requests{Total: 500, Kinds: map[string]int{"create persistentvolumes": 500}}
 	r.Provision.CPU, r.Delete.CPU = usage.CPU{s.name: 1.5, "other": 9}, usage.CPU{s.name: 0.5}
 	return r
@@ -68,7 +68,7 @@ func TestJudge(t *testing.T) {
 				tc.change(p.Runs[0]) // one run is enough
 			}
 			p.summarize()
-			p.judge()
+			p.checkBars()
 			var out strings.Builder
 			if met := (&Result{Phases: []*Phase{p}}).printBars(&out); met != (tc.missed == "") {
 				t.Errorf("met %t:\n%s", met, out.String())
@@ -89,7 +89,7 @@ func TestJudge(t *testing.T) {
 func TestNothingToJudge(t *testing.T) {
 	p := &Phase{Name: "TUNED", Runs: []*Run{runOf(theirs, 1, 1, 1), runOf(floor, 1, 1, 1)}}
 	p.summarize()
-	p.judge()
+	p.checkBars()
 	var out strings.Builder
 	if met := (&Result{Phases: []*Phase{p}}).printBars(&out); !met || len(p.Bars) != 0 || !strings.Contains(out.String(), "none could be judged") {
 		t.Errorf("met %t, %v, %s", met, p.Bars, out.String())

@@ -12,21 +12,20 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 )
 
-const preamble = `Provisioning on a real control plane, in turn: ha-sidecar, external-provisioner, and the floor, which is
-the bench itself: it creates a PersistentVolume as soon as kube-controller-manager has given the claim its
-provisioner, and deletes it as soon as that releases it; no driver, no events, no limit. Both programs have the
-same API server and the same driver, which counts the calls, and run as the cluster's administrator;
-ha-sidecar with its lease, csi-provisioner without, as are their defaults. The StorageClass binds at once.
-A first volume comes and goes before anything is timed. All claims are created as fast as the server takes
-them, and deleted so once nobody writes any more.
-  PVs/s        number of claims by the time from before the first create to when a watch tells of the last volume
-  bound/s      the same to when it tells of the last bound claim
-  deleted/s    the same from before the first delete of a claim to when the last PersistentVolume is gone
-  p50, p99     from before the request for one claim to its outcome; all are asked for at once
-  calls        of the driver over the whole run
-  writes       requests to the API server per volume, from its audit log, leases, reads and events left out
-  KCM          all requests of kube-controller-manager's binder and its protection of claims and volumes
-Figures are medians of the runs, with the lowest and the highest.
+const preamble = `Provisioning on a real control plane. ha-sidecar, external-provisioner and the floor take turns. The floor
+is the benchmark itself, without a driver, events or rate limit: it creates a PersistentVolume as soon as
+kube-controller-manager annotates the claim, and deletes it as soon as it is released. Both programs use
+the same API server and driver and run as cluster administrator. As by default, ha-sidecar uses a lease and
+csi-provisioner does not. The StorageClass binds immediately. After one warm-up volume, all claims are
+created as fast as the API server allows, and deleted likewise once all writes have stopped.
+  PVs/s        claims divided by the time from the first create to the watch event of the last volume
+  bound/s      the same, until the last claim is bound
+  deleted/s    the same, from the first delete of a claim until the last PersistentVolume is gone
+  p50, p99     time from the request for a claim to its outcome; all are requested at once
+  calls        driver calls over the whole run
+  writes       API writes per volume, from the audit log, excluding leases and events
+  KCM          all requests of kube-controller-manager's binder and its PV and PVC protection controllers
+Figures are medians over the runs, with minimum and maximum.
 `
 
 // Result is provision.json.
@@ -76,7 +75,7 @@ func (p *Phase) printRows(w io.Writer) {
 // all counts the writes, the events and the reads.
 func all(r audit.Requests) int { return r.Total + r.Events + r.Reads }
 
-// printKinds tells what each side and kube-controller-manager ask for a volume.
+// printKinds prints the requests per volume of each side and of kube-controller-manager.
 func (p *Phase) printKinds(w io.Writer) {
 	for _, s := range allSides {
 		var runs []*Run
@@ -141,7 +140,7 @@ func (m *Memory) print(w io.Writer) {
 	report.Table(w, heads, []report.Line{resident, peak})
 }
 
-// printBars prints the verdicts and reports whether all bars are met.
+// printBars prints the bars and reports whether all are met.
 func (r *Result) printBars(w io.Writer) bool {
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
 	var bars []report.Bar

@@ -19,9 +19,9 @@ const (
 	classes = 5
 )
 
-// spread makes nodes, each a segment of its own, and the classes. What is there
-// but for these needs nothing: the class of the other settings waits for no node.
-func (w *stage) spread(ctx context.Context, segments int) error {
+// spread creates the classes and one node per segment. The testbed's own class binds
+// immediately and needs no capacity objects.
+func (w *testbed) spread(ctx context.Context, segments int) error {
 	if err := world.Each(segments, func(i int) error { return w.addNode(ctx, fmt.Sprintf("bench-%04d", i)) }); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (w *stage) spread(ctx context.Context, segments int) error {
 	return nil
 }
 
-// waitingClass is the i-th; it tells the driver its name.
+// waitingClass is the i-th class. A parameter passes its name to the driver.
 func waitingClass(i int) *storagev1.StorageClass {
 	name, at := fmt.Sprintf("waiting-%d", i), storagev1.VolumeBindingWaitForFirstConsumer
 	return &storagev1.StorageClass{
@@ -44,7 +44,7 @@ func waitingClass(i int) *storagev1.StorageClass {
 }
 
 // addNode makes a node with the driver.
-func (w *stage) addNode(ctx context.Context, name string) error {
+func (w *testbed) addNode(ctx context.Context, name string) error {
 	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{segmentKey: name}}}
 	if _, err := w.admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("creating node %s: %w", name, err)

@@ -13,19 +13,17 @@ const driverName = "bench.csi.ha-sidecar.io"
 // leaseNamespace is where a side has its lease, if it has one.
 const leaseNamespace = "bench-system"
 
-// side is who provisions.
+// side is a provisioner under test.
 type side struct {
 	// key is what the flag --sides calls it.
 	key string
-	// name is the program's in bin/, and its user agent.
-	name string
-	// title is for people.
+	// name is the binary in bin/ and its user agent.
+	name  string
 	title string
-	// flags are those that it always has, ready the path that answers once it runs.
+	// flags are always passed. ready is the path of the readiness check.
 	flags []string
 	ready string
-	// env are its variables.
-	env []string
+	env   []string
 }
 
 // agent picks the side's requests.
@@ -44,21 +42,20 @@ var (
 		// The last two are for its CSIStorageCapacity objects.
 		env: []string{"POD_NAMESPACE=" + leaseNamespace, "NAMESPACE=" + leaseNamespace, "POD_NAME=bench-0"},
 	}
-	// floor is no program: the bench itself provisions, with neither a driver nor a
-	// limit.
+	// floor is the benchmark's own provisioner, without a driver or a rate limit.
 	floor = side{key: "floor", name: "bench-floor", title: "the floor"}
 
 	allSides = []side{ours, theirs, floor}
 )
 
-// setting is how everyone is set.
+// setting configures the sides and the control plane for a phase.
 type setting struct {
 	name, title string
 	// flags are those of a side, by its key.
 	flags map[string][]string
 	// manager are flags of kube-controller-manager.
 	manager []string
-	// plan says what is measured in it.
+	// plan builds the setting's phase.
 	plan func(setting, options) plan
 }
 
@@ -66,31 +63,31 @@ func (s setting) String() string { return s.name }
 
 func (s setting) flagsOf(who side) []string { return s.flags[who.key] }
 
-// raised are flags of who is to be held back by nothing but the machine.
-var raised = []string{"--kube-api-qps=1000", "--kube-api-burst=2000"}
+// highRateLimits effectively disable client-side throttling.
+var highRateLimits = []string{"--kube-api-qps=1000", "--kube-api-burst=2000"}
 
 var capacityFlags = []string{"--enable-capacity", "--capacity-ownerref-level=-1", "--capacity-poll-interval=1m"}
 
 var settings = []setting{
 	{
 		name:    "DEFAULT",
-		title:   "everyone's shipped defaults: kube-controller-manager with 20 requests/s and burst 30, csi-provisioner with 5 and 10",
+		title:   "shipped defaults: kube-controller-manager with 20 requests/s and burst 30, csi-provisioner with 5 and 10",
 		manager: []string{"--kube-api-qps=20", "--kube-api-burst=30"},
 		plan:    func(s setting, o options) plan { return comparison(s, o, o.shipped) },
 	},
 	{
 		name:    "TUNED",
-		title:   "nobody held back: csi-provisioner and kube-controller-manager with 1000 requests/s and burst 2000, ha-sidecar with no limit of its own, as is its default; both provisioners with 100 threads",
-		flags:   map[string][]string{ours.key: {"--worker-threads=100"}, theirs.key: append([]string{"--worker-threads=100"}, raised...)},
-		manager: raised,
+		title:   "no throttling: csi-provisioner and kube-controller-manager with 1000 requests/s and burst 2000, ha-sidecar with no limit of its own, as is its default; both provisioners with 100 threads",
+		flags:   map[string][]string{ours.key: {"--worker-threads=100"}, theirs.key: append([]string{"--worker-threads=100"}, highRateLimits...)},
+		manager: highRateLimits,
 		plan:    func(s setting, o options) plan { return comparison(s, o, o.claims) },
 	},
 	{
 		name:  "MEMORY",
-		title: "resident memory beside volumes and claims that are bound and need nothing; shipped defaults",
-		// The claims are made as the binder and the protection of volumes leave them.
+		title: "resident memory with bound volumes and claims; shipped defaults",
+		// The claims are created already bound and protected.
 		manager: []string{"--controllers=-persistentvolume-binder-controller,-persistentvolume-protection-controller,-persistentvolumeclaim-protection-controller"},
-		plan:    remembering,
+		plan:    memoryPlan,
 	},
 	{
 		name:  "CAPACITY",
@@ -101,11 +98,10 @@ var settings = []setting{
 		},
 		// The nodes have no kubelet, and stay as they are.
 		manager: []string{"--controllers=-node-lifecycle-controller"},
-		plan:    telling,
+		plan:    capacityPlan,
 	},
 }
 
-// clusterArgs are those of the control plane.
 func (s setting) clusterArgs() (args []string) {
 	for _, flag := range s.manager {
 		args = append(args, "kube-controller-manager="+flag)
@@ -122,7 +118,8 @@ func names[T fmt.Stringer](all []T) string {
 	return strings.Join(words, ",")
 }
 
-// chosen are those that a flag names, in their own order; an empty flag names all.
+// chosen returns the elements of all that a flag names, in the order of all. An empty flag
+// selects every element.
 func chosen[T fmt.Stringer](flag, value string, all []T) (some []T, err error) {
 	if value == "" {
 		return all, nil

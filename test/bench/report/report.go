@@ -1,4 +1,4 @@
-// Package report prints and keeps what the benches measure.
+// Package report prints and saves benchmark results.
 package report
 
 import (
@@ -18,17 +18,17 @@ type Bar struct {
 	Met      bool    `json:"met"`
 }
 
-// AtLeast is met from the limit on.
+// AtLeast is met if measured >= limit.
 func AtLeast(what string, measured, limit float64) Bar {
 	return Bar{what, fmt.Sprintf("at least %g", limit), measured, measured >= limit}
 }
 
-// AtMost is met up to the limit.
+// AtMost is met if measured <= limit.
 func AtMost(what string, measured, limit float64) Bar {
 	return Bar{what, fmt.Sprintf("at most %g", limit), measured, measured <= limit}
 }
 
-// Exactly holds for every run; it tells of the one that is farthest off.
+// Exactly is met if every run equals the limit. It reports the run that deviates most.
 func Exactly(what string, measured stats.Spread, limit int) Bar {
 	bar := Bar{what, fmt.Sprintf("exactly %d", limit), measured.Max, measured.Min == float64(limit) && measured.Max == float64(limit)}
 	if measured.Max-float64(limit) < float64(limit)-measured.Min {
@@ -37,7 +37,7 @@ func Exactly(what string, measured stats.Spread, limit int) Bar {
 	return bar
 }
 
-// Bars prints the verdicts and reports whether all are met.
+// Bars prints the bars and reports whether all are met.
 func Bars(w io.Writer, bars []Bar) bool {
 	met := true
 	for _, b := range bars {
@@ -50,7 +50,7 @@ func Bars(w io.Writer, bars []Bar) bool {
 	return met
 }
 
-// Line is one measure of a table, of each column.
+// Line is a table row.
 type Line struct {
 	What string
 	// Format of a number: "%.1f".
@@ -58,7 +58,7 @@ type Line struct {
 	Of     []stats.Spread
 }
 
-// Head is a line of titles, one of each column.
+// Head is a header row.
 type Head struct {
 	What   string
 	Titles []string

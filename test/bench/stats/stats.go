@@ -1,4 +1,4 @@
-// Package stats sums up what was measured.
+// Package stats summarizes measurements.
 package stats
 
 import (
@@ -16,7 +16,7 @@ type Durations struct {
 	Max float64 `json:"max"`
 }
 
-// Of sums durations up; without any all is zero.
+// Of summarizes durations. It returns zeros for no input.
 func Of(durations []time.Duration) Durations {
 	if len(durations) == 0 {
 		return Durations{}
@@ -28,15 +28,14 @@ func Of(durations []time.Duration) Durations {
 	return Durations{N: len(sorted), P50: rank(0.50), P99: rank(0.99), Max: sorted[len(sorted)-1].Seconds()}
 }
 
-// Spread is of one number over the runs.
+// Spread is the median and range of a figure over the runs.
 type Spread struct {
 	Median float64 `json:"median"`
 	Min    float64 `json:"min"`
 	Max    float64 `json:"max"`
 }
 
-// SpreadOf has the mean of the middle two as the median of an even number of
-// values; without any all is zero.
+// SpreadOf averages the middle two of an even number of values. It returns zeros for no input.
 func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{}
@@ -48,4 +47,13 @@ func SpreadOf(values []float64) Spread {
 		median = (median + sorted[middle-1]) / 2
 	}
 	return Spread{Median: median, Min: sorted[0], Max: sorted[len(sorted)-1]}
+}
+
+// SpreadBy returns the Spread of one figure over the runs.
+func SpreadBy[R any](runs []R, figure func(R) float64) Spread {
+	values := make([]float64, len(runs))
+	for i, r := range runs {
+		values[i] = figure(r)
+	}
+	return SpreadOf(values)
 }

@@ -1,4 +1,4 @@
-// Package track times by a watch what becomes of objects.
+// Package track watches objects and records when they reach a state.
 package track
 
 import (
@@ -14,23 +14,22 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// Gone is what a deleted object has become.
+// Gone is the state of a deleted object.
 const Gone = "gone"
 
 // Kind is what is watched.
 type Kind struct {
-	// What is the kind for people: "VolumeAttachments".
+	// What names the kind in messages: "VolumeAttachments".
 	What string
 	// List gives the resource version to watch from, Watch watches on from one.
 	List  func(context.Context, metav1.ListOptions) (runtime.Object, error)
 	Watch func(context.Context, metav1.ListOptions) (watch.Interface, error)
-	// Name is what an object is called here, and Marks are what it shows that it
-	// has become.
-	Name  func(runtime.Object) string
-	Marks func(runtime.Object) []string
+	// Name returns an object's key, States the states that it is in.
+	Name   func(runtime.Object) string
+	States func(runtime.Object) []string
 }
 
-// Tracker remembers when objects became something for the first time.
+// Tracker records when each object first reached each state.
 type Tracker struct {
 	kind   Kind
 	cancel context.CancelFunc
@@ -67,8 +66,8 @@ func Start(ctx context.Context, kind Kind) (*Tracker, error) {
 	return t, nil
 }
 
-// run reads the watch, and goes on with another where the server ends it: it
-// does that to whoever is slow, and on a machine that is busy everyone is.
+// run reads the watch and reopens it when the server closes it, which happens to slow clients
+// on a busy machine.
 func (t *Tracker) run(ctx context.Context, w watch.Interface) {
 	defer close(t.done)
 	for {
@@ -94,16 +93,16 @@ func (t *Tracker) run(ctx context.Context, w watch.Interface) {
 	}
 }
 
-// fail ends all waiting.
+// fail aborts all waiters.
 func (t *Tracker) fail(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.err = err
-	t.woken()
+	t.broadcast()
 }
 
-// woken wakes all who wait; t.mu is held.
-func (t *Tracker) woken() {
+// broadcast wakes all waiters. The caller holds t.mu.
+func (t *Tracker) broadcast() {
 	close(t.wake)
 	t.wake = make(chan struct{})
 }
@@ -111,7 +110,7 @@ func (t *Tracker) woken() {
 func (t *Tracker) note(event watch.Event, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	defer t.woken()
+	defer t.broadcast()
 	if event.Type == watch.Error {
 		t.err = fmt.Errorf("watching %s: %w", t.kind.What, apierrors.FromObject(event.Object))
 		return
@@ -123,19 +122,19 @@ func (t *Tracker) note(event watch.Event, now time.Time) {
 	}
 	t.version = object.GetResourceVersion()
 	name := t.kind.Name(event.Object)
-	marks := t.seen[name]
-	if marks == nil {
-		marks = map[string]time.Time{}
-		t.seen[name] = marks
+	states := t.seen[name]
+	if states == nil {
+		states = map[string]time.Time{}
+		t.seen[name] = states
 	}
 	if event.Type == watch.Deleted {
-		marks[Gone] = now
+		states[Gone] = now
 		return
 	}
-	delete(marks, Gone) // it has come back under the same name
-	for _, mark := range t.kind.Marks(event.Object) {
-		if _, before := marks[mark]; !before {
-			marks[mark] = now
+	delete(states, Gone) // it has come back under the same name
+	for _, state := range t.kind.States(event.Object) {
+		if _, before := states[state]; !before {
+			states[state] = now
 		}
 	}
 }
@@ -146,21 +145,22 @@ func (t *Tracker) Stop() {
 	<-t.done
 }
 
-// Await gives the times at which all of them became something, in their order.
-func (t *Tracker) Await(ctx context.Context, names []string, mark string) ([]time.Time, error) {
+// Await waits until all named objects reach the state, and returns the times in the order of
+// names.
+func (t *Tracker) Await(ctx context.Context, names []string, state string) ([]time.Time, error) {
 	known := 0
 	for {
 		t.mu.Lock()
-		known = t.known(names, mark, known)
+		known = t.known(names, state, known)
 		if known == len(names) {
-			// One that had gone may have come back.
-			known = t.known(names, mark, 0)
+			// A deleted object may have been recreated.
+			known = t.known(names, state, 0)
 		}
 		if known == len(names) {
 			defer t.mu.Unlock()
 			times := make([]time.Time, 0, len(names))
 			for _, name := range names {
-				times = append(times, t.seen[name][mark])
+				times = append(times, t.seen[name][state])
 			}
 			return times, nil
 		}
@@ -172,16 +172,16 @@ func (t *Tracker) Await(ctx context.Context, names []string, mark string) ([]tim
 		select {
 		case <-wake:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("waiting for %s to be %s, and up to %d more of %d: %w", names[known], mark, len(names)-known-1, len(names), context.Cause(ctx))
+			return nil, fmt.Errorf("waiting for %s to be %s, and up to %d more of %d: %w", names[known], state, len(names)-known-1, len(names), context.Cause(ctx))
 		}
 	}
 }
 
-// known counts on from so many names to the first of which the mark is not known;
-// t.mu is held.
-func (t *Tracker) known(names []string, mark string, from int) int {
+// known returns the index of the first name, starting at from, that has not reached the state.
+// The caller holds t.mu.
+func (t *Tracker) known(names []string, state string, from int) int {
 	for from < len(names) {
-		if _, found := t.seen[names[from]][mark]; !found {
+		if _, found := t.seen[names[from]][state]; !found {
 			break
 		}
 		from++

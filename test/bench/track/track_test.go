@@ -37,7 +37,7 @@ func follow(t *testing.T, versions []string, watches ...watch.Interface) *Tracke
 			return next, nil
 		},
 		Name: func(o runtime.Object) string { return o.(*storagev1.VolumeAttachment).Name },
-		Marks: func(o runtime.Object) []string {
+		States: func(o runtime.Object) []string {
 			if o.(*storagev1.VolumeAttachment).Status.Attached {
 				return []string{"attached"}
 			}
@@ -80,14 +80,13 @@ func TestTracker(t *testing.T) {
 		}
 		tr.Stop()
 		if _, err := tr.Await(t.Context(), []string{"a"}, Gone); err == nil {
-			t.Error("the end of the watch is not told")
+			t.Error("the end of the watch is not reported")
 		}
 	})
 }
 
-// TestComeBack: what is made again under its name has not gone, even if that
-// happens while others are waited for.
-func TestComeBack(t *testing.T) {
+// A recreated object is not gone, even if it reappears while Await waits for others.
+func TestRecreatedObjectIsNotGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watch.NewFake()
 		tr := follow(t, []string{"0"}, w)
@@ -117,7 +116,7 @@ func TestErrorEvent(t *testing.T) {
 			w.Stop()
 		}()
 		if _, err := tr.Await(t.Context(), []string{"a"}, Gone); err == nil {
-			t.Error("an error of the watch is not told")
+			t.Error("an error of the watch is not reported")
 		}
 		tr.Stop()
 	})

@@ -8,7 +8,7 @@ import (
 	"net/http"
 )
 
-// Get copies what a path answers.
+// Get copies the response body of url. Any status but 200 is an error.
 func Get(ctx context.Context, url string, to io.Writer) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

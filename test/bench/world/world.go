@@ -1,45 +1,45 @@
-// Package world is what the benches share of the worlds that they measure in.
+// Package world has the setup code that the benchmarks share.
 package world
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
 	"github.com/ha-sidecar/ha-sidecar/test/results"
 )
 
-// sideBySide is how many requests a bench has under way at once.
-const sideBySide = 32
+// concurrency is the number of requests that a benchmark keeps in flight.
+const concurrency = 32
 
-// Within does something in a directory of its own, with a short name, since unix
-// sockets have short names. Its folder logs is copied to that of the caller, and
-// all of it removed.
+// Within runs do in a temporary directory whose path is short enough for Unix sockets. It then
+// copies the subdirectory "logs" to logs and removes the directory.
 func Within(logs string, do func(dir string) error) error {
 	dir, err := os.MkdirTemp("", "ha-bench-")
 	if err != nil {
 		return err
 	}
 	err = do(dir)
-	return errors.Join(err, keep(filepath.Join(dir, "logs"), logs), os.RemoveAll(dir))
+	return errors.Join(err, copyIfExists(filepath.Join(dir, "logs"), logs), os.RemoveAll(dir))
 }
 
-// keep copies a folder, if there is one.
-func keep(from, to string) error {
+func copyIfExists(from, to string) error {
 	if _, err := os.Stat(from); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	return results.Copy(to, os.DirFS(from))
 }
 
-// Admin makes a client that has no limit of its own and speaks protobuf. Without
-// an agent it is called as the program is.
+// Admin returns a protobuf client without a rate limit. An empty agent selects the default
+// user agent.
 func Admin(config *rest.Config, agent string) (kubernetes.Interface, error) {
 	config = rest.CopyConfig(config)
 	config.QPS, config.UserAgent = -1, agent
@@ -48,12 +48,12 @@ func Admin(config *rest.Config, agent string) (kubernetes.Interface, error) {
 	return kubernetes.NewForConfig(config)
 }
 
-// Each does something n times, side by side, in order of their beginning.
+// Each calls do concurrently for 0 to n-1, starting the calls in order.
 func Each(n int, do func(i int) error) error {
 	errs := make([]error, n)
 	next := make(chan int)
 	var wg sync.WaitGroup
-	for range min(n, sideBySide) {
+	for range min(n, concurrency) {
 		wg.Go(func() {
 			for i := range next {
 				errs[i] = do(i)
@@ -68,7 +68,7 @@ func Each(n int, do func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// Pause waits; the error is the context's.
+// Pause sleeps for d or until ctx is done.
 func Pause(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -78,4 +78,13 @@ func Pause(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// DeleteLeases deletes the Leases of earlier runs, so that the next program need not
+// wait for them to expire.
+func DeleteLeases(ctx context.Context, client kubernetes.Interface, namespace string) error {
+	if err := client.CoordinationV1().Leases(namespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
+		return fmt.Errorf("deleting old leases: %w", err)
+	}
+	return nil
 }

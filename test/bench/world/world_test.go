@@ -52,7 +52,7 @@ func TestEach(t *testing.T) {
 		}
 		return nil
 	})
-	if calls.Load() != 200 || most.Load() > sideBySide || !errors.Is(err, bad) {
+	if calls.Load() != 200 || most.Load() > concurrency || !errors.Is(err, bad) {
 		t.Errorf("%d calls, %d at once, %v", calls.Load(), most.Load(), err)
 	}
 }

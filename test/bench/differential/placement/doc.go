@@ -1,10 +1,8 @@
-// Package placement holds pkg/failover/placement against the default scheduler:
-// the same random clusters for both, and of every node the same question. The
-// scheduler is built from Kubernetes' own code with its default profile, of which
-// PreFilter and Filter are run.
+// Package placement tests pkg/failover/placement against the default scheduler on every node
+// of random clusters. It runs PreFilter and Filter of Kubernetes' own default profile.
 //
-// Our side gets the objects as our caches have them. Where we differ on purpose, as
-// docs/adr/0020 says, the clusters avoid the case: see boundless and declared.
+// Our side gets the objects in their cached form. The clusters avoid the intended differences
+// of docs/adr/0020; see boundless and declared.
 //
 // More clusters, and the same ones again:
 //

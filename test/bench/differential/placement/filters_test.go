@@ -48,9 +48,8 @@ func two() (w *world, db, web *v1.Pod, n1 *v1.Node) {
 	return w, db, web, w.nodes[1]
 }
 
-// TestFoundB1_EachFilter takes each filter of the scheduler that may keep a pod off a
-// node, and sees that it alone does, for both.
-func TestFoundB1_EachFilter(t *testing.T) {
+// Each scheduler filter alone keeps a pod off a node, in both implementations.
+func TestEachFilter(t *testing.T) {
 	ctx := t.Context()
 	scheduler := newScheduler(ctx, t)
 	apart := func(app string) *v1.PodAntiAffinity {

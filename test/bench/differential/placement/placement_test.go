@@ -12,8 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
 )
 
-// TestMain asks for as many clusters as take seconds. The command line may ask for
-// others.
+// TestMain defaults to a number of clusters that takes seconds. Flags override it.
 func TestMain(m *testing.M) {
 	if err := flag.Set("rapid.checks", "1500"); err != nil {
 		panic(err)
@@ -71,9 +70,8 @@ func (c change) theirs(w *world) (others, next []*v1.Pod) {
 	return others, next
 }
 
-// TestFoundB1_AgreesWithTheScheduler: whatever leaves and moves in a random cluster,
-// both say the same of every node.
-func TestFoundB1_AgreesWithTheScheduler(t *testing.T) {
+// Both implementations agree on every node, whichever pods leave or move.
+func TestAgreesWithTheScheduler(t *testing.T) {
 	ctx := t.Context()
 	scheduler := newScheduler(ctx, t)
 	answers, sum := map[string]int{}, 0 // by filter; "" is a node that suits
@@ -109,9 +107,8 @@ func ended(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
 }
 
-// declared reports whether the pod can run where it is, as far as features go. Of
-// others we ask less than the scheduler: what their node does not declare, no other
-// node must.
+// declared reports whether the pod's node declares the features that the pod needs. Otherwise
+// we are laxer than the scheduler: we do not require features that the current node lacks.
 func declared(w *world, pod *v1.Pod) bool {
 	return !pod.Spec.HostNetwork || slices.ContainsFunc(w.nodes, func(node *v1.Node) bool {
 		return (pod.Spec.NodeName == "" || node.Name == pod.Spec.NodeName) && slices.Contains(node.Status.DeclaredFeatures, feature)

@@ -89,10 +89,9 @@ func (s *theirs) filter(ctx context.Context, nodes []*v1.Node, others []*v1.Pod,
 	return s.profile.RunFilterPlugins(ctx, state, pod, info)
 }
 
-// places asks whether the pods fit the node one after another, if need be by
-// preemption, as the scheduler tries it: without all pods of a lower priority. It
-// answers with the filter that says no, and why. An error is a no: the pod stays
-// Pending.
+// places checks whether the pods fit the node in order, preempting all pods of lower priority
+// if needed. It returns the rejecting filter and its reason. An error counts as a rejection,
+// since the pod stays Pending.
 func (s *theirs) places(ctx context.Context, nodes []*v1.Node, others, pods []*v1.Pod, node string) (plugin, why string) {
 	members := map[*v1.Pod]bool{}
 	for _, pod := range pods {

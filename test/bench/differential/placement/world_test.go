@@ -22,16 +22,15 @@ const (
 	driver = "sim.example.com"
 	// other is the driver that has taken over the in-tree volumes of the world.
 	other = "pd.csi.storage.gke.io"
-	// boundless is a driver without limits. It makes the volumes that claims still wait
-	// for: which driver will make them is not known to us, and so no limit of it.
+	// boundless is a driver without volume limits, used for unbound claims: we know neither the
+	// driver of such a claim nor its limit.
 	boundless = "boundless.example.com"
 	gpu       = v1.ResourceName("example.com/gpu")
 	// feature is one that nodes declare and pods may need.
 	feature = "UserNamespacesHostNetworkSupport"
 )
 
-// zones is where nodes and volumes are; zoneOfOther is how the nodes of the driver
-// "other" tell it.
+// zones are the zones of nodes and volumes. zoneOfOther is the zone key of the driver "other".
 var zones = []string{"eu-west-a", "eu-west-b", "eu-west-c"}
 
 const zoneOfOther = "topology.gke.io/zone"
@@ -315,7 +314,7 @@ func (w *world) container(name string) v1.Container {
 	return c
 }
 
-// constrain says where the pod may run.
+// constrain restricts where the pod may run.
 func (w *world) constrain(pod *v1.Pod) {
 	spec := &pod.Spec
 	spec.Affinity = &v1.Affinity{}

@@ -26,26 +26,24 @@ const (
 	size      = 1 << 30
 )
 
-// stage is a control plane with a driver and a StorageClass, and nobody who
-// provisions yet.
-type stage struct {
+// testbed is a control plane with a driver and a StorageClass, but no provisioner.
+type testbed struct {
 	dir     string
 	cluster *testcluster.Cluster
-	// admin is the bench's own client, which has no limit.
-	admin  kubernetes.Interface
-	driver *csidriver.Driver
-	log    *audit.Follower
-	turns  int
+	// admin is a client without a rate limit.
+	admin   kubernetes.Interface
+	driver  *csidriver.Driver
+	log     *audit.Follower
+	batches int
 }
 
-func (w *stage) socket() string { return filepath.Join(w.dir, "driver.sock") }
+func (w *testbed) socket() string { return filepath.Join(w.dir, "driver.sock") }
 
-// enter starts it in a directory.
-func enter(ctx context.Context, dir string, p plan) (_ *stage, err error) {
-	w := &stage{dir: dir, log: audit.Follow(filepath.Join(dir, auditLog))}
+func startTestbed(ctx context.Context, dir string, p plan) (_ *testbed, err error) {
+	w := &testbed{dir: dir, log: audit.Follow(filepath.Join(dir, auditLog))}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, w.leave())
+			err = errors.Join(err, w.stop())
 		}
 	}()
 	if err := os.Mkdir(filepath.Join(dir, "logs"), 0o755); err != nil {
@@ -62,12 +60,11 @@ func enter(ctx context.Context, dir string, p plan) (_ *stage, err error) {
 	if w.driver, err = csidriver.Start(ctx, csidriver.Config{Name: driverName, Socket: w.socket(), Latency: p.latency, Capacity: p.capacity}); err != nil {
 		return nil, err
 	}
-	return w, w.furnish(ctx, p.capacity != nil)
+	return w, w.installDriver(ctx, p.capacity != nil)
 }
 
-// furnish makes what a cluster with the driver has; capacity tells the scheduler
-// that the driver tells its capacity.
-func (w *stage) furnish(ctx context.Context, capacity bool) error {
+// installDriver creates the lease namespace, the CSIDriver and the StorageClass.
+func (w *testbed) installDriver(ctx context.Context, capacity bool) error {
 	if _, err := w.admin.CoreV1().Namespaces().Create(ctx, &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: leaseNamespace}}, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("creating namespace %s: %w", leaseNamespace, err)
 	}
@@ -85,8 +82,7 @@ func (w *stage) furnish(ctx context.Context, capacity bool) error {
 	return nil
 }
 
-// leave ends it.
-func (w *stage) leave() error {
+func (w *testbed) stop() error {
 	var errs []error
 	if w.cluster != nil {
 		errs = append(errs, w.cluster.Stop())
@@ -98,21 +94,19 @@ func (w *stage) leave() error {
 }
 
 const (
-	// quiet is how long nothing must have been written for all to be at rest: long
-	// enough, too, for the limits of everyone's shipped defaults to forget what was, and
-	// for ha-sidecar to know that no earlier process can have worked on a new claim.
-	quiet = 6 * time.Second
-	look  = 250 * time.Millisecond
-	// restBound is above what the slowest side takes to write its last events.
-	restBound = 5 * time.Minute
+	// quietPeriod is the time without writes that counts as idle. It also lets default rate
+	// limiters refill, and lets ha-sidecar rule out that an earlier process worked on a new claim.
+	quietPeriod  = 6 * time.Second
+	pollInterval = 250 * time.Millisecond
+	// idleTimeout exceeds the time that the slowest side needs to write its last events.
+	idleTimeout = 5 * time.Minute
 )
 
-// rest waits until neither the side nor kube-controller-manager's binder has
-// written anything for a while.
-func (w *stage) rest(ctx context.Context, s side) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, restBound, fmt.Errorf("%s still writes after %v", s.title, restBound))
+// awaitIdle waits until neither the side nor the binder has written for quietPeriod.
+func (w *testbed) awaitIdle(ctx context.Context, s side) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, idleTimeout, fmt.Errorf("%s still writes after %v", s.title, idleTimeout))
 	defer cancel()
-	for last := time.Now(); time.Since(last) < quiet; {
+	for last := time.Now(); time.Since(last) < quietPeriod; {
 		writes, err := w.log.Writes(s.agent(), binding)
 		if err != nil {
 			return err
@@ -120,7 +114,7 @@ func (w *stage) rest(ctx context.Context, s side) error {
 		if writes > 0 {
 			last = time.Now()
 		}
-		if err := world.Pause(ctx, look); err != nil {
+		if err := world.Pause(ctx, pollInterval); err != nil {
 			return err
 		}
 	}

@@ -9,17 +9,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach/cache"
 )
 
-// actual are the two caches, and what must be known of the operations to tell a
-// difference that is meant from one that is not.
+// actual holds both caches and the history needed to recognize intended differences.
 type actual struct {
 	ours   cache.ActualStateOfWorld
 	theirs kubecache.ActualStateOfWorld
 	log    logr.Logger
-	// assumed are the volumes, by node, that theirs takes for mounted although the
-	// node has not told.
+	// assumed are the volumes, by node, that theirs assumes mounted without a report.
 	assumed map[string]map[v1.UniqueVolumeName]bool
-	// told are the volumes, by node, that the node has last told to have mounted.
-	told map[string]map[v1.UniqueVolumeName]bool
+	// inUse are the volumes that each node last reported as mounted.
+	inUse map[string]map[v1.UniqueVolumeName]bool
 	// paths are the device paths last given for each pair; specs the pairs that
 	// have ever been given a spec. Theirs has one of each for a volume, ours for a
 	// pair, and ours does not forget a spec.
@@ -37,7 +35,7 @@ type pair struct {
 func newActual(ours cache.ActualStateOfWorld, theirs kubecache.ActualStateOfWorld) *actual {
 	return &actual{
 		ours: ours, theirs: theirs, log: logr.Discard(),
-		assumed: map[string]map[v1.UniqueVolumeName]bool{}, told: map[string]map[v1.UniqueVolumeName]bool{}, paths: map[pair]string{}, specs: map[pair]bool{},
+		assumed: map[string]map[v1.UniqueVolumeName]bool{}, inUse: map[string]map[v1.UniqueVolumeName]bool{}, paths: map[pair]string{}, specs: map[pair]bool{},
 		writer: map[v1.UniqueVolumeName]string{},
 	}
 }
@@ -48,7 +46,7 @@ func (a *actual) note(o op) {
 		return // an error on both sides
 	}
 	p := pair{nameOf(o.Volume), nodeOf(o.Node)}
-	if a.theirs.GetAttachState(p.volume, types.NodeName(p.node)) == kubecache.AttachStateDetached && !a.told[p.node][p.volume] {
+	if a.theirs.GetAttachState(p.volume, types.NodeName(p.node)) == kubecache.AttachStateDetached && !a.inUse[p.node][p.volume] {
 		if a.assumed[p.node] == nil {
 			a.assumed[p.node] = map[v1.UniqueVolumeName]bool{}
 		}

@@ -23,7 +23,7 @@ var ignoringOrder = gocmp.Options{
 	cmpopts.SortSlices(func(a, b string) bool { return a < b }),
 }
 
-// same says how what ours gave differs from what theirs did.
+// same reports how our result differs from theirs.
 func same(ours, theirs any) error {
 	if diff := gocmp.Diff(theirs, ours, ignoringOrder); diff != "" {
 		return fmt.Errorf("theirs -, ours +\n%s", diff)
@@ -31,7 +31,7 @@ func same(ours, theirs any) error {
 	return nil
 }
 
-// sameError compares whether there is one; the texts are each side's own.
+// sameError compares only whether there is an error, not its text.
 func sameError(ours, theirs error) error {
 	if (ours == nil) != (theirs == nil) {
 		return fmt.Errorf("theirs returned error %v, ours %v", theirs, ours)
@@ -57,7 +57,7 @@ func ourSeen(list []cache.AttachedVolume) []seen {
 	return all
 }
 
-// theirSeen is what ours must show, the differences that are meant taken out.
+// theirSeen is what ours must return, allowing for the intended differences.
 func (a *actual) theirSeen(list []kubecache.AttachedVolume) []seen {
 	all := make([]seen, 0, len(list))
 	for _, v := range list {
@@ -76,7 +76,7 @@ var states = map[cache.AttachState]string{
 	cache.AttachStateDetached: kubecache.AttachStateDetached.String(),
 }
 
-// compare looks at all that the caches show without being changed by it.
+// compare compares all that can be read without modifying the caches.
 func (a *actual) compare() error {
 	if err := same(ourSeen(a.ours.GetAttachedVolumes()), a.theirSeen(a.theirs.GetAttachedVolumes())); err != nil {
 		return fmt.Errorf("GetAttachedVolumes: %w", err)

@@ -20,23 +20,22 @@ const (
 	size  = 1 << 30
 )
 
-// stage is a control plane with a driver, nodes without a kubelet, and nobody
-// who attaches yet.
-type stage struct {
+// testbed is a control plane with a driver and nodes, but no kubelets or attacher.
+type testbed struct {
 	*rig.Rig
-	// admin has no limit of its own and speaks protobuf.
-	admin kubernetes.Interface
-	turns int
+	// admin is a client without a rate limit.
+	admin   kubernetes.Interface
+	batches int
 }
 
-// enter starts it and makes the volumes at the driver, which all runs share.
-func enter(ctx context.Context, cfg rig.Config, volumes int) (_ *stage, err error) {
+// startTestbed also creates the driver volumes, which all runs share.
+func startTestbed(ctx context.Context, cfg rig.Config, volumes int) (_ *testbed, err error) {
 	cfg.Values = append(cfg.Values, "sidecar.controllers={attacher}")
 	r, err := rig.Start(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	w := &stage{Rig: r}
+	w := &testbed{Rig: r}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Stop())
@@ -45,7 +44,7 @@ func enter(ctx context.Context, cfg rig.Config, volumes int) (_ *stage, err erro
 	if w.admin, err = world.Admin(r.Cluster.RESTConfig(), ""); err != nil {
 		return nil, err
 	}
-	if err := w.makeNodes(ctx); err != nil {
+	if err := w.createNodes(ctx); err != nil {
 		return nil, err
 	}
 	return w, world.Each(volumes, func(i int) error {
@@ -57,8 +56,8 @@ func enter(ctx context.Context, cfg rig.Config, volumes int) (_ *stage, err erro
 func volumeName(i int) string { return fmt.Sprintf("volume-%04d", i) }
 func nodeName(i int) string   { return fmt.Sprintf("node-%02d", i%nodes) }
 
-// makeNodes registers the nodes with the API server and with the driver.
-func (w *stage) makeNodes(ctx context.Context) error {
+// createNodes registers the nodes with the API server and the driver.
+func (w *testbed) createNodes(ctx context.Context) error {
 	store, err := state.New(state.Config{Dir: w.StateDir()})
 	if err != nil {
 		return err
