@@ -19,8 +19,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/localcluster/internal/cluster"
 )
 
-// commands are the programs inside this binary. Each does what its upstream
-// main does, with os.Args already its own, and returns the exit code.
+// commands are the programs in this binary. Each mirrors its upstream main, reads os.Args and
+// returns the exit code.
 var commands = map[string]func() int{
 	cluster.Etcd:              runEtcd,
 	cluster.APIServer:         func() int { return cli.Run(apiserver.NewAPIServerCommand()) },
@@ -30,8 +30,7 @@ var commands = map[string]func() int{
 }
 
 func runKubectl() int {
-	// As upstream: the verbosity counts already while the command is built,
-	// when plugins and preferences are read.
+	// As upstream, set the verbosity first: building the command reads plugins and preferences.
 	_, _ = logs.GlogSetter(kubectl.GetLogVerbosity(os.Args))
 	if err := cli.RunNoErrOutput(kubectl.NewDefaultKubectlCommand()); err != nil {
 		kubectlutil.CheckErr(err)

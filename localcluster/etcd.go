@@ -12,8 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// runEtcd runs a single-member etcd that takes the real etcd's flags. It listens
-// for clients only: one member has no peer to hear.
+// runEtcd runs a single-member etcd with etcd's own flags. It has no peer listener.
 func runEtcd() int {
 	if err := serveEtcd(os.Args[1:]); err != nil {
 		fmt.Fprintf(os.Stderr, "etcd: %v\n", err)
@@ -51,13 +50,12 @@ func etcdConfig(args []string) (*embed.Config, error) {
 	if err := set.Parse(args); err != nil {
 		return nil, fmt.Errorf("parsing the command line: %w", err)
 	}
-	// AddFlags leaves the URLs with the flag set instead of the config.
+	// AddFlags stores the URLs in the flag set, not in the config.
 	config.ListenClientUrls = flags.UniqueURLsFromFlag(set, "listen-client-urls")
 	config.ListenClientHttpUrls = flags.UniqueURLsFromFlag(set, "listen-client-http-urls")
 	config.AdvertiseClientUrls = flags.UniqueURLsFromFlag(set, "advertise-client-urls")
 	config.ListenPeerUrls = nil
-	// Nobody dials it; an address instead of the default's "localhost" spares a
-	// look-up that can be slow where DNS is broken.
+	// Never dialed. An IP address avoids resolving "localhost", which is slow if DNS is broken.
 	config.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:2380"}}
 	config.InitialCluster = config.InitialClusterFromName(config.Name)
 	config.LogOutputs = []string{"stderr"}

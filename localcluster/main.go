@@ -79,8 +79,7 @@ func up(args []string, stdout io.Writer) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	// Once asked to stop, a second signal ends this process at once, and the
-	// components with it.
+	// A second signal kills this process and its components immediately.
 	context.AfterFunc(ctx, stop)
 	return cluster.Up(ctx, options, stdout)
 }

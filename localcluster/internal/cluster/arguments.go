@@ -7,7 +7,7 @@ import (
 
 const (
 	loopback = "127.0.0.1"
-	// Of the range of service addresses, the first is that of the API server.
+	// The API server has the first address of the service range.
 	serviceRange = "10.96.0.0/16"
 	serviceIP    = "10.96.0.1"
 	proxyUser    = "front-proxy-client"
@@ -21,8 +21,8 @@ func (p ports) url(component string) string {
 	return fmt.Sprintf("https://%s:%d", loopback, p[component])
 }
 
-// arguments are a component's, the user's own last: for a flag with one value
-// the last one counts, and one with a list collects.
+// arguments returns a component's arguments. The user's come last, so they override single
+// values and extend lists.
 func arguments(component string, l layout, o Options, p ports) []string {
 	var args []string
 	switch component {
@@ -42,7 +42,7 @@ func arguments(component string, l layout, o Options, p ports) []string {
 			"--root-ca-file="+l.pki("ca.crt"),
 			"--cluster-signing-cert-file="+l.pki("ca.crt"),
 			"--cluster-signing-key-file="+l.pki("ca.key"),
-			// The default is a directory of the system's, and would be made.
+			// The default would create a system directory.
 			"--flex-volume-plugin-dir="+l.path("flexvolume"),
 		)
 	case Scheduler:
@@ -56,7 +56,7 @@ func etcdArguments(l layout, o Options, p ports) []string {
 		"--data-dir=" + l.path("etcd"),
 		"--listen-client-urls=" + p.url(Etcd),
 		"--advertise-client-urls=" + p.url(Etcd),
-		// On one port for both, gRPC takes the slow way through the HTTP server.
+		// On a shared port, gRPC takes the slow path through the HTTP server.
 		"--listen-client-http-urls=https://" + loopback + ":0",
 		"--enable-grpc-gateway=false",
 		"--socket-reuse-port=true",
@@ -65,7 +65,7 @@ func etcdArguments(l layout, o Options, p ports) []string {
 		"--cert-file=" + l.pki("etcd.crt"),
 		"--key-file=" + l.pki("etcd.key"),
 		"--unsafe-no-fsync=" + strconv.FormatBool(!o.Fsync),
-		// A single member elects itself, as soon as it dares to.
+		// A single member elects itself only after the election timeout.
 		"--heartbeat-interval=20",
 		"--election-timeout=200",
 		"--log-level=warn",
@@ -83,7 +83,7 @@ func apiserverArguments(l layout, o Options, p ports) []string {
 		"--etcd-keyfile="+l.pki("etcd-client.key"),
 		"--kubelet-client-certificate="+l.pki("kubelet-client.crt"),
 		"--kubelet-client-key="+l.pki("kubelet-client.key"),
-		// The names of nodes do not resolve.
+		// Node names do not resolve.
 		"--kubelet-preferred-address-types=InternalIP",
 		"--authorization-mode=Node,RBAC",
 		"--enable-admission-plugins=NodeRestriction",
@@ -94,7 +94,7 @@ func apiserverArguments(l layout, o Options, p ports) []string {
 		"--service-account-signing-key-file="+l.pki("sa.key"),
 		"--service-account-key-file="+l.pki("sa.key"),
 	)
-	// Without these the other components complain for as long as they run.
+	// Without these the other components keep logging errors.
 	args = append(args,
 		"--requestheader-client-ca-file="+l.pki("proxy-ca.crt"),
 		"--requestheader-allowed-names="+proxyUser,
@@ -108,15 +108,14 @@ func apiserverArguments(l layout, o Options, p ports) []string {
 		args = append(args,
 			"--audit-policy-file="+l.path("audit-policy.yaml"),
 			"--audit-log-path="+o.AuditLog,
-			// In megabytes; the default rotates at a hundred, and a reader would
-			// miss what went into the other file.
+			// In megabytes. The default rotates at 100, and readers would miss the rotated entries.
 			"--audit-log-maxsize=1000000",
 		)
 	}
 	return args
 }
 
-// clientArguments are those of the two components that work through the API.
+// clientArguments are shared by kube-controller-manager and kube-scheduler.
 func clientArguments(component string, l layout, o Options, p ports) []string {
 	return append(servingArguments(component, l, o, p),
 		"--kubeconfig="+l.kubeconfig(component),

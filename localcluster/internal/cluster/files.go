@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// writeFile replaces a file in one step: who waits for it to appear never reads
-// half of it. Everything here is for its owner only, since most of it is secret.
+// writeFile replaces a file atomically. Only the owner can read it, since most of these files
+// are secret.
 func writeFile(path string, content []byte) error {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {
@@ -49,7 +49,7 @@ func lastLines(path string, n int) (string, error) {
 	}
 	lines := strings.Split(strings.TrimRight(string(content), "\n"), "\n")
 	if start > 0 {
-		// The first one is most likely cut.
+		// The first line is probably truncated.
 		lines = lines[1:]
 	}
 	return strings.Join(lines[max(0, len(lines)-n):], "\n"), nil

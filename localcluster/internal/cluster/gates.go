@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// defaultGate is on unless the user says otherwise: it is what the project is
-// about. All three Kubernetes components register it.
+// defaultGate is enabled unless the user sets it. All three Kubernetes components register it.
 const defaultGate = "CSIVolumeHealth"
 
 // featureGates checks a value of --feature-gates and adds the default gate when

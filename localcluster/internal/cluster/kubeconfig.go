@@ -12,10 +12,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 )
 
-// adminKubeconfig is the administrator's, in a cluster's directory.
+// adminKubeconfig is the administrator's kubeconfig in the cluster directory.
 const adminKubeconfig = "admin.kubeconfig"
 
-// KubeconfigOptions is what "localcluster kubeconfig" was asked for.
+// KubeconfigOptions are the options of "localcluster kubeconfig".
 type KubeconfigOptions struct {
 	Dir    string
 	User   string
@@ -76,8 +76,8 @@ func PrintKubeconfig(o KubeconfigOptions, out io.Writer) error {
 
 const clusterName = "localcluster"
 
-// kubeconfig makes a kubeconfig that authenticates as a user by a certificate of
-// this authority, all inside one file.
+// kubeconfig returns a self-contained kubeconfig with a client certificate signed by this
+// authority.
 func (a *authority) kubeconfig(server, user string, groups ...string) ([]byte, error) {
 	credentials, err := a.client(user, groups...)
 	if err != nil {
@@ -95,7 +95,6 @@ func (a *authority) kubeconfig(server, user string, groups ...string) ([]byte, e
 	return content, nil
 }
 
-// writeKubeconfig is kubeconfig, into a file.
 func (a *authority) writeKubeconfig(file, server, user string, groups ...string) error {
 	content, err := a.kubeconfig(server, user, groups...)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// layout is a cluster's directory; its methods say what lies where.
+// layout is a cluster directory. Its methods return the paths in it.
 type layout string
 
 func (l layout) path(name string) string { return filepath.Join(string(l), name) }
@@ -21,8 +21,8 @@ func (l layout) kubeconfig(component string) string {
 	return filepath.Join(string(l), component+".kubeconfig")
 }
 
-// claim makes the directory and locks it against a second cluster in it. The
-// lock goes with the returned file, so at the latest with this process.
+// claim creates and locks the directory. Closing the returned file, or exiting, releases the
+// lock.
 func (l layout) claim() (*os.File, error) {
 	for _, dir := range []string{l.path("pki"), l.path("logs"), l.path("flexvolume")} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -92,8 +92,8 @@ func (l layout) credentials(server string) error {
 	return nil
 }
 
-// etcdCredentials come from an authority of their own: etcd knows no roles, so
-// that whoever authenticates to it reads and writes every object.
+// etcdCredentials uses a separate authority, because any authenticated etcd client can read
+// and write every object.
 func (l layout) etcdCredentials() error {
 	ca, err := loadOrCreateAuthority("localcluster-etcd", l.pki("etcd-ca.crt"), l.pki("etcd-ca.key"))
 	if err != nil {
@@ -113,9 +113,8 @@ func (l layout) etcdCredentials() error {
 	return client.write(l.pki("etcd-client.crt"), l.pki("etcd-client.key"))
 }
 
-// proxyCredentials let kube-apiserver pass a user on to an aggregated API server.
-// They come from an authority of their own as well: who holds a certificate of
-// this one may be anybody.
+// proxyCredentials lets kube-apiserver forward a user to an aggregated API server. It uses a
+// separate authority, because these certificates can impersonate any user.
 func (l layout) proxyCredentials() error {
 	ca, err := loadOrCreateAuthority("localcluster-proxy", l.pki("proxy-ca.crt"), l.pki("proxy-ca.key"))
 	if err != nil {
@@ -128,8 +127,7 @@ func (l layout) proxyCredentials() error {
 	return client.write(l.pki("proxy-client.crt"), l.pki("proxy-client.key"))
 }
 
-// auditPolicy records who did what to which object and how it ended, once for
-// every request and without bodies.
+// auditPolicy logs the metadata of each request once.
 const auditPolicy = `apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages:

@@ -24,7 +24,7 @@ const (
 // Components lists the components in the order in which they start.
 var Components = []string{Etcd, APIServer, ControllerManager, Scheduler}
 
-// UsageError says what is wrong with the command line and what to do about it.
+// UsageError reports an invalid command line and how to fix it.
 type UsageError string
 
 func (e UsageError) Error() string { return string(e) }
@@ -34,14 +34,14 @@ func Usagef(format string, args ...any) error {
 	return UsageError(fmt.Sprintf(format, args...))
 }
 
-// Options is what "localcluster up" was asked for.
+// Options are the options of "localcluster up".
 type Options struct {
 	Dir          string
 	Kubeconfig   string
 	FeatureGates string
 	// Args holds further arguments by component.
 	Args map[string][]string
-	// Without lists the components that are left to somebody else, see Run.
+	// Without lists the components that are started separately, with "localcluster run".
 	Without  []string
 	AuditLog string
 	Fsync    bool

@@ -34,7 +34,7 @@ func TestParseUp(t *testing.T) {
 	}
 }
 
-// Every complaint is one line, is a usage error and says what to do.
+// Every error is a one-line usage error that names the fix.
 func TestParseUpComplains(t *testing.T) {
 	for name, test := range map[string]struct {
 		args []string

@@ -22,8 +22,7 @@ const (
 	leafValidity = 365 * 24 * time.Hour
 )
 
-// authority signs certificates. Its certificate and key lie beside each other in
-// PEM, so that a later command can sign with it too.
+// authority signs certificates. Its certificate and key are stored as PEM for later commands.
 type authority struct {
 	cert *x509.Certificate
 	key  crypto.Signer
@@ -33,8 +32,8 @@ type authority struct {
 // pair is a certificate and its key, in PEM.
 type pair struct{ cert, key []byte }
 
-// loadOrCreateAuthority keeps an authority that is already there: credentials
-// handed out earlier stay good when a cluster is started again.
+// loadOrCreateAuthority reuses an existing authority, so that credentials stay valid across
+// restarts.
 func loadOrCreateAuthority(name, certFile, keyFile string) (*authority, error) {
 	a, err := loadAuthority(certFile, keyFile)
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -103,8 +102,7 @@ func (a *authority) client(user string, groups ...string) (pair, error) {
 // server signs a certificate for everything that serves on the loopback
 // interface. It is a client certificate too: etcd connects to itself with it.
 func (a *authority) server(names ...string) (pair, error) {
-	// Not the name of an authority: OpenSSL takes a certificate for self-signed whose
-	// subject is that of its issuer.
+	// Must differ from the issuer's name, or OpenSSL treats the certificate as self-signed.
 	template, err := newTemplate(pkix.Name{CommonName: "localcluster-server"}, leafValidity)
 	if err != nil {
 		return pair{}, err
@@ -144,7 +142,7 @@ func newTemplate(subject pkix.Name, validity time.Duration) (*x509.Certificate, 
 	return &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      subject,
-		// A little in the past, for a clock that is being set.
+		// Backdated to tolerate clock adjustments.
 		NotBefore: now.Add(-5 * time.Minute),
 		NotAfter:  now.Add(validity),
 		KeyUsage:  x509.KeyUsageDigitalSignature,
@@ -163,7 +161,7 @@ func encode(der []byte, key *ecdsa.PrivateKey) (pair, error) {
 }
 
 func (p pair) write(certFile, keyFile string) error {
-	// The key first: an authority is there once its certificate is.
+	// Write the key first: the certificate marks the authority as complete.
 	if err := writeFile(keyFile, p.key); err != nil {
 		return err
 	}

@@ -8,20 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reservation holds a port from the moment it was chosen until the cluster
-// stops: the socket is bound, never listens, and lets the component that is
-// started for it bind the same port by SO_REUSEPORT. Nobody else can get the
-// port in between, so that any number of clusters may start at once.
+// reservation keeps a port bound, without listening, until the cluster stops. The component
+// binds the same port with SO_REUSEPORT. This lets clusters start concurrently without racing
+// for ports.
 type reservation struct {
 	port int
 	fd   int
 }
 
-// reserve takes the port asked for, or a free one for 0.
+// reserve reserves the given port, or a free one for 0.
 func reserve(port int) (*reservation, error) {
 	if port != 0 {
-		// SO_REUSEPORT would share the port with another cluster of this user; to
-		// listen without it tells whether the port is free.
+		// SO_REUSEPORT would share the port with another cluster of this user, so listen without it to
+		// check that the port is free.
 		probe, err := net.Listen("tcp", net.JoinHostPort(loopback, strconv.Itoa(port)))
 		if err != nil {
 			return nil, fmt.Errorf("port %d is not free: %w; name another one, or none", port, err)

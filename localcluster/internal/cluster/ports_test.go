@@ -24,7 +24,7 @@ func TestReserve(t *testing.T) {
 		}
 		seen[port] = true
 	}
-	// Held against everybody but the component that shares the port.
+	// Only a listener with SO_REUSEPORT can bind the port.
 	address := fmt.Sprintf("%s:%d", loopback, p[APIServer])
 	if listener, err := net.Listen("tcp", address); err == nil {
 		_ = listener.Close()

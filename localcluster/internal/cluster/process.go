@@ -29,8 +29,8 @@ func startProcess(binary, name string, args []string, logFile string, died chan<
 	defer log.Close()
 	cmd := exec.Command(binary, append([]string{name}, args...)...)
 	cmd.Stdout, cmd.Stderr = log, log
-	// A group of its own: Ctrl-C is for the parent, which stops the components in
-	// order.
+	// Use a separate process group, so that Ctrl-C reaches only the parent, which stops the
+	// components in order.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	dieWithParent(cmd.SysProcAttr)
 	p := &process{name: name, logFile: logFile, cmd: cmd, done: make(chan struct{})}
@@ -57,9 +57,9 @@ func (p *process) run(started chan<- error, died chan<- *process) {
 	died <- p
 }
 
-// stop asks the process to end, and makes it after a grace period.
+// stop terminates the process, and kills it after a grace period.
 func (p *process) stop(grace time.Duration) {
-	// An error says that it has ended already.
+	// An error means that it has already exited.
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-p.done:
@@ -70,7 +70,7 @@ func (p *process) stop(grace time.Duration) {
 	<-p.done
 }
 
-// failure describes an end that nobody asked for.
+// failure describes an unexpected exit.
 func (p *process) failure() error {
 	ended := "exit status 0"
 	if p.err != nil {

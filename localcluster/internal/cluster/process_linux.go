@@ -2,6 +2,5 @@ package cluster
 
 import "syscall"
 
-// dieWithParent lets no component outlive a parent that had no chance to stop
-// it.
+// dieWithParent has the kernel kill the component if its parent dies.
 func dieWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }

@@ -42,7 +42,7 @@ func TestStop(t *testing.T) {
 	if took := time.Since(began); took > 30*time.Second {
 		t.Errorf("stopping took %s", took)
 	}
-	// Who has ended already stops at once.
+	// Stopping an exited process returns immediately.
 	gentle.stop(time.Minute)
 }
 

@@ -19,7 +19,7 @@ const (
 	probeTimeout  = 5 * time.Second
 )
 
-// probe answers nil once what it looks at is there.
+// probe returns nil once its target is ready.
 type probe func(context.Context) error
 
 // dialable waits for a port to listen.
@@ -34,7 +34,7 @@ func dialable(port int) probe {
 	}
 }
 
-// getter makes probes that expect 200 of a URL, asking as the administrator.
+// getter builds probes that GET a URL as the administrator and expect 200.
 func getter(adminFile string) (func(url string) probe, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", adminFile)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// RunOptions is what "localcluster run" was asked for.
+// RunOptions are the options of "localcluster run".
 type RunOptions struct {
 	// Component is kube-controller-manager or kube-scheduler.
 	Component    string
@@ -54,8 +54,8 @@ func ParseRun(args []string, out io.Writer) (RunOptions, error) {
 	return o, absolute(&o.Dir)
 }
 
-// CommandLine is the component's, as "localcluster up" would have given it, with
-// a port that is held until release.
+// CommandLine returns the arguments that "localcluster up" would use. The port stays reserved
+// until release is called.
 func CommandLine(o RunOptions) (line []string, release func(), err error) {
 	l := layout(o.Dir)
 	if _, err := os.Stat(l.kubeconfig(o.Component)); errors.Is(err, fs.ErrNotExist) {

@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// startBound is generous: a busy machine is no reason to fail.
+	// startBound is generous, for busy machines.
 	startBound = 3 * time.Minute
 	stopGrace  = 5 * time.Second
 )
 
-// errStopped says that a stop was asked for while the cluster was starting.
+// errStopped means that the cluster was stopped during startup.
 var errStopped = errors.New("asked to stop")
 
-// Up runs a control plane until ctx ends, which is success, or a component does.
-// It tells on out when the cluster is ready, and leaves nothing running.
+// Up runs a control plane until ctx is done (success) or a component exits. It reports
+// readiness on out and leaves nothing running.
 func Up(ctx context.Context, o Options, out io.Writer) error {
 	began := time.Now()
 	l := layout(o.Dir)
@@ -78,7 +78,7 @@ func prepare(l layout, o Options, p ports) error {
 	if err := writeFile(l.path("audit-policy.yaml"), []byte(auditPolicy)); err != nil {
 		return fmt.Errorf("preparing the audit policy: %w", err)
 	}
-	// Here, because kube-apiserver only logs that it cannot write there.
+	// Check here, because kube-apiserver only logs that it cannot write the file.
 	file, err := os.OpenFile(o.AuditLog, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot write --audit-log %s: %w; name a file that this user may write", o.AuditLog, err)
@@ -96,8 +96,8 @@ type supervisor struct {
 	died    chan *process
 }
 
-// start brings the components up, each once it can reach what it needs: one that
-// comes too early loses more time waiting for its next attempt.
+// start starts each component once its dependencies are ready. Starting earlier would lose
+// more time to retries.
 func (s *supervisor) start(ctx context.Context) error {
 	get, err := getter(s.layout.path(adminKubeconfig))
 	if err != nil {
@@ -124,7 +124,7 @@ type step struct {
 	is   probe
 }
 
-// steps leaves out what is somebody else's to start, and what comes of it.
+// steps omits the components that are started separately, and their probes.
 func (s *supervisor) steps(get func(url string) probe) []step {
 	server := s.ports.url(APIServer)
 	steps := []step{
