@@ -1,6 +1,8 @@
 package kri
 
 import (
+	"sync"
+
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/lru"
 
@@ -29,12 +31,16 @@ type reasonKey struct {
 // forgets the least recently used of more than 1000 entries. It is safe for
 // concurrent use.
 type ReasonCache struct {
+	once    sync.Once
 	entries *lru.Cache // reasonKey to ReasonItem
 }
 
 // NewReasonCache returns an empty cache.
-func NewReasonCache() *ReasonCache {
-	return &ReasonCache{entries: lru.New(maxReasonEntries)}
+func NewReasonCache() *ReasonCache { return &ReasonCache{} }
+
+func (c *ReasonCache) cache() *lru.Cache {
+	c.once.Do(func() { c.entries = lru.New(maxReasonEntries) })
+	return c.entries
 }
 
 // Update records the outcome of one SyncPod. Only StartContainer results that name their container count:
@@ -52,13 +58,13 @@ func (c *ReasonCache) Update(uid types.UID, result container.PodSyncResult) {
 			c.Remove(uid, name)
 			continue
 		}
-		c.entries.Add(reasonKey{uid, name}, ReasonItem{Err: r.Error, Message: r.Message})
+		c.cache().Add(reasonKey{uid, name}, ReasonItem{Err: r.Error, Message: r.Message})
 	}
 }
 
 // Get returns a copy of the container's entry, if it has one.
 func (c *ReasonCache) Get(uid types.UID, name string) (*ReasonItem, bool) {
-	value, ok := c.entries.Get(reasonKey{uid, name})
+	value, ok := c.cache().Get(reasonKey{uid, name})
 	if !ok {
 		return nil, false
 	}
@@ -66,4 +72,4 @@ func (c *ReasonCache) Get(uid types.UID, name string) (*ReasonItem, bool) {
 }
 
 // Remove forgets the container.
-func (c *ReasonCache) Remove(uid types.UID, name string) { c.entries.Remove(reasonKey{uid, name}) }
+func (c *ReasonCache) Remove(uid types.UID, name string) { c.cache().Remove(reasonKey{uid, name}) }
