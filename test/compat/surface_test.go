@@ -45,7 +45,7 @@ func output(t *testing.T, dir, program string, args ...string) string {
 
 func TestExportedAPIStays(t *testing.T) {
 	old := filepath.Join(root(t), "bin", "released", "source")
-	for line := range strings.Lines(output(t, root(t), "apidiff", old, ".", "./pkg/...")) {
+	for line := range strings.Lines(output(t, root(t), "apidiff", old, ".", "./pkg/...", "./cmd/ha-sidecar/app")) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), module+"/")
 		if name, _, _ := strings.Cut(line, ": "); changedAPI[name] == "" {
 			t.Error(line)

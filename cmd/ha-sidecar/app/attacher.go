@@ -16,7 +16,11 @@ import (
 
 // AttacherOptions configure the attacher.
 type AttacherOptions struct {
-	CallOptions
+	Timeout            time.Duration
+	WorkerThreads      int
+	RetryIntervalStart time.Duration
+	RetryIntervalMax   time.Duration
+
 	DefaultFSType     string
 	ReconcileSync     time.Duration
 	Resync            time.Duration
@@ -31,19 +35,19 @@ func (o *Options) addAttacherFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&a.Resync, "resync", a.Resync, "time between comparisons of actual and desired state; 0: never")
 	fs.BoolVar(&a.DetachOrphans, "detach-orphans", a.DetachOrphans, "detach volumes that are published without a VolumeAttachment")
 	fs.DurationVar(&a.ManualDetachDelay, "manual-detach-delay", a.ManualDetachDelay, "longest delay of a manual detach of a volume in use")
-	a.addOverrideFlags(fs, controllerAttacher)
+	addOverrideFlags(fs, controllerAttacher, &a.WorkerThreads, &a.Timeout, &a.RetryIntervalStart, &a.RetryIntervalMax)
 }
 
 func (o *Options) validateAttacher(errs *flagErrors) {
 	a := o.Attacher
-	o.validateOverrides(errs, controllerAttacher, a.CallOptions)
+	o.validateOverrides(errs, controllerAttacher, a.calls())
 	notNegative(errs, "manual-detach-delay", a.ManualDetachDelay)
 	errs.addIf(a.ReconcileSync != 0 && a.ReconcileSync < time.Second, "--reconcile-sync=%v: at least 1s, or 0 for never", a.ReconcileSync)
 	errs.addIf(a.Resync != 0 && a.Resync < time.Second, "--resync=%v: at least 1s, or 0 for never", a.Resync)
 	errs.addIf(a.DetachOrphans && a.ReconcileSync == 0, "--detach-orphans needs --reconcile-sync, which finds the orphans")
 }
 
-func (o *Options) attacherCalls() CallOptions { return o.Attacher.inherit(o.CallOptions) }
+func (o *Options) attacherCalls() callOptions { return o.Attacher.calls().inherit(o.calls()) }
 
 // attachHoldOff is how long a call of the previous leader may still take effect. That leader's
 // --timeout is unknown and may have been longer than ours; --hold-off covers that case.

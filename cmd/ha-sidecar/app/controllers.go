@@ -49,7 +49,7 @@ type descriptor struct {
 }
 
 // controllerTable lists the controllers that run beside a driver. They are built, and their leases
-// acquired, in this order. Only append to it: two versions with different orders could deadlock.
+// acquired, in this order. A controller comes after those that its build function uses.
 var controllerTable = []descriptor{
 	{
 		name: controllerProvisioner, build: buildProvisioner,

@@ -35,7 +35,11 @@ type Options struct {
 	KubeAPIBurst       int
 	Controllers        []string
 
-	CallOptions
+	Timeout            time.Duration
+	WorkerThreads      int
+	RetryIntervalStart time.Duration
+	RetryIntervalMax   time.Duration
+
 	Attacher       AttacherOptions
 	Provisioner    ProvisionerOptions
 	NodeDeployment NodeDeploymentOptions
@@ -57,17 +61,17 @@ type Options struct {
 	given func(flag string) bool
 }
 
-// CallOptions govern calls to the driver. The provisioner and the attacher can override each of
+// callOptions govern calls to the driver. The provisioner and the attacher can override each of
 // them; 0 inherits the common value.
-type CallOptions struct {
+type callOptions struct {
 	Timeout            time.Duration
 	WorkerThreads      int
 	RetryIntervalStart time.Duration
 	RetryIntervalMax   time.Duration
 }
 
-func (c *CallOptions) inherit(common CallOptions) CallOptions {
-	return CallOptions{
+func (c callOptions) inherit(common callOptions) callOptions {
+	return callOptions{
 		Timeout:            cmp.Or(c.Timeout, common.Timeout),
 		WorkerThreads:      cmp.Or(c.WorkerThreads, common.WorkerThreads),
 		RetryIntervalStart: cmp.Or(c.RetryIntervalStart, common.RetryIntervalStart),
@@ -75,11 +79,23 @@ func (c *CallOptions) inherit(common CallOptions) CallOptions {
 	}
 }
 
-func (c *CallOptions) addOverrideFlags(fs *pflag.FlagSet, controller string) {
-	fs.DurationVar(&c.Timeout, controller+"-timeout", c.Timeout, "overrides --timeout")
-	fs.IntVar(&c.WorkerThreads, controller+"-worker-threads", c.WorkerThreads, "overrides --worker-threads")
-	fs.DurationVar(&c.RetryIntervalStart, controller+"-retry-interval-start", c.RetryIntervalStart, "overrides --retry-interval-start")
-	fs.DurationVar(&c.RetryIntervalMax, controller+"-retry-interval-max", c.RetryIntervalMax, "overrides --retry-interval-max")
+func (o *Options) calls() callOptions {
+	return callOptions{o.Timeout, o.WorkerThreads, o.RetryIntervalStart, o.RetryIntervalMax}
+}
+
+func (a *AttacherOptions) calls() callOptions {
+	return callOptions{a.Timeout, a.WorkerThreads, a.RetryIntervalStart, a.RetryIntervalMax}
+}
+
+func (p *ProvisionerOptions) calls() callOptions {
+	return callOptions{p.Timeout, p.WorkerThreads, p.RetryIntervalStart, p.RetryIntervalMax}
+}
+
+func addOverrideFlags(fs *pflag.FlagSet, controller string, workers *int, timeout, retryStart, retryMax *time.Duration) {
+	fs.DurationVar(timeout, controller+"-timeout", *timeout, "overrides --timeout")
+	fs.IntVar(workers, controller+"-worker-threads", *workers, "overrides --worker-threads")
+	fs.DurationVar(retryStart, controller+"-retry-interval-start", *retryStart, "overrides --retry-interval-start")
+	fs.DurationVar(retryMax, controller+"-retry-interval-max", *retryMax, "overrides --retry-interval-max")
 }
 
 // NewOptions returns the defaults.
@@ -87,8 +103,8 @@ func NewOptions() *Options {
 	policy := failover.DefaultPolicy("")
 	return &Options{
 		CSIAddress: "/run/csi/socket", CSIMaxReceiveBytes: 16 << 20, CSIConnectTimeout: 2 * time.Minute, Controllers: []string{"*"},
-		CallOptions: CallOptions{Timeout: 15 * time.Second, WorkerThreads: 10, RetryIntervalStart: time.Second, RetryIntervalMax: 5 * time.Minute},
-		Attacher:    AttacherOptions{ReconcileSync: time.Minute, Resync: 10 * time.Minute},
+		Timeout: 15 * time.Second, WorkerThreads: 10, RetryIntervalStart: time.Second, RetryIntervalMax: 5 * time.Minute,
+		Attacher: AttacherOptions{ReconcileSync: time.Minute, Resync: 10 * time.Minute},
 		Health: HealthOptions{
 			Interval: 30 * time.Second, Confirmations: 3, ConfirmAfter: 10 * time.Second,
 			SuspectFor: 10 * time.Minute, LegacyAbnormal: string(health.LegacyReport), LeaseGrace: 20 * time.Second,
@@ -112,6 +128,9 @@ func NewOptions() *Options {
 		given: func(string) bool { return false },
 	}
 }
+
+// AddFlags registers every flag.
+func (o *Options) AddFlags(fs *pflag.FlagSet) { o.addFlags(fs) }
 
 // addFlags registers every flag, and returns the groups that --help shows. A flag's help is one
 // short line; details go into hack/flags.sh.

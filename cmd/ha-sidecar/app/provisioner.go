@@ -28,7 +28,11 @@ import (
 
 // ProvisionerOptions configure the provisioner. Names and defaults are external-provisioner's.
 type ProvisionerOptions struct {
-	CallOptions
+	Timeout            time.Duration
+	WorkerThreads      int
+	RetryIntervalStart time.Duration
+	RetryIntervalMax   time.Duration
+
 	DefaultFSType string
 
 	StrictTopology              bool
@@ -54,12 +58,12 @@ func (o *Options) addProvisionerFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&p.CloningProtectionThreads, "cloning-protection-threads", p.CloningProtectionThreads, "workers for the finalizers of data sources")
 	fs.DurationVar(&p.SnapshotOrphanSweepInterval, "snapshot-orphan-sweep-interval", p.SnapshotOrphanSweepInterval, "time between sweeps for leftover VolumeSnapshot finalizers; 0: never")
 	fs.StringVar(&p.DefaultFSType, "provisioner-default-fstype", p.DefaultFSType, "overrides --default-fstype")
-	p.addOverrideFlags(fs, controllerProvisioner)
+	addOverrideFlags(fs, controllerProvisioner, &p.WorkerThreads, &p.Timeout, &p.RetryIntervalStart, &p.RetryIntervalMax)
 }
 
 func (o *Options) validateProvisioner(errs *flagErrors) {
 	p := o.Provisioner
-	o.validateOverrides(errs, controllerProvisioner, p.CallOptions)
+	o.validateOverrides(errs, controllerProvisioner, p.calls())
 	notNegative(errs, "snapshot-orphan-sweep-interval", p.SnapshotOrphanSweepInterval)
 	positive(errs, "cloning-protection-threads", p.CloningProtectionThreads)
 	errs.addFirst(validation.IsDNS1123Subdomain(p.VolumeNamePrefix+"-0"), "--volume-name-prefix=%s: cannot begin the name of a PersistentVolume", p.VolumeNamePrefix)
@@ -72,12 +76,12 @@ func (o *Options) validateProvisioner(errs *flagErrors) {
 // defaultProvisionerThreads is external-provisioner's default.
 const defaultProvisionerThreads = 100
 
-func (o *Options) provisionerCalls() CallOptions {
-	common := o.CallOptions
+func (o *Options) provisionerCalls() callOptions {
+	common := o.calls()
 	if !o.given("worker-threads") {
 		common.WorkerThreads = defaultProvisionerThreads
 	}
-	return o.Provisioner.inherit(common)
+	return o.Provisioner.calls().inherit(common)
 }
 
 // provisioning is the provision controller with its supporting components.

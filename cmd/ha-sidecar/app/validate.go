@@ -99,13 +99,13 @@ func socketProblem(address string) string {
 	}
 }
 
-// validateOverrides checks one controller's CallOptions.
-func (o *Options) validateOverrides(errs *flagErrors, controller string, c CallOptions) {
+// validateOverrides checks one controller's callOptions.
+func (o *Options) validateOverrides(errs *flagErrors, controller string, c callOptions) {
 	notNegative(errs, controller+"-timeout", c.Timeout)
 	notNegative(errs, controller+"-worker-threads", c.WorkerThreads)
 	notNegative(errs, controller+"-retry-interval-start", c.RetryIntervalStart)
 	notNegative(errs, controller+"-retry-interval-max", c.RetryIntervalMax)
-	c = c.inherit(o.CallOptions)
+	c = c.inherit(o.calls())
 	errs.addIf(c.RetryIntervalMax < c.RetryIntervalStart && o.RetryIntervalMax >= o.RetryIntervalStart,
 		"--%s-retry-interval-max=%v: must not be shorter than --%s-retry-interval-start=%v; an unset flag inherits the common one",
 		controller, c.RetryIntervalMax, controller, c.RetryIntervalStart)
