@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"strconv"
+	"sync"
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/client-go/tools/cache"
@@ -15,11 +16,16 @@ import (
 // buckets makes a lookup among 50,000 objects compare 50 of them.
 const buckets = 1024
 
+// addingIndex is needed because GetIndexers returns the map that AddIndexers writes to.
+var addingIndex sync.Mutex
+
 // Index finds the cached objects that have a key.
 type Index[T any] func(key string) []*T
 
 // NewIndex adds an index to an informer. Callers that give the same name share one index.
 func NewIndex[T any](informer cache.SharedIndexInformer, name string, keys func(*T) []string) (Index[T], error) {
+	addingIndex.Lock()
+	defer addingIndex.Unlock()
 	indexer := informer.GetIndexer()
 	if indexer.GetIndexers()[name] == nil {
 		err := informer.AddIndexers(cache.Indexers{name: func(obj any) ([]string, error) {

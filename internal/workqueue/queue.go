@@ -55,7 +55,7 @@ func (q *Queue[T]) Start() {
 	q.items = workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[T]{Name: q.name, Clock: q.clock})
 }
 
-// ShutDown ends Items for all workers.
+// ShutDown stops a started queue. Workers still get the items that are already due.
 func (q *Queue[T]) ShutDown() { q.items.ShutDown() }
 
 // Add queues an item. An item that is in backoff is already queued for later.
@@ -85,8 +85,8 @@ func (q *Queue[T]) AddAfter(item T, d time.Duration) {
 	}
 }
 
-// Items is the loop of a worker. It yields the items that are due, until ShutDown. Once ctx has
-// ended it yields no more.
+// Items is the loop of a worker. It yields the items that are due, until the queue is shut down and
+// empty. Once ctx has ended it yields no more.
 func (q *Queue[T]) Items(ctx context.Context) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for more := true; more; {
