@@ -25,7 +25,7 @@ cat <<'END'
 | `--health-confirm-after` | A failing mount is confirmed after 12 times as long. |
 | `--suspect-for` | Ends early if the volume recovers on the node. Doubles with each failure, up to 1h. |
 | `--legacy-abnormal` | Applies to drivers of CSI 1.12 and older. |
-| `--lease-grace` | Measured by ha-sidecar's own clock. With `--node-failure=lease`, a node with an older heartbeat counts as failed. |
+| `--lease-grace` | Measured by ha-sidecar's own clock. With `--node-failure=lease`, a node counts as failed only when its heartbeat is at least this old. |
 | `--max-failing-nodes` | Also limits how many nodes are held. A percentage refers to the nodes with the driver. The limit is never half of them or more; 100% disables it. |
 | `--storm-cooldown` | A trial moves one pod. The pause doubles after each failed trial, up to 1h. |
 | `--hold-off` | No pods are moved during the pause. Calls that a call of the previous leader could undo also wait, for at least `--timeout`, unless that leader finished its calls. |

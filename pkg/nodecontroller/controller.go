@@ -218,7 +218,7 @@ func forEach[T any](nc *NodeController, what string, items []T, f func(item *T) 
 // does not log errors after the context has ended.
 func (nc *NodeController) logError(what string, f func() error) error {
 	logger := klog.FromContext(nc.ctx)
-	err := runner.Recover(logger, nil, f)
+	err := runner.Recover(logger.WithValues("during", what), nil, f)
 	if err != nil && nc.ctx.Err() == nil {
 		logger.Error(err, "Failed to "+what)
 	}
