@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	storagev1 "k8s.io/api/storage/v1"
@@ -16,18 +17,22 @@ import (
 // buckets makes a lookup among 50,000 objects compare 50 of them.
 const buckets = 1024
 
+// sharedIndex begins the names of the indexes that this package defines.
+const sharedIndex = "ha-sidecar/shared/"
+
 // addingIndex is needed because GetIndexers returns the map that AddIndexers writes to.
 var addingIndex sync.Mutex
 
 // Index finds the cached objects that have a key.
 type Index[T any] func(key string) []*T
 
-// NewIndex adds an index to an informer. Callers that give the same name share one index.
+// NewIndex adds an index to an informer. A name that is in use is an error, because that index may
+// have other keys. Only the indexes that this package defines are shared.
 func NewIndex[T any](informer cache.SharedIndexInformer, name string, keys func(*T) []string) (Index[T], error) {
 	addingIndex.Lock()
 	defer addingIndex.Unlock()
 	indexer := informer.GetIndexer()
-	if indexer.GetIndexers()[name] == nil {
+	if !strings.HasPrefix(name, sharedIndex) || indexer.GetIndexers()[name] == nil {
 		err := informer.AddIndexers(cache.Indexers{name: func(obj any) ([]string, error) {
 			if typed, ok := obj.(*T); ok {
 				return keys(typed), nil
@@ -69,13 +74,13 @@ func bucket(key string) string { return strconv.FormatUint(maphash.String(seed, 
 
 // AttachmentsByNode indexes the VolumeAttachments of all drivers by the name of their node.
 func AttachmentsByNode(informer cache.SharedIndexInformer) (Index[storagev1.VolumeAttachment], error) {
-	return NewIndex(informer, "ha-sidecar/node", func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
+	return NewIndex(informer, sharedIndex+"node", func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
 }
 
 // AttachmentsBySource indexes the VolumeAttachments of all drivers by the name of their
 // PersistentVolume, or by the volume.UniqueName of their inline volume.
 func AttachmentsBySource(informer cache.SharedIndexInformer) (Index[storagev1.VolumeAttachment], error) {
-	return NewCompactIndex(informer, "ha-sidecar/source", func(va *storagev1.VolumeAttachment) []string {
+	return NewCompactIndex(informer, sharedIndex+"source", func(va *storagev1.VolumeAttachment) []string {
 		switch source := va.Spec.Source; {
 		case source.PersistentVolumeName != nil:
 			return []string{*source.PersistentVolumeName}
