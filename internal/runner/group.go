@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -77,24 +76,4 @@ func (g *Group) Wait() error {
 		}
 		return errors.Join(ErrDrainTimeout, cause)
 	}
-}
-
-// PanicError is a panic turned into an error.
-type PanicError struct {
-	Value any
-	Stack []byte
-}
-
-// Error tells the panic's value; the stack is in Stack.
-func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
-
-// Safely calls f and returns a panic in it as a *PanicError, so that one bad
-// object backs off alone and the process lives on.
-func Safely(f func() error) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-		}
-	}()
-	return f()
 }

@@ -60,7 +60,7 @@ func startReplica(t *testing.T, driver, kubeconfig string) *process.Process {
 	t.Helper()
 	path, err := rig.Program("ha-sidecar")
 	rig.Must(t, err)
-	p, err := process.Start(process.Config{Path: path, ReadyText: `"Leads"`, Args: []string{
+	p, err := process.Start(process.Config{Path: path, ReadyText: `"Became the leader"`, Args: []string{
 		"--csi-address=" + driver, "--kubeconfig=" + kubeconfig, "--leader-election-namespace=default", "--controllers=attacher",
 		"--leader-election-lease-duration=200s", "--leader-election-renew-deadline=180s", "--leader-election-retry-period=1s",
 	}})

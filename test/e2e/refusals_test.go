@@ -27,7 +27,7 @@ func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
 		addVolume(p, "other", v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "piraeus18-other"}})
 	})
 	db.breakPath(ctx)
-	db.awaitEvent(ctx, "FailoverRefused", "UnsafeVolume: pod default/piraeus18-0 can write to what nothing fences: other (driver "+otherDriver+")")
+	db.awaitEvent(ctx, "FailoverRefused", "UnsafeVolume: pod default/piraeus18-0 can write to volumes that cannot be fenced: other (driver "+otherDriver+")")
 	db.wantUntouched(ctx)
 }
 

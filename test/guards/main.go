@@ -5,7 +5,7 @@
 //
 //	guard: a pod is deleted by its UID
 //	test: ./pkg/hacontroller TestDeletesPodByUID
-//	in: ./pkg/hacontroller HAController.deletePod
+//	in: ./pkg/hacontroller HAController.forceDelete
 //	- Preconditions: metav1.NewUIDPreconditions(string(pod.UID)),
 //
 // The lines are:

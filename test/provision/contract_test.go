@@ -58,7 +58,7 @@ func emptyClone(s *scenario) {
 	claim := s.delayedClaim("-copy", rig.CloneOf(origin.Name))
 	s.misbehave(misbehave.NoSource, claim)
 	s.selectNode(claim, "node-1")
-	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not say content_source")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "has no content_source")
 	s.behave()
 	s.awaitBound(claim)
 	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {

@@ -242,7 +242,7 @@ func TestVolumeIsDeletedOnceItsDetachIsAcknowledged(t *testing.T) {
 	s.must(err)
 	s.await("the VolumeAttachment is gone", func() bool { return s.AttachmentNamed(s.name) == nil })
 	s.deleteClaim(claim)
-	s.awaitEvent(pv.Name, provisioner.ReasonVolumeDelete, "not certain that it is detached")
+	s.awaitEvent(pv.Name, provisioner.ReasonVolumeDelete, "may still be attached to a node")
 	s.wantNoCall("DeleteVolume", claim)
 	hanging.clear()
 	s.awaitVolumeGone(claim)

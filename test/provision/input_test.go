@@ -110,7 +110,7 @@ func TestUnusableVolumeIsRefused(t *testing.T) {
 		},
 		"FoundD11 filesystem with a blank": {
 			class:   withParameters(map[string]string{"csi.storage.k8s.io/fstype": "ext4 "}),
-			message: "no filesystem has a blank in its name",
+			message: "contains whitespace",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -31,7 +31,7 @@ func TestFoundA2_DocumentedRestoreCommands(t *testing.T) {
 			claims = append(claims, s.createClaim(suffix, exported(name)))
 		}
 	}
-	bind, discard := s.commands("provisioning.md", "## A cluster that is built again from manifests")
+	bind, discard := s.commands("restore.md", "## Released PersistentVolumes")
 	s.run(bind)
 	for _, claim := range claims {
 		s.awaitBound(claim)

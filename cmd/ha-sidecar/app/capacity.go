@@ -94,7 +94,7 @@ func newCapacity(ctx context.Context, d deps, segments capacity.Segments, manage
 		Timeout: calls.Timeout, RetryIntervalStart: calls.RetryIntervalStart, RetryIntervalMax: calls.RetryIntervalMax,
 		IsLeader: d.leader.IsLeader, Registry: d.registry,
 	}
-	reporter, err := capacity.NewTeller(cfg, d.recorder)
+	reporter, err := capacity.NewReporter(cfg, d.recorder)
 	if err != nil {
 		return nil, err
 	}

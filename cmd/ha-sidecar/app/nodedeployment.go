@@ -20,7 +20,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/nodeshare"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/nodedeployment"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -143,16 +143,16 @@ func nodeJournalName(driver, node string) string {
 }
 
 // newSharer shares the claims with the other nodes.
-func newSharer(d deps, p *provisioning) (*nodeshare.Sharer, error) {
+func newSharer(d deps, p *provisioning) (*nodedeployment.Sharer, error) {
 	n := d.opts.NodeDeployment
 	at := d.node.here.Segment().Topology()
-	return nodeshare.New(nodeshare.Config{
+	return nodedeployment.New(nodedeployment.Config{
 		Node: d.node.name, Place: d.node.here, Immediate: n.ImmediateBinding, BaseDelay: n.BaseDelay, MaxDelay: n.MaxDelay,
 		HasRoom: func(ctx context.Context, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass) (bool, error) {
 			if !d.driver.Capabilities().Has(csi.ControllerServiceCapability_RPC_GET_CAPACITY) {
 				return true, nil
 			}
-			return p.csi.HasRoom(ctx, d.driver, claim, class, at)
+			return p.csi.HasCapacity(ctx, d.driver, claim, class, at)
 		},
 		Client: d.clients.Work, Classes: d.shared.Storage().V1().StorageClasses().Lister(), Timeout: d.opts.provisionerCalls().Timeout,
 	})

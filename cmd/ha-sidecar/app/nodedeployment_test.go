@@ -149,8 +149,8 @@ func TestFindNode(t *testing.T) {
 			}
 			return reply(map[string]string{"zone": "b"}, nil)(ctx, req)
 		}, want: "zone=b"},
-		"no place":        {handler: reply(nil, nil), fails: "does not say where its node is"},
-		"no label":        {handler: reply(map[string]string{"a b": "c"}, nil), fails: "no label key"},
+		"no place":        {handler: reply(nil, nil), fails: "reports no topology for its node"},
+		"no label":        {handler: reply(map[string]string{"a b": "c"}, nil), fails: "not a valid label key"},
 		"no Node service": {fails: "its socket must have the Node service too"},
 		"never":           {flags: "--csi-connect-timeout=300ms", handler: reply(nil, status.Error(codes.Unavailable, "busy")), fails: "busy"},
 		"no topology":     {services: []csi.PluginCapability_Service_Type{csi.PluginCapability_Service_CONTROLLER_SERVICE}, fails: "VOLUME_ACCESSIBILITY_CONSTRAINTS"},

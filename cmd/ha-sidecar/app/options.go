@@ -15,7 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/capacity"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/nodeshare"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/nodedeployment"
 )
 
 // The upstream sidecars' defaults apply if only one of --kube-api-qps and --kube-api-burst is set.
@@ -121,7 +121,7 @@ func NewOptions() *Options {
 			CloningProtectionThreads: 1, SnapshotOrphanSweepInterval: 5 * time.Minute,
 		},
 		Capacity:       CapacityOptions{Threads: capacity.DefaultThreads, PollInterval: capacity.DefaultPollInterval, OwnerLevel: 1},
-		NodeDeployment: NodeDeploymentOptions{ImmediateBinding: true, BaseDelay: nodeshare.DefaultBaseDelay, MaxDelay: nodeshare.DefaultMaxDelay},
+		NodeDeployment: NodeDeploymentOptions{ImmediateBinding: true, BaseDelay: nodedeployment.DefaultBaseDelay, MaxDelay: nodedeployment.DefaultMaxDelay},
 		NodeController: NodeControllerOptions{EvictionTimeout: 5 * time.Minute},
 		MetricsPath:    "/metrics", DrainTimeout: 20 * time.Second,
 		Logs:  logs.NewOptions(),

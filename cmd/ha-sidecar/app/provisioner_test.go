@@ -51,7 +51,7 @@ func TestInTreeVolumeOfAnotherPersistentVolume(t *testing.T) {
 	go func() { ended <- c.provisioner.controller.RunContext(ctx) }()
 	select {
 	case event := <-events.Events:
-		if !strings.Contains(event, "PersistentVolume new stands for it too") {
+		if !strings.Contains(event, "PersistentVolume new refers to the same volume") {
 			t.Error(event)
 		}
 	case <-time.After(30 * time.Second):

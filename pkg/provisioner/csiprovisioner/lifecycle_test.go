@@ -94,7 +94,7 @@ func TestVolumeThatCanNeverBeSaved(t *testing.T) {
 		}
 		c.driver.mu.Unlock()
 		events := c.advance(500 * time.Millisecond)
-		if len(events) == 0 || !strings.Contains(events[0], `"no key" is no label key`) {
+		if len(events) == 0 || !strings.Contains(events[0], `"no key" is not a valid label key`) {
 			t.Errorf("events %q", events)
 		}
 		c.wantJournal("uid-1")

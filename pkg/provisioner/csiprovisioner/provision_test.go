@@ -62,7 +62,7 @@ func TestUnusableVolumeIsDeleted(t *testing.T) {
 		"too small":        {&csi.Volume{VolumeId: "v", CapacityBytes: 1<<30 - 1, ContentSource: copyOf("snap").Content}, "made a volume of 1073741823 bytes, fewer than the 1073741824 that the claim asks for"},
 		"negative":         {&csi.Volume{VolumeId: "v", CapacityBytes: -1, ContentSource: copyOf("snap").Content}, "made a volume of -1 bytes"},
 		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "its response has no content_source"},
-		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"not a key": "x"}}}}, `"not a key" is no label key`},
+		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"not a key": "x"}}}}, `"not a key" is not a valid label key`},
 		"at no value ever": {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"k": "not a value"}}}}, `"not a value"`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestOversizedResponseIsRefused(t *testing.T) {
 		"volume ID":      {&csi.Volume{VolumeId: large}, "more than the 1048576"},
 		"context":        {&csi.Volume{VolumeId: "v", VolumeContext: map[string]string{"k": large}}, "more than the 1048576"},
 		"topology":       {&csi.Volume{VolumeId: "v", AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"k": large}}}}, "more than the 1048576"},
-		"wrong topology": {&csi.Volume{VolumeId: "v", AccessibleTopology: keys}, `"not a key 0" is no label key`},
+		"wrong topology": {&csi.Volume{VolumeId: "v", AccessibleTopology: keys}, `"not a key 0" is not a valid label key`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, nil)
@@ -339,7 +339,7 @@ func TestFoundD10_VolumeElsewhereIsDeletedAgain(t *testing.T) {
 		reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: map[string]string{"zone": "b"}}}
 		return reply, nil
 	}
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "made the volume at zone=b, and it was requested at zone=a")
+	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "created the volume at zone=b, but it was requested at zone=a")
 	f.wantCalls(1, 1)
 	f.wantJournal()
 }

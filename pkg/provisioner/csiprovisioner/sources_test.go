@@ -73,7 +73,7 @@ func TestSourceThatCannotBeProtected(t *testing.T) {
 	f := newFixture(t, nil)
 	f.sources.answer, f.protection.err = copyOf("snap"), &source.Unprotected{Err: errors.New("forbidden; grant update")}
 	f.succeeds(options(claim(), class(nil)))
-	if event := <-f.events.Events; event != "Warning SourceUnprotected the data source may be deleted while the volume is made of it: forbidden; grant update" {
+	if event := <-f.events.Events; event != "Warning SourceUnprotected the data source may be deleted while it is being copied: forbidden; grant update" {
 		t.Errorf("event %q", event)
 	}
 	if protected, _ := f.protection.counts(); protected != 1 {
