@@ -104,7 +104,7 @@ func WithFencer(f Fencer) Option {
 // nodes; pods on a Ready node are only evicted. Unfence must succeed before pods may use the node
 // again.
 func WithNetworkFencer(f Fencer) Option {
-	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, f != nil }
+	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, true }
 }
 
 // WithInformerFactory uses the informers of f, which the caller starts. By default the controller runs

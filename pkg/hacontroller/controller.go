@@ -74,12 +74,13 @@ type HAController struct {
 	// calls are the evictions and fences in flight.
 	calls sync.WaitGroup
 
+	refused events.Dedup[types.UID, Reason]
+
 	// mu guards the maps below.
 	mu         sync.Mutex
 	requests   map[string]*request           // by PersistentVolume, where there is a Targeter
 	standalone map[string]*standaloneRequest // the same in standalone mode
 	progress   map[types.UID]*progress
-	refused    events.Dedup[types.UID, Reason]
 	// slots bound the fences in flight, by node.
 	slots map[string]chan struct{}
 	// outOfServiceFor has, by node, the hold record for which the out-of-service taint was last set.
@@ -133,6 +134,8 @@ func (hac *HAController) complete() error {
 		return errors.New("hacontroller: the reconcile interval, evict deadline, evict grace and fence timeout must be positive")
 	case hac.workers <= 0:
 		return fmt.Errorf("hacontroller: %d workers, at least one is required", hac.workers)
+	case hac.cutsOffNodes && hac.fencer == nil:
+		return errors.New("hacontroller: WithNetworkFencer needs a Fencer")
 	case hac.targeter == nil && hac.fencer != nil:
 		return errors.New("hacontroller: a Fencer is of no use without Targets")
 	case hac.targeter != nil && hac.driver == "":
