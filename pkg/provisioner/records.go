@@ -86,7 +86,9 @@ func (ctrl *ProvisionController) resolve(uid types.UID) {
 }
 
 func (ctrl *ProvisionController) forgetSaved(uid types.UID) {
-	ctrl.claimRecords.update(uid, func(r *claimRecord) { r.savedAs = "" })
+	if ctrl.claimRecords.get(uid).savedAs != "" { // update allocates, and every bound claim comes here
+		ctrl.claimRecords.update(uid, func(r *claimRecord) { r.savedAs = "" })
+	}
 }
 
 // forgetClaim drops everything about a deleted claim except its operation.

@@ -130,8 +130,11 @@ func (m *member) filterVolumeZone(node *v1.Node) string {
 			continue
 		}
 		for key, present := range zoneLabels {
+			if c.pv.Labels[key] == "" {
+				continue
+			}
 			zones := strings.Split(c.pv.Labels[key], "__")
-			if slices.Contains(zones, "") { // the label is absent or malformed
+			if slices.Contains(zones, "") { // the label is malformed
 				continue
 			}
 			value, ok := node.Labels[key]

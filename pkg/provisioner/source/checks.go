@@ -66,9 +66,9 @@ func checkSize(claim *v1.PersistentVolumeClaim, needed int64, source key) error 
 	if size.Value() >= needed {
 		return nil
 	}
-	requests, neededSources := volume.SizeTexts(size.Value(), needed)
+	requests, needs := volume.SizeTexts(size.Value(), needed)
 	return &Refused{
-		What: fmt.Sprintf("the claim requests %s, and %s needs %s", requests, source, neededSources),
+		What: fmt.Sprintf("the claim requests %s, and %s needs %s", requests, source, needs),
 		Do:   fmt.Sprintf("recreate the claim with spec.resources.requests.storage of at least %s", volume.SizeText(needed)),
 	}
 }
