@@ -8,6 +8,9 @@
 //     the Provisioner.
 //  3. save.go creates the PersistentVolume.
 //
+// A claim that stays Pending without an event was usually skipped by ourClaim in rules.go or by
+// classToProvision in reconcile.go. Most failures become events through reportFailure in events.go.
+//
 // The controller keeps one record for the claim (records.go). If the Provisioner fails, failure.go
 // records whether the volume may exist. If it may, resume.go calls the Provisioner again until the
 // outcome is known, even after the claim is deleted. The unused volume of a deleted claim is saved
