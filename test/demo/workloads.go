@@ -133,7 +133,7 @@ func (c *workloads) checkBystanders(ctx context.Context) ([]Bystander, error) {
 		}
 		b.Node = pod.Spec.NodeName
 		if !strings.HasPrefix(b.Pod, shared) {
-			if err := c.world.Await(ctx, "the refusal of "+b.Pod+" is told", func() bool {
+			if err := c.world.Await(ctx, "the refusal of "+b.Pod+" is reported", func() bool {
 				events := c.world.Events(b.Pod, "FailoverRefused")
 				if len(events) > 0 {
 					b.Said = events[0].Message
@@ -145,7 +145,7 @@ func (c *workloads) checkBystanders(ctx context.Context) ([]Bystander, error) {
 		}
 		fmt.Printf("  %-14s on %s: %s\n", b.Pod, b.Node, b.Why)
 		if b.Said != "" {
-			fmt.Printf("  %-14s told: %s\n", "", b.Said)
+			fmt.Printf("  %-14s event: %s\n", "", b.Said)
 		}
 	}
 	return all, c.showShared(ctx)

@@ -15,7 +15,7 @@ const preamble = `Failovers on a real control plane. All times are by the API se
   asked     a drain begins
 The floor is a drain in the same world: the same pods evicted from a cordoned node by an
 administrator, so that kube-controller-manager, the scheduler and the nodes have the same to do
-and nobody has to notice and decide. There the polling of kube-controller-manager's attach-detach
+with no failure to detect. There the polling of kube-controller-manager's attach-detach
 controller takes most of the time. It runs with --kube-api-qps=200 instead of its default of 20.
 
 Where a node is powered off:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Takes the guards of the product code out, one by one, and expects the named
-# tests to fail each time. main.go tells how a guard is written.
+# tests to fail each time. main.go describes how a guard is written.
 #
 #   run.sh              all guards
 #   run.sh --sample     one of them, in seconds

@@ -102,7 +102,7 @@ func serveCommand(role string) *cobra.Command {
 	flags.StringVar(&cfg.StateDir, "state-dir", "", "the directory that all processes of the driver share (required)")
 	flags.StringVar(&cfg.Control, "control", "", "the control socket, as unix:///path/to.sock, for simdriver ctl; none if empty")
 	flags.StringVar(&cfg.Name, "name", DefaultName, "the name of the driver")
-	flags.StringVar(&dialect, "health", string(health.V113), "how the health of volumes is told: none, legacy (VolumeCondition of CSI 1.3 to 1.12) or v1.13")
+	flags.StringVar(&dialect, "health", string(health.V113), "how the health of volumes is reported: none, legacy (VolumeCondition of CSI 1.3 to 1.12) or v1.13")
 	if role == "node" {
 		flags.StringVar(&cfg.NodeID, "node-id", "", "the ID of this node (required)")
 		flags.StringVar(&cfg.NodeIP, "node-ip", "", "the address by which a network fence finds this node")
@@ -112,7 +112,7 @@ func serveCommand(role string) *cobra.Command {
 		flags.BoolVar(&cfg.NetworkFence, "network-fence", false, "serve NetworkFence of csi-addons; unpublishing a volume takes no access away then")
 		flags.BoolVar(&cfg.Topology, "topology", false, "volumes are accessible from segments: CreateVolume takes accessibility_requirements")
 	}
-	flags.Int64Var(&cfg.Capacity, "capacity", 0, "bytes of storage in each segment, for a node in its own, which GetCapacity tells; 0 is no limit, and no GetCapacity")
+	flags.Int64Var(&cfg.Capacity, "capacity", 0, "bytes of storage in each segment, for a node in its own, which GetCapacity reports; 0 is no limit, and no GetCapacity")
 	flags.Int64Var(&cfg.MaximumVolumeSize, "max-volume-size", 0, "the size of the largest volume in bytes; 0 is no bound")
 	return command
 }

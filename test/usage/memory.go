@@ -31,7 +31,7 @@ func parseMemory(status string) (m Memory, err error) {
 	}{{"VmRSS:", &m.Resident}, {"VmHWM:", &m.Peak}} {
 		_, rest, found := strings.Cut(status, field.name)
 		if !found {
-			return m, errors.New("the status of the process tells no " + field.name)
+			return m, errors.New("the status of the process has no " + field.name)
 		}
 		line, _, _ := strings.Cut(rest, "\n")
 		kib, err := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(line), " kB"), 64)
