@@ -148,6 +148,8 @@ func TestCtl(t *testing.T) {
 			ctl("", "clear")
 			ctl("[]", "faults")
 			ctl("", "drop-socket", "1ms")
+			// The first call fails if the client has not yet noticed that its connection is closed.
+			_, _ = r.ListVolumes(t.Context(), &csi.ListVolumesRequest{})
 			_, err := r.ListVolumes(t.Context(), &csi.ListVolumesRequest{}, grpc.WaitForReady(true))
 			r.must(err)
 		})
