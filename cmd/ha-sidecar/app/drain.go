@@ -51,3 +51,13 @@ func (t task) within(held context.Context) func(context.Context) error {
 		return t.run(klog.NewContext(held, klog.FromContext(ctx)))
 	}
 }
+
+// extendUntil returns a context that ends once ctx has ended and done is closed.
+func extendUntil(ctx context.Context, done <-chan struct{}) context.Context {
+	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() {
+		<-done
+		cancel()
+	})
+	return extended
+}

@@ -116,3 +116,18 @@ func TestDrainTimeoutNamesTheFlag(t *testing.T) {
 		close(hang)
 	})
 }
+
+func TestExtendUntilWaitsForBoth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, after := range [][2]time.Duration{{time.Second, time.Minute}, {time.Minute, time.Second}} {
+			began, done := time.Now(), make(chan struct{})
+			ctx, cancel := context.WithTimeout(t.Context(), after[0])
+			time.AfterFunc(after[1], func() { close(done) })
+			<-extendUntil(ctx, done).Done()
+			cancel()
+			if took := time.Since(began); took != time.Minute {
+				t.Errorf("%v: ended after %v", after, took)
+			}
+		}
+	})
+}

@@ -152,8 +152,15 @@ func (p *process) main(ctx context.Context) error {
 	group := runner.NewGroup(ctx, 0) // Run's group has the timeout
 	group.Go("csiclient", p.driver.Run)
 	group.Go("driver", func(ctx context.Context) error { return watchFeatures(ctx, p.driver, p.opts, builtFor) })
-	group.Go("informers", func(ctx context.Context) error { return p.caches.run(ctx, shared, p.heartbeats(leases)) })
-	group.Go("leader", func(ctx context.Context) error { return p.lead(ctx, tasks) })
+	// The informers outlive the controllers: one that is still starting cannot add its handlers to a stopped informer.
+	drained := make(chan struct{})
+	group.Go("informers", func(ctx context.Context) error {
+		return p.caches.run(extendUntil(ctx, drained), shared, p.heartbeats(leases))
+	})
+	group.Go("leader", func(ctx context.Context) error {
+		defer close(drained)
+		return p.lead(ctx, tasks)
+	})
 	return group.Wait()
 }
 
