@@ -83,7 +83,7 @@ func TestController(t *testing.T) {
 		},
 		"try to provision for claim-1 but fail to save the pv object": {
 			setup: setup{objects: []runtime.Object{class1, claim1}, before: failing("create", "persistentvolumes", 0)},
-			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+			check: func(_ *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
 				f.wantProvisions(1)
 				f.wantDeletes(0)
 			},
@@ -91,14 +91,14 @@ func TestController(t *testing.T) {
 		"try to delete volume-1 but fail to delete the pv object": {
 			setup: setup{objects: []runtime.Object{pv("volume-1", v1.VolumeReleased, del, ourName)}, before: failing("delete", "persistentvolumes", 0)},
 			want:  []string{"volume-1"},
-			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+			check: func(_ *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
 				f.wantDeletes(1)
 			},
 		},
 		"don't provision, volume already exists": {
 			setup: setup{objects: []runtime.Object{class1, claim1, pv("pvc-uid-1-1", v1.VolumeAvailable, del, ourName)}},
 			want:  []string{"pvc-uid-1-1"},
-			check: func(t *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
+			check: func(_ *testing.T, f *fixture, _ map[string]*v1.PersistentVolume) {
 				f.wantProvisions(0)
 			},
 		},
