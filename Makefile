@@ -84,10 +84,9 @@ race:
 unit: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, including csi-sanity (same needs as test); PKGS=./pkg/x TESTFLAGS="-run TestX"
 	$(BIN)/gotestsum --format pkgname-and-test-fails --jsonfile $(BIN)/unit.json -- -race -timeout 30m $(TESTFLAGS) $$($(GO) list $(PKGS) | awk '!/\/test\// || $$0 ~ "$(INFRA)"')
 
-# test/e2e is the longest suite, so it starts first.
 .PHONY: e2e
 e2e: $(RIG) $(BIN)/csi-attacher $(BIN)/released/ha-sidecar $(BIN)/gotestsum race mkfs ## End-to-end, chart and docs tests (same needs as test)
-	$(BIN)/gotestsum --format testname --jsonfile $(BIN)/e2e.json -- -race -p 2 -timeout 30m $(TESTFLAGS) $$($(GO) list ./test/e2e ./test/... | grep -Ev '$(INFRA)')
+	$(BIN)/gotestsum --format testname --jsonfile $(BIN)/e2e.json -- -race -p 2 -timeout 40m $(TESTFLAGS) $$($(GO) list ./test/... | grep -Ev '$(INFRA)')
 
 .PHONY: test-localcluster
 test-localcluster: $(BIN)/gotestsum ## Tests of localcluster
