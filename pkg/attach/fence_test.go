@@ -260,7 +260,7 @@ func TestRepublishReadsLive(t *testing.T) {
 
 // The hold may be the previous leader's last write. After the hold-off, one read per node is enough.
 func TestFirstPublishReadsTheHoldLive(t *testing.T) {
-	r := newFixture(newFakeDriver(), rwo("a"), rwo("b"), rwo("c"), rwo("d"), node("n1"), node("n2"))
+	r := newFixture(newFakeDriver(), rwo("a"), rwo("b"), rwo("c"), rwo("d"), rwo("e"), node("n1"), node("n2"))
 	var reads atomic.Int64
 	var held atomic.Bool
 	held.Store(true)
@@ -291,12 +291,13 @@ func TestFirstPublishReadsTheHoldLive(t *testing.T) {
 		r.advance(time.Second)
 		before := reads.Load()
 		r.api.Add(va("vc", "c", "n1"))
-		r.api.Add(va("vc2", "c", "n2"))
+		r.api.Add(va("ve", "e", "n2"))
 		r.deleteVA("vd")
 		r.advance(time.Second)
 		r.attach("vd", "d", "n1")
 		wantAttached(t, r, "vc", true)
 		wantAttached(t, r, "vd", true)
+		wantAttached(t, r, "ve", true)
 		if n := reads.Load() - before; n != 0 {
 			t.Errorf("%d reads of Nodes that are known, want none", n)
 		}
