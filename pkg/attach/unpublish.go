@@ -30,7 +30,8 @@ func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
 	if err := c.unpublishSecrets(ctx, s.key, req); err != nil {
 		return err
 	}
-	if s.va != nil && toRef(&ref{va: s.va}).wanted() {
+	wanted := s.va != nil && toRef(&ref{va: s.va}).wanted()
+	if wanted {
 		if err := c.markUncertain(ctx, s.va, uncertainUnpublish); err != nil {
 			return err
 		}
@@ -51,6 +52,12 @@ func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
 	if unknown {
 		after = Absent
 	}
+	// A volume that is reported as attached is unpublished only because its node has a new ID. A pod may
+	// still use the volume, so it must not become free for another node.
+	inUse := after == Absent && wanted && s.va.Status.Attached
+	if inUse {
+		after = Uncertain
+	}
 	metadata := s.metadata
 	if !after.MayHold() {
 		metadata = nil
@@ -65,7 +72,24 @@ func (c *Controller) unpublish(ctx context.Context, lock *keyLock) error {
 		klog.FromContext(ctx).Info("Treating a volume as detached: the finalizer was removed externally and the driver returned NotFound", "volume", s.key.Handle, "node", s.key.Node, "nodeID", nodeID, "reason", err.Error())
 	case err != nil:
 		return fmt.Errorf("unpublishing volume: %w", err)
+	case inUse:
+		return c.switchNodeID(ctx, lock)
 	}
+	return nil
+}
+
+// switchNodeID replaces the node ID of the intent with the node's current ID, so that the next step is a
+// publish. If the write fails, the old ID is unpublished once more.
+func (c *Controller) switchNodeID(ctx context.Context, lock *keyLock) error {
+	s := lock.step
+	va, _, _, ok := c.ledger.lookup(s.va.UID)
+	if !ok || !toRef(&ref{va: va}).wanted() {
+		return errChanged
+	}
+	if _, err := c.writeIntent(ctx, va, s.facts.nodeID, s.key.Handle); err != nil {
+		return err
+	}
+	lock.begin(Uncertain, func(e *keyEntry) { e.nodeID = s.facts.nodeID })
 	return nil
 }
 

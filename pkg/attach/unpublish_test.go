@@ -207,3 +207,29 @@ func TestNodeCameBackUnderAnotherID(t *testing.T) {
 		wantCalls(t, r, "publish h-a id-n1", "unpublish h-a id-n1", "publish h-a id-new")
 	})
 }
+
+// A pod may use a volume that is reported as attached, so no other node gets the volume between the
+// unpublish from a node's old ID and the publish to its new one.
+func TestVolumeInUseStaysWithItsNodeUnderANewID(t *testing.T) {
+	d := newFakeDriver("h-a")
+	r := newListingFixture(d, nil, rwo("a"), node("n1"), node("n2"))
+	r.test(t, func(t *testing.T) {
+		r.mustAttach(t, "va1", "a", "n1")
+		r.attach("va2", "a", "n2")
+		d.setFor("publish", "id-new", behaviour{err: errRefused})
+		r.setNodeID("n1", "id-new")
+		d.alter("unpublish", "h-a", "id-n1")
+		r.advance(time.Hour)
+		wantAttached(t, r, "va2", false)
+
+		d.set(healthy)
+		r.advance(time.Hour)
+		wantPublished(t, r, "h-a", "id-new", true)
+		if n := d.count("unpublish"); n != 1 {
+			t.Errorf("%d unpublish calls, want one for the old ID; calls:\n%s", n, d.log())
+		}
+
+		r.mustDetach(t, "va1")
+		wantAttached(t, r, "va2", true)
+	})
+}
