@@ -66,6 +66,8 @@ demo: $(RIG) $(BIN)/demo ## Show a failover on a real control plane, 1 min; KEEP
 ##@ Test
 PKGS ?= ./...
 TESTFLAGS ?=
+# Property tests draw the same cases in every run. RAPID_SEED=0 draws new ones.
+export RAPID_SEED ?= 1
 # The test infrastructure has unit tests. Everything else under test/ belongs to e2e.
 INFRA := /test/(fakeapi|process|results|simdriver|testcluster)(/|$$)
 .PHONY: test
