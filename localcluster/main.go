@@ -21,7 +21,7 @@ const usage = `localcluster runs a Kubernetes control plane on the loopback inte
 
 Usage:
   localcluster up --dir DIR [flags]          run it in the foreground
-  localcluster run COMPONENT --dir DIR       run a component that it was told to leave out
+  localcluster run COMPONENT --dir DIR       run a component that was left out at the start
   localcluster kubeconfig --dir DIR [flags]  print a kubeconfig for a node or a user
   localcluster kubectl ...                   kubectl
   localcluster COMPONENT ...                 one component: %s

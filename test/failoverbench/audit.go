@@ -138,7 +138,7 @@ func (l auditLog) sample(s observation) (Sample, error) {
 	if failed {
 		signal, ok := stored(l[status], s.abnormal, func(user string) bool { return user == reporter })
 		if !ok {
-			return sample, errors.New("the audit log has no status that told of the failure")
+			return sample, errors.New("the audit log has no status that reports the failure")
 		}
 		sample.Signal, from = &signal, signal
 	} else if s.decider == "" {

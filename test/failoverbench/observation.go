@@ -34,7 +34,7 @@ func complete(changes []rig.Change, observations []observation, failed bool) err
 	for i := range observations {
 		s := &observations[i]
 		if s.attached = firstAfter(attachments[s.attachment], s.begun); s.attached.IsZero() {
-			return fmt.Errorf("pod %s: nobody saw its volume attached to %s", s.pod, s.to)
+			return fmt.Errorf("pod %s: its volume was not seen attached to %s", s.pod, s.to)
 		}
 		if !failed {
 			continue
@@ -44,7 +44,7 @@ func complete(changes []rig.Change, observations []observation, failed bool) err
 			what, name = s.from, s.from
 		}
 		if s.abnormal = firstAfter(failures[name], s.begun); s.abnormal.IsZero() || s.abnormal.After(s.attached) {
-			return fmt.Errorf("pod %s moved and nobody saw %s fail", s.pod, what)
+			return fmt.Errorf("pod %s moved, but %s was not seen to fail", s.pod, what)
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ func ctlCommand() *cobra.Command {
 	c := &ctl{}
 	root := &cobra.Command{
 		Use:   "ctl",
-		Short: "Make paths and calls fail, set health, and look at who has what",
+		Short: "Make paths and calls fail, set health, and show where volumes are published",
 		Long: "Talks to the control socket of a process (--control), or changes the state directory\n" +
 			"itself (--state-dir), which is enough for everything but faults of calls, what was called, and the socket.",
 		Args: usageArgs(cobra.NoArgs),
