@@ -33,6 +33,7 @@ func TestInlineVolume(t *testing.T) {
 	r := newFixture(newFakeDriver("h-inline"), node("n1"), node("n2"), secret)
 	r.test(t, func(t *testing.T) {
 		r.api.Add(inlineVA("va", "h-inline", "n1"))
+		r.advance(time.Second)
 		r.api.Add(inlineVA("va2", "h-inline", "n2"))
 		r.advance(time.Second)
 		wantAttached(t, r, "va", true)
