@@ -109,7 +109,7 @@ guards: $(RIG) mkfs ## Remove each safety guard and check that its test fails, u
 .PHONY: faults
 faults: $(RIG) ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision and a delete, and run 3000 random histories, 20 min (root, /dev/fuse, a C compiler)
 	$(GO) test -race -v -timeout 1h ./test/faults -all -out $(CURDIR)/bench-out
-	$(GO) test -timeout 1h ./test/histories -histories 3000
+	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/histories -histories 3000
 
 .PHONY: guards-sample
 guards-sample: $(RIG)
@@ -117,11 +117,11 @@ guards-sample: $(RIG)
 
 .PHONY: outage
 outage: $(RIG) ## Check that all pods recover from a two-minute storage outage with default settings, 15 min (root, /dev/fuse)
-	$(GO) test -v -count=1 -timeout 40m -run 'TestFoundB4' ./test/e2e -defaults
+	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 40m -run 'TestFoundB4' ./test/e2e -defaults
 
 .PHONY: failures
 failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Simulate mass failures of nodes and check how many pods move, 15 min (root, /dev/fuse)
-	$(GO) test -v -count=1 -timeout 1h ./test/failures -all
+	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 1h ./test/failures -all
 
 .PHONY: bench-failover
 bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers against kube-controller-manager's floor, 6 min (root, /dev/fuse)
@@ -133,7 +133,7 @@ bench-nodes: $(RIG) $(BIN)/failoverbench ## Measure failovers off nodes that are
 
 .PHONY: bench-monitor
 bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min (root, /dev/fuse)
-	$(GO) test -v -count=1 -timeout 2h $(TESTFLAGS) ./test/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
+	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 2h $(TESTFLAGS) ./test/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
 
 .PHONY: bench-attach
 bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach and detach against external-attacher, 25 min
