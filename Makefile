@@ -6,7 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$(VERSION)
 PROGRAMS := ha-sidecar simdriver virtualnode
 GO := go
-GOSRC := $(shell git ls-files '*.go' go.mod go.sum 2>/dev/null)
+GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*.go' go.mod go.sum 2>/dev/null))
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
 CHECKED_GOAL := $(firstword $(filter demo test unit e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
