@@ -146,9 +146,18 @@ func (w *world) powerOff(ctx context.Context, nodes []*rig.Node) error {
 	return w.awaitUnreachable(ctx, nodes)
 }
 
+// awaitUnreachable waits until each node has been marked unreachable. A node that is alive corrects that
+// within seconds, so the nodes may never be unreachable at the same time.
 func (w *world) awaitUnreachable(ctx context.Context, nodes []*rig.Node) error {
-	return w.Await(ctx, "the nodes are unreachable", func() bool {
-		return !slices.ContainsFunc(nodes, func(n *rig.Node) bool { return ready(w.Node(n.Name)) != v1.ConditionUnknown })
+	begun := time.Now()
+	return w.Await(ctx, "each node has been unreachable", func() bool {
+		return !slices.ContainsFunc(nodes, func(n *rig.Node) bool {
+			_, marked := w.Observer.First(begun, func(ch rig.Change) bool {
+				node, ok := ch.New.(*v1.Node)
+				return ok && node.Name == n.Name && ready(node) == v1.ConditionUnknown
+			})
+			return !marked && ready(w.Node(n.Name)) != v1.ConditionUnknown
+		})
 	})
 }
 
