@@ -57,7 +57,7 @@ func TestComplete(t *testing.T) {
 		{name: "a node is powered off", changes: changes, failed: true, decider: scriptUser, abnormal: at(118), attached: at(150)},
 		{name: "a drain", changes: changes, attached: at(150)},
 		{name: "never attached", changes: changes[:8], failed: true, fails: "attached to"},
-		{name: "moved without a failure", changes: append(append([]rig.Change{}, changes[:2]...), changes[7:]...), failed: true, fails: "volume fail"},
+		{name: "moved without a failure", changes: append(append([]rig.Change{}, changes[:2]...), changes[7:]...), failed: true, fails: "volume was not seen to fail"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := []observation{{pod: "db-0", from: "node-1", decider: tc.decider, attachment: "va", begun: at(100)}}
