@@ -229,7 +229,7 @@ func (hac *HAController) view(op *operation, l *live) view {
 		if f == nil {
 			f = &fencing{}
 		}
-		if f.acked {
+		if f.acked && !f.running {
 			v.fenced++
 		} else if !f.running && (v.nextFence.IsZero() || f.next.Before(v.nextFence)) {
 			v.nextFence = f.next

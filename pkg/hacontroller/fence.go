@@ -129,32 +129,35 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 	now := hac.clock.Now()
 	p := op.progress
 	p.mu.Lock()
-	f.running, f.acked = false, err == nil
+	f.acked = err == nil
 	f.attempts++
 	pause := backoff.Exponential(fenceRetryBase, fenceRetryMax, f.attempts)
 	f.next = now.Add(pause)
-	all := true
+	all := f.acked
 	for _, other := range op.vas {
 		o := p.fences[other.UID]
 		all = all && o != nil && o.acked
 	}
+	attempts := f.attempts
+	p.mu.Unlock()
+	// The fence counts as running until its milestone is reported, so that no later step overtakes it.
+	if all && ctx.Err() == nil {
+		hac.reached(ctx, p, op.pvs, MilestoneFenced)
+	}
+	p.mu.Lock()
+	f.running = false
 	p.mu.Unlock()
 
 	switch {
 	case ctx.Err() != nil:
-		return
 	case errors.Is(err, errNotLeader):
 		hac.queue.AddAfter(op.node, hac.interval)
-		return
 	case err != nil:
-		hac.fenceFailed(ctx, op, va, err, f.attempts, pause)
+		hac.fenceFailed(ctx, op, va, err, attempts, pause)
 		hac.queue.AddAfter(op.node, pause)
-		return
+	default:
+		hac.queue.Add(op.node)
 	}
-	if all {
-		hac.reached(ctx, p, op.pvs, MilestoneFenced)
-	}
-	hac.queue.Add(op.node)
 }
 
 // slotsOf bounds the fences that are in flight for a node.

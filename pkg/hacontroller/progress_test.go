@@ -120,3 +120,23 @@ func TestNoSpanOfARefusal(t *testing.T) {
 		}
 	})
 }
+
+// A fence ends in its own goroutine. No reconcile may overtake the report of its milestone.
+func TestFencedIsReportedBeforeTheNextStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		reported := make(chan struct{})
+		s.start(WithFencer(s.fencer), WithObserver(func(e StepEvent) {
+			if e.Step == MilestoneFenced {
+				<-reported
+			}
+		}))
+		s.signal("a")
+		advance(time.Minute)
+		s.exists("va-a-n1", true)
+		close(reported)
+		advance(time.Second)
+		s.exists("va-a-n1", false)
+		s.stop()
+	})
+}
