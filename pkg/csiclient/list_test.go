@@ -118,7 +118,8 @@ func TestEachPageHasItsOwnDeadline(t *testing.T) {
 func TestHangingDriverDoesNotCostADeadlinePerVolume(t *testing.T) {
 	d := csiclienttest.Start(t, capGetHealth)
 	d.Handle("ControllerGetVolumeHealth", hang)
-	c := connected(t, d, func(cfg *Config) { cfg.Timeout = 20 * time.Millisecond })
+	// A call that is not even sent in time ends the sweep with another error, so leave time for that.
+	c := connected(t, d, func(cfg *Config) { cfg.Timeout = 300 * time.Millisecond })
 	handles := make([]volume.Handle, 1000)
 	for i := range handles {
 		handles[i] = volume.Handle(fmt.Sprint(i))
