@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/client-go/tools/cache"
 
@@ -71,6 +72,16 @@ func NewCompactIndex[T any](informer cache.SharedIndexInformer, name string, key
 }
 
 func bucket(key string) string { return strconv.FormatUint(maphash.String(seed, key)%buckets, 36) }
+
+// PodsByClaim indexes pods by the "namespace/name" of their claims.
+func PodsByClaim(informer cache.SharedIndexInformer) (Index[v1.Pod], error) {
+	return NewCompactIndex(informer, sharedIndex+"claim", func(pod *v1.Pod) (keys []string) {
+		for _, claim := range ClaimNames(pod) {
+			keys = append(keys, pod.Namespace+"/"+claim)
+		}
+		return keys
+	})
+}
 
 // AttachmentsByNode indexes the VolumeAttachments of all drivers by the name of their node.
 func AttachmentsByNode(informer cache.SharedIndexInformer) (Index[storagev1.VolumeAttachment], error) {

@@ -59,12 +59,7 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 		c.pvLister = factory.Core().V1().PersistentVolumes().Lister()
 	} else {
 		c.vasBySource, errs[2] = kube.AttachmentsBySource(c.vas)
-		c.podsByClaim, errs[3] = kube.NewIndex(c.pods, "hacontroller/claim", func(pod *v1.Pod) (keys []string) {
-			for _, claim := range kube.ClaimNames(pod) {
-				keys = append(keys, pod.Namespace+"/"+claim)
-			}
-			return keys
-		})
+		c.podsByClaim, errs[3] = kube.PodsByClaim(c.pods)
 		c.claimsByPV, errs[4] = kube.NewIndex(c.claims, "hacontroller/pv", func(claim *v1.PersistentVolumeClaim) []string {
 			if claim.Spec.VolumeName == "" {
 				return nil

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
@@ -152,9 +151,8 @@ func (m *Monitor) nodeNotReady(handle volume.Handle) string {
 		if claim == nil {
 			continue
 		}
-		pods, _ := m.listers.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
-		for _, pod := range pods {
-			if pod.Spec.NodeName == "" || kube.Finished(pod) || !usesClaim(pod, claim.Name) {
+		for _, pod := range m.listers.podsByClaim(claim.Namespace + "/" + claim.Name) {
+			if pod.Spec.NodeName == "" || kube.Finished(pod) {
 				continue
 			}
 			if node, err := m.listers.nodes.Get(pod.Spec.NodeName); err == nil && !kube.NodeReady(node) {

@@ -1,6 +1,8 @@
 package health
 
 import (
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -82,5 +84,27 @@ func TestEventNamesNodeThatIsNotReady(t *testing.T) {
 		r.driver.reports(true, true, volReading(volume.Degraded, "ReplicaLost"))
 		r.waitIntervals(4)
 		r.wantEvents("Node n1, which uses the volume, is not Ready: check the node first.")
+	})
+}
+
+// The event loop makes an event for each failing volume, so an event must not visit all pods.
+func TestEventCostDoesNotGrowWithTheNamespace(t *testing.T) {
+	const others = 1000
+	objects := baseObjects()
+	for i := range others {
+		objects = append(objects, newPod("other-"+strconv.Itoa(i), "n1", "other-"+strconv.Itoa(i)))
+	}
+	run(t, nil, objects, func(r *fixture) {
+		const calls = 100
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range calls {
+			r.monitor.nodeNotReady("vol")
+		}
+		runtime.ReadMemStats(&after)
+		// A list of all pods takes at least a pointer for each.
+		if bytes := (after.TotalAlloc - before.TotalAlloc) / calls; bytes >= 8*others {
+			t.Errorf("one event allocates %d bytes among %d pods", bytes, others)
+		}
 	})
 }

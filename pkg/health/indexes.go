@@ -22,6 +22,8 @@ type listers struct {
 	vas      storagelisters.VolumeAttachmentLister
 	csiNodes storagelisters.CSINodeLister
 	leases   coordinationlisters.LeaseLister
+
+	podsByClaim kube.Index[v1.Pod]
 }
 
 func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -79,6 +80,10 @@ func New(cfg Config) (*Monitor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}
+	podsByClaim, err := kube.PodsByClaim(cfg.Informers.Core().V1().Pods().Informer())
+	if err != nil {
+		return nil, fmt.Errorf("health: %w", err)
+	}
 	m := &Monitor{
 		cfg:     cfg,
 		metrics: metrics,
@@ -90,6 +95,8 @@ func New(cfg Config) (*Monitor, error) {
 			vas:      cfg.Informers.Storage().V1().VolumeAttachments().Lister(),
 			csiNodes: cfg.Informers.Storage().V1().CSINodes().Lister(),
 			leases:   coordinationlisters.NewLeaseLister(cfg.LeaseInformer.GetIndexer()),
+
+			podsByClaim: podsByClaim,
 		},
 		tracker: newTracker(rules{
 			confirmations: cfg.Confirmations,

@@ -98,10 +98,9 @@ func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume
 	if claim == nil {
 		return false, nil
 	}
-	pods, _ := m.listers.pods.Pods(claim.Namespace).List(labels.Everything()) // listers do not fail
 	var errs []error
-	for _, pod := range pods {
-		if pod.Spec.NodeName != key.Node || kube.Finished(pod) || pod.DeletionTimestamp != nil || !usesClaim(pod, claim.Name) {
+	for _, pod := range m.listers.podsByClaim(claim.Namespace + "/" + claim.Name) {
+		if pod.Spec.NodeName != key.Node || kube.Finished(pod) || pod.DeletionTimestamp != nil {
 			continue
 		}
 		if volumesMounted(pod) && m.Recovered(key.Handle, key.Node) {
@@ -121,15 +120,6 @@ func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume
 		}
 	}
 	return done, errors.Join(errs...)
-}
-
-func usesClaim(pod *v1.Pod, claim string) bool {
-	for _, name := range kube.ClaimNames(pod) {
-		if name == claim {
-			return true
-		}
-	}
-	return false
 }
 
 // volumesMounted reports whether all volumes of a pod are mounted. The kubelet creates the sandbox and
