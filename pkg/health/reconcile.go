@@ -67,7 +67,10 @@ func (m *Monitor) syncPV(ctx context.Context, i item, now time.Time) {
 	for _, va := range waiting {
 		m.syncAttachment(ctx, va, now)
 	}
-	m.tracker.claimChanged(volume.Key{Handle: handle})
+	// Most claims have no status and need none. Queueing all of them would leave large maps behind.
+	if claim, key := m.listers.claimOf(i.name), (volume.Key{Handle: handle}); claim == nil || claim.Status.HealthStatus != nil || m.tracker.knows(key) {
+		m.tracker.claimChanged(key)
+	}
 	m.retryPods(now)
 }
 
