@@ -101,13 +101,13 @@ func newCaches(driver string, f informers.SharedInformerFactory) (*caches, error
 
 // snapshot reads the objects that the verdicts concern. Missing objects are left out.
 func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict, m Memory) Snapshot {
+	all, _ := c.nodes.List(labels.Everything())
 	s := Snapshot{
 		Policy: p, Synced: true, Started: started, Verdicts: verdicts, Memory: m,
-		Nodes: map[string]*v1.Node{}, CSINodes: map[string]*storagev1.CSINode{}, Namespaces: map[string]*v1.Namespace{},
+		Nodes: make(map[string]*v1.Node, len(all)), CSINodes: make(map[string]*storagev1.CSINode, len(all)), Namespaces: map[string]*v1.Namespace{},
 		Volumes: map[string]*v1.PersistentVolume{}, Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{},
 		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{},
 	}
-	all, _ := c.nodes.List(labels.Everything())
 	for _, node := range all {
 		s.Nodes[node.Name] = node
 	}
