@@ -117,12 +117,12 @@ func (l *ledger) applyList(published map[volume.Handle][]string, listedAs func(h
 	defer l.mu.Unlock()
 	var f findings
 	for handle, v := range l.volumes {
-		for node, e := range v.keys {
+		for _, e := range v.keys {
 			nodeIDs, listed := published[listedAs(handle, e.nodeID)]
-			if _, busy := v.locks[node]; !listed || busy || e.nodeID == "" || !began.After(e.proof.callEndedAt) {
+			if _, busy := v.locks[e.node]; !listed || busy || e.nodeID == "" || !began.After(e.proof.callEndedAt) {
 				continue
 			}
-			key := volume.Key{Handle: handle, Node: node}
+			key := volume.Key{Handle: handle, Node: e.node}
 			switch {
 			case slices.Contains(nodeIDs, e.nodeID):
 				e.proof.absent, e.proof.repairs = 0, 0

@@ -25,8 +25,8 @@ type ledger struct {
 
 	mu      sync.Mutex
 	volumes map[volume.Handle]*volumeEntry
-	// byNode are the volumes that have an entry for the node.
-	byNode map[string]map[volume.Handle]struct{}
+	// byNode indexes the keys of all volumes.
+	byNode map[string]map[volume.Handle]*keyEntry
 	refs   map[types.UID]*ref
 	byPV   map[string][]*ref
 	// reported is the last event of each VolumeAttachment in refs.
@@ -40,7 +40,8 @@ type ledger struct {
 
 // volumeEntry is one volume with its nodes, locks and waiters.
 type volumeEntry struct {
-	keys map[string]*keyEntry
+	// keys mostly has one element, for which a map would take 300 bytes.
+	keys []*keyEntry
 	// locks are the keyLocks that are held, by node.
 	locks map[string]lockScope
 	// unlocked is closed when a lock is released; nil unless a fence is waiting.
@@ -104,7 +105,7 @@ func newLedger(driver string, now func() time.Time) *ledger {
 		finalizer: FinalizerName(driver),
 		now:       now,
 		world:     newWorld(driver),
-		byNode:    map[string]map[volume.Handle]struct{}{},
+		byNode:    map[string]map[volume.Handle]*keyEntry{},
 		volumes:   map[volume.Handle]*volumeEntry{},
 		refs:      map[types.UID]*ref{},
 		byPV:      map[string][]*ref{},
@@ -115,7 +116,7 @@ func newLedger(driver string, now func() time.Time) *ledger {
 func (l *ledger) volume(h volume.Handle) *volumeEntry {
 	v, ok := l.volumes[h]
 	if !ok {
-		v = &volumeEntry{keys: map[string]*keyEntry{}}
+		v = &volumeEntry{}
 		l.volumes[h] = v
 	}
 	return v
@@ -130,26 +131,21 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 }
 
 // find returns the key's entry, or nil.
-func (l *ledger) find(k volume.Key) *keyEntry {
-	if v := l.volumes[k.Handle]; v != nil {
-		return v.keys[k.Node]
-	}
-	return nil
-}
+func (l *ledger) find(k volume.Key) *keyEntry { return l.byNode[k.Node][k.Handle] }
 
 // entry returns the key's entry, creating it if needed.
 func (l *ledger) entry(k volume.Key) *keyEntry {
-	v := l.volume(k.Handle)
-	e, ok := v.keys[k.Node]
-	if !ok {
+	e := l.find(k)
+	if e == nil {
 		e = &keyEntry{
 			pair: pair{world: l.world, volume: volume.UniqueName(l.world.driver, k.Handle), handle: k.Handle, node: k.Node},
 		}
-		v.keys[k.Node] = e
+		v := l.volume(k.Handle)
+		v.keys = append(v.keys, e)
 		if l.byNode[k.Node] == nil {
-			l.byNode[k.Node] = map[volume.Handle]struct{}{}
+			l.byNode[k.Node] = map[volume.Handle]*keyEntry{}
 		}
-		l.byNode[k.Node][k.Handle] = struct{}{}
+		l.byNode[k.Node][k.Handle] = e
 	}
 	return e
 }
@@ -304,8 +300,8 @@ func (l *ledger) prune(k volume.Key) {
 	if !ok {
 		return
 	}
-	if e, ok := v.keys[k.Node]; ok && len(e.refs) == 0 && e.state() == Absent && !e.remembered(l.now()) {
-		delete(v.keys, k.Node)
+	if e := l.find(k); e != nil && len(e.refs) == 0 && e.state() == Absent && !e.remembered(l.now()) {
+		v.keys = slices.DeleteFunc(v.keys, func(other *keyEntry) bool { return other == e })
 		delete(l.byNode[k.Node], k.Handle)
 		if len(l.byNode[k.Node]) == 0 {
 			delete(l.byNode, k.Node)

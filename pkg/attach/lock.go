@@ -60,11 +60,10 @@ type step struct {
 func (l *ledger) next(k volume.Key, f facts, p waiter, now time.Time) (step, *keyLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	v, ok := l.volumes[k.Handle]
-	if !ok || v.keys[k.Node] == nil {
+	v, e := l.volumes[k.Handle], l.find(k)
+	if e == nil {
 		return step{Action: Action{Kind: Nothing}, key: k}, nil
 	}
-	e := v.keys[k.Node]
 	f.exclusive = e.exclusiveBy(f)
 	s, late := e.step(Decide(l.view(v, k, f, now)), k, f), v.lateAt(e, f.nodeID)
 	s.finalizerRemoved, s.late = len(e.refs) == 0 && !e.proof.publishUncertain && !e.orphan, late.at(now)
@@ -122,7 +121,7 @@ func (e *keyEntry) exclusiveBy(f facts) bool {
 }
 
 func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View {
-	e := v.keys[k.Node]
+	e := l.find(k)
 	recheckIn, recheck := e.recheck(now)
 	view := View{
 		State: e.state(), Exclusive: f.exclusive, Held: f.held,
@@ -135,10 +134,10 @@ func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View
 		ref.Exclusive = !f.shared[sourceName(r.va)]
 		view.Refs = append(view.Refs, ref)
 	}
-	for node, o := range v.keys {
-		if node != k.Node {
+	for _, o := range v.keys {
+		if o.node != k.Node {
 			view.Others = append(view.Others, Other{
-				Node: node, State: o.state(), Exclusive: o.exclusive, SameNodeID: o.nodeID != "" && o.nodeID == e.nodeID, Kept: o.kept(),
+				Node: o.node, State: o.state(), Exclusive: o.exclusive, SameNodeID: o.nodeID != "" && o.nodeID == e.nodeID, Kept: o.kept(),
 			})
 		}
 	}
@@ -266,11 +265,11 @@ func (c *keyLock) end(s State, metadata map[string]string, kind Late, err error,
 func (c *keyLock) invalidateAliases(nodeID string) (uncertain []volume.Key) {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
-	for node, o := range c.ledger.volume(c.key.Handle).keys {
-		if node != c.key.Node && o.nodeID == nodeID && o.state() == Attached {
+	for _, o := range c.ledger.volume(c.key.Handle).keys {
+		if o.node != c.key.Node && o.nodeID == nodeID && o.state() == Attached {
 			o.setState(Uncertain)
 			o.proof.callEnded(Uncertain, c.ledger.now())
-			uncertain = append(uncertain, volume.Key{Handle: c.key.Handle, Node: node})
+			uncertain = append(uncertain, volume.Key{Handle: c.key.Handle, Node: o.node})
 		}
 	}
 	return uncertain

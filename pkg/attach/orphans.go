@@ -192,8 +192,8 @@ func (l *ledger) accountsForLocked(k volume.Key, nodeID string) bool {
 	if _, busy := v.locks[k.Node]; busy {
 		return true
 	}
-	for node, e := range v.keys {
-		if (node == k.Node || e.nodeID == nodeID) && !e.detached() {
+	for _, e := range v.keys {
+		if (e.node == k.Node || e.nodeID == nodeID) && !e.detached() {
 			return true
 		}
 	}

@@ -41,9 +41,8 @@ func (c *Controller) Volumes() []VolumeStatus {
 	for _, h := range slices.Sorted(maps.Keys(l.volumes)) {
 		v := l.volumes[h]
 		s := VolumeStatus{Handle: h, Holds: v.holds(), Nodes: []NodeStatus{}}
-		for _, node := range slices.Sorted(maps.Keys(v.keys)) {
-			e := v.keys[node]
-			n := NodeStatus{Node: node, State: e.state(), Wanted: e.wanted(), Late: e.remembered(l.now()), Attachments: []string{}}
+		for _, e := range slices.SortedFunc(slices.Values(v.keys), func(a, b *keyEntry) int { return cmp.Compare(a.node, b.node) }) {
+			n := NodeStatus{Node: e.node, State: e.state(), Wanted: e.wanted(), Late: e.remembered(l.now()), Attachments: []string{}}
 			for _, r := range sorted(e.refs) {
 				if !r.gone {
 					n.Attachments = append(n.Attachments, r.va.Name)
@@ -143,9 +142,8 @@ func (l *ledger) pendingOn(node string) []volume.Key {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var keys []volume.Key
-	for h := range l.byNode[node] {
-		v := l.volumes[h]
-		if e := v.keys[node]; e.state() != Attached || e.outOfSync() || len(v.stateWaiters) > 0 {
+	for h, e := range l.byNode[node] {
+		if e.state() != Attached || e.outOfSync() || len(l.volumes[h].stateWaiters) > 0 {
 			keys = append(keys, volume.Key{Handle: h, Node: node})
 		}
 	}
@@ -231,9 +229,9 @@ func (l *ledger) outOfSync() (keys []volume.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for h, v := range l.volumes {
-		for node, e := range v.keys {
+		for _, e := range v.keys {
 			if e.outOfSync() {
-				keys = append(keys, volume.Key{Handle: h, Node: node})
+				keys = append(keys, volume.Key{Handle: h, Node: e.node})
 			}
 		}
 	}

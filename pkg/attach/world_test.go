@@ -74,14 +74,14 @@ func (l *ledger) checkWorld() error {
 	defer l.mu.Unlock()
 	desired, entries, indexed := 0, 0, 0
 	for h, v := range l.volumes {
-		for node, e := range v.keys {
+		for _, e := range v.keys {
 			entries++
 			wanted := slices.ContainsFunc(sorted(e.refs), func(r *ref) bool { return toRef(r).wanted() })
 			if wanted {
 				desired++
 			}
-			if _, ok := l.byNode[node][h]; !ok || e.wanted() != wanted {
-				return fmt.Errorf("%s on %s: in the index %v, in the desired state %v, want %v", h, node, ok, e.wanted(), wanted)
+			if ok := l.byNode[e.node][h] == e; !ok || e.wanted() != wanted {
+				return fmt.Errorf("%s on %s: in the index %v, in the desired state %v, want %v", h, e.node, ok, e.wanted(), wanted)
 			}
 		}
 	}
