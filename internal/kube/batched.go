@@ -13,13 +13,13 @@ import (
 const (
 	// A connection that has data more often than readsPerSecond is read in batches. readsBurst is
 	// for its handshake.
-	readsPerSecond, readsBurst = 4, 100
+	readsPerSecond, readsBurst = 2, 100
 	// batchBytes is less than the kernel buffers, so that a full batch shows a backlog.
 	batchBytes = 32 << 10
 )
 
 // dialBatched makes connections for the Leases of nodes. 5,000 nodes renew 500 a second, and
-// waking up for each costs more than handling it. A renewal is seen up to 250 ms later.
+// waking up for each costs more than handling it. A renewal is seen up to 500 ms later.
 func dialBatched(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := (&net.Dialer{Timeout: 30 * time.Second}).DialContext(ctx, network, address)
 	if err != nil {
