@@ -26,6 +26,8 @@ const (
 	minGCPercent = 20
 	// A burst allocates burstBytes in a second, and has ended after quietSeconds with less.
 	burstBytes, quietSeconds = 16 << 20, 15
+	// startupPeriod is the time after which the startup code is no longer needed.
+	startupPeriod = 30 * time.Second
 )
 
 // tuneMemory sets the targets of the garbage collector until ctx ends. GOMEMLIMIT and GOGC in
@@ -34,6 +36,7 @@ func tuneMemory(ctx context.Context) error {
 	if _, err := memlimit.Set(memlimit.WithRatio(limitRatio)); err != nil {
 		klog.FromContext(ctx).V(1).Info("The container's memory limit is unknown; set GOMEMLIMIT if there is one", "err", err)
 	}
+	defer dropStartupCodeLater(ctx).Stop()
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	var bursts burstDetector
 	current := 100
@@ -69,8 +72,17 @@ func (d *burstDetector) ended(allocated uint64) bool {
 	return d.secondsLeft == 0
 }
 
+// dropStartupCodeLater calls dropStartupCode after startupPeriod.
+func dropStartupCodeLater(ctx context.Context) *time.Timer {
+	return time.AfterFunc(startupPeriod, func() {
+		if err := dropStartupCode(); err != nil {
+			klog.FromContext(ctx).V(2).Info("Failed to release the memory of the startup code", "err", err)
+		}
+	})
+}
+
 // dropStartupCode releases the pages of the binary's code and constants, most of which only startup
-// needs. The kernel reloads those that are used again. This saves 25 MiB on each of thousands of nodes.
+// needs. The kernel reloads those that are used again. This saves 8 to 25 MiB.
 func dropStartupCode() error {
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
@@ -24,9 +23,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/nodemonitor"
 )
-
-// startupPeriod is the time after which the startup code is no longer needed.
-const startupPeriod = 30 * time.Second
 
 // nodeMonitorOptions are the command line of "ha-sidecar node-monitor".
 type nodeMonitorOptions struct {
@@ -127,12 +123,7 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 		group.Go("csiclient", func(ctx context.Context) error { return keepConnected(ctx, driver) })
 	}
 	group.Go("node-monitor", monitor.Run)
-	started := time.AfterFunc(startupPeriod, func() {
-		if err := dropStartupCode(); err != nil {
-			klog.FromContext(ctx).V(2).Info("Failed to release the memory of the startup code", "err", err)
-		}
-	})
-	defer started.Stop()
+	defer dropStartupCodeLater(ctx).Stop()
 	return group.Wait()
 }
 
