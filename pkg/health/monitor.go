@@ -59,6 +59,9 @@ type Monitor struct {
 	readSlots chan struct{} // semaphore for live reads
 	writer    *claimWriter  // created by Run; nil with DisableClaimStatus
 
+	// noHealth is owned by sweep. It is true if the last sweep returned volume.ErrNoHealth.
+	noHealth bool
+
 	// failed maps each node that is down to the last renewTime of its Lease.
 	failed sync.Map
 	server availability

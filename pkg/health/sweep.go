@@ -3,7 +3,6 @@ package health
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -59,17 +58,23 @@ func (m *Monitor) repeat(ctx context.Context, what string, do func(context.Conte
 
 // sweep queries the driver for its bound volumes, and sends the result to the event loop.
 func (m *Monitor) sweep(ctx context.Context) error {
+	// Most drivers report no health. Checking whether that has changed needs no list of volumes.
+	if m.noHealth {
+		if _, err := m.cfg.Sweeper.Sweep(ctx, nil); errors.Is(err, volume.ErrNoHealth) {
+			return err
+		}
+	}
 	pvs, _ := m.listers.pvs.List(labels.Everything()) // listers do not fail
-	asked := sets.New[volume.Handle]()
+	asked := make(sets.Set[volume.Handle], len(pvs))
 	for _, pv := range pvs {
 		if handle := boundHandle(m.cfg.DriverName, pv); handle != "" {
 			asked.Insert(handle)
 		}
 	}
-	handles := slices.Sorted(maps.Keys(asked))
+	handles := sets.List(asked)
 	start := m.cfg.Clock.Now()
 	sweep, err := m.cfg.Sweeper.Sweep(ctx, handles)
-	if errors.Is(err, volume.ErrNoHealth) {
+	if m.noHealth = errors.Is(err, volume.ErrNoHealth); m.noHealth {
 		return err
 	}
 	m.recordSweep(sweep, err, start)

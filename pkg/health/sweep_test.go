@@ -172,3 +172,19 @@ func TestExpandLegacyCoversAttachedNodesOnly(t *testing.T) {
 		t.Fatal(diff)
 	}
 }
+
+func TestDriverWithoutHealthIsSweptOnceItHasIt(t *testing.T) {
+	run(t, nil, baseObjects(), func(r *fixture) {
+		r.driver.fails(volume.ErrNoHealth)
+		r.waitIntervals(3)
+		r.driver.mu.Lock()
+		last := r.driver.asked[len(r.driver.asked)-1]
+		r.driver.mu.Unlock()
+		if len(last) > 0 {
+			t.Errorf("a driver without health was asked for %q", last)
+		}
+		r.driver.reports(true, true, volReading(volume.Degraded, "ReplicaLost"))
+		r.waitIntervals(4)
+		r.wantVerdicts("vol@ Degraded confirmed=true suspect=false")
+	})
+}
