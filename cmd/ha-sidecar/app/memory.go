@@ -47,7 +47,7 @@ func tuneMemory(ctx context.Context) error {
 			runtimedebug.SetGCPercent(percent)
 		}
 		// Go retains much of the memory that startup or a relist needed.
-		if bursts.ended(heap[1].Value.Uint64()) {
+		if bursts.ended(heap[1].Value.Uint64(), heap[0].Value.Uint64()) {
 			runtimedebug.FreeOSMemory()
 		}
 	}, time.Second)
@@ -60,16 +60,21 @@ func gcPercent(liveBytes uint64) int {
 
 // burstDetector gets the total of allocated bytes each second.
 type burstDetector struct {
-	allocated   uint64
-	secondsLeft int
+	allocated, inBurst uint64
+	secondsLeft        int
 }
 
-func (d *burstDetector) ended(allocated uint64) bool {
-	if d.secondsLeft--; allocated-d.allocated >= burstBytes {
-		d.secondsLeft = quietSeconds
+// ended ignores a burst that fits into the headroom, such as a sweep: it has not grown the heap, and
+// a full collection takes seconds in a large cluster.
+func (d *burstDetector) ended(allocated, live uint64) bool {
+	if d.secondsLeft--; d.secondsLeft < 0 {
+		d.inBurst = 0
+	}
+	if bytes := allocated - d.allocated; bytes >= burstBytes {
+		d.secondsLeft, d.inBurst = quietSeconds, d.inBurst+bytes
 	}
 	d.allocated = allocated
-	return d.secondsLeft == 0
+	return d.secondsLeft == 0 && d.inBurst > live*minGCPercent/100
 }
 
 // dropStartupCodeLater calls dropStartupCode after startupPeriod.

@@ -15,14 +15,15 @@ func TestHeadroomShrinksAsTheHeapGrows(t *testing.T) {
 	}
 }
 
-func TestBurstEndsOnce(t *testing.T) {
+func TestLargeBurstEndsOnce(t *testing.T) {
+	const live = 120 << 20 // the headroom holds one second of a burst, but not two
 	var d burstDetector
 	allocated := uint64(0)
-	for second := range 100 {
-		if allocated += 1 << 20; second == 30 || second == 35 {
+	for second := range 150 {
+		if allocated += 1 << 20; second == 30 || second == 35 || second == 70 || second == 100 {
 			allocated += burstBytes
 		}
-		if got := d.ended(allocated); got != (second == 35+quietSeconds) {
+		if got := d.ended(allocated, live); got != (second == 35+quietSeconds) {
 			t.Errorf("second %d: ended is %v", second, got)
 		}
 	}
