@@ -84,6 +84,13 @@ func (w *claimWriter) want(pv string, conditions []volume.Condition, at time.Tim
 	w.queue.Add(pv)
 }
 
+// forget drops a pending write, so that it does not reach the PersistentVolume's next claim.
+func (w *claimWriter) forget(pv string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.wanted, pv)
+}
+
 // run writes until ctx ends.
 func (w *claimWriter) run(ctx context.Context) {
 	stop := context.AfterFunc(ctx, w.queue.ShutDown)

@@ -11,12 +11,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilvalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 	"pgregory.net/rapid"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 func TestSweepsWriteTheClaim(t *testing.T) {
@@ -120,6 +122,30 @@ func TestClaimWriteErrors(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPendingStatusDoesNotReachTheNextClaim(t *testing.T) {
+	run(t, nil, baseObjects(), func(r *fixture) {
+		var allowed atomic.Bool
+		r.react("patch", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return !allowed.Load(), nil, apierrors.NewInternalError(errors.New("no"))
+		})
+		r.driver.reports(true, true, volReading(volume.Degraded, "R"))
+		r.sleep(3 * DefaultInterval)
+		r.driver.reports(true, true)
+		for _, phase := range []v1.PersistentVolumePhase{v1.VolumeReleased, v1.VolumeBound} {
+			pv := fakeapi.Get[v1.PersistentVolume](r.client, "", "pv")
+			pv.Status.Phase = phase
+			_, err := r.client.CoreV1().PersistentVolumes().UpdateStatus(r.ctx, pv, metav1.UpdateOptions{})
+			r.must(err)
+			r.flush()
+		}
+		allowed.Store(true)
+		r.sleep(2 * writeRetryMax)
+		if status := r.claim("pv").Status.HealthStatus; status != nil {
+			t.Errorf("status of the claim: %+v", status)
+		}
+	})
 }
 
 func TestClaimStatusCanBeSwitchedOff(t *testing.T) {

@@ -18,7 +18,8 @@ import (
 )
 
 // Sweeper queries the driver for the health of its volumes. An error means that there is no usable
-// result; a partial sweep is not Complete.
+// result; a partial sweep is not Complete. After volume.ErrNoHealth, Sweep is called without handles
+// until it returns anything else.
 type Sweeper interface {
 	Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error)
 }

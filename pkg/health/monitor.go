@@ -79,11 +79,11 @@ func New(cfg Config) (*Monitor, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	metrics, err := newMetrics(cfg.Registry)
+	podsByClaim, err := kube.PodsByClaim(cfg.Informers.Core().V1().Pods().Informer())
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}
-	podsByClaim, err := kube.PodsByClaim(cfg.Informers.Core().V1().Pods().Informer())
+	metrics, err := newMetrics(cfg.Registry)
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}

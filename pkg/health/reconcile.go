@@ -59,6 +59,9 @@ func (m *Monitor) syncPV(ctx context.Context, i item, now time.Time) {
 		m.tracker.forget(lost)
 		klog.FromContext(ctx).V(4).Info("Forgot volume", "persistentVolume", i.name, "volumeHandle", lost)
 	}
+	if handle == "" && m.writer != nil {
+		m.writer.forget(i.name)
+	}
 	if handle == "" || known {
 		return
 	}
