@@ -67,7 +67,7 @@ sidecar:
   extraArgs: []
   # -- Extra environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT for traces.
   env: []
-  # -- ha-sidecar uses about 64 MiB in a small cluster and 200 MiB with 10,000 volumes, which is more
+  # -- ha-sidecar uses up to 64 MiB in a small cluster and 200 MiB with 10,000 volumes, which is more
   # than this default requests. Raise the request to fit your cluster.
   resources:
     requests: {cpu: 10m, memory: 40Mi}
