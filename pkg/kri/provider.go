@@ -17,7 +17,8 @@ type NodeProvider interface {
 	// Lease is not renewed.
 	Ping(context.Context) error
 
-	// ConfigureNode returns the Node object to register under the given name.
+	// ConfigureNode returns the Node object to register under the given name. The agent adds no
+	// labels or capacity, and the scheduler needs Status.Allocatable, including pods.
 	ConfigureNode(context.Context, string) *v1.Node
 
 	// RefreshNodeStatus brings nodeStatus up to date in place. It reports
@@ -26,7 +27,7 @@ type NodeProvider interface {
 
 	// SetStatusUpdateCallback gives the function to call when the status of the
 	// node has changed, outside the periodic refresh. Neither this method nor
-	// cb may block its caller.
+	// cb may block its caller. Pass cb a Node with the new status, or nil to request a refresh.
 	SetStatusUpdateCallback(ctx context.Context, cb func(*v1.Node))
 }
 
@@ -36,8 +37,8 @@ type NodeProvider interface {
 // is never synced again.
 type PodLifecycleHandler interface {
 	// SyncPod makes what runs match pod. It may be called any number of times;
-	// an error is retried. Failures to start a container are put into
-	// reasonCache, which may be nil.
+	// an error is logged and retried. To show a container's failure to start in the pod's
+	// status, put it into reasonCache, which may be nil. The agent never passes a nil podStatus.
 	SyncPod(ctx context.Context, pod *v1.Pod, podStatus *container.PodStatus, reasonCache *ReasonCache) error
 
 	// KillPod stops the containers of a pod. gracePeriodOverride is in seconds
@@ -56,7 +57,8 @@ type PodLifecycleHandler interface {
 	// RefreshPodStatus adds to podStatus what only the provider knows.
 	RefreshPodStatus(pod *v1.Pod, podStatus *v1.PodStatus)
 
-	// GetPodStatus returns the state of the pod's containers, as observed.
+	// GetPodStatus returns the state of the pod's containers, as observed. For an unknown pod it
+	// returns nil or an empty status, not an error.
 	GetPodStatus(ctx context.Context, pod *v1.Pod) (*container.PodStatus, error)
 
 	// GetPods returns the pods with a running container. With all, it includes pods that have only a

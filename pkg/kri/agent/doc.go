@@ -1,5 +1,5 @@
 // Package agent runs a Kubernetes node from a kri.NodeProvider and a kri.PodProvider. It needs only a
-// kubelet's permissions.
+// kubelet's permissions. example_test.go has a whole provider.
 //
 // nodeloop.go registers the Node and writes its status, preserving other components' fields. lease.go
 // renews the Lease while Ping succeeds (ping.go). The node is Ready unless the provider sets that
