@@ -71,7 +71,7 @@ func (*memory) CleanupPods(context.Context, []*v1.Pod, []*container.Pod, map[typ
 
 func Example() {
 	// A program takes its client from a kubeconfig, and gets its pods from the scheduler. The fake
-	// clientset assigns no UIDs, and the agent tells pods apart by them.
+	// clientset assigns no UIDs, and the agent identifies pods by UID.
 	client := fake.NewClientset(&v1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "1"},
 		Spec:       v1.PodSpec{NodeName: "edge-1", Containers: []v1.Container{{Name: "server"}}},
