@@ -11,7 +11,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -73,6 +76,39 @@ func TestOutOfService(t *testing.T) {
 			advance(time.Second)
 			if slices.ContainsFunc(s.node().Spec.Taints, isOutOfService) {
 				t.Error("the taint stays though the detach was seen")
+			}
+		})
+	}
+}
+
+// The cache has not seen the attachments, which the API server returns on two pages.
+func TestOutOfServiceReadsEveryPage(t *testing.T) {
+	for name, tc := range map[string]struct {
+		nodeOnLastPage string
+		err            error
+		want           bool
+	}{
+		"the last page has only other nodes": {nodeOnLastPage: "elsewhere", want: true},
+		"the last page has the node":         {nodeOnLastPage: node1},
+		"the last page cannot be read":       {nodeOnLastPage: "elsewhere", err: apierrors.NewResourceExpired("too old")},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			s := newFixture(t, aNode(false, reports("h-a")), []string{"a"}, aPod("p", "a"))
+			s.start(WithFencer(s.fencer))
+			s.client.PrependReactor("list", "volumeattachments", func(action clienttesting.Action) (bool, runtime.Object, error) {
+				page := action.(clienttesting.ListActionImpl).ListOptions
+				if page.Limit == 0 {
+					t.Error("all VolumeAttachments are requested at once")
+				}
+				if page.Continue == "" {
+					return true, &storagev1.VolumeAttachmentList{ListMeta: metav1.ListMeta{Continue: "last"}}, nil
+				}
+				return true, &storagev1.VolumeAttachmentList{Items: []storagev1.VolumeAttachment{*anAttachment("x", tc.nodeOnLastPage)}}, tc.err
+			})
+			s.signal("a")
+			s.exists("va-a-n1", false)
+			if got := ourOutOfService(s.node()); got != tc.want {
+				t.Errorf("tainted %v, want %v", got, tc.want)
 			}
 		})
 	}

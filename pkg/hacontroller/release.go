@@ -294,6 +294,10 @@ func (l *live) terminating() bool {
 	return false
 }
 
+// attachmentsPerPage limits the memory of a list. It cannot be filtered by node, so when nodes fail
+// together each worker would hold all VolumeAttachments of the cluster.
+const attachmentsPerPage = 2000
+
 // anyAttached reports whether the node has a VolumeAttachment, of whatever driver.
 func (hac *HAController) anyAttached(ctx context.Context, node string) (bool, error) {
 	if len(hac.caches.vasByNode(node)) > 0 {
@@ -301,9 +305,14 @@ func (hac *HAController) anyAttached(ctx context.Context, node string) (bool, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
-	vas, err := hac.client.StorageV1().VolumeAttachments().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return true, fmt.Errorf("listing VolumeAttachments: %w", err)
+	for page := (metav1.ListOptions{Limit: attachmentsPerPage}); ; {
+		vas, err := hac.client.StorageV1().VolumeAttachments().List(ctx, page)
+		if err != nil {
+			return true, fmt.Errorf("listing VolumeAttachments: %w", err)
+		}
+		found := slices.ContainsFunc(vas.Items, func(va storagev1.VolumeAttachment) bool { return va.Spec.NodeName == node })
+		if page.Continue = vas.Continue; found || page.Continue == "" {
+			return found, nil
+		}
 	}
-	return slices.ContainsFunc(vas.Items, func(va storagev1.VolumeAttachment) bool { return va.Spec.NodeName == node }), nil
 }
