@@ -6,6 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$(VERSION)
 PROGRAMS := ha-sidecar simdriver virtualnode
 GO := go
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=integration
 GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*.go' go.mod go.sum 2>/dev/null))
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
@@ -117,7 +118,7 @@ guards-sample: $(RIG)
 
 .PHONY: outage
 outage: $(RIG) ## Check that all pods recover from a two-minute storage outage with default settings, 15 min (root, /dev/fuse)
-	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 40m -run 'TestFoundB4' ./test/e2e -defaults
+	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 40m -run TestPodsLeaveDeadMountsAfterAnOutage ./test/e2e -defaults
 
 .PHONY: failures
 failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Simulate mass failures of nodes and check how many pods move, 15 min (root, /dev/fuse)

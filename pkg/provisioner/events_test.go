@@ -95,7 +95,7 @@ func TestRefusalIsReportedOnce(t *testing.T) {
 }
 
 // kube-controller-manager emits no event for such a claim.
-func TestFoundD1_ClaimOfAMissingPersistentVolume(t *testing.T) {
+func TestClaimOfAMissingPersistentVolumeIsReported(t *testing.T) {
 	for name, c := range map[string]struct {
 		class  string
 		events int

@@ -130,7 +130,7 @@ func TestWithoutGuardAttachmentsAreNotWatched(t *testing.T) {
 
 // A PersistentVolume that was recreated from its manifest has an old UID in claimRef, and is
 // Released. Its volume stays while a claim names it in spec.volumeName.
-func TestFoundA2_ClaimKeepsTheVolumeThatItNames(t *testing.T) {
+func TestClaimKeepsTheVolumeThatItNames(t *testing.T) {
 	asks := func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = "volume-1" }
 	elsewhere := func(c *v1.PersistentVolumeClaim) { c.Namespace = "elsewhere" }
 	for name, c := range map[string]struct {

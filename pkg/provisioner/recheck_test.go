@@ -32,7 +32,7 @@ func (d *dependentStub) Dependencies(context.Context) Dependencies {
 }
 
 // The retry comes within 15 seconds of the change, and not before, however long the backoff.
-func TestFoundC3_RetryWhenDependencyChanges(t *testing.T) {
+func TestRetryWhenDependencyChanges(t *testing.T) {
 	for name, c := range map[string]struct {
 		objects []runtime.Object
 		err     error
@@ -93,7 +93,7 @@ func TestFoundC3_RetryWhenDependencyChanges(t *testing.T) {
 }
 
 // A few claims are retried every ten seconds, and all of them once one succeeds.
-func TestFoundC3_ForbiddenIsRetriedAtABoundedRate(t *testing.T) {
+func TestForbiddenIsRetriedAtABoundedRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const claims = 200
 		var granted atomic.Bool

@@ -359,7 +359,7 @@ func TestEmptyResultIsUncertain(t *testing.T) {
 	})
 }
 
-func TestFoundD2_AccessModesThatCannotBeAttached(t *testing.T) {
+func TestAccessModesThatCannotBeAttached(t *testing.T) {
 	no := false
 	for name, c := range map[string]struct {
 		options []Option

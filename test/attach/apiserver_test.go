@@ -1,3 +1,5 @@
+//go:build integration
+
 package attach
 
 import (
@@ -103,7 +105,7 @@ func awaitLeading(ctx context.Context, t *testing.T, p *process.Process, others 
 
 // The leader, a standby and a replica started during the outage all survive an API server restart, and
 // each leads in turn.
-func TestFoundB8_APIServerRestarts(t *testing.T) {
+func TestAttacherSurvivesAnAPIServerRestart(t *testing.T) {
 	ctx := rig.Context(t, restartTimeout)
 	dir, err := os.MkdirTemp("", "ha-restart-")
 	rig.Must(t, err)

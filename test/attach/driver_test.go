@@ -1,3 +1,5 @@
+//go:build integration
+
 package attach
 
 import (
@@ -92,7 +94,7 @@ func (w *world) unpublishDirectly(ctx context.Context, t *testing.T, name, node 
 
 // A publish takes effect after it has timed out and the VolumeAttachment is gone. The volume is detached
 // even without --detach-orphans, and the next node gets it.
-func TestFoundA5_LatePublish(t *testing.T) {
+func TestPublishThatLandsLate(t *testing.T) {
 	ctx, w := parallelTest(t)
 	pv := w.createVolume(ctx, t, "found-a5")
 	id, land := w.inject(ctx, t, simctl.Fault{Method: publish, Volume: handle("found-a5"), Node: "node-1", Hang: true, Detach: true})

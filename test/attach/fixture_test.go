@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package attach tests attach and detach on a real control plane, with a proxy that records every call to
 // the driver. Prefixes in test names identify public bug reports: EA is external-attacher, EP is
 // external-provisioner and KK is Kubernetes. Cases that need no control plane are in pkg/attach.

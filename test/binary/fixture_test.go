@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package binary tests bin/ha-sidecar as a process: its messages and exit codes on bad input, on
 // SIGTERM, on a lost lease, and when the driver goes away. The tests share one control plane, one
 // driver and two replicas.

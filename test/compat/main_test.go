@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package compat tests this version against the last release, whose commit is in the file "released".
 // Each must resume the other's interrupted work, and no exported name, flag, chart value, event or
 // metric may disappear.

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -14,7 +16,7 @@ import (
 
 // A pod returns to a node whose storage path is still broken. The volume cannot be mounted, so no health
 // check covers it. The pod is moved again.
-func TestFoundB5_PodThatComesBackToTheBrokenPath(t *testing.T) {
+func TestPodThatComesBackToTheBrokenPathIsMovedAgain(t *testing.T) {
 	w := sharedWorld(t)
 	node := w.reserveNode(t)
 	// Allow for two moves and the failing mount between them.

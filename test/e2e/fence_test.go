@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -169,7 +171,7 @@ func (db *database) forceDelete(ctx context.Context) {
 
 // A user force-deletes an evicted pod that is stuck. The node cannot unmount the volume, but the volume is
 // still fenced and detached.
-func TestFoundB6_ForceDeletedInTheMiddleOfAMove(t *testing.T) {
+func TestPodIsForceDeletedInTheMiddleOfAMove(t *testing.T) {
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1,
 		Values:      enforceValues(),

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package e2e tests failover on a real control plane. A prefix such as Piraeus13 or CSM199 in a test name
 // identifies the public bug report that the test reproduces.
 //

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -16,7 +18,7 @@ import (
 
 // A restarted agent reports no volumes in use although the fenced volume is still mounted. The node stays
 // held until it reboots.
-func TestFoundA1_AgentRestartKeepsTheHold(t *testing.T) {
+func TestAgentRestartKeepsTheHold(t *testing.T) {
 	ctx, w, node := parallelTest(t)
 	db := w.startDatabase(ctx, t, "found-a1", node)
 	n := w.NodeNamed(node)
@@ -56,7 +58,7 @@ func TestFoundA1_AgentRestartKeepsTheHold(t *testing.T) {
 
 // A pod that tolerates all taints returns to the held node after the path has recovered. The hold is
 // released while the pod uses the volume there.
-func TestFoundB3_PodComesBackToTheHeldNode(t *testing.T) {
+func TestPodComesBackToTheHeldNode(t *testing.T) {
 	ctx, w, node := parallelTest(t)
 	db := w.startDatabase(ctx, t, "found-b3", node, func(p *v1.PodTemplateSpec) {
 		p.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}}

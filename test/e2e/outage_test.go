@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -27,7 +29,7 @@ type outage struct {
 
 // After a storage outage, every pod has a dead mount that only the node monitors detect. All databases
 // write again without manual intervention.
-func TestFoundB4_PodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
+func TestPodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
 	lasts, bound := 5*time.Second, 5*time.Minute
 	cfg := rig.Config{
 		Nodes: 3, Replicas: 2, Health: "none", FeatureGates: "CSIVolumeHealth=false",

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package failures simulates real and apparent mass failures of nodes, and checks that ha-sidecar moves no
 // more pods than its circuit breaker and node checks allow.
 package failures

@@ -90,7 +90,7 @@ func run(ctx context.Context, args []string) (ok bool, err error) {
 		return false, err
 	}
 	defer func() { _ = os.RemoveAll(temp) }()
-	r := runner{root: root, temp: temp, workers: runtime.NumCPU(), race: true, out: os.Stdout, log: os.Stderr}
+	r := runner{root: root, temp: temp, workers: runtime.NumCPU(), race: os.Getenv("CGO_ENABLED") != "0", out: os.Stdout, log: os.Stderr}
 	return r.run(ctx, cuts, files)
 }
 

@@ -229,7 +229,7 @@ func (r *runner) build(ctx context.Context, dir string, pkgs ...string) (log []b
 				now = append(now, pkg)
 			}
 		}
-		args := []string{"test", "-vet=off", "-ldflags=-s -w", "-overlay", filepath.Join(dir, "overlay.json"), "-c", "-o", dir + "/"}
+		args := []string{"test", "-tags=integration", "-vet=off", "-ldflags=-s -w", "-overlay", filepath.Join(dir, "overlay.json"), "-c", "-o", dir + "/"}
 		if r.race {
 			args = append(args, "-race")
 		}

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package nodemonitor measures what the node monitor costs, on a node and at the leader, and
 // checks that load raises no alarm. Without flags it runs a sample; make bench-monitor runs all.
 package nodemonitor

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package provision tests provisioning on a real control plane. A prefix such as Provisioner131 in a test
 // name identifies the public bug report that the test reproduces.
 package provision

@@ -1,3 +1,5 @@
+//go:build integration
+
 package provision
 
 import (
@@ -92,23 +94,23 @@ func TestUnusableVolumeIsRefused(t *testing.T) {
 		claim   func(*v1.PersistentVolumeClaim)
 		message string
 	}{
-		"FoundD1 no such PersistentVolume": {
+		"no such PersistentVolume": {
 			claim:   func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = "no-such-volume" },
 			message: "PersistentVolume no-such-volume does not exist",
 		},
-		"FoundD2 modes that cannot be attached": {
+		"modes that cannot be attached": {
 			claim: func(c *v1.PersistentVolumeClaim) {
 				c.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce, v1.ReadOnlyMany}
 			},
 			message: "keep one of the two",
 		},
-		"FoundD11 topology of no node": {
+		"topology of no node": {
 			class: func(c *storagev1.StorageClass) {
 				c.AllowedTopologies = []v1.TopologySelectorTerm{{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{{Key: "example.com/typo", Values: []string{"a"}}}}}
 			},
 			message: `have the keys ["example.com/typo"]`,
 		},
-		"FoundD11 filesystem with a blank": {
+		"filesystem with a blank": {
 			class:   withParameters(map[string]string{"csi.storage.k8s.io/fstype": "ext4 "}),
 			message: "contains whitespace",
 		},

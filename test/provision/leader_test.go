@@ -1,3 +1,5 @@
+//go:build integration
+
 package provision
 
 import (
@@ -108,7 +110,7 @@ func TestLeaderIsKilled(t *testing.T) {
 	})
 	// A PersistentVolume from a backup has a stale UID in claimRef, so it is Released immediately. It is
 	// kept until its claim exists and the user binds it as the event advises.
-	t.Run("FoundA2 restored volume is kept for its claim", func(t *testing.T) {
+	t.Run("restored volume is kept for its claim", func(t *testing.T) {
 		s := s.subtest(t)
 		s.await("the next leader also refuses to delete it", func() bool {
 			return len(s.Events(backup, provisioner.ReasonVolumeDeleteRefused)) >= 2

@@ -1,3 +1,5 @@
+//go:build integration
+
 package provision
 
 import (
@@ -17,7 +19,7 @@ import (
 
 // Runs the commands from the docs. The first binds restored volumes to their claims, and the second
 // deletes the rest.
-func TestFoundA2_DocumentedRestoreCommands(t *testing.T) {
+func TestDocumentedRestoreCommands(t *testing.T) {
 	s := serialTest(t)
 	s.createClass()
 	var claims []*v1.PersistentVolumeClaim

@@ -1,3 +1,5 @@
+//go:build integration
+
 package provision
 
 import (
@@ -18,18 +20,18 @@ import (
 const retryWithin = 15 * time.Second
 
 // Fixing an object or a permission triggers a retry within 15 seconds, even if the backoff is minutes.
-func TestFoundC3_CorrectionTriggersRetry(t *testing.T) {
+func TestCorrectionTriggersRetry(t *testing.T) {
 	w := ownWorld(t, rig.Config{Nodes: len(zones), Topology: zones, Replicas: 1, SidecarArgs: []string{"--retry-interval-start=4m", "--retry-interval-max=5m"}})
 	w.forbids = true
 	for name, test := range map[string]func(*scenario){
-		"secret is created":                  secretIsCreated,
-		"secret is corrected":                secretIsCorrected,
-		"right to read the secret":           rightToReadTheSecret,
-		"right to write the journal":         rightToWriteTheJournal,
-		"FoundD11 StorageClass is corrected": classIsCorrected,
-		"VolumeAttributesClass is created":   attributesAreCreated,
-		"FoundC5 snapshot is replaced":       snapshotIsReplaced,
-		"source claim is created":            sourceIsCreated,
+		"secret is created":                secretIsCreated,
+		"secret is corrected":              secretIsCorrected,
+		"right to read the secret":         rightToReadTheSecret,
+		"right to write the journal":       rightToWriteTheJournal,
+		"StorageClass is corrected":        classIsCorrected,
+		"VolumeAttributesClass is created": attributesAreCreated,
+		"snapshot is replaced":             snapshotIsReplaced,
+		"source claim is created":          sourceIsCreated,
 	} {
 		t.Run(name, func(t *testing.T) { test(newScenario(t, w)) })
 	}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package provision
 
 import (
@@ -155,7 +157,7 @@ func TestSourceReportsPendingClone(t *testing.T) {
 
 // Another driver's external-provisioner periodically removes the finalizers from our sources. They are
 // restored while CreateVolume is in progress.
-func TestFoundA6_SourceFinalizersAreRestored(t *testing.T) {
+func TestSourceFinalizersAreRestored(t *testing.T) {
 	s := parallelTest(t)
 	s.createClass()
 	origin := s.boundClaim("-origin")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package provision
 
 import (
@@ -37,7 +39,7 @@ func (s *scenario) awaitRecordGone(claim *v1.PersistentVolumeClaim) {
 
 // The first call creates the volume but times out, and the second returns ResourceExhausted. The volume
 // does not leak, whether the claim is then deleted or rescheduled.
-func TestFoundA4_NoCapacityAfterTimeout(t *testing.T) {
+func TestNoCapacityAfterTimeout(t *testing.T) {
 	for name, goes := range map[string]bool{"the claim is deleted": true, "another node is selected": false} {
 		t.Run(name, func(t *testing.T) {
 			s := parallelTest(t)
@@ -64,7 +66,7 @@ func TestFoundA4_NoCapacityAfterTimeout(t *testing.T) {
 
 // The class names a wrong server, for which csi-driver-nfs returns Internal. Once the class is recreated,
 // retries use the new parameters.
-func TestFoundC1_CorrectedClass(t *testing.T) {
+func TestClaimIsProvisionedFromACorrectedClass(t *testing.T) {
 	s := parallelTest(t)
 	s.inject(fault.FailedMount(s.name))
 	s.createClass(withParameters(map[string]string{"server": s.name}))
@@ -90,7 +92,7 @@ func TestFoundC1_CorrectedClass(t *testing.T) {
 
 // The claim is deleted while the driver keeps returning Internal. The journal record is eventually
 // dropped, and an event names the volume that may be left.
-func TestFoundC1_ClaimOfAWrongClassIsDeleted(t *testing.T) {
+func TestClaimOfAWrongClassIsDeleted(t *testing.T) {
 	s := parallelTest(t)
 	s.inject(fault.FailedMount(s.name))
 	s.createClass(withParameters(map[string]string{"server": s.name}))
@@ -103,7 +105,7 @@ func TestFoundC1_ClaimOfAWrongClassIsDeleted(t *testing.T) {
 }
 
 // A newly selected node is used even while the driver returns Internal for the previous one.
-func TestFoundC2_NewlySelectedNode(t *testing.T) {
+func TestClaimFollowsANewlySelectedNode(t *testing.T) {
 	s := parallelTest(t)
 	claim := s.delayedClaim("")
 	wrong := s.failCreate(claim, simctl.Fault{Code: codes.Internal})
@@ -122,7 +124,7 @@ func TestFoundC2_NewlySelectedNode(t *testing.T) {
 }
 
 // A claim whose node is deleted is rescheduled even if the driver never answers.
-func TestFoundB9_NodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
+func TestNodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 	s := parallelTest(t)
 	nodes, csiNodes := s.Client.CoreV1().Nodes(), s.Client.StorageV1().CSINodes()
 	meta := metav1.ObjectMeta{Name: s.name, Labels: zones["node-1"]}

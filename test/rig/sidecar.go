@@ -56,8 +56,18 @@ func (s *Sidecar) Pause() error { return s.Signal(syscall.SIGSTOP) }
 func (s *Sidecar) Continue() error { return s.Signal(syscall.SIGCONT) }
 
 func (r *Rig) startSidecars(ctx context.Context) error {
-	for range r.cfg.Replicas {
-		if _, err := r.StartSidecar(ctx); err != nil {
+	return r.StartSidecars(ctx, r.cfg.Replicas)
+}
+
+// StartSidecars starts n replicas together, as a new Deployment does, and waits until all are ready.
+func (r *Rig) StartSidecars(ctx context.Context, n int, extra ...string) error {
+	for range n {
+		if _, err := r.LaunchSidecar(ctx, extra...); err != nil {
+			return err
+		}
+	}
+	for _, s := range r.Sidecars[len(r.Sidecars)-n:] {
+		if err := r.awaitServing(ctx, s, "/readyz"); err != nil {
 			return err
 		}
 	}
@@ -120,7 +130,11 @@ func (r *Rig) startReplica(ctx context.Context, of *chart, program, readyPath st
 	if err != nil {
 		return nil, err
 	}
-	return s, r.Await(ctx, s.Name+" is ready", func() bool { return s.Get(readyPath) == nil })
+	return s, r.awaitServing(ctx, s, readyPath)
+}
+
+func (r *Rig) awaitServing(ctx context.Context, s *Sidecar, path string) error {
+	return r.Await(ctx, s.Name+" is ready", func() bool { return s.Get(path) == nil })
 }
 
 // launch starts a program with a release's ServiceAccount. If a flag is repeated, the last value wins.

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package virtualnode tests the virtual node as its users meet it: with kubectl, on a real control
 // plane with three nodes.
 package virtualnode

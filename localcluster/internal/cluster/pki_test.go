@@ -56,7 +56,7 @@ func TestServerCertificate(t *testing.T) {
 }
 
 // curl and Python refuse a server whose certificate looks self-signed.
-func TestFoundE9_ServerIsNotItsOwnIssuer(t *testing.T) {
+func TestServerIsNotItsOwnIssuer(t *testing.T) {
 	dir := t.TempDir()
 	a, err := loadOrCreateAuthority("localcluster", filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key"))
 	if err != nil {

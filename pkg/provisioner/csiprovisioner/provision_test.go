@@ -330,7 +330,7 @@ func TestLeftoverWithUncachedPVIsNotDeleted(t *testing.T) {
 	f.wantCalls(1, 0)
 }
 
-func TestFoundD10_VolumeElsewhereIsDeletedAgain(t *testing.T) {
+func TestVolumeElsewhereIsDeletedAgain(t *testing.T) {
 	f := newFixture(t, nil)
 	f.caps.Topology = true
 	f.topology.answer = &csi.TopologyRequirement{Requisite: []*csi.Topology{{Segments: map[string]string{"zone": "a"}}}}

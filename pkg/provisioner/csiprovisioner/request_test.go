@@ -434,7 +434,7 @@ func TestPopulatorsClaim(t *testing.T) {
 	f.wantJournal()
 }
 
-func TestFoundD11_FilesystemWithABlank(t *testing.T) {
+func TestFilesystemTypeWithABlank(t *testing.T) {
 	f := newFixture(t, nil)
 	for _, key := range []string{parameterFSType, "fsType"} {
 		f.fails(options(claim(), class(map[string]string{key: "ext4 "})), provisioner.ProvisioningFinished, `"ext4 "`)
@@ -443,7 +443,7 @@ func TestFoundD11_FilesystemWithABlank(t *testing.T) {
 }
 
 // The claim may be waiting for a restored PersistentVolume, so the error mentions that first.
-func TestFoundD18_ClaimWithASelector(t *testing.T) {
+func TestClaimWithASelectorIsRefused(t *testing.T) {
 	f := newFixture(t, nil)
 	err := f.fails(options(claim(func(c *v1.PersistentVolumeClaim) { c.Spec.Selector = &metav1.LabelSelector{} }), class(nil)),
 		provisioner.ProvisioningFinished, "waits for an existing PersistentVolume")

@@ -22,7 +22,7 @@ import (
 )
 
 // A new leader protects them too, until the record ends.
-func TestFoundA6_SourcesAreProtectedAgain(t *testing.T) {
+func TestSourcesAreProtectedAgain(t *testing.T) {
 	f := newFixture(t, nil)
 	f.sources.answer = copyOf("snap")
 	f.driver.failWith(answered(codes.DeadlineExceeded))
@@ -110,7 +110,7 @@ func TestRecordNeeds(t *testing.T) {
 
 // The snapshot is released once the claim is gone and no call can be in flight. The search for the
 // volume continues.
-func TestFoundB9_SourceOfAnUncertainVolume(t *testing.T) {
+func TestSourceOfAnUncertainVolume(t *testing.T) {
 	for name, x := range map[string]struct {
 		secretGoes bool
 		code       codes.Code

@@ -28,7 +28,7 @@ func onTwoNodes(t *testing.T) *cluster {
 
 // The first call creates the volume and times out, the next is refused, and the claim is deleted.
 // The volume must still be found and deleted.
-func TestFoundA4_FinalCodeAfterAnUncertainCall(t *testing.T) {
+func TestFinalCodeAfterAnUncertainCall(t *testing.T) {
 	for _, code := range []codes.Code{codes.ResourceExhausted, codes.InvalidArgument, codes.OutOfRange, codes.NotFound} {
 		runInBubble(t, code.String(), func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
@@ -45,7 +45,7 @@ func TestFoundA4_FinalCodeAfterAnUncertainCall(t *testing.T) {
 }
 
 // The claim gets another node or is deleted. Either way, the volume on the first node is deleted.
-func TestFoundA4_NoCapacityAfterAnUncertainCall(t *testing.T) {
+func TestNoCapacityAfterAnUncertainCall(t *testing.T) {
 	for _, eachPlace := range []bool{false, true} {
 		for _, goes := range []bool{false, true} {
 			runInBubble(t, fmt.Sprintf("one in each place %v, the claim goes %v", eachPlace, goes), func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestFoundA4_NoCapacityAfterAnUncertainCall(t *testing.T) {
 }
 
 // The driver returns Internal for a mistake in the class. The first attempt after the fix succeeds.
-func TestFoundC1_CorrectedClass(t *testing.T) {
+func TestClaimIsProvisionedFromACorrectedClass(t *testing.T) {
 	for name, made := range map[string]bool{"nothing was made": false, "a volume was made by the old request": true} {
 		runInBubble(t, name, func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"server": "wrong"}), claim())
@@ -150,7 +150,7 @@ func TestClassWithAnotherPool(t *testing.T) {
 }
 
 // The driver keeps failing. The record ends, and an event names the volume that may be left.
-func TestFoundC1_ClaimIsDeletedInstead(t *testing.T) {
+func TestClaimIsDeletedInsteadOfCorrectingItsClass(t *testing.T) {
 	for _, code := range []codes.Code{codes.Internal, codes.DeadlineExceeded} {
 		runInBubble(t, code.String(), func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"server": "wrong"}), claim())
@@ -176,7 +176,7 @@ func TestFoundC1_ClaimIsDeletedInstead(t *testing.T) {
 }
 
 // The new node is used as soon as the driver has answered for the old one.
-func TestFoundC2_NewlySelectedNode(t *testing.T) {
+func TestClaimFollowsANewlySelectedNode(t *testing.T) {
 	for _, code := range []codes.Code{codes.Internal, codes.DeadlineExceeded} {
 		runInBubble(t, code.String(), func(t *testing.T) {
 			c := onTwoNodes(t)
@@ -202,7 +202,7 @@ func TestFoundC2_NewlySelectedNode(t *testing.T) {
 }
 
 // The claim is rescheduled once no call for the old node can be in flight.
-func TestFoundB9_NodeIsGoneAndTheDriverSilent(t *testing.T) {
+func TestNodeIsGoneAndTheDriverSilent(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		runInBubble(t, fmt.Sprintf("restart %v", restart), func(t *testing.T) {
 			c := onTwoNodes(t)
@@ -235,7 +235,7 @@ func TestFoundB9_NodeIsGoneAndTheDriverSilent(t *testing.T) {
 
 // The new leader creates the volume, and it is released, before the previous leader's call takes
 // effect. The deletion must wait for that call.
-func TestFoundA7_LateCallOfAnEarlierLeader(t *testing.T) {
+func TestLateCallOfAnEarlierLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
 		c.stop()
@@ -311,7 +311,7 @@ func TestSlowLeftoverDeletionRepeatsSearch(t *testing.T) {
 }
 
 // The volume is deleted, but its record stays while a late call can recreate it.
-func TestFoundA7_UselessVolumeOfAnEarlierLeader(t *testing.T) {
+func TestUselessVolumeOfAnEarlierLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
 		f.journal.records["uid-1"] = recordOf(t, "1Gi")
