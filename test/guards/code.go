@@ -76,7 +76,7 @@ func load(ctx context.Context, root string, guards []*guard) (map[string]*pkg, e
 	slices.Sort(names)
 	names = slices.Compact(names)
 	// The code that together adds imports os.
-	args := append([]string{"list", "-e", "-export", "-deps", "-json=Dir,ImportPath,Export,GoFiles,TestGoFiles,XTestGoFiles,DepOnly", "--", "os"}, names...)
+	args := append([]string{"list", "-tags=integration", "-e", "-export", "-deps", "-json=Dir,ImportPath,Export,GoFiles,TestGoFiles,XTestGoFiles,DepOnly", "--", "os"}, names...)
 	cmd := exec.CommandContext(ctx, goCommand(), args...)
 	cmd.Dir, cmd.Env, cmd.Stderr = root, append(os.Environ(), "CGO_ENABLED=0"), os.Stderr
 	out, err := cmd.Output()

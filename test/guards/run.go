@@ -234,7 +234,7 @@ func (r *runner) build(ctx context.Context, dir string, pkgs ...string) (log []b
 			args = append(args, "-race")
 		}
 		cmd := exec.CommandContext(ctx, goCommand(), append(args, now...)...)
-		cmd.Dir, cmd.Env = r.root, append(os.Environ(), "CGO_ENABLED=1")
+		cmd.Dir = r.root
 		if log, err = cmd.CombinedOutput(); err != nil {
 			return log, err
 		}
