@@ -6,11 +6,17 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$(VERSION)
 PROGRAMS := ha-sidecar simdriver virtualnode
 GO := go
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -tags=integration
-GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*.go' go.mod go.sum 2>/dev/null))
+GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*.go' ':!*_test.go' go.mod go.sum 2>/dev/null))
+
+# With micromamba, Kubernetes and Helm come ready-made from conda-forge. MICROMAMBA= builds them instead.
+export MICROMAMBA ?= $(shell command -v micromamba)
+# The version that is built from source. Its volume health API is in no ready-made version.
+NEWEST_K8S := $(shell awk '$$1 == "k8s.io/kubernetes" {print substr($$2, 2)}' localcluster/go.mod)
+K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
+CONDA_HELM := 4.2.0
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo test unit e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) ./hack/needs.sh $(CHECKED_GOAL))
 ifneq ($(MISSING),)
@@ -24,7 +30,15 @@ help: ## Show this list
 
 ##@ Build
 .PHONY: build
-build: $(addprefix $(BIN)/,$(PROGRAMS)) $(BIN)/localcluster ## Build ha-sidecar, simdriver, virtualnode and localcluster into bin/, 10 to 20 min the first time
+build: $(addprefix $(BIN)/,$(PROGRAMS)) $(BIN)/localcluster kubernetes ## Put ha-sidecar, simdriver, virtualnode, localcluster and Kubernetes into bin/; K8S=1.31 picks the version
+
+# Both point bin/kubernetes, which localcluster runs, at one version.
+.PHONY: kubernetes newest-kubernetes
+kubernetes:
+	@GO=$(GO) ./hack/kubernetes.sh '$(K8S)' $(NEWEST_K8S)
+
+newest-kubernetes:
+	@GO=$(GO) ./hack/kubernetes.sh $(NEWEST_K8S) $(NEWEST_K8S)
 
 $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -ldflags '$(LDFLAGS)' -o $@ ./cmd/$*
@@ -38,20 +52,26 @@ $(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale: $(
 $(BIN)/csi-attacher $(BIN)/csi-provisioner: $(BIN)/csi-%: test/bench/peers/%/go.mod test/bench/peers/%/go.sum
 	@cd test/bench/peers/$* && CGO_ENABLED=0 GO=$(GO) ../../../../hack/build.sh $@ -o ../../../../$@ $$(awk '$$1 == "tool" {print $$2; exit}' go.mod)
 
-$(BIN)/localcluster: $(shell git ls-files localcluster 2>/dev/null)
-	@echo "$@: about 10 minutes on two cores the first time, seconds after that"
-	@GO=$(GO) ./localcluster/build.sh $(CURDIR)/$@
+$(BIN)/localcluster: $(filter localcluster/%,$(GOSRC)) localcluster/go.mod
+	@cd localcluster && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ .
 
 $(BIN)/apidiff: tools/go.mod tools/apidiff/main.go
 	@cd tools && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ ./apidiff
 
-$(BIN)/released/ha-sidecar: test/compat/released hack/released.sh $(BIN)/apidiff
-	@GO=$(GO) ./hack/released.sh
+RELEASED := $(foreach commit,$(file <test/compat/released),$(BIN)/released/$(commit)/ha-sidecar)
+$(RELEASED): $(BIN)/released/%/ha-sidecar: hack/released.sh
+	@GO=$(GO) ./hack/released.sh $*
 
 $(BIN)/stepped/ha-sidecar: $(GOSRC) hack/stepped.sh
 	@GO=$(GO) ./hack/stepped.sh $@
 
-$(BIN)/helm $(BIN)/golangci-lint $(BIN)/gotestsum: tools/go.mod tools/go.sum
+ifneq ($(MICROMAMBA),)
+$(BIN)/helm:
+	@./hack/conda.sh $(BIN)/conda/helm kubernetes-helm=$(CONDA_HELM)
+	@ln -sf conda/helm/bin/helm $@
+endif
+
+$(if $(MICROMAMBA),,$(BIN)/helm) $(BIN)/golangci-lint $(BIN)/gotestsum: tools/go.mod tools/go.sum
 	@cd tools && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ $$(awk '$$1 ~ "/$(@F)$$" {print $$1; exit}' go.mod)
 
 .PHONY: clean
@@ -59,9 +79,10 @@ clean: ## Remove build output
 	rm -rf $(BIN) demo-out bench-out
 
 ##@ Run
-RIG := build $(BIN)/helm $(BIN)/writer
+RIG_PROGRAMS := $(addprefix $(BIN)/,$(PROGRAMS) localcluster helm writer)
+RIG := $(RIG_PROGRAMS) newest-kubernetes
 .PHONY: demo
-demo: $(RIG) $(BIN)/demo ## Show a failover on a real control plane, 1 min; KEEP=1 leaves it up; SCENARIO=node-down or partition: a node fails, 2 min (root, /dev/fuse)
+demo: kubernetes $(RIG_PROGRAMS) $(BIN)/demo ## Show a failover on a real control plane, 1 min; KEEP=1 leaves it up; SCENARIO=node-down or partition: a node fails, 2 min (root, /dev/fuse)
 	@$(BIN)/demo $(if $(KEEP),--keep) $(if $(SCENARIO),--scenario=$(SCENARIO))
 
 ##@ Test
@@ -69,10 +90,18 @@ PKGS ?= ./...
 TESTFLAGS ?=
 # Property tests draw the same cases in every run. RAPID_SEED=0 draws new ones.
 export RAPID_SEED ?= 1
-# The test infrastructure has unit tests. Everything else under test/ belongs to e2e.
-INFRA := /test/(fakeapi|process|results|simdriver|testcluster)(/|$$)
+# Tests that need root, a cluster or a program in bin/ have this build tag.
+TAG := -tags=integration
+# These suites start control planes. They mostly wait, so several run at once.
+SUITES := /test/(attach|binary|chart|compat|e2e|failures|faults|nodemonitor|provision|virtualnode)$$
+# report NAME FORMAT runs go test, and keeps the results for .ci/run.
+report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
+
 .PHONY: test
-test: $(RIG) $(BIN)/gotestsum unit e2e test-localcluster test-bench chart guards-sample ## Build everything and run all tests, 35 min (root, /dev/fuse, a C compiler)
+test: unit chart smoke ## Unit tests, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
+
+.PHONY: test-all
+test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes (same needs as test)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
@@ -84,24 +113,35 @@ race:
 	@GO=$(GO) ./hack/build.sh "ha-sidecar for the race detector" -race ./cmd/ha-sidecar/app
 
 .PHONY: unit
-unit: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, including csi-sanity (same needs as test); PKGS=./pkg/x TESTFLAGS="-run TestX"
-	$(BIN)/gotestsum --format pkgname-and-test-fails --jsonfile $(BIN)/unit.json -- -race -timeout 30m $(TESTFLAGS) $$($(GO) list $(PKGS) | awk '!/\/test\// || $$0 ~ "$(INFRA)"')
+unit: $(BIN)/gotestsum race ## Unit tests with the race detector; PKGS=./pkg/x TESTFLAGS="-run TestX" (a C compiler)
+	$(call report,unit,pkgname-and-test-fails) -race -vet=off -timeout 30m $(TESTFLAGS) $(PKGS)
+
+# The programs under test are built without the race detector, so here it would only check the harness.
+.PHONY: smoke
+smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
+	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -p 3 ./test/chart ./test/docs ./pkg/nodemonitor
+	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) -vet=off -count=1 -parallel 4 -timeout 30m \
+		-run "^($$(awk '/^\./ {print $$2}' test/smoke.txt | paste -sd '|'))$$" $$(awk '/^\./ {print $$1}' test/smoke.txt | sort -u)
+
+.PHONY: integration
+integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity (same needs as test)
+	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -Ev '$(SUITES)')
 
 .PHONY: e2e
-e2e: $(RIG) $(BIN)/csi-attacher $(BIN)/released/ha-sidecar $(BIN)/gotestsum race mkfs ## End-to-end, chart and docs tests (same needs as test)
-	$(BIN)/gotestsum --format testname --jsonfile $(BIN)/e2e.json -- -race -p 2 -timeout 40m $(TESTFLAGS) $$($(GO) list ./test/... | grep -Ev '$(INFRA)')
+e2e: $(RIG) $(BIN)/csi-attacher $(RELEASED) $(BIN)/apidiff $(BIN)/gotestsum race mkfs ## All suites on a real control plane (same needs as test)
+	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 3 -parallel 4 -timeout 60m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -E '$(SUITES)')
 
 .PHONY: test-localcluster
 test-localcluster: $(BIN)/gotestsum ## Tests of localcluster
-	cd localcluster && CGO_ENABLED=0 ../$(BIN)/gotestsum --format pkgname --jsonfile ../$(BIN)/localcluster.json -- $(TESTFLAGS) ./internal/...
+	cd localcluster && CGO_ENABLED=0 $(call report,localcluster,pkgname) $(TESTFLAGS) ./internal/...
 
 .PHONY: test-bench
-test-bench: $(BIN)/gotestsum ## Tests of test/bench: our caches against Kubernetes' own, and the benches themselves
-	cd test/bench && CGO_ENABLED=0 ../../$(BIN)/gotestsum --format pkgname --jsonfile ../../$(BIN)/bench.json -- $(TESTFLAGS) ./...
+test-bench: $(RIG) $(BIN)/gotestsum ## Tests of test/bench: our caches against Kubernetes' own, and the benches themselves
+	cd test/bench && CGO_ENABLED=0 $(call report,bench,pkgname) -vet=off $(TESTFLAGS) ./...
 
 .PHONY: compat
-compat: $(RIG) $(BIN)/released/ha-sidecar ## Upgrade from the last release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
-	$(GO) test -race -v -count=1 -timeout 30m ./test/compat -all
+compat: $(RIG) $(RELEASED) $(BIN)/apidiff ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
+	$(GO) test $(TAG) -race -v -count=1 -timeout 30m ./test/compat -all
 
 .PHONY: guards
 guards: $(RIG) mkfs ## Remove each safety guard and check that its test fails, up to 35 min (a C compiler)
@@ -109,20 +149,20 @@ guards: $(RIG) mkfs ## Remove each safety guard and check that its test fails, u
 
 .PHONY: faults
 faults: $(RIG) ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision and a delete, and run 3000 random histories, 20 min (root, /dev/fuse, a C compiler)
-	$(GO) test -race -v -timeout 1h ./test/faults -all -out $(CURDIR)/bench-out
+	$(GO) test $(TAG) -race -v -timeout 1h ./test/faults -all -out $(CURDIR)/bench-out
 	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/histories -histories 3000
 
 .PHONY: guards-sample
-guards-sample: $(RIG)
+guards-sample:
 	./test/guards/run.sh --sample
 
 .PHONY: outage
 outage: $(RIG) ## Check that all pods recover from a two-minute storage outage with default settings, 15 min (root, /dev/fuse)
-	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 40m -run TestPodsLeaveDeadMountsAfterAnOutage ./test/e2e -defaults
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 40m -run TestPodsLeaveDeadMountsAfterAnOutage ./test/e2e -defaults
 
 .PHONY: failures
 failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Simulate mass failures of nodes and check how many pods move, 15 min (root, /dev/fuse)
-	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 1h ./test/failures -all
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 1h ./test/failures -all
 
 .PHONY: bench-failover
 bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers against kube-controller-manager's floor, 6 min (root, /dev/fuse)
@@ -134,18 +174,18 @@ bench-nodes: $(RIG) $(BIN)/failoverbench ## Measure failovers off nodes that are
 
 .PHONY: bench-monitor
 bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min (root, /dev/fuse)
-	CGO_ENABLED=0 $(GO) test -v -count=1 -timeout 2h $(TESTFLAGS) ./test/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 2h $(TESTFLAGS) ./test/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
 
 .PHONY: bench-attach
 bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach and detach against external-attacher, 25 min
 	@$(BIN)/benchattach --out bench-out
 
 .PHONY: bench-provision
-bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)/benchprovision ## Measure provisioning against external-provisioner, 30 min; ONLY=TUNED,MEMORY SIDES=ours,peer leave some out
+bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/benchprovision ## Measure provisioning against external-provisioner, 30 min; ONLY=TUNED,MEMORY SIDES=ours,peer leave some out
 	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES))
 
 .PHONY: bench-scale
-bench-scale: $(BIN)/ha-sidecar $(BIN)/localcluster $(BIN)/csi-provisioner $(BIN)/csi-attacher $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000" measures a part
+bench-scale: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/csi-attacher $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000" measures a part
 	@$(BIN)/benchscale --out bench-out $(ARGS)
 
 .PHONY: bench-cache

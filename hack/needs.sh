@@ -2,26 +2,29 @@
 # needs.sh TARGET: prints, on one line, what this machine lacks for a make target and how to get it, or
 # nothing. Runs before anything is built.
 set -uo pipefail
+target=${1:-demo}
 lacks=()
-if [ "$(uname -s)" != Linux ]; then
-  echo "make ${1:-demo} needs Linux, root and /dev/fuse: its CSI driver really mounts"
-  exit
-fi
-effective=$(awk '$1 == "CapEff:" {print $2}' /proc/self/status)
-# Mounting needs CAP_SYS_ADMIN.
-if [ $((0x$effective >> 21 & 1)) = 0 ]; then
-  lacks+=("root, since its CSI driver really mounts: run sudo env \"PATH=\$PATH\" make ${1:-demo}")
-fi
-if [ ! -e /dev/fuse ]; then
-  lacks+=("/dev/fuse: run modprobe fuse, or start the container with --device=/dev/fuse")
+if [ "$target" != unit ]; then
+  if [ "$(uname -s)" != Linux ]; then
+    echo "make $target needs Linux, root and /dev/fuse: its CSI driver really mounts"
+    exit
+  fi
+  effective=$(awk '$1 == "CapEff:" {print $2}' /proc/self/status)
+  # Mounting needs CAP_SYS_ADMIN.
+  if [ $((0x$effective >> 21 & 1)) = 0 ]; then
+    lacks+=("root, since its CSI driver really mounts: run sudo env \"PATH=\$PATH\" make $target")
+  fi
+  if [ ! -e /dev/fuse ]; then
+    lacks+=("/dev/fuse: run modprobe fuse, or start the container with --device=/dev/fuse")
+  fi
 fi
 command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
-if [ "${1:-demo}" != demo ]; then
+if [[ ! "$target" =~ ^(demo|smoke)$ ]]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
-if [[ "${1:-demo}" =~ ^(test|unit|e2e|bench-monitor)$ ]]; then
+if [[ "$target" =~ ^(test|test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   # With apt-get, make installs them.
   type mkfs.ext4 mkfs.xfs >/dev/null 2>&1 || command -v apt-get >/dev/null || lacks+=("mkfs.ext4 and mkfs.xfs: install e2fsprogs and xfsprogs")
 fi
-[ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make ${1:-demo} needs ${lacks[*]}" | sed 's/;/; it needs /g')
+[ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make $target needs ${lacks[*]}" | sed 's/;/; it needs /g')

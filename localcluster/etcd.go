@@ -12,15 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// runEtcd runs a single-member etcd with etcd's own flags. It has no peer listener.
-func runEtcd() int {
-	if err := serveEtcd(os.Args[1:]); err != nil {
-		fmt.Fprintf(os.Stderr, "etcd: %v\n", err)
-		return 1
-	}
-	return 0
-}
-
+// serveEtcd runs a single-member etcd with etcd's own flags. It has no peer listener.
 func serveEtcd(args []string) error {
 	config, err := etcdConfig(args)
 	if err != nil {

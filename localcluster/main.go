@@ -1,6 +1,5 @@
-// Command localcluster is a real Kubernetes control plane in one binary: etcd,
-// kube-apiserver, kube-controller-manager, kube-scheduler and kubectl. Tests and
-// demonstrations run it on the loopback interface; it starts no kubelet.
+// Command localcluster runs a real Kubernetes control plane on the loopback interface, for tests and
+// demonstrations. It contains etcd, takes Kubernetes' programs from a folder, and starts no kubelet.
 package main
 
 import (
@@ -10,6 +9,8 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -27,7 +28,12 @@ Usage:
   localcluster COMPONENT ...                 one component: %s
 
 "localcluster up --help" lists the flags, and so it is with run and kubeconfig.
+Kubernetes' programs are those in the folder $` + cluster.ProgramsVariable + `, by default
+"kubernetes" beside this binary.
 `
+
+// Only the main thread is signalled when the parent dies, and exec keeps only the thread that calls it.
+func init() { runtime.LockOSThread() }
 
 func main() {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
@@ -40,17 +46,17 @@ func run(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, usage, strings.Join(cluster.Components, ", "))
 		return 2
 	}
-	if component, known := commands[args[0]]; known {
-		// kubectl's plugins, and cobra itself, read os.Args.
-		os.Args = args
-		return component()
+	if slices.Contains(cluster.Programs, args[0]) {
+		return exitCode(become(args), stderr)
 	}
 	var err error
 	switch args[0] {
+	case cluster.Etcd:
+		err = serveEtcd(args[1:])
 	case "up":
 		err = up(args[1:], stdout)
 	case "run":
-		return runComponent(args[1:], stdout, stderr)
+		err = runComponent(args[1:], stdout)
 	case "kubeconfig":
 		err = kubeconfig(args[1:], stdout)
 	case "help", "-h", "--help":
@@ -77,6 +83,11 @@ func up(args []string, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
+	for _, program := range cluster.Programs {
+		if _, err := cluster.FindProgram(program); err != nil {
+			return err
+		}
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	// A second signal kills this process and its components immediately.
@@ -85,18 +96,26 @@ func up(args []string, stdout io.Writer) error {
 }
 
 // runComponent becomes a component of a cluster that runs without it.
-func runComponent(args []string, stdout, stderr io.Writer) int {
+func runComponent(args []string, stdout io.Writer) error {
 	options, err := cluster.ParseRun(args, stdout)
 	if err != nil {
-		return exitCode(err, stderr)
+		return err
 	}
 	line, release, err := cluster.CommandLine(options)
 	if err != nil {
-		return exitCode(err, stderr)
+		return err
 	}
 	defer release()
-	os.Args = line
-	return commands[options.Component]()
+	return become(line)
+}
+
+// become replaces this process with the program of Kubernetes that line[0] names.
+func become(line []string) error {
+	path, err := cluster.FindProgram(line[0])
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("running %s: %w", path, syscall.Exec(path, line, os.Environ()))
 }
 
 func kubeconfig(args []string, stdout io.Writer) error {

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package chart tests what the Helm chart renders, and what it refuses to
 // render.
 package chart

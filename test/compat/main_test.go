@@ -1,7 +1,7 @@
 //go:build integration
 
-// Package compat tests this version against the last release, whose commit is in the file "released".
-// Each must resume the other's interrupted work, and no exported name, flag, chart value, event or
+// Package compat tests this version against each release, whose commits are in the file "released".
+// Either must resume the other's interrupted work, and no exported name, flag, chart value, event or
 // metric may disappear.
 package compat
 
@@ -10,6 +10,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -17,13 +18,30 @@ import (
 
 var (
 	all     = flag.Bool("all", false, "more volumes, more changes of version")
-	records = flag.String("records", "", "write what the last release has stored to this directory, to be kept as fixtures")
+	records = flag.String("records", "", "write what a release has stored to this directory, to be kept as fixtures")
 )
 
-// last is the release that hack/released.sh has built.
-var last = rig.Release{
-	Program: filepath.Join("released", "ha-sidecar"),
-	Chart:   filepath.Join("bin", "released", "source", rig.Current.Chart),
+// release is a commit that hack/released.sh has built.
+type release struct {
+	rig.Release
+	// source is relative to the repository's root.
+	source string
+}
+
+// forEachRelease runs a parallel subtest for each release, from the one with the given index on.
+func forEachRelease(t *testing.T, first int, test func(*testing.T, release)) {
+	t.Parallel()
+	commits, err := os.ReadFile("released")
+	rig.Must(t, err)
+	for _, commit := range strings.Fields(string(commits))[first:] {
+		t.Run(commit[:7], func(t *testing.T) {
+			t.Parallel()
+			source := filepath.Join("bin", "released", commit, "source")
+			test(t, release{source: source, Release: rig.Release{
+				Program: filepath.Join("released", commit, "ha-sidecar"), Chart: filepath.Join(source, rig.Current.Chart),
+			}})
+		})
+	}
 }
 
 func TestMain(m *testing.M) {

@@ -4,6 +4,8 @@ package compat
 
 import (
 	"bytes"
+	"errors"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,7 +21,7 @@ import (
 
 const module = "github.com/ha-sidecar/ha-sidecar"
 
-// Intended differences from the last release, with reasons. Empty these at each release.
+// Intended differences from the releases, with reasons.
 var (
 	changedAPI    = map[string]string{}
 	changedFlags  = map[string]string{}
@@ -45,8 +47,10 @@ func output(t *testing.T, dir, program string, args ...string) string {
 	return string(out)
 }
 
-func TestExportedAPIStays(t *testing.T) {
-	old := filepath.Join(root(t), "bin", "released", "source")
+func TestExportedAPIStays(t *testing.T) { forEachRelease(t, 0, exportedAPIStays) }
+
+func exportedAPIStays(t *testing.T, last release) {
+	old := filepath.Join(root(t), last.source)
 	for line := range strings.Lines(output(t, root(t), "apidiff", old, ".", "./pkg/...", "./cmd/ha-sidecar/app")) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), module+"/")
 		if name, _, _ := strings.Cut(line, ": "); changedAPI[name] == "" {
@@ -74,11 +78,24 @@ func flagsOf(help string) map[string]string {
 	return flags
 }
 
-func TestFlagsStay(t *testing.T) {
-	old := flagsOf(output(t, "", last.Program, "--help"))
-	now := flagsOf(output(t, "", rig.Current.Program, "--help"))
+// flagsOfCommands adds the node monitor's flags to the sidecar's, if the program has that command.
+func flagsOfCommands(t *testing.T, program string) map[string]string {
+	help := output(t, "", program, "--help")
+	flags := flagsOf(help)
+	if strings.Contains(help, "node-monitor") {
+		for name, flag := range flagsOf(output(t, "", program, "node-monitor", "--help")) {
+			flags[name+" of node-monitor"] = flag
+		}
+	}
+	return flags
+}
+
+func TestFlagsStay(t *testing.T) { forEachRelease(t, 0, flagsStay) }
+
+func flagsStay(t *testing.T, last release) {
+	old, now := flagsOfCommands(t, last.Program), flagsOfCommands(t, rig.Current.Program)
 	if len(old) < 50 {
-		t.Fatalf("the help of the last release has %d flags", len(old))
+		t.Fatalf("the help of the release has %d flags", len(old))
 	}
 	for name, was := range old {
 		if is, ok := now[name]; !ok {
@@ -115,7 +132,9 @@ func valuesOf(t *testing.T, chart string) map[string]any {
 	return found
 }
 
-func TestChartValuesStay(t *testing.T) {
+func TestChartValuesStay(t *testing.T) { forEachRelease(t, 0, chartValuesStay) }
+
+func chartValuesStay(t *testing.T, last release) {
 	now := valuesOf(t, rig.Current.Chart)
 	for name, was := range valuesOf(t, last.Chart) {
 		if is, ok := now[name]; !ok {
@@ -124,10 +143,10 @@ func TestChartValuesStay(t *testing.T) {
 			t.Errorf("%s is %v, was %v", name, is, was)
 		}
 	}
-	// A full copy of the last release's values still renders.
+	// A full copy of the release's values still renders.
 	out := output(t, root(t), "helm", "template", "csi", rig.Current.Chart, "--namespace", "csi-example",
 		"--values", filepath.Join(last.Chart, "values.yaml"),
-		"--set", "driver.name=csi.example.com,driver.image.repository=driver,driver.image.tag=v1,priorityClassName=system-cluster-critical")
+		"--set", "sidecar.image.repository=ha-sidecar,driver.name=csi.example.com,driver.image.repository=driver,driver.image.tag=v1,priorityClassName=system-cluster-critical")
 	if !strings.Contains(out, "priorityClassName: system-cluster-critical") {
 		t.Error("the old priority class can no longer be set")
 	}
@@ -138,12 +157,17 @@ var (
 	metricName = regexp.MustCompile(`\b(?:ha_sidecar|csi_sidecar|controller_persistent|csistoragecapacities)_[a-z_]*[a-z]`)
 )
 
-// named returns the events and metrics in a page of docs/, which test/docs checks against the code.
-func named(t *testing.T, root, file string) map[string]bool {
+// named returns the events and metrics in the reference pages, which test/docs checks against the code.
+func named(t *testing.T, root string) map[string]bool {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(root, "docs", file))
-	if err != nil {
-		t.Fatal(err)
+	var page []byte
+	// The first release has all of them in operations.md.
+	for _, file := range []string{"operations.md", "events.md", "metrics.md", "objects.md"} {
+		content, err := os.ReadFile(filepath.Join(root, "docs", file))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			t.Fatal(err)
+		}
+		page = append(page, content...)
 	}
 	names := map[string]bool{}
 	for _, row := range eventRow.FindAllStringSubmatch(string(page), -1) {
@@ -158,14 +182,16 @@ func named(t *testing.T, root, file string) map[string]bool {
 }
 
 // Alerts and scripts depend on these names.
-func TestEventsAndMetricsStay(t *testing.T) {
-	old := named(t, filepath.Join(root(t), "bin", "released", "source"), "operations.md")
+func TestEventsAndMetricsStay(t *testing.T) { forEachRelease(t, 0, eventsAndMetricsStay) }
+
+func eventsAndMetricsStay(t *testing.T, last release) {
+	old := named(t, filepath.Join(root(t), last.source))
 	if len(old) < 60 {
-		t.Fatalf("the last release names %d events and metrics", len(old))
+		t.Fatalf("the release names %d events and metrics", len(old))
 	}
-	events, metrics, objects := named(t, root(t), "events.md"), named(t, root(t), "metrics.md"), named(t, root(t), "objects.md")
+	now := named(t, root(t))
 	for name := range old {
-		if !events[name] && !metrics[name] && !objects[name] {
+		if !now[name] {
 			t.Errorf("%s is gone", name)
 		}
 	}

@@ -37,15 +37,17 @@ type fixture struct {
 	steady map[string]types.UID
 }
 
-// The last release is killed while it provisions, attaches and fences, and this version finishes the
+// A release is killed while it provisions, attaches and fences, and this version finishes the
 // work. Then the same happens the other way, as in a rollback.
-func TestEachTakesOverFromTheOther(t *testing.T) {
+func TestEachTakesOverFromTheOther(t *testing.T) { forEachRelease(t, 0, eachTakesOver) }
+
+func eachTakesOver(t *testing.T, last release) {
 	changes, claims := 1, 8
 	if *all {
 		changes, claims = 3, 60
 	}
-	fx := start(t)
-	versions := []rig.Release{last, rig.Current}
+	fx := start(t, last, func(*rig.Config) {})
+	versions := []rig.Release{last.Release, rig.Current}
 	for i := range 2 * changes {
 		to := versions[(i+1)%2]
 		ctx, cancel := context.WithTimeoutCause(t.Context(), changeTimeout, fmt.Errorf("the change takes more than %v", changeTimeout))
@@ -60,7 +62,7 @@ func TestEachTakesOverFromTheOther(t *testing.T) {
 	fx.check(t.Context())
 }
 
-func start(t *testing.T) *fixture {
+func start(t *testing.T, last release, change func(*rig.Config)) *fixture {
 	t.Helper()
 	// The path of a unix socket must be short.
 	dir, err := os.MkdirTemp("", "ha-compat-")
@@ -69,8 +71,8 @@ func start(t *testing.T) *fixture {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), changeTimeout)
 	defer cancel()
-	r, err := rig.Start(ctx, rig.Config{
-		Dir: dir, Nodes: 3, Replicas: 2, Release: last,
+	cfg := rig.Config{
+		Dir: dir, Nodes: 3, Replicas: 2, Release: last.Release,
 		Values: []string{
 			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%", "failover.evictDeadline=3s",
 			"failover.evictGraceMax=2s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=2s", "sidecar.timeout=5s",
@@ -79,7 +81,9 @@ func start(t *testing.T) *fixture {
 		SidecarArgs: []string{"--suspect-for=3s", "--workload-free-moves=100"},
 		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
 		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=2s"},
-	})
+	}
+	change(&cfg)
+	r, err := rig.Start(ctx, cfg)
 	if err != nil {
 		t.Fatalf("%v; the logs are in %s", err, filepath.Join(dir, "logs"))
 	}
@@ -134,18 +138,14 @@ type inFlight struct {
 func (fx *fixture) replace(ctx context.Context, name string, claims int, to rig.Release) {
 	fx.t.Helper()
 	u := fx.begin(ctx, name, claims)
-	if *records != "" {
-		fx.must(fx.keepRecords(ctx, *records, u))
-		*records = ""
+	if *records != "" && name == "change-1" {
+		fx.must(fx.keepRecords(ctx, filepath.Join(*records, filepath.Base(fx.t.Name())), u))
 	}
 	for _, s := range fx.Sidecars {
 		s.Kill()
 	}
 	fx.must(fx.Upgrade(ctx, to))
-	for range 2 {
-		_, err := fx.StartSidecar(ctx)
-		fx.must(err)
-	}
+	fx.must(fx.StartSidecars(ctx, 2))
 	fx.must(fx.Driver.Clear(ctx, u.faults...))
 	fx.finish(ctx, u)
 }

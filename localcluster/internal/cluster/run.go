@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // RunOptions are the options of "localcluster run".
@@ -55,7 +57,7 @@ func ParseRun(args []string, out io.Writer) (RunOptions, error) {
 }
 
 // CommandLine returns the arguments that "localcluster up" would use. The port stays reserved
-// until release is called.
+// until release is called, also across an exec.
 func CommandLine(o RunOptions) (line []string, release func(), err error) {
 	l := layout(o.Dir)
 	if _, err := os.Stat(l.kubeconfig(o.Component)); errors.Is(err, fs.ErrNotExist) {
@@ -66,6 +68,10 @@ func CommandLine(o RunOptions) (line []string, release func(), err error) {
 	r, err := reserve(0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("choosing the port of %s: %w", o.Component, err)
+	}
+	if _, err := unix.FcntlInt(uintptr(r.fd), unix.F_SETFD, 0); err != nil {
+		r.release()
+		return nil, nil, fmt.Errorf("keeping the port of %s: %w", o.Component, err)
 	}
 	up := Options{FeatureGates: o.FeatureGates, Args: map[string][]string{o.Component: o.Args}}
 	return append([]string{o.Component}, arguments(o.Component, l, up, ports{o.Component: r.port})...), r.release, nil

@@ -1,7 +1,11 @@
+// Command kubernetes is kube-apiserver, kube-controller-manager, kube-scheduler and kubectl in one binary,
+// which is linked once instead of four times. It runs as the program whose name it is called by.
 package main
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
 	_ "time/tzdata" // CronJobs name time zones, and an image may have no database of them
 
 	_ "k8s.io/client-go/plugin/pkg/client/auth"
@@ -22,11 +26,19 @@ import (
 // commands are the programs in this binary. Each mirrors its upstream main, reads os.Args and
 // returns the exit code.
 var commands = map[string]func() int{
-	cluster.Etcd:              runEtcd,
 	cluster.APIServer:         func() int { return cli.Run(apiserver.NewAPIServerCommand()) },
 	cluster.ControllerManager: func() int { return cli.Run(controllermanager.NewControllerManagerCommand()) },
 	cluster.Scheduler:         func() int { return cli.Run(scheduler.NewSchedulerCommand()) },
-	"kubectl":                 runKubectl,
+	cluster.Kubectl:           runKubectl,
+}
+
+func main() {
+	command, known := commands[filepath.Base(os.Args[0])]
+	if !known {
+		fmt.Fprintf(os.Stderr, "call this binary through a link named one of %v\n", cluster.Programs)
+		os.Exit(2)
+	}
+	os.Exit(command())
 }
 
 func runKubectl() int {

@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# conda.sh FOLDER PACKAGE=VERSION...: installs ready-made programs from conda-forge into FOLDER/bin.
+set -euo pipefail
+folder=$(realpath -m "$1")
+shift
+echo "installing $* from conda-forge"
+rm -rf "$folder"
+if ! log=$("$MICROMAMBA" create --yes --quiet --prefix "$folder" --override-channels --channel conda-forge "$@" 2>&1); then
+  rm -rf "$folder"
+  printf '%s\n%s\n' "$log" "micromamba could not install $*: name another version, or build from source with make MICROMAMBA=" >&2
+  exit 1
+fi

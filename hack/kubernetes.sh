@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# kubernetes.sh VERSION NEWEST: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
+# the version in localcluster/go.mod, is built from source. Any other comes from conda-forge.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+version=${1#v} newest=$2
+
+build() {
+  local minor=${newest#1.} flags='-s -w' package program
+  # The sources from the module proxy call themselves v0.0.0-master.
+  for package in k8s.io/component-base/version k8s.io/client-go/pkg/version; do
+    flags+=" -X $package.gitVersion=v$newest -X $package.gitMajor=1 -X $package.gitMinor=${minor%%.*} -X $package.gitTreeState=clean"
+  done
+  (cd localcluster && CGO_ENABLED=0 ../hack/build.sh "Kubernetes $newest, which takes 10 to 20 minutes on two cores the first time" \
+    -ldflags "$flags" -o "../bin/$folder/kubernetes" ./kubernetes)
+  for program in kube-apiserver kube-controller-manager kube-scheduler kubectl; do
+    ln -sf kubernetes "bin/$folder/$program"
+  done
+}
+
+if [[ ! $version =~ ^1\.[0-9]+(\.[0-9]+)?$ ]]; then
+  echo "K8S=$1 is no version of Kubernetes: write K8S=1.31 or K8S=1.31.4" >&2
+  exit 1
+elif [[ $newest. == "$version".* ]]; then
+  folder=kubernetes-$newest
+  [ -x "bin/$folder/kubectl" ] && [ ! localcluster/kubernetes/main.go -nt "bin/$folder/kubernetes" ] || build
+else
+  folder=conda/kubernetes-$version/bin
+  if [ ! -x "bin/$folder/kubectl" ]; then
+    if [ -z "${MICROMAMBA:-}" ]; then
+      echo "K8S=$1 comes from conda-forge: put micromamba on the PATH, or leave K8S out to build $newest from source" >&2
+      exit 1
+    fi
+    ./hack/conda.sh "bin/${folder%/bin}" "kubernetes-server=$version" "kubernetes-client=$version"
+  fi
+fi
+ln -sfn "$folder" bin/kubernetes
