@@ -144,7 +144,7 @@ compat: $(RIG) $(RELEASED) $(BIN)/apidiff ## Upgrade from each release under loa
 	$(GO) test $(TAG) -race -v -count=1 -timeout 30m ./test/compat -all
 
 .PHONY: guards
-guards: $(RIG) mkfs ## Remove each safety guard and check that its test fails, up to 35 min (a C compiler)
+guards: mkfs ## Remove each safety guard and check that its test fails, up to 35 min (root, a C compiler)
 	./test/guards/run.sh
 
 .PHONY: faults

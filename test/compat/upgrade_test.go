@@ -47,6 +47,9 @@ func eachTakesOver(t *testing.T, last release) {
 		changes, claims = 3, 60
 	}
 	fx := start(t, last, func(*rig.Config) {})
+	for _, name := range []string{"steady-1", "steady-2"} {
+		fx.steady[name] = fx.database(rig.Context(t, changeTimeout), name, "").UID
+	}
 	versions := []rig.Release{last.Release, rig.Current}
 	for i := range 2 * changes {
 		to := versions[(i+1)%2]
@@ -96,11 +99,7 @@ func start(t *testing.T, last release, change func(*rig.Config)) *fixture {
 			t.Error(err)
 		}
 	})
-	fx := &fixture{Rig: r, t: t, steady: map[string]types.UID{}}
-	for _, name := range []string{"steady-1", "steady-2"} {
-		fx.steady[name] = fx.database(ctx, name, "").UID
-	}
-	return fx
+	return &fixture{Rig: r, t: t, steady: map[string]types.UID{}}
 }
 
 func (fx *fixture) must(err error) {
@@ -141,13 +140,19 @@ func (fx *fixture) replace(ctx context.Context, name string, claims int, to rig.
 	if *records != "" && name == "change-1" {
 		fx.must(fx.keepRecords(ctx, filepath.Join(*records, filepath.Base(fx.t.Name())), u))
 	}
+	fx.switchTo(ctx, to)
+	fx.must(fx.Driver.Clear(ctx, u.faults...))
+	fx.finish(ctx, u)
+}
+
+// switchTo kills the running replicas and starts those of another version.
+func (fx *fixture) switchTo(ctx context.Context, to rig.Release) {
+	fx.t.Helper()
 	for _, s := range fx.Sidecars {
 		s.Kill()
 	}
 	fx.must(fx.Upgrade(ctx, to))
 	fx.must(fx.StartSidecars(ctx, 2))
-	fx.must(fx.Driver.Clear(ctx, u.faults...))
-	fx.finish(ctx, u)
 }
 
 func (fx *fixture) inject(ctx context.Context, u *inFlight, f simctl.Fault, hits int) {
@@ -208,13 +213,7 @@ func (fx *fixture) finish(ctx context.Context, u *inFlight) {
 	fx.must(fx.Await(ctx, "the volume that was being detached is detached", func() bool {
 		return fx.Attachment(pv, u.leaving.Spec.NodeName) == nil
 	}))
-	pod, err := fx.AwaitRunning(ctx, u.fenced.Name, string(u.fenced.UID))
-	fx.must(err)
-	if pod.Spec.NodeName == u.fenced.Spec.NodeName {
-		fx.t.Errorf("the fenced pod came back on %s", pod.Spec.NodeName)
-	}
-	_, err = fx.CheckVolume(u.name+"-fenced", string(u.fenced.UID), string(pod.UID))
-	fx.must(err)
+	fx.awaitMoved(ctx, u.name+"-fenced", u.fenced)
 
 	handle, err := fx.Handle(u.name + "-fenced")
 	fx.must(err)

@@ -1,0 +1,101 @@
+//go:build integration
+
+package compat
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
+)
+
+// firstWithNodeRecords is the index of the first release that has the node monitor and the network fence.
+const firstWithNodeRecords = 1
+
+// A rollout replaces the leader and the node monitors at different times.
+func TestEachActsOnTheReportsOfTheOther(t *testing.T) {
+	forEachRelease(t, firstWithNodeRecords, func(t *testing.T, last release) {
+		fx := start(t, last, func(cfg *rig.Config) {
+			cfg.Health = "none"
+			cfg.Values = append(cfg.Values, "nodeMonitor.enabled=true", "nodeMonitor.interval=1s")
+		})
+		for i, leader := range []rig.Release{rig.Current, last.Release} {
+			ctx := rig.Context(t, changeTimeout)
+			fx.switchTo(ctx, leader)
+			name, node := fmt.Sprintf("reported-%d", i), fx.Nodes[i]
+			old := fx.database(ctx, name, node.Name)
+			handle, err := fx.Handle(name)
+			fx.must(err)
+			fx.must(fx.Driver.FailPath(ctx, handle, old.Spec.NodeName))
+			fx.awaitMoved(ctx, name, old)
+			fx.must(fx.Driver.HealPath(ctx, handle, old.Spec.NodeName))
+			fx.must(fx.Await(ctx, "the node is not held any more", func() bool { return !fx.held(old.Spec.NodeName) }))
+			for _, n := range fx.Nodes {
+				fx.must(n.Monitor.Stop(changeTimeout))
+				fx.must(n.StartMonitor(ctx))
+			}
+		}
+		fx.check(t.Context())
+	})
+}
+
+// The third round shows that a fence which the release has lifted leaves nothing that misleads this version.
+func TestEachLiftsTheNetworkFenceOfTheOther(t *testing.T) {
+	forEachRelease(t, firstWithNodeRecords, func(t *testing.T, last release) {
+		fx := start(t, last, func(cfg *rig.Config) {
+			cfg.DriverArgs = []string{"--network-fence"}
+			cfg.Values = append(cfg.Values, "failover.fence=network")
+			cfg.SidecarArgs = append(cfg.SidecarArgs, "--lease-grace=3s")
+			cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--node-monitor-grace-period=8s", "kube-controller-manager=--node-monitor-period=1s")
+		})
+		_, err := fx.NewClass(t.Context(), rig.Class, func(class *storagev1.StorageClass) {
+			class.Parameters = map[string]string{"context/" + volume.ClusterParameter: "one"}
+		})
+		fx.must(err)
+		node := fx.Nodes[2]
+		for i, lifter := range []rig.Release{rig.Current, last.Release, rig.Current} {
+			ctx := rig.Context(t, changeTimeout)
+			name := fmt.Sprintf("cut-off-%d", i)
+			old := fx.database(ctx, name, node.Name)
+			fx.must(node.Agent.Inject(ctx, nodectl.Partition))
+			fx.awaitMoved(ctx, name, old)
+			fx.switchTo(ctx, lifter)
+
+			_ = node.Agent.Inject(ctx, nodectl.PowerOff) // the agent may exit before it answers
+			node.KillAgent()
+			fx.must(node.StartAgent(ctx))
+			fx.must(fx.Await(ctx, "the rebooted node is not held any more", func() bool {
+				n := fx.Node(node.Name)
+				return !fx.held(node.Name) && len(n.Spec.Taints) == 0 && n.Annotations[volume.NetworkFenceKey(rig.Driver)] == ""
+			}))
+			ledger, err := fx.Driver.Ledger(ctx)
+			fx.must(err)
+			if lifted := slices.DeleteFunc(ledger, func(e state.Entry) bool { return e.Op != state.OpNetworkUnfence }); len(lifted) <= i {
+				t.Fatalf("%d fences were lifted at the storage, want %d", len(lifted), i+1)
+			}
+		}
+		fx.check(t.Context())
+	})
+}
+
+// awaitMoved waits until the successor of a database's pod writes on another node.
+func (fx *fixture) awaitMoved(ctx context.Context, name string, old *v1.Pod) {
+	fx.t.Helper()
+	pod, err := fx.AwaitRunning(ctx, old.Name, string(old.UID))
+	fx.must(err)
+	if pod.Spec.NodeName == old.Spec.NodeName {
+		fx.t.Errorf("%s came back on %s", name, pod.Spec.NodeName)
+	}
+	_, err = fx.AwaitFirstWrite(ctx, name, pod)
+	fx.must(err)
+	_, err = fx.CheckVolume(name, string(old.UID), string(pod.UID))
+	fx.must(err)
+}
