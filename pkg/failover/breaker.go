@@ -133,8 +133,8 @@ func limit(share intstr.IntOrString, nodes int) int {
 }
 
 // updateBreaker counts the failing nodes and advances the breaker. A node counts once if it is not
-// Ready or a volume is currently inaccessible from it. Holds and suspect verdicts do not count; see
-// checkHolds.
+// Ready or a volume is currently inaccessible from it. Holds, suspect verdicts and recent stalls do
+// not count; see checkHolds and unconfirmedNodes.
 func (d *decider) updateBreaker() {
 	failing := map[string]bool{}
 	for name := range d.s.Nodes {
@@ -147,7 +147,7 @@ func (d *decider) updateBreaker() {
 	}
 	for key, v := range d.verdicts {
 		switch {
-		case !v.FailsFromNode() || v.Suspect():
+		case !v.FailsFromNode() || v.Suspect() || d.recentStall(v):
 		case d.s.Nodes[key.Node] != nil:
 			failing[key.Node] = true
 		case d.down[key.Node] && !failing[key.Node]:
@@ -169,13 +169,14 @@ func (d *decider) updateBreaker() {
 	d.unconfirmed = d.unconfirmedNodes()
 }
 
-// unconfirmedNodes lists the nodes that will count as failing once their verdicts are confirmed. In a
-// storage outage they are confirmed one by one, and the first node's pods must not move meanwhile.
+// unconfirmedNodes lists the nodes that will count as failing once their verdicts are confirmed, or their
+// stalls last. In a storage outage that happens one by one, and the first node's pods must not move
+// meanwhile.
 func (d *decider) unconfirmedNodes() []string {
 	nodes := map[string]bool{}
 	for key, v := range d.verdicts {
-		if v.State == volume.StateInaccessible && !v.Confirmed && !key.Everywhere() &&
-			d.s.Nodes[key.Node] != nil && d.now.Sub(v.Since) < d.s.Policy.StormWindow {
+		unconfirmed := v.State == volume.StateInaccessible && !v.Confirmed && d.now.Sub(v.Since) < d.s.Policy.StormWindow
+		if (unconfirmed || d.recentStall(v)) && d.s.Nodes[key.Node] != nil {
 			nodes[key.Node] = true
 		}
 	}
@@ -204,7 +205,7 @@ func (d *decider) checkBreaker(a *Answer) {
 	case BreakerClosed:
 		if more := d.unconfirmed; limit >= 0 && len(more) > 0 && len(d.status.Failing)+len(more) > limit {
 			a.add(ActionWait, CodeStormSuspected, time.Time{}, fmt.Sprintf(
-				"volumes may be inaccessible from %s as well, which is not confirmed; together that would be more nodes than may fail (%d)", strings.Join(more, ", "), limit))
+				"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", strings.Join(more, ", "), limit))
 		}
 	}
 }

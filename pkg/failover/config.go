@@ -27,8 +27,8 @@ type Config struct {
 	Policy
 	Verdicts Verdicts
 	// Informers is started by the caller after New. PersistentVolumes, claims,
-	// pods, VolumeAttachments, nodes, CSINodes, CSIDrivers and namespaces are
-	// watched.
+	// pods, VolumeAttachments, nodes, CSINodes, CSIDrivers, StorageClasses and
+	// namespaces are watched.
 	Informers informers.SharedInformerFactory
 	// Failing receives the names of PersistentVolumes in ModeEnforce. It is
 	// never closed, and a slow reader stalls nothing.

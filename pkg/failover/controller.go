@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -84,6 +85,14 @@ func (c *Controller) Run(ctx context.Context) error {
 	c.started = c.cfg.Clock.Now()
 	if !cache.WaitForCacheSync(ctx.Done(), c.trigger.synced...) {
 		return nil
+	}
+	// These handlers are added here because only the leader records events.
+	for _, informer := range []cache.SharedIndexInformer{c.cfg.Informers.Core().V1().Pods().Informer(), c.cfg.Informers.Storage().V1().StorageClasses().Informer()} {
+		registration, err := informer.AddEventHandler(kube.OnChange(c.reporter.reportStallTimeout))
+		if err != nil && ctx.Err() == nil {
+			return fmt.Errorf("watching annotation %s: %w", volume.AnnotationStallTimeout, err)
+		}
+		defer func() { _ = informer.RemoveEventHandler(registration) }() // it fails only if adding has
 	}
 	logger.Info("Started", "mode", c.cfg.Mode, "fence", c.cfg.Fence, "holdOff", c.cfg.HoldOff)
 	c.publish(true, Decision{})

@@ -52,6 +52,7 @@ type decider struct {
 	views      map[string]*nodeView
 	pvByHandle map[volume.Handle][]string
 	hasLead    map[string]bool
+	records    map[string]volume.HoldRecord
 	// down are nodes that do not respond, which their Ready condition may not show yet.
 	down map[string]bool
 }
@@ -67,6 +68,7 @@ func Decide(s Snapshot, now time.Time) Decision {
 		views:      map[string]*nodeView{},
 		pvByHandle: map[volume.Handle][]string{},
 		hasLead:    map[string]bool{},
+		records:    map[string]volume.HoldRecord{},
 		down:       map[string]bool{},
 	}
 	d.memory.Spent = slices.DeleteFunc(d.memory.Spent, func(s Spending) bool { return now.Sub(s.At) >= rateWindow })
@@ -199,6 +201,7 @@ func (d *decider) checkMove(a *Answer, v volume.Verdict) {
 	}
 	// Grants last as long as the closure fails. applyLimits sets Moving again.
 	d.eachGrant(a.Closure, func(g *Grant) { g.Seen, g.Moving = d.now, false })
+	d.checkStall(a, c)
 	d.checkDriver(a)
 	d.checkNode(a, v, view)
 	d.checkVolumes(a, c)

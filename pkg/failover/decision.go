@@ -167,6 +167,7 @@ const (
 // Reasons to wait.
 const (
 	CodeUnconfirmed       Code = "Unconfirmed"
+	CodeStalled           Code = "Stalled"
 	CodeNotSynced         Code = "CachesNotSynced"
 	CodeDriverMissing     Code = "CSIDriverMissing"
 	CodeNodeMissing       Code = "NodeMissing"

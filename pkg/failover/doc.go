@@ -12,6 +12,7 @@
 //	snapshot.go     reads the informers' caches into an immutable Snapshot
 //	decide.go       Decide, a pure function, applies the rules that checkMove lists
 //	closure.go      finds the pods and volumes that must move together
+//	stall.go        waits while I/O only hangs, since the storage may ride that out
 //	scope.go        checks that each of them may be moved
 //	destination.go  checks that another node can run the pods
 //	limits.go       applies the limit on held nodes, the rate and the workload's backoff

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 
@@ -30,6 +31,8 @@ const (
 	EventBreakerHalfOpen = "FailoverBreakerHalfOpen"
 	// EventBreakerClosed on the CSIDriver: the mass failure is over.
 	EventBreakerClosed = "FailoverBreakerClosed"
+	// EventInvalidAnnotation on a pod or StorageClass: its stall timeout cannot be read, and is ignored.
+	EventInvalidAnnotation = "InvalidAnnotation"
 )
 
 const (
@@ -153,7 +156,7 @@ func eventDelay(a Answer) time.Duration {
 		return 0
 	}
 	switch a.Primary().Code {
-	case CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance:
+	case CodeStalled, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance:
 		return 0
 	default:
 		return waitEventDelay
@@ -196,6 +199,29 @@ func (r *reporter) reportBreaker(driver string, uid types.UID, status Brake) {
 		r.recorder.Event(object, v1.EventTypeWarning, EventBreakerOpen, fmt.Sprintf(
 			"%s. Nothing is moved until %s, when one pod is moved as a trial. Check the storage system, and what these nodes have in common", failing, formatTime(status.Until)))
 	}
+}
+
+// reportStallTimeout reports an invalid timeout when it is set, long before a stall needs it.
+func (r *reporter) reportStallTimeout(before, after metav1.Object) {
+	if after == nil || r.recorder == nil {
+		return
+	}
+	if _, valid := stallTimeoutOf(after, 0); valid {
+		return
+	}
+	value := after.GetAnnotations()[volume.AnnotationStallTimeout]
+	if before != nil {
+		if old, ok := before.GetAnnotations()[volume.AnnotationStallTimeout]; ok && old == value {
+			return
+		}
+	}
+	object := &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: after.GetNamespace(), Name: after.GetName(), UID: after.GetUID()}
+	if _, isPod := after.(*v1.Pod); !isPod {
+		object.APIVersion, object.Kind = "storage.k8s.io/v1", "StorageClass"
+	}
+	r.recorder.Event(object, v1.EventTypeWarning, EventInvalidAnnotation, fmt.Sprintf(
+		"Annotation %s=%q is ignored. Set it to a duration with a unit, such as 90s, 10m or 24h, or to 0 for no wait",
+		volume.AnnotationStallTimeout, text.Truncate(value, maxMessage)))
 }
 
 // formatNames lists the first names.

@@ -37,6 +37,7 @@ type world struct {
 	nodes       map[string]*v1.Node
 	csiNodes    map[string]*storagev1.CSINode
 	namespaces  map[string]*v1.Namespace
+	classes     map[string]*storagev1.StorageClass
 	volumes     map[string]*v1.PersistentVolume
 	claims      map[string]*v1.PersistentVolumeClaim
 	pods        map[string]*v1.Pod
@@ -53,7 +54,7 @@ func newWorld(lines ...string) *world {
 		nodes: map[string]*v1.Node{}, csiNodes: map[string]*storagev1.CSINode{}, namespaces: map[string]*v1.Namespace{},
 		volumes: map[string]*v1.PersistentVolume{}, claims: map[string]*v1.PersistentVolumeClaim{},
 		pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
-		verdicts: map[volume.Key]volume.Verdict{},
+		verdicts: map[volume.Key]volume.Verdict{}, classes: map[string]*storagev1.StorageClass{},
 	}
 	w.policy.Mode, w.policy.Fence = ModeEnforce, FenceUnpublish
 	w.add("driver", "namespace default")
@@ -121,6 +122,8 @@ func (w *world) line(kind string, args lineArgs) error {
 		}
 	case "namespace":
 		w.namespaces[args[0]] = &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: args[0], Labels: args.pairs("label"), Annotations: args.pairs("annotation")}}
+	case "class":
+		w.classes[args[0]] = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: args[0], Annotations: args.pairs("annotation")}}
 	case "node":
 		w.addNode(args)
 	case "volume":
@@ -191,6 +194,7 @@ func onNodes(names []string) *v1.VolumeNodeAffinity {
 func (w *world) addVolume(args lineArgs) {
 	name, ns := args[0], args.value("ns", "default")
 	pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	pv.Spec.StorageClassName = args.value("class", "")
 	for _, mode := range strings.Split(args.value("modes", "RWO"), ",") {
 		pv.Spec.AccessModes = append(pv.Spec.AccessModes, map[string]v1.PersistentVolumeAccessMode{
 			"RWO": v1.ReadWriteOnce, "RWX": v1.ReadWriteMany, "ROX": v1.ReadOnlyMany, "RWOP": v1.ReadWriteOncePod,
@@ -331,7 +335,7 @@ func (w *world) addVerdict(args lineArgs) error {
 		Key: key, State: volume.State(args.value("state", "Inaccessible")), Confirmed: !args.flag("unconfirmed"),
 		Since: w.now.Add(-age), ConfirmedAt: w.now, Reason: "PathLost", Source: volume.Source(args.value("source", string(volume.SourcePodStatus))),
 	}
-	v.Remount = args.flag("remount")
+	v.Remount, v.Stalled = args.flag("remount"), args.flag("stalled")
 	if !v.Confirmed {
 		v.ConfirmedAt = time.Time{}
 	}
@@ -376,7 +380,7 @@ func (w *world) remove(kind string, args lineArgs) error {
 func (w *world) snapshot() Snapshot {
 	s := Snapshot{
 		Policy: w.policy, Synced: w.synced, Started: w.started, CSIDriver: w.driver, Nodes: w.nodes, CSINodes: w.csiNodes,
-		Namespaces: w.namespaces, Volumes: w.volumes, Memory: w.memory,
+		Namespaces: w.namespaces, Classes: w.classes, Volumes: w.volumes, Memory: w.memory,
 		Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, Pods: map[string][]*v1.Pod{},
 		Attachments: map[string][]*storagev1.VolumeAttachment{},
 	}
@@ -411,6 +415,7 @@ func (w *world) objects() []runtime.Object {
 	out = appendAll(out, w.nodes)
 	out = appendAll(out, w.csiNodes)
 	out = appendAll(out, w.namespaces)
+	out = appendAll(out, w.classes)
 	out = appendAll(out, w.volumes)
 	out = appendAll(out, w.claims)
 	out = appendAll(out, w.pods)

@@ -149,14 +149,7 @@ func (d *decider) inherited() []Spending {
 	}
 	var spent []Spending
 	for _, name := range d.nodes {
-		value, ok := d.s.Nodes[name].Annotations[volume.HoldKey(d.s.Policy.DriverName)]
-		if !ok {
-			continue
-		}
-		record, err := volume.ParseHoldRecord(value)
-		if err != nil {
-			continue // hacontroller reports unreadable records.
-		}
+		record := d.holdRecord(name)
 		for _, held := range record.Volumes {
 			if at := record.HeldSince(held).Time; at.Before(d.s.Started) && d.now.Sub(at) < rateWindow {
 				spent = append(spent, Spending{At: at, Pods: 1})
@@ -165,6 +158,19 @@ func (d *decider) inherited() []Spending {
 	}
 	slices.SortStableFunc(spent, func(a, b Spending) int { return a.At.Compare(b.At) })
 	return spent
+}
+
+// holdRecord parses a node's hold, once. An unreadable record is empty; hacontroller reports it.
+func (d *decider) holdRecord(name string) volume.HoldRecord {
+	key := volume.HoldKey(d.s.Policy.DriverName)
+	node := d.s.Nodes[name]
+	if node == nil || node.Annotations[key] == "" {
+		return volume.HoldRecord{}
+	}
+	return once(d.records, name, func() volume.HoldRecord {
+		record, _ := volume.ParseHoldRecord(node.Annotations[key])
+		return record
+	})
 }
 
 // checkBackoff delays a workload that has been moved repeatedly, since another node is unlikely to

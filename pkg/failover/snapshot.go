@@ -33,6 +33,8 @@ type Snapshot struct {
 	Nodes      map[string]*v1.Node
 	CSINodes   map[string]*storagev1.CSINode
 	Namespaces map[string]*v1.Namespace
+	// Classes holds the StorageClasses by name.
+	Classes map[string]*storagev1.StorageClass
 	// Volumes holds, by name, the PersistentVolumes of the verdicts, and those
 	// that the pods and attachments below refer to.
 	Volumes map[string]*v1.PersistentVolume
@@ -58,6 +60,8 @@ type caches struct {
 	namespaces corelisters.NamespaceLister
 	csiNodes   storagelisters.CSINodeLister
 	csiDrivers storagelisters.CSIDriverLister
+	// classes are not waited for: without the permission to list them, stalls get the default timeout.
+	classes storagelisters.StorageClassLister
 
 	// podsByNode has the unfinished pods; those without a node are under "".
 	podsByNode kube.Index[v1.Pod]
@@ -74,7 +78,7 @@ func newCaches(driver string, f informers.SharedInformerFactory) (*caches, error
 	c := &caches{
 		driver: driver, pods: core.Pods().Lister(), volumes: core.PersistentVolumes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
-		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(),
+		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(), classes: storage.StorageClasses().Lister(),
 	}
 	var errs [4]error
 	c.podsByNode, errs[0] = kube.NewIndex(core.Pods().Informer(), "failover/node", func(pod *v1.Pod) []string {
@@ -106,7 +110,11 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		Policy: p, Synced: true, Started: started, Verdicts: verdicts, Memory: m,
 		Nodes: make(map[string]*v1.Node, len(all)), CSINodes: make(map[string]*storagev1.CSINode, len(all)), Namespaces: map[string]*v1.Namespace{},
 		Volumes: map[string]*v1.PersistentVolume{}, Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{},
-		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{},
+		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{}, Classes: map[string]*storagev1.StorageClass{},
+	}
+	classes, _ := c.classes.List(labels.Everything())
+	for _, class := range classes {
+		s.Classes[class.Name] = class
 	}
 	for _, node := range all {
 		s.Nodes[node.Name] = node

@@ -151,11 +151,11 @@ func (t *tracker) nodeRenewed(node string, now time.Time) {
 	}
 }
 
-// unconfirm revokes the confirmation of an object's adverse observations.
-func (t *tracker) unconfirm(o origin, waiting Waiting) {
+// unconfirm revokes the confirmation of a node monitor's adverse observations, or only of its stalls.
+func (t *tracker) unconfirm(o origin, stallsOnly bool) {
 	for key := range t.byOrigin[o] {
-		if obs := t.entries[key].observations[o]; obs.confirmed() && !obs.healthy() {
-			obs.confirmedAt, obs.waiting = time.Time{}, waiting
+		if obs := t.entries[key].observations[o]; obs.confirmed() && !obs.healthy() && (obs.stalled || !stallsOnly) {
+			obs.confirmedAt, obs.waiting = time.Time{}, WaitingForReport
 			t.markDirty(key)
 		}
 	}

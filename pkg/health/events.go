@@ -50,12 +50,13 @@ func (r *eventReporter) restore(s Status) {
 }
 
 // eventFor returns the event for a transition, if any. An adverse state is reported once it is
-// confirmed, or once its confirmation is overdue. The end of a reported state is reported too.
+// confirmed, or once its confirmation is overdue; a stall at once. The end of a reported state is reported too.
 func (r *eventReporter) eventFor(change transition, at time.Time) (claimEvent, bool) {
 	s := change.to
 	if !s.Abnormal() {
 		return endEvent(change, at), r.reported.Forget(s.Key)
 	}
+	s.Confirmed = s.Confirmed || s.Stalled && s.Waiting == ""
 	if s.Suspect() || !s.Confirmed && s.Waiting == "" {
 		return claimEvent{}, false
 	}
@@ -93,7 +94,11 @@ func fromNode(key volume.Key) string {
 }
 
 func describeStatus(s Status) string {
-	what := fmt.Sprintf("The volume is %s%s", describeState(s.State), fromNode(s.Key))
+	state := describeState(s.State)
+	if s.Stalled {
+		state = "stalled"
+	}
+	what := fmt.Sprintf("The volume is %s%s", state, fromNode(s.Key))
 	if s.Key.Everywhere() && s.State == volume.StateInaccessible {
 		what += " from every node"
 	}
@@ -131,6 +136,8 @@ func advice(s Status, notReady string) string {
 		return "This is not confirmed, since the node monitor no longer renews its report, which may be old. No pod is moved for it. Check the pod of the driver's node plugin on this node."
 	case s.Waiting == WaitingForRead:
 		return "This is not confirmed, since reading it again from the API server failed. No pod is moved until that succeeds; retrying."
+	case s.Stalled && !s.Key.Everywhere():
+		return "Pods on this node that use it may be moved if the stall lasts or turns into an error; see their events."
 	case s.State == volume.StateInaccessible && !s.Key.Everywhere():
 		return "Pods on this node that use it may be moved; see their events."
 	case s.State == volume.StateInaccessible:

@@ -24,6 +24,10 @@ import (
 // writes it again each minute while a volume fails.
 const reportGrace = 150 * time.Second
 
+// stallGrace replaces reportGrace for a stall, so that a single report does not outlast the two minutes
+// after which a stall is acted on.
+const stallGrace = 90 * time.Second
+
 // reportDelay is how long a report may take from the node monitor to this process.
 const reportDelay = 2 * time.Second
 
@@ -83,8 +87,12 @@ func (m *Monitor) reportReadings(report volume.NodeReport, node string, now time
 // failure may have ended.
 func (m *Monitor) checkReports(now time.Time) {
 	for o := range m.tracker.byOrigin {
-		if o.source == volume.SourceNodeMonitor && !m.reports.fresh(o.object, now) {
-			m.tracker.unconfirm(o, WaitingForReport)
+		switch {
+		case o.source != volume.SourceNodeMonitor:
+		case !m.reports.fresh(o.object, now):
+			m.tracker.unconfirm(o, false)
+		case now.Sub(m.reports.nodes[o.object].at) > stallGrace:
+			m.tracker.unconfirm(o, true)
 		}
 	}
 }

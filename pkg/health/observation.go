@@ -33,6 +33,8 @@ type observation struct {
 	state      volume.State
 	conditions []volume.Condition
 	worst      volume.Condition
+	// stalled is true if I/O hangs, and no error was confirmed since the state began.
+	stalled bool
 	// since is when the current state was first reported.
 	since time.Time
 	// confirmedAt is zero until enough answers, or age and a check, confirm it.
@@ -70,9 +72,21 @@ func (obs *observation) update(state volume.State, worst volume.Condition, condi
 	if changed {
 		*obs = observation{state: state, since: at}
 	}
+	obs.stalled = onlyStalls(conditions) && (obs.stalled || !obs.confirmed())
 	obs.worst, obs.conditions = worst, slices.Clone(conditions)
 	obs.withdrawn, obs.withdrawnUntil = false, time.Time{}
 	return changed
+}
+
+// reasonStall is the reason of I/O that hangs or is queued, so that the writer sees no error.
+const reasonStall = "NotResponding"
+
+// onlyStalls reports whether the conditions make the volume inaccessible, and none of them by an error.
+func onlyStalls(conditions []volume.Condition) bool {
+	state, _ := classify(conditions)
+	return state == volume.StateInaccessible && !slices.ContainsFunc(conditions, func(c volume.Condition) bool {
+		return stateOf(c.Kind) == state && c.Reason != reasonStall
+	})
 }
 
 // count records one more consecutive reading of a polled source.
@@ -141,8 +155,8 @@ func (e *entry) origins() []origin {
 	})
 }
 
-// status merges the observations. The worst wins, and among equals a confirmed one. A suspicion wins
-// only if it outweighs all of them.
+// status merges the observations. The worst wins, among equals a confirmed one, and then an error
+// over a stall. A suspicion wins only if it outweighs all of them.
 func (e *entry) status(key volume.Key) Status {
 	status := e.worst(key)
 	status.Remount = status.State == volume.StateInaccessible && !status.Suspect()
@@ -157,7 +171,7 @@ func (e *entry) worst(key volume.Key) Status {
 	var best *observation
 	var source volume.Source
 	for _, o := range e.origins() {
-		if obs := e.observations[o]; best == nil || outweighs(obs, best) {
+		if obs := e.observations[o]; best == nil || outweighs(obs, best) || best.stalled && !outweighs(best, obs) && !obs.stalled {
 			best, source = obs, o.source
 		}
 	}
@@ -187,6 +201,7 @@ func verdictOf(key volume.Key, source volume.Source, obs *observation) Status {
 			Confirmed:   obs.confirmed(),
 			Since:       obs.since,
 			ConfirmedAt: obs.confirmedAt,
+			Stalled:     obs.stalled,
 			Reason:      obs.worst.Reason,
 			Message:     obs.worst.Message,
 			Source:      source,

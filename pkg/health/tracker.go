@@ -204,7 +204,7 @@ func (t *tracker) withdraw(key volume.Key, o origin, now time.Time) {
 		return
 	case obs.healthy() || !obs.confirmed():
 		t.dropObservation(key, o)
-	case !attached || e.reportedHealthy(o.source):
+	case !attached || e.reportedHealthy(o.source) || obs.stalled: // a stall must not time out unobserved
 		t.suspect(key, o, now)
 	default:
 		obs.withdrawn, obs.due, obs.checking = true, time.Time{}, false

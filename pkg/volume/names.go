@@ -10,6 +10,9 @@ const (
 	AnnotationAllowUnsafe = "ha-sidecar.io/allow-unsafe-volumes"
 	// AnnotationAllowOwnerless on a pod, "true": move it although no controller will recreate it.
 	AnnotationAllowOwnerless = "ha-sidecar.io/allow-ownerless"
+	// AnnotationStallTimeout on a pod, else on its volume's StorageClass: how long I/O may hang without
+	// an error before the pod is moved, such as "5m".
+	AnnotationStallTimeout = "ha-sidecar.io/stall-timeout"
 	// AnnotationPaused on a CSIDriver or a Node pauses moves, for example for maintenance. The value is a
 	// free-form reason.
 	AnnotationPaused = "ha-sidecar.io/paused"

@@ -57,6 +57,8 @@ type Verdict struct {
 	MountFails bool
 	// Remount is true if only the mount has failed. The node may use the volume again after unmounting it.
 	Remount bool
+	// Stalled is true if I/O hangs and no error is confirmed. The storage may still ride that out.
+	Stalled bool
 	Reason  string
 	Message string
 	Source  Source

@@ -67,6 +67,7 @@ type healthStatus struct {
 	Node         string             `json:"node,omitempty"`
 	State        volume.State       `json:"state"`
 	Confirmed    bool               `json:"confirmed"`
+	Stalled      bool               `json:"stalled,omitempty"`
 	WaitingFor   health.Waiting     `json:"waitingFor,omitempty"`
 	Since        time.Time          `json:"since,omitzero"`
 	ConfirmedAt  time.Time          `json:"confirmedAt,omitzero"`
@@ -83,7 +84,7 @@ func showHealth(c *controllers, _ *http.Request) (any, error) {
 	list := []healthStatus{}
 	for _, s := range c.monitor.Statuses() {
 		list = append(list, healthStatus{
-			Volume: s.Key.Handle, Node: s.Key.Node, State: s.State, Confirmed: s.Confirmed, WaitingFor: s.Waiting,
+			Volume: s.Key.Handle, Node: s.Key.Node, State: s.State, Confirmed: s.Confirmed, Stalled: s.Stalled, WaitingFor: s.Waiting,
 			Since: s.Since, ConfirmedAt: s.ConfirmedAt, SuspectUntil: s.SuspectUntil, Source: s.Source, Conditions: s.Conditions,
 		})
 	}

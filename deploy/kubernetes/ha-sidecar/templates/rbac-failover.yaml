@@ -6,7 +6,7 @@ rules:
     resources: [namespaces]
     verbs: [get, list, watch]
   - apiGroups: [storage.k8s.io]
-    resources: [csidrivers]
+    resources: [csidrivers, storageclasses]
     verbs: [get, list, watch]
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "failover") }}
