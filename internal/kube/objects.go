@@ -4,6 +4,7 @@ package kube
 
 import (
 	"slices"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -31,14 +32,34 @@ func NodeReady(node *v1.Node) bool {
 // PoweredOff returns the taint by which a user, or the cloud, reports that the machine of a
 // node is off; empty if there is none. It counts only while the node is not Ready: a machine
 // that starts again keeps its taints for a while.
-func PoweredOff(node *v1.Node) string {
+func PoweredOff(node *v1.Node, trust volume.ShutdownTrust) string {
 	for _, taint := range node.Spec.Taints {
 		ours := taint.Key == v1.TaintNodeOutOfService && taint.Value == volume.OutOfServiceValue
-		if (taint.Key == v1.TaintNodeOutOfService || taint.Key == taintShutdown) && !ours && !NodeReady(node) {
+		if (taint.Key == v1.TaintNodeOutOfService || taint.Key == taintShutdown && trustsShutdown(node, trust)) && !ours && !NodeReady(node) {
 			return taint.Key
 		}
 	}
 	return ""
+}
+
+func trustsShutdown(node *v1.Node, trust volume.ShutdownTrust) bool {
+	if trust == "" || trust == volume.TrustShutdownAuto {
+		return !strings.HasPrefix(strings.ToLower(node.Spec.ProviderID), "vsphere://")
+	}
+	return trust == volume.TrustShutdownAlways
+}
+
+// Rebooted reports whether node has rebooted since it was held, which clears its old mounts.
+func Rebooted(node *v1.Node, rec volume.HoldRecord) bool {
+	boot := node.Status.NodeInfo.BootID
+	return boot != "" && rec.BootID != "" && boot != rec.BootID
+}
+
+// MeansNo reports whether the value of an annotation that takes a free-form reason is a way to say no.
+func MeansNo(value string) bool {
+	return slices.Contains(
+		[]string{"false", "f", "no", "n", "0", "off", "disable", "disabled", "never", "none", "null"},
+		strings.ToLower(strings.Trim(value, " \t\r\n\"'")))
 }
 
 // VolumeInUse reports whether the kubelet still names the volume in

@@ -101,6 +101,8 @@ type Policy struct {
 	Fence      Fence
 	// FenceProblem explains why the configured fence is unusable, and what to do. Fence is then FenceNone.
 	FenceProblem string
+	// TrustShutdown selects the nodes that count as off by the cloud's shutdown taint.
+	TrustShutdown volume.ShutdownTrust
 	// MaxFailingNodes is how many nodes may fail before the circuit breaker opens,
 	// and how many may be held: a percentage of the nodes with the driver, or a
 	// number of them. It is at least one, and never half or more (one of two may).
@@ -129,6 +131,7 @@ func DefaultPolicy(driver string) Policy {
 		DriverName:      driver,
 		Mode:            ModeObserve,
 		Fence:           FenceNone,
+		TrustShutdown:   volume.TrustShutdownAuto,
 		MaxFailingNodes: intstr.FromString("20%"),
 		StormCooldown:   5 * time.Minute,
 		StormWindow:     2 * time.Minute,
@@ -153,6 +156,9 @@ func (p Policy) Validate() error {
 	case FenceNone, FenceUnpublish, FenceNetwork:
 	default:
 		errs = append(errs, fmt.Errorf("--fence=%s: must be none, unpublish or network", p.Fence))
+	}
+	if !p.TrustShutdown.Valid() {
+		errs = append(errs, fmt.Errorf("--trust-shutdown-taint=%s: must be auto, always or never", p.TrustShutdown))
 	}
 	if err := validateNodeLimit(p.MaxFailingNodes); err != nil {
 		errs = append(errs, err)

@@ -13,6 +13,7 @@ func TestPolicyMessages(t *testing.T) {
 	for flag, invalidate := range map[string]func(*Policy){
 		"--failover-mode=go":             func(p *Policy) { p.Mode = "go" },
 		"--fence=wood":                   func(p *Policy) { p.Fence = "wood" },
+		"--trust-shutdown-taint=false":   func(p *Policy) { p.TrustShutdown = "false" },
 		"--max-failing-nodes=some":       func(p *Policy) { p.MaxFailingNodes = intstr.Parse("some") },
 		"--max-failing-nodes=0%":         func(p *Policy) { p.MaxFailingNodes = intstr.Parse("0%") },
 		"--max-failing-nodes=101%":       func(p *Policy) { p.MaxFailingNodes = intstr.Parse("101%") },

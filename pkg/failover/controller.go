@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/tools/cache"
@@ -59,7 +60,7 @@ func New(cfg Config) (*Controller, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
 	}
-	c := &Controller{cfg: cfg, reporter: newReporter(cfg.Recorder)}
+	c := &Controller{cfg: cfg}
 	var err error
 	if c.metrics, err = newMetrics(cfg.Registry); err != nil {
 		return nil, err
@@ -67,6 +68,7 @@ func New(cfg Config) (*Controller, error) {
 	if c.caches, err = newCaches(cfg.DriverName, cfg.Informers); err != nil {
 		return nil, err
 	}
+	c.reporter = newReporter(cfg.Recorder, c.caches.podsUsing)
 	if c.trigger, err = newTrigger(cfg.Informers); err != nil {
 		return nil, err
 	}
@@ -225,8 +227,13 @@ func (c *Controller) logAnswers(ctx context.Context, d Decision) {
 			continue
 		}
 		c.metrics.decisions.WithLabelValues(string(a.Action), string(primary.Code)).Inc()
+		var pods []string
+		for _, pod := range a.Closure.Pods {
+			pods = append(pods, pod.Namespace+"/"+pod.Name)
+		}
 		logger.Info("Decided", "action", a.Action, "reason", primary.Code, "message", primary.Message,
 			"volumeHandle", a.Key.Handle, "node", a.Key.Node, "persistentVolume", a.PV,
+			"claim", formatNames(c.caches.claimsOf(a.Key.Handle)), "podNames", formatNames(pods),
 			"pods", len(a.Closure.Pods), "volumes", len(a.Closure.Volumes))
 	}
 	c.logged.ForgetFunc(func(key, _ string) bool {
@@ -282,16 +289,19 @@ func (c *Controller) Decisions() Decision {
 	return d
 }
 
-// Explain returns the answers that concern a pod.
+// Explain returns the answers of the last decision that are about a volume of the pod, or whose closure
+// has the pod. There are none for a pod with healthy volumes, or one that does not exist.
 func (c *Controller) Explain(namespace, name string) ([]Answer, error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.running {
+	running, last := c.running, c.last
+	c.mu.Unlock()
+	if !running {
 		return nil, errNotRunning
 	}
 	var answers []Answer
-	for _, a := range c.last.Answers {
-		if slices.ContainsFunc(a.Closure.Pods, func(p PodRef) bool { return p.Namespace == namespace && p.Name == name }) {
+	for _, a := range last.Answers {
+		if slices.ContainsFunc(a.Closure.Pods, func(p PodRef) bool { return p.Namespace == namespace && p.Name == name }) ||
+			slices.ContainsFunc(c.caches.podsUsing(a.Key.Handle), func(p *v1.Pod) bool { return p.Namespace == namespace && p.Name == name }) {
 			answers = append(answers, a)
 		}
 	}

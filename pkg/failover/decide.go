@@ -43,6 +43,8 @@ type decider struct {
 	unconfirmed []string
 	// holds are the nodes that are held, or about to be.
 	holds map[string]bool
+	// delayed has the first pod of each StatefulSet that a limit keeps from being a trial.
+	delayed map[types.UID]*v1.Pod
 	// pending are the unscheduled pods that are not being deleted.
 	pending []*podView
 
@@ -70,6 +72,7 @@ func Decide(s Snapshot, now time.Time) Decision {
 		hasLead:    map[string]bool{},
 		records:    map[string]volume.HoldRecord{},
 		down:       map[string]bool{},
+		delayed:    map[types.UID]*v1.Pod{},
 	}
 	d.memory.Spent = slices.DeleteFunc(d.memory.Spent, func(s Spending) bool { return now.Sub(s.At) >= rateWindow })
 	for _, v := range s.Verdicts {
@@ -115,19 +118,6 @@ func Decide(s Snapshot, now time.Time) Decision {
 	d.status.Breaker, d.status.State = d.memory.Breaker, d.memory.Breaker.State()
 	decision.Brake, decision.Memory = d.status, d.memory
 	return decision
-}
-
-// inOrder sorts the verdicts so that the limits admit the oldest failures first, and volumes with
-// failed trials last.
-func (d *decider) inOrder() []volume.Verdict {
-	return slices.SortedFunc(maps.Values(d.verdicts), func(a, b volume.Verdict) int {
-		return cmp.Or(
-			cmp.Compare(d.failedTrials(a.Key), d.failedTrials(b.Key)),
-			a.ConfirmedAt.Compare(b.ConfirmedAt),
-			cmp.Compare(a.Key.Node, b.Key.Node),
-			cmp.Compare(a.Key.Handle, b.Key.Handle),
-		)
-	})
 }
 
 // answer handles the verdicts for which a move does not help, and calls checkMove for the rest.
@@ -245,7 +235,7 @@ func (d *decider) checkDriver(a *Answer) {
 	if !ptr.Deref(driver.Spec.AttachRequired, true) {
 		a.add(ActionRefuse, CodeAttachNotRequired, time.Time{}, "the driver does not use attachments (attachRequired=false), so nothing would keep the old node from writing; move the pod by hand once the node is off")
 	}
-	if reason, ok := driver.Annotations[volume.AnnotationPaused]; ok {
+	if reason, ok := driver.Annotations[volume.AnnotationPaused]; ok && !kube.MeansNo(reason) {
 		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover of driver %s is paused (%s); remove annotation %s from the CSIDriver to resume", d.s.Policy.DriverName, reason, volume.AnnotationPaused))
 	}
 }
@@ -253,7 +243,7 @@ func (d *decider) checkDriver(a *Answer) {
 // checkNode refuses a paused node, and waits for a node that is down and cordoned, which suggests
 // maintenance. A failure of the volume itself does not wait.
 func (d *decider) checkNode(a *Answer, v volume.Verdict, view *nodeView) {
-	if reason, ok := view.node.Annotations[volume.AnnotationPaused]; ok {
+	if reason, ok := view.node.Annotations[volume.AnnotationPaused]; ok && !kube.MeansNo(reason) {
 		a.add(ActionRefuse, CodePaused, time.Time{}, fmt.Sprintf("failover off node %s is paused (%s); remove annotation %s from the Node to resume", view.name, reason, volume.AnnotationPaused))
 	}
 	if v.Source == volume.SourceNode && view.node.Spec.Unschedulable {
@@ -264,13 +254,16 @@ func (d *decider) checkNode(a *Answer, v volume.Verdict, view *nodeView) {
 // checkFence requires a way to stop the node's writes: a fence, or the kubelet of a Ready node.
 func (d *decider) checkFence(a *Answer, c *closure, view *nodeView) {
 	canFence := d.canFence(view)
-	switch taint := kube.PoweredOff(view.node); {
+	switch taint := kube.PoweredOff(view.node, d.s.Policy.TrustShutdown); {
 	case taint != "":
 		a.add(ActionMove, CodeOutOfService, time.Time{}, "node "+view.name+" is off, by its taint "+taint)
 	case !view.ready && !canFence:
-		a.add(ActionRefuse, CodeNoFence, time.Time{}, "node "+view.name+" is not Ready, so its pods cannot be evicted, and no fence is available; "+cmp.Or(d.s.Policy.FenceProblem, "set --fence")+", or power it off and taint it "+v1.TaintNodeOutOfService)
-	}
-	if d.s.Policy.Fence == FenceNetwork && canFence && kube.PoweredOff(view.node) == "" {
+		message := "node " + view.name + " is not Ready, so its pods cannot be evicted, and no fence is available; " + cmp.Or(d.s.Policy.FenceProblem, "set --fence") + ", or power it off and taint it " + v1.TaintNodeOutOfService
+		if untrusted := kube.PoweredOff(view.node, volume.TrustShutdownAlways); untrusted != "" {
+			message += ". Its taint " + untrusted + " is not trusted, because the machine may only be suspended (--trust-shutdown-taint)"
+		}
+		a.add(ActionRefuse, CodeNoFence, time.Time{}, message)
+	case d.s.Policy.Fence == FenceNetwork && canFence:
 		d.checkClusters(a, c, view)
 	}
 	if len(c.pods) == 0 {
@@ -302,17 +295,17 @@ func (d *decider) checkIdle(a *Answer, c *closure, canFence bool) {
 		}
 		d.memory.Idle[m.attachment.UID] = since
 	}
-	grace := idleGrace
+	grace, why := idleGrace, ""
 	if !d.verdicts[a.Key].Confirmed {
-		grace = flushGrace
+		grace, why = flushGrace, ". Its pod was deleted before the failure was confirmed, so the node may still be writing its cache"
 	}
 	switch until := since.Add(grace); {
 	case !d.now.Before(until) && !canFence:
 		a.add(ActionReport, CodeNotDetached, time.Time{}, "no pod on node "+c.node+" has used the volume since "+formatTime(since)+", but the node has not unmounted it, so Kubernetes attaches it to no other node; reboot the node, or set --fence")
 	case !canFence:
-		a.add(ActionReport, CodeNoUser, until, "no pod on node "+c.node+" uses the volume, and without a fence there is no pod to evict")
+		a.add(ActionReport, CodeNoUser, until, "no pod on node "+c.node+" uses the volume, and without a fence there is no pod to evict"+why)
 	case d.now.Before(until):
-		a.add(ActionWait, CodeDetaching, until, "no pod on node "+c.node+" uses the volume any more; Kubernetes has until "+formatTime(until)+" to detach it")
+		a.add(ActionWait, CodeDetaching, until, "no pod on node "+c.node+" uses the volume any more; Kubernetes has until "+formatTime(until)+" to detach it"+why)
 	}
 }
 
@@ -324,7 +317,7 @@ func (d *decider) canFence(view *nodeView) bool {
 	case FenceNetwork:
 		return !view.ready
 	default:
-		return kube.PoweredOff(view.node) != ""
+		return kube.PoweredOff(view.node, d.s.Policy.TrustShutdown) != ""
 	}
 }
 

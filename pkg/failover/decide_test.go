@@ -3,11 +3,14 @@ package failover
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Each case changes one thing in a cluster in which the pod moves, and lists the reasons other than
@@ -103,6 +106,10 @@ func TestRules(t *testing.T) {
 		// Pauses.
 		{"driver paused", []string{"driver annotation=ha-sidecar.io/paused=upgrade"}, ActionRefuse, []Code{CodePaused}},
 		{"node paused", []string{"node n1 annotation=ha-sidecar.io/paused=disk_swap"}, ActionRefuse, []Code{CodePaused}},
+		{"driver not paused", []string{"driver annotation=ha-sidecar.io/paused=false"}, ActionMove, nil},
+		{"node not paused", []string{"node n1 annotation=ha-sidecar.io/paused=No"}, ActionMove, nil},
+		{"paused without a reason", []string{"node n1 annotation=ha-sidecar.io/paused="}, ActionRefuse, []Code{CodePaused}},
+		{"an empty annotation hides no label", []string{"pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=disabled annotation=ha-sidecar.io/failover="}, ActionRefuse, []Code{CodeOptedOut}},
 		{"another node paused", []string{"node n2 annotation=ha-sidecar.io/paused=disk_swap"}, ActionMove, nil},
 
 		// Destinations.
@@ -318,6 +325,28 @@ func BenchmarkDecide(b *testing.B) {
 	for b.Loop() {
 		if d := Decide(s, w.now); d.Answers[0].Action != ActionMove {
 			b.Fatal(d.Answers[0])
+		}
+	}
+}
+
+func TestUntrustedShutdownTaintMovesNothingWithoutAFence(t *testing.T) {
+	for trust, want := range map[volume.ShutdownTrust]Action{volume.TrustShutdownAuto: ActionRefuse, volume.TrustShutdownAlways: ActionMove} {
+		w := base("policy fence=none", "node n1 not-ready taint=node.cloudprovider.kubernetes.io/shutdown:NoSchedule")
+		w.nodes["n1"].Spec.ProviderID, w.policy.TrustShutdown = "vsphere://4237a1f0", trust
+		a, _ := answerTo(w.decide(), "data", "n1")
+		if a.Action != want || want == ActionRefuse && !strings.Contains(a.Primary().Message, "--trust-shutdown-taint") {
+			t.Errorf("%s: %+v, want %s", trust, a, want)
+		}
+	}
+}
+
+func TestOptInWithAnotherValueIsRefusedByName(t *testing.T) {
+	for _, value := range []string{"false", "True"} {
+		for _, pod := range []string{"owner=none annotation=" + volume.AnnotationAllowOwnerless, "has=hostPath annotation=" + volume.AnnotationAllowUnsafe} {
+			a, _ := answerTo(base("pod db-0 on=n1 uses=data "+pod+"="+value).decide(), "data", "n1")
+			if a.Action != ActionRefuse || !strings.Contains(a.Primary().Message, `=true (not "`+value+`")`) {
+				t.Errorf("%s=%s: %+v", pod, value, a)
+			}
 		}
 	}
 }

@@ -187,6 +187,7 @@ const (
 	CodeLastNode          Code = "LastNodeForPod"
 	CodeStormSuspected    Code = "StormSuspected"
 	CodeBackoff           Code = "WorkloadBackoff"
+	CodeLowerOrdinal      Code = "LowerOrdinalFirst"
 	CodeRateLimited       Code = "RateLimited"
 	CodeMaintenance       Code = "Maintenance"
 )

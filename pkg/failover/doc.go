@@ -16,6 +16,7 @@
 //	scope.go        checks that each of them may be moved
 //	destination.go  checks that another node can run the pods
 //	limits.go       applies the limit on held nodes, the rate and the workload's backoff
+//	order.go        decides which pods the limits admit first
 //	breaker.go      stops moves during a mass failure, and resumes them with trials
 //	decision.go     is the result: an action, with the reasons for and against it
 //	events.go       reports refusals and delays

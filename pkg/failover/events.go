@@ -45,9 +45,10 @@ const (
 
 // reporter emits an event when the decision about an object changes.
 type reporter struct {
-	recorder record.EventRecorder
-	states   map[types.UID]eventState
-	reported events.Dedup[types.UID, string]
+	recorder  record.EventRecorder
+	podsUsing func(volume.Handle) []*v1.Pod
+	states    map[types.UID]eventState
+	reported  events.Dedup[types.UID, string]
 	// state is the state of the circuit breaker that was last reported.
 	state BreakerState
 }
@@ -58,8 +59,8 @@ type eventState struct {
 	since, seen time.Time
 }
 
-func newReporter(recorder record.EventRecorder) *reporter {
-	return &reporter{recorder: recorder, states: map[types.UID]eventState{}, state: BreakerClosed}
+func newReporter(recorder record.EventRecorder, podsUsing func(volume.Handle) []*v1.Pod) *reporter {
+	return &reporter{recorder: recorder, podsUsing: podsUsing, states: map[types.UID]eventState{}, state: BreakerClosed}
 }
 
 func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
@@ -81,7 +82,7 @@ func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
 		if event != "" {
 			key = event + "/" + string(a.Primary().Code)
 		}
-		for _, object := range subjects(a) {
+		for _, object := range r.subjects(a) {
 			state := r.states[object.UID]
 			if key != state.key {
 				state = eventState{key: key, since: now}
@@ -96,16 +97,19 @@ func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
 	}
 }
 
-// subjects returns the objects that get an answer's events: its pods, or its attachments if no pod is
-// left.
-func subjects(a Answer) (objects []*v1.ObjectReference) {
+// subjects returns the objects that get an answer's events: its pods or, if no pod is left, its
+// attachments and the pods that wait for the volume elsewhere.
+func (r *reporter) subjects(a Answer) (objects []*v1.ObjectReference) {
 	for _, pod := range a.Closure.Pods {
-		objects = append(objects, &v1.ObjectReference{
-			APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID,
-		})
+		objects = append(objects, podReference(pod.Namespace, pod.Name, pod.UID))
 	}
 	if len(objects) > 0 {
 		return objects
+	}
+	for _, pod := range r.podsUsing(a.Key.Handle) {
+		if pod.Status.Phase == v1.PodPending && pod.Spec.NodeName != a.Key.Node {
+			objects = append(objects, podReference(pod.Namespace, pod.Name, pod.UID))
+		}
 	}
 	for _, vol := range a.Closure.Volumes {
 		if vol.AttachmentUID != "" {
@@ -115,6 +119,10 @@ func subjects(a Answer) (objects []*v1.ObjectReference) {
 		}
 	}
 	return objects
+}
+
+func podReference(namespace, name string, uid types.UID) *v1.ObjectReference {
+	return &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: uid}
 }
 
 // eventOf returns the event for an answer, or "" if it needs none.
@@ -127,7 +135,7 @@ func eventOf(mode Mode, a Answer) (event, message string) {
 		return EventRefused, volume + "; " + formatReasons(a.Against())
 	case a.Action == ActionMove && mode == ModeObserve:
 		return EventWouldMove, fmt.Sprintf("%s; --failover-mode=enforce would move %d pods off the node", volume, len(a.Closure.Pods))
-	case a.Action == ActionWait:
+	case a.Action == ActionWait, a.Primary().Code == CodeNoUser:
 		return EventDelayed, volume + ", and its pods are not moved yet: " + formatReasons(a.Against())
 	}
 	return "", ""
@@ -152,11 +160,15 @@ func persistentVolumes(a Answer) string {
 
 // eventDelay is how long an answer must last before it is reported.
 func eventDelay(a Answer) time.Duration {
+	code := a.Primary().Code
+	if code == CodeDetaching || code == CodeNoUser {
+		return idleGrace // only the wait after an unconfirmed failure is longer
+	}
 	if a.Action != ActionWait {
 		return 0
 	}
-	switch a.Primary().Code {
-	case CodeStalled, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance:
+	switch code {
+	case CodeStalled, CodeLowerOrdinal, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance:
 		return 0
 	default:
 		return waitEventDelay
@@ -215,7 +227,7 @@ func (r *reporter) reportStallTimeout(before, after metav1.Object) {
 			return
 		}
 	}
-	object := &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: after.GetNamespace(), Name: after.GetName(), UID: after.GetUID()}
+	object := podReference(after.GetNamespace(), after.GetName(), after.GetUID())
 	if _, isPod := after.(*v1.Pod); !isPod {
 		object.APIVersion, object.Kind = "storage.k8s.io/v1", "StorageClass"
 	}

@@ -104,6 +104,7 @@ func (d *decider) applyLimits(a *Answer, c *closure) {
 	if !granted {
 		d.checkBackoff(a, fresh)
 		d.checkRate(a, len(fresh))
+		d.checkOrdinals(a, fresh)
 	}
 	if a.Action != ActionMove {
 		return

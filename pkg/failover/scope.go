@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -134,10 +135,7 @@ func (d *decider) checkScope(a *Answer, pod *v1.Pod) {
 }
 
 func scopeOf(obj metav1.Object) string {
-	if value, ok := obj.GetAnnotations()[volume.ScopeKey]; ok {
-		return value
-	}
-	return obj.GetLabels()[volume.ScopeKey]
+	return cmp.Or(obj.GetAnnotations()[volume.ScopeKey], obj.GetLabels()[volume.ScopeKey])
 }
 
 // checkKind refuses pods that would not come back elsewhere, or that a deletion
@@ -153,7 +151,7 @@ func (d *decider) checkKind(a *Answer, p *podView) {
 	case owner == nil && pod.Annotations[volume.AnnotationAllowOwnerless] == "true":
 		a.add(ActionMove, CodeOwnerlessAllowed, time.Time{}, "pod "+podName(pod)+" has no controller and is annotated to allow its permanent deletion")
 	case owner == nil:
-		a.add(ActionRefuse, CodeOwnerless, time.Time{}, fmt.Sprintf("pod %s has no controller to recreate it; annotate it %s=true to have it deleted anyway", podName(pod), volume.AnnotationAllowOwnerless))
+		a.add(ActionRefuse, CodeOwnerless, time.Time{}, fmt.Sprintf("pod %s has no controller to recreate it; annotate it %s to have it deleted anyway", podName(pod), optIn(pod, volume.AnnotationAllowOwnerless)))
 	}
 	mountFails := func(u use) bool {
 		return u.ours && d.verdicts[volume.Key{Handle: u.handle, Node: pod.Spec.NodeName}].MountFails
@@ -161,6 +159,14 @@ func (d *decider) checkKind(a *Answer, p *podView) {
 	if pod.Status.Phase == v1.PodPending && !slices.ContainsFunc(p.uses, mountFails) {
 		a.add(ActionRefuse, CodeNotStarted, time.Time{}, "pod "+podName(pod)+" has not started yet; if it cannot start here, delete it by hand")
 	}
+}
+
+// optIn formats the annotation that would allow a move, and names the value that the pod has instead.
+func optIn(pod *v1.Pod, key string) string {
+	if value, ok := pod.Annotations[key]; ok {
+		return fmt.Sprintf("%s=true (not %q)", key, value)
+	}
+	return key + "=true"
 }
 
 // checkStopping waits for a terminating pod, unless this move evicted it or its kubelet appears stuck.
@@ -207,7 +213,7 @@ func (d *decider) checkUnsafe(a *Answer, p *podView) {
 	case p.pod.Annotations[volume.AnnotationAllowUnsafe] == "true":
 		a.add(ActionMove, CodeUnsafeAllowed, time.Time{}, fmt.Sprintf("pod %s is annotated to move despite volumes that cannot be fenced: %s", podName(p.pod), strings.Join(unsafe, ", ")))
 	default:
-		a.add(ActionRefuse, CodeUnsafeVolume, time.Time{}, fmt.Sprintf("pod %s can write to volumes that cannot be fenced: %s; mount them read-only, or annotate the pod %s=true", podName(p.pod), strings.Join(unsafe, ", "), volume.AnnotationAllowUnsafe))
+		a.add(ActionRefuse, CodeUnsafeVolume, time.Time{}, fmt.Sprintf("pod %s can write to volumes that cannot be fenced: %s; mount them read-only, or annotate the pod %s", podName(p.pod), strings.Join(unsafe, ", "), optIn(p.pod, volume.AnnotationAllowUnsafe)))
 	}
 }
 

@@ -67,6 +67,7 @@ type caches struct {
 	podsByNode kube.Index[v1.Pod]
 	// repellingPods has, under "", the pods for which placement.Repels is true.
 	repellingPods     kube.Index[v1.Pod]
+	podsByClaim       kube.Index[v1.Pod]
 	attachmentsByNode kube.Index[storagev1.VolumeAttachment]
 	// volumesByHandle is not a compact index, because decisions look it up often.
 	volumesByHandle kube.Index[v1.PersistentVolume]
@@ -80,7 +81,7 @@ func newCaches(driver string, f informers.SharedInformerFactory) (*caches, error
 		claims: core.PersistentVolumeClaims().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
 		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(), classes: storage.StorageClasses().Lister(),
 	}
-	var errs [4]error
+	var errs [5]error
 	c.podsByNode, errs[0] = kube.NewIndex(core.Pods().Informer(), "failover/node", func(pod *v1.Pod) []string {
 		if kube.Finished(pod) {
 			return nil
@@ -100,6 +101,7 @@ func newCaches(driver string, f informers.SharedInformerFactory) (*caches, error
 		return nil
 	})
 	c.attachmentsByNode, errs[3] = kube.AttachmentsByNode(storage.VolumeAttachments().Informer())
+	c.podsByClaim, errs[4] = kube.PodsByClaim(core.Pods().Informer())
 	return c, errors.Join(errs[:]...)
 }
 
@@ -189,6 +191,24 @@ func (c *caches) byHandle(s *Snapshot, handle volume.Handle) {
 	for _, pv := range c.volumesByHandle(string(handle)) {
 		s.Volumes[pv.Name] = pv
 	}
+}
+
+// claimsOf names the claims of a volume, as NAMESPACE/NAME.
+func (c *caches) claimsOf(handle volume.Handle) (claims []string) {
+	for _, pv := range c.volumesByHandle(string(handle)) {
+		if ref := pv.Spec.ClaimRef; ref != nil {
+			claims = append(claims, ref.Namespace+"/"+ref.Name)
+		}
+	}
+	return claims
+}
+
+// podsUsing lists the pods that use a volume, on any node or none.
+func (c *caches) podsUsing(handle volume.Handle) (pods []*v1.Pod) {
+	for _, claim := range c.claimsOf(handle) {
+		pods = append(pods, c.podsByClaim(claim)...)
+	}
+	return pods
 }
 
 // driverUID is the UID of the CSIDriver, empty where there is none.

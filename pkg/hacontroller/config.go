@@ -94,8 +94,8 @@ func WithTargets(t Targeter) Option {
 	return func(hac *HAController) { hac.targeter = t }
 }
 
-// WithFencer sets the fence. Without one, pods on a failed node are not moved, and pods on a Ready
-// node are only evicted.
+// WithFencer sets the fence. Without one, pods on a failed node are moved only if its machine is off,
+// and pods on a Ready node are only evicted.
 func WithFencer(f Fencer) Option {
 	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, false }
 }
@@ -105,6 +105,12 @@ func WithFencer(f Fencer) Option {
 // again.
 func WithNetworkFencer(f Fencer) Option {
 	return func(hac *HAController) { hac.fencer, hac.cutsOffNodes = f, true }
+}
+
+// WithShutdownTrust selects the nodes that count as off by the cloud's shutdown taint. Their pods are moved
+// even if there is no Fencer, or it fails or does not answer. volume.TrustShutdownAuto by default.
+func WithShutdownTrust(trust volume.ShutdownTrust) Option {
+	return func(hac *HAController) { hac.trustShutdown = trust }
 }
 
 // WithInformerFactory uses the informers of f, which the caller starts. By default the controller runs

@@ -49,6 +49,7 @@ type HAController struct {
 	targeter       Targeter
 	fencer         Fencer
 	cutsOffNodes   bool // the fencer is a network fence
+	trustShutdown  volume.ShutdownTrust
 	factory        informers.SharedInformerFactory
 	ownFactory     bool
 	strict         bool
@@ -134,6 +135,8 @@ func (hac *HAController) complete() error {
 		return errors.New("hacontroller: the reconcile interval, evict deadline, evict grace and fence timeout must be positive")
 	case hac.workers <= 0:
 		return fmt.Errorf("hacontroller: %d workers, at least one is required", hac.workers)
+	case !hac.trustShutdown.Valid():
+		return fmt.Errorf("hacontroller: the shutdown trust %q is not auto, always or never", hac.trustShutdown)
 	case hac.cutsOffNodes && hac.fencer == nil:
 		return errors.New("hacontroller: WithNetworkFencer needs a Fencer")
 	case hac.targeter == nil && hac.fencer != nil:

@@ -51,9 +51,9 @@ type view struct {
 	// missing is true if a planned attachment was not found and there is no record yet.
 	missing bool
 	// recorded and fenced count the attachments with the record, and those whose
-	// fence was acknowledged.
+	// fence was acknowledged or is excused.
 	recorded, fenced int
-	// nextFence is the earliest retry of a failed fence.
+	// nextFence is the earliest retry of a failed fence, or when a missing answer is excused.
 	nextFence time.Time
 	// veto is why the closure must not be touched, before the record.
 	veto Reason
@@ -218,6 +218,7 @@ func (hac *HAController) view(op *operation, l *live) view {
 	}
 	// A Node that does not exist cannot be held, and nothing is scheduled there.
 	v.held = l.node == nil || l.hold.covers(op.pvs, op.record != nil)
+	off := hac.offTaint(l.node) != ""
 	for _, va := range op.vas {
 		if va.DeletionTimestamp != nil {
 			v.deleting++
@@ -229,10 +230,15 @@ func (hac *HAController) view(op *operation, l *live) view {
 		if f == nil {
 			f = &fencing{}
 		}
-		if f.acked && !f.running {
+		if f.acked && !f.running || off && f.excused(v.now) {
 			v.fenced++
-		} else if !f.running && (v.nextFence.IsZero() || f.next.Before(v.nextFence)) {
-			v.nextFence = f.next
+			continue
+		}
+		if !f.running {
+			v.nextFence = earlier(v.nextFence, f.next)
+		}
+		if off {
+			v.nextFence = earlier(v.nextFence, f.excuseAt)
 		}
 	}
 	for _, pod := range op.pods {
@@ -293,11 +299,16 @@ func forced(pod *v1.Pod) bool {
 // canFence reports whether the node can be kept from writing. A network fence is not used on a Ready
 // node, unless op already has a record.
 func (hac *HAController) canFence(op *operation, l *live) bool {
-	return poweredOff(l.node) || hac.fencer != nil && (!hac.cutsOffNodes || !l.ready() || op.record != nil)
+	return hac.offTaint(l.node) != "" || hac.fencer != nil && (!hac.cutsOffNodes || !l.ready() || op.record != nil)
 }
 
-// poweredOff reports whether the node is known to be off, and so cannot write.
-func poweredOff(node *v1.Node) bool { return node != nil && kube.PoweredOff(node) != "" }
+// offTaint returns the taint by which the node is known to be off, and so cannot write, or "".
+func (hac *HAController) offTaint(node *v1.Node) string {
+	if node == nil {
+		return ""
+	}
+	return kube.PoweredOff(node, hac.trustShutdown)
+}
 
 // podSelector applies list options on the client. The informer is not filtered, because a volume must
 // not be detached from an unselected pod.

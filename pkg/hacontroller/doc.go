@@ -21,7 +21,8 @@
 //	hold.go        keeps new pods off the node with a NoSchedule taint and an annotation
 //	evict.go       evicts the pods if the node responds; the kubelet then unmounts
 //	fence.go       otherwise, or if the pods do not stop, records the plan on every VolumeAttachment,
-//	               which commits the operation, and has the Fencer revoke the node's access
+//	               which commits the operation, and has the Fencer revoke the node's access; a machine
+//	               that is off only excuses a fence that fails or does not answer
 //	remove.go      force-deletes the pods and, once a live read shows them gone, the attachments
 //	release.go     makes kube-controller-manager notice the detach, and releases the hold once the
 //	               volume has recovered and, after a fence, the node is clean

@@ -5,11 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // Event reasons.
@@ -46,6 +51,8 @@ const (
 	UnfenceWaitsEventReason = "UnfenceDelayed"
 	// UnfenceOutdatedEventReason, on the Node: the annotation was removed because it predates the hold.
 	UnfenceOutdatedEventReason = "UnfenceOutdated"
+	// UnfenceRefusedEventReason, on the Node: the annotation was removed because it is blank or means no.
+	UnfenceRefusedEventReason = "UnfenceRefused"
 
 	// DisruptionReason is the reason of the DisruptionTarget condition.
 	DisruptionReason = "DeletionByHASidecar"
@@ -150,11 +157,17 @@ func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, 
 }
 
 // fencedNote explains in an event why a deletion was safe.
-func (hac *HAController) fencedNote() string {
-	if hac.targeter == nil {
-		return ""
+func (hac *HAController) fencedNote(l *live, op *operation) string {
+	op.progress.mu.Lock()
+	defer op.progress.mu.Unlock()
+	switch {
+	case op.acknowledged():
+		return "; the driver has acknowledged that the node cannot write any more"
+	case hac.fencer == nil:
+		return "; the machine is off, by its taint " + hac.offTaint(l.node)
+	default:
+		return "; the fence is not acknowledged, but the machine is off, by its taint " + hac.offTaint(l.node)
 	}
-	return "; the driver has acknowledged that the node cannot write any more"
 }
 
 func podName(pod *v1.Pod) string { return fmt.Sprintf("%s/%s", pod.Namespace, pod.Name) }
@@ -192,4 +205,54 @@ func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *opera
 		hac.refuse(ctx, obj, op.next.reason, RefusedEventReason)
 	}
 	return nil
+}
+
+// reportDone reports the end of an operation. destinations has the next node of each PersistentVolume,
+// where that is known. A leader that resumed the operation after its pods were gone cannot name them.
+func (hac *HAController) reportDone(ctx context.Context, p *progress, pvs []string, destinations map[string]string) {
+	p.mu.Lock()
+	pods, claims := sets.List(p.podNames), sets.List(p.claims)
+	p.mu.Unlock()
+	nodes := sets.New[string]()
+	for _, pv := range pvs {
+		nodes.Insert(destinations[pv])
+	}
+	to := sets.List(nodes.Delete(""))
+	klog.FromContext(ctx).Info("Finished failover", "pods", pods, "claims", claims, "destinations", to, "persistentVolumes", pvs, "timeline", p.timeline())
+	message := fmt.Sprintf("Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
+	switch {
+	case len(pods) > 0:
+		message += ". Moved " + formatNames("pod", pods) + " with " + formatNames("claim", claims)
+	case len(to) > 0:
+		message += ". They go"
+	}
+	if len(to) > 0 {
+		message += " to " + formatNames("node", to)
+	}
+	hac.event(kube.NodeReference(p.node), v1.EventTypeNormal, DoneEventReason, "%s", message)
+}
+
+// destinations maps PersistentVolumes to the nodes, other than from, on which pods wait to start with them.
+func (hac *HAController) destinations(from string) map[string]string {
+	nodes := map[string]string{}
+	for _, pod := range hac.caches.pendingPods("") {
+		for pv := range hac.volumesOf(pod) {
+			if pod.Spec.NodeName != from {
+				nodes[pv] = pod.Spec.NodeName
+			}
+		}
+	}
+	return nodes
+}
+
+// formatNames lists the first few names after their kind.
+func formatNames(kind string, names []string) string {
+	const shown = 3
+	switch {
+	case len(names) == 1:
+		return kind + " " + names[0]
+	case len(names) > shown:
+		return fmt.Sprintf("%ss %s and %d more", kind, strings.Join(names[:shown], ", "), len(names)-shown)
+	}
+	return kind + "s " + strings.Join(names, ", ")
 }

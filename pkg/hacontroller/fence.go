@@ -23,6 +23,10 @@ import (
 const (
 	fenceRetryBase = time.Second
 	fenceRetryMax  = time.Minute
+	// The pods of a machine that is off wait for its fence this long, or for this many failed calls. A call
+	// that is still running then goes on, because the machine may only be hibernated.
+	offFenceWait     = 10 * time.Second
+	offFenceAttempts = 2
 )
 
 // record writes the plan on every attachment of the closure that has none.
@@ -91,10 +95,10 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	for _, pod := range hac.waiting(op) {
 		if hac.shouldReport(pod, ReasonStillAttached) {
 			hac.event(pod, v1.EventTypeWarning, WaitsEventReason,
-				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being fenced and detached there", op.node)
+				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being taken off that node", op.node)
 		}
 	}
-	now, off := hac.clock.Now(), poweredOff(l.node)
+	now, off := hac.clock.Now(), hac.offTaint(l.node) != ""
 	p := op.progress
 	p.mu.Lock()
 	for _, va := range op.vas {
@@ -103,11 +107,19 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 			f = &fencing{}
 			p.fences[va.UID] = f
 		}
-		if f.acked || f.running || now.Before(f.next) {
+		switch {
+		case !off:
+			f.excuseAt = time.Time{}
+		case hac.fencer == nil, f.attempts >= offFenceAttempts:
+			f.excuseAt, op.outdated = now, op.outdated || !f.excused(now)
+		case f.excuseAt.IsZero():
+			f.excuseAt = now.Add(offFenceWait)
+		}
+		if hac.fencer == nil || f.acked || f.running || now.Before(f.next) {
 			continue
 		}
 		f.running = true
-		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f, off) })
+		hac.calls.Go(func() { hac.fenceOne(ctx, op, va, f) })
 	}
 	p.mu.Unlock()
 
@@ -120,12 +132,9 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	return err
 }
 
-// fenceOne calls the Fencer for one attachment, unless the node is off, and then requeues the node.
-func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, f *fencing, off bool) {
-	var err error
-	if !off {
-		err = hac.callFencer(ctx, va)
-	}
+// fenceOne calls the Fencer for one attachment, and then requeues the node.
+func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, f *fencing) {
+	err := hac.callFencer(ctx, va)
 	now := hac.clock.Now()
 	p := op.progress
 	p.mu.Lock()
@@ -133,12 +142,7 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 	f.attempts++
 	pause := backoff.Exponential(fenceRetryBase, fenceRetryMax, f.attempts)
 	f.next = now.Add(pause)
-	all := f.acked
-	for _, other := range op.vas {
-		o := p.fences[other.UID]
-		all = all && o != nil && o.acked
-	}
-	attempts := f.attempts
+	all, state := op.acknowledged(), *f
 	p.mu.Unlock()
 	// The fence counts as running until its milestone is reported, so that no later step overtakes it.
 	if all && ctx.Err() == nil {
@@ -153,7 +157,10 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 	case errors.Is(err, errNotLeader):
 		hac.queue.AddAfter(op.node, hac.interval)
 	case err != nil:
-		hac.fenceFailed(ctx, op, va, err, attempts, pause)
+		hac.fenceFailed(ctx, op, va, err, state)
+		if !state.excuseAt.IsZero() {
+			pause = 0 // this failure may be the one that is excused
+		}
 		hac.queue.AddAfter(op.node, pause)
 	default:
 		hac.queue.Add(op.node)
@@ -188,15 +195,19 @@ func (hac *HAController) callFencer(ctx context.Context, va *storagev1.VolumeAtt
 }
 
 // fenceFailed logs a failed fence, and emits events at attempts 1, 2, 4, 8 and so on.
-func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, err error, attempts int, pause time.Duration) {
-	klog.FromContext(ctx).Error(err, "Failed to fence a volume, will retry", "volumeAttachment", va.Name, "tries", attempts, "after", pause)
-	if bits.OnesCount(uint(attempts)) != 1 {
+func (hac *HAController) fenceFailed(ctx context.Context, op *operation, va *storagev1.VolumeAttachment, err error, f fencing) {
+	consequence := "nothing is deleted until a retry succeeds"
+	if !f.excuseAt.IsZero() {
+		consequence = "the move goes on while the machine is off"
+	}
+	klog.FromContext(ctx).Error(err, "Failed to fence a volume; "+consequence, "volumeAttachment", va.Name, "tries", f.attempts)
+	if bits.OnesCount(uint(f.attempts)) != 1 {
 		return
 	}
-	const format = "Fencing volume %s on node %s failed (attempt %d); nothing is deleted until a retry succeeds: %v"
-	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, attempts, err)
+	const format = "Fencing volume %s on node %s failed (attempt %d); %s: %v"
+	hac.event(va, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, f.attempts, consequence, err)
 	for _, pod := range slices.Concat(op.pods, hac.waiting(op)) {
-		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, attempts, err)
+		hac.event(pod, v1.EventTypeWarning, FenceFailedEventReason, format, pvOf(va), op.node, f.attempts, consequence, err)
 	}
 }
 

@@ -87,7 +87,8 @@ func (hac *HAController) enqueueNode(before, node *v1.Node) {
 // out-of-service taint, or the unfence annotation.
 func (hac *HAController) needsReconcile(node *v1.Node) bool {
 	_, wasHeld := hac.deleted.Load(node.Name)
-	return wasHeld || held(node, hac.driver) || ourOutOfService(node) || node.Annotations[volume.AnnotationUnfence] != ""
+	_, unfence := node.Annotations[volume.AnnotationUnfence]
+	return wasHeld || held(node, hac.driver) || ourOutOfService(node) || unfence
 }
 
 // enqueueIfActive queues a node that has unfinished work.

@@ -86,7 +86,7 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 		hac.event(node, v1.EventTypeWarning, HeldEventReason,
 			"Pods are kept off this node, since volumes of %s fail on it", hac.driver)
 	}
-	if reason := before.Annotations[volume.AnnotationUnfence]; reason != "" {
+	if reason := unfenceReason(before); reason != "" {
 		hac.event(node, v1.EventTypeWarning, UnfenceOutdatedEventReason,
 			"Removed annotation %s (%s): more volumes were held or fenced after it was set. Check the node again, then annotate it again",
 			volume.AnnotationUnfence, reason)
@@ -150,7 +150,7 @@ func holdOn(node *v1.Node, driver string) hold {
 	}
 	h.tainted = slices.ContainsFunc(node.Spec.Taints, isHold(volume.HoldKey(driver)))
 	for _, v := range rec.Volumes {
-		h.volumes[v.PV] = v.Fenced && !rebooted(node, rec)
+		h.volumes[v.PV] = v.Fenced && !kube.Rebooted(node, rec)
 	}
 	return h
 }
@@ -174,7 +174,7 @@ func addHold(node *v1.Node, driver string, more []volume.HeldVolume, now metav1.
 		rec.Time = now
 	}
 	rec.Volumes = slices.Clone(rec.Volumes)
-	if rebooted(node, rec) {
+	if kube.Rebooted(node, rec) {
 		for i := range rec.Volumes {
 			rec.Volumes[i].Fenced = false
 		}
@@ -222,12 +222,6 @@ func holdPatch(node *v1.Node, driver string, rec volume.HoldRecord, dropUnfence 
 	return p, nil
 }
 
-// rebooted reports whether node has rebooted since it was held, which clears its old mounts.
-func rebooted(node *v1.Node, rec volume.HoldRecord) bool {
-	boot := node.Status.NodeInfo.BootID
-	return boot != "" && rec.BootID != "" && boot != rec.BootID
-}
-
 // rememberHold saves the hold of a deleted Node, because the machine's mounts outlive the object.
 func (hac *HAController) rememberHold(node *v1.Node) {
 	if held(node, hac.driver) {
@@ -247,7 +241,7 @@ func (hac *HAController) restoreHold(ctx context.Context, l *live) error {
 		return nil
 	}
 	rec, err := holdRecordOf(before, hac.driver) // an unreadable record is copied, and reported later
-	if !held(l.node, hac.driver) && (err != nil || !rebooted(l.node, rec) || cutOff(before, hac.driver)) {
+	if !held(l.node, hac.driver) && (err != nil || !kube.Rebooted(l.node, rec) || cutOff(before, hac.driver)) {
 		key := volume.HoldKey(hac.driver)
 		patch := newNodePatch(l.node)
 		for _, name := range []string{key, volume.NetworkFenceKey(hac.driver)} {

@@ -144,3 +144,23 @@ func TestNetworkFenceIsLiftedThoughTheNodeWasDeleted(t *testing.T) {
 		}
 	})
 }
+
+// The call could land after the one that lifts the fence.
+func TestNetworkFenceIsNotLiftedWhileACallIsInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))
+		s.fencer.hang = make(chan struct{})
+		s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}), WithFenceTimeout(time.Hour))
+		s.signal("a")
+		advance(time.Minute)
+		s.targets.withdraw("a")
+		s.healthy.Store(true)
+		s.editNode(func(n *v1.Node) { setReady(n); n.Status.NodeInfo.BootID = "boot-2" })
+		advance(time.Minute)
+		s.held(true)
+		s.wantEvents(0, "UnfenceFailed")
+		close(s.fencer.hang)
+		advance(time.Second)
+		s.held(false)
+	})
+}

@@ -3,8 +3,8 @@ package hacontroller
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -163,14 +163,34 @@ func TestOutOfServiceOfTwoDrivers(t *testing.T) {
 			n.Spec.Taints = append(n.Spec.Taints, v1.Taint{Key: volume.HoldKey(b), Effect: v1.TaintEffectNoSchedule})
 		}), []string{"a"}, aPod("p", "a"))
 		s.start(WithAttacherName(b), WithFencer(s.fencer))
-		start, calls := time.Now(), 0
+		var calls atomic.Int32
 		s.start(WithFencer(s.fencer), WithNodeFailed(func(context.Context, string) (bool, error) {
-			if calls++; calls > 200 {
-				panic(fmt.Sprintf("hot loop: %d patches of the Node in %v", s.writeCount("patch nodes"), time.Since(start)))
-			}
-			return true, nil
+			return calls.Add(1) < 200, nil // so that a fight ends
 		}))
 		s.signal("a")
 		advance(10 * time.Second)
+		s.exists("va-a-n1", false)
+		// The hold, its mark of the fence, the taint, and the taint's removal by the other driver.
+		s.wantWrites(4, "patch nodes")
+		if ourOutOfService(s.node()) {
+			t.Error("the taint was set again")
+		}
+	})
+}
+
+func TestOutOfServiceOfAUserOutlastsOurs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false, reports("h-a")), []string{"a"}, aPod("p", "a"))
+		s.failover()
+		if !ourOutOfService(s.node()) {
+			t.Fatal("no taint")
+		}
+		users := v1.Taint{Key: v1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: v1.TaintEffectNoExecute}
+		s.editNode(func(n *v1.Node) { n.Spec.Taints = append(n.Spec.Taints, users) })
+		s.editNode(reports())
+		advance(time.Second)
+		if node := s.node(); ourOutOfService(node) || !slices.Contains(node.Spec.Taints, users) {
+			t.Errorf("taints %+v, want the user's and not ours", node.Spec.Taints)
+		}
 	})
 }

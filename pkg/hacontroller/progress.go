@@ -11,7 +11,9 @@ import (
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -55,6 +57,8 @@ type progress struct {
 
 	mu   sync.Mutex
 	seen map[string]time.Duration
+	// podNames and claims are what the operation moves, as NAMESPACE/NAME. The pods stay after they are gone.
+	podNames, claims sets.Set[string]
 	// span is nil before the first milestone and after the end.
 	span trace.Span
 	// evictingSince is when this round of evictions began, or zero.
@@ -95,6 +99,12 @@ func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	for _, pod := range op.pods {
+		p.podNames.Insert(podName(pod))
+		for _, claim := range kube.ClaimNames(pod) {
+			p.claims.Insert(pod.Namespace + "/" + claim)
+		}
+	}
 	p.pods = map[types.UID]*v1.Pod{}
 	for uid := range op.planned {
 		p.pods[uid] = there[uid]
@@ -126,6 +136,19 @@ type fencing struct {
 	running, acked bool
 	attempts       int
 	next           time.Time
+	// excuseAt is set once the machine is seen off: from then on the move does not wait for the fence.
+	excuseAt time.Time
+}
+
+// excused reports whether the move may go on without this fence, provided that the machine is off.
+func (f *fencing) excused(now time.Time) bool { return !f.excuseAt.IsZero() && !now.Before(f.excuseAt) }
+
+// acknowledged reports whether the storage has acknowledged all fences. The caller holds progress.mu.
+func (op *operation) acknowledged() bool {
+	return !slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool {
+		f := op.progress.fences[va.UID]
+		return f == nil || !f.acked
+	})
 }
 
 // progressOf finds or begins the progress of the operation whose lowest attachment UID is key.
@@ -136,6 +159,7 @@ func (hac *HAController) progressOf(key types.UID, node string, received time.Ti
 	if p == nil {
 		p = &progress{
 			node: node, received: received,
+			podNames: sets.New[string](), claims: sets.New[string](),
 			seen: map[string]time.Duration{}, evictions: map[types.UID]eviction{}, fences: map[types.UID]*fencing{},
 		}
 		hac.progress[key] = p
@@ -174,9 +198,10 @@ func (hac *HAController) reached(ctx context.Context, p *progress, pvs []string,
 		))
 	}
 	p.span.AddEvent(step, trace.WithTimestamp(now))
+	pods, claims := sets.List(p.podNames), sets.List(p.claims)
 	p.mu.Unlock()
 	hac.metrics.steps.WithLabelValues(step).Observe(since.Seconds())
-	klog.FromContext(ctx).Info("Failover step", "step", step, "persistentVolumes", pvs, "sinceSignal", since)
+	klog.FromContext(ctx).Info("Failover step", "step", step, "pods", pods, "claims", claims, "persistentVolumes", pvs, "sinceSignal", since)
 	if hac.observer != nil {
 		hac.observer(StepEvent{Step: step, Node: p.node, PVs: pvs, At: now, Since: since})
 	}
@@ -232,6 +257,7 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 	hac.mu.Lock()
 	all := maps.Clone(hac.progress)
 	hac.mu.Unlock()
+	destinations := sync.OnceValue(func() map[string]string { return hac.destinations(node) })
 	for _, p := range all {
 		p.mu.Lock()
 		vas, pvs := p.vas, p.pvs
@@ -245,9 +271,7 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 			continue
 		}
 		hac.reached(ctx, p, pvs, MilestoneDone)
-		klog.FromContext(ctx).Info("Finished failover", "persistentVolumes", pvs, "timeline", p.timeline())
-		hac.event(kube.NodeReference(node), v1.EventTypeNormal, DoneEventReason,
-			"Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
+		hac.reportDone(ctx, p, pvs, destinations())
 	}
 	hac.pruneProgress(node, keep)
 	return watching

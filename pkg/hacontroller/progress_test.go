@@ -140,3 +140,19 @@ func TestFencedIsReportedBeforeTheNextStep(t *testing.T) {
 		s.stop()
 	})
 }
+
+func TestFailoverDoneNamesThePodAndItsDestination(t *testing.T) {
+	for node, want := range map[string]string{"n2": "Moved pod ns/p with claim ns/claim-a to node n2", "": "Moved pod ns/p with claim ns/claim-a"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFixture(t, aNode(false, reports("h-a")), []string{"a"}, aPod("p", "a"))
+			s.failover()
+			next := aPod("p", "a")
+			next.UID, next.Spec.NodeName, next.Status.Phase = "uid-next", node, v1.PodPending
+			s.client.Add(next)
+			synctest.Wait()
+			s.editNode(reports())
+			advance(time.Second)
+			s.wantMessage("FailoverDone n1", want)
+		})
+	}
+}

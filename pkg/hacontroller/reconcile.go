@@ -83,7 +83,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 	}
 
 	r := result{requeueAfter: hac.interval}
-	if apierrors.IsConflict(nodeErr) {
+	if apierrors.IsConflict(nodeErr) || errors.Is(nodeErr, errFenceInFlight) {
 		// A backoff of the whole node would slow its operations down.
 		r.requeueAfter, nodeErr = min(r.requeueAfter, releaseRetry), nil
 	}

@@ -23,7 +23,10 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 	if node == nil {
 		return nil
 	}
-	unfence := node.Annotations[volume.AnnotationUnfence] != ""
+	unfence := unfenceReason(node) != ""
+	if _, annotated := node.Annotations[volume.AnnotationUnfence]; annotated && !unfence {
+		return hac.refuseUnfence(ctx, l)
+	}
 	moving := sets.New[string]()
 	for _, op := range ops {
 		moving.Insert(op.pvs...)
@@ -55,6 +58,32 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 		return nil
 	}
 	return hac.release(ctx, l, left)
+}
+
+// unfenceReason returns the user's reason to release the node, or "" if there is none or it means no.
+func unfenceReason(node *v1.Node) string {
+	reason := strings.TrimSpace(node.Annotations[volume.AnnotationUnfence])
+	if kube.MeansNo(reason) {
+		return ""
+	}
+	return reason
+}
+
+// refuseUnfence removes an unfence annotation that gives no reason, because older versions take any
+// value for yes.
+func (hac *HAController) refuseUnfence(ctx context.Context, l *live) error {
+	value := l.node.Annotations[volume.AnnotationUnfence]
+	patch := newNodePatch(l.node)
+	patch.removeAnnotation(volume.AnnotationUnfence)
+	updated, err := hac.patchNode(ctx, patch)
+	if err != nil {
+		return fmt.Errorf("removing annotation %s of node %s: %w", volume.AnnotationUnfence, l.node.Name, err)
+	}
+	l.putNode(updated, hac.driver)
+	hac.event(updated, v1.EventTypeWarning, UnfenceRefusedEventReason,
+		"Removed annotation %s=%q without releasing anything, because its value is blank or means no. To release the hold, check the node and give a reason as the value",
+		volume.AnnotationUnfence, value)
+	return nil
 }
 
 // withHandles adds the handles of migrated volumes, which older versions did not record. A volume
@@ -93,7 +122,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left volume.HoldR
 	}
 	l.putNode(updated, hac.driver)
 	hac.refused.Forget(node.UID)
-	if reason := node.Annotations[volume.AnnotationUnfence]; reason != "" {
+	if reason := unfenceReason(node); reason != "" {
 		hac.event(node, v1.EventTypeNormal, UnfenceEventReason, "The node is considered clean of the volumes of %s, as annotated: %s", hac.driver, reason)
 	}
 	if len(left.Volumes) == 0 {
@@ -105,7 +134,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left volume.HoldR
 // dropUnusedUnfence removes the user's unfence annotation from a node that no driver
 // holds, so that it is not applied to a later hold.
 func (hac *HAController) dropUnusedUnfence(ctx context.Context, node *v1.Node) error {
-	reason := node.Annotations[volume.AnnotationUnfence]
+	reason := unfenceReason(node)
 	if reason == "" || !unfenceDone(node, hac.driver, volume.HoldRecord{}) {
 		return nil
 	}
@@ -126,6 +155,9 @@ func (hac *HAController) dropUnusedUnfence(ctx context.Context, node *v1.Node) e
 	return nil
 }
 
+// errFenceInFlight delays the lifting of a network fence until no call to fence can overtake it.
+var errFenceInFlight = errors.New("a call to fence the node is still in flight")
+
 // unfence restores the node's access before its hold is released. For an unpublish fence the Fencer
 // has nothing to do.
 func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
@@ -136,7 +168,7 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 	case cutOff(node, hac.driver) && !hac.cutsOffNodes:
 		err = errors.New("lifting the fence requires --fence=network and a driver that serves NetworkFence")
 	case cutOff(node, hac.driver) && len(hac.slotsOf(node.Name)) > 0:
-		err = errors.New("a call to fence the node is still in flight")
+		return errFenceInFlight
 	case hac.fencer != nil:
 		ctx, cancel := context.WithTimeout(ctx, hac.fenceTimeout)
 		defer cancel()
@@ -158,7 +190,7 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.HeldVolume) bool {
 	// Without a handle the PersistentVolume was gone when the node was held, and
 	// nothing can name the volume to the driver.
-	return rebooted(node, rec) || v.Handle == "" ||
+	return kube.Rebooted(node, rec) || v.Handle == "" ||
 		hac.nodeClean != nil && hac.nodeClean(v.Handle, node.Name, rec.HeldSince(v).Time)
 }
 
@@ -166,7 +198,7 @@ func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.He
 // stay. The unfence annotation releases all others. Otherwise a volume stays fenced until the node is
 // clean, and is then released once it has recovered, even if it is in use.
 func (hac *HAController) remainingHold(node *v1.Node, rec volume.HoldRecord, moving func(pv string) bool) volume.HoldRecord {
-	unfence := node.Annotations[volume.AnnotationUnfence] != ""
+	unfence := unfenceReason(node) != ""
 	left := rec
 	left.Volumes = nil
 	for _, v := range rec.Volumes {
@@ -205,6 +237,10 @@ const outOfServiceMax = 3 * time.Minute
 
 func isOutOfService(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService }
 
+func isOurOutOfService(t v1.Taint) bool {
+	return isOutOfService(t) && t.Value == volume.OutOfServiceValue
+}
+
 // syncOutOfService saves the replacement pods up to a minute. kube-controller-manager checks a failed
 // node's attachments once a minute, but immediately if the node has the out-of-service taint.
 //
@@ -242,7 +278,7 @@ func (hac *HAController) syncOutOfService(ctx context.Context, l *live) error {
 		return nil
 	}
 	// NoSchedule, since NoExecute would evict pods.
-	taints := slices.DeleteFunc(slices.Clone(node.Spec.Taints), isOutOfService)
+	taints := slices.DeleteFunc(slices.Clone(node.Spec.Taints), isOurOutOfService)
 	if wanted {
 		taints = append(taints, v1.Taint{Key: v1.TaintNodeOutOfService, Value: volume.OutOfServiceValue, Effect: v1.TaintEffectNoSchedule})
 	}
@@ -261,7 +297,7 @@ func (hac *HAController) syncOutOfService(ctx context.Context, l *live) error {
 }
 
 func ourOutOfService(node *v1.Node) bool {
-	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return isOutOfService(t) && t.Value == volume.OutOfServiceValue })
+	return slices.ContainsFunc(node.Spec.Taints, isOurOutOfService)
 }
 
 // onlyFencedReported reports whether a node still has volumes according to its status, and
@@ -271,7 +307,7 @@ func onlyFencedReported(node *v1.Node, now time.Time) bool {
 	for key := range node.Annotations {
 		driver, ok := strings.CutPrefix(key, volume.HoldKey(""))
 		rec, err := holdRecordOf(node, driver)
-		if !ok || err != nil || rebooted(node, rec) {
+		if !ok || err != nil || kube.Rebooted(node, rec) {
 			continue
 		}
 		for _, v := range rec.Volumes {

@@ -422,3 +422,20 @@ func TestHoldOfAFencedMigratedVolume(t *testing.T) {
 		}
 	})
 }
+
+func TestUnfenceAnnotationThatMeansNoIsRefused(t *testing.T) {
+	for _, value := range []string{"false", "False", " no ", "0", "OFF", "disabled", " ", ""} {
+		runCase(t, value, func(t *testing.T) {
+			s := newFixture(t, aNode(false, use), []string{"a"}, aPod("p", "a"))
+			s.failover()
+			s.targets.withdraw("a")
+			s.editNode(func(n *v1.Node) { n.Annotations[volume.AnnotationUnfence] = value })
+			advance(time.Minute)
+			s.held(true)
+			s.wantEvents(1, "UnfenceRefused n1")
+			if _, left := s.node().Annotations[volume.AnnotationUnfence]; left || s.fencer.lifted() > 0 {
+				t.Errorf("unfenced %d times, annotations %v", s.fencer.lifted(), s.node().Annotations)
+			}
+		})
+	}
+}

@@ -17,8 +17,10 @@ import (
 
 // removePods marks the pods Failed and deletes them. The node cannot write
 // their volumes any more, so nothing is lost by not waiting for it.
-func (hac *HAController) removePods(ctx context.Context, _ *live, op *operation) error {
+func (hac *HAController) removePods(ctx context.Context, l *live, op *operation) error {
 	op.outdated = true
+	hac.reached(ctx, op.progress, op.pvs, MilestoneFenced) // if the fence was excused
+	note := hac.fencedNote(l, op)
 	return forEach(ctx, hac.metrics, op.pods, func(pod *v1.Pod) error {
 		if forced(pod) {
 			return nil
@@ -26,7 +28,7 @@ func (hac *HAController) removePods(ctx context.Context, _ *live, op *operation)
 		if err := hac.markFailed(ctx, op, pod); err != nil {
 			return err
 		}
-		deleted, err := hac.forceDelete(ctx, pod)
+		deleted, err := hac.forceDelete(ctx, pod, note)
 		if deleted {
 			hac.reached(ctx, op.progress, op.pvs, MilestonePodDeleted)
 		}
@@ -79,8 +81,8 @@ func (hac *HAController) failPod(ctx context.Context, pod *v1.Pod, message strin
 }
 
 // forceDelete deletes the pod with this UID without a grace period. Its containers can no longer write
-// to the volume.
-func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted bool, err error) {
+// to the volume, and note says why in the event.
+func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod, note string) (deleted bool, err error) {
 	err = hac.write(ctx, func(ctx context.Context) error {
 		return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
 			GracePeriodSeconds: new(int64),
@@ -93,19 +95,21 @@ func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod) (deleted 
 	case err != nil: // a conflict: the pod of this UID is gone, which the next read shows
 		return false, fmt.Errorf("deleting pod %s: %w", podName(pod), err)
 	}
-	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, hac.fencedNote())
+	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, note)
 	return true, nil
 }
 
 // removeAttachments deletes the attachments back to back.
-func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *operation) error {
+func (hac *HAController) removeAttachments(ctx context.Context, l *live, op *operation) error {
 	op.outdated = true
+	note := hac.fencedNote(l, op)
+	hac.reached(ctx, op.progress, op.pvs, MilestoneFenced) // if the fence was excused, and there were no pods
 	hac.reached(ctx, op.progress, op.pvs, MilestonePodsGone)
 	err := forEach(ctx, hac.metrics, op.vas, func(va *storagev1.VolumeAttachment) error {
 		if va.DeletionTimestamp != nil {
 			return nil
 		}
-		return hac.detach(ctx, va)
+		return hac.detach(ctx, va, note)
 	})
 	if err != nil {
 		return err
@@ -116,7 +120,7 @@ func (hac *HAController) removeAttachments(ctx context.Context, _ *live, op *ope
 
 // detach deletes the VolumeAttachment with this UID. Its finalizer keeps it until the volume is
 // unpublished.
-func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachment) error {
+func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachment, note string) error {
 	err := hac.write(ctx, func(ctx context.Context) error {
 		return hac.client.StorageV1().VolumeAttachments().Delete(ctx, va.Name, metav1.DeleteOptions{
 			Preconditions: metav1.NewUIDPreconditions(string(va.UID)),
@@ -128,6 +132,6 @@ func (hac *HAController) detach(ctx context.Context, va *storagev1.VolumeAttachm
 	case err != nil: // a conflict: the one of this UID is gone, which the next read shows
 		return fmt.Errorf("deleting VolumeAttachment %s: %w", va.Name, err)
 	}
-	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, hac.fencedNote())
+	hac.event(va, v1.EventTypeWarning, VADeleteEventReason, "Deleted, since volume %s fails on node %s%s", pvOf(va), va.Spec.NodeName, note)
 	return nil
 }

@@ -176,7 +176,7 @@ func (hac *HAController) moveStandalone(ctx context.Context, r *standaloneReques
 	}
 	hac.reached(ctx, p, []string{r.pv}, MilestonePodsGone)
 	if va.DeletionTimestamp == nil {
-		if err := hac.detach(ctx, va); err != nil {
+		if err := hac.detach(ctx, va, ""); err != nil {
 			return err
 		}
 	}
@@ -214,7 +214,7 @@ func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, r *s
 		if forced(pod) {
 			return nil
 		}
-		deleted, err := hac.forceDelete(ctx, pod)
+		deleted, err := hac.forceDelete(ctx, pod, "")
 		if deleted {
 			hac.reached(ctx, p, []string{r.pv}, MilestonePodDeleted)
 		}

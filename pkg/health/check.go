@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -120,10 +121,14 @@ func (m *Monitor) handleCheckResults(ctx context.Context, results []checkResult)
 	}
 	for _, r := range results {
 		now := m.cfg.Clock.Now()
-		if r.err != nil {
+		switch {
+		case errors.Is(r.err, errNotYet):
+			m.metrics.checks.WithLabelValues("read").Inc()
+			klog.FromContext(ctx).V(2).Info("Waiting for a node", "node", r.check.node, "reason", r.err.Error())
+		case r.err != nil:
 			m.metrics.checks.WithLabelValues("failed").Inc()
 			klog.FromContext(ctx).Error(r.err, "Failed to check a health status, retrying", "node", r.check.node, "source", r.check.origin.source)
-		} else {
+		default:
 			m.metrics.checks.WithLabelValues("read").Inc()
 		}
 		r.stale = m.stale(r.check, now) // the Lease may have expired during the read

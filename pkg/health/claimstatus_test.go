@@ -42,6 +42,7 @@ func TestSweepsWriteTheClaim(t *testing.T) {
 		r.driver.fails(errors.New("away"))
 		r.sleep(10 * DefaultInterval)
 		r.wantVerdicts("vol@ Inaccessible confirmed=true suspect=false")
+		r.wantEvents(EventSweepFailed)
 
 		r.driver.reports(true, true)
 		r.sleep(4 * DefaultInterval)

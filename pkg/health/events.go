@@ -26,6 +26,9 @@ const (
 // EventNotMonitored on a Node: its node monitor is not working, so volumes may fail there unnoticed.
 const EventNotMonitored = "NodeNotMonitored"
 
+// EventSweepFailed on the CSIDriver: several sweeps in a row have failed or were incomplete.
+const EventSweepFailed = "HealthSweepFailed"
+
 type claimEvent struct {
 	eventType, reason, message string
 }
@@ -144,8 +147,10 @@ func advice(s Status, notReady string) string {
 		return "No pod is moved, since that cannot help. " + check
 	case s.State == volume.StateDataLoss:
 		return "No pod is moved. " + check + " Consider restoring from a backup."
-	case hasKind(s.Conditions, volume.Abnormal):
+	case hasKind(s.Conditions, volume.Abnormal) && s.Key.Everywhere():
 		return "The driver does not report what is wrong, nor on which node. No pod is moved (see --legacy-abnormal). " + check
+	case hasKind(s.Conditions, volume.Abnormal):
+		return "The driver does not report what is wrong. No pod is moved (see --legacy-abnormal). " + check
 	default:
 		return "No pod is moved. " + check
 	}
@@ -153,18 +158,9 @@ func advice(s Status, notReady string) string {
 
 // nodeNotReady returns a node that is not Ready and has a pod that uses the volume, or "".
 func (m *Monitor) nodeNotReady(handle volume.Handle) string {
-	for _, pv := range m.volumes.of(handle) {
-		claim := m.listers.claimOf(pv)
-		if claim == nil {
-			continue
-		}
-		for _, pod := range m.listers.podsByClaim(claim.Namespace + "/" + claim.Name) {
-			if pod.Spec.NodeName == "" || kube.Finished(pod) {
-				continue
-			}
-			if node, err := m.listers.nodes.Get(pod.Spec.NodeName); err == nil && !kube.NodeReady(node) {
-				return node.Name
-			}
+	for _, pod := range m.podsUsing(handle) {
+		if node, err := m.listers.nodes.Get(pod.Spec.NodeName); err == nil && !kube.NodeReady(node) {
+			return node.Name
 		}
 	}
 	return ""

@@ -99,7 +99,7 @@ type fixture struct {
 func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		logger := ktesting.NewLogger(t, ktesting.NewConfig())
+		logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.BufferLogs(true)))
 		ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logger))
 		r := &fixture{
 			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &fakeDriver{},

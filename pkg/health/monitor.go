@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -59,8 +60,10 @@ type Monitor struct {
 	readSlots chan struct{} // semaphore for live reads
 	writer    *claimWriter  // created by Run; nil with DisableClaimStatus
 
-	// noHealth is owned by sweep. It is true if the last sweep returned volume.ErrNoHealth.
-	noHealth bool
+	// Owned by sweep.
+	noHealth      bool // the last sweep returned volume.ErrNoHealth
+	failedSweeps  int  // in a row
+	sweepReported events.Dedup[string, bool]
 
 	// failed maps each node that is down to the last renewTime of its Lease.
 	failed sync.Map
@@ -126,6 +129,7 @@ func New(cfg Config) (*Monitor, error) {
 		readSlots:   make(chan struct{}, maxReads),
 		changed:     make(chan struct{}, 1),
 	}
+	m.tracker.inUse = m.inUse
 	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 	for _, informer := range m.informers() {
 		m.synced = append(m.synced, informer.HasSynced)

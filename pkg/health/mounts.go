@@ -21,13 +21,14 @@ import (
 )
 
 // A kubelet checks only mounted volumes. A pod that returns to a node whose path to the volume is still
-// broken would therefore wait forever. So FailedMount events count as a report, but only on nodes where
-// the volume has failed before.
+// broken would therefore wait forever. So its events about failed mounts count as a report, but only on
+// nodes where the volume has failed before.
 
 const (
-	// reasonFailedMount is the reason of the kubelet's events, and reasonMountFails
-	// that of the condition made from them.
+	// reasonFailedMount and, for a raw block volume, reasonFailedMap are the reasons of the kubelet's
+	// events. reasonMountFails is that of the condition made from them.
 	reasonFailedMount = "FailedMount"
+	reasonFailedMap   = "FailedMapVolume"
 	reasonMountFails  = "MountFails"
 	// A mount counts as failing after mountFailureFactor times Config.ConfirmAfter, 2 minutes by default. A
 	// slow mount first fails at the kubelet's 2-minute timeout, so it gets twice that.
@@ -149,7 +150,7 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 		return []volume.Reading{reading}, nil
 	}
 	events, err := m.cfg.Client.CoreV1().Events(w.pod.Namespace).List(ctx, metav1.ListOptions{
-		FieldSelector: fields.Set{"involvedObject.uid": string(w.uid), "reason": reasonFailedMount}.String(),
+		FieldSelector: fields.OneTermEqualSelector("involvedObject.uid", string(w.uid)).String(),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("listing the events of pod %s: %w", w.pod, err)
@@ -168,7 +169,8 @@ func mountFailure(events []v1.Event, w mountWait) (message string, lasted time.D
 	var first, last time.Time
 	for i := range events {
 		e := &events[i]
-		if e.InvolvedObject.UID != w.uid || e.Reason != reasonFailedMount || !strings.Contains(e.Message, fmt.Sprintf(" failed for volume %q", w.pv)) {
+		failed := e.Reason == reasonFailedMount || e.Reason == reasonFailedMap
+		if e.InvolvedObject.UID != w.uid || !failed || !strings.Contains(e.Message, fmt.Sprintf(" failed for volume %q", w.pv)) {
 			continue
 		}
 		if from := e.FirstTimestamp.Time; first.IsZero() || from.Before(first) {

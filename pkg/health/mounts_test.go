@@ -131,3 +131,15 @@ func TestFailedNodesAreKept(t *testing.T) {
 		}
 	})
 }
+
+// The kubelet reports a raw block volume under another reason.
+func TestFailingMapOfABlockVolumeIsAReport(t *testing.T) {
+	for reason, want := range map[string][]string{"FailedMapVolume": {confirmedOnN1}, "FailedAttachVolume": nil} {
+		event := failedMount(waitingPod("p", "pv"), "a", `MapVolume.SetUpDevice failed for volume "pv" : rpc error: code = Internal desc = no path`, 0, 2*time.Minute)
+		event.Reason = reason
+		run(t, nil, returnedToFailedNode(event), func(r *fixture) {
+			r.waitIntervals(2)
+			r.wantVerdicts(want...)
+		})
+	}
+}

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
@@ -41,8 +42,12 @@ func (m *Monitor) syncNodeReport(ctx context.Context, csiNode *storagev1.CSINode
 		return
 	}
 	renewed := m.reports.observe(csiNode.Name, report.Time.Time, now)
+	fenced := m.fencedOn(csiNode.Name)
 	var readings []volume.Reading
 	for _, r := range m.reportReadings(report, csiNode.Name, now) {
+		if fenced.Has(r.Key.Handle) && !r.Healthy() {
+			continue // The fence causes these errors, so they say nothing about the node.
+		}
 		// Ignore unknown volumes, and keep nothing for volumes that were healthy all along.
 		attached := m.tracker.attached.Has(r.Key)
 		if exists := attached || len(m.volumes.names[r.Key.Handle]) > 0; exists && (!r.Healthy() || m.tracker.knows(r.Key)) {
@@ -53,6 +58,24 @@ func (m *Monitor) syncNodeReport(ctx context.Context, csiNode *storagev1.CSINode
 	if renewed {
 		m.tracker.nodeRenewed(csiNode.Name, now)
 	}
+}
+
+// fencedOn returns the volumes that the node's hold lists as fenced. A reboot clears that mark before the
+// node monitor replaces its report, so detached volumes of a rebooted node count too.
+func (m *Monitor) fencedOn(name string) sets.Set[volume.Handle] {
+	key := volume.HoldKey(m.cfg.DriverName)
+	node, err := m.listers.nodes.Get(name)
+	if err != nil || node.Annotations[key] == "" {
+		return nil
+	}
+	record, _ := volume.ParseHoldRecord(node.Annotations[key]) // hacontroller reports an unreadable one
+	fenced := sets.Set[volume.Handle]{}
+	for _, held := range record.Volumes {
+		if held.Fenced || kube.Rebooted(node, record) && !m.tracker.attached.Has(volume.Key{Handle: held.Handle, Node: name}) {
+			fenced.Insert(held.Handle)
+		}
+	}
+	return fenced
 }
 
 // reportOf parses the node monitor's report. A missing report is empty.

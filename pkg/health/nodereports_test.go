@@ -162,3 +162,10 @@ func TestNodeIsNotMonitored(t *testing.T) {
 		})
 	}
 }
+
+func TestVolumeConditionOfTheNodePluginNamesItsNode(t *testing.T) {
+	run(t, nil, baseObjects(), func(r *fixture) {
+		r.confirmReport(volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: &volume.Condition{Kind: volume.Abnormal}})
+		r.wantEvents("degraded from node n1. The driver does not report what is wrong. ")
+	})
+}

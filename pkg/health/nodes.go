@@ -41,12 +41,14 @@ func stoppedResponding(node *v1.Node) bool {
 
 // whyDown names the strongest evidence against a node that is down; nil is a deleted Node.
 func whyDown(node *v1.Node) string {
-	switch {
-	case node == nil:
+	if node == nil {
 		return "its Node object was deleted"
-	case kube.PoweredOff(node) != "":
-		return "it has the taint " + kube.PoweredOff(node)
-	case stoppedResponding(node):
+	}
+	// The taint is only named here, so it need not prove that the machine is off.
+	if taint := kube.PoweredOff(node, volume.TrustShutdownAlways); taint != "" {
+		return "it has the taint " + taint
+	}
+	if stoppedResponding(node) {
 		return "its Ready condition is Unknown"
 	}
 	return "its Lease is not renewed"
@@ -141,6 +143,9 @@ func (m *Monitor) readRenewTime(ctx context.Context, node string) (time.Time, er
 	return lease.Spec.RenewTime.Time, nil
 }
 
+// errNotYet is the result of a check that found a node not to have failed so far. It is no fault.
+var errNotYet = errors.New("the node does not count as failed yet")
+
 // readNode reads the Node and its Lease from the API server, because kube-controller-manager may have
 // missed renewals. last is the event loop's view of the Lease.
 func (m *Monitor) readNode(ctx context.Context, c check, last leaseState) ([]volume.Reading, error) {
@@ -149,7 +154,7 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseState) ([]vol
 		grace = max(grace, last.grace)
 	}
 	if m.cfg.Clock.Since(last.at) < grace {
-		return nil, fmt.Errorf("the Lease of node %s has not been watched for %v yet", c.node, grace)
+		return nil, fmt.Errorf("%w: its Lease has been watched for less than %v", errNotYet, grace)
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -165,7 +170,7 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseState) ([]vol
 		return nil, err
 	}
 	if !renewTime.IsZero() && !renewTime.Equal(last.renewTime) {
-		return nil, errors.New("node " + c.node + " is reported as not responding, but renews its Lease")
+		return nil, fmt.Errorf("%w: it renews its Lease", errNotYet)
 	}
 	within := renewedWithin
 	if down {
@@ -174,9 +179,9 @@ func (m *Monitor) readNode(ctx context.Context, c check, last leaseState) ([]vol
 	switch {
 	case m.server.availableFor(m.cfg.Clock.Now()) < within:
 		// After an API server outage all Leases are old, and healthy nodes may become Unknown.
-		return nil, fmt.Errorf("node %s has not renewed its Lease; waiting until the API server has been available for %v", c.node, within)
+		return nil, fmt.Errorf("%w: the API server has been available for less than %v", errNotYet, within)
 	case !down && !m.cfg.FailedByLease:
-		return nil, fmt.Errorf("node %s has not renewed its Lease, but its Ready condition is not Unknown yet", c.node)
+		return nil, fmt.Errorf("%w: its Ready condition is not Unknown", errNotYet)
 	}
 	m.failed.Store(c.node, renewTime)
 	return nodeReadings(whyDown(node), c.keys, m.cfg.Clock.Now()), nil

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
+	"k8s.io/klog/v2"
+	"k8s.io/klog/v2/ktesting"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -291,4 +293,14 @@ func TestLeases(t *testing.T) {
 	if l.fresh("n2", seen) {
 		t.Fatal("an unknown node is fresh")
 	}
+}
+
+func TestWaitingForANodeToFailLogsNoError(t *testing.T) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionUnknown)), func(r *fixture) {
+		r.sleep(time.Minute)
+		r.wantVerdicts(confirmedOnN1)
+		if log := klog.FromContext(r.ctx).GetSink().(ktesting.Underlier).GetBuffer().String(); strings.Contains(log, "ERROR") {
+			t.Errorf("log:\n%s", log)
+		}
+	})
 }

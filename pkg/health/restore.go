@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -27,6 +28,9 @@ func (m *Monitor) restore(ctx context.Context, now time.Time) {
 
 // restoreHolds makes a suspicion of each volume held for less than Config.SuspectFor. The times come
 // from another process's clock, so future ones count as now.
+//
+// A hold does not record whether the node or only its path to the volume failed. So a node that is
+// down or has rebooted is not suspected, nor is a fenced volume, which is held until the node is clean.
 func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
 	nodes, _ := m.listers.nodes.List(labels.Everything()) // listers do not fail
 	source := volume.SourcePodStatus
@@ -44,6 +48,9 @@ func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
 			continue
 		}
 		for _, held := range record.Volumes {
+			if held.Fenced || kube.Rebooted(node, record) || stoppedResponding(node) {
+				continue
+			}
 			since := record.HeldSince(held).Time
 			if since.After(now) {
 				since = now

@@ -1,9 +1,13 @@
 package health
 
 import (
+	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -102,7 +106,12 @@ func (t *tracker) expire(key volume.Key, e *entry, now time.Time) {
 			t.markDirty(key)
 		}
 	}
-	if e.suspicion != nil && !now.Before(e.suspicion.until) {
+	switch s := e.suspicion; {
+	case s == nil || now.Before(s.until):
+	case t.attached.Has(key) && !e.reportedHealthy(s.source) && !t.inUse(key):
+		// The node has not unmounted the volume, and moving it needs the verdict.
+		t.setSuspicion(key, s.observation, s.source, s.began, now.Add(max(t.rules.suspectFor, time.Second)))
+	default:
 		e.suspicion = nil
 		t.markDirty(key)
 	}
@@ -110,4 +119,21 @@ func (t *tracker) expire(key volume.Key, e *entry, now time.Time) {
 		e.incidents, e.incidentsUntil = 0, time.Time{}
 		t.markDirty(key)
 	}
+}
+
+// inUse reports whether a pod that is not being deleted has the volume mounted on the node.
+func (m *Monitor) inUse(key volume.Key) bool {
+	return slices.ContainsFunc(m.podsUsing(key.Handle), func(pod *v1.Pod) bool {
+		return pod.Spec.NodeName == key.Node && pod.DeletionTimestamp == nil && volumesMounted(pod)
+	})
+}
+
+// podsUsing lists the scheduled, unfinished pods that use the volume.
+func (m *Monitor) podsUsing(handle volume.Handle) (pods []*v1.Pod) {
+	for _, pv := range m.volumes.of(handle) {
+		if claim := m.listers.claimOf(pv); claim != nil {
+			pods = append(pods, m.listers.podsByClaim(claim.Namespace+"/"+claim.Name)...)
+		}
+	}
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.Spec.NodeName == "" || kube.Finished(pod) })
 }

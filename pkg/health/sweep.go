@@ -5,12 +5,14 @@ import (
 	"errors"
 	"slices"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -78,6 +80,9 @@ func (m *Monitor) sweep(ctx context.Context) error {
 		return err
 	}
 	m.recordSweep(sweep, err, start)
+	if ctx.Err() == nil {
+		m.reportSweep(sweep, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -87,6 +92,28 @@ func (m *Monitor) sweep(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	return err
+}
+
+// failedSweepsReported is the number of consecutive failed or incomplete sweeps that gets an event.
+const failedSweepsReported = 3
+
+// reportSweep records an event while sweeps keep failing, and repeats it before it expires.
+func (m *Monitor) reportSweep(sweep volume.Sweep, err error) {
+	if err == nil && (sweep.Complete || len(sweep.Readings) == 0) { // a Sweeper that has nothing to return says why
+		m.failedSweeps = 0
+		m.sweepReported.Forget(m.cfg.DriverName)
+		return
+	}
+	m.failedSweeps++
+	if m.failedSweeps < failedSweepsReported || m.cfg.Recorder == nil || !m.sweepReported.Due(m.cfg.DriverName, err != nil, m.cfg.Clock.Now()) {
+		return
+	}
+	why := "the driver answered for only some volumes, and ha-sidecar's log has the error"
+	if err != nil {
+		why = text.Prefix(err.Error(), maxMessageBytes/2)
+	}
+	m.cfg.Recorder.Eventf(&v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: m.cfg.DriverName}, v1.EventTypeWarning, EventSweepFailed,
+		"Asking the driver for the health of its volumes failed %d times in a row: %s. Volumes without an answer keep their last known state. Check the driver's log.", m.failedSweeps, why)
 }
 
 // queryVanished queries the unhealthy volumes that the driver no longer lists: they may have recovered,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -187,4 +188,25 @@ func TestDriverWithoutHealthIsSweptOnceItHasIt(t *testing.T) {
 		r.waitIntervals(4)
 		r.wantVerdicts("vol@ Degraded confirmed=true suspect=false")
 	})
+}
+
+func TestSweepsThatKeepFailingAreReported(t *testing.T) {
+	for want, fail := range map[string]func(*fakeDriver){
+		"the list has no end": func(d *fakeDriver) { d.fails(errors.New("the list has no end")) },
+		"only some volumes":   func(d *fakeDriver) { d.reports(false, false, volume.Reading{Key: volume.Key{Handle: "vol"}}) },
+	} {
+		run(t, nil, baseObjects(), func(r *fixture) {
+			for range 2 {
+				r.driver.reports(true, false)
+				r.waitIntervals(1)
+				fail(r.driver)
+				r.waitIntervals(1)
+				r.wantEvents()
+				r.waitIntervals(10)
+				if got := r.events(); len(got) != 1 || !strings.HasPrefix(got[0], "Warning HealthSweepFailed") || !strings.Contains(got[0], want) {
+					t.Errorf("events %q, want one with %q", got, want)
+				}
+			}
+		})
+	}
 }

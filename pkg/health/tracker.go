@@ -32,7 +32,9 @@ type tracker struct {
 	byNode   map[string]sets.Set[volume.Key]
 	// attached are the keys with a VolumeAttachment.
 	attached sets.Set[volume.Key]
-	timers   timers
+	// inUse reports whether a pod runs with the volume on the node.
+	inUse  func(volume.Key) bool
+	timers timers
 
 	// published has the adverse statuses as of the last call of transitions. dirty has the keys that may
 	// have changed since.
@@ -49,6 +51,7 @@ func newTracker(r rules) *tracker {
 		byOrigin:    map[origin]sets.Set[volume.Key]{},
 		byNode:      map[string]sets.Set[volume.Key]{},
 		attached:    sets.Set[volume.Key]{},
+		inUse:       func(volume.Key) bool { return false },
 		published:   map[volume.Key]Status{},
 		dirty:       sets.Set[volume.Key]{},
 		dirtyClaims: sets.Set[volume.Handle]{},

@@ -14,9 +14,10 @@ const (
 	// an error before the pod is moved, such as "5m".
 	AnnotationStallTimeout = "ha-sidecar.io/stall-timeout"
 	// AnnotationPaused on a CSIDriver or a Node pauses moves, for example for maintenance. The value is a
-	// free-form reason.
+	// free-form reason; one that means no, such as "false", pauses nothing.
 	AnnotationPaused = "ha-sidecar.io/paused"
-	// AnnotationUnfence on a Node declares that the node is clean, which releases its hold.
+	// AnnotationUnfence on a Node declares that the node is clean, which releases its hold. The value is a
+	// free-form reason; one that is blank or means no is refused.
 	AnnotationUnfence = "ha-sidecar.io/unfence"
 )
 

@@ -37,6 +37,9 @@ func (d *debug) leader(w http.ResponseWriter, _ *http.Request) {
 // errDisabled is returned by the debug page of a disabled controller.
 var errDisabled = errors.New("this controller is not enabled: see --controllers and --failover-mode")
 
+// errBadFilter is returned by a debug page whose query cannot be used.
+var errBadFilter = errors.New("invalid filter")
+
 // page serves the result of show, and whether this process leads: a standby's state is incomplete and
 // stale.
 func (d *debug) page(show func(*controllers, *http.Request) (any, error)) http.Handler {
@@ -50,6 +53,9 @@ func (d *debug) page(show func(*controllers, *http.Request) (any, error)) http.H
 		switch {
 		case errors.Is(err, errDisabled):
 			http.Error(w, err.Error(), http.StatusNotFound)
+			return
+		case errors.Is(err, errBadFilter):
+			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

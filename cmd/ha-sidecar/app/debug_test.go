@@ -94,6 +94,7 @@ func TestDebugPages(t *testing.T) {
 	want(http.StatusOK, "/debug/failover", `"leads": true`)
 	want(http.StatusOK, "/debug/failover", `"brake": {`)
 	want(http.StatusServiceUnavailable, "/debug/failover?pod=a/b", "failover is not running")
+	want(http.StatusBadRequest, "/debug/failover?pod=b", "NAMESPACE/NAME")
 	want(http.StatusOK, "/debug/health", `"content": []`)
 	want(http.StatusOK, "/debug/provisioner", `"opened": false`)
 	want(http.StatusOK, "/debug/provisioner?claim=a/b", `"begun": []`)

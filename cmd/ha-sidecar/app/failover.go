@@ -53,6 +53,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&f.EvictDeadline, "evict-deadline", f.EvictDeadline, "how long evicted pods on a Ready node may take to stop")
 	fs.DurationVar(&f.EvictGraceMax, "evict-grace-max", f.EvictGraceMax, "longest grace period of evicted pods")
 	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how a failed node is detected: notready or lease")
+	fs.StringVar((*string)(&f.Policy.TrustShutdown), "trust-shutdown-taint", string(f.Policy.TrustShutdown), "whether the cloud's shutdown taint means off: auto (not on vSphere), always or never")
 	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "at --evict-deadline, fence and delete pods despite a PodDisruptionBudget")
 }
 
@@ -119,6 +120,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 		hacontroller.WithInformerFactory(d.shared),
 		hacontroller.WithTargets(decider),
 		hacontroller.WithStrictScope(),
+		hacontroller.WithShutdownTrust(policy.TrustShutdown),
 		hacontroller.WithRecovery(func(h volume.Handle, node string) bool {
 			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
 		}),
@@ -173,7 +175,7 @@ func (f unpublishFence) Fence(ctx context.Context, va *storagev1.VolumeAttachmen
 // Unfence has nothing to lift: the next publish gives access again.
 func (f unpublishFence) Unfence(context.Context, string) error { return nil }
 
-// showFailover shows the last decision, or with ?pod=NAMESPACE/NAME a fresh decision for that pod.
+// showFailover shows the last decision, or with ?pod=NAMESPACE/NAME those of its answers that concern the pod.
 func showFailover(c *controllers, r *http.Request) (any, error) {
 	if c.decider == nil {
 		return nil, errDisabled
@@ -183,6 +185,9 @@ func showFailover(c *controllers, r *http.Request) (any, error) {
 		return c.decider.Decisions(), nil
 	}
 	namespace, name, _ := strings.Cut(pod, "/")
+	if namespace == "" || name == "" {
+		return nil, fmt.Errorf("%w: use ?pod=NAMESPACE/NAME", errBadFilter)
+	}
 	answers, err := c.decider.Explain(namespace, name)
 	if answers == nil {
 		answers = []failover.Answer{}

@@ -1,0 +1,59 @@
+package failover
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/klog/v2"
+	"k8s.io/klog/v2/ktesting"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+func TestSuccessorOfAForceDeletedPodIsToldWhyItWaits(t *testing.T) {
+	for _, fence := range []string{"unpublish", "none"} {
+		w := cluster("policy fence="+fence, "pod db-0 on=n2 uses=data uid=successor phase=Pending")
+		run(t, w, func(t *testing.T, r *rig) {
+			v := fails("data", "n1")
+			v.Confirmed, v.SuspectUntil = false, time.Now().Add(10*time.Minute)
+			r.health.set(v)
+			r.wantSent("", 45*time.Second)
+			events := r.events.drain()
+			if !slices.ContainsFunc(events, func(e string) bool {
+				return strings.HasPrefix(e, "Pod/db-0 Warning FailoverDelayed") && strings.Contains(e, "deleted before the failure was confirmed")
+			}) {
+				t.Errorf("fence %s: events %q", fence, events)
+			}
+		})
+	}
+}
+
+func TestExplainHasEveryAnswerAboutThePodsVolumes(t *testing.T) {
+	unconfirmed, degraded := fails("data", "n1"), fails("data", "n1")
+	unconfirmed.Confirmed, degraded.State = false, volume.StateDegraded
+	for want, v := range map[Code]volume.Verdict{CodeUnconfirmed: unconfirmed, CodeDegraded: degraded, CodeEverywhere: fails("data", "")} {
+		run(t, cluster("volume b", "pod b-0 on=n1 uses=b"), func(t *testing.T, r *rig) {
+			r.health.set(v)
+			r.awaitReconcile()
+			if answers, err := r.c.Explain("default", "db-0"); err != nil || len(answers) != 1 || answers[0].Primary().Code != want {
+				t.Errorf("answers %+v, error %v, want %s", answers, err, want)
+			}
+			if answers, err := r.c.Explain("default", "b-0"); err != nil || len(answers) > 0 {
+				t.Errorf("answers about a healthy pod %+v, error %v", answers, err)
+			}
+		})
+	}
+}
+
+func TestLogNamesThePodAndTheClaim(t *testing.T) {
+	run(t, cluster(), func(t *testing.T, r *rig) {
+		logger := ktesting.NewLogger(t, ktesting.NewConfig(ktesting.BufferLogs(true)))
+		r.c.logAnswers(klog.NewContext(t.Context(), logger), base().decide())
+		log := logger.GetSink().(ktesting.Underlier).GetBuffer().String()
+		if !strings.Contains(log, "default/db-0") || !strings.Contains(log, "default/data") {
+			t.Errorf("log: %s", log)
+		}
+	})
+}

@@ -1,0 +1,61 @@
+package failover
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// deadMounts lets the pods fail one after the other, each given as NAME@NODE, and returns the world in
+// which the circuit breaker has just become half-open.
+func deadMounts(pods ...string) *world {
+	w := newWorld("node n1", "node n2", "node n3")
+	for _, pod := range pods {
+		name, node, _ := strings.Cut(pod, "@")
+		set := name[:strings.LastIndex(name, "-")]
+		w.add("volume "+name, fmt.Sprintf("pod %s on=%s uses=%s owner=StatefulSet/%s", name, node, name, set), "attached "+name+" "+node, "verdict "+name+" "+node)
+		w.now = w.now.Add(time.Second)
+	}
+	w.decide()
+	w.now = w.now.Add(w.policy.StormCooldown)
+	return w
+}
+
+func movedVolumes(d Decision) (pvs []string) {
+	for _, a := range d.Answers {
+		if a.Action == ActionMove {
+			pvs = append(pvs, a.PV)
+		}
+	}
+	return pvs
+}
+
+// By default a StatefulSet recreates a pod only when all lower ordinals are Ready.
+func TestLowestOrdinalIsMovedFirst(t *testing.T) {
+	for want, pods := range map[string][]string{
+		"db-0":    {"db-2@n1", "db-1@n2", "db-0@n3"},
+		"my-db-9": {"my-db-10@n1", "my-db-9@n2"},
+		"old-1":   {"old-2@n1", "new-0@n2", "old-1@n3"},
+	} {
+		if got := movedVolumes(deadMounts(pods...).decide()); !slices.Equal(got, []string{want}) {
+			t.Errorf("of %v the trial moves %v, want %s", pods, got, want)
+		}
+	}
+}
+
+// db-1 would keep its node held while it is not recreated, and db-0 waits for that hold.
+func TestTrialDoesNotOvertakeALowerOrdinal(t *testing.T) {
+	w := deadMounts("db-0@n2", "db-1@n1", "other-0@n1").add("node n1 held")
+	if got := movedVolumes(w.decide()); !slices.Equal(got, []string{"other-0"}) {
+		t.Errorf("the trial moves %v, want other-0", got)
+	}
+}
+
+func TestLowerOrdinalThatIsRefusedDelaysNoTrial(t *testing.T) {
+	w := deadMounts("db-0@n2", "db-1@n1").add("node n2 annotation=ha-sidecar.io/paused=repair")
+	if got := movedVolumes(w.decide()); !slices.Equal(got, []string{"db-1"}) {
+		t.Errorf("the trial moves %v, want db-1", got)
+	}
+}

@@ -1,0 +1,144 @@
+package hacontroller
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+func shutDown(n *v1.Node) {
+	n.Spec.Taints = append(n.Spec.Taints, v1.Taint{Key: "node.cloudprovider.kubernetes.io/shutdown", Effect: v1.TaintEffectNoSchedule})
+}
+
+// wantMessage checks that an event begins with prefix, and that all such events contain part.
+func (w *cluster) wantMessage(prefix, part string) {
+	w.t.Helper()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if countPrefix(w.events, prefix) == 0 || slices.ContainsFunc(w.events, func(e string) bool { return strings.HasPrefix(e, prefix) && !strings.Contains(e, part) }) {
+		w.t.Errorf("events %q, want %q with %q", w.events, prefix, part)
+	}
+}
+
+// A machine that counts as off may be hibernated, and write its page cache when it resumes.
+func TestDeclaredFenceIsCalledThoughTheMachineIsOff(t *testing.T) {
+	for name, with := range map[string]func(*fakeFencer) Option{
+		"unpublish": func(f *fakeFencer) Option { return WithFencer(f) },
+		"network":   func(f *fakeFencer) Option { return WithNetworkFencer(&fakeNetworkFencer{fakeFencer: f}) },
+	} {
+		runCase(t, name, func(t *testing.T) {
+			s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))
+			s.fencer.hang = make(chan struct{})
+			s.start(with(s.fencer))
+			s.signal("a")
+			advance(5 * time.Second)
+			s.exists("p", true)
+			close(s.fencer.hang)
+			synctest.Wait()
+			s.wantWrites(1, "fence va-a-n1", "delete pods p", "delete volumeattachments")
+			s.wantMessage("ForceDe", "the driver has acknowledged")
+		})
+	}
+}
+
+func TestMachineThatIsOffExcusesAFailedFence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))
+		s.fencer.failures = 100
+		s.failover()
+		advance(fenceRetryBase)
+		s.exists("va-a-n1", false)
+		s.wantMessage("FenceFailed", "the move goes on while the machine is off")
+		s.wantMessage("ForceDe", "the fence is not acknowledged, but the machine is off")
+	})
+}
+
+func TestMachineThatIsOffExcusesHangingFences(t *testing.T) {
+	var pvs []string
+	for i := range 3 * callsPerNode {
+		pvs = append(pvs, fmt.Sprintf("v%d", i))
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), pvs, aPod("p", pvs...))
+		s.fencer.hang = make(chan struct{})
+		s.start(WithFencer(s.fencer), WithFenceTimeout(time.Hour), WithReconcileInterval(time.Hour))
+		s.signal("v0")
+		advance(time.Minute)
+		s.exists("p", true)
+		s.editNode(shutDown)
+		advance(11 * time.Second)
+		s.exists("p", false)
+		s.wantMessage("ForceDe", "the fence is not acknowledged, but the machine is off")
+		close(s.fencer.hang)
+		synctest.Wait()
+		s.wantWrites(len(pvs), "fence ")
+	})
+}
+
+func TestMachineThatStartsAgainExcusesNoFence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))
+		s.fencer.hang = make(chan struct{})
+		var back atomic.Bool
+		s.before = func(line string) error {
+			if strings.HasPrefix(line, "patch pods") && !back.Load() {
+				return errors.New("the API server is busy")
+			}
+			return nil
+		}
+		s.failover()
+		advance(offFenceWait + time.Second)
+		s.editNode(setReady)
+		back.Store(true)
+		advance(3 * DefaultFenceTimeout)
+		s.wantWrites(0, "delete")
+	})
+}
+
+func TestEventsClaimNoFenceWhereNoneIsDeclared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false, shutDown), []string{"a"}, aPod("p", "a"))
+		s.start()
+		s.signal("a")
+		s.wantMessage("ForceDe", "on node n1; the machine is off, by its taint node.cloudprovider.kubernetes.io/shutdown")
+	})
+}
+
+func onVSphere(n *v1.Node) { n.Spec.ProviderID = "vsphere://4237a1f0" }
+
+// vSphere sets the shutdown taint for a suspended machine too.
+func TestShutdownTaintCountsOnlyWhereItIsTrusted(t *testing.T) {
+	elsewhere := func(n *v1.Node) { n.Spec.ProviderID = "aws:///eu-west-1a/i-0abc" }
+	outOfService := func(n *v1.Node) {
+		n.Spec.Taints = append(n.Spec.Taints, v1.Taint{Key: v1.TaintNodeOutOfService, Effect: v1.TaintEffectNoExecute})
+	}
+	for name, tc := range map[string]struct {
+		node  func(*v1.Node)
+		trust volume.ShutdownTrust
+		stays bool
+	}{
+		"by default":                {elsewhere, "", false},
+		"by default, on vSphere":    {onVSphere, "", true},
+		"auto, on vSphere":          {onVSphere, volume.TrustShutdownAuto, true},
+		"always, on vSphere":        {onVSphere, volume.TrustShutdownAlways, false},
+		"never":                     {elsewhere, volume.TrustShutdownNever, true},
+		"never, but out of service": {outOfService, volume.TrustShutdownNever, false},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			s := newFixture(t, aNode(false, shutDown, tc.node), []string{"a"}, aPod("p", "a"))
+			s.start(WithShutdownTrust(tc.trust))
+			s.signal("a")
+			advance(time.Minute)
+			s.exists("p", tc.stays)
+		})
+	}
+}

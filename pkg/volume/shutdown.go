@@ -1,0 +1,19 @@
+package volume
+
+// ShutdownTrust selects the nodes on which the cloud's shutdown taint proves that the machine is off.
+// The zero value is TrustShutdownAuto.
+type ShutdownTrust string
+
+const (
+	// TrustShutdownAuto trusts the taint except on vSphere, which also sets it for a suspended machine.
+	TrustShutdownAuto ShutdownTrust = "auto"
+	// TrustShutdownAlways trusts the taint on every node.
+	TrustShutdownAlways ShutdownTrust = "always"
+	// TrustShutdownNever is for clusters whose machines may hibernate.
+	TrustShutdownNever ShutdownTrust = "never"
+)
+
+// Valid reports whether t is one of the constants, or zero.
+func (t ShutdownTrust) Valid() bool {
+	return t == "" || t == TrustShutdownAuto || t == TrustShutdownAlways || t == TrustShutdownNever
+}
