@@ -59,3 +59,17 @@ func TestLowerOrdinalThatIsRefusedDelaysNoTrial(t *testing.T) {
 		t.Errorf("the trial moves %v, want db-1", got)
 	}
 }
+
+func TestOrderedStatefulSetLeavesDeadMountsInTime(t *testing.T) {
+	o := newOutage(3, 0)
+	o.after = map[string]string{"db-1": "db-0", "db-2": "db-1"}
+	for name, node := range map[string]string{"db-2": "n0", "db-1": "n1", "db-0": "n2"} {
+		o.world.add("volume " + name)
+		o.place(name, node)
+		o.dead[name] = node
+	}
+	took := o.play(func(Decision) bool { return o.writing() == len(o.pods) })
+	if want := o.world.policy.StormCooldown + time.Minute; took > want {
+		t.Errorf("all write after %s, want at most %s", took, want)
+	}
+}

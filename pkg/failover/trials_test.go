@@ -27,6 +27,8 @@ type outage struct {
 	held map[string]map[string]bool
 	// mostDown is how many pods had no node, or did not run there, at the worst moment.
 	mostDown int
+	// after names the pod that must write before a pod is recreated, as in an OrderedReady StatefulSet.
+	after map[string]string
 }
 
 func newOutage(nodes, podsOnEach int) *outage {
@@ -106,6 +108,20 @@ func (o *outage) evict(name, node string) {
 	o.held[node][name] = true
 	o.pods[name] = ""
 	o.world.add("node "+node+" held", "remove attached "+name+" "+node, "verdict "+name+" "+node+" suspect=10m", "pod "+name+" phase=Pending uses="+name)
+	if !o.recreated(name) {
+		o.world.add("remove pod " + name)
+	}
+}
+
+// recreated reports whether all lower ordinals of a pod write.
+func (o *outage) recreated(name string) bool {
+	lower, ok := o.after[name]
+	return !ok || o.writes(lower) && o.recreated(lower)
+}
+
+func (o *outage) writes(name string) bool {
+	node := o.pods[name]
+	return node != "" && o.reaches(name, node) && !o.world.now.Before(o.runsAt[name])
 }
 
 // release takes the hold off nodes whose volumes have recovered.
@@ -129,7 +145,7 @@ func (o *outage) release() {
 func (o *outage) schedule() {
 	w := o.world
 	for _, name := range slices.Sorted(maps.Keys(o.pods)) {
-		if o.pods[name] == "" {
+		if o.pods[name] == "" && o.recreated(name) {
 			for _, node := range o.nodes {
 				if len(w.nodes[node].Spec.Taints) == 0 {
 					o.place(name, node)
@@ -152,8 +168,8 @@ func (o *outage) schedule() {
 }
 
 func (o *outage) writing() (n int) {
-	for name, node := range o.pods {
-		if node != "" && o.reaches(name, node) && !o.world.now.Before(o.runsAt[name]) {
+	for name := range o.pods {
+		if o.writes(name) {
 			n++
 		}
 	}

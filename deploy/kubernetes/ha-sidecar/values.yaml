@@ -122,6 +122,9 @@ failover:
   # -- When a node counts as failed. notready: when Kubernetes marks it so, after about 50 s. lease:
   # when it has not renewed its Lease for about 22 s; needs a fence.
   nodeFailure: notready
+  # -- Whether the cloud's shutdown taint means that the machine is off. auto: except on vSphere, which
+  # also sets it for a suspended VM. always. never: for machines that can hibernate.
+  trustShutdownTaint: auto
   # -- Limit of the circuit breaker: a number, or a percentage below 50% of the nodes with the driver.
   # 100% disables it.
   maxFailingNodes: "20%"

@@ -205,6 +205,9 @@ volumeMounts:
 - --csi-addons-address=/run/csi/{{ . }}
 {{- end }}
 - --node-failure={{ .Values.failover.nodeFailure }}
+{{- if ne (.Values.failover.trustShutdownTaint | default "auto") "auto" }}
+- --trust-shutdown-taint={{ .Values.failover.trustShutdownTaint }}
+{{- end }}
 - --max-failing-nodes={{ .Values.failover.maxFailingNodes }}
 - --moves-per-minute={{ .Values.failover.movesPerMinute }}
 - --evict-deadline={{ .Values.failover.evictDeadline }}
