@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -21,8 +23,7 @@ const (
 )
 
 // checkHold, when due, finds the fenced volumes that are gone from the node. The node stays held until
-// they are reported. The kubelet may mount a volume while it has a VolumeAttachment, so that is checked
-// before the leftovers.
+// they are reported.
 func (r *reporter) checkHold(ctx context.Context) error {
 	r.mu.Lock()
 	at := r.holdAt
@@ -35,24 +36,19 @@ func (r *reporter) checkHold(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.clean = nil
+	r.clean, r.notClean = nil, nil
 	for _, v := range record.Volumes {
 		if !v.Fenced || v.Handle == "" {
 			continue
 		}
-		attached, err := r.attached(ctx, v.Handle)
+		why, err := r.whyNotClean(ctx, v)
 		if err != nil {
 			return err
 		}
-		if attached {
-			continue
-		}
-		left, err := r.host.hasLeftovers(v.Handle, v.PV)
-		if err != nil {
-			return fmt.Errorf("checking for leftovers of volume %s: %w", v.PV, err)
-		}
-		if !left {
+		if why == "" {
 			r.clean = append(r.clean, volume.CleanVolume{Handle: v.Handle, HeldSince: record.HeldSince(v)})
+		} else {
+			r.notClean = append(r.notClean, volume.NotCleanVolume{Handle: v.Handle, Message: why})
 		}
 	}
 	r.mu.Lock()
@@ -65,6 +61,33 @@ func (r *reporter) checkHold(ctx context.Context) error {
 		r.holdAt = next
 	}
 	return nil
+}
+
+// whyNotClean is empty if the volume is gone from the node. The kubelet may mount a volume while it has a
+// VolumeAttachment, so that is checked before the leftovers.
+func (r *reporter) whyNotClean(ctx context.Context, v volume.HeldVolume) (string, error) {
+	if attached, err := r.attached(ctx, v.Handle); err != nil || attached {
+		return "the volume still has a VolumeAttachment for this node", err
+	}
+	why, err := r.host.leftover(v.Handle, v.PV)
+	if err != nil {
+		return "", fmt.Errorf("checking for leftovers of volume %s: %w", v.PV, err)
+	}
+	return why, nil
+}
+
+// logClean logs what a report changes about the fenced volumes.
+func logClean(logger klog.Logger, before, report volume.NodeReport) {
+	for _, v := range report.NotClean {
+		if !slices.Contains(before.NotClean, v) {
+			logger.Info("Fenced volume keeps this node held", "volumeHandle", v.Handle, "message", v.Message)
+		}
+	}
+	for _, v := range report.Clean {
+		if !slices.ContainsFunc(before.Clean, func(c volume.CleanVolume) bool { return c.Handle == v.Handle }) {
+			logger.Info("Nothing is left of a fenced volume", "volumeHandle", v.Handle)
+		}
+	}
 }
 
 // attached reports whether the volume has a VolumeAttachment for this node. It derives the name as the

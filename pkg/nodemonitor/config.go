@@ -33,7 +33,9 @@ type Config struct {
 	NodeName   string
 	// Pod is the namespace/name of this process's pod; empty if there is none. Its status shows
 	// the leader whether the node is still monitored.
-	Pod    string
+	Pod string
+	// PodUID is the UID of that pod. If it is set, KubeletDir must contain the pod's directory.
+	PodUID string
 	Client kubernetes.Interface
 	// Driver is asked about each volume too; nil for a driver that does not report health.
 	Driver VolumeAsker

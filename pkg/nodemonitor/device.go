@@ -6,48 +6,65 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// checkDevice checks the state of a volume's block device, and reads from it with O_DIRECT: the page
-// cache keeps answering for a device that is gone.
+// checkDevice reads from a volume's block device with O_DIRECT: the page cache keeps answering for a
+// device that is gone.
 func (h *host) checkDevice(t target) *volume.Condition {
-	number, ok := h.deviceOf(t)
-	if !ok {
+	dir, _ := h.deviceDir(t)
+	if dir == "" {
 		return nil
 	}
-	devices := filepath.Join(h.sys, "dev/block")
-	link, err := os.Readlink(filepath.Join(devices, number.String()))
-	dir := filepath.Join(devices, link)
-	switch {
-	case errors.Is(err, os.ErrNotExist) && exists(devices):
-		return failing(ReasonDeviceOffline, "the block device has vanished")
-	case err != nil:
-		return nil
-	case offline(dir):
-		return failing(ReasonDeviceOffline, "the block device is offline")
-	}
-	if err := h.readSector(dir, number); err != nil {
-		return failing(ReasonDeviceFails, "reading from the block device fails: "+kernelError(err))
-	}
-	return nil
+	return readCondition(t, h.readSector(dir))
 }
 
-// deviceNumber names a block device.
+// readCondition converts the error of a read from the block device.
+func readCondition(t target, err error) *volume.Condition {
+	// EBADE is another host's persistent reservation, which is normal for a standby on a raw volume.
+	if err == nil || t.mount == nil && errors.Is(err, unix.EBADE) {
+		return nil
+	}
+	return failing(ReasonDeviceFails, "reading from the block device fails: "+kernelError(err))
+}
+
+// deviceDir returns the sysfs directory of a volume's block device, or "" if it has none.
+func (h *host) deviceDir(t target) (dir string, vanished bool) {
+	number, ok := h.deviceOf(t)
+	if !ok {
+		return "", false
+	}
+	link, err := os.Readlink(filepath.Join(h.blockDevices(), number.String()))
+	if err != nil {
+		return "", errors.Is(err, os.ErrNotExist) && exists(h.blockDevices())
+	}
+	return filepath.Join(h.blockDevices(), link), false
+}
+
+// blockDevices has a link to each block device, named by its number.
+func (h *host) blockDevices() string { return filepath.Join(h.sys, "dev/block") }
+
+// deviceNumber names a block device or, in the mount table, a superblock.
 type deviceNumber struct{ major, minor uint32 }
 
 func (n deviceNumber) String() string { return fmt.Sprintf("%d:%d", n.major, n.minor) }
 
+func numberOf(m *mountinfo.Info) deviceNumber { return deviceNumber{uint32(m.Major), uint32(m.Minor)} }
+
+// onDevice reports whether the mount's number is that of a block device. Lustre makes up a number, but
+// its source is no path.
+func onDevice(m *mountinfo.Info) bool { return m.Major != 0 && filepath.IsAbs(m.Source) }
+
 // deviceOf finds the block device of a volume; false for a network filesystem.
 func (h *host) deviceOf(t target) (deviceNumber, bool) {
-	if t.mount != nil && t.mount.Major != 0 {
-		return deviceNumber{uint32(t.mount.Major), uint32(t.mount.Minor)}, true
+	if t.mount != nil && onDevice(t.mount) {
+		return numberOf(t.mount), true
 	}
 	path := t.path
 	if t.mount != nil {
@@ -61,28 +78,11 @@ func (h *host) deviceOf(t target) (deviceNumber, bool) {
 	if err := unix.Stat(path, &stat); err != nil || stat.Mode&unix.S_IFMT != unix.S_IFBLK {
 		return deviceNumber{}, false
 	}
-	return deviceNumber{unix.Major(stat.Rdev), unix.Minor(stat.Rdev)}, true
+	return deviceFileNumber(&stat), true
 }
 
-// offline reports whether a device is offline, or all its members are (multipath, mirrors). If only
-// some are, the read decides.
-func offline(dir string) bool {
-	if exists(filepath.Join(dir, "partition")) {
-		dir = filepath.Dir(dir)
-	}
-	// sd: running, blocked, offline, transport-offline; nvme: live, connecting, dead.
-	switch readLine(filepath.Join(dir, "device/state")) {
-	case "offline", "transport-offline", "dead", "deleting", "deleted", "cancel":
-		return true
-	}
-	parts, err := filepath.Glob(filepath.Join(dir, "slaves/*"))
-	if err != nil || len(parts) == 0 {
-		return false
-	}
-	return !slices.ContainsFunc(parts, func(part string) bool {
-		target, err := filepath.EvalSymlinks(part)
-		return err != nil || !offline(target)
-	})
+func deviceFileNumber(stat *unix.Stat_t) deviceNumber {
+	return deviceNumber{unix.Major(stat.Rdev), unix.Minor(stat.Rdev)}
 }
 
 func exists(path string) bool {
@@ -107,17 +107,17 @@ var sectors = sync.Pool{New: func() any { return new([sectorSize]byte) }}
 
 // readSector reads the first sector of a device. It returns nil if the process has no access to the
 // device file.
-func (h *host) readSector(dir string, number deviceNumber) error {
+func (h *host) readSector(dir string) error {
 	file, err := os.OpenFile(filepath.Join(h.dev, deviceName(dir)), os.O_RDONLY|unix.O_DIRECT|unix.O_NONBLOCK, 0)
 	if err != nil {
-		if errors.Is(err, unix.ENXIO) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EIO) {
+		if isAny(err, unix.ENXIO, unix.ENODEV, unix.EIO) {
 			return err
 		}
 		return nil
 	}
 	defer func() { _ = file.Close() }()
 	var stat unix.Stat_t
-	if err := unix.Fstat(int(file.Fd()), &stat); err != nil || unix.Major(stat.Rdev) != number.major || unix.Minor(stat.Rdev) != number.minor {
+	if err := unix.Fstat(int(file.Fd()), &stat); err != nil || deviceFileNumber(&stat).String() != readLine(filepath.Join(dir, "dev")) {
 		return nil // another device has the name by now
 	}
 	buffer, _ := sectors.Get().(*[sectorSize]byte)

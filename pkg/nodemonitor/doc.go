@@ -3,11 +3,14 @@
 // block device through the kernel.
 //
 // The loop in monitor.go handles a volume in these steps:
-//   - find.go finds it in the kubelet's directory and the mount table.
-//   - check.go probes its filesystem, and device.go its block device.
-//   - states.go records the result and decides what to report.
+//   - find.go finds it in the kubelet's directory and the mount table. replaced.go adds the earlier
+//     mounts that its pod still uses.
+//   - check.go probes it: devicestate.go and device.go its block device, filesystem.go and
+//     writeprobe.go its filesystem.
+//   - states.go records the result and decides what to report, by the rules in condition.go.
 //   - report.go writes the report to a CSINode annotation, for ha-sidecar's leader.
-//   - After a fence, clean.go reports the volume once leftovers.go finds no trace of it.
+//   - After a fence, clean.go reports the volume once leftovers.go finds no mount of it and
+//     superblocks.go finds nothing that can still write.
 //
 // A system call on failing storage may never return. So each volume is checked in its own goroutine,
 // one check at a time.

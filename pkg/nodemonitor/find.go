@@ -8,9 +8,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -19,13 +22,20 @@ import (
 type host struct {
 	driver     string
 	kubeletDir string
+	// podUID is that of this process's pod; empty if unknown.
+	podUID     string
+	node       string
 	writeProbe bool
 	asker      VolumeAsker
 	// sys, proc and dev are the paths of /sys, /proc and /dev.
 	sys, proc, dev string
 	// mounts reads the mount table.
 	mounts func() ([]*mountinfo.Info, error)
-	known  knownFilesystems
+	// mapTable reads the table of a device-mapper device.
+	mapTable func(uuid string) (string, error)
+	known    knownFilesystems
+	// current has the mounts whose pods use no earlier mount of the volume. Only volumes uses it.
+	current sets.Set[podMount]
 }
 
 // target is a path at which a volume is published for a pod.
@@ -36,6 +46,12 @@ type target struct {
 	mount *mountinfo.Info
 	// staging is the volume's staging path; empty if unknown.
 	staging string
+	// stagedReadOnly is true if the driver's own mount of the filesystem is read-only.
+	stagedReadOnly bool
+	// replaced are earlier mounts of the volume that the pod's containers still use.
+	replaced []target
+	// inContainer is true for such a mount. Its path leads through /proc.
+	inContainer bool
 }
 
 // volumeData is what the kubelet keeps about a CSI volume in vol_data.json.
@@ -54,16 +70,22 @@ const (
 
 // volumes finds the targets of the driver's volumes, omitting those that are not mounted.
 func (h *host) volumes() (map[volume.Handle][]target, error) {
-	mounts, err := h.mountTable()
+	list, err := h.mounts()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("reading the mount table: %w", err)
 	}
+	mounts := topmost(list)
 	found := map[volume.Handle][]target{}
 	files, err := glob(h.kubeletDir, "pods", "*", "volumes/kubernetes.io~csi", "*", volumeDataFile)
 	if err != nil {
 		return nil, fmt.Errorf("finding volumes: %w", err)
 	}
-	var foreign []*mountinfo.Info
+	var foreign, readOnly []*mountinfo.Info
+	for path, mount := range mounts {
+		if hasOption(mount.Options, "ro") && strings.HasPrefix(path, h.kubeletDir+"/plugins/") {
+			readOnly = append(readOnly, mount)
+		}
+	}
 	for _, file := range files {
 		data, err := h.readData(file)
 		if err != nil {
@@ -72,13 +94,18 @@ func (h *host) volumes() (map[volume.Handle][]target, error) {
 		path := filepath.Join(filepath.Dir(file), "mount")
 		if mount := mounts[path]; data != nil && mount != nil {
 			handle := volume.Handle(data.VolumeHandle)
-			found[handle] = append(found[handle], target{path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount")})
+			found[handle] = append(found[handle], target{
+				path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount"),
+				stagedReadOnly: slices.ContainsFunc(readOnly, func(m *mountinfo.Info) bool { return filesystemOf(m).mountedBy(mount) }),
+			})
 		} else if mount != nil {
 			foreign = append(foreign, mount)
 		}
 	}
-	h.known.update(found, foreign)
-	return found, h.blockVolumes(found)
+	err = h.blockVolumes(found)
+	h.remember(found, foreign)
+	h.addReplaced(found, foreign)
+	return found, err
 }
 
 // blockVolumes adds the raw block volumes to found.
@@ -111,7 +138,7 @@ func (h *host) blockVolumes(found map[volume.Handle][]target) error {
 // staged reports whether the volume may still be staged.
 func (h *host) staged(handle volume.Handle) bool {
 	_, err := os.Lstat(filepath.Join(h.stagingDir(handle), volumeDataFile))
-	return !gone(err)
+	return !gone(err) || !h.inKubeletDir()
 }
 
 func (h *host) stagingDir(handle volume.Handle) string {
@@ -133,19 +160,6 @@ func (h *host) readData(file string) (*volumeData, error) {
 		return nil, nil //nolint:nilerr // half written
 	}
 	return &data, nil
-}
-
-// mountTable returns the topmost mount of each path.
-func (h *host) mountTable() (map[string]*mountinfo.Info, error) {
-	list, err := h.mounts()
-	if err != nil {
-		return nil, fmt.Errorf("reading the mount table: %w", err)
-	}
-	table := make(map[string]*mountinfo.Info, len(list))
-	for _, mount := range list {
-		table[mount.Mountpoint] = mount
-	}
-	return table, nil
 }
 
 // glob lists the files that match a path in which some elements are "*". Unlike filepath.Glob it

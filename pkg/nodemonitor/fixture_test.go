@@ -3,6 +3,8 @@ package nodemonitor
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,6 +16,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/klog/v2"
+	"k8s.io/klog/v2/ktesting"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
@@ -29,6 +33,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var (
 	offlineDevice = failing(ReasonDeviceOffline, "the block device is offline")
+	queuedIO      = failing(ReasonNotResponding, "the block device is waiting for its storage")
 	readOnly      = damaged(ReasonReadOnly, "the filesystem has become read-only after an error")
 )
 
@@ -97,15 +102,20 @@ func (m *fakeHost) check(_ context.Context, handle volume.Handle, _ []target, re
 	return m.results[handle]
 }
 
-func (m *fakeHost) hasLeftovers(handle volume.Handle, _ string) (bool, error) {
+func (m *fakeHost) leftover(handle volume.Handle, _ string) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.remains[handle], m.err
+	if m.remains[handle] {
+		return "it is mounted", m.err
+	}
+	return "", m.err
 }
 
+func (m *fakeHost) checkKubeletDir() error { return nil }
+
 func (m *fakeHost) staged(handle volume.Handle) bool {
-	left, _ := m.hasLeftovers(handle, "")
-	return left
+	why, _ := m.leftover(handle, "")
+	return why != ""
 }
 
 func (m *fakeHost) set(change func()) {
@@ -121,6 +131,7 @@ type fixture struct {
 	client  *fakeapi.Server
 	monitor *Monitor
 	stop    func()
+	log     ktesting.Buffer
 }
 
 func run(t *testing.T, handles []volume.Handle, test func(*fixture)) {
@@ -153,7 +164,9 @@ func (s *fixture) start() {
 	if s.monitor, err = newMonitor(cfg, s.fakeHost); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
+	logger := ktesting.NewLogger(ktesting.NopTL{}, ktesting.NewConfig(ktesting.BufferLogs(true)))
+	s.log = logger.GetSink().(ktesting.Underlier).GetBuffer()
+	ctx, cancel := context.WithCancel(klog.NewContext(t.Context(), logger))
 	done := make(chan error, 1)
 	go func() { done <- s.monitor.Run(ctx) }()
 	s.stop = func() {
@@ -187,6 +200,15 @@ func (s *fixture) wantVolumes(when string, want ...volume.VolumeReport) {
 	s.t.Helper()
 	if diff := cmp.Diff(want, s.report().Volumes); diff != "" {
 		s.t.Errorf("%s the report differs (-want +got):\n%s", when, diff)
+	}
+}
+
+// wantLog checks that the log has one line for each text, in this order.
+func (s *fixture) wantLog(texts ...string) {
+	s.t.Helper()
+	lines := slices.Collect(strings.Lines(s.log.String()))
+	if !slices.EqualFunc(lines, texts, strings.Contains) {
+		s.t.Errorf("the log is\n%swant lines with %q", s.log, texts)
 	}
 }
 

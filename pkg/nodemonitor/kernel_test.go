@@ -4,49 +4,43 @@ package nodemonitor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/go-logr/logr/testr"
+	"github.com/hanwen/go-fuse/v2/fs"
+	"github.com/hanwen/go-fuse/v2/fuse"
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fusefs"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/gate"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
 )
 
-// node is a kubelet's directory with one volume, mounted by the kernel of this machine.
+// node is a machine whose volume is mounted by the running kernel.
 type node struct {
-	t *testing.T
-	*host
-	path string
+	*machine
 	// storage lets the test disconnect the volume's backend.
 	storage *gate.Gate
 }
 
-const handle = volume.Handle("vol/1")
-
 // newNode mounts a filesystem that can be disconnected, by default at the volume's target.
 func newNode(t *testing.T, at string) *node {
 	t.Helper()
-	top := t.TempDir()
-	n := &node{t: t, path: filepath.Join(top, "pods/uid-1/volumes/kubernetes.io~csi/pv-1/mount"), host: &host{
-		driver: driver, kubeletDir: top, sys: "/sys", proc: "/proc", dev: "/dev",
-		mounts: func() ([]*mountinfo.Info, error) { return mountinfo.GetMounts(nil) },
-	}}
-	data, err := json.Marshal(volumeData{DriverName: driver, VolumeHandle: string(handle), SpecVolID: "pv-1"})
-	n.must(err)
-	n.must(os.MkdirAll(n.path, 0o755))
-	n.must(os.WriteFile(filepath.Join(filepath.Dir(n.path), volumeDataFile), data, 0o600))
+	n := &node{machine: newMachine(t)}
+	top := n.kubeletDir
+	n.sys, n.proc, n.dev = "/sys", "/proc", "/dev"
+	n.mounts = mountsOfOldKernel
 	if at == "" {
 		at = n.path
 	} else {
@@ -70,11 +64,13 @@ func newNode(t *testing.T, at string) *node {
 	return n
 }
 
-func (n *node) must(err error) {
-	n.t.Helper()
-	if err != nil {
-		n.t.Fatal(err)
+// mountsOfOldKernel hides the options by which ext4 shows a failure since Linux 6.15.
+func mountsOfOldKernel() ([]*mountinfo.Info, error) {
+	list, err := mountinfo.GetMounts(nil)
+	for _, m := range list {
+		m.VFSOptions = strings.NewReplacer(",emergency_ro", "", ",shutdown", "").Replace(m.VFSOptions)
 	}
+	return list, err
 }
 
 func (n *node) run(name string, args ...string) string {
@@ -86,32 +82,37 @@ func (n *node) run(name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// reason checks the volume, and returns the reason of its condition.
-func (n *node) reason() string {
-	n.t.Helper()
-	found, err := n.volumes()
-	n.must(err)
-	if len(found) != 1 || len(found[handle]) != 1 {
-		n.t.Fatalf("found %v, want one target of %s", found, handle)
-	}
-	if c := n.check(n.t.Context(), handle, found[handle], func() {}); c != nil {
-		return c.Reason
-	}
-	return ""
-}
-
-func (n *node) want(when, reason string) {
-	n.t.Helper()
-	if got := n.reason(); got != reason {
-		n.t.Errorf("%s the volume is reported as %q, want %q", when, got, reason)
-	}
-}
-
 func (n *node) cut() {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(n.t.Context(), 10*time.Second)
 	defer cancel()
 	n.must(n.storage.Break(ctx))
+}
+
+// stall makes all I/O to the storage wait, until resume is called or the test ends.
+func (n *node) stall() (resume func()) {
+	n.t.Helper()
+	lock, err := os.Open(filepath.Join(n.kubeletDir, "gate"))
+	n.must(err)
+	resume = func() { _ = lock.Close() }
+	n.t.Cleanup(resume)
+	n.must(unix.Flock(int(lock.Fd()), unix.LOCK_EX))
+	return resume
+}
+
+// unprivileged runs do with the one capability that the chart grants with readDevices=false.
+func (n *node) unprivileged(do func()) {
+	n.t.Helper()
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var all [2]unix.CapUserData
+	n.must(unix.Capget(&header, &all[0]))
+	few := all
+	few[0].Effective, few[1].Effective = 1<<unix.CAP_DAC_OVERRIDE, 0
+	n.must(unix.Capset(&header, &few[0]))
+	defer func() { n.must(unix.Capset(&header, &all[0])) }()
+	do()
 }
 
 // A volume that needs the storage for each answer, as on a network.
@@ -126,7 +127,7 @@ func TestNetworkFilesystemLosesItsStorage(t *testing.T) {
 
 // newDisk mounts a filesystem on a loop device, whose backing file lies behind the path that
 // can be cut.
-func newDisk(t *testing.T, fsType string) (n *node, device string) {
+func newDisk(t *testing.T, fsType string, options ...string) (n *node, device string) {
 	t.Helper()
 	n = newNode(t, "storage")
 	n.must(os.WriteFile(filepath.Join(n.kubeletDir, "content/disk"), nil, 0o600))
@@ -134,7 +135,7 @@ func newDisk(t *testing.T, fsType string) (n *node, device string) {
 	n.run("mkfs."+fsType, "-q", filepath.Join(n.kubeletDir, "content/disk"))
 	device = n.run("losetup", "--find", "--show", filepath.Join(n.kubeletDir, "storage/disk"))
 	t.Cleanup(func() { n.detach(device) })
-	n.must(unix.Mount(device, n.path, fsType, 0, ""))
+	n.must(unix.Mount(device, n.path, fsType, 0, strings.Join(options, ",")))
 	t.Cleanup(func() { n.must(mounts.Detach(n.path)) })
 	n.want("at first", "")
 	return n, device
@@ -200,6 +201,14 @@ func TestNoFalseAlarm(t *testing.T) {
 		"bind mounted read-only": func(n *node) {
 			n.must(unix.Mount("", n.path, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))
 		},
+		"staged read-only and bound writable": func(n *node) {
+			staging := filepath.Join(n.stagingDir(handle), "globalmount/subdirectory")
+			n.must(os.MkdirAll(staging, 0o755))
+			n.must(unix.Mount("", n.path, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+			n.must(unix.Mount(n.path, staging, "", unix.MS_BIND, ""))
+			n.t.Cleanup(func() { n.must(mounts.Detach(staging)) })
+			n.must(unix.Mount("", n.path, "", unix.MS_BIND|unix.MS_REMOUNT, ""))
+		},
 		"full": func(n *node) {
 			file, err := os.Create(filepath.Join(n.path, "file"))
 			n.must(err)
@@ -225,4 +234,153 @@ func TestNoFalseAlarm(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Requests of ioctl(2) that x/sys does not name.
+const (
+	shutDown   = 0x8004587d // EXT4_IOC_SHUTDOWN
+	noLogFlush = 2
+	freeze     = 0xc0045877 // FIFREEZE
+	thaw       = 0xc0045878 // FITHAW
+)
+
+func (n *node) ioctl(request uint, argument int) {
+	n.t.Helper()
+	dir, err := os.Open(n.path)
+	n.must(err)
+	defer dir.Close()
+	n.must(unix.IoctlSetPointerInt(int(dir.Fd()), request, argument))
+}
+
+// corrupt makes ext4 handle an error as its option errors= says.
+func (n *node) corrupt(device string) {
+	n.t.Helper()
+	n.must(os.WriteFile(filepath.Join("/sys/fs/ext4", filepath.Base(device), "trigger_fs_error"), []byte("test"), 0))
+}
+
+// Each write fails for good, while the mount table says rw and the device works.
+func TestDeadExt4ThatShowsAsWritable(t *testing.T) {
+	for name, tc := range map[string]struct {
+		kill func(n *node, device string)
+		want string
+	}{
+		"shut down, as on Linux 6.12":      {func(n *node, _ string) { n.ioctl(shutDown, noLogFlush) }, ReasonMountBroken},
+		"journal aborted, as on Linux 6.1": {(*node).corrupt, ReasonReadOnly},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, device := newDisk(t, "ext4", "errors=remount-ro")
+			n.must(errors.Join(os.Chown(n.path, 999, 999), os.Chmod(n.path, 0o700))) // as a database does
+			tc.kill(n, device)
+			if err := os.Mkdir(filepath.Join(n.path, "new"), 0o755); err == nil {
+				t.Fatal("the filesystem is still writable")
+			}
+			n.want("to a privileged monitor", tc.want)
+			n.unprivileged(func() { n.want("to an unprivileged monitor", tc.want) })
+		})
+	}
+}
+
+func TestExt4ThatContinuesAfterAnErrorIsHealthy(t *testing.T) {
+	n, device := newDisk(t, "ext4", "errors=continue")
+	n.corrupt(device)
+	n.eventually("the error is counted", func() bool {
+		return readLine(filepath.Join("/sys/fs/ext4", filepath.Base(device), "errors_count")) == "1"
+	})
+	n.want("after a harmless error", "")
+	n.must(unix.Mount("", n.path, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+	n.want("mounted read-only", "")
+}
+
+func TestASnapshotsFreezeDoesNotHangTheProbes(t *testing.T) {
+	n, _ := newDisk(t, "ext4")
+	found, err := n.volumes()
+	n.must(err)
+	n.ioctl(freeze, 0)
+	defer n.ioctl(thaw, 0)
+	healthy := make(chan bool, 1)
+	go func() { healthy <- n.check(t.Context(), handle, found[handle], func() {}) == nil }()
+	n.eventually("the check returns", func() bool { return len(healthy) > 0 })
+	if !<-healthy {
+		t.Error("the frozen volume is reported")
+	}
+}
+
+func (n *node) eventually(what string, condition func() bool) {
+	n.t.Helper()
+	if err := wait.PollUntilContextTimeout(n.t.Context(), 20*time.Millisecond, time.Minute, true, func(context.Context) (bool, error) { return condition(), nil }); err != nil {
+		n.t.Fatalf("waiting until %s: %v", what, err)
+	}
+}
+
+// The volume's content is its user's, and so is anything that has the probe's name.
+func TestWriteProbeWritesOnlyToItsOwnFile(t *testing.T) {
+	for fsType, newVolume := range map[string]func(*testing.T) (n *node, content string){
+		"ext4": func(t *testing.T) (*node, string) { n, _ := newDisk(t, "ext4"); return n, n.path },
+		"without unnamed files": func(t *testing.T) (*node, string) {
+			n := newNode(t, "")
+			return n, filepath.Join(n.kubeletDir, "content")
+		},
+	} {
+		t.Run(fsType, func(t *testing.T) {
+			n, content := newVolume(t)
+			n.writeProbe = true
+			data := strings.Repeat("data", 1024)
+			other, name := filepath.Join(content, "other"), filepath.Join(content, n.probeFile())
+			n.must(os.WriteFile(other, []byte(data), 0o600))
+			image := filepath.Join(t.TempDir(), "image")
+			n.must(os.WriteFile(image, []byte(data), 0o600))
+			device := n.run("losetup", "--find", "--show", image)
+			defer n.detach(device)
+			var stat unix.Stat_t
+			n.must(unix.Stat(device, &stat))
+			for _, taken := range []struct {
+				by     string
+				create func() error
+			}{
+				{"a device file", func() error { return unix.Mknod(name, unix.S_IFBLK|0o600, int(stat.Rdev)) }},
+				{"a hard link", func() error { return os.Link(other, name) }},
+				{"a symbolic link", func() error { return os.Symlink("other", name) }},
+				{"a directory", func() error { return os.Mkdir(name, 0o700) }},
+				{"a FIFO", func() error { return unix.Mkfifo(name, 0o600) }},
+			} {
+				n.must(taken.create())
+				n.want("with "+taken.by, "")
+				for _, file := range []string{image, other} {
+					if got, err := os.ReadFile(file); err != nil || string(got) != data {
+						t.Fatalf("with %s, %s was changed: %.40q, %v", taken.by, file, got, err)
+					}
+				}
+				n.must(os.Remove(name))
+			}
+		})
+	}
+}
+
+func TestWriteProbeRemovesWhatAnInterruptedOneLeft(t *testing.T) {
+	n := newNode(t, "")
+	n.writeProbe = true
+	n.must(os.WriteFile(filepath.Join(n.path, n.probeFile()), nil, 0o600))
+	n.want("with an old probe's file", "")
+	if entries, err := os.ReadDir(n.path); err != nil || len(entries) > 0 {
+		t.Errorf("the volume has %v, %v, want it empty", entries, err)
+	}
+}
+
+// refusing is a filesystem that answers as CephFS does once the cluster has rejected its session.
+type refusing struct{ fs.Inode }
+
+func (*refusing) Getattr(context.Context, fs.FileHandle, *fuse.AttrOut) syscall.Errno {
+	return unix.EACCES
+}
+func (*refusing) Opendir(context.Context) syscall.Errno { return unix.EACCES }
+
+func TestEvictedCephClient(t *testing.T) {
+	m := newMachine(t)
+	server, err := fs.Mount(m.path, &refusing{}, &fs.Options{MountOptions: fuse.MountOptions{DirectMountStrict: true}})
+	m.must(err)
+	defer func() { m.must(server.Unmount()) }()
+	m.mount("0:99", "nfs4", "server:/")
+	m.want("on NFS, where root may be squashed,", "")
+	m.mount("0:99", "ceph", "10.0.0.1:6789:/")
+	m.want("on CephFS", ReasonMountBroken)
 }

@@ -2,47 +2,106 @@ package nodemonitor
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/moby/sys/mountinfo"
-
-	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
 )
 
-// A container keeps its mount when the volume is gone everywhere else.
-func TestAContainerKeepsAVolume(t *testing.T) {
-	for name, script := range map[string]string{
-		"at the kubelet's path": "true",
-		"at its mountPath":      `mount --move "$1" "$2"`,
-		"as a subPath":          `mount --bind "$1/lost+found" "$2" && umount "$1"`,
+// unmount lets the monitor see the volume, and then removes it as the kubelet does.
+func (m *machine) unmount() {
+	m.t.Helper()
+	_, err := m.volumes()
+	m.must(err)
+	m.mounts = func() ([]*mountinfo.Info, error) { return nil, nil }
+	m.must(os.Remove(m.dataFile()))
+}
+
+func TestWhatTheKernelKeepsOfADevice(t *testing.T) {
+	for name, tc := range map[string]struct {
+		entries []string
+		want    string
+		// findable is true if a monitor that never saw the volume finds the leftover too.
+		findable bool
+	}{
+		"an idle device":        {entries: []string{"sys/devices/dm-0/inflight =        0        0"}},
+		"an ext4 superblock":    {[]string{"sys/fs/ext4/dm-0/"}, "not finished unmounting the filesystem on dm-0", true},
+		"an ext4 journal":       {[]string{"proc/fs/jbd2/dm-0-8/"}, "not finished unmounting", true},
+		"an XFS superblock":     {[]string{"sys/fs/xfs/dm-0/"}, "not finished unmounting", true},
+		"a map that queues":     {mapOn("mpath-36", "transport-offline"), "queued on the device dm-0", true},
+		"requests in flight":    {[]string{"sys/devices/dm-0/inflight =        0        1"}, "queued on the device dm-0", false},
+		"a device on top of it": {[]string{"sys/devices/dm-0/holders/dm-1/"}, "another device is built on", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, _ := newDisk(t, "ext4")
-			container := exec.CommandContext(t.Context(), "unshare", "--mount", "--propagation", "private",
-				"sh", "-c", script+" && echo && exec sleep 60", "sh", n.path, t.TempDir())
-			out, err := container.StdoutPipe()
-			n.must(err)
-			n.must(container.Start())
-			_, err = out.Read(make([]byte, 1)) // it has a namespace of its own
-			n.must(err)
-			n.must(mounts.Detach(n.path))
-			n.wantLeft("which the kubelet still knows", true)
-			n.must(os.Remove(filepath.Join(filepath.Dir(n.path), volumeDataFile)))
-			n.wantLeft("which a container still has", true)
-			n.must(container.Process.Kill())
-			_ = container.Wait() // it was killed
-			n.wantLeft("which is gone", false)
+			m := newMachine(t)
+			m.mountDevice("dm-0")
+			m.unmount()
+			m.lay(tc.entries...)
+			m.wantLeft("after the unmount", tc.want)
+			if tc.findable || tc.want == "" {
+				m.restart()
+				m.wantLeft("after a restart", tc.want)
+			}
 		})
 	}
 }
 
-func (n *node) wantLeft(what string, want bool) {
-	n.t.Helper()
-	if left, err := n.hasLeftovers(handle, "pv-1"); err != nil || left != want {
-		n.t.Errorf("something is left of a volume %s: %v, %v, want %v", what, left, err, want)
+func TestAnotherDiskGetsTheDevicesName(t *testing.T) {
+	m := newMachine(t)
+	m.mountDevice("sda")
+	m.lay("sys/devices/sda/diskseq = 7", "sys/fs/ext4/sda/")
+	m.unmount()
+	m.wantLeft("on the same disk", "not finished unmounting")
+	m.lay("sys/devices/sda/diskseq = 8")
+	m.wantLeft("on another disk", "")
+	m.wantLeft("a minute later", "")
+}
+
+func TestAVolumeThatIsADirectoryOfADiskInUse(t *testing.T) {
+	m := newMachine(t)
+	m.mountDevice("sda")
+	list, err := m.mounts()
+	m.must(err)
+	list[0].Root = "/volumes/1"
+	m.mounts = func() ([]*mountinfo.Info, error) { return list, nil }
+	m.lay("sys/fs/ext4/sda/", "proc/1/mountinfo = 36 35 8:0 / /mnt/pool rw - ext4 /dev/sda rw")
+	m.unmount()
+	m.wantLeft("while the disk stays mounted", "")
+}
+
+func TestWhatTheKernelKeepsOfANetworkFilesystem(t *testing.T) {
+	for fsType, state := range map[string]string{"nfs": "0:50", "ceph": "ceph-2", "cifs": "cifs-2"} {
+		for _, restart := range []bool{false, true} {
+			m := newMachine(t)
+			m.mount("0:50", fsType, "server:/a")
+			m.lay("sys/class/bdi/"+state+"/", "sys/class/bdi/"+strings.NewReplacer("50", "51", "2", "1").Replace(state)+"/",
+				"proc/1/mountinfo = 36 35 0:51 / /other rw - "+fsType+" other:/b rw")
+			m.unmount()
+			if restart {
+				m.restart()
+			}
+			m.wantLeft("after a lazy unmount of "+fsType, "the kernel")
+			m.must(os.Remove(filepath.Join(m.sys, "class/bdi", state)))
+			m.wantLeft("once "+fsType+" has ended", "")
+		}
 	}
+}
+
+func TestANodeThatIsAContainer(t *testing.T) {
+	for name, want := range map[string]string{"kubelet": "", "k3s-agent": "", "ha-sidecar": "run its pod with hostPID"} {
+		m := newMachine(t)
+		m.unmount()
+		m.lay("proc/self/ns/pid -> pid:[4026532501]", "proc/120/comm = "+name)
+		m.wantLeft("beside the process "+name, want)
+	}
+}
+
+func TestNothingIsCleanWithoutSysfs(t *testing.T) {
+	m := newMachine(t)
+	m.unmount()
+	m.must(os.RemoveAll(m.sys))
+	m.wantLeft("without sysfs", "cannot see the node's devices")
 }
 
 func TestSubPathsOnNFS(t *testing.T) {
@@ -53,16 +112,5 @@ func TestSubPathsOnNFS(t *testing.T) {
 		if got := filesystemOf(share("srv:/a")).mountedBy(share(source)); got != want {
 			t.Errorf("%s is a mount of srv:/a: %v, want %v", source, got, want)
 		}
-	}
-}
-
-func TestAnotherDriverGetsTheDevice(t *testing.T) {
-	n, _ := newDisk(t, "ext4")
-	data := filepath.Join(filepath.Dir(n.path), volumeDataFile)
-	n.must(os.WriteFile(data, []byte(`{"driverName":"other","volumeHandle":"x"}`), 0o600))
-	_, err := n.volumes()
-	n.must(err)
-	if left, err := n.hasLeftovers(handle, "pv-0"); left || err != nil {
-		t.Errorf("another driver's mount counts as left of the volume: %v, %v", left, err)
 	}
 }

@@ -2,14 +2,16 @@ package nodemonitor
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
@@ -29,6 +31,8 @@ type Monitor struct {
 	reports *reporter
 	// found is when the volumes were last found, in Unix nanoseconds.
 	found atomic.Int64
+	// logged has the failures that were logged and have not ended.
+	logged map[volume.Handle]*volume.Condition
 }
 
 // hostInterface lets tests replace host.
@@ -36,7 +40,8 @@ type hostInterface interface {
 	volumes() (map[volume.Handle][]target, error)
 	check(ctx context.Context, handle volume.Handle, targets []target, responded func()) *volume.Condition
 	staged(handle volume.Handle) bool
-	hasLeftovers(handle volume.Handle, pv string) (bool, error)
+	leftover(handle volume.Handle, pv string) (string, error)
+	checkKubeletDir() error
 }
 
 type result struct {
@@ -53,12 +58,14 @@ func New(cfg Config) (*Monitor, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(cfg.KubeletDir); err != nil {
+	// The mount table has no symbolic links.
+	kubeletDir, err := filepath.EvalSymlinks(cfg.KubeletDir)
+	if err != nil {
 		return nil, fmt.Errorf("nodemonitor: the kubelet's directory must be mounted at the same path as on the host: %w", err)
 	}
 	return newMonitor(cfg, &host{
-		driver: cfg.DriverName, kubeletDir: cfg.KubeletDir, writeProbe: cfg.WriteProbe, asker: cfg.Driver,
-		sys: "/sys", proc: "/proc", dev: "/dev",
+		driver: cfg.DriverName, kubeletDir: kubeletDir, podUID: cfg.PodUID, node: cfg.NodeName, writeProbe: cfg.WriteProbe, asker: cfg.Driver,
+		sys: "/sys", proc: "/proc", dev: "/dev", mapTable: readMapTable,
 		mounts: func() ([]*mountinfo.Info, error) { return mountinfo.GetMounts(nil) },
 	})
 }
@@ -72,6 +79,7 @@ func newMonitor(cfg Config, host hostInterface) (*Monitor, error) {
 		cfg: cfg, metrics: metrics, host: host,
 		states:  newStates(cfg.Interval, cfg.Timeout),
 		results: make(chan result),
+		logged:  map[volume.Handle]*volume.Condition{},
 		reports: newReporter(cfg, metrics, host),
 	}
 	m.found.Store(cfg.Clock.Now().UnixNano())
@@ -80,6 +88,9 @@ func newMonitor(cfg Config, host hostInterface) (*Monitor, error) {
 
 // Run checks the volumes until ctx ends. It does not wait for hung checks.
 func (m *Monitor) Run(ctx context.Context) error {
+	if err := m.host.checkKubeletDir(); err != nil {
+		klog.FromContext(ctx).Error(err, "Cannot see the volumes of this node")
+	}
 	if !m.resume(ctx) {
 		return nil
 	}
@@ -101,6 +112,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		m.states.unstage(m.host.staged, now)
 		m.states.expire(now)
 		results = m.startChecks(ctx, m.states.start(now))
+		m.logChanges(klog.FromContext(ctx), now)
 		volumes := m.states.report(now)
 		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
@@ -127,8 +139,12 @@ func (m *Monitor) resume(ctx context.Context) bool {
 			m.states.inherit(report)
 			return true
 		}
-		m.metrics.errors.Inc()
-		klog.FromContext(ctx).Error(err, "Failed to read the last report of this node, retrying", "after", m.cfg.Interval)
+		if apierrors.IsNotFound(err) {
+			klog.FromContext(ctx).Info("Waiting for the kubelet to create the CSINode", "node", m.cfg.NodeName)
+		} else {
+			m.metrics.errors.Inc()
+			klog.FromContext(ctx).Error(err, "Failed to read the last report of this node, retrying", "after", m.cfg.Interval)
+		}
 		select {
 		case <-ctx.Done():
 			return false
@@ -146,8 +162,35 @@ func (m *Monitor) Alive() error {
 	return nil
 }
 
-// Ready returns nil if the last report was written.
-func (m *Monitor) Ready() error { return m.reports.ready() }
+// Ready returns nil if Config.KubeletDir is the kubelet's directory and the last report was written.
+func (m *Monitor) Ready() error { return errors.Join(m.host.checkKubeletDir(), m.reports.ready()) }
+
+// logChanges logs the failures that have begun, changed or ended since the last call.
+func (m *Monitor) logChanges(logger klog.Logger, now time.Time) {
+	for handle, v := range m.states.volumes {
+		c := v.condition
+		if c == nil || c == m.logged[handle] {
+			continue
+		}
+		m.logged[handle] = c
+		var paths []string
+		for _, t := range v.targets {
+			paths = append(paths, t.path)
+		}
+		logger.Info("Volume is failing", "volumeHandle", handle, "kind", c.Kind, "reason", c.Reason, "message", c.Message, "paths", paths)
+	}
+	for handle, c := range m.logged {
+		switch v := m.states.volumes[handle]; {
+		case v != nil && v.condition != nil:
+			continue
+		case v != nil && v.recovered(now):
+			logger.Info("Volume has recovered", "volumeHandle", handle, "from", c.Reason)
+		default:
+			logger.Info("Failing volume was unmounted", "volumeHandle", handle, "reason", c.Reason)
+		}
+		delete(m.logged, handle)
+	}
+}
 
 // finish handles the results of a tick. A result that changes the report counts only after the volumes
 // were listed again, because probes during an unmount can return anything.

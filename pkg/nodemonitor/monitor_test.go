@@ -195,6 +195,7 @@ func TestAnUnmountAfterARestartIsNoRecovery(t *testing.T) {
 	})
 }
 
+// A remount on this node no longer helps. The writer has seen errors, so it is no mere stall either.
 func TestAHangOutweighsDamage(t *testing.T) {
 	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		s.set(func() { s.results["a"] = readOnly })
@@ -203,7 +204,82 @@ func TestAHangOutweighsDamage(t *testing.T) {
 		defer close(hang)
 		s.set(func() { s.hanging["a"] = hang })
 		s.sleep(time.Minute)
+		s.wantVolumes("while it hangs", failingReport(failing(readOnly.Reason, readOnly.Message), "a"))
+	})
+}
+
+// An iSCSI outage that outlasts replacement_timeout, and leaves a dead ext4 behind.
+func TestAnOutageKeepsItsFirstError(t *testing.T) {
+	readFails := failing(ReasonDeviceFails, "reading from the block device fails")
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		for _, step := range []struct{ found, want *volume.Condition }{
+			{queuedIO, queuedIO},
+			{readFails, readFails},
+			{offlineDevice, readFails},
+			{queuedIO, readFails},
+			{readOnly, readOnly},
+			{damaged(ReasonMountBroken, "the filesystem was shut down"), readOnly},
+		} {
+			s.set(func() { s.results["a"] = step.found })
+			s.sleep(DefaultInterval + repeated)
+			s.wantVolumes("after "+step.found.Reason, failingReport(step.want, "a"))
+		}
+	})
+}
+
+// The leader acts on an error in seconds, so one failed read during a takeover must not end its patience.
+func TestOneErrorDoesNotEndAStall(t *testing.T) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		s.set(func() { s.results["a"] = queuedIO })
+		s.sleep(DefaultInterval + repeated)
+		s.client.ClearActions()
+		s.set(func() { s.once["a"] = true })
+		s.sleep(DefaultInterval)
+		s.wantVolumes("after a single error", failingReport(queuedIO, "a"))
+		if actions := s.client.Actions(); len(actions) > 0 {
+			t.Errorf("the report was written meanwhile: %v", actions)
+		}
+	})
+}
+
+func TestAHangThatEndsInErrorsIsAnError(t *testing.T) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		hang := make(chan struct{})
+		s.set(func() { s.hanging["a"] = hang })
+		s.sleep(time.Minute)
 		s.wantVolumes("while it hangs", failingReport(notResponding(DefaultTimeout), "a"))
+		s.set(func() { s.results["a"] = offlineDevice })
+		close(hang)
+		s.sleep(2 * repeated)
+		s.wantVolumes("once it fails", failingReport(offlineDevice, "a"))
+	})
+}
+
+func TestFailuresAndRecoveriesAreLogged(t *testing.T) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		for _, c := range []*volume.Condition{queuedIO, offlineDevice, nil, offlineDevice} {
+			s.set(func() { s.results["a"] = c })
+			s.sleep(5 * time.Minute)
+		}
+		s.set(func() { clear(s.results) })
+		s.sleep(time.Minute)
+		s.wantLog(
+			`INFO Volume is failing volumeHandle="a" kind="Inaccessible" reason="NotResponding"`,
+			`reason="DeviceOffline" message="the block device is offline" paths=["/a"]`,
+			`INFO Volume has recovered volumeHandle="a" from="DeviceOffline"`,
+			"Volume is failing",
+			"Failing volume was unmounted",
+		)
+	})
+}
+
+func TestWaitingForTheCSINodeIsNoError(t *testing.T) {
+	run(t, nil, func(s *fixture) {
+		s.stop()
+		fakeapi.Delete[storagev1.CSINode](s.client, "", "n1")
+		s.start()
+		s.sleep(tick)
+		s.wantLog("INFO Waiting for the kubelet")
 	})
 }
 
@@ -289,12 +365,19 @@ func TestCleanVolumes(t *testing.T) {
 			}
 		}
 		clean("at first", "a")
+		if diff := cmp.Diff([]volume.NotCleanVolume{
+			{Handle: "b", Message: "it is mounted"}, {Handle: "c", Message: "the volume still has a VolumeAttachment for this node"},
+		}, s.report().NotClean); diff != "" {
+			t.Errorf("the volumes that are not clean differ (-want +got):\n%s", diff)
+		}
 		s.set(func() { s.remains["b"] = false })
 		s.sleep(holdPollInterval)
 		clean("once b is unmounted", "a", "b")
 		fakeapi.Delete[storagev1.VolumeAttachment](s.client, "", ofC)
 		s.sleep(holdPollInterval)
 		clean("once c is detached", "a", "b", "c")
+		s.wantLog(`held volumeHandle="b" message="it is mounted"`, `held volumeHandle="c"`,
+			`left of a fenced volume volumeHandle="a"`, `left of a fenced volume volumeHandle="b"`, `left of a fenced volume volumeHandle="c"`)
 	})
 }
 

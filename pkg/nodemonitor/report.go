@@ -51,6 +51,7 @@ type reporter struct {
 
 	// Owned by run.
 	clean     []volume.CleanVolume
+	notClean  []volume.NotCleanVolume
 	written   volume.NodeReport
 	writtenAt time.Time
 }
@@ -151,17 +152,19 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	// Report the volumes even if the hold cannot be read.
 	holdErr := r.checkHold(ctx)
 	r.mu.Lock()
-	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean}
+	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean, NotClean: r.notClean}
 	holdAt := r.holdAt
 	r.mu.Unlock()
 	failing := countFailing(report.Volumes) > 0
 	now := r.cfg.Clock.Now()
-	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean)
+	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean) &&
+		slices.Equal(report.NotClean, r.written.NotClean)
 	if r.writtenAt.IsZero() || !same || failing && now.Sub(r.writtenAt) >= refreshInterval {
 		report.Time = metav1.NewMicroTime(now)
 		if err := r.write(ctx, report); err != nil {
 			return 0, errors.Join(holdErr, err)
 		}
+		logClean(klog.FromContext(ctx), r.written, report)
 		r.written, r.writtenAt = report, now
 	}
 	if failing {
@@ -175,7 +178,7 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 
 // withoutMessages keeps only the kinds and reasons of the conditions.
 func withoutMessages(report volume.NodeReport) volume.NodeReport {
-	report.Volumes = slices.Clone(report.Volumes)
+	report.Volumes, report.NotClean = slices.Clone(report.Volumes), nil
 	for i, r := range report.Volumes {
 		if r.Condition != nil {
 			report.Volumes[i].Condition = &volume.Condition{Kind: r.Condition.Kind, Reason: r.Condition.Reason}

@@ -15,8 +15,6 @@ import (
 const (
 	// failingCheckInterval is how often a volume is checked while it is reported as failing.
 	failingCheckInterval = 2 * time.Second
-	// failuresNeeded is how many checks in a row must fail. The first failure is rechecked at once.
-	failuresNeeded = 2
 	// keepRecovered is how long a recovery stays in the report.
 	keepRecovered = 5 * time.Minute
 )
@@ -31,8 +29,9 @@ type volumeState struct {
 	waitingSince time.Time
 	responded    atomic.Bool
 	// next is the time of the next check.
-	next     time.Time
-	failures int
+	next time.Time
+	// last is the failure that the last check found, or nil.
+	last *volume.Condition
 	// condition is the reported failure, or nil.
 	condition *volume.Condition
 	// recoveredAt is when the last reported failure ended, or zero.
@@ -117,7 +116,7 @@ func (v *volumeState) damage() *volume.Condition {
 func remounted(before, now []target) bool {
 	return !slices.ContainsFunc(before, func(b target) bool {
 		return slices.ContainsFunc(now, func(n target) bool {
-			return b.path == n.path && (b.mount == nil || n.mount == nil || b.mount.ID == n.mount.ID)
+			return b.path == n.path && (b.mount == nil || n.mount == nil || podMountOf(b) == podMountOf(n))
 		})
 	})
 }
@@ -140,10 +139,21 @@ func (s *states) changes(r result) bool {
 	if r.unknown || s.volumes[r.handle] != v {
 		return false
 	}
-	if r.condition == nil {
-		return v.condition != nil || s.inherited.Has(r.handle)
+	return v.conditionAfter(r.condition) != v.condition || r.condition == nil && s.inherited.Has(r.handle)
+}
+
+// conditionAfter is the condition to report after a check has found c. A failure takes two checks in a
+// row. So does the step from a stall to an error, because the leader acts on an error in seconds.
+func (v *volumeState) conditionAfter(c *volume.Condition) *volume.Condition {
+	switch {
+	case c == nil:
+		return nil
+	case v.last == nil:
+		return v.condition
+	case isStall(v.last):
+		return merged(v.condition, v.last)
 	}
-	return v.condition == nil && v.failures+1 >= failuresNeeded
+	return merged(v.condition, c)
 }
 
 // finish handles the result of a check.
@@ -157,19 +167,15 @@ func (s *states) finish(r result, now time.Time) {
 	switch {
 	case r.unknown:
 	case r.condition == nil:
-		v.failures = 0
+		v.last = nil
 		if v.condition != nil || s.inherited.Has(r.handle) {
 			v.condition, v.recoveredAt = nil, now
 			s.inherited.Delete(r.handle)
 		}
 	default:
-		v.failures++
+		v.condition, v.last = v.conditionAfter(r.condition), r.condition
 		v.next = now
-		if v.failures >= failuresNeeded || v.condition != nil {
-			// Ignore changes of the message only: each report costs a write.
-			if v.condition == nil || v.condition.Kind != r.condition.Kind || v.condition.Reason != r.condition.Reason {
-				v.condition = r.condition
-			}
+		if v.condition != nil {
 			v.recoveredAt = time.Time{}
 			v.next = now.Add(min(failingCheckInterval, s.interval))
 		}
@@ -182,10 +188,8 @@ func (s *states) expire(now time.Time) {
 		if v.responded.Swap(false) {
 			v.waitingSince = now
 		}
-		inaccessible := v.condition != nil && v.condition.Kind == volume.Inaccessible
-		if v.mounted && !inaccessible && !v.startedAt.IsZero() && now.Sub(v.waitingSince) >= s.timeout {
-			v.condition, v.recoveredAt = notResponding(s.timeout), time.Time{}
-			v.failures = failuresNeeded
+		if v.mounted && !v.startedAt.IsZero() && now.Sub(v.waitingSince) >= s.timeout {
+			v.condition, v.recoveredAt = withStall(v.condition, notResponding(s.timeout)), time.Time{}
 		}
 	}
 }

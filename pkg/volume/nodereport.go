@@ -22,6 +22,8 @@ type NodeReport struct {
 	Volumes []VolumeReport `json:"volumes,omitempty"`
 	// Clean are fenced volumes of which nothing is left on the node.
 	Clean []CleanVolume `json:"clean,omitempty"`
+	// NotClean are the other fenced volumes. It is for people: no decision depends on it.
+	NotClean []NotCleanVolume `json:"notClean,omitempty"`
 }
 
 // VolumeReport is the condition of one or more volumes.
@@ -37,6 +39,13 @@ type CleanVolume struct {
 	// HeldSince is copied from the node's HoldRecord: a later hold of the same volume needs
 	// a report of its own.
 	HeldSince metav1.Time `json:"heldSince"`
+}
+
+// NotCleanVolume is a fenced volume that may still be on the node.
+type NotCleanVolume struct {
+	Handle Handle `json:"handle"`
+	// Message says what is left of the volume, or what keeps the monitor from knowing.
+	Message string `json:"message"`
 }
 
 // Encode renders the report as the annotation's value.

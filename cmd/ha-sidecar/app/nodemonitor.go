@@ -75,6 +75,7 @@ func (o *nodeMonitorOptions) validate() error {
 	if namespace, name := os.Getenv("POD_NAMESPACE"), os.Getenv("POD_NAME"); namespace != "" && name != "" {
 		m.Pod = namespace + "/" + name
 	}
+	m.PodUID = strings.TrimSpace(os.Getenv("POD_UID"))
 	var errs flagErrors
 	errs.addIf(m.DriverName == "", "--driver-name is required: the name that the driver's GetPluginInfo returns")
 	errs.addIf(m.NodeName == "", "--node-name is required, or the environment variable NODE_NAME")

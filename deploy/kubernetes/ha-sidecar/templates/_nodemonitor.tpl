@@ -41,6 +41,9 @@ env:
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
   - name: POD_NAMESPACE
     valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+  # The pod's own directory proves that --kubelet-dir is the kubelet's.
+  - name: POD_UID
+    valueFrom: {fieldRef: {fieldPath: metadata.uid}}
   {{- if .Values.listenOnPodIP }}
   - name: POD_IP
     valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -65,7 +68,8 @@ securityContext:
   privileged: true
   {{- else }}
   allowPrivilegeEscalation: false
-  capabilities: {drop: [ALL], add: [{{ ternary "DAC_OVERRIDE" "DAC_READ_SEARCH" $monitor.writeProbe }}]}
+  # An aborted ext4 journal shows only to a process that may write to the volume.
+  capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}
   {{- end }}
 # The default is below /dev, where no file can be created.
 terminationMessagePath: /termination-log

@@ -23,7 +23,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: {{ .Chart.Name }}-node-monitor, app.kubernetes.io/instance: {{ .Release.Name }}}
     spec:
-      # Lets the monitor check whether any process still uses a fenced volume.
+      # Lets the monitor check whether any process still uses a fenced volume or a dead mount.
       hostPID: true
       serviceAccountName: {{ include "ha-sidecar.nodeMonitorAccount" . }}
       {{- with include "ha-sidecar.priorityClassName" . }}

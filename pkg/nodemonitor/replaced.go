@@ -1,0 +1,101 @@
+package nodemonitor
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// podMount identifies a mount at one of the kubelet's paths. The kernel reuses the ID at once, but not the
+// number of a filesystem that a container still has.
+type podMount struct {
+	path   string
+	id     int
+	number deviceNumber
+}
+
+func podMountOf(t target) podMount { return podMount{t.path, t.mount.ID, numberOf(t.mount)} }
+
+// addReplaced adds to each target the earlier mounts of its volume that the pod's containers still use. A
+// running container does not get the mount with which a driver replaces a dead one. Reading all mount
+// tables is expensive, so a mount is searched for only until its pod is found to have no earlier one.
+func (h *host) addReplaced(found map[volume.Handle][]target, foreign []*mountinfo.Info) {
+	inUse := sets.New[deviceNumber]()
+	for _, m := range foreign {
+		inUse.Insert(numberOf(m))
+	}
+	current, unknown := sets.New[podMount](), map[*target]volume.Handle{}
+	for handle, targets := range found {
+		for i, t := range targets {
+			if t.mount == nil {
+				continue
+			}
+			inUse.Insert(numberOf(t.mount))
+			if h.current.Has(podMountOf(t)) {
+				current.Insert(podMountOf(t))
+			} else {
+				unknown[&targets[i]] = handle
+			}
+		}
+	}
+	h.current = current
+	if len(unknown) == 0 {
+		return
+	}
+	err := h.eachNamespace(func(process string, mounts []*mountinfo.Info) {
+		pods := podsOf(mounts)
+		for t, handle := range unknown {
+			if uid, _, _ := strings.Cut(strings.TrimPrefix(t.path, h.kubeletDir+"/pods/"), "/"); !pods.Has(uid) {
+				continue
+			}
+			for path, m := range topmost(mounts) {
+				// After a restart of the monitor, only the source links the two mounts.
+				earlier := m.FSType == t.mount.FSType && m.Source == t.mount.Source || h.known.wasMountOf(handle, m)
+				if earlier && !inUse.Has(numberOf(m)) {
+					t.replaced = append(t.replaced, target{path: filepath.Join(process, "root", path), mount: m, stagedReadOnly: t.stagedReadOnly, inContainer: true})
+				}
+			}
+		}
+	})
+	for t := range unknown {
+		if len(t.replaced) == 0 && (err == nil || errors.Is(err, fs.ErrPermission)) {
+			h.current.Insert(podMountOf(*t))
+		}
+	}
+}
+
+// podsOf returns the UID of the pod whose container has the mounts, among other names. The kubelet gives a
+// container the file UID/containers/NAME/ID as its termination log.
+func podsOf(mounts []*mountinfo.Info) sets.Set[string] {
+	uids := sets.New[string]()
+	for _, m := range mounts {
+		elements := strings.Split(m.Root, "/")
+		if i := len(elements) - 4; i >= 0 && elements[i+1] == "containers" {
+			uids.Insert(elements[i])
+		}
+	}
+	return uids
+}
+
+// checkReplaced probes an earlier mount through a container that has it. It may still work: some drivers
+// mount again whenever the kubelet restarts.
+func (h *host) checkReplaced(old target, responded func()) *volume.Condition {
+	condition := h.checkTarget(old, responded)
+	if isStall(condition) {
+		return condition
+	}
+	if condition == nil {
+		// Only a privileged process can reach the mount. Where it cannot be probed, an earlier failure stands.
+		if _, err := os.Lstat(old.path); err == nil || !h.known.hasFailed(old.mount) {
+			return nil
+		}
+	}
+	return damaged(ReasonMountBroken, "the volume was mounted again, but a container still has the broken mount")
+}
