@@ -47,7 +47,7 @@ type Config struct {
 	KubeletDir string
 	// Interval is the time between two checks of a volume.
 	Interval time.Duration
-	// Timeout is how long one call on a volume may take before the volume counts as failed.
+	// Timeout is how long one call on a volume may take before the volume counts as stalled.
 	Timeout time.Duration
 	// WriteProbe also writes a small file to each volume.
 	WriteProbe bool

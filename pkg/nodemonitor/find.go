@@ -92,14 +92,16 @@ func (h *host) volumes() (map[volume.Handle][]target, error) {
 			return nil, err
 		}
 		path := filepath.Join(filepath.Dir(file), "mount")
-		if mount := mounts[path]; data != nil && mount != nil {
+		switch mount := mounts[path]; {
+		case data == nil, mount == nil:
+		case data.DriverName != h.driver:
+			foreign = append(foreign, mount)
+		default:
 			handle := volume.Handle(data.VolumeHandle)
 			found[handle] = append(found[handle], target{
 				path: path, mount: mount, staging: filepath.Join(h.stagingDir(handle), "globalmount"),
 				stagedReadOnly: slices.ContainsFunc(readOnly, func(m *mountinfo.Info) bool { return filesystemOf(m).mountedBy(mount) }),
 			})
-		} else if mount != nil {
-			foreign = append(foreign, mount)
 		}
 	}
 	err = h.blockVolumes(found)
@@ -119,7 +121,7 @@ func (h *host) blockVolumes(found map[volume.Handle][]target) error {
 		if err != nil {
 			return err
 		}
-		if data == nil {
+		if data == nil || data.DriverName != h.driver {
 			continue
 		}
 		name := filepath.Base(filepath.Dir(filepath.Dir(file)))
@@ -145,8 +147,7 @@ func (h *host) stagingDir(handle volume.Handle) string {
 	return filepath.Join(h.kubeletDir, csiPlugins, h.driver, fmt.Sprintf("%x", sha256.Sum256([]byte(handle))))
 }
 
-// readData reads the kubelet's data of a volume; nil if it is another driver's, or the kubelet
-// is writing or removing the file.
+// readData reads the kubelet's data of a volume; nil if the kubelet is writing or removing the file.
 func (h *host) readData(file string) (*volumeData, error) {
 	content, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -156,7 +157,7 @@ func (h *host) readData(file string) (*volumeData, error) {
 		return nil, fmt.Errorf("reading the kubelet's data of a volume: %w", err)
 	}
 	var data volumeData
-	if json.Unmarshal(content, &data) != nil || data.DriverName != h.driver || data.VolumeHandle == "" {
+	if json.Unmarshal(content, &data) != nil || data.VolumeHandle == "" {
 		return nil, nil //nolint:nilerr // half written
 	}
 	return &data, nil

@@ -13,11 +13,15 @@ func (h *host) inKubeletDir() bool { return exists(h.podDir()) }
 // podDir is the directory of this process's pod or, without one, that of all pods.
 func (h *host) podDir() string { return filepath.Join(h.kubeletDir, "pods", h.podUID) }
 
-// checkKubeletDir fails if kubeletDir is not the kubelet's, and names the right directory if it can.
+// checkKubeletDir fails if kubeletDir is not the kubelet's.
 func (h *host) checkKubeletDir() error {
 	if h.inKubeletDir() {
 		return nil
 	}
+	return h.wrongKubeletDir()
+}
+
+func (h *host) wrongKubeletDir() error {
 	return fmt.Errorf("%s is not the kubelet's directory, because %s is missing: set --kubelet-dir (nodeMonitor.kubeletDir in the chart) to %s",
 		h.kubeletDir, h.podDir(), h.suggestKubeletDir())
 }

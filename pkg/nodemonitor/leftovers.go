@@ -17,8 +17,8 @@ import (
 // none. It checks in the order in which a volume leaves: the kubelet's files, the mounts of all processes,
 // and the kernel. A container may keep a mount with unwritten data after it is gone everywhere else.
 func (h *host) leftover(handle volume.Handle, pv string) (string, error) {
-	if err := h.checkKubeletDir(); err != nil {
-		return err.Error(), nil //nolint:nilerr // it is the answer
+	if !h.inKubeletDir() {
+		return h.wrongKubeletDir().Error(), nil
 	}
 	staging := h.stagingDir(handle)
 	for _, path := range [][]string{

@@ -47,6 +47,17 @@ func TestWhatTheKernelKeepsOfADevice(t *testing.T) {
 	}
 }
 
+// The kubelet is writing or removing the file while the monitor lists the volumes.
+func TestAnUnreadableDataFileDoesNotHideTheDevice(t *testing.T) {
+	m := newMachine(t)
+	m.mountDevice("sda")
+	m.lay("sys/fs/ext4/sda/")
+	m.want("at first", "")
+	m.must(os.Truncate(m.dataFile(), 0))
+	m.unmount()
+	m.wantLeft("while the unmount hangs", "not finished unmounting")
+}
+
 func TestAnotherDiskGetsTheDevicesName(t *testing.T) {
 	m := newMachine(t)
 	m.mountDevice("sda")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/moby/sys/mountinfo"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -82,6 +83,23 @@ func TestAVolumeIsMountedAgain(t *testing.T) {
 		s.sleep(time.Hour)
 		s.wantVolumes("once it is mounted again")
 	})
+}
+
+// The check began before the driver mounted again, so it knew of no container with the dead mount. The
+// kernel gives the new mount the old one's ID.
+func TestAResultFromBeforeARemountIsNoRecovery(t *testing.T) {
+	s, now := newStates(DefaultInterval, DefaultTimeout), time.Now()
+	mount := func(minor int) {
+		s.update(map[volume.Handle][]target{"a": {{path: "/a", mount: &mountinfo.Info{ID: 7, Minor: minor}}}}, now)
+	}
+	s.inherit(volume.NodeReport{Volumes: []volume.VolumeReport{failingReport(readOnly, "a")}})
+	mount(50)
+	checked := s.start(now)["a"]
+	mount(51)
+	s.finish(result{handle: "a", checked: checked}, now)
+	if diff := cmp.Diff([]volume.VolumeReport{failingReport(readOnly, "a")}, s.report(now)); diff != "" {
+		t.Errorf("the report differs (-want +got):\n%s", diff)
+	}
 }
 
 // Listing is expensive, so it must not be repeated for each volume.

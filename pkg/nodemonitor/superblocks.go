@@ -34,7 +34,7 @@ func (h *host) objectOf(t target) (sysfsObject, bool) {
 	return sysfsObject{dir, isBlock, stat.Ino, readLine(filepath.Join(dir, "diskseq"))}, true
 }
 
-// gone reports whether the kernel has provably removed the object.
+// gone reports whether the kernel has provably removed the object. The zero object is gone.
 func (o sysfsObject) gone() bool {
 	var stat unix.Stat_t
 	if err := unix.Stat(o.dir, &stat); err != nil {
@@ -56,7 +56,7 @@ func (h *host) kernelLeftover(f knownFilesystem, mounted map[deviceNumber]string
 		}
 	}
 	switch dir := f.object.dir; {
-	case dir == "" || f.object.gone():
+	case f.object.gone():
 		return "", nil
 	case !f.object.isBlock:
 		return fmt.Sprintf("the kernel still has the %s filesystem of %s, which may have unwritten data", f.fsType, f.source), nil
