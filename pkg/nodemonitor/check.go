@@ -45,7 +45,6 @@ func (h *host) checkTarget(t target, responded func()) (condition *volume.Condit
 	case deviceQueueing:
 		// A probe that hangs keeps the device open and this process from ending.
 		probes = []func(target) *volume.Condition{checkOptions}
-	case deviceRunning, deviceDisconnected:
 	}
 	for _, probe := range probes {
 		if condition = probe(t); condition != nil {

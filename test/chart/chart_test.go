@@ -152,10 +152,10 @@ func TestASubchartGivesItsContainer(t *testing.T) {
 
 // The node monitor has the privileges that its probes need, and no more.
 func TestNodeMonitorPrivileges(t *testing.T) {
-	privileges := []string{"privileged: true", "mountPath: /dev, readOnly: true", "mountPath: /sys, readOnly: true", "DAC_READ_SEARCH", "DAC_OVERRIDE"}
+	privileges := []string{"privileged: true", "mountPath: /dev, readOnly: true", "mountPath: /sys, readOnly: true", "DAC_OVERRIDE"}
 	for values, want := range map[string][]string{
 		"nodeMonitor.readDevices=true":                              privileges[:3],
-		"nodeMonitor.readDevices=false":                             {"DAC_READ_SEARCH"},
+		"nodeMonitor.readDevices=false":                             {"DAC_OVERRIDE"},
 		"nodeMonitor.readDevices=false,nodeMonitor.writeProbe=true": {"DAC_OVERRIDE"},
 	} {
 		out, err := template(t, path(t), with("nodeMonitor.enabled=true", values)...)

@@ -148,20 +148,20 @@ nodeMonitor:
   # -- The monitor's ServiceAccount. Empty: the release's name with -node-monitor. With
   # createDaemonSet=false the chart does not create it, and only binds the roles.
   serviceAccountName: ""
-  # -- The kubelet's --root-dir.
+  # -- The kubelet's --root-dir. With any other directory the monitor is not ready.
   kubeletDir: /var/lib/kubelet
   # -- Socket of the driver's node plugin, if that reports volume health. It must be below kubeletDir,
   # such as /var/lib/kubelet/plugins/csi.example.com/csi.sock. Empty: the driver is not polled.
   driverSocket: ""
   # -- Time between checks of a volume.
   interval: 10s
-  # -- How long a volume may take to respond before it counts as failed.
+  # -- How long a volume may take to respond before it counts as stalled.
   timeout: 15s
   # -- Read a sector of each volume's block device, bypassing the page cache. Needs a privileged
-  # container. false: the container has only DAC_READ_SEARCH, and a failed device is found once its
-  # filesystem fails.
+  # container. false: the container has only DAC_OVERRIDE, and a failed device is found by its state
+  # or once its filesystem fails.
   readDevices: true
-  # -- Also write a small hidden file to each volume. It needs the capability DAC_OVERRIDE.
+  # -- Also write and sync a small temporary file on each volume.
   writeProbe: false
   # -- Port of /healthz, /readyz and /metrics.
   httpPort: 8081
