@@ -17,7 +17,7 @@
 // they may still be running, so they stay Terminating until the node returns or its Node is deleted.
 // Pods that tolerate the failure indefinitely, such as those of DaemonSets, stay.
 //
-// zones.go limits the nodes per second in each zone. If no zone has a Ready node, the likely cause is
-// the network or the control plane, and no pod is removed. So a single-node cluster never loses its
-// pods.
+// zones.go limits the nodes per second in each zone, counting only nodes that can take the failed
+// node's pods. If none of them is Ready, the likely cause is the network or the control plane, and no
+// pod is removed. So a single-node cluster never loses its pods.
 package nodecontroller

@@ -1,9 +1,11 @@
 package nodecontroller
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -45,24 +47,29 @@ func (nc *NodeController) handleFailures(nodes []v1.Node) {
 
 // toEvict returns the nodes that must lose their pods now.
 func (nc *NodeController) toEvict(nodes []v1.Node, now time.Time) (due []v1.Node) {
-	counts := countZones(nodes)
-	nc.metrics.stopped.Set(0)
-	if allDisrupted(counts) {
-		nc.metrics.stopped.Set(1)
-		if now.Sub(nc.zones.pausedAt) > nc.podEvictionTimeout {
-			klog.FromContext(nc.ctx).Info("No node is Ready. No pod is removed until one is")
-		}
-		// Nodes return one by one, so restart the timeout for all of them.
-		nc.zones.pausedAt = now
-	}
+	countsByTaints := map[string]map[string]zoneCount{}
+	stopped := 0.0
 	for i := range nodes {
 		node := &nodes[i]
 		h := nc.health[node.Name]
-		since := h.failedSince
-		if since.Before(nc.zones.pausedAt) {
-			since = nc.zones.pausedAt
+		if h.failedSince.IsZero() {
+			continue
 		}
-		if h.failedSince.IsZero() || now.Sub(since) <= nc.podEvictionTimeout {
+		taints := lastingTaints(node)
+		key := strings.Join(taints, ",")
+		if countsByTaints[key] == nil {
+			countsByTaints[key] = countZones(nodes, taints)
+		}
+		counts := countsByTaints[key]
+		if allDisrupted(counts) {
+			if h.pausedAt.IsZero() {
+				klog.FromContext(nc.ctx).Info("No Ready node can take the pods of a failed node. They stay until one can", "node", node.Name)
+			}
+			stopped, h.pausedAt, h.evicting = 1, now, false
+			continue
+		}
+		h.resume(nc.zones.pausedAt)
+		if now.Sub(cmp.Or(h.restartedAt, h.failedSince)) <= nc.podEvictionTimeout {
 			h.evicting = false
 			continue
 		}
@@ -71,6 +78,7 @@ func (nc *NodeController) toEvict(nodes []v1.Node, now time.Time) (due []v1.Node
 			due = append(due, *node)
 		}
 	}
+	nc.metrics.stopped.Set(stopped)
 	return due
 }
 

@@ -265,7 +265,7 @@ func TestAllDisrupted(t *testing.T) {
 		{nil, false}, {[]v1.Node{*failed}, true}, {[]v1.Node{*failed, *ready}, false},
 		{[]v1.Node{*failed, *excluded}, true}, {[]v1.Node{*excluded}, false},
 	} {
-		if got := allDisrupted(countZones(c.nodes)); got != c.want {
+		if got := allDisrupted(countZones(c.nodes, nil)); got != c.want {
 			t.Errorf("%v: %v, want %v", namesOf(&v1.NodeList{Items: c.nodes}), got, c.want)
 		}
 	}

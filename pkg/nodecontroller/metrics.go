@@ -21,7 +21,7 @@ func newMetrics() *nodeMetrics {
 		}),
 		stopped: metrics.NewGauge(&metrics.GaugeOpts{
 			Name: "ha_sidecar_nodecontroller_evictions_stopped", StabilityLevel: metrics.ALPHA,
-			Help: "1 while no pod is removed from a failed node, because no node is Ready.",
+			Help: "1 while no pod is removed from a failed node, because no Ready node can take its pods.",
 		}),
 		pods: metrics.NewCounterVec(&metrics.CounterOpts{
 			Name: "ha_sidecar_nodecontroller_pods_total", StabilityLevel: metrics.ALPHA,

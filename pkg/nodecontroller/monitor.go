@@ -23,7 +23,7 @@ func (nc *NodeController) MonitorNodeStatus() error {
 	defer nc.mu.Unlock()
 	nodes, leases, err := nc.readHeartbeats()
 	if err != nil {
-		// Kubelets may not reach the API server either, so restart all timeouts.
+		// Kubelets may not reach the API server either, so the timeouts restart.
 		nc.zones.pausedAt = time.Now()
 		return err
 	}
@@ -131,6 +131,10 @@ type nodeHealth struct {
 	observedAt time.Time
 	// failedSince is zero unless the node fails.
 	failedSince time.Time
+	// pausedAt is the last time, during this failure, that no node could take the pods.
+	pausedAt time.Time
+	// restartedAt replaces failedSince as the start of the eviction timeout.
+	restartedAt time.Time
 	// responding is false once the last heartbeat is older than the grace period.
 	responding bool
 	// evicting is true once the zone's rate limit has admitted the node.
@@ -170,9 +174,21 @@ func (h *nodeHealth) update(status v1.ConditionStatus, responding bool, since ti
 	h.responding = responding
 	switch {
 	case status == v1.ConditionTrue:
-		h.failedSince, h.evicting = time.Time{}, false
+		h.failedSince, h.pausedAt, h.restartedAt, h.evicting = time.Time{}, time.Time{}, time.Time{}, false
 	case h.failedSince.IsZero():
 		h.failedSince = since
+	}
+}
+
+// resume restarts the eviction timeout after an outage of the other nodes or of the API server, because nodes
+// return from it one by one. It does so once in a failure, or a node that flaps would keep a dead one's pods for ever.
+func (h *nodeHealth) resume(apiDownAt time.Time) {
+	end := h.pausedAt
+	if apiDownAt.After(end) {
+		end = apiDownAt
+	}
+	if h.restartedAt.IsZero() && end.After(h.failedSince) {
+		h.restartedAt = end
 	}
 }
 

@@ -1,6 +1,8 @@
 package nodecontroller
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -8,6 +10,7 @@ import (
 	"k8s.io/component-helpers/node/topology"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // How many nodes of a zone may lose their pods, per second.
@@ -28,17 +31,19 @@ const (
 // zones limit how many nodes lose their pods.
 type zones struct {
 	limiters map[string]*rate.Limiter
-	// pausedAt is the last time that no zone had a Ready node, or the API server was unavailable.
+	// pausedAt is the last time that the API server was unavailable.
 	pausedAt time.Time
 }
 
 // zoneCount is how many nodes of a zone are Ready, and how many not.
 type zoneCount struct{ ready, failed int }
 
-func countZones(nodes []v1.Node) map[string]zoneCount {
+// countZones counts the nodes that can take the pods of a node with the tolerated taints, or could before
+// they failed.
+func countZones(nodes []v1.Node, tolerated []string) map[string]zoneCount {
 	counts := map[string]zoneCount{}
 	for i := range nodes {
-		if _, excluded := nodes[i].Labels[labelExcludeDisruption]; excluded {
+		if excluded(&nodes[i]) || !takesPods(&nodes[i], tolerated) {
 			continue
 		}
 		zone := topology.GetZoneKey(&nodes[i])
@@ -51,6 +56,40 @@ func countZones(nodes []v1.Node) map[string]zoneCount {
 		counts[zone] = count
 	}
 	return counts
+}
+
+// excluded reads the label as Kubernetes does, by its presence, unless its value means no.
+func excluded(node *v1.Node) bool {
+	value, ok := node.Labels[labelExcludeDisruption]
+	return ok && !slices.Contains([]string{"false", "no", "off", "0"}, strings.ToLower(value))
+}
+
+// takesPods reports whether a node accepts pods with no other tolerations. A failed node is judged without
+// the taints of its failure.
+func takesPods(node *v1.Node, tolerated []string) bool {
+	ready := kube.NodeReady(node)
+	if ready && node.Spec.Unschedulable {
+		return false
+	}
+	return !slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool {
+		return t.Effect != v1.TaintEffectPreferNoSchedule && (ready || !transient(t)) && !slices.Contains(tolerated, t.ToString())
+	})
+}
+
+// lastingTaints are the taints that the pods of a node are taken to tolerate.
+func lastingTaints(node *v1.Node) (taints []string) {
+	for _, t := range node.Spec.Taints {
+		if !transient(t) {
+			taints = append(taints, t.ToString())
+		}
+	}
+	return taints
+}
+
+// transient reports whether a taint describes the node's state, as opposed to its purpose.
+func transient(t v1.Taint) bool {
+	return slices.ContainsFunc([]string{"node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", volume.HoldKey("")},
+		func(prefix string) bool { return strings.HasPrefix(t.Key, prefix) })
 }
 
 // allDisrupted reports whether no zone has a Ready node.
