@@ -1,6 +1,3 @@
-// Package networkfence cuts failed nodes off from the storage cluster of a volume, using the
-// NetworkFence service of csi-addons. Each fence is recorded on the Node before the driver is called:
-// by the time it is lifted, the node may have a new address and the volume may be gone.
 package networkfence
 
 import (
@@ -8,6 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -15,18 +15,25 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// ReasonNodeDeleted is the event on a Node that was deleted while it was cut off.
-const ReasonNodeDeleted = "DeletedWhileFenced"
+// conflictBackoff has room for the nodes of a rack, which fail together and write one ConfigMap.
+var conflictBackoff = wait.Backoff{Steps: 8, Duration: 10 * time.Millisecond, Factor: 2, Jitter: 1}
 
 // Driver is the CSI driver. A nil error means that the storage has acknowledged the call.
 type Driver interface {
@@ -34,7 +41,7 @@ type Driver interface {
 	UnfenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error
 }
 
-// Config configures a Fencer. Only NodeFailed is optional.
+// Config configures a Fencer. NodeFailed, Namespace, Dynamic and Addresses are optional.
 type Config struct {
 	DriverName string
 	Driver     Driver
@@ -44,36 +51,53 @@ type Config struct {
 	IsLeader   func() bool
 	// NodeFailed reports nodes that have failed though they are still Ready.
 	NodeFailed func(ctx context.Context, node string) (bool, error)
-	// HoldOff is how long after the start of Run a call of an earlier leader may still take effect.
+	// HoldOff is how long a call of an earlier leader, or of another driver, may still take effect.
 	HoldOff time.Duration
+	// Namespace has the ConfigMap in which fences outlive their Nodes.
+	Namespace string
+	// Dynamic reads the addresses that kubernetes-csi-addons publishes.
+	Dynamic dynamic.Interface
+	// Addresses are those that the operator has stated.
+	Addresses Addresses
 }
 
 // Fencer fences nodes.
 type Fencer struct {
-	cfg Config
+	cfg         Config
+	nodes       corelisters.NodeLister
+	attachments storagelisters.VolumeAttachmentLister
+	synced      []cache.DoneChecker
+	store       store
+	published   *published
 	// calls lets the volumes of one storage cluster share a call that is in flight.
 	calls singleflight.Group
 	// holdOffOver is closed when the calls of an earlier leader have ended.
 	holdOffOver chan struct{}
+	// changed triggers a reconcile.
+	changed chan struct{}
+	// deletedOff has the UIDs of Nodes that were deleted while out of service, until that is stored.
+	deletedOff   sync.Map
+	liftFailures events.Dedup[types.UID, bool]
 }
 
-// New returns a Fencer that also reports Nodes that are deleted while fenced.
+// New returns a Fencer, and requests its informers.
 func New(cfg Config) (*Fencer, error) {
-	f := &Fencer{cfg: cfg, holdOffOver: make(chan struct{})}
-	_, err := cfg.Informers.Core().V1().Nodes().Informer().AddEventHandler(kube.OnChange(f.nodeDeleted))
-	if err != nil {
+	nodes, vas := cfg.Informers.Core().V1().Nodes(), cfg.Informers.Storage().V1().VolumeAttachments()
+	f := &Fencer{
+		cfg: cfg, nodes: nodes.Lister(), attachments: vas.Lister(),
+		synced: []cache.DoneChecker{nodes.Informer().HasSyncedChecker(), vas.Informer().HasSyncedChecker()},
+		store:  newStore(cfg), published: &published{driver: cfg.DriverName, client: cfg.Dynamic},
+		holdOffOver: make(chan struct{}), changed: make(chan struct{}, 1),
+	}
+	if _, err := nodes.Informer().AddEventHandler(kube.OnChange(f.nodeChanged)); err != nil {
 		return nil, fmt.Errorf("watching nodes: %w", err)
 	}
 	return f, nil
 }
 
-// Run is called once this process leads, and returns when ctx ends.
-func (f *Fencer) Run(ctx context.Context) error {
-	select {
-	case <-time.After(f.cfg.HoldOff):
-		close(f.holdOffOver)
-		<-ctx.Done()
-	case <-ctx.Done():
+func (f *Fencer) awaitCaches(ctx context.Context) error {
+	if !cache.WaitFor(ctx, "", f.synced...) {
+		return fmt.Errorf("waiting for the caches: %w", context.Cause(ctx))
 	}
 	return nil
 }
@@ -90,19 +114,22 @@ func (f *Fencer) awaitHoldOff(ctx context.Context) error {
 }
 
 // Fence cuts the node of va off from the storage cluster of its volume. It refuses a Ready node,
-// unless the fence is already recorded.
+// unless the fence is already recorded, and an address that a live node has too.
 func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
+	if err := f.awaitCaches(ctx); err != nil {
+		return err
+	}
 	source, err := f.source(ctx, va)
 	if err != nil {
 		return err
 	}
-	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
-		node, err := f.cfg.Client.CoreV1().Nodes().Get(ctx, va.Spec.NodeName, metav1.GetOptions{})
+	return retry.RetryOnConflict(conflictBackoff, func() error {
+		node, err := f.getNode(ctx, va.Spec.NodeName)
 		if apierrors.IsNotFound(err) {
 			return fmt.Errorf("node %s was deleted, so its addresses are not known and the storage cannot refuse them", va.Spec.NodeName)
 		}
 		if err != nil {
-			return fmt.Errorf("reading node %s: %w", va.Spec.NodeName, err)
+			return err
 		}
 		fence, err := volume.NetworkFenceOf(node, source)
 		if err != nil {
@@ -132,45 +159,91 @@ func (f *Fencer) source(ctx context.Context, va *storagev1.VolumeAttachment) (*v
 	return source, nil
 }
 
+// fence gets the fence of the node's InternalIPs, and blocks the addresses that the storage sees.
 func (f *Fencer) fence(ctx context.Context, node *v1.Node, fence volume.NetworkFence) error {
 	secrets, err := f.secrets(ctx, fence)
 	if err != nil {
 		return err
 	}
+	var assumed bool
+	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node.Name, fence); err != nil {
+		return err
+	}
+	if err := f.mustSpareLiveNodes(ctx, node.Name, fence.CIDRs); err != nil {
+		return err
+	}
 	if err := f.record(ctx, node, fence); err != nil {
 		return err
+	}
+	if assumed {
+		f.warn(node.Name, ReasonAddressesAssumed, "Fencing %s, on the assumption that the storage sees node %s there. If it does not, two nodes can write to one volume. %s",
+			strings.Join(fence.CIDRs, ", "), node.Name, stateAddresses)
 	}
 	return f.cfg.Driver.FenceNetwork(ctx, fence.CIDRs, fence.Parameters, secrets)
 }
 
-// record writes the fence on the Node, unless it is there.
+// record writes the fence on the Node and in the ConfigMap, and waits for calls that could undo it.
 func (f *Fencer) record(ctx context.Context, node *v1.Node, fence volume.NetworkFence) error {
 	rec, err := f.recordOf(node)
 	if err != nil {
 		return err
 	}
-	if rec.Has(fence) {
-		return f.awaitHoldOff(ctx)
+	fences, begun := union(rec.Fences, []volume.NetworkFence{fence}), rec.Has(fence) && !rec.Released
+	if !begun {
+		if err := f.mustHaveFailed(ctx, node); err != nil {
+			return err
+		}
+		if err := f.writeRecord(ctx, node, volume.NetworkFenceRecord{Fences: fences}); err != nil {
+			return err
+		}
 	}
-	if err := f.mustHaveFailed(ctx, node); err != nil {
+	stored, err := f.store.update(ctx, func(stored storedFences, _ *metav1.ObjectMeta) error {
+		stored.add(node, []volume.NetworkFence{fence})
+		return nil
+	})
+	if err != nil {
+		// The fence is as safe without this copy, and reconcile retries.
+		f.warn(node.Name, ReasonNotStored, "The fence is recorded only on the Node, so do not delete the Node before the fence is lifted: %v", err)
+	}
+	others, err := f.otherRecords(ctx, node.UID, node.Name, stored)
+	if err != nil {
 		return err
 	}
-	rec.Fences = append(rec.Fences, fence)
+	// The owner of a released record may be lifting it. It starts no call once it has seen this record.
+	if rec.Released || slices.ContainsFunc(others, func(o otherRecord) bool { return o.released && overlap(o.cidrs, fence.CIDRs) != "" }) {
+		select {
+		case <-time.After(f.cfg.HoldOff):
+		case <-ctx.Done():
+			return fmt.Errorf("waiting until calls that lift a fence of the same address have ended: %w", context.Cause(ctx))
+		}
+	}
+	if begun {
+		return f.awaitHoldOff(ctx)
+	}
+	return nil
+}
+
+func (f *Fencer) writeRecord(ctx context.Context, node *v1.Node, rec volume.NetworkFenceRecord) error {
 	value, err := rec.Encode()
 	if err != nil {
 		return err
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
-		"uid": node.UID, "resourceVersion": node.ResourceVersion,
-		"annotations": map[string]string{volume.NetworkFenceKey(f.cfg.DriverName): value},
-	}})
-	if err != nil {
-		return fmt.Errorf("encoding a patch of node %s: %w", node.Name, err)
-	}
-	if _, err := f.cfg.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	if err := f.patchNode(ctx, node, "metadata", "annotations", map[string]string{volume.NetworkFenceKey(f.cfg.DriverName): value}); err != nil {
 		return fmt.Errorf("recording the fence on node %s: %w", node.Name, err)
 	}
 	return nil
+}
+
+// patchNode merges value into a field of exactly the Node that was read.
+func (f *Fencer) patchNode(ctx context.Context, node *v1.Node, section, field string, value any) error {
+	patch := map[string]map[string]any{"metadata": {"uid": node.UID, "resourceVersion": node.ResourceVersion}, "spec": {}}
+	patch[section][field] = value
+	data, err := json.Marshal(patch)
+	if err != nil {
+		return fmt.Errorf("encoding a patch: %w", err)
+	}
+	_, err = f.cfg.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, data, metav1.PatchOptions{})
+	return err
 }
 
 // mustHaveFailed refuses a node that works: all its pods would lose their volumes.
@@ -178,44 +251,32 @@ func (f *Fencer) mustHaveFailed(ctx context.Context, node *v1.Node) error {
 	if !kube.NodeReady(node) {
 		return nil
 	}
-	if f.cfg.NodeFailed != nil {
-		if failed, err := f.cfg.NodeFailed(ctx, node.Name); err != nil || failed {
-			return err
-		}
+	if failed, err := f.leaseExpired(ctx, node.Name); err != nil || failed {
+		return err
 	}
 	return fmt.Errorf("node %s is Ready, so its pods are evicted instead of fenced", node.Name)
 }
 
-// Unfence lifts all fences of a node. It does not change the Node: the record is removed together with
-// the node's hold.
-func (f *Fencer) Unfence(ctx context.Context, name string) error {
+func (f *Fencer) leaseExpired(ctx context.Context, node string) (bool, error) {
+	if f.cfg.NodeFailed == nil {
+		return false, nil
+	}
+	return f.cfg.NodeFailed(ctx, node)
+}
+
+func (f *Fencer) getNode(ctx context.Context, name string) (*v1.Node, error) {
 	node, err := f.cfg.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil // nodeDeleted has reported it
-	}
 	if err != nil {
-		return fmt.Errorf("reading node %s: %w", name, err)
+		return nil, fmt.Errorf("reading node %s: %w", name, err)
 	}
-	rec, err := f.recordOf(node)
-	if err != nil {
-		return err
-	}
-	if len(rec.Fences) == 0 {
-		return nil
-	}
-	if err := f.awaitHoldOff(ctx); err != nil {
-		return err
-	}
-	for _, fence := range rec.Fences {
-		secrets, err := f.secrets(ctx, fence)
-		if err != nil {
-			return err
-		}
-		if err := f.cfg.Driver.UnfenceNetwork(ctx, fence.CIDRs, fence.Parameters, secrets); err != nil {
-			return err
-		}
-	}
-	return nil
+	return node, nil
+}
+
+// cachedNodes is sorted, so that messages do not change between retries.
+func (f *Fencer) cachedNodes() []*v1.Node {
+	nodes, _ := f.nodes.List(labels.Everything()) // listers do not fail
+	slices.SortFunc(nodes, func(a, b *v1.Node) int { return strings.Compare(a.Name, b.Name) })
+	return nodes
 }
 
 func (f *Fencer) recordOf(node *v1.Node) (volume.NetworkFenceRecord, error) {
@@ -240,18 +301,4 @@ func (f *Fencer) secrets(ctx context.Context, fence volume.NetworkFence) (map[st
 		secrets[k] = string(v)
 	}
 	return secrets, nil
-}
-
-// nodeDeleted reports a Node that was deleted while fenced. The record is lost with the Node and the
-// machine may still be running, so the fence stays in place.
-func (f *Fencer) nodeDeleted(node, after *v1.Node) {
-	if after != nil || !f.cfg.IsLeader() {
-		return
-	}
-	value, fenced := node.Annotations[volume.NetworkFenceKey(f.cfg.DriverName)]
-	if !fenced {
-		return
-	}
-	f.cfg.Recorder.Eventf(kube.NodeReference(node.Name), v1.EventTypeWarning, ReasonNodeDeleted,
-		"The Node was deleted while its addresses were fenced, and they stay fenced. Once its machine is off, allow them at the storage, or no machine with these addresses can use it: %s", value)
 }

@@ -15,10 +15,17 @@ import (
 // the storage cluster.
 const ClusterParameter = "clusterID"
 
+// ErrAddressFenced is wrapped by the error of an unfence that has to wait, because another driver or
+// another node still needs one of the addresses fenced. It is not a failure.
+var ErrAddressFenced = errors.New("an address stays fenced")
+
 // NetworkFenceRecord is the value of the Node annotation NetworkFenceKey(driver). It lists the fences
 // that may be in place, which must be lifted before the node can use the driver's volumes again.
 type NetworkFenceRecord struct {
 	Fences []NetworkFence `json:"fences"`
+	// Released is true once the driver no longer needs the fences. It is written before they are lifted, for
+	// other drivers that fence the same addresses.
+	Released bool `json:"released,omitempty"`
 }
 
 // NetworkFence is a request to a storage cluster to refuse all access from a node.

@@ -1,0 +1,32 @@
+{{- $failover := include "ha-sidecar.runs" (dict "root" . "name" "failover") }}
+{{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
+{{- if and .Values.rbac.create $failover $attacher (ne .Values.failover.mode "off") (eq .Values.failover.fence "network") }}
+# The addresses at which the storage sees the nodes, as kubernetes-csi-addons publishes them.
+{{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "addresses") }}
+rules:
+  - apiGroups: [csiaddons.openshift.io]
+    resources: [csiaddonsnodes, networkfenceclasses]
+    verbs: [list]
+---
+{{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "addresses") }}
+---
+# The ConfigMap in which network fences outlive their Nodes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ include "ha-sidecar.fullname" . }}-fences
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "ha-sidecar.labels" . | nindent 4 }}
+rules:
+  # resourceNames cannot restrict create.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-fences-{{ include "ha-sidecar.driverName" . | lower }}]
+    verbs: [get, update]
+---
+{{ include "ha-sidecar.roleBinding" (dict "root" . "part" "fences" "namespace" .Release.Namespace) }}
+{{- end }}

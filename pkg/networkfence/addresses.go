@@ -1,0 +1,158 @@
+package networkfence
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Addresses is the operator's statement of where the storage sees the nodes. The zero value states
+// nothing.
+type Addresses struct {
+	// internalIP applies to nodes without a stated or published address.
+	internalIP bool
+	byNode     map[string][]string
+}
+
+// ParseAddresses reads entries of the forms InternalIP, NODE=ADDRESS and NODE=CIDR. A node may have several.
+func ParseAddresses(entries []string) (Addresses, error) {
+	a := Addresses{byNode: map[string][]string{}}
+	for _, entry := range entries {
+		node, address, paired := strings.Cut(entry, "=")
+		node = strings.ToLower(strings.TrimSpace(node))
+		if !paired && node == "internalip" {
+			a.internalIP = true
+			continue
+		}
+		if !paired || len(validation.IsDNS1123Subdomain(node)) > 0 {
+			return Addresses{}, fmt.Errorf("%q is neither InternalIP nor NODE=ADDRESS", entry)
+		}
+		cidr, err := parseCIDR(address)
+		if err != nil {
+			return Addresses{}, fmt.Errorf("%q: %w", entry, err)
+		}
+		a.byNode[node] = append(a.byNode[node], cidr)
+	}
+	return a, nil
+}
+
+// parseCIDR returns the canonical CIDR of an address or a range.
+func parseCIDR(s string) (string, error) {
+	s = strings.TrimSpace(s)
+	if ip, err := netip.ParseAddr(s); err == nil {
+		ip = ip.Unmap().WithZone("")
+		return netip.PrefixFrom(ip, ip.BitLen()).String(), nil
+	}
+	prefix, err := netip.ParsePrefix(s)
+	if err != nil || prefix.Bits() == 0 {
+		return "", fmt.Errorf("%q is not the IP address or CIDR of a node", s)
+	}
+	return prefix.Masked().String(), nil
+}
+
+// overlap returns a CIDR of a that has an address in common with b, or "".
+func overlap(a, b []string) string {
+	for _, x := range a {
+		p, _ := netip.ParsePrefix(x) // an invalid prefix overlaps nothing
+		for _, y := range b {
+			if q, _ := netip.ParsePrefix(y); p.Overlaps(q) {
+				return x
+			}
+		}
+	}
+	return ""
+}
+
+func cidrsOf(fences []volume.NetworkFence) (cidrs []string) {
+	for _, fence := range fences {
+		cidrs = append(cidrs, fence.CIDRs...)
+	}
+	return sortedSet(cidrs)
+}
+
+func sortedSet(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+// statusAddresses are the IP addresses of these types that the node's kubelet reports.
+func statusAddresses(node *v1.Node, types ...v1.NodeAddressType) (cidrs []string) {
+	for _, address := range node.Status.Addresses {
+		if cidr, err := parseCIDR(address.Address); err == nil && slices.Contains(types, address.Type) {
+			cidrs = append(cidrs, cidr)
+		}
+	}
+	return cidrs
+}
+
+// knownAddresses are stated or published. A kubelet can write neither.
+func (f *Fencer) knownAddresses(node string) []string {
+	return sortedSet(f.cfg.Addresses.byNode[node], f.published.of(node).cidrs)
+}
+
+// possibleAddresses are all at which the storage may see a node.
+func (f *Fencer) possibleAddresses(node *v1.Node) []string {
+	return append(f.knownAddresses(node.Name), statusAddresses(node, v1.NodeInternalIP, v1.NodeExternalIP)...)
+}
+
+// chooseAddresses returns what to block, given the fence of the node's InternalIPs. assumed is true if
+// nothing shows that the storage cluster sees the node there.
+func (f *Fencer) chooseAddresses(ctx context.Context, node string, internal volume.NetworkFence) (cidrs []string, assumed bool, err error) {
+	stated := len(f.cfg.Addresses.byNode[node]) > 0
+	if _, err := f.published.refresh(ctx, f.cachedNodes()); err != nil && !stated {
+		return nil, false, err
+	}
+	published, known := f.published.of(node), f.knownAddresses(node)
+	switch {
+	case stated:
+		return known, false, nil
+	case published.err != nil:
+		return nil, false, published.err
+	case published.covers(internal.Parameters[volume.ClusterParameter]):
+		return known, false, nil
+	case len(known) > 0:
+		// Two cluster IDs may name one storage cluster, or two on different networks.
+		return sortedSet(known, internal.CIDRs), !f.cfg.Addresses.internalIP, nil
+	case f.cfg.Addresses.internalIP:
+		return internal.CIDRs, false, nil
+	}
+	for _, other := range f.cachedNodes() {
+		if seen := f.knownAddresses(other.Name); len(seen) > 0 && overlap(seen, statusAddresses(other, v1.NodeInternalIP)) == "" {
+			return nil, false, fmt.Errorf("the address at which the storage sees node %[1]s is unknown, and it sees node %[2]s at %[3]s, not at its InternalIP. "+
+				"State the address with --fence-addresses=%[1]s=ADDRESS", node, other.Name, seen[0])
+		}
+	}
+	return internal.CIDRs, true, nil
+}
+
+// mustSpareLiveNodes refuses to block an address of another node whose kubelet responds.
+func (f *Fencer) mustSpareLiveNodes(ctx context.Context, node string, cidrs []string) error {
+	for _, other := range f.cachedNodes() {
+		shared := overlap(f.possibleAddresses(other), cidrs)
+		if other.Name == node || shared == "" || !responds(other) {
+			continue
+		}
+		failed, err := f.leaseExpired(ctx, other.Name)
+		if err != nil {
+			return err
+		}
+		if !failed {
+			return fmt.Errorf("node %s responds and has the address %s too, so it would lose its volumes. "+
+				"If the storage sees the nodes at different addresses, state them with --fence-addresses. Otherwise drain and shut down node %[1]s", other.Name, shared)
+		}
+	}
+	return nil
+}
+
+// responds reports whether the kubelet posts the node's status. Pods also run on a node with Ready=False.
+func responds(node *v1.Node) bool {
+	return slices.ContainsFunc(node.Status.Conditions, func(c v1.NodeCondition) bool {
+		return c.Type == v1.NodeReady && c.Status != v1.ConditionUnknown
+	})
+}

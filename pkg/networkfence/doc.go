@@ -1,0 +1,14 @@
+// Package networkfence cuts failed nodes off from the storage cluster of a volume, using the
+// NetworkFence service of csi-addons.
+//
+// addresses.go chooses what to block: the addresses that the operator has stated, or that the node plugin
+// has published (published.go), and otherwise the Node's InternalIPs.
+//
+// networkfence.go records a fence before it calls the driver: by the time the fence is lifted, the node
+// may have a new address and the volume may be gone. There are two copies. Other drivers and earlier
+// versions read the Node's annotation. The ConfigMap (store.go) outlives the Node, and no kubelet can
+// write it.
+//
+// unfence.go lifts a fence once no other record needs one of its addresses. reconcile.go holds Nodes that
+// come up with a fenced address, and lifts the fences of deleted Nodes whose mounts are known to be gone.
+package networkfence

@@ -1,0 +1,301 @@
+package networkfence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/retry"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	// reconcilePeriod is how soon a failure is retried, and an annotation of the ConfigMap is noticed.
+	reconcilePeriod = 15 * time.Second
+	// refreshPeriod is how often the published addresses are read.
+	refreshPeriod = time.Minute
+	// requestsTimeout bounds the API requests of a reconcile or a refresh.
+	requestsTimeout = time.Minute
+)
+
+// Run is called once this process leads, and returns when ctx ends.
+func (f *Fencer) Run(ctx context.Context) error {
+	defer time.AfterFunc(f.cfg.HoldOff, func() { close(f.holdOffOver); f.trigger() }).Stop()
+	if f.awaitCaches(ctx) != nil {
+		return nil //nolint:nilerr // ctx has ended
+	}
+	reconcile, refresh := time.NewTicker(reconcilePeriod), time.NewTicker(refreshPeriod)
+	defer reconcile.Stop()
+	defer refresh.Stop()
+	f.reportAssumedAddresses(ctx, f.refreshAddresses(ctx))
+	for {
+		if err := f.reconcile(ctx); err != nil && ctx.Err() == nil {
+			klog.FromContext(ctx).Error(err, "Failed to reconcile the network fences, will retry")
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-refresh.C:
+			f.refreshAddresses(ctx)
+		case <-reconcile.C:
+		case <-f.changed:
+		}
+	}
+}
+
+func (f *Fencer) trigger() {
+	select {
+	case f.changed <- struct{}{}:
+	default:
+	}
+}
+
+// refreshAddresses reads the published addresses, and returns why that was not possible.
+func (f *Fencer) refreshAddresses(ctx context.Context) string {
+	bounded, cancel := context.WithTimeout(ctx, requestsTimeout)
+	defer cancel()
+	absent, err := f.published.refresh(bounded, f.cachedNodes())
+	if err != nil && ctx.Err() == nil {
+		klog.FromContext(ctx).Error(err, "Failed to read the addresses that csi-addons publishes, will retry")
+		return err.Error()
+	}
+	return absent
+}
+
+// reportAssumedAddresses warns if no address is stated or published at all.
+func (f *Fencer) reportAssumedAddresses(ctx context.Context, cause string) {
+	known := func(node *v1.Node) bool { return len(f.knownAddresses(node.Name)) > 0 }
+	if f.cfg.Addresses.internalIP || slices.ContainsFunc(f.cachedNodes(), known) {
+		return
+	}
+	const message = "The network fence will block the InternalIPs of failed nodes. If the storage sees other addresses, two nodes can write to one volume. " + stateAddresses
+	if cause != "" {
+		cause = " (" + cause + ")"
+	}
+	klog.FromContext(ctx).Info("Warning: " + message + cause)
+	driver := &v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: f.cfg.DriverName}
+	f.cfg.Recorder.Event(driver, v1.EventTypeWarning, ReasonAddressesAssumed, message+cause)
+}
+
+// nodeChanged triggers a reconcile, and reports a Node that was deleted while fenced.
+func (f *Fencer) nodeChanged(before, after *v1.Node) {
+	if !f.cfg.IsLeader() {
+		return
+	}
+	if before != nil && after != nil && before.UID == after.UID {
+		if !maps.Equal(before.Annotations, after.Annotations) || f.held(before) != f.held(after) ||
+			!slices.Equal(before.Status.Addresses, after.Status.Addresses) || before.Status.NodeInfo.BootID != after.Status.NodeInfo.BootID {
+			f.trigger()
+		}
+		return
+	}
+	defer f.trigger()
+	if before == nil || !f.recorded(before) {
+		return
+	}
+	next := "They stay fenced. " + f.store.remedy(before.Name)
+	if declaredOff(before) {
+		f.deletedOff.Store(before.UID, true)
+		next = "It was out of service, so the fence will be lifted. If no " + ReasonLifted + " event follows, allow the addresses at the storage"
+	}
+	f.warn(before.Name, ReasonNodeDeleted, "The Node was deleted while its addresses were fenced: %s. %s",
+		before.Annotations[volume.NetworkFenceKey(f.cfg.DriverName)], next)
+}
+
+// declaredOff ignores a cloud's shutdown taint: a hibernated machine has it too, and keeps its mounts.
+func declaredOff(node *v1.Node) bool {
+	return !kube.NodeReady(node) && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool {
+		return t.Key == v1.TaintNodeOutOfService && t.Value != volume.OutOfServiceValue
+	})
+}
+
+// reconcile updates the stored fences, holds the Nodes that they keep from the storage, and lifts those of
+// deleted Nodes that are clean.
+func (f *Fencer) reconcile(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, f.cfg.HoldOff+requestsTimeout)
+	defer cancel()
+	nodes := f.cachedNodes()
+	stored, err := f.syncStore(ctx, nodes)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, node := range nodes {
+		if cause := f.fencedForAnother(node, stored); cause != nil && !f.held(node) {
+			errs = append(errs, f.hold(ctx, node, cause))
+		}
+	}
+	existing := byUID(nodes)
+	for uid, fence := range stored {
+		if existing[uid] == nil && fence.Clean {
+			errs = append(errs, f.liftDeleted(ctx, uid, fence))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// syncStore applies what the Nodes and the operator's annotation say to the stored fences.
+func (f *Fencer) syncStore(ctx context.Context, nodes []*v1.Node) (storedFences, error) {
+	var off []types.UID
+	f.deletedOff.Range(func(uid, _ any) bool {
+		off = append(off, uid.(types.UID)) //nolint:forcetypeassert // there are no others
+		return true
+	})
+	existing := byUID(nodes)
+	stored, err := f.store.update(ctx, func(stored storedFences, meta *metav1.ObjectMeta) error {
+		for _, uid := range off {
+			stored.markClean(uid)
+		}
+		f.applyMachineOff(stored, meta, existing)
+		for _, node := range nodes {
+			f.matchReturned(stored, node, existing)
+			if err := f.syncRecord(ctx, stored, node); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, uid := range off {
+		f.deletedOff.Delete(uid)
+	}
+	return stored, nil
+}
+
+// applyMachineOff consumes the annotation, so that it cannot apply to a later fence.
+func (f *Fencer) applyMachineOff(stored storedFences, meta *metav1.ObjectMeta, existing map[types.UID]*v1.Node) {
+	value, ok := meta.Annotations[annotationMachineOff]
+	if !ok {
+		return
+	}
+	delete(meta.Annotations, annotationMachineOff)
+	for name := range strings.SplitSeq(value, ",") {
+		found := false
+		for uid, fence := range stored {
+			if existing[uid] == nil && strings.EqualFold(fence.Node, strings.TrimSpace(name)) {
+				stored.markClean(uid)
+				found = true
+			}
+		}
+		if !found {
+			f.cfg.Recorder.Eventf(&v1.ConfigMap{ObjectMeta: *meta}, v1.EventTypeWarning, ReasonMachineOffIgnored,
+				"Ignored %q in annotation %s: no deleted Node of that name is fenced. For a Node that exists, use its annotation %s",
+				name, annotationMachineOff, volume.AnnotationUnfence)
+		}
+	}
+}
+
+// matchReturned handles the fence of a deleted Node whose machine has registered again as node.
+func (f *Fencer) matchReturned(stored storedFences, node *v1.Node, existing map[types.UID]*v1.Node) {
+	for uid, fence := range stored {
+		if existing[uid] != nil || !fence.sameMachine(node) {
+			continue
+		}
+		if _, own := stored[node.UID]; !own && f.recorded(node) {
+			// hacontroller has restored the hold with the record, and releases both when the node is clean.
+			stored[node.UID] = fence
+			delete(stored, uid)
+		} else if fence.rebooted(node) {
+			stored.markClean(uid)
+		}
+	}
+}
+
+// syncRecord stores a fence that an earlier version has recorded, and forgets one that it has lifted. Both
+// depend on the hold's taint, which a kubelet cannot change.
+func (f *Fencer) syncRecord(ctx context.Context, stored storedFences, node *v1.Node) error {
+	if _, ok := stored[node.UID]; ok && !f.held(node) && !f.recorded(node) {
+		live, err := f.getNode(ctx, node.Name)
+		if apierrors.IsNotFound(err) {
+			return nil
+		}
+		if err == nil && live.UID == node.UID && !f.held(live) && !f.recorded(live) {
+			delete(stored, node.UID)
+		}
+		return err
+	}
+	rec, _ := f.recordOf(node) // Unfence reports an unreadable record
+	missing := len(union(stored[node.UID].Fences, rec.Fences)) > len(stored[node.UID].Fences)
+	// A forged record must not get working nodes held.
+	if missing && !rec.Released && f.held(node) && f.mustSpareLiveNodes(ctx, node.Name, cidrsOf(rec.Fences)) == nil {
+		stored.add(node, rec.Fences)
+	}
+	return nil
+}
+
+func (f *Fencer) recorded(node *v1.Node) bool {
+	return metav1.HasAnnotation(node.ObjectMeta, volume.NetworkFenceKey(f.cfg.DriverName))
+}
+
+func (f *Fencer) holdTaint() v1.Taint {
+	return v1.Taint{Key: volume.HoldKey(f.cfg.DriverName), Effect: v1.TaintEffectNoSchedule}
+}
+
+func (f *Fencer) held(node *v1.Node) bool {
+	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.MatchTaint(new(f.holdTaint())) })
+}
+
+// hold sets the hold's taint without volumes. hacontroller removes such a hold as soon as Unfence succeeds.
+func (f *Fencer) hold(ctx context.Context, cached *v1.Node, cause error) error {
+	err := retry.RetryOnConflict(conflictBackoff, func() error {
+		node, err := f.getNode(ctx, cached.Name)
+		if err != nil || node.UID != cached.UID || f.held(node) {
+			return err
+		}
+		if err := f.patchNode(ctx, node, "spec", "taints", append(node.Spec.Taints, f.holdTaint())); err != nil {
+			return fmt.Errorf("holding node %s: %w", node.Name, err)
+		}
+		f.warn(node.Name, ReasonAddressFenced, "Pods are kept off this node, since %v", cause)
+		return nil
+	})
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	return err
+}
+
+// liftDeleted lifts the fence of a deleted Node, unless it has to wait.
+func (f *Fencer) liftDeleted(ctx context.Context, uid types.UID, fence storedFence) error {
+	select {
+	case <-f.holdOffOver:
+	default:
+		return nil
+	}
+	// Until its failover ends, pods are bound to the node's name, and would mount if the machine returned.
+	vas, _ := f.attachments.List(labels.Everything()) // listers do not fail
+	if slices.ContainsFunc(vas, func(va *storagev1.VolumeAttachment) bool {
+		return va.Spec.Attacher == f.cfg.DriverName && va.Spec.NodeName == fence.Node && volume.Fenced(va)
+	}) {
+		return nil
+	}
+	cidrs := strings.Join(cidrsOf(fence.Fences), ", ")
+	switch _, err := f.lift(ctx, uid, fence.Node, fence.Fences); {
+	case errors.Is(err, volume.ErrAddressFenced):
+		klog.FromContext(ctx).V(4).Info("The fence of a deleted Node stays", "node", fence.Node, "reason", err.Error())
+	case err != nil:
+		if f.liftFailures.Due(uid, true, time.Now()) {
+			f.warn(fence.Node, ReasonLiftFailed, "Lifting the fence of %s for this deleted Node failed, retrying: %v", cidrs, err)
+		}
+		return fmt.Errorf("lifting the fence of deleted node %s: %w", fence.Node, err)
+	default:
+		f.liftFailures.Forget(uid)
+		f.cfg.Recorder.Eventf(kube.NodeReference(fence.Node), v1.EventTypeNormal, ReasonLifted,
+			"Lifted the fence of %s, since the machine of the deleted Node is off or has rebooted", cidrs)
+	}
+	return nil
+}
