@@ -161,7 +161,12 @@ func (f *Fencer) syncStore(ctx context.Context, nodes []*v1.Node) (storedFences,
 		}
 		f.applyMachineOff(stored, meta, existing)
 		for _, node := range nodes {
-			f.matchReturned(stored, node, existing)
+			// Only a reboot counts here. It is true for all drivers, which cannot see each other's stored fences.
+			for uid, fence := range stored {
+				if existing[uid] == nil && fence.rebooted(node) {
+					stored.markClean(uid)
+				}
+			}
 			if err := f.syncRecord(ctx, stored, node); err != nil {
 				return err
 			}
@@ -196,22 +201,6 @@ func (f *Fencer) applyMachineOff(stored storedFences, meta *metav1.ObjectMeta, e
 			f.cfg.Recorder.Eventf(&v1.ConfigMap{ObjectMeta: *meta}, v1.EventTypeWarning, ReasonMachineOffIgnored,
 				"Ignored %q in annotation %s: no deleted Node of that name is fenced. For a Node that exists, use its annotation %s",
 				name, annotationMachineOff, volume.AnnotationUnfence)
-		}
-	}
-}
-
-// matchReturned handles the fence of a deleted Node whose machine has registered again as node.
-func (f *Fencer) matchReturned(stored storedFences, node *v1.Node, existing map[types.UID]*v1.Node) {
-	for uid, fence := range stored {
-		if existing[uid] != nil || !fence.sameMachine(node) {
-			continue
-		}
-		if _, own := stored[node.UID]; !own && f.recorded(node) {
-			// hacontroller has restored the hold with the record, and releases both when the node is clean.
-			stored[node.UID] = fence
-			delete(stored, uid)
-		} else if fence.rebooted(node) {
-			stored.markClean(uid)
 		}
 	}
 }

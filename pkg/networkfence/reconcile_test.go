@@ -110,21 +110,25 @@ func TestNewNodeWithTheAddressOfAFencedNode(t *testing.T) {
 	})
 }
 
-// hacontroller copies the hold and the record to a new Node of the same name, and releases it when it is clean.
-func TestRestoredHoldSpeaksOnlyForTheSameMachine(t *testing.T) {
-	for uuid, lifted := range map[string]bool{"machine-n1": true, "machine-n2": false} {
+// hacontroller copies the hold and the record to a new Node of the same name, and may find that node clean of
+// this driver's volumes. Another driver's record is gone with the old Node.
+func TestRestoredHoldEndsOnlyWithTheOldBoot(t *testing.T) {
+	for _, c := range []struct {
+		machine, boot string
+		lifted        bool
+	}{{"machine-n1", "boot-2", true}, {"machine-n1", "boot-1", false}, {"machine-n2", "boot-2", false}} {
 		run(t, func(f *fixture) {
 			f.mustFence("a")
 			f.deleteNode()
-			f.addNode("n1", "10.0.0.1", machine(uuid, "boot-1"), annotated(driverName, recordV1), tainted(volume.HoldKey(driverName), ""))
-			if err := f.release("n1"); (err == nil) != lifted {
-				f.t.Errorf("%s: Unfence() = %v", uuid, err)
-			}
-			f.wantLifted(lifted)
-			if !lifted {
+			f.addNode("n1", "10.0.0.1", machine(c.machine, c.boot), annotated(driverName, recordV1), tainted(volume.HoldKey(driverName), ""))
+			_ = f.fencer.Unfence(f.t.Context(), "n1") // it may wait for the stored fence to be lifted
+			advance(time.Minute)
+			f.wantLifted(c.lifted)
+			if !c.lifted {
+				f.wantWait("n1", "machine-off=n1")
 				f.declareOff("n1")
-				f.mustRelease("n1")
 			}
+			f.mustRelease("n1")
 			f.wantStored(0)
 		})
 	}

@@ -32,14 +32,11 @@ type storedFence struct {
 	Clean bool `json:"clean,omitempty"`
 }
 
-// sameMachine needs the name too, because cloned machines share a UUID and a kubelet can report any.
-func (s storedFence) sameMachine(node *v1.Node) bool {
-	return s.Node == node.Name && s.SystemUUID == node.Status.NodeInfo.SystemUUID
-}
-
+// rebooted reports whether node is the fenced machine in a later boot. The name must match too, because cloned
+// machines share a UUID and a kubelet can report any.
 func (s storedFence) rebooted(node *v1.Node) bool {
-	boot := node.Status.NodeInfo.BootID
-	return s.sameMachine(node) && boot != "" && s.BootID != "" && boot != s.BootID
+	info := node.Status.NodeInfo
+	return s.Node == node.Name && s.SystemUUID == info.SystemUUID && info.BootID != "" && s.BootID != "" && info.BootID != s.BootID
 }
 
 // storedFences is the content of the ConfigMap.
