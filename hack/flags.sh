@@ -12,6 +12,7 @@ cat <<'END'
 | flag | |
 |---|---|
 | `--fence` | Use `unpublish` if the driver's ControllerUnpublishVolume revokes access. Use `network` if the driver serves NetworkFence of csi-addons, which cuts off failed nodes. See [fences](fences.md). |
+| `--fence-addresses` | May be repeated. An address may be a CIDR. `InternalIP` applies to nodes without a stated or published address. See [the network fence](network-fence.md#which-addresses-are-blocked). |
 | `--controllers` | [`nodecontroller`](nodecontroller.md) is not part of `*`. It runs in a process of its own, and needs no driver. |
 | `--http-endpoint` | Serves `/healthz`, `/livez`, `/readyz`, `/metrics` and, on the loopback interface, `/debug`. Empty: no HTTP server. |
 | `--provisioner-*`, `--attacher-*` | 0 or empty inherits the flag without the prefix. The attacher's backoff never exceeds a minute. |

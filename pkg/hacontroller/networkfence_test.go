@@ -19,6 +19,8 @@ type fakeNetworkFencer struct {
 	*fakeFencer
 	// stuck: the storage does not give access back.
 	stuck atomic.Bool
+	// shared: another driver still needs the address fenced.
+	shared atomic.Bool
 	// heldThen is whether the node was held when it got access back.
 	heldThen atomic.Bool
 }
@@ -38,6 +40,9 @@ func (c *fakeNetworkFencer) Fence(ctx context.Context, va *storagev1.VolumeAttac
 func (c *fakeNetworkFencer) Unfence(ctx context.Context, node string) error {
 	if c.stuck.Load() {
 		return errors.New("the storage is busy")
+	}
+	if c.shared.Load() {
+		return volume.ErrAddressFenced
 	}
 	c.heldThen.Store(held(c.w.node(), driver))
 	return c.fakeFencer.Unfence(ctx, node)
@@ -83,6 +88,28 @@ func TestNetworkFenceIsLiftedBeforeTheHold(t *testing.T) {
 		s.held(false)
 		if s.fencer.lifted() != 1 || !cut.heldThen.Load() || cutOff(s.node(), driver) {
 			t.Errorf("lifted %d times, held then: %v, annotations %v", s.fencer.lifted(), cut.heldThen.Load(), s.node().Annotations)
+		}
+	})
+}
+
+// A hold without volumes lasts while the node's address is fenced for another, which is no failure.
+func TestHoldWaitsForAFencedAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true, func(n *v1.Node) {
+			n.Spec.Taints = []v1.Taint{{Key: volume.HoldKey(driver), Effect: v1.TaintEffectNoSchedule}}
+		}), []string{"a"})
+		cut := &fakeNetworkFencer{fakeFencer: s.fencer}
+		cut.shared.Store(true)
+		s.start(WithNetworkFencer(cut))
+		advance(10 * time.Minute)
+		if !held(s.node(), driver) || s.eventCount("UnfenceDelayed n1") != 1 || s.eventCount("UnfenceFailed n1") != 0 {
+			t.Errorf("events %q, taints %v", s.events, s.node().Spec.Taints)
+		}
+		cut.shared.Store(false)
+		advance(DefaultReconcileInterval)
+		s.stop()
+		if held(s.node(), driver) {
+			t.Errorf("taints %v", s.node().Spec.Taints)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -78,7 +79,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		return err
 	})
 	nodeErr := hac.syncRelease(ctx, l, ops)
-	if nodeErr == nil {
+	if nodeErr == nil || errors.Is(nodeErr, volume.ErrAddressFenced) {
 		nodeErr = hac.syncOutOfService(ctx, l)
 	}
 

@@ -177,6 +177,12 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 	if err == nil {
 		return nil
 	}
+	if errors.Is(err, volume.ErrAddressFenced) {
+		if hac.shouldReport(node, ReasonUnfenceWaits) {
+			hac.event(node, v1.EventTypeNormal, UnfenceWaitsEventReason, "Pods are still kept off this node, since %v", err)
+		}
+		return err
+	}
 	if hac.shouldReport(node, ReasonUnfenceFailed) {
 		hac.event(node, v1.EventTypeWarning, UnfenceFailedEventReason,
 			"The storage still refuses this node, so pods are kept off it. Giving it access again failed, retrying: %v", err)

@@ -32,6 +32,8 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"a long drain":           {with("sidecar.extraArgs={--drain-timeout=1m}"), "at least 70"},
 		"capacity not published": {with("driver.storageCapacity=true"), "needs provisioner.capacity=true"},
 		"csi-addons for nothing": {with("driver.addonsSocketName=a.sock"), "needs failover.fence=network"},
+		"addresses for nothing":  {with("failover.fenceAddresses={InternalIP}"), "needs failover.fence=network"},
+		"an address of no node":  {with("failover.fence=network", "failover.fenceAddresses={10.0.0.1}"), "does not match pattern"},
 		"a numeric tag":          {with("driver.image.tag=1"), "want string"},
 		"an unknown value":       {with("failover.moed=enforce"), "not allowed"},
 		"an unknown mode":        {with("failover.mode=on"), "must be one of"},
@@ -91,6 +93,7 @@ func TestGoodValuesAreRendered(t *testing.T) {
 	}{
 		"a digest and no tag":      {[]string{driver[0], driver[1], driver[3], "driver.image.digest=" + digest}, "image: csi-example-driver@" + digest},
 		"a number of nodes":        {with("failover.maxFailingNodes=2"), "--max-failing-nodes=2"},
+		"addresses to fence":       {with("failover.fence=network", "failover.fenceAddresses={InternalIP,n1=fd00::1}"), `- "--fence-addresses=n1=fd00::1"`},
 		"a share of nodes":         {with("failover.maxFailingNodes=100%"), "--max-failing-nodes=100%"},
 		"enforce":                  {with("failover.mode=enforce"), "--failover-mode=enforce"},
 		"a duration of two units":  {with("leaderElection.leaseDuration=1m5s", "leaderElection.renewDeadline=1m"), "duration=1m5s"},

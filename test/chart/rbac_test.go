@@ -41,7 +41,7 @@ func TestRightsAreDocumented(t *testing.T) {
 		}
 	}
 	given := map[string][]string{}
-	for _, obj := range render(t, path(t), with("provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce")...) {
+	for _, obj := range render(t, path(t), with("provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce", "failover.fence=network")...) {
 		if rules := rulesOf(t, obj); rules != nil {
 			role := strings.TrimPrefix(strings.TrimPrefix(obj.GetName(), "csi-example:"), "csi-ha-sidecar-")
 			for _, rule := range rules {
@@ -61,6 +61,18 @@ func TestRightsAreDocumented(t *testing.T) {
 	}
 	if diff := cmp.Diff(given, documented); diff != "" {
 		t.Errorf("rights by role (-chart +docs/rbac.md):\n%s", diff)
+	}
+}
+
+func TestRolesOfTheNetworkFenceNeedThatFence(t *testing.T) {
+	for values, want := range map[string]bool{
+		"failover.fence=network": true, "failover.fence=unpublish": false, "failover.fence=network,failover.mode=off": false,
+	} {
+		out, err := template(t, path(t), with(values)...)
+		must(t, err)
+		if strings.Contains(out, "csiaddonsnodes") != want || strings.Contains(out, "ha-sidecar-fences-csi.example.com") != want {
+			t.Errorf("with %s, want the roles: %v", values, want)
+		}
 	}
 }
 

@@ -3,6 +3,8 @@
 package e2e
 
 import (
+	"context"
+	"encoding/json"
 	"slices"
 	"testing"
 	"time"
@@ -10,6 +12,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -56,6 +62,7 @@ func TestNetworkFence(t *testing.T) {
 	if !held(w.Node(node.Name)) || w.Node(node.Name).Annotations[volume.NetworkFenceKey(rig.Driver)] == "" {
 		t.Errorf("annotations of %s: %v", node.Name, w.Node(node.Name).Annotations)
 	}
+	db.await(ctx, "the assumed address is reported", func() bool { return w.HasEvent(node.Name, "FenceAddressesAssumed", "/32") })
 	w.reboot(ctx, t, node.Name)
 	db.await(ctx, node.Name+" may have volumes again", func() bool { return !held(w.Node(node.Name)) })
 	var released time.Time // its taint was still there in the change before
@@ -75,6 +82,79 @@ func TestNetworkFence(t *testing.T) {
 		t.Errorf("%s had no access to the storage again when pods could use it: %v", node.Name, ledger)
 	}
 	db.awaitWrite(ctx)
+}
+
+// The storage sees a node at the address in its CSIAddonsNode, not at its InternalIP. The fence of that address
+// outlives the Node and the leader, and holds the next Node with the address until the old machine is declared off.
+func TestNetworkFenceOfAPublishedAddress(t *testing.T) {
+	t.Parallel()
+	w := networkWorld(t, "--network-fence")
+	ctx := testContext(t)
+	nodes := w.Client.CoreV1().Nodes()
+	db := w.startDatabase(ctx, t, "published", "")
+	name := db.pod.Spec.NodeName
+	addresses := w.Node(name).Status.Addresses
+	seen := addresses[slices.IndexFunc(addresses, func(a v1.NodeAddress) bool { return a.Type == v1.NodeInternalIP })]
+	w.publishAddress(ctx, t, name, seen.Address+"/32")
+	node := db.partition(ctx)
+	_, err := nodes.Patch(ctx, name, types.MergePatchType, []byte(`{"status":{"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]}}`), metav1.PatchOptions{}, "status")
+	rig.Must(t, err)
+	db.awaitMoved(ctx)
+	logged := func(op string) bool {
+		ledger, err := w.Driver.Ledger(ctx)
+		rig.Must(t, err)
+		return slices.ContainsFunc(ledger, func(e state.Entry) bool { return e.Op == op && e.Node == name })
+	}
+	if !logged(state.OpNetworkFence) {
+		t.Fatalf("the storage still accepts %s: %v", name, w.Node(name).Annotations)
+	}
+
+	node.KillAgent()
+	rig.Must(t, nodes.Delete(ctx, name, metav1.DeleteOptions{}))
+	_, err = w.Restart(ctx)
+	rig.Must(t, err)
+	_, err = nodes.Create(ctx, &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "successor"}, Status: v1.NodeStatus{Addresses: []v1.NodeAddress{seen}}}, metav1.CreateOptions{})
+	rig.Must(t, err)
+	db.await(ctx, "the successor is held", func() bool {
+		return w.HasEvent("successor", "UnfenceDelayed", "machine-off="+name) && held(w.Node("successor"))
+	})
+	if logged(state.OpNetworkUnfence) {
+		t.Error("the fence was lifted, though the machine may be running")
+	}
+	_, err = w.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).Patch(ctx, "ha-sidecar-fences-"+rig.Driver, types.MergePatchType,
+		[]byte(`{"metadata":{"annotations":{"ha-sidecar.io/machine-off":"`+name+`"}}}`), metav1.PatchOptions{})
+	rig.Must(t, err)
+	db.await(ctx, "the successor is released", func() bool { return !held(w.Node("successor")) })
+	if !logged(state.OpNetworkUnfence) {
+		t.Error("the successor was released while its address is fenced")
+	}
+	// The cleanup needs all nodes.
+	rig.Must(t, node.StartAgent(ctx))
+	rig.Must(t, w.AwaitNodeReady(ctx, name))
+}
+
+// publishAddress installs a CRD for CSIAddonsNodes, and does what kubernetes-csi-addons does for a node.
+func (w *world) publishAddress(ctx context.Context, t *testing.T, node, cidr string) {
+	t.Helper()
+	create := func(group, version, resource, namespace, manifest string) error {
+		obj := &unstructured.Unstructured{}
+		rig.Must(t, json.Unmarshal([]byte(manifest), obj))
+		_, err := w.Dynamic.Resource(schema.GroupVersionResource{Group: group, Version: version, Resource: resource}).
+			Namespace(namespace).Create(ctx, obj, metav1.CreateOptions{})
+		return err
+	}
+	rig.Must(t, create("apiextensions.k8s.io", "v1", "customresourcedefinitions", "", `{
+		"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "csiaddonsnodes.csiaddons.openshift.io"},
+		"spec": {"group": "csiaddons.openshift.io", "scope": "Namespaced", "names": {"plural": "csiaddonsnodes", "kind": "CSIAddonsNode"},
+			"versions": [{"name": "v1alpha1", "served": true, "storage": true,
+				"schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]}}`))
+	// The API server serves a new CRD after a moment.
+	rig.Must(t, wait.PollUntilContextCancel(ctx, 100*time.Millisecond, true, func(context.Context) (bool, error) {
+		return create("csiaddons.openshift.io", "v1alpha1", "csiaddonsnodes", rig.Namespace, `{
+			"apiVersion": "csiaddons.openshift.io/v1alpha1", "kind": "CSIAddonsNode", "metadata": {"name": "plugin"},
+			"spec": {"driver": {"name": "`+rig.Driver+`", "nodeID": "`+node+`"}},
+			"status": {"networkFenceClientStatus": [{"networkFenceClassName": "one", "ClientDetails": [{"cidrs": ["`+cidr+`"]}]}]}}`) == nil, nil
+	}))
 }
 
 // If the driver does not support NetworkFence, no pod is moved off a node that may still be writing, and

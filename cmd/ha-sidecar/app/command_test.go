@@ -38,6 +38,8 @@ func TestInvalidCommandLines(t *testing.T) {
 		{[]string{"version", "now"}, []string{`unexpected argument "now"`}},
 		{[]string{"version", "--output=yaml"}, []string{`--output="yaml"`, "json"}},
 		{[]string{"version", "--no-such-flag"}, []string{"--no-such-flag"}},
+		{[]string{"--fence-addresses=InternalIP"}, []string{"--fence-addresses needs --fence=network"}},
+		{[]string{"--fence=network", "--fence-addresses=10.0.0.1"}, []string{"--fence-addresses", `"10.0.0.1"`, "NODE=ADDRESS"}},
 		{[]string{"--csi-address="}, []string{"--csi-address is empty", "give the path"}},
 		{[]string{"--csi-address=tcp://1.2.3.4:5"}, []string{"--csi-address=tcp://1.2.3.4:5", "only unix sockets"}},
 		{[]string{"--csi-address=csi.sock"}, []string{"--csi-address=csi.sock", "absolute"}},

@@ -16,7 +16,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
-	"github.com/ha-sidecar/ha-sidecar/pkg/networkfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -32,6 +31,7 @@ type FailoverOptions struct {
 	OverridePDB   bool
 	// NodeFailure is nodeNotReady or nodeLease.
 	NodeFailure string
+	Network     NetworkFenceOptions
 }
 
 // The values of --node-failure.
@@ -42,6 +42,7 @@ const (
 
 func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	f := &o.Failover
+	f.Network.addFlags(fs)
 	fs.StringVar(&f.MaxFailingNodes, "max-failing-nodes", f.MaxFailingNodes, "circuit breaker: number or percentage of nodes that may fail at once")
 	fs.DurationVar(&f.Policy.StormCooldown, "storm-cooldown", f.Policy.StormCooldown, "pause of the open circuit breaker before a trial move")
 	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout")
@@ -65,6 +66,7 @@ func (o *Options) validateFailover(errs *flagErrors) {
 	errs.addIf(f.NodeFailure == nodeLease && f.Fence == string(failover.FenceNone),
 		"--node-failure=lease needs --fence=unpublish or network: while a node is still Ready, only a fence ensures that it has stopped writing")
 	errs.addIf(o.CSIAddonsAddress != "" && f.Fence != string(failover.FenceNetwork), "--csi-addons-address needs --fence=network")
+	f.Network.validate(errs, f.Fence)
 	err := o.policy("driver.example.com").Validate()
 	errs.addIf(err != nil, "%w", err)
 }
@@ -141,7 +143,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	case failover.FenceUnpublish:
 		options = append(options, hacontroller.WithFencer(unpublishFence{c.attacher}))
 	case failover.FenceNetwork:
-		fencer, err := newNetworkFence(d, c)
+		fencer, err := f.Network.build(d, c)
 		if err != nil {
 			return nil, fmt.Errorf("creating the network fence: %w", err)
 		}
@@ -150,17 +152,6 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	mover := hacontroller.NewHAController("hacontroller", d.clients.Work, failing, options...)
 	return append(tasks, task{name: "hacontroller", run: mover.Run}), nil
-}
-
-func newNetworkFence(d deps, c *controllers) (*networkfence.Fencer, error) {
-	cfg := networkfence.Config{
-		DriverName: d.driver.Name(), Driver: d.guarded(), Client: d.clients.Work, Informers: d.shared,
-		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
-	}
-	if d.opts.Failover.NodeFailure == nodeLease {
-		cfg.NodeFailed = c.monitor.NodeFailed
-	}
-	return networkfence.New(cfg)
 }
 
 // unpublishFence implements --fence=unpublish, by which the user declares that

@@ -201,6 +201,9 @@ volumeMounts:
 - --strict-topology={{ .Values.provisioner.strictTopology }}
 - --failover-mode={{ .Values.failover.mode }}
 - --fence={{ .Values.failover.fence }}
+{{- range .Values.failover.fenceAddresses }}
+- {{ printf "--fence-addresses=%s" . | quote }}
+{{- end }}
 {{- with .Values.driver.addonsSocketName }}
 - --csi-addons-address=/run/csi/{{ . }}
 {{- end }}

@@ -13,6 +13,9 @@ better than a container that does not start and attaches nothing. */}}
 {{- if and .Values.driver.addonsSocketName (ne .Values.failover.fence "network") -}}
 {{- fail "driver.addonsSocketName needs failover.fence=network: set that, or leave the name empty" -}}
 {{- end -}}
+{{- if and .Values.failover.fenceAddresses (ne .Values.failover.fence "network") -}}
+{{- fail "failover.fenceAddresses needs failover.fence=network: set that, or leave the list empty" -}}
+{{- end -}}
 {{- with .Values.nodeMonitor -}}
 {{- if and .enabled (not .createDaemonSet) (not .serviceAccountName) -}}
 {{- fail "nodeMonitor.createDaemonSet=false needs nodeMonitor.serviceAccountName: the account of the pods that have the node monitor" -}}
