@@ -49,6 +49,9 @@ func (s *Server) CreateVolume(ctx context.Context, request *csi.CreateVolumeRequ
 		Name: request.GetName(), Size: size, Requirement: requirement, Source: source,
 		Parameters: request.GetParameters(), Mutable: request.GetMutableParameters(),
 	}
+	if dir := subDirOf(spec.Parameters); dir != "" {
+		return s.createSubDir(ctx, spec, dir)
+	}
 	wrong := s.misbehave.Create(spec.Name)
 	_, notBefore := s.store.Volume(state.VolumeID(spec.Name))
 	volume, err := s.store.Create(ctx, spec)
