@@ -89,6 +89,9 @@ func (ctrl *ProvisionController) reclaim(ctx context.Context, pv *v1.PersistentV
 	if err := ctrl.checkUnclaimed(ctx, pv); err != nil {
 		return err
 	}
+	if err := ctrl.checkNotReused(ctx, pv); err != nil {
+		return err
+	}
 	if done, err := ctrl.deleteOnce(ctx, pv); !done || err != nil {
 		return err
 	}

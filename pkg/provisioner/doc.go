@@ -13,9 +13,10 @@
 //
 // The controller keeps one record for the claim (records.go). If the Provisioner fails, failure.go
 // records whether the volume may exist. If it may, resume.go calls the Provisioner again until the
-// outcome is known, even after the claim is deleted. The unused volume of a deleted claim is saved
-// with the reclaim policy Delete, and is then deleted like any other. recheck.go ends a backoff
-// early when the cause of the failure may have been fixed.
+// outcome is known, even after the claim is deleted. The volume of a deleted claim gets a
+// PersistentVolume like any other, but with the policy Retain if unbound.go finds that it may have
+// older data or another user. recheck.go ends a backoff early when the cause of the failure may have
+// been fixed.
 //
 // # From a Released PersistentVolume to its deletion
 //

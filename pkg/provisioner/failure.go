@@ -19,6 +19,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
 
 // maxFailure limits Pending.LastFailure, in bytes.
@@ -52,7 +53,11 @@ func (ctrl *ProvisionController) handleFailure(ctx context.Context, options Volu
 		} else {
 			ctrl.endOperation(claim.UID)
 		}
-		err = errors.Join(err, ctrl.reschedule(ctx, claim))
+		if failed := ctrl.reschedule(ctx, claim); failed != nil {
+			err = errors.Join(err, failed)
+		} else {
+			err = waiting.Errorf("%w", err) // for the scheduler
+		}
 	default:
 		// ProvisioningInBackground, or an unknown state.
 		ctrl.setPhase(claim, uncertain, nil)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -250,6 +251,11 @@ func (f *fixture) drainEvents() (events []string) {
 	return events
 }
 
+// hasEvent drains the events, and reports whether one contains text.
+func (f *fixture) hasEvent(text string) bool {
+	return slices.ContainsFunc(f.drainEvents(), func(e string) bool { return strings.Contains(e, text) })
+}
+
 func storageClass(name, provisioner string, change ...func(*storagev1.StorageClass)) *storagev1.StorageClass {
 	policy := v1.PersistentVolumeReclaimDelete
 	class := &storagev1.StorageClass{
@@ -367,8 +373,17 @@ func csiStub(handle string) *stub {
 	return &stub{provision: func(o VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
 		v := nfsVolume(o)
 		csiVolume(ourName, handle)(v)
+		onNode("node-1")(v)
 		return v, ProvisioningFinished, nil
 	}}
+}
+
+func onNode(name string) func(*v1.PersistentVolume) {
+	return func(v *v1.PersistentVolume) {
+		v.Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{{
+			MatchExpressions: []v1.NodeSelectorRequirement{{Key: "host", Operator: v1.NodeSelectorOpIn, Values: []string{name}}},
+		}}}}
+	}
 }
 
 func claimed(uid types.UID) func(*v1.PersistentVolume) {

@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/unbound"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -55,6 +56,21 @@ func (ctrl *ProvisionController) checkUnclaimed(ctx context.Context, pv *v1.Pers
 		return err
 	}
 	return ctrl.refuseDeletion(pv, claimedMessage(pv, claim, "delete the claim"))
+}
+
+// checkNotReused refuses to delete a volume that is named after its claim while a claim of that name
+// exists. The driver may have given that claim the same volume under another ID.
+func (ctrl *ProvisionController) checkNotReused(ctx context.Context, pv *v1.PersistentVolume) error {
+	ref, src := pv.Spec.ClaimRef, ctrl.csiVolume(pv)
+	if ref == nil || src == nil || !(unbound.Volume{Name: pv.Name, ID: src.VolumeHandle}).IDContains(ref.Name) {
+		return nil
+	}
+	if claim, err := ctrl.liveClaimByName(ctx, ref.Namespace, ref.Name); claim == nil {
+		return err
+	}
+	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: its ID contains the name of claim %s/%s, which exists and may use the same volume. "+
+		"To keep the data, set persistentVolumeReclaimPolicy to Retain and delete PersistentVolume %s. "+
+		`To delete the data, run kubectl patch pv %[3]s -p '{"spec":{"claimRef":{"name":"deleted-claim"}}}'`, ref.Namespace, ref.Name, pv.Name))
 }
 
 // claimOf returns the claim that is bound to a PersistentVolume or names it in spec.volumeName, or

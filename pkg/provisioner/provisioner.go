@@ -77,6 +77,13 @@ type LateCaller interface {
 	LateFor() time.Duration
 }
 
+// ParameterKeeper is a StatefulProvisioner whose request may differ from the claim's current class.
+// The parameters show whether a volume may be older than the call, and so must outlive a deleted claim.
+type ParameterKeeper interface {
+	// ParametersOf returns the parameters that the claim's volume was requested with, read-only.
+	ParametersOf(claim types.UID) map[string]string
+}
+
 // Dependent is a Provisioner that reads objects which the controller does not watch, such as
 // Secrets. A failed call is retried soon after one of them changes.
 type Dependent interface {
@@ -118,7 +125,8 @@ const (
 
 // VolumeOptions describe the volume to provision.
 type VolumeOptions struct {
-	// PersistentVolumeReclaimPolicy is the policy for the PersistentVolume.
+	// PersistentVolumeReclaimPolicy is the policy for the PersistentVolume. It is Retain if the class
+	// is unknown.
 	PersistentVolumeReclaimPolicy v1.PersistentVolumeReclaimPolicy
 	// PVName is the name for the PersistentVolume.
 	PVName string
@@ -135,7 +143,7 @@ type VolumeOptions struct {
 	// means now.
 	Since time.Time
 	// Abandoned means that the claim is deleted or bound to another volume. The call only serves to
-	// find the volume, so that it can be deleted.
+	// find the volume. Return it with the policy Retain if it may be older than the claim.
 	Abandoned bool
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/workqueue"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
 
 // jitter is the largest fraction that is added to a backoff.
@@ -161,7 +162,12 @@ func (ctrl *ProvisionController) process(ctx context.Context, q *queue, key stri
 		atLeast = ctrl.retryMax
 	}
 	delay := q.backOff(key, atLeast)
-	klog.FromContext(ctx).Error(err, "Failed, trying again", "item", key, "failures", q.Failures(key), "after", delay.Round(time.Millisecond))
+	logger := klog.FromContext(ctx).WithValues("item", key, "failures", q.Failures(key), "after", delay.Round(time.Millisecond))
+	if waiting.Is(err) || apierrors.IsConflict(err) || ctx.Err() != nil {
+		logger.V(2).Info("Waiting, trying again", "reason", err.Error())
+	} else {
+		logger.Error(err, "Failed, trying again")
+	}
 	if delay > recheckInterval {
 		ctrl.recordDependencies(ctx, q, key, ctrl.clock.Since(start))
 	}

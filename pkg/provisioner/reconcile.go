@@ -82,12 +82,11 @@ func (ctrl *ProvisionController) provision(ctx context.Context, claim *v1.Persis
 	}()
 	options := VolumeOptions{
 		PVName: ctrl.pvName(claim), PVC: claim, StorageClass: class, SelectedNode: SelectedNode(claim), Abandoned: abandoned,
-		PersistentVolumeReclaimPolicy: v1.PersistentVolumeReclaimDelete,
+		PersistentVolumeReclaimPolicy: policyOf(cmp.Or(class, ctrl.lastClass(claim))),
 		Since:                         cmp.Or(ctrl.claimQueue.keys.get(string(claim.UID)).queuedAt, ctrl.clock.Now()),
 	}
 	if class != nil {
 		options.Parameters = class.Parameters
-		options.PersistentVolumeReclaimPolicy = ptr.Deref(class.ReclaimPolicy, v1.PersistentVolumeReclaimDelete)
 	}
 
 	start := ctrl.clock.Now()
@@ -106,6 +105,14 @@ func (ctrl *ProvisionController) provision(ctx context.Context, claim *v1.Persis
 	}
 	panicked = false
 	return err
+}
+
+// policyOf returns the reclaim policy of a class. An unknown class may have had Retain.
+func policyOf(class *storagev1.StorageClass) v1.PersistentVolumeReclaimPolicy {
+	if class == nil {
+		return v1.PersistentVolumeReclaimRetain
+	}
+	return ptr.Deref(class.ReclaimPolicy, v1.PersistentVolumeReclaimDelete)
 }
 
 // classToProvision returns the claim's class if this process should provision the claim now, and

@@ -215,7 +215,7 @@ func TestClaimsInProgressIsUsedForDeletedPVCs(t *testing.T) {
 		runInBubble(t, name, func(t *testing.T) {
 			m := script(inBackground)
 			f := newFixture(t, setup{
-				objects: []runtime.Object{storageClass("class-1", ourName, withPolicy(retain)), claim("claim-1", "uid-1-1", "class-1", ourName)},
+				objects: oneClaim(),
 				stub:    m, noResync: true, exponential: true,
 			})
 			f.advance(1)
@@ -246,32 +246,6 @@ func TestClaimsInProgressIsUsedForDeletedPVCs(t *testing.T) {
 				t.Errorf("deleted %d times, PersistentVolumes left: %d", removed, len(f.pvs()))
 			}
 			nothingRemembered(t, f)
-		})
-	}
-}
-
-// The unused volume gets the policy Delete although its class has Retain, even with a stale cache.
-func TestClaimDeletedWhileProvisioning(t *testing.T) {
-	for name, before := range map[string]func(*fakeapi.Server){"seen": nil, "not seen": silentWatch("persistentvolumeclaims")} {
-		runInBubble(t, name, func(t *testing.T) {
-			m := &stub{}
-			m.provision = func(options VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
-				time.Sleep(time.Second)
-				return nfsVolume(options), ProvisioningFinished, nil
-			}
-			f := newFixture(t, setup{
-				objects: []runtime.Object{storageClass("class-1", ourName, withPolicy(retain)), claim("claim-1", "uid-1-1", "class-1", ourName)},
-				stub:    m, noResync: true, before: before,
-			})
-			f.advance(1)
-			f.deleteClaim("claim-1")
-			f.advance(20)
-			if pv := f.pvs()["pvc-uid-1-1"]; pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
-				t.Errorf("PersistentVolume = %+v, want one with policy Delete", pv)
-			}
-			if before == nil {
-				nothingRemembered(t, f)
-			}
 		})
 	}
 }
@@ -321,12 +295,8 @@ func TestUncertainOperationSurvivesClaimChanges(t *testing.T) {
 			if pv == nil {
 				t.Fatal("the volume was forgotten")
 			}
-			want := v1.PersistentVolumeReclaimRetain
-			if name == "claim was bound elsewhere" {
-				want = v1.PersistentVolumeReclaimDelete
-			}
-			if got := pv.Spec.PersistentVolumeReclaimPolicy; got != want {
-				t.Errorf("policy %s, want %s", got, want)
+			if got := pv.Spec.PersistentVolumeReclaimPolicy; got != retain {
+				t.Errorf("policy %s, want that of the class", got)
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
 
@@ -27,12 +28,14 @@ type operation struct {
 	phase phase
 	// claim is the claim as it was last seen.
 	claim *v1.PersistentVolumeClaim
+	// class is the claim's class as it was last seen, or nil.
+	class *storagev1.StorageClass
 	// pv is the PersistentVolume to save, in phase unsaved.
 	pv *v1.PersistentVolume
 	// inherited means that the previous leader started the operation, and may have finished it.
 	inherited bool
 	// maybeSaved means that the previous leader, or a request whose response was lost, may have saved
-	// the PersistentVolume. The volume may then contain data, even if the PersistentVolume is gone.
+	// the PersistentVolume.
 	maybeSaved bool
 	// discardReason is set once the deletion of the volume has started. pv must no longer be saved.
 	discardReason error
@@ -55,12 +58,18 @@ const (
 
 // setPhase starts or advances the operation of a claim.
 func (ctrl *ProvisionController) setPhase(claim *v1.PersistentVolumeClaim, next phase, pv *v1.PersistentVolume) {
+	class := ctrl.lastClass(claim)
 	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) {
 		if r.phase == idle {
 			r.since = ctrl.clock.Now()
 		}
-		r.phase, r.claim, r.pv = next, claim, pv
+		r.phase, r.claim, r.class, r.pv = next, claim, class, pv
 	})
+}
+
+// lastClass returns the class of a claim, even if it was deleted during the claim's operation, or nil.
+func (ctrl *ProvisionController) lastClass(claim *v1.PersistentVolumeClaim) *storagev1.StorageClass {
+	return cmp.Or(ctrl.cachedClass(claim), ctrl.claimRecords.get(claim.UID).class)
 }
 
 // ensureOperation marks the volume of a claim as uncertain, unless more is already known.

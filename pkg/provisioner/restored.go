@@ -3,6 +3,8 @@ package provisioner
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -28,18 +30,23 @@ func claimedHere(pv *v1.PersistentVolume) bool {
 	return err == nil && at.Sub(pv.CreationTimestamp.Time).Abs() <= claimedTolerance
 }
 
+// disclaimed reports whether a user has set AnnotationClaimed to a value that means no.
+func disclaimed(pv *v1.PersistentVolume) bool {
+	return slices.Contains([]string{"false", "no", "0", "off"}, strings.ToLower(strings.TrimSpace(pv.Annotations[AnnotationClaimed])))
+}
+
 // restored reports whether a Released PersistentVolume may come from a backup.
 // kube-controller-manager releases a restored one because no claim has the UID in claimRef,
 // although no claim was deleted.
 func (ctrl *ProvisionController) restored(pv *v1.PersistentVolume) bool {
 	ref := pv.Spec.ClaimRef
-	return ref != nil && ref.UID != "" && ctrl.csiVolume(pv) != nil && !claimedHere(pv) && !ctrl.volumeRecords.get(pv.UID).claimed
+	return ref != nil && ref.UID != "" && ctrl.csiVolume(pv) != nil && !claimedHere(pv) && (disclaimed(pv) || !ctrl.volumeRecords.get(pv.UID).claimed)
 }
 
 // lacksClaimed reports whether a bound PersistentVolume needs AnnotationClaimed, for example
 // because another program created it.
 func (ctrl *ProvisionController) lacksClaimed(pv *v1.PersistentVolume) bool {
-	return pv.Status.Phase == v1.VolumeBound && !claimedHere(pv) && ctrl.rules.ourVolume(pv) && ctrl.csiVolume(pv) != nil
+	return pv.Status.Phase == v1.VolumeBound && !claimedHere(pv) && !disclaimed(pv) && ctrl.rules.ourVolume(pv) && ctrl.csiVolume(pv) != nil
 }
 
 // rememberClaimed is lacksClaimed, and remembers the result in case the claim is deleted before the

@@ -36,9 +36,10 @@ func (ctrl *ProvisionController) loadOperations(ctx context.Context) {
 	}
 }
 
+// inherit keeps the claim's backoff, because a record that has to stay comes here after each attempt.
 func (ctrl *ProvisionController) inherit(claim *v1.PersistentVolumeClaim) {
 	ctrl.ensureOperation(claim, true)
-	ctrl.claimQueue.addChanged(string(claim.UID))
+	ctrl.claimQueue.Add(string(claim.UID))
 }
 
 // resume continues an operation. claim is nil if it is not in the cache.

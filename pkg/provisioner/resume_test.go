@@ -17,8 +17,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// An inherited operation is finished whatever has happened to its claim. The volume of a deleted
-// claim may have been used, so the policy Retain is kept.
+// An inherited operation is finished whatever has happened to its claim. A class that is gone may
+// have had the policy Retain.
 func TestResume(t *testing.T) {
 	mine := claim("claim-1", "uid-1-1", "class-1", ourName)
 	class := storageClass("class-1", ourName, withPolicy(retain))
@@ -36,8 +36,8 @@ func TestResume(t *testing.T) {
 	}{
 		"claim as it was":                            {objects: []runtime.Object{class, mine}, calls: 1, policy: retain},
 		"claim gone":                                 {objects: []runtime.Object{class}, calls: 1, abandoned: true, policy: retain},
-		"claim and class gone":                       {calls: 1, abandoned: true, policy: del},
-		"class gone":                                 {objects: []runtime.Object{mine}, calls: 1, policy: del},
+		"claim and class gone":                       {calls: 1, abandoned: true, policy: retain},
+		"class gone":                                 {objects: []runtime.Object{mine}, calls: 1, policy: retain},
 		"another claim of its name":                  {objects: []runtime.Object{class, claim("claim-1", "other", "", "")}, calls: 1, abandoned: true, policy: retain},
 		"bound to another volume":                    {objects: []runtime.Object{class, boundTo("other")}, calls: 1, abandoned: true, policy: retain},
 		"saved already":                              {objects: []runtime.Object{class, mine, pv(savedName, v1.VolumeAvailable, retain, ourName, claimed("uid-1-1"))}, policy: retain},
@@ -111,7 +111,7 @@ func TestResumeOfAVolumeThatIsKept(t *testing.T) {
 }
 
 // A PersistentVolume that we did not provision proves nothing, so the call is repeated. If it
-// returns another volume, that one is deleted.
+// returns a volume on another node, that one is deleted.
 func TestResumeComparesTheVolume(t *testing.T) {
 	mine := claim("claim-1", "uid-1-1", "class-1", ourName)
 	bound := claim("claim-1", "uid-1-1", "class-1", ourName, func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = savedName })
@@ -135,6 +135,7 @@ func TestResumeComparesTheVolume(t *testing.T) {
 		"signed by us, and another claim's volume": {there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(ourName, "other"), claimed("other")), claim: mine, calls: 1, discarded: true},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
+			onNode("node-2")(c.there)
 			objects := []runtime.Object{storageClass("class-1", ourName), c.there}
 			if c.claim != nil {
 				objects = append(objects, c.claim)
@@ -212,7 +213,7 @@ func TestResumeOfAClaimThatIsNotOursAnyMore(t *testing.T) {
 
 func TestRecordsFoundAfterStartAreResumed(t *testing.T) {
 	runInBubble(t, "of a claim that has gone", func(t *testing.T) {
-		f := newFixture(t, setup{noResync: true})
+		f := newFixture(t, setup{objects: []runtime.Object{storageClass("class-1", ourName)}, noResync: true})
 		f.advance(1)
 		f.stub.later(claim("claim-1", "uid-1-1", "class-1", ourName))
 		f.advancePastLateCalls()

@@ -2,7 +2,6 @@ package provisioner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	v1 "k8s.io/api/core/v1"
@@ -10,6 +9,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/unbound"
 )
 
 // save creates the PersistentVolume of an operation in phase unsaved. While the claim waits for the
@@ -31,13 +32,16 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 		}
 	}
 	gone, err := ctrl.abandoned(ctx, claim, pv)
+	var keep string
+	if gone {
+		keep, err = ctrl.keepReason(ctx, claim, pv)
+	}
 	if err != nil {
 		return fmt.Errorf("%w; volume %s exists, and saving its PersistentVolume will be retried", err, pv.Name)
 	}
 	pv = pv.DeepCopy()
-	if gone && !op.maybeSaved {
-		// The volume was never used, so there is nothing to retain.
-		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimDelete
+	if keep != "" {
+		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
 	}
 	if ctrl.rules.finalizer && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete && !hasFinalizer(pv) {
 		pv.Finalizers = append(pv.Finalizers, Finalizer)
@@ -51,11 +55,14 @@ func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentV
 	switch {
 	case err == nil:
 		ctrl.correctClaimed(ctx, created)
+		if keep != "" {
+			ctrl.reportKept(claim, created, keep)
+		}
 		return ctrl.handleSaved(ctx, claim, pv)
 	case apierrors.IsAlreadyExists(err):
 		return ctrl.handleAlreadyExists(ctx, claim, pv)
 	case gone && rejected(err):
-		return ctrl.handleRejected(ctx, claim, pv, err)
+		return ctrl.handleRejected(ctx, claim, op.pv, err)
 	default:
 		if !rejected(err) {
 			ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.maybeSaved = true })
@@ -72,10 +79,10 @@ func rejected(err error) bool {
 }
 
 // abandoned reports whether a claim is deleted or bound to another volume. It reads the claim from
-// the API server if it is not cached, or if its volume would outlive it.
+// the API server if it is not cached, or if a stale cache could get older data deleted.
 func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) (gone bool, err error) {
 	current := ctrl.cachedClaim(claim.UID)
-	if current == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+	if current == nil || pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete && ctrl.requestKeepReason(claim, pv) != "" {
 		if current, err = ctrl.liveClaim(ctx, claim); err != nil {
 			return false, err
 		}
@@ -128,10 +135,8 @@ func (ctrl *ProvisionController) handleRejected(ctx context.Context, claim *v1.P
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w; volume %s is not deleted: %w", reason, pv.Name, err)
-	case existing == nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete:
-		return fmt.Errorf("saving PersistentVolume %s: %w; its volume may have been used and must be retained, so saving will be retried", pv.Name, reason)
 	case existing == nil:
-		return ctrl.discard(ctx, claim, pv, reason)
+		return ctrl.discard(ctx, claim, pv, fmt.Errorf("saving PersistentVolume %s: %w", pv.Name, reason))
 	default:
 		return ctrl.handleExisting(ctx, claim, pv, existing)
 	}
@@ -147,8 +152,10 @@ func (ctrl *ProvisionController) handleExisting(ctx context.Context, claim *v1.P
 		// The volume has a PersistentVolume, though not for this claim.
 		ctrl.resolve(claim.UID)
 		return ctrl.reportFailure(claim, fmt.Errorf("PersistentVolume %s exists already and names the same volume for another claim", pv.Name))
-	default:
+	case unbound.Disjoint(existing.Spec.NodeAffinity, pv.Spec.NodeAffinity):
 		return ctrl.discard(ctx, claim, pv, fmt.Errorf("PersistentVolume %s exists already with another volume", pv.Name))
+	default:
+		return ctrl.leave(ctx, claim, pv, fmt.Errorf("PersistentVolume %s exists already with another source, which may still be the same volume", pv.Name))
 	}
 }
 
@@ -161,23 +168,4 @@ func (ctrl *ProvisionController) sameVolume(existing, pv *v1.PersistentVolume) b
 	}
 	return ctrl.rules.ours(existing.Annotations[AnnotationProvisionedBy]) ||
 		equality.Semantic.DeepEqual(existing.Spec.PersistentVolumeSource, pv.Spec.PersistentVolumeSource)
-}
-
-// discard deletes a volume that will never get a PersistentVolume.
-func (ctrl *ProvisionController) discard(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
-	if others := ctrl.pvsOfSameVolume(pv); len(others) > 0 {
-		ctrl.resolve(claim.UID)
-		return ctrl.reportFailure(claim, fmt.Errorf("%w; the new volume is that of PersistentVolume %s, and stays", reason, others[0].Name))
-	}
-	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.discardReason = reason })
-	err := ctrl.callDelete(ctx, pv)
-	var ignored *IgnoredError
-	if err != nil && !errors.As(err, &ignored) {
-		err = fmt.Errorf("%w; deleting the new volume: %w; will retry", reason, err)
-		ctrl.recorder.Eventf(claim, v1.EventTypeWarning, ReasonCleanupFailed, "Error cleaning provisioned volume for claim %s/%s: %v", claim.Namespace, claim.Name, err)
-		return err
-	}
-	ctrl.resolve(claim.UID)
-	ctrl.onChange(pv)
-	return ctrl.reportFailure(claim, fmt.Errorf("%w; the new volume was deleted", reason))
 }

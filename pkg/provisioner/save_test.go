@@ -1,6 +1,7 @@
 package provisioner
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"sync/atomic"
@@ -68,55 +69,48 @@ func TestUnsavedIsNotSettled(t *testing.T) {
 	})
 }
 
-// The volume of a rejected PersistentVolume is deleted at once. After a lost response it may have
-// been used, so the policy Retain is kept.
+// If the PersistentVolume is rejected, the volume is deleted under Delete, and named in an event under Retain.
 func TestClaimGoesWhileUnsaved(t *testing.T) {
 	rejected := apierrors.NewForbidden(v1.Resource("persistentvolumes"), savedName, errFake)
-	for name, c := range map[string]struct {
-		// err is the answer at first, later after a second.
-		err, later error
-		saved      v1.PersistentVolumeReclaimPolicy
-		deleted    int
-		stays      bool
-	}{
-		"rejected as invalid":      {err: apierrors.NewInvalid(v1.SchemeGroupVersion.WithKind("PersistentVolume").GroupKind(), savedName, nil), deleted: 1},
-		"rejected as too large":    {err: apierrors.NewRequestEntityTooLargeError("limit is 3145728"), deleted: 1},
-		"rejected by a hook":       {err: rejected, deleted: 1},
-		"answer lost, then saved":  {err: errFake, saved: retain},
-		"answer lost, then denied": {err: errFake, later: rejected, stays: true},
+	// err is the answer at first, later after a second.
+	for name, c := range map[string]struct{ err, later error }{
+		"rejected as invalid":      {later: apierrors.NewInvalid(v1.SchemeGroupVersion.WithKind("PersistentVolume").GroupKind(), savedName, nil)},
+		"rejected as too large":    {later: apierrors.NewRequestEntityTooLargeError("limit is 3145728")},
+		"rejected by a hook":       {later: rejected},
+		"answer lost, then saved":  {err: errFake},
+		"answer lost, then denied": {err: errFake, later: rejected},
 	} {
-		runInBubble(t, name, func(t *testing.T) {
-			start := time.Now()
-			f := newFixture(t, setup{objects: []runtime.Object{
-				storageClass("class-1", ourName, withPolicy(retain)), claim("claim-1", "uid-1-1", "class-1", ourName),
-			}, before: func(f *fakeapi.Server) {
-				f.PrependReactor("create", "persistentvolumes", func(clienttesting.Action) (bool, runtime.Object, error) {
-					err := c.err
-					if time.Since(start) >= time.Second {
-						err = c.later
-					}
-					return err != nil, nil, err
-				})
-			}})
-			f.advance(2)
-			f.wantDeletes(0)
-			f.deleteClaim("claim-1")
-			f.advance(20)
-			made, removed := f.stub.calls()
-			if made != 1 || removed != c.deleted || (len(f.stub.settleCalls()) == 0) != c.stays {
-				t.Errorf("%d made, %d deleted, settled %v", made, removed, f.stub.settleCalls())
-			}
-			var policy v1.PersistentVolumeReclaimPolicy
-			if v := f.pvs()[savedName]; v != nil {
-				policy = v.Spec.PersistentVolumeReclaimPolicy
-			}
-			if policy != c.saved {
-				t.Errorf("saved with policy %q, want %q", policy, c.saved)
-			}
-			if !c.stays {
+		for _, policy := range []v1.PersistentVolumeReclaimPolicy{del, retain} {
+			runInBubble(t, name+", "+string(policy), func(t *testing.T) {
+				start := time.Now()
+				f := newFixture(t, setup{objects: []runtime.Object{
+					storageClass("class-1", ourName, withPolicy(policy)), claim("claim-1", "uid-1-1", "class-1", ourName),
+				}, before: func(f *fakeapi.Server) {
+					f.PrependReactor("create", "persistentvolumes", func(clienttesting.Action) (bool, runtime.Object, error) {
+						err := c.later
+						if time.Since(start) < time.Second {
+							err = cmp.Or(c.err, c.later)
+						}
+						return err != nil, nil, err
+					})
+				}})
+				f.advance(2)
+				f.wantDeletes(0)
+				f.deleteClaim("claim-1")
+				f.advance(20)
+				made, removed := f.stub.calls()
+				if made != 1 || (removed > 0) != (c.later != nil && policy == del) || len(f.stub.settleCalls()) != 1 {
+					t.Errorf("%d made, %d deleted, settled %v", made, removed, f.stub.settleCalls())
+				}
+				if v := f.pvs()[savedName]; c.later == nil && (v == nil || v.Spec.PersistentVolumeReclaimPolicy != policy) {
+					t.Errorf("saved %+v", v)
+				}
+				if named := f.hasEvent("Volume " + savedName + " may be left"); named != (c.later != nil && policy == retain) {
+					t.Errorf("an event names the volume: %t", named)
+				}
 				nothingRemembered(t, f)
-			}
-		})
+			})
+		}
 	}
 }
 
@@ -133,13 +127,17 @@ func TestAlreadyExists(t *testing.T) {
 			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "h"), claimed("uid-1-1")), ok: true,
 			event: "Successfully provisioned",
 		},
-		"other volume: ours is deleted": {
-			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), claimed("uid-1-1")), discarded: true,
+		"other ID, perhaps the same volume: kept": {
+			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-1"), claimed("uid-1-1")),
+			event: "may be left at the storage system",
+		},
+		"volume on another node: ours is deleted": {
+			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1")), discarded: true,
 			event: "exists already with another volume; the new volume was deleted",
 		},
-		"other driver's volume of that handle: ours is deleted": {
-			there: pv(savedName, v1.VolumeAvailable, del, otherName, csiVolume(otherName, "h"), claimed("other")), discarded: true,
-			event: "exists already with another volume",
+		"other driver's volume of that handle: kept": {
+			there: pv(savedName, v1.VolumeAvailable, del, otherName, csiVolume(otherName, "h"), claimed("other")),
+			event: "exists already with another source",
 		},
 		"same volume for another claim: kept": {
 			there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(ourName, "h"), claimed("other")),
@@ -150,7 +148,7 @@ func TestAlreadyExists(t *testing.T) {
 			event: "names the same volume for another claim",
 		},
 		"other volume, and a third PersistentVolume has ours: kept": {
-			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), claimed("uid-1-1")),
+			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1")),
 			known: pv("static", v1.VolumeBound, v1.PersistentVolumeReclaimRetain, "", csiVolume(ourName, "h")),
 			event: "is that of PersistentVolume static, and stays",
 		},
@@ -190,13 +188,12 @@ func TestAlreadyExistsWithDefaultedSource(t *testing.T) {
 		v.Spec.HostPath.Type = new(v1.HostPathType)
 	}
 	for name, c := range map[string]struct {
-		there     *v1.PersistentVolume
-		discarded bool
-		event     string
+		there *v1.PersistentVolume
+		event string
 	}{
 		"this claim's: saved":            {there: pv(savedName, v1.VolumeBound, del, ourName, filledIn, claimed("uid-1-1")), event: "Successfully provisioned"},
 		"ours, with another claim: kept": {there: pv(savedName, v1.VolumeBound, del, ourName, filledIn, claimed("other")), event: "for another claim"},
-		"not ours: ours is deleted":      {there: pv(savedName, v1.VolumeBound, del, otherName, filledIn, claimed("other")), discarded: true, event: "exists already with another volume"},
+		"not ours: kept":                 {there: pv(savedName, v1.VolumeBound, del, otherName, filledIn, claimed("other")), event: "exists already with another source"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			m := &stub{provision: func(o VolumeOptions) (*v1.PersistentVolume, ProvisioningState, error) {
@@ -206,7 +203,7 @@ func TestAlreadyExistsWithDefaultedSource(t *testing.T) {
 			}}
 			f := newFixture(t, setup{objects: oneClaim(), stub: m, before: appears(c.there)})
 			f.advance(10)
-			if made, removed := m.calls(); made != 1 || (removed == 1) != c.discarded || removed > 1 || len(m.settleCalls()) != 1 {
+			if made, removed := m.calls(); made != 1 || removed != 0 || len(m.settleCalls()) != 1 {
 				t.Errorf("%d made, %d deleted, settled %v", made, removed, m.settleCalls())
 			}
 			if events := f.drainEvents(); !strings.Contains(events[0], c.event) {
@@ -220,7 +217,7 @@ func TestFailedDiscardIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := csiStub("h")
 		m.remove = func(*v1.PersistentVolume) error { return errFake }
-		there := pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), claimed("uid-1-1"))
+		there := pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1"))
 		f := newFixture(t, setup{objects: oneClaim(), stub: m, before: appears(there)})
 		f.advance(5)
 		if made, removed := m.calls(); made != 1 || removed < 2 || len(m.settleCalls()) != 0 || len(f.inProgress()) != 1 {
@@ -295,7 +292,7 @@ func TestVolumeThatMayBeDeletedIsNotSaved(t *testing.T) {
 			}
 			return nil
 		}
-		there := pv(savedName, v1.VolumeAvailable, retain, "", csiVolume(ourName, "other"))
+		there := pv(savedName, v1.VolumeAvailable, retain, "", csiVolume(ourName, "other"), onNode("node-2"))
 		f := newFixture(t, setup{objects: oneClaim(), stub: m, noResync: true, exponential: true, before: appears(there)})
 		f.advance(5)
 		f.deletePV(savedName)
@@ -324,13 +321,14 @@ func TestAnswerLostThenRejected(t *testing.T) {
 		"it is there": {settled: 1, change: func(*v1.PersistentVolume) {}},
 		"another volume has its name": {settled: 1, removed: 1, change: func(v *v1.PersistentVolume) {
 			v.Spec.CSI.VolumeHandle = "other"
+			onNode("node-2")(v)
 		}},
 		"it cannot be read": {unread: true, change: func(*v1.PersistentVolume) {}},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			var reads, creates atomic.Int32
 			f := newFixture(t, setup{
-				objects: []runtime.Object{storageClass("class-1", ourName, withPolicy(retain)), claim("claim-1", "uid-1-1", "class-1", ourName)},
+				objects: oneClaim(),
 				stub:    csiStub("h"), noResync: true, exponential: true,
 				before: func(f *fakeapi.Server) {
 					silentWatch("persistentvolumes")(f)

@@ -24,6 +24,7 @@ var sample = map[string][]string{
 	"fence":                    {"ControllerUnpublishVolume #1 reply lost"},
 	"provision and delete":     {"CreateVolume #1 reply lost", "DeleteVolume #1 reply lost"},
 	"provision, claim deleted": {"CreateVolume #1 reply lost"},
+	"retain, claim deleted":    {"CreateVolume #1 reply lost"},
 	"restore, claim deleted":   {"put volumesnapshots #1 after"},
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,12 +20,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 const (
 	className = "provisioned"
 	// delayedClassName is a WaitForFirstConsumer class.
 	delayedClassName = "provisioned-later"
+	// retainedClassName has the policy Retain.
+	retainedClassName = "provisioned-retained"
 	// provisionedPrefix begins the names of volumes that are provisioned.
 	provisionedPrefix = "pvc-"
 	journalPrefix     = "ha-sidecar-journal-"
@@ -47,13 +51,37 @@ func (w *world) newClasses(ctx context.Context) error {
 	_, laterErr := w.NewClass(ctx, delayedClassName, func(class *storagev1.StorageClass) {
 		class.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
 	})
-	return errors.Join(err, laterErr)
+	_, retainedErr := w.NewClass(ctx, retainedClassName, func(class *storagev1.StorageClass) {
+		class.ReclaimPolicy = new(v1.PersistentVolumeReclaimRetain)
+	})
+	return errors.Join(err, laterErr, retainedErr)
 }
 
 // provisionAndDelete takes a claim through its life cycle. The claim may be deleted concurrently.
 func provisionAndDelete(ctx context.Context, t *testing.T, w *world, name string) {
 	claim := w.createClaim(ctx, t, name, className, nil)
 	w.awaitBound(ctx, t, name)
+	w.deleteAll(ctx, t, claim)
+}
+
+// provisionAndRetain checks W8: the volume, if there is one, outlives its claim until a user changes the policy.
+func provisionAndRetain(ctx context.Context, t *testing.T, w *world, name string) {
+	claim := w.createClaim(ctx, t, name, retainedClassName, nil)
+	w.awaitBound(ctx, t, name)
+	rig.Must(t, deleteClaim(ctx, w, name))
+	w.MustAwait(ctx, t, "the journal is empty", func() bool { return w.journalIsEmpty(ctx) })
+	ledger, err := w.Driver.Ledger(ctx)
+	rig.Must(t, err)
+	if slices.ContainsFunc(ledger, func(e state.Entry) bool { return e.Name == volumeName(claim) && e.Op == state.OpCreate }) {
+		pvs := w.Client.CoreV1().PersistentVolumes()
+		w.MustAwait(ctx, t, "a Released PersistentVolume retains the volume", func() bool {
+			pv, err := pvs.Get(ctx, volumeName(claim), metav1.GetOptions{})
+			return err == nil && pv.Status.Phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain
+		})
+		rig.Must(t, w.checkVolumes(ctx))
+		_, err = pvs.Patch(ctx, volumeName(claim), types.MergePatchType, []byte(`{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`), metav1.PatchOptions{})
+		rig.Must(t, err)
+	}
 	w.deleteAll(ctx, t, claim)
 }
 

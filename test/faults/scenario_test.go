@@ -48,6 +48,7 @@ var scenarios = []scenario{
 	},
 	{name: "provision and delete", requests: provisionRequests, run: provisionAndDelete},
 	{name: "provision, claim deleted", requests: provisionRequests, run: provisionAndDelete, afterCrash: deleteClaim},
+	{name: "retain, claim deleted", requests: []string{"put configmaps", "CreateVolume", "post persistentvolumes"}, run: provisionAndRetain, afterCrash: deleteClaim},
 	{name: "restore", requests: []string{"put volumesnapshots"}, run: restoreAndDelete},
 	// external-provisioner 1507: the finalizer was the only trace of the claim and stayed on the snapshot
 	// forever.

@@ -3,6 +3,7 @@ package histories
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -49,6 +50,12 @@ func (d *driver) create(req *csi.CreateVolumeRequest) (*csi.Volume, codes.Code) 
 	}
 	if vol == nil && (chance < 15 || chance >= 35) {
 		vol = &csi.Volume{VolumeId: fmt.Sprintf("volume-%d", d.calls), CapacityBytes: req.GetCapacityRange().GetRequiredBytes(), ContentSource: req.GetVolumeContentSource()}
+		if at := req.GetAccessibilityRequirements().GetPreferred(); len(at) > 0 && !d.subDirs {
+			vol.AccessibleTopology = at[:1]
+		}
+		if d.subDirs {
+			vol.VolumeId = key
+		}
 		d.volumes[key], d.specs[key] = vol, spec
 	}
 	switch {
@@ -57,14 +64,18 @@ func (d *driver) create(req *csi.CreateVolumeRequest) (*csi.Volume, codes.Code) 
 	case chance < 35:
 		return nil, refusals[d.draw(what, len(refusals))]
 	case d.wrongSizes && chance < 60:
-		return &csi.Volume{VolumeId: vol.GetVolumeId(), CapacityBytes: vol.GetCapacityBytes() - 1, ContentSource: vol.GetContentSource()}, codes.OK
+		return &csi.Volume{VolumeId: vol.GetVolumeId(), CapacityBytes: vol.GetCapacityBytes() - 1, ContentSource: vol.GetContentSource(), AccessibleTopology: vol.GetAccessibleTopology()}, codes.OK
 	}
 	return vol, codes.OK
 }
 
 // keyOf returns the key under which the driver finds a request's volume, and the spec that the volume must
-// match. Some drivers search only the requested segment.
+// match. Some drivers search only the requested segment. With subDirs, the key is one of the many IDs of a
+// directory, and starts with the name of the claim.
 func (d *driver) keyOf(req *csi.CreateVolumeRequest) (key, spec string) {
+	if p := req.GetParameters(); d.subDirs {
+		return fmt.Sprintf("%s#server-%s#%s", p["csi.storage.k8s.io/pvc/name"], p["corrected"], req.GetName()), ""
+	}
 	segment := ""
 	if at := req.GetAccessibilityRequirements().GetPreferred(); len(at) > 0 {
 		segment = at[0].GetSegments()["host"]
@@ -74,6 +85,12 @@ func (d *driver) keyOf(req *csi.CreateVolumeRequest) (key, spec string) {
 		key += " at " + segment
 	}
 	return key, fmt.Sprint(segment, req.GetParameters())
+}
+
+// nameOf returns the volume name in a key.
+func nameOf(key string) string {
+	name, _, _ := strings.Cut(key[strings.Index(key, "pvc-"):], " ")
+	return name
 }
 
 func (d *driver) remove(id string, first int) codes.Code {
@@ -90,6 +107,7 @@ func (d *driver) remove(id string, first int) codes.Code {
 	for name, vol := range d.volumes {
 		if vol.GetVolumeId() == id {
 			d.checkDeletable(id, first)
+			d.checkOwnData(id, nameOf(name))
 			delete(d.volumes, name)
 		}
 	}

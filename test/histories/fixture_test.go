@@ -30,6 +30,8 @@ type world struct {
 
 	// The features of this history.
 	lags, nodes, clones, wrongSizes, slowBinder, namesPerSegment bool
+	// subDirs makes the driver keep each volume in a directory that is named after the claim, and that has data already.
+	subDirs bool
 	// healthy is set once faults have stopped.
 	healthy atomic.Bool
 
@@ -40,6 +42,8 @@ type world struct {
 	warnings      []string // and other events
 	claimsCreated int
 	classVersion  int
+	// ordered has the PersistentVolumes whose policy a user has set to Delete.
+	ordered sync.Map
 }
 
 func newWorld(ctx context.Context, seed uint64) *world {
@@ -51,7 +55,8 @@ func newWorld(ctx context.Context, seed uint64) *world {
 	for setting, on := range map[string]*bool{"lags": &w.lags, "nodes": &w.nodes, "clones": &w.clones, "wrong sizes": &w.wrongSizes, "slow binder": &w.slowBinder, "names per segment": &w.namesPerSegment} {
 		*on = w.draw(setting, 2) == 0
 	}
-	w.logf("lags %v, nodes %v, clones %v, wrong sizes %v, slow binder %v, names per segment %v", w.lags, w.nodes, w.clones, w.wrongSizes, w.slowBinder, w.namesPerSegment)
+	w.subDirs = w.draw("subdirectories", 3) == 0
+	w.logf("lags %v, nodes %v, clones %v, wrong sizes %v, slow binder %v, names per segment %v, subdirectories %v", w.lags, w.nodes, w.clones, w.wrongSizes, w.slowBinder, w.namesPerSegment, w.subDirs)
 	return w
 }
 

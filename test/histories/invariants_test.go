@@ -29,6 +29,32 @@ func (w *world) checkDeletable(volume string, first int) {
 	}
 }
 
+// checkOwnData fails the history if deleting a volume breaks W8. name is the name that it was requested with.
+func (w *world) checkOwnData(volume, name string) {
+	changes := w.api.Changes()
+	if dir, _, _ := strings.Cut(volume, "#"); w.subDirs && w.claim(dir) != nil {
+		w.violated("%s is deleted, and its directory is that of claim %s", volume, dir)
+	}
+	// Whether a user or the class has ordered the deletion, and whether a PersistentVolume gave the volume to a claim.
+	_, byUser := w.ordered.Load(name)
+	byClass, given := false, false
+	for i, c := range changes {
+		switch obj := c.Object.(type) {
+		case *v1.PersistentVolumeClaim:
+			byClass = byClass || "pvc-"+string(obj.UID) == name && *obj.Spec.StorageClassName == "delete"
+		case *v1.PersistentVolume:
+			given = given || c.Type == watch.Added && obj.Spec.CSI.VolumeHandle == volume && uses(changes[:i], obj.Spec.ClaimRef, "")
+		}
+	}
+	switch {
+	case byUser:
+	case !byClass:
+		w.violated("%s is deleted, and its class has the policy Retain", volume)
+	case w.subDirs && !given:
+		w.violated("%s is deleted with data that is older than the call, and no claim had it", volume)
+	}
+}
+
 // uses reports whether the referenced claim exists and is bound to one of the given PersistentVolumes.
 func uses(changes []fakeapi.Change, ref *v1.ObjectReference, bound ...string) bool {
 	return slices.ContainsFunc(all[v1.PersistentVolumeClaim](changes, claims), func(claim *v1.PersistentVolumeClaim) bool {
@@ -68,14 +94,14 @@ func recorded(state []fakeapi.Change, pv *v1.PersistentVolume) bool {
 	})
 }
 
-// checkLeaks finds leaked volumes and stale journal records.
+// checkLeaks finds stale journal records, and volumes that neither a PersistentVolume nor an event names.
 func (w *world) checkLeaks() {
 	known := map[string]bool{}
 	for _, pv := range all[v1.PersistentVolume](w.api.Changes(), volumes) {
 		known[pv.Spec.CSI.VolumeHandle] = true
 	}
 	for name, vol := range w.driver.volumes {
-		if behind, _ := w.retained(vol.GetVolumeId(), 0); !behind && !known[vol.GetVolumeId()] {
+		if behind, _ := w.retained(vol.GetVolumeId(), 0); !behind && !known[vol.GetVolumeId()] && !w.warned(provisioner.ReasonCleanupFailed, "Volume "+nameOf(name)+" ") {
 			w.violated("%s of %s is leaked", vol.GetVolumeId(), name)
 		}
 	}
@@ -91,7 +117,7 @@ func (w *world) checkLeaks() {
 // pendingWithWarning reports whether a claim is unbound and has a warning. Its record is for a request that may have
 // created a volume.
 func (w *world) pendingWithWarning(uid string) bool {
-	return w.warned("pvc-"+uid) && slices.ContainsFunc(all[v1.PersistentVolumeClaim](w.api.Changes(), claims), func(claim *v1.PersistentVolumeClaim) bool {
+	return w.explained(uid) && slices.ContainsFunc(all[v1.PersistentVolumeClaim](w.api.Changes(), claims), func(claim *v1.PersistentVolumeClaim) bool {
 		return string(claim.UID) == uid && claim.Spec.VolumeName == ""
 	})
 }
@@ -99,7 +125,7 @@ func (w *world) pendingWithWarning(uid string) bool {
 // checkBound finds unbound claims. Clones are exempt, because their source may be gone.
 func (w *world) checkBound() {
 	for _, claim := range all[v1.PersistentVolumeClaim](w.api.Changes(), claims) {
-		if claim.Spec.VolumeName == "" && claim.Spec.DataSource == nil && !w.warned("pvc-"+string(claim.UID)) {
+		if claim.Spec.VolumeName == "" && claim.Spec.DataSource == nil && !w.explained(string(claim.UID)) {
 			w.violated("claim %s is not bound", claim.Name)
 		}
 	}
@@ -112,16 +138,23 @@ func (w *world) checkCleanedUp() {
 	}
 	for _, pv := range all[v1.PersistentVolume](w.api.Changes(), volumes) {
 		reclaimed := pv.Spec.PersistentVolumeReclaimPolicy == policyDelete && pv.Status.Phase == v1.VolumeReleased
-		if (reclaimed || pv.DeletionTimestamp != nil) && !w.warned(pv.Name) {
+		if (reclaimed || pv.DeletionTimestamp != nil) && !w.warned("", pv.Name) {
 			w.violated("%s is left, %s, with finalizers %v", pv.Name, pv.Status.Phase, pv.Finalizers)
 		}
 	}
 }
 
-// warned reports whether a warning event names the PersistentVolume.
-func (w *world) warned(name string) bool {
+// explained reports whether a warning says what keeps a claim from its volume.
+func (w *world) explained(uid string) bool {
+	return w.warned(provisioner.ReasonProvisioningFailed, "pvc-"+uid) || w.warned(provisioner.ReasonVolumeDeleteRefused, "pvc-"+uid)
+}
+
+// warned reports whether a warning event with the reason, which may be empty, contains the name.
+func (w *world) warned(reason, name string) bool {
 	for len(w.events.Events) > 0 {
 		w.warnings = append(w.warnings, <-w.events.Events)
 	}
-	return slices.ContainsFunc(w.warnings, func(e string) bool { return strings.HasPrefix(e, v1.EventTypeWarning) && strings.Contains(e, name) })
+	return slices.ContainsFunc(w.warnings, func(e string) bool {
+		return strings.HasPrefix(e, v1.EventTypeWarning+" "+reason) && strings.Contains(e, name)
+	})
 }

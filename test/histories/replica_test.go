@@ -105,6 +105,7 @@ func (r *replica) run(ctx context.Context, conn *rest.Config) {
 	}))
 	p = must(csiprovisioner.New(csiprovisioner.Config{
 		DriverName: driverName, Driver: caller{r.driver, r}, Client: client, Recorder: r.events, Identity: "me", HoldOff: longestCall, GiveUpAfter: giveUpAfter,
+		ExtraCreateMetadata: r.subDirs,
 		Capabilities: func() csiprovisioner.Capabilities {
 			return csiprovisioner.Capabilities{CreateDelete: true, Topology: r.nodes}
 		},

@@ -59,7 +59,11 @@ func (w *world) editVolume(pv *v1.PersistentVolume, n int) {
 	switch {
 	case n < 8 && pv.DeletionTimestamp == nil:
 		*policy = []v1.PersistentVolumeReclaimPolicy{policyDelete, policyRetain}[n%2]
-	case n >= 8 && n < 10 && pv.Status.Phase == v1.VolumeReleased: // its volume can be used again
+		if *policy == policyDelete {
+			w.ordered.Store(pv.Name, true)
+		}
+	// Its volume can be used again. A directory that is named after one claim is not given to another.
+	case n >= 8 && n < 10 && pv.Status.Phase == v1.VolumeReleased && !w.subDirs:
 		pv.Spec.ClaimRef = nil
 	case n >= 10 && n < 15: // keep only the data
 		if ref != nil && uses(w.api.Changes(), ref, "", pv.Name) {

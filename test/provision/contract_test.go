@@ -26,8 +26,8 @@ func (s *scenario) behave() {
 	s.must(s.Driver.Misbehave(s.ctx, simctl.Misbehavior{}))
 }
 
-// Responses that violate the CSI spec are reported on the claim and leak no volume. Provisioning resumes
-// once the driver is fixed.
+// Responses that violate the CSI spec are reported on the claim and get no volume deleted. Provisioning
+// resumes once the driver is fixed.
 func TestRepliesThatBreakTheContract(t *testing.T) {
 	parallelTest(t)
 	for name, test := range map[string]func(*scenario){
@@ -38,22 +38,20 @@ func TestRepliesThatBreakTheContract(t *testing.T) {
 	}
 }
 
-// A volume that is too small is deleted again.
+// A volume that is too small may be an older one. It is left, and an event names it.
 func smallerVolume(s *scenario) {
 	claim := s.delayedClaim("")
 	s.misbehave(misbehave.Smaller, claim)
 	s.selectNode(claim, "node-1")
 	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "fewer than the 1073741824 that the claim asks for")
-	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, volumeID(claim)+" is deleted again")
+	s.awaitEvent(claim.Name, provisioner.ReasonCleanupFailed, "Its ID is "+volumeID(claim))
 	s.behave()
 	s.awaitBound(claim)
-	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {
-		s.t.Errorf("%d CreateVolume and %d DeleteVolume", made, deleted)
-	}
+	s.wantNoCall("DeleteVolume", claim)
 	s.unprovision(claim)
 }
 
-// A clone whose response lacks content_source is deleted.
+// A clone whose response lacks content_source is neither used nor deleted.
 func emptyClone(s *scenario) {
 	s.createClass()
 	origin := s.boundClaim("-origin")
@@ -63,9 +61,7 @@ func emptyClone(s *scenario) {
 	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "has no content_source")
 	s.behave()
 	s.awaitBound(claim)
-	if made, deleted := len(s.calls("CreateVolume", claim)), len(s.calls("DeleteVolume", claim)); made != deleted+1 || deleted == 0 {
-		s.t.Errorf("%d CreateVolume and %d DeleteVolume", made, deleted)
-	}
+	s.wantNoCall("DeleteVolume", claim)
 	s.unprovision(claim, origin)
 }
 

@@ -154,7 +154,7 @@ func TestAttributesClassAtCreation(t *testing.T) {
 	s := parallelTest(t)
 	s.createClass()
 	claim := s.createClaim("", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
-	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the server has no storage.k8s.io/v1 of it: create it")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist, or the API server serves neither storage.k8s.io/v1 nor v1beta1 of it: create it")
 	s.wantNoCall("CreateVolume", claim)
 	s.createAttributesClass()
 	pv := s.awaitBound(claim)

@@ -112,7 +112,7 @@ func classIsCorrected(s *scenario) {
 
 func attributesAreCreated(s *scenario) {
 	s.createClass()
-	claim := s.failingClaim("does not exist, or the server has no storage.k8s.io/v1 of it: create it", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
+	claim := s.failingClaim("does not exist, or the API server serves neither storage.k8s.io/v1 nor v1beta1 of it: create it", func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeAttributesClassName = &s.name })
 	s.wantPromptRetry(claim, s.createAttributesClass)
 }
 

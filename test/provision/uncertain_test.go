@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
@@ -151,7 +152,7 @@ func TestNodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 }
 
 // CreateVolume takes effect but times out twice, and the claim is deleted meanwhile. The call is replayed
-// until its outcome is known. The unused volume is then deleted regardless of the reclaim policy.
+// until its outcome is known. The volume is then deleted, or under Retain named in a Released PersistentVolume.
 func TestProvisioner131_TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
 	for _, policy := range []v1.PersistentVolumeReclaimPolicy{v1.PersistentVolumeReclaimDelete, v1.PersistentVolumeReclaimRetain} {
 		t.Run(string(policy), func(t *testing.T) {
@@ -167,6 +168,11 @@ func TestProvisioner131_TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
 				t.Error("the volume is gone before the outcome of CreateVolume is known")
 			}
 			slow.awaitHits(2)
+			if policy == v1.PersistentVolumeReclaimRetain {
+				s.awaitKept(claim)
+				s.wantNoCall("DeleteVolume", claim)
+				s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`) // as the event says
+			}
 			s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
 			s.awaitVolumeGone(claim)
 			if n := s.wantSameRequests(claim); n != 3 {

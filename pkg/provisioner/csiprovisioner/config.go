@@ -90,7 +90,7 @@ type Config struct {
 	Topology Topology
 	Sources  Sources
 	Protection
-	// Volumes are checked before a leftover volume is deleted, in case it is in use.
+	// Volumes are checked before the volume of a replaced request is deleted, in case it is in use.
 	Volumes  corelisters.PersistentVolumeLister
 	Recorder record.EventRecorder
 	// Registry may be nil.

@@ -8,8 +8,6 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -106,67 +104,4 @@ func (p *Provisioner) deletionSecretRef(ctx context.Context, pv *v1.PersistentVo
 		return nil, fmt.Errorf("finding the secret to delete the volume with: %w; name it in the annotations %s and %s of PersistentVolume %s", err, annotationDeletionSecretName, annotationDeletionSecretNamespace, pv.Name)
 	}
 	return ref, nil
-}
-
-// deleteLeftover deletes a new volume that the claim cannot use. If that fails, the intent
-// remembers the volume; after a restart, the same request finds it again.
-func (p *Provisioner) deleteLeftover(ctx context.Context, in *intent, created *csi.Volume, secrets map[string]string, problem error) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	if in.leftover == nil {
-		in.leftoverFoundEarly = p.LateFor() > 0
-	}
-	in.leftover, in.leftoverReason = created, problem
-	id := truncated(created.GetVolumeId())
-	other, err := p.pvOfHandle(ctx, in.Volume.Name, created.GetVolumeId())
-	if err != nil {
-		return nil, provisioner.ProvisioningInBackground, fmt.Errorf("%w; volume %s is not deleted: %w", problem, id, err)
-	}
-	if other != "" {
-		// The volume existed before, and may contain data.
-		p.Settle(in.Claim.UID)
-		return nil, provisioner.ProvisioningFinished, fmt.Errorf("%w; volume %s is that of PersistentVolume %s, and so is not deleted: this is a fault of the driver, or two claims have one volume name", problem, id, other)
-	}
-	bounded, cancel := context.WithTimeout(volume.WithMigrated(ctx, in.Migrated), p.cfg.Timeout)
-	defer cancel()
-	if _, err := p.cfg.Driver.DeleteVolume(bounded, &csi.DeleteVolumeRequest{VolumeId: created.GetVolumeId(), Secrets: secrets}); err != nil {
-		return nil, provisioner.ProvisioningInBackground, fmt.Errorf("%w; deleting volume %s again: %w; will retry", problem, id, err)
-	}
-	klog.FromContext(ctx).Info("Deleted a volume that the claim cannot use", "volume", id, "reason", problem.Error())
-	p.Settle(in.Claim.UID)
-	return nil, provisioner.ProvisioningFinished, fmt.Errorf("%w; volume %s is deleted again", problem, id)
-}
-
-// pvOfHandle returns the name of a PersistentVolume that refers to a volume, or "". The claim's own
-// is read from the API server, because it may have been saved a moment ago.
-func (p *Provisioner) pvOfHandle(ctx context.Context, own, handle string) (string, error) {
-	live, err := p.livePV(ctx, own)
-	if err != nil {
-		return "", err
-	}
-	pvs, err := p.cfg.Volumes.List(labels.Everything())
-	if err != nil {
-		return "", fmt.Errorf("listing PersistentVolumes: %w", err)
-	}
-	if live != nil {
-		pvs = append(pvs, live)
-	}
-	for _, pv := range pvs {
-		if src := p.CSIVolume(pv); src != nil && src.Driver == p.cfg.DriverName && src.VolumeHandle == handle {
-			return pv.Name, nil
-		}
-	}
-	return "", nil
-}
-
-// livePV reads a PersistentVolume from the API server. It returns nil if there is none.
-func (p *Provisioner) livePV(ctx context.Context, name string) (*v1.PersistentVolume, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
-	defer cancel()
-	pv, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("reading PersistentVolume %s: %w", name, err)
-	}
-	return pv, nil
 }

@@ -41,7 +41,7 @@ func (c *check) ofClaim(options provisioner.VolumeOptions) string {
 	parts := []string{c.secret(c.p.secretOf(c.ctx, options))}
 	if name := claim.Spec.VolumeAttributesClassName; name != nil && *name != "" {
 		parts = append(parts, c.version("VolumeAttributesClass "+*name, func(ctx context.Context) (metav1.Object, error) {
-			return c.p.cfg.Client.StorageV1().VolumeAttributesClasses().Get(ctx, *name, metav1.GetOptions{})
+			return c.p.attributesClass(ctx, *name)
 		}))
 	}
 	if claim.Spec.DataSource != nil || claim.Spec.DataSourceRef != nil {

@@ -9,15 +9,14 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
 var (
-	errLateCall  = errors.New("a call of the previous leader may still create the volume, so it will be checked again")
-	errInherited = errors.New("the previous leader has already requested the volume; resuming its request")
-	errReserved  = errors.New("waiting until the volume of an earlier request is deleted")
-	errReplaced  = errors.New("the volume belongs to a request that was replaced")
+	errLateCall  = waiting.Errorf("a call of the previous leader may still create the volume, so it will be checked again")
+	errInherited = waiting.Errorf("the previous leader has already requested the volume; resuming its request")
 	errNoSecret  = errors.New("the secret does not exist")
 )
 
@@ -56,7 +55,7 @@ func (p *Provisioner) buildFailed(ctx context.Context, previous *intent, options
 		return nil, provisioner.ProvisioningFinished, &provisioner.IgnoredError{Reason: foreign.Error()}
 	case errors.Is(err, topology.ErrNodeGone):
 		if previous != nil && previous.uncertain {
-			err = fmt.Errorf("%w; the driver may have created volume %s for node %s; that volume will be deleted once the claim has a new one", err, previous.Request.Name, previous.SelectedNode)
+			err = fmt.Errorf("%w; the driver may have created volume %s for node %s", err, previous.Request.Name, previous.SelectedNode)
 		}
 		return nil, provisioner.ProvisioningReschedule, err
 	case previous == nil && (errors.As(err, new(infeasibleError)) || errors.As(err, new(*source.Refused))):

@@ -45,18 +45,12 @@ type intent struct {
 	// class identifies the StorageClass and its allowed topologies. It is empty in an inherited
 	// intent.
 	class string
-	// corrected marks an earlier request whose claim got a volume with the same topology but other
-	// parameters.
-	corrected bool
+	// replaced are the uncertain requests before this one whose volumes may be deleted. Only the
+	// claim's worker accesses it.
+	replaced []*intent
 	// sourceReleased means that the claim is gone and Source is no longer protected. Provisioner.mu
 	// guards it.
 	sourceReleased bool
-	// leftover is an unusable volume that is not deleted yet. Only the claim's worker accesses it.
-	leftover       *csi.Volume
-	leftoverReason error
-	// leftoverFoundEarly means that a late call could still create another volume when leftover was
-	// found.
-	leftoverFoundEarly bool
 }
 
 const (

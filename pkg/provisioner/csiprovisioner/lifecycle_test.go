@@ -23,17 +23,16 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// The volume is found, saved and deleted. The next leader cannot know that it is unused, and so
-// keeps the policy Retain.
+// The volume is found and saved with the policy of its class, and deleted if that is Delete.
 func TestClaimDeletedDuringCreate(t *testing.T) {
 	for name, x := range map[string]struct {
 		restart bool
-		// policy of the class, saved of the PersistentVolume.
-		policy, saved v1.PersistentVolumeReclaimPolicy
+		policy  v1.PersistentVolumeReclaimPolicy
 	}{
-		"same process":                 {false, v1.PersistentVolumeReclaimRetain, v1.PersistentVolumeReclaimDelete},
-		"next process":                 {true, v1.PersistentVolumeReclaimDelete, v1.PersistentVolumeReclaimDelete},
-		"next process, to be retained": {true, v1.PersistentVolumeReclaimRetain, v1.PersistentVolumeReclaimRetain},
+		"same process":                 {false, policyDelete},
+		"same process, to be retained": {false, policyRetain},
+		"next process":                 {true, policyDelete},
+		"next process, to be retained": {true, policyRetain},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, claim(), secretOf("sys", "s", canary))
@@ -51,7 +50,7 @@ func TestClaimDeletedDuringCreate(t *testing.T) {
 			}
 			c.advance(time.Minute)
 			pv := c.pv()
-			if pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != x.saved || pv.Spec.ClaimRef.UID != "uid-1" || pv.Annotations[annotationDeletionSecretName] != "s" {
+			if pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != x.policy || pv.Spec.ClaimRef.UID != "uid-1" || pv.Annotations[annotationDeletionSecretName] != "s" {
 				t.Fatalf("PersistentVolume %+v", pv)
 			}
 			c.wantJournal()
@@ -63,7 +62,7 @@ func TestClaimDeletedDuringCreate(t *testing.T) {
 			c.setReleased(pv)
 			c.advance(time.Minute)
 			left := c.driver.left()
-			if x.saved == v1.PersistentVolumeReclaimRetain {
+			if x.policy == v1.PersistentVolumeReclaimRetain {
 				if len(left) != 1 {
 					t.Errorf("left %v, want what is to be retained", left)
 				}
@@ -79,31 +78,14 @@ func TestClaimDeletedDuringCreate(t *testing.T) {
 func TestVolumeThatCanNeverBeSaved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, Capabilities{CreateDelete: true, Topology: true}, nil, class(nil), claim(), node("node-1", map[string]string{"zone": "a"}), csiNode("node-1", "zone"))
-		c.driver.mu.Lock()
-		failures := 3
-		c.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-			reply := c.driver.make(req)
-			reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: map[string]string{"no key": "x"}}}
-			return reply, nil
-		}
-		c.driver.remove = func(*csi.DeleteVolumeRequest) error {
-			if failures--; failures >= 0 {
-				return answered(codes.Aborted)
-			}
-			return nil
-		}
-		c.driver.mu.Unlock()
+		c.driver.respondWith(&csi.Volume{VolumeId: "v", AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"no key": "x"}}}})
 		events := c.advance(500 * time.Millisecond)
-		if len(events) == 0 || !strings.Contains(events[0], `"no key" is not a valid label key`) {
-			t.Errorf("events %q", events)
-		}
-		c.wantJournal("uid-1")
+		wantEvent(t, events, `"no key" is not a valid label key`)
+		wantEvent(t, events, mayBeLeft)
 		c.deleteClaim()
 		c.advance(10 * time.Minute)
 		c.wantJournal()
-		if left := c.driver.left(); len(left) > 0 || c.pv() != nil {
-			t.Errorf("volumes %v and PersistentVolume %v are left", left, c.pv())
-		}
+		c.wantNoDeletion()
 		created, _ := c.driver.calls()
 		c.advance(10 * time.Minute)
 		if again, _ := c.driver.calls(); again != created {

@@ -131,7 +131,7 @@ func TestClassThatCannotBeTranslated(t *testing.T) {
 	f.wantCalls(0, 0)
 }
 
-// It could never be saved, so it is deleted.
+// It could never be saved, so it is only reported.
 func TestVolumeThatCannotBeTranslatedBack(t *testing.T) {
 	for name, made := range map[string]*csi.Volume{
 		"handle":   {VolumeId: "no path"},
@@ -141,12 +141,12 @@ func TestVolumeThatCannotBeTranslatedBack(t *testing.T) {
 			f := newFixture(t, driverNamed(gceDriver))
 			f.caps.Topology = true
 			f.driver.respondWith(made)
-			err := f.fails(options(claim(), class(nil, of(gcePlugin))), provisioner.ProvisioningFinished, "volume "+made.VolumeId+" is deleted again")
+			err := f.fails(options(claim(), class(nil, of(gcePlugin))), provisioner.ProvisioningFinished, "the volume is not deleted")
 			if len(err.Error()) > 400 {
 				t.Errorf("the error is too long: %v", err)
 			}
-			f.wantCalls(1, 1)
-			f.driver.wantMigrated(t, true, true)
+			f.wantCalls(1, 0)
+			f.driver.wantMigrated(t, true)
 			f.wantJournal()
 		})
 	}
@@ -176,12 +176,12 @@ func TestInTreeVolumesAreDeletedByTheDriver(t *testing.T) {
 		if pv.Spec.CSI != nil {
 			t.Errorf("%s: the PersistentVolume was changed", name)
 		}
-		// A leftover volume is also recognized by an in-tree PersistentVolume.
+		// The volume of a replaced request is also recognized by an in-tree PersistentVolume.
 		if err := f.pvs.Add(pv); err != nil {
 			t.Fatal(err)
 		}
-		if other, err := f.p.pvOfHandle(t.Context(), "none", c.want); err != nil || other != "pv-1" {
-			t.Errorf("%s: the volume is %q's, %v", name, other, err)
+		if err := f.p.checkNoPV(t.Context(), "none", c.want); err == nil || err.Error() != "PersistentVolume pv-1 refers to it" {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -35,8 +36,6 @@ type Provisioner struct {
 	// intents and unreadable are the records of the journal, by claim.
 	intents    map[types.UID]*intent
 	unreadable map[types.UID]unreadableRecord
-	// reserved counts, for each claim, the earlier requests that are being resolved.
-	reserved map[types.UID]int
 	// enqueue hands a record to the controller.
 	enqueue func(*v1.PersistentVolumeClaim)
 	// opened is set once the journal is loaded.
@@ -52,7 +51,7 @@ func New(cfg Config) (*Provisioner, error) {
 	}
 	p := &Provisioner{
 		cfg: cfg, migration: newMigration(cfg.DriverName), intents: map[types.UID]*intent{},
-		unreadable: map[types.UID]unreadableRecord{}, reserved: map[types.UID]int{}, enqueue: func(*v1.PersistentVolumeClaim) {},
+		unreadable: map[types.UID]unreadableRecord{}, enqueue: func(*v1.PersistentVolumeClaim) {},
 	}
 	if err := p.register(cfg.Registry); err != nil {
 		return nil, fmt.Errorf("registering metrics of the journal: %w", err)
@@ -99,9 +98,11 @@ func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.Volu
 		// The attempt ended before its intent was written.
 		state, err = provisioner.ProvisioningFinished, fmt.Errorf("no volume was requested for claim %s/%s, which is deleted or bound to another volume", options.PVC.Namespace, options.PVC.Name)
 	case previous != nil && previous.isEarlier():
-		state, err = p.resolveEarlier(ctx, previous)
+		p.reportLeft(ctx, previous, whyReplaced)
+		p.Settle(previous.Claim.UID)
+		state = provisioner.ProvisioningFinished
 	case options.Abandoned && !previous.uncertain:
-		// This request created nothing. Settle queues the claim's earlier requests.
+		// This request created nothing. Those that it replaced have been reported.
 		p.Settle(previous.Claim.UID)
 		state = provisioner.ProvisioningFinished
 	case options.Abandoned:
@@ -153,24 +154,27 @@ type attempt struct {
 	abandoned    bool
 }
 
-// create is callCreate, but if the volume of an earlier request occupies the name, it deletes that
+// create is callCreate, but if the volume of a replaced request occupies the name, it deletes that
 // volume and calls again.
 func (p *Provisioner) create(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	pv, state, err := p.callCreate(ctx, in, a)
-	if status.Code(err) != codes.AlreadyExists || state == provisioner.ProvisioningFinished || len(p.earlierOf(in.Claim.UID)) == 0 {
-		return pv, state, err
+	if status.Code(err) == codes.AlreadyExists && p.deleteReplaced(ctx, in, &csi.Volume{AccessibleTopology: in.place()}) {
+		return p.callCreate(ctx, in, a)
 	}
-	resolved, problem := p.deleteEarlier(ctx, in.Claim.UID)
-	if !resolved {
-		return nil, state, fmt.Errorf("%w; repeating the earlier request to find it: %w", err, problem)
-	}
-	return p.callCreate(ctx, in, a)
+	return pv, state, err
+}
+
+// send sends the request of an intent to the driver.
+func (p *Provisioner) send(ctx context.Context, in *intent, secrets map[string]string) (*csi.CreateVolumeResponse, error) {
+	request := proto.CloneOf(in.Request)
+	request.Secrets = secrets
+	ctx, cancel := context.WithTimeout(volume.WithMigrated(ctx, in.Migrated), p.cfg.Timeout)
+	defer cancel()
+	return p.cfg.Driver.CreateVolume(ctx, request)
 }
 
 // callCreate calls CreateVolume, and returns the PersistentVolume for the response.
 func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	request := proto.CloneOf(in.Request)
-	request.Secrets = a.secrets
 	// From here on the volume may exist, even after a panic.
 	wasUncertain := in.uncertain
 	in.uncertain = true
@@ -179,38 +183,34 @@ func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v
 	} else {
 		p.setState(in, StateSent)
 	}
-	bounded, cancel := context.WithTimeout(volume.WithMigrated(ctx, in.Migrated), p.cfg.Timeout)
-	defer cancel()
-	response, err := p.cfg.Driver.CreateVolume(bounded, request)
+	response, err := p.send(ctx, in, a.secrets)
 	p.setState(in, StateInDoubt)
 	if err != nil {
 		state := p.createFailed(in, a, wasUncertain, err)
-		if state == provisioner.ProvisioningFinished && status.Code(err) == codes.InvalidArgument {
+		switch code := status.Code(err); {
+		case code == codes.InvalidArgument && state == provisioner.ProvisioningFinished:
 			err = infeasibleError{err}
-		}
-		if status.Code(err) == codes.AlreadyExists {
-			err = fmt.Errorf("%w; the driver already has a different volume named %s: delete that volume if it is unused, or recreate the claim", err, request.Name)
+		case code == codes.AlreadyExists:
+			err = fmt.Errorf("%w; the driver already has a different volume named %s: delete that volume if it is unused, or recreate the claim", err, in.Request.Name)
+		case code == codes.Aborted:
+			err = waiting.Errorf("%w", err) // the driver is still working on an earlier call
 		}
 		return nil, state, err
 	}
 	created := response.GetVolume()
 	if created.GetVolumeId() == "" {
-		err := fmt.Errorf("driver %s answered CreateVolume %s without a volume ID; this is a fault of the driver, and the volume may exist", p.cfg.DriverName, request.Name)
+		err := fmt.Errorf("driver %s answered CreateVolume %s without a volume ID; this is a fault of the driver, and the volume may exist", p.cfg.DriverName, in.Request.Name)
 		return nil, p.createFailed(in, a, wasUncertain, err), err
 	}
 	in.answered = true
-	if in.isEarlier() {
-		return p.deleteLeftover(ctx, in, created, a.secrets, errReplaced)
-	}
 	pv, problem := p.buildPV(in, created)
 	if problem != nil {
-		return p.deleteLeftover(ctx, in, created, a.secrets, problem)
+		// A driver that follows CSI creates no such volume, so it has probably found an older one.
+		p.reportLeft(ctx, in, fmt.Sprintf("the claim cannot use it, and it may have older data. Its ID is %s", truncated(created.GetVolumeId())))
+		p.Settle(in.Claim.UID)
+		return nil, provisioner.ProvisioningFinished, fmt.Errorf("%w; the volume is not deleted: correct the cause, then remove the volume at the storage system or recreate the claim", problem)
 	}
-	if !in.Migrated && !p.cfg.Mine(pv) {
-		// No other node's process could delete this volume.
-		return p.deleteLeftover(ctx, in, created, a.secrets, errors.New("the driver created a volume that this node cannot access"))
-	}
-	p.resolveSameTopology(in)
+	p.deleteReplaced(ctx, in, created)
 	p.setState(in, StateMade)
 	return pv, provisioner.ProvisioningFinished, nil
 }
@@ -229,12 +229,12 @@ func (p *Provisioner) buildPV(in *intent, created *csi.Volume) (*v1.PersistentVo
 	size := cmp.Or(created.GetCapacityBytes(), wanted) // in CSI, 0 means unknown but large enough
 	switch {
 	case size < 0:
-		return nil, fmt.Errorf("the driver made a volume of %d bytes", size)
+		return nil, fmt.Errorf("the driver returned a volume of %d bytes", size)
 	case size < wanted:
 		has, needs := volume.SizeTexts(size, wanted)
-		return nil, fmt.Errorf("the driver made a volume of %s, fewer than the %s that the claim asks for", has, needs)
+		return nil, fmt.Errorf("the driver returned a volume of %s, fewer than the %s that the claim asks for", has, needs)
 	case in.Request.GetVolumeContentSource() != nil && created.GetContentSource() == nil:
-		return nil, errors.New("the driver made an empty volume, not a copy of the data source: its response has no content_source")
+		return nil, errors.New("the driver returned a volume that is not a copy of the data source: its response has no content_source")
 	}
 	pv := in.Volume.DeepCopy()
 	pv.Spec.Capacity = v1.ResourceList{v1.ResourceStorage: *resource.NewQuantity(size, resource.BinarySI)}
@@ -251,12 +251,15 @@ func (p *Provisioner) buildPV(in *intent, created *csi.Volume) (*v1.PersistentVo
 		}
 		pv.Spec.NodeAffinity = topology.NodeAffinity(created.GetAccessibleTopology())
 		err := topology.CheckPlace(in.Request.GetAccessibilityRequirements().GetRequisite(), created.GetAccessibleTopology())
-		if err != nil && p.cfg.Mine(pv) { // otherwise callCreate reports the wrong node
+		if err != nil && p.cfg.Mine(pv) { // otherwise the error below is clearer
 			return nil, errors.New(truncated(err.Error()))
 		}
 	}
 	if in.Migrated {
 		return p.migration.toInTree(pv)
+	}
+	if !p.cfg.Mine(pv) {
+		return nil, errors.New("the driver returned a volume that this node cannot access")
 	}
 	return pv, nil
 }

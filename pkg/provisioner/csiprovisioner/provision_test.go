@@ -10,14 +10,13 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-// No other node could delete a volume that this node's driver has created elsewhere.
+// No process would delete the PersistentVolume of a volume that this node's driver has elsewhere.
 func TestVolumeThatIsElsewhere(t *testing.T) {
 	here, err := topology.NewHere(map[string]string{"node": "n1"})
 	if err != nil {
@@ -45,38 +44,9 @@ func TestVolumeThatIsElsewhere(t *testing.T) {
 				return
 			}
 			f.fails(o, provisioner.ProvisioningFinished, "this node cannot access")
-			f.wantCalls(1, 1)
+			f.wantCalls(1, 0)
 			f.wantJournal()
-			if left := f.driver.left(); len(left) > 0 {
-				t.Errorf("%q are left", left)
-			}
-		})
-	}
-}
-
-func TestUnusableVolumeIsDeleted(t *testing.T) {
-	for name, c := range map[string]struct {
-		reply *csi.Volume
-		text  string
-	}{
-		"too small":        {&csi.Volume{VolumeId: "v", CapacityBytes: 1<<30 - 1, ContentSource: copyOf("snap").Content}, "made a volume of 1073741823 bytes, fewer than the 1073741824 that the claim asks for"},
-		"negative":         {&csi.Volume{VolumeId: "v", CapacityBytes: -1, ContentSource: copyOf("snap").Content}, "made a volume of -1 bytes"},
-		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "its response has no content_source"},
-		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"not a key": "x"}}}}, `"not a key" is not a valid label key`},
-		"at no value ever": {&csi.Volume{VolumeId: "v", ContentSource: copyOf("snap").Content, AccessibleTopology: []*csi.Topology{{Segments: map[string]string{"k": "not a value"}}}}, `"not a value"`},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t, nil, secretOf("sys", "s", canary))
-			f.caps.Topology, f.sources.answer = true, copyOf("snap")
-			f.driver.respondWith(c.reply)
-			f.fails(options(claim(), class(named("s", "sys"))), provisioner.ProvisioningFinished, c.text)
-			if got := f.driver.deleted; len(got) != 1 || got[0].VolumeId != "v" || got[0].Secrets["password"] != canary {
-				t.Errorf("deleted %v", got)
-			}
-			f.wantJournal()
-			if protected, released := f.protection.counts(); protected != 1 || released != 1 {
-				t.Errorf("the source was protected %d times and released %d times", protected, released)
-			}
+			wantEvent(t, f.drainEvents(), mayBeLeft)
 		})
 	}
 }
@@ -108,8 +78,8 @@ func TestOversizedResponseIsRefused(t *testing.T) {
 			if text := err.Error(); !strings.Contains(text, c.text) || len(text) > 4<<10 {
 				t.Errorf("error of %d bytes: %.300s", len(text), text)
 			}
-			if got := f.driver.deleted; len(got) != 1 || got[0].VolumeId != c.reply.VolumeId {
-				t.Errorf("%d volumes deleted", len(got))
+			if events := f.drainEvents(); len(events) != 1 || len(events[0]) > 4<<10 {
+				t.Errorf("events %.300q", events)
 			}
 			f.wantJournal()
 		})
@@ -155,55 +125,6 @@ func TestVolumeContextOverridesIdentity(t *testing.T) {
 	if got := pv.Spec.CSI.VolumeAttributes[attributeIdentity]; got != "the driver's" {
 		t.Errorf("the driver gets %q back", got)
 	}
-}
-
-func TestLeftoverDeletionIsRetried(t *testing.T) {
-	for _, restart := range []bool{false, true} {
-		t.Run(fmt.Sprintf("restart %v", restart), func(t *testing.T) {
-			f := newFixture(t, nil)
-			f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-				reply := f.driver.make(req)
-				reply.Volume.CapacityBytes = 1
-				return reply, nil
-			}
-			failures := 2
-			f.driver.remove = func(*csi.DeleteVolumeRequest) error {
-				if failures--; failures >= 0 {
-					return answered(codes.Unavailable)
-				}
-				return nil
-			}
-			o := options(claim(), class(nil))
-			f.fails(o, provisioner.ProvisioningInBackground, "deleting volume id-of-pvc-uid-1 again")
-			f.wantJournal("uid-1")
-			if restart {
-				f.restart()
-			}
-			f.fails(abandoned(o), provisioner.ProvisioningInBackground, "will retry")
-			f.fails(abandoned(o), provisioner.ProvisioningFinished, "is deleted again")
-			f.wantJournal()
-			if left := f.driver.left(); len(left) > 0 {
-				t.Errorf("volumes %v are left", left)
-			}
-			// Another call might make another one. After a restart only that finds it.
-			if created, _ := f.driver.calls(); !restart && created != 1 {
-				t.Errorf("%d calls of CreateVolume, want one", created)
-			}
-		})
-	}
-}
-
-func TestLeftoverWithPVIsNotDeleted(t *testing.T) {
-	f := newFixture(t, nil)
-	f.driver.respondWith(&csi.Volume{VolumeId: "precious", CapacityBytes: 1})
-	if err := f.pvs.Add(&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "old"}, Spec: v1.PersistentVolumeSpec{PersistentVolumeSource: v1.PersistentVolumeSource{
-		CSI: &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeHandle: "precious"},
-	}}}); err != nil {
-		t.Fatal(err)
-	}
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "volume precious is that of PersistentVolume old, and so is not deleted")
-	f.wantCalls(1, 0)
-	f.wantJournal()
 }
 
 // A refusal proves nothing about an uncertain call before it.
@@ -316,32 +237,6 @@ func TestAbandonedWithoutItsSecret(t *testing.T) {
 	if slices.ContainsFunc(f.journal.ever, func(s string) bool { return strings.Contains(s, canary) }) {
 		t.Error("a secret is in the journal")
 	}
-}
-
-// The previous leader has saved a clone. The new leader has a stale cache and calls again, and this
-// time the driver omits content_source.
-func TestLeftoverWithUncachedPVIsNotDeleted(t *testing.T) {
-	f := newFixture(t, nil, &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pvc-uid-1"}, Spec: v1.PersistentVolumeSpec{
-		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeHandle: "id"}},
-	}})
-	f.sources.answer = copyOf("snap")
-	f.driver.respondWith(&csi.Volume{VolumeId: "id", CapacityBytes: 1 << 30})
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is that of PersistentVolume pvc-uid-1, and so is not deleted")
-	f.wantCalls(1, 0)
-}
-
-func TestVolumeElsewhereIsDeletedAgain(t *testing.T) {
-	f := newFixture(t, nil)
-	f.caps.Topology = true
-	f.topology.answer = &csi.TopologyRequirement{Requisite: []*csi.Topology{{Segments: map[string]string{"zone": "a"}}}}
-	f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-		reply := f.driver.make(req)
-		reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: map[string]string{"zone": "b"}}}
-		return reply, nil
-	}
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "created the volume at zone=b, but it was requested at zone=a")
-	f.wantCalls(1, 1)
-	f.wantJournal()
 }
 
 func TestConfigReportsAllMissingFields(t *testing.T) {

@@ -32,6 +32,16 @@ func (p *Provisioner) BegunAs(uid types.UID) string {
 	return ""
 }
 
+// ParametersOf implements provisioner.ParameterKeeper.
+func (p *Provisioner) ParametersOf(uid types.UID) map[string]string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if in := p.intents[uid]; in != nil {
+		return in.Request.GetParameters()
+	}
+	return nil
+}
+
 // begin protects the data source and writes a claim's intent. previous is the intent that it
 // replaces, or nil.
 func (p *Provisioner) begin(ctx context.Context, previous, in *intent) (err error) {
@@ -44,12 +54,6 @@ func (p *Provisioner) begin(ctx context.Context, previous, in *intent) (err erro
 				p.cfg.Release(*in.Source, in.Claim.UID)
 			}
 		}()
-	}
-	p.mu.Lock()
-	reserved := p.reserved[in.Claim.UID] > 0
-	p.mu.Unlock()
-	if reserved {
-		return errReserved
 	}
 	if in.Since.IsZero() {
 		in.Since = p.cfg.Clock.Now().UTC().Truncate(time.Second)
@@ -100,8 +104,8 @@ func (p *Provisioner) Settle(uid types.UID) {
 	late := p.LateFor() > 0
 	p.mu.Lock()
 	in, enqueue := p.intents[uid], p.enqueue
-	if in != nil && in.inherited && (late || in.leftoverFoundEarly) {
-		in.uncertainty, in.leftover, in.leftoverFoundEarly = uncertainty{uncertain: true}, nil, false
+	if in != nil && in.inherited && late {
+		in.uncertainty = uncertainty{uncertain: true}
 		p.mu.Unlock()
 		enqueue(in.claim())
 		return
@@ -114,10 +118,6 @@ func (p *Provisioner) Settle(uid types.UID) {
 	p.cfg.Journal.Remove(string(uid))
 	if in.Source != nil {
 		p.cfg.Release(*in.Source, uid)
-	}
-	// The earlier requests have waited for this one.
-	for _, earlier := range p.earlierOf(uid) {
-		enqueue(earlier.claim())
 	}
 }
 
@@ -159,7 +159,6 @@ func (p *Provisioner) Found(ctx context.Context, records map[string]string) {
 func (p *Provisioner) load(ctx context.Context, records map[string]string, unread unreadableKeys) (claims []*v1.PersistentVolumeClaim) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var fresh []*intent
 	for key, record := range records {
 		uid := types.UID(key)
 		in, err := decodeIntent(key, record)
@@ -175,13 +174,7 @@ func (p *Provisioner) load(ctx context.Context, records map[string]string, unrea
 		}
 		in.inherited, in.uncertain, in.state = true, true, StateInDoubt
 		p.intents[uid] = in
-		fresh = append(fresh, in)
-	}
-	for _, in := range fresh {
-		// An earlier request waits for the claim's current one.
-		if !in.isEarlier() || p.intents[in.owner()] == nil {
-			claims = append(claims, in.claim())
-		}
+		claims = append(claims, in.claim())
 	}
 	return claims
 }

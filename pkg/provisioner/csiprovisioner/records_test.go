@@ -83,14 +83,6 @@ func TestProgressOfAVolume(t *testing.T) {
 	f.wantProgress()
 }
 
-func TestProgressOfALeftoverVolume(t *testing.T) {
-	f := newFixture(t, nil)
-	f.driver.respondWith(&csi.Volume{VolumeId: "v", CapacityBytes: 1})
-	f.driver.remove = func(*csi.DeleteVolumeRequest) error { return answered(codes.Internal) }
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "deleting volume v again")
-	f.wantProgress("ns/data uid-1 pvc-uid-1 InDoubt")
-}
-
 // Records without a time come first, then the oldest.
 func TestProgressIsSorted(t *testing.T) {
 	clock := clocktesting.NewFakePassiveClock(began)

@@ -19,6 +19,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
 
 // attributeIdentity is external-provisioner's volume attribute for Config.Identity.
@@ -34,7 +35,7 @@ func (p *Provisioner) buildIntent(ctx context.Context, options provisioner.Volum
 		return nil, fmt.Errorf("the StorageClass of claim %s/%s does not exist: create it", claim.Namespace, claim.Name)
 	case options.StorageClass.Provisioner != p.cfg.DriverName && !slices.Contains(p.AdditionalNames(), options.StorageClass.Provisioner):
 		// The class was replaced, and the claim's annotation is about to be updated.
-		return nil, fmt.Errorf("StorageClass %q is of %s, and claim %s/%s still names %s as its provisioner: kube-controller-manager corrects that", options.StorageClass.Name, options.StorageClass.Provisioner, claim.Namespace, claim.Name, provisioner.StorageProvisioner(claim))
+		return nil, waiting.Errorf("StorageClass %q is of %s, and claim %s/%s still names %s as its provisioner: kube-controller-manager corrects that", options.StorageClass.Name, options.StorageClass.Provisioner, claim.Namespace, claim.Name, provisioner.StorageProvisioner(claim))
 	case claim.Spec.Selector != nil:
 		return nil, refusef("claim %s/%s waits for an existing PersistentVolume with the labels of its spec.selector, and none is made for it: claim Selector is not supported. If none is to come, remove spec.selector, in a new claim", claim.Namespace, claim.Name)
 	}
@@ -171,10 +172,10 @@ func (p *Provisioner) mutableParameters(ctx context.Context, claim *v1.Persisten
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
 	defer cancel()
-	class, err := p.cfg.Client.StorageV1().VolumeAttributesClasses().Get(ctx, name, metav1.GetOptions{})
+	class, err := p.attributesClass(ctx, name)
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil, fmt.Errorf("VolumeAttributesClass %q of claim %s/%s does not exist, or the server has no storage.k8s.io/v1 of it: create it", name, claim.Namespace, claim.Name)
+		return nil, fmt.Errorf("VolumeAttributesClass %q of claim %s/%s does not exist, or the API server serves neither storage.k8s.io/v1 nor v1beta1 of it: create it", name, claim.Namespace, claim.Name)
 	case apierrors.IsForbidden(err):
 		return nil, fmt.Errorf("reading VolumeAttributesClass %q: %w; allow get of volumeattributesclasses", name, err)
 	case err != nil:
@@ -183,6 +184,20 @@ func (p *Provisioner) mutableParameters(ctx context.Context, claim *v1.Persisten
 		return nil, refusef("VolumeAttributesClass %q is for driver %q, not %s: name another in a new claim", name, class.DriverName, p.cfg.DriverName)
 	}
 	return class.Parameters, nil
+}
+
+// attributesClass reads a VolumeAttributesClass. Kubernetes serves v1 from 1.34 on, and v1beta1 from
+// 1.31 on. A version that is not served answers NotFound, like a missing object.
+func (p *Provisioner) attributesClass(ctx context.Context, name string) (*storagev1.VolumeAttributesClass, error) {
+	class, err := p.cfg.Client.StorageV1().VolumeAttributesClasses().Get(ctx, name, metav1.GetOptions{})
+	if !apierrors.IsNotFound(err) {
+		return class, err
+	}
+	beta, err := p.cfg.Client.StorageV1beta1().VolumeAttributesClasses().Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return &storagev1.VolumeAttributesClass{ObjectMeta: beta.ObjectMeta, DriverName: beta.DriverName, Parameters: beta.Parameters}, nil
 }
 
 // Class parameters that the sidecar interprets. As in external-provisioner, those with the prefix
@@ -260,7 +275,7 @@ func (p *Provisioner) checkClassIsCurrent(ctx context.Context, class *storagev1.
 	case err != nil:
 		return staleClassError{fmt.Errorf("reading StorageClass %q: %w", class.Name, err)}
 	case seen.uid != class.UID:
-		return staleClassError{fmt.Errorf("StorageClass %q was replaced just now; will retry with the new one", class.Name)}
+		return staleClassError{waiting.Errorf("StorageClass %q was replaced just now; will retry with the new one", class.Name)}
 	}
 	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -66,7 +65,7 @@ func (p *Provisioner) callsEnded(in *intent) bool {
 // mayReplace reports whether an intent may be rebuilt from the current claim, class and node.
 func (p *Provisioner) mayReplace(previous *intent, options provisioner.VolumeOptions) bool {
 	chosen := previous.SelectedNode == "" || options.SelectedNode != ""
-	return options.StorageClass != nil && chosen && previous.leftover == nil && p.callsEnded(previous)
+	return options.StorageClass != nil && chosen && p.callsEnded(previous)
 }
 
 // createFailed returns the state of the volume after a failed call, and removes the record if no
@@ -75,7 +74,7 @@ func (p *Provisioner) createFailed(in *intent, a attempt, wasUncertain bool, err
 	outcome := volume.OutcomeOf(err)
 	if outcome == volume.OutcomeRetry {
 		in.uncertain = wasUncertain // not sent
-		if p.createdNothing(in) {
+		if in.createdNothing() {
 			// The claim may change before the retry.
 			p.Settle(in.Claim.UID)
 		}
@@ -84,7 +83,7 @@ func (p *Provisioner) createFailed(in *intent, a attempt, wasUncertain bool, err
 	refused := outcome == volume.OutcomeFinal
 	in.ended(hasAnswered(err), refused, wasUncertain, p.cfg.Clock.Now())
 	state := provisioner.ProvisioningInBackground
-	if p.createdNothing(in) {
+	if in.createdNothing() {
 		p.Settle(in.Claim.UID)
 		state = provisioner.ProvisioningFinished
 	}
@@ -96,22 +95,16 @@ func (p *Provisioner) createFailed(in *intent, a attempt, wasUncertain bool, err
 	return state
 }
 
-// createdNothing reports whether no request of the claim can have created a volume.
-func (p *Provisioner) createdNothing(in *intent) bool {
-	return !in.uncertain && len(p.earlierOf(in.Claim.UID)) == 0
-}
+// createdNothing reports whether no volume is left to search for.
+func (in *intent) createdNothing() bool { return !in.uncertain && len(in.replaced) == 0 }
 
 // repeat sends the request of an intent again.
 func (p *Provisioner) repeat(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	secrets, secretErr := p.readSecret(ctx, in.Secret)
-	// The driver may find an abandoned volume even without the secret, so that it can be deleted.
+	// The driver may find an abandoned volume even without the secret.
 	withoutSecret := options.Abandoned && (errors.Is(secretErr, errNoSecret) || apierrors.IsForbidden(secretErr))
 	if secretErr != nil && !withoutSecret {
 		return nil, provisioner.ProvisioningNoChange, secretErr
-	}
-	if in.leftover != nil {
-		// Another CreateVolume could create a second volume.
-		return p.deleteLeftover(ctx, in, in.leftover, secrets, in.leftoverReason)
 	}
 	pv, state, err := p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode, abandoned: options.Abandoned})
 	if err != nil && withoutSecret {
@@ -120,7 +113,7 @@ func (p *Provisioner) repeat(ctx context.Context, in *intent, options provisione
 	return pv, state, err
 }
 
-// findAbandoned repeats the request for a volume that is only needed in order to delete it.
+// findAbandoned repeats the request of a claim that no longer needs its volume.
 func (p *Provisioner) findAbandoned(ctx context.Context, in *intent) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	pv, state, err := p.repeat(ctx, in, provisioner.VolumeOptions{Abandoned: true})
 	if err != nil && state == provisioner.ProvisioningInBackground && p.giveUp(ctx, in, err) {
@@ -135,13 +128,6 @@ func (p *Provisioner) giveUp(ctx context.Context, in *intent, err error) bool {
 	if p.callsEnded(in) {
 		p.releaseSource(in)
 	}
-	if in.corrected && in.answered {
-		// Most likely the request fails because of the mistake that has since been corrected.
-		p.Settle(in.Claim.UID)
-		klog.FromContext(ctx).Info("An earlier request with other class parameters may have created a volume. If those parameters name another pool or server, check it for a volume of this name",
-			"volume", in.Request.Name, "claim", klog.KRef(in.Claim.Namespace, in.Claim.Name))
-		return true
-	}
 	now := p.cfg.Clock.Now()
 	if in.abandonedSince.IsZero() {
 		in.abandonedSince = now
@@ -153,16 +139,7 @@ func (p *Provisioner) giveUp(ctx context.Context, in *intent, err error) bool {
 	if now.Sub(in.abandonedSince) < timeout {
 		return false
 	}
-	for _, earlier := range p.earlierOf(in.Claim.UID) {
-		earlier.abandonedSince = in.abandonedSince // they were part of the search
-	}
+	p.reportLeft(ctx, in, fmt.Sprintf("driver %s failed to find it for %v. The last attempt failed: %s", p.cfg.DriverName, timeout, truncated(err.Error())))
 	p.Settle(in.Claim.UID)
-	klog.FromContext(ctx).Error(err, "A volume may be left at the storage system: look for it by its name, and delete it if no PersistentVolume has it",
-		"volume", in.Request.Name, "claim", klog.KRef(in.Claim.Namespace, in.Claim.Name), "node", in.SelectedNode)
-	claim := in.claim()
-	claim.UID = in.owner()
-	p.cfg.Recorder.Eventf(claim, v1.EventTypeWarning, provisioner.ReasonCleanupFailed,
-		"Volume %s may be left at the storage system: driver %s failed to find and delete it for %v. Look for a volume of this name, and delete it if no PersistentVolume has it. The last attempt failed: %v",
-		in.Request.Name, p.cfg.DriverName, timeout, truncated(err.Error()))
 	return true
 }

@@ -92,61 +92,49 @@ func TestNoCapacityAfterAnUncertainCall(t *testing.T) {
 
 // The driver returns Internal for a mistake in the class. The first attempt after the fix succeeds.
 func TestClaimIsProvisionedFromACorrectedClass(t *testing.T) {
-	for name, made := range map[string]bool{"nothing was made": false, "a volume was made by the old request": true} {
-		runInBubble(t, name, func(t *testing.T) {
-			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"server": "wrong"}), claim())
-			answer, old := codes.Internal, ""
-			c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-				server := req.Parameters["server"]
-				if server == "wrong" && !made {
-					return nil, answered(answer)
-				}
-				if c.driver.volumes[req.Name] == nil {
-					old = server
-				}
-				if old != server {
-					return nil, answered(codes.AlreadyExists)
-				}
-				reply := c.driver.make(req)
-				if server == "wrong" && len(c.driver.created) < 4 {
-					return nil, answered(answer)
-				}
-				return reply, nil
-			})
-			c.advance(5 * time.Second)
-			c.replaceClass(map[string]string{"server": "right"})
-			events := c.advance(10 * time.Second)
-			if c.pv() == nil || old != "right" || len(c.driver.left()) != 1 {
-				t.Errorf("PersistentVolume %v of the volume of class %q, events %q", c.pv(), old, events)
-			}
-			c.wantJournal()
-		})
-	}
-}
-
-// Names are unique only within a pool. The volume in the old pool is deleted once the claim has its
-// own.
-func TestClassWithAnotherPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"pool": "a"}), claim())
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"server": "wrong"}), claim())
 		c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-			reply, err := c.driver.makeAt(req, req.Parameters["pool"], true)
-			if c.driver.volumes[req.Name+" at b"] == nil {
+			if req.Parameters["server"] == "wrong" {
 				return nil, answered(codes.Internal)
 			}
-			return reply, err
+			return c.driver.make(req), nil
 		})
 		c.advance(5 * time.Second)
-		c.replaceClass(map[string]string{"pool": "b"})
-		c.advance(time.Minute)
-		if pv := c.pv(); pv == nil || pv.Spec.CSI.VolumeHandle != "id at b" {
-			t.Fatalf("PersistentVolume %+v", pv)
-		}
-		if left := c.driver.left(); len(left) != 1 {
-			t.Errorf("the volumes %v are left, want that of the claim", left)
+		c.replaceClass(map[string]string{"server": "right"})
+		if events := c.advance(time.Second); c.pv() == nil {
+			t.Errorf("there is no PersistentVolume; events %q", events)
 		}
 		c.wantJournal()
 	})
+}
+
+// The old parameters have created a volume, which is left. If it blocks the name, the claim's event
+// says what to do.
+func TestClassWithAnotherPool(t *testing.T) {
+	for _, eachPool := range []bool{false, true} {
+		runInBubble(t, fmt.Sprintf("names for each pool %v", eachPool), func(t *testing.T) {
+			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"pool": "a"}), claim())
+			c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+				reply, err := c.driver.makeAt(req, req.Parameters["pool"], eachPool)
+				if req.Parameters["pool"] == "a" {
+					return nil, answered(codes.Internal)
+				}
+				return reply, err
+			})
+			c.advance(5 * time.Second)
+			c.replaceClass(map[string]string{"pool": "b"})
+			events := c.advance(time.Minute)
+			wantEvent(t, events, mayBeLeft)
+			if !eachPool {
+				wantEvent(t, events, "delete that volume if it is unused, or recreate the claim")
+			} else if pv := c.pv(); pv == nil || pv.Spec.CSI.VolumeHandle != "id at b" {
+				t.Errorf("PersistentVolume %+v", pv)
+			}
+			c.wantNoDeletion()
+			c.wantJournal()
+		})
+	}
 }
 
 // The driver keeps failing. The record ends, and an event names the volume that may be left.
@@ -259,58 +247,7 @@ func TestLateCallOfAnEarlierLeader(t *testing.T) {
 	})
 }
 
-// The next leader resolves it, but only after the claim has its own volume.
-func TestEarlierRequestOutlivesTheProcess(t *testing.T) {
-	f := newFixture(t, nil)
-	f.caps.Topology, f.topology.answer = true, zones("a")
-	o := options(claim(), class(nil))
-	f.driver.failWith(answered(codes.Internal))
-	f.fails(onNode(o, "node-1"), provisioner.ProvisioningInBackground, "Internal")
-	f.topology.answer = zones("b")
-	f.fails(onNode(o, "node-2"), provisioner.ProvisioningInBackground, "Internal")
-	f.wantJournal("uid-1", "uid-1.earlier-1")
-	if begun := f.restart(); len(begun) != 1 || begun[0].UID != "uid-1" {
-		t.Fatalf("begun is %v", begun)
-	}
-	f.driver.create = nil
-	f.client.Add(f.succeeds(onNode(o, "node-2")))
-	f.p.Settle("uid-1")
-	f.wantJournal("uid-1.earlier-1")
-	begun := f.restart()
-	if len(begun) != 1 || begun[0].UID != "uid-1.earlier-1" || begun[0].Name != "data" {
-		t.Fatalf("begun is %v", begun)
-	}
-	pv, state, err := f.p.ProvisionExt(t.Context(), abandoned(options(begun[0], nil)))
-	if pv != nil || state != provisioner.ProvisioningFinished || err != nil {
-		t.Errorf("PersistentVolume %v, state %s, %v", pv, state, err)
-	}
-	f.wantJournal()
-	f.wantCalls(4, 0)
-	if got := f.driver.created[len(f.driver.created)-1]; got.AccessibilityRequirements.Requisite[0].Segments["example.com/zone"] != "a" {
-		t.Errorf("the last request was %v", got)
-	}
-}
-
-// A late call of the previous leader may have taken effect during the deletion.
-func TestSlowLeftoverDeletionRepeatsSearch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, nil)
-		f.journal.records["uid-1"] = recordOf(t, "1Gi")
-		f.cfg.HoldOff = time.Minute
-		f.restart()
-		f.driver.respondWith(&csi.Volume{VolumeId: "v", CapacityBytes: 1})
-		f.driver.remove = func(*csi.DeleteVolumeRequest) error { return answered(codes.DeadlineExceeded) }
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "will retry")
-		time.Sleep(f.cfg.HoldOff)
-		f.driver.remove = nil
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "a call of the previous leader may still create the volume")
-		f.wantJournal("uid-1")
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is deleted again")
-		f.wantJournal()
-	})
-}
-
-// The volume is deleted, but its record stays while a late call can recreate it.
+// The record stays while a late call can create another volume.
 func TestUselessVolumeOfAnEarlierLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)
@@ -321,8 +258,8 @@ func TestUselessVolumeOfAnEarlierLeader(t *testing.T) {
 		f.fails(options(claim(), class(nil)), provisioner.ProvisioningInBackground, "a call of the previous leader may still create the volume")
 		f.wantJournal("uid-1")
 		time.Sleep(f.cfg.HoldOff)
-		f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is deleted again")
+		f.fails(options(claim(), class(nil)), provisioner.ProvisioningFinished, "is not deleted")
 		f.wantJournal()
-		f.wantCalls(2, 2)
+		f.wantCalls(2, 0)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -37,7 +38,7 @@ func checkSourceClaim(claim, src *v1.PersistentVolumeClaim) error {
 			Do:   "recreate the claim with another data source",
 		}
 	case src.Status.Phase != v1.ClaimBound || src.Spec.VolumeName == "":
-		return fmt.Errorf("%s is not bound yet; see its events", name)
+		return waiting.Errorf("%s is not bound yet; see its events", name)
 	}
 	if err := checkSize(claim, sizeOf(src), name); err != nil {
 		return err
@@ -95,7 +96,7 @@ func checkSourceVolume(src *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, p
 		}
 	}
 	if pv.Status.Phase != v1.VolumeBound {
-		return "", fmt.Errorf("PersistentVolume %s of %s is %s and not Bound yet; see the events of both", pv.Name, name, pv.Status.Phase)
+		return "", waiting.Errorf("PersistentVolume %s of %s is %s and not Bound yet; see the events of both", pv.Name, name, pv.Status.Phase)
 	}
 	if pv.Spec.CSI.VolumeHandle == "" {
 		return "", fmt.Errorf("PersistentVolume %s of %s has no volumeHandle", pv.Name, name)
@@ -113,7 +114,7 @@ func boundContent(snap *snapshotv1.VolumeSnapshot) (content string, err error) {
 		}
 	}
 	if snap.Status == nil || ptr.Deref(snap.Status.BoundVolumeSnapshotContentName, "") == "" {
-		return "", fmt.Errorf("%s is not bound to a VolumeSnapshotContent yet; see its status and events", name)
+		return "", waiting.Errorf("%s is not bound to a VolumeSnapshotContent yet; see its status and events", name)
 	}
 	return *snap.Status.BoundVolumeSnapshotContentName, nil
 }
@@ -131,10 +132,10 @@ func (r *Resolver) checkSnapshot(provisioner string, claim *v1.PersistentVolumeC
 		return "", err
 	}
 	if !ptr.Deref(snap.Status.ReadyToUse, false) {
-		return "", fmt.Errorf("%s is not ready to use yet; see its status and events", name)
+		return "", waiting.Errorf("%s is not ready to use yet; see its status and events", name)
 	}
 	if content.Status == nil || ptr.Deref(content.Status.SnapshotHandle, "") == "" {
-		return "", fmt.Errorf("VolumeSnapshotContent %s of %s has no status.snapshotHandle yet; see its status and events", content.Name, name)
+		return "", waiting.Errorf("VolumeSnapshotContent %s of %s has no status.snapshotHandle yet; see its status and events", content.Name, name)
 	}
 	if size := snap.Status.RestoreSize; size != nil {
 		if err := checkSize(claim, size.Value(), name); err != nil {
@@ -156,7 +157,7 @@ func checkBackReference(snap *snapshotv1.VolumeSnapshot, content *snapshotv1.Vol
 		case snap.UID:
 			return nil
 		case "":
-			return fmt.Errorf("VolumeSnapshotContent %s is not bound to VolumeSnapshot %s/%s yet; see their status and events", content.Name, snap.Namespace, snap.Name)
+			return waiting.Errorf("VolumeSnapshotContent %s is not bound to VolumeSnapshot %s/%s yet; see their status and events", content.Name, snap.Namespace, snap.Name)
 		}
 	}
 	return &Refused{

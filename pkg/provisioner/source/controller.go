@@ -93,7 +93,7 @@ func (p *Protection) processNext(ctx context.Context, queue workqueue.TypedRateL
 			p.rechecks.Forget(k)
 		}
 		return true
-	case ctx.Err() == nil && !errors.Is(err, runner.ErrPanic):
+	case ctx.Err() == nil && !errors.Is(err, runner.ErrPanic) && !errors.Is(err, errNotLeader):
 		logger.Error(err, "Cannot remove the finalizer from an unused data source, retrying")
 	}
 	queue.AddRateLimited(k)

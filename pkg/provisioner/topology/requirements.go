@@ -11,6 +11,8 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
 
 // Requirements returns the requisite and preferred segments for a claim, or nil if there are no requirements.
@@ -121,7 +123,7 @@ func (b *Builder) aggregate() ([]Segment, error) {
 		return nil, err
 	}
 	if len(nodes) == 0 {
-		return nil, fmt.Errorf("driver %q is in no node's CSINode, so no topology is known for the volume: check that the driver's node plugin runs, and that the kubelet there has registered it", b.cfg.DriverName)
+		return nil, waiting.Errorf("driver %q is in no node's CSINode, so no topology is known for the volume: check that the driver's node plugin runs, and that the kubelet there has registered it", b.cfg.DriverName)
 	}
 	var segments []Segment
 	keySets := map[string]bool{}

@@ -1,0 +1,280 @@
+package csiprovisioner
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
+)
+
+const (
+	policyDelete = v1.PersistentVolumeReclaimDelete
+	policyRetain = v1.PersistentVolumeReclaimRetain
+	mayBeLeft    = "ProvisioningCleanupFailed Volume pvc-uid-1 may be left at the storage system"
+)
+
+func withPolicy(policy v1.PersistentVolumeReclaimPolicy) func(*storagev1.StorageClass) {
+	return func(c *storagev1.StorageClass) { c.ReclaimPolicy = &policy }
+}
+
+// serveDirectory makes the driver return one existing directory for every request, as the drivers for NFS and
+// SMB do. Its ID differs with the server's spelling and the volume's name.
+func (d *fakeDriver) serveDirectory() {
+	d.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+		return &csi.CreateVolumeResponse{Volume: &csi.Volume{VolumeId: req.Parameters["server"] + "#ns/data#" + req.Name}}, nil
+	})
+}
+
+// releaseAbandoned releases the PersistentVolume of the deleted claim, and returns the events.
+func (c *cluster) releaseAbandoned() []string {
+	c.t.Helper()
+	events := c.advance(2 * time.Minute)
+	pv := fakeapi.Get[v1.PersistentVolume](c.client, "", "pvc-uid-1")
+	if pv == nil {
+		c.t.Fatalf("no PersistentVolume names the volume; events %q", events)
+	}
+	c.setReleased(pv)
+	return append(events, c.advance(time.Hour)...)
+}
+
+func (f *fixture) wantNoDeletion() {
+	f.t.Helper()
+	if _, deleted := f.driver.calls(); deleted > 0 {
+		f.t.Errorf("DeleteVolume was called: %v", f.driver.deleted)
+	}
+}
+
+func wantEvent(t *testing.T, events []string, text string) {
+	t.Helper()
+	if !slices.ContainsFunc(events, func(e string) bool { return strings.Contains(e, text) }) {
+		t.Errorf("no event has %q: %q", text, events)
+	}
+}
+
+// The server is down, and the Pending claim is deleted with its class, as by helm uninstall.
+func TestOlderDataOutlivesAPendingClaim(t *testing.T) {
+	for name, x := range map[string]struct {
+		policy     v1.PersistentVolumeReclaimPolicy
+		parameters map[string]string
+		// again applies the claim again.
+		again bool
+		why   string
+	}{
+		"Retain":                 {policy: policyRetain, why: "the reclaim policy is Retain"},
+		"Retain, applied again":  {policy: policyRetain, again: true, why: "the reclaim policy is Retain"},
+		"Delete, a template":     {policy: policyDelete, parameters: map[string]string{"subDir": "${pvc.metadata.name}"}, why: "the parameter subDir is a template"},
+		"Delete, a fixed subDir": {policy: policyDelete, parameters: map[string]string{"subDir": "/ns/data/"}, why: "its ID contains the parameter subDir"},
+		"Delete, applied again":  {policy: policyDelete, again: true, why: "a new claim ns/data may get the same volume"},
+	} {
+		for _, restart := range []bool{false, true} {
+			runInBubble(t, fmt.Sprintf("%s, restart %v", name, restart), func(t *testing.T) {
+				c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(x.parameters, withPolicy(x.policy)), claim())
+				c.driver.failWith(answered(codes.Internal))
+				c.advance(5 * time.Second)
+				c.deleteClaim()
+				if x.again {
+					c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
+				} else {
+					fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast")
+				}
+				if restart {
+					c.stop()
+					c.start()
+				}
+				c.driver.serveDirectory()
+				events := c.releaseAbandoned()
+				c.wantNoDeletion()
+				c.wantJournal()
+				wantEvent(t, events, x.why)
+			})
+		}
+	}
+}
+
+// The class is replaced during an outage, with the server's address in place of its name.
+func TestRequestWithOtherParametersIsNotReplayed(t *testing.T) {
+	for _, policy := range []v1.PersistentVolumeReclaimPolicy{policyDelete, policyRetain} {
+		runInBubble(t, string(policy), func(t *testing.T) {
+			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"server": "nfs.example.com"}, withPolicy(policy)), claim())
+			c.driver.failWith(answered(codes.Internal))
+			c.advance(5 * time.Second)
+			before, _ := c.driver.calls()
+			c.driver.serveDirectory()
+			fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast")
+			c.client.Add(class(map[string]string{"server": "10.0.0.1"}, withPolicy(policy), func(c *storagev1.StorageClass) { c.UID = "new" }))
+			wantEvent(t, c.advance(time.Hour), mayBeLeft)
+			if pv := c.pv(); pv == nil || pv.Spec.CSI.VolumeHandle != "10.0.0.1#ns/data#pvc-uid-1" {
+				t.Errorf("PersistentVolume %+v", pv)
+			}
+			c.wantCalls(before+1, 0)
+			c.wantJournal()
+		})
+	}
+}
+
+// Older versions kept a replaced request under a key of its own, in order to delete its volume.
+func TestEarlierRequestOfAnOlderVersionIsOnlyReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil)
+		c.stop()
+		c.journal.records["uid-1.earlier-1"] = strings.Replace(recordOf(t, "1Gi"), `"uid":"uid-1"`, `"uid":"uid-1.earlier-1"`, 1)
+		c.start()
+		wantEvent(t, c.advance(time.Hour), mayBeLeft)
+		c.wantCalls(0, 0)
+		c.wantJournal()
+	})
+}
+
+// A driver that follows CSI never creates such a volume, so it has probably found an older one.
+func TestUnusableVolumeIsLeft(t *testing.T) {
+	content := copyOf("snap").Content
+	at := func(key, value string) []*csi.Topology {
+		return []*csi.Topology{{Segments: map[string]string{key: value}}}
+	}
+	for name, c := range map[string]struct {
+		reply *csi.Volume
+		text  string
+	}{
+		"too small":        {&csi.Volume{VolumeId: "v", CapacityBytes: 1<<30 - 1, ContentSource: content}, "a volume of 1073741823 bytes, fewer than the 1073741824 that the claim asks for"},
+		"negative":         {&csi.Volume{VolumeId: "v", CapacityBytes: -1, ContentSource: content}, "a volume of -1 bytes"},
+		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "its response has no content_source"},
+		"in another zone":  {&csi.Volume{VolumeId: "v", ContentSource: content, AccessibleTopology: at("example.com/zone", "b")}, "at example.com/zone=b, but it was requested at example.com/zone=a"},
+		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: content, AccessibleTopology: at("not a key", "x")}, `"not a key" is not a valid label key`},
+		"at no value ever": {&csi.Volume{VolumeId: "v", ContentSource: content, AccessibleTopology: at("k", "not a value")}, `"not a value"`},
+	} {
+		for _, policy := range []v1.PersistentVolumeReclaimPolicy{policyDelete, policyRetain} {
+			t.Run(name+", "+string(policy), func(t *testing.T) {
+				f := newFixture(t, nil)
+				f.caps.Topology, f.topology.answer, f.sources.answer = true, zones("a"), copyOf("snap")
+				f.driver.respondWith(c.reply)
+				f.fails(options(claim(), class(nil, withPolicy(policy))), provisioner.ProvisioningFinished, c.text)
+				f.wantNoDeletion()
+				wantEvent(t, f.drainEvents(), mayBeLeft)
+				f.wantJournal()
+				if protected, released := f.protection.counts(); protected != 1 || released != 1 {
+					t.Errorf("the source was protected %d times and released %d times", protected, released)
+				}
+			})
+		}
+	}
+}
+
+func (f *fixture) drainEvents() (events []string) {
+	for len(f.events.Events) > 0 {
+		events = append(events, <-f.events.Events)
+	}
+	return events
+}
+
+// The call for zone a is uncertain, and the claim then gets a volume in zone b.
+func TestVolumeOfAReplacedRequestIsDeletedOnlyIfItIsAnother(t *testing.T) {
+	inA, inB := []*csi.Topology{zone("a")}, []*csi.Topology{zone("b")}
+	withHandle := func(name, handle string) *v1.PersistentVolume {
+		pv := &v1.PersistentVolume{}
+		pv.Name, pv.Spec.CSI = name, &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeHandle: handle}
+		return pv
+	}
+	for name, x := range map[string]struct {
+		// first and second are the classes of the two requests.
+		first, second *storagev1.StorageClass
+		// found is the reply to the first request, own the topology of the claim's volume.
+		found *csi.Volume
+		own   []*csi.Topology
+		// live is at the API server, cached in the cache.
+		live, cached      *v1.PersistentVolume
+		replayed, deleted int
+	}{
+		"in another zone":           {found: &csi.Volume{VolumeId: "old", AccessibleTopology: inA}, own: inB, replayed: 1, deleted: 1},
+		"in both zones":             {found: &csi.Volume{VolumeId: "old", AccessibleTopology: slices.Concat(inA, inB)}, own: inB, replayed: 1},
+		"without a topology":        {found: &csi.Volume{VolumeId: "old"}, own: inB, replayed: 1},
+		"with the same ID":          {found: &csi.Volume{VolumeId: "own", AccessibleTopology: inA}, own: inB, replayed: 1},
+		"the claim's is everywhere": {},
+		"Retain before":             {first: class(nil, withPolicy(policyRetain)), own: inB},
+		"Retain now":                {second: class(nil, withPolicy(policyRetain)), own: inB},
+		"other parameters":          {second: class(map[string]string{"server": "other"}), own: inB},
+		"a template":                {first: class(map[string]string{"dir": "{{ .name }}"}), second: class(map[string]string{"dir": "{{ .name }}"}), own: inB},
+		"a parameter in its ID":     {first: class(map[string]string{"dir": "db"}), second: class(map[string]string{"dir": "db"}), found: &csi.Volume{VolumeId: "a:db", AccessibleTopology: inA}, own: inB, replayed: 1},
+		"it has a PersistentVolume": {found: &csi.Volume{VolumeId: "old", AccessibleTopology: inA}, own: inB, cached: withHandle("static", "old"), replayed: 1},
+		"the claim has one, unseen": {found: &csi.Volume{VolumeId: "old", AccessibleTopology: inA}, own: inB, live: withHandle("pvc-uid-1", "another spelling"), replayed: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, nil)
+			for _, c := range []**storagev1.StorageClass{&x.first, &x.second} {
+				if *c == nil {
+					*c = class(nil)
+				}
+			}
+			x.second.UID = types.UID("second")
+			if x.live != nil {
+				f.client.Add(x.live)
+			}
+			if x.cached != nil {
+				_ = f.pvs.Add(x.cached)
+			}
+			f.caps.Topology, f.topology.answer = true, zones("a")
+			f.driver.failWith(answered(codes.Internal))
+			f.fails(onNode(options(claim(), x.first), "node-1"), provisioner.ProvisioningInBackground, "Internal")
+			f.topology.answer = zones("b")
+			f.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+				if req.AccessibilityRequirements.Requisite[0].Segments["example.com/zone"] == "a" {
+					return &csi.CreateVolumeResponse{Volume: x.found}, nil
+				}
+				return &csi.CreateVolumeResponse{Volume: &csi.Volume{VolumeId: "own", AccessibleTopology: x.own}}, nil
+			})
+			f.succeeds(onNode(options(claim(), x.second), "node-2"))
+			f.wantCalls(2+x.replayed, x.deleted)
+			if x.deleted > 0 && f.driver.deleted[0].VolumeId != "old" {
+				t.Errorf("deleted %v", f.driver.deleted)
+			}
+			wantEvent(t, f.drainEvents(), mayBeLeft)
+			f.wantJournal("uid-1")
+		})
+	}
+}
+
+// The claim was bound, and is deleted and applied again. Its new volume is the old directory.
+func TestDirectoryOfANewClaimIsNotDeletedForTheOldOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
+		c.driver.serveDirectory()
+		c.advance(time.Second)
+		c.deleteClaim()
+		c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
+		events := c.releaseAbandoned()
+		c.wantNoDeletion()
+		wantEvent(t, events, "its ID contains the name of claim ns/data")
+		c.deleteClaim()
+		c.advance(time.Minute)
+		c.wantCalls(2, 1)
+	})
+}
+
+// The record stays while a call of the previous leader can take effect. That must not end the claim's backoff.
+func TestUnusableVolumeOfAnInheritedRecordBacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
+		c.stop()
+		c.journal.records["uid-1"], c.cfg.HoldOff = recordOf(t, "1Gi"), time.Minute
+		c.driver.setCreate(func(*csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+			time.Sleep(200 * time.Millisecond)
+			return &csi.CreateVolumeResponse{Volume: &csi.Volume{VolumeId: "v", CapacityBytes: 1}}, nil
+		})
+		c.start()
+		c.advance(30 * time.Second)
+		c.stop()
+		if created, _ := c.driver.calls(); created == 0 || created > 6 {
+			t.Errorf("%d calls in 30 s", created)
+		}
+	})
+}

@@ -1,0 +1,96 @@
+// Package unbound decides whether a volume that no claim was ever bound to may be deleted (W8).
+//
+// CreateVolume creates a volume or finds one, and its reply does not say which. The volume's name is
+// unique to the claim, so the volume is new unless the driver has selected it by something else.
+package unbound
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/klog/v2"
+)
+
+// Volume is a volume that was requested for a claim.
+type Volume struct {
+	// Name, Policy and Parameters are those of the request.
+	Name       string
+	Policy     v1.PersistentVolumeReclaimPolicy
+	Parameters map[string]string
+	// ID is the driver's, or empty if it is unknown.
+	ID string
+}
+
+// KeepReason explains why the volume must not be deleted, or returns "". It quotes no parameter's
+// value, which may be confidential.
+func (v Volume) KeepReason() string {
+	if v.Policy != v1.PersistentVolumeReclaimDelete {
+		return fmt.Sprintf("the reclaim policy is %s", cmp.Or(v.Policy, v1.PersistentVolumeReclaimRetain))
+	}
+	for _, key := range slices.Sorted(maps.Keys(v.Parameters)) {
+		switch value := v.Parameters[key]; {
+		case strings.Contains(value, "${") || strings.Contains(value, "{{"):
+			return fmt.Sprintf("it may have older data, because the parameter %s is a template", key)
+		case v.IDContains(value):
+			return fmt.Sprintf("it may have older data, because its ID contains the parameter %s", key)
+		}
+	}
+	return ""
+}
+
+// IDContains reports whether the ID has the words of text outside the volume's name. It ignores case
+// and punctuation, because drivers normalize paths.
+func (v Volume) IDContains(text string) bool {
+	id, text := words(strings.ReplaceAll(v.ID, v.Name, " ")), words(text)
+	return text != "" && strings.Contains(" "+id+" ", " "+text+" ")
+}
+
+func words(s string) string {
+	return strings.Join(strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }), " ")
+}
+
+// Disjoint reports whether no node can match both affinities. Only that proves two volumes to be
+// different, because a driver may have several IDs for one volume.
+func Disjoint(a, b *v1.VolumeNodeAffinity) bool {
+	if a == nil || a.Required == nil || b == nil || b.Required == nil {
+		return false
+	}
+	for _, x := range a.Required.NodeSelectorTerms {
+		for _, y := range b.Required.NodeSelectorTerms {
+			if !contradict(x, y) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// contradict reports whether two terms allow no common value for some label.
+func contradict(a, b v1.NodeSelectorTerm) bool {
+	for _, x := range a.MatchExpressions {
+		for _, y := range b.MatchExpressions {
+			if x.Key == y.Key && x.Operator == v1.NodeSelectorOpIn && y.Operator == v1.NodeSelectorOpIn &&
+				!slices.ContainsFunc(x.Values, func(value string) bool { return slices.Contains(y.Values, value) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// CleanupFailed is the reason of ReportLeft's event.
+const CleanupFailed = "ProvisioningCleanupFailed"
+
+// ReportLeft names a volume that no PersistentVolume will name. It also logs, because the claim's
+// namespace may be gone.
+func ReportLeft(logger klog.Logger, recorder record.EventRecorder, claim *v1.PersistentVolumeClaim, name, why string) {
+	logger.Info("A volume may be left at the storage system", "volume", name, "reason", why)
+	recorder.Eventf(claim, v1.EventTypeWarning, CleanupFailed,
+		"Volume %s may be left at the storage system: %s. Delete it there only if it has no data to keep and no PersistentVolume refers to it, perhaps by another ID", name, why)
+}
