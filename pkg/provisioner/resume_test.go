@@ -353,7 +353,7 @@ func TestKeptVolumeOfAnOldClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := csiStub("kept")
 		wantVolumeKept(t, newFixture(t, setup{
-			objects: []runtime.Object{storageClass("class-1", ourName, withPolicy(retain))}, stub: m, noResync: true,
+			objects: []runtime.Object{storageClass("class-1", ourName)}, stub: m, noResync: true,
 			before: func(c *fakeapi.Server) {
 				c.PrependReactor("list", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
 					return true, &v1.PersistentVolumeClaimList{Items: []v1.PersistentVolumeClaim{*claim("claim-1", "uid-1-1", "class-1", ourName)}}, nil
