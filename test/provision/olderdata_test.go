@@ -3,6 +3,7 @@
 package provision
 
 import (
+	"slices"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fault"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // The class gives each claim a directory that is named after it. The directory exists before the claim does.
@@ -27,14 +29,14 @@ func TestOlderDataIsNeverDeleted(t *testing.T) {
 				t.Parallel()
 				s := newScenario(t, w)
 				s.policy = &policy
-				dir := rig.Namespace + "/" + s.name
-				id, err := s.Driver.CreateVolume(s.ctx, dir, 1<<30)
+				id, err := s.Driver.CreateVolume(s.ctx, rig.Namespace+"/"+s.name, 1<<30)
 				s.must(err)
 				s.createSubDirClass(s.name)
 				test(s)
-				volumes, err := s.DriverVolumes(s.ctx)
+				// The ledger, because a retry would create the directory again.
+				ledger, err := s.Driver.Ledger(s.ctx)
 				s.must(err)
-				if _, there := volumes[dir]; !there {
+				if slices.ContainsFunc(ledger, func(e state.Entry) bool { return e.Op == state.OpDelete && e.Volume == id }) {
 					t.Error("the directory is deleted")
 				}
 				s.dropPersistentVolumes()
