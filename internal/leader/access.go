@@ -20,7 +20,7 @@ type access struct {
 	refusedSince time.Time
 }
 
-// trackAccess records the result of a request and returns it. A permanent refusal is also sent to
+// trackAccess records the result of a request and returns it. A permanent refusal is also kept for
 // acquire: an election that retries forever on missing RBAC would go unnoticed.
 func (l *watchedLock) trackAccess(a *access, err error) error {
 	advice := remedy(err)
@@ -28,11 +28,7 @@ func (l *watchedLock) trackAccess(a *access, err error) error {
 	defer l.mu.Unlock()
 	switch {
 	case err == nil, apierrors.IsNotFound(err) && !namespaceMissing(err), apierrors.IsConflict(err), apierrors.IsAlreadyExists(err):
-		*a = access{granted: true}
-		select {
-		case <-l.denied: //nolint:errcheck // drops an outdated refusal
-		default:
-		}
+		*a, l.denied = access{granted: true}, nil
 		return err
 	case advice == "" || a.granted:
 		a.refusedSince = time.Time{}
@@ -44,11 +40,14 @@ func (l *watchedLock) trackAccess(a *access, err error) error {
 	if maybeTransient && l.clock.Since(a.refusedSince) < refusalGrace {
 		return err
 	}
-	select {
-	case l.denied <- fmt.Errorf("no access to lease %s/%s: %w; %s", l.ns, l.name, err, advice):
-	default:
-	}
+	l.denied = fmt.Errorf("no access to lease %s/%s: %w; %s", l.ns, l.name, err, advice)
 	return err
+}
+
+func (l *watchedLock) permanentRefusal() error {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.denied
 }
 
 // remedy returns what the user can do about a refusal, or "" for any other error.

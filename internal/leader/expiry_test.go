@@ -194,7 +194,6 @@ func TestLostLeaseIsNotReacquired(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := newWatchedLock(cfg, "a")
-		close(l.turn)
 		s.give("a", "", 1)
 		rec, _, err := l.Get(t.Context())
 		if err != nil {

@@ -1,10 +1,10 @@
 package leader
 
 import (
-	"context"
 	"strconv"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
@@ -30,10 +30,9 @@ func (e *Elector) Settled() bool {
 
 // readHandover records how the previous term ended, just before the lease is acquired. If another
 // process holds the lease in between, the acquisition fails.
-func (l *watchedLock) readHandover(ctx context.Context) {
-	lease, err := l.Client.Leases(l.ns).Get(ctx, l.name, metav1.GetOptions{})
+func (l *watchedLock) readHandover(lease *coordinationv1.Lease) {
 	clean := false
-	if err == nil && lease.Spec.LeaseTransitions != nil {
+	if lease.Spec.LeaseTransitions != nil {
 		clean = lease.Labels[labelSettled] == strconv.Itoa(int(*lease.Spec.LeaseTransitions)) && l.justReleased(lease.Spec.RenewTime)
 	}
 	l.mu.Lock()

@@ -3,7 +3,7 @@
 //
 // ha-sidecar's own lease is acquired first, then those of the sidecars it replaces, so that an old
 // sidecar can never act beside it. All are watched from the start, so that the leases of a dead leader
-// expire together, not one after another.
+// expire together, not one after another. Once a lease is acquired, client-go renews and releases it.
 package leader
 
 import (
@@ -93,9 +93,13 @@ func (c *Config) complete() error {
 type Elector struct {
 	cfg   Config
 	locks []*watchedLock
+	// lost gets the name of each lease that client-go no longer renews.
+	lost chan string
 
 	// leading is true from when all leases are acquired until the term ends.
 	leading atomic.Bool
+	// firstHeldSince is when the first lease was acquired; nil until then.
+	firstHeldSince atomic.Pointer[time.Time]
 }
 
 // New validates cfg.
@@ -103,9 +107,14 @@ func New(cfg Config) (*Elector, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	e := &Elector{cfg: cfg}
+	e := &Elector{cfg: cfg, lost: make(chan string, len(cfg.Leases))}
 	for _, name := range cfg.Leases {
-		e.locks = append(e.locks, newWatchedLock(cfg, name))
+		l := newWatchedLock(cfg, name)
+		var err error
+		if l.renewer, err = e.newRenewer(l); err != nil {
+			return nil, fmt.Errorf("setting up election for lease %s: %w", name, err)
+		}
+		e.locks = append(e.locks, l)
 	}
 	return e, nil
 }
@@ -143,64 +152,59 @@ func (e *Elector) Waiting() string {
 // missing RBAC, or ErrLost. After ErrLost, lead may still be running and no lease is released.
 func (e *Elector) Run(ctx context.Context, lead Lead) error {
 	renew, stop := context.WithCancel(context.WithoutCancel(ctx))
-	lost := make(chan string, len(e.locks))
 	var electors sync.WaitGroup
 	defer electors.Wait()
 	defer stop()
 
-	started := make([]<-chan struct{}, len(e.locks))
 	for i, l := range e.locks {
-		var err error
-		if started[i], err = e.start(renew, l, lost, &electors); err != nil {
+		if err := e.acquire(ctx, e.locks[i:]); err != nil || !l.wasHeld() {
 			return err
 		}
-	}
-	for i, l := range e.locks {
-		if err := e.acquire(ctx, l, started[i], lost); err != nil || ctx.Err() != nil {
+		e.firstHeldSince.CompareAndSwap(nil, new(e.cfg.Clock.Now()))
+		if err := e.startRenewing(renew, l, &electors); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
 	e.leading.Store(true)
 	klog.FromContext(ctx).Info("Became the leader", "leases", e.cfg.Leases, "identity", e.cfg.Identity)
-	return e.lead(ctx, lost, lead)
+	return e.lead(ctx, lead)
 }
 
-// start runs client-go's elector for one lease. The returned channel is closed once the lease is held.
-func (e *Elector) start(renew context.Context, l *watchedLock, lost chan<- string, wg *sync.WaitGroup) (<-chan struct{}, error) {
-	started := make(chan struct{})
-	le, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
+// startRenewing passes an acquired lease to client-go, and waits for the first renewal: client-go
+// releases only a lease that it has written.
+func (e *Elector) startRenewing(ctx context.Context, l *watchedLock, wg *sync.WaitGroup) error {
+	wg.Go(func() { l.renewer.Run(ctx) })
+	select {
+	case <-l.renewing:
+		return nil
+	case <-e.timers().After(e.cfg.RenewDeadline):
+		return fmt.Errorf("%w: lease %s/%s was acquired, but not renewed", ErrLost, l.ns, l.name)
+	}
+}
+
+// newRenewer prepares client-go's elector. This also exports leader_election_master_status, which a
+// standby has too.
+func (e *Elector) newRenewer(l *watchedLock) (*leaderelection.LeaderElector, error) {
+	return leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 		Lock: l, Name: l.name, ReleaseOnCancel: true,
 		LeaseDuration: e.cfg.LeaseDuration, RenewDeadline: e.cfg.RenewDeadline, RetryPeriod: e.cfg.RetryPeriod,
 		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(context.Context) { close(started) },
-			OnStoppedLeading: func() { lost <- l.name },
+			OnStartedLeading: func(context.Context) { close(l.renewing) },
+			OnStoppedLeading: func() { e.lost <- l.name },
 		},
 	})
-	if err != nil {
-		return nil, fmt.Errorf("setting up election for lease %s: %w", l.name, err)
-	}
-	wg.Go(func() { le.Run(renew) })
-	return started, nil
 }
 
-// acquire gives the lease its turn and waits until it is held.
-func (e *Elector) acquire(ctx context.Context, l *watchedLock, started <-chan struct{}, lost <-chan string) error {
-	close(l.turn)
-	klog.FromContext(ctx).V(2).Info("Waiting for lease", "lease", klog.KRef(e.cfg.Namespace, l.name))
-	select {
-	case <-started:
-		return nil
-	case name := <-lost:
-		return fmt.Errorf("%w: lease %s/%s while waiting for %s", ErrLost, e.cfg.Namespace, name, l.name)
-	case err := <-l.denied:
-		return err
-	case <-ctx.Done():
-		return nil
+// timers is the configured clock, or the real one if that has no timers.
+func (e *Elector) timers() clock.Clock {
+	if timers, ok := e.cfg.Clock.(clock.Clock); ok {
+		return timers
 	}
+	return clock.RealClock{}
 }
 
 // lead runs the caller's work until it ends or the leases are lost.
-func (e *Elector) lead(ctx context.Context, lost <-chan string, work Lead) error {
+func (e *Elector) lead(ctx context.Context, work Lead) error {
 	held, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer cancel(nil)
 	leading, stop := context.WithCancelCause(ctx)
@@ -216,7 +220,7 @@ func (e *Elector) lead(ctx context.Context, lost <-chan string, work Lead) error
 		e.setHandover(err == nil && e.cfg.Clean() && (e.Settled() || e.cfg.Clock.Since(began) >= e.cfg.SettleAfter))
 		e.end(errors.Is(err, ErrUnfinished))
 		return err
-	case name := <-lost:
+	case name := <-e.lost:
 		err = fmt.Errorf("%w: lease %s/%s", ErrLost, e.cfg.Namespace, name)
 	case <-expired:
 		err = fmt.Errorf("%w: no lease was renewed for %v", ErrLost, e.cfg.RenewDeadline)
@@ -245,10 +249,6 @@ func (e *Elector) end(keep bool) {
 // request, or the process may have been stopped and continued.
 func (e *Elector) watchExpiry(ctx context.Context) <-chan struct{} {
 	expired := make(chan struct{})
-	timers, ok := e.cfg.Clock.(clock.WithTicker)
-	if !ok {
-		timers = clock.RealClock{}
-	}
 	go func() {
 		for {
 			now := e.cfg.Clock.Now()
@@ -262,7 +262,7 @@ func (e *Elector) watchExpiry(ctx context.Context) <-chan struct{} {
 				close(expired)
 				return
 			}
-			timer := timers.NewTimer(max(next.Sub(now), time.Millisecond))
+			timer := e.timers().NewTimer(max(next.Sub(now), time.Millisecond))
 			select {
 			case <-timer.C():
 			case <-ctx.Done():
@@ -297,6 +297,9 @@ func (None) Settled() bool { return false }
 
 // Waiting is always empty.
 func (None) Waiting() string { return "" }
+
+// Blockers is always empty.
+func (None) Blockers() []Blocker { return nil }
 
 // Run calls lead at once; its leadership never ends.
 func (None) Run(ctx context.Context, lead Lead) error { return lead(ctx, context.WithoutCancel(ctx)) }

@@ -6,7 +6,9 @@ import (
 	"sync"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/utils/clock"
 )
@@ -18,11 +20,12 @@ type watchedLock struct {
 	*resourcelock.LeaseLock
 	name     string
 	ns       string
+	duration time.Duration
 	deadline time.Duration
 	clock    clock.PassiveClock
-	denied   chan error
-	// turn is closed once all earlier leases are held, and this one may be acquired.
-	turn chan struct{}
+	renewer  *leaderelection.LeaderElector
+	// renewing is closed after the renewer's first write.
+	renewing chan struct{}
 
 	mu        sync.RWMutex
 	held      bool
@@ -32,6 +35,12 @@ type watchedLock struct {
 	// Whether the previous term ended with no call in flight, and whether this one will.
 	cleanBefore, cleanAfter bool
 	reads, writes           access
+	// denied is the last refusal, if it counts as permanent.
+	denied error
+	// observed is the lease as acquire last read it; nil if it did not exist. It may be acquired from
+	// freeAt on. Only acquire writes these two.
+	observed *coordinationv1.Lease
+	freeAt   time.Time
 }
 
 func newWatchedLock(cfg Config, name string) *watchedLock {
@@ -43,7 +52,7 @@ func newWatchedLock(cfg Config, name string) *watchedLock {
 	}
 	return &watchedLock{
 		LeaseLock: lease,
-		name:      name, ns: cfg.Namespace, deadline: cfg.RenewDeadline, clock: cfg.Clock, denied: make(chan error, 1), turn: make(chan struct{}),
+		name:      name, ns: cfg.Namespace, duration: cfg.LeaseDuration, deadline: cfg.RenewDeadline, clock: cfg.Clock, renewing: make(chan struct{}),
 	}
 }
 
@@ -62,12 +71,12 @@ func (l *watchedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionReco
 	return rec, raw, nil
 }
 
-// Create acquires a lease that does not exist yet.
+// Create restores a held lease that was deleted.
 func (l *watchedLock) Create(ctx context.Context, rec resourcelock.LeaderElectionRecord) error {
-	return l.renew(ctx, rec, func() error { return l.LeaseLock.Create(ctx, rec) })
+	return l.write(rec.HolderIdentity, func() error { return l.LeaseLock.Create(ctx, rec) })
 }
 
-// Update renews, acquires or releases the lease. Only its holder may release it.
+// Update renews or releases the lease. Only its holder may release it.
 func (l *watchedLock) Update(ctx context.Context, rec resourcelock.LeaderElectionRecord) error {
 	if holder := l.otherHolder(); rec.HolderIdentity == "" && holder != "" {
 		return fmt.Errorf("%w: lease %s/%s is held by %s", ErrLost, l.ns, l.name, holder)
@@ -75,32 +84,23 @@ func (l *watchedLock) Update(ctx context.Context, rec resourcelock.LeaderElectio
 	if rec.HolderIdentity == "" {
 		l.labelHandover(rec)
 	}
-	return l.renew(ctx, rec, func() error { return l.LeaseLock.Update(ctx, rec) })
+	return l.write(rec.HolderIdentity, func() error { return l.LeaseLock.Update(ctx, rec) })
 }
 
-// renew waits for the lease's turn and writes. If the lease changed during the wait, its
-// resourceVersion fails the write.
-func (l *watchedLock) renew(ctx context.Context, rec resourcelock.LeaderElectionRecord, write func() error) error {
-	select {
-	case <-l.turn:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// write sends a request that makes holder the lease's holder, and records the result.
+func (l *watchedLock) write(holder string, send func() error) error {
 	if err := l.usable(); err != nil {
 		return err
 	}
-	if !l.wasHeld() {
-		l.readHandover(ctx)
-	}
 	begun := l.clock.Now()
-	if err := l.trackAccess(&l.writes, write()); err != nil {
+	if err := l.trackAccess(&l.writes, send()); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.holder = rec.HolderIdentity
+	l.holder = holder
 	l.renewed = time.Time{}
-	if rec.HolderIdentity == l.Identity() {
+	if holder == l.Identity() {
 		l.held, l.renewed = true, begun
 	}
 	return nil
