@@ -36,10 +36,11 @@ func (c *Controller) compareOnce(ctx context.Context) {
 	}
 	if err != nil {
 		c.metrics.lists.WithLabelValues("error").Inc()
-		klog.FromContext(ctx).Error(err, "Cannot compare attachments with the driver")
+		c.reportListFailure(ctx, err)
 		return
 	}
 	c.metrics.lists.WithLabelValues("ok").Inc()
+	c.listFailure.Forget(struct{}{})
 	f := c.ledger.applyList(published, c.listedAs, began)
 	requeue(f.wake)
 	for _, key := range f.changed {

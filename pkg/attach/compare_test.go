@@ -213,3 +213,29 @@ func TestSharedVolumeIsComparedPerNode(t *testing.T) {
 		wantPublished(t, r, "h-a", "id-n2", true)
 	})
 }
+
+func TestFailingListIsReportedUntilItWorks(t *testing.T) {
+	d := newFakeDriver("h-a")
+	r := newListingFixture(d, nil, rwo("a"), node("n1"))
+	endless := func(context.Context, publications) (publications, error) {
+		return nil, errors.New("the driver's list does not end")
+	}
+	d.setList(endless)
+	r.test(t, func(t *testing.T) {
+		wantEvents := func(after time.Duration, want int) {
+			t.Helper()
+			r.advance(after)
+			got := r.drainEvents()
+			if len(got) != want || want > 0 && (!strings.HasPrefix(got[0], "Warning ListVolumesFailed") || !strings.Contains(got[0], "does not end")) {
+				t.Fatalf("events %q, want %d about the list", got, want)
+			}
+		}
+		wantEvents(DefaultEvidenceInterval, 1)
+		wantEvents(20*time.Minute, 0)
+		wantEvents(15*time.Minute, 1)
+		d.setList(func(_ context.Context, truth publications) (publications, error) { return truth, nil })
+		wantEvents(DefaultEvidenceInterval, 0)
+		d.setList(endless)
+		wantEvents(DefaultEvidenceInterval, 1)
+	})
+}

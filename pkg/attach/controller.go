@@ -15,6 +15,8 @@ import (
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
 )
 
 // Controller attaches and detaches the volumes of one driver.
@@ -34,6 +36,7 @@ type Controller struct {
 
 	orphans        orphanTracker
 	manualDetaches manualDetaches
+	listFailure    events.Dedup[struct{}, struct{}]
 	// suspects are VolumeAttachments that another attacher may have written.
 	suspects chan *storagev1.VolumeAttachment
 	started  atomic.Bool

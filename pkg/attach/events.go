@@ -29,6 +29,8 @@ const (
 	ReasonForeignAttacher = "ForeignAttacher"
 	// ReasonDeletedInUse: a user deleted the VolumeAttachment while a Ready node uses the volume.
 	ReasonDeletedInUse = "DeletedWhileInUse"
+	// ReasonListFailed is on the CSIDriver.
+	ReasonListFailed = "ListVolumesFailed"
 )
 
 // event records an event and returns true, unless it would repeat a recent one.
@@ -101,6 +103,18 @@ func (c *Controller) reportContradiction(ctx context.Context, key volume.Key) {
 	for _, va := range c.ledger.attachmentsOf(key) {
 		c.event(va, v1.EventTypeWarning, ReasonContradiction, fmt.Sprintf(message, key.Node, maxRepairs))
 	}
+}
+
+// reportListFailure reports that the driver's publications cannot be read. The event ignores changes of
+// the error, which may quote a page token.
+func (c *Controller) reportListFailure(ctx context.Context, err error) {
+	klog.FromContext(ctx).Error(err, "Cannot compare attachments with the driver")
+	if c.cfg.Recorder == nil || !c.listFailure.Due(struct{}{}, struct{}{}, c.cfg.Clock.Now()) {
+		return
+	}
+	driver := &v1.ObjectReference{APIVersion: storagev1.SchemeGroupVersion.String(), Kind: "CSIDriver", Name: c.cfg.DriverName}
+	c.cfg.Recorder.Eventf(driver, v1.EventTypeWarning, ReasonListFailed,
+		"Attachments are not compared with the driver: %s. Attach and detach are not affected. Check the driver's log, or set --reconcile-sync=0", text.Truncate(err.Error(), maxMessage/2))
 }
 
 func (c *Controller) reportOrphan(ctx context.Context, o orphan, pv *v1.PersistentVolume) {

@@ -60,7 +60,7 @@ func (c *Client) HealthDialect() string { return c.Capabilities().dialect().name
 // Sweep queries the health of the given volumes once. If the driver can list, no handles means all
 // listed volumes.
 //
-// Each page has its own deadline, and a repeated token ends the list. A volume without a usable reply
+// Each page has its own deadline, and an endless list is cut off. A volume without a usable reply
 // has no reading, and makes the sweep incomplete unless the driver does not know it. Sweep returns an
 // error only if it has no readings; otherwise it logs the error.
 func (c *Client) Sweep(ctx context.Context, handles []volume.Handle) (volume.Sweep, error) {

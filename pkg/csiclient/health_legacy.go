@@ -23,20 +23,22 @@ const (
 
 // listConditions reads ListVolumes with the conditions of CSI 1.3 to 1.12.
 func listConditions(ctx context.Context, c *Client, s *session, _ []volume.Handle, into *collection) error {
-	get := func(ctx context.Context, token string, maxEntries int32) (string, int, error) {
+	get := func(ctx context.Context, token string, maxEntries int32) (string, []string, error) {
 		started := c.cfg.Clock.Now()
 		resp, err := s.controller.ListVolumes(ctx, &csi.ListVolumesRequest{
 			MaxEntries: maxEntries, StartingToken: token,
 		}, c.lenient())
 		if err != nil {
-			return "", 0, err
+			return "", nil, err
 		}
+		var ids []string
 		for _, entry := range resp.GetEntries() {
+			ids = append(ids, entry.GetVolume().GetVolumeId())
 			c.addListedCondition(entry, started, into)
 		}
-		return resp.GetNextToken(), len(resp.GetEntries()), nil
+		return resp.GetNextToken(), ids, nil
 	}
-	return explainUnimplemented(c.listPages(ctx, get, into.reset), "LIST_VOLUMES", "ListVolumes")
+	return explainUnimplemented(c.listPages(ctx, s, "ListVolumes", get, into.reset), "LIST_VOLUMES", "ListVolumes")
 }
 
 func (c *Client) addListedCondition(entry *csi.ListVolumesResponse_Entry, started time.Time, into *collection) {

@@ -12,20 +12,22 @@ import (
 
 // listHealth reads ControllerListVolumeHealth, which lists adverse volumes only.
 func listHealth(ctx context.Context, c *Client, s *session, _ []volume.Handle, into *collection) error {
-	get := func(ctx context.Context, token string, maxEntries int32) (string, int, error) {
+	get := func(ctx context.Context, token string, maxEntries int32) (string, []string, error) {
 		started := c.cfg.Clock.Now()
 		resp, err := s.controller.ControllerListVolumeHealth(ctx, &csi.ControllerListVolumeHealthRequest{
 			MaxEntries: maxEntries, StartingToken: token,
 		}, c.lenient())
 		if err != nil {
-			return "", 0, err
+			return "", nil, err
 		}
+		var ids []string
 		for _, entry := range resp.GetEntries() {
+			ids = append(ids, entry.GetVolumeId())
 			into.addListed(entry.GetVolumeId(), started, conditionsOf(entry))
 		}
-		return resp.GetNextToken(), len(resp.GetEntries()), nil
+		return resp.GetNextToken(), ids, nil
 	}
-	return explainUnimplemented(c.listPages(ctx, get, into.reset), "LIST_VOLUME_HEALTH", "ControllerListVolumeHealth")
+	return explainUnimplemented(c.listPages(ctx, s, "ControllerListVolumeHealth", get, into.reset), "LIST_VOLUME_HEALTH", "ControllerListVolumeHealth")
 }
 
 // getHealth reads ControllerGetVolumeHealth, volume by volume. A volume that the

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
@@ -14,8 +15,11 @@ import (
 )
 
 const (
-	// maxPages ends a list whose tokens never repeat and never end.
-	maxPages = 10_000
+	// A list counts as endless beyond any of these limits. Drivers that filter their backend's pages
+	// return some empty ones.
+	maxPages, maxPagesWithoutNew, maxListed = 10_000, 100, 1_000_000
+	// endlessPause is how long an endless list is not requested again.
+	endlessPause = 10 * time.Minute
 	// minEntries is the smallest page size used after an oversize reply; smaller pages would not help.
 	minEntries = 16
 	// maxTokenShown is how much of a token an error quotes, in bytes.
@@ -24,8 +28,43 @@ const (
 
 var errTruncatedList = errors.New("the driver ends its list at max_entries without a page token, and the whole list is too large for one reply")
 
-// pageFunc fetches and stores one page. It returns the next token and the number of entries.
-type pageFunc func(ctx context.Context, token string, maxEntries int32) (next string, entries int, err error)
+var errEndlessList = errors.New("the driver's list does not end")
+
+// pageFunc fetches and stores one page. It returns the next token and the volume ID of each entry.
+type pageFunc func(ctx context.Context, token string, maxEntries int32) (next string, ids []string, err error)
+
+// listProgress is what the pages of a list have had so far.
+type listProgress struct {
+	tokens, volumes sets.Set[string]
+	// withoutNew counts the consecutive pages without a new volume.
+	withoutNew int
+}
+
+func newListProgress() *listProgress {
+	return &listProgress{tokens: sets.Set[string]{}, volumes: sets.Set[string]{}}
+}
+
+// add records a page that is not the last, and fails if the list has become endless.
+func (p *listProgress) add(next string, ids []string) error {
+	p.tokens.Insert(next)
+	p.withoutNew++
+	if known := len(p.volumes); len(p.volumes.Insert(ids...)) > known {
+		p.withoutNew = 0
+	}
+	switch {
+	case p.withoutNew >= maxPagesWithoutNew:
+		return fmt.Errorf("%w: %d pages in a row have no new volume", errEndlessList, p.withoutNew)
+	case len(p.tokens) >= maxPages || len(p.volumes) > maxListed:
+		return fmt.Errorf("%w after %d pages with %d volumes", errEndlessList, len(p.tokens), len(p.volumes))
+	}
+	return nil
+}
+
+// endlessList is the error of a list that is not requested before until.
+type endlessList struct {
+	err   error
+	until time.Time
+}
 
 // fewerEntries returns the page size after an oversize reply. oversize is true if that was not the
 // first.
@@ -36,22 +75,44 @@ func fewerEntries(entries int32, oversize bool) (fewer int32, possible bool) {
 	return entries / 2, entries/2 >= minEntries
 }
 
-// listPages reads a paged list to its end.
+// listPages reads the list of a CSI method, unless this driver process has recently made it endless.
+func (c *Client) listPages(ctx context.Context, s *session, method string, get pageFunc, restart func()) error {
+	s.mu.Lock()
+	last := s.endless[method]
+	s.mu.Unlock()
+	if c.cfg.Clock.Now().Before(last.until) {
+		return last.err
+	}
+	err := c.readPages(ctx, get, restart)
+	if errors.Is(err, errEndlessList) {
+		c.metrics.malformed.WithLabelValues(malformedEndless).Inc()
+		err = fmt.Errorf("%w; %s is paused for %v, or until the driver restarts", err, method, endlessPause)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.endless == nil {
+			s.endless = map[string]endlessList{}
+		}
+		s.endless[method] = endlessList{err, c.cfg.Clock.Now().Add(endlessPause)}
+	}
+	return err
+}
+
+// readPages reads a paged list to its end.
 //   - A repeated token is an error.
 //   - ABORTED means an invalid token in CSI, and restarts the list once.
 //   - A reply over the receive limit is retried with fewer entries.
 //   - A full first page without a token is retried without a limit, because the driver may honor
 //     max_entries without supporting tokens.
-func (c *Client) listPages(ctx context.Context, get pageFunc, restart func()) error {
+func (c *Client) readPages(ctx context.Context, get pageFunc, restart func()) error {
 	token, restarted := "", false
 	entries, oversize := int32(c.cfg.ListEntries), false
-	seen := sets.Set[string]{}
-	for range maxPages {
-		next, got, err := get(ctx, token, entries)
+	progress := newListProgress()
+	for {
+		next, ids, err := get(ctx, token, entries)
 		call, _ := errors.AsType[*CallError](err)
 		fewer, possible := fewerEntries(entries, oversize)
 		switch {
-		case err == nil && next == "" && token == "" && entries > 0 && got >= int(entries):
+		case err == nil && next == "" && token == "" && entries > 0 && len(ids) >= int(entries):
 			if oversize {
 				return errTruncatedList
 			}
@@ -60,24 +121,23 @@ func (c *Client) listPages(ctx context.Context, get pageFunc, restart func()) er
 		case err == nil && next == "":
 			return nil
 		case err == nil:
-			if seen.Has(next) {
+			if progress.tokens.Has(next) {
 				c.metrics.malformed.WithLabelValues(malformedToken).Inc()
 				return fmt.Errorf("the driver repeats the page token %q", oneLine(next, maxTokenShown))
 			}
-			seen.Insert(next)
+			if err := progress.add(next, ids); err != nil {
+				return err
+			}
 			token = next
 		case call != nil && call.oversize && possible:
 			entries, oversize = fewer, true
 		case call != nil && call.Code == codes.Aborted && token != "" && !restarted:
 			restart()
-			token, restarted = "", true
-			clear(seen)
+			token, restarted, progress = "", true, newListProgress()
 		default:
-			return fmt.Errorf("reading page %d: %w", len(seen)+1, err)
+			return fmt.Errorf("reading page %d: %w", len(progress.tokens)+1, err)
 		}
 	}
-	c.metrics.malformed.WithLabelValues(malformedEndless).Inc()
-	return fmt.Errorf("the driver's list does not end after %d pages", maxPages)
 }
 
 // maxFailuresInRow stops forEachVolume early. A hung driver would otherwise cost one timeout for each

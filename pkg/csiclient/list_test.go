@@ -2,7 +2,9 @@ package csiclient
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +13,7 @@ import (
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -32,9 +35,25 @@ func TestMalformedLists(t *testing.T) {
 		{"token loop without entries", func(string, int32, int) (any, error) {
 			return &csi.ControllerListVolumeHealthResponse{NextToken: "again\n"}, nil
 		}, volume.Sweep{}, `repeats the page token "again"`, 2},
-		{"endless", func(_ string, _ int32, n int) (any, error) {
+		{"endless without entries", func(_ string, _ int32, n int) (any, error) {
 			return &csi.ControllerListVolumeHealthResponse{NextToken: fmt.Sprint(n)}, nil
-		}, volume.Sweep{}, "does not end after 10000 pages", maxPages},
+		}, volume.Sweep{}, "100 pages in a row have no new volume", 100},
+		{"endless with the same entry", func(_ string, _ int32, n int) (any, error) {
+			reply := adverse("v", fmt.Sprint(n))
+			if n > 1 {
+				reply.Entries[0].HealthStatuses = nil // the conditions of duplicates add up
+			}
+			return reply, nil
+		}, volume.Sweep{Readings: []volume.Reading{adverseReading("v")}}, "", 101},
+		{"long runs of empty pages", func(_ string, _ int32, n int) (any, error) {
+			switch n {
+			case 100:
+				return adverse("a", "more"), nil
+			case 200:
+				return adverse("b", ""), nil
+			}
+			return &csi.ControllerListVolumeHealthResponse{NextToken: fmt.Sprint(n)}, nil
+		}, volume.Sweep{Complete: true, Readings: []volume.Reading{adverseReading("a"), adverseReading("b")}}, "", 200},
 		{"token becomes invalid once", func(token string, _ int32, n int) (any, error) {
 			if n == 2 {
 				return nil, aborted
@@ -89,6 +108,61 @@ func TestMalformedLists(t *testing.T) {
 				t.Errorf("%d calls, want %d", calls, tc.calls)
 			}
 		})
+	}
+}
+
+// A list that ends only at a limit is expensive for the driver, so the next polls do not repeat it.
+func TestEndlessListIsNotRequestedAgainForAWhile(t *testing.T) {
+	for name, tc := range map[string]struct{ newPerPage, calls int }{
+		"no new volumes":    {0, 100},
+		"a new volume each": {1, 10_000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := csiclienttest.Start(t, capList, capPublished)
+			var calls atomic.Int32
+			var mended atomic.Bool
+			d.Handle("ListVolumes", func(context.Context, any) (any, error) {
+				if mended.Load() {
+					return &csi.ListVolumesResponse{Entries: []*csi.ListVolumesResponse_Entry{listed("v", "n1")}}, nil
+				}
+				reply := &csi.ListVolumesResponse{NextToken: fmt.Sprint(calls.Add(1))}
+				for i := range tc.newPerPage {
+					reply.Entries = append(reply.Entries, &csi.ListVolumesResponse_Entry{Volume: &csi.Volume{VolumeId: fmt.Sprint(reply.GetNextToken(), "-", i)}})
+				}
+				return reply, nil
+			})
+			clock := clocktesting.NewFakeClock(time.Now())
+			c := connected(t, d, func(cfg *Config) { cfg.Clock, cfg.Timeout = clock, time.Minute })
+			for range 2 {
+				if _, err := c.Published(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "does not end") {
+					t.Fatalf("Published = %v, want that the list does not end", err)
+				}
+				clock.Step(4 * time.Minute)
+			}
+			if got := int(calls.Load()); got != tc.calls {
+				t.Errorf("two polls made %d calls, want %d", got, tc.calls)
+			}
+			mended.Store(true)
+			clock.Step(2 * time.Minute)
+			if got, err := c.Published(t.Context(), nil); err != nil || len(got) != 1 {
+				t.Errorf("after the pause, Published = %v, %v", got, err)
+			}
+		})
+	}
+}
+
+// A few large pages must not exhaust the memory.
+func TestListWithTooManyVolumesIsEndless(t *testing.T) {
+	ids := make([]string, maxListed)
+	for i := range ids {
+		ids[i] = strconv.Itoa(i)
+	}
+	progress := newListProgress()
+	if err := progress.add("a", ids); err != nil {
+		t.Errorf("at the limit: %v", err)
+	}
+	if err := progress.add("b", []string{"one more"}); !errors.Is(err, errEndlessList) {
+		t.Errorf("beyond the limit: %v", err)
 	}
 }
 

@@ -70,22 +70,24 @@ func (p *published) reset() {
 }
 
 func (c *Client) listPublished(ctx context.Context, s *session, p *published) error {
-	get := func(ctx context.Context, token string, maxEntries int32) (string, int, error) {
+	get := func(ctx context.Context, token string, maxEntries int32) (string, []string, error) {
 		resp, err := s.controller.ListVolumes(ctx, &csi.ListVolumesRequest{MaxEntries: maxEntries, StartingToken: token}, c.lenient())
 		if err != nil {
-			return "", 0, err
+			return "", nil, err
 		}
+		var ids []string
 		for _, entry := range resp.GetEntries() {
 			id := entry.GetVolume().GetVolumeId()
+			ids = append(ids, id)
 			if reason := unusableEntry(id, entry); reason != "" {
 				c.metrics.skipped.WithLabelValues(reason).Inc()
 				continue
 			}
 			p.add(volume.Handle(id), entry.GetStatus().GetPublishedNodeIds())
 		}
-		return resp.GetNextToken(), len(resp.GetEntries()), nil
+		return resp.GetNextToken(), ids, nil
 	}
-	return explainUnimplemented(c.listPages(ctx, get, p.reset), "LIST_VOLUMES", "ListVolumes")
+	return explainUnimplemented(c.listPages(ctx, s, "ListVolumes", get, p.reset), "LIST_VOLUMES", "ListVolumes")
 }
 
 // unusableEntry returns the reason to skip an entry, or "".

@@ -46,6 +46,8 @@ type session struct {
 	retired  bool
 	// nodeRPCs caches the node capabilities; nil until first used.
 	nodeRPCs map[csi.NodeServiceCapability_RPC_Type]bool
+	// endless has the last endless list of each method.
+	endless map[string]endlessList
 }
 
 // onceDialer dials only once, so that gRPC cannot reconnect to a driver without a handshake.
