@@ -83,7 +83,7 @@ func (c *Controller) reconcileOrphans(ctx context.Context, published map[volume.
 	if len(confirmed) == 0 {
 		return
 	}
-	if err := c.detachOrphans(ctx, confirmed, pvs); err != nil {
+	if err := c.detachOrphans(ctx, confirmed, pvs); err != nil && ctx.Err() == nil {
 		klog.FromContext(ctx).Error(err, "Cannot detach volumes published without a VolumeAttachment")
 	}
 }

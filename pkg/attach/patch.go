@@ -90,7 +90,9 @@ func (c *Controller) patchVA(ctx context.Context, va *storagev1.VolumeAttachment
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	got, err := c.cfg.Client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, body, metav1.PatchOptions{FieldManager: fieldManager}, subresources...)
+	// Before 1.33 the API server does not know errorCode, and would answer each one with a warning.
+	options := metav1.PatchOptions{FieldManager: fieldManager, FieldValidation: metav1.FieldValidationIgnore}
+	got, err := c.cfg.Client.StorageV1().VolumeAttachments().Patch(ctx, va.Name, types.MergePatchType, body, options, subresources...)
 	if err != nil {
 		return nil, err
 	}

@@ -160,8 +160,13 @@ func (c *Controller) fail(ctx context.Context, it item, s step, err error) {
 	if errors.Is(err, errNotLeader) || errors.Is(err, errDraining) || ctx.Err() != nil {
 		return
 	}
-	klog.FromContext(ctx).Error(err, "Failed to reconcile an attachment", "step", s.Kind, "volume", s.key.Handle, "node", s.key.Node, "failures", c.queues.failures(it)+1)
-	if s.va == nil || errors.Is(err, errHeld) || c.firstTransientError(it, err) {
+	logger := klog.FromContext(ctx).WithValues("step", s.Kind, "volume", s.key.Handle, "node", s.key.Node)
+	if errors.Is(err, errHeld) || c.firstTransientError(it, err) {
+		logger.Info("Requeueing an attachment", "reason", err.Error())
+		return
+	}
+	logger.Error(err, "Failed to reconcile an attachment", "failures", c.queues.failures(it)+1)
+	if s.va == nil {
 		return
 	}
 	if va, _, _, ok := c.ledger.lookup(s.va.UID); ok {
@@ -240,7 +245,7 @@ func (c *Controller) reconcileTrivial(ctx context.Context, it item, va *storagev
 	default:
 		if apierrors.IsConflict(err) {
 			_, _ = c.liveVA(ctx, va.Name, va.UID) // the next attempt reports any error
-		} else {
+		} else if ctx.Err() == nil {
 			klog.FromContext(ctx).Error(err, "Failed to mark a VolumeAttachment", "volumeAttachment", klog.KObj(va))
 		}
 		c.backOff(c.queues.attach, it, err)

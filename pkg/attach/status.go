@@ -54,7 +54,7 @@ func (c *Controller) reportAttempt(ctx context.Context, va *storagev1.VolumeAtta
 	if apierrors.IsNotFound(writeErr) || apierrors.IsConflict(writeErr) {
 		return true, nil // deleted or recreated
 	}
-	if writeErr != nil {
+	if writeErr != nil && ctx.Err() == nil {
 		klog.FromContext(ctx).Error(writeErr, "Failed to write an error to the status", "volumeAttachment", klog.KObj(va), "error", verr.Message)
 	}
 	return true, writeErr
