@@ -16,11 +16,11 @@ import (
 // NewInformers returns the process's informer factory. It never resyncs: delayed work has its own
 // timers.
 func NewInformers(client kubernetes.Interface) informers.SharedInformerFactory {
-	return informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(newTransform()))
+	return informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(NewTransform()))
 }
 
-// newTransform shrinks objects before they are cached.
-func newTransform() cache.TransformFunc {
+// NewTransform returns the function that shrinks objects before they are cached.
+func NewTransform() cache.TransformFunc {
 	var in interner
 	return func(obj any) (any, error) {
 		// An informer passes the objects of its first list twice. By the second time they share

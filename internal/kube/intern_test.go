@@ -33,7 +33,7 @@ func TestInterningChangesNoValue(t *testing.T) {
 }
 
 func TestCachedObjectsShareWhatIsEqual(t *testing.T) {
-	transform := newTransform()
+	transform := NewTransform()
 	cached := func(obj any) *v1.Pod {
 		out, err := transform(obj)
 		if err != nil {

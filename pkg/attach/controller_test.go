@@ -15,7 +15,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -336,7 +335,7 @@ func TestPanicIsContained(t *testing.T) {
 
 func TestConfigIsValidated(t *testing.T) {
 	api := fakeapi.New()
-	good := Config{DriverName: testDriver, Driver: newFakeDriver(), Client: api, Informers: informers.NewSharedInformerFactory(api, 0)}
+	good := Config{DriverName: testDriver, Driver: newFakeDriver(), Client: api, Informers: fakeapi.NewInformers(api)}
 	if _, err := New(good); err != nil {
 		t.Fatalf("a good config: %v", err)
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
@@ -153,7 +152,7 @@ func TestDrainBeforeTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, begun := range []bool{false, true} {
 			api := fakeapi.New()
-			c, err := New(Config{DriverName: testDriver, Driver: newFakeDriver(), Client: api, Informers: informers.NewSharedInformerFactory(api, 0)})
+			c, err := New(Config{DriverName: testDriver, Driver: newFakeDriver(), Client: api, Informers: fakeapi.NewInformers(api)})
 			must(err)
 			if !begun {
 				c.Drain()
@@ -181,7 +180,7 @@ func (r *fixture) lead(leases *fake.Clientset, identity string) (sigterm func())
 		SettleAfter: 15 * time.Second, Clean: func() bool { return c.Clean() },
 	})
 	must(err)
-	factory := informers.NewSharedInformerFactory(r.api, 0)
+	factory := fakeapi.NewInformers(r.api)
 	c, err = New(Config{
 		DriverName: testDriver, Driver: r.driver, Client: r.api, Informers: factory, HoldOff: 15 * time.Second,
 		IsLeader: e.IsLeader, Settled: e.Settled,

@@ -17,7 +17,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/informers"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
@@ -67,7 +66,7 @@ func newFixture(driver *fakeDriver, objs ...any) *fixture {
 // start runs a controller, which is a new process or a new leader.
 func (r *fixture) start() {
 	ctx, cancel := context.WithCancel(klog.NewContext(context.Background(), r.logger))
-	factory := informers.NewSharedInformerFactory(r.api, 0)
+	factory := fakeapi.NewInformers(r.api)
 	cfg := Config{DriverName: testDriver, Driver: r.driver, Client: r.api, Informers: factory, Recorder: r.events, HoldOff: 15 * time.Second}
 	if r.config != nil {
 		r.config(&cfg)

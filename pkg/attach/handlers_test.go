@@ -12,7 +12,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/informers"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2/ktesting"
@@ -107,7 +106,7 @@ func TestEA102_KK71052_CSINodesComeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(newFakeDriver(), rwo("a"), node("n1"), va("va", "a", "n1"))
 		ctx, cancel := context.WithCancel(t.Context())
-		factory := informers.NewSharedInformerFactory(r.api, 0)
+		factory := fakeapi.NewInformers(r.api)
 		c, err := New(Config{DriverName: testDriver, Driver: r.driver, Client: r.api, Informers: factory, Recorder: r.events})
 		if err != nil {
 			t.Fatal(err)
