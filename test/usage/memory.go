@@ -8,11 +8,14 @@ import (
 	"strings"
 )
 
-// Memory of a process, in MiB.
+// Memory is the anonymous memory of a process, in MiB. It leaves out the pages of the program's file,
+// which the kernel can reclaim.
 type Memory struct {
-	// Resident is what it has now, Peak the most it has ever had.
-	Resident float64 `json:"residentMiB"`
-	Peak     float64 `json:"peakMiB"`
+	// Anonymous is RssAnon.
+	Anonymous float64 `json:"anonymousMiB"`
+	// Peak is an estimate, because the kernel keeps only the peak of all resident memory: that peak,
+	// less the file pages that are resident now.
+	Peak float64 `json:"peakMiB"`
 }
 
 // ReadMemory returns a process's memory use.
@@ -25,10 +28,11 @@ func ReadMemory(pid int) (Memory, error) {
 }
 
 func parseMemory(status string) (m Memory, err error) {
+	var resident, peak float64
 	for _, field := range []struct {
 		name string
 		into *float64
-	}{{"VmRSS:", &m.Resident}, {"VmHWM:", &m.Peak}} {
+	}{{"RssAnon:", &m.Anonymous}, {"VmRSS:", &resident}, {"VmHWM:", &peak}} {
 		_, rest, found := strings.Cut(status, field.name)
 		if !found {
 			return m, errors.New("the status of the process has no " + field.name)
@@ -40,6 +44,7 @@ func parseMemory(status string) (m Memory, err error) {
 		}
 		*field.into = kib / 1024
 	}
+	m.Peak = m.Anonymous + peak - resident
 	return m, nil
 }
 

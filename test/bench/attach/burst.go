@@ -38,8 +38,8 @@ type Run struct {
 	Volumes int    `json:"volumes"`
 	Attach  Burst  `json:"attach"`
 	Detach  Burst  `json:"detach"`
-	// ResidentMiB is the larger of the resident memory after each burst.
-	ResidentMiB float64 `json:"residentMiB"`
+	// AnonymousMiB is the larger of the anonymous memory after each burst.
+	AnonymousMiB float64 `json:"anonymousMiB"`
 
 	side side
 }
@@ -96,7 +96,7 @@ func (r *Run) measure(ctx context.Context, w *testbed, b *batch, p *program, bac
 		return fmt.Errorf("detaching with %s: %w", r.Side, err)
 	}
 	after, err := usage.ReadMemory(p.Pid())
-	r.ResidentMiB = max(before.Resident, after.Resident)
+	r.AnonymousMiB = max(before.Anonymous, after.Anonymous)
 	return err
 }
 

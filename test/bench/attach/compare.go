@@ -69,7 +69,7 @@ type Row struct {
 	DetachWrite stats.Spread `json:"writesPerDetach"`
 	Events      stats.Spread `json:"eventsPerVolume"`
 	Reads       stats.Spread `json:"readsPerVolume"`
-	Resident    stats.Spread `json:"residentMiB"`
+	Anonymous   stats.Spread `json:"anonymousMiB"`
 }
 
 // summarize makes the row of each side.
@@ -107,7 +107,7 @@ func rowOf(runs []*Run, s side) *Row {
 		{&row.DetachWrite, func(r *Run) float64 { return r.perVolume(r.Detach.Requests.Total) }},
 		{&row.Events, func(r *Run) float64 { return r.perVolume(r.Attach.Requests.Events + r.Detach.Requests.Events) }},
 		{&row.Reads, func(r *Run) float64 { return r.perVolume(r.Attach.Requests.Reads + r.Detach.Requests.Reads) }},
-		{&row.Resident, func(r *Run) float64 { return r.ResidentMiB }},
+		{&row.Anonymous, func(r *Run) float64 { return r.AnonymousMiB }},
 	} {
 		*column.into = stats.SpreadBy(mine, column.of)
 	}

@@ -58,7 +58,7 @@ func (p *Phase) print(w io.Writer) {
 		{"writes per detach", "%.2f", func(r *Row) stats.Spread { return r.DetachWrite }},
 		{"events per volume", "%.2f", func(r *Row) stats.Spread { return r.Events }},
 		{"reads per volume", "%.2f", func(r *Row) stats.Spread { return r.Reads }},
-		{"resident memory, MiB", "%.0f", func(r *Row) stats.Spread { return r.Resident }},
+		{"anonymous memory, MiB", "%.0f", func(r *Row) stats.Spread { return r.Anonymous }},
 	} {
 		l := report.Line{What: line.what, Format: line.format}
 		for _, r := range p.Rows {

@@ -11,7 +11,7 @@ import (
 // runOf is a run of 500 volumes.
 func runOf(s side, attach, detach float64, calls int) *Run {
 	return &Run{
-		Side: s.title, side: s, Volumes: 500, ResidentMiB: 40,
+		Side: s.title, side: s, Volumes: 500, AnonymousMiB: 40,
 		Attach: Burst{PerSecond: attach, Calls: calls, Requests: audit.Requests{Total: 1500}},
 		Detach: Burst{PerSecond: detach, Calls: 500, Requests: audit.Requests{Total: 500}},
 	}

@@ -62,7 +62,7 @@ func TestDepthOf(t *testing.T) {
 // capacityRun returns a passing run of 10 items.
 func capacityRun(s side, threads int) *CapacityRun {
 	return &CapacityRun{
-		Side: s.title, side: s, Threads: threads, Calls: 21, CPU: 1.25, Memory: usage.Memory{Resident: 40, Peak: 60},
+		Side: s.title, side: s, Threads: threads, Calls: 21, CPU: 1.25, Memory: usage.Memory{Anonymous: 40, Peak: 60},
 		Objects: Objects{Total: 10, Reported: 10}, Depth: Depth{Samples: 30, Most: 10, Last: 2},
 	}
 }

@@ -44,8 +44,8 @@ var capacityFigures = []struct {
 	{"reads", "%.0f", func(r *CapacityRun) float64 { return float64(r.Requests.Reads) }},
 	{"refused", "%.0f", func(r *CapacityRun) float64 { return float64(r.Requests.Refused) }},
 	{"CPU of the side, s", "%.2f", func(r *CapacityRun) float64 { return r.CPU }},
-	{"resident memory, MiB", "%.0f", func(r *CapacityRun) float64 { return r.Memory.Resident }},
-	{"peak memory, MiB", "%.0f", func(r *CapacityRun) float64 { return r.Memory.Peak }},
+	{"anonymous memory, MiB", "%.0f", func(r *CapacityRun) float64 { return r.Memory.Anonymous }},
+	{"peak of anonymous memory, MiB", "%.0f", func(r *CapacityRun) float64 { return r.Memory.Peak }},
 }
 
 // print shows one run of each side with each number of threads.

@@ -90,8 +90,8 @@ var columns = []column{
 	{name: "refusedPerVolume", what: "refused per volume", format: "%.2f", of: func(r *Run) float64 { return r.each(r.Provision.Requests.Refused + r.Delete.Requests.Refused) }},
 	{name: "managerPerCreate", what: "KCM requests per create", format: "%.2f", of: func(r *Run) float64 { return r.each(all(r.Provision.Manager)) }},
 	{name: "managerPerDelete", what: "KCM requests per delete", format: "%.2f", of: func(r *Run) float64 { return r.each(all(r.Delete.Manager)) }},
-	{name: "residentMiB", what: "resident memory, MiB", format: "%.0f", of: func(r *Run) float64 { return r.Memory.Resident }, programs: true},
-	{name: "peakMiB", what: "peak memory, MiB", format: "%.0f", of: func(r *Run) float64 { return r.Memory.Peak }, programs: true},
+	{name: "anonymousMiB", what: "anonymous memory, MiB", format: "%.0f", of: func(r *Run) float64 { return r.Memory.Anonymous }, programs: true},
+	{name: "peakMiB", what: "peak of anonymous memory, MiB", format: "%.0f", of: func(r *Run) float64 { return r.Memory.Peak }, programs: true},
 	{name: "cpuSeconds", what: "CPU of the side, s", format: "%.2f", of: func(r *Run) float64 { return r.Provision.CPU[r.side.name] + r.Delete.CPU[r.side.name] }, programs: true},
 }
 

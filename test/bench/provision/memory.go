@@ -28,9 +28,9 @@ type Memory struct {
 type SideMemory struct {
 	Side string `json:"side"`
 	Runs int    `json:"runs"`
-	// Resident is measured when idle. Peak is the maximum until then.
-	Resident stats.Spread `json:"residentMiB"`
-	Peak     stats.Spread `json:"peakMiB"`
+	// Anonymous is measured when idle. Peak is the maximum until then.
+	Anonymous stats.Spread `json:"anonymousMiB"`
+	Peak      stats.Spread `json:"peakMiB"`
 }
 
 // atRest is the idle time before memory is read, so that startup garbage is collected.
@@ -60,7 +60,7 @@ func memoryPlan(s setting, o options) plan {
 					return fmt.Errorf("run %d of %s: %w", i+1, side.title, err)
 				}
 				samples[side.title] = append(samples[side.title], now)
-				progress(os.Stdout, i, side, fmt.Sprintf("%5d pairs: %6.1f MiB resident, %6.1f MiB at most", o.memory, now.Resident, now.Peak))
+				progress(os.Stdout, i, side, fmt.Sprintf("%5d pairs: %6.1f MiB anonymous, %6.1f MiB at most", o.memory, now.Anonymous, now.Peak))
 			}
 		}
 		for _, side := range o.who {
@@ -75,11 +75,11 @@ func memoryPlan(s setting, o options) plan {
 
 func sideMemory(s side, all []usage.Memory) SideMemory {
 	m := SideMemory{Side: s.title, Runs: len(all)}
-	var resident, peak []float64
+	var anonymous, peak []float64
 	for _, one := range all {
-		resident, peak = append(resident, one.Resident), append(peak, one.Peak)
+		anonymous, peak = append(anonymous, one.Anonymous), append(peak, one.Peak)
 	}
-	m.Resident, m.Peak = stats.SpreadOf(resident), stats.SpreadOf(peak)
+	m.Anonymous, m.Peak = stats.SpreadOf(anonymous), stats.SpreadOf(peak)
 	return m
 }
 

@@ -34,7 +34,7 @@ func TestRateOf(t *testing.T) {
 // runOf is a run of 500 claims with one call of each kind for each.
 func runOf(s side, made, bound, deleted float64) *Run {
 	once := csidriver.Calls{Total: 500, Least: 1, Most: 1}
-	r := &Run{Side: s.title, side: s, Claims: 500, Creates: once, Deletes: once, Memory: usage.Memory{Resident: 40, Peak: 60}}
+	r := &Run{Side: s.title, side: s, Claims: 500, Creates: once, Deletes: once, Memory: usage.Memory{Anonymous: 40, Peak: 60}}
 	r.Provision.Created.PerSecond, r.Provision.Bound.PerSecond, r.Delete.Gone.PerSecond = made, bound, deleted
 	r.Provision.Requests = audit.Requests{Total: 500, Kinds: map[string]int{"create persistentvolumes": 500}}
 	r.Provision.CPU, r.Delete.CPU = usage.CPU{s.name: 1.5, "other": 9}, usage.CPU{s.name: 0.5}
@@ -112,11 +112,11 @@ func TestPrint(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(kind{})); diff != "" {
 		t.Errorf("kinds: want -, got +\n%s", diff)
 	}
-	if _, found := p.Rows[1].Figures["residentMiB"]; found {
+	if _, found := p.Rows[1].Figures["anonymousMiB"]; found {
 		t.Error("the floor has memory")
 	}
 	out.Reset()
-	(&Memory{Pairs: 7, Sides: []SideMemory{sideMemory(ours, []usage.Memory{{Resident: 1, Peak: 4}, {Resident: 3, Peak: 6}})}}).print(&out)
+	(&Memory{Pairs: 7, Sides: []SideMemory{sideMemory(ours, []usage.Memory{{Anonymous: 1, Peak: 4}, {Anonymous: 3, Peak: 6}})}}).print(&out)
 	for _, want := range []string{"2 beside 7", "2.0 (1.0 - 3.0)", "5.0 (4.0 - 6.0)"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is not in\n%s", want, out.String())

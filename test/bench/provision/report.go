@@ -131,13 +131,13 @@ func kinds(runs []*Run, of func(*Run) audit.Requests) (all []kind) {
 
 func (m *Memory) print(w io.Writer) {
 	heads := []report.Head{{}, {What: "runs beside pairs"}}
-	resident, peak := report.Line{What: "resident memory, MiB", Format: "%.1f"}, report.Line{What: "peak memory, MiB", Format: "%.1f"}
+	anonymous, peak := report.Line{What: "anonymous memory, MiB", Format: "%.1f"}, report.Line{What: "peak of anonymous memory, MiB", Format: "%.1f"}
 	for _, s := range m.Sides {
 		heads[0].Titles = append(heads[0].Titles, s.Side)
 		heads[1].Titles = append(heads[1].Titles, fmt.Sprintf("%d beside %d", s.Runs, m.Pairs))
-		resident.Of, peak.Of = append(resident.Of, s.Resident), append(peak.Of, s.Peak)
+		anonymous.Of, peak.Of = append(anonymous.Of, s.Anonymous), append(peak.Of, s.Peak)
 	}
-	report.Table(w, heads, []report.Line{resident, peak})
+	report.Table(w, heads, []report.Line{anonymous, peak})
 }
 
 // printBars prints the bars and reports whether all are met.

@@ -84,7 +84,7 @@ var settings = []setting{
 	},
 	{
 		name:  "MEMORY",
-		title: "resident memory with bound volumes and claims; shipped defaults",
+		title: "anonymous memory with bound volumes and claims; shipped defaults",
 		// The claims are created already bound and protected.
 		manager: []string{"--controllers=-persistentvolume-binder-controller,-persistentvolume-protection-controller,-persistentvolumeclaim-protection-controller"},
 		plan:    memoryPlan,

@@ -40,18 +40,12 @@ func main() {
 	flag.DurationVar(&o.rest, "rest", 2*time.Minute, "how long the programs are measured at rest; Go collects garbage at least every 2 minutes")
 	flag.IntVar(&o.failures, "failures", 3, "nodes that fail in each cluster, one after the other; 0 to 4")
 	flag.IntVar(&o.renewals, "renewals", 100, "most renewals of Leases per second; 5,000 kubelets make 500, which overloads an API server on two cores")
-	standIn := flag.String("stand-in", "", "be the stand-in for external-health-monitor-controller, with this kubeconfig")
 	klog.InitFlags(nil)
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	var err error
-	if *standIn != "" {
-		err = runStandIn(ctx, *standIn)
-	} else {
-		klog.SetLogger(logr.Discard()) // thousands of nodes
-		features.ReplaceFeatureGates(plainLists{features.FeatureGates()})
-		err = run(ctx, o)
-	}
+	klog.SetLogger(logr.Discard()) // thousands of nodes
+	features.ReplaceFeatureGates(plainLists{features.FeatureGates()})
+	err := run(ctx, o)
 	stop()
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "scale: %v\n", err)

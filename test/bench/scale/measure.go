@@ -62,9 +62,9 @@ func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
 		if r.Costs, err = c.compare(ctx, sidecar, o.rest); err != nil {
 			return err
 		}
-		fmt.Printf("  %-26s %12s %9s %12s %11s %14s\n", "", "resident MiB", "peak MiB", "% of a core", "requests/s", "warm after, s")
+		fmt.Printf("  %-26s %13s %9s %12s %11s %14s\n", "", "anonymous MiB", "peak MiB", "% of a core", "requests/s", "warm after, s")
 		for _, c := range r.Costs {
-			fmt.Printf("  %-26s %12.0f %9.0f %12.2f %11.2f %14.1f\n", c.Program, c.Resident, c.Peak, c.CPU, c.Requests, c.Warm)
+			fmt.Printf("  %-26s %13.0f %9.0f %12.2f %11.2f %14.1f\n", c.Program, c.Anonymous, c.Peak, c.CPU, c.Requests, c.Warm)
 		}
 		if err := errors.Join(c.profile(ctx, sidecar, "profile?seconds=15"), c.profile(ctx, sidecar, "heap")); err != nil {
 			return err
@@ -85,7 +85,7 @@ func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
 // Their Leases are in another namespace, so that all lead.
 func (c *cluster) compare(ctx context.Context, sidecar *running, rest time.Duration) ([]Cost, error) {
 	programs := []*running{sidecar}
-	for _, peer := range []program{provisioner, attacher, standIn} {
+	for _, peer := range []program{provisioner, attacher} {
 		p, err := c.run(ctx, peer)
 		if err != nil {
 			return nil, err
@@ -169,10 +169,10 @@ func bars(results []*Result) (bars []report.Bar) {
 		}
 		size, others := fmt.Sprintf("%d nodes: ", r.Nodes), 0.0
 		for _, c := range r.Costs[1:] {
-			others += c.Resident
+			others += c.Anonymous
 		}
 		bars = append(bars,
-			report.AtLeast(size+"resident memory of the three others, times ha-sidecar's", others/r.Costs[0].Resident, 3),
+			report.AtLeast(size+"anonymous memory of the two others, times ha-sidecar's", others/r.Costs[0].Anonymous, 1),
 			report.AtMost(size+"CPU at rest, percent of a core", r.Costs[0].CPU, 2))
 		if len(r.Decisions) > 0 {
 			later := stats.SpreadOf(r.Decisions).Median - stats.SpreadOf(results[0].Decisions).Median

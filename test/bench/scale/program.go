@@ -9,11 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
-
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 	"github.com/ha-sidecar/ha-sidecar/test/process"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -37,30 +32,7 @@ var (
 	}}
 	provisioner = program{"csi-provisioner", "external-provisioner", election, []string{"PersistentVolume", "PersistentVolumeClaim", "VolumeAttachment"}}
 	attacher    = program{"csi-attacher", "external-attacher", election, []string{"PersistentVolume", "VolumeAttachment"}}
-	standIn     = program{"benchscale", "health monitor (stand-in)", []string{"-v=2"}, []string{"PersistentVolume", "PersistentVolumeClaim"}}
 )
-
-// runStandIn holds the caches that external-health-monitor-controller has without its node
-// watcher, and does nothing else.
-func runStandIn(ctx context.Context, kubeconfig string) error {
-	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
-	if err != nil {
-		return err
-	}
-	config.ContentType = runtime.ContentTypeProtobuf
-	client, err := kubernetes.NewForConfig(config)
-	if err != nil {
-		return err
-	}
-	factory := informers.NewSharedInformerFactory(client, 0)
-	factory.Core().V1().PersistentVolumes().Informer()
-	factory.Core().V1().PersistentVolumeClaims().Informer()
-	factory.Core().V1().Events().Informer()
-	factory.Start(ctx.Done())
-	<-ctx.Done()
-	factory.Shutdown()
-	return nil
-}
 
 // running is a program whose caches are warm.
 type running struct {
@@ -82,9 +54,6 @@ func (c *cluster) run(ctx context.Context, p program) (*running, error) {
 	}
 	c.cleanups = append(c.cleanups, log.Close)
 	args := []string{"--csi-address=" + c.path("driver.sock"), "--kubeconfig=" + c.Kubeconfig(), "--http-endpoint=" + endpoint}
-	if p.name == standIn.name {
-		args = []string{"--stand-in=" + c.Kubeconfig()}
-	}
 	r, started := &running{program: p, url: "http://" + endpoint}, time.Now()
 	if r.Process, err = process.Start(process.Config{Path: path, Args: append(args, p.flags...), Log: log}); err != nil {
 		return nil, err
