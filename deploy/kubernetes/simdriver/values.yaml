@@ -3,6 +3,8 @@ ha-sidecar:
   driver:
     name: sim.csi.ha-sidecar.io
     createCSIDriver: true
+    # Virtual nodes refuse restartable init containers.
+    nativeSidecar: false
     image: {repository: simdriver, tag: dev}
     # Like most drivers, it does not report the health of volumes.
     args: [controller, "--endpoint=$(CSI_ENDPOINT)", --state-dir=/storage, --health=none]

@@ -7,6 +7,32 @@ system-cluster-critical
 {{- end -}}
 {{- end -}}
 
+{{- define "ha-sidecar.driverContainer" -}}
+name: driver
+image: {{ include "ha-sidecar.image" (dict "image" .Values.driver.image "tag" "" "name" "driver.image") }}
+imagePullPolicy: {{ .Values.driver.image.pullPolicy }}
+args:
+  {{- toYaml .Values.driver.args | nindent 2 }}
+env:
+  - {name: CSI_ENDPOINT, value: "unix://{{ include "ha-sidecar.socket" . }}"}
+  {{- if .Values.provisioner.nodeDeployment.enabled }}
+  - name: NODE_NAME
+    valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+  {{- end }}
+  {{- with .Values.driver.env }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+resources:
+  {{- toYaml .Values.driver.resources | nindent 2 }}
+securityContext:
+  {{- include "ha-sidecar.securityContext" .Values.driver.securityContext | nindent 2 }}
+volumeMounts:
+  - {name: {{ .Values.driver.socketVolume }}, mountPath: /run/csi}
+  {{- with .Values.driver.volumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
 {{/* The Pod of the Deployment, or of the DaemonSet: the driver with ha-sidecar beside it. */}}
 {{- define "ha-sidecar.podTemplate" -}}
 {{- $node := .Values.provisioner.nodeDeployment -}}
@@ -57,30 +83,20 @@ spec:
   tolerations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
+  {{- if .Values.driver.nativeSidecar }}
+  # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
+  initContainers:
+    - restartPolicy: Always
+      {{- include "ha-sidecar.driverContainer" . | nindent 6 }}
+  {{- end }}
   containers:
-    - name: driver
-      image: {{ include "ha-sidecar.image" (dict "image" .Values.driver.image "tag" "" "name" "driver.image") }}
-      imagePullPolicy: {{ .Values.driver.image.pullPolicy }}
-      args:
-        {{- toYaml .Values.driver.args | nindent 8 }}
-      env:
-        - {name: CSI_ENDPOINT, value: "unix://{{ include "ha-sidecar.socket" . }}"}
-        {{- if $node.enabled }}
-        - name: NODE_NAME
-          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-        {{- end }}
-        {{- with .Values.driver.env }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      resources:
-        {{- toYaml .Values.driver.resources | nindent 8 }}
-      securityContext:
-        {{- include "ha-sidecar.securityContext" .Values.driver.securityContext | nindent 8 }}
-      volumeMounts:
-        - {name: {{ .Values.driver.socketVolume }}, mountPath: /run/csi}
-        {{- with .Values.driver.volumeMounts }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+    {{- if not .Values.driver.nativeSidecar }}
+    # The kubelet delays the driver's SIGTERM by at least --drain-timeout.
+    - lifecycle:
+        preStop:
+          sleep: {seconds: {{ max 1 (sub .Values.terminationGracePeriodSeconds 10) }}}
+      {{- include "ha-sidecar.driverContainer" . | nindent 6 }}
+    {{- end }}
     -
       {{- include "ha-sidecar.container" . | nindent 6 }}
     {{- with .Values.extraContainers }}
