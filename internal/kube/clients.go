@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"time"
@@ -48,8 +47,11 @@ type Config struct {
 	UserAgent string
 	// LeaseTimeout is the request timeout of Clients.Lease.
 	LeaseTimeout time.Duration
-	// MayWrite is checked before each write of every client except Clients.Lease. It must be cheap.
+	// MayWrite is checked before each write of every client except Lease and BlockedEvents. It must be
+	// cheap.
 	MayWrite func() bool
+	// Blocked takes the place of MayWrite for Clients.BlockedEvents.
+	Blocked func() bool
 }
 
 // Clients are separate API clients, so that a burst on one never delays another.
@@ -58,8 +60,6 @@ type Clients struct {
 	Lease kubernetes.Interface
 	// Work is for the controllers' reads and writes.
 	Work kubernetes.Interface
-	// Heartbeats watches the nodes' Leases.
-	Heartbeats kubernetes.Interface
 	// Capacity is for CSIStorageCapacity objects.
 	Capacity kubernetes.Interface
 	// Dynamic is for custom resources.
@@ -68,6 +68,8 @@ type Clients struct {
 	Events kubernetes.Interface
 	// BulkEvents is for routine events that come in large numbers. It has a low rate limit.
 	BulkEvents kubernetes.Interface
+	// BlockedEvents is for the events of a process that holds its own lease, but cannot lead.
+	BlockedEvents kubernetes.Interface
 }
 
 // NewClients creates the clients. Unless cfg sets a rate limit, it waits for the API server.
@@ -90,22 +92,20 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	if err := setRateLimit(ctx, cfg, base); err != nil {
 		return nil, err
 	}
-	if cfg.MayWrite != nil {
-		base.Wrap(func(next http.RoundTripper) http.RoundTripper { return gate{next: next, open: cfg.MayWrite} })
-	}
+	blocked := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/events")
+	addGate(blocked, cfg.Blocked)
+	addGate(base, cfg.MayWrite)
 	work := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
-	heartbeats := rest.CopyConfig(work)
-	heartbeats.Dial = dialBatched
 	limited := func(purpose string, qps float32, burst int) *rest.Config {
 		config := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/"+purpose)
 		config.QPS, config.Burst = qps, burst
 		return config
 	}
 	for client, config := range map[*kubernetes.Interface]*rest.Config{
-		&clients.Work:       work,
-		&clients.Heartbeats: heartbeats,
-		&clients.Events:     limited("events", fallbackQPS, fallbackBurst),
-		&clients.BulkEvents: limited("events", bulkQPS, bulkBurst),
+		&clients.Work:          work,
+		&clients.BlockedEvents: blocked,
+		&clients.Events:        limited("events", fallbackQPS, fallbackBurst),
+		&clients.BulkEvents:    limited("events", bulkQPS, bulkBurst),
 	} {
 		if *client, err = kubernetes.NewForConfig(config); err != nil {
 			return nil, fmt.Errorf("creating an API client: %w", err)

@@ -3,6 +3,8 @@ package kube
 import (
 	"fmt"
 	"net/http"
+
+	"k8s.io/client-go/rest"
 )
 
 // gate refuses writes once the lease has expired. It wraps the transport, so no code path can bypass
@@ -10,6 +12,13 @@ import (
 type gate struct {
 	next http.RoundTripper
 	open func() bool
+}
+
+// addGate lets the clients of config write only while open is true. Nil is always open.
+func addGate(config *rest.Config, open func() bool) {
+	if open != nil {
+		config.Wrap(func(next http.RoundTripper) http.RoundTripper { return gate{next: next, open: open} })
+	}
 }
 
 // RoundTrip passes reads always and writes while the gate is open.

@@ -63,7 +63,7 @@ func TestGate(t *testing.T) {
 	}
 }
 
-// The gate covers every client except Lease, and can close at any time.
+// The gate covers the clients of the controllers, and can close at any time.
 func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 	var writes atomic.Int32
 	srv := apiServer(t, true, func(w http.ResponseWriter, r *http.Request) {
@@ -97,6 +97,28 @@ func TestClientsWriteOnlyWhileTheyMay(t *testing.T) {
 	}
 	if err := (requester{t, clients.Lease}).write(); err != nil {
 		t.Errorf("the lease client is gated: %v", err)
+	}
+}
+
+func TestBlockedEventsAreWrittenOnlyWhileBlocked(t *testing.T) {
+	srv := apiServer(t, true, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, `{"kind":"ConfigMap","apiVersion":"v1"}`)
+	})
+	var blocked atomic.Bool
+	clients, err := NewClients(t.Context(), Config{Kubeconfig: kubeconfig(t, srv.URL), MayWrite: func() bool { return false }, Blocked: blocked.Load})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := (requester{t, clients.BlockedEvents}).write(); !errors.Is(err, ErrNotLeader) {
+		t.Errorf("a write without any lease gives %v, want ErrNotLeader", err)
+	}
+	blocked.Store(true)
+	if err := (requester{t, clients.BlockedEvents}).write(); err != nil {
+		t.Errorf("a blocked process cannot report that: %v", err)
+	}
+	if err := (requester{t, clients.Events}).write(); !errors.Is(err, ErrNotLeader) {
+		t.Errorf("another event of a blocked process gives %v, want ErrNotLeader", err)
 	}
 }
 

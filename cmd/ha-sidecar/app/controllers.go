@@ -41,6 +41,8 @@ type descriptor struct {
 	// legacyLease is the lease of the sidecar that the controller replaces; %s is the driver's name.
 	// Holding it keeps that sidecar from acting.
 	legacyLease string
+	// replaces names that sidecar.
+	replaces string
 	// debugPage is served at debugPath.
 	debugPath string
 	debugPage func(*controllers, *http.Request) (any, error)
@@ -54,19 +56,22 @@ var controllerTable = []descriptor{
 	{
 		name: controllerProvisioner, build: buildProvisioner,
 		addFlags: (*Options).addProvisionerFlags, validate: (*Options).validateProvisioner,
-		legacyLease: "%s", debugPath: "/debug/provisioner", debugPage: showProvisioner,
+		legacyLease: "%s", replaces: "external-provisioner",
+		debugPath: "/debug/provisioner", debugPage: showProvisioner,
 		withoutService: "creates and deletes no volumes",
 	},
 	{
 		name: controllerAttacher, build: buildAttacher,
 		addFlags: (*Options).addAttacherFlags, validate: (*Options).validateAttacher,
-		legacyLease: "external-attacher-leader-%s", debugPath: "/debug/attach", debugPage: showAttach,
+		legacyLease: "external-attacher-leader-%s", replaces: "external-attacher",
+		debugPath: "/debug/attach", debugPage: showAttach,
 		withoutService: "marks VolumeAttachments as attached without calling the driver",
 	},
 	{
 		name: controllerHealth, build: buildHealth,
 		addFlags: (*Options).addHealthFlags, validate: (*Options).validateHealth,
-		legacyLease: "external-health-monitor-leader-%s", debugPath: "/debug/health", debugPage: showHealth,
+		legacyLease: "external-health-monitor-leader-%s", replaces: "external-health-monitor-controller",
+		debugPath: "/debug/health", debugPage: showHealth,
 		withoutService: "cannot poll the driver, and relies on the reports of nodes",
 	},
 	{

@@ -20,6 +20,7 @@ import (
 type elector interface {
 	leadership
 	Waiting() string
+	Blockers() []leader.Blocker
 	Run(ctx context.Context, lead leader.Lead) error
 }
 
@@ -53,6 +54,14 @@ func (e *election) Waiting() string {
 		return (*el).Waiting()
 	}
 	return ""
+}
+
+// Blockers returns the leases that replaced sidecars keep.
+func (e *election) Blockers() []leader.Blocker {
+	if el := e.current.Load(); el != nil {
+		return (*el).Blockers()
+	}
+	return nil
 }
 
 // Run runs lead under the election.
@@ -104,16 +113,19 @@ func (o *Options) elects() bool { return o.Leader.Enabled && !o.NodeDeployment.E
 
 // leaseNames lists our own lease first, then those of the replaced sidecars.
 func leaseNames(driver string, enabled []string) []string {
-	// A driver's name may have capitals, but a Lease's may not. The upstream sidecars cannot hold a lease
-	// for such a driver.
-	driver = strings.ToLower(driver)
-	names := []string{leader.SanitizeName("ha-sidecar-" + driver)}
+	names := []string{leaseName("ha-sidecar-%s", driver)}
 	for _, row := range descriptors(enabled) {
 		if row.legacyLease != "" {
-			names = append(names, leader.SanitizeName(fmt.Sprintf(row.legacyLease, driver)))
+			names = append(names, leaseName(row.legacyLease, driver))
 		}
 	}
 	return names
+}
+
+// leaseName puts the driver's name in place of the pattern's %s. That name may have capitals, but a
+// Lease's may not. The upstream sidecars cannot hold a lease for such a driver.
+func leaseName(pattern, driver string) string {
+	return leader.SanitizeName(strings.Replace(pattern, "%s", strings.ToLower(driver), 1))
 }
 
 func (p *process) prepareElection(clients *kube.Clients, leases []string) error {

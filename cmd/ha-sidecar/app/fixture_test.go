@@ -47,6 +47,7 @@ type leads bool
 func (l leads) IsLeader() bool                                { return bool(l) }
 func (leads) Settled() bool                                   { return false }
 func (leads) Waiting() string                                 { return "lease a/b is held by other" }
+func (leads) Blockers() []leader.Blocker                      { return nil }
 func (leads) Run(ctx context.Context, lead leader.Lead) error { return lead(ctx, ctx) }
 
 func parse(t *testing.T, args ...string) *Options {

@@ -36,6 +36,7 @@ func Run(ctx context.Context, opts *Options) error {
 	if err != nil {
 		return &UsageError{err}
 	}
+	setMemoryTargets(ctx)
 	if slices.Contains(enabled, controllerNode) {
 		return runNodeController(ctx, opts)
 	}
@@ -67,7 +68,6 @@ func Run(ctx context.Context, opts *Options) error {
 		httpserver.Check{Name: "caches", Do: p.caches.ready}); err != nil {
 		return err
 	}
-	group.Go("memory", tuneMemory)
 	group.Go("main", p.main)
 	return group.Wait()
 }
@@ -133,9 +133,11 @@ func (p *process) main(ctx context.Context) error {
 	defer recorder.Shutdown()
 	bulkEvents := events.New(context.WithoutCancel(ctx), clients.BulkEvents, "ha-sidecar "+p.driver.Name())
 	defer bulkEvents.Shutdown()
+	blockedEvents := events.New(ctx, clients.BlockedEvents, "ha-sidecar "+p.driver.Name())
+	defer blockedEvents.Shutdown()
 
 	shared := kube.NewInformers(clients.Work)
-	leases, err := kube.NewLeaseInformer(clients.Heartbeats)
+	leases, err := kube.NewLeaseInformer(clients.Work)
 	if err != nil {
 		return err
 	}
@@ -157,6 +159,9 @@ func (p *process) main(ctx context.Context) error {
 	group.Go("informers", func(ctx context.Context) error {
 		return p.caches.run(extendUntil(ctx, drained), shared, p.heartbeats(leases))
 	})
+	if p.opts.elects() {
+		group.Go("blockers", func(ctx context.Context) error { return p.reportBlockers(ctx, p.driver.Name(), blockedEvents) })
+	}
 	group.Go("leader", func(ctx context.Context) error {
 		defer close(drained)
 		return p.lead(ctx, tasks)
@@ -173,6 +178,7 @@ func (p *process) connectAPI(ctx context.Context, leases []string) (*kube.Client
 		CapacityQPS: capacityQPS, CapacityBurst: capacityBurst,
 		UserAgent:    "ha-sidecar/" + version.Get().Version,
 		LeaseTimeout: p.opts.Leader.RenewDeadline / 2, MayWrite: p.elect.IsLeader,
+		Blocked: func() bool { return len(p.elect.Blockers()) > 0 },
 	})
 	if err != nil {
 		return nil, err

@@ -1,0 +1,73 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/component-base/metrics"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/leader"
+)
+
+// reportBlockers reports, until ctx ends, each replaced sidecar that keeps its lease. Nothing else shows
+// that outage: the process stays Ready, or a rollout could never end the old sidecars.
+func (p *process) reportBlockers(ctx context.Context, driver string, recorder record.EventRecorder) error {
+	gauge := metrics.NewGaugeVec(&metrics.GaugeOpts{
+		Name: "ha_sidecar_lease_blocked", Help: "1 if no controller runs, because another sidecar keeps this lease.", StabilityLevel: metrics.ALPHA,
+	}, []string{"lease"})
+	if err := p.registry.Register(gauge); err != nil {
+		return fmt.Errorf("registering the metric of blocked leases: %w", err)
+	}
+	var reported events.Dedup[string, string]
+	legacyLeases := leaseNames(driver, p.enabled)[1:]
+	wait.UntilWithContext(ctx, func(ctx context.Context) {
+		blockers := p.elect.Blockers()
+		for _, lease := range legacyLeases {
+			at := slices.IndexFunc(blockers, func(b leader.Blocker) bool { return b.Lease == lease })
+			if at < 0 {
+				gauge.WithLabelValues(lease).Set(0)
+				reported.Forget(lease)
+				continue
+			}
+			gauge.WithLabelValues(lease).Set(1)
+			message := fmt.Sprintf("ha-sidecar runs none of its controllers, because %s holds lease %s/%s. %s",
+				blockers[at].Holder, p.namespace, lease, blockedAdvice(driver, p.enabled, lease, blockers))
+			if reported.Due(lease, message, time.Now()) {
+				klog.FromContext(ctx).Error(nil, "Another sidecar keeps ha-sidecar from leading", "reason", message)
+				ref := &v1.ObjectReference{APIVersion: coordinationv1.SchemeGroupVersion.String(), Kind: "Lease", Namespace: p.namespace, Name: lease}
+				recorder.Event(ref, v1.EventTypeWarning, ReasonLeaseBlocked, message)
+			}
+		}
+	}, time.Second)
+	return nil
+}
+
+// blockedAdvice names the sidecar that uses the lease, and the controllers that can run beside all
+// blockers.
+func blockedAdvice(driver string, enabled []string, lease string, blockers []leader.Blocker) string {
+	var sidecar string
+	var rest []string
+	for _, row := range descriptors(enabled) {
+		own := leaseName(row.legacyLease, driver)
+		if own == lease {
+			sidecar = row.replaces
+		}
+		blocked := slices.ContainsFunc(blockers, func(b leader.Blocker) bool { return b.Lease == own })
+		if !blocked && (row.name != controllerFailover || slices.Contains(rest, controllerHealth)) {
+			rest = append(rest, row.name)
+		}
+	}
+	if len(rest) == 0 {
+		return fmt.Sprintf("Remove %s, which ha-sidecar replaces.", sidecar)
+	}
+	return fmt.Sprintf("Remove %s, which ha-sidecar replaces. To keep it, set --controllers=%s (sidecar.controllers in the chart).", sidecar, strings.Join(rest, ","))
+}
