@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,14 +137,15 @@ func TestRenewalJustBeforeTheAcquisitionKeepsTheLease(t *testing.T) {
 		s, l := newServer(), &link{}
 		l.server = s
 		s.give("a", "slow", 15)
+		renew := sync.OnceFunc(func() { s.give("a", "slow", 15) })
 		l.on(func(_ context.Context, verb, _ string) error {
 			if verb == "update" {
-				s.give("a", "slow", 15)
+				renew()
 			}
 			return nil
 		})
 		r := s.startWith(t, config(l, "me", "a"), untilStopped)
-		time.Sleep(10 * duration)
+		time.Sleep(duration + deadline)
 		if r.isLeading() || s.holder("a") != "slow" {
 			t.Errorf("led: %v, and the holder is %q", r.isLeading(), s.holder("a"))
 		}
