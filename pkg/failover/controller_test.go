@@ -14,7 +14,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
@@ -99,7 +98,7 @@ func run(t *testing.T, w *world, test func(t *testing.T, r *rig)) {
 			t: t, client: fakeapi.New(w.objects()...), failing: make(chan string), events: &recorder{},
 			health: &health{changed: make(chan struct{}, 1)}, registry: metrics.NewKubeRegistry(),
 		}
-		factory := informers.NewSharedInformerFactory(r.client, 0)
+		factory := fakeapi.NewInformers(r.client)
 		policy := w.policy
 		policy.HoldOff = 0
 		var err error
@@ -446,7 +445,7 @@ func TestSlowReaderStallsNothing(t *testing.T) {
 
 func TestNotRunning(t *testing.T) {
 	w := cluster()
-	factory := informers.NewSharedInformerFactory(fakeapi.New(w.objects()...), 0)
+	factory := fakeapi.NewInformers(fakeapi.New(w.objects()...))
 	h := &health{changed: make(chan struct{}, 1)}
 	h.set(fails("data", "n1"))
 	c, err := New(Config{Policy: w.policy, Verdicts: h, Informers: factory, Failing: make(chan string)})

@@ -9,7 +9,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
@@ -110,7 +109,7 @@ func TestMigratedVolume_D9(t *testing.T) {
 // filledCaches fills the caches of a gatherer with the world.
 func filledCaches(tb testing.TB, w *world) *caches {
 	tb.Helper()
-	f := informers.NewSharedInformerFactory(fakeapi.New(), 0)
+	f := fakeapi.NewInformers(fakeapi.New())
 	g, err := newCaches(testDriver, f)
 	if err != nil {
 		tb.Fatal(err)

@@ -444,11 +444,15 @@ func (f *fakeFencer) lifted() int {
 func (w *cluster) start(opts ...Option) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	w.failing = make(chan string, 100)
-	hac := NewHAController("test", w.client, w.failing, slices.Concat([]Option{WithEventRecorder(w)}, w.opts, opts)...)
+	factory := fakeapi.NewInformers(w.client)
+	hac := NewHAController("test", w.client, w.failing, slices.Concat([]Option{WithEventRecorder(w), WithInformerFactory(factory)}, w.opts, opts)...)
 	done := make(chan error, 1)
 	go func() { done <- hac.Run(ctx) }()
 	synctest.Wait()
+	factory.Start(ctx.Done())
+	synctest.Wait()
 	w.hac, w.stop = hac, sync.OnceFunc(func() {
+		defer factory.Shutdown()
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
 			w.t.Errorf("Run returned %v", err)

@@ -13,7 +13,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 func TestStandaloneDeletesPodThenAttachment(t *testing.T) {
@@ -318,7 +319,7 @@ func TestStandaloneUnknownNamesAreHarmless(t *testing.T) {
 func TestStandaloneOnSharedInformers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, append(aVolume("a"), aPod("p", "a"))...)
-		factory := informers.NewSharedInformerFactory(w.client, 0)
+		factory := fakeapi.NewInformers(w.client)
 		option := WithInformerFactory(factory)
 		started := make(chan struct{})
 		defer factory.Shutdown()

@@ -17,7 +17,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/informers"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/cache"
@@ -105,7 +104,7 @@ func run(t *testing.T, change func(*Config), objects []runtime.Object, f func(*f
 			t: t, ctx: ctx, client: fakeapi.New(objects...), driver: &fakeDriver{},
 			recorder: record.NewFakeRecorder(100), registry: metrics.NewKubeRegistry(),
 		}
-		factory := informers.NewSharedInformerFactory(r.client, 0)
+		factory := fakeapi.NewInformers(r.client)
 		leaseInformer := coordinationinformers.NewLeaseInformer(r.client, v1.NamespaceNodeLease, 0, cache.Indexers{})
 		cfg := Config{
 			DriverName: driver, Sweeper: r.driver, Client: r.client, Informers: factory,

@@ -273,7 +273,7 @@ func TestConfigIsValidated(t *testing.T) {
 	client := fakeapi.New()
 	good := func() Config {
 		return Config{
-			DriverName: driver, Sweeper: &fakeDriver{}, Client: client, Informers: informers.NewSharedInformerFactory(client, 0),
+			DriverName: driver, Sweeper: &fakeDriver{}, Client: client, Informers: fakeapi.NewInformers(client),
 			LeaseInformer: coordinationinformers.NewLeaseInformer(client, v1.NamespaceNodeLease, 0, cache.Indexers{}),
 		}
 	}

@@ -19,7 +19,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
-	"k8s.io/client-go/informers"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 
@@ -259,7 +258,7 @@ func (f *fixture) start(stated ...string) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	factory := informers.NewSharedInformerFactory(f.client, 0)
+	factory := fakeapi.NewInformers(f.client)
 	f.events = record.NewFakeRecorder(100)
 	f.fencer, err = New(Config{
 		DriverName: f.driver, Driver: f, Client: f.client, Informers: factory, Recorder: f.events,

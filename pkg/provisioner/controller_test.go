@@ -13,7 +13,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
 	"k8s.io/utils/clock"
@@ -164,7 +163,7 @@ func TestCanceledCallStaysUncertain(t *testing.T) {
 func TestInformersNeverSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, m := fakeapi.New(oneClaim()...), &stub{}
-		ctrl := NewProvisionController(client, 0, ourName, m, "", true, 0, WithInformerFactory(informers.NewSharedInformerFactory(client, 0)))
+		ctrl := NewProvisionController(client, 0, ourName, m, "", true, 0, WithInformerFactory(fakeapi.NewInformers(client)))
 		ended := make(chan error, 1)
 		go func() { ended <- ctrl.RunContext(t.Context()) }()
 		time.Sleep(time.Minute)
@@ -234,7 +233,7 @@ func TestMetricsRegisteredTwice(t *testing.T) {
 func TestSharedInformers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := fakeapi.New(oneClaim()...)
-		factory := informers.NewSharedInformerFactory(client, 0)
+		factory := fakeapi.NewInformers(client)
 		m := &stub{}
 		ctrl := NewProvisionController(client, 0, ourName, m, "", true, 0, WithInformerFactory(factory), WithVolumeName(func(c *v1.PersistentVolumeClaim) string { return "vol-" + c.Name }))
 		stop := make(chan struct{})

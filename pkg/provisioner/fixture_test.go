@@ -201,7 +201,8 @@ func newFixture(t *testing.T, s setup) *fixture {
 	if s.wrap != nil {
 		provisioner = s.wrap(f.stub)
 	}
-	options := append([]Option{WithEventRecorder(f.events)}, s.options...)
+	ownInformers := func(c *ProvisionController) { c.informers = fakeapi.NewResyncingInformers(f.client, c.resync) }
+	options := append([]Option{WithEventRecorder(f.events), ownInformers}, s.options...)
 	period := resync
 	if s.noResync {
 		period = 0

@@ -10,7 +10,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
@@ -147,7 +146,7 @@ func TestStandbyKnowsWhatHadAClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, m := fakeapi.New(), &stub{}
 		client.Add(released(claimedAt(time.Time{}), func(v *v1.PersistentVolume) { v.Status.Phase = v1.VolumeBound }))
-		shared := informers.NewSharedInformerFactory(client, 0)
+		shared := fakeapi.NewInformers(client)
 		ctrl := NewProvisionController(client, 0, ourName, m, server, false, threshold, WithInformerFactory(shared), WithEventRecorder(record.NewFakeRecorder(100)))
 		ctx, stop := context.WithCancel(t.Context())
 		shared.Start(ctx.Done())

@@ -20,38 +20,47 @@ import (
 
 var takeovers = flag.Int("takeovers", 1, "how often TestKilledLeaderIsReplaced kills the leader, for each way to start the replicas")
 
-// defaultLeaseDuration is the chart's.
 const defaultLeaseDuration = 15 * time.Second
+
+// defaultElection undoes the short leases of the shared rig.
+var defaultElection = []string{
+	"--leader-election-lease-duration=" + defaultLeaseDuration.String(), "--leader-election-renew-deadline=10s", "--leader-election-retry-period=2s",
+}
 
 // The standby waits for one lease only: it acquires the others right after its own.
 func TestKilledLeaderIsReplaced(t *testing.T) {
-	t.Parallel()
-	for name, start := range map[string]func(context.Context, *testing.T, *rig.Rig){
-		"started together": func(ctx context.Context, t *testing.T, r *rig.Rig) {
-			must(t, r.StopSidecars())
-			// A new installation has no leases.
-			must(t, r.Client.CoordinationV1().Leases(rig.SidecarNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
-			must(t, r.StartSidecars(ctx, 2))
-		},
-		"after a rolling update": func(ctx context.Context, t *testing.T, r *rig.Rig) {
-			old, _ := pair(ctx, t, r)
-			// The old leader ends last, so that both new replicas see its leases released.
-			for _, s := range append(slices.DeleteFunc(slices.Clone(r.Sidecars), func(s *rig.Sidecar) bool { return s == old }), old) {
-				_, err := r.StartSidecar(ctx)
-				must(t, err)
-				must(t, s.Stop())
-			}
-		},
-	} {
+	r := sharedRig(t)
+	t.Cleanup(func() { rig.Check(t, r.StopSidecars()) })
+	for name, rolledOut := range map[string]bool{"started together": false, "after a rolling update": true} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			ctx := rig.Context(t, startTimeout+time.Duration(*takeovers)*3*time.Minute)
-			r := rig.StartTest(ctx, t, rig.Config{Dir: rig.TempDir(t)})
+			ctx := rig.Context(t, time.Duration(*takeovers)*4*time.Minute)
 			for run := range *takeovers {
-				start(ctx, t, r)
+				uninstall(ctx, t, r)
+				must(t, r.StartSidecars(ctx, 2, defaultElection...))
+				if rolledOut {
+					rollOut(ctx, t, r)
+				}
 				t.Logf("run %d: the standby leads %.1f s after SIGKILL", run+1, killLeader(ctx, t, r).Seconds())
 			}
 		})
+	}
+}
+
+// uninstall leaves neither replicas nor leases.
+func uninstall(ctx context.Context, t *testing.T, r *rig.Rig) {
+	t.Helper()
+	must(t, r.StopSidecars())
+	must(t, r.Client.CoordinationV1().Leases(rig.SidecarNamespace).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
+}
+
+// rollOut replaces the leader last, so that both new replicas see its leases released.
+func rollOut(ctx context.Context, t *testing.T, r *rig.Rig) {
+	t.Helper()
+	leader, standby := pair(ctx, t, r)
+	for _, old := range []*rig.Sidecar{standby, leader} {
+		_, err := r.StartSidecar(ctx, defaultElection...)
+		must(t, err)
+		must(t, old.Stop())
 	}
 }
 
@@ -99,9 +108,8 @@ func leases(ctx context.Context, t *testing.T, r *rig.Rig) []coordinationv1.Leas
 func TestSidecarThatKeepsItsLeaseIsReported(t *testing.T) {
 	const name = "sim-csi-ha-sidecar-io"
 	r, ctx := sharedRig(t), bounded(t)
-	must(t, r.StopSidecars())
+	uninstall(ctx, t, r)
 	client := r.Client.CoordinationV1().Leases(rig.SidecarNamespace)
-	must(t, client.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
 	_, err := client.Create(ctx, &coordinationv1.Lease{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec:       coordinationv1.LeaseSpec{HolderIdentity: new("old-provisioner"), LeaseDurationSeconds: new(int32(testTimeout / time.Second))},

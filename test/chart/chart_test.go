@@ -228,7 +228,7 @@ func TestStorageCapacityIsOptIn(t *testing.T) {
 // The kubelet does not start a container as user 0 if it or its pod has runAsNonRoot.
 func TestUserZeroClearsRunAsNonRoot(t *testing.T) {
 	pod := podOf(t, "driver.securityContext.runAsUser=0", "sidecar.runAsUser=0")
-	for _, c := range pod.Containers {
+	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 		if c.SecurityContext.RunAsNonRoot == nil || *c.SecurityContext.RunAsNonRoot {
 			t.Errorf("container %s: runAsUser 0 with runAsNonRoot %v", c.Name, c.SecurityContext.RunAsNonRoot)
 		}

@@ -133,11 +133,12 @@ func read(t *testing.T, objects []*unstructured.Unstructured, kind string, into 
 
 func container(t *testing.T, pod v1.PodSpec, name string) v1.Container {
 	t.Helper()
-	at := slices.IndexFunc(pod.Containers, func(c v1.Container) bool { return c.Name == name })
+	all := slices.Concat(pod.InitContainers, pod.Containers)
+	at := slices.IndexFunc(all, func(c v1.Container) bool { return c.Name == name })
 	if at < 0 {
 		t.Fatalf("there is no container %s", name)
 	}
-	return pod.Containers[at]
+	return all[at]
 }
 
 // granted are the rules of all roles, by resource.

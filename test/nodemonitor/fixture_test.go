@@ -49,6 +49,6 @@ func measure(t *testing.T, what string, pid int, work func()) {
 	memory, err := usage.ReadMemory(pid)
 	rig.Must(t, err)
 	took := time.Since(began)
-	t.Logf("%s, %v: %.2f s of CPU, %.2f%% of a core; %.1f MiB resident, peak %.1f",
-		what, took.Round(time.Second), after-before, 100*(after-before)/took.Seconds(), memory.Resident, memory.Peak)
+	t.Logf("%s, %v: %.2f s of CPU, %.2f%% of a core; %.1f MiB anonymous, peak %.1f",
+		what, took.Round(time.Second), after-before, 100*(after-before)/took.Seconds(), memory.Anonymous, memory.Peak)
 }

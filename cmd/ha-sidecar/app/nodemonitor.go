@@ -124,7 +124,7 @@ func runNodeMonitor(ctx context.Context, o *nodeMonitorOptions) error {
 		group.Go("csiclient", func(ctx context.Context) error { return keepConnected(ctx, driver) })
 	}
 	group.Go("node-monitor", monitor.Run)
-	defer dropStartupCodeLater(ctx).Stop()
+	setMemoryTargets(ctx)
 	return group.Wait()
 }
 

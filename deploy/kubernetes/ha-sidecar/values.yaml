@@ -29,6 +29,11 @@ driver:
   addonsSocketName: ""
   # -- The pod's volume with the socket in it.
   socketVolume: socket
+  # -- Run the driver as an init container with restartPolicy Always, which the kubelet stops after
+  # ha-sidecar has exited. false: a regular container, whose SIGTERM is delayed until 10 s before the
+  # end of terminationGracePeriodSeconds. Use false if a webhook drops that field, or if the driver
+  # cannot start without one of extraContainers.
+  nativeSidecar: true
   resources: {}
   # -- A controller plugin that mounts, as NFS drivers do to make directories, needs
   # {privileged: true, allowPrivilegeEscalation: true, capabilities: null, runAsUser: 0}.
@@ -67,10 +72,10 @@ sidecar:
   extraArgs: []
   # -- Extra environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT for traces.
   env: []
-  # -- ha-sidecar uses up to 64 MiB in a small cluster and 200 MiB with 10,000 volumes, which is more
-  # than this default requests. Raise the request to fit your cluster.
+  # -- Enough for about 2,000 pods and 1,500 volumes in the cluster. docs/operations.md says how to size
+  # it.
   resources:
-    requests: {cpu: 10m, memory: 40Mi}
+    requests: {cpu: 10m, memory: 96Mi}
   # -- Set to the driver's user if only that user can open the socket. null: the pod's user, else 65532.
   runAsUser: null
 
@@ -169,7 +174,7 @@ nodeMonitor:
   # -- Port of /healthz, /readyz and /metrics.
   httpPort: 8081
   resources:
-    requests: {cpu: 5m, memory: 40Mi}
+    requests: {cpu: 5m, memory: 64Mi}
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
 

@@ -218,7 +218,7 @@ func (r *fixture) class(name string, change func(*storagev1.StorageClass)) {
 func (r *fixture) deleteClass(name string) { fakeapi.Delete[storagev1.StorageClass](r.api, "", name) }
 
 func (r *fixture) config() (Config, informers.SharedInformerFactory) {
-	factory := informers.NewSharedInformerFactory(r.api, 0)
+	factory := fakeapi.NewInformers(r.api)
 	cfg := Config{
 		DriverName: driverName, ManagedBy: ManagedByCentral, Namespace: namespace, Driver: r.driver, Segments: r.segments,
 		Client: r.api, Classes: factory.Storage().V1().StorageClasses(), Registry: r.registry,

@@ -19,7 +19,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
-	"k8s.io/client-go/informers"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
@@ -55,7 +54,7 @@ func newCluster(t *testing.T, caps Capabilities, sources []runtime.Object, objec
 // start runs a process. The journal, the driver and the API server outlive it.
 func (c *cluster) start() {
 	c.t.Helper()
-	shared := informers.NewSharedInformerFactory(c.client, 0)
+	shared := fakeapi.NewInformers(c.client)
 	places, err := topology.New(topology.Config{
 		DriverName: c.cfg.DriverName, Immediate: true, Nodes: shared.Core().V1().Nodes().Lister(), CSINodes: shared.Storage().V1().CSINodes().Lister(),
 	})

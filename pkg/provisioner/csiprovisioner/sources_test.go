@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	dynamicfake "k8s.io/client-go/dynamic/fake"
-	"k8s.io/client-go/informers"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
@@ -158,7 +157,7 @@ func newRestore(t *testing.T) (c *cluster, finalizers func() []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shared := informers.NewSharedInformerFactory(c.client, 0)
+	shared := fakeapi.NewInformers(c.client)
 	protection, err := source.NewProtection(source.ProtectionConfig{
 		DriverName: testDriver, Dynamic: client, Claims: shared.Core().V1().PersistentVolumeClaims(), Volumes: shared.Core().V1().PersistentVolumes(),
 		InUse: func(ref source.Ref) bool { return c.p.Needs(ref) },

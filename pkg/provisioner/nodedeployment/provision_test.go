@@ -14,7 +14,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -67,7 +66,7 @@ func newCluster(t *testing.T, a *api, capacities []int, getCapacity bool, change
 	})
 	for i, capacity := range capacities {
 		node := &nodeDriver{name: fmt.Sprintf("node-%d", i), capacity: capacity, created: map[string]bool{}}
-		factory := informers.NewSharedInformerFactory(a, 0)
+		factory := fakeapi.NewInformers(a)
 		cfg := Config{
 			Node: node.name, Place: at(t, map[string]string{"node": node.name}), Immediate: true, Client: a,
 			Classes: factory.Storage().V1().StorageClasses().Lister(),

@@ -22,7 +22,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/klog/v2"
@@ -173,7 +172,7 @@ func noSnapshotAPI(_, resource string) error {
 func (r *fixture) start() {
 	logger := textlogger.NewLogger(textlogger.NewConfig(textlogger.Output(r), textlogger.Verbosity(2)))
 	ctx, cancel := context.WithCancel(klog.NewContext(context.Background(), logger))
-	factory := informers.NewSharedInformerFactory(r.client, 0)
+	factory := fakeapi.NewInformers(r.client)
 	cfg := ProtectionConfig{
 		DriverName: testDriver, Dynamic: r.dynamic, InUse: r.inUse, SweepInterval: 5 * time.Minute,
 		Claims: factory.Core().V1().PersistentVolumeClaims(), Volumes: factory.Core().V1().PersistentVolumes(),

@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/informers"
 
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
@@ -524,7 +523,7 @@ func TestProtectWaitsNoLongerThanItsContext(t *testing.T) {
 }
 
 func TestConfigOfProtection(t *testing.T) {
-	factory := informers.NewSharedInformerFactory(newFixture().client, 0)
+	factory := fakeapi.NewInformers(newFixture().client)
 	good := ProtectionConfig{
 		DriverName: testDriver, Dynamic: newFixture().dynamic, InUse: func(Ref) bool { return false },
 		Volumes: factory.Core().V1().PersistentVolumes(),
@@ -543,7 +542,7 @@ func TestConfigOfProtection(t *testing.T) {
 		"RetryIntervalMax":   func(c *ProtectionConfig) { c.RetryIntervalStart, c.RetryIntervalMax = time.Second, time.Millisecond },
 	} {
 		cfg := good
-		cfg.Claims = informers.NewSharedInformerFactory(newFixture().client, 0).Core().V1().PersistentVolumeClaims()
+		cfg.Claims = fakeapi.NewInformers(newFixture().client).Core().V1().PersistentVolumeClaims()
 		change(&cfg)
 		if _, err := NewProtection(cfg); (err != nil) != (name != "") || err != nil && !strings.Contains(err.Error(), name) {
 			t.Errorf("%q: got %v", name, err)

@@ -13,7 +13,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/client-go/informers"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 
@@ -113,7 +112,7 @@ func (b brokenCSINodes) List(labels.Selector) ([]*storagev1.CSINode, error) { re
 func TestSourceNotifiesOnlyOfRelevantChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := fakeapi.New()
-		factory := informers.NewSharedInformerFactory(client, 0)
+		factory := fakeapi.NewInformers(client)
 		nodes, csiNodes := factory.Core().V1().Nodes(), factory.Storage().V1().CSINodes()
 		b, err := New(Config{DriverName: driver, Nodes: nodes.Lister(), CSINodes: csiNodes.Lister()})
 		if err != nil {
