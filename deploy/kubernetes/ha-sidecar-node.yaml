@@ -38,7 +38,6 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [get, list, watch]
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
@@ -73,7 +72,6 @@ rules:
   - apiGroups: [snapshot.storage.k8s.io]
     resources: [volumesnapshotcontents]
     verbs: [get]
-
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -117,7 +115,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # The journal of volumes that are being created.
@@ -137,7 +134,6 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, create, update]
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # CSIStorageCapacity objects and their owners.
@@ -160,7 +156,6 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get]
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -183,7 +178,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -254,8 +248,10 @@ spec:
           type: RuntimeDefault
       tolerations:
         - operator: Exists
-      containers:
-        - name: driver
+      # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
+      initContainers:
+        - restartPolicy: Always
+          name: driver
           image: csi-example-local:v1.0.0
           imagePullPolicy: IfNotPresent
           args:
@@ -278,6 +274,7 @@ spec:
               name: kubelet
             - mountPath: /data
               name: data
+      containers:
         -
           name: ha-sidecar
           image: registry.example.com/ha-sidecar:0.1.0
@@ -313,7 +310,7 @@ spec:
           resources:
             requests:
               cpu: 10m
-              memory: 40Mi
+              memory: 96Mi
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

@@ -59,7 +59,6 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [patch]
-
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 # Every controller records events and reads volumes. Cluster-wide controllers also read nodes.
@@ -84,7 +83,6 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments, csinodes]
     verbs: [get, list, watch]
-
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
 # Failover decisions: read-only.
@@ -104,9 +102,8 @@ rules:
     resources: [namespaces]
     verbs: [get, list, watch]
   - apiGroups: [storage.k8s.io]
-    resources: [csidrivers]
+    resources: [csidrivers, storageclasses]
     verbs: [get, list, watch]
-
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
 # Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
@@ -138,7 +135,6 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [patch, delete]
-
 ---
 # Source: ha-sidecar/templates/rbac-health.yaml
 # Health: reads which pods use which volumes, the kubelets' reports and their heartbeats. On claims it
@@ -169,7 +165,6 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [patch]
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # Provision and delete. Claims are patched to select a node, to reschedule, and to protect the source of
@@ -204,7 +199,6 @@ rules:
   - apiGroups: [snapshot.storage.k8s.io]
     resources: [volumesnapshotcontents]
     verbs: [get]
-
 ---
 # Source: ha-sidecar/templates/rbac-attacher.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -270,7 +264,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -314,7 +307,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -336,7 +328,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 # The leases: ours, and those of the sidecars that are replaced.
@@ -365,7 +356,6 @@ rules:
       - external-attacher-leader-csi-example-com
       - external-health-monitor-leader-csi-example-com
     verbs: [get, update]
-
 ---
 # Source: ha-sidecar/templates/rbac-health.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -384,7 +374,6 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch]
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 # The journal of volumes that are being created.
@@ -404,7 +393,6 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, create, update]
-
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -427,7 +415,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-health.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -522,8 +509,10 @@ spec:
             matchLabels:
               app.kubernetes.io/name: ha-sidecar
               app.kubernetes.io/instance: csi
-      containers:
-        - name: driver
+      # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
+      initContainers:
+        - restartPolicy: Always
+          name: driver
           image: csi-example-driver:v1.0.0
           imagePullPolicy: IfNotPresent
           args:
@@ -540,6 +529,7 @@ spec:
             readOnlyRootFilesystem: true
           volumeMounts:
             - {name: socket, mountPath: /run/csi}
+      containers:
         -
           name: ha-sidecar
           image: registry.example.com/ha-sidecar:0.1.0
@@ -582,7 +572,7 @@ spec:
           resources:
             requests:
               cpu: 10m
-              memory: 40Mi
+              memory: 96Mi
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

@@ -26,8 +26,10 @@ var (
 	changedAPI    = map[string]string{}
 	changedFlags  = map[string]string{}
 	changedValues = map[string]string{
-		"priorityClassName":        "some clusters admit no pod with the old one outside kube-system",
-		"sidecar.image.repository": "the old default named a third party's image",
+		"sidecar.resources.requests.memory":     "the old request was below what the program uses",
+		"nodeMonitor.resources.requests.memory": "likewise",
+		"priorityClassName":                     "some clusters admit no pod with the old one outside kube-system",
+		"sidecar.image.repository":              "the old default named a third party's image",
 	}
 )
 

@@ -149,6 +149,7 @@ func (w *world) controllerManagerRestarts(t *testing.T) {
 // kube-controller-manager restarts during a fence, misses the detach and waits for the node to unmount the
 // volume. An event on the node recommends a reboot, and only then is the move reported as done.
 func TestControllerManagerMissesTheDetach(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, ControllerManagerApart: true,
 		Values:      enforceValues(),

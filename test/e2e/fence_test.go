@@ -172,6 +172,7 @@ func (db *database) forceDelete(ctx context.Context) {
 // A user force-deletes an evicted pod that is stuck. The node cannot unmount the volume, but the volume is
 // still fenced and detached.
 func TestPodIsForceDeletedInTheMiddleOfAMove(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1,
 		Values:      enforceValues(),

@@ -13,6 +13,7 @@ import (
 
 // Drivers for CSI 1.12 or older only report whether a volume is abnormal, without a cause or a node.
 func TestLegacyDialect(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Health: "legacy", SidecarArgs: quickArgs,
 		Values: enforceValues("health.interval=500ms"),

@@ -54,6 +54,7 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 // and the database moves without lost or duplicated lines. After a reboot, the node regains access before
 // its hold is released.
 func TestNetworkFence(t *testing.T) {
+	t.Parallel()
 	w := networkWorld(t, "--network-fence")
 	ctx := testContext(t)
 	db := w.startDatabase(ctx, t, "network-fence", "")
@@ -160,6 +161,7 @@ func (w *world) publishAddress(ctx context.Context, t *testing.T, node, cidr str
 // If the driver does not support NetworkFence, no pod is moved off a node that may still be writing, and
 // an event explains why.
 func TestNetworkFenceUnsupported(t *testing.T) {
+	t.Parallel()
 	w := networkWorld(t)
 	ctx := testContext(t)
 	db := w.startDatabase(ctx, t, "no-network-fence", "")

@@ -29,6 +29,7 @@ import (
 // The nodecontroller as a library, with the admission, patches and preconditions of a real API
 // server. The test is the kubelet of its nodes.
 func TestNodeControllerLibrary(t *testing.T) {
+	t.Parallel()
 	cluster, err := testcluster.Start(t.Context(), testcluster.Config{Without: []string{"kube-controller-manager", "kube-scheduler"}})
 	rig.Must(t, err)
 	t.Cleanup(func() { rig.Must(t, cluster.Stop()) })

@@ -22,6 +22,7 @@ import (
 // Without Kubernetes' node lifecycle controller, the nodecontroller evicts the pods of a dead node and
 // restores the node when it returns. It runs with the RBAC rules from the docs.
 func TestNodeController(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1, Values: quickValues, SidecarArgs: quickArgs, NodeArgs: []string{"--lease-duration=4s"},
 		ControllerManagerApart: true,

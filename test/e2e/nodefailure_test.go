@@ -37,6 +37,7 @@ func nodesWorld(t *testing.T, changes ...func(*rig.Config)) *world {
 // The database moves soon after Kubernetes marks its node unreachable. No line is lost or duplicated, even
 // if the old process keeps writing.
 func TestNodeFails(t *testing.T) {
+	t.Parallel()
 	w := nodesWorld(t)
 	for _, tc := range []struct {
 		name  string
@@ -81,6 +82,7 @@ func TestNodeFails(t *testing.T) {
 
 // With --node-failure=lease, the database moves before Kubernetes marks the node unreachable.
 func TestNodeFailsByItsLease(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 2, Replicas: 1,
 		Values:      append([]string{"failover.mode=enforce", "failover.fence=unpublish"}, quickValues...),

@@ -29,6 +29,7 @@ import (
 
 // Neither the driver nor Kubernetes reports the health of volumes here: the node monitors do.
 func TestNodeMonitor(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Health: "none", FeatureGates: "CSIVolumeHealth=false",
 		Values:      enforceValues("nodeMonitor.enabled=true", "nodeMonitor.interval=2s", "nodeMonitor.timeout=6s"),

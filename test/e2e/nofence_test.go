@@ -17,6 +17,7 @@ import (
 
 // Runs without a fence and with the default limit on failing nodes, which is one of three.
 func TestWithoutFence(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Nodes: 3, Replicas: 1, Values: append(append([]string{"failover.mode=enforce"}, quickValues...), "health.confirmAfter=3s"),
 		SidecarArgs: append([]string{"--storm-cooldown=20s"}, quickArgs...),

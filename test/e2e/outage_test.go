@@ -30,6 +30,7 @@ type outage struct {
 // After a storage outage, every pod has a dead mount that only the node monitors detect. All databases
 // write again without manual intervention.
 func TestPodsLeaveDeadMountsAfterAnOutage(t *testing.T) {
+	t.Parallel()
 	lasts, bound := 5*time.Second, 5*time.Minute
 	cfg := rig.Config{
 		Nodes: 3, Replicas: 2, Health: "none", FeatureGates: "CSIVolumeHealth=false",

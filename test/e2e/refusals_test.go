@@ -200,6 +200,7 @@ func (w *world) otherVolume(ctx context.Context, t *testing.T, name string) {
 // Three replicas with anti-affinity run on three nodes. The one whose volume fails is not moved, and no
 // move is announced, until another replica frees a node.
 func TestUnschedulableReplicaIsNotMoved(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1, Values: quickValues, SidecarArgs: quickArgs})
 	setup := testContext(t)
 	apart := func(p *v1.PodTemplateSpec) {

@@ -81,6 +81,7 @@ func TestDebugPageShowsUncertainVolume(t *testing.T) {
 // Unreadable journal records are preserved, counted and reported on the ConfigMap. Their claims are not
 // provisioned.
 func TestUnreadableRecordsAreKept(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{Replicas: 1})
 	s := newScenario(t, w)
 	s.createClass()

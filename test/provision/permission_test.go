@@ -22,6 +22,7 @@ import (
 // A missing permission blocks only the operation that needs it. An event names the permission, and the
 // operation resumes once it is granted.
 func TestPermissionsAreMissing(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{
 		Replicas: 1, DriverArgs: []string{fmt.Sprintf("--capacity=%d", int64(1)<<40)},
 		Values: []string{"provisioner.capacity=true"}, SidecarArgs: []string{"--capacity-ownerref-level=-1"},

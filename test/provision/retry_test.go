@@ -21,6 +21,7 @@ const retryWithin = 15 * time.Second
 
 // Fixing an object or a permission triggers a retry within 15 seconds, even if the backoff is minutes.
 func TestCorrectionTriggersRetry(t *testing.T) {
+	t.Parallel()
 	w := ownWorld(t, rig.Config{Nodes: len(zones), Topology: zones, Replicas: 1, SidecarArgs: []string{"--retry-interval-start=4m", "--retry-interval-max=5m"}})
 	w.forbids = true
 	for name, test := range map[string]func(*scenario){
