@@ -101,14 +101,24 @@ func (f *Fencer) possibleAddresses(node *v1.Node) []string {
 	return append(f.knownAddresses(node.Name), statusAddresses(node, v1.NodeInternalIP, v1.NodeExternalIP)...)
 }
 
+// recordedAddresses are those of the node's unreleased fences, except its InternalIPs. An earlier leader may have
+// read them from a CSIAddonsNode that is gone.
+func (f *Fencer) recordedAddresses(node *v1.Node, internal []string) []string {
+	rec, _ := f.recordOf(node) // record reports an unreadable one
+	if rec.Released {
+		return nil
+	}
+	return slices.DeleteFunc(cidrsOf(rec.Fences), func(cidr string) bool { return slices.Contains(internal, cidr) })
+}
+
 // chooseAddresses returns what to block, given the fence of the node's InternalIPs. assumed is true if
 // nothing shows that the storage cluster sees the node there.
-func (f *Fencer) chooseAddresses(ctx context.Context, node string, internal volume.NetworkFence) (cidrs []string, assumed bool, err error) {
-	stated := len(f.cfg.Addresses.byNode[node]) > 0
+func (f *Fencer) chooseAddresses(ctx context.Context, node *v1.Node, internal volume.NetworkFence) (cidrs []string, assumed bool, err error) {
+	stated := len(f.cfg.Addresses.byNode[node.Name]) > 0
 	if _, err := f.published.refresh(ctx, f.cachedNodes()); err != nil && !stated {
 		return nil, false, err
 	}
-	published, known := f.published.of(node), f.knownAddresses(node)
+	published, known, recorded := f.published.of(node.Name), f.knownAddresses(node.Name), f.recordedAddresses(node, internal.CIDRs)
 	switch {
 	case stated:
 		return known, false, nil
@@ -116,16 +126,16 @@ func (f *Fencer) chooseAddresses(ctx context.Context, node string, internal volu
 		return nil, false, published.err
 	case published.covers(internal.Parameters[volume.ClusterParameter]):
 		return known, false, nil
-	case len(known) > 0:
+	case len(known) > 0 || len(recorded) > 0:
 		// Two cluster IDs may name one storage cluster, or two on different networks.
-		return sortedSet(known, internal.CIDRs), !f.cfg.Addresses.internalIP, nil
+		return sortedSet(known, recorded, internal.CIDRs), !f.cfg.Addresses.internalIP, nil
 	case f.cfg.Addresses.internalIP:
 		return internal.CIDRs, false, nil
 	}
 	for _, other := range f.cachedNodes() {
 		if seen := f.knownAddresses(other.Name); len(seen) > 0 && overlap(seen, statusAddresses(other, v1.NodeInternalIP)) == "" {
 			return nil, false, fmt.Errorf("the address at which the storage sees node %[1]s is unknown, and it sees node %[2]s at %[3]s, not at its InternalIP. "+
-				"State the address with --fence-addresses=%[1]s=ADDRESS", node, other.Name, seen[0])
+				"State the address with --fence-addresses=%[1]s=ADDRESS", node.Name, other.Name, seen[0])
 		}
 	}
 	return internal.CIDRs, true, nil

@@ -116,6 +116,27 @@ func TestPublishedAddressesOutliveTheirObject(t *testing.T) {
 	}
 }
 
+// The first leader has recorded the published address, but its call has failed.
+func TestNewLeaderBlocksTheRecordedAddresses(t *testing.T) {
+	for name, stated := range map[string][]string{"nothing": nil, "InternalIP": {"InternalIP"}, "another node": {"n2=10.9.0.2"}} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(f *fixture) {
+				f.addNode("n2", "10.0.0.2")
+				f.publish(driverName, "NODE", "n1", "100.64.0.6/32")
+				f.err = errors.New("unavailable")
+				f.wantRefusal("a", "unavailable")
+				if err := f.dynamic.Tracker().Delete(addonsNodes, "rook", driverName+"NODEn1"); err != nil {
+					f.t.Fatal(err)
+				}
+				f.err, f.calls = nil, nil
+				f.start(stated...)
+				f.mustFence("a")
+				f.wantCalls("fence [10.0.0.1/32 100.64.0.6/32] map[clusterID:one] map[key:k] recorded")
+			})
+		})
+	}
+}
+
 func TestAssumedAddressesAreReportedAtTheStart(t *testing.T) {
 	run(t, func(f *fixture) {
 		advance(time.Hour)

@@ -166,7 +166,7 @@ func (f *Fencer) fence(ctx context.Context, node *v1.Node, fence volume.NetworkF
 		return err
 	}
 	var assumed bool
-	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node.Name, fence); err != nil {
+	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node, fence); err != nil {
 		return err
 	}
 	if err := f.mustSpareLiveNodes(ctx, node.Name, fence.CIDRs); err != nil {
