@@ -142,7 +142,7 @@ func (m *Monitor) stale(c check, now time.Time) Waiting {
 	switch {
 	case c.origin.source != volume.SourceNode && !m.leases.fresh(c.node, now):
 		return WaitingForLease
-	case c.origin.source == volume.SourceNodeMonitor && !m.reports.fresh(c.node, now):
+	case c.origin.source == volume.SourceNodeMonitor && (!m.reports.fresh(c.node, now) || m.stallOutdated(c, now)):
 		return WaitingForReport
 	}
 	return ""

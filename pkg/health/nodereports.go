@@ -120,6 +120,14 @@ func (m *Monitor) checkReports(now time.Time) {
 	}
 }
 
+// stallOutdated reports whether a check would confirm a stall from a report that is too old for that.
+// Each renewal of the node's Lease starts such a check.
+func (m *Monitor) stallOutdated(c check, now time.Time) bool {
+	return now.Sub(m.reports.nodes[c.node].at) > stallGrace && slices.ContainsFunc(c.keys, func(key volume.Key) bool {
+		return m.tracker.byOrigin[c.origin].Has(key) && m.tracker.entries[key].observations[c.origin].stalled
+	})
+}
+
 // readReport reads the report from the API server.
 func (m *Monitor) readReport(ctx context.Context, node string) ([]volume.Reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)

@@ -79,6 +79,9 @@ func TestStallThatIsNoLongerReportedDoesNotLast(t *testing.T) {
 			r.confirmReport(volStalls)
 			r.waitRenewing(100 * time.Second)
 			r.wantVerdicts(unconfirmedOnN1)
+			r.renew("n1") // the kubelet's renewal says nothing about the stall
+			r.flush()
+			r.wantVerdicts(unconfirmedOnN1)
 			r.monitorReports(volStalls)
 			r.wantStalled(true)
 		})
