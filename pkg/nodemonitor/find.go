@@ -140,7 +140,14 @@ func (h *host) blockVolumes(found map[volume.Handle][]target) error {
 // staged reports whether the volume may still be staged.
 func (h *host) staged(handle volume.Handle) bool {
 	_, err := os.Lstat(filepath.Join(h.stagingDir(handle), volumeDataFile))
-	return !gone(err) || !h.inKubeletDir()
+	if !gone(err) || !h.inKubeletDir() {
+		return true
+	}
+	files, err := glob(h.kubeletDir, blockVolumes, "*", "data", volumeDataFile)
+	return err != nil || slices.ContainsFunc(files, func(file string) bool {
+		data, err := h.readData(file)
+		return err != nil || data != nil && data.DriverName == h.driver && data.VolumeHandle == string(handle)
+	})
 }
 
 func (h *host) stagingDir(handle volume.Handle) string {

@@ -125,3 +125,14 @@ func TestSubPathsOnNFS(t *testing.T) {
 		}
 	}
 }
+
+func TestARawBlockVolumeIsStagedWhileTheKubeletHasItsData(t *testing.T) {
+	m := newMachine(t)
+	if m.staged("raw") {
+		t.Error("an unknown volume counts as staged")
+	}
+	m.lay(blockVolumes + `/pv-raw/data/vol_data.json = {"driverName":"` + driver + `","volumeHandle":"raw"}`)
+	if !m.staged("raw") || m.staged("other") {
+		t.Errorf("staged: raw %v, other %v; want only raw", m.staged("raw"), m.staged("other"))
+	}
+}

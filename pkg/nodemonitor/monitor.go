@@ -110,6 +110,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 			m.find(ctx, now)
 		}
 		m.states.unstage(m.host.staged, now)
+		if m.states.anyLeaving(m.host.staged) {
+			m.reports.extendHoldPoll(now)
+		}
 		m.states.expire(now)
 		results = m.startChecks(ctx, m.states.start(now))
 		m.logChanges(klog.FromContext(ctx), now)

@@ -399,6 +399,27 @@ func TestCleanVolumes(t *testing.T) {
 	})
 }
 
+// The pod is deleted early in a stall. The volume cannot be unstaged, and is fenced at the stall timeout.
+func TestAVolumeThatIsFencedLongAfterItsPodLeftIsReportedClean(t *testing.T) {
+	run(t, []volume.Handle{"a"}, func(s *fixture) {
+		s.set(func() { s.remains["a"] = true; delete(s.results, "a") })
+		s.sleep(10 * time.Minute)
+		s.hold(volume.HoldRecord{Time: metav1.Now(), Volumes: []volume.HeldVolume{{PV: "pv-a", Handle: "a", Fenced: true}}})
+		s.set(func() { s.remains["a"] = false })
+		s.sleep(holdPollInterval + DefaultInterval)
+		if clean := s.report().Clean; len(clean) != 1 {
+			t.Errorf("the clean volumes are %v, want a", clean)
+		}
+		s.hold(volume.HoldRecord{})
+		s.sleep(holdPollWindow + time.Minute)
+		s.client.ClearActions()
+		s.sleep(time.Hour)
+		if actions := s.client.Actions(); len(actions) != 0 {
+			t.Errorf("requests after the hold has ended: %v", actions)
+		}
+	})
+}
+
 func TestConfigNamesWhatIsWrong(t *testing.T) {
 	for want, cfg := range map[string]Config{
 		"nodemonitor: DriverName is missing":                  {},

@@ -100,6 +100,14 @@ func (r *reporter) volumeUnmounted() {
 	r.wake()
 }
 
+// extendHoldPoll keeps the polling up for a volume that is still staged. It may be fenced at any time,
+// such as at the end of its stall timeout.
+func (r *reporter) extendHoldPoll(now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.holdUntil = now.Add(holdPollWindow)
+}
+
 func (r *reporter) wake() {
 	select {
 	case r.changed <- struct{}{}:

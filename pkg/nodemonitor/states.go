@@ -44,10 +44,15 @@ type states struct {
 	volumes           map[volume.Handle]*volumeState
 	// inherited has the volumes that the previous process reported as failing, until they pass a check.
 	inherited sets.Set[volume.Handle]
+	// leaving has the volumes that were unmounted, until they are unstaged.
+	leaving sets.Set[volume.Handle]
 }
 
 func newStates(interval, timeout time.Duration) *states {
-	return &states{interval: interval, timeout: timeout, volumes: map[volume.Handle]*volumeState{}, inherited: sets.New[volume.Handle]()}
+	return &states{
+		interval: interval, timeout: timeout, volumes: map[volume.Handle]*volumeState{},
+		inherited: sets.New[volume.Handle](), leaving: sets.New[volume.Handle](),
+	}
 }
 
 // inherit loads the failures of the previous process's report. The leader does not treat absence as a
@@ -77,6 +82,7 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 			s.volumes[handle], v = fresh, fresh
 		}
 		v.targets, v.mounted = targets, true
+		s.leaving.Delete(handle)
 	}
 	for handle, v := range s.volumes {
 		if _, ok := found[handle]; ok {
@@ -84,6 +90,7 @@ func (s *states) update(found map[volume.Handle][]target, now time.Time) (unmoun
 		}
 		if v.mounted {
 			unmounted = true
+			s.leaving.Insert(handle)
 			v = &volumeState{recoveredAt: v.recoveredAt, condition: v.damage()}
 			s.volumes[handle] = v
 		}
@@ -102,6 +109,12 @@ func (s *states) unstage(staged func(volume.Handle) bool, now time.Time) {
 			v.condition, v.recoveredAt = nil, now
 		}
 	}
+}
+
+// anyLeaving reports whether a volume that was unmounted is still staged.
+func (s *states) anyLeaving(staged func(volume.Handle) bool) bool {
+	maps.DeleteFunc(s.leaving, func(handle volume.Handle, _ sets.Empty) bool { return !staged(handle) })
+	return len(s.leaving) > 0
 }
 
 // damage is the volume's condition if only its mount is broken, which outlasts its pods.
