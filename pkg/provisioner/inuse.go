@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	k8slabels "k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/unbound"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -59,18 +60,49 @@ func (ctrl *ProvisionController) checkUnclaimed(ctx context.Context, pv *v1.Pers
 }
 
 // checkNotReused refuses to delete a volume that is named after its claim while a claim of that name
-// exists. The driver may have given that claim the same volume under another ID.
+// exists, or has left a volume to keep. The driver may have given that claim the same volume under
+// another ID.
 func (ctrl *ProvisionController) checkNotReused(ctx context.Context, pv *v1.PersistentVolume) error {
-	ref, src := pv.Spec.ClaimRef, ctrl.csiVolume(pv)
-	if ref == nil || src == nil || !(unbound.Volume{Name: pv.Name, ID: src.VolumeHandle}).IDContains(ref.Name) {
+	if !ctrl.namedAfterClaim(pv) {
 		return nil
 	}
-	if claim, err := ctrl.liveClaimByName(ctx, ref.Namespace, ref.Name); claim == nil {
+	ref, why := pv.Spec.ClaimRef, "which exists and may use the same volume"
+	claim, err := ctrl.liveClaimByName(ctx, ref.Namespace, ref.Name)
+	if err != nil {
 		return err
 	}
-	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: its ID contains the name of claim %s/%s, which exists and may use the same volume. "+
+	if claim == nil {
+		other := ctrl.keptNamesake(pv)
+		if other == nil {
+			return nil
+		}
+		why = fmt.Sprintf("whose PersistentVolume %s is %s and may refer to the same volume", other.Name, stateOf(other))
+	}
+	return ctrl.refuseDeletion(pv, fmt.Sprintf("The volume is not deleted: its ID contains the name of claim %s/%s, %s. "+
 		"To keep the data, set persistentVolumeReclaimPolicy to Retain and delete PersistentVolume %s. "+
-		`To delete the data, run kubectl patch pv %[3]s -p '{"spec":{"claimRef":{"name":"deleted-claim"}}}'`, ref.Namespace, ref.Name, pv.Name))
+		`To delete the data, run kubectl patch pv %[4]s -p '{"spec":{"claimRef":{"name":"deleted-claim"}}}'`, ref.Namespace, ref.Name, why, pv.Name))
+}
+
+// namedAfterClaim reports whether the ID of a volume contains the name in its claimRef.
+func (ctrl *ProvisionController) namedAfterClaim(pv *v1.PersistentVolume) bool {
+	ref, src := pv.Spec.ClaimRef, ctrl.csiVolume(pv)
+	return ref != nil && src != nil && unbound.Volume{Name: pv.Name, ID: src.VolumeHandle}.IDContains(ref.Name)
+}
+
+// keptNamesake returns another of our PersistentVolumes that is named after the same claim and is not
+// due for deletion, or nil. It takes the first by name, so that the event does not change.
+func (ctrl *ProvisionController) keptNamesake(pv *v1.PersistentVolume) (first *v1.PersistentVolume) {
+	pvs, _ := ctrl.volumes.List(k8slabels.Everything()) // listers do not fail
+	for _, other := range pvs {
+		ref := other.Spec.ClaimRef
+		if ref == nil || ref.Namespace != pv.Spec.ClaimRef.Namespace || ref.Name != pv.Spec.ClaimRef.Name || other.UID == pv.UID {
+			continue
+		}
+		if ctrl.rules.ourVolume(other) && ctrl.namedAfterClaim(other) && !ctrl.rules.shouldDelete(other) && (first == nil || other.Name < first.Name) {
+			first = other
+		}
+	}
+	return first
 }
 
 // claimOf returns the claim that is bound to a PersistentVolume or names it in spec.volumeName, or

@@ -78,8 +78,9 @@ func rejected(err error) bool {
 	return apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsForbidden(err) || apierrors.IsRequestEntityTooLargeError(err)
 }
 
-// abandoned reports whether a claim is deleted or bound to another volume. It reads the claim from
-// the API server if it is not cached, or if a stale cache could get older data deleted.
+// abandoned reports whether a claim is deleted, even if a finalizer still keeps it, or is bound to
+// another volume. It reads the claim from the API server if it is not cached, or if a stale cache
+// could get older data deleted.
 func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) (gone bool, err error) {
 	current := ctrl.cachedClaim(claim.UID)
 	if current == nil || pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete && ctrl.requestKeepReason(claim, pv) != "" {
@@ -87,7 +88,7 @@ func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.Persis
 			return false, err
 		}
 	}
-	return current == nil || boundElsewhere(current, pv.Name), nil
+	return current == nil || current.DeletionTimestamp != nil && current.Spec.VolumeName == "" || boundElsewhere(current, pv.Name), nil
 }
 
 // handleSaved reports the success and finishes the operation.

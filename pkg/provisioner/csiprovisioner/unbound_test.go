@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -243,20 +244,46 @@ func TestVolumeOfAReplacedRequestIsDeletedOnlyIfItIsAnother(t *testing.T) {
 	}
 }
 
-// The claim was bound, and is deleted and applied again. Its new volume is the old directory.
+// The claim was bound, and is deleted and applied again. Its new volume is the old directory. Later the new
+// claim is deleted too.
 func TestDirectoryOfANewClaimIsNotDeletedForTheOldOne(t *testing.T) {
+	for policy, deletions := range map[v1.PersistentVolumeReclaimPolicy]int{policyDelete: 2, policyRetain: 0} {
+		runInBubble(t, string(policy), func(t *testing.T) {
+			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
+			c.driver.serveDirectory()
+			c.advance(time.Second)
+			c.deleteClaim()
+			c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
+			events := c.releaseAbandoned()
+			c.wantNoDeletion()
+			wantEvent(t, events, "its ID contains the name of claim ns/data, which exists")
+			fakeapi.Edit(c.client, "", "pvc-uid-2", func(pv *v1.PersistentVolume) { pv.Spec.PersistentVolumeReclaimPolicy = policy })
+			c.deleteClaim()
+			c.setReleased(fakeapi.Get[v1.PersistentVolume](c.client, "", "pvc-uid-2"))
+			events = c.advance(time.Minute)
+			c.wantCalls(2, deletions)
+			if policy == policyRetain {
+				wantEvent(t, events, "PersistentVolume pvc-uid-2 is Released with the policy Retain")
+			}
+		})
+	}
+}
+
+// A finalizer keeps the deleted claim until the server is back.
+func TestOlderDataOutlivesATerminatingPendingClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"subDir": "${pvc.metadata.name}"}), claim())
+		c.driver.failWith(answered(codes.Internal))
+		c.advance(5 * time.Second)
+		fakeapi.Edit(c.client, "ns", "data", func(c *v1.PersistentVolumeClaim) {
+			c.Finalizers, c.DeletionTimestamp = []string{"kubernetes.io/pvc-protection"}, new(metav1.Now())
+		})
 		c.driver.serveDirectory()
-		c.advance(time.Second)
-		c.deleteClaim()
-		c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
-		events := c.releaseAbandoned()
+		events := c.advance(time.Minute)
+		fakeapi.Edit(c.client, "ns", "data", func(c *v1.PersistentVolumeClaim) { c.Finalizers = nil })
+		c.releaseAbandoned()
 		c.wantNoDeletion()
-		wantEvent(t, events, "its ID contains the name of claim ns/data")
-		c.deleteClaim()
-		c.advance(time.Minute)
-		c.wantCalls(2, 1)
+		wantEvent(t, events, "the parameter subDir is a template")
 	})
 }
 
