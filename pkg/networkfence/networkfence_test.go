@@ -138,7 +138,8 @@ func TestCallsOfAnEarlierLeaderAreAwaited(t *testing.T) {
 			{func() error { return f.fencer.Fence(f.t.Context(), attachment("a")) }, time.Minute},
 			{func() error { return f.fencer.Unfence(f.t.Context(), "n1") }, time.Minute},
 		} {
-			if err := c.do(); err != nil || time.Since(began) != c.want {
+			// A write that conflicts with the Fencer's own reconcile is retried after milliseconds.
+			if err := c.do(); err != nil || time.Since(began).Truncate(time.Second) != c.want {
 				f.t.Errorf("%d: %v after %v, want %v", i, err, time.Since(began), c.want)
 			}
 		}
