@@ -151,7 +151,7 @@ func (r *rig) node(id string, flags ...string) *nodeRig {
 	var err error
 	p.conn, err = grpc.NewClient(p.endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		// The process needs a moment; the default would wait for a second then.
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{
+		grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: time.Minute, Backoff: backoff.Config{
 			BaseDelay: 10 * time.Millisecond, Multiplier: 1, MaxDelay: 10 * time.Millisecond}}))
 	r.must(err)
 	p.ctl, err = simctl.Dial(control)
