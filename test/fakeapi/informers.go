@@ -5,6 +5,7 @@ import (
 	"time"
 	_ "unsafe" // for go:linkname
 
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -25,6 +26,10 @@ func NewResyncingInformers(client kubernetes.Interface, resync time.Duration) in
 	return checkedFactory{
 		detector: detector,
 		SharedInformerFactory: informers.NewSharedInformerFactoryWithOptions(client, resync, informers.WithTransform(func(obj any) (any, error) {
+			// A new watch of client-go's fake sends the server's own objects.
+			if stored, ok := obj.(runtime.Object); ok {
+				obj = stored.DeepCopyObject()
+			}
 			obj, err := transform(obj)
 			detector.AddObject(obj)
 			return obj, err
