@@ -92,8 +92,8 @@ TESTFLAGS ?=
 export RAPID_SEED ?= 1
 # Tests that need root, a cluster or a program in bin/ have this build tag.
 TAG := -tags=integration
-# These suites start control planes. They mostly wait, so several run at once.
-SUITES := /test/(attach|binary|chart|compat|e2e|failures|faults|nodemonitor|provision|virtualnode)$$
+# These suites start control planes. They mostly wait, so several run at once, the longest first.
+SUITES := e2e attach provision binary compat failures faults nodemonitor chart virtualnode
 # report NAME FORMAT runs go test, and keeps the results for .ci/run.
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
 
@@ -125,11 +125,11 @@ smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs ## T
 
 .PHONY: integration
 integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity (same needs as test)
-	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -Ev '$(SUITES)')
+	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(BIN)/csi-attacher $(RELEASED) $(BIN)/apidiff $(BIN)/gotestsum race mkfs ## All suites on a real control plane (same needs as test)
-	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 3 -parallel 4 -timeout 60m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -E '$(SUITES)')
+e2e: $(RIG) $(BIN)/csi-attacher $(RELEASED) $(BIN)/apidiff $(BIN)/gotestsum race mkfs ## The suites on a real control plane; PKGS=./test/e2e TESTFLAGS="-run TestX" (same needs as test)
+	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 3 -parallel 4 -timeout 60m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/%),$(PKGS))
 
 .PHONY: test-localcluster
 test-localcluster: $(BIN)/gotestsum ## Tests of localcluster
