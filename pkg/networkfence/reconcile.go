@@ -35,7 +35,7 @@ const (
 func (f *Fencer) Run(ctx context.Context) error {
 	defer time.AfterFunc(f.cfg.HoldOff, func() { close(f.holdOffOver); f.trigger() }).Stop()
 	if f.awaitCaches(ctx) != nil {
-		return nil //nolint:nilerr // ctx has ended
+		return nil // ctx has ended
 	}
 	reconcile, refresh := time.NewTicker(reconcilePeriod), time.NewTicker(refreshPeriod)
 	defer reconcile.Stop()

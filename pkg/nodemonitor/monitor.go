@@ -31,8 +31,6 @@ type Monitor struct {
 	reports *reporter
 	// found is when the volumes were last found, in Unix nanoseconds.
 	found atomic.Int64
-	// logged has the failures that were logged and have not ended.
-	logged map[volume.Handle]*volume.Condition
 }
 
 // hostInterface lets tests replace host.
@@ -79,7 +77,6 @@ func newMonitor(cfg Config, host hostInterface) (*Monitor, error) {
 		cfg: cfg, metrics: metrics, host: host,
 		states:  newStates(cfg.Interval, cfg.Timeout),
 		results: make(chan result),
-		logged:  map[volume.Handle]*volume.Condition{},
 		reports: newReporter(cfg, metrics, host),
 	}
 	m.found.Store(cfg.Clock.Now().UnixNano())
@@ -102,6 +99,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	defer ticker.Stop()
 	var findAt time.Time
 	var results []result
+	logged := map[volume.Handle]*volume.Condition{}
 	for {
 		now := m.cfg.Clock.Now()
 		m.finish(ctx, results, now)
@@ -115,7 +113,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		}
 		m.states.expire(now)
 		results = m.startChecks(ctx, m.states.start(now))
-		m.logChanges(klog.FromContext(ctx), now)
+		m.logChanges(klog.FromContext(ctx), logged, now)
 		volumes := m.states.report(now)
 		m.metrics.failing.Set(float64(countFailing(volumes)))
 		m.reports.set(volumes)
@@ -168,21 +166,21 @@ func (m *Monitor) Alive() error {
 // Ready returns nil if Config.KubeletDir is the kubelet's directory and the last report was written.
 func (m *Monitor) Ready() error { return errors.Join(m.host.checkKubeletDir(), m.reports.ready()) }
 
-// logChanges logs the failures that have begun, changed or ended since the last call.
-func (m *Monitor) logChanges(logger klog.Logger, now time.Time) {
+// logChanges logs the failures that have begun, changed or ended since they were put into logged.
+func (m *Monitor) logChanges(logger klog.Logger, logged map[volume.Handle]*volume.Condition, now time.Time) {
 	for handle, v := range m.states.volumes {
 		c := v.condition
-		if c == nil || c == m.logged[handle] {
+		if c == nil || c == logged[handle] {
 			continue
 		}
-		m.logged[handle] = c
+		logged[handle] = c
 		var paths []string
 		for _, t := range v.targets {
 			paths = append(paths, t.path)
 		}
 		logger.Info("Volume is failing", "volumeHandle", handle, "kind", c.Kind, "reason", c.Reason, "message", c.Message, "paths", paths)
 	}
-	for handle, c := range m.logged {
+	for handle, c := range logged {
 		switch v := m.states.volumes[handle]; {
 		case v != nil && v.condition != nil:
 			continue
@@ -191,7 +189,7 @@ func (m *Monitor) logChanges(logger klog.Logger, now time.Time) {
 		default:
 			logger.Info("Failing volume was unmounted", "volumeHandle", handle, "reason", c.Reason)
 		}
-		delete(m.logged, handle)
+		delete(logged, handle)
 	}
 }
 

@@ -31,7 +31,6 @@ type FailoverOptions struct {
 	OverridePDB   bool
 	// NodeFailure is nodeNotReady or nodeLease.
 	NodeFailure string
-	Network     NetworkFenceOptions
 }
 
 // The values of --node-failure.
@@ -42,7 +41,7 @@ const (
 
 func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	f := &o.Failover
-	f.Network.addFlags(fs)
+	o.NetworkFence.addFlags(fs)
 	fs.StringVar(&f.MaxFailingNodes, "max-failing-nodes", f.MaxFailingNodes, "circuit breaker: number or percentage of nodes that may fail at once")
 	fs.DurationVar(&f.Policy.StormCooldown, "storm-cooldown", f.Policy.StormCooldown, "pause of the open circuit breaker before a trial move")
 	fs.DurationVar(&f.Policy.HoldOff, "hold-off", f.Policy.HoldOff, "pause after a start or change of leader; must cover the old --timeout")
@@ -66,7 +65,7 @@ func (o *Options) validateFailover(errs *flagErrors) {
 	errs.addIf(f.NodeFailure == nodeLease && f.Fence == string(failover.FenceNone),
 		"--node-failure=lease needs --fence=unpublish or network: while a node is still Ready, only a fence ensures that it has stopped writing")
 	errs.addIf(o.CSIAddonsAddress != "" && f.Fence != string(failover.FenceNetwork), "--csi-addons-address needs --fence=network")
-	f.Network.validate(errs, f.Fence)
+	o.NetworkFence.validate(errs, f.Fence)
 	err := o.policy("driver.example.com").Validate()
 	errs.addIf(err != nil, "%w", err)
 }
@@ -143,7 +142,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	case failover.FenceUnpublish:
 		options = append(options, hacontroller.WithFencer(unpublishFence{c.attacher}))
 	case failover.FenceNetwork:
-		fencer, err := f.Network.build(d, c)
+		fencer, err := d.opts.NetworkFence.build(d, c)
 		if err != nil {
 			return nil, fmt.Errorf("creating the network fence: %w", err)
 		}

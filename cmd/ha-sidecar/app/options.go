@@ -46,10 +46,11 @@ type Options struct {
 	Capacity       CapacityOptions
 	NodeController NodeControllerOptions
 
-	Health   HealthOptions
-	Failover FailoverOptions
-	Leader   LeaderOptions
-	Upstream UpstreamOptions
+	Health       HealthOptions
+	Failover     FailoverOptions
+	NetworkFence NetworkFenceOptions
+	Leader       LeaderOptions
+	Upstream     UpstreamOptions
 
 	HTTPEndpoint string
 	MetricsPath  string
