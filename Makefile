@@ -101,7 +101,7 @@ report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(
 test: unit chart smoke ## Unit tests, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
 
 .PHONY: test-all
-test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes (same needs as test)
+test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, 25 min (same needs as test)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
