@@ -127,11 +127,11 @@ func declaredOff(node *v1.Node) bool {
 func (f *Fencer) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.HoldOff+requestsTimeout)
 	defer cancel()
-	nodes := f.cachedNodes()
-	stored, err := f.syncStore(ctx, nodes)
+	stored, err := f.syncStore(ctx)
 	if err != nil {
 		return err
 	}
+	nodes := f.cachedNodes()
 	var errs []error
 	for _, node := range nodes {
 		if cause := f.fencedForAnother(node, stored); cause != nil && !f.held(node) {
@@ -148,14 +148,16 @@ func (f *Fencer) reconcile(ctx context.Context) error {
 }
 
 // syncStore applies what the Nodes and the operator's annotation say to the stored fences.
-func (f *Fencer) syncStore(ctx context.Context, nodes []*v1.Node) (storedFences, error) {
+func (f *Fencer) syncStore(ctx context.Context) (storedFences, error) {
 	var off []types.UID
 	f.deletedOff.Range(func(uid, _ any) bool {
 		off = append(off, uid.(types.UID)) //nolint:forcetypeassert // there are no others
 		return true
 	})
-	existing := byUID(nodes)
 	stored, err := f.store.update(ctx, func(stored storedFences, meta *metav1.ObjectMeta) error {
+		// Read after the ConfigMap, whose annotation may name a Node that was deleted a moment before.
+		nodes := f.cachedNodes()
+		existing := byUID(nodes)
 		for _, uid := range off {
 			stored.markClean(uid)
 		}
