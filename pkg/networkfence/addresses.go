@@ -38,6 +38,10 @@ func ParseAddresses(entries []string) (Addresses, error) {
 		if err != nil {
 			return Addresses{}, fmt.Errorf("%q: %w", entry, err)
 		}
+		// That is how ip addr prints a single address. The whole range would cut off its other nodes too.
+		if prefix, err := netip.ParsePrefix(strings.TrimSpace(address)); err == nil && prefix != prefix.Masked() {
+			return Addresses{}, fmt.Errorf("%q is ambiguous: write %s for one address, or %s for the whole range", entry, prefix.Addr(), cidr)
+		}
 		a.byNode[node] = append(a.byNode[node], cidr)
 	}
 	return a, nil

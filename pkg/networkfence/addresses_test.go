@@ -63,7 +63,7 @@ func TestFenceBlocksTheAddressesThatTheStorageSees(t *testing.T) {
 		"published by another driver":   {prepare: publish(otherDriver, "NODE", "n1", "100.64.0.6/32"), want: "10.0.0.1/32", warnings: 1},
 		"published by a controller":     {prepare: publish(driverName, "CONTROLLER", "n1", "10.244.0.9/32"), want: "10.0.0.1/32", warnings: 1},
 		"published, but no address":     {prepare: publish(driverName, "NODE", "n1", "node-1"), refusal: `"node-1"`},
-		"stated":                        {stated: []string{" N1 = fd00::1", "n1=10.9.1.7/24", "n1=::ffff:10.9.0.1"}, want: "10.9.0.1/32 10.9.1.0/24 fd00::1/128"},
+		"stated":                        {stated: []string{" N1 = fd00::1", "n1=10.9.1.0/24", "n1=::ffff:10.9.0.1"}, want: "10.9.0.1/32 10.9.1.0/24 fd00::1/128"},
 		"InternalIP stated":             {stated: []string{"internalip"}, want: "10.0.0.1/32"},
 		"nothing":                       {want: "10.0.0.1/32", warnings: 1},
 		"no CRD":                        {prepare: fail(apierrors.NewNotFound(addonsNodes.GroupResource(), "")), want: "10.0.0.1/32", warnings: 1},
@@ -188,7 +188,7 @@ func TestAddressOfALiveNodeIsNotFenced(t *testing.T) {
 }
 
 func TestBadAddressesAreRefused(t *testing.T) {
-	for _, entry := range []string{"false", "none", "10.0.0.1", "n1=", "=10.0.0.1", "n1=node-1", "n1=10.0.0.1/33", "n1=0.0.0.0/0", "n_1=10.0.0.1"} {
+	for _, entry := range []string{"false", "none", "10.0.0.1", "n1=", "=10.0.0.1", "n1=node-1", "n1=10.0.0.1/33", "n1=0.0.0.0/0", "n1=10.0.0.1/24", "n_1=10.0.0.1"} {
 		if _, err := ParseAddresses([]string{"InternalIP", entry}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", entry)) {
 			t.Errorf("ParseAddresses(%q) = %v, want an error that names it", entry, err)
 		}

@@ -118,7 +118,7 @@ provisioner:
       seccompProfile: {type: RuntimeDefault}
 
 failover:
-  # -- off, observe (report what would be done) or enforce.
+  # -- "off" (in quotes, or YAML reads false), observe (report what would be done) or enforce.
   mode: observe
   # -- none; unpublish, if the driver's ControllerUnpublishVolume really revokes access; or network, if
   # the driver serves NetworkFence of csi-addons. network reads the storage's secrets: see

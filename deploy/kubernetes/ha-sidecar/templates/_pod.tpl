@@ -83,14 +83,16 @@ spec:
   tolerations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- if .Values.driver.nativeSidecar }}
+  {{- /* The value is missing if it was left blank, and after helm upgrade --reuse-values. */}}
+  {{- $nativeSidecar := ne (toString .Values.driver.nativeSidecar) "false" }}
+  {{- if $nativeSidecar }}
   # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
   initContainers:
     - restartPolicy: Always
       {{- include "ha-sidecar.driverContainer" . | nindent 6 }}
   {{- end }}
   containers:
-    {{- if not .Values.driver.nativeSidecar }}
+    {{- if not $nativeSidecar }}
     # The kubelet delays the driver's SIGTERM by at least --drain-timeout.
     - lifecycle:
         preStop:

@@ -16,6 +16,13 @@ better than a container that does not start and attaches nothing. */}}
 {{- if and .Values.failover.fenceAddresses (ne .Values.failover.fence "network") -}}
 {{- fail "failover.fenceAddresses needs failover.fence=network: set that, or leave the list empty" -}}
 {{- end -}}
+{{- $byte := "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])" -}}
+{{- $entry := printf `(?i)^ *(internalip|[a-z0-9.-]+ *= *(%s(\.%s){3}|[0-9a-f]*:[0-9a-f]*:[0-9a-f.:]*)(/[1-9][0-9]*)?) *$` $byte $byte -}}
+{{- range .Values.failover.fenceAddresses -}}
+{{- if not (regexMatch $entry .) -}}
+{{- fail (printf "failover.fenceAddresses has %q: write InternalIP, or one NODE=ADDRESS in each entry, such as node-1=10.9.0.1 or node-1=fd00::1" .) -}}
+{{- end -}}
+{{- end -}}
 {{- with .Values.nodeMonitor -}}
 {{- if and .enabled (not .createDaemonSet) (not .serviceAccountName) -}}
 {{- fail "nodeMonitor.createDaemonSet=false needs nodeMonitor.serviceAccountName: the account of the pods that have the node monitor" -}}
