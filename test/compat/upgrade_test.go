@@ -79,7 +79,7 @@ func start(t *testing.T, last release, change func(*rig.Config)) *fixture {
 		Values: []string{
 			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%", "failover.evictDeadline=3s",
 			"failover.evictGraceMax=2s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=2s", "sidecar.timeout=5s",
-			"leaderElection.leaseDuration=4s", "leaderElection.renewDeadline=3s", "leaderElection.retryPeriod=1s",
+			"leaderElection.leaseDuration=12s", "leaderElection.renewDeadline=10s", "leaderElection.retryPeriod=1s",
 		},
 		SidecarArgs: []string{"--suspect-for=3s", "--workload-free-moves=100"},
 		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},

@@ -128,8 +128,9 @@ func countByPod(requests []Request, pods []*v1.Pod) (map[string]int, error) {
 		switch {
 		case q.Pod == "":
 			return nil, fmt.Errorf("ha-sidecar asked %s %s without a valid token of a pod", q.Verb, q.URI)
-		case q.Resource == "csinodes" && q.Code == http.StatusUnprocessableEntity:
-			// An admission policy denies with this code, not with Forbidden.
+		case q.Resource == "csinodes" && q.Verb != "watch" && q.Code == http.StatusUnprocessableEntity:
+			// An admission policy denies with this code, not with Forbidden. Kubernetes 1.31 also uses it to
+			// make an informer fall back to a list.
 			return nil, fmt.Errorf("the report of pod %s was refused: %s %s", q.Pod, q.Verb, q.URI)
 		}
 		counts[q.Pod]++

@@ -51,7 +51,7 @@ func TestCheckRequests(t *testing.T) {
 
 func TestCountByPod(t *testing.T) {
 	pods := []*v1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "a"}}}
-	if counts, err := countByPod([]Request{{Pod: "a"}, {Pod: "a", Resource: "nodes", Code: 422}}, pods); err != nil || counts["a"] != 2 {
+	if counts, err := countByPod([]Request{{Pod: "a", Verb: "watch", Resource: "csinodes", Code: 422}, {Pod: "a", Resource: "nodes", Code: 422}}, pods); err != nil || counts["a"] != 2 {
 		t.Errorf("countByPod() = %v, %v, want 2 of pod a", counts, err)
 	}
 	for want, request := range map[string]Request{
