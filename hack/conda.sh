@@ -7,6 +7,6 @@ echo "installing $* from conda-forge"
 rm -rf "$folder"
 if ! log=$("$MICROMAMBA" create --yes --quiet --prefix "$folder" --override-channels --channel conda-forge "$@" 2>&1); then
   rm -rf "$folder"
-  printf '%s\n%s\n' "$log" "micromamba could not install $*: name another version, or build from source with make MICROMAMBA=" >&2
+  printf '%s\n%s\n' "$log" "micromamba could not install $*: name another version, or build from source with make MICROMAMBA= and no K8S" >&2
   exit 1
 fi
