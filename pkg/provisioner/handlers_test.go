@@ -19,33 +19,29 @@ import (
 
 // breakableWatch is the watch of one resource.
 type breakableWatch struct {
-	mu      sync.Mutex
-	watches []watch.Interface
-	// missed makes the next watch fail as expired.
-	missed bool
-	lists  int
+	mu sync.Mutex
+	// watcher is nil after a cut, which makes the next watch fail as expired.
+	watcher watch.Interface
+	lists   int
 }
 
 func newBreakableWatch(c *fakeapi.Server, res string) *breakableWatch {
 	l := &breakableWatch{}
-	c.PrependReactor("list", res, func(clienttesting.Action) (bool, runtime.Object, error) {
+	c.PrependReactor("list", res, func(action clienttesting.Action) (_ bool, _ runtime.Object, err error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.missed = false
 		l.lists++
-		return false, nil, nil
+		// Unlike a real one, a fake watch that begins after the list misses the deletions in between.
+		l.watcher, err = c.Tracker().Watch(action.GetResource(), action.GetNamespace())
+		return err != nil, nil, err
 	})
-	c.PrependWatchReactor(res, func(action clienttesting.Action) (bool, watch.Interface, error) {
+	c.PrependWatchReactor(res, func(clienttesting.Action) (bool, watch.Interface, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.missed {
+		if l.watcher == nil {
 			return true, nil, apierrors.NewResourceExpired("too old resource version")
 		}
-		watcher, err := c.Tracker().Watch(action.GetResource(), action.GetNamespace())
-		if err == nil {
-			l.watches = append(l.watches, watcher)
-		}
-		return true, watcher, err
+		return true, l.watcher, nil
 	})
 	return l
 }
@@ -54,11 +50,8 @@ func newBreakableWatch(c *fakeapi.Server, res string) *breakableWatch {
 func (l *breakableWatch) cut(happens func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.missed = true
-	for _, watcher := range l.watches {
-		watcher.Stop()
-	}
-	l.watches = nil
+	l.watcher.Stop()
+	l.watcher = nil
 	happens()
 }
 
