@@ -101,7 +101,7 @@ report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(
 test: unit chart smoke ## Unit tests, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
 
 .PHONY: test-all
-test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, 25 min (same needs as test)
+test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, 30 min (same needs as test)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
@@ -144,7 +144,7 @@ compat: $(RIG) $(RELEASED) $(BIN)/apidiff ## Upgrade from each release under loa
 	$(GO) test $(TAG) -race -v -count=1 -timeout 30m ./test/compat -all
 
 .PHONY: guards
-guards: mkfs ## Remove each safety guard and check that its test fails, up to 35 min (root, a C compiler)
+guards: mkfs ## Remove each safety guard and check that its test fails, 12 min (root, a C compiler)
 	./test/guards/run.sh
 
 .PHONY: faults
