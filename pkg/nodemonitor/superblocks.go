@@ -15,7 +15,7 @@ import (
 type sysfsObject struct {
 	dir     string
 	isBlock bool
-	// inode and diskseq tell the object from a later one of the same name. A loop device keeps its inode.
+	// inode and diskseq distinguish the object from a later one of the same name. A loop device keeps its inode.
 	inode   uint64
 	diskseq string
 }
