@@ -1,5 +1,5 @@
 // Command localcluster runs a real Kubernetes control plane on the loopback interface, for tests and
-// demonstrations. It contains etcd, takes Kubernetes' programs from a folder, and starts no kubelet.
+// demonstrations. It contains etcd and takes Kubernetes' programs from a folder. It can also run real nodes.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/ha-sidecar/ha-sidecar/localcluster/internal/cluster"
+	"github.com/ha-sidecar/ha-sidecar/localcluster/internal/node"
 	"github.com/spf13/pflag"
 )
 
@@ -24,10 +25,11 @@ Usage:
   localcluster up --dir DIR [flags]          run it in the foreground
   localcluster run COMPONENT --dir DIR       run a component that was left out at the start
   localcluster kubeconfig --dir DIR [flags]  print a kubeconfig for a node or a user
+  localcluster node ACTION NAME --dir DIR    boot a real node, or make it fail
   localcluster kubectl ...                   kubectl
   localcluster COMPONENT ...                 one component: %s
 
-"localcluster up --help" lists the flags, and so it is with run and kubeconfig.
+"localcluster up --help" lists the flags, and so it is with run, kubeconfig and node.
 Kubernetes' programs are those in the folder $` + cluster.ProgramsVariable + `, by default
 "kubernetes" beside this binary.
 `
@@ -59,6 +61,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 		err = runComponent(args[1:], stdout)
 	case "kubeconfig":
 		err = kubeconfig(args[1:], stdout)
+	case "node":
+		err = realNode(args[1:], stdout)
+	case node.InitCommand:
+		err = node.Init(os.Stdin, stdout)
 	case "help", "-h", "--help":
 		fmt.Fprintf(stdout, usage, strings.Join(cluster.Components, ", "))
 	default:
@@ -124,4 +130,18 @@ func kubeconfig(args []string, stdout io.Writer) error {
 		return err
 	}
 	return cluster.PrintKubeconfig(options, stdout)
+}
+
+func realNode(args []string, stdout io.Writer) error {
+	options, err := node.Parse(args, stdout)
+	if err != nil {
+		return err
+	}
+	if options.Action != node.Boot {
+		return node.Control(options)
+	}
+	// If the parent is killed, a write to its pipe must not end this process before it has cleaned up.
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	defer stop()
+	return node.Run(ctx, options, stdout)
 }

@@ -104,6 +104,9 @@ func apiserverArguments(l layout, o Options, p ports) []string {
 		"--proxy-client-cert-file="+l.pki("proxy-client.crt"),
 		"--proxy-client-key-file="+l.pki("proxy-client.key"),
 	)
+	if o.RealNodes {
+		args = append(args, "--egress-selector-config-file="+l.path(egressFile))
+	}
 	if o.AuditLog != "" {
 		args = append(args,
 			"--audit-policy-file="+l.path("audit-policy.yaml"),

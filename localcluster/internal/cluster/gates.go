@@ -9,9 +9,9 @@ import (
 // defaultGate is enabled unless the user sets it. All three Kubernetes components register it.
 const defaultGate = "CSIVolumeHealth"
 
-// featureGates checks a value of --feature-gates and adds the default gate when
+// FeatureGates checks a value of --feature-gates and adds the default gate when
 // the value does not name it.
-func featureGates(value string) (string, error) {
+func FeatureGates(value string) (string, error) {
 	var gates []string
 	for _, gate := range strings.Split(value, ",") {
 		if gate = strings.TrimSpace(gate); gate == "" {

@@ -45,8 +45,10 @@ type Options struct {
 	Without  []string
 	AuditLog string
 	Fsync    bool
-	Port     int
-	EtcdPort int
+	// RealNodes adds the network that "localcluster node boot" joins.
+	RealNodes bool
+	Port      int
+	EtcdPort  int
 }
 
 // ParseUp reads the command line of "localcluster up"; help goes to out.
@@ -61,6 +63,7 @@ func ParseUp(args []string, out io.Writer) (Options, error) {
 	set.StringArrayVar(&o.Without, "without", nil, "component not to start, "+ControllerManager+" or "+Scheduler+": start and stop it with localcluster run; may be repeated")
 	set.StringVar(&o.AuditLog, "audit-log", "", "file to write every request to, at level Metadata")
 	set.BoolVar(&o.Fsync, "fsync", false, "let etcd flush its writes to disk")
+	set.BoolVar(&o.RealNodes, "real-nodes", false, "make the network for localcluster node; needs root")
 	set.IntVar(&o.Port, "port", 0, "port of kube-apiserver (default: a free one)")
 	set.IntVar(&o.EtcdPort, "etcd-port", 0, "port of etcd (default: a free one)")
 	if err := parse(set, args); err != nil {
@@ -91,7 +94,7 @@ func (o *Options) complete(extra []string) error {
 	if o.Args, err = componentArgs(extra); err != nil {
 		return err
 	}
-	if o.FeatureGates, err = featureGates(o.FeatureGates); err != nil {
+	if o.FeatureGates, err = FeatureGates(o.FeatureGates); err != nil {
 		return err
 	}
 	return absolute(&o.Dir, &o.Kubeconfig, &o.AuditLog)

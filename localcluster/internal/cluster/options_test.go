@@ -130,8 +130,8 @@ func TestFeatureGates(t *testing.T) {
 		"kube:CSIVolumeHealth=false": "kube:CSIVolumeHealth=false",
 		"AllAlpha=true, A=false,":    "AllAlpha=true,A=false,CSIVolumeHealth=true",
 	} {
-		if got, err := featureGates(given); err != nil || got != want {
-			t.Errorf("featureGates(%q) = %q, %v; want %q", given, got, err, want)
+		if got, err := FeatureGates(given); err != nil || got != want {
+			t.Errorf("FeatureGates(%q) = %q, %v; want %q", given, got, err, want)
 		}
 	}
 }

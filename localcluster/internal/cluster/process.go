@@ -31,8 +31,7 @@ func startProcess(binary, name string, args []string, logFile string, died chan<
 	cmd.Stdout, cmd.Stderr = log, log
 	// Use a separate process group, so that Ctrl-C reaches only the parent, which stops the
 	// components in order.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	dieWithParent(cmd.SysProcAttr)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	p := &process{name: name, logFile: logFile, cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
 	go p.run(started, died)

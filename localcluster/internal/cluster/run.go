@@ -50,7 +50,7 @@ func ParseRun(args []string, out io.Writer) (RunOptions, error) {
 		}
 	}
 	var err error
-	if o.FeatureGates, err = featureGates(o.FeatureGates); err != nil {
+	if o.FeatureGates, err = FeatureGates(o.FeatureGates); err != nil {
 		return o, err
 	}
 	return o, absolute(&o.Dir)

@@ -38,6 +38,11 @@ func Up(ctx context.Context, o Options, out io.Writer) error {
 	if err := prepare(l, o, p); err != nil {
 		return err
 	}
+	if o.RealNodes {
+		if err := serveNetwork(ctx, l, p); err != nil {
+			return err
+		}
+	}
 	binary, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("finding the binary to run the components from: %w", err)
