@@ -1,6 +1,7 @@
 # ha-sidecar: `make help` lists the targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
+.DELETE_ON_ERROR:
 BIN := bin
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$(VERSION)
@@ -16,9 +17,9 @@ K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos conformance test-versions images,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
-MISSING := $(shell GO=$(GO) ./hack/needs.sh $(CHECKED_GOAL))
+MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' ./hack/needs.sh $(CHECKED_GOAL))
 ifneq ($(MISSING),)
 $(error $(MISSING))
 endif
@@ -43,7 +44,7 @@ newest-kubernetes:
 $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -ldflags '$(LDFLAGS)' -o $@ ./cmd/$*
 
-$(BIN)/demo $(BIN)/writer $(BIN)/failoverbench: $(BIN)/%: $(GOSRC)
+$(BIN)/demo $(BIN)/writer $(BIN)/failoverbench $(BIN)/mkimage: $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/$*
 
 $(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale: $(BIN)/bench%: $(GOSRC)
@@ -192,11 +193,13 @@ bench-scale: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-
 bench-cache: $(BIN)/benchcache ## Measure the caches against those of Kubernetes, 2 min
 	@$(BIN)/benchcache --out bench-out
 
+include hack/real.mk
+
 ##@ Verify
 .PHONY: lint
 lint: $(BIN)/golangci-lint ## Lint, and check formatting and generated files
 	CGO_ENABLED=0 $(BIN)/golangci-lint run --allow-parallel-runners ./...
-	cd localcluster && CGO_ENABLED=0 $(GO) vet ./...
+	cd localcluster && CGO_ENABLED=0 $(GO) vet . ./internal/... ./kubernetes
 	cd test/bench && CGO_ENABLED=0 $(GO) vet ./...
 	GO=$(GO) ./test/guards/run.sh --check
 	./hack/verify.sh

@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
-# kubernetes.sh VERSION NEWEST: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
+# kubernetes.sh VERSION NEWEST [kubelet]: points bin/kubernetes at the programs of a version of Kubernetes. NEWEST,
 # the version in localcluster/go.mod, is built from source. Any other comes from conda-forge.
+# The kubelet is built only if it is named.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=${1#v} newest=$2
 
+# build PROGRAM WHAT builds localcluster/PROGRAM, unless it is current.
 build() {
-  local minor=${newest#1.} flags='-s -w' package program
+  local minor=${newest#1.} flags='-s -w' package
+  [ "localcluster/$1/main.go" -nt "bin/$folder/$1" ] || return 0
   # The sources from the module proxy call themselves v0.0.0-master.
   for package in k8s.io/component-base/version k8s.io/client-go/pkg/version; do
     flags+=" -X $package.gitVersion=v$newest -X $package.gitMajor=1 -X $package.gitMinor=${minor%%.*} -X $package.gitTreeState=clean"
   done
-  (cd localcluster && CGO_ENABLED=0 ../hack/build.sh "Kubernetes $newest, which takes 10 to 20 minutes on two cores the first time" \
-    -ldflags "$flags" -o "../bin/$folder/kubernetes" ./kubernetes)
-  for program in kube-apiserver kube-controller-manager kube-scheduler kubectl; do
-    ln -sf kubernetes "bin/$folder/$program"
-  done
+  (cd localcluster && CGO_ENABLED=0 ../hack/build.sh "$2" -ldflags "$flags" -o "../bin/$folder/$1" "./$1")
+  touch "bin/$folder/$1"
 }
 
 if [[ ! $version =~ ^1\.[0-9]+(\.[0-9]+)?$ ]]; then
@@ -23,7 +23,11 @@ if [[ ! $version =~ ^1\.[0-9]+(\.[0-9]+)?$ ]]; then
   exit 1
 elif [[ $newest. == "$version".* ]]; then
   folder=kubernetes-$newest
-  [ -x "bin/$folder/kubectl" ] && [ ! localcluster/kubernetes/main.go -nt "bin/$folder/kubernetes" ] || build
+  build kubernetes "Kubernetes $newest, which takes 10 to 20 minutes on two cores the first time"
+  for program in kube-apiserver kube-controller-manager kube-scheduler kubectl; do
+    ln -sf kubernetes "bin/$folder/$program"
+  done
+  [ "${3:-}" != kubelet ] || build kubelet "the kubelet"
 else
   folder=conda/kubernetes-$version/bin
   if [ ! -x "bin/$folder/kubectl" ]; then

@@ -19,12 +19,21 @@ if [ "$target" != unit ]; then
   fi
 fi
 command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
-if [[ ! "$target" =~ ^(demo|smoke)$ ]]; then
+if [[ ! "$target" =~ ^(demo|smoke|demo-real|test-real|test-chaos|conformance|test-versions|images)$ ]]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
 if [[ "$target" =~ ^(test|test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   # With apt-get, make installs them.
   type mkfs.ext4 mkfs.xfs >/dev/null 2>&1 || command -v apt-get >/dev/null || lacks+=("mkfs.ext4 and mkfs.xfs: install e2fsprogs and xfsprogs")
+fi
+if [[ "$target" =~ ^(demo-real|test-real|test-chaos|conformance|test-versions|images)$ ]]; then
+  [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
+  type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")
+  command -v nsenter >/dev/null || lacks+=("nsenter: install util-linux")
+  [ -w /sys/fs/cgroup/freezer ] || [ -w /sys/fs/cgroup/cgroup.procs ] || lacks+=("a writable /sys/fs/cgroup: start the container with --privileged")
+fi
+if [ "$target" = test-versions ] && [ -z "${MICROMAMBA:-}" ]; then
+  lacks+=("micromamba on the PATH, since the older versions come from conda-forge")
 fi
 [ ${#lacks[@]} = 0 ] || (IFS=';'; echo "make $target needs ${lacks[*]}" | sed 's/;/; it needs /g')

@@ -23,8 +23,8 @@ func nodeWorld() rig.Config {
 }
 
 // playNode fails the nodes of two databases at once. ha-sidecar manages only one of them.
-func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result) (*workloads, error) {
-	return func(ctx context.Context, world *rig.Rig, _ bool, result *Result) (*workloads, error) {
+func playNode(fault nodectl.Fault) script {
+	return func(ctx context.Context, world *rig.Rig, _ bool, result *Result) (func(), error) {
 		ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the demonstration took longer than %v", bound))
 		defer cancel()
 		c := &workloads{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}}
@@ -65,7 +65,7 @@ func playNode(fault nodectl.Fault) func(context.Context, *rig.Rig, bool, *Result
 		}
 		result.Lines = len(lines)
 		fmt.Printf("The database's file: %d lines. No line that was synced is lost, none is doubled, no two pods wrote at once.\n", len(lines))
-		return c, nil
+		return c.hints(ctx), nil
 	}
 }
 

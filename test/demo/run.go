@@ -36,7 +36,9 @@ type Result struct {
 	Scenes  []*Scene  `json:"scenes"`
 	// Bystanders are the pods that did not move, with their events.
 	Bystanders []Bystander `json:"bystanders"`
-	Lines      int         `json:"lines"`
+	// Lines are in the database's file. On real nodes it has Commits instead.
+	Lines   int `json:"lines"`
+	Commits int `json:"commits,omitempty"`
 	// Provisioned is the time in seconds until each claim was bound.
 	Provisioned map[string]float64 `json:"provisionedSeconds"`
 	// Removed is the time in seconds from deleting the database and its claim until the volume was gone.
@@ -73,12 +75,13 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 		return fmt.Errorf("%w; the logs are in %s", err, filepath.Join(dir, "logs"))
 	}
 	showPods(world)
-	actors, err := play(ctx, world, keep, result)
+	printHints, err := play(ctx, world, keep, result)
 	if err == nil {
 		result.Requests, err = checkAudit(world)
 	}
 	if keep && err == nil {
-		waitForInterrupt(ctx, actors, dir)
+		printHints()
+		<-ctx.Done()
 	}
 	err = errors.Join(err, world.Stop())
 	result.OK = err == nil
@@ -92,8 +95,11 @@ func run(ctx context.Context, out, scenario string, keep bool) (err error) {
 	return nil
 }
 
+// script plays a scenario. It returns a function that prints what to try on the cluster afterwards.
+type script func(ctx context.Context, world *rig.Rig, keep bool, result *Result) (printHints func(), err error)
+
 // choose returns a scenario's configuration and script.
-func choose(scenario string) (rig.Config, func(context.Context, *rig.Rig, bool, *Result) (*workloads, error), error) {
+func choose(scenario string) (rig.Config, script, error) {
 	switch scenario {
 	case "":
 		explain()
@@ -106,13 +112,15 @@ func choose(scenario string) (rig.Config, func(context.Context, *rig.Rig, bool, 
 		return nodeWorld(), playNode(nodectl.PowerOff), nil
 	case "partition":
 		return nodeWorld(), playNode(nodectl.Partition), nil
+	case "real":
+		return realWorld(), playReal, nil
 	default:
 		return rig.Config{}, nil, fmt.Errorf("there is no scenario %q: use node-down or partition, or none", scenario)
 	}
 }
 
 // play runs the scenes and checks the file. It then removes the database, unless --keep is set.
-func play(ctx context.Context, world *rig.Rig, keep bool, result *Result) (*workloads, error) {
+func play(ctx context.Context, world *rig.Rig, keep bool, result *Result) (func(), error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the demonstration took longer than %v", bound))
 	defer cancel()
 	actors, err := startWorkloads(ctx, world)
@@ -152,7 +160,7 @@ func play(ctx context.Context, world *rig.Rig, keep bool, result *Result) (*work
 	if !keep {
 		result.Removed, err = actors.remove(ctx)
 	}
-	return actors, err
+	return actors.hints(ctx), err
 }
 
 // save writes the result, and the logs beside it.
@@ -174,14 +182,19 @@ func save(out, dir string, result *Result) error {
 	return errors.Join(os.WriteFile(filepath.Join(out, "audit.log"), audit, 0o600), os.RemoveAll(dir))
 }
 
-func waitForInterrupt(ctx context.Context, actors *workloads, dir string) {
-	world := actors.world
+func (c *workloads) hints(ctx context.Context) func() {
+	world := c.world
+	dir := filepath.Dir(world.StateDir())
 	node := firstNode
 	if pod := world.Pod(rig.Namespace, database+"-0"); pod != nil {
 		node = pod.Spec.NodeName
 	}
-	path := fmt.Sprintf("%s %s", actors.id(database), node)
-	fmt.Printf(`
+	leader := "LEADER"
+	if pod := world.LeaderPod(ctx); pod != nil {
+		leader = world.Endpoint(pod)
+	}
+	path := fmt.Sprintf("%s %s", c.id(database), node)
+	text := fmt.Sprintf(`
 The cluster stays up. Look at it, from here, with
   export KUBECONFIG=%[1]s
   bin/localcluster kubectl get pods -A -o wide
@@ -196,7 +209,7 @@ Move the database once more (no sooner than a minute after its last move), and b
 Or delete the database and its claim, which deletes the volume at the driver:
   bin/localcluster kubectl delete statefulset/%[8]s pvc/%[8]s
 Ctrl-C, or kill -INT %[7]d, ends everything and writes the results.
-`, world.Cluster.Kubeconfig(), world.LeaderEndpoint(), filepath.Join(dir, node+"-agent.sock"), filepath.Join(dir, "logs"),
+`, world.Cluster.Kubeconfig(), leader, filepath.Join(dir, node+"-agent.sock"), filepath.Join(dir, "logs"),
 		world.StateDir(), path, os.Getpid(), database, rig.SidecarNamespace)
-	<-ctx.Done()
+	return func() { fmt.Print(text) }
 }

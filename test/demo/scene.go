@@ -37,6 +37,22 @@ type Scene struct {
 	Steps []Step    `json:"steps"`
 }
 
+func (s *Scene) addStep(what string, at time.Time) {
+	s.Steps = append(s.Steps, Step{what, at.Sub(s.Fault).Seconds()})
+	slices.SortStableFunc(s.Steps, func(a, b Step) int { return cmp.Compare(a.Seconds, b.Seconds) })
+}
+
+func (s *Scene) addMilestones(world *rig.Rig, milestones []milestone) error {
+	for _, m := range milestones {
+		at, ok := world.Observer.First(s.Fault, m.match)
+		if !ok {
+			return fmt.Errorf("the step %q was never seen", m.what)
+		}
+		s.addStep(m.what, at)
+	}
+	return nil
+}
+
 func (s *Scene) print() {
 	fmt.Printf("\n%s: %s -> %s\n", s.Name, s.From, s.To)
 	for _, step := range s.Steps {
@@ -163,15 +179,10 @@ func (c *workloads) failOver(ctx context.Context, name string, steps func(old *v
 	if err != nil {
 		return scene, err
 	}
-	for _, m := range append(steps(old), movedSteps(old, pod, c.volumes[database].Name)...) {
-		at, ok := c.world.Observer.First(scene.Fault, m.match)
-		if !ok {
-			return scene, fmt.Errorf("the step %q was never seen", m.what)
-		}
-		scene.Steps = append(scene.Steps, Step{m.what, at.Sub(scene.Fault).Seconds()})
+	scene.addStep("first write on "+scene.To, first)
+	if err := scene.addMilestones(c.world, append(steps(old), movedSteps(old, pod, c.volumes[database].Name)...)); err != nil {
+		return scene, err
 	}
-	scene.Steps = append(scene.Steps, Step{"first write on " + scene.To, first.Sub(scene.Fault).Seconds()})
-	slices.SortStableFunc(scene.Steps, func(a, b Step) int { return cmp.Compare(a.Seconds, b.Seconds) })
 	scene.print()
 	if scene.To == from {
 		return scene, fmt.Errorf("the database came back on %s", from)

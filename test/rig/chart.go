@@ -117,6 +117,9 @@ func (c *chart) parseWorkload(obj *unstructured.Unstructured) error {
 		c.monitor = &template.Spec
 		return nil
 	}
+	if !slices.ContainsFunc(template.Spec.Containers, func(c v1.Container) bool { return c.Name == "ha-sidecar" }) {
+		return nil // the driver's node plugin
+	}
 	if c.kind != "" {
 		return fmt.Errorf("there is the %s %s, too", c.kind, c.name)
 	}

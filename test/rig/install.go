@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/control"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
@@ -22,6 +24,9 @@ import (
 
 // driverChart is the chart of the simulated driver, which has ha-sidecar's as a subchart.
 const driverChart = "deploy/kubernetes/simdriver"
+
+// InstalledRelease is the name of that chart's release.
+const InstalledRelease = "sim"
 
 // openStorage controls the driver through its state directory, which outlives its pods.
 func (r *Rig) openStorage(context.Context) error {
@@ -53,16 +58,18 @@ func (r *Rig) imageArgs() (args []string, err error) {
 }
 
 // install installs the driver's chart, and waits until its pods work.
-func (r *Rig) install(ctx context.Context) error {
-	values, err := r.installedValues()
+func (r *Rig) install(ctx context.Context) error { return r.Install(ctx, r.cfg.Values) }
+
+// Install installs or upgrades the driver's chart with values for ha-sidecar, and waits until its pods work.
+func (r *Rig) Install(ctx context.Context, values []string, helmArgs ...string) error {
+	args, err := r.installedValues()
 	if err != nil {
 		return err
 	}
-	args := []string{"install", "sim", driverChart, "--kubeconfig", r.Cluster.Kubeconfig(), "--create-namespace", "--output=json", "--set-json", values}
-	for _, value := range r.cfg.Values {
+	for _, value := range values {
 		args = append(args, "--set", "ha-sidecar."+value)
 	}
-	out, err := helm(ctx, args...)
+	out, err := r.Helm(ctx, slices.Concat([]string{"upgrade", "--install", InstalledRelease, driverChart, "--create-namespace", "--output=json"}, args, helmArgs)...)
 	if err != nil {
 		return err
 	}
@@ -78,28 +85,44 @@ func (r *Rig) install(ctx context.Context) error {
 	return r.AwaitInstalled(ctx)
 }
 
-// installedValues are the values that depend on the rig, for helm --set-json.
-func (r *Rig) installedValues() (string, error) {
-	// All pods share the machine's network, where the default ports may be in use.
-	port, err := freePort()
-	if err != nil {
-		return "", err
+// Helm runs a command of Helm on the cluster, in SidecarNamespace.
+func (r *Rig) Helm(ctx context.Context, args ...string) ([]byte, error) {
+	return helm(ctx, append(args, "--kubeconfig", r.Cluster.Kubeconfig())...)
+}
+
+// installedValues are Helm's flags for the values that depend on the rig.
+func (r *Rig) installedValues() ([]string, error) {
+	health := "--health=" + r.cfg.Health
+	args := []string{
+		setJSON("ha-sidecar.replicas", r.cfg.Replicas),
+		setJSON("ha-sidecar.sidecar.extraArgs", append([]string{}, r.cfg.SidecarArgs...)),
+		setJSON("ha-sidecar.driver.args", append([]string{"controller", "--endpoint=$(CSI_ENDPOINT)", "--state-dir=/storage", health}, r.cfg.DriverArgs...)),
+		setJSON("node.args", append([]string{health}, r.cfg.NodeDriverArgs...)),
 	}
+	if r.cfg.Real {
+		return append(args, "--values="+driverChart+"/values-real.yaml"), nil
+	}
+	// The pods of virtual nodes share the machine's network, where the default ports may be in use.
+	port, err := freePort()
 	storage := v1.Volume{Name: "storage", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: r.StateDir()}}}
-	values, err := json.Marshal(map[string]any{
-		"replicas": r.cfg.Replicas, "listenOnPodIP": true, "volumes": []v1.Volume{storage},
-		"sidecar":     map[string]any{"httpPort": port, "extraArgs": append([]string{}, r.cfg.SidecarArgs...)},
-		"nodeMonitor": map[string]any{"httpPort": port},
-	})
-	return "ha-sidecar=" + string(values), err
+	return append(args,
+		setJSON("ha-sidecar.listenOnPodIP", true), setJSON("ha-sidecar.volumes", []v1.Volume{storage}),
+		setJSON("ha-sidecar.sidecar.httpPort", port), setJSON("ha-sidecar.nodeMonitor.httpPort", port),
+	), err
+}
+
+func setJSON[V bool | int | []string | []v1.Volume](key string, value V) string {
+	encoded, _ := json.Marshal(value) // these types cannot fail
+	return "--set-json=" + key + "=" + string(encoded)
 }
 
 // AwaitInstalled waits until all pods of the installed chart are ready, each node has the driver
 // and one replica leads.
 func (r *Rig) AwaitInstalled(ctx context.Context) error {
 	if err := r.Await(ctx, "the chart's pods are ready and one leads", func() bool {
-		ready := slices.DeleteFunc(r.InstalledPods(), func(pod *v1.Pod) bool { return !podReady(pod) })
-		return len(ready) == r.cfg.Replicas+r.cfg.Nodes && r.LeaderEndpoint() != ""
+		pods := r.InstalledPods()
+		return len(pods) >= r.cfg.Replicas+r.cfg.Nodes && !slices.ContainsFunc(pods, func(pod *v1.Pod) bool { return !podReady(pod) }) &&
+			r.LeaderPod(ctx) != nil
 	}); err != nil {
 		return err
 	}
@@ -119,15 +142,28 @@ func (r *Rig) InstalledPods() (pods []*v1.Pod) {
 	return pods
 }
 
-// LeaderEndpoint is host:port of the installed replica that leads; empty if none does.
-func (r *Rig) LeaderEndpoint() string {
-	port := strconv.Itoa(int(r.chart.sidecar.Ports[0].ContainerPort))
+// LeaderPod returns the installed replica that leads, or nil.
+func (r *Rig) LeaderPod(ctx context.Context) *v1.Pod {
 	for _, pod := range r.InstalledPods() {
-		if s := (Sidecar{Endpoint: net.JoinHostPort(pod.Status.PodIP, port)}); podReady(pod) && s.Leads() {
-			return s.Endpoint
+		if podReady(pod) && pod.Spec.ServiceAccountName == r.chart.template.Spec.ServiceAccountName && r.leads(ctx, pod) {
+			return pod
 		}
 	}
-	return ""
+	return nil
+}
+
+func (r *Rig) leads(ctx context.Context, pod *v1.Pod) bool {
+	if !r.cfg.Real {
+		return (&Sidecar{Endpoint: r.Endpoint(pod)}).Leads()
+	}
+	// The debug pages answer only within the pod.
+	lease, err := r.Client.CoordinationV1().Leases(SidecarNamespace).Get(ctx, "ha-sidecar-"+strings.ReplaceAll(Driver, ".", "-"), metav1.GetOptions{})
+	return err == nil && strings.HasPrefix(ptr.Deref(lease.Spec.HolderIdentity, ""), pod.Name+"_")
+}
+
+// Endpoint is host:port of an installed replica.
+func (r *Rig) Endpoint(pod *v1.Pod) string {
+	return net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(int(r.chart.sidecar.Ports[0].ContainerPort)))
 }
 
 // saveLogs copies the logs of the chart's containers on the node to logs/NODE-POD-CONTAINER.log,

@@ -39,12 +39,22 @@ type Node struct {
 	drivers []*process.Process
 }
 
+func (r *Rig) nodeNames() (names []string) {
+	for i := range r.cfg.Nodes {
+		names = append(names, fmt.Sprintf("node-%d", i+1))
+	}
+	return names
+}
+
 func (r *Rig) startNodes(ctx context.Context) error {
+	if r.cfg.Real {
+		return r.startMachines(ctx)
+	}
 	r.Nodes = make([]*Node, r.cfg.Nodes)
 	errs := make([]error, r.cfg.Nodes)
 	var wg sync.WaitGroup
-	for i := range r.cfg.Nodes {
-		r.Nodes[i] = &Node{Name: fmt.Sprintf("node-%d", i+1), IP: fmt.Sprintf("127.0.%d.%d", (i+1)/250, (i+1)%250+1), rig: r}
+	for i, name := range r.nodeNames() {
+		r.Nodes[i] = &Node{Name: name, IP: fmt.Sprintf("127.0.%d.%d", (i+1)/250, (i+1)%250+1), rig: r}
 		wg.Go(func() { errs[i] = r.Nodes[i].start(ctx) })
 	}
 	wg.Wait()
@@ -61,8 +71,8 @@ func (r *Rig) startNodes(ctx context.Context) error {
 }
 
 func (r *Rig) awaitNodes(ctx context.Context) error {
-	for _, n := range r.Nodes {
-		if err := r.AwaitNodeReady(ctx, n.Name); err != nil {
+	for _, name := range r.nodeNames() {
+		if err := r.AwaitNodeReady(ctx, name); err != nil {
 			return err
 		}
 	}

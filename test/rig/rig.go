@@ -1,9 +1,10 @@
-// Package rig runs a small cluster for tests, demos and benchmarks: a real control plane, virtual nodes,
+// Package rig runs a small cluster for tests, demos and benchmarks: a real control plane, virtual or real nodes,
 // the simulated CSI driver and replicas of ha-sidecar. The replicas are local processes with the chart's
 // flags, ServiceAccount and roles, or the chart's own pods if Config.Installed is set.
 package rig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,17 +40,20 @@ const (
 type Config struct {
 	// Dir contains all state and logs. Start creates it and Stop leaves it in place.
 	Dir string
-	// Nodes is the number of virtual nodes, node-1 and up.
+	// Nodes is the number of nodes, node-1 and up.
 	Nodes int
 	// Replicas of ha-sidecar that Start runs; more with StartSidecar.
 	Replicas int
 	// Installed has Helm install the driver's chart: driver, replicas and node monitors are
-	// pods on the nodes. The rig has no processes of theirs to start or stop, Rig.Driver
-	// controls the storage but not the calls, and the driver reports no health. Release,
-	// Beside and the fields about the driver have no effect. All monitors see the same processes
-	// and the same kubelet directory name, so none reports a fenced volume as gone from its node
-	// while another node has the volume mounted.
+	// pods on the nodes. The rig has no processes of theirs to start or stop, and Rig.Driver
+	// controls the storage but not the calls. Release, Beside and Topology have no effect.
+	// On virtual nodes, all monitors see the same processes and the same kubelet directory name,
+	// so none reports a fenced volume as gone from its node while another node has the volume mounted.
 	Installed bool
+	// Real is Installed on real nodes. They are in Rig.Machines, and Rig.Nodes is empty.
+	Real bool
+	// Images are further archives in bin/images for the real nodes, without ".tar".
+	Images []string
 	// Release is the version to install; the zero value is Current. See Upgrade.
 	Release Release
 	// Values are set on the chart, as for helm --set: "failover.mode=enforce".
@@ -60,7 +64,7 @@ type Config struct {
 	TwoDrivers bool
 	// SidecarArgs are added to the flags that the chart renders.
 	SidecarArgs []string
-	// NodeArgs are added to the flags of the virtual nodes.
+	// NodeArgs are added to the flags of the virtual nodes or the kubelets.
 	NodeArgs []string
 	// ClusterArgs are given to the control plane, as COMPONENT=--flag=value.
 	ClusterArgs []string
@@ -74,7 +78,7 @@ type Config struct {
 	DriverArgs []string
 	// NodeDriverArgs are added to the flags of the driver on each node.
 	NodeDriverArgs []string
-	// Health is the driver's dialect: none, legacy, or v1.13 when empty.
+	// Health is the driver's dialect: none, legacy or v1.13. Empty is v1.13, or none with Installed.
 	Health string
 	// AuditLog is the optional path of the API server's audit log.
 	AuditLog string
@@ -96,6 +100,7 @@ type Rig struct {
 	Second *simctl.Client
 	// Nodes are in order: Nodes[0] is node-1.
 	Nodes    []*Node
+	Machines []*Machine
 	Sidecars []*Sidecar
 	Observer *Observer
 
@@ -114,9 +119,10 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 	if cfg.Dir == "" || cfg.Nodes < 0 {
 		return nil, errors.New("rig: Config.Dir and a number of nodes are required")
 	}
-	if cfg.Health == "" {
-		cfg.Health = "v1.13"
+	if cfg.Installed = cfg.Installed || cfg.Real; cfg.Installed {
+		cfg.Health = cmp.Or(cfg.Health, "none")
 	}
+	cfg.Health = cmp.Or(cfg.Health, "v1.13")
 	if cfg.Log == nil {
 		cfg.Log = io.Discard
 	}
@@ -164,6 +170,9 @@ func (r *Rig) Stop() error {
 	for _, n := range r.Nodes {
 		errs = append(errs, n.stop())
 	}
+	for _, m := range r.Machines {
+		errs = append(errs, m.stop())
+	}
 	for _, driver := range []*simctl.Client{r.Driver, r.Second} {
 		if driver != nil {
 			driver.Close()
@@ -204,6 +213,7 @@ func (r *Rig) startCluster(ctx context.Context) (err error) {
 func (r *Rig) clusterConfig() testcluster.Config {
 	return testcluster.Config{
 		Dir: filepath.Join(r.cfg.Dir, "cluster"), Args: r.cfg.ClusterArgs, FeatureGates: r.cfg.FeatureGates, AuditLog: r.cfg.AuditLog, Without: r.separateComponents(),
+		RealNodes: r.cfg.Real,
 	}
 }
 
@@ -318,7 +328,7 @@ func Program(name string) (string, error) {
 	}
 	path := filepath.Join(root, "bin", name)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("%s is missing: run make build bin/helm bin/writer bin/csi-attacher", path)
+		return "", fmt.Errorf("%s is missing: run make build bin/helm bin/writer bin/csi-attacher, and make images for real nodes", path)
 	}
 	return path, nil
 }

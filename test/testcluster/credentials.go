@@ -22,7 +22,7 @@ const tokenSeconds = 24 * 60 * 60
 // NodeKubeconfig writes a kubeconfig that authenticates as a node, which need
 // not exist, and returns its path.
 func (c *Cluster) NodeKubeconfig(ctx context.Context, node string) (string, error) {
-	content, err := exec.CommandContext(ctx, c.binary, "kubeconfig", "--dir", c.dir, "--node", node).Output()
+	content, err := c.Command(ctx, "kubeconfig", "--dir", c.dir, "--node", node).Output()
 	if err != nil {
 		var exit *exec.ExitError
 		if errors.As(err, &exit) {

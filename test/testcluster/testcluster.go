@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -42,6 +43,8 @@ type Config struct {
 	Args []string
 	// Without are components that are left out: see RunComponent.
 	Without []string
+	// RealNodes adds the network for "localcluster node".
+	RealNodes bool
 	// Port of the API server; 0 for a free one.
 	Port int
 	// AuditLog is a file to write every request to.
@@ -139,6 +142,9 @@ func (c *Cluster) start(ctx context.Context, cfg Config) error {
 	if cfg.FeatureGates != "" {
 		args = append(args, "--feature-gates", cfg.FeatureGates)
 	}
+	if cfg.RealNodes {
+		args = append(args, "--real-nodes")
+	}
 	if cfg.Port != 0 {
 		args = append(args, "--port", strconv.Itoa(cfg.Port))
 	}
@@ -193,6 +199,15 @@ func (c *Cluster) RunComponent(component string, log io.Writer, arguments ...str
 		args = append(args, "--arg", arg)
 	}
 	return process.Start(process.Config{Path: c.binary, Args: args, Log: log})
+}
+
+// Command returns a command of localcluster, such as kubectl, for this cluster.
+func (c *Cluster) Command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, c.binary, args...)
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig, "KUBECACHEDIR="+filepath.Join(c.dir, "kubectl-cache"))
+	// A command on a real node outlives localcluster, and holds the pipes open.
+	cmd.WaitDelay = time.Second
+	return cmd
 }
 
 // Stop ends the control plane, and removes its directory if Start made it. It

@@ -1,3 +1,9 @@
+node:
+  # Further arguments of the node plugin. Like most drivers, it does not report the health of volumes.
+  args: [--health=none]
+  # The nodes have a real kubelet, so the plugin registers with it and serves block volumes. See values-real.yaml.
+  kubelet: false
+
 # The subchart creates the Deployment of the controller plugin, the CSIDriver and all roles.
 ha-sidecar:
   driver:

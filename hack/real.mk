@@ -1,0 +1,50 @@
+##@ Real nodes
+# The root filesystem of the nodes, and the source of the images' files.
+$(BIN)/debian:
+	@./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils dash busybox-static e2fsprogs xfsprogs postgresql
+
+IMAGES := $(BIN)/images
+# mkimage writes the target, which is the image localhost/NAME:dev.
+mkimage = mkdir -p $(IMAGES) && $(BIN)/mkimage --root=$(BIN)/debian --out=$@ --name=localhost/$(basename $(@F)):dev
+MKIMAGE := $(BIN)/debian $(BIN)/mkimage
+
+.PHONY: images
+images: $(addprefix $(IMAGES)/,ha-sidecar.tar simdriver.tar busybox.tar postgres.tar)
+
+$(IMAGES)/ha-sidecar.tar: $(BIN)/ha-sidecar Dockerfile
+	@mkdir -p $(IMAGES) && IMAGE=localhost/ha-sidecar:dev ARCHIVE=$@ ./hack/image.sh >/dev/null
+
+$(IMAGES)/simdriver.tar: $(BIN)/simdriver hack/real.mk | $(MKIMAGE)
+	@$(mkimage) --entrypoint=simdriver $<=/usr/bin/simdriver /usr/bin/mount /usr/sbin/{blkid,mkfs.ext4,mkfs.xfs} /etc/mke2fs.conf
+
+$(IMAGES)/busybox.tar: hack/real.mk | $(MKIMAGE)
+	@$(mkimage) --name=localhost/pause:dev --cmd=sleep,inf
+
+# SIGINT is PostgreSQL's fast shutdown, as in its official image.
+$(IMAGES)/postgres.tar: hack/real.mk | $(MKIMAGE)
+	@$(mkimage) --stop-signal=SIGINT /usr/share/zoneinfo/UTC /usr/share/postgresql \
+		'/usr/lib/postgresql/*/'{bin/{initdb,postgres},lib/{amcheck,dict_snowball,plpgsql}.so}
+
+# Like kubernetes and newest-kubernetes, with the kubelet.
+.PHONY: kubelet newest-kubelet
+kubelet:
+	@GO=$(GO) ./hack/kubernetes.sh '$(K8S)' $(NEWEST_K8S) kubelet
+
+newest-kubelet:
+	@GO=$(GO) ./hack/kubernetes.sh $(NEWEST_K8S) $(NEWEST_K8S) kubelet
+
+REAL_RIG := $(addprefix $(BIN)/,localcluster helm simdriver) images
+# The slow proofs have this build tag too.
+REAL_TAG := $(TAG),real
+
+.PHONY: demo-real
+demo-real: kubelet $(REAL_RIG) $(BIN)/demo ## Show PostgreSQL on real kubelets through a lost path, a power-off and a partition, 5 min; KEEP=1 leaves it up (root, Debian)
+	@$(BIN)/demo --scenario=real $(if $(KEEP),--keep)
+
+.PHONY: test-real
+test-real: newest-kubelet $(REAL_RIG) $(BIN)/gotestsum ## What depends on a kubelet, on real ones; TESTFLAGS="-run TestX" (root, Debian)
+	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 90m $(TESTFLAGS) ./test/real
+
+.PHONY: test-chaos
+test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kubelets; TESTFLAGS="-faults=4 -seed=7" (root, Debian)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h ./test/chaos $(TESTFLAGS)
