@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -47,17 +48,17 @@ func Main(ctx context.Context, args []string, out, errOut io.Writer) int {
 func newCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "simdriver",
-		Short: "A CSI driver on directories whose fence really fences, for demonstrations and tests",
+		Short: "A CSI driver on directories and disk images whose fence really fences, for demonstrations and tests",
 		Args:  usageArgs(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
-			return usageError{errors.New("say what to run: controller, node or ctl (see --help)")}
+			return usageError{errors.New("say what to run: controller, node, array or ctl (see --help)")}
 		},
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.CompletionOptions.DisableDefaultCmd = true
-	root.AddCommand(serveCommand("controller"), serveCommand("node"), ctlCommand())
+	root.AddCommand(serveCommand("controller"), serveCommand("node"), arrayCommand(), ctlCommand())
 	return root
 }
 
@@ -81,8 +82,10 @@ func serveCommand(role string) *cobra.Command {
 		Short: "Serve the Identity and " + strings.ToUpper(role[:1]) + role[1:] + " services",
 		Args:  usageArgs(cobra.NoArgs),
 		RunE: func(command *cobra.Command, _ []string) error {
-			if role == "node" && !state.ValidNodeID(cfg.NodeID) {
-				return usageError{fmt.Errorf("--node-id %q is not allowed: give the name of the node", cfg.NodeID)}
+			if role == "node" {
+				if err := checkNode(cfg); err != nil {
+					return usageError{err}
+				}
 			}
 			if err := checkServe(&cfg, dialect); err != nil {
 				return usageError{err}
@@ -106,6 +109,9 @@ func serveCommand(role string) *cobra.Command {
 	if role == "node" {
 		flags.StringVar(&cfg.NodeID, "node-id", "", "the ID of this node (required)")
 		flags.StringVar(&cfg.NodeIP, "node-ip", "", "the address by which a network fence finds this node")
+		flags.StringVar(&cfg.Array, "array", "", "where this node's simdriver array is mounted; without it, block volumes cannot be staged")
+		flags.StringVar(&cfg.RegistrationDir, "registration-dir", "", "the kubelet's plugins_registry directory, to register the driver there; needs --kubelet-endpoint")
+		flags.StringVar(&cfg.KubeletEndpoint, "kubelet-endpoint", "", "the path of the CSI socket as the kubelet sees it")
 		flags.StringToStringVar(&topology, "topology", nil, "where the node is, key=value,...; the controller needs --topology then")
 		flags.BoolVar(&cfg.LocalController, "controller", false, "serve the Controller service too, for volumes of this node alone; needs --topology")
 	} else {
@@ -115,6 +121,23 @@ func serveCommand(role string) *cobra.Command {
 	flags.Int64Var(&cfg.Capacity, "capacity", 0, "bytes of storage in each segment, for a node in its own, which GetCapacity reports; 0 is no limit, and no GetCapacity")
 	flags.Int64Var(&cfg.MaximumVolumeSize, "max-volume-size", 0, "the size of the largest volume in bytes; 0 is no bound")
 	return command
+}
+
+func checkNodeID(id string) error {
+	if !state.ValidNodeID(id) {
+		return fmt.Errorf("--node-id %q is not allowed: give the name of the node", id)
+	}
+	return nil
+}
+
+func checkNode(cfg Config) error {
+	switch {
+	case (cfg.RegistrationDir == "") != (cfg.KubeletEndpoint == ""):
+		return errors.New("give both --registration-dir and --kubelet-endpoint, or neither")
+	case cfg.KubeletEndpoint != "" && !filepath.IsAbs(cfg.KubeletEndpoint):
+		return fmt.Errorf("--kubelet-endpoint %q is no absolute path: write /var/lib/kubelet/plugins/NAME/csi.sock", cfg.KubeletEndpoint)
+	}
+	return checkNodeID(cfg.NodeID)
 }
 
 func checkServe(cfg *Config, dialect string) error {

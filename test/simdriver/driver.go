@@ -1,7 +1,18 @@
-// Package simdriver is a directory-backed CSI driver with a working fence, for the tests and the demo. One
-// controller process and one process per node share a state directory. Nodes publish FUSE filesystems, so
-// after ControllerUnpublishVolume or an injected path failure, all I/O from that node fails with EIO, even
-// on open files.
+// Package simdriver is a CSI driver with a working fence, for the tests and the demo. One controller process
+// and one process per node share a state directory. After ControllerUnpublishVolume or an injected path
+// failure, all I/O from that node to the storage fails with EIO, even on open files.
+//
+// The StorageClass parameter "storage" selects one of two kinds of volume:
+//
+//   - "directory", the default, is served by the node's process as a FUSE filesystem without any cache. It
+//     supports every access mode, ignores fs_type and mount options, and does not enforce its size. Open files
+//     die with the node's process. See package fusefs.
+//   - "block" is a sparse image on a loop device: ext4 (the default), XFS or raw. Only a raw volume may be used
+//     by several nodes. Its size is rounded up to at least 16 MiB, or 300 MiB for XFS. It needs "simdriver array"
+//     beside each node, and stays mounted when the node's process ends. See packages array and filesystem.
+//
+// A clone or a volume from a snapshot is of the same kind as its source. With --registration-dir, the node's
+// process registers with a real kubelet.
 package simdriver
 
 import (
@@ -12,6 +23,7 @@ import (
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
@@ -27,6 +39,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/misbehave"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/networkfence"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/node"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/registration"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/server"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
@@ -53,6 +66,11 @@ type Config struct {
 	Health health.Dialect
 	// NodeIP is the address by which a network fence finds a node.
 	NodeIP string
+	// Array is where the node's array is mounted. Without it, the node cannot stage block volumes.
+	Array string
+	// RegistrationDir makes a node process register with the kubelet that watches this directory.
+	// KubeletEndpoint is the path of the CSI socket as that kubelet sees it.
+	RegistrationDir, KubeletEndpoint string
 	// NetworkFence makes the controller serve NetworkFence of csi-addons. As in real drivers that need it,
 	// unpublishing then revokes nothing.
 	NetworkFence bool
@@ -150,7 +168,7 @@ func (d *Driver) services() (func(*grpc.Server), []string, error) {
 	}
 	if d.cfg.NodeID != "" {
 		service, err := node.New(node.Config{Store: d.store, NodeID: d.cfg.NodeID, Health: d.cfg.Health,
-			Topology: d.cfg.NodeTopology, Address: d.cfg.NodeIP, Mount: d.cfg.Mount})
+			Topology: d.cfg.NodeTopology, Address: d.cfg.NodeIP, Array: d.cfg.Array, Mount: d.cfg.Mount})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -206,7 +224,7 @@ func (d *Driver) limit(ctx context.Context) error {
 // Ready is closed when the sockets are there.
 func (d *Driver) Ready() <-chan struct{} { return d.server.Ready() }
 
-// Run serves until ctx ends. A node process then unmounts its volumes.
+// Run serves until ctx ends. A node process then unmounts its directory volumes.
 func (d *Driver) Run(ctx context.Context) error {
 	ctx = klog.NewContext(ctx, klog.FromContext(ctx).WithValues("driver", d.cfg.Name, "node", d.cfg.NodeID))
 	if d.node != nil {
@@ -218,7 +236,7 @@ func (d *Driver) Run(ctx context.Context) error {
 		return err
 	}
 	stopFaults := context.AfterFunc(ctx, d.faults.Close)
-	err := d.server.Run(ctx)
+	err := d.serve(ctx)
 	stopFaults()
 	if d.node != nil {
 		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), unmountWithin)
@@ -226,4 +244,21 @@ func (d *Driver) Run(ctx context.Context) error {
 		err = errors.Join(err, d.node.Close(ending))
 	}
 	return err
+}
+
+// serve opens the registration socket last, because the kubelet calls the CSI socket at once.
+func (d *Driver) serve(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return d.server.Run(ctx) })
+	if d.cfg.RegistrationDir != "" {
+		group.Go(func() error {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-d.server.Ready():
+				return registration.Serve(ctx, d.cfg.RegistrationDir, d.cfg.Name, d.cfg.KubeletEndpoint)
+			}
+		})
+	}
+	return group.Wait()
 }

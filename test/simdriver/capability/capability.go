@@ -4,17 +4,17 @@ package capability
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/filesystem"
 )
 
-// Check returns an error if the driver does not support the capability.
+// Check returns an error if the capability is malformed.
 func Check(capability *csi.VolumeCapability) error {
 	if capability == nil {
 		return errors.New("volume_capability is missing")
-	}
-	if capability.GetBlock() != nil {
-		return errors.New("block volumes are not supported: volumes are directories")
 	}
 	mode := capability.GetAccessMode().GetMode()
 	if mode == csi.VolumeCapability_AccessMode_UNKNOWN {
@@ -26,13 +26,33 @@ func Check(capability *csi.VolumeCapability) error {
 	return nil
 }
 
-// CheckAll is Check for a list, which must not be empty.
-func CheckAll(capabilities []*csi.VolumeCapability) error {
+// Supported is like Check, and also returns an error if a block volume, or a directory, cannot be used so.
+func Supported(capability *csi.VolumeCapability, block bool) error {
+	if err := Check(capability); err != nil {
+		return err
+	}
+	raw, mode := capability.GetBlock() != nil, capability.GetAccessMode().GetMode().String()
+	fsType := filesystem.Type(capability.GetMount().GetFsType())
+	switch {
+	case raw && !block:
+		return errors.New("a directory cannot be used as a raw block device: set the parameter storage: block")
+	case raw || !block:
+		return nil
+	case strings.HasPrefix(mode, "MULTI_NODE_"):
+		return fmt.Errorf("a filesystem on a block volume cannot be %s: use a raw block device, or the parameter storage: directory", mode)
+	case fsType != filesystem.Ext4 && fsType != filesystem.XFS:
+		return fmt.Errorf("fs_type %q is not supported: use %s or %s", fsType, filesystem.Ext4, filesystem.XFS)
+	}
+	return nil
+}
+
+// AllSupported is Supported for a list, which must not be empty.
+func AllSupported(capabilities []*csi.VolumeCapability, block bool) error {
 	if len(capabilities) == 0 {
 		return errors.New("volume_capabilities are missing")
 	}
 	for _, capability := range capabilities {
-		if err := Check(capability); err != nil {
+		if err := Supported(capability, block); err != nil {
 			return err
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// GetCapacity returns the free capacity of a segment, or of all segments. It ignores parameters, and
-// returns zero for volumes that the driver cannot create.
+// GetCapacity returns the free capacity of a segment, or of all segments. Both kinds of volume share
+// it. It returns zero for volumes that the driver cannot create.
 func (s *Server) GetCapacity(_ context.Context, request *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
 	if !s.capacity {
 		return nil, status.Error(codes.Unimplemented, "the driver runs without --capacity")
@@ -29,7 +29,7 @@ func (s *Server) GetCapacity(_ context.Context, request *csi.GetCapacityRequest)
 		return nil, status.Error(codes.InvalidArgument, "accessible_topology is given, and the driver runs without --topology")
 	}
 	for _, wanted := range request.GetVolumeCapabilities() {
-		if capability.Check(wanted) != nil {
+		if capability.Supported(wanted, state.IsBlock(request.GetParameters())) != nil {
 			return &csi.GetCapacityResponse{}, nil //nolint:nilerr // zero capacity is a valid response
 		}
 	}

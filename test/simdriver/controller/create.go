@@ -12,27 +12,28 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/filesystem"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/misbehave"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// CreateVolume creates a directory, or returns the existing volume with this name.
+// CreateVolume creates a directory or an image, or returns the existing volume with this name.
 func (s *Server) CreateVolume(ctx context.Context, request *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
 	if request.GetName() == "" {
 		return nil, status.Error(codes.InvalidArgument, "name is missing")
 	}
-	if err := capability.CheckAll(request.GetVolumeCapabilities()); err != nil {
+	if err := state.CheckStorage(request.GetParameters()); err != nil {
+		return nil, failure(err)
+	}
+	if err := capability.AllSupported(request.GetVolumeCapabilities(), state.IsBlock(request.GetParameters())); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if err := checkMutable(request.GetMutableParameters()); err != nil {
 		return nil, err
 	}
-	size := state.Range{
-		Required: request.GetCapacityRange().GetRequiredBytes(),
-		Limit:    request.GetCapacityRange().GetLimitBytes(),
-	}
-	if size.Required < 0 || size.Limit < 0 || (size.Limit > 0 && size.Limit < size.Required) {
-		return nil, status.Errorf(codes.OutOfRange, "no capacity is within %d and %d", size.Required, size.Limit)
+	size, err := readSize(request)
+	if err != nil {
+		return nil, err
 	}
 	requirement, err := s.requirement(request.GetAccessibilityRequirements())
 	if err != nil {
@@ -65,6 +66,25 @@ func (s *Server) CreateVolume(ctx context.Context, request *csi.CreateVolumeRequ
 		}
 	}
 	return reply(spec, volume, wrong), nil
+}
+
+// readSize reads the capacity range. It rounds a block volume up to whole blocks and to its filesystem's minimum.
+func readSize(request *csi.CreateVolumeRequest) (state.Range, error) {
+	size := state.Range{
+		Required: request.GetCapacityRange().GetRequiredBytes(),
+		Limit:    request.GetCapacityRange().GetLimitBytes(),
+	}
+	sizeOfSource := size.Required == 0 && request.GetVolumeContentSource() != nil
+	if state.IsBlock(request.GetParameters()) && size.Required >= 0 && !sizeOfSource {
+		for _, wanted := range request.GetVolumeCapabilities() {
+			size.Required = max(size.Required, filesystem.MinimumSize(wanted.GetMount().GetFsType()))
+		}
+		size.Required = (size.Required + state.BlockSize - 1) / state.BlockSize * state.BlockSize
+	}
+	if size.Required < 0 || size.Limit < 0 || (size.Limit > 0 && size.Limit < size.Required) {
+		return size, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, and the limit is %d", size.Required, size.Limit)
+	}
+	return size, nil
 }
 
 // requirement reads the topology requirement, which is an error without the capability.

@@ -24,6 +24,13 @@ func (s *Server) ControllerPublishVolume(ctx context.Context, request *csi.Contr
 	if err := capability.Check(request.GetVolumeCapability()); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+	volume, err := s.store.Volume(request.GetVolumeId())
+	if err != nil {
+		return nil, failure(err)
+	}
+	if err := capability.Supported(request.GetVolumeCapability(), volume.Block()); err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
 	publication, err := s.store.Publish(ctx, state.Publication{
 		Volume:   request.GetVolumeId(),
 		Node:     request.GetNodeId(),

@@ -12,7 +12,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// CreateSnapshot copies a volume's directory, or finds the copy that this name
+// CreateSnapshot copies a volume's content, or finds the copy that this name
 // made before.
 func (s *Server) CreateSnapshot(ctx context.Context, request *csi.CreateSnapshotRequest) (*csi.CreateSnapshotResponse, error) {
 	switch {

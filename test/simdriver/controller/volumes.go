@@ -13,7 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// DeleteVolume removes the directory, unless it is published.
+// DeleteVolume removes the volume, unless it is published.
 func (s *Server) DeleteVolume(ctx context.Context, request *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")
@@ -30,7 +30,7 @@ func (s *Server) DeleteVolume(ctx context.Context, request *csi.DeleteVolumeRequ
 	return &csi.DeleteVolumeResponse{}, nil
 }
 
-// ValidateVolumeCapabilities confirms mounts in the modes that CSI knows.
+// ValidateVolumeCapabilities confirms what this kind of volume supports.
 func (s *Server) ValidateVolumeCapabilities(_ context.Context, request *csi.ValidateVolumeCapabilitiesRequest) (*csi.ValidateVolumeCapabilitiesResponse, error) {
 	if request.GetVolumeId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")
@@ -38,10 +38,11 @@ func (s *Server) ValidateVolumeCapabilities(_ context.Context, request *csi.Vali
 	if len(request.GetVolumeCapabilities()) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "volume_capabilities are missing")
 	}
-	if _, err := s.store.Volume(request.GetVolumeId()); err != nil {
+	volume, err := s.store.Volume(request.GetVolumeId())
+	if err != nil {
 		return nil, failure(err)
 	}
-	if err := capability.CheckAll(request.GetVolumeCapabilities()); err != nil {
+	if err := capability.AllSupported(request.GetVolumeCapabilities(), volume.Block()); err != nil {
 		return &csi.ValidateVolumeCapabilitiesResponse{Message: err.Error()}, nil //nolint:nilerr // unconfirmed is an answer
 	}
 	return &csi.ValidateVolumeCapabilitiesResponse{Confirmed: &csi.ValidateVolumeCapabilitiesResponse_Confirmed{

@@ -71,14 +71,14 @@ func setTimes(path string, in *fuse.SetAttrIn) error {
 }
 
 // add creates an entry below n and returns its inode.
-func (n *node) add(ctx context.Context, name string, out *fuse.EntryOut, create func(path string) error) (
+func (n *node) add(ctx context.Context, name string, mode uint32, out *fuse.EntryOut, create func(path string) error) (
 	inode *fs.Inode, _ syscall.Errno,
 ) {
 	errno := n.volume.write(func() error {
 		if err := create(n.child(name)); err != nil {
 			return err
 		}
-		if err := own(ctx, n.child(name)); err != nil {
+		if err := n.own(ctx, name, mode); err != nil {
 			return err
 		}
 		var err error
@@ -89,11 +89,11 @@ func (n *node) add(ctx context.Context, name string, out *fuse.EntryOut, create 
 }
 
 func (n *node) Mkdir(ctx context.Context, name string, mode uint32, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
-	return n.add(ctx, name, out, func(path string) error { return syscall.Mkdir(path, mode) })
+	return n.add(ctx, name, mode|syscall.S_IFDIR, out, func(path string) error { return syscall.Mkdir(path, mode) })
 }
 
 func (n *node) Symlink(ctx context.Context, target, name string, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
-	return n.add(ctx, name, out, func(path string) error { return syscall.Symlink(target, path) })
+	return n.add(ctx, name, syscall.S_IFLNK, out, func(path string) error { return syscall.Symlink(target, path) })
 }
 
 // Mknod makes pipes and sockets; devices make no sense on a nodev mount.
@@ -101,7 +101,7 @@ func (n *node) Mknod(ctx context.Context, name string, mode, _ uint32, out *fuse
 	if kind := mode & syscall.S_IFMT; kind == syscall.S_IFBLK || kind == syscall.S_IFCHR {
 		return nil, syscall.EPERM
 	}
-	return n.add(ctx, name, out, func(path string) error { return syscall.Mknod(path, mode, 0) })
+	return n.add(ctx, name, mode, out, func(path string) error { return syscall.Mknod(path, mode, 0) })
 }
 
 func (n *node) Link(ctx context.Context, target fs.InodeEmbedder, name string, out *fuse.EntryOut) (

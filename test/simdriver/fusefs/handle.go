@@ -17,9 +17,9 @@ type handle struct {
 }
 
 // openHandle keeps O_APPEND: the end of a file that another node also writes is
-// known only to the directory.
+// known only to the directory. It drops O_DIRECT, for which this process's buffers are not aligned.
 func openHandle(v *volume, path string, flags, mode uint32) (*handle, error) {
-	fd, err := unix.Open(path, int(flags)|unix.O_CLOEXEC|unix.O_NOFOLLOW, mode)
+	fd, err := unix.Open(path, int(flags)&^unix.O_DIRECT|unix.O_CLOEXEC|unix.O_NOFOLLOW, mode)
 	if err != nil {
 		return nil, err
 	}

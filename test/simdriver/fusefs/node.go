@@ -31,13 +31,30 @@ func (n *node) enter(ctx context.Context, name string, out *fuse.EntryOut) (*fs.
 	return n.NewInode(ctx, &node{volume: n.volume}, fs.StableAttr{Mode: st.Mode, Ino: st.Ino}), nil
 }
 
-// own makes the caller the owner of a new file.
-func own(ctx context.Context, path string) error {
-	caller, ok := fuse.FromContext(ctx)
-	if !ok {
-		return nil
+// own gives a new entry below n the owner and mode that a local filesystem would: the caller's user, the
+// group of a setgid directory (which fsGroup relies on), and no bits removed by this process's umask.
+func (n *node) own(ctx context.Context, name string, mode uint32) error {
+	var parent syscall.Stat_t
+	if err := syscall.Lstat(n.path(), &parent); err != nil {
+		return err
 	}
-	return syscall.Lchown(path, int(caller.Uid), int(caller.Gid))
+	inherited := parent.Mode & syscall.S_ISGID
+	if caller, ok := fuse.FromContext(ctx); ok {
+		gid := caller.Gid
+		if inherited != 0 {
+			gid = parent.Gid
+		}
+		if err := syscall.Lchown(n.child(name), int(caller.Uid), int(gid)); err != nil {
+			return err
+		}
+	}
+	switch mode & syscall.S_IFMT {
+	case syscall.S_IFLNK:
+		return nil
+	case syscall.S_IFDIR:
+		mode |= inherited
+	}
+	return syscall.Chmod(n.child(name), mode&^syscall.S_IFMT)
 }
 
 func (n *node) Lookup(ctx context.Context, name string, out *fuse.EntryOut) (inode *fs.Inode, _ syscall.Errno) {
@@ -156,7 +173,7 @@ func (n *node) Create(ctx context.Context, name string, flags, mode uint32, out 
 		if err != nil {
 			return err
 		}
-		err = own(ctx, n.child(name))
+		err = n.own(ctx, name, mode)
 		if err == nil {
 			inode, err = n.enter(ctx, name, out)
 		}

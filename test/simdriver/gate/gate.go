@@ -167,9 +167,17 @@ func (g *Gate) Accept() { g.barred.And(^uint64(refused)) }
 // Mend undoes Break.
 func (g *Gate) Mend() { g.barred.And(^uint64(broken)) }
 
-// drain waits until the lock is free. It polls because a blocking flock cannot be cancelled, and an
-// operation may hang on the disk.
+// drain waits for the operations in flight.
 func (g *Gate) drain(ctx context.Context) error {
+	if err := g.Pause(ctx); err != nil {
+		return err
+	}
+	return unix.Flock(int(g.file.Fd()), unix.LOCK_UN)
+}
+
+// Pause waits for the operations in flight, and makes new ones wait until Close. It polls because a blocking
+// flock cannot be cancelled, and an operation may hang on the disk.
+func (g *Gate) Pause(ctx context.Context) error {
 	const slowest = 5 * time.Millisecond
 	wait := 50 * time.Microsecond
 	timer := time.NewTimer(wait)
@@ -177,7 +185,7 @@ func (g *Gate) drain(ctx context.Context) error {
 	for {
 		switch err := flock(g.file, unix.LOCK_EX|unix.LOCK_NB); err {
 		case 0:
-			return unix.Flock(int(g.file.Fd()), unix.LOCK_UN)
+			return nil
 		case unix.EWOULDBLOCK, unix.EINTR:
 		default:
 			return fmt.Errorf("locking the gate: %w", err)

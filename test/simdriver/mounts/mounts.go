@@ -103,11 +103,19 @@ func Bind(from, to string, readOnly bool) error {
 	if !readOnly {
 		return nil
 	}
-	if err := unix.Mount("", to, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
+	// A remount would clear options such as noexec, so it is only for kernels before 5.12.
+	err := unix.MountSetattr(unix.AT_FDCWD, to, 0, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	if errors.Is(err, unix.ENOSYS) {
+		err = unix.Mount("", to, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, "")
+	}
+	if err != nil {
 		return errors.Join(fmt.Errorf("making %s read-only: %w", to, err), Detach(to))
 	}
 	return nil
 }
+
+// Unmount unmounts everything at path, and fails if a mount is busy.
+func Unmount(path string) error { return unmountAll(path, 0) }
 
 // Detach lazily unmounts everything at path, including dead and busy mounts. Open files stay open.
 func Detach(path string) error { return unmountAll(path, unix.MNT_DETACH) }

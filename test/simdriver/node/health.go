@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"os"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -74,7 +75,7 @@ func (s *Server) NodeGetVolumeStats(_ context.Context, request *csi.NodeGetVolum
 		}
 		return nil, status.Errorf(codes.Internal, "volume %s cannot be reached from node %s", volume.ID, s.id)
 	}
-	response.Usage, err = usage(s.store.DataDir(volume.ID))
+	response.Usage, err = s.usage(volume, request.GetVolumePath())
 	if err != nil {
 		return nil, failure(err)
 	}
@@ -123,7 +124,18 @@ func (s *Server) conditions(volume state.Volume) (conditions []state.Condition, 
 	return conditions, reachable, nil
 }
 
-func usage(dir string) ([]*csi.VolumeUsage, error) {
+// usage measures a volume that is mounted at path. A raw device has only a size.
+func (s *Server) usage(volume state.Volume, path string) ([]*csi.VolumeUsage, error) {
+	if !volume.Block() {
+		return filesystemUsage(s.store.DataDir(volume.ID))
+	}
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		return []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES, Total: volume.Capacity}}, nil
+	}
+	return filesystemUsage(path)
+}
+
+func filesystemUsage(dir string) ([]*csi.VolumeUsage, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return nil, fmt.Errorf("asking for the usage of the volume: %w", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 
 	"k8s.io/klog/v2"
 
@@ -12,7 +13,7 @@ import (
 )
 
 // Start registers the node, removes the previous process's mounts, and remounts volumes whose publication
-// is unchanged. Files opened through the old mounts stay dead.
+// is unchanged. Files opened through the old mounts stay dead. Block volumes are left as they are.
 func (s *Server) Start(ctx context.Context) error {
 	if err := s.store.RegisterAt(ctx, s.id, s.at); err != nil {
 		return fmt.Errorf("registering the node: %w", err)
@@ -26,6 +27,10 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err := s.forgetLostBlocks(ctx, node); err != nil {
+		return err
+	}
+	node = directories(node)
 	for path := range node.Targets {
 		if err := mounts.Detach(path); err != nil {
 			return err
@@ -45,18 +50,28 @@ func (s *Server) Start(ctx context.Context) error {
 	return nil
 }
 
+// directories returns the record without its block volumes.
+func directories(node state.Node) state.Node {
+	node.Targets, node.Stages = maps.Clone(node.Targets), maps.Clone(node.Stages)
+	maps.DeleteFunc(node.Targets, func(_ string, target state.Target) bool { return node.Stages[target.Staging].Block })
+	maps.DeleteFunc(node.Stages, func(_ string, stage state.Stage) bool { return stage.Block })
+	return node
+}
+
+// forgetStage removes the record of a staging path and of its targets.
+func (s *Server) forgetStage(ctx context.Context, path string, stage state.Stage) error {
+	return s.store.UpdateNode(ctx, s.id, func(node *state.Node) {
+		delete(node.Stages, path)
+		maps.DeleteFunc(node.Targets, func(_ string, target state.Target) bool { return target.Staging == path })
+	}, state.Entry{Op: state.OpUnstage, Volume: stage.Volume, Generation: stage.Generation, Path: path})
+}
+
 // restore remounts a volume, or forgets it if it was unpublished meanwhile. It must then be staged again.
 func (s *Server) restore(ctx context.Context, node state.Node, path string, stage state.Stage) error {
-	publication, err := s.publication(stage.Volume)
+	volume, err := s.published(stage.Volume)
+	publication := volume.Publications[s.id]
 	if err != nil || publication.Generation != stage.Generation {
-		return s.store.UpdateNode(ctx, s.id, func(node *state.Node) {
-			delete(node.Stages, path)
-			for target, was := range node.Targets {
-				if was.Staging == path {
-					delete(node.Targets, target)
-				}
-			}
-		}, state.Entry{Op: state.OpUnstage, Volume: stage.Volume, Generation: stage.Generation, Path: path})
+		return s.forgetStage(ctx, path, stage)
 	}
 	if err := s.stage(ctx, publication, path); err != nil {
 		return err
@@ -71,8 +86,8 @@ func (s *Server) restore(ctx context.Context, node state.Node, path string, stag
 	return nil
 }
 
-// Close aborts all mounts, so that open files fail, and keeps the records for the next process. It waits
-// until the filesystems or ctx end. A filesystem that was unmounted earlier lasts until its files are
+// Close aborts the mounts of directories, so that open files fail, and keeps the records for the next process.
+// It waits until the filesystems or ctx end. A filesystem that was unmounted earlier lasts until its files are
 // closed.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
@@ -85,7 +100,7 @@ func (s *Server) Close(ctx context.Context) error {
 	clear(s.staged)
 	node, err := s.store.Node(s.id)
 	errs = append(errs, err)
-	for path := range node.Targets {
+	for path := range directories(node).Targets {
 		errs = append(errs, mounts.Detach(path))
 	}
 	for _, mount := range s.leaving {

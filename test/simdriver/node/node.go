@@ -7,11 +7,15 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"syscall"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/array"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/filesystem"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fusefs"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/health"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
@@ -26,6 +30,8 @@ type Config struct {
 	Topology state.Segments
 	// Address is the node's source address at the storage.
 	Address string
+	// Array is where the node's array is mounted; empty for a node without block volumes.
+	Array string
 	// Mount mounts a filesystem; nil is fusefs.New.
 	Mount func(fusefs.Config) (*fusefs.Mount, error)
 }
@@ -38,6 +44,7 @@ type Server struct {
 	health  health.Dialect
 	at      state.Segments
 	address string
+	array   *array.Connection // nil without Config.Array
 	mount   func(fusefs.Config) (*fusefs.Mount, error)
 
 	// mu is held while mounts change. Health calls do not need it.
@@ -75,6 +82,12 @@ func New(cfg Config) (*Server, error) {
 		staged: map[string]staged{}, unsafe: make(chan struct{})}
 	if s.mount == nil {
 		s.mount = fusefs.New
+	}
+	if cfg.Array != "" {
+		var err error
+		if s.array, err = array.Connect(cfg.Array); err != nil {
+			return nil, err
+		}
 	}
 	return s, nil
 }
@@ -122,18 +135,28 @@ func (s *Server) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRe
 	return response, nil
 }
 
-// publication is what lets this node use the volume.
-func (s *Server) publication(id string) (state.Publication, error) {
+// published returns a volume that is published to this node.
+func (s *Server) published(id string) (state.Volume, error) {
 	volume, err := s.store.Volume(id)
 	if err != nil {
-		return state.Publication{}, failure(err)
+		return state.Volume{}, failure(err)
 	}
-	publication, ok := volume.Publications[s.id]
-	if !ok {
-		return state.Publication{}, status.Errorf(codes.FailedPrecondition,
-			"volume %s is not published to node %s", id, s.id)
+	if _, ok := volume.Publications[s.id]; !ok {
+		return state.Volume{}, status.Errorf(codes.FailedPrecondition, "volume %s is not published to node %s", id, s.id)
 	}
-	return publication, nil
+	return volume, nil
+}
+
+// usable returns a volume that is published to this node and supports the capability.
+func (s *Server) usable(id string, how *csi.VolumeCapability) (state.Volume, error) {
+	volume, err := s.published(id)
+	if err != nil {
+		return state.Volume{}, err
+	}
+	if err := capability.Supported(how, volume.Block()); err != nil {
+		return state.Volume{}, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return volume, nil
 }
 
 // failure maps a store or system error to a gRPC status.
@@ -142,6 +165,10 @@ func failure(err error) error {
 	switch {
 	case errors.Is(err, state.ErrNotFound):
 		code = codes.NotFound
+	case errors.Is(err, filesystem.ErrContent):
+		code = codes.FailedPrecondition
+	case errors.Is(err, syscall.EIO):
+		code = codes.Unavailable
 	case errors.Is(err, context.DeadlineExceeded):
 		code = codes.DeadlineExceeded
 	case errors.Is(err, context.Canceled):

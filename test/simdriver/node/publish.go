@@ -31,14 +31,19 @@ func (s *Server) NodePublishVolume(ctx context.Context, request *csi.NodePublish
 	if err != nil {
 		return nil, err
 	}
-	publication, err := s.publication(request.GetVolumeId())
+	volume, err := s.usable(request.GetVolumeId(), request.GetVolumeCapability())
 	if err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	want := state.Target{Volume: publication.Volume, Staging: staging, ReadOnly: request.GetReadonly()}
-	if err := s.publish(ctx, publication, path, want); err != nil {
+	want := state.Target{Volume: volume.ID, Staging: staging, ReadOnly: request.GetReadonly()}
+	if volume.Block() {
+		err = s.publishBlock(ctx, volume, path, want, request.GetVolumeCapability())
+	} else {
+		err = s.publish(ctx, volume.Publications[s.id], path, want)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &csi.NodePublishVolumeResponse{}, nil
@@ -47,14 +52,8 @@ func (s *Server) NodePublishVolume(ctx context.Context, request *csi.NodePublish
 // publish stages again if the mount there is dead or of an earlier publication,
 // and then binds it to the target. With mu held.
 func (s *Server) publish(ctx context.Context, publication state.Publication, path string, want state.Target) error {
-	node, err := s.store.Node(s.id)
+	node, err := s.checkTarget(publication, path, want)
 	if err != nil {
-		return failure(err)
-	}
-	if node.Stages[want.Staging].Volume != want.Volume {
-		return status.Errorf(codes.FailedPrecondition, "volume %s is not staged at %s", want.Volume, want.Staging)
-	}
-	if err := onlyTarget(publication, node, path); err != nil {
 		return err
 	}
 	if err := s.stage(ctx, publication, want.Staging); err != nil {
@@ -65,12 +64,31 @@ func (s *Server) publish(ctx context.Context, publication state.Publication, pat
 		return failure(err)
 	}
 	if mounted && top.Identity() == s.staged[want.Staging].identity {
-		if was, ok := node.Targets[path]; ok && was != want {
-			return status.Errorf(codes.AlreadyExists, "volume %s is published at %s in another way", want.Volume, path)
+		if was, ok := node.Targets[path]; ok {
+			return sameTarget(was, want, path)
 		}
 		return nil
 	}
-	return s.bind(ctx, publication, path, want)
+	return s.bind(ctx, publication, want.Staging, path, want, makeDir)
+}
+
+// checkTarget returns the node's record if the volume is staged and may get this target.
+func (s *Server) checkTarget(publication state.Publication, path string, want state.Target) (state.Node, error) {
+	node, err := s.store.Node(s.id)
+	if err != nil {
+		return node, failure(err)
+	}
+	if node.Stages[want.Staging].Volume != want.Volume {
+		return node, status.Errorf(codes.FailedPrecondition, "volume %s is not staged at %s", want.Volume, want.Staging)
+	}
+	return node, onlyTarget(publication, node, path)
+}
+
+func sameTarget(was, want state.Target, path string) error {
+	if was != want {
+		return status.Errorf(codes.AlreadyExists, "volume %s is published at %s in another way", want.Volume, path)
+	}
+	return nil
 }
 
 // onlyTarget enforces the single-writer access mode within the node.
@@ -87,14 +105,17 @@ func onlyTarget(publication state.Publication, node state.Node, path string) err
 	return nil
 }
 
-func (s *Server) bind(ctx context.Context, publication state.Publication, path string, want state.Target) error {
+func makeDir(path string) error { return os.MkdirAll(path, 0o755) }
+
+// bind mounts source at path, which prepare creates.
+func (s *Server) bind(ctx context.Context, publication state.Publication, source, path string, want state.Target, prepare func(string) error) error {
 	if err := mounts.Detach(path); err != nil {
 		return failure(err)
 	}
-	if err := os.MkdirAll(path, 0o755); err != nil {
+	if err := prepare(path); err != nil {
 		return failure(fmt.Errorf("making the target path: %w", err))
 	}
-	if err := mounts.Bind(want.Staging, path, want.ReadOnly); err != nil {
+	if err := mounts.Bind(source, path, want.ReadOnly); err != nil {
 		return failure(err)
 	}
 	err := s.store.UpdateNode(ctx, s.id, func(node *state.Node) { node.Targets[path] = want },

@@ -30,19 +30,24 @@ func (s *Server) NodeStageVolume(ctx context.Context, request *csi.NodeStageVolu
 	if err := capability.Check(request.GetVolumeCapability()); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	publication, err := s.publication(request.GetVolumeId())
+	volume, err := s.usable(request.GetVolumeId(), request.GetVolumeCapability())
 	if err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.stage(ctx, publication, path); err != nil {
+	if volume.Block() {
+		_, err = s.stageBlock(ctx, volume, path, request.GetVolumeCapability())
+	} else {
+		err = s.stage(ctx, volume.Publications[s.id], path)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &csi.NodeStageVolumeResponse{}, nil
 }
 
-// stage mounts the volume, unless it is mounted there under this publication. A
+// stage mounts a directory, unless it is mounted there under this publication. A
 // mount that is dead, or of an earlier publication, is replaced. With mu held.
 func (s *Server) stage(ctx context.Context, publication state.Publication, path string) error {
 	top, mounted, err := mounts.At(path)
@@ -68,13 +73,15 @@ func (s *Server) stage(ctx context.Context, publication state.Publication, path 
 		return err
 	}
 	s.staged[path] = fresh
-	err = s.store.UpdateNode(ctx, s.id, func(node *state.Node) {
-		node.Stages[path] = state.Stage{Volume: fresh.volume, Generation: fresh.generation}
-	}, state.Entry{Op: state.OpStage, Volume: fresh.volume, Generation: fresh.generation, Path: path})
-	if err != nil {
+	if err := s.recordStage(ctx, path, state.Stage{Volume: fresh.volume, Generation: fresh.generation}); err != nil {
 		return failure(errors.Join(err, s.unmount(path)))
 	}
 	return nil
+}
+
+func (s *Server) recordStage(ctx context.Context, path string, stage state.Stage) error {
+	return s.store.UpdateNode(ctx, s.id, func(node *state.Node) { node.Stages[path] = stage },
+		state.Entry{Op: state.OpStage, Volume: stage.Volume, Generation: stage.Generation, Path: path})
 }
 
 // attach mounts the volume's filesystem at path.
@@ -94,7 +101,7 @@ func (s *Server) attach(ctx context.Context, publication state.Publication, path
 		Source:     fmt.Sprintf("%s:%s:%d", publication.Volume, s.id, publication.Generation),
 		Gate:       opened,
 		Generation: publication.Generation,
-		ReadOnly:   publication.ReadOnly || publication.Mode == csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY.String(),
+		ReadOnly:   !publication.Writes(),
 		Logger:     klog.FromContext(ctx),
 	})
 	if err != nil && noFUSE(err) {
@@ -138,6 +145,9 @@ func (s *Server) NodeUnstageVolume(ctx context.Context, request *csi.NodeUnstage
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err := s.unstageBlock(request.GetVolumeId(), path); err != nil {
+		return nil, failure(err)
+	}
 	if err := s.unmount(path); err != nil {
 		return nil, failure(err)
 	}

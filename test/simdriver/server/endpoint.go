@@ -30,8 +30,8 @@ func ParseEndpoint(endpoint string) (string, error) {
 	return filepath.Clean(path), nil
 }
 
-// listen creates the socket. It replaces a stale socket, but no other file.
-func listen(path string) (net.Listener, error) {
+// Listen creates the socket. It replaces a stale socket, but no other file.
+func Listen(path string) (net.Listener, error) {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):

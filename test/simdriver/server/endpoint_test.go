@@ -34,18 +34,18 @@ func TestListen(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "s")
-	first, err := listen(path)
+	first, err := Listen(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := listen(path); err == nil {
+	if _, err := Listen(path); err == nil {
 		t.Error("a served socket was taken over")
 	}
 	first.(*net.UnixListener).SetUnlinkOnClose(false)
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, err := listen(path)
+	again, err := Listen(path)
 	if err != nil {
 		t.Fatalf("replacing a dead socket: %v", err)
 	}
@@ -55,7 +55,7 @@ func TestListen(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, bad := range []string{file, dir, filepath.Join(dir, "none", "s")} {
-		if _, err := listen(bad); err == nil {
+		if _, err := Listen(bad); err == nil {
 			t.Errorf("listening at %s", bad)
 		}
 	}

@@ -85,13 +85,13 @@ func (s *Server) Drop(ctx context.Context, duration time.Duration) error {
 
 // Run serves until ctx ends, and waits for the calls in flight.
 func (s *Server) Run(ctx context.Context) error {
-	listener, err := listen(s.path)
+	listener, err := Listen(s.path)
 	if err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	if s.control != "" {
-		control, err := listen(s.control)
+		control, err := Listen(s.control)
 		if err != nil {
 			return errors.Join(err, listener.Close())
 		}
@@ -140,7 +140,7 @@ func (s *Server) serveCSI(ctx context.Context, listener net.Listener) error {
 		case <-timer.C():
 		}
 		var err error
-		if listener, err = listen(s.path); err != nil {
+		if listener, err = Listen(s.path); err != nil {
 			return fmt.Errorf("serving again after a drop: %w", err)
 		}
 	}

@@ -27,8 +27,8 @@ func (s *Store) CreateVolume(ctx context.Context, name string, size Range) (Volu
 }
 
 // Create creates or finds the named volume. It returns ErrConflict if an existing volume differs,
-// ErrNotFound if the source is missing, ErrRange if the size is below the source's or too large, and
-// ErrExhausted if capacity is lacking.
+// ErrNotFound if the source is missing, ErrInvalid if it is of the other kind, ErrRange if the size is below
+// the source's or too large, and ErrExhausted if capacity is lacking.
 func (s *Store) Create(ctx context.Context, spec Spec) (Volume, error) {
 	id := VolumeID(spec.Name)
 	unlock, err := s.lockBoth(ctx, id, spec.Source.lock())
@@ -47,8 +47,13 @@ func (s *Store) Create(ctx context.Context, spec Spec) (Volume, error) {
 	if err != nil {
 		return Volume{}, err
 	}
-	if err := s.fill(id, content); err != nil {
+	if err := s.fill(ctx, id, content); err != nil {
 		return Volume{}, err
+	}
+	if IsBlock(spec.Parameters) {
+		if err := s.sizeImage(id, size); err != nil {
+			return Volume{}, errors.Join(err, os.RemoveAll(s.volumeDir(id)))
+		}
 	}
 	return s.enter(ctx, Volume{ID: id, Name: spec.Name, Capacity: size,
 		Parameters: spec.Parameters, Mutable: maps.Clone(spec.Mutable), Source: spec.Source}, spec.Requirement.Terms())
@@ -69,21 +74,24 @@ func (spec Spec) conflict(volume Volume) error {
 	return nil
 }
 
-// sized is how large the volume becomes, and the directory that its content
-// comes from, "" for none.
-func (s *Store) sized(spec Spec) (int64, string, error) {
-	least, content, err := s.sourceOf(spec.Source)
+// sized is how large the volume becomes, and where its content comes from.
+func (s *Store) sized(spec Spec) (int64, origin, error) {
+	content, err := s.originOf(spec.Source)
 	if err != nil {
-		return 0, "", err
+		return 0, origin{}, err
 	}
+	if content.dir != "" && content.block != IsBlock(spec.Parameters) {
+		return 0, origin{}, fmt.Errorf("%w source: %s needs a class with the same parameter %s as its own", ErrInvalid, spec.Source, StorageParameter)
+	}
+	least := content.size
 	if spec.Size.Required > 0 && spec.Size.Required < least || spec.Size.Limit > 0 && spec.Size.Limit < least {
-		return 0, "", fmt.Errorf("%s has %d bytes, more than the volume that is asked for: %w", spec.Source, least, ErrRange)
+		return 0, origin{}, fmt.Errorf("%s has %d bytes, more than the volume that is asked for: %w", spec.Source, least, ErrRange)
 	}
 	return max(spec.Size.Required, least), content, nil
 }
 
 // fill creates a volume's directory, discarding leftovers from an earlier attempt.
-func (s *Store) fill(id, content string) error {
+func (s *Store) fill(ctx context.Context, id string, content origin) error {
 	dir := s.DataDir(id)
 	if err := os.RemoveAll(dir); err != nil {
 		return fmt.Errorf("clearing the volume: %w", err)
@@ -91,7 +99,7 @@ func (s *Store) fill(id, content string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("making the volume: %w", err)
 	}
-	if err := copyContent(dir, content); err != nil {
+	if err := s.copyContent(ctx, dir, content); err != nil {
 		return fmt.Errorf("filling the volume: %w", err)
 	}
 	// Any user in the pod may write. MkdirAll would apply the umask.

@@ -27,6 +27,8 @@ type Node struct {
 type Stage struct {
 	Volume     string `json:"volume"`
 	Generation uint64 `json:"generation"`
+	// Block volumes stay mounted without the node's process.
+	Block bool `json:"block,omitempty"`
 }
 
 // Target is a volume that was published to a pod.

@@ -33,7 +33,8 @@ func (p Publication) compatible(other Publication) bool {
 	return p.Mode == other.Mode && p.ReadOnly == other.ReadOnly
 }
 
-func (p Publication) writes() bool { return !p.ReadOnly && p.Mode != multiNodeReaders }
+// Writes reports whether the node may write.
+func (p Publication) Writes() bool { return !p.ReadOnly && p.Mode != multiNodeReaders }
 
 // coexists reports whether two nodes may have these publications at once.
 func (p Publication) coexists(other Publication) bool {
@@ -43,7 +44,7 @@ func (p Publication) coexists(other Publication) bool {
 	if p.Mode == multiNodeWriters && other.Mode == multiNodeWriters {
 		return true
 	}
-	return !p.writes() || !other.writes()
+	return !p.Writes() || !other.Writes()
 }
 
 // Nodes are the IDs of the nodes that the volume is published to, sorted.

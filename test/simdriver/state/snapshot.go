@@ -19,6 +19,8 @@ type Snapshot struct {
 	Volume string    `json:"volume"`
 	Size   int64     `json:"size,omitempty"`
 	Taken  time.Time `json:"taken"`
+	// Block is set if the source was a block volume.
+	Block bool `json:"block,omitempty"`
 }
 
 // Key orders snapshots.
@@ -60,27 +62,6 @@ func (s *Store) snapshotPath(id string) string {
 
 func (s *Store) snapshotData(id string) string { return filepath.Join(s.snapshotDir(id), "data") }
 
-// sourceOf gives the size of a source and the directory of its content.
-func (s *Store) sourceOf(source Source) (int64, string, error) {
-	switch {
-	case source.Volume != "":
-		volume, err := s.Volume(source.Volume)
-		return volume.Capacity, s.DataDir(volume.ID), err
-	case source.Snapshot != "":
-		snapshot, err := s.Snapshot(source.Snapshot)
-		return snapshot.Size, s.snapshotData(snapshot.ID), err
-	}
-	return 0, "", nil
-}
-
-// copyContent copies what is in a directory; from "" it copies nothing.
-func copyContent(to, from string) error {
-	if from == "" {
-		return nil
-	}
-	return os.CopyFS(to, os.DirFS(from))
-}
-
 // CreateSnapshot copies the content of a volume, or finds the copy that this
 // name made before. ErrConflict: it is of another volume.
 func (s *Store) CreateSnapshot(ctx context.Context, name, volume string) (Snapshot, error) {
@@ -107,13 +88,13 @@ func (s *Store) CreateSnapshot(ctx context.Context, name, volume string) (Snapsh
 	if err := errors.Join(os.RemoveAll(s.snapshotDir(id)), os.MkdirAll(s.snapshotData(id), 0o755)); err != nil {
 		return Snapshot{}, fmt.Errorf("making the snapshot: %w", err)
 	}
-	if err := copyContent(s.snapshotData(id), s.DataDir(volume)); err != nil {
+	if err := s.copyContent(ctx, s.snapshotData(id), s.originOfVolume(of)); err != nil {
 		return Snapshot{}, fmt.Errorf("copying volume %s: %w", volume, err)
 	}
 	if err := s.record(Entry{Op: OpCreateSnapshot, Volume: volume, Name: name, Snapshot: id}); err != nil {
 		return Snapshot{}, err
 	}
-	snapshot = Snapshot{ID: id, Name: name, Volume: volume, Size: of.Capacity, Taken: s.clock.Now()}
+	snapshot = Snapshot{ID: id, Name: name, Volume: volume, Size: of.Capacity, Taken: s.clock.Now(), Block: of.Block()}
 	if err := writeJSON(s.snapshotPath(id), snapshot); err != nil {
 		return Snapshot{}, fmt.Errorf("saving snapshot %s: %w", id, err)
 	}

@@ -4,7 +4,7 @@
 // lock file for that volume, so that processes may come and go at any point.
 //
 //	volumes/ID/volume.json   the record of the volume and its publications
-//	volumes/ID/data/         its content
+//	volumes/ID/data/         its content; of a block volume, the file image
 //	snapshots/ID/            the same of a snapshot: snapshot.json and data/
 //	capacity.json            the limits of capacity; no file: none
 //	gates/ID/NODE            the fence, see package gate

@@ -15,7 +15,7 @@ import (
 type Volume struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// Capacity is in bytes, or 0 if none was requested. It is not enforced.
+	// Capacity is in bytes, or 0 if none was requested. Only a block volume enforces it.
 	Capacity int64 `json:"capacity,omitempty"`
 	// Topology is where it is accessible from; nil is everywhere.
 	Topology Segments `json:"topology,omitempty"`

@@ -1,0 +1,129 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// origin is the content that a volume or snapshot is copied from. The zero value is no content.
+type origin struct {
+	dir   string
+	size  int64
+	block bool
+	// busy are the publications that may write during the copy.
+	busy map[string]Publication
+}
+
+func (s *Store) originOfVolume(volume Volume) origin {
+	return origin{dir: s.DataDir(volume.ID), size: volume.Capacity, block: volume.Block(), busy: volume.Publications}
+}
+
+func (s *Store) originOf(source Source) (origin, error) {
+	switch {
+	case source.Volume != "":
+		volume, err := s.Volume(source.Volume)
+		return s.originOfVolume(volume), err
+	case source.Snapshot != "":
+		snapshot, err := s.Snapshot(source.Snapshot)
+		return origin{dir: s.snapshotData(snapshot.ID), size: snapshot.Size, block: snapshot.Block}, err
+	}
+	return origin{}, nil
+}
+
+// copyContent fills an empty directory. I/O to a block volume waits meanwhile, because a filesystem survives
+// a copy only if it is of one instant.
+func (s *Store) copyContent(ctx context.Context, to string, from origin) error {
+	if from.dir == "" {
+		return nil
+	}
+	if from.block {
+		for _, publication := range from.busy {
+			opened, err := s.Gate(publication.Volume, publication.Node)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = opened.Close() }() // ends the pause
+			if err := opened.Pause(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return filepath.WalkDir(from.dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || path == from.dir {
+			return err
+		}
+		return copyEntry(to+path[len(from.dir):], path)
+	})
+}
+
+// copyEntry keeps the owner and mode, which pods that do not run as root depend on.
+func copyEntry(to, from string) error {
+	var st unix.Stat_t
+	err := unix.Lstat(from, &st)
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", from, err)
+	}
+	kind := st.Mode & unix.S_IFMT
+	switch kind {
+	case unix.S_IFDIR:
+		err = os.Mkdir(to, 0o700)
+	case unix.S_IFREG:
+		err = copyFile(to, from, st.Size)
+	case unix.S_IFLNK:
+		var target string
+		if target, err = os.Readlink(from); err == nil {
+			err = os.Symlink(target, to)
+		}
+	default: // a pipe or a socket
+		err = unix.Mknod(to, st.Mode, 0)
+	}
+	if err == nil {
+		err = os.Lchown(to, int(st.Uid), int(st.Gid))
+	}
+	if err == nil && kind != unix.S_IFLNK {
+		err = unix.Chmod(to, st.Mode&^unix.S_IFMT)
+	}
+	if err != nil {
+		return fmt.Errorf("copying %s: %w", from, err)
+	}
+	return nil
+}
+
+func copyFile(to, from string, size int64) error {
+	source, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = source.Close() }()
+	target, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(copyExtents(target, source), target.Truncate(size), target.Close())
+}
+
+// copyExtents skips holes, so that the copy is as sparse as the source.
+func copyExtents(target, source *os.File) error {
+	for end := int64(0); ; {
+		start, err := source.Seek(end, unix.SEEK_DATA)
+		if errors.Is(err, unix.ENXIO) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if end, err = source.Seek(start, unix.SEEK_HOLE); err != nil {
+			return err
+		}
+		if _, err := io.Copy(io.NewOffsetWriter(target, start), io.NewSectionReader(source, start, end-start)); err != nil {
+			return err
+		}
+	}
+}
