@@ -18,12 +18,19 @@ import (
 // that tests can kill it.
 const asCommand = "SIMDRIVER_TEST_AS_COMMAND"
 
+// nodeDir in the environment of an array names the directory of its node's mounts. They outlive the driver,
+// so the array removes them if the test is killed.
+const nodeDir = "SIMDRIVER_TEST_NODE_DIR"
+
 func TestMain(m *testing.M) {
 	if os.Getenv(asCommand) != "" {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 		// It ends with the test process, however that ends.
 		go func() {
 			_, _ = io.Copy(io.Discard, os.Stdin)
+			if dir := os.Getenv(nodeDir); dir != "" {
+				_ = dropMounts(dir)
+			}
 			stop()
 		}()
 		code := Main(ctx, os.Args[1:], os.Stdout, os.Stderr)

@@ -35,14 +35,18 @@ type variant struct {
 	dialect health.Dialect
 	// placed adds topology and capacity.
 	placed bool
+	// block is "mount" or "block" for block volumes with that access type, and empty for directories.
+	block string
 }
 
-// variants are all health dialects, and everything at once.
+// variants are all health dialects, everything at once, and block volumes.
 var variants = []variant{
-	{"health v1.13", health.V113, false},
-	{"health legacy", health.Legacy, false},
-	{"health none", health.None, false},
-	{"topology and capacity", health.V113, true},
+	{"health v1.13", health.V113, false, ""},
+	{"health legacy", health.Legacy, false, ""},
+	{"health none", health.None, false, ""},
+	{"topology and capacity", health.V113, true, ""},
+	{"ext4", health.V113, true, "mount"},
+	{"raw block", health.Legacy, false, "block"},
 }
 
 // TestSanity runs csi-sanity once for each variant, each on a driver of its own,
@@ -60,13 +64,16 @@ func TestSanity(t *testing.T) {
 				cfg.Topology, cfg.Capacity, cfg.MaximumVolumeSize = true, 1<<30, 1<<29
 			}
 		})
-		node := r.node("node-a", flags...)
 		config := sanity.NewTestConfig()
-		config.Address = node.endpoint
+		if variant.block == "" {
+			config.Address, config.TestVolumeSize = r.node("node-a", flags...).endpoint, 1<<20
+		} else {
+			config.Address, config.TestVolumeSize = r.blockNode("node-a", flags...).endpoint, 16<<20
+			config.TestVolumeAccessType, config.TestVolumeParameters = variant.block, map[string]string{"storage": "block"}
+		}
 		config.ControllerAddress = "unix://" + filepath.Join(r.run, "c")
 		config.TargetPath = filepath.Join(r.dir, "target")
 		config.StagingPath = filepath.Join(r.dir, "staging")
-		config.TestVolumeSize = 1 << 20
 		config.IDGen = sanityIDs{}
 		config.TestVolumeMutableParameters = map[string]string{"iops": "100"}
 		ginkgo.Describe(variant.text, func() {

@@ -24,7 +24,6 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/test/simdriver/mounts"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
@@ -53,7 +52,7 @@ func Serve(ctx context.Context, store *state.Store, node, path string) error {
 		Logger:               log.New(io.Discard, "", 0),
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("mounting FUSE at %s, which needs root and /dev/fuse: %w", path, err), mounts.Abort(path))
+		return errors.Join(fmt.Errorf("mounting FUSE at %s, which needs root and /dev/fuse: %w", path, err), top.connection.abort())
 	}
 	ended := make(chan struct{})
 	go func() {

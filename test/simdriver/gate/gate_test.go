@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 )
 
@@ -227,4 +228,27 @@ func TestModel(t *testing.T) {
 			},
 		})
 	})
+}
+
+func TestPauseLocksOperationsOutUntilClose(t *testing.T) {
+	serving, _ := pair(t)
+	serving.Admit(1)
+	pausing, err := Open(serving.file.Name())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := pausing.Pause(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	// Enter would block on this lock.
+	if got := flock(serving.file, unix.LOCK_SH|unix.LOCK_NB); got != unix.EWOULDBLOCK {
+		t.Errorf("locking a paused gate gave %v", got)
+	}
+	if err := pausing.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if !serving.Enter(1) {
+		t.Fatal("the gate is shut after a pause")
+	}
+	serving.Leave()
 }

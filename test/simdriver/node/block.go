@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -80,7 +81,7 @@ func (s *Server) keepMount(disk array.Disk, path string, how *csi.VolumeCapabili
 func (s *Server) attachRaw(publication state.Publication) (string, error) {
 	device, err := s.array.Attach(publication)
 	if err != nil {
-		return "", failure(err)
+		return "", s.blockFailure(publication.Volume, err)
 	}
 	defer device.Close()
 	if err := device.Keep(); err != nil {
@@ -96,7 +97,7 @@ func (s *Server) mountBlock(volume state.Volume, path string, how *csi.VolumeCap
 	publication := volume.Publications[s.id]
 	device, err := s.array.Attach(publication)
 	if err != nil {
-		return failure(err)
+		return s.blockFailure(volume.ID, err)
 	}
 	defer device.Close() // from now on the mount holds it
 	mount := filesystem.Volume{
@@ -107,9 +108,20 @@ func (s *Server) mountBlock(volume state.Volume, path string, how *csi.VolumeCap
 		mount.GrowTo = volume.Capacity
 	}
 	if err := mount.Mount(path); err != nil {
-		return failure(err)
+		return s.blockFailure(volume.ID, err)
 	}
 	return nil
+}
+
+// blockFailure is failure for an error of the array or the filesystem.
+func (s *Server) blockFailure(volume string, err error) error {
+	switch {
+	case errors.Is(err, syscall.EIO):
+		return status.Errorf(codes.Unavailable, "the path from node %s to volume %s is lost: %v", s.id, volume, err)
+	case errors.Is(err, filesystem.ErrContent):
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return failure(err)
 }
 
 // publishBlock stages again if the volume is staged under an earlier publication, and then binds the

@@ -87,8 +87,7 @@ func (s *Server) restore(ctx context.Context, node state.Node, path string, stag
 }
 
 // Close aborts the mounts of directories, so that open files fail, and keeps the records for the next process.
-// It waits until the filesystems or ctx end. A filesystem that was unmounted earlier lasts until its files are
-// closed.
+// It waits until the filesystems or ctx end. One that was unmounted earlier lasts until its files are closed.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
-	"syscall"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/array"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
-	"github.com/ha-sidecar/ha-sidecar/test/simdriver/filesystem"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fusefs"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/health"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
@@ -165,10 +163,6 @@ func failure(err error) error {
 	switch {
 	case errors.Is(err, state.ErrNotFound):
 		code = codes.NotFound
-	case errors.Is(err, filesystem.ErrContent):
-		code = codes.FailedPrecondition
-	case errors.Is(err, syscall.EIO):
-		code = codes.Unavailable
 	case errors.Is(err, context.DeadlineExceeded):
 		code = codes.DeadlineExceeded
 	case errors.Is(err, context.Canceled):
