@@ -2,6 +2,8 @@ package simdriver
 
 import (
 	"errors"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -29,6 +31,8 @@ func arrayCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			// If the reader of the log is killed, this process still has to free the loop devices.
+			signal.Ignore(syscall.SIGPIPE)
 			return array.Serve(command.Context(), store, nodeID, mount)
 		},
 	}
