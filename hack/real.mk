@@ -15,7 +15,7 @@ $(IMAGES)/ha-sidecar.tar: $(BIN)/ha-sidecar Dockerfile
 	@mkdir -p $(IMAGES) && IMAGE=localhost/ha-sidecar:dev ARCHIVE=$@ ./hack/image.sh >/dev/null
 
 $(IMAGES)/simdriver.tar: $(BIN)/simdriver hack/real.mk | $(MKIMAGE)
-	@$(mkimage) --entrypoint=simdriver $<=/usr/bin/simdriver /usr/bin/mount /usr/sbin/{blkid,mkfs.ext4,mkfs.xfs} /etc/mke2fs.conf
+	@$(mkimage) --entrypoint=simdriver $<=/usr/bin/simdriver /usr/bin/mount /usr/sbin/{blkid,e2fsck,mkfs.ext4,mkfs.xfs,resize2fs,xfs_growfs} /etc/mke2fs.conf
 
 $(IMAGES)/busybox.tar: hack/real.mk | $(MKIMAGE)
 	@$(mkimage) --name=localhost/pause:dev --cmd=sleep,inf
