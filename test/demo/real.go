@@ -17,12 +17,13 @@ func realWorld() rig.Config {
 	fmt.Print(`PostgreSQL runs as a StatefulSet on ext4, on three nodes with a real kubelet and containerd. Helm installs the
 driver, ha-sidecar and the node monitors. A client on the database's own node commits 50 numbered rows a second.
 The database's node loses its path to the storage, the next node its power, and the third its network.
-ha-sidecar runs with failover.mode=enforce and failover.fence=unpublish. All timers have their defaults.
+ha-sidecar runs with failover.mode=enforce and failover.fence=unpublish. It holds a node that lost its path for
+20 s instead of 10 minutes. All other timers have their defaults, also those of Kubernetes.
 
 `)
 	return rig.Config{
 		Real: true, Nodes: 3, Replicas: 2, Images: []string{postgres.Image}, Values: []string{"failover.mode=enforce"},
-		FeatureGates: "CSIVolumeHealth=false",
+		SidecarArgs: []string{"--suspect-for=20s"}, FeatureGates: "CSIVolumeHealth=false",
 	}
 }
 
@@ -81,11 +82,7 @@ func showFailover(ctx context.Context, world *rig.Rig, db *postgres.Database, fa
 	if err := db.Repair(ctx, f); err != nil {
 		return scene, err
 	}
-	if fault == postgres.LostPath {
-		fmt.Printf("\n%s reaches the storage again. It stays held for ten minutes, because its path may fail again.\n", from)
-		return scene, nil
-	}
-	fmt.Printf("\n%s is back.\n", from)
+	fmt.Printf("\n%s is repaired.\n", from)
 	if err := db.AwaitRelease(ctx, f); err != nil {
 		return scene, err
 	}
