@@ -13,7 +13,6 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
-
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 # Every controller records events and reads volumes. Cluster-wide controllers also read nodes.
@@ -93,7 +92,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -200,7 +198,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/daemonset.yaml
 apiVersion: apps/v1
@@ -351,7 +348,6 @@ spec:
             path: /var/lib/kubelet/plugins_registry
             type: Directory
           name: registration
-
 ---
 # Source: ha-sidecar/templates/csidriver.yaml
 apiVersion: storage.k8s.io/v1

@@ -19,7 +19,6 @@ spec:
     matchLabels:
       app.kubernetes.io/name: ha-sidecar
       app.kubernetes.io/instance: csi
-
 ---
 # Source: ha-sidecar/templates/serviceaccount.yaml
 apiVersion: v1
@@ -34,7 +33,6 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
-
 ---
 # Source: ha-sidecar/templates/rbac-attacher.yaml
 # Attach and detach: finalizers and status, nothing created or deleted.
@@ -220,7 +218,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -242,7 +239,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -285,7 +281,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-health.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -437,7 +432,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/rbac-provisioner.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -460,7 +454,6 @@ subjects:
   - kind: ServiceAccount
     name: csi-ha-sidecar
     namespace: csi-example
-
 ---
 # Source: ha-sidecar/templates/deployment.yaml
 apiVersion: apps/v1
