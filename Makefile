@@ -97,6 +97,8 @@ TAG := -tags=integration
 SUITES := e2e attach provision binary compat failures faults nodemonitor chart virtualnode
 # report NAME FORMAT runs go test, and keeps the results for .ci/run.
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
+# listed FILE... are the arguments of go test for the tests in those files.
+listed = -vet=off -count=1 -parallel 4 -timeout 30m -run "^($$(awk '/^\./ {print $$2}' $(1) | paste -sd '|'))$$" $$(awk '/^\./ {print $$1}' $(1) | sort -u)
 
 .PHONY: test
 test: unit chart smoke ## Unit tests, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
@@ -121,8 +123,7 @@ unit: $(BIN)/gotestsum race ## Unit tests with the race detector; PKGS=./pkg/x T
 .PHONY: smoke
 smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -p 3 ./test/chart ./test/docs ./pkg/nodemonitor
-	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) -vet=off -count=1 -parallel 4 -timeout 30m \
-		-run "^($$(awk '/^\./ {print $$2}' test/smoke.txt | paste -sd '|'))$$" $$(awk '/^\./ {print $$1}' test/smoke.txt | sort -u)
+	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
 
 .PHONY: integration
 integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity (same needs as test)

@@ -48,3 +48,11 @@ test-real: newest-kubelet $(REAL_RIG) $(BIN)/gotestsum ## What depends on a kube
 .PHONY: test-chaos
 test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kubelets; TESTFLAGS="-faults=4 -seed=7" (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h ./test/chaos $(TESTFLAGS)
+
+VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S)
+.PHONY: test-versions
+test-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs ## The main flows on Kubernetes 1.31 to 1.34 and 1.37; VERSIONS=1.32 picks some (root, Debian, micromamba)
+	@failed=; for version in $(VERSIONS); do \
+		GO=$(GO) ./hack/kubernetes.sh $$version $(NEWEST_K8S) kubelet && $(BIN)/kubernetes/kubelet --version && \
+		CGO_ENABLED=0 $(call report,versions,pkgname-and-test-fails) $(REAL_TAG) -p 3 $(call listed,test/smoke.txt test/real/smoke.txt) || failed+=" $$version"; \
+	done; [ -z "$$failed" ] || { echo "failed on Kubernetes$$failed"; exit 1; }

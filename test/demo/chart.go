@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -20,7 +21,7 @@ func replicasAvoid(nodes ...string) []string {
 func showPods(world *rig.Rig) {
 	for _, pod := range world.InstalledPods() {
 		var containers []string
-		for _, c := range pod.Spec.Containers {
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 			containers = append(containers, c.Name)
 		}
 		fmt.Printf("    %-31s on %s: %s\n", pod.Name, pod.Spec.NodeName, strings.Join(containers, ", "))

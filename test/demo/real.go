@@ -53,6 +53,9 @@ func playReal(ctx context.Context, world *rig.Rig, _ bool, result *Result) (hint
 }
 
 func showFailover(ctx context.Context, world *rig.Rig, db *postgres.Database, fault postgres.Fault) (*Scene, error) {
+	if err := db.AwaitCommits(ctx, 250); err != nil {
+		return nil, err
+	}
 	from := db.Pod().Spec.NodeName
 	name := fmt.Sprintf("A %s", fault)
 	if leader := world.LeaderPod(ctx); leader != nil && leader.Spec.NodeName == from && fault != postgres.LostPath {

@@ -111,6 +111,15 @@ func (db *Database) AwaitSuccessor(ctx context.Context, old *v1.Pod) (pod *v1.Po
 	return pod, first, err
 }
 
+// AwaitCommits waits until the current pod has acknowledged about n commits.
+func (db *Database) AwaitCommits(ctx context.Context, n int64) error {
+	pod := db.Pod()
+	return db.world.Await(ctx, fmt.Sprintf("%s has made %d commits", pod.Name, n), func() bool {
+		first, last, _ := db.CommitsOf(pod)
+		return last.Number-first.Number >= n
+	})
+}
+
 // Stop ends the load.
 func (db *Database) Stop() { db.load.stop() }
 
