@@ -20,9 +20,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A kubelet checks only mounted volumes. A pod that returns to a node whose path to the volume is still
-// broken would therefore wait forever. So its events about failed mounts count as a report, but only on
-// nodes where the volume has failed before.
+// The node monitor checks only mounted volumes, and a kubelet's report moves no pod that waits for its mount.
+// A pod that returns to a node whose path to the volume is still broken would therefore wait forever. So its
+// events about failed mounts count as a report, but only on nodes where the volume has failed before.
 
 const (
 	// reasonFailedMount and, for a raw block volume, reasonFailedMap are the reasons of the kubelet's

@@ -143,3 +143,35 @@ func TestFailingMapOfABlockVolumeIsAReport(t *testing.T) {
 		})
 	}
 }
+
+// A kubelet also probes a volume that it has only tried to mount, and keeps the answer until its next probe.
+func TestReportFromBeforeTheMountWaitsForTheNextProbe(t *testing.T) {
+	for name, c := range map[string]struct {
+		next []v1.VolumeHealthCondition
+		want []string
+	}{
+		"the probe finds the volume healthy": {},
+		"the report still holds":             {[]v1.VolumeHealthCondition{pathsLost}, []string{confirmedOnN1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pod := waitingPod("p", "pv")
+			pod.Status.VolumeHealth = []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{pathsLost}, LastTransitionTime: metav1.NewTime(t0)}}
+			objects := []runtime.Object{newPV("pv", "vol"), newClaim("pv"), pod.DeepCopy(), newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue)}
+			run(t, nil, objects, func(r *fixture) {
+				r.waitRenewing(time.Minute)
+				r.wantVerdicts("vol@n1 Degraded confirmed=true suspect=false")
+				r.wantEvents("(PathsLost): reported inaccessible while the pod waits for its volumes: no path")
+
+				pod.Status.Conditions[0].Status, pod.Status.Conditions[0].LastTransitionTime = v1.ConditionTrue, metav1.NewTime(t0.Add(time.Minute))
+				r.setPod(pod.DeepCopy())
+				r.waitRenewing(time.Minute)
+				r.wantVerdicts(unconfirmedOnN1)
+
+				pod.Status.VolumeHealth[0].HealthConditions = c.next
+				r.setPod(pod.DeepCopy())
+				r.waitRenewing(30 * time.Second)
+				r.wantVerdicts(c.want...)
+			})
+		})
+	}
+}

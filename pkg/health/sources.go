@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -32,14 +33,42 @@ func podReadings(driver string, pod *v1.Pod, known objects, now time.Time) (read
 		if handle == "" {
 			continue
 		}
-		readings = append(readings, volume.Reading{
+		reading := volume.Reading{
 			Key:        volume.Key{Handle: handle, Node: pod.Spec.NodeName},
 			Source:     volume.SourcePodStatus,
 			Conditions: conditionsOf(entry.HealthConditions),
 			Started:    now,
-		})
+		}
+		switch {
+		case !volumesMounted(pod):
+			markUnmounted(reading.Conditions)
+		case mountedAfter(pod, entry.LastTransitionTime):
+			reading.Spread = kubeletProbesWithin
+		}
+		readings = append(readings, reading)
 	}
 	return readings, unresolved
+}
+
+// kubeletProbesWithin is a kubelet's default period of health probes, with time for the calls. A report from
+// before the mount is confirmed only after that, because the kubelet does not rewrite one that still holds.
+const kubeletProbesWithin = 75 * time.Second
+
+// markUnmounted keeps the conditions of a volume that is not mounted yet from moving a pod. The kubelet probes
+// from its first attempt to mount, and a confirmed failure would evict the pod as soon as the mount succeeds.
+func markUnmounted(conditions []volume.Condition) {
+	for i := range conditions {
+		if c := &conditions[i]; c.Kind == volume.Inaccessible {
+			c.Kind, c.Message = volume.Degraded, strings.TrimSuffix("reported inaccessible while the pod waits for its volumes: "+c.Message, ": ")
+		}
+	}
+}
+
+// mountedAfter reports whether the pod got its volumes after a time on the kubelet's clock.
+func mountedAfter(pod *v1.Pod, at metav1.Time) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
+		return c.Type == v1.PodReadyToStartContainers && at.Before(&c.LastTransitionTime)
+	})
 }
 
 // volumeOfPod resolves a pod's volume name to its PersistentVolume. It checks each link from both ends,
