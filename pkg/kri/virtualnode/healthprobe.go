@@ -62,7 +62,8 @@ func (p *healthProber) Run(ctx context.Context) error {
 func (p *healthProber) probeVolumes(ctx context.Context) {
 	var group errgroup.Group
 	group.SetLimit(healthParallel)
-	for _, m := range p.mounts.Mounted() {
+	// The kubelet probes a volume from its first attempt to mount it.
+	for _, m := range append(p.mounts.Mounted(), p.mounts.Unmounted()...) {
 		group.Go(func() error { p.probeVolume(ctx, m); return nil })
 	}
 	_ = group.Wait() // The probes return no error.

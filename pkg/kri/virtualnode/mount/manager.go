@@ -32,6 +32,9 @@ type entry struct {
 	busy chan struct{}
 	// users are pods by UID; guarded by Manager.mu.
 	users map[types.UID]bool
+	// attempted has, for each pod that this process tried to mount the volume for, the pod's own name of
+	// the volume; guarded by Manager.mu.
+	attempted map[types.UID]string
 	// rec is written with both busy and Manager.mu held.
 	rec *record
 	// leftover is set while no pod has requested a volume that an earlier process mounted. It is guarded
@@ -52,7 +55,7 @@ const (
 // noPod is the user of a volume that was staged but never published.
 const noPod = types.UID("")
 
-// Mounted is one published volume.
+// Mounted is a volume of one pod.
 type Mounted struct {
 	Pod         types.UID
 	Name        string // the pod's own name of the volume
@@ -105,7 +108,7 @@ func (m *Manager) Rebooted() error {
 }
 
 func newEntry(rec *record) *entry {
-	return &entry{busy: make(chan struct{}, 1), users: map[types.UID]bool{}, rec: rec}
+	return &entry{busy: make(chan struct{}, 1), users: map[types.UID]bool{}, attempted: map[types.UID]string{}, rec: rec}
 }
 
 func (e *entry) lock(ctx context.Context) error {
@@ -175,6 +178,27 @@ func (m *Manager) Mounted() []Mounted {
 					Path: pub.Path, StagingPath: e.rec.StagingPath,
 				})
 			}
+		}
+	}
+	return out
+}
+
+// Unmounted lists the volumes whose mount has failed or is in progress. They have no Path, and a
+// StagingPath only once they are staged.
+func (m *Manager) Unmounted() []Mounted {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var out []Mounted
+	for _, e := range m.entries {
+		for uid, name := range e.attempted {
+			if e.rec.Publications[uid].Published {
+				continue
+			}
+			unmounted := Mounted{Pod: uid, Name: name, Driver: e.rec.Driver, Handle: string(e.rec.Handle)}
+			if e.rec.Staged {
+				unmounted.StagingPath = e.rec.StagingPath
+			}
+			out = append(out, unmounted)
 		}
 	}
 	return out

@@ -90,6 +90,9 @@ func (m *Manager) mountOne(ctx context.Context, e *entry, req *request) (string,
 		return "", err
 	}
 	defer e.unlock()
+	m.mu.Lock()
+	e.attempted[req.pod.UID] = req.name
+	m.mu.Unlock()
 	// Use the kubelet's wording, which other components match in events.
 	staging, publishing := "MountVolume.MountDevice", "MountVolume.SetUp"
 	if isBlock(req.pv) {

@@ -313,8 +313,14 @@ func TestFailuresAreUndone(t *testing.T) {
 				t.Fatalf("mount: %v", err)
 			}
 			r.wantInUse("v")
+			if got := r.Unmounted(); len(got) != 1 || got[0].Name != "vol-v" || got[0].Path != "" || (got[0].StagingPath != "") != (method == "Publish") {
+				t.Errorf("unmounted: %+v", got)
+			}
 			r.mustUnmount("a")
 			r.wantInUse()
+			if got := r.Unmounted(); len(got) != 0 {
+				t.Errorf("unmounted, without a pod: %+v", got)
+			}
 			calls := r.driver.Methods()
 			if !slices.Contains(calls, "Unstage v") {
 				t.Errorf("a stage that may have happened was not undone: %v", calls)

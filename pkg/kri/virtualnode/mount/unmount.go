@@ -145,6 +145,7 @@ func (m *Manager) release(name v1.UniqueVolumeName, e *entry, uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(e.users, uid)
+	delete(e.attempted, uid)
 	if len(e.users) == 0 && m.entries[name] == e {
 		delete(m.entries, name)
 	}
