@@ -1,0 +1,129 @@
+//go:build integration && real
+
+package real
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/postgres"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
+)
+
+// With --fence=unpublish, a node comes back that still has the old pods and their mounts.
+func TestFencedNodeReturns(t *testing.T) {
+	c := startCluster(t, rig.Config{Images: []string{postgres.Image}})
+	c.run("a frozen node that thaws writes nothing and is released once it is clean", thawAfterTheFence)
+	c.run("a mount that outlives the kubelet's cleanup keeps the hold", mountOutlivesThePod)
+}
+
+func thawAfterTheFence(c cluster) {
+	all := c.startWorkloads("frozen", rawBlock, subPath)
+	db := c.startPostgres("frozen-db")
+	boot := c.Node(home).Status.NodeInfo.BootID
+	f := c.failOver(db, postgres.Freeze)
+	for _, w := range all {
+		w.awaitMoved(w.pod)
+		if w.leftovers() == "" {
+			c.t.Errorf("%s is not mounted on the frozen node", w.name)
+		}
+	}
+	c.must(db.Repair(c.ctx, f))
+	c.awaitRelease()
+	if c.Node(home).Status.NodeInfo.BootID != boot {
+		c.t.Errorf("%s has rebooted", home)
+	}
+	for _, w := range all {
+		if left := w.leftovers(); left != "" {
+			c.t.Errorf("%s was released with this of %s:\n%s", home, w.name, left)
+		}
+	}
+	c.verify(db)
+}
+
+// The kubelet dies, and the next one removes the mounts of the force-deleted pod. Another process still has the filesystem.
+func mountOutlivesThePod(c cluster) {
+	w := c.startWorkloads("pinned", ext4)[0]
+	c.shell(home, "mkdir /run/pinned; mount --bind "+w.podDirectory()+"/mount /run/pinned; mount --make-private /run/pinned")
+	c.must(c.Machine(home).KillKubelet(c.ctx))
+	w.awaitMoved(w.pod)
+	c.must(c.Machine(home).StartKubelet(c.ctx))
+	c.await("the kubelet has unstaged the volume", func() bool { return slices.Contains(w.effects(), state.OpUnstage+"@"+home) })
+	c.awaitReport("the mount that is left", func(report volume.NodeReport) bool {
+		return slices.ContainsFunc(report.NotClean, func(v volume.NotCleanVolume) bool { return strings.Contains(v.Message, "/run/pinned") })
+	})
+	c.wantStillHeld()
+	c.shell(home, "umount /run/pinned")
+	c.awaitRelease()
+}
+
+func (c cluster) awaitReport(what string, match func(volume.NodeReport) bool) {
+	c.t.Helper()
+	c.await("the monitor reports "+what, func() bool {
+		return slices.ContainsFunc(c.Observer.Changes(), func(change rig.Change) bool {
+			node, ok := change.New.(*storagev1.CSINode)
+			if !ok || node.Name != home {
+				return false
+			}
+			report, err := volume.ParseNodeReport(node.Annotations[volume.NodeReportKey(rig.Driver)])
+			return err == nil && match(report)
+		})
+	})
+}
+
+// Unpublishing revokes nothing here, and no monitor can report the node clean.
+func TestNetworkFenceHoldsUntilAReboot(t *testing.T) {
+	c := startCluster(t, rig.Config{
+		DriverArgs: []string{"--network-fence"},
+		Values:     []string{"failover.fence=network", "failover.fenceAddresses={InternalIP}", "nodeMonitor.enabled=false"},
+	})
+	w := c.startWorkloads("cut-off", ext4)[0]
+	old := *w
+	c.must(c.Machine(home).Partition(c.ctx))
+	old.awaitWrite()
+	w.awaitMoved(old.pod)
+	// The old pod still runs, and cannot write.
+	old.awaitLog("dd: ")
+	writes := strings.Count(old.log(), "written")
+	old.awaitLog("dd: ")
+	if strings.Count(old.log(), "written") != writes {
+		t.Errorf("the old pod writes after the fence:\n%s", old.log())
+	}
+
+	c.must(c.Machine(home).Reconnect(c.ctx))
+	c.await("the kubelet has unstaged the volume", func() bool { return slices.Contains(w.effects(), state.OpUnstage+"@"+home) })
+	c.wantStillHeld()
+	if slices.ContainsFunc(c.ledger(), func(e state.Entry) bool { return e.Op == state.OpNetworkUnfence }) {
+		t.Error("the fence was lifted before the reboot")
+	}
+	c.must(c.Machine(home).Reboot(c.ctx))
+	c.awaitRelease()
+	w.deletePod()
+	w.awaitPodOn(home)
+	w.awaitWrite()
+}
+
+// With --node-failure=lease the pod moves although Kubernetes, which waits for an hour here, has the node as Ready.
+func TestNodeFailsByItsLease(t *testing.T) {
+	c := startCluster(t, rig.Config{
+		Values:      []string{"failover.nodeFailure=lease"},
+		ClusterArgs: []string{"kube-controller-manager=--node-monitor-grace-period=1h"},
+	})
+	w := c.startWorkloads("lease", ext4)[0]
+	// A kubelet's usual heartbeats are no failure.
+	c.awaitHeartbeats(2)
+	w.wantUntouched()
+	c.must(c.Machine(home).PowerOff(c.ctx))
+	w.awaitMoved(w.pod)
+	if !kube.NodeReady(c.Node(home)) || !c.held() {
+		t.Errorf("%s must be Ready and held: %+v", home, c.Node(home))
+	}
+	c.must(c.Machine(home).Boot(c.ctx))
+	c.awaitRelease()
+}
