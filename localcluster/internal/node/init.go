@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -79,6 +80,10 @@ func (s *services) start(command ...string) (pid int, err error) {
 
 func logOf(program string) string { return "/var/log/" + filepath.Base(program) + ".log" }
 
+// containerdNotReady ends the log of a kubelet that started while containerd was still loading the containers
+// of the last boot. That kubelet is started again, as systemd would do.
+const containerdNotReady = "server is not initialized yet\"\n"
+
 // reap waits for every process that has ended. A program that failed by itself fails the node, whose tests
 // would otherwise run into their timeouts.
 func (s *services) reap() error {
@@ -90,8 +95,10 @@ func (s *services) reap() error {
 		}
 		program, ours := s.running[pid]
 		delete(s.running, pid)
-		if ours && status.ExitStatus() > 0 {
-			log, _ := os.ReadFile(logOf(program))
+		if !ours || status.ExitStatus() <= 0 {
+			continue
+		}
+		if log, _ := os.ReadFile(logOf(program)); !bytes.HasSuffix(log, []byte(containerdNotReady)) {
 			return fmt.Errorf("%s exited with status %d; the end of its log:\n%s", program, status.ExitStatus(), log[max(0, len(log)-2000):])
 		}
 	}
