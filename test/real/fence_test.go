@@ -47,10 +47,12 @@ func thawAfterTheFence(c cluster) {
 	c.verify(db)
 }
 
-// The kubelet dies, and the next one removes the mounts of the force-deleted pod. Another process still has the filesystem.
+// The kubelet dies, and the next one removes the mounts of the force-deleted pod. Another process still has
+// the filesystem.
 func mountOutlivesThePod(c cluster) {
 	w := c.startWorkloads("pinned", ext4)[0]
-	c.shell(home, "mkdir /run/pinned; mount --bind "+w.podDirectory()+"/mount /run/pinned; mount --make-private /run/pinned")
+	// A kubelet does not unstage a volume that has a further mount in its own namespace.
+	pid := c.shell(home, "mkdir /run/pinned; unshare -m sh -ec 'mount --bind "+w.podDirectory()+"/mount /run/pinned; sleep inf >&- 2>&- & echo $!'")
 	c.must(c.Machine(home).KillKubelet(c.ctx))
 	w.awaitMoved(w.pod)
 	c.must(c.Machine(home).StartKubelet(c.ctx))
@@ -59,7 +61,7 @@ func mountOutlivesThePod(c cluster) {
 		return slices.ContainsFunc(report.NotClean, func(v volume.NotCleanVolume) bool { return strings.Contains(v.Message, "/run/pinned") })
 	})
 	c.wantStillHeld()
-	c.shell(home, "umount /run/pinned")
+	c.shell(home, "kill "+pid)
 	c.awaitRelease()
 }
 
