@@ -386,6 +386,20 @@ func TestAgentMountsAndReportsHealth(t *testing.T) {
 	}
 }
 
+func TestAgentReportsHealthOfAVolumeThatFailsToMount(t *testing.T) {
+	d := &csinodetest.Driver{Capabilities: []csi.NodeServiceCapability_RPC_Type{csi.NodeServiceCapability_RPC_GET_VOLUME_HEALTH}}
+	d.Fail("Stage", codes.Internal)
+	d.SetHealth(&csi.VolumeHealth_VolumeHealthEntry{Status: csi.VolumeHealthErrorType_INACCESSIBLE, Reason: "PathDown"})
+	r := startAgent(t, csiConfig(t, d))
+	r.awaitWatches()
+	r.createPod(writerPod("w"))
+	r.attach()
+	eventually(t, "the health is reported", func() bool { return len(r.pod("w").Status.VolumeHealth) == 1 })
+	if phase := r.pod("w").Status.Phase; phase != v1.PodPending {
+		t.Errorf("the pod is %s", phase)
+	}
+}
+
 // This is the demo's hanging kill, with a real process.
 func TestPodOutlivesItsObjectWhileKillHangs(t *testing.T) {
 	d := &csinodetest.Driver{}
