@@ -102,7 +102,8 @@ func trimPod(pod *v1.Pod) {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
 	})
 	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool {
-		return c.Type == v1.PodReadyToStartContainers && pod.Status.Phase == v1.PodRunning ||
+		// Its time shows whether a report of a volume's health is older than the mount.
+		return c.Type == v1.PodReadyToStartContainers && pod.Status.Phase == v1.PodRunning && len(pod.Status.VolumeHealth) == 0 ||
 			slices.Contains([]v1.PodConditionType{v1.PodScheduled, v1.PodInitialized, v1.ContainersReady, v1.PodReady}, c.Type)
 	})
 	if !resized {

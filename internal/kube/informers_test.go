@@ -64,6 +64,14 @@ func TestTrimKeepsWhatIsNeeded(t *testing.T) {
 	}
 }
 
+func TestTrimKeepsTheTimeOfTheMountWithAHealthReport(t *testing.T) {
+	pod := needed()
+	pod.Status.Phase = v1.PodRunning
+	if got := trimmed(t, pod).(*v1.Pod).Status.Conditions; len(got) != 1 {
+		t.Errorf("conditions %v, want PodReadyToStartContainers", got)
+	}
+}
+
 func TestTrimDropsTheRest(t *testing.T) {
 	pod := needed()
 	pod.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "kubelet"}}

@@ -17,7 +17,9 @@ func TestSmokeListNamesExistingTests(t *testing.T) {
 	rig.Must(t, err)
 	list, err := os.ReadFile(filepath.Join(root, "test", "smoke.txt"))
 	rig.Must(t, err)
-	rows := regexp.MustCompile(`(?m)^(\.\S+) (.*)$`).FindAllStringSubmatch(string(list), -1)
+	onRealNodes, err := os.ReadFile(filepath.Join(root, "test", "real", "smoke.txt"))
+	rig.Must(t, err)
+	rows := regexp.MustCompile(`(?m)^(\.\S+) (.*)$`).FindAllStringSubmatch(string(list)+string(onRealNodes), -1)
 	if len(rows) == 0 {
 		t.Fatal("test/smoke.txt names no test")
 	}
