@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/health"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/server"
@@ -76,7 +77,7 @@ func usageArgs(check cobra.PositionalArgs) cobra.PositionalArgs {
 func serveCommand(role string) *cobra.Command {
 	var cfg Config
 	var dialect string
-	var topology map[string]string
+	var topology, zones map[string]string
 	command := &cobra.Command{
 		Use:   role + " --endpoint unix:///PATH --state-dir DIR",
 		Short: "Serve the Identity and " + strings.ToUpper(role[:1]) + role[1:] + " services",
@@ -90,7 +91,11 @@ func serveCommand(role string) *cobra.Command {
 			if err := checkServe(&cfg, dialect); err != nil {
 				return usageError{err}
 			}
-			if err := checkProvisioning(&cfg, topology); err != nil {
+			at, err := locate(cfg.NodeID, topology, zones)
+			if err != nil {
+				return usageError{err}
+			}
+			if err := checkProvisioning(&cfg, at); err != nil {
 				return usageError{err}
 			}
 			driver, err := New(cfg)
@@ -113,6 +118,7 @@ func serveCommand(role string) *cobra.Command {
 		flags.StringVar(&cfg.RegistrationDir, "registration-dir", "", "the kubelet's plugins_registry directory, to register the driver there; needs --kubelet-endpoint")
 		flags.StringVar(&cfg.KubeletEndpoint, "kubelet-endpoint", "", "the path of the CSI socket as the kubelet sees it")
 		flags.StringToStringVar(&topology, "topology", nil, "where the node is, key=value,...; the controller needs --topology then")
+		flags.StringToStringVar(&zones, "zones", nil, "the zone of each node, node=zone,...; replaces --topology where all nodes get the same flags")
 		flags.BoolVar(&cfg.LocalController, "controller", false, "serve the Controller service too, for volumes of this node alone; needs --topology")
 	} else {
 		flags.BoolVar(&cfg.NetworkFence, "network-fence", false, "serve NetworkFence of csi-addons; unpublishing a volume takes no access away then")
@@ -121,6 +127,19 @@ func serveCommand(role string) *cobra.Command {
 	flags.Int64Var(&cfg.Capacity, "capacity", 0, "bytes of storage in each segment, for a node in its own, which GetCapacity reports; 0 is no limit, and no GetCapacity")
 	flags.Int64Var(&cfg.MaximumVolumeSize, "max-volume-size", 0, "the size of the largest volume in bytes; 0 is no bound")
 	return command
+}
+
+// locate returns the node's topology, from --topology or --zones.
+func locate(node string, topology, zones map[string]string) (map[string]string, error) {
+	switch {
+	case len(zones) == 0:
+		return topology, nil
+	case len(topology) > 0:
+		return nil, errors.New("give --zones or --topology, not both")
+	case zones[node] == "":
+		return nil, fmt.Errorf("--zones has no zone for this node: add %s=ZONE", node)
+	}
+	return map[string]string{v1.LabelTopologyZone: zones[node]}, nil
 }
 
 func checkNodeID(id string) error {

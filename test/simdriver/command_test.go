@@ -63,6 +63,8 @@ func TestBadInput(t *testing.T) {
 		{"--node-id", 2, []string{"node", "--state-dir", state, "--endpoint", good}},
 		{"--node-id", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "../x"}},
 		{"--topology", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "n", "--topology", "zone="}},
+		{"add n=ZONE", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "n", "--zones", "m=a"}},
+		{"not both", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "n", "--zones", "n=a", "--topology", "rack=1"}},
 		{"needs --topology", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "n", "--controller"}},
 		{"need --controller", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "n", "--capacity", "5"}},
 		{"invalid argument", 2, []string{"node", "--state-dir", state, "--endpoint", good, "--node-id", "n", "--topology", "zone"}},

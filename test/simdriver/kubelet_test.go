@@ -79,3 +79,12 @@ func TestDirectoryAndItsCloneWorkForAPodWithFSGroup(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeReportsItsOwnOfSeveralZones(t *testing.T) {
+	r := newRig(t)
+	where, err := r.node("node-b", "--zones", "node-a=east,node-b=west").NodeGetInfo(t.Context(), &csi.NodeGetInfoRequest{})
+	r.must(err)
+	if got := where.GetAccessibleTopology().GetSegments(); len(got) != 1 || got["topology.kubernetes.io/zone"] != "west" {
+		t.Errorf("the node is at %v", got)
+	}
+}
