@@ -6,5 +6,8 @@ ha-sidecar:
   driver:
     nativeSidecar: true
     image: {repository: localhost/simdriver}
+    # The controller plugin copies and deletes files of any user.
+    securityContext:
+      capabilities: {add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID]}
   sidecar:
     image: {repository: localhost/ha-sidecar}
