@@ -13,6 +13,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // Request is an API request by ha-sidecar whose response has started, according to the audit log.
@@ -26,6 +28,8 @@ type Request struct {
 	Begun, Ended time.Time
 	// Code is the HTTP status, or 0 if the log has none.
 	Code int
+	// NamespaceTerminating means that the request was to create an object in a namespace that is being deleted.
+	NamespaceTerminating bool
 }
 
 // auditEvent is one line of the audit log.
@@ -43,11 +47,9 @@ type auditEvent struct {
 		Subresource string `json:"subresource"`
 		Name        string `json:"name"`
 	} `json:"objectRef"`
-	Status struct {
-		Code int `json:"code"`
-	} `json:"responseStatus"`
-	Received time.Time `json:"requestReceivedTimestamp"`
-	At       time.Time `json:"stageTimestamp"`
+	Status   metav1.Status `json:"responseStatus"`
+	Received time.Time     `json:"requestReceivedTimestamp"`
+	At       time.Time     `json:"stageTimestamp"`
 }
 
 // Requests reads ha-sidecar's requests from the audit log.
@@ -74,7 +76,8 @@ func parseAudit(log io.Reader) (requests []Request, err error) {
 		requests = append(requests, Request{
 			Verb: e.Verb, URI: e.URI, User: e.User.Username, Pod: strings.Join(e.User.Extra["authentication.kubernetes.io/pod-name"], ""),
 			Resource: e.Object.Resource, Subresource: e.Object.Subresource, Name: e.Object.Name,
-			Begun: e.Received, Ended: e.At, Code: e.Status.Code,
+			Begun: e.Received, Ended: e.At, Code: int(e.Status.Code),
+			NamespaceTerminating: apierrors.HasStatusCause(&apierrors.StatusError{ErrStatus: e.Status}, v1.NamespaceTerminatingCause),
 		})
 	}
 	return requests, scanner.Err()
@@ -102,7 +105,7 @@ func checkRequests(requests []Request, users ...string) error {
 			// client without a token would appear as system:anonymous.
 		case !slices.Contains(users, q.User):
 			return fmt.Errorf("ha-sidecar asked %s %s as %s, not as %s", q.Verb, q.URI, q.User, strings.Join(users, " or "))
-		case q.Code == http.StatusForbidden:
+		case q.Code == http.StatusForbidden && !q.NamespaceTerminating:
 			return fmt.Errorf("ha-sidecar may not %s %s: its role lacks it", q.Verb, q.URI)
 		}
 	}

@@ -49,6 +49,15 @@ func TestCheckRequests(t *testing.T) {
 	}
 }
 
+func TestEventInATerminatingNamespaceIsNoDenial(t *testing.T) {
+	requests, err := parseAudit(strings.NewReader(`{"stage":"ResponseComplete","verb":"create","userAgent":"ha-sidecar/v1","user":{"username":"sa"},` +
+		`"responseStatus":{"code":403,"details":{"kind":"events","causes":[{"reason":"NamespaceTerminating"}]}}}`))
+	if err != nil || len(requests) != 1 {
+		t.Fatalf("parseAudit() = %v, %v, want one request", requests, err)
+	}
+	Check(t, checkRequests(requests, "sa"))
+}
+
 func TestCountByPod(t *testing.T) {
 	pods := []*v1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "a"}}}
 	if counts, err := countByPod([]Request{{Pod: "a", Verb: "watch", Resource: "csinodes", Code: 422}, {Pod: "a", Resource: "nodes", Code: 422}}, pods); err != nil || counts["a"] != 2 {
