@@ -136,8 +136,11 @@ func testVolumePod(t *testing.T, node *agentRig, driver *csinodetest.Driver) {
 	reported := time.Now()
 	eventually(t, "the pod runs", func() bool { return node.pod("writer").Status.Phase == v1.PodRunning })
 	t.Logf("running %v after volumesAttached", time.Since(reported))
-	if got := driver.Calls()[0].Request.(*csi.NodeStageVolumeRequest).GetPublishContext()["lun"]; got != "7" {
-		t.Errorf("publish context: %q", got)
+	// A health probe may come before the stage.
+	for _, call := range driver.Calls() {
+		if stage, ok := call.Request.(*csi.NodeStageVolumeRequest); ok && stage.GetPublishContext()["lun"] != "7" {
+			t.Errorf("publish context: %v", stage.GetPublishContext())
+		}
 	}
 	driver.SetHealth(&csi.VolumeHealth_VolumeHealthEntry{Status: csi.VolumeHealthErrorType_INACCESSIBLE, Reason: "PathDown"})
 	eventually(t, "the API keeps the health", func() bool {
