@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -349,5 +350,23 @@ func TestBadConfig(t *testing.T) {
 	_, err = New(Config{Dir: t.TempDir(), MountPoint: filepath.Join(t.TempDir(), "none"), Gate: g, Logger: testr.New(t)})
 	if !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("mounting at no directory: %v", err)
+	}
+}
+
+// A kubelet takes ENOENT to mean that nothing is mounted at a subPath.
+func TestBindMountOfARemovedDirectoryIsStale(t *testing.T) {
+	_, at, _ := mounted(t)
+	sub, target := filepath.Join(at, "sub"), t.TempDir()
+	if err := errors.Join(os.Mkdir(sub, 0o755), mounts.Bind(sub, target, false), os.Remove(sub)); err != nil {
+		t.Error(err)
+	}
+	if _, err := os.Stat(target); !errors.Is(err, syscall.ESTALE) {
+		t.Errorf("stat of the bind mount: %v, want ESTALE", err)
+	}
+	if _, err := os.Stat(sub); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("stat of the directory: %v, want ENOENT", err)
+	}
+	if out, err := exec.Command("umount", target).CombinedOutput(); err != nil {
+		t.Errorf("umount: %v: %s", errors.Join(err, mounts.Detach(target)), out)
 	}
 }

@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"syscall"
 
@@ -76,7 +77,10 @@ func (n *node) attributes(file fs.FileHandle, out *fuse.AttrOut) error {
 		if err := syscall.Fstat(h.fd, &st); err != nil {
 			return err
 		}
-	} else if err := syscall.Lstat(n.path(), &st); err != nil {
+	} else if err := syscall.Lstat(n.path(), &st); errors.Is(err, syscall.ENOENT) && !n.IsRoot() {
+		// As on NFS. After ENOENT, a kubelet would never unmount a subPath whose directory was removed.
+		return syscall.ESTALE
+	} else if err != nil {
 		return err
 	}
 	out.FromStat(&st)
