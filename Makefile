@@ -195,6 +195,7 @@ bench-cache: $(BIN)/benchcache ## Measure the caches against those of Kubernetes
 	@$(BIN)/benchcache --out bench-out
 
 include hack/real.mk
+include hack/conformance.mk
 
 ##@ Verify
 .PHONY: lint

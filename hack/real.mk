@@ -1,7 +1,7 @@
 ##@ Real nodes
 # The root filesystem of the nodes, and the source of the images' files.
 $(BIN)/debian:
-	@./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils dash busybox-static e2fsprogs xfsprogs postgresql
+	@./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql
 
 IMAGES := $(BIN)/images
 # mkimage writes the target, which is the image localhost/NAME:dev.
