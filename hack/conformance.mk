@@ -15,11 +15,11 @@ REGISTRIES := test/conformance/testdata/registries.yaml
 suite-names = $$($(SUITE) -kube-test-repo-list=$(REGISTRIES) -list-images | sed -nE 's,^localhost/($(1)):,--name=&,p')
 
 # The specs use busybox's shell, and nothing else of nginx.
-$(IMAGES)/e2e.tar: $(BIN)/agnhost $(SUITE) $(REGISTRIES) hack/conformance.mk | $(MKIMAGE)
+$(IMAGES)/e2e.tar: $(BIN)/agnhost $(SUITE) $(REGISTRIES) hack/conformance.mk $(MKIMAGE)
 	@$(mkimage) $(call suite-names,agnhost|busybox|nginx|pause) --entrypoint=/agnhost --cmd=pause $<=/agnhost $(BIN)/debian/usr/bin/busybox=/usr/bin/sh
 
 # The specs use this image for GNU dd.
-$(IMAGES)/e2e-gnu.tar: $(SUITE) $(REGISTRIES) hack/conformance.mk | $(MKIMAGE)
+$(IMAGES)/e2e-gnu.tar: $(SUITE) $(REGISTRIES) hack/conformance.mk $(MKIMAGE)
 	@$(mkimage) $(call suite-names,glibc-dns-testing) /usr/bin/dd
 
 .PHONY: conformance

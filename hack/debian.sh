@@ -4,6 +4,10 @@
 set -euo pipefail
 root=$(realpath -m "$1")
 shift
+if [ -e "$root" ]; then
+  echo "$root exists: remove it, or name a new folder" >&2
+  exit 1
+fi
 work=$(mktemp -d)
 trap 'rm -rf "$work" "$root.partial"' EXIT
 echo "unpacking $* from the distribution's packages"
@@ -19,5 +23,5 @@ done
 for package in "$work"/archives/*.deb; do
   dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink --exclude='./usr/share/doc' --exclude='./usr/share/man' --exclude='./usr/share/locale' -C "$root.partial"
 done
-rm -rf "$root"
+touch "$root.partial"
 mv "$root.partial" "$root"

@@ -1,7 +1,7 @@
 ##@ Real nodes
 # The root filesystem of the nodes, and the source of the images' files.
-$(BIN)/debian:
-	@./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql
+$(BIN)/debian: hack/real.mk
+	@rm -rf $@ && ./hack/debian.sh $@ containerd runc containernetworking-plugins util-linux mount coreutils findutils dash busybox-static e2fsprogs xfsprogs postgresql
 
 IMAGES := $(BIN)/images
 # mkimage writes the target, which is the image localhost/NAME:dev.
@@ -14,14 +14,14 @@ images: $(addprefix $(IMAGES)/,ha-sidecar.tar simdriver.tar busybox.tar postgres
 $(IMAGES)/ha-sidecar.tar: $(BIN)/ha-sidecar Dockerfile
 	@mkdir -p $(IMAGES) && IMAGE=localhost/ha-sidecar:dev ARCHIVE=$@ ./hack/image.sh >/dev/null
 
-$(IMAGES)/simdriver.tar: $(BIN)/simdriver hack/real.mk | $(MKIMAGE)
+$(IMAGES)/simdriver.tar: $(BIN)/simdriver $(MKIMAGE)
 	@$(mkimage) --entrypoint=simdriver $<=/usr/bin/simdriver /usr/bin/mount /usr/sbin/{blkid,e2fsck,mkfs.ext4,mkfs.xfs,resize2fs,xfs_growfs} /etc/mke2fs.conf
 
-$(IMAGES)/busybox.tar: hack/real.mk | $(MKIMAGE)
+$(IMAGES)/busybox.tar: $(MKIMAGE)
 	@$(mkimage) --name=localhost/pause:dev --cmd=sleep,inf
 
 # SIGINT is PostgreSQL's fast shutdown, as in its official image.
-$(IMAGES)/postgres.tar: hack/real.mk | $(MKIMAGE)
+$(IMAGES)/postgres.tar: $(MKIMAGE)
 	@$(mkimage) --stop-signal=SIGINT /usr/share/zoneinfo/UTC /usr/share/postgresql \
 		'/usr/lib/postgresql/*/'{bin/{initdb,postgres},lib/{amcheck,dict_snowball,plpgsql}.so}
 
@@ -52,7 +52,7 @@ test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kub
 VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S)
 .PHONY: test-versions
 test-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs ## The main flows on Kubernetes 1.31 to 1.34 and 1.37; VERSIONS=1.32 picks some (root, Debian, micromamba)
-	@failed=; for version in $(VERSIONS); do \
+	@unset LOCALCLUSTER_PROGRAMS; trap 'exit 130' INT; failed=; for version in $(or $(VERSIONS),$(error VERSIONS is empty: name some, or leave it out)); do \
 		GO=$(GO) ./hack/kubernetes.sh $$version $(NEWEST_K8S) kubelet && $(BIN)/kubernetes/kubelet --version && \
 		CGO_ENABLED=0 $(call report,versions,pkgname-and-test-fails) $(REAL_TAG) -p 3 $(call listed,test/smoke.txt test/real/smoke.txt) || failed+=" $$version"; \
 	done; [ -z "$$failed" ] || { echo "failed on Kubernetes$$failed"; exit 1; }

@@ -64,6 +64,9 @@ func (db *Database) Fail(ctx context.Context, fault Fault) (f Failover, err erro
 	if f.New.Spec.NodeName == f.Old.Spec.NodeName {
 		return f, fmt.Errorf("after a %s the database came back on %s", fault, f.Old.Spec.NodeName)
 	}
+	if (fault == Partition || fault == DeadKubelet) && f.Last.Sent.Sub(f.Began) < 5*time.Second {
+		return f, fmt.Errorf("the old pod stopped committing right after the %s, so the fence was not put to the test", fault)
+	}
 	return f, nil
 }
 

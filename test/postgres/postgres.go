@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // Image is the entry for rig.Config.Images.
@@ -147,7 +148,21 @@ func (db *Database) Verify(ctx context.Context) (int, error) {
 		err = fmt.Errorf("pg_amcheck: %w", err)
 	}
 	commits := db.load.commits
-	return len(commits), errors.Join(checkStored(commits, stored), checkOneWriter(commits), err)
+	return len(commits), errors.Join(checkStored(commits, stored), checkOneWriter(commits), db.checkPublications(ctx), err)
+}
+
+// checkPublications also fails for a second publication that the driver refused, because other drivers allow it.
+func (db *Database) checkPublications(ctx context.Context) error {
+	ledger, err := db.world.Driver.Ledger(ctx)
+	if err != nil {
+		return fmt.Errorf("reading the driver's ledger: %w", err)
+	}
+	for _, entry := range ledger {
+		if entry.Op == state.OpRefused {
+			return fmt.Errorf("ha-sidecar tried to attach volume %s to %s while another node had it", entry.Volume, entry.Node)
+		}
+	}
+	return rig.CheckExclusive(ledger)
 }
 
 // client returns a command of PostgreSQL that connects to the pod from the pod's own node.

@@ -8,7 +8,6 @@ package real
 
 import (
 	"context"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -29,10 +28,6 @@ const (
 	timeout    = 10 * time.Minute
 	suspectFor = 5 * time.Second
 )
-
-func TestMain(m *testing.M) {
-	os.Exit(rig.RunTests(context.Background(), m, func(context.Context) {}, func(bool) error { return nil }))
-}
 
 // values returns the chart's values with short timers. Later values win.
 func values(more ...string) []string {
