@@ -1,0 +1,82 @@
+package main
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	kubeletDir = "/var/lib/kubelet"
+	blockDir   = kubeletDir + "/plugins/kubernetes.io/csi/volumeDevices"
+)
+
+// The volume's handle, PersistentVolume and pod all have the name of the case.
+
+func (t *trial) stagingPath() string {
+	return fmt.Sprintf("%s/plugins/kubernetes.io/csi/%s/%x/globalmount", kubeletDir, t.driver(), sha256.Sum256([]byte(t.name)))
+}
+
+func (t *trial) podPath() string {
+	if t.fsType == "" {
+		return filepath.Join(blockDir, "publish", t.name, t.name)
+	}
+	return filepath.Join(kubeletDir, "pods", t.name, "volumes/kubernetes.io~csi", t.name, "mount")
+}
+
+// mountPoints are in the order of unmounting.
+func (t *trial) mountPoints() []string {
+	if t.fsType == "" {
+		return []string{t.podPath()}
+	}
+	return []string{t.podPath(), t.stagingPath()}
+}
+
+func (t *trial) volumeDataFiles() []string {
+	if t.fsType == "" {
+		return []string{filepath.Join(blockDir, t.name, "data/vol_data.json")}
+	}
+	return []string{filepath.Join(t.podPath(), "../vol_data.json"), filepath.Join(t.stagingPath(), "../vol_data.json")}
+}
+
+// publish does what the kubelet and a driver do for a pod.
+func publish(t *trial) {
+	if t.fsType == "" {
+		t.write(t.podPath(), "")
+		t.mount(t.source, t.podPath(), "", unix.MS_BIND, "")
+	} else {
+		t.mount(t.source, t.mkdir(t.stagingPath()), t.fsType, 0, t.options)
+		t.mount(t.stagingPath(), t.mkdir(t.podPath()), "", unix.MS_BIND, "")
+	}
+	for _, file := range t.volumeDataFiles() {
+		t.write(file, fmt.Sprintf(`{"driverName":%q,"volumeHandle":%q,"specVolID":%[2]q}`, t.driver(), t.name))
+	}
+}
+
+// unmount returns once the volume has left the mount table. The call itself may hang for longer.
+func unmount(flags int) step {
+	return func(t *trial) {
+		for _, path := range t.mountPoints() {
+			failed := make(chan error, 1)
+			go func() { failed <- unix.Unmount(path, flags) }()
+			t.await("the unmount of "+path, func() bool {
+				select {
+				case err := <-failed:
+					t.checkf(err, "unmounting %s", path)
+				default:
+				}
+				return !strings.Contains(t.read("/proc/self/mountinfo"), path+" ")
+			})
+		}
+	}
+}
+
+// forgetVolume does what the kubelet does once it finds nothing mounted.
+func forgetVolume(t *trial) {
+	for _, file := range t.volumeDataFiles() {
+		t.remove(file)
+	}
+}

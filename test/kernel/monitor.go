@@ -1,0 +1,60 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os/exec"
+	"syscall"
+)
+
+// monitorKind is how a volume's node monitor is configured.
+type monitorKind string
+
+const (
+	defaults monitorKind = ""
+	// writeProbe and unprivileged are the chart's writeProbe=true and readDevices=false.
+	writeProbe   monitorKind = "write-probe"
+	unprivileged monitorKind = "unprivileged"
+	// own has the defaults, and is started and stopped by its case.
+	own monitorKind = "own"
+)
+
+// monitor is a running "ha-sidecar node-monitor".
+type monitor struct {
+	cmd   *exec.Cmd
+	ended <-chan struct{}
+}
+
+// driver decides which monitor checks the volume.
+func (t *trial) driver() string {
+	if t.spec.monitor == own {
+		return t.name
+	}
+	return cmp.Or(string(t.spec.monitor), "defaults")
+}
+
+func startSharedMonitor(t *trial) {
+	if kind := t.spec.monitor; kind != own && !t.guest.started[kind] {
+		t.guest.started[kind] = true
+		startMonitor(t)
+	}
+}
+
+// startMonitor gives the monitor what the chart's container has: a mount namespace that follows the node's,
+// the node's processes, and either the node's /dev or a single capability.
+func startMonitor(t *trial) {
+	launch := "exec"
+	if t.spec.monitor == unprivileged {
+		launch = "mount -n -t tmpfs tmpfs /dev && exec setpriv --no-new-privs --bounding-set=-all,+dac_override"
+	}
+	line := fmt.Sprintf("%s ha-sidecar node-monitor --driver-name=%s --node-name=node --kubeconfig=%s", launch, t.driver(), kubeconfigPath)
+	if t.spec.monitor == writeProbe {
+		line += " --write-probe"
+	}
+	cmd := t.command("unshare --mount --propagation slave dash -c")
+	cmd.Args = append(cmd.Args, line)
+	t.monitor = &monitor{cmd, t.start(cmd)}
+	t.await("the monitor's first report", func() bool { return t.guest.api.hasReported(t.driver()) })
+}
+
+func terminateMonitor(t *trial) { t.check(t.monitor.cmd.Process.Signal(syscall.SIGTERM)) }

@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// observedFor is the least time for which a volume is observed after its fault.
+const observedFor = 4 * time.Minute
+
+// trial is a case while it runs in the guest.
+type trial struct {
+	script
+	spec  testCase
+	guest *guest
+
+	// backing is the file that the storage system writes to.
+	backing string
+	// paths are the addresses of the storage. disks are the SCSI disk or NVMe controller of each.
+	paths, disks []string
+	// fsid identifies an NFS export.
+	fsid int
+	// source, fsType and options are what the driver mounts. A raw block volume has no fsType.
+	source, fsType, options string
+
+	writer  *writer
+	monitor *monitor
+
+	faultAt  time.Time
+	observed observation
+}
+
+// step is a part of a case's storage or fault.
+type step func(*trial)
+
+// steps runs the steps in order, until one fails.
+func steps(list ...step) step {
+	return func(t *trial) {
+		for _, s := range list {
+			if t.err == nil && s != nil {
+				s(t)
+			}
+		}
+	}
+}
+
+// at waits until so many seconds after the fault.
+func at(seconds int) step {
+	return func(t *trial) { t.wait(time.Until(t.faultAt.Add(time.Duration(seconds)*time.Second)), nil) }
+}
+
+// shared is a fault that hits several cases, and is injected by the first.
+func shared(fault step) step {
+	var once sync.Once
+	return func(t *trial) { once.Do(func() { fault(t) }) }
+}
+
+// prepare makes the case's volume, and starts its application and its monitor.
+func (g *guest) prepare(ctx context.Context, c testCase) *trial {
+	t := &trial{script: script{ctx: ctx, name: c.name}, spec: c, guest: g}
+	t.logf("preparing")
+	steps(c.storage, publish, startSharedMonitor)(t)
+	if c.outcome != unused {
+		steps(openWriter)(t)
+	}
+	return t
+}
+
+// run injects the fault after the delay, and observes what follows.
+func (t *trial) run(delay time.Duration) {
+	if !t.spec.idle && t.spec.outcome != unused {
+		steps(keepWriting)(t)
+	}
+	t.wait(delay, nil)
+	t.faultAt = time.Now()
+	t.logf("fault: %s", t.spec.fault)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		steps(t.spec.inject, at(int(observedFor.Seconds())))(t)
+	}()
+	select {
+	case <-done:
+	case <-time.After(observedFor + 2*awaitLimit):
+		t.logf("FAILED: a step hangs")
+		t.observed.Error = "a step of the case hangs"
+		return
+	}
+	t.observed.End = time.Since(t.faultAt)
+	t.observed.Reports = t.guest.api.history(t.name, t.faultAt)
+	if t.writer != nil {
+		t.observed.Writes = t.writer.stop(t.faultAt)
+	}
+	if t.spec.round != together {
+		steps(forgetVolume)(t) // or the next round's fault would hit it
+	}
+	if t.err != nil {
+		t.observed.Error = t.err.Error()
+	}
+}
+
+// notef adds a remark to the case's row.
+func (t *trial) notef(format string, args ...any) {
+	if t.err == nil {
+		t.observed.Notes = append(t.observed.Notes, fmt.Sprintf(format, args...))
+	}
+}
+
+// require fails the case with the message unless ok is true.
+func (t *trial) require(ok bool, message string) {
+	if !ok {
+		t.check(errors.New(message))
+	}
+}
