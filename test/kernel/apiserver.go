@@ -50,6 +50,7 @@ func serveAPI(ctx context.Context) (*apiServer, error) {
 			_ = json.NewEncoder(w).Encode(object) // the monitor logs a broken reply
 		})
 	}
+	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("{}")) })
 	handle("GET /api/v1/nodes/node", "v1", "Node", a.encodeHolds)
 	handle("/apis/storage.k8s.io/v1/csinodes/node", "storage.k8s.io/v1", "CSINode", a.recordPatch)
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}

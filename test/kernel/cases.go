@@ -50,12 +50,12 @@ func filesystemCases() []testCase {
 		{name: "ext4-healthy-probe", fault: "none", storage: disk, monitor: writeProbe, outcome: ridesOut},
 		{name: "ext4-continue", fault: "an error under errors=continue", storage: disk, inject: recordError, outcome: ridesOut},
 		{name: "ext4-error", fault: "an error under errors=remount-ro", storage: strict, inject: recordError, outcome: dead, want: deadExt4(20)},
-		{name: "ext4-error-probe", fault: "the same", storage: strict, inject: recordError, monitor: writeProbe, outcome: dead, want: deadExt4(20)},
-		{name: "ext4-error-unpriv", fault: "the same", storage: strict, inject: recordError, monitor: unprivileged, outcome: dead, want: deadExt4(20)},
+		{name: "ext4-error-probe", fault: "an error under errors=remount-ro", storage: strict, inject: recordError, monitor: writeProbe, outcome: dead, want: deadExt4(20)},
+		{name: "ext4-error-unpriv", fault: "an error under errors=remount-ro", storage: strict, inject: recordError, monitor: unprivileged, outcome: dead, want: deadExt4(20)},
 		{name: "ext4-shutdown", fault: "shut down", storage: disk, inject: shutDown, outcome: dead, want: by(20, mountBroken)},
 		{name: "xfs-shutdown", fault: "shut down", storage: steps(iscsi(), xfs), inject: shutDown, outcome: dead, want: by(20, mountBroken)},
 		{name: "ext4-freeze", fault: "frozen for 50 s", storage: disk, inject: frozen, outcome: ridesOut},
-		{name: "ext4-freeze-probe", fault: "the same", storage: disk, inject: frozen, monitor: writeProbe, outcome: ridesOut, want: by(30, stall)},
+		{name: "ext4-freeze-probe", fault: "frozen for 50 s", storage: disk, inject: frozen, monitor: writeProbe, outcome: ridesOut, want: by(30, stall)},
 		{name: "thin-grown", fault: "the pool is full for 50 s", storage: pool, inject: steps(fillPool, at(50), growPool), outcome: ridesOut},
 		{name: "thin-full", fault: "the pool stays full", storage: pool, inject: fillPool, outcome: dead, want: deadExt4(110)},
 	}
@@ -71,19 +71,19 @@ func iscsiCases() []testCase {
 		{name: "iscsi-110", fault: "path cut for 110 s", storage: disk, inject: outage(110), outcome: ridesOut, want: by(30, stall)},
 		{name: "iscsi-47-unpriv", fault: "path cut for 47 s", storage: disk, inject: outage(47), monitor: unprivileged, outcome: ridesOut, want: by(30, stall)},
 		{name: "iscsi-170", fault: "path cut for 170 s", storage: disk, inject: outage(170), outcome: dead, want: deadExt4(200)},
-		{name: "iscsi-170-unpriv", fault: "the same", storage: disk, inject: outage(170), monitor: unprivileged, outcome: dead, want: deadExt4(200)},
-		{name: "iscsi-170-xfs", fault: "the same, XFS", storage: steps(iscsi(), xfs), inject: outage(170), outcome: dead, want: by(200, mountBroken)},
-		{name: "iscsi-170-raw", fault: "the same, raw block", storage: iscsi(), inject: outage(170), outcome: interrupted, want: by(145, deviceOffline)},
-		{name: "iscsi-170-lvm", fault: "the same, ext4 on LVM", storage: steps(iscsi(), lvm, ext4()), inject: outage(170), outcome: dead, want: deadExt4(200)},
-		{name: "iscsi-170-luks", fault: "the same, ext4 on LUKS", storage: encrypted, inject: outage(170), outcome: dead, want: deadExt4(200)},
-		{name: "iscsi-170-luks-unpriv", fault: "the same", storage: encrypted, inject: outage(170), monitor: unprivileged, outcome: dead, want: deadExt4(200)},
+		{name: "iscsi-170-unpriv", fault: "path cut for 170 s", storage: disk, inject: outage(170), monitor: unprivileged, outcome: dead, want: deadExt4(200)},
+		{name: "iscsi-170-xfs", fault: "path cut for 170 s", storage: steps(iscsi(), xfs), inject: outage(170), outcome: dead, want: by(200, mountBroken)},
+		{name: "iscsi-170-raw", fault: "path cut for 170 s", storage: iscsi(), inject: outage(170), outcome: interrupted, want: by(145, deviceOffline)},
+		{name: "iscsi-170-lvm", fault: "path cut for 170 s", storage: steps(iscsi(), lvm, ext4()), inject: outage(170), outcome: dead, want: deadExt4(200)},
+		{name: "iscsi-170-luks", fault: "path cut for 170 s", storage: encrypted, inject: outage(170), outcome: dead, want: deadExt4(200)},
+		{name: "iscsi-170-luks-unpriv", fault: "path cut for 170 s", storage: encrypted, inject: outage(170), monitor: unprivileged, outcome: dead, want: deadExt4(200)},
 		{name: "iscsi-timeout", fault: "path cut for 60 s, replacement_timeout 15", storage: impatient, inject: outage(60), outcome: dead, want: deadExt4(90)},
 		{name: "iscsi-idle", fault: "path cut, no write for 200 s", storage: disk, inject: steps(cut, at(200), keepWriting), idle: true, outcome: dead, want: by(145, deviceOffline)},
 		{name: "iscsi-deleted", fault: "the disk is deleted", storage: disk, inject: deleteDisk, outcome: dead, want: by(20, deviceOffline)},
 		{name: "iscsi-unmapped", fault: "the LUN is unmapped", storage: disk, inject: unmapLUN, outcome: dead, want: by(20, deviceFails)},
 		{name: "reserved-ext4", fault: "another host reserves Write Exclusive", storage: steps(contested, ext4()), inject: reserve(writeExclusive), outcome: dead, want: deadExt4(25)},
-		{name: "reserved-xfs", fault: "the same, XFS", storage: steps(contested, xfs), inject: reserve(writeExclusive), outcome: dead, want: by(50, mountBroken)},
-		{name: "reserved-raw", fault: "the same, raw block", storage: contested, inject: reserve(writeExclusive), outcome: dead, limit: "not seen"},
+		{name: "reserved-xfs", fault: "another host reserves Write Exclusive", storage: steps(contested, xfs), inject: reserve(writeExclusive), outcome: dead, want: by(50, mountBroken)},
+		{name: "reserved-raw", fault: "another host reserves Write Exclusive", storage: contested, inject: reserve(writeExclusive), outcome: dead, limit: "not seen"},
 		{name: "reserved-standby", fault: "another host reserves Exclusive Access, idle raw block", storage: contested, inject: reserve(exclusiveAccess), outcome: unused},
 	}
 }
@@ -94,14 +94,14 @@ func multipathCases() []testCase {
 		{name: "multipath-first", fault: "the first of two paths cut", storage: queues, inject: cutPath(0), outcome: ridesOut, want: mayStall},
 		{name: "multipath-second", fault: "the second of two paths cut", storage: queues, inject: cutPath(1), outcome: ridesOut, want: mayStall},
 		{name: "multipath-48", fault: "both paths cut for 48 s, no_path_retry queue", storage: queues, inject: outage(48), outcome: ridesOut, want: by(30, stall)},
-		{name: "multipath-48-unpriv", fault: "the same", storage: queues, inject: outage(48), monitor: unprivileged, outcome: ridesOut, want: by(30, stall)},
-		{name: "multipath-105", fault: "the same for 105 s", storage: queues, inject: outage(105), outcome: ridesOut, want: by(30, stall)},
-		{name: "multipath-170", fault: "the same for 170 s", storage: queues, inject: outage(170), outcome: interrupted, want: by(30, stall)},
-		{name: "multipath-lost", fault: "the same for good", storage: queues, inject: cut, outcome: dead, want: by(30, stall)},
+		{name: "multipath-48-unpriv", fault: "both paths cut for 48 s, no_path_retry queue", storage: queues, inject: outage(48), monitor: unprivileged, outcome: ridesOut, want: by(30, stall)},
+		{name: "multipath-105", fault: "both paths cut for 105 s, no_path_retry queue", storage: queues, inject: outage(105), outcome: ridesOut, want: by(30, stall)},
+		{name: "multipath-170", fault: "both paths cut for 170 s, no_path_retry queue", storage: queues, inject: outage(170), outcome: interrupted, want: by(30, stall)},
+		{name: "multipath-lost", fault: "both paths cut, no_path_retry queue", storage: queues, inject: cut, outcome: dead, want: by(30, stall)},
 		{name: "multipath-retry-48", fault: "both paths cut for 48 s, no_path_retry 18", storage: retries, inject: outage(48), outcome: ridesOut, want: by(30, stall)},
-		{name: "multipath-retry-170", fault: "the same for 170 s", storage: retries, inject: outage(170), outcome: dead, want: deadExt4(200)},
+		{name: "multipath-retry-170", fault: "both paths cut for 170 s, no_path_retry 18", storage: retries, inject: outage(170), outcome: dead, want: deadExt4(200)},
 		{name: "multipath-fail", fault: "both paths cut for 48 s, no_path_retry fail", storage: fails, inject: outage(48), outcome: dead, want: deadExt4(80)},
-		{name: "multipath-fail-unpriv", fault: "the same", storage: fails, inject: outage(48), monitor: unprivileged, outcome: dead, want: deadExt4(80)},
+		{name: "multipath-fail-unpriv", fault: "both paths cut for 48 s, no_path_retry fail", storage: fails, inject: outage(48), monitor: unprivileged, outcome: dead, want: deadExt4(80)},
 	}
 }
 
@@ -111,17 +111,17 @@ func nvmeCases() []testCase {
 	return []testCase{
 		{name: "nvme-first", fault: "the first of two paths cut", storage: double, inject: cutPath(0), outcome: ridesOut, want: mayStall},
 		{name: "nvme-second", fault: "the second of two paths cut", storage: double, inject: cutPath(1), outcome: ridesOut, want: mayStall},
-		{name: "nvme-first-removed", fault: "the first cut, ctrl_loss_tmo 30", storage: steps(nvme(2, givesUp), ext4()), inject: cutPath(0), outcome: ridesOut, want: mayStall},
+		{name: "nvme-first-removed", fault: "the first of two paths cut, ctrl_loss_tmo 30", storage: steps(nvme(2, givesUp), ext4()), inject: cutPath(0), outcome: ridesOut, want: mayStall},
 		{name: "nvme-both-48", fault: "both paths cut for 48 s", storage: double, inject: outage(48), outcome: ridesOut, want: by(30, stall)},
-		{name: "nvme-25", fault: "the only path cut for 25 s", storage: single, inject: outage(25), outcome: ridesOut, want: mayStall},
-		{name: "nvme-105", fault: "the same for 105 s", storage: single, inject: outage(105), outcome: ridesOut, want: by(30, stall)},
-		{name: "nvme-170", fault: "the same for 170 s", storage: single, inject: outage(170), outcome: interrupted, want: by(30, stall)},
-		{name: "nvme-170-unpriv", fault: "the same", storage: single, inject: outage(170), monitor: unprivileged, outcome: interrupted, want: by(30, stall)},
+		{name: "nvme-25", fault: "path cut for 25 s", storage: single, inject: outage(25), outcome: ridesOut, want: mayStall},
+		{name: "nvme-105", fault: "path cut for 105 s", storage: single, inject: outage(105), outcome: ridesOut, want: by(30, stall)},
+		{name: "nvme-170", fault: "path cut for 170 s", storage: single, inject: outage(170), outcome: interrupted, want: by(30, stall)},
+		{name: "nvme-170-unpriv", fault: "path cut for 170 s", storage: single, inject: outage(170), monitor: unprivileged, outcome: interrupted, want: by(30, stall)},
 		{name: "nvme-ana", fault: "ANA inaccessible for 40 s", storage: single, inject: steps(anaState("inaccessible"), at(40), anaState("optimized")), outcome: ridesOut, want: by(30, stall)},
 		{name: "nvme-fast-fail", fault: "path cut for 48 s, fast_io_fail_tmo 5", storage: steps(nvme(1, "fast_io_fail_tmo=5"), ext4()), inject: outage(48), outcome: dead, want: deadExt4(80)},
 		{name: "nvme-removed", fault: "path cut for 100 s, ctrl_loss_tmo 30", storage: steps(nvme(1, givesUp), ext4()), inject: outage(100), outcome: dead, want: by(80, deviceOffline)},
-		{name: "nvme-removed-unpriv", fault: "the same", storage: steps(nvme(1, givesUp), ext4()), inject: outage(100), monitor: unprivileged, outcome: dead, want: by(80, deviceOffline)},
-		{name: "nvme-removed-raw", fault: "the same, raw block", storage: nvme(1, givesUp), inject: outage(100), outcome: dead, want: by(80, deviceOffline)},
+		{name: "nvme-removed-unpriv", fault: "path cut for 100 s, ctrl_loss_tmo 30", storage: steps(nvme(1, givesUp), ext4()), inject: outage(100), monitor: unprivileged, outcome: dead, want: by(80, deviceOffline)},
+		{name: "nvme-removed-raw", fault: "path cut for 100 s, ctrl_loss_tmo 30", storage: nvme(1, givesUp), inject: outage(100), outcome: dead, want: by(80, deviceOffline)},
 	}
 }
 
@@ -130,15 +130,15 @@ func nfsCases(version string) []testCase {
 	return []testCase{
 		{name: name + "-45", fault: "path cut for 45 s", storage: hard, inject: outage(45), outcome: ridesOut, want: by(30, stall)},
 		{name: name + "-95", fault: "path cut for 95 s", storage: hard, inject: outage(95), outcome: ridesOut, want: by(30, stall)},
-		{name: name + "-lost", fault: "path cut for good", storage: hard, inject: cut, outcome: dead, want: by(30, stall)},
+		{name: name + "-lost", fault: "path cut", storage: hard, inject: cut, outcome: dead, want: by(30, stall)},
 		{name: name + "-soft", fault: "path cut for 100 s, soft mount", storage: nfs(version, softMount), inject: outage(100), outcome: interrupted, want: by(90, filesystemFails)},
 		{name: name + "-unexported", fault: "the export is removed", storage: hard, inject: unexport, outcome: dead, want: by(20, mountBroken)},
 		{name: name + "-removed", fault: "the directory is removed", storage: hard, inject: removeDirectory, outcome: dead, want: by(20, mountBroken)},
 		{name: name + "-readonly", fault: "the export turns read-only", storage: hard, inject: turnReadOnly, outcome: dead, limit: "seen only by the write probe"},
-		{name: name + "-readonly-probe", fault: "the same", storage: hard, inject: turnReadOnly, monitor: writeProbe, outcome: dead, want: by(20, readOnly)},
+		{name: name + "-readonly-probe", fault: "the export turns read-only", storage: hard, inject: turnReadOnly, monitor: writeProbe, outcome: dead, want: by(20, readOnly)},
 		{name: name + "-squash", fault: "none; root_squash and mode 0700", storage: steps(hard, private), outcome: unused},
-		{name: name + "-squash-probe", fault: "the same", storage: steps(hard, private), monitor: writeProbe, outcome: unused},
-		{name: name + "-squash-lost", fault: "path cut for good; root_squash and mode 0700", storage: steps(hard, private), inject: cut, outcome: unused, want: by(30, stall)},
+		{name: name + "-squash-probe", fault: "none; root_squash and mode 0700", storage: steps(hard, private), monitor: writeProbe, outcome: unused},
+		{name: name + "-squash-lost", fault: "path cut; root_squash and mode 0700", storage: steps(hard, private), inject: cut, outcome: unused, want: by(30, stall)},
 	}
 }
 
@@ -146,9 +146,9 @@ func nfsServerCases() []testCase {
 	v3, v4, stop, grace := nfs("3", "hard"), nfs("4.2", "hard"), shared(restartServer(42)), shared(fullGracePeriod)
 	return []testCase{
 		{name: "nfs3-stopped", fault: "the server stops for 42 s", storage: v3, inject: stop, round: serverStops, outcome: ridesOut, want: by(30, stall)},
-		{name: "nfs4.2-stopped", fault: "the same", storage: v4, inject: stop, round: serverStops, outcome: ridesOut, want: by(30, stall)},
+		{name: "nfs4.2-stopped", fault: "the server stops for 42 s", storage: v4, inject: stop, round: serverStops, outcome: ridesOut, want: by(30, stall)},
 		{name: "nfs4.2-grace", fault: "a restart of 5 s, and a grace period of 90 s", storage: v4, inject: grace, round: serverRestarts, outcome: ridesOut, want: mayStall},
-		{name: "nfs4.2-grace-probe", fault: "the same", storage: v4, inject: grace, round: serverRestarts, monitor: writeProbe, outcome: ridesOut, want: by(30, stall)},
+		{name: "nfs4.2-grace-probe", fault: "a restart of 5 s, and a grace period of 90 s", storage: v4, inject: grace, round: serverRestarts, monitor: writeProbe, outcome: ridesOut, want: by(30, stall)},
 	}
 }
 
@@ -156,13 +156,13 @@ func teardownCases() []testCase {
 	const slowPing, blocksExit = "node.conn[0].timeo.noop_out_timeout = 20", "the monitor cannot end before the remedy"
 	queues, stays := steps(multipath("queue"), ext4()), by(100, notClean)
 	cases := []testCase{
-		{name: "fenced-umount", fault: "fenced with a dirty page; multipath, the unmount hangs", storage: queues, inject: fence(0), want: stays},
-		{name: "fenced-lazy", fault: "the same, umount -l", storage: queues, inject: fence(unix.MNT_DETACH), want: stays},
-		{name: "fenced-xfs", fault: "the same, XFS on NVMe", storage: steps(nvme(1), xfs), inject: fence(unix.MNT_DETACH), want: stays},
-		{name: "fenced-raw", fault: "the same, raw block on multipath", storage: multipath("queue"), inject: fence(unix.MNT_DETACH), want: stays},
-		{name: "fenced-nfs3", fault: "the same, NFS 3", storage: nfs("3", "hard"), inject: fence(unix.MNT_DETACH), want: stays},
-		{name: "fenced-nfs4.2", fault: "the same, NFS 4.2", storage: nfs("4.2", "hard"), inject: fence(unix.MNT_DETACH), want: stays},
-		{name: "fenced-nfs3-force", fault: "the same, NFS 3, umount -f -l", storage: nfs("3", "hard"), inject: fence(unix.MNT_DETACH | unix.MNT_FORCE), want: by(300, clean)},
+		{name: "fenced-umount", fault: "fenced on multipath; umount", storage: queues, inject: fence(0), want: stays},
+		{name: "fenced-lazy", fault: "fenced on multipath; umount -l", storage: queues, inject: fence(unix.MNT_DETACH), want: stays},
+		{name: "fenced-xfs", fault: "fenced on NVMe; umount -l", storage: steps(nvme(1), xfs), inject: fence(unix.MNT_DETACH), want: stays},
+		{name: "fenced-raw", fault: "fenced on multipath; umount -l", storage: multipath("queue"), inject: fence(unix.MNT_DETACH), want: stays},
+		{name: "fenced-nfs3", fault: "fenced; umount -l", storage: nfs("3", "hard"), inject: fence(unix.MNT_DETACH), want: stays},
+		{name: "fenced-nfs4.2", fault: "fenced; umount -l", storage: nfs("4.2", "hard"), inject: fence(unix.MNT_DETACH), want: stays},
+		{name: "fenced-nfs3-force", fault: "fenced; umount -f -l", storage: nfs("3", "hard"), inject: fence(unix.MNT_DETACH | unix.MNT_FORCE), want: by(300, clean)},
 		{name: "exit-queueing", fault: "the monitor starts while a raw map queues; the map is removed; SIGTERM", storage: multipath("queue"), monitor: own,
 			inject: steps(cut, at(60), startMonitor, at(90), unmountPod, removeMap, terminateMonitor, awaitExit), want: by(75, stall)},
 		{name: "exit-iscsi", fault: "a probe hangs; the pod's path is unmounted; SIGTERM; the disk is deleted", storage: steps(iscsi(slowPing), ext4()), monitor: own,

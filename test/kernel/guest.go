@@ -22,8 +22,8 @@ type guest struct {
 	api *apiServer
 	// addresses and exports count those that were given out.
 	addresses, exports int
-	// started has the shared node monitors that run.
-	started map[monitorKind]bool
+	// monitors are those that several cases share.
+	monitors map[monitorKind]*monitor
 }
 
 // runGuest is the guest's init. Its end panics the kernel, and that ends QEMU.
@@ -39,7 +39,7 @@ func runGuest(ctx context.Context) error {
 	if err := errors.Join(s.err, err); err != nil {
 		return err
 	}
-	g := &guest{api: api, started: map[monitorKind]bool{}}
+	g := &guest{api: api, monitors: map[monitorKind]*monitor{}}
 	observed := map[string]observation{}
 	for _, r := range []round{serverStops, serverRestarts, together} {
 		var trials []*trial
@@ -88,6 +88,7 @@ func (s *script) boot() {
 		s.mount(fsType, s.mkdir(dir), fsType, 0, "")
 	}
 	s.mount("", "/", "", unix.MS_SHARED|unix.MS_REC, "")
+	s.mkdir("/etc/target/pr") // where the iSCSI target keeps reservations
 	s.loadModules()
 	s.mount("configfs", "/sys/kernel/config", "configfs", 0, "")
 	s.symlink("/run", s.mkdir("/var")+"/run")

@@ -56,8 +56,6 @@ func (s *script) startISCSI() {
 	s.set("/etc", "multipath.conf="+multipathConf, "udev/rules.d/50-storage.rules="+udevRules,
 		"iscsi/iscsid.conf=", "iscsi/initiatorname.iscsi=InitiatorName=iqn.2026-01.test:node\n")
 	s.mkdir("/run/lock/iscsi")
-	s.mkdir("/var/target/pr") // for reservations
-	s.mkdir("/etc/target/pr")
 	udevd := s.command("udevadm")
 	udevd.Args[0] = "systemd-udevd"
 	s.start(udevd)

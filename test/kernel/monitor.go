@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os/exec"
 	"syscall"
+	"time"
 )
 
 // monitorKind is how a volume's node monitor is configured.
@@ -34,9 +35,16 @@ func (t *trial) driver() string {
 }
 
 func startSharedMonitor(t *trial) {
-	if kind := t.spec.monitor; kind != own && !t.guest.started[kind] {
-		t.guest.started[kind] = true
+	if kind := t.spec.monitor; kind != own && t.guest.monitors[kind] == nil {
 		startMonitor(t)
+		t.guest.monitors[kind] = t.monitor
+	}
+}
+
+// requireSharedMonitor keeps a monitor that has crashed from passing the cases that expect no report.
+func requireSharedMonitor(t *trial) {
+	if m := t.guest.monitors[t.spec.monitor]; m != nil {
+		t.require(!t.wait(time.Second, m.ended), "the monitor has ended")
 	}
 }
 

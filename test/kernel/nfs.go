@@ -18,6 +18,7 @@ func (s *script) startNFS() {
 	s.mount("rpc_pipefs", s.mkdir("/var/lib/nfs/rpc_pipefs"), "rpc_pipefs", 0, "")
 	s.mount("tmpfs", s.mkdir(exportsDir), "tmpfs", 0, "")
 	s.set("/var/lib/nfs", "etab=", "rmtab=")
+	s.write("/etc/exports", "")
 	s.mkdir("/run/rpcbind")
 	// These return once they serve.
 	s.exec("rpcbind")

@@ -20,10 +20,14 @@ func renderTable(cases []testCase, observed map[string]observation) (table strin
 			result = "limit: " + c.limit
 			limits++
 		}
-		cells := []string{c.name, c.fault, describeWrites(c, o.Writes), c.want.String(), describeReports(o), describeMove(c, o), result}
+		cells := []string{c.name, describeFault(c), describeWrites(c, o.Writes), c.want.String(), describeReports(o), describeMove(c, o), result}
 		rows = append(rows, "| "+strings.Join(cells, " | ")+" |")
 	}
 	return fmt.Sprintf("%s\n\n%d cases: %d ok, %d known limits, %d failed.\n", strings.Join(rows, "\n"), len(cases), len(cases)-limits-len(failed), limits, len(failed)), failed
+}
+
+func describeFault(c testCase) string {
+	return c.fault + map[monitorKind]string{writeProbe: "; writeProbe=true", unprivileged: "; readDevices=false"}[c.monitor]
 }
 
 func describeWrites(c testCase, w writes) string {

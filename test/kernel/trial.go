@@ -80,7 +80,7 @@ func (t *trial) run(delay time.Duration) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		steps(t.spec.inject, at(int(observedFor.Seconds())))(t)
+		steps(t.spec.inject, at(int(observedFor.Seconds())), requireSharedMonitor)(t)
 	}()
 	select {
 	case <-done:
