@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -20,6 +21,8 @@ const storageDir = "/storage"
 // guest is the machine on which the cases run: a node and its storage system in one.
 type guest struct {
 	api *apiServer
+	// nfsdcld records the NFS server's clients.
+	nfsdcld *exec.Cmd
 	// addresses and exports count those that were given out.
 	addresses, exports int
 	// monitors are those that several cases share.
@@ -35,11 +38,12 @@ func runGuest(ctx context.Context) error {
 	cases, err := selectCases(s.read(filterPath))
 	s.check(err)
 	s.boot()
-	api, err := serveAPI(ctx)
+	g := &guest{monitors: map[monitorKind]*monitor{}}
+	g.startNFS(s)
+	g.api, err = serveAPI(ctx)
 	if err := errors.Join(s.err, err); err != nil {
 		return err
 	}
-	g := &guest{api: api, monitors: map[monitorKind]*monitor{}}
 	observed := map[string]observation{}
 	for _, r := range []round{serverStops, serverRestarts, together} {
 		var trials []*trial
@@ -80,7 +84,7 @@ func sendToHost(observed map[string]observation) error {
 	return nil
 }
 
-// boot sets the machine up, and starts the daemons of both sides of the storage.
+// boot sets the machine up, with its network and its iSCSI initiator.
 func (s *script) boot() {
 	s.check(os.Setenv("PATH", "/usr/sbin:/usr/bin"))
 	s.check(os.Setenv("DM_DISABLE_UDEV", "1")) // udev has no rule that would answer
@@ -100,19 +104,14 @@ func (s *script) boot() {
 	s.mkdir(kubeletDir + "/pods")
 	s.startNetwork()
 	s.startISCSI()
-	s.startNFS()
 }
 
 func (s *script) loadModules() {
 	files, _ := filepath.Glob(guestModules + "/*") // the pattern is valid
 	for _, name := range files {
-		flags := 0
-		if strings.HasSuffix(name, ".xz") {
-			flags = unix.MODULE_INIT_COMPRESSED_FILE
-		}
 		fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err == nil {
-			err = errors.Join(unix.FinitModule(fd, "", flags), unix.Close(fd))
+			err = errors.Join(unix.FinitModule(fd, "", 0), unix.Close(fd))
 		}
 		s.checkf(err, "loading %s", name)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 )
 
@@ -13,18 +14,26 @@ const (
 	softMount = "soft,timeo=50,retrans=2"
 )
 
-func (s *script) startNFS() {
+func (g *guest) startNFS(s *script) {
 	s.mount("nfsd", "/proc/fs/nfsd", "nfsd", 0, "")
 	s.mount("rpc_pipefs", s.mkdir("/var/lib/nfs/rpc_pipefs"), "rpc_pipefs", 0, "")
 	s.mount("tmpfs", s.mkdir(exportsDir), "tmpfs", 0, "")
 	s.set("/var/lib/nfs", "etab=", "rmtab=")
 	s.write("/etc/exports", "")
 	s.mkdir("/run/rpcbind")
-	// These return once they serve.
 	s.exec("rpcbind")
-	s.exec("nfsdcld")
 	s.exec("exportfs -o rw,fsid=0,no_subtree_check,no_root_squash *:%s", exportsDir)
 	s.exec("rpc.mountd")
+	g.startNFSServer(s)
+}
+
+func (g *guest) startNFSServer(s *script) {
+	g.nfsdcld = s.command("nfsdcld --foreground")
+	if s.start(g.nfsdcld); s.err != nil {
+		return
+	}
+	// The server gives up on nfsdcld unless that already watches for it.
+	s.awaitFile(fmt.Sprintf("/proc/%d/fdinfo/*", g.nfsdcld.Process.Pid), func(file string) bool { return strings.Contains(s.read(file), "inotify wd:") })
 	s.exec("rpc.nfsd 8")
 }
 
@@ -70,9 +79,10 @@ func private(t *trial) {
 // restartServer stops the server for so many seconds.
 func restartServer(seconds int) step {
 	return func(t *trial) {
+		t.check(t.guest.nfsdcld.Process.Kill()) // it would spin while the server is stopped
 		t.exec("rpc.nfsd 0")
 		at(seconds)(t)
-		t.exec("rpc.nfsd 8")
+		t.guest.startNFSServer(&t.script)
 	}
 }
 
