@@ -39,6 +39,9 @@ func allCases() []testCase {
 // mayStall is for a pause so short that the monitor may or may not see it.
 var mayStall = expectation{reasons: []string{stall}}
 
+// remountFails is the limit of a report that lets the pod return to its node.
+const remountFails = "reported as if a new mount would help"
+
 // deadExt4 is read-only on Linux 6.1, and shut down on 6.12.
 func deadExt4(seconds int) expectation { return by(seconds, readOnly, mountBroken) }
 
@@ -81,8 +84,8 @@ func iscsiCases() []testCase {
 		{name: "iscsi-idle", fault: "path cut, no write for 200 s", storage: disk, inject: steps(cut, at(200), keepWriting), idle: true, outcome: dead, want: by(145, deviceOffline)},
 		{name: "iscsi-deleted", fault: "the disk is deleted", storage: disk, inject: deleteDisk, outcome: dead, want: by(20, deviceOffline)},
 		{name: "iscsi-unmapped", fault: "the LUN is unmapped", storage: disk, inject: unmapLUN, outcome: dead, want: by(20, deviceFails)},
-		{name: "reserved-ext4", fault: "another host reserves Write Exclusive", storage: steps(contested, ext4()), inject: reserve(writeExclusive), outcome: dead, want: deadExt4(25)},
-		{name: "reserved-xfs", fault: "another host reserves Write Exclusive", storage: steps(contested, xfs), inject: reserve(writeExclusive), outcome: dead, want: by(50, mountBroken)},
+		{name: "reserved-ext4", fault: "another host reserves Write Exclusive", storage: steps(contested, ext4()), inject: reserve(writeExclusive), outcome: dead, want: deadExt4(25), limit: remountFails},
+		{name: "reserved-xfs", fault: "another host reserves Write Exclusive", storage: steps(contested, xfs), inject: reserve(writeExclusive), outcome: dead, want: by(50, mountBroken), limit: remountFails},
 		{name: "reserved-raw", fault: "another host reserves Write Exclusive", storage: contested, inject: reserve(writeExclusive), outcome: dead, limit: "not seen"},
 		{name: "reserved-standby", fault: "another host reserves Exclusive Access, idle raw block", storage: contested, inject: reserve(exclusiveAccess), outcome: unused},
 	}
@@ -132,8 +135,8 @@ func nfsCases(version string) []testCase {
 		{name: name + "-95", fault: "path cut for 95 s", storage: hard, inject: outage(95), outcome: ridesOut, want: by(30, stall)},
 		{name: name + "-lost", fault: "path cut", storage: hard, inject: cut, outcome: dead, want: by(30, stall)},
 		{name: name + "-soft", fault: "path cut for 100 s, soft mount", storage: nfs(version, softMount), inject: outage(100), outcome: interrupted, want: by(90, filesystemFails)},
-		{name: name + "-unexported", fault: "the export is removed", storage: hard, inject: unexport, outcome: dead, want: by(20, mountBroken)},
-		{name: name + "-removed", fault: "the directory is removed", storage: hard, inject: removeDirectory, outcome: dead, want: by(20, mountBroken)},
+		{name: name + "-unexported", fault: "the export is removed", storage: hard, inject: unexport, outcome: dead, want: by(20, mountBroken), limit: remountFails},
+		{name: name + "-removed", fault: "the directory is removed", storage: hard, inject: removeDirectory, outcome: dead, want: by(20, mountBroken), limit: remountFails},
 		{name: name + "-readonly", fault: "the export turns read-only", storage: hard, inject: turnReadOnly, outcome: dead, limit: "seen only by the write probe"},
 		{name: name + "-readonly-probe", fault: "the export turns read-only", storage: hard, inject: turnReadOnly, monitor: writeProbe, outcome: dead, want: by(20, readOnly)},
 		{name: name + "-squash", fault: "none; root_squash and mode 0700", storage: steps(hard, private), outcome: unused},

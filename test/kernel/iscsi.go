@@ -11,7 +11,7 @@ import (
 
 const (
 	lioDir = "/sys/kernel/config/target"
-	// diskSize is the least that XFS accepts. The backing files are sparse.
+	// diskSize leaves room for XFS's log.
 	diskSize = 32 << 20
 )
 
@@ -130,7 +130,15 @@ func (t *trial) login(address string, settings []string) string {
 	session, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(connection), "connection"), ":")
 	disk := filepath.Base(t.awaitFile("/sys/class/iscsi_session/session"+session+"/device/target*/*/block/*", nil))
 	t.disks = append(t.disks, disk)
-	return t.awaitFile("/dev/"+disk, nil)
+	return t.awaitDevice(disk)
+}
+
+// awaitDevice returns the device's file once it can be opened, which is a moment after it appears.
+func (t *trial) awaitDevice(name string) string {
+	return t.awaitFile("/dev/"+name, func(path string) bool {
+		device, err := os.Open(path)
+		return err == nil && device.Close() == nil
+	})
 }
 
 // otherHost logs in to the disk under another initiator name.

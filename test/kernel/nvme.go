@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 )
@@ -27,7 +26,7 @@ func nvme(paths int, options ...string) step {
 			t.disks = append(t.disks, filepath.Base(controller))
 		}
 		namespace := t.awaitFile("/sys/class/nvme-subsystem/*/nvme*n1", func(dir string) bool { return t.read(dir+"/device/subsysnqn") == nqn })
-		t.source = t.awaitFile("/dev/"+filepath.Base(namespace), nil)
+		t.source = t.awaitDevice(filepath.Base(namespace))
 	}
 }
 
@@ -40,6 +39,4 @@ func anaState(state string) step {
 }
 
 // disconnect is what "nvme disconnect" does.
-func disconnect(t *trial) {
-	t.check(os.WriteFile("/sys/class/nvme/"+t.disks[0]+"/delete_controller", []byte("1"), 0))
-}
+func disconnect(t *trial) { t.write("/sys/class/nvme/"+t.disks[0]+"/delete_controller", "1") }

@@ -19,7 +19,8 @@ type trial struct {
 
 	// backing is the file that the storage system writes to.
 	backing string
-	// paths are the addresses of the storage. disks are the SCSI disk or NVMe controller of each.
+	// paths are the addresses of the storage. disks are the SCSI disk or NVMe controller of each, or a thin
+	// pool's loop devices.
 	paths, disks []string
 	// fsid identifies an NFS export.
 	fsid int

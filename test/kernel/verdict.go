@@ -171,7 +171,7 @@ func judgeMove(c testCase, o observation) string {
 	_, moves := o.moveAt()
 	stands := len(o.Reports) > 0 && o.Reports[len(o.Reports)-1].failing()
 	switch {
-	case c.outcome == unused, c.outcome == dead && c.limit != "":
+	case c.outcome == unused, c.limit != "" && len(c.want.reasons) == 0: // the monitor is known not to see the fault
 	case c.outcome == ridesOut && moves:
 		return "needless move"
 	case c.outcome != ridesOut && !moves:

@@ -75,6 +75,7 @@ func TestJudge(t *testing.T) {
 		"changing reasons":           {dies, fails, "NotResponding 20, DeviceFails 30, DeviceOffline 40, DeviceFails 50", "too many reasons"},
 		"a true recovery":            {returns, resumes, "DeviceOffline 20, recovered 70", ""},
 		"a known limit":              {unseen, fails, "", ""},
+		"a miss beside a limit":      {testCase{outcome: dead, want: mayStall, limit: "other"}, fails, "", "missed"},
 		"a limit that is none":       {unseen, fails, "DeviceFails 10", "not the expected report"},
 	} {
 		t.Run(name, func(t *testing.T) {
