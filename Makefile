@@ -17,7 +17,7 @@ K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
-CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos conformance test-versions images,$(MAKECMDGOALS)))
+CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos conformance test-versions images test-kernel,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
 MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' ./hack/needs.sh $(CHECKED_GOAL))
 ifneq ($(MISSING),)
@@ -44,7 +44,7 @@ newest-kubernetes:
 $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -ldflags '$(LDFLAGS)' -o $@ ./cmd/$*
 
-$(BIN)/demo $(BIN)/writer $(BIN)/failoverbench $(BIN)/mkimage: $(BIN)/%: $(GOSRC)
+$(BIN)/demo $(BIN)/writer $(BIN)/failoverbench $(BIN)/mkimage $(BIN)/kernel: $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/$*
 
 $(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale: $(BIN)/bench%: $(GOSRC)
@@ -165,6 +165,13 @@ outage: $(RIG) ## Check that all pods recover from a two-minute storage outage w
 .PHONY: failures
 failures: $(RIG) $(BIN)/stepped/ha-sidecar ## Simulate mass failures of nodes and check how many pods move, 15 min (root, /dev/fuse)
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 1h ./test/failures -all
+
+$(BIN)/kernels/complete: hack/kernels.sh
+	@rm -rf $(@D) && ./hack/kernels.sh $(@D)
+
+.PHONY: test-kernel
+test-kernel: $(BIN)/kernels/complete $(BIN)/ha-sidecar $(BIN)/kernel ## The node monitor on Linux 6.1 and 6.12 in QEMU, with real storage that fails; KERNEL=6.1 CASES=^nvme run a part (Debian 12)
+	@$(BIN)/kernel $(if $(KERNEL),--kernels='$(KERNEL)') --cases='$(value CASES)'
 
 .PHONY: bench-failover
 bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers against kube-controller-manager's floor, 6 min (root, /dev/fuse)

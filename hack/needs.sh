@@ -4,7 +4,10 @@
 set -uo pipefail
 target=${1:-demo}
 lacks=()
-if [ "$target" != unit ]; then
+if [ "$target" = test-kernel ]; then
+  grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [ "$(uname -m)" = x86_64 ] ||
+    lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.26-bookworm, which needs no privileges")
+elif [ "$target" != unit ]; then
   if [ "$(uname -s)" != Linux ]; then
     echo "make $target needs Linux, root and /dev/fuse: its CSI driver really mounts"
     exit
@@ -19,7 +22,7 @@ if [ "$target" != unit ]; then
   fi
 fi
 command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
-if [[ ! "$target" =~ ^(demo|smoke|demo-real|test-real|test-chaos|conformance|test-versions|images)$ ]]; then
+if [[ ! "$target" =~ ^(demo|smoke|test-kernel|demo-real|test-real|test-chaos|conformance|test-versions|images)$ ]]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
 if [[ "$target" =~ ^(test|test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
