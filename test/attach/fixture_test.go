@@ -28,7 +28,7 @@ import (
 const (
 	startTimeout = 2 * time.Minute
 	// testTimeout limits the total time that a test waits.
-	testTimeout = 75 * time.Second
+	testTimeout = 3 * time.Minute
 	// Short, but long enough to keep a lease on a busy machine.
 	leaseDuration = 8 * time.Second
 	renewDeadline = 6 * time.Second

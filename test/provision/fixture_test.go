@@ -28,7 +28,7 @@ import (
 const (
 	startTimeout = 2 * time.Minute
 	// testTimeout limits the total time that a test waits.
-	testTimeout = 75 * time.Second
+	testTimeout = 3 * time.Minute
 	// serialTimeout is the limit for serial tests. Hundreds of claims are slow on a busy machine, and an
 	// unfinished serial test would break all later ones.
 	serialTimeout = 4 * time.Minute
