@@ -206,7 +206,7 @@ func (w *world) published(ctx context.Context, t *testing.T, volume string) (nod
 	return nodes
 }
 
-// wantBackoff checks that the delay between calls doubles, with 20% tolerance.
+// wantBackoff checks that the delay between calls doubles up to retryMax, with 20% tolerance.
 func wantBackoff(t *testing.T, calls []call) {
 	t.Helper()
 	least := retryStart
@@ -214,7 +214,7 @@ func wantBackoff(t *testing.T, calls []call) {
 		if pause := calls[i].Began.Sub(calls[i-1].Ended); pause < least*4/5 {
 			t.Errorf("attempt %d came %v after the one before, want at least %v", i+1, pause, least*4/5)
 		}
-		least *= 2
+		least = min(2*least, retryMax)
 	}
 }
 

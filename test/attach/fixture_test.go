@@ -34,12 +34,13 @@ const (
 	renewDeadline = 6 * time.Second
 	callTimeout   = 3 * time.Second
 	retryStart    = 500 * time.Millisecond
+	retryMax      = 8 * time.Second
 )
 
 // sidecarArgs are passed to every replica.
 var sidecarArgs = []string{
 	"--timeout=" + callTimeout.String(), "--reconcile-sync=2s",
-	"--attacher-retry-interval-start=" + retryStart.String(), "--attacher-retry-interval-max=8s",
+	"--attacher-retry-interval-start=" + retryStart.String(), "--attacher-retry-interval-max=" + retryMax.String(),
 }
 
 func TestMain(m *testing.M) {
