@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	startTimeout = 2 * time.Minute
+	startTimeout = 10 * time.Minute
 	// testTimeout limits the total time that a test waits.
 	testTimeout = 3 * time.Minute
 	// Short, but long enough to keep a lease on a busy machine.

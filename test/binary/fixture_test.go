@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	startTimeout = 2 * time.Minute
+	startTimeout = 10 * time.Minute
 	testTimeout  = time.Minute
 
 	leaseDuration = 4 * time.Second

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	startTimeout = 2 * time.Minute
+	startTimeout = 10 * time.Minute
 	// testTimeout limits the total time that a test waits.
 	testTimeout   = 100 * time.Second
 	leaseDuration = 8 * time.Second

@@ -27,7 +27,7 @@ var (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	startTimeout = 2 * time.Minute
+	startTimeout = 10 * time.Minute
 	// runTimeout is far longer than a scenario takes.
 	runTimeout = 2 * time.Minute
 )

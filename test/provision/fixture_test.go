@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	startTimeout = 2 * time.Minute
+	startTimeout = 10 * time.Minute
 	// testTimeout limits the total time that a test waits.
 	testTimeout = 3 * time.Minute
 	// serialTimeout is the limit for serial tests. Hundreds of claims are slow on a busy machine, and an

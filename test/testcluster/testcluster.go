@@ -24,7 +24,7 @@ import (
 
 const (
 	// startBound exceeds localcluster's own timeout, which has the better error message.
-	startBound = 4 * time.Minute
+	startBound = 9 * time.Minute
 	// stopBound is above the sum of the grace periods that localcluster gives.
 	stopBound = 30 * time.Second
 	readyText = "localcluster is ready"

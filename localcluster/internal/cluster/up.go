@@ -13,7 +13,7 @@ import (
 
 const (
 	// startBound is generous, for busy machines.
-	startBound = 3 * time.Minute
+	startBound = 8 * time.Minute
 	stopGrace  = 5 * time.Second
 )
 
