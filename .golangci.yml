@@ -43,6 +43,8 @@ linters:
         - {name: error-return}
         - {name: receiver-naming}
         - {name: unused-parameter}
+    misspell:
+      ignore-rules: [exportfs]
     usetesting:
       os-mkdir-temp: false # unix sockets need short paths
     forbidigo:

@@ -131,7 +131,7 @@ integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' 
 
 .PHONY: e2e
 e2e: $(RIG) $(BIN)/csi-attacher $(RELEASED) $(BIN)/apidiff $(BIN)/gotestsum race mkfs ## The suites on a real control plane; PKGS=./test/e2e TESTFLAGS="-run TestX" (same needs as test)
-	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 3 -parallel 4 -timeout 60m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/%),$(PKGS))
+	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 2 -parallel 4 -timeout 60m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/%),$(PKGS))
 
 .PHONY: test-localcluster
 test-localcluster: $(BIN)/gotestsum ## Tests of localcluster

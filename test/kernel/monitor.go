@@ -8,11 +8,10 @@ import (
 	"time"
 )
 
-// monitorKind is how a volume's node monitor is configured.
+// monitorKind is how a volume's node monitor is configured. The zero value has the defaults.
 type monitorKind string
 
 const (
-	defaults monitorKind = ""
 	// writeProbe and unprivileged are the chart's writeProbe=true and readDevices=false.
 	writeProbe   monitorKind = "write-probe"
 	unprivileged monitorKind = "unprivileged"

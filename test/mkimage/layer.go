@@ -18,7 +18,7 @@ import (
 const (
 	busybox = "/usr/bin/busybox"
 	// Some programs refuse a user without a name.
-	passwd = "root:x:0:0::/:/bin/sh\napp:x:999:999::/tmp:/bin/sh\n"
+	users = "root:x:0:0::/:/bin/sh\napp:x:999:999::/tmp:/bin/sh\n"
 )
 
 // layer is an image's files. The first entry for a path wins.
@@ -100,7 +100,7 @@ func (l *layer) addWithLibraries(file string) error {
 	}
 	program, err := elf.Open(file)
 	if err != nil {
-		return nil //nolint:nilerr // it is no program
+		return nil // it is no program
 	}
 	defer func() { _ = program.Close() }()
 	libraries, err := program.ImportedLibraries()
@@ -124,7 +124,7 @@ func (l *layer) addBase() error {
 		return fmt.Errorf("listing busybox's applets: %w", err)
 	}
 	l.addEntry(tar.Header{Typeflag: tar.TypeSymlink, Name: "/usr/bin/sh", Linkname: "dash"})
-	err = errors.Join(l.addMatches(busybox), l.addMatches("/usr/bin/dash"), l.addFile("/etc/passwd", []byte(passwd)))
+	err = errors.Join(l.addMatches(busybox), l.addMatches("/usr/bin/dash"), l.addFile("/etc/passwd", []byte(users)))
 	for applet := range strings.FieldsSeq(string(applets)) {
 		l.addEntry(tar.Header{Typeflag: tar.TypeSymlink, Name: "/usr/bin/" + applet, Linkname: "busybox"})
 	}
