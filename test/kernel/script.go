@@ -140,7 +140,7 @@ func (s *script) wait(d time.Duration, event <-chan struct{}) (happened bool) {
 // awaitLimit is above the longest that the kernel needs to retry a connection.
 const awaitLimit = 4 * time.Minute
 
-// await polls, ever more slowly, until done is true.
+// await polls with a growing interval until done is true.
 func (s *script) await(what string, done func() bool) {
 	for began := time.Now(); s.err == nil && !done(); s.wait(min(time.Since(began)/4+10*time.Millisecond, time.Second), nil) {
 		if time.Since(began) > awaitLimit {
