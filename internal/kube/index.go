@@ -83,6 +83,17 @@ func PodsByClaim(informer cache.SharedIndexInformer) (Index[v1.Pod], error) {
 	})
 }
 
+// PodsByNode indexes pods by the name of their node, which is "" for those without one. It omits finished
+// pods unless they are being deleted, which can keep their successors from being created.
+func PodsByNode(informer cache.SharedIndexInformer) (Index[v1.Pod], error) {
+	return NewIndex(informer, sharedIndex+"node", func(pod *v1.Pod) []string {
+		if Finished(pod) && pod.DeletionTimestamp == nil {
+			return nil
+		}
+		return []string{pod.Spec.NodeName}
+	})
+}
+
 // AttachmentsByNode indexes the VolumeAttachments of all drivers by the name of their node.
 func AttachmentsByNode(informer cache.SharedIndexInformer) (Index[storagev1.VolumeAttachment], error) {
 	return NewIndex(informer, sharedIndex+"node", func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
+	appsinformers "k8s.io/client-go/informers/apps/v1"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -46,6 +48,16 @@ func NewLeaseInformer(client kubernetes.Interface) (cache.SharedIndexInformer, e
 	return inf, nil
 }
 
+// NewStatefulSetInformer watches the metadata of StatefulSets. It is no part of the factory, for whose
+// informers readiness waits: the roles of older versions do not allow it.
+func NewStatefulSetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
+	inf := appsinformers.NewStatefulSetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{})
+	if err := inf.SetTransform(Trim); err != nil {
+		return nil, fmt.Errorf("setting the transform of the StatefulSet informer: %w", err)
+	}
+	return inf, nil
+}
+
 // Trim drops the fields that no controller reads, which are most of a pod's size.
 func Trim(obj any) (any, error) {
 	accessor, err := meta.Accessor(obj)
@@ -61,6 +73,8 @@ func Trim(obj any) (any, error) {
 		trimPod(o)
 	case *v1.Node:
 		o.Status.Images = nil
+	case *appsv1.StatefulSet:
+		o.Spec, o.Status = appsv1.StatefulSetSpec{}, appsv1.StatefulSetStatus{}
 	}
 	return obj, nil
 }
@@ -104,7 +118,8 @@ func trimPod(pod *v1.Pod) {
 	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool {
 		// Its time shows whether a report of a volume's health is older than the mount.
 		return c.Type == v1.PodReadyToStartContainers && pod.Status.Phase == v1.PodRunning && len(pod.Status.VolumeHealth) == 0 ||
-			slices.Contains([]v1.PodConditionType{v1.PodScheduled, v1.PodInitialized, v1.ContainersReady, v1.PodReady}, c.Type)
+			c.Type == v1.PodScheduled && pod.Spec.NodeName != "" ||
+			slices.Contains([]v1.PodConditionType{v1.PodInitialized, v1.ContainersReady, v1.PodReady}, c.Type)
 	})
 	if !resized {
 		pod.Status.InitContainerStatuses = nil

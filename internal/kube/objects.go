@@ -42,6 +42,17 @@ func PoweredOff(node *v1.Node, trust volume.ShutdownTrust) string {
 	return ""
 }
 
+// WhyOff returns the evidence that a node's machine is off, or "". node is nil if the Node was deleted.
+func WhyOff(node *v1.Node, shutdown volume.ShutdownTrust, trustDeletion bool) string {
+	switch {
+	case node == nil && trustDeletion:
+		return "since its Node was deleted"
+	case node != nil && PoweredOff(node, shutdown) != "":
+		return "by its taint " + PoweredOff(node, shutdown)
+	}
+	return ""
+}
+
 func trustsShutdown(node *v1.Node, trust volume.ShutdownTrust) bool {
 	if trust == "" || trust == volume.TrustShutdownAuto {
 		return !strings.HasPrefix(strings.ToLower(node.Spec.ProviderID), "vsphere://")
@@ -94,31 +105,33 @@ func Finished(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
 }
 
+// Unschedulable reports whether the scheduler has found no node for a pod.
+func Unschedulable(pod *v1.Pod) bool {
+	return pod.Spec.NodeName == "" && slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
+		return c.Type == v1.PodScheduled && c.Reason == v1.PodReasonUnschedulable
+	})
+}
+
 // IsMirror reports whether a pod mirrors a static pod. Deleting it stops no container.
 func IsMirror(pod *v1.Pod) bool {
 	_, ok := pod.Annotations[v1.MirrorPodAnnotationKey]
 	return ok
 }
 
-// AnnotationMigratedTo on an in-tree PersistentVolume names the CSI driver that replaces the plugin.
-// kube-controller-manager sets it.
-const AnnotationMigratedTo = "pv.kubernetes.io/migrated-to"
-
-// CSISource returns the CSI source of a PersistentVolume, translated if the volume was migrated from an
-// in-tree plugin, or nil. The result is read-only.
+// CSISource returns the CSI source of a PersistentVolume, translated if it is of an in-tree plugin that a
+// driver has replaced, or nil. The result is read-only. The annotation pv.kubernetes.io/migrated-to is of no
+// use here: only provisioned volumes get it.
 func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
 	switch {
 	case pv == nil:
 		return nil
 	case pv.Spec.CSI != nil:
 		return pv.Spec.CSI
-	}
-	driver := pv.Annotations[AnnotationMigratedTo]
-	if driver == "" {
+	case !csitranslation.New().IsPVMigratable(pv):
 		return nil
 	}
 	translated, err := csitranslation.New().TranslateInTreePVToCSI(klog.Background(), pv)
-	if err != nil || translated.Spec.CSI == nil || translated.Spec.CSI.Driver != driver {
+	if err != nil {
 		return nil // the kubelet cannot mount it either
 	}
 	return translated.Spec.CSI

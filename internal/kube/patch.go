@@ -38,9 +38,14 @@ type Patcher[T any] interface {
 
 // JSONPatch applies ops to the named object. The API server answers a failed test with Invalid.
 func JSONPatch[T any](ctx context.Context, client Patcher[T], name string, ops ...PatchOp) (*T, error) {
+	return JSONPatchOf(ctx, client, name, nil, ops)
+}
+
+// JSONPatchOf is JSONPatch for a subresource.
+func JSONPatchOf[T any](ctx context.Context, client Patcher[T], name string, subresources []string, ops []PatchOp) (*T, error) {
 	patch, err := json.Marshal(ops)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a patch: %w", err)
 	}
-	return client.Patch(ctx, name, types.JSONPatchType, patch, metav1.PatchOptions{})
+	return client.Patch(ctx, name, types.JSONPatchType, patch, metav1.PatchOptions{}, subresources...)
 }

@@ -140,7 +140,7 @@ func (d *decider) updateBreaker() {
 	for name := range d.s.Nodes {
 		if d.hasDriver(name) {
 			d.status.Carriers++
-			if !d.ready(name) {
+			if !d.responds(name) {
 				failing[name] = true
 			}
 		}
@@ -191,20 +191,17 @@ func (d *decider) checkBreaker(a *Answer) {
 	b, limit := d.memory.Breaker, d.status.Limit
 	failing := fmt.Sprintf("too many nodes failed at once, at %s. Of %d nodes with the driver %d fail now (%s), and %d may (--max-failing-nodes=%s)",
 		formatTime(b.Since), d.status.Carriers, len(d.status.Failing), formatNames(d.status.Failing), limit, d.s.Policy.MaxFailingNodes.String())
-	const manualHint = "To move this pod now, cordon its node and delete the pod"
 	switch b.State() {
 	case BreakerOpen:
-		a.add(ActionWait, CodeBreakerOpen, b.Until, fmt.Sprintf(
-			"%s. Check the storage system, and what these nodes have in common. At %s one pod is moved as a trial, and the others follow if it runs. %s",
-			failing, formatTime(b.Until), manualHint))
+		a.addUntil(CodeBreakerOpen, b.Until, fmt.Sprintf(
+			"%s. At %s one pod is moved as a trial, and the others follow if it runs", failing, formatTime(b.Until)))
 	case BreakerHalfOpen:
 		if d.trialOf(a.Closure) < 0 && d.trialsUnderWay() >= b.Trials {
-			a.add(ActionWait, CodeBreakerHalfOpen, time.Time{}, fmt.Sprintf(
-				"%s. Other pods are being moved as a trial, and this one follows if they run. %s", failing, manualHint))
+			a.add(CodeBreakerHalfOpen, failing+". Other pods are being moved as a trial, and this one follows if they run")
 		}
 	case BreakerClosed:
 		if more := d.unconfirmed; limit >= 0 && len(more) > 0 && len(d.status.Failing)+len(more) > limit {
-			a.add(ActionWait, CodeStormSuspected, time.Time{}, fmt.Sprintf(
+			a.add(CodeStormSuspected, fmt.Sprintf(
 				"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", strings.Join(more, ", "), limit))
 		}
 	}
@@ -276,10 +273,10 @@ func (d *decider) updateTrials() {
 func (d *decider) usersOf(handles []volume.Handle) []*podView {
 	pods := slices.Clone(d.pending)
 	for _, node := range d.nodes {
-		pods = append(pods, d.view(node).pods...)
+		pods = append(pods, d.viewOf(node).pods...)
 	}
 	return slices.DeleteFunc(pods, func(p *podView) bool {
-		return !slices.ContainsFunc(p.uses, func(u use) bool { return u.ours && slices.Contains(handles, u.handle) })
+		return !slices.ContainsFunc(p.uses, func(u use) bool { return u.Ours && slices.Contains(handles, u.handle) })
 	})
 }
 
@@ -289,11 +286,11 @@ func (d *decider) runsHealthy(p *podView) bool {
 	return p.pod.Status.Phase == v1.PodRunning && p.pod.DeletionTimestamp == nil &&
 		!slices.ContainsFunc(p.pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running == nil }) &&
 		!slices.ContainsFunc(p.uses, func(u use) bool {
-			return u.ours && (d.adverse(volume.Key{Handle: u.handle, Node: p.pod.Spec.NodeName}) || d.adverse(volume.Key{Handle: u.handle}))
+			return u.Ours && (d.isAdverse(volume.Key{Handle: u.handle, Node: p.pod.Spec.NodeName}) || d.isAdverse(volume.Key{Handle: u.handle}))
 		})
 }
 
-func (d *decider) adverse(key volume.Key) bool {
+func (d *decider) isAdverse(key volume.Key) bool {
 	return d.verdicts[key].State.Severity() >= volume.StateInaccessible.Severity()
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/informers"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
@@ -22,10 +23,19 @@ type Verdicts interface {
 	Changed() <-chan struct{}
 }
 
+// Leases knows which nodes no longer renew their Leases. Verdicts.Changed signals a change.
+type Leases interface {
+	Overdue() []string
+}
+
 // Config configures a Controller.
 type Config struct {
 	Policy
 	Verdicts Verdicts
+	// Leases may be nil: no move waits for other nodes that may have failed.
+	Leases Leases
+	// StatefulSets is an informer that Run starts. It may be nil: their annotations do not count.
+	StatefulSets cache.SharedIndexInformer
 	// Informers is started by the caller after New. PersistentVolumes, claims,
 	// pods, VolumeAttachments, nodes, CSINodes, CSIDrivers, StorageClasses and
 	// namespaces are watched.
@@ -76,9 +86,18 @@ const (
 	// FenceUnpublish: the operator declares that the driver's ControllerUnpublishVolume revokes access.
 	// CSI does not guarantee it.
 	FenceUnpublish Fence = "unpublish"
-	// FenceNetwork: a NetworkFence cuts off the whole node, so that a failed
-	// node's closure is every pod there that uses the driver.
+	// FenceNetwork: a NetworkFence cuts a failed node off from all volumes of the driver.
 	FenceNetwork Fence = "network"
+)
+
+// Scope selects the pods that may move. The zero value is ScopeAll.
+type Scope string
+
+const (
+	// ScopeAll: every pod that has not opted out.
+	ScopeAll Scope = "all"
+	// ScopeOptIn: only pods that have opted in.
+	ScopeOptIn Scope = "opt-in"
 )
 
 // Backoff slows down a workload that fails over again and again.
@@ -99,10 +118,15 @@ type Policy struct {
 	DriverName string
 	Mode       Mode
 	Fence      Fence
+	Scope      Scope
 	// FenceProblem explains why the configured fence is unusable, and what to do. Fence is then FenceNone.
 	FenceProblem string
 	// TrustShutdown selects the nodes that count as off by the cloud's shutdown taint.
 	TrustShutdown volume.ShutdownTrust
+	// TrustNodeDeletion counts the machine of a deleted Node as off.
+	TrustNodeDeletion bool
+	// MaintenanceTimeout is how long a cordoned node that is down may take to come back before its pods are moved.
+	MaintenanceTimeout time.Duration
 	// MaxFailingNodes is how many nodes may fail before the circuit breaker opens,
 	// and how many may be held: a percentage of the nodes with the driver, or a
 	// number of them. It is at least one, and never half or more (one of two may).
@@ -128,16 +152,18 @@ type Policy struct {
 // fence.
 func DefaultPolicy(driver string) Policy {
 	return Policy{
-		DriverName:      driver,
-		Mode:            ModeObserve,
-		Fence:           FenceNone,
-		TrustShutdown:   volume.TrustShutdownAuto,
-		MaxFailingNodes: intstr.FromString("20%"),
-		StormCooldown:   5 * time.Minute,
-		StormWindow:     2 * time.Minute,
-		HoldOff:         15 * time.Second,
-		MovesPerMinute:  120,
-		Backoff:         Backoff{Free: 3, Initial: time.Minute, Max: 30 * time.Minute},
+		DriverName:         driver,
+		Mode:               ModeObserve,
+		Fence:              FenceNone,
+		Scope:              ScopeAll,
+		MaintenanceTimeout: 5 * time.Minute,
+		TrustShutdown:      volume.TrustShutdownAuto,
+		MaxFailingNodes:    intstr.FromString("20%"),
+		StormCooldown:      5 * time.Minute,
+		StormWindow:        2 * time.Minute,
+		HoldOff:            15 * time.Second,
+		MovesPerMinute:     120,
+		Backoff:            Backoff{Free: 3, Initial: time.Minute, Max: 30 * time.Minute},
 	}
 }
 
@@ -157,6 +183,9 @@ func (p Policy) Validate() error {
 	default:
 		errs = append(errs, fmt.Errorf("--fence=%s: must be none, unpublish or network", p.Fence))
 	}
+	if p.Scope != "" && p.Scope != ScopeAll && p.Scope != ScopeOptIn {
+		errs = append(errs, fmt.Errorf("--failover-scope=%s: must be all or opt-in", p.Scope))
+	}
 	if !p.TrustShutdown.Valid() {
 		errs = append(errs, fmt.Errorf("--trust-shutdown-taint=%s: must be auto, always or never", p.TrustShutdown))
 	}
@@ -173,6 +202,7 @@ func (p Policy) Validate() error {
 		{"--storm-cooldown", p.StormCooldown},
 		{"the storm window", p.StormWindow},
 		{"--hold-off", p.HoldOff},
+		{"--maintenance-timeout", p.MaintenanceTimeout},
 		{"--workload-backoff-initial", p.Backoff.Initial},
 		{"--workload-backoff-max", p.Backoff.Max},
 	} {

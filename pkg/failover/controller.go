@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"iter"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
+	appslisters "k8s.io/client-go/listers/apps/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
@@ -38,17 +39,16 @@ type Controller struct {
 	trigger  *trigger
 	started  time.Time
 	memory   Memory
-	// sent is when a PersistentVolume's name was sent last.
-	sent map[string]time.Time
+	// sentAll is when the names of all moves were sent last.
+	sentAll time.Time
 	// logged has the action and reason that were last logged and counted, by node and handle.
 	logged events.Dedup[string, string]
 
 	// mu guards the published decision.
 	mu      sync.Mutex
 	running bool
-	last    Decision
-	// moves are the closures to be moved, one for each node, by PersistentVolume.
-	moves map[string][]Closure
+	// last is the only copy of the plan.
+	last Decision
 }
 
 // New validates the configuration and registers indexes, event handlers and metrics. The caller starts
@@ -67,6 +67,9 @@ func New(cfg Config) (*Controller, error) {
 	}
 	if c.caches, err = newCaches(cfg.DriverName, cfg.Informers); err != nil {
 		return nil, err
+	}
+	if cfg.StatefulSets != nil {
+		c.caches.statefulSets = appslisters.NewStatefulSetLister(cfg.StatefulSets.GetIndexer())
 	}
 	c.reporter = newReporter(cfg.Recorder, c.caches.podsUsing)
 	if c.trigger, err = newTrigger(cfg.Informers); err != nil {
@@ -87,6 +90,13 @@ func (c *Controller) Run(ctx context.Context) error {
 	c.started = c.cfg.Clock.Now()
 	if !cache.WaitForCacheSync(ctx.Done(), c.trigger.synced...) {
 		return nil
+	}
+	if c.cfg.StatefulSets != nil {
+		stop, err := c.watchStatefulSets(ctx)
+		if err != nil {
+			return err
+		}
+		defer stop()
 	}
 	// These handlers are added here because only the leader records events.
 	for _, informer := range []cache.SharedIndexInformer{c.cfg.Informers.Core().V1().Pods().Informer(), c.cfg.Informers.Storage().V1().StorageClasses().Informer()} {
@@ -145,16 +155,20 @@ func (c *Controller) loop(ctx context.Context) {
 func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.Time, names []string) {
 	err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
 		now := c.cfg.Clock.Now()
-		d := Decide(c.caches.snapshot(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory), now)
+		s := c.caches.snapshot(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory)
+		if c.cfg.Leases != nil {
+			s.Overdue = c.cfg.Leases.Overdue()
+		}
+		d := Decide(s, now)
 		c.memory = d.Memory
 		c.metrics.observe(d, c.cfg.Clock.Since(now))
-		before := c.moves
+		before := c.moves()
 		c.publish(true, d)
 		c.trigger.watch(d)
 		c.logAnswers(ctx, d)
 		c.reporter.reportAnswers(c.cfg.Mode, d, now)
-		c.reporter.reportBreaker(c.cfg.DriverName, c.caches.driverUID(), d.Brake)
-		due, names = d.Look, c.toSend(d, unsent, before, now)
+		c.reporter.reportBreaker(c.caches.driverReference(), d.Brake)
+		due, names = d.Look, c.namesToSend(before, unsent, now)
 		if again := now.Add(events.RepeatAfter); len(d.Answers) > 0 && (due.IsZero() || again.Before(due)) {
 			due = again
 		}
@@ -170,49 +184,44 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 
 // publish makes d the decision that Targets, Decisions and Explain return.
 func (c *Controller) publish(running bool, d Decision) {
-	moves := map[string][]Closure{}
-	for _, a := range d.Answers {
-		if a.Action == ActionMove && c.cfg.Mode == ModeEnforce {
-			moves[a.PV] = append(moves[a.PV], a.Closure)
-		}
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.running, c.last, c.moves = running, d, moves
+	c.running, c.last = running, d
 }
 
-// toSend lists one name for each closure to move that is new, has grown, is still unsent, or was last
-// sent resendAfter ago.
-func (c *Controller) toSend(d Decision, unsent []string, before map[string][]Closure, now time.Time) (names []string) {
-	sent := map[string]time.Time{}
-	for _, a := range d.Answers {
-		if a.Action == ActionMove && a.Lead && c.cfg.Mode == ModeEnforce {
-			sent[a.PV] = c.sent[a.PV]
+// moves yields the answers of the current decision that are to be carried out.
+func (c *Controller) moves() iter.Seq[*Answer] {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	answers := c.last.Answers
+	return func(yield func(*Answer) bool) {
+		for i := range answers {
+			if answers[i].Action == ActionMove && c.cfg.Mode == ModeEnforce && !yield(&answers[i]) {
+				return
+			}
 		}
 	}
-	for _, pv := range slices.Sorted(maps.Keys(sent)) {
-		more := !uidsOf(before[pv]).IsSuperset(uidsOf(c.moves[pv]))
-		if more || now.Sub(sent[pv]) >= resendAfter || slices.Contains(unsent, pv) {
-			names = append(names, pv)
-			sent[pv] = now
-		}
-	}
-	c.sent = sent
-	return names
 }
 
-// uidsOf returns the UIDs of the closures' pods and VolumeAttachments.
-func uidsOf(closures []Closure) sets.Set[types.UID] {
-	uids := sets.New[types.UID]()
-	for _, c := range closures {
-		for _, p := range c.Pods {
-			uids.Insert(p.UID)
-		}
-		for _, v := range c.Volumes {
-			uids.Insert(v.AttachmentUID)
+// namesToSend lists one name for each closure to move that is new, has changed or is still unsent. Every
+// resendAfter it lists them all.
+func (c *Controller) namesToSend(before iter.Seq[*Answer], unsent []string, now time.Time) []string {
+	sent, waiting := map[volume.Key]Closure{}, sets.New(unsent...)
+	for a := range before {
+		if a.Lead && !waiting.Has(a.failingPV()) && now.Sub(c.sentAll) < resendAfter {
+			sent[a.Key] = a.Closure
 		}
 	}
-	return uids
+	if len(sent) == 0 {
+		c.sentAll = now
+	}
+	names := sets.New[string]()
+	for a := range c.moves() {
+		if a.Lead && !reflect.DeepEqual(sent[a.Key], a.Closure) {
+			names.Insert(a.failingPV())
+		}
+	}
+	return sets.List(names)
 }
 
 // logAnswers logs and counts every answer once until it changes.
@@ -244,17 +253,26 @@ func (c *Controller) logAnswers(ctx context.Context, d Decision) {
 	})
 }
 
-// Targets returns the closure of a volume that should move, with one target for each VolumeAttachment.
-// A volume that fails on several nodes has a closure on each. The result is false if the volume should
-// not move, for example after a recovery, a veto or a mass failure.
-func (c *Controller) Targets(pv string) ([]volume.Target, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var targets []volume.Target
-	for _, closure := range c.moves[pv] {
-		targets = append(targets, closure.Targets()...)
+// Targets returns the closure of a volume that should move, with one target for each of its volumes. A
+// volume that fails on several nodes has a closure on each. The result is false if the volume should not
+// move, for example after a recovery, a veto or a mass failure.
+func (c *Controller) Targets(pv string) (targets []volume.Target, ok bool) {
+	for a := range c.moves() {
+		if a.failingPV() == pv {
+			targets = append(targets, a.Closure.Targets()...)
+		}
 	}
 	return targets, len(targets) > 0
+}
+
+// TargetsOn returns the plan for a node: the targets of each closure that should leave it.
+func (c *Controller) TargetsOn(node string) (closures [][]volume.Target) {
+	for a := range c.moves() {
+		if a.Lead && a.Key.Node == node {
+			closures = append(closures, a.Closure.Targets())
+		}
+	}
+	return closures
 }
 
 // TargetsOf is Targets for many volumes. It omits those that should not move.
@@ -268,8 +286,8 @@ func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
 	return all
 }
 
-// Cleared reports whether the node may use the volume again despite a suspect verdict. That is so
-// after a mass failure, once a trial has moved the volume off this node successfully.
+// Cleared reports whether the node may use the volume again despite its verdict. That is so once a
+// trial after a mass failure has moved the volume off this node, or if a pod has no other node to go to.
 func (c *Controller) Cleared(handle volume.Handle, node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

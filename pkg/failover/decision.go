@@ -1,10 +1,12 @@
 package failover
 
 import (
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -52,6 +54,17 @@ type Closure struct {
 	Node    string      `json:"node,omitempty"`
 	Pods    []PodRef    `json:"pods,omitempty"`
 	Volumes []VolumeRef `json:"volumes,omitempty"`
+	// NodeFailed and NoFence are as in volume.Target.
+	NodeFailed bool   `json:"nodeFailed,omitempty"`
+	NoFence    string `json:"noFence,omitempty"`
+}
+
+// id is the same for the closures of volumes that move together. They have no pod in common with others.
+func (c Closure) id() string {
+	if len(c.Pods) > 0 {
+		return string(c.Pods[0].UID)
+	}
+	return c.Node + "/" + c.Volumes[0].PV
 }
 
 // PodRef names a pod.
@@ -68,17 +81,36 @@ type VolumeRef struct {
 	Attachment    string        `json:"attachment,omitempty"`
 	AttachmentUID types.UID     `json:"attachmentUID,omitempty"`
 	PodUIDs       []types.UID   `json:"podUIDs,omitempty"`
+	// Staying are the pods that use the volume, cannot move, and keep no other pod from moving.
+	Staying []StayingPod `json:"staying,omitempty"`
 }
 
-// Targets returns one target for each VolumeAttachment of the closure.
+// StayingPod is a pod that stays while others leave its volume.
+type StayingPod struct {
+	PodRef
+	Reason Reason `json:"reason"`
+}
+
+// Targets returns one target for each volume of the closure.
 func (c Closure) Targets() []volume.Target {
-	targets := make([]volume.Target, 0, len(c.Volumes))
-	for _, vol := range c.Volumes {
-		targets = append(targets, volume.Target{
-			PV: vol.PV, Node: c.Node, VolumeAttachmentUID: vol.AttachmentUID, PodUIDs: vol.PodUIDs,
-		})
+	targets := make([]volume.Target, len(c.Volumes))
+	for i, vol := range c.Volumes {
+		targets[i] = volume.Target{
+			PV: vol.PV, Node: c.Node, VolumeAttachmentUID: vol.AttachmentUID, PodUIDs: vol.PodUIDs, NodeFailed: c.NodeFailed, NoFence: c.NoFence,
+		}
+		for _, pod := range vol.Staying {
+			targets[i].StayingPodUIDs = append(targets[i].StayingPodUIDs, pod.UID)
+		}
 	}
 	return targets
+}
+
+// failingPV names a PersistentVolume of the failing volume. Without attachments several may share its handle.
+func (a *Answer) failingPV() string {
+	if a.PV != "" {
+		return a.PV
+	}
+	return a.Closure.Volumes[slices.IndexFunc(a.Closure.Volumes, func(v VolumeRef) bool { return v.Handle == a.Key.Handle })].PV
 }
 
 // Primary returns the deciding reason: the first one with the answer's action.
@@ -102,13 +134,29 @@ func (a Answer) Against() []Reason {
 	return against
 }
 
-// add appends a reason, and updates the answer's action and requeue time.
-func (a *Answer) add(action Action, code Code, requeueAt time.Time, message string) {
-	a.Reasons = append(a.Reasons, Reason{Code: code, Action: action, Message: message, Look: requeueAt})
-	if precedence[action] > precedence[a.Action] {
-		a.Action = action
+// newReason takes a code's action and remedy from the table of reasons. detail replaces its meaning.
+func newReason(code Code, detail string) Reason {
+	return Reason{Code: code, Action: Action(move.Reason(code).Row().Effect), Message: move.Reason(code).Explain(detail)}
+}
+
+func (a *Answer) add(code Code, detail string) { a.addReason(newReason(code, detail)) }
+
+// addUntil adds a reason that may expire at a time.
+func (a *Answer) addUntil(code Code, until time.Time, detail string) {
+	reason := newReason(code, detail)
+	reason.Look = until
+	a.addReason(reason)
+}
+
+// addReason appends a reason, once, and updates the answer's action and requeue time.
+func (a *Answer) addReason(r Reason) {
+	if !slices.Contains(a.Reasons, r) {
+		a.Reasons = append(a.Reasons, r)
 	}
-	a.Look = earlier(a.Look, requeueAt)
+	if precedence[r.Action] > precedence[a.Action] {
+		a.Action = r.Action
+	}
+	a.Look = earlier(a.Look, r.Look)
 }
 
 // Action is what to do about an unhealthy volume.
@@ -139,8 +187,8 @@ type Reason struct {
 	Look time.Time `json:"look,omitzero"`
 }
 
-// Code names a kind of reason: CamelCase, stable, few enough for a metric's
-// label.
+// Code names a kind of reason: CamelCase, stable, few enough for a metric's label. docs/reasons.md explains
+// them all.
 type Code string
 
 // Arguments for a move.
@@ -150,6 +198,8 @@ const (
 	CodeUnsafeAllowed         Code = "UnsafeVolumesAllowed"
 	CodeOwnerlessAllowed      Code = "OwnerlessAllowed"
 	CodeStopStuck             Code = "StopStuck"
+	CodeOutOfService          Code = "OutOfService"
+	CodeUnchecked             Code = "DestinationUnchecked"
 )
 
 // Reasons to only report.
@@ -169,7 +219,6 @@ const (
 	CodeUnconfirmed       Code = "Unconfirmed"
 	CodeStalled           Code = "Stalled"
 	CodeNotSynced         Code = "CachesNotSynced"
-	CodeDriverMissing     Code = "CSIDriverMissing"
 	CodeNodeMissing       Code = "NodeMissing"
 	CodeVolumeMissing     Code = "PersistentVolumeMissing"
 	CodeClaimMissing      Code = "ClaimMissing"
@@ -190,6 +239,7 @@ const (
 	CodeLowerOrdinal      Code = "LowerOrdinalFirst"
 	CodeRateLimited       Code = "RateLimited"
 	CodeMaintenance       Code = "Maintenance"
+	CodeNodeOverdue       Code = "NodeOverdue"
 )
 
 // Reasons to refuse.
@@ -200,15 +250,22 @@ const (
 	CodeClaimMismatch     Code = "ClaimMismatch"
 	CodeVolumeUnusable    Code = "VolumeUnusable"
 	CodeNoFence           Code = "NoFence"
-	CodeOutOfService      Code = "OutOfService"
 	CodeOptedOut          Code = "OptedOut"
 	CodeScopeInvalid      Code = "ScopeInvalid"
 	CodeDaemonSet         Code = "DaemonSetPod"
 	CodeMirror            Code = "MirrorPod"
 	CodeOwnerless         Code = "OwnerlessPod"
-	CodeNotStarted        Code = "PodNotStarted"
 	CodeCannotStop        Code = "PodCannotStop"
 	CodeUnsafeVolume      Code = "UnsafeVolume"
 	CodePodAffinity       Code = "RequiredPodAffinity"
 	CodeNowhereToGo       Code = "NowhereToGo"
+	CodeDriverMissing     Code = "CSIDriverMissing"
+	CodeNotOptedIn        Code = "NotOptedIn"
+	CodeSharedVolume      Code = "SharedVolume"
+	CodeUnorderedMounts   Code = "UnorderedMounts"
 )
+
+// CodeNotStarted was the refusal of a Pending pod.
+//
+// Deprecated: A pod's phase is no reason.
+const CodeNotStarted Code = "PodNotStarted"

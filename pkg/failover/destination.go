@@ -9,15 +9,18 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// CodeUnchecked notes that the pod has scheduling constraints that could not be checked.
-const CodeUnchecked Code = "DestinationUnchecked"
-
-// reasonsShown bounds how many nodes a NowhereToGo explains.
-const reasonsShown = 4
+const (
+	// reasonsShown bounds how many nodes a NowhereToGo explains.
+	reasonsShown = 4
+	// overdueWait bounds the wait for Kubernetes to notice other nodes that have failed. It needs 50 s from
+	// a node's last heartbeat, of which at least 20 have passed when a failure is confirmed.
+	overdueWait = 45 * time.Second
+)
 
 // departure has the destinations that one answer has planned. Later answers count them if that
 // answer's action is to move.
@@ -26,76 +29,71 @@ type departure struct {
 	moves  []placement.Move
 }
 
-// checkDestinations requires another node for every pod. Pods that share an exclusive volume need the
-// same node. The pods of a Ready node must all fit together, on top of earlier moves. The pods of a
-// failed node are already down, so each is checked on its own.
-func (d *decider) checkDestinations(a *Answer, c *closure) {
-	if d.remounts(c) {
-		return // The pods may come back.
+// keepPodsWithoutCure makes the pods of a closure stay that no other node can run, unless a new mount on
+// the same node helps. The pods of a Ready node must all fit together, on top of earlier moves. The pods
+// of a failed node are already down, so each is checked on its own.
+func (d *decider) keepPodsWithoutCure(a *Answer, c *closure, view *nodeView) {
+	if !slices.ContainsFunc(c.pods, func(p *podView) bool { return !p.placed }) || d.remountHelps(c) {
+		return
 	}
-	if slices.ContainsFunc(a.Reasons, func(r Reason) bool { return r.Code == CodeClaimMissing || r.Code == CodeClaimMismatch }) {
-		return // No pod starts anywhere before its claims are in order.
+	var before, planned []placement.Move
+	for _, departure := range d.departures {
+		if departure.answer.Action == ActionMove {
+			before = append(before, departure.moves...)
+		}
 	}
-	view := d.view(c.node)
-	moves := d.departures()
-	var planned []placement.Move
 	// A pod may depend on another pod of the closure (podAffinity), so retry while there is progress.
-	waiting, progress := groups(c, view), true
-	for progress {
-		progress = false
+	waiting := groupsToPlace(c, view)
+	for left := -1; left != len(waiting); {
+		left = len(waiting)
 		waiting = slices.DeleteFunc(waiting, func(group []*podView) bool {
-			to := d.destination(group, view.node, nil, slices.Concat(moves, planned))
-			if to == "" {
-				return false
-			}
-			if progress = true; view.ready {
-				for _, p := range group {
+			to := d.findDestination(group, nil, slices.Concat(before, planned))
+			for _, p := range group {
+				if p.placed = true; to != "" && view.state.Responds {
 					planned = append(planned, placement.Move{Pod: p.pod, To: to})
 				}
 			}
-			return true
+			return to != ""
 		})
 	}
 	for _, group := range waiting {
-		d.refuseNowhere(a, group, view, d.excluded(group, view.node, slices.Concat(moves, planned)))
-	}
-	for _, p := range c.pods {
-		if unchecked := placement.Unchecked(p.pod); len(unchecked) > 0 && a.Action == ActionMove {
-			a.add(ActionMove, CodeUnchecked, time.Time{}, fmt.Sprintf("not checked for pod %s: %s", podName(p.pod), strings.Join(unchecked, "; ")))
+		code, detail := d.explainNowhere(group, view, slices.Concat(before, planned))
+		for _, p := range group {
+			p.stay(code, detail)
 		}
 	}
-	view.departures = append(view.departures, departure{answer: a, moves: planned})
+	d.departures = append(d.departures, departure{answer: a, moves: planned})
 }
 
-// remounts reports whether mounting the closure's volumes again on the same node would fix them.
-func (d *decider) remounts(c *closure) bool {
-	return d.ready(c.node) && !slices.ContainsFunc(c.volumes, func(m *member) bool {
-		v, ok := d.verdicts[volume.Key{Handle: m.handle, Node: c.node}]
-		return ok && v.State == volume.StateInaccessible && !v.Remount
+// remountHelps reports whether mounting the closure's volumes again on the same node would fix them. A pod
+// that stays keeps the broken mount staged.
+func (d *decider) remountHelps(c *closure) bool {
+	return d.responds(c.node) && !slices.ContainsFunc(c.volumes, func(m *member) bool {
+		v := d.verdicts[volume.Key{Handle: m.handle, Node: c.node}]
+		return v.State == volume.StateInaccessible && (!v.Remount || len(m.others) > 0)
 	})
 }
 
-// groups splits the pods of a closure into those that need one node.
-func groups(c *closure, view *nodeView) [][]*podView {
+// groupsToPlace splits the pods of a closure that need a destination into those that need the same one.
+func groupsToPlace(c *closure, view *nodeView) (groups [][]*podView) {
 	exclusive := func(u use) []*v1.PersistentVolume {
-		if u.ours && volume.Exclusive(u.pv) {
-			return []*v1.PersistentVolume{u.pv}
+		if view.state.Responds && volume.Exclusive(u.PV) {
+			return []*v1.PersistentVolume{u.PV}
 		}
 		return nil
 	}
-	var groups [][]*podView
 	done := map[*podView]bool{}
 	for _, p := range c.pods {
-		if done[p] {
+		if done[p] || !p.way.NeedsDestination() {
 			continue
 		}
 		group := []*podView{p}
 		var roots []*v1.PersistentVolume
-		for _, u := range p.uses {
+		for _, u := range p.ownUses() {
 			roots = append(roots, exclusive(u)...)
 		}
 		if len(roots) > 0 {
-			group = reach(view, roots, exclusive).pods
+			group = reach(view, roots, (*podView).leaves, exclusive).pods
 		}
 		for _, member := range group {
 			done[member] = true
@@ -105,104 +103,100 @@ func groups(c *closure, view *nodeView) [][]*podView {
 	return groups
 }
 
-// departures lists the moves of earlier answers.
-func (d *decider) departures() (moves []placement.Move) {
-	var left []string
-	for name, view := range d.views { // during trials every node has a view
-		if len(view.departures) > 0 {
-			left = append(left, name)
+// explainNowhere returns why no other node can run the group.
+func (d *decider) explainNowhere(group []*podView, view *nodeView, moves []placement.Move) (Code, string) {
+	var names []string
+	for _, p := range group {
+		names = append(names, move.PodName(p.pod))
+		if tied := slices.IndexFunc(view.pods, func(other *podView) bool { return other != p && d.s.Cluster.Tied(p.pod, other.pod) }); tied >= 0 {
+			return CodePodAffinity, fmt.Sprintf("pod %s requires (podAffinity) to run on the node of pod %s, so it cannot be placed elsewhere", move.PodName(p.pod), move.PodName(view.pods[tied].pod))
 		}
 	}
-	slices.Sort(left)
-	for _, name := range left {
-		for _, departure := range d.views[name].departures {
-			if departure.answer.Action == ActionMove {
-				moves = append(moves, departure.moves...)
-			}
-		}
+	if node := d.yieldHold(group); node != "" {
+		return CodeNodesHeld, fmt.Sprintf("only node %s can take pod %s, so its hold is being released", node, strings.Join(names, " with "))
 	}
-	return moves
+	filters := d.prepareFilters(group, moves)
+	others := slices.DeleteFunc(slices.Clone(d.nodes), func(name string) bool { return name == view.name })
+	var why []string
+	for _, name := range others[:min(len(others), reasonsShown)] {
+		why = append(why, name+" "+d.misfit(filters, group, name))
+	}
+	switch {
+	case len(others) == 0:
+		why = append(why, "there is no other node")
+	case len(others) > reasonsShown:
+		why = append(why, fmt.Sprintf("and %d more", len(others)-reasonsShown))
+	}
+	return CodeNowhereToGo, fmt.Sprintf("no other node can take pod %s: %s", strings.Join(names, " with "), strings.Join(why, "; "))
 }
 
-// refuseNowhere refuses the move of pods that no other node can run.
-func (d *decider) refuseNowhere(a *Answer, group []*podView, view *nodeView, nodes []string) {
-	for _, p := range group {
-		tied := slices.IndexFunc(view.pods, func(other *podView) bool { return other != p && d.s.Cluster.Tied(p.pod, other.pod) })
-		if tied >= 0 {
-			a.add(ActionRefuse, CodePodAffinity, time.Time{}, fmt.Sprintf("pod %s requires (podAffinity) to run on the node of pod %s, so it cannot be placed elsewhere; move both by hand, or make the affinity preferred", podName(p.pod), podName(view.pods[tied].pod)))
+// noteUnchecked notes the scheduling constraints of the closure's pods that placement does not know.
+func noteUnchecked(a *Answer, c *closure) {
+	for _, p := range c.pods {
+		if unchecked := placement.Unchecked(p.pod); len(unchecked) > 0 && p.way.NeedsDestination() {
+			a.add(CodeUnchecked, fmt.Sprintf("not checked for pod %s: %s", move.PodName(p.pod), strings.Join(unchecked, "; ")))
+		}
+	}
+}
+
+// checkOverdueNodes delays a move while the scheduler could choose a node that has failed too, but that
+// Kubernetes has not tainted yet.
+func (d *decider) checkOverdueNodes(a *Answer, c *closure) {
+	until := d.verdicts[a.Key].ConfirmedAt.Add(overdueWait)
+	for _, name := range d.s.Overdue {
+		if name == c.node || d.s.Nodes[name] == nil || !d.now.Before(until) {
+			continue
+		}
+		if i := slices.IndexFunc(c.pods, func(p *podView) bool { return d.prepareFilters([]*podView{p}, nil).Misfit(name) == "" }); i >= 0 {
+			a.addUntil(CodeNodeOverdue, until, fmt.Sprintf("pod %s could be scheduled to node %s, which no longer renews its Lease; the move begins when Kubernetes has noticed that, or at %s",
+				move.PodName(c.pods[i].pod), name, formatTime(until)))
 			return
 		}
 	}
-	names := make([]string, len(group))
-	for i, p := range group {
-		names[i] = podName(p.pod)
-	}
-	a.add(ActionRefuse, CodeNowhereToGo, time.Time{}, fmt.Sprintf("no other node can take pod %s: %s", strings.Join(names, " with "), strings.Join(nodes, "; ")))
 }
 
-// excluded explains why the other nodes cannot run the group.
-func (d *decider) excluded(group []*podView, from *v1.Node, moves []placement.Move) []string {
-	var why []string
-	filters := d.placementGroup(group, moves)
-	others := 0
+// findDestination returns a node that can run the group and is not in held, or "".
+func (d *decider) findDestination(group []*podView, held map[string]bool, moves []placement.Move) string {
+	filters := d.prepareFilters(group, moves)
 	for _, name := range d.nodes {
-		if name == from.Name {
-			continue
-		}
-		if others++; others <= reasonsShown {
-			why = append(why, name+" "+d.misfit(filters, group, d.s.Nodes[name]))
-		}
-	}
-	switch {
-	case others == 0:
-		return []string{"there is no other node"}
-	case others > reasonsShown:
-		why = append(why, fmt.Sprintf("and %d more", others-reasonsShown))
-	}
-	return why
-}
-
-// destination returns a node that can run the group and is neither from nor in held, or "".
-func (d *decider) destination(group []*podView, from *v1.Node, held map[string]bool, moves []placement.Move) string {
-	filters := d.placementGroup(group, moves)
-	for _, name := range d.nodes {
-		if (from == nil || name != from.Name) && !held[name] && d.misfit(filters, group, d.s.Nodes[name]) == "" {
+		if !held[name] && d.misfit(filters, group, name) == "" {
 			return name
 		}
 	}
 	return ""
 }
 
-// fits reports whether node could run the group after it leaves from, which is nil for unscheduled
-// pods.
-func (d *decider) fits(group []*podView, node, from *v1.Node) bool {
-	return (from == nil || node.Name != from.Name) && d.misfit(d.placementGroup(group, nil), group, node) == ""
+// misfit returns why a node cannot run the group, or "". A held node cannot, whatever the pods tolerate.
+func (d *decider) misfit(filters *placement.Group, group []*podView, name string) string {
+	if d.responds(name) && d.isHeld(name) {
+		return "is held after a failover"
+	}
+	return d.misfitOnceReleased(filters, group, name)
 }
 
-// misfit returns why a node cannot run the group, or "". It applies the rules of failover first, then
-// the scheduler's.
-func (d *decider) misfit(filters *placement.Group, group []*podView, node *v1.Node) string {
-	ours := slices.ContainsFunc(group, func(p *podView) bool {
-		return slices.ContainsFunc(p.uses, func(u use) bool { return u.ours })
-	})
-	switch { // whatever the pods tolerate
-	case node.DeletionTimestamp != nil:
-		return "is being deleted"
-	case !d.ready(node.Name):
+// misfitOnceReleased applies the other rules of failover, and then the scheduler's. That a volume once
+// failed on the node is no obstacle: keeping pods away for that is the hold's job.
+func (d *decider) misfitOnceReleased(filters *placement.Group, group []*podView, name string) string {
+	switch {
+	case name == group[0].pod.Spec.NodeName:
+		return "is the node that the pod leaves"
+	case !d.responds(name):
 		return "is not Ready"
-	case d.held(node):
-		return "is held after a failover"
-	case ours && !d.hasDriver(node.Name):
-		return "does not run the driver"
+	case d.s.Nodes[name].DeletionTimestamp != nil:
+		return "is being deleted"
 	}
 	for _, p := range group {
 		for _, u := range p.uses {
-			if u.ours && d.adverse(volume.Key{Handle: u.handle, Node: node.Name}) {
-				return "is suspected not to reach PersistentVolume " + u.pv.Name
+			switch key := (volume.Key{Handle: u.handle, Node: name}); {
+			case !u.Ours:
+			case !d.hasDriver(name):
+				return "does not run the driver"
+			case d.isAdverse(key) && !d.verdicts[key].Suspect():
+				return "is reported not to reach PersistentVolume " + u.PV.Name
 			}
 		}
 	}
-	return filters.Misfit(node.Name)
+	return filters.Misfit(name)
 }
 
 // hasDriver reports whether the driver is registered on the node.
@@ -213,8 +207,8 @@ func (d *decider) hasDriver(node string) bool {
 	})
 }
 
-// placementGroup prepares the scheduler's filters for pods that need the same node.
-func (d *decider) placementGroup(group []*podView, moves []placement.Move) *placement.Group {
+// prepareFilters prepares the scheduler's filters for pods that need the same node.
+func (d *decider) prepareFilters(group []*podView, moves []placement.Move) *placement.Group {
 	if d.s.Cluster == nil {
 		d.s.Cluster = placement.New(&placement.Static{
 			ByName: d.s.Nodes, Spaces: d.s.Namespaces, CSINodes: d.s.CSINodes, Claims: d.s.Claims, Volumes: d.s.Volumes,

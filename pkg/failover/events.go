@@ -33,6 +33,8 @@ const (
 	EventBreakerClosed = "FailoverBreakerClosed"
 	// EventInvalidAnnotation on a pod or StorageClass: its stall timeout cannot be read, and is ignored.
 	EventInvalidAnnotation = "InvalidAnnotation"
+	// EventStatefulSetsForbidden on the CSIDriver: StatefulSets may not be read, so their annotations do not count.
+	EventStatefulSetsForbidden = "StatefulSetsForbidden"
 )
 
 const (
@@ -73,33 +75,52 @@ func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
 			r.reported.Forget(uid)
 		}
 	}
+	// A pod with several failing volumes gets the event of the first.
+	done := map[types.UID]bool{}
+	report := func(object *v1.ObjectReference, a Answer) {
+		if !done[object.UID] {
+			done[object.UID] = true
+			r.reportAnswer(object, mode, a, now)
+		}
+	}
 	for _, a := range d.Answers {
-		if !a.Lead {
-			continue
-		}
-		event, message := eventOf(mode, a)
-		key := ""
-		if event != "" {
-			key = event + "/" + string(a.Primary().Code)
-		}
-		for _, object := range r.subjects(a) {
-			state := r.states[object.UID]
-			if key != state.key {
-				state = eventState{key: key, since: now}
-				r.reported.Forget(object.UID)
+		if a.Lead {
+			for _, object := range r.subjectsOf(a) {
+				report(object, a)
 			}
-			state.seen = now
-			r.states[object.UID] = state
-			if key != "" && now.Sub(state.since) >= eventDelay(a) && r.reported.Due(object.UID, key, now) {
-				r.recorder.Event(object, v1.EventTypeWarning, event, message)
+		}
+		for _, vol := range a.Closure.Volumes {
+			for _, pod := range vol.Staying {
+				if vol.Handle == a.Key.Handle {
+					report(podReference(pod.Namespace, pod.Name, pod.UID), Answer{Key: a.Key, Action: pod.Reason.Action, Reasons: []Reason{pod.Reason}, Closure: a.Closure})
+				}
 			}
 		}
 	}
 }
 
-// subjects returns the objects that get an answer's events: its pods or, if no pod is left, its
+// reportAnswer emits the event of an answer on one object, once the answer has lasted long enough.
+func (r *reporter) reportAnswer(object *v1.ObjectReference, mode Mode, a Answer, now time.Time) {
+	event, message := eventOf(mode, a)
+	key := ""
+	if event != "" {
+		key = event + "/" + string(a.Primary().Code)
+	}
+	state := r.states[object.UID]
+	if key != state.key {
+		state = eventState{key: key, since: now}
+		r.reported.Forget(object.UID)
+	}
+	state.seen = now
+	r.states[object.UID] = state
+	if key != "" && now.Sub(state.since) >= eventDelay(a) && r.reported.Due(object.UID, key, now) {
+		r.recorder.Event(object, v1.EventTypeWarning, event, message)
+	}
+}
+
+// subjectsOf returns the objects that get an answer's events: its pods or, if no pod is left, its
 // attachments and the pods that wait for the volume elsewhere.
-func (r *reporter) subjects(a Answer) (objects []*v1.ObjectReference) {
+func (r *reporter) subjectsOf(a Answer) (objects []*v1.ObjectReference) {
 	for _, pod := range a.Closure.Pods {
 		objects = append(objects, podReference(pod.Namespace, pod.Name, pod.UID))
 	}
@@ -130,7 +151,7 @@ func eventOf(mode Mode, a Answer) (event, message string) {
 	volume := fmt.Sprintf("Volume %s%s is inaccessible from node %s", a.Key.Handle, persistentVolumes(a), a.Key.Node)
 	switch {
 	case a.Action == ActionRefuse:
-		return EventRefused, volume + ", but its pods are not moved: " + formatReasons(a.Against())
+		return EventRefused, volume + ", but this pod is not moved: " + formatReasons(a.Against())
 	case a.Action == ActionReport && a.Primary().Code == CodeNotDetached:
 		return EventRefused, volume + "; " + formatReasons(a.Against())
 	case a.Action == ActionMove && mode == ModeObserve:
@@ -168,7 +189,7 @@ func eventDelay(a Answer) time.Duration {
 		return 0
 	}
 	switch code {
-	case CodeStalled, CodeLowerOrdinal, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance:
+	case CodeStalled, CodeLowerOrdinal, CodeBreakerOpen, CodeBreakerHalfOpen, CodeHoldLimit, CodeNodesHeld, CodeLastNode, CodeBackoff, CodeMaintenance, CodeNodeOverdue:
 		return 0
 	default:
 		return waitEventDelay
@@ -188,13 +209,12 @@ func formatReasons(reasons []Reason) string {
 
 // reportBreaker emits an event on the driver's CSIDriver when the state of the circuit
 // breaker changes.
-func (r *reporter) reportBreaker(driver string, uid types.UID, status Brake) {
+func (r *reporter) reportBreaker(object *v1.ObjectReference, status Brake) {
 	if r.recorder == nil || r.state == status.State {
 		return
 	}
 	before := r.state
 	r.state = status.State
-	object := &v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: driver, UID: uid}
 	failing := fmt.Sprintf("%d of %d nodes with the driver fail, %d may (--max-failing-nodes): %s",
 		len(status.Failing), status.Carriers, status.Limit, formatNames(status.Failing))
 	switch {
@@ -258,5 +278,3 @@ func detail(v volume.Verdict) string {
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }
-
-func podName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }

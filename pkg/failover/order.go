@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -34,10 +35,10 @@ func replicaOf(pod *v1.Pod) replica {
 	return replica{set: owner.UID, ordinal: ordinal}
 }
 
-// inOrder sorts the verdicts so that the limits admit the oldest failures first, and volumes with
+// verdictsInOrder sorts the verdicts so that the limits admit the oldest failures first, and volumes with
 // failed trials last. The pods of a StatefulSet count as old as its oldest failure, and go by ordinal:
 // by default a pod is recreated only when all lower ordinals are Ready.
-func (d *decider) inOrder() []volume.Verdict {
+func (d *decider) verdictsInOrder() []volume.Verdict {
 	replicas, oldest := map[volume.Key]replica{}, map[types.UID]time.Time{}
 	for key, v := range d.verdicts {
 		if r := d.lowestReplica(key); r.set != "" && v.FailsFromNode() {
@@ -59,7 +60,7 @@ func (d *decider) inOrder() []volume.Verdict {
 // lowestReplica returns the lowest replica that uses the volume on the node.
 func (d *decider) lowestReplica(key volume.Key) (lowest replica) {
 	for _, pv := range d.pvByHandle[key.Handle] {
-		for _, p := range d.view(key.Node).users[pv] {
+		for _, p := range d.viewOf(key.Node).users[pv] {
 			if r := replicaOf(p.pod); r.set != "" && (lowest.set == "" || r.ordinal < lowest.ordinal) {
 				lowest = r
 			}
@@ -77,8 +78,8 @@ func (d *decider) checkOrdinals(a *Answer, fresh []*podView) {
 	for _, p := range fresh {
 		r := replicaOf(p.pod)
 		if lower := d.delayed[r.set]; a.Action == ActionMove && lower != nil && replicaOf(lower).ordinal < r.ordinal {
-			a.add(ActionWait, CodeLowerOrdinal, time.Time{}, fmt.Sprintf(
-				"pod %s is moved first, because a StatefulSet may recreate pod %s only when its lower ordinals are Ready", podName(lower), podName(p.pod)))
+			a.add(CodeLowerOrdinal, fmt.Sprintf(
+				"pod %s is moved first, because a StatefulSet may recreate pod %s only when its lower ordinals are Ready", move.PodName(lower), move.PodName(p.pod)))
 		}
 	}
 	for _, p := range fresh {

@@ -6,11 +6,13 @@ import (
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
+	appslisters "k8s.io/client-go/listers/apps/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 
@@ -27,12 +29,16 @@ type Snapshot struct {
 	// Started is when this process began to lead.
 	Started  time.Time
 	Verdicts []volume.Verdict
+	// Overdue are the nodes that no longer renew their Leases, sorted.
+	Overdue []string
 
 	// CSIDriver is nil when there is no such object.
 	CSIDriver  *storagev1.CSIDriver
 	Nodes      map[string]*v1.Node
 	CSINodes   map[string]*storagev1.CSINode
 	Namespaces map[string]*v1.Namespace
+	// StatefulSets holds those of the pods below. Only their metadata is used.
+	StatefulSets map[types.NamespacedName]*appsv1.StatefulSet
 	// Classes holds the StorageClasses by name.
 	Classes map[string]*storagev1.StorageClass
 	// Volumes holds, by name, the PersistentVolumes of the verdicts, and those
@@ -62,8 +68,9 @@ type caches struct {
 	csiDrivers storagelisters.CSIDriverLister
 	// classes are not waited for: without the permission to list them, stalls get the default timeout.
 	classes storagelisters.StorageClassLister
+	// statefulSets may be nil.
+	statefulSets appslisters.StatefulSetLister
 
-	// podsByNode has the unfinished pods; those without a node are under "".
 	podsByNode kube.Index[v1.Pod]
 	// repellingPods has, under "", the pods for which placement.Repels is true.
 	repellingPods     kube.Index[v1.Pod]
@@ -82,12 +89,7 @@ func newCaches(driver string, f informers.SharedInformerFactory) (*caches, error
 		csiNodes: storage.CSINodes().Lister(), csiDrivers: storage.CSIDrivers().Lister(), classes: storage.StorageClasses().Lister(),
 	}
 	var errs [5]error
-	c.podsByNode, errs[0] = kube.NewIndex(core.Pods().Informer(), "failover/node", func(pod *v1.Pod) []string {
-		if kube.Finished(pod) {
-			return nil
-		}
-		return []string{pod.Spec.NodeName}
-	})
+	c.podsByNode, errs[0] = kube.PodsByNode(core.Pods().Informer())
 	c.repellingPods, errs[1] = kube.NewIndex(core.Pods().Informer(), "failover/repels", func(pod *v1.Pod) []string {
 		if placement.Repels(pod) {
 			return []string{""}
@@ -113,13 +115,16 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		Nodes: make(map[string]*v1.Node, len(all)), CSINodes: make(map[string]*storagev1.CSINode, len(all)), Namespaces: map[string]*v1.Namespace{},
 		Volumes: map[string]*v1.PersistentVolume{}, Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{},
 		Pods: map[string][]*v1.Pod{}, Attachments: map[string][]*storagev1.VolumeAttachment{}, Classes: map[string]*storagev1.StorageClass{},
+		StatefulSets: map[types.NamespacedName]*appsv1.StatefulSet{},
 	}
 	classes, _ := c.classes.List(labels.Everything())
 	for _, class := range classes {
 		s.Classes[class.Name] = class
 	}
+	held, holdKey := false, volume.HoldKey(c.driver)
 	for _, node := range all {
 		s.Nodes[node.Name] = node
+		held = held || node.Annotations[holdKey] != ""
 	}
 	csiNodes, _ := c.csiNodes.List(labels.Everything())
 	for _, csiNode := range csiNodes {
@@ -128,7 +133,7 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 	s.CSIDriver = found(c.csiDrivers.Get(c.driver))
 	nodes := map[string]bool{}
 	for _, v := range verdicts {
-		c.byHandle(&s, v.Key.Handle)
+		c.addVolumes(&s, v.Key.Handle)
 		if !v.Key.Everywhere() && v.State == volume.StateInaccessible {
 			nodes[v.Key.Node] = true
 		}
@@ -139,43 +144,46 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		}
 	}
 	for name := range nodes {
-		c.onNode(&s, name)
+		c.addNode(&s, name)
 	}
-	if len(nodes) > 0 {
+	if len(nodes) > 0 || held {
 		s.Cluster = placement.New(c.objects(&s))
-		c.onNode(&s, "")
+		c.addNode(&s, "")
 		s.Pods[""] = slices.DeleteFunc(s.Pods[""], func(pod *v1.Pod) bool { return len(pod.Spec.SchedulingGates) > 0 })
 	}
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
 		if handle, ours := handleOf(pv, c.driver); ours {
-			c.byHandle(&s, handle)
+			c.addVolumes(&s, handle)
 		}
 	}
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
-		if ref := pv.Spec.ClaimRef; ref != nil {
-			c.claim(&s, types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+		if pv.Spec.ClaimRef != nil {
+			c.addClaim(&s, claimOf(pv))
 		}
 	}
 	return s
 }
 
-// onNode reads a node's pods and attachments, and the objects they refer to. The node "" has the
+// addNode reads a node's pods and attachments, and the objects they refer to. The node "" has the
 // unscheduled pods.
-func (c *caches) onNode(s *Snapshot, node string) {
+func (c *caches) addNode(s *Snapshot, node string) {
 	s.Pods[node] = c.podsByNode(node)
 	s.Attachments[node] = c.attachmentsByNode(node)
 	for _, pod := range s.Pods[node] {
 		if ns := found(c.namespaces.Get(pod.Namespace)); ns != nil {
 			s.Namespaces[pod.Namespace] = ns
 		}
+		if name := statefulSetOf(pod); name.Name != "" && c.statefulSets != nil {
+			s.StatefulSets[name] = found(c.statefulSets.StatefulSets(name.Namespace).Get(name.Name))
+		}
 		for _, claim := range kube.ClaimNames(pod) {
-			c.claim(s, types.NamespacedName{Namespace: pod.Namespace, Name: claim})
+			c.addClaim(s, types.NamespacedName{Namespace: pod.Namespace, Name: claim})
 		}
 	}
 }
 
-// claim reads a claim and the volume that it names.
-func (c *caches) claim(s *Snapshot, key types.NamespacedName) {
+// addClaim reads a claim and the volume that it names.
+func (c *caches) addClaim(s *Snapshot, key types.NamespacedName) {
 	pvc := found(c.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name))
 	if pvc == nil || s.Claims[key] != nil {
 		return
@@ -186,8 +194,8 @@ func (c *caches) claim(s *Snapshot, key types.NamespacedName) {
 	}
 }
 
-// byHandle reads the volumes of a handle.
-func (c *caches) byHandle(s *Snapshot, handle volume.Handle) {
+// addVolumes reads the volumes of a handle.
+func (c *caches) addVolumes(s *Snapshot, handle volume.Handle) {
 	for _, pv := range c.volumesByHandle(string(handle)) {
 		s.Volumes[pv.Name] = pv
 	}
@@ -211,13 +219,13 @@ func (c *caches) podsUsing(handle volume.Handle) (pods []*v1.Pod) {
 	return pods
 }
 
-// driverUID is the UID of the CSIDriver, empty where there is none.
-func (c *caches) driverUID() types.UID {
-	driver, err := c.csiDrivers.Get(c.driver)
-	if err != nil {
-		return ""
+// driverReference names the CSIDriver in events, even if there is none.
+func (c *caches) driverReference() *v1.ObjectReference {
+	ref := &v1.ObjectReference{APIVersion: "storage.k8s.io/v1", Kind: "CSIDriver", Name: c.driver}
+	if driver := found(c.csiDrivers.Get(c.driver)); driver != nil {
+		ref.UID = driver.UID
 	}
-	return driver.UID
+	return ref
 }
 
 // objects implements placement.Objects. It memoizes its reads, so that a Snapshot always gives the

@@ -37,9 +37,8 @@ func (d *decider) checkStall(a *Answer, c *closure) {
 			until, timeout = end, own
 		}
 	}
-	a.add(ActionWait, CodeStalled, until, fmt.Sprintf(
-		"I/O hangs without an error, as in a takeover of the storage system. The move begins at %s if the stall lasts. Annotation %s on the pod or StorageClass changes this wait of %s",
-		formatTime(until), volume.AnnotationStallTimeout, timeout))
+	a.addUntil(CodeStalled, until, fmt.Sprintf(
+		"I/O hangs without an error, as in a takeover of the storage system. The move begins at %s, if the stall lasts for %s", formatTime(until), timeout))
 }
 
 // stallTimeout is the longest timeout among the volume's pods. A pod overrides the volume's class.

@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
@@ -31,14 +32,21 @@ type Option func(hac *HAController)
 // LeaderElector reports whether this process is the leader.
 type LeaderElector interface{ IsLeader() bool }
 
-// Target is one VolumeAttachment of a closure and the pods that go with it.
+// Target is one volume of a closure and the pods that go with it.
 type Target = volume.Target
 
 // Targeter decides what to move when a PersistentVolume is reported as failing.
 type Targeter interface {
-	// Targets returns the current closure of pv, with one Target for each VolumeAttachment. ok is false if
+	// Targets returns the current closure of pv, with one Target for each volume. ok is false if
 	// pv should not move. Every reconcile calls it until a record is written.
 	Targets(pv string) (targets []Target, ok bool)
+}
+
+// NodeTargeter is a Targeter that keeps its plans by node, so that the controller need not remember names.
+type NodeTargeter interface {
+	Targeter
+	// TargetsOn returns the current closures that should leave a node. They have no volume in common.
+	TargetsOn(node string) [][]Target
 }
 
 // BatchTargeter is a Targeter that answers for many names at once.
@@ -91,7 +99,11 @@ func WithReconcileInterval(d time.Duration) Option {
 
 // WithTargets lets t decide what to move for each failing name; see the package documentation.
 func WithTargets(t Targeter) Option {
-	return func(hac *HAController) { hac.targeter = t }
+	return func(hac *HAController) {
+		if hac.targeter, _ = t.(NodeTargeter); hac.targeter == nil && t != nil {
+			hac.targeter = &requests{targeter: t, pvs: sets.New[string]()}
+		}
+	}
 }
 
 // WithFencer sets the fence. Without one, pods on a failed node are moved only if its machine is off,
@@ -113,15 +125,21 @@ func WithShutdownTrust(trust volume.ShutdownTrust) Option {
 	return func(hac *HAController) { hac.trustShutdown = trust }
 }
 
+// WithNodeDeletionTrust counts the machine of a deleted Node as off.
+func WithNodeDeletionTrust() Option {
+	return func(hac *HAController) { hac.trustDeletion = true }
+}
+
 // WithInformerFactory uses the informers of f, which the caller starts. By default the controller runs
 // its own.
 func WithInformerFactory(f informers.SharedInformerFactory) Option {
 	return func(hac *HAController) { hac.factory, hac.ownFactory = f, false }
 }
 
-// WithStrictScope never touches mirror pods, pods of a DaemonSet and, unless
-// they are annotated ha-sidecar.io/allow-ownerless, pods without a controller.
-// One such pod vetoes its whole closure.
+// WithStrictScope checks each pod again, live. It never touches mirror pods, pods of a DaemonSet, pods that
+// have opted out and, unless they are annotated ha-sidecar.io/allow-ownerless, pods without a controller.
+// One such pod among the targets vetoes its whole closure. Pods that can write beyond the targets' volumes
+// are not deleted behind a fence.
 func WithStrictScope() Option {
 	return func(hac *HAController) { hac.strict = true }
 }
@@ -138,10 +156,14 @@ func WithEvictGraceMax(d time.Duration) Option {
 	return func(hac *HAController) { hac.evictGraceMax = d }
 }
 
-// WithOverridePDB fences pods of a Ready node although a disruption budget
-// refused their eviction until the deadline.
+// WithOverridePDB deletes a pod gracefully if a disruption budget has denied its eviction until the deadline.
 func WithOverridePDB() Option {
 	return func(hac *HAController) { hac.overridePDB = true }
+}
+
+// WithOverrideWebhooks extends WithOverridePDB to denials by admission webhooks and policies.
+func WithOverrideWebhooks() Option {
+	return func(hac *HAController) { hac.overrideWebhooks = true }
 }
 
 // WithRecovery sets the check of whether a volume works again on a node, which releasing the hold

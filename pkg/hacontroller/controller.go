@@ -41,30 +41,32 @@ type HAController struct {
 	client  kubernetes.Interface
 	failing <-chan string
 
-	driver         string
-	recorder       record.EventRecorder
-	elector        LeaderElector
-	podListOptions metav1.ListOptions
-	interval       time.Duration
-	targeter       Targeter
-	fencer         Fencer
-	cutsOffNodes   bool // the fencer is a network fence
-	trustShutdown  volume.ShutdownTrust
-	factory        informers.SharedInformerFactory
-	ownFactory     bool
-	strict         bool
-	evictDeadline  time.Duration
-	evictGraceMax  time.Duration
-	overridePDB    bool
-	recovered      func(handle volume.Handle, node string) bool
-	nodeClean      func(handle volume.Handle, node string, heldSince time.Time) bool
-	nodeFailed     func(ctx context.Context, node string) (bool, error)
-	fenceTimeout   time.Duration
-	registry       metrics.KubeRegistry
-	clock          clock.WithTicker
-	workers        int
-	observer       func(StepEvent)
-	tracer         trace.Tracer
+	driver           string
+	recorder         record.EventRecorder
+	elector          LeaderElector
+	podListOptions   metav1.ListOptions
+	interval         time.Duration
+	targeter         NodeTargeter
+	fencer           Fencer
+	cutsOffNodes     bool // the fencer is a network fence
+	trustShutdown    volume.ShutdownTrust
+	trustDeletion    bool
+	factory          informers.SharedInformerFactory
+	ownFactory       bool
+	strict           bool
+	evictDeadline    time.Duration
+	evictGraceMax    time.Duration
+	overridePDB      bool
+	overrideWebhooks bool
+	recovered        func(handle volume.Handle, node string) bool
+	nodeClean        func(handle volume.Handle, node string, heldSince time.Time) bool
+	nodeFailed       func(ctx context.Context, node string) (bool, error)
+	fenceTimeout     time.Duration
+	registry         metrics.KubeRegistry
+	clock            clock.WithTicker
+	workers          int
+	observer         func(StepEvent)
+	tracer           trace.Tracer
 
 	// configErr is returned by Run.
 	configErr error
@@ -79,14 +81,10 @@ type HAController struct {
 
 	// mu guards the maps below.
 	mu         sync.Mutex
-	requests   map[string]*request           // by PersistentVolume, where there is a Targeter
-	standalone map[string]*standaloneRequest // the same in standalone mode
-	progress   map[types.UID]*progress
+	standalone map[string]*standaloneRequest // by PersistentVolume
+	progress   map[progressKey]*progress
 	// slots bound the fences in flight, by node.
 	slots map[string]chan struct{}
-	// outOfServiceFor has, by node, the hold record for which the out-of-service taint was last set.
-	outOfServiceFor sync.Map
-	recoveries      recoveries
 	// deleted has the Nodes that were held when they were deleted, by name.
 	deleted sync.Map
 	// evicting counts the evictions in flight.
@@ -107,10 +105,8 @@ func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailing
 		workers:       DefaultWorkers,
 		tracer:        noop.NewTracerProvider().Tracer(""),
 		slots:         map[string]chan struct{}{},
-		recoveries:    recoveries{since: map[string]time.Time{}},
-		requests:      map[string]*request{},
 		standalone:    map[string]*standaloneRequest{},
-		progress:      map[types.UID]*progress{},
+		progress:      map[progressKey]*progress{},
 	}
 	for _, opt := range opts {
 		opt(hac)
@@ -139,6 +135,8 @@ func (hac *HAController) complete() error {
 		return fmt.Errorf("hacontroller: the shutdown trust %q is not auto, always or never", hac.trustShutdown)
 	case hac.cutsOffNodes && hac.fencer == nil:
 		return errors.New("hacontroller: WithNetworkFencer needs a Fencer")
+	case hac.overrideWebhooks && !hac.overridePDB:
+		return errors.New("hacontroller: WithOverrideWebhooks needs WithOverridePDB")
 	case hac.targeter == nil && hac.fencer != nil:
 		return errors.New("hacontroller: a Fencer is of no use without Targets")
 	case hac.targeter != nil && hac.driver == "":
@@ -195,12 +193,12 @@ func (hac *HAController) Run(ctx context.Context) error {
 	for range hac.workers {
 		wg.Go(func() {
 			for node, quit := hac.queue.Get(); !quit && ctx.Err() == nil; node, quit = hac.queue.Get() {
-				hac.process(ctx, node)
+				hac.processNode(ctx, node)
 			}
 		})
 	}
 	logger.Info("Started", "driver", hac.driver, "targets", hac.targeter != nil, "fence", hac.fencer != nil)
-	return hac.receive(ctx)
+	return hac.receiveNames(ctx)
 }
 
 // isLeader reports whether this process may write now.
@@ -208,10 +206,10 @@ func (hac *HAController) isLeader() bool {
 	return hac.elector == nil || hac.elector.IsLeader()
 }
 
-// receive queues the nodes of failing PersistentVolumes until ctx ends or the channel is
+// receiveNames queues the nodes of failing PersistentVolumes until ctx ends or the channel is
 // closed. Names that wait in the channel's buffer are reconciled together.
-func (hac *HAController) receive(ctx context.Context) error {
-	accept := hac.request
+func (hac *HAController) receiveNames(ctx context.Context) error {
+	accept := hac.findNodes
 	if hac.targeter == nil {
 		accept = hac.requestStandalone
 	}
@@ -229,14 +227,26 @@ func (hac *HAController) receive(ctx context.Context) error {
 		for range len(hac.failing) {
 			pvs = append(pvs, <-hac.failing)
 		}
-		nodes, received := sets.New[string](), hac.clock.Now()
+		nodes := sets.New[string]()
 		for _, pv := range pvs {
-			if err := runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { accept(ctx, pv, received, nodes); return nil }); err != nil {
+			if err := runner.Recover(klog.FromContext(ctx), hac.metrics.panics, func() error { accept(ctx, pv, nodes); return nil }); err != nil {
 				klog.FromContext(ctx).Error(err, "Failed to handle a failing volume", "persistentVolume", pv)
 			}
 		}
 		for node := range nodes {
 			hac.queue.Add(node)
 		}
+	}
+}
+
+// findNodes adds the nodes that a failing PersistentVolume has to leave.
+func (hac *HAController) findNodes(ctx context.Context, pv string, nodes sets.Set[string]) {
+	targets, ok := hac.targeter.Targets(pv)
+	if !ok {
+		klog.FromContext(ctx).Info("Ignored a failing volume, it is not to be moved", "persistentVolume", pv)
+		return
+	}
+	for _, t := range targets {
+		nodes.Insert(t.Node)
 	}
 }

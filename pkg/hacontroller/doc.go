@@ -10,13 +10,14 @@
 //	hac := hacontroller.NewHAController("storage-ha", client, failing)
 //	err := hac.Run(ctx)
 //
-// With WithTargets, a name is only a request, and the Targeter supplies the closure to move. A name
-// goes through these files:
+// With WithTargets, a name only wakes the controller, and the Targeter supplies the closures to move. A
+// name goes through these files:
 //
 //	controller.go  receives the name and queues its node
 //	reconcile.go   runs everything below for that node
-//	operation.go   turns the node's requests and fence records into operations
+//	operation.go   turns the node's plan and fence records into operations
 //	live.go        reads their objects from the API server
+//	rule.go        applies the rule of internal/move to those objects
 //	decide.go      chooses the next step of each operation
 //	hold.go        keeps new pods off the node with a NoSchedule taint and an annotation
 //	evict.go       evicts the pods if the node responds; the kubelet then unmounts
@@ -24,8 +25,8 @@
 //	               which commits the operation, and has the Fencer revoke the node's access; a machine
 //	               that is off only excuses a fence that fails or does not answer
 //	remove.go      force-deletes the pods and, once a live read shows them gone, the attachments
-//	release.go     makes kube-controller-manager notice the detach, and releases the hold once the
-//	               volume has recovered and, after a fence, the node is clean
+//	inuse.go       makes kube-controller-manager notice the detach
+//	release.go     releases the hold once the volume has recovered and, after a fence, the node is clean
 //
 // Every step is idempotent, and checks the lease and the UIDs again. Only the state of retries is
 // kept in memory (progress.go), so a new leader resumes from the API server's objects.

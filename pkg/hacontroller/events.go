@@ -1,6 +1,7 @@
 package hacontroller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 )
 
 // Event reasons.
@@ -27,7 +29,7 @@ const (
 	PodEvictEventReason = "FailoverEvicted"
 	// RefusedEventReason: the move of a pod is blocked.
 	RefusedEventReason = "FailoverRefused"
-	// EndedEventReason: the pod was not gone by the eviction deadline; eviction is retried later.
+	// EndedEventReason: the pod was not gone by the eviction deadline. A denied eviction is retried.
 	EndedEventReason = "FailoverEnded"
 	// FenceFailedEventReason: the storage did not acknowledge a fence yet.
 	FenceFailedEventReason = "FenceFailed"
@@ -58,67 +60,52 @@ const (
 	DisruptionReason = "DeletionByHASidecar"
 )
 
-// Reason identifies why a move is blocked. It is a label of the refusals metric.
+// Reason identifies why a move is blocked. It is a label of the refusals metric. docs/reasons.md explains them all.
 type Reason string
 
 // The refusals.
 const (
-	ReasonMirrorPod          Reason = "MirrorPod"
-	ReasonDaemonSet          Reason = "DaemonSet"
-	ReasonOwnerless          Reason = "Ownerless"
-	ReasonNotSelected        Reason = "PodNotSelected"
-	ReasonNotUsingVolume     Reason = "NotUsingVolume"
-	ReasonReplaced           Reason = "PodReplaced"
-	ReasonClosureChanged     Reason = "ClosureChanged"
-	ReasonSeveralAttachments Reason = "SeveralAttachments"
-	ReasonNoFence            Reason = "NoFence"
-	ReasonFinalizers         Reason = "PodFinalizers"
-	ReasonDisruptionBudget   Reason = "DisruptionBudget"
-	ReasonSeveralBudgets     Reason = "SeveralDisruptionBudgets"
-	ReasonThrottled          Reason = "Throttled"
-	ReasonEvictionForbidden  Reason = "EvictionForbidden"
-	ReasonEvictionFailed     Reason = "EvictionFailed"
-	ReasonNotStopped         Reason = "NotStopped"
-	ReasonUnreadableHold     Reason = "UnreadableHold"
-	ReasonUnreadableRecord   Reason = "UnreadableRecord"
-	ReasonAttachmentUnknown  Reason = "AttachmentUnknown"
-	ReasonHoldLost           Reason = "HoldLost"
-	ReasonUnfenceWaits       Reason = "UnfenceWaits"
-	ReasonStillAttached      Reason = "StillAttached"
-	ReasonUnfenceFailed      Reason = "UnfenceFailed"
+	ReasonMirrorPod           Reason = "MirrorPod"
+	ReasonDaemonSet           Reason = "DaemonSet"
+	ReasonOwnerless           Reason = "Ownerless"
+	ReasonNotSelected         Reason = "PodNotSelected"
+	ReasonNotUsingVolume      Reason = "NotUsingVolume"
+	ReasonReplaced            Reason = "PodReplaced"
+	ReasonClosureChanged      Reason = "ClosureChanged"
+	ReasonSeveralAttachments  Reason = "SeveralAttachments"
+	ReasonNoFence             Reason = "NoFence"
+	ReasonFinalizers          Reason = "PodFinalizers"
+	ReasonDisruptionBudget    Reason = "DisruptionBudget"
+	ReasonSeveralBudgets      Reason = "SeveralDisruptionBudgets"
+	ReasonThrottled           Reason = "Throttled"
+	ReasonEvictionForbidden   Reason = "EvictionForbidden"
+	ReasonEvictionFailed      Reason = "EvictionFailed"
+	ReasonNotStopped          Reason = "NotStopped"
+	ReasonUnreadableHold      Reason = "UnreadableHold"
+	ReasonUnreadableRecord    Reason = "UnreadableRecord"
+	ReasonAttachmentUnknown   Reason = "AttachmentUnknown"
+	ReasonHoldLost            Reason = "HoldLost"
+	ReasonUnfenceWaits        Reason = "UnfenceWaits"
+	ReasonStillAttached       Reason = "StillAttached"
+	ReasonUnfenceFailed       Reason = "UnfenceFailed"
+	ReasonEvictionWebhook     Reason = "EvictionWebhook"
+	ReasonUnsafeVolume        Reason = "UnsafeVolume"
+	ReasonNodeStatusForbidden Reason = "NodeStatusForbidden"
 )
 
-// sentences explain each refusal, and what the user can do.
-var sentences = map[Reason]string{
-	ReasonMirrorPod:          "it is a static pod, which only its node can stop",
-	ReasonDaemonSet:          "a pod of a DaemonSet would come back on the same node",
-	ReasonOwnerless:          "no controller would recreate it; annotate it ha-sidecar.io/allow-ownerless=true to move it anyway",
-	ReasonNotSelected:        "the pod selector does not select it, and its volume must not be detached while it runs",
-	ReasonNotUsingVolume:     "it does not use a volume that is to be moved",
-	ReasonReplaced:           "it replaced the pod whose volume failed, and is moved only if the failure is reported again",
-	ReasonClosureChanged:     "it uses the volume on this node and was not known when the move was decided; waiting for a new decision",
-	ReasonSeveralAttachments: "the volume is attached to several nodes, and the signal does not say which one fails",
-	ReasonNoFence:            "nothing can cut the node off from the volume; declare a fence with --fence, or have the node powered off and tainted out-of-service",
-	ReasonFinalizers:         "its finalizers block its deletion",
-	ReasonDisruptionBudget:   "a disruption budget does not allow its eviction; set --override-pdb to move it anyway",
-	ReasonSeveralBudgets:     "more than one disruption budget selects it, which eviction does not support",
-	ReasonThrottled:          "the API server throttles evictions",
-	ReasonEvictionForbidden:  "its eviction is forbidden",
-	ReasonEvictionFailed:     "its eviction failed",
-	ReasonNotStopped:         "it was evicted and did not stop in time",
-	ReasonUnreadableHold:     "the annotation that holds the node cannot be read; annotate the node ha-sidecar.io/unfence once it is clean",
-	ReasonUnreadableRecord:   "its fence record cannot be read or belongs to another attachment; remove the annotation once you know that the node does not use the volume",
-	ReasonAttachmentUnknown:  "a VolumeAttachment of the move was not found yet",
-	ReasonHoldLost:           "the taint or the annotation that holds the node keeps being removed; find the controller or webhook that removes it",
-	ReasonUnfenceWaits:       "volumes are still being moved off this node; the annotation ha-sidecar.io/unfence is applied when that is over",
-}
+// releasedNames are the reasons that the refusals metric spells differently from the table of reasons.
+var releasedNames = map[move.Reason]Reason{move.DaemonSet: ReasonDaemonSet, move.Ownerless: ReasonOwnerless}
 
-// Sentence explains the reason to users.
+func reasonOf(r move.Reason) Reason { return cmp.Or(releasedNames[r], Reason(r)) }
+
+// Sentence explains the reason to users, and what they can do.
 func (r Reason) Sentence() string {
-	if s, ok := sentences[r]; ok {
-		return s
+	for inTable, released := range releasedNames {
+		if r == released {
+			return inTable.Explain("")
+		}
 	}
-	return string(r)
+	return move.Reason(r).Explain("")
 }
 
 func (hac *HAController) event(obj runtime.Object, eventtype, reason, format string, args ...any) {
@@ -143,17 +130,18 @@ func (hac *HAController) shouldReport(obj object, reason Reason) bool {
 	return due
 }
 
-// refuse reports a refusal when its reason changes, and again before the event expires.
-func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, eventReason string) {
+// refuse reports a refusal when its reason changes, and again before the event expires. notes are appended.
+func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, eventReason string, notes ...string) {
 	if !hac.shouldReport(obj, reason) {
 		return
 	}
-	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", reason, "explanation", reason.Sentence())
+	explanation := reason.Sentence() + strings.Join(notes, "")
+	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", reason, "explanation", explanation)
 	format := "Not moved off a failing volume: %s"
 	if reason == ReasonUnfenceWaits {
 		format = "The hold is not released yet: %s"
 	}
-	hac.event(obj, v1.EventTypeWarning, eventReason, format, reason.Sentence())
+	hac.event(obj, v1.EventTypeWarning, eventReason, format, explanation)
 }
 
 // fencedNote explains in an event why a deletion was safe.
@@ -163,14 +151,12 @@ func (hac *HAController) fencedNote(l *live, op *operation) string {
 	switch {
 	case op.acknowledged():
 		return "; the driver has acknowledged that the node cannot write any more"
-	case hac.fencer == nil:
-		return "; the machine is off, by its taint " + hac.offTaint(l.node)
+	case hac.fencer == nil || !op.hasAttachments():
+		return "; the machine is off, " + hac.whyOff(l)
 	default:
-		return "; the fence is not acknowledged, but the machine is off, by its taint " + hac.offTaint(l.node)
+		return "; the fence is not acknowledged, but the machine is off, " + hac.whyOff(l)
 	}
 }
-
-func podName(pod *v1.Pod) string { return fmt.Sprintf("%s/%s", pod.Namespace, pod.Name) }
 
 // reportStep reports a failing step at attempts 1, 2, 4, 8 and so on. Conflicts are reported only if
 // they persist.
@@ -197,12 +183,15 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 
 // refuseOperation reports why op is blocked, on the pod that vetoes it or else on all its subjects.
 func (hac *HAController) refuseOperation(ctx context.Context, l *live, op *operation) error {
-	subjects := op.subjects()
-	if pod, veto := hac.veto(op, l.ready()); op.record == nil && veto == op.next.reason {
+	subjects, event := op.subjects(), RefusedEventReason
+	if pod, veto := hac.findVeto(op, l); op.record == nil && pod != nil && veto == op.next.reason {
 		subjects = []object{pod}
 	}
+	if op.next.reason == ReasonNotStopped {
+		event = EndedEventReason
+	}
 	for _, obj := range subjects {
-		hac.refuse(ctx, obj, op.next.reason, RefusedEventReason)
+		hac.refuse(ctx, obj, op.next.reason, event)
 	}
 	return nil
 }

@@ -34,8 +34,7 @@ func (hac *HAController) record(ctx context.Context, l *live, op *operation) err
 	rec := op.record
 	if rec == nil {
 		rec = &volume.FenceRecord{
-			Node: op.node, Time: metav1.NewTime(hac.clock.Now()), Targets: op.targets,
-			Reason: fmt.Sprintf("volumes %v fail on node %s", op.pvs, op.node),
+			Node: op.node, Time: metav1.NewTime(hac.clock.Now()), Targets: op.targets, Reason: op.describeFailure(),
 		}
 		if l.node != nil {
 			rec.BootID = l.node.Status.NodeInfo.BootID
@@ -98,7 +97,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being taken off that node", op.node)
 		}
 	}
-	now, off := hac.clock.Now(), hac.offTaint(l.node) != ""
+	now, off := hac.clock.Now(), hac.whyOff(l) != ""
 	p := op.progress
 	p.mu.Lock()
 	for _, va := range op.vas {
@@ -123,9 +122,9 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	}
 	p.mu.Unlock()
 
-	v := hac.view(op, l)
+	v := hac.viewOf(op, l)
 	var err error
-	if v.nodeReady && slices.ContainsFunc(v.pods, func(p podView) bool { return p.due(now) }) {
+	if v.responds && slices.ContainsFunc(v.pods, func(p podView) bool { return p.isDue(now) }) {
 		err = hac.evictPods(ctx, l, op)
 	}
 	op.next.wait = fenceWait(v)

@@ -60,7 +60,6 @@ func (hac *HAController) onChange(before, after object) {
 		old, _ := before.(*v1.Node)
 		if after == nil {
 			hac.rememberHold(obj)
-			hac.recoveries.forget(obj.Name)
 			old = nil
 		}
 		hac.enqueueNode(old, obj)
@@ -83,8 +82,8 @@ func (hac *HAController) enqueueNode(before, node *v1.Node) {
 	}
 }
 
-// needsReconcile reports whether the node has a hold (or had one when it was deleted), our
-// out-of-service taint, or the unfence annotation.
+// needsReconcile reports whether the node has a hold (or had one when it was deleted), the
+// out-of-service taint of an older version, or the unfence annotation.
 func (hac *HAController) needsReconcile(node *v1.Node) bool {
 	_, wasHeld := hac.deleted.Load(node.Name)
 	_, unfence := node.Annotations[volume.AnnotationUnfence]

@@ -3,13 +3,12 @@ package hacontroller
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
@@ -23,13 +22,15 @@ const (
 	holdRetryMax  = time.Minute
 )
 
-// hold keeps new pods off the node before the first pod leaves, with a taint and an annotation of the
+// holdNode keeps new pods off the node before the first pod leaves, with a taint and an annotation of the
 // same key. The patched Node counts as a live read, so the waiting operations get their next step
 // right away.
-func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) error {
-	var more []volume.HeldVolume
+func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation) error {
 	var waiting []*operation
 	for _, op := range ops {
+		if op.next.denied {
+			op.progress.holds = 0 // the hold is released, not lost
+		}
 		if op.next.step != stepHold {
 			continue
 		}
@@ -39,23 +40,20 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			continue
 		}
 		waiting = append(waiting, op)
-		for _, pv := range op.pvs {
-			handle, err := hac.handleOf(ctx, pv)
-			if err != nil {
-				return err
-			}
-			more = append(more, volume.HeldVolume{PV: pv, Handle: handle, Fenced: op.record != nil})
-		}
 	}
 	if len(waiting) == 0 {
 		return nil
+	}
+	more, err := hac.volumesToHold(ctx, waiting)
+	if err != nil {
+		return err
 	}
 	patch, err := addHold(l.node, hac.driver, more, metav1.NewTime(hac.clock.Now()))
 	if err != nil {
 		hac.refuse(ctx, l.node, ReasonUnreadableHold, RefusedEventReason)
 		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
 	}
-	before, holdBefore, wasReady := l.node, l.hold, l.ready()
+	before, holdBefore, wasReady := l.node, l.hold, l.responds()
 	node, err := hac.patchNode(ctx, patch)
 	if err != nil {
 		return fmt.Errorf("holding node %s: %w", l.node.Name, err)
@@ -72,11 +70,11 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			p.holds++
 		}
 		hac.reached(ctx, p, op.pvs, MilestoneHeld)
-		if op.next = decide(hac.view(op, l)); op.next.step == stepHold {
+		if op.next = decide(hac.viewOf(op, l)); op.next.step == stepHold {
 			op.next.wait = pause // a webhook has dropped the hold, or the node was rebooted
 		}
 	}
-	if l.ready() != wasReady {
+	if l.responds() != wasReady {
 		// The node's failure may have been the only reason to move.
 		for _, op := range ops {
 			op.next, op.outdated = decision{step: stepWait}, true
@@ -92,6 +90,30 @@ func (hac *HAController) hold(ctx context.Context, l *live, ops []*operation) er
 			volume.AnnotationUnfence, reason)
 	}
 	return nil
+}
+
+// volumesToHold lists the volumes of a node's operations. A network fence also cuts off those of the pods that
+// stay, so the node must be clean of them too before the fence is lifted.
+func (hac *HAController) volumesToHold(ctx context.Context, ops []*operation) (volumes []volume.HeldVolume, err error) {
+	fenced := map[string]bool{}
+	for _, op := range ops {
+		for _, pv := range op.pvs {
+			fenced[pv] = op.record != nil
+		}
+	}
+	if hac.cutsOffNodes && slices.ContainsFunc(ops, func(op *operation) bool { return op.record != nil }) {
+		for pv := range hac.attachedVolumes(ops[0].node).Delete("") {
+			fenced[pv] = true
+		}
+	}
+	for _, pv := range slices.Sorted(maps.Keys(fenced)) {
+		handle, err := hac.handleOf(ctx, pv)
+		if err != nil {
+			return nil, err
+		}
+		volumes = append(volumes, volume.HeldVolume{PV: pv, Handle: handle, Fenced: fenced[pv]})
+	}
+	return volumes, nil
 }
 
 // handleOf returns the volume handle, or "" if the PersistentVolume is gone.
@@ -259,89 +281,4 @@ func (hac *HAController) restoreHold(ctx context.Context, l *live) error {
 	}
 	hac.deleted.Delete(l.node.Name)
 	return nil
-}
-
-// nodePatch is a JSON patch that fails if any field it replaces has changed. Other fields may change:
-// the kubelet and kube-controller-manager update a Node constantly while volumes leave it, so a
-// precondition on the resource version would keep failing.
-type nodePatch struct {
-	node           *v1.Node
-	tests, changes []kube.PatchOp
-}
-
-const (
-	annotationsPath = "/metadata/annotations"
-	taintsPath      = "/spec/taints"
-)
-
-func newNodePatch(node *v1.Node) *nodePatch {
-	p := &nodePatch{node: node}
-	p.tests = append(p.tests, kube.Test("/metadata/uid", string(node.UID)))
-	if len(node.Annotations) == 0 {
-		p.tests = append(p.tests, kube.Test(annotationsPath, nil))
-		p.changes = append(p.changes, kube.Add(annotationsPath, map[string]string{}))
-	}
-	return p
-}
-
-// requireVersion makes the resource version a precondition, for changes that depend on the Node's
-// status.
-func (p *nodePatch) requireVersion() {
-	p.tests = append(p.tests, kube.Test("/metadata/resourceVersion", p.node.ResourceVersion))
-}
-
-func (p *nodePatch) setAnnotation(key, value string) {
-	p.testAnnotation(key)
-	p.changes = append(p.changes, kube.Add(kube.AnnotationPath(key), value))
-}
-
-func (p *nodePatch) removeAnnotation(key string) {
-	p.testAnnotation(key)
-	if _, ok := p.node.Annotations[key]; ok {
-		p.changes = append(p.changes, kube.Remove(kube.AnnotationPath(key)))
-	}
-}
-
-func (p *nodePatch) testAnnotation(key string) {
-	if old, ok := p.node.Annotations[key]; ok {
-		p.tests = append(p.tests, kube.Test(kube.AnnotationPath(key), old))
-	} else if len(p.node.Annotations) > 0 {
-		p.tests = append(p.tests, kube.Test(kube.AnnotationPath(key), nil))
-	}
-}
-
-// setTaints replaces the taints, which are one atomic list.
-func (p *nodePatch) setTaints(taints []v1.Taint) {
-	if len(p.node.Spec.Taints) == 0 {
-		p.tests = append(p.tests, kube.Test(taintsPath, nil))
-	} else {
-		p.tests = append(p.tests, kube.Test(taintsPath, p.node.Spec.Taints))
-	}
-	if !slices.Equal(taints, p.node.Spec.Taints) {
-		p.changes = append(p.changes, kube.Add(taintsPath, taints))
-	}
-}
-
-// patchNode applies p, and returns a failed precondition as a conflict.
-func (hac *HAController) patchNode(ctx context.Context, p *nodePatch) (*v1.Node, error) {
-	var updated *v1.Node
-	err := hac.write(ctx, func(ctx context.Context) (err error) {
-		updated, err = kube.JSONPatch(ctx, hac.client.CoreV1().Nodes(), p.node.Name, slices.Concat(p.tests, p.changes)...)
-		return err
-	})
-	if testFailed(err) {
-		err = apierrors.NewConflict(v1.Resource("nodes"), p.node.Name, err)
-	}
-	return updated, err
-}
-
-// testFailed reports whether a JSON patch failed a test. The API server then returns Invalid without
-// naming a field, unlike for a validation error.
-func testFailed(err error) bool {
-	var status apierrors.APIStatus
-	if !apierrors.IsInvalid(err) || !errors.As(err, &status) {
-		return false
-	}
-	details := status.Status().Details
-	return details == nil || !slices.ContainsFunc(details.Causes, func(c metav1.StatusCause) bool { return c.Field != "" })
 }

@@ -29,7 +29,8 @@ type caches struct {
 	pvLister   corelisters.PersistentVolumeLister
 	pvs        cache.SharedIndexInformer
 
-	vasByNode kube.Index[storagev1.VolumeAttachment]
+	vasByNode  kube.Index[storagev1.VolumeAttachment]
+	podsByNode kube.Index[v1.Pod]
 	// pendingPods has, under "", the pods that have a node and do not run yet.
 	pendingPods kube.Index[v1.Pod]
 	// These exist only in standalone mode: an index with a key for each volume is large.
@@ -44,8 +45,9 @@ func newCaches(factory informers.SharedInformerFactory, withTargets bool) (cache
 		claims: factory.Core().V1().PersistentVolumeClaims().Informer(),
 		vas:    factory.Storage().V1().VolumeAttachments().Informer(),
 	}
-	var errs [5]error
+	var errs [6]error
 	c.vasByNode, errs[0] = kube.AttachmentsByNode(c.vas)
+	c.podsByNode, errs[5] = kube.PodsByNode(c.pods)
 	c.pendingPods, errs[1] = kube.NewIndex(c.pods, "hacontroller/pending", func(pod *v1.Pod) []string {
 		if pod.Spec.NodeName != "" && pod.Status.Phase == v1.PodPending {
 			return []string{""}
@@ -97,32 +99,49 @@ func (hac *HAController) attachments(node string) []*storagev1.VolumeAttachment 
 	})
 }
 
-// attachedTo returns the UIDs of the driver's VolumeAttachments on node.
-func (hac *HAController) attachedTo(node string) sets.Set[types.UID] {
+// cachedUIDs returns the UIDs of node's pods, and of the driver's VolumeAttachments on it.
+func (hac *HAController) cachedUIDs(node string) sets.Set[types.UID] {
 	uids := sets.New[types.UID]()
 	for _, va := range hac.attachments(node) {
 		uids.Insert(va.UID)
 	}
+	for _, pod := range hac.caches.podsByNode(node) {
+		uids.Insert(pod.UID)
+	}
 	return uids
 }
 
-// volumesOf returns the PersistentVolumes that pod uses. Bindings never change, so the cache suffices.
-// A claim can name any PersistentVolume, so one that is bound to another claim does not count.
+// attachedVolumes returns the PersistentVolumes that have a VolumeAttachment on node.
+func (hac *HAController) attachedVolumes(node string) sets.Set[string] {
+	pvs := sets.New[string]()
+	for _, va := range hac.attachments(node) {
+		pvs.Insert(pvOf(va))
+	}
+	return pvs
+}
+
+// volumesOf returns the PersistentVolumes that pod uses.
 func (hac *HAController) volumesOf(pod *v1.Pod) sets.Set[string] {
 	pvs := sets.New[string]()
 	for _, name := range kube.ClaimNames(pod) {
-		obj, _, _ := hac.caches.claims.GetIndexer().GetByKey(pod.Namespace + "/" + name)
-		claim, ok := obj.(*v1.PersistentVolumeClaim)
-		if !ok || claim.Spec.VolumeName == "" {
-			continue
-		}
-		if hac.caches.pvLister != nil {
-			pv, err := hac.caches.pvLister.Get(claim.Spec.VolumeName)
-			if err == nil && pv.Spec.ClaimRef != nil && !volumehelpers.IsVolumeBoundToClaim(pv, claim) {
-				continue
-			}
-		}
-		pvs.Insert(claim.Spec.VolumeName)
+		pvs.Insert(hac.volumeOfClaim(pod.Namespace, name))
 	}
-	return pvs
+	return pvs.Delete("")
+}
+
+// volumeOfClaim returns the PersistentVolume of a claim, or "". Bindings never change, so the cache suffices.
+// A claim can name any PersistentVolume, so one that is bound to another claim does not count.
+func (hac *HAController) volumeOfClaim(namespace, name string) string {
+	obj, _, _ := hac.caches.claims.GetIndexer().GetByKey(namespace + "/" + name)
+	claim, ok := obj.(*v1.PersistentVolumeClaim)
+	if !ok {
+		return ""
+	}
+	if hac.caches.pvLister != nil {
+		pv, err := hac.caches.pvLister.Get(claim.Spec.VolumeName)
+		if err == nil && pv.Spec.ClaimRef != nil && !volumehelpers.IsVolumeBoundToClaim(pv, claim) {
+			return ""
+		}
+	}
+	return claim.Spec.VolumeName
 }

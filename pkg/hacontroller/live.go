@@ -2,13 +2,11 @@ package hacontroller
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
@@ -30,18 +28,17 @@ type live struct {
 	hold hold
 	// failed: the node is down, though its Ready condition may not show it yet.
 	failed bool
-	// listed: pods has all pods of the node.
-	listed bool
-
-	mu   sync.Mutex
+	// pods are read only if the node has operations.
 	pods map[types.UID]*v1.Pod
-	vas  map[types.UID]*storagev1.VolumeAttachment
+
+	mu  sync.Mutex
+	vas map[types.UID]*storagev1.VolumeAttachment
 	// read are the names of the attachments that were read, found or not.
 	read sets.Set[string]
 }
 
-// ready reports whether the node exists and responds.
-func (l *live) ready() bool { return l.node != nil && kube.NodeReady(l.node) && !l.failed }
+// responds reports whether the node exists, is Ready and has not failed.
+func (l *live) responds() bool { return l.node != nil && kube.NodeReady(l.node) && !l.failed }
 
 // attachments are the attachments that exist, in the order of their names.
 func (l *live) attachments() []*storagev1.VolumeAttachment {
@@ -63,22 +60,15 @@ func (l *live) putVA(va *storagev1.VolumeAttachment) {
 	l.vas[va.UID] = va
 }
 
-func (l *live) putPod(pod *v1.Pod) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pods[pod.UID] = pod
-}
-
-// read returns the live state of a node and its operations, or nil if the caches show no work there. A
-// request that overlaps a recorded operation waits until that operation ends.
-func (hac *HAController) read(ctx context.Context, node string, requested []*operation) (*live, []*operation, error) {
-	names := hac.vaNames(node, append(hac.recorded(ctx, node, hac.attachments(node)), requested...))
-	cached, err := hac.caches.nodeLister.Get(node)
-	exists := err == nil
-	if len(requested) == 0 && len(names) == 0 && (!exists || !hac.needsReconcile(cached)) {
+// loadOperations returns the live state of a node and its operations, or nil if the caches show no work
+// there. A planned operation that overlaps a recorded one waits until that one ends.
+func (hac *HAController) loadOperations(ctx context.Context, node string) (*live, []*operation, error) {
+	planned := hac.plannedOperations(node)
+	names := hac.vaNames(node, append(hac.recordedOperations(ctx, node, hac.attachments(node)), planned...))
+	if cached, err := hac.caches.nodeLister.Get(node); len(planned)+len(names) == 0 && (err != nil || !hac.needsReconcile(cached)) {
 		return nil, nil, nil
 	}
-	l, err := hac.readNode(ctx, node, exists && !kube.NodeReady(cached), names)
+	l, err := hac.readNode(ctx, node, names)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -86,36 +76,25 @@ func (hac *HAController) read(ctx context.Context, node string, requested []*ope
 	if err := hac.restoreHold(ctx, l); err != nil {
 		return nil, nil, err
 	}
-	recorded := hac.recorded(ctx, node, l.attachments())
+	ops := hac.recordedOperations(ctx, node, l.attachments())
 	// A record that the cache did not have may name further attachments.
-	if err := hac.readAttachments(ctx, l, hac.vaNames(node, recorded)); err != nil {
+	if err := hac.readAttachments(ctx, l, hac.vaNames(node, ops)); err != nil {
 		return nil, nil, err
 	}
-	ops := recorded
-	for _, op := range requested {
-		if i := slices.IndexFunc(recorded, op.overlaps); i >= 0 {
-			recorded[i].received = earlier(recorded[i].received, op.received)
-		} else {
-			ops = append(ops, op)
-		}
+	ops = append(ops, slices.DeleteFunc(planned, func(op *operation) bool {
+		return slices.ContainsFunc(ops, func(recorded *operation) bool { return overlap(op.targets, recorded.targets) })
+	})...)
+	if len(ops) == 0 {
+		return l, nil, nil
 	}
-	for _, op := range ops {
-		op.planned = sets.New[types.UID]()
-		for _, t := range op.targets {
-			op.planned.Insert(t.PodUIDs...)
-		}
-		op.progress = hac.progressOf(slices.Min(attachmentUIDs(op.targets)), node, earlier(op.received, hac.clock.Now()))
-	}
-	if err := hac.readPods(ctx, l, node, ops); err != nil {
+	users, err := hac.listPods(ctx, l, node)
+	if err != nil {
 		return nil, nil, err
 	}
-	uses := map[types.UID]sets.Set[string]{}
-	for uid, pod := range l.pods {
-		uses[uid] = hac.volumesOf(pod)
-	}
 	for _, op := range ops {
-		op.fill(l, uses)
-		op.progress.observe(op, l.pods)
+		op.fill(l, users)
+		op.progress = hac.progressOf(op.key(), hac.clock.Now())
+		op.progress.observe(op)
 	}
 	// An unreadable record was reported above, and its plan must not be guessed.
 	return l, slices.DeleteFunc(ops, func(op *operation) bool {
@@ -138,9 +117,8 @@ func (hac *HAController) vaNames(node string, ops []*operation) sets.Set[string]
 	return names
 }
 
-// readNode reads the Node and its attachments concurrently, because every step waits for them. down is
-// the node's state in the cache.
-func (hac *HAController) readNode(ctx context.Context, node string, down bool, vaNames sets.Set[string]) (*live, error) {
+// readNode reads the Node and its attachments concurrently, because every step waits for them.
+func (hac *HAController) readNode(ctx context.Context, node string, vaNames sets.Set[string]) (*live, error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
 	l := &live{pods: map[types.UID]*v1.Pod{}, vas: map[types.UID]*storagev1.VolumeAttachment{}}
@@ -159,72 +137,37 @@ func (hac *HAController) readNode(ctx context.Context, node string, down bool, v
 		})
 	}
 	g.Go(func() error { return hac.readAttachments(ctx, l, vaNames) })
-	if err := g.Wait(); err != nil {
-		return nil, err
-	}
-	if hac.recoveries.justRecovered(node, down, l.ready(), hac.clock.Now()) && len(vaNames) > 0 && !slices.ContainsFunc(l.attachments(), volume.Fenced) {
-		// The node's failure may have been the only reason to move.
-		return nil, apierrors.NewConflict(v1.Resource("nodes"), node, errors.New("the node responds again"))
-	}
-	return l, nil
+	return l, g.Wait()
 }
 
-// readPods reads the operations' pods. Before the record it lists all pods of the node, because a new
-// pod may use the volumes. After the record only the remaining planned pods matter. If they are few it
-// gets each one, because a list waits up to 0.1 s for the API server's watch cache.
-func (hac *HAController) readPods(ctx context.Context, l *live, node string, ops []*operation) error {
-	var left []*v1.Pod
-	for _, op := range ops {
-		if op.record == nil {
-			return hac.listPods(ctx, l, node)
-		}
-		for uid := range op.planned {
-			pod, known := op.progress.pods[uid]
-			if !known {
-				return hac.listPods(ctx, l, node)
-			}
-			if pod != nil { // a pod that was gone does not come back
-				left = append(left, pod)
-			}
-		}
-	}
-	if len(left) >= listThreshold {
-		return hac.listPods(ctx, l, node)
-	}
-	return forEach(ctx, hac.metrics, left, func(known *v1.Pod) error {
-		pod, err := get(ctx, hac.client.CoreV1().Pods(known.Namespace).Get, "pod", known.Name)
-		if pod != nil && pod.UID == known.UID {
-			l.putPod(pod)
-		}
-		return err
-	})
-}
-
-// listPods reads all pods of the node.
-func (hac *HAController) listPods(ctx context.Context, l *live, node string) error {
-	if l.listed {
-		return nil
-	}
+// listPods reads all pods of the node, and returns the unfinished ones by PersistentVolume.
+func (hac *HAController) listPods(ctx context.Context, l *live, node string) (map[string][]*v1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
 	pods, err := hac.client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{
 		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
 	})
 	if err != nil {
-		return fmt.Errorf("listing the pods of node %s: %w", node, err)
+		return nil, fmt.Errorf("listing the pods of node %s: %w", node, err)
 	}
+	users := map[string][]*v1.Pod{}
 	for i := range pods.Items {
-		if pod := &pods.Items[i]; pod.Spec.NodeName == node {
-			l.putPod(pod)
+		pod := &pods.Items[i]
+		if pod.Spec.NodeName != node {
+			continue
+		}
+		if l.pods[pod.UID] = pod; !kube.Finished(pod) {
+			for pv := range hac.volumesOf(pod) {
+				users[pv] = append(users[pv], pod)
+			}
 		}
 	}
-	l.listed = true
-	return nil
+	return users, nil
 }
 
 const (
-	// A list replaces single reads from listThreshold objects on. For VolumeAttachments it must also
-	// return at most listShare objects for each one needed.
+	// A list replaces single reads from listThreshold VolumeAttachments on, if it returns at most listShare
+	// for each one needed.
 	listThreshold = 4
 	listShare     = 20
 )
@@ -275,41 +218,4 @@ func get[T any](ctx context.Context, call func(context.Context, string, metav1.G
 		return nil, fmt.Errorf("reading %s %s: %w", kind, name, err)
 	}
 	return obj, nil
-}
-
-// recoveryDelay is the time that the Targeter gets to notice that a node is back.
-const recoveryDelay = time.Second
-
-// recoveries has the time at which each failed node responded again; zero while it is down.
-type recoveries struct {
-	mu    sync.Mutex
-	since map[string]time.Time
-}
-
-// justRecovered reports whether the node came back less than recoveryDelay ago. down is from the
-// cache, and ready from a live read.
-func (r *recoveries) justRecovered(node string, down, ready bool, now time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	since, known := r.since[node]
-	switch {
-	case !ready:
-		r.since[node] = time.Time{}
-		return false
-	case !known && !down:
-		return false
-	case since.IsZero():
-		r.since[node] = now
-		return true
-	case now.Sub(since) < recoveryDelay:
-		return true
-	}
-	delete(r.since, node)
-	return false
-}
-
-func (r *recoveries) forget(node string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.since, node)
 }

@@ -3,7 +3,7 @@ package hacontroller
 import (
 	"cmp"
 	"context"
-	"maps"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,15 +11,10 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
-
-// request is a PersistentVolume that was reported to fail. It lasts as long as the Targeter
-// has targets for it.
-type request struct{ received time.Time }
 
 // operation moves one closure off one node. Each reconcile builds it anew; only its progress
 // is kept in between.
@@ -27,17 +22,15 @@ type operation struct {
 	node    string
 	targets []volume.Target
 	// record is the plan as written; nil while the operation can be abandoned.
-	record *volume.FenceRecord
-	// received is when its first request came; zero for an operation that was resumed.
-	received time.Time
+	record   *volume.FenceRecord
 	progress *progress
 
 	// planned are the UIDs of the targets' pods.
 	planned sets.Set[types.UID]
 	// pvs are the names of the targets' PersistentVolumes, sorted.
 	pvs []string
-	// pods and vas are the targets that exist in the live read. unplanned are other pods that use the
-	// volumes. incomplete is true if a VolumeAttachment is missing.
+	// pods and vas are the targets that exist in the live read. unplanned are pods that use the volumes
+	// and that the plan does not know. incomplete is true if a VolumeAttachment is missing.
 	pods, unplanned []*v1.Pod
 	vas             []*storagev1.VolumeAttachment
 	incomplete      bool
@@ -48,83 +41,34 @@ type operation struct {
 	outdated bool
 }
 
-// request remembers a failing PersistentVolume, and adds the nodes that it has to leave.
-func (hac *HAController) request(ctx context.Context, pv string, received time.Time, nodes sets.Set[string]) {
-	targets, ok := hac.targeter.Targets(pv)
-	if !ok {
-		klog.FromContext(ctx).Info("Ignored a failing volume, it is not to be moved", "persistentVolume", pv)
-		return
-	}
-	for _, t := range targets {
-		nodes.Insert(t.Node)
-	}
-	hac.mu.Lock()
-	defer hac.mu.Unlock()
-	if old := hac.requests[pv]; old != nil {
-		received = old.received
-	}
-	hac.requests[pv] = &request{received}
-}
-
-// requested returns the operations that the Targeter wants on node, for volumes that are
-// still attached there.
-func (hac *HAController) requested(ctx context.Context, node string) (ops []*operation) {
-	attached := hac.attachedTo(node)
-	hac.mu.Lock()
-	requests := maps.Clone(hac.requests)
-	hac.mu.Unlock()
-	for pv, r := range requests {
-		targets, ok := hac.targeter.Targets(pv)
-		if !ok {
-			klog.FromContext(ctx).Info("Dropped a failing volume, it is not to be moved any more", "persistentVolume", pv)
-			hac.mu.Lock()
-			if hac.requests[pv] == r { // else it was requested again meanwhile
-				delete(hac.requests, pv)
-			}
-			hac.mu.Unlock()
-			continue
-		}
-		targets = slices.DeleteFunc(slices.Clone(targets), func(t volume.Target) bool { return t.Node != node })
-		if slices.ContainsFunc(targets, func(t volume.Target) bool { return attached.Has(t.VolumeAttachmentUID) }) {
-			ops = merge(ops, &operation{node: node, received: r.received, targets: targets})
+// plannedOperations returns the operations that the Targeter wants on node, for volumes that are still
+// attached there or, without attachments, pods that are still there.
+func (hac *HAController) plannedOperations(node string) (ops []*operation) {
+	there := hac.cachedUIDs(node)
+	for _, targets := range hac.targeter.TargetsOn(node) {
+		if slices.ContainsFunc(targets, func(t volume.Target) bool {
+			return there.Has(t.VolumeAttachmentUID) || t.VolumeAttachmentUID == "" && there.HasAny(t.PodUIDs...)
+		}) {
+			ops = append(ops, &operation{node: node, targets: targets})
 		}
 	}
 	return ops
 }
 
-// merge adds op to ops, joined with all that it overlaps.
-func merge(ops []*operation, op *operation) []*operation {
-	var apart []*operation
-	for _, other := range ops {
-		if !op.overlaps(other) {
-			apart = append(apart, other)
-			continue
-		}
-		op.received = earlier(op.received, other.received)
-		for _, t := range other.targets {
-			if i := op.index(t); i < 0 {
-				op.targets = append(op.targets, t)
-			} else {
-				op.targets[i].PodUIDs = sets.List(sets.New(op.targets[i].PodUIDs...).Insert(t.PodUIDs...))
-			}
-		}
-	}
-	return append(apart, op)
+// hasAttachments reports whether the operation's volumes have VolumeAttachments.
+func (op *operation) hasAttachments() bool {
+	return slices.ContainsFunc(op.targets, func(t volume.Target) bool { return t.VolumeAttachmentUID != "" })
 }
 
-// index finds the target with the VolumeAttachment of t; -1 if there is none.
-func (op *operation) index(t volume.Target) int {
-	return slices.IndexFunc(op.targets, func(own volume.Target) bool { return own.VolumeAttachmentUID == t.VolumeAttachmentUID })
+// key identifies the operation from one reconcile to the next, by its first volume.
+func (op *operation) key() progressKey {
+	first := slices.MinFunc(op.targets, func(a, b volume.Target) int { return cmp.Compare(a.PV, b.PV) })
+	return progressKey{node: op.node, pv: first.PV, attachment: first.VolumeAttachmentUID}
 }
 
-// overlaps reports whether two operations have a VolumeAttachment in common.
-func (op *operation) overlaps(other *operation) bool {
-	return slices.ContainsFunc(other.targets, func(t volume.Target) bool { return op.index(t) >= 0 })
-}
-
-// recorded returns the operations on node that have a record on one of vas. A record
+// recordedOperations returns the operations on node that have a record on one of vas. A record
 // that cannot be read is reported and left alone.
-func (hac *HAController) recorded(ctx context.Context, node string, vas []*storagev1.VolumeAttachment) (ops []*operation) {
+func (hac *HAController) recordedOperations(ctx context.Context, node string, vas []*storagev1.VolumeAttachment) (ops []*operation) {
 	planned := sets.New[types.UID]()
 	for _, va := range vas {
 		rec, ok, err := volume.FenceRecordOf(va)
@@ -148,24 +92,31 @@ func attachmentUIDs(targets []volume.Target) []types.UID {
 	return uids
 }
 
-// fill sets op's objects from the live read. uses has the PersistentVolumes of each pod.
-func (op *operation) fill(l *live, uses map[types.UID]sets.Set[string]) {
-	pvs := sets.New[string]()
+// fill sets op's objects from the live read. users has the unfinished pods of each PersistentVolume.
+func (op *operation) fill(l *live, users map[string][]*v1.Pod) {
+	pvs, known := sets.New[string](), sets.New[types.UID]()
+	op.planned = sets.New[types.UID]()
 	for _, t := range op.targets {
 		pvs.Insert(t.PV)
+		op.planned.Insert(t.PodUIDs...)
+		known.Insert(t.PodUIDs...).Insert(t.StayingPodUIDs...)
 		if va := l.vas[t.VolumeAttachmentUID]; va == nil {
-			op.incomplete = true
+			op.incomplete = op.hasAttachments()
 		} else if !slices.Contains(op.vas, va) {
 			op.vas = append(op.vas, va)
 		}
 	}
 	op.pvs = sets.List(pvs)
-	for uid, pod := range l.pods {
-		switch {
-		case op.planned.Has(uid) && op.blocksDetach(pod):
+	for uid := range op.planned {
+		if pod := l.pods[uid]; pod != nil && op.mustRemove(pod, l) {
 			op.pods = append(op.pods, pod)
-		case !op.planned.Has(uid) && !kube.Finished(pod) && uses[uid].HasAny(op.pvs...):
-			op.unplanned = append(op.unplanned, pod)
+		}
+	}
+	for _, pv := range op.pvs {
+		for _, pod := range users[pv] {
+			if !known.Has(pod.UID) {
+				op.unplanned = append(op.unplanned, pod)
+			}
 		}
 	}
 	slices.SortFunc(op.pods, func(a, b *v1.Pod) int { return cmp.Compare(a.UID, b.UID) })
@@ -187,11 +138,11 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// blocksDetach reports whether a planned pod must be deleted before the attachments. A finished pod
-// need not be, unless this operation may have set it to Failed or its node may never complete its
-// deletion.
-func (op *operation) blocksDetach(pod *v1.Pod) bool {
-	return !kube.Finished(pod) || op.record != nil && (pod.Status.Phase == v1.PodFailed || pod.DeletionTimestamp != nil)
+// mustRemove reports whether a planned pod has to be deleted. A finished pod need not be, unless this
+// operation may have set it to Failed or its node may never complete its deletion.
+func (op *operation) mustRemove(pod *v1.Pod, l *live) bool {
+	return !kube.Finished(pod) || op.record != nil && pod.Status.Phase == v1.PodFailed ||
+		pod.DeletionTimestamp != nil && (op.record != nil || !l.responds())
 }
 
 // subjects returns the objects that get the operation's events: its pods, or else its attachments.
@@ -206,4 +157,8 @@ func (op *operation) subjects() (objects []object) {
 		objects = append(objects, va)
 	}
 	return objects
+}
+
+func (op *operation) describeFailure() string {
+	return fmt.Sprintf("volumes %v fail on node %s", op.pvs, op.node)
 }

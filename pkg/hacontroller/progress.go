@@ -17,6 +17,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -45,15 +46,21 @@ type StepEvent struct {
 	Since time.Duration
 }
 
+// progressKey is the node and the first volume of an operation. A volume that is attached again, and fails
+// again, gets a new one.
+type progressKey struct {
+	node, pv   string
+	attachment types.UID
+}
+
 // progress is an operation's in-memory state between reconciles. Losing it only costs time.
 type progress struct {
 	node     string
 	received time.Time
 
-	// Only the node's worker uses the next three fields.
-	holds    int                   // how often the hold was written
-	nextHold time.Time             // when it may be written again
-	pods     map[types.UID]*v1.Pod // the planned pods as last read; nil if gone
+	// Only the node's worker uses the next two fields.
+	holds    int       // how often the hold was written
+	nextHold time.Time // when it may be written again
 
 	mu   sync.Mutex
 	seen map[string]time.Duration
@@ -61,19 +68,14 @@ type progress struct {
 	podNames, claims sets.Set[string]
 	// span is nil before the first milestone and after the end.
 	span trace.Span
-	// evictingSince is when this round of evictions began, or zero.
-	evictingSince time.Time
-	// notBefore is when the next round may begin, after rounds that ended.
-	notBefore time.Time
-	rounds    int
 	// failures counts the consecutive reconciles in which the step failed.
 	failures  int
 	evictions map[types.UID]eviction
 	fences    map[types.UID]*fencing
-	// finishing: the operation ends when vas are gone.
-	finishing bool
-	vas       []types.UID
-	pvs       []string
+	// awaited are the pods and attachments that are gone when the operation ends, and detaching the
+	// PersistentVolumes of those attachments. pvs are all its volumes.
+	awaited        []types.UID
+	detaching, pvs []string
 	// detachedAt is when the attachments were first found gone while the Node's status still listed the
 	// volumes.
 	detachedAt      time.Time
@@ -86,49 +88,33 @@ type progress struct {
 func (p *progress) watchForEnd(op *operation, until time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.finishing = true
-	p.watchUntil = until
-	p.pvs = op.pvs
-	p.vas = attachmentUIDs(op.targets)
+	p.watchUntil, p.pvs, p.awaited, p.detaching = until, op.pvs, nil, nil
+	for _, t := range op.targets {
+		if t.VolumeAttachmentUID == "" || len(t.StayingPodUIDs) > 0 {
+			p.awaited = append(p.awaited, t.PodUIDs...)
+		} else {
+			p.awaited, p.detaching = append(p.awaited, t.VolumeAttachmentUID), append(p.detaching, t.PV)
+		}
+	}
 }
 
-// observe updates the progress from the pods of a live read.
-func (p *progress) observe(op *operation, there map[types.UID]*v1.Pod) {
+// observe updates the progress from a live read.
+func (p *progress) observe(op *operation) {
 	if op.record != nil {
 		p.watchForEnd(op, time.Time{}) // it ends with its attachments, however they go
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, pod := range op.pods {
-		p.podNames.Insert(podName(pod))
+		p.podNames.Insert(move.PodName(pod))
 		for _, claim := range kube.ClaimNames(pod) {
 			p.claims.Insert(pod.Namespace + "/" + claim)
 		}
 	}
-	p.pods = map[types.UID]*v1.Pod{}
-	for uid := range op.planned {
-		p.pods[uid] = there[uid]
+	if op.record == nil {
+		// Any fence was for a record that has been removed: the volumes may be published again.
+		clear(p.fences)
 	}
-	if op.record != nil {
-		return
-	}
-	// Any fence was for a record that has been removed: the volumes may be published again.
-	clear(p.fences)
-	// The Targeter may withdraw its targets while evicted pods are stopping, and name them
-	// again if they do not stop: their deadline goes on. Other pods get a new round.
-	evicted := func(pod *v1.Pod) bool { _, ok := p.evictions[pod.UID]; return ok }
-	if !p.evictingSince.IsZero() && len(op.pods) > 0 && !slices.ContainsFunc(op.pods, evicted) {
-		p.evictingSince = time.Time{}
-		clear(p.evictions)
-	}
-}
-
-// eviction is the state of one pod's eviction.
-type eviction struct {
-	running  bool
-	attempts int
-	next     time.Time
-	reason   Reason // why it was not accepted; "" when it was
 }
 
 // fencing is the state of one attachment's fence.
@@ -145,20 +131,20 @@ func (f *fencing) excused(now time.Time) bool { return !f.excuseAt.IsZero() && !
 
 // acknowledged reports whether the storage has acknowledged all fences. The caller holds progress.mu.
 func (op *operation) acknowledged() bool {
-	return !slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool {
+	return len(op.vas) > 0 && !slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool {
 		f := op.progress.fences[va.UID]
 		return f == nil || !f.acked
 	})
 }
 
-// progressOf finds or begins the progress of the operation whose lowest attachment UID is key.
-func (hac *HAController) progressOf(key types.UID, node string, received time.Time) *progress {
+// progressOf finds or begins the progress of an operation.
+func (hac *HAController) progressOf(key progressKey, received time.Time) *progress {
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
 	p := hac.progress[key]
 	if p == nil {
 		p = &progress{
-			node: node, received: received,
+			node: key.node, received: received,
 			podNames: sets.New[string](), claims: sets.New[string](),
 			seen: map[string]time.Duration{}, evictions: map[types.UID]eviction{}, fences: map[types.UID]*fencing{},
 		}
@@ -249,7 +235,7 @@ const stillReportedAfter = 2 * time.Minute
 // reportFinished reports the node's finished operations, and drops the progress of those that are
 // neither in ops nor watched. It returns whether any is still watched.
 func (hac *HAController) reportFinished(ctx context.Context, node string, ops []*operation) (watching bool) {
-	existing := hac.attachedTo(node)
+	existing := hac.cachedUIDs(node)
 	keep := map[*progress]bool{}
 	for _, op := range ops {
 		keep[op.progress] = true
@@ -257,16 +243,17 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 	hac.mu.Lock()
 	all := maps.Clone(hac.progress)
 	hac.mu.Unlock()
+	attached := sync.OnceValue(func() sets.Set[string] { return hac.attachedVolumes(node) })
 	destinations := sync.OnceValue(func() map[string]string { return hac.destinations(node) })
 	for _, p := range all {
 		p.mu.Lock()
-		vas, pvs := p.vas, p.pvs
-		finishing := p.finishing && (p.watchUntil.IsZero() || hac.clock.Now().Before(p.watchUntil))
+		awaited, detaching, pvs := p.awaited, p.detaching, p.pvs
+		finishing := len(pvs) > 0 && (p.watchUntil.IsZero() || hac.clock.Now().Before(p.watchUntil))
 		p.mu.Unlock()
 		if p.node != node || keep[p] || !finishing {
 			continue
 		}
-		if existing.HasAny(vas...) || hac.stillReported(p, pvs) {
+		if existing.HasAny(awaited...) || hac.stillReported(p, detaching, attached()) {
 			keep[p], watching = true, true
 			continue
 		}
@@ -278,21 +265,16 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 }
 
 // stillReported reports whether the Node's volumesAttached still lists a detached volume, which keeps
-// kube-controller-manager from attaching it elsewhere. If kube-controller-manager restarted before it
-// saw the detach, it may wait for an unmount forever. Reattached volumes do not count.
-func (hac *HAController) stillReported(p *progress, pvs []string) bool {
+// kube-controller-manager from attaching it elsewhere. Reattached volumes do not count.
+func (hac *HAController) stillReported(p *progress, pvs []string, attached sets.Set[string]) bool {
 	node, err := hac.caches.nodeLister.Get(p.node)
 	if err != nil {
 		return false // The Node is gone, and its status with it.
 	}
-	attached := map[string]bool{}
-	for _, va := range hac.attachments(p.node) {
-		attached[pvOf(va)] = true
-	}
 	listed := slices.DeleteFunc(slices.Clone(pvs), func(name string) bool {
 		pv, err := hac.caches.pvLister.Get(name)
 		source := kube.CSISource(pv)
-		if err != nil || source == nil || attached[name] {
+		if err != nil || source == nil || attached.Has(name) {
 			return true
 		}
 		unique := volume.UniqueName(hac.driver, volume.Handle(source.VolumeHandle))

@@ -35,7 +35,7 @@ type result struct {
 // reconcile reads a node live, decides the next step of each operation, and runs those steps. The
 // table lists them in order.
 func (hac *HAController) reconcile(ctx context.Context, node string) (result, error) {
-	l, ops, err := hac.read(ctx, node, hac.requested(ctx, node))
+	l, ops, err := hac.loadOperations(ctx, node)
 	if err != nil {
 		return result{}, err
 	}
@@ -46,17 +46,16 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		return result{}, nil
 	}
 	for _, op := range ops {
-		op.next = decide(hac.view(op, l))
+		op.next = decide(hac.viewOf(op, l))
 	}
 
 	// One write holds the node for all operations, which then go on to their next step.
-	holdErr := hac.hold(ctx, l, ops)
+	holdErr := hac.holdNode(ctx, l, ops)
 	steps := map[step]func(context.Context, *live, *operation) error{
 		stepHold: func(context.Context, *live, *operation) error { return holdErr },
 		// The node responds: its kubelet stops the pods and unmounts.
 		stepEvict:   hac.evictPods,
 		stepDrained: hac.awaitDetach,
-		stepPause:   hac.pauseEvictions,
 		// The node has failed, or does not stop the pods.
 		stepRecord:      hac.record,
 		stepFence:       hac.fence,
@@ -78,9 +77,9 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		hac.reportStep(ctx, op, err)
 		return err
 	})
-	nodeErr := hac.syncRelease(ctx, l, ops)
-	if nodeErr == nil || errors.Is(nodeErr, volume.ErrAddressFenced) {
-		nodeErr = hac.syncOutOfService(ctx, l)
+	nodeErr := cmp.Or(hac.syncVolumesInUse(ctx, l), hac.dropOutOfService(ctx, l), hac.syncRelease(ctx, l, ops))
+	if errors.Is(nodeErr, volume.ErrAddressFenced) {
+		nodeErr = nil // the release waits for another driver or node
 	}
 
 	r := result{requeueAfter: hac.interval}
@@ -95,8 +94,8 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 	return r, errors.Join(stepErr, nodeErr)
 }
 
-// process reconciles a node from the queue, and requeues it.
-func (hac *HAController) process(ctx context.Context, node string) {
+// processNode reconciles a node from the queue, and requeues it.
+func (hac *HAController) processNode(ctx context.Context, node string) {
 	defer hac.queue.Done(node)
 	logger := klog.FromContext(ctx).WithValues("node", node)
 	ctx = klog.NewContext(ctx, logger)
@@ -110,7 +109,7 @@ func (hac *HAController) process(ctx context.Context, node string) {
 			for i := 0; i < reconcilesInARow && r.requeue && err == nil; i++ {
 				r, err = hac.reconcile(ctx, node)
 			}
-		case len(hac.requested(ctx, node)) > 0:
+		case len(hac.plannedOperations(node)) > 0:
 			err = errNotLeader
 		}
 		return err

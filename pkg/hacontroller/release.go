@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -27,9 +24,13 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 	if _, annotated := node.Annotations[volume.AnnotationUnfence]; annotated && !unfence {
 		return hac.refuseUnfence(ctx, l)
 	}
-	moving := sets.New[string]()
+	moving, denied := sets.New[string](), sets.New[string]()
 	for _, op := range ops {
-		moving.Insert(op.pvs...)
+		if op.next.denied {
+			denied.Insert(op.pvs...)
+		} else {
+			moving.Insert(op.pvs...)
+		}
 	}
 	for _, va := range l.attachments() {
 		if volume.Fenced(va) {
@@ -50,7 +51,7 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 	if rec, err = hac.withHandles(ctx, rec); err != nil {
 		return err
 	}
-	left := hac.remainingHold(node, rec, moving.Has)
+	left := hac.remainingHold(node, rec, moving, denied)
 	if len(left.Volumes) > 0 && slices.Equal(left.Volumes, rec.Volumes) {
 		if unfence {
 			hac.refuse(ctx, node, ReasonUnfenceWaits, UnfenceWaitsEventReason)
@@ -202,15 +203,15 @@ func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.He
 
 // remainingHold returns the part of the record that must stay. Volumes that are being moved always
 // stay. The unfence annotation releases all others. Otherwise a volume stays fenced until the node is
-// clean, and is then released once it has recovered, even if it is in use.
-func (hac *HAController) remainingHold(node *v1.Node, rec volume.HoldRecord, moving func(pv string) bool) volume.HoldRecord {
+// clean, and is then released once it has recovered, even if it is in use, or while its pods are denied to leave.
+func (hac *HAController) remainingHold(node *v1.Node, rec volume.HoldRecord, moving, denied sets.Set[string]) volume.HoldRecord {
 	unfence := unfenceReason(node) != ""
 	left := rec
 	left.Volumes = nil
 	for _, v := range rec.Volumes {
-		if !moving(v.PV) {
+		if !moving.Has(v.PV) {
 			v.Fenced = v.Fenced && !hac.clean(node, rec, v)
-			if unfence || !v.Fenced && kube.NodeReady(node) && (hac.recovered == nil || hac.recovered(v.Handle, node.Name)) {
+			if unfence || !v.Fenced && kube.NodeReady(node) && (denied.Has(v.PV) || hac.recovered == nil || hac.recovered(v.Handle, node.Name)) {
 				continue
 			}
 		}
@@ -235,126 +236,4 @@ func unfenceDone(node *v1.Node, driver string, left volume.HoldRecord) bool {
 		}
 	}
 	return true
-}
-
-// outOfServiceMax limits how long the taint stays after the last volume was held. It is below the five
-// minutes after which Kubernetes evicts a failed node's other pods.
-const outOfServiceMax = 3 * time.Minute
-
-func isOutOfService(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService }
-
-func isOurOutOfService(t v1.Taint) bool {
-	return isOutOfService(t) && t.Value == volume.OutOfServiceValue
-}
-
-// syncOutOfService saves the replacement pods up to a minute. kube-controller-manager checks a failed
-// node's attachments once a minute, but immediately if the node has the out-of-service taint.
-//
-// The taint also makes Kubernetes detach all volumes of the node and delete its terminating pods, so
-// it is set only if there are no such volumes or pods.
-func (hac *HAController) syncOutOfService(ctx context.Context, l *live) error {
-	node := l.node
-	if node == nil {
-		return nil
-	}
-	tainted := ourOutOfService(node)
-	if !tainted && slices.ContainsFunc(node.Spec.Taints, isOutOfService) {
-		return nil
-	}
-	wanted := !l.ready() && onlyFencedReported(node, hac.clock.Now())
-	if wanted && !tainted {
-		attached, err := hac.anyAttached(ctx, node.Name)
-		if err != nil {
-			return err
-		}
-		wanted = !attached
-	}
-	if wanted {
-		if err := hac.listPods(ctx, l, node.Name); err != nil {
-			return err
-		}
-		wanted = !l.terminating()
-	}
-	if wanted == tainted {
-		return nil
-	}
-	// Once for each hold: another driver's ha-sidecar may have removed it for reasons of its own.
-	hold := node.Annotations[volume.HoldKey(hac.driver)]
-	if last, _ := hac.outOfServiceFor.Load(node.Name); wanted && last == hold {
-		return nil
-	}
-	// NoSchedule, since NoExecute would evict pods.
-	taints := slices.DeleteFunc(slices.Clone(node.Spec.Taints), isOurOutOfService)
-	if wanted {
-		taints = append(taints, v1.Taint{Key: v1.TaintNodeOutOfService, Value: volume.OutOfServiceValue, Effect: v1.TaintEffectNoSchedule})
-	}
-	patch := newNodePatch(node)
-	patch.setTaints(taints)
-	patch.requireVersion()
-	updated, err := hac.patchNode(ctx, patch)
-	if err != nil {
-		return fmt.Errorf("changing the taint %s of node %s: %w", v1.TaintNodeOutOfService, node.Name, err)
-	}
-	if wanted {
-		hac.outOfServiceFor.Store(node.Name, hold)
-	}
-	l.putNode(updated, hac.driver)
-	return nil
-}
-
-func ourOutOfService(node *v1.Node) bool {
-	return slices.ContainsFunc(node.Spec.Taints, isOurOutOfService)
-}
-
-// onlyFencedReported reports whether a node still has volumes according to its status, and
-// all of them were fenced, by whatever driver's ha-sidecar.
-func onlyFencedReported(node *v1.Node, now time.Time) bool {
-	fenced, recent := map[v1.UniqueVolumeName]bool{}, false
-	for key := range node.Annotations {
-		driver, ok := strings.CutPrefix(key, volume.HoldKey(""))
-		rec, err := holdRecordOf(node, driver)
-		if !ok || err != nil || kube.Rebooted(node, rec) {
-			continue
-		}
-		for _, v := range rec.Volumes {
-			fenced[volume.UniqueName(driver, v.Handle)] = v.Fenced
-			recent = recent || now.Sub(rec.HeldSince(v).Time) < outOfServiceMax
-		}
-	}
-	return recent && len(node.Status.VolumesAttached) > 0 &&
-		!slices.ContainsFunc(node.Status.VolumesAttached, func(a v1.AttachedVolume) bool { return !fenced[a.Name] }) &&
-		!slices.ContainsFunc(node.Status.VolumesInUse, func(name v1.UniqueVolumeName) bool { return !fenced[name] })
-}
-
-// terminating reports whether a pod of the node is being deleted.
-func (l *live) terminating() bool {
-	for _, pod := range l.pods {
-		if pod.DeletionTimestamp != nil {
-			return true
-		}
-	}
-	return false
-}
-
-// attachmentsPerPage limits the memory of a list. It cannot be filtered by node, so when nodes fail
-// together each worker would hold all VolumeAttachments of the cluster.
-const attachmentsPerPage = 2000
-
-// anyAttached reports whether the node has a VolumeAttachment, of whatever driver.
-func (hac *HAController) anyAttached(ctx context.Context, node string) (bool, error) {
-	if len(hac.caches.vasByNode(node)) > 0 {
-		return true, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
-	defer cancel()
-	for page := (metav1.ListOptions{Limit: attachmentsPerPage}); ; {
-		vas, err := hac.client.StorageV1().VolumeAttachments().List(ctx, page)
-		if err != nil {
-			return true, fmt.Errorf("listing VolumeAttachments: %w", err)
-		}
-		found := slices.ContainsFunc(vas.Items, func(va storagev1.VolumeAttachment) bool { return va.Spec.NodeName == node })
-		if page.Continue = vas.Continue; found || page.Continue == "" {
-			return found, nil
-		}
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -13,16 +14,18 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 )
 
 // removePods marks the pods Failed and deletes them. The node cannot write
 // their volumes any more, so nothing is lost by not waiting for it.
 func (hac *HAController) removePods(ctx context.Context, l *live, op *operation) error {
 	op.outdated = true
+	op.progress.watchForEnd(op, time.Time{})
 	hac.reached(ctx, op.progress, op.pvs, MilestoneFenced) // if the fence was excused
 	note := hac.fencedNote(l, op)
 	return forEach(ctx, hac.metrics, op.pods, func(pod *v1.Pod) error {
-		if forced(pod) {
+		if isForced(pod) {
 			return nil
 		}
 		if err := hac.markFailed(ctx, op, pod); err != nil {
@@ -42,7 +45,7 @@ func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.
 	if kube.Finished(pod) {
 		return nil
 	}
-	err := hac.failPod(ctx, pod, op.record.Reason)
+	err := hac.failPod(ctx, pod, op.describeFailure())
 	switch {
 	case err == nil, apierrors.IsNotFound(err):
 		return nil
@@ -50,7 +53,7 @@ func (hac *HAController) markFailed(ctx context.Context, op *operation, pod *v1.
 		klog.FromContext(ctx).Error(err, "Failed to mark a pod as disrupted, deleting it anyway", "pod", klog.KObj(pod))
 		return nil
 	}
-	return fmt.Errorf("marking pod %s as disrupted: %w", podName(pod), err)
+	return fmt.Errorf("marking pod %s as disrupted: %w", move.PodName(pod), err)
 }
 
 // failPod marks the pod Failed, so that Jobs and other owners see a disruption
@@ -93,7 +96,7 @@ func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod, note stri
 	case apierrors.IsNotFound(err):
 		return false, nil
 	case err != nil: // a conflict: the pod of this UID is gone, which the next read shows
-		return false, fmt.Errorf("deleting pod %s: %w", podName(pod), err)
+		return false, fmt.Errorf("deleting pod %s: %w", move.PodName(pod), err)
 	}
 	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, note)
 	return true, nil

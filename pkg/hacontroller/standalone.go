@@ -27,13 +27,13 @@ type standaloneRequest struct {
 }
 
 // requestStandalone stores a request for pv, if there is anything to move, and adds its node to nodes.
-func (hac *HAController) requestStandalone(ctx context.Context, pv string, received time.Time, nodes sets.Set[string]) {
+func (hac *HAController) requestStandalone(ctx context.Context, pv string, nodes sets.Set[string]) {
 	r, why := hac.bind(ctx, pv)
 	if r == nil {
 		klog.FromContext(ctx).Info("Ignored a failing volume", "persistentVolume", pv, "reason", why)
 		return
 	}
-	r.received = received
+	r.received = hac.clock.Now()
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
 	if old := hac.standalone[pv]; old != nil && old.va == r.va { // the same failover continues
@@ -73,7 +73,7 @@ func (hac *HAController) bind(ctx context.Context, pv string) (r *standaloneRequ
 
 // standaloneOn lists the node's requests whose attachments exist, and drops the others.
 func (hac *HAController) standaloneOn(node string) (requests []*standaloneRequest) {
-	attached := hac.attachedTo(node)
+	attached := hac.cachedUIDs(node)
 	hac.mu.Lock()
 	defer hac.mu.Unlock()
 	for pv, r := range hac.standalone {
@@ -150,7 +150,7 @@ func (hac *HAController) moveStandalone(ctx context.Context, r *standaloneReques
 		hac.finishStandalone(ctx, r)
 		return nil
 	}
-	p := hac.progressOf(va.UID, va.Spec.NodeName, r.received)
+	p := hac.progressOf(progressKey{va.Spec.NodeName, r.pv, va.UID}, r.received)
 	users, err := hac.liveUsers(ctx, r.pv, va)
 	if err != nil {
 		return err
@@ -199,10 +199,8 @@ func (hac *HAController) vetoStandalone(r *standaloneRequest, users []*v1.Pod) (
 			return pod, ReasonNotSelected
 		case !r.pods.Has(pod.UID):
 			return pod, ReasonReplaced
-		case hac.strict:
-			if reason := outOfScope(pod); reason != "" {
-				return pod, reason
-			}
+		case hac.checkScope(pod) != "":
+			return pod, hac.checkScope(pod)
 		}
 	}
 	return nil, ""
@@ -211,7 +209,7 @@ func (hac *HAController) vetoStandalone(r *standaloneRequest, users []*v1.Pod) (
 // deleteStandalone deletes the pods that are not deleted yet.
 func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, r *standaloneRequest, users []*v1.Pod) error {
 	return forEach(ctx, hac.metrics, users, func(pod *v1.Pod) error {
-		if forced(pod) {
+		if isForced(pod) {
 			return nil
 		}
 		deleted, err := hac.forceDelete(ctx, pod, "")

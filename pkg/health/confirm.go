@@ -73,21 +73,6 @@ func (t *tracker) advance(now time.Time) []check {
 	return checks
 }
 
-// podsDueUntil reports whether a pod check becomes due in (now, until].
-func (t *tracker) podsDueUntil(now, until time.Time) bool {
-	if next, ok := t.timers.next(); !ok || next.After(until) {
-		return false
-	}
-	for _, e := range t.entries {
-		for o, obs := range e.observations {
-			if o.source == volume.SourcePodStatus && obs.due.After(now) && !obs.due.After(until) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 // verify applies the result of a check. It confirms an observation if the live object agrees and is not
 // stale.
 func (t *tracker) verify(result checkResult, now time.Time) {

@@ -39,11 +39,21 @@ func (m *Monitor) addEventHandlers() (remove func(), delivered []cache.InformerS
 
 func (m *Monitor) handlers(k kind) cache.ResourceEventHandler {
 	return kube.OnChange(func(before, after metav1.Object) {
+		obj := cmp.Or(after, before)
 		// A deleted pod may have observations even if its last state has no health status.
 		podDeleted := k == kindPod && after == nil
 		if podDeleted || (m.relevant(before) || m.relevant(after)) && !unchanged(before, after) {
-			obj := cmp.Or(after, before)
 			m.queue.add(item{kind: k, namespace: obj.GetNamespace(), name: obj.GetName()})
+		}
+		switch obj := obj.(type) {
+		case *v1.Node:
+			if after == nil && !kube.NodeReady(obj) {
+				m.queue.add(item{kind: kindLostNode, name: obj.Name})
+			}
+		case *v1.Pod:
+			if m.mayBeDown(obj.Spec.NodeName) {
+				m.queue.add(item{kind: kindNode, name: obj.Spec.NodeName})
+			}
 		}
 	})
 }
@@ -87,6 +97,8 @@ const (
 	kindCSINode kind = "csinode"
 	kindLease   kind = "lease"
 	kindNode    kind = "node"
+	// kindLostNode is a Node that was deleted while it was not Ready.
+	kindLostNode kind = "lost-node"
 )
 
 // item names an object that changed.

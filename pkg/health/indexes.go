@@ -24,6 +24,7 @@ type listers struct {
 	leases   coordinationlisters.LeaseLister
 
 	podsByClaim kube.Index[v1.Pod]
+	podsByNode  kube.Index[v1.Pod]
 }
 
 func (l *listers) claim(namespace, name string) *v1.PersistentVolumeClaim {

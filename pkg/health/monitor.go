@@ -47,16 +47,13 @@ type Monitor struct {
 	unreported    int // volumes that the last sweep did not cover
 	hasSwept      bool
 	inFlight      sync.WaitGroup
-	// podChecks wait, by node, for the next read of its pods.
-	podChecks map[string]checkBatch
-	podReads  map[string]bool
 	// mountWaits are the pods whose mounts were reported to fail.
 	mountWaits map[origin]mountWait
 
 	queue     *changeQueue
 	swept     chan sweepResult
 	mounts    chan mountReport
-	results   chan []checkResult
+	results   chan checkResult
 	readSlots chan struct{} // semaphore for live reads
 	writer    *claimWriter  // created by Run; nil with DisableClaimStatus
 
@@ -67,7 +64,9 @@ type Monitor struct {
 
 	// failed maps each node that is down to the last renewTime of its Lease.
 	failed sync.Map
-	server availability
+	// overdue has the sorted names of the nodes that do not renew their Leases.
+	overdue atomic.Pointer[[]string]
+	server  availability
 
 	changed chan struct{}
 	current atomic.Pointer[snapshot] // nil until Run has read the caches
@@ -83,6 +82,10 @@ func New(cfg Config) (*Monitor, error) {
 		return nil, err
 	}
 	podsByClaim, err := kube.PodsByClaim(cfg.Informers.Core().V1().Pods().Informer())
+	if err != nil {
+		return nil, fmt.Errorf("health: %w", err)
+	}
+	podsByNode, err := kube.PodsByNode(cfg.Informers.Core().V1().Pods().Informer())
 	if err != nil {
 		return nil, fmt.Errorf("health: %w", err)
 	}
@@ -103,6 +106,7 @@ func New(cfg Config) (*Monitor, error) {
 			leases:   coordinationlisters.NewLeaseLister(cfg.LeaseInformer.GetIndexer()),
 
 			podsByClaim: podsByClaim,
+			podsByNode:  podsByNode,
 		},
 		tracker: newTracker(rules{
 			confirmations: cfg.Confirmations,
@@ -123,9 +127,7 @@ func New(cfg Config) (*Monitor, error) {
 		queue:       newChangeQueue(),
 		mounts:      make(chan mountReport),
 		swept:       make(chan sweepResult),
-		results:     make(chan []checkResult),
-		podChecks:   map[string]checkBatch{},
-		podReads:    map[string]bool{},
+		results:     make(chan checkResult),
 		readSlots:   make(chan struct{}, maxReads),
 		changed:     make(chan struct{}, 1),
 	}
@@ -189,7 +191,7 @@ func (m *Monitor) Verdicts() []volume.Verdict {
 	return nil
 }
 
-// Changed signals that the verdicts have changed since the last receive.
+// Changed signals that the verdicts or the overdue nodes have changed since the last receive.
 func (m *Monitor) Changed() <-chan struct{} { return m.changed }
 
 // Recovered reports whether the volume has no adverse status on the node: confirmed, unconfirmed or
@@ -215,7 +217,7 @@ const panicPause = time.Second
 // idle is how long the loop sleeps when nothing is due.
 const idle = time.Hour
 
-// leaseCheckInterval is how often the Leases of the nodes with volumes are checked.
+// leaseCheckInterval is how often the Leases of the nodes are checked.
 const leaseCheckInterval = time.Second
 
 // loop is the event loop, the only goroutine that uses the tracker.
@@ -242,7 +244,7 @@ func (m *Monitor) loop(ctx context.Context) {
 		case r := <-m.mounts:
 			work = func() { m.handleMountReport(r) }
 		case a := <-m.results:
-			work = func() { m.handleCheckResults(ctx, a) }
+			work = func() { m.handleCheckResult(ctx, a) }
 		case <-leases.C():
 			work = func() { m.checkLeases(m.cfg.Clock.Now()); m.checkReports(m.cfg.Clock.Now()) }
 		case <-monitors.C():
@@ -279,10 +281,7 @@ func (m *Monitor) publish(ctx context.Context, always bool) {
 	if len(changes) > 0 || always {
 		s := m.tracker.snapshot()
 		m.current.Store(s)
-		select {
-		case m.changed <- struct{}{}:
-		default:
-		}
+		m.signalChange()
 		m.updateGauges(s)
 	}
 	for _, change := range changes {
@@ -295,5 +294,12 @@ func (m *Monitor) publish(ctx context.Context, always bool) {
 		for _, pv := range m.volumes.of(change.handle) {
 			m.writer.want(pv, change.conditions, m.cfg.Clock.Now())
 		}
+	}
+}
+
+func (m *Monitor) signalChange() {
+	select {
+	case m.changed <- struct{}{}:
+	default:
 	}
 }

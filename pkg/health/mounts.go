@@ -20,9 +20,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// The node monitor checks only mounted volumes, and a kubelet's report moves no pod that waits for its mount.
-// A pod that returns to a node whose path to the volume is still broken would therefore wait forever. So its
-// events about failed mounts count as a report, but only on nodes where the volume has failed before.
+// The node monitor checks only mounted volumes, and a kubelet's report alone moves no pod that waits for its
+// mount. A pod on a node whose path to the volume is broken would therefore wait forever. So its events about
+// failed mounts count as a report, on nodes where the volume has failed before or the kubelet reports it.
 
 const (
 	// reasonFailedMount and, for a raw block volume, reasonFailedMap are the reasons of the kubelet's
@@ -61,7 +61,7 @@ func (m *Monitor) checkMounts(ctx context.Context) error {
 	pvs, _ := m.listers.pvs.List(labels.Everything()) // listers do not fail
 	suspects := map[volume.Handle][]string{}
 	for _, s := range m.Statuses() {
-		if s.Suspect() && s.Confirmed {
+		if s.Suspect() && s.Confirmed || s.Source == volume.SourcePodStatus && strings.HasPrefix(s.Message, beforeMount) {
 			suspects[s.Key.Handle] = append(suspects[s.Key.Handle], s.Key.Node)
 		}
 	}

@@ -45,8 +45,8 @@ func (m *Monitor) syncNodeReport(ctx context.Context, csiNode *storagev1.CSINode
 	fenced := m.fencedOn(csiNode.Name)
 	var readings []volume.Reading
 	for _, r := range m.reportReadings(report, csiNode.Name, now) {
-		if fenced.Has(r.Key.Handle) && !r.Healthy() {
-			continue // The fence causes these errors, so they say nothing about the node.
+		if fenced.Has(r.Key.Handle) && !r.Healthy() && !m.inUse(r.Key) {
+			continue // The fence causes these errors, so they matter only to a pod that is still there.
 		}
 		// Ignore unknown volumes, and keep nothing for volumes that were healthy all along.
 		attached := m.tracker.attached.Has(r.Key)

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -68,36 +69,64 @@ func nodeReadings(why string, keys []volume.Key, now time.Time) []volume.Reading
 	return readings
 }
 
+// volumesOn lists the driver's volumes that a node may use: those with a VolumeAttachment, whether it is
+// attached yet or not, and those of its pods.
+func (m *Monitor) volumesOn(node string) (keys []volume.Key) {
+	for _, name := range m.attachments.byNode[node] {
+		keys = append(keys, m.attachments.byName[name].key)
+	}
+	for _, pod := range m.listers.podsByNode(node) {
+		for name := range kube.ClaimNames(pod) {
+			if pv, _ := volumeOfPod(pod, name, &m.listers); handleOf(m.cfg.DriverName, pv) != "" {
+				keys = append(keys, volume.Key{Handle: handleOf(m.cfg.DriverName, pv), Node: node})
+			}
+		}
+	}
+	return keys
+}
+
+// mayBeDown reports whether a change of a node's pods can change what counts as inaccessible from it.
+func (m *Monitor) mayBeDown(name string) bool {
+	node, err := m.listers.nodes.Get(name)
+	return name != "" && (err != nil || stoppedResponding(node) || slices.Contains(m.Overdue(), name))
+}
+
+// syncLostNode counts a Node as down that was deleted while it was not Ready, as a spot instance is. If it
+// was Ready, its kubelet unmounts the volumes when Kubernetes deletes the pods.
+func (m *Monitor) syncLostNode(name string, now time.Time) {
+	if _, err := m.listers.nodes.Get(name); err != nil {
+		m.observeDown(name, nil, m.volumesOn(name), now)
+	}
+}
+
+// observeDown reports volumes as inaccessible from a node, which is nil if it was deleted.
+func (m *Monitor) observeDown(name string, node *v1.Node, keys []volume.Key, now time.Time) {
+	o := origin{source: volume.SourceNode, object: name}
+	m.tracker.observeObject(o, nodeReadings(whyDown(node), keys, now), now)
+	if node == nil || m.cfg.FailedByLease || stoppedResponding(node) { // else it cannot be confirmed yet
+		m.tracker.checkNow(o, now)
+	}
+}
+
 func (m *Monitor) syncNode(name string, now time.Time) {
 	o := origin{source: volume.SourceNode, object: name}
 	node, err := m.listers.nodes.Get(name)
 	if err != nil {
-		// Deleting a Node that is down is not a recovery: its observations end with its VolumeAttachments. For
-		// a healthy Node, Kubernetes deletes the pods and detaches the volumes.
+		// Deleting a Node that is down is not a recovery: its observations end when its volumes have left.
 		m.failed.Delete(name)
-		m.tracker.observeObject(o, nodeReadings(whyDown(nil), slices.Collect(maps.Keys(m.tracker.byOrigin[o])), now), now)
-		m.tracker.checkNow(o, now)
+		m.observeDown(name, nil, slices.DeleteFunc(m.volumesOn(name), func(key volume.Key) bool { return !m.tracker.byOrigin[o].Has(key) }), now)
 		return
 	}
-	var keys []volume.Key
 	_, failed := m.failed.Load(name)
 	// A node that failed by its Ready condition also recovers by that condition alone.
 	if stoppedResponding(node) || m.leases.expired(name, now) && (m.cfg.FailedByLease || !failed) {
-		for _, at := range m.attachments.on(name) {
-			keys = append(keys, at.key)
-		}
-		m.tracker.observeObject(o, nodeReadings(whyDown(node), keys, now), now)
-		if m.cfg.FailedByLease || stoppedResponding(node) { // else it cannot be confirmed yet
-			m.tracker.checkNow(o, now)
-		}
+		m.observeDown(name, node, m.volumesOn(name), now)
 		return
 	}
 	m.failed.Delete(name)
 	// The node is back. A healthy reading clears its observations and suspicions, and is then withdrawn
 	// because the volumes were not checked.
-	for key := range m.tracker.byOrigin[o] {
-		keys = append(keys, key)
-	}
+	keys := slices.Collect(maps.Keys(m.tracker.byOrigin[o]))
 	for _, handle := range m.tracker.suspected(name, volume.SourceNode) {
 		keys = append(keys, volume.Key{Handle: handle, Node: name})
 	}
@@ -105,16 +134,30 @@ func (m *Monitor) syncNode(name string, now time.Time) {
 	m.tracker.observeObject(o, nil, now)
 }
 
-// checkLeases finds nodes with volumes whose Leases have expired. By default they stay unconfirmed
-// until Ready is Unknown. The circuit breaker needs them sooner, because nodes that fail together do
-// not become Unknown together.
+// checkLeases finds the nodes whose Leases have expired. By default their volumes stay unconfirmed until
+// Ready is Unknown. The circuit breaker needs them sooner, because nodes that fail together do not become
+// Unknown together.
 func (m *Monitor) checkLeases(now time.Time) {
-	for node := range m.attachments.byNode {
-		if m.leases.expired(node, now) && !m.tracker.hasObservations(origin{source: volume.SourceNode, object: node}) {
+	var overdue []string
+	for node := range m.leases.nodes {
+		if m.leases.expired(node, now) {
+			overdue = append(overdue, node)
+		}
+	}
+	if slices.Sort(overdue); !slices.Equal(overdue, m.Overdue()) {
+		m.overdue.Store(&overdue)
+		m.signalChange()
+	}
+	for _, node := range overdue {
+		if !m.tracker.hasObservations(origin{source: volume.SourceNode, object: node}) {
 			m.syncNode(node, now)
 		}
 	}
 }
+
+// Overdue returns the sorted names of the nodes that no longer renew their Leases, whether Kubernetes has
+// noticed or not. The slice is read-only.
+func (m *Monitor) Overdue() []string { return ptr.Deref(m.overdue.Load(), nil) }
 
 // NodeFailed reports whether a node has failed by its Lease, which is read from the API
 // server. Its Ready condition may not show it yet.

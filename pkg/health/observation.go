@@ -162,6 +162,7 @@ func (e *entry) status(key volume.Key) Status {
 	status.Remount = status.State == volume.StateInaccessible && !status.Suspect()
 	for o, obs := range e.observations {
 		status.Remount = status.Remount && (obs.state != volume.StateInaccessible || obs.remounts())
+		status.OnNetwork = status.OnNetwork || obs.worst.OnNetwork
 		status.MountFails = status.MountFails || o.source == volume.SourceMount && obs.failing()
 	}
 	return status

@@ -42,6 +42,8 @@ func (m *Monitor) syncObject(ctx context.Context, i item, now time.Time) {
 		m.syncLease(i, now)
 	case kindNode:
 		m.syncNode(i.name, now)
+	case kindLostNode:
+		m.syncLostNode(i.name, now)
 	}
 }
 
@@ -141,12 +143,14 @@ func (m *Monitor) syncAttachment(ctx context.Context, name string, now time.Time
 		pv:       pvName,
 		attached: va.Status.Attached,
 	}
-	before := m.attachments.byName[name]
+	before, known := m.attachments.byName[name]
 	m.attachments.put(name, at)
 	m.tracker.attach(at.key)
 	if before.attached != at.attached {
 		m.syncCSINode(ctx, at.key.Node, now)
-		m.syncNode(at.key.Node, now)
+	}
+	if !known {
+		m.queue.add(item{kind: kindNode, name: at.key.Node})
 	}
 }
 

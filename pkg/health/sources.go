@@ -54,12 +54,15 @@ func podReadings(driver string, pod *v1.Pod, known objects, now time.Time) (read
 // before the mount is confirmed only after that, because the kubelet does not rewrite one that still holds.
 const kubeletProbesWithin = 75 * time.Second
 
+// beforeMount begins the message of a condition that markUnmounted has changed.
+const beforeMount = "reported inaccessible while the pod waits for its volumes"
+
 // markUnmounted keeps the conditions of a volume that is not mounted yet from moving a pod. The kubelet probes
 // from its first attempt to mount, and a confirmed failure would evict the pod as soon as the mount succeeds.
 func markUnmounted(conditions []volume.Condition) {
 	for i := range conditions {
 		if c := &conditions[i]; c.Kind == volume.Inaccessible {
-			c.Kind, c.Message = volume.Degraded, strings.TrimSuffix("reported inaccessible while the pod waits for its volumes: "+c.Message, ": ")
+			c.Kind, c.Message = volume.Degraded, strings.TrimSuffix(beforeMount+": "+c.Message, ": ")
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -218,19 +219,20 @@ func (s *states) report(now time.Time) (reports []volume.VolumeReport) {
 	for handle, v := range s.volumes {
 		switch {
 		case v.condition != nil:
-			byCondition[*v.condition] = append(byCondition[*v.condition], handle)
+			c := *v.condition
+			c.OnNetwork = slices.ContainsFunc(v.targets, func(t target) bool { return t.mount != nil && move.IsNetworkFilesystem(t.mount.FSType) })
+			byCondition[c] = append(byCondition[c], handle)
 		case v.recovered(now):
 			recovered = append(recovered, handle)
 		}
 	}
-	conditions := slices.SortedFunc(maps.Keys(byCondition), func(a, b volume.Condition) int {
-		return cmp.Or(cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Message, b.Message), cmp.Compare(a.Kind, b.Kind))
-	})
-	for _, c := range conditions {
-		handles := byCondition[c]
+	for c, handles := range byCondition {
 		slices.Sort(handles)
 		reports = append(reports, volume.VolumeReport{Handles: handles, Condition: &c})
 	}
+	slices.SortFunc(reports, func(a, b volume.VolumeReport) int {
+		return cmp.Or(cmp.Compare(a.Condition.Reason, b.Condition.Reason), cmp.Compare(a.Condition.Message, b.Condition.Message), cmp.Compare(a.Handles[0], b.Handles[0]))
+	})
 	if len(recovered) > 0 {
 		slices.Sort(recovered)
 		reports = append(reports, volume.VolumeReport{Handles: recovered})

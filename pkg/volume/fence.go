@@ -102,17 +102,26 @@ func ParseHoldRecord(value string) (HoldRecord, error) {
 	return rec, nil
 }
 
-// Target is one VolumeAttachment of a closure and the pods that go with it.
-// A closure is, on one failing node: the pods that use the failing volume, all
-// volumes of those pods, and all pods there that use those.
+// Target is one volume of a closure and the pods that go with it. A closure is, on one failing node: the
+// pods that use the failing volume and may move, all volumes of those pods, and so on.
 type Target struct {
 	// PV is the name of the PersistentVolume.
 	PV string `json:"pv"`
 	// Node is the name of the node that loses the volume.
 	Node string `json:"node"`
 	// VolumeAttachmentUID binds the target to one attachment: a re-created one
-	// has the same name and another UID.
+	// has the same name and another UID. It is empty if the driver has no attachments.
 	VolumeAttachmentUID types.UID `json:"volumeAttachmentUID"`
-	// PodUIDs are the pods on Node that use the volume.
+	// PodUIDs are the pods on Node that use the volume and leave.
 	PodUIDs []types.UID `json:"podUIDs,omitempty"`
+
+	// The fields below matter only until a FenceRecord is written, and are no part of it.
+
+	// StayingPodUIDs are the pods on Node that use the volume, cannot move, and keep no other pod from moving.
+	StayingPodUIDs []types.UID `json:"-"`
+	// NodeFailed is true if the move was decided for a node that does not respond. It is void once the node does.
+	NodeFailed bool `json:"-"`
+	// NoFence is why the pods must not be deleted behind a fence. They may still be evicted, or deleted from a
+	// machine that is off.
+	NoFence string `json:"-"`
 }

@@ -2,8 +2,8 @@ package volume
 
 // Annotations and labels that users set.
 const (
-	// ScopeKey is read on a pod (annotation over label), else on its namespace:
-	// "enabled" or "disabled".
+	// ScopeKey is read on a pod, its claims and its StatefulSet, else on its namespace, as an annotation or
+	// else a label: "enabled" or "disabled".
 	ScopeKey = "ha-sidecar.io/failover"
 	// AnnotationAllowUnsafe on a pod, "true": move it although it also uses a
 	// volume that we cannot fence.
@@ -34,8 +34,8 @@ const (
 	AnnotationNodeID = "csi.alpha.kubernetes.io/node-id"
 )
 
-// OutOfServiceValue is the value of the taint node.kubernetes.io/out-of-service when ha-sidecar sets
-// it. Such a taint is not evidence about the machine, and is not a fence.
+// OutOfServiceValue is the value of the taint node.kubernetes.io/out-of-service as older versions of
+// ha-sidecar set it. Such a taint is not evidence about the machine, and is removed.
 const OutOfServiceValue = "ha-sidecar"
 
 // HoldKey is the key of the NoSchedule taint, and of the Node annotation with

@@ -37,6 +37,8 @@ type Condition struct {
 	Reason string `json:"reason,omitempty"`
 	// Message is for people, valid UTF-8, 1024 bytes at most.
 	Message string `json:"message,omitempty"`
+	// OnNetwork is true if the node has the volume mounted as a network filesystem.
+	OnNetwork bool `json:"onNetwork,omitempty"`
 }
 
 // Source is where a reading comes from.

@@ -52,16 +52,17 @@ type Verdict struct {
 	// SuspectUntil is set once the key is no longer observed, because its VolumeAttachment or the affected
 	// pod is gone. Until then the node is not trusted with the volume.
 	SuspectUntil time.Time
-	// MountFails is true if a pod on the node is confirmed to be stuck mounting the volume. Such a pod may
-	// be moved before it has started.
+	// MountFails is true if a pod on the node is confirmed to be stuck mounting the volume.
 	MountFails bool
 	// Remount is true if only the mount has failed. The node may use the volume again after unmounting it.
 	Remount bool
 	// Stalled is true if I/O hangs and no error is confirmed. The storage may still ride that out.
 	Stalled bool
-	Reason  string
-	Message string
-	Source  Source
+	// OnNetwork is true if the node has reported the volume as a network filesystem.
+	OnNetwork bool
+	Reason    string
+	Message   string
+	Source    Source
 }
 
 // FailsFromNode reports whether the volume is confirmed inaccessible from one node, the only verdict

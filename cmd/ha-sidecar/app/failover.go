@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
@@ -25,10 +26,11 @@ type FailoverOptions struct {
 	Fence           string
 	MaxFailingNodes string
 	// Policy holds the flags that need no parsing.
-	Policy        failover.Policy
-	EvictDeadline time.Duration
-	EvictGraceMax time.Duration
-	OverridePDB   bool
+	Policy           failover.Policy
+	EvictDeadline    time.Duration
+	EvictGraceMax    time.Duration
+	OverridePDB      bool
+	OverrideWebhooks bool
 	// NodeFailure is nodeNotReady or nodeLease.
 	NodeFailure string
 }
@@ -54,7 +56,11 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&f.EvictGraceMax, "evict-grace-max", f.EvictGraceMax, "longest grace period of evicted pods")
 	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how a failed node is detected: notready or lease")
 	fs.StringVar((*string)(&f.Policy.TrustShutdown), "trust-shutdown-taint", string(f.Policy.TrustShutdown), "whether the cloud's shutdown taint means off: auto (not on vSphere), always or never")
-	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "at --evict-deadline, fence and delete pods despite a PodDisruptionBudget")
+	fs.BoolVar(&f.Policy.TrustNodeDeletion, "trust-node-deletion", f.Policy.TrustNodeDeletion, "a Node that is deleted while it is not Ready counts as off")
+	fs.DurationVar(&f.Policy.MaintenanceTimeout, "maintenance-timeout", f.Policy.MaintenanceTimeout, "how long pods wait for a cordoned node that is down")
+	fs.StringVar((*string)(&f.Policy.Scope), "failover-scope", string(f.Policy.Scope), "which pods may move: all that have not opted out, or only those that opt-in")
+	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "at --evict-deadline, delete pods gracefully despite a PodDisruptionBudget")
+	fs.BoolVar(&f.OverrideWebhooks, "override-eviction-webhooks", f.OverrideWebhooks, "likewise despite an admission webhook or policy; needs --override-pdb")
 }
 
 func (o *Options) validateFailover(errs *flagErrors) {
@@ -64,6 +70,7 @@ func (o *Options) validateFailover(errs *flagErrors) {
 	errs.addIf(f.NodeFailure != nodeNotReady && f.NodeFailure != nodeLease, "--node-failure=%s: use notready or lease", f.NodeFailure)
 	errs.addIf(f.NodeFailure == nodeLease && f.Fence == string(failover.FenceNone),
 		"--node-failure=lease needs --fence=unpublish or network: while a node is still Ready, only a fence ensures that it has stopped writing")
+	errs.addIf(f.OverrideWebhooks && !f.OverridePDB, "--override-eviction-webhooks needs --override-pdb: a webhook answers first, so a pod that is deleted despite it passes no disruption budget either")
 	errs.addIf(o.CSIAddonsAddress != "" && f.Fence != string(failover.FenceNetwork), "--csi-addons-address needs --fence=network")
 	o.NetworkFence.validate(errs, f.Fence)
 	err := o.policy("driver.example.com").Validate()
@@ -101,8 +108,12 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	if policy.Fence == failover.FenceNetwork && !d.builtFor.networkFence {
 		policy.Fence, policy.FenceProblem = failover.FenceNone, noNetworkFence
 	}
+	statefulSets, err := kube.NewStatefulSetInformer(d.clients.Work)
+	if err != nil {
+		return nil, err
+	}
 	decider, err := failover.New(failover.Config{
-		Policy: policy, Verdicts: c.monitor, Informers: d.shared,
+		Policy: policy, Verdicts: c.monitor, Leases: c.monitor, StatefulSets: statefulSets, Informers: d.shared,
 		Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})
 	if err != nil {
@@ -137,6 +148,12 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	if f.OverridePDB {
 		options = append(options, hacontroller.WithOverridePDB())
+	}
+	if f.OverrideWebhooks {
+		options = append(options, hacontroller.WithOverrideWebhooks())
+	}
+	if policy.TrustNodeDeletion {
+		options = append(options, hacontroller.WithNodeDeletionTrust())
 	}
 	switch policy.Fence {
 	case failover.FenceUnpublish:

@@ -8,6 +8,9 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [csidrivers, storageclasses]
     verbs: [get, list, watch]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list, watch]
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "failover") }}
 {{- if include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
@@ -26,7 +29,7 @@ rules:
     resources: [pods]
     verbs: [delete]
   - apiGroups: [""]
-    resources: [nodes]
+    resources: [nodes, nodes/status]
     verbs: [patch]
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]

@@ -1,0 +1,192 @@
+package move
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Claim is a volume of a pod that refers to a PersistentVolumeClaim.
+type Claim struct {
+	// Volume is the name in the pod's spec.
+	Volume string
+	// PV is nil unless the claim and a PersistentVolume are bound to each other.
+	PV *v1.PersistentVolume
+	// Ours is true if the volume moves with the pod, so that a fence would cover it.
+	Ours bool
+}
+
+// PodName formats a pod as NAMESPACE/NAME.
+func PodName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
+
+// CheckOwner objects to a pod that would not come back elsewhere, or that a deletion does not stop.
+func CheckOwner(pod *v1.Pod) Objection {
+	switch owner := metav1.GetControllerOfNoCopy(pod); {
+	case kube.IsMirror(pod) || owner != nil && owner.Kind == "Node":
+		return Objection{Mirror, "pod " + PodName(pod) + " is static: its kubelet runs it from a file and a deletion does not stop it"}
+	case owner != nil && owner.Kind == "DaemonSet":
+		return Objection{DaemonSet, "pod " + PodName(pod) + " belongs to a DaemonSet and would be recreated on the same node"}
+	case owner == nil && !Allows(pod, volume.AnnotationAllowOwnerless):
+		return Objection{Ownerless, "pod " + PodName(pod) + " has no controller to recreate it" + ignoredValue(pod, volume.AnnotationAllowOwnerless)}
+	}
+	return Objection{}
+}
+
+// Allows reports whether the pod has an annotation that waives a check.
+func Allows(pod *v1.Pod, annotation string) bool { return pod.Annotations[annotation] == "true" }
+
+// ignoredValue names the value of an annotation that waives nothing.
+func ignoredValue(pod *v1.Pod, annotation string) string {
+	if value, ok := pod.Annotations[annotation]; ok {
+		return fmt.Sprintf(" (%s is %q, not \"true\")", annotation, value)
+	}
+	return ""
+}
+
+// Values of volume.ScopeKey.
+const (
+	scopeEnabled  = "enabled"
+	scopeDisabled = "disabled"
+)
+
+// Scope is the value of volume.ScopeKey on an object.
+type Scope struct {
+	// Object names the object for people.
+	Object string
+	Value  string
+}
+
+// ScopeOf reads the annotation of an object, or else its label.
+func ScopeOf(name string, obj metav1.Object) Scope {
+	return Scope{Object: name, Value: cmp.Or(obj.GetAnnotations()[volume.ScopeKey], obj.GetLabels()[volume.ScopeKey])}
+}
+
+// CheckScope objects to a pod if any of the scopes opts it out, or has an unknown value. stated is false if
+// none has a value.
+func CheckScope(pod *v1.Pod, scopes ...Scope) (objection Objection, stated bool) {
+	for _, s := range scopes {
+		switch s.Value {
+		case "":
+		case scopeEnabled:
+			stated = true
+		case scopeDisabled:
+			return Objection{OptedOut, fmt.Sprintf("pod %s is opted out by %s=%s on %s", PodName(pod), volume.ScopeKey, s.Value, s.Object)}, true
+		default:
+			return Objection{ScopeInvalid, fmt.Sprintf("pod %s has %s=%q on %s", PodName(pod), volume.ScopeKey, s.Value, s.Object)}, true
+		}
+	}
+	return Objection{}, stated
+}
+
+// Unfenced says what a pod can write beyond the volumes that move with it, or returns "". The old and the
+// new pod could both write there.
+func Unfenced(pod *v1.Pod, claims []Claim) string {
+	if kube.Finished(pod) || Allows(pod, volume.AnnotationAllowUnsafe) {
+		return ""
+	}
+	var unfenced []string
+	for i := range pod.Spec.Volumes {
+		vol := &pod.Spec.Volumes[i]
+		kind := inlineKind(vol)
+		if j := slices.IndexFunc(claims, func(c Claim) bool { return c.Volume == vol.Name }); j >= 0 {
+			kind = foreignKind(claims[j])
+		}
+		if kind != "" && Writes(pod, vol.Name) {
+			unfenced = append(unfenced, fmt.Sprintf("%s (%s)", vol.Name, kind))
+		}
+	}
+	if len(unfenced) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("pod %s can write to volumes that cannot be fenced: %s%s",
+		PodName(pod), strings.Join(unfenced, ", "), ignoredValue(pod, volume.AnnotationAllowUnsafe))
+}
+
+// inlineKind describes an inline volume that outlives the pod, or returns "" for a harmless one. Unknown
+// types are not harmless.
+func inlineKind(vol *v1.Volume) string {
+	switch src := &vol.VolumeSource; {
+	case src.EmptyDir != nil, src.ConfigMap != nil, src.Secret != nil, src.Projected != nil,
+		src.DownwardAPI != nil, src.Image != nil, src.GitRepo != nil, src.CSI != nil && ptr.Deref(src.CSI.ReadOnly, false):
+		return ""
+	case src.HostPath != nil:
+		return "hostPath " + src.HostPath.Path
+	case src.CSI != nil:
+		return "inline volume of driver " + src.CSI.Driver
+	case src.NFS != nil:
+		return "nfs"
+	case src.ISCSI != nil:
+		return "iscsi"
+	default:
+		return "not attached by this driver"
+	}
+}
+
+// foreignKind describes a claim's volume, or returns "" if it is ours or for readers only.
+func foreignKind(c Claim) string {
+	switch pv := c.PV; {
+	case pv == nil:
+		return "unknown volume"
+	case c.Ours, slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany}):
+		return ""
+	case pv.Spec.CSI != nil:
+		return "driver " + pv.Spec.CSI.Driver
+	case pv.Spec.Local != nil:
+		return "local volume"
+	case pv.Spec.HostPath != nil:
+		return "hostPath volume"
+	default:
+		return "PersistentVolume " + pv.Name
+	}
+}
+
+// Writes reports whether any container of the pod can write to the volume of that name.
+func Writes(pod *v1.Pod, name string) bool {
+	if slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool {
+		return vol.Name == name && vol.PersistentVolumeClaim != nil && vol.PersistentVolumeClaim.ReadOnly
+	}) {
+		return false
+	}
+	mounted := func(mounts []v1.VolumeMount, devices []v1.VolumeDevice) bool {
+		return slices.ContainsFunc(mounts, func(m v1.VolumeMount) bool { return m.Name == name && !m.ReadOnly }) ||
+			slices.ContainsFunc(devices, func(dev v1.VolumeDevice) bool { return dev.Name == name })
+	}
+	container := func(c v1.Container) bool { return mounted(c.VolumeMounts, c.VolumeDevices) }
+	return slices.ContainsFunc(pod.Spec.Containers, container) ||
+		slices.ContainsFunc(pod.Spec.InitContainers, container) ||
+		slices.ContainsFunc(pod.Spec.EphemeralContainers, func(c v1.EphemeralContainer) bool { return mounted(c.VolumeMounts, c.VolumeDevices) })
+}
+
+// Unordered says why the successor of a pod must not mount a volume that has no VolumeAttachment, or
+// returns "". A ReplicaSet starts the successor at once, and even a StatefulSet does not wait until the old
+// node has unstaged the volume. onNetwork is true if the node has reported a network filesystem.
+func Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) string {
+	shared := slices.Contains(pv.Spec.AccessModes, v1.ReadWriteMany) || slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
+	fsType := kube.CSISource(pv).FSType
+	files := ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem) == v1.PersistentVolumeFilesystem
+	switch owner := metav1.GetControllerOfNoCopy(pod); {
+	case Allows(pod, volume.AnnotationAllowUnsafe):
+		return ""
+	case !files || !onNetwork && !IsNetworkFilesystem(fsType) && (!shared || fsType != ""):
+		return fmt.Sprintf("PersistentVolume %s of pod %s has no VolumeAttachment, and is not known to be a network filesystem", pv.Name, PodName(pod))
+	case !shared && (owner == nil || owner.Kind != "StatefulSet"):
+		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start before the pod has stopped", pv.Name, PodName(pod))
+	}
+	return ""
+}
+
+// IsNetworkFilesystem reports whether several nodes can mount a filesystem of this type at once.
+func IsNetworkFilesystem(fsType string) bool {
+	return slices.Contains([]string{
+		"nfs", "nfs4", "cifs", "smb", "smb3", "ceph", "lustre", "beegfs", "gpfs", "wekafs", "9p", "virtiofs",
+		"glusterfs", "fuse.glusterfs", "fuse.ceph-fuse", "fuse.juicefs",
+	}, strings.ToLower(fsType))
+}

@@ -1,0 +1,158 @@
+package move
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Reason names an argument for or against a move. It is a label of metrics, and so never changes.
+type Reason string
+
+// The reasons that this package gives. pkg/failover and pkg/hacontroller name the others.
+const (
+	OptedOut          Reason = "OptedOut"
+	ScopeInvalid      Reason = "ScopeInvalid"
+	DaemonSet         Reason = "DaemonSetPod"
+	Mirror            Reason = "MirrorPod"
+	Ownerless         Reason = "OwnerlessPod"
+	UnorderedMounts   Reason = "UnorderedMounts"
+	CannotStop        Reason = "PodCannotStop"
+	AttachNotRequired Reason = "AttachNotRequired"
+	NoFence           Reason = "NoFence"
+	UnsafeVolume      Reason = "UnsafeVolume"
+)
+
+// Effect is what a reason does to a move. Its values are those of failover.Action.
+type Effect string
+
+const (
+	allows  Effect = "move"
+	delays  Effect = "wait"
+	refuses Effect = "refuse"
+	reports Effect = "report"
+)
+
+// Row explains a reason. Events and docs/reasons.md are made from the rows.
+type Row struct {
+	Reason  Reason
+	Effect  Effect
+	Meaning string
+	// Remedy is what a user can do. It is empty if there is nothing to do.
+	Remedy string
+}
+
+const declareOff = "power the node off and taint it node.kubernetes.io/out-of-service"
+
+var rows = []Row{
+	// The failure.
+	{"ConfirmedInaccessible", allows, "the volume is confirmed to be inaccessible from the node", ""},
+	{"Unconfirmed", delays, "the failure is not confirmed yet", ""},
+	{"Stalled", delays, "I/O hangs without an error, which the storage may ride out", "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
+	{"MaybeEverywhere", delays, "the volume may be inaccessible from every node, which is not confirmed yet", ""},
+	{"VolumeUnusable", refuses, "a volume of the pod has lost data, or is inaccessible from every node", "check the storage system"},
+	{"InaccessibleEverywhere", reports, "the volume may be inaccessible from every node", "a move cannot help, check the storage system"},
+	{"DataLoss", reports, "the driver reports lost data", "a move cannot bring it back, restore from a copy"},
+	{"Degraded", reports, "the volume works with reduced capability, and is not moved", ""},
+	{"Suspect", reports, "the volume failed on the node, and is no longer monitored there", ""},
+	{"NotAttached", reports, "the volume is not attached to the node, and no pod there uses it", ""},
+
+	// The operator's settings.
+	{"ModeOff", reports, "failover is switched off", "--failover-mode=observe shows what it would do"},
+	{"Paused", refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
+	{"Maintenance", delays, "the node is cordoned and does not respond, which suggests maintenance", "to move the pods now, uncordon the node or delete them; to keep them there, annotate the node ha-sidecar.io/paused"},
+	{OptedOut, refuses, "the pod has opted out, or the fence would cut off a pod that has", ""},
+	{"NotOptedIn", refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
+	{ScopeInvalid, refuses, "ha-sidecar.io/failover has an unknown value", "set it to enabled or disabled"},
+	{"PodNotSelected", refuses, "the pod selector does not select the pod, and its volume must not be detached while it runs", ""},
+
+	// The pod.
+	{DaemonSet, refuses, "a pod of a DaemonSet would come back on the same node", ""},
+	{Mirror, refuses, "the pod is static, so only its node can stop it", ""},
+	{Ownerless, refuses, "no controller would recreate the pod", "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
+	{"OwnerlessAllowed", allows, "the pod has no controller, and is annotated to allow its permanent deletion", ""},
+	{"SharedVolume", refuses, "the pod shares a volume that only one node may write with a pod that stays", "see the events of that pod"},
+	{"NowhereToGo", refuses, "no other node can run the pod", ""},
+	{"RequiredPodAffinity", refuses, "the pod must run on the node of a pod that is not moved", "move both by hand, or make the affinity preferred"},
+	{"DestinationUnchecked", allows, "the pod has scheduling constraints that ha-sidecar cannot check", ""},
+
+	// The way.
+	{"OutOfService", allows, "the machine is off", ""},
+	{UnorderedMounts, refuses, "nothing keeps the pod's successor from mounting a volume that the old node still writes", "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
+	{AttachNotRequired, refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", declareOff},
+	{NoFence, refuses, "the node does not respond, so its pods cannot be evicted, and no fence is available", "set --fence, or " + declareOff},
+	{CannotStop, refuses, "the pod has not stopped in time, and no fence is available on a Ready node", "set --fence=unpublish if the driver supports it, or " + declareOff},
+	{"StopStuck", allows, "the pod has not stopped in time, so it is fenced", ""},
+	{UnsafeVolume, refuses, "the pod can write to volumes that cannot be fenced", "mount them read-only, annotate the pod ha-sidecar.io/allow-unsafe-volumes=true, or " + declareOff},
+	{"UnsafeVolumesAllowed", allows, "the pod is annotated to move despite volumes that cannot be fenced", ""},
+	{"PodBeingStopped", delays, "the kubelet is stopping the pod", ""},
+	{"Detaching", delays, "the volume's pods are gone, and Kubernetes still has time to detach it", ""},
+	{"NoUser", reports, "the volume's pods are gone, and no fence is available", ""},
+	{"NotDetached", reports, "the volume's pods are gone, but the node has not unmounted it", "reboot the node, or set --fence"},
+
+	// Objects that are missing or disagree.
+	{"CachesNotSynced", delays, "the caches are not filled yet", ""},
+	{"CSIDriverMissing", refuses, "there is no CSIDriver object, so it is not known whether volumes are attached or a pause is set", "create it"},
+	{"NodeMissing", delays, "the Node was deleted while it was Ready, so Kubernetes removes its pods", ""},
+	{"PersistentVolumeMissing", delays, "no PersistentVolume has the volume's handle", ""},
+	{"ClaimMissing", delays, "a claim or its PersistentVolume does not exist", ""},
+	{"NamespaceMissing", delays, "the pod's Namespace, which may opt out, is not known yet", ""},
+	{"AttachmentMissing", delays, "a volume of the pod has no VolumeAttachment on the node yet", ""},
+	{"ClaimMismatch", refuses, "a PersistentVolume and its claim do not refer to each other", "bind them again"},
+	{"AmbiguousHandle", refuses, "several PersistentVolumes share one handle, so a fence cannot distinguish them", "keep one of them"},
+
+	// The limits.
+	{"AlreadyGranted", allows, "the move has passed the limits before", ""},
+	{"HoldOff", delays, "nothing moves right after a start or a change of leader (--hold-off)", ""},
+	{"StormSuspected", delays, "more nodes seem to be failing than may (--max-failing-nodes)", ""},
+	{"BreakerOpen", delays, "too many nodes failed at once", "check the storage system, and what these nodes have in common; to move this pod now, cordon its node and delete the pod"},
+	{"BreakerHalfOpen", delays, "other pods are being moved as a trial after a mass failure", "to move this pod now, cordon its node and delete the pod"},
+	{"LowerOrdinalFirst", delays, "a lower ordinal of the StatefulSet is moved first", ""},
+	{"HoldLimit", delays, "as many Ready nodes are held as may be (--max-failing-nodes)", "the pod is moved when one of these holds is released"},
+	{"NodesHeld", delays, "the nodes that could run the pod are held", "the pod is moved when one of these holds is released"},
+	{"LastNodeForPod", delays, "the move would hold the last node that another pod can use", "uncordon or repair another node for that pod"},
+	{"NodeOverdue", delays, "the pod could be scheduled to a node that no longer renews its Lease", ""},
+	{"RateLimited", delays, "too many pods were moved within a minute (--moves-per-minute)", ""},
+	{"WorkloadBackoff", delays, "the workload was moved several times in a row", ""},
+
+	// A move that is under way.
+	{"InProgress", delays, "the volume is being fenced already", ""},
+	{"DisruptionBudget", refuses, "a disruption budget does not allow the eviction", "set unhealthyPodEvictionPolicy: AlwaysAllow on the budget, or --override-pdb"},
+	{"SeveralDisruptionBudgets", refuses, "more than one disruption budget selects the pod, which eviction does not support", "keep one of them, or set --override-pdb"},
+	{"EvictionWebhook", refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-eviction-webhooks"},
+	{"Throttled", delays, "the API server throttles evictions", ""},
+	{"EvictionForbidden", refuses, "the eviction is forbidden", "grant ha-sidecar create on pods/eviction"},
+	{"EvictionFailed", delays, "the eviction failed", ""},
+	{"NotStopped", refuses, "the pod was evicted and did not stop in time, and it cannot be fenced", "check its node, or " + declareOff},
+	{"PodFinalizers", refuses, "the pod's finalizers block its deletion", "check the controllers that own them"},
+	{"ClosureChanged", delays, "the pod uses the volume on this node and was not known when the move was decided, so a new decision is awaited", ""},
+	{"NotUsingVolume", refuses, "the pod does not use a volume that is to be moved", ""},
+	{"PodReplaced", refuses, "the pod replaced the one whose volume failed, and is moved only if the failure is reported again", ""},
+	{"SeveralAttachments", refuses, "the volume is attached to several nodes, and the signal does not say which one fails", ""},
+	{"AttachmentUnknown", delays, "a VolumeAttachment of the move was not found yet", ""},
+	{"UnreadableRecord", refuses, "the fence record cannot be read or belongs to another attachment", "remove the annotation once you know that the node does not use the volume"},
+	{"StillAttached", delays, "the pod's volume is still being taken off another node", ""},
+	{"NodeStatusForbidden", delays, "ha-sidecar may not remove fenced volumes from the Node's status.volumesInUse, so they are attached elsewhere up to a minute later", "grant it patch on nodes/status"},
+
+	// The hold.
+	{"UnreadableHold", refuses, "the annotation that holds the node cannot be read", "annotate the node ha-sidecar.io/unfence once it is clean"},
+	{"HoldLost", refuses, "the taint or the annotation that holds the node keeps being removed", "find the controller or webhook that removes it"},
+	{"UnfenceWaits", delays, "volumes are still being moved off this node, and the annotation ha-sidecar.io/unfence is applied when that is over", ""},
+	{"UnfenceFailed", delays, "the storage has not given the node its access back", "check the driver's log"},
+}
+
+// Row returns the reason's row. That of an unknown reason refuses.
+func (r Reason) Row() Row {
+	if i := slices.IndexFunc(rows, func(row Row) bool { return row.Reason == r }); i >= 0 {
+		return rows[i]
+	}
+	return Row{Reason: r, Effect: refuses, Meaning: string(r)}
+}
+
+// Explain returns the detail, or else the reason's meaning, followed by the remedy.
+func (r Reason) Explain(detail string) string {
+	row := r.Row()
+	if row.Remedy == "" {
+		return cmp.Or(detail, row.Meaning)
+	}
+	return cmp.Or(detail, row.Meaning) + "; " + row.Remedy
+}

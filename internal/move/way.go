@@ -1,0 +1,112 @@
+// Package move has the rule that decides how a pod may leave its node (way.go), the facts about a pod that
+// the rule needs (pod.go), and the table of all reasons for and against a move (reasons.go).
+//
+// pkg/failover applies the rule to the caches, and pkg/hacontroller applies it again to live objects.
+package move
+
+// Way is how a pod leaves its node.
+type Way string
+
+// The three ways, and what keeps each to one writer.
+const (
+	// Stay: the pod does not leave.
+	Stay Way = ""
+	// Ask: the pod is evicted, and Kubernetes orders the two mounts as in any drain.
+	Ask Way = "ask"
+	// MachineOff: the pod is force-deleted, and nothing runs on its node.
+	MachineOff Way = "machine off"
+	// BehindFence: the pod is force-deleted once the storage has acknowledged the fence.
+	BehindFence Way = "behind a fence"
+)
+
+// NeedsDestination reports whether a pod leaves this way only if a cure is in sight: another node fits, or
+// a new mount on the same node helps. A pod on a machine that is off has nothing to lose.
+func (w Way) NeedsDestination() bool { return w == Ask || w == BehindFence }
+
+// FenceScope is what one fence cuts off.
+type FenceScope int
+
+// The scopes of a fence.
+const (
+	// FenceNothing: no fence is declared.
+	FenceNothing FenceScope = iota
+	// FenceVolume cuts a node off from one volume.
+	FenceVolume
+	// FenceNode cuts a node off from all volumes of the driver.
+	FenceNode
+)
+
+// Node is what the rule needs to know about the node that a pod would leave.
+type Node struct {
+	// Responds is true if its kubelet can be asked to stop a pod.
+	Responds bool
+	// Off is true if the machine is known to be off.
+	Off   bool
+	Fence FenceScope
+	// Unattached is true if the driver has no VolumeAttachments, which record a fence.
+	Unattached bool
+}
+
+// CanFence reports whether the node's access can be revoked. A node that responds is not cut off from all
+// its volumes for the sake of one.
+func (n Node) CanFence() bool {
+	return !n.Unattached && (n.Fence == FenceVolume || n.Fence == FenceNode && !n.Responds)
+}
+
+// Pod is what the rule needs to know about a pod. An empty objection or sentence is no obstacle.
+type Pod struct {
+	// Objection holds against every way: the pod has opted out, or no controller recreates it elsewhere.
+	Objection Objection
+	// Stuck is true if the pod was asked to stop, and has not.
+	Stuck bool
+	// Unordered says which volumes its successor might mount too early.
+	Unordered string
+	// Unfenced says what the pod can write that is not behind the fence.
+	Unfenced string
+	// CutsOff says which pod has opted out and would lose a volume to the fence.
+	CutsOff string
+}
+
+// Objection is why a pod stays.
+type Objection struct {
+	Reason Reason
+	// Detail names the objects concerned. If it is empty, the reason's meaning says it all.
+	Detail string
+}
+
+// Choose returns the way in which a pod may leave a node, or why it stays.
+func Choose(node Node, pod Pod) (Way, Objection) {
+	asked := node.Responds && !pod.Stuck
+	switch {
+	case pod.Objection.Reason != "":
+		return Stay, pod.Objection
+
+	case node.Off:
+		return MachineOff, Objection{}
+
+	case asked && pod.Unordered != "":
+		return Stay, Objection{UnorderedMounts, pod.Unordered}
+	case asked:
+		return Ask, Objection{}
+
+	case node.Responds && !node.CanFence():
+		return Stay, Objection{Reason: CannotStop}
+	case node.Unattached:
+		return Stay, Objection{Reason: AttachNotRequired}
+	case !node.CanFence():
+		return Stay, Objection{Reason: NoFence}
+	case pod.Unfenced != "":
+		return Stay, Objection{UnsafeVolume, pod.Unfenced}
+	case pod.CutsOff != "":
+		return Stay, Objection{OptedOut, pod.CutsOff}
+	default:
+		return BehindFence, Objection{}
+	}
+}
+
+// KeepsOthers reports whether a pod that stays for a reason also keeps the pods with which it shares a
+// volume that only one node may write. A node that responds keeps such a volume for as long as any pod
+// uses it. A failed node loses it, which costs a reader or a DaemonSet nothing that they still had.
+func KeepsOthers(node Node, reason Reason, writes bool) bool {
+	return node.Responds || writes && (reason != DaemonSet || node.Unattached)
+}

@@ -1,0 +1,86 @@
+package hacontroller
+
+import (
+	"cmp"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+)
+
+// findVeto returns why an operation must not begin, and the pod that is the cause, if any. It applies the rule
+// to live objects, because the Targeter decided from caches.
+func (hac *HAController) findVeto(op *operation, l *live) (*v1.Pod, Reason) {
+	for _, pod := range op.pods {
+		switch {
+		case !hac.selector.selects(pod):
+			return pod, ReasonNotSelected
+		case !hac.volumesOf(pod).HasAny(op.pvs...):
+			return pod, ReasonNotUsingVolume
+		}
+		if reason := hac.checkScope(pod); reason != "" {
+			return pod, reason
+		}
+	}
+	for _, pod := range op.unplanned {
+		if !l.responds() || pod.DeletionTimestamp == nil { // else its kubelet is stopping it
+			return pod, ReasonClosureChanged
+		}
+	}
+	return nil, hac.applyRule(op, l, false)
+}
+
+// checkScope returns why the strict scope must not touch pod, or "".
+func (hac *HAController) checkScope(pod *v1.Pod) Reason {
+	if !hac.strict {
+		return ""
+	}
+	optOut, _ := move.CheckScope(pod, move.ScopeOf("the pod", pod))
+	return reasonOf(cmp.Or(optOut, move.CheckOwner(pod)).Reason)
+}
+
+// applyRule returns why the operation's pods cannot leave in the node's current state, or "". stuck asks
+// whether they could if they did not stop.
+func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
+	pods := move.Pod{Stuck: stuck}
+	for _, t := range op.targets {
+		pods.Unfenced = cmp.Or(pods.Unfenced, t.NoFence)
+	}
+	for _, pod := range op.pods {
+		if hac.strict {
+			pods.Unfenced = cmp.Or(pods.Unfenced, move.Unfenced(pod, hac.claimsOf(pod, op)))
+		}
+	}
+	_, objection := move.Choose(hac.describeNode(op, l), pods)
+	return reasonOf(objection.Reason)
+}
+
+// describeNode returns what the rule needs to know about the node. A network fence that has a record is
+// completed even if the node responds again.
+func (hac *HAController) describeNode(op *operation, l *live) move.Node {
+	node := move.Node{Responds: l.responds(), Off: hac.whyOff(l) != "", Unattached: !op.hasAttachments()}
+	switch {
+	case hac.cutsOffNodes && op.record == nil:
+		node.Fence = move.FenceNode
+	case hac.fencer != nil:
+		node.Fence = move.FenceVolume
+	}
+	return node
+}
+
+// whyOff returns the evidence that the machine is off, and so cannot write, or "".
+func (hac *HAController) whyOff(l *live) string {
+	return kube.WhyOff(l.node, hac.trustShutdown, hac.trustDeletion)
+}
+
+// claimsOf resolves the claims of a pod. Only the operation's own volumes would be behind its fence.
+func (hac *HAController) claimsOf(pod *v1.Pod, op *operation) (claims []move.Claim) {
+	for name, claim := range kube.ClaimNames(pod) {
+		pvName := hac.volumeOfClaim(pod.Namespace, claim)
+		pv, _ := hac.caches.pvLister.Get(pvName) // nil if it is missing
+		claims = append(claims, move.Claim{Volume: name, PV: pv, Ours: slices.Contains(op.pvs, pvName)})
+	}
+	return claims
+}
