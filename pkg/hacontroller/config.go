@@ -101,7 +101,7 @@ func WithReconcileInterval(d time.Duration) Option {
 func WithTargets(t Targeter) Option {
 	return func(hac *HAController) {
 		if hac.targeter, _ = t.(NodeTargeter); hac.targeter == nil && t != nil {
-			hac.targeter = &requests{targeter: t, pvs: sets.New[string]()}
+			hac.targeter = &requests{targeter: t, byNode: map[string]sets.Set[string]{}}
 		}
 	}
 }
@@ -125,7 +125,7 @@ func WithShutdownTrust(trust volume.ShutdownTrust) Option {
 	return func(hac *HAController) { hac.trustShutdown = trust }
 }
 
-// WithNodeDeletionTrust counts the machine of a deleted Node as off.
+// WithNodeDeletionTrust counts the machine of a deleted Node as off, for targets with NodeFailed.
 func WithNodeDeletionTrust() Option {
 	return func(hac *HAController) { hac.trustDeletion = true }
 }

@@ -132,6 +132,7 @@ func TestRunNamesTheCause(t *testing.T) {
 		"nil fencer":     {NewHAController("t", client, closed, WithNetworkFencer(nil)), "needs a Fencer"},
 		"nameless hold":  {NewHAController("t", client, closed, WithTargets(&fakeTargets{})), "attacher's name"},
 		"nil factory":    {NewHAController("t", client, closed, WithInformerFactory(nil)), "factory is nil"},
+		"webhooks alone": {NewHAController("t", client, closed, WithOverrideWebhooks()), "needs WithOverridePDB"},
 		"no workers":     {NewHAController("t", client, closed, WithWorkers(0)), "at least one"},
 	} {
 		t.Run(name, func(t *testing.T) {

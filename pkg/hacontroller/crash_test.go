@@ -113,6 +113,28 @@ func TestCrashAtEveryWriteOfAFencedOperation(t *testing.T) {
 	}
 }
 
+func TestCrashAtEveryWriteWithoutAttachments(t *testing.T) {
+	for _, applied := range []bool{false, true} {
+		for n := 1; n <= 3; n++ {
+			runCase(t, fmt.Sprintf("applied=%v/write=%d", applied, n), func(t *testing.T) {
+				s := unattachedFixture(t, aNode(false, shutDown))
+				s.gone = func(runtime.Object) {
+					again := aPod("p", "a")
+					again.UID, again.Spec.NodeName = "again", "n2"
+					s.client.Add(again)
+				}
+				if !crashAt(t, s, n, applied, true) {
+					t.Error("there is no such write")
+				}
+				// Its controller replaces a Failed pod, whose deletion does not wait for the kubelet.
+				if pod := fakeapi.Get[v1.Pod](s.client, "ns", "p"); (pod.UID == "again") == (pod.Status.Phase == v1.PodFailed) {
+					t.Errorf("pod %s is %s, want the old one Failed or the new one untouched; writes: %q", pod.UID, pod.Status.Phase, s.log())
+				}
+			})
+		}
+	}
+}
+
 // checkFinished checks that the old pods and attachments are gone, each deleted
 // once at most, and the new ones untouched.
 func checkFinished(t *testing.T, s *fixture) {

@@ -61,8 +61,6 @@ type podView struct {
 	// terminating: it has a deletion timestamp; forced: without grace, so that
 	// only finalizers keep it.
 	terminating, forced bool
-	// overridable is true if the operator allows deleting it despite its last denial.
-	overridable bool
 }
 
 // isDue reports whether the pod should be evicted now.
@@ -111,9 +109,7 @@ func decide(v view) decision {
 
 // allDenied reports whether the eviction of every pod has been denied until its deadline.
 func (v view) allDenied() bool {
-	return len(v.pods) > 0 && !slices.ContainsFunc(v.pods, func(p podView) bool {
-		return p.terminating || p.denial == "" || p.overridable || !p.isOverdue(v.now)
-	})
+	return len(v.pods) > 0 && !slices.ContainsFunc(v.pods, func(p podView) bool { return p.terminating || !p.denied })
 }
 
 // decideEvicting evicts the pods that are due, and waits for the next retry or deadline. Only pods that were
@@ -170,7 +166,7 @@ func decideRecorded(v view) decision {
 		return decision{step: stepFence, wait: fenceWait(v)}
 	// The machine was off when the record was written, and has started since.
 	case v.noForce != "" && v.responds:
-		return decision{step: stepFence, wait: fenceWait(v)}
+		return decideEvicting(v)
 	case v.noForce != "":
 		return decision{step: stepRefuse, reason: v.noForce}
 	default:
@@ -211,7 +207,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 	v := view{
 		now:         hac.clock.Now(),
 		responds:    l.responds(),
-		stale:       l.responds() && slices.ContainsFunc(op.targets, func(t volume.Target) bool { return t.NodeFailed }),
+		stale:       l.responds() && op.isForFailedNode(),
 		noForce:     hac.applyRule(op, l, true),
 		unattached:  !op.hasAttachments(),
 		attachments: len(op.vas),
@@ -225,7 +221,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 	}
 	op.progress.mu.Lock()
 	defer op.progress.mu.Unlock()
-	off := hac.whyOff(l) != ""
+	off := hac.whyOff(op, l) != ""
 	for _, va := range op.vas {
 		if va.DeletionTimestamp != nil {
 			v.deleting++
@@ -249,8 +245,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		}
 	}
 	for _, pod := range op.pods {
-		e := op.progress.evictions[pod.UID]
-		v.pods = append(v.pods, podView{eviction: e, terminating: pod.DeletionTimestamp != nil, forced: isForced(pod), overridable: hac.mayOverride(e.denial)})
+		v.pods = append(v.pods, podView{eviction: op.progress.evictions[pod.UID], terminating: pod.DeletionTimestamp != nil, forced: isForced(pod)})
 	}
 	return v
 }

@@ -11,59 +11,60 @@ var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // ready is the view of an operation on a held, Ready node with one running pod.
 func ready(change ...func(*view)) view {
-	v := view{
-		now: t0, nodeReady: true, held: true, canFence: true,
-		pods: []podView{{uid: "p"}}, attachments: 2, evictDeadline: time.Minute,
-	}
+	v := view{now: t0, responds: true, held: true, pods: []podView{{}}, attachments: 2}
 	for _, f := range change {
 		f(&v)
 	}
 	return v
 }
 
-func evictingFor(d time.Duration) func(*view) { return func(v *view) { v.evictingSince = t0.Add(-d) } }
-func failed(v *view)                          { v.nodeReady = false }
-func terminating(v *view)                     { v.pods[0].terminating = true }
-func noFence(v *view)                         { v.canFence = false }
-func noPods(v *view)                          { v.pods = nil }
-func written(n int) func(*view)               { return func(v *view) { v.recorded = n } }
-func acked(n int) func(*view)                 { return func(v *view) { v.recorded, v.fenced = 2, n } }
-func refusedBy(r Reason, in time.Duration) func(*view) {
-	return func(v *view) { v.pods[0].refusal, v.pods[0].next = r, t0.Add(in) }
-}
+func deadlineIn(d time.Duration) func(*view) { return func(v *view) { v.pods[0].deadline = t0.Add(d) } }
+func retryIn(d time.Duration) func(*view)    { return func(v *view) { v.pods[0].next = t0.Add(d) } }
+func failed(v *view)                         { v.responds = false }
+func terminating(v *view)                    { v.pods[0].terminating = true }
+func noFence(v *view)                        { v.noForce = ReasonNoFence }
+func noPods(v *view)                         { v.pods = nil }
+func written(n int) func(*view)              { return func(v *view) { v.recorded = n } }
+func acked(n int) func(*view)                { return func(v *view) { v.recorded, v.fenced = 2, n } }
 
 func TestDecide(t *testing.T) {
 	unheld := func(v *view) { v.held = false }
-	override := func(v *view) { v.overridePDB = true }
+	denied := func(v *view) { v.pods[0].deadline, v.pods[0].denied = t0, true }
+	unsafe := func(v *view) { v.noForce = ReasonUnsafeVolume }
+	unattached := func(v *view) { v.unattached, v.attachments = true, 0 }
+	stuckToo := func(v *view) { v.pods = append(v.pods, podView{eviction: eviction{deadline: t0}, terminating: true}) }
 	for name, tc := range map[string]struct {
 		view view
 		want decision
 	}{
-		"nothing attached":        {ready(func(v *view) { v.attachments = 0 }), decision{step: stepDone}},
-		"an attachment unknown":   {ready(func(v *view) { v.missing = true }), decision{stepRefuse, ReasonAttachmentUnknown, time.Second}},
-		"a veto":                  {ready(unheld, func(v *view) { v.veto = ReasonDaemonSet }), decision{step: stepRefuse, reason: ReasonDaemonSet}},
-		"a pause between rounds":  {ready(unheld, func(v *view) { v.notBefore = t0.Add(time.Hour) }), decision{step: stepWait, wait: time.Hour}},
-		"hold first, ready":       {ready(unheld), decision{step: stepHold}},
-		"hold first, failed":      {ready(unheld, failed), decision{step: stepHold}},
-		"failed without a fence":  {ready(unheld, failed, noFence), decision{step: stepRefuse, reason: ReasonNoFence}},
-		"failed":                  {ready(failed), decision{step: stepRecord}},
-		"failed without pods":     {ready(failed, noPods), decision{step: stepRecord}},
-		"evict":                   {ready(), decision{step: stepEvict}},
-		"drained":                 {ready(noPods), decision{step: stepDrained}},
-		"drained and half gone":   {ready(noPods, func(v *view) { v.missing = true }), decision{step: stepDrained}},
-		"stopping":                {ready(evictingFor(time.Second), terminating), decision{step: stepWait, wait: 59 * time.Second}},
-		"evict again, not yet":    {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
-		"evict again":             {ready(evictingFor(time.Second), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepEvict}},
-		"eviction under way":      {ready(evictingFor(time.Second), func(v *view) { v.pods[0].evicting = true }), decision{step: stepWait, wait: time.Minute - time.Second}},
-		"failed while evicting":   {ready(evictingFor(time.Second), terminating, failed), decision{step: stepRecord}},
-		"overdue":                 {ready(evictingFor(time.Minute), terminating), decision{step: stepRecord}},
-		"overdue without a fence": {ready(evictingFor(time.Minute), terminating, noFence), decision{step: stepPause, reason: ReasonNotStopped}},
-		"budget at the deadline":  {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0)), decision{step: stepPause, reason: ReasonDisruptionBudget}},
-		"budget overridden":       {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0), override), decision{step: stepRecord}},
-		"two budgets overridden":  {ready(evictingFor(time.Minute), refusedBy(ReasonSeveralBudgets, 0), override), decision{step: stepRecord}},
-		"override without fence":  {ready(evictingFor(time.Minute), refusedBy(ReasonDisruptionBudget, 0), override, noFence), decision{step: stepPause, reason: ReasonDisruptionBudget}},
-		"throttled to the end":    {ready(evictingFor(time.Minute), refusedBy(ReasonThrottled, 0), override), decision{step: stepPause, reason: ReasonThrottled}},
-		"never answered":          {ready(evictingFor(time.Minute)), decision{step: stepPause, reason: ReasonEvictionFailed}},
+		"nothing attached":         {ready(func(v *view) { v.attachments = 0 }), decision{step: stepWait}},
+		"an attachment unknown":    {ready(func(v *view) { v.missing = true }), decision{step: stepRefuse, reason: ReasonAttachmentUnknown, wait: time.Second}},
+		"a veto":                   {ready(unheld, func(v *view) { v.veto = ReasonDaemonSet }), decision{step: stepRefuse, reason: ReasonDaemonSet}},
+		"the node is back":         {ready(unheld, func(v *view) { v.stale = true }), decision{step: stepWait}},
+		"hold first, ready":        {ready(unheld), decision{step: stepHold}},
+		"hold first, failed":       {ready(unheld, failed), decision{step: stepHold}},
+		"failed without a fence":   {ready(failed, noFence), decision{step: stepRefuse, reason: ReasonNoFence}},
+		"failed":                   {ready(failed), decision{step: stepRecord}},
+		"failed without pods":      {ready(failed, noPods), decision{step: stepRecord}},
+		"evict":                    {ready(), decision{step: stepEvict}},
+		"drained":                  {ready(noPods), decision{step: stepDrained}},
+		"drained and half gone":    {ready(noPods, func(v *view) { v.missing = true }), decision{step: stepDrained}},
+		"stopping":                 {ready(deadlineIn(59*time.Second), terminating), decision{step: stepWait, wait: 59 * time.Second}},
+		"evict again, not yet":     {ready(deadlineIn(time.Minute), retryIn(2*time.Second)), decision{step: stepWait, wait: 2 * time.Second}},
+		"evict again":              {ready(deadlineIn(time.Minute), retryIn(0)), decision{step: stepEvict}},
+		"eviction under way":       {ready(deadlineIn(0), func(v *view) { v.pods[0].running = true }), decision{step: stepWait}},
+		"failed while evicting":    {ready(deadlineIn(time.Minute), terminating, failed), decision{step: stepRecord}},
+		"overdue":                  {ready(deadlineIn(0), terminating), decision{step: stepRecord}},
+		"overdue without a fence":  {ready(deadlineIn(0), terminating, noFence), decision{step: stepRefuse, reason: ReasonNotStopped}},
+		"last try at the deadline": {ready(deadlineIn(0)), decision{step: stepEvict}},
+		"denied":                   {ready(denied, retryIn(time.Second)), decision{step: stepWait, wait: time.Second, denied: true}},
+		"denied, try again":        {ready(denied, unheld), decision{step: stepEvict, denied: true}},
+		"denied, then failed":      {ready(denied, unheld, failed), decision{step: stepHold}},
+		"one denied, one stuck":    {ready(denied, retryIn(time.Second), stuckToo), decision{step: stepWait, wait: time.Second}},
+
+		"unattached":          {ready(unattached), decision{step: stepEvict}},
+		"unattached and gone": {ready(unattached, unheld, noPods), decision{step: stepWait}},
+		"unattached and off":  {ready(unattached, failed), decision{step: stepPods}},
 
 		"half a record":           {ready(written(1)), decision{step: stepRecord}},
 		"record without a fencer": {ready(written(2), noFence), decision{step: stepRefuse, reason: ReasonNoFence}},
@@ -71,13 +72,13 @@ func TestDecide(t *testing.T) {
 		"fence":                   {ready(written(2)), decision{step: stepFence}},
 		"half fenced":             {ready(acked(1), failed), decision{step: stepFence}},
 		"no veto counts any more": {ready(acked(2), func(v *view) { v.veto = ReasonOwnerless }), decision{step: stepPods}},
-		"no pause counts":         {ready(acked(2), func(v *view) { v.notBefore = t0.Add(time.Hour) }), decision{step: stepPods}},
+		"fenced, unsafe, ready":   {ready(acked(2), unsafe), decision{step: stepEvict}},
+		"fenced, unsafe, failed":  {ready(acked(2), unsafe, failed), decision{step: stepRefuse, reason: ReasonUnsafeVolume}},
 		"terminating with grace":  {ready(acked(2), terminating), decision{step: stepPods}},
 		"finalizers":              {ready(acked(2), terminating, func(v *view) { v.pods[0].forced = true }), decision{step: stepRefuse, reason: ReasonFinalizers}},
 		"attachments":             {ready(acked(2), noPods), decision{step: stepAttachments}},
 		"one deleted":             {ready(acked(2), noPods, func(v *view) { v.deleting = 1 }), decision{step: stepAttachments}},
 		"all deleted":             {ready(acked(2), noPods, func(v *view) { v.deleting = 2 }), decision{step: stepWait}},
-		"recorded and gone":       {ready(acked(2), func(v *view) { v.attachments, v.recorded, v.fenced = 0, 0, 0 }), decision{step: stepDone}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := decide(tc.view); got != tc.want {
@@ -96,7 +97,7 @@ func TestFenceWait(t *testing.T) {
 	if got := fenceWait(v); got != time.Second {
 		t.Errorf("waits %v for the eviction, want 1s", got)
 	}
-	v.nodeReady = false
+	v.responds = false
 	if got := fenceWait(v); got != 4*time.Second {
 		t.Errorf("waits %v on a failed node, want 4s", got)
 	}
@@ -110,20 +111,20 @@ func drawView(t *rapid.T) view {
 		return time.Time{}
 	}
 	v := view{
-		now: t0, evictDeadline: time.Minute,
-		nodeReady: rapid.Bool().Draw(t, "ready"), held: rapid.Bool().Draw(t, "held"),
-		canFence: rapid.Bool().Draw(t, "canFence"), overridePDB: rapid.Bool().Draw(t, "override"),
+		now: t0, responds: rapid.Bool().Draw(t, "responds"), held: rapid.Bool().Draw(t, "held"),
+		stale: rapid.Bool().Draw(t, "stale"), nextFence: ago("nextFence"),
 		missing: rapid.Bool().Draw(t, "missing"), attachments: rapid.IntRange(0, 3).Draw(t, "attachments"),
-		evictingSince: ago("asked"), notBefore: ago("notBefore"), nextFence: ago("nextFence"),
-		veto: rapid.SampledFrom([]Reason{"", "", ReasonDaemonSet}).Draw(t, "veto"),
+		noForce: rapid.SampledFrom([]Reason{"", "", ReasonNoFence, ReasonUnsafeVolume}).Draw(t, "noForce"),
+		veto:    rapid.SampledFrom([]Reason{"", "", ReasonDaemonSet}).Draw(t, "veto"),
 	}
+	v.unattached = v.attachments == 0 && rapid.Bool().Draw(t, "unattached")
 	v.recorded = rapid.IntRange(0, v.attachments).Draw(t, "recorded")
 	v.fenced = rapid.IntRange(0, v.recorded).Draw(t, "fenced")
 	v.deleting = rapid.IntRange(0, v.attachments).Draw(t, "deleting")
 	for range rapid.IntRange(0, 3).Draw(t, "pods") {
-		p := podView{terminating: rapid.Bool().Draw(t, "terminating"), next: ago("next")}
+		p := podView{terminating: rapid.Bool().Draw(t, "terminating"), eviction: eviction{next: ago("next"), deadline: ago("deadline")}}
 		p.forced = p.terminating && rapid.Bool().Draw(t, "forced")
-		p.refusal = rapid.SampledFrom([]Reason{"", ReasonDisruptionBudget, ReasonThrottled}).Draw(t, "refusal")
+		p.denied = p.isOverdue(t0) && rapid.Bool().Draw(t, "denied")
 		v.pods = append(v.pods, p)
 	}
 	return v
@@ -136,32 +137,28 @@ func TestDecideInvariants(t *testing.T) {
 		violated := func(why string) { t.Fatalf("%+v decided for %+v: %s", d, v, why) }
 		switch d.step {
 		case stepPods:
-			if v.recorded == 0 || v.fenced < v.attachments || !v.held {
-				violated("a pod is deleted without record, fence and hold")
+			if v.recorded == 0 && !v.unattached || v.fenced < v.attachments || !v.held || v.noForce != "" {
+				violated("a pod is deleted without record, fence and hold, or against the rule")
 			}
 		case stepAttachments:
 			if v.recorded == 0 || v.fenced < v.attachments || len(v.pods) > 0 {
 				violated("an attachment is deleted under a pod or unfenced")
 			}
 		case stepEvict:
-			if !v.nodeReady || !v.held || v.veto != "" {
+			if !v.responds || !v.held && !d.denied || v.recorded == 0 && (v.veto != "" || v.stale) {
 				violated("a pod is evicted without a kubelet, a hold, or against a veto")
 			}
 		case stepRecord:
 			if v.recorded > 0 {
 				break
 			}
-			if !v.canFence || !v.held || v.veto != "" || v.missing {
+			if v.noForce != "" || !v.held || v.veto != "" || v.missing || v.stale || v.unattached {
 				violated("a record that could not be followed")
 			}
 			for _, p := range v.pods {
-				if v.nodeReady && !p.terminating && !v.overridePDB {
-					violated("a pod of a Ready node that was never evicted")
+				if v.responds && (!p.terminating || !p.isOverdue(t0)) {
+					violated("a pod of a Ready node that has had no time to stop")
 				}
-			}
-		case stepPause:
-			if v.recorded > 0 || d.reason == "" {
-				violated("an end after the record, or without a reason")
 			}
 		case stepRefuse:
 			if d.reason == "" {
@@ -204,7 +201,7 @@ func TestDecideIsSafeForEveryView(t *testing.T) {
 }
 
 func forEachView(f func(view)) {
-	pods := [][]podView{nil, {{uid: "p"}}, {{uid: "p", terminating: true}}, {{uid: "p", terminating: true, forced: true}}}
+	pods := [][]podView{nil, {{}}, {{terminating: true}}, {{terminating: true, forced: true}}, {{terminating: true, eviction: eviction{deadline: t0}}}}
 	for bits := range 1 << 6 {
 		is := func(n int) bool { return bits>>n&1 == 1 }
 		for attachments := range 3 {
@@ -213,15 +210,15 @@ func forEachView(f func(view)) {
 					for deleting := range attachments + 1 {
 						for _, p := range pods {
 							v := view{
-								now: t0, evictDeadline: time.Minute, pods: p,
-								nodeReady: is(0), held: is(1), canFence: is(2), missing: is(3),
+								now: t0, pods: p,
+								responds: is(0), held: is(1), stale: is(2), missing: is(3),
 								attachments: attachments, recorded: recorded, fenced: fenced, deleting: deleting,
 							}
 							if is(4) {
 								v.veto = ReasonDaemonSet
 							}
 							if is(5) {
-								v.evictingSince = t0.Add(-time.Hour)
+								v.noForce = ReasonUnsafeVolume
 							}
 							f(v)
 						}

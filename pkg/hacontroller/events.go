@@ -152,9 +152,9 @@ func (hac *HAController) fencedNote(l *live, op *operation) string {
 	case op.acknowledged():
 		return "; the driver has acknowledged that the node cannot write any more"
 	case hac.fencer == nil || !op.hasAttachments():
-		return "; the machine is off, " + hac.whyOff(l)
+		return "; the machine is off, " + hac.whyOff(op, l)
 	default:
-		return "; the fence is not acknowledged, but the machine is off, " + hac.whyOff(l)
+		return "; the fence is not acknowledged, but the machine is off, " + hac.whyOff(op, l)
 	}
 }
 

@@ -2,6 +2,7 @@ package hacontroller
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,13 +41,10 @@ func TestALastingRefusalIsReportedAgain(t *testing.T) {
 	})
 }
 
-func TestEveryReasonHasASentence(t *testing.T) {
-	for reason, sentence := range sentences {
-		if reason.Sentence() != sentence || sentence == "" {
-			t.Errorf("%s has no sentence", reason)
+func TestReleasedReasonsHaveASentence(t *testing.T) {
+	for reason, want := range map[Reason]string{ReasonDaemonSet: "the same node", ReasonOwnerless: "allow-ownerless", ReasonNoFence: "--fence", "X": "X"} {
+		if got := reason.Sentence(); !strings.Contains(got, want) {
+			t.Errorf("%s is %q, want %q in it", reason, got, want)
 		}
-	}
-	if got := Reason("X").Sentence(); got != "X" {
-		t.Errorf("an unknown reason is %q", got)
 	}
 }

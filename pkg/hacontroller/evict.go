@@ -36,30 +36,28 @@ const (
 
 // eviction is the state of one pod's eviction.
 type eviction struct {
-	running  bool
+	running bool
+	// attempts counts the attempts that have failed in a row.
 	attempts int
 	next     time.Time
 	// deadline is when the eviction must have been accepted or, once it is, when the pod must have stopped.
 	// It is zero before the first attempt.
 	deadline time.Time
-	// denial is why the last attempt was not accepted, or "".
-	denial Reason
+	// denied is true if an attempt after the deadline has failed.
+	denied bool
 }
 
 func (e eviction) isOverdue(now time.Time) bool {
 	return !e.deadline.IsZero() && !now.Before(e.deadline)
 }
 
-// manner is how a pod is asked to stop.
-type manner int
-
-const (
-	byEviction manner = iota
-	// byDryRun finds out whether an eviction is allowed again, without a hold.
-	byDryRun
-	// byDeletion is as graceful as an eviction, but asks no budget or webhook.
-	byDeletion
-)
+// attempt is one try to stop a pod.
+type attempt struct {
+	// dryRun finds out whether the pod may leave again, without a hold.
+	dryRun bool
+	// overdue is true from the deadline on, when a denial may be overridden.
+	overdue bool
+}
 
 // mayOverride reports whether the operator allows deleting a pod whose eviction was denied for a reason. A
 // webhook answers before the budgets are asked, so overriding it overrides them too.
@@ -80,15 +78,10 @@ func (hac *HAController) evictPods(ctx context.Context, _ *live, op *operation) 
 		e := p.evictions[pod.UID]
 		e.deadline = cmp.Or(e.deadline, now.Add(hac.evictDeadline)) // even if the pod is already terminating
 		if (podView{eviction: e, terminating: pod.DeletionTimestamp != nil}).isDue(now) {
-			how := byEviction
-			if op.next.denied {
-				how = byDryRun
-			} else if e.isOverdue(now) && hac.mayOverride(e.denial) {
-				how = byDeletion
-			}
+			try := attempt{dryRun: op.next.denied, overdue: e.isOverdue(now)}
 			e.running = true
 			hac.evicting.Add(1)
-			hac.calls.Go(func() { hac.evictPod(ctx, op, pod, how) })
+			hac.calls.Go(func() { hac.evictPod(ctx, op, pod, try) })
 		}
 		p.evictions[pod.UID] = e
 	}
@@ -96,9 +89,13 @@ func (hac *HAController) evictPods(ctx context.Context, _ *live, op *operation) 
 }
 
 // evictPod asks one pod to stop, and reports the result.
-func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Pod, how manner) {
+func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Pod, try attempt) {
 	logger := klog.FromContext(ctx).WithValues("pod", klog.KObj(pod))
-	err := runner.Recover(logger, hac.metrics.panics, func() error { return hac.requestStop(ctx, pod, how) })
+	var overridden Reason
+	err := runner.Recover(logger, hac.metrics.panics, func() (err error) {
+		overridden, err = hac.requestStop(ctx, pod, try)
+		return err
+	})
 	hac.evicting.Add(-1)
 	if ctx.Err() != nil {
 		return
@@ -106,9 +103,8 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	denial, gone := classifyEviction(err)
 	now, p := hac.clock.Now(), op.progress
 	p.mu.Lock()
-	before := p.evictions[pod.UID]
-	after := before.afterAnswer(how, denial, err, now, hac.evictDeadline)
-	p.evictions[pod.UID] = after
+	e := p.evictions[pod.UID].afterAnswer(try, err, now, hac.evictDeadline)
+	p.evictions[pod.UID] = e
 	p.mu.Unlock()
 
 	switch {
@@ -117,38 +113,39 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 		if denial == ReasonEvictionFailed {
 			logger.Error(err, "Failed to evict, will retry")
 		} else {
-			logger.V(1).Info("Eviction is refused for now", "reason", denial, "tries", after.attempts)
+			logger.V(1).Info("Eviction is refused for now", "reason", denial, "tries", e.attempts)
 		}
-		if after.isOverdue(now) && op.record == nil {
+		if e.denied && op.next.step == stepEvict { // else the move waits for a fence, not for this
 			hac.refuse(ctx, pod, denial, EndedEventReason, quoteDenial(err))
 		}
-	case gone, how == byDryRun:
+		if e.denied && !try.dryRun {
+			hac.queue.Add(op.node) // to release the hold
+		}
+	case gone, try.dryRun:
 		hac.queue.Add(op.node)
 		return
 	default:
 		hac.refused.Forget(pod.UID)
 		hac.reached(ctx, p, op.pvs, MilestoneAsked)
 		verb := "Evicted"
-		if how == byDeletion {
-			verb = "Deleted gracefully although " + move.Reason(before.denial).Row().Meaning
+		if overridden != "" {
+			verb = "Deleted gracefully although " + move.Reason(overridden).Row().Meaning
 		}
 		hac.event(pod, v1.EventTypeWarning, PodEvictEventReason, "%s, since a volume that it uses fails on node %s", verb, op.node)
 		return // the pod's deletion queues the node
 	}
-	hac.queue.AddAfter(op.node, after.next.Sub(now))
+	hac.queue.AddAfter(op.node, e.next.Sub(now))
 }
 
 // afterAnswer returns the state of an eviction after the API server has answered with err.
-func (e eviction) afterAnswer(how manner, denial Reason, err error, now time.Time, timeout time.Duration) eviction {
-	switch {
-	case denial == "" && how == byDryRun && err == nil:
+func (e eviction) afterAnswer(try attempt, err error, now time.Time, timeout time.Duration) eviction {
+	switch denial, _ := classifyEviction(err); {
+	case try.dryRun && err == nil:
 		return eviction{} // start over, with a hold
 	case denial == "":
 		return eviction{next: now.Add(timeout), deadline: now.Add(timeout)}
-	case how != byDeletion: // a deletion that fails is retried as one
-		e.denial = denial
 	}
-	e.running, e.attempts = false, e.attempts+1
+	e.running, e.denied, e.attempts = false, try.overdue, e.attempts+1
 	e.next = now.Add(backoff.Exponential(evictRetryBase, evictRetryMax, e.attempts))
 	if s, ok := apierrors.SuggestsClientDelay(err); ok && s > 0 {
 		e.next = now.Add(min(time.Duration(s)*time.Second, evictRetryMax))
@@ -159,23 +156,32 @@ func (e eviction) afterAnswer(how manner, denial Reason, err error, now time.Tim
 	return e
 }
 
-// requestStop evicts or deletes the pod with a grace period, and with its UID as a precondition.
-func (hac *HAController) requestStop(ctx context.Context, pod *v1.Pod, how manner) error {
+// requestStop evicts the pod with a grace period, and with its UID as a precondition. If it may override a
+// denial, it deletes the pod on the same terms and returns that denial.
+func (hac *HAController) requestStop(ctx context.Context, pod *v1.Pod, try attempt) (overridden Reason, err error) {
 	options := metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(evictGrace(pod, hac.evictGraceMax) / time.Second)),
 		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
 	}
-	if how == byDryRun {
+	if try.dryRun {
 		options.DryRun = []string{metav1.DryRunAll}
 	}
-	return hac.write(ctx, func(ctx context.Context) error {
-		if how == byDeletion {
-			return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, options)
-		}
+	evictErr := hac.write(ctx, func(ctx context.Context) error {
 		return hac.client.PolicyV1().Evictions(pod.Namespace).Evict(ctx, &policyv1.Eviction{
 			ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name}, DeleteOptions: &options,
 		})
 	})
+	denial, _ := classifyEviction(evictErr)
+	if !try.overdue || !hac.mayOverride(denial) {
+		return "", evictErr
+	}
+	err = hac.write(ctx, func(ctx context.Context) error {
+		return hac.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, options)
+	})
+	if failure, _ := classifyEviction(err); failure != "" {
+		return "", fmt.Errorf("%w; deleting the pod instead failed: %w", evictErr, err)
+	}
+	return denial, err
 }
 
 // evictGrace caps the pod's grace period at limit. It is at least a second, because 0 would delete the

@@ -52,6 +52,11 @@ func TestClassifyEviction(t *testing.T) {
 		"several":        {apierrors.NewInternalError(errors.New("this pod has more than one PodDisruptionBudget")), ReasonSeveralBudgets, false},
 		"internal":       {apierrors.NewInternalError(errors.New("etcd")), ReasonEvictionFailed, false},
 		"forbidden":      {apierrors.NewForbidden(gr, "p", errors.New("namespace is terminating")), ReasonEvictionForbidden, false},
+		"webhook, 429":   {webhookError(429), ReasonEvictionWebhook, false},
+		"webhook, 404":   {webhookError(404), ReasonEvictionWebhook, false},
+		"webhook, 409":   {webhookError(409), ReasonEvictionWebhook, false},
+		"webhook down":   {apierrors.NewInternalError(errors.New(`failed calling webhook "drain.example.com": connection refused`)), ReasonEvictionWebhook, false},
+		"policy":         {apierrors.NewForbidden(gr, "p", errors.New("ValidatingAdmissionPolicy 'a' with binding 'b' denied request: no")), ReasonEvictionWebhook, false},
 		"no such answer": {errors.New("connection refused"), ReasonEvictionFailed, false},
 	} {
 		got, again := classifyEviction(tc.err)
@@ -201,4 +206,139 @@ func TestChangesAreCollectedWhileEvictionsAreUnanswered(t *testing.T) {
 		synctest.Wait()
 		s.wantWrites(1, "fence va-a-n1")
 	})
+}
+
+func TestDeniedEvictionIsQuotedAndHoldsNoNode(t *testing.T) {
+	const webhook = `drain.example.com\" denied the request: the operator moves it`
+	for name, tc := range map[string]struct {
+		denial error
+		reason Reason
+		quote  string
+	}{
+		"budget":       {budgetError(), ReasonDisruptionBudget, "budget db needs 2 healthy pods"},
+		"webhook, 429": {webhookError(429), ReasonEvictionWebhook, webhook},
+		"webhook, 500": {webhookError(500), ReasonEvictionWebhook, webhook},
+		"webhook, 403": {webhookError(403), ReasonEvictionWebhook, webhook},
+		"webhook, 404": {webhookError(404), ReasonEvictionWebhook, webhook},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+			s.budgets["p"] = tc.denial
+			s.failover()
+			advance(DefaultEvictDeadline - time.Second)
+			s.held(true)
+			s.wantEvents(0, "FailoverEnded")
+			advance(time.Second)
+			s.held(false)
+			s.wantMessage("FailoverEnded p ", tc.reason.Sentence())
+			s.wantMessage("FailoverEnded p ", tc.quote)
+
+			s.client.ClearActions()
+			advance(10 * time.Minute)
+			if n := countPrefix(s.requests(), "create pods/eviction"); n != int(10*time.Minute/evictRetryMax) {
+				t.Errorf("%d dry runs in ten minutes", n)
+			}
+			s.wantEvents(1, "FailoverEnded")
+
+			s.allow("p")
+			advance(evictRetryMax)
+			s.wrote("patch nodes n1", "patch nodes n1", "patch nodes n1", "evict p uid-p grace=30")
+			s.held(true)
+			s.wantEvents(0, "FailoverRefused")
+		})
+	}
+}
+
+func TestNodeThatFailsAfterADenialIsHeldAndFenced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+		s.budgets["p"] = budgetError()
+		s.failover()
+		advance(2 * DefaultEvictDeadline)
+		s.editNode(setUnknown)
+		advance(time.Second)
+		s.held(true)
+		s.wantWrites(1, "fence", "delete pods p")
+	})
+}
+
+// An operator that denies evictions deletes the pod in its own time.
+func TestPodThatIsDeletedAfterADenialHasTimeToStop(t *testing.T) {
+	for _, after := range []time.Duration{DefaultEvictDeadline - time.Second, 5 * DefaultEvictDeadline} {
+		runCase(t, after.String(), func(t *testing.T) {
+			s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+			s.budgets["p"] = webhookError(500)
+			s.failover()
+			advance(after)
+			s.terminate(aPod("p"), new(int64(30)))
+			advance(DefaultEvictDeadline - time.Second)
+			s.wantWrites(0, "fence", "delete")
+			advance(2 * time.Second)
+			s.wantWrites(1, "fence", "delete pods p")
+		})
+	}
+}
+
+func TestOverrideIsAGracefulDeletionAtTheDeadline(t *testing.T) {
+	budgets, both := []Option{WithOverridePDB()}, []Option{WithOverridePDB(), WithOverrideWebhooks()}
+	for name, tc := range map[string]struct {
+		denial  error
+		opts    []Option
+		deleted bool
+	}{
+		"budget":                  {budgetError(), budgets, true},
+		"several budgets":         {apierrors.NewInternalError(errors.New("more than one PodDisruptionBudget")), budgets, true},
+		"budget, not overridden":  {budgetError(), nil, false},
+		"webhook":                 {webhookError(429), both, true},
+		"webhook, not overridden": {webhookError(429), budgets, false},
+		"throttled":               {apierrors.NewTooManyRequests("slow down", 1), both, false},
+		"forbidden":               {apierrors.NewForbidden(podsGVR.GroupResource(), "p", errors.New("RBAC")), both, false},
+	} {
+		for _, fence := range []bool{false, true} {
+			runCase(t, name+"/fence="+strconv.FormatBool(fence), func(t *testing.T) {
+				s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+				s.budgets["p"] = tc.denial
+				if fence {
+					s.opts = append(s.opts, WithFencer(s.fencer))
+				}
+				s.start(tc.opts...)
+				s.signal("a")
+				advance(DefaultEvictDeadline - time.Second)
+				s.wrote("patch nodes n1")
+				advance(DefaultEvictDeadline)
+				if !tc.deleted {
+					s.wrote("patch nodes n1", "patch nodes n1")
+					return
+				}
+				s.wrote("patch nodes n1", "stop p uid-p grace=30")
+				s.wantMessage("FailoverEvicted p ", "Deleted gracefully although")
+				advance(2 * time.Second) // it has not stopped
+				s.exists("p", !fence)
+			})
+		}
+	}
+}
+
+func TestOverrideThatFailsHoldsNoNodeAndIsRetried(t *testing.T) {
+	for want, repair := range map[string]func(*fixture){
+		"evict p": func(s *fixture) { delete(s.budgets, "p") },
+		"stop p":  func(s *fixture) { s.deletionDenial = nil },
+	} {
+		runCase(t, want, func(t *testing.T) {
+			s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
+			s.budgets["p"] = budgetError()
+			s.deletionDenial = apierrors.NewForbidden(podsGVR.GroupResource(), "p", errors.New("it is protected"))
+			s.failover(WithOverridePDB())
+			advance(10 * time.Minute)
+			s.wrote("patch nodes n1", "patch nodes n1")
+			s.held(false)
+			s.wantMessage("FailoverEnded p ", "it is protected")
+			s.mu.Lock()
+			repair(s)
+			s.mu.Unlock()
+			advance(evictRetryMax + DefaultEvictDeadline)
+			s.wantWrites(1, want)
+			s.held(true)
+		})
+	}
 }

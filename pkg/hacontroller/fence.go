@@ -97,7 +97,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 				"Its volume is still attached to node %s, from which it is inaccessible; the volume is being taken off that node", op.node)
 		}
 	}
-	now, off := hac.clock.Now(), hac.whyOff(l) != ""
+	now, off := hac.clock.Now(), hac.whyOff(op, l) != ""
 	p := op.progress
 	p.mu.Lock()
 	for _, va := range op.vas {

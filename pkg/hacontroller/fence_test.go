@@ -213,11 +213,12 @@ func TestPoweredOffNodeNeedsNoFence(t *testing.T) {
 // A failed node that is still Ready is fenced without evictions.
 func TestFailedNodeThatIsReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, aNode(true, reports("h-a")), []string{"a"}, aPod("p", "a"))
+		s := newFixture(t, aNode(true, reports("h-a"), use), []string{"a"}, aPod("p", "a"))
+		s.editTargets(forFailedNode)
 		s.failover(WithNodeFailed(func(context.Context, string) (bool, error) { return true, nil }))
 		s.exists("va-a-n1", false)
 		s.wantWrites(0, "evict")
-		if !ourOutOfService(s.node()) {
+		if len(s.node().Status.VolumesInUse) > 0 {
 			t.Error("kube-controller-manager is not notified that the volumes are off the node")
 		}
 	})

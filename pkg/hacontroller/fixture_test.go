@@ -62,6 +62,8 @@ type cluster struct {
 	after func(line string) error
 	// budgets are answers to evictions, by pod name.
 	budgets map[string]error
+	// deletionDenial is the answer to graceful deletions, which are logged as "stop".
+	deletionDenial error
 	// gone is called after an object has been removed for good.
 	gone func(obj runtime.Object)
 
@@ -157,11 +159,21 @@ func (w *cluster) delete(action clienttesting.Action) (bool, runtime.Object, err
 		return true, nil, err
 	}
 	line := fmt.Sprintf("delete %s %s %s", d.Resource.Resource, d.Name, obj.GetUID())
+	grace := ptr.Deref(d.DeleteOptions.GracePeriodSeconds, 0)
+	if grace > 0 {
+		line = fmt.Sprintf("stop %s %s grace=%d", d.Name, obj.GetUID(), grace)
+		w.mu.Lock()
+		denial := w.deletionDenial
+		w.mu.Unlock()
+		if denial != nil || len(d.DeleteOptions.DryRun) > 0 {
+			return true, nil, denial
+		}
+	}
 	if err := w.begin(line); err != nil {
 		return true, nil, err
 	}
 	switch {
-	case len(obj.GetFinalizers()) == 0:
+	case len(obj.GetFinalizers()) == 0 && grace == 0:
 		w.remove(d.Resource, d.Namespace, d.Name)
 	case d.Resource == podsGVR:
 		w.terminate(obj, d.DeleteOptions.GracePeriodSeconds)
@@ -190,7 +202,7 @@ func (w *cluster) evict(action clienttesting.Action) (bool, runtime.Object, erro
 	w.mu.Lock()
 	refusal := w.budgets[e.Name]
 	w.mu.Unlock()
-	if refusal != nil {
+	if refusal != nil || len(opts.DryRun) > 0 {
 		return true, nil, refusal
 	}
 	line := fmt.Sprintf("evict %s %s grace=%d", e.Name, pod.GetUID(), *opts.GracePeriodSeconds)
@@ -487,8 +499,15 @@ func advance(d time.Duration) {
 // budgetError is the API server's answer for a disruption budget.
 func budgetError() error {
 	err := apierrors.NewTooManyRequests("Cannot evict pod as it would violate the pod's disruption budget.", 0)
-	err.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: policyv1.DisruptionBudgetCause}}
+	err.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: policyv1.DisruptionBudgetCause, Message: "The disruption budget db needs 2 healthy pods"}}
 	return err
+}
+
+// webhookError is the API server's answer for a webhook, which chooses the code.
+func webhookError(code int32) error {
+	return &apierrors.StatusError{ErrStatus: metav1.Status{
+		Status: metav1.StatusFailure, Code: code, Message: `admission webhook "drain.example.com" denied the request: the operator moves it`,
+	}}
 }
 
 // fixture is a cluster with one closure on n1, a Targeter and a Fencer.
@@ -528,6 +547,17 @@ func newFixture(t *testing.T, node *v1.Node, pvs []string, pods ...*v1.Pod) *fix
 	}
 	return s
 }
+
+// editTargets changes all targets, before a controller is started.
+func (s *fixture) editTargets(edit func(*volume.Target)) {
+	for _, closure := range s.targets.byPV {
+		for i := range closure {
+			edit(&closure[i])
+		}
+	}
+}
+
+func forFailedNode(t *volume.Target) { t.NodeFailed = true }
 
 // allow lifts the disruption budget of a pod.
 func (s *fixture) allow(pod string) {

@@ -12,6 +12,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/sets"
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -188,6 +189,7 @@ func TestRemainingHold(t *testing.T) {
 		vol       volume.HeldVolume
 		unhealthy bool
 		moving    bool
+		denied    bool
 		left      bool // as the node monitor has reported
 		want      []volume.HeldVolume
 	}{
@@ -211,6 +213,8 @@ func TestRemainingHold(t *testing.T) {
 		"evicted and recovered":            {ready: true, vol: evicted},
 		"evicted, not ready":               {vol: evicted, want: left(evicted)},
 		"evicted, moving":                  {ready: true, vol: evicted, moving: true, want: left(evicted)},
+		"denied and unhealthy":             {ready: true, vol: evicted, unhealthy: true, denied: true},
+		"denied and fenced":                {ready: true, vol: fenced, denied: true, want: left(fenced)},
 		"the volume is gone":               {ready: true, vol: volume.HeldVolume{PV: "a", Fenced: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -219,7 +223,8 @@ func TestRemainingHold(t *testing.T) {
 				recovered: func(volume.Handle, string) bool { return !tc.unhealthy },
 				nodeClean: func(volume.Handle, string, time.Time) bool { return tc.left },
 			}
-			got := hac.remainingHold(aNode(tc.ready, tc.node...), rec, func(string) bool { return tc.moving })
+			setIf := func(is bool) sets.Set[string] { return map[bool]sets.Set[string]{true: sets.New("a")}[is] }
+			got := hac.remainingHold(aNode(tc.ready, tc.node...), rec, setIf(tc.moving), setIf(tc.denied))
 			if diff := cmp.Diff(tc.want, got.Volumes); diff != "" {
 				t.Errorf("left (-want +got):\n%s", diff)
 			}
@@ -298,8 +303,9 @@ func TestNodeIsHeldAgainThoughItsPodsCannotBeRead(t *testing.T) {
 func TestHoldShowsThatTheNodeIsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(false), []string{"a", "b"}, aPod("p", "a"), aPod("q", "b"))
-		targets := targetsOf([]string{"a"}, "uid-p")
-		targets.byPV["b"] = targetsOf([]string{"b"}, "uid-q").byPV["b"]
+		s.targets.set(targetsOf([]string{"a"}, "uid-p").byPV)
+		s.targets.set(targetsOf([]string{"b"}, "uid-q").byPV)
+		s.editTargets(forFailedNode)
 		var holds atomic.Int32
 		s.client.PrependReactor("patch", "volumeattachments", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return holds.Load() < 2, nil, errors.New("timeout")
@@ -310,7 +316,7 @@ func TestHoldShowsThatTheNodeIsBack(t *testing.T) {
 			}
 			return false, nil, nil
 		})
-		s.failover(WithTargets(targets))
+		s.failover()
 		s.signal("b")
 		advance(500 * time.Millisecond)
 		if holds.Load() != 2 || s.writeCount("fence")+s.writeCount("evict") > 0 {

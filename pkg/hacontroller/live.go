@@ -94,7 +94,7 @@ func (hac *HAController) loadOperations(ctx context.Context, node string) (*live
 	for _, op := range ops {
 		op.fill(l, users)
 		op.progress = hac.progressOf(op.key(), hac.clock.Now())
-		op.progress.observe(op)
+		op.progress.observe(op, l)
 	}
 	// An unreadable record was reported above, and its plan must not be guessed.
 	return l, slices.DeleteFunc(ops, func(op *operation) bool {

@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -56,33 +53,6 @@ func TestClaimThatThePVDoesNotName(t *testing.T) {
 	})
 }
 
-// A list of pods is the slowest request of a step. It is only needed before the record, to find
-// unplanned pods.
-func TestOperationListsPodsOnlyBeforeTheRecord(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
-		var lists atomic.Int32
-		s.client.PrependReactor("list", "pods", func(action clienttesting.Action) (bool, runtime.Object, error) {
-			if !action.(clienttesting.ListAction).GetListRestrictions().Fields.Empty() {
-				lists.Add(1)
-			}
-			return false, nil, nil
-		})
-		var before []int32
-		s.before = func(line string) error {
-			if strings.HasPrefix(line, "patch volumeattachments") || strings.HasPrefix(line, "delete volumeattachments") {
-				before = append(before, lists.Load())
-			}
-			return nil
-		}
-		s.failover()
-		s.stop()
-		if diff := cmp.Diff([]int32{1, 1}, before); diff != "" {
-			t.Errorf("lists before the record, and before the attachment was deleted (-want +got):\n%s", diff)
-		}
-	})
-}
-
 // Volumes that fail together are read together.
 func TestNamesThatFailTogetherAreReadTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -122,12 +92,11 @@ func TestNamesThatFailTogetherAreReadTogether(t *testing.T) {
 func TestStaleDecisionMovesNothingOffARecoveredNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.editTargets(forFailedNode)
 		s.failWrites("patch volumeattachments", errors.New("no record"))
 		s.failover()
 		advance(5 * time.Second)
 		s.editNode(setReady)
-		advance(recoveryDelay / 2)
-		s.targets.withdraw("a")
 		advance(time.Minute)
 		s.wantWrites(0, "evict p")
 	})

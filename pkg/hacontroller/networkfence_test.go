@@ -191,3 +191,28 @@ func TestNetworkFenceIsNotLiftedWhileACallIsInFlight(t *testing.T) {
 		s.held(false)
 	})
 }
+
+// The pod of volume b stays, and loses it all the same.
+func TestNetworkFenceHoldsAllVolumesThatItCutsOff(t *testing.T) {
+	for _, network := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+			s.client.Add(append(aVolume("b"), aPod("q", "b"))...)
+			s.fencer.hang = make(chan struct{})
+			fence := WithFencer(s.fencer)
+			if network {
+				fence = WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer})
+			}
+			s.start(fence)
+			s.signal("a")
+			if got := holds(s.node(), driver, []string{"a", "b"}, true); got != network {
+				t.Errorf("network fence: %v, both held as fenced: %v", network, got)
+			}
+			close(s.fencer.hang)
+			advance(time.Minute)
+			s.exists("p", false)
+			s.exists("q", true)
+			s.exists("va-b-n1", true)
+		})
+	}
+}

@@ -60,6 +60,11 @@ func (op *operation) hasAttachments() bool {
 	return slices.ContainsFunc(op.targets, func(t volume.Target) bool { return t.VolumeAttachmentUID != "" })
 }
 
+// isForFailedNode reports whether the move was decided for a node that does not respond.
+func (op *operation) isForFailedNode() bool {
+	return slices.ContainsFunc(op.targets, func(t volume.Target) bool { return t.NodeFailed })
+}
+
 // key identifies the operation from one reconcile to the next, by its first volume.
 func (op *operation) key() progressKey {
 	first := slices.MinFunc(op.targets, func(a, b volume.Target) int { return cmp.Compare(a.PV, b.PV) })

@@ -58,9 +58,11 @@ type progress struct {
 	node     string
 	received time.Time
 
-	// Only the node's worker uses the next two fields.
+	// Only the node's worker uses the next three fields.
 	holds    int       // how often the hold was written
 	nextHold time.Time // when it may be written again
+	// nodeResponded is what was last known of the node while its Node existed.
+	nodeResponded bool
 
 	mu   sync.Mutex
 	seen map[string]time.Duration
@@ -99,13 +101,21 @@ func (p *progress) watchForEnd(op *operation, until time.Time) {
 }
 
 // observe updates the progress from a live read.
-func (p *progress) observe(op *operation) {
+func (p *progress) observe(op *operation, l *live) {
+	if l.node != nil {
+		p.nodeResponded = l.responds()
+	} else if op.record == nil {
+		p.nodeResponded = !op.isForFailedNode()
+	}
 	if op.record != nil {
 		p.watchForEnd(op, time.Time{}) // it ends with its attachments, however they go
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, pod := range op.pods {
+		if pod.DeletionTimestamp != nil && p.evictions[pod.UID].attempts > 0 {
+			delete(p.evictions, pod.UID) // another client has deleted it, and its time to stop begins now
+		}
 		p.podNames.Insert(move.PodName(pod))
 		for _, claim := range kube.ClaimNames(pod) {
 			p.claims.Insert(pod.Namespace + "/" + claim)

@@ -59,7 +59,7 @@ func TestOperationIsDoneHoweverThePodGoes(t *testing.T) {
 		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
 		s.budgets["p"] = budgetError()
 		s.failover()
-		advance(2 * time.Minute) // the round has ended
+		advance(2 * time.Minute) // past the deadline
 		s.remove(podsGVR, "ns", "p")
 		s.targets.withdraw("a")
 		synctest.Wait()
@@ -139,12 +139,12 @@ func TestOperationNeverOverridesABudgetOnAReadyNode(t *testing.T) {
 		s.wantWrites(0, "patch volumeattachments", "fence", "delete")
 		s.wantEvents(1, "FailoverEnded p ")
 		s.allow("p")
-		advance(15 * time.Minute) // the next round
+		advance(evictRetryMax)
 		s.wantWrites(1, "evict p")
 	})
 }
 
-func TestOperationStopsBetweenRoundsWhenNotWantedAnyMore(t *testing.T) {
+func TestDeniedEvictionEndsWhenNotWantedAnyMore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
 		s.budgets["p"] = budgetError()
@@ -155,20 +155,6 @@ func TestOperationStopsBetweenRoundsWhenNotWantedAnyMore(t *testing.T) {
 		advance(time.Hour)
 		s.stop()
 		s.wantWrites(0, "evict", "delete")
-	})
-}
-
-func TestOverridePDBFencesAtTheDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, aNode(true), []string{"a"}, aPod("p", "a"))
-		s.budgets["p"] = budgetError()
-		s.failover(WithOverridePDB())
-		advance(59 * time.Second)
-		s.exists("p", true)
-		advance(2 * time.Second)
-		s.stop()
-		s.exists("p", false)
-		s.exists("va-a-n1", false)
 	})
 }
 
@@ -203,6 +189,7 @@ func TestOperationVetoes(t *testing.T) {
 			p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Name: "d", Controller: new(true)}}
 		}, ReasonDaemonSet},
 		"mirror":    {func(p *v1.Pod) { p.Annotations = map[string]string{v1.MirrorPodAnnotationKey: "x"} }, ReasonMirrorPod},
+		"opted out": {func(p *v1.Pod) { p.Annotations = map[string]string{volume.ScopeKey: "disabled"} }, "OptedOut"},
 		"no volume": {func(p *v1.Pod) { p.Spec.Volumes = nil }, ReasonNotUsingVolume},
 	} {
 		runCase(t, name, func(t *testing.T) {

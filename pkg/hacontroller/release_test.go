@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
@@ -39,9 +38,10 @@ func (s *fixture) held(want bool) {
 	}
 }
 
-func use(n *v1.Node)      { n.Status.VolumesInUse = []v1.UniqueVolumeName{volume.UniqueName(driver, "h-a")} }
-func unuse(n *v1.Node)    { n.Status.VolumesInUse = nil }
-func setReady(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionTrue }
+func use(n *v1.Node)        { n.Status.VolumesInUse = []v1.UniqueVolumeName{volume.UniqueName(driver, "h-a")} }
+func unuse(n *v1.Node)      { n.Status.VolumesInUse = nil }
+func setUnknown(n *v1.Node) { n.Status.Conditions[0].Status = v1.ConditionUnknown }
+func setReady(n *v1.Node)   { n.Status.Conditions[0].Status = v1.ConditionTrue }
 
 // A kubelet that was restarted reports no volume in use that volumesAttached does not
 // list, though its old mounts are still there. Only a reboot shows that they are not.
@@ -394,7 +394,6 @@ func TestHoldOfAFencedMigratedVolume(t *testing.T) {
 		const ebs = "ebs.csi.aws.com"
 		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
 		fakeapi.Edit(s.client, "", "a", func(pv *v1.PersistentVolume) {
-			pv.Annotations = map[string]string{kube.AnnotationMigratedTo: ebs}
 			pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{
 				AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-0123456789abcdef0"},
 			}

@@ -1,6 +1,7 @@
 package hacontroller
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
@@ -9,12 +10,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// requests makes a NodeTargeter of a Targeter. It remembers each name for as long as it has targets.
+// requests makes a NodeTargeter of a Targeter. It remembers a name for the nodes that it was sent for, as long
+// as it has targets there. On another node the volume needs a new signal.
 type requests struct {
 	targeter Targeter
 
-	mu  sync.Mutex
-	pvs sets.Set[string]
+	mu     sync.Mutex
+	byNode map[string]sets.Set[string]
 }
 
 // Targets is called with each name from the channel.
@@ -22,23 +24,27 @@ func (r *requests) Targets(pv string) ([]Target, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	targets, ok := r.targeter.Targets(pv)
-	if ok {
-		r.pvs.Insert(pv)
-	} else {
-		r.pvs.Delete(pv)
+	if !ok {
+		return nil, false
 	}
-	return targets, ok
+	for _, t := range targets {
+		if r.byNode[t.Node] == nil {
+			r.byNode[t.Node] = sets.New[string]()
+		}
+		r.byNode[t.Node].Insert(pv)
+	}
+	return targets, true
 }
 
-// TargetsOn asks for the targets of all names again, and joins the closures on node that overlap.
+// TargetsOn asks for the targets of the node's names again, and joins the closures that overlap.
 func (r *requests) TargetsOn(node string) (closures [][]Target) {
 	r.mu.Lock()
-	pvs := sets.List(r.pvs)
-	r.mu.Unlock()
-	for _, pv := range pvs {
-		targets, ok := r.Targets(pv)
+	defer r.mu.Unlock()
+	for _, pv := range sets.List(r.byNode[node]) {
+		targets, ok := r.targeter.Targets(pv)
 		joined := slices.DeleteFunc(slices.Clone(targets), func(t Target) bool { return t.Node != node })
 		if !ok || len(joined) == 0 {
+			r.byNode[node].Delete(pv)
 			continue
 		}
 		closures = slices.DeleteFunc(closures, func(other []Target) bool {
@@ -49,6 +55,9 @@ func (r *requests) TargetsOn(node string) (closures [][]Target) {
 			return true
 		})
 		closures = append(closures, joined)
+	}
+	if len(closures) == 0 {
+		delete(r.byNode, node)
 	}
 	return closures
 }
@@ -64,6 +73,8 @@ func union(a, b []volume.Target) []volume.Target {
 			a = append(a, t)
 		} else {
 			a[i].PodUIDs = sets.List(sets.New(a[i].PodUIDs...).Insert(t.PodUIDs...))
+			a[i].StayingPodUIDs = slices.Concat(a[i].StayingPodUIDs, t.StayingPodUIDs)
+			a[i].NodeFailed, a[i].NoFence = a[i].NodeFailed || t.NodeFailed, cmp.Or(a[i].NoFence, t.NoFence)
 		}
 	}
 	return a

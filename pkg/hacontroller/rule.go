@@ -60,7 +60,7 @@ func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 // describeNode returns what the rule needs to know about the node. A network fence that has a record is
 // completed even if the node responds again.
 func (hac *HAController) describeNode(op *operation, l *live) move.Node {
-	node := move.Node{Responds: l.responds(), Off: hac.whyOff(l) != "", Unattached: !op.hasAttachments()}
+	node := move.Node{Responds: l.responds(), Off: hac.whyOff(op, l) != "", Unattached: !op.hasAttachments()}
 	switch {
 	case hac.cutsOffNodes && op.record == nil:
 		node.Fence = move.FenceNode
@@ -70,9 +70,10 @@ func (hac *HAController) describeNode(op *operation, l *live) move.Node {
 	return node
 }
 
-// whyOff returns the evidence that the machine is off, and so cannot write, or "".
-func (hac *HAController) whyOff(l *live) string {
-	return kube.WhyOff(l.node, hac.trustShutdown, hac.trustDeletion)
+// whyOff returns the evidence that the machine is off, and so cannot write, or "". Deleting the Node of a
+// machine that responds is none.
+func (hac *HAController) whyOff(op *operation, l *live) string {
+	return kube.WhyOff(l.node, hac.trustShutdown, hac.trustDeletion && !op.progress.nodeResponded)
 }
 
 // claimsOf resolves the claims of a pod. Only the operation's own volumes would be behind its fence.
