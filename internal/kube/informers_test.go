@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -69,6 +70,37 @@ func TestTrimKeepsTheTimeOfTheMountWithAHealthReport(t *testing.T) {
 	pod.Status.Phase = v1.PodRunning
 	if got := trimmed(t, pod).(*v1.Pod).Status.Conditions; len(got) != 1 {
 		t.Errorf("conditions %v, want PodReadyToStartContainers", got)
+	}
+}
+
+func TestTrimmedPodIsStillUnschedulable(t *testing.T) {
+	for name, tc := range map[string]struct {
+		node, reason string
+		want         bool
+	}{
+		"no node fits": {"", v1.PodReasonUnschedulable, true},
+		"gated":        {"", v1.PodReasonSchedulingGated, false},
+		"bound since":  {"n1", v1.PodReasonUnschedulable, false},
+	} {
+		pod := needed()
+		pod.Spec.NodeName = tc.node
+		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionFalse, Reason: tc.reason}}
+		cached, err := NewTransform()(pod)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := Unschedulable(cached.(*v1.Pod)); got != tc.want {
+			t.Errorf("%s: unschedulable %v, want %v", name, got, tc.want)
+		}
+	}
+}
+
+func TestTrimKeepsOnlyTheMetadataOfAStatefulSet(t *testing.T) {
+	want := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db", Annotations: map[string]string{"ha-sidecar.io/failover": "disabled"}}}
+	set := want.DeepCopy()
+	set.Spec.Template.Spec, set.Status.Replicas = needed().Spec, 3
+	if diff := cmp.Diff(want, trimmed(t, set)); diff != "" {
+		t.Errorf("Trim() of a StatefulSet (-want +got):\n%s", diff)
 	}
 }
 

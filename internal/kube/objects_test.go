@@ -17,19 +17,20 @@ func TestCSISource(t *testing.T) {
 			}},
 		}
 	}
-	own := &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{PersistentVolumeSource: v1.PersistentVolumeSource{
-		CSI: &v1.CSIPersistentVolumeSource{Driver: "csi.example.com", VolumeHandle: "vol"},
-	}}}
+	withSource := func(source v1.PersistentVolumeSource) *v1.PersistentVolume {
+		return &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{PersistentVolumeSource: source}}
+	}
+	own := withSource(v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: "csi.example.com", VolumeHandle: "vol"}})
 	for name, c := range map[string]struct {
 		pv             *v1.PersistentVolume
 		driver, handle string
 	}{
-		"none":                 {nil, "", ""},
-		"CSI":                  {own, "csi.example.com", "vol"},
-		"in-tree, migrated":    {inTree(map[string]string{AnnotationMigratedTo: "ebs.csi.aws.com"}), "ebs.csi.aws.com", "vol-0123456789abcdef0"},
-		"in-tree, not (yet)":   {inTree(nil), "", ""},
-		"migrated to another":  {inTree(map[string]string{AnnotationMigratedTo: "csi.example.com"}), "", ""},
-		"nothing to translate": {&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{AnnotationMigratedTo: "ebs.csi.aws.com"}}}, "", ""},
+		"none":                  {nil, "", ""},
+		"CSI":                   {own, "csi.example.com", "vol"},
+		"in-tree, provisioned":  {inTree(map[string]string{"pv.kubernetes.io/migrated-to": "ebs.csi.aws.com"}), "ebs.csi.aws.com", "vol-0123456789abcdef0"},
+		"in-tree, static":       {inTree(nil), "ebs.csi.aws.com", "vol-0123456789abcdef0"},
+		"in-tree, invalid":      {withSource(v1.PersistentVolumeSource{AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "aws://a/b/c"}}), "", ""},
+		"in-tree, not replaced": {withSource(v1.PersistentVolumeSource{NFS: &v1.NFSVolumeSource{}}), "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var driver, handle string

@@ -55,6 +55,25 @@ func TestErrorsOfAFencedVolumeDoNotCountAgainstTheNode(t *testing.T) {
 	}
 }
 
+// A network fence also cuts off the pods that stay.
+func TestErrorsOfAFencedVolumeCountWhileAPodUsesIt(t *testing.T) {
+	for _, terminating := range []bool{false, true} {
+		run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+			want := []string{confirmedOnN1}
+			if terminating {
+				fakeapi.Edit(r.client, "default", "p", func(p *v1.Pod) {
+					p.DeletionTimestamp, p.DeletionGracePeriodSeconds = new(metav1.Now()), new(int64(30))
+				})
+				want = nil
+			}
+			fakeapi.Edit(r.client, "", "n1", heldFor(t, true, "boot-1"))
+			r.flush()
+			r.confirmReport(volFails)
+			r.wantVerdicts(want...)
+		})
+	}
+}
+
 func TestErrorsOnAHeldNodeCountWithoutAFence(t *testing.T) {
 	for _, boot := range []string{"boot-1", "boot-2"} {
 		run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {

@@ -21,7 +21,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
@@ -316,7 +315,6 @@ func TestConfigIsValidated(t *testing.T) {
 func TestMigratedVolumesAreWatched(t *testing.T) {
 	const ebs = "ebs.csi.aws.com"
 	pv := newPV("pv", "")
-	pv.Annotations = map[string]string{kube.AnnotationMigratedTo: ebs}
 	pv.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{AWSElasticBlockStore: &v1.AWSElasticBlockStoreVolumeSource{VolumeID: "aws://eu-west-1a/vol-0123456789abcdef0"}}
 	va := newVA("pv", "n1")
 	va.Spec.Attacher = ebs

@@ -175,3 +175,17 @@ func TestReportFromBeforeTheMountWaitsForTheNextProbe(t *testing.T) {
 		})
 	}
 }
+
+func TestReportFromBeforeTheMountCountsWithFailingMounts(t *testing.T) {
+	for lasted, want := range map[time.Duration]string{time.Minute: "vol@n1 Degraded confirmed=true suspect=false", 2 * time.Minute: confirmedOnN1} {
+		pod := waitingPod("p", "pv")
+		pod.Status.VolumeHealth = []v1.PodVolumeHealth{{Name: "data", HealthConditions: []v1.VolumeHealthCondition{pathsLost}}}
+		run(t, nil, []runtime.Object{
+			newPV("pv", "vol"), newClaim("pv"), pod, newVA("pv", "n1"), newLease("n1", t0), nodeWith("n1", v1.ConditionTrue),
+			failedMount(pod, "a", mountError, 0, lasted),
+		}, func(r *fixture) {
+			r.waitIntervals(4)
+			r.wantVerdicts(want)
+		})
+	}
+}

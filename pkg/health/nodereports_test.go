@@ -169,3 +169,17 @@ func TestVolumeConditionOfTheNodePluginNamesItsNode(t *testing.T) {
 		r.wantEvents("degraded from node n1. The driver does not report what is wrong. ")
 	})
 }
+
+func TestVerdictKnowsANetworkFilesystemFromTheNodeMonitor(t *testing.T) {
+	for _, onNetwork := range []bool{false, true} {
+		run(t, nil, baseObjects(), func(r *fixture) {
+			stale := &volume.Condition{Kind: volume.Damaged, Reason: "MountBroken", OnNetwork: onNetwork}
+			r.setPod(newPod("p", "n1", "pv", pathsLost)) // another source does not hide it
+			r.confirmReport(volume.VolumeReport{Handles: []volume.Handle{"vol"}, Condition: stale})
+			r.wantVerdicts(confirmedOnN1)
+			if got := r.monitor.Verdicts()[0].OnNetwork; got != onNetwork {
+				t.Errorf("OnNetwork is %v, want %v", got, onNetwork)
+			}
+		})
+	}
+}

@@ -114,7 +114,9 @@ func (m *Monitor) syncNode(name string, now time.Time) {
 	if err != nil {
 		// Deleting a Node that is down is not a recovery: its observations end when its volumes have left.
 		m.failed.Delete(name)
-		m.observeDown(name, nil, slices.DeleteFunc(m.volumesOn(name), func(key volume.Key) bool { return !m.tracker.byOrigin[o].Has(key) }), now)
+		if down := m.tracker.byOrigin[o]; len(down) > 0 {
+			m.observeDown(name, nil, slices.DeleteFunc(m.volumesOn(name), func(key volume.Key) bool { return !down.Has(key) }), now)
+		}
 		return
 	}
 	_, failed := m.failed.Load(name)

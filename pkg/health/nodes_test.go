@@ -2,6 +2,7 @@ package health
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
@@ -16,6 +18,7 @@ import (
 	"k8s.io/klog/v2/ktesting"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
 // setReady has the node, or kube-controller-manager for it, post its Ready condition.
@@ -59,8 +62,8 @@ func TestNodeThatIsBackIsTrusted(t *testing.T) {
 	})
 }
 
-// Deleting a Node is neither a failure nor a recovery. Its verdicts end with the VolumeAttachment, or
-// when a new Node is Ready.
+// Deleting a Ready Node is no failure, and deleting one that is down no recovery. Its verdicts end with
+// the VolumeAttachment, or when a new Node is Ready.
 func TestNodeIsDeleted(t *testing.T) {
 	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		remove := func() {
@@ -80,6 +83,106 @@ func TestNodeIsDeleted(t *testing.T) {
 		r.client.Add(nodeWith("n1", v1.ConditionTrue))
 		r.flush()
 		r.wantVerdicts()
+	})
+}
+
+// A spot instance reports Ready=False and fails its pods, and its Node is deleted before it is Unknown.
+func TestNodeThatIsDeletedWhileNotReadyHasFailed(t *testing.T) {
+	for name, tc := range map[string]struct {
+		ready  v1.ConditionStatus
+		renews bool
+		want   []string
+	}{
+		"not Ready":                    {v1.ConditionFalse, false, []string{confirmedOnN1}},
+		"not Ready, its kubelet lives": {v1.ConditionFalse, true, []string{unconfirmedOnN1}},
+		"Ready":                        {v1.ConditionTrue, false, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+				r.waitRenewing(time.Minute)
+				r.setReady("n1", tc.ready)
+				fakeapi.Edit(r.client, "default", "p", func(p *v1.Pod) { p.Status.Phase = v1.PodFailed })
+				fakeapi.Delete[v1.Node](r.client, "", "n1")
+				if tc.renews {
+					r.waitRenewing(time.Minute)
+				} else {
+					r.sleep(time.Minute)
+				}
+				r.wantVerdicts(tc.want...)
+			})
+		})
+	}
+}
+
+func TestAllVolumesThatADeadNodeMayUseAreInaccessible(t *testing.T) {
+	attaching := newVA("pv", "n1")
+	attaching.Status.Attached = false
+	finished := waitingPod("p", "pv")
+	finished.Status.Phase = v1.PodSucceeded
+	for name, tc := range map[string]struct {
+		user runtime.Object
+		want []string
+	}{
+		"a pod without an attachment": {waitingPod("p", "pv"), []string{confirmedOnN1}},
+		"an attachment under way":     {attaching, []string{confirmedOnN1}},
+		"a finished pod":              {finished, nil},
+		"a pod on another node":       {newPod("p", "n2", "pv"), nil},
+	} {
+		objects := func(more ...runtime.Object) []runtime.Object {
+			return append(more, newPV("pv", "vol"), newClaim("pv"), newLease("n1", t0), nodeWith("n1", v1.ConditionUnknown))
+		}
+		t.Run(name, func(t *testing.T) {
+			run(t, nil, objects(tc.user.DeepCopyObject()), func(r *fixture) {
+				r.sleep(time.Minute)
+				r.wantVerdicts(tc.want...)
+			})
+		})
+		t.Run(name+", after the failure", func(t *testing.T) {
+			run(t, nil, objects(), func(r *fixture) {
+				r.sleep(time.Minute + time.Second/2) // between two checks of the Leases
+				r.client.Add(tc.user.DeepCopyObject())
+				r.flush()
+				r.wantVerdicts(tc.want...)
+			})
+		})
+	}
+}
+
+func TestVolumeWithoutAttachmentsLeavesADeadNodeWithItsPod(t *testing.T) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
+		fakeapi.Delete[storagev1.VolumeAttachment](r.client, "", "va-pv-n1")
+		r.sleep(time.Minute)
+		r.setReady("n1", v1.ConditionUnknown)
+		r.wantVerdicts(confirmedOnN1)
+		fakeapi.Delete[v1.Pod](r.client, "default", "p")
+		r.flush()
+		r.wantVerdicts(suspectOnN1)
+	})
+}
+
+// Node n2 has no volume, so no verdict changes with it.
+func TestNodeIsOverdueWhileItDoesNotRenewItsLease(t *testing.T) {
+	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue), nodeWith("n2", v1.ConditionTrue), newLease("n2", t0)), func(r *fixture) {
+		want := func(changed bool, nodes ...string) {
+			t.Helper()
+			signalled := len(r.monitor.Changed()) > 0
+			if signalled {
+				<-r.monitor.Changed()
+			}
+			if got := r.monitor.Overdue(); signalled != changed || !slices.Equal(got, nodes) {
+				t.Errorf("overdue %q, signalled %v, want %q, %v", got, signalled, nodes, changed)
+			}
+		}
+		want(true) // the first verdicts
+		r.waitRenewing(DefaultLeaseGrace / 2)
+		want(false)
+		r.waitRenewing(DefaultLeaseGrace)
+		want(true, "n2")
+		r.waitRenewing(time.Second)
+		want(false, "n2")
+		r.renew("n2")
+		r.waitRenewing(leaseCheckInterval)
+		want(true)
 	})
 }
 

@@ -65,9 +65,10 @@ type fakeHost struct {
 	once    map[volume.Handle]bool
 	remains map[volume.Handle]bool
 	// mounts are the IDs of the mounts, and finds how often they were listed.
-	mounts map[volume.Handle]int
-	finds  int
-	err    error
+	mounts  map[volume.Handle]int
+	finds   int
+	fsTypes map[volume.Handle]string
+	err     error
 }
 
 func (m *fakeHost) volumes() (map[volume.Handle][]target, error) {
@@ -76,7 +77,7 @@ func (m *fakeHost) volumes() (map[volume.Handle][]target, error) {
 	m.finds++
 	found := map[volume.Handle][]target{}
 	for handle := range m.results {
-		found[handle] = []target{{path: "/" + string(handle), mount: &mountinfo.Info{ID: m.mounts[handle]}}}
+		found[handle] = []target{{path: "/" + string(handle), mount: &mountinfo.Info{ID: m.mounts[handle], FSType: m.fsTypes[handle]}}}
 	}
 	return found, m.err
 }

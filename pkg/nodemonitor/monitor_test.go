@@ -37,6 +37,21 @@ func TestAFailureIsReportedOnceItIsRepeated(t *testing.T) {
 	})
 }
 
+func TestReportNamesNetworkFilesystems(t *testing.T) {
+	run(t, []volume.Handle{"a", "b", "c"}, func(s *fixture) {
+		s.set(func() { s.fsTypes = map[volume.Handle]string{"a": "nfs4", "b": "ext4", "c": "cifs"} })
+		s.sleep(2 * DefaultInterval)
+		s.set(func() { s.results["a"], s.results["b"], s.results["c"] = readOnly, readOnly, readOnly })
+		s.sleep(DefaultInterval + repeated)
+		onNetwork := *readOnly
+		onNetwork.OnNetwork = true
+		s.wantVolumes("after the failure", failingReport(&onNetwork, "a", "c"), failingReport(readOnly, "b"))
+		if !withoutMessages(s.report()).Volumes[0].Condition.OnNetwork {
+			t.Error("a report that is shortened loses it")
+		}
+	})
+}
+
 func TestOneErrorAloneIsNotReported(t *testing.T) {
 	run(t, []volume.Handle{"a"}, func(s *fixture) {
 		for range 5 {

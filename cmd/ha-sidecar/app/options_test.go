@@ -26,13 +26,13 @@ func TestFlags(t *testing.T) {
 	want := strings.Fields(`
 attacher-retry-interval-max=0s attacher-retry-interval-start=0s attacher-timeout=0s attacher-worker-threads=0 automaxprocs=false capacity-for-immediate-binding=false capacity-ownerref-level=1 capacity-poll-interval=1m0s capacity-threads=1 cloning-protection-threads=1 controller-publish-readonly=false
 controllers=[*] csi-addons-address= csi-address=/run/csi/socket csi-connect-timeout=2m0s csi-max-receive-bytes=16777216
-default-fstype= detach-orphans=false drain-timeout=20s enable-capacity=false enable-node-watcher=false enable-pprof=false evict-deadline=1m0s evict-grace-max=30s extra-create-metadata=false failover-mode=observe feature-gates= fence=none fence-addresses=[]
+default-fstype= detach-orphans=false drain-timeout=20s enable-capacity=false enable-node-watcher=false enable-pprof=false evict-deadline=1m0s evict-grace-max=30s extra-create-metadata=false failover-mode=observe failover-scope=all feature-gates= fence=none fence-addresses=[]
 health-confirm-after=10s health-confirmations=3 health-interval=30s hold-off=15s http-endpoint= immediate-topology=true
 kube-api-burst=0 kube-api-capacity-burst=0 kube-api-capacity-qps=0 kube-api-qps=0 kubeconfig= leader-election=true leader-election-labels=
 leader-election-lease-duration=15s leader-election-namespace= leader-election-renew-deadline=10s leader-election-retry-period=2s
-lease-grace=20s legacy-abnormal=report list-volumes-interval=1m0s manual-detach-delay=0s master= max-entries=0 max-failing-nodes=20% max-grpc-log-length=-1 metrics-address= metrics-path=/metrics monitor-interval=1m0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s nodecontroller-nodes=[] override-pdb=false
+lease-grace=20s legacy-abnormal=report list-volumes-interval=1m0s maintenance-timeout=5m0s manual-detach-delay=0s master= max-entries=0 max-failing-nodes=20% max-grpc-log-length=-1 metrics-address= metrics-path=/metrics monitor-interval=1m0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s nodecontroller-nodes=[] override-eviction-webhooks=false override-pdb=false
 prevent-volume-mode-conversion=true provisioner-default-fstype= provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0
-reconcile-sync=1m0s resync=10m0s retry-interval-max=5m0s retry-interval-start=1s snapshot-orphan-sweep-interval=5m0s storm-cooldown=5m0s strict-topology=false suspect-for=10m0s timeout=15s trust-shutdown-taint=auto volume-list-add-interval=1m0s
+reconcile-sync=1m0s resync=10m0s retry-interval-max=5m0s retry-interval-start=1s snapshot-orphan-sweep-interval=5m0s storm-cooldown=5m0s strict-topology=false suspect-for=10m0s timeout=15s trust-node-deletion=false trust-shutdown-taint=auto volume-list-add-interval=1m0s
 volume-name-prefix=pvc volume-name-uuid-length=-1 worker-threads=10
 workload-backoff-initial=1m0s workload-backoff-max=30m0s workload-free-moves=3`)
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -53,6 +53,13 @@ func TestTimeoutsFollowTheFlags(t *testing.T) {
 	o = parse(t, "--timeout=10s", "--hold-off=40s")
 	if o.attachHoldOff() != 40*time.Second || o.fenceTimeout() != time.Minute {
 		t.Errorf("hold-off %v, fence timeout %v, want --hold-off to count", o.attachHoldOff(), o.fenceTimeout())
+	}
+}
+
+func TestPolicyFollowsTheFlags(t *testing.T) {
+	p := parse(t, "--failover-scope=opt-in", "--maintenance-timeout=1h", "--trust-node-deletion", "--override-pdb", "--override-eviction-webhooks").policy("d")
+	if p.Scope != "opt-in" || p.MaintenanceTimeout != time.Hour || !p.TrustNodeDeletion {
+		t.Errorf("policy %+v", p)
 	}
 }
 
