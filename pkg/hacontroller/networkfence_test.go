@@ -216,3 +216,24 @@ func TestNetworkFenceHoldsAllVolumesThatItCutsOff(t *testing.T) {
 		})
 	}
 }
+
+// The pod that stayed cannot mount its volume until the fence is lifted.
+func TestNetworkFenceDoesNotWaitForAVolumeThatItCutsOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.client.Add(append(aVolume("b"), aPod("q", "b"))...)
+		s.start(WithNetworkFencer(&fakeNetworkFencer{fakeFencer: s.fencer}),
+			WithRecovery(func(handle volume.Handle, _ string) bool { return handle == "h-a" }),
+			WithNodeClean(func(handle volume.Handle, _ string, _ time.Time) bool { return handle == "h-a" }))
+		s.signal("a")
+		s.editNode(setReady)
+		advance(time.Minute)
+		s.held(true) // it is still mounted
+		s.editNode(func(n *v1.Node) { n.Status.NodeInfo.BootID = "boot-2" })
+		advance(time.Minute)
+		s.held(false)
+		if n := s.fencer.lifted(); n != 1 {
+			t.Errorf("lifted %d times", n)
+		}
+	})
+}

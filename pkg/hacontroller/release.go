@@ -24,10 +24,14 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 	if _, annotated := node.Annotations[volume.AnnotationUnfence]; annotated && !unfence {
 		return hac.refuseUnfence(ctx, l)
 	}
-	moving, denied := sets.New[string](), sets.New[string]()
+	// A volume cannot recover behind a network fence, or under pods that are denied to leave.
+	moving, cannotRecover := sets.New[string](), sets.New[string]()
+	if cutOff(node, hac.driver) {
+		cannotRecover = hac.attachedVolumes(node.Name)
+	}
 	for _, op := range ops {
 		if op.next.denied {
-			denied.Insert(op.pvs...)
+			cannotRecover.Insert(op.pvs...)
 		} else {
 			moving.Insert(op.pvs...)
 		}
@@ -51,7 +55,7 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 	if rec, err = hac.withHandles(ctx, rec); err != nil {
 		return err
 	}
-	left := hac.remainingHold(node, rec, moving, denied)
+	left := hac.remainingHold(node, rec, moving, cannotRecover)
 	if len(left.Volumes) > 0 && slices.Equal(left.Volumes, rec.Volumes) {
 		if unfence {
 			hac.refuse(ctx, node, ReasonUnfenceWaits, UnfenceWaitsEventReason)
@@ -203,15 +207,15 @@ func (hac *HAController) clean(node *v1.Node, rec volume.HoldRecord, v volume.He
 
 // remainingHold returns the part of the record that must stay. Volumes that are being moved always
 // stay. The unfence annotation releases all others. Otherwise a volume stays fenced until the node is
-// clean, and is then released once it has recovered, even if it is in use, or while its pods are denied to leave.
-func (hac *HAController) remainingHold(node *v1.Node, rec volume.HoldRecord, moving, denied sets.Set[string]) volume.HoldRecord {
+// clean, and is then released once it has recovered, even if it is in use, or at once if it cannot recover.
+func (hac *HAController) remainingHold(node *v1.Node, rec volume.HoldRecord, moving, cannotRecover sets.Set[string]) volume.HoldRecord {
 	unfence := unfenceReason(node) != ""
 	left := rec
 	left.Volumes = nil
 	for _, v := range rec.Volumes {
 		if !moving.Has(v.PV) {
 			v.Fenced = v.Fenced && !hac.clean(node, rec, v)
-			if unfence || !v.Fenced && kube.NodeReady(node) && (denied.Has(v.PV) || hac.recovered == nil || hac.recovered(v.Handle, node.Name)) {
+			if unfence || !v.Fenced && kube.NodeReady(node) && (cannotRecover.Has(v.PV) || hac.recovered == nil || hac.recovered(v.Handle, node.Name)) {
 				continue
 			}
 		}
