@@ -72,15 +72,20 @@ func ScopeOf(name string, obj metav1.Object) Scope {
 // CheckScope objects to a pod if any of the scopes opts it out, or has an unknown value. stated is false if
 // none has a value.
 func CheckScope(pod *v1.Pod, scopes ...Scope) (objection Objection, stated bool) {
+	return CheckScopeOf("pod "+PodName(pod), scopes...)
+}
+
+// CheckScopeOf is CheckScope for any subject, which the objection names.
+func CheckScopeOf(subject string, scopes ...Scope) (objection Objection, stated bool) {
 	for _, s := range scopes {
 		switch s.Value {
 		case "":
 		case scopeEnabled:
 			stated = true
 		case scopeDisabled:
-			return Objection{OptedOut, fmt.Sprintf("pod %s is opted out by %s=%s on %s", PodName(pod), volume.ScopeKey, s.Value, s.Object)}, true
+			return Objection{OptedOut, fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.Value, s.Object)}, true
 		default:
-			return Objection{ScopeInvalid, fmt.Sprintf("pod %s has %s=%q on %s", PodName(pod), volume.ScopeKey, s.Value, s.Object)}, true
+			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%q on %s", subject, volume.ScopeKey, s.Value, s.Object)}, true
 		}
 	}
 	return Objection{}, stated

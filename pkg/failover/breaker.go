@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
@@ -223,8 +224,10 @@ type Trial struct {
 	// Node is the one that the pods left.
 	Node    string
 	Volumes []volume.Handle
-	At      time.Time
-	// Runs is the time since which all pods of the volumes have been running and healthy, or zero.
+	// Bystanders are the pods that use the volumes on that node or another failing one, and were not moved.
+	Bystanders []types.UID
+	At         time.Time
+	// Runs is the time since which all other pods of the volumes have been running and healthy, or zero.
 	Runs time.Time
 	// Over is true once the trial has failed. It still succeeds if its pods run later.
 	Over bool
@@ -235,7 +238,7 @@ func (d *decider) updateTrials() {
 	b, cooldown := &d.memory.Breaker, d.s.Policy.StormCooldown
 	var left []Trial
 	for _, t := range d.memory.Trials {
-		users := d.usersOf(t.Volumes)
+		users := slices.DeleteFunc(d.usersOf(t.Volumes), func(p *podView) bool { return slices.Contains(t.Bystanders, p.pod.UID) })
 		runs := len(users) > 0 && !slices.ContainsFunc(users, func(p *podView) bool { return !d.runsHealthy(p) })
 		switch {
 		case !runs:
@@ -285,9 +288,13 @@ func (d *decider) usersOf(handles []volume.Handle) []*podView {
 func (d *decider) runsHealthy(p *podView) bool {
 	return p.pod.Status.Phase == v1.PodRunning && p.pod.DeletionTimestamp == nil &&
 		!slices.ContainsFunc(p.pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running == nil }) &&
-		!slices.ContainsFunc(p.uses, func(u use) bool {
-			return u.Ours && (d.isAdverse(volume.Key{Handle: u.handle, Node: p.pod.Spec.NodeName}) || d.isAdverse(volume.Key{Handle: u.handle}))
-		})
+		!d.hasFailingVolume(p)
+}
+
+func (d *decider) hasFailingVolume(p *podView) bool {
+	return slices.ContainsFunc(p.uses, func(u use) bool {
+		return u.Ours && (d.isAdverse(volume.Key{Handle: u.handle, Node: p.pod.Spec.NodeName}) || d.isAdverse(volume.Key{Handle: u.handle}))
+	})
 }
 
 func (d *decider) isAdverse(key volume.Key) bool {
@@ -321,6 +328,11 @@ func (d *decider) startTrial(c Closure) {
 	t := Trial{Node: c.Node, At: d.now}
 	for _, v := range c.Volumes {
 		t.Volumes = append(t.Volumes, v.Handle)
+	}
+	for _, p := range d.usersOf(t.Volumes) {
+		if !slices.Contains(c.Pods, p.ref()) && (p.pod.Spec.NodeName == c.Node || d.hasFailingVolume(p)) {
+			t.Bystanders = append(t.Bystanders, p.pod.UID)
+		}
 	}
 	d.memory.Trials = append(d.memory.Trials, t)
 }

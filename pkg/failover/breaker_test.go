@@ -211,11 +211,4 @@ func TestDeletedNodesFailToo(t *testing.T) {
 			}
 		}
 	}
-	for _, fence := range []Fence{FenceNone, FenceNetwork} {
-		w := base("verdict data n1 source=node", "remove node n1")
-		w.policy.Fence = fence
-		if a, _ := answerTo(w.decide(), "data", "n1"); a.Primary().Code != CodeNodeMissing {
-			t.Errorf("--fence=%s: %s %v, want %s", fence, a.Action, codes(a), CodeNodeMissing)
-		}
-	}
 }

@@ -20,6 +20,8 @@ func TestPolicyMessages(t *testing.T) {
 		"--max-failing-nodes=0":          func(p *Policy) { p.MaxFailingNodes = intstr.Parse("0") },
 		"--storm-cooldown=-1s":           func(p *Policy) { p.StormCooldown = -time.Second },
 		"the storm window=-1s":           func(p *Policy) { p.StormWindow = -time.Second },
+		"--failover-scope=some":          func(p *Policy) { p.Scope = "some" },
+		"--maintenance-timeout=-1s":      func(p *Policy) { p.MaintenanceTimeout = -time.Second },
 		"--hold-off=-1s":                 func(p *Policy) { p.HoldOff = -time.Second },
 		"--moves-per-minute=0":           func(p *Policy) { p.MovesPerMinute = 0 },
 		"--workload-free-moves=0":        func(p *Policy) { p.Backoff.Free = 0 },

@@ -277,10 +277,10 @@ func (c *Controller) TargetsOn(node string) (closures [][]volume.Target) {
 
 // TargetsOf is Targets for many volumes. It omits those that should not move.
 func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
-	all := map[string][]volume.Target{}
-	for _, pv := range pvs {
-		if targets, ok := c.Targets(pv); ok {
-			all[pv] = targets
+	all, wanted := map[string][]volume.Target{}, sets.New(pvs...)
+	for a := range c.moves() {
+		if pv := a.failingPV(); wanted.Has(pv) {
+			all[pv] = append(all[pv], a.Closure.Targets()...)
 		}
 	}
 	return all

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,15 +11,21 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
@@ -27,7 +34,21 @@ import (
 type health struct {
 	mu       sync.Mutex
 	verdicts []volume.Verdict
+	overdue  []string
 	changed  chan struct{}
+}
+
+func (h *health) Overdue() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.overdue
+}
+
+func (h *health) setOverdue(nodes ...string) {
+	h.mu.Lock()
+	h.overdue = nodes
+	h.mu.Unlock()
+	h.set(h.Verdicts()...)
 }
 
 func (h *health) Verdicts() []volume.Verdict {
@@ -93,6 +114,11 @@ type rig struct {
 
 func run(t *testing.T, w *world, test func(t *testing.T, r *rig)) {
 	t.Helper()
+	runWithFault(t, w, nil, test)
+}
+
+func runWithFault(t *testing.T, w *world, fault fakeapi.Fault, test func(t *testing.T, r *rig)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{
 			t: t, client: fakeapi.New(w.objects()...), failing: make(chan string), events: &recorder{},
@@ -101,9 +127,13 @@ func run(t *testing.T, w *world, test func(t *testing.T, r *rig)) {
 		factory := fakeapi.NewInformers(r.client)
 		policy := w.policy
 		policy.HoldOff = 0
-		var err error
+		r.client.SetFault(fault)
+		statefulSets, err := kube.NewStatefulSetInformer(r.client)
+		if err != nil {
+			t.Fatal(err)
+		}
 		r.c, err = New(Config{
-			Policy: policy, Verdicts: r.health, Informers: factory, Failing: r.failing,
+			Policy: policy, Verdicts: r.health, Leases: r.health, StatefulSets: statefulSets, Informers: factory, Failing: r.failing,
 			Recorder: r.events, Registry: r.registry,
 		})
 		if err != nil {
@@ -115,12 +145,14 @@ func run(t *testing.T, w *world, test func(t *testing.T, r *rig)) {
 		go func() { done <- r.c.Run(ctx) }()
 		time.Sleep(time.Second)
 		synctest.Wait()
+		defer func() {
+			cancel()
+			if err := <-done; err != nil {
+				t.Errorf("Run: %v", err)
+			}
+			factory.Shutdown()
+		}()
 		test(t, r)
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("Run: %v", err)
-		}
-		factory.Shutdown()
 	})
 }
 
@@ -189,7 +221,7 @@ func TestEveryFailureOfAVolumeIsSent(t *testing.T) {
 }
 
 func TestOneEventPerRefusal(t *testing.T) {
-	run(t, cluster("pod db-0 on=n1 uses=data has=hostPath"), func(t *testing.T, r *rig) {
+	run(t, cluster("pod db-0 on=n1 uses=data owner=none"), func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.awaitReconcile()
 		time.Sleep(10 * time.Minute)
@@ -197,7 +229,7 @@ func TestOneEventPerRefusal(t *testing.T) {
 			r.health.set(fails("data", "n1"))
 			r.awaitReconcile()
 		}
-		r.wantEvents("Pod/db-0 Warning FailoverRefused: hostPath /etc/localtime")
+		r.wantEvents("Pod/db-0 Warning FailoverRefused: allow-ownerless=true")
 		r.wantSent("", time.Second)
 		r.wantNoTargets()
 		// A new reason causes a new event.
@@ -212,7 +244,7 @@ func TestOneEventPerRefusal(t *testing.T) {
 # HELP ha_sidecar_failover_decisions_total [ALPHA] Decisions on a volume of a node, counted when the action or its first reason changes.
 # TYPE ha_sidecar_failover_decisions_total counter
 ha_sidecar_failover_decisions_total{action="refuse",reason="OptedOut"} 1
-ha_sidecar_failover_decisions_total{action="refuse",reason="UnsafeVolume"} 1
+ha_sidecar_failover_decisions_total{action="refuse",reason="OwnerlessPod"} 1
 `, "ha_sidecar_failover_decisions_total")
 	})
 }
@@ -347,7 +379,7 @@ func TestSharedVolumeFailsOnTwoNodes(t *testing.T) {
 // The event of a lasting refusal is repeated before it expires. A new failure gets a new event after
 // eventStateTTL.
 func TestRefusalEventIsRepeated(t *testing.T) {
-	run(t, cluster("pod db-0 on=n1 uses=data has=hostPath"), func(t *testing.T, r *rig) {
+	run(t, cluster("pod db-0 on=n1 uses=data owner=none"), func(t *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		r.awaitReconcile()
 		for _, want := range []int{1, 1, 1} {
@@ -413,6 +445,111 @@ func TestTargetsOfMany(t *testing.T) {
 	})
 }
 
+func TestTargetsOnHasEachClosureOfTheNodeOnce(t *testing.T) {
+	w := cluster("policy max-failing-nodes=100%", "volume log modes=RWX", "attached log n1", "pod db-0 on=n1 uses=data,log has=hostPath",
+		"pod agent on=n1 uses=log owner=DaemonSet/d", "volume b", "pod b-0 on=n1 uses=b", "attached b n1",
+		"volume c", "pod c-0 on=n1 uses=c owner=none", "attached c n1", "volume d", "pod d-0 on=n2 uses=d", "attached d n2", "node n2 not-ready")
+	run(t, w, func(t *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"), fails("log", "n1"), fails("b", "n1"), fails("c", "n1"), fails("d", "n2"))
+		r.awaitReconcile()
+		const noFence = "pod default/db-0 can write to volumes that cannot be fenced: vol-2 (hostPath /etc/localtime)"
+		for node, want := range map[string][][]volume.Target{
+			"n1": {{{PV: "b", Node: "n1", VolumeAttachmentUID: "uid-va-b-n1", PodUIDs: []types.UID{"uid-b-0"}}}, {
+				{PV: "data", Node: "n1", VolumeAttachmentUID: "uid-va-data-n1", PodUIDs: []types.UID{"uid-db-0"}, NoFence: noFence},
+				{PV: "log", Node: "n1", VolumeAttachmentUID: "uid-va-log-n1", PodUIDs: []types.UID{"uid-db-0"}, NoFence: noFence, StayingPodUIDs: []types.UID{"uid-agent"}},
+			}},
+			"n2": {{{PV: "d", Node: "n2", VolumeAttachmentUID: "uid-va-d-n2", PodUIDs: []types.UID{"uid-d-0"}, NodeFailed: true}}},
+			"n3": nil,
+		} {
+			if diff := cmp.Diff(want, r.c.TargetsOn(node)); diff != "" {
+				t.Errorf("%s (-want +got):\n%s", node, diff)
+			}
+		}
+	})
+}
+
+// Several PersistentVolumes may name one share, and one name stands for them all.
+func TestVolumeWithoutAttachmentIsSent(t *testing.T) {
+	w := cluster("driver attach-not-required", "remove attached data n1", "volume data modes=RWX", "volume share modes=RWX handle=h-data", "pod web on=n1 uses=share")
+	run(t, w, func(t *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"))
+		r.wantSent("data", time.Second)
+		want := []volume.Target{{PV: "data", Node: "n1", PodUIDs: []types.UID{"uid-db-0"}}, {PV: "share", Node: "n1", PodUIDs: []types.UID{"uid-web"}}}
+		if got, _ := r.c.Targets("data"); !cmp.Equal(want, got) {
+			t.Errorf("targets %+v", got)
+		}
+	})
+}
+
+func TestChangedScopeOfClaimOrStatefulSetCountsAtOnce(t *testing.T) {
+	run(t, cluster("policy scope=opt-in", "statefulset db"), func(_ *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"))
+		r.wantSent("", time.Second)
+		r.wantEvents("Pod/db-0 Warning FailoverRefused: NotOptedIn")
+		fakeapi.Edit(r.client, "default", "db", func(set *appsv1.StatefulSet) { set.Annotations = map[string]string{volume.ScopeKey: "enabled"} })
+		r.wantSent("data", time.Second)
+		fakeapi.Edit(r.client, "default", "data", func(claim *v1.PersistentVolumeClaim) {
+			claim.Annotations = map[string]string{volume.ScopeKey: "disabled"}
+		})
+		r.wantSent("", time.Second)
+		r.wantNoTargets()
+		r.wantEvents("Pod/db-0 Warning FailoverRefused: disabled on claim data")
+	})
+}
+
+func TestNamespaceWithoutPodsOptsItsLeftoverVolumeOut(t *testing.T) {
+	run(t, cluster("remove pod db-0", "namespace default"+optOut), func(_ *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"))
+		r.wantSent("", 2*idleGrace)
+		r.wantEvents("VolumeAttachment/va-data-n1 Warning FailoverRefused: disabled on the namespace")
+	})
+}
+
+func TestForbiddenStatefulSetsAreReportedOnceAndStopNothing(t *testing.T) {
+	forbid := func(action clienttesting.Action) (before, after error) {
+		if resource := action.GetResource(); resource.Resource == "statefulsets" {
+			return apierrors.NewForbidden(resource.GroupResource(), "", errors.New("no role")), nil
+		}
+		return nil, nil
+	}
+	w := cluster("statefulset db"+optOut, "volume b"+optOut, "pod b-0 on=n1 uses=b", "attached b n1")
+	runWithFault(t, w, forbid, func(_ *testing.T, r *rig) {
+		time.Sleep(5 * time.Minute)
+		r.health.set(fails("data", "n1"), fails("b", "n1"))
+		r.wantSent("data", time.Second)
+		r.wantEvents("CSIDriver/"+testDriver+" Warning StatefulSetsForbidden", "Pod/b-0 Warning FailoverRefused: on claim b")
+		// The permission counts without a restart.
+		r.client.SetFault(nil)
+		time.Sleep(2 * time.Minute)
+		r.wantNoTargets()
+	})
+}
+
+func TestOverdueNodeIsShownOnThePod(t *testing.T) {
+	run(t, cluster(), func(_ *testing.T, r *rig) {
+		r.health.setOverdue("n2")
+		r.health.set(fails("data", "n1"))
+		r.wantSent("", 10*time.Second)
+		r.wantEvents("Pod/db-0 Warning FailoverDelayed: node n2, which no longer renews its Lease")
+		r.health.setOverdue()
+		r.wantSent("data", time.Second)
+	})
+}
+
+// No verdict and no event of an informer calls for a decision here.
+func TestHoldIsClearedForAPodThatBecomesUnschedulable(t *testing.T) {
+	run(t, cluster("node n2 held-for=lost"), func(t *testing.T, r *rig) {
+		if r.c.Cleared("h-lost", "n2") {
+			t.Fatal("cleared without need")
+		}
+		r.client.Add(newWorld("pod web unschedulable selector=kubernetes.io/hostname=n2").pods["default/web"])
+		r.wantSent("", yieldPollInterval+time.Second)
+		if !r.c.Cleared("h-lost", "n2") {
+			t.Error("not cleared")
+		}
+	})
+}
+
 // Two volumes of one pod fail; one name is enough, and
 // when that volume recovers the other takes over.
 func TestOneNamePerClosure(t *testing.T) {
@@ -432,7 +569,7 @@ func TestOneNamePerClosure(t *testing.T) {
 
 // Decisions and events continue while the receiver is blocked.
 func TestSlowReaderStallsNothing(t *testing.T) {
-	w := cluster("volume b", "pod b-0 on=n1 uses=b has=hostPath", "attached b n1")
+	w := cluster("volume b", "pod b-0 on=n1 uses=b owner=none", "attached b n1")
 	run(t, w, func(_ *testing.T, r *rig) {
 		r.health.set(fails("data", "n1"))
 		time.Sleep(time.Minute)

@@ -154,7 +154,8 @@ func (d *decider) answerVerdict(v volume.Verdict) *Answer {
 func (d *decider) moveStarted(key volume.Key) bool {
 	c := d.closureOf(key)
 	_, granted := d.findUngranted(c)
-	return len(c.pods) > 0 && granted
+	detached := !d.viewOf(key.Node).state.Unattached && slices.ContainsFunc(c.volumes, func(m *member) bool { return m.attachment == nil })
+	return len(c.pods) > 0 && granted && !detached
 }
 
 // isLeftAttached reports whether the volume is still attached to the node although its pods are gone. A
@@ -191,6 +192,9 @@ func (d *decider) checkMove(a *Answer, v volume.Verdict) {
 	d.checkStall(a, c)
 	d.checkPauses(a, view)
 	d.checkMaintenance(a, c, view)
+	if a.Action == ActionMove {
+		d.yieldToStayingPods(c)
+	}
 	d.checkVolumes(a, c, view)
 	d.checkWays(a, c, view)
 	if len(c.pods) == 0 {
@@ -235,14 +239,31 @@ func (d *decider) checkPauses(a *Answer, view *nodeView) {
 // checkMaintenance gives a node that is down and cordoned time to come back. That is of no use to a pod that
 // is already being deleted. Nor is a machine waited for that is off, or a failure of the volume itself.
 func (d *decider) checkMaintenance(a *Answer, c *closure, view *nodeView) {
-	v := d.verdicts[a.Key]
 	deleted := len(c.pods) == 0 || slices.ContainsFunc(c.pods, func(p *podView) bool { return p.pod.DeletionTimestamp != nil })
-	if v.Source != volume.SourceNode || view.node == nil || !view.node.Spec.Unschedulable || view.state.Off || deleted {
+	if view.node == nil || !view.node.Spec.Unschedulable || view.state.Off || deleted {
 		return
 	}
-	if until := v.Since.Add(d.s.Policy.MaintenanceTimeout); d.now.Before(until) {
+	var until time.Time
+	for _, v := range d.failuresOf(c) {
+		if v.Source != volume.SourceNode {
+			return
+		}
+		until = earlier(until, v.Since.Add(d.s.Policy.MaintenanceTimeout))
+	}
+	if d.now.Before(until) {
 		a.addUntil(CodeMaintenance, until, fmt.Sprintf("node %s is cordoned and does not respond, which suggests maintenance, so its pods are moved at %s (--maintenance-timeout)", view.name, formatTime(until)))
 	}
+}
+
+// failuresOf lists the current failures of a closure's volumes. A wait must depend on them all, because only
+// the first answer about a closure is carried out.
+func (d *decider) failuresOf(c *closure) (failures []volume.Verdict) {
+	for _, m := range c.volumes {
+		if v := d.verdicts[volume.Key{Handle: m.handle, Node: c.node}]; v.FailsFromNode() && !v.Suspect() {
+			failures = append(failures, v)
+		}
+	}
+	return failures
 }
 
 // pruneMemory drops expired grants and workload histories.

@@ -13,15 +13,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Each case changes one thing in a cluster in which the pod moves, and lists the reasons other than
-// the verdict.
+// rule changes one thing in a cluster in which the pod moves, and lists the reasons other than the verdict.
+type rule struct {
+	name   string
+	lines  []string
+	action Action
+	codes  []Code
+}
+
+const (
+	optOut = " annotation=" + volume.ScopeKey + "=disabled"
+	optIn  = " annotation=" + volume.ScopeKey + "=enabled"
+)
+
 func TestRules(t *testing.T) {
-	for _, tc := range []struct {
-		name   string
-		lines  []string
-		action Action
-		codes  []Code
-	}{
+	checkRules(t, base, []rule{
 		{"the base moves", nil, ActionMove, nil},
 
 		// A fence, or a kubelet that can stop the pod.
@@ -45,27 +51,11 @@ func TestRules(t *testing.T) {
 		{"a pod elsewhere is no user", []string{"pod db-0 on=n2 uses=data", "remove attached data n1"}, ActionReport, []Code{CodeNotAttached}},
 		{"an opted-out pod elsewhere is no veto", []string{"volume data modes=RWX", "pod web on=n2 uses=data annotation=ha-sidecar.io/failover=disabled"}, ActionMove, nil},
 
-		// Volumes that cannot be fenced.
-		{"hostPath", []string{"pod db-0 on=n1 uses=data has=hostPath"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"hostPath, read-only", []string{"pod db-0 on=n1 uses=data has=hostPath:ro"}, ActionMove, nil},
-		{"harmless volumes", []string{"pod db-0 on=n1 uses=data has=emptyDir,configMap,secret,projected,downwardAPI"}, ActionMove, nil},
-		{"inline volume", []string{"pod db-0 on=n1 uses=data has=inline"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"inline volume, read-only", []string{"pod db-0 on=n1 uses=data has=inline:source-ro"}, ActionMove, nil},
-		{"nfs", []string{"pod db-0 on=n1 uses=data has=nfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"an unknown volume type", []string{"pod db-0 on=n1 uses=data has=cephfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"another driver", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"another driver, read-only mount", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:ro"}, ActionMove, nil},
-		{"another driver, read-only source", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:source-ro"}, ActionMove, nil},
-		{"another driver, for readers only", []string{"volume b driver=b.example.com modes=ROX", "pod db-0 on=n1 uses=data,b"}, ActionMove, nil},
-		{"another driver, as a device", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:block"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"another driver, allowed", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionMove, []Code{CodeUnsafeAllowed}},
-		{"allowed by a value that is not true", []string{"pod db-0 on=n1 uses=data has=hostPath annotation=ha-sidecar.io/allow-unsafe-volumes=yes"}, ActionRefuse, []Code{CodeUnsafeVolume}},
-		{"local volume", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk"}, ActionRefuse, []Code{CodeUnsafeVolume, CodeNowhereToGo}},
-		{"local volume, allowed, has nowhere to go", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionRefuse, []Code{CodeUnsafeAllowed, CodeNowhereToGo}},
-		{"our own block device is fenced", []string{"pod db-0 on=n1 uses=data:block"}, ActionMove, nil},
-
-		// Attachments.
-		{"attachRequired=false", []string{"driver attach-not-required"}, ActionRefuse, []Code{CodeAttachNotRequired}},
+		// Kubernetes orders the mounts of an evicted pod, whatever it writes.
+		{"hostPath", []string{"pod db-0 on=n1 uses=data has=hostPath"}, ActionMove, nil},
+		{"another driver", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b"}, ActionMove, nil},
+		{"hostPath, and the pod does not stop", []string{"pod db-0 on=n1 uses=data has=hostPath stop=-31s"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"local volume", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk"}, ActionRefuse, []Code{CodeNowhereToGo}},
 
 		// Pods that are left alone.
 		{"DaemonSet", []string{"pod db-0 on=n1 uses=data owner=DaemonSet/d"}, ActionRefuse, []Code{CodeDaemonSet}},
@@ -73,7 +63,7 @@ func TestRules(t *testing.T) {
 		{"owned by its node", []string{"pod db-0 on=n1 uses=data owner=Node/n1"}, ActionRefuse, []Code{CodeMirror}},
 		{"ownerless", []string{"pod db-0 on=n1 uses=data owner=none"}, ActionRefuse, []Code{CodeOwnerless}},
 		{"ownerless, allowed", []string{"pod db-0 on=n1 uses=data owner=none annotation=ha-sidecar.io/allow-ownerless=true"}, ActionMove, []Code{CodeOwnerlessAllowed}},
-		{"not started", []string{"pod db-0 on=n1 uses=data phase=Pending"}, ActionRefuse, []Code{CodeNotStarted}},
+		{"not started", []string{"pod db-0 on=n1 uses=data phase=Pending"}, ActionMove, nil},
 		{"a finished pod is ignored", []string{"pod job on=n1 uses=data phase=Succeeded owner=none"}, ActionMove, nil},
 		{"only a finished pod", []string{"pod db-0 on=n1 uses=data phase=Failed"}, ActionWait, []Code{CodeDetaching}},
 		{"only a finished pod, and no fence", []string{"policy fence=none", "pod db-0 on=n1 uses=data phase=Failed"}, ActionReport, []Code{CodeNoUser}},
@@ -102,6 +92,19 @@ func TestRules(t *testing.T) {
 		{"opted out by namespace", []string{"namespace default label=ha-sidecar.io/failover=disabled"}, ActionRefuse, []Code{CodeOptedOut}},
 		{"pod over namespace", []string{"namespace default label=ha-sidecar.io/failover=disabled", "pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=enabled"}, ActionMove, nil},
 		{"a value that is neither", []string{"pod db-0 on=n1 uses=data label=ha-sidecar.io/failover=no"}, ActionRefuse, []Code{CodeScopeInvalid}},
+		{"opted out by claim", []string{"claim data" + optOut}, ActionRefuse, []Code{CodeOptedOut}},
+		{"opted out by another driver's claim", []string{"volume b driver=b.example.com" + optOut, "pod db-0 on=n1 uses=data,b"}, ActionRefuse, []Code{CodeOptedOut}},
+		{"opted out by StatefulSet", []string{"statefulset db" + optOut}, ActionRefuse, []Code{CodeOptedOut}},
+		{"another StatefulSet opts out", []string{"statefulset web" + optOut}, ActionMove, nil},
+		{"a ReplicaSet of the same name", []string{"statefulset db" + optOut, "pod db-0 on=n1 uses=data owner=ReplicaSet/db"}, ActionMove, nil},
+		{"an opt-out wins over the pod", []string{"statefulset db" + optOut, "pod db-0 on=n1 uses=data" + optIn}, ActionRefuse, []Code{CodeOptedOut}},
+		{"claim over namespace", []string{"namespace default" + optOut, "claim data" + optIn}, ActionMove, nil},
+		{"a value that is neither, on the claim", []string{"claim data annotation=ha-sidecar.io/failover=off"}, ActionRefuse, []Code{CodeScopeInvalid}},
+		{"not opted in", []string{"policy scope=opt-in"}, ActionRefuse, []Code{CodeNotOptedIn}},
+		{"opted in by pod", []string{"policy scope=opt-in", "pod db-0 on=n1 uses=data" + optIn}, ActionMove, nil},
+		{"opted in by claim", []string{"policy scope=opt-in", "claim data" + optIn}, ActionMove, nil},
+		{"opted in by StatefulSet", []string{"policy scope=opt-in", "statefulset db" + optIn}, ActionMove, nil},
+		{"opted in by namespace", []string{"policy scope=opt-in", "namespace default" + optIn}, ActionMove, nil},
 
 		// Pauses.
 		{"driver paused", []string{"driver annotation=ha-sidecar.io/paused=upgrade"}, ActionRefuse, []Code{CodePaused}},
@@ -119,8 +122,9 @@ func TestRules(t *testing.T) {
 		{"all others tainted", []string{"node n2 taint=x=y:NoSchedule", "node n3 taint=x=y:NoExecute"}, ActionRefuse, []Code{CodeNowhereToGo}},
 		{"a taint that only advises", []string{"node n2 taint=x=y:PreferNoSchedule", "node n3 cordoned"}, ActionMove, nil},
 		{"a held node, though the pod tolerates all", []string{"node n2 held", "node n3 without-driver", "policy max-failing-nodes=100%", "pod db-0 on=n1 uses=data tolerates=*"}, ActionRefuse, []Code{CodeNowhereToGo}},
-		{"suspect elsewhere", []string{"node n3 cordoned", "verdict data n2 suspect=5m", "policy max-failing-nodes=100%"}, ActionRefuse, []Code{CodeNowhereToGo}},
-		{"another volume suspect elsewhere", []string{"node n3 cordoned", "verdict b n2 suspect=5m", "policy max-failing-nodes=100%"}, ActionMove, nil},
+		{"suspect elsewhere", []string{"node n3 cordoned", "verdict data n2 suspect=5m", "policy max-failing-nodes=100%"}, ActionMove, nil},
+		{"failing elsewhere", []string{"node n3 cordoned", "verdict data n2", "policy max-failing-nodes=100%"}, ActionRefuse, []Code{CodeNowhereToGo}},
+		{"another volume failing elsewhere", []string{"node n3 cordoned", "verdict b n2", "policy max-failing-nodes=100%"}, ActionMove, nil},
 
 		// Failures that a move does not fix.
 		{"inaccessible everywhere as well", []string{"verdict data everywhere"}, ActionRefuse, []Code{CodeVolumeUnusable}},
@@ -151,7 +155,7 @@ func TestRules(t *testing.T) {
 		{"an opted-out pod uses the shared handle", []string{
 			"volume logs", "volume alias handle=h-logs", "pod db-0 on=n1 uses=data,logs", "attached logs n1",
 			"pod web on=n1 uses=alias annotation=ha-sidecar.io/failover=disabled", "attached alias n1",
-		}, ActionRefuse, []Code{CodeAmbiguousHandle, CodeOptedOut}},
+		}, ActionRefuse, []Code{CodeAmbiguousHandle}},
 
 		// Missing objects.
 		{"caches not synced", []string{"unsynced"}, ActionWait, []Code{CodeNotSynced}},
@@ -163,13 +167,16 @@ func TestRules(t *testing.T) {
 		{"no Namespace", []string{"remove namespace default"}, ActionWait, []Code{CodeNamespaceMissing}},
 		{"no attachment", []string{"remove attached data n1"}, ActionWait, []Code{CodeAttachmentMissing}},
 		{"an attachment of another driver", []string{"attached data n1 driver=other.example.com"}, ActionWait, []Code{CodeAttachmentMissing}},
-		{"never attached", []string{"attached data n1 not-yet"}, ActionWait, []Code{CodeAttachmentMissing}},
+		{"never attached", []string{"attached data n1 not-yet"}, ActionMove, nil},
 		{"perhaps attached", []string{"attached data n1 not-yet finalizer"}, ActionMove, nil},
 		{"being fenced", []string{"attached data n1 fenced"}, ActionWait, []Code{CodeInProgress}},
 
 		// A broken mount: the node may have the volume again.
 		{"broken mount, no other node", []string{"remove node n2", "remove node n3", "verdict data n1 remount"}, ActionMove, nil},
 		{"broken mount, no other node, not Ready", []string{"remove node n2", "remove node n3", "node n1 not-ready", "verdict data n1 remount"}, ActionRefuse, []Code{CodeNowhereToGo}},
+		{"broken mount that another pod keeps staged, no other node", []string{
+			"remove node n2", "remove node n3", "volume data modes=RWX", "pod agent on=n1 uses=data owner=DaemonSet/d", "verdict data n1 remount",
+		}, ActionRefuse, []Code{CodeDaemonSet, CodeNowhereToGo}},
 		{"broken mount beside a lost path, no other node", []string{
 			"remove node n2", "remove node n3", "volume b", "attached b n1", "pod db-0 on=n1 uses=data,b", "verdict data n1 remount", "verdict b n1",
 		}, ActionRefuse, []Code{CodeNowhereToGo}},
@@ -182,9 +189,117 @@ func TestRules(t *testing.T) {
 		{"mode off", []string{"policy mode=off"}, ActionReport, []Code{CodeModeOff}},
 		{"mode observe decides the same", []string{"policy mode=observe"}, ActionMove, nil},
 		{"just started", []string{"started"}, ActionWait, []Code{CodeHoldOff}},
-	} {
+	})
+}
+
+func TestRulesOnAFailedNode(t *testing.T) {
+	checkRules(t, dead, []rule{
+		{"the base moves", nil, ActionMove, nil},
+		{"not started", []string{"pod db-0 on=n1 uses=data phase=Pending"}, ActionMove, nil},
+		{"scheduled after the node died", []string{"pod db-0 on=n1 uses=data phase=Pending", "attached data n1 not-yet"}, ActionMove, nil},
+		{"bound to its node", []string{"pod db-0 on=n1 uses=data selector=kubernetes.io/hostname=n1"}, ActionRefuse, []Code{CodeNowhereToGo}},
+		{"failed by its Lease alone, no fence", []string{"policy fence=none", "node n1"}, ActionRefuse, []Code{CodeNoFence}},
+
+		// Volumes that cannot be fenced.
+		{"hostPath", []string{"pod db-0 on=n1 uses=data has=hostPath"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"hostPath, read-only", []string{"pod db-0 on=n1 uses=data has=hostPath:ro"}, ActionMove, nil},
+		{"harmless volumes", []string{"pod db-0 on=n1 uses=data has=emptyDir,configMap,secret,projected,downwardAPI"}, ActionMove, nil},
+		{"inline volume", []string{"pod db-0 on=n1 uses=data has=inline"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"inline volume, read-only", []string{"pod db-0 on=n1 uses=data has=inline:source-ro"}, ActionMove, nil},
+		{"nfs", []string{"pod db-0 on=n1 uses=data has=nfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"an unknown volume type", []string{"pod db-0 on=n1 uses=data has=cephfs"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"another driver", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"another driver, read-only mount", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:ro"}, ActionMove, nil},
+		{"another driver, read-only source", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:source-ro"}, ActionMove, nil},
+		{"another driver, for readers only", []string{"volume b driver=b.example.com modes=ROX", "pod db-0 on=n1 uses=data,b"}, ActionMove, nil},
+		{"another driver, as a device", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b:block"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"another driver, allowed", []string{"volume b driver=b.example.com", "pod db-0 on=n1 uses=data,b annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionMove, []Code{CodeUnsafeAllowed}},
+		{"allowed by a value that is not true", []string{"pod db-0 on=n1 uses=data has=hostPath annotation=ha-sidecar.io/allow-unsafe-volumes=yes"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"local volume", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"local volume, allowed, has nowhere to go", []string{"volume disk local=n1", "pod db-0 on=n1 uses=data,disk annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionRefuse, []Code{CodeNowhereToGo}},
+		{"our own block device is fenced", []string{"pod db-0 on=n1 uses=data:block"}, ActionMove, nil},
+
+		// A machine that is off.
+		{"off, hostPath", []string{"node n1 off", "pod db-0 on=n1 uses=data has=hostPath"}, ActionMove, []Code{CodeOutOfService}},
+		{"off, nowhere to go", []string{"node n1 off", "node n2 cordoned", "node n3 cordoned"}, ActionMove, []Code{CodeOutOfService}},
+		{"off, at the limit of holds", []string{"node n1 off", "node n2 held"}, ActionMove, []Code{CodeOutOfService}},
+		{"off, opted out", []string{"node n1 off", "pod db-0 on=n1 uses=data" + optOut}, ActionRefuse, []Code{CodeOutOfService, CodeOptedOut}},
+		{"off, paused", []string{"node n1 off annotation=ha-sidecar.io/paused=x"}, ActionRefuse, []Code{CodePaused, CodeOutOfService}},
+
+		// A cordon.
+		{"cordoned", []string{"node n1 not-ready cordoned"}, ActionWait, []Code{CodeMaintenance}},
+		{"cordoned and off", []string{"node n1 off cordoned"}, ActionMove, []Code{CodeOutOfService}},
+		{"cordoned, the pod is being deleted", []string{"node n1 not-ready cordoned", "pod db-0 on=n1 uses=data stop=20s"}, ActionMove, nil},
+		{"cordoned, a reboot overtook the unmount", []string{"node n1 not-ready cordoned in-use=data", "remove pod db-0"}, ActionMove, nil},
+
+		// Pods that have ended.
+		{"the pod is gone, the volume unmounted", []string{"remove pod db-0"}, ActionWait, []Code{CodeDetaching}},
+		{"the pod has failed, the volume is in use", []string{"node n1 not-ready in-use=data", "pod db-0 on=n1 uses=data phase=Failed"}, ActionMove, nil},
+		{"the pod has failed and is being deleted", []string{"pod db-0 on=n1 uses=data phase=Failed stop=0s has=hostPath"}, ActionMove, nil},
+		{"the pod is gone, no fence", []string{"policy fence=none", "node n1 not-ready in-use=data", "remove pod db-0"}, ActionReport, []Code{CodeNotDetached, CodeNoFence}},
+
+		// A deleted Node.
+		{"deleted", []string{"remove node n1"}, ActionMove, nil},
+		{"deleted, the pod has failed", []string{"remove node n1", "pod db-0 on=n1 uses=data phase=Failed"}, ActionMove, nil},
+		{"deleted, hostPath", []string{"remove node n1", "pod db-0 on=n1 uses=data has=hostPath"}, ActionRefuse, []Code{CodeUnsafeVolume}},
+		{"deleted, no fence", []string{"remove node n1", "policy fence=none"}, ActionRefuse, []Code{CodeNoFence}},
+		{"deleted with its addresses", []string{"remove node n1", "policy fence=network"}, ActionRefuse, []Code{CodeNoFence}},
+		{"deleted, which is trusted", []string{"remove node n1", "policy fence=none trust-node-deletion"}, ActionMove, []Code{CodeOutOfService}},
+		{"deleted, which is trusted, network fence", []string{"remove node n1", "policy fence=network trust-node-deletion"}, ActionMove, []Code{CodeOutOfService}},
+		{"not deleted, though that would be trusted", []string{"policy fence=none trust-node-deletion"}, ActionRefuse, []Code{CodeNoFence}},
+		{"deleted while it was Ready", []string{"remove node n1", "policy trust-node-deletion", "verdict data n1"}, ActionWait, []Code{CodeNodeMissing}},
+	})
+}
+
+// With no pod left to ask, the claim and its namespace decide.
+func TestScopeOfALeftoverVolume(t *testing.T) {
+	leftover := func(lines ...string) *world {
+		return dead("node n1 not-ready in-use=data", "remove pod db-0").add(lines...)
+	}
+	checkRules(t, leftover, []rule{
+		{"the claim opts out", []string{"claim data" + optOut}, ActionRefuse, []Code{CodeOptedOut}},
+		{"the namespace opts out", []string{"namespace default" + optOut}, ActionRefuse, []Code{CodeOptedOut}},
+		{"claim over namespace", []string{"namespace default" + optOut, "claim data" + optIn}, ActionMove, nil},
+		{"nothing opts in", []string{"policy scope=opt-in"}, ActionRefuse, []Code{CodeNotOptedIn}},
+		{"the claim opts in", []string{"policy scope=opt-in", "claim data" + optIn}, ActionMove, nil},
+		{"the namespace opts in", []string{"policy scope=opt-in", "namespace default" + optIn}, ActionMove, nil},
+		{"an earlier leader moved its pod", []string{"policy scope=opt-in", "node n1 not-ready in-use=data held-for=data"}, ActionMove, nil},
+	})
+	w := dead("policy scope=opt-in", "node n1 not-ready in-use=data", "statefulset db"+optIn)
+	wantAnswer(t, w.decide(), "data", ActionMove)
+	wantAnswer(t, w.add("remove pod db-0").decide(), "data", ActionMove)
+}
+
+func TestRulesWithoutAttachments(t *testing.T) {
+	const replica = "pod db-0 on=n1 uses=data owner=ReplicaSet/web"
+	stale := func(lines ...string) *world {
+		return base("driver attach-not-required", "remove attached data n1", "verdict data n1 remount").add(lines...)
+	}
+	checkRules(t, stale, []rule{
+		{"shared", []string{"volume data modes=RWX", replica}, ActionMove, nil},
+		{"shared, no other node", []string{"volume data modes=RWX", "remove node n2", "remove node n3"}, ActionMove, nil},
+		{"shared, with a local filesystem", []string{"volume data modes=RWX fs=ext4"}, ActionRefuse, []Code{CodeUnorderedMounts}},
+		{"shared, as a device", []string{"volume data modes=RWX block"}, ActionRefuse, []Code{CodeUnorderedMounts}},
+		{"of an unknown kind", nil, ActionRefuse, []Code{CodeUnorderedMounts}},
+		{"of an unknown kind, allowed", []string{replica + " annotation=ha-sidecar.io/allow-unsafe-volumes=true"}, ActionMove, []Code{CodeUnsafeAllowed}},
+		{"on the network by its type", []string{"volume data fs=NFS"}, ActionMove, nil},
+		{"on the network by the node's report", []string{"volume data fs=ext4", "verdict data n1 on-network"}, ActionMove, nil},
+		{"for one node, in a ReplicaSet", []string{"volume data fs=nfs", replica}, ActionRefuse, []Code{CodeUnorderedMounts}},
+		{"beside a volume of an unknown kind", []string{"volume data modes=RWX", "volume b", "pod db-0 on=n1 uses=data,b"}, ActionRefuse, []Code{CodeUnorderedMounts}},
+		{"another PersistentVolume has the share", []string{"volume data modes=RWX", "volume alias modes=RWX handle=h-data"}, ActionMove, nil},
+		{"an unbound PersistentVolume has the share", []string{"volume data modes=RWX", "volume alias modes=RWX handle=h-data unclaimed"}, ActionMove, nil},
+		{"the pod does not stop", []string{"volume data modes=RWX", replica + " stop=-31s"}, ActionRefuse, []Code{CodeCannotStop}},
+		{"the pod is gone", []string{"remove pod db-0"}, ActionReport, []Code{CodeNotAttached}},
+		{"the node has failed", []string{"volume data modes=RWX", "node n1 not-ready"}, ActionRefuse, []Code{CodeAttachNotRequired}},
+		{"the machine is off", []string{replica, "node n1 off"}, ActionMove, []Code{CodeOutOfService}},
+	})
+}
+
+func checkRules(t *testing.T, start func(...string) *world, rules []rule) {
+	t.Helper()
+	for _, tc := range rules {
 		t.Run(tc.name, func(t *testing.T) {
-			w := base().add(tc.lines...)
+			w := start(tc.lines...)
 			a, ok := answerTo(w.decide(), "data", "n1")
 			if !ok {
 				t.Fatal("no answer")
@@ -218,20 +333,6 @@ func TestPodsOfAnExclusiveVolumeGoTogether(t *testing.T) {
 	}
 }
 
-// A network fence affects all pods of a failed node, so any of them can veto it.
-func TestNetworkFenceTakesTheWholeNode(t *testing.T) {
-	w := base("policy fence=network", "volume b", "attached b n1", "pod b-0 on=n1 uses=b", "pod other on=n1 has=emptyDir")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove || len(a.Closure.Pods) != 1 {
-		t.Fatalf("Ready: %s %+v", a.Action, a.Closure)
-	}
-	w.add("node n1 not-ready")
-	if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove || len(a.Closure.Pods) != 2 || len(a.Closure.Volumes) != 2 {
-		t.Fatalf("not Ready: %s %+v", a.Action, a.Closure)
-	}
-	w.add("pod b-0 on=n1 uses=b owner=none")
-	wantAnswer(t, w.decide(), "data", ActionRefuse, CodeOwnerless)
-}
-
 func TestPodOfAnotherNodeIsIgnored(t *testing.T) {
 	w := base("volume data modes=RWX", "pod web on=n2 uses=data")
 	s := w.snapshot()
@@ -254,6 +355,39 @@ func TestMaintenanceIsWaitedFor(t *testing.T) {
 		w.add("node n1 not-ready")
 		if a, _ := answerTo(w.decide(), "data", "n1"); a.Action != ActionMove {
 			t.Errorf("%s, uncordoned: %s %v", line, a.Action, codes(a))
+		}
+	}
+}
+
+func TestMaintenanceIsWaitedForUntilItsTimeout(t *testing.T) {
+	w := dead("node n1 not-ready cordoned", "verdict data n1 source=node age=0s")
+	w.now = noon.Add(5*time.Minute - time.Second)
+	d := w.decide()
+	wantAnswer(t, d, "data", ActionWait, CodeMaintenance)
+	if w.now = w.now.Add(time.Second); !d.Look.Equal(w.now) {
+		t.Errorf("the next decision is at %v, want %v", d.Look, w.now)
+	}
+	wantAnswer(t, w.decide(), "data", ActionMove)
+}
+
+// Only the first answer about a closure is carried out, so it must not wait while a later one moves.
+func TestVolumesOfAClosureEndTheWaitForMaintenanceTogether(t *testing.T) {
+	for _, other := range []string{"verdict log n1", "verdict log n1 source=node age=5m"} {
+		d := dead("node n1 not-ready cordoned", "volume log", "attached log n1", "pod db-0 on=n1 uses=data,log", other).decide()
+		if got := movedPods(d); !slices.Equal(got, []string{"db-0"}) {
+			t.Errorf("%s: %v move: %+v", other, got, d.Answers)
+		}
+	}
+}
+
+// The claim of a generic ephemeral volume is deleted with its pod.
+func TestEphemeralVolumeMovesWithItsPodAndIsNotRefusedAfterwards(t *testing.T) {
+	const scratch = "db-0-vol-0"
+	w := newWorld("node n1", "node n2", "volume "+scratch, "attached "+scratch+" n1", "pod db-0 on=n1 has=ephemeral", "verdict "+scratch+" n1")
+	wantAnswer(t, w.decide(), scratch, ActionMove)
+	for _, line := range []string{"remove claim " + scratch, "volume next", "claim " + scratch + " names=next"} {
+		if a, _ := answerTo(w.add("remove pod db-0", line).decide(), scratch, "n1"); len(a.Against()) != 1 || a.Primary().Code != CodeDetaching {
+			t.Errorf("%s: %s %v", line, a.Action, codes(a))
 		}
 	}
 }
@@ -310,22 +444,43 @@ func TestLeftoverOfADeletedPodIsMovedWhenSuspect_B6(t *testing.T) {
 	}
 }
 
-// BenchmarkDecide decides on 100 failing volumes of one node among 5,000.
+// BenchmarkDecide decides on the volumes of one node.
 func BenchmarkDecide(b *testing.B) {
-	w := newWorld("policy max-failing-nodes=100% moves-per-minute=1000")
-	for i := range 5000 {
-		w.add(fmt.Sprintf("node n%d", i))
-	}
-	for i := range 100 {
-		w.add(fmt.Sprintf("volume v%d", i), fmt.Sprintf("pod p-%d on=n1 uses=v%d", i, i),
-			fmt.Sprintf("attached v%d n1", i), fmt.Sprintf("verdict v%d n1", i))
-	}
-	s := w.snapshot()
-	b.ReportAllocs()
-	for b.Loop() {
-		if d := Decide(s, w.now); d.Answers[0].Action != ActionMove {
-			b.Fatal(d.Answers[0])
+	for _, bc := range []struct {
+		name        string
+		nodes, pods int
+		dead        bool
+		// uses lists the claims of a pod, with # for its number.
+		uses string
+	}{
+		{"Ready", 5000, 100, false, "v#"},
+		{"Dead", 100, 1000, true, "v#"},
+		{"Shared", 100, 100, true, "shared"},
+		{"SharedAndOwn", 100, 100, true, "shared,v#"},
+	} {
+		w := newWorld("policy max-failing-nodes=100% moves-per-minute=1000")
+		for i := range bc.nodes {
+			w.add(fmt.Sprintf("node n%d", i))
 		}
+		if bc.dead {
+			w.add("node n1 not-ready")
+		}
+		for i := range bc.pods {
+			uses := strings.ReplaceAll(bc.uses, "#", fmt.Sprint(i))
+			w.add(fmt.Sprintf("pod p-%d on=n1 uses=%s", i, uses))
+			for name := range strings.SplitSeq(uses, ",") {
+				w.add("volume "+name, "attached "+name+" n1", "verdict "+name+" n1")
+			}
+		}
+		s := w.add("volume shared modes=RWX").snapshot()
+		b.Run(bc.name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if d := Decide(s, w.now); d.Answers[0].Action != ActionMove {
+					b.Fatal(d.Answers[0])
+				}
+			}
+		})
 	}
 }
 
@@ -343,8 +498,8 @@ func TestUntrustedShutdownTaintMovesNothingWithoutAFence(t *testing.T) {
 func TestOptInWithAnotherValueIsRefusedByName(t *testing.T) {
 	for _, value := range []string{"false", "True"} {
 		for _, pod := range []string{"owner=none annotation=" + volume.AnnotationAllowOwnerless, "has=hostPath annotation=" + volume.AnnotationAllowUnsafe} {
-			a, _ := answerTo(base("pod db-0 on=n1 uses=data "+pod+"="+value).decide(), "data", "n1")
-			if a.Action != ActionRefuse || !strings.Contains(a.Primary().Message, `=true (not "`+value+`")`) {
+			a, _ := answerTo(dead("pod db-0 on=n1 uses=data "+pod+"="+value).decide(), "data", "n1")
+			if a.Action != ActionRefuse || !strings.Contains(a.Primary().Message, ` is "`+value+`", not "true"`) {
 				t.Errorf("%s=%s: %+v", pod, value, a)
 			}
 		}

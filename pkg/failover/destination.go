@@ -62,7 +62,9 @@ func (d *decider) keepPodsWithoutCure(a *Answer, c *closure, view *nodeView) {
 			p.stay(code, detail)
 		}
 	}
-	d.departures = append(d.departures, departure{answer: a, moves: planned})
+	if len(planned) > 0 {
+		d.departures = append(d.departures, departure{answer: a, moves: planned})
+	}
 }
 
 // remountHelps reports whether mounting the closure's volumes again on the same node would fix them. A pod
@@ -112,8 +114,9 @@ func (d *decider) explainNowhere(group []*podView, view *nodeView, moves []place
 			return CodePodAffinity, fmt.Sprintf("pod %s requires (podAffinity) to run on the node of pod %s, so it cannot be placed elsewhere", move.PodName(p.pod), move.PodName(view.pods[tied].pod))
 		}
 	}
-	if node := d.yieldHold(group); node != "" {
-		return CodeNodesHeld, fmt.Sprintf("only node %s can take pod %s, so its hold is being released", node, strings.Join(names, " with "))
+	if node := d.findYieldingNode(group); node != "" {
+		group[0].heldNode = node
+		return CodeNodesHeld, fmt.Sprintf("only node %s can take pod %s, and it is held after a failover", node, strings.Join(names, " with "))
 	}
 	filters := d.prepareFilters(group, moves)
 	others := slices.DeleteFunc(slices.Clone(d.nodes), func(name string) bool { return name == view.name })
@@ -142,14 +145,22 @@ func noteUnchecked(a *Answer, c *closure) {
 // checkOverdueNodes delays a move while the scheduler could choose a node that has failed too, but that
 // Kubernetes has not tainted yet.
 func (d *decider) checkOverdueNodes(a *Answer, c *closure) {
-	until := d.verdicts[a.Key].ConfirmedAt.Add(overdueWait)
-	for _, name := range d.s.Overdue {
-		if name == c.node || d.s.Nodes[name] == nil || !d.now.Before(until) {
-			continue
-		}
-		if i := slices.IndexFunc(c.pods, func(p *podView) bool { return d.prepareFilters([]*podView{p}, nil).Misfit(name) == "" }); i >= 0 {
+	overdue := slices.DeleteFunc(slices.Clone(d.s.Overdue), func(name string) bool { return name == c.node })
+	if len(overdue) == 0 {
+		return
+	}
+	var until time.Time
+	for _, v := range d.failuresOf(c) {
+		until = earlier(until, v.ConfirmedAt.Add(overdueWait))
+	}
+	if !d.now.Before(until) {
+		return
+	}
+	for _, p := range c.pods {
+		filters := d.prepareFilters([]*podView{p}, nil)
+		if i := slices.IndexFunc(overdue, func(name string) bool { return filters.Misfit(name) == "" }); i >= 0 {
 			a.addUntil(CodeNodeOverdue, until, fmt.Sprintf("pod %s could be scheduled to node %s, which no longer renews its Lease; the move begins when Kubernetes has noticed that, or at %s",
-				move.PodName(c.pods[i].pod), name, formatTime(until)))
+				move.PodName(p.pod), overdue[i], formatTime(until)))
 			return
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -61,36 +62,69 @@ func TestMovesCountForEachOther_B1(t *testing.T) {
 	}
 }
 
+// Nodes that lose power together become Unknown one after the other.
+func TestMoveWaitsWhileItsPodCouldLandOnAnOverdueNode(t *testing.T) {
+	const noticed = "node n2 not-ready taint=node.kubernetes.io/unreachable:NoSchedule"
+	for name, tc := range map[string]struct {
+		lines []string
+		after time.Duration
+		want  Code
+	}{
+		"Kubernetes has not noticed":      {nil, overdueWait - time.Second, CodeNodeOverdue},
+		"the pod's own machine is off":    {[]string{"node n1 off"}, 0, CodeNodeOverdue},
+		"Kubernetes never notices":        {nil, overdueWait, CodeConfirmedInaccessible},
+		"Kubernetes has noticed":          {[]string{noticed}, 0, CodeConfirmedInaccessible},
+		"the node renews its Lease again": {[]string{"overdue n1"}, 0, CodeConfirmedInaccessible},
+		"the pod cannot run there":        {[]string{"volume data nodes=n1,n3"}, 0, CodeConfirmedInaccessible},
+		"its Node was deleted":            {[]string{"remove node n2"}, 0, CodeConfirmedInaccessible},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := dead("policy max-failing-nodes=100%", "overdue n1 n2")
+			wantAnswer(t, w.decide(), "data", ActionWait, CodeNodeOverdue)
+			w.now = w.now.Add(tc.after)
+			if a, _ := answerTo(w.add(tc.lines...).decide(), "data", "n1"); a.Primary().Code != tc.want {
+				t.Errorf("%s %v, want %s", a.Action, codes(a), tc.want)
+			}
+		})
+	}
+}
+
+func TestOverdueNodeStopsNoMoveThatHasBegun(t *testing.T) {
+	w := dead()
+	w.decide()
+	wantAnswer(t, w.add("overdue n1 n2").decide(), "data", ActionMove)
+}
+
 func TestDestinationOfAPendingPod(t *testing.T) {
 	w := newWorld("node n1", "node n2", "node n3 cordoned", "volume data", "pod db-0 uses=data phase=Pending", "pod job phase=Pending")
-	d := &decider{s: w.snapshot(), nodes: []string{"n1", "n2", "n3"}}
-	group := []*podView{d.podView(w.pods["default/db-0"])}
+	d := newDecider(w.snapshot(), w.now)
+	group := []*podView{d.newPodView(w.pods["default/db-0"])}
 	for held, want := range map[string]bool{"": true, "n1": true, "n1 n2": false} {
 		nodes := map[string]bool{}
 		for _, name := range strings.Fields(held) {
 			nodes[name] = true
 		}
-		if got := d.destination(group, nil, nodes, nil) != ""; got != want {
+		if got := d.findDestination(group, nodes, nil) != ""; got != want {
 			t.Errorf("has a destination without %q = %v, want %v", held, got, want)
 		}
 	}
 	w.add("node n2 without-driver")
-	d = &decider{s: w.snapshot(), nodes: []string{"n1", "n2", "n3"}}
-	if d.fits(group, w.nodes["n2"], nil) {
+	d = newDecider(w.snapshot(), w.now)
+	butN2 := map[string]bool{"n1": true}
+	if d.findDestination(group, butN2, nil) != "" {
 		t.Error("a pod with a volume of the driver fits a node without it")
 	}
-	if !d.fits([]*podView{d.podView(w.pods["default/job"])}, w.nodes["n2"], nil) {
+	if d.findDestination([]*podView{d.newPodView(w.pods["default/job"])}, butN2, nil) == "" {
 		t.Error("a pod without any volume needs the driver")
 	}
 }
 
 // A volume of an in-tree plugin that the driver has taken
-// over is moved like the driver's own.
+// over is moved like the driver's own. A static one has no annotation that says so.
 func TestMigratedVolume_D9(t *testing.T) {
 	const driver = "pd.csi.storage.gke.io"
 	w := base()
 	pv := w.volumes["data"]
-	pv.Annotations = map[string]string{"pv.kubernetes.io/migrated-to": driver}
 	pv.Labels = map[string]string{v1.LabelTopologyZone: "z"}
 	pv.Spec.CSI, pv.Spec.GCEPersistentDisk = nil, &v1.GCEPersistentDiskVolumeSource{PDName: "disk"}
 	w.policy.DriverName, w.driver.Name = driver, driver

@@ -84,10 +84,9 @@ func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
 		}
 	}
 	for _, a := range d.Answers {
-		if a.Lead {
-			for _, object := range r.subjectsOf(a) {
-				report(object, a)
-			}
+		// Not only leads: a closure of pods that stay grows as later answers find pods with nowhere to go.
+		for _, object := range r.subjectsOf(a) {
+			report(object, a)
 		}
 		for _, vol := range a.Closure.Volumes {
 			for _, pod := range vol.Staying {

@@ -30,6 +30,25 @@ func TestSuccessorOfAForceDeletedPodIsToldWhyItWaits(t *testing.T) {
 	}
 }
 
+func TestPodThatStaysBehindIsToldWhy(t *testing.T) {
+	run(t, dead("volume data modes=RWX", "pod agent on=n1 uses=data:ro owner=DaemonSet/d"), func(_ *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"))
+		r.wantSent("data", time.Second)
+		r.wantEvents("Pod/agent Warning FailoverRefused: DaemonSetPod: pod default/agent")
+	})
+}
+
+// That web has nowhere to go is found only after the answer about agent's first volume.
+func TestEveryPodThatStaysHasAnEvent(t *testing.T) {
+	w := newWorld("node n1 not-ready", "node n2", "volume a", "volume b modes=RWX", "attached a n1", "attached b n1",
+		"pod agent on=n1 uses=a,b owner=DaemonSet/d", "pod web on=n1 uses=b owner=ReplicaSet/web selector=kubernetes.io/hostname=n1")
+	run(t, w, func(_ *testing.T, r *rig) {
+		r.health.set(fails("a", "n1"), fails("b", "n1"))
+		r.wantSent("", time.Second)
+		r.wantEvents("Pod/agent Warning FailoverRefused: DaemonSetPod", "Pod/web Warning FailoverRefused: NowhereToGo")
+	})
+}
+
 func TestExplainHasEveryAnswerAboutThePodsVolumes(t *testing.T) {
 	unconfirmed, degraded := fails("data", "n1"), fails("data", "n1")
 	unconfirmed.Confirmed, degraded.State = false, volume.StateDegraded

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -16,11 +17,16 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// The second handler throttles by the real time, and would sleep for years on synctest's clock.
+	utilruntime.ErrorHandlers = utilruntime.ErrorHandlers[:1]
+	goleak.VerifyTestMain(m)
+}
 
 const testDriver = "sim.example.com"
 
@@ -43,6 +49,8 @@ type world struct {
 	pods        map[string]*v1.Pod
 	attachments map[string]*storagev1.VolumeAttachment
 	verdicts    map[volume.Key]volume.Verdict
+	sets        map[types.NamespacedName]*appsv1.StatefulSet
+	overdue     []string
 	memory      Memory
 }
 
@@ -55,6 +63,7 @@ func newWorld(lines ...string) *world {
 		volumes: map[string]*v1.PersistentVolume{}, claims: map[string]*v1.PersistentVolumeClaim{},
 		pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 		verdicts: map[volume.Key]volume.Verdict{}, classes: map[string]*storagev1.StorageClass{},
+		sets: map[types.NamespacedName]*appsv1.StatefulSet{},
 	}
 	w.policy.Mode, w.policy.Fence = ModeEnforce, FenceUnpublish
 	w.add("driver", "namespace default")
@@ -124,6 +133,12 @@ func (w *world) line(kind string, args lineArgs) error {
 		w.namespaces[args[0]] = &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: args[0], Labels: args.pairs("label"), Annotations: args.pairs("annotation")}}
 	case "class":
 		w.classes[args[0]] = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: args[0], Annotations: args.pairs("annotation")}}
+	case "statefulset":
+		w.sets[types.NamespacedName{Namespace: "default", Name: args[0]}] = &appsv1.StatefulSet{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: args[0], Annotations: args.pairs("annotation")},
+		}
+	case "overdue":
+		w.overdue = args
 	case "node":
 		w.addNode(args)
 	case "volume":
@@ -147,6 +162,7 @@ func (w *world) line(kind string, args lineArgs) error {
 func (w *world) setPolicy(args lineArgs) error {
 	p := &w.policy
 	p.Mode, p.Fence = Mode(args.value("mode", string(p.Mode))), Fence(args.value("fence", string(p.Fence)))
+	p.Scope, p.TrustNodeDeletion = Scope(args.value("scope", string(p.Scope))), p.TrustNodeDeletion || args.flag("trust-node-deletion")
 	p.MaxFailingNodes = intstr.Parse(args.value("max-failing-nodes", p.MaxFailingNodes.String()))
 	if _, err := fmt.Sscan(args.value("moves-per-minute", fmt.Sprint(p.MovesPerMinute)), &p.MovesPerMinute); err != nil {
 		return err
@@ -159,8 +175,19 @@ func (w *world) addNode(args lineArgs) {
 	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("node-" + name), Labels: args.pairs("label"), Annotations: args.pairs("annotation")}}
 	node.Labels[v1.LabelHostname] = name
 	ready := v1.ConditionTrue
-	if args.flag("not-ready") {
+	if args.flag("not-ready") || args.flag("off") {
 		ready = v1.ConditionUnknown
+	}
+	if args.flag("off") {
+		args = append(args, "taint="+v1.TaintNodeOutOfService+"=x:NoExecute")
+	}
+	for _, name := range args.values("in-use") {
+		node.Status.VolumesInUse = append(node.Status.VolumesInUse, v1.UniqueVolumeName("kubernetes.io/csi/"+testDriver+"^h-"+name))
+	}
+	// held-for=NAME or held-for=NAME:fenced
+	if name, fenced := strings.CutSuffix(args.value("held-for", ""), ":fenced"); name != "" {
+		node.Annotations[volume.HoldKey(testDriver)] = fmt.Sprintf(`{"volumes":[{"pv":%q,"handle":%q,"fenced":%t}]}`, name, "h-"+name, fenced)
+		args = append(args, "held")
 	}
 	node.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: ready}}
 	if !args.flag("without-address") {
@@ -200,6 +227,9 @@ func (w *world) addVolume(args lineArgs) {
 			"RWO": v1.ReadWriteOnce, "RWX": v1.ReadWriteMany, "ROX": v1.ReadOnlyMany, "RWOP": v1.ReadWriteOncePod,
 		}[mode])
 	}
+	if args.flag("block") {
+		pv.Spec.VolumeMode = new(v1.PersistentVolumeBlock)
+	}
 	if nodes := args.value("nodes", ""); nodes != "" {
 		pv.Spec.NodeAffinity = onNodes(strings.Split(nodes, ","))
 	}
@@ -208,7 +238,7 @@ func (w *world) addVolume(args lineArgs) {
 		pv.Spec.Local = &v1.LocalVolumeSource{Path: "/disk"}
 		pv.Spec.NodeAffinity = onNodes([]string{local})
 	default:
-		pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: args.value("driver", testDriver), VolumeHandle: args.value("handle", "h-"+name)}
+		pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: args.value("driver", testDriver), VolumeHandle: args.value("handle", "h-"+name), FSType: args.value("fs", "")}
 		if !args.flag("without-cluster") {
 			pv.Spec.CSI.VolumeAttributes = map[string]string{volume.ClusterParameter: "a"}
 		}
@@ -223,7 +253,7 @@ func (w *world) addVolume(args lineArgs) {
 func (w *world) addClaim(args lineArgs) {
 	name, ns := args[0], args.value("ns", "default")
 	w.claims[ns+"/"+name] = &v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, UID: types.UID("claim-" + name)},
+		ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: name, UID: types.UID("claim-" + name), Annotations: args.pairs("annotation")},
 		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: args.value("names", name)},
 	}
 }
@@ -239,6 +269,9 @@ func (w *world) addPod(args lineArgs) error {
 		kind, of, _ := strings.Cut(owner, "/")
 		yes := true
 		pod.OwnerReferences = []metav1.OwnerReference{{Kind: kind, Name: of, UID: types.UID("owner-" + of), Controller: &yes}}
+	}
+	if args.flag("unschedulable") {
+		pod.Status = v1.PodStatus{Phase: v1.PodPending, Conditions: []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionFalse, Reason: v1.PodReasonUnschedulable}}}
 	}
 	if stop := args.value("stop", ""); stop != "" {
 		d, err := time.ParseDuration(stop)
@@ -292,6 +325,7 @@ func (w *world) mount(pod *v1.Pod, args lineArgs) {
 				"iscsi":       {ISCSI: &v1.ISCSIVolumeSource{}},
 				"cephfs":      {CephFS: &v1.CephFSVolumeSource{}},
 				"emptyDir":    {EmptyDir: &v1.EmptyDirVolumeSource{}},
+				"ephemeral":   {Ephemeral: &v1.EphemeralVolumeSource{}},
 				"configMap":   {ConfigMap: &v1.ConfigMapVolumeSource{}},
 				"secret":      {Secret: &v1.SecretVolumeSource{}},
 				"projected":   {Projected: &v1.ProjectedVolumeSource{}},
@@ -335,7 +369,7 @@ func (w *world) addVerdict(args lineArgs) error {
 		Key: key, State: volume.State(args.value("state", "Inaccessible")), Confirmed: !args.flag("unconfirmed"),
 		Since: w.now.Add(-age), ConfirmedAt: w.now, Reason: "PathLost", Source: volume.Source(args.value("source", string(volume.SourcePodStatus))),
 	}
-	v.Remount, v.Stalled = args.flag("remount"), args.flag("stalled")
+	v.Remount, v.Stalled, v.OnNetwork = args.flag("remount"), args.flag("stalled"), args.flag("on-network")
 	if !v.Confirmed {
 		v.ConfirmedAt = time.Time{}
 	}
@@ -380,7 +414,7 @@ func (w *world) remove(kind string, args lineArgs) error {
 func (w *world) snapshot() Snapshot {
 	s := Snapshot{
 		Policy: w.policy, Synced: w.synced, Started: w.started, CSIDriver: w.driver, Nodes: w.nodes, CSINodes: w.csiNodes,
-		Namespaces: w.namespaces, Classes: w.classes, Volumes: w.volumes, Memory: w.memory,
+		Namespaces: w.namespaces, Classes: w.classes, Volumes: w.volumes, Memory: w.memory, StatefulSets: w.sets, Overdue: w.overdue,
 		Claims: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, Pods: map[string][]*v1.Pod{},
 		Attachments: map[string][]*storagev1.VolumeAttachment{},
 	}
@@ -411,6 +445,9 @@ func (w *world) objects() []runtime.Object {
 	var out []runtime.Object
 	if w.driver != nil {
 		out = append(out, w.driver)
+	}
+	for _, set := range w.sets {
+		out = append(out, set)
 	}
 	out = appendAll(out, w.nodes)
 	out = appendAll(out, w.csiNodes)
@@ -463,6 +500,24 @@ func cluster(lines ...string) *world {
 
 // base is a cluster in which "data" fails from n1 and db-0 moves.
 func base(lines ...string) *world { return cluster("verdict data n1").add(lines...) }
+
+// dead is a cluster in which n1 has failed, and db-0 moves behind a fence.
+func dead(lines ...string) *world {
+	return cluster("node n1 not-ready", "verdict data n1 source=node").add(lines...)
+}
+
+// movedPods lists the pods that are to leave, as the leads of the closures have them.
+func movedPods(d Decision) (names []string) {
+	for _, a := range d.Answers {
+		if a.Action == ActionMove && a.Lead {
+			for _, pod := range a.Closure.Pods {
+				names = append(names, pod.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return names
+}
 
 // movedFrom lists the nodes that pods are to leave.
 func movedFrom(d Decision) []string {

@@ -28,13 +28,10 @@ func (d *decider) isHeld(name string) bool {
 
 // holdRecord parses a node's hold, once. An unreadable record is empty; hacontroller reports it.
 func (d *decider) holdRecord(name string) volume.HoldRecord {
-	key := volume.HoldKey(d.s.Policy.DriverName)
-	node := d.s.Nodes[name]
-	if node == nil || node.Annotations[key] == "" {
-		return volume.HoldRecord{}
-	}
-	return once(d.records, name, func() volume.HoldRecord {
-		record, _ := volume.ParseHoldRecord(node.Annotations[key])
+	return once(d.records, name, func() (record volume.HoldRecord) {
+		if node, key := d.s.Nodes[name], volume.HoldKey(d.s.Policy.DriverName); node != nil && node.Annotations[key] != "" {
+			record, _ = volume.ParseHoldRecord(node.Annotations[key])
+		}
 		return record
 	})
 }
@@ -146,14 +143,29 @@ func (d *decider) yieldToPendingPods() {
 	})
 	for _, p := range d.pending {
 		if group := []*podView{p}; len(d.yielding) > 0 && kube.Unschedulable(p.pod) && d.findDestination(group, nil, nil) == "" {
-			d.yieldHold(group)
+			d.yieldHold(d.findYieldingNode(group))
 		}
 	}
 }
 
-// yieldHold clears the volumes of a held node that could run a group for which there is no other node, so
-// that hacontroller releases the hold. It returns that node, or "".
-func (d *decider) yieldHold(group []*podView) string {
+// yieldToStayingPods releases the holds that take the last node of a pod that uses a volume of the closure.
+func (d *decider) yieldToStayingPods(c *closure) {
+	for _, m := range c.volumes {
+		for _, p := range slices.Concat(m.users, m.others) {
+			d.yieldHold(p.heldNode)
+		}
+	}
+}
+
+// yieldHold clears the volumes that a node is held for, so that hacontroller releases the hold.
+func (d *decider) yieldHold(name string) {
+	for _, held := range d.holdRecord(name).Volumes {
+		d.memory.Cleared[volume.Key{Handle: held.Handle, Node: name}] = struct{}{}
+	}
+}
+
+// findYieldingNode returns a node whose hold can yield, and that could then run the group, or "".
+func (d *decider) findYieldingNode(group []*podView) string {
 	var tolerant []*podView
 	for _, p := range group {
 		pod := *p.pod
@@ -162,9 +174,6 @@ func (d *decider) yieldHold(group []*podView) string {
 	}
 	for _, name := range d.yielding {
 		if d.misfitOnceReleased(d.prepareFilters(tolerant, nil), group, name) == "" {
-			for _, held := range d.holdRecord(name).Volumes {
-				d.memory.Cleared[volume.Key{Handle: held.Handle, Node: name}] = struct{}{}
-			}
 			return name
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // Two databases that may run on two nodes
@@ -164,6 +166,62 @@ func TestHeldNodeThatIsDeadBlocksNoMove(t *testing.T) {
 			t.Errorf("another node is %s: %s %v", state, a.Action, codes(a))
 		}
 	}
+}
+
+// Two nodes: n2 is held after it lost a path for a moment.
+func TestHoldYieldsToAPodThatHasNoOtherNode(t *testing.T) {
+	lost := volume.Key{Handle: "h-lost", Node: "n2"}
+	const dies, waits = "verdict data n1 source=node", "pod web unschedulable"
+	for name, tc := range map[string]struct {
+		lines  []string
+		yields bool
+	}{
+		"no pod needs the node":              {nil, false},
+		"a pod on a failed node":             {[]string{dies}, true},
+		"a pod on a paused node":             {[]string{dies, "node n1 not-ready annotation=ha-sidecar.io/paused=x"}, false},
+		"a pod whose I/O only stalls":        {[]string{"node n1", "verdict data n1 stalled"}, false},
+		"a pod without volumes":              {[]string{waits}, true},
+		"a pod of the volume that failed":    {[]string{waits + " uses=lost"}, true},
+		"a pod whose volume still fails":     {[]string{waits, "pod other phase=Pending uses=lost", "verdict lost n2"}, false},
+		"a pod the scheduler has not tried":  {[]string{"pod web phase=Pending"}, false},
+		"a pod that cannot run there either": {[]string{waits + " selector=disk=fast"}, false},
+		"another node fits":                  {[]string{dies, waits, "node n3"}, false},
+		"a fenced volume may be mounted":     {[]string{dies, waits, "node n2 held-for=lost:fenced"}, false},
+		"the held node is down":              {[]string{dies, waits, "node n2 held-for=lost not-ready"}, false},
+	} {
+		w := cluster("remove node n3", "node n1 not-ready", "volume lost", "node n2 held-for=lost", "verdict lost n2 suspect=10m").add(tc.lines...)
+		if _, yields := w.decide().Memory.Cleared[lost]; yields != tc.yields {
+			t.Errorf("%s: the hold yields: %t, want %t", name, yields, tc.yields)
+		}
+	}
+}
+
+func TestPodMovesOnceTheHoldHasYielded(t *testing.T) {
+	w := dead("remove node n3", "node n2 held-for=data", "verdict data n2 suspect=10m")
+	wantAnswer(t, w.decide(), "data", ActionWait, CodeNodesHeld)
+	wantAnswer(t, w.add("node n2").decide(), "data", ActionMove)
+}
+
+// The pod that is being moved would come back.
+func TestHoldDoesNotYieldWhileAPodLeavesItsNode(t *testing.T) {
+	w := base()
+	w.decide()
+	w.add("node n1 held-for=data", "pod web unschedulable selector=kubernetes.io/hostname=n1")
+	for _, lines := range [][]string{nil, {"remove pod db-0", "remove attached data n1", "verdict data n1 suspect=10m"}} {
+		if d := w.add(lines...).decide(); len(d.Memory.Cleared) > 0 {
+			t.Fatalf("%q: the hold yields", lines)
+		}
+	}
+	w.now = w.now.Add(successorTimeout)
+	if d := w.decide(); len(d.Memory.Cleared) == 0 {
+		t.Error("the hold does not yield after the pod has left")
+	}
+}
+
+func TestOnlyHoldsOfFencedVolumesDelayThePodsOfAFailedNode(t *testing.T) {
+	wantAnswer(t, dead("node n2 held-for=lost").decide(), "data", ActionMove)
+	wantAnswer(t, dead("node n2 held-for=lost:fenced").decide(), "data", ActionWait, CodeHoldLimit)
+	wantAnswer(t, base("node n2 held-for=lost").decide(), "data", ActionWait, CodeHoldLimit)
 }
 
 // A pod that was deleted before it had a node gets none any more, though a finalizer may

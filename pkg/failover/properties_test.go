@@ -15,50 +15,74 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"pgregory.net/rapid"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // drawWorld makes a random small cluster, broken in random places.
-func drawWorld(t *rapid.T) *world {
-	w := newWorld("namespace shy annotation=ha-sidecar.io/failover=disabled")
+func drawWorld(t *rapid.T) *world { return drawCluster(t, true) }
+
+// drawRoomyWorld makes a random cluster with no limits, room for every pod that is not pinned, and volumes
+// that are in order but for their paths.
+func drawRoomyWorld(t *rapid.T) *world {
+	return drawCluster(t, false).add("node spare", "policy max-failing-nodes=100% moves-per-minute=1000")
+}
+
+func drawCluster(t *rapid.T, faultyVolumes bool) *world {
+	w := newWorld()
 	pick := func(label string, options ...string) string { return rapid.SampledFrom(options).Draw(t, label) }
-	w.add("policy fence=" + pick("fence", "none", "unpublish", "unpublish", "network") +
-		" max-failing-nodes=" + pick("share", "20%", "50%", "100%", "2") +
-		" moves-per-minute=" + pick("rate", "1", "3", "120"))
-	nodes := rapid.IntRange(1, 7).Draw(t, "nodes")
-	for i := range nodes {
-		w.add(fmt.Sprintf("node n%d %s", i, pick("node", "", "", "", "", "", "not-ready", "cordoned", "held", "without-driver")))
+	fault := func(label string, options ...string) string {
+		if !faultyVolumes {
+			return ""
+		}
+		return pick(label, slices.Concat(make([]string, 3*len(options)), options)...)
 	}
-	node := func() string { return fmt.Sprintf("n%d", rapid.IntRange(0, nodes-1).Draw(t, "on")) }
+	w.add("policy fence="+pick("fence", "unpublish", "network", "none")+" max-failing-nodes="+pick("share", "100%", "20%", "50%", "2")+
+		" moves-per-minute="+pick("rate", "120", "1", "3")+" "+pick("trust", "", "trust-node-deletion"),
+		"driver "+pick("driver", "", "", "", "attach-not-required"))
+	states := rapid.SliceOfN(rapid.SampledFrom([]string{
+		"", "not-ready", "", "off", "", "deleted", "not-ready cordoned", "cordoned", "held", "held-for=v0", "without-driver",
+	}), 1, 7).Draw(t, "nodes")
+	for i, state := range states {
+		if state != "deleted" {
+			w.add(fmt.Sprintf("node n%d %s", i, state))
+		}
+	}
+	node := func() int { return rapid.IntRange(0, len(states)-1).Draw(t, "on") }
 	volumes := rapid.IntRange(1, 8).Draw(t, "volumes")
 	for i := range volumes {
-		w.add(fmt.Sprintf("volume v%d modes=%s %s", i, pick("modes", "RWO", "RWO", "RWX"),
-			pick("volume", "", "", "", "", "", "", "driver=other.example.com", "unclaimed", "handle=h-v0")))
+		w.add(fmt.Sprintf("volume v%d modes=%s %s %s", i, pick("modes", "RWO", "RWX"),
+			pick("volume", "", "", "", "fs=nfs", "driver=other.example.com"), fault("volume fault", "unclaimed", "handle=h-v0")))
 	}
-	for i := range rapid.IntRange(0, 10).Draw(t, "pods") {
+	for i := range rapid.IntRange(1, 10).Draw(t, "pods") {
 		on := node()
-		uses := rapid.SliceOfNDistinct(rapid.IntRange(0, volumes-1), 1, min(3, volumes), rapid.ID[int]).Draw(t, "uses")
-		names := make([]string, len(uses))
-		for j, u := range uses {
-			names[j] = fmt.Sprintf("v%d", u)
-			if rapid.IntRange(0, 9).Draw(t, "attached") > 0 {
-				w.add(fmt.Sprintf("attached v%d %s", u, on))
+		var uses []string
+		for _, u := range rapid.SliceOfNDistinct(rapid.IntRange(0, volumes-1), 1, min(3, volumes), rapid.ID[int]).Draw(t, "uses") {
+			uses = append(uses, fmt.Sprintf("v%d%s", u, pick("mount", "", "", ":ro")))
+			if *w.driver.Spec.AttachRequired && fault("attachment", "missing") == "" {
+				w.add(fmt.Sprintf("attached v%d n%d", u, on))
+			}
+			if state := states[on]; state == "off" || state == "deleted" || strings.HasPrefix(state, "not-ready") {
+				w.add(fmt.Sprintf("verdict v%d n%d source=node", u, on))
+			} else if rapid.Bool().Draw(t, "fails") {
+				w.add(fmt.Sprintf("verdict v%d n%d %s", u, on, pick("verdict", "", "", "unconfirmed", "stalled")))
 			}
 		}
-		w.add(fmt.Sprintf("pod p-%d on=%s uses=%s %s", i, on, strings.Join(names, ","), pick("pod",
-			"", "", "", "", "", "", "owner=DaemonSet/d", "owner=none", "has=hostPath", "phase=Pending", "phase=Succeeded",
-			"annotation=ha-sidecar.io/failover=disabled", "stop=10s", "has=emptyDir")))
+		w.add(fmt.Sprintf("pod p-%d on=n%d uses=%s %s", i, on, strings.Join(uses, ","), drawTraits(t, fmt.Sprintf("n%d", on))))
 	}
-	for i := range rapid.IntRange(1, 6).Draw(t, "verdicts") {
-		on := node()
-		if i > 3 {
-			on = "everywhere"
+	for range rapid.IntRange(0, 4).Draw(t, "verdicts") {
+		if verdict := fault("verdict fault", "remount", "unconfirmed", "suspect=1m", "state=Degraded", "state=DataLoss", "state=Healthy"); verdict != "" {
+			w.add(fmt.Sprintf("verdict v%d %s %s", rapid.IntRange(0, volumes-1).Draw(t, "failing"), pick("from", fmt.Sprintf("n%d", node()), "everywhere"), verdict))
 		}
-		w.add(fmt.Sprintf("verdict v%d %s %s", rapid.IntRange(0, volumes-1).Draw(t, "failing"), on,
-			pick("verdict", "", "", "", "", "", "unconfirmed", "suspect=1m", "state=Degraded", "state=DataLoss", "state=Healthy")))
 	}
 	return w
+}
+
+// drawTraits returns up to two things that may keep a pod on its node.
+func drawTraits(t *rapid.T, node string) string {
+	return strings.Join(rapid.SliceOfN(rapid.SampledFrom([]string{
+		"has=emptyDir", "has=hostPath", "owner=ReplicaSet/r", optOut, "owner=DaemonSet/d", "owner=none", "has=hostPath:ro",
+		"selector=kubernetes.io/hostname=" + node, "phase=Pending", "phase=Succeeded", "stop=10s", "stop=-1h",
+	}), 0, 2).Draw(t, "traits"), " ")
 }
 
 // freeze returns a deep copy.
@@ -143,51 +167,154 @@ func TestNodeLimitIsNeverExceeded(t *testing.T) {
 				t.Fatalf("%d of %d nodes may fail", d.Brake.Limit, d.Brake.Carriers)
 			}
 			w.now = w.now.Add(time.Duration(rapid.IntRange(1, 400).Draw(t, "pause")) * time.Second)
-			w.add(fmt.Sprintf("verdict v0 n%d", rapid.IntRange(0, len(w.nodes)-1).Draw(t, "next")))
+			w.add(fmt.Sprintf("verdict v0 n%d", rapid.IntRange(0, len(w.nodes)).Draw(t, "next")))
 		}
 	})
 }
 
-// Less evidence or a stricter limit never causes an additional move. The cluster has capacity for all
-// pods, so that one refusal cannot enable another move.
-func TestLessEvidenceNeverMovesMore(t *testing.T) {
-	moved := func(w *world) map[volume.Key]bool {
-		w.memory = Memory{}
-		keys := map[volume.Key]bool{}
-		for _, a := range w.decide().Answers {
-			keys[a.Key] = a.Action == ActionMove
-		}
-		return keys
-	}
-	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t).add("node spare", "policy max-failing-nodes=100% moves-per-minute=1000")
-		before := moved(w)
-		what := rapid.SampledFrom([]string{"fence", "confirmation", "pause", "nodes", "rate", "hold-off"}).Draw(t, "less")
-		switch what {
-		case "fence":
-			w.add("policy fence=none")
-		case "confirmation":
+// Proof that the machine is off, a fence, or a better report never keeps a pod that moved without it. Nor
+// does a stricter limit move one that stayed.
+func TestMoreEvidenceNeverMovesLess(t *testing.T) {
+	eachVerdict := func(change func(*volume.Verdict)) func(*world) {
+		return func(w *world) {
 			for key, v := range w.verdicts {
-				if !key.Everywhere() {
-					v.Confirmed = false
-					w.verdicts[key] = v
+				change(&v)
+				w.verdicts[key] = v
+			}
+		}
+	}
+	lines := func(lines ...string) func(*world) { return func(w *world) { w.add(lines...) } }
+	for name, tc := range map[string]struct{ less, more func(*world) }{
+		"a volume fence":    {lines("policy fence=none"), lines("policy fence=unpublish")},
+		"a network fence":   {lines("policy fence=none"), lines("policy fence=network")},
+		"trust in deletion": {lines(), lines("policy trust-node-deletion")},
+		"machines are off": {lines(), func(w *world) {
+			for name, node := range w.nodes {
+				if !isReady(node) {
+					w.add("node " + name + " off")
+					w.nodes[name].Spec.Unschedulable = node.Spec.Unschedulable
 				}
 			}
-		case "pause":
-			w.add("driver annotation=ha-sidecar.io/paused=x")
-		case "nodes":
-			w.add("policy max-failing-nodes=1")
-		case "rate":
-			w.add("policy moves-per-minute=1")
-		case "hold-off":
-			w.add("started")
+		}},
+		"confirmation":        {lines(), eachVerdict(func(v *volume.Verdict) { v.Confirmed = true })},
+		"errors after stalls": {lines(), eachVerdict(func(v *volume.Verdict) { v.Stalled = false })},
+		"network filesystems": {lines(), eachVerdict(func(v *volume.Verdict) { v.OnNetwork = true })},
+		"no limits":           {lines("policy max-failing-nodes=1 moves-per-minute=1"), lines("policy max-failing-nodes=100% moves-per-minute=1000")},
+	} {
+		t.Run(name, rapid.MakeCheck(func(t *rapid.T) {
+			w := drawRoomyWorld(t)
+			tc.less(w)
+			before := movedPods(Decide(w.snapshot(), w.now))
+			tc.more(w)
+			d := Decide(w.snapshot(), w.now)
+			after := movedPods(d)
+			// A closure that has grown may wait for a pod that its kubelet is stopping.
+			for _, a := range d.Answers {
+				if against := a.Against(); len(against) > 0 && !slices.ContainsFunc(against, func(r Reason) bool { return r.Code != CodeBeingStopped }) {
+					for _, pod := range a.Closure.Pods {
+						after = append(after, pod.Name)
+					}
+				}
+			}
+			for _, pod := range before {
+				if !slices.Contains(after, pod) {
+					t.Fatalf("%s no longer moves:\n%s", pod, renderDecision(d, w.now))
+				}
+			}
+		}))
+	}
+}
+
+// A pod with a volume of its own changes no other pod's outcome, unless it opts out of a network fence.
+func TestPodThatSharesNothingChangesNoOtherOutcome(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		w := drawRoomyWorld(t)
+		outcomes := func() map[volume.Key]string {
+			all := map[volume.Key]string{}
+			for _, a := range Decide(w.snapshot(), w.now).Answers {
+				if a.Key.Handle != "h-own" {
+					all[a.Key] = fmt.Sprint(a.Action, codes(a), renderClosure(a.Closure))
+				}
+			}
+			return all
 		}
-		for key, moves := range moved(w) {
-			if moves && !before[key] {
-				t.Fatalf("less %s, and %s is moved", what, key)
+		before := outcomes()
+		node := w.pods["default/p-0"].Spec.NodeName
+		traits := drawTraits(t, node)
+		if w.policy.Fence == FenceNetwork {
+			traits = strings.ReplaceAll(traits, optOut, "")
+		}
+		w.add("volume own", "pod a-0 on="+node+" uses=own "+traits)
+		w.add(rapid.SliceOf(rapid.SampledFrom([]string{
+			"attached own " + node, "verdict own " + node, "verdict own everywhere", "volume own unclaimed", "volume own without-cluster", "remove claim own",
+		})).Draw(t, "its volume")...)
+		if diff := cmp.Diff(before, outcomes()); diff != "" {
+			t.Fatalf("outcomes (-without +with the pod):\n%s", diff)
+		}
+	})
+}
+
+// hacontroller force-deletes the pods of a plan at once if their node is down. On a Ready node it does so if
+// they do not stop, there is a fence for single volumes, and the plan does not forbid it.
+func TestNoPodIsForcedWhileItCanWrite(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		w := drawWorld(t).add("node spare", "policy max-failing-nodes=100% moves-per-minute=1000")
+		for _, a := range w.decide().Answers {
+			node, attaches := w.nodes[a.Key.Node], *w.driver.Spec.AttachRequired
+			canForce := !isReady(node) || w.policy.Fence == FenceUnpublish && attaches && a.Closure.NoFence == ""
+			if a.Action != ActionMove || isOff(w, node) || !canForce {
+				continue
+			}
+			fenced := map[string]bool{}
+			for _, target := range a.Closure.Targets() {
+				fenced[target.PV] = w.policy.Fence != FenceNone && target.VolumeAttachmentUID != ""
+			}
+			for _, ref := range a.Closure.Pods {
+				for _, name := range writableBy(w.pods["default/"+ref.Name]) {
+					if !fenced[name] {
+						t.Fatalf("%s can be forced while it writes %s: %+v", ref.Name, name, a)
+					}
+				}
 			}
 		}
 	})
+}
+
+// The functions below judge the objects of drawWorld independently of the product's code.
+
+func isReady(node *v1.Node) bool {
+	return node != nil && node.Status.Conditions[0].Status == v1.ConditionTrue
+}
+
+func isOff(w *world, node *v1.Node) bool {
+	if node == nil {
+		return w.policy.TrustNodeDeletion
+	}
+	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == v1.TaintNodeOutOfService })
+}
+
+// writableBy names the PersistentVolumes and host paths that a pod can write.
+func writableBy(pod *v1.Pod) (names []string) {
+	for i, vol := range pod.Spec.Volumes {
+		switch {
+		case pod.Spec.Containers[0].VolumeMounts[i].ReadOnly || pod.Status.Phase == v1.PodSucceeded:
+		case vol.PersistentVolumeClaim != nil:
+			names = append(names, vol.PersistentVolumeClaim.ClaimName)
+		case vol.HostPath != nil:
+			names = append(names, vol.HostPath.Path)
+		}
+	}
+	return names
+}
+
+// handlesOf lists the pod's volumes of the driver.
+func handlesOf(w *world, pod *v1.Pod) (handles []volume.Handle) {
+	for _, vol := range pod.Spec.Volumes {
+		if claim := vol.PersistentVolumeClaim; claim != nil && w.volumes[claim.ClaimName].Spec.CSI.Driver == testDriver {
+			handles = append(handles, volume.Handle(w.volumes[claim.ClaimName].Spec.CSI.VolumeHandle))
+		}
+	}
+	return handles
 }
 
 // In no minute are more pods granted than the rate
@@ -222,91 +349,66 @@ func TestRateIsNeverExceeded(t *testing.T) {
 	})
 }
 
-// TestClosureIsClosedAndMinimal compares the closure with a slow and obvious
-// one: merge sets of pods and volumes until nothing merges.
+// A move has the failing volume, all volumes of its pods, and nothing that they do not lead to. Every other
+// pod that uses one of these volumes on the node is listed as staying.
 func TestClosureIsClosedAndMinimal(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
-		if w.policy.Fence == FenceNetwork {
-			w.policy.Fence = FenceUnpublish
-		}
+		w := drawWorld(t).add("node spare", "policy max-failing-nodes=100% moves-per-minute=1000")
 		for _, a := range w.decide().Answers {
-			if len(a.Closure.Volumes) == 0 {
+			if a.Action != ActionMove || !*w.driver.Spec.AttachRequired {
 				continue
 			}
-			want := slowClosure(w, a.Key)
-			got := map[string]bool{}
+			handles, listed := map[volume.Handle]bool{}, map[string]bool{}
 			for _, v := range a.Closure.Volumes {
-				got["volume "+v.PV] = true
+				handles[v.Handle] = true
+				for _, pod := range v.Staying {
+					listed[pod.Name] = true
+				}
 			}
-			for _, p := range a.Closure.Pods {
-				got["pod "+p.Name] = true
+			reached := map[volume.Handle]bool{a.Key.Handle: true}
+			for range a.Closure.Pods {
+				for _, ref := range a.Closure.Pods {
+					if own := handlesOf(w, w.pods["default/"+ref.Name]); slices.ContainsFunc(own, func(h volume.Handle) bool { return reached[h] }) {
+						listed[ref.Name] = true
+						for _, handle := range own {
+							reached[handle] = true
+						}
+					}
+				}
 			}
-			if diff := cmp.Diff(want, got); diff != "" {
-				t.Fatalf("closure of %s (-want +got):\n%s", a.Key, diff)
+			if !maps.Equal(handles, reached) {
+				t.Fatalf("the pods of %s lead to %v: %+v", a.Key, reached, a.Closure)
+			}
+			for _, pod := range w.pods {
+				uses := pod.Spec.NodeName == a.Key.Node && slices.ContainsFunc(handlesOf(w, pod), func(h volume.Handle) bool { return handles[h] })
+				if pod.Status.Phase != v1.PodSucceeded && uses != listed[pod.Name] {
+					t.Fatalf("%s uses a volume: %t, but the closure is %+v", pod.Name, uses, a.Closure)
+				}
 			}
 		}
 	})
 }
 
-func slowClosure(w *world, key volume.Key) map[string]bool {
-	in, node := map[string]bool{}, key.Node
-	for size := -1; size != len(in); {
-		size = len(in)
-		for _, pv := range w.volumes {
-			shares := func(other *v1.PersistentVolume) bool {
-				return in["volume "+other.Name] && other.Spec.CSI.VolumeHandle == pv.Spec.CSI.VolumeHandle
-			}
-			if pv.Spec.CSI.Driver == testDriver && (pv.Spec.CSI.VolumeHandle == string(key.Handle) || slices.ContainsFunc(slices.Collect(maps.Values(w.volumes)), shares)) {
-				in["volume "+pv.Name] = true
-			}
-		}
-		for _, pod := range w.pods {
-			if pod.Spec.NodeName != node || pod.Status.Phase == v1.PodSucceeded {
-				continue
-			}
-			var members []string
-			for _, vol := range pod.Spec.Volumes {
-				if vol.PersistentVolumeClaim == nil {
-					continue
-				}
-				used := w.volumes[vol.PersistentVolumeClaim.ClaimName]
-				if used.Spec.CSI.Driver == testDriver {
-					members = append(members, "volume "+used.Name)
-				}
-			}
-			if slices.ContainsFunc(members, func(m string) bool { return in[m] }) {
-				in["pod "+pod.Name] = true
-				for _, m := range members {
-					in[m] = true
-				}
-			}
-		}
-	}
-	return in
-}
-
-// All volumes of a closure get the same action, and exactly one answer is the lead.
+// A pod that moves is in one closure, whose volumes all move, and of whose answers exactly one is the lead.
 func TestOneClosureOneAnswer(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawWorld(t)
-		leads, actions := map[string]int{}, map[string]Action{}
-		for _, a := range w.decide().Answers {
-			if len(a.Closure.Volumes) == 0 {
+		d := drawWorld(t).decide()
+		for _, a := range d.Answers {
+			if a.Action != ActionMove {
 				continue
 			}
-			closure := a.Closure.Node + " " + renderClosure(a.Closure)
-			if a.Lead {
-				leads[closure]++
+			leads := 0
+			for _, b := range d.Answers {
+				same := b.Key == a.Key || slices.ContainsFunc(b.Closure.Pods, func(p PodRef) bool { return slices.Contains(a.Closure.Pods, p) })
+				if same && (b.Action != ActionMove || !cmp.Equal(a.Closure, b.Closure)) {
+					t.Fatalf("%s and %s disagree:\n%s", a.Key, b.Key, renderDecision(d, noon))
+				}
+				if same && b.Lead {
+					leads++
+				}
 			}
-			if before, ok := actions[closure]; ok && before != a.Action {
-				t.Fatalf("%s: %s and %s", closure, before, a.Action)
-			}
-			actions[closure] = a.Action
-		}
-		for closure := range actions {
-			if leads[closure] != 1 {
-				t.Fatalf("%s has %d leads", closure, leads[closure])
+			if leads != 1 {
+				t.Fatalf("the closure of %s has %d leads", a.Key, leads)
 			}
 		}
 	})
@@ -322,17 +424,17 @@ func TestVetoYieldsNoTargets(t *testing.T) {
 				continue
 			}
 			node := w.nodes[a.Key.Node]
-			if w.policy.Fence == FenceNone && !kube.NodeReady(node) {
+			if w.policy.Fence == FenceNone && !isReady(node) && !isOff(w, node) {
 				t.Fatalf("%s moves without a fence", a.PV)
 			}
 			for _, ref := range a.Closure.Pods {
-				if why := untouchable(w.pods[ref.Namespace+"/"+ref.Name], node); why != "" {
+				if why := untouchable(w.pods[ref.Namespace+"/"+ref.Name], a.Key.Node, isReady(node)); why != "" {
 					t.Fatalf("%s moves pod %s, which is %s", a.PV, ref.Name, why)
 				}
 			}
 			for _, target := range a.Closure.Targets() {
-				va := w.attachments["va-"+target.PV+"-"+node.Name]
-				if va == nil || va.UID != target.VolumeAttachmentUID || target.Node != node.Name {
+				va := w.attachments["va-"+target.PV+"-"+a.Key.Node]
+				if target.Node != a.Key.Node || *w.driver.Spec.AttachRequired && (va == nil || va.UID != target.VolumeAttachmentUID) {
 					t.Fatalf("target %+v has no attachment", target)
 				}
 			}
@@ -347,27 +449,16 @@ func TestVetoYieldsNoTargets(t *testing.T) {
 }
 
 // untouchable returns why a pod must not be moved, independently of the product's rules.
-func untouchable(pod *v1.Pod, node *v1.Node) string {
-	owner := ""
-	if len(pod.OwnerReferences) > 0 {
-		owner = pod.OwnerReferences[0].Kind
-	}
+func untouchable(pod *v1.Pod, node string, ready bool) string {
 	switch {
-	case pod.Spec.NodeName != node.Name:
+	case pod.Spec.NodeName != node:
 		return "elsewhere"
-	case owner != "StatefulSet":
-		return "owned by " + owner
-	case pod.Status.Phase != v1.PodRunning:
-		return string(pod.Status.Phase)
+	case len(pod.OwnerReferences) == 0 || pod.OwnerReferences[0].Kind == "DaemonSet":
+		return "not recreated elsewhere"
 	case pod.Annotations[volume.ScopeKey] == "disabled":
 		return "opted out"
-	case pod.DeletionTimestamp != nil && kube.NodeReady(node):
+	case ready && pod.DeletionTimestamp != nil && pod.DeletionTimestamp.After(noon):
 		return "being stopped"
-	}
-	for _, vol := range pod.Spec.Volumes {
-		if vol.HostPath != nil {
-			return "writing to its host"
-		}
 	}
 	return ""
 }

@@ -159,6 +159,7 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 	for _, pv := range slices.Collect(maps.Values(s.Volumes)) {
 		if pv.Spec.ClaimRef != nil {
 			c.addClaim(&s, claimOf(pv))
+			c.addNamespace(&s, pv.Spec.ClaimRef.Namespace)
 		}
 	}
 	return s
@@ -170,15 +171,19 @@ func (c *caches) addNode(s *Snapshot, node string) {
 	s.Pods[node] = c.podsByNode(node)
 	s.Attachments[node] = c.attachmentsByNode(node)
 	for _, pod := range s.Pods[node] {
-		if ns := found(c.namespaces.Get(pod.Namespace)); ns != nil {
-			s.Namespaces[pod.Namespace] = ns
-		}
+		c.addNamespace(s, pod.Namespace)
 		if name := statefulSetOf(pod); name.Name != "" && c.statefulSets != nil {
 			s.StatefulSets[name] = found(c.statefulSets.StatefulSets(name.Namespace).Get(name.Name))
 		}
 		for _, claim := range kube.ClaimNames(pod) {
 			c.addClaim(s, types.NamespacedName{Namespace: pod.Namespace, Name: claim})
 		}
+	}
+}
+
+func (c *caches) addNamespace(s *Snapshot, name string) {
+	if ns := found(c.namespaces.Get(name)); ns != nil {
+		s.Namespaces[name] = ns
 	}
 }
 

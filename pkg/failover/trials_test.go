@@ -284,3 +284,23 @@ func TestInconclusiveTrial(t *testing.T) {
 		}
 	}
 }
+
+// Pods that the trial does not move still have their dead mounts of the shared volume.
+func TestTrialSucceedsBesidePodsThatItDidNotMove(t *testing.T) {
+	for name, lines := range map[string][]string{
+		"on its node":     {"pod agent on=n1 uses=data:ro owner=DaemonSet/d", "volume b", "pod db-1 on=n2 uses=b", "attached b n2", "verdict b n2"},
+		"on another node": {"pod db-1 on=n2 uses=data", "attached data n2", "verdict data n2"},
+	} {
+		w := base("volume data modes=RWX").add(lines...)
+		w.decide()
+		w.now = w.now.Add(w.policy.StormCooldown)
+		if got := movedPods(w.decide()); !slices.Equal(got, []string{"db-0"}) {
+			t.Fatalf("%s: the trial moves %v", name, got)
+		}
+		w.add("pod db-0 on=n3 uses=data uid=next").decide()
+		w.now = w.now.Add(trialMinRunTime)
+		if d := w.decide(); d.Brake.Trials != 2 {
+			t.Errorf("%s: the trial has not succeeded: %+v", name, d.Memory.Trials)
+		}
+	}
+}

@@ -42,6 +42,8 @@ type podView struct {
 	objection move.Objection
 	// placed is true once a destination was sought for it.
 	placed bool
+	// heldNode is the only node that could run it, if that has a hold which can yield.
+	heldNode string
 }
 
 // use is a pod's volume that refers to a claim.

@@ -25,7 +25,10 @@ const (
 // attaches, usable on some node, and within reach of a network fence that is needed.
 func (d *decider) checkVolumes(a *Answer, c *closure, view *nodeView) {
 	for _, m := range c.volumes {
-		d.checkClaim(a, m, view)
+		// Without a fence, a PersistentVolume that merely has the same handle is not affected.
+		if !view.state.Unattached || len(m.users) > 0 {
+			d.checkClaim(a, m, view)
+		}
 		if !view.state.Unattached {
 			d.checkAttachment(a, c, m)
 		}
@@ -112,6 +115,10 @@ func (d *decider) checkLeftover(a *Answer, c *closure, view *nodeView) {
 			d.memory.Idle[m.attachment.UID] = since
 			mounted = mounted || kube.VolumeInUse(view.node, volume.UniqueName(d.s.Policy.DriverName, m.handle))
 		}
+		if o := d.checkLeftoverScope(c, m); o.Reason != "" {
+			a.add(Code(o.Reason), o.Detail)
+			return
+		}
 	}
 	grace, why := idleGrace, ""
 	switch {
@@ -132,4 +139,19 @@ func (d *decider) checkLeftover(a *Answer, c *closure, view *nodeView) {
 	if way == move.Stay && !view.state.Responds {
 		a.addReason(d.reasonToStay(objection, view))
 	}
+}
+
+// checkLeftoverScope applies the opt-out and the opt-in to a volume whose pods are gone. A move that has
+// begun goes on, because its pods may have opted in themselves.
+func (d *decider) checkLeftoverScope(c *closure, m *member) move.Objection {
+	if m.pv.Spec.ClaimRef == nil || d.heldFor(c.node, m.pv.Name) || m.attachment != nil && d.isGranted(m.attachment.UID) {
+		return move.Objection{}
+	}
+	subject, name := "PersistentVolume "+m.pv.Name, claimOf(m.pv)
+	if claim := d.s.Claims[name]; claim != nil {
+		if objection, stated := move.CheckScopeOf(subject, move.ScopeOf("claim "+claim.Name, claim)); stated {
+			return objection
+		}
+	}
+	return d.checkDefaultScope(subject, name.Namespace)
 }

@@ -102,14 +102,23 @@ func (d *decider) checkScope(p *podView) move.Objection {
 	if objection, stated := move.CheckScope(pod, scopes...); stated {
 		return objection
 	}
-	ns := d.s.Namespaces[pod.Namespace]
-	if ns == nil {
+	if d.s.Namespaces[pod.Namespace] == nil {
 		return objection(CodeNamespaceMissing, "there is no Namespace "+pod.Namespace+", which may opt out")
 	}
-	if objection, stated := move.CheckScope(pod, move.ScopeOf("the namespace", ns)); stated || d.s.Policy.Scope != ScopeOptIn {
-		return objection
+	return d.checkDefaultScope("pod "+move.PodName(pod), pod.Namespace)
+}
+
+// checkDefaultScope applies the namespace, and then the policy, to a subject that has no scope of its own.
+func (d *decider) checkDefaultScope(subject, namespace string) move.Objection {
+	if ns := d.s.Namespaces[namespace]; ns != nil {
+		if objection, stated := move.CheckScopeOf(subject, move.ScopeOf("the namespace", ns)); stated {
+			return objection
+		}
 	}
-	return objection(CodeNotOptedIn, "pod "+move.PodName(pod)+" has not opted in (--failover-scope=opt-in)")
+	if d.s.Policy.Scope == ScopeOptIn {
+		return objection(CodeNotOptedIn, subject+" has not opted in (--failover-scope=opt-in)")
+	}
+	return move.Objection{}
 }
 
 // statefulSetOf names the pod's StatefulSet. It is zero for other pods.
@@ -136,14 +145,14 @@ func objection(code Code, detail string) move.Objection {
 
 // stopDeadline is when a terminating pod counts as stuck.
 func (d *decider) stopDeadline(pod *v1.Pod) time.Time {
-	if d.isGranted(pod) {
+	if d.isGranted(pod.UID) {
 		return pod.DeletionTimestamp.Add(evictedStopSlack)
 	}
 	return pod.DeletionTimestamp.Add(stopSlack)
 }
 
-func (d *decider) isGranted(pod *v1.Pod) bool {
-	_, granted := d.s.Memory.Grants[pod.UID]
+func (d *decider) isGranted(uid types.UID) bool {
+	_, granted := d.s.Memory.Grants[uid]
 	return granted
 }
 
@@ -152,10 +161,12 @@ func (d *decider) checkWays(a *Answer, c *closure, view *nodeView) {
 	if view.off != "" {
 		a.add(CodeOutOfService, "node "+view.name+" is off, "+view.off)
 	}
+	// No pod fits anywhere before its claims are in order.
+	mismatch := slices.ContainsFunc(a.Reasons, func(r Reason) bool { return r.Code == CodeClaimMismatch })
 	// The pods that keep others come first, so that the answer's primary reason is the cause.
 	for _, kept := range []bool{false, true} {
 		for _, p := range c.pods {
-			if p.stays() && kept == (Code(p.objection.Reason) == CodeSharedVolume) {
+			if code := Code(p.objection.Reason); p.stays() && kept == (code == CodeSharedVolume) && (!mismatch || code != CodeNowhereToGo) {
 				a.addReason(d.reasonToStay(p.objection, view))
 			}
 		}
@@ -174,7 +185,7 @@ func (d *decider) checkLeavingPod(a *Answer, p *podView, view *nodeView) {
 	case pod.DeletionTimestamp == nil || !view.state.Responds:
 	case p.facts.Stuck:
 		a.add(CodeStopStuck, fmt.Sprintf("pod %s should have stopped by %s", name, formatTime(pod.DeletionTimestamp.Time)))
-	case !d.isGranted(pod):
+	case !d.isGranted(pod.UID):
 		until := d.stopDeadline(pod)
 		a.addUntil(CodeBeingStopped, until, fmt.Sprintf("pod %s is being stopped by the kubelet, which has until %s", name, formatTime(until)))
 	}

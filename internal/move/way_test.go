@@ -1,0 +1,67 @@
+package move
+
+import "testing"
+
+func TestChoose(t *testing.T) {
+	var (
+		optOut = Pod{Objection: Objection{OptedOut, "by its claim"}}
+		stuck  = Pod{Stuck: true}
+		// risky has everything that speaks against one way alone.
+		risky = Pod{Stuck: true, Unordered: "share", Unfenced: "hostPath", CutsOff: "neighbour"}
+	)
+	for _, tc := range []struct {
+		name      string
+		node      Node
+		pod       Pod
+		way       Way
+		objection Objection
+	}{
+		{"a node that responds is asked", Node{Responds: true}, Pod{}, Ask, Objection{}},
+		{"it is asked though it could be fenced", Node{Responds: true, Fence: FenceVolume}, Pod{}, Ask, Objection{}},
+		{"asking needs no fence to cover the pod", Node{Responds: true}, Pod{Unfenced: "hostPath", CutsOff: "neighbour"}, Ask, Objection{}},
+		{"asking needs no attachment", Node{Responds: true, Unattached: true}, Pod{}, Ask, Objection{}},
+		{"asking needs the mounts in order", Node{Responds: true, Unattached: true}, Pod{Unordered: "share"}, Stay, Objection{UnorderedMounts, "share"}},
+		{"an objection holds against asking", Node{Responds: true}, optOut, Stay, optOut.Objection},
+
+		{"a machine that is off needs nothing more", Node{Off: true, Unattached: true}, risky, MachineOff, Objection{}},
+		{"nor does it depend on a fence", Node{Off: true, Fence: FenceVolume}, risky, MachineOff, Objection{}},
+		{"an objection holds on a machine that is off", Node{Off: true}, optOut, Stay, optOut.Objection},
+
+		{"a failed node is fenced from a volume", Node{Fence: FenceVolume}, Pod{}, BehindFence, Objection{}},
+		{"a failed node is fenced as a whole", Node{Fence: FenceNode}, Pod{}, BehindFence, Objection{}},
+		{"a failed node needs a fence", Node{}, Pod{}, Stay, Objection{Reason: NoFence}},
+		{"a fence needs an attachment", Node{Fence: FenceVolume, Unattached: true}, Pod{}, Stay, Objection{Reason: AttachNotRequired}},
+		{"a fence must cover all that the pod writes", Node{Fence: FenceVolume}, Pod{Unfenced: "hostPath"}, Stay, Objection{UnsafeVolume, "hostPath"}},
+		{"a fence must spare a pod that opted out", Node{Fence: FenceNode}, Pod{CutsOff: "neighbour"}, Stay, Objection{OptedOut, "neighbour"}},
+		{"an objection holds behind a fence", Node{Fence: FenceVolume}, optOut, Stay, optOut.Objection},
+
+		{"a stuck pod is fenced", Node{Responds: true, Fence: FenceVolume}, stuck, BehindFence, Objection{}},
+		{"a stuck pod needs a fence", Node{Responds: true}, stuck, Stay, Objection{Reason: CannotStop}},
+		{"a stuck pod does not cut off its whole node", Node{Responds: true, Fence: FenceNode}, stuck, Stay, Objection{Reason: CannotStop}},
+		{"a stuck pod needs an attachment", Node{Responds: true, Fence: FenceVolume, Unattached: true}, stuck, Stay, Objection{Reason: CannotStop}},
+		{"a stuck pod must be covered too", Node{Responds: true, Fence: FenceVolume}, risky, Stay, Objection{UnsafeVolume, "hostPath"}},
+	} {
+		if way, objection := Choose(tc.node, tc.pod); way != tc.way || objection != tc.objection {
+			t.Errorf("%s: %q %+v, want %q %+v", tc.name, way, objection, tc.way, tc.objection)
+		}
+	}
+}
+
+func TestKeepsOthers(t *testing.T) {
+	for _, tc := range []struct {
+		name         string
+		node         Node
+		reason       Reason
+		writes, want bool
+	}{
+		{"a node that responds keeps the volume even for a reader", Node{Responds: true}, DaemonSet, false, true},
+		{"a writer on a failed node", Node{}, Ownerless, true, true},
+		{"a reader on a failed node", Node{}, Ownerless, false, false},
+		{"a DaemonSet's writer, which loses the attachment", Node{}, DaemonSet, true, false},
+		{"a DaemonSet's writer, which mounts again when the machine starts", Node{Off: true, Unattached: true}, DaemonSet, true, true},
+	} {
+		if got := KeepsOthers(tc.node, tc.reason, tc.writes); got != tc.want {
+			t.Errorf("%s: %t, want %t", tc.name, got, tc.want)
+		}
+	}
+}
