@@ -60,7 +60,7 @@ var rows = []Row{
 	{"ModeOff", reports, "failover is switched off", "--failover-mode=observe shows what it would do"},
 	{"Paused", refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
 	{"Maintenance", delays, "the node is cordoned and does not respond, which suggests maintenance", "to move the pods now, uncordon the node or delete them; to keep them there, annotate the node ha-sidecar.io/paused"},
-	{OptedOut, refuses, "the pod has opted out, or the fence would cut off a pod that has", ""},
+	{OptedOut, refuses, "the pod has opted out, or the fence would cut off a pod that has", "to allow the move, set ha-sidecar.io/failover=enabled there"},
 	{"NotOptedIn", refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
 	{ScopeInvalid, refuses, "ha-sidecar.io/failover has an unknown value", "set it to enabled or disabled"},
 	{"PodNotSelected", refuses, "the pod selector does not select the pod, and its volume must not be detached while it runs", ""},
@@ -80,14 +80,14 @@ var rows = []Row{
 	{UnorderedMounts, refuses, "nothing keeps the pod's successor from mounting a volume that the old node still writes", "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
 	{AttachNotRequired, refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", declareOff},
 	{NoFence, refuses, "the node does not respond, so its pods cannot be evicted, and no fence is available", "set --fence, or " + declareOff},
-	{CannotStop, refuses, "the pod has not stopped in time, and no fence is available on a Ready node", "set --fence=unpublish if the driver supports it, or " + declareOff},
+	{CannotStop, refuses, "the pod has not stopped in time, and no fence is available on a Ready node", "set --fence=unpublish if the driver attaches volumes and its unpublish revokes access, or " + declareOff},
 	{"StopStuck", allows, "the pod has not stopped in time, so it is fenced", ""},
 	{UnsafeVolume, refuses, "the pod can write to volumes that cannot be fenced", "mount them read-only, annotate the pod ha-sidecar.io/allow-unsafe-volumes=true, or " + declareOff},
 	{"UnsafeVolumesAllowed", allows, "the pod is annotated to move despite volumes that cannot be fenced", ""},
 	{"PodBeingStopped", delays, "the kubelet is stopping the pod", ""},
 	{"Detaching", delays, "the volume's pods are gone, and Kubernetes still has time to detach it", ""},
 	{"NoUser", reports, "the volume's pods are gone, and no fence is available", ""},
-	{"NotDetached", reports, "the volume's pods are gone, but the node has not unmounted it", "reboot the node, or set --fence"},
+	{"NotDetached", reports, "the volume's pods are gone, but the node has not unmounted it", "reboot the node, or declare a fence that works on it"},
 
 	// Objects that are missing or disagree.
 	{"CachesNotSynced", delays, "the caches are not filled yet", ""},
@@ -116,9 +116,9 @@ var rows = []Row{
 
 	// A move that is under way.
 	{"InProgress", delays, "the volume is being fenced already", ""},
-	{"DisruptionBudget", refuses, "a disruption budget does not allow the eviction", "set unhealthyPodEvictionPolicy: AlwaysAllow on the budget, or --override-pdb"},
+	{"DisruptionBudget", refuses, "a disruption budget does not allow the eviction", "if the pod is not Ready, set unhealthyPodEvictionPolicy: AlwaysAllow on the budget; otherwise relax the budget, or set --override-pdb"},
 	{"SeveralDisruptionBudgets", refuses, "more than one disruption budget selects the pod, which eviction does not support", "keep one of them, or set --override-pdb"},
-	{"EvictionWebhook", refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-eviction-webhooks"},
+	{"EvictionWebhook", refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks"},
 	{"Throttled", delays, "the API server throttles evictions", ""},
 	{"EvictionForbidden", refuses, "the eviction is forbidden", "grant ha-sidecar create on pods/eviction"},
 	{"EvictionFailed", delays, "the eviction failed", ""},

@@ -188,7 +188,7 @@ func (d *decider) checkMove(a *Answer, v volume.Verdict) {
 		return
 	}
 	// Grants last as long as the closure fails. applyLimits sets Moving again.
-	d.eachGrant(a.Closure, func(g *Grant) { g.Seen, g.Moving = d.now, false })
+	d.eachGrant(a.Closure, func(_ types.UID, g *Grant) { g.Seen, g.Moving = d.now, false })
 	d.checkStall(a, c)
 	d.checkPauses(a, view)
 	d.checkMaintenance(a, c, view)

@@ -17,6 +17,9 @@ import (
 const (
 	// successorTimeout is how long a moved pod counts as pending while its replacement is being created.
 	successorTimeout = 10 * time.Second
+	// holdTimeout is how long a move may take to hold its node. After that, a node without the taint is one
+	// whose evictions are denied, and must not keep other nodes from being held.
+	holdTimeout = time.Minute
 	// yieldPollInterval is how often pods without a node are checked while a hold could yield to them.
 	yieldPollInterval = 5 * time.Second
 )
@@ -54,9 +57,7 @@ func (d *decider) countHolds() {
 			g.Gone = d.now
 		case there[uid]:
 			g.Gone = time.Time{}
-			if g.Moving && d.s.Nodes[g.Node] != nil {
-				d.holds[g.Node] = true
-			}
+			d.planHold(g)
 		}
 		leaving[g.Node] = leaving[g.Node] || d.awaitsSuccessor(g)
 		d.memory.Grants[uid] = g
@@ -68,6 +69,13 @@ func (d *decider) countHolds() {
 				d.yielding = append(d.yielding, name)
 			}
 		}
+	}
+}
+
+// planHold counts the node of a move as held until its taint has had time to show.
+func (d *decider) planHold(g Grant) {
+	if g.Moving && d.s.Nodes[g.Node] != nil && d.now.Sub(g.MovingSince) < holdTimeout {
+		d.holds[g.Node] = true
 	}
 }
 

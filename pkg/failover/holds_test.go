@@ -232,3 +232,15 @@ func TestDeletedPodWaitsForNoNode(t *testing.T) {
 	w.add("pod gone phase=Pending uses=other stop=-1h")
 	wantAnswer(t, w.decide(), "data", ActionMove)
 }
+
+// hacontroller does not hold a node whose evictions are denied.
+func TestMoveThatHoldsNoNodeLeavesTheLimitToOthers(t *testing.T) {
+	for node, want := range map[string]Code{"node n1": CodeConfirmedInaccessible, "node n1 held": CodeHoldLimit} {
+		w := base("policy max-failing-nodes=2", "node n4 held", "node n5", "node n6", "volume b", "pod b-0 on=n2 uses=b", "attached b n2")
+		wantAnswer(t, w.decide(), "data", ActionMove)
+		w.now = w.now.Add(holdTimeout)
+		if a, _ := answerTo(w.add(node, "verdict b n2").decide(), "b", "n2"); a.Primary().Code != want {
+			t.Errorf("%s: %s %v, want %s", node, a.Action, codes(a), want)
+		}
+	}
+}

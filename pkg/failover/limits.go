@@ -48,8 +48,9 @@ type Grant struct {
 	Seen time.Time
 	// Node is the node that the object leaves.
 	Node string
-	// Moving is true while the last answer was to move it.
-	Moving bool
+	// Moving is true while the last answer was to move it, and MovingSince is when such answers began.
+	Moving      bool
+	MovingSince time.Time
 	// Pod is the pod as it was; nil for a VolumeAttachment.
 	Pod *v1.Pod
 	// Gone is when the object was first missing from its node.
@@ -116,9 +117,13 @@ func (d *decider) applyLimits(a *Answer, c *closure, view *nodeView) {
 	} else {
 		d.grant(c, fresh)
 	}
-	d.eachGrant(a.Closure, func(g *Grant) { g.Moving = true })
+	d.eachGrant(a.Closure, func(uid types.UID, g *Grant) {
+		if g.Moving = true; !d.s.Memory.Grants[uid].Moving {
+			g.MovingSince = d.now
+		}
+		d.planHold(*g)
+	})
 	d.startTrial(a.Closure)
-	d.holds[c.node] = true
 }
 
 // checkRate limits the pods moved per minute. A closure larger than the limit moves after a minute
@@ -235,10 +240,10 @@ func (d *decider) grant(c *closure, fresh []*podView) {
 }
 
 // eachGrant changes the grants of a closure.
-func (d *decider) eachGrant(c Closure, change func(*Grant)) {
+func (d *decider) eachGrant(c Closure, change func(types.UID, *Grant)) {
 	apply := func(uid types.UID) {
 		if g, ok := d.memory.Grants[uid]; ok {
-			change(&g)
+			change(uid, &g)
 			d.memory.Grants[uid] = g
 		}
 	}

@@ -207,7 +207,7 @@ func (d *decider) reasonToStay(o move.Objection, view *nodeView) Reason {
 		reason.Message += ". " + problem
 	}
 	if view.node == nil {
-		reason.Message += ". Its Node was deleted, which counts as off only with --trust-node-deletion"
+		reason.Message = "node " + view.name + " was deleted while it was not Ready, and no fence is available; set --trust-node-deletion if a Node is only deleted once its machine is gone"
 	} else if taint := kube.PoweredOff(view.node, volume.TrustShutdownAlways); taint != "" {
 		reason.Message += ". Its taint " + taint + " is not trusted, because the machine may only be suspended (--trust-shutdown-taint)"
 	}

@@ -141,7 +141,7 @@ func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, 
 	if reason == ReasonUnfenceWaits {
 		format = "The hold is not released yet: %s"
 	}
-	hac.event(obj, v1.EventTypeWarning, eventReason, format, explanation)
+	hac.event(obj, v1.EventTypeWarning, eventReason, format+" (%s)", explanation, reason)
 }
 
 // fencedNote explains in an event why a deletion was safe.
