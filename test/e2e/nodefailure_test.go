@@ -47,7 +47,12 @@ func TestNodeFails(t *testing.T) {
 	}{
 		{name: "kk65392-powered-off", fault: nodectl.PowerOff},
 		{name: "kk61832-cut-off", fault: nodectl.Partition},
-		{name: "with-the-leader", fault: nodectl.PowerOff, first: func(_ context.Context, db *database, _ *rig.Node) {
+		{name: "with-the-leader", fault: nodectl.PowerOff, first: func(ctx context.Context, db *database, _ *rig.Node) {
+			// On a slow machine a replica may have lost its lease and exited, and nothing restarts it.
+			if slices.ContainsFunc(db.Sidecars, (*rig.Sidecar).Exited) {
+				_, err := db.StartSidecar(ctx)
+				rig.Must(db.t, err)
+			}
 			db.Leader().Kill()
 		}},
 		{name: "in-maintenance", fault: nodectl.PowerOff, first: func(ctx context.Context, db *database, node *rig.Node) {

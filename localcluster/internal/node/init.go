@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"syscall"
 	"time"
 
@@ -80,9 +80,9 @@ func (s *services) start(command ...string) (pid int, err error) {
 
 func logOf(program string) string { return "/var/log/" + filepath.Base(program) + ".log" }
 
-// containerdNotReady ends the log of a kubelet that started while containerd was still loading the containers
-// of the last boot. That kubelet is started again, as systemd would do.
-const containerdNotReady = "server is not initialized yet\"\n"
+// containerdNotReady ends the log of a kubelet that started before containerd had opened its socket and loaded
+// the containers of the last boot. That kubelet is started again, as systemd would do.
+var containerdNotReady = regexp.MustCompile(`(validate service connection: .*|server is not initialized yet")\n$`)
 
 // reap waits for every process that has ended. A program that failed by itself fails the node, whose tests
 // would otherwise run into their timeouts.
@@ -98,7 +98,7 @@ func (s *services) reap() error {
 		if !ours || status.ExitStatus() <= 0 {
 			continue
 		}
-		if log, _ := os.ReadFile(logOf(program)); !bytes.HasSuffix(log, []byte(containerdNotReady)) {
+		if log, _ := os.ReadFile(logOf(program)); !containerdNotReady.Match(log) {
 			return fmt.Errorf("%s exited with status %d; the end of its log:\n%s", program, status.ExitStatus(), log[max(0, len(log)-2000):])
 		}
 	}
