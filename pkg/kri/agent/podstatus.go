@@ -175,7 +175,8 @@ func terminated(seen *container.Status) *v1.ContainerStateTerminated {
 
 // podConditions returns our conditions; others are left to their writers.
 func podConditions(in statusInput, status *v1.PodStatus, isInitialized bool) []v1.PodCondition {
-	ready, started := status.Phase == v1.PodRunning, false
+	ready := status.Phase == v1.PodRunning
+	started := status.Phase == v1.PodPending && slices.ContainsFunc(status.InitContainerStatuses, func(s v1.ContainerStatus) bool { return s.ContainerID != "" })
 	for i := range status.ContainerStatuses {
 		ready = ready && status.ContainerStatuses[i].Ready
 		started = started || status.ContainerStatuses[i].State.Running != nil

@@ -3,6 +3,7 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -194,6 +195,19 @@ func TestConditionsKeepTheirTransition(t *testing.T) {
 	for _, c := range got.Conditions {
 		if c.Type == v1.PodReady && (!c.LastTransitionTime.Time.Equal(in.now) || c.Reason != "ContainersNotReady") {
 			t.Errorf("%+v", c)
+		}
+	}
+}
+
+// As on a kubelet, the condition shows that the volumes of a Pending pod are mounted.
+func TestInitContainerMeansReadyToStartContainers(t *testing.T) {
+	for _, states := range [][]string{nil, {"i0", "run"}, {"i0", "exit0"}} {
+		status := podStatus(statusInput{pod: specPod(v1.RestartPolicyAlways, 2, 1), seen: seen(states...), reason: kri.NewReasonCache(), now: t0})
+		got := slices.ContainsFunc(status.Conditions, func(c v1.PodCondition) bool {
+			return c.Type == v1.PodReadyToStartContainers && c.Status == v1.ConditionTrue
+		})
+		if got != (states != nil) {
+			t.Errorf("with the containers %v the condition is %v", states, got)
 		}
 	}
 }
