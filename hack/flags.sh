@@ -12,6 +12,9 @@ cat <<'END'
 | flag | |
 |---|---|
 | `--fence` | Use `unpublish` if the driver's ControllerUnpublishVolume revokes access. Use `network` if the driver serves NetworkFence of csi-addons, which cuts off failed nodes. See [fences](fences.md). |
+| `--failover-scope` | With `opt-in`, a pod moves only if it, its claim, its StatefulSet or its namespace has `ha-sidecar.io/failover=enabled`. |
+| `--maintenance-timeout` | Does not apply to a pod that is being deleted, or to a machine that is off. |
+| `--trust-node-deletion` | Set it only if a Node is never deleted while its machine runs. |
 | `--fence-addresses` | May be repeated. An address may be a CIDR. `InternalIP` applies to nodes without a stated or published address. See [the network fence](network-fence.md#which-addresses-are-blocked). |
 | `--controllers` | [`nodecontroller`](nodecontroller.md) is not part of `*`. It runs in a process of its own, and needs no driver. |
 | `--http-endpoint` | Serves `/healthz`, `/livez`, `/readyz`, `/metrics` and, on the loopback interface, `/debug`. Empty: no HTTP server. |

@@ -102,6 +102,9 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [csidrivers, storageclasses]
     verbs: [get, list, watch]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list, watch]
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
 # Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
@@ -128,7 +131,7 @@ rules:
     resources: [pods]
     verbs: [delete]
   - apiGroups: [""]
-    resources: [nodes]
+    resources: [nodes, nodes/status]
     verbs: [patch]
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]

@@ -120,6 +120,9 @@ provisioner:
 failover:
   # -- "off" (in quotes, or YAML reads false), observe (report what would be done) or enforce.
   mode: observe
+  # -- Which pods may move. all: those that have not opted out. opt-in: only those whose claim, StatefulSet,
+  # namespace or pod has ha-sidecar.io/failover=enabled.
+  scope: all
   # -- none; unpublish, if the driver's ControllerUnpublishVolume really revokes access; or network, if
   # the driver serves NetworkFence of csi-addons. network reads the storage's secrets: see
   # rbac.secretNamespaces.

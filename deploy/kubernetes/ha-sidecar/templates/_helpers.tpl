@@ -200,6 +200,9 @@ volumeMounts:
 {{- define "ha-sidecar.clusterArgs" -}}
 - --strict-topology={{ .Values.provisioner.strictTopology }}
 - --failover-mode={{ .Values.failover.mode }}
+{{- if ne (.Values.failover.scope | default "all") "all" }}
+- --failover-scope={{ .Values.failover.scope }}
+{{- end }}
 - --fence={{ .Values.failover.fence }}
 {{- range .Values.failover.fenceAddresses }}
 - {{ printf "--fence-addresses=%s" . | quote }}
