@@ -4,18 +4,20 @@ package e2e
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/grpc/codes"
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// Pods whose volume cannot be attached or mounted are not deleted in a loop when the node reports its
-// storage unreachable. The reason is reported, and they start once the storage recovers.
+// The node reports its storage unreachable. A pod whose volume cannot be mounted is moved, once. A pod whose
+// volume cannot be attached is not deleted in a loop, and starts when the storage recovers.
 func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	ctx, w, node := serialTest(t)
 	unattached := w.startStuckDatabase(ctx, t, "piraeus20-unattached", node, w.Driver, "ControllerPublishVolume")
@@ -25,33 +27,58 @@ func TestPiraeus20_StuckInContainerCreating(t *testing.T) {
 	}
 	rig.Cleanup(t, testTimeout, func(ctx context.Context) { storage(ctx) })
 	storage(ctx, simctl.Condition{Kind: state.Unreachable, Reason: "ArrayUnreachable", Message: "no path to the array"})
-	unmounted.awaitEvent(ctx, "FailoverRefused", "PodNotStarted")
+	unmounted.awaitEvent(ctx, "FailoverEvicted", "")
+	unmounted.awaitMoved(ctx)
 	// A volume that is not attached has no health status on the node.
 	unattached.await(ctx, "the VolumeAttachment reports the error", func() bool {
 		va := unattached.attachment(node)
 		return va != nil && va.Status.AttachError != nil && strings.Contains(va.Status.AttachError.Message, "no path to the array")
 	})
-	both := []*stuckDatabase{unattached, unmounted}
-	for _, db := range both {
-		db.annotatePod(ctx, "example.com/looked-at", "again") // triggers a reconcile
-		db.awaitHits(ctx, db.hit+1)
-		db.wantNeverEvicted(ctx)
-	}
-	if n := eventCount(w.Events(unmounted.pod.Name, "FailoverRefused")); n != 1 {
-		t.Errorf("the refusal was reported %d times, want once", n)
-	}
+	unattached.annotatePod(ctx, "example.com/looked-at", "again") // triggers a reconcile
+	unattached.awaitHits(ctx, unattached.hit+1)
+	unattached.wantNeverEvicted(ctx)
 	storage(ctx)
-	for _, db := range both {
-		rig.Must(t, db.driver.Clear(ctx, db.fault))
-		first := db.pod.UID
-		if db.awaitFirstPod(ctx); db.pod.UID != first {
-			t.Errorf("%s was replaced before it could start", db.pod.Name)
-		}
-		db.wantNeverEvicted(ctx)
+	rig.Must(t, w.Driver.Clear(ctx, unattached.fault))
+	unattached.awaitFirstPod(ctx)
+	unattached.wantNeverEvicted(ctx)
+	if n := len(w.deletions(unmounted.pod.Name)); n != 1 {
+		t.Errorf("%d pods of %s were deleted, want 1", n, unmounted.name)
 	}
-	if held(w.Node(node)) {
-		t.Errorf("%s is held although nothing moves", node)
-	}
+}
+
+// The volume is mounted and fails, though the pod is still Pending.
+func TestPodInItsInitContainerIsEvicted(t *testing.T) {
+	ctx, w, node := parallelTest(t)
+	db := w.startInitializing(ctx, t, "initializing", node)
+	db.breakPath(ctx)
+	db.awaitEvent(ctx, "FailoverEvicted", "")
+	db.awaitMoved(ctx)
+}
+
+// startInitializing starts a database whose init container does not end on the node.
+func (w *world) startInitializing(ctx context.Context, t *testing.T, name, node string) *database {
+	t.Helper()
+	db := w.createDatabase(ctx, t, name, node, func(p *v1.PodTemplateSpec) {
+		recovery := p.Spec.Containers[0]
+		recovery.Name, recovery.Command = "recovery", []string{"sh", "-c", `[ "$NODE_NAME" != "$0" ] || exec sleep 3600`, node}
+		p.Spec.InitContainers = []v1.Container{recovery}
+	})
+	db.awaitPending(ctx, node, func(pod *v1.Pod) bool {
+		return len(pod.Status.InitContainerStatuses) > 0 && pod.Status.InitContainerStatuses[0].State.Running != nil
+	})
+	return db
+}
+
+// awaitPending waits until the first pod is Pending on the node, has a VolumeAttachment there, and meets the
+// conditions.
+func (db *database) awaitPending(ctx context.Context, node string, conditions ...func(*v1.Pod) bool) {
+	db.t.Helper()
+	db.await(ctx, db.name+" is Pending on "+node, func() bool {
+		pod := db.Pod(rig.Namespace, db.name+"-0")
+		db.pod = pod
+		return pod != nil && pod.Spec.NodeName == node && pod.Status.Phase == v1.PodPending && db.attachment(node) != nil &&
+			!slices.ContainsFunc(conditions, func(met func(*v1.Pod) bool) bool { return !met(pod) })
+	})
 }
 
 // stuckDatabase is a database whose pod cannot start.
@@ -72,10 +99,7 @@ func (w *world) startStuckDatabase(ctx context.Context, t *testing.T, name, node
 	})
 	db.start(ctx, node)
 	db.awaitHits(ctx, 1)
-	db.await(ctx, "the pod waits for its volume", func() bool {
-		db.pod = w.Pod(rig.Namespace, name+"-0")
-		return db.pod != nil && db.pod.Spec.NodeName == node && db.attachment(node) != nil
-	})
+	db.awaitPending(ctx, node)
 	return db
 }
 

@@ -4,12 +4,10 @@ package e2e
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
-	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
@@ -146,8 +144,8 @@ func (w *world) controllerManagerRestarts(t *testing.T) {
 	db.recoverNode(ctx, node, nodectl.PowerOff)
 }
 
-// kube-controller-manager restarts during a fence, misses the detach and waits for the node to unmount the
-// volume. An event on the node recommends a reboot, and only then is the move reported as done.
+// kube-controller-manager restarts during a fence and misses the detach, and the node cannot unmount the volume.
+// The move ends without a reboot, because the volume has left status.volumesInUse.
 func TestControllerManagerMissesTheDetach(t *testing.T) {
 	t.Parallel()
 	w := ownWorld(t, rig.Config{
@@ -167,22 +165,7 @@ func TestControllerManagerMissesTheDetach(t *testing.T) {
 	rig.Must(t, w.Driver.Clear(ctx, fence))
 	db.await(ctx, "the volume is detached", func() bool { return db.attachment(node.Name) == nil })
 	rig.Must(t, w.StartControllerManager(ctx))
-	begun := time.Now()
-	reported := func() bool {
-		return slices.ContainsFunc(w.Node(node.Name).Status.VolumesAttached, func(a v1.AttachedVolume) bool {
-			return a.Name == volume.UniqueName(rig.Driver, volume.Handle(db.id()))
-		})
-	}
-	db.await(ctx, "an event says what to do", func() bool { return len(w.Events(node.Name, "FailoverStillReported")) > 0 })
-	t.Logf("the event came %v after the restart", time.Since(begun))
-	if !reported() || len(w.Events(node.Name, "FailoverDone")) > 0 {
-		t.Errorf("reported as attached: %v, events %v", reported(), w.Events(node.Name, "FailoverDone"))
-	}
-	begun = time.Now()
-	rig.Must(t, node.Driver.Clear(ctx))
-	w.reboot(ctx, t, node.Name)
-	db.await(ctx, "the move is done", func() bool { return len(w.Events(node.Name, "FailoverDone")) > 0 })
 	db.awaitMoved(ctx)
-	t.Logf("the pod writes %v after the reboot", time.Since(begun))
+	db.await(ctx, "the move is done", func() bool { return w.HasEvent(node.Name, "FailoverDone", db.pv.Name) })
 	db.repairPaths(ctx)
 }

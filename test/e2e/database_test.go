@@ -55,9 +55,9 @@ func (w *world) createDatabase(ctx context.Context, t *testing.T, name, node str
 }
 
 // provision creates a database's claim without starting its pod.
-func (w *world) provision(ctx context.Context, t *testing.T, name string) *database {
+func (w *world) provision(ctx context.Context, t *testing.T, name string, modes ...v1.PersistentVolumeAccessMode) *database {
 	t.Helper()
-	pv, err := w.Provision(ctx, name)
+	pv, err := w.Provision(ctx, name, modes...)
 	rig.Must(t, err)
 	db := &database{world: w, t: t, name: name, pv: pv}
 	rig.Cleanup(t, testTimeout, db.cleanUp)
@@ -67,12 +67,18 @@ func (w *world) provision(ctx context.Context, t *testing.T, name string) *datab
 // start creates the StatefulSet and does not wait for its pod.
 func (db *database) start(ctx context.Context, node string, changes ...func(*v1.PodTemplateSpec)) {
 	db.t.Helper()
+	rig.Must(db.t, db.CreateStatefulSet(ctx, db.name, db.template(node, changes...)))
+}
+
+// template returns a writer of the database's claim that prefers the node.
+func (db *database) template(node string, changes ...func(*v1.PodTemplateSpec)) v1.PodTemplateSpec {
+	db.t.Helper()
 	template, err := rig.WriterPod(db.name, node)
 	rig.Must(db.t, err)
 	for _, change := range changes {
 		change(&template)
 	}
-	rig.Must(db.t, db.CreateStatefulSet(ctx, db.name, template))
+	return template
 }
 
 // awaitFirstPod waits for the first pod.
@@ -350,10 +356,14 @@ func (db *database) awaitWouldMove(ctx context.Context) {
 	}
 }
 
-// restartSidecar replaces all replicas with one that has the extra flags.
+// restartWith replaces all replicas with one that has the extra flags.
+func (w *world) restartWith(ctx context.Context, t *testing.T, flags ...string) {
+	t.Helper()
+	_, err := w.Restart(ctx, flags...)
+	rig.Must(t, err)
+}
+
 func (db *database) restartSidecar(ctx context.Context, flags ...string) {
 	db.t.Helper()
-	if _, err := db.Restart(ctx, flags...); err != nil {
-		db.t.Fatal(err)
-	}
+	db.restartWith(ctx, db.t, flags...)
 }

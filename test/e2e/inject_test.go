@@ -4,8 +4,14 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"sync"
 	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+	cloudapi "k8s.io/cloud-provider/api"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
@@ -87,6 +93,42 @@ func (w *world) reboot(ctx context.Context, t *testing.T, node string) {
 	n.KillAgent()
 	rig.Must(t, n.StartAgent(ctx))
 	w.MustAwait(ctx, t, node+" has booted", func() bool { return w.Node(node).Status.NodeInfo.BootID != before })
+}
+
+// powerOff powers a node off. Kubernetes does not notice that before reveal is called, because the node's status
+// gets heartbeats until then. Its Lease does not.
+func (w *world) powerOff(ctx context.Context, t *testing.T, node string) (reveal func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(ctx)
+	var heartbeats sync.WaitGroup
+	reveal = func() { cancel(); heartbeats.Wait() }
+	t.Cleanup(reveal)
+	heartbeats.Go(func() {
+		wait.UntilWithContext(ctx, func(ctx context.Context) {
+			patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Ready","lastHeartbeatTime":%q}]}}`, time.Now().Format(time.RFC3339))
+			if _, err := w.Client.CoreV1().Nodes().PatchStatus(ctx, node, patch); ctx.Err() == nil {
+				rig.Check(t, err)
+			}
+		}, time.Second)
+	})
+	rig.Must(t, w.NodeNamed(node).Agent.Inject(ctx, nodectl.PowerOff))
+	return reveal
+}
+
+// declareOff taints a node as a cloud does once the machine is off.
+func (w *world) declareOff(ctx context.Context, t *testing.T, node string) {
+	t.Helper()
+	rig.Must(t, w.Taint(ctx, node, cloudapi.TaintNodeShutdown, true))
+}
+
+// powerOn starts a node that is off, and waits until pods can use it again.
+func (w *world) powerOn(ctx context.Context, t *testing.T, node string) {
+	t.Helper()
+	rig.Must(t, w.NodeNamed(node).StartAgent(ctx))
+	rig.Must(t, w.AwaitNodeReady(ctx, node))
+	rig.Must(t, w.Taint(ctx, node, cloudapi.TaintNodeShutdown, false))
+	rig.Must(t, w.Cordon(ctx, node, false))
+	w.MustAwait(ctx, t, node+" has no taint", func() bool { return len(w.Node(node).Spec.Taints) == 0 })
 }
 
 // recoverNode brings a failed node back and checks that its hold is released only if it rebooted.

@@ -5,11 +5,6 @@ package e2e
 import (
 	"testing"
 
-	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/util/retry"
-	cloudapi "k8s.io/cloud-provider/api"
-
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -28,16 +23,7 @@ func TestPodLeavesAMachineThatIsOffWithoutAFence(t *testing.T) {
 	rig.Must(t, node.Agent.Inject(ctx, nodectl.PowerOff))
 	db.awaitEvent(ctx, "FailoverRefused", "fence")
 	db.wantUntouched(ctx)
-
-	rig.Must(t, retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		live, err := w.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
-		if err != nil {
-			return err
-		}
-		live.Spec.Taints = append(live.Spec.Taints, v1.Taint{Key: cloudapi.TaintNodeShutdown, Effect: v1.TaintEffectNoSchedule})
-		_, err = w.Client.CoreV1().Nodes().Update(ctx, live, metav1.UpdateOptions{})
-		return err
-	}))
+	w.declareOff(ctx, t, node.Name)
 	db.awaitMoved(ctx)
 	db.recoverNode(ctx, node, nodectl.PowerOff)
 }

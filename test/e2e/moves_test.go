@@ -7,11 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
 // A second failure of a volume is handled like the first. The test is serial because it breaks paths on a
@@ -47,6 +50,44 @@ func TestPiraeusPR16_CSM87_PodOnReadyNodeIsEvicted(t *testing.T) {
 		if pod, ok := ch.New.(*v1.Pod); ok && pod.UID == old.UID && pod.DeletionTimestamp != nil && *pod.DeletionGracePeriodSeconds == 0 && pod.Status.Phase == v1.PodRunning {
 			t.Error("the pod was force-deleted")
 		}
+	}
+}
+
+// The kubelet stops an evicted pod, so it does not matter what else the pod can write.
+func TestPodWithAHostPathIsEvicted(t *testing.T) {
+	ctx, w, node := parallelTest(t)
+	db := w.startDatabase(ctx, t, "host-path", node, addHostPath)
+	db.breakPath(ctx)
+	db.awaitEvent(ctx, "FailoverEvicted", "")
+	db.awaitMoved(ctx)
+}
+
+// A generic ephemeral volume goes with its pod. That its claim is gone while it is still attached is no reason
+// for a warning.
+func TestEphemeralVolumeIsReplacedWithoutAWarning(t *testing.T) {
+	ctx, w, node := parallelTest(t)
+	db := w.startDatabase(ctx, t, "ephemeral", node, func(p *v1.PodTemplateSpec) {
+		addVolume(p, "scratch", v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{VolumeClaimTemplate: &v1.PersistentVolumeClaimTemplate{
+			Spec: v1.PersistentVolumeClaimSpec{
+				AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}, StorageClassName: new(rig.Class),
+				Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: resource.MustParse("1Gi")}},
+			},
+		}}})
+	})
+	claim := db.pod.Name + "-scratch"
+	scratch := &database{world: w, t: t, pod: db.pod, pv: w.VolumeOf(claim)}
+	attachment := scratch.attachment(node).Name
+	detach := scratch.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
+	scratch.breakPath(ctx)
+	db.awaitMoved(ctx)
+	if w.VolumeOf(claim).Name == scratch.pv.Name {
+		t.Error("the new pod has the old pod's ephemeral volume")
+	}
+	rig.Must(t, w.Driver.Clear(ctx, detach))
+	db.await(ctx, "the move is done", func() bool { return w.HasEvent(node, "FailoverDone", scratch.pv.Name) })
+	db.awaitHoldReleased(ctx, node)
+	for _, e := range slices.Concat(w.Events(db.pod.Name, "FailoverRefused"), w.Events(attachment, "FailoverRefused")) {
+		t.Errorf("%s has the warning: %s", e.InvolvedObject.Name, e.Message)
 	}
 }
 

@@ -50,12 +50,46 @@ func networkWorld(t *testing.T, driverArgs ...string) *world {
 	return w
 }
 
-// A partitioned node keeps writing, and unpublishing does not revoke its access. The network fence does,
-// and the database moves without lost or duplicated lines. After a reboot, the node regains access before
-// its hold is released.
 func TestNetworkFence(t *testing.T) {
 	t.Parallel()
 	w := networkWorld(t, "--network-fence")
+	t.Run("it is lifted after a reboot", w.networkFenceIsLifted)
+	t.Run("pods that cannot move keep no other pod", w.podsStayBehindTheNetworkFence)
+}
+
+// The fence cuts the pods that stay off as well, so their volumes are held too.
+func (w *world) podsStayBehindTheNetworkFence(t *testing.T) {
+	ctx := rig.Context(t, 3*testTimeout)
+	const node = "node-1"
+	w.MustAwait(ctx, t, node+" has no taint", func() bool { return len(w.Node(node).Spec.Taints) == 0 })
+	ownerless, daemon := w.provision(ctx, t, "ownerless"), w.provision(ctx, t, "daemon")
+	ownerless.pod = w.runPod(ctx, t, "ownerless-0", ownerless.template(node).Spec)
+	daemon.pod = w.runDaemonSet(ctx, t, daemon.template(node, pinTo(node)))
+	staying := map[string]*database{
+		"OwnerlessPod": ownerless,
+		"DaemonSetPod": daemon,
+		"UnsafeVolume": w.startDatabase(ctx, t, "host-path", node, addHostPath),
+		"NowhereToGo":  w.startDatabase(ctx, t, "pinned", node, pinTo(node)),
+	}
+	db, pending := w.startDatabase(ctx, t, "free", node), w.startInitializing(ctx, t, "pending", node)
+	db.partition(ctx)
+	db.awaitMoved(ctx)
+	pending.awaitMoved(ctx)
+	for reason, stays := range staying {
+		stays.awaitEvent(ctx, "FailoverRefused", reason)
+		stays.wantUntouched(ctx)
+		if !stays.fencedOn(node) {
+			t.Errorf("%s is not held for the volume of %s", node, stays.name)
+		}
+	}
+	w.reboot(ctx, t, node)
+	db.awaitHoldReleased(ctx, node)
+}
+
+// A partitioned node keeps writing, and unpublishing does not revoke its access. The network fence does,
+// and the database moves without lost or duplicated lines. After a reboot, the node regains access before
+// its hold is released.
+func (w *world) networkFenceIsLifted(t *testing.T) {
 	ctx := testContext(t)
 	db := w.startDatabase(ctx, t, "network-fence", "")
 	node := db.partition(ctx)

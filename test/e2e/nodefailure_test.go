@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
-
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -34,11 +32,15 @@ func nodesWorld(t *testing.T, changes ...func(*rig.Config)) *world {
 	return ownWorld(t, cfg)
 }
 
+func withoutAttachmentChecks(cfg *rig.Config) {
+	cfg.ClusterArgs = append(cfg.ClusterArgs, rig.NoAttachmentChecks)
+}
+
 // The database moves soon after Kubernetes marks its node unreachable. No line is lost or duplicated, even
 // if the old process keeps writing.
 func TestNodeFails(t *testing.T) {
 	t.Parallel()
-	w := nodesWorld(t)
+	w := nodesWorld(t, withoutAttachmentChecks)
 	for _, tc := range []struct {
 		name  string
 		fault nodectl.Fault
@@ -74,7 +76,9 @@ func TestNodeFails(t *testing.T) {
 			}
 			db.awaitMoved(ctx)
 			t.Logf("unreachable after %v, writes elsewhere %v later", given.Sub(began), time.Since(given))
-			db.await(ctx, "the taint out-of-service is taken away", func() bool { return !rig.HasTaint(w.Node(node.Name), v1.TaintNodeOutOfService) })
+			if w.wasOutOfService(node.Name) {
+				t.Errorf("%s had the taint out-of-service", node.Name)
+			}
 			db.recoverNode(ctx, node, tc.fault)
 		})
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -65,9 +64,7 @@ func fencedVolumeIsUnmounted(ctx context.Context, t *testing.T, w *world) {
 // The driver's node service dies, which breaks its FUSE mount. The pod fits on no other node, so it is
 // evicted and returns once the volume is unmounted.
 func brokenMountIsReplaced(ctx context.Context, t *testing.T, w *world) {
-	db := w.startDatabase(ctx, t, "remounted", "node-1", func(p *v1.PodTemplateSpec) {
-		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: "node-1"}
-	})
+	db := w.startDatabase(ctx, t, "remounted", "node-1", pinTo("node-1"))
 	n := w.NodeNamed("node-1")
 	n.KillDriver()
 	db.awaitEvent(ctx, "FailoverEvicted", "")

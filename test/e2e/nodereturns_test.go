@@ -49,7 +49,7 @@ func TestNodeReturns(t *testing.T) {
 	w := nodesWorld(t, func(cfg *rig.Config) {
 		cfg.Nodes = len(cases) + 2
 		cfg.Values = append(cfg.Values, longLeases...)
-		cfg.ClusterArgs = cfg.ClusterArgs[1:] // checks every 2 s what is attached: a deleted Node cannot have the taint out-of-service
+		cfg.ClusterArgs = cfg.ClusterArgs[1:] // checks every 2 s what is attached: a deleted Node has no status.volumesInUse to change
 	})
 	ctx := testContext(t)
 	all := make([]*nodeFailure, len(cases))

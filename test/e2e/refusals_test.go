@@ -6,63 +6,42 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// A pod that also writes to another driver's volume is not moved, because that volume cannot be fenced.
+// A pod that also writes to another driver's volume is evicted. It is not fenced if it does not stop, because
+// the fence would not cover that volume.
 func TestPiraeus18_SecondVolumeOfAnotherDriver(t *testing.T) {
 	ctx, w, node := parallelTest(t)
 	w.otherVolume(ctx, t, "piraeus18-other")
 	db := w.startDatabase(ctx, t, "piraeus18", node, func(p *v1.PodTemplateSpec) {
 		addVolume(p, "other", v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "piraeus18-other"}})
 	})
+	db.hangContainerStop(ctx)
 	db.breakPath(ctx)
-	db.awaitEvent(ctx, "FailoverRefused", "UnsafeVolume: pod default/piraeus18-0 can write to volumes that cannot be fenced: other (driver "+otherDriver+")")
-	db.wantUntouched(ctx)
-}
-
-// A pod with a writable hostPath is left untouched, with one event however often it is reconciled.
-func TestPiraeus59_HostPathIsReportedOnce(t *testing.T) {
-	ctx, w, node := parallelTest(t)
-	db := w.startDatabase(ctx, t, "piraeus59", node, func(p *v1.PodTemplateSpec) {
-		addVolume(p, "localtime", v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/tmp"}})
-	})
-	db.breakPath(ctx)
-	db.awaitEvent(ctx, "FailoverRefused", "hostPath /tmp")
-	// Each value triggers a reconcile, and the last one allows the move.
-	for _, value := range []string{"false", "no", "true"} {
-		db.annotatePod(ctx, volume.AnnotationAllowUnsafe, value)
-		if value == "true" {
-			break
-		}
-		db.wantUntouched(ctx)
+	db.awaitEvent(ctx, "FailoverEnded", "cannot be fenced")
+	db.wantPodExists(ctx)
+	if va := db.liveAttachment(ctx); va == nil || volume.Fenced(va) {
+		t.Errorf("the VolumeAttachment was touched: %v", va)
 	}
-	old := db.pod
+	rig.Must(t, w.NodeNamed(node).Agent.Release(ctx))
 	db.awaitMoved(ctx)
-	events := slices.DeleteFunc(w.Events(old.Name, "FailoverRefused"), func(e *v1.Event) bool { return e.InvolvedObject.UID != old.UID })
-	if n := eventCount(events); n != 1 {
-		t.Errorf("the refusal was reported %d times, want once", n)
-	}
 }
 
 // A pod that fits on only one node is not evicted.
 func TestPiraeusPR25_NowhereElseToRun(t *testing.T) {
 	ctx, w, node := parallelTest(t)
-	db := w.startDatabase(ctx, t, "pr25", node, func(p *v1.PodTemplateSpec) {
-		p.Spec.NodeSelector = map[string]string{v1.LabelHostname: node}
-	})
+	db := w.startDatabase(ctx, t, "pr25", node, pinTo(node))
 	db.breakPath(ctx)
 	db.awaitEvent(ctx, "FailoverRefused", "NowhereToGo")
 	db.wantUntouched(ctx)
@@ -89,25 +68,6 @@ func TestCSM165_RequiredPodAffinity(t *testing.T) {
 	mate.wantUntouched(ctx)
 }
 
-// A disruption budget is never overridden on a Ready node. At the deadline, the move ends with an event
-// and no fence.
-func TestDisruptionBudgetIsRespectedOnAReadyNode(t *testing.T) {
-	ctx, w, node := parallelTest(t)
-	db := w.startDatabase(ctx, t, "budget", node)
-	one := intstr.FromInt32(1)
-	_, err := w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Create(ctx, &policyv1.PodDisruptionBudget{
-		ObjectMeta: metav1.ObjectMeta{Name: db.name},
-		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &one, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": db.name}}},
-	}, metav1.CreateOptions{})
-	rig.Must(t, err)
-	rig.Cleanup(t, testTimeout, func(ctx context.Context) {
-		rig.Check(t, w.Client.PolicyV1().PodDisruptionBudgets(rig.Namespace).Delete(ctx, db.name, metav1.DeleteOptions{}))
-	})
-	db.breakPath(ctx)
-	db.awaitEvent(ctx, "FailoverEnded", "disruption budget")
-	db.wantUntouched(ctx)
-}
-
 // Pods are not moved while their namespace opts out.
 func TestOptOutOfANamespace(t *testing.T) {
 	ctx, w, node := serialTest(t)
@@ -124,6 +84,52 @@ func TestOptOutOfANamespace(t *testing.T) {
 	db.wantUntouched(ctx)
 	annotate(ctx, nil)
 	db.awaitMoved(ctx)
+}
+
+// An opt-out on the claim or on the StatefulSet counts, and changing it restarts nothing.
+func TestOptOutOfAClaimOrStatefulSet(t *testing.T) {
+	ctx, w, node := parallelTest(t)
+	for object, annotate := range scopeSetters {
+		db := w.startDatabase(ctx, t, "out-by-"+strings.ToLower(object), node)
+		annotate(ctx, db, "disabled")
+		db.breakPath(ctx)
+		db.awaitEvent(ctx, "FailoverRefused", "disabled on "+object+" "+db.name)
+		db.wantUntouched(ctx)
+		annotate(ctx, db, nil)
+		db.awaitMoved(ctx)
+		db.awaitHoldReleased(ctx, node)
+	}
+}
+
+// Only the databases that have opted in are moved.
+func (w *world) onlyOptedInPodsMove(t *testing.T) {
+	ctx := rig.Context(t, 2*testTimeout)
+	w.restartWith(ctx, t, "--failover-scope=opt-in")
+	dbs := map[string]*database{}
+	for object := range scopeSetters {
+		dbs[object] = w.startDatabase(ctx, t, "in-by-"+strings.ToLower(object), "node-1")
+	}
+	for _, db := range dbs {
+		db.breakPath(ctx)
+		db.awaitEvent(ctx, "FailoverRefused", "NotOptedIn")
+	}
+	for object, db := range dbs {
+		db.wantUntouched(ctx)
+		scopeSetters[object](ctx, db, "enabled")
+		db.awaitMoved(ctx)
+	}
+}
+
+// scopeSetters set volume.ScopeKey on an object of a database, or remove it for nil.
+var scopeSetters = map[string]func(context.Context, *database, any){
+	"claim": func(ctx context.Context, db *database, value any) {
+		_, err := db.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Patch(ctx, db.name, types.MergePatchType, annotation(volume.ScopeKey, value), metav1.PatchOptions{})
+		rig.Must(db.t, err)
+	},
+	"StatefulSet": func(ctx context.Context, db *database, value any) {
+		_, err := db.Client.AppsV1().StatefulSets(rig.Namespace).Patch(ctx, db.name, types.MergePatchType, annotation(volume.ScopeKey, value), metav1.PatchOptions{})
+		rig.Must(db.t, err)
+	},
 }
 
 // Pods are not moved while the CSIDriver has the paused annotation.
@@ -164,6 +170,15 @@ func addVolume(p *v1.PodTemplateSpec, name string, source v1.VolumeSource) {
 	p.Spec.Volumes = append(p.Spec.Volumes, v1.Volume{Name: name, VolumeSource: source})
 	container := &p.Spec.Containers[0]
 	container.VolumeMounts = append(container.VolumeMounts, v1.VolumeMount{Name: name, MountPath: "/" + name})
+}
+
+func addHostPath(p *v1.PodTemplateSpec) {
+	addVolume(p, "host", v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/tmp"}})
+}
+
+// pinTo lets a pod run on one node only.
+func pinTo(node string) func(*v1.PodTemplateSpec) {
+	return func(p *v1.PodTemplateSpec) { p.Spec.NodeSelector = map[string]string{v1.LabelHostname: node} }
 }
 
 // otherVolume creates a published volume of otherDriver and a claim for it.

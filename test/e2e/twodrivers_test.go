@@ -9,26 +9,28 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
-// Two drivers have volumes on a failing node. The volumes of a driver without ha-sidecar are left alone.
-// If both drivers have one, each moves its own pods.
+// Two drivers have volumes on a failing node, and a pod there is Terminating. Neither delays the move, and the
+// volumes of a driver without ha-sidecar are left alone. If both drivers have one, each moves its own pods.
 func TestNodeWithTwoDriversFails(t *testing.T) {
 	t.Parallel()
 	w := nodesWorld(t, func(cfg *rig.Config) {
 		cfg.Replicas, cfg.TwoDrivers, cfg.Beside = 1, true, enforceValues(longLeases...)
 		cfg.Values = append(cfg.Values, longLeases...)
-		// Without the out-of-service taint, Kubernetes needs up to this period to notice a detach.
-		cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--attach-detach-reconcile-sync-period=10s")
+		withoutAttachmentChecks(cfg)
 	})
-	ctx := testContext(t)
+	ctx := rig.Context(t, 2*testTimeout)
 	attacher, err := w.StartOther(ctx, "csi-attacher", "/metrics", "--csi-address="+w.SecondSocket())
 	rig.Must(t, err)
 	const node = "node-1"
 	ours, other := w.startDatabase(ctx, t, "with-sidecar", node), w.startSecondDriverDatabase(ctx, t, "without-sidecar", node)
+	terminating := w.runPod(ctx, t, "terminating", stateless(node))
 	failing := w.NodeNamed(node)
 	fails := func() {
 		t.Helper()
@@ -36,8 +38,13 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	}
 
 	fails()
+	rig.Must(t, w.Client.CoreV1().Pods(rig.Namespace).Delete(ctx, terminating.Name, metav1.DeleteOptions{}))
 	began := time.Now()
 	ours.awaitMoved(ctx)
+	want := []v1.UniqueVolumeName{volume.UniqueName(rig.SecondDriver, volume.Handle(other.id()))}
+	if inUse := w.Node(node).Status.VolumesInUse; !slices.Equal(inUse, want) || w.Pod(rig.Namespace, terminating.Name) == nil {
+		t.Errorf("%s has the volumes %v in use, want %v and its Terminating pod", node, inUse, want)
+	}
 	t.Logf("the pod of the driver with ha-sidecar writes elsewhere after %v", time.Since(began))
 	other.wantUntouched(ctx)
 	other.awaitWrite(ctx) // the node is cut off, and its storage is not
@@ -62,7 +69,7 @@ func TestNodeWithTwoDriversFails(t *testing.T) {
 	began = time.Now()
 	again.awaitMoved(ctx)
 	other.awaitMoved(ctx)
-	t.Logf("the pods of both drivers write elsewhere after %v, taint out-of-service: %v", time.Since(began), w.wasOutOfService(node))
+	t.Logf("the pods of both drivers write elsewhere after %v", time.Since(began))
 	rig.Must(t, failing.Agent.Release(ctx))
 	ledger, err := w.Second.Ledger(ctx)
 	rig.Must(t, err)

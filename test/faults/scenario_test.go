@@ -41,7 +41,7 @@ var scenarios = []scenario{
 	{
 		name: "fence",
 		requests: []string{
-			"patch nodes", "patch volumeattachments", "patch pods/status", "post pods/eviction", "delete pods",
+			"patch nodes", "patch nodes/status", "patch volumeattachments", "patch pods/status", "post pods/eviction", "delete pods",
 			"delete volumeattachments", "ControllerUnpublishVolume",
 		},
 		run: fence,

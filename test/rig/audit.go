@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -94,7 +95,10 @@ func (r *Rig) CheckAudit() (requests int, err error) {
 	if r.beside != nil {
 		users = append(users, r.beside.user())
 	}
-	return len(all), checkRequests(all, users...)
+	requests = len(all)
+	return requests, checkRequests(slices.DeleteFunc(all, func(q Request) bool {
+		return q.Code == http.StatusForbidden && slices.Contains(r.revoked, path.Join(q.Resource, q.Subresource))
+	}), users...)
 }
 
 func checkRequests(requests []Request, users ...string) error {

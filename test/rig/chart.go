@@ -167,6 +167,31 @@ func (r *Rig) applyChart(ctx context.Context, c *chart) error {
 	return nil
 }
 
+// Revoke takes a resource, such as "nodes/status", out of the chart's ClusterRoles until Regrant is called.
+func (r *Rig) Revoke(ctx context.Context, resource string) error {
+	r.revoked = append(r.revoked, resource)
+	roles := r.Client.RbacV1().ClusterRoles()
+	for _, obj := range r.chart.objects {
+		if obj.GetKind() != "ClusterRole" {
+			continue
+		}
+		role, err := roles.Get(ctx, obj.GetName(), metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		for i := range role.Rules {
+			role.Rules[i].Resources = slices.DeleteFunc(role.Rules[i].Resources, func(name string) bool { return name == resource })
+		}
+		if _, err := roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
+			return fmt.Errorf("revoking %s: %w", resource, err)
+		}
+	}
+	return nil
+}
+
+// Regrant undoes Revoke.
+func (r *Rig) Regrant(ctx context.Context) error { return r.applyChart(ctx, r.chart) }
+
 // apply applies obj server-side, optionally as a dry run.
 func (r *Rig) apply(ctx context.Context, obj *unstructured.Unstructured, dry bool) error {
 	resource, err := r.resource(obj)

@@ -13,6 +13,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/retry"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -219,6 +220,22 @@ func (r *Rig) Cordon(ctx context.Context, node string, cordoned bool) error {
 	patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%v}}`, cordoned)
 	_, err := r.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{})
 	return err
+}
+
+// Taint gives a node a NoSchedule taint with the key, or removes it.
+func (r *Rig) Taint(ctx context.Context, name, key string, tainted bool) error {
+	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
+		node, err := r.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == key })
+		if tainted {
+			node.Spec.Taints = append(node.Spec.Taints, v1.Taint{Key: key, Effect: v1.TaintEffectNoSchedule})
+		}
+		_, err = r.Client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
+		return err
+	})
 }
 
 // Unfence sets the annotation with which a user releases a fenced node without rebooting it.

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
 // claimSize is the number of bytes that NewClaim requests.
@@ -125,6 +126,21 @@ func (r *Rig) VolumeOf(claim string) *v1.PersistentVolume {
 		return nil
 	}
 	return r.PV(c.Spec.VolumeName)
+}
+
+// Export lets all nodes mount a volume without an attachment, as a file server does. Mounts from before the call
+// become stale.
+func (r *Rig) Export(ctx context.Context, handle string) error {
+	store, err := state.New(state.Config{Dir: r.StateDir()})
+	if err != nil {
+		return err
+	}
+	errs := []error{store.Unpublish(ctx, handle, "")}
+	for _, node := range r.nodeNames() {
+		_, err := store.Publish(ctx, state.Publication{Volume: handle, Node: node, Mode: "MULTI_NODE_MULTI_WRITER"})
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
 }
 
 // Handle returns the volume handle of the named claim or PersistentVolume.

@@ -32,6 +32,10 @@ const (
 	// SidecarNamespace is where the sidecar's ServiceAccount and leases are.
 	SidecarNamespace = "csi-sim"
 
+	// NoAttachmentChecks, in Config.ClusterArgs, keeps kube-controller-manager from noticing a detach by itself.
+	// A fenced volume is then attached elsewhere only if it leaves the Node's status.volumesInUse.
+	NoAttachmentChecks = controllerManager + "=--disable-attach-detach-reconcile-sync=true"
+
 	stopTimeout  = 20 * time.Second
 	readyTimeout = 60 * time.Second
 )
@@ -89,7 +93,9 @@ type Config struct {
 // Rig is a running cluster.
 type Rig struct {
 	// Users are accepted by CheckAudit in addition to the releases' ServiceAccounts.
-	Users   []string
+	Users []string
+	// revoked are the resources that CheckAudit accepts refusals for.
+	revoked []string
 	cfg     Config
 	Cluster *testcluster.Cluster
 	Client  kubernetes.Interface
