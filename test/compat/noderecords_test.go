@@ -8,12 +8,15 @@ import (
 	"slices"
 	"testing"
 
+	"google.golang.org/grpc/codes"
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
@@ -53,8 +56,7 @@ func TestEachLiftsTheNetworkFenceOfTheOther(t *testing.T) {
 		fx := start(t, last, func(cfg *rig.Config) {
 			cfg.DriverArgs = []string{"--network-fence"}
 			cfg.Values = append(cfg.Values, "failover.fence=network")
-			cfg.SidecarArgs = append(cfg.SidecarArgs, "--lease-grace=3s")
-			cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--node-monitor-grace-period=8s", "kube-controller-manager=--node-monitor-period=1s")
+			failNodesQuickly(cfg)
 		})
 		_, err := fx.NewClass(t.Context(), rig.Class, func(class *storagev1.StorageClass) {
 			class.Parameters = map[string]string{"context/" + volume.ClusterParameter: "one"}
@@ -84,6 +86,62 @@ func TestEachLiftsTheNetworkFenceOfTheOther(t *testing.T) {
 		}
 		fx.check(t.Context())
 	})
+}
+
+func failNodesQuickly(cfg *rig.Config) {
+	cfg.SidecarArgs = append(cfg.SidecarArgs, "--lease-grace=3s")
+	cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--node-monitor-grace-period=8s", "kube-controller-manager=--node-monitor-period=1s")
+}
+
+// The version changes after the fence is recorded. kube-controller-manager notices the detach only if the next
+// version makes it: the release by its out-of-service taint, and this version by status.volumesInUse.
+func TestEachFinishesTheMoveOffADeadNode(t *testing.T) {
+	forEachRelease(t, firstWithNodeRecords, func(t *testing.T, last release) {
+		fx := start(t, last, func(cfg *rig.Config) {
+			failNodesQuickly(cfg)
+			cfg.ClusterArgs = append(cfg.ClusterArgs, rig.NoAttachmentChecks)
+		})
+		node := fx.Nodes[0]
+		for i, next := range []rig.Release{rig.Current, last.Release} {
+			ctx := rig.Context(t, changeTimeout)
+			name := fmt.Sprintf("dead-%d", i)
+			old := fx.database(ctx, name, node.Name)
+			fence, err := fx.Driver.Inject(ctx, simctl.Fault{Method: "ControllerUnpublishVolume", Code: codes.Unavailable})
+			fx.must(err)
+			fx.must(node.Agent.Inject(ctx, nodectl.PowerOff))
+			_, err = fx.Driver.AwaitHits(ctx, fence, 1)
+			fx.must(err)
+			fx.switchTo(ctx, next)
+			fx.must(fx.Driver.Clear(ctx, fence))
+			fx.awaitMoved(ctx, name, old)
+			fx.must(node.StartAgent(ctx))
+			fx.must(fx.Await(ctx, "the rebooted node has no taint", func() bool { return len(fx.Node(node.Name).Spec.Taints) == 0 }))
+		}
+		fx.inheritOutOfServiceTaint(rig.Context(t, changeTimeout), node)
+		fx.check(t.Context())
+	})
+}
+
+// inheritOutOfServiceTaint replaces the release while a dead node has its out-of-service taint, and waits until
+// this version has removed the taint.
+func (fx *fixture) inheritOutOfServiceTaint(ctx context.Context, node *rig.Node) {
+	fx.t.Helper()
+	const rule = "keep-out-of-service"
+	has := func(object string) string {
+		return fmt.Sprintf("%s.spec.?taints.orValue([]).exists(t, t.key == %q)", object, v1.TaintNodeOutOfService)
+	}
+	fx.must(fx.AddAdmissionRule(ctx, rule, rig.AdmissionRule{
+		Operation: admissionv1.Update, Resource: "nodes", Allow: has("object") + " || !" + has("oldObject"), Message: "the taint stays",
+	}))
+	old := fx.database(ctx, "tainted", node.Name)
+	fx.must(node.Agent.Inject(ctx, nodectl.PowerOff))
+	fx.awaitMoved(ctx, "tainted", old)
+	fx.switchTo(ctx, rig.Current)
+	if !rig.HasTaint(fx.Node(node.Name), v1.TaintNodeOutOfService) {
+		fx.t.Fatal("the release has left no taint, so nothing is tested")
+	}
+	fx.must(fx.DisableAdmissionRule(ctx, rule))
+	fx.must(fx.Await(ctx, "the taint is removed", func() bool { return !rig.HasTaint(fx.Node(node.Name), v1.TaintNodeOutOfService) }))
 }
 
 // awaitMoved waits until the successor of a database's pod writes on another node.

@@ -22,7 +22,8 @@ func nodeWorld() rig.Config {
 		"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%")}
 }
 
-// playNode fails the nodes of two databases at once. ha-sidecar manages only one of them.
+// playNode fails the nodes of two databases at once. ha-sidecar manages only one of them. If Kubernetes gives
+// that one's node up first, the move waits for the other, to which the pod could still be scheduled.
 func playNode(fault nodectl.Fault) script {
 	return func(ctx context.Context, world *rig.Rig, _ bool, result *Result) (func(), error) {
 		ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("the demonstration took longer than %v", bound))

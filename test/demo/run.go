@@ -25,9 +25,7 @@ var (
 	}
 	sidecarArgs = []string{"--suspect-for=5s", "--lease-grace=5s"}
 	nodeArgs    = []string{"--lease-renew-interval=2s"}
-	clusterArgs = []string{
-		"kube-controller-manager=--attach-detach-reconcile-sync-period=5s", "kube-controller-manager=--node-monitor-grace-period=10s",
-	}
+	clusterArgs = []string{"kube-controller-manager=--node-monitor-grace-period=10s"}
 )
 
 // Result is demo-out/timeline.json.

@@ -28,8 +28,7 @@ Set for the demonstration, to be quick:
   nodes          %s
   control plane  %s
 With the defaults: volumes are examined every 10 s, a report is confirmed after 10 s,
-pods get up to 60 s to go, and kube-controller-manager needs up to 60 s to see a detach on the
-second path, and 50 s to give a node up.
+pods get up to 60 s to go, and kube-controller-manager needs 50 s to give a node up.
 
 `, strings.Join(append(values, sidecarArgs...), " "), strings.Join(nodeArgs, " "), strings.Join(clusterArgs, " "))
 }

@@ -45,8 +45,8 @@ type Bystander struct {
 	Said string `json:"said,omitempty"`
 }
 
-// startWorkloads starts the database on node-1, two bystanders whose volumes fail with it, and one
-// elsewhere on a shared volume.
+// startWorkloads starts the database on node-1, three pods whose volumes fail with it, and one elsewhere on a
+// shared volume.
 func startWorkloads(ctx context.Context, world *rig.Rig) (*workloads, error) {
 	c := &workloads{world: world, volumes: map[string]*v1.PersistentVolume{}, took: map[string]float64{}, seen: map[string]string{}}
 	for _, name := range []string{database, optedOut, hostPath} {
@@ -119,7 +119,6 @@ func (c *workloads) checkBystanders(ctx context.Context) ([]Bystander, error) {
 	fmt.Println("\nBystanders that did not move:")
 	all := []Bystander{
 		{Pod: optedOut + "-0", Why: "it is opted out"},
-		{Pod: hostPath + "-0", Why: "it also uses a hostPath volume, which cannot be fenced"},
 		{Pod: shared + "-b-0", Why: "its node reaches the shared volume"},
 	}
 	for i := range all {
@@ -148,16 +147,20 @@ func (c *workloads) checkBystanders(ctx context.Context) ([]Bystander, error) {
 			fmt.Printf("  %-14s event: %s\n", "", b.Said)
 		}
 	}
-	return all, c.showShared(ctx)
+	return all, c.showMoved(ctx)
 }
 
-// showShared prints what happened to the other pod on the shared volume.
-func (c *workloads) showShared(ctx context.Context) error {
-	name := shared + "-a-0"
-	pod, err := c.world.AwaitRunning(ctx, name, c.seen[name])
-	if err != nil {
-		return err
+// showMoved prints where the pods went that were moved with the database.
+func (c *workloads) showMoved(ctx context.Context) error {
+	for _, moved := range []struct{ name, why string }{
+		{shared + "-a-0", firstNode + " lost the shared volume with the others"},
+		{hostPath + "-0", "its hostPath volume cannot be fenced, but an eviction needs no fence"},
+	} {
+		pod, err := c.world.AwaitRunning(ctx, moved.name, c.seen[moved.name])
+		if err != nil {
+			return err
+		}
+		fmt.Printf("%s moved too, to %s: %s.\n", moved.name, pod.Spec.NodeName, moved.why)
 	}
-	fmt.Printf("%s moved too, to %s: %s lost the shared volume with the others.\n", name, pod.Spec.NodeName, firstNode)
 	return nil
 }

@@ -7,7 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	cloudapi "k8s.io/cloud-provider/api"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -16,11 +19,55 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// With --fence=unpublish, a node comes back that still has the old pods and their mounts.
+// With --fence=unpublish, a node comes back that still has the old pods and their mounts. Each move ends
+// only because the fenced volume leaves status.volumesInUse.
 func TestFencedNodeReturns(t *testing.T) {
-	c := startCluster(t, rig.Config{Images: []string{postgres.Image}})
+	c := startCluster(t, rig.Config{Images: []string{postgres.Image}, ClusterArgs: []string{rig.NoAttachmentChecks}})
 	c.run("a frozen node that thaws writes nothing and is released once it is clean", thawAfterTheFence)
 	c.run("a mount that outlives the kubelet's cleanup keeps the hold", mountOutlivesThePod)
+	c.run("a volume leaves a Ready node whose kubelet keeps it in use", kubeletCannotUnstage)
+	c.run("each pod of a dead node leaves as soon as it may", mixedNodeDies)
+}
+
+// A kubelet does not unstage a volume that has a further mount in its own namespace, and reports it as in use
+// with each status.
+func kubeletCannotUnstage(c cluster) {
+	w := c.startWorkloads("kept", ext4)[0]
+	attachment := c.Attachment(w.pv.Name, home).Name
+	c.shell(home, "mkdir /run/kept; mount --bind "+w.podDirectory()+"/mount /run/kept")
+	w.failPath()
+	w.awaitMoved(w.pod)
+	w.awaitEvent(attachment, "ForceDetached", "the driver has acknowledged")
+	c.wantStillHeld()
+	c.shell(home, "umount /run/kept")
+	w.healPath()
+}
+
+// The node also has another driver's volume, and a Terminating pod whose hostPath keeps it until the machine is
+// known to be off.
+func mixedNodeDies(c cluster) {
+	all := c.startWorkloads("mixed", hostPath, ext4, pending)
+	kept, attachments := all[0], c.Client.StorageV1().VolumeAttachments()
+	foreign := rig.VolumeAttachment("foreign", "foreign", home)
+	foreign.Spec.Attacher = rig.SecondDriver
+	_, err := attachments.Create(c.ctx, foreign, metav1.CreateOptions{})
+	c.must(err)
+	defer func() { c.must(attachments.Delete(c.ctx, foreign.Name, metav1.DeleteOptions{})) }()
+
+	c.must(c.Machine(home).PowerOff(c.ctx))
+	kept.deletePod()
+	for _, w := range all[1:] {
+		w.awaitMoved(w.pod)
+	}
+	kept.awaitEvent(kept.pod.Name, "FailoverRefused", "hostPath /var/log")
+	want := []v1.UniqueVolumeName{volume.UniqueName(rig.Driver, volume.Handle(kept.handle()))}
+	if inUse := c.Node(home).Status.VolumesInUse; !slices.Equal(inUse, want) || c.AttachmentNamed(foreign.Name) == nil {
+		c.t.Errorf("%s has the volumes %v in use, want %v and the other driver's VolumeAttachment", home, inUse, want)
+	}
+	c.must(c.Taint(c.ctx, home, cloudapi.TaintNodeShutdown, true))
+	kept.awaitMoved(kept.pod)
+	c.must(c.Taint(c.ctx, home, cloudapi.TaintNodeShutdown, false))
+	c.must(c.Machine(home).Boot(c.ctx))
 }
 
 func thawAfterTheFence(c cluster) {
@@ -115,7 +162,7 @@ func TestNetworkFenceHoldsUntilAReboot(t *testing.T) {
 func TestNodeFailsByItsLease(t *testing.T) {
 	c := startCluster(t, rig.Config{
 		Values:      []string{"failover.nodeFailure=lease"},
-		ClusterArgs: []string{"kube-controller-manager=--node-monitor-grace-period=1h"},
+		ClusterArgs: []string{"kube-controller-manager=--node-monitor-grace-period=1h", rig.NoAttachmentChecks},
 	})
 	w := c.startWorkloads("lease", ext4)[0]
 	// A kubelet's usual heartbeats are no failure.

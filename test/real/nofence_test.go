@@ -20,11 +20,13 @@ func TestWithoutFenceOrMonitor(t *testing.T) {
 	c := startCluster(t, rig.Config{
 		Health: "v1.13", NodeArgs: []string{"--volume-stats-agg-period=2s"},
 		NodeDriverArgs: []string{"--control=unix:///storage/$(NODE_NAME).sock"},
-		Values:         []string{"failover.fence=none", "nodeMonitor.enabled=false"},
+		// A mount counts as failing after 12 times confirmAfter, and reportBeforeTheMount needs less time than that.
+		Values: []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=5s"},
 	})
 	c.run("a pod is evicted when the kubelet reports its volume", kubeletReportsVolume)
 	c.run("a pod is evicted when the kubelet reports the node's storage", kubeletReportsStorage)
 	c.run("a report from before the mount does not move the pod", reportBeforeTheMount)
+	c.run("a pod is evicted when its mount keeps failing", mountKeepsFailing)
 	c.run("a pod leaves a dead node only once that is out of service", deadNodeWithoutFence)
 }
 
@@ -68,6 +70,17 @@ func reportBeforeTheMount(c cluster) {
 	c.must(driver.Clear(c.ctx))
 	w.awaitEvent(w.name, health.EventNormal, "")
 	w.wantUntouched()
+}
+
+// The pod is in ContainerCreating on a node that has never had the volume.
+func mountKeepsFailing(c cluster) {
+	w := c.provision("creating", ext4)
+	w.failPath()
+	w.create()
+	w.awaitPodOn(home)
+	w.awaitEvent(w.pod.Name, "FailoverEvicted", "")
+	w.awaitPodOn(spare)
+	w.awaitWrite()
 }
 
 func deadNodeWithoutFence(c cluster) {

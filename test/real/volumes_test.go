@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -23,8 +24,9 @@ func TestFailingVolumes(t *testing.T) {
 	c.run("the kubelet keeps volumes where the monitor looks", kubeletDirectories)
 	c.run("evicted pods are unmounted before their volumes are detached", unmountOrder)
 	c.run("pods that return to the broken path are moved by their events", returnToBrokenPath)
-	c.run("a pod in its init container is reported and stays", failureDuringInit)
+	c.run("a Pending pod and a pod with a hostPath are evicted", evictionNeedsNoFence)
 	c.run("the write probe writes to a volume that is only published read-only", publishedReadOnly)
+	c.run("a pod leaves a stale mount of a driver without attachments", staleExport)
 }
 
 // The virtual nodes imitate these paths.
@@ -116,18 +118,39 @@ func returnToBrokenPath(c cluster) {
 	}
 }
 
-// The volume is mounted, so the monitor checks it, but the pod is still Pending.
-func failureDuringInit(c cluster) {
-	w := c.provision("stuck", usage{name: "init", fsType: "ext4", change: func(pod *v1.PodSpec) {
-		pod.InitContainers, pod.Containers = pod.Containers, []v1.Container{container("main", idleScript)}
-	}})
-	w.create()
-	w.awaitPodOn(home)
-	w.awaitWrite()
-	w.failPath()
-	w.awaitEvent(w.name, health.EventAbnormal, "inaccessible from node "+home)
-	w.awaitEvent(w.pod.Name, "FailoverRefused", "PodNotStarted")
-	w.wantUntouched()
+// The volume of the Pending pod is mounted, so the monitor checks it.
+func evictionNeedsNoFence(c cluster) {
+	all := c.startWorkloads("evicted", pending, hostPath)
+	for _, w := range all {
+		w.failPath()
+	}
+	for _, w := range all {
+		w.awaitEvent(w.pod.Name, "FailoverEvicted", "")
+		w.awaitMoved(w.pod)
+	}
+}
+
+// The server exports the volume anew, which the existing mount does not survive. This scenario must be the
+// cluster's last, because it changes the CSIDriver.
+func staleExport(c cluster) {
+	drivers := c.Client.StorageV1().CSIDrivers()
+	driver, err := drivers.Get(c.ctx, rig.Driver, metav1.GetOptions{})
+	c.must(err)
+	c.must(drivers.Delete(c.ctx, rig.Driver, metav1.DeleteOptions{})) // attachRequired is immutable
+	driver.ObjectMeta, driver.Spec.AttachRequired = metav1.ObjectMeta{Name: rig.Driver}, new(false)
+	_, err = drivers.Create(c.ctx, driver, metav1.CreateOptions{})
+	c.must(err)
+
+	w := c.startWorkloads("stale", usage{name: "export", export: true})[0]
+	if va := c.Attachment(w.pv.Name, home); va != nil {
+		c.t.Fatalf("the volume has the VolumeAttachment %s", va.Name)
+	}
+	c.must(c.Export(c.ctx, w.handle()))
+	w.awaitEvent(w.pod.Name, "FailoverEvicted", "")
+	w.awaitMoved(w.pod)
+	// removeWorkloads has no detach to wait for.
+	c.must(c.Client.AppsV1().StatefulSets(rig.Namespace).Delete(c.ctx, w.name, metav1.DeleteOptions{}))
+	c.await("the volume is unmounted", func() bool { return slices.Contains(w.effects(), state.OpUnstage+"@"+spare) })
 }
 
 // The driver makes the pod's mount read-only after binding it, and that change does not leave the driver's

@@ -29,8 +29,10 @@ done`
 // usage is a way in which a pod uses a volume.
 type usage struct {
 	name string
-	// fsType is empty for a raw block volume.
+	// fsType is empty for a raw block volume, and for an export.
 	fsType string
+	// export is a ReadWriteMany directory that every node can mount without an attachment.
+	export bool
 	// change, if set, adapts the pod, whose only container runs writeScript.
 	change func(*v1.PodSpec)
 }
@@ -49,6 +51,14 @@ var (
 		prepare.VolumeMounts = writer.VolumeMounts
 		writer.Env[0].Value, writer.RestartPolicy = "/data/prepared/file", new(v1.ContainerRestartPolicyAlways)
 		pod.InitContainers, pod.Containers = []v1.Container{prepare, writer}, []v1.Container{container("main", idleScript)}
+	}}
+	// The writer is an init container that never ends, so the pod stays Pending.
+	pending = usage{name: "pending", fsType: "ext4", change: func(pod *v1.PodSpec) {
+		pod.InitContainers, pod.Containers = pod.Containers, []v1.Container{container("main", idleScript)}
+	}}
+	hostPath = usage{name: "hostpath", fsType: "ext4", change: func(pod *v1.PodSpec) {
+		pod.Volumes = append(pod.Volumes, v1.Volume{Name: "host", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/var/log"}}})
+		pod.Containers[0].VolumeMounts = append(pod.Containers[0].VolumeMounts, v1.VolumeMount{Name: "host", MountPath: "/host"})
 	}}
 )
 
@@ -91,16 +101,24 @@ func (c cluster) provision(prefix string, u usage) *workload {
 			state.StorageParameter: state.StorageBlock, "csi.storage.k8s.io/fstype": cmp.Or(u.fsType, "ext4"),
 			"context/" + volume.ClusterParameter: "one",
 		}
+		if u.export {
+			class.Parameters = map[string]string{state.StorageParameter: state.StorageDirectory}
+		}
 	})
 	c.must(err)
 	_, err = c.NewClaim(c.ctx, w.name, w.name, func(claim *v1.PersistentVolumeClaim) {
-		if u.fsType == "" {
+		if u.export {
+			claim.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
+		} else if u.fsType == "" {
 			claim.Spec.VolumeMode = new(v1.PersistentVolumeBlock)
 		}
 	})
 	c.must(err)
 	w.pv, err = c.AwaitBound(c.ctx, rig.Namespace, w.name)
 	c.must(err)
+	if u.export {
+		c.must(c.Export(c.ctx, w.handle()))
+	}
 	return w
 }
 
