@@ -178,8 +178,8 @@ bench-failover: $(RIG) $(BIN)/failoverbench ## Measure failovers against kube-co
 	@$(BIN)/failoverbench --out bench-out
 
 .PHONY: bench-nodes
-bench-nodes: $(RIG) $(BIN)/failoverbench ## Measure failovers off nodes that are powered off, or lose volumes, 2 h (root, /dev/fuse); ARGS="--node-runs=20" measures a part
-	@$(BIN)/failoverbench --out bench-out/nodes --failovers=0 --volumes=0 $(or $(ARGS),--node-runs=20 --node-volumes=100,1000 --default-runs=10 --monitored-runs=20)
+bench-nodes: $(RIG) $(BIN)/csi-attacher $(BIN)/failoverbench ## Measure failovers off nodes that are powered off, or lose volumes, 2 h (root, /dev/fuse); ARGS="--node-runs=20" measures a part
+	@$(BIN)/failoverbench --out bench-out/nodes --failovers=0 --volumes=0 $(or $(ARGS),--node-runs=20 --node-volumes=100,1000 --default-runs=10 --mixed-runs=10 --monitored-runs=20)
 
 .PHONY: bench-monitor
 bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min (root, /dev/fuse)

@@ -56,7 +56,7 @@ func defaultsPhase(runs int, lease, leader bool, bar time.Duration) phase {
 			})
 			return moved, nil, errors.Join(err, complete(world.Observer.Changes(), moved, false))
 		},
-		rows: []row{{what: "off -> writes elsewhere", of: offToWrote}, {what: "  of which off -> accepted", of: offToAccepted}},
+		rows: offRows,
 	}
 	if lease {
 		p.name += "-lease"
@@ -67,13 +67,19 @@ func defaultsPhase(runs int, lease, leader bool, bar time.Duration) phase {
 		p.name += "-leader"
 		p.title += ". The leader of ha-sidecar is killed with each"
 	}
-	p.bars = func(failovers, _ []Sample) []Bar {
+	p.bars = writesWithin(p.name, bar)
+	return p
+}
+
+var offRows = []row{{what: "off -> writes elsewhere", of: offToWrote}, {what: "  of which off -> accepted", of: offToAccepted}}
+
+func writesWithin(phase string, bar time.Duration) func(failovers, floor []Sample) []Bar {
+	return func(failovers, _ []Sample) []Bar {
 		return []Bar{{
-			What:  fmt.Sprintf("%s: every pod writes elsewhere at most %v after its node was powered off", p.name, bar),
+			What:  fmt.Sprintf("%s: every pod writes elsewhere at most %v after its node was powered off", phase, bar),
 			Limit: bar.Seconds(), Seconds: statsOf(pick(failovers, offToWrote)).Max,
 		}}
 	}
-	return p
 }
 
 // loseForGood powers off the node of a StatefulSet's pod, and starts it again once the pod writes

@@ -21,6 +21,7 @@ func main() {
 	flag.StringVar(&o.nodeVolumes, "node-volumes", "", "volumes on one node that is powered off, as 100,1000; empty leaves them out")
 	flag.IntVar(&o.nodePods, "node-pods", 100, "most pods that these volumes are for; a node runs up to 110")
 	flag.IntVar(&o.defaultRuns, "default-runs", 0, "nodes that are powered off with the defaults of Kubernetes, in each of four ways; 0 leaves them out")
+	flag.IntVar(&o.mixedRuns, "mixed-runs", 0, "times that a node with the leader, two drivers' volumes and a Terminating pod is powered off; 0 leaves them out")
 	flag.IntVar(&o.monitoredRuns, "monitored-runs", 0, "paths to volumes that are lost, where only the node monitors notice; 0 leaves them out")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)

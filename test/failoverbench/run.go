@@ -25,6 +25,7 @@ type options struct {
 	nodeVolumes        string
 	nodePods           int
 	defaultRuns        int
+	mixedRuns          int
 	monitoredRuns      int
 }
 
@@ -63,6 +64,9 @@ func (o options) phases() (phases []phase, err error) {
 		phases = append(phases,
 			defaultsPhase(o.defaultRuns, false, false, time.Minute), defaultsPhase(o.defaultRuns, true, false, 30*time.Second),
 			defaultsPhase(o.defaultRuns, false, true, 90*time.Second), defaultsPhase(o.defaultRuns, true, true, 75*time.Second))
+	}
+	if o.mixedRuns > 0 {
+		phases = append(phases, mixedPhase(o.mixedRuns))
 	}
 	if o.monitoredRuns > 0 {
 		phases = append(phases, monitoredPhase(o.monitoredRuns))
