@@ -130,13 +130,20 @@ func nvmeCases() []testCase {
 
 func nfsCases(version string) []testCase {
 	name, hard, turnReadOnly := "nfs"+version, nfs(version, "hard"), export("ro,no_root_squash")
+	soft := testCase{name: name + "-soft", fault: "path cut for 100 s, soft mount", storage: nfs(version, softMount), inject: outage(100), outcome: interrupted, want: by(90, filesystemFails)}
+	removed := testCase{name: name + "-removed", fault: "the directory is removed", storage: hard, inject: removeDirectory, outcome: dead, want: by(20, mountBroken), limit: remountFails}
+	if version != "3" {
+		// With a session, calls hang past a soft mount's timeout, and the server keeps a file that is open.
+		soft.fault, soft.inject, soft.outcome, soft.want = "path cut, soft mount", cut, dead, by(30, stall)
+		removed.outcome, removed.limit = ridesOut, "moved, though its open file still works"
+	}
 	return []testCase{
 		{name: name + "-45", fault: "path cut for 45 s", storage: hard, inject: outage(45), outcome: ridesOut, want: by(30, stall)},
 		{name: name + "-95", fault: "path cut for 95 s", storage: hard, inject: outage(95), outcome: ridesOut, want: by(30, stall)},
 		{name: name + "-lost", fault: "path cut", storage: hard, inject: cut, outcome: dead, want: by(30, stall)},
-		{name: name + "-soft", fault: "path cut for 100 s, soft mount", storage: nfs(version, softMount), inject: outage(100), outcome: interrupted, want: by(90, filesystemFails)},
+		soft,
 		{name: name + "-unexported", fault: "the export is removed", storage: hard, inject: unexport, outcome: dead, want: by(20, mountBroken), limit: remountFails},
-		{name: name + "-removed", fault: "the directory is removed", storage: hard, inject: removeDirectory, outcome: dead, want: by(20, mountBroken), limit: remountFails},
+		removed,
 		{name: name + "-readonly", fault: "the export turns read-only", storage: hard, inject: turnReadOnly, outcome: dead, limit: "seen only by the write probe"},
 		{name: name + "-readonly-probe", fault: "the export turns read-only", storage: hard, inject: turnReadOnly, monitor: writeProbe, outcome: dead, want: by(20, readOnly)},
 		{name: name + "-squash", fault: "none; root_squash and mode 0700", storage: steps(hard, private), outcome: unused},

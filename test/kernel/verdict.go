@@ -172,6 +172,7 @@ func judgeMove(c testCase, o observation) string {
 	stands := len(o.Reports) > 0 && o.Reports[len(o.Reports)-1].failing()
 	switch {
 	case c.outcome == unused, c.limit != "" && len(c.want.reasons) == 0: // the monitor is known not to see the fault
+	case c.outcome == ridesOut && c.limit != "": // or to see one that the application does not
 	case c.outcome == ridesOut && moves:
 		return "needless move"
 	case c.outcome != ridesOut && !moves:

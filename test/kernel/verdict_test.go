@@ -76,6 +76,7 @@ func TestJudge(t *testing.T) {
 		"a true recovery":            {returns, resumes, "DeviceOffline 20, recovered 70", ""},
 		"a known limit":              {unseen, fails, "", ""},
 		"a miss beside a limit":      {testCase{outcome: dead, want: mayStall, limit: "other"}, fails, "", "missed"},
+		"a known needless move":      {testCase{outcome: ridesOut, want: by(20, mountBroken), limit: "moved"}, writes{}, "MountBroken 10", ""},
 		"a limit that is none":       {unseen, fails, "DeviceFails 10", "not the expected report"},
 	} {
 		t.Run(name, func(t *testing.T) {
