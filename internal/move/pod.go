@@ -104,7 +104,7 @@ func Unfenced(pod *v1.Pod, claims []Claim) string {
 		if j := slices.IndexFunc(claims, func(c Claim) bool { return c.Volume == vol.Name }); j >= 0 {
 			kind = foreignKind(claims[j])
 		}
-		if kind != "" && Writes(pod, vol.Name) {
+		if kind != "" && canWrite(pod, vol.Name) {
 			unfenced = append(unfenced, fmt.Sprintf("%s (%s)", vol.Name, kind))
 		}
 	}
@@ -153,8 +153,8 @@ func foreignKind(c Claim) string {
 	}
 }
 
-// Writes reports whether any container of the pod can write to the volume of that name.
-func Writes(pod *v1.Pod, name string) bool {
+// canWrite reports whether any container of the pod can write to the volume of that name.
+func canWrite(pod *v1.Pod, name string) bool {
 	if slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool {
 		return vol.Name == name && vol.PersistentVolumeClaim != nil && vol.PersistentVolumeClaim.ReadOnly
 	}) {

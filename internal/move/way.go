@@ -103,10 +103,3 @@ func Choose(node Node, pod Pod) (Way, Objection) {
 		return BehindFence, Objection{}
 	}
 }
-
-// KeepsOthers reports whether a pod that stays for a reason also keeps the pods with which it shares a
-// volume that only one node may write. A node that responds keeps such a volume for as long as any pod
-// uses it. A failed node loses it, which costs a reader or a DaemonSet nothing that they still had.
-func KeepsOthers(node Node, reason Reason, writes bool) bool {
-	return node.Responds || writes && (reason != DaemonSet || node.Unattached)
-}

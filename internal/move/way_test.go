@@ -46,22 +46,3 @@ func TestChoose(t *testing.T) {
 		}
 	}
 }
-
-func TestKeepsOthers(t *testing.T) {
-	for _, tc := range []struct {
-		name         string
-		node         Node
-		reason       Reason
-		writes, want bool
-	}{
-		{"a node that responds keeps the volume even for a reader", Node{Responds: true}, DaemonSet, false, true},
-		{"a writer on a failed node", Node{}, Ownerless, true, true},
-		{"a reader on a failed node", Node{}, Ownerless, false, false},
-		{"a DaemonSet's writer, which loses the attachment", Node{}, DaemonSet, true, false},
-		{"a DaemonSet's writer, which mounts again when the machine starts", Node{Off: true, Unattached: true}, DaemonSet, true, true},
-	} {
-		if got := KeepsOthers(tc.node, tc.reason, tc.writes); got != tc.want {
-			t.Errorf("%s: %t, want %t", tc.name, got, tc.want)
-		}
-	}
-}

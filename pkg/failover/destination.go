@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -79,7 +80,7 @@ func (d *decider) remountHelps(c *closure) bool {
 // groupsToPlace splits the pods of a closure that need a destination into those that need the same one.
 func groupsToPlace(c *closure, view *nodeView) (groups [][]*podView) {
 	exclusive := func(u use) []*v1.PersistentVolume {
-		if view.state.Responds && volume.Exclusive(u.PV) {
+		if volume.Exclusive(u.PV) {
 			return []*v1.PersistentVolume{u.PV}
 		}
 		return nil
@@ -166,8 +167,12 @@ func (d *decider) checkOverdueNodes(a *Answer, c *closure) {
 	}
 }
 
-// findDestination returns a node that can run the group and is not in held, or "".
+// findDestination returns a node that can run the group and is not in held, or "". The pods of a failed node
+// are down, so a node for any of them is a gain.
 func (d *decider) findDestination(group []*podView, held map[string]bool, moves []placement.Move) string {
+	if len(group) > 1 && !d.responds(group[0].pod.Spec.NodeName) {
+		return cmp.Or(d.findDestination(group[:1], held, moves), d.findDestination(group[1:], held, moves))
+	}
 	filters := d.prepareFilters(group, moves)
 	for _, name := range d.nodes {
 		if !held[name] && d.misfit(filters, group, name) == "" {

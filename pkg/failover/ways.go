@@ -62,8 +62,9 @@ func cutsOff(optOut move.Objection) string {
 	return "the fence would cut off another pod: " + optOut.Detail
 }
 
-// keepSharers makes pods stay that share an exclusive volume with a pod that stays and keeps others. A
-// finished pod uses no volume, so one that stays is forgotten.
+// keepSharers makes pods stay that share an exclusive volume with a pod that stays: kube-controller-manager
+// wants the volume on the node for as long as any pod there uses it, even a reader. A finished pod uses no
+// volume, so one that stays is forgotten.
 func (view *nodeView) keepSharers() {
 	for pv, users := range view.users {
 		view.users[pv] = slices.DeleteFunc(users, func(p *podView) bool { return p.stays() && kube.Finished(p.pod) })
@@ -72,7 +73,7 @@ func (view *nodeView) keepSharers() {
 	for ; len(staying) > 0; staying = staying[1:] {
 		p := staying[0]
 		for _, u := range p.ownUses() {
-			if !volume.Exclusive(u.PV) || !move.KeepsOthers(view.state, p.objection.Reason, move.Writes(p.pod, u.Volume)) {
+			if !volume.Exclusive(u.PV) {
 				continue
 			}
 			for _, other := range view.users[u.PV.Name] {

@@ -19,13 +19,13 @@ func TestPodThatStaysKeepsOnlyThoseThatCannotLeaveWithoutIt(t *testing.T) {
 		why, kept Code
 	}{
 		{"a DaemonSet reads a shared volume", dead(shared), "uses=data:ro owner=DaemonSet/d", CodeDaemonSet, ""},
-		{"a DaemonSet writes", dead(), "uses=data owner=DaemonSet/d", CodeDaemonSet, ""},
-		{"a reader", dead(), "uses=data:ro owner=none", CodeOwnerless, ""},
+		{"a DaemonSet writes", dead(), "uses=data owner=DaemonSet/d", CodeDaemonSet, CodeSharedVolume},
+		{"a reader", dead(), "uses=data:ro owner=none", CodeOwnerless, CodeSharedVolume},
 		{"a writer", dead(), "uses=data owner=none", CodeOwnerless, CodeSharedVolume},
 		{"a writer of a shared volume", dead(shared), "uses=data has=hostPath", CodeUnsafeVolume, ""},
-		{"a writer with nowhere to go", dead(), "uses=data" + pinned, CodeNowhereToGo, ""},
+		{"nowhere to go from a shared volume", dead(shared), "uses=data" + pinned, CodeNowhereToGo, ""},
 		{"an opted-out reader that the fence would cut off", dead(shared), "uses=data:ro" + optOut, CodeOptedOut, CodeOptedOut},
-		{"an opted-out reader on a machine that is off", dead("node n1 off"), "uses=data:ro" + optOut, CodeOptedOut, ""},
+		{"an opted-out reader on a machine that is off", dead(shared, "node n1 off"), "uses=data:ro" + optOut, CodeOptedOut, ""},
 		{"Ready, a reader", base(), "uses=data:ro owner=DaemonSet/d", CodeDaemonSet, CodeSharedVolume},
 		{"Ready, nowhere to go", base(), "uses=data" + pinned, CodeNowhereToGo, CodeNowhereToGo},
 		{"Ready, nowhere to go from a shared volume", base(shared), "uses=data" + pinned, CodeNowhereToGo, ""},
@@ -44,6 +44,13 @@ func TestPodThatStaysKeepsOnlyThoseThatCannotLeaveWithoutIt(t *testing.T) {
 				t.Errorf("%s %v: %+v", a.Action, codes(a), a.Closure)
 			}
 		})
+	}
+}
+
+// If it stayed, kube-controller-manager would go on wanting the volume on the failed node.
+func TestPodWithNowhereToGoLeavesAFailedNodeWithItsExclusiveVolume(t *testing.T) {
+	if a, _ := answerTo(dead("pod odd on=n1 uses=data"+pinned).decide(), "data", "n1"); a.Action != ActionMove || len(a.Closure.Pods) != 2 {
+		t.Errorf("%s %v: %+v", a.Action, codes(a), a.Closure)
 	}
 }
 
