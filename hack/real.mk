@@ -38,7 +38,7 @@ REAL_RIG := $(addprefix $(BIN)/,localcluster helm simdriver) images
 REAL_TAG := $(TAG),real
 
 .PHONY: demo-real
-demo-real: kubelet $(REAL_RIG) $(BIN)/demo ## Show PostgreSQL on real kubelets through a lost path, a power-off and a partition, 5 min; KEEP=1 leaves it up (root, Debian)
+demo-real: kubelet $(REAL_RIG) $(BIN)/demo ## Show PostgreSQL on real kubelets through a lost path, a power-off and a partition, 4 min; KEEP=1 leaves it up (root, Debian)
 	@$(BIN)/demo --scenario=real $(if $(KEEP),--keep)
 
 .PHONY: test-real

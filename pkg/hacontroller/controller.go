@@ -115,9 +115,7 @@ func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailing
 	return hac
 }
 
-// complete validates the options and registers the informers, so that a shared factory can be started
-// before Run.
-func (hac *HAController) complete() error {
+func (hac *HAController) validateOptions() error {
 	switch {
 	case hac.client == nil:
 		return errors.New("hacontroller: a Kubernetes client is required")
@@ -144,7 +142,16 @@ func (hac *HAController) complete() error {
 	case hac.ownFactory == (hac.factory != nil):
 		return errors.New("hacontroller: the informer factory is nil")
 	}
-	var err error
+	return nil
+}
+
+// complete validates the options and registers the informers, so that a shared factory can be started
+// before Run.
+func (hac *HAController) complete() error {
+	err := hac.validateOptions()
+	if err != nil {
+		return err
+	}
 	if hac.selector, err = newPodSelector(hac.podListOptions); err != nil {
 		return err
 	}

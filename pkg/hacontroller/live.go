@@ -65,7 +65,8 @@ func (l *live) putVA(va *storagev1.VolumeAttachment) {
 func (hac *HAController) loadOperations(ctx context.Context, node string) (*live, []*operation, error) {
 	planned := hac.plannedOperations(node)
 	names := hac.vaNames(node, append(hac.recordedOperations(ctx, node, hac.attachments(node)), planned...))
-	if cached, err := hac.caches.nodeLister.Get(node); len(planned)+len(names) == 0 && (err != nil || !hac.needsReconcile(cached)) {
+	cached, _ := hac.caches.nodeLister.Get(node) // nil if it is missing
+	if len(planned)+len(names) == 0 && (cached == nil || !hac.needsReconcile(cached)) {
 		return nil, nil, nil
 	}
 	l, err := hac.readNode(ctx, node, names)

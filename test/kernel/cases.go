@@ -133,7 +133,7 @@ func nfsCases(version string) []testCase {
 	soft := testCase{name: name + "-soft", fault: "path cut for 100 s, soft mount", storage: nfs(version, softMount), inject: outage(100), outcome: interrupted, want: by(90, filesystemFails)}
 	removed := testCase{name: name + "-removed", fault: "the directory is removed", storage: hard, inject: removeDirectory, outcome: dead, want: by(20, mountBroken), limit: remountFails}
 	if version != "3" {
-		// With a session, calls hang past a soft mount's timeout, and the server keeps a file that is open.
+		// With a session, a soft mount takes about 100 s to fail, and the server keeps a file that is open.
 		soft.fault, soft.inject, soft.outcome, soft.want = "path cut, soft mount", cut, dead, by(30, stall)
 		removed.outcome, removed.limit = ridesOut, "moved, though its open file still works"
 	}
