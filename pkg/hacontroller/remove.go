@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -32,6 +33,11 @@ func (hac *HAController) removePods(ctx context.Context, l *live, op *operation)
 			return err
 		}
 		deleted, err := hac.forceDelete(ctx, pod, note)
+		if !deleted && err == nil && !kube.Finished(pod) {
+			// A StatefulSet deletes a pod as soon as it is marked Failed, and may be faster.
+			deleted = true
+			hac.reportDeleted(pod, note)
+		}
 		if deleted {
 			hac.reached(ctx, op.progress, op.pvs, MilestonePodDeleted)
 		}
@@ -93,13 +99,17 @@ func (hac *HAController) forceDelete(ctx context.Context, pod *v1.Pod, note stri
 		})
 	})
 	switch {
-	case apierrors.IsNotFound(err):
+	case apierrors.IsNotFound(err), apierrors.IsConflict(err) && strings.Contains(err.Error(), "UID in"): // or has been replaced
 		return false, nil
-	case err != nil: // a conflict: the pod of this UID is gone, which the next read shows
+	case err != nil:
 		return false, fmt.Errorf("deleting pod %s: %w", move.PodName(pod), err)
 	}
-	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, note)
+	hac.reportDeleted(pod, note)
 	return true, nil
+}
+
+func (hac *HAController) reportDeleted(pod *v1.Pod, note string) {
+	hac.event(pod, v1.EventTypeWarning, PodDeleteEventReason, "Deleted, since a volume that it uses fails on node %s%s", pod.Spec.NodeName, note)
 }
 
 // removeAttachments deletes the attachments back to back.

@@ -127,3 +127,13 @@ func TestOperationWaitsForFinalizers(t *testing.T) {
 		s.exists("va-a-n1", false)
 	})
 }
+
+func TestDeletionIsReportedIfTheOwnerDeletesTheFailedPodFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, aNode(false), []string{"a"}, aPod("p", "a"))
+		s.client.PrependReactor("delete", "pods", raceOnce(func() { s.remove(podsGVR, "ns", "p") }))
+		s.failover()
+		s.stop()
+		s.wantEvents(1, "ForceDeleted p ")
+	})
+}

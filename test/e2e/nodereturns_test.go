@@ -77,8 +77,8 @@ func TestNodeReturns(t *testing.T) {
 		rig.Must(t, all[i].node.Agent.Inject(ctx, tc.fault))
 	}
 	for i, tc := range cases {
+		// Not in parallel: a subtest could wait for its turn until Kubernetes evicts the pod of the failed node.
 		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
 			ctx := testContext(t)
 			reportTo(t, all[i].database)
 			all[i].await(ctx, "the node is held", func() bool { return held(w.Node(all[i].node.Name)) })

@@ -145,7 +145,7 @@ func recoveryDuringHoldOff(t *testing.T, fails *database) {
 		}
 	}
 	before := len(fails.deletions(fails.pod.Name))
-	fails.restartSidecar(ctx, "--hold-off=8s", "--health-confirm-after=500ms")
+	fails.restartSidecar(ctx, "--hold-off=25s", "--health-confirm-after=500ms")
 	fails.breakPath(ctx)
 	recovers.breakPath(ctx)
 	fails.await(ctx, "both are confirmed and held off", waiting(2))
