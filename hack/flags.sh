@@ -53,7 +53,7 @@ END
 cat <<'END'
 ## Flags of the upstream sidecars
 
-ha-sidecar accepts all flags of external-attacher v4.13 and external-provisioner v6.3, with one dash or two. They mean the same, except for these:
+ha-sidecar accepts all flags of external-attacher v4.13 and external-provisioner v6.4, with one dash or two. They mean the same, except for these:
 
 | Flag | In ha-sidecar |
 |---|---|

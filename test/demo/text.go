@@ -27,7 +27,7 @@ Set for the demonstration, to be quick:
   ha-sidecar     %s
   nodes          %s
   control plane  %s
-With the defaults: volumes are examined every 10 s, a report is confirmed after 10 s,
+With the defaults: volumes are examined every 10 s, a report is confirmed after 12 s,
 pods get up to 60 s to go, and kube-controller-manager needs 50 s to give a node up.
 
 `, strings.Join(append(values, sidecarArgs...), " "), strings.Join(nodeArgs, " "), strings.Join(clusterArgs, " "))

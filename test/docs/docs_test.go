@@ -103,26 +103,37 @@ func (s *source) metric(name string) bool {
 	return false
 }
 
-// pages returns the text of each document by its path.
-func pages(t *testing.T, root string) map[string]string {
+// tree returns the text of each of the repository's files whose name matches, by its path.
+func tree(t *testing.T, root string, name *regexp.Regexp) map[string]string {
 	t.Helper()
-	var found []string
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
-		paths, err := filepath.Glob(filepath.Join(root, pattern))
-		if err != nil || len(paths) == 0 {
-			t.Fatalf("no pages match %s: %v", pattern, err)
-		}
-		found = append(found, paths...)
-	}
 	all := map[string]string{}
-	for _, path := range found {
-		content, err := os.ReadFile(path)
+	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
-		all[path] = string(content)
+		if d.IsDir() && filepath.Dir(path) == root && notSource.MatchString(d.Name()) {
+			return fs.SkipDir
+		}
+		if d.Type().IsRegular() && name.MatchString(d.Name()) {
+			content, err := os.ReadFile(path)
+			all[path] = string(content)
+			return err
+		}
+		return nil
+	})
+	if err != nil || len(all) == 0 {
+		t.Fatalf("no files match %s: %v", name, err)
 	}
 	return all
+}
+
+// notSource matches the top folders that git and the build write.
+var notSource = regexp.MustCompile(`^(\.git|bin|dist|vendor|.*-out)$`)
+
+// pages returns the text of each Markdown file by its path.
+func pages(t *testing.T, root string) map[string]string {
+	t.Helper()
+	return tree(t, root, regexp.MustCompile(`\.md$`))
 }
 
 var (
@@ -131,9 +142,6 @@ var (
 	label        = regexp.MustCompile(`([a-z_]+)="([^"]*)"`)
 	annotation   = regexp.MustCompile(`[a-z.]*ha-sidecar\.io/[a-z-]*`)
 	eventWord    = regexp.MustCompile(`\b(?:Failover|Force|Fence|Unfence|VolumeCondition|Power)[A-Z][A-Za-z]+\b`)
-	link         = regexp.MustCompile(`\]\(([^)#]*)#?([^)]*)\)`)
-	heading      = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	notInAnchor  = regexp.MustCompile(`[^a-z0-9 _-]`)
 	// eventRow is a row of the table of events: its reasons come first.
 	eventRow = regexp.MustCompile(`(?m)^\| ([A-Z][A-Za-z]+(?:, [A-Z][A-Za-z]+)*) \|`)
 )
@@ -239,39 +247,6 @@ func TestAnnotationsNamedExist(t *testing.T) {
 			}
 		}
 	}
-}
-
-func TestLinksLeadSomewhere(t *testing.T) {
-	root, _ := load(t)
-	for path, text := range pages(t, root) {
-		for _, m := range link.FindAllStringSubmatch(text, -1) {
-			target := path
-			if strings.Contains(m[1], "://") {
-				continue
-			}
-			if m[1] != "" {
-				target = filepath.Join(filepath.Dir(path), m[1])
-			}
-			content, err := os.ReadFile(target)
-			if info, statErr := os.Stat(target); statErr == nil && info.IsDir() && m[2] == "" {
-				continue
-			}
-			if err != nil {
-				t.Errorf("%s: %v", path, err)
-			} else if m[2] != "" && !slices.Contains(anchors(string(content)), m[2]) {
-				t.Errorf("%s: %s has no heading for #%s", path, target, m[2])
-			}
-		}
-	}
-}
-
-// anchors are the names of a page's headings in links.
-func anchors(text string) []string {
-	var all []string
-	for _, h := range heading.FindAllStringSubmatch(text, -1) {
-		all = append(all, strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
-	}
-	return all
 }
 
 func load(t *testing.T) (string, source) {

@@ -74,14 +74,14 @@ func TestLongBuildShowsProgress(t *testing.T) {
 	}
 }
 
-// fenceTest matches the script in docs/fence-test.md that writes until the
+// fenceTest matches the script in docs/fences.md that writes until the
 // volume is fenced.
 var fenceTest = regexp.MustCompile(`(?s)kubectl exec fence-test -- sh -c '(.*?)'`)
 
 // A script that kept running after a failed write would look like a driver that does not fence.
 func TestFenceScriptEndsWhenWritesFail(t *testing.T) {
 	root, _ := load(t)
-	script := fenceTest.FindStringSubmatch(pages(t, root)[filepath.Join(root, "docs", "fence-test.md")])
+	script := fenceTest.FindStringSubmatch(pages(t, root)[filepath.Join(root, "docs", "fences.md")])
 	if script == nil || !strings.Contains(script[1], "/data/probe") {
 		t.Fatalf("the page has no test with /data/probe: %q", script)
 	}
@@ -94,10 +94,10 @@ func TestFenceScriptEndsWhenWritesFail(t *testing.T) {
 
 func TestHoldPageCoversDeschedulerAndAutoscaler(t *testing.T) {
 	root, _ := load(t)
-	hold := pages(t, root)[filepath.Join(root, "docs", "hold.md")]
+	hold := pages(t, root)[filepath.Join(root, "docs", "failover.md")]
 	for _, setting := range []string{"excludedTaints: [" + holdPrefix, "--status-taint=" + holdPrefix} {
 		if !strings.Contains(hold, setting) {
-			t.Errorf("docs/hold.md does not name %s", setting)
+			t.Errorf("docs/failover.md does not name %s", setting)
 		}
 	}
 }

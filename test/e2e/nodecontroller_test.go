@@ -29,7 +29,7 @@ func TestNodeController(t *testing.T) {
 	})
 	ctx := testContext(t)
 	w.stopNodeLifecycle(t)
-	w.applyDocs(ctx, t, "nodecontroller.md")
+	w.applyDocs(ctx, t, "development/nodecontroller.md")
 	kubeconfig, err := w.Cluster.ServiceAccountKubeconfig(ctx, "kube-system", "nodecontroller")
 	rig.Must(t, err)
 	w.Users = append(w.Users, "system:serviceaccount:kube-system:nodecontroller")

@@ -120,7 +120,7 @@ func uninstall(c cluster) {
 		w.wantUndisturbed()
 	}
 
-	// These are the commands of docs/uninstalling.md.
+	// These are the commands of docs/operations.md#clean-up.
 	name := strings.ReplaceAll(rig.Driver, ".", "-")
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "lease", "ha-sidecar-"+name, name, "external-attacher-leader-"+name, "external-health-monitor-leader-"+name)
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "configmap", "-l", "ha-sidecar.io/journal=ha-sidecar-journal-"+name)

@@ -6,5 +6,5 @@
 //
 // Package agent talks to the API server; nodeProvider and podProvider here are its providers.
 //
-// docs/virtualnode.md lists what a pod may use.
+// docs/development/virtualnode.md lists what a pod may use.
 package virtualnode
