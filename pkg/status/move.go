@@ -1,0 +1,62 @@
+package status
+
+import "time"
+
+// Step is what a move is doing.
+type Step string
+
+// The steps. A move that evicts goes from Evicting to Detaching.
+const (
+	// Waiting and Refused: the volume fails, and the move has not begun.
+	Waiting Step = "Waiting"
+	Refused Step = "Refused"
+	// Observed: enforce would have begun it.
+	Observed  Step = "Observed"
+	Holding   Step = "Holding"
+	Evicting  Step = "Evicting"
+	Fencing   Step = "Fencing"
+	Deleting  Step = "Deleting"
+	Detaching Step = "Detaching"
+)
+
+// Move is a set of pods and volumes that should leave a node.
+type Move struct {
+	Node string `json:"node"`
+	// Pods are named NAMESPACE/NAME. Volumes are the names of PersistentVolumes.
+	Pods    []string  `json:"pods,omitempty"`
+	Volumes []string  `json:"volumes"`
+	Step    Step      `json:"step"`
+	Since   time.Time `json:"since,omitzero"`
+	// Reason is the code of what blocks the step, if anything does. Message explains it, or has the last error.
+	Reason  string `json:"reason,omitempty"`
+	Message string `json:"message,omitempty"`
+}
+
+// Failure is what made a pod move.
+type Failure string
+
+// The failures.
+const (
+	LostPath Failure = "LostPath"
+	DeadNode Failure = "DeadNode"
+)
+
+// AnnotationLastMove on a PersistentVolume has its PastMove as JSON, in format version 1. It is for people: no
+// decision depends on it.
+const AnnotationLastMove = "ha-sidecar.io/last-move"
+
+// PastMove is a finished move.
+type PastMove struct {
+	// Began is when it was decided, and Ended when the volumes were off the node.
+	Began   time.Time `json:"began"`
+	Ended   time.Time `json:"ended"`
+	Failure Failure   `json:"failure"`
+	Way     Way       `json:"way"`
+	From    string    `json:"from"`
+	// To is empty if the next pod had no node yet.
+	To string `json:"to,omitempty"`
+	// Pods are the first ten, as NAMESPACE/NAME. A leader that only finished the move does not know them.
+	Pods []string `json:"pods,omitempty"`
+	// Claims are named NAMESPACE/NAME. They are not part of the annotation.
+	Claims []string `json:"claims,omitempty"`
+}

@@ -1,0 +1,92 @@
+package status
+
+// Pod is a scheduled pod with a claim, and what would happen to it if its node failed now.
+type Pod struct {
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	Node      string `json:"node"`
+	// LostPath is the outcome if the node runs on, and reaches none of its volumes.
+	LostPath Outcome `json:"lostPath,omitzero"`
+	// DeadNode is the outcome if the node stops responding.
+	DeadNode Outcome `json:"deadNode,omitzero"`
+	// Unwatched names the claims whose volumes are of another driver, or of none. In a Report, a pod with only
+	// such claims has no outcomes.
+	Unwatched []string `json:"unwatched,omitempty"`
+}
+
+// Result says whether a pod would move.
+type Result string
+
+// The results, from best to worst.
+const (
+	// Moves: the move begins once the failure is confirmed.
+	Moves Result = "Moves"
+	// Delayed: it begins after a wait that ends by itself.
+	Delayed Result = "Delayed"
+	// Blocked: the pod stays until something in the cluster changes.
+	Blocked Result = "Blocked"
+)
+
+// Way is how a pod leaves its node.
+type Way string
+
+// The ways.
+const (
+	Eviction   Way = "Eviction"
+	Fence      Way = "Fence"
+	PowerFence Way = "PowerFence"
+	MachineOff Way = "MachineOff"
+)
+
+// Outcome is what --failover-mode=enforce does about one failure of a pod.
+type Outcome struct {
+	Result Result `json:"result"`
+	// Way is empty if the result is Blocked.
+	Way Way `json:"way,omitempty"`
+	// Reason is a code of docs/reasons.md. It is empty, like Message and Remedy, if the result is Moves.
+	Reason  string `json:"reason,omitempty"`
+	Message string `json:"message,omitempty"`
+	Remedy  string `json:"remedy,omitempty"`
+	// Observed is true if the installation only observes, and so moves nothing.
+	Observed bool `json:"observed,omitempty"`
+}
+
+// Protected reports whether the pod is moved without a person.
+func (o Outcome) Protected() bool { return (o.Result == Moves || o.Result == Delayed) && !o.Observed }
+
+// Protection counts the stateful pods.
+type Protection struct {
+	Pods     int      `json:"pods"`
+	LostPath Coverage `json:"lostPath"`
+	DeadNode Coverage `json:"deadNode"`
+}
+
+// Coverage divides the pods by their outcome in one kind of failure.
+type Coverage struct {
+	Protected int `json:"protected"`
+	// Observed are those that --failover-mode=enforce would protect.
+	Observed int `json:"observed,omitempty"`
+	// Blocked has the others, by reason.
+	Blocked map[string]int `json:"blocked,omitempty"`
+}
+
+// Add counts a pod.
+func (p *Protection) Add(pod *Pod) {
+	p.Pods++
+	p.LostPath.add(pod.LostPath)
+	p.DeadNode.add(pod.DeadNode)
+}
+
+func (c *Coverage) add(o Outcome) {
+	switch {
+	case o.Protected():
+		c.Protected++
+	case o.Result == Moves, o.Result == Delayed:
+		c.Observed++
+	case o.Result == "":
+	case c.Blocked == nil:
+		c.Blocked = map[string]int{o.Reason: 1}
+	default:
+		c.Blocked[o.Reason]++
+	}
+}

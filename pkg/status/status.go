@@ -1,0 +1,94 @@
+// Package status has the types in which ha-sidecar describes itself: the Report that each process serves, and
+// the Status that ha-sidecar status prints with -o json or yaml. Within an APIVersion, fields and values are
+// only added.
+package status
+
+import (
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	// APIVersion is that of Report and Status.
+	APIVersion = "status.ha-sidecar.io/v1"
+	// Path serves the Report on the loopback interface. The query pod=NAMESPACE/NAME or node=NAME narrows it.
+	Path = "/debug/v1/status"
+)
+
+// Report is what one process knows.
+type Report struct {
+	metav1.TypeMeta `json:",inline"`
+	Instance        Instance `json:"instance"`
+	Pods            []Pod    `json:"pods"`
+}
+
+// Status joins the reports of all installations in a cluster.
+type Status struct {
+	metav1.TypeMeta `json:",inline"`
+	// Namespace is the one that Pods and Protection are about; empty for all.
+	Namespace  string     `json:"namespace,omitempty"`
+	Instances  []Instance `json:"instances"`
+	Protection Protection `json:"protection"`
+	// Elsewhere is the protection in the other namespaces.
+	Elsewhere Protection `json:"elsewhere,omitzero"`
+	Pods      []Pod      `json:"pods"`
+}
+
+// Instance is one installation: the sidecar of a driver, or ha-sidecar cluster.
+type Instance struct {
+	// Name is the driver's, or "cluster".
+	Name      string `json:"name"`
+	Namespace string `json:"namespace,omitempty"`
+	// Leader is the pod that holds the installation's Lease.
+	Leader  string `json:"leader,omitempty"`
+	Version string `json:"version,omitempty"`
+	// Acting is true if it holds all its leases, and so runs its controllers.
+	Acting bool   `json:"acting"`
+	Mode   string `json:"mode,omitempty"`
+	Fence  string `json:"fence,omitempty"`
+	Scope  string `json:"scope,omitempty"`
+	// SurveyedAt is when the outcomes of the pods were computed. It is zero if there are none yet.
+	SurveyedAt time.Time `json:"surveyedAt,omitzero"`
+
+	Breaker Breaker `json:"breaker,omitzero"`
+	// Nodes are those that are held or not monitored.
+	Nodes []Node `json:"nodes,omitempty"`
+	Moves []Move `json:"moves,omitempty"`
+	// PastMoves are the last move of each volume, newest first.
+	PastMoves []PastMove `json:"pastMoves,omitempty"`
+	Problems  []Problem  `json:"problems,omitempty"`
+}
+
+// Breaker is the state of the circuit breaker.
+type Breaker struct {
+	// State is closed, open or half-open.
+	State   string   `json:"state"`
+	Failing []string `json:"failing,omitempty"`
+	// Nodes is the number of nodes with the driver.
+	Nodes int `json:"nodes"`
+	// Limit is how many nodes may fail; -1 for any number.
+	Limit int `json:"limit"`
+	// Until is when an open breaker allows a trial.
+	Until time.Time `json:"until,omitzero"`
+}
+
+// Node is a node that needs attention.
+type Node struct {
+	Name string `json:"name"`
+	// Hold says why pods are kept off the node, and what ends that.
+	Hold      string    `json:"hold,omitempty"`
+	HeldSince time.Time `json:"heldSince,omitzero"`
+	// Unmonitored says why no node monitor checks its volumes.
+	Unmonitored string `json:"unmonitored,omitempty"`
+}
+
+// Problem is a fault of the set-up.
+type Problem struct {
+	// Code is CamelCase and stable. docs/status.md lists the codes.
+	Code string `json:"code"`
+	// Warning is true if the problem alone does not keep pods from moving.
+	Warning bool   `json:"warning,omitempty"`
+	Message string `json:"message"`
+	Remedy  string `json:"remedy"`
+}
