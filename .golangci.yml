@@ -57,7 +57,7 @@ linters:
     depguard:
       rules:
         vocabulary:
-          files: ["**/pkg/volume/*.go", "!$test"]
+          files: ["**/pkg/volume/*.go", "**/pkg/status/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd, k8s.io/api, k8s.io/apimachinery, github.com/ha-sidecar/ha-sidecar/pkg/volume]
         placement:
@@ -65,7 +65,7 @@ linters:
           list-mode: strict
           allow: [$gostd, k8s.io/api, k8s.io/apimachinery, k8s.io/component-helpers, k8s.io/csi-translation-lib, k8s.io/utils, github.com/go-logr/logr]
         product:
-          files: ["**/cmd/ha-sidecar/**", "**/cmd/virtualnode/**", "**/pkg/**", "**/internal/**", "!**/localcluster/**", "!**/test/**/internal/**", "!$test"]
+          files: ["**/cmd/ha-sidecar/**", "**/cmd/kubectl-ha_sidecar/**", "**/cmd/virtualnode/**", "**/pkg/**", "**/internal/**", "!**/localcluster/**", "!**/test/**/internal/**", "!$test"]
           list-mode: lax
           deny:
             - {pkg: github.com/ha-sidecar/ha-sidecar/test, desc: "only tests and cmd/simdriver import test/"}
@@ -74,13 +74,13 @@ linters:
           files: ["**/pkg/**", "**/internal/**", "!**/localcluster/**", "!$test",
                   "!**/pkg/attach/**", "!**/pkg/failover/**", "!**/pkg/kri/**", "!**/pkg/provisioner/**"]
           list-mode: lax
-          allow: [&volume github.com/ha-sidecar/ha-sidecar/pkg/volume]
+          allow: [&volume github.com/ha-sidecar/ha-sidecar/pkg/volume, &status github.com/ha-sidecar/ha-sidecar/pkg/status]
           deny:
-            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg, desc: "only pkg/volume is shared; declare an interface and let app pass it in"}
+            - {pkg: github.com/ha-sidecar/ha-sidecar/pkg, desc: "only pkg/volume and pkg/status are shared; declare an interface and let app pass it in"}
             - {pkg: github.com/ha-sidecar/ha-sidecar/cmd, desc: "nothing imports cmd"}
         # The same rule for packages that also import their own subpackages.
         attach: {<<: *controllers, files: ["**/pkg/attach/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/attach]}
-        failover: {<<: *controllers, files: ["**/pkg/failover/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/failover]}
+        failover: {<<: *controllers, files: ["**/pkg/failover/**", "!$test"], allow: [*volume, *status, github.com/ha-sidecar/ha-sidecar/pkg/failover]}
         kri: {<<: *controllers, files: ["**/pkg/kri/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/kri]}
         provisioner: {<<: *controllers, files: ["**/pkg/provisioner/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/provisioner]}
         caches:

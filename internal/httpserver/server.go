@@ -19,6 +19,8 @@ const shutdownGrace = 5 * time.Second
 // Server is an HTTP server that lives as long as a context.
 type Server struct {
 	listener net.Listener
+	// loopback may be nil.
+	loopback net.Listener
 	mux      *http.ServeMux
 }
 
@@ -29,6 +31,19 @@ func Listen(ctx context.Context, address string) (*Server, error) {
 		return nil, fmt.Errorf("listening on --http-endpoint %s: %w", address, err)
 	}
 	return &Server{listener: l, mux: http.NewServeMux()}, nil
+}
+
+// AlsoOnLoopback opens the same port on 127.0.0.1 if the server listens only on another interface. A port-forward
+// connects there.
+func (s *Server) AlsoOnLoopback(ctx context.Context) (err error) {
+	addr, ok := s.Addr().(*net.TCPAddr)
+	if !ok || addr.IP.IsUnspecified() || addr.IP.IsLoopback() {
+		return nil
+	}
+	if s.loopback, err = (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", addr.Port)); err != nil {
+		return fmt.Errorf("listening on the loopback interface: %w", err)
+	}
+	return nil
 }
 
 // Addr returns the listening address.
@@ -55,6 +70,9 @@ func (s *Server) Run(ctx context.Context) error {
 	srv := &http.Server{Handler: s.mux, ReadHeaderTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- srv.Serve(s.listener) }()
+	if s.loopback != nil {
+		go func() { _ = srv.Serve(s.loopback) }() // it ends with the server, and the probes do not depend on it
+	}
 	klog.FromContext(ctx).Info("Serving HTTP", "address", s.Addr().String())
 	select {
 	case err := <-failed:

@@ -47,7 +47,7 @@ type Config struct {
 	UserAgent string
 	// LeaseTimeout is the request timeout of Clients.Lease.
 	LeaseTimeout time.Duration
-	// MayWrite is checked before each write of every client except Lease and BlockedEvents. It must be
+	// MayWrite is checked before each write of every client except Lease, Reviews and BlockedEvents. It must be
 	// cheap.
 	MayWrite func() bool
 	// Blocked takes the place of MayWrite for Clients.BlockedEvents.
@@ -70,6 +70,8 @@ type Clients struct {
 	BulkEvents kubernetes.Interface
 	// BlockedEvents is for the events of a process that holds its own lease, but cannot lead.
 	BlockedEvents kubernetes.Interface
+	// Reviews asks for the process's own permissions, which changes nothing and so needs no lease.
+	Reviews kubernetes.Interface
 }
 
 // NewClients creates the clients. Unless cfg sets a rate limit, it waits for the API server.
@@ -93,6 +95,8 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 		return nil, err
 	}
 	blocked := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/events")
+	reviews := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/reviews")
+	reviews.QPS, reviews.Burst = fallbackQPS, fallbackBurst
 	addGate(blocked, cfg.Blocked)
 	addGate(base, cfg.MayWrite)
 	work := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
@@ -104,6 +108,7 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	for client, config := range map[*kubernetes.Interface]*rest.Config{
 		&clients.Work:          work,
 		&clients.BlockedEvents: blocked,
+		&clients.Reviews:       reviews,
 		&clients.Events:        limited("events", fallbackQPS, fallbackBurst),
 		&clients.BulkEvents:    limited("events", bulkQPS, bulkBurst),
 	} {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/informers"
 	appsinformers "k8s.io/client-go/informers/apps/v1"
 	coordinationinformers "k8s.io/client-go/informers/coordination/v1"
+	policyinformers "k8s.io/client-go/informers/policy/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 )
@@ -65,6 +66,15 @@ func NewStatefulSetInformer(client kubernetes.Interface) (cache.SharedIndexInfor
 	inf := appsinformers.NewStatefulSetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{})
 	if err := inf.SetTransform(Trim); err != nil {
 		return nil, fmt.Errorf("setting the transform of the StatefulSet informer: %w", err)
+	}
+	return inf, nil
+}
+
+// NewBudgetInformer watches PodDisruptionBudgets. Like that of StatefulSets, it is no part of the factory.
+func NewBudgetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
+	inf := policyinformers.NewPodDisruptionBudgetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
+	if err := inf.SetTransform(Trim); err != nil {
+		return nil, fmt.Errorf("setting the transform of the PodDisruptionBudget informer: %w", err)
 	}
 	return inf, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -56,6 +57,15 @@ const (
 	scopeEnabled  = "enabled"
 	scopeDisabled = "disabled"
 )
+
+// IsScope reports whether volume.ScopeKey can have a value.
+func IsScope(value string) bool { return value == scopeEnabled || value == scopeDisabled }
+
+// ParseStallTimeout reads a value of volume.AnnotationStallTimeout.
+func ParseStallTimeout(value string) (timeout time.Duration, valid bool) {
+	timeout, err := time.ParseDuration(strings.ToLower(strings.TrimSpace(value)))
+	return timeout, err == nil && timeout >= 0
+}
 
 // Scope is the value of volume.ScopeKey on an object.
 type Scope struct {
@@ -170,6 +180,9 @@ func canWrite(pod *v1.Pod, name string) bool {
 		slices.ContainsFunc(pod.Spec.EphemeralContainers, func(c v1.EphemeralContainer) bool { return mounted(c.VolumeMounts, c.VolumeDevices) })
 }
 
+// UnknownFilesystem ends the answer of Unordered that a node's report can change.
+const UnknownFilesystem = "is not known to be a network filesystem"
+
 // Unordered says why the successor of a pod must not mount a volume that has no VolumeAttachment, or
 // returns "". A ReplicaSet starts the successor at once, and even a StatefulSet does not wait until the old
 // node has unstaged the volume. onNetwork is true if the node has reported a network filesystem.
@@ -181,7 +194,7 @@ func Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) string {
 	case Allows(pod, volume.AnnotationAllowUnsafe):
 		return ""
 	case !files || !onNetwork && !IsNetworkFilesystem(fsType) && (!shared || fsType != ""):
-		return fmt.Sprintf("PersistentVolume %s of pod %s has no VolumeAttachment, and is not known to be a network filesystem", pv.Name, PodName(pod))
+		return fmt.Sprintf("PersistentVolume %s of pod %s has no VolumeAttachment, and %s", pv.Name, PodName(pod), UnknownFilesystem)
 	case !shared && (owner == nil || owner.Kind != "StatefulSet"):
 		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start before the pod has stopped", pv.Name, PodName(pod))
 	}

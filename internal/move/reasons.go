@@ -22,6 +22,17 @@ const (
 	UnsafeVolume      Reason = "UnsafeVolume"
 )
 
+// The reasons that ha-sidecar status gives. Only it gives the last two.
+const (
+	DisruptionBudget Reason = "DisruptionBudget"
+	SeveralBudgets   Reason = "SeveralDisruptionBudgets"
+	NotMonitored     Reason = "NotMonitored"
+	NotWatched       Reason = "NotWatched"
+)
+
+// IsChosen reports whether a pod stays because its owner wants that.
+func IsChosen(r Reason) bool { return r == OptedOut || r == "NotOptedIn" }
+
 // Effect is what a reason does to a move. Its values are those of failover.Action.
 type Effect string
 
@@ -55,6 +66,8 @@ var rows = []Row{
 	{"Degraded", reports, "the volume works with reduced capability, and is not moved", ""},
 	{"Suspect", reports, "the volume failed on the node, and is no longer monitored there", ""},
 	{"NotAttached", reports, "the volume is not attached to the node, and no pod there uses it", ""},
+	{NotMonitored, refuses, "no node monitor checks the volumes on the pod's node, so a lost path may go unnoticed", "run the node monitor there (nodeMonitor.enabled in the chart), unless the kubelet reports volume health"},
+	{NotWatched, refuses, "no ha-sidecar watches a volume of the pod", "if it is a CSI volume, install ha-sidecar cluster or add its driver to --drivers"},
 
 	// The operator's settings.
 	{"ModeOff", reports, "failover is switched off", "--failover-mode=observe shows what it would do"},
@@ -119,8 +132,8 @@ var rows = []Row{
 
 	// A move that is under way.
 	{"InProgress", delays, "the volume is being fenced already", ""},
-	{"DisruptionBudget", refuses, "a disruption budget does not allow the eviction", "if the pod is not Ready, set unhealthyPodEvictionPolicy: AlwaysAllow on the budget; otherwise relax the budget, or set --override-pdb"},
-	{"SeveralDisruptionBudgets", refuses, "more than one disruption budget selects the pod, which eviction does not support", "keep one of them, or set --override-pdb"},
+	{DisruptionBudget, refuses, "a disruption budget does not allow the eviction", "if the pod is not Ready, set unhealthyPodEvictionPolicy: AlwaysAllow on the budget; otherwise relax the budget, or set --override-pdb"},
+	{SeveralBudgets, refuses, "more than one disruption budget selects the pod, which eviction does not support", "keep one of them, or set --override-pdb"},
 	{"EvictionWebhook", refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks"},
 	{"Throttled", delays, "the API server throttles evictions", ""},
 	{"EvictionForbidden", refuses, "the eviction is forbidden", "grant ha-sidecar create on pods/eviction"},

@@ -94,7 +94,7 @@ const pageHead = `# Reasons
 <!-- Generated from internal/move/reasons.go by "go test ./internal/move -rewrite". -->
 
 A reason says why a pod is moved, or why not. Reasons appear in [events](events.md), in the answers of
-[the debug endpoint](endpoints.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
+[status](status.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
 The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod as Ownerless.
 `
 

@@ -157,12 +157,16 @@ func (d *decider) updateBreaker() {
 	// An incomplete list of nodes proves neither a mass failure nor its end.
 	if d.s.Synced {
 		d.updateTrials()
-		d.memory.Breaker = d.memory.Breaker.next(d.now, d.s.Policy.StormCooldown, len(failing), d.status.Limit, d.trialsUnderWay())
+		d.advanceBreaker()
 	}
 	if !d.memory.Breaker.Open {
 		d.memory.Trials = nil
 	}
 	d.unconfirmed = d.unconfirmedNodes()
+}
+
+func (d *decider) advanceBreaker() {
+	d.memory.Breaker = d.memory.Breaker.next(d.now, d.s.Policy.StormCooldown, len(d.status.Failing), d.status.Limit, d.trialsUnderWay())
 }
 
 // unconfirmedNodes lists the nodes that will count as failing once their verdicts are confirmed, or their
@@ -324,12 +328,19 @@ func (d *decider) startTrial(c Closure) {
 	for _, v := range c.Volumes {
 		t.Volumes = append(t.Volumes, v.Handle)
 	}
-	for _, p := range d.usersOf(t.Volumes) {
-		if !slices.Contains(c.Pods, p.ref()) && (p.pod.Spec.NodeName == c.Node || d.hasFailingVolume(p)) {
-			t.Bystanders = append(t.Bystanders, p.pod.UID)
-		}
+	if !d.assumes { // finding them reads all pods, and only a later decision needs them
+		t.Bystanders = d.findBystanders(c, t.Volumes)
 	}
 	d.memory.Trials = append(d.memory.Trials, t)
+}
+
+func (d *decider) findBystanders(c Closure, volumes []volume.Handle) (uids []types.UID) {
+	for _, p := range d.usersOf(volumes) {
+		if !slices.Contains(c.Pods, p.ref()) && (p.pod.Spec.NodeName == c.Node || d.hasFailingVolume(p)) {
+			uids = append(uids, p.pod.UID)
+		}
+	}
+	return uids
 }
 
 // failedTrials counts the failed trials of the volume.

@@ -31,7 +31,8 @@ type Leases interface {
 
 // Power is the power fence, for FencePower.
 type Power interface {
-	// Obstacles says for each of the nodes why its machine may not be switched off. It omits those that may.
+	// Obstacles says for each of the nodes why its machine may not be switched off once it has failed. It omits
+	// those that may.
 	Obstacles(nodes []string) map[string]string
 }
 

@@ -155,14 +155,7 @@ func (c *Controller) loop(ctx context.Context) {
 func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.Time, names []string) {
 	err := runner.Recover(klog.FromContext(ctx), c.metrics.panics, func() error {
 		now := c.cfg.Clock.Now()
-		s := c.caches.snapshot(c.cfg.Policy, c.started, c.cfg.Verdicts.Verdicts(), c.memory)
-		if c.cfg.Leases != nil {
-			s.Overdue = c.cfg.Leases.Overdue()
-		}
-		if c.cfg.Power != nil {
-			s.PowerObstacles = c.cfg.Power.Obstacles(sets.List(failedNodes(s.Verdicts)))
-		}
-		d := Decide(s, now)
+		d := Decide(c.snapshot(c.started, c.memory), now)
 		c.memory = d.Memory
 		c.metrics.observe(d, c.cfg.Clock.Since(now))
 		before := c.moves()
@@ -183,6 +176,18 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 	klog.FromContext(ctx).Error(err, "Failed to decide, will retry")
 	c.publish(true, Decision{})
 	return c.cfg.Clock.Now().Add(resyncPeriod), nil
+}
+
+// snapshot reads what a decision needs about the failing nodes, and about more.
+func (c *Controller) snapshot(started time.Time, memory Memory, more ...string) Snapshot {
+	s := c.caches.snapshot(c.cfg.Policy, started, c.cfg.Verdicts.Verdicts(), memory, more...)
+	if c.cfg.Leases != nil {
+		s.Overdue = c.cfg.Leases.Overdue()
+	}
+	if c.cfg.Power != nil {
+		s.PowerObstacles = c.cfg.Power.Obstacles(sets.List(failedNodes(s.Verdicts).Insert(more...)))
+	}
+	return s
 }
 
 // publish makes d the decision that Targets, Decisions and Explain return.

@@ -29,6 +29,8 @@ type decider struct {
 	now     time.Time
 	memory  Memory
 	status  Brake
+	// assumes is true in a forecast.
+	assumes bool
 	// unconfirmed are the nodes that may soon count as failing as well.
 	unconfirmed []string
 	// holds are the nodes that are held, or about to be.
@@ -55,13 +57,15 @@ type decider struct {
 
 // Decide returns an answer for every unhealthy volume. It is pure: the same snapshot and time give the
 // same decision, and the snapshot is not modified.
-func Decide(s Snapshot, now time.Time) Decision {
-	d := newDecider(s, now)
+func Decide(s Snapshot, now time.Time) Decision { return newDecider(s, now).decide() }
+
+func (d *decider) decide() Decision {
+	s, now := &d.s, d.now
 	d.updateBreaker()
 	d.countHolds()
 	d.yieldToPendingPods()
 	decision := Decision{}
-	for _, v := range d.verdictsInOrder() {
+	for _, v := range d.verdictsInOrder(d.verdicts) {
 		if answer := d.answerVerdict(v); answer != nil {
 			if !answer.Look.IsZero() && !answer.Look.After(now) {
 				// Requeueing for a time in the past would be a hot loop.

@@ -174,8 +174,10 @@ func (d *decider) findDestination(group []*podView, held map[string]bool, moves 
 		return cmp.Or(d.findDestination(group[:1], held, moves), d.findDestination(group[1:], held, moves))
 	}
 	filters := d.prepareFilters(group, moves)
-	for _, name := range d.nodes {
-		if !held[name] && d.misfit(filters, group, name) == "" {
+	// Nodes with similar names tend to be in one zone and pool, so the search begins at the pod's own.
+	own, _ := slices.BinarySearch(d.nodes, group[0].pod.Spec.NodeName)
+	for i := range d.nodes {
+		if name := d.nodes[(own+i)%len(d.nodes)]; !held[name] && d.misfit(filters, group, name) == "" {
 			return name
 		}
 	}

@@ -24,6 +24,8 @@
 //	decision.go     is the result: an action, with the reasons for and against it
 //	events.go       reports refusals and delays
 //
+// forecast.go continues a decision with failures that have not happened, for ha-sidecar status.
+//
 // The decision is the plan. The controller sends a name to wake hacontroller, which reads the plan of a
 // node with TargetsOn.
 //

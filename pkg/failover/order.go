@@ -38,15 +38,15 @@ func replicaOf(pod *v1.Pod) replica {
 // verdictsInOrder sorts the verdicts so that the limits admit the oldest failures first, and volumes with
 // failed trials last. The pods of a StatefulSet count as old as its oldest failure, and go by ordinal:
 // by default a pod is recreated only when all lower ordinals are Ready.
-func (d *decider) verdictsInOrder() []volume.Verdict {
+func (d *decider) verdictsInOrder(verdicts map[volume.Key]volume.Verdict) []volume.Verdict {
 	replicas, oldest := map[volume.Key]replica{}, map[types.UID]time.Time{}
-	for key, v := range d.verdicts {
+	for key, v := range verdicts {
 		if r := d.lowestReplica(key); r.set != "" && v.FailsFromNode() {
 			replicas[key], oldest[r.set] = r, earlier(oldest[r.set], v.ConfirmedAt)
 		}
 	}
 	failedAt := func(v volume.Verdict) time.Time { return earlier(v.ConfirmedAt, oldest[replicas[v.Key].set]) }
-	return slices.SortedFunc(maps.Values(d.verdicts), func(a, b volume.Verdict) int {
+	return slices.SortedFunc(maps.Values(verdicts), func(a, b volume.Verdict) int {
 		return cmp.Or(
 			cmp.Compare(d.failedTrials(a.Key), d.failedTrials(b.Key)),
 			failedAt(a).Compare(failedAt(b)),

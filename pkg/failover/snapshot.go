@@ -113,8 +113,8 @@ func newCaches(drivers volume.Drivers, f informers.SharedInformerFactory) (*cach
 	return c, errors.Join(errs[:]...)
 }
 
-// snapshot reads the objects that the verdicts concern. Missing objects are left out.
-func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict, m Memory) Snapshot {
+// snapshot reads the objects that the verdicts concern, and those of more nodes. Missing objects are left out.
+func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict, m Memory, more ...string) Snapshot {
 	all, _ := c.nodes.List(labels.Everything())
 	s := Snapshot{
 		Policy: p, Synced: true, Started: started, Verdicts: verdicts, Memory: m,
@@ -137,6 +137,9 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		s.CSINodes[csiNode.Name] = csiNode
 	}
 	nodes := map[string]bool{}
+	for _, name := range more {
+		nodes[name] = true
+	}
 	for _, v := range verdicts {
 		c.addVolumes(&s, v.Key.Handle)
 		if !v.Key.Everywhere() && v.State == volume.StateInaccessible {

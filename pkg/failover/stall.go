@@ -3,12 +3,12 @@ package failover
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -64,8 +64,7 @@ func stallTimeoutOf(obj metav1.Object, fallback time.Duration) (timeout time.Dur
 	if !ok {
 		return fallback, true
 	}
-	timeout, err := time.ParseDuration(strings.ToLower(strings.TrimSpace(value)))
-	if err != nil || timeout < 0 {
+	if timeout, valid = move.ParseStallTimeout(value); !valid {
 		return fallback, false
 	}
 	return timeout, true

@@ -149,6 +149,12 @@ func WithStrictScope() Option {
 	return func(hac *HAController) { hac.strict = true }
 }
 
+// WithMoveRecords sets status.AnnotationLastMove on the PersistentVolumes of each finished move. It needs
+// WithTargets, and the permission to patch them.
+func WithMoveRecords() Option {
+	return func(hac *HAController) { hac.recordsMoves = true }
+}
+
 // WithEvictDeadline sets how long evicted pods of a Ready node have to go
 // before the next step. 60 s by default.
 func WithEvictDeadline(d time.Duration) Option {

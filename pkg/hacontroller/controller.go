@@ -54,6 +54,7 @@ type HAController struct {
 	factory          informers.SharedInformerFactory
 	ownFactory       bool
 	strict           bool
+	recordsMoves     bool
 	evictDeadline    time.Duration
 	evictGraceMax    time.Duration
 	overridePDB      bool

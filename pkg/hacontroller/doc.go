@@ -27,6 +27,7 @@
 //	remove.go      force-deletes the pods and, once a live read shows them gone, the attachments
 //	inuse.go       makes kube-controller-manager notice the detach
 //	release.go     releases the hold once the volume has recovered and, after a fence, the node is clean
+//	status.go      describes the operations, and records the finished ones
 //
 // Every step is idempotent, and checks the lease and the UIDs again. Only the state of retries is
 // kept in memory (progress.go), so a new leader resumes from the API server's objects.

@@ -165,6 +165,7 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 		return
 	}
 	op.progress.mu.Lock()
+	op.progress.stepObstacle = obstacle{op.next.reason, err}
 	op.progress.failures++
 	if err == nil {
 		op.progress.failures = 0
@@ -208,7 +209,7 @@ func (hac *HAController) reportDone(ctx context.Context, p *progress, pvs []stri
 	}
 	to := sets.List(nodes.Delete(""))
 	klog.FromContext(ctx).Info("Finished failover", "pods", pods, "claims", claims, "destinations", to, "persistentVolumes", pvs, "timeline", p.timeline())
-	message := fmt.Sprintf("Volumes %v are off this node, %v after the signal", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
+	message := fmt.Sprintf("Volumes %v are off this node, %v after the move was decided", pvs, hac.clock.Since(p.received).Round(time.Millisecond))
 	switch {
 	case len(pods) > 0:
 		message += ". Moved " + formatNames("pod", pods) + " with " + formatNames("claim", claims)

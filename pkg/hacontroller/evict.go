@@ -19,6 +19,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 const (
@@ -105,6 +106,9 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	p.mu.Lock()
 	e := p.evictions[pod.UID].afterAnswer(try, err, now, hac.evictDeadline)
 	p.evictions[pod.UID] = e
+	if delete(p.callObstacles, status.Evicting); denial != "" {
+		p.callObstacles[status.Evicting] = obstacle{denial, err}
+	}
 	p.mu.Unlock()
 
 	switch {
@@ -233,9 +237,9 @@ func (hac *HAController) awaitDetach(ctx context.Context, _ *live, op *operation
 // quoteDenial quotes the API server's answer, which names the webhook or, in its causes, the budget.
 func quoteDenial(err error) string {
 	answer := err.Error()
-	var status apierrors.APIStatus
-	if errors.As(err, &status) && status.Status().Details != nil {
-		for _, cause := range status.Status().Details.Causes {
+	var answered apierrors.APIStatus
+	if errors.As(err, &answered) && answered.Status().Details != nil {
+		for _, cause := range answered.Status().Details.Causes {
 			if !strings.Contains(answer, cause.Message) {
 				answer += " " + cause.Message
 			}

@@ -88,10 +88,10 @@ func (hac *HAController) patchNode(ctx context.Context, p *nodePatch) (*v1.Node,
 }
 
 // testFailed reports whether a JSON patch failed a test. The API server then returns Invalid without
-// naming a field, unlike for a validation error.
+// naming a field, unlike for a validation error. So does an admission policy.
 func testFailed(err error) bool {
 	var status apierrors.APIStatus
-	if !apierrors.IsInvalid(err) || !errors.As(err, &status) {
+	if !apierrors.IsInvalid(err) || !errors.As(err, &status) || byAdmission.MatchString(err.Error()) {
 		return false
 	}
 	details := status.Status().Details

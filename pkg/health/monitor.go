@@ -66,7 +66,9 @@ type Monitor struct {
 	failed sync.Map
 	// overdue has the sorted names of the nodes that do not renew their Leases.
 	overdue atomic.Pointer[[]string]
-	server  availability
+	// silent has the nodes whose monitors have not written a report lately.
+	silent atomic.Pointer[sets.Set[string]]
+	server availability
 
 	changed chan struct{}
 	current atomic.Pointer[snapshot] // nil until Run has read the caches

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -175,9 +176,12 @@ func (m *Monitor) checkMonitors(now time.Time) {
 	inUse := slices.ContainsFunc(csiNodes, func(n *storagev1.CSINode) bool {
 		return n.Annotations[volume.NodeReportKey(m.cfg.Drivers.Name())] != ""
 	})
-	eventAt := map[string]time.Time{}
+	eventAt, silent := map[string]time.Time{}, sets.New[string]()
 	for _, csiNode := range csiNodes {
-		why := m.whyUnmonitored(csiNode, now)
+		if m.reports.expired(csiNode.Name, now) {
+			silent.Insert(csiNode.Name)
+		}
+		why := m.whyUnmonitored(csiNode, silent.Has(csiNode.Name))
 		if why == "" {
 			continue
 		}
@@ -193,12 +197,19 @@ func (m *Monitor) checkMonitors(now time.Time) {
 		eventAt[csiNode.Name] = at
 	}
 	m.unmonitored = eventAt
+	m.silent.Store(&silent)
 	m.metrics.unmonitored.Set(float64(len(eventAt)))
+}
+
+// Unmonitored says why no node monitor checks the volumes on a node with the driver, or returns "".
+func (m *Monitor) Unmonitored(node string) string {
+	csiNode, _ := m.listers.csiNodes.Get(node) // nil if it is missing
+	return m.whyUnmonitored(csiNode, ptr.Deref(m.silent.Load(), nil).Has(node))
 }
 
 // whyUnmonitored is empty if the node's monitor works or is not needed. An idle monitor writes nothing,
 // so its container's readiness serves as the heartbeat.
-func (m *Monitor) whyUnmonitored(csiNode *storagev1.CSINode, now time.Time) string {
+func (m *Monitor) whyUnmonitored(csiNode *storagev1.CSINode, silent bool) string {
 	if !kube.RunsDriver(csiNode, m.cfg.Drivers.Has) {
 		return ""
 	}
@@ -209,7 +220,7 @@ func (m *Monitor) whyUnmonitored(csiNode *storagev1.CSINode, now time.Time) stri
 		return "the node monitor's report cannot be read"
 	case report.Time.IsZero():
 		return "no node monitor has reported"
-	case failing && m.reports.expired(csiNode.Name, now):
+	case failing && silent:
 		return "the node monitor does not renew its report"
 	case report.Pod == "":
 		return ""

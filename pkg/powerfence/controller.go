@@ -57,6 +57,8 @@ type Controller struct {
 	stopped     atomic.Bool
 	// tooManyAt is when more nodes than the limit were last counted as failing.
 	tooManyAt atomic.Pointer[time.Time]
+	// unreachable has the nodes whose devices did not answer at the last check.
+	unreachable atomic.Pointer[[]string]
 	// misspelt has the spellings of the devices whose agents have ignored a parameter.
 	misspelt sync.Map
 	reported events.Dedup[eventKey, string]

@@ -24,7 +24,8 @@ const (
 	returnWithin = time.Minute
 )
 
-// Obstacles says for each of the nodes why its machine may not be switched off. It omits those that may.
+// Obstacles says for each of the nodes why its machine may not be switched off once it has failed. It omits
+// those that may.
 func (c *Controller) Obstacles(names []string) map[string]string {
 	if len(names) == 0 {
 		return nil
@@ -35,13 +36,15 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 	if general == "" {
 		sharers = f.findSharers(nodes)
 	}
-	obstacles := map[string]string{}
+	obstacles, oneMore := map[string]string{}, c.findLimitObstacle(nodes)
 	for _, name := range names {
 		node, err := c.nodes.Get(name)
 		if err != nil {
 			obstacles[name] = "its Node was deleted"
 		} else if why := cmp.Or(general, f.findDeviceObstacle(node, sharers), c.findSuspectDevice(node, f), findQuorumObstacle(node, nodes, c.isUp)); why != "" {
 			obstacles[name] = why
+		} else if oneMore != "" && c.isUp(node) {
+			obstacles[name] = oneMore
 		}
 	}
 	return obstacles
@@ -78,6 +81,14 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 	}
 	if c.hadMassFailure() {
 		return "too many nodes failed until less than a minute ago, and it may come back like the others"
+	}
+	return ""
+}
+
+// findLimitObstacle returns why a node that is up would not be switched off if it failed too, or "".
+func (c *Controller) findLimitObstacle(nodes []*v1.Node) string {
+	if failing := len(slices.DeleteFunc(slices.Clone(nodes), c.isUp)); failing >= move.NodeLimit(c.cfg.MaxFailingNodes, len(nodes)) {
+		return fmt.Sprintf("%d other nodes fail or are not back from a power fence, and no more may (--max-failing-nodes=%s)", failing, c.cfg.MaxFailingNodes.String())
 	}
 	return ""
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/util/retry"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
@@ -66,14 +67,21 @@ func (c *Controller) checkDevices(ctx context.Context) {
 	}
 	_ = group.Wait() // none fails
 	counts := map[deviceState]int{deviceOK: 0, deviceMissing: 0, deviceRefused: 0, deviceUnreachable: 0, deviceReadsOff: 0, deviceUnchecked: 0}
-	for _, state := range states {
-		counts[state]++
+	var unreachable []string
+	for i, state := range states {
+		if counts[state]++; state == deviceUnreachable {
+			unreachable = append(unreachable, nodes[i].Name)
+		}
 	}
+	c.unreachable.Store(&unreachable)
 	for state, n := range counts {
 		c.metrics.nodes.WithLabelValues(string(state)).Set(float64(n))
 	}
 	klog.FromContext(ctx).Info("Checked the power devices", "nodes", counts)
 }
+
+// Unreachable returns the nodes of which a power device did not answer at the last check.
+func (c *Controller) Unreachable() []string { return ptr.Deref(c.unreachable.Load(), nil) }
 
 func (c *Controller) checkDevicesOf(ctx context.Context, name string, devices []device) deviceState {
 	state := deviceOK

@@ -10,7 +10,7 @@ type Pod struct {
 	// DeadNode is the outcome if the node stops responding.
 	DeadNode Outcome `json:"deadNode,omitzero"`
 	// Unwatched names the claims whose volumes are of another driver, or of none. In a Report, a pod with only
-	// such claims has no outcomes.
+	// such claims may have no outcomes.
 	Unwatched []string `json:"unwatched,omitempty"`
 }
 
@@ -43,7 +43,7 @@ type Outcome struct {
 	Result Result `json:"result"`
 	// Way is empty if the result is Blocked.
 	Way Way `json:"way,omitempty"`
-	// Reason is a code of docs/reasons.md. It is empty, like Message and Remedy, if the result is Moves.
+	// Reason is a code of docs/reasons.md. With the result Moves it is empty, or names a doubt.
 	Reason  string `json:"reason,omitempty"`
 	Message string `json:"message,omitempty"`
 	Remedy  string `json:"remedy,omitempty"`

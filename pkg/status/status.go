@@ -40,6 +40,7 @@ type Instance struct {
 	// Name is the driver's, or "cluster".
 	Name      string `json:"name"`
 	Namespace string `json:"namespace,omitempty"`
+	Lease     string `json:"lease,omitempty"`
 	// Leader is the pod that holds the installation's Lease.
 	Leader  string `json:"leader,omitempty"`
 	Version string `json:"version,omitempty"`
@@ -81,14 +82,4 @@ type Node struct {
 	HeldSince time.Time `json:"heldSince,omitzero"`
 	// Unmonitored says why no node monitor checks its volumes.
 	Unmonitored string `json:"unmonitored,omitempty"`
-}
-
-// Problem is a fault of the set-up.
-type Problem struct {
-	// Code is CamelCase and stable. docs/status.md lists the codes.
-	Code string `json:"code"`
-	// Warning is true if the problem alone does not keep pods from moving.
-	Warning bool   `json:"warning,omitempty"`
-	Message string `json:"message"`
-	Remedy  string `json:"remedy"`
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // reportBlockers reports, until ctx ends, each replaced sidecar that keeps its lease. Nothing else shows
@@ -49,6 +50,24 @@ func (p *process) reportBlockers(ctx context.Context, driver string, recorder re
 		}
 	}, time.Second)
 	return nil
+}
+
+// checkLeases returns a problem for each lease that keeps the process from acting.
+func (p *process) checkLeases(driver string) (problems []status.Problem) {
+	blockers := p.elect.Blockers()
+	for _, b := range blockers {
+		problems = append(problems, status.Problem{
+			Code:    status.LeaseBlocked,
+			Message: fmt.Sprintf("ha-sidecar runs none of its controllers, because %s holds lease %s/%s", b.Holder, p.namespace, b.Lease),
+			Remedy:  blockedAdvice(driver, p.enabled, b.Lease, blockers),
+		})
+	}
+	if len(problems) == 0 && !p.elect.IsLeader() {
+		return []status.Problem{{
+			Code: status.NoLeader, Message: "this process does not lead yet: " + p.elect.Waiting(), Remedy: "ask again in half a minute",
+		}}
+	}
+	return problems
 }
 
 // blockedAdvice names the sidecar that uses the lease, and the controllers that can run beside all

@@ -23,6 +23,7 @@ import (
 	logsapi "k8s.io/component-base/logs/api/v1"
 	_ "k8s.io/component-base/logs/json/register" // --logging-format=json
 
+	"github.com/ha-sidecar/ha-sidecar/internal/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/version"
 )
 
@@ -54,6 +55,8 @@ func Main(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	switch {
 	case err == nil:
 		return exitOK
+	case errors.As(err, new(*statuscmd.ExitError)):
+		return statuscmd.Exit(ran, err)
 	case errors.As(err, &usage):
 		_, _ = fmt.Fprintf(stderr, "ha-sidecar: %s; see %s --help\n", usage, ran.CommandPath())
 		return exitUsage
@@ -77,7 +80,7 @@ func newCommand(ctx context.Context) *cobra.Command {
 	}
 	runControllers(cmd, NewOptions())
 	cmd.SetVersionTemplate("{{.Version}}\n")
-	cmd.AddCommand(newVersionCommand(), newNodeMonitorCommand(), newClusterCommand(), newPowerCommand())
+	cmd.AddCommand(statuscmd.New(), newVersionCommand(), newNodeMonitorCommand(), newClusterCommand(), newPowerCommand())
 	cmd.SetContext(ctx)
 	return cmd
 }
@@ -136,14 +139,23 @@ func twoDashes(flags *pflag.FlagSet, args []string) []string {
 			break
 		}
 		name, _, _ := strings.Cut(strings.TrimPrefix(arg, "-"), "=")
-		if strings.HasPrefix(arg, "-") && len(name) > 1 && flags.Lookup(name) != nil {
+		// A misspelt name with a dash in it is no run of shorthands, and is reported whole.
+		misspelt := strings.Index(name, "-") > 1 && args[0] != "status" // which takes -nmy-namespace
+		if strings.HasPrefix(arg, "-") && len(name) > 1 && (flags.Lookup(name) != nil || misspelt) {
 			args[i] = "-" + arg
 		}
 	}
 	return args
 }
 
-func flagError(_ *cobra.Command, err error) error { return &UsageError{err} }
+// flagError explains a flag that a manifest has in one string with its value.
+func flagError(_ *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	if errors.As(err, &unknown) && strings.Contains(unknown.GetSpecifiedName(), " ") {
+		err = fmt.Errorf("%w: write --flag=value, and each flag as an argument of its own", err)
+	}
+	return &UsageError{err}
+}
 
 func noArguments(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {

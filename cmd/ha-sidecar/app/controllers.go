@@ -17,9 +17,11 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -146,7 +148,7 @@ func (o *Options) enabled() ([]string, error) {
 	case o.NodeDeployment.Enabled:
 		return onlyProvisioner(o.Controllers, enabled)
 	case len(enabled) == 0:
-		return nil, fmt.Errorf("--controllers=%s runs nothing; choose from %s", strings.Join(o.Controllers, ","), known)
+		return nil, fmt.Errorf("--controllers=%s runs nothing; choose from %s, or begin with *, to run all but the disabled ones", strings.Join(o.Controllers, ","), known)
 	case slices.Contains(enabled, controllerFailover) && !slices.Contains(enabled, controllerHealth):
 		return nil, errors.New("--controllers: failover needs health, whose verdicts it acts on")
 	}
@@ -202,6 +204,8 @@ type controllers struct {
 	decider     *failover.Controller
 	provisioner *provisioning
 	power       *powerfence.Controller
+	mover       *hacontroller.HAController
+	surveyor    *survey.Surveyor
 }
 
 // clean reports whether no publish or unpublish call can still take effect. Other calls do not matter

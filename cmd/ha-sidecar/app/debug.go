@@ -6,24 +6,41 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/pprof"
+	"strings"
 	"sync/atomic"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // debug serves the controllers' state as JSON on the loopback interface.
 type debug struct {
-	elect *election
-	built atomic.Pointer[controllers]
+	elect    *election
+	built    atomic.Pointer[controllers]
+	reporter atomic.Pointer[reporter]
 }
 
 func (d *debug) register(srv *httpserver.Server) {
+	srv.HandleLocal("/debug/{$}", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = fmt.Fprintln(w, strings.Join(debugPaths(), "\n"))
+	}))
 	srv.HandleLocal("/debug/leader", http.HandlerFunc(d.leader))
+	srv.HandleLocal(status.Path, http.HandlerFunc(d.serveStatus))
 	for _, row := range controllerTable {
 		if row.debugPage != nil {
 			srv.HandleLocal(row.debugPath, d.page(row.debugPage))
 		}
 	}
+}
+
+func debugPaths() []string {
+	paths := []string{status.Path, "/debug/leader"}
+	for _, row := range controllerTable {
+		if row.debugPage != nil {
+			paths = append(paths, row.debugPath)
+		}
+	}
+	return paths
 }
 
 func (d *debug) leader(w http.ResponseWriter, _ *http.Request) {
@@ -33,6 +50,8 @@ func (d *debug) leader(w http.ResponseWriter, _ *http.Request) {
 	}
 	_, _ = w.Write([]byte("waits: " + d.elect.Waiting() + "\n"))
 }
+
+const notBuilt = "the controllers are not created yet: waiting for the driver or the API server"
 
 // errDisabled is returned by the debug page of a disabled controller.
 var errDisabled = errors.New("this controller is not enabled: see --controllers and --failover-mode")
@@ -46,7 +65,7 @@ func (d *debug) page(show func(*controllers, *http.Request) (any, error)) http.H
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		built := d.built.Load()
 		if built == nil {
-			http.Error(w, "the controllers are not created yet: waiting for the driver or the API server", http.StatusServiceUnavailable)
+			http.Error(w, notBuilt, http.StatusServiceUnavailable)
 			return
 		}
 		content, err := show(built, r)
@@ -56,6 +75,9 @@ func (d *debug) page(show func(*controllers, *http.Request) (any, error)) http.H
 			return
 		case errors.Is(err, errBadFilter):
 			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		case err != nil && !d.elect.IsLeader():
+			http.Error(w, err.Error()+": this replica does not lead, see /debug/leader", http.StatusServiceUnavailable)
 			return
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"k8s.io/klog/v2"
@@ -19,10 +20,14 @@ import (
 func (p *process) newDriverClient() (*csiclient.Client, error) {
 	o := p.opts
 	return csiclient.New(csiclient.Config{
-		Address: o.CSIAddress, Timeout: max(o.Timeout, o.provisionerCalls().Timeout, o.attacherCalls().Timeout), MaxReceiveBytes: o.CSIMaxReceiveBytes,
+		Address: o.CSIAddress, Timeout: o.longestTimeout(), MaxReceiveBytes: o.CSIMaxReceiveBytes,
 		ListEntries: o.Attacher.MaxEntries, NetworkFence: o.Failover.Fence == string(failover.FenceNetwork), AddonsAddress: o.CSIAddonsAddress,
 		Metrics: p.calls, Registry: p.registry, Clock: clock.RealClock{},
 	})
+}
+
+func (o *Options) longestTimeout() time.Duration {
+	return max(o.Timeout, o.provisionerCalls().Timeout, o.attacherCalls().Timeout)
 }
 
 // connectDriver waits for the driver, but not forever: a container that exits with a reason is easier to
@@ -176,6 +181,10 @@ func limitations(caps csiclient.Capabilities, enabled []string) (list []any) {
 func (p *process) logLimitations(ctx context.Context) {
 	if p.opts.Failover.Fence == string(failover.FenceNetwork) && !p.driver.Capabilities().NetworkFence() {
 		klog.FromContext(ctx).Error(nil, "Pods of failed nodes will not be moved", "driver", p.driver.Name(), "reason", noNetworkFence)
+	}
+	if timeout := p.opts.longestTimeout(); timeout > p.opts.DrainTimeout {
+		klog.FromContext(ctx).Info("A stop may interrupt calls to the driver, which delays the next leader. Raise --drain-timeout and the pod's grace period, or lower --timeout",
+			"timeout", timeout, "drainTimeout", p.opts.DrainTimeout)
 	}
 	if list := limitations(p.driver.Capabilities(), p.enabled); list != nil {
 		klog.FromContext(ctx).Info("The driver has no CONTROLLER_SERVICE. If it should have one, set --csi-address to the socket of its controller plugin",

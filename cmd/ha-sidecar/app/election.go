@@ -3,10 +3,12 @@ package app
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/spf13/pflag"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -137,8 +139,14 @@ func (p *process) prepareElection(clients *kube.Clients, leases []string) error 
 		p.elect.set(leader.None{})
 		return nil
 	}
+	// On the host's network the host name, which is the default, does not show which pod leads.
+	var identity string
+	if pod := os.Getenv("POD_NAME"); pod != "" {
+		identity = pod + "_" + uuid.NewString()
+	}
 	elector, err := leader.New(leader.Config{
-		Client: clients.Lease, Namespace: p.namespace, Leases: leases, Labels: o.Labels,
+		Identity: identity,
+		Client:   clients.Lease, Namespace: p.namespace, Leases: leases, Labels: o.Labels,
 		LeaseDuration: o.LeaseDuration, RenewDeadline: o.RenewDeadline, RetryPeriod: o.RetryPeriod,
 		SettleAfter: p.opts.attachHoldOff(), Clean: func() bool { return p.debug.built.Load().clean() },
 	})

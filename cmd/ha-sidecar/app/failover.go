@@ -144,10 +144,14 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	c.decider = decider
 	tasks := []task{{name: controllerFailover, run: decider.Run}}
-	if d.driver != nil && c.attacher == nil {
-		return tasks, nil
+	if d.driver == nil || c.attacher != nil {
+		more, err := buildMover(d, c, policy, failing)
+		if err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, more...)
 	}
-	more, err := buildMover(d, c, policy, failing)
+	more, err := buildSurvey(d, c, statefulSets)
 	return append(tasks, more...), err
 }
 
@@ -161,6 +165,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 		hacontroller.WithInformerFactory(d.shared),
 		hacontroller.WithTargets(decider),
 		hacontroller.WithStrictScope(),
+		hacontroller.WithMoveRecords(),
 		hacontroller.WithShutdownTrust(policy.TrustShutdown),
 		hacontroller.WithRecovery(func(h volume.Handle, node string) bool {
 			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
@@ -195,8 +200,8 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 		options = append(options, hacontroller.WithNetworkFencer(fencer))
 		tasks = append(tasks, task{name: "networkfence", run: fencer.Run})
 	}
-	mover := hacontroller.NewHAController("hacontroller", d.clients.Work, failing, options...)
-	return append(tasks, task{name: "hacontroller", run: mover.Run}), nil
+	c.mover = hacontroller.NewHAController("hacontroller", d.clients.Work, failing, options...)
+	return append(tasks, task{name: "hacontroller", run: c.mover.Run}), nil
 }
 
 // unpublishFence implements --fence=unpublish, by which the user declares that

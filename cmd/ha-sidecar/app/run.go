@@ -149,7 +149,12 @@ func (p *process) main(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	r := &reporter{deps: d, process: p, built: built}
+	if err := r.registerGauges(); err != nil {
+		return err
+	}
 	p.debug.built.Store(built)
+	p.debug.reporter.Store(r)
 	group := runner.NewGroup(ctx, 0) // Run's group has the timeout
 	if p.driver != nil {
 		group.Go("csiclient", p.driver.Run)

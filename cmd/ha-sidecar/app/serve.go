@@ -14,6 +14,7 @@ import (
 	"k8s.io/component-base/metrics"
 	_ "k8s.io/component-base/metrics/prometheus/clientgo/leaderelection" // leader_election_master_status
 	_ "k8s.io/component-base/metrics/prometheus/workqueue"               // workqueue_*
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
@@ -48,6 +49,9 @@ func (p *process) serve(group *runner.Group, ready ...httpserver.Check) error {
 	p.debug.register(srv)
 	if p.opts.Profiles {
 		registerProfiles(srv)
+	}
+	if err := srv.AlsoOnLoopback(group.Context()); err != nil {
+		klog.FromContext(group.Context()).Error(err, "The debug pages and ha-sidecar status are not available")
 	}
 	group.Go("http", srv.Run)
 	return nil

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 )
@@ -83,6 +84,9 @@ func (o *Options) validateDriver(errs *flagErrors) {
 	positive(errs, "csi-max-receive-bytes", o.CSIMaxReceiveBytes)
 	errs.addIf(o.RetryIntervalMax < o.RetryIntervalStart,
 		"--retry-interval-max=%v: must not be shorter than --retry-interval-start=%v", o.RetryIntervalMax, o.RetryIntervalStart)
+	for flag, fsType := range map[string]string{"default-fstype": o.Attacher.DefaultFSType, "provisioner-default-fstype": o.Provisioner.DefaultFSType} {
+		errs.addIf(strings.ContainsFunc(fsType, unicode.IsSpace), "--%s=%q: remove the whitespace; each flag must be an argument of its own", flag, fsType)
+	}
 	n := o.Attacher.MaxEntries
 	errs.addIf(n < 0 || n > math.MaxInt32, "--max-entries=%d: must be between 0 and %d", n, math.MaxInt32)
 }
@@ -118,12 +122,7 @@ var plainPath = regexp.MustCompile(`^/[A-Za-z0-9/_.-]*$`)
 func (o *Options) validateServer(errs *flagErrors) {
 	errs.addIf(o.KubeAPIQPS < 0, "--kube-api-qps=%v: must not be negative; for no limit, omit it and --kube-api-burst", o.KubeAPIQPS)
 	errs.addIf(o.KubeAPIBurst < 0, "--kube-api-burst=%d: must not be negative; for no limit, omit it and --kube-api-qps", o.KubeAPIBurst)
-	reserved := []string{"/healthz", "/healthz/leader-election", "/livez", "/readyz", "/debug/leader"}
-	for _, row := range controllerTable {
-		if row.debugPage != nil {
-			reserved = append(reserved, row.debugPath)
-		}
-	}
+	reserved := append([]string{"/healthz", "/healthz/leader-election", "/livez", "/readyz"}, debugPaths()...)
 	errs.addIf(!plainPath.MatchString(o.MetricsPath) || slices.Contains(reserved, o.MetricsPath) || strings.HasPrefix(o.MetricsPath, pprofPath),
 		"--metrics-path=%s: must be a plain path such as /metrics, and none of %s", o.MetricsPath, strings.Join(reserved, ", "))
 	if o.endpoint() == "" {

@@ -1,0 +1,138 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// permission is what a controller needs of one resource, which is written as for kubectl auth can-i.
+type permission struct{ resource, verbs, namespace string }
+
+// Besides controllers, permissions are for these.
+const (
+	forAll    = "every controller"
+	forMoving = "moving pods"
+)
+
+// permissions leaves out those that only some classes or flags need, and those of the leases, without which the
+// process exits.
+func (d deps) permissions() map[string][]permission {
+	const read = "list watch"
+	return map[string][]permission{
+		forAll: {
+			{resource: "events", verbs: "create patch"}, {resource: "persistentvolumes", verbs: "get " + read}, {resource: "nodes", verbs: "get " + read},
+			{resource: "volumeattachments.storage.k8s.io", verbs: "get " + read}, {resource: "csinodes.storage.k8s.io", verbs: "get " + read},
+		},
+		controllerProvisioner: {
+			{resource: "persistentvolumes", verbs: "create patch delete"}, {resource: "persistentvolumeclaims", verbs: "get patch " + read},
+			{resource: "storageclasses.storage.k8s.io", verbs: read}, {"configmaps", "get list create update", d.namespace},
+		},
+		controllerAttacher: {
+			{resource: "volumeattachments.storage.k8s.io", verbs: "patch"}, {resource: "volumeattachments.storage.k8s.io/status", verbs: "patch"},
+			{resource: "persistentvolumes", verbs: "patch"},
+		},
+		controllerHealth: {
+			{resource: "pods", verbs: "get " + read}, {resource: "persistentvolumeclaims", verbs: read}, {resource: "events", verbs: "list"},
+			{resource: "persistentvolumes", verbs: "patch"}, {"leases.coordination.k8s.io", "get " + read, v1.NamespaceNodeLease},
+		},
+		controllerCoverage: {{resource: "leases.coordination.k8s.io", verbs: read}},
+		controllerFailover: {
+			{resource: "namespaces", verbs: read}, {resource: "csidrivers.storage.k8s.io", verbs: read}, {resource: "storageclasses.storage.k8s.io", verbs: read},
+			{resource: "statefulsets.apps", verbs: read}, {resource: "poddisruptionbudgets.policy", verbs: read},
+		},
+		forMoving: {
+			{resource: "pods/eviction", verbs: "create"}, {resource: "pods", verbs: "delete"}, {resource: "pods/status", verbs: "patch"},
+			{resource: "nodes", verbs: "patch"}, {resource: "nodes/status", verbs: "patch"}, {resource: "volumeattachments.storage.k8s.io", verbs: "patch delete"},
+		},
+	}
+}
+
+// reviewsAtOnce bounds the concurrent access reviews.
+const reviewsAtOnce = 8
+
+// checkPermissions asks the API server for what the enabled controllers need. It has one problem for each that
+// lacks something.
+func (d deps) checkPermissions(ctx context.Context, enabled []string, c *controllers) (problems []status.Problem) {
+	if d.node != nil {
+		return nil // its role is smaller, and no Lease leads to it
+	}
+	purposes := slices.DeleteFunc(append([]string{forAll}, enabled...), func(name string) bool { return name == controllerFailover && c.decider == nil })
+	enforces := d.opts.Failover.Mode == string(failover.ModeEnforce)
+	if enforces || len(c.operations()) > 0 {
+		purposes = append(purposes, forMoving)
+	}
+	for _, purpose := range purposes {
+		missing := d.findDenied(ctx, d.permissions()[purpose])
+		if len(missing) == 0 {
+			continue
+		}
+		remedy := "grant that to its ServiceAccount: upgrade the chart, or copy the roles from deploy/kubernetes"
+		if purpose == forMoving && !enforces {
+			remedy = "observe has to finish a move that enforce began: set rbac.finishMoves=true in the chart until that is done"
+		}
+		problems = append(problems, status.Problem{
+			Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar may not %s (for %s)", strings.Join(missing, ", "), purpose), Remedy: remedy,
+		})
+	}
+	if enforces && len(problems) == 0 && c.decider != nil {
+		return d.checkAdmission(ctx)
+	}
+	return problems
+}
+
+// checkAdmission tries the hold's annotation on one Node as a dry run, which policies and webhooks see.
+func (d deps) checkAdmission(ctx context.Context) []status.Problem {
+	nodes := d.shared.Core().V1().Nodes().Informer().GetStore().ListKeys()
+	if len(nodes) == 0 {
+		return nil
+	}
+	node, patch := slices.Max(nodes), fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"{}"}}}`, volume.HoldKey(d.drivers.Name()))
+	_, err := d.clients.Work.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+	if !apierrors.IsForbidden(err) && !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
+		return nil
+	}
+	return []status.Problem{{
+		Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar could not hold node %s: %v", node, err),
+		Remedy: "exempt its ServiceAccount from that policy or webhook; if the policy is the chart's, set rbac.admissionPolicy=false",
+	}}
+}
+
+// findDenied returns the requests that the API server would deny. One that it does not answer for is left out.
+func (d deps) findDenied(ctx context.Context, permissions []permission) []string {
+	var requests []authorizationv1.ResourceAttributes
+	var names []string
+	for _, p := range permissions {
+		resource, subresource, _ := strings.Cut(p.resource, "/")
+		resource, group, _ := strings.Cut(resource, ".")
+		for verb := range strings.FieldsSeq(p.verbs) {
+			requests = append(requests, authorizationv1.ResourceAttributes{Verb: verb, Group: group, Resource: resource, Subresource: subresource, Namespace: p.namespace})
+			names = append(names, strings.TrimSuffix(verb+" "+p.resource+" in "+p.namespace, " in "))
+		}
+	}
+	var reviews errgroup.Group
+	reviews.SetLimit(reviewsAtOnce)
+	for i := range requests {
+		reviews.Go(func() error {
+			review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &requests[i]}}
+			if answer, err := d.clients.Reviews.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{}); err != nil || answer.Status.Allowed {
+				names[i] = ""
+			}
+			return nil
+		})
+	}
+	_ = reviews.Wait() // none fails
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}

@@ -1,0 +1,181 @@
+package app
+
+import (
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/component-base/metrics"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/survey"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/version"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/health"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// buildSurvey creates the leader's side of ha-sidecar status. Without an endpoint nobody could read its results.
+func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer) ([]task, error) {
+	if d.opts.endpoint() == "" {
+		return nil, nil
+	}
+	budgets, err := kube.NewBudgetInformer(d.clients.Work)
+	if err != nil {
+		return nil, err
+	}
+	if c.surveyor, err = survey.New(survey.Config{
+		Drivers: d.drivers, Failover: c.decider, Operations: c.operations, Unmonitored: c.monitor.Unmonitored,
+		Problems: func() []status.Problem { return d.checkSettings(c) },
+		Observes: d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
+		DriverReports: d.opts.Health.LegacyAbnormal == string(health.LegacyFailover),
+		Informers:     d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
+	}); err != nil {
+		return nil, err
+	}
+	return []task{{name: "survey", run: c.surveyor.Run}}, nil
+}
+
+func (c *controllers) operations() []status.Move {
+	if c.mover == nil {
+		return nil
+	}
+	return c.mover.Operations()
+}
+
+// maxNames bounds a list of names in a problem, in bytes.
+const maxNames = 300
+
+// checkSettings returns the problems of the process's own flags.
+func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
+	add := func(code, message, remedy string) {
+		problems = append(problems, status.Problem{Code: code, Message: message, Remedy: remedy})
+	}
+	const enforce = "set --failover-mode=enforce (failover.mode in the chart)"
+	switch {
+	case c.decider == nil:
+		add(status.NotEnforcing, "failover is off, so no pod is moved", "to see what it would do, run the failover controller with --failover-mode=observe")
+	case c.mover == nil:
+		add(status.NotEnforcing, "failover only observes, because the attacher controller is disabled", "enable it in place of external-attacher, and "+enforce+"; or install ha-sidecar cluster instead")
+	case d.opts.Failover.Mode != string(failover.ModeEnforce):
+		add(status.NotEnforcing, "failover only observes, so no pod is moved", enforce+"; to begin with one workload, also set --failover-scope=opt-in (failover.scope)")
+	}
+	if d.opts.fence() == failover.FenceNetwork && !d.builtFor.networkFence {
+		message, remedy, _ := strings.Cut(noNetworkFence, ": ")
+		add(status.FenceUnusable, message, remedy)
+	}
+	if c.decider != nil {
+		all, _ := d.shared.Storage().V1().CSIDrivers().Lister().List(labels.Everything()) // listers do not fail
+		for _, name := range d.opts.Cluster.driverNames() {
+			if !slices.ContainsFunc(all, func(driver *storagev1.CSIDriver) bool { return strings.EqualFold(driver.Name, name) }) {
+				add(status.UnknownDriver, "--drivers names "+name+", which has no CSIDriver object", "take the name from kubectl get csidrivers")
+			}
+		}
+	}
+	if c.power != nil && len(c.power.Unreachable()) > 0 {
+		add(status.PowerDeviceUnreachable, "these nodes have a power device that did not answer at the last check: "+text.Truncate(strings.Join(c.power.Unreachable(), ", "), maxNames),
+			"check its address and credentials in --power-config; the Node's events have the error")
+	}
+	if timeout := d.opts.longestTimeout(); d.driver != nil && timeout > d.opts.DrainTimeout {
+		problems = append(problems, status.Problem{
+			Code: status.TimeoutExceedsDrain, Warning: true,
+			Message: fmt.Sprintf("a call to the driver may take %v, but a stop waits only %v for it; the next leader then has to wait for the leases and for the call", timeout, d.opts.DrainTimeout),
+			Remedy:  "raise --drain-timeout, and the pod's terminationGracePeriodSeconds to 10s more; or lower --timeout",
+		})
+	}
+	return problems
+}
+
+// reporter answers the requests of ha-sidecar status.
+type reporter struct {
+	deps
+	process *process
+	built   *controllers
+}
+
+// describe returns what the process is, whether it leads or not.
+func (r *reporter) describe() status.Instance {
+	in := status.Instance{
+		Name: r.drivers.Name(), Namespace: r.namespace, Lease: leaseName(ownLease, r.drivers.Name()), Version: version.Get().Version,
+		Acting: r.leader.IsLeader(), Mode: r.opts.Failover.Mode, Fence: string(r.opts.fence()), Scope: string(r.opts.Failover.Policy.Scope),
+	}
+	if r.built.decider == nil {
+		in.Mode = string(failover.ModeOff)
+	}
+	return in
+}
+
+func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Report, err error) {
+	if r.built.surveyor == nil {
+		report.Instance.Problems = r.checkSettings(r.built)
+	} else if report, err = r.built.surveyor.Report(ctx, q); err != nil {
+		return report, err
+	}
+	in, own := &report.Instance, r.describe()
+	in.Name, in.Namespace, in.Lease, in.Version = own.Name, own.Namespace, own.Lease, own.Version
+	in.Acting, in.Mode, in.Fence, in.Scope = own.Acting, own.Mode, own.Fence, own.Scope
+	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), r.checkPermissions(ctx, r.process.enabled, r.built), in.Problems)
+	report.TypeMeta = metav1.TypeMeta{APIVersion: status.APIVersion, Kind: "Report"}
+	return report, nil
+}
+
+// serveStatus serves status.Path.
+func (d *debug) serveStatus(w http.ResponseWriter, req *http.Request) {
+	r := d.reporter.Load()
+	if r == nil {
+		http.Error(w, notBuilt, http.StatusServiceUnavailable)
+		return
+	}
+	report, err := r.report(req.Context(), survey.Query{Pod: req.FormValue("pod"), Node: req.FormValue("node")})
+	switch {
+	case errors.Is(err, survey.ErrNoNode):
+		http.Error(w, err.Error(), http.StatusUnprocessableEntity) // 404 is the answer of an older version
+		return
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	var body io.Writer = w
+	if strings.Contains(req.Header.Get("Accept-Encoding"), "gzip") { // tens of megabytes in a large cluster
+		w.Header().Set("Content-Encoding", "gzip")
+		compressed, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
+		defer func() { _ = compressed.Close() }()
+		body = compressed
+	}
+	_ = json.NewEncoder(body).Encode(report) // it fails only if the client has gone
+}
+
+// registerGauges shows how the process is set, and whether it acts.
+func (r *reporter) registerGauges() error {
+	in := r.describe()
+	info := metrics.NewGaugeVec(&metrics.GaugeOpts{
+		Name: "ha_sidecar_failover_info", Help: "Always 1; the labels are the settings of failover.", StabilityLevel: metrics.ALPHA,
+	}, []string{"driver", "mode", "fence", "scope"})
+	acting := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "ha_sidecar_acting", Help: "[ALPHA] 1 if this process holds all its leases, and so runs its controllers.",
+	}, func() float64 {
+		if r.leader.IsLeader() {
+			return 1
+		}
+		return 0
+	})
+	if err := errors.Join(r.registry.Register(info), r.registry.Registerer().Register(acting)); err != nil {
+		return fmt.Errorf("registering the gauges of the process: %w", err)
+	}
+	info.WithLabelValues(in.Name, in.Mode, in.Fence, in.Scope).Set(1)
+	return nil
+}

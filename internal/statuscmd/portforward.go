@@ -1,0 +1,94 @@
+package statuscmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/portforward"
+	"k8s.io/client-go/transport/spdy"
+	"k8s.io/streaming/pkg/httpstream"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// requestFrom reads the report at a pod's port. client-go cannot cancel a dial, so that is left behind when ctx
+// ends.
+func (c *cluster) requestFrom(ctx context.Context, pod *v1.Pod, port string, query url.Values) (status.Report, error) {
+	type answer struct {
+		report status.Report
+		err    error
+	}
+	answered := make(chan answer, 1)
+	go func() {
+		report, err := c.forward(ctx, pod, port, query)
+		answered <- answer{report, err}
+	}()
+	var a answer
+	select {
+	case a = <-answered:
+	case <-ctx.Done():
+		a.err = ctx.Err()
+	}
+	if a.err != nil && !errors.As(a.err, new(queryError)) {
+		a.err = fmt.Errorf("asking pod %s at port %s: %w", pod.Name, port, a.err)
+	}
+	return a.report, a.err
+}
+
+// forward uses the streams of a port-forward directly, so that no local port is opened.
+func (c *cluster) forward(ctx context.Context, pod *v1.Pod, port string, query url.Values) (report status.Report, err error) {
+	conn, err := c.dial(pod)
+	if err != nil {
+		return report, err
+	}
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	var streams [2]httpstream.Stream
+	for i, kind := range []string{v1.StreamTypeError, v1.StreamTypeData} {
+		headers := http.Header{}
+		headers.Set(v1.StreamType, kind)
+		headers.Set(v1.PortHeader, port)
+		headers.Set(v1.PortForwardRequestIDHeader, "0")
+		if streams[i], err = conn.CreateStream(headers); err != nil {
+			return report, fmt.Errorf("opening a stream: %w", err)
+		}
+	}
+	_ = streams[0].Close() // only its sending half
+	refusal := make(chan []byte, 1)
+	go func() {
+		message, _ := io.ReadAll(streams[0])
+		refusal <- message
+	}()
+	report, err = request(ctx, streams[1], query)
+	if errors.Is(err, io.ErrUnexpectedEOF) { // the kubelet says why it has closed the stream
+		if message := <-refusal; len(message) > 0 {
+			err = errors.New(string(message))
+		}
+	}
+	return report, err
+}
+
+// dial tries a WebSocket and then SPDY, as kubectl does: some proxies pass only one of them.
+func (c *cluster) dial(pod *v1.Pod) (httpstream.Connection, error) {
+	address := c.core.RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("portforward").URL()
+	transport, upgrader, err := spdy.RoundTripperFor(c.config)
+	if err != nil {
+		return nil, fmt.Errorf("preparing a port-forward: %w", err)
+	}
+	websocket, err := portforward.NewSPDYOverWebsocketDialerForStreaming(address, c.config)
+	if err != nil {
+		return nil, fmt.Errorf("preparing a port-forward: %w", err)
+	}
+	dialer := portforward.NewFallbackDialerForStreaming(websocket, spdy.NewDialerForStreaming(upgrader, &http.Client{Transport: transport}, http.MethodPost, address),
+		func(err error) bool { return httpstream.IsUpgradeFailure(err) || httpstream.IsHTTPSProxyError(err) })
+	conn, _, err := dialer.Dial(portforward.PortForwardProtocolV1Name)
+	if err != nil {
+		return nil, fmt.Errorf("opening a port-forward: %w", err)
+	}
+	return conn, nil
+}

@@ -1,0 +1,120 @@
+package survey
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/agnivade/levenshtein"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	domain = "ha-sidecar.io"
+	// maxTypos is how many letters of the domain may be wrong in a key that is meant for ha-sidecar.
+	maxTypos = 2
+	// maxValue bounds what a problem quotes of a value, and maxProblems the problems with annotations.
+	maxValue    = 80
+	maxProblems = 50
+)
+
+// setting is an annotation that users set.
+type setting struct {
+	key string
+	// kinds are those on which it is read.
+	kinds []string
+	// values describes those for which isValid is true. Both are unset for a free-form value.
+	values  string
+	isValid func(value string) bool
+}
+
+func isBool(value string) bool { return value == "true" || value == "false" }
+
+func isStallTimeout(value string) bool {
+	_, valid := move.ParseStallTimeout(value)
+	return valid
+}
+
+var settings = []setting{
+	{volume.ScopeKey, []string{"Pod", "PersistentVolumeClaim", "StatefulSet", "Namespace"}, "enabled or disabled", move.IsScope},
+	{volume.AnnotationAllowUnsafe, []string{"Pod"}, "true or false", isBool},
+	{volume.AnnotationAllowOwnerless, []string{"Pod"}, "true or false", isBool},
+	{volume.AnnotationStallTimeout, []string{"Pod", "StorageClass"}, "a duration with a unit, such as 90s", isStallTimeout},
+	{key: volume.AnnotationPaused, kinds: []string{"Node", "CSIDriver"}},
+	{key: volume.AnnotationUnfence, kinds: []string{"Node"}},
+}
+
+// written are the names that ha-sidecar itself sets in its domain, on the kinds that are checked.
+var written = []string{"claimed", "failed-nodes", "last-move", "power-fence", "power-device-reads-off"}
+
+// checkAnnotations finds the annotations and labels that are meant for ha-sidecar, and are not read as meant. Objects with
+// the same fault share one problem.
+func (s *Surveyor) checkAnnotations() (problems []status.Problem) {
+	objects, isOurs := map[status.Problem][]string{}, map[string]bool{}
+	for kind, store := range map[string]cache.Store{
+		"Pod": s.pods, "PersistentVolumeClaim": s.claims, "PersistentVolume": s.volumes, "StatefulSet": s.cfg.StatefulSets.GetStore(),
+		"Namespace": s.namespaces, "Node": s.nodes, "CSIDriver": s.csiDrivers, "StorageClass": s.classes,
+	} {
+		for _, item := range store.List() {
+			obj, _ := item.(metav1.Object)
+			for i, pairs := range [...]map[string]string{obj.GetAnnotations(), obj.GetLabels()} {
+				for key, value := range pairs {
+					if _, known := isOurs[key]; !known {
+						isOurs[key] = isMeantForUs(key)
+					}
+					if !isOurs[key] {
+						continue
+					}
+					if p := checkSetting(kind, key, value, i == 1); p.Code != "" {
+						objects[p] = append(objects[p], kind+" "+cache.MetaObjectToName(obj).String())
+					}
+				}
+			}
+		}
+	}
+	for p, names := range objects {
+		subject := slices.Min(names) + " has "
+		if len(names) > 1 {
+			subject = fmt.Sprintf("%s and %d more have ", slices.Min(names), len(names)-1)
+		}
+		p.Message, p.Warning = subject+p.Message, true
+		problems = append(problems, p)
+	}
+	slices.SortFunc(problems, func(a, b status.Problem) int { return cmp.Compare(a.Message, b.Message) })
+	return problems[:min(len(problems), maxProblems)]
+}
+
+// isMeantForUs reports whether a key has ha-sidecar's domain, misspelt or not, and is none that it writes.
+func isMeantForUs(key string) bool {
+	prefix, name, hasPrefix := strings.Cut(strings.ToLower(key), "/")
+	if !hasPrefix {
+		return strings.HasPrefix(prefix, domain)
+	}
+	label, _, _ := strings.Cut(prefix, ".")
+	return levenshtein.ComputeDistance(label+".io", domain) <= maxTypos && (prefix != domain || !slices.Contains(written, name))
+}
+
+// checkSetting returns the problem with a key that is meant for ha-sidecar, or zero. Its message lacks the subject.
+func checkSetting(kind, key, value string, isLabel bool) status.Problem {
+	nearest := slices.MinFunc(settings, func(a, b setting) int {
+		return levenshtein.ComputeDistance(strings.ToLower(key), a.key) - levenshtein.ComputeDistance(strings.ToLower(key), b.key)
+	})
+	switch {
+	case key != nearest.key:
+		return status.Problem{Code: status.UnknownAnnotation, Message: key + ", which ha-sidecar does not know", Remedy: "correct the key; the nearest is " + nearest.key}
+	case !slices.Contains(nearest.kinds, kind):
+		return status.Problem{Code: status.MisplacedAnnotation, Message: key + ", which is not read on a " + kind, Remedy: "set it on a " + strings.Join(nearest.kinds, " or ")}
+	case isLabel && key != volume.ScopeKey:
+		return status.Problem{Code: status.MisplacedAnnotation, Message: key + " as a label, which is not read", Remedy: "set it as an annotation"}
+	case nearest.isValid != nil && !nearest.isValid(value):
+		return status.Problem{Code: status.InvalidAnnotation, Message: fmt.Sprintf("%s=%q", key, text.Truncate(value, maxValue)), Remedy: "set it to " + nearest.values}
+	}
+	return status.Problem{}
+}

@@ -1,0 +1,46 @@
+package survey
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// checkPlugins finds the DaemonSets of node plugins that do not tolerate the hold. A held node needs its plugin
+// to unmount.
+func (s *Surveyor) checkPlugins() (problems []status.Problem) {
+	hold := &v1.Taint{Key: volume.HoldKey(s.cfg.Drivers.Name()), Effect: v1.TaintEffectNoSchedule}
+	intolerant := sets.New[string]()
+	for _, pod := range list[v1.Pod](s.pods) {
+		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "DaemonSet" && s.isNodePlugin(pod) &&
+			!schedulinghelpers.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, hold, false) {
+			intolerant.Insert(pod.Namespace + "/" + owner.Name)
+		}
+	}
+	for _, name := range sets.List(intolerant) {
+		problems = append(problems, status.Problem{
+			Code: status.HoldNotTolerated, Warning: true,
+			Message: fmt.Sprintf("the node plugin in DaemonSet %s does not tolerate the hold, so its pod is not recreated on a held node", name),
+			Remedy:  fmt.Sprintf("add the toleration {key: %s, operator: Exists} to that DaemonSet", hold.Key),
+		})
+	}
+	return problems
+}
+
+// isNodePlugin recognizes a node plugin by the kubelet's directory for registrations. A plugin's own directory
+// is named after its driver by convention.
+func (s *Surveyor) isNodePlugin(pod *v1.Pod) bool {
+	mounts := func(matches func(dir string) bool) bool {
+		return slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool { return vol.HostPath != nil && matches(path.Base(vol.HostPath.Path)) })
+	}
+	return mounts(func(dir string) bool { return dir == "plugins_registry" }) && mounts(s.cfg.Drivers.Has)
+}

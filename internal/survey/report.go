@@ -1,0 +1,163 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// maxPastMoves bounds the past moves of a report.
+const maxPastMoves = 1000
+
+// ErrNoNode is returned for a query about a node that nothing is known of.
+var ErrNoNode = errors.New("no such node")
+
+// Query narrows a report to a pod, as NAMESPACE/NAME, or to a node. Zero is the whole cluster.
+type Query struct{ Pod, Node string }
+
+// Report returns what the process knows about the cluster. It has no pods before the first survey.
+func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err error) {
+	r.Instance = status.Instance{Moves: s.listMoves(), Problems: s.cfg.Problems()}
+	last := s.last.Load()
+	if last == nil {
+		return r, nil
+	}
+	if last.took < onRequestWithin && s.refresh(ctx) {
+		last = cmp.Or(s.last.Load(), last)
+	}
+	in := &r.Instance
+	in.Problems, in.Breaker, in.PastMoves = slices.Concat(in.Problems, last.problems), s.cfg.Failover.Breaker(), s.listPastMoves()
+	if q == (Query{}) {
+		r.Pods, in.SurveyedAt, in.Nodes = last.pods, last.at, s.describeNodes(s.nodes.ListKeys())
+	} else if err := s.narrow(&r, q); err != nil {
+		return r, err
+	}
+	in.PastMoves = in.PastMoves[:min(len(in.PastMoves), maxPastMoves)]
+	return r, nil
+}
+
+// narrow keeps the moves that concern the query, and adds a new forecast for it.
+func (s *Surveyor) narrow(r *status.Report, q Query) (err error) {
+	in, node, claims := &r.Instance, q.Node, sets.New[string]()
+	if pod := get[v1.Pod](s.pods, q.Pod); pod != nil {
+		node = pod.Spec.NodeName
+		for _, claim := range kube.ClaimNames(pod) {
+			claims.Insert(pod.Namespace + "/" + claim)
+		}
+	}
+	// A Deployment's pods change their names, so a claim counts as well.
+	in.Moves = slices.DeleteFunc(in.Moves, func(m status.Move) bool {
+		return (q.Node == "" || m.Node != q.Node) && !slices.Contains(m.Pods, q.Pod) && !slices.ContainsFunc(m.Volumes, func(pv string) bool {
+			return claims.Has(claimOf(get[v1.PersistentVolume](s.volumes, pv)))
+		})
+	})
+	in.PastMoves = slices.DeleteFunc(in.PastMoves, func(m status.PastMove) bool {
+		return (q.Node == "" || m.From != q.Node) && !slices.Contains(m.Pods, q.Pod) && !claims.HasAny(m.Claims...)
+	})
+	if q.Node != "" && get[v1.Node](s.nodes, q.Node) == nil && len(in.Moves)+len(in.PastMoves) == 0 {
+		return fmt.Errorf("%w: %s", ErrNoNode, q.Node)
+	}
+	if in.SurveyedAt = s.cfg.Clock.Now(); node == "" {
+		return nil
+	}
+	in.Nodes = s.describeNodes([]string{node})
+	r.Pods, err = s.forecast([]string{node})
+	r.Pods = slices.DeleteFunc(r.Pods, func(p status.Pod) bool { return q.Pod != "" && p.Namespace+"/"+p.Name != q.Pod })
+	return err
+}
+
+// listMoves returns the operations, and the pending moves of other volumes.
+func (s *Surveyor) listMoves() []status.Move {
+	moves, underWay := s.cfg.Operations(), sets.New[[2]string]()
+	for _, m := range moves {
+		for _, pv := range m.Volumes {
+			underWay.Insert([2]string{m.Node, pv})
+		}
+	}
+	for _, m := range s.cfg.Failover.PendingMoves() {
+		if !slices.ContainsFunc(m.Volumes, func(pv string) bool { return underWay.Has([2]string{m.Node, pv}) }) {
+			moves = append(moves, m)
+		}
+	}
+	return moves
+}
+
+// listPastMoves reads the PersistentVolumes' records, newest first. The volumes of one move have the same.
+func (s *Surveyor) listPastMoves() (moves []status.PastMove) {
+	claims := map[string][]string{}
+	for _, pv := range list[v1.PersistentVolume](s.volumes) {
+		if record := pv.Annotations[status.AnnotationLastMove]; record != "" {
+			if source := kube.CSISource(pv); source != nil && s.cfg.Drivers.Has(source.Driver) && !s.cfg.Drivers.HasSidecar(source.Driver) {
+				claims[record] = append(claims[record], claimOf(pv))
+			}
+		}
+	}
+	for record, names := range claims {
+		var m status.PastMove
+		if json.Unmarshal([]byte(record), &m) == nil && m.From != "" { // anything else is not ours
+			m.Claims = sets.List(sets.New(names...).Delete(""))
+			moves = append(moves, m)
+		}
+	}
+	slices.SortFunc(moves, func(a, b status.PastMove) int {
+		return cmp.Or(b.Ended.Compare(a.Ended), slices.Compare(a.Claims, b.Claims))
+	})
+	return moves
+}
+
+// claimOf returns NAMESPACE/NAME, or "". pv may be nil.
+func claimOf(pv *v1.PersistentVolume) string {
+	if pv == nil || pv.Spec.ClaimRef == nil {
+		return ""
+	}
+	return pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name
+}
+
+// describeNodes returns those of the nodes that are held or not monitored.
+func (s *Surveyor) describeNodes(names []string) (nodes []status.Node) {
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		described := status.Node{Name: name, Unmonitored: s.cfg.Unmonitored(name)}
+		if node := get[v1.Node](s.nodes, name); node != nil && s.isHeld(node) {
+			record, _ := volume.ParseHoldRecord(node.Annotations[volume.HoldKey(s.cfg.Drivers.Name())])
+			described.Hold, described.HeldSince = explainHold(record), record.Time.Time
+		}
+		if described.Hold+described.Unmonitored != "" {
+			nodes = append(nodes, described)
+		}
+	}
+	return nodes
+}
+
+func (s *Surveyor) isHeld(node *v1.Node) bool {
+	key := volume.HoldKey(s.cfg.Drivers.Name())
+	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == key })
+}
+
+func explainHold(record volume.HoldRecord) string {
+	const unfence = "annotate it " + volume.AnnotationUnfence + "=REASON"
+	var fenced []string
+	for _, v := range record.Volumes {
+		if v.Fenced {
+			fenced = append(fenced, v.PV)
+		}
+	}
+	switch {
+	case len(record.Volumes) == 0:
+		return "the record of its hold cannot be read; once the node is clean, " + unfence
+	case len(fenced) > 0:
+		return fmt.Sprintf("fenced volumes may still be mounted there (%s); reboot the node or, once it is clean, %s", text.Truncate(strings.Join(fenced, ", "), maxValue), unfence)
+	}
+	return "volumes have failed there; the hold ends by itself when they work again, or after --suspect-for"
+}

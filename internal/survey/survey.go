@@ -1,0 +1,187 @@
+// Package survey is the leader's side of ha-sidecar status. It reads the caches, and writes nothing.
+//
+//	survey.go       repeats the survey of all pods and settings, which the gauges of metrics.go show
+//	pods.go         completes failover's forecast with what detects a lost path, and with disruption budgets
+//	annotations.go  finds settings that have no effect
+//	plugins.go      finds node plugins that a hold would keep off a node
+//	report.go       answers a request with that, the nodes and the moves
+package survey
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/component-base/metrics"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/runner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	minInterval = time.Minute
+	// restFactor is the ratio of the pause to the survey before it, so that no cluster makes surveys cost more
+	// than half a percent of a core.
+	restFactor = 200
+	// onRequestWithin is how long the last survey may have taken if a request is to get a new one.
+	onRequestWithin = time.Second
+	// retryInterval is the pause while failover is not running yet.
+	retryInterval = time.Second
+)
+
+// Failover is the controller that decides.
+type Failover interface {
+	// Forecast fails while the controller is not running.
+	Forecast(nodes []string) ([]status.Pod, error)
+	Breaker() status.Breaker
+	PendingMoves() []status.Move
+}
+
+// Config configures a Surveyor. All fields are required.
+type Config struct {
+	Drivers  volume.Drivers
+	Failover Failover
+	// Operations returns the moves that are under way.
+	Operations func() []status.Move
+	// Unmonitored says why no node monitor checks a node, or returns "".
+	Unmonitored func(node string) string
+	// Problems returns those of the process's own settings.
+	Problems func() []status.Problem
+
+	Observes bool
+	// DriverReports is true if the driver's own reports move pods, so that a lost path needs no node monitor.
+	DriverReports bool
+	// OverridesBudgets is --override-pdb.
+	OverridesBudgets bool
+
+	// Informers is started by the caller, and StatefulSets by failover. Run starts Budgets.
+	Informers             informers.SharedInformerFactory
+	StatefulSets, Budgets cache.SharedIndexInformer
+	Registry              metrics.KubeRegistry
+	Clock                 clock.Clock
+}
+
+// Surveyor knows which pods are protected.
+type Surveyor struct {
+	cfg                                                           Config
+	pods, nodes, claims, volumes, namespaces, csiDrivers, classes cache.Store
+	// surveying lets only one survey run at a time.
+	surveying sync.Mutex
+	// last is nil before the first survey, and after Run.
+	last atomic.Pointer[survey]
+}
+
+// survey is what is known about all pods and settings at one time.
+type survey struct {
+	at         time.Time
+	took       time.Duration
+	pods       []status.Pod
+	protection status.Protection
+	problems   []status.Problem
+}
+
+// New requests the informers and registers the gauges.
+func New(cfg Config) (*Surveyor, error) {
+	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
+	s := &Surveyor{
+		cfg: cfg, pods: core.Pods().Informer().GetStore(), nodes: core.Nodes().Informer().GetStore(),
+		claims: core.PersistentVolumeClaims().Informer().GetStore(), volumes: core.PersistentVolumes().Informer().GetStore(),
+		namespaces: core.Namespaces().Informer().GetStore(), csiDrivers: storage.CSIDrivers().Informer().GetStore(),
+		classes: storage.StorageClasses().Informer().GetStore(),
+	}
+	if err := cfg.Registry.CustomRegister(newCollector(s)); err != nil {
+		return nil, fmt.Errorf("registering the gauges of the survey: %w", err)
+	}
+	return s, nil
+}
+
+// Run surveys until ctx ends.
+func (s *Surveyor) Run(ctx context.Context) error {
+	var informer sync.WaitGroup
+	defer informer.Wait()
+	defer s.last.Store(nil)
+	// The roles of older versions do not allow the list, so the first failure ends the wait too.
+	failed := make(chan struct{})
+	fail := sync.OnceFunc(func() { close(failed) })
+	if err := s.cfg.Budgets.SetWatchErrorHandlerWithContext(func(ctx context.Context, r *cache.Reflector, err error) {
+		cache.DefaultWatchErrorHandler(ctx, r, err)
+		fail()
+	}); err != nil {
+		return fmt.Errorf("watching PodDisruptionBudgets: %w", err)
+	}
+	informer.Go(func() { s.cfg.Budgets.RunWithContext(ctx) })
+	select {
+	case <-s.cfg.Budgets.HasSyncedChecker().Done():
+	case <-failed:
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		select {
+		case <-s.cfg.Clock.After(s.surveyOnce(ctx)):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// surveyOnce returns the pause before the next survey. A panic must not end a process that moves pods.
+func (s *Surveyor) surveyOnce(ctx context.Context) (pause time.Duration) {
+	err := runner.Recover(klog.FromContext(ctx), uncounted{}, func() error {
+		if pause = retryInterval; s.refresh(ctx) {
+			pause = max(minInterval, restFactor*s.last.Load().took)
+		}
+		return nil
+	})
+	if err != nil {
+		return minInterval
+	}
+	return pause
+}
+
+type uncounted struct{}
+
+func (uncounted) Inc() {}
+
+// refresh makes a new survey. It fails while failover is not running.
+func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
+	s.surveying.Lock()
+	defer s.surveying.Unlock()
+	next := &survey{at: s.cfg.Clock.Now()}
+	var err error
+	if next.pods, err = s.forecast(slices.Sorted(slices.Values(s.nodes.ListKeys()))); err != nil {
+		return false
+	}
+	for i := range next.pods {
+		next.protection.Add(&next.pods[i])
+	}
+	next.problems = slices.Concat(s.checkPlugins(), s.checkAnnotations())
+	next.took = s.cfg.Clock.Since(next.at)
+	s.last.Store(next)
+	klog.FromContext(ctx).V(2).Info("Surveyed the pods", "pods", len(next.pods), "took", next.took)
+	return true
+}
+
+// list returns the objects of a store.
+func list[T any](store cache.Store) []*T {
+	all := store.List()
+	typed := make([]*T, len(all))
+	for i, obj := range all {
+		typed[i], _ = obj.(*T)
+	}
+	return typed
+}
+
+// get returns an object of a store, or nil.
+func get[T any](store cache.Store, key string) *T {
+	obj, _, _ := store.GetByKey(key) // a store does not fail
+	typed, _ := obj.(*T)
+	return typed
+}

@@ -1,0 +1,35 @@
+package status
+
+// Problem is a fault of the set-up.
+type Problem struct {
+	// Code is one of the constants below, which docs/status.md explains.
+	Code string `json:"code"`
+	// Warning is true if the problem alone does not keep pods from moving.
+	Warning bool   `json:"warning,omitempty"`
+	Message string `json:"message"`
+	Remedy  string `json:"remedy"`
+}
+
+// Problems that the command finds.
+const (
+	NoLeader    = "NoLeader"
+	NoEndpoint  = "NoEndpoint"
+	Unreachable = "Unreachable"
+	TooOld      = "TooOld"
+	OneReplica  = "OneReplica"
+)
+
+// Problems that a process reports.
+const (
+	LeaseBlocked           = "LeaseBlocked"
+	NotEnforcing           = "NotEnforcing"
+	MissingPermission      = "MissingPermission"
+	FenceUnusable          = "FenceUnusable"
+	UnknownDriver          = "UnknownDriver"
+	PowerDeviceUnreachable = "PowerDeviceUnreachable"
+	TimeoutExceedsDrain    = "TimeoutExceedsDrain"
+	HoldNotTolerated       = "HoldNotTolerated"
+	UnknownAnnotation      = "UnknownAnnotation"
+	MisplacedAnnotation    = "MisplacedAnnotation"
+	InvalidAnnotation      = "InvalidAnnotation"
+)
