@@ -226,6 +226,23 @@ func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 	}
 }
 
+func TestStatusPageNamesEachProblem(t *testing.T) {
+	root, err := rig.Root()
+	rig.Must(t, err)
+	source, err := os.ReadFile(filepath.Join(root, "pkg", "status", "problem.go"))
+	rig.Must(t, err)
+	codes := regexp.MustCompile(`= "(\w+)"`).FindAllStringSubmatch(string(source), -1)
+	if len(codes) == 0 {
+		t.Fatal("no problem codes were found")
+	}
+	_, table, _ := strings.Cut(pages(t, root)[filepath.Join(root, "docs", "status.md")], "\n## Problems\n")
+	for _, code := range codes {
+		if !strings.Contains(table, " "+code[1]) {
+			t.Errorf("docs/status.md does not explain the problem %s", code[1])
+		}
+	}
+}
+
 // holdPrefix begins the key of a hold.
 const holdPrefix = "fenced.ha-sidecar.io/"
 
