@@ -202,6 +202,32 @@ nodeMonitor:
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
 
+# For the Prometheus Operator and Grafana: see docs/metrics.md.
+monitoring:
+  podMonitor:
+    # -- Create a PodMonitor. Needs the Prometheus Operator's CRDs.
+    enabled: false
+    # -- Labels by which your Prometheus selects it, such as {release: kube-prometheus-stack}.
+    labels: {}
+    # -- Time between scrapes.
+    interval: 30s
+  prometheusRule:
+    # -- Create a PrometheusRule with the alerts. Needs the Prometheus Operator's CRDs.
+    enabled: false
+    # -- Labels by which your Prometheus selects it.
+    labels: {}
+    # -- Names of alerts to leave out.
+    disabled: []
+    # -- Address of docs/troubleshooting.md. Each alert links to its section there. Empty: the project's page.
+    runbookURL: ""
+  dashboard:
+    # -- Create a ConfigMap with the Grafana dashboard.
+    enabled: false
+    # -- Labels by which Grafana's sidecar finds it.
+    labels: {grafana_dashboard: "1"}
+    # -- Empty: the release's namespace.
+    namespace: ""
+
 leaderElection:
   leaseDuration: 15s
   renewDeadline: 10s
