@@ -3,3 +3,6 @@ cluster:
   enabled: true
 sidecar:
   image: {repository: registry.example.com/ha-sidecar}
+rbac:
+  # The rendered roles then stay right when you change --failover-mode in the manifest.
+  finishMoves: true

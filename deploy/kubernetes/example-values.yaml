@@ -6,3 +6,6 @@ driver:
     tag: v1.0.0
 sidecar:
   image: {repository: registry.example.com/ha-sidecar}
+rbac:
+  # The rendered roles then stay right when you change --failover-mode in the manifest.
+  finishMoves: true

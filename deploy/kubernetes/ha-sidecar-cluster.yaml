@@ -7,10 +7,10 @@ metadata:
   name: ha-sidecar
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -27,10 +27,10 @@ metadata:
   name: ha-sidecar-node-monitor
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 ---
@@ -41,10 +41,10 @@ metadata:
   name: ha-sidecar
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 ---
@@ -56,10 +56,10 @@ kind: ClusterRole
 metadata:
   name: ha-sidecar-cluster
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -77,10 +77,10 @@ kind: ClusterRole
 metadata:
   name: ha-sidecar:ha-sidecar-core
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -101,10 +101,10 @@ kind: ClusterRole
 metadata:
   name: ha-sidecar:ha-sidecar-failover
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -117,22 +117,28 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [list, watch]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch]
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
-# Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
-# that an enforcing leader has started and recorded.
+# Holding nodes and moving pods: all dangerous verbs are in this role. Observe mode only releases holds,
+# unless it has to finish a move that enforce has begun.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: ha-sidecar:ha-sidecar-hacontroller
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
+  - apiGroups: [""]
+    resources: [nodes, nodes/status]
+    verbs: [patch]
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
@@ -142,9 +148,6 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]
-  - apiGroups: [""]
-    resources: [nodes, nodes/status]
-    verbs: [patch]
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [patch, delete]
@@ -156,10 +159,10 @@ kind: ClusterRole
 metadata:
   name: ha-sidecar:ha-sidecar-health
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -186,10 +189,10 @@ kind: ClusterRole
 metadata:
   name: ha-sidecar:ha-sidecar-node-monitor
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -203,16 +206,34 @@ rules:
     resources: [csinodes]
     verbs: [get, patch]
 ---
+# Source: ha-sidecar/templates/rbac-status.yaml
+# For the users of "kubectl ha-sidecar status". The chart binds these two roles to nobody.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: ha-sidecar:ha-sidecar-status
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]
+---
 # Source: ha-sidecar/templates/rbac-cluster.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: ha-sidecar-cluster
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -230,10 +251,10 @@ kind: ClusterRoleBinding
 metadata:
   name: ha-sidecar:ha-sidecar-core
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -251,10 +272,10 @@ kind: ClusterRoleBinding
 metadata:
   name: ha-sidecar:ha-sidecar-failover
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -272,10 +293,10 @@ kind: ClusterRoleBinding
 metadata:
   name: ha-sidecar:ha-sidecar-hacontroller
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -293,10 +314,10 @@ kind: ClusterRoleBinding
 metadata:
   name: ha-sidecar:ha-sidecar-health
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -314,10 +335,10 @@ kind: ClusterRoleBinding
 metadata:
   name: ha-sidecar:ha-sidecar-node-monitor
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -335,10 +356,10 @@ metadata:
   name: ha-sidecar-leases
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -359,16 +380,37 @@ metadata:
   name: ha-sidecar:ha-sidecar-heartbeats
   namespace: kube-node-lease
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch]
+---
+# Source: ha-sidecar/templates/rbac-status.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ha-sidecar-status
+  namespace: ha-sidecar
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    verbs: [create, get]
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -377,10 +419,10 @@ metadata:
   name: ha-sidecar-leases
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -399,10 +441,10 @@ metadata:
   name: ha-sidecar:ha-sidecar-heartbeats
   namespace: kube-node-lease
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -421,10 +463,10 @@ metadata:
   name: ha-sidecar-node-monitor
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -447,7 +489,7 @@ spec:
       containers:
         -
           name: ha-sidecar-node-monitor
-          image: registry.example.com/ha-sidecar:0.1.0
+          image: registry.example.com/ha-sidecar:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - node-monitor
@@ -511,10 +553,10 @@ metadata:
   name: ha-sidecar
   namespace: ha-sidecar
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -526,12 +568,14 @@ spec:
   template:
     metadata:
       labels:
-        helm.sh/chart: ha-sidecar-0.1.0
+        helm.sh/chart: ha-sidecar-0.2.0
         app.kubernetes.io/name: ha-sidecar
         app.kubernetes.io/instance: ha-sidecar
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.2.0"
         app.kubernetes.io/component: cluster
         app.kubernetes.io/managed-by: Helm
+      annotations:
+        kubectl.kubernetes.io/default-container: ha-sidecar
     spec:
       serviceAccountName: ha-sidecar
       terminationGracePeriodSeconds: 40
@@ -560,7 +604,7 @@ spec:
       containers:
         -
           name: ha-sidecar
-          image: registry.example.com/ha-sidecar:0.1.0
+          image: registry.example.com/ha-sidecar:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - cluster
@@ -599,31 +643,104 @@ spec:
             capabilities: {drop: [ALL]}
             readOnlyRootFilesystem: true
 ---
+# Source: ha-sidecar/templates/policy-nodes.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: ha-sidecar-ha-sidecar-nodes
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: nodes
+      expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar'
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [nodes, nodes/status]
+  variables:
+    - name: isStatus
+      expression: request.?subResource.orValue('') == 'status'
+    # The API server ignores the other half, and may drop fields from it.
+    - name: before
+      expression: "variables.isStatus ? dyn(oldObject.status) : dyn(oldObject.spec)"
+    - name: after
+      expression: "variables.isStatus ? dyn(object.status) : dyn(object.spec)"
+    - name: annotationsBefore
+      expression: oldObject.metadata.?annotations.orValue({})
+    - name: annotationsAfter
+      expression: object.metadata.?annotations.orValue({})
+    - name: ownAnnotations
+      expression: >-
+        ["fenced.ha-sidecar.io/cluster","networkfence.ha-sidecar.io/cluster","ha-sidecar.io/power-fence","ha-sidecar.io/power-device-reads-off"]
+    - name: taintsBefore
+      expression: oldObject.spec.?taints.orValue([]).map(t, t.key + '=' + t.?value.orValue('') + ':' + t.effect)
+    - name: taintsAfter
+      expression: object.spec.?taints.orValue([]).map(t, t.key + '=' + t.?value.orValue('') + ':' + t.effect)
+    - name: inUseBefore
+      expression: oldObject.status.?volumesInUse.orValue([])
+    - name: inUseAfter
+      expression: object.status.?volumesInUse.orValue([])
+  # The reason is Forbidden, because ha-sidecar takes the default, Invalid, for a lost race.
+  validations:
+    - expression: >-
+        object.metadata.?labels.orValue({}) == oldObject.metadata.?labels.orValue({}) &&
+        object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
+        object.metadata.?ownerReferences.orValue([]) == oldObject.metadata.?ownerReferences.orValue([]) &&
+        variables.after.all(k, k in ['taints', 'volumesInUse'] || k in variables.before && variables.before[k] == variables.after[k]) &&
+        variables.before.all(k, k in ['taints', 'volumesInUse'] || k in variables.after)
+      reason: Forbidden
+      message: ha-sidecar may change only the annotations, taints and volumesInUse of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.annotationsAfter.all(k, k.lowerAscii() in variables.ownAnnotations ||
+          k in variables.annotationsBefore && variables.annotationsBefore[k] == variables.annotationsAfter[k]) &&
+        variables.annotationsBefore.all(k, k in variables.annotationsAfter ||
+          k.lowerAscii() in variables.ownAnnotations || k == 'ha-sidecar.io/unfence')
+      reason: Forbidden
+      message: ha-sidecar may change only its own annotations of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.taintsAfter.all(t, t in variables.taintsBefore || t.matches(r'^((?i:fenced\.ha-sidecar\.io/cluster)=.*:NoSchedule)$')) &&
+        variables.taintsBefore.all(t, t in variables.taintsAfter || t.matches(r'^((?i:fenced\.ha-sidecar\.io/cluster)=.*:NoSchedule|node\.kubernetes\.io/out-of-service=ha-sidecar[.:].*)$'))
+      reason: Forbidden
+      message: ha-sidecar may change only its own taints of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    # A comparison of longer lists could exceed the cost limit of an expression.
+    - expression: >-
+        !variables.isStatus || size(variables.inUseAfter) <= size(variables.inUseBefore) &&
+        (size(variables.inUseBefore) > 500 || variables.inUseAfter.all(v, v in variables.inUseBefore))
+      reason: Forbidden
+      message: ha-sidecar may only remove entries from the volumesInUse of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+---
 # Source: ha-sidecar/templates/rbac-nodemonitor.yaml
-# RBAC cannot limit a monitor to its own node. This policy does, and allows no other change to a
-# CSINode.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: ha-sidecar-ha-sidecar-node-monitor
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 spec:
   failurePolicy: Fail
+  matchConditions:
+    - name: node-monitor
+      expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar-node-monitor'
   matchConstraints:
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [csinodes]
-  matchConditions:
-    - name: node-monitor
-      expression: request.userInfo.username == 'system:serviceaccount:ha-sidecar:ha-sidecar-node-monitor'
   variables:
     - name: node
       expression: request.userInfo.extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')
@@ -642,16 +759,35 @@ spec:
         variables.before.all(k, k == 'nodereport.ha-sidecar.io/cluster' || k in variables.after)
       message: a node monitor may only change the annotation nodereport.ha-sidecar.io/cluster
 ---
+# Source: ha-sidecar/templates/policy-nodes.yaml
+# RBAC cannot limit a patch to some fields of a Node. This policy does.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: ha-sidecar-ha-sidecar-nodes
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: ha-sidecar-ha-sidecar-nodes
+  validationActions: [Deny]
+---
 # Source: ha-sidecar/templates/rbac-nodemonitor.yaml
+# RBAC cannot limit a monitor to its own node. This policy does, and allows no other change to a
+# CSINode.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: ha-sidecar-ha-sidecar-node-monitor
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: cluster
     app.kubernetes.io/managed-by: Helm
 spec:

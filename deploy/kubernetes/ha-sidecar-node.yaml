@@ -7,10 +7,10 @@ metadata:
   name: csi-ha-sidecar
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 ---
@@ -21,10 +21,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-core
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -46,10 +46,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-provisioner
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -78,10 +78,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-core
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -99,10 +99,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-provisioner
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -122,10 +122,10 @@ metadata:
   name: csi-ha-sidecar-journal
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -141,10 +141,10 @@ metadata:
   name: csi-ha-sidecar-capacity
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -162,10 +162,10 @@ metadata:
   name: csi-ha-sidecar-journal
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -184,10 +184,10 @@ metadata:
   name: csi-ha-sidecar-capacity
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -206,10 +206,10 @@ metadata:
   name: csi-ha-sidecar
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -226,12 +226,14 @@ spec:
   template:
     metadata:
       labels:
-        helm.sh/chart: ha-sidecar-0.1.0
+        helm.sh/chart: ha-sidecar-0.2.0
         app.kubernetes.io/name: ha-sidecar
         app.kubernetes.io/instance: csi
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.2.0"
         app.kubernetes.io/component: csi-node
         app.kubernetes.io/managed-by: Helm
+      annotations:
+        kubectl.kubernetes.io/default-container: ha-sidecar
     spec:
       serviceAccountName: csi-ha-sidecar
       # At least --drain-timeout, plus 10s to shut down.
@@ -245,8 +247,8 @@ spec:
           type: RuntimeDefault
       tolerations:
         - operator: Exists
-      # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
       initContainers:
+        # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
         - restartPolicy: Always
           name: driver
           image: csi-example-local:v1.0.0
@@ -274,7 +276,7 @@ spec:
       containers:
         -
           name: ha-sidecar
-          image: registry.example.com/ha-sidecar:0.1.0
+          image: registry.example.com/ha-sidecar:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - --csi-address=/run/csi/socket
@@ -355,12 +357,59 @@ kind: CSIDriver
 metadata:
   name: local.csi.example.com
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-node
     app.kubernetes.io/managed-by: Helm
 spec:
   attachRequired: false
   storageCapacity: true
+---
+# Source: ha-sidecar/templates/policy-configmaps.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: csi-example-csi-ha-sidecar-configmaps
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-node
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: configmaps
+      expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "csi-example"}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [configmaps]
+  validations:
+    - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-local-csi-example-com[-.].+|ha-sidecar-fences-local\.csi\.example\.com)$')
+      reason: Forbidden
+      message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
+---
+# Source: ha-sidecar/templates/policy-configmaps.yaml
+# RBAC can limit neither create to a name nor update to a prefix. This policy does.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: csi-example-csi-ha-sidecar-configmaps
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-node
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: csi-example-csi-ha-sidecar-configmaps
+  validationActions: [Deny]

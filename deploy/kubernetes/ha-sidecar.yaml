@@ -7,10 +7,10 @@ metadata:
   name: csi-ha-sidecar
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -27,10 +27,10 @@ metadata:
   name: csi-ha-sidecar
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 ---
@@ -41,10 +41,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-attacher
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -65,10 +65,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-core
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -89,10 +89,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-failover
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -105,22 +105,28 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [list, watch]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch]
 ---
 # Source: ha-sidecar/templates/rbac-failover.yaml
-# Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
-# that an enforcing leader has started and recorded.
+# Holding nodes and moving pods: all dangerous verbs are in this role. Observe mode only releases holds,
+# unless it has to finish a move that enforce has begun.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-hacontroller
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
+  - apiGroups: [""]
+    resources: [nodes, nodes/status]
+    verbs: [patch]
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
@@ -130,9 +136,6 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]
-  - apiGroups: [""]
-    resources: [nodes, nodes/status]
-    verbs: [patch]
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [patch, delete]
@@ -145,10 +148,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-health
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -175,10 +178,10 @@ kind: ClusterRole
 metadata:
   name: csi-example:csi-ha-sidecar-provisioner
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -201,16 +204,34 @@ rules:
     resources: [volumesnapshotcontents]
     verbs: [get]
 ---
+# Source: ha-sidecar/templates/rbac-status.yaml
+# For the users of "kubectl ha-sidecar status". The chart binds these two roles to nobody.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: csi-example:csi-ha-sidecar-status
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]
+---
 # Source: ha-sidecar/templates/rbac-attacher.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-attacher
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -228,10 +249,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-core
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -249,10 +270,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-failover
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -270,10 +291,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-hacontroller
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -291,10 +312,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-health
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -312,10 +333,10 @@ kind: ClusterRoleBinding
 metadata:
   name: csi-example:csi-ha-sidecar-provisioner
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -335,10 +356,10 @@ metadata:
   name: csi-ha-sidecar-leases
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -362,10 +383,10 @@ metadata:
   name: csi-example:csi-ha-sidecar-heartbeats
   namespace: kube-node-lease
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -381,16 +402,37 @@ metadata:
   name: csi-ha-sidecar-journal
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, create, update]
+---
+# Source: ha-sidecar/templates/rbac-status.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: csi-ha-sidecar-status
+  namespace: csi-example
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    verbs: [create, get]
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -399,10 +441,10 @@ metadata:
   name: csi-ha-sidecar-leases
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -421,10 +463,10 @@ metadata:
   name: csi-example:csi-ha-sidecar-heartbeats
   namespace: kube-node-lease
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -443,10 +485,10 @@ metadata:
   name: csi-ha-sidecar-journal
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -465,10 +507,10 @@ metadata:
   name: csi-ha-sidecar
   namespace: csi-example
   labels:
-    helm.sh/chart: ha-sidecar-0.1.0
+    helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
     app.kubernetes.io/instance: csi
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: csi-controller
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -480,12 +522,14 @@ spec:
   template:
     metadata:
       labels:
-        helm.sh/chart: ha-sidecar-0.1.0
+        helm.sh/chart: ha-sidecar-0.2.0
         app.kubernetes.io/name: ha-sidecar
         app.kubernetes.io/instance: csi
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.2.0"
         app.kubernetes.io/component: csi-controller
         app.kubernetes.io/managed-by: Helm
+      annotations:
+        kubectl.kubernetes.io/default-container: ha-sidecar
     spec:
       serviceAccountName: csi-ha-sidecar
       # At least --drain-timeout, plus 10s to shut down.
@@ -505,8 +549,8 @@ spec:
             matchLabels:
               app.kubernetes.io/name: ha-sidecar
               app.kubernetes.io/instance: csi
-      # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
       initContainers:
+        # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
         - restartPolicy: Always
           name: driver
           image: csi-example-driver:v1.0.0
@@ -528,7 +572,7 @@ spec:
       containers:
         -
           name: ha-sidecar
-          image: registry.example.com/ha-sidecar:0.1.0
+          image: registry.example.com/ha-sidecar:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - --csi-address=/run/csi/socket
@@ -578,3 +622,142 @@ spec:
       volumes:
         - name: socket
           emptyDir: {}
+---
+# Source: ha-sidecar/templates/policy-configmaps.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: csi-example-csi-ha-sidecar-configmaps
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: configmaps
+      expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "csi-example"}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [configmaps]
+  validations:
+    - expression: object.metadata.name.matches(r'^(ha-sidecar-journal-csi-example-com[-.].+|ha-sidecar-fences-csi\.example\.com)$')
+      reason: Forbidden
+      message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
+---
+# Source: ha-sidecar/templates/policy-nodes.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: csi-example-csi-ha-sidecar-nodes
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: nodes
+      expression: request.userInfo.username == 'system:serviceaccount:csi-example:csi-ha-sidecar'
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [nodes, nodes/status]
+  variables:
+    - name: isStatus
+      expression: request.?subResource.orValue('') == 'status'
+    # The API server ignores the other half, and may drop fields from it.
+    - name: before
+      expression: "variables.isStatus ? dyn(oldObject.status) : dyn(oldObject.spec)"
+    - name: after
+      expression: "variables.isStatus ? dyn(object.status) : dyn(object.spec)"
+    - name: annotationsBefore
+      expression: oldObject.metadata.?annotations.orValue({})
+    - name: annotationsAfter
+      expression: object.metadata.?annotations.orValue({})
+    - name: ownAnnotations
+      expression: >-
+        ["fenced.ha-sidecar.io/csi.example.com","networkfence.ha-sidecar.io/csi.example.com"]
+    - name: taintsBefore
+      expression: oldObject.spec.?taints.orValue([]).map(t, t.key + '=' + t.?value.orValue('') + ':' + t.effect)
+    - name: taintsAfter
+      expression: object.spec.?taints.orValue([]).map(t, t.key + '=' + t.?value.orValue('') + ':' + t.effect)
+    - name: inUseBefore
+      expression: oldObject.status.?volumesInUse.orValue([])
+    - name: inUseAfter
+      expression: object.status.?volumesInUse.orValue([])
+  # The reason is Forbidden, because ha-sidecar takes the default, Invalid, for a lost race.
+  validations:
+    - expression: >-
+        object.metadata.?labels.orValue({}) == oldObject.metadata.?labels.orValue({}) &&
+        object.metadata.?finalizers.orValue([]) == oldObject.metadata.?finalizers.orValue([]) &&
+        object.metadata.?ownerReferences.orValue([]) == oldObject.metadata.?ownerReferences.orValue([]) &&
+        variables.after.all(k, k in ['taints', 'volumesInUse'] || k in variables.before && variables.before[k] == variables.after[k]) &&
+        variables.before.all(k, k in ['taints', 'volumesInUse'] || k in variables.after)
+      reason: Forbidden
+      message: ha-sidecar may change only the annotations, taints and volumesInUse of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.annotationsAfter.all(k, k.lowerAscii() in variables.ownAnnotations ||
+          k in variables.annotationsBefore && variables.annotationsBefore[k] == variables.annotationsAfter[k]) &&
+        variables.annotationsBefore.all(k, k in variables.annotationsAfter ||
+          k.lowerAscii() in variables.ownAnnotations || k == 'ha-sidecar.io/unfence')
+      reason: Forbidden
+      message: ha-sidecar may change only its own annotations of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    - expression: >-
+        variables.taintsAfter.all(t, t in variables.taintsBefore || t.matches(r'^((?i:fenced\.ha-sidecar\.io/csi\.example\.com)=.*:NoSchedule|node\.kubernetes\.io/out-of-service=ha-sidecar:NoSchedule)$')) &&
+        variables.taintsBefore.all(t, t in variables.taintsAfter || t.matches(r'^((?i:fenced\.ha-sidecar\.io/csi\.example\.com)=.*:NoSchedule|node\.kubernetes\.io/out-of-service=ha-sidecar:.*)$'))
+      reason: Forbidden
+      message: ha-sidecar may change only its own taints of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+    # A comparison of longer lists could exceed the cost limit of an expression.
+    - expression: >-
+        !variables.isStatus || size(variables.inUseAfter) <= size(variables.inUseBefore) &&
+        (size(variables.inUseBefore) > 500 || variables.inUseAfter.all(v, v in variables.inUseBefore))
+      reason: Forbidden
+      message: ha-sidecar may only remove entries from the volumesInUse of a Node. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false
+---
+# Source: ha-sidecar/templates/policy-configmaps.yaml
+# RBAC can limit neither create to a name nor update to a prefix. This policy does.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: csi-example-csi-ha-sidecar-configmaps
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: csi-example-csi-ha-sidecar-configmaps
+  validationActions: [Deny]
+---
+# Source: ha-sidecar/templates/policy-nodes.yaml
+# RBAC cannot limit a patch to some fields of a Node. This policy does.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: csi-example-csi-ha-sidecar-nodes
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: csi
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: csi-controller
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: csi-example-csi-ha-sidecar-nodes
+  validationActions: [Deny]

@@ -102,16 +102,20 @@ func TestPowerSecretIsADirectoryOfTheDeploymentAlone(t *testing.T) {
 }
 
 func TestPowerImageIsForTheDeploymentAlone(t *testing.T) {
-	digest := "sha256:" + strings.Repeat("0123456789abcdef", 4)
+	const plain, agents = "ha-sidecar:" + appVersion, "agents:" + appVersion
 	for values, want := range map[string][2]string{
-		powerSecret:                             {"ha-sidecar:0.1.0", "ha-sidecar:0.1.0"},
-		"cluster.power.image.repository=agents": {"agents:0.1.0", "ha-sidecar:0.1.0"},
-		"cluster.power.image.tag=agents":        {"ha-sidecar:agents", "ha-sidecar:0.1.0"},
-		"cluster.power.image.digest=" + digest:  {"ha-sidecar@" + digest, "ha-sidecar:0.1.0"},
+		powerSecret:                             {plain, plain},
+		"cluster.power.image.repository=agents": {agents, plain},
+		"cluster.power.image.tag=agents":        {"ha-sidecar:agents", plain},
+		"cluster.power.image.digest=" + digest:  {"ha-sidecar@" + digest, plain},
 		"sidecar.image.digest=" + digest:        {"ha-sidecar@" + digest, "ha-sidecar@" + digest},
 
 		"cluster.power.image.repository=agents,sidecar.image.tag=v2":           {"agents:v2", "ha-sidecar:v2"},
-		"cluster.power.image.repository=agents,sidecar.image.digest=" + digest: {"agents:0.1.0", "ha-sidecar@" + digest},
+		"cluster.power.image.repository=agents,sidecar.image.digest=" + digest: {agents, "ha-sidecar@" + digest},
+
+		"cluster.power.image.repository=agents:v3,sidecar.image.repository=ha:v2": {"agents:v3", "ha:v2"},
+		"cluster.power.image.repository=agents,sidecar.image.repository=ha:v2":    {"agents:v2", "ha:v2"},
+		"cluster.power.image.tag=agents,sidecar.image.repository=ha@" + digest:    {"ha:agents", "ha@" + digest},
 	} {
 		pod, monitor := clusterPods(t, values)
 		if got := [2]string{pod.Containers[0].Image, monitor.Containers[0].Image}; got != want {
@@ -155,6 +159,7 @@ var otherValues = map[string]any{
 	"digest": "sha256:" + strings.Repeat("0", 64), "pullPolicy": "Never", "controllers": []string{"health"}, "socketDir": "/x", "kubeletDir": "/x",
 	"mode": "enforce", "scope": "opt-in", "fence": "unpublish", "nodeFailure": "lease", "trustShutdownTaint": "never", "maxFailingNodes": "10%",
 	"dnsPolicy": "Default", "priorityClassName": "x", "runAsUser": 1, "capacityOwnerLevel": 1, "enabled": false,
+	"finishMoves": true, "admissionPolicy": false,
 	"args": []string{"x"}, "extraArgs": []string{"x"}, "drivers": []string{"x"}, "fenceAddresses": []string{"InternalIP"}, "secretNamespaces": []string{"x"},
 }
 
@@ -193,6 +198,8 @@ func TestClusterUsesOrRefusesEveryValue(t *testing.T) {
 	must(t, err)
 	var values map[string]any
 	must(t, yaml.Unmarshal(content, &values))
+	// Most of these count only together with another, so monitoring_test.go sets them.
+	delete(values, "monitoring")
 	all := map[string]any{}
 	changes("", values, all)
 	// These two are set already, and --set wins over --set-json.
@@ -226,7 +233,9 @@ func TestValuesOfAChartWithoutClusterRenderTheSame(t *testing.T) {
 	must(t, err)
 	var values map[string]any
 	must(t, yaml.Unmarshal(content, &values))
-	delete(values, "cluster")
+	for _, name := range []string{"cluster", "monitoring", "podLabels", "initContainers", "fullnameOverride"} {
+		delete(values, name)
+	}
 	content, err = json.Marshal(values)
 	must(t, err)
 	must(t, os.WriteFile(file, content, 0o600))

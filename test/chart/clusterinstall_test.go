@@ -3,12 +3,15 @@
 package chart
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -19,7 +22,7 @@ import (
 // Only the API server and the scheduler take part: the nodes do not have the image.
 func TestHelmInstallsTheCluster(t *testing.T) {
 	ctx := rig.Context(t, 5*time.Minute)
-	world := rig.StartTest(ctx, t, rig.Config{Dir: rig.TempDir(t), Nodes: 2})
+	world := rig.StartTest(ctx, t, rig.Config{Dir: rig.TempDir(t), Nodes: 2, Values: []string{"failover.mode=enforce"}})
 	for _, node := range []string{"node-1", "node-2"} {
 		must(t, world.Taint(ctx, node, volume.HoldKey("cluster"), true))
 	}
@@ -60,4 +63,48 @@ func TestHelmInstallsTheCluster(t *testing.T) {
 			t.Errorf("helm returned %v", err)
 		}
 	})
+	must(t, install("first", powerSecret, "failover.mode=enforce"))
+	t.Run("the policies admit only ha-sidecar's own writes", func(t *testing.T) { policiesAdmitOnlyOwnWrites(ctx, t, world) })
+	t.Run("observe keeps the right to delete pods until all moves have ended", func(t *testing.T) {
+		observeKeepsItsRights(ctx, t, world, func() error { return install("first", powerSecret) })
+	})
+}
+
+// The nodes do not have the image, so the rollout from enforce to observe never ends.
+func observeKeepsItsRights(ctx context.Context, t *testing.T, world *rig.Rig, upgrade func() error) {
+	const name = "first-ha-sidecar"
+	wantRight := func(want bool, when string) {
+		t.Helper()
+		must(t, upgrade())
+		role, err := world.Client.RbacV1().ClusterRoles().Get(ctx, rig.SidecarNamespace+":"+name+"-hacontroller", metav1.GetOptions{})
+		must(t, err)
+		if got := slices.ContainsFunc(role.Rules, func(r rbacv1.PolicyRule) bool { return slices.Contains(r.Verbs, "delete") }); got != want {
+			t.Errorf("%s, the rules are %v", when, role.Rules)
+		}
+	}
+	enforces := func() bool {
+		return slices.ContainsFunc(world.InstalledPods(), func(p *v1.Pod) bool { return slices.Contains(p.Spec.Containers[0].Args, "--failover-mode=enforce") })
+	}
+	world.MustAwait(ctx, t, "a pod enforces", enforces)
+	wantRight(true, "at the switch")
+	wantRight(true, "during the rollout")
+
+	must(t, world.Client.AppsV1().Deployments(rig.SidecarNamespace).Delete(ctx, name, metav1.DeleteOptions{}))
+	world.MustAwait(ctx, t, "no pod enforces", func() bool { return !enforces() })
+	attachments := world.Client.StorageV1().VolumeAttachments()
+	va, err := attachments.Create(ctx, &storagev1.VolumeAttachment{
+		ObjectMeta: metav1.ObjectMeta{Name: "recorded", Annotations: map[string]string{volume.AnnotationFenced: "{}"}},
+		Spec: storagev1.VolumeAttachmentSpec{
+			Attacher: "csi.example.com", NodeName: "node-1", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new("data")},
+		},
+	}, metav1.CreateOptions{})
+	must(t, err)
+	wantRight(true, "with a recorded move")
+
+	va.Annotations = nil
+	_, err = attachments.Update(ctx, va, metav1.UpdateOptions{})
+	must(t, err)
+	wantRight(false, "after the move")
+	// The power fence's taint removes pods too.
+	awaitDenied(ctx, t, world, clientOf(ctx, t, world, name), addTaint(v1.TaintNodeOutOfService, volume.PowerTaintValue("b2"), "NoExecute"))
 }

@@ -22,6 +22,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
+// appVersion is the default tag of ha-sidecar's image.
+const appVersion = "0.2.0"
+
+var digest = "sha256:" + strings.Repeat("0123456789abcdef", 4)
+
 // driver are the chart's required values.
 var driver = []string{"driver.name=csi.example.com", "driver.image.repository=csi-example-driver", "driver.image.tag=v1", "sidecar.image.repository=ha-sidecar"}
 
@@ -147,10 +152,13 @@ func container(t *testing.T, pod v1.PodSpec, name string) v1.Container {
 	return all[at]
 }
 
-// granted are the rules of all roles, by resource.
+// granted are the rules of all roles but those for the users of status, by resource.
 func granted(t *testing.T, objects []*unstructured.Unstructured) (rules []string) {
 	t.Helper()
 	for _, obj := range objects {
+		if strings.HasSuffix(obj.GetName(), "-status") {
+			continue
+		}
 		where := ""
 		if obj.GetKind() == "Role" {
 			where = " in " + obj.GetNamespace()

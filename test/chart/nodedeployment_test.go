@@ -20,6 +20,7 @@ func TestNodeDeploymentRendersADaemonSet(t *testing.T) {
 		"ClusterRoleBinding csi-example:csi-ha-sidecar-core", "ClusterRoleBinding csi-example:csi-ha-sidecar-provisioner",
 		"DaemonSet csi-ha-sidecar", "Role csi-ha-sidecar-capacity", "Role csi-ha-sidecar-journal",
 		"RoleBinding csi-ha-sidecar-capacity", "RoleBinding csi-ha-sidecar-journal", "ServiceAccount csi-ha-sidecar",
+		"ValidatingAdmissionPolicy csi-example-csi-ha-sidecar-configmaps", "ValidatingAdmissionPolicyBinding csi-example-csi-ha-sidecar-configmaps",
 	}
 	if diff := cmp.Diff(want, kinds(objects)); diff != "" {
 		t.Errorf("objects (-want +got):\n%s", diff)

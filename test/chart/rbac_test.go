@@ -16,17 +16,19 @@ import (
 )
 
 var (
-	// rightsRow is a row of the table in docs/rbac.md: for what, role, rights.
+	// rightsRow is a row of the table in docs/security.md: for what, role, rights.
 	rightsRow = regexp.MustCompile("(?m)^\\| [^|]+ \\| ([a-z-]+) \\| (`[^|]+) \\|$")
 	quoted    = regexp.MustCompile("`([^`]+)`")
 )
 
-// docs/rbac.md lists what each role of the chart grants.
+// docs/security.md lists what each role of the chart grants.
 func TestRightsAreDocumented(t *testing.T) {
 	t.Run("sidecar", func(t *testing.T) {
 		wantDocumented(t, "Roles", with("provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce", "failover.fence=network"))
 	})
-	t.Run("cluster", func(t *testing.T) { wantDocumented(t, "Roles with cluster.enabled", cluster(powerSecret)) })
+	t.Run("cluster", func(t *testing.T) {
+		wantDocumented(t, "Roles with cluster.enabled", cluster(powerSecret, "failover.mode=enforce"))
+	})
 }
 
 // wantDocumented compares the table below a heading with the roles that the values render.
@@ -34,7 +36,7 @@ func wantDocumented(t *testing.T, heading string, values []string) {
 	t.Helper()
 	root, err := rig.Root()
 	must(t, err)
-	page, err := os.ReadFile(filepath.Join(root, "docs", "rbac.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "security.md"))
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -69,7 +71,7 @@ func wantDocumented(t *testing.T, heading string, values []string) {
 		}
 	}
 	if diff := cmp.Diff(given, documented); diff != "" {
-		t.Errorf("rights by role (-chart +docs/rbac.md):\n%s", diff)
+		t.Errorf("rights by role (-chart +docs/security.md):\n%s", diff)
 	}
 }
 
@@ -88,10 +90,11 @@ func TestRolesOfTheNetworkFenceNeedThatFence(t *testing.T) {
 func TestClusterGetsOnlyTheRolesThatItsValuesUse(t *testing.T) {
 	rights := []string{"csidrivers.storage.k8s.io: list watch", "pods: delete", "configmaps in csi-example: create"}
 	for values, want := range map[string][]string{
-		powerSecret:                        rights,
-		"failover.mode=enforce":            rights[:2],
-		powerSecret + ",failover.mode=off": rights[:1],
-		powerSecret + ",rbac.create=false": nil,
+		powerSecret + ",failover.mode=enforce": rights,
+		powerSecret:                            {rights[0], rights[2]},
+		"failover.mode=enforce":                rights[:2],
+		powerSecret + ",failover.mode=off":     rights[:1],
+		powerSecret + ",rbac.create=false":     nil,
 	} {
 		all := granted(t, render(t, path(t), cluster(values)...))
 		if got := slices.DeleteFunc(slices.Clone(rights), func(r string) bool { return !slices.Contains(all, r) }); !slices.Equal(got, want) {
@@ -100,7 +103,50 @@ func TestClusterGetsOnlyTheRolesThatItsValuesUse(t *testing.T) {
 	}
 }
 
-// As docs/migrating.md states, our attacher needs two rules that external-attacher's roles lack: nodes
+func TestObserveMayNotRemovePods(t *testing.T) {
+	removal := []string{"pods/eviction: create", "pods/status: patch", "pods: delete", "volumeattachments.storage.k8s.io: patch delete"}
+	for values, want := range map[string][]string{
+		"failover.mode=observe":                          nil,
+		"failover.mode=enforce,rbac.finishMoves=false":   removal,
+		"rbac.finishMoves=true":                          removal,
+		"deployment.create=false":                        removal,
+		"deployment.create=false,rbac.finishMoves=false": nil,
+	} {
+		all := granted(t, render(t, path(t), with(values)...))
+		got := slices.DeleteFunc(slices.Clone(removal), func(r string) bool { return !slices.Contains(all, r) })
+		if !slices.Equal(got, want) || !slices.Contains(all, "nodes: patch") {
+			t.Errorf("with %s it has %q, want %q of the rights to remove pods, and the right to release holds", values, all, want)
+		}
+	}
+}
+
+// The policies limit only what the chart grants, and by default only an account of its own.
+func TestWhichPoliciesAreCreated(t *testing.T) {
+	const vendors = "serviceAccount.create=false,serviceAccount.name=vendor"
+	for _, c := range []struct{ values, want []string }{
+		{with(), []string{"configmaps", "nodes"}},
+		{with("failover.mode=off"), []string{"configmaps"}},
+		{with("sidecar.controllers={*,-provisioner}"), []string{"nodes"}},
+		{with("sidecar.controllers={*,-provisioner}", "failover.fence=network"), []string{"configmaps", "nodes"}},
+		{with(vendors), nil},
+		{with(vendors, "rbac.admissionPolicy=true"), []string{"configmaps", "nodes"}},
+		{with("rbac.create=false"), nil},
+		{cluster(), []string{"node-monitor", "nodes"}},
+		{cluster(powerSecret, "rbac.admissionPolicy=false"), []string{"node-monitor"}},
+	} {
+		var got []string
+		for _, object := range kinds(render(t, path(t), c.values...)) {
+			if name, ok := strings.CutPrefix(object, "ValidatingAdmissionPolicy csi-example-csi-ha-sidecar-"); ok {
+				got = append(got, name)
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("with %v there are the policies %q, want %q", c.values, got, c.want)
+		}
+	}
+}
+
+// Our attacher needs two rules that external-attacher's roles lack: nodes
 // and, optionally, events.
 func TestPermissionsBeyondExternalAttacher(t *testing.T) {
 	had := []string{

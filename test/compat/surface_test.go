@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -155,6 +156,25 @@ func chartValuesStay(t *testing.T, last release) {
 	}
 }
 
+func TestReusedValuesRender(t *testing.T) { forEachRelease(t, 0, reusedValuesRender) }
+
+// helm upgrade --reuse-values replaces the chart's values by the release's, which lack all newer keys.
+func reusedValuesRender(t *testing.T, last release) {
+	chart := t.TempDir()
+	rig.Must(t, os.CopyFS(chart, os.DirFS(filepath.Join(root(t), rig.Current.Chart))))
+	values, err := os.ReadFile(filepath.Join(root(t), last.Chart, "values.yaml"))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(filepath.Join(chart, "values.yaml"), values, 0o600))
+	for _, set := range []string{"failover.mode=observe", "failover.mode=enforce", "provisioner.nodeDeployment.enabled=true"} {
+		set += ",sidecar.image.repository=ha-sidecar,driver.name=csi.example.com,driver.image.repository=driver,driver.image.tag=v1"
+		reused := output(t, root(t), "helm", "template", "csi", chart, "--set", set)
+		merged := output(t, root(t), "helm", "template", "csi", rig.Current.Chart, "--values", filepath.Join(last.Chart, "values.yaml"), "--set", set)
+		if diff := cmp.Diff(merged, reused); diff != "" {
+			t.Errorf("with %s (-with the new defaults +without them):\n%s", set, diff)
+		}
+	}
+}
+
 var (
 	eventRow   = regexp.MustCompile(`(?m)^\| ([A-Z][A-Za-z]+(?:, [A-Z][A-Za-z]+)*) \|`)
 	metricName = regexp.MustCompile(`\b(?:ha_sidecar|csi_sidecar|controller_persistent|csistoragecapacities)_[a-z_]*[a-z]`)
@@ -165,7 +185,7 @@ func named(t *testing.T, root string) map[string]bool {
 	t.Helper()
 	var page []byte
 	// The first release has all of them in operations.md.
-	for _, file := range []string{"operations.md", "events.md", "metrics.md", "objects.md"} {
+	for _, file := range []string{"operations.md", "events.md", "metrics.md", "objects.md", "security.md"} {
 		content, err := os.ReadFile(filepath.Join(root, "docs", file))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 // Runs with the default settings, and then with only the mode and the fence set.
 func TestDefaults(t *testing.T) {
 	t.Parallel()
-	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1})
+	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1, Values: []string{"rbac.finishMoves=true"}}) // the chart does not see the later flag
 	db := w.startDatabase(testContext(t), t, "defaults", "node-1")
 	db.keepsHold = true // for 10 minutes (--suspect-for)
 	seen := func(want bool) func() bool {

@@ -216,7 +216,7 @@ func (w *world) otherVolume(ctx context.Context, t *testing.T, name string) {
 // move is announced, until another replica frees a node.
 func TestUnschedulableReplicaIsNotMoved(t *testing.T) {
 	t.Parallel()
-	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1, Values: quickValues, SidecarArgs: quickArgs})
+	w := ownWorld(t, rig.Config{Nodes: 3, Replicas: 1, Values: append([]string{"rbac.finishMoves=true"}, quickValues...), SidecarArgs: quickArgs})
 	setup := testContext(t)
 	apart := func(p *v1.PodTemplateSpec) {
 		p.Labels["cluster"] = "db"

@@ -23,6 +23,9 @@ deployment:
   # chart that includes the container in its own pod.
   create: true
 
+# -- Name of the Deployment, and prefix of the other objects' names. Empty: from the release's name.
+fullnameOverride: ""
+
 # -- Controller pods. One leads, the others stand by with warm caches. Ignored with
 # provisioner.nodeDeployment.
 replicas: 2
@@ -30,17 +33,23 @@ replicas: 2
 driver:
   # -- The driver's name, as its GetPluginInfo returns it. Leases are named after it.
   name: ""
-  # -- Required, with a tag or a digest, unless deployment.create=false.
+  # -- Required, with a tag or a digest, unless deployment.create=false. As for every image here, the
+  # repository may end in the tag or the digest.
   image:
     repository: ""
     tag: ""
     # -- "sha256:..."; overrides the tag.
     digest: ""
     pullPolicy: IfNotPresent
+  # -- Replaces the image's entrypoint.
+  command: []
   # -- Arguments of the driver's container. $(CSI_ENDPOINT) is the socket's URL. With
   # provisioner.nodeDeployment, $(NODE_NAME) is the node's name.
   args: ["--endpoint=$(CSI_ENDPOINT)"]
   env: []
+  envFrom: []
+  # -- Give a port by its number. For a probe of the socket, add livenessprobe to extraContainers.
+  livenessProbe: {}
   volumeMounts: []
   # -- File name of the driver's socket in socketVolume. ha-sidecar mounts that volume at /run/csi;
   # other containers may mount it anywhere.
@@ -74,7 +83,7 @@ driver:
 
 sidecar:
   image:
-    # -- Required: where you have pushed the image. There is no published one.
+    # -- Required: the image in your registry.
     repository: ""
     # -- Empty: the chart's appVersion.
     tag: ""
@@ -84,11 +93,11 @@ sidecar:
   controllers: ["*"]
   timeout: 15s
   workerThreads: 10
-  # -- Port of /healthz, /readyz and /metrics.
+  # -- Port of /healthz, /readyz, /metrics and "kubectl ha-sidecar status".
   httpPort: 8080
   # -- klog verbosity.
   verbosity: 2
-  # -- Extra flags. They override the flags that other values set.
+  # -- Extra flags, as --flag=value. They override the flags that other values set.
   extraArgs: []
   # -- Extra environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT for traces.
   env: []
@@ -112,7 +121,7 @@ provisioner:
   # the Deployment, -1 none. null: 2, or with nodeDeployment 0, so that a removed node's objects are
   # deleted.
   capacityOwnerLevel: null
-  # For drivers whose volumes are on one node: see docs/node-deployment.md.
+  # For drivers whose volumes are on one node: see docs/provisioning.md.
   nodeDeployment:
     # -- Run only the provisioner, in a DaemonSet instead of the Deployment. driver is then the node
     # plugin, and must also serve the Controller service.
@@ -138,7 +147,7 @@ provisioner:
       seccompProfile: {type: RuntimeDefault}
 
 failover:
-  # -- "off" (in quotes, or YAML reads false), observe (report what would be done) or enforce.
+  # -- off, observe (report what would be done) or enforce.
   mode: observe
   # -- Which pods may move. all: those that have not opted out. opt-in: only those whose claim, StatefulSet,
   # namespace or pod has ha-sidecar.io/failover=enabled.
@@ -148,7 +157,7 @@ failover:
   # rbac.secretNamespaces.
   fence: none
   # -- For fence=network, where the storage sees the nodes, unless kubernetes-csi-addons publishes that:
-  # [InternalIP], or entries such as node-1=10.9.0.1. See docs/network-fence.md.
+  # [InternalIP], or entries such as node-1=10.9.0.1. See docs/fences.md.
   fenceAddresses: []
   # -- When a node counts as failed. notready: when Kubernetes marks it so, after about 50 s. lease:
   # when it has not renewed its Lease for about 22 s; needs a fence.
@@ -209,8 +218,12 @@ monitoring:
     enabled: false
     # -- Labels by which your Prometheus selects it, such as {release: kube-prometheus-stack}.
     labels: {}
-    # -- Time between scrapes.
-    interval: 30s
+    # -- Time between scrapes. Empty: Prometheus' own.
+    interval: ""
+    # -- Labels of the pods that have the ha-sidecar container. Required with deployment.create=false.
+    selector: {}
+    # -- Labels of the pods that have the node monitor. Required with nodeMonitor.createDaemonSet=false.
+    nodeMonitorSelector: {}
   prometheusRule:
     # -- Create a PrometheusRule with the alerts. Needs the Prometheus Operator's CRDs.
     enabled: false
@@ -245,6 +258,13 @@ rbac:
   # -- Namespaces in which the provisioner, the attacher and the network fence may read the secrets that
   # StorageClasses and PersistentVolumes name. ["*"] is every namespace.
   secretNamespaces: []
+  # -- Whether observe mode may evict and delete pods and VolumeAttachments, to finish a move that enforce
+  # has begun. null: while helm upgrade finds such a move or a pod that enforces, and always with
+  # deployment.create=false. Set true to leave enforce with helm template or Argo CD, which find nothing.
+  finishMoves: null
+  # -- Limit the ServiceAccount to ha-sidecar's own keys on Nodes and its own ConfigMaps. Set false if the
+  # driver writes others with this account. null: only with serviceAccount.create.
+  admissionPolicy: null
 
 imagePullSecrets: []
 nodeSelector: {}
@@ -257,13 +277,15 @@ priorityClassName: null
 # host port.
 hostNetwork: false
 # -- Serve HTTP of ha-sidecar and the node monitor only on the pod's IP address, for pods that share a
-# network. This breaks kubectl port-forward, which the /debug pages need.
+# network. This breaks port-forwarding, which "kubectl ha-sidecar status" and the /debug pages need.
 listenOnPodIP: false
 # -- Empty: ClusterFirstWithHostNet with hostNetwork, else the cluster's default.
 dnsPolicy: ""
 # -- At least 10 s more than --drain-timeout (20s unless set in sidecar.extraArgs).
 terminationGracePeriodSeconds: 40
 podAnnotations: {}
+# -- Extra labels of the Deployment's or DaemonSet's pods, not the node monitor's.
+podLabels: {}
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -272,6 +294,8 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 # -- Extra volumes of the pod, for driver.volumeMounts or cluster.volumeMounts.
 volumes: []
+# -- Containers that run before the driver starts.
+initContainers: []
 # -- Extra containers, such as node-driver-registrar. The driver's socket is in the volume
 # driver.socketVolume.
 extraContainers: []

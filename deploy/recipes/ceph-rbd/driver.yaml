@@ -6,14 +6,16 @@ provisioner:
   # root owns the driver's sockets.
   podSecurityContext: {runAsUser: 0}
   attacher:
-    image: {repository: registry.example.com/ha-sidecar, tag: 0.1.0}
+    image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}
     # The chart adds the dashes.
     extraArgs:
       - controllers=*,-provisioner
+      # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
       - failover-mode=observe
-      # Before you enforce, check which addresses are blocked: docs/network-fence.md.
+      # Before you enforce, check which addresses are blocked: docs/fences.md.
       - fence=network
       - csi-addons-address=/csi/csi-addons.sock
+      # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
       - http-endpoint=:8090
     resources:
       requests: {cpu: 10m, memory: 96Mi}

@@ -4,10 +4,14 @@ deployment: {create: false}
 serviceAccount: {create: false, name: ceph-csi-rbd-provisioner}
 driver: {name: rbd.csi.ceph.com}
 sidecar:
-  image: {repository: registry.example.com/ha-sidecar, tag: 0.1.0}
+  image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}
   controllers: ["*", -provisioner]
+  # As in driver.yaml, for monitoring.podMonitor.
+  httpPort: 8090
 nodeMonitor: {enabled: true}
 failover: {fence: network}
 rbac:
   # Where the StorageClass's controller-expand secret is. The fence uses that Ceph user.
   secretNamespaces: [ceph-csi-rbd]
+  # No right to delete pods. Remove this line, and upgrade, before you enforce in driver.yaml.
+  finishMoves: false

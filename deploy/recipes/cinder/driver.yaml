@@ -2,11 +2,13 @@
 # The chart's node plugin already tolerates all taints.
 csi:
   attacher:
-    image: {repository: registry.example.com/ha-sidecar, tag: 0.1.0}
+    image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}
     # The chart takes these as text. Helm warns that its default is a table, and uses the text.
     extraArgs: |
       - --controllers=*,-provisioner
+      # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
       - --failover-mode=observe
+      # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
       - --http-endpoint=:8090
     resources:
       requests: {cpu: 10m, memory: 96Mi}

@@ -7,11 +7,13 @@ controller:
   externalAttacher: {enabled: false}
   extraContainers:
     - name: ha-sidecar
-      image: registry.example.com/ha-sidecar:0.1.0
+      image: registry.example.com/ha-sidecar:0.2.0
       args:
         - --csi-address=/csi-data/csi.sock
         - --controllers=*,-provisioner
+        # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
         - --failover-mode=observe
+        # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
         - --http-endpoint=:8090
       livenessProbe:
         httpGet: {path: /livez, port: 8090}

@@ -5,6 +5,11 @@ deployment: {create: false}
 serviceAccount: {create: false, name: democratic-csi-controller-sa}
 driver: {name: org.democratic-csi.iscsi}
 sidecar:
-  image: {repository: registry.example.com/ha-sidecar, tag: 0.1.0}
+  image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}
   controllers: ["*", -provisioner]
+  # As in driver.yaml, for monitoring.podMonitor.
+  httpPort: 8090
 nodeMonitor: {enabled: true}
+rbac:
+  # No right to delete pods. Remove this line, and upgrade, before you enforce in driver.yaml.
+  finishMoves: false

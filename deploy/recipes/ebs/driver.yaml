@@ -3,10 +3,12 @@
 sidecars:
   attacher:
     # The chart puts image.containerRegistry, if you set that, in front of the repository.
-    image: {repository: registry.example.com/ha-sidecar, tag: 0.1.0}
+    image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}
     additionalArgs:
       - --controllers=*,-provisioner
+      # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
       - --failover-mode=observe
+      # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
       - --http-endpoint=:3303
     # Replaces the chart's limit of 256Mi, which is too low for a large cluster.
     resources:

@@ -5,11 +5,13 @@ replicaCount: 2
 serviceAccount: {name: proxmox-csi-plugin}
 controller:
   attacher:
-    image: {repository: registry.example.com/ha-sidecar, tag: 0.1.0}
+    image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}
     args:
       - --default-fstype=ext4
       - --controllers=*,-provisioner
+      # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
       - --failover-mode=observe
+      # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
       - --http-endpoint=:8090
     resources:
       requests: {cpu: 10m, memory: 96Mi}

@@ -16,8 +16,8 @@ helm upgrade --reuse-values from a chart that had none. */}}
 
 {{/* The image of the Deployment as YAML: sidecar.image, with what cluster.power.image sets. */}}
 {{- define "ha-sidecar.clusterImage" -}}
-{{- $image := deepCopy .Values.sidecar.image -}}
-{{- $power := (.Values.cluster.power).image | default dict -}}
+{{- $image := include "ha-sidecar.imageParts" (dict "image" .Values.sidecar.image "name" "sidecar.image") | fromYaml -}}
+{{- $power := include "ha-sidecar.imageParts" (dict "image" (.Values.cluster.power).image "name" "cluster.power.image") | fromYaml -}}
 {{- if or $power.repository $power.tag -}}
 {{- /* That digest is of another image. */ -}}
 {{- $_ := unset $image "digest" -}}

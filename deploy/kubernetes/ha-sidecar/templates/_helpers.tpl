@@ -1,5 +1,7 @@
 {{- define "ha-sidecar.fullname" -}}
-{{- if contains .Chart.Name .Release.Name -}}
+{{- if .Values.fullnameOverride -}}
+{{- .Values.fullnameOverride -}}
+{{- else if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 52 | trimSuffix "-" -}}
 {{- else -}}
 {{- printf "%s-%s" .Release.Name .Chart.Name | trunc 52 | trimSuffix "-" -}}
@@ -51,16 +53,70 @@ releases of the same name do not collide. */}}
 {{- default (include "ha-sidecar.fullname" $self) $self.Values.serviceAccount.name -}}
 {{- end -}}
 
-{{/* .image as repository@digest or repository:tag. .tag is the default tag, and .name the path of
-the values for error messages. */}}
+{{/* .image as YAML, with a tag or digest at the end of its repository moved to those fields. .name is
+the path of the values, for error messages. */}}
+{{- define "ha-sidecar.imageParts" -}}
+{{- $image := deepCopy (.image | default dict) -}}
+{{- $whole := $image.repository | default "" | trim -}}
+{{- $digest := regexFind "@.*$" $whole -}}
+{{- $tag := regexFind ":[^/:]*$" (trimSuffix $digest $whole) -}}
+{{- if or (contains "://" $whole) (hasSuffix ":" $whole) (regexMatch `\s` $whole) (not (regexMatch "^(@sha256:[a-f0-9]{64})?$" $digest)) -}}
+{{- fail (printf "%s.repository=%s is no image: write it like registry.example.com/name or registry.example.com/name:1.2.3" .name $whole) -}}
+{{- end -}}
+{{- if or (and (or $tag $digest) $image.tag (ne $tag (printf ":%s" $image.tag))) (and $digest $image.digest (ne $digest (printf "@%s" $image.digest))) -}}
+{{- fail (printf "%s.repository=%s names one version, and %s.tag or digest another: remove one of them" .name $whole .name) -}}
+{{- end -}}
+{{- $parts := dict "repository" (trimSuffix (print $tag $digest) $whole) "tag" (trimPrefix ":" $tag) "digest" (trimPrefix "@" $digest) -}}
+{{- range $key, $value := $parts }}{{ if $value }}{{ $_ := set $image $key $value }}{{ end }}{{ end -}}
+{{- toYaml $image -}}
+{{- end -}}
+
+{{/* .image as repository@digest or repository:tag. .tag is the default tag. */}}
 {{- define "ha-sidecar.image" -}}
-{{- $repository := required (printf "%s.repository is required" .name) .image.repository -}}
-{{- if .image.digest -}}
-{{- printf "%s@%s" $repository .image.digest -}}
+{{- $image := include "ha-sidecar.imageParts" . | fromYaml -}}
+{{- $repository := required (printf "%s.repository is required" .name) $image.repository -}}
+{{- if $image.digest -}}
+{{- printf "%s@%s" $repository $image.digest -}}
 {{- else -}}
-{{- $tag := default .tag .image.tag -}}
+{{- $tag := default .tag $image.tag -}}
 {{- printf "%s:%s" $repository (required (printf "%s.tag or %s.digest is required" .name .name) $tag) -}}
 {{- end -}}
+{{- end -}}
+
+{{/* failover.mode. YAML reads off without quotes as false. */}}
+{{- define "ha-sidecar.mode" -}}
+{{- .Values.failover.mode | default "off" -}}
+{{- end -}}
+
+{{/* A number or a percentage. Helm would print a million from a file as 1e+06. */}}
+{{- define "ha-sidecar.intOrString" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else }}{{ int64 . }}{{ end -}}
+{{- end -}}
+
+{{/* A list of arguments as JSON, with each pair "--flag", "value" joined to "--flag=value". */}}
+{{- define "ha-sidecar.joinedArgs" -}}
+{{- $joined := list -}}
+{{- range . -}}
+{{- if and $joined (regexMatch "^--?[a-zA-Z][^=]*$" (last $joined)) (not (regexMatch "^--?[a-zA-Z]" .)) -}}
+{{- $joined = append (initial $joined) (printf "%s=%s" (last $joined) .) -}}
+{{- else -}}
+{{- $joined = append $joined . -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $joined -}}
+{{- end -}}
+
+{{/* The value of the flag that matches .name in sidecar.extraArgs, or .default. */}}
+{{- define "ha-sidecar.flag" -}}
+{{- $value := .default -}}
+{{- range include "ha-sidecar.joinedArgs" .root.Values.sidecar.extraArgs | fromJsonArray -}}
+{{- if regexMatch (printf "^--?%s=" $.name) . }}{{ $value = regexReplaceAll "^[^=]+=" . "" }}{{ end -}}
+{{- end -}}
+{{- $value -}}
+{{- end -}}
+
+{{- define "ha-sidecar.drainTimeout" -}}
+{{- include "ha-sidecar.flag" (dict "root" . "name" "drain[-_]timeout" "default" "20s") -}}
 {{- end -}}
 
 {{/* The name in the Lease, the hold and the node's report. With cluster.enabled, all drivers share one. */}}
@@ -203,8 +259,8 @@ volumeMounts:
 - --csi-address={{ include "ha-sidecar.socket" . }}
 - --controllers={{ join "," .Values.sidecar.controllers }}
 - --timeout={{ .Values.sidecar.timeout }}
-- --worker-threads={{ .Values.sidecar.workerThreads }}
-- --provisioner-worker-threads={{ .Values.provisioner.workerThreads }}
+- --worker-threads={{ int64 .Values.sidecar.workerThreads }}
+- --provisioner-worker-threads={{ int64 .Values.provisioner.workerThreads }}
 - --extra-create-metadata={{ .Values.provisioner.extraCreateMetadata }}
 {{- if .Values.provisioner.capacity }}
 - --enable-capacity
@@ -230,7 +286,7 @@ volumeMounts:
 {{/* The flags of failover, health and leader election. Some need a driver. */}}
 {{- define "ha-sidecar.leaderArgs" -}}
 {{- $driver := not (include "ha-sidecar.cluster" .) -}}
-- --failover-mode={{ .Values.failover.mode }}
+- --failover-mode={{ include "ha-sidecar.mode" . }}
 {{- if ne (.Values.failover.scope | default "all") "all" }}
 - --failover-scope={{ .Values.failover.scope }}
 {{- end }}
@@ -242,76 +298,22 @@ volumeMounts:
 {{- with .Values.driver.addonsSocketName }}
 - --csi-addons-address=/run/csi/{{ . }}
 {{- end }}
-- --node-failure={{ .Values.failover.nodeFailure }}
+- --node-failure={{ .Values.failover.nodeFailure | default "notready" }}
 {{- end }}
 {{- if ne (.Values.failover.trustShutdownTaint | default "auto") "auto" }}
 - --trust-shutdown-taint={{ .Values.failover.trustShutdownTaint }}
 {{- end }}
-- --max-failing-nodes={{ .Values.failover.maxFailingNodes }}
-- --moves-per-minute={{ .Values.failover.movesPerMinute }}
+- --max-failing-nodes={{ include "ha-sidecar.intOrString" .Values.failover.maxFailingNodes }}
+- --moves-per-minute={{ int64 .Values.failover.movesPerMinute }}
 - --evict-deadline={{ .Values.failover.evictDeadline }}
 - --evict-grace-max={{ .Values.failover.evictGraceMax }}
 - --hold-off={{ .Values.failover.holdOff }}
 - --health-interval={{ .Values.health.interval }}
 {{- if $driver }}
-- --health-confirmations={{ .Values.health.confirmations }}
+- --health-confirmations={{ int64 .Values.health.confirmations }}
 {{- end }}
 - --health-confirm-after={{ .Values.health.confirmAfter }}
 - --leader-election-lease-duration={{ .Values.leaderElection.leaseDuration }}
 - --leader-election-renew-deadline={{ .Values.leaderElection.renewDeadline }}
 - --leader-election-retry-period={{ .Values.leaderElection.retryPeriod }}
-{{- end -}}
-
-{{- define "ha-sidecar.clusterRoleHead" -}}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
-{{- end -}}
-
-{{/* Binds the ClusterRole .part to the ServiceAccount. */}}
-{{- define "ha-sidecar.clusterRoleBinding" -}}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
-  name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
-subjects:
-  {{- include "ha-sidecar.subject" .root | nindent 2 }}
-{{- end -}}
-
-{{- define "ha-sidecar.subject" -}}
-- kind: ServiceAccount
-  name: {{ include "ha-sidecar.serviceAccountName" . }}
-  namespace: {{ .Release.Namespace }}
-{{- end -}}
-
-{{/* The name of the Role .part in .namespace. */}}
-{{- define "ha-sidecar.roleName" -}}
-{{- $name := ternary "ha-sidecar.fullname" "ha-sidecar.sharedName" (eq .namespace .root.Release.Namespace) -}}
-{{- printf "%s-%s" (include $name .root) .part -}}
-{{- end -}}
-
-{{/* Binds the Role .part in .namespace to the ServiceAccount. */}}
-{{- define "ha-sidecar.roleBinding" -}}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: {{ include "ha-sidecar.roleName" . }}
-  namespace: {{ .namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" .root | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: {{ include "ha-sidecar.roleName" . }}
-subjects:
-  {{- include "ha-sidecar.subject" .root | nindent 2 }}
 {{- end -}}

@@ -1,6 +1,6 @@
 {{/* "true" if the node monitor runs. Without a driver to ask, nothing else finds a failed volume. */}}
 {{- define "ha-sidecar.nodeMonitorEnabled" -}}
-{{- if kindIs "invalid" .Values.nodeMonitor.enabled -}}
+{{- if kindIs "invalid" (.Values.nodeMonitor).enabled -}}
 {{- include "ha-sidecar.cluster" . -}}
 {{- else if .Values.nodeMonitor.enabled -}}
 true

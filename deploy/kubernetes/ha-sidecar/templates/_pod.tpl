@@ -11,6 +11,10 @@ system-cluster-critical
 name: driver
 image: {{ include "ha-sidecar.image" (dict "image" .Values.driver.image "tag" "" "name" "driver.image") }}
 imagePullPolicy: {{ .Values.driver.image.pullPolicy }}
+{{- with .Values.driver.command }}
+command:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 args:
   {{- toYaml .Values.driver.args | nindent 2 }}
 env:
@@ -22,6 +26,14 @@ env:
   {{- with .Values.driver.env }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
+{{- with .Values.driver.envFrom }}
+envFrom:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.driver.livenessProbe }}
+livenessProbe:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 resources:
   {{- toYaml .Values.driver.resources | nindent 2 }}
 securityContext:
@@ -41,23 +53,24 @@ cluster.enabled ha-sidecar alone. */}}
 metadata:
   labels:
     {{- include "ha-sidecar.labels" . | nindent 4 }}
-  {{- with .Values.podAnnotations }}
-  annotations:
+    {{- with .Values.podLabels }}
     {{- toYaml . | nindent 4 }}
-  {{- end }}
+    {{- end }}
+  annotations:
+    {{- merge (dict) (.Values.podAnnotations | default dict) (dict "kubectl.kubernetes.io/default-container" "ha-sidecar") | toYaml | nindent 4 }}
 spec:
   serviceAccountName: {{ include "ha-sidecar.serviceAccountName" . }}
   {{- if not $cluster }}
   # At least --drain-timeout, plus 10s to shut down.
   {{- end }}
-  terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+  terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
   {{- with include "ha-sidecar.priorityClassName" . }}
   priorityClassName: {{ . }}
   {{- end }}
   {{- if .Values.hostNetwork }}
   hostNetwork: true
   {{- end }}
-  {{- with .Values.dnsPolicy | default (ternary "ClusterFirstWithHostNet" "" .Values.hostNetwork) }}
+  {{- with .Values.dnsPolicy | default (and .Values.hostNetwork "ClusterFirstWithHostNet") }}
   dnsPolicy: {{ . }}
   {{- end }}
   {{- with .Values.imagePullSecrets }}
@@ -101,11 +114,16 @@ spec:
   {{- end }}
   {{- /* The value is missing if it was left blank, and after helm upgrade --reuse-values. */}}
   {{- $nativeSidecar := ne (toString .Values.driver.nativeSidecar) "false" }}
-  {{- if and $nativeSidecar (not $cluster) }}
-  # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
+  {{- if or .Values.initContainers (and $nativeSidecar (not $cluster)) }}
   initContainers:
+    {{- with .Values.initContainers }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    {{- if and $nativeSidecar (not $cluster) }}
+    # The kubelet stops the driver only after ha-sidecar has finished its calls and exited.
     - restartPolicy: Always
       {{- include "ha-sidecar.driverContainer" . | nindent 6 }}
+    {{- end }}
   {{- end }}
   containers:
     {{- if not $nativeSidecar }}

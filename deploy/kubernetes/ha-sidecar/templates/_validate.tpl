@@ -14,6 +14,7 @@ better than a container that does not start and attaches nothing. */}}
 {{- include "ha-sidecar.validateDurations" . -}}
 {{- include "ha-sidecar.validateElection" . -}}
 {{- include "ha-sidecar.validateDrain" . -}}
+{{- if .Values.deployment.create }}{{ include "ha-sidecar.validatePod" . }}{{ end -}}
 {{- if and .Values.driver.addonsSocketName (ne .Values.failover.fence "network") -}}
 {{- fail "driver.addonsSocketName needs failover.fence=network: set that, or leave the name empty" -}}
 {{- end -}}
@@ -27,8 +28,8 @@ better than a container that does not start and attaches nothing. */}}
 {{- fail (printf "failover.fenceAddresses has %q: write InternalIP, or one NODE=ADDRESS in each entry, such as node-1=10.9.0.1 or node-1=fd00::1" .) -}}
 {{- end -}}
 {{- end -}}
-{{- with .Values.nodeMonitor -}}
-{{- if and (include "ha-sidecar.nodeMonitorEnabled" $) (not .createDaemonSet) (not .serviceAccountName) -}}
+{{- with and (include "ha-sidecar.nodeMonitorEnabled" .) .Values.nodeMonitor -}}
+{{- if and (not .createDaemonSet) (not .serviceAccountName) -}}
 {{- fail "nodeMonitor.createDaemonSet=false needs nodeMonitor.serviceAccountName: the account of the pods that have the node monitor" -}}
 {{- end -}}
 {{- if lt (min (include "ha-sidecar.milliseconds" .interval | int64) (include "ha-sidecar.milliseconds" .timeout | int64)) 1000 -}}
@@ -46,10 +47,7 @@ better than a container that does not start and attaches nothing. */}}
 {{/* The grace period must cover the drain and the shutdown after it. */}}
 {{- define "ha-sidecar.validateDrain" -}}
 {{- if and .Values.deployment.create (not (include "ha-sidecar.cluster" .)) -}}
-{{- $drain := "20s" -}}
-{{- range .Values.sidecar.extraArgs -}}
-{{- if regexMatch "^--?drain[-_]timeout=" . }}{{ $drain = regexReplaceAll "^[^=]+=" . "" }}{{ end -}}
-{{- end -}}
+{{- $drain := include "ha-sidecar.drainTimeout" . -}}
 {{- $least := add 10 (div (add 999 (include "ha-sidecar.milliseconds" $drain | int64)) 1000) -}}
 {{- if lt (int64 .Values.terminationGracePeriodSeconds) $least -}}
 {{- fail (printf "terminationGracePeriodSeconds=%v: at least %d, 10 more than --drain-timeout=%s, or the process is killed in the middle of a call to the driver" .Values.terminationGracePeriodSeconds $least $drain) -}}
@@ -74,7 +72,7 @@ better than a container that does not start and attaches nothing. */}}
 {{- fail (printf "failover.maxFailingNodes=%s: must be less than half, since the other nodes have to run the pods; or 100%% for no limit" .) -}}
 {{- end -}}
 {{- end -}}
-{{- if and (eq .Values.failover.mode "enforce") (not (include "ha-sidecar.cluster" .)) (not (and $health $failover $attacher)) -}}
+{{- if and (eq (include "ha-sidecar.mode" .) "enforce") (not (include "ha-sidecar.cluster" .)) (not (and $health $failover $attacher)) -}}
 {{- fail "failover.mode=enforce needs health, failover and attacher in sidecar.controllers" -}}
 {{- end -}}
 {{- end -}}
@@ -89,7 +87,7 @@ better than a container that does not start and attaches nothing. */}}
 {{- if not (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) -}}
 {{- fail "sidecar.controllers runs nothing with provisioner.nodeDeployment, which runs only the provisioner: add provisioner" -}}
 {{- end -}}
-{{- if eq .Values.failover.mode "enforce" -}}
+{{- if eq (include "ha-sidecar.mode" .) "enforce" -}}
 {{- fail "failover.mode=enforce with provisioner.nodeDeployment: pods are moved by one ha-sidecar for the cluster: set it in a second release with --set 'sidecar.controllers={*,-provisioner}'" -}}
 {{- end -}}
 {{- if gt (include "ha-sidecar.capacityOwnerLevel" . | int) 1 -}}
@@ -105,8 +103,8 @@ other flag, extraArgs overrides the chart. */}}
 {{- $clusterValues := dict "drivers" "cluster.drivers" "power-config" "cluster.power.secretName" -}}
 {{- $sidecarFlags := list "csi-address" "csi-addons-address" "controllers" "fence" "fence-addresses" "node-failure" "node-deployment" "enable-capacity" "capacity-ownerref-level" "timeout" "drain-timeout" "health-confirmations" "leader-election" -}}
 {{- $refused := list -}}
-{{- range $arg := .Values.sidecar.extraArgs -}}
-{{- $flag := regexFind "^--?[^=]+" $arg | trimAll "-" | replace "_" "-" -}}
+{{- range $arg := include "ha-sidecar.joinedArgs" .Values.sidecar.extraArgs | fromJsonArray -}}
+{{- $flag := regexFind `^--?[^=\s]+` $arg | trimAll "-" | replace "_" "-" -}}
 {{- $off := regexMatch "=(0|f|F|false|False|FALSE)$" $arg -}}
 {{- if and $cluster (has $flag $sidecarFlags) -}}
 {{- $refused = append $refused (printf "remove --%s: with cluster.enabled=true there is no such flag" $flag) -}}
@@ -114,12 +112,14 @@ other flag, extraArgs overrides the chart. */}}
 {{- $refused = append $refused (printf "set %s instead of --%s" (get $clusterValues $flag) $flag) -}}
 {{- else if hasKey $values $flag -}}
 {{- $refused = append $refused (printf "set %s instead of --%s" (get $values $flag) $flag) -}}
+{{- else if or (not (regexMatch `^--?[a-zA-Z][^=\s]*(=|$)` $arg)) (regexMatch `\s--[a-z]` $arg) -}}
+{{- $refused = append $refused (printf "write one --flag=value in each entry, not %q" $arg) -}}
 {{- else if and (eq $flag "leader-election-namespace") $.Values.rbac.create -}}
 {{- $refused = append $refused "remove --leader-election-namespace and install the release in the namespace that you want: the roles for the leases and the journal are created there" -}}
 {{- else if and (eq $flag "leader-election") $.Values.provisioner.nodeDeployment.enabled (not $off) -}}
 {{- $refused = append $refused "remove --leader-election: with provisioner.nodeDeployment every node's Pod acts, so there is no leader" -}}
 {{- else if and (eq $flag "leader-election") $off (not $.Values.provisioner.nodeDeployment.enabled) -}}
-{{- if eq $.Values.failover.mode "enforce" -}}
+{{- if eq (include "ha-sidecar.mode" $) "enforce" -}}
 {{- $refused = append $refused "--leader-election=false with failover.mode=enforce: two processes could act at once" -}}
 {{- else if and $.Values.deployment.create (gt (int $.Values.replicas) 1) -}}
 {{- $refused = append $refused "--leader-election=false needs replicas=1: two processes would attach at once" -}}

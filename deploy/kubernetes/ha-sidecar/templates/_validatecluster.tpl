@@ -8,8 +8,11 @@ read values.yaml, so only these defaults show which of them the user has set. */
     driver.image.tag: ""
     driver.image.digest: ""
     driver.image.pullPolicy: IfNotPresent
+    driver.command: []
     driver.args: ["--endpoint=$(CSI_ENDPOINT)"]
     driver.env: []
+    driver.envFrom: []
+    driver.livenessProbe: {}
     driver.volumeMounts: []
     driver.socketName: socket
     driver.addonsSocketName: ""
@@ -54,9 +57,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
 {{- range $group := include "ha-sidecar.sidecarValues" . | fromYamlArray -}}
 {{- $set := list -}}
 {{- range $name, $default := $group.defaults -}}
-{{- $value := $.Values -}}
-{{- range splitList "." $name }}{{ $value = index ($value | default dict) . }}{{ end -}}
-{{- if not (has (toJson $value) (list "null" (toJson $default))) }}{{ $set = append $set $name }}{{ end -}}
+{{- if not (has (include "ha-sidecar.valueAt" (dict "root" $ "name" $name)) (list "null" (toJson $default))) }}{{ $set = append $set $name }}{{ end -}}
 {{- end -}}
 {{- with $set }}{{ $refused = append $refused (printf "Remove %s: %s." (join ", " .) $group.remedy) }}{{ end -}}
 {{- end -}}

@@ -10,7 +10,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      maxUnavailable: {{ .Values.provisioner.nodeDeployment.maxUnavailable }}
+      maxUnavailable: {{ include "ha-sidecar.intOrString" .Values.provisioner.nodeDeployment.maxUnavailable }}
       # Two pods on a node would compete for the socket and the journal.
       maxSurge: 0
   selector:

@@ -27,7 +27,7 @@ roleRef:
   name: ha-sidecar-cluster
 subjects:
   {{- include "ha-sidecar.subject" . | nindent 2 }}
-{{- if and (include "ha-sidecar.powerSecret" .) (ne .Values.failover.mode "off") }}
+{{- if and (include "ha-sidecar.powerSecret" .) (ne (include "ha-sidecar.mode" .) "off") }}
 ---
 # The ConfigMap that stops power fencing. Only a person may delete it.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create (ne .Values.failover.mode "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) }}
+{{- if and .Values.rbac.create (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) }}
 {{- $verbs := ternary "list, watch" "get, list, watch" (ne (include "ha-sidecar.cluster" .) "") }}
 # Failover decisions: read-only.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "failover") }}
@@ -12,14 +12,21 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [list, watch]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch]
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "failover") }}
-{{- if or (include "ha-sidecar.cluster" .) (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) }}
+{{- if include "ha-sidecar.runsMover" . }}
 ---
-# Moving pods: all dangerous verbs are in this role. Observe mode uses them only to finish failovers
-# that an enforcing leader has started and recorded.
+# Holding nodes and moving pods: all dangerous verbs are in this role. Observe mode only releases holds,
+# unless it has to finish a move that enforce has begun.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "hacontroller") }}
 rules:
+  - apiGroups: [""]
+    resources: [nodes, nodes/status]
+    verbs: [patch]
+  {{- if include "ha-sidecar.mayRemovePods" . }}
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
@@ -29,12 +36,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]
-  - apiGroups: [""]
-    resources: [nodes, nodes/status]
-    verbs: [patch]
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [patch, delete]
+  {{- end }}
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "hacontroller") }}
 {{- end }}

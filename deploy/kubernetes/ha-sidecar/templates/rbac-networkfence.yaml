@@ -1,6 +1,6 @@
 {{- $failover := include "ha-sidecar.runs" (dict "root" . "name" "failover") }}
 {{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
-{{- if and .Values.rbac.create $failover $attacher (ne .Values.failover.mode "off") (eq .Values.failover.fence "network") }}
+{{- if and .Values.rbac.create $failover $attacher (ne (include "ha-sidecar.mode" .) "off") (eq .Values.failover.fence "network") }}
 # The addresses at which the storage sees the nodes, as kubernetes-csi-addons publishes them.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "addresses") }}
 rules:

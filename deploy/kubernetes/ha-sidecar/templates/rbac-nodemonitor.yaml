@@ -1,7 +1,6 @@
 {{- if and (include "ha-sidecar.nodeMonitorEnabled" .) .Values.rbac.create }}
 {{- $account := include "ha-sidecar.nodeMonitorAccount" . }}
 {{- $key := printf "nodereport.ha-sidecar.io/%s" (include "ha-sidecar.driverName" .) }}
-{{- $policy := printf "%s-%s-node-monitor" .Release.Namespace (include "ha-sidecar.fullname" .) }}
 # The node monitor reads whether its node is held and still has a volume, and reports on its
 # own CSINode.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "node-monitor") }}
@@ -31,23 +30,13 @@ subjects:
 ---
 # RBAC cannot limit a monitor to its own node. This policy does, and allows no other change to a
 # CSINode.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: {{ $policy }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
-spec:
-  failurePolicy: Fail
+{{ include "ha-sidecar.policyHead" (dict "root" . "part" "node-monitor" "account" $account) }}
   matchConstraints:
     resourceRules:
       - apiGroups: [storage.k8s.io]
         apiVersions: ["*"]
         operations: [UPDATE]
         resources: [csinodes]
-  matchConditions:
-    - name: node-monitor
-      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ $account }}'
   variables:
     - name: node
       expression: request.userInfo.extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')
@@ -65,14 +54,4 @@ spec:
         variables.after.all(k, k == '{{ $key }}' || k in variables.before && variables.before[k] == variables.after[k]) &&
         variables.before.all(k, k == '{{ $key }}' || k in variables.after)
       message: a node monitor may only change the annotation {{ $key }}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: {{ $policy }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
-spec:
-  policyName: {{ $policy }}
-  validationActions: [Deny]
 {{- end }}

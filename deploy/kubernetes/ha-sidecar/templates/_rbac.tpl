@@ -1,0 +1,133 @@
+{{/* "true" if this release runs hacontroller, which moves pods and holds nodes. */}}
+{{- define "ha-sidecar.runsMover" -}}
+{{- if and (ne (include "ha-sidecar.mode" .) "off") (include "ha-sidecar.runs" (dict "root" . "name" "failover")) -}}
+{{- or (include "ha-sidecar.cluster" .) (include "ha-sidecar.runs" (dict "root" . "name" "attacher")) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Why the ServiceAccount may remove pods, or nothing if it may not. */}}
+{{- define "ha-sidecar.mayRemovePods" -}}
+{{- if not (include "ha-sidecar.runsMover" .) -}}
+{{- else if eq (include "ha-sidecar.mode" .) "enforce" -}}
+failover.mode is enforce
+{{- else if kindIs "bool" .Values.rbac.finishMoves -}}
+{{- if .Values.rbac.finishMoves }}rbac.finishMoves is true{{ end -}}
+{{- else if not .Values.deployment.create -}}
+another chart may set --failover-mode=enforce
+{{- else -}}
+{{- include "ha-sidecar.enforcingPod" . | default (include "ha-sidecar.recordedMove" .) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A pod that enforces can begin a move until the rollout has replaced it, whatever its Deployment says. */}}
+{{- define "ha-sidecar.enforcingPod" -}}
+{{- $account := include "ha-sidecar.serviceAccountName" . -}}
+{{- $found := "" -}}
+{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items -}}
+{{- if and (eq (toString $pod.spec.serviceAccountName) $account) (not (has ($pod.status).phase (list "Succeeded" "Failed"))) -}}
+{{- range $pod.spec.containers -}}
+{{- if has "--failover-mode=enforce" (.args | default list) }}{{ $found = $pod.metadata.name }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- with $found }}pod {{ . }} still enforces{{ end -}}
+{{- end -}}
+
+{{- define "ha-sidecar.recordedMove" -}}
+{{- $driver := include "ha-sidecar.driverName" . | lower -}}
+{{- $cluster := include "ha-sidecar.cluster" . -}}
+{{- $found := "" -}}
+{{- range (lookup "storage.k8s.io/v1" "VolumeAttachment" "" "").items -}}
+{{- if and (hasKey (.metadata.annotations | default dict) "ha-sidecar.io/fenced") (or $cluster (eq (lower .spec.attacher) $driver)) -}}
+{{- $found = .metadata.name -}}
+{{- end -}}
+{{- end -}}
+{{- with $found }}VolumeAttachment {{ . }} has an unfinished move{{ end -}}
+{{- end -}}
+
+{{/* "true" if admission policies limit the ServiceAccount. An account that the chart did not create has
+users whose writes the chart does not know. */}}
+{{- define "ha-sidecar.admissionPolicy" -}}
+{{- $wanted := ternary .Values.rbac.admissionPolicy .Values.serviceAccount.create (kindIs "bool" .Values.rbac.admissionPolicy) -}}
+{{- if and .Values.rbac.create $wanted }}true{{ end -}}
+{{- end -}}
+
+{{/* The binding of the policy .part, and the policy up to its matchConditions. */}}
+{{- define "ha-sidecar.policyHead" -}}
+{{- $name := printf "%s-%s-%s" .root.Release.Namespace (include "ha-sidecar.fullname" .root) .part -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+spec:
+  policyName: {{ $name }}
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - name: {{ .part }}
+      expression: request.userInfo.username == 'system:serviceaccount:{{ .root.Release.Namespace }}:{{ .account }}'
+{{- end -}}
+
+{{- define "ha-sidecar.clusterRoleHead" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
+  labels:
+    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+{{- end -}}
+
+{{/* Binds the ClusterRole .part to the ServiceAccount. */}}
+{{- define "ha-sidecar.clusterRoleBinding" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
+  labels:
+    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ include "ha-sidecar.sharedName" .root }}-{{ .part }}
+subjects:
+  {{- include "ha-sidecar.subject" .root | nindent 2 }}
+{{- end -}}
+
+{{- define "ha-sidecar.subject" -}}
+- kind: ServiceAccount
+  name: {{ include "ha-sidecar.serviceAccountName" . }}
+  namespace: {{ .Release.Namespace }}
+{{- end -}}
+
+{{/* The name of the Role .part in .namespace. */}}
+{{- define "ha-sidecar.roleName" -}}
+{{- $name := ternary "ha-sidecar.fullname" "ha-sidecar.sharedName" (eq .namespace .root.Release.Namespace) -}}
+{{- printf "%s-%s" (include $name .root) .part -}}
+{{- end -}}
+
+{{/* Binds the Role .part in .namespace to the ServiceAccount. */}}
+{{- define "ha-sidecar.roleBinding" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ include "ha-sidecar.roleName" . }}
+  namespace: {{ .namespace }}
+  labels:
+    {{- include "ha-sidecar.labels" .root | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ include "ha-sidecar.roleName" . }}
+subjects:
+  {{- include "ha-sidecar.subject" .root | nindent 2 }}
+{{- end -}}

@@ -1,0 +1,23 @@
+{{- if and .Values.rbac.create (not .Values.provisioner.nodeDeployment.enabled) }}
+# For the users of "kubectl ha-sidecar status". The chart binds these two roles to nobody.
+{{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "status") }}
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ include "ha-sidecar.fullname" . }}-status
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "ha-sidecar.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    verbs: [create, get]
+{{- end }}

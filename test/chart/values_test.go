@@ -1,0 +1,93 @@
+//go:build integration
+
+package chart
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
+	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+// YAML gives these values other types than --set does.
+func TestAValuesFileIsReadAsItWasMeant(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "values.yaml")
+	must(t, os.WriteFile(file, []byte("failover: {mode: off, movesPerMinute: 1000000, maxFailingNodes: 1000000}\n"), 0o600))
+	want, err := template(t, path(t), with("failover.mode=off", "failover.movesPerMinute=1000000", "failover.maxFailingNodes=1000000")...)
+	must(t, err)
+	got, _ := helm(t, "template", "csi", path(t), "--namespace=csi-example", "--set", strings.Join(driver, ","), "--values", file)
+	if diff := cmp.Diff(want, got); diff != "" || !strings.Contains(got, "- --failover-mode=off\n") {
+		t.Errorf("(-with --set +with the file):\n%s", diff)
+	}
+}
+
+// Helm removes the default of a key that is left blank.
+func TestABlankValueIsRefusedByNameOrHarmless(t *testing.T) {
+	content, err := os.ReadFile(filepath.Join(path(t), "values.yaml"))
+	must(t, err)
+	var values map[string]any
+	must(t, yaml.Unmarshal(content, &values))
+	all := map[string]any{}
+	changes("", values, all)
+	emptyFlag := regexp.MustCompile(`(?m)^ *- --[a-z-]+=:?$|%!`)
+	for name := range all {
+		if strings.Contains(name, "ecurityContext.") || strings.Contains(name, "resources.") || strings.Contains(name, "/") {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			base := with("nodeMonitor.enabled=true")
+			if strings.HasPrefix(name, "provisioner.nodeDeployment.") {
+				base = perNode()
+			}
+			out, err := template(t, path(t), append(base, name+"=null")...)
+			named := strings.Contains(out, name+" ") || strings.Contains(out, "missing property")
+			if err != nil && (!named || strings.Contains(out, "executing")) || err == nil && emptyFlag.MatchString(out) {
+				t.Errorf("%v: %s %.500s", err, emptyFlag.FindString(out), out)
+			}
+		})
+	}
+}
+
+func TestPodTakesWhatADriverNeeds(t *testing.T) {
+	var deployment appsv1.Deployment
+	read(t, render(t, path(t), with(
+		"fullnameOverride=disk", "podLabels.team=storage", `initContainers=[{"name":"prepare"}]`,
+		"driver.command={/plugin}", "driver.envFrom[0].secretRef.name=cloud", "driver.livenessProbe.httpGet.port=9808",
+	)...), "Deployment", &deployment)
+	pod := deployment.Spec.Template
+	if deployment.Name != "disk" || pod.Spec.ServiceAccountName != "disk" || pod.Labels["team"] != "storage" || len(deployment.Spec.Selector.MatchLabels) != 2 {
+		t.Errorf("the Deployment is %+v", deployment)
+	}
+	if first := pod.Spec.InitContainers[0].Name; first != "prepare" {
+		t.Errorf("the container %s starts first", first)
+	}
+	if c := container(t, pod.Spec, "driver"); !slices.Equal(c.Command, []string{"/plugin"}) || c.EnvFrom[0].SecretRef.Name != "cloud" || c.LivenessProbe.HTTPGet.Port.IntValue() != 9808 {
+		t.Errorf("the driver is %+v", c)
+	}
+}
+
+func TestSidecarNotesNameStatusAndWhatToChange(t *testing.T) {
+	phrases := []string{"kubectl ha-sidecar status", "--timeout=6m is longer than --drain-timeout=20s", "keeps the right to delete pods"}
+	for values, want := range map[string][]string{
+		"sidecar.timeout=20s":              phrases[:1],
+		"sidecar.timeout=6m":               phrases[:2],
+		"sidecar.extraArgs={--timeout,6m}": phrases[:2],
+		"rbac.finishMoves=true":            {phrases[0], phrases[2]},
+
+		"sidecar.timeout=6m,sidecar.extraArgs={--drain-timeout=6m},terminationGracePeriodSeconds=370": phrases[:1],
+	} {
+		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(with(values), ","))
+		_, notes, _ := strings.Cut(out, "\nNOTES:\n")
+		got := slices.DeleteFunc(slices.Clone(phrases), func(p string) bool { return !strings.Contains(notes, p) })
+		if err != nil || !slices.Equal(got, want) || len(want) == 1 && strings.Contains(notes, "WARNING") {
+			t.Errorf("with %s: %v; the notes have %q, want %q:\n%s", values, err, got, want, notes)
+		}
+	}
+}
