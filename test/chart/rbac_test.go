@@ -16,29 +16,18 @@ import (
 )
 
 var (
-	// rightsRow is a row of the table in docs/security.md: for what, role, rights.
-	rightsRow = regexp.MustCompile("(?m)^\\| [^|]+ \\| ([a-z-]+) \\| (`[^|]+) \\|$")
+	// rightsRow is a row of the table in docs/security.md: role, for what, rights.
+	rightsRow = regexp.MustCompile("(?m)^\\| ([a-z-]+) \\| [^|]+ \\| (`[^|]+) \\|$")
 	quoted    = regexp.MustCompile("`([^`]+)`")
 )
 
-// docs/security.md lists what each role of the chart grants.
+// docs/security.md lists what each role of the chart grants, beside a driver or with cluster.enabled.
 func TestRightsAreDocumented(t *testing.T) {
-	t.Run("sidecar", func(t *testing.T) {
-		wantDocumented(t, "Roles", with("provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce", "failover.fence=network"))
-	})
-	t.Run("cluster", func(t *testing.T) {
-		wantDocumented(t, "Roles with cluster.enabled", cluster(powerSecret, "failover.mode=enforce"))
-	})
-}
-
-// wantDocumented compares the table below a heading with the roles that the values render.
-func wantDocumented(t *testing.T, heading string, values []string) {
-	t.Helper()
 	root, err := rig.Root()
 	must(t, err)
 	page, err := os.ReadFile(filepath.Join(root, "docs", "security.md"))
 	must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	_, section, _ := strings.Cut(string(page), "\n## Roles\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	documented := map[string][]string{}
 	for _, row := range rightsRow.FindAllStringSubmatch(section, -1) {
@@ -52,7 +41,8 @@ func wantDocumented(t *testing.T, heading string, values []string) {
 		}
 	}
 	given := map[string][]string{}
-	for _, obj := range render(t, path(t), values...) {
+	sidecar := with("provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce", "failover.fence=network")
+	for _, obj := range slices.Concat(render(t, path(t), sidecar...), render(t, path(t), cluster(powerSecret, "failover.mode=enforce")...)) {
 		if rules := rulesOf(t, obj); rules != nil {
 			_, role, _ := strings.Cut(obj.GetName(), "ha-sidecar-")
 			for _, rule := range rules {
