@@ -27,8 +27,8 @@ func (h *host) checkDevice(t target) *volume.Condition {
 
 // readCondition converts the error of a read from the block device.
 func readCondition(t target, err error) *volume.Condition {
-	// EBADE is another host's persistent reservation, which is normal for a standby on a raw volume.
-	if err == nil || t.mount == nil && errors.Is(err, unix.EBADE) {
+	// Another host's persistent reservation is normal for a standby on a raw volume.
+	if err == nil || t.mount == nil && errors.Is(err, errReservationConflict) {
 		return nil
 	}
 	return failing(ReasonDeviceFails, "reading from the block device fails: "+kernelError(err))
@@ -82,7 +82,8 @@ func (h *host) deviceOf(t target) (deviceNumber, bool) {
 }
 
 func deviceFileNumber(stat *unix.Stat_t) deviceNumber {
-	return deviceNumber{unix.Major(stat.Rdev), unix.Minor(stat.Rdev)}
+	number := uint64(stat.Rdev) //nolint:unconvert // an int32 on macOS
+	return deviceNumber{unix.Major(number), unix.Minor(number)}
 }
 
 func exists(path string) bool {
@@ -108,7 +109,7 @@ var sectors = sync.Pool{New: func() any { return new([sectorSize]byte) }}
 // readSector reads the first sector of a device. It returns nil if the process has no access to the
 // device file.
 func (h *host) readSector(dir string) error {
-	file, err := os.OpenFile(filepath.Join(h.dev, deviceName(dir)), os.O_RDONLY|unix.O_DIRECT|unix.O_NONBLOCK, 0)
+	file, err := os.OpenFile(filepath.Join(h.dev, deviceName(dir)), os.O_RDONLY|openDirect|unix.O_NONBLOCK, 0)
 	if err != nil {
 		if isAny(err, unix.ENXIO, unix.ENODEV, unix.EIO) {
 			return err

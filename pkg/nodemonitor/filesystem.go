@@ -72,7 +72,7 @@ func checkCeph(t target) *volume.Condition {
 	if t.mount == nil || t.mount.FSType != "ceph" {
 		return nil
 	}
-	err := unix.Statx(unix.AT_FDCWD, t.path, unix.AT_STATX_FORCE_SYNC, unix.STATX_MODE, &unix.Statx_t{})
+	err := statUncached(t.path)
 	if errors.Is(err, unix.EACCES) && !t.inContainer { // there, /proc may have refused
 		return damaged(ReasonMountBroken, "Ceph has evicted the mount's client: "+kernelError(err))
 	}

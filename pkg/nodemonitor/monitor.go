@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -55,6 +56,9 @@ type result struct {
 func New(cfg Config) (*Monitor, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
+	}
+	if runtime.GOOS != "linux" {
+		return nil, fmt.Errorf("nodemonitor: runs only on Linux, not on %s", runtime.GOOS)
 	}
 	// The mount table has no symbolic links.
 	kubeletDir, err := filepath.EvalSymlinks(cfg.KubeletDir)

@@ -76,7 +76,7 @@ func readMounts(process string) ([]*mountinfo.Info, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the mounts of a process: %w", err)
 	}
-	mounts, err := mountinfo.GetMountsFromReader(bytes.NewReader(content), nil)
+	mounts, err := parseMounts(bytes.NewReader(content), nil)
 	if err != nil {
 		return nil, fmt.Errorf("reading the mounts of %s: %w", process, err)
 	}

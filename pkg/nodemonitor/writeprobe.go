@@ -47,7 +47,7 @@ func writeSynced(path, name string) error {
 	if err := errors.Join(unix.Fstat(top, &mounted), unix.Stat(filepath.Dir(path), &below)); err != nil || mounted.Dev == below.Dev {
 		return err
 	}
-	fd, err := unix.Openat(top, ".", unix.O_WRONLY|unix.O_CLOEXEC|unix.O_TMPFILE, 0o600)
+	fd, err := unix.Openat(top, ".", unix.O_WRONLY|unix.O_CLOEXEC|openUnnamed, 0o600)
 	if err == nil {
 		return writeAndClose(fd)
 	}
