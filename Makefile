@@ -5,7 +5,7 @@ SHELL := /bin/bash
 BIN := bin
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$(VERSION)
-PROGRAMS := ha-sidecar simdriver virtualnode
+PROGRAMS := ha-sidecar kubectl-ha_sidecar simdriver virtualnode
 GO := go
 GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*.go' ':!*_test.go' go.mod go.sum 2>/dev/null))
 
@@ -15,6 +15,9 @@ export MICROMAMBA ?= $(shell command -v micromamba)
 NEWEST_K8S := $(shell awk '$$1 == "k8s.io/kubernetes" {print substr($$2, 2)}' localcluster/go.mod)
 K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
+CONDA_PROMETHEUS := 2.34.0
+ACTIONLINT := 1.7.12
+SYFT := 1.44.0
 
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
 CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos bench-power conformance test-versions images test-kernel,$(MAKECMDGOALS)))
@@ -31,7 +34,11 @@ help: ## Show this list
 
 ##@ Build
 .PHONY: build
-build: $(addprefix $(BIN)/,$(PROGRAMS)) $(BIN)/localcluster kubernetes ## Put ha-sidecar, simdriver, virtualnode, localcluster and Kubernetes into bin/; K8S=1.31 picks the version
+build: $(addprefix $(BIN)/,$(PROGRAMS)) $(BIN)/localcluster kubernetes ## Put ha-sidecar, its kubectl plugin, simdriver, virtualnode, localcluster and Kubernetes into bin/; K8S=1.31 picks the version
+
+.PHONY: plugin
+plugin: $(BIN)/kubectl-ha_sidecar ## Install kubectl ha-sidecar and its completion where go install would, or into BINDIR=/usr/local/bin
+	@GO=$(GO) ./hack/plugin.sh $< $(if $(BINDIR),"$(BINDIR)")
 
 # Both point bin/kubernetes, which localcluster runs, at one version.
 .PHONY: kubernetes newest-kubernetes
@@ -66,10 +73,33 @@ $(RELEASED): $(BIN)/released/%/ha-sidecar: hack/released.sh
 $(BIN)/stepped/ha-sidecar: $(GOSRC) hack/stepped.sh
 	@GO=$(GO) ./hack/stepped.sh $@
 
+# conda PACKAGE=VERSION installs the target from conda-forge.
+conda = ./hack/conda.sh $(BIN)/conda/$(@F) $(1) && ln -sf conda/$(@F)/bin/$(@F) $@
+
 ifneq ($(MICROMAMBA),)
 $(BIN)/helm:
-	@./hack/conda.sh $(BIN)/conda/helm kubernetes-helm=$(CONDA_HELM)
-	@ln -sf conda/helm/bin/helm $@
+	@$(call conda,kubernetes-helm=$(CONDA_HELM))
+
+$(BIN)/actionlint:
+	@$(call conda,actionlint=$(ACTIONLINT))
+
+$(BIN)/promtool:
+	@$(call conda,prometheus=$(CONDA_PROMETHEUS))
+
+$(BIN)/syft:
+	@$(call conda,syft=$(SYFT))
+else
+$(BIN)/actionlint:
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/$(BIN) $(GO) install github.com/rhysd/actionlint/cmd/actionlint@v$(ACTIONLINT)
+
+# Debian's package is only unpacked, so that no server starts.
+$(BIN)/promtool:
+	@mkdir -p $(BIN) && rm -rf $(BIN)/debian-prometheus
+	@if program=$$(command -v promtool); then ln -sf "$$program" $@; else \
+		./hack/debian.sh $(BIN)/debian-prometheus prometheus && ln -sf debian-prometheus/usr/bin/promtool $@; fi
+
+$(BIN)/syft:
+	@program=$$(command -v syft) || { echo "the SBOMs need syft or micromamba on the PATH"; exit 1; }; mkdir -p $(BIN) && ln -sf "$$program" $@
 endif
 
 $(if $(MICROMAMBA),,$(BIN)/helm) $(BIN)/golangci-lint $(BIN)/gotestsum: tools/go.mod tools/go.sum
@@ -127,7 +157,7 @@ unit: $(BIN)/gotestsum race ## Unit tests with the race detector; PKGS=./pkg/x T
 
 # The programs under test are built without the race detector, so here it would only check the harness.
 .PHONY: smoke
-smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs fence-agents ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
+smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -p 3 ./test/chart ./test/docs ./pkg/nodemonitor
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
 
@@ -136,7 +166,7 @@ integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' 
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/gotestsum race mkfs fence-agents ## The suites on a real control plane; PKGS=./test/e2e TESTFLAGS="-run TestX" (same needs as test)
+e2e: $(RIG) $(UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum race mkfs fence-agents ## The suites on a real control plane; PKGS=./test/e2e TESTFLAGS="-run TestX" (same needs as test)
 	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 2 -parallel 4 -timeout 60m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/%),$(PKGS))
 
 .PHONY: test-localcluster
@@ -212,7 +242,8 @@ include hack/conformance.mk
 
 ##@ Verify
 .PHONY: lint
-lint: $(BIN)/golangci-lint ## Lint, and check formatting and generated files
+lint: $(BIN)/golangci-lint $(BIN)/actionlint ## Lint the code and the workflows, and check formatting and generated files
+	$(BIN)/actionlint
 	CGO_ENABLED=0 $(BIN)/golangci-lint run --allow-parallel-runners ./...
 	cd localcluster && CGO_ENABLED=0 $(GO) vet . ./internal/... ./kubernetes
 	cd test/bench && CGO_ENABLED=0 $(GO) vet ./...
@@ -237,11 +268,16 @@ generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the referenc
 	CGO_ENABLED=0 $(GO) test ./internal/move -rewrite
 	./hack/snapshot-crds.sh test/rig/crds
 
-##@ Image
+##@ Ship
 .PHONY: image
-image: $(BIN)/ha-sidecar ## Build the image with buildah and run its version command; IMAGE=name:tag (root)
-	./hack/image.sh
+image: ## Build the image with docker, podman or buildah; IMAGE=name:tag PLATFORM=linux/arm64 PUSH=1; BUILDER=host uses this machine's Go and no registry
+	@GO=$(GO) VERSION='$(VERSION)' IMAGE='$(or $(IMAGE),localhost/ha-sidecar:dev)' ./hack/image.sh ha-sidecar
 
 .PHONY: image-agents
-image-agents: $(BIN)/ha-sidecar ## Build the image with Debian's fence agents, for the power fence; IMAGE=name:tag, BASE=a Debian 12 image (root)
-	./hack/image.sh agents
+image-agents: ## The same with Debian's fence agents, for the power fence; also BASE=a Debian 12 image
+	@GO=$(GO) VERSION='$(VERSION)' IMAGE='$(or $(IMAGE),localhost/ha-sidecar-agents:dev)' ./hack/image.sh agents
+
+.PHONY: dist
+dist: $(BIN)/helm $(BIN)/syft ## Build a release into bin/dist, and publish nothing; VERSION=v1.2.3 (Linux, buildah, qemu-user-static, zip)
+	@rm -rf $(BIN)/dist
+	@GO=$(GO) VERSION='$(VERSION)' ./hack/release.sh chart plugin images checksums

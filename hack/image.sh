@@ -1,29 +1,57 @@
 #!/usr/bin/env bash
-# image.sh [agents]: builds the image, or the one with the fence agents, without a daemon, and runs its programs.
-# With ARCHIVE=FILE it also saves the image there. BASE=IMAGE is the Debian 12 image below the agents.
+# image.sh TARGET [OPTION...]: builds a target of the Dockerfile, ha-sidecar or agents. The options go to the engine.
+#   IMAGE     the image's name and tag; required
+#   PUSH=1    also pushes the image
+#   PLATFORM  such as linux/arm64
+#   ENGINE    docker, podman or buildah, with any global options; by default the first that works
+#   BUILDER   the image with Go. "host" uses this machine's Go and its caches instead, and needs buildah.
+#   BASE      the Debian 12 image below the agents
+#   VERSION   what "ha-sidecar version" prints
 set -euo pipefail
 cd "$(dirname "$0")/.."
-variant=${1:-}
-image=${IMAGE:-localhost/ha-sidecar${variant:+-$variant}:dev}
-options=(--storage-driver=vfs)
-build=(--file "Dockerfile${variant:+.$variant}")
-if [ "$variant" = agents ] && [ -n "${BASE:-}" ]; then build+=(--build-arg "BASE=$BASE"); fi
-command -v buildah >/dev/null || { apt-get update -qq && apt-get install -y -qq buildah >/dev/null; }
-buildah "${options[@]}" build --isolation=chroot --layers=false --format=oci "${build[@]}" -t "$image" .
-container=$(buildah "${options[@]}" from --pull=never "$image")
-trap 'buildah "${options[@]}" rm "$container" >/dev/null' EXIT
-run() { buildah "${options[@]}" run --isolation=chroot "$container" -- "$@"; }
-run /ha-sidecar version
-if [ "$variant" = agents ]; then
-  run ipmitool -V
-  for agent in fence_ipmilan fence_redfish; do
-    run "$agent" -o metadata | grep -o "<resource-agent name=\"$agent\""
-  done
-  # The clouds' agents contact metadata addresses, so only their libraries are tried.
-  run python3 -c 'import boto3, googleapiclient.discovery, socks, google.oauth2.service_account, novaclient.client, keystoneauth1.loading, yaml
-import azure.identity, azure.mgmt.compute, azure.mgmt.network, msrestazure.azure_exceptions'
+target=$1
+shift
+build=(--target "$target" --tag "$IMAGE" --build-arg "REVISION=$(git rev-parse HEAD 2>/dev/null || true)" "$@")
+
+engines=(docker podman buildah)
+[ "${BUILDER:-}" != host ] || engines=(buildah)
+for candidate in "${engines[@]}"; do
+  # A docker client may have no daemon.
+  if [ -z "${ENGINE:-}" ] && "$candidate" info >/dev/null 2>&1; then ENGINE=$candidate; fi
+done
+if [ -z "${ENGINE:-}" ]; then
+  echo "building the image needs one of these, installed and working: ${engines[*]}" >&2
+  exit 1
 fi
-if [ -n "${ARCHIVE:-}" ]; then
-  rm -f "$ARCHIVE"
-  buildah "${options[@]}" push --quiet "$image" "docker-archive:$ARCHIVE:$image"
+read -ra engine <<<"$ENGINE"
+# chroot needs no container runtime, and works inside a container.
+[ "${engine[0]}" != buildah ] || export BUILDAH_ISOLATION=${BUILDAH_ISOLATION:-chroot}
+
+# use_host_go makes a builder image of a shell and the CA certificates, and mounts Go into it. The paths are
+# those of this machine, since they are part of the build cache's keys.
+use_host_go() {
+  local go=${GO:-go} goroot modules cache
+  goroot=$($go env GOROOT) modules=$($go env GOMODCACHE) cache=$($go env GOCACHE)
+  # This downloads the modules that are missing.
+  CGO_ENABLED=0 $go list -deps ./cmd/ha-sidecar >/dev/null
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"; [ "$BUILDER" = host ] || "${engine[@]}" rmi "$BUILDER" >/dev/null' EXIT
+  mkdir -p "$work/root/tmp"
+  { echo /bin/sh /etc/ssl/certs/ca-certificates.crt; ldd /bin/sh | grep -o '/[^ ]*'; } | xargs cp --parents --dereference --target-directory="$work/root"
+  printf '%s\n' 'FROM scratch' 'COPY root /' "ENV PATH=\"$goroot/bin\" GOMODCACHE=\"$modules\" GOCACHE=\"$cache\" GOPROXY=off" >"$work/Dockerfile"
+  "${engine[@]}" build --quiet --iidfile "$work/id" "$work" >/dev/null
+  BUILDER=$(sed 's/^sha256://' "$work/id")
+  build+=(--volume "$goroot:$goroot:ro" --volume "$modules:$modules:ro" --volume "$cache:$cache")
+}
+[ "${BUILDER:-}" != host ] || use_host_go
+
+for argument in BUILDER BASE VERSION; do
+  [ -z "${!argument:-}" ] || build+=(--build-arg "$argument=${!argument}")
+done
+[ -z "${PLATFORM:-}" ] || build+=(--platform "$PLATFORM")
+"${engine[@]}" build "${build[@]}" .
+if [ "${PUSH:-}" = 1 ]; then
+  "${engine[@]}" push "$IMAGE"
+else
+  echo "built $IMAGE; to push it, run: $ENGINE push $IMAGE"
 fi

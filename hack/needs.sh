@@ -33,6 +33,9 @@ fi
 if [[ "$target" =~ ^(test|test-all|smoke|e2e|outage|test-versions)$ || "${2:-}" = any-driver ]]; then
   [ -x /usr/sbin/fence_redfish ] || command -v apt-get >/dev/null || lacks+=("/usr/sbin/fence_redfish: install fence-agents-redfish or fence-agents")
 fi
+if [[ "$target" =~ ^(test|test-all|smoke|e2e)$ && -z "${MICROMAMBA:-}" ]]; then
+  command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
+fi
 if [[ "$target" =~ ^(demo-real|test-real|test-chaos|bench-power|conformance|test-versions|images)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")

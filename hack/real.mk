@@ -19,8 +19,15 @@ MKIMAGE := $(BIN)/debian $(BIN)/mkimage
 .PHONY: images
 images: $(addprefix $(IMAGES)/,ha-sidecar.tar simdriver.tar busybox.tar postgres.tar)
 
-$(IMAGES)/ha-sidecar.tar: $(BIN)/ha-sidecar Dockerfile
-	@mkdir -p $(IMAGES) && IMAGE=localhost/ha-sidecar:dev ARCHIVE=$@ ./hack/image.sh >/dev/null
+.PHONY: buildah
+buildah:
+	@command -v buildah >/dev/null || { echo "installing buildah" && apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq buildah >/dev/null; }
+
+# The nodes run the Dockerfile's image. It needs no registry, and vfs works on any filesystem.
+$(IMAGES)/ha-sidecar.tar: $(GOSRC) Dockerfile .dockerignore hack/image.sh | buildah
+	@echo "building $@" && mkdir -p $(IMAGES) && rm -f $@
+	@GO=$(GO) VERSION='$(VERSION)' ENGINE='buildah --storage-driver=vfs' BUILDER=host PLATFORM= PUSH= \
+		IMAGE=docker-archive:$@:localhost/ha-sidecar:dev ./hack/image.sh ha-sidecar --quiet >/dev/null
 
 $(IMAGES)/simdriver.tar: $(BIN)/simdriver $(MKIMAGE)
 	@$(mkimage) --entrypoint=simdriver $<=/usr/bin/simdriver /usr/bin/mount /usr/sbin/{blkid,e2fsck,mkfs.ext4,mkfs.xfs,resize2fs,xfs_growfs} /etc/mke2fs.conf
@@ -48,7 +55,7 @@ kubelet:
 newest-kubelet:
 	@GO=$(GO) ./hack/kubernetes.sh $(NEWEST_K8S) $(NEWEST_K8S) kubelet
 
-REAL_RIG := $(addprefix $(BIN)/,localcluster helm simdriver) images
+REAL_RIG := $(addprefix $(BIN)/,ha-sidecar kubectl-ha_sidecar localcluster helm simdriver) images
 # What a cluster with the vendors' sidecars and the power fence needs besides.
 POWER_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar ha-sidecar-ipmi.tar)
 # The slow proofs have this build tag too.
