@@ -140,7 +140,7 @@ var (
 	metricName   = regexp.MustCompile(`ha_sidecar_[a-z_]*[a-z]`)
 	metricLabels = regexp.MustCompile(`ha_sidecar_[a-z_]+\{([^}]*)\}`)
 	label        = regexp.MustCompile(`([a-z_]+)="([^"]*)"`)
-	annotation   = regexp.MustCompile(`[a-z.]*ha-sidecar\.io/[a-z-]*`)
+	annotation   = regexp.MustCompile(`[a-z.]*ha-sidecar\.io/[a-z0-9-]*`)
 	eventWord    = regexp.MustCompile(`\b(?:Failover|Force|Fence|Unfence|VolumeCondition|Power)[A-Z][A-Za-z]+\b`)
 	// eventRow is a row of the table of events: its reasons come first.
 	eventRow = regexp.MustCompile(`(?m)^\| ([A-Z][A-Za-z]+(?:, [A-Z][A-Za-z]+)*) \|`)
