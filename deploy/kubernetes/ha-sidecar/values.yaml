@@ -276,8 +276,8 @@ priorityClassName: null
 # -- Use the node's network, for a controller plugin that mounts over it. sidecar.httpPort is then a
 # host port.
 hostNetwork: false
-# -- Serve HTTP of ha-sidecar and the node monitor only on the pod's IP address, for pods that share a
-# network. This breaks port-forwarding, which "kubectl ha-sidecar status" and the /debug pages need.
+# -- Serve HTTP of ha-sidecar and the node monitor on the pod's IP address instead of all addresses, for
+# pods that share a network.
 listenOnPodIP: false
 # -- Empty: ClusterFirstWithHostNet with hostNetwork, else the cluster's default.
 dnsPolicy: ""
