@@ -160,7 +160,7 @@ var otherValues = map[string]any{
 	"mode": "enforce", "scope": "opt-in", "fence": "unpublish", "nodeFailure": "lease", "trustShutdownTaint": "never", "maxFailingNodes": "10%",
 	"dnsPolicy": "Default", "priorityClassName": "x", "runAsUser": 1, "capacityOwnerLevel": 1, "enabled": false,
 	"finishMoves": true, "admissionPolicy": false,
-	"args": []string{"x"}, "extraArgs": []string{"x"}, "drivers": []string{"x"}, "fenceAddresses": []string{"InternalIP"}, "secretNamespaces": []string{"x"},
+	"command": []string{"x"}, "args": []string{"x"}, "extraArgs": []string{"x"}, "drivers": []string{"x"}, "fenceAddresses": []string{"InternalIP"}, "secretNamespaces": []string{"x"},
 }
 
 // changes returns, by dotted name, another value for each one below value.

@@ -11,7 +11,7 @@ rules:
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "secrets") }}
 {{- end }}
-{{- range without .Values.rbac.secretNamespaces "*" }}
+{{- range without (.Values.rbac.secretNamespaces | default list) "*" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
