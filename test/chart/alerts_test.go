@@ -3,6 +3,7 @@
 package chart
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
@@ -26,29 +28,24 @@ const (
 )
 
 type alertRule struct {
-	Alert       string            `json:"alert"`
-	Expr        string            `json:"expr"`
-	Labels      map[string]string `json:"labels"`
-	Annotations map[string]string `json:"annotations"`
+	Alert, Expr         string
+	Labels, Annotations map[string]string
 }
 
 // alertsOf returns the spec of the rendered PrometheusRule, which is a rule file, and its alerts by name.
 func alertsOf(t *testing.T, values ...string) (spec any, alerts map[string]alertRule) {
 	t.Helper()
-	objects := render(t, path(t), append(values, alertsOn)...)
-	var whole struct{ Spec any }
-	var typed struct {
-		Spec struct{ Groups []struct{ Rules []alertRule } }
-	}
-	read(t, objects, "PrometheusRule", &whole)
-	read(t, objects, "PrometheusRule", &typed)
+	var object unstructured.Unstructured
+	read(t, render(t, path(t), append(values, alertsOn)...), "PrometheusRule", &object)
+	var typed struct{ Groups []struct{ Rules []alertRule } }
+	monitoringSpecOf(t, &object, &typed)
 	alerts = map[string]alertRule{}
-	for _, group := range typed.Spec.Groups {
+	for _, group := range typed.Groups {
 		for _, rule := range group.Rules {
 			alerts[rule.Alert] = rule
 		}
 	}
-	return whole.Spec, alerts
+	return object.Object["spec"], alerts
 }
 
 // alertsOfAllInstallations returns every alert of the chart. No single release has them all.
@@ -104,7 +101,12 @@ func scenarioGroups(t *testing.T) (groups []scenarioGroup) {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join("testdata", "alerts.yaml"))
 	must(t, err)
-	must(t, yaml.UnmarshalStrict(content, &groups))
+	// Through JSON, an unquoted 0x10 is an error instead of the series "16".
+	content, err = yaml.ToJSON(content)
+	must(t, err)
+	decoder := json.NewDecoder(bytes.NewReader(content))
+	decoder.DisallowUnknownFields()
+	must(t, decoder.Decode(&groups))
 	return groups
 }
 

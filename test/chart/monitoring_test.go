@@ -16,7 +16,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
@@ -25,8 +24,16 @@ const (
 	dashboardOn      = "monitoring.dashboard.enabled=true"
 )
 
-// monitoringSpec is the spec of a PodMonitor.
-type monitoringSpec struct {
+// monitoringSpecOf decodes the spec of an object into a type without JSON tags.
+func monitoringSpecOf(t *testing.T, obj *unstructured.Unstructured, into any) {
+	t.Helper()
+	text, err := json.Marshal(obj.Object["spec"])
+	must(t, err)
+	must(t, json.Unmarshal(text, into))
+}
+
+// monitoringJob is the spec of a PodMonitor.
+type monitoringJob struct {
 	Selector            metav1.LabelSelector
 	PodMetricsEndpoints []struct {
 		Port, Interval string
@@ -35,31 +42,29 @@ type monitoringSpec struct {
 }
 
 // monitoringJobs returns the PodMonitors by the job that the Prometheus Operator makes of each.
-func monitoringJobs(t *testing.T, objects []*unstructured.Unstructured) map[string]monitoringSpec {
+func monitoringJobs(t *testing.T, objects []*unstructured.Unstructured) map[string]monitoringJob {
 	t.Helper()
-	jobs := map[string]monitoringSpec{}
+	jobs := map[string]monitoringJob{}
 	for _, obj := range objects {
 		if obj.GetKind() == "PodMonitor" {
-			var monitor struct{ Spec monitoringSpec }
-			must(t, runtime.DefaultUnstructuredConverter.FromUnstructured(obj.Object, &monitor))
-			jobs[obj.GetNamespace()+"/"+obj.GetName()] = monitor.Spec
+			var monitor monitoringJob
+			monitoringSpecOf(t, obj, &monitor)
+			jobs[obj.GetNamespace()+"/"+obj.GetName()] = monitor
 		}
 	}
 	return jobs
 }
 
 // scraped returns the containers of the workloads that the PodMonitor selects by labels and port.
-func (m monitoringSpec) scraped(t *testing.T, objects []*unstructured.Unstructured) (containers []string) {
+func (m monitoringJob) scraped(t *testing.T, objects []*unstructured.Unstructured) (containers []string) {
 	t.Helper()
 	for _, obj := range objects {
 		if obj.GetKind() != "Deployment" && obj.GetKind() != "DaemonSet" {
 			continue
 		}
-		var workload struct {
-			Spec struct{ Template v1.PodTemplateSpec }
-		}
-		must(t, runtime.DefaultUnstructuredConverter.FromUnstructured(obj.Object, &workload))
-		pod := workload.Spec.Template
+		var workload struct{ Template v1.PodTemplateSpec }
+		monitoringSpecOf(t, obj, &workload)
+		pod := workload.Template
 		for _, c := range pod.Spec.Containers {
 			hasPort := slices.ContainsFunc(c.Ports, func(p v1.ContainerPort) bool { return p.Name == m.PodMetricsEndpoints[0].Port })
 			if hasPort && labels.SelectorFromSet(m.Selector.MatchLabels).Matches(labels.Set(pod.Labels)) {

@@ -7,17 +7,17 @@
     up{pod="a", node="n1"}: 1x150
     up{pod="b", node="n2"}: 1x150
     ha_sidecar_acting{pod="a"}: 1x150
-    ha_sidecar_acting{pod="b"}: 0x150
+    ha_sidecar_acting{pod="b"}: "0x150"
     ha_sidecar_csi_connected{pod="a"}: 1x150
     ha_sidecar_csi_connected{pod="b"}: 1x150
     ha_sidecar_failover_info{pod="a", mode="enforce"}: 1x150
-    ha_sidecar_failover_breaker_open{pod="a"}: 0x150
-    ha_sidecar_failover_breaker_open{pod="b"}: 0x150
-    ha_sidecar_held_nodes{pod="a"}: 0x150
-    ha_sidecar_health_unmonitored_nodes{pod="a"}: 0x150
-    ha_sidecar_health_unmonitored_nodes{pod="b"}: 0x150
-    ha_sidecar_health_panics_total{pod="a"}: 0x150
-    ha_sidecar_attach_panics_total{pod="a"}: 0x150
+    ha_sidecar_failover_breaker_open{pod="a"}: "0x150"
+    ha_sidecar_failover_breaker_open{pod="b"}: "0x150"
+    ha_sidecar_held_nodes{pod="a"}: "0x150"
+    ha_sidecar_health_unmonitored_nodes{pod="a"}: "0x150"
+    ha_sidecar_health_unmonitored_nodes{pod="b"}: "0x150"
+    ha_sidecar_health_panics_total{pod="a"}: "0x150"
+    ha_sidecar_attach_panics_total{pod="a"}: "0x150"
     # Another release acts, and has troubles of its own.
     ha_sidecar_acting{job="csi-example/other", pod="x"}: 1x150
     ha_sidecar_failover_breaker_open{job="csi-example/other", pod="x"}: 1x150
@@ -37,10 +37,10 @@
         ha_sidecar_attach_lane_oldest_seconds{pod="a", lane="attach"}: 30x150
         ha_sidecar_attach_uncertain_oldest_seconds{pod="a"}: 100x150
         controller_persistentvolumeclaim_provision_failed_total{pod="a", class="fast"}: 7x150
-        ha_sidecar_provisioner_background_volumes{pod="a"}: 0x150
-        ha_sidecar_provisioner_unsaved_volumes{pod="a"}: 0x150
-        ha_sidecar_provisioner_journal_unreadable_records{pod="a"}: 0x150
-        ha_sidecar_capacity_failing{pod="a"}: 0x150
+        ha_sidecar_provisioner_background_volumes{pod="a"}: "0x150"
+        ha_sidecar_provisioner_unsaved_volumes{pod="a"}: "0x150"
+        ha_sidecar_provisioner_journal_unreadable_records{pod="a"}: "0x150"
+        ha_sidecar_capacity_failing{pod="a"}: "0x150"
       firing: {10m: [], 140m: []}
     - name: a stall, and then a move
       series:
@@ -66,11 +66,11 @@
     - name: the standby vanishes
       series:
         ha_sidecar_acting{pod="b"}: 0 stale
-        up{pod="b", node="n2"}: 0x50
+        up{pod="b", node="n2"}: "0x50"
       firing: {25m: [], 35m: [HASidecarNoStandby]}
     - name: the standby loses its driver
       series:
-        ha_sidecar_csi_connected{pod="b"}: 0x50
+        ha_sidecar_csi_connected{pod="b"}: "0x50"
       firing: {25m: [], 35m: [HASidecarNoStandby]}
     - name: the leader loses its driver
       series:
@@ -169,13 +169,13 @@
   cluster: true
   series:
     ha_sidecar_acting{pod="a"}: 1x60
-    ha_sidecar_acting{pod="b"}: 0x60
-    ha_sidecar_power_fencing_stopped{pod="a"}: 0x60
-    ha_sidecar_power_fencing_stopped{pod="b"}: 0x60
-    ha_sidecar_power_config_invalid{pod="a"}: 0x60
+    ha_sidecar_acting{pod="b"}: "0x60"
+    ha_sidecar_power_fencing_stopped{pod="a"}: "0x60"
+    ha_sidecar_power_fencing_stopped{pod="b"}: "0x60"
+    ha_sidecar_power_config_invalid{pod="a"}: "0x60"
     ha_sidecar_power_nodes{pod="a", state="ok"}: 5x60
     ha_sidecar_power_nodes{pod="a", state="no-device"}: 3x60
-    ha_sidecar_power_nodes{pod="a", state="unreachable"}: 0x60
+    ha_sidecar_power_nodes{pod="a", state="unreachable"}: "0x60"
   scenarios:
     - name: normal work
       firing: {50m: []}
@@ -211,12 +211,12 @@
       firing: {65m: []}
     - name: one does not respond
       series:
-        up{pod="b", node="n2"}: 0x70
+        up{pod="b", node="n2"}: "0x70"
         ha_sidecar_acting{pod="b"}: _
       firing: {10m: [], 35m: ['HASidecarNodeProvisionerDown{node="n2"}']}
     - name: one loses its driver
       series:
-        ha_sidecar_csi_connected{pod="b"}: 0x10
+        ha_sidecar_csi_connected{pod="b"}: "0x10"
       firing: {6m: ['HASidecarDriverDisconnected{pod="b"}']}
 
 - name: one replica without node monitors
