@@ -230,7 +230,7 @@ bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/
 	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES))
 
 .PHONY: bench-scale
-bench-scale: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/csi-attacher $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000" measures a part
+bench-scale: $(BIN)/ha-sidecar $(BIN)/kubectl-ha_sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/csi-attacher $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000" measures a part
 	@$(BIN)/benchscale --out bench-out $(ARGS)
 
 .PHONY: bench-cache
