@@ -12,7 +12,7 @@ ARG BASE=docker.io/library/debian:12-slim
 FROM --platform=${BUILDPLATFORM:-local} $BUILDER AS build
 WORKDIR /src
 COPY . .
-ARG GOPROXY
+ARG GOPROXY=""
 ARG TARGETARCH
 ARG VERSION=dev
 RUN --mount=type=cache,target=/cache \
@@ -54,7 +54,7 @@ RUN /ha-sidecar version | grep "linux/$(dpkg --print-architecture)" \
  && python3 -c 'import azure.identity, azure.mgmt.compute, azure.mgmt.network, msrestazure.azure_exceptions'
 
 ARG VERSION=dev
-ARG REVISION
+ARG REVISION=""
 ARG SOURCE=https://github.com/ha-sidecar/ha-sidecar
 LABEL org.opencontainers.image.title="ha-sidecar-agents" \
       org.opencontainers.image.description="ha-sidecar with ClusterLabs' fence agents, for the power fence" \
@@ -68,7 +68,7 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /ha-sidecar /src/LICENSE /
 USER 65532:65532
 ARG VERSION=dev
-ARG REVISION
+ARG REVISION=""
 ARG SOURCE=https://github.com/ha-sidecar/ha-sidecar
 LABEL org.opencontainers.image.title="ha-sidecar" \
       org.opencontainers.image.description="Moves stateful pods off dead nodes and broken volumes" \

@@ -15,7 +15,6 @@ export MICROMAMBA ?= $(shell command -v micromamba)
 NEWEST_K8S := $(shell awk '$$1 == "k8s.io/kubernetes" {print substr($$2, 2)}' localcluster/go.mod)
 K8S ?= $(if $(MICROMAMBA),1.34.3,$(NEWEST_K8S))
 CONDA_HELM := 4.2.0
-CONDA_PROMETHEUS := 2.34.0
 ACTIONLINT := 1.7.12
 SYFT := 1.44.0
 
@@ -83,24 +82,21 @@ $(BIN)/helm:
 $(BIN)/actionlint:
 	@$(call conda,actionlint=$(ACTIONLINT))
 
-$(BIN)/promtool:
-	@$(call conda,prometheus=$(CONDA_PROMETHEUS))
-
 $(BIN)/syft:
 	@$(call conda,syft=$(SYFT))
 else
 $(BIN)/actionlint:
 	CGO_ENABLED=0 GOBIN=$(CURDIR)/$(BIN) $(GO) install github.com/rhysd/actionlint/cmd/actionlint@v$(ACTIONLINT)
 
-# Debian's package is only unpacked, so that no server starts.
-$(BIN)/promtool:
-	@mkdir -p $(BIN) && rm -rf $(BIN)/debian-prometheus
-	@if program=$$(command -v promtool); then ln -sf "$$program" $@; else \
-		./hack/debian.sh $(BIN)/debian-prometheus prometheus && ln -sf debian-prometheus/usr/bin/promtool $@; fi
-
 $(BIN)/syft:
 	@program=$$(command -v syft) || { echo "the SBOMs need syft or micromamba on the PATH"; exit 1; }; mkdir -p $(BIN) && ln -sf "$$program" $@
 endif
+
+# Debian's package is only unpacked, so that no server starts. conda-forge's has no promtool.
+$(BIN)/promtool:
+	@mkdir -p $(BIN) && rm -rf $@.debian
+	@if program=$$(command -v promtool); then ln -sf "$$program" $@; else \
+		./hack/debian.sh $@.debian prometheus && mv $@.debian/usr/bin/promtool $@ && rm -rf $@.debian; fi
 
 $(if $(MICROMAMBA),,$(BIN)/helm) $(BIN)/golangci-lint $(BIN)/gotestsum: tools/go.mod tools/go.sum
 	@cd tools && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -o ../$@ $$(awk '$$1 ~ "/$(@F)$$" {print $$1; exit}' go.mod)

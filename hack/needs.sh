@@ -33,7 +33,7 @@ fi
 if [[ "$target" =~ ^(test|test-all|smoke|e2e|outage|test-versions)$ || "${2:-}" = any-driver ]]; then
   [ -x /usr/sbin/fence_redfish ] || command -v apt-get >/dev/null || lacks+=("/usr/sbin/fence_redfish: install fence-agents-redfish or fence-agents")
 fi
-if [[ "$target" =~ ^(test|test-all|smoke|e2e)$ && -z "${MICROMAMBA:-}" ]]; then
+if [[ "$target" =~ ^(test|test-all|smoke|e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
 fi
 if [[ "$target" =~ ^(demo-real|test-real|test-chaos|bench-power|conformance|test-versions|images)$ ]]; then
