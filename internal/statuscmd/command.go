@@ -2,10 +2,10 @@
 // leaders do, so that a plugin of another version cannot disagree with them.
 //
 //	command.go      reads the command line
-//	discover.go     finds each installation's leader by its Lease
+//	discover.go     finds each installation by its Lease, and holder.go the pod that leads
 //	portforward.go  connects to that pod, and request.go reads its report
 //	join.go         makes one status of the reports
-//	screen.go       prints it for people, with the means of printer.go; encode.go prints it for programs
+//	screen*.go      print it for people, with the means of printer.go; encode.go prints it for programs
 package statuscmd
 
 import (
@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"os"
 	"slices"
@@ -23,7 +24,9 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 	"k8s.io/apimachinery/pkg/util/validation"
+	_ "k8s.io/client-go/plugin/pkg/client/auth" // the kubeconfig may name a provider
 	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -35,8 +38,8 @@ const (
 	exitUnprotected = 3
 )
 
-// timeout bounds the whole command, except for a login that the kubeconfig starts.
-const timeout = 30 * time.Second
+// defaultTimeout bounds the whole command without --request-timeout, except for a login that the kubeconfig starts.
+const defaultTimeout = 30 * time.Second
 
 // ExitError is every error of the command.
 type ExitError struct {
@@ -59,11 +62,12 @@ func Exit(cmd *cobra.Command, err error) int {
 	if err == nil {
 		return 0
 	}
-	switch errors.As(err, &exit); {
+	errors.As(err, &exit)
+	switch message := plain(strings.Join(strings.Fields(exit.Error()), " ")); {
 	case exit.code == exitUsage:
-		cmd.PrintErrf("error: %s; see %s --help\n", plain(exit.Error()), cmd.CommandPath())
+		cmd.PrintErrf("error: %s; see %s --help\n", message, cmd.CommandPath())
 	case exit.err != nil:
-		cmd.PrintErrf("error: %s\n", plain(exit.Error()))
+		cmd.PrintErrf("error: %s\n", message)
 	}
 	return exit.code
 }
@@ -75,6 +79,8 @@ func usageErrorf(format string, args ...any) error {
 var (
 	outputs = []string{"wide", "json", "yaml"}
 	colors  = []string{"auto", "always", "never"}
+	// resources has kubectl's names for the kinds of a subject.
+	resources = map[string]string{"pod": "pods", "pods": "pods", "po": "pods", "node": "nodes", "nodes": "nodes", "no": "nodes"}
 )
 
 type options struct {
@@ -83,10 +89,15 @@ type options struct {
 	allNamespaces        bool
 	output, color        string
 	installedIn, address string
+	timeout              time.Duration
+	clock                clock.PassiveClock
 }
 
 // subject is what the user asks about: a pod, a node, or else the pods of a namespace. That is "" for all.
 type subject struct{ namespace, pod, node string }
+
+// isEverything reports whether the leaders are asked about the whole cluster.
+func (s subject) isEverything() bool { return s.pod == "" && s.node == "" }
 
 func (s subject) query() url.Values {
 	switch {
@@ -99,14 +110,20 @@ func (s subject) query() url.Values {
 }
 
 // New returns the command. Its errors are for Exit.
-func New() *cobra.Command {
-	o := &options{}
+func New() *cobra.Command { return newCommand(clock.RealClock{}) }
+
+func newCommand(clk clock.PassiveClock) *cobra.Command {
+	o := &options{clock: clk}
 	cmd := &cobra.Command{
 		Use:   "status [pod/NAME | node/NAME]",
-		Short: "Show which stateful pods would be moved if their node failed now, and what is set up wrongly",
-		Long: "status asks the leader of each ha-sidecar in the cluster, through a port-forward. It changes nothing.\n\n" +
-			"Exit codes: 0 all pods shown are protected or have opted out, and there is at most a warning; 3 otherwise;\n" +
-			"1 there was no answer; 2 the command line is wrong.",
+		Short: "Show which stateful pods are protected, and what is set up wrongly",
+		Long: "status shows which stateful pods would be moved if their node failed now. It asks the leader of each\n" +
+			"ha-sidecar in the cluster, through a port-forward, and changes nothing.\n\n" +
+			"Exit codes:\n" +
+			"  0  each pod shown is protected or left out on purpose, and there are at most warnings\n" +
+			"  1  there was no answer\n" +
+			"  2  the command line is wrong\n" +
+			"  3  a pod is not protected, a move is stuck, or there is a problem",
 		Example: "  status -A                 all namespaces\n" +
 			"  status -n shop pod/db-0   what would happen to one pod, and what happened last time\n" +
 			"  status node/worker-1      the same for the pods of a node",
@@ -118,7 +135,7 @@ func New() *cobra.Command {
 	for flag, complete := range map[string]cobra.CompletionFunc{
 		"output":    cobra.FixedCompletions(outputs, cobra.ShellCompDirectiveNoFileComp),
 		"color":     cobra.FixedCompletions(colors, cobra.ShellCompDirectiveNoFileComp),
-		"namespace": o.completeNamespace, "ha-sidecar-namespace": o.completeNamespace,
+		"namespace": o.completeNamespace, "ha-sidecar-namespace": o.completeNamespace, "context": o.completeContext,
 	} {
 		_ = cmd.RegisterFlagCompletionFunc(flag, complete) // it fails only for a flag that does not exist
 	}
@@ -132,92 +149,118 @@ func (o *options) addFlags(fs *pflag.FlagSet) {
 	names.ClusterOverrideFlags.APIServer.ShortName = "s"
 	clientcmd.BindOverrideFlags(&o.overrides, fs, names)
 	fs.VisitAll(func(f *pflag.Flag) { f.Hidden = !slices.Contains([]string{"namespace", "context", "as"}, f.Name) }) // kubectl's users know them
-	fs.StringVar(&rules.ExplicitPath, "kubeconfig", "", "path of a kubeconfig; kubectl's other flags for the connection work too")
+	fs.Lookup("namespace").Usage = "show the pods of this namespace; empty: that of the context"
+	fs.StringVar(&rules.ExplicitPath, "kubeconfig", "", "path of a kubeconfig; kubectl's other connection flags work too")
 	fs.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "show the pods of all namespaces")
 	fs.StringVarP(&o.output, "output", "o", "", "wide, json or yaml")
 	fs.StringVar(&o.color, "color", "auto", "auto, always or never")
 	fs.StringVar(&o.installedIn, "ha-sidecar-namespace", "", "namespace of ha-sidecar's Lease; empty: search all")
-	fs.StringVar(&o.address, "address", "", "HOST:PORT of one ha-sidecar on this machine, in place of a port-forward")
+	fs.StringVar(&o.address, "address", "", "ask only the ha-sidecar at this HOST:PORT on this machine")
 }
 
 func (o *options) run(cmd *cobra.Command, args []string) error {
-	o.output, o.color = strings.ToLower(strings.TrimSpace(o.output)), strings.ToLower(strings.TrimSpace(o.color))
-	switch {
-	case o.output != "" && !slices.Contains(outputs, o.output):
-		return usageErrorf("--output=%s: use wide, json or yaml", o.output)
-	case !slices.Contains(colors, o.color):
-		return usageErrorf("--color=%s: use auto, always or never", o.color)
+	if err := o.checkFlags(); err != nil {
+		return err
 	}
 	about, err := o.parseSubject(args)
 	if err != nil {
 		return err
 	}
 	reports, err := o.collect(cmd.Context(), about.query())
+	if cmd.Context().Err() != nil {
+		err = errors.New("interrupted")
+	}
 	if err != nil {
 		return &ExitError{exitNoAnswer, err}
 	}
 	s := join(reports, about)
-	if about.pod != "" && isUnknown(s) {
-		return &ExitError{exitNoAnswer, fmt.Errorf("namespace %s has no pod %s that has a claim and a node, and none that was moved; check the name and -n", about.namespace, about.pod)}
+	if about.pod != "" && isEmpty(s) {
+		return &ExitError{exitNoAnswer, fmt.Errorf("pod %s/%s does not exist, has no claim, or is on no node; check the name and -n", about.namespace, about.pod)}
 	}
 	if o.output == "json" || o.output == "yaml" {
 		err = encode(cmd.OutOrStdout(), s, o.output)
 	} else {
-		err = newScreen(cmd.OutOrStdout(), time.Now(), o.output == "wide", o.useColor(cmd)).show(s, about)
+		err = screen{o.printerFor(cmd.OutOrStdout()), about, o.clock.Now(), o.output == "wide"}.show(s)
 	}
 	if err != nil {
 		return &ExitError{exitNoAnswer, fmt.Errorf("printing the status: %w", err)}
 	}
-	if code := exitCode(s); code != 0 {
+	if code := exitCode(s, about); code != 0 {
 		return &ExitError{code: code}
 	}
 	return nil
 }
 
-// parseSubject accepts kubectl's ways to name an object.
+func (o *options) checkFlags() error {
+	o.output, o.color = strings.ToLower(strings.TrimSpace(o.output)), strings.ToLower(strings.TrimSpace(o.color))
+	timeout, err := clientcmd.ParseTimeout(o.overrides.Timeout)
+	o.timeout = cmp.Or(timeout, defaultTimeout)
+	switch namespace := o.overrides.Context.Namespace; {
+	case o.output != "" && !slices.Contains(outputs, o.output):
+		return usageErrorf("--output=%s: use wide, json or yaml", o.output)
+	case !slices.Contains(colors, o.color):
+		return usageErrorf("--color=%s: use auto, always or never", o.color)
+	case err != nil || timeout < 0:
+		return usageErrorf("--request-timeout=%s: give a duration, such as 10s", o.overrides.Timeout)
+	case namespace != "" && len(validation.IsDNS1123Label(namespace)) > 0: // it would have no pods, and so pass
+		return usageErrorf("--namespace=%s: not the name of a namespace", namespace)
+	}
+	return nil
+}
+
+// namespace is that of -n, or else of the kubeconfig.
+func (o *options) namespace() string {
+	current, _, _ := o.kubeconfig.Namespace() // collect reports a bad kubeconfig, if it needs one
+	return cmp.Or(o.overrides.Context.Namespace, current, "default")
+}
+
+// parseSubject accepts kubectl's ways to name an object. As there, -A overrides -n.
 func (o *options) parseSubject(args []string) (about subject, err error) {
-	if !o.allNamespaces {
-		about.namespace, _, _ = o.kubeconfig.Namespace() // collect reports a bad kubeconfig, if it needs one
-		about.namespace = cmp.Or(o.overrides.Context.Namespace, about.namespace, "default")
-	}
-	if len(args) == 0 {
-		return about, nil
-	}
 	kind, name, _ := strings.Cut(strings.ToLower(strings.Join(args, "/")), "/")
-	isPod, isNode := slices.Contains([]string{"pod", "pods", "po"}, kind), slices.Contains([]string{"node", "nodes", "no"}, kind)
 	switch {
-	case !isPod && !isNode || len(validation.IsDNS1123Subdomain(name)) > 0:
+	case len(args) == 0 && o.allNamespaces:
+		return subject{}, nil
+	case len(args) == 0:
+		return subject{namespace: o.namespace()}, nil
+	case resources[kind] == "" || len(validation.IsDNS1123Subdomain(name)) > 0:
 		return about, usageErrorf("%q: name one object, as pod/NAME or node/NAME; -n gives the namespace", strings.Join(args, " "))
-	case isNode:
+	case resources[kind] == "nodes" && o.allNamespaces:
+		return subject{node: name}, nil
+	case resources[kind] == "nodes":
 		return subject{namespace: o.overrides.Context.Namespace, node: name}, nil // all its pods fail together
 	case o.allNamespaces:
 		return about, usageErrorf("a pod is in one namespace: use -n in place of -A")
 	}
-	about.pod = name
-	return about, nil
+	return subject{namespace: o.namespace(), pod: name}, nil
 }
 
 // collect returns a report for each installation.
-func (o *options) collect(ctx context.Context, query url.Values) ([]status.Report, error) {
-	if o.address != "" {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		report, err := requestAt(ctx, o.address, query)
-		return []status.Report{report}, err
+func (o *options) collect(ctx context.Context, query url.Values) (reports []status.Report, err error) {
+	var c *cluster
+	if o.address == "" {
+		if c, err = newCluster(ctx, o.kubeconfig, o.clock); err != nil {
+			return nil, err
+		}
 	}
-	c, err := newCluster(o.kubeconfig)
-	if err != nil {
-		return nil, err
+	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout, fmt.Errorf("no answer within %v (--request-timeout)", o.timeout))
+	defer cancel()
+	if c != nil {
+		return c.collect(ctx, o.installedIn, query)
 	}
-	return c.collect(ctx, o.installedIn, query)
+	report, err := requestAt(ctx, o.address, query)
+	return []status.Report{report}, err
 }
 
-func (o *options) useColor(cmd *cobra.Command) bool {
-	if o.color != "auto" {
-		return o.color == "always"
+func (o *options) printerFor(w io.Writer) printer {
+	width, isTerminal := maxWidth, false
+	if file, isFile := w.(*os.File); isFile && term.IsTerminal(int(file.Fd())) {
+		columns, _, _ := term.GetSize(int(file.Fd())) // 0 if it is unknown
+		width, isTerminal = min(max(cmp.Or(columns, maxWidth), minWidth), maxWidth), true
 	}
-	file, isFile := cmd.OutOrStdout().(*os.File)
+	if o.output == "wide" {
+		width = 0
+	}
 	// The old console of Windows prints the sequences as they are. Windows Terminal sets the variable.
 	capable := os.Getenv("TERM") != "dumb" && os.Getenv("TERM")+os.Getenv("WT_SESSION") != ""
-	return isFile && term.IsTerminal(int(file.Fd())) && capable && os.Getenv("NO_COLOR") == ""
+	return newPrinter(w, o.color == "always" || o.color == "auto" && isTerminal && capable && os.Getenv("NO_COLOR") == "", width)
 }

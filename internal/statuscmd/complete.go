@@ -2,6 +2,8 @@ package statuscmd
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,21 +15,33 @@ import (
 
 const completionTimeout = 3 * time.Second
 
+// completeSubject completes KIND/NAME, and KIND NAME.
 func (o *options) completeSubject(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+	kind, _, hasSlash := strings.Cut(typed, "/")
+	prefix := kind + "/"
 	switch {
+	case len(args) == 0 && !hasSlash:
+		return []string{"pod/", "node/"}, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
 	case len(args) > 0:
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	case strings.HasPrefix(typed, "pod/"):
-		namespace, _, _ := o.kubeconfig.Namespace()
-		return o.listNames(cmd.Context(), "pods", namespace, "pod/"), cobra.ShellCompDirectiveNoFileComp
-	case strings.HasPrefix(typed, "node/"):
-		return o.listNames(cmd.Context(), "nodes", "", "node/"), cobra.ShellCompDirectiveNoFileComp
+		kind, prefix = strings.Join(args, "/"), ""
 	}
-	return []string{"pod/", "node/"}, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
+	var names []string
+	switch resources[strings.ToLower(kind)] {
+	case "pods":
+		names = o.listNames(cmd.Context(), "pods", o.namespace(), prefix)
+	case "nodes":
+		names = o.listNames(cmd.Context(), "nodes", "", prefix)
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
 func (o *options) completeNamespace(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return o.listNames(cmd.Context(), "namespaces", "", ""), cobra.ShellCompDirectiveNoFileComp
+}
+
+func (o *options) completeContext(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	config, _ := o.kubeconfig.RawConfig() // empty after an error
+	return slices.Sorted(maps.Keys(config.Contexts)), cobra.ShellCompDirectiveNoFileComp
 }
 
 // listNames returns nothing after an error, which a shell cannot show.

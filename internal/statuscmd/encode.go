@@ -1,14 +1,16 @@
 package statuscmd
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
-	"strings"
+	"regexp"
 	"unicode"
 	"unicode/utf16"
 
-	"sigs.k8s.io/yaml"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -19,22 +21,59 @@ func encode(w io.Writer, s status.Status, format string) error {
 	if err != nil {
 		return err
 	}
-	// encoding/json leaves characters as they are that a terminal acts on, or that YAML does not allow.
-	var escaped strings.Builder
-	for _, r := range string(data) {
-		if r == '\n' || unicode.IsPrint(r) || format == "yaml" && utf16.RuneLen(r) > 1 {
-			escaped.WriteRune(r)
-			continue
-		}
-		for _, unit := range utf16.AppendRune(nil, r) {
-			fmt.Fprintf(&escaped, `\u%04x`, unit)
-		}
-	}
-	if data = []byte(escaped.String() + "\n"); format == "yaml" {
-		if data, err = yaml.JSONToYAML(data); err != nil {
+	if data = escape(append(data, '\n'), format); format == "yaml" {
+		if data, err = toYAML(data); err != nil {
 			return err
 		}
+		data = escape(data, format)
 	}
 	_, err = w.Write(data)
 	return err
+}
+
+// escape replaces the characters that a terminal acts on, of which both encoders leave some as they are. They
+// must be within double quotes.
+func escape(data []byte, format string) []byte {
+	var out bytes.Buffer
+	for _, r := range string(data) {
+		switch high, low := utf16.EncodeRune(r); {
+		case r == '\n' || unicode.IsPrint(r):
+			out.WriteRune(r)
+		case utf16.RuneLen(r) == 1:
+			fmt.Fprintf(&out, `\u%04x`, r)
+		case format == "yaml":
+			fmt.Fprintf(&out, `\U%08x`, r)
+		default:
+			fmt.Fprintf(&out, `\u%04x\u%04x`, high, low)
+		}
+	}
+	return out.Bytes()
+}
+
+// toYAML keeps the order of the JSON's fields.
+func toYAML(data []byte) ([]byte, error) {
+	var root yaml.Node
+	if err := yaml.Unmarshal(data, &root); err != nil {
+		return nil, err
+	}
+	unquote(&root)
+	var out bytes.Buffer
+	encoder := yaml.NewEncoder(&out)
+	encoder.SetIndent(2)
+	encoder.CompactSeqIndent()
+	err := errors.Join(encoder.Encode(&root), encoder.Close())
+	return out.Bytes(), err
+}
+
+// needsQuotes matches what escape may change, and what kubectl's YAML 1.1 may read as no string.
+var needsQuotes = regexp.MustCompile(`(?i)[^ -~]|^[^a-z]|^(y|n|yes|no|on|off|)$`)
+
+// unquote leaves the style of a node and its children to the encoder, where that is safe.
+func unquote(node *yaml.Node) {
+	if node.Kind != yaml.ScalarNode || !needsQuotes.MatchString(node.Value) {
+		node.Style = 0
+	}
+	for _, child := range node.Content {
+		unquote(child)
+	}
 }

@@ -29,11 +29,12 @@ func join(reports []status.Report, about subject) status.Status {
 	}
 	slices.SortStableFunc(all, compare)
 	for len(all) > 0 {
-		pod := all[0]
-		for all = all[1:]; len(all) > 0 && compare(pod, all[0]) == 0; all = all[1:] {
-			pod = joinPod(pod, all[0])
+		pod, n := all[0], 1
+		for ; n < len(all) && compare(pod, all[n]) == 0; n++ {
+			pod = joinPod(pod, all[n])
 		}
-		if pod = withUnwatched(pod); about.namespace == "" || pod.Namespace == about.namespace {
+		// Each survey has all stateful pods, whatever their driver.
+		if pod, all = withUnwatched(pod, n >= len(reports)), all[n:]; about.namespace == "" || pod.Namespace == about.namespace {
 			s.Pods = append(s.Pods, pod)
 			s.Protection.Add(&pod)
 		} else {
@@ -46,13 +47,19 @@ func join(reports []status.Report, about subject) status.Status {
 // joinPod joins two installations' outcomes. Each acts on the paths to its own volumes, so the worse one counts.
 // Either can move the pod off a dead node, so there the better one does.
 func joinPod(a, b status.Pod) status.Pod {
-	if b.LostPath.Result != "" && (a.LostPath.Result == "" || rank(b.LostPath) > rank(a.LostPath)) {
+	if len(a.Unwatched) > len(b.Unwatched) {
+		a, b = b, a
+	}
+	unwatched := slices.DeleteFunc(slices.Clone(a.Unwatched), func(claim string) bool { return !slices.Contains(b.Unwatched, claim) })
+	// An installation that watches none of the claims keeps no other from moving the pod, even if it is for opt-in.
+	bystander := len(unwatched) == len(a.Unwatched) && len(unwatched) < len(b.Unwatched)
+	if !bystander && b.LostPath.Result != "" && (a.LostPath.Result == "" || rank(b.LostPath) > rank(a.LostPath)) {
 		a.LostPath = b.LostPath
 	}
 	if b.DeadNode.Result != "" && (a.DeadNode.Result == "" || rank(b.DeadNode) < rank(a.DeadNode)) {
 		a.DeadNode = b.DeadNode
 	}
-	a.Unwatched = slices.DeleteFunc(a.Unwatched, func(claim string) bool { return !slices.Contains(b.Unwatched, claim) })
+	a.Unwatched = unwatched
 	return a
 }
 
@@ -61,43 +68,60 @@ func rank(o status.Outcome) int {
 	return slices.Index([]bool{o.Protected() && o.Result == status.Moves, o.Protected(), o.Observed, true}, true)
 }
 
-// withUnwatched gives a pod the outcomes that no installation has.
-func withUnwatched(pod status.Pod) status.Pod {
-	unwatched := status.Outcome{
-		Result: status.Blocked, Reason: string(move.NotWatched), Remedy: move.NotWatched.Row().Remedy,
-		Message: "no ha-sidecar watches the volume of claim " + strings.Join(pod.Unwatched, ", "),
+// withUnwatched gives a pod the outcomes that no installation has. complete is false if one has not reported the pod.
+func withUnwatched(pod status.Pod, complete bool) status.Pod {
+	missing := status.Outcome{
+		Result: status.Unknown, Reason: string(status.Unknown),
+		Message: "no ha-sidecar has a forecast for all volumes of pod " + pod.Namespace + "/" + pod.Name + " now",
+		Remedy:  "resolve the problems of each installation; if there are none, ask again in a minute",
+	}
+	if complete && len(pod.Unwatched) > 0 {
+		missing = status.Outcome{
+			Result: status.Blocked, Reason: string(move.NotWatched), Remedy: move.NotWatched.Row().Remedy,
+			Message: "no ha-sidecar watches the volume of claim " + strings.Join(pod.Unwatched, ", "),
+		}
 	}
 	if len(pod.Unwatched) > 0 && pod.LostPath.Result != status.Blocked {
-		pod.LostPath = unwatched
+		pod.LostPath = missing
 	}
-	pod.LostPath, pod.DeadNode = cmp.Or(pod.LostPath, unwatched), cmp.Or(pod.DeadNode, unwatched)
+	pod.LostPath, pod.DeadNode = cmp.Or(pod.LostPath, missing), cmp.Or(pod.DeadNode, missing)
 	return pod
 }
 
-// isUnknown reports whether every installation has answered, and none knows a pod or a move.
-func isUnknown(s status.Status) bool {
-	return len(s.Pods) == 0 && !slices.ContainsFunc(s.Instances, func(in status.Instance) bool {
-		return in.SurveyedAt.IsZero() || len(in.Moves)+len(in.PastMoves) > 0
-	})
+// allSurveyed reports whether every installation has given its pods.
+func allSurveyed(s status.Status) bool {
+	return !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return in.SurveyedAt.IsZero() })
 }
 
-// unprotected counts the pods of a coverage that are not protected against their owners' will.
-func unprotected(c status.Coverage) int {
-	n := c.Observed
-	for reason, pods := range c.Blocked {
-		if !move.IsChosen(move.Reason(reason)) {
-			n += pods
-		}
-	}
-	return n
+// isEmpty reports whether every installation has answered, and none knows a pod or a move.
+func isEmpty(s status.Status) bool {
+	return len(s.Pods) == 0 && allSurveyed(s) && !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return len(in.Moves)+len(in.PastMoves) > 0 })
+}
+
+// isLeftOut reports whether a pod stays because its owner wants that. One outcome does not show it: a pod also
+// stays as OptedOut if its fence would cut off another pod that has opted out.
+func isLeftOut(pod status.Pod) bool {
+	return move.IsChosen(move.Reason(pod.LostPath.Reason)) && move.IsChosen(move.Reason(pod.DeadNode.Reason))
+}
+
+func isAtRisk(pod status.Pod) bool {
+	return !isLeftOut(pod) && (!pod.LostPath.Protected() || !pod.DeadNode.Protected())
+}
+
+// isStuck reports whether a real move is refused or fails, which a forecast cannot always know.
+func isStuck(m status.Move) bool {
+	return m.Message != "" && m.Step != status.Waiting && m.Step != status.Observed && !move.IsChosen(move.Reason(m.Reason))
 }
 
 // exitCode is 0 only if all is known, and well.
-func exitCode(s status.Status) (code int) {
-	if unprotected(s.Protection.LostPath)+unprotected(s.Protection.DeadNode) > 0 {
+func exitCode(s status.Status, about subject) (code int) {
+	if !allSurveyed(s) || slices.ContainsFunc(s.Pods, isAtRisk) || about.pod != "" && len(s.Pods) == 0 {
 		code = exitUnprotected
 	}
 	for _, in := range s.Instances {
+		if slices.ContainsFunc(in.Moves, isStuck) {
+			code = exitUnprotected
+		}
 		for _, p := range in.Problems {
 			switch {
 			case slices.Contains([]string{status.Unreachable, status.NoEndpoint, status.TooOld}, p.Code):
@@ -105,9 +129,6 @@ func exitCode(s status.Status) (code int) {
 			case !p.Warning:
 				code = exitUnprotected
 			}
-		}
-		if in.SurveyedAt.IsZero() {
-			code = exitUnprotected
 		}
 	}
 	return code

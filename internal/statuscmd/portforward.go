@@ -32,7 +32,9 @@ func (c *cluster) requestFrom(ctx context.Context, pod *v1.Pod, port string, que
 	select {
 	case a = <-answered:
 	case <-ctx.Done():
-		a.err = ctx.Err()
+	}
+	if ctx.Err() != nil && a.report.APIVersion == "" {
+		a.err = context.Cause(ctx) // also if the closed connection was noticed first
 	}
 	if a.err != nil && !errors.As(a.err, new(queryError)) {
 		a.err = fmt.Errorf("asking pod %s at port %s: %w", pod.Name, port, a.err)

@@ -3,10 +3,12 @@ package statuscmd
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
 	"text/tabwriter"
 	"unicode"
+	"unicode/utf8"
 )
 
 // style is the parameter of an ANSI sequence. All have two digits, so that a column stays aligned if each of its
@@ -21,21 +23,25 @@ const (
 	yellow style = "33"
 )
 
+var styleSequence = regexp.MustCompile("\x1b\\[[0-9]+m")
+
 // markup is text that is printed as it is.
 type markup string
 
-// printer aligns columns, and keeps text from the cluster from acting on the terminal.
+// printer aligns columns, wraps sentences, and keeps text from the cluster from acting on the terminal.
 type printer struct {
 	columns *tabwriter.Writer
 	color   bool
+	// width is where fields wrap; 0 for nowhere.
+	width int
 }
 
-func newPrinter(w io.Writer, color bool) printer {
-	return printer{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0), color}
+func newPrinter(w io.Writer, color bool, width int) printer {
+	return printer{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0), color, width}
 }
 
-// linef prints a line, in which the format's tabs separate columns. Every argument is printed by %s.
-func (p printer) linef(format string, args ...any) {
+// markupf is Sprintf that escapes every argument but markup. The format's only verb is %s.
+func markupf(format string, args ...any) markup {
 	texts := make([]any, len(args))
 	for i, arg := range args {
 		if _, isMarkup := arg.(markup); isMarkup {
@@ -44,7 +50,25 @@ func (p printer) linef(format string, args ...any) {
 			texts[i] = plain(fmt.Sprint(arg))
 		}
 	}
-	_, _ = fmt.Fprintf(p.columns, format+"\n", texts...) // Flush reports it
+	return markup(fmt.Sprintf(format, texts...))
+}
+
+// line prints a line, in which the format's tabs separate columns.
+func (p printer) line(format string, args ...any) {
+	_, _ = fmt.Fprintln(p.columns, markupf(format, args...)) // Flush reports it
+}
+
+// field prints a label, and a value that begins in the given column on each of its lines.
+func (p printer) field(column int, label, format string, args ...any) {
+	line, used := fmt.Sprintf("%-*s", column-1, label), column-1
+	for word := range strings.FieldsSeq(string(markupf(format, args...))) {
+		length := 1 + utf8.RuneCountInString(styleSequence.ReplaceAllString(word, ""))
+		if p.width > 0 && used >= column && used+length > p.width {
+			line, used = line+"\n"+strings.Repeat(" ", column-1), column-1
+		}
+		line, used = line+" "+word, used+length
+	}
+	p.line("%s", markup(line))
 }
 
 func (p printer) paint(s style, text string) markup {

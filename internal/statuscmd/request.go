@@ -2,6 +2,7 @@ package statuscmd
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -35,7 +36,7 @@ func requestAt(ctx context.Context, address string, query url.Values) (report st
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if report, err = request(ctx, conn, query); err != nil {
-		return report, fmt.Errorf("asking %s: %w", address, err)
+		return report, fmt.Errorf("asking %s: %w", address, cmp.Or(context.Cause(ctx), err))
 	}
 	return report, nil
 }
@@ -59,6 +60,9 @@ func request(ctx context.Context, conn io.ReadWriter, query url.Values) (report 
 	if resp.StatusCode != http.StatusOK {
 		message, _ := io.ReadAll(io.LimitReader(body, maxErrorBody))
 		return report, errorOf(resp, strings.TrimSpace(string(message)))
+	}
+	if resp.Header.Get("Content-Type") != "application/json" {
+		return report, errNoPage
 	}
 	if resp.Header.Get("Content-Encoding") == "gzip" {
 		if body, err = gzip.NewReader(body); err != nil {

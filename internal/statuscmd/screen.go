@@ -3,7 +3,6 @@ package statuscmd
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -11,40 +10,49 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// Without -o wide, a list has this many rows or names.
+// Without -o wide, a list has this many rows or names, and sentences wrap.
 const (
 	rowsShown  = 5
 	namesShown = 3
+	minWidth   = 60
+	maxWidth   = 100
+)
+
+// The columns in which values begin.
+const (
+	settingColumn  = len("  Unmonitored nodes:  ")
+	coverageColumn = len("  Protected against a lost path:  ")
+	detailColumn   = len("    Example:  ")
 )
 
 // screen prints a status for people.
 type screen struct {
 	printer
-	now  time.Time
-	wide bool
+	about subject
+	now   time.Time
+	wide  bool
 }
 
-func newScreen(w io.Writer, now time.Time, wide, color bool) screen {
-	return screen{newPrinter(w, color), now, wide}
-}
-
-func (sc screen) show(s status.Status, about subject) error {
+func (sc screen) show(s status.Status) error {
 	var moves []status.Move
 	var past []status.PastMove
 	for i, in := range s.Instances {
 		if i > 0 {
-			sc.linef("")
+			sc.line("")
 		}
 		sc.showInstance(in)
 		moves, past = append(moves, in.Moves...), append(past, in.PastMoves...)
 	}
-	slices.SortStableFunc(past, func(a, b status.PastMove) int { return b.Ended.Compare(a.Ended) })
-	if about.pod != "" {
-		sc.showPod(s, about)
-	} else if len(s.Pods) > 0 || slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return !in.SurveyedAt.IsZero() }) {
-		sc.showProtection(s, about)
+	switch {
+	case len(s.Pods) == 0 && !allSurveyed(s):
+		sc.heading("It is not known which pods are protected")
+	case sc.about.pod != "":
+		sc.showPod(s)
+	default:
+		sc.showProtection(s)
 	}
 	sc.showMoves(moves)
 	sc.showPastMoves(past)
@@ -52,27 +60,59 @@ func (sc screen) show(s status.Status, about subject) error {
 	return sc.columns.Flush()
 }
 
-func (sc screen) heading(text string) { sc.linef("\n%s", sc.paint(bold, text)) }
+func (sc screen) heading(text string) { sc.line("\n%s", sc.paint(bold, text)) }
+
+func (sc screen) setting(label, format string, args ...any) {
+	sc.field(settingColumn, "  "+label, format, args...)
+}
+
+// detail explains the line above it, unless text is empty.
+func (sc screen) detail(label, text string) {
+	if text != "" {
+		sc.field(detailColumn, "    "+label, "%s", text)
+	}
+}
 
 func (sc screen) showInstance(in status.Instance) {
 	title := "ha-sidecar beside " + in.Name
-	if in.Name == "cluster" {
+	if in.Name == volume.ClusterName {
 		title = "ha-sidecar cluster"
 	}
-	sc.linef("%s, namespace %s", sc.paint(bold, strings.TrimSpace(title)), in.Namespace)
-	leader := cmp.Or(in.Leader, "this process")
+	if in.Namespace != "" {
+		title += ", in namespace " + in.Namespace
+	}
+	sc.line("%s", sc.paint(bold, title))
+	var idle markup
+	if !in.Acting {
+		idle = ", " + sc.paint(red, "not acting")
+	}
 	switch {
 	case in.Mode == "" && in.Leader == "":
-		sc.linef("  Leader:\t%s", sc.paint(red, "none"))
+		sc.setting("Leader:", "%s", sc.paint(red, "none"))
 		return
 	case in.Mode == "":
-		sc.linef("  Leader:\t%s, %s", leader, sc.paint(red, "no answer"))
+		sc.setting("Leader:", "%s, %s", in.Leader, sc.paint(red, "no answer"))
 		return
-	case !in.Acting:
-		sc.linef("  Leader:\t%s (%s), %s", leader, in.Version, sc.paint(red, "not acting"))
+	case in.Leader == "": // --address, where a standby answers too
+		sc.setting("Version:", "%s%s", in.Version, idle)
 	default:
-		sc.linef("  Leader:\t%s (%s)", leader, in.Version)
+		sc.setting("Leader:", "%s (%s)%s", in.Leader, in.Version, idle)
 	}
+	sc.showMode(in)
+	switch {
+	case !in.Acting || in.Mode == "off":
+		return
+	case in.SurveyedAt.IsZero():
+		sc.setting("Pods:", "%s, because the leader is still reading the cluster", sc.paint(yellow, "not counted yet"))
+		return
+	case sc.now.Sub(in.SurveyedAt) > time.Minute && sc.about.isEverything():
+		sc.setting("Pods:", "counted %s ago; pod/NAME and node/NAME are always current", sc.age(in.SurveyedAt))
+	}
+	sc.showBreaker(in.Breaker)
+	sc.showNodes(in.Nodes)
+}
+
+func (sc screen) showMode(in status.Instance) {
 	mode, scope := yellow, ""
 	if in.Mode == "enforce" {
 		mode = green
@@ -80,87 +120,50 @@ func (sc screen) showInstance(in status.Instance) {
 	if in.Scope == "opt-in" {
 		scope = ", for pods that opt in"
 	}
-	sc.linef("  Mode:\t%s%s", sc.paint(mode, in.Mode), scope)
-	sc.linef("  Fence:\t%s", in.Fence)
-	switch age := sc.now.Sub(in.SurveyedAt); {
-	case !in.Acting || in.Mode == "off":
-		return
-	case in.SurveyedAt.IsZero():
-		sc.linef("  Pods:\t%s", sc.paint(yellow, "not counted yet, because the leader is still reading the cluster"))
-		return
-	case age > time.Minute:
-		sc.linef("  Pods:\tcounted %s ago; status pod/NAME and node/NAME are always current", duration.HumanDuration(age))
-	}
-	sc.showBreaker(in.Breaker)
-	sc.showNodes(in.Nodes)
+	sc.setting("Mode:", "%s%s", sc.paint(mode, in.Mode), scope)
+	sc.setting("Fence:", "%s", in.Fence)
 }
 
 func (sc screen) showBreaker(b status.Breaker) {
-	failing := fmt.Sprintf("%d of %s failing, %d may", len(b.Failing), count(b.Nodes, "node"), b.Limit)
+	failing := fmt.Sprintf("%d of %s failing, limit %d", len(b.Failing), count(b.Nodes, "node"), b.Limit)
 	if len(b.Failing) > 0 {
 		failing += " (" + sc.names(b.Failing) + ")"
 	}
+	const label = "Circuit breaker:"
 	switch {
 	case b.Limit < 0:
-		sc.linef("  Circuit breaker:\toff")
+		sc.setting(label, "off")
 	case b.State == "open":
-		sc.linef("  Circuit breaker:\t%s until a trial at %s; %s", sc.paint(red, b.State), b.Until.UTC().Format("15:04:05 UTC"), failing)
+		sc.setting(label, "%s until a trial move at %s", sc.paint(red, b.State), b.Until.UTC().Format("15:04:05 UTC"))
+		sc.setting("", "%s", failing)
 	case b.State == "half-open":
-		sc.linef("  Circuit breaker:\t%s; %s", sc.paint(yellow, b.State), failing)
+		sc.setting(label, "%s; %s", sc.paint(yellow, b.State), failing)
 	default:
-		sc.linef("  Circuit breaker:\t%s; %s", b.State, failing)
+		sc.setting(label, "%s; %s", b.State, failing)
 	}
 }
 
+// showNodes says "none" only if it has been given all nodes.
 func (sc screen) showNodes(nodes []status.Node) {
 	held := slices.DeleteFunc(slices.Clone(nodes), func(n status.Node) bool { return n.Hold == "" })
-	if len(held) == 0 {
-		sc.linef("  Held nodes:\tnone")
-	}
 	label := "Held nodes:"
+	if len(held) == 0 && sc.about.isEverything() {
+		sc.setting(label, "none")
+	}
 	for _, n := range firstRows(sc, held) {
-		sc.linef("  %s\t%s for %s: %s", label, sc.paint(yellow, n.Name), sc.age(n.HeldSince), n.Hold)
+		sc.setting(label, "%s for %s: %s", sc.paint(yellow, n.Name), sc.age(n.HeldSince), n.Hold)
 		label = ""
 	}
-	sc.showOmitted("\t", len(held))
+	sc.showOmitted(settingColumn, len(held))
 	var unmonitored []string
 	for _, n := range nodes {
 		if n.Unmonitored != "" {
 			unmonitored = append(unmonitored, n.Name)
 		}
 	}
-	sc.linef("  Unmonitored nodes:\t%s", cmp.Or(sc.names(unmonitored), "none"))
-}
-
-func (sc screen) showMoves(moves []status.Move) {
-	if len(moves) == 0 {
-		return
+	if len(unmonitored) > 0 || sc.about.isEverything() {
+		sc.setting("Unmonitored nodes:", "%s", cmp.Or(sc.names(unmonitored), "none"))
 	}
-	sc.heading("Moves in progress")
-	for _, m := range firstRows(sc, moves) {
-		since := ""
-		if !m.Since.IsZero() {
-			since = ", decided " + sc.age(m.Since) + " ago"
-		}
-		sc.linef("  %s on %s: %s%s", cmp.Or(sc.names(m.Pods), "volume "+sc.names(m.Volumes)), cmp.Or(m.Node, "all nodes"), sc.paint(yellow, string(m.Step)), since)
-		if m.Message != "" {
-			sc.linef("      %s: %s", cmp.Or(m.Reason, "Error"), m.Message)
-		}
-	}
-	sc.showOmitted("", len(moves))
-}
-
-func (sc screen) showPastMoves(moves []status.PastMove) {
-	if len(moves) == 0 {
-		return
-	}
-	sc.heading("Recent moves")
-	sc.linef("  WHEN\tPODS\tFAILURE\tFROM\tTO\tBY\tTOOK")
-	for _, m := range firstRows(sc, moves) {
-		sc.linef("  %s (%s ago)\t%s\t%s\t%s\t%s\t%s\t%s", m.Ended.UTC().Format("2006-01-02 15:04 UTC"), sc.age(m.Ended), cmp.Or(sc.names(m.Pods), "claim "+sc.names(m.Claims)),
-			failures[m.Failure], m.From, cmp.Or(m.To, "-"), cmp.Or(ways[m.Way], string(m.Way)), m.Ended.Sub(m.Began).Round(100*time.Millisecond))
-	}
-	sc.showOmitted("", len(moves))
 }
 
 // showProblems lists errors first, and once what several installations report.
@@ -183,14 +186,15 @@ func (sc screen) showProblems(instances []status.Instance) {
 	for _, warning := range []bool{false, true} {
 		some := slices.DeleteFunc(slices.Clone(problems), func(p status.Problem) bool { return p.Warning != warning })
 		for _, p := range firstRows(sc, some) {
-			code := sc.paint(red, p.Code)
 			if warning {
-				code = sc.paint(yellow, p.Code+" (warning)")
+				sc.line("  %s (warning)", sc.paint(yellow, p.Code))
+			} else {
+				sc.line("  %s", sc.paint(red, p.Code))
 			}
-			sc.linef("  %s: %s", code, p.Message)
-			sc.linef("      Remedy: %s", p.Remedy)
+			sc.detail("What:", p.Message)
+			sc.detail("Remedy:", p.Remedy)
 		}
-		sc.showOmitted("", len(some))
+		sc.showOmitted(2, len(some))
 	}
 }
 
@@ -202,15 +206,17 @@ func firstRows[T any](sc screen, rows []T) []T {
 	return rows[:min(len(rows), rowsShown)]
 }
 
-func (sc screen) showOmitted(indent markup, rows int) {
+func (sc screen) showOmitted(column, rows int) {
 	if !sc.wide && rows > rowsShown {
-		sc.linef("  %sand %s more: add -o wide", indent, rows-rowsShown)
+		sc.field(column, "", "and %s more: add -o wide", rows-rowsShown)
 	}
 }
 
-func (sc screen) names(names []string) string {
-	if !sc.wide && len(names) > namesShown {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
+func (sc screen) names(names []string) string { return sc.firstNames(names, namesShown) }
+
+func (sc screen) firstNames(names []string, shown int) string {
+	if !sc.wide && len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 	}
 	return strings.Join(names, ", ")
 }

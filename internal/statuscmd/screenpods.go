@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -16,78 +15,104 @@ var (
 	ways     = map[status.Way]string{status.Eviction: "eviction", status.Fence: "fence", status.PowerFence: "power fence", status.MachineOff: "machine off"}
 )
 
-func (sc screen) showProtection(s status.Status, about subject) {
-	where := "in all namespaces"
-	switch {
-	case about.node != "":
-		where = "on node " + about.node
-	case about.namespace != "":
-		where = "in namespace " + about.namespace
+func (sc screen) showProtection(s status.Status) {
+	var where string
+	if sc.about.node != "" {
+		where = " on node " + sc.about.node
 	}
-	sc.heading(fmt.Sprintf("Stateful pods %s: %d", where, s.Protection.Pods))
+	if sc.about.namespace != "" {
+		where += " in namespace " + sc.about.namespace
+	}
+	sc.heading(fmt.Sprintf("Stateful pods%s: %d", cmp.Or(where, " in all namespaces"), s.Protection.Pods))
+	leftOut := 0
+	for _, pod := range s.Pods {
+		if isLeftOut(pod) {
+			leftOut++
+		}
+	}
 	if s.Protection.Pods > 0 {
-		sc.showCoverage(status.LostPath, s.Protection.LostPath, s.Protection.Pods)
-		sc.showCoverage(status.DeadNode, s.Protection.DeadNode, s.Protection.Pods)
+		sc.showCoverage(status.LostPath, s.Protection.LostPath, s.Protection.Pods, leftOut)
+		sc.showCoverage(status.DeadNode, s.Protection.DeadNode, s.Protection.Pods, leftOut)
 	}
 	if other := s.Elsewhere; other.Pods > 0 {
-		sc.linef("  Other namespaces have %s more, of which %s are protected against a lost path and %s against a dead node: add -A",
-			other.Pods, other.LostPath.Protected, other.DeadNode.Protected)
+		sc.field(coverageColumn, "  In other namespaces (add -A):", "%s; protected: %s against a lost path, %s against a dead node",
+			count(other.Pods, "pod"), other.LostPath.Protected, other.DeadNode.Protected)
 	}
-	if len(s.Pods) > 0 && (sc.wide || about.node != "") {
+	if len(s.Pods) > 0 && (sc.wide || sc.about.node != "") {
 		sc.showTable(s.Pods)
 	}
 	sc.showBlocked(s.Pods)
 }
 
-func (sc screen) showCoverage(failure status.Failure, c status.Coverage, pods int) {
-	color, observed := green, ""
-	if unprotected(c) > 0 {
+func (sc screen) showCoverage(failure status.Failure, c status.Coverage, pods, leftOut int) {
+	color, notes := green, ""
+	if c.Observed > 0 {
+		color, notes = yellow, fmt.Sprintf("; enforce would protect %d", c.Protected+c.Observed)
+	}
+	if c.Protected+c.Observed+leftOut < pods {
 		color = red
 	}
-	if c.Observed > 0 {
-		color, observed = yellow, fmt.Sprintf("; enforce would protect %d more", c.Observed)
+	if leftOut > 0 {
+		notes += fmt.Sprintf("; %d left out on purpose", leftOut)
 	}
-	sc.linef("  Protected against a %s:\t%s%s", failures[failure], sc.paint(color, fmt.Sprintf("%d of %d", c.Protected, pods)), observed)
+	sc.field(coverageColumn, "  Protected against a "+failures[failure]+":", "%s%s", sc.paint(color, fmt.Sprintf("%d of %d", c.Protected, pods)), notes)
 }
 
 func (sc screen) showTable(pods []status.Pod) {
-	sc.linef("\n  POD\tNODE\t%s\t%s", sc.paint(normal, "LOST PATH"), "DEAD NODE")
+	sc.line("\n  POD\tNODE\t%s\tDEAD NODE", sc.paint(normal, "LOST PATH"))
 	for _, p := range pods {
-		sc.linef("  %s/%s\t%s\t%s\t%s", p.Namespace, p.Name, p.Node, sc.summarize(p.LostPath), sc.summarize(p.DeadNode))
+		sc.line("  %s/%s\t%s\t%s\t%s", p.Namespace, p.Name, p.Node, sc.summarize(p, p.LostPath), sc.summarize(p, p.DeadNode))
 	}
 }
 
-func (sc screen) summarize(o status.Outcome) markup {
-	if !o.Protected() && !o.Observed {
-		return sc.paint(red, "stays: "+o.Reason)
+func (sc screen) summarize(pod status.Pod, o status.Outcome) markup {
+	switch {
+	case o.Result == status.Unknown:
+		return sc.paint(red, "unknown")
+	case isLeftOut(pod):
+		return sc.paint(normal, "stays ("+o.Reason+")")
+	case !o.Protected() && !o.Observed:
+		return sc.paint(red, "stays ("+o.Reason+")")
 	}
 	color, text := green, "moves"
 	if o.Observed {
 		color, text = yellow, "would move"
 	}
-	if text += " (" + cmp.Or(ways[o.Way], string(o.Way)) + ")"; o.Result == status.Delayed {
+	if o.Result == status.Delayed {
 		text += " after a wait"
 	}
-	return sc.paint(color, text)
+	return sc.paint(color, text+" ("+cmp.Or(ways[o.Way], string(o.Way))+")")
 }
 
-// group is the pods that one reason keeps from moving.
+// cause is what the pods of a group have in common. Its color is normal if they are left out on purpose.
+type cause struct {
+	reason string
+	color  style
+}
+
+// group is the pods that one cause keeps from moving.
 type group struct {
-	example  status.Outcome
-	pods     []string
-	failures []string
+	cause
+	example status.Outcome
+	// differs is true if another pod has another message than the example.
+	differs        bool
+	pods, failures []string
 }
 
-// showBlocked groups the unprotected pods by reason, the largest group first.
-func (sc screen) showBlocked(pods []status.Pod) {
-	groups := map[string]*group{}
+// groupBlocked returns the largest group first, and those of pods that are left out last.
+func groupBlocked(pods []status.Pod) []*group {
+	groups := map[cause]*group{}
 	for _, p := range pods {
 		for i, o := range [...]status.Outcome{p.LostPath, p.DeadNode} {
 			if o.Protected() || o.Observed {
 				continue
 			}
-			g := cmp.Or(groups[o.Reason], &group{example: o})
-			groups[o.Reason] = g
+			key := cause{o.Reason, red}
+			if isLeftOut(p) {
+				key.color = normal
+			}
+			g := cmp.Or(groups[key], &group{cause: key, example: o})
+			groups[key], g.differs = g, g.differs || o.Message != g.example.Message
 			if name := p.Namespace + "/" + p.Name; len(g.pods) == 0 || g.pods[len(g.pods)-1] != name {
 				g.pods = append(g.pods, name)
 			}
@@ -96,42 +121,41 @@ func (sc screen) showBlocked(pods []status.Pod) {
 			}
 		}
 	}
+	order := []style{red, normal}
+	return slices.SortedFunc(maps.Values(groups), func(a, b *group) int {
+		return cmp.Or(slices.Index(order, a.color)-slices.Index(order, b.color), len(b.pods)-len(a.pods), cmp.Compare(a.reason, b.reason))
+	})
+}
+
+func (sc screen) showBlocked(pods []status.Pod) {
+	groups := groupBlocked(pods)
 	if len(groups) == 0 {
 		return
 	}
-	sorted := slices.SortedFunc(maps.Values(groups), func(a, b *group) int {
-		return cmp.Or(len(b.pods)-len(a.pods), cmp.Compare(a.example.Reason, b.example.Reason))
-	})
 	sc.heading("Not protected")
-	for _, g := range firstRows(sc, sorted) {
-		color := red
-		if move.IsChosen(move.Reason(g.example.Reason)) {
-			color = normal
+	for _, g := range firstRows(sc, groups) {
+		sc.line("  %s (%s): %s", sc.paint(g.color, g.reason), strings.Join(g.failures, ", "), count(len(g.pods), "pod"))
+		sc.detail("Pods:", screen{}.names(g.pods)) // the table of -o wide has them all
+		if g.differs {
+			sc.detail("Example:", g.example.Message)
+		} else {
+			sc.detail("Why:", g.example.Message)
 		}
-		sc.linef("  %s (%s), %s: %s", sc.paint(color, g.example.Reason), strings.Join(g.failures, ", "), count(len(g.pods), "pod"), screen{}.names(g.pods))
-		sc.explain(g.example)
+		sc.detail("Remedy:", g.example.Remedy)
 	}
-	sc.showOmitted("", len(sorted))
+	sc.showOmitted(2, len(groups))
 }
 
-func (sc screen) explain(o status.Outcome) {
-	if o.Message != "" {
-		sc.linef("      Why: %s", o.Message)
-	}
-	if o.Remedy != "" {
-		sc.linef("      Remedy: %s", o.Remedy)
-	}
-}
-
-func (sc screen) showPod(s status.Status, about subject) {
+func (sc screen) showPod(s status.Status) {
 	if len(s.Pods) == 0 {
-		sc.heading(fmt.Sprintf("Pod %s/%s is not known to run on a node now", about.namespace, about.pod))
+		sc.heading(fmt.Sprintf("Pod %s/%s is on no node now", sc.about.namespace, sc.about.pod))
 		return
 	}
 	p := s.Pods[0]
 	sc.heading(fmt.Sprintf("Pod %s/%s on node %s", p.Namespace, p.Name, p.Node))
-	sc.linef("  If the node lost its path to the storage now, the pod %s", sc.summarize(p.LostPath))
-	sc.explain(p.LostPath)
-	sc.linef("  If the node died now, the pod %s", sc.summarize(p.DeadNode))
-	sc.explain(p.DeadNode)
+	for i, o := range [...]status.Outcome{p.LostPath, p.DeadNode} {
+		sc.field(coverageColumn, [...]string{"  If the node lost its path now:", "  If the node died now:"}[i], "%s", sc.summarize(p, o))
+		sc.detail("Why:", o.Message)
+		sc.detail("Remedy:", o.Remedy)
+	}
 }

@@ -25,6 +25,9 @@ const (
 	Delayed Result = "Delayed"
 	// Blocked: the pod stays until something in the cluster changes.
 	Blocked Result = "Blocked"
+	// Unknown: an installation that may watch the pod has given no forecast for it. Only a Status has this
+	// result, and its reason is Unknown too.
+	Unknown Result = "Unknown"
 )
 
 // Way is how a pod leaves its node.
@@ -41,7 +44,7 @@ const (
 // Outcome is what --failover-mode=enforce does about one failure of a pod.
 type Outcome struct {
 	Result Result `json:"result"`
-	// Way is empty if the result is Blocked.
+	// Way is empty if the result is Blocked or Unknown.
 	Way Way `json:"way,omitempty"`
 	// Reason is a code of docs/reasons.md. With the result Moves it is empty, or names a doubt.
 	Reason  string `json:"reason,omitempty"`

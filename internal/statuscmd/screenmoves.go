@@ -1,0 +1,65 @@
+package statuscmd
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// showMoves joins the moves that have one step and explanation, as those of a mass failure do.
+func (sc screen) showMoves(moves []status.Move) {
+	if len(moves) == 0 {
+		return
+	}
+	type state struct {
+		step            status.Step
+		reason, message string
+	}
+	var states []state
+	subjects, since := map[state][]string{}, map[state]time.Time{}
+	for _, m := range moves {
+		key := state{m.Step, m.Reason, m.Message}
+		if subjects[key] == nil {
+			states, since[key] = append(states, key), m.Since // a report has its oldest move first
+		}
+		subjects[key] = append(subjects[key], cmp.Or(sc.names(m.Pods), "volume "+sc.names(m.Volumes))+" on "+cmp.Or(m.Node, "all nodes"))
+	}
+	sc.heading("Moves in progress")
+	for _, s := range firstRows(sc, states) {
+		title, label, remedy := sc.paint(yellow, string(s.step)), "Error:", move.Reason(s.reason).Row().Remedy
+		if s.reason != "" {
+			title, label = markupf("%s (%s)", title, s.reason), "Why:"
+		}
+		if !since[s].IsZero() {
+			title = markupf("%s, decided %s ago", title, sc.age(since[s]))
+		}
+		sc.line("  %s", title)
+		sc.detail("Pods:", sc.names(subjects[s]))
+		if before, after, found := strings.Cut(s.message, "; "+remedy); found && remedy != "" {
+			sc.detail(label, before+after)
+			sc.detail("Remedy:", remedy)
+		} else {
+			sc.detail(label, s.message)
+		}
+	}
+	sc.showOmitted(2, len(states))
+}
+
+func (sc screen) showPastMoves(moves []status.PastMove) {
+	if len(moves) == 0 {
+		return
+	}
+	slices.SortStableFunc(moves, func(a, b status.PastMove) int { return b.Ended.Compare(a.Ended) })
+	sc.heading("Recent moves")
+	sc.line("  ENDED (UTC)\tAGO\tPODS\tFAILURE\tFROM\tTO\tBY\tTOOK")
+	for _, m := range firstRows(sc, moves) {
+		sc.line("  %s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Ended.UTC().Format("Jan 02 15:04"), sc.age(m.Ended),
+			cmp.Or(sc.firstNames(m.Pods, 1), "claim "+sc.firstNames(m.Claims, 1)), cmp.Or(failures[m.Failure], string(m.Failure)),
+			m.From, cmp.Or(m.To, "-"), cmp.Or(ways[m.Way], string(m.Way)), m.Ended.Sub(m.Began).Round(100*time.Millisecond))
+	}
+	sc.showOmitted(2, len(moves))
+}
