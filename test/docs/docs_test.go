@@ -6,6 +6,7 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -240,6 +241,27 @@ func TestStatusPageNamesEachProblem(t *testing.T) {
 		if !strings.Contains(table, " "+code[1]) {
 			t.Errorf("docs/status.md does not explain the problem %s", code[1])
 		}
+	}
+}
+
+// screen is a code block that shows the plugin's output.
+var screen = regexp.MustCompile("(?s)\\$ kubectl ha-sidecar .*?```")
+
+func TestScreensAreWhatStatusPrints(t *testing.T) {
+	root, err := rig.Root()
+	rig.Must(t, err)
+	goldens := slices.Collect(maps.Values(tree(t, filepath.Join(root, "internal", "statuscmd", "testdata"), regexp.MustCompile(`\.txt$`))))
+	seen := 0
+	for path, text := range pages(t, root) {
+		for _, shown := range screen.FindAllString(text, -1) {
+			words := strings.Fields(strings.TrimSuffix(shown, "```"))
+			if seen++; !slices.ContainsFunc(goldens, func(golden string) bool { return slices.Equal(strings.Fields(golden), words) }) {
+				t.Errorf("%s: copy this screen anew from internal/statuscmd/testdata:\n%s", path, shown)
+			}
+		}
+	}
+	if seen == 0 {
+		t.Error("no page shows a screen")
 	}
 }
 
