@@ -3,13 +3,13 @@ package main
 
 import (
 	"context"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
-	_ "k8s.io/client-go/plugin/pkg/client/auth" // the kubeconfig may name a provider
 
 	"github.com/ha-sidecar/ha-sidecar/internal/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/version"
@@ -18,6 +18,11 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	os.Exit(run(ctx, os.Args, os.Stdout, os.Stderr))
+}
+
+// run returns the exit code of a command line, which begins with the program's name.
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	root := &cobra.Command{
 		Use:           "kubectl-ha_sidecar",
 		Short:         "Show whether ha-sidecar protects your stateful pods",
@@ -29,10 +34,12 @@ func main() {
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) { cmd.Println(version.Get()) },
 	})
-	root.SetOut(os.Stdout)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	root.SetArgs(args[1:])
 	// kubectl completes a plugin's arguments by running a program of this name.
-	if strings.HasPrefix(filepath.Base(os.Args[0]), "kubectl_complete-") {
-		root.SetArgs(append([]string{cobra.ShellCompRequestCmd}, os.Args[1:]...))
+	if strings.HasPrefix(filepath.Base(args[0]), "kubectl_complete-") {
+		root.SetArgs(append([]string{cobra.ShellCompRequestCmd}, args[1:]...))
 	}
-	os.Exit(statuscmd.Exit(root.ExecuteContextC(ctx)))
+	return statuscmd.Exit(root.ExecuteContextC(ctx))
 }

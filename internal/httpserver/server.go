@@ -33,11 +33,11 @@ func Listen(ctx context.Context, address string) (*Server, error) {
 	return &Server{listener: l, mux: http.NewServeMux()}, nil
 }
 
-// AlsoOnLoopback opens the same port on 127.0.0.1 if the server listens only on another interface. A port-forward
+// AlsoOnLoopback opens the same port on 127.0.0.1 if the server listens only on another address than localhost's. A port-forward
 // connects there.
 func (s *Server) AlsoOnLoopback(ctx context.Context) (err error) {
 	addr, ok := s.Addr().(*net.TCPAddr)
-	if !ok || addr.IP.IsUnspecified() || addr.IP.IsLoopback() {
+	if !ok || addr.IP.IsUnspecified() || addr.IP.Equal(net.IPv4(127, 0, 0, 1)) || addr.IP.Equal(net.IPv6loopback) {
 		return nil
 	}
 	if s.loopback, err = (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", addr.Port)); err != nil {

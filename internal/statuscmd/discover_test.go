@@ -181,7 +181,8 @@ func TestTimeoutEndsAWaitForAnAnswer(t *testing.T) {
 			run(t, "status --request-timeout=200ms").want(t, exitNoAnswer, "no answer within 200ms (--request-timeout)", "!you need")
 		})
 	}
-	run(t, "status --request-timeout=200ms --kubeconfig="+writeFile(t, "")+" --address="+serve(t, http.HandlerFunc(neverAnswer)).URL).want(t, exitNoAnswer, "200ms")
+	t.Setenv("KUBECONFIG", writeFile(t, ""))
+	run(t, "status --request-timeout=200ms --address="+serve(t, http.HandlerFunc(neverAnswer)).URL).want(t, exitNoAnswer, "200ms")
 }
 
 func TestInterruptEndsTheCommandWithoutAScreen(t *testing.T) {

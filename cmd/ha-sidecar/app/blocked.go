@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -64,7 +65,8 @@ func (p *process) checkLeases(driver string) (problems []status.Problem) {
 	}
 	if len(problems) == 0 && !p.elect.IsLeader() {
 		return []status.Problem{{
-			Code: status.NoLeader, Message: "this process does not lead yet: " + p.elect.Waiting(), Remedy: "ask again in half a minute",
+			Code: status.NoLeader, Message: "this process does not lead: " + cmp.Or(p.elect.Waiting(), "it has not acquired its leases"),
+			Remedy: "ask the leader; during a change of leader, ask again in half a minute",
 		}}
 	}
 	return problems

@@ -59,7 +59,8 @@ type clusterFixture struct {
 	// renewing are the Leases that are renewed while time passes.
 	renewing []*coordinationv1.Lease
 	// ended has the error with which the controllers have ended.
-	ended chan error
+	ended    chan error
+	reporter *reporter
 }
 
 func newClusterFixture(t *testing.T) *clusterFixture {
@@ -95,10 +96,11 @@ func (f *clusterFixture) start(flags ...string) {
 		leader: leads(true), tracer: noop.Tracer{}, namespace: "ours",
 	}
 	own, errInformers := p.newInformers(&d)
-	_, tasks, errBuild := build(f.t.Context(), d, p.enabled)
+	built, tasks, errBuild := build(f.t.Context(), d, p.enabled)
 	if err := errors.Join(append(p.opts.Validate(), errInformers, errBuild)...); err != nil {
 		f.t.Fatal(err)
 	}
+	f.reporter = newReporter(f.t, p, d, built)
 	var wg sync.WaitGroup
 	ctx, drained := f.t.Context(), make(chan struct{})
 	wg.Go(func() { _ = p.caches.run(extendUntil(ctx, drained), d.shared, own) })

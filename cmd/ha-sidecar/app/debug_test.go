@@ -13,6 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // built builds the controllers that the flags enable.
@@ -76,9 +77,11 @@ func TestDebugPages(t *testing.T) {
 			t.Errorf("%s: %d %q, want %d and %q", path, gotCode, body, code, text)
 		}
 	}
-	for _, path := range []string{"/debug/failover", "/debug/health", "/debug/attach", "/debug/provisioner"} {
+	for _, path := range []string{"/debug/failover", "/debug/health", "/debug/attach", "/debug/provisioner", status.Path} {
+		want(http.StatusOK, "/debug/", path+"\n")
 		want(http.StatusServiceUnavailable, path, "not created yet")
 	}
+	want(http.StatusNotFound, "/debug/other", "")
 	want(http.StatusOK, "/debug/leader", "waits: ")
 	d.elect.set(leader.None{})
 	want(http.StatusOK, "/debug/leader", "leads")
@@ -100,6 +103,7 @@ func TestDebugPages(t *testing.T) {
 	want(http.StatusOK, "/debug/provisioner?claim=a/b", `"begun": []`)
 	d.elect.set(leads(false))
 	want(http.StatusOK, "/debug/health", `"leads": false`)
+	want(http.StatusServiceUnavailable, "/debug/failover?pod=a/b", "this replica does not lead")
 
 	d.built.Store(built(t, "--failover-mode=off"))
 	want(http.StatusNotFound, "/debug/failover", "--failover-mode")
@@ -117,7 +121,7 @@ func TestProfiles(t *testing.T) {
 }
 
 func TestMetricsPathCannotBeADebugPage(t *testing.T) {
-	for _, path := range []string{"/debug/leader", "/debug/failover", "/debug/health", "/debug/attach", "/debug/provisioner"} {
+	for _, path := range []string{"/debug/", status.Path, "/debug/leader", "/debug/failover", "/debug/health", "/debug/attach", "/debug/provisioner"} {
 		o := parse(t)
 		o.MetricsPath = path
 		if len(o.Validate()) == 0 {

@@ -2,9 +2,11 @@ package app
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -60,8 +62,12 @@ func (d deps) permissions() map[string][]permission {
 	}
 }
 
-// reviewsAtOnce bounds the concurrent access reviews.
-const reviewsAtOnce = 8
+const (
+	// reviewsAtOnce bounds the concurrent access reviews.
+	reviewsAtOnce = 8
+	// checkTimeout lets a report arrive even if the API server does not answer.
+	checkTimeout = 10 * time.Second
+)
 
 // checkPermissions asks the API server for what the enabled controllers need. It has one problem for each that
 // lacks something.
@@ -69,13 +75,21 @@ func (d deps) checkPermissions(ctx context.Context, enabled []string, c *control
 	if d.node != nil {
 		return nil // its role is smaller, and no Lease leads to it
 	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
 	purposes := slices.DeleteFunc(append([]string{forAll}, enabled...), func(name string) bool { return name == controllerFailover && c.decider == nil })
 	enforces := d.opts.Failover.Mode == string(failover.ModeEnforce)
 	if enforces || len(c.operations()) > 0 {
 		purposes = append(purposes, forMoving)
 	}
 	for _, purpose := range purposes {
-		missing := d.findDenied(ctx, d.permissions()[purpose])
+		missing, err := d.findDenied(ctx, d.permissions()[purpose])
+		if err != nil {
+			return append(problems, status.Problem{
+				Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar could not check its permissions: %v", err),
+				Remedy: "ask again; if the check is forbidden, bind its ServiceAccount to the ClusterRole system:basic-user",
+			})
+		}
 		if len(missing) == 0 {
 			continue
 		}
@@ -93,25 +107,42 @@ func (d deps) checkPermissions(ctx context.Context, enabled []string, c *control
 	return problems
 }
 
-// checkAdmission tries the hold's annotation on one Node as a dry run, which policies and webhooks see.
+// checkAdmission tries the hold on one Node as a dry run, which policies and webhooks see.
 func (d deps) checkAdmission(ctx context.Context) []status.Problem {
 	nodes := d.shared.Core().V1().Nodes().Informer().GetStore().ListKeys()
 	if len(nodes) == 0 {
 		return nil
 	}
-	node, patch := slices.Max(nodes), fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"{}"}}}`, volume.HoldKey(d.drivers.Name()))
-	_, err := d.clients.Work.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, patch, metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+	name := slices.Max(nodes)
+	err := d.tryHold(ctx, name)
 	if !apierrors.IsForbidden(err) && !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
 		return nil
 	}
 	return []status.Problem{{
-		Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar could not hold node %s: %v", node, err),
+		Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar could not hold node %s: %v", name, err),
 		Remedy: "exempt its ServiceAccount from that policy or webhook; if the policy is the chart's, set rbac.admissionPolicy=false",
 	}}
 }
 
-// findDenied returns the requests that the API server would deny. One that it does not answer for is left out.
-func (d deps) findDenied(ctx context.Context, permissions []permission) []string {
+func (d deps) tryHold(ctx context.Context, name string) error {
+	nodes, hold := d.clients.Work.CoreV1().Nodes(), v1.Taint{Key: volume.HoldKey(d.drivers.Name()), Effect: v1.TaintEffectNoSchedule}
+	node, err := nodes.Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	// The version keeps a policy from seeing a change of other taints.
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"resourceVersion": node.ResourceVersion, "annotations": map[string]string{hold.Key: "{}"}},
+		"spec":     map[string]any{"taints": append(slices.DeleteFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.MatchTaint(&hold) }), hold)},
+	})
+	if err == nil {
+		_, err = nodes.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+	}
+	return err
+}
+
+// findDenied returns the requests that the API server would deny.
+func (d deps) findDenied(ctx context.Context, permissions []permission) ([]string, error) {
 	var requests []authorizationv1.ResourceAttributes
 	var names []string
 	for _, p := range permissions {
@@ -127,12 +158,13 @@ func (d deps) findDenied(ctx context.Context, permissions []permission) []string
 	for i := range requests {
 		reviews.Go(func() error {
 			review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &requests[i]}}
-			if answer, err := d.clients.Reviews.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{}); err != nil || answer.Status.Allowed {
+			answer, err := d.clients.Reviews.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{})
+			if err == nil && answer.Status.Allowed {
 				names[i] = ""
 			}
-			return nil
+			return err
 		})
 	}
-	_ = reviews.Wait() // none fails
-	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	err := reviews.Wait()
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), err
 }

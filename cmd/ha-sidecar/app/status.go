@@ -77,8 +77,8 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 		message, remedy, _ := strings.Cut(noNetworkFence, ": ")
 		add(status.FenceUnusable, message, remedy)
 	}
-	if c.decider != nil {
-		all, _ := d.shared.Storage().V1().CSIDrivers().Lister().List(labels.Everything()) // listers do not fail
+	if csiDrivers := d.shared.Storage().V1().CSIDrivers(); c.decider != nil && csiDrivers.Informer().HasSynced() {
+		all, _ := csiDrivers.Lister().List(labels.Everything()) // listers do not fail
 		for _, name := range d.opts.Cluster.driverNames() {
 			if !slices.ContainsFunc(all, func(driver *storagev1.CSIDriver) bool { return strings.EqualFold(driver.Name, name) }) {
 				add(status.UnknownDriver, "--drivers names "+name+", which has no CSIDriver object", "take the name from kubectl get csidrivers")
@@ -106,27 +106,25 @@ type reporter struct {
 	built   *controllers
 }
 
-// describe returns what the process is, whether it leads or not.
-func (r *reporter) describe() status.Instance {
-	in := status.Instance{
-		Name: r.drivers.Name(), Namespace: r.namespace, Lease: leaseName(ownLease, r.drivers.Name()), Version: version.Get().Version,
-		Acting: r.leader.IsLeader(), Mode: r.opts.Failover.Mode, Fence: string(r.opts.fence()), Scope: string(r.opts.Failover.Policy.Scope),
-	}
+// mode is off also if the failover controller is disabled.
+func (r *reporter) mode() string {
 	if r.built.decider == nil {
-		in.Mode = string(failover.ModeOff)
+		return string(failover.ModeOff)
 	}
-	return in
+	return r.opts.Failover.Mode
 }
 
+// report adds what the process is, whether it leads or not, to what its survey knows.
 func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Report, err error) {
 	if r.built.surveyor == nil {
 		report.Instance.Problems = r.checkSettings(r.built)
 	} else if report, err = r.built.surveyor.Report(ctx, q); err != nil {
 		return report, err
 	}
-	in, own := &report.Instance, r.describe()
-	in.Name, in.Namespace, in.Lease, in.Version = own.Name, own.Namespace, own.Lease, own.Version
-	in.Acting, in.Mode, in.Fence, in.Scope = own.Acting, own.Mode, own.Fence, own.Scope
+	in := &report.Instance
+	in.Name, in.Version, in.Acting = r.drivers.Name(), version.Get().Version, r.leader.IsLeader()
+	in.Namespace, in.Lease = r.namespace, leaseName(ownLease, in.Name)
+	in.Mode, in.Fence, in.Scope = r.mode(), string(r.opts.fence()), string(r.opts.Failover.Policy.Scope)
 	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), r.checkPermissions(ctx, r.process.enabled, r.built), in.Problems)
 	report.TypeMeta = metav1.TypeMeta{APIVersion: status.APIVersion, Kind: "Report"}
 	return report, nil
@@ -139,7 +137,12 @@ func (d *debug) serveStatus(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, notBuilt, http.StatusServiceUnavailable)
 		return
 	}
-	report, err := r.report(req.Context(), survey.Query{Pod: req.FormValue("pod"), Node: req.FormValue("node")})
+	q := survey.Query{Pod: req.FormValue("pod"), Node: req.FormValue("node")}
+	if q.Pod != "" && (q.Node != "" || !strings.Contains(q.Pod, "/")) {
+		http.Error(w, "use ?pod=NAMESPACE/NAME or ?node=NAME", http.StatusBadRequest)
+		return
+	}
+	report, err := r.report(req.Context(), q)
 	switch {
 	case errors.Is(err, survey.ErrNoNode):
 		http.Error(w, err.Error(), http.StatusUnprocessableEntity) // 404 is the answer of an older version
@@ -161,7 +164,6 @@ func (d *debug) serveStatus(w http.ResponseWriter, req *http.Request) {
 
 // registerGauges shows how the process is set, and whether it acts.
 func (r *reporter) registerGauges() error {
-	in := r.describe()
 	info := metrics.NewGaugeVec(&metrics.GaugeOpts{
 		Name: "ha_sidecar_failover_info", Help: "Always 1; the labels are the settings of failover.", StabilityLevel: metrics.ALPHA,
 	}, []string{"driver", "mode", "fence", "scope"})
@@ -176,6 +178,6 @@ func (r *reporter) registerGauges() error {
 	if err := errors.Join(r.registry.Register(info), r.registry.Registerer().Register(acting)); err != nil {
 		return fmt.Errorf("registering the gauges of the process: %w", err)
 	}
-	info.WithLabelValues(in.Name, in.Mode, in.Fence, in.Scope).Set(1)
+	info.WithLabelValues(r.drivers.Name(), r.mode(), string(r.opts.fence()), string(r.opts.Failover.Policy.Scope)).Set(1)
 	return nil
 }

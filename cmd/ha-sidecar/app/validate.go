@@ -122,7 +122,7 @@ var plainPath = regexp.MustCompile(`^/[A-Za-z0-9/_.-]*$`)
 func (o *Options) validateServer(errs *flagErrors) {
 	errs.addIf(o.KubeAPIQPS < 0, "--kube-api-qps=%v: must not be negative; for no limit, omit it and --kube-api-burst", o.KubeAPIQPS)
 	errs.addIf(o.KubeAPIBurst < 0, "--kube-api-burst=%d: must not be negative; for no limit, omit it and --kube-api-qps", o.KubeAPIBurst)
-	reserved := append([]string{"/healthz", "/healthz/leader-election", "/livez", "/readyz"}, debugPaths()...)
+	reserved := append([]string{"/healthz", "/healthz/leader-election", "/livez", "/readyz", "/debug/"}, debugPaths()...)
 	errs.addIf(!plainPath.MatchString(o.MetricsPath) || slices.Contains(reserved, o.MetricsPath) || strings.HasPrefix(o.MetricsPath, pprofPath),
 		"--metrics-path=%s: must be a plain path such as /metrics, and none of %s", o.MetricsPath, strings.Join(reserved, ", "))
 	if o.endpoint() == "" {
