@@ -1,6 +1,7 @@
 package statuscmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -34,7 +35,7 @@ func (c *cluster) findHolders(ctx context.Context, namespace, holder string) (po
 		search.fields["status.phase"] = string(v1.PodRunning)
 		list, err := c.core.Pods(search.namespace).List(ctx, metav1.ListOptions{FieldSelector: search.fields.AsSelector().String()})
 		if err != nil && i == 0 {
-			return nil, fmt.Errorf("searching for the leader's pod: %w", err)
+			return nil, fmt.Errorf("searching for the leader's pod: %w", cmp.Or(context.Cause(ctx), err))
 		}
 		for j := 0; err == nil && j < len(list.Items); j++ {
 			pods = append(pods, &list.Items[j])

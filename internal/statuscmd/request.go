@@ -31,7 +31,7 @@ func (e queryError) Error() string { return string(e) }
 func requestAt(ctx context.Context, address string, query url.Values) (report status.Report, err error) {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/"))
 	if err != nil {
-		return report, fmt.Errorf("connecting to --address: %w", err)
+		return report, fmt.Errorf("connecting to --address: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
