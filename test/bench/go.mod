@@ -6,6 +6,7 @@ require (
 	github.com/container-storage-interface/spec v1.13.0
 	github.com/go-logr/logr v1.4.4
 	github.com/google/go-cmp v0.7.0
+	github.com/google/pprof v0.0.0-20260402051712-545e8a4df936
 	github.com/ha-sidecar/ha-sidecar v0.0.0
 	go.etcd.io/etcd/api/v3 v3.7.0
 	google.golang.org/grpc v1.83.2

@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/postgres"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -36,6 +37,9 @@ func playReal(ctx context.Context, world *rig.Rig, _ bool, result *Result) (hint
 		return nil, err
 	}
 	defer db.Stop()
+	if err := showStatus(ctx, world); err != nil {
+		return nil, err
+	}
 	for _, fault := range []postgres.Fault{postgres.LostPath, postgres.PowerOff, postgres.Partition} {
 		scene, err := showFailover(ctx, world, db, fault)
 		if scene != nil {
@@ -50,6 +54,18 @@ func playReal(ctx context.Context, world *rig.Rig, _ bool, result *Result) (hint
 	}
 	fmt.Printf("\nThe database has all %d commits that it acknowledged. No two pods wrote at once, and pg_amcheck finds no damage.\n", result.Commits)
 	return func() { printRealHints(world, db) }, nil
+}
+
+// showStatus prints what the plugin says before anything has failed.
+func showStatus(ctx context.Context, world *rig.Rig) error {
+	if _, err := world.AwaitStatus(ctx, "that the database is protected", func(s status.Status) bool {
+		return s.Protection.LostPath.Protected == 1 && s.Protection.DeadNode.Protected == 1
+	}); err != nil {
+		return err
+	}
+	screen, err := world.Status(ctx)
+	fmt.Printf("\n$ kubectl ha-sidecar status\n%s", screen.Text)
+	return err
 }
 
 func showFailover(ctx context.Context, world *rig.Rig, db *postgres.Database, fault postgres.Fault) (*Scene, error) {
@@ -98,6 +114,8 @@ func printRealHints(world *rig.Rig, db *postgres.Database) {
 	fmt.Printf(`
 The cluster stays up. Look at it, from here and as root, with
   export KUBECONFIG=%[1]s
+  bin/kubectl-ha_sidecar status
+  bin/kubectl-ha_sidecar status pod/%[7]s
   bin/localcluster kubectl get pods -A -o wide
   bin/localcluster kubectl get volumeattachments,events
   bin/localcluster kubectl logs -n %[2]s -l app.kubernetes.io/name=ha-sidecar -c ha-sidecar
@@ -107,5 +125,5 @@ Move the database once more, and bring its node back:
   bin/localcluster node reconnect %[3]s --dir=%[4]s
 bin/localcluster node --help lists the other faults.
 Ctrl-C, or kill -INT %[6]d, ends everything and writes the results.
-`, world.Cluster.Kubeconfig(), rig.SidecarNamespace, pod.Spec.NodeName, world.Cluster.Dir(), pod.Status.PodIP, os.Getpid())
+`, world.Cluster.Kubeconfig(), rig.SidecarNamespace, pod.Spec.NodeName, world.Cluster.Dir(), pod.Status.PodIP, os.Getpid(), pod.Name)
 }

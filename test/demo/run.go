@@ -197,6 +197,8 @@ func (c *workloads) hints(ctx context.Context) func() {
 	text := fmt.Sprintf(`
 The cluster stays up. Look at it, from here, with
   export KUBECONFIG=%[1]s
+  bin/kubectl-ha_sidecar status --address=%[2]s
+  bin/kubectl-ha_sidecar status --address=%[2]s pod/%[8]s-0
   bin/localcluster kubectl get pods -A -o wide
   bin/localcluster kubectl get volumeattachments,events
   curl -s http://%[2]s/metrics | grep ha_sidecar

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/bmc"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
@@ -24,7 +25,10 @@ func TestOneHelmInstallCoversAllDrivers(t *testing.T) {
 	})
 	t.Run("a pod leaves a node that lost its path", func(t *testing.T) {
 		ctx := testContext(t)
-		w.startOnShare(ctx, t, "lost-path", "node-2").leaveLostPath(ctx)
+		db := w.startOnShare(ctx, t, "lost-path", "node-2")
+		w.MustFind(ctx, t, nil).Want(t, 0, "ha-sidecar cluster", "1 of 1")
+		db.leaveLostPath(ctx)
+		db.awaitPastMove(ctx, status.LostPath, status.Eviction, "node-2")
 	})
 	t.Run("a partitioned node writes until it is switched off", w.partitionedNodeIsSwitchedOff)
 	t.Run("an uninstall switches nothing off", func(t *testing.T) {

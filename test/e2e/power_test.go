@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	cloudapi "k8s.io/cloud-provider/api"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/bmc"
 	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
@@ -23,13 +24,16 @@ func TestPowerFence(t *testing.T) {
 	t.Run("the password is nowhere to be read", w.passwordIsKept)
 	t.Run("a machine that the cloud reports off is not switched", w.machineThatIsOffIsNotSwitched)
 	t.Run("the roles grant only what is used", w.permissionsAreUsed)
+	t.Run("status finds broken set-ups", w.clusterSetUpsAreFound)
 }
 
 func (w *world) hungNodeIsSwitchedOff(t *testing.T) {
 	ctx := rig.Context(t, 2*testTimeout)
 	const node = "node-3"
 	disk, share := w.startOnDisk(ctx, t, "hung-disk", node), w.startOnShare(ctx, t, "hung-share", node)
+	w.MustFind(ctx, t, nil, "pod/"+disk.pod.Name).Want(t, 0, "If the node died now, the pod moves (power fence)")
 	w.fail(ctx, t, (*rig.Node).Hang, disk, share).awaitEnd(ctx)
+	disk.awaitPastMove(ctx, status.DeadNode, status.PowerFence, node)
 	for _, reason := range []string{"PowerSwitchingOff", "PowerSwitchedOff", "PowerSwitchedOn", "PowerFenceEnded"} {
 		w.awaitEventOn(ctx, t, node, reason)
 	}

@@ -32,6 +32,7 @@ func TestOneInstallProtectsTheVolumesOfAnyDriver(t *testing.T) {
 	c = newCluster(t, c.Rig)
 	c.must(c.InstallCluster(c.ctx, misspeltDevice))
 	c.awaitEvent("node-3", "PowerDeviceUnreachable", "pasword=")
+	c.wantStatusOfTheVendorsCluster()
 
 	for _, fault := range []postgres.Fault{postgres.LostPath, postgres.Freeze, postgres.Partition} {
 		if !t.Run(string(fault), func(t *testing.T) {
@@ -46,6 +47,7 @@ func TestOneInstallProtectsTheVolumesOfAnyDriver(t *testing.T) {
 	}
 	c = newCluster(t, c.Rig)
 	c.verify(db)
+	c.status("pod/"+db.Pod().Name).Want(t, 3, "Recent moves", "dead node "+home, "power fence")
 	c.wantNoPassword()
 	for _, m := range c.Machines {
 		if m.Name != home && !m.LastOff().IsZero() {
@@ -109,12 +111,12 @@ func comeHome(db *postgres.Database, files *workload) {
 	}
 }
 
-// wantNoPassword searches all logs, the leader's metrics, and each version of every event, pod and Node.
+// wantNoPassword searches all logs, the leader's metrics, status, and each version of every event, pod and Node.
 func (c cluster) wantNoPassword() {
 	c.t.Helper()
 	leader, err := c.AwaitLeaderPod(c.ctx)
 	c.must(err)
-	texts := map[string]string{"the metrics": c.shell(leader.Spec.NodeName, "wget -qO- http://"+c.Endpoint(leader)+"/metrics")}
+	texts := map[string]string{"the metrics": c.shell(leader.Spec.NodeName, "wget -qO- http://"+c.Endpoint(leader)+"/metrics"), "status": c.status("-o", "json").Text}
 	for i, change := range c.Observer.Changes() {
 		texts[fmt.Sprintf("change %d, of a %T", i, change.New)] = fmt.Sprint(change.New)
 	}

@@ -27,6 +27,7 @@ func TestHelm(t *testing.T) {
 		Values: helmValues, DriverArgs: []string{"--control=unix:///storage/$(POD_NAME).sock"},
 		SidecarArgs: []string{"--provisioner-timeout=3m", "--drain-timeout=3m"},
 	})
+	c.run("status needs its two roles, and warns of one replica", statusOfOneReplica)
 	c.run("the driver stops after ha-sidecar", driverStopsLast)
 	c.run("an upgrade keeps the mounts and gives the monitor its own DaemonSet", upgrade)
 	c.run("an uninstall keeps the mounts and leaves what the docs list", uninstall)
@@ -120,6 +121,8 @@ func uninstall(c cluster) {
 		w.wantUndisturbed()
 	}
 
+	c.MustFind(c.ctx, c.t, []string{"NoLeader", "NotSurveyed"}).Want(c.t, 3, "if it was uninstalled, delete that Lease")
+
 	// These are the commands of docs/uninstalling.md.
 	name := strings.ReplaceAll(rig.Driver, ".", "-")
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "lease", "ha-sidecar-"+name, name, "external-attacher-leader-"+name, "external-health-monitor-leader-"+name)
@@ -136,6 +139,11 @@ func uninstall(c cluster) {
 		}
 	}
 
+	c.status().Want(c.t, 1, "no ha-sidecar has started in this cluster")
+
 	// A new installation takes the volumes over: the end of the scenario unmounts and detaches them.
-	c.must(c.Install(c.ctx, values(helmValues...)))
+	// With a replica on each node, status has nothing to object to.
+	anywhere := slices.DeleteFunc(values(helmValues...), func(value string) bool { return strings.HasPrefix(value, "nodeSelector.") })
+	c.must(c.Install(c.ctx, append(anywhere, "replicas=2")))
+	c.MustFind(c.ctx, c.t, nil).Want(c.t, 0, "Protected against a lost path: 2 of 2", "Protected against a dead node: 2 of 2")
 }

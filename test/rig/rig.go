@@ -369,7 +369,7 @@ func Program(name string) (string, error) {
 	}
 	path := filepath.Join(root, "bin", name)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("%s is missing: run make build bin/helm bin/writer bin/csi-attacher, and make images for real nodes", path)
+		return "", fmt.Errorf("%s is missing: run make build bin/helm bin/promtool bin/writer bin/csi-attacher, and make images for real nodes", path)
 	}
 	return path, nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -126,6 +127,29 @@ func Check(t *testing.T, err error) {
 	if err != nil {
 		t.Error(err)
 	}
+}
+
+// Want fails the test unless status has ended with the exit code, and has printed all the texts. Any
+// white space on the screen counts as one blank.
+func (s Screen) Want(t *testing.T, exitCode int, texts ...string) {
+	t.Helper()
+	t.Logf("status ended with %d:\n%s", s.ExitCode, s.Text)
+	if s.ExitCode != exitCode {
+		t.Errorf("the exit code is %d, want %d", s.ExitCode, exitCode)
+	}
+	for _, text := range texts {
+		if !strings.Contains(strings.Join(strings.Fields(s.Text), " "), text) {
+			t.Errorf("the screen lacks %q", text)
+		}
+	}
+}
+
+// MustFind is like AwaitFindings but stops the test on error.
+func (r *Rig) MustFind(ctx context.Context, t *testing.T, findings []string, args ...string) Screen {
+	t.Helper()
+	screen, err := r.AwaitFindings(ctx, findings, args...)
+	Must(t, err)
+	return screen
 }
 
 // MustAwait is like Await but stops the test on error.

@@ -20,6 +20,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/hollow"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
 	"github.com/ha-sidecar/ha-sidecar/test/testcluster"
@@ -134,13 +135,22 @@ func (c *cluster) startNode(ctx context.Context, i int) error {
 
 func (c *cluster) driverOf(node int) string { return c.drivers[node%len(c.drivers)] }
 
-// registerDrivers creates the CSINode, in which a hollow node would list only its own driver.
+// registerDrivers creates the CSINode, in which a hollow node would list only its own driver. It has the report
+// of a node monitor that finds nothing wrong, so that all pods count as protected.
 func (c *cluster) registerDrivers(ctx context.Context, node string) error {
-	csiNode := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: node}}
+	report, err := volume.NodeReport{Time: metav1.NowMicro()}.Encode()
+	if err != nil {
+		return err
+	}
+	key := volume.NodeReportKey(driverName)
+	if len(c.drivers) > 1 {
+		key = volume.NodeReportKey(volume.ClusterName)
+	}
+	csiNode := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: node, Annotations: map[string]string{key: report}}}
 	for _, driver := range c.drivers {
 		csiNode.Spec.Drivers = append(csiNode.Spec.Drivers, storagev1.CSINodeDriver{Name: driver, NodeID: node})
 	}
-	_, err := c.admin.StorageV1().CSINodes().Create(ctx, csiNode, metav1.CreateOptions{})
+	_, err = c.admin.StorageV1().CSINodes().Create(ctx, csiNode, metav1.CreateOptions{})
 	return err
 }
 

@@ -1,5 +1,5 @@
 // Command scale measures what ha-sidecar costs in a large cluster of hollow nodes, beside the
-// sidecars that it replaces, and what ha-sidecar cluster costs for three drivers. docs/benchmarks.md has the method.
+// sidecars that it replaces, how fast status answers, and what ha-sidecar cluster costs for three drivers. docs/benchmarks.md has the method.
 package main
 
 import (

@@ -31,6 +31,9 @@ type Result struct {
 	Costs []Cost `json:"costs"`
 	// Cluster is the cost of ha-sidecar cluster, if the same number of volumes is of three drivers.
 	Cluster *Cost `json:"cluster,omitempty"`
+	// Survey and Status are the sidecar's.
+	Survey Survey   `json:"survey,omitzero"`
+	Status []Answer `json:"status,omitempty"`
 	// Decisions are from a node's Ready condition Unknown to ha-sidecar's request to hold it.
 	Decisions []float64 `json:"decisionMilliseconds"`
 }
@@ -45,6 +48,8 @@ type Cost struct {
 	CPU           float64 `json:"percentOfACore"`
 	Requests      float64 `json:"requestsPerSecond"`
 	Warm          float64 `json:"warmAfterSeconds"`
+	// Surveys is how many of them CPU includes. The first is over before the rest begins.
+	Surveys int `json:"surveysAtRest"`
 }
 
 const (
@@ -67,6 +72,12 @@ func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
 			peers = []program{provisioner, attacher}
 		}
 		if r.Costs, err = c.compare(ctx, sidecar, peers, o.rest); err != nil {
+			return err
+		}
+		if r.Survey, err = c.measureSurvey(ctx, sidecar); err != nil {
+			return err
+		}
+		if r.Status, err = c.measureStatus(ctx, sidecar); err != nil {
 			return err
 		}
 	}
@@ -127,6 +138,9 @@ func (c *cluster) compare(ctx context.Context, first *running, peers []program, 
 		defer p.Kill()
 		programs = append(programs, p)
 	}
+	if err := await(ctx, first.title+" has surveyed the pods", func() (bool, error) { return c.surveys(first) > 0, first.Err() }); err != nil {
+		return nil, err
+	}
 	if err := world.Pause(ctx, startUp); err != nil {
 		return nil, err
 	}
@@ -141,7 +155,7 @@ func (c *cluster) compare(ctx context.Context, first *running, peers []program, 
 	for _, c := range costs {
 		fmt.Printf("  %-22s %13.0f %9.0f %15.0f %14.0f %12.2f %11.2f %14.1f\n", c.Program, c.Anonymous, c.Peak, c.MeanAnonymous, c.MeanResident, c.CPU, c.Requests, c.Warm)
 	}
-	fmt.Printf("  load of the machine %s\n", usage.Load())
+	fmt.Printf("  surveys in those %v: %d; load of the machine %s\n", rest, costs[0].Surveys, usage.Load())
 	return costs, errors.Join(c.profile(ctx, first, "profile?seconds=15"), c.profile(ctx, first, "heap"))
 }
 
@@ -149,6 +163,7 @@ func (c *cluster) compare(ctx context.Context, first *running, peers []program, 
 func (c *cluster) costOf(ctx context.Context, p *running, rest time.Duration) (Cost, error) {
 	const samples = 60
 	cost, began := Cost{Program: p.title, Warm: p.warmAfter.Seconds()}, time.Now()
+	surveys := c.surveys(p)
 	before, errBefore := usage.ReadSeconds(p.Pid())
 	for range samples {
 		errPause := world.Pause(ctx, rest/samples)
@@ -163,6 +178,7 @@ func (c *cluster) costOf(ctx context.Context, p *running, rest time.Duration) (C
 	}
 	after, errAfter := usage.ReadSeconds(p.Pid())
 	seconds := time.Since(began).Seconds()
+	cost.Surveys = c.surveys(p) - surveys
 	requests, errRequests := c.requests(p.name, began)
 	cost.CPU, cost.Requests = 100*(after-before)/seconds, float64(len(requests))/seconds
 	return cost, errors.Join(errBefore, errAfter, errRequests)
@@ -246,6 +262,7 @@ func bars(results []*Result) (bars []report.Bar) {
 			bars = append(bars, report.AtLeast(size+"anonymous memory of the two others, times ha-sidecar's", others/sidecar.Anonymous, 1))
 		}
 		bars = append(bars, report.AtMost(size+"CPU at rest, percent of a core", sidecar.CPU, 2))
+		bars = append(bars, r.statusBars(size)...)
 		if c := r.Cluster; c != nil {
 			bars = append(bars,
 				report.AtMost(size+"mean anonymous memory of cluster, times the sidecar's", c.MeanAnonymous/sidecar.MeanAnonymous, clusterFactor),
