@@ -45,7 +45,7 @@ var sidecarSetUps = []brokenSetUp{
 		[]string{"InvalidAnnotation", "LostPath:ScopeInvalid", "DeadNode:ScopeInvalid"}, 3, []string{"Namespace default has", "set it to enabled or disabled"},
 	},
 	{
-		"a pause that was left on a node", annotating("node/node-1", volume.AnnotationPaused+"=false"),
+		"a pause that was left on a node", annotating("node/node-1", volume.AnnotationPaused+"=upgrade"),
 		[]string{"LostPath:Paused", "DeadNode:Paused"}, 3, []string{"default/set-up-0", "remove annotation ha-sidecar.io/paused"},
 	},
 	{
