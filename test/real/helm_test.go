@@ -121,7 +121,7 @@ func uninstall(c cluster) {
 		w.wantUndisturbed()
 	}
 
-	c.MustFind(c.ctx, c.t, []string{"NoLeader", "NotSurveyed"}).Want(c.t, 3, "if it was uninstalled, delete that Lease")
+	c.MustFind(c.ctx, c.t, []string{"NoLeader", "NotSurveyed"}).Want(c.t, 3, "if it was uninstalled, run kubectl delete lease -n "+rig.SidecarNamespace)
 
 	// These are the commands of docs/uninstalling.md.
 	name := strings.ReplaceAll(rig.Driver, ".", "-")

@@ -20,8 +20,8 @@ func (c cluster) status(args ...string) rig.Screen {
 func statusOfOneReplica(c cluster) {
 	w := c.startWorkloads("status", ext4)[0]
 	viewer := c.grantStatusStepByStep([]string{"OneReplica"})
-	c.status(viewer).Want(c.t, 0, "ha-sidecar beside "+rig.Driver, c.LeaderPod(c.ctx).Name, "1 of 1", "runs only on node "+spare, "run two replicas")
-	c.status(viewer, "pod/"+w.pod.Name).Want(c.t, 0, "the pod moves (eviction)", "the pod moves (fence)")
+	c.status(viewer).Want(c.t, 0, "ha-sidecar beside "+rig.Driver, c.LeaderPod(c.ctx).Name, "1 of 1", "on node "+spare+" has no ready standby", "run two replicas")
+	c.status(viewer, "pod/"+w.pod.Name).Want(c.t, 0, "lost its path now: moves (eviction)", "died now: moves (fence)")
 	c.status(viewer, "node/"+home).Want(c.t, 0, "Stateful pods on node "+home+": 1")
 	c.status(viewer, "node/absent").Want(c.t, 1, "no such node: absent")
 	c.kubectl("delete", "clusterrolebinding", "viewer")
@@ -50,16 +50,16 @@ func (c cluster) grantStatusStepByStep(findings []string) (viewer string) {
 	viewer = "--kubeconfig=" + kubeconfig
 	c.status(viewer).Want(c.t, 1, `cannot list resource "leases"`, "--ha-sidecar-namespace")
 
-	unreachable := []string{"Unreachable", "NotSurveyed"}
+	const advice = "you need to list pods, and to get and create pods/portforward, in namespace " + rig.SidecarNamespace
 	c.kubectl("create", "clusterrolebinding", "viewer", subject, "--clusterrole="+rig.SidecarNamespace+":"+role)
-	c.MustFind(c.ctx, c.t, unreachable, viewer).Want(c.t, 1, "you need to list pods in namespace "+rig.SidecarNamespace)
+	c.MustFind(c.ctx, c.t, []string{"Unreachable", "NotSurveyed"}, viewer).Want(c.t, 1, `cannot list resource "pods"`, advice)
 
 	c.kubectl("-n", rig.SidecarNamespace, "create", "rolebinding", "view", subject, "--clusterrole=view")
 	_, err = c.AwaitStatus(c.ctx, "that the port-forward is forbidden", func(s status.Status) bool {
 		return slices.ContainsFunc(s.Instances[0].Problems, func(p status.Problem) bool { return strings.Contains(p.Message, `"pods/portforward"`) })
 	}, viewer)
 	c.must(err)
-	c.status(viewer).Want(c.t, 1, "you need to create pods/portforward in namespace "+rig.SidecarNamespace)
+	c.status(viewer).Want(c.t, 1, advice)
 
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "rolebinding", "view")
 	c.kubectl("-n", rig.SidecarNamespace, "create", "rolebinding", "viewer", subject, "--role="+role)
