@@ -276,4 +276,4 @@ image-agents: ## The same with Debian's fence agents, for the power fence; also 
 .PHONY: dist
 dist: $(BIN)/helm $(BIN)/syft ## Build a release into bin/dist, and publish nothing; VERSION=v1.2.3 (Linux, buildah, qemu-user-static, zip)
 	@rm -rf $(BIN)/dist
-	@GO=$(GO) VERSION='$(VERSION)' ./hack/release.sh chart plugin images checksums
+	@GO=$(GO) VERSION='$(VERSION)' ./hack/release.sh chart plugin image agents checksums

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # release.sh STEP...: makes the release VERSION, vX.Y.Z, of the GitHub repository REPOSITORY, owner/name.
-#   plugin, chart, images   write their files into bin/dist; the images stay in buildah's store
-#   checksums               lists those files in bin/dist/checksums.txt
-#   push                    pushes the images and the chart to REGISTRY, by default GitHub's for the owner
+#   chart, plugin, image, agents   write their files into bin/dist; the images stay in buildah's store
+#   checksums                      lists those files in bin/dist/checksums.txt
+#   push                           pushes the images and the chart to REGISTRY, by default GitHub's for the owner
 # PLUGIN_PLATFORMS and IMAGE_PLATFORMS build a part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -84,10 +84,8 @@ for step in "$@"; do
   case $step in
   plugin) plugin ;;
   chart) chart ;;
-  images)
-    image ha-sidecar ha-sidecar
-    image agents ha-sidecar-agents
-    ;;
+  image) image ha-sidecar ha-sidecar ;;
+  agents) image agents ha-sidecar-agents ;;
   checksums) (cd "$dist" && rm -f checksums.txt && sha256sum -- * >"$work/sums" && mv "$work/sums" checksums.txt) ;;
   push)
     # The chart is last, so that it never names an image that is missing.
@@ -97,7 +95,7 @@ for step in "$@"; do
     bin/helm push "$dist/ha-sidecar-$number.tgz" "oci://$registry/charts"
     ;;
   *)
-    echo "$step is no step: write plugin, chart, images, checksums or push" >&2
+    echo "$step is no step: write plugin, chart, image, agents, checksums or push" >&2
     exit 1
     ;;
   esac
