@@ -22,12 +22,13 @@ const (
 	UnsafeVolume      Reason = "UnsafeVolume"
 )
 
-// The reasons that ha-sidecar status gives. Only it gives the last two.
+// The reasons that ha-sidecar status gives. Only it gives the last three.
 const (
 	DisruptionBudget Reason = "DisruptionBudget"
 	SeveralBudgets   Reason = "SeveralDisruptionBudgets"
 	NotMonitored     Reason = "NotMonitored"
 	NotWatched       Reason = "NotWatched"
+	StaysPending     Reason = "StaysPending"
 )
 
 // IsChosen reports whether a pod stays because its owner wants that.
@@ -85,6 +86,7 @@ var rows = []Row{
 	{"OwnerlessAllowed", allows, "the pod has no controller, and is annotated to allow its permanent deletion", ""},
 	{"SharedVolume", refuses, "the pod shares a volume that only one node may write with a pod that stays", "see the events of that pod"},
 	{"NowhereToGo", refuses, "no other node can run the pod", ""},
+	{StaysPending, refuses, "the pod would be deleted, but no node can run it beside the other pods of its failed node", "add capacity for the pods of one node"},
 	{"RequiredPodAffinity", refuses, "the pod must run on the node of a pod that is not moved", "move both by hand, or make the affinity preferred"},
 	{"DestinationUnchecked", allows, "the pod has scheduling constraints that ha-sidecar cannot check", ""},
 

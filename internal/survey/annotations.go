@@ -18,7 +18,7 @@ import (
 
 const (
 	domain = "ha-sidecar.io"
-	// maxTypos is how many letters of the domain may be wrong in a key that is meant for ha-sidecar.
+	// maxTypos is how many letters may be wrong in the domain, and in the name, of a key that is meant for ha-sidecar.
 	maxTypos = 2
 	// maxValue bounds what a problem quotes of a value, and maxProblems the problems with annotations.
 	maxValue    = 80
@@ -57,7 +57,7 @@ var written = []string{"claimed", "failed-nodes", "last-move", "power-fence", "p
 // checkAnnotations finds the annotations and labels that are meant for ha-sidecar, and are not read as meant. Objects with
 // the same fault share one problem.
 func (s *Surveyor) checkAnnotations() (problems []status.Problem) {
-	objects, isOurs := map[status.Problem][]string{}, map[string]bool{}
+	objects, meant := map[status.Problem][]string{}, map[string]*setting{}
 	for kind, store := range map[string]cache.Store{
 		"Pod": s.pods, "PersistentVolumeClaim": s.claims, "PersistentVolume": s.volumes, "StatefulSet": s.cfg.StatefulSets.GetStore(),
 		"Namespace": s.namespaces, "Node": s.nodes, "CSIDriver": s.csiDrivers, "StorageClass": s.classes,
@@ -66,13 +66,15 @@ func (s *Surveyor) checkAnnotations() (problems []status.Problem) {
 			obj, _ := item.(metav1.Object)
 			for i, pairs := range [...]map[string]string{obj.GetAnnotations(), obj.GetLabels()} {
 				for key, value := range pairs {
-					if _, known := isOurs[key]; !known {
-						isOurs[key] = isMeantForUs(key)
+					nearest, known := meant[key]
+					if !known {
+						nearest = findMeantSetting(key)
+						meant[key] = nearest
 					}
-					if !isOurs[key] {
+					if nearest == nil {
 						continue
 					}
-					if p := checkSetting(kind, key, value, i == 1); p.Code != "" {
+					if p := nearest.check(kind, key, value, i == 1); p.Code != "" {
 						objects[p] = append(objects[p], kind+" "+cache.MetaObjectToName(obj).String())
 					}
 				}
@@ -91,30 +93,36 @@ func (s *Surveyor) checkAnnotations() (problems []status.Problem) {
 	return problems[:min(len(problems), maxProblems)]
 }
 
-// isMeantForUs reports whether a key has ha-sidecar's domain, misspelt or not, and is none that it writes.
-func isMeantForUs(key string) bool {
+// findMeantSetting returns the nearest setting to a key that is meant for ha-sidecar, or nil. With a domain that is
+// only similar, the name must be similar too: db-sidecar.example.com is not a misspelling.
+func findMeantSetting(key string) *setting {
 	prefix, name, hasPrefix := strings.Cut(strings.ToLower(key), "/")
-	if !hasPrefix {
-		return strings.HasPrefix(prefix, domain)
-	}
 	label, _, _ := strings.Cut(prefix, ".")
-	return levenshtein.ComputeDistance(label+".io", domain) <= maxTypos && (prefix != domain || !slices.Contains(written, name))
+	if levenshtein.ComputeDistance(label+".io", domain) > maxTypos || prefix == domain && slices.Contains(written, name) {
+		return nil
+	}
+	if !hasPrefix {
+		name = strings.TrimPrefix(prefix, domain)
+	}
+	distance := func(s setting) int { return levenshtein.ComputeDistance(domain+"/"+name, s.key) }
+	nearest := slices.MinFunc(settings, func(a, b setting) int { return distance(a) - distance(b) })
+	if !strings.HasPrefix(prefix, domain) && distance(nearest) > maxTypos {
+		return nil
+	}
+	return &nearest
 }
 
-// checkSetting returns the problem with a key that is meant for ha-sidecar, or zero. Its message lacks the subject.
-func checkSetting(kind, key, value string, isLabel bool) status.Problem {
-	nearest := slices.MinFunc(settings, func(a, b setting) int {
-		return levenshtein.ComputeDistance(strings.ToLower(key), a.key) - levenshtein.ComputeDistance(strings.ToLower(key), b.key)
-	})
+// check returns the problem with a key that is meant as the setting, or zero. Its message lacks the subject.
+func (s *setting) check(kind, key, value string, isLabel bool) status.Problem {
 	switch {
-	case key != nearest.key:
-		return status.Problem{Code: status.UnknownAnnotation, Message: key + ", which ha-sidecar does not know", Remedy: "correct the key; the nearest is " + nearest.key}
-	case !slices.Contains(nearest.kinds, kind):
-		return status.Problem{Code: status.MisplacedAnnotation, Message: key + ", which is not read on a " + kind, Remedy: "set it on a " + strings.Join(nearest.kinds, " or ")}
+	case key != s.key:
+		return status.Problem{Code: status.UnknownAnnotation, Message: key + ", which ha-sidecar does not know", Remedy: "correct the key; the nearest is " + s.key}
+	case !slices.Contains(s.kinds, kind):
+		return status.Problem{Code: status.MisplacedAnnotation, Message: key + ", which is not read on a " + kind, Remedy: "set it on a " + strings.Join(s.kinds, " or ")}
 	case isLabel && key != volume.ScopeKey:
 		return status.Problem{Code: status.MisplacedAnnotation, Message: key + " as a label, which is not read", Remedy: "set it as an annotation"}
-	case nearest.isValid != nil && !nearest.isValid(value):
-		return status.Problem{Code: status.InvalidAnnotation, Message: fmt.Sprintf("%s=%q", key, text.Truncate(value, maxValue)), Remedy: "set it to " + nearest.values}
+	case s.isValid != nil && !s.isValid(value):
+		return status.Problem{Code: status.InvalidAnnotation, Message: fmt.Sprintf("%s=%q", key, text.Truncate(value, maxValue)), Remedy: "set it to " + s.values}
 	}
 	return status.Problem{}
 }

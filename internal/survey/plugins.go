@@ -3,9 +3,9 @@ package survey
 import (
 	"fmt"
 	"path"
-	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
@@ -36,11 +36,19 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 	return problems
 }
 
-// isNodePlugin recognizes a node plugin by the kubelet's directory for registrations. A plugin's own directory
-// is named after its driver by convention.
+// isNodePlugin recognizes a node plugin by its own directory, which by convention is named after its driver. It
+// is in the kubelet's directory for plugins, or else the pod has that for registrations.
 func (s *Surveyor) isNodePlugin(pod *v1.Pod) bool {
-	mounts := func(matches func(dir string) bool) bool {
-		return slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool { return vol.HostPath != nil && matches(path.Base(vol.HostPath.Path)) })
+	registers, named := false, false
+	for i := range pod.Spec.Volumes {
+		if host := pod.Spec.Volumes[i].HostPath; host != nil {
+			parent, dir := path.Split(path.Clean(host.Path))
+			watched := s.cfg.Drivers.Has(dir)
+			if watched && path.Base(parent) == "plugins" && get[storagev1.CSIDriver](s.csiDrivers, dir) != nil {
+				return true
+			}
+			registers, named = registers || dir == "plugins_registry", named || watched
+		}
 	}
-	return mounts(func(dir string) bool { return dir == "plugins_registry" }) && mounts(s.cfg.Drivers.Has)
+	return registers && named
 }

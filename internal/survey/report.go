@@ -41,7 +41,7 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 	in.Problems, in.Breaker, in.PastMoves = slices.Concat(in.Problems, last.problems), s.cfg.Failover.Breaker(), s.listPastMoves()
 	if q == (Query{}) {
 		r.Pods, in.SurveyedAt, in.Nodes = last.pods, last.at, s.describeNodes(s.nodes.ListKeys())
-	} else if err := s.narrow(&r, q); err != nil {
+	} else if err := s.narrow(ctx, &r, q); err != nil {
 		return r, err
 	}
 	in.PastMoves = in.PastMoves[:min(len(in.PastMoves), maxPastMoves)]
@@ -49,7 +49,7 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 }
 
 // narrow keeps the moves that concern the query, and adds a new forecast for it.
-func (s *Surveyor) narrow(r *status.Report, q Query) (err error) {
+func (s *Surveyor) narrow(ctx context.Context, r *status.Report, q Query) (err error) {
 	in, node, claims := &r.Instance, q.Node, sets.New[string]()
 	if pod := get[v1.Pod](s.pods, q.Pod); pod != nil {
 		node = pod.Spec.NodeName
@@ -73,22 +73,29 @@ func (s *Surveyor) narrow(r *status.Report, q Query) (err error) {
 		return nil
 	}
 	in.Nodes = s.describeNodes([]string{node})
-	r.Pods, err = s.forecast([]string{node})
+	r.Pods, err = s.forecast(ctx, []string{node})
 	r.Pods = slices.DeleteFunc(r.Pods, func(p status.Pod) bool { return q.Pod != "" && p.Namespace+"/"+p.Name != q.Pod })
 	return err
 }
 
-// listMoves returns the operations, and the pending moves of other volumes.
+// listMoves returns the operations, and the pending moves of other volumes. An operation that failover has
+// ceased to plan gets the reason for that.
 func (s *Surveyor) listMoves() []status.Move {
-	moves, underWay := s.cfg.Operations(), sets.New[[2]string]()
-	for _, m := range moves {
+	moves, underWay := s.cfg.Operations(), map[[2]string]int{}
+	for i, m := range moves {
 		for _, pv := range m.Volumes {
-			underWay.Insert([2]string{m.Node, pv})
+			underWay[[2]string{m.Node, pv}] = i
 		}
 	}
 	for _, m := range s.cfg.Failover.PendingMoves() {
-		if !slices.ContainsFunc(m.Volumes, func(pv string) bool { return underWay.Has([2]string{m.Node, pv}) }) {
+		i, found := 0, false
+		for j := 0; j < len(m.Volumes) && !found; j++ {
+			i, found = underWay[[2]string{m.Node, m.Volumes[j]}]
+		}
+		if !found {
 			moves = append(moves, m)
+		} else if m.Step == status.Refused && moves[i].Message == "" {
+			moves[i].Reason, moves[i].Message = m.Reason, m.Message
 		}
 	}
 	return moves

@@ -1,7 +1,8 @@
 // Package survey is the leader's side of ha-sidecar status. It reads the caches, and writes nothing.
 //
 //	survey.go       repeats the survey of all pods and settings, which the gauges of metrics.go show
-//	pods.go         completes failover's forecast with what detects a lost path, and with disruption budgets
+//	pods.go         completes failover's forecast with what detects a lost path
+//	budgets.go      and with the evictions that disruption budgets would deny
 //	annotations.go  finds settings that have no effect
 //	plugins.go      finds node plugins that a hold would keep off a node
 //	report.go       answers a request with that, the nodes and the moves
@@ -39,8 +40,8 @@ const (
 
 // Failover is the controller that decides.
 type Failover interface {
-	// Forecast fails while the controller is not running.
-	Forecast(nodes []string) ([]status.Pod, error)
+	// Forecast fails while the controller is not running, and once ctx ends.
+	Forecast(ctx context.Context, nodes []string) ([]status.Pod, error)
 	Breaker() status.Breaker
 	PendingMoves() []status.Move
 }
@@ -81,9 +82,10 @@ type Surveyor struct {
 
 // survey is what is known about all pods and settings at one time.
 type survey struct {
-	at         time.Time
-	took       time.Duration
-	pods       []status.Pod
+	at   time.Time
+	took time.Duration
+	pods []status.Pod
+	// protection leaves out the pods of other installations, so that the gauges of all can be summed.
 	protection status.Protection
 	problems   []status.Problem
 }
@@ -156,11 +158,13 @@ func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
 	defer s.surveying.Unlock()
 	next := &survey{at: s.cfg.Clock.Now()}
 	var err error
-	if next.pods, err = s.forecast(slices.Sorted(slices.Values(s.nodes.ListKeys()))); err != nil {
+	if next.pods, err = s.forecast(ctx, slices.Sorted(slices.Values(s.nodes.ListKeys()))); err != nil {
 		return false
 	}
 	for i := range next.pods {
-		next.protection.Add(&next.pods[i])
+		if p := &next.pods[i]; s.watches(p) {
+			next.protection.Add(p)
+		}
 	}
 	next.problems = slices.Concat(s.checkPlugins(), s.checkAnnotations())
 	next.took = s.cfg.Clock.Since(next.at)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -202,7 +201,7 @@ func (d *decider) checkBreaker(a *Answer) {
 	case BreakerClosed:
 		if more := d.unconfirmed; limit >= 0 && len(more) > 0 && len(d.status.Failing)+len(more) > limit {
 			a.add(CodeStormSuspected, fmt.Sprintf(
-				"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", strings.Join(more, ", "), limit))
+				"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", formatNames(more), limit))
 		}
 	}
 }

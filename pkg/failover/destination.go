@@ -120,16 +120,21 @@ func (d *decider) explainNowhere(group []*podView, view *nodeView, moves []place
 		return CodeNodesHeld, fmt.Sprintf("only node %s can take pod %s, and it is held after a failover", node, strings.Join(names, " with "))
 	}
 	filters := d.prepareFilters(group, moves)
-	others := slices.DeleteFunc(slices.Clone(d.nodes), func(name string) bool { return name == view.name })
+	others := len(d.nodes)
+	if view.node != nil {
+		others--
+	}
 	var why []string
-	for _, name := range others[:min(len(others), reasonsShown)] {
-		why = append(why, name+" "+d.misfit(filters, group, name))
+	for i := 0; len(why) < min(others, reasonsShown); i++ {
+		if name := d.nodes[i]; name != view.name {
+			why = append(why, name+" "+d.misfit(filters, group, name))
+		}
 	}
 	switch {
-	case len(others) == 0:
+	case others == 0:
 		why = append(why, "there is no other node")
-	case len(others) > reasonsShown:
-		why = append(why, fmt.Sprintf("and %d more", len(others)-reasonsShown))
+	case others > reasonsShown:
+		why = append(why, fmt.Sprintf("and %d more", others-reasonsShown))
 	}
 	return CodeNowhereToGo, fmt.Sprintf("no other node can take pod %s: %s", strings.Join(names, " with "), strings.Join(why, "; "))
 }
@@ -175,9 +180,10 @@ func (d *decider) findDestination(group []*podView, held map[string]bool, moves 
 	}
 	filters := d.prepareFilters(group, moves)
 	// Nodes with similar names tend to be in one zone and pool, so the search begins at the pod's own.
-	own, _ := slices.BinarySearch(d.nodes, group[0].pod.Spec.NodeName)
-	for i := range d.nodes {
-		if name := d.nodes[(own+i)%len(d.nodes)]; !held[name] && d.misfit(filters, group, name) == "" {
+	nodes := filters.Narrow(d.nodes)
+	own, _ := slices.BinarySearch(nodes, group[0].pod.Spec.NodeName)
+	for i := range nodes {
+		if name := nodes[(own+i)%len(nodes)]; !held[name] && d.misfit(filters, group, name) == "" {
 			return name
 		}
 	}

@@ -55,6 +55,8 @@ type world struct {
 	sets        map[types.NamespacedName]*appsv1.StatefulSet
 	overdue     []string
 	memory      Memory
+	// lines are all that were added.
+	lines []string
 
 	// These count only with "policy drivers=".
 	other     *storagev1.CSIDriver
@@ -84,6 +86,7 @@ func newWorld(lines ...string) *world {
 func (w *world) add(lines ...string) *world {
 	for _, line := range lines {
 		if fields := strings.Fields(line); len(fields) > 0 {
+			w.lines = append(w.lines, line)
 			if err := w.line(fields[0], lineArgs(fields[1:])); err != nil {
 				panic(fmt.Sprintf("%q: %v", line, err))
 			}
@@ -306,7 +309,7 @@ func (w *world) addPod(args lineArgs) error {
 			return err
 		}
 		at := metav1.NewTime(w.now.Add(d))
-		pod.DeletionTimestamp = &at
+		pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = &at, new(int64(30))
 	}
 	for _, key := range args.values("tolerates") {
 		pod.Spec.Tolerations = append(pod.Spec.Tolerations, v1.Toleration{Key: strings.TrimSuffix(key, "*"), Operator: v1.TolerationOpExists})
@@ -463,7 +466,7 @@ func (w *world) snapshot() Snapshot {
 
 // listVerdicts returns the verdicts as health gives them: for several drivers, with the driver in each handle.
 func (w *world) listVerdicts() (verdicts []volume.Verdict) {
-	for _, key := range slices.SortedFunc(maps.Keys(w.verdicts), func(a, b volume.Key) int { return strings.Compare(string(a.Handle), string(b.Handle)) }) {
+	for _, key := range slices.SortedFunc(maps.Keys(w.verdicts), compareKeys) {
 		v := w.verdicts[key]
 		if w.policy.Drivers.IsCluster() {
 			v.Key.Handle, _ = handleOf(w.volumes[strings.TrimPrefix(string(v.Key.Handle), "h-")], w.policy.Drivers)
@@ -473,6 +476,10 @@ func (w *world) listVerdicts() (verdicts []volume.Verdict) {
 		}
 	}
 	return verdicts
+}
+
+func compareKeys(a, b volume.Key) int {
+	return strings.Compare(string(a.Handle)+" "+a.Node, string(b.Handle)+" "+b.Node)
 }
 
 // decide decides and keeps the memory for the next time.

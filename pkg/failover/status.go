@@ -26,7 +26,7 @@ func (c *Controller) PendingMoves() (moves []status.Move) {
 			m.Step = status.Observed
 		case a.Action == ActionMove:
 			continue
-		case a.Action == ActionWait:
+		case a.Action == ActionWait, !why.Look.IsZero():
 			m.Step = status.Waiting
 		}
 		for _, pod := range a.Closure.Pods {

@@ -165,7 +165,7 @@ func (hac *HAController) reportStep(ctx context.Context, op *operation, err erro
 		return
 	}
 	op.progress.mu.Lock()
-	op.progress.stepObstacle = obstacle{op.next.reason, err}
+	op.progress.shown.err = err
 	op.progress.failures++
 	if err == nil {
 		op.progress.failures = 0

@@ -46,6 +46,8 @@ type eviction struct {
 	deadline time.Time
 	// denied is true if an attempt after the deadline has failed.
 	denied bool
+	// err is the answer to the last attempt.
+	err error
 }
 
 func (e eviction) isOverdue(now time.Time) bool {
@@ -105,9 +107,8 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 	now, p := hac.clock.Now(), op.progress
 	p.mu.Lock()
 	e := p.evictions[pod.UID].afterAnswer(try, err, now, hac.evictDeadline)
-	p.evictions[pod.UID] = e
-	if delete(p.callObstacles, status.Evicting); denial != "" {
-		p.callObstacles[status.Evicting] = obstacle{denial, err}
+	if p.evictions[pod.UID] = e; err == nil && !try.dryRun {
+		p.shown.way = cmp.Or(p.shown.way, status.Eviction) // the pod may be gone by the next reconcile
 	}
 	p.mu.Unlock()
 
@@ -149,7 +150,7 @@ func (e eviction) afterAnswer(try attempt, err error, now time.Time, timeout tim
 	case denial == "":
 		return eviction{next: now.Add(timeout), deadline: now.Add(timeout)}
 	}
-	e.running, e.denied, e.attempts = false, try.overdue, e.attempts+1
+	e.running, e.denied, e.attempts, e.err = false, try.overdue, e.attempts+1, err
 	e.next = now.Add(backoff.Exponential(evictRetryBase, evictRetryMax, e.attempts))
 	if s, ok := apierrors.SuggestsClientDelay(err); ok && s > 0 {
 		e.next = now.Add(min(time.Duration(s)*time.Second, evictRetryMax))

@@ -17,7 +17,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/runner"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -138,10 +137,7 @@ func (hac *HAController) fenceOne(ctx context.Context, op *operation, va *storag
 	now := hac.clock.Now()
 	p := op.progress
 	p.mu.Lock()
-	f.acked = err == nil
-	if err != nil {
-		p.callObstacles[status.Fencing] = obstacle{err: err}
-	}
+	f.acked, f.err = err == nil, err
 	f.attempts++
 	pause := backoff.Exponential(fenceRetryBase, fenceRetryMax, f.attempts)
 	f.next = now.Add(pause)

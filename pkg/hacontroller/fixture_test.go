@@ -84,6 +84,8 @@ func newCluster(t *testing.T, objs ...runtime.Object) *cluster {
 			resource = "pods/status"
 		case *storagev1.VolumeAttachment:
 			resource = "volumeattachments"
+		case *v1.PersistentVolume:
+			resource = "persistentvolumes"
 		}
 		return "patch " + resource + " " + obj.(object).GetName()
 	}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -69,13 +68,7 @@ type progress struct {
 	seen map[string]time.Duration
 	// podNames and claims are what the operation moves, as NAMESPACE/NAME. The pods stay after they are gone.
 	podNames, claims sets.Set[string]
-	// planned is true while the operation is among those of its node. It, and the next four, are only shown.
-	planned    bool
-	volumes    []string
-	nodeFailed bool
-	// stepObstacle is of the last reconcile, and callObstacles are of the last eviction and the last fence.
-	stepObstacle  obstacle
-	callObstacles map[status.Step]obstacle
+	shown            shown
 	// span is nil before the first milestone and after the end.
 	span trace.Span
 	// failures counts the consecutive reconciles in which the step failed.
@@ -120,7 +113,6 @@ func (p *progress) observe(op *operation, l *live) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.planned, p.volumes, p.nodeFailed = true, op.pvs, p.nodeFailed || !p.nodeResponded
 	for _, pod := range op.pods {
 		if pod.DeletionTimestamp != nil && p.evictions[pod.UID].attempts > 0 {
 			delete(p.evictions, pod.UID) // another client has deleted it, and its time to stop begins now
@@ -141,6 +133,8 @@ type fencing struct {
 	running, acked bool
 	attempts       int
 	next           time.Time
+	// err is the answer to the last attempt.
+	err error
 	// excuseAt is set once the machine is seen off: from then on the move does not wait for the fence.
 	excuseAt time.Time
 }
@@ -166,7 +160,6 @@ func (hac *HAController) progressOf(key progressKey, received time.Time) *progre
 			node: key.node, received: received,
 			podNames: sets.New[string](), claims: sets.New[string](),
 			seen: map[string]time.Duration{}, evictions: map[types.UID]eviction{}, fences: map[types.UID]*fencing{},
-			callObstacles: map[status.Step]obstacle{},
 		}
 		hac.progress[key] = p
 	}
@@ -267,7 +260,9 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 	destinations := sync.OnceValue(func() map[string]string { return hac.destinations(node) })
 	for _, p := range all {
 		p.mu.Lock()
-		p.planned = p.planned && (p.node != node || keep[p])
+		if p.node == node && !keep[p] {
+			p.shown.withdraw(existing)
+		}
 		awaited, detaching, pvs := p.awaited, p.detaching, p.pvs
 		finishing := len(pvs) > 0 && (p.watchUntil.IsZero() || hac.clock.Now().Before(p.watchUntil))
 		p.mu.Unlock()

@@ -47,6 +47,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 	}
 	for _, op := range ops {
 		op.next = decide(hac.viewOf(op, l))
+		op.show(l)
 	}
 
 	// One write holds the node for all operations, which then go on to their next step.
@@ -71,6 +72,7 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 				hac.refused.Forget(pod.UID)
 			}
 		}
+		op.show(l) // the hold may have changed its step
 		if run := steps[op.next.step]; run != nil {
 			err = run(ctx, l, op)
 		}

@@ -359,6 +359,11 @@ func TestOnlyATestThatFailsIsAConflict(t *testing.T) {
 		errors.New("x"),
 		apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, node1, field.ErrorList{field.TooLong(field.NewPath("metadata", "annotations"), "", 1)}),
 		apierrors.NewConflict(v1.Resource("nodes"), node1, errors.New("x")),
+		webhookError(http.StatusUnprocessableEntity),
+		&apierrors.StatusError{ErrStatus: metav1.Status{
+			Code: http.StatusUnprocessableEntity, Reason: metav1.StatusReasonInvalid, Details: &metav1.StatusDetails{Causes: []metav1.StatusCause{{}}},
+			Message: `nodes "n1" is forbidden: ValidatingAdmissionPolicy 'taints' with binding 'taints' denied request: no new taints`,
+		}},
 	} {
 		if testFailed(err) {
 			t.Errorf("%v is taken for a failed test", err)

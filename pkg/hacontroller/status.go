@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
+	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -21,10 +23,88 @@ import (
 // podsRecorded bounds the pods that the record of a move names.
 const podsRecorded = 10
 
-// obstacle is what keeps a step from completing. It is zero if nothing does.
-type obstacle struct {
+// shown is what ha-sidecar status learns about an operation. No step depends on it.
+type shown struct {
+	// step is empty while the operation is not under way.
+	step  status.Step
+	began time.Time
+	// reason and err are what kept the last reconcile from completing the step.
 	reason Reason
 	err    error
+	pvs    []string
+	// pods are those that the last reconcile found.
+	pods    []types.UID
+	failure status.Failure
+	// way is empty until the pods have begun to leave.
+	way status.Way
+}
+
+// show notes the step that op takes next.
+func (op *operation) show(l *live) {
+	p := op.progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := &p.shown
+	if s.began.IsZero() && op.record != nil {
+		s.began = op.record.Time.Time // of an earlier leader
+	}
+	s.began, s.step, s.reason, s.pvs, s.pods = cmp.Or(s.began, p.received), op.shownStep(), op.next.reason, op.pvs, nil
+	for _, pod := range op.pods {
+		s.pods = append(s.pods, pod.UID)
+	}
+	if s.way == "" {
+		if s.failure = status.LostPath; op.isForFailedNode() || !p.nodeResponded {
+			s.failure = status.DeadNode
+		}
+	}
+	s.way = cmp.Or(op.shownWay(l, s.step), s.way)
+}
+
+// shownStep names the next step. The caller holds progress.mu.
+func (op *operation) shownStep() status.Step {
+	switch next := op.next; {
+	case next.step == stepHold:
+		return status.Holding
+	case next.step == stepRecord, next.step == stepFence:
+		return status.Fencing
+	case next.step == stepPods, next.reason == ReasonFinalizers:
+		return status.Deleting
+	case next.step == stepEvict, next.reason == ReasonNotStopped:
+		return status.Evicting
+	case next.step == stepRefuse:
+		return status.Refused
+	case len(op.pods) == 0:
+		return status.Detaching
+	case len(op.progress.evictions) > 0:
+		return status.Evicting
+	}
+	return status.Waiting
+}
+
+// shownWay returns how the pods are leaving at a step, or "" if that step does not show it. The caller holds
+// progress.mu.
+func (op *operation) shownWay(l *live, step status.Step) status.Way {
+	forced := step == status.Deleting || step == status.Detaching && op.record != nil
+	switch {
+	case forced && op.acknowledged():
+		return status.Fence
+	case forced && op.progress.shown.way != "" && op.progress.shown.way != status.Eviction:
+		return "" // the machine may be on again
+	case forced && l.node != nil && slices.ContainsFunc(l.node.Spec.Taints, kube.IsPowerTaint):
+		return status.PowerFence
+	case forced:
+		return status.MachineOff
+	case step == status.Evicting && slices.ContainsFunc(op.pods, func(pod *v1.Pod) bool { return pod.DeletionTimestamp != nil }):
+		return status.Eviction
+	}
+	return ""
+}
+
+// withdraw notes that the operation is no longer planned. It is still under way if its pods have left.
+func (s *shown) withdraw(existing sets.Set[types.UID]) {
+	if s.step, s.reason, s.err = "", "", nil; s.way != "" && !existing.HasAny(s.pods...) {
+		s.step = status.Detaching
+	}
 }
 
 // Operations returns the moves that are under way, oldest first.
@@ -43,55 +123,49 @@ func (hac *HAController) Operations() (moves []status.Move) {
 	return moves
 }
 
-// describe derives the step from the milestones. An operation that was withdrawn before any pod was asked to
-// leave is only watched, and not under way.
 func (p *progress) describe() (m status.Move, underWay bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: p.volumes, Since: p.received}
-	begun := p.hasReached(MilestoneAsked) || p.hasReached(MilestoneFenced) || p.hasReached(MilestonePodsGone)
+	s := &p.shown
+	reason, err := s.reason, s.err
+	if reason == "" && err == nil {
+		reason, err = p.findFailedCall()
+	}
+	m = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: s.pvs, Step: s.step, Since: s.began, Reason: string(reason)}
 	switch {
-	case !p.planned:
-		m.Step = status.Detaching
-		return m, begun
-	case p.hasReached(MilestonePodsGone):
-		m.Step = status.Detaching
-	case p.hasReached(MilestoneFenced):
-		m.Step = status.Deleting
-	case len(p.fences) > 0 || p.hasReached(MilestoneRecorded):
-		m.Step = status.Fencing
-	case len(p.evictions) > 0:
-		m.Step = status.Evicting
-	case p.stepObstacle.reason != "":
-		m.Step = status.Refused
-	default:
-		m.Step = status.Holding
+	case reason != "" && err != nil:
+		m.Message = reason.Sentence() + quoteDenial(err)
+	case reason != "":
+		m.Message = reason.Sentence()
+	case err != nil:
+		m.Message = err.Error()
 	}
-	o := p.stepObstacle
-	if o.reason == "" && o.err == nil {
-		o = p.callObstacles[m.Step]
-	}
-	switch m.Reason = string(o.reason); {
-	case o.reason != "" && o.err != nil:
-		m.Message = o.reason.Sentence() + quoteDenial(o.err)
-	case o.reason != "":
-		m.Message = o.reason.Sentence()
-	case o.err != nil:
-		m.Message = o.err.Error()
-	}
-	return m, true
+	return m, s.step != ""
 }
 
-// hasReached reports whether a milestone was reached. The caller holds p.mu.
-func (p *progress) hasReached(milestone string) bool {
-	_, ok := p.seen[milestone]
-	return ok
+// findFailedCall returns the last answer to an eviction or a fence that the step waits for. The caller holds p.mu.
+func (p *progress) findFailedCall() (Reason, error) {
+	for _, uid := range p.shown.pods {
+		if err := p.evictions[uid].err; err != nil && p.shown.step == status.Evicting {
+			denial, _ := classifyEviction(err)
+			return denial, err
+		}
+	}
+	for _, uid := range slices.Sorted(maps.Keys(p.fences)) {
+		if err := p.fences[uid].err; err != nil && p.shown.step == status.Fencing {
+			return "", err
+		}
+	}
+	return "", nil
 }
 
 // recordMove annotates the PersistentVolumes of a finished operation. Nothing waits for that, and a failure is
 // only logged.
 func (hac *HAController) recordMove(ctx context.Context, p *progress, pvs []string, destinations map[string]string) {
 	past := hac.describePast(p)
+	if past.Way == "" {
+		return // the pods have left for another reason
+	}
 	for _, pv := range pvs {
 		past.To = cmp.Or(past.To, destinations[pv])
 	}
@@ -107,22 +181,10 @@ func (hac *HAController) describePast(p *progress) status.PastMove {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pods := sets.List(p.podNames)
-	past := status.PastMove{
-		Began: p.received.UTC(), Ended: hac.clock.Now().UTC(), Failure: status.LostPath, Way: status.MachineOff,
+	return status.PastMove{
+		Began: p.shown.began.UTC(), Ended: hac.clock.Now().UTC(), Failure: p.shown.failure, Way: p.shown.way,
 		From: p.node, Pods: pods[:min(len(pods), podsRecorded)],
 	}
-	if p.nodeFailed {
-		past.Failure = status.DeadNode
-	}
-	switch node, err := hac.caches.nodeLister.Get(p.node); {
-	case slices.ContainsFunc(slices.Collect(maps.Values(p.fences)), func(f *fencing) bool { return f.acked }):
-		past.Way = status.Fence
-	case !p.hasReached(MilestoneFenced) && (!p.nodeFailed || p.hasReached(MilestonePodsGone)):
-		past.Way = status.Eviction
-	case err == nil && slices.ContainsFunc(node.Spec.Taints, kube.IsPowerTaint):
-		past.Way = status.PowerFence
-	}
-	return past
 }
 
 func (hac *HAController) annotateLastMove(ctx context.Context, pv string, past status.PastMove) error {

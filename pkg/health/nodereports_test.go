@@ -1,6 +1,7 @@
 package health
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -158,6 +159,10 @@ func TestNodeIsNotMonitored(t *testing.T) {
 				r.waitRenewing(10 * time.Minute)
 				r.wantEvents(tc.events...)
 				r.wantMetric("ha_sidecar_health_unmonitored_nodes{} " + tc.nodes)
+				why := r.monitor.Unmonitored("n1") + r.monitor.Unmonitored("n2") + r.monitor.Unmonitored("other")
+				if (why == "") != (tc.nodes == "0") || !strings.Contains(why, strings.Join(tc.events, "")) {
+					t.Errorf("Unmonitored says %q", why)
+				}
 			})
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -36,7 +37,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 	if general == "" {
 		sharers = f.findSharers(nodes)
 	}
-	obstacles, oneMore := map[string]string{}, c.findLimitObstacle(nodes)
+	obstacles, oneMore, unreachable := map[string]string{}, c.findLimitObstacle(nodes), sets.New(c.Unreachable()...)
 	for _, name := range names {
 		node, err := c.nodes.Get(name)
 		if err != nil {
@@ -45,6 +46,8 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 			obstacles[name] = why
 		} else if oneMore != "" && c.isUp(node) {
 			obstacles[name] = oneMore
+		} else if unreachable.Has(name) && c.isUp(node) { // once it has failed, the device is tried all the same
+			obstacles[name] = "its power device did not answer at the last check"
 		}
 	}
 	return obstacles

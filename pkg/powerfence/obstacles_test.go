@@ -55,7 +55,7 @@ func TestNewRefusesABadConfig(t *testing.T) {
 	}
 }
 
-// n0 has failed, in a cluster of six nodes.
+// n0 has failed, in a cluster of six nodes. If it is up, the obstacles are those that it would meet.
 func TestObstacles(t *testing.T) {
 	notReady := func(nodes ...*v1.Node) {
 		for _, node := range nodes {
@@ -76,7 +76,10 @@ func TestObstacles(t *testing.T) {
 		overdue []string
 		limit   string
 		stopped bool
-		want    string
+		up      bool
+		// silent has the nodes whose devices did not answer.
+		silent []string
+		want   string
 	}{
 		"none":           {},
 		"deleted":        {edit: func(n []*v1.Node) { n[0].Name = "other" }, want: "was deleted"},
@@ -100,19 +103,30 @@ func TestObstacles(t *testing.T) {
 		"the only etcd member":              {edit: func(n []*v1.Node) { role("etcd", n[0]) }, want: controlPlane},
 		"the second of three":               {edit: func(n []*v1.Node) { role("master", n[:3]...) }, overdue: []string{"n2"}, want: controlPlane},
 		"a worker beside a control plane":   {edit: func(n []*v1.Node) { role("control-plane", n[1]); notReady(n[1]) }},
+
+		"up":                         {up: true, overdue: []string{"n1"}, silent: []string{"n1"}},
+		"up, and one too many":       {up: true, overdue: []string{"n1", "n2"}, want: "2 other nodes fail"},
+		"up, without a device":       {up: true, edit: func(n []*v1.Node) { n[0].Spec.ProviderID = "" }, want: "no entry"},
+		"up, with a silent device":   {up: true, silent: []string{"n0"}, want: "did not answer"},
+		"down, with a silent device": {silent: []string{"n0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := newConfig(t, append([]string{"n0"}, tc.overdue...)...)
+			condition := v1.ConditionTrue
+			if !tc.up {
+				condition, tc.overdue = v1.ConditionUnknown, append([]string{"n0"}, tc.overdue...)
+			}
+			cfg := newConfig(t, tc.overdue...)
 			if cfg.MaxFailingNodes = intstr.FromInt(maxFailing); tc.limit != "" {
 				cfg.MaxFailingNodes = intstr.FromString(tc.limit)
 			}
 			c := must(New(cfg))
 			c.stopped.Store(tc.stopped)
+			c.unreachable.Store(&tc.silent)
 			var nodes []*v1.Node
 			for i := range 6 {
 				nodes = append(nodes, newNode(&machine{name: fmt.Sprint("n", i)}))
 			}
-			if nodes[0].Status.Conditions = ready(v1.ConditionUnknown); tc.edit != nil {
+			if nodes[0].Status.Conditions = ready(condition); tc.edit != nil {
 				tc.edit(nodes)
 			}
 			for _, node := range nodes {

@@ -44,11 +44,13 @@ type Cluster struct {
 	objects Objects
 	nodes   map[string]*v1.Node
 	infos   map[*v1.Pod]*podInfo
+	// labelled has the sorted names of the nodes, by key and value of a label.
+	labelled map[string]map[string][]string
 }
 
 // New makes a Cluster of the objects.
 func New(objects Objects) *Cluster {
-	return &Cluster{objects: objects, nodes: objects.Nodes(), infos: map[*v1.Pod]*podInfo{}}
+	return &Cluster{objects: objects, nodes: objects.Nodes(), infos: map[*v1.Pod]*podInfo{}, labelled: map[string]map[string][]string{}}
 }
 
 // podInfo describes how a pod affects other pods on its node.

@@ -1,0 +1,36 @@
+package survey
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+func TestLostPathNeedsAReport(t *testing.T) {
+	for driverReports, first := range map[bool]string{false: "Blocked NotMonitored", true: "Moves"} {
+		run(t, fmt.Sprint("the driver reports: ", driverReports), func(t *testing.T, f *fixture) {
+			f.addPod("db-1", "n0", optOut)
+			f.addPod("db-2", "n1", nil)
+			f.cfg.DriverReports = driverReports
+			f.cfg.Unmonitored = func(node string) string { return map[string]string{"n0": "no node monitor has reported"}[node] }
+			f.start()
+			r := f.report(Query{})
+			want(t, r.Pods, lostPath, first, "Blocked OptedOut", "Moves")
+			want(t, r.Pods, func(p status.Pod) string { return string(p.DeadNode.Result) }, "Moves", "Blocked", "Moves")
+			want(t, r.Instance.Nodes, func(n status.Node) string { return n.Name + " " + n.Unmonitored }, "n0 no node monitor has reported")
+		})
+	}
+}
+
+func TestObserveProtectsNothingAndShowsWhatEnforceWould(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		f.policy.Mode, f.policy.Fence, f.cfg.Observes = failover.ModeObserve, failover.FenceNone, true
+		f.start()
+		p := f.report(Query{}).Pods[0]
+		if p.LostPath != (status.Outcome{Result: status.Moves, Way: status.Eviction, Observed: true}) || p.DeadNode.Observed || p.DeadNode.Reason != "NoFence" {
+			t.Errorf("%+v", p)
+		}
+	})
+}
