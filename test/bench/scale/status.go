@@ -144,8 +144,8 @@ func (c *cluster) ask(ctx context.Context, p *running, argument string) (Answer,
 	}
 	after, err := usage.ReadSeconds(p.Pid())
 	a.Seconds, a.LeaderCPU, a.Surveys = stats.SpreadOf(seconds), (after-before)/statusRuns, c.surveys(p)-surveys
-	file := "status-" + strings.NewReplacer("/", "-", "-", "").Replace(argument) + ".txt"
-	return a, errors.Join(err, os.WriteFile(c.path("logs", file), slices.Concat(screens...), 0o600))
+	kind, _, _ := strings.Cut(strings.TrimPrefix(argument, "-"), "/")
+	return a, errors.Join(err, os.WriteFile(c.path("logs", "status-"+kind+".txt"), slices.Concat(screens...), 0o600))
 }
 
 func (r *Result) statusBars(size string) []report.Bar {
