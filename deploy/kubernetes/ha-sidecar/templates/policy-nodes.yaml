@@ -49,7 +49,7 @@
       expression: oldObject.status.?volumesInUse.orValue([])
     - name: inUseAfter
       expression: object.status.?volumesInUse.orValue([])
-  # The reason is Forbidden, because ha-sidecar takes the default, Invalid, for a lost race.
+  # The reason is Forbidden, because older versions take the default, Invalid, for a lost race.
   validations:
     - expression: >-
         object.metadata.?labels.orValue({}) == oldObject.metadata.?labels.orValue({}) &&
