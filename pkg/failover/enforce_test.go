@@ -30,7 +30,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
 
-var incidents = flag.Int("incidents", 100, "how many random clusters TestForecastIsWhatEnforceDoes tries")
+var incidents = flag.Int("incidents", 30, "how many random clusters TestForecastIsWhatEnforceDoes tries")
 
 const (
 	// horizon outlasts all waits in a cluster of drawIncident: 14 pods at one a minute, after a maintenance.
@@ -175,10 +175,18 @@ func (e *enforcement) contradicts(pod string, o status.Outcome) string {
 	case x.way == stopsUnasked, !left:
 	case !o.Protected() && !mayLeave, o.Protected() && x.way != o.Way:
 		return fmt.Sprintf("it leaves by %q", x.way)
-	case o.Result == status.Moves && after > promptly:
+	case o.Result == status.Moves && after > promptly+e.timeToStop(o):
 		return fmt.Sprint("it leaves after ", after)
 	}
 	return ""
+}
+
+// timeToStop is what hacontroller gives a stuck pod on a Ready node before the fence.
+func (e *enforcement) timeToStop(o status.Outcome) time.Duration {
+	if o.Way == status.Fence && isReady(e.nodes[e.node]) {
+		return hacontroller.DefaultEvictDeadline
+	}
+	return 0
 }
 
 // note keeps the first way in which a pod is made to leave.

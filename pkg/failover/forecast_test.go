@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -285,15 +286,15 @@ func TestForecastIsPure(t *testing.T) {
 		in.now = in.now.Add(time.Duration(rapid.IntRange(0, 400).Draw(t, "pause")) * time.Second)
 		nodes, before := slices.Sorted(maps.Keys(in.nodes)), freeze(in.snapshot())
 		together := in.forecast(nodes...)
-		if diff := cmp.Diff(before, in.snapshot(), cmpopts.EquateComparable(volume.Drivers{})); diff != "" {
-			t.Fatalf("the snapshot was changed:\n%s", diff)
+		if after := in.snapshot(); !reflect.DeepEqual(before, after) { // cmp takes ten times as long
+			t.Fatalf("the snapshot was changed:\n%s", cmp.Diff(before, after, cmpopts.EquateComparable(volume.Drivers{})))
 		}
 		var alone []status.Pod
 		for _, node := range nodes {
 			alone = append(alone, in.forecast(node)...)
 		}
-		if diff := cmp.Diff(alone, together); diff != "" {
-			t.Fatalf("outcomes (-of each node alone +of all):\n%s", diff)
+		if !reflect.DeepEqual(alone, together) {
+			t.Fatalf("outcomes (-of each node alone +of all):\n%s", cmp.Diff(alone, together))
 		}
 	})
 }

@@ -44,13 +44,18 @@ type Cluster struct {
 	objects Objects
 	nodes   map[string]*v1.Node
 	infos   map[*v1.Pod]*podInfo
+	// successors has those of the pods that were last placed. The pods of one node are placed many times over.
+	successors map[*v1.Pod]*successor
 	// labelled has the sorted names of the nodes, by key and value of a label.
 	labelled map[string]map[string][]string
 }
 
 // New makes a Cluster of the objects.
 func New(objects Objects) *Cluster {
-	return &Cluster{objects: objects, nodes: objects.Nodes(), infos: map[*v1.Pod]*podInfo{}, labelled: map[string]map[string][]string{}}
+	return &Cluster{
+		objects: objects, nodes: objects.Nodes(), infos: map[*v1.Pod]*podInfo{},
+		successors: map[*v1.Pod]*successor{}, labelled: map[string]map[string][]string{},
+	}
 }
 
 // podInfo describes how a pod affects other pods on its node.
@@ -78,11 +83,33 @@ func (c *Cluster) info(pod *v1.Pod) *podInfo {
 	return info
 }
 
-// successor describes the pod's replacement, which gets only the resources in the spec.
-func (c *Cluster) successor(pod *v1.Pod) *podInfo {
-	info := *c.info(pod)
-	info.requests, info.volumes, info.isSuccessor = requests(pod, false), nil, true
-	return &info
+// successor is a pod's replacement, which gets only the resources in the spec, with its parsed requirements.
+type successor struct {
+	*podInfo
+	selector      nodeaffinity.RequiredNodeAffinity
+	features      []string
+	claims        []claim
+	affinityTerms []term
+}
+
+// maxSuccessors bounds the memory of a Cluster in which all pods are placed.
+const maxSuccessors = 2000
+
+func (c *Cluster) successorOf(pod *v1.Pod) *successor {
+	s := c.successors[pod]
+	if s == nil {
+		info := *c.info(pod)
+		info.requests, info.volumes, info.isSuccessor = requests(pod, false), nil, true
+		s = &successor{
+			podInfo: &info, selector: nodeaffinity.GetRequiredNodeAffinity(pod),
+			features: c.featuresOf(pod), claims: c.claimsOf(pod), affinityTerms: terms(pod, affinity(pod)),
+		}
+		if len(c.successors) >= maxSuccessors {
+			clear(c.successors)
+		}
+		c.successors[pod] = s
+	}
+	return s
 }
 
 func (c *Cluster) namespaceLabels(name string) labels.Set {
@@ -113,15 +140,10 @@ type Group struct {
 	arrived map[string][]*podInfo
 }
 
-// member is a pod that needs a node, with its parsed requirements. Counts across the cluster are
-// computed on demand.
+// member is a pod that needs a node. Counts across the cluster are computed on demand.
 type member struct {
-	*podInfo
+	*successor
 	g              *Group
-	selector       nodeaffinity.RequiredNodeAffinity
-	features       []string
-	claims         []claim
-	affinityTerms  []term
 	affinityCounts domainCounts
 	conflictCounts domainCounts
 	spreads        []*spread
@@ -137,14 +159,11 @@ func (c *Cluster) Group(pods []*v1.Pod, moves []Move) *Group {
 	for _, move := range moves {
 		if !g.left[move.Pod.UID] {
 			g.left[move.Pod.UID] = true
-			g.arrived[move.To] = append(g.arrived[move.To], c.successor(move.Pod))
+			g.arrived[move.To] = append(g.arrived[move.To], c.successorOf(move.Pod).podInfo)
 		}
 	}
 	for _, pod := range pods {
-		g.members = append(g.members, &member{
-			podInfo: c.successor(pod), g: g, selector: nodeaffinity.GetRequiredNodeAffinity(pod),
-			features: c.featuresOf(pod), claims: c.claimsOf(pod), affinityTerms: terms(pod, affinity(pod)), spreads: spreadsOf(pod),
-		})
+		g.members = append(g.members, &member{successor: c.successorOf(pod), g: g, spreads: spreadsOf(pod)})
 	}
 	return g
 }
