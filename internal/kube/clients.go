@@ -96,7 +96,7 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	}
 	blocked := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/events")
 	reviews := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/reviews")
-	reviews.QPS, reviews.Burst = fallbackQPS, fallbackBurst
+	reviews.QPS = -1 // each caller bounds its own
 	addGate(blocked, cfg.Blocked)
 	addGate(base, cfg.MayWrite)
 	work := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)

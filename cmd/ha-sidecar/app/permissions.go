@@ -94,7 +94,9 @@ func (d deps) checkPermissions(ctx context.Context, enabled []string, c *control
 			continue
 		}
 		remedy := "grant that to its ServiceAccount: upgrade the chart, or copy the roles from deploy/kubernetes"
-		if purpose == forMoving && !enforces {
+		if purpose == forMoving && enforces {
+			remedy += "; the chart grants it with failover.mode=enforce"
+		} else if purpose == forMoving {
 			remedy = "observe has to finish a move that enforce began: set rbac.finishMoves=true in the chart until that is done"
 		}
 		problems = append(problems, status.Problem{
