@@ -22,13 +22,14 @@ const (
 	UnsafeVolume      Reason = "UnsafeVolume"
 )
 
-// The reasons that ha-sidecar status gives. Only it gives the last three.
+// The reasons that ha-sidecar status gives. Only it gives the last four.
 const (
-	DisruptionBudget Reason = "DisruptionBudget"
-	SeveralBudgets   Reason = "SeveralDisruptionBudgets"
-	NotMonitored     Reason = "NotMonitored"
-	NotWatched       Reason = "NotWatched"
-	StaysPending     Reason = "StaysPending"
+	DisruptionBudget  Reason = "DisruptionBudget"
+	SeveralBudgets    Reason = "SeveralDisruptionBudgets"
+	NotMonitored      Reason = "NotMonitored"
+	NotWatched        Reason = "NotWatched"
+	StaysPending      Reason = "StaysPending"
+	NeighbourOptedOut Reason = "NeighbourOptedOut"
 )
 
 // IsChosen reports whether a pod stays because its owner wants that.
@@ -75,6 +76,7 @@ var rows = []Row{
 	{"Paused", refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
 	{"Maintenance", delays, "the node is cordoned and does not respond, which suggests maintenance", "to move the pods now, uncordon the node or delete them; to keep them there, annotate the node ha-sidecar.io/paused"},
 	{OptedOut, refuses, "the pod has opted out, or the fence would cut off a pod that has", "to allow the move, set ha-sidecar.io/failover=enabled there"},
+	{NeighbourOptedOut, refuses, "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", "to allow the move, set ha-sidecar.io/failover=enabled there"},
 	{"NotOptedIn", refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
 	{ScopeInvalid, refuses, "ha-sidecar.io/failover has an unknown value", "set it to enabled or disabled"},
 	{"PodNotSelected", refuses, "the pod selector does not select the pod, and its volume must not be detached while it runs", ""},

@@ -171,7 +171,7 @@ func (d *decider) decidePods(view *nodeView, pods []*podView, assumed map[volume
 			}
 		}
 		switch {
-		case p.stays() && (len(own) > 0 || move.IsChosen(p.objection.Reason)):
+		case p.stays() && (len(own) > 0 || move.IsChosen(p.facts.Objection.Reason)):
 			outcomes[p.pod] = outcomeOf(status.Blocked, d.reasonToStay(p.objection, view))
 		case answer != nil:
 			outcomes[p.pod] = outcomeOfAnswer(answer, wayOf(p, view))
@@ -226,7 +226,7 @@ func outcomeOfAnswer(a *Answer, way status.Way) status.Outcome {
 }
 
 func outcomeOf(result status.Result, r Reason) status.Outcome {
-	outcome := status.Outcome{Result: result, Reason: string(r.Code), Message: r.Message, Remedy: move.Reason(r.Code).Row().Remedy}
+	outcome := status.Outcome{Result: result, Reason: string(r.shownAs()), Message: r.Message, Remedy: r.shownAs().Row().Remedy}
 	if outcome.Remedy != "" {
 		outcome.Message = strings.Replace(r.Message, "; "+outcome.Remedy, "", 1)
 	}

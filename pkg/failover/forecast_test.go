@@ -61,6 +61,10 @@ func TestForecast(t *testing.T) {
 		"a pod that stops hides no limit": {
 			[]string{"pod db-0 on=n1 uses=data stop=10s", "node n3 held"}, []string{"Blocked HoldLimit, Blocked HoldLimit"},
 		},
+		"a neighbour has opted out of a fence for the node": {
+			slices.Concat(second, []string{"policy fence=network", "pod db-1 on=n1 uses=more" + optOut, "volume else driver=" + otherDriver, "pod else on=n1 uses=else:ro"}),
+			[]string{"Moves Eviction, Blocked NeighbourOptedOut", "Blocked OptedOut, Blocked OptedOut", ", "},
+		},
 		"one place for two pods": {onePlace, []string{protected, "Blocked NowhereToGo, Blocked StaysPending"}},
 		"one place for two pods that the rate delays": {
 			slices.Concat(onePlace, []string{one, "node n2 places=2", "volume third", "attached third n1", "pod db-2 on=n1 uses=third"}),
@@ -138,6 +142,10 @@ func TestPendingMoves(t *testing.T) {
 		"unconfirmed":                      {[]string{"verdict data n1 unconfirmed"}, "Waiting Unconfirmed n1 [default/db-0] [data]"},
 		"Kubernetes has time to detach":    {[]string{"policy fence=none", "remove pod db-0"}, "Waiting NoUser n1 [] [data]"},
 		"degraded":                         {[]string{"verdict data n1 state=Degraded"}, ""},
+		"kept by a neighbour": {
+			[]string{"policy fence=network", "node n1 not-ready", "verdict data n1 source=node", "volume more", "pod db-1 on=n1 uses=more" + optOut},
+			"Refused NeighbourOptedOut n1 [default/db-0] [data]",
+		},
 		"one for a closure": {
 			[]string{"volume more", "attached more n1", "verdict more n1", "pod db-0 on=n1 uses=data,more owner=none"}, "Refused OwnerlessPod n1 [default/db-0] [data more]",
 		},

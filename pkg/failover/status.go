@@ -3,6 +3,7 @@ package failover
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -14,11 +15,19 @@ func (c *Controller) Breaker() status.Breaker {
 	return status.Breaker{State: string(b.State), Failing: b.Failing, Nodes: b.Carriers, Limit: b.Limit, Until: b.Until}
 }
 
+// shownAs is the code in ha-sidecar status, where OptedOut must mean that the pod's owner wants it to stay.
+func (r Reason) shownAs() move.Reason {
+	if r.Code == CodeOptedOut && strings.HasPrefix(r.Message, cutsOffAnother) {
+		return move.NeighbourOptedOut
+	}
+	return move.Reason(r.Code)
+}
+
 // PendingMoves returns the failures of the last decision that are not being acted on.
 func (c *Controller) PendingMoves() (moves []status.Move) {
 	for _, a := range c.Decisions().Answers {
 		why := a.Primary()
-		m := status.Move{Node: a.Key.Node, Step: status.Refused, Reason: string(why.Code), Message: why.Message}
+		m := status.Move{Node: a.Key.Node, Step: status.Refused, Reason: string(why.shownAs()), Message: why.Message}
 		switch {
 		case !a.Lead && len(a.Closure.Volumes) > 0, slices.Contains([]Code{CodeDegraded, CodeSuspect, CodeNotAttached}, why.Code):
 			continue

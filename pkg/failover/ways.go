@@ -58,11 +58,14 @@ func (d *decider) chooseWays(view *nodeView) {
 	view.keepSharers()
 }
 
+// cutsOffAnother begins the objection to a pod that has not opted out itself.
+const cutsOffAnother = "the fence would cut off another pod: "
+
 func cutsOff(optOut move.Objection) string {
 	if optOut.Reason == "" {
 		return ""
 	}
-	return "the fence would cut off another pod: " + optOut.Detail
+	return cutsOffAnother + optOut.Detail
 }
 
 // keepSharers makes pods stay that share an exclusive volume with a pod that stays: kube-controller-manager

@@ -152,7 +152,7 @@ type member struct {
 // Group prepares to place pods on one node, in the given order and after the moves. The resources that
 // they use now count as free.
 func (c *Cluster) Group(pods []*v1.Pod, moves []Move) *Group {
-	g := &Group{c: c, left: map[types.UID]bool{}, arrived: map[string][]*podInfo{}}
+	g := &Group{c: c, left: make(map[types.UID]bool, len(pods)+len(moves)), arrived: map[string][]*podInfo{}}
 	for _, pod := range pods {
 		g.left[pod.UID] = true
 	}
@@ -189,7 +189,9 @@ func (g *Group) Misfit(node string) string {
 			return why
 		}
 	}
-	for _, pod := range g.c.objects.PodsOn(node) {
+	there := g.c.objects.PodsOn(node)
+	s.pods = make([]*podInfo, 0, len(there)+len(g.arrived[node])+len(g.members))
+	for _, pod := range there {
 		if occupies(pod) && !g.left[pod.UID] {
 			s.pods = append(s.pods, g.c.info(pod))
 		}
