@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,10 +11,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 type budget struct {
@@ -87,6 +91,34 @@ func (s *Surveyor) checkBudgets(pods []status.Pod, index budgetIndex) {
 			s.charge(b, p, i, len(pods))
 		}
 	}
+	for i := range pods {
+		if o := pods[i].LostPath; o.Result == status.Blocked && (o.Reason == string(move.DisruptionBudget) || o.Reason == string(move.SeveralBudgets)) {
+			s.blockSharers(&pods[i], pods)
+		}
+	}
+}
+
+// blockSharers blocks the pods whose successors could not attach a volume, because a budget keeps a pod on it.
+func (s *Surveyor) blockSharers(kept *status.Pod, pods []status.Pod) {
+	volumes := s.exclusiveVolumesOf(kept)
+	for i := range pods {
+		if p := &pods[i]; p.LostPath.Way == status.Eviction && p.Namespace == kept.Namespace && volumes.Intersection(s.exclusiveVolumesOf(p)).Len() > 0 {
+			p.LostPath = blocked(move.Reason(kept.LostPath.Reason),
+				fmt.Sprintf("pod %s/%s would be evicted, but could not start: it shares a volume with pod %s, which a budget keeps on the node", p.Namespace, p.Name, kept.Name))
+		}
+	}
+}
+
+func (s *Surveyor) exclusiveVolumesOf(p *status.Pod) sets.Set[string] {
+	names := sets.New[string]()
+	for _, name := range kube.ClaimNames(cmp.Or(get[v1.Pod](s.pods, p.Namespace+"/"+p.Name), &v1.Pod{})) {
+		if claim := get[v1.PersistentVolumeClaim](s.claims, p.Namespace+"/"+name); claim != nil {
+			if pv := get[v1.PersistentVolume](s.volumes, claim.Spec.VolumeName); pv != nil && volume.Exclusive(pv) {
+				names.Insert(pv.Name)
+			}
+		}
+	}
+	return names
 }
 
 // charge applies a budget to the i-th of its n pods on one node.
