@@ -96,7 +96,7 @@ var rows = []Row{
 	{"OutOfService", allows, "the machine is off", ""},
 	{UnorderedMounts, refuses, "nothing keeps the pod's successor from mounting a volume that the old node still writes", "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
 	{AttachNotRequired, refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", "run ha-sidecar cluster with --power-config, or " + declareOff},
-	{NoFence, refuses, "the node does not respond, so its pods cannot be evicted, and no fence is available", "set --fence or, for ha-sidecar cluster, --power-config, or " + declareOff},
+	{NoFence, refuses, "a node that does not respond may still write, and no fence is available to stop it", "set --power-config (cluster.power in the chart) or, beside a driver, set --fence (failover.fence); or " + declareOff},
 	{"PowerOff", delays, "the node does not respond, and its machine is switched off first", ""},
 	{"NoPowerFence", refuses, "the node does not respond, and its machine may not be switched off", "to move the pod now, " + declareOff},
 	{"SidecarFirst", delays, "the ha-sidecar beside the driver may fence the volume, which spares the machine", ""},

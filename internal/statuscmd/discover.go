@@ -154,7 +154,7 @@ func explainSilence(holder, namespace string, pods []*v1.Pod, errs []error) stat
 	case len(pods) == 0:
 		return status.Problem{
 			Code: status.Unreachable, Message: "the Lease's holder " + holder + " is no running pod",
-			Remedy: "if the leader has just stopped or was uninstalled, ask again in two minutes; otherwise set the variable POD_NAME in its container to metadata.name",
+			Remedy: "if ha-sidecar has just stopped or was uninstalled, ask again in two minutes; in your own manifests, set its variable POD_NAME to metadata.name",
 		}
 	case cmp.Or(errs...) != nil:
 		return status.Problem{

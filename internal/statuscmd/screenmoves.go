@@ -10,8 +10,13 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// showMoves joins the moves that have one step and explanation, as those of a mass failure do.
 func (sc screen) showMoves(moves []status.Move) {
+	sc.showMovesUnder("Volumes that fail now, and whose pods are not moved", slices.DeleteFunc(slices.Clone(moves), func(m status.Move) bool { return m.Step != status.Refused }))
+	sc.showMovesUnder("Moves in progress", slices.DeleteFunc(slices.Clone(moves), func(m status.Move) bool { return m.Step == status.Refused }))
+}
+
+// showMovesUnder joins the moves that have one step and explanation, as those of a mass failure do.
+func (sc screen) showMovesUnder(heading string, moves []status.Move) {
 	if len(moves) == 0 {
 		return
 	}
@@ -28,7 +33,7 @@ func (sc screen) showMoves(moves []status.Move) {
 		}
 		subjects[key] = append(subjects[key], cmp.Or(sc.names(m.Pods), "volume "+sc.names(m.Volumes))+" on "+cmp.Or(m.Node, "all nodes"))
 	}
-	sc.heading("Moves in progress")
+	sc.heading(heading)
 	for _, s := range firstRows(sc, states) {
 		title, label, remedy := sc.paint(yellow, string(s.step)), "Error:", move.Reason(s.reason).Row().Remedy
 		if s.reason != "" {
@@ -55,11 +60,11 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 	}
 	slices.SortStableFunc(moves, func(a, b status.PastMove) int { return b.Ended.Compare(a.Ended) })
 	sc.heading("Recent moves")
-	sc.line("  ENDED (UTC)\tAGO\tPODS\tFAILURE\tFROM\tTO\tBY\tTOOK")
+	sc.line("  ENDED (UTC)\tAGO\tPODS\tFAILURE\tLEFT\tBY\tTOOK")
 	for _, m := range firstRows(sc, moves) {
-		sc.line("  %s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Ended.UTC().Format("Jan 02 15:04"), sc.age(m.Ended),
+		sc.line("  %s\t%s\t%s\t%s\t%s\t%s\t%s", m.Ended.UTC().Format("Jan 02 15:04"), sc.age(m.Ended),
 			cmp.Or(sc.firstNames(m.Pods, 1), "claim "+sc.firstNames(m.Claims, 1)), cmp.Or(failures[m.Failure], string(m.Failure)),
-			m.From, cmp.Or(m.To, "-"), cmp.Or(ways[m.Way], string(m.Way)), m.Ended.Sub(m.Began).Round(100*time.Millisecond))
+			m.From, cmp.Or(ways[m.Way], string(m.Way)), m.Ended.Sub(m.Began).Round(100*time.Millisecond))
 	}
 	sc.showOmitted(2, len(moves))
 }

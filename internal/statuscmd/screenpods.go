@@ -53,7 +53,7 @@ func (sc screen) showCoverage(failure status.Failure, c status.Coverage, pods, l
 		color = red
 	}
 	if leftOut > 0 {
-		notes += fmt.Sprintf("; %d left out on purpose", leftOut)
+		notes += fmt.Sprintf("; %d opted out or not opted in", leftOut)
 	}
 	sc.field(coverageColumn, "  Protected against a "+failures[failure]+":", "%s%s", sc.paint(color, fmt.Sprintf("%d of %d", c.Protected, pods)), notes)
 }

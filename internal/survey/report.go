@@ -166,5 +166,5 @@ func explainHold(record volume.HoldRecord) string {
 	case len(fenced) > 0:
 		return fmt.Sprintf("fenced volumes may still be mounted there (%s); reboot the node or, once it is clean, %s", text.Truncate(strings.Join(fenced, ", "), maxValue), unfence)
 	}
-	return "volumes have failed there; the hold ends by itself when they work again, or after --suspect-for"
+	return "volumes have failed there; the hold ends by itself, usually after --suspect-for (10 minutes by default)"
 }

@@ -87,6 +87,14 @@ func (d *decider) predict(node string, pods []*podView, source volume.Source) ma
 	if !view.state.Responds {
 		next.placeTogether(view, outcomes)
 	}
+	for pod, o := range outcomes {
+		if o.Reason == string(CodeBreakerOpen) && !d.memory.Breaker.Open { // its message would describe an outage that is not there
+			o.Message = fmt.Sprintf("one more failing node would open the circuit breaker: %d of %d are failing already (%s), and that is the limit (--max-failing-nodes=%s)",
+				len(d.status.Failing), d.status.Carriers, formatNames(d.status.Failing), d.s.Policy.MaxFailingNodes.String())
+			o.Remedy = "repair the failing nodes, and restart the pods there whose volumes have failed"
+			outcomes[pod] = o
+		}
+	}
 	return outcomes
 }
 

@@ -100,6 +100,13 @@ func TestForecastInAMassFailureNamesFewNodes(t *testing.T) {
 	}
 }
 
+func TestForecastDescribesNoOutageThatItOnlyAssumes(t *testing.T) {
+	o := cluster("node n4", "node n3 not-ready").forecast("n1")[0].LostPath
+	if !strings.Contains(o.Message, "would open the circuit breaker: 1 of 4 are failing already (n3)") || strings.Contains(o.Remedy, "delete") {
+		t.Errorf("%+v", o)
+	}
+}
+
 func TestForecastEndsWithItsContext(t *testing.T) {
 	run(t, cluster(), func(t *testing.T, r *rig) {
 		ctx, cancel := context.WithCancel(t.Context())

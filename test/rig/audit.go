@@ -54,16 +54,19 @@ type auditEvent struct {
 }
 
 // Requests reads ha-sidecar's requests from the audit log.
-func (r *Rig) Requests() (requests []Request, err error) {
+func (r *Rig) Requests() ([]Request, error) { return r.RequestsOf("ha-sidecar/") }
+
+// RequestsOf reads the requests whose user agent contains a text.
+func (r *Rig) RequestsOf(agent string) (requests []Request, err error) {
 	f, err := os.Open(r.cfg.AuditLog)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	return parseAudit(f)
+	return parseAudit(f, agent)
 }
 
-func parseAudit(log io.Reader) (requests []Request, err error) {
+func parseAudit(log io.Reader, agent string) (requests []Request, err error) {
 	scanner := bufio.NewScanner(log)
 	scanner.Buffer(nil, 1<<20)
 	for scanner.Scan() {
@@ -71,7 +74,7 @@ func parseAudit(log io.Reader) (requests []Request, err error) {
 		if err := json.Unmarshal(scanner.Bytes(), &e); err != nil {
 			continue // the server is still writing this line
 		}
-		if !strings.Contains(e.UserAgent, "ha-sidecar/") || e.Stage != "ResponseComplete" && e.Stage != "ResponseStarted" {
+		if !strings.Contains(e.UserAgent, agent) || e.Stage != "ResponseComplete" && e.Stage != "ResponseStarted" {
 			continue
 		}
 		requests = append(requests, Request{

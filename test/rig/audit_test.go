@@ -17,7 +17,7 @@ const auditLog = `{"stage":"RequestReceived","verb":"get","userAgent":"ha-sideca
 {"stage":"Respo`
 
 func TestParseAudit(t *testing.T) {
-	requests, err := parseAudit(strings.NewReader(auditLog))
+	requests, err := parseAudit(strings.NewReader(auditLog), "ha-sidecar/")
 	if err != nil || len(requests) != 1 {
 		t.Fatalf("parseAudit() = %v, %v, want the one of ha-sidecar that was answered", requests, err)
 	}
@@ -51,7 +51,7 @@ func TestCheckRequests(t *testing.T) {
 
 func TestEventInATerminatingNamespaceIsNoDenial(t *testing.T) {
 	requests, err := parseAudit(strings.NewReader(`{"stage":"ResponseComplete","verb":"create","userAgent":"ha-sidecar/v1","user":{"username":"sa"},` +
-		`"responseStatus":{"code":403,"details":{"kind":"events","causes":[{"reason":"NamespaceTerminating"}]}}}`))
+		`"responseStatus":{"code":403,"details":{"kind":"events","causes":[{"reason":"NamespaceTerminating"}]}}}`), "ha-sidecar/")
 	if err != nil || len(requests) != 1 {
 		t.Fatalf("parseAudit() = %v, %v, want one request", requests, err)
 	}
