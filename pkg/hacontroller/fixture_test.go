@@ -107,6 +107,8 @@ func (w *cluster) editNode(edit func(*v1.Node)) { fakeapi.Edit(w.client, "", nod
 
 // failWrites fails the writes that begin with prefix.
 func (w *cluster) failWrites(prefix string, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.before = func(line string) error {
 		if strings.HasPrefix(line, prefix) {
 			return err
