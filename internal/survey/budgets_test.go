@@ -93,7 +93,9 @@ func TestBudgets(t *testing.T) {
 func TestBudgetBlocksPodsThatShareTheKeptPodsVolume(t *testing.T) {
 	run(t, "ReadWriteOnce", func(t *testing.T, f *fixture) {
 		f.api.Add(aBudget(1, 1))
-		f.addPod("reader-0", "n0", func(pod *v1.Pod, _ *v1.PersistentVolume) { pod.Spec.Volumes[0].PersistentVolumeClaim.ClaimName = "db-0" })
+		f.addPod("reader-0", "n0", func(pod *v1.Pod, _ *v1.PersistentVolume) {
+			pod.Spec.Volumes[0].PersistentVolumeClaim.ClaimName = "db-0"
+		})
 		f.addPod("web-0", "n0", nil)
 		f.start()
 		want(t, f.report(Query{}).Pods, lostPath, "Blocked DisruptionBudget", "Blocked DisruptionBudget", "Moves")

@@ -50,7 +50,7 @@ func TestCheckRequests(t *testing.T) {
 }
 
 func TestEventInATerminatingNamespaceIsNoDenial(t *testing.T) {
-	requests, err := parseAudit(strings.NewReader(`{"stage":"ResponseComplete","verb":"create","userAgent":"ha-sidecar/v1","user":{"username":"sa"},` +
+	requests, err := parseAudit(strings.NewReader(`{"stage":"ResponseComplete","verb":"create","userAgent":"ha-sidecar/v1","user":{"username":"sa"},`+
 		`"responseStatus":{"code":403,"details":{"kind":"events","causes":[{"reason":"NamespaceTerminating"}]}}}`), "ha-sidecar/")
 	if err != nil || len(requests) != 1 {
 		t.Fatalf("parseAudit() = %v, %v, want one request", requests, err)
