@@ -205,7 +205,7 @@ rules:
     verbs: [get]
 ---
 # Source: ha-sidecar/templates/rbac-status.yaml
-# For the users of "kubectl ha-sidecar status". The chart binds these two roles to nobody.
+# For the users of "kubectl ha-sidecar status". The chart does not bind these two roles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

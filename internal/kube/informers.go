@@ -72,7 +72,7 @@ func NewStatefulSetInformer(client kubernetes.Interface) (cache.SharedIndexInfor
 
 // NewBudgetInformer watches PodDisruptionBudgets. Like that of StatefulSets, it is no part of the factory.
 func NewBudgetInformer(client kubernetes.Interface) (cache.SharedIndexInformer, error) {
-	inf := policyinformers.NewPodDisruptionBudgetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
+	inf := policyinformers.NewPodDisruptionBudgetInformer(client, metav1.NamespaceAll, 0, cache.Indexers{})
 	if err := inf.SetTransform(Trim); err != nil {
 		return nil, fmt.Errorf("setting the transform of the PodDisruptionBudget informer: %w", err)
 	}

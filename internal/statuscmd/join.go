@@ -98,8 +98,8 @@ func isEmpty(s status.Status) bool {
 	return len(s.Pods) == 0 && allSurveyed(s) && !slices.ContainsFunc(s.Instances, func(in status.Instance) bool { return len(in.Moves)+len(in.PastMoves) > 0 })
 }
 
-// isLeftOut reports whether a pod stays because its owner wants that. One outcome does not show it: a pod also
-// stays as OptedOut if its fence would cut off another pod that has opted out.
+// isLeftOut reports whether a pod stays because its owner wants that. Both outcomes must show it, since they can
+// come from installations with different scopes.
 func isLeftOut(pod status.Pod) bool {
 	return move.IsChosen(move.Reason(pod.LostPath.Reason)) && move.IsChosen(move.Reason(pod.DeadNode.Reason))
 }

@@ -29,8 +29,8 @@ import (
 
 const (
 	minInterval = time.Minute
-	// restFactor is the ratio of the pause to the survey before it, so that no cluster makes surveys cost more
-	// than half a percent of a core.
+	// restFactor is the ratio of the pause to the survey before it, so that the periodic surveys run for at most
+	// half a percent of the time. Their garbage collection comes on top.
 	restFactor = 200
 	// onRequestWithin is how long the last survey may have taken if a request is to get a new one.
 	onRequestWithin = time.Second

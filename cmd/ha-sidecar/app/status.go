@@ -28,7 +28,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// buildSurvey creates the leader's side of ha-sidecar status. Without an endpoint nobody could read its results.
+// buildSurvey creates the leader's side of ha-sidecar status. Without an endpoint its results could not be read.
 func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer) ([]task, error) {
 	if d.opts.endpoint() == "" {
 		return nil, nil

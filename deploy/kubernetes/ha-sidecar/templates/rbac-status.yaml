@@ -1,5 +1,5 @@
 {{- if and .Values.rbac.create (not .Values.provisioner.nodeDeployment.enabled) }}
-# For the users of "kubectl ha-sidecar status". The chart binds these two roles to nobody.
+# For the users of "kubectl ha-sidecar status". The chart does not bind these two roles.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "status") }}
 rules:
   - apiGroups: [coordination.k8s.io]
