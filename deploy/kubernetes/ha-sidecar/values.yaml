@@ -89,8 +89,11 @@ sidecar:
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
-  # -- Controllers to run: health, failover, provisioner, attacher; "*" is all, "-name" disables one.
+  # -- Controllers to run. "*" is health, failover, provisioner and attacher; "-name" disables one.
+  # ["*", resizer, snapshotter] also replaces external-resizer and external-snapshotter.
   controllers: ["*"]
+  # -- Time limit of a call to the driver. The snapshotter gets at least 1m, unless extraArgs has
+  # --snapshotter-timeout.
   timeout: 15s
   workerThreads: 10
   # -- Port of /healthz, /readyz, /metrics and "kubectl ha-sidecar status".
@@ -113,7 +116,7 @@ provisioner:
   workerThreads: 100
   # -- With delayed binding, allow only the selected node's topology.
   strictTopology: false
-  # -- Pass the claim's and PersistentVolume's names to CreateVolume.
+  # -- Pass the claim's and PersistentVolume's names to CreateVolume, and the snapshot's to CreateSnapshot.
   extraCreateMetadata: false
   # -- Publish CSIStorageCapacity objects. The scheduler reads them only with driver.storageCapacity.
   capacity: false
@@ -123,8 +126,8 @@ provisioner:
   capacityOwnerLevel: null
   # For drivers whose volumes are on one node: see docs/provisioning.md.
   nodeDeployment:
-    # -- Run only the provisioner, in a DaemonSet instead of the Deployment. driver is then the node
-    # plugin, and must also serve the Controller service.
+    # -- Run only the provisioner, and the snapshotter if sidecar.controllers names it, in a DaemonSet
+    # instead of the Deployment. driver is then the node plugin, and must also serve the Controller service.
     enabled: false
     # -- Also compete for claims with immediate binding. false: another component must select their
     # node.
@@ -255,8 +258,8 @@ serviceAccount:
 
 rbac:
   create: true
-  # -- Namespaces in which the provisioner, the attacher and the network fence may read the secrets that
-  # StorageClasses and PersistentVolumes name. ["*"] is every namespace.
+  # -- Namespaces in which ha-sidecar may read the secrets that StorageClasses, snapshot classes and
+  # PersistentVolumes name. ["*"] is every namespace.
   secretNamespaces: []
   # -- Whether observe mode may evict and delete pods and VolumeAttachments, to finish a move that enforce
   # has begun. null: while helm upgrade finds such a move or a pod that enforces, and always with

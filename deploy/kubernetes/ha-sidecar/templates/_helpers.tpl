@@ -115,6 +115,10 @@ the path of the values, for error messages. */}}
 {{- $value -}}
 {{- end -}}
 
+{{- define "ha-sidecar.timeout" -}}
+{{- include "ha-sidecar.flag" (dict "root" . "name" "timeout" "default" .Values.sidecar.timeout) -}}
+{{- end -}}
+
 {{- define "ha-sidecar.drainTimeout" -}}
 {{- include "ha-sidecar.flag" (dict "root" . "name" "drain[-_]timeout" "default" "20s") -}}
 {{- end -}}
@@ -128,17 +132,19 @@ cluster
 {{- end -}}
 {{- end -}}
 
-{{/* "true" when sidecar.controllers names the controller .name, by the rules of --controllers. */}}
+{{/* "true" when sidecar.controllers names the controller .name, by the rules of --controllers. "*" has
+neither the resizer nor the snapshotter: an upgrade would wait for the leases of the upstream sidecars. */}}
 {{- define "ha-sidecar.selected" -}}
 {{- $list := .root.Values.sidecar.controllers -}}
-{{- if and (or (has "*" $list) (has .name $list)) (not (has (printf "-%s" .name) $list)) -}}true{{- end -}}
+{{- $implied := and (has "*" $list) (not (has .name (list "resizer" "snapshotter"))) -}}
+{{- if and (or $implied (has .name $list)) (not (has (printf "-%s" .name) $list)) -}}true{{- end -}}
 {{- end -}}
 
-{{/* "true" when the controller .name runs. With nodeDeployment only the provisioner does. */}}
+{{/* "true" when the controller .name runs. With nodeDeployment only the provisioner and the snapshotter can. */}}
 {{- define "ha-sidecar.runs" -}}
 {{- if include "ha-sidecar.cluster" .root -}}
 {{- if has .name (list "health" "failover") }}true{{ end -}}
-{{- else if or (eq .name "provisioner") (not .root.Values.provisioner.nodeDeployment.enabled) -}}
+{{- else if or (has .name (list "provisioner" "snapshotter")) (not .root.Values.provisioner.nodeDeployment.enabled) -}}
 {{- include "ha-sidecar.selected" . -}}
 {{- end -}}
 {{- end -}}
@@ -259,6 +265,12 @@ volumeMounts:
 - --csi-address={{ include "ha-sidecar.socket" . }}
 - --controllers={{ join "," .Values.sidecar.controllers }}
 - --timeout={{ .Values.sidecar.timeout }}
+{{- /* --timeout replaces the snapshotter's default, which is longer than the chart's. */}}
+{{- if include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
+{{- if lt (include "ha-sidecar.timeout" . | include "ha-sidecar.milliseconds" | int64) 60000 }}
+- --snapshotter-timeout=1m
+{{- end }}
+{{- end }}
 - --worker-threads={{ int64 .Values.sidecar.workerThreads }}
 - --provisioner-worker-threads={{ int64 .Values.provisioner.workerThreads }}
 - --extra-create-metadata={{ .Values.provisioner.extraCreateMetadata }}

@@ -60,7 +60,9 @@ better than a container that does not start and attaches nothing. */}}
 {{- $failover := include "ha-sidecar.runs" (dict "root" . "name" "failover") -}}
 {{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") -}}
 {{- $provisioner := include "ha-sidecar.runs" (dict "root" . "name" "provisioner") -}}
-{{- if not (or $health $failover $provisioner $attacher) -}}
+{{- $resizer := include "ha-sidecar.runs" (dict "root" . "name" "resizer") -}}
+{{- $snapshotter := include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") -}}
+{{- if not (or $health $failover $provisioner $attacher $resizer $snapshotter) -}}
 {{- fail "sidecar.controllers runs nothing" -}}
 {{- end -}}
 {{- if and $failover (not $health) -}}
@@ -77,15 +79,15 @@ better than a container that does not start and attaches nothing. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* nodeDeployment runs only the provisioner. */}}
+{{/* nodeDeployment runs only the provisioner and the snapshotter. */}}
 {{- define "ha-sidecar.validateNode" -}}
-{{- range $name := list "health" "failover" "attacher" -}}
+{{- range $name := list "health" "failover" "attacher" "resizer" -}}
 {{- if and (has $name $.Values.sidecar.controllers) (include "ha-sidecar.selected" (dict "root" $ "name" $name)) -}}
-{{- fail (printf "sidecar.controllers: provisioner.nodeDeployment runs only the provisioner: remove %s here, and run it once for the cluster, in a second release with --set 'sidecar.controllers={*,-provisioner}'" $name) -}}
+{{- fail (printf "sidecar.controllers: provisioner.nodeDeployment runs only the provisioner and the snapshotter: remove %s here, and run it once for the cluster, in a second release with --set 'sidecar.controllers={*,-provisioner%s}'" $name (ternary ",resizer" "" (eq $name "resizer"))) -}}
 {{- end -}}
 {{- end -}}
-{{- if not (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) -}}
-{{- fail "sidecar.controllers runs nothing with provisioner.nodeDeployment, which runs only the provisioner: add provisioner" -}}
+{{- if not (or (include "ha-sidecar.runs" (dict "root" . "name" "provisioner")) (include "ha-sidecar.runs" (dict "root" . "name" "snapshotter"))) -}}
+{{- fail "sidecar.controllers runs nothing with provisioner.nodeDeployment, which runs only the provisioner and the snapshotter: add one of them" -}}
 {{- end -}}
 {{- if eq (include "ha-sidecar.mode" .) "enforce" -}}
 {{- fail "failover.mode=enforce with provisioner.nodeDeployment: pods are moved by one ha-sidecar for the cluster: set it in a second release with --set 'sidecar.controllers={*,-provisioner}'" -}}

@@ -23,7 +23,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
     driver.createCSIDriver: false
     driver.attachRequired: true
     driver.storageCapacity: false
-- remedy: the driver's own sidecars provision and attach
+- remedy: the driver's own sidecars provision, attach, resize and take snapshots
   defaults:
     sidecar.controllers: ["*"]
     sidecar.workerThreads: 10

@@ -58,6 +58,24 @@ others: [deployment.create, replicas, driver.socketName, driver.socketVolume, dr
 {{- end -}}
 {{- end -}}
 {{- if not $cluster }}{{ include "ha-sidecar.validateEndpoint" . }}{{ end -}}
+{{- include "ha-sidecar.validateReplaced" . -}}
+{{- end -}}
+
+{{/* An upstream sidecar beside our controller either holds its lease, so that none of our controllers
+runs, or has no lease and acts on the same objects. */}}
+{{- define "ha-sidecar.validateReplaced" -}}
+{{- range $controller := list "resizer" "snapshotter" -}}
+{{- if include "ha-sidecar.runs" (dict "root" $ "name" $controller) -}}
+{{- range $key := list "extraContainers" "initContainers" -}}
+{{- range index $.Values $key -}}
+{{- $upstream := printf `(csi|external)-%s([:@][^/]*)?$` $controller -}}
+{{- if or (regexMatch $upstream (toString .name)) (regexMatch $upstream (toString .image)) -}}
+{{- fail (printf "%s has %v, which the %s in sidecar.controllers replaces: remove the container, or remove %s from sidecar.controllers" $key .name $controller $controller) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 
 {{/* An endpoint that was copied from the vendor's manifest is outside the socket's volume, so ha-sidecar

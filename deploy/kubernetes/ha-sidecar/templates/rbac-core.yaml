@@ -29,6 +29,12 @@ rules:
       {{- if and (include "ha-sidecar.runs" (dict "root" . "name" "health")) (not (include "ha-sidecar.cluster" .)) }}
       - {{ include "ha-sidecar.leaseName" (printf "external-health-monitor-leader-%s" $driver) }}
       {{- end }}
+      {{- if include "ha-sidecar.runs" (dict "root" . "name" "resizer") }}
+      - {{ include "ha-sidecar.leaseName" (printf "external-resizer-%s" $driver) }}
+      {{- end }}
+      {{- if include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
+      - {{ include "ha-sidecar.leaseName" (printf "external-snapshotter-leader-%s" $driver) }}
+      {{- end }}
     verbs: [get, update]
 ---
 {{ include "ha-sidecar.roleBinding" (dict "root" . "part" "leases" "namespace" .Release.Namespace) }}

@@ -1,6 +1,8 @@
 {{- $provisioner := include "ha-sidecar.runs" (dict "root" . "name" "provisioner") }}
 {{- $attacher := include "ha-sidecar.runs" (dict "root" . "name" "attacher") }}
-{{- if and .Values.rbac.create (or $provisioner $attacher) }}
+{{- $resizer := include "ha-sidecar.runs" (dict "root" . "name" "resizer") }}
+{{- $snapshotter := include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
+{{- if and .Values.rbac.create (or $provisioner $attacher $resizer $snapshotter) }}
 {{- if has "*" .Values.rbac.secretNamespaces }}
 # The secrets that StorageClasses and PersistentVolumes name.
 {{ include "ha-sidecar.clusterRoleHead" (dict "root" . "part" "secrets") }}
