@@ -53,15 +53,15 @@ END
 cat <<'END'
 ## Flags of the upstream sidecars
 
-ha-sidecar accepts all flags of external-attacher v4.13 and external-provisioner v6.4, with one dash or two. They mean the same, except for these:
+ha-sidecar accepts all flags of external-attacher v4.13, external-provisioner v6.4, external-resizer v2.3 and csi-snapshotter v8.7, with one dash or two. They mean the same, except for these:
 
 | Flag | In ha-sidecar |
 |---|---|
 | `--leader-election` | on by default |
-| `--worker-threads`, `--timeout`, `--retry-interval-*`, `--default-fstype` | apply to both controllers. The provisioner's default timeout is 15s, not 10s. The attacher's backoff never exceeds a minute |
+| `--worker-threads`, `--timeout`, `--retry-interval-*`, `--default-fstype`, `--extra-create-metadata` | apply to all controllers. The default timeout of the provisioner and the resizer is 15s, not 10s. The attacher's backoff never exceeds a minute |
 | `--kube-api-qps`, `--kube-api-burst` | If neither is set, there is no limit with API Priority and Fairness, and 50 QPS without it. If only one is set, the other is 5 (QPS) or 10 (burst) |
 | `--kube-api-capacity-qps`, `--kube-api-capacity-burst` | If neither is set, the limit above applies. If only one is set, the other is 1 (QPS) or 5 (burst) |
-| `--feature-gates` | Only Topology=false and VolumeAttributesClass=false have an effect. CrossNamespaceVolumeDataSource=true and HonorPVReclaimPolicy=false are refused |
+| `--feature-gates` | Only Topology=false, VolumeAttributesClass=false and CSIVolumeGroupSnapshot=false have an effect. CrossNamespaceVolumeDataSource=true and HonorPVReclaimPolicy=false are refused |
 | `--metrics-address`, `--master` | work with a warning; prefer `--http-endpoint` and `--kubeconfig` |
-| `--automaxprocs`, `--max-grpc-log-length`, and those of external-health-monitor-controller | ignored with a warning |
+| `--automaxprocs`, `--resync-period`, `--enable-volume-group-snapshots`, `--max-grpc-log-length`, and those of external-health-monitor-controller | ignored with a warning |
 END

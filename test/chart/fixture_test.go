@@ -30,6 +30,9 @@ var digest = "sha256:" + strings.Repeat("0123456789abcdef", 4)
 // driver are the chart's required values.
 var driver = []string{"driver.name=csi.example.com", "driver.image.repository=csi-example-driver", "driver.image.tag=v1", "sidecar.image.repository=ha-sidecar"}
 
+// allControllers adds the controllers that "*" leaves out.
+const allControllers = "sidecar.controllers={*,resizer,snapshotter}"
+
 // with returns the required values and the given ones.
 func with(values ...string) []string { return append(append([]string{}, driver...), values...) }
 

@@ -41,7 +41,7 @@ func TestRightsAreDocumented(t *testing.T) {
 		}
 	}
 	given := map[string][]string{}
-	sidecar := with("provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce", "failover.fence=network")
+	sidecar := with(allControllers, "provisioner.capacity=true", "rbac.secretNamespaces={keys}", "failover.mode=enforce", "failover.fence=network")
 	for _, obj := range slices.Concat(render(t, path(t), sidecar...), render(t, path(t), cluster(powerSecret, "failover.mode=enforce")...)) {
 		if rules := rulesOf(t, obj); rules != nil {
 			_, role, _ := strings.Cut(obj.GetName(), "ha-sidecar-")
@@ -73,6 +73,25 @@ func TestRolesOfTheNetworkFenceNeedThatFence(t *testing.T) {
 		must(t, err)
 		if strings.Contains(out, "csiaddonsnodes") != want || strings.Contains(out, "ha-sidecar-fences-csi.example.com") != want {
 			t.Errorf("with %s, want the roles: %v", values, want)
+		}
+	}
+}
+
+// An upgrade with unchanged values must not compete for the leases of the upstream sidecars.
+func TestResizerAndSnapshotterGetRolesAndLeasesOnlyByName(t *testing.T) {
+	names := []string{"sidecar-resizer\n", "- external-resizer-csi-example-com\n", "sidecar-snapshotter\n", "- external-snapshotter-leader-csi-example-com\n"}
+	for values, want := range map[string][]string{
+		"sidecar.controllers={*}":                              nil,
+		allControllers:                                         names,
+		"sidecar.controllers={resizer}":                        names[:2],
+		"sidecar.controllers={*,resizer,snapshotter,-resizer}": names[2:],
+		"sidecar.controllers={snapshotter},provisioner.nodeDeployment.enabled=true": names[2:3],
+	} {
+		out, err := template(t, path(t), with(values, "rbac.secretNamespaces={keys}")...)
+		must(t, err)
+		got := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.Contains(out, name) })
+		if !slices.Equal(got, want) || !slices.Contains(granted(t, parse(t, out)), "secrets in keys: get") {
+			t.Errorf("with %s it has %q, want %q and the right to read secrets", values, got, want)
 		}
 	}
 }

@@ -73,14 +73,31 @@ func TestPodTakesWhatADriverNeeds(t *testing.T) {
 	}
 }
 
+// The chart always passes --timeout, which replaces the snapshotter's default of a minute.
+func TestSnapshotterGetsAtLeastAMinute(t *testing.T) {
+	for values, want := range map[string][]string{
+		"sidecar.timeout=15s":                           {"--timeout=15s", "--snapshotter-timeout=1m"},
+		"sidecar.timeout=3m":                            {"--timeout=3m"},
+		"sidecar.extraArgs={--timeout=3m}":              {"--timeout=15s", "--timeout=3m"},
+		"sidecar.extraArgs={--snapshotter-timeout=20s}": {"--timeout=15s", "--snapshotter-timeout=1m", "--snapshotter-timeout=20s"},
+	} {
+		args := container(t, podOf(t, allControllers, values), "ha-sidecar").Args
+		if got := slices.DeleteFunc(args, func(arg string) bool { return !strings.Contains(arg, "timeout") }); !slices.Equal(got, want) {
+			t.Errorf("with %s the flags are %q, want %q", values, got, want)
+		}
+	}
+}
+
 func TestSidecarNotesNameStatusAndWhatToChange(t *testing.T) {
-	phrases := []string{"kubectl ha-sidecar status", "--timeout=6m is longer than --drain-timeout=20s", "keeps the right to delete pods"}
+	phrases := []string{"kubectl ha-sidecar status", "--timeout=6m is longer than --drain-timeout=20s", "keeps the right to delete pods", "Remove csi-resizer", "and snapshot-controller"}
 	for values, want := range map[string][]string{
 		"sidecar.timeout=20s":              phrases[:1],
 		"sidecar.timeout=6m":               phrases[:2],
 		"sidecar.extraArgs={--timeout,6m}": phrases[:2],
 		"rbac.finishMoves=true":            {phrases[0], phrases[2]},
+		allControllers:                     {phrases[0], phrases[4]},
 
+		"sidecar.controllers={resizer},deployment.create=false":                                       {phrases[0], phrases[3]},
 		"sidecar.timeout=6m,sidecar.extraArgs={--drain-timeout=6m},terminationGracePeriodSeconds=370": phrases[:1],
 	} {
 		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(with(values), ","))

@@ -30,6 +30,7 @@ type recipeValues struct {
 
 // recipe is a folder of deploy/recipes.
 type recipe struct {
+	name    string
 	ourFile string
 	ours    recipeValues
 	// theirs is the text of the values for the vendor's chart, which is not available to the test.
@@ -45,13 +46,14 @@ func forEachRecipe(t *testing.T, check func(*testing.T, recipe)) {
 		t.Fatalf("no recipes were found: %v", err)
 	}
 	for _, file := range files {
-		t.Run(filepath.Base(filepath.Dir(file)), func(t *testing.T) {
+		name := filepath.Base(filepath.Dir(file))
+		t.Run(name, func(t *testing.T) {
 			ours, err := os.ReadFile(file)
 			rig.Must(t, err)
 			theirs, err := os.ReadFile(filepath.Join(filepath.Dir(file), "driver.yaml"))
 			rig.Must(t, err)
 			rig.Must(t, yaml.Unmarshal(theirs, new(map[string]any)))
-			r := recipe{ourFile: file, theirs: string(theirs)}
+			r := recipe{name: name, ourFile: file, theirs: string(theirs)}
 			rig.Must(t, yaml.Unmarshal(ours, &r.ours))
 			check(t, r)
 		})
@@ -98,15 +100,25 @@ var (
 	holdKey    = regexp.MustCompile(regexp.QuoteMeta(holdPrefix) + `([a-z.-]+)`)
 )
 
+// args are the flags that the recipe gives to ha-sidecar.
+func (r recipe) args() (args []string) {
+	for _, m := range recipeFlag.FindAllStringSubmatch(r.theirs, -1) {
+		args = append(args, "--"+m[1])
+	}
+	return args
+}
+
+func parseFlags(t *testing.T, args []string) *app.Options {
+	t.Helper()
+	opts, flags := app.NewOptions(), pflag.NewFlagSet("ha-sidecar", pflag.ContinueOnError)
+	opts.AddFlags(flags)
+	rig.Must(t, flags.Parse(args))
+	return opts
+}
+
 func TestRecipesPassFlagsThatFitTheirRoles(t *testing.T) {
 	forEachRecipe(t, func(t *testing.T, r recipe) {
-		var args []string
-		for _, m := range recipeFlag.FindAllStringSubmatch(r.theirs, -1) {
-			args = append(args, "--"+m[1])
-		}
-		opts, flags := app.NewOptions(), pflag.NewFlagSet("ha-sidecar", pflag.ContinueOnError)
-		opts.AddFlags(flags)
-		rig.Must(t, flags.Parse(args))
+		opts := parseFlags(t, r.args())
 		if opts.Failover.Mode != "observe" {
 			t.Errorf("the recipe starts in %s", opts.Failover.Mode)
 		}
@@ -121,6 +133,63 @@ func TestRecipesPassFlagsThatFitTheirRoles(t *testing.T) {
 		for _, m := range holdKey.FindAllStringSubmatch(r.theirs, -1) {
 			if m[1] != r.ours.Driver.Name {
 				t.Errorf("the node plugin tolerates the hold of %s, but the driver is %s", m[1], r.ours.Driver.Name)
+			}
+		}
+	})
+}
+
+func TestRecipesFlagsForResizeAndSnapshotsAreAccepted(t *testing.T) {
+	page, err := os.ReadFile("../../docs/recipes.md")
+	rig.Must(t, err)
+	forEachRecipe(t, func(t *testing.T, r recipe) {
+		row := regexp.MustCompile(`(?m)^\| ` + r.name + " \\| `([^`]+)`").FindSubmatch(page)
+		if row == nil {
+			t.Fatal("docs/recipes.md has no flags for its resizer and snapshotter")
+		}
+		args := slices.Concat(r.args(), strings.Fields(string(row[1])), []string{"--controllers=resizer,snapshotter"})
+		rig.Must(t, errors.Join(parseFlags(t, args).Validate()...))
+	})
+}
+
+// vendorArgs are the arguments of csi-resizer and csi-snapshotter, by controller, as the vendor's chart renders
+// them in the recipe's version. $(ADDRESS) is expanded.
+var vendorArgs = map[string]map[string]string{
+	"ebs": {
+		"resizer": `--timeout=60s --extra-modify-metadata --csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --v=2
+			--handle-volume-inuse-error=false --leader-election=true --kube-api-qps=20 --kube-api-burst=100 --workers=100
+			--retry-interval-max=30m --feature-gates=VolumeAttributesClass=false`,
+		"snapshotter": `--csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --leader-election=true --v=2 --extra-create-metadata
+			--kube-api-qps=20 --kube-api-burst=100 --worker-threads=100 --retry-interval-max=30m`,
+	},
+	"ceph-rbd": {
+		"resizer": `--v=1 --csi-address=unix:///csi/csi-provisioner.sock --timeout=60s --leader-election --retry-interval-start=500ms
+			--handle-volume-inuse-error=false --feature-gates=RecoverVolumeExpansionFailure=true`,
+		"snapshotter": `--csi-address=unix:///csi/csi-provisioner.sock --v=1 --timeout=60s --leader-election=true
+			--extra-create-metadata=true --enable-volume-group-snapshots=false`,
+	},
+	"proxmox": {
+		"resizer":     `-v=5 --csi-address=unix:///csi/csi.sock --timeout=3m --handle-volume-inuse-error=false --leader-election`,
+		"snapshotter": `-v=5 --csi-address=unix:///csi/csi.sock --timeout=3m --leader-election`,
+	},
+	"cinder": {
+		"resizer":     `-v=2 --csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --timeout=3m --handle-volume-inuse-error=false --leader-election=true`,
+		"snapshotter": `-v=2 --csi-address=/var/lib/csi/sockets/pluginproxy/csi.sock --timeout=3m --leader-election=true`,
+	},
+	"democratic-csi": {
+		"resizer":     `--v=5 --leader-election --leader-election-namespace=csi --timeout=90s --workers=10 --csi-address=/csi-data/csi.sock`,
+		"snapshotter": `--v=5 --leader-election --leader-election-namespace=csi --timeout=90s --worker-threads=10 --csi-address=/csi-data/csi.sock`,
+	},
+}
+
+func TestVendorsResizerAndSnapshotterArgumentsAreAccepted(t *testing.T) {
+	forEachRecipe(t, func(t *testing.T, r recipe) {
+		for _, controller := range []string{"resizer", "snapshotter"} {
+			args := strings.Fields(vendorArgs[r.name][controller])
+			if len(args) == 0 {
+				t.Fatalf("vendorArgs lacks the %s", controller)
+			}
+			if err := errors.Join(parseFlags(t, append(args, "--controllers="+controller)).Validate()...); err != nil {
+				t.Errorf("%s: %v", controller, err)
 			}
 		}
 	})
