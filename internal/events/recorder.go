@@ -3,6 +3,7 @@ package events
 
 import (
 	"context"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -38,20 +39,20 @@ func New(ctx context.Context, client kubernetes.Interface, component string) *Re
 // Shutdown drops undelivered events.
 func (r *Recorder) Shutdown() { r.broadcaster.Shutdown() }
 
-// Route returns a recorder that sends events with the given reason to bulk and all others to normal, so
+// Route returns a recorder that sends events with the given reasons to bulk and all others to normal, so
 // that a flood of routine events cannot delay the rest.
-func Route(normal, bulk record.EventRecorder, reason string) record.EventRecorder {
-	return router{EventRecorder: normal, bulk: bulk, reason: reason}
+func Route(normal, bulk record.EventRecorder, reasons ...string) record.EventRecorder {
+	return router{EventRecorder: normal, bulk: bulk, reasons: reasons}
 }
 
 type router struct {
 	record.EventRecorder
-	bulk   record.EventRecorder
-	reason string
+	bulk    record.EventRecorder
+	reasons []string
 }
 
 func (r router) recorderFor(reason string) record.EventRecorder {
-	if reason == r.reason {
+	if slices.Contains(r.reasons, reason) {
 		return r.bulk
 	}
 	return r.EventRecorder

@@ -11,9 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/ephemeral"
-	csitranslation "k8s.io/csi-translation-lib"
-	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -159,15 +158,10 @@ func IsMirror(pod *v1.Pod) bool {
 // driver has replaced, or nil. The result is read-only. The annotation pv.kubernetes.io/migrated-to is of no
 // use here: only provisioned volumes get it.
 func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
-	switch {
-	case pv == nil:
-		return nil
-	case pv.Spec.CSI != nil:
-		return pv.Spec.CSI
-	case !csitranslation.New().IsPVMigratable(pv):
+	if pv == nil {
 		return nil
 	}
-	translated, err := csitranslation.New().TranslateInTreePVToCSI(klog.Background(), pv)
+	translated, err := csirequest.Translate(pv)
 	if err != nil {
 		return nil // the kubelet cannot mount it either
 	}

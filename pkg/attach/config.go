@@ -14,6 +14,7 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -105,6 +106,8 @@ type Config struct {
 	Settled func() bool
 	// Released, if set, is called when Holds becomes false for a volume. It must not block.
 	Released func(volume.Handle)
+	// Order, if set, orders publishes and unpublishes with the calls of other controllers.
+	Order *order.Table
 	// IsLeader is checked before each write and CSI call, and must use the monotonic clock. Nil: always the leader.
 	IsLeader func() bool
 }

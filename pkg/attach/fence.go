@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -50,6 +51,8 @@ func (c *Controller) fence(ctx context.Context, va *storagev1.VolumeAttachment) 
 	if err != nil {
 		return err
 	}
+	end, _ := c.cfg.Order.Begin(order.Call{Kind: order.Fence, Volumes: []volume.Handle{res.key.Handle}}) // a fence is never refused
+	defer end()
 	c.ledger.observeWrite(va)
 	f := c.facts(res.key)
 	f.exclusive = res.exclusive

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -137,7 +138,7 @@ func (c *Controller) pvsByHandle() map[volume.Handle]*v1.PersistentVolume {
 	list, _ := c.pvs.List(labels.Everything()) // listing a cache cannot fail
 	pvs := map[volume.Handle]*v1.PersistentVolume{}
 	for _, pv := range list {
-		csiPV, err := translated(pv)
+		csiPV, err := csirequest.Translate(pv)
 		if err == nil && c.validatePV(csiPV) == nil {
 			pvs[volume.Handle(csiPV.Spec.CSI.VolumeHandle)] = csiPV
 		}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
 )
@@ -260,7 +261,7 @@ func TestParityAccessModes(t *testing.T) {
 		{nil, none, none},
 	} {
 		for finer, want := range map[bool]csi.VolumeCapability_AccessMode_Mode{false: c.plain, true: c.finer} {
-			got, err := volumeCapability(pv("a", c.modes...), "", finer)
+			got, err := csirequest.CapabilityOf(pv("a", c.modes...), "", finer)
 			if (err != nil) != (want == none) || got.GetAccessMode().GetMode() != want {
 				t.Errorf("%v, finer %v: %v, %v; want %v", c.modes, finer, got, err, want)
 			}
@@ -272,14 +273,14 @@ func TestParityAccessModes(t *testing.T) {
 	} {
 		p.Spec.CSI.FSType = ""
 		change()
-		got, err := volumeCapability(p, "ext4", false)
+		got, err := csirequest.CapabilityOf(p, "ext4", false)
 		if err != nil || got.GetMount().GetFsType() != want {
 			t.Errorf("fsType %v, %v; want %s", got, err, want)
 		}
 	}
 	block := v1.PersistentVolumeBlock
 	p.Spec.VolumeMode = &block
-	if got, err := volumeCapability(p, "ext4", false); err != nil || got.GetBlock() == nil {
+	if got, err := csirequest.CapabilityOf(p, "ext4", false); err != nil || got.GetBlock() == nil {
 		t.Errorf("a block volume: %v, %v", got, err)
 	}
 }

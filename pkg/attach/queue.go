@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/internal/workqueue"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -91,7 +92,7 @@ func (c *Controller) enqueue(it item, resetBackoff bool) {
 // backOff counts a failure and schedules the item in q's retry queue.
 func (c *Controller) backOff(q *queue, it item, cause error) {
 	first, limit := c.cfg.RetryIntervalStart, c.cfg.RetryIntervalMax
-	if errors.Is(cause, errNoSecret) {
+	if errors.Is(cause, csirequest.ErrNoSecret) {
 		limit = max(min(limit, secretRetryMax), first)
 	}
 	q.retry.Fail(it, func(failures int) time.Duration { return backoff.Jitter(backoff.Exponential(first, limit, failures)) })

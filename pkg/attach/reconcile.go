@@ -60,7 +60,13 @@ func (c *Controller) reconcileKey(ctx context.Context, q *queue, it item) {
 			q.AddAfter(it, wait)
 			return
 		}
-		err := c.execute(ctx, lock)
+		end, busy := c.beginInOrder(ctx, q, it, s)
+		if busy != nil {
+			lock.release() // a fence must not wait for it
+			q.AddAfter(it, busy.Left)
+			return
+		}
+		err := c.execute(ctx, lock, end)
 		if err != nil && !c.refreshStale(ctx, s, err) {
 			c.fail(ctx, it, s, err)
 			return
@@ -75,8 +81,9 @@ func (c *Controller) reconcileKey(ctx context.Context, q *queue, it item) {
 	c.backOff(q, it, errChanged)
 }
 
-// execute runs the lock's step and releases the lock.
-func (c *Controller) execute(ctx context.Context, lock *keyLock) error {
+// execute runs the lock's step, releases the lock and calls end.
+func (c *Controller) execute(ctx context.Context, lock *keyLock, end func()) error {
+	defer end()
 	defer lock.release()
 	switch lock.step.Kind {
 	case Publish, Republish:

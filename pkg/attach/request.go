@@ -1,26 +1,20 @@
 package attach
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
-	"github.com/kubernetes-csi/csi-lib-utils/accessmodes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-var errNoSecret = errors.New("the secret does not exist")
-
-// secretRetryMax caps the backoff after errNoSecret, because Secrets are not watched.
+// secretRetryMax caps the backoff after a missing secret, because Secrets are not watched.
 const secretRetryMax = 30 * time.Second
 
 func (c *Controller) facts(k volume.Key) facts {
@@ -60,7 +54,7 @@ func (c *Controller) nodeID(node string) (string, error) {
 
 func (c *Controller) publishRequest(ctx context.Context, pv *v1.PersistentVolume, nodeID string) (*csi.ControllerPublishVolumeRequest, error) {
 	caps := c.cfg.Capabilities()
-	capability, err := volumeCapability(pv, c.cfg.DefaultFSType, caps.SingleNodeMultiWriter)
+	capability, err := csirequest.CapabilityOf(pv, c.cfg.DefaultFSType, caps.SingleNodeMultiWriter)
 	if err != nil {
 		return nil, err
 	}
@@ -78,41 +72,12 @@ func (c *Controller) publishRequest(ctx context.Context, pv *v1.PersistentVolume
 	}, nil
 }
 
-func volumeCapability(pv *v1.PersistentVolume, defaultFSType string, singleNodeMultiWriter bool) (*csi.VolumeCapability, error) {
-	mode, err := accessmodes.ToCSIAccessMode(pv.Spec.AccessModes, singleNodeMultiWriter)
-	if err != nil {
-		return nil, fmt.Errorf("access modes of PersistentVolume %s: %w", pv.Name, err)
-	}
-	vc := &csi.VolumeCapability{AccessMode: &csi.VolumeCapability_AccessMode{Mode: mode}}
-	if pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode == v1.PersistentVolumeBlock {
-		vc.AccessType = &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}}
-		return vc, nil
-	}
-	fsType := cmp.Or(pv.Spec.CSI.FSType, defaultFSType)
-	vc.AccessType = &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{FsType: fsType, MountFlags: pv.Spec.MountOptions}}
-	return vc, nil
-}
-
-// secrets reads the volume's publish secret live, if it has one. The data is never cached or put in an error.
 func (c *Controller) secrets(ctx context.Context, pv *v1.PersistentVolume) (map[string]string, error) {
-	ref := pv.Spec.CSI.ControllerPublishSecretRef
-	if ref == nil {
-		return nil, nil
+	secrets, err := csirequest.ReadSecret(ctx, c.cfg.Client, c.cfg.Timeout, pv.Spec.CSI.ControllerPublishSecretRef)
+	if err != nil {
+		return nil, fmt.Errorf("the PersistentVolume's controllerPublishSecretRef: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	secret, err := c.cfg.Client.CoreV1().Secrets(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, fmt.Errorf("%w: create %s/%s, the PersistentVolume's controllerPublishSecretRef", errNoSecret, ref.Namespace, ref.Name)
-	case err != nil:
-		return nil, fmt.Errorf("reading secret %s/%s for the driver: %w", ref.Namespace, ref.Name, err)
-	}
-	data := make(map[string]string, len(secret.Data))
-	for k, v := range secret.Data {
-		data[k] = string(v)
-	}
-	return data, nil
+	return secrets, nil
 }
 
 func (c *Controller) nodeIDIn(n *storagev1.CSINode) string {

@@ -13,9 +13,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	csitranslation "k8s.io/csi-translation-lib"
-	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -43,7 +43,7 @@ func (c *Controller) source(name string) (*v1.PersistentVolume, error) {
 	if err != nil {
 		return nil, err
 	}
-	return translated(pv)
+	return csirequest.Translate(pv)
 }
 
 // sourceOf is like source, but does not need the VolumeAttachment to be in the ledger.
@@ -70,19 +70,6 @@ func inline(va *storagev1.VolumeAttachment) (*v1.PersistentVolume, error) {
 }
 
 func isInline(pv *v1.PersistentVolume) bool { return pv.Name == "" }
-
-// translated converts a migrated in-tree PersistentVolume to CSI.
-func translated(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
-	translator := csitranslation.New()
-	if pv.Spec.CSI != nil || !translator.IsPVMigratable(pv) {
-		return pv, nil
-	}
-	csiPV, err := translator.TranslateInTreePVToCSI(klog.Background(), pv.DeepCopy())
-	if err != nil {
-		return nil, fmt.Errorf("translating the in-tree volume of PersistentVolume %s for CSI: %w", pv.Name, err)
-	}
-	return csiPV, nil
-}
 
 // withMigrated labels the call's metric with whether the source is an in-tree volume.
 func (c *Controller) withMigrated(ctx context.Context, name string) context.Context {

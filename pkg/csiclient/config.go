@@ -31,6 +31,12 @@ type Metrics interface {
 	WithLabelValues(labels map[string]string) (csimetrics.CSIMetricsManager, error)
 }
 
+// Gate is the last check before a call that may change something.
+type Gate interface {
+	// MayMutate returns why no such call may be sent now, or nil. The call's error wraps the result.
+	MayMutate() error
+}
+
 // Config configures a Client. Zero values mean the defaults.
 type Config struct {
 	// Address is the driver's socket: an absolute path, or a URL unix:///path.
@@ -38,9 +44,11 @@ type Config struct {
 	// NodePlugin skips reading the controller's capabilities: a node plugin advertises its driver's
 	// controller service without serving it.
 	NodePlugin bool
-	// Timeout bounds each call that works on volumes. A shorter deadline of the
-	// caller wins.
+	// Timeout bounds each call that works on volumes. A shorter deadline of the caller wins. For expansion,
+	// modification and snapshots, so does a longer one.
 	Timeout time.Duration
+	// Gate is optional.
+	Gate Gate
 	// ConnectTimeout bounds dialing and each call of the handshake. Connect and Run retry until their
 	// context ends.
 	ConnectTimeout time.Duration

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/klog/v2"
 )
 
 // maxNameLength is the longest driver name in bytes (CSI, GetPluginInfo).
@@ -30,7 +32,7 @@ func (c *Client) handshake(ctx context.Context, s *session) error {
 	if err != nil {
 		return c.handshakeProblem(err)
 	}
-	caps := Capabilities{services: servicesOf(plugin)}
+	caps := pluginCapabilities(plugin)
 	// A driver without a controller service is valid, and has no controller capabilities.
 	if caps.ControllerService() && !c.cfg.NodePlugin {
 		rpcs, err := s.controller.ControllerGetCapabilities(ctx, &csi.ControllerGetCapabilitiesRequest{})
@@ -39,6 +41,9 @@ func (c *Client) handshake(ctx context.Context, s *session) error {
 		}
 		caps.rpcs = rpcsOf(rpcs)
 	}
+	if caps.HasService(csi.PluginCapability_Service_GROUP_CONTROLLER_SERVICE) && !c.cfg.NodePlugin {
+		caps.groupSnapshots = s.servesGroupSnapshots(ctx)
+	}
 	if c.cfg.NetworkFence {
 		if caps.networkFence, err = c.servesNetworkFence(ctx, s, info.GetName()); err != nil {
 			return c.handshakeProblem(err)
@@ -46,6 +51,17 @@ func (c *Client) handshake(ctx context.Context, s *session) error {
 	}
 	s.name, s.caps = info.GetName(), caps
 	return nil
+}
+
+// servesGroupSnapshots only logs a failure: the other services do not need the group controller.
+func (s *session) servesGroupSnapshots(ctx context.Context) bool {
+	resp, err := csi.NewGroupControllerClient(s.conn).GroupControllerGetCapabilities(ctx, &csi.GroupControllerGetCapabilitiesRequest{})
+	if err != nil {
+		klog.FromContext(ctx).Error(err, "The driver has no usable group controller until it restarts")
+	}
+	return slices.ContainsFunc(resp.GetCapabilities(), func(c *csi.GroupControllerServiceCapability) bool {
+		return c.GetRpc().GetType() == csi.GroupControllerServiceCapability_RPC_CREATE_DELETE_GET_VOLUME_GROUP_SNAPSHOT
+	})
 }
 
 // probe checks that the driver is ready. In CSI, an unset ProbeResponse.ready means ready.

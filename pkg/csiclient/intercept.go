@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/go-logr/logr"
 	csimetrics "github.com/kubernetes-csi/csi-lib-utils/metrics"
 	"github.com/kubernetes-csi/csi-lib-utils/protosanitizer"
@@ -30,15 +29,19 @@ const (
 	maxLogged = 64 << 10
 )
 
-// intercept wraps every call: it sets the deadline, records metrics, classifies the error and logs.
+// intercept wraps every call: it checks the gate, sets the deadline, records metrics, classifies the error and logs.
 func (c *Client) intercept(ctx context.Context, fullMethod string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	timeout := c.timeoutOf(fullMethod)
+	m, err := c.admit(fullMethod)
+	if err != nil {
+		return err
+	}
+	timeout := c.timeoutOf(ctx, m)
 	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	callCtx, sent := withSentFlag(callCtx)
 
 	start := c.cfg.Clock.Now()
-	err := invoke(callCtx, fullMethod, req, reply, cc, opts...)
+	err = invoke(callCtx, fullMethod, req, reply, cc, opts...)
 	took := c.cfg.Clock.Since(start)
 
 	c.record(ctx, fullMethod, err, took)
@@ -72,15 +75,6 @@ func (c *Client) record(ctx context.Context, fullMethod string, err error, took 
 	c.cfg.Metrics.RecordMetrics(fullMethod, err, took)
 }
 
-// timeoutOf is ConnectTimeout for handshake calls, and Timeout for all others.
-func (c *Client) timeoutOf(fullMethod string) time.Duration {
-	if strings.HasPrefix(fullMethod, "/"+csi.Identity_ServiceDesc.ServiceName+"/") ||
-		fullMethod == csi.Controller_ControllerGetCapabilities_FullMethodName || fullMethod == methodCapabilities {
-		return c.cfg.ConnectTimeout
-	}
-	return c.cfg.Timeout
-}
-
 // callError converts a gRPC error.
 func (c *Client) callError(fullMethod string, req any, err error, sent bool) *CallError {
 	st := status.Convert(err)
@@ -104,8 +98,8 @@ func (c *Client) callError(fullMethod string, req any, err error, sent bool) *Ca
 		e.outcome, e.Why = neverSent.outcome, neverSent.why
 		return e
 	}
-	e.outcome, e.Why = Classify(classOf(fullMethod), e.Code)
-	if e.oversize && classOf(fullMethod) == Create {
+	e.outcome, e.Why = Classify(methods[fullMethod].class, e.Code)
+	if e.oversize && methods[fullMethod].class == Create {
 		e.outcome, e.Why = oversized.outcome, oversized.why
 	}
 	return e

@@ -1,7 +1,6 @@
 package csiclient
 
 import (
-	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -19,26 +18,13 @@ const (
 	Unpublish
 	// Read is every call without an effect.
 	Read
-	// Create is CreateVolume. A failed one may have created a volume without returning its ID.
+	// Create is a call that creates a volume or a snapshot. A failed one may have done so without returning the ID.
 	Create
-	// Delete is DeleteVolume. No failure proves that the volume is gone.
+	// Delete is a call that deletes a volume or a snapshot. No failure proves that it is gone.
 	Delete
+	// Change is ControllerExpandVolume or ControllerModifyVolume. A failed one may have changed the volume.
+	Change
 )
-
-func classOf(fullMethod string) Class {
-	switch fullMethod {
-	case csi.Controller_ControllerPublishVolume_FullMethodName:
-		return Publish
-	case csi.Controller_ControllerUnpublishVolume_FullMethodName, methodFence, methodUnfence:
-		return Unpublish
-	case csi.Controller_CreateVolume_FullMethodName:
-		return Create
-	case csi.Controller_DeleteVolume_FullMethodName:
-		return Delete
-	default:
-		return Read
-	}
-}
 
 type classification struct {
 	outcome volume.Outcome
@@ -187,6 +173,13 @@ var undefinedCode = classifications{
 	remove:    classification{volume.OutcomeUncertain, "a code that gRPC does not define proves nothing"},
 }
 
+// changeReasons explain the outcomes of a Change, which are those of a publish.
+var changeReasons = map[volume.Outcome]string{
+	volume.OutcomeOK:        "done",
+	volume.OutcomeFinal:     "refused before anything was done; the volume stays as it was",
+	volume.OutcomeUncertain: "not a refusal; the driver may have changed the volume, or may yet",
+}
+
 // oversized is a create whose reply this client rejected as too large. It has the same code as a lack
 // of capacity.
 var oversized = classification{volume.OutcomeUncertain, "the reply was too large to receive; the volume exists"}
@@ -211,6 +204,8 @@ func Classify(class Class, code codes.Code) (volume.Outcome, string) {
 		r = row.create
 	case Delete:
 		r = row.remove
+	case Change:
+		r = classification{row.publish.outcome, changeReasons[row.publish.outcome]}
 	default:
 		r = row.read
 	}

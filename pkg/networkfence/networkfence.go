@@ -27,6 +27,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -287,18 +288,10 @@ func (f *Fencer) recordOf(node *v1.Node) (volume.NetworkFenceRecord, error) {
 	return rec, nil
 }
 
+// secretTimeout bounds the read of a secret, where the caller sets no earlier deadline.
+const secretTimeout = time.Minute
+
 // secrets reads the credentials for the storage cluster.
 func (f *Fencer) secrets(ctx context.Context, fence volume.NetworkFence) (map[string]string, error) {
-	if fence.Secret == nil {
-		return nil, nil
-	}
-	secret, err := f.cfg.Client.CoreV1().Secrets(fence.Secret.Namespace).Get(ctx, fence.Secret.Name, metav1.GetOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("reading secret %s/%s for the storage cluster: %w", fence.Secret.Namespace, fence.Secret.Name, err)
-	}
-	secrets := make(map[string]string, len(secret.Data))
-	for k, v := range secret.Data {
-		secrets[k] = string(v)
-	}
-	return secrets, nil
+	return csirequest.ReadSecret(ctx, f.cfg.Client, secretTimeout, fence.Secret)
 }

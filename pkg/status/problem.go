@@ -28,6 +28,7 @@ const (
 	UnknownDriver          = "UnknownDriver"
 	PowerDeviceUnreachable = "PowerDeviceUnreachable"
 	TimeoutExceedsDrain    = "TimeoutExceedsDrain"
+	ControllerUnavailable  = "ControllerUnavailable"
 	HoldNotTolerated       = "HoldNotTolerated"
 	UnknownAnnotation      = "UnknownAnnotation"
 	MisplacedAnnotation    = "MisplacedAnnotation"

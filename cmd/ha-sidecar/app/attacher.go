@@ -62,7 +62,7 @@ func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
 		evidence = d.driver
 	}
 	attacher, err := attach.New(attach.Config{
-		DriverName: d.driver.Name(), Driver: d.guarded(),
+		DriverName: d.driver.Name(), Driver: d.driver, Order: d.order,
 		Capabilities: func() attach.Capabilities { return publishCapabilities(d.driver.Capabilities()) },
 		Trivial:      !d.builtFor.attachable,
 		Evidence:     evidence, EvidenceInterval: o.Attacher.ReconcileSync, DetachOrphans: o.Attacher.DetachOrphans,

@@ -72,7 +72,8 @@ func newCommand(ctx context.Context) *cobra.Command {
 		Short: "Provision and attach a CSI driver's volumes, watch their health, and move pods off failed storage",
 		Long: "ha-sidecar runs beside a CSI driver's controller plugin and talks to it over --csi-address.\n" +
 			"It replaces external-provisioner, external-attacher and external-health-monitor-controller for\n" +
-			"that driver, and moves stateful pods off storage that their node cannot reach.\n" +
+			"that driver, and moves stateful pods off storage that their node cannot reach. With\n" +
+			"--controllers=*,resizer,snapshotter it also replaces external-resizer and external-snapshotter.\n" +
 			"To leave the drivers' pods as they are, use ha-sidecar cluster.",
 		Version:       version.Get().String(),
 		SilenceErrors: true,

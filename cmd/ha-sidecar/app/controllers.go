@@ -17,6 +17,7 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
 	"github.com/ha-sidecar/ha-sidecar/internal/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -31,6 +32,8 @@ import (
 const (
 	controllerProvisioner = "provisioner"
 	controllerAttacher    = "attacher"
+	controllerResizer     = "resizer"
+	controllerSnapshotter = "snapshotter"
 	controllerHealth      = "health"
 	controllerFailover    = "failover"
 	controllerCoverage    = "coverage"
@@ -51,6 +54,11 @@ const (
 type descriptor struct {
 	name  string
 	needs need
+	// optIn keeps the controller out of "*". Every new one has it: an upgrade must not wait for a lease that an upstream
+	// sidecar holds.
+	optIn bool
+	// perNode: the controller can run with --node-deployment.
+	perNode bool
 	// build creates the controller. It must request its informers now, so that they sync before the election.
 	build    func(context.Context, deps, *controllers) ([]task, error)
 	addFlags func(*Options, *pflag.FlagSet)
@@ -71,7 +79,7 @@ type descriptor struct {
 // acquired, in this order. A controller comes after those that its build function uses.
 var controllerTable = []descriptor{
 	{
-		name: controllerProvisioner, needs: needsDriver, build: buildProvisioner,
+		name: controllerProvisioner, needs: needsDriver, perNode: true, build: buildProvisioner,
 		addFlags: (*Options).addProvisionerFlags, validate: (*Options).validateProvisioner,
 		legacyLease: "%s", replaces: "external-provisioner",
 		debugPath: "/debug/provisioner", debugPage: showProvisioner,
@@ -90,6 +98,18 @@ var controllerTable = []descriptor{
 		legacyLease: "external-health-monitor-leader-%s", replaces: "external-health-monitor-controller",
 		debugPath: "/debug/health", debugPage: showHealth,
 		withoutService: "cannot poll the driver, and relies on the reports of nodes",
+	},
+	{
+		name: controllerResizer, needs: needsDriver, optIn: true, build: buildResizer,
+		addFlags: (*Options).addResizerFlags, validate: (*Options).validateResizer,
+		legacyLease: "external-resizer-%s", replaces: "external-resizer",
+		withoutService: "can only hand expansions to the kubelets",
+	},
+	{
+		name: controllerSnapshotter, needs: needsDriver, optIn: true, perNode: true, build: buildSnapshotter,
+		addFlags: (*Options).addSnapshotterFlags, validate: (*Options).validateSnapshotter,
+		legacyLease: "external-snapshotter-leader-%s", replaces: "external-snapshotter",
+		withoutService: "creates and deletes no snapshots",
 	},
 	{
 		name: controllerCoverage, needs: needsCluster, build: buildCoverage,
@@ -128,7 +148,7 @@ func descriptors(names []string) []descriptor {
 }
 
 // enabled resolves --controllers as kube-controller-manager does: "name" enables a controller,
-// "-name" disables it, and "*" enables all that are not disabled.
+// "-name" disables it, and "*" enables all that are neither disabled nor optIn.
 func (o *Options) enabled() ([]string, error) {
 	listed := func(s string) bool { return slices.Contains(o.Controllers, s) }
 	if listed(controllerNode) {
@@ -143,10 +163,15 @@ func (o *Options) enabled() ([]string, error) {
 			return nil, fmt.Errorf("--controllers: no controller %q; choose from %s", name, known)
 		}
 	}
-	enabled := slices.DeleteFunc(o.controllerNames(), func(name string) bool { return listed("-"+name) || !listed("*") && !listed(name) })
+	var enabled []string
+	for _, row := range o.rows() {
+		if !listed("-"+row.name) && (listed(row.name) || listed("*") && !row.optIn) {
+			enabled = append(enabled, row.name)
+		}
+	}
 	switch {
 	case o.NodeDeployment.Enabled:
-		return onlyProvisioner(o.Controllers, enabled)
+		return onlyPerNode(o.Controllers, enabled)
 	case len(enabled) == 0:
 		return nil, fmt.Errorf("--controllers=%s runs nothing; choose from %s, or begin with *, to run all but the disabled ones", strings.Join(o.Controllers, ","), known)
 	case slices.Contains(enabled, controllerFailover) && !slices.Contains(enabled, controllerHealth):
@@ -179,14 +204,17 @@ type deps struct {
 	started   time.Time
 	// builtFor are the driver's features at startup.
 	builtFor driverFeatures
+	// order is nil unless the resizer or the snapshotter runs.
+	order *order.Table
 }
-
-func (d deps) guarded() guarded { return guarded{d.driver, d.leader, d.opts, d.builtFor} }
 
 // build creates the enabled controllers and returns the tasks that the leader runs.
 func build(ctx context.Context, d deps, enabled []string) (*controllers, []task, error) {
 	var tasks []task
 	c := &controllers{}
+	if slices.Contains(enabled, controllerResizer) || slices.Contains(enabled, controllerSnapshotter) {
+		d.order = order.New(map[order.Kind]time.Duration{order.Publish: d.opts.resizerCalls().Timeout, order.Unpublish: d.opts.snapshotterCalls().Timeout})
+	}
 	for _, row := range descriptors(enabled) {
 		more, err := row.build(ctx, d, c)
 		if err != nil {
@@ -201,6 +229,7 @@ func build(ctx context.Context, d deps, enabled []string) (*controllers, []task,
 type controllers struct {
 	attacher    *attach.Controller
 	monitor     *health.Monitor
+	features    *featureStates
 	decider     *failover.Controller
 	provisioner *provisioning
 	power       *powerfence.Controller

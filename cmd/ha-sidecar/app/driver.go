@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -13,8 +12,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 func (p *process) newDriverClient() (*csiclient.Client, error) {
@@ -22,7 +19,7 @@ func (p *process) newDriverClient() (*csiclient.Client, error) {
 	return csiclient.New(csiclient.Config{
 		Address: o.CSIAddress, Timeout: o.longestTimeout(), MaxReceiveBytes: o.CSIMaxReceiveBytes,
 		ListEntries: o.Attacher.MaxEntries, NetworkFence: o.Failover.Fence == string(failover.FenceNetwork), AddonsAddress: o.CSIAddonsAddress,
-		Metrics: p.calls, Registry: p.registry, Clock: clock.RealClock{},
+		Gate: &p.gate, Metrics: p.calls, Registry: p.registry, Clock: clock.RealClock{},
 	})
 }
 
@@ -72,88 +69,25 @@ func watchFeatures(ctx context.Context, driver *csiclient.Client, o *Options, bu
 	}
 }
 
-// guarded is the last check before a mutating call to the driver. It refuses the call if the lease has
-// expired or the driver's features have changed.
-type guarded struct {
-	*csiclient.Client
-	leader   hacontroller.LeaderElector
+// gate is the last check before a mutating call to the driver. Its fields are set before any controller is built.
+type gate struct {
+	driver   *csiclient.Client
+	leader   leadership
 	opts     *Options
 	builtFor driverFeatures
 }
 
-func (g guarded) refuse(method string) error {
+// MayMutate refuses a call if the lease has expired or the driver's features have changed.
+func (g *gate) MayMutate() error {
 	switch {
 	case !g.leader.IsLeader():
-		return notSent{method, kube.ErrNotLeader}
-	case featuresOf(g.Client, g.opts) != g.builtFor:
-		return notSent{method, errFeaturesChanged}
+		return kube.ErrNotLeader
+	case featuresOf(g.driver, g.opts) != g.builtFor:
+		return errFeaturesChanged
 	default:
 		return nil
 	}
 }
-
-// ControllerPublish calls the driver while the lease is held.
-func (g guarded) ControllerPublish(ctx context.Context, req *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
-	if err := g.refuse("ControllerPublishVolume"); err != nil {
-		return nil, err
-	}
-	return g.Client.ControllerPublish(ctx, req)
-}
-
-// ControllerUnpublish calls the driver while the lease is held.
-func (g guarded) ControllerUnpublish(ctx context.Context, req *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
-	if err := g.refuse("ControllerUnpublishVolume"); err != nil {
-		return nil, err
-	}
-	return g.Client.ControllerUnpublish(ctx, req)
-}
-
-// CreateVolume calls the driver while the lease is held.
-func (g guarded) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-	if err := g.refuse("CreateVolume"); err != nil {
-		return nil, err
-	}
-	return g.Client.CreateVolume(ctx, req)
-}
-
-// DeleteVolume calls the driver while the lease is held.
-func (g guarded) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	if err := g.refuse("DeleteVolume"); err != nil {
-		return nil, err
-	}
-	return g.Client.DeleteVolume(ctx, req)
-}
-
-// FenceNetwork calls the driver while the lease is held.
-func (g guarded) FenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error {
-	if err := g.refuse("FenceClusterNetwork"); err != nil {
-		return err
-	}
-	return g.Client.FenceNetwork(ctx, cidrs, parameters, secrets)
-}
-
-// UnfenceNetwork calls the driver while the lease is held.
-func (g guarded) UnfenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error {
-	if err := g.refuse("UnfenceClusterNetwork"); err != nil {
-		return err
-	}
-	return g.Client.UnfenceNetwork(ctx, cidrs, parameters, secrets)
-}
-
-// notSent is the error of a refused call, which had no effect.
-type notSent struct {
-	method string
-	why    error
-}
-
-// Error names the call and the reason.
-func (n notSent) Error() string { return fmt.Sprintf("%s: %v", n.method, n.why) }
-
-// Unwrap returns the reason.
-func (n notSent) Unwrap() error { return n.why }
-
-// Outcome implements volume.Outcomer.
-func (n notSent) Outcome() volume.Outcome { return volume.OutcomeRetry }
 
 // attachable reports whether volumes must be published before a node may use
 // them.

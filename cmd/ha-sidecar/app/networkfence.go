@@ -30,7 +30,7 @@ func (n NetworkFenceOptions) build(d deps, c *controllers) (*networkfence.Fencer
 		return nil, fmt.Errorf("reading --fence-addresses: %w", err)
 	}
 	cfg := networkfence.Config{
-		DriverName: d.driver.Name(), Driver: d.guarded(), Client: d.clients.Work, Informers: d.shared,
+		DriverName: d.driver.Name(), Driver: d.driver, Client: d.clients.Work, Informers: d.shared,
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
 		Namespace: d.namespace, Dynamic: d.clients.Dynamic, Addresses: addresses,
 	}

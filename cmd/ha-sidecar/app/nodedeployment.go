@@ -39,23 +39,26 @@ type NodeDeploymentOptions struct {
 
 func (o *Options) addNodeDeploymentFlags(fs *pflag.FlagSet) {
 	n := &o.NodeDeployment
-	fs.BoolVar(&n.Enabled, "node-deployment", n.Enabled, "provision only for the node $NODE_NAME, without leader election")
+	fs.BoolVar(&n.Enabled, "node-deployment", n.Enabled, "act only for the node $NODE_NAME, without leader election")
 	fs.BoolVar(&n.ImmediateBinding, "node-deployment-immediate-binding", n.ImmediateBinding, "also compete for claims with immediate binding")
 	fs.DurationVar(&n.BaseDelay, "node-deployment-base-delay", n.BaseDelay, "longest delay before the first attempt at such a claim; doubles")
 	fs.DurationVar(&n.MaxDelay, "node-deployment-max-delay", n.MaxDelay, "longest delay between attempts at such a claim")
 }
 
-// onlyProvisioner narrows the enabled controllers for --node-deployment, where "*" means the provisioner.
-func onlyProvisioner(selection, enabled []string) ([]string, error) {
-	for _, name := range enabled {
-		if name != controllerProvisioner && slices.Contains(selection, name) {
-			return nil, fmt.Errorf("--controllers: --node-deployment runs only the provisioner: run %s once for the cluster, and remove it here", name)
+// onlyPerNode narrows the enabled controllers for --node-deployment, where "*" means the provisioner.
+func onlyPerNode(selection, enabled []string) (perNode []string, err error) {
+	const only = "runs only the provisioner and the snapshotter"
+	for _, row := range descriptors(enabled) {
+		if row.perNode {
+			perNode = append(perNode, row.name)
+		} else if slices.Contains(selection, row.name) {
+			return nil, fmt.Errorf("--controllers: --node-deployment %s: run %s once for the cluster, and remove it here", only, row.name)
 		}
 	}
-	if !slices.Contains(enabled, controllerProvisioner) {
-		return nil, fmt.Errorf("--controllers=%s runs nothing with --node-deployment, which runs only the provisioner", strings.Join(selection, ","))
+	if perNode == nil {
+		return nil, fmt.Errorf("--controllers=%s runs nothing with --node-deployment, which %s", strings.Join(selection, ","), only)
 	}
-	return []string{controllerProvisioner}, nil
+	return perNode, nil
 }
 
 func (o *Options) validateNodeDeployment(errs *flagErrors) {
@@ -65,7 +68,7 @@ func (o *Options) validateNodeDeployment(errs *flagErrors) {
 	errs.addIf(n.Enabled && o.Leader.Enabled && o.given("leader-election"),
 		"--leader-election with --node-deployment: every node's process acts, so there is no leader; set only one of them")
 	errs.addIf(n.Enabled && o.Failover.Mode == string(failover.ModeEnforce),
-		"--failover-mode=enforce with --node-deployment: only the provisioner runs on each node; to move pods, run one ha-sidecar for the cluster")
+		"--failover-mode=enforce with --node-deployment: failover does not run on each node; to move pods, run one ha-sidecar for the cluster")
 }
 
 // ownNode returns this process's node, or "" without --node-deployment.
@@ -83,6 +86,7 @@ func (o *Options) ownNode() (string, error) {
 // node is the name and topology of the node of --node-deployment.
 type node struct {
 	name string
+	// here is nil without the provisioner.
 	here *topology.Here
 }
 
@@ -91,6 +95,9 @@ type node struct {
 func (p *process) findNode(ctx context.Context) (*node, error) {
 	if p.node == "" {
 		return nil, nil
+	}
+	if !slices.Contains(p.enabled, controllerProvisioner) {
+		return &node{name: p.node}, nil
 	}
 	if !hasTopology(p.driver.Capabilities(), p.opts) {
 		return nil, fmt.Errorf("--node-deployment needs a driver with VOLUME_ACCESSIBILITY_CONSTRAINTS, and the feature gate Topology: otherwise the volumes of %s cannot be matched to nodes; run one ha-sidecar for the cluster", p.driver.Name())

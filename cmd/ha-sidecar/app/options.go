@@ -42,6 +42,8 @@ type Options struct {
 
 	Attacher       AttacherOptions
 	Provisioner    ProvisionerOptions
+	Resizer        ResizerOptions
+	Snapshotter    SnapshotterOptions
 	NodeDeployment NodeDeploymentOptions
 	Capacity       CapacityOptions
 	NodeController NodeControllerOptions
@@ -63,7 +65,7 @@ type Options struct {
 	given func(flag string) bool
 }
 
-// callOptions govern calls to the driver. The provisioner and the attacher can override each of
+// callOptions govern calls to the driver. A controller can override each of
 // them; 0 inherits the common value.
 type callOptions struct {
 	Timeout            time.Duration
@@ -122,6 +124,8 @@ func NewOptions() *Options {
 			ImmediateTopology: true, PreventVolumeModeConversion: true, VolumeNamePrefix: "pvc", VolumeNameUUIDLength: -1,
 			CloningProtectionThreads: 1, SnapshotOrphanSweepInterval: 5 * time.Minute,
 		},
+		Resizer:        ResizerOptions{HandleInUse: true},
+		Snapshotter:    SnapshotterOptions{NamePrefix: "snapshot", GroupNamePrefix: "groupsnapshot", NameUUIDLength: -1, GroupNameUUIDLength: -1},
 		Capacity:       CapacityOptions{Threads: capacity.DefaultThreads, PollInterval: capacity.DefaultPollInterval, OwnerLevel: 1},
 		NodeDeployment: NodeDeploymentOptions{ImmediateBinding: true, BaseDelay: nodedeployment.DefaultBaseDelay, MaxDelay: nodedeployment.DefaultMaxDelay},
 		NodeController: NodeControllerOptions{EvictionTimeout: 5 * time.Minute},
@@ -178,7 +182,7 @@ func (o *Options) addMainFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.CSIAddress, "csi-address", o.CSIAddress, "path or unix:// URL of the CSI driver's socket")
 	fs.StringVar(&o.Failover.Mode, "failover-mode", o.Failover.Mode, "off, observe (only report) or enforce (move pods)")
 	fs.StringVar(&o.Failover.Fence, "fence", o.Failover.Fence, "how the driver revokes a node's access: none, unpublish or network")
-	fs.StringSliceVar(&o.Controllers, "controllers", o.Controllers, strings.Join(o.controllerNames(), ", ")+`; "*" is all, "-name" disables one`)
+	fs.StringSliceVar(&o.Controllers, "controllers", o.Controllers, `"*" (all but resizer and snapshotter), "name" or "-name"`)
 	fs.StringVar(&o.HTTPEndpoint, "http-endpoint", o.HTTPEndpoint, "address for probes, metrics and debug pages, such as :8080")
 }
 

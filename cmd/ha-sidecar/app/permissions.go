@@ -46,6 +46,14 @@ func (d deps) permissions() map[string][]permission {
 			{resource: "volumeattachments.storage.k8s.io", verbs: "patch"}, {resource: "volumeattachments.storage.k8s.io/status", verbs: "patch"},
 			{resource: "persistentvolumes", verbs: "patch"},
 		},
+		controllerResizer: {
+			{resource: "persistentvolumes", verbs: "patch"}, {resource: "persistentvolumeclaims", verbs: "get " + read}, {resource: "persistentvolumeclaims/status", verbs: "patch"},
+			{resource: "volumeattributesclasses.storage.k8s.io", verbs: read},
+		},
+		controllerSnapshotter: {
+			{resource: "volumesnapshotcontents.snapshot.storage.k8s.io", verbs: "get patch " + read}, {resource: "volumesnapshotcontents.snapshot.storage.k8s.io/status", verbs: "patch"},
+			{resource: "volumesnapshotclasses.snapshot.storage.k8s.io", verbs: read}, {resource: "volumesnapshots.snapshot.storage.k8s.io", verbs: "get"},
+		},
 		controllerHealth: {
 			{resource: "pods", verbs: "get " + read}, {resource: "persistentvolumeclaims", verbs: read}, {resource: "events", verbs: "list"},
 			{resource: "persistentvolumes", verbs: "patch"}, {"leases.coordination.k8s.io", "get " + read, v1.NamespaceNodeLease},

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/events"
@@ -50,7 +51,7 @@ func (o *Options) addProvisionerFlags(fs *pflag.FlagSet) {
 	p := &o.Provisioner
 	fs.BoolVar(&p.StrictTopology, "strict-topology", p.StrictTopology, "with delayed binding, allow only the selected node's topology")
 	fs.BoolVar(&p.ImmediateTopology, "immediate-topology", p.ImmediateTopology, "with immediate binding, send the cluster's topology to the driver")
-	fs.BoolVar(&p.ExtraCreateMetadata, "extra-create-metadata", p.ExtraCreateMetadata, "add the claim's and PersistentVolume's names to the parameters")
+	fs.BoolVar(&p.ExtraCreateMetadata, "extra-create-metadata", p.ExtraCreateMetadata, "add the objects' names to the parameters of volumes and snapshots")
 	fs.BoolVar(&p.ControllerPublishReadOnly, "controller-publish-readonly", p.ControllerPublishReadOnly, "mark PersistentVolumes with only ReadOnlyMany as read-only")
 	fs.BoolVar(&p.PreventVolumeModeConversion, "prevent-volume-mode-conversion", p.PreventVolumeModeConversion, "require a claim to have its snapshot's volume mode")
 	fs.StringVar(&p.VolumeNamePrefix, "volume-name-prefix", p.VolumeNamePrefix, "prefix of volume names; never change it while claims are pending")
@@ -110,7 +111,7 @@ func (p *provisioning) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// refreshCapacity is called when a volume was created or deleted.
+// refreshCapacity is called when a volume or its snapshots take more or less space.
 func (p *provisioning) refreshCapacity(pv *v1.PersistentVolume) {
 	if p.capacity != nil {
 		p.capacity.Refresh(pv.Spec.StorageClassName, pv.Spec.NodeAffinity)
@@ -186,7 +187,7 @@ func (p *provisioning) buildComponents(ctx context.Context, d deps, scope *scope
 		return err
 	}
 	p.csi, err = csiprovisioner.New(csiprovisioner.Config{
-		DriverName: d.driver.Name(), Driver: d.guarded(), Client: d.clients.Work, Recorder: d.recorder,
+		DriverName: d.driver.Name(), Driver: d.driver, Order: d.order, Client: d.clients.Work, Recorder: d.recorder,
 		Capabilities: func() csiprovisioner.Capabilities { return d.opts.provisionCapabilities(d.driver.Capabilities()) },
 		Classes:      d.shared.Storage().V1().StorageClasses().Lister(), Volumes: d.shared.Core().V1().PersistentVolumes().Lister(),
 		Journal: p.journal, Topology: scope.requirements, Sources: sources, Protection: p.protection,
@@ -213,15 +214,19 @@ func journalName(driver string) string {
 	return leader.SanitizeName("ha-sidecar-journal-" + strings.ToLower(driver))
 }
 
-// volumeNamer names a volume after its claim's UID. A negative length keeps the whole UID.
+// volumeNamer names a volume after its claim's UID.
 func volumeNamer(prefix string, length int) func(*v1.PersistentVolumeClaim) string {
-	return func(claim *v1.PersistentVolumeClaim) string {
-		uid := string(claim.UID)
+	return func(claim *v1.PersistentVolumeClaim) string { return uidNamer(prefix, length)(claim.UID) }
+}
+
+// uidNamer appends the first digits of a UID to a prefix. A negative length keeps the whole UID.
+func uidNamer(prefix string, length int) func(types.UID) string {
+	return func(uid types.UID) string {
 		if length < 0 {
-			return prefix + "-" + uid
+			return prefix + "-" + string(uid)
 		}
-		uid = strings.ReplaceAll(uid, "-", "")
-		return prefix + "-" + uid[:min(length, len(uid))]
+		digits := strings.ReplaceAll(string(uid), "-", "")
+		return prefix + "-" + digits[:min(length, len(digits))]
 	}
 }
 
@@ -231,7 +236,7 @@ func (o *Options) provisionCapabilities(caps csiclient.Capabilities) csiprovisio
 		CreateDelete:          caps.Has(csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME),
 		Topology:              hasTopology(caps, o),
 		Modify:                caps.Has(csi.ControllerServiceCapability_RPC_MODIFY_VOLUME),
-		NoAttributes:          !o.Upstream.gate("VolumeAttributesClass"),
+		NoAttributes:          !o.Upstream.gate(gateAttributesClass),
 		SingleNodeMultiWriter: caps.Has(csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER),
 	}
 }

@@ -77,6 +77,7 @@ type process struct {
 	calls    *callMetrics
 	// driver is nil in ha-sidecar cluster.
 	driver  *csiclient.Client
+	gate    gate
 	elect   *election
 	caches  caches
 	debug   debug
@@ -128,6 +129,7 @@ func (p *process) main(ctx context.Context) (err error) {
 			return err
 		}
 		d.builtFor, leases = featuresOf(p.driver, p.opts), leaseNames(p.name(), p.enabled)
+		p.gate = gate{driver: p.driver, leader: p.elect, opts: p.opts, builtFor: d.builtFor}
 	}
 	if d.clients, err = p.connectAPI(ctx, leases); err != nil {
 		return err

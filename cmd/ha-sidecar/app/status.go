@@ -85,6 +85,7 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 			}
 		}
 	}
+	problems = append(problems, c.features.problems()...)
 	if c.power != nil && len(c.power.Unreachable()) > 0 {
 		add(status.PowerDeviceUnreachable, "these nodes have a power device that did not answer at the last check: "+text.Truncate(strings.Join(c.power.Unreachable(), ", "), maxNames),
 			"check its address and credentials in --power-config; the Node's events have the error")

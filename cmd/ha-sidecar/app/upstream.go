@@ -11,19 +11,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// UpstreamOptions are deprecated flags that let the manifests of external-attacher,
-// external-provisioner and external-health-monitor-controller work unchanged.
+// UpstreamOptions are deprecated flags that let the manifests of the upstream sidecars work unchanged.
 type UpstreamOptions struct {
 	MetricsAddress string
 	FeatureGates   map[string]string
 	Master         string
 }
 
-// upstreamGates are the current and former feature gates of external-attacher and external-provisioner.
-// Only Topology and VolumeAttributesClass can be switched off.
+// upstreamGates are the current and former feature gates of the upstream sidecars. Only Topology,
+// VolumeAttributesClass and CSIVolumeGroupSnapshot can be switched off.
 var upstreamGates = []string{
 	"AllAlpha", "AllBeta", gateHonorPolicy, "MutableCSINodeAllocatableCount", "ReleaseLeaderElectionOnExit",
-	"Topology", "VolumeAttributesClass", gateCrossNamespace,
+	"Topology", gateAttributesClass, gateCrossNamespace, "AnnotateFsResize", "RecoverVolumeExpansionFailure", gateGroupSnapshot,
 }
 
 // healthMonitorIntervals are flags of external-health-monitor-controller.
@@ -32,6 +31,8 @@ var healthMonitorIntervals = []string{
 }
 
 const (
+	gateAttributesClass = "VolumeAttributesClass"
+	gateGroupSnapshot   = "CSIVolumeGroupSnapshot"
 	// gateCrossNamespace is alpha and not implemented.
 	gateCrossNamespace = "CrossNamespaceVolumeDataSource"
 	// gateHonorPolicy is always on: without it volumes leak.
@@ -42,17 +43,21 @@ const (
 func (o *Options) addUpstreamFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.Upstream.Master, "master", "", "URL of the API server")
 	fs.StringVar(&o.Upstream.MetricsAddress, "metrics-address", "", "address of the metrics")
-	fs.Var(mapFlag{&o.Upstream.FeatureGates, "=", "gate=true|false,..."}, "feature-gates", "feature gates of external-attacher and external-provisioner")
+	fs.Var(mapFlag{&o.Upstream.FeatureGates, "=", "gate=true|false,..."}, "feature-gates", "feature gates of the upstream sidecars")
 	fs.Bool("automaxprocs", false, "use no more threads than the container has CPUs")
 	fs.Int("max-grpc-log-length", -1, "longest logged call to the driver")
 	fs.Bool("enable-node-watcher", false, "events of failed nodes of external-health-monitor-controller")
+	fs.Duration("resync-period", 0, "resync of the informers of external-resizer and external-snapshotter")
+	fs.Bool("enable-volume-group-snapshots", true, "group snapshots of external-snapshotter 7 and 8.1")
 	deprecated := map[string]string{
-		"master":              "set the server in the file of --kubeconfig",
-		"metrics-address":     "it is an alias of --http-endpoint",
-		"feature-gates":       "only Topology=false and VolumeAttributesClass=false have an effect; the other features are always on",
-		"automaxprocs":        "it is always on",
-		"max-grpc-log-length": "calls to the driver are logged at -v=5, long ones only by their size",
-		"enable-node-watcher": "there are no events on claims about failed nodes",
+		"resync-period":                 "it has no effect: unfinished work is retried by itself",
+		"enable-volume-group-snapshots": "group snapshots are on if their CRDs are installed",
+		"master":                        "set the server in the file of --kubeconfig",
+		"metrics-address":               "it is an alias of --http-endpoint",
+		"feature-gates":                 "only Topology=false, VolumeAttributesClass=false and CSIVolumeGroupSnapshot=false have an effect; the other features are always on",
+		"automaxprocs":                  "it is always on",
+		"max-grpc-log-length":           "calls to the driver are logged at -v=5, long ones only by their size",
+		"enable-node-watcher":           "there are no events on claims about failed nodes",
 	}
 	for _, flag := range healthMonitorIntervals {
 		fs.Duration(flag, time.Minute, "poll interval of external-health-monitor-controller")

@@ -17,6 +17,7 @@ import (
 	"k8s.io/component-base/metrics"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 )
@@ -93,6 +94,8 @@ type Config struct {
 	// Volumes are checked before the volume of a replaced request is deleted, in case it is in use.
 	Volumes  corelisters.PersistentVolumeLister
 	Recorder record.EventRecorder
+	// Order, if set, orders clones and deletions with the calls of other controllers.
+	Order *order.Table
 	// Registry may be nil.
 	Registry metrics.KubeRegistry
 	// Clock defaults to the real clock.

@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -29,7 +31,7 @@ func (p *Provisioner) DeleteExt(ctx context.Context, pv *v1.PersistentVolume) er
 	if !p.cfg.Mine(pv) {
 		return &provisioner.IgnoredError{Reason: "the volume is not on this node"}
 	}
-	csiPV, err := p.migration.toCSI(pv)
+	csiPV, err := csirequest.Translate(pv)
 	if err != nil {
 		return err
 	}
@@ -47,17 +49,13 @@ func (p *Provisioner) DeleteExt(ctx context.Context, pv *v1.PersistentVolume) er
 	}
 	secrets, err := p.readSecret(ctx, ref)
 	var withoutSecret error
-	if errors.Is(err, errNoSecret) || apierrors.IsForbidden(err) {
-		// The secret or its Role may have been deleted with their namespace. Try without it; a driver
-		// that needs it should fail.
+	if csirequest.SecretGone(err) {
 		withoutSecret, err = err, nil
 	}
 	if err != nil {
 		return err
 	}
-	bounded, cancel := context.WithTimeout(volume.WithMigrated(ctx, pv.Spec.CSI == nil), p.cfg.Timeout)
-	defer cancel()
-	_, err = p.cfg.Driver.DeleteVolume(bounded, &csi.DeleteVolumeRequest{VolumeId: csiPV.Spec.CSI.VolumeHandle, Secrets: secrets})
+	err = p.deleteVolume(volume.WithMigrated(ctx, pv.Spec.CSI == nil), csiPV.Spec.CSI.VolumeHandle, secrets)
 	switch {
 	case withoutSecret == nil:
 		return err
@@ -104,4 +102,17 @@ func (p *Provisioner) deletionSecretRef(ctx context.Context, pv *v1.PersistentVo
 		return nil, fmt.Errorf("finding the secret to delete the volume with: %w; name it in the annotations %s and %s of PersistentVolume %s", err, annotationDeletionSecretName, annotationDeletionSecretNamespace, pv.Name)
 	}
 	return ref, nil
+}
+
+// deleteVolume calls DeleteVolume once the other calls on the volume have ended.
+func (p *Provisioner) deleteVolume(ctx context.Context, id string, secrets map[string]string) error {
+	end, err := p.cfg.Order.Await(ctx, p.cfg.Timeout, order.Delete, volume.Handle(id))
+	if err != nil {
+		return err
+	}
+	defer end()
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
+	defer cancel()
+	_, err = p.cfg.Driver.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: id, Secrets: secrets})
+	return err
 }

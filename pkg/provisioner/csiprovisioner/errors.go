@@ -17,7 +17,6 @@ import (
 var (
 	errLateCall  = waiting.Errorf("a call of the previous leader may still create the volume, so it will be checked again")
 	errInherited = waiting.Errorf("the previous leader has already requested the volume; resuming its request")
-	errNoSecret  = errors.New("the secret does not exist")
 )
 
 // infeasibleError will recur until the claim, its class or an object that they name changes.

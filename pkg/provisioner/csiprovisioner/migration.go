@@ -3,12 +3,14 @@ package csiprovisioner
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	csitrans "k8s.io/csi-translation-lib"
 	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
 // migration translates between the objects of an in-tree plugin and those of the CSI driver that
@@ -51,40 +53,13 @@ func (m migration) class(ctx context.Context, class *storagev1.StorageClass) (cs
 func (m migration) toInTree(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
 	inTree, err := m.translator.TranslateCSIPVToInTree(pv)
 	if err != nil {
-		return nil, fmt.Errorf("translating PersistentVolume %s to %s: %s", pv.Name, m.inTree, withoutObject(err))
+		return nil, fmt.Errorf("translating PersistentVolume %s to %s: %s", pv.Name, m.inTree, csirequest.WithoutObject(err))
 	}
 	return inTree, nil
-}
-
-// toCSI returns the CSI form of a migratable PersistentVolume, and otherwise pv itself.
-func (m migration) toCSI(pv *v1.PersistentVolume) (*v1.PersistentVolume, error) {
-	if pv.Spec.CSI != nil || !m.translator.IsPVMigratable(pv) {
-		return pv, nil
-	}
-	translated, err := m.translator.TranslateInTreePVToCSI(klog.Background(), pv)
-	if err != nil {
-		return nil, fmt.Errorf("translating PersistentVolume %s to CSI: %s", pv.Name, withoutObject(err))
-	}
-	return translated, nil
 }
 
 // CSIVolume returns the CSI volume of a CSI or in-tree PersistentVolume. It returns nil if there is
 // none or the translation fails, in which case DeleteExt deletes nothing.
 func (p *Provisioner) CSIVolume(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
-	csiPV, err := p.migration.toCSI(pv)
-	if err != nil {
-		return nil
-	}
-	return csiPV.Spec.CSI
-}
-
-// withoutObject removes the dump of the PersistentVolume from an error of the translator. The dump
-// is long, and the volume attributes do not belong in events.
-func withoutObject(err error) string {
-	text := err.Error()
-	from, to := strings.Index(text, "PV:"), strings.LastIndex(text, "Error:")
-	if from < 0 || to < from {
-		return text
-	}
-	return text[:from] + text[to+len("Error:"):]
+	return kube.CSISource(pv)
 }

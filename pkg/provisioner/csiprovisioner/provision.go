@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
@@ -168,6 +169,13 @@ func (p *Provisioner) create(ctx context.Context, in *intent, a attempt) (*v1.Pe
 func (p *Provisioner) send(ctx context.Context, in *intent, secrets map[string]string) (*csi.CreateVolumeResponse, error) {
 	request := proto.CloneOf(in.Request)
 	request.Secrets = secrets
+	if original := request.GetVolumeContentSource().GetVolume(); original != nil {
+		end, err := p.cfg.Order.Await(ctx, p.cfg.Timeout, order.Copy, volume.Handle(original.GetVolumeId()))
+		if err != nil {
+			return nil, err
+		}
+		defer end()
+	}
 	ctx, cancel := context.WithTimeout(volume.WithMigrated(ctx, in.Migrated), p.cfg.Timeout)
 	defer cancel()
 	return p.cfg.Driver.CreateVolume(ctx, request)

@@ -133,9 +133,7 @@ func (p *Provisioner) deleteVolumeOf(ctx context.Context, old *intent, own *csi.
 	if err := p.checkNoPV(ctx, old.Volume.Name, id); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(volume.WithMigrated(ctx, old.Migrated), p.cfg.Timeout)
-	defer cancel()
-	if _, err := p.cfg.Driver.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: id, Secrets: secrets}); err != nil {
+	if err := p.deleteVolume(volume.WithMigrated(ctx, old.Migrated), id, secrets); err != nil {
 		return fmt.Errorf("deleting volume %s: %w", id, err)
 	}
 	return nil

@@ -10,7 +10,6 @@ import (
 	"unicode"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
-	"github.com/kubernetes-csi/csi-lib-utils/accessmodes"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -18,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
@@ -97,7 +97,7 @@ func (p *Provisioner) applyClass(in *intent, class *storagev1.StorageClass, opti
 		return err
 	}
 	if p.cfg.ExtraCreateMetadata {
-		parameters[parameterClaimName], parameters[parameterClaimNamespace], parameters[parameterVolumeName] = claim.Name, claim.Namespace, options.PVName
+		parameters[csirequest.ParameterClaimName], parameters[csirequest.ParameterClaimNamespace], parameters[csirequest.ParameterVolumeName] = claim.Name, claim.Namespace, options.PVName
 	}
 	in.Request.Parameters = parameters
 	readOnly := len(claim.Spec.AccessModes) == 1 && claim.Spec.AccessModes[0] == v1.ReadOnlyMany
@@ -146,15 +146,10 @@ func volumeCapabilities(claim *v1.PersistentVolumeClaim, fsType string, mountFla
 	}
 	capabilities := make([]*csi.VolumeCapability, 0, len(claim.Spec.AccessModes))
 	for _, mode := range claim.Spec.AccessModes {
-		csiMode, err := accessmodes.ToCSIAccessMode([]v1.PersistentVolumeAccessMode{mode}, singleNodeMultiWriter)
+		access := csirequest.Access{Modes: []v1.PersistentVolumeAccessMode{mode}, VolumeMode: claim.Spec.VolumeMode, FSType: fsType, MountFlags: mountFlags}
+		capability, err := access.Capability(singleNodeMultiWriter)
 		if err != nil {
 			return nil, refusef("claim %s/%s: access mode %q is not known: %v; correct spec.accessModes in a new claim", claim.Namespace, claim.Name, mode, err)
-		}
-		capability := &csi.VolumeCapability{AccessMode: &csi.VolumeCapability_AccessMode{Mode: csiMode}}
-		if ptr.Deref(claim.Spec.VolumeMode, "") == v1.PersistentVolumeBlock {
-			capability.AccessType = &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}}
-		} else {
-			capability.AccessType = &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{FsType: fsType, MountFlags: mountFlags}}
 		}
 		capabilities = append(capabilities, capability)
 	}
@@ -203,13 +198,9 @@ func (p *Provisioner) attributesClass(ctx context.Context, name string) (*storag
 // Class parameters that the sidecar interprets. As in external-provisioner, those with the prefix
 // are not passed to the driver, but the deprecated ones are.
 const (
-	parameterPrefix  = "csi.storage.k8s.io/"
+	parameterPrefix  = csirequest.ParameterPrefix
 	parameterFSType  = parameterPrefix + "fstype"
 	deprecatedFSType = "fstype"
-
-	parameterClaimName      = parameterPrefix + "pvc/name"
-	parameterClaimNamespace = parameterPrefix + "pvc/namespace"
-	parameterVolumeName     = parameterPrefix + "pv/name"
 )
 
 // driverParameters returns the class parameters that are passed to the driver.

@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
@@ -88,7 +89,7 @@ func TestParametersThatTheDriverGets(t *testing.T) {
 		"ours are stripped":                {stripped, map[string]string{}, ""},
 		"mixed":                            {both, all, ""},
 		"an unknown one of ours":           {map[string]string{"csi.storage.k8s.io/fstyp": "x"}, nil, `StorageClass "fast": parameter "csi.storage.k8s.io/fstyp" is not known`},
-		"one of the extra metadata":        {map[string]string{parameterClaimName: "x"}, nil, parameterClaimName},
+		"one of the extra metadata":        {map[string]string{csirequest.ParameterClaimName: "x"}, nil, csirequest.ParameterClaimName},
 		"the prefix alone":                 {map[string]string{parameterPrefix: ""}, nil, `"csi.storage.k8s.io/" is not known`},
 		"of several the first by alphabet": {map[string]string{parameterPrefix + "b": "", parameterPrefix + "a": "", parameterPrefix + "c": ""}, nil, `"csi.storage.k8s.io/a"`},
 	} {
@@ -141,7 +142,7 @@ func TestExtraMetadataIsAddedWhereItIsAskedFor(t *testing.T) {
 		f.succeeds(options(claim(), class(parameters)))
 		want := map[string]string{"a": "b"}
 		if on {
-			want[parameterClaimName], want[parameterClaimNamespace], want[parameterVolumeName] = "data", "ns", "pvc-uid-1"
+			want[csirequest.ParameterClaimName], want[csirequest.ParameterClaimNamespace], want[csirequest.ParameterVolumeName] = "data", "ns", "pvc-uid-1"
 		}
 		if diff := cmp.Diff(want, f.driver.created[0].Parameters); diff != "" {
 			t.Errorf("with %v (-want +got):\n%s", on, diff)
@@ -201,7 +202,7 @@ func TestWholeRequestAndVolume(t *testing.T) {
 			{AccessType: mount, AccessMode: &csi.VolumeCapability_AccessMode{Mode: csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER}},
 			{AccessType: mount, AccessMode: &csi.VolumeCapability_AccessMode{Mode: csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY}},
 		},
-		Parameters:                map[string]string{"type": "ssd", parameterClaimName: "data", parameterClaimNamespace: "ns", parameterVolumeName: "pvc-uid-1"},
+		Parameters:                map[string]string{"type": "ssd", csirequest.ParameterClaimName: "data", csirequest.ParameterClaimNamespace: "ns", csirequest.ParameterVolumeName: "pvc-uid-1"},
 		Secrets:                   map[string]string{"password": canary},
 		VolumeContentSource:       copyOf("snap").Content,
 		AccessibilityRequirements: zones("a", "b"),
@@ -250,7 +251,7 @@ func TestPlainVolume(t *testing.T) {
 			t.Errorf("annotation %s is %q, %v; want it there and empty", key, value, ok)
 		}
 	}
-	if _, ok := pv.Annotations[annotationModifySecretName]; ok {
+	if _, ok := pv.Annotations[csirequest.AnnotationModifySecretName]; ok {
 		t.Error("there is a secret to modify with")
 	}
 	if _, ok := pv.Spec.CSI.VolumeAttributes[attributeIdentity]; !ok {

@@ -3,22 +3,19 @@ package csiprovisioner
 import (
 	"context"
 	"fmt"
-	"regexp"
+	"maps"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 )
 
 // Annotations of PersistentVolumes, as external-provisioner names them.
 const (
 	annotationDeletionSecretName      = "volume.kubernetes.io/provisioner-deletion-secret-name"      //nolint:gosec // a name, not a secret
 	annotationDeletionSecretNamespace = "volume.kubernetes.io/provisioner-deletion-secret-namespace" //nolint:gosec // a name, not a secret
-	annotationModifySecretName        = "volume.kubernetes.io/controller-modify-secret-name"         //nolint:gosec // a name, not a secret
-	annotationModifySecretNamespace   = "volume.kubernetes.io/controller-modify-secret-namespace"    //nolint:gosec // a name, not a secret
 )
 
 // secretKind is one of the secrets that a class can name.
@@ -87,7 +84,7 @@ func setSecretRefs(in *intent, claim *v1.PersistentVolumeClaim, class *storagev1
 		annotations[annotationDeletionSecretName], annotations[annotationDeletionSecretNamespace] = in.Secret.Name, in.Secret.Namespace
 	}
 	if modify != nil {
-		annotations[annotationModifySecretName], annotations[annotationModifySecretNamespace] = modify.Name, modify.Namespace
+		annotations[csirequest.AnnotationModifySecretName], annotations[csirequest.AnnotationModifySecretNamespace] = modify.Name, modify.Namespace
 	}
 	return nil
 }
@@ -115,25 +112,20 @@ func secretRef(class string, k secretKind, parameters map[string]string, pvName 
 	case name == "" || namespace == "":
 		return nil, refuseClassf(class, "the %s needs both a name and a namespace: set the parameters %q and %q", used, used.name, used.namespace)
 	}
-	tokens := map[string]string{"pv.name": pvName}
+	namespaceTokens := map[string]string{"pv.name": pvName}
+	nameTokens := maps.Clone(namespaceTokens)
 	if claim != nil {
-		tokens["pvc.namespace"] = claim.Namespace
-	}
-	namespace, err = expand(class, k, "namespace", namespace, tokens, validation.IsDNS1123Label)
-	if err != nil {
-		return nil, err
-	}
-	if claim != nil {
-		tokens["pvc.name"] = claim.Name
+		namespaceTokens["pvc.namespace"] = claim.Namespace
+		nameTokens["pvc.namespace"], nameTokens["pvc.name"] = claim.Namespace, claim.Name
 		for key, value := range claim.Annotations {
-			tokens["pvc.annotations['"+key+"']"] = value
+			nameTokens["pvc.annotations['"+key+"']"] = value
 		}
 	}
-	name, err = expand(class, k, "name", name, tokens, validation.IsDNS1123Subdomain)
-	if err != nil {
-		return nil, err
+	ref, problem := csirequest.ResolveSecret(csirequest.Template{Text: name, Tokens: nameTokens}, csirequest.Template{Text: namespace, Tokens: namespaceTokens})
+	if problem != nil {
+		return nil, explainTemplate(class, k, problem)
 	}
-	return &v1.SecretReference{Name: name, Namespace: namespace}, nil
+	return ref, nil
 }
 
 // oneOf reads a parameter by its name or the deprecated one, not both.
@@ -150,31 +142,17 @@ func oneOf(class string, parameters map[string]string, key, deprecated string) (
 	}
 }
 
-// token matches the only valid use of $ in a template.
-var token = regexp.MustCompile(`\$\{([^{}$]*)\}`)
-
-// expand fills in a template and validates the result.
-func expand(class string, k secretKind, what, template string, tokens map[string]string, check func(string) []string) (string, error) {
-	var unknown []string
-	value := token.ReplaceAllStringFunc(template, func(found string) string {
-		value, ok := tokens[token.FindStringSubmatch(found)[1]]
-		if !ok {
-			unknown = append(unknown, found)
-		}
-		return value
-	})
+// explainTemplate adds the class and the remedy.
+func explainTemplate(class string, k secretKind, e *csirequest.TemplateError) error {
+	what := fmt.Sprintf("the %s of the %s, %q,", e.Part, k, e.Text)
 	switch {
-	case what == "name" && onlyAnnotations(unknown):
-		return "", fmt.Errorf("StorageClass %q: the %s of the %s, %q, is made of annotations that the claim does not have: %s: set them on the claim", class, what, k, template, strings.Join(unknown, ", "))
-	case len(unknown) > 0:
-		return "", refuseClassf(class, "the %s of the %s, %q, has tokens that cannot be resolved: %s; use one of %s", what, k, template, strings.Join(unknown, ", "), allowedTokens(what))
-	case strings.Contains(token.ReplaceAllString(template, ""), "$"):
-		return "", refuseClassf(class, "the %s of the %s, %q, has a $ that begins no token: write tokens as ${pv.name}", what, k, template)
+	case e.Part == "name" && onlyAnnotations(e.Unknown):
+		return fmt.Errorf("StorageClass %q: %s is made of annotations that the claim does not have: %s: set them on the claim", class, what, strings.Join(e.Unknown, ", "))
+	case len(e.Unknown) > 0:
+		return refuseClassf(class, "%s %s; use one of %s", what, e.Problem, allowedTokens(e.Part))
+	default:
+		return refuseClassf(class, "%s %s", what, e.Problem)
 	}
-	if problems := check(value); len(problems) > 0 {
-		return "", refuseClassf(class, "the %s of the %s, %q, resolves to %q, which is invalid: %s; correct it", what, k, template, value, problems[0])
-	}
-	return value, nil
 }
 
 // onlyAnnotations reports whether all of the tokens, at least one, are annotations. Those can still
@@ -196,25 +174,6 @@ func allowedTokens(what string) string {
 	return "${pv.name}, ${pvc.namespace}, ${pvc.name} and ${pvc.annotations['KEY']} with an annotation that the claim has"
 }
 
-// readSecret reads a secret from the API server. Secrets are never cached.
 func (p *Provisioner) readSecret(ctx context.Context, ref *v1.SecretReference) (map[string]string, error) {
-	if ref == nil {
-		return nil, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timeout)
-	defer cancel()
-	secret, err := p.cfg.Client.CoreV1().Secrets(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, fmt.Errorf("secret %s/%s for the driver: %w: create it", ref.Namespace, ref.Name, errNoSecret)
-	case apierrors.IsForbidden(err):
-		return nil, fmt.Errorf("reading secret %s/%s for the driver: %w; allow get of secrets there (rbac.secretNamespaces in the chart)", ref.Namespace, ref.Name, err)
-	case err != nil:
-		return nil, fmt.Errorf("reading secret %s/%s for the driver: %w", ref.Namespace, ref.Name, err)
-	}
-	data := make(map[string]string, len(secret.Data))
-	for key, value := range secret.Data {
-		data[key] = string(value)
-	}
-	return data, nil
+	return csirequest.ReadSecret(ctx, p.cfg.Client, p.cfg.Timeout, ref)
 }

@@ -18,6 +18,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"pgregory.net/rapid"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 )
 
@@ -122,7 +123,7 @@ func TestSecretsOfAVolume(t *testing.T) {
 	for i, ref := range []*v1.SecretReference{
 		{Name: pv.Annotations[annotationDeletionSecretName], Namespace: pv.Annotations[annotationDeletionSecretNamespace]},
 		src.ControllerPublishSecretRef, src.NodeStageSecretRef, src.NodePublishSecretRef, src.ControllerExpandSecretRef, src.NodeExpandSecretRef,
-		{Name: pv.Annotations[annotationModifySecretName], Namespace: pv.Annotations[annotationModifySecretNamespace]},
+		{Name: pv.Annotations[csirequest.AnnotationModifySecretName], Namespace: pv.Annotations[csirequest.AnnotationModifySecretNamespace]},
 	} {
 		if ref == nil || *ref != (v1.SecretReference{Name: fmt.Sprintf("s%d", i), Namespace: "sys"}) {
 			t.Errorf("the %s is %v", secretKinds[1+i], ref)

@@ -96,6 +96,19 @@ func (p *Provisioner) Needs(ref source.Ref) bool {
 	return false
 }
 
+// Restores reports whether a volume that is being created needs the snapshot with that ID. It is true for all
+// snapshots until the journal is loaded.
+func (p *Provisioner) Restores(snapshotID string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, in := range p.intents {
+		if !in.sourceReleased && in.Request.GetVolumeContentSource().GetSnapshot().GetSnapshotId() == snapshotID {
+			return true
+		}
+	}
+	return !p.opened
+}
+
 // RecordNeeds reports whether a journal record of any process or version may need the source.
 func RecordNeeds(record string, ref source.Ref) bool { return parseUnreadable(record).needs(ref) }
 

@@ -2,15 +2,14 @@ package csiprovisioner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -102,7 +101,7 @@ func (in *intent) createdNothing() bool { return !in.uncertain && len(in.replace
 func (p *Provisioner) repeat(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	secrets, secretErr := p.readSecret(ctx, in.Secret)
 	// The driver may find an abandoned volume even without the secret.
-	withoutSecret := options.Abandoned && (errors.Is(secretErr, errNoSecret) || apierrors.IsForbidden(secretErr))
+	withoutSecret := options.Abandoned && csirequest.SecretGone(secretErr)
 	if secretErr != nil && !withoutSecret {
 		return nil, provisioner.ProvisioningNoChange, secretErr
 	}

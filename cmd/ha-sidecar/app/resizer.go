@@ -1,0 +1,103 @@
+package app
+
+import (
+	"context"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/spf13/pflag"
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/pkg/resizer"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// ResizerOptions configure the resizer. Names and defaults are external-resizer's.
+type ResizerOptions struct {
+	Timeout            time.Duration
+	WorkerThreads      int
+	RetryIntervalStart time.Duration
+	RetryIntervalMax   time.Duration
+
+	HandleInUse         bool
+	ExtraModifyMetadata bool
+}
+
+func (o *Options) addResizerFlags(fs *pflag.FlagSet) {
+	r := &o.Resizer
+	fs.BoolVar(&r.HandleInUse, "handle-volume-inuse-error", r.HandleInUse, "delay an offline expansion until the volume is detached")
+	fs.BoolVar(&r.ExtraModifyMetadata, "extra-modify-metadata", r.ExtraModifyMetadata, "add the claim's and PersistentVolume's names to a modification")
+	addOverrideFlags(fs, controllerResizer, &r.WorkerThreads, &r.Timeout, &r.RetryIntervalStart, &r.RetryIntervalMax)
+	fs.IntVar(&r.WorkerThreads, "workers", r.WorkerThreads, "alias of --resizer-worker-threads")
+}
+
+func (r *ResizerOptions) calls() callOptions {
+	return callOptions{r.Timeout, r.WorkerThreads, r.RetryIntervalStart, r.RetryIntervalMax}
+}
+
+func (o *Options) validateResizer(errs *flagErrors) {
+	o.validateOverrides(errs, controllerResizer, o.Resizer.calls())
+}
+
+func (o *Options) resizerCalls() callOptions { return o.Resizer.calls().inherit(o.calls()) }
+
+// The variants of the expansion.
+const expandByController, expandOnNode = "controller", "node only"
+
+func buildResizer(_ context.Context, d deps, c *controllers) ([]task, error) {
+	calls := d.opts.resizerCalls()
+	cfg := resizer.Config{
+		DriverName: d.driver.Name(), Driver: d.driver, Client: d.clients.Work, Dynamic: d.clients.Dynamic, Informers: d.shared, Order: d.order,
+		Recorder: events.Route(d.recorder, d.bulkEvents, resizer.ReasonResizeSuccessful, resizer.ReasonFileSystemResizeRequired, resizer.ReasonModifySuccessful),
+		Workers:  calls.WorkerThreads, Timeout: calls.Timeout, RetryIntervalStart: calls.RetryIntervalStart, RetryIntervalMax: calls.RetryIntervalMax,
+		IgnoreUse: !d.opts.Resizer.HandleInUse, ExtraModifyMetadata: d.opts.Resizer.ExtraModifyMetadata,
+		Capabilities: func() resizer.Capabilities {
+			caps := d.driver.Capabilities()
+			online, offline := caps.Expansion()
+			return resizer.Capabilities{OfflineOnly: offline && !online, SingleNodeMultiWriter: caps.Has(csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER)}
+		},
+	}
+	if c.attacher != nil && d.builtFor.attachable {
+		cfg.Published = func(h volume.Handle) bool { return c.attacher.Use(h).Published }
+		cfg.Moving = func(h volume.Handle) bool { return c.attacher.Use(h).Moving }
+	}
+	if c.provisioner != nil {
+		cfg.Expanded = c.provisioner.refreshCapacity
+	}
+	r, err := resizer.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	expand := func(ctx context.Context, stop <-chan struct{}, variant string) error {
+		return r.RunExpansion(ctx, stop, variant == expandOnNode)
+	}
+	return d.featureTask(c, controllerResizer, feature{"expansion", d.checkExpansion, expand}, feature{"modification", d.checkModification, r.RunModification})
+}
+
+func (d deps) checkExpansion(ctx context.Context) (a availability, err error) {
+	caps := d.driver.Capabilities()
+	if caps.Has(csi.ControllerServiceCapability_RPC_EXPAND_VOLUME) {
+		return availability{variant: expandByController}, nil
+	}
+	// In CSI, a plugin that advertises expansion has it in one of its two services.
+	online, offline := caps.Expansion()
+	onNode := online || offline
+	if !onNode {
+		onNode, err = d.driver.NodeExpands(ctx)
+	}
+	if !onNode {
+		return availability{lacks: "the driver does not have EXPAND_VOLUME"}, err
+	}
+	return availability{variant: expandOnNode}, nil
+}
+
+func (d deps) checkModification(ctx context.Context) (availability, error) {
+	switch {
+	case !d.opts.Upstream.gate(gateAttributesClass):
+		return availability{lacks: "the feature gate " + gateAttributesClass + " is false"}, nil
+	case !d.driver.Capabilities().Has(csi.ControllerServiceCapability_RPC_MODIFY_VOLUME):
+		return availability{lacks: "the driver does not have MODIFY_VOLUME"}, nil
+	}
+	return d.served(ctx, storagev1.GroupName, []string{"v1", "v1beta1"}, "volumeattributesclasses")
+}

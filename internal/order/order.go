@@ -1,0 +1,188 @@
+// Package order decides which calls to the driver may run on one volume at the same time. See docs/adr/0040.
+//
+// It knows only the calls of this process, and no safety property rests on it. Publishes and unpublishes are
+// ordered among themselves by pkg/attach.
+package order
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Kind is a kind of call. Its value names the call in a sentence.
+type Kind string
+
+// The kinds of calls.
+const (
+	// Publish is the publish of a volume that no node has.
+	Publish   Kind = "an attach"
+	Unpublish Kind = "a detach"
+	// Fence is any unpublish of a failover.
+	Fence Kind = "a fence"
+	// Change is an online expansion or a modification.
+	Change        Kind = "an expansion or modification"
+	ExpandOffline Kind = "an offline expansion"
+	// AwaitUnpublish is no call, but an offline expansion that comes before the next publish.
+	AwaitUnpublish Kind = "a pending offline expansion"
+	// Copy is a snapshot or a clone.
+	Copy   Kind = "a snapshot or clone"
+	Delete Kind = "a deletion"
+)
+
+// waitsFor lists the calls that keep a call from beginning. A Fence waits for none.
+var waitsFor = map[Kind][]Kind{
+	Publish:       {ExpandOffline, AwaitUnpublish},
+	Unpublish:     {Copy},
+	Change:        {Fence, Delete},
+	ExpandOffline: {Publish, Unpublish, Fence, Delete},
+	Copy:          {Unpublish, Fence, Delete},
+	Delete:        {Change, ExpandOffline, Copy},
+}
+
+// Call is a call that wants to begin.
+type Call struct {
+	Kind    Kind
+	Volumes []volume.Handle
+	// Wake is called once when a refused call should try again. For AwaitUnpublish it is called after each
+	// unpublish. It must not block.
+	Wake func()
+	// Interrupt, if set, is called when a fence of one of the volumes begins. It must not block.
+	Interrupt func()
+}
+
+// Busy is the error of a call that must wait.
+type Busy struct {
+	Volume volume.Handle
+	With   Kind
+	// Left is the time until the call may begin regardless, or 0 if it has no limit.
+	Left time.Duration
+}
+
+// Error names the other call.
+func (b *Busy) Error() string { return fmt.Sprintf("waiting for %s of volume %s", b.With, b.Volume) }
+
+// Outcome implements volume.Outcomer.
+func (*Busy) Outcome() volume.Outcome { return volume.OutcomeRetry }
+
+// Table has the calls in flight. A nil Table lets every call begin.
+type Table struct {
+	limits  map[Kind]time.Duration
+	mu      sync.Mutex
+	volumes map[volume.Handle]*entry
+}
+
+// entry exists while a volume has calls in flight.
+type entry struct {
+	running []*Call
+	waiters []func()
+	// since is when a kind of call with a limit was first refused.
+	since map[Kind]time.Time
+}
+
+// New returns a Table in which the kinds in limits wait at most that long.
+func New(limits map[Kind]time.Duration) *Table {
+	return &Table{limits: maps.Clone(limits), volumes: map[volume.Handle]*entry{}}
+}
+
+// Begin records a call until end is called, or says why the call must wait.
+func (t *Table) Begin(call Call) (end func(), busy *Busy) {
+	if t == nil {
+		return func() {}, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, h := range call.Volumes {
+		if busy := t.refuse(call, h); busy != nil {
+			return nil, busy
+		}
+	}
+	for _, h := range call.Volumes {
+		e := t.volumes[h]
+		if e == nil {
+			e = &entry{since: map[Kind]time.Time{}}
+			t.volumes[h] = e
+		}
+		for _, other := range e.running {
+			if call.Kind == Fence && other.Interrupt != nil {
+				other.Interrupt()
+			}
+		}
+		delete(e.since, call.Kind)
+		e.running = append(e.running, &call)
+	}
+	return sync.OnceFunc(func() {
+		for _, wake := range t.remove(&call) {
+			wake()
+		}
+	}), nil
+}
+
+// refuse registers the call as a waiter if it must wait for the volume.
+func (t *Table) refuse(call Call, h volume.Handle) *Busy {
+	e := t.volumes[h]
+	if e == nil {
+		return nil
+	}
+	at := slices.IndexFunc(e.running, func(other *Call) bool { return slices.Contains(waitsFor[call.Kind], other.Kind) })
+	if at < 0 {
+		return nil
+	}
+	busy := &Busy{Volume: h, With: e.running[at].Kind}
+	if limit, limited := t.limits[call.Kind]; limited {
+		if e.since[call.Kind].IsZero() {
+			e.since[call.Kind] = time.Now()
+		}
+		if busy.Left = limit - time.Since(e.since[call.Kind]); busy.Left <= 0 {
+			return nil
+		}
+	}
+	e.waiters = append(e.waiters, call.Wake)
+	return busy
+}
+
+// remove forgets a call, and returns the functions to wake.
+func (t *Table) remove(call *Call) (wake []func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, h := range call.Volumes {
+		e := t.volumes[h]
+		if e == nil {
+			continue // the call names the volume twice
+		}
+		e.running = slices.DeleteFunc(e.running, func(other *Call) bool { return other == call })
+		wake, e.waiters = append(wake, e.waiters...), nil
+		for _, other := range e.running {
+			if other.Kind == AwaitUnpublish && (call.Kind == Unpublish || call.Kind == Fence) {
+				wake = append(wake, other.Wake)
+			}
+		}
+		if len(e.running) == 0 {
+			delete(t.volumes, h)
+		}
+	}
+	return wake
+}
+
+// Await is Begin for a caller that can block. After timeout, or when ctx ends, the error is *Busy.
+func (t *Table) Await(ctx context.Context, timeout time.Duration, kind Kind, h volume.Handle) (end func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for {
+		woken := make(chan struct{})
+		end, busy := t.Begin(Call{Kind: kind, Volumes: []volume.Handle{h}, Wake: func() { close(woken) }})
+		if busy == nil {
+			return end, nil
+		}
+		select {
+		case <-woken:
+		case <-ctx.Done():
+			return nil, busy
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package attach
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// moveGrace is how long after a fenced VolumeAttachment has gone the volume is expected on another node.
+const moveGrace = 2 * time.Minute
+
+// Use is what other controllers must know before they expand, modify or copy a volume.
+type Use struct {
+	// Published: a node has or may have the volume. Unlike for Holds, a VolumeAttachment that waits does not count.
+	Published bool
+	// Fencing: a fence is recorded, and the driver has not acknowledged it.
+	Fencing bool
+	// Moving: a fence is recorded, and the volume is not attached again yet.
+	Moving bool
+}
+
+// Use reports how a volume is used. Until Run has read the VolumeAttachments, every volume may be published.
+func (c *Controller) Use(h volume.Handle) (use Use) {
+	select {
+	case <-c.rebuilt:
+	default:
+		return Use{Published: true}
+	}
+	l := c.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	v, ok := l.volumes[h]
+	if !ok {
+		return use
+	}
+	fenced, attached := false, false
+	for _, e := range v.keys {
+		state := e.state()
+		for _, r := range e.refs {
+			use.Fencing = use.Fencing || !r.gone && volume.Fenced(r.va) && state.MayHold()
+		}
+		use.Published = use.Published || state.MayHold()
+		attached = attached || state == Attached
+		fenced = fenced || state == Fenced && (e.unreferencedAt.IsZero() || l.now().Sub(e.unreferencedAt) < moveGrace)
+	}
+	use.Moving = use.Fencing || fenced && !attached
+	return use
+}
+
+// beginInOrder orders the call of a step with those of other controllers. A refused item is queued again when the
+// other call ends.
+func (c *Controller) beginInOrder(ctx context.Context, q *queue, it item, s step) (end func(), busy *order.Busy) {
+	call := order.Call{Volumes: []volume.Handle{s.key.Handle}, Wake: func() { q.Add(it) }}
+	switch {
+	case c.cfg.Order == nil:
+	case s.Kind == Unpublish && (s.fenced || c.failsOver(s.key.Node)):
+		call.Kind = order.Fence
+	case s.Kind == Unpublish:
+		call.Kind = order.Unpublish
+	case s.Kind == Publish || s.Kind == Republish:
+		if use := c.Use(s.key.Handle); !use.Published && !use.Moving {
+			call.Kind = order.Publish
+		}
+	}
+	if call.Kind == "" {
+		return func() {}, nil
+	}
+	if end, busy = c.cfg.Order.Begin(call); busy != nil {
+		klog.FromContext(ctx).Info("Waiting for another call on the volume", "step", s.Kind, "volume", s.key.Handle, "call", busy.With, "atMost", busy.Left)
+	}
+	return end, busy
+}
+
+// failsOver reports whether volumes leave a node because of a failure.
+func (c *Controller) failsOver(name string) bool {
+	node, err := c.nodes.Get(name)
+	return err != nil || !kube.NodeReady(node) || node.Annotations[volume.HoldKey(c.cfg.DriverName)] != ""
+}

@@ -1,0 +1,132 @@
+package resizer
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/controlloop"
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	// recheck is the time between checks of a claim that waits, in case nothing wakes it. A check reads only memory.
+	recheck = 5 * time.Second
+	// infeasibleFactor times RetryIntervalMax is the delay before an infeasible request is repeated.
+	infeasibleFactor = 12
+	// slowCall is the delay of the event that a call has begun. A faster call reports only its result.
+	slowCall = time.Second
+	// maxMessage bounds an error in an event or a condition, in bytes.
+	maxMessage = 1024
+	// writesKept is how many of our own writes override the informer's cache. Beyond that, a write may conflict.
+	writesKept = 1000
+)
+
+// Controller expands and modifies the volumes of one driver.
+type Controller struct {
+	cfg                           Config
+	claimInformer, volumeInformer cache.SharedIndexInformer
+	// claims and volumes are the informers' caches with our own writes, which leave the shared caches as they are.
+	claims, volumes cache.MutationCache
+	// podInformer and podsByClaim are nil unless pods show which volumes are in use.
+	podInformer cache.SharedIndexInformer
+	podsByClaim kube.Index[v1.Pod]
+}
+
+// New validates the config and returns a Controller. The caller then starts the informer factory.
+func New(cfg Config) (*Controller, error) {
+	cfg, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	core, overlay := cfg.Informers.Core().V1(), cache.MutationCacheOptions{MaxCacheSize: writesKept}
+	c := &Controller{cfg: cfg, claimInformer: core.PersistentVolumeClaims().Informer(), volumeInformer: core.PersistentVolumes().Informer()}
+	c.claims = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), c.claimInformer.GetStore(), overlay)
+	c.volumes = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), c.volumeInformer.GetStore(), overlay)
+	if cfg.Published == nil && !cfg.IgnoreUse {
+		c.podInformer = core.Pods().Informer()
+		if c.podsByClaim, err = kube.PodsByClaim(c.podInformer); err != nil {
+			return nil, fmt.Errorf("indexing pods by their claims: %w", err)
+		}
+	}
+	return c, nil
+}
+
+// newLoop returns a loop over claims. Only a change of what the user asks for ends a claim's backoff.
+func (c *Controller) newLoop(name string, requestChanged func(before, after *v1.PersistentVolumeClaim) bool) *controlloop.Loop {
+	loop := controlloop.New(controlloop.Config{
+		Name: c.cfg.DriverName + name, Workers: c.cfg.Workers, RetryIntervalStart: c.cfg.RetryIntervalStart, RetryIntervalMax: c.cfg.RetryIntervalMax,
+	})
+	loop.Watch(c.claimInformer, kube.OnChange(func(before, after *v1.PersistentVolumeClaim) {
+		switch {
+		case after == nil:
+			loop.Wake(cache.MetaObjectToName(before).String())
+		case before != nil && (before.UID != after.UID || requestChanged(before, after)):
+			loop.Wake(cache.MetaObjectToName(after).String())
+		case after.Status.Phase == v1.ClaimBound:
+			loop.Add(cache.MetaObjectToName(after).String())
+		}
+	}))
+	loop.Watch(c.volumeInformer, kube.OnChange(func(_, pv *v1.PersistentVolume) {
+		if pv != nil && pv.Spec.ClaimRef != nil && pv.Status.Phase == v1.VolumeBound {
+			loop.Add(cache.NewObjectName(pv.Spec.ClaimRef.Namespace, pv.Spec.ClaimRef.Name).String())
+		}
+	}))
+	return loop
+}
+
+// binding is a claim with its volume. Writes replace claim and pv with the results.
+type binding struct {
+	key   string
+	claim *v1.PersistentVolumeClaim
+	pv    *v1.PersistentVolume
+	// csi is pv in its CSI form.
+	csi *v1.PersistentVolume
+}
+
+func (b *binding) handle() volume.Handle { return volume.Handle(b.csi.Spec.CSI.VolumeHandle) }
+
+// bindingOf returns nil unless the claim is bound to a volume of the driver. A PersistentVolume that arrives later
+// queues the claim again.
+func (c *Controller) bindingOf(key string) *binding {
+	obj, _, _ := c.claims.GetByKey(key) // stores do not fail
+	claim, ok := obj.(*v1.PersistentVolumeClaim)
+	if !ok || claim.Status.Phase != v1.ClaimBound {
+		return nil
+	}
+	obj, _, _ = c.volumes.GetByKey(claim.Spec.VolumeName)
+	pv, ok := obj.(*v1.PersistentVolume)
+	if !ok || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
+		return nil
+	}
+	translated, err := csirequest.Translate(pv)
+	if err != nil || translated.Spec.CSI == nil || translated.Spec.CSI.Driver != c.cfg.DriverName {
+		return nil
+	}
+	return &binding{key: key, claim: claim, pv: pv, csi: translated}
+}
+
+// startCall returns the context of a call, which is reported if it is slow. Call done when it has ended.
+func (c *Controller) startCall(ctx context.Context, b *binding, reason, message string) (_ context.Context, done func()) {
+	claim := b.claim
+	slow := time.AfterFunc(slowCall, func() { c.cfg.Recorder.Event(claim, v1.EventTypeNormal, reason, message) })
+	ctx, cancel := context.WithTimeout(volume.WithMigrated(ctx, b.pv.Spec.CSI == nil), c.cfg.Timeout)
+	return ctx, func() {
+		slow.Stop()
+		cancel()
+	}
+}
+
+// retryInfeasible is the result of a reconcile whose request will be refused again.
+func (c *Controller) retryInfeasible(err error) error {
+	return controlloop.After(infeasibleFactor*c.cfg.RetryIntervalMax, err)
+}
+
+func describe(err error) string { return text.Truncate(err.Error(), maxMessage) }

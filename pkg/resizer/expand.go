@@ -1,0 +1,239 @@
+package resizer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/klog/v2"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/controlloop"
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+)
+
+// Annotations that Kubernetes reads.
+const (
+	// annotationPreResize on a PersistentVolume is the size of its filesystem until the node has expanded that. A claim
+	// that binds later starts with this size.
+	annotationPreResize = "volume.alpha.kubernetes.io/pre-resize-capacity"
+	// annotationNoNodeExpansion on a claim keeps the kubelets from expanding a shared volume.
+	annotationNoNodeExpansion = "volume.kubernetes.io/node-expansion-not-required"
+)
+
+var resizeConditions = []v1.PersistentVolumeClaimConditionType{
+	v1.PersistentVolumeClaimResizing, v1.PersistentVolumeClaimFileSystemResizePending,
+	v1.PersistentVolumeClaimControllerResizeError, v1.PersistentVolumeClaimNodeResizeError,
+}
+
+// expander is one run of the expansion.
+type expander struct {
+	*Controller
+	loop     *controlloop.Loop
+	nodeOnly bool
+	records  controlloop.Records[expansion]
+	// reservations has, for each claim that waits for an unpublish, the function that lets the next publish go ahead.
+	reservations sync.Map
+}
+
+// expansion is what the claim's status does not say. Losing it costs one call.
+type expansion struct {
+	// ended: the last call is known not to be running.
+	ended bool
+	// offline: the driver has refused the volume because it was in use.
+	offline bool
+	// reply is kept until it is recorded, because some drivers ask for a node expansion only in their first one.
+	reply *csi.ControllerExpandVolumeResponse
+}
+
+// RunExpansion expands volumes until stop is closed or ctx ends. Only ctx cancels the calls in flight. With nodeOnly
+// the driver is not called, and the kubelet does all the work. Only the leader may run it, once at a time.
+func (c *Controller) RunExpansion(ctx context.Context, stop <-chan struct{}, nodeOnly bool) error {
+	e := &expander{Controller: c, nodeOnly: nodeOnly, loop: c.newLoop("-pvc", func(before, after *v1.PersistentVolumeClaim) bool {
+		return !before.Spec.Resources.Requests.Storage().Equal(*after.Spec.Resources.Requests.Storage())
+	})}
+	if c.podInformer != nil {
+		e.loop.Watch(c.podInformer, kube.OnChange(e.onPod))
+	}
+	defer e.cancelReservations()
+	return e.loop.Run(ctx, stop, e.reconcile)
+}
+
+// reconcile gives a claim's volume the size that the claim asks for.
+func (e *expander) reconcile(ctx context.Context, key string) error {
+	defer e.takeReservation(key)()
+	b := e.bindingOf(key)
+	if b == nil {
+		e.records.Forget(key)
+		return nil
+	}
+	if err := e.clearPreResize(ctx, b); err != nil {
+		return err
+	}
+	x := e.records.Of(key, b.claim.UID)
+	x.ended = x.ended || resizeStatus(b.claim) != v1.PersistentVolumeClaimControllerResizeInProgress
+	size, due := nextSize(b.claim, b.pv, x.ended, e.nodeOnly)
+	if !due {
+		e.records.Forget(key)
+		return nil
+	}
+	if b.claim.DeletionTimestamp != nil && x.ended {
+		return e.reportWait(ctx, b, v1.EventTypeWarning, ReasonResizeFailed, "The volume is not expanded, because the claim is being deleted.")
+	}
+	end, err := e.awaitTurn(ctx, b, x)
+	if err != nil {
+		return err
+	}
+	defer end()
+	return e.expand(ctx, b, x, size)
+}
+
+// clearPreResize removes annotationPreResize once the filesystem is as large as the volume.
+func (e *expander) clearPreResize(ctx context.Context, b *binding) error {
+	if !metav1.HasAnnotation(b.pv.ObjectMeta, annotationPreResize) || b.claim.Status.Capacity.Storage().Cmp(*b.pv.Spec.Capacity.Storage()) < 0 {
+		return nil
+	}
+	return e.writeVolume(ctx, b, 0, func(pv *v1.PersistentVolume) { delete(pv.Annotations, annotationPreResize) })
+}
+
+// expand records the size, calls the driver, and records the result.
+func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size resource.Quantity) error {
+	req, err := e.request(ctx, b, size)
+	if err != nil {
+		return e.fail(ctx, b, size, err)
+	}
+	if err := e.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		if !claim.Status.AllocatedResources.Storage().Equal(size) {
+			removeConditions(claim, resizeConditions...)
+		}
+		setCondition(claim, v1.PersistentVolumeClaimResizing, "", "")
+		setStorage(&claim.Status.AllocatedResources, size)
+		setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimControllerResizeInProgress)
+		delete(claim.Annotations, annotationNoNodeExpansion)
+	}); err != nil {
+		return err
+	}
+	if x.reply.GetCapacityBytes() < size.Value() {
+		if err := e.call(ctx, b, x, req); err != nil {
+			return e.fail(ctx, b, size, err)
+		}
+	}
+	grown := x.reply.GetCapacityBytes()
+	if err := e.commit(ctx, b, *resource.NewQuantity(grown, resource.BinarySI), x.reply.GetNodeExpansionRequired()); err != nil {
+		return err
+	}
+	e.records.Forget(b.key)
+	if grown < size.Value() {
+		return e.fail(ctx, b, size, fmt.Errorf("the driver reported success, but a size of only %d bytes", grown))
+	}
+	return nil
+}
+
+// request has only the volume and the size if the driver is not called.
+func (e *expander) request(ctx context.Context, b *binding, size resource.Quantity) (req *csi.ControllerExpandVolumeRequest, err error) {
+	req = &csi.ControllerExpandVolumeRequest{VolumeId: string(b.handle()), CapacityRange: &csi.CapacityRange{RequiredBytes: size.Value()}}
+	if e.nodeOnly {
+		return req, nil
+	}
+	if req.VolumeCapability, err = csirequest.CapabilityOf(b.csi, "", e.cfg.Capabilities().SingleNodeMultiWriter); err != nil {
+		return nil, err
+	}
+	req.Secrets, err = csirequest.ReadSecret(ctx, e.cfg.Client, e.cfg.Timeout, b.csi.Spec.CSI.ControllerExpandSecretRef)
+	return req, err
+}
+
+// call asks the driver, and notes the answer in x.
+func (e *expander) call(ctx context.Context, b *binding, x *expansion, req *csi.ControllerExpandVolumeRequest) error {
+	size, ended := req.GetCapacityRange().GetRequiredBytes(), x.ended
+	x.ended = false
+	if e.nodeOnly {
+		x.reply = &csi.ControllerExpandVolumeResponse{CapacityBytes: size, NodeExpansionRequired: true}
+		return nil
+	}
+	ctx, done := e.startCall(ctx, b, ReasonResizing, "External resizer is resizing volume "+b.pv.Name)
+	defer done()
+	reply, err := e.cfg.Driver.ControllerExpand(ctx, req)
+	if err != nil {
+		x.ended, x.offline = callEnded(err, ended), x.offline || status.Code(err) == codes.FailedPrecondition
+		return err
+	}
+	x.reply = &csi.ControllerExpandVolumeResponse{CapacityBytes: reply.GetCapacityBytes(), NodeExpansionRequired: reply.GetNodeExpansionRequired()}
+	if x.reply.CapacityBytes <= 0 {
+		klog.FromContext(ctx).Info("The driver reported no capacity after an expansion; assuming the requested size", "bytes", size)
+		x.reply.CapacityBytes = size
+	}
+	return nil
+}
+
+// commit records a new size on the PersistentVolume. Then it finishes the claim's expansion, or hands it to the kubelet.
+func (e *expander) commit(ctx context.Context, b *binding, size resource.Quantity, onNode bool) error {
+	before := *b.claim.Status.Capacity.Storage()
+	if size.Cmp(before) < 0 {
+		size = before
+	}
+	if err := e.writeVolume(ctx, b, maxConflicts, func(pv *v1.PersistentVolume) {
+		setStorage(&pv.Spec.Capacity, size)
+		if onNode && !metav1.HasAnnotation(pv.ObjectMeta, annotationPreResize) {
+			pv.Annotations[annotationPreResize] = before.String()
+		}
+	}); err != nil {
+		return err
+	}
+	e.cfg.Expanded(b.pv)
+	// The annotation also stands for the reply that an earlier leader got.
+	onNode = metav1.HasAnnotation(b.pv.ObjectMeta, annotationPreResize)
+	if err := e.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		if onNode {
+			removeConditions(claim, v1.PersistentVolumeClaimControllerResizeError)
+			setCondition(claim, v1.PersistentVolumeClaimFileSystemResizePending, "", "The volume has grown. The kubelet expands the filesystem once a pod uses the claim.")
+			setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimNodeResizePending)
+			return
+		}
+		removeConditions(claim, resizeConditions...)
+		setStorage(&claim.Status.Capacity, size)
+		delete(claim.Status.AllocatedResourceStatuses, v1.ResourceStorage)
+		claim.Annotations[annotationNoNodeExpansion] = "true"
+	}); err != nil {
+		return err
+	}
+	if onNode {
+		e.cfg.Recorder.Eventf(b.claim, v1.EventTypeNormal, ReasonFileSystemResizeRequired, "Expanded volume %s to %s. The kubelet still has to expand it on the node.", b.pv.Name, &size)
+	} else {
+		e.cfg.Recorder.Eventf(b.claim, v1.EventTypeNormal, ReasonResizeSuccessful, "Expanded volume %s to %s.", b.pv.Name, &size)
+	}
+	return nil
+}
+
+// fail reports a failure on the claim, and returns the result of the reconcile.
+func (e *expander) fail(ctx context.Context, b *binding, size resource.Quantity, cause error) error {
+	if ctx.Err() != nil || errors.Is(cause, kube.ErrNotLeader) {
+		return cause
+	}
+	code := status.Code(cause)
+	infeasible := code == codes.InvalidArgument || code == codes.OutOfRange || code == codes.NotFound
+	message := fmt.Sprintf("Failed to expand volume %s to %s: %s", b.pv.Name, &size, describe(cause))
+	if infeasible {
+		message += fmt.Sprintf(". The request can be lowered to any size above %s.", b.claim.Status.Capacity.Storage())
+	}
+	e.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonResizeFailed, message)
+	err := e.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		setCondition(claim, v1.PersistentVolumeClaimControllerResizeError, "", message)
+		if infeasible {
+			setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimControllerResizeInfeasible)
+		}
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; %v", cause, err) //nolint:errorlint // a conflict must not end the backoff
+	case infeasible && size.Equal(*b.claim.Spec.Resources.Requests.Storage()):
+		return e.retryInfeasible(cause)
+	}
+	return cause
+}

@@ -1,0 +1,202 @@
+package resizer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/controlloop"
+	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/order"
+)
+
+// modifier is one run of the modification.
+type modifier struct {
+	*Controller
+	loop    *controlloop.Loop
+	classes cache.Store
+	records controlloop.Records[modification]
+}
+
+// modification is what the claim's status does not say. Losing it costs one call.
+type modification struct {
+	// ended: the last call is known not to be running.
+	ended bool
+	// moving: the claim has the event that it waits for a move.
+	moving bool
+}
+
+// RunModification applies VolumeAttributesClasses, and is otherwise like RunExpansion. version is that in which the API
+// server has the classes: v1 or v1beta1.
+func (c *Controller) RunModification(ctx context.Context, stop <-chan struct{}, version string) error {
+	resource := schema.GroupVersionResource{Group: storagev1.GroupName, Version: version, Resource: "volumeattributesclasses"}
+	classes := kube.NewDynamicInformer(c.cfg.Dynamic, resource, "", kube.Decode[storagev1.VolumeAttributesClass])
+	m := &modifier{Controller: c, classes: classes.GetStore(), loop: c.newLoop("-modify", func(before, after *v1.PersistentVolumeClaim) bool {
+		return !ptr.Equal(before.Spec.VolumeAttributesClassName, after.Spec.VolumeAttributesClassName)
+	})}
+	m.loop.Own(classes, kube.OnChange(m.onClass))
+	return m.loop.Run(ctx, stop, m.reconcile)
+}
+
+// onClass wakes the claims that wait for a new class.
+func (m *modifier) onClass(before, after *storagev1.VolumeAttributesClass) {
+	if after == nil || before != nil && before.UID == after.UID {
+		return
+	}
+	for _, key := range m.loop.Waiting() {
+		if b := m.bindingOf(key); b != nil && (nextClass(b.claim, true) == after.Name || nextClass(b.claim, false) == after.Name) {
+			m.loop.Wake(key)
+		}
+	}
+}
+
+// reconcile gives a claim's volume the attributes of the class that the claim names.
+func (m *modifier) reconcile(ctx context.Context, key string) error {
+	b := m.bindingOf(key)
+	if b == nil || b.pv.Spec.CSI == nil { // an in-tree PersistentVolume cannot have a class
+		m.records.Forget(key)
+		return nil
+	}
+	x := m.records.Of(key, b.claim.UID)
+	x.ended = x.ended || !modifying(b.claim)
+	class := nextClass(b.claim, x.ended)
+	if class == "" {
+		m.records.Forget(key)
+		return m.cancel(ctx, b)
+	}
+	reported := x.moving
+	if x.moving = m.cfg.Moving(b.handle()); x.moving {
+		if !reported {
+			m.cfg.Recorder.Event(b.claim, v1.EventTypeNormal, ReasonModify, movingMessage)
+		}
+		return controlloop.After(recheck, nil)
+	}
+	end, err := m.begin(m.loop, b, order.Change)
+	if err != nil {
+		return err
+	}
+	defer end()
+	return m.modify(ctx, b, x, class)
+}
+
+// cancel ends a modification that the user has taken back. Its status stays, because it may have had an effect.
+func (m *modifier) cancel(ctx context.Context, b *binding) error {
+	if findCondition(b.claim, v1.PersistentVolumeClaimVolumeModifyingVolume) == nil {
+		return nil
+	}
+	if err := m.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		removeConditions(claim, v1.PersistentVolumeClaimVolumeModifyingVolume)
+	}); err != nil {
+		return err
+	}
+	m.cfg.Recorder.Eventf(b.claim, v1.EventTypeNormal, ReasonModifyCanceled, "Canceled the modification of volume %s: the claim names no class.", b.pv.Name)
+	return nil
+}
+
+// modify records the class, calls the driver, and records the result.
+func (m *modifier) modify(ctx context.Context, b *binding, x *modification, class string) error {
+	req, err := m.request(ctx, b, class)
+	switch {
+	case err != nil && x.ended:
+		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumePending, err)
+	case err != nil:
+		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInProgress, err)
+	}
+	if err := m.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		setModifyStatus(claim, class, v1.PersistentVolumeClaimModifyVolumeInProgress)
+	}); err != nil {
+		return err
+	}
+	ended := x.ended
+	x.ended = false
+	call, done := m.startCall(ctx, b, ReasonModify, fmt.Sprintf("Modifying volume %s to VolumeAttributesClass %s.", b.pv.Name, class))
+	defer done()
+	if _, err := m.cfg.Driver.ControllerModify(call, req); err != nil {
+		// Drivers use ResourceExhausted for their limit of modifications, which may be reached by this one.
+		x.ended = callEnded(err, ended) && status.Code(err) != codes.ResourceExhausted
+		if status.Code(err) == codes.InvalidArgument {
+			return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInfeasible, err)
+		}
+		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInProgress, err)
+	}
+	done()
+	if err := m.writeVolume(ctx, b, maxConflicts, func(pv *v1.PersistentVolume) { pv.Spec.VolumeAttributesClassName = &class }); err != nil {
+		return err
+	}
+	if err := m.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		claim.Status.CurrentVolumeAttributesClassName, claim.Status.ModifyVolumeStatus = &class, nil
+		removeConditions(claim, v1.PersistentVolumeClaimVolumeModifyingVolume, v1.PersistentVolumeClaimVolumeModifyVolumeError)
+	}); err != nil {
+		return err
+	}
+	m.cfg.Recorder.Eventf(b.claim, v1.EventTypeNormal, ReasonModifySuccessful, "Modified volume %s to VolumeAttributesClass %s.", b.pv.Name, class)
+	return nil
+}
+
+func (m *modifier) request(ctx context.Context, b *binding, name string) (req *csi.ControllerModifyVolumeRequest, err error) {
+	obj, _, _ := m.classes.GetByKey(name) // stores do not fail
+	class, ok := obj.(*storagev1.VolumeAttributesClass)
+	switch {
+	case !ok:
+		return nil, errors.New("the class does not exist: create it, or name another")
+	case class.DriverName != m.cfg.DriverName:
+		return nil, fmt.Errorf("the class is for driver %s, not for %s: name another", class.DriverName, m.cfg.DriverName)
+	}
+	req = &csi.ControllerModifyVolumeRequest{VolumeId: string(b.handle()), MutableParameters: map[string]string{}}
+	maps.Copy(req.MutableParameters, class.Parameters)
+	if m.cfg.ExtraModifyMetadata {
+		maps.Copy(req.MutableParameters, map[string]string{
+			csirequest.ParameterClaimName: b.claim.Name, csirequest.ParameterClaimNamespace: b.claim.Namespace, csirequest.ParameterVolumeName: b.pv.Name,
+		})
+	}
+	secret := &v1.SecretReference{Name: b.pv.Annotations[csirequest.AnnotationModifySecretName], Namespace: b.pv.Annotations[csirequest.AnnotationModifySecretNamespace]}
+	if secret.Name == "" || secret.Namespace == "" {
+		secret = b.pv.Spec.CSI.ControllerExpandSecretRef
+	}
+	req.Secrets, err = csirequest.ReadSecret(ctx, m.cfg.Client, m.cfg.Timeout, secret)
+	return req, err
+}
+
+// fail reports a failure on the claim, and returns the result of the reconcile.
+func (m *modifier) fail(ctx context.Context, b *binding, class string, step v1.PersistentVolumeClaimModifyVolumeStatus, cause error) error {
+	if ctx.Err() != nil || errors.Is(cause, kube.ErrNotLeader) {
+		return cause
+	}
+	message := fmt.Sprintf("Failed to modify volume %s to VolumeAttributesClass %s: %s", b.pv.Name, class, describe(cause))
+	m.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonModifyFailed, message)
+	// Only a refusal by the driver is sure to be about the current claim.
+	record := m.recordIntent
+	if step == v1.PersistentVolumeClaimModifyVolumeInfeasible {
+		record = m.recordResult
+	}
+	err := record(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+		setModifyStatus(claim, class, step)
+		setCondition(claim, v1.PersistentVolumeClaimVolumeModifyVolumeError, status.Code(cause).String(), message)
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; %v", cause, err) //nolint:errorlint // a conflict must not end the backoff
+	case step == v1.PersistentVolumeClaimModifyVolumeInfeasible && class == ptr.Deref(b.claim.Spec.VolumeAttributesClassName, ""):
+		return m.retryInfeasible(cause)
+	}
+	return cause
+}
+
+func setModifyStatus(claim *v1.PersistentVolumeClaim, class string, step v1.PersistentVolumeClaimModifyVolumeStatus) {
+	if last := claim.Status.ModifyVolumeStatus; last == nil || last.TargetVolumeAttributesClassName != class {
+		removeConditions(claim, v1.PersistentVolumeClaimVolumeModifyVolumeError)
+	}
+	claim.Status.ModifyVolumeStatus = &v1.ModifyVolumeStatus{TargetVolumeAttributesClassName: class, Status: step}
+	setCondition(claim, v1.PersistentVolumeClaimVolumeModifyingVolume, "", "Modifying the volume to VolumeAttributesClass "+class+".")
+}

@@ -1,0 +1,107 @@
+package snapshotter
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
+)
+
+// maxMessage bounds an error in an event or a status, in bytes.
+const maxMessage = 1024
+
+// fields is a part of a merge patch. A nil value removes the field.
+type fields map[string]any
+
+// patch writes metadata, or else the status, of exactly the content's version.
+func (r *reconciler) patch(ctx context.Context, c *content, metadata, status fields) (*content, error) {
+	body, subresources := fields{"metadata": metadata}, []string(nil)
+	if metadata == nil {
+		metadata = fields{}
+		body, subresources = fields{"metadata": metadata, "status": status}, []string{"status"}
+	}
+	metadata["resourceVersion"] = c.ResourceVersion
+	data, err := json.Marshal(body)
+	if err != nil {
+		return nil, fmt.Errorf("encoding a patch: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+	defer cancel()
+	u, err := r.cfg.Dynamic.Resource(r.resource("contents")).Patch(ctx, c.Name, types.MergePatchType, data, metav1.PatchOptions{}, subresources...)
+	if err != nil {
+		return nil, fmt.Errorf("updating content %s: %w", c.Name, err)
+	}
+	written, err := r.parse(u)
+	if err == nil {
+		r.contents.Mutation(written)
+	}
+	return written, err
+}
+
+// confirm returns a conflict unless the content is the current version. Call it before a call that no write precedes.
+func (r *reconciler) confirm(ctx context.Context, c *content) error {
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+	defer cancel()
+	live, err := r.cfg.Dynamic.Resource(r.resource("contents")).Get(ctx, c.Name, metav1.GetOptions{})
+	switch {
+	case err != nil && !apierrors.IsNotFound(err):
+		return fmt.Errorf("reading content %s: %w", c.Name, err)
+	case err != nil || live.GetResourceVersion() != c.ResourceVersion:
+		return apierrors.NewConflict(r.resource("contents").GroupResource(), c.Name, errors.New("the cache is stale"))
+	}
+	return nil
+}
+
+// recordSnapshot writes what the driver has reported. The handle and the time never change.
+func (r *reconciler) recordSnapshot(ctx context.Context, c *content, s snapshot) (*content, error) {
+	s.id, s.created = cmp.Or(c.id, s.id), cmp.Or(c.created, s.created, time.Now())
+	status := r.kind.status(c, s)
+	status["readyToUse"], status["error"] = s.ready, nil
+	return r.patch(ctx, c, nil, status)
+}
+
+// recordFailure writes a failure to the status, from which snapshot-controller copies it to the owner.
+func (r *reconciler) recordFailure(ctx context.Context, c *content, reason, message string) error {
+	if message = text.Truncate(message, maxMessage); message == c.failure {
+		return nil
+	}
+	if _, err := r.patch(ctx, c, nil, fields{"readyToUse": false, "error": fields{"time": metav1.Now(), "message": message}}); err != nil {
+		return err
+	}
+	r.warn(c, reason, message)
+	return nil
+}
+
+// fail reports an attempt to create or check a snapshot, and returns the result of the reconcile.
+func (r *reconciler) fail(ctx context.Context, c *content, cause error) error {
+	if ctx.Err() != nil || errors.Is(cause, kube.ErrNotLeader) {
+		return cause
+	}
+	reason, message := r.creationFailed, "Failed to create the snapshot: "+cause.Error()
+	if c.id != "" {
+		message = "Failed to check the snapshot: " + cause.Error()
+	}
+	if c.id != "" || c.failure != "" {
+		reason = r.checkFailed
+	}
+	if err := r.recordFailure(ctx, c, reason, message); err != nil {
+		r.warn(c, reason, message)
+		return fmt.Errorf("%w; %v", cause, err) //nolint:errorlint // a conflict must not end the backoff
+	}
+	return cause
+}
+
+func (r *reconciler) warn(c *content, reason, message string) {
+	ref := &v1.ObjectReference{APIVersion: r.api.String(), Kind: r.owner + "Content", Name: c.Name, UID: c.UID}
+	r.cfg.Recorder.Event(ref, v1.EventTypeWarning, reason, text.Truncate(message, maxMessage))
+}
