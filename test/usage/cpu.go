@@ -16,8 +16,8 @@ type CPU map[string]float64
 // ticks of the clock that /proc counts in, per second.
 const ticks = 100
 
-// ReadCPU measures this process and all that run from the same program directory. It skips unreadable
-// ones.
+// ReadCPU measures this process and all that run from its program directory or, as Kubernetes does, from
+// one below. It skips unreadable ones.
 func ReadCPU() CPU {
 	used := CPU{}
 	self, err := os.Executable()
@@ -27,7 +27,7 @@ func ReadCPU() CPU {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range stats {
 		dir := filepath.Dir(path)
-		if exe, err := os.Readlink(filepath.Join(dir, "exe")); err != nil || filepath.Dir(exe) != filepath.Dir(self) {
+		if exe, err := os.Readlink(filepath.Join(dir, "exe")); err != nil || !strings.HasPrefix(exe, filepath.Dir(self)+"/") {
 			continue
 		}
 		line, err := os.ReadFile(filepath.Join(dir, "cmdline"))
