@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,7 +53,7 @@ func ReadSecret(ctx context.Context, client kubernetes.Interface, timeout time.D
 // namespace. A deletion is then tried without the secret: a driver that needs one refuses.
 func SecretGone(err error) bool { return errors.Is(err, ErrNoSecret) || apierrors.IsForbidden(err) }
 
-// Template is the name or the namespace of a secret in a class, and the values of the tokens that it may use.
+// Template is the name or the namespace of a secret in a class, and the values of the tokens that it may use, at least one.
 type Template struct {
 	Text   string
 	Tokens map[string]string
@@ -100,7 +102,7 @@ func (t Template) expand(part string, check func(string) []string) (string, *Tem
 	case len(err.Unknown) > 0:
 		err.Problem = "has tokens that cannot be resolved: " + strings.Join(err.Unknown, ", ")
 	case strings.Contains(token.ReplaceAllString(t.Text, ""), "$"):
-		err.Problem = "has a $ that begins no token: write tokens as ${...}"
+		err.Problem = "has a $ that begins no token: write tokens as ${" + slices.Min(slices.Collect(maps.Keys(t.Tokens))) + "}"
 	case len(problems) > 0:
 		err.Problem = fmt.Sprintf("resolves to %q, which is invalid: %s; correct it", value, problems[0])
 	default:

@@ -28,7 +28,7 @@ func TestSidecarThatKeepsItsLeaseIsReported(t *testing.T) {
 			Spec:       coordinationv1.LeaseSpec{HolderIdentity: new("old-pod"), LeaseDurationSeconds: new(int32(86400))},
 		})
 		p, recorder := newProcess(NewOptions()), record.NewFakeRecorder(10)
-		p.namespace, p.enabled = "csi", NewOptions().controllerNames()
+		p.namespace, p.enabled = "csi", defaultControllers
 		if err := p.prepareElection(&kube.Clients{Lease: api}, leaseNames(driver, p.enabled)); err != nil {
 			t.Fatal(err)
 		}
@@ -74,8 +74,8 @@ func TestAdviceForBlockedLeases(t *testing.T) {
 		enabled, held []string
 		sidecar, flag string
 	}{
-		{NewOptions().controllerNames(), []string{health}, "external-health-monitor-controller", "--controllers=provisioner,attacher"},
-		{NewOptions().controllerNames(), []string{provisioner, health}, "external-provisioner", "--controllers=attacher"},
+		{defaultControllers, []string{health}, "external-health-monitor-controller", "--controllers=provisioner,attacher"},
+		{defaultControllers, []string{provisioner, health}, "external-provisioner", "--controllers=attacher"},
 		{[]string{controllerAttacher}, []string{attacher}, "external-attacher", ""},
 	} {
 		var blockers []leader.Blocker
@@ -88,3 +88,5 @@ func TestAdviceForBlockedLeases(t *testing.T) {
 		}
 	}
 }
+
+var defaultControllers, _ = NewOptions().enabled()

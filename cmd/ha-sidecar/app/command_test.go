@@ -59,7 +59,7 @@ func TestInvalidCommandLines(t *testing.T) {
 		{[]string{"--csi-max-receive-bytes=0"}, []string{"--csi-max-receive-bytes=0", "positive"}},
 		{[]string{"--kube-api-qps=-1"}, []string{"--kube-api-qps=-1", "negative"}},
 		{[]string{"--kube-api-burst=-1"}, []string{"--kube-api-burst=-1", "negative"}},
-		{[]string{"--controllers=resizer"}, []string{"--controllers", `"resizer"`, "provisioner, attacher, health, failover"}},
+		{[]string{"--controllers=nosuch"}, []string{"--controllers", `"nosuch"`, "provisioner, attacher, health, resizer, snapshotter, failover"}},
 		{[]string{"--controllers=-health,-failover,-provisioner,-attacher,*"}, []string{"--controllers", "runs nothing"}},
 		{[]string{"--controllers=failover"}, []string{"--controllers", "failover needs health"}},
 		{[]string{"--controllers=*,nodecontroller"}, []string{"--controllers", "nodecontroller runs alone"}},

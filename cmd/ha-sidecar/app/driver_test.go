@@ -46,12 +46,11 @@ func TestGuardedDriver(t *testing.T) {
 	for _, method := range []string{"ControllerPublishVolume", "ControllerUnpublishVolume", "CreateVolume", "DeleteVolume"} {
 		driver.Handle(method, done)
 	}
-	client := connected(t, driver)
 	for _, c := range []struct {
 		leads leads
 		want  int
 	}{{false, 0}, {true, 1}} {
-		g := deps{driver: client, leader: c.leads, opts: NewOptions(), builtFor: featuresOf(client, NewOptions())}.guarded()
+		g := connectedProcess(t, driver, c.leads).driver
 		_, publish := g.ControllerPublish(t.Context(), &csi.ControllerPublishVolumeRequest{VolumeId: "v", NodeId: "n", VolumeCapability: &csi.VolumeCapability{}})
 		_, unpublish := g.ControllerUnpublish(t.Context(), &csi.ControllerUnpublishVolumeRequest{VolumeId: "v", NodeId: "n"})
 		_, create := g.CreateVolume(t.Context(), &csi.CreateVolumeRequest{Name: "v", VolumeCapabilities: []*csi.VolumeCapability{{}}})
@@ -96,8 +95,7 @@ func TestDriverRestartsWithOtherFeatures(t *testing.T) {
 	if err := <-ended; !errors.Is(err, errFeaturesChanged) {
 		t.Errorf("watchFeatures() = %v", err)
 	}
-	g := deps{driver: client, leader: leads(true), opts: opts, builtFor: builtFor}.guarded()
-	if _, err := g.DeleteVolume(t.Context(), &csi.DeleteVolumeRequest{VolumeId: "v"}); !errors.Is(err, errFeaturesChanged) || len(driver.Requests("DeleteVolume")) != 0 {
+	if _, err := client.DeleteVolume(t.Context(), &csi.DeleteVolumeRequest{VolumeId: "v"}); !errors.Is(err, errFeaturesChanged) || len(driver.Requests("DeleteVolume")) != 0 {
 		t.Errorf("DeleteVolume: %v, %d calls", err, len(driver.Requests("DeleteVolume")))
 	}
 	stop()

@@ -31,7 +31,15 @@ func TestMain(m *testing.M) {
 // connected returns a client that is closed when the test ends.
 func connected(t *testing.T, driver *csiclienttest.Driver) *csiclient.Client {
 	t.Helper()
-	client, err := csiclient.New(csiclient.Config{Address: driver.Path})
+	return connectedProcess(t, driver, true).driver
+}
+
+// connectedProcess has the client that Run creates, with its gate.
+func connectedProcess(t *testing.T, driver *csiclienttest.Driver, leader leads) *process {
+	t.Helper()
+	p := newProcess(NewOptions())
+	p.opts.CSIAddress = driver.Path
+	client, err := p.newDriverClient()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +47,8 @@ func connected(t *testing.T, driver *csiclienttest.Driver) *csiclient.Client {
 	if err := client.Connect(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return client
+	p.driver, p.gate = client, gate{driver: client, leader: leader, opts: p.opts, builtFor: featuresOf(client, p.opts)}
+	return p
 }
 
 // leads is an elector with a fixed result.

@@ -96,7 +96,7 @@ func (p *process) findNode(ctx context.Context) (*node, error) {
 	if p.node == "" {
 		return nil, nil
 	}
-	if !slices.Contains(p.enabled, controllerProvisioner) {
+	if slices.Equal(p.enabled, []string{controllerSnapshotter}) {
 		return &node{name: p.node}, nil
 	}
 	if !hasTopology(p.driver.Capabilities(), p.opts) {

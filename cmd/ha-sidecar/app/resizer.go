@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -20,6 +21,9 @@ type ResizerOptions struct {
 	RetryIntervalStart time.Duration
 	RetryIntervalMax   time.Duration
 
+	// ResizeTimeout and ModifyTimeout are external-resizer's two timeouts, of which the longer one counts.
+	ResizeTimeout, ModifyTimeout time.Duration
+
 	HandleInUse         bool
 	ExtraModifyMetadata bool
 }
@@ -29,15 +33,19 @@ func (o *Options) addResizerFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&r.HandleInUse, "handle-volume-inuse-error", r.HandleInUse, "delay an offline expansion until the volume is detached")
 	fs.BoolVar(&r.ExtraModifyMetadata, "extra-modify-metadata", r.ExtraModifyMetadata, "add the claim's and PersistentVolume's names to a modification")
 	addOverrideFlags(fs, controllerResizer, &r.WorkerThreads, &r.Timeout, &r.RetryIntervalStart, &r.RetryIntervalMax)
+	fs.DurationVar(&r.ResizeTimeout, "resize-timeout", r.ResizeTimeout, "default of --resizer-timeout, unless --modify-timeout is longer")
+	fs.DurationVar(&r.ModifyTimeout, "modify-timeout", r.ModifyTimeout, "default of --resizer-timeout, unless --resize-timeout is longer")
 	fs.IntVar(&r.WorkerThreads, "workers", r.WorkerThreads, "alias of --resizer-worker-threads")
 }
 
 func (r *ResizerOptions) calls() callOptions {
-	return callOptions{r.Timeout, r.WorkerThreads, r.RetryIntervalStart, r.RetryIntervalMax}
+	return callOptions{cmp.Or(r.Timeout, max(r.ResizeTimeout, r.ModifyTimeout)), r.WorkerThreads, r.RetryIntervalStart, r.RetryIntervalMax}
 }
 
 func (o *Options) validateResizer(errs *flagErrors) {
 	o.validateOverrides(errs, controllerResizer, o.Resizer.calls())
+	notNegative(errs, "resize-timeout", o.Resizer.ResizeTimeout)
+	notNegative(errs, "modify-timeout", o.Resizer.ModifyTimeout)
 }
 
 func (o *Options) resizerCalls() callOptions { return o.Resizer.calls().inherit(o.calls()) }

@@ -48,10 +48,12 @@ func (o *Options) addUpstreamFlags(fs *pflag.FlagSet) {
 	fs.Int("max-grpc-log-length", -1, "longest logged call to the driver")
 	fs.Bool("enable-node-watcher", false, "events of failed nodes of external-health-monitor-controller")
 	fs.Duration("resync-period", 0, "resync of the informers of external-resizer and external-snapshotter")
-	fs.Bool("enable-volume-group-snapshots", true, "group snapshots of external-snapshotter 7 and 8.1")
+	fs.BoolFunc("enable-volume-group-snapshots", "group snapshots of external-snapshotter up to 8.1", func(value string) error {
+		return mapFlag{pairs: &o.Upstream.FeatureGates, separators: "="}.Set(gateGroupSnapshot + "=" + value)
+	})
 	deprecated := map[string]string{
 		"resync-period":                 "it has no effect: unfinished work is retried by itself",
-		"enable-volume-group-snapshots": "group snapshots are on if their CRDs are installed",
+		"enable-volume-group-snapshots": "it is an alias of the feature gate " + gateGroupSnapshot,
 		"master":                        "set the server in the file of --kubeconfig",
 		"metrics-address":               "it is an alias of --http-endpoint",
 		"feature-gates":                 "only Topology=false, VolumeAttributesClass=false and CSIVolumeGroupSnapshot=false have an effect; the other features are always on",

@@ -110,6 +110,11 @@ func TestUpstreamFlagsRefused(t *testing.T) {
 		"--feature-gates=ReleaseLeaderElectionOnExit=maybe":   "must be true or false",
 		"--feature-gates=HonorPVReclaimPolicy=false":          "remove it",
 		"--feature-gates=Topology":                            "write key=value",
+		"--snapshot-name-uuid-length=0":                       "use 8 to 32",
+		"--groupsnapshot-name-uuid-length=33":                 "use 8 to 32",
+		"--snapshot-name-prefix=":                             "use 1 to 91 characters",
+		"--modify-timeout=-1s":                                "--modify-timeout=-1s: must not be negative",
+		"--enable-volume-group-snapshots=maybe":               "must be true or false",
 		"--resync=10ms":                                       "--resync=10ms: at least 1s",
 		"--resync=-1s":                                        "--resync=-1s: at least 1s",
 	} {
@@ -130,6 +135,32 @@ func TestFeaturesCanBeSwitchedOff(t *testing.T) {
 		o, _, err := parseAll(t, strings.Fields(args)...)
 		if got := [2]bool{o.Upstream.gate("Topology"), o.Upstream.gate("VolumeAttributesClass")}; err != nil || got != want {
 			t.Errorf("%q: %v, %v; want %v", args, got, err, want)
+		}
+	}
+}
+
+func TestFlagsOfExternalResizerAndSnapshotter(t *testing.T) {
+	for args, want := range map[string]struct {
+		resize, snapshot time.Duration
+		workers          int
+		groups           bool
+	}{
+		"":                                  {15 * time.Second, time.Minute, 10, true},
+		"--timeout=150s --resync-period=1h": {150 * time.Second, 150 * time.Second, 10, true},
+		"--resize-timeout=2m --modify-timeout=1m --workers=100":                                                 {2 * time.Minute, time.Minute, 100, true},
+		"--resize-timeout=2m --resizer-timeout=5s --snapshotter-timeout=7s":                                     {5 * time.Second, 7 * time.Second, 10, true},
+		"--feature-gates=RecoverVolumeExpansionFailure=true,AnnotateFsResize=true,CSIVolumeGroupSnapshot=false": {15 * time.Second, time.Minute, 10, false},
+		"--enable-volume-group-snapshots=false -handle-volume-inuse-error=false --extra-modify-metadata":        {15 * time.Second, time.Minute, 10, false},
+		"--enable-volume-group-snapshots --snapshot-name-prefix=snap --snapshot-name-uuid-length=8":             {15 * time.Second, time.Minute, 10, true},
+	} {
+		o, _, err := parseAll(t, strings.Fields(args)...)
+		if err != nil {
+			t.Fatalf("%s: %v", args, err)
+		}
+		got := want
+		got.resize, got.snapshot, got.workers, got.groups = o.resizerCalls().Timeout, o.snapshotterCalls().Timeout, o.resizerCalls().WorkerThreads, o.Upstream.gate(gateGroupSnapshot)
+		if got != want {
+			t.Errorf("%s: %+v, want %+v", args, got, want)
 		}
 	}
 }
