@@ -49,6 +49,8 @@ var waitsFor = map[Kind][]Kind{
 type Call struct {
 	Kind    Kind
 	Volumes []volume.Handle
+	// Node tells apart the publishes and unpublishes of one volume, each of which has its own limit.
+	Node string
 	// Wake is called once when a refused call should try again. For AwaitUnpublish it is called after each
 	// unpublish. It must not block.
 	Wake func()
@@ -79,10 +81,20 @@ type Table struct {
 
 // entry exists while a volume has calls in flight.
 type entry struct {
-	running []*Call
+	running []*running
+	// since is when a call with a limit was first refused.
+	since map[limited]time.Time
+}
+
+// running is a call in flight, and the calls that wait for its end.
+type running struct {
+	Call
 	waiters []func()
-	// since is when a kind of call with a limit was first refused.
-	since map[Kind]time.Time
+}
+
+type limited struct {
+	kind Kind
+	node string
 }
 
 // New returns a Table in which the kinds in limits wait at most that long.
@@ -102,10 +114,11 @@ func (t *Table) Begin(call Call) (end func(), busy *Busy) {
 			return nil, busy
 		}
 	}
+	begun := &running{Call: call}
 	for _, h := range call.Volumes {
 		e := t.volumes[h]
 		if e == nil {
-			e = &entry{since: map[Kind]time.Time{}}
+			e = &entry{since: map[limited]time.Time{}}
 			t.volumes[h] = e
 		}
 		for _, other := range e.running {
@@ -113,11 +126,11 @@ func (t *Table) Begin(call Call) (end func(), busy *Busy) {
 				other.Interrupt()
 			}
 		}
-		delete(e.since, call.Kind)
-		e.running = append(e.running, &call)
+		delete(e.since, limited{call.Kind, call.Node})
+		e.running = append(e.running, begun)
 	}
 	return sync.OnceFunc(func() {
-		for _, wake := range t.remove(&call) {
+		for _, wake := range t.remove(begun) {
 			wake()
 		}
 	}), nil
@@ -129,34 +142,35 @@ func (t *Table) refuse(call Call, h volume.Handle) *Busy {
 	if e == nil {
 		return nil
 	}
-	at := slices.IndexFunc(e.running, func(other *Call) bool { return slices.Contains(waitsFor[call.Kind], other.Kind) })
+	at := slices.IndexFunc(e.running, func(other *running) bool { return slices.Contains(waitsFor[call.Kind], other.Kind) })
 	if at < 0 {
 		return nil
 	}
 	busy := &Busy{Volume: h, With: e.running[at].Kind}
-	if limit, limited := t.limits[call.Kind]; limited {
-		if e.since[call.Kind].IsZero() {
-			e.since[call.Kind] = time.Now()
+	if limit, ok := t.limits[call.Kind]; ok {
+		key := limited{call.Kind, call.Node}
+		if e.since[key].IsZero() {
+			e.since[key] = time.Now()
 		}
-		if busy.Left = limit - time.Since(e.since[call.Kind]); busy.Left <= 0 {
+		if busy.Left = limit - time.Since(e.since[key]); busy.Left <= 0 {
 			return nil
 		}
 	}
-	e.waiters = append(e.waiters, call.Wake)
+	e.running[at].waiters = append(e.running[at].waiters, call.Wake)
 	return busy
 }
 
 // remove forgets a call, and returns the functions to wake.
-func (t *Table) remove(call *Call) (wake []func()) {
+func (t *Table) remove(call *running) []func() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	wake := call.waiters
 	for _, h := range call.Volumes {
 		e := t.volumes[h]
 		if e == nil {
 			continue // the call names the volume twice
 		}
-		e.running = slices.DeleteFunc(e.running, func(other *Call) bool { return other == call })
-		wake, e.waiters = append(wake, e.waiters...), nil
+		e.running = slices.DeleteFunc(e.running, func(other *running) bool { return other == call })
 		for _, other := range e.running {
 			if other.Kind == AwaitUnpublish && (call.Kind == Unpublish || call.Kind == Fence) {
 				wake = append(wake, other.Wake)

@@ -11,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
@@ -36,6 +37,8 @@ type Controller struct {
 
 	orphans        orphanTracker
 	manualDetaches manualDetaches
+	// leftFailedNode has the handles of the volumes that are expected on another node.
+	leftFailedNode *utilcache.Expiring
 	listFailure    events.Dedup[struct{}, struct{}]
 	// suspects are VolumeAttachments that another attacher may have written.
 	suspects chan *storagev1.VolumeAttachment
@@ -64,6 +67,7 @@ func New(cfg Config) (*Controller, error) {
 		pvs:             core.PersistentVolumes().Lister(),
 		nodes:           core.Nodes().Lister(),
 		csiNodes:        storage.CSINodes().Lister(),
+		leftFailedNode:  utilcache.NewExpiringWithClock(cfg.Clock),
 		suspects:        make(chan *storagev1.VolumeAttachment, 1),
 		rebuilt:         make(chan struct{}),
 		stopped:         make(chan struct{}),

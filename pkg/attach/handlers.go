@@ -75,6 +75,11 @@ func (c *Controller) onAttachmentGone(va *storagev1.VolumeAttachment) {
 	if va.Spec.Attacher != c.cfg.DriverName {
 		return
 	}
+	if volume.Fenced(va) {
+		if res, err := c.resolve(va); err == nil {
+			c.expectMove(res.key.Handle) // before the ledger forgets the fence record
+		}
+	}
 	key, resolved := c.ledger.forget(va.UID)
 	c.queues.forget(item{uid: va.UID})
 	c.manualDetaches.forget(va.UID)
@@ -108,7 +113,8 @@ func (c *Controller) onPVChange(before, pv *v1.PersistentVolume) {
 	}
 }
 
-// onNodeChange queues the keys that were waiting for the Node's hold or for an unmount.
+// onNodeChange queues the keys that were waiting for the Node's hold, for an unmount, or for a call that a failover
+// does not wait for.
 func (c *Controller) onNodeChange(before, after *v1.Node) {
 	if before == nil {
 		return
@@ -119,7 +125,8 @@ func (c *Controller) onNodeChange(before, after *v1.Node) {
 	} else {
 		key := volume.HoldKey(c.cfg.DriverName)
 		oldHold, wasHeld := before.Annotations[key]
-		if hold, held := after.Annotations[key]; held != wasHeld || hold != oldHold {
+		failed := c.cfg.Order != nil && kube.NodeReady(before) && !kube.NodeReady(after)
+		if hold, held := after.Annotations[key]; held != wasHeld || hold != oldHold || failed {
 			c.enqueueNode(before.Name)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// moveGrace is how long after a fenced VolumeAttachment has gone the volume is expected on another node.
+// moveGrace is how long a volume that has left a failed node is expected on another.
 const moveGrace = 2 * time.Minute
 
 // Use is what other controllers must know before they expand, modify or copy a volume.
@@ -20,7 +20,7 @@ type Use struct {
 	Published bool
 	// Fencing: a fence is recorded, and the driver has not acknowledged it.
 	Fencing bool
-	// Moving: a fence is recorded, and the volume is not attached again yet.
+	// Moving: a fence is recorded or the volume has left a failed node, and it is not attached again yet.
 	Moving bool
 }
 
@@ -34,34 +34,37 @@ func (c *Controller) Use(h volume.Handle) (use Use) {
 	l := c.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	_, left := c.leftFailedNode.Get(h)
 	v, ok := l.volumes[h]
 	if !ok {
-		return use
+		return Use{Moving: left}
 	}
-	fenced, attached := false, false
+	attached := false
 	for _, e := range v.keys {
 		state := e.state()
 		for _, r := range e.refs {
+			left = left || volume.Fenced(r.va)
 			use.Fencing = use.Fencing || !r.gone && volume.Fenced(r.va) && state.MayHold()
 		}
 		use.Published = use.Published || state.MayHold()
 		attached = attached || state == Attached
-		fenced = fenced || state == Fenced && (e.unreferencedAt.IsZero() || l.now().Sub(e.unreferencedAt) < moveGrace)
 	}
-	use.Moving = use.Fencing || fenced && !attached
+	use.Moving = use.Fencing || left && !attached
 	return use
 }
 
 // beginInOrder orders the call of a step with those of other controllers. A refused item is queued again when the
 // other call ends.
 func (c *Controller) beginInOrder(ctx context.Context, q *queue, it item, s step) (end func(), busy *order.Busy) {
-	call := order.Call{Volumes: []volume.Handle{s.key.Handle}, Wake: func() { q.Add(it) }}
+	call := order.Call{Volumes: []volume.Handle{s.key.Handle}, Node: s.key.Node, Wake: func() { q.Add(it) }}
 	switch {
 	case c.cfg.Order == nil:
 	case s.Kind == Unpublish && (s.fenced || c.failsOver(s.key.Node)):
 		call.Kind = order.Fence
+		c.expectMove(s.key.Handle)
 	case s.Kind == Unpublish:
 		call.Kind = order.Unpublish
+		c.leftFailedNode.Delete(s.key.Handle)
 	case s.Kind == Publish || s.Kind == Republish:
 		if use := c.Use(s.key.Handle); !use.Published && !use.Moving {
 			call.Kind = order.Publish
@@ -75,6 +78,9 @@ func (c *Controller) beginInOrder(ctx context.Context, q *queue, it item, s step
 	}
 	return end, busy
 }
+
+// expectMove lets the next publish of a volume go before any change of it.
+func (c *Controller) expectMove(h volume.Handle) { c.leftFailedNode.Set(h, nil, moveGrace) }
 
 // failsOver reports whether volumes leave a node because of a failure.
 func (c *Controller) failsOver(name string) bool {

@@ -26,13 +26,13 @@ func nextSize(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, ended, n
 		return request, false
 	}
 	// A kubelet without recovery finishes an expansion, but leaves its status behind.
-	unfinished := allocated.Cmp(capacity) > 0
+	unfinished, lowered := allocated.Cmp(capacity) > 0, allocated.Cmp(request) > 0
 	switch step := resizeStatus(claim); {
 	case step == v1.PersistentVolumeClaimControllerResizeInProgress && unfinished && !ended:
 		return allocated, true
 	case (step == v1.PersistentVolumeClaimNodeResizePending || step == v1.PersistentVolumeClaimNodeResizeInProgress) && unfinished:
 		return allocated, pvSize.Cmp(allocated) < 0
-	case step == v1.PersistentVolumeClaimNodeResizeInfeasible && unfinished && !nodeOnly:
+	case !nodeOnly && unfinished && (step == v1.PersistentVolumeClaimNodeResizeInfeasible || lowered && pvSize.Cmp(allocated) >= 0):
 		return allocated, true // the volume has grown, and cannot shrink
 	case step == "" && pvSize.Cmp(request) >= 0 && findCondition(claim, v1.PersistentVolumeClaimFileSystemResizePending) != nil:
 		return request, false // the API server of Kubernetes 1.31 drops the step

@@ -53,6 +53,11 @@ type expansion struct {
 	reply *csi.ControllerExpandVolumeResponse
 }
 
+// idle reports whether no call can be running. The claim may be stale, so the result is kept only after a write.
+func (x *expansion) idle(claim *v1.PersistentVolumeClaim) bool {
+	return x.ended || resizeStatus(claim) != v1.PersistentVolumeClaimControllerResizeInProgress
+}
+
 // RunExpansion expands volumes until stop is closed or ctx ends. Only ctx cancels the calls in flight. With nodeOnly
 // the driver is not called, and the kubelet does all the work. Only the leader may run it, once at a time.
 func (c *Controller) RunExpansion(ctx context.Context, stop <-chan struct{}, nodeOnly bool) error {
@@ -78,16 +83,15 @@ func (e *expander) reconcile(ctx context.Context, key string) error {
 		return err
 	}
 	x := e.records.Of(key, b.claim.UID)
-	x.ended = x.ended || resizeStatus(b.claim) != v1.PersistentVolumeClaimControllerResizeInProgress
-	size, due := nextSize(b.claim, b.pv, x.ended, e.nodeOnly)
+	size, due := nextSize(b.claim, b.pv, x.idle(b.claim), e.nodeOnly)
 	if !due {
 		e.records.Forget(key)
 		return nil
 	}
-	if b.claim.DeletionTimestamp != nil && x.ended {
+	if b.claim.DeletionTimestamp != nil && x.idle(b.claim) {
 		return e.reportWait(ctx, b, v1.EventTypeWarning, ReasonResizeFailed, "The volume is not expanded, because the claim is being deleted.")
 	}
-	end, err := e.awaitTurn(ctx, b, x)
+	end, err := e.awaitTurn(ctx, b, e.needsOffline(b, x, size))
 	if err != nil {
 		return err
 	}
@@ -109,6 +113,7 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 	if err != nil {
 		return e.fail(ctx, b, size, err)
 	}
+	idle := x.idle(b.claim)
 	if err := e.recordIntent(ctx, b, func(claim *v1.PersistentVolumeClaim) {
 		if !claim.Status.AllocatedResources.Storage().Equal(size) {
 			removeConditions(claim, resizeConditions...)
@@ -120,16 +125,21 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 	}); err != nil {
 		return err
 	}
-	if x.reply.GetCapacityBytes() < size.Value() {
+	if x.ended = idle; x.reply.GetCapacityBytes() < size.Value() {
 		if err := e.call(ctx, b, x, req); err != nil {
+			if e.needsOffline(b, x, size) && e.inUse(b) {
+				e.loop.Wake(b.key) // to wait for the unpublish instead of a retry
+			}
 			return e.fail(ctx, b, size, err)
 		}
 	}
 	grown := x.reply.GetCapacityBytes()
-	if err := e.commit(ctx, b, *resource.NewQuantity(grown, resource.BinarySI), x.reply.GetNodeExpansionRequired()); err != nil {
-		return err
+	if grown > b.claim.Status.Capacity.Storage().Value() {
+		if err := e.commit(ctx, b, *resource.NewQuantity(grown, resource.BinarySI), x.reply.GetNodeExpansionRequired()); err != nil {
+			return e.reportUnrecorded(ctx, b, ReasonResizeFailed, err)
+		}
 	}
-	e.records.Forget(b.key)
+	*x = expansion{ended: true}
 	if grown < size.Value() {
 		return e.fail(ctx, b, size, fmt.Errorf("the driver reported success, but a size of only %d bytes", grown))
 	}
@@ -167,7 +177,7 @@ func (e *expander) call(ctx context.Context, b *binding, x *expansion, req *csi.
 	x.reply = &csi.ControllerExpandVolumeResponse{CapacityBytes: reply.GetCapacityBytes(), NodeExpansionRequired: reply.GetNodeExpansionRequired()}
 	if x.reply.CapacityBytes <= 0 {
 		klog.FromContext(ctx).Info("The driver reported no capacity after an expansion; assuming the requested size", "bytes", size)
-		x.reply.CapacityBytes = size
+		x.reply.CapacityBytes = max(size, b.pv.Spec.Capacity.Storage().Value())
 	}
 	return nil
 }
@@ -175,9 +185,6 @@ func (e *expander) call(ctx context.Context, b *binding, x *expansion, req *csi.
 // commit records a new size on the PersistentVolume. Then it finishes the claim's expansion, or hands it to the kubelet.
 func (e *expander) commit(ctx context.Context, b *binding, size resource.Quantity, onNode bool) error {
 	before := *b.claim.Status.Capacity.Storage()
-	if size.Cmp(before) < 0 {
-		size = before
-	}
 	if err := e.writeVolume(ctx, b, maxConflicts, func(pv *v1.PersistentVolume) {
 		setStorage(&pv.Spec.Capacity, size)
 		if onNode && !metav1.HasAnnotation(pv.ObjectMeta, annotationPreResize) {
@@ -190,16 +197,18 @@ func (e *expander) commit(ctx context.Context, b *binding, size resource.Quantit
 	// The annotation also stands for the reply that an earlier leader got.
 	onNode = metav1.HasAnnotation(b.pv.ObjectMeta, annotationPreResize)
 	if err := e.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
-		if onNode {
+		switch {
+		case claim.Status.Capacity.Storage().Cmp(size) >= 0: // the kubelet of Kubernetes 1.31 does not wait for its turn
+		case onNode:
 			removeConditions(claim, v1.PersistentVolumeClaimControllerResizeError)
 			setCondition(claim, v1.PersistentVolumeClaimFileSystemResizePending, "", "The volume has grown. The kubelet expands the filesystem once a pod uses the claim.")
 			setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimNodeResizePending)
-			return
+		default:
+			removeConditions(claim, resizeConditions...)
+			setStorage(&claim.Status.Capacity, size)
+			delete(claim.Status.AllocatedResourceStatuses, v1.ResourceStorage)
+			claim.Annotations[annotationNoNodeExpansion] = "true"
 		}
-		removeConditions(claim, resizeConditions...)
-		setStorage(&claim.Status.Capacity, size)
-		delete(claim.Status.AllocatedResourceStatuses, v1.ResourceStorage)
-		claim.Annotations[annotationNoNodeExpansion] = "true"
 	}); err != nil {
 		return err
 	}
@@ -223,16 +232,16 @@ func (e *expander) fail(ctx context.Context, b *binding, size resource.Quantity,
 		message += fmt.Sprintf(". The request can be lowered to any size above %s.", b.claim.Status.Capacity.Storage())
 	}
 	e.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonResizeFailed, message)
-	err := e.recordResult(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+	err := e.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
 		setCondition(claim, v1.PersistentVolumeClaimControllerResizeError, "", message)
 		if infeasible {
 			setStorage(&claim.Status.AllocatedResourceStatuses, v1.PersistentVolumeClaimControllerResizeInfeasible)
 		}
 	})
-	switch {
+	switch next, _ := nextSize(b.claim, b.pv, true, e.nodeOnly); {
 	case err != nil:
-		return fmt.Errorf("%w; %v", cause, err) //nolint:errorlint // a conflict must not end the backoff
-	case infeasible && size.Equal(*b.claim.Spec.Resources.Requests.Storage()):
+		return err
+	case infeasible && next.Equal(size):
 		return e.retryInfeasible(cause)
 	}
 	return cause

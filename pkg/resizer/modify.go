@@ -69,7 +69,6 @@ func (m *modifier) reconcile(ctx context.Context, key string) error {
 		return nil
 	}
 	x := m.records.Of(key, b.claim.UID)
-	x.ended = x.ended || !modifying(b.claim)
 	class := nextClass(b.claim, x.ended)
 	if class == "" {
 		m.records.Forget(key)
@@ -106,9 +105,10 @@ func (m *modifier) cancel(ctx context.Context, b *binding) error {
 
 // modify records the class, calls the driver, and records the result.
 func (m *modifier) modify(ctx context.Context, b *binding, x *modification, class string) error {
+	ended := x.ended || !modifying(b.claim)
 	req, err := m.request(ctx, b, class)
 	switch {
-	case err != nil && x.ended:
+	case err != nil && ended:
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumePending, err)
 	case err != nil:
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInProgress, err)
@@ -118,7 +118,6 @@ func (m *modifier) modify(ctx context.Context, b *binding, x *modification, clas
 	}); err != nil {
 		return err
 	}
-	ended := x.ended
 	x.ended = false
 	call, done := m.startCall(ctx, b, ReasonModify, fmt.Sprintf("Modifying volume %s to VolumeAttributesClass %s.", b.pv.Name, class))
 	defer done()
@@ -131,6 +130,14 @@ func (m *modifier) modify(ctx context.Context, b *binding, x *modification, clas
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInProgress, err)
 	}
 	done()
+	if err := m.commit(ctx, b, class); err != nil {
+		return m.reportUnrecorded(ctx, b, ReasonModifyFailed, err)
+	}
+	return nil
+}
+
+// commit records the class on the PersistentVolume, and only then on the claim.
+func (m *modifier) commit(ctx context.Context, b *binding, class string) error {
 	if err := m.writeVolume(ctx, b, maxConflicts, func(pv *v1.PersistentVolume) { pv.Spec.VolumeAttributesClassName = &class }); err != nil {
 		return err
 	}
@@ -175,18 +182,13 @@ func (m *modifier) fail(ctx context.Context, b *binding, class string, step v1.P
 	}
 	message := fmt.Sprintf("Failed to modify volume %s to VolumeAttributesClass %s: %s", b.pv.Name, class, describe(cause))
 	m.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonModifyFailed, message)
-	// Only a refusal by the driver is sure to be about the current claim.
-	record := m.recordIntent
-	if step == v1.PersistentVolumeClaimModifyVolumeInfeasible {
-		record = m.recordResult
-	}
-	err := record(ctx, b, func(claim *v1.PersistentVolumeClaim) {
+	err := m.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
 		setModifyStatus(claim, class, step)
 		setCondition(claim, v1.PersistentVolumeClaimVolumeModifyVolumeError, status.Code(cause).String(), message)
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w; %v", cause, err) //nolint:errorlint // a conflict must not end the backoff
+		return err
 	case step == v1.PersistentVolumeClaimModifyVolumeInfeasible && class == ptr.Deref(b.claim.Spec.VolumeAttributesClassName, ""):
 		return m.retryInfeasible(cause)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/controlloop"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -24,23 +25,32 @@ func (c *Controller) begin(loop *controlloop.Loop, b *binding, kind order.Kind) 
 	return end, nil
 }
 
+// needsOffline reports whether the volume must be unused for the next call.
+func (e *expander) needsOffline(b *binding, x *expansion, size resource.Quantity) bool {
+	if e.cfg.IgnoreUse || e.nodeOnly || x.reply.GetCapacityBytes() >= size.Value() {
+		return false
+	}
+	// A volume that has the size already is only asked about.
+	return x.offline || e.cfg.Capabilities().OfflineOnly && b.pv.Spec.Capacity.Storage().Cmp(size) < 0
+}
+
 // awaitTurn returns without an error if the volume may be expanded now. Call end afterwards.
-func (e *expander) awaitTurn(ctx context.Context, b *binding, x *expansion) (end func(), err error) {
+func (e *expander) awaitTurn(ctx context.Context, b *binding, offline bool) (end func(), err error) {
 	if e.cfg.Moving(b.handle()) {
 		return nil, e.reportWait(ctx, b, v1.EventTypeNormal, ReasonResizing, movingMessage)
 	}
-	if e.cfg.IgnoreUse || e.nodeOnly || x.reply != nil || !x.offline && !e.cfg.Capabilities().OfflineOnly {
+	if !offline {
 		return e.begin(e.loop, b, order.Change)
 	}
-	// The reservation comes first, so that no unpublish is missed.
+	// The reservation comes first, so that no unpublish and no end of a pod is missed.
 	cancel, _ := e.begin(e.loop, b, order.AwaitUnpublish)
-	if end, err = e.begin(e.loop, b, order.ExpandOffline); err == nil && !e.inUse(b) {
-		cancel()
-		return end, nil
-	}
 	e.reservations.Store(b.key, cancel)
-	if err != nil {
+	if end, err = e.begin(e.loop, b, order.ExpandOffline); err != nil {
 		return nil, err
+	}
+	if !e.inUse(b) {
+		e.takeReservation(b.key)()
+		return end, nil
 	}
 	end()
 	return nil, e.reportWait(ctx, b, v1.EventTypeWarning, ReasonResizeFailed,
@@ -84,7 +94,7 @@ func (e *expander) onPod(before, after *v1.Pod) {
 	}
 }
 
-// takeReservation returns the function that cancels the reservation of the claim's last reconcile.
+// takeReservation returns the function that cancels the claim's reservation, if it has one.
 func (e *expander) takeReservation(key string) (cancel func()) {
 	if cancel, ok := e.reservations.LoadAndDelete(key); ok {
 		return cancel.(func())

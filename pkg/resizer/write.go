@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/grpc/status"
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -27,6 +28,26 @@ func (c *Controller) recordIntent(ctx context.Context, b *binding, change func(*
 // recordResult changes the claim's status, whatever else has changed meanwhile.
 func (c *Controller) recordResult(ctx context.Context, b *binding, change func(*v1.PersistentVolumeClaim)) error {
 	return c.writeClaim(ctx, b, maxConflicts, change)
+}
+
+// recordFailure is recordResult for an error of the driver. Any other cause may stem from a stale claim.
+func (c *Controller) recordFailure(ctx context.Context, b *binding, cause error, change func(*v1.PersistentVolumeClaim)) error {
+	record := c.recordIntent
+	if _, called := status.FromError(cause); called {
+		record = c.recordResult
+	}
+	if err := record(ctx, b, change); err != nil {
+		return fmt.Errorf("%w; %v", cause, err) //nolint:errorlint // a conflict must not end the backoff
+	}
+	return nil
+}
+
+// reportUnrecorded reports that the result of a call could not be written, and returns err.
+func (c *Controller) reportUnrecorded(ctx context.Context, b *binding, reason string, err error) error {
+	if ctx.Err() == nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+		c.cfg.Recorder.Eventf(b.claim, v1.EventTypeWarning, reason, "Failed to record the change of volume %s, retrying: %s", b.pv.Name, describe(err))
+	}
+	return err
 }
 
 func (c *Controller) writeClaim(ctx context.Context, b *binding, retries int, change func(*v1.PersistentVolumeClaim)) error {

@@ -48,6 +48,9 @@ type Request struct {
 	subresource string
 }
 
+// Version is the version of the resource's API group.
+func (r Request) Version() string { return r.gvr.Version }
+
 // Config configures a client to use the connection.
 func (c *Connection) Config() *rest.Config {
 	content := rest.ContentConfig{ContentType: runtime.ContentTypeJSON, AcceptContentTypes: runtime.ContentTypeJSON}

@@ -116,7 +116,11 @@ func (s *Server) update(action clienttesting.Action, name string, change func(ol
 		return nil, err
 	}
 	if action.GetSubresource() == "status" {
-		obj = withStatus(old, obj)
+		annotations := obj.GetAnnotations()
+		// The status of a claim may be written together with its annotations.
+		if obj = withStatus(old, obj); action.GetResource().Resource == "persistentvolumeclaims" {
+			obj.SetAnnotations(annotations)
+		}
 	} else {
 		obj = withStatus(obj, old)
 	}
