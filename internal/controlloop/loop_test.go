@@ -3,6 +3,7 @@ package controlloop
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -50,18 +51,18 @@ func TestWhenAKeyIsReconciledAgain(t *testing.T) {
 		// After these steps the reconcile succeeds.
 		steps []func(*Loop) error
 		// minutes are the delays before the reconciles that follow, each within a fifth.
-		minutes []time.Duration
+		minutes []int
 	}{
 		"success":                  {},
-		"failures":                 {[]func(*Loop) error{failure, failure, failure, failure}, []time.Duration{1, 2, 4, 4}},
-		"a panic":                  {[]func(*Loop) error{func(*Loop) error { panic("bad input") }}, []time.Duration{1}},
-		"a wait":                   {[]func(*Loop) error{wait}, []time.Duration{60}},
-		"added during a failure":   {[]func(*Loop) error{added(errFailed)}, []time.Duration{1}},
-		"added during a wait":      {[]func(*Loop) error{added(After(time.Hour, errFailed))}, []time.Duration{60}},
-		"woken during a failure":   {[]func(*Loop) error{failure, woken(errFailed), failure}, []time.Duration{1, 0, 1}},
-		"woken during a wait":      {[]func(*Loop) error{woken(After(time.Hour, nil))}, []time.Duration{0}},
-		"conflicts":                {[]func(*Loop) error{result(conflict), result(conflict)}, []time.Duration{1, 1}},
-		"a conflict and its event": {[]func(*Loop) error{added(conflict), wait}, []time.Duration{0, 60}},
+		"failures":                 {[]func(*Loop) error{failure, failure, failure, failure}, []int{1, 2, 4, 4}},
+		"a panic":                  {[]func(*Loop) error{func(*Loop) error { panic("bad input") }}, []int{1}},
+		"a wait":                   {[]func(*Loop) error{wait}, []int{60}},
+		"added during a failure":   {[]func(*Loop) error{added(errFailed)}, []int{1}},
+		"added during a wait":      {[]func(*Loop) error{added(After(time.Hour, errFailed))}, []int{60}},
+		"woken during a failure":   {[]func(*Loop) error{failure, woken(errFailed), failure}, []int{1, 0, 1}},
+		"woken during a wait":      {[]func(*Loop) error{woken(After(time.Hour, nil))}, []int{0}},
+		"conflicts":                {[]func(*Loop) error{result(conflict), result(conflict)}, []int{1, 1}},
+		"a conflict and its event": {[]func(*Loop) error{added(conflict), wait}, []int{0, 60}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -80,7 +81,9 @@ func TestWhenAKeyIsReconciledAgain(t *testing.T) {
 				for i := range times[1:] {
 					delays = append(delays, times[i+1].Sub(times[i]))
 				}
-				if !slices.EqualFunc(delays, c.minutes, func(got, want time.Duration) bool { return (got - want*time.Minute).Abs() <= want*time.Minute/5 }) {
+				if !slices.EqualFunc(delays, c.minutes, func(got time.Duration, want int) bool {
+					return math.Abs(got.Minutes()-float64(want)) <= float64(want)/5
+				}) {
 					t.Errorf("delays %v, want minutes %d", delays, c.minutes)
 				}
 				if len(l.Waiting()) > 0 || len(l.woken) > 0 {

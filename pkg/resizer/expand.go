@@ -125,7 +125,8 @@ func (e *expander) expand(ctx context.Context, b *binding, x *expansion, size re
 	}); err != nil {
 		return err
 	}
-	if x.ended = idle; x.reply.GetCapacityBytes() < size.Value() {
+	x.ended = idle
+	if x.reply.GetCapacityBytes() < size.Value() {
 		if err := e.call(ctx, b, x, req); err != nil {
 			if e.needsOffline(b, x, size) && e.inUse(b) {
 				e.loop.Wake(b.key) // to wait for the unpublish instead of a retry

@@ -185,6 +185,15 @@ func TestInfeasibleSizeIsRetriedSlowly(t *testing.T) {
 	})
 }
 
+func TestRefusalOfAReachedSizeIsRetriedSlowly(t *testing.T) {
+	test(t, state{Request: 2, Allocated: 5, Volume: 5, Step: inProgress}, func(f *fixture) {
+		f.driver.set(behaviour{err: answer(codes.OutOfRange)})
+		f.start()
+		f.advance(retryMax)
+		f.wantCalls("expand 5")
+	})
+}
+
 // After a restart nothing shows that the call for the old size has ended.
 func TestRefusalOfTheOldSizeDoesNotDelayTheNewOne(t *testing.T) {
 	test(t, state{Request: 2, Allocated: 5, Step: inProgress}, func(f *fixture) {
