@@ -37,6 +37,7 @@ type content struct {
 	// The rest is from the status. recorded means that it has the handle.
 	recorded, ready bool
 	created         time.Time
+	size            int64
 	failure         string
 }
 
@@ -48,6 +49,12 @@ func (c *content) DeepCopyObject() runtime.Object {
 }
 
 func (c *content) has(annotation string) bool { return metav1.HasAnnotation(c.ObjectMeta, annotation) }
+
+// own reports whether the snapshot is created by a call for this content.
+func (c *content) own() bool { return len(c.volumes) > 0 && !c.inGroup }
+
+// lacksSnapshot reports whether the content needs a call that creates its snapshot.
+func (c *content) lacksSnapshot() bool { return c.own() && c.id == "" }
 
 // snapshot is what the driver reports on a snapshot or a group.
 type snapshot struct {

@@ -44,24 +44,33 @@ func New(cfg Config) (*Controller, error) {
 // reconciler is one run for one kind of content.
 type reconciler struct {
 	names
-	cfg  Config
-	kind kind
-	loop *controlloop.Loop
+	cfg      Config
+	kind     kind
+	loop     *controlloop.Loop
+	started  time.Time
+	informer cache.SharedIndexInformer
 	// contents is the informer's cache with our own writes.
 	contents cache.MutationCache
-	byID     kube.Index[content]
-	classes  cache.Store
-	records  controlloop.Records[progress]
+	// byID also has the index of the contents that belong to no node.
+	byID    []kube.Index[content]
+	classes cache.Store
+	records controlloop.Records[progress]
 }
 
-// progress is what a content does not record. Losing it costs one call, or a longer wait.
+// progress is what a content does not record, or may lose.
 type progress struct {
+	// sent is the request of an uncertain call.
+	sent request
+	// inherited: another process has made an uncertain call.
+	inherited bool
 	// reply is kept until the status has it, so that the driver is not asked to create the snapshot again.
 	reply snapshot
 	// failingSince is the first of the errors with which the driver has answered for an abandoned content.
 	failingSince time.Time
 	// seen is when a content without labelManagedBy was first reconciled.
 	seen time.Time
+	// restoreReported: an event has said that the deletion waits for a restore.
+	restoreReported bool
 }
 
 // class is a VolumeSnapshotClass or a VolumeGroupSnapshotClass.
@@ -90,22 +99,26 @@ func (c *Controller) run(ctx context.Context, stop <-chan struct{}, k kind, n na
 		if err != nil {
 			return err
 		}
+		r.byID = append(r.byID, unlabelled.byID...)
+		r.loop.Watch(unlabelled.informer, cache.ResourceEventHandlerFuncs{}) // no deletion before that index is filled
 		group.Go(func() error { return unlabelled.loop.Run(ctx, stop, unlabelled.reportUnlabelled) })
 	}
 	group.Go(func() error { return r.loop.Run(ctx, stop, r.reconcile) })
 	return group.Wait()
 }
 
-func (c *Controller) newReconciler(k kind, n names, selector string) (r *reconciler, err error) {
-	r = &reconciler{names: n, cfg: c.cfg, kind: k, loop: controlloop.New(controlloop.Config{
+func (c *Controller) newReconciler(k kind, n names, selector string) (*reconciler, error) {
+	r := &reconciler{names: n, cfg: c.cfg, kind: k, started: time.Now(), loop: controlloop.New(controlloop.Config{
 		Name: n.queue, Workers: c.cfg.Workers, RetryIntervalStart: c.cfg.RetryIntervalStart, RetryIntervalMax: c.cfg.RetryIntervalMax,
 	})}
-	contents := kube.NewDynamicInformer(c.cfg.Dynamic, n.resource("contents"), selector, r.parse)
-	r.contents = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), contents.GetStore(), cache.MutationCacheOptions{MaxCacheSize: writesKept})
-	r.loop.Own(contents, kube.OnChange(r.onContent))
-	if r.byID, err = kube.NewCompactIndex(contents, "id", func(c *content) []string { return []string{c.id} }); err != nil {
+	r.informer = kube.NewDynamicInformer(c.cfg.Dynamic, n.resource("contents"), selector, r.parse)
+	r.contents = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), r.informer.GetStore(), cache.MutationCacheOptions{MaxCacheSize: writesKept})
+	r.loop.Own(r.informer, kube.OnChange(r.onContent))
+	byID, err := kube.NewCompactIndex(r.informer, "id", func(c *content) []string { return []string{c.id} })
+	if err != nil {
 		return nil, fmt.Errorf("indexing contents by their snapshots: %w", err)
 	}
+	r.byID = append(r.byID, byID)
 	return r, nil
 }
 
@@ -121,9 +134,10 @@ func (r *reconciler) parse(u *unstructured.Unstructured) (*content, error) {
 func (r *reconciler) onContent(before, after *content) {
 	switch {
 	case after == nil:
+		r.reportUnnamed(before)
 		r.loop.Wake(before.Name)
-	case before != nil && (before.UID != after.UID || before.Generation != after.Generation || r.abandoned(before) != r.abandoned(after) ||
-		before.has(r.beingDeleted()) != after.has(r.beingDeleted())):
+	case before != nil && (before.UID != after.UID || before.Generation != after.Generation ||
+		!before.DeletionTimestamp.Equal(after.DeletionTimestamp) || before.has(r.beingDeleted()) != after.has(r.beingDeleted())):
 		r.loop.Wake(after.Name)
 	case after.driver != "":
 		r.loop.Add(after.Name)
@@ -161,9 +175,13 @@ func (r *reconciler) reconcile(ctx context.Context, name string) error {
 		return nil
 	}
 	protected := slices.Contains(c.Finalizers, r.finalizer())
-	switch {
-	case c.DeletionTimestamp != nil && !protected:
+	if c.DeletionTimestamp != nil && !protected {
 		return nil
+	}
+	c, err := r.restoreRequest(ctx, c)
+	switch {
+	case err != nil:
+		return err
 	// A snapshot that may already exist comes first, whatever has happened to its content.
 	case r.uncertain(c) && (c.DeletionTimestamp == nil || !c.retain):
 		return r.resume(ctx, c)
@@ -177,7 +195,7 @@ func (r *reconciler) reconcile(ctx context.Context, name string) error {
 	case c.id != "" && !c.ready:
 		return r.poll(ctx, c)
 	// Without the finalizer, a deletion during the call would leak the snapshot.
-	case c.id == "" && len(c.volumes) > 0 && !c.inGroup && protected && !r.abandoned(c):
+	case c.lacksSnapshot() && protected && !r.abandoned(c):
 		return r.create(ctx, c)
 	}
 	return nil

@@ -3,7 +3,6 @@ package snapshotter
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,12 +15,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// A snapshot that is not ready is polled after a tenth of its age, within these bounds.
-const minPoll, maxPoll = time.Second, 30 * time.Second
+// deleteByHand is the remedy for a snapshot that may exist without a content.
+const deleteByHand = "If the storage has it, delete it there."
 
 // uncertain reports whether a call may have created a snapshot that the content does not name.
 func (r *reconciler) uncertain(c *content) bool {
-	return c.has(r.beingCreated()) && c.id == "" && len(c.volumes) > 0 && !c.inGroup
+	return c.has(r.beingCreated()) && c.lacksSnapshot()
 }
 
 // create records the request for a new snapshot, and calls the driver.
@@ -47,16 +46,17 @@ func (r *reconciler) create(ctx context.Context, c *content) error {
 		return err
 	}
 	defer end()
-	encoded, _ := json.Marshal(req) // it has only strings
-	if c, err = r.patch(ctx, c, fields{"annotations": fields{r.beingCreated(): "yes", annotationRequest: string(encoded)}}, nil); err != nil {
+	if c, err = r.recordRequest(ctx, c, req); err != nil {
 		return err
 	}
+	r.records.Of(c.Name, c.UID).sent = req
 	s, err := r.callCreate(call, c, req, secrets)
 	if err == nil {
 		return r.commit(ctx, c, s)
 	}
 	// This was the only call, so its refusal proves that there is no snapshot.
 	if volume.OutcomeOf(err) != volume.OutcomeUncertain {
+		r.records.Forget(c.Name)
 		if cleared, clearErr := r.clearRequest(ctx, c); clearErr == nil {
 			c = cleared
 		}
@@ -86,28 +86,40 @@ func (r *reconciler) resume(ctx context.Context, c *content) error {
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
+	p.inherited, p.sent = p.inherited || p.sent.Name == "", req
 	s, err := r.callCreate(call, c, req, secrets)
 	switch {
 	case err == nil:
 		return r.commit(ctx, c, s)
-	case !r.abandoned(c) || missing != nil || !answered(err):
+	case !r.abandoned(c) || !answered(err):
 		p.failingSince = time.Time{}
 	case p.failingSince.IsZero():
 		p.failingSince = time.Now()
 	case time.Since(p.failingSince) >= max(r.cfg.RetryIntervalMax, r.cfg.Timeout):
-		r.warn(c, r.creationFailed, fmt.Sprintf("Giving up on snapshot %s, which is no longer wanted. If the storage has it, delete it there. The driver keeps answering: %v", req.Name, err))
+		r.warn(c, r.creationFailed, fmt.Sprintf("Giving up on snapshot %s, which is no longer wanted. %s The driver keeps answering: %v", req.Name, deleteByHand, err))
+		p.sent = request{}
 		_, err = r.clearRequest(ctx, c)
 		return err
 	}
 	return r.fail(ctx, c, explainMissing(err, missing))
 }
 
-// answered reports whether the driver has looked for the snapshot, and ended the call with an error.
+// reportUnnamed reports a content that has gone while its call was uncertain: under Retain, or without its finalizer.
+func (r *reconciler) reportUnnamed(c *content) {
+	if !r.uncertain(c) || c.owner.UID == "" {
+		return
+	}
+	req, err := recordedRequest(c)
+	if err != nil {
+		req.Name = r.snapshotName(c.owner.UID)
+	}
+	r.warn(c, r.creationFailed, fmt.Sprintf("The content has gone before the driver confirmed snapshot %s. %s", req.Name, deleteByHand))
+}
+
+// answered reports whether the driver has ended the call with an error, and is no longer at work on it.
 func answered(err error) bool {
 	st, ok := status.FromError(err)
-	return ok && !slices.Contains([]codes.Code{
-		codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.Aborted, codes.PermissionDenied, codes.Unauthenticated,
-	}, st.Code())
+	return ok && !slices.Contains([]codes.Code{codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.Aborted}, st.Code())
 }
 
 // begin orders a create with the other calls on its volumes. A fence cancels the returned context.
@@ -130,19 +142,22 @@ func (r *reconciler) callCreate(ctx context.Context, c *content, req request, se
 	defer cancel()
 	s, err := r.kind.create(ctx, c, req, secrets)
 	if err == nil && s.id == "" {
-		return s, errors.New("the driver reported success, but no snapshot ID")
+		return s, status.Error(codes.Internal, "the driver reported success, but no snapshot ID")
 	}
 	return s, err
 }
 
 // commit writes the new snapshot to the status, and only then removes the request.
 func (r *reconciler) commit(ctx context.Context, c *content, s snapshot) error {
-	r.records.Of(c.Name, c.UID).reply = s
+	p := r.records.Of(c.Name, c.UID)
+	p.reply = s
 	c, err := r.recordSnapshot(ctx, c, s)
 	if err != nil {
 		return err
 	}
-	r.records.Forget(c.Name)
+	if !p.inherited {
+		r.records.Forget(c.Name)
+	}
 	r.changed(c)
 	if _, err := r.clearRequest(ctx, c); err != nil || c.ready || c.DeletionTimestamp != nil {
 		return err
@@ -156,58 +171,22 @@ func (r *reconciler) changed(c *content) {
 	}
 }
 
-func (r *reconciler) clearRequest(ctx context.Context, c *content) (*content, error) {
-	return r.patch(ctx, c, fields{"annotations": fields{r.beingCreated(): nil, annotationRequest: nil}}, nil)
+func (r *reconciler) recordRequest(ctx context.Context, c *content, req request) (*content, error) {
+	encoded, _ := json.Marshal(req) // it has only strings
+	return r.patch(ctx, c, fields{"annotations": fields{r.beingCreated(): "yes", annotationRequest: string(encoded)}}, nil)
 }
 
-// poll checks whether a snapshot is ready. It writes only a change.
-func (r *reconciler) poll(ctx context.Context, c *content) error {
-	s, err := r.check(ctx, c)
-	if err != nil {
-		return err
-	}
-	if s.ready || !c.recorded || c.failure != "" {
-		if c, err = r.recordSnapshot(ctx, c, s); err != nil || c.ready {
-			return err
+// restoreRequest records the request of an uncertain call again if the content has lost it. To add its own annotation,
+// snapshot-controller replaces all with those in its cache.
+func (r *reconciler) restoreRequest(ctx context.Context, c *content) (*content, error) {
+	if c.lacksSnapshot() && !c.has(annotationRequest) {
+		if sent := r.records.Of(c.Name, c.UID).sent; sent.Name != "" {
+			return r.recordRequest(ctx, c, sent)
 		}
 	}
-	return controlloop.After(min(max(time.Since(c.CreationTimestamp.Time)/10, minPoll), maxPoll), nil)
+	return c, nil
 }
 
-func (r *reconciler) check(ctx context.Context, c *content) (s snapshot, err error) {
-	if !r.kind.canGet(c) {
-		return r.checkByCreate(ctx, c)
-	}
-	secrets, err := r.pollSecrets(ctx, c)
-	if err == nil {
-		call, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
-		defer cancel()
-		s, err = r.kind.get(call, c, secrets)
-	}
-	if err != nil {
-		return s, r.fail(ctx, c, err)
-	}
-	return s, nil
-}
-
-// checkByCreate repeats the call that has created the snapshot. For a stale content, that could create it anew.
-func (r *reconciler) checkByCreate(ctx context.Context, c *content) (s snapshot, err error) {
-	if err := r.confirm(ctx, c); err != nil {
-		return s, err
-	}
-	req, err := r.requestOf(c)
-	if err != nil {
-		return s, r.fail(ctx, c, err)
-	}
-	secrets, _, err := r.secrets(ctx, c)
-	if err != nil {
-		return s, r.fail(ctx, c, err)
-	}
-	if s, err = r.callCreate(ctx, c, req, secrets); err == nil && s.id != c.id {
-		err = fmt.Errorf("the driver answered the same request with snapshot %s instead of %s; delete %[1]s on the storage", s.id, c.id)
-	}
-	if err != nil {
-		return s, r.fail(ctx, c, err)
-	}
-	return s, nil
+func (r *reconciler) clearRequest(ctx context.Context, c *content) (*content, error) {
+	return r.patch(ctx, c, fields{"annotations": fields{r.beingCreated(): nil, annotationRequest: nil}}, nil)
 }

@@ -1,6 +1,7 @@
 package snapshotter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,12 +34,11 @@ func (r *reconciler) awaitOwner(ctx context.Context, c *content) error {
 	switch {
 	case err == nil && c.id != "" && !c.ready:
 		return r.poll(ctx, c)
-	case err == nil && c.id == "" && len(c.volumes) > 0 && !c.inGroup:
-		return r.await(c, fmt.Sprintf("The snapshot is not created, because the content is being deleted. Delete %s %s/%s too.", r.owner, c.owner.Namespace, c.owner.Name))
 	case err == nil:
-		return controlloop.After(r.cfg.RetryIntervalMax, nil)
-	case !apierrors.IsNotFound(err):
-		return fmt.Errorf("reading %s %s/%s: %w", r.owner, c.owner.Namespace, c.owner.Name, err)
+		return r.await(c, fmt.Sprintf("The content is not deleted while %s %s/%s exists. Delete that too.", r.owner, c.owner.Namespace, c.owner.Name))
+	// The API server also answers 404 for a version that it does not serve.
+	case !apierrors.IsNotFound(err) || apierrors.IsUnexpectedServerError(err):
+		return r.failDelete(ctx, c, fmt.Errorf("reading %s %s/%s: %w", r.owner, c.owner.Namespace, c.owner.Name, err))
 	// A content that was imported, or restored from a backup, may never have had its owner in this cluster.
 	case r.deletesSnapshot(c) && (len(c.volumes) == 0 || c.created.Before(c.CreationTimestamp.Add(-clockSkew))):
 		return r.await(c, fmt.Sprintf("Snapshot %s is not deleted: it is older than the content, and no %s has released it. "+
@@ -58,6 +58,9 @@ func (*reconciler) deletesSnapshot(c *content) bool { return !c.retain && c.id !
 // finalize deletes the snapshot of a deleted content, unless it must stay, and removes the finalizer.
 func (r *reconciler) finalize(ctx context.Context, c *content) (err error) {
 	others := slices.DeleteFunc(slices.Clone(c.Finalizers), func(f string) bool { return f == r.finalizer() })
+	if !c.retain && c.inGroup && len(c.volumes) == 0 {
+		r.reportInGroup(c)
+	}
 	if r.deletesSnapshot(c) {
 		if err := r.deleteSnapshot(ctx, c); err != nil {
 			return err
@@ -76,10 +79,23 @@ func (r *reconciler) finalize(ctx context.Context, c *content) (err error) {
 
 // deleteSnapshot returns nil once the content may go.
 func (r *reconciler) deleteSnapshot(ctx context.Context, c *content) error {
+	p := r.records.Of(c.Name, c.UID)
+	// Until its deadline, the call of a former leader may create the snapshot again.
+	if left := r.cfg.Timeout - time.Since(r.started); p.inherited && left > 0 {
+		return controlloop.After(left, nil)
+	}
 	if r.cfg.Restores(c.id) || slices.ContainsFunc(c.members, r.cfg.Restores) {
+		if !p.restoreReported {
+			r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted yet: a volume is being created from it.", c.id))
+		}
+		p.restoreReported = true
 		return controlloop.After(recheck, nil)
 	}
 	secrets, missing, err := r.secrets(ctx, c)
+	if err != nil {
+		return r.failDelete(ctx, c, err)
+	}
+	keeper, err := r.keeper(ctx, c)
 	if err != nil {
 		return r.failDelete(ctx, c, err)
 	}
@@ -87,15 +103,15 @@ func (r *reconciler) deleteSnapshot(ctx context.Context, c *content) error {
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
-	if other := r.keeper(c); other != nil {
-		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: content %s refers to it too.", c.id, other.Name))
+	if keeper != "" {
+		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: content %s refers to it too.", c.id, keeper))
 		return nil
 	}
 	call, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 	switch err := r.kind.delete(call, c, secrets); {
 	case errors.Is(err, errInGroup):
-		r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: %v. Delete the group instead.", c.id, err))
+		r.reportInGroup(c)
 	case err != nil && status.Code(err) != codes.NotFound:
 		return r.failDelete(ctx, c, explainMissing(err, missing))
 	}
@@ -103,19 +119,28 @@ func (r *reconciler) deleteSnapshot(ctx context.Context, c *content) error {
 	return nil
 }
 
-// keeper returns another content of the same snapshot that is not due for deletion with it, or nil.
-func (r *reconciler) keeper(c *content) *content {
-	for _, other := range r.byID(c.id) {
-		if other.UID != c.UID && (other.DeletionTimestamp == nil || other.retain || !r.released(other)) {
-			return other
+// keeper returns the name of another content for which the snapshot must stay, or "".
+func (r *reconciler) keeper(ctx context.Context, c *content) (string, error) {
+	for _, byID := range r.byID {
+		for _, other := range byID(c.id) {
+			if other.UID != c.UID && (other.DeletionTimestamp == nil || other.retain || !r.released(other)) {
+				return other.Name, nil
+			}
 		}
 	}
-	return nil
+	if len(c.members) == 0 {
+		return "", nil
+	}
+	return r.retainedMember(ctx, c)
+}
+
+func (r *reconciler) reportInGroup(c *content) {
+	r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted: %v. Delete the group instead.", c.id, errInGroup))
 }
 
 func (r *reconciler) failDelete(ctx context.Context, c *content, cause error) error {
 	if ctx.Err() == nil && !errors.Is(cause, kube.ErrNotLeader) {
-		r.warn(c, r.deleteError, fmt.Sprintf("Failed to delete snapshot %s: %v", c.id, cause))
+		r.warn(c, r.deleteError, fmt.Sprintf("Failed to delete snapshot %s: %v", cmp.Or(c.id, "of the content"), cause))
 	}
 	return cause
 }

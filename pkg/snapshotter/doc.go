@@ -7,6 +7,6 @@
 //  1. Once it has snapshot-controller's finalizer, the request is written to its annotations (create.go).
 //  2. The driver is called, with the same request until the answer is certain, and even if the content is deleted.
 //  3. The status gets the handle, and the annotations are removed.
-//  4. The snapshot is polled until it is ready. A pre-provisioned content begins here.
+//  4. The snapshot is polled until it is ready (poll.go). A pre-provisioned content begins here.
 //  5. When the content is deleted, so is the snapshot, unless it must stay. Then the finalizer is removed (delete.go).
 package snapshotter

@@ -3,13 +3,17 @@ package snapshotter
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	groupv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumegroupsnapshot/v1"
 	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/tools/pager"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
@@ -24,6 +28,27 @@ func (c *Controller) RunGroups(ctx context.Context, stop <-chan struct{}, versio
 		getSecret: "group-snapshotter-get-secret", queue: "csi-snapshotter-groupsnapshotcontent",
 		creationFailed: ReasonGroupCreationFailed, checkFailed: ReasonGroupCheckFailed, deleteError: ReasonGroupDeleteError, snapshotName: c.cfg.GroupSnapshotName,
 	})
+}
+
+// retainedMember returns the name of a content that has one of a group's snapshots under policy Retain, or "". It lists
+// the contents, whose cache belongs to a Run that may be switched off.
+func (r *reconciler) retainedMember(ctx context.Context, c *content) (name string, err error) {
+	contents := pager.New(func(ctx context.Context, page metav1.ListOptions) (runtime.Object, error) {
+		ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+		defer cancel()
+		return r.cfg.Dynamic.Resource(snapshotv1.SchemeGroupVersion.WithResource("volumesnapshotcontents")).List(ctx, page)
+	})
+	err = contents.EachListItem(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
+		m, err := single{}.parse(obj.(*unstructured.Unstructured))
+		if err == nil && m.driver == c.driver && m.retain && slices.Contains(c.members, m.id) {
+			name = m.Name
+		}
+		return err
+	})
+	if err != nil {
+		return "", fmt.Errorf("listing the contents of the group's members: %w", err)
+	}
+	return name, nil
 }
 
 // group is the kind of a VolumeGroupSnapshotContent.
@@ -62,6 +87,9 @@ func (group) status(c *content, s snapshot) fields {
 	}
 	var members []groupv1.VolumeSnapshotInfo
 	for _, m := range s.members {
+		if m.GetSourceVolumeId() == "" && len(c.members) > 0 {
+			return st // snapshot-controller names a member's objects after its volume
+		}
 		member := groupv1.VolumeSnapshotInfo{
 			VolumeHandle: m.GetSourceVolumeId(), SnapshotHandle: m.GetSnapshotId(), ReadyToUse: ptr.To(m.GetReadyToUse()),
 			CreationTime: ptr.To(cmp.Or(timeOf(m.GetCreationTime()), s.created).UnixNano()),

@@ -26,14 +26,18 @@ type request struct {
 	Parameters map[string]string `json:"parameters,omitempty"`
 }
 
+func recordedRequest(c *content) (req request, err error) {
+	if json.Unmarshal([]byte(c.Annotations[annotationRequest]), &req) != nil || req.Version != requestVersion || req.Name == "" {
+		return req, fmt.Errorf("annotation %s is damaged, or from a newer version: remove it to repeat the call with the current class", annotationRequest)
+	}
+	return req, nil
+}
+
 // requestOf returns the recorded request of an uncertain call. Otherwise, or if external-snapshotter has made that call,
 // it builds one.
 func (r *reconciler) requestOf(c *content) (req request, err error) {
-	if recorded, ok := c.Annotations[annotationRequest]; ok && r.uncertain(c) {
-		if json.Unmarshal([]byte(recorded), &req) != nil || req.Version != requestVersion || req.Name == "" {
-			return req, fmt.Errorf("annotation %s is damaged, or from a newer version: remove it to repeat the call with the current class", annotationRequest)
-		}
-		return req, nil
+	if c.has(annotationRequest) && r.uncertain(c) {
+		return recordedRequest(c)
 	}
 	cl, err := r.classOf(c)
 	if err != nil {
@@ -85,12 +89,16 @@ func (r *reconciler) secrets(ctx context.Context, c *content) (secrets map[strin
 	return secrets, nil, err
 }
 
-// pollSecrets reads the class's secret for checking a snapshot, or else that of create and delete.
+// pollSecrets reads the class's secret for checking a snapshot, or else that of create and delete, if it exists.
 func (r *reconciler) pollSecrets(ctx context.Context, c *content) (map[string]string, error) {
 	cl, _ := r.classOf(c) // a snapshot that exists does not need its class
 	prefix := csirequest.ParameterPrefix + r.getSecret
 	if cl == nil || cl.Parameters[prefix+"-name"]+cl.Parameters[prefix+"-namespace"] == "" {
-		return r.readSecret(ctx, r.secretOf(c))
+		secrets, err := r.readSecret(ctx, r.secretOf(c))
+		if csirequest.SecretGone(err) {
+			return nil, nil // a content from a backup names the secret of another cluster
+		}
+		return secrets, err
 	}
 	namespaceTokens := map[string]string{r.word() + "content.name": c.Name, r.word() + ".namespace": c.owner.Namespace}
 	nameTokens := maps.Clone(namespaceTokens)

@@ -49,6 +49,7 @@ func (single) parse(u *unstructured.Unstructured) (*content, error) {
 		owner: spec.VolumeSnapshotRef, retain: spec.DeletionPolicy != snapshotv1.VolumeSnapshotContentDelete,
 		id:       cmp.Or(ptr.Deref(st.SnapshotHandle, ""), ptr.Deref(spec.Source.SnapshotHandle, "")),
 		recorded: ptr.Deref(st.SnapshotHandle, "") != "", ready: ptr.Deref(st.ReadyToUse, false), failure: messageOf(st.Error),
+		size: ptr.Deref(st.RestoreSize, 0),
 	}
 	c.inGroup = c.has(annotationGroupHandle) || ptr.Deref(st.VolumeGroupSnapshotHandle, "") != ""
 	if spec.Source.VolumeHandle != nil {
@@ -67,12 +68,12 @@ func messageOf(err *snapshotv1.VolumeSnapshotError) string {
 	return ptr.Deref(err.Message, "")
 }
 
-func (single) status(_ *content, s snapshot) fields {
+func (single) status(c *content, s snapshot) fields {
 	st := fields{"snapshotHandle": s.id, "creationTime": s.created.UnixNano()}
 	if s.size > 0 {
 		st["restoreSize"] = s.size
 	}
-	if s.groupID != "" {
+	if s.groupID != "" && !c.own() { // a snapshot that was created alone is deleted alone
 		st["volumeGroupSnapshotHandle"] = s.groupID
 	}
 	return st
@@ -82,9 +83,7 @@ func (k single) create(ctx context.Context, c *content, req request, secrets map
 	reply, err := k.driver.CreateSnapshot(ctx, &csi.CreateSnapshotRequest{
 		Name: req.Name, SourceVolumeId: string(c.volumes[0]), Parameters: req.Parameters, Secrets: secrets,
 	})
-	s := snapshotOf(reply.GetSnapshot())
-	s.groupID = "" // a snapshot that was created alone is deleted alone
-	return s, err
+	return snapshotOf(reply.GetSnapshot()), err
 }
 
 func snapshotOf(s *csi.Snapshot) snapshot {
@@ -101,7 +100,7 @@ func timeOf(t *timestamppb.Timestamp) time.Time {
 
 func (k single) canGet(c *content) bool {
 	caps := k.capabilities()
-	return caps.Get || caps.List || len(c.volumes) == 0 || c.inGroup
+	return caps.Get || caps.List || !c.own()
 }
 
 func (k single) get(ctx context.Context, c *content, secrets map[string]string) (snapshot, error) {

@@ -62,9 +62,9 @@ func (r *reconciler) confirm(ctx context.Context, c *content) error {
 	return nil
 }
 
-// recordSnapshot writes what the driver has reported. The handle and the time never change.
+// recordSnapshot writes what the driver has reported. The handle, the time and the size never change.
 func (r *reconciler) recordSnapshot(ctx context.Context, c *content, s snapshot) (*content, error) {
-	s.id, s.created = cmp.Or(c.id, s.id), cmp.Or(c.created, s.created, time.Now())
+	s.id, s.created, s.size = cmp.Or(c.id, s.id), cmp.Or(c.created, s.created, time.Now()), cmp.Or(c.size, s.size)
 	status := r.kind.status(c, s)
 	status["readyToUse"], status["error"] = s.ready, nil
 	return r.patch(ctx, c, nil, status)

@@ -1,0 +1,368 @@
+package snapshotter_test
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/ha-sidecar/ha-sidecar/test/fakeapi"
+)
+
+// origins are the contents "c" of a snapshot that exists.
+var origins = map[string]func(f fixture, changes ...object){
+	"dynamic": func(f fixture, changes ...object) { f.addReady("c", changes...) },
+	"pre-provisioned": func(f fixture, changes ...object) {
+		f.addReady("c", append(changes, f.imported("c"))...)
+	},
+	"pre-provisioned, without status and class": func(f fixture, changes ...object) {
+		f.store("c")
+		f.add("c", append(changes, f.imported("c"), spec(f.classField, nil))...)
+	},
+}
+
+var errForbidden = apierrors.NewForbidden(schema.GroupResource{}, "", errors.New("no role"))
+
+func TestDeletesSnapshotOfAReleasedContent(t *testing.T) {
+	eachCase(t, origins, func(f fixture, add func(fixture, ...object)) {
+		add(f)
+		f.addOwner("c", "uid-c")
+		f.deleteClass()
+		f.release("c")
+		f.start()
+		f.wantGone()
+		sent := f.storage.last("delete")
+		f.equal("the call", []any{sent.id, sent.members, sent.secrets}, []any{f.id("c"), f.members("c"), object{"secret": password}})
+		f.equal("calls, writes and events", []int{f.storage.count(""), f.writeCount(), len(f.eventsWith())}, []int{1, 1, 0})
+	})
+}
+
+func TestRetainedSnapshotStays(t *testing.T) {
+	eachCase(t, origins, func(f fixture, add func(fixture, ...object)) {
+		add(f, retain)
+		f.release("c")
+		f.start()
+		f.wantGone(f.id("c"))
+	})
+}
+
+func TestUnknownPolicyRetains(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.addReady("c", spec("deletionPolicy", "Archive"))
+		f.release("c")
+		f.start()
+		f.wantGone(f.id("c"))
+	})
+}
+
+func TestSnapshotStaysUntilItsContentIsDeleted(t *testing.T) {
+	eachCase(t, origins, func(f fixture, add func(fixture, ...object)) {
+		add(f, annotation(f.beingDeleted, "yes"))
+		f.start()
+		f.wait(time.Hour)
+		f.wantKept()
+	})
+}
+
+func TestAnotherDriversSnapshotStays(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.addReady("c", spec("driver", "other.example.com"))
+		f.release("c")
+		f.start()
+		f.wantKept()
+	})
+}
+
+func TestPolicyChangedAtTheLastMoment(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.lag = lag
+		f.addReady("c")
+		f.start()
+		f.release("c")
+		f.wait(lag - time.Second)
+		f.patch("c", retain)
+		f.wait(2 * lag)
+		f.wantGone(f.id("c"))
+	})
+}
+
+func TestPolicyChangedToDeleteAtTheLastMoment(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.lag = lag
+		f.addReady("c", retain)
+		f.start()
+		f.release("c")
+		f.wait(lag - time.Second)
+		f.patch("c", spec("deletionPolicy", "Delete"))
+		f.wait(2 * lag)
+		f.wantGone()
+	})
+}
+
+func TestContentRestoredUnderItsNameKeepsItsSnapshot(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.lag = lag
+		f.addReady("c")
+		f.start()
+		f.release("c")
+		f.wait(lag - time.Second)
+		f.patch("c", finalizers())
+		f.add("c", f.imported("c"))
+		f.wait(time.Hour)
+		f.wantKept()
+	})
+}
+
+func TestSnapshotStaysWhileItsContentCannotBeRead(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.failRequests("GET", f.resource("contents"), errAPI)
+		f.addReady("c")
+		f.release("c")
+		f.start()
+		f.wait(time.Hour)
+		f.wantKept()
+	})
+}
+
+// Velero deletes the snapshot of an expired backup so.
+func TestUnboundContentThatIsDeletedAtOnceTakesItsSnapshot(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.storage.set(habits{fault: slow})
+		f.store("c")
+		f.start()
+		f.add("c", f.imported("c"), f.unbound())
+		f.wait(moment)
+		f.delete("c")
+		f.wait(3 * time.Second)
+		f.wantGone()
+	})
+}
+
+func TestSnapshotStaysWhileItsOwnerExists(t *testing.T) {
+	eachCase(t, map[string]string{"the same": "uid-c", "restored from a backup": "uid-restored"}, func(f fixture, uid string) {
+		f.storage.set(habits{readyAfter: time.Minute})
+		f.addOwner("c", uid)
+		f.add("c")
+		f.start()
+		f.delete("c")
+		f.wait(time.Hour)
+		f.wantKept()
+		f.wantReady()
+		f.wantEvent("SnapshotDeleteError", f.owner+" ns/owner-c")
+		f.patch("c", annotation(f.beingDeleted, "yes"))
+		f.wait(moment)
+		f.wantGone()
+	})
+}
+
+func TestDeletedContentGetsNoNewSnapshot(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.addOwner("c", "uid-c")
+		f.add("c")
+		f.delete("c")
+		f.start()
+		f.wantEvent("SnapshotDeleteError", f.owner+" ns/owner-c")
+		f.deleteOwner("c")
+		f.wait(retryMax)
+		f.wantGone()
+		f.equal("calls", f.storage.count(""), 0)
+	})
+}
+
+func TestContentThatOutlivedItsOwnerNeedsNoRelease(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.add("c")
+		f.start()
+		f.wait(time.Hour)
+		f.delete("c")
+		f.wait(moment)
+		f.wantGone()
+	})
+}
+
+func TestSnapshotStaysWhileItsOwnerCannotBeRead(t *testing.T) {
+	eachCase(t, map[string]error{"forbidden": errForbidden, "version not served": fakeapi.ErrNotServed}, func(f fixture, err error) {
+		f.failRequests("GET", f.resource("s"), err)
+		f.addReady("c")
+		f.delete("c")
+		f.start()
+		f.wait(time.Hour)
+		f.wantKept()
+		f.wantEvent("SnapshotDeleteError", "reading "+f.owner+" ns/owner-c")
+	})
+}
+
+func TestSnapshotOlderThanItsContentNeedsARelease(t *testing.T) {
+	type row struct {
+		age      time.Duration
+		imported bool
+	}
+	eachCase(t, map[string]row{"restored from a backup": {age: 2 * time.Minute}, "pre-provisioned": {imported: true}}, func(f fixture, r row) {
+		f.store("c")
+		f.wait(r.age)
+		if r.imported {
+			f.add("c", f.imported("c"))
+		} else {
+			f.add("c")
+		}
+		f.start()
+		f.wantReady()
+		f.delete("c")
+		f.wait(time.Hour)
+		f.wantKept()
+		f.wantEvent("SnapshotDeleteError", f.id("c"), f.beingDeleted+"=yes")
+		f.patch("c", retain)
+		f.wait(moment)
+		f.wantGone(f.id("c"))
+	})
+}
+
+func TestSnapshotOfTwoContents(t *testing.T) {
+	type row struct {
+		// other changes the second content, which another controller holds.
+		other func(f fixture)
+		stays bool
+	}
+	eachCase(t, map[string]row{
+		"stays for the other":              {func(fixture) {}, true},
+		"stays for the owner of the other": {func(f fixture) { f.delete("other") }, true},
+		"stays if the other is retained": {func(f fixture) {
+			f.patch("other", retain)
+			f.release("other")
+		}, true},
+		"goes with both":                   {func(f fixture) { f.release("other") }, false},
+		"goes despite another driver's ID": {func(f fixture) { f.patch("other", spec("driver", "other.example.com")) }, false},
+	}, func(f fixture, r row) {
+		f.addReady("c")
+		f.add("other", f.imported("c"), finalizers("example.com/other"))
+		r.other(f)
+		f.release("c")
+		f.start()
+		if !r.stays {
+			f.wantGone()
+			return
+		}
+		f.wantGone(f.id("c"))
+		f.wantEvent("SnapshotDeleteError", f.id("c"), "content other")
+	})
+}
+
+func TestLastOfTwoContentsTakesTheSnapshot(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.addReady("other")
+		f.add("c", f.imported("other"))
+		f.start()
+		f.release("other")
+		f.wait(moment)
+		f.wantStored(f.id("other"))
+		f.release("c")
+		f.wait(moment)
+		f.wantGone()
+	})
+}
+
+func TestSnapshotThatTheDriverDoesNotKnowIsDeleted(t *testing.T) {
+	eachCase(t, map[string]fault{"OK": nil, "NotFound": always("delete", codes.NotFound)}, func(f fixture, answer fault) {
+		f.storage.set(habits{fault: answer})
+		f.add("c", f.recorded("c", true))
+		f.release("c")
+		f.start()
+		f.wantGone()
+	})
+}
+
+func TestSnapshotStaysWhileAVolumeIsRestoredFromIt(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		var done atomic.Bool
+		source := slices.Max(append(f.members("c"), f.id("c")))
+		f.cfg.Restores = func(id string) bool { return id == source && !done.Load() }
+		f.addReady("c")
+		f.release("c")
+		f.start()
+		f.wait(10 * time.Minute)
+		f.wantKept()
+		f.wantEvent("SnapshotDeleteError", "a volume is being created from it")
+		f.equal("events", len(f.eventsWith()), 1)
+		done.Store(true)
+		f.wait(10 * time.Second)
+		f.wantGone()
+	})
+}
+
+func TestFailedDeletionKeepsTheContent(t *testing.T) {
+	eachCase(t, map[string]codes.Code{"in use": codes.FailedPrecondition, "invalid": codes.InvalidArgument, "timeout": codes.DeadlineExceeded}, func(f fixture, code codes.Code) {
+		f.storage.set(habits{fault: always("delete", code)})
+		f.addReady("c")
+		f.release("c")
+		f.start()
+		f.wait(2 * time.Minute)
+		f.wantKept()
+		f.wantEvent("SnapshotDeleteError", f.id("c"), "the array says "+code.String())
+		f.between("calls", f.storage.count("delete"), 6, 9)
+		f.storage.set(habits{})
+		f.wait(retryMax)
+		f.wantGone()
+	})
+}
+
+func TestDeletionGoesOnWithoutItsSecret(t *testing.T) {
+	eachCase(t, map[string]func(fixture){
+		"deleted":   func(f fixture) { f.deleteSecret() },
+		"forbidden": func(f fixture) { f.failRequests("GET", "secrets", errForbidden) },
+	}, func(f fixture, lose func(fixture)) {
+		f.storage.set(habits{fault: inTurn(always("delete", codes.Unauthenticated), nil)})
+		lose(f)
+		f.addReady("c")
+		f.release("c")
+		f.start()
+		f.wantEvent("SnapshotDeleteError", "without its secret", "ns/secret")
+		f.wait(2 * time.Second)
+		f.wantGone()
+	})
+}
+
+func TestDeletionWaitsForASecretThatMayExist(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.failRequests("GET", "secrets", errAPI)
+		f.addReady("c")
+		f.release("c")
+		f.start()
+		f.wait(time.Minute)
+		f.wantKept()
+		f.wantEvent("SnapshotDeleteError", "ns/secret")
+	})
+}
+
+func TestRemovalOfTheFinalizerIsRetried(t *testing.T) {
+	eachCase(t, map[string]error{"failure": errAPI, "conflict": apierrors.NewConflict(schema.GroupResource{}, "c", errAPI)}, func(f fixture, err error) {
+		f.lag = lag
+		f.failRequests("PATCH", f.resource("contents"), err)
+		f.addReady("c")
+		f.release("c")
+		f.start()
+		f.wait(lag + time.Second)
+		f.setIntercept(nil)
+		f.wait(5 * time.Second)
+		f.wantGone()
+	})
+}
+
+func TestContentThatOutlivesItsSnapshotIsNotReady(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.cfg.Capabilities = can(false, false)
+		f.addOwner("c", "uid-c")
+		f.addReady("c", finalizers("example.com/other", f.finalizer))
+		f.release("c")
+		f.start()
+		f.start()
+		f.wait(time.Hour)
+		c := f.get("c")
+		f.equal("finalizers, readiness and calls", []any{c.Metadata.Finalizers, c.Status.ReadyToUse, f.storage.count("")}, []any{[]string{"example.com/other"}, false, 1})
+		f.wantStored()
+	})
+}
