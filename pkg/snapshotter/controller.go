@@ -69,8 +69,8 @@ type progress struct {
 	failingSince time.Time
 	// seen is when a content without labelManagedBy was first reconciled.
 	seen time.Time
-	// restoreReported: an event has said that the deletion waits for a restore.
-	restoreReported bool
+	// restoreChecks is how often the deletion has found a restore in progress.
+	restoreChecks int
 }
 
 // class is a VolumeSnapshotClass or a VolumeGroupSnapshotClass.

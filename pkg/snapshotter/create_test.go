@@ -119,19 +119,31 @@ func TestNewClassEndsTheBackoff(t *testing.T) {
 	})
 }
 
-func TestRefusalIsRetriedWithBackoff(t *testing.T) {
+func TestRefusalIsReportedAndRetried(t *testing.T) {
 	eachKind(t, func(f fixture) {
 		f.storage.set(habits{fault: inTurn(always("create", codes.InvalidArgument), always("create", codes.ResourceExhausted))})
 		f.add("c")
 		f.start()
 		f.wait(2 * time.Minute)
-		f.between("calls", f.storage.count(""), 6, 9)
 		f.wantEvent("SnapshotCreationFailed", "the array says InvalidArgument")
 		f.wantEvent("SnapshotContentCheckandUpdateFailed", "the array says ResourceExhausted")
 		f.equal("events, and the request stays", []any{len(f.eventsWith()), f.get("c").requested}, []any{2, false})
 		f.storage.set(habits{})
 		f.wait(retryMax)
 		f.wantReady()
+	})
+}
+
+func TestOwnWritesDoNotEndTheBackoff(t *testing.T) {
+	eachKind(t, func(f fixture) {
+		f.storage.set(habits{fault: func(context.Context, call, func() error) error {
+			time.Sleep(moment)
+			return status.Error(codes.InvalidArgument, "refused at "+time.Now().String())
+		}})
+		f.add("c")
+		f.start()
+		f.wait(2 * time.Minute)
+		f.between("calls", f.storage.count(""), 6, 9)
 	})
 }
 

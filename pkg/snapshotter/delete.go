@@ -35,7 +35,8 @@ func (r *reconciler) awaitOwner(ctx context.Context, c *content) error {
 	case err == nil && c.id != "" && !c.ready:
 		return r.poll(ctx, c)
 	case err == nil:
-		return r.await(c, fmt.Sprintf("The content is not deleted while %s %s/%s exists. Delete that too.", r.owner, c.owner.Namespace, c.owner.Name))
+		return r.await(c, fmt.Sprintf("The content stays while %s %s/%s exists. "+
+			"If the snapshot must outlive both, set deletionPolicy to Retain.", r.owner, c.owner.Namespace, c.owner.Name))
 	// The API server also answers 404 for a version that it does not serve.
 	case !apierrors.IsNotFound(err) || apierrors.IsUnexpectedServerError(err):
 		return r.failDelete(ctx, c, fmt.Errorf("reading %s %s/%s: %w", r.owner, c.owner.Namespace, c.owner.Name, err))
@@ -85,10 +86,9 @@ func (r *reconciler) deleteSnapshot(ctx context.Context, c *content) error {
 		return controlloop.After(left, nil)
 	}
 	if r.cfg.Restores(c.id) || slices.ContainsFunc(c.members, r.cfg.Restores) {
-		if !p.restoreReported {
+		if p.restoreChecks++; p.restoreChecks == 2 { // the first may precede the loading of the provisioner's journal
 			r.warn(c, r.deleteError, fmt.Sprintf("Snapshot %s is not deleted yet: a volume is being created from it.", c.id))
 		}
-		p.restoreReported = true
 		return controlloop.After(recheck, nil)
 	}
 	secrets, missing, err := r.secrets(ctx, c)

@@ -284,6 +284,7 @@ func TestSnapshotStaysWhileAVolumeIsRestoredFromIt(t *testing.T) {
 		f.addReady("c")
 		f.release("c")
 		f.start()
+		f.equal("events at once", len(f.eventsWith()), 0)
 		f.wait(10 * time.Minute)
 		f.wantKept()
 		f.wantEvent("SnapshotDeleteError", "a volume is being created from it")

@@ -43,6 +43,8 @@ const (
 )
 
 func init() {
+	// One of the handlers sleeps until the time of the last error, which may be that of another bubble or of the real clock.
+	utilruntime.ErrorHandlers = nil
 	utilruntime.Must(errors.Join(snapshotv1.AddToScheme(scheme.Scheme), groupv1.AddToScheme(scheme.Scheme), groupv1beta2.AddToScheme(scheme.Scheme)))
 }
 

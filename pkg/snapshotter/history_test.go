@@ -67,7 +67,7 @@ func play(w *world, seed uint64) {
 		time.Sleep(timeout + upTo(dice, 30*time.Second))
 		if h.crashes {
 			w.crash()
-			h.locked(func() { clear(h.working) })
+			h.locked(func() { h.working = map[string]bool{} })
 			w.start()
 		}
 	}
@@ -193,11 +193,12 @@ func (h *history) driverFault(ctx context.Context, c call, serve func() error) e
 
 // createLate makes the snapshot after the caller has stopped waiting, and at most a timeout after the caller's end.
 func (h *history) createLate(ctx context.Context, c call) error {
-	h.locked(func() { h.working[c.name] = true })
+	var working map[string]bool
+	h.locked(func() { working, h.working[c.name] = h.working, true })
 	<-ctx.Done()
 	time.AfterFunc(time.Duration(h.roll(int(timeout))), func() {
 		_, _ = h.storage.take(c)
-		h.locked(func() { delete(h.working, c.name) })
+		h.locked(func() { delete(working, c.name) })
 	})
 	return status.FromContextError(ctx.Err()).Err()
 }
