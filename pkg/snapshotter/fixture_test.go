@@ -40,11 +40,13 @@ const (
 	moment = 100 * time.Millisecond
 	// lag is how far the watches of contents are behind in tests of a stale cache.
 	lag = 20 * time.Second
+	// maxWrites ends a hot loop, in which the bubble's clock would stand still.
+	maxWrites = 500
 )
 
 func init() {
-	// One of the handlers sleeps until the time of the last error, which may be that of another bubble or of the real clock.
-	utilruntime.ErrorHandlers = nil
+	// The second handler throttles by the real time, and would sleep for years on synctest's clock.
+	utilruntime.ErrorHandlers = utilruntime.ErrorHandlers[:1]
 	utilruntime.Must(errors.Join(snapshotv1.AddToScheme(scheme.Scheme), groupv1.AddToScheme(scheme.Scheme), groupv1beta2.AddToScheme(scheme.Scheme)))
 }
 
@@ -158,8 +160,13 @@ func (w *world) serve(leader context.Context, r fakeapi.Request, serve func() er
 	if r.Method == "PATCH" {
 		w.writes++
 	}
+	looping := w.writes > maxWrites
 	w.mu.Unlock()
 	switch {
+	case looping:
+		w.t.Errorf("more than %d writes", maxWrites)
+		<-leader.Done()
+		return leader.Err()
 	case leader.Err() != nil:
 		return leader.Err()
 	case intercept == nil || r.Method == "WATCH":
