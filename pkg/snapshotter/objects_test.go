@@ -115,7 +115,8 @@ func (f fixture) client(suffix string) dynamic.NamespaceableResourceInterface {
 }
 
 func (f fixture) create(client dynamic.ResourceInterface, suffix, name string, parts ...object) {
-	doc, err := encode(object{"apiVersion": f.kind.api.String(), "kind": f.owner + suffix, "metadata": object{"name": name}}), error(nil)
+	doc := encode(object{"apiVersion": f.kind.api.String(), "kind": f.owner + suffix, "metadata": object{"name": name}})
+	var err error
 	for _, part := range parts {
 		doc, err = jsonpatch.MergePatch(doc, encode(part))
 		f.ok(err)
