@@ -21,6 +21,9 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/order"
 )
 
+// errOtherDriver is final, because the driver of a class cannot be changed.
+var errOtherDriver = errors.New("the class is for another driver")
+
 // modifier is one run of the modification.
 type modifier struct {
 	*Controller
@@ -108,6 +111,8 @@ func (m *modifier) modify(ctx context.Context, b *binding, x *modification, clas
 	ended := x.ended || !modifying(b.claim)
 	req, err := m.request(ctx, b, class)
 	switch {
+	case errors.Is(err, errOtherDriver):
+		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumeInfeasible, err)
 	case err != nil && ended:
 		return m.fail(ctx, b, class, v1.PersistentVolumeClaimModifyVolumePending, err)
 	case err != nil:
@@ -158,7 +163,7 @@ func (m *modifier) request(ctx context.Context, b *binding, name string) (req *c
 	case !ok:
 		return nil, errors.New("the class does not exist: create it, or name another")
 	case class.DriverName != m.cfg.DriverName:
-		return nil, fmt.Errorf("the class is for driver %s, not for %s: name another", class.DriverName, m.cfg.DriverName)
+		return nil, fmt.Errorf("%w, %s: name one for %s", errOtherDriver, class.DriverName, m.cfg.DriverName)
 	}
 	req = &csi.ControllerModifyVolumeRequest{VolumeId: string(b.handle()), MutableParameters: map[string]string{}}
 	maps.Copy(req.MutableParameters, class.Parameters)

@@ -140,13 +140,20 @@ func TestNewClassWakesItsClaims(t *testing.T) {
 }
 
 func TestClassOfAnotherDriverIsNotApplied(t *testing.T) {
-	test(t, state{Class: "gold"}, func(f *fixture) {
-		fakeapi.Edit(f.api, "", "gold", func(c *storagev1.VolumeAttributesClass) { c.DriverName = "other.example.com" })
-		f.start()
-		f.wantState(state{Class: "gold", Target: "gold", Modify: modifyPending, Conditions: modifyError})
-		f.wantEvents("Warning VolumeModifyFailed...other.example.com")
-		f.wantCalls()
-	})
+	for name, from := range map[string]state{
+		"newly named":               {Class: "gold"},
+		"begun by external-resizer": {Class: "gold", Target: "gold", Modify: modifyInProgress},
+	} {
+		subtest(t, name, from, func(f *fixture) {
+			fakeapi.Edit(f.api, "", "gold", func(c *storagev1.VolumeAttributesClass) { c.DriverName = "other.example.com" })
+			f.start()
+			f.wantState(state{Class: "gold", Target: "gold", Modify: modifyInfeasible, Conditions: modifyError})
+			f.wantEvents("Warning VolumeModifyFailed...other.example.com")
+			f.choose("silver")
+			f.wantState(modified("silver"))
+			f.wantCalls("modify silver")
+		})
+	}
 }
 
 func TestModificationReportsAMissingSecret(t *testing.T) {
