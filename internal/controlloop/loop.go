@@ -19,12 +19,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/workqueue"
 )
 
-// Config configures a Loop. All fields are required.
+// Config configures a Loop. All fields but Panics are required.
 type Config struct {
 	// Name labels the metrics of the queue.
 	Name                                 string
 	Workers                              int
 	RetryIntervalStart, RetryIntervalMax time.Duration
+	// Panics counts the reconciles that panic.
+	Panics interface{ Inc() }
 }
 
 // Loop reconciles keys. It runs once.
@@ -132,7 +134,7 @@ func (l *Loop) process(ctx context.Context, key string, reconcile func(context.C
 	l.woken.Delete(key)
 	l.mu.Unlock()
 	logger := klog.FromContext(ctx).WithValues("key", key)
-	err := runner.Recover(logger, nil, func() error { return reconcile(klog.NewContext(ctx, logger), key) })
+	err := runner.Recover(logger, l.cfg.Panics, func() error { return reconcile(klog.NewContext(ctx, logger), key) })
 	later, requeued := errors.AsType[requeue](err)
 	if requeued {
 		err = later.cause

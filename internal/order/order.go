@@ -1,7 +1,7 @@
 // Package order decides which calls to the driver may run on one volume at the same time. See docs/adr/0040.
 //
-// It knows only the calls of this process, and no safety property rests on it. Publishes and unpublishes are
-// ordered among themselves by pkg/attach.
+// It knows only the calls of this process. Publishes and unpublishes are ordered among themselves by pkg/attach, which
+// keeps a volume to one writer.
 package order
 
 import (

@@ -62,6 +62,8 @@ type Config struct {
 	Expanded func(*v1.PersistentVolume)
 	// Order orders the calls with those of other controllers, and wakes an offline expansion.
 	Order *order.Table
+	// Panics counts the reconciles that panic. Those are retried.
+	Panics interface{ Inc() }
 }
 
 func (cfg Config) withDefaults() (Config, error) {

@@ -62,7 +62,7 @@ func New(cfg Config) (*Controller, error) {
 // newLoop returns a loop over claims. Only a change of what the user asks for ends a claim's backoff.
 func (c *Controller) newLoop(name string, requestChanged func(before, after *v1.PersistentVolumeClaim) bool) *controlloop.Loop {
 	loop := controlloop.New(controlloop.Config{
-		Name: c.cfg.DriverName + name, Workers: c.cfg.Workers, RetryIntervalStart: c.cfg.RetryIntervalStart, RetryIntervalMax: c.cfg.RetryIntervalMax,
+		Name: c.cfg.DriverName + name, Workers: c.cfg.Workers, RetryIntervalStart: c.cfg.RetryIntervalStart, RetryIntervalMax: c.cfg.RetryIntervalMax, Panics: c.cfg.Panics,
 	})
 	loop.Watch(c.claimInformer, kube.OnChange(func(before, after *v1.PersistentVolumeClaim) {
 		switch {

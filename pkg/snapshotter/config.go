@@ -63,6 +63,8 @@ type Config struct {
 	Changed func(volume.Handle)
 	// Order orders the calls with those of other controllers.
 	Order *order.Table
+	// Panics counts the reconciles that panic. Those are retried.
+	Panics interface{ Inc() }
 }
 
 func (cfg Config) withDefaults() (Config, error) {

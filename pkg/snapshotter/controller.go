@@ -109,7 +109,7 @@ func (c *Controller) run(ctx context.Context, stop <-chan struct{}, k kind, n na
 
 func (c *Controller) newReconciler(k kind, n names, selector string) (*reconciler, error) {
 	r := &reconciler{names: n, cfg: c.cfg, kind: k, started: time.Now(), loop: controlloop.New(controlloop.Config{
-		Name: n.queue, Workers: c.cfg.Workers, RetryIntervalStart: c.cfg.RetryIntervalStart, RetryIntervalMax: c.cfg.RetryIntervalMax,
+		Name: n.queue, Workers: c.cfg.Workers, RetryIntervalStart: c.cfg.RetryIntervalStart, RetryIntervalMax: c.cfg.RetryIntervalMax, Panics: c.cfg.Panics,
 	})}
 	r.informer = kube.NewDynamicInformer(c.cfg.Dynamic, n.resource("contents"), selector, r.parse)
 	r.contents = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Background(), r.informer.GetStore(), cache.MutationCacheOptions{MaxCacheSize: writesKept})

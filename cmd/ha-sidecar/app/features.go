@@ -84,6 +84,17 @@ func (s *featureStates) problems() (problems []status.Problem) {
 	return problems
 }
 
+// countPanics registers the counter of a controller's panics.
+func (d deps) countPanics(controller string) (*metrics.Counter, error) {
+	panics := metrics.NewCounter(&metrics.CounterOpts{
+		Name: "ha_sidecar_" + controller + "_panics_total", Help: "Panics caught while working on an item.", StabilityLevel: metrics.ALPHA,
+	})
+	if err := d.registry.Register(panics); err != nil {
+		return nil, fmt.Errorf("registering the counter of panics: %w", err)
+	}
+	return panics, nil
+}
+
 // featureTask runs each of a controller's features while it is available. A drain gives their calls half of
 // --drain-timeout: a cancelled one is repeated by the next leader, and must not keep the leases from being released.
 func (d deps) featureTask(c *controllers, controller string, features ...feature) ([]task, error) {

@@ -53,7 +53,7 @@ func (o *Options) resizerCalls() callOptions { return o.Resizer.calls().inherit(
 // The variants of the expansion.
 const expandByController, expandOnNode = "controller", "node only"
 
-func buildResizer(_ context.Context, d deps, c *controllers) ([]task, error) {
+func buildResizer(_ context.Context, d deps, c *controllers) (_ []task, err error) {
 	calls := d.opts.resizerCalls()
 	cfg := resizer.Config{
 		DriverName: d.driver.Name(), Driver: d.driver, Client: d.clients.Work, Dynamic: d.clients.Dynamic, Informers: d.shared, Order: d.order,
@@ -72,6 +72,9 @@ func buildResizer(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	if c.provisioner != nil {
 		cfg.Expanded = c.provisioner.refreshCapacity
+	}
+	if cfg.Panics, err = d.countPanics(controllerResizer); err != nil {
+		return nil, err
 	}
 	r, err := resizer.New(cfg)
 	if err != nil {

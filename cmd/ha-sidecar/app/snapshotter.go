@@ -90,6 +90,9 @@ func buildSnapshotter(_ context.Context, d deps, c *controllers) (_ []task, err 
 			return nil, err
 		}
 	}
+	if cfg.Panics, err = d.countPanics(controllerSnapshotter); err != nil {
+		return nil, err
+	}
 	s, err := snapshotter.New(cfg)
 	if err != nil {
 		return nil, err
