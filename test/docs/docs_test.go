@@ -93,7 +93,13 @@ func (s *source) collect(path string, file *ast.File) {
 	})
 }
 
+// featurePanics matches the counters whose names app builds from a controller's name and a suffix.
+var featurePanics = regexp.MustCompile(`^ha_sidecar_(resizer|snapshotter)(_panics_total)$`)
+
 func (s *source) metric(name string) bool {
+	if parts := featurePanics.FindStringSubmatch(name); parts != nil {
+		return s.literals[parts[1]] && s.literals[parts[2]]
+	}
 	for _, suffix := range []string{"", "_bucket", "_count", "_sum"} {
 		name := strings.TrimSuffix(name, suffix)
 		short, ours := strings.CutPrefix(name, "ha_sidecar_attach_")
