@@ -8,9 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/spf13/cobra"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/health"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/server"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
@@ -124,6 +126,8 @@ func serveCommand(role string) *cobra.Command {
 		flags.BoolVar(&cfg.NetworkFence, "network-fence", false, "serve NetworkFence of csi-addons; unpublishing a volume takes no access away then")
 		flags.BoolVar(&cfg.Topology, "topology", false, "volumes are accessible from segments: CreateVolume takes accessibility_requirements")
 	}
+	flags.StringVar((*string)(&cfg.Expansion), "expansion", string(capability.Online), "how volumes grow: online, offline, hidden-offline (offline, but advertised as online), node or none")
+	flags.StringSliceVar(&cfg.Without, "without", nil, "controller capabilities not to advertise, such as GET_SNAPSHOT, or "+groupService)
 	flags.Int64Var(&cfg.Capacity, "capacity", 0, "bytes of storage in each segment, for a node in its own, which GetCapacity reports; 0 is no limit, and no GetCapacity")
 	flags.Int64Var(&cfg.MaximumVolumeSize, "max-volume-size", 0, "the size of the largest volume in bytes; 0 is no bound")
 	return command
@@ -165,6 +169,14 @@ func checkServe(cfg *Config, dialect string) error {
 		return fmt.Errorf("--health: %w", err)
 	}
 	cfg.Health = parsed
+	if err := cfg.Expansion.Validate(); err != nil {
+		return fmt.Errorf("--expansion: %w", err)
+	}
+	for _, name := range cfg.Without {
+		if _, known := csi.ControllerServiceCapability_RPC_Type_value[name]; !known && name != groupService {
+			return fmt.Errorf("--without: %q is no controller capability of CSI", name)
+		}
+	}
 	if cfg.StateDir == "" {
 		return errors.New("--state-dir is missing")
 	}

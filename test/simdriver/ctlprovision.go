@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ha-sidecar/ha-sidecar/test/simdriver/misbehave"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
@@ -71,17 +70,18 @@ func (c *ctl) calls() *cobra.Command {
 
 func (c *ctl) misbehave() *cobra.Command {
 	var mode simctl.Misbehavior
-	var create string
 	command := c.command("misbehave", "Break the contract of CSI in replies; without flags, behave again", 0,
 		func(ctx context.Context, client *simctl.Client, _ []string) (any, error) {
-			mode.Create = misbehave.Create(create)
 			if err := mode.Validate(); err != nil {
 				return nil, usageError{err}
 			}
 			return nil, client.Misbehave(ctx, mode)
 		})
-	command.Flags().StringVar(&create, "create", "", "how CreateVolume replies: smaller, other-id, no-volume, no-source or empty-topology")
-	command.Flags().StringVar(&mode.Name, "name", "", "only for the volume of this name")
+	command.Flags().StringVar((*string)(&mode.Create), "create", "", "how CreateVolume replies: smaller, other-id, no-volume, no-source or empty-topology")
+	command.Flags().StringVar(&mode.Name, "name", "", "--create only for the volume of this name")
+	command.Flags().StringVar((*string)(&mode.Expand), "expand", "", "how ControllerExpandVolume replies: no-capacity, rounded or node-once")
+	command.Flags().StringVar((*string)(&mode.Snapshot), "snapshot", "", "how calls about snapshots reply: no-time or no-snapshot")
+	command.Flags().BoolVar(&mode.Exclusive, "exclusive", false, "answer ABORTED while another call changes the same volume")
 	return command
 }
 

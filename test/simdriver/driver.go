@@ -11,6 +11,10 @@
 //     by several nodes. Its size is rounded up to at least 16 MiB, or 300 MiB for XFS. It needs "simdriver array"
 //     beside each node, and stays mounted when the node's process ends. See packages array and filesystem.
 //
+// XFS and raw volumes grow while they are in use, and ext4 when it is staged next. The parameter "nodeExpansion" of
+// a StorageClass overrides node_expansion_required. With "readyAfter: N" in its class, a snapshot or group snapshot
+// is not ready in the first N replies.
+//
 // A clone or a volume from a snapshot is of the same kind as its source. With --registration-dir, the node's
 // process registers with a real kubelet.
 package simdriver
@@ -20,6 +24,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -30,6 +35,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csiaddons"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/calls"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/control"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/controller"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/fault"
@@ -49,6 +55,9 @@ const DefaultName = "sim.csi.ha-sidecar.io"
 
 // unmountWithin is how long a stopping node process waits for busy filesystems.
 const unmountWithin = 2 * time.Second
+
+// groupService is the entry of Config.Without for group snapshots.
+const groupService = "GROUP_CONTROLLER_SERVICE"
 
 // driverName is what the CSI specification allows.
 var driverName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)
@@ -84,6 +93,10 @@ type Config struct {
 	// Capacity and the maximum volume size are in bytes per segment, or for the node with LocalController;
 	// 0 is unlimited. Without Capacity, the driver does not report capacity.
 	Capacity, MaximumVolumeSize int64
+	// Expansion is how volumes grow; "" is Online.
+	Expansion capability.Expansion
+	// Without are controller capabilities, or GROUP_CONTROLLER_SERVICE, that the driver does not advertise.
+	Without []string
 	// Clock is for delays and the ledger; nil is the real one.
 	Clock clock.WithTicker
 	// Mount mounts a filesystem; nil is fusefs.New.
@@ -96,6 +109,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Health == "" {
 		c.Health = health.V113
+	}
+	if c.Expansion == "" {
+		c.Expansion = capability.Online
 	}
 	if c.Clock == nil {
 		c.Clock = clock.RealClock{}
@@ -140,7 +156,7 @@ func New(cfg Config) (*Driver, error) {
 	}
 	d.server, err = server.New(server.Config{
 		Endpoint: cfg.Endpoint, Control: cfg.Control,
-		Register: register, Interceptors: []grpc.UnaryServerInterceptor{d.calls.Intercept, d.faults.Intercept},
+		Register: register, Interceptors: []grpc.UnaryServerInterceptor{d.calls.Intercept, d.wrong.Intercept, d.faults.Intercept},
 		Handler: handler, Clock: cfg.Clock,
 	})
 	return d, err
@@ -148,17 +164,26 @@ func New(cfg Config) (*Driver, error) {
 
 // services are those of the role, with the names of their calls.
 func (d *Driver) services() (func(*grpc.Server), []string, error) {
-	id := identity.New(d.cfg.Name, d.cfg.Topology || len(d.cfg.NodeTopology) > 0)
+	id := &identity.Server{Name: d.cfg.Name, Topology: d.cfg.Topology || len(d.cfg.NodeTopology) > 0,
+		Groups: !slices.Contains(d.cfg.Without, groupService), Expansion: d.cfg.Expansion}
 	described := []grpc.ServiceDesc{csi.Identity_ServiceDesc}
 	register := []func(*grpc.Server){func(s *grpc.Server) { csi.RegisterIdentityServer(s, id) }}
 	if d.cfg.NodeID == "" || d.cfg.LocalController {
 		service, err := controller.New(controller.Config{Store: d.store, Health: d.cfg.Health, At: d.cfg.NodeTopology,
-			Topology: d.cfg.Topology || d.cfg.LocalController, Capacity: d.cfg.Capacity > 0, Misbehave: &d.wrong})
+			Topology: d.cfg.Topology || d.cfg.LocalController, Capacity: d.cfg.Capacity > 0, Misbehave: &d.wrong,
+			Expansion: d.cfg.Expansion, Without: d.cfg.Without})
 		if err != nil {
 			return nil, nil, err
 		}
 		described = append(described, csi.Controller_ServiceDesc)
 		register = append(register, func(s *grpc.Server) { csi.RegisterControllerServer(s, service) })
+		if id.Groups {
+			described = append(described, csi.GroupController_ServiceDesc)
+			register = append(register, func(s *grpc.Server) { csi.RegisterGroupControllerServer(s, service) })
+		}
+	}
+	if d.cfg.NodeID == "" && d.cfg.Expansion == capability.NodeOnly {
+		register = append(register, func(s *grpc.Server) { csi.RegisterNodeServer(s, node.ExpansionOnly{}) })
 	}
 	if d.cfg.NetworkFence {
 		for _, service := range csiaddons.Services(d.cfg.Name, networkfence.Server{Store: d.store}) {
@@ -168,7 +193,7 @@ func (d *Driver) services() (func(*grpc.Server), []string, error) {
 	}
 	if d.cfg.NodeID != "" {
 		service, err := node.New(node.Config{Store: d.store, NodeID: d.cfg.NodeID, Health: d.cfg.Health,
-			Topology: d.cfg.NodeTopology, Address: d.cfg.NodeIP, Array: d.cfg.Array, Mount: d.cfg.Mount})
+			Topology: d.cfg.NodeTopology, Address: d.cfg.NodeIP, Array: d.cfg.Array, Mount: d.cfg.Mount, Expansion: d.cfg.Expansion})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -74,6 +74,7 @@ func (r *rig) capabilities() map[string]bool {
 	r.must(err)
 	for _, capability := range plugin.GetCapabilities() {
 		reported[capability.GetService().GetType().String()] = true
+		reported[capability.GetVolumeExpansion().GetType().String()] = true
 	}
 	return reported
 }

@@ -74,6 +74,7 @@ func TestSanity(t *testing.T) {
 		config.ControllerAddress = "unix://" + filepath.Join(r.run, "c")
 		config.TargetPath = filepath.Join(r.dir, "target")
 		config.StagingPath = filepath.Join(r.dir, "staging")
+		config.TestVolumeExpandSize = 2 * config.TestVolumeSize
 		config.IDGen = sanityIDs{}
 		config.TestVolumeMutableParameters = map[string]string{"iops": "100"}
 		ginkgo.Describe(variant.text, func() {

@@ -77,8 +77,8 @@ func (c *Connection) Attached(disk Disk) (bool, error) {
 	return len(devices) > 0, err
 }
 
-// Attach opens the disk's loop device, and attaches one if there is none. A second device would be a second
-// page cache, and could corrupt a filesystem that is still in use after its unmount.
+// Attach opens the disk's loop device, with the volume's current size, and attaches one if there is none. A second
+// device would be a second page cache, and could corrupt a filesystem that is still in use after its unmount.
 func (c *Connection) Attach(publication state.Publication) (loop.Device, error) {
 	disk := DiskOf(publication)
 	devices, err := c.find(func(other Disk) bool { return other == disk })
@@ -87,6 +87,10 @@ func (c *Connection) Attach(publication state.Publication) (loop.Device, error) 
 	}
 	if len(devices) > 0 {
 		devices[1:].Close()
+		if err := devices[0].Resize(c.Path(disk)); err != nil {
+			devices[0].Close()
+			return loop.Device{}, err
+		}
 		return devices[0], nil
 	}
 	flags := os.O_RDONLY

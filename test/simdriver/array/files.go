@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fs"
@@ -83,10 +84,12 @@ func (r *root) Lookup(ctx context.Context, name string, out *fuse.EntryOut) (*fs
 	if !ok || !volume.Block() || name != r.connection.name(DiskOf(publication)) {
 		return nil, syscall.ENOENT
 	}
-	found := &file{root: r, publication: publication, size: volume.Capacity}
+	found := &file{root: r, publication: publication}
+	found.size.Store(volume.Capacity)
 	out.Attr = found.attributes()
 	if known := r.GetChild(name); known != nil {
 		if was, ok := known.Operations().(*file); ok && was.publication.Since.Equal(publication.Since) {
+			was.size.Store(volume.Capacity)
 			return known, 0
 		}
 	}
@@ -98,11 +101,12 @@ type file struct {
 	fs.Inode
 	root        *root
 	publication state.Publication
-	size        int64
+	// size follows an expansion at the next lookup.
+	size atomic.Int64
 }
 
 func (f *file) attributes() fuse.Attr {
-	return fuse.Attr{Mode: syscall.S_IFREG | 0o600, Nlink: 1, Size: uint64(f.size)}
+	return fuse.Attr{Mode: syscall.S_IFREG | 0o600, Nlink: 1, Size: uint64(f.size.Load())}
 }
 
 // Getattr bypasses the gate, so that losetup can still list a fenced device.
@@ -155,7 +159,7 @@ func (h *handle) change(end int64, operation func() error) syscall.Errno {
 	switch {
 	case !h.file.publication.Writes():
 		return syscall.EROFS
-	case end > h.file.size:
+	case end > h.file.size.Load():
 		return syscall.ENOSPC
 	}
 	return h.pass(operation)

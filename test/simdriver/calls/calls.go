@@ -28,8 +28,8 @@ const kept = 1 << 16
 type Call struct {
 	Method string    `json:"method"`
 	Begun  time.Time `json:"begun"`
-	// Name is that of CreateVolume and CreateSnapshot; Volume, Snapshot and Node
-	// are IDs, where the request has them.
+	// Name is that of a creation. Volume, Snapshot and Node are IDs, where the request has them.
+	// Snapshot may be a group snapshot.
 	Name     string `json:"name,omitempty"`
 	Volume   string `json:"volume,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
@@ -141,6 +141,9 @@ func describe(request any) (Call, bool) {
 	}
 	if named, ok := request.(interface{ GetSnapshotId() string }); ok {
 		call.Snapshot = named.GetSnapshotId()
+	}
+	if named, ok := request.(interface{ GetGroupSnapshotId() string }); ok {
+		call.Snapshot = named.GetGroupSnapshotId()
 	}
 	if call.Name == "" && call.Volume == "" && call.Snapshot == "" {
 		return Call{}, false

@@ -1,4 +1,4 @@
-// Package capability validates volume capabilities.
+// Package capability validates volume capabilities, and names the ways in which the driver grows volumes.
 package capability
 
 import (

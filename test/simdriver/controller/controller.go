@@ -1,14 +1,16 @@
-// Package controller is the Controller service of the simulated driver.
+// Package controller has the Controller and GroupController services of the simulated driver.
 package controller
 
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/health"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/misbehave"
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
@@ -24,14 +26,20 @@ type Config struct {
 	Capacity bool
 	// At restricts the service to volumes in these segments, as in a node-local driver. It goes with
 	// Topology; nil serves all volumes.
-	At state.Segments
+	At        state.Segments
+	Expansion capability.Expansion
+	// Without are the names of capabilities that are not advertised.
+	Without []string
 	// Misbehave corrupts replies; nil leaves them correct.
 	Misbehave *misbehave.Switch
 }
 
-// Server implements the CSI Controller service.
+// Server implements the CSI Controller and GroupController services.
 type Server struct {
 	csi.UnimplementedControllerServer
+	csi.UnimplementedGroupControllerServer
+	expansion          capability.Expansion
+	without            []string
 	store              *state.Store
 	health             health.Dialect
 	topology, capacity bool
@@ -53,7 +61,7 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Misbehave == nil {
 		cfg.Misbehave = &misbehave.Switch{}
 	}
-	return &Server{store: cfg.Store, health: cfg.Health,
+	return &Server{store: cfg.Store, health: cfg.Health, expansion: cfg.Expansion, without: cfg.Without,
 		topology: cfg.Topology, capacity: cfg.Capacity, at: cfg.At, misbehave: cfg.Misbehave}, nil
 }
 
@@ -73,6 +81,9 @@ func (s *Server) ControllerGetCapabilities(context.Context, *csi.ControllerGetCa
 		csi.ControllerServiceCapability_RPC_GET_SNAPSHOT,
 		csi.ControllerServiceCapability_RPC_MODIFY_VOLUME,
 	}
+	if s.expansion.ByController() {
+		types = append(types, csi.ControllerServiceCapability_RPC_EXPAND_VOLUME)
+	}
 	if s.capacity {
 		types = append(types, csi.ControllerServiceCapability_RPC_GET_CAPACITY)
 	}
@@ -86,6 +97,9 @@ func (s *Server) ControllerGetCapabilities(context.Context, *csi.ControllerGetCa
 	}
 	response := &csi.ControllerGetCapabilitiesResponse{}
 	for _, kind := range types {
+		if slices.Contains(s.without, kind.String()) {
+			continue
+		}
 		response.Capabilities = append(response.Capabilities, &csi.ControllerServiceCapability{
 			Type: &csi.ControllerServiceCapability_Rpc{Rpc: &csi.ControllerServiceCapability_RPC{Type: kind}},
 		})

@@ -79,7 +79,7 @@ func readSize(request *csi.CreateVolumeRequest) (state.Range, error) {
 		for _, wanted := range request.GetVolumeCapabilities() {
 			size.Required = max(size.Required, filesystem.MinimumSize(wanted.GetMount().GetFsType()))
 		}
-		size.Required = (size.Required + state.BlockSize - 1) / state.BlockSize * state.BlockSize
+		size.Required = state.WholeBlocks(size.Required)
 	}
 	if size.Required < 0 || size.Limit < 0 || (size.Limit > 0 && size.Limit < size.Required) {
 		return size, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, and the limit is %d", size.Required, size.Limit)

@@ -241,6 +241,10 @@ func subjectsOf(request any) (subjects []string) {
 		subjects = append(subjects, named.GetName(), state.VolumeID(named.GetName()))
 	case *csi.CreateSnapshotRequest:
 		subjects = append(subjects, named.GetName(), state.SnapshotID(named.GetName()))
+	case *csi.CreateVolumeGroupSnapshotRequest:
+		subjects = append([]string{named.GetName(), state.GroupID(named.GetName())}, named.GetSourceVolumeIds()...)
+	case interface{ GetGroupSnapshotId() string }:
+		subjects = append(subjects, named.GetGroupSnapshotId())
 	}
 	return subjects
 }

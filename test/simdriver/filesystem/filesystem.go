@@ -1,5 +1,5 @@
 // Package filesystem formats, mounts and grows ext4 and XFS on a block volume. It runs blkid, mount, mkfs.ext4
-// and mkfs.xfs; for a copy that is larger than its source also e2fsck, resize2fs and xfs_growfs.
+// and mkfs.xfs; to grow a filesystem also e2fsck, resize2fs and xfs_growfs.
 package filesystem
 
 import (
@@ -25,6 +25,9 @@ const (
 
 // ErrContent means that what is on the device rules out the mount.
 var ErrContent = errors.New("the volume cannot be mounted as requested")
+
+// ErrMounted means that a filesystem cannot grow now.
+var ErrMounted = errors.New("ext4 grows only when the volume is staged again")
 
 // Type returns the filesystem that a capability's fs_type selects.
 func Type(requested string) string { return cmp.Or(requested, Ext4) }
@@ -78,6 +81,19 @@ func (v Volume) Mount(path string) error {
 		}
 	}
 	return nil
+}
+
+// Grow grows the filesystem that is mounted at path. It returns ErrMounted for an ext4 that is too small.
+func (v Volume) Grow(path string) error {
+	found, err := v.superblock()
+	switch {
+	case err != nil || found.size >= v.GrowTo:
+		return err
+	case found.fsType == Ext4:
+		return ErrMounted
+	}
+	_, err = run("xfs_growfs", "-d", path)
+	return err
 }
 
 func (v Volume) options() string {

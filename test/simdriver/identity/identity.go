@@ -6,6 +6,8 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/capability"
 )
 
 // Version is the driver's vendor version.
@@ -14,29 +16,40 @@ const Version = "1.0.0"
 // Server implements the CSI Identity service.
 type Server struct {
 	csi.UnimplementedIdentityServer
-	name     string
-	topology bool
+	Name string
+	// Topology and Groups advertise topology and the GroupController service.
+	Topology, Groups bool
+	Expansion        capability.Expansion
 }
-
-// New returns a Server for the named driver, optionally with topology.
-func New(name string, topology bool) *Server { return &Server{name: name, topology: topology} }
 
 // GetPluginInfo returns the name and version.
 func (s *Server) GetPluginInfo(context.Context, *csi.GetPluginInfoRequest) (*csi.GetPluginInfoResponse, error) {
-	return &csi.GetPluginInfoResponse{Name: s.name, VendorVersion: Version}, nil
+	return &csi.GetPluginInfoResponse{Name: s.Name, VendorVersion: Version}, nil
 }
 
 // GetPluginCapabilities describes the whole driver, so even a node process advertises the Controller
 // service.
 func (s *Server) GetPluginCapabilities(context.Context, *csi.GetPluginCapabilitiesRequest) (*csi.GetPluginCapabilitiesResponse, error) {
 	types := []csi.PluginCapability_Service_Type{csi.PluginCapability_Service_CONTROLLER_SERVICE}
-	if s.topology {
+	if s.Groups {
+		types = append(types, csi.PluginCapability_Service_GROUP_CONTROLLER_SERVICE)
+	}
+	if s.Topology {
 		types = append(types, csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS)
 	}
 	response := &csi.GetPluginCapabilitiesResponse{}
 	for _, kind := range types {
 		response.Capabilities = append(response.Capabilities, &csi.PluginCapability{
 			Type: &csi.PluginCapability_Service_{Service: &csi.PluginCapability_Service{Type: kind}},
+		})
+	}
+	if s.Expansion != capability.NoExpansion {
+		expansion := &csi.PluginCapability_VolumeExpansion{Type: csi.PluginCapability_VolumeExpansion_ONLINE}
+		if s.Expansion == capability.Offline {
+			expansion.Type = csi.PluginCapability_VolumeExpansion_OFFLINE
+		}
+		response.Capabilities = append(response.Capabilities, &csi.PluginCapability{
+			Type: &csi.PluginCapability_VolumeExpansion_{VolumeExpansion: expansion},
 		})
 	}
 	return response, nil

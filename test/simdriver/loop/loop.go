@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -17,7 +18,7 @@ import (
 type Info struct {
 	// Backing is the path of the backing file, in the mount namespace where it was opened.
 	Backing string
-	sectors string
+	sectors int64
 }
 
 // Describe returns the Info of a device such as /dev/loop0, or false if it is no attached loop device.
@@ -27,10 +28,14 @@ func Describe(path string) (Info, bool) {
 	if err != nil || len(backing) == 0 {
 		return Info{}, false
 	}
-	sectors, err := os.ReadFile(filepath.Join(dir, "size"))
+	size, err := os.ReadFile(filepath.Join(dir, "size"))
+	if err != nil {
+		return Info{}, false
+	}
+	sectors, err := strconv.ParseInt(strings.TrimSpace(string(size)), 10, 64)
 	return Info{
 		Backing: strings.TrimSuffix(strings.TrimSuffix(string(backing), "\n"), " (deleted)"),
-		sectors: string(sectors),
+		sectors: sectors,
 	}, err == nil
 }
 
@@ -109,6 +114,19 @@ func (d Device) Keep() error {
 	return nil
 }
 
+// Resize gives the device the size that its backing file, which is at path, has now.
+func (d Device) Resize(path string) error {
+	// The kernel uses the size from its last lookup.
+	_, err := os.Stat(path)
+	if err == nil {
+		err = unix.IoctlSetInt(int(d.file.Fd()), unix.LOOP_SET_CAPACITY, 0)
+	}
+	if err != nil {
+		return fmt.Errorf("resizing %s: %w", d.Path(), err)
+	}
+	return nil
+}
+
 // Find opens the attached devices that match, and no others.
 func Find(match func(Info) bool) (Devices, error) {
 	entries, err := os.ReadDir("/sys/block")
@@ -164,13 +182,14 @@ func (all Devices) DetachStacked() error {
 
 // stacked opens the loop devices whose backing file is d. Only LOOP_GET_STATUS shows that, but it stats the
 // backing file, which may hang. So it is used only where size and path suggest a node of d.
+// A device on top of d does not grow with d.
 func (d Device) stacked() (Devices, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(d.file.Fd()), &st); err != nil {
 		return nil, fmt.Errorf("reading the number of %s: %w", d.Path(), err)
 	}
 	own, _ := Describe(d.Path())
-	candidates, err := Find(func(info Info) bool { return info.sectors == own.sectors && isDeviceNode(info.Backing) })
+	candidates, err := Find(func(info Info) bool { return info.sectors <= own.sectors && isDeviceNode(info.Backing) })
 	return slices.DeleteFunc(candidates, func(candidate Device) bool {
 		status, err := unix.IoctlLoopGetStatus64(int(candidate.file.Fd()))
 		other := err != nil || status.Rdevice != st.Rdev

@@ -1,5 +1,5 @@
-// Package misbehave makes the simulated driver violate the CSI specification, to test how callers handle
-// invalid replies.
+// Package misbehave makes the simulated driver violate or stretch the CSI specification, to test how callers
+// handle such replies.
 package misbehave
 
 import (
@@ -30,17 +30,54 @@ const (
 
 var creates = []Create{None, Smaller, OtherID, NoVolume, NoSource, EmptyTopology}
 
+// Expand is how the reply of ControllerExpandVolume is unexpected.
+type Expand string
+
+// The kinds of such reply.
+const (
+	// NoCapacity: capacity_bytes is 0.
+	NoCapacity Expand = "no-capacity"
+	// Rounded grows the volume to a whole GiB.
+	Rounded Expand = "rounded"
+	// NodeOnce: node_expansion_required is true only in the call that grows the volume.
+	NodeOnce Expand = "node-once"
+)
+
+var expands = []Expand{"", NoCapacity, Rounded, NodeOnce}
+
+// Snapshot is how replies about snapshots and group snapshots are wrong.
+type Snapshot string
+
+// The kinds of such reply.
+const (
+	// NoTime: creation_time is missing.
+	NoTime Snapshot = "no-time"
+	// NoSnapshot: the reply to a creation is empty.
+	NoSnapshot Snapshot = "no-snapshot"
+)
+
+var snapshots = []Snapshot{"", NoTime, NoSnapshot}
+
 // Mode is how the driver misbehaves.
 type Mode struct {
 	Create Create `json:"create"`
-	// Name of the only volume whose replies are wrong; empty is any.
-	Name string `json:"name,omitempty"`
+	// Name of the only volume to which Create applies; empty is any.
+	Name     string   `json:"name,omitempty"`
+	Expand   Expand   `json:"expand,omitempty"`
+	Snapshot Snapshot `json:"snapshot,omitempty"`
+	// Exclusive answers ABORTED while another call changes or snapshots the same volume.
+	Exclusive bool `json:"exclusive,omitempty"`
 }
 
 // Validate checks the mode's fields.
 func (m Mode) Validate() error {
-	if !slices.Contains(creates, m.Create) {
+	switch {
+	case !slices.Contains(creates, m.Create):
 		return fmt.Errorf("create %q is none of %q", m.Create, creates[1:])
+	case !slices.Contains(expands, m.Expand):
+		return fmt.Errorf("expand %q is none of %q", m.Expand, expands[1:])
+	case !slices.Contains(snapshots, m.Snapshot):
+		return fmt.Errorf("snapshot %q is none of %q", m.Snapshot, snapshots[1:])
 	}
 	return nil
 }
@@ -51,6 +88,8 @@ type Switch struct {
 	mu     sync.Mutex
 	mode   Mode
 	others int
+	// running has the method in progress by volume ID.
+	running sync.Map
 }
 
 // Set changes the mode.
@@ -62,6 +101,13 @@ func (s *Switch) Set(mode Mode) error {
 	defer s.mu.Unlock()
 	s.mode = mode
 	return nil
+}
+
+// Mode returns the current mode.
+func (s *Switch) Mode() Mode {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mode
 }
 
 // Create returns how to corrupt the reply for the named volume.

@@ -104,7 +104,8 @@ func (s *Server) mountBlock(volume state.Volume, path string, how *csi.VolumeCap
 		Device: device.Path(), Uncached: s.array.Path(array.DiskOf(publication)),
 		Type: filesystem.Type(how.GetFsType()), Options: how.GetMountFlags(), ReadOnly: !publication.Writes(),
 	}
-	if volume.Source != (state.Source{}) {
+	// An expanded XFS is left to NodeExpandVolume.
+	if volume.Source != (state.Source{}) || mount.Type == filesystem.Ext4 {
 		mount.GrowTo = volume.Capacity
 	}
 	if err := mount.Mount(path); err != nil {
@@ -118,7 +119,7 @@ func (s *Server) blockFailure(volume string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
 		return status.Errorf(codes.Unavailable, "the path from node %s to volume %s is lost: %v", s.id, volume, err)
-	case errors.Is(err, filesystem.ErrContent):
+	case errors.Is(err, filesystem.ErrContent), errors.Is(err, filesystem.ErrMounted):
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return failure(err)

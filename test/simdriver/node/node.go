@@ -29,7 +29,8 @@ type Config struct {
 	// Address is the node's source address at the storage.
 	Address string
 	// Array is where the node's array is mounted; empty for a node without block volumes.
-	Array string
+	Array     string
+	Expansion capability.Expansion
 	// Mount mounts a filesystem; nil is fusefs.New.
 	Mount func(fusefs.Config) (*fusefs.Mount, error)
 }
@@ -37,13 +38,14 @@ type Config struct {
 // Server implements the CSI Node service.
 type Server struct {
 	csi.UnimplementedNodeServer
-	store   *state.Store
-	id      string
-	health  health.Dialect
-	at      state.Segments
-	address string
-	array   *array.Connection // nil without Config.Array
-	mount   func(fusefs.Config) (*fusefs.Mount, error)
+	store     *state.Store
+	id        string
+	health    health.Dialect
+	at        state.Segments
+	address   string
+	array     *array.Connection // nil without Config.Array
+	expansion capability.Expansion
+	mount     func(fusefs.Config) (*fusefs.Mount, error)
 
 	// mu is held while mounts change. Health calls do not need it.
 	mu     sync.Mutex
@@ -77,7 +79,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{store: cfg.Store, id: cfg.NodeID, health: cfg.Health, at: cfg.Topology, address: cfg.Address, mount: cfg.Mount,
-		staged: map[string]staged{}, unsafe: make(chan struct{})}
+		expansion: cfg.Expansion, staged: map[string]staged{}, unsafe: make(chan struct{})}
 	if s.mount == nil {
 		s.mount = fusefs.New
 	}
@@ -116,6 +118,9 @@ func (s *Server) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRe
 		csi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
 		csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
 	}
+	if s.expansion != capability.NoExpansion {
+		types = append(types, csi.NodeServiceCapability_RPC_EXPAND_VOLUME)
+	}
 	switch s.health {
 	case health.Legacy:
 		types = append(types, health.NodeVolumeCondition)
@@ -124,13 +129,17 @@ func (s *Server) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRe
 			csi.NodeServiceCapability_RPC_GET_VOLUME_HEALTH,
 			csi.NodeServiceCapability_RPC_GET_STORAGE_HEALTH)
 	}
+	return advertise(types...), nil
+}
+
+func advertise(types ...csi.NodeServiceCapability_RPC_Type) *csi.NodeGetCapabilitiesResponse {
 	response := &csi.NodeGetCapabilitiesResponse{}
 	for _, kind := range types {
 		response.Capabilities = append(response.Capabilities, &csi.NodeServiceCapability{
 			Type: &csi.NodeServiceCapability_Rpc{Rpc: &csi.NodeServiceCapability_RPC{Type: kind}},
 		})
 	}
-	return response, nil
+	return response
 }
 
 // published returns a volume that is published to this node.
@@ -163,6 +172,10 @@ func failure(err error) error {
 	switch {
 	case errors.Is(err, state.ErrNotFound):
 		code = codes.NotFound
+	case errors.Is(err, state.ErrRange):
+		code = codes.OutOfRange
+	case errors.Is(err, state.ErrExhausted):
+		code = codes.ResourceExhausted
 	case errors.Is(err, context.DeadlineExceeded):
 		code = codes.DeadlineExceeded
 	case errors.Is(err, context.Canceled):

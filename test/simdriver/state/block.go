@@ -17,6 +17,9 @@ const (
 // BlockSize divides the size of every block volume.
 const BlockSize = 4096
 
+// WholeBlocks rounds a size up to a multiple of BlockSize.
+func WholeBlocks(bytes int64) int64 { return (bytes + BlockSize - 1) / BlockSize * BlockSize }
+
 // IsBlock reports whether the parameters of CreateVolume select a block volume.
 func IsBlock(parameters map[string]string) bool { return parameters[StorageParameter] == StorageBlock }
 
@@ -34,7 +37,7 @@ func (v Volume) Block() bool { return IsBlock(v.Parameters) }
 // ImagePath is the sparse file with the content of a block volume.
 func (s *Store) ImagePath(id string) string { return filepath.Join(s.DataDir(id), "image") }
 
-// sizeImage creates the image, or extends a copied one.
+// sizeImage creates the image, or extends it.
 func (s *Store) sizeImage(id string, size int64) error {
 	image, err := os.OpenFile(s.ImagePath(id), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err == nil {

@@ -75,6 +75,28 @@ func (s *Store) SetLimit(ctx context.Context, limit Limit) error {
 	return nil
 }
 
+// lockCapacity returns the capacity that is free for the volume with this ID, which stays so until unlock is called.
+func (s *Store) lockCapacity(ctx context.Context, id string) (free func(Segments) Room, unlock func(), err error) {
+	var volumes []Volume
+	limits, err := s.Limits()
+	free = func(at Segments) Room { return capacityAt(at, limits, volumes) }
+	if err != nil || len(limits) == 0 {
+		return free, func() {}, err
+	}
+	if unlock, err = s.lock(ctx, capacityLock); err != nil {
+		return nil, nil, err
+	}
+	if limits, err = s.Limits(); err == nil {
+		volumes, err = s.Volumes()
+	}
+	if err != nil {
+		unlock()
+		return nil, nil, err
+	}
+	volumes = slices.DeleteFunc(volumes, func(v Volume) bool { return v.ID == id })
+	return free, unlock, nil
+}
+
 // capacityAt computes a segment's free capacity from limits and volumes.
 func capacityAt(at Segments, limits []Limit, volumes []Volume) Room {
 	free := Room{Available: math.MaxInt64}

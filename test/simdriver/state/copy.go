@@ -17,12 +17,16 @@ type origin struct {
 	dir   string
 	size  int64
 	block bool
-	// busy are the publications that may write during the copy.
+	// busy are the publications of a block volume, which may write during the copy.
 	busy map[string]Publication
 }
 
 func (s *Store) originOfVolume(volume Volume) origin {
-	return origin{dir: s.DataDir(volume.ID), size: volume.Capacity, block: volume.Block(), busy: volume.Publications}
+	from := origin{dir: s.DataDir(volume.ID), size: volume.Capacity, block: volume.Block()}
+	if from.block {
+		from.busy = volume.Publications
+	}
+	return from
 }
 
 func (s *Store) originOf(source Source) (origin, error) {
@@ -37,23 +41,30 @@ func (s *Store) originOf(source Source) (origin, error) {
 	return origin{}, nil
 }
 
-// copyContent fills an empty directory. I/O to a block volume waits meanwhile, because a filesystem survives
-// a copy only if it is of one instant.
-func (s *Store) copyContent(ctx context.Context, to string, from origin) error {
-	if from.dir == "" {
-		return nil
-	}
-	if from.block {
+// pause makes I/O to block volumes wait until resume is called, because a filesystem survives a copy only if
+// the copy is of one instant.
+func (s *Store) pause(ctx context.Context, origins ...origin) (resume func(), err error) {
+	var paused releases
+	for _, from := range origins {
 		for _, publication := range from.busy {
 			opened, err := s.Gate(publication.Volume, publication.Node)
-			if err != nil {
-				return err
+			if err == nil {
+				paused = append(paused, func() { _ = opened.Close() })
+				err = opened.Pause(ctx)
 			}
-			defer func() { _ = opened.Close() }() // ends the pause
-			if err := opened.Pause(ctx); err != nil {
-				return err
+			if err != nil {
+				paused.run()
+				return nil, err
 			}
 		}
+	}
+	return paused.run, nil
+}
+
+// copyContent fills an empty directory.
+func copyContent(to string, from origin) error {
+	if from.dir == "" {
+		return nil
 	}
 	return filepath.WalkDir(from.dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || path == from.dir {

@@ -31,7 +31,7 @@ func (s *Store) CreateVolume(ctx context.Context, name string, size Range) (Volu
 // the source's or too large, and ErrExhausted if capacity is lacking.
 func (s *Store) Create(ctx context.Context, spec Spec) (Volume, error) {
 	id := VolumeID(spec.Name)
-	unlock, err := s.lockBoth(ctx, id, spec.Source.lock())
+	unlock, err := s.lockAll(ctx, id, spec.Source.lock())
 	if err != nil {
 		return Volume{}, err
 	}
@@ -99,7 +99,12 @@ func (s *Store) fill(ctx context.Context, id string, content origin) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("making the volume: %w", err)
 	}
-	if err := s.copyContent(ctx, dir, content); err != nil {
+	resume, err := s.pause(ctx, content)
+	if err != nil {
+		return err
+	}
+	defer resume()
+	if err := copyContent(dir, content); err != nil {
 		return fmt.Errorf("filling the volume: %w", err)
 	}
 	// Any user in the pod may write. MkdirAll would apply the umask.
@@ -112,25 +117,12 @@ func (s *Store) fill(ctx context.Context, id string, content origin) error {
 // enter places a new volume and writes its record. The record comes last, because it makes the volume
 // exist.
 func (s *Store) enter(ctx context.Context, volume Volume, terms []Segments) (Volume, error) {
-	limits, err := s.Limits()
+	free, unlock, err := s.lockCapacity(ctx, volume.ID)
 	if err != nil {
 		return Volume{}, err
 	}
-	var volumes []Volume
-	if len(limits) > 0 {
-		unlock, err := s.lock(ctx, capacityLock)
-		if err != nil {
-			return Volume{}, err
-		}
-		defer unlock()
-		if limits, err = s.Limits(); err != nil {
-			return Volume{}, err
-		}
-		if volumes, err = s.Volumes(); err != nil {
-			return Volume{}, err
-		}
-	}
-	volume.Topology, err = place(terms, volume.Capacity, func(at Segments) Room { return capacityAt(at, limits, volumes) })
+	defer unlock()
+	volume.Topology, err = place(terms, volume.Capacity, free)
 	if err != nil {
 		return Volume{}, errors.Join(err, os.RemoveAll(s.volumeDir(volume.ID)))
 	}

@@ -18,6 +18,7 @@ import (
 const (
 	OpCreate         = "controller-create"
 	OpDelete         = "controller-delete"
+	OpExpand         = "controller-expand"
 	OpCreateSnapshot = "snapshot-create"
 	OpDeleteSnapshot = "snapshot-delete"
 
@@ -28,6 +29,7 @@ const (
 	OpUnstage       = "node-unstage"
 	OpNodePublish   = "node-publish"
 	OpNodeUnpublish = "node-unpublish"
+	OpNodeExpand    = "node-expand"
 	OpPathFail      = "path-fail"
 	OpPathHeal      = "path-heal"
 	OpPowerOff      = "power-off"
@@ -51,6 +53,8 @@ type Entry struct {
 	ReadOnly   bool   `json:"readOnly,omitempty"`
 	Generation uint64 `json:"generation,omitempty"`
 	Path       string `json:"path,omitempty"`
+	// Size is the volume's capacity after an expansion.
+	Size int64 `json:"size,omitempty"`
 }
 
 func (s *Store) ledgerPath() string { return filepath.Join(s.dir, "ledger.jsonl") }

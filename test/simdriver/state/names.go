@@ -27,6 +27,9 @@ func VolumeID(name string) string { return idPrefix + idOf(name) }
 // SnapshotID is the ID of the snapshot of that name, as VolumeID is of a volume.
 func SnapshotID(name string) string { return snapshotPrefix + idOf(name) }
 
+// GroupID is the ID of the group snapshot of that name.
+func GroupID(name string) string { return "group-" + idOf(name) }
+
 func idOf(name string) string {
 	if plainName.MatchString(name) {
 		return name

@@ -21,6 +21,10 @@ type Snapshot struct {
 	Taken  time.Time `json:"taken"`
 	// Block is set if the source was a block volume.
 	Block bool `json:"block,omitempty"`
+	// Group is the ID of the group snapshot of which this is a member.
+	Group string `json:"group,omitempty"`
+	// Unready is the number of polls that will still find it not ready.
+	Unready int `json:"unready,omitempty"`
 }
 
 // Key orders snapshots.
@@ -65,44 +69,98 @@ func (s *Store) snapshotData(id string) string { return filepath.Join(s.snapshot
 // CreateSnapshot copies the content of a volume, or finds the copy that this
 // name made before. ErrConflict: it is of another volume.
 func (s *Store) CreateSnapshot(ctx context.Context, name, volume string) (Snapshot, error) {
-	id := SnapshotID(name)
-	unlock, err := s.lockBoth(ctx, id, Source{Volume: volume}.lock())
+	taken, err := s.TakeSnapshots(ctx, Snapshot{Name: name, Volume: volume})
+	if err != nil {
+		return Snapshot{}, err
+	}
+	return taken[0], nil
+}
+
+// TakeSnapshots is CreateSnapshot for several different volumes. It copies block volumes as they are at one
+// instant. Of each argument it uses Name, Volume, Group and Unready.
+func (s *Store) TakeSnapshots(ctx context.Context, all ...Snapshot) ([]Snapshot, error) {
+	var locks []string
+	for _, wanted := range all {
+		locks = append(locks, SnapshotID(wanted.Name), Source{Volume: wanted.Volume}.lock())
+	}
+	unlock, err := s.lockAll(ctx, locks...)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	origins := make([]origin, len(all))
+	for i := range all {
+		if all[i], origins[i], err = s.findOrPlan(all[i]); err != nil {
+			return nil, err
+		}
+	}
+	resume, err := s.pause(ctx, origins...)
+	if err != nil {
+		return nil, err
+	}
+	defer resume()
+	for i, from := range origins {
+		if from.dir == "" {
+			continue
+		}
+		if err := s.saveSnapshot(all[i], from); err != nil {
+			return nil, fmt.Errorf("making snapshot %s: %w", all[i].ID, err)
+		}
+	}
+	return all, nil
+}
+
+// findOrPlan returns the existing snapshot of that name, or a new record with the content to copy.
+func (s *Store) findOrPlan(wanted Snapshot) (Snapshot, origin, error) {
+	wanted.ID = SnapshotID(wanted.Name)
+	found, err := s.Snapshot(wanted.ID)
+	if err == nil && found.Volume != wanted.Volume {
+		err = fmt.Errorf("snapshot %s of volume %s %w", found.ID, found.Volume, ErrConflict)
+	}
+	if !errors.Is(err, ErrNotFound) {
+		return found, origin{}, err
+	}
+	from, err := s.Volume(wanted.Volume)
+	wanted.Size, wanted.Taken, wanted.Block = from.Capacity, s.clock.Now(), from.Block()
+	return wanted, s.originOfVolume(from), err
+}
+
+func (s *Store) saveSnapshot(snapshot Snapshot, from origin) error {
+	id := snapshot.ID
+	if err := errors.Join(os.RemoveAll(s.snapshotDir(id)), os.MkdirAll(s.snapshotData(id), 0o755)); err != nil {
+		return err
+	}
+	if err := copyContent(s.snapshotData(id), from); err != nil {
+		return err
+	}
+	if err := s.record(Entry{Op: OpCreateSnapshot, Volume: snapshot.Volume, Name: snapshot.Name, Snapshot: id}); err != nil {
+		return err
+	}
+	return writeJSON(s.snapshotPath(id), snapshot)
+}
+
+// PollSnapshot is like Snapshot, and lowers Unready for the next caller.
+func (s *Store) PollSnapshot(ctx context.Context, id string) (Snapshot, error) {
+	unlock, err := s.lockAll(ctx, Source{Snapshot: id}.lock())
 	if err != nil {
 		return Snapshot{}, err
 	}
 	defer unlock()
 	snapshot, err := s.Snapshot(id)
-	if err == nil {
-		if snapshot.Volume != volume {
-			return Snapshot{}, fmt.Errorf("snapshot %s of volume %s %w", id, snapshot.Volume, ErrConflict)
-		}
-		return snapshot, nil
+	if err != nil || snapshot.Unready == 0 {
+		return snapshot, err
 	}
-	if !errors.Is(err, ErrNotFound) {
-		return Snapshot{}, err
-	}
-	of, err := s.Volume(volume)
-	if err != nil {
-		return Snapshot{}, err
-	}
-	if err := errors.Join(os.RemoveAll(s.snapshotDir(id)), os.MkdirAll(s.snapshotData(id), 0o755)); err != nil {
-		return Snapshot{}, fmt.Errorf("making the snapshot: %w", err)
-	}
-	if err := s.copyContent(ctx, s.snapshotData(id), s.originOfVolume(of)); err != nil {
-		return Snapshot{}, fmt.Errorf("copying volume %s: %w", volume, err)
-	}
-	if err := s.record(Entry{Op: OpCreateSnapshot, Volume: volume, Name: name, Snapshot: id}); err != nil {
-		return Snapshot{}, err
-	}
-	snapshot = Snapshot{ID: id, Name: name, Volume: volume, Size: of.Capacity, Taken: s.clock.Now(), Block: of.Block()}
-	if err := writeJSON(s.snapshotPath(id), snapshot); err != nil {
-		return Snapshot{}, fmt.Errorf("saving snapshot %s: %w", id, err)
-	}
-	return snapshot, nil
+	next := snapshot
+	next.Unready--
+	return snapshot, writeJSON(s.snapshotPath(id), next)
 }
 
-// DeleteSnapshot removes it. One that does not exist is no error.
+// DeleteSnapshot removes it. One that does not exist is no error; ErrInvalid: it is a member of a group.
 func (s *Store) DeleteSnapshot(ctx context.Context, id string) error {
+	return s.deleteSnapshot(ctx, id, "")
+}
+
+func (s *Store) deleteSnapshot(ctx context.Context, id, group string) error {
 	if !validSnapshotID(id) {
 		return nil
 	}
@@ -117,6 +175,9 @@ func (s *Store) DeleteSnapshot(ctx context.Context, id string) error {
 	}
 	if err != nil {
 		return err
+	}
+	if snapshot.Group != group {
+		return fmt.Errorf("%w deletion: snapshot %s belongs to group snapshot %s", ErrInvalid, id, snapshot.Group)
 	}
 	if err := errors.Join(os.Remove(s.snapshotPath(id)), os.RemoveAll(s.snapshotDir(id))); err != nil {
 		return err

@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -106,22 +107,30 @@ func (s *Store) lock(ctx context.Context, name string) (func(), error) {
 	return func() { _ = file.Close() }, nil
 }
 
-// lockBoth acquires two locks in a fixed order, to avoid deadlock. It acquires one if other is empty or
-// the same.
-func (s *Store) lockBoth(ctx context.Context, one, other string) (func(), error) {
-	if other == "" || other == one {
-		return s.lock(ctx, one)
+// lockAll acquires locks in a fixed order, to avoid deadlock. It ignores empty and repeated names.
+func (s *Store) lockAll(ctx context.Context, names ...string) (func(), error) {
+	var held releases
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		if name == "" {
+			continue
+		}
+		unlock, err := s.lock(ctx, name)
+		if err != nil {
+			held.run()
+			return nil, err
+		}
+		held = append(held, unlock)
 	}
-	first, err := s.lock(ctx, min(one, other))
-	if err != nil {
-		return nil, err
+	return held.run, nil
+}
+
+// releases are functions that each give something up.
+type releases []func()
+
+func (all releases) run() {
+	for _, release := range all {
+		release()
 	}
-	second, err := s.lock(ctx, max(one, other))
-	if err != nil {
-		first()
-		return nil, err
-	}
-	return func() { second(); first() }, nil
 }
 
 func waitLock(ctx context.Context, file *os.File) error {
