@@ -56,8 +56,14 @@ $(BIN)/demo $(BIN)/writer $(BIN)/failoverbench $(BIN)/mkimage $(BIN)/kernel: $(B
 $(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale: $(BIN)/bench%: $(GOSRC)
 	@cd test/bench && CGO_ENABLED=0 GO=$(GO) ../../hack/build.sh $@ -o ../../$@ ./$*
 
-$(BIN)/csi-attacher $(BIN)/csi-provisioner: $(BIN)/csi-%: test/bench/peers/%/go.mod test/bench/peers/%/go.sum
-	@cd test/bench/peers/$* && CGO_ENABLED=0 GO=$(GO) ../../../../hack/build.sh $@ -o ../../../../$@ $$(awk '$$1 == "tool" {print $$2; exit}' go.mod)
+# Each upstream program is a tool of the module that pins its release.
+peer = cd $(<D) && CGO_ENABLED=0 GO=$(GO) ../../../../hack/build.sh $@ -o ../../../../$@ $$($(GO) list tool | grep '/$(@F)$$')
+
+$(addprefix $(BIN)/csi-,attacher provisioner resizer snapshotter): $(BIN)/csi-%: test/bench/peers/%/go.mod test/bench/peers/%/go.sum
+	@$(peer)
+
+$(BIN)/snapshot-controller: test/bench/peers/snapshotter/go.mod test/bench/peers/snapshotter/go.sum
+	@$(peer)
 
 $(BIN)/localcluster: $(filter localcluster/%,$(GOSRC)) localcluster/go.mod
 	@cd localcluster && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ .
@@ -109,6 +115,7 @@ clean: ## Remove build output
 RIG_PROGRAMS := $(addprefix $(BIN)/,$(PROGRAMS) localcluster helm writer)
 RIG := $(RIG_PROGRAMS) newest-kubernetes
 UPSTREAM := $(BIN)/csi-attacher $(BIN)/csi-provisioner
+RESIZE_UPSTREAM := $(BIN)/csi-resizer $(BIN)/csi-snapshotter $(BIN)/snapshot-controller
 .PHONY: demo
 demo: kubernetes $(RIG_PROGRAMS) $(BIN)/demo $(if $(filter any-driver,$(SCENARIO)),$(UPSTREAM) fence-agents) ## Show a failover on a real control plane, 1 min; KEEP=1 leaves it up; SCENARIO=node-down or partition: a node fails, 2 min; any-driver: the power fence, beside the upstream sidecars (root, /dev/fuse)
 	@$(BIN)/demo $(if $(KEEP),--keep) $(if $(SCENARIO),--scenario=$(SCENARIO))
@@ -121,7 +128,7 @@ export RAPID_SEED ?= 1
 # Tests that need root, a cluster or a program in bin/ have this build tag.
 TAG := -tags=integration
 # These suites start control planes. They mostly wait, so several run at once, the longest first.
-SUITES := e2e attach provision binary compat failures faults nodemonitor chart virtualnode
+SUITES := e2e attach provision resize binary compat failures faults nodemonitor chart virtualnode
 # report NAME FORMAT runs go test, and keeps the results for .ci/run.
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
 # listed FILE... are the arguments of go test for the tests in those files.
@@ -162,7 +169,7 @@ integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' 
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum race mkfs fence-agents ## The suites on a real control plane; PKGS=./test/e2e TESTFLAGS="-run TestX" (same needs as test)
+e2e: $(RIG) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum race mkfs fence-agents ## The suites on a real control plane; PKGS=./test/e2e TESTFLAGS="-run TestX" (same needs as test)
 	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 2 -parallel 4 -timeout 60m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/%),$(PKGS))
 
 .PHONY: test-localcluster
@@ -174,7 +181,7 @@ test-bench: $(RIG) $(BIN)/gotestsum ## Tests of test/bench: our caches against K
 	cd test/bench && CGO_ENABLED=0 $(call report,bench,pkgname) -vet=off $(TESTFLAGS) ./...
 
 .PHONY: compat
-compat: $(RIG) $(RELEASED) $(BIN)/apidiff ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
+compat: $(RIG) $(BIN)/csi-resizer $(RELEASED) $(BIN)/apidiff ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
 	$(GO) test $(TAG) -race -v -count=1 -timeout 30m ./test/compat -all
 
 .PHONY: guards
@@ -182,7 +189,7 @@ guards: mkfs ## Remove each safety guard and check that its test fails, 12 min (
 	./test/guards/run.sh
 
 .PHONY: faults
-faults: $(RIG) ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision and a delete, and run 3000 random histories, 20 min (root, /dev/fuse, a C compiler)
+faults: $(RIG) $(BIN)/snapshot-controller ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision, a delete, an expansion, a modification and a snapshot, and run 3000 random histories, 20 min (root, /dev/fuse, a C compiler)
 	$(GO) test $(TAG) -race -v -timeout 1h ./test/faults -all -out $(CURDIR)/bench-out
 	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/histories -histories 3000
 

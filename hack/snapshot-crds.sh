@@ -11,8 +11,7 @@ info=$(go mod download -json "$module@$version")
 dir=$(sed -n 's/^\t"Dir": "\(.*\)",\{0,1\}$/\1/p' <<<"$info")
 got=$(sed -n 's/^\t"Sum": "\(.*\)",\{0,1\}$/\1/p' <<<"$info")
 if [ "$got" != "$sum" ]; then echo "$module@$version has the checksum $got, not $sum" >&2; exit 1; fi
-for kind in volumesnapshots volumesnapshotcontents volumesnapshotclasses; do
-  file=snapshot.storage.k8s.io_$kind.yaml
+for file in snapshot.storage.k8s.io_volumesnapshot{s,contents,classes}.yaml groupsnapshot.storage.k8s.io_volumegroupsnapshot{s,contents,classes}.yaml; do
   {
     echo "# config/crd/$file of $module $version,"
     echo "# Copyright The Kubernetes Authors, Apache License 2.0. Copied by make generate; do not edit."

@@ -1,12 +1,9 @@
 package rig
 
 import (
-	"bytes"
 	"context"
-	"embed"
 	"errors"
 	"fmt"
-	"io/fs"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
@@ -15,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
 const snapshotGroup = "snapshot.storage.k8s.io"
@@ -96,68 +92,4 @@ func CloneOf(claim string) func(*v1.PersistentVolumeClaim) {
 	return func(c *v1.PersistentVolumeClaim) {
 		c.Spec.DataSource = &v1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: claim}
 	}
-}
-
-//go:embed crds/*.yaml
-var crdFiles embed.FS
-
-// snapshotCRDs are the definitions of VolumeSnapshot, VolumeSnapshotContent and
-// VolumeSnapshotClass.
-func snapshotCRDs() (crds []*unstructured.Unstructured, err error) {
-	paths, err := fs.Glob(crdFiles, "crds/*.yaml")
-	if err != nil {
-		return nil, err
-	}
-	for _, path := range paths {
-		content, err := crdFiles.ReadFile(path)
-		if err != nil {
-			return nil, err
-		}
-		crd := &unstructured.Unstructured{}
-		decoder := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(content), 4096)
-		for len(crd.Object) == 0 { // the comment is a document of its own
-			if err := decoder.Decode(&crd.Object); err != nil {
-				return nil, fmt.Errorf("reading %s: %w", path, err)
-			}
-		}
-		unstructured.RemoveNestedField(crd.Object, "status") // the server's
-		crds = append(crds, crd)
-	}
-	return crds, nil
-}
-
-// SnapshotCRDs installs the snapshot CRDs and waits until they are established. The rig does not run
-// snapshot-controller.
-func (r *Rig) SnapshotCRDs(ctx context.Context) error {
-	crds, err := snapshotCRDs()
-	if err != nil {
-		return err
-	}
-	definitions := r.Dynamic.Resource(schema.GroupVersionResource{
-		Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
-	for _, crd := range crds {
-		if err := r.apply(ctx, crd, false); err != nil {
-			return err
-		}
-		if err := r.Await(ctx, crd.GetName()+" is established", func() bool {
-			now, err := definitions.Get(ctx, crd.GetName(), metav1.GetOptions{})
-			return err == nil && established(now)
-		}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func established(crd *unstructured.Unstructured) bool {
-	conditions, _, err := unstructured.NestedSlice(crd.Object, "status", "conditions")
-	if err != nil {
-		return false
-	}
-	for _, c := range conditions {
-		if condition, ok := c.(map[string]any); ok && condition["type"] == "Established" {
-			return condition["status"] == "True"
-		}
-	}
-	return false
 }

@@ -11,17 +11,20 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// All three CRDs are present and state their origin and license.
+// All six CRDs are present and state their origin and license.
 func TestSnapshotCRDFiles(t *testing.T) {
-	crds, err := snapshotCRDs()
+	crds, err := readCRDs("*")
 	Must(t, err)
 	var names []string
 	for _, crd := range crds {
 		names = append(names, crd.GetName())
 	}
 	slices.Sort(names)
-	want := []string{"volumesnapshotclasses.snapshot.storage.k8s.io", "volumesnapshotcontents.snapshot.storage.k8s.io",
-		"volumesnapshots.snapshot.storage.k8s.io"}
+	want := []string{
+		"volumegroupsnapshotclasses.groupsnapshot.storage.k8s.io", "volumegroupsnapshotcontents.groupsnapshot.storage.k8s.io",
+		"volumegroupsnapshots.groupsnapshot.storage.k8s.io",
+		"volumesnapshotclasses.snapshot.storage.k8s.io", "volumesnapshotcontents.snapshot.storage.k8s.io", "volumesnapshots.snapshot.storage.k8s.io",
+	}
 	if diff := cmp.Diff(want, names); diff != "" {
 		t.Errorf("definitions (-want +got):\n%s", diff)
 	}
