@@ -41,11 +41,19 @@ func TestExternalStorageSuite(t *testing.T) {
 	rig.Must(t, os.WriteFile(filepath.Join(files, "undefined.txt"), undefinedSpecs(ctx, t), 0o600))
 	world := rig.StartTest(ctx, t, rig.Config{
 		Real: true, Dir: dir, Nodes: 3, Replicas: 2, Images: []string{"e2e", "e2e-gnu"}, AuditLog: filepath.Join(dir, "audit.log"),
-		Values:     []string{"failover.mode=enforce", "nodeMonitor.enabled=true", "provisioner.capacity=true", "driver.storageCapacity=true"},
+		Values: []string{
+			"sidecar.controllers={*,resizer,snapshotter}",
+			"failover.mode=enforce", "nodeMonitor.enabled=true", "provisioner.capacity=true", "driver.storageCapacity=true",
+		},
 		DriverArgs: []string{"--topology", fmt.Sprint("--capacity=", int64(1)<<40)},
 		// Some specs need a second zone, and others two nodes in one zone.
 		NodeDriverArgs: []string{"--zones=node-1=a,node-2=a,node-3=b"},
 	})
+	_, err = world.StartSnapshotController(ctx)
+	rig.Must(t, err)
+	if out, err := world.Cluster.Command(ctx, "kubectl", "apply", "--filename=testdata/polled.yaml").CombinedOutput(); err != nil {
+		t.Fatalf("creating the snapshot classes: %v: %s", err, out)
+	}
 
 	result := summarize(runSuite(ctx, t, world, files), selected)
 	rig.Check(t, result.check())
@@ -59,7 +67,7 @@ func TestExternalStorageSuite(t *testing.T) {
 	if t.Failed() {
 		text += "FAILED: the output of the test has the reasons\n"
 	} else {
-		text += "ha-sidecar moved no pod, held no node, was denied no request and left no volume behind\n"
+		text += "ha-sidecar moved no pod, held no node, was denied no request and left no volume or snapshot behind\n"
 	}
 	fmt.Print("\n", text)
 	rig.Must(t, os.WriteFile(filepath.Join(files, "summary.txt"), []byte(text), 0o600))
@@ -75,7 +83,7 @@ func checkNothingLeft(ctx context.Context, t *testing.T, world *rig.Rig) {
 	bounded, cancel := context.WithTimeout(ctx, cleanupBound)
 	defer cancel()
 	var left []string
-	if err := world.Await(bounded, "all volumes are deleted", func() bool {
+	if err := world.Await(bounded, "all volumes and snapshots are deleted", func() bool {
 		left = leftovers(ctx, t, world)
 		return len(left) == 0
 	}); err != nil {
@@ -89,6 +97,11 @@ func leftovers(ctx context.Context, t *testing.T, world *rig.Rig) (left []string
 	rig.Must(t, err)
 	for name := range volumes {
 		left = append(left, "the driver's volume "+name)
+	}
+	snapshots, err := world.Driver.Snapshots(ctx)
+	rig.Must(t, err)
+	for _, snapshot := range snapshots {
+		left = append(left, "the driver's snapshot "+snapshot.Name)
 	}
 	pvs, err := world.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	rig.Must(t, err)

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,8 +33,18 @@ type load struct {
 	commits []Commit
 }
 
-func startLoad(ctx context.Context, db *Database) *load {
-	l := &load{db: db}
+// inherit returns a load for a copy of the database that has all commits acknowledged before the instant. Its own
+// numbers follow all that the copy may have.
+func (l *load) inherit(instant time.Time) *load {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	copied := &load{commits: slices.DeleteFunc(slices.Clone(l.commits), func(c Commit) bool { return c.Acknowledged.After(instant) })}
+	copied.last.Store(l.last.Load())
+	return copied
+}
+
+func (l *load) start(ctx context.Context, db *Database) {
+	l.db = db
 	ctx, l.cancel = context.WithCancel(ctx)
 	var connected sync.Map
 	l.done.Go(func() {
@@ -50,7 +61,6 @@ func startLoad(ctx context.Context, db *Database) *load {
 			}
 		}, connectEvery)
 	})
-	return l
 }
 
 func (l *load) stop() {

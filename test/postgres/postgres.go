@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -35,35 +36,52 @@ if [ ! -e /data/db ]; then
 fi
 exec postgres -D /data/db -k /tmp -h 0.0.0.0 -c cluster_name=$POD_UID -c jit=off -c shared_buffers=16MB -c max_wal_size=64MB`
 
-// Database is a StatefulSet of one pod, with a claim of the same name on ext4.
+// Database is a StatefulSet of one pod, with a claim of the same name on a block volume.
 type Database struct {
 	Name   string
 	Volume *v1.PersistentVolume
 
 	world *rig.Rig
+	class string
 	load  *load
 }
 
-// Start creates the database and returns once it commits. It prefers node, if that is not empty. The load
-// runs until Stop is called or ctx ends.
-func Start(ctx context.Context, world *rig.Rig, name, node string) (*Database, error) {
-	db := &Database{Name: name, world: world}
+// Start creates the database and returns once it commits. It prefers node, if that is not empty. Its StorageClass
+// has ext4, unless changed. The load runs until Stop is called or ctx ends.
+func Start(ctx context.Context, world *rig.Rig, name, node string, changes ...func(*storagev1.StorageClass)) (*Database, error) {
 	_, err := world.NewClass(ctx, name, func(class *storagev1.StorageClass) {
 		class.Parameters = map[string]string{"storage": "block", "csi.storage.k8s.io/fstype": "ext4"}
+		for _, change := range changes {
+			change(class)
+		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	if _, err := world.NewClaim(ctx, name, name, nil); err != nil {
+	return create(ctx, &Database{Name: name, world: world, class: name, load: &load{}}, node, nil)
+}
+
+// Restore is like Start for a second database, from a ready VolumeSnapshot of db. Its Verify also requires
+// each commit that db acknowledged before the snapshot was requested.
+func (db *Database) Restore(ctx context.Context, name, snapshot string, requested time.Time) (*Database, error) {
+	restored := &Database{Name: name, world: db.world, class: db.class, load: db.load.inherit(requested)}
+	return create(ctx, restored, "", func(claim *v1.PersistentVolumeClaim) {
+		claim.Spec.Resources = db.world.Claim(rig.Namespace, db.Name).Spec.Resources
+		rig.FromSnapshot(snapshot)(claim)
+	})
+}
+
+func create(ctx context.Context, db *Database, node string, change func(*v1.PersistentVolumeClaim)) (_ *Database, err error) {
+	if _, err := db.world.NewClaim(ctx, db.Name, db.class, change); err != nil {
 		return nil, err
 	}
-	if db.Volume, err = world.AwaitBound(ctx, rig.Namespace, name); err != nil {
+	if db.Volume, err = db.world.AwaitBound(ctx, rig.Namespace, db.Name); err != nil {
 		return nil, err
 	}
-	if err := world.CreateStatefulSet(ctx, name, template(name, node)); err != nil {
+	if err := db.world.CreateStatefulSet(ctx, db.Name, template(db.Name, node)); err != nil {
 		return nil, err
 	}
-	db.load = startLoad(ctx, db)
+	db.load.start(ctx, db)
 	if _, _, err := db.AwaitSuccessor(ctx, &v1.Pod{}); err != nil {
 		db.Stop()
 		return nil, err

@@ -1,0 +1,5 @@
+apiVersion: storage.k8s.io/v1
+kind: VolumeAttributesClass
+metadata: {name: attributes}
+driverName: sim.csi.ha-sidecar.io
+parameters: {iops: "100"}
