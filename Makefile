@@ -53,7 +53,7 @@ $(addprefix $(BIN)/,$(PROGRAMS)): $(BIN)/%: $(GOSRC)
 $(BIN)/demo $(BIN)/writer $(BIN)/failoverbench $(BIN)/mkimage $(BIN)/kernel: $(BIN)/%: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/$*
 
-$(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale: $(BIN)/bench%: $(GOSRC)
+$(BIN)/benchattach $(BIN)/benchprovision $(BIN)/benchcache $(BIN)/benchscale $(BIN)/benchresize: $(BIN)/bench%: $(GOSRC)
 	@cd test/bench && CGO_ENABLED=0 GO=$(GO) ../../hack/build.sh $@ -o ../../$@ ./$*
 
 # Each upstream program is a tool of the module that pins its release.
@@ -232,8 +232,12 @@ bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach an
 bench-provision: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/benchprovision ## Measure provisioning against external-provisioner, 30 min; ONLY=TUNED,MEMORY SIDES=ours,peer leave some out
 	@$(BIN)/benchprovision --out bench-out $(if $(ONLY),--only=$(ONLY)) $(if $(SIDES),--sides=$(SIDES))
 
+.PHONY: bench-resize
+bench-resize: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-attacher $(RESIZE_UPSTREAM) $(BIN)/benchresize ## Measure expansions and snapshots against external-resizer and external-snapshotter, 5 min; ARGS=--runs=1 is shorter
+	@$(BIN)/benchresize --out bench-out $(ARGS)
+
 .PHONY: bench-scale
-bench-scale: $(BIN)/ha-sidecar $(BIN)/kubectl-ha_sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi-provisioner $(BIN)/csi-attacher $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000" measures a part
+bench-scale: $(BIN)/ha-sidecar $(BIN)/kubectl-ha_sidecar $(BIN)/localcluster newest-kubernetes $(UPSTREAM) $(RESIZE_UPSTREAM) $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000 --rest-only" measures a part
 	@$(BIN)/benchscale --out bench-out $(ARGS)
 
 .PHONY: bench-cache

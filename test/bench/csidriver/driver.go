@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -26,6 +27,10 @@ type Config struct {
 	// Capacity makes it a driver with topology that answers GetCapacity; nil: it has
 	// neither.
 	Capacity *Capacity
+	// Expansion is ONLINE or OFFLINE for a driver that expands volumes.
+	Expansion csi.PluginCapability_VolumeExpansion_Type
+	// Snapshots makes it a driver with snapshots, which are ready at once.
+	Snapshots bool
 }
 
 // Driver serves until it is stopped.
@@ -33,12 +38,16 @@ type Driver struct {
 	cfg    Config
 	server *grpc.Server
 	served chan error
+	calls  atomic.Int64
 
 	mu      sync.Mutex
 	volumes map[string]int64 // by ID, with the capacity
 	creates map[string]int   // calls by the name that they ask for
 	deletes map[string]int   // calls by ID
 	changed chan struct{}    // closed and replaced when a volume comes or goes
+
+	published map[string]bool          // by volume ID; the benchmarks publish a volume on one node
+	snapshots map[string]*csi.Snapshot // by ID
 
 	capacities // of GetCapacity
 }
@@ -55,17 +64,29 @@ func Start(ctx context.Context, cfg Config) (*Driver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listening for the driver: %w", err)
 	}
-	d := &Driver{
-		cfg: cfg, server: grpc.NewServer(), served: make(chan error, 1),
-		volumes: map[string]int64{}, changed: make(chan struct{}),
-	}
-	d.Forget()
-	d.ForgetCapacity()
+	d := newDriver(cfg)
+	d.server = grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		d.calls.Add(1)
+		return handle(ctx, request)
+	}))
 	csi.RegisterIdentityServer(d.server, identity{driver: d})
 	csi.RegisterControllerServer(d.server, controller{driver: d})
 	go func() { d.served <- d.server.Serve(listener) }()
 	return d, nil
 }
+
+func newDriver(cfg Config) *Driver {
+	d := &Driver{
+		cfg: cfg, served: make(chan error, 1), changed: make(chan struct{}),
+		volumes: map[string]int64{}, published: map[string]bool{}, snapshots: map[string]*csi.Snapshot{},
+	}
+	d.Forget()
+	d.ForgetCapacity()
+	return d
+}
+
+// AllCalls counts the calls of all methods since Start.
+func (d *Driver) AllCalls() int { return int(d.calls.Load()) }
 
 // Stop ends all calls.
 func (d *Driver) Stop() error {

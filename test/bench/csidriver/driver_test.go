@@ -17,10 +17,7 @@ import (
 
 // memory is a driver that does not listen.
 func memory(latency time.Duration) controller {
-	d := &Driver{cfg: Config{Latency: latency}, volumes: map[string]int64{}, changed: make(chan struct{})}
-	d.Forget()
-	d.ForgetCapacity()
-	return controller{driver: d}
+	return controller{driver: newDriver(Config{Latency: latency})}
 }
 
 func createRequest(name string, size int64) *csi.CreateVolumeRequest {
@@ -106,6 +103,9 @@ func TestServes(t *testing.T) {
 	can, err := csi.NewControllerClient(conn).ControllerGetCapabilities(ctx, &csi.ControllerGetCapabilitiesRequest{})
 	if err != nil || len(can.GetCapabilities()) != 2 {
 		t.Errorf("%v, %v", can, err)
+	}
+	if calls := d.AllCalls(); calls != 3 {
+		t.Errorf("%d calls are counted, want 3", calls)
 	}
 	if err := errors.Join(conn.Close(), d.Stop()); err != nil {
 		t.Error(err)

@@ -33,6 +33,11 @@ func (i identity) GetPluginCapabilities(context.Context, *csi.GetPluginCapabilit
 			Type: &csi.PluginCapability_Service_{Service: &csi.PluginCapability_Service{Type: service}},
 		})
 	}
+	if expansion := i.driver.cfg.Expansion; expansion != csi.PluginCapability_VolumeExpansion_UNKNOWN {
+		response.Capabilities = append(response.Capabilities, &csi.PluginCapability{
+			Type: &csi.PluginCapability_VolumeExpansion_{VolumeExpansion: &csi.PluginCapability_VolumeExpansion{Type: expansion}},
+		})
+	}
 	return response, nil
 }
 
@@ -50,6 +55,12 @@ func (c controller) ControllerGetCapabilities(context.Context, *csi.ControllerGe
 	}
 	if c.driver.cfg.Capacity != nil {
 		kinds = append(kinds, csi.ControllerServiceCapability_RPC_GET_CAPACITY)
+	}
+	if c.driver.cfg.Expansion != csi.PluginCapability_VolumeExpansion_UNKNOWN {
+		kinds = append(kinds, csi.ControllerServiceCapability_RPC_EXPAND_VOLUME)
+	}
+	if c.driver.cfg.Snapshots {
+		kinds = append(kinds, csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT)
 	}
 	response := &csi.ControllerGetCapabilitiesResponse{}
 	for _, kind := range kinds {
@@ -95,11 +106,13 @@ func (c controller) DeleteVolume(ctx context.Context, request *csi.DeleteVolumeR
 	return &csi.DeleteVolumeResponse{}, nil
 }
 
-func (controller) ControllerPublishVolume(context.Context, *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
+func (c controller) ControllerPublishVolume(_ context.Context, request *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
+	c.driver.change(func() { c.driver.published[request.GetVolumeId()] = true })
 	return &csi.ControllerPublishVolumeResponse{}, nil
 }
 
-func (controller) ControllerUnpublishVolume(context.Context, *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+func (c controller) ControllerUnpublishVolume(_ context.Context, request *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+	c.driver.change(func() { delete(c.driver.published, request.GetVolumeId()) })
 	return &csi.ControllerUnpublishVolumeResponse{}, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/container-storage-interface/spec/lib/go/csi"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -27,8 +28,9 @@ import (
 )
 
 const (
-	driverName  = "bench.csi.ha-sidecar.io"
-	podsPerNode = 10
+	driverName   = "bench.csi.ha-sidecar.io"
+	podsPerNode  = 10
+	awaitTimeout = 10 * time.Minute
 	// auditPolicy leaves out what the hollow nodes write at rest.
 	auditPolicy = `{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"], "rules": [
 {"level": "None", "namespaces": ["kube-node-lease"], "verbs": ["update"]}, {"level": "Metadata"}]}`
@@ -47,8 +49,10 @@ type cluster struct {
 	dir string
 	// drivers run on all nodes. The volumes of a node are of one of them, in turn.
 	drivers []string
-	admin   kubernetes.Interface
-	hollow  hollow.Config
+	// snapshots is how many of a node's volumes have one.
+	snapshots int
+	admin     kubernetes.Interface
+	hollow    hollow.Config
 	// powerOff has a function for each node.
 	powerOff []context.CancelFunc
 	nodes    sync.WaitGroup
@@ -80,13 +84,23 @@ func (c *cluster) start(ctx context.Context, nodes int, renewEvery time.Duration
 	if err := c.startNode(ctx, 0); err != nil {
 		return err
 	}
-	if err := c.populateFirstNode(ctx); err != nil {
+	snapshots, err := world.InstallSnapshots(ctx, c.RESTConfig(), driverName)
+	if err != nil {
+		return err
+	}
+	if err := c.populateFirstNode(ctx, snapshots); err != nil {
 		return fmt.Errorf("populating the first node: %w", err)
 	}
 	if err := c.copyFirstNode(ctx, nodes); err != nil {
 		return fmt.Errorf("copying the first node: %w", err)
 	}
-	if err := await(ctx, "the API server has the copies", func() (bool, error) { return len(volumes.ListKeys()) == nodes*podsPerNode, nil }); err != nil {
+	if err := await(ctx, "the API server has the copies", func() (bool, error) {
+		if len(volumes.ListKeys()) != nodes*podsPerNode {
+			return false, nil
+		}
+		contents, err := snapshots.Contents.List(ctx, metav1.ListOptions{})
+		return err == nil && len(contents.Items) == nodes*c.snapshots, err
+	}); err != nil {
 		return err
 	}
 	return world.Each(nodes-1, func(i int) error { return c.startNode(ctx, i+1) })
@@ -103,7 +117,9 @@ func (c *cluster) startControlPlane(ctx context.Context) (err error) {
 		return err
 	}
 	c.cleanups = append(c.cleanups, c.Stop)
-	driver, err := csidriver.Start(ctx, csidriver.Config{Name: driverName, Socket: c.path("driver.sock")})
+	driver, err := csidriver.Start(ctx, csidriver.Config{
+		Name: driverName, Socket: c.path("driver.sock"), Expansion: csi.PluginCapability_VolumeExpansion_ONLINE, Snapshots: true,
+	})
 	if err != nil {
 		return err
 	}
@@ -170,7 +186,7 @@ func (c *cluster) stop() (err error) {
 }
 
 func await(ctx context.Context, what string, done func() (bool, error)) error {
-	err := wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, 10*time.Minute, true, func(context.Context) (bool, error) { return done() })
+	err := wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, awaitTimeout, true, func(context.Context) (bool, error) { return done() })
 	if err != nil {
 		return fmt.Errorf("waiting until %s: %w", what, err)
 	}

@@ -25,11 +25,11 @@ import (
 )
 
 type options struct {
-	out, nodes         string
-	rest               time.Duration
-	failures, renewals int
-	upstream           bool
-	clusterUpTo        int
+	out, nodes             string
+	rest                   time.Duration
+	failures, renewals     int
+	upstream, restOnly     bool
+	clusterUpTo, snapshots int
 }
 
 // fewNodes is the size that the time of a decision is compared with.
@@ -42,7 +42,9 @@ func main() {
 	flag.DurationVar(&o.rest, "rest", 2*time.Minute, "how long the programs are measured at rest; Go collects garbage at least every 2 minutes")
 	flag.IntVar(&o.failures, "failures", 3, "nodes that fail in each cluster, one after the other; 0 to 4")
 	flag.IntVar(&o.renewals, "renewals", 100, "most renewals of Leases per second; 5,000 kubelets make 500, which overloads an API server on two cores")
-	flag.BoolVar(&o.upstream, "upstream", true, "compare with external-provisioner and external-attacher")
+	flag.BoolVar(&o.upstream, "upstream", true, "compare with external-provisioner, external-attacher, external-resizer and external-snapshotter")
+	flag.IntVar(&o.snapshots, "snapshots", 2, "how many of a node's 10 volumes have a snapshot")
+	flag.BoolVar(&o.restOnly, "rest-only", false, "measure only the sidecars' memory and CPU at rest: no status, no failures, no ha-sidecar cluster")
 	flag.IntVar(&o.clusterUpTo, "cluster-up-to", 1000, "most nodes with which ha-sidecar cluster is measured too, in a second cluster with three drivers")
 	klog.InitFlags(nil)
 	flag.Parse()
@@ -61,6 +63,9 @@ func (o options) sizes() (sizes []int, _ error) {
 	if o.failures < 0 || o.failures >= fewNodes || o.rest < time.Second || o.renewals < 1 {
 		return nil, fmt.Errorf("give --failures from 0 to %d, a --rest of at least 1s, and --renewals above 0", fewNodes-1)
 	}
+	if o.snapshots < 0 || o.snapshots > podsPerNode {
+		return nil, fmt.Errorf("give --snapshots from 0 to %d", podsPerNode)
+	}
 	if o.failures > 0 {
 		sizes = []int{fewNodes}
 	}
@@ -75,14 +80,17 @@ func (o options) sizes() (sizes []int, _ error) {
 }
 
 func run(ctx context.Context, o options) error {
+	if o.restOnly {
+		o.failures, o.clusterUpTo = 0, 0
+	}
 	sizes, err := o.sizes()
 	if err != nil {
 		return err
 	}
 	var results []*Result
 	for _, nodes := range sizes {
-		fmt.Printf("\n%d nodes, %d volumes and pods\n", nodes, nodes*podsPerNode)
-		r := &Result{Nodes: nodes}
+		fmt.Printf("\n%d nodes, %d volumes and pods, %d snapshots\n", nodes, nodes*podsPerNode, nodes*o.snapshots)
+		r := &Result{Nodes: nodes, Snapshots: nodes * o.snapshots}
 		err := o.within(ctx, nodes, drivers[:1], func(c *cluster) error { return r.measure(ctx, c, o) })
 		if err == nil && nodes > fewNodes && nodes <= o.clusterUpTo {
 			fmt.Printf("  the same with %d drivers\n", len(drivers))
@@ -110,7 +118,7 @@ func (o options) within(ctx context.Context, nodes int, drivers []string, measur
 		logs += "-cluster"
 	}
 	return world.Within(filepath.Join(o.out, "scale-logs", logs), func(dir string) error {
-		c := &cluster{dir: dir, drivers: drivers}
+		c := &cluster{dir: dir, drivers: drivers, snapshots: o.snapshots}
 		began, renewEvery := time.Now(), time.Duration(max(10, nodes/o.renewals))*time.Second
 		if err := c.start(ctx, nodes, renewEvery); err != nil {
 			return errors.Join(err, c.stop())

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,7 +27,8 @@ import (
 
 // Result is what was measured in one cluster.
 type Result struct {
-	Nodes int `json:"nodes"`
+	Nodes     int `json:"nodes"`
+	Snapshots int `json:"snapshots"`
 	// Costs has ha-sidecar's first.
 	Costs []Cost `json:"costs"`
 	// Cluster is the cost of ha-sidecar cluster, if the same number of volumes is of three drivers.
@@ -59,6 +61,8 @@ const (
 	givenUpAfter = 30 * time.Second
 	// clusterFactor bounds the cost of ha-sidecar cluster with three drivers by that of a sidecar with one.
 	clusterFactor = 1.2
+	// upstreamFactor is how many times ha-sidecar's memory the upstream sidecars must need together.
+	upstreamFactor = 3
 )
 
 func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
@@ -69,9 +73,12 @@ func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
 	if r.Nodes > fewNodes {
 		var peers []program
 		if o.upstream {
-			peers = []program{provisioner, attacher}
+			peers = upstream
 		}
-		if r.Costs, err = c.compare(ctx, sidecar, peers, o.rest); err != nil {
+		if err := awaitFeatures(ctx, sidecar); err != nil {
+			return err
+		}
+		if r.Costs, err = c.compare(ctx, sidecar, peers, o.rest); err != nil || o.restOnly {
 			return err
 		}
 		if r.Survey, err = c.measureSurvey(ctx, sidecar); err != nil {
@@ -91,6 +98,17 @@ func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
 	}
 	return nil
 }
+
+// awaitFeatures waits for what readiness leaves out. With a controller switched off, the rest would be too cheap.
+func awaitFeatures(ctx context.Context, p *running) error {
+	return await(ctx, p.title+" expands volumes and takes snapshots", func() (bool, error) {
+		var metrics strings.Builder
+		err := world.Get(ctx, p.url+"/metrics", &metrics)
+		return len(featureOn.FindAllString(metrics.String(), -1)) == 2, err
+	})
+}
+
+var featureOn = regexp.MustCompile(`(?m)^ha_sidecar_feature_available\{.*feature="(expansion|snapshots)".*\} 1$`)
 
 // measureAllDrivers measures ha-sidecar cluster, with a power device for each node that always reads on.
 func (r *Result) measureAllDrivers(ctx context.Context, c *cluster, o options) error {
@@ -255,14 +273,16 @@ func bars(results []*Result) (bars []report.Bar) {
 		}
 		size, others := fmt.Sprintf("%d nodes: ", r.Nodes), 0.0
 		for _, c := range r.Costs[1:] {
-			others += c.Anonymous
+			others += c.MeanAnonymous
 		}
 		sidecar := r.Costs[0]
 		if len(r.Costs) > 1 {
-			bars = append(bars, report.AtLeast(size+"anonymous memory of the two others, times ha-sidecar's", others/sidecar.Anonymous, 1))
+			bars = append(bars, report.AtLeast(size+"mean anonymous memory of the four others, times ha-sidecar's", others/sidecar.MeanAnonymous, upstreamFactor))
 		}
 		bars = append(bars, report.AtMost(size+"CPU at rest, percent of a core", sidecar.CPU, 2))
-		bars = append(bars, r.statusBars(size)...)
+		if len(r.Status) > 0 {
+			bars = append(bars, r.statusBars(size)...)
+		}
 		if c := r.Cluster; c != nil {
 			bars = append(bars,
 				report.AtMost(size+"mean anonymous memory of cluster, times the sidecar's", c.MeanAnonymous/sidecar.MeanAnonymous, clusterFactor),

@@ -23,6 +23,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/test/bench/csidriver"
 	"github.com/ha-sidecar/ha-sidecar/test/bench/world"
+	"github.com/ha-sidecar/ha-sidecar/test/process"
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
 )
 
 // maxNodes is how many names of one length there are.
@@ -31,8 +33,8 @@ const maxNodes = 100000
 // nodeName is also the name of the node's StatefulSet.
 func nodeName(i int) string { return fmt.Sprintf("n%05d", i) }
 
-// populateFirstNode has Kubernetes and ha-sidecar run a StatefulSet on the first node.
-func (c *cluster) populateFirstNode(ctx context.Context) error {
+// populateFirstNode has Kubernetes and ha-sidecar run a StatefulSet on the first node, and take its snapshots.
+func (c *cluster) populateFirstNode(ctx context.Context, snapshots world.Snapshots) error {
 	for _, name := range controllers {
 		component, err := c.RunComponent(name, io.Discard)
 		if err != nil {
@@ -54,10 +56,42 @@ func (c *cluster) populateFirstNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(await(ctx, "the first pods run", func() (bool, error) {
+	if err := await(ctx, "the first pods run", func() (bool, error) {
 		set, err := sets.Get(ctx, nodeName(0), metav1.GetOptions{})
 		return err == nil && set.Status.ReadyReplicas == podsPerNode, err
-	}), sidecar.Stop(stopTimeout))
+	}); err != nil {
+		return err
+	}
+	return errors.Join(c.snapshotFirstNode(ctx, snapshots), sidecar.Stop(stopTimeout))
+}
+
+// snapshotFirstNode runs snapshot-controller until the snapshots are ready.
+func (c *cluster) snapshotFirstNode(ctx context.Context, snapshots world.Snapshots) error {
+	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
+	defer cancel()
+	path, err := rig.Program("snapshot-controller")
+	if err != nil {
+		return err
+	}
+	controller, err := process.Start(process.Config{Path: path, Args: append([]string{"--kubeconfig=" + c.Kubeconfig()}, rig.NoRateLimit...)})
+	if err != nil {
+		return err
+	}
+	defer controller.Kill()
+	tracker, err := snapshots.Track(ctx)
+	if err != nil {
+		return err
+	}
+	defer tracker.Stop()
+	var claims []string
+	for i := range c.snapshots {
+		claims = append(claims, fmt.Sprintf("data-%s-%d", nodeName(0), i))
+	}
+	if err := world.Each(len(claims), func(i int) error { return snapshots.Request(ctx, claims[i]) }); err != nil {
+		return err
+	}
+	_, err = tracker.Await(ctx, claims, world.Ready)
+	return errors.Join(err, controller.Err())
 }
 
 func statefulSet(name string) *appsv1.StatefulSet {
@@ -84,7 +118,10 @@ func (c *cluster) copyFirstNode(ctx context.Context, nodes int) (err error) {
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	kv, objects := etcd.NewKVClient(conn), map[string]string{}
-	for _, kind := range []string{"minions", "statefulsets", "pods", "persistentvolumeclaims", "persistentvolumes", "volumeattachments"} {
+	for _, kind := range []string{
+		"minions", "statefulsets", "pods", "persistentvolumeclaims", "persistentvolumes", "volumeattachments",
+		"snapshot.storage.k8s.io/volumesnapshots", "snapshot.storage.k8s.io/volumesnapshotcontents",
+	} {
 		stored, err := kv.Range(ctx, &etcd.RangeRequest{Key: []byte("/registry/" + kind + "/"), RangeEnd: []byte("/registry/" + kind + "0")})
 		if err != nil {
 			return fmt.Errorf("reading %s: %w", kind, err)

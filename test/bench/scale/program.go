@@ -31,13 +31,18 @@ var (
 	election = []string{"--leader-election", "--leader-election-namespace=kube-public", "-v=2"}
 
 	ours = program{name: "ha-sidecar", title: "ha-sidecar", flags: []string{
+		"--controllers=*,resizer,snapshotter",
 		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--fence=unpublish", "--max-failing-nodes=100%", "--enable-pprof", logSurveys,
 	}}
 	allDrivers = program{name: "ha-sidecar", title: "ha-sidecar cluster", command: "cluster", flags: []string{
 		"--leader-election-namespace=kube-system", "--failover-mode=enforce", "--max-failing-nodes=100%", "--enable-pprof", logSurveys,
 	}}
-	provisioner = program{"csi-provisioner", "external-provisioner", "", election, []string{"PersistentVolume", "PersistentVolumeClaim", "VolumeAttachment"}}
-	attacher    = program{"csi-attacher", "external-attacher", "", election, []string{"PersistentVolume", "VolumeAttachment"}}
+	upstream = []program{
+		{"csi-provisioner", "external-provisioner", "", election, []string{"PersistentVolume", "PersistentVolumeClaim", "VolumeAttachment"}},
+		{"csi-attacher", "external-attacher", "", election, []string{"PersistentVolume", "VolumeAttachment"}},
+		{"csi-resizer", "external-resizer", "", election, []string{"PersistentVolume", "PersistentVolumeClaim", "Pod"}},
+		{"csi-snapshotter", "external-snapshotter", "", election, []string{"VolumeSnapshotContent"}},
+	}
 )
 
 // running is a program whose caches are warm.
