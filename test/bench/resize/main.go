@@ -81,8 +81,12 @@ func (w *testbed) measure(ctx context.Context, result *Result) error {
 		}
 		slices.Reverse(sides)
 	}
-	// ha-sidecar has its attacher in all runs. external-attacher is left out of the others' cost.
-	for s, programs := range map[*Side][]program{&result.Ours: result.Ours.programs, &result.Theirs: append(theirs(w.workers), attacher)} {
+	for _, s := range sides {
+		programs := s.programs
+		if s == &result.Theirs {
+			// external-attacher runs only here, although ha-sidecar's cost includes its attacher.
+			programs = append(theirs(w.workers), attacher)
+		}
 		if err := w.with(ctx, offlineSocket, programs, func() error { return w.measureOffline(ctx, s) }); err != nil {
 			return fmt.Errorf("offline expansions of %s: %w", s.title(), err)
 		}

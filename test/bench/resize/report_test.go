@@ -21,10 +21,10 @@ func sideWith(requests audit.Requests) Side {
 
 func TestBars(t *testing.T) {
 	for missed, change := range map[string]func(*Side){
-		"":                  func(*Side) {},
-		"snapshot: CPU":     func(s *Side) { s.Runs[0]["snapshot"].CPU = usage.CPU{"kube-apiserver": 5, "sidecar": 0.1} },
-		"expansion: writes": func(s *Side) { s.Runs[0]["expansion"].Requests.Events = 1 },
-		"slowest offline":   func(s *Side) { s.Offline.Max = 2.1 },
+		"":                           func(*Side) {},
+		"snapshot and deletion: CPU": func(s *Side) { s.Runs[0]["deletion"].CPU = usage.CPU{"kube-apiserver": 5, "sidecar": 0.1} },
+		"expansion: writes":          func(s *Side) { s.Runs[0]["expansion"].Requests.Events = 1 },
+		"slowest offline":            func(s *Side) { s.Offline.Max = 2.1 },
 	} {
 		r := Result{Ours: sideWith(audit.Requests{Total: 3}), Theirs: sideWith(audit.Requests{Total: 3, Events: 1})}
 		change(&r.Ours)
