@@ -29,7 +29,7 @@ func main() {
 	flag.IntVar(&o.runs, "runs", 3, "runs of each side")
 	flag.IntVar(&o.volumes, "volumes", 200, "volumes, which each run expands and snapshots at once")
 	flag.IntVar(&o.workers, "workers", 10, "workers of each resizer and snapshotter, and of snapshot-controller")
-	flag.IntVar(&o.detaches, "detaches", 10, fmt.Sprintf("volumes that wait for an offline expansion; one is detached every %v", detachEvery))
+	flag.IntVar(&o.detaches, "detaches", 8, fmt.Sprintf("volumes that wait for an offline expansion; one is detached every %v", detachEvery))
 	flag.DurationVar(&o.timeout, "timeout", 30*time.Minute, "limit of the whole benchmark")
 	flag.Parse()
 	world.Main("resize", *out, o.run)

@@ -46,6 +46,9 @@ func (w *testbed) measureRun(ctx context.Context, s *Side) error {
 	if err := w.warmUp(ctx); err != nil {
 		return fmt.Errorf("warming up: %w", err)
 	}
+	if err := checkCPU(s.programs); err != nil {
+		return err
+	}
 	run := Run{}
 	for _, step := range steps {
 		cost, err := w.costOf(ctx, step)
@@ -59,6 +62,17 @@ func (w *testbed) measureRun(ctx context.Context, s *Side) error {
 		fmt.Printf("  %-30s %-10s %6.1f s, CPU of all %5.1f s; load of the machine %s\n", s.title(), step.name, cost.Seconds, cost.CPU.Total(), usage.Load())
 	}
 	s.Runs = append(s.Runs, run)
+	return nil
+}
+
+// checkCPU fails if a program would be missing from the CPU of all.
+func checkCPU(sidecars []program) error {
+	cpu := usage.ReadCPU()
+	for _, p := range append([]program{{name: "etcd"}, {name: "kube-apiserver"}, {name: "snapshot-controller"}}, sidecars...) {
+		if _, found := cpu[p.name]; !found {
+			return fmt.Errorf("the CPU of %s cannot be measured: its file must be in the directory of this program, or below", p.name)
+		}
+	}
 	return nil
 }
 
@@ -81,9 +95,6 @@ func (w *testbed) costOf(ctx context.Context, s step) (*Cost, error) {
 		return nil, err
 	}
 	c.to, c.CPU, c.DriverCalls = time.Now(), usage.ReadCPU().Since(before), w.online.AllCalls()-calls
-	if c.CPU["kube-apiserver"] == 0 || c.CPU["etcd"] == 0 {
-		return nil, fmt.Errorf("the control plane is missing from the CPU seconds %v: it must run from the directory of this program, or below", c.CPU)
-	}
 	return c, nil
 }
 
