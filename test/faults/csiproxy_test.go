@@ -126,7 +126,9 @@ func (statsHandler) HandleConn(context.Context, stats.ConnStats)                
 func callOf(method string) (what string, changes bool) {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	switch name {
-	case "ControllerPublishVolume", "ControllerUnpublishVolume", "CreateVolume", "DeleteVolume":
+	case "ControllerPublishVolume", "ControllerUnpublishVolume", "CreateVolume", "DeleteVolume",
+		"ControllerExpandVolume", "ControllerModifyVolume",
+		"CreateSnapshot", "DeleteSnapshot", "CreateVolumeGroupSnapshot", "DeleteVolumeGroupSnapshot":
 		return name, true
 	default:
 		return "", false

@@ -26,6 +26,12 @@ var sample = map[string][]string{
 	"provision, claim deleted": {"CreateVolume #1 reply lost"},
 	"retain, claim deleted":    {"CreateVolume #1 reply lost"},
 	"restore, claim deleted":   {"put volumesnapshots #1 after"},
+	"expand on the node":       {"ControllerExpandVolume #1 reply lost", "patch persistentvolumes #1 reply lost"},
+	"expand, request lowered":  {"ControllerExpandVolume #1 reply lost"},
+	"modify, class changed":    {"ControllerModifyVolume #1 reply lost"},
+	"snapshot and delete":      {"CreateSnapshot #1 reply lost", "DeleteSnapshot #1 reply lost"},
+	"snapshot, deleted":        {"CreateSnapshot #1 reply lost"},
+	"group, deleted":           {"CreateVolumeGroupSnapshot #1 reply lost"},
 }
 
 // result is a line of the report.
@@ -39,46 +45,58 @@ type result struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// Each scenario first runs undisturbed to discover its requests, and then once for each request and phase.
 func TestKilledAtEveryPoint(t *testing.T) {
-	w := startWorld(t)
+	w := startWorld(t, rig.Config{
+		Nodes: 3, Topology: oneZone,
+		Values: []string{
+			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
+			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=1s",
+		},
+		SidecarArgs: []string{"--suspect-for=2s", "--workload-free-moves=1000", "--snapshot-orphan-sweep-interval=1s"},
+		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
+		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=2s"},
+	})
+	rig.Must(t, errors.Join(w.SnapshotCRDs(t.Context()), w.newClasses(t.Context()), w.restart(t.Context())))
+	w.runAll(t, scenarios, "faults.json")
+}
+
+// runAll runs each scenario as a subtest, and writes the results to the file.
+func (w *world) runAll(t *testing.T, scenarios []scenario, file string) {
 	var results []result
 	for i, s := range scenarios {
-		if !*all && len(sample[s.name]) == 0 {
-			continue
+		if *all || len(sample[s.name]) > 0 {
+			t.Run(s.name, func(t *testing.T) { results = append(results, w.crashEverywhere(t, s, fmt.Sprintf("s%d", i))...) })
 		}
-		points := w.record(t, s, fmt.Sprintf("s%d-first", i))
-		if *all {
-			// Skip requests that do not occur in every run, such as a retry after a conflict.
-			second := w.record(t, s, fmt.Sprintf("s%d-second", i))
-			points = slices.DeleteFunc(points, func(p point) bool { return !slices.Contains(second, p) })
-		}
-		if len(points) == 0 {
-			t.Fatalf("%s: no request was seen", s.name)
-		}
-		for j, p := range points {
-			for k, ph := range phases {
-				if !*all && !slices.Contains(sample[s.name], p.String()+" "+string(ph)) {
-					continue
-				}
-				r := result{Scenario: s.name, Point: p, Phase: ph}
-				t.Run(fmt.Sprintf("%s/%s %s", s.name, p, ph), func(t *testing.T) {
-					w.crashAt(t, s, &r, fmt.Sprintf("s%d-p%d-%d", i, j, k))
-				})
-				results = append(results, r)
+	}
+	report(t, results, file)
+}
+
+// crashEverywhere first runs the scenario undisturbed to discover its requests, and then once for each request
+// and phase.
+func (w *world) crashEverywhere(t *testing.T, s scenario, name string) (results []result) {
+	points := w.record(t, s, name+"-first")
+	if *all {
+		// Skip requests that do not occur in every run, such as a retry after a conflict.
+		second := w.record(t, s, name+"-second")
+		points = slices.DeleteFunc(points, func(p point) bool { return !slices.Contains(second, p) })
+	}
+	if len(points) == 0 {
+		t.Fatal("no request was seen")
+	}
+	for j, p := range points {
+		for k, ph := range phases {
+			if !*all && !slices.Contains(sample[s.name], p.String()+" "+string(ph)) {
+				continue
 			}
+			r := result{Scenario: s.name, Point: p, Phase: ph}
+			t.Run(fmt.Sprintf("%s %s", p, ph), func(t *testing.T) { w.crashAt(t, s, &r, fmt.Sprintf("%s-p%d-%d", name, j, k)) })
+			results = append(results, r)
 		}
 	}
-	if !*all {
-		want := 0
-		for _, list := range sample {
-			want += len(list)
-		}
-		if len(results) != want {
-			t.Errorf("%d points of the sample were played, want %d: %v", len(results), want, results)
-		}
+	if !*all && len(results) != len(sample[s.name]) {
+		t.Errorf("the sample is %q, and the scenario has the points %v", sample[s.name], points)
 	}
-	report(t, results)
+	return results
 }
 
 // record runs the scenario with only its initial crashes and returns its points.
@@ -175,12 +193,12 @@ func (w *world) replace(ctx context.Context, s scenario, name string, died, over
 	}
 }
 
-func report(t *testing.T, results []result) {
+func report(t *testing.T, results []result, file string) {
 	t.Helper()
 	var b strings.Builder
-	fmt.Fprintf(&b, "\n%-24s %-36s %-10s  W1   W2   I10  seconds\n", "", "killed at", "")
+	fmt.Fprintf(&b, "\n%-24s %-48s %-10s  W1   W2   I10  seconds\n", "", "killed at", "")
 	for _, r := range results {
-		fmt.Fprintf(&b, "%-24s %-36s %-10s %s %s %s %6.1f\n", r.Scenario, r.Point, r.Phase, r.outcome(r.W1), r.outcome(r.W2), r.outcome(r.I10), r.Seconds)
+		fmt.Fprintf(&b, "%-24s %-48s %-10s %s %s %s %6.1f\n", r.Scenario, r.Point, r.Phase, r.outcome(r.W1), r.outcome(r.W2), r.outcome(r.I10), r.Seconds)
 	}
 	t.Log(b.String())
 	if *out == "" {
@@ -191,7 +209,7 @@ func report(t *testing.T, results []result) {
 		err = os.MkdirAll(*out, 0o755)
 	}
 	if err == nil {
-		err = os.WriteFile(filepath.Join(*out, "faults.json"), append(content, '\n'), 0o600)
+		err = os.WriteFile(filepath.Join(*out, file), append(content, '\n'), 0o600)
 	}
 	rig.Check(t, err)
 }

@@ -21,7 +21,7 @@ import (
 
 var (
 	all = flag.Bool("all", false, "run every point, and not a sample of them")
-	out = flag.String("out", "", "folder for faults.json; empty: it is not written")
+	out = flag.String("out", "", "folder for the results; empty: they are not written")
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -45,7 +45,8 @@ type world struct {
 	sidecar *rig.Sidecar
 }
 
-func startWorld(t *testing.T) *world {
+// startWorld starts everything but ha-sidecar, which restart starts.
+func startWorld(t *testing.T, cfg rig.Config) *world {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), startTimeout, errors.New("the world took too long to start"))
 	defer cancel()
@@ -53,16 +54,9 @@ func startWorld(t *testing.T) *world {
 	w := &world{}
 	w.trap = &trap{kill: w.kill}
 	var err error
-	w.Rig, err = rig.Start(ctx, rig.Config{
-		Dir: dir, Nodes: 3, Topology: oneZone, Log: os.Stderr,
-		Values: []string{
-			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
-			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=1s",
-		},
-		SidecarArgs: []string{"--suspect-for=2s", "--attacher-timeout=1s", "--workload-free-moves=1000", "--provisioner-timeout=1s", "--snapshot-orphan-sweep-interval=1s"},
-		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
-		ClusterArgs: []string{"kube-controller-manager=--attach-detach-reconcile-sync-period=2s"},
-	})
+	cfg.Dir, cfg.Log = dir, os.Stderr
+	cfg.SidecarArgs = append(cfg.SidecarArgs, "--attacher-timeout=1s", "--provisioner-timeout=1s")
+	w.Rig, err = rig.Start(ctx, cfg)
 	rig.Must(t, err)
 	t.Cleanup(func() { rig.Check(t, w.stop()) })
 	if w.api, err = startAPIProxy(w.trap, w.Cluster.RESTConfig()); err != nil {
@@ -78,7 +72,6 @@ func startWorld(t *testing.T) *world {
 	}
 	rig.Must(t, err)
 	w.flags = []string{"--kubeconfig=" + kubeconfig, "--csi-address=" + socket}
-	rig.Must(t, errors.Join(w.SnapshotCRDs(ctx), w.newClasses(ctx), w.restart(ctx)))
 	return w
 }
 

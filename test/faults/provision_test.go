@@ -161,11 +161,7 @@ func (w *world) journalIsEmpty(ctx context.Context) bool {
 
 // deleteClaim deletes a claim if it exists.
 func deleteClaim(ctx context.Context, w *world, name string) error {
-	err := w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	return err
+	return ignoreNotFound(w.Client.CoreV1().PersistentVolumeClaims(rig.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
 }
 
 // restoreAndDelete restores a claim from a snapshot and waits until the snapshot's finalizer is removed.

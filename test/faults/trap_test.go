@@ -47,6 +47,8 @@ type trap struct {
 	counts  map[string]int // nil between runs
 	crashes []crash        // still to come
 	died    chan struct{}
+	// ignoring is set for the rest of a run by ignoreRest.
+	ignoring bool
 	// dying is non-nil while a kill is in progress, and is closed when the process has exited.
 	dying chan struct{}
 }
@@ -55,9 +57,16 @@ type trap struct {
 func (t *trap) arm(crashes ...crash) (died <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.seen, t.counts = nil, map[string]int{}
+	t.seen, t.counts, t.ignoring = nil, map[string]int{}, false
 	t.crashes, t.died = crashes, make(chan struct{}, len(crashes))
 	return t.died
+}
+
+// ignoreRest lets a scenario clean up with requests that are not its points.
+func (t *trap) ignoreRest() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ignoring = true
 }
 
 // clear ends a run and returns the last process's requests in order.
@@ -73,7 +82,7 @@ func (t *trap) clear() []point {
 func (t *trap) enter(what string) phase {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.counts == nil {
+	if t.counts == nil || t.ignoring {
 		return ""
 	}
 	t.counts[what]++

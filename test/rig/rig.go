@@ -130,6 +130,8 @@ type Rig struct {
 	chart     *chart
 	beside    *chart
 	processes []*process.Process
+	// controller is Driver's controller service, which is also one of processes.
+	controller *process.Process
 	// upstream are external-attacher and external-provisioner.
 	upstream []*process.Process
 	// manager is set while a separate kube-controller-manager runs.
@@ -304,7 +306,22 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 		return nil, err
 	}
 	r.processes = append(r.processes, p)
+	if driver == Driver {
+		r.controller = p
+	}
 	return simctl.Dial(control)
+}
+
+// RestartDriver restarts Driver's controller service with flags that replace Config.DriverArgs. Its volumes stay,
+// and its faults and recorded calls are lost.
+func (r *Rig) RestartDriver(ctx context.Context, args ...string) (err error) {
+	r.Driver.Close()
+	if err := r.controller.Stop(stopTimeout); err != nil {
+		return err
+	}
+	r.cfg.DriverArgs = args
+	r.Driver, err = r.startController(ctx, Driver)
+	return err
 }
 
 // baseName returns the base name of a driver's sockets, logs and state directory.
