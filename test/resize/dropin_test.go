@@ -1,0 +1,110 @@
+//go:build integration
+
+package resize
+
+import (
+	"strings"
+
+	"github.com/ha-sidecar/ha-sidecar/test/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
+)
+
+// interruptedMethods are the calls that are in flight when a leader dies.
+var interruptedMethods = []string{"ControllerExpandVolume", "ControllerModifyVolume", "CreateSnapshot", "DeleteSnapshot", "CreateVolumeGroupSnapshot"}
+
+// The real csi-resizer and csi-snapshotter finish what ha-sidecar was killed in the middle of, and the other way
+// round. Neither side calls the driver while the other has the leases.
+func upstreamTakesOverAndGivesBack(w *world) {
+	rounds := []string{"over", "back"}
+	for _, round := range rounds {
+		w.provision(round+"-expanded", rig.InGroup(round))
+		w.provision(round+"-modified", rig.InGroup(round))
+		w.provision(round, nil)
+	}
+	ours := w.Leader()
+	resizer, snapshotter := w.startStandbyPeer("csi-resizer"), w.startStandbyPeer("csi-snapshotter")
+	w.interrupt(rounds[0])
+	w.wantNoCalls(resizer, snapshotter)
+	ours.Kill()
+	w.finish(rounds[0])
+
+	ours, err := w.StartSidecar(w.ctx)
+	w.must(err)
+	w.awaitWaitingFor(ours, "external-resizer-")
+	w.interrupt(rounds[1])
+	resizer.Kill()
+	w.awaitWaitingFor(ours, "external-snapshotter-leader-")
+	w.wantNoCalls(ours)
+	snapshotter.Kill()
+	w.finish(rounds[1])
+
+	for _, round := range rounds {
+		w.must(w.DeleteSnapshot(w.ctx, rig.GroupSnapshot, round))
+	}
+	w.deleteSnapshots(rig.SingleSnapshot, rounds...)
+}
+
+// startStandbyPeer starts an upstream sidecar, and waits until it has found its lease taken.
+func (w *world) startStandbyPeer(program string) *rig.Sidecar {
+	w.t.Helper()
+	peer, err := w.StartPeer(w.ctx, program, "--v=4",
+		"--leader-election-lease-duration=8s", "--leader-election-renew-deadline=6s", "--leader-election-retry-period=1s")
+	w.must(err)
+	w.await(program+" waits for the lease", func() bool { return strings.Contains(w.LogOf(peer.Name), "has not yet expired") })
+	return peer
+}
+
+func (w *world) awaitWaitingFor(ours *rig.Sidecar, lease string) {
+	w.t.Helper()
+	w.await("ha-sidecar waits for "+lease, func() bool {
+		page, err := ours.Body("/debug/leader")
+		return err == nil && strings.Contains(page, lease)
+	})
+}
+
+func (w *world) wantNoCalls(standbys ...*rig.Sidecar) {
+	w.t.Helper()
+	for _, s := range standbys {
+		if calls, err := s.Metric("csi_sidecar_operations_seconds_count", strings.Join(interruptedMethods, "|")); err != nil || calls > 0 {
+			w.t.Errorf("%s has made %v calls without the lease: %v", s.Name, calls, err)
+		}
+	}
+}
+
+// interrupt starts each kind of operation, and returns when the driver has done the work and withholds the replies.
+// One snapshot is deleted while its creation is uncertain.
+func (w *world) interrupt(round string) {
+	w.t.Helper()
+	deleted, abandoned := round+"-expanded", round+"-modified"
+	w.snapshot(rig.SingleSnapshot, deleted)
+	var faults []string
+	for _, method := range interruptedMethods {
+		faults = append(faults, w.inject(simctl.Fault{Method: method, Effect: true, Hang: true}))
+	}
+	w.must(
+		w.RequestSize(w.ctx, round+"-expanded", grownSize),
+		w.RequestAttributes(w.ctx, round+"-modified", class),
+		w.RequestSnapshot(w.ctx, rig.SingleSnapshot, round, class, round),
+		w.RequestSnapshot(w.ctx, rig.SingleSnapshot, abandoned, class, round),
+		w.RequestSnapshot(w.ctx, rig.GroupSnapshot, round, class, round),
+		w.DeleteSnapshot(w.ctx, rig.SingleSnapshot, deleted),
+	)
+	for i, fault := range faults {
+		hits := 1
+		if interruptedMethods[i] == "CreateSnapshot" {
+			hits = 2
+		}
+		_, err := w.Driver.AwaitHits(w.ctx, fault, hits)
+		w.must(err)
+	}
+	w.must(w.DeleteSnapshot(w.ctx, rig.SingleSnapshot, abandoned))
+}
+
+// finish lets the driver reply again, and waits until the next leader has completed the operations.
+func (w *world) finish(round string) {
+	w.t.Helper()
+	w.must(w.Driver.Clear(w.ctx))
+	w.must(w.AwaitResized(w.ctx, round+"-expanded"), w.AwaitResized(w.ctx, round+"-modified"))
+	w.must(w.AwaitSnapshot(w.ctx, rig.SingleSnapshot, round), w.AwaitSnapshot(w.ctx, rig.GroupSnapshot, round))
+	w.awaitConsistentSnapshots()
+}
