@@ -9,8 +9,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/simctl"
 )
 
-// interruptedMethods are the calls that are in flight when a leader dies.
-var interruptedMethods = []string{"ControllerExpandVolume", "ControllerModifyVolume", "CreateSnapshot", "DeleteSnapshot", "CreateVolumeGroupSnapshot"}
+// interruptedCalls counts the calls that are in flight when a leader dies.
+var interruptedCalls = map[string]int{"ControllerExpandVolume": 1, "ControllerModifyVolume": 1, "CreateSnapshot": 2, "DeleteSnapshot": 1, "CreateVolumeGroupSnapshot": 1}
 
 // The real csi-resizer and csi-snapshotter finish what ha-sidecar was killed in the middle of, and the other way
 // round. Neither side calls the driver while the other has the leases.
@@ -24,7 +24,7 @@ func upstreamTakesOverAndGivesBack(w *world) {
 	ours := w.Leader()
 	resizer, snapshotter := w.startStandbyPeer("csi-resizer"), w.startStandbyPeer("csi-snapshotter")
 	w.interrupt(rounds[0])
-	w.wantNoCalls(resizer, snapshotter)
+	w.wantNoFurtherCalls()
 	ours.Kill()
 	w.finish(rounds[0])
 
@@ -34,7 +34,7 @@ func upstreamTakesOverAndGivesBack(w *world) {
 	w.interrupt(rounds[1])
 	resizer.Kill()
 	w.awaitWaitingFor(ours, "external-snapshotter-leader-")
-	w.wantNoCalls(ours)
+	w.wantNoFurtherCalls()
 	snapshotter.Kill()
 	w.finish(rounds[1])
 
@@ -47,7 +47,7 @@ func upstreamTakesOverAndGivesBack(w *world) {
 // startStandbyPeer starts an upstream sidecar, and waits until it has found its lease taken.
 func (w *world) startStandbyPeer(program string) *rig.Sidecar {
 	w.t.Helper()
-	peer, err := w.StartPeer(w.ctx, program, "--v=4",
+	peer, err := w.StartPeer(w.ctx, program, "--v=4", "--timeout=1h",
 		"--leader-election-lease-duration=8s", "--leader-election-renew-deadline=6s", "--leader-election-retry-period=1s")
 	w.must(err)
 	w.await(program+" waits for the lease", func() bool { return strings.Contains(w.LogOf(peer.Name), "has not yet expired") })
@@ -62,11 +62,14 @@ func (w *world) awaitWaitingFor(ours *rig.Sidecar, lease string) {
 	})
 }
 
-func (w *world) wantNoCalls(standbys ...*rig.Sidecar) {
+// wantNoFurtherCalls fails if the driver has got other calls than those that interrupt has waited for.
+func (w *world) wantNoFurtherCalls() {
 	w.t.Helper()
-	for _, s := range standbys {
-		if calls, err := s.Metric("csi_sidecar_operations_seconds_count", strings.Join(interruptedMethods, "|")); err != nil || calls > 0 {
-			w.t.Errorf("%s has made %v calls without the lease: %v", s.Name, calls, err)
+	faults, err := w.Driver.Faults(w.ctx)
+	w.must(err)
+	for _, f := range faults {
+		if f.Hits != interruptedCalls[f.Method] {
+			w.t.Errorf("%s was called %d times, want %d: both sides lead", f.Method, f.Hits, interruptedCalls[f.Method])
 		}
 	}
 }
@@ -77,9 +80,9 @@ func (w *world) interrupt(round string) {
 	w.t.Helper()
 	deleted, abandoned := round+"-expanded", round+"-modified"
 	w.snapshot(rig.SingleSnapshot, deleted)
-	var faults []string
-	for _, method := range interruptedMethods {
-		faults = append(faults, w.inject(simctl.Fault{Method: method, Effect: true, Hang: true}))
+	faults := map[string]int{}
+	for method, calls := range interruptedCalls {
+		faults[w.inject(simctl.Fault{Method: method, Effect: true, Hang: true})] = calls
 	}
 	w.must(
 		w.RequestSize(w.ctx, round+"-expanded", grownSize),
@@ -89,12 +92,8 @@ func (w *world) interrupt(round string) {
 		w.RequestSnapshot(w.ctx, rig.GroupSnapshot, round, class, round),
 		w.DeleteSnapshot(w.ctx, rig.SingleSnapshot, deleted),
 	)
-	for i, fault := range faults {
-		hits := 1
-		if interruptedMethods[i] == "CreateSnapshot" {
-			hits = 2
-		}
-		_, err := w.Driver.AwaitHits(w.ctx, fault, hits)
+	for fault, calls := range faults {
+		_, err := w.Driver.AwaitHits(w.ctx, fault, calls)
 		w.must(err)
 	}
 	w.must(w.DeleteSnapshot(w.ctx, rig.SingleSnapshot, abandoned))

@@ -50,8 +50,8 @@ func startWorld(t *testing.T, cfg rig.Config) *world {
 	cfg.Dir = rig.TempDir(t)
 	cfg.AuditLog = filepath.Join(cfg.Dir, "audit.log")
 	cfg.Values = slices.Concat([]string{"sidecar.controllers={*,resizer,snapshotter}"}, leaseValues, cfg.Values)
-	// A new leader waits out these timeouts.
-	cfg.SidecarArgs = append(cfg.SidecarArgs, "--attacher-timeout=2s", "--provisioner-timeout=2s")
+	// A new leader waits out the first two timeouts. With the others, a call that hangs is not repeated.
+	cfg.SidecarArgs = append(cfg.SidecarArgs, "--attacher-timeout=2s", "--provisioner-timeout=2s", "--resizer-timeout=1h", "--snapshotter-timeout=1h")
 	w := &world{t: t, ctx: rig.Context(t, testTimeout)}
 	w.Rig = rig.StartTest(w.ctx, t, cfg)
 	t.Cleanup(func() {
@@ -135,10 +135,10 @@ func (w *world) awaitHit(fault string) {
 	w.must(err)
 }
 
-// calls returns a driver process's calls of the method for the volume.
-func (w *world) calls(driver *simctl.Client, method, volume string) []simctl.Call {
+// calls returns the driver's calls of the method for the volume.
+func (w *world) calls(method, volume string) []simctl.Call {
 	w.t.Helper()
-	calls, err := driver.Calls(w.ctx, method)
+	calls, err := w.Driver.Calls(w.ctx, method)
 	w.must(err)
 	return slices.DeleteFunc(calls, func(c simctl.Call) bool { return c.Volume != volume })
 }

@@ -101,7 +101,7 @@ func refusedRequestIsLowered(w *world) {
 	w.must(w.RequestSize(w.ctx, claim, grownSize))
 	w.must(w.AwaitResized(w.ctx, claim))
 	w.awaitEvent(claim, "VolumeResizeSuccessful", "")
-	if calls := w.calls(w.Driver, "ControllerExpandVolume", volume); len(calls) != 2 || w.Claim(rig.Namespace, claim).Status.Capacity.Storage().Value() != grownSize {
+	if calls := w.calls("ControllerExpandVolume", volume); len(calls) != 2 || w.Claim(rig.Namespace, claim).Status.Capacity.Storage().Value() != grownSize {
 		w.t.Errorf("want one call for each request, and the lower size; the calls are %+v", calls)
 	}
 }
@@ -125,7 +125,7 @@ func slowSnapshotIsRestored(w *world) {
 	w.must(w.NewSnapshotClass(w.ctx, rig.SingleSnapshot, name, "Delete", map[string]any{"readyAfter": "2"}))
 	w.must(w.RequestSnapshot(w.ctx, rig.SingleSnapshot, name, name, name))
 	w.must(w.AwaitSnapshot(w.ctx, rig.SingleSnapshot, name))
-	if calls := w.calls(w.Driver, "CreateSnapshot", volume); len(calls) != 1 {
+	if calls := w.calls("CreateSnapshot", volume); len(calls) != 1 {
 		w.t.Errorf("CreateSnapshot was used to poll: %+v", calls)
 	}
 	if restored := w.restore(name); restored != volume {
@@ -153,7 +153,7 @@ func groupSnapshotIsRestored(w *world) {
 		w.t.Errorf("the restored claims are copies of %v, want %v", got, want)
 	}
 	w.deleteSnapshots(rig.GroupSnapshot, group)
-	for _, call := range w.calls(w.Driver, "DeleteSnapshot", "") {
+	for _, call := range w.calls("DeleteSnapshot", "") {
 		if call.Code != codes.OK.String() {
 			w.t.Errorf("a member was deleted by itself: %+v", call)
 		}

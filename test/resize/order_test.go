@@ -18,8 +18,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/simdriver/state"
 )
 
-// The timeouts and retries of both controllers outlast the test. Whatever happens is therefore caused by an event,
-// and whatever waits for a call that hangs fails the test.
+// The timeouts and the resizer's backoff outlast the test. So it fails if an expansion waits for a retry, or a fence
+// for a call that hangs.
 func TestOrderOfCalls(t *testing.T) {
 	w := startWorld(t, rig.Config{
 		Nodes: 2,
@@ -27,11 +27,8 @@ func TestOrderOfCalls(t *testing.T) {
 			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
 			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=1s",
 		},
-		SidecarArgs: []string{
-			"--suspect-for=2s", "--snapshotter-timeout=1h",
-			"--resizer-timeout=1h", "--resizer-retry-interval-start=1h", "--resizer-retry-interval-max=1h",
-		},
-		NodeArgs: []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
+		SidecarArgs: []string{"--suspect-for=2s", "--resizer-retry-interval-start=1h", "--resizer-retry-interval-max=1h"},
+		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
 	})
 	w.startSnapshotController()
 	// The second kind of driver reveals only by FAILED_PRECONDITION that it expands offline.
@@ -52,9 +49,8 @@ func (w *world) useDriver(expansion string) {
 func (w *world) startDatabase(name string) (pod *v1.Pod, volume string) {
 	w.t.Helper()
 	volume = w.provision(name, nil)
-	template, err := rig.WriterPod(name, "")
+	template, err := rig.WriterPod(name, "node-1")
 	w.must(err, w.Cordon(w.ctx, "node-1", false), w.Cordon(w.ctx, "node-2", true))
-	template.Spec.Affinity = rig.Prefer("node-1")
 	pod, err = w.RunStatefulSet(w.ctx, name, template)
 	w.must(err, w.Cordon(w.ctx, "node-2", false))
 	return pod, volume
@@ -83,14 +79,16 @@ func expansionBetweenTwoPods(w *world, expansion string, refusals int) {
 	w.useDriver(expansion)
 	pod, volume := w.startDatabase(expansion)
 	w.must(w.RequestSize(w.ctx, expansion, grownSize))
-	w.awaitEvent(expansion, "OFFLINE_REASON", "")
+	w.awaitEvent(expansion, "VolumeResizeFailed", "only offline")
 	// The delay gives a publish that does not wait the time to overtake.
 	w.inject(simctl.Fault{Method: "ControllerExpandVolume", Delay: simctl.Duration(2 * time.Second)})
 	w.must(w.Cordon(w.ctx, "node-1", true), w.Client.CoreV1().Pods(pod.Namespace).Delete(w.ctx, pod.Name, metav1.DeleteOptions{}))
 	w.awaitMoved(expansion, volume, pod, state.OpExpand, state.OpPublish+" node-2")
-	if calls := w.calls(w.Driver, "ControllerExpandVolume", volume); len(calls) != refusals+1 {
-		w.t.Errorf("want %d refusals and one success: %+v", refusals, calls)
+	calls, detaches := w.calls("ControllerExpandVolume", volume), w.calls("ControllerUnpublishVolume", volume)
+	if len(calls) != refusals+1 {
+		w.t.Fatalf("want %d refusals and one success: %+v", refusals, calls)
 	}
+	w.t.Logf("from the detach to the expansion: %v", calls[refusals].Begun.Sub(detaches[0].Begun))
 }
 
 func fencePassesSnapshotAndDelaysExpansion(w *world) {
@@ -106,7 +104,7 @@ func fencePassesSnapshotAndDelaysExpansion(w *world) {
 	rig.Cleanup(w.t, testTimeout, func(ctx context.Context) { rig.Check(w.t, w.Nodes[0].Agent.Release(ctx)) })
 	w.awaitHit(fence)
 	w.must(w.RequestSize(w.ctx, name, grownSize))
-	w.awaitEvent(name, "MOVE_REASON", "")
+	w.awaitEvent(name, "Resizing", "moved off")
 	w.must(w.Driver.Clear(w.ctx, fence))
 	w.awaitMoved(name, volume, pod, state.OpPublish+" node-2", state.OpExpand)
 
