@@ -5,6 +5,7 @@ package faults
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -82,11 +83,13 @@ func (k snapshotKind) take(ctx context.Context, t *testing.T, w *world, name str
 func (k snapshotKind) request(ctx context.Context, t *testing.T, w *world, name, class string) {
 	t.Helper()
 	rig.Must(t, w.RequestSnapshot(ctx, k.SnapshotKind, name, class, source))
-	w.MustAwait(ctx, t, name+" is ready or gone", func() bool {
+	rig.Must(t, w.AwaitNoError(ctx, name+" is ready or gone", func() error {
 		snapshot, err := w.Snapshots(k.SnapshotKind).Get(ctx, name, metav1.GetOptions{})
-		return rig.ReadyToUse(snapshot) || err != nil && ignoreNotFound(err) == nil
-	})
-	rig.Must(t, w.AwaitNoError(ctx, "the contents match the driver", func() error { return w.CheckSnapshots(ctx) }))
+		if err == nil && !rig.ReadyToUse(snapshot) {
+			return fmt.Errorf("it is %v", snapshot.Object)
+		}
+		return errors.Join(ignoreNotFound(err), w.CheckSnapshots(ctx))
+	}))
 }
 
 // finish deletes the snapshot, and checks that nothing is left and that the driver has not taken it twice.

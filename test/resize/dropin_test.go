@@ -28,7 +28,8 @@ func upstreamTakesOverAndGivesBack(w *world) {
 	ours.Kill()
 	w.finish(rounds[0])
 
-	ours, err := w.StartSidecar(w.ctx)
+	// It waits out this timeout before it deletes a snapshot that its predecessor may still be creating.
+	ours, err := w.StartSidecar(w.ctx, "--snapshotter-timeout=3s")
 	w.must(err)
 	w.awaitWaitingFor(ours, "external-resizer-")
 	w.interrupt(rounds[1])

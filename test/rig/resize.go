@@ -7,11 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 )
 
 // preResizeCapacity is on a PersistentVolume until a node has expanded the filesystem.
@@ -71,7 +73,9 @@ func (r *Rig) CheckResized(ctx context.Context, name string) error {
 		return err
 	}
 	pv, status := r.PV(claim.Spec.VolumeName), claim.Status
-	if pv == nil || len(status.Conditions) > 0 || len(status.AllocatedResourceStatuses) > 0 || status.ModifyVolumeStatus != nil {
+	// Every other condition is about an expansion or a modification.
+	busy := slices.ContainsFunc(status.Conditions, func(c v1.PersistentVolumeClaimCondition) bool { return c.Type != v1.PersistentVolumeClaimUnused })
+	if pv == nil || busy || len(status.AllocatedResourceStatuses) > 0 || status.ModifyVolumeStatus != nil {
 		return fmt.Errorf("claim %s is in progress: %v", name, &status)
 	}
 	volumes, err := r.DriverVolumes(ctx)
@@ -109,18 +113,20 @@ func (r *Rig) AwaitResized(ctx context.Context, claim string) error {
 	return r.AwaitNoError(ctx, "claim "+claim+" has what it requests", func() error { return r.CheckResized(ctx, claim) })
 }
 
-// AwaitNoError is like Await for a check. If the time runs out, the error includes the check's last objection.
-func (r *Rig) AwaitNoError(ctx context.Context, what string, check func() error) error {
+// checkInterval is longer than pollInterval, because a check makes several requests.
+const checkInterval = 100 * time.Millisecond
+
+// AwaitNoError repeats a check until it passes. If the time runs out, the error includes the check's last objection.
+func (*Rig) AwaitNoError(ctx context.Context, what string, check func() error) error {
 	var last error
-	err := r.Await(ctx, what, func() bool {
+	if wait.PollUntilContextCancel(ctx, checkInterval, true, func(context.Context) (bool, error) {
 		err := check()
 		if ctx.Err() == nil {
 			last = err
 		}
-		return err == nil
-	})
-	if err == nil {
-		return nil
+		return err == nil, nil
+	}) != nil {
+		return fmt.Errorf("waiting until %s: %w", what, errors.Join(context.Cause(ctx), last))
 	}
-	return errors.Join(err, last)
+	return nil
 }
