@@ -43,8 +43,10 @@ var resizeScenarios = []scenario{
 // of the others. They need no nodes.
 func TestResizeAndSnapshotKilledAtEveryPoint(t *testing.T) {
 	w := startWorld(t, rig.Config{
-		Values:      []string{"sidecar.controllers={*,resizer,snapshotter}"},
+		Values:      []string{"sidecar.controllers={*,resizer,snapshotter}", "failover.holdOff=1s"},
 		SidecarArgs: []string{"--resizer-timeout=1s", "--snapshotter-timeout=1s"},
+		// Writes of the condition Unused would cause conflicts, and so change the numbers of the points.
+		FeatureGates: "PersistentVolumeClaimUnusedSinceTime=false",
 	})
 	ctx := rig.Context(t, startTimeout)
 	_, err := w.StartSnapshotController(ctx, "--retry-interval-start=100ms", "--retry-interval-max=1s")

@@ -49,8 +49,8 @@ func startWorld(t *testing.T, cfg rig.Config) *world {
 	t.Parallel()
 	cfg.Dir = rig.TempDir(t)
 	cfg.AuditLog = filepath.Join(cfg.Dir, "audit.log")
-	cfg.Values = slices.Concat([]string{"sidecar.controllers={*,resizer,snapshotter}"}, leaseValues, cfg.Values)
-	// A new leader waits out the first two timeouts. With the others, a call that hangs is not repeated.
+	cfg.Values = slices.Concat([]string{"sidecar.controllers={*,resizer,snapshotter}", "failover.holdOff=1s"}, leaseValues, cfg.Values)
+	// A new leader waits out the hold-off and the first two timeouts. With the others, a call that hangs is not repeated.
 	cfg.SidecarArgs = append(cfg.SidecarArgs, "--attacher-timeout=2s", "--provisioner-timeout=2s", "--resizer-timeout=1h", "--snapshotter-timeout=1h")
 	w := &world{t: t, ctx: rig.Context(t, testTimeout)}
 	w.Rig = rig.StartTest(w.ctx, t, cfg)

@@ -25,7 +25,7 @@ func TestOrderOfCalls(t *testing.T) {
 		Nodes: 2,
 		Values: []string{
 			"failover.mode=enforce", "failover.fence=unpublish", "failover.maxFailingNodes=100%",
-			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "failover.holdOff=1s", "health.confirmAfter=1s", "health.interval=1s",
+			"failover.evictDeadline=2s", "failover.evictGraceMax=1s", "health.confirmAfter=1s", "health.interval=1s",
 		},
 		SidecarArgs: []string{"--suspect-for=2s", "--resizer-retry-interval-start=1h", "--resizer-retry-interval-max=1h"},
 		NodeArgs:    []string{"--volume-health-interval=500ms", "--lease-renew-interval=1s"},
