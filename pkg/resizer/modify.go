@@ -187,9 +187,13 @@ func (m *modifier) fail(ctx context.Context, b *binding, class string, step v1.P
 	}
 	message := fmt.Sprintf("Failed to modify volume %s to VolumeAttributesClass %s: %s", b.pv.Name, class, describe(cause))
 	m.cfg.Recorder.Event(b.claim, v1.EventTypeWarning, ReasonModifyFailed, message)
+	reason := string(step)
+	if answer, called := status.FromError(cause); called {
+		reason = answer.Code().String()
+	}
 	err := m.recordFailure(ctx, b, cause, func(claim *v1.PersistentVolumeClaim) {
 		setModifyStatus(claim, class, step)
-		setCondition(claim, v1.PersistentVolumeClaimVolumeModifyVolumeError, status.Code(cause).String(), message)
+		setCondition(claim, v1.PersistentVolumeClaimVolumeModifyVolumeError, reason, message)
 	})
 	switch {
 	case err != nil:

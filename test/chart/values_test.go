@@ -89,7 +89,7 @@ func TestSnapshotterGetsAtLeastAMinute(t *testing.T) {
 }
 
 func TestSidecarNotesNameStatusAndWhatToChange(t *testing.T) {
-	phrases := []string{"kubectl ha-sidecar status", "--timeout=6m is longer than --drain-timeout=20s", "keeps the right to delete pods", "Remove csi-resizer", "and snapshot-controller"}
+	phrases := []string{"kubectl ha-sidecar status", "--timeout=6m is longer than --drain-timeout=20s", "keeps the right to delete pods", "Remove csi-resizer", "and snapshot-controller", `lacks "*"`}
 	for values, want := range map[string][]string{
 		"sidecar.timeout=20s":              phrases[:1],
 		"sidecar.timeout=6m":               phrases[:2],
@@ -97,7 +97,7 @@ func TestSidecarNotesNameStatusAndWhatToChange(t *testing.T) {
 		"rbac.finishMoves=true":            {phrases[0], phrases[2]},
 		allControllers:                     {phrases[0], phrases[4]},
 
-		"sidecar.controllers={resizer},deployment.create=false":                                       {phrases[0], phrases[3]},
+		"sidecar.controllers={resizer},deployment.create=false":                                       {phrases[0], phrases[3], phrases[5]},
 		"sidecar.timeout=6m,sidecar.extraArgs={--drain-timeout=6m},terminationGracePeriodSeconds=370": phrases[:1],
 	} {
 		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(with(values), ","))

@@ -66,8 +66,10 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 	}
 	const enforce = "set --failover-mode=enforce (failover.mode in the chart)"
 	switch {
+	case c.decider == nil && !d.opts.failoverIsOff():
+		add(status.NotEnforcing, "the failover controller is not enabled, so no pod is moved", `add "*" to --controllers (sidecar.controllers in the chart)`)
 	case c.decider == nil:
-		add(status.NotEnforcing, "failover is off, so no pod is moved", "to see what it would do, run the failover controller with --failover-mode=observe")
+		add(status.NotEnforcing, "failover is off, so no pod is moved", "to see what it would do, set --failover-mode=observe")
 	case c.mover == nil:
 		add(status.NotEnforcing, "failover only observes, because the attacher controller is disabled", "enable it in place of external-attacher, and "+enforce+"; or install ha-sidecar cluster instead")
 	case d.opts.Failover.Mode != string(failover.ModeEnforce):
