@@ -91,14 +91,16 @@ func (r *Rig) AwaitSnapshot(ctx context.Context, k SnapshotKind, name string) er
 	})
 }
 
-// DeleteSnapshot deletes the snapshot if it exists. It first waits until the snapshot is bound, because
-// snapshot-controller leaves the content of an unbound group snapshot behind.
+// DeleteSnapshot deletes the snapshot if it exists. It first waits until the snapshot is bound and a group has its
+// finalizer, because snapshot-controller leaves the content of a group behind that is deleted earlier. A group gets
+// the finalizer only under the policy Delete.
 func (r *Rig) DeleteSnapshot(ctx context.Context, k SnapshotKind, name string) error {
 	return r.AwaitNoError(ctx, k.name+" "+name+" can be deleted", func() error {
 		snapshot, err := r.Snapshots(k).Get(ctx, name, metav1.GetOptions{})
 		if err == nil {
-			if content, _, _ := unstructured.NestedString(snapshot.Object, "status", "bound"+k.name+"ContentName"); content == "" {
-				return errors.New("it is not bound")
+			content, _, _ := unstructured.NestedString(snapshot.Object, "status", "bound"+k.name+"ContentName")
+			if content == "" || k == GroupSnapshot && len(snapshot.GetFinalizers()) == 0 {
+				return errors.New("it is not bound and protected yet")
 			}
 			err = r.Snapshots(k).Delete(ctx, name, metav1.DeleteOptions{})
 		}
