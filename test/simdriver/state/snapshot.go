@@ -99,12 +99,12 @@ func (s *Store) TakeSnapshots(ctx context.Context, all ...Snapshot) ([]Snapshot,
 		return nil, err
 	}
 	defer resume()
-	for i, from := range origins {
-		if from.dir == "" {
+	for i, planned := range all {
+		if origins[i].dir == "" {
 			continue
 		}
-		if err := s.saveSnapshot(all[i], from); err != nil {
-			return nil, fmt.Errorf("making snapshot %s: %w", all[i].ID, err)
+		if err := s.saveSnapshot(planned, origins[i]); err != nil {
+			return nil, fmt.Errorf("making snapshot %s: %w", planned.ID, err)
 		}
 	}
 	return all, nil
