@@ -48,7 +48,7 @@ func TestBadInput_UnattachableVolumes(t *testing.T) {
 		"bad-foreign": {foreign, "node-1", "belongs to driver other.csi.example.com, not " + rig.Driver, false},
 		"bad-local":   {local, "node-1", "is not a CSI volume", false},
 		"bad-modes":   {mixed, "node-1", "access modes of PersistentVolume bad-modes", true},
-		"bad-secret":  {secret, "node-1", "the secret does not exist: create default/bad-none", true},
+		"bad-secret":  {secret, "node-1", "secret default/bad-none for the driver: the secret does not exist: create it", true},
 		"bad-node":    {func(*v1.PersistentVolume) {}, "bad-nowhere", "CSINode bad-nowhere does not exist", true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -272,7 +272,7 @@ func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 	w.attach(ctx, t, "rook16956", "rook16956", "node-1")
 	rig.Must(t, secrets.Delete(ctx, "rook16956", metav1.DeleteOptions{}))
 	w.deleteAttachment(ctx, t, "rook16956")
-	w.MustAwait(ctx, t, "the status reports the error", func() bool { return errorContains(w.status("rook16956").DetachError, "create default/rook16956") })
+	w.MustAwait(ctx, t, "the status reports the error", func() bool { return errorContains(w.status("rook16956").DetachError, "secret default/rook16956") })
 	w.awaitResyncs(ctx, t, 2)
 	w.proxy.wantHistory(t, handle("rook16956"), "publish node-1")
 	began := time.Now()

@@ -79,7 +79,8 @@ func TestEphemeralVolumeIsReplacedWithoutAWarning(t *testing.T) {
 	attachment := scratch.attachment(node).Name
 	detach := scratch.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
 	scratch.breakPath(ctx)
-	db.awaitMoved(ctx)
+	// The broken volume goes with the pod, so the node may take the new one.
+	db.awaitReplaced(ctx)
 	if w.VolumeOf(claim).Name == scratch.pv.Name {
 		t.Error("the new pod has the old pod's ephemeral volume")
 	}

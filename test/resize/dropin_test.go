@@ -22,7 +22,9 @@ func upstreamTakesOverAndGivesBack(w *world) {
 		w.provision(round, nil)
 	}
 	ours := w.Leader()
-	resizer, snapshotter := w.startStandbyPeer("csi-resizer"), w.startStandbyPeer("csi-snapshotter")
+	resizer := w.startStandbyPeer("csi-resizer")
+	// If its cache lags, it overlooks a content that was deleted during its creation, until the next resync.
+	snapshotter := w.startStandbyPeer("csi-snapshotter", "--resync-period=5s")
 	w.interrupt(rounds[0])
 	w.wantNoFurtherCalls()
 	ours.Kill()
@@ -46,10 +48,10 @@ func upstreamTakesOverAndGivesBack(w *world) {
 }
 
 // startStandbyPeer starts an upstream sidecar, and waits until it has found its lease taken.
-func (w *world) startStandbyPeer(program string) *rig.Sidecar {
+func (w *world) startStandbyPeer(program string, args ...string) *rig.Sidecar {
 	w.t.Helper()
-	peer, err := w.StartPeer(w.ctx, program, "--v=4", "--timeout=1h",
-		"--leader-election-lease-duration=8s", "--leader-election-renew-deadline=6s", "--leader-election-retry-period=1s")
+	peer, err := w.StartPeer(w.ctx, program, append(args, "--v=4", "--timeout=1h",
+		"--leader-election-lease-duration=8s", "--leader-election-renew-deadline=6s", "--leader-election-retry-period=1s")...)
 	w.must(err)
 	w.await(program+" waits for the lease", func() bool { return strings.Contains(w.LogOf(peer.Name), "has not yet expired") })
 	return peer

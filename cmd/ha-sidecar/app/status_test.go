@@ -91,7 +91,7 @@ func TestProblemsOfASidecarsFlags(t *testing.T) {
 		"--failover-mode=enforce":       {""},
 		"":                              {"NotEnforcing", "only observes, so no pod is moved | set --failover-mode=enforce"},
 		"--failover-mode=off":           {"NotEnforcing", "failover is off"},
-		"--controllers=attacher":        {"NotEnforcing", "failover is off"},
+		"--controllers=attacher":        {"NotEnforcing", "failover controller is not enabled", `add "*" to --controllers`},
 		"--controllers=health,failover": {"NotEnforcing", "attacher controller is disabled", "install ha-sidecar cluster"},
 		"--failover-mode=enforce --fence=network":        {"FenceUnusable", "NetworkFence of csi-addons | enable it in the driver"},
 		"--failover-mode=enforce --attacher-timeout=6m":  {"TimeoutExceedsDrain?", "may take 6m0s", "only 20s"},
