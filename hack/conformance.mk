@@ -23,5 +23,5 @@ $(IMAGES)/e2e-gnu.tar: $(SUITE) $(REGISTRIES) hack/conformance.mk $(MKIMAGE)
 	@$(mkimage) $(call suite-names,glibc-dns-testing) /usr/bin/dd
 
 .PHONY: conformance
-conformance: newest-kubelet $(REAL_RIG) $(SUITE) $(BIN)/ginkgo $(BIN)/snapshot-controller $(IMAGES)/e2e.tar $(IMAGES)/e2e-gnu.tar ## Kubernetes' external storage suite on real kubelets, 10 min; FOCUS=regexp runs a part (root, Debian)
+conformance: newest-kubelet $(REAL_RIG) $(SUITE) $(BIN)/ginkgo $(BIN)/snapshot-controller $(IMAGES)/e2e.tar $(IMAGES)/e2e-gnu.tar ## Kubernetes' external storage suite on real kubelets, 15 min; FOCUS=regexp runs a part (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run TestExternalStorageSuite ./test/conformance -out=$(CURDIR)/bench-out/conformance -focus="$$FOCUS" $(TESTFLAGS)
