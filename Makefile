@@ -138,7 +138,7 @@ listed = -vet=off -count=1 -parallel 4 -timeout 30m -run "^($$(awk '/^\./ {print
 test: unit chart smoke ## Unit tests, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
 
 .PHONY: test-all
-test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, 35 min (same needs as test)
+test-all: integration chart e2e test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, 50 min (same needs as test)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs

@@ -110,11 +110,12 @@ func TestVolumeIsKeptForTheNextClaimOfItsName(t *testing.T) {
 			s.awaitReleased(claim)
 			s.patchPV(pvName(claim), types.MergePatchType, patch)
 		} else {
-			failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Code: codes.Internal})
+			// The call hangs first: a patch between the read and the call of a retry would come too late.
+			failing := s.inject(simctl.Fault{Method: "DeleteVolume", Volume: volumeID(claim), Hang: true, Code: codes.Internal})
 			s.deleteClaim(claim)
 			failing.awaitHits(1)
-			failing.clear()
 			s.patchPV(pvName(claim), types.MergePatchType, patch)
+			failing.clear()
 		}
 		s.await("it is Available", func() bool {
 			pv := s.pv(pvName(claim))
