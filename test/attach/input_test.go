@@ -272,7 +272,9 @@ func TestRook16956_SecretGoneAtDetach(t *testing.T) {
 	w.attach(ctx, t, "rook16956", "rook16956", "node-1")
 	rig.Must(t, secrets.Delete(ctx, "rook16956", metav1.DeleteOptions{}))
 	w.deleteAttachment(ctx, t, "rook16956")
-	w.MustAwait(ctx, t, "the status reports the error", func() bool { return errorContains(w.status("rook16956").DetachError, "secret default/rook16956") })
+	w.MustAwait(ctx, t, "the status reports the error", func() bool {
+		return errorContains(w.status("rook16956").DetachError, "secret default/rook16956 for the driver: the secret does not exist: create it")
+	})
 	w.awaitResyncs(ctx, t, 2)
 	w.proxy.wantHistory(t, handle("rook16956"), "publish node-1")
 	began := time.Now()

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -78,9 +79,17 @@ func TestEphemeralVolumeIsReplacedWithoutAWarning(t *testing.T) {
 	scratch := &database{world: w, t: t, pod: db.pod, pv: w.VolumeOf(claim)}
 	attachment := scratch.attachment(node).Name
 	detach := scratch.inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable, Message: "array is busy"})
+	begun := time.Now()
 	scratch.breakPath(ctx)
-	// The broken volume goes with the pod, so the node may take the new one.
+	// Health forgets the broken volume once its claim is gone. The hold then ends, so the node may take the new pod.
 	db.awaitReplaced(ctx)
+	db.await(ctx, node+" was held for the broken volume", func() bool {
+		_, seen := w.Observer.First(begun, func(ch rig.Change) bool {
+			n, ok := ch.New.(*v1.Node)
+			return ok && n.Name == node && held(n) && strings.Contains(n.Annotations[volume.HoldKey(rig.Driver)], scratch.pv.Name)
+		})
+		return seen
+	})
 	if w.VolumeOf(claim).Name == scratch.pv.Name {
 		t.Error("the new pod has the old pod's ephemeral volume")
 	}
