@@ -114,14 +114,23 @@ func (c *Controller) identifyDown(ctx context.Context, name string) {
 	c.identify(ctx, node, c.trust().methodsWith(node, unproven, wrongMachine, notPermitted))
 }
 
-// identify has the built-in agents among the methods name their machines.
-func (c *Controller) identify(ctx context.Context, node *v1.Node, methods []method) {
+// identify has the built-in agents among the methods name their machines. It returns an error for each target that
+// none has named: two entries may reach one target with different credentials.
+func (c *Controller) identify(ctx context.Context, node *v1.Node, methods []method) map[string]error {
 	devices := slices.DeleteFunc(slices.Concat(methods...), func(d device) bool { return !d.isBuiltIn() })
-	for _, err := range c.call.each(ctx, devices, actionIdentify) {
-		if err != nil && ctx.Err() == nil {
+	named, unanswered := sets.New[string](), map[string]error{}
+	for i, err := range c.call.each(ctx, devices, actionIdentify) {
+		if err == nil {
+			named.Insert(devices[i].target())
+			continue
+		}
+		unanswered[devices[i].target()] = err
+		if ctx.Err() == nil {
 			klog.FromContext(ctx).Error(err, "Failed to ask a power device for its machine, retrying", "node", node.Name)
 		}
 	}
+	maps.DeleteFunc(unanswered, func(target string, _ error) bool { return named.Has(target) })
+	return unanswered
 }
 
 func (f *file) hasBuiltIn(node *v1.Node) bool {

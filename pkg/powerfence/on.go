@@ -114,12 +114,17 @@ func (c *Controller) untaint(ctx context.Context, node *v1.Node) (*v1.Node, erro
 // callOn switches all devices on, because any of them may have been switched off. The last comes first: it
 // may be the power supply of the others. started is true if a device that knows the machine's own state has succeeded.
 func (c *Controller) callOn(ctx context.Context, node *v1.Node) (started bool, _ error) {
-	if err := c.compareBeforeOn(ctx, node); err != nil {
+	unanswered, err := c.compareBeforeOn(ctx, node)
+	if err != nil {
 		return false, err
 	}
 	var errs []error
 	devices := slices.Concat(c.trust().startable(node)...)
 	for i, d := range slices.Backward(devices) {
+		if err := unanswered[d.target()]; err != nil {
+			errs = append(errs, fmt.Errorf("asking which machine the entry names, before switching it on: %w", err))
+			continue
+		}
 		if i < len(devices)-1 { // the last call may have taken a minute
 			live, err := readNode(ctx, c.cfg.Client, node.Name)
 			if err != nil {
@@ -139,20 +144,20 @@ func (c *Controller) callOn(ctx context.Context, node *v1.Node) (started bool, _
 }
 
 // compareBeforeOn is needed because a fenced VM may have been deleted, and its number given to another.
-func (c *Controller) compareBeforeOn(ctx context.Context, node *v1.Node) error {
+func (c *Controller) compareBeforeOn(ctx context.Context, node *v1.Node) (unanswered map[string]error, _ error) {
 	t := c.trust()
 	if !t.file.hasBuiltIn(node) {
-		return nil
+		return unanswered, nil
 	}
-	c.identify(ctx, node, t.startable(node))
+	unanswered = c.identify(ctx, node, t.startable(node))
 	live, err := readNode(ctx, c.cfg.Client, node.Name) // the agents may have taken a minute
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if why := c.whyKeptOff(live.Node); why != "" {
-		return errors.New("the machine is not switched on, because " + why)
+		return nil, errors.New("the machine is not switched on, because " + why)
 	}
-	return nil
+	return unanswered, nil
 }
 
 // endFence removes the record and the taint. It does not wait for Ready, which may need a pod that the taint

@@ -177,6 +177,26 @@ func TestMachineThatGetsTheNumberOfAFencedOneIsNotStarted(t *testing.T) {
 	})
 }
 
+func TestMachineIsStartedOnlyOnceItsAgentHasNamedItAgain(t *testing.T) {
+	play(t, onVMs(rightVMs), func(w *world) {
+		w.cut("n0")
+		w.awaitTaint("n0")
+		w.do(func() {
+			w.intercept = func(op operation) error {
+				if op.name == agentspec.ActionIdentify {
+					return errors.New("throttled")
+				}
+				return op.perform()
+			}
+		})
+		w.run(3 * time.Minute)
+		w.wantSwitched("off n0")
+		w.do(func() { w.intercept = nil })
+		w.finish()
+		w.wantSwitched("off n0", "on n0")
+	})
+}
+
 func TestNodeThatReturnsDuringTheComparisonStaysOn(t *testing.T) {
 	play(t, onVMs(rightVMs), func(w *world) {
 		w.onOperation(agentspec.ActionIdentify, 1, func(op operation) error {
