@@ -1,8 +1,9 @@
 // Command vcenter is VMware's simulator vcsim, with VMs that are wired to the real nodes of test/kit/rig.
 //
-//	vcenter serve URL SOCKET UUID...   serves one VM for each UUID, at the address and with the credentials of the URL
-//	vcenter suspend URL UUID           suspends a VM, as an administrator would
+//	vcenter serve URL SOCKET PEM UUID...   serves one VM for each UUID, at the address and with the credentials of the URL
+//	vcenter suspend URL UUID               suspends a VM, as an administrator would
 //
+// The file PEM has the server's certificate and key.
 // Before a VM changes its power state, serve posts /UUID/off, on, suspend or resume to the unix socket.
 package main
 
@@ -35,22 +36,26 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	usage := errors.New("write serve URL SOCKET UUID..., or suspend URL UUID")
+	usage := errors.New("write serve URL SOCKET PEM UUID..., or suspend URL UUID")
 	if len(args) < 3 {
 		return usage
 	}
 	switch address, err := url.Parse(args[1]); {
 	case err != nil:
 		return err
-	case args[0] == "serve":
-		return serve(ctx, address, args[2], args[3:])
+	case args[0] == "serve" && len(args) > 4:
+		return serve(ctx, address, args[2], args[3], args[4:])
 	case args[0] == "suspend":
 		return suspend(ctx, address, args[2])
 	}
 	return usage
 }
 
-func serve(ctx context.Context, address *url.URL, socket string, uuids []string) error {
+func serve(ctx context.Context, address *url.URL, socket, pemFile string, uuids []string) error {
+	certificate, err := tls.LoadX509KeyPair(pemFile, pemFile)
+	if err != nil {
+		return fmt.Errorf("reading the certificate: %w", err)
+	}
 	model := simulator.VPX()
 	model.Host, model.Machine = 0, len(uuids)
 	defer model.Remove()
@@ -69,7 +74,7 @@ func serve(ctx context.Context, address *url.URL, socket string, uuids []string)
 		}
 		return nil, nil
 	}
-	model.Service.Listen, model.Service.TLS = address, &tls.Config{MinVersion: tls.VersionTLS12}
+	model.Service.Listen, model.Service.TLS = address, &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{certificate}}
 	defer model.Service.NewServer().Close()
 	fmt.Println("Serving")
 	<-ctx.Done()

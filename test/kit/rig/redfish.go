@@ -85,8 +85,12 @@ func (r *Rig) createPowerSecret(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	files := map[string][]byte{"power.yaml": content}
+	if r.vCenter != nil {
+		files["ca.crt"] = r.vCenter.ca
+	}
 	_, err = r.Client.CoreV1().Secrets(SidecarNamespace).Create(ctx, &v1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: powerSecret}, Data: map[string][]byte{"power.yaml": content},
+		ObjectMeta: metav1.ObjectMeta{Name: powerSecret}, Data: files,
 	}, metav1.CreateOptions{})
 	return err
 }

@@ -2,14 +2,19 @@ package rig
 
 import (
 	"context"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
+
+	"k8s.io/client-go/util/cert"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 )
@@ -17,8 +22,9 @@ import (
 const (
 	// ordinaryImage is the image that users get. The image ha-sidecar lacks the built-in agents, so that no demo compiles them.
 	ordinaryImage = "ha-sidecar-ordinary"
-	// vCenterAddress is on the nodes' bridge, which has no route out.
-	vCenterAddress = "10.96.0.1:8989"
+	// vCenterHost is on the nodes' bridge, which has no route out.
+	vCenterHost    = "10.96.0.1"
+	vCenterAddress = vCenterHost + ":8989"
 	vCenterURL     = "https://" + ipmiUser + ":" + IPMIPassword + "@" + vCenterAddress + "/sdk"
 )
 
@@ -26,13 +32,19 @@ const (
 type vCenter struct {
 	simulator *process.Process
 	machines  *http.Server
+	// ca is the private CA that has signed its certificate.
+	ca []byte
 }
 
 func (v *vCenter) stop() error { return errors.Join(v.simulator.Stop(stopTimeout), v.machines.Close()) }
 
 func (r *Rig) startVCenter(ctx context.Context) error {
-	socket, mux := r.path("vms.sock"), http.NewServeMux()
-	args, err := r.vCenterArgs("serve", socket)
+	socket, pemFile, mux := r.path("vms.sock"), r.path("vcenter.pem"), http.NewServeMux()
+	ca, err := writeVCenterCertificate(pemFile)
+	if err != nil {
+		return fmt.Errorf("making the vCenter's certificate: %w", err)
+	}
+	args, err := r.vCenterArgs("serve", socket, pemFile)
 	if err != nil {
 		return err
 	}
@@ -55,7 +67,7 @@ func (r *Rig) startVCenter(ctx context.Context) error {
 		return errors.Join(err, listener.Close())
 	}
 	machines := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-	r.vCenter = &vCenter{simulator, machines}
+	r.vCenter = &vCenter{simulator, machines, ca}
 	go func() { _ = machines.Serve(listener) }() // it ends with Close
 	select {
 	case <-simulator.Ready():
@@ -67,10 +79,19 @@ func (r *Rig) startVCenter(ctx context.Context) error {
 	}
 }
 
+func writeVCenterCertificate(path string) (ca []byte, _ error) {
+	chain, key, err := cert.GenerateSelfSignedCertKey(vCenterHost, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	_, ca = pem.Decode(chain) // the server's own certificate comes first
+	return ca, os.WriteFile(path, slices.Concat(chain, key), 0o600)
+}
+
 // vCenterArgs are those of nsenter.
-func (r *Rig) vCenterArgs(command, argument string) ([]string, error) {
+func (r *Rig) vCenterArgs(command string, arguments ...string) ([]string, error) {
 	program, err := Program("vcenter")
-	return []string{"--net=" + filepath.Join(r.Cluster.Dir(), "network"), program, command, vCenterURL, argument}, err
+	return append([]string{"--net=" + filepath.Join(r.Cluster.Dir(), "network"), program, command, vCenterURL}, arguments...), err
 }
 
 // UUID is the system UUID that the machine's kubelet reports, as vSphere spells it.
@@ -100,7 +121,7 @@ func (m *Machine) resume(ctx context.Context) error {
 func (r *Rig) VSphereDevices() (devices []Device) {
 	for _, m := range r.Machines {
 		devices = append(devices, Device{Node: m.Name, Agent: "vsphere", Parameters: map[string]string{
-			"ip": vCenterAddress, "username": ipmiUser, "password": IPMIPassword, "ssl_insecure": "true", "plug": m.UUID(),
+			"ip": vCenterAddress, "username": ipmiUser, "password": IPMIPassword, "cacert": "/etc/ha-sidecar/power/ca.crt", "plug": m.UUID(),
 		}})
 	}
 	return devices
