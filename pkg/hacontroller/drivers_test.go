@@ -133,14 +133,26 @@ func TestRecordIsLeftToTheSidecarOfItsDriver(t *testing.T) {
 }
 
 func TestSidecarThatResumesARecordOfClusterFencesNoOtherDriver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, aNode(false, switchedOff), nil)
-		s.addMixedPod("p", "a")
-		s.abandonAfterRecord("a")
-		s.editNode(func(n *v1.Node) { n.Status.NodeInfo.BootID = "boot-2" })
-		s.start(WithFencer(s.fencer))
-		advance(10 * time.Minute)
-		s.wantWrites(0, "delete")
-		s.wantMessage("FailoverRefused p ", ReasonUnsafeVolume.Sentence())
-	})
+	for name, attaches := range map[string]bool{"which attaches": true, "which does not attach": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newFixture(t, aNode(false, switchedOff), nil)
+				s.addMixedPod("p", "a")
+				recorded := []string{"a"}
+				if attaches {
+					va := anAttachment("share-a", node1)
+					va.Spec.Attacher = otherDriver
+					s.client.Add(va)
+					recorded = append(recorded, "share-a")
+					s.targets.set(targetsOf(recorded, aPod("p").UID).byPV)
+				}
+				s.abandonAfterRecord(recorded...)
+				s.editNode(func(n *v1.Node) { n.Status.NodeInfo.BootID = "boot-2" })
+				s.start(WithFencer(s.fencer))
+				advance(10 * time.Minute)
+				s.wantWrites(0, "delete")
+				s.wantMessage("FailoverRefused p ", ReasonUnsafeVolume.Sentence())
+			})
+		})
+	}
 }
