@@ -18,9 +18,13 @@ import (
 	"time"
 )
 
-// timeout ends a test that hangs without its guard. It is far longer than any
-// test takes on a busy machine.
-const timeout = 5 * time.Minute
+// Both timeouts are far longer than the tests take on a busy machine.
+const (
+	// testTimeout ends a test that hangs without its guard.
+	testTimeout = 10 * time.Minute
+	// packageTimeout is for all tests that guards name in one package. Those of the model take minutes together.
+	packageTimeout = 30 * time.Minute
+)
 
 // runner removes guards and runs their tests concurrently. It leaves the working tree unchanged: the
 // compiler reads an overlay, and tests run in their own directory because some write failure files.
@@ -134,7 +138,7 @@ func (r *runner) checkTestsPass(ctx context.Context, cuts []cut) error {
 }
 
 func (r *runner) passes(ctx context.Context, pkg string, tests []string) result {
-	log, err := r.test(ctx, r.temp, pkg, strings.Join(tests, "|"), "")
+	log, err := r.test(ctx, r.temp, pkg, strings.Join(tests, "|"), "", packageTimeout)
 	if err != nil {
 		return result{"the tests fail although no guard is out", log}
 	}
@@ -165,7 +169,7 @@ func (r *runner) testWithout(ctx context.Context, c cut) result {
 				return result{"does not compile", log}
 			}
 		}
-		log, err := r.test(ctx, dir, t.pkg, t.name, c.name)
+		log, err := r.test(ctx, dir, t.pkg, t.name, c.name, testTimeout)
 		if how := survived(t.name, c.crash, log, err); how != "" {
 			return result{how, log}
 		}
@@ -257,7 +261,7 @@ func binary(dir, pkg string) string {
 }
 
 // test runs compiled tests without this guard, beside a copy of the package's testdata.
-func (r *runner) test(ctx context.Context, dir, pkg, names, out string) (log []byte, err error) {
+func (r *runner) test(ctx context.Context, dir, pkg, names, out string, timeout time.Duration) (log []byte, err error) {
 	cwd, err := os.MkdirTemp(dir, "run")
 	if err != nil {
 		return nil, err
