@@ -153,7 +153,7 @@ listed = -vet=off -count=1 -parallel 4 -timeout 30m -run "^($$(awk '/^\./ {print
 test: unit model chart smoke ## Unit tests, the model, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
 
 .PHONY: test-all
-test-all: integration chart e2e test-agents test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, 50 min (same needs as test)
+test-all: integration chart e2e test-agents test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, up to 70 min (same needs as test)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
@@ -210,7 +210,7 @@ compat: $(RIG) $(BIN)/csi-attacher $(BIN)/csi-resizer $(BIN)/snapshot-controller
 	$(GO) test $(TAG) -race -v -count=1 -timeout 2h ./test/suites/compat -all
 
 .PHONY: guards
-guards: mkfs ## Remove each safety guard and check that its test fails, 12 min (root, a C compiler)
+guards: mkfs ## Remove each safety guard and check that its test fails, up to 35 min (root, a C compiler)
 	./test/guards/run.sh
 
 .PHONY: faults
