@@ -189,8 +189,9 @@ func TestMachineIsStartedOnlyOnceItsAgentHasNamedItAgain(t *testing.T) {
 				return op.perform()
 			}
 		})
-		w.run(3 * time.Minute)
+		w.run(7 * time.Minute)
 		w.wantSwitched("off n0")
+		w.wantProblem(status.WaitOverdue, "throttled")
 		w.do(func() { w.intercept = nil })
 		w.finish()
 		w.wantSwitched("off n0", "on n0")
