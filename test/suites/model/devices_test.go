@@ -20,6 +20,9 @@ const (
 `
 )
 
+// revokedSecret ends a token that no platform accepts.
+const revokedSecret = "Revoked7x"
+
 func nodeOfPlug(plug string) string { return plug[strings.LastIndex(plug, "-")+1:] }
 
 // action is what an agent is asked for.
@@ -51,6 +54,9 @@ func (r *replica) runAgent(ctx context.Context, program, input string) (exitCode
 	for line := range strings.SplitSeq(input, "\n") {
 		name, value, _ := strings.Cut(line, "=")
 		parameters[name] = value
+	}
+	if strings.HasSuffix(parameters["token"], revokedSecret) {
+		return 1, "the token is refused"
 	}
 	deadline, _ := ctx.Deadline()
 	plug, a, timeout := parameters["plug"], parameters["action"], time.Until(deadline)

@@ -198,6 +198,21 @@ func TestMachineIsStartedOnlyOnceItsAgentHasNamedItAgain(t *testing.T) {
 	})
 }
 
+func TestEntryWithARevokedTokenDoesNotBlockAnotherForTheSameMachine(t *testing.T) {
+	valid := strings.TrimPrefix(withVMs(0), "devices:\n")
+	revoked := strings.Replace(valid, "Canary7x", revokedSecret, 1)
+	for name, entries := range map[string]string{"first": revoked + valid, "last": valid + revoked} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onVMs("devices:\n"+entries), func(w *world) {
+				w.cut("n0")
+				w.awaitTaint("n0")
+				w.awaitCall("on n0")
+				w.finish()
+			})
+		})
+	}
+}
+
 func TestNodeThatReturnsDuringTheComparisonStaysOn(t *testing.T) {
 	play(t, onVMs(rightVMs), func(w *world) {
 		w.onOperation(agentspec.ActionIdentify, 1, func(op operation) error {
