@@ -255,8 +255,8 @@ bench-nodes: $(RIG) $(BIN)/csi-attacher $(BIN)/benchfailover ## Measure failover
 	@$(BIN)/benchfailover --out bench-out/nodes --failovers=0 --volumes=0 $(or $(ARGS),--node-runs=20 --node-volumes=100,1000 --default-runs=10 --mixed-runs=10 --monitored-runs=20)
 
 .PHONY: bench-monitor
-bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min (root, /dev/fuse)
-	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 2h $(TESTFLAGS) ./test/suites/nodemonitor -volumes=100 -load=1h -nodes=5000 -rest=1m
+bench-monitor: $(RIG) mkfs ## Measure the node monitor with 100 volumes under load, and the leader with 5,000 nodes' reports, 70 min; LOAD=10m is shorter (root, /dev/fuse)
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 -timeout 2h $(TESTFLAGS) ./test/suites/nodemonitor -volumes=100 -load=$(or $(LOAD),1h) -nodes=5000 -rest=1m
 
 .PHONY: bench-attach
 bench-attach: $(RIG) $(BIN)/csi-attacher $(BIN)/benchattach ## Measure attach and detach against external-attacher, 25 min
