@@ -4,7 +4,7 @@
 set -uo pipefail
 target=${1:-demo}
 lacks=()
-if [ "$target" = test-kernel ]; then
+if [[ "$target" =~ ^(test-kernel|test-iscsi)$ ]]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [ "$(uname -m)" = x86_64 ] ||
     lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.26-bookworm, which needs no privileges")
 elif [ "$target" != unit ]; then
@@ -22,7 +22,7 @@ elif [ "$target" != unit ]; then
   fi
 fi
 command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
-if [[ ! "$target" =~ ^(demo|smoke|test-kernel|demo-real|test-real|test-chaos|bench-power|bench-rack|conformance|test-versions|images)$ ]]; then
+if [[ ! "$target" =~ ^(demo|smoke|test-kernel|test-storage|test-ceph|test-iscsi|demo-real|test-real|test-chaos|bench-power|bench-rack|conformance|test-versions|images)$ ]]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
 if [[ "$target" =~ ^(test|test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
@@ -36,11 +36,14 @@ fi
 if [[ "$target" =~ ^(test|test-all|smoke|e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
 fi
-if [[ "$target" =~ ^(demo-real|test-real|test-chaos|bench-power|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
+if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")
   command -v nsenter >/dev/null || lacks+=("nsenter: install util-linux")
   [ -w /sys/fs/cgroup/freezer ] || [ -w /sys/fs/cgroup/cgroup.procs ] || lacks+=("a writable /sys/fs/cgroup: start the container with --privileged")
+fi
+if [[ "$target" =~ ^(test-storage|test-ceph)$ ]]; then
+  grep -qsx VERSION_CODENAME=bookworm /etc/os-release || lacks+=("Debian 12, whose Ceph it runs: use a privileged container of golang:1.26-bookworm")
 fi
 if [ "$target" = test-versions ] && [ -z "${MICROMAMBA:-}" ]; then
   lacks+=("micromamba on the PATH, since the older versions come from conda-forge")
