@@ -54,14 +54,14 @@ func newCommand() *cobra.Command {
 		Short: "A CSI driver on directories and disk images whose fence really fences, for demonstrations and tests",
 		Args:  usageArgs(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
-			return usageError{errors.New("say what to run: controller, node, array or ctl (see --help)")}
+			return usageError{errors.New("say what to run: controller, node, array, daemon or ctl (see --help)")}
 		},
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.CompletionOptions.DisableDefaultCmd = true
-	root.AddCommand(serveCommand("controller"), serveCommand("node"), arrayCommand(), ctlCommand())
+	root.AddCommand(serveCommand("controller"), serveCommand("node"), arrayCommand(), daemonCommand(), ctlCommand())
 	return root
 }
 
@@ -115,7 +115,7 @@ func serveCommand(role string) *cobra.Command {
 	flags.StringVar(&dialect, "health", string(health.V113), "how the health of volumes is reported: none, legacy (VolumeCondition of CSI 1.3 to 1.12) or v1.13")
 	if role == "node" {
 		flags.StringVar(&cfg.NodeID, "node-id", "", "the ID of this node (required)")
-		flags.StringVar(&cfg.NodeIP, "node-ip", "", "the address by which a network fence finds this node")
+		flags.StringSliceVar(&cfg.NodeIPs, "node-ip", nil, "the addresses by which a network fence finds this node; its volumes take them in turn")
 		flags.StringVar(&cfg.Array, "array", "", "where this node's simdriver array is mounted; without it, block volumes cannot be staged")
 		flags.StringVar(&cfg.RegistrationDir, "registration-dir", "", "the kubelet's plugins_registry directory, to register the driver there; needs --kubelet-endpoint")
 		flags.StringVar(&cfg.KubeletEndpoint, "kubelet-endpoint", "", "the path of the CSI socket as the kubelet sees it")
@@ -124,6 +124,7 @@ func serveCommand(role string) *cobra.Command {
 		flags.BoolVar(&cfg.LocalController, "controller", false, "serve the Controller service too, for volumes of this node alone; needs --topology")
 	} else {
 		flags.BoolVar(&cfg.Lax, "lax", false, "publish any volume to several nodes, and revive an old mount when its volume is published again")
+		flags.IntVar(&cfg.Quorum, "quorum", 0, "fail all calls to the storage while fewer than so many of simdriver daemon run")
 		flags.StringVar(&cfg.FencingKubeconfig, "fencing-kubeconfig", "", "block a node of this cluster that has the taint out-of-service when a volume is unpublished from it, until ctl unblock")
 		flags.BoolVar(&cfg.NetworkFence, "network-fence", false, "serve NetworkFence of csi-addons; unpublishing a volume takes no access away then")
 		flags.BoolVar(&cfg.Topology, "topology", false, "volumes are accessible from segments: CreateVolume takes accessibility_requirements")

@@ -19,6 +19,10 @@
 // With "maxNodeSize: BYTES" in a StorageClass, nodes refuse a larger expansion. With "expandSecret: required", the
 // controller refuses an expansion without secrets.
 //
+// With "fencedMount: hangs" in a StorageClass, I/O behind a fence hangs, and so does the unstage. With "fencedMount:
+// reusesLUN", it reaches the next volume that is published to the node. With "readWriteMany: share", the unpublish of
+// a ReadWriteMany volume takes no access away. All three are for directories.
+//
 // A clone or a volume from a snapshot is of the same kind as its source. With --registration-dir, the node's
 // process registers with a real kubelet.
 package simdriver
@@ -77,8 +81,8 @@ type Config struct {
 	NodeID string
 	// Health is the dialect; "" is V113.
 	Health health.Dialect
-	// NodeIP is the address by which a network fence finds a node.
-	NodeIP string
+	// NodeIPs are where the storage sees a node. Its volumes take them in turn, in the order of their first publish.
+	NodeIPs []string
 	// Array is where the node's array is mounted. Without it, the node cannot stage block volumes.
 	Array string
 	// RegistrationDir makes a node process register with the kubelet that watches this directory.
@@ -90,6 +94,8 @@ type Config struct {
 	// Lax makes the controller hide no mistake: it publishes any volume to several nodes, and an old mount works
 	// again when its volume is published to that node again. state.CheckOneWriter finds the harm.
 	Lax bool
+	// Quorum makes the controller's calls fail while fewer processes of "simdriver daemon" run. Mounts keep working.
+	Quorum int
 	// FencingKubeconfig makes the controller read the Node that it unpublishes a volume from. If the Node has the
 	// taint out-of-service, it can mount no volume until "simdriver ctl unblock". The file is read at each call.
 	FencingKubeconfig string
@@ -166,7 +172,7 @@ func New(cfg Config) (*Driver, error) {
 	}
 	d.server, err = server.New(server.Config{
 		Endpoint: cfg.Endpoint, Control: cfg.Control,
-		Register: register, Interceptors: []grpc.UnaryServerInterceptor{d.calls.Intercept, d.wrong.Intercept, d.faults.Intercept},
+		Register: register, Interceptors: []grpc.UnaryServerInterceptor{d.calls.Intercept, d.wrong.Intercept, d.faults.Intercept, d.requireQuorum},
 		Handler: handler, Clock: cfg.Clock,
 	})
 	return d, err
@@ -203,7 +209,7 @@ func (d *Driver) services() (func(*grpc.Server), []string, error) {
 	}
 	if d.cfg.NodeID != "" {
 		service, err := node.New(node.Config{Store: d.store, NodeID: d.cfg.NodeID, Health: d.cfg.Health,
-			Topology: d.cfg.NodeTopology, Address: d.cfg.NodeIP, Array: d.cfg.Array, Mount: d.cfg.Mount, Expansion: d.cfg.Expansion})
+			Topology: d.cfg.NodeTopology, Addresses: d.cfg.NodeIPs, Array: d.cfg.Array, Mount: d.cfg.Mount, Expansion: d.cfg.Expansion})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -2,6 +2,9 @@ package fusefs
 
 import (
 	"context"
+	"errors"
+	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fs"
@@ -14,6 +17,8 @@ import (
 type handle struct {
 	volume *volume
 	fd     int
+	// root and name are the two parts of the path that was opened.
+	root, name string
 }
 
 // openHandle keeps O_APPEND: the end of a file that another node also writes is
@@ -23,7 +28,8 @@ func openHandle(v *volume, path string, flags, mode uint32) (*handle, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &handle{volume: v, fd: fd}, nil
+	root := v.root()
+	return &handle{volume: v, fd: fd, root: root, name: strings.TrimPrefix(path, root)}, nil
 }
 
 func (h *handle) Read(_ context.Context, buffer []byte, offset int64) (fuse.ReadResult, syscall.Errno) {
@@ -38,10 +44,24 @@ func (h *handle) Read(_ context.Context, buffer []byte, offset int64) (fuse.Read
 func (h *handle) Write(_ context.Context, data []byte, offset int64) (uint32, syscall.Errno) {
 	length := 0
 	errno := h.volume.write(func() (err error) {
-		length, err = unix.Pwrite(h.fd, data, offset)
+		length, err = h.writeAt(data, offset)
 		return err
 	})
 	return uint32(max(length, 0)), errno
+}
+
+// writeAt follows a mount that was diverted since the file was opened.
+func (h *handle) writeAt(data []byte, offset int64) (int, error) {
+	root := h.volume.root()
+	if root == h.root {
+		return unix.Pwrite(h.fd, data, offset)
+	}
+	other, err := openHandle(h.volume, filepath.Join(root, h.name), unix.O_WRONLY|unix.O_CREAT, 0o644)
+	if err != nil {
+		return 0, err
+	}
+	length, err := unix.Pwrite(other.fd, data, offset)
+	return length, errors.Join(err, unix.Close(other.fd))
 }
 
 func (h *handle) sync(flags uint32) error {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -34,6 +35,9 @@ type Config struct {
 	Generation uint64
 	ReadOnly   bool
 	Logger     logr.Logger
+	// Fenced is optional. It is called for an operation that the gate refuses, and may block. If it returns a
+	// directory, the operation goes there. Otherwise the gate is asked once more.
+	Fenced func() (dir string)
 }
 
 // Mount is a mounted filesystem.
@@ -49,7 +53,7 @@ func New(cfg Config) (*Mount, error) {
 	}
 	var never time.Duration
 	server, err := fs.Mount(cfg.MountPoint, &node{volume: &volume{
-		dir: cfg.Dir, gate: cfg.Gate, generation: cfg.Generation, readOnly: cfg.ReadOnly,
+		dir: cfg.Dir, gate: cfg.Gate, generation: cfg.Generation, readOnly: cfg.ReadOnly, fenced: cfg.Fenced,
 	}}, &fs.Options{
 		EntryTimeout: &never, AttrTimeout: &never, NegativeTimeout: &never,
 		NullPermissions: true,
@@ -104,14 +108,34 @@ type volume struct {
 	gate       *gate.Gate
 	generation uint64
 	readOnly   bool
+	fenced     func() string
+	// diverted is the directory that fenced has named, until the gate admits an operation again.
+	diverted atomic.Pointer[string]
+}
+
+// root is the directory that operations go to.
+func (v *volume) root() string {
+	if dir := v.diverted.Load(); dir != nil {
+		return *dir
+	}
+	return v.dir
 }
 
 // read runs an operation that changes nothing, if the gate lets it in.
 func (v *volume) read(operation func() error) syscall.Errno {
-	if !v.gate.Enter(v.generation) {
+	admitted := v.gate.Enter(v.generation)
+	if !admitted && v.fenced != nil {
+		if dir := v.fenced(); dir != "" {
+			v.diverted.Store(&dir)
+			return fs.ToErrno(operation())
+		}
+		admitted = v.gate.Enter(v.generation)
+	}
+	if !admitted {
 		return syscall.EIO
 	}
 	defer v.gate.Leave()
+	v.diverted.Store(nil)
 	return fs.ToErrno(operation())
 }
 

@@ -19,7 +19,7 @@ type node struct {
 	volume *volume
 }
 
-func (n *node) path() string             { return filepath.Join(n.volume.dir, n.Path(n.Root())) }
+func (n *node) path() string             { return filepath.Join(n.volume.root(), n.Path(n.Root())) }
 func (n *node) child(name string) string { return filepath.Join(n.path(), name) }
 
 // enter looks up a name below n and returns its inode.

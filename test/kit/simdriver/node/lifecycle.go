@@ -18,7 +18,7 @@ func (s *Server) Start(ctx context.Context) error {
 	if err := s.store.RegisterAt(ctx, s.id, s.at); err != nil {
 		return fmt.Errorf("registering the node: %w", err)
 	}
-	if err := s.store.SetAddress(ctx, s.id, s.address); err != nil {
+	if err := s.store.SetAddresses(ctx, s.id, s.addresses); err != nil {
 		return err
 	}
 	node, err := s.store.Node(s.id)
@@ -89,6 +89,7 @@ func (s *Server) restore(ctx context.Context, node state.Node, path string, stag
 // Close aborts the mounts of directories, so that open files fail, and keeps the records for the next process.
 // It waits until the filesystems or ctx end. One that was unmounted earlier lasts until its files are closed.
 func (s *Server) Close(ctx context.Context) error {
+	close(s.closed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error

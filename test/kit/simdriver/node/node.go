@@ -26,8 +26,8 @@ type Config struct {
 	Health health.Dialect
 	// Topology is the node's location; nil for none.
 	Topology state.Segments
-	// Address is the node's source address at the storage.
-	Address string
+	// Addresses are the node's source addresses at the storage.
+	Addresses []string
 	// Array is where the node's array is mounted; empty for a node without block volumes.
 	Array     string
 	Expansion capability.Expansion
@@ -42,7 +42,7 @@ type Server struct {
 	id        string
 	health    health.Dialect
 	at        state.Segments
-	address   string
+	addresses []string
 	array     *array.Connection // nil without Config.Array
 	expansion capability.Expansion
 	mount     func(fusefs.Config) (*fusefs.Mount, error)
@@ -55,6 +55,7 @@ type Server struct {
 
 	fencing sync.Once     // logs the fallback once
 	unsafe  chan struct{} // closed when a volume was mounted without a fence
+	closed  chan struct{} // ends the operations that hang
 }
 
 // staged is what this process has mounted at a staging path.
@@ -63,6 +64,7 @@ type staged struct {
 	generation uint64
 	identity   string        // of the mount, as the mount table shows it
 	mount      *fusefs.Mount // nil: a bind mount, without a fence
+	hangs      bool          // behind a fence
 }
 
 func (s staged) alive() bool { return s.mount == nil || s.mount.Alive() }
@@ -78,8 +80,8 @@ func New(cfg Config) (*Server, error) {
 	if _, err := health.Parse(string(cfg.Health)); err != nil {
 		return nil, err
 	}
-	s := &Server{store: cfg.Store, id: cfg.NodeID, health: cfg.Health, at: cfg.Topology, address: cfg.Address, mount: cfg.Mount,
-		expansion: cfg.Expansion, staged: map[string]staged{}, unsafe: make(chan struct{})}
+	s := &Server{store: cfg.Store, id: cfg.NodeID, health: cfg.Health, at: cfg.Topology, addresses: cfg.Addresses, mount: cfg.Mount,
+		expansion: cfg.Expansion, staged: map[string]staged{}, unsafe: make(chan struct{}), closed: make(chan struct{})}
 	if s.mount == nil {
 		s.mount = fusefs.New
 	}

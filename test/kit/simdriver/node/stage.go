@@ -86,6 +86,10 @@ func (s *Server) recordStage(ctx context.Context, path string, stage state.Stage
 
 // attach mounts the volume's filesystem at path.
 func (s *Server) attach(ctx context.Context, publication state.Publication, path string) (staged, error) {
+	volume, err := s.store.Volume(publication.Volume)
+	if err != nil {
+		return staged{}, failure(err)
+	}
 	opened, err := s.store.Gate(publication.Volume, s.id)
 	if err != nil {
 		return staged{}, failure(err)
@@ -94,13 +98,14 @@ func (s *Server) attach(ctx context.Context, publication state.Publication, path
 		return staged{}, errors.Join(status.Errorf(codes.Unavailable,
 			"the path from node %s to volume %s is lost", s.id, publication.Volume), opened.Close())
 	}
-	fresh := staged{volume: publication.Volume, generation: publication.Generation}
+	fresh := staged{volume: publication.Volume, generation: publication.Generation, hangs: volume.Parameters[state.FencedMountParameter] == state.Hangs}
 	fresh.mount, err = s.mount(fusefs.Config{
 		Dir:        s.store.DataDir(publication.Volume),
 		MountPoint: path,
 		Source:     fmt.Sprintf("%s:%s:%d", publication.Volume, s.id, publication.Generation),
 		Gate:       opened,
 		Generation: publication.Generation,
+		Fenced:     s.behindFence(volume, publication.Generation),
 		ReadOnly:   !publication.Writes(),
 		Logger:     klog.FromContext(ctx),
 	})
@@ -142,6 +147,9 @@ func (s *Server) NodeUnstageVolume(ctx context.Context, request *csi.NodeUnstage
 	path, err := checkPath("staging_target_path", request.GetStagingTargetPath())
 	if err != nil {
 		return nil, err
+	}
+	if err := s.awaitFlush(ctx, path); err != nil {
+		return nil, failure(err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -28,7 +28,7 @@ func CheckStorage(parameters map[string]string) error {
 	if value, ok := parameters[StorageParameter]; ok && value != StorageBlock && value != StorageDirectory {
 		return fmt.Errorf("%w parameter %s: %q is neither %s nor %s", ErrInvalid, StorageParameter, value, StorageBlock, StorageDirectory)
 	}
-	return nil
+	return checkQuirks(parameters)
 }
 
 // Block reports whether the volume is a disk image rather than a directory.

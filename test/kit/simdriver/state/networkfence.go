@@ -59,7 +59,7 @@ func (s *Store) SetNetworkFence(ctx context.Context, cluster string, cidrs []str
 		return err
 	}
 	for _, node := range nodes {
-		if !node.within(cidrs) {
+		if !slices.ContainsFunc(node.Addresses, func(address string) bool { return within(address, cidrs) }) {
 			continue
 		}
 		if err := s.applyFencesTo(ctx, node); err != nil {
@@ -83,7 +83,7 @@ func (s *Store) applyNetworkFence(ctx context.Context, volume Volume, node Node)
 	if err != nil {
 		return err
 	}
-	if node.Blocked || node.within(refused) {
+	if node.Blocked || within(node.addressOf(volume.ID), refused) {
 		err = opened.Refuse(ctx)
 	} else {
 		opened.Accept()
@@ -91,16 +91,38 @@ func (s *Store) applyNetworkFence(ctx context.Context, volume Volume, node Node)
 	return errors.Join(err, opened.Close())
 }
 
-// within reports whether the address of the node is in one of cidrs.
-func (n Node) within(cidrs []string) bool {
-	address, err := netip.ParseAddr(n.Address)
+// within reports whether an address is in one of cidrs.
+func within(text string, cidrs []string) bool {
+	address, err := netip.ParseAddr(text)
 	return err == nil && slices.ContainsFunc(cidrs, func(cidr string) bool {
 		prefix, err := netip.ParsePrefix(cidr)
 		return err == nil && prefix.Contains(address)
 	})
 }
 
-// SetAddress sets the node's source address at the storage.
-func (s *Store) SetAddress(ctx context.Context, id, address string) error {
-	return s.UpdateNode(ctx, id, func(n *Node) { n.Address = address })
+// addressOf returns where the storage sees the node's mount of a volume.
+func (n Node) addressOf(volume string) string {
+	if len(n.Addresses) == 0 {
+		return ""
+	}
+	return n.Addresses[max(0, slices.Index(n.Turns, volume))%len(n.Addresses)]
+}
+
+// chooseAddress gives a volume the node's next address, unless it has one, and returns the node's new record.
+func (s *Store) chooseAddress(ctx context.Context, node Node, volume string) (Node, error) {
+	if len(node.Addresses) < 2 {
+		return node, nil
+	}
+	err := s.UpdateNode(ctx, node.ID, func(n *Node) {
+		if !slices.Contains(n.Turns, volume) {
+			n.Turns = append(n.Turns, volume)
+		}
+		node = *n
+	})
+	return node, err
+}
+
+// SetAddresses sets the node's source addresses at the storage.
+func (s *Store) SetAddresses(ctx context.Context, id string, addresses []string) error {
+	return s.UpdateNode(ctx, id, func(n *Node) { n.Addresses = addresses })
 }

@@ -12,8 +12,10 @@ import (
 // Node is a registered node and its mounts, which the next process restores.
 type Node struct {
 	ID string `json:"id"`
-	// Address is the node's source address at the storage. Without one, no network fence matches.
-	Address string `json:"address,omitempty"`
+	// Addresses are the node's source addresses at the storage. Without one, no network fence matches.
+	Addresses []string `json:"addresses,omitempty"`
+	// Turns are the IDs of the volumes of a node with several addresses, which take those in turn.
+	Turns []string `json:"turns,omitempty"`
 	// Blocked is true while the storage refuses the node, whatever its address.
 	Blocked bool `json:"blocked,omitempty"`
 	// Topology is the node's location; nil if it reported none.

@@ -62,6 +62,9 @@ func (s *Store) Publish(ctx context.Context, want Publication) (Publication, err
 	if err != nil {
 		return Publication{}, err
 	}
+	if node, err = s.chooseAddress(ctx, node, want.Volume); err != nil {
+		return Publication{}, err
+	}
 	var got Publication
 	err = s.update(ctx, want.Volume, func(volume *Volume) error {
 		if !node.reaches(*volume) {
@@ -122,8 +125,8 @@ func (s *Store) admit(ctx context.Context, publication Publication, node Node) e
 }
 
 // Unpublish unpublishes the volume from a node, or from all if node is empty. When it returns nil, no
-// operation from that node is in flight or possible, unless KeepsAccess is set. A missing volume or
-// publication is not an error.
+// operation from that node is in flight or possible, unless KeepsAccess is set or the volume is a Share.
+// A missing volume or publication is not an error.
 func (s *Store) Unpublish(ctx context.Context, id, node string) error {
 	nodes := []string{node}
 	if node == "" {
@@ -147,7 +150,7 @@ func (s *Store) shut(ctx context.Context, volume *Volume, node string) error {
 	if !ok {
 		return nil
 	}
-	if !s.keepsAccess {
+	if !s.keepsAccess && !volume.isShare(publication) {
 		opened, err := s.Gate(volume.ID, node)
 		if err != nil {
 			return err
