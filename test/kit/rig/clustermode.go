@@ -44,7 +44,11 @@ func (r *Rig) clusterModeSteps() []step {
 
 // StartUpstream runs csi-attacher or csi-provisioner beside Driver, with an account that is not the chart's.
 func (r *Rig) StartUpstream(ctx context.Context, program string) error {
-	p, err := r.start(ctx, program, program, "", "--csi-address="+r.driverSocket(), "--kubeconfig="+r.Cluster.Kubeconfig())
+	args := []string{"--csi-address=" + r.driverSocket(), "--kubeconfig=" + r.Cluster.Kubeconfig()}
+	if program == "csi-attacher" {
+		args = append(args, r.cfg.AttacherArgs...)
+	}
+	p, err := r.start(ctx, program, program, "", args...)
 	if err == nil {
 		r.upstream = append(r.upstream, p)
 	}

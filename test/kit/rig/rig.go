@@ -38,6 +38,9 @@ const (
 	// A fenced volume is then attached elsewhere only if it leaves the Node's status.volumesInUse.
 	NoAttachmentChecks = controllerManager + "=--disable-attach-detach-reconcile-sync=true"
 
+	// NoReconcile, in Config.AttacherArgs, keeps a thawed external-attacher from publishing what its stale cache has.
+	NoReconcile = "--reconcile-sync=87600h"
+
 	stopTimeout  = 20 * time.Second
 	readyTimeout = 60 * time.Second
 )
@@ -107,6 +110,8 @@ type Config struct {
 	Topology map[string]map[string]string
 	// DriverArgs are added to the flags of the driver's controller.
 	DriverArgs []string
+	// AttacherArgs, with ClusterMode, are added to the flags of external-attacher.
+	AttacherArgs []string
 	// NodeDriverArgs are added to the flags of the driver on each node.
 	NodeDriverArgs []string
 	// Health is the driver's dialect: none, legacy or v1.13. Empty is v1.13, or none with Installed.

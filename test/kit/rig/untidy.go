@@ -43,8 +43,9 @@ func (r *Rig) deployUntidyPods(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.deploy(ctx, "attacher", 1, attacher, "--csi-address="+r.driverSocket(), "--kubeconfig="+r.Cluster.Kubeconfig(),
-			"--leader-election", "--leader-election-namespace="+untidyNamespace); err != nil {
+		command := []string{attacher, "--csi-address=" + r.driverSocket(), "--kubeconfig=" + r.Cluster.Kubeconfig(),
+			"--leader-election", "--leader-election-namespace=" + untidyNamespace}
+		if err := r.deploy(ctx, "attacher", 1, append(command, r.cfg.AttacherArgs...)...); err != nil {
 			return err
 		}
 	}

@@ -79,7 +79,7 @@ func (r *Rig) installVendors(ctx context.Context) error {
 			stateDir = nodeSecondDir
 		}
 		if _, err := r.Helm(ctx, "install", baseName(driver), vendorChart, "--create-namespace", "--wait", "--timeout=10m",
-			setJSON("lax", r.cfg.Lax), "--set=node="+r.cfg.VendorNode,
+			setJSON("lax", r.cfg.Lax), "--set=node="+r.cfg.VendorNode, setJSON("attacherArgs", append([]string{}, r.cfg.AttacherArgs...)),
 			"--set=name="+driver, "--set=stateDir="+stateDir, setJSON("attachRequired", driver == Driver), setJSON("replicas", replicas)); err != nil {
 			return err
 		}

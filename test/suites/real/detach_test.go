@@ -19,6 +19,7 @@ import (
 func TestPostgreSQLSurvivesAPulledCordBehindTheDetachFence(t *testing.T) {
 	c := startCluster(t, rig.Config{
 		ClusterMode: true, Lax: true, WithoutIPMI: true, Replicas: 2, Images: []string{postgres.Image}, Values: []string{"failover.nodeFailure=lease"},
+		AttacherArgs: []string{rig.NoReconcile},
 	})
 	c.must(c.InstallCluster(c.ctx, nil))
 	db, err := postgres.Start(rig.Context(t, 5*timeout), c.Rig, "db", home, rig.DeclareDetach)

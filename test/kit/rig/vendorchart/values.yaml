@@ -10,3 +10,5 @@ replicas: 2
 node: ""
 # true makes an unpublish take access away, and lets the driver publish a volume to any node.
 lax: false
+# Further flags of external-attacher.
+attacherArgs: []

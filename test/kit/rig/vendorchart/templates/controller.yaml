@@ -42,7 +42,14 @@ spec:
         {{- range ternary (list "csi-provisioner" "csi-attacher") (list "csi-provisioner") .Values.attachRequired }}
         - name: {{ . }}
           image: localhost/{{ . }}:dev
-          args: [--csi-address=/run/csi/socket, --leader-election]
+          args:
+            - --csi-address=/run/csi/socket
+            - --leader-election
+            {{- if eq . "csi-attacher" }}
+            {{- range $.Values.attacherArgs }}
+            - {{ quote . }}
+            {{- end }}
+            {{- end }}
           volumeMounts:
             - {name: socket, mountPath: /run/csi}
         {{- end }}
