@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# kernels.sh FOLDER: unpacks QEMU, Debian 12's kernels and the storage programs of test/suites/kernel into FOLDER.
+# kernels.sh FOLDER: unpacks QEMU, Debian 12's kernels and the storage programs of the guests of test/kit/qemu into FOLDER.
 set -euo pipefail
 root=$1
 "$(dirname "$0")/debian.sh" "$root" qemu-system-x86 linux-image-amd64 linux-image-6.12-amd64 kmod xz-utils udev dash util-linux mount \

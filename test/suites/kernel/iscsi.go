@@ -1,19 +1,16 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/google/uuid"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/guestos"
 )
 
-const (
-	lioDir = "/sys/kernel/config/target"
-	// diskSize leaves room for XFS's log.
-	diskSize = 32 << 20
-)
+// diskSize leaves room for XFS's log.
+const diskSize = 32 << 20
 
 // multipathConf gives a disk of the model "retry-X" a map with no_path_retry X, and other disks none.
 const multipathConf = `
@@ -45,25 +42,8 @@ defaults {
 }
 `
 
-// udevRules give multipathd what it needs. Debian's rules start several programs for each event.
-const udevRules = `
-KERNEL=="sd*", ENV{ID_SERIAL}="$attr{device/wwid}", ENV{ID_WWN}="$attr{device/wwid}"
-KERNEL=="dm-*", ENV{DM_NAME}="$attr{dm/name}", ENV{DM_UUID}="$attr{dm/uuid}"
-`
-
-// startISCSI starts the initiator's daemons.
-func (s *script) startISCSI() {
-	s.set("/etc", "multipath.conf="+multipathConf, "udev/rules.d/50-storage.rules="+udevRules,
-		"iscsi/iscsid.conf=", "iscsi/initiatorname.iscsi=InitiatorName=iqn.2026-01.test:node\n")
-	s.mkdir("/run/lock/iscsi")
-	udevd := s.command("udevadm")
-	udevd.Args[0] = "systemd-udevd"
-	s.start(udevd)
-	s.awaitFile("/run/udev/control", nil)
-	s.start(s.command("multipathd -d -s"))
-	s.start(s.command("iscsid --foreground"))
-	s.await("iscsid", func() bool { return strings.Contains(s.read("/proc/net/unix"), "@ISCSIADM_ABSTRACT_NAMESPACE") })
-}
+// diskRule gives multipathd what it needs. Debian's rules start several programs for each event.
+const diskRule = `KERNEL=="sd*", ENV{ID_SERIAL}="$attr{device/wwid}", ENV{ID_WWN}="$attr{device/wwid}"`
 
 // iscsi is a disk with one path. The settings override those of Debian's iscsid.conf.
 func iscsi(settings ...string) step {
@@ -79,66 +59,46 @@ func multipath(noPathRetry string, settings ...string) step {
 		t.serveLUN("retry-" + noPathRetry)
 		first := t.login(t.newPortal(), settings)
 		second := t.login(t.newPortal(), settings)
-		name := filepath.Base(t.awaitFile("/sys/block/"+filepath.Base(first)+"/holders/*", nil))
-		t.awaitFile("/sys/block/"+name+"/slaves/"+filepath.Base(second), nil)
-		t.await("the map to resume", func() bool { return t.read("/sys/block/"+name+"/dm/suspended") == "0" })
+		name := filepath.Base(t.AwaitFile("/sys/block/"+filepath.Base(first)+"/holders/*", nil))
+		t.AwaitFile("/sys/block/"+name+"/slaves/"+filepath.Base(second), nil)
+		t.Await("the map to resume", func() bool { return t.Read("/sys/block/"+name+"/dm/suspended") == "0" })
 		t.source = "/dev/" + name
 	}
 }
 
-func (t *trial) iqn() string         { return "iqn.2026-01.test:" + t.name }
-func (t *trial) portalGroup() string { return lioDir + "/iscsi/" + t.iqn() + "/tpgt_1" }
+func (t *trial) iqn() string { return "iqn.2026-01.test:" + t.Name }
 
 // lunLink maps the disk. It is not LUN 0, for which the target serves a dummy once it is unmapped.
-func (t *trial) lunLink() string { return t.portalGroup() + "/lun/lun_1/disk" }
+func (t *trial) lunLink() string { return guestos.LUNLink(t.iqn(), 1) }
 
 // newFile makes a sparse file on the storage system.
 func (t *trial) newFile(suffix string) string {
-	file := filepath.Join(storageDir, t.name+suffix)
-	t.write(file, "")
-	t.check(os.Truncate(file, diskSize))
+	file := filepath.Join(guestos.StorageDir, t.Name+suffix)
+	t.Write(file, "")
+	t.Check(os.Truncate(file, diskSize))
 	return file
 }
 
 func (t *trial) serveLUN(model string) {
 	t.backing = t.newFile(".img")
-	store := lioDir + "/core/fileio_0/" + t.name
-	t.set(store, fmt.Sprintf("control=fd_dev_name=%s,fd_dev_size=%d", t.backing, diskSize), "enable=1",
-		"wwn/vpd_unit_serial="+uuid.NewString(), "wwn/vendor_id=TEST", "wwn/product_id="+model)
-	t.mkdir(filepath.Dir(t.lunLink()))
-	t.symlink(store, t.lunLink())
-	t.set(t.portalGroup(), "attrib/authentication=0", "attrib/generate_node_acls=1", "attrib/cache_dynamic_acls=1",
-		"attrib/demo_mode_write_protect=0", "enable=1")
+	store := t.NewBackstore(guestos.Backstore{File: t.backing, Size: diskSize, Serial: uuid.NewString(), Vendor: "TEST", Product: model})
+	t.Mkdir(filepath.Dir(t.lunLink()))
+	t.Symlink(store, t.lunLink())
+	t.EnableTarget(t.iqn())
 }
 
 func (t *trial) newPortal() string {
 	address := t.newPath()
-	t.mkdir(t.portalGroup() + "/np/" + address + ":3260")
+	t.AddPortal(t.iqn(), address)
 	return address
 }
 
 // login returns the new disk's device file.
 func (t *trial) login(address string, settings []string) string {
-	record := append([]string{
-		"node.name = " + t.iqn(), "node.tpgt = 1", "iface.iscsi_ifacename = default", "iface.transport_name = tcp",
-		"node.conn[0].address = " + address, "node.conn[0].port = 3260",
-		"node.conn[0].timeo.noop_out_interval = 5", "node.conn[0].timeo.noop_out_timeout = 5", "node.session.timeo.replacement_timeout = 120",
-	}, settings...)
-	t.write(fmt.Sprintf("/etc/iscsi/nodes/%s/%s,3260,1/default", t.iqn(), address), strings.Join(record, "\n")+"\n")
-	t.exec("iscsiadm --mode node --targetname %s --portal %s:3260,1 --login", t.iqn(), address)
-	connection := t.awaitFile("/sys/class/iscsi_connection/*", func(dir string) bool { return t.read(dir+"/persistent_address") == address })
-	session, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(connection), "connection"), ":")
-	disk := filepath.Base(t.awaitFile("/sys/class/iscsi_session/session"+session+"/device/target*/*/block/*", nil))
+	session := t.Login(t.iqn(), address, settings...)
+	disk := filepath.Base(t.AwaitFile(session+"/device/target*/*/block/*", nil))
 	t.disks = append(t.disks, disk)
-	return t.awaitDevice(disk)
-}
-
-// awaitDevice returns the device's file once it can be opened, which is a moment after it appears.
-func (t *trial) awaitDevice(name string) string {
-	return t.awaitFile("/dev/"+name, func(path string) bool {
-		device, err := os.Open(path)
-		return err == nil && device.Close() == nil
-	})
+	return t.AwaitDevice(disk)
 }
 
 // otherHost logs in to the disk under another initiator name.
@@ -155,14 +115,14 @@ const (
 // reserve has the other host reserve the disk.
 func reserve(kind int) step {
 	return func(t *trial) {
-		t.exec("sg_persist --out --register --param-sark=b /dev/%s", t.disks[1])
-		t.exec("sg_persist --out --reserve --param-rk=b --prout-type=%d /dev/%s", kind, t.disks[1])
+		t.Exec("sg_persist --out --register --param-sark=b /dev/%s", t.disks[1])
+		t.Exec("sg_persist --out --reserve --param-rk=b --prout-type=%d /dev/%s", kind, t.disks[1])
 	}
 }
 
-func unmapLUN(t *trial)   { t.remove(t.lunLink()) }
-func deleteDisk(t *trial) { t.write("/sys/block/"+t.disks[0]+"/device/delete", "1") }
+func unmapLUN(t *trial)   { t.Remove(t.lunLink()) }
+func deleteDisk(t *trial) { t.Write("/sys/block/"+t.disks[0]+"/device/delete", "1") }
 
-func (t *trial) mapName() string { return t.read("/sys/block/" + filepath.Base(t.source) + "/dm/name") }
+func (t *trial) mapName() string { return t.Read("/sys/block/" + filepath.Base(t.source) + "/dm/name") }
 
-func disableQueueing(t *trial) { t.exec("multipathd disablequeueing map %s", t.mapName()) }
+func disableQueueing(t *trial) { t.Exec("multipathd disablequeueing map %s", t.mapName()) }

@@ -17,14 +17,14 @@ const (
 // The volume's handle, PersistentVolume and pod all have the name of the case.
 
 func (t *trial) stagingPath() string {
-	return fmt.Sprintf("%s/plugins/kubernetes.io/csi/%s/%x/globalmount", kubeletDir, t.driver(), sha256.Sum256([]byte(t.name)))
+	return fmt.Sprintf("%s/plugins/kubernetes.io/csi/%s/%x/globalmount", kubeletDir, t.driver(), sha256.Sum256([]byte(t.Name)))
 }
 
 func (t *trial) podPath() string {
 	if t.fsType == "" {
-		return filepath.Join(blockDir, "publish", t.name, t.name)
+		return filepath.Join(blockDir, "publish", t.Name, t.Name)
 	}
-	return filepath.Join(kubeletDir, "pods", t.name, "volumes/kubernetes.io~csi", t.name, "mount")
+	return filepath.Join(kubeletDir, "pods", t.Name, "volumes/kubernetes.io~csi", t.Name, "mount")
 }
 
 // mountPoints are in the order of unmounting.
@@ -37,7 +37,7 @@ func (t *trial) mountPoints() []string {
 
 func (t *trial) volumeDataFiles() []string {
 	if t.fsType == "" {
-		return []string{filepath.Join(blockDir, t.name, "data/vol_data.json")}
+		return []string{filepath.Join(blockDir, t.Name, "data/vol_data.json")}
 	}
 	return []string{filepath.Join(t.podPath(), "../vol_data.json"), filepath.Join(t.stagingPath(), "../vol_data.json")}
 }
@@ -45,14 +45,14 @@ func (t *trial) volumeDataFiles() []string {
 // publish does what the kubelet and a driver do for a pod.
 func publish(t *trial) {
 	if t.fsType == "" {
-		t.write(t.podPath(), "")
-		t.mount(t.source, t.podPath(), "", unix.MS_BIND, "")
+		t.Write(t.podPath(), "")
+		t.Mount(t.source, t.podPath(), "", unix.MS_BIND, "")
 	} else {
-		t.mount(t.source, t.mkdir(t.stagingPath()), t.fsType, 0, t.options)
-		t.mount(t.stagingPath(), t.mkdir(t.podPath()), "", unix.MS_BIND, "")
+		t.Mount(t.source, t.Mkdir(t.stagingPath()), t.fsType, 0, t.options)
+		t.Mount(t.stagingPath(), t.Mkdir(t.podPath()), "", unix.MS_BIND, "")
 	}
 	for _, file := range t.volumeDataFiles() {
-		t.write(file, fmt.Sprintf(`{"driverName":%q,"volumeHandle":%q,"specVolID":%[2]q}`, t.driver(), t.name))
+		t.Write(file, fmt.Sprintf(`{"driverName":%q,"volumeHandle":%q,"specVolID":%[2]q}`, t.driver(), t.Name))
 	}
 }
 
@@ -62,13 +62,13 @@ func unmount(flags int) step {
 		for _, path := range t.mountPoints() {
 			failed := make(chan error, 1)
 			go func() { failed <- unix.Unmount(path, flags) }()
-			t.await("the unmount of "+path, func() bool {
+			t.Await("the unmount of "+path, func() bool {
 				select {
 				case err := <-failed:
-					t.checkf(err, "unmounting %s", path)
+					t.Checkf(err, "unmounting %s", path)
 				default:
 				}
-				return !strings.Contains(t.read("/proc/self/mountinfo"), path+" ")
+				return !strings.Contains(t.Read("/proc/self/mountinfo"), path+" ")
 			})
 		}
 	}
@@ -77,6 +77,6 @@ func unmount(flags int) step {
 // forgetVolume does what the kubelet does once it finds nothing mounted.
 func forgetVolume(t *trial) {
 	for _, file := range t.volumeDataFiles() {
-		t.remove(file)
+		t.Remove(file)
 	}
 }

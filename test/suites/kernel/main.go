@@ -1,7 +1,7 @@
 // Command kernel tests the node monitor on Debian's kernels, with real storage that fails. It boots a QEMU
 // guest that has no disk and no network device, and is itself that guest's init.
 //
-// cases.go is the table. On the host, initramfs.go packs the guest, qemu.go runs it, verdict.go judges
+// cases.go is the table. On the host, qemu.go runs the guest, verdict.go judges
 // what it observed, and table.go prints that. In the guest, guest.go starts the daemons and trial.go runs
 // each case, with the steps in the other files.
 package main
@@ -19,6 +19,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/qemu"
 )
 
 type options struct {
@@ -38,7 +40,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	var err error
 	switch os.Args[0] {
-	case initPath:
+	case qemu.InitPath:
 		err = runGuest(ctx)
 	case writerName:
 		err = runWriter(flag.Arg(0))
@@ -59,7 +61,7 @@ func run(ctx context.Context, o options) error {
 	}
 	var releases []string
 	for version := range strings.SplitSeq(o.kernels, ",") {
-		release, err := findRelease(o.root, version)
+		release, err := qemu.FindRelease(o.root, version)
 		if err != nil {
 			return err
 		}
@@ -82,22 +84,6 @@ func selectCases(pattern string) ([]testCase, error) {
 		return nil, fmt.Errorf("no case matches %q: docs/development/kernels.md has their names", pattern)
 	}
 	return cases, nil
-}
-
-// findRelease finds the full name of a kernel version such as 6.1.
-func findRelease(root, version string) (string, error) {
-	entries, err := os.ReadDir(filepath.Join(root, modulesDir))
-	if err != nil {
-		return "", fmt.Errorf("finding the kernels, which hack/kernels.sh unpacks: %w", err)
-	}
-	var releases []string
-	for _, entry := range entries {
-		if strings.HasPrefix(entry.Name(), version+".") {
-			return entry.Name(), nil
-		}
-		releases = append(releases, entry.Name())
-	}
-	return "", fmt.Errorf("there is no kernel %q: set --kernels (KERNEL) to the first two numbers of %s", version, strings.Join(releases, " or "))
 }
 
 // testKernel runs the cases on one kernel, and prints and saves their table.

@@ -9,7 +9,7 @@ import (
 
 func TestBadOptionsFailBeforeTheBoot(t *testing.T) {
 	root := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(root, modulesDir, "6.12.1-amd64"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(root, "usr/lib/modules", "6.12.1-amd64"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	for want, o := range map[string]options{

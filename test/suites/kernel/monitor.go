@@ -28,7 +28,7 @@ type monitor struct {
 // driver decides which monitor checks the volume.
 func (t *trial) driver() string {
 	if t.spec.monitor == own {
-		return t.name
+		return t.Name
 	}
 	return cmp.Or(string(t.spec.monitor), "defaults")
 }
@@ -43,7 +43,7 @@ func startSharedMonitor(t *trial) {
 // requireSharedMonitor keeps a monitor that has crashed from passing the cases that expect no report.
 func requireSharedMonitor(t *trial) {
 	if m := t.guest.monitors[t.spec.monitor]; m != nil {
-		t.require(!t.wait(time.Second, m.ended), "the monitor has ended")
+		t.require(!t.Wait(time.Second, m.ended), "the monitor has ended")
 	}
 }
 
@@ -58,10 +58,10 @@ func startMonitor(t *trial) {
 	if t.spec.monitor == writeProbe {
 		line += " --write-probe"
 	}
-	cmd := t.command("unshare --mount --propagation slave dash -c")
+	cmd := t.Command("unshare --mount --propagation slave dash -c")
 	cmd.Args = append(cmd.Args, line)
-	t.monitor = &monitor{cmd, t.start(cmd)}
-	t.await("the monitor's first report", func() bool { return t.guest.api.hasReported(t.driver()) })
+	t.monitor = &monitor{cmd, t.Start(cmd)}
+	t.Await("the monitor's first report", func() bool { return t.guest.api.hasReported(t.driver()) })
 }
 
-func terminateMonitor(t *trial) { t.check(t.monitor.cmd.Process.Signal(syscall.SIGTERM)) }
+func terminateMonitor(t *trial) { t.Check(t.monitor.cmd.Process.Signal(syscall.SIGTERM)) }

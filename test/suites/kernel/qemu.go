@@ -9,9 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/qemu"
 )
 
 // What the guest writes to its two serial ports.
@@ -20,32 +18,46 @@ const (
 	observationsFile = "observations.json"
 )
 
+// filterPath has --cases in the guest.
+const filterPath = "/cases"
+
+// guestFiles are patterns of what the guest needs from the packages, apart from linked libraries.
+var guestFiles = strings.Fields(`
+	usr/bin/dash usr/bin/mount usr/bin/unshare usr/bin/setpriv usr/bin/udevadm usr/bin/sg_persist
+	usr/sbin/nft usr/sbin/losetup usr/sbin/mke2fs usr/sbin/mkfs.xfs usr/sbin/dmsetup usr/sbin/lvm usr/sbin/cryptsetup
+	usr/sbin/iscsid usr/sbin/iscsiadm usr/sbin/multipathd usr/lib/multipath/*.so usr/lib/x86_64-linux-gnu/libgcc_s.so.1
+	usr/sbin/rpcbind usr/sbin/rpc.mountd usr/sbin/rpc.nfsd usr/sbin/nfsdcld usr/sbin/exportfs
+	etc/mke2fs.conf etc/netconfig etc/protocols etc/rpc etc/services`)
+
+// kernelModules has algorithms before their users.
+var kernelModules = strings.Fields(`
+	crc32c_generic crct10dif_generic ecb xts algif_skcipher nf_tables loop ext4 xfs
+	scsi_dh_alua sd_mod iscsi_tcp target_core_file iscsi_target_mod dm-service-time dm-crypt dm-thin-pool
+	nvmet-tcp nvme-tcp nfsd nfsv3 nfsv4`)
+
 // bootGuest runs the guest to its end, and returns what it observed for each case.
 func bootGuest(ctx context.Context, o options, release, out string) (map[string]observation, error) {
-	// A file without a name cannot be left behind.
-	fd, err := unix.MemfdCreate("initramfs", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, fmt.Errorf("creating the initramfs: %w", err)
-	}
-	initramfs := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
-	defer func() { _ = initramfs.Close() }()
-	if err := writeInitramfs(initramfs, o, release); err != nil {
-		return nil, fmt.Errorf("packing the initramfs: %w", err)
-	}
-	qemu, err := process.Start(qemuCommand(o.root, release, initramfs.Name(), out))
+	machine, err := qemu.Start(qemu.Guest{
+		Root: o.root, Release: release, Files: guestFiles, Modules: kernelModules, Console: filepath.Join(out, consoleFile),
+		Programs: map[string]string{qemu.InitPath: "/proc/self/exe", "/usr/bin/ha-sidecar": o.program},
+		Texts:    map[string]string{filterPath: o.cases},
+		// The guest's clock counts instructions, 1 ns each, and skips idle time. So a busy host changes no result,
+		// and a timeout costs no waiting.
+		Args: []string{"-icount", "shift=0,sleep=off", "-rtc", "clock=vm", "-m", "2048", "-serial", "file:" + filepath.Join(out, observationsFile)},
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer qemu.Kill()
+	defer machine.Kill()
 	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout, fmt.Errorf("the guest has not finished within --timeout=%s", o.timeout))
 	defer cancel()
 	select {
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
-	case <-qemu.Done():
+	case <-machine.Done():
 	}
-	if qemu.ExitCode() != 0 {
-		return nil, qemu.Err()
+	if machine.ExitCode() != 0 {
+		return nil, machine.Err()
 	}
 	var observed map[string]observation
 	content, err := os.ReadFile(filepath.Join(out, observationsFile))
@@ -53,22 +65,4 @@ func bootGuest(ctx context.Context, o options, release, out string) (map[string]
 		return nil, fmt.Errorf("the guest ended without results, see %s: %w", filepath.Join(out, consoleFile), err)
 	}
 	return observed, nil
-}
-
-// qemuCommand runs the QEMU in root with the libraries there, so that the host needs no package.
-func qemuCommand(root, release, initramfs, out string) process.Config {
-	libraries := filepath.Join(root, librariesDir)
-	serial := func(name string) string { return "file:" + filepath.Join(out, name) }
-	args := []string{
-		"--library-path", libraries, filepath.Join(root, "usr/bin/qemu-system-x86_64"),
-		"-L", filepath.Join(root, "usr/share/qemu"), "-L", filepath.Join(root, "usr/share/seabios"),
-		"-kernel", filepath.Join(root, "boot/vmlinuz-"+release), "-initrd", initramfs,
-		"-serial", serial(consoleFile), "-serial", serial(observationsFile),
-		"-append", "console=ttyS0 loglevel=5 panic=-1 mitigations=off audit=0 init_on_alloc=0 cryptomgr.notests no_timer_check tsc=reliable",
-	}
-	// The guest's clock counts instructions, 1 ns each, and skips idle time. So a busy host changes no result,
-	// and a timeout costs no waiting.
-	args = append(args, strings.Fields("-icount shift=0,sleep=off -rtc clock=vm -accel tcg -cpu max,-avx,-avx2,-la57 -smp 1 -m 2048")...)
-	args = append(args, strings.Fields("-nodefaults -no-user-config -nic none -display none -no-reboot")...)
-	return process.Config{Path: filepath.Join(libraries, loaderName), Args: args, Env: []string{"QEMU_MODULE_DIR=" + filepath.Join(libraries, "qemu")}}
 }

@@ -12,8 +12,8 @@ import (
 
 // awaitReport returns when the volume was first reported with the reason.
 func (t *trial) awaitReport(reason string) (at time.Time) {
-	t.await("the report "+reason, func() bool {
-		reports := t.guest.api.history(t.name, t.faultAt)
+	t.Await("the report "+reason, func() bool {
+		reports := t.guest.api.history(t.Name, t.faultAt)
 		i := slices.IndexFunc(reports, func(r report) bool { return r.Reason == reason })
 		if i >= 0 {
 			at = t.faultAt.Add(reports[i].At)
@@ -33,16 +33,16 @@ func killWithDirtyBlock(t *trial) {
 	t.require(t.writer.write(leaveDirty), "the application has ended")
 	at(30)(t)
 	t.writer.stop(t.faultAt)
-	t.wait(5*time.Second, t.writer.ended) // its exit may hang
-	t.guest.api.hold(t.driver(), t.name)
+	t.Wait(5*time.Second, t.writer.ended) // its exit may hang
+	t.guest.api.hold(t.driver(), t.Name)
 }
 
 func requireNoWriteAfterClean(t *trial) {
 	cleanAt := t.awaitReport(clean)
-	t.wait(2*time.Minute, nil) // TCP's longest pause between retransmissions
+	t.Wait(2*time.Minute, nil) // TCP's longest pause between retransmissions
 	content, readErr := os.ReadFile(t.backing)
 	stat, err := os.Stat(t.backing)
-	if t.check(errors.Join(readErr, err)); t.err != nil {
+	if t.Check(errors.Join(readErr, err)); t.Err != nil {
 		return
 	}
 	if bytes.Contains(content, block(leaveDirty)) {
@@ -61,22 +61,22 @@ func hangProbe(t *trial) { steps(cut, at(90))(t) }
 // exitsOnlyAfter checks that a hanging probe keeps the monitor from ending, and that the remedy frees it.
 func exitsOnlyAfter(remedy step) step {
 	return steps(terminateMonitor, func(t *trial) {
-		t.require(!t.wait(30*time.Second, t.monitor.ended), "the monitor has ended although its probe should hang")
+		t.require(!t.Wait(30*time.Second, t.monitor.ended), "the monitor has ended although its probe should hang")
 	}, remedy, awaitExit)
 }
 
 func awaitExit(t *trial) {
 	began := time.Now()
-	t.require(t.wait(30*time.Second, t.monitor.ended), "the monitor does not end")
+	t.require(t.Wait(30*time.Second, t.monitor.ended), "the monitor does not end")
 	t.notef("the monitor ends in %s s", seconds(time.Since(began)))
 }
 
-func unmountPod(t *trial) { t.checkf(unix.Unmount(t.podPath(), 0), "unmounting the pod's path") }
+func unmountPod(t *trial) { t.Checkf(unix.Unmount(t.podPath(), 0), "unmounting the pod's path") }
 
 // forceUnmountPod checks that a hanging probe keeps an NFS mount busy, and that "umount -f" frees it.
 func forceUnmountPod(t *trial) {
 	t.require(errors.Is(unix.Unmount(t.podPath(), 0), unix.EBUSY), "the mount is not busy although a probe should hang")
-	t.await("umount -f to succeed", func() bool { return unix.Unmount(t.podPath(), unix.MNT_FORCE) == nil })
+	t.Await("umount -f to succeed", func() bool { return unix.Unmount(t.podPath(), unix.MNT_FORCE) == nil })
 }
 
-func removeMap(t *trial) { t.exec("dmsetup remove %s", t.mapName()) }
+func removeMap(t *trial) { t.Exec("dmsetup remove %s", t.mapName()) }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/guestos"
 )
 
 // observedFor is the least time for which a volume is observed after its fault.
@@ -13,7 +15,7 @@ const observedFor = 4 * time.Minute
 
 // trial is a case while it runs in the guest.
 type trial struct {
-	script
+	guestos.Script
 	spec  testCase
 	guest *guest
 
@@ -41,7 +43,7 @@ type step func(*trial)
 func steps(list ...step) step {
 	return func(t *trial) {
 		for _, s := range list {
-			if t.err == nil && s != nil {
+			if t.Err == nil && s != nil {
 				s(t)
 			}
 		}
@@ -50,7 +52,7 @@ func steps(list ...step) step {
 
 // at waits until so many seconds after the fault.
 func at(seconds int) step {
-	return func(t *trial) { t.wait(time.Until(t.faultAt.Add(time.Duration(seconds)*time.Second)), nil) }
+	return func(t *trial) { t.Wait(time.Until(t.faultAt.Add(time.Duration(seconds)*time.Second)), nil) }
 }
 
 // shared is a fault that hits several cases, and is injected by the first.
@@ -61,8 +63,8 @@ func shared(fault step) step {
 
 // prepare makes the case's volume, and starts its application and its monitor.
 func (g *guest) prepare(ctx context.Context, c testCase) *trial {
-	t := &trial{script: script{ctx: ctx, name: c.name}, spec: c, guest: g}
-	t.logf("preparing")
+	t := &trial{Script: guestos.Script{Ctx: ctx, Name: c.name}, spec: c, guest: g}
+	t.Logf("preparing")
 	steps(c.storage, publish, startSharedMonitor)(t)
 	if c.outcome != unused {
 		steps(openWriter)(t)
@@ -75,9 +77,9 @@ func (t *trial) run(delay time.Duration) {
 	if !t.spec.idle && t.spec.outcome != unused {
 		steps(keepWriting)(t)
 	}
-	t.wait(delay, nil)
+	t.Wait(delay, nil)
 	t.faultAt = time.Now()
-	t.logf("fault: %s", t.spec.fault)
+	t.Logf("fault: %s", t.spec.fault)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -85,27 +87,27 @@ func (t *trial) run(delay time.Duration) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(observedFor + 2*awaitLimit):
-		t.logf("FAILED: a step hangs")
+	case <-time.After(observedFor + 2*guestos.AwaitLimit):
+		t.Logf("FAILED: a step hangs")
 		t.observed.Error = "a step of the case hangs"
 		return
 	}
 	t.observed.End = time.Since(t.faultAt)
-	t.observed.Reports = t.guest.api.history(t.name, t.faultAt)
+	t.observed.Reports = t.guest.api.history(t.Name, t.faultAt)
 	if t.writer != nil {
 		t.observed.Writes = t.writer.stop(t.faultAt)
 	}
 	if t.spec.round != together {
 		steps(forgetVolume)(t) // or the next round's fault would hit it
 	}
-	if t.err != nil {
-		t.observed.Error = t.err.Error()
+	if t.Err != nil {
+		t.observed.Error = t.Err.Error()
 	}
 }
 
 // notef adds a remark to the case's row.
 func (t *trial) notef(format string, args ...any) {
-	if t.err == nil {
+	if t.Err == nil {
 		t.observed.Notes = append(t.observed.Notes, fmt.Sprintf(format, args...))
 	}
 }
@@ -113,6 +115,6 @@ func (t *trial) notef(format string, args ...any) {
 // require fails the case with the message unless ok is true.
 func (t *trial) require(ok bool, message string) {
 	if !ok {
-		t.check(errors.New(message))
+		t.Check(errors.New(message))
 	}
 }

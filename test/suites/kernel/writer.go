@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ha-sidecar/ha-sidecar/test/kit/qemu"
 )
 
 const (
@@ -72,16 +74,16 @@ func openWriter(t *trial) {
 	if t.fsType != "" {
 		path = filepath.Join(path, dataFile)
 	}
-	w := &writer{cmd: t.command(initPath + " " + path)}
+	w := &writer{cmd: t.Command(qemu.InitPath + " " + path)}
 	w.cmd.Args[0] = writerName
 	commands, commandsErr := w.cmd.StdinPipe()
 	replies, err := w.cmd.StdoutPipe()
-	if t.check(errors.Join(commandsErr, err)); t.err != nil {
+	if t.Check(errors.Join(commandsErr, err)); t.Err != nil {
 		return
 	}
-	w.commands, w.replies, w.ended = commands, bufio.NewScanner(replies), t.start(w.cmd)
-	t.require(t.err == nil && w.write(commit) && w.seen.LastError == "", "the first write has failed")
-	if t.err == nil {
+	w.commands, w.replies, w.ended = commands, bufio.NewScanner(replies), t.Start(w.cmd)
+	t.require(t.Err == nil && w.write(commit) && w.seen.LastError == "", "the first write has failed")
+	if t.Err == nil {
 		t.writer = w
 	}
 }

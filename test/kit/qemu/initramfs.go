@@ -1,4 +1,4 @@
-package main
+package qemu
 
 import (
 	"bufio"
@@ -25,24 +25,9 @@ const (
 
 // Paths in the guest alone.
 const (
-	initPath     = "/init"
-	filterPath   = "/cases"
-	guestModules = "/modules"
+	InitPath     = "/init"
+	GuestModules = "/modules"
 )
-
-// guestFiles are patterns of what the guest needs from the packages, apart from linked libraries.
-var guestFiles = strings.Fields(`
-	usr/bin/dash usr/bin/mount usr/bin/unshare usr/bin/setpriv usr/bin/udevadm usr/bin/sg_persist
-	usr/sbin/nft usr/sbin/losetup usr/sbin/mke2fs usr/sbin/mkfs.xfs usr/sbin/dmsetup usr/sbin/lvm usr/sbin/cryptsetup
-	usr/sbin/iscsid usr/sbin/iscsiadm usr/sbin/multipathd usr/lib/multipath/*.so usr/lib/x86_64-linux-gnu/libgcc_s.so.1
-	usr/sbin/rpcbind usr/sbin/rpc.mountd usr/sbin/rpc.nfsd usr/sbin/nfsdcld usr/sbin/exportfs
-	etc/mke2fs.conf etc/netconfig etc/protocols etc/rpc etc/services`)
-
-// kernelModules are loaded in this order. The guest has no modprobe, so algorithms come before their users.
-var kernelModules = strings.Fields(`
-	crc32c_generic crct10dif_generic ecb xts algif_skcipher nf_tables loop ext4 xfs
-	scsi_dh_alua sd_mod iscsi_tcp target_core_file iscsi_target_mod dm-service-time dm-crypt dm-thin-pool
-	nvmet-tcp nvme-tcp nfsd nfsv3 nfsv4`)
 
 // archive writes an initramfs, in cpio's "newc" format. The guest has all its files in memory, because its
 // clock would skip ahead while it waits for a disk.
@@ -52,27 +37,29 @@ type archive struct {
 	added map[string]bool
 }
 
-func writeInitramfs(to io.Writer, o options, release string) error {
-	root, err := os.OpenRoot(o.root) // an absolute link must not lead to the host's files
+func writeInitramfs(to io.Writer, g Guest) error {
+	root, err := os.OpenRoot(g.Root) // an absolute link must not lead to the host's files
 	if err != nil {
 		return err
 	}
 	defer func() { _ = root.Close() }()
 	a := &archive{out: bufio.NewWriter(to), from: root.FS(), added: map[string]bool{".": true}}
-	for name, source := range map[string]string{initPath: "/proc/self/exe", "/usr/bin/ha-sidecar": o.program} {
+	for name, source := range g.Programs {
 		content, err := os.ReadFile(source)
 		if err != nil {
 			return err
 		}
 		a.add(name, unix.S_IFREG|0o755, content)
 	}
-	a.add(filterPath, unix.S_IFREG|0o644, []byte(o.cases))
+	for name, text := range g.Texts {
+		a.add(name, unix.S_IFREG|0o644, []byte(text))
+	}
 	a.add("lib", unix.S_IFLNK|0o777, []byte("usr/lib"))
 	a.add("lib64", unix.S_IFLNK|0o777, []byte(librariesDir))
-	for _, pattern := range guestFiles {
+	for _, pattern := range g.Files {
 		names, _ := fs.Glob(a.from, pattern) // the patterns are valid
 		if len(names) == 0 {
-			return fmt.Errorf("%s has no %s: remove it, and run make test-kernel again", o.root, pattern)
+			return fmt.Errorf("%s has no %s: remove it, and run make again", g.Root, pattern)
 		}
 		for _, name := range names {
 			if err := a.addWithLibraries(name); err != nil {
@@ -80,7 +67,7 @@ func writeInitramfs(to io.Writer, o options, release string) error {
 			}
 		}
 	}
-	if err := a.addModules(path.Join(modulesDir, release)); err != nil {
+	if err := a.addModules(path.Join(modulesDir, g.Release), g.Modules); err != nil {
 		return err
 	}
 	a.add("TRAILER!!!", 0, nil)
@@ -138,18 +125,18 @@ func (a *archive) addWithLibraries(name string) error {
 	return nil
 }
 
-// addModules adds kernelModules and those that they need, under names that sort in the order of loading.
-func (a *archive) addModules(dir string) error {
+// addModules adds the modules and those that they need, under names that sort in the order of loading.
+func (a *archive) addModules(dir string, modules []string) error {
 	dependencies, err := fs.ReadFile(a.from, path.Join(dir, "modules.dep"))
 	if err != nil {
 		return err
 	}
-	for i, file := range loadOrder(string(dependencies), kernelModules) {
+	for i, file := range loadOrder(string(dependencies), modules) {
 		content, err := fs.ReadFile(a.from, path.Join(dir, file))
 		if err != nil {
 			return err
 		}
-		a.add(fmt.Sprintf("%s/%03d-%s", guestModules, i, path.Base(file)), unix.S_IFREG|0o644, content)
+		a.add(fmt.Sprintf("%s/%03d-%s", GuestModules, i, path.Base(file)), unix.S_IFREG|0o644, content)
 	}
 	return nil
 }
