@@ -105,6 +105,11 @@ func (m *machine) powerOn(input io.Writer, parameters bootParameters) error {
 func (m *machine) powerOff(ended <-chan struct{}) error {
 	// A machine without power closes no connection. The port is gone already if Init has ended.
 	_ = m.network.Unplug(m.port)
+	// The last user of the mounts flushes their filesystems. If that were a FUSE server below one of them, it would
+	// wait for itself forever.
+	if mounts, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", m.init.Pid)); err == nil {
+		defer mounts.Close()
+	}
 	_ = m.init.Kill()
 	// In cgroup v1 a frozen process does not die.
 	if err := m.cgroups.freeze(false); err != nil {
