@@ -7,8 +7,8 @@ test-storage: ## The fences on real storage: test-ceph, then test-iscsi (root, D
 
 # The import leaves compiled modules, which Python cannot save in a read-only container.
 $(BIN)/debian-ceph:
-	@./hack/debian.sh $@ ceph-mon ceph-osd ceph-mgr ceph-mds ceph-fuse python3-fusepy dash coreutils busybox-static mount e2fsprogs libc-bin
-	@chroot $@ sh -c 'ldconfig && python3 -c "import argparse, ceph_argparse, ceph_daemon, cephfs, fusepy, rbd"' || { rm -rf $@; exit 1; }
+	@./hack/debian.sh $@ ceph-mon ceph-osd ceph-mgr ceph-mds ceph-fuse python3-fusepy dash coreutils busybox-static mount e2fsprogs
+	@FUSE_LIBRARY_PATH=libfuse.so.2 chroot $@ python3 -c 'import argparse, ceph_argparse, ceph_daemon, cephfs, fusepy, rbd' || { rm -rf $@; exit 1; }
 
 $(BIN)/cephdriver: $(GOSRC)
 	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/kit/cephdriver
