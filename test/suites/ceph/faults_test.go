@@ -15,6 +15,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/hold"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
@@ -83,6 +84,12 @@ func TestOverlappingFailuresEndByThemselves(t *testing.T) {
 
 	second := w.fail(ctx, pulledCord)
 	w.repair(ctx, first)
+	// The monitor can start only without the taint, so here the taint has to end before the fence. The hold does not.
+	w.MustAwait(ctx, t, "the hold on "+first.node+" ends", func() bool {
+		return !slices.ContainsFunc(slices.Collect(maps.Keys(w.Node(first.node).Annotations)), hold.IsKey)
+	})
+	first.ended = time.Now()
+	w.logf("  the hold on %s has ended", first.node)
 	w.awaitMove(ctx, second)
 	w.repair(ctx, second)
 	w.verify(ctx)
@@ -122,7 +129,7 @@ func (w *world) repair(ctx context.Context, f *failure) {
 	rig.Must(w.t, f.repair(w.Machine(f.node), ctx))
 	w.MustAwait(ctx, w.t, f.node+" has no taint", func() bool { return len(w.Node(f.node).Spec.Taints) == 0 })
 	f.ended = time.Now()
-	w.logf("  %s is in service %.0f s after its repair", f.node, f.ended.Sub(began).Seconds())
+	w.logf("  %s has no taint %.0f s after its repair", f.node, f.ended.Sub(began).Seconds())
 }
 
 // evictAll does what Kubernetes does after five minutes, and waits until only the node's monitor and OSD are pending.

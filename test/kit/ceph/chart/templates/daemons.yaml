@@ -28,7 +28,7 @@ spec:
       containers:
         - name: {{ $kind }}
           {{- include "container" (list "{name: data, mountPath: /var/lib/rook}" "{name: tmp, mountPath: /tmp}") | nindent 10 }}
-          securityContext: {capabilities: {add: [NET_ADMIN]}}
+          securityContext: {privileged: {{ eq $kind "mon" }}}
           command:
             - sh
             - -ec
@@ -39,6 +39,8 @@ spec:
               address=10.78.{{ add1 $i }}.200
               busybox ip address replace $address/24 dev eth0
               busybox arping -U -c 1 -I eth0 $address &
+              # A monitor may not accept a peer that has returned until its old connection ends, which can take minutes.
+              echo 6 >/proc/sys/net/ipv4/tcp_retries2
               if [ ! -e $data ]; then
                 monmaptool --create --clobber --fsid `ceph-conf fsid` --enable-all-features /tmp/monmap
                 {{- range $j, $name := $ids }} --addv {{ $name }} '[v2:10.78.{{ add1 $j }}.200:3300]'{{ end }}
