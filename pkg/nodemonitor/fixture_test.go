@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,6 +55,8 @@ func manyHandles() (handles []volume.Handle) {
 
 // fakeHost returns the results that the test has set.
 type fakeHost struct {
+	addresses atomic.Pointer[volume.NodeNetwork]
+
 	mu      sync.Mutex
 	results map[volume.Handle]*volume.Condition
 	// hanging checks return when the channel is closed.
@@ -111,6 +114,8 @@ func (m *fakeHost) leftover(handle volume.Handle, _ string) (string, error) {
 	}
 	return "", m.err
 }
+
+func (m *fakeHost) network() (*volume.NodeNetwork, error) { return m.addresses.Load(), nil }
 
 func (m *fakeHost) checkKubeletDir() error { return nil }
 

@@ -41,6 +41,7 @@ type hostInterface interface {
 	staged(handle volume.Handle) bool
 	leftover(handle volume.Handle, pv string) (string, error)
 	checkKubeletDir() error
+	network() (*volume.NodeNetwork, error)
 }
 
 type result struct {
@@ -95,6 +96,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 	if !m.resume(ctx) {
 		return nil
 	}
+	if err := m.findNetwork(); err != nil {
+		klog.FromContext(ctx).Info("Cannot report the node's addresses, which only a network fence needs", "reason", err.Error())
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { m.reports.run(ctx) })
@@ -110,6 +114,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		if !findAt.After(now) {
 			findAt = now.Add(m.cfg.Interval)
 			m.find(ctx, now)
+			_ = m.findNetwork() // the first error was logged, and status names a node without addresses
 		}
 		m.states.unstage(m.host.staged, now)
 		if m.states.anyLeaving(m.host.staged) {
@@ -225,6 +230,15 @@ func (m *Monitor) find(ctx context.Context, now time.Time) (ok bool) {
 		m.reports.volumeUnmounted()
 	}
 	return true
+}
+
+// findNetwork refreshes the node's addresses, and keeps the old ones on error.
+func (m *Monitor) findNetwork() error {
+	network, err := m.host.network()
+	if err == nil {
+		m.reports.setNetwork(network)
+	}
+	return err
 }
 
 // startChecks starts the due checks within half a tick, and returns the results that arrive meanwhile.

@@ -41,8 +41,9 @@ type reporter struct {
 	changed chan struct{}
 
 	mu sync.Mutex
-	// volumes is the desired report.
+	// volumes and network are the desired report.
 	volumes []volume.VolumeReport
+	network *volume.NodeNetwork
 	// holdAt is when to read the node's hold next, or zero. Polling continues until holdUntil even without
 	// a hold.
 	holdAt, holdUntil time.Time
@@ -87,6 +88,15 @@ func (r *reporter) set(volumes []volume.VolumeReport) {
 	defer r.mu.Unlock()
 	if !reflect.DeepEqual(r.volumes, volumes) {
 		r.volumes = volumes
+		r.wake()
+	}
+}
+
+func (r *reporter) setNetwork(network *volume.NodeNetwork) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !reflect.DeepEqual(r.network, network) {
+		r.network = network
 		r.wake()
 	}
 }
@@ -160,13 +170,13 @@ func (r *reporter) step(ctx context.Context) (pause time.Duration, err error) {
 	// Report the volumes even if the hold cannot be read.
 	holdErr := r.checkHold(ctx)
 	r.mu.Lock()
-	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean, NotClean: r.notClean}
+	report := volume.NodeReport{Interval: metav1.Duration{Duration: r.cfg.Interval}, Pod: r.cfg.Pod, Volumes: r.volumes, Clean: r.clean, NotClean: r.notClean, Network: r.network}
 	holdAt := r.holdAt
 	r.mu.Unlock()
 	failing := countFailing(report.Volumes) > 0
 	now := r.cfg.Clock.Now()
 	same := reflect.DeepEqual(report.Volumes, r.written.Volumes) && reflect.DeepEqual(report.Clean, r.written.Clean) &&
-		slices.Equal(report.NotClean, r.written.NotClean)
+		slices.Equal(report.NotClean, r.written.NotClean) && reflect.DeepEqual(report.Network, r.written.Network)
 	unwritten := r.writtenAt.IsZero() || !same
 	refreshDue := failing && now.Sub(r.writtenAt) >= refreshInterval
 	if unwritten || refreshDue {

@@ -5,6 +5,7 @@ package nodemonitor
 import (
 	"errors"
 	"io"
+	"net/netip"
 
 	"github.com/moby/sys/mountinfo"
 )
@@ -25,3 +26,5 @@ func parseMounts(io.Reader, mountinfo.FilterFunc) ([]*mountinfo.Info, error) {
 func statUncached(string) error { return errors.ErrUnsupported }
 
 func readMapTable(string) (string, error) { return "", errors.ErrUnsupported }
+
+func interfacesIn(string) (map[string][]netip.Prefix, error) { return nil, errors.ErrUnsupported }

@@ -24,6 +24,17 @@ type NodeReport struct {
 	Clean []CleanVolume `json:"clean,omitempty"`
 	// NotClean are the other fenced volumes. It is for people: no decision depends on it.
 	NotClean []NotCleanVolume `json:"notClean,omitempty"`
+	// Network is nil if the monitor cannot see the node's interfaces.
+	Network *NodeNetwork `json:"network,omitempty"`
+}
+
+// NodeNetwork has the IP addresses that a network fence of the node must block.
+type NodeNetwork struct {
+	BootID string `json:"bootID"`
+	// Interfaces are the addresses from which the node can open a connection.
+	Interfaces []string `json:"interfaces"`
+	// Clients are the addresses at which the storage sees the node's mounts, as far as the kernel shows them.
+	Clients []string `json:"clients,omitempty"`
 }
 
 // VolumeReport is the condition of one or more volumes.
