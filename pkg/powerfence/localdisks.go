@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
 )
 
 // localDisks is what an entry says about the machine's own disks when it is switched off.
@@ -22,6 +24,8 @@ const (
 // erasesDisks reports whether the device's "off" loses data that the operator has not given up.
 func (d device) erasesDisks(node *v1.Node) bool {
 	switch platform, _, _ := strings.Cut(node.Spec.ProviderID, "://"); {
+	case catalog.GroupOf(node).TerminatesStopped:
+		return d.localDisks != disksExpendable
 	case d.localDisks != "":
 		return d.localDisks == disksErased
 	case d.isBuiltIn():
@@ -91,6 +95,9 @@ func (p pinnedVolumes) findObstacle(node *v1.Node) string {
 	names := p.localTo(node)
 	if len(names) == 0 {
 		return ""
+	}
+	if group := catalog.GroupOf(node); group.TerminatesStopped {
+		return fmt.Sprintf("%s would terminate it with its disks once it is stopped, and it has local PersistentVolumes (%s); in its entry, set localDisks: expendable to accept that", group.Name, listNames(names))
 	}
 	return fmt.Sprintf("stopping it erases its local disks, and it has local PersistentVolumes (%s); in its entry, set localDisks: expendable to accept that, or localDisks: kept if they survive a stop", listNames(names))
 }

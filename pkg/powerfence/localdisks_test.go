@@ -61,3 +61,16 @@ func TestWhichVolumesAreLocal(t *testing.T) {
 		}
 	}
 }
+
+func TestNoDiskIsKeptWhereAStoppedMachineIsTerminated(t *testing.T) {
+	installAgents(t, "fence_aws")
+	for _, label := range []string{"karpenter.sh/nodepool", "eks.amazonaws.com/nodegroup", "kops.k8s.io/instancegroup"} {
+		node := nodeWith("n1", "aws:///zone/i-1")
+		node.Labels = map[string]string{label: "db"}
+		for disks, want := range map[string]bool{"kept": true, "expendable": false} {
+			if f := must(parseFile([]byte("devices: [{node: n1, agent: fence_aws, localDisks: " + disks + "}]"))); f.erasesDisks(node) != want {
+				t.Errorf("%s with the label %s: erased is %t", disks, label, !want)
+			}
+		}
+	}
+}

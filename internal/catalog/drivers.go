@@ -1,0 +1,154 @@
+// Package catalog is the one table of what is known about other people's storage drivers and platforms. init, status,
+// the refusals of a fence and the tables of the manual all come from it.
+//
+//	drivers.go     what each driver can fence, and what a move costs on it
+//	volumes.go     how drivers mark the backend and the protocol of a volume
+//	platforms.go   how a platform's machines are switched, and what a dead host does to them
+//	nodegroups.go  what replaces a failed machine
+package catalog
+
+import (
+	"slices"
+	"strings"
+)
+
+// Fence is what a driver's source suggests.
+type Fence int
+
+// The fences. The zero value is that of an unknown driver.
+const (
+	// Detach is worth testing.
+	Detach Fence = iota
+	// DetachHangs never completes under a live mount. That is useless, and harmless.
+	DetachHangs
+	// Network is the driver's only fence.
+	Network
+	// NoFence is for a detach that succeeds while the node can still write.
+	NoFence
+)
+
+// Driver is a row of the table. Where a fact is unknown, its zero value is the cautious one.
+type Driver struct {
+	Title string
+	// Names are parts of the driver's name, since installations add prefixes and suffixes.
+	Names []string
+	Fence Fence
+	// Unpublish says what a detach does. The driver is its subject.
+	Unpublish string
+	// Platform is set if the volumes are disks of its VMs, so that a detach needs their host.
+	Platform *Platform
+	// RefusesSecondNode is true if an exclusive volume is not attached while another node has it.
+	RefusesSecondNode bool
+	// ListsNoNodes is true without LIST_VOLUMES_PUBLISHED_NODES, so that external-attacher compares nothing.
+	ListsNoNodes bool
+	// MapsLUNs is true if a node keeps the device of a detached volume, whose number the next volume may get.
+	MapsLUNs bool
+	// OnNodes is true if the storage itself usually runs on the cluster's nodes.
+	OnNodes bool
+	// OwnFailover names what moves the pods of a dead node without ha-sidecar.
+	OwnFailover string
+	// Loses says which acknowledged writes any move can lose.
+	Loses string
+	// Run says what of the storage has run. Without it, only sources and manuals were read.
+	Run string
+}
+
+const (
+	noAttachments  = "has no VolumeAttachments"
+	revokesNothing = "reports a detach without revoking access"
+	onLinuxTarget  = "its multipath settings, on Linux's iSCSI target"
+)
+
+// Drivers are matched in order. docs/fences.md has the sources.
+var Drivers = []Driver{
+	{
+		Title: "Ceph RBD or CephFS", Names: []string{"rbd.csi.ceph.com", "cephfs.csi.ceph.com"}, Fence: Network, OnNodes: true,
+		Unpublish: "reports a detach without revoking access (Ceph's fence is network)", Run: "Ceph",
+	},
+	{
+		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, MapsLUNs: true, Run: onLinuxTarget,
+		Unpublish: "revokes access only with publish enforcement (SAN) or an export policy for each volume (NAS)",
+	},
+	{
+		Title: "Dell PowerStore", Names: []string{"csi-powerstore.dellemc.com"}, MapsLUNs: true, RefusesSecondNode: true, Run: onLinuxTarget,
+		Unpublish: "unmaps a block volume at the array",
+	},
+	{
+		Title: "HPE", Names: []string{"csi.hpe.com"}, MapsLUNs: true, ListsNoNodes: true, Run: onLinuxTarget,
+		Unpublish: "removes the ACL of a block volume at the array",
+	},
+	{
+		Title: "vSphere", Names: []string{"csi.vsphere.vmware.com"}, Platform: vSphere, RefusesSecondNode: true,
+		Unpublish: "waits for vCenter's detach of a block volume, and does nothing for a file volume",
+	},
+	{
+		Title: "Proxmox", Names: []string{"csi.proxmox.sinextra.dev"}, Platform: proxmox, ListsNoNodes: true,
+		Unpublish: "waits until the disk has left the VM, which a hung guest may block",
+	},
+	{
+		// A volume type with multiattach is attached twice, whatever the access mode.
+		Title: "OpenStack Cinder", Names: []string{"cinder.csi.openstack.org"}, Platform: openStack,
+		Unpublish: "waits for Nova's detach, which a hung guest may block",
+	},
+	{
+		Title: "AWS EBS", Names: []string{"ebs.csi.aws.com", "ebs.csi.eks.amazonaws.com"}, Fence: DetachHangs, Platform: aws, ListsNoNodes: true,
+		Unpublish: "waits while EC2 keeps a mounted EBS volume attached, until its instance stops",
+	},
+	{
+		Title: "Azure Disk", Names: []string{"disk.csi.azure.com"}, Platform: azure, RefusesSecondNode: true,
+		Unpublish: "waits for the detach, and may take 4 minutes or more to force it",
+	},
+	{
+		Title: "GCE PD", Names: []string{"pd.csi.storage.gke.io"}, Platform: google, RefusesSecondNode: true,
+		Unpublish: "detaches a mounted disk, but may fail if Compute Engine cannot reach the VM",
+	},
+	{
+		Title: "Hetzner Cloud", Names: []string{"csi.hetzner.cloud"}, Platform: hetzner, RefusesSecondNode: true, ListsNoNodes: true,
+		Unpublish: "waits for the cloud's detach, and fails while the server is locked",
+	},
+	{
+		Title: "DigitalOcean", Names: []string{"dobs.csi.digitalocean.com"}, Platform: digitalOcean, RefusesSecondNode: true,
+		Unpublish: "waits for the cloud's detach",
+	},
+	{
+		Title: "Longhorn", Names: []string{"longhorn"}, Fence: NoFence, OnNodes: true, OwnFailover: "Longhorn's node-down-pod-deletion-policy", Run: "its engine",
+		Unpublish: "reports a detach while the engine on an unreachable node still takes writes",
+		Loses:     "the writes that a cut-off node has acknowledged from its own replica",
+	},
+	{
+		Title: "LINSTOR", Names: []string{"linstor"}, Fence: NoFence, OnNodes: true, OwnFailover: "the HA controller of Piraeus",
+		Unpublish: "reports a detach while a node with a replica still uses the volume",
+	},
+	{Title: "Portworx", Names: []string{"portworx"}, Fence: NoFence, OnNodes: true, OwnFailover: "Stork", Unpublish: noAttachments},
+	{
+		Title: "Mayastor", Names: []string{"mayastor"}, Fence: NoFence, OnNodes: true,
+		Unpublish: "reports a detach while the target on an unreachable node still takes writes",
+	},
+	{Title: "democratic-csi, Synology, Ceph's gateways", Names: []string{"democratic-csi", "synology", "csi.ceph.com"}, Fence: NoFence, Unpublish: revokesNothing},
+	{Title: "NFS, SMB", Names: []string{"nfs.csi.k8s.io", "smb.csi.k8s.io"}, Fence: NoFence, Unpublish: noAttachments},
+}
+
+var unknownDriver = Driver{
+	MapsLUNs:  true,
+	Unpublish: "is not known to fence, so also check in its source that a detach revokes the access of an unreachable node",
+}
+
+// DriverNamed returns the row of a CSI driver, or one that assumes the worst of its detach.
+func DriverNamed(name string) Driver {
+	name = strings.ToLower(name)
+	for _, d := range Drivers {
+		if slices.ContainsFunc(d.Names, func(part string) bool { return strings.Contains(name, part) }) {
+			return d
+		}
+	}
+	return unknownDriver
+}
+
+// DetachLeavesAccess reports whether the driver is known to acknowledge a detach that has not stopped the node.
+func (d Driver) DetachLeavesAccess() bool { return d.Fence == Network || d.Fence == NoFence }
+
+// MayAttachAgain reports whether an attacher with a stale cache could give a volume back to the node that has lost it.
+func (d Driver) MayAttachAgain(exclusive bool) bool {
+	refuses := exclusive && d.RefusesSecondNode
+	return !refuses && !d.ListsNoNodes
+}

@@ -1,0 +1,49 @@
+package catalog
+
+import (
+	"cmp"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// backendAttributes are those by which Trident, PowerStore and Ceph name a volume's storage system.
+var backendAttributes = []string{"backendUUID", "arrayID", volume.ClusterParameter}
+
+// shareAttributes mark a network filesystem of a driver that also serves disks.
+var shareAttributes = []struct{ key, value string }{
+	{"type", "vSphere CNS File Volume"},
+	{"protocol", "file"},     // Trident
+	{"nfsResources", "true"}, // HPE
+	{"accessProtocol", "nfs"},
+}
+
+// BackendOf returns the storage system that a volume names, or "".
+func BackendOf(source *v1.CSIPersistentVolumeSource) string {
+	array, _ := splitPowerStoreHandle(source)
+	for _, key := range backendAttributes {
+		array = cmp.Or(array, source.VolumeAttributes[key])
+	}
+	return array
+}
+
+// IsShare reports whether a driver's own marks show a network filesystem, whose fsType may be only a default.
+func IsShare(source *v1.CSIPersistentVolumeSource) bool {
+	for _, a := range shareAttributes {
+		if strings.EqualFold(source.VolumeAttributes[a.key], a.value) {
+			return true
+		}
+	}
+	_, protocol := splitPowerStoreHandle(source)
+	return protocol == "nfs" || strings.HasPrefix(source.VolumeHandle, "file:") // vSphere's
+}
+
+// splitPowerStoreHandle reads ID/ARRAY/PROTOCOL, because a clone lacks the attributes.
+func splitPowerStoreHandle(source *v1.CSIPersistentVolumeSource) (array, protocol string) {
+	if parts := strings.Split(source.VolumeHandle, "/"); len(parts) > 2 && strings.Contains(source.Driver, "powerstore") {
+		return parts[1], parts[2]
+	}
+	return "", ""
+}
