@@ -45,6 +45,8 @@ func (c *Controller) whyProofIsNeeded(t trust) string {
 		case err != nil:
 		case r.Outcome == failed && t.file.findTested(node, key) != nil:
 			return "the entry of node " + r.Node + " has failed its power test, so others may be as wrong"
+		case r.Outcome == failed && t.isUntested(node):
+			return "the entry of node " + r.Node + " has failed its power test, and has not passed one since it was changed"
 		case r.isUnfinished():
 			return "the power test of node " + r.Node + " has not ended, and may have switched this machine off"
 		}
@@ -56,6 +58,9 @@ func (c *Controller) whyProofIsNeeded(t trust) string {
 	}
 	return ""
 }
+
+// isUntested reports whether a node has a method that only an edit may separate from one that has failed.
+func (t trust) isUntested(node *v1.Node) bool { return len(t.methodsWith(node, unproven)) > 0 }
 
 // forReading ignores a missing right to switch. A spot instance cannot be stopped, and yet its end should be noticed.
 func (t trust) forReading() trust {

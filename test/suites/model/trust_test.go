@@ -84,10 +84,15 @@ func TestNothingIsSwitchedOffByEntriesThatHaveFailedTheirTest(t *testing.T) {
 	}
 }
 
-func TestCorrectedEntryIsUsedAgain(t *testing.T) {
+func TestCorrectedEntryIsUsedOnceItHasPassed(t *testing.T) {
 	play(t, setup{file: swappedEntries}, func(w *world) {
 		w.testPower("n4", false)
 		w.writeFile(rightEntries)
+		w.cut("n4")
+		w.run(2 * time.Minute)
+		w.wantSwitched()
+		w.each(w.reconnect, "n4")
+		w.testPower("n4", true)
 		w.cut("n4")
 		w.awaitTaint("n4")
 	})
