@@ -303,12 +303,12 @@ chart: $(BIN)/helm ## Lint the chart and check that the rendered manifests are c
 	@./hack/render.sh example-node-values.yaml | diff -u deploy/kubernetes/ha-sidecar-node.yaml - || { echo "deploy/kubernetes/ha-sidecar-node.yaml is stale: run make generate"; exit 1; }
 
 .PHONY: generate
-generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the references of flags and reasons, and copy the snapshot CRDs
+generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the references of flags, reasons and drivers, and copy the snapshot CRDs
 	./hack/render.sh > deploy/kubernetes/ha-sidecar.yaml
 	./hack/render.sh example-node-values.yaml > deploy/kubernetes/ha-sidecar-node.yaml
 	./hack/render.sh example-cluster-values.yaml ha-sidecar > deploy/kubernetes/ha-sidecar-cluster.yaml
 	./hack/flags.sh > docs/flags.md
-	CGO_ENABLED=0 $(GO) test ./internal/move -rewrite
+	CGO_ENABLED=0 $(GO) test ./internal/move ./internal/catalog -rewrite
 	./hack/snapshot-crds.sh test/kit/rig/crds
 
 ##@ Release

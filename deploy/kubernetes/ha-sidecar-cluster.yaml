@@ -416,26 +416,6 @@ roleRef:
 subjects:
   - {kind: ServiceAccount, name: ha-sidecar-node-monitor, namespace: ha-sidecar}
 ---
-# Source: ha-sidecar/templates/rbac-cluster.yaml
-# The results of fence test, which only its user writes.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: ha-sidecar-proofs
-  namespace: ha-sidecar
-  labels:
-    helm.sh/chart: ha-sidecar-0.2.0
-    app.kubernetes.io/name: ha-sidecar
-    app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.2.0"
-    app.kubernetes.io/component: cluster
-    app.kubernetes.io/managed-by: Helm
-rules:
-  - apiGroups: [""]
-    resources: [configmaps]
-    resourceNames: [ha-sidecar-fence-proofs]
-    verbs: [get]
----
 # Source: ha-sidecar/templates/rbac-core.yaml
 # The leases: ours, and those of the sidecars that are replaced.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -526,6 +506,26 @@ rules:
     resourceNames: [ha-sidecar-fences-cluster]
     verbs: [get, update]
 ---
+# Source: ha-sidecar/templates/rbac-proofs.yaml
+# The results of fence test, which only its user writes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ha-sidecar-proofs
+  namespace: ha-sidecar
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-fence-proofs]
+    verbs: [get]
+---
 # Source: ha-sidecar/templates/rbac-status.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -546,28 +546,6 @@ rules:
   - apiGroups: [""]
     resources: [pods/portforward]
     verbs: [create, get]
----
-# Source: ha-sidecar/templates/rbac-cluster.yaml
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: ha-sidecar-proofs
-  namespace: ha-sidecar
-  labels:
-    helm.sh/chart: ha-sidecar-0.2.0
-    app.kubernetes.io/name: ha-sidecar
-    app.kubernetes.io/instance: ha-sidecar
-    app.kubernetes.io/version: "0.2.0"
-    app.kubernetes.io/component: cluster
-    app.kubernetes.io/managed-by: Helm
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: ha-sidecar-proofs
-subjects:
-  - kind: ServiceAccount
-    name: ha-sidecar
-    namespace: ha-sidecar
 ---
 # Source: ha-sidecar/templates/rbac-core.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -652,6 +630,28 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: ha-sidecar-fences
+subjects:
+  - kind: ServiceAccount
+    name: ha-sidecar
+    namespace: ha-sidecar
+---
+# Source: ha-sidecar/templates/rbac-proofs.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: ha-sidecar-proofs
+  namespace: ha-sidecar
+  labels:
+    helm.sh/chart: ha-sidecar-0.2.0
+    app.kubernetes.io/name: ha-sidecar
+    app.kubernetes.io/instance: ha-sidecar
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/component: cluster
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: ha-sidecar-proofs
 subjects:
   - kind: ServiceAccount
     name: ha-sidecar
@@ -817,6 +817,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - cluster
+            - --require-proof
             - --http-endpoint=:8080
             - --failover-mode=observe
             - --max-failing-nodes=20%
@@ -1033,11 +1034,16 @@ spec:
       expression: >-
         request.operation == 'CREATE' ? object.metadata.name :
         object.metadata.?annotations[?'ha-sidecar.io/keep-off-probe'].orValue('')
+    - name: entry
+      expression: >-
+        '"node":"' + object.spec.nodeName + '","driver":"' + object.spec.attacher + '"'
   validations:
-    - expression: "!has(params.data) || !(variables.attachment in params.data)"
+    - expression: >-
+        !has(params.data) || !(variables.attachment in params.data ||
+        request.operation == 'CREATE' && params.data.exists(name, params.data[name].contains(variables.entry)))
       message: >-
-        this volume was fenced on this node, which may still have it mounted. Reboot the node, or see
-        kubectl ha-sidecar status [ha-sidecar-keep-off]
+        this node may still have a fenced volume of this driver mounted, and could write through that mount. Reboot the
+        node, or see kubectl ha-sidecar status [ha-sidecar-keep-off] [all volumes]
 ---
 # Source: ha-sidecar/templates/policy-leases.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -1467,7 +1473,7 @@ spec:
   validationActions: [Deny]
 ---
 # Source: ha-sidecar/templates/policy-keepoff.yaml
-# A driver's attacher ignores the hold. This keeps a fenced volume off a node that may still have it mounted.
+# A driver's attacher ignores the hold. This keeps the driver's volumes off a node that may still have a fenced mount.
 # Without the ConfigMap, or after an error, it denies nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

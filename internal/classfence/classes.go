@@ -14,7 +14,6 @@ import (
 	"k8s.io/client-go/tools/record"
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -25,9 +24,6 @@ type Config struct {
 	Drivers   volume.Drivers
 	Informers informers.SharedInformerFactory
 	Recorder  record.EventRecorder
-	// Vetoed reports whether a valid declaration must not be used, as after a failed test. Its owner reports why. It is
-	// optional, and is called for each volume, so it must answer from memory.
-	Vetoed func(*storagev1.StorageClass, Kind) bool
 }
 
 // Classes answers from the caches.
@@ -67,7 +63,7 @@ func Declared(class *storagev1.StorageClass, flag Kind, driver *storagev1.CSIDri
 	return kind, nil
 }
 
-// Declared is the function of that name, and None for a driver whose pods another process moves. It ignores a veto.
+// Declared is the function of that name, and None for a driver whose pods another process moves.
 func (c *Classes) Declared(class *storagev1.StorageClass) (Kind, error) {
 	driver := DriverOf(class)
 	if !c.cfg.Drivers.Has(driver) || c.cfg.Drivers.HasSidecar(driver) {
@@ -77,24 +73,19 @@ func (c *Classes) Declared(class *storagev1.StorageClass) (Kind, error) {
 	return Declared(class, c.cfg.Flag[class.Name], object)
 }
 
-// OfClass returns the fence that is used for the volumes of a class.
+// OfClass returns the fence of the volumes of a class, unless its declaration is refused.
 func (c *Classes) OfClass(class *storagev1.StorageClass) Kind {
 	kind, _ := c.Declared(class) // None if it is refused
-	if kind != None && c.cfg.Vetoed != nil && c.cfg.Vetoed(class, kind) {
-		return None
-	}
 	return kind
 }
 
-// ClassOf returns the class of a volume, or nil. A static volume can name any class, and a class can be created
-// again for another driver, so the drivers must match.
+// ClassOf returns the class of a volume, or nil.
 func (c *Classes) ClassOf(pv *v1.PersistentVolume) *storagev1.StorageClass {
-	source := kube.CSISource(pv)
-	if source == nil {
+	if pv == nil {
 		return nil
 	}
 	class, err := c.classes.Get(volumehelpers.GetPersistentVolumeClass(pv))
-	if err != nil || DriverOf(class) != source.Driver {
+	if err != nil || !IsOfClass(pv, class) {
 		return nil
 	}
 	return class

@@ -34,7 +34,6 @@ func TestFenceOfAVolume(t *testing.T) {
 		"in-tree":         {provisioner: "kubernetes.io/gce-pd", driver: "pd.csi.storage.gke.io", flag: Detach, want: Detach},
 		"another driver":  {driver: "other", flag: Detach, want: None},
 		"has a sidecar":   {provisioner: "beside", flag: Detach, want: None},
-		"failed its test": {provisioner: "vetoed", flag: Detach, want: None},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}, Provisioner: cmp.Or(c.provisioner, "disk")}
@@ -46,7 +45,6 @@ func TestFenceOfAVolume(t *testing.T) {
 			classes := New(Config{
 				Flag: map[string]Kind{"fast": c.flag}, Informers: factory, Recorder: recorder,
 				Drivers: volume.ClusterDrivers(nil, func(driver string) bool { return driver == "beside" }),
-				Vetoed:  func(class *storagev1.StorageClass, _ Kind) bool { return class.Provisioner == "vetoed" },
 			})
 			factory.Start(t.Context().Done())
 			t.Cleanup(factory.Shutdown)

@@ -1,8 +1,9 @@
 // Package classfence says which fence a StorageClass declares for its volumes in ha-sidecar cluster.
 //
-//	kind.go     reads a declaration, and knows the drivers whose detach is no fence
+//	kind.go     reads a declaration, and refuses a detach that is known to be no fence
 //	classes.go  finds the fence of a class or a PersistentVolume
 //	events.go   reports the declarations that are refused
+//	sort.go     says which volumes of a class are alike to a fence
 //	propose.go  says which fence is worth testing for a class
 package classfence
 
@@ -15,6 +16,7 @@ import (
 	csitranslation "k8s.io/csi-translation-lib"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/text"
 )
 
@@ -75,25 +77,10 @@ func DriverOf(class *storagev1.StorageClass) string {
 	return class.Provisioner
 }
 
-// notFencing is matched by a part of the name, since installations add prefixes and suffixes. docs/fences.md has the sources.
-var notFencing = []struct{ name, why string }{
-	{"csi.ceph.com", "reports a detach without revoking access (Ceph's fence is network)"},
-	{"longhorn", "reports a detach while the engine on an unreachable node still takes writes"},
-	{"linstor", "reports a detach while a node with a replica still uses the volume"},
-	{"mayastor", "reports a detach while the target on an unreachable node still takes writes"},
-	{"democratic-csi", "does not revoke access at a detach"},
-	{"synology", "does not revoke access at a detach"},
-	{"portworx", "has no VolumeAttachments"},
-	{"nfs.csi.k8s.io", "has no VolumeAttachments"},
-	{"smb.csi.k8s.io", "has no VolumeAttachments"},
-}
-
 // CheckDetach fails if a driver's detach is known to be no fence. object is nil if the driver has no CSIDriver.
 func CheckDetach(driver string, object *storagev1.CSIDriver) error {
-	for _, known := range notFencing {
-		if strings.Contains(strings.ToLower(driver), known.name) {
-			return fmt.Errorf("driver %s %s", driver, known.why)
-		}
+	if known := catalog.DriverNamed(driver); known.DetachLeavesAccess() {
+		return fmt.Errorf("driver %s %s", driver, known.Unpublish)
 	}
 	if strings.Contains(driver, "/") {
 		return fmt.Errorf("provisioner %s is not a CSI driver", driver)

@@ -44,6 +44,8 @@ func (c *check) attaches(driver string) bool {
 	return err != nil || ptr.Deref(object.Spec.AttachRequired, true)
 }
 
+func isAttacher(c v1.Container) bool { return strings.Contains(c.Name, "attacher") }
+
 // checkAttachers says nothing of an attacher that it cannot find: a managed control plane hides its own.
 func (c *check) checkAttachers() {
 	if c.cfg.Elections == nil {
@@ -54,9 +56,7 @@ func (c *check) checkAttachers() {
 		c.checkLeaseDuration("ha-sidecar", c.cfg.LeaseDuration, node, everyPod)
 		return
 	}
-	candidates := filter(c.allPods, func(pod *v1.Pod) bool {
-		return slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return strings.Contains(c.Name, "attacher") })
-	})
+	candidates := filter(c.allPods, func(pod *v1.Pod) bool { return slices.ContainsFunc(pod.Spec.Containers, isAttacher) })
 	leases, leaders, elected := map[string]*coordinationv1.Lease{}, map[string][]*v1.Pod{}, sets.New[string]()
 	drivers, _ := c.csiDrivers.List(labels.Everything()) // listers do not fail
 	for _, d := range drivers {

@@ -7,6 +7,8 @@
 //	requests.go  which requests of a move a webhook intercepts
 //	attachers.go the drivers' own attachers
 //	networkfence.go csi-addons, and the daemons of Ceph
+//	thaw.go      whether a frozen attacher could undo a detach
+//	drivers.go   what the catalog knows of the drivers
 //	platform.go  the settings that the nodes' platform calls for
 package dependency
 
@@ -91,6 +93,8 @@ type risk struct {
 	message string
 	// needsPowerFence is true if it comes back only once the machine is off, and so blocks all other ways.
 	needsPowerFence bool
+	// needsHost is true if it is lost only with the power of a VM's host, on any node.
+	needsHost bool
 }
 
 func everyPod(*v1.Pod) bool { return true }
@@ -112,6 +116,7 @@ func (c *Checker) Check(ctx context.Context) Result {
 	run.checkWebhooks(ctx)
 	run.checkAttachers()
 	run.checkNetworkFence()
+	run.checkDrivers()
 	run.checkDNS()
 	run.checkPlatforms()
 	return run.result
@@ -140,7 +145,11 @@ func (r Result) Qualify(pods []status.Pod) {
 			if pod, err := r.pods.Pods(p.Namespace).Get(p.Name); err != nil || !found.concerns(pod) {
 				continue
 			}
-			found.apply(&p.DeadNode, &p.Stopped, &p.PowerLoss)
+			found.apply(&p.PowerLoss)
+			if found.needsHost {
+				continue
+			}
+			found.apply(&p.DeadNode, &p.Stopped)
 			if found.node == "" {
 				found.apply(&p.LostPath)
 			}

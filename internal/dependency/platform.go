@@ -10,33 +10,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
-
-// replacers are the labels and annotations of nodes that are deleted when they fail. An empty value matches any.
-var replacers = []struct{ key, value, platform string }{
-	{"karpenter.sh/nodepool", "", "Karpenter"},
-	{"karpenter.sh/provisioner-name", "", "Karpenter"},
-	{"eks.amazonaws.com/nodegroup", "", "an EKS node group"},
-	{"alpha.eksctl.io/nodegroup-name", "", "an Auto Scaling group"},
-	{"kops.k8s.io/instancegroup", "", "a kOps instance group"},
-	{"cloud.google.com/gke-nodepool", "", "GKE"},
-	{"kubernetes.azure.com/agentpool", "", "AKS"},
-	{"cluster.x-k8s.io/machine", "", "Cluster API"},
-	{"machine.openshift.io/machine", "", "OpenShift's Machine API"},
-	{"node.kubernetes.io/lifecycle", "spot", "a pool of spot instances"},
-	{"eks.amazonaws.com/capacityType", "spot", "a pool of spot instances"},
-}
-
-func replacerOf(node *v1.Node) string {
-	for _, r := range replacers {
-		if value := cmp.Or(node.Labels[r.key], node.Annotations[r.key]); value != "" && strings.EqualFold(value, cmp.Or(r.value, value)) {
-			return r.platform
-		}
-	}
-	return ""
-}
 
 func runsOn(node *v1.Node, provider string) bool {
 	return strings.HasPrefix(strings.ToLower(node.Spec.ProviderID), provider+"://")
@@ -53,7 +30,7 @@ func (c *check) checkPlatforms() {
 		if runsOn(node, "vsphere") {
 			onVSphere = append(onVSphere, node.Name)
 		}
-		if platform := replacerOf(node); platform != "" {
+		if platform := catalog.GroupOf(node).Name; platform != "" {
 			replaced[platform] = append(replaced[platform], node.Name)
 		}
 		hasOpenStack = hasOpenStack || runsOn(node, "openstack") || node.Labels["topology.cinder.csi.openstack.org/zone"] != ""

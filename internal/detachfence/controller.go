@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -58,6 +59,8 @@ type Fencer struct {
 	// probeKey is new with each process, so that an API server with a stale ConfigMap fails the probe.
 	probeKey string
 	trigger  chan struct{}
+	// closing lets the volumes of one node and driver share their requests.
+	closing singleflight.Group
 
 	mu sync.Mutex
 	// changed is closed and replaced when a pinned attachment changes.
@@ -181,7 +184,7 @@ func (f *Fencer) derive() map[string]string {
 	}
 	for _, va := range f.pinned() {
 		record, recorded, _ := volume.FenceRecordOf(va) // an unreadable one only lacks the boot ID
-		e := entry{PV: ptr.Deref(va.Spec.Source.PersistentVolumeName, ""), Node: va.Spec.NodeName, BootID: record.BootID}
+		e := entry{PV: ptr.Deref(va.Spec.Source.PersistentVolumeName, ""), Node: va.Spec.NodeName, Driver: va.Spec.Attacher, BootID: record.BootID}
 		if node, err := f.nodes.Get(e.Node); err == nil {
 			e.NodeUID = node.UID
 		}
@@ -194,7 +197,8 @@ func (f *Fencer) derive() map[string]string {
 		h := hold.Of(node, volume.ClusterName)
 		for _, held := range h.Fenced() {
 			if pv, err := f.volumes.Get(held.PV); err == nil && f.cfg.Covers(pv) {
-				data[attachmentName(kube.CSISource(pv), node.Name)] = entry{PV: pv.Name, Node: node.Name, NodeUID: node.UID, BootID: h.Record.BootID}.encode()
+				source := kube.CSISource(pv)
+				data[attachmentName(source, node.Name)] = entry{PV: pv.Name, Node: node.Name, Driver: source.Driver, NodeUID: node.UID, BootID: h.Record.BootID}.encode()
 			}
 		}
 	}
@@ -217,7 +221,7 @@ func (f *Fencer) store(ctx context.Context) error {
 	}
 	for name, value := range cm.Data {
 		if _, derived := data[name]; !derived && f.lasts(ctx, name, value) {
-			data[name] = value
+			data[name] = f.withDriver(value)
 		}
 	}
 	if !maps.Equal(cm.Data, data) {
@@ -234,6 +238,17 @@ func (f *Fencer) store(ctx context.Context) error {
 	defer f.mu.Unlock()
 	f.stored = data
 	return nil
+}
+
+// withDriver completes an entry of an earlier version, which keeps only its own volume off the node.
+func (f *Fencer) withDriver(value string) string {
+	e, ok := parseEntry(value)
+	pv, _ := f.volumes.Get(e.PV) // nil if it is missing
+	if source := kube.CSISource(pv); ok && e.Driver == "" && source != nil {
+		e.Driver = source.Driver
+		return e.encode()
+	}
+	return value
 }
 
 // lasts reports whether a stored key stays. Its end is confirmed live, since the cache may not show the hold yet.

@@ -60,6 +60,9 @@ func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) erro
 // requestDetach deletes the attachment, or makes an attacher that has failed try again now.
 func (f *Fencer) requestDetach(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	if va.DeletionTimestamp == nil {
+		if err := f.closeNode(ctx, va); err != nil {
+			return err
+		}
 		return Detach(ctx, f.attachments, va)
 	}
 	if va.Status.DetachError == nil || !hasAttacherFinalizer(va) {

@@ -13,16 +13,19 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// ConfigMap has a key for each VolumeAttachment that the admission policy denies. The value is an entry as JSON.
+// ConfigMap has a key for each fenced VolumeAttachment, which the admission policy reads. The value is an entry as JSON.
 const ConfigMap = "ha-sidecar-keep-off"
 
 const entryVersion = 1
 
-// entry keeps a volume off a node that may still have it mounted. It repeats the hold, and outlives a deleted Node.
+// entry keeps all volumes of a driver off a node that may still have one mounted. It repeats the hold, and outlives
+// a deleted Node.
 type entry struct {
-	Version int       `json:"version"`
-	PV      string    `json:"pv"`
+	Version int    `json:"version"`
+	PV      string `json:"pv"`
+	// The policy cannot parse JSON, and searches for these two as they are encoded here.
 	Node    string    `json:"node"`
+	Driver  string    `json:"driver,omitempty"`
 	NodeUID types.UID `json:"nodeUID,omitempty"`
 	BootID  string    `json:"bootID,omitempty"`
 }
@@ -55,10 +58,8 @@ func (e entry) hasEnded(node *v1.Node, volumeExists bool) bool {
 	switch {
 	case e.isHeldBy(node):
 		return false
-	case !volumeExists:
-		return true
 	case node == nil:
-		return false
+		return !volumeExists
 	case node.UID == e.NodeUID:
 		return true
 	}

@@ -17,8 +17,9 @@ const (
 	// AnnotationProbe is only set in a dry run. The policy then answers as for the creation of the attachment that the
 	// value names, so that ha-sidecar needs no right to create attachments.
 	AnnotationProbe = "ha-sidecar.io/keep-off-probe"
-	// DenialMarker is in the policy's message, and sets it apart from any other denial.
-	DenialMarker = "[" + ConfigMap + "]"
+	// DenialMarker is in the policy's message, and sets it apart from any other denial. The policy of an earlier
+	// chart, which denies only the fenced volume, has just the first part.
+	DenialMarker = "[" + ConfigMap + "] [all volumes]"
 
 	probePrefix = "probe-"
 	// expectedFailures gives the API server's cache about two seconds to see a new ConfigMap.

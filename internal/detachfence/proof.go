@@ -2,9 +2,10 @@
 // record and Finalizer on the VolumeAttachment. This package deletes the attachment, and waits for the attacher.
 //
 //	proof.go       says which attachments can be fenced, and what proves a detach
+//	closenode.go   waits until no other volume can arrive on the node
 //	fence.go       deletes an attachment, and waits for the proof
-//	keepoff.go     says which attachments must not be created again
-//	controller.go  stores their names for the admission policy
+//	keepoff.go     says which nodes get no new attachments of a driver
+//	controller.go  stores those for the admission policy
 //	policy.go      checks that the policy is in force
 //	status.go      reports problems and waits
 //	cleanup.go     removes what an uninstall would leave behind

@@ -25,7 +25,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 	if failure != nil && f.cfg.MayBegin() {
 		problems = append(problems, status.Problem{
 			Code: status.KeepOffNotInForce, Warning: true,
-			Message: "a fenced volume could be attached to its old node again before that node is clean: " + failure.Error(),
+			Message: "a volume could be attached to a node with a fenced mount, which may then write to it: " + failure.Error(),
 			Remedy:  "install the chart's role and policy keep-off; if they exist, restart kube-apiserver, whose copy of the ConfigMap can be stale after a reinstall",
 		})
 	}
@@ -37,7 +37,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 		}
 		problems = append(problems, status.Problem{
 			Code:    status.VolumeKeptOff,
-			Message: fmt.Sprintf("volume %s cannot be attached to node %s, whose Node was deleted after a fence, and is not known to have rebooted", e.PV, e.Node),
+			Message: fmt.Sprintf("neither volume %s nor another of its driver can be attached to node %s, whose Node was deleted after a fence, and is not known to have rebooted", e.PV, e.Node),
 			Remedy:  fmt.Sprintf("reboot the node; if this lasts, remove the key %s from ConfigMap %s/%s", name, f.cfg.Namespace, ConfigMap),
 		})
 	}

@@ -1,6 +1,7 @@
 package fenceaddress
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,17 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-var (
-	addonsAPI = schema.GroupVersion{Group: "csiaddons.openshift.io", Version: "v1alpha1"}
-	// Nodes is the resource of CSIAddonsNodes.
-	Nodes = addonsAPI.WithResource("csiaddonsnodes")
-	// Classes is the resource of NetworkFenceClasses.
-	Classes = addonsAPI.WithResource("networkfenceclasses")
-)
+// Nodes is the resource of CSIAddonsNodes.
+var Nodes = schema.GroupVersionResource{Group: "csiaddons.openshift.io", Version: "v1alpha1", Resource: "csiaddonsnodes"}
 
 // addonsNode is a CSIAddonsNode. For each NetworkFenceClass of the driver, kubernetes-csi-addons calls the
 // plugin's GetFenceClients and writes the result to the status.
@@ -32,8 +26,7 @@ type addonsNode struct {
 	Status struct {
 		Capabilities             []string
 		NetworkFenceClientStatus []struct {
-			NetworkFenceClassName string
-			ClientDetails         []struct{ CIDRs []string }
+			ClientDetails []struct{ CIDRs []string }
 		}
 	}
 }
@@ -43,24 +36,19 @@ func (n addonsNode) controllerOnly() bool {
 	return slices.Contains(n.Status.Capabilities, "service.CONTROLLER_SERVICE") && !slices.Contains(n.Status.Capabilities, "service.NODE_SERVICE")
 }
 
-// fenceClass is a NetworkFenceClass.
-type fenceClass struct {
-	Metadata struct{ Name string }
-	Spec     struct{ Parameters map[string]string }
-}
-
 // Clients is what is published for a node.
 type Clients struct {
 	CIDRs []string
-	// clusters are the storage clusters that the classes name; "" for a class that names none.
-	clusters []string
 	// Err is set if an address is unreadable.
 	Err error
 }
 
-// Covers reports whether the addresses are those that a storage cluster sees.
-func (c Clients) Covers(cluster string) bool {
-	return slices.Contains(c.clusters, cluster) || slices.Contains(c.clusters, "")
+// Add returns the addresses of both. An error stands until a later sample can be read.
+func (c Clients) Add(later Clients) Clients {
+	if len(later.CIDRs) > 0 {
+		c.Err = nil
+	}
+	return Clients{CIDRs: Union(c.CIDRs, later.CIDRs), Err: cmp.Or(later.Err, c.Err)}
 }
 
 // Unavailable reports whether an error of List means a missing CRD or permission.
@@ -72,10 +60,6 @@ func List(ctx context.Context, client dynamic.Interface, drivers ...string) (map
 	if err != nil {
 		return nil, err
 	}
-	classes, err := listAs[fenceClass](ctx, client, Classes)
-	if err != nil && !Unavailable(err) {
-		return nil, err
-	}
 	byNode := map[string]Clients{}
 	for _, object := range objects {
 		if !slices.Contains(drivers, object.Spec.Driver.Name) || object.controllerOnly() {
@@ -83,7 +67,6 @@ func List(ctx context.Context, client dynamic.Interface, drivers ...string) (map
 		}
 		node := object.Spec.Driver.NodeID
 		for _, status := range object.Status.NetworkFenceClientStatus {
-			class := slices.IndexFunc(classes, func(c fenceClass) bool { return c.Metadata.Name == status.NetworkFenceClassName })
 			for _, details := range status.ClientDetails {
 				for _, address := range details.CIDRs {
 					c := byNode[node]
@@ -91,9 +74,6 @@ func List(ctx context.Context, client dynamic.Interface, drivers ...string) (map
 						c.Err = fmt.Errorf("reading the CSIAddonsNode of node %s: %w. State the address with --fence-addresses", node, err)
 					} else {
 						c.CIDRs = append(c.CIDRs, cidr)
-					}
-					if class >= 0 {
-						c.clusters = append(c.clusters, classes[class].Spec.Parameters[volume.ClusterParameter])
 					}
 					byNode[node] = c
 				}

@@ -14,7 +14,7 @@ import (
 // Stated is the operator's statement of where the storage sees the nodes. The zero value states
 // nothing.
 type Stated struct {
-	// InternalIP applies to nodes without a stated or published address.
+	// InternalIP declares that the storage sees the nodes only at their InternalIPs.
 	InternalIP bool
 	ByNode     map[string][]string
 }

@@ -1,11 +1,13 @@
 // Package fenceproof keeps the results of fence test, and says what follows from them (ADR 51).
 //
 //	results.go  is the stored format, which the command writes with its user's rights
-//	trust.go    reads it in the leader, and vetoes a fence that has failed
+//	rule.go     says which result counts for a volume, and what ends a failure
+//	trust.go    reads the results in the leader, and refuses a fence that cannot be trusted
 //	status.go   reports the fences that have failed or are unproven
 package fenceproof
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -25,7 +27,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 )
 
-// ConfigMap has a Result as JSON for each Key. It is in ha-sidecar's namespace.
+// ConfigMap is in ha-sidecar's namespace. It has a Result as JSON for each Key and sort. The Key alone has a copy of one
+// of them, a failure if there is any, for the versions that know no sorts.
 const ConfigMap = "ha-sidecar-fence-proofs"
 
 const formatVersion = 1
@@ -45,13 +48,16 @@ type Result struct {
 	Version int     `json:"version"`
 	Outcome Outcome `json:"outcome"`
 	Reason  string  `json:"reason,omitempty"`
-	// Class is only for people: the result counts for every class with its Key.
-	Class string      `json:"class"`
-	Node  string      `json:"node,omitempty"`
-	Time  metav1.Time `json:"time"`
+	// A result counts for every class with its Key. A failure also follows its Class through any edit.
+	Class string `json:"class"`
+	// Driver and Sort are missing from the results of earlier versions.
+	Driver string           `json:"driver,omitempty"`
+	Sort   *classfence.Sort `json:"sort,omitempty"`
+	Node   string           `json:"node,omitempty"`
+	Time   metav1.Time      `json:"time"`
 }
 
-// Results are by Key.
+// Results are by their keys in ConfigMap.
 type Results map[string]Result
 
 // credential matches the name of a setting whose value is secret. A reference to a Secret is not, and can select the array.
@@ -74,11 +80,16 @@ func Key(class *storagev1.StorageClass, kind classfence.Kind) string {
 	return fmt.Sprintf("%s-%x", kind, sum[:16])
 }
 
+func sortKey(settings string, sort classfence.Sort) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%t %t %+q", sort.Shared, sort.Share, sort.Backend))
+	return fmt.Sprintf("%s-%x", settings, sum[:8])
+}
+
 // parse takes a value that it cannot read for a failure, which it may have been.
 func parse(value string) (r Result) {
 	err := json.Unmarshal([]byte(value), &r)
 	if err != nil || r.Version != formatVersion || !slices.Contains([]Outcome{Passed, Failed}, r.Outcome) {
-		return Result{Outcome: Failed, Reason: "the stored result cannot be read"}
+		return Result{Version: formatVersion, Outcome: Failed, Reason: "the stored result cannot be read"}
 	}
 	return r
 }
@@ -99,12 +110,21 @@ func Read(ctx context.Context, client coreclient.ConfigMapInterface) (Results, e
 	return results, nil
 }
 
-// Store replaces the result for a fence of a class.
+// Store replaces the result for one sort of a class's volumes; without a sort, for that of its settings. Only one test
+// runs at a time, so no other writes between the read and the write.
 func Store(ctx context.Context, client coreclient.ConfigMapInterface, class *storagev1.StorageClass, kind classfence.Kind, r Result) error {
-	r.Version, r.Class, r.Time = formatVersion, class.Name, metav1.Now()
-	value, _ := json.Marshal(r) // it has only strings, a number and a time
-	data := map[string]string{Key(class, kind): string(value)}
-	_, err := client.Create(ctx, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigMap}, Data: data}, metav1.CreateOptions{})
+	r.Version, r.Class, r.Driver, r.Time = formatVersion, class.Name, classfence.DriverOf(class), metav1.Now()
+	r.Sort = cmp.Or(r.Sort, new(classfence.SortOfClass(class)))
+	stored, err := Read(ctx, client)
+	if err != nil {
+		return err
+	}
+	data := map[string]string{}
+	for key, changed := range stored.changesFor(class, kind, r) {
+		value, _ := json.Marshal(changed) // it has only strings, booleans, a number and a time
+		data[key] = string(value)
+	}
+	_, err = client.Create(ctx, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigMap}, Data: data}, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		patch, _ := json.Marshal(map[string]map[string]string{"data": data})
 		_, err = client.Patch(ctx, ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})

@@ -1,6 +1,7 @@
 package fenceproof
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,14 +9,22 @@ import (
 	"sync/atomic"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
@@ -23,12 +32,22 @@ const (
 	readTimeout  = 5 * time.Second
 )
 
-// Trust says which declared fences may be used.
-type Trust struct {
-	// Classes are subject to the veto.
-	Classes *classfence.Classes
+// Config configures a Trust. The caller runs the informers.
+type Config struct {
+	Classes   *classfence.Classes
+	Drivers   volume.Drivers
+	Informers informers.SharedInformerFactory
+	Client    coreclient.ConfigMapInterface
+	// Sidecar is the fence of all volumes, beside a driver. In ha-sidecar cluster it is empty, and the classes declare theirs.
+	Sidecar classfence.Kind
+	// RequireProof refuses every fence without a pass.
+	RequireProof bool
+}
 
-	client  coreclient.ConfigMapInterface
+// Trust says for which volumes a declared fence may be used.
+type Trust struct {
+	cfg     Config
+	census  *census
 	pods    corelisters.PodLister
 	claims  corelisters.PersistentVolumeClaimLister
 	volumes corelisters.PersistentVolumeLister
@@ -43,16 +62,18 @@ type reading struct {
 	err     error
 }
 
-// New builds the classes of cfg with its veto, and requests the informers.
-func New(cfg classfence.Config, client coreclient.ConfigMapInterface) (*Trust, error) {
+// New requests the informers.
+func New(cfg Config) (*Trust, error) {
 	core := cfg.Informers.Core().V1()
+	counted, err := newCensus(core.PersistentVolumes().Informer())
+	if err != nil {
+		return nil, err
+	}
 	t := &Trust{
-		client: client, trigger: make(chan struct{}, 1),
+		cfg: cfg, census: counted, trigger: make(chan struct{}, 1),
 		pods: core.Pods().Lister(), claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 	}
 	t.last.Store(&reading{})
-	cfg.Vetoed = t.vetoes
-	t.Classes = classfence.New(cfg)
 	return t, t.watchClasses(cfg.Informers)
 }
 
@@ -69,10 +90,59 @@ func (t *Trust) watchClasses(factory informers.SharedInformerFactory) error {
 	return nil
 }
 
-// vetoes also applies while the results are unknown, since one of them may be a failure.
-func (t *Trust) vetoes(class *storagev1.StorageClass, kind classfence.Kind) bool {
-	results := t.last.Load().results
-	return results == nil || results[Key(class, kind)].Outcome == Failed
+// Accepts returns why the declared fence must not be used for the volume of an attachment, or nil. It answers from memory.
+func (t *Trust) Accepts(va *storagev1.VolumeAttachment) error {
+	pv, _ := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
+	if s := t.standingOf(pv); s.refusal != "" {
+		return move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe()}
+	}
+	return nil
+}
+
+// standing is what the results say about one sort of a class's volumes. It is zero where no fence is needed or declared.
+type standing struct {
+	Subject
+	sort   classfence.Sort
+	result Result
+	// refusal is why the fence is not used, or "".
+	refusal string
+}
+
+// standingOf takes a volume that may be nil.
+func (t *Trust) standingOf(pv *v1.PersistentVolume) standing {
+	source := kube.CSISource(pv)
+	if source == nil || !classfence.IsWritable(pv) {
+		return standing{}
+	}
+	class := t.cfg.Classes.ClassOf(pv)
+	if class == nil { // only a sidecar fences it, and any class of its driver without settings can test that
+		class = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: volumehelpers.GetPersistentVolumeClass(pv)}, Provisioner: source.Driver}
+	}
+	return t.judge(class, classfence.SortOf(pv))
+}
+
+// judge is the rule for the use of a fence.
+func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) standing {
+	kind, results := t.declared(class), t.last.Load().results
+	if kind == classfence.None {
+		return standing{}
+	}
+	s := standing{Subject: Subject{Class: class, Kind: kind, Sorts: t.census.sortsOf(class)}, sort: sort}
+	s.result = results.Of(s.Subject, sort)
+	switch isPlainDisk := !sort.Shared && !sort.Share; {
+	case results == nil:
+		s.refusal = "the results of the tests have not been read"
+	case s.result.Outcome == Passed:
+	case s.result.Outcome == Failed:
+		s.refusal = cmp.Or(text.Truncate(s.result.Reason, maxReason), "it did not stop the writer")
+	case t.cfg.RequireProof:
+		s.refusal = "--require-proof (cluster.requireProof in the chart) is set"
+	case kind == classfence.Detach && !isPlainDisk:
+		s.refusal = "many drivers revoke nothing when they detach such a volume"
+	case results.hasFailureOf(classfence.DriverOf(class), kind):
+		s.refusal = "this fence has failed another test, which may concern the same storage"
+	}
+	return s
 }
 
 // AwaitFirstRead returns after one attempt, so that a new leader does not plan as if it had no storage fence.
@@ -94,21 +164,42 @@ func (t *Trust) Run(ctx context.Context) error {
 
 // read makes no request while no class declares a fence, and then forgets what would grow stale.
 func (t *Trust) read(ctx context.Context) {
-	if !slices.ContainsFunc(t.Classes.All(), func(class *storagev1.StorageClass) bool { return t.declared(class) != classfence.None }) {
+	if t.cfg.Sidecar == "" && len(t.fencedClasses()) == 0 {
 		t.last.Store(&reading{})
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	results, err := Read(ctx, t.client)
+	results, err := Read(ctx, t.cfg.Client)
+	t.addDrivers(results)
 	if err != nil {
 		klog.FromContext(ctx).V(2).Info("The results of fence test cannot be read", "reason", err.Error())
 		results = t.last.Load().results
 	}
+	if results == nil && t.cfg.Sidecar != "" && apierrors.IsForbidden(err) {
+		results = Results{} // the roles of earlier versions lack the right, and must not lose their fence
+	}
 	t.last.Store(&reading{results, err})
 }
 
+// addDrivers completes the results of earlier versions, so that their failures do not count against every driver.
+func (t *Trust) addDrivers(results Results) {
+	classes := t.cfg.Classes.All()
+	for key, r := range results {
+		if i := slices.IndexFunc(classes, r.isOfClass); i >= 0 {
+			r.Driver = classfence.DriverOf(classes[i])
+			results[key] = r
+		}
+	}
+}
+
+func (t *Trust) fencedClasses() []*storagev1.StorageClass {
+	return slices.DeleteFunc(t.cfg.Classes.All(), func(class *storagev1.StorageClass) bool { return t.declared(class) == classfence.None })
+}
+
 func (t *Trust) declared(class *storagev1.StorageClass) classfence.Kind {
-	kind, _ := t.Classes.Declared(class) // None if it is refused, which Classes reports
-	return kind
+	if t.cfg.Sidecar != "" && t.cfg.Drivers.Has(classfence.DriverOf(class)) {
+		return t.cfg.Sidecar
+	}
+	return t.cfg.Classes.OfClass(class)
 }

@@ -58,7 +58,8 @@ func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 			StorageClassName: class.Name, PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: class.Provisioner}},
 		}})
 	factory := fakeapi.NewInformers(api)
-	trust, err := New(classfence.Config{Drivers: volume.OneDriver(class.Provisioner), Informers: factory}, api.CoreV1().ConfigMaps("ha"))
+	classes := classfence.New(classfence.Config{Drivers: volume.OneDriver(class.Provisioner), Informers: factory})
+	trust, err := New(Config{Classes: classes, Informers: factory, Client: api.CoreV1().ConfigMaps("ha")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +90,7 @@ func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 		for _, p := range trust.Problems() {
 			codes = append(codes, p.Code)
 		}
-		if used := trust.Classes.OfClass(class) == classfence.Detach; used != step.used || strings.Join(codes, " ") != step.problems {
+		if used := trust.Accepts(attachmentOf("pv")) == nil; used != step.used || strings.Join(codes, " ") != step.problems {
 			t.Errorf("%+v: used: %v, problems: %v", step, used, codes)
 		}
 		fenced := status.Outcome{Result: status.Moves, Way: status.Fence}

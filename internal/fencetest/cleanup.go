@@ -25,9 +25,9 @@ var errExists = errors.New("it still exists")
 // cleanUp removes the objects of the record, and then the record. It forces nothing.
 func (t *test) cleanUp(ctx context.Context) error {
 	t.progress("Cleaning up")
-	// The finalizer goes first: no verdict needs it now, and a write that hangs may end once the volume is back.
+	// The finalizer goes first: no verdict needs it now, and the policy keeps the volume off the node.
 	err := errors.Join(t.endOptOut(ctx), t.unpin(ctx), t.removePod(ctx, readerRole), t.removePod(ctx, writerRole))
-	for _, step := range []func(context.Context) error{t.liftNetworkFence, t.removeVolume, t.removeRecord} {
+	for _, step := range []func(context.Context) error{t.liftNetworkFence, t.reopenNode, t.removeVolume, t.removeRecord} {
 		if err == nil {
 			err = step(ctx)
 		}
@@ -35,8 +35,8 @@ func (t *test) cleanUp(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	if t.record.Network != nil {
-		err = fmt.Errorf("%w; the storage may still block node %s, so keep it cordoned, and reboot it if it cannot unmount", err, t.record.Node)
+	if t.record.Network != nil || t.record.Closed {
+		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, so keep it cordoned, and reboot it if it cannot unmount", err, t.record.Node)
 	}
 	return fmt.Errorf("the cleanup is unfinished: %w; finish it with fence test --cleanup --ha-sidecar-namespace=%s", err, t.installed.Namespace)
 }
@@ -75,17 +75,25 @@ func (t *test) removePod(ctx context.Context, role role) error {
 // awaitUnmounted needs the kubelet's own report: a mount that is left could write again once the fence ends.
 func (t *test) awaitUnmounted(ctx context.Context) error {
 	return t.await(ctx, "node "+t.record.Node+" to unmount the scratch volume", func() error {
-		node, err := t.client.CoreV1().Nodes().Get(ctx, t.record.Node, metav1.GetOptions{})
-		switch {
-		case err != nil:
-			return err
-		case !nodestate.Reported(node).Responds():
-			return errors.New("the node does not respond")
-		case kube.VolumeInUse(node, t.record.Volume):
-			return errors.New("the volume is in its status.volumesInUse")
+		err := t.checkUnmounted(ctx)
+		if err != nil && t.seen.mountIsStuck {
+			return permanentError{err}
 		}
-		return nil
+		return err
 	})
+}
+
+func (t *test) checkUnmounted(ctx context.Context) error {
+	node, err := t.client.CoreV1().Nodes().Get(ctx, t.record.Node, metav1.GetOptions{})
+	switch {
+	case err != nil:
+		return err
+	case !nodestate.Reported(node).Responds():
+		return errors.New("the node does not respond")
+	case kube.VolumeInUse(node, t.record.Volume):
+		return errors.New("the volume is in its status.volumesInUse")
+	}
+	return nil
 }
 
 func (t *test) removeVolume(ctx context.Context) error {

@@ -44,7 +44,7 @@ func TestRunningTestIsNotCleanedUp(t *testing.T) {
 func TestPodThatCannotBeRemovedVetoesNoFence(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		wantError(t, w.createRecord(t.Context(), namespace), "")
-		pod := w.newPod(writerRole, nil)
+		pod := w.newPod(writerRole, &v1.Node{})
 		pod.Finalizers = []string{"example.com/stuck"}
 		w.api.Add(w.newClaim(), pod)
 		wantError(t, w.cleanUp(t.Context()), "--cleanup")

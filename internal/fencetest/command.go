@@ -1,6 +1,8 @@
 // Package fencetest is the command fence test. It fences a writer of a scratch volume, with the user's rights (ADR 51).
 //
 //	command.go  reads the command line, and prepare.go refuses a test that cannot run
+//	sorts.go    plays a round for each sort of volume that the class has
+//	node.go     checks that the node is drained, and keeps other volumes off it
 //	record.go   stores what a run creates, and cleanup.go removes that
 //	scratch.go  has the claim and the pods; inpod.go runs in them, and session.go asks the writer
 //	steps.go    gathers the evidence, with the fence of detach.go or network.go and the waits of progress.go
@@ -20,6 +22,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -51,7 +54,10 @@ const (
 
 const help = `test creates a scratch claim of a StorageClass and a pod that writes to it, and sets the fence while
 the pod writes. It then reads the volume from another node. No write that began after the fence was
-acknowledged may succeed or arrive. ha-sidecar cluster never uses a fence that has failed.
+acknowledged may succeed or arrive. ha-sidecar never uses a fence that has failed.
+
+This is repeated for each sort of volume that the class has: ReadWriteOnce or ReadWriteMany, disk or
+share, and each backend. The node must be drained, because it needs a reboot if its writes hang.
 
 Exit codes:
   0  passed
@@ -83,6 +89,7 @@ type test struct {
 	kind, declared classfence.Kind
 	record         record
 	recordUID      types.UID
+	shape          shape
 	seen           evidence
 }
 
@@ -101,15 +108,15 @@ func NewCommand(more ...*cobra.Command) *cobra.Command {
 func newTestCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "test CLASS", Short: "Prove that the fence of a StorageClass stops a writer", Long: help, ValidArgsFunction: cobra.NoFileCompletions,
-		Example: "  fence test fast --fence=detach         before you declare the fence\n" +
-			"  fence test ceph-block --node=worker-3  a network fence, on a drained node\n" +
-			"  fence test --cleanup                   after a test was killed",
+		Example: "  fence test fast --node=worker-3 --fence=detach  before you declare the fence\n" +
+			"  fence test ceph-block --node=worker-3           the fence that the class declares\n" +
+			"  fence test --cleanup                            after a test was killed",
 	}
 	t := &test{options: options{size: resource.QuantityValue{Quantity: resource.MustParse("1Gi")}}}
 	connection, fs := statuscmd.NewConnection(cmd), cmd.Flags()
 	fs.Lookup("namespace").Usage = "namespace of the scratch claim and its pods; empty: ha-sidecar's"
 	fs.StringVar(&t.fence, "fence", "", "detach or network; empty: what the class declares")
-	fs.StringVar(&t.node, "node", "", "node of the writer; network needs one that is drained")
+	fs.StringVar(&t.node, "node", "", "node of the writer, which must be drained")
 	fs.StringVar(&t.image, "image", "", "ha-sidecar's image, for the pods; empty: that of the leader")
 	fs.Var(&t.size, "size", "size of the scratch claim")
 	fs.Int64Var(&t.user, "run-as-user", imageUser, "user and fsGroup of the pods")
@@ -199,9 +206,16 @@ func (t *test) run(ctx context.Context, namespace string) (int, error) {
 		return 0, nil
 	}
 	node, err := t.prepare(ctx)
-	if err == nil {
-		err = t.createRecord(context.WithoutCancel(ctx), namespace)
+	if err != nil {
+		return exitError, err
 	}
+	return t.testSorts(ctx, func(s shape) (int, error) { return t.playRound(ctx, namespace, node, s) })
+}
+
+// playRound tests one scratch volume, from its creation to its deletion.
+func (t *test) playRound(ctx context.Context, namespace string, node *v1.Node, s shape) (int, error) {
+	t.shape, t.seen = s, evidence{}
+	err := t.createRecord(context.WithoutCancel(ctx), namespace)
 	if err != nil {
 		return exitError, err
 	}

@@ -15,7 +15,7 @@ func (t *test) store(ctx context.Context) error {
 		return nil
 	}
 	return t.await(ctx, "the result to be stored, without which it has no effect", func() error {
-		return fenceproof.Store(ctx, t.configMaps(), t.class, t.kind, fenceproof.Result{Outcome: outcome, Reason: reason, Node: t.record.Node})
+		return fenceproof.Store(ctx, t.configMaps(), t.class, t.kind, fenceproof.Result{Outcome: outcome, Reason: reason, Node: t.record.Node, Sort: &t.seen.sort})
 	})
 }
 
@@ -50,10 +50,9 @@ func (t *test) printFailure(reason string) {
 	t.sayf("FAILED: the %s fence of StorageClass %s does not stop a writer on node %s:", t.kind, t.class.Name, t.record.Node)
 	t.sayf("%s.", reason)
 	if t.kind == classfence.Network {
-		t.sayf("The storage may see the node at another address; state that with ha-sidecar's --fence-addresses.")
+		t.sayf("The storage may see the node at further addresses. Run the node monitor, or state ALL of them with ha-sidecar's --fence-addresses.")
 	}
-	t.sayf("ha-sidecar cluster does not use a fence whose stored result is a failure. Use the power fence instead.")
-	t.sayf("An ha-sidecar beside the driver reads no results: give it --fence=none.")
+	t.sayf("ha-sidecar does not use this fence for the %s of the class until they pass. Use the power fence instead.", t.seen.sort)
 }
 
 func (t *test) printPass(reason string) {
@@ -62,7 +61,7 @@ func (t *test) printPass(reason string) {
 	t.sayf("")
 	t.sayf("This test cannot prove:")
 	t.sayf("  - that the fence works, or completes, while the node or its host is hung, cut off or dead")
-	t.sayf("  - that it works on other nodes, or for other access and volume modes than a ReadWriteOnce filesystem")
+	t.sayf("  - that it works on other nodes, or for other volumes than %s", t.seen.sort)
 	t.sayf("  - that it works with other versions or settings of the driver and the storage; test again after a change")
 	t.sayf("  - that no write got through in the second or so that this command took to notice the acknowledgement")
 	if t.declared != t.kind && t.installed.Lease == clusterLease {

@@ -29,10 +29,6 @@ func (t *test) findAttachment(ctx context.Context, pv *v1.PersistentVolume) (*st
 
 // detach returns once the attacher has acknowledged. The finalizer then keeps Kubernetes from attaching again.
 func (t *test) detach(ctx context.Context, va *storagev1.VolumeAttachment) error {
-	t.record.Attachment = va.Name
-	if err := t.patchRecord(ctx, recordKey, t.record.encode()); err != nil {
-		return err
-	}
 	if err := detachfence.Detach(ctx, t.client.StorageV1().VolumeAttachments(), va); err != nil {
 		return fmt.Errorf("the volume cannot be fenced: %w", err)
 	}

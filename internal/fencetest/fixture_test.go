@@ -18,6 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fenceaddress"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -39,7 +40,7 @@ func inWorld(t *testing.T, run func(*testing.T, *world)) {
 			}})
 		}
 		w.test = &test{
-			options: options{image: "ours", timeout: time.Minute}, out: io.Discard, client: w.api, kind: classfence.Detach,
+			options: options{node: "n1", image: "ours", timeout: time.Minute}, out: io.Discard, client: w.api, kind: classfence.Detach,
 			class: &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}, Provisioner: "csi.example.com"},
 			dynamic: dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{
 				addonsfence.Fences: "NetworkFenceList", addonsfence.Classes: "NetworkFenceClassList",
@@ -85,4 +86,9 @@ func wantError(t *testing.T, err error, text string) {
 	if err != nil && !strings.Contains(err.Error(), text) {
 		t.Fatalf("got the error %v, want %q", err, text)
 	}
+}
+
+func (w *world) report(node string, interfaces ...string) {
+	value, _ := volume.NodeReport{Network: &volume.NodeNetwork{Interfaces: interfaces}}.Encode()
+	w.api.Add(&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: node, Annotations: map[string]string{volume.NodeReportKey("cluster"): value}}})
 }

@@ -89,9 +89,13 @@ type writer struct {
 
 // serveWrites writes until in ends. It answers each line with a report, also while a write hangs.
 func serveWrites(ctx context.Context, path string, in io.Reader, out io.Writer) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	flags := os.O_WRONLY | os.O_CREATE | os.O_EXCL
+	if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeDevice != 0 {
+		flags = os.O_WRONLY
+	}
+	file, err := os.OpenFile(path, flags, 0o644)
 	if errors.Is(err, os.ErrPermission) {
-		return fmt.Errorf("%w; if the driver ignores fsGroup, set --run-as-user to the owner of the volume, usually 0", err)
+		return fmt.Errorf("%w; for a raw device, or if the driver ignores fsGroup, set --run-as-user to the owner of the volume, usually 0", err)
 	} else if err != nil {
 		return fmt.Errorf("creating the test's file: %w", err)
 	}
@@ -134,7 +138,12 @@ func (w *writer) writeNext() {
 }
 
 func printArrived(path string, out io.Writer) error {
-	block, err := os.ReadFile(path)
+	file, err := os.Open(path)
+	if err != nil {
+		return fmt.Errorf("opening the test's file: %w", err)
+	}
+	defer func() { _ = file.Close() }()
+	block, err := io.ReadAll(io.LimitReader(file, blockSize))
 	if err != nil {
 		return fmt.Errorf("reading the test's file: %w", err)
 	}

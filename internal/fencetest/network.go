@@ -4,96 +4,43 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fenceaddress"
-	"github.com/ha-sidecar/ha-sidecar/internal/hold"
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/nodefence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 )
 
 // fenceOwner keeps the test's NetworkFence objects apart from the leader's.
 const fenceOwner = "fence-test"
 
-// checkDrained counts the volumes of all drivers, since several can share one storage system.
-func (t *test) checkDrained(ctx context.Context, node *v1.Node) error {
-	refuse := func(why string) error {
-		return fmt.Errorf("the network fence cuts off all of node %s, but %s; run kubectl drain %[1]s --ignore-daemonsets, and stop what else uses the storage there", node.Name, why)
-	}
-	if !node.Spec.Unschedulable {
-		return refuse("the node is not cordoned")
-	}
-	pods, err := t.client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + node.Name})
-	if err != nil {
-		return fmt.Errorf("listing the pods of node %s: %w", node.Name, err)
-	}
-	for _, pod := range pods.Items {
-		isWriter := pod.Namespace == t.record.Namespace && pod.Name == t.record.podName(writerRole)
-		if !isWriter && mayUseStorage(&pod) {
-			return refuse("pod " + pod.Namespace + "/" + pod.Name + " is on it")
-		}
-	}
-	for _, name := range node.Status.VolumesInUse {
-		if name != t.record.Volume {
-			return refuse("it uses volume " + string(name))
-		}
-	}
-	return checkNotFenced(node)
-}
-
-// mayUseStorage is false only for the pods that a drain leaves, if they have no such volume.
-func mayUseStorage(pod *v1.Pod) bool {
-	if kube.Finished(pod) {
-		return false
-	}
-	owner := metav1.GetControllerOf(pod)
-	isDaemon := owner != nil && owner.Kind == "DaemonSet"
-	if !isDaemon && !kube.IsMirror(pod) {
-		return true
-	}
-	return len(kube.ClaimNames(pod)) > 0 || slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.CSI != nil || v.RBD != nil || v.CephFS != nil })
-}
-
-// checkNotFenced fails if lifting the test's fence could lift one of a real failover.
-func checkNotFenced(node *v1.Node) error {
-	for key := range node.Annotations {
-		if hold.IsKey(key) || strings.HasPrefix(key, nodefence.CutOffKey("")) {
-			return fmt.Errorf("ha-sidecar has fenced or holds node %s (annotation %s); wait until that has ended", node.Name, key)
-		}
-	}
-	return nil
-}
-
-// chooseAddresses returns the least that the leader would block, given the fence of the node's InternalIPs.
-func (t *test) chooseAddresses(ctx context.Context, internal volume.NetworkFence) ([]string, error) {
+// chooseAddresses returns what the leader would block. It spares every other node, even one that has failed.
+func (t *test) chooseAddresses(ctx context.Context, node *v1.Node, driver string) ([]string, error) {
 	stated, _ := fenceaddress.Parse(t.installedFlag("--fence-addresses")) // the leader would not run with an invalid one
-	published, err := fenceaddress.List(ctx, t.dynamic, internal.Driver)
-	if err := cmp.Or(ignoreNotFound(err), published[t.record.Node].Err); err != nil {
-		return nil, err
+	published, publishedErr := fenceaddress.List(ctx, t.dynamic, driver)
+	nodes, nodesErr := t.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	csiNodes, csiNodesErr := t.client.StorageV1().CSINodes().List(ctx, metav1.ListOptions{})
+	if err := cmp.Or(ignoreNotFound(publishedErr), nodesErr, csiNodesErr); err != nil {
+		return nil, fmt.Errorf("reading the addresses of the nodes: %w", err)
 	}
-	known := func(node string) []string { return slices.Concat(stated.ByNode[node], published[node].CIDRs) }
-	cidrs := known(t.record.Node)
-	if len(stated.ByNode[t.record.Node]) == 0 && !published[t.record.Node].Covers(internal.Parameters[volume.ClusterParameter]) {
-		cidrs = append(cidrs, internal.CIDRs...)
+	reports := map[string]*storagev1.CSINode{}
+	for _, csiNode := range csiNodes.Items {
+		reports[csiNode.Name] = &csiNode
 	}
-	nodes, err := t.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("listing nodes: %w", err)
-	}
+	var all []fenceaddress.Node
 	for _, other := range nodes.Items {
-		shared := fenceaddress.Overlap(append(known(other.Name), fenceaddress.InStatus(&other, v1.NodeInternalIP, v1.NodeExternalIP)...), cidrs)
-		if shared != "" && other.Name != t.record.Node {
-			return nil, fmt.Errorf("node %s has the address %s too, and would lose its volumes", other.Name, shared)
-		}
+		all = append(all, fenceaddress.Of(&other, reports[other.Name], stated, published[other.Name]))
 	}
-	return slices.Compact(slices.Sorted(slices.Values(cidrs))), nil
+	own := fenceaddress.Of(node, reports[node.Name], stated, published[node.Name])
+	if !own.IsComplete() {
+		t.progress("Warning: node %s may have further addresses, which no pass rules out; %s", node.Name, move.AddressAssumed.Row().Remedy)
+	}
+	return fenceaddress.Choose(own, all, func(string) (bool, error) { return true, nil })
 }
 
 // setNetworkFence checks the node again, since the writer may have taken minutes to start.
@@ -108,7 +55,7 @@ func (t *test) setNetworkFence(ctx context.Context, source *v1.CSIPersistentVolu
 	if err != nil {
 		return fmt.Errorf("the volume cannot be fenced: %w", err)
 	}
-	if fence.CIDRs, err = t.chooseAddresses(ctx, fence); err != nil {
+	if fence.CIDRs, err = t.chooseAddresses(ctx, node, fence.Driver); err != nil {
 		return err
 	}
 	driver := addonsfence.New(t.dynamic, fenceOwner)

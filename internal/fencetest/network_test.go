@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/addonsfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -19,8 +20,8 @@ var rbd = &v1.CSIPersistentVolumeSource{
 func (w *world) startWriter(t *testing.T) {
 	go w.acknowledgeFences(t)
 	wantError(t, w.createRecord(t.Context(), namespace), "")
-	w.record.Node, w.record.Volume = "n1", "scratch"
-	w.api.Add(w.newPod(writerRole, nil))
+	w.kind, w.record.Node, w.record.Volume = classfence.Network, "n1", "scratch"
+	w.api.Add(w.newPod(writerRole, &v1.Node{}))
 	w.editNode(func(n *v1.Node) { n.Status.VolumesInUse = []v1.UniqueVolumeName{"scratch"} })
 }
 
@@ -56,7 +57,8 @@ func TestNetworkFenceCutsOffOnlyTheWriter(t *testing.T) {
 		refusal, blocked string
 	}{
 		{pod("DaemonSet", v1.VolumeSource{}), "", "10.0.0.1/32"},
-		{flag("n1=10.9.0.1"), "", "10.9.0.1/32"},
+		{flag("n1=10.9.0.1"), "", "10.0.0.1/32 10.9.0.1/32"},
+		{func(w *world) { w.report("n1", "10.244.1.1", "172.17.0.1"); w.report("n2", "172.17.0.1") }, "", "10.0.0.1/32 10.244.1.1/32"},
 		{flag("n1=10.0.0.0/24"), "node n2 has the address", ""},
 		{pod("ReplicaSet", v1.VolumeSource{}), "pod shop/p", ""},
 		{pod("DaemonSet", v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{}}), "pod shop/p", ""},

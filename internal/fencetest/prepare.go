@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -17,7 +18,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
 )
 
-// prepare refuses a test that cannot run, before anything is created. It returns the writer's node, or nil for any.
+// prepare refuses a test that cannot run, before anything is created. It returns the writer's node.
 func (t *test) prepare(ctx context.Context) (*v1.Node, error) {
 	for _, step := range []func(context.Context) error{t.chooseKind, t.followFailure, t.checkNoFreeVolume} {
 		if err := step(ctx); err != nil {
@@ -28,7 +29,7 @@ func (t *test) prepare(ctx context.Context) (*v1.Node, error) {
 		return nil, fmt.Errorf("no leading pod of ha-sidecar was found in namespace %s; try again in a few seconds, or name its image with --image", t.installed.Namespace)
 	}
 	if t.node == "" {
-		return nil, nil
+		return nil, errors.New("the test takes the storage from a node, which may need a reboot afterwards; drain one, and name it with --node")
 	}
 	node, err := t.getNode(ctx, t.node)
 	switch {
@@ -36,10 +37,8 @@ func (t *test) prepare(ctx context.Context) (*v1.Node, error) {
 		return nil, err
 	case !nodestate.Reported(node).Ready():
 		return nil, fmt.Errorf("node %s is not Ready", node.Name)
-	case t.kind == classfence.Network:
-		return node, t.checkDrained(ctx, node)
 	}
-	return node, nil
+	return node, t.checkDrained(ctx, node)
 }
 
 // installedFlag returns the items of a list among the leader's flags.
@@ -75,9 +74,6 @@ func (t *test) chooseKind(ctx context.Context) error {
 			return fmt.Errorf("detach is no fence, whatever a test on a healthy node would show: %w", err)
 		}
 	case classfence.Network:
-		if t.node == "" {
-			return errors.New("the network fence cuts a whole node off from the storage; drain one, and name it with --node")
-		}
 	}
 	return nil
 }
@@ -85,16 +81,26 @@ func (t *test) chooseKind(ctx context.Context) error {
 // followFailure repeats a failed test on its node, since a pass on another does not show that the cause is gone.
 func (t *test) followFailure(ctx context.Context) error {
 	results, err := fenceproof.Read(ctx, t.configMaps())
-	last := results[fenceproof.Key(t.class, t.kind)]
-	if err != nil || last.Outcome != fenceproof.Failed || last.Node == "" {
+	if err != nil {
 		return err
 	}
-	if _, err := t.getNode(ctx, last.Node); err != nil {
-		return ignoreNotFound(err)
+	var nodes []string
+	for _, failure := range results.Failures(t.class, t.kind) {
+		if failure.Node == "" {
+			continue
+		}
+		if _, err := t.getNode(ctx, failure.Node); err == nil {
+			nodes = append(nodes, failure.Node)
+		} else if !apierrors.IsNotFound(err) {
+			return err
+		}
 	}
-	if t.node = cmp.Or(t.node, last.Node); t.node != last.Node {
-		return fmt.Errorf("this fence has failed its test on node %s, and only a pass there replaces that; use --node=%[1]s", last.Node)
+	if len(nodes) == 0 {
+		return nil
 	}
-	t.progress("This fence has failed its last test on node %s; a pass will replace that result", last.Node)
+	if t.node = cmp.Or(t.node, nodes[0]); !slices.Contains(nodes, t.node) {
+		return fmt.Errorf("this fence has failed its test on node %s, and only a pass there replaces that; use --node=%[1]s", nodes[0])
+	}
+	t.progress("This fence has failed its last test on node %s; a pass will replace that result", t.node)
 	return nil
 }

@@ -29,11 +29,12 @@ func TestUnsafeOrPointlessTestIsRefused(t *testing.T) {
 		"": func(w *world) {
 			w.kind, w.installed.Container.Args = "", []string{"--class-fences", "a=none,fast=detach"}
 		},
-		"declares no fence":  func(w *world) { w.kind = "" },
-		`"detatch"`:          func(w *world) { w.kind, w.class.Annotations = "", map[string]string{classfence.Annotation: "detatch"} },
-		"driver.longhorn.io": func(w *world) { w.class.Provisioner = "driver.longhorn.io" },
-		"--node":             func(w *world) { w.kind = classfence.Network },
-		"--image":            func(w *world) { w.image = "" },
+		"declares no fence":      func(w *world) { w.kind = "" },
+		`"detatch"`:              func(w *world) { w.kind, w.class.Annotations = "", map[string]string{classfence.Annotation: "detatch"} },
+		"driver.longhorn.io":     func(w *world) { w.class.Provisioner = "driver.longhorn.io" },
+		"--node":                 func(w *world) { w.node = "" },
+		"--delete-emptydir-data": func(w *world) { w.editNode(func(n *v1.Node) { n.Spec.Unschedulable = false }) },
+		"--image":                func(w *world) { w.image = "" },
 		"PersistentVolume precious": func(w *world) {
 			w.api.Add(&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "precious"}, Spec: v1.PersistentVolumeSpec{StorageClassName: "fast"}})
 		},

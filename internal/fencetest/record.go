@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +22,9 @@ import (
 
 const (
 	// recordName is the ConfigMap that exists from before a test's first object until after its last.
-	recordName    = "ha-sidecar-fence-test"
-	recordVersion = 1
+	recordName = "ha-sidecar-fence-test"
+	// recordVersion 2 adds Closed, which a cleanup of version 1 would leave behind.
+	recordVersion = 2
 	recordKey     = "record"
 	heartbeatKey  = "heartbeat"
 
@@ -44,6 +46,8 @@ type record struct {
 	Volume     v1.UniqueVolumeName  `json:"volume,omitempty"`
 	Attachment string               `json:"attachment,omitempty"`
 	Network    *volume.NetworkFence `json:"network,omitempty"`
+	// Closed is true if the admission policy of closeNode may exist.
+	Closed bool `json:"closed,omitempty"`
 }
 
 func (r record) encode() string {
@@ -95,7 +99,7 @@ func (t *test) cleanUpEarlier(ctx context.Context) error {
 		return fmt.Errorf("reading ConfigMap %s: %w", recordName, err)
 	}
 	err = json.Unmarshal([]byte(cm.Data[recordKey]), &t.record)
-	if err != nil || t.record.Version != recordVersion || !strings.HasPrefix(t.record.Claim, recordName+"-") {
+	if err != nil || !slices.Contains([]int{1, recordVersion}, t.record.Version) || !strings.HasPrefix(t.record.Claim, recordName+"-") {
 		return fmt.Errorf("ConfigMap %s/%s is no record of this version of fence test; run --cleanup with the version that made it", cm.Namespace, cm.Name)
 	}
 	t.progress("Found an earlier test; watching for %v whether it still runs", abandonedAfter)

@@ -39,14 +39,17 @@ func (r record) meta(name string) metav1.ObjectMeta {
 // newClaim opts out of failover for the pods. That vetoes the fences of their whole node, until endOptOut.
 func (t *test) newClaim() *v1.PersistentVolumeClaim {
 	claim := &v1.PersistentVolumeClaim{ObjectMeta: t.record.meta(t.record.Claim), Spec: v1.PersistentVolumeClaimSpec{
-		StorageClassName: &t.class.Name, AccessModes: []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce},
+		StorageClassName: &t.class.Name, AccessModes: []v1.PersistentVolumeAccessMode{t.shape.accessMode()},
 		Resources: v1.VolumeResourceRequirements{Requests: v1.ResourceList{v1.ResourceStorage: t.size.Quantity}},
 	}}
+	if t.shape.block {
+		claim.Spec.VolumeMode = new(v1.PersistentVolumeBlock)
+	}
 	claim.Annotations = map[string]string{volume.ScopeKey: "disabled"}
 	return claim
 }
 
-// newPod puts the writer on the node, which may be nil, and the reader on any other.
+// newPod puts the writer on the node, and the reader on any other.
 func (t *test) newPod(role role, node *v1.Node) *v1.Pod {
 	resources := v1.ResourceList{v1.ResourceCPU: resource.MustParse("100m"), v1.ResourceMemory: resource.MustParse("128Mi")}
 	pod := &v1.Pod{ObjectMeta: t.record.meta(t.record.podName(role)), Spec: v1.PodSpec{
@@ -65,8 +68,8 @@ func (t *test) newPod(role role, node *v1.Node) *v1.Pod {
 		}},
 		Volumes: []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: t.record.Claim}}}},
 	}}
-	if node == nil {
-		return pod
+	if c := &pod.Spec.Containers[0]; t.shape.block {
+		c.VolumeMounts, c.VolumeDevices = nil, []v1.VolumeDevice{{Name: "data", DevicePath: dataFile}}
 	}
 	operator := v1.NodeSelectorOpNotIn
 	if role == writerRole {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,7 +16,14 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// gather fills t.seen as far as it gets. node is the one that the user chose, or nil.
+const (
+	// hangsAfter is how long the writes behind the fence may take. Multipath can queue one for ever.
+	hangsAfter = 30 * time.Second
+	// unmountGrace is how long the node may take to stop the writer and to report the unmount.
+	unmountGrace = time.Minute
+)
+
+// gather fills t.seen as far as it gets.
 func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	t.progress("Creating claim %s/%s, and a writer from image %s", t.record.Namespace, t.record.Claim, t.image)
 	if _, err := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace).Create(ctx, t.newClaim(), metav1.CreateOptions{}); err != nil {
@@ -33,6 +41,8 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	if kube.CSISource(pv) == nil {
 		return errors.New("the claim has no volume of a CSI driver")
 	}
+	t.seen.sort = classfence.SortOf(pv)
+	t.progress("The volume stands for the %s of this class", t.seen.sort)
 	writer := newSession(ctx, func(ctx context.Context, in io.Reader, out io.Writer) error {
 		return t.exec(ctx, pod, command, in, out)
 	})
@@ -65,7 +75,18 @@ func (t *test) fenceWriter(ctx context.Context, writer *session, pv *v1.Persiste
 	}
 	t.seen.atAck, t.seen.last = &atAck, atAck
 	t.progress("The fence is acknowledged; no write after number %d may arrive", atAck.Begun)
-	return t.awaitWrite(ctx, writer, atAck.Begun+writesAfter)
+	watch, cancel := context.WithTimeout(ctx, min(hangsAfter, t.timeout/2))
+	defer cancel()
+	err = t.awaitWrite(watch, writer, atAck.Begun+writesAfter)
+	if !errors.Is(err, errInterrupted) || ctx.Err() != nil {
+		return err
+	}
+	// Only a writer that still answers shows that its write hangs.
+	last, err := writer.ask()
+	if err == nil {
+		t.seen.last, t.seen.hangs = last, true
+	}
+	return err
 }
 
 func (t *test) setFence(ctx context.Context, pv *v1.PersistentVolume) error {
@@ -74,7 +95,10 @@ func (t *test) setFence(ctx context.Context, pv *v1.PersistentVolume) error {
 		return err
 	}
 	source := kube.CSISource(pv)
-	t.record.Volume = volume.UniqueName(source.Driver, volume.Handle(source.VolumeHandle))
+	t.record.Attachment, t.record.Volume = va.Name, volume.UniqueName(source.Driver, volume.Handle(source.VolumeHandle))
+	if err := t.closeNode(ctx, va); err != nil {
+		return err
+	}
 	if t.kind == classfence.Network {
 		return t.setNetworkFence(ctx, source)
 	}
@@ -95,16 +119,37 @@ func (t *test) awaitWrite(ctx context.Context, writer *session, number int64) er
 	})
 }
 
-// readElsewhere ends the fence only after the unmount, which would otherwise flush the refused writes.
-func (t *test) readElsewhere(ctx context.Context) error {
+// stopWriter frees the volume for the reader. A network fence ends only after the unmount, which would otherwise flush
+// the refused writes.
+func (t *test) stopWriter(ctx context.Context) error {
 	t.progress("Of %d writes, number %d was the last to succeed; stopping the writer", t.seen.last.Begun, t.seen.last.Succeeded)
-	if err := t.removePod(ctx, writerRole); err != nil {
-		return err
+	grace, cancel := context.WithTimeout(ctx, min(unmountGrace, t.timeout))
+	defer cancel()
+	if t.removePod(grace, writerRole) == nil && t.awaitUnmounted(grace) == nil {
+		return errors.Join(t.unpin(ctx), t.liftNetworkFence(ctx))
 	}
-	for _, step := range []func(context.Context) error{t.awaitUnmounted, t.unpin, t.liftNetworkFence} {
-		if err := step(ctx); err != nil {
-			return err
-		}
+	if ctx.Err() != nil {
+		return errInterrupted
+	}
+	if outcome, _ := judge(t.seen); outcome == fenceproof.Failed {
+		return errors.New("the writer's node can still write, so no other node may mount the volume")
+	}
+	t.progress("Node %s has not unmounted the volume; it stays fenced while the volume leaves, as in a failover", t.record.Node)
+	t.seen.mountIsStuck = true
+	err := t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, t.record.podName(writerRole), metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
+	if ignoreNotFound(err) != nil {
+		return fmt.Errorf("deleting the writer by force: %w", err)
+	}
+	// kube-controller-manager notices within a minute that the attachment is gone.
+	if err := t.client.StorageV1().VolumeAttachments().Delete(ctx, t.record.Attachment, metav1.DeleteOptions{}); ignoreNotFound(err) != nil {
+		return fmt.Errorf("deleting VolumeAttachment %s: %w", t.record.Attachment, err)
+	}
+	return t.unpin(ctx)
+}
+
+func (t *test) readElsewhere(ctx context.Context) error {
+	if err := t.stopWriter(ctx); err != nil {
+		return err
 	}
 	nodes, err := t.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{Limit: 2})
 	if err == nil && len(nodes.Items) < 2 {

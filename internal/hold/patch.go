@@ -71,7 +71,7 @@ func (h Hold) replace(rec volume.HoldRecord) (*nodepatch.Patch, error) {
 	if len(rec.Volumes) == 0 {
 		p.RemoveAnnotation(volume.HoldKey(h.driver))
 		p.RemoveAnnotation(nodefence.CutOffKey(h.driver))
-		p.SetTaints(slices.DeleteFunc(slices.Clone(h.node.Spec.Taints), isTaintOf(h.driver)))
+		p.SetTaints(h.withoutTaint())
 		return p, nil
 	}
 	value, err := rec.Encode()
@@ -79,8 +79,26 @@ func (h Hold) replace(rec volume.HoldRecord) (*nodepatch.Patch, error) {
 		return nil, err
 	}
 	p.SetAnnotation(volume.HoldKey(h.driver), value)
-	p.SetTaints(WithTaint(h.node, h.driver))
+	p.SetTaints(h.taints())
 	return p, nil
+}
+
+// SyncTaint returns the patch that gives the node the taint, or removes it while the hold is open.
+func (h Hold) SyncTaint() *nodepatch.Patch {
+	p := nodepatch.New(h.node)
+	p.SetTaints(h.taints())
+	return p
+}
+
+func (h Hold) taints() []v1.Taint {
+	if h.Open {
+		return h.withoutTaint()
+	}
+	return WithTaint(h.node, h.driver)
+}
+
+func (h Hold) withoutTaint() []v1.Taint {
+	return slices.DeleteFunc(slices.Clone(h.node.Spec.Taints), isTaintOf(h.driver))
 }
 
 // Restore returns the patch that copies the hold of a deleted Node to the one that has registered in its place, or

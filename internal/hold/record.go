@@ -24,6 +24,8 @@ type Hold struct {
 	Err error
 	// Rebooted is true if the node has rebooted since the record was last extended, which clears its old mounts.
 	Rebooted bool
+	// Open is set by the caller while the hold is to have no taint. It is not stored.
+	Open bool
 
 	node   *v1.Node
 	driver string
@@ -115,7 +117,7 @@ func (h Hold) FencedThisBoot() sets.Set[string] {
 // Covers reports whether the hold keeps pods off the node for all pvs and, if fenced is set, has them as fenced within
 // this boot. An unreadable hold covers nothing.
 func (h Hold) Covers(pvs []string, fenced bool) bool {
-	if !h.Tainted || h.Err != nil {
+	if inForce := h.Tainted || h.Open; !inForce || h.Err != nil {
 		return false
 	}
 	if fenced {
@@ -124,7 +126,6 @@ func (h Hold) Covers(pvs []string, fenced bool) bool {
 	return !slices.ContainsFunc(pvs, func(pv string) bool { return !h.Lists(pv) })
 }
 
-// Blocks reports whether a volume must not be published to the node. An unreadable hold blocks all volumes.
-func (h Hold) Blocks(handle volume.Handle) bool {
-	return h.Err != nil || slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.Handle == handle })
-}
+// BlocksPublish reports whether the node may have a fenced mount. A publish of that volume could revive the mount, and
+// any other volume could get its LUN.
+func (h Hold) BlocksPublish() bool { return h.Err != nil || len(h.Fenced()) > 0 }

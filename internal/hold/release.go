@@ -74,6 +74,12 @@ func (h Hold) Decide(e Evidence) (action Action, left []volume.HeldVolume) {
 	}
 }
 
+// AwaitsOnlyLift reports whether the hold ends as soon as the storage has lifted the node's fence.
+func (h Hold) AwaitsOnlyLift(e Evidence) bool {
+	action, left := h.Decide(e)
+	return action == Release && len(left) == 0 && nodefence.IsCutOff(h.node, h.driver)
+}
+
 func (h Hold) decideUnheld(e Evidence) Action {
 	if nodefence.IsCutOff(h.node, h.driver) && len(e.Moving) > 0 {
 		return Keep // the hold was lost, and the move sets it again

@@ -44,6 +44,7 @@ func makePlan(c *cluster, o options) plan {
 	p.checkMachines()
 	p.checkControlPlane()
 	p.checkClasses()
+	p.checkDrivers()
 	p.checkPods()
 	p.addProblems()
 	p.values, p.steps = p.chooseValues(), p.chooseSteps()

@@ -1,13 +1,14 @@
 package initcmd
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 )
 
@@ -56,11 +57,9 @@ type machine struct {
 	platform platform
 }
 
+// platform is a row of the catalog, or stands in for one.
 type platform struct {
 	name string
-	// prefixes begin its provider IDs, and driver is a CSI driver that runs nowhere else.
-	prefixes []string
-	driver   string
 	// agent is empty if no built-in agent can switch its machines.
 	agent string
 	// limit is what stays unprotected on its nodes, and advice is what to see to before the first fence.
@@ -70,34 +69,14 @@ type platform struct {
 const (
 	powerPage = "docs/power-fence.md"
 	noAgent   = "no built-in agent can switch the machine off, so a hung node needs a storage fence."
-	deadHost  = "if the hypervisor dies, its VMs can be neither switched off nor detached from their disks. Turn on "
-	deadBMC   = "a BMC loses power with its machine. After a pulled cord, pods move only with a storage fence or a switched outlet (" + powerPage + ")."
 )
 
-// platforms are tried in order.
-var platforms = []platform{
-	{
-		name: "AWS", prefixes: []string{"aws://", "i-"}, driver: "ebs.csi.aws.com", agent: agentspec.AWS,
-		limit: "an instance whose host has died can stay in the state stopping, and its pods wait until it has stopped.",
-		advice: "Stopping an EC2 instance erases its instance store, and its Auto Scaling group may replace it. A node with a local PersistentVolume is spared. " +
-			"If other pods keep data there, as those of Longhorn or Ceph can, label them ha-sidecar.io/failover=disabled.",
-	},
-	{name: "vSphere", prefixes: []string{"vsphere://"}, driver: "csi.vsphere.vmware.com", agent: agentspec.VSphere, limit: deadHost + "vSphere HA."},
-	{name: "Proxmox", prefixes: []string{"proxmox://"}, driver: "csi.proxmox.sinextra.dev", agent: agentspec.Proxmox, limit: deadHost + "Proxmox HA."},
-	{name: "Hetzner's dedicated servers", prefixes: []string{"hrobot://", "hcloud://bm-"}, limit: noAgent},
-	{
-		name: "Hetzner Cloud", prefixes: []string{"hcloud://"}, driver: "csi.hetzner.cloud", agent: agentspec.Hetzner,
-		limit: "if a server's host dies, its pods wait until Hetzner reports the server as off, or detaches its volumes.",
-	},
-	{name: "bare metal", prefixes: []string{"metal3://", "baremetalhost://", "sidero://", "tinkerbell://"}, agent: agentspec.Redfish, limit: deadBMC},
-	{name: "Azure", prefixes: []string{"azure://"}, driver: "disk.csi.azure.com", limit: noAgent + " The detach from a dead VM can take 4 minutes or more."},
-	{name: "Google Cloud", prefixes: []string{"gce://"}, driver: "pd.csi.storage.gke.io", limit: noAgent + " If the host has died, the detach may fail until Google restarts the VM."},
-	{name: "DigitalOcean", prefixes: []string{"digitalocean://"}, driver: "dobs.csi.digitalocean.com", limit: noAgent},
-	{
-		name: "OpenStack", prefixes: []string{"openstack://"}, driver: "cinder.csi.openstack.org",
-		limit:  noAgent + " If the hypervisor dies, Nova can neither stop its instances nor detach their volumes.",
-		advice: "A power fence on OpenStack needs fence_openstack, from the image with Debian's agents. " + powerPage + "#openstack has its entry.",
-	},
+func describe(known *catalog.Platform) platform {
+	p := platform{name: known.Name, agent: known.Agent, limit: cmp.Or(known.DeadHost, noAgent), advice: known.Advice}
+	if known.Agent == "" && known.DeadHost != "" {
+		p.limit = noAgent + " " + sentence(known.DeadHost)
+	}
+	return p
 }
 
 var (
@@ -106,7 +85,7 @@ var (
 	otherCloud = platform{name: "a platform that init does not know", limit: noAgent + " If one of the agents fits after all, name it with --agent."}
 	unnamed    = platform{
 		name:  "nothing names the platform, so the power file assumes servers with a Redfish BMC. For VMs, run init again with --agent",
-		agent: agentspec.Redfish, limit: deadBMC,
+		agent: catalog.BareMetal.Agent, limit: catalog.BareMetal.DeadHost,
 	}
 	// neutralSchemes are of provider IDs that a distribution makes up on any platform.
 	neutralSchemes = []string{"", "k3s", "rke2", "talos", "eks-hybrid"}
@@ -121,17 +100,17 @@ func platformOf(node *v1.Node, csiNode *storagev1.CSINode, agent string) platfor
 		return autoMode
 	}
 	id := strings.ToLower(node.Spec.ProviderID)
-	for _, fits := range []func(platform) bool{
-		func(p platform) bool {
-			return slices.ContainsFunc(p.prefixes, func(prefix string) bool { return strings.HasPrefix(id, prefix) })
+	for _, fits := range []func(*catalog.Platform) bool{
+		func(p *catalog.Platform) bool {
+			return slices.ContainsFunc(p.Prefixes, func(prefix string) bool { return strings.HasPrefix(id, prefix) })
 		},
-		func(p platform) bool { return agent != "" && p.agent == agent },
-		func(p platform) bool {
-			return kube.RunsDriver(csiNode, func(driver string) bool { return driver == p.driver })
+		func(p *catalog.Platform) bool { return agent != "" && p.Agent == agent },
+		func(p *catalog.Platform) bool {
+			return kube.RunsDriver(csiNode, func(driver string) bool { return catalog.DriverNamed(driver).Platform == p })
 		},
 	} {
-		if i := slices.IndexFunc(platforms, fits); i >= 0 {
-			return platforms[i]
+		if i := slices.IndexFunc(catalog.Platforms, fits); i >= 0 {
+			return describe(catalog.Platforms[i])
 		}
 	}
 	if scheme, _, _ := strings.Cut(id, "://"); slices.Contains(neutralSchemes, scheme) {

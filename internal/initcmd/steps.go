@@ -35,7 +35,7 @@ func (p *planner) chooseSteps() (steps []step) {
 		steps = append(steps, p.powerStep())
 	}
 	if len(p.fences) > 0 {
-		steps = append(steps, step{text: "For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class."})
+		steps = append(steps, step{text: "Drain a node. For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class."})
 	}
 	return append(steps,
 		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), statusCommand}},

@@ -8,7 +8,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -34,7 +36,7 @@ func (p *planner) checkClasses() {
 			unprotected.add(fmt.Sprintf("the annotation %s is refused: %v. %s", classfence.Annotation, refusal, withoutFence), class.Name)
 		case declared != classfence.None:
 			found.add(fmt.Sprintf("the annotation %s declares the %s fence already.", classfence.Annotation, declared), class.Name)
-			p.advice = append(p.advice, "The fence of StorageClass "+class.Name+" is used even without a test. Test it: "+testCommand(class, declared))
+			p.advice = append(p.advice, "The fence of StorageClass "+class.Name+" is not used before it has passed its test: "+testCommand(class, declared))
 		case annotated:
 			unprotected.add("the annotation "+classfence.Annotation+" rules out a storage fence. "+withoutFence, class.Name)
 		case proposed == classfence.None:
@@ -53,12 +55,46 @@ func (p *planner) checkClasses() {
 	}
 }
 
-func testCommand(class *storagev1.StorageClass, kind classfence.Kind) string {
-	command := fmt.Sprintf("kubectl ha-sidecar fence test %s --fence=%s", shellWord(class.Name), kind)
-	if kind == classfence.Network {
-		command += " --node=DRAINED_NODE"
+// checkDrivers advises on the drivers of the classes, each once.
+func (p *planner) checkDrivers() {
+	for _, class := range p.classes {
+		if !p.covers(classfence.DriverOf(class)) {
+			continue
+		}
+		for _, advice := range p.adviceFor(class) {
+			if !slices.Contains(p.advice, advice) {
+				p.advice = append(p.advice, advice)
+			}
+		}
 	}
-	return command
+}
+
+func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
+	driver := classfence.DriverOf(class)
+	known := catalog.DriverNamed(driver)
+	proposed, _ := classfence.Propose(class, p.csiDrivers[driver])
+	if proposed == classfence.Detach && known.MapsLUNs {
+		advice = append(advice, "With iSCSI or Fibre Channel, set recheck_wwid yes in each node's multipath.conf before you test a fence. "+
+			"Otherwise a fenced mount can overwrite the next volume that gets its LUN.")
+	}
+	if proposed == classfence.Detach && known.MayAttachAgain(true) {
+		advice = append(advice, "The detach fence does not free the node on which the attacher of driver "+driver+" leads, because a frozen attacher could undo the fence. "+
+			sentence(move.AttacherMayThaw.Forecast().Remedy))
+	}
+	if known.OnNodes {
+		advice = append(advice, "If the storage runs on these nodes, give its daemons the toleration {key: "+hold.Taint(volume.ClusterName).Key+", operator: Exists}, so that they can start on a held node.")
+	}
+	if proposed == classfence.Network {
+		advice = append(advice, "With Rook, that toleration belongs in the CephCluster's placement. deploy/recipes/rook-cluster/ceph-cluster.yaml is the patch.")
+	}
+	if known.OwnFailover != "" {
+		advice = append(advice, "If you use "+known.OwnFailover+", keep it on. It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
+	}
+	return advice
+}
+
+func testCommand(class *storagev1.StorageClass, kind classfence.Kind) string {
+	return fmt.Sprintf("kubectl ha-sidecar fence test %s --fence=%s --node=DRAINED_NODE", shellWord(class.Name), kind)
 }
 
 // checkPods finds what shows without a forecast. Placement and opt-outs are left to status.

@@ -60,7 +60,10 @@ var distributionValues = map[distribution][]setting{
 }
 
 func (p *planner) clusterValues() []setting {
-	values := []setting{set("enabled", "true", "One installation covers all CSI drivers, which keep their own sidecars.")}
+	values := []setting{
+		set("enabled", "true", "One installation covers all CSI drivers, which keep their own sidecars."),
+		set("requireProof", "true", "A storage fence is used only for volumes like one that has passed its test."),
+	}
 	if len(p.entries) > 0 {
 		values = append(values, offer("power", "{secretName: power}", "The power fence switches a failed node's machine off. It needs "+powerFile+" in this Secret."))
 	}

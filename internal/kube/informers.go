@@ -3,8 +3,6 @@ package kube
 import (
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
@@ -173,23 +171,4 @@ func isUnread(condition v1.PodConditionType, pod *v1.Pod) bool {
 	default:
 		return condition == v1.PodInitialized || condition == v1.ContainersReady
 	}
-}
-
-// trimArgs keeps what EnablesFencing needs.
-func trimArgs(c *v1.Container) []string {
-	if EnablesFencing(*c) {
-		return []string{"--enable-fencing"}
-	}
-	return nil
-}
-
-// EnablesFencing reports whether a container has the flag by which ceph-csi blocks nodes that are out of service.
-func EnablesFencing(c v1.Container) (enabled bool) {
-	for _, arg := range slices.Concat(c.Command, c.Args) {
-		if name, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "="); name == "enable-fencing" {
-			isTrue, _ := strconv.ParseBool(value) // the driver does not start with an invalid value
-			enabled = isTrue || !hasValue
-		}
-	}
-	return enabled
 }

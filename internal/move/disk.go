@@ -30,14 +30,20 @@ func NamesDiskFilesystem(pv *v1.PersistentVolume) bool {
 	case source.FSType != "":
 		return IsDiskFilesystem(source.FSType)
 	default:
-		return attributesNameDisk(source.VolumeAttributes)
+		return attributesName(source.VolumeAttributes, IsDiskFilesystem)
 	}
 }
 
-// attributesNameDisk is for drivers that take the filesystem from a parameter of their own.
-func attributesNameDisk(attributes map[string]string) bool {
+// NamesNetworkFilesystem reports whether a CSI volume is a network filesystem, according to its PersistentVolume.
+func NamesNetworkFilesystem(pv *v1.PersistentVolume) bool {
+	source := kube.CSISource(pv)
+	return isShare(pv, source) || IsNetworkFilesystem(source.FSType) || attributesName(source.VolumeAttributes, IsNetworkFilesystem)
+}
+
+// attributesName is for drivers that take the filesystem from a parameter of their own.
+func attributesName(attributes map[string]string, matches func(fsType string) bool) bool {
 	for key, value := range attributes {
-		if strings.HasSuffix(strings.ToLower(key), "fstype") && IsDiskFilesystem(value) {
+		if strings.HasSuffix(strings.ToLower(key), "fstype") && matches(value) {
 			return true
 		}
 	}

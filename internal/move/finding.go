@@ -96,3 +96,8 @@ func Earlier(a, b time.Time) time.Time {
 	}
 	return a
 }
+
+// RefusalError is why a fence is not used, where NoFence would give the wrong remedy.
+type RefusalError Finding
+
+func (e RefusalError) Error() string { return e.Detail }

@@ -13,6 +13,8 @@ var forecasts = map[Reason]struct{ meaning, remedy string }{
 		"a driver without attachments (attachRequired=false) has no fence that would stop the node from writing",
 		"run ha-sidecar cluster with --power-config (cluster.power in the chart)",
 	},
+	FenceNotTrusted:   {remedy: testFence + ", or set up the power fence"},
+	AttacherMayThaw:   {remedy: spareAttacher},
 	"NoPowerFence":    {remedy: "leave this node running; its pods are protected again once that obstacle is gone"},
 	"PowerOff":        {remedy: "keep the power device reachable"},
 	"CordonedNotOff":  {remedy: "uncordon the node once its maintenance is over"},

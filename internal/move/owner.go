@@ -1,6 +1,7 @@
 package move
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -32,4 +33,19 @@ func ReplicaOf(pod *v1.Pod) Replica {
 		return Replica{}
 	}
 	return Replica{Set: owner.UID, Ordinal: ordinal}
+}
+
+// RootOwner returns the topmost of some pods that owns a pod, directly or not, or nil.
+func RootOwner(pod *v1.Pod, pods map[types.UID]*v1.Pod) (root *v1.Pod) {
+	for range len(pods) {
+		i := slices.IndexFunc(pod.OwnerReferences, func(ref metav1.OwnerReference) bool {
+			return ref.Kind == "Pod" && pods[ref.UID] != nil && pods[ref.UID].Namespace == pod.Namespace
+		})
+		if i < 0 {
+			return root
+		}
+		root = pods[pod.OwnerReferences[i].UID]
+		pod = root
+	}
+	return nil // the references form a cycle
 }

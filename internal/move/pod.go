@@ -176,6 +176,9 @@ func canWrite(pod *v1.Pod, name string) bool {
 	}) {
 		return false
 	}
+	if _, isClaim := kube.ClaimNames(pod)[name]; isClaim && IsOwnedBy(pod, "Pod") {
+		return true // its owner writes it
+	}
 	mounted := func(mounts []v1.VolumeMount, devices []v1.VolumeDevice) bool {
 		writable := slices.ContainsFunc(mounts, func(m v1.VolumeMount) bool { return m.Name == name && !m.ReadOnly })
 		return writable || slices.ContainsFunc(devices, func(dev v1.VolumeDevice) bool { return dev.Name == name })

@@ -57,6 +57,9 @@ const (
 	StaysPending      Reason = "StaysPending"
 	NeighbourOptedOut Reason = "NeighbourOptedOut"
 	PowerUnproven     Reason = "PowerUnproven"
+	FenceNotTrusted   Reason = "FenceNotTrusted"
+	AttacherMayThaw   Reason = "AttacherMayThaw"
+	DetachNeedsHost   Reason = "DetachNeedsHost"
 	FenceUnproven     Reason = "FenceUnproven"
 )
 
@@ -100,9 +103,11 @@ type Row struct {
 
 // The ways out that several remedies share. A node that responds has pods that work, so it is drained first.
 const (
-	declareOff = "make sure that the machine is off, and run kubectl ha-sidecar confirm-off NODE"
-	drainFirst = "drain the node first, so that its other pods leave in order; then " + declareOff
-	moveNow    = "to move this pod off a node that responds, cordon its node and delete the pod; if the node does not respond, " + declareOff
+	declareOff    = "make sure that the machine is off, and run kubectl ha-sidecar confirm-off NODE"
+	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for the volume's StorageClass"
+	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
+	drainFirst    = "drain the node first, so that its other pods leave in order; then " + declareOff
+	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod; if the node does not respond, " + declareOff
 )
 
 // rows has all reasons. One that delays belongs in waits.go, which asks for its deadline.
@@ -140,12 +145,14 @@ var rows = append(rowsOfWaits(), []Row{
 	{"DestinationUnchecked", Permits, "the pod has scheduling constraints that ha-sidecar cannot check", ""},
 
 	// The way.
-	{AddressAssumed, Permits, "the fence would block an address at which the storage may not see the node, so the pod does not count as protected", "state where the storage sees the nodes with --fence-addresses (failover.fenceAddresses in the chart): InternalIP, or NODE=ADDRESS"},
+	{AddressAssumed, Permits, "the storage may see the node at an address that the fence would not block, so the pod does not count as protected", "run the node monitor with nodeMonitor.readDevices, and create a NetworkFenceClass; or state all addresses of each node with --fence-addresses (failover.fenceAddresses in the chart)"},
 	{"OutOfService", Permits, "the machine is off", ""},
 	{UnorderedMounts, Refuses, "nothing keeps the pod's successor from mounting a volume that the old node still writes", "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
 	{SharedDisk, Refuses, "a move could mount a disk filesystem on two nodes, which ruins it", "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
 	{AttachNotRequired, Refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", "run ha-sidecar cluster with --power-config (cluster.power in the chart), or " + declareOff},
 	{NoFence, Refuses, "a node that does not respond may still write, and no fence is available to stop it", "declare the storage's fence with the StorageClass annotation ha-sidecar.io/fence, set --power-config (cluster.power in the chart) or, beside a driver, set --fence (failover.fence); or " + declareOff},
+	{FenceNotTrusted, Refuses, "the storage fence has failed its test, or lacks a proof that it needs for this volume", testFence + "; or, if the node does not respond, " + declareOff},
+	{AttacherMayThaw, Refuses, "the driver's leading attacher may be frozen with the node, and would attach the volume there again when it thaws", declareOff + "; for the next time, " + spareAttacher},
 	{"NoPowerFence", Refuses, "the node does not respond, and its machine may not be switched off", "to move the pod now, " + declareOff},
 	{"NoOutlet", Refuses, "the machine's power devices would fail together with it, so nothing could verify that it is off", "add its switched outlets to the power file, or use a storage fence; otherwise such a failure would wait until a person confirms that the machine is off"},
 	{"PowerUnchecked", Permits, "no power device of the node has answered yet, so the pod does not count as protected", "ask again when the leader has checked the devices"},
@@ -161,6 +168,7 @@ var rows = append(rowsOfWaits(), []Row{
 	// What a move depends on.
 	{WebhookOnOneNode, Refuses, "an admission webhook that the move needs fails closed, and runs only on the pod's node", "run two replicas of the webhook on different nodes, or set its failurePolicy to Ignore"},
 	{WebhookDown, Refuses, "an admission webhook that the move needs fails closed, and has no ready pod", "start a pod of the webhook on a working node, or set its failurePolicy to Ignore"},
+	{DetachNeedsHost, Refuses, "the platform detaches no disk from a VM whose host has lost power", "turn on the hypervisor's own HA"},
 	{AttacherOnOneNode, Refuses, "the driver's attacher runs only on the pod's node", "run two replicas of the driver's controller on different nodes, with leader election"},
 	{AttacherDown, Refuses, "the driver's attacher has no ready pod", "start the driver's controller on a working node"},
 	{AttacherLeaseLong, Permits, "the attacher leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart"},

@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -19,6 +20,9 @@ const defaultTolerationSeconds = 300
 func IsReplaceable(pod *v1.Pod) bool {
 	if optOut, _ := CheckScope(pod, ScopeOf("the pod", pod)); optOut.Reason != "" {
 		return false
+	}
+	if kube.OnlyNode(pod) != "" {
+		return false // no other node could run its successor, and the hold would keep that off this one
 	}
 	return IsOwnedBy(pod, "ReplicaSet") && !hasLastingVolume(pod) && !slices.ContainsFunc(pod.Spec.Tolerations, outlastsDefault)
 }

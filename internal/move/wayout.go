@@ -34,7 +34,7 @@ type Subject struct {
 
 // AwaitsFence reports whether the proof that the machine is off would end the wait or the refusal.
 func (r Reason) AwaitsFence() bool {
-	return slices.Contains([]Reason{NoFence, AttachNotRequired, UnsafeVolume, StepFencing, "NoPowerFence", "PowerOff", "SidecarFirst", "NoUser", "NotStopped", "DetachPending", "DetachUnconfirmed", "ProofLost"}, r)
+	return slices.Contains([]Reason{NoFence, FenceNotTrusted, AttacherMayThaw, AttachNotRequired, UnsafeVolume, StepFencing, "NoPowerFence", "PowerOff", "SidecarFirst", "NoUser", "NotStopped", "DetachPending", "DetachUnconfirmed", "ProofLost"}, r)
 }
 
 // endsIfOff reports whether a look at the machine is worth it. Kubernetes empties a tainted node whatever our limits.

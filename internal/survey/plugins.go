@@ -3,15 +3,17 @@ package survey
 import (
 	"fmt"
 	"path"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -25,7 +27,7 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 		if owner == nil || owner.Kind != "DaemonSet" {
 			continue
 		}
-		if s.isNodePlugin(pod) && !schedulinghelpers.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, &taint, false) {
+		if s.isNodePlugin(pod) && !hold.IsTolerated(pod, s.cfg.Drivers.Name()) {
 			intolerant.Insert(pod.Namespace + "/" + owner.Name)
 		}
 	}
@@ -36,6 +38,36 @@ func (s *Surveyor) checkPlugins() (problems []status.Problem) {
 			Remedy:  fmt.Sprintf("add the toleration {key: %s, operator: Exists} to that DaemonSet", taint.Key),
 		})
 	}
+	return append(problems, s.checkTiedPods()...)
+}
+
+// checkTiedPods finds the pods that only one node can run, and that its hold would keep off. A DaemonSet's pod is none:
+// it is not evicted from a failed node.
+func (s *Surveyor) checkTiedPods() (problems []status.Problem) {
+	driver := s.cfg.Drivers.Name()
+	held := slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) })
+	tied, waiting := sets.New[string](), sets.New[string]()
+	for _, pod := range list[v1.Pod](s.pods) {
+		if hold.ShutsOut(pod, driver) == "" || move.CheckOwner(pod).Reason != "" || move.IsOwnedBy(pod, "Pod") {
+			continue
+		}
+		i := slices.IndexFunc(held, func(node *v1.Node) bool { return hold.ShutsOutOf(node, pod, driver) })
+		if i >= 0 && pod.Spec.NodeName == "" {
+			waiting.Insert(move.PodName(pod) + " (" + held[i].Name + ")")
+		} else if len(kube.ClaimNames(pod)) == 0 {
+			tied.Insert(move.PodName(pod))
+		}
+	}
+	report := func(finding string, pods sets.Set[string]) {
+		if len(pods) > 0 {
+			problems = append(problems, status.Problem{
+				Code: status.HoldNotTolerated, Warning: true, Message: finding + ": " + text.Names(sets.List(pods)),
+				Remedy: fmt.Sprintf("if they serve the storage, give them the toleration {key: %s, operator: Exists}; with Rook, in the CephCluster's placement", hold.Taint(driver).Key),
+			})
+		}
+	}
+	report("these pods wait for the only node that can run them, which is held until it reboots or is clean", waiting)
+	report("each of these pods can run on only one node, and could not start there while that node is held", tied)
 	return problems
 }
 

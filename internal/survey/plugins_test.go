@@ -3,13 +3,16 @@ package survey
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 func TestNodePluginThatDoesNotTolerateTheHoldIsFound(t *testing.T) {
@@ -57,4 +60,26 @@ func TestNodePluginThatDoesNotTolerateTheHoldIsFound(t *testing.T) {
 			want(t, f.report(Query{}).Instance.Problems, func(p status.Problem) string { return p.Code + " " + p.Remedy }, advice...)
 		})
 	}
+}
+
+func TestPodThatOnlyOneNodeCanRunIsNamed(t *testing.T) {
+	requiring := func(nodes ...string) *v1.Affinity {
+		term := v1.NodeSelectorTerm{MatchExpressions: []v1.NodeSelectorRequirement{{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: nodes}}}
+		return &v1.Affinity{NodeAffinity: &v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{term}}}}
+	}
+	run(t, "daemons", func(t *testing.T, f *fixture) {
+		for name, spec := range map[string]v1.PodSpec{
+			"mon":      {NodeName: "n0", NodeSelector: map[string]string{v1.LabelHostname: "n0"}},
+			"osd":      {Affinity: requiring("n1")},
+			"mgr":      {Affinity: requiring("n0", "n1")},
+			"tolerant": {Affinity: requiring("n1"), Tolerations: []v1.Toleration{{Key: volume.HoldKey(driver), Operator: v1.TolerationOpExists}}},
+		} {
+			owner := metav1.OwnerReference{Kind: "ReplicaSet", Controller: new(true)}
+			f.api.Add(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "rook", Name: name, OwnerReferences: []metav1.OwnerReference{owner}}, Spec: spec})
+		}
+		fakeapi.Edit(f.api, "", "n1", func(n *v1.Node) { n.Spec.Taints = hold.WithTaint(n, driver) })
+		f.start()
+		named := func(p status.Problem) string { _, pods, _ := strings.Cut(p.Message, ": "); return p.Code + " " + pods }
+		want(t, f.report(Query{}).Instance.Problems, named, "HoldNotTolerated rook/osd (n1)", "HoldNotTolerated rook/mon")
+	})
 }

@@ -22,7 +22,8 @@ import (
 // VolumeAttachment needs no further call.
 //
 // Fence first waits for the volume's calls in flight and for late publishes, including a previous
-// leader's, which could undo the fence. ctx bounds these waits. The call itself runs for up to
+// leader's, which could undo the fence, and for publishes of other volumes to the node.
+// ctx bounds these waits. The call itself runs for up to
 // Config.Timeout even if ctx ends. After an error the node may still have the volume, and Fence may be
 // retried.
 func (c *Controller) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
@@ -66,7 +67,41 @@ func (c *Controller) fence(ctx context.Context, va *storagev1.VolumeAttachment) 
 	if lock.before == Fenced {
 		return nil
 	}
+	if err := c.awaitOtherPublishes(ctx, res.key.Node); err != nil {
+		return err
+	}
 	return c.fenceLocked(ctx, lock, va)
+}
+
+// publishPollInterval is how often a fence checks whether the publishes to its node have ended.
+const publishPollInterval = 100 * time.Millisecond
+
+// awaitOtherPublishes returns once no other volume can arrive on the node. It could get the LUN that the fence frees,
+// and the fenced mount would write into it.
+func (c *Controller) awaitOtherPublishes(ctx context.Context, node string) error {
+	for !c.ledger.closeNode(node) {
+		select {
+		case <-c.cfg.Clock.After(publishPollInterval):
+		case <-ctx.Done():
+			return fmt.Errorf("waiting for publishes of other volumes to node %s: %w", node, context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// closeNode makes every later publish to the node read its hold live. It reports whether no earlier one can
+// still take effect.
+func (l *ledger) closeNode(node string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.unheld, node)
+	for handle, e := range l.byNode[node] {
+		mayLand := e.state() != Attached && e.late.at(l.now()).Publish
+		if mayLand || l.volumes[handle].locks[node].publishes {
+			return false
+		}
+	}
+	return true
 }
 
 func (c *Controller) fenceLocked(ctx context.Context, lock *keyLock, va *storagev1.VolumeAttachment) error {

@@ -97,11 +97,37 @@ func TestFencedNodeIsHeld(t *testing.T) {
 		r.api.Add(va("vb", "b", "n1"))
 		r.advance(time.Hour)
 		wantAttached(t, r, "va", false)
-		wantAttached(t, r, "vb", true) // the hold names another volume
+		wantAttached(t, r, "vb", false) // it could get the LUN of the fenced mount
 		r.hold("n1")
 		r.advance(10 * time.Millisecond)
 		wantAttached(t, r, "va", true)
+		wantAttached(t, r, "vb", true)
 	})
+}
+
+// The other volume could get the LUN that the fence frees.
+func TestFenceWaitsForPublishesOfOtherVolumes(t *testing.T) {
+	for name, slowDown := range map[string]func(*fakeDriver){
+		"in flight": func(d *fakeDriver) { d.setFor("publish", anyNode, behaviour{effect: true, takes: 10 * time.Second}) },
+		"timed out": func(d *fakeDriver) { d.lateBy("publish", 10*time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), rwo("b"), node("n1"))
+			r.test(t, func(t *testing.T) {
+				r.mustAttach(t, "va", "a", "n1")
+				slowDown(r.driver)
+				r.attach("vb", "b", "n1")
+				r.hold("n1", "h-a")
+				r.addFenceRecord("va")
+				began := time.Now()
+				r.mustFence(t, "va")
+				wantPublished(t, r, "h-b", "id-n1", true)
+				if d := time.Since(began); d < 8*time.Second {
+					t.Errorf("the fence waited only %v", d)
+				}
+			})
+		})
+	}
 }
 
 // A fenced key expires after fencedRetention, even if Fence itself created it.
@@ -278,9 +304,9 @@ func TestFirstPublishReadsTheHoldLive(t *testing.T) {
 	})
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
-		r.api.Add(va("vb", "b", "n1")) // the hold names another volume
+		r.api.Add(va("vb", "b", "n1"))
 		r.advance(20 * time.Minute)
-		wantCalls(t, r, "publish h-b id-n1")
+		wantCalls(t, r)
 		wantAttached(t, r, "va", false)
 		held.Store(false)
 		r.advance(20 * time.Minute)
@@ -353,5 +379,25 @@ func TestFenceIsBoundedByItsContext(t *testing.T) {
 			t.Errorf("error is %v", err)
 		}
 		wantCalls(t, r, calls)
+	})
+}
+
+// The informer may not have the hold yet that this leader has written for the fence.
+func TestPublishAfterAFenceReadsTheHoldLive(t *testing.T) {
+	r := newFixture(newFakeDriver(), rwo("a"), rwo("b"), node("n1"))
+	var held atomic.Bool
+	r.api.PrependReactor("get", "nodes", func(clienttesting.Action) (bool, runtime.Object, error) {
+		live := &v1.Node{}
+		annotate(live, volume.HoldKey(testDriver), `{"volumes":[{"handle":"h-a","fenced":true}]}`)
+		return held.Load(), live, nil
+	})
+	r.test(t, func(t *testing.T) {
+		r.advance(time.Hour)
+		r.mustAttach(t, "va", "a", "n1")
+		held.Store(true)
+		r.addFenceRecord("va")
+		r.mustFence(t, "va")
+		r.attach("vb", "b", "n1")
+		wantPublished(t, r, "h-b", "id-n1", false)
 	})
 }

@@ -34,7 +34,7 @@ type ledger struct {
 	// holdOffUntil is when the previous leader's calls have certainly ended.
 	holdOffUntil time.Time
 	// unheld are the nodes that had no hold in a live read after holdOffUntil. Later holds come from this
-	// process, which knows what it has fenced.
+	// process, whose fences remove the node.
 	unheld map[string]struct{}
 }
 

@@ -18,7 +18,7 @@ type facts struct {
 	exclusive bool
 	// nodeID is the node's current ID, if any.
 	nodeID string
-	// held: the Node's hold names the volume as fenced.
+	// held: the Node's hold names a volume as fenced.
 	held bool
 }
 
@@ -90,7 +90,7 @@ func (l *ledger) next(k volume.Key, f facts, p waiter, now time.Time) (step, *ke
 }
 
 func (l *ledger) acquire(v *volumeEntry, e *keyEntry, s step) *keyLock {
-	put(&v.locks, s.key.Node, lockScope{exclusive: s.facts.exclusive || e.exclusive, nodeID: s.callNodeID()})
+	put(&v.locks, s.key.Node, lockScope{exclusive: s.facts.exclusive || e.exclusive, nodeID: s.callNodeID(), publishes: s.publishes()})
 	return &keyLock{ledger: l, key: s.key, before: e.state(), step: s}
 }
 
@@ -158,11 +158,14 @@ func (e *keyEntry) kept() bool {
 type lockScope struct {
 	exclusive bool
 	nodeID    string
+	publishes bool
 }
+
+func (s step) publishes() bool { return s.Kind == Publish || s.Kind == Republish }
 
 // callNodeID is the node ID that the step passes to the driver.
 func (s step) callNodeID() string {
-	if s.nodeID == "" || s.Kind == Publish || s.Kind == Republish {
+	if s.nodeID == "" || s.publishes() {
 		return s.facts.nodeID
 	}
 	return s.nodeID

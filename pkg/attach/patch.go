@@ -180,7 +180,7 @@ func (c *Controller) liveVA(ctx context.Context, name string, uid types.UID) (*s
 	return va, nil
 }
 
-// liveHold reads from the API server whether the node's hold names the volume.
+// liveHold reads from the API server whether the node's hold names a volume as fenced.
 func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -196,7 +196,7 @@ func (c *Controller) liveHold(ctx context.Context, k volume.Key) (bool, error) {
 	if !h.Recorded {
 		c.ledger.markUnheld(k.Node, began)
 	}
-	return h.Blocks(k.Handle), nil
+	return h.BlocksPublish(), nil
 }
 
 func isNotFoundVA(err error) bool {

@@ -17,7 +17,7 @@ var (
 	// errChanged: the step was based on stale data and must be decided again.
 	errChanged = errors.New("the VolumeAttachment or its node has changed")
 	// errHeld: the Node is held, and the informer does not know it yet.
-	errHeld = errors.New("the Node is held for this volume")
+	errHeld = errors.New("the Node is held for a fenced volume")
 )
 
 // publish executes Publish and Republish: write the intent, call the driver, commit.

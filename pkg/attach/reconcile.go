@@ -112,7 +112,7 @@ func (c *Controller) await(ctx context.Context, q *queue, it item, s step) {
 			klog.FromContext(ctx).Info("Waiting for detach from another node", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node, "otherNode", s.Node)
 		}
 	case AwaitNode:
-		message := fmt.Sprintf("Node %s is held (annotation %s): it may still have the volume mounted from before a fence", s.key.Node, volume.HoldKey(c.cfg.DriverName))
+		message := fmt.Sprintf("Node %s is held (annotation %s): it may still have a volume mounted from before a fence", s.key.Node, volume.HoldKey(c.cfg.DriverName))
 		if s.va != nil && c.event(s.va, v1.EventTypeNormal, ReasonNodeHeld, message) {
 			c.metrics.held.WithLabelValues("node").Inc()
 			klog.FromContext(ctx).Info("Waiting for a node's hold to be lifted", "volumeAttachment", klog.KObj(s.va), "volume", s.key.Handle, "node", s.key.Node)

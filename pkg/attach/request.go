@@ -25,7 +25,7 @@ func (c *Controller) facts(k volume.Key) facts {
 	}
 	f.nodeID, _ = c.nodeID(k.Node)
 	if node, err := c.nodes.Get(k.Node); err == nil {
-		f.held = hold.Of(node, c.cfg.DriverName).Blocks(k.Handle)
+		f.held = hold.Of(node, c.cfg.DriverName).BlocksPublish()
 	}
 	return f
 }

@@ -15,13 +15,14 @@ import (
 func TestHoldOff(t *testing.T) {
 	uncertain := published("uncertain", "d", "n1", true)
 	uncertain.Annotations[AnnotationDoubt] = "true"
-	r := newFixture(newFakeDriver("h-a", "h-b", "h-c", "h-d", "h-e"), rwo("a"), rwo("b"), rwo("c"), rwo("d"), rwo("e"), node("n1"),
-		published("half", "a", "n1", false), published("leaving", "b", "n1", true), published("attached", "c", "n1", true),
+	r := newFixture(newFakeDriver("h-a", "h-b", "h-c", "h-d", "h-e"), rwo("a"), rwo("b"), rwo("c"), rwo("d"), rwo("e"), node("n1"), node("n2"),
+		published("half", "a", "n1", false), published("leaving", "b", "n1", true), published("attached", "c", "n2", true),
 		uncertain, published("half-leaving", "e", "n1", false))
 	r.config = func(cfg *Config) { cfg.HoldOff = 20 * time.Minute }
-	for _, h := range []string{"h-b", "h-c", "h-d"} {
+	for _, h := range []string{"h-b", "h-d"} {
 		r.driver.apply("publish", h, "id-n1")
 	}
+	r.driver.apply("publish", "h-c", "id-n2")
 	r.deleteVA("leaving")
 	r.deleteVA("half-leaving")
 	r.test(t, func(t *testing.T) { // two seconds are over
@@ -39,7 +40,7 @@ func TestHoldOff(t *testing.T) {
 			wantPublished(t, r, h, "id-n1", true)
 		}
 		slices.Sort(r.driver.calls)
-		wantCalls(t, r, "publish h-a id-n1", "unpublish h-b id-n1", "unpublish h-c id-n1")
+		wantCalls(t, r, "publish h-a id-n1", "unpublish h-b id-n1", "unpublish h-c id-n2")
 		if reported := strings.Join(r.drainEvents(), "\n"); strings.Count(reported, ReasonWaitingForCalls) != 4 {
 			t.Errorf("events:\n%s", reported)
 		}

@@ -87,7 +87,7 @@ type View struct {
 	Exclusive bool
 	// NodeIDChanged: the node's ID has changed since the publish.
 	NodeIDChanged bool
-	// Held: the Node's hold names this volume as fenced.
+	// Held: the Node's hold names a volume as fenced.
 	Held bool
 	// Late are the calls for the key that may still take effect.
 	Late Late

@@ -75,6 +75,7 @@ func (cl *closure) render(c *clusterView) Closure {
 		if vol.attachment != nil {
 			ref.Attachment, ref.AttachmentUID = vol.attachment.Name, vol.attachment.UID
 		}
+		ref.KeptOff = isKeptOff(c, vol)
 		for _, p := range vol.users {
 			ref.PodUIDs = append(ref.PodUIDs, p.pod.UID)
 		}

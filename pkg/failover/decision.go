@@ -73,6 +73,8 @@ type VolumeRef struct {
 	Attachment    string        `json:"attachment,omitempty"`
 	AttachmentUID types.UID     `json:"attachmentUID,omitempty"`
 	PodUIDs       []types.UID   `json:"podUIDs,omitempty"`
+	// KeptOff is that of volume.Target.
+	KeptOff bool `json:"keptOff,omitempty"`
 	// Staying are the pods that use the volume, cannot move, and keep no other pod from moving.
 	Staying []StayingPod `json:"staying,omitempty"`
 }
@@ -88,7 +90,8 @@ func (c Closure) Targets() []volume.Target {
 	targets := make([]volume.Target, len(c.Volumes))
 	for i, vol := range c.Volumes {
 		targets[i] = volume.Target{
-			PV: vol.PV, Node: c.Node, VolumeAttachmentUID: vol.AttachmentUID, PodUIDs: vol.PodUIDs, NodeFailed: c.NodeFailed, NoFence: c.NoFence,
+			PV: vol.PV, Node: c.Node, VolumeAttachmentUID: vol.AttachmentUID, PodUIDs: vol.PodUIDs, KeptOff: vol.KeptOff,
+			NodeFailed: c.NodeFailed, NoFence: c.NoFence,
 		}
 		for _, pod := range vol.Staying {
 			targets[i].StayingPodUIDs = append(targets[i].StayingPodUIDs, pod.UID)

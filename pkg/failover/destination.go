@@ -23,7 +23,7 @@ const overdueWait = 45 * time.Second
 // node helps. The pods of a node that responds must all fit together, on top of the moves before; it returns their
 // destinations. The pods of a failed node are already down, so each is checked on its own.
 func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (planned []placement.Move) {
-	if !slices.ContainsFunc(cl.pods, func(p *podView) bool { return !p.placed }) || remountHelps(s.clusterView, cl) {
+	if !slices.ContainsFunc(cl.pods, func(p *podView) bool { return !p.placed && !p.isOwned() }) || remountHelps(s.clusterView, cl) {
 		return nil
 	}
 	place := func(g podGroup) bool {
@@ -46,6 +46,7 @@ func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (pla
 		why, heldNode := g.explainNowhere(s, cl.node, slices.Concat(before, planned))
 		for _, p := range g {
 			p.way, p.objection = move.Stay, why
+			p.stayTogether()
 		}
 		g[0].heldNode = heldNode
 	}
@@ -71,7 +72,7 @@ func groupsToPlace(c *clusterView, cl *closure) (groups []podGroup) {
 	}
 	done := sets.New[*podView]()
 	for _, p := range cl.pods {
-		if done.Has(p) || !p.way.NeedsDestination() {
+		if done.Has(p) || p.isOwned() || !p.way.NeedsDestination() {
 			continue
 		}
 		g := podGroup{p}
@@ -80,7 +81,7 @@ func groupsToPlace(c *clusterView, cl *closure) (groups []podGroup) {
 			roots = append(roots, exclusive(u)...)
 		}
 		if len(roots) > 0 {
-			g = reach(c, cl.node, roots, (*podView).leaves, exclusive).pods
+			g = slices.DeleteFunc(reach(c, cl.node, roots, (*podView).leaves, exclusive).pods, (*podView).isOwned)
 		}
 		done.Insert(g...)
 		groups = append(groups, g)

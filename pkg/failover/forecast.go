@@ -218,7 +218,7 @@ func planPastDelays(p *planner, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 func placeTogether(c *clusterView, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 	var planned []placement.Move
 	for _, p := range n.pods {
-		if !outcomes[p.pod].leaves() {
+		if !outcomes[p.pod].leaves() || p.isOwned() {
 			continue
 		}
 		if to := (podGroup{p}).findDestination(c, nil, planned); to != "" {

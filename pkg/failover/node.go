@@ -46,6 +46,7 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 		name: name, object: s.Nodes[name], state: s.stateOf(name), fences: fences,
 		pods: s.podsOn(name), users: map[string][]*podView{}, attachments: s.attachmentsOn(name), latest: map[string]*plannedMove{},
 	}
+	n.joinOwnedPods(s)
 	for _, p := range n.pods {
 		if !n.needsMachineOff() {
 			p.leaveToSidecars(s.clusterView)
@@ -104,6 +105,9 @@ func (m *plannedMove) isAllowed() bool             { return m.findings.Allow() }
 type podView struct {
 	pod  *v1.Pod
 	uses []use
+	// owner and owned are set for pods that are fenced as one.
+	owner *podView
+	owned []*podView
 
 	facts     move.Pod
 	way       move.Way

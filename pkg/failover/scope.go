@@ -24,6 +24,9 @@ func checkScope(c *clusterView, p *podView) move.Objection {
 	if objection, stated := move.CheckScope(pod, scopes...); stated {
 		return objection
 	}
+	if p.isOwned() {
+		return checkScope(c, p.owner)
+	}
 	if c.Namespaces[pod.Namespace] == nil {
 		return objection(CodeNamespaceMissing, "there is no Namespace "+pod.Namespace+", which may opt out")
 	}

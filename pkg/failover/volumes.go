@@ -1,6 +1,8 @@
 package failover
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,12 +68,24 @@ func checkAttachment(c *clusterView, n *nodePlan, vol *member) move.Findings {
 			names = append(names, pv.Name)
 		}
 		return because(CodeAmbiguousHandle, fmt.Sprintf("the PersistentVolumes %s share one handle, so their attachments cannot be distinguished", strings.Join(names, ", ")))
+	case isKeptOff(c, vol):
 	case va == nil:
 		return because(CodeAttachmentMissing, fmt.Sprintf("PersistentVolume %s has no VolumeAttachment on node %s yet; Kubernetes creates one once no other node has the volume", vol.pv.Name, n.name))
 	case volume.Fenced(va):
 		return because(CodeInProgress, fmt.Sprintf("VolumeAttachment %s is being fenced already", va.Name))
 	}
 	return nil
+}
+
+// isKeptOff reports whether all users of a volume wait for an attachment that the node's hold denies.
+func isKeptOff(c *clusterView, vol *member) bool {
+	if vol.attachment != nil || c.isUnattached(vol.key.Handle) {
+		return false
+	}
+	mayHaveIt := func(p *podView) bool {
+		return !c.holds[vol.key.Node].KeepsFromStarting(p.pod, c.drivers, vol.key.Handle)
+	}
+	return len(vol.users) > 0 && !slices.ContainsFunc(vol.users, mayHaveIt)
 }
 
 // checkUsable blocks the move of a volume that no node could use. The worse of the cluster-wide and
@@ -103,23 +117,26 @@ func checkReach(c *clusterView, n *nodePlan, vol *member) move.Findings {
 	if n.state.Deleted() {
 		return because(CodeNoFence, "Node "+n.name+" was deleted with its addresses, and counts as off only with --trust-node-deletion")
 	}
-	if err := fence.Reaches(n.object, kube.CSISource(vol.pv)); err != nil {
-		return because(CodeNoFence, "volume "+vol.pv.Name+" cannot be fenced: "+err.Error())
-	}
-	return nil
+	return explainRefusal(vol, fence.Reaches(n.object, kube.CSISource(vol.pv)))
 }
 
 // checkAccepted requires that a fence which is needed can be set on the volume's attachment.
 func checkAccepted(_ *clusterView, n *nodePlan, vol *member) move.Findings {
 	fence, va := n.fenceOf(vol.pv), vol.attachment
 	switch {
-	case fence.Accepts == nil, va == nil, volume.Fenced(va), n.isOff():
+	case va == nil, volume.Fenced(va), n.isOff():
 		return nil
 	case n.state.Responds() && !slices.ContainsFunc(vol.users, func(p *podView) bool { return p.way == move.BehindFence }):
 		return nil
 	}
-	if err := fence.Accepts(va); err != nil {
-		return because(CodeNoFence, "volume "+vol.pv.Name+" cannot be fenced: "+err.Error())
+	return explainRefusal(vol, fence.CheckAttachment(va, n.state.Responds()))
+}
+
+// explainRefusal makes a finding of a fence's error, which may be nil.
+func explainRefusal(vol *member, err error) move.Findings {
+	if err == nil {
+		return nil
 	}
-	return nil
+	refusal, _ := errors.AsType[move.RefusalError](err) // zero for any other error
+	return move.Findings{{Reason: cmp.Or(refusal.Reason, move.NoFence), Detail: "volume " + vol.pv.Name + " cannot be fenced: " + err.Error(), Remedy: refusal.Remedy}}
 }

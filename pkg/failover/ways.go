@@ -42,6 +42,9 @@ func (n *nodePlan) chooseWays(s situation) {
 			n.cutsOff = cmp.Or(n.cutsOff, cutsOff(scope))
 		}
 	}
+	for _, p := range n.pods {
+		p.shareFacts()
+	}
 	scattered := n.scatteredByFence()
 	for _, p := range n.pods {
 		node := n.factsFor(s.clusterView, p)
@@ -53,7 +56,13 @@ func (n *nodePlan) chooseWays(s situation) {
 		facts.Scatters = cmp.Or(facts.Scatters, scattered)
 		p.way, p.objection = move.Choose(node, facts)
 	}
+	for _, p := range n.pods {
+		p.stayTogether()
+	}
 	n.keepSharers()
+	for _, p := range n.pods {
+		p.stayTogether()
+	}
 }
 
 // factsFor returns what the rule needs to know about the node, for one pod. Beside a volume that is fenced, one
@@ -80,7 +89,7 @@ func (n *nodePlan) factsFor(c *clusterView, p *podView) move.Node {
 // collectFacts notes what the rule needs to know about the pod itself.
 func (p *podView) collectFacts(s situation, scope move.Objection) {
 	p.facts.Objection = cmp.Or(scope, move.CheckOwner(p.pod), checkClaims(p))
-	p.facts.Stuck = p.pod.DeletionTimestamp != nil && !s.now.Before(stopDeadline(s.budget, p.pod))
+	p.facts.Stuck = isPastStopDeadline(s, p.pod)
 	p.facts.Unfenced = move.Unfenced(p.pod, p.claims(s.clusterView))
 	p.noteSharedDisks(s.clusterView)
 	for _, u := range p.ownUses() {
@@ -136,6 +145,10 @@ func checkClaims(p *podView) move.Objection {
 
 func objection(code Code, detail string) move.Objection {
 	return move.Objection{Reason: move.Reason(code), Detail: detail}
+}
+
+func isPastStopDeadline(s situation, pod *v1.Pod) bool {
+	return pod.DeletionTimestamp != nil && !s.now.Before(stopDeadline(s.budget, pod))
 }
 
 // stopDeadline is when a terminating pod counts as stuck.

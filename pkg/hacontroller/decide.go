@@ -167,7 +167,7 @@ func decideEvicting(v view) decision {
 }
 
 // decideForcing begins to remove pods without their node. Without attachments there is nothing to fence or to
-// record, and the rule allows it only if the machine is off.
+// record, and the rule allows it only if the machine is off, or the hold has kept the volumes off it.
 func decideForcing(v view) decision {
 	switch {
 	case v.noForce != "":
@@ -241,7 +241,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		responds:    l.responds(),
 		stale:       l.responds() && op.isForFailedNode(),
 		noForce:     hac.applyRule(op, l, true),
-		awaitsPeers: hac.awaitsPeers(op),
+		awaitsPeers: hac.awaitsPeers(op, l),
 		unattached:  !op.hasAttachments(),
 		attachments: len(op.vas),
 		leftover:    len(op.planned) == 0,

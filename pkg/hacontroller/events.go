@@ -45,6 +45,8 @@ const (
 	// HeldEventReason and UnheldEventReason, on the Node: its hold was set or released.
 	HeldEventReason   = "FailoverHold"
 	UnheldEventReason = "FailoverHoldReleased"
+	// HoldOpenedEventReason, on the Node: its hold has no taint, so that a pod can start that no other node can run.
+	HoldOpenedEventReason = "FailoverHoldOpened"
 	// UnfenceEventReason, on the Node: its unfence annotation was applied.
 	UnfenceEventReason = "UnfenceAccepted"
 	// UnfenceFailedEventReason, on the Node: restoring its access to the storage failed.

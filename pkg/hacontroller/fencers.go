@@ -48,6 +48,7 @@ func WithNetworkFencer(f Fencer) Option { return WithFence(volume.ScopeDriver, f
 
 // WithOfferedFence adds a storage fence for the volumes that offer covers, of any driver. An attachment gets the first
 // fence that covers and accepts it. The record keeps the offer's name, so a fence that has begun stays the same.
+// An offer without Name and Covers is for the attacher's driver, as with WithFence.
 //
 // Unfence is called at the end of every hold, and must lift what the fence has set for any driver.
 func WithOfferedFence(offer volume.FenceOffer, f Fencer) Option {
@@ -63,10 +64,6 @@ type storageFence struct {
 func (f storageFence) isOfOneDriver() bool { return f.Name == "" }
 
 func (f storageFence) cutsOffNodes() bool { return f.Scope == volume.ScopeDriver }
-
-func (f storageFence) accepts(va *storagev1.VolumeAttachment) bool {
-	return f.Accepts == nil || f.Accepts(va) == nil
-}
 
 type storageFences []storageFence
 
@@ -114,10 +111,13 @@ func (fences storageFences) lift(ctx context.Context, node string) error {
 
 // chooseFences gives each attachment its fence. It runs once for a reconcile, so that the record names the fences by
 // which the rule has judged.
-func (hac *HAController) chooseFences(op *operation) {
+func (hac *HAController) chooseFences(op *operation, l *live) {
 	op.fences = map[types.UID]storageFence{}
 	for _, va := range op.vas {
 		op.fences[va.UID] = hac.fences.first(func(f storageFence) bool {
+			if op.record == nil && f.CheckAttachment(va, l.responds()) != nil {
+				return false
+			}
 			if f.isOfOneDriver() {
 				return va.Spec.Attacher == hac.drivers.Name()
 			}
@@ -125,7 +125,7 @@ func (hac *HAController) chooseFences(op *operation) {
 				return op.record.Fences[pvOf(va)] == f.Name
 			}
 			pv, err := hac.caches.pvLister.Get(pvOf(va))
-			return err == nil && f.Covers(pv) && f.accepts(va)
+			return err == nil && f.Covers(pv)
 		})
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -32,6 +33,8 @@ type live struct {
 	heartbeat nodestate.Heartbeat
 	// pods are read only if the node has operations.
 	pods map[types.UID]*v1.Pod
+	// owned has the unfinished ones that another of them owns, by their topmost owner.
+	owned map[types.UID][]*v1.Pod
 
 	mu  sync.Mutex
 	vas map[types.UID]*storagev1.VolumeAttachment
@@ -55,7 +58,9 @@ func (l *live) attachments() []*storagev1.VolumeAttachment {
 
 // putNode stores the result of a read or a write.
 func (l *live) putNode(node *v1.Node, driver string) {
+	open := l.hold.Open
 	l.node, l.hold = node, hold.Of(node, driver)
+	l.hold.Open = open
 }
 
 func (l *live) putVA(va *storagev1.VolumeAttachment) {
@@ -99,7 +104,7 @@ func (hac *HAController) loadOperations(ctx context.Context, node string) (*live
 	}
 	for _, op := range ops {
 		op.fill(l, users)
-		hac.chooseFences(op)
+		hac.chooseFences(op, l)
 		op.progress = hac.progressOf(op.key(), hac.clock.Now())
 		op.progress.observe(op, l)
 		if err := hac.readPeers(ctx, l, op); err != nil {
@@ -175,7 +180,21 @@ func (hac *HAController) listPods(ctx context.Context, l *live, node string) (ma
 			}
 		}
 	}
+	l.owned = map[types.UID][]*v1.Pod{}
+	for _, pod := range l.pods {
+		if owner := move.RootOwner(pod, l.pods); owner != nil && !kube.Finished(pod) {
+			l.owned[owner.UID] = append(l.owned[owner.UID], pod)
+		}
+	}
 	return users, nil
+}
+
+// withOwned returns a pod and those that it owns.
+func (l *live) withOwned(pod *v1.Pod) []*v1.Pod { return append([]*v1.Pod{pod}, l.owned[pod.UID]...) }
+
+// usesAny reports whether a pod, or one that it owns, uses one of the PersistentVolumes.
+func (hac *HAController) usesAny(l *live, pod *v1.Pod, pvs ...string) bool {
+	return slices.ContainsFunc(l.withOwned(pod), func(pod *v1.Pod) bool { return hac.volumesOf(pod).HasAny(pvs...) })
 }
 
 const (

@@ -1,6 +1,7 @@
 package hacontroller
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -24,7 +25,7 @@ func (hac *HAController) readPeers(ctx context.Context, l *live, op *operation) 
 	}
 	op.peers = map[string]*storagev1.VolumeAttachment{}
 	for _, cached := range hac.caches.vasByNode(op.node) {
-		uses := func(pod *v1.Pod) bool { return hac.volumesOf(pod).Has(pvOf(cached)) }
+		uses := func(pod *v1.Pod) bool { return hac.usesAny(l, pod, pvOf(cached)) }
 		if hac.handles(cached) || !slices.ContainsFunc(op.pods, uses) {
 			continue
 		}
@@ -41,7 +42,7 @@ func (hac *HAController) readPeers(ctx context.Context, l *live, op *operation) 
 
 // unfenced says what a pod can write beyond the fences. A peer's offer is enough to begin, and never to delete.
 func (hac *HAController) unfenced(pod *v1.Pod, op *operation, l *live) string {
-	return hac.unfencedBeyond(pod, op, func(va *storagev1.VolumeAttachment) bool {
+	return hac.unfencedBeyond(pod, op, l, func(va *storagev1.VolumeAttachment) bool {
 		if op.record == nil {
 			return peerfence.Offered.IsOn(va, hac.clock.Now())
 		}
@@ -53,27 +54,31 @@ func (hac *HAController) unfenced(pod *v1.Pod, op *operation, l *live) string {
 	})
 }
 
-// unfencedBeyond says what a pod can write beyond the operation's volumes, and those of the peers that count.
-func (hac *HAController) unfencedBeyond(pod *v1.Pod, op *operation, counts func(*storagev1.VolumeAttachment) bool) string {
-	claims := hac.claimsOf(pod, op)
-	for i, c := range claims {
-		if c.PV != nil && op.peers[c.PV.Name] != nil {
-			claims[i].Ours = counts(op.peers[c.PV.Name])
+// unfencedBeyond says what a pod and those that it owns can write beyond the operation's volumes, and those of the
+// peers that count.
+func (hac *HAController) unfencedBeyond(owner *v1.Pod, op *operation, l *live, counts func(*storagev1.VolumeAttachment) bool) (unfenced string) {
+	for _, pod := range l.withOwned(owner) {
+		claims := hac.claimsOf(pod, op, l)
+		for i, c := range claims {
+			if c.PV != nil && op.peers[c.PV.Name] != nil {
+				claims[i].Ours = counts(op.peers[c.PV.Name])
+			}
 		}
+		unfenced = cmp.Or(unfenced, move.Unfenced(pod, claims))
 	}
-	return move.Unfenced(pod, claims)
+	return unfenced
 }
 
 // awaitsPeers reports whether the next step may depend on a peer. Before the record it does if the fence would free no
 // pod yet: a peer may be paused, or at its limits.
-func (hac *HAController) awaitsPeers(op *operation) bool {
+func (hac *HAController) awaitsPeers(op *operation, l *live) bool {
 	if len(op.peers) == 0 {
 		return false
 	}
 	isReady := func(va *storagev1.VolumeAttachment) bool {
 		return volume.Fenced(va) || peerfence.Ready.IsOn(va, hac.clock.Now())
 	}
-	return op.record != nil || !slices.ContainsFunc(op.pods, func(pod *v1.Pod) bool { return hac.unfencedBeyond(pod, op, isReady) == "" })
+	return op.record != nil || !slices.ContainsFunc(op.pods, func(pod *v1.Pod) bool { return hac.unfencedBeyond(pod, op, l, isReady) == "" })
 }
 
 // signalReady lets the peers begin.

@@ -196,6 +196,7 @@ func TestPinStaysForAPodOnTheNodeUntilThePolicyIsInForce(t *testing.T) {
 		s := newDetachFixture(t, "a", "b")
 		s.noPolicy.Store(true)
 		s.begin()
+		advance(10 * time.Second) // the detach first waits for the policy
 		s.client.Add(aPod("tolerant", "a"))
 		s.acknowledge("a", "b")
 		s.exists("va-b-n1", true)

@@ -46,6 +46,9 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 		}
 		return result{}, nil
 	}
+	if err := hac.admitDaemons(ctx, l, ops); err != nil {
+		return result{}, err
+	}
 	for _, op := range ops {
 		op.next = decide(hac.viewOf(op, l))
 		op.show(l)

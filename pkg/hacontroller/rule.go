@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
@@ -19,7 +20,7 @@ func (hac *HAController) findVeto(op *operation, l *live) (*v1.Pod, Reason) {
 		switch {
 		case !hac.selector.selects(pod):
 			return pod, ReasonNotSelected
-		case !hac.volumesOf(pod).HasAny(op.pvs...):
+		case !hac.usesAny(l, pod, op.pvs...):
 			return pod, ReasonNotUsingVolume
 		}
 		if reason := hac.checkScope(pod); reason != "" {
@@ -61,12 +62,28 @@ func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 
 // describeNode returns what the rule needs to know about the node.
 func (hac *HAController) describeNode(op *operation, l *live) move.Node {
-	return move.Node{
+	node := move.Node{
 		Responds:   l.responds(),
 		Off:        hac.whyOff(op, l) != "",
 		Unattached: !op.hasAttachments(),
 		Fence:      hac.scopeForRule(op),
 	}
+	if !slices.ContainsFunc(op.targets, func(t volume.Target) bool { return !hac.isKeptOff(t, l) }) {
+		node.Unattached, node.Fence = false, volume.ScopeVolume // the hold is their fence
+	}
+	return node
+}
+
+// isKeptOff reports whether the pods of a target still wait for an attachment that the hold denies.
+func (hac *HAController) isKeptOff(t volume.Target, l *live) bool {
+	if !t.KeptOff {
+		return false
+	}
+	pv, _ := hac.caches.pvLister.Get(t.PV) // nil if it is missing
+	return !slices.ContainsFunc(t.PodUIDs, func(uid types.UID) bool {
+		pod := l.pods[uid]
+		return pod != nil && !l.hold.KeepsFromStarting(pod, hac.drivers, hac.drivers.HandleOf(kube.CSISource(pv)))
+	})
 }
 
 // whyOff returns the evidence that the machine is off, and so cannot write, or "". Deleting the Node of a
@@ -81,12 +98,15 @@ func (hac *HAController) whyOff(op *operation, l *live) string {
 
 // claimsOf resolves the claims of a pod. Only the operation's attached volumes would be behind its fence, and
 // only those of this driver: a record of ha-sidecar cluster may name others.
-func (hac *HAController) claimsOf(pod *v1.Pod, op *operation) (claims []move.Claim) {
+func (hac *HAController) claimsOf(pod *v1.Pod, op *operation, l *live) (claims []move.Claim) {
 	for name, claim := range kube.ClaimNames(pod) {
 		pvName := hac.volumeOfClaim(pod.Namespace, claim)
 		pv, _ := hac.caches.pvLister.Get(pvName) // nil if it is missing
-		attached := slices.ContainsFunc(op.targets, func(t volume.Target) bool { return t.PV == pvName && t.VolumeAttachmentUID != "" })
-		ours := attached && hac.drivers.HandleOf(kube.CSISource(pv)) != ""
+		fenced := slices.ContainsFunc(op.targets, func(t volume.Target) bool {
+			isCovered := t.VolumeAttachmentUID != "" || hac.isKeptOff(t, l)
+			return t.PV == pvName && isCovered
+		})
+		ours := fenced && hac.drivers.HandleOf(kube.CSISource(pv)) != ""
 		claims = append(claims, move.Claim{Volume: name, PV: pv, Ours: ours})
 	}
 	return claims

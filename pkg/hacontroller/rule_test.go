@@ -38,6 +38,12 @@ func TestPodThatNoFenceCoversIsNeverDeletedBehindOne(t *testing.T) {
 			s.client.Add(aVolume("b")...)
 			return s
 		},
+		"a live volume of a pod that it owns": func(t *testing.T, node *v1.Node) *fixture {
+			s, owned := newFixture(t, node, []string{"a"}, aPod("p", "a")), aPod("plugged", "b")
+			owned.OwnerReferences[0].Kind, owned.OwnerReferences[0].UID = "Pod", "uid-p"
+			s.client.Add(append(aVolume("b"), owned)...)
+			return s
+		},
 		"by the Targeter": func(t *testing.T, node *v1.Node) *fixture {
 			s := newFixture(t, node, []string{"a"}, aPod("p", "a"))
 			s.editTargets(func(t *volume.Target) { t.NoFence = "it would cut off another pod" })

@@ -2,7 +2,6 @@ package networkfence
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -26,82 +25,57 @@ func cidrsOf(fences []volume.NetworkFence) (cidrs []string) {
 	for _, fence := range fences {
 		cidrs = append(cidrs, fence.CIDRs...)
 	}
-	return sortedSet(cidrs)
+	return fenceaddress.Union(cidrs)
 }
 
-func sortedSet(lists ...[]string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+func (f *Fencer) addressesOf(node *v1.Node) fenceaddress.Node {
+	csiNode, _ := f.csiNodes.Get(node.Name) // nil if it is missing
+	return fenceaddress.Of(node, csiNode, f.cfg.Addresses.stated, f.published.of(node.Name).Clients)
 }
 
-// knownAddresses are stated or published. A kubelet can write neither.
-func (f *Fencer) knownAddresses(node string) []string {
-	return sortedSet(f.cfg.Addresses.stated.ByNode[node], f.published.of(node).CIDRs)
+func (f *Fencer) allAddresses() (all []fenceaddress.Node) {
+	for _, node := range f.cachedNodes() {
+		all = append(all, f.addressesOf(node))
+	}
+	return all
 }
 
-// possibleAddresses are all at which the storage may see a node.
-func (f *Fencer) possibleAddresses(node *v1.Node) []string {
-	return append(f.knownAddresses(node.Name), fenceaddress.InStatus(node, v1.NodeInternalIP, v1.NodeExternalIP)...)
-}
-
-// recordedAddresses are those of the node's unreleased fences, except its InternalIPs. An earlier leader may have
-// read them from a CSIAddonsNode that is gone.
-func (f *Fencer) recordedAddresses(node *v1.Node, internal []string) []string {
+// recordedAddresses are those of the node's unreleased fences, except its own. An earlier leader may have read them
+// from a CSIAddonsNode that is gone.
+func (f *Fencer) recordedAddresses(node *v1.Node, own []string) []string {
 	rec, _ := f.recordOf(node) // record reports an unreadable one
 	if rec.Released {
 		return nil
 	}
-	return slices.DeleteFunc(cidrsOf(rec.Fences), func(cidr string) bool { return slices.Contains(internal, cidr) })
+	return slices.DeleteFunc(cidrsOf(rec.Fences), func(cidr string) bool { return slices.Contains(own, cidr) })
 }
 
-// chooseAddresses returns what to block, given the fence of the node's InternalIPs. assumed is true if
-// nothing shows that the storage cluster sees the node there.
-func (f *Fencer) chooseAddresses(ctx context.Context, node *v1.Node, internal volume.NetworkFence) (cidrs []string, assumed bool, err error) {
-	stated := len(f.cfg.Addresses.stated.ByNode[node.Name]) > 0
-	if _, err := f.published.refresh(ctx, f.cachedNodes()); err != nil && !stated {
-		return nil, false, err
-	}
-	published, known, recorded := f.published.of(node.Name), f.knownAddresses(node.Name), f.recordedAddresses(node, internal.CIDRs)
-	switch {
-	case stated:
-		return known, false, nil
-	case published.Err != nil:
-		return nil, false, published.Err
-	case published.Covers(internal.Parameters[volume.ClusterParameter]):
-		return known, false, nil
-	case len(known) > 0 || len(recorded) > 0:
-		// Two cluster IDs may name one storage cluster, or two on different networks.
-		return sortedSet(known, recorded, internal.CIDRs), !f.cfg.Addresses.stated.InternalIP, nil
-	case f.cfg.Addresses.stated.InternalIP:
-		return internal.CIDRs, false, nil
-	}
-	for _, other := range f.cachedNodes() {
-		if seen := f.knownAddresses(other.Name); len(seen) > 0 && fenceaddress.Overlap(seen, fenceaddress.InStatus(other, v1.NodeInternalIP)) == "" {
-			return nil, false, fmt.Errorf("the address at which the storage sees node %[1]s is unknown, and it sees node %[2]s at %[3]s, not at its InternalIP. "+
-				"State the address with --fence-addresses=%[1]s=ADDRESS", node.Name, other.Name, seen[0])
+// chooseAddresses returns what to block. assumed is true if the storage may see the node at a further address.
+func (f *Fencer) chooseAddresses(ctx context.Context, node *v1.Node) (cidrs []string, assumed bool, err error) {
+	_, err = f.published.refresh(ctx, f.cachedNodes())
+	addresses := f.addressesOf(node)
+	if len(addresses.Stated) == 0 { // otherwise neither source is needed, and a kubelet could forge the second
+		if err != nil {
+			return nil, false, err
 		}
+		addresses.Seen = fenceaddress.Union(addresses.Seen, f.recordedAddresses(node, addresses.Own()))
 	}
-	return internal.CIDRs, true, nil
+	cidrs, err = fenceaddress.Choose(addresses, f.allAddresses(), f.isLive(ctx))
+	return cidrs, !addresses.IsComplete(), err
 }
 
 // mustSpareLiveNodes refuses to block an address of another node whose kubelet responds.
 func (f *Fencer) mustSpareLiveNodes(ctx context.Context, node string, cidrs []string) error {
-	for _, other := range f.cachedNodes() {
-		shared := fenceaddress.Overlap(f.possibleAddresses(other), cidrs)
-		if other.Name == node || shared == "" {
-			continue
-		}
+	return fenceaddress.SpareLiveNodes(node, cidrs, f.allAddresses(), f.isLive(ctx))
+}
+
+func (f *Fencer) isLive(ctx context.Context) fenceaddress.IsLive {
+	return func(name string) (bool, error) {
 		// Pods also run on a node with Ready=False, whatever its taints say.
-		if !nodestate.Reported(other).KubeletReports() {
-			continue
+		if other, _ := f.nodes.Get(name); other == nil || !nodestate.Reported(other).KubeletReports() {
+			return false, nil
 		}
-		failed, err := f.leaseExpired(ctx, other.Name)
-		if err != nil {
-			return err
-		}
-		if !failed {
-			return fmt.Errorf("node %s responds and has the address %s too, so it would lose its volumes. "+
-				"If the storage sees the nodes at different addresses, state them with --fence-addresses. Otherwise drain and shut down node %[1]s", other.Name, shared)
-		}
+		failed, err := f.leaseExpired(ctx, name)
+		return !failed, err
 	}
-	return nil
 }

@@ -10,11 +10,11 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fenceaddress"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 func (f *fixture) create(resource schema.GroupVersionResource, format string, args ...any) {
@@ -28,13 +28,10 @@ func (f *fixture) create(resource schema.GroupVersionResource, format string, ar
 	}
 }
 
-// publish adds the CSIAddonsNode of a plugin, with the CRD's spelling of the fields. Its class is for the
-// storage cluster "one".
+// publish adds the CSIAddonsNode of a plugin, with the CRD's spelling of the fields. It replaces an earlier one.
 func (f *fixture) publish(driver, service, node, cidr string) {
 	f.t.Helper()
-	_ = f.dynamic.Resource(fenceaddress.Classes).Delete(f.t.Context(), "class", metav1.DeleteOptions{})
-	f.create(fenceaddress.Classes, `{"apiVersion": "csiaddons.openshift.io/v1alpha1", "kind": "NetworkFenceClass", "metadata": {"name": "class"},
-		"spec": {"parameters": {"clusterID": "one"}}}`)
+	_ = f.dynamic.Tracker().Delete(fenceaddress.Nodes, "rook", driver+service+node)
 	f.create(fenceaddress.Nodes, `{"apiVersion": "csiaddons.openshift.io/v1alpha1", "kind": "CSIAddonsNode", "metadata": {"namespace": "rook", "name": %q},
 		"spec": {"driver": {"name": %q, "nodeID": %q}},
 		"status": {"capabilities": ["service.%s_SERVICE"],
@@ -58,20 +55,20 @@ func TestFenceBlocksTheAddressesThatTheStorageSees(t *testing.T) {
 		want, refusal string
 		warnings      int
 	}{
-		"published":                     {prepare: own, want: "100.64.0.6/32"},
-		"published, InternalIP stated":  {prepare: own, stated: []string{"InternalIP"}, want: "100.64.0.6/32"},
-		"published and stated":          {prepare: own, stated: []string{"n1=10.9.0.1"}, want: "10.9.0.1/32 100.64.0.6/32"},
+		"published":                     {prepare: own, want: "10.0.0.1/32 100.64.0.6/32", warnings: 1},
+		"published, InternalIP stated":  {prepare: own, stated: []string{"InternalIP"}, want: "10.0.0.1/32 100.64.0.6/32", warnings: 1},
+		"published and stated":          {prepare: own, stated: []string{"n1=10.9.0.1"}, want: "10.0.0.1/32 10.9.0.1/32 100.64.0.6/32", warnings: 1},
 		"published for another cluster": {prepare: own, otherCluster: true, want: "10.0.0.1/32 100.64.0.6/32", warnings: 1},
 		"published by another driver":   {prepare: publish(otherDriver, "NODE", "n1", "100.64.0.6/32"), want: "10.0.0.1/32", warnings: 1},
 		"published by a controller":     {prepare: publish(driverName, "CONTROLLER", "n1", "10.244.0.9/32"), want: "10.0.0.1/32", warnings: 1},
 		"published, but no address":     {prepare: publish(driverName, "NODE", "n1", "node-1"), refusal: `"node-1"`},
-		"stated":                        {stated: []string{" N1 = fd00::1", "n1=10.9.1.0/24", "n1=::ffff:10.9.0.1"}, want: "10.9.0.1/32 10.9.1.0/24 fd00::1/128"},
+		"stated":                        {stated: []string{" N1 = fd00::1", "n1=10.9.1.0/24", "n1=::ffff:10.9.0.1"}, want: "10.0.0.1/32 10.9.0.1/32 10.9.1.0/24 fd00::1/128"},
 		"InternalIP stated":             {stated: []string{"internalip"}, want: "10.0.0.1/32"},
 		"nothing":                       {want: "10.0.0.1/32", warnings: 1},
 		"no CRD":                        {prepare: fail(apierrors.NewNotFound(fenceaddress.Nodes.GroupResource(), "")), want: "10.0.0.1/32", warnings: 1},
 		"no permission":                 {prepare: fail(errForbidden), want: "10.0.0.1/32", warnings: 1},
 		"no answer":                     {prepare: fail(errors.New("unavailable")), refusal: "unavailable"},
-		"no answer, but stated":         {prepare: fail(errors.New("unavailable")), stated: []string{"n1=10.9.0.1"}, want: "10.9.0.1/32"},
+		"no answer, but stated":         {prepare: fail(errors.New("unavailable")), stated: []string{"n1=10.9.0.1"}, want: "10.0.0.1/32 10.9.0.1/32"},
 		"n2 is seen at its InternalIP":  {prepare: publish(driverName, "NODE", "n2", "10.0.0.2/32"), want: "10.0.0.1/32", warnings: 1},
 		"n2 is seen at another address": {prepare: publish(driverName, "NODE", "n2", "100.64.0.7/32"), refusal: "--fence-addresses=n1=ADDRESS"},
 		"n2 is stated":                  {stated: []string{"n2=10.9.0.2"}, refusal: "--fence-addresses=n1=ADDRESS"},
@@ -103,7 +100,7 @@ func TestFenceBlocksTheAddressesThatTheStorageSees(t *testing.T) {
 
 // The controller of csi-addons deletes the CSIAddonsNode of a node that it cannot reach.
 func TestPublishedAddressesOutliveTheirObject(t *testing.T) {
-	for boot, want := range map[string]string{"boot-1": "100.64.0.6/32", "boot-2": "10.0.0.1/32"} {
+	for boot, want := range map[string]string{"boot-1": "10.0.0.1/32 100.64.0.6/32", "boot-2": "10.0.0.1/32"} {
 		run(t, func(f *fixture) {
 			f.publish(driverName, "NODE", "n1", "100.64.0.6/32")
 			advance(2 * time.Minute)
@@ -146,6 +143,9 @@ func TestAssumedAddressesAreReportedAtTheStart(t *testing.T) {
 		f.start("InternalIP")
 		f.wantEvents(0, ReasonAddressesAssumed, "")
 		f.publish(driverName, "NODE", "n1", "100.64.0.6/32")
+		f.start()
+		f.wantEvents(1, ReasonAddressesAssumed, "node monitor")
+		f.report("n1", `"bootID":"boot-1","interfaces":["100.64.0.6"]`)
 		f.start()
 		f.wantEvents(0, ReasonAddressesAssumed, "")
 		f.dynamic.PrependReactor("list", "*", failWith(errForbidden))
@@ -195,4 +195,20 @@ func TestBadAddressesAreRefused(t *testing.T) {
 			t.Errorf("ParseAddresses(%q) = %v, want an error that names it", entry, err)
 		}
 	}
+}
+
+func TestRequiredProofNeedsMoreThanASample(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.fencer.cfg.RequireAddresses = true
+		source := fakeapi.Get[v1.PersistentVolume](f.client, "", "a").Spec.CSI
+		f.publish(driverName, "NODE", "n1", "10.0.0.1")
+		advance(2 * time.Minute)
+		if f.fencer.Reaches(f.node(), source) == nil {
+			f.t.Error("a sample is enough")
+		}
+		f.report("n1", `"bootID":"boot-1","interfaces":["10.0.0.1"]`)
+		if err := f.fencer.Reaches(f.node(), source); err != nil {
+			f.t.Error(err)
+		}
+	})
 }

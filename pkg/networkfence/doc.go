@@ -1,8 +1,8 @@
 // Package networkfence cuts failed nodes off from the storage cluster of a volume, using the
 // NetworkFence service of csi-addons.
 //
-// addresses.go chooses what to block: the addresses that the operator has stated, or that the node plugin
-// has published (published.go), and otherwise the Node's InternalIPs.
+// addresses.go collects what to block: the Node's InternalIPs, the interfaces that its monitor reports, the
+// addresses that the operator has stated, and those that the node plugin has published (published.go).
 //
 // networkfence.go records a fence before it calls the driver: by the time the fence is lifted, the node
 // may have a new address and the volume may be gone. There are two copies. Other drivers and earlier

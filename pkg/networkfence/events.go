@@ -8,7 +8,7 @@ import (
 
 // The reasons of events.
 const (
-	// ReasonAddressesAssumed is on a Node whose InternalIPs are fenced for lack of better knowledge, and on
+	// ReasonAddressesAssumed is on a Node that may have more addresses than are fenced, and on
 	// the CSIDriver if that applies to all nodes.
 	ReasonAddressesAssumed = "FenceAddressesAssumed"
 	// ReasonNotStored is on a Node whose fence could not be written to the ConfigMap.
@@ -26,7 +26,7 @@ const (
 )
 
 // stateAddresses is the remedy for unknown addresses.
-const stateAddresses = "Create a NetworkFenceClass, so that csi-addons publishes the addresses that the storage sees, or state them with --fence-addresses"
+const stateAddresses = "Run the node monitor and create a NetworkFenceClass, or state all addresses of each node with --fence-addresses"
 
 func (f *Fencer) warn(node, reason, format string, args ...any) {
 	f.cfg.Recorder.Eventf(kube.NodeReference(node), v1.EventTypeWarning, reason, format, args...)

@@ -237,7 +237,7 @@ func run(t *testing.T, test func(f *fixture)) {
 			persistentVolume("other", otherDriver, "one"), persistentVolume("nowhere", driverName, ""),
 			&v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "storage", Name: "admin"}, Data: map[string][]byte{"key": []byte("k")}})}
 		f.dynamic = dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(),
-			map[schema.GroupVersionResource]string{fenceaddress.Nodes: "CSIAddonsNodeList", fenceaddress.Classes: "NetworkFenceClassList"})
+			map[schema.GroupVersionResource]string{fenceaddress.Nodes: "CSIAddonsNodeList"})
 		f.start()
 		test(f)
 	})

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -63,6 +64,8 @@ type Config struct {
 	Dynamic dynamic.Interface
 	// Addresses are those that the operator has stated.
 	Addresses Addresses
+	// RequireAddresses makes Reaches refuse a node whose addresses are neither stated nor reported by its monitor.
+	RequireAddresses bool
 	// Cluster takes the place of Driver. DriverName is then volume.ClusterName.
 	Cluster *Cluster
 }
@@ -71,6 +74,7 @@ type Config struct {
 type Fencer struct {
 	cfg         Config
 	nodes       corelisters.NodeLister
+	csiNodes    storagelisters.CSINodeLister
 	attachments storagelisters.VolumeAttachmentLister
 	synced      []cache.DoneChecker
 	store       store
@@ -99,9 +103,10 @@ type Fencer struct {
 // New returns a Fencer, and requests its informers.
 func New(cfg Config) (*Fencer, error) {
 	nodes, vas := cfg.Informers.Core().V1().Nodes(), cfg.Informers.Storage().V1().VolumeAttachments()
+	csiNodes := cfg.Informers.Storage().V1().CSINodes()
 	f := &Fencer{
-		cfg: cfg, nodes: nodes.Lister(), attachments: vas.Lister(),
-		synced: []cache.DoneChecker{nodes.Informer().HasSyncedChecker(), vas.Informer().HasSyncedChecker()},
+		cfg: cfg, nodes: nodes.Lister(), csiNodes: csiNodes.Lister(), attachments: vas.Lister(),
+		synced: []cache.DoneChecker{nodes.Informer().HasSyncedChecker(), vas.Informer().HasSyncedChecker(), csiNodes.Informer().HasSyncedChecker()},
 		store:  newStore(cfg), published: &published{drivers: cfg.drivers, client: cfg.Dynamic},
 		holdOffOver: make(chan struct{}), changed: make(chan struct{}, 1),
 	}
@@ -189,17 +194,14 @@ func (f *Fencer) fence(ctx context.Context, node *v1.Node, fence volume.NetworkF
 		return err
 	}
 	var assumed bool
-	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node, fence); err != nil {
-		return err
-	}
-	if err := f.mustSpareLiveNodes(ctx, node.Name, fence.CIDRs); err != nil {
+	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node); err != nil {
 		return err
 	}
 	if err := f.record(ctx, node, fence); err != nil {
 		return err
 	}
 	if assumed {
-		f.warn(node.Name, ReasonAddressesAssumed, "Fencing %s, on the assumption that the storage sees node %s there. If it does not, two nodes can write to one volume. %s",
+		f.warn(node.Name, ReasonAddressesAssumed, "Fencing %s, on the assumption that the storage sees node %s nowhere else. If it does, two nodes can write to one volume. %s",
 			strings.Join(fence.CIDRs, ", "), node.Name, stateAddresses)
 	}
 	return f.block(ctx, fence, secrets)
@@ -211,11 +213,16 @@ func (f *Fencer) record(ctx context.Context, node *v1.Node, fence volume.Network
 	if err != nil {
 		return err
 	}
-	fences, begun := union(rec.Fences, []volume.NetworkFence{fence}), rec.Has(fence) && !rec.Released
+	// A fence that has begun is completed with all addresses that are known now, even if the node responds again.
+	begun := !rec.Released && slices.ContainsFunc(rec.Fences, func(earlier volume.NetworkFence) bool {
+		return earlier.Driver == fence.Driver && maps.Equal(earlier.Parameters, fence.Parameters)
+	})
 	if !begun {
 		if err := f.mustHaveFailed(ctx, node); err != nil {
 			return err
 		}
+	}
+	if fences := union(rec.Fences, []volume.NetworkFence{fence}); !begun || !rec.Has(fence) {
 		if err := f.writeRecord(ctx, node, volume.NetworkFenceRecord{Fences: fences}); err != nil {
 			return err
 		}

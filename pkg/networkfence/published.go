@@ -36,8 +36,8 @@ func (p *published) of(node string) clients {
 
 // refresh reads the addresses again. A missing CRD or permission is no error, and is described in absent.
 //
-// A node keeps its last addresses until it reboots: kubernetes-csi-addons deletes the object of a node that
-// it cannot reach, which is just when the addresses are needed.
+// A node keeps all its addresses until it reboots. Each is that of one connection, and kubernetes-csi-addons deletes
+// the object of a node that it cannot reach, which is just when the addresses are needed.
 func (p *published) refresh(ctx context.Context, nodes []*v1.Node) (absent string, err error) {
 	if p.client == nil {
 		return "", nil
@@ -49,11 +49,11 @@ func (p *published) refresh(ctx context.Context, nodes []*v1.Node) (absent strin
 		}
 		byNode := map[string]clients{}
 		for _, node := range nodes {
-			if c, ok := listed[node.Name]; ok {
-				byNode[node.Name] = clients{node.UID, node.Status.NodeInfo.BootID, c}
-			} else if c := p.of(node.Name); c.uid == node.UID && c.bootID == node.Status.NodeInfo.BootID {
-				byNode[node.Name] = c
+			c := clients{node.UID, node.Status.NodeInfo.BootID, listed[node.Name]}
+			if earlier := p.of(node.Name); earlier.uid == c.uid && earlier.bootID == c.bootID {
+				c.Clients = earlier.Add(c.Clients)
 			}
+			byNode[node.Name] = c
 		}
 		p.byNode.Store(&byNode)
 		return nil, err

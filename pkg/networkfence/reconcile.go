@@ -87,13 +87,13 @@ func (f *Fencer) refreshAddresses(ctx context.Context) string {
 	return absent
 }
 
-// reportAssumedAddresses warns if no address is stated or published at all. A Cluster has only Problems for that.
+// reportAssumedAddresses warns if the addresses of no node are known in full. A Cluster has only Problems for that.
 func (f *Fencer) reportAssumedAddresses(ctx context.Context, cause string) {
-	known := func(node *v1.Node) bool { return len(f.knownAddresses(node.Name)) > 0 }
+	known := func(node *v1.Node) bool { return f.addressesOf(node).IsComplete() }
 	if f.cfg.Cluster != nil || f.cfg.Addresses.stated.InternalIP || slices.ContainsFunc(f.cachedNodes(), known) {
 		return
 	}
-	const message = "The network fence will block the InternalIPs of failed nodes. If the storage sees other addresses, two nodes can write to one volume. " + stateAddresses
+	const message = "The network fence may not know all addresses of the nodes. If the storage sees a failed node at another, two nodes can write to one volume. " + stateAddresses
 	if cause != "" {
 		cause = " (" + cause + ")"
 	}
@@ -153,7 +153,7 @@ func (f *Fencer) reconcile(ctx context.Context) error {
 	nodes := f.cachedNodes()
 	var errs []error
 	for _, node := range nodes {
-		if cause := f.fencedForAnother(node, stored); cause != nil && !f.held(node) {
+		if cause := f.fencedForAnother(node, stored); cause != nil && !hold.Exists(node, f.cfg.DriverName) {
 			errs = append(errs, f.hold(ctx, node, cause))
 		}
 	}

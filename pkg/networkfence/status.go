@@ -18,9 +18,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// isGuess reports whether nothing shows at which address the storage sees a node.
-func (f *Fencer) isGuess(node string) bool {
-	return !f.cfg.Addresses.stated.InternalIP && len(f.knownAddresses(node)) == 0
+// isGuess reports whether the storage may see a node at an address that its fence would not block.
+func (f *Fencer) isGuess(name string) bool {
+	node, err := f.nodes.Get(name)
+	return err == nil && !f.addressesOf(node).IsComplete()
 }
 
 // coveredNodes returns the nodes with volumes that have this fence, and why it cannot be set for some of a Cluster.
@@ -38,7 +39,7 @@ func (f *Fencer) coveredNodes() (nodes, obstacles sets.Set[string]) {
 			if err != nil || pv == nil || !f.cfg.Cluster.Covers(pv) {
 				continue
 			}
-			if err := f.Reaches(node, kube.CSISource(pv)); err != nil {
+			if err := f.checkSetup(node, kube.CSISource(pv)); err != nil {
 				obstacles.Insert("the network fence cannot be set for a volume of driver " + va.Spec.Attacher + ": " + err.Error())
 			}
 		}
@@ -59,7 +60,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 	}
 	return append(problems, status.Problem{
 		Code: status.FenceAddressAssumed, Remedy: move.AddressAssumed.Row().Remedy,
-		Message: "the address at which the storage sees these nodes is a guess, and a wrong guess lets two nodes write one volume: " + text.Names(guessed),
+		Message: "the storage may see these nodes at further addresses, and one that is not blocked lets two nodes write one volume: " + text.Names(guessed),
 	})
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/fenceaddress"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -67,13 +69,22 @@ func (f *Fencer) fenceOf(node *v1.Node, source *v1.CSIPersistentVolumeSource) (v
 
 // Reaches returns why a node could not be cut off from a volume, or nil. It makes no request.
 func (f *Fencer) Reaches(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
+	if f.cfg.RequireAddresses && !f.addressesOf(node).IsListed() {
+		return move.RefusalError{
+			Reason: move.FenceNotTrusted, Remedy: move.AddressAssumed.Row().Remedy,
+			Detail: "the addresses of node " + node.Name + " are neither stated nor reported by its monitor, and --require-proof is set",
+		}
+	}
+	return f.checkSetup(node, source)
+}
+
+func (f *Fencer) checkSetup(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
 	fence, err := f.fenceOf(node, source)
 	if err != nil || f.cfg.Cluster == nil {
 		return err
 	}
-	if known := f.knownAddresses(node.Name); len(known) > 0 {
-		fence.CIDRs = known
-	}
+	addresses := f.addressesOf(node)
+	fence.CIDRs = fenceaddress.Union(addresses.Own(), addresses.Known())
 	return f.cfg.Cluster.Driver.Check(fence)
 }
 
@@ -86,10 +97,10 @@ func (f *Fencer) Plan(ctx context.Context, node *v1.Node, source *v1.CSIPersiste
 	if fence, err = f.fenceOf(node, source); err != nil {
 		return fence, false, err
 	}
-	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node, fence); err != nil {
+	if fence.CIDRs, assumed, err = f.chooseAddresses(ctx, node); err != nil {
 		return fence, false, fmt.Errorf("choosing the addresses of node %s: %w", node.Name, err)
 	}
-	return fence, assumed, f.mustSpareLiveNodes(ctx, node.Name, fence.CIDRs)
+	return fence, assumed, nil
 }
 
 // Acknowledged reports whether Fence has succeeded for an attachment.

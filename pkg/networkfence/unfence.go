@@ -125,7 +125,7 @@ func (f *Fencer) otherRecords(ctx context.Context, uid types.UID, name string, s
 			rec, err := volume.NetworkFenceRecordOf(node, driver)
 			other := otherRecord{driver: driver, node: node.Name, cidrs: cidrsOf(rec.Fences), released: rec.Released}
 			if err != nil {
-				other.cidrs, other.released = f.possibleAddresses(node), false
+				other.cidrs, other.released = f.addressesOf(node).All(), false
 			}
 			others = append(others, other)
 		}
@@ -146,7 +146,12 @@ func (f *Fencer) storedRecord(s storedFence, node *v1.Node) otherRecord {
 // fencedForAnother returns an error if the storage refuses node because of the fence of another Node.
 func (f *Fencer) fencedForAnother(node *v1.Node, stored storedFences) error {
 	for _, uid := range stored.uids() {
-		if shared := fenceaddress.Overlap(f.possibleAddresses(node), cidrsOf(stored[uid].Fences)); shared != "" && uid != node.UID {
+		addresses := f.addressesOf(node)
+		// An interface address of two Nodes is of no use to either. That of a deleted Node goes to the next with its pod range.
+		if fenced, err := f.nodes.Get(stored[uid].Node); err == nil && fenced.UID == uid {
+			addresses.Interfaces = nil
+		}
+		if shared := fenceaddress.Overlap(addresses.All(), cidrsOf(stored[uid].Fences)); shared != "" && uid != node.UID {
 			return f.waitFor(f.storedRecord(stored[uid], byUID(f.cachedNodes())[uid]), shared)
 		}
 	}

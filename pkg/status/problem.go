@@ -69,6 +69,7 @@ const (
 	AddonsLeaseLong      = "AddonsLeaseLong"
 	FenceHitsCephDaemons = "FenceHitsCephDaemons"
 
+	MoveLosesWrites    = "MoveLosesWrites"
 	WebhookUnchecked   = "WebhookUnchecked"
 	DNSOnOneNode       = "DNSOnOneNode"
 	ShutdownNotTrusted = "ShutdownNotTrusted"

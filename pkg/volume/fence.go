@@ -117,6 +117,8 @@ type Target struct {
 	VolumeAttachmentUID types.UID `json:"volumeAttachmentUID"`
 	// PodUIDs are the pods on Node that use the volume and leave.
 	PodUIDs []types.UID `json:"podUIDs,omitempty"`
+	// KeptOff is true if the volume has no attachment because the hold denies one, so that the pods have never had it.
+	KeptOff bool `json:"keptOff,omitempty"`
 
 	// The fields below matter only until a FenceRecord is written, and are no part of it.
 

@@ -32,6 +32,8 @@ type FenceOffer struct {
 	Covers func(*v1.PersistentVolume) bool
 	// Accepts returns why the fence cannot be set on an attachment that has no record yet, or nil. It is optional.
 	Accepts func(*storagev1.VolumeAttachment) error
+	// Lasts returns why the fence of an attachment could be undone if its node has failed, or nil. It is optional.
+	Lasts func(*storagev1.VolumeAttachment) error
 	// Acknowledged reports whether the storage has answered for an attachment, which spares the machine. It is optional.
 	Acknowledged func(*storagev1.VolumeAttachment) bool
 	// Patience is how long the fence has before the next one is tried. With zero, no other is.
@@ -45,4 +47,17 @@ type FenceOffer struct {
 	// Reaches returns why the fence cannot cut a node off from a volume, or nil. It is optional and must be pure. A
 	// fence that has it cannot cut off a Node that was deleted.
 	Reaches func(*v1.Node, *v1.CSIPersistentVolumeSource) error
+}
+
+// CheckAttachment returns why the fence must not begin on an attachment, or nil.
+func (o FenceOffer) CheckAttachment(va *storagev1.VolumeAttachment, nodeResponds bool) error {
+	if o.Accepts != nil {
+		if err := o.Accepts(va); err != nil {
+			return err
+		}
+	}
+	if o.Lasts == nil || nodeResponds {
+		return nil
+	}
+	return o.Lasts(va)
 }

@@ -13,7 +13,9 @@ import (
 
 func pulledCordWorld() rig.Config {
 	fmt.Print(`PostgreSQL runs on three nodes with a real kubelet and containerd, and no machine has a power device. The driver runs
-as its vendor ships it, with external-attacher, and would attach a volume to two nodes if it were asked to.
+with external-attacher, and would attach a volume to two nodes if it were asked to.
+A frozen attacher could undo the fence, so detach would not free the node on which it leads. As init advises, the
+attacher therefore has --reconcile-sync=87600h. It runs on the same nodes as the database.
 One helm install adds ha-sidecar, and the StorageClass has the annotation ha-sidecar.io/fence: detach.
 A client on the database's own node commits 50 numbered rows a second.
 The cord of the database's node is pulled, the next node freezes, and the third is cut off and goes on writing.
@@ -24,6 +26,7 @@ A frozen node still answers on the network, so that move waits for Kubernetes.
 	return rig.Config{
 		Real: true, ClusterMode: true, Lax: true, WithoutIPMI: true, Nodes: 3, Replicas: 2, Images: []string{postgres.Image},
 		Values: []string{"failover.mode=enforce", "failover.nodeFailure=lease"}, FeatureGates: "CSIVolumeHealth=false",
+		AttacherArgs: []string{rig.NoReconcile},
 	}
 }
 

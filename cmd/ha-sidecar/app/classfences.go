@@ -1,9 +1,13 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fenceproof"
@@ -21,11 +25,10 @@ func buildDeclaredFences(d deps, c *controllers) ([]task, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading --class-fences: %w", err)
 	}
-	cfg := classfence.Config{Flag: flag, Drivers: d.drivers, Informers: d.shared, Recorder: d.recorder}
-	if c.proofs, err = fenceproof.New(cfg, d.clients.Work.CoreV1().ConfigMaps(d.namespace)); err != nil {
+	c.classes = classfence.New(classfence.Config{Flag: flag, Drivers: d.drivers, Informers: d.shared, Recorder: d.recorder})
+	if c.proofs, err = d.newTrust(c.classes, ""); err != nil {
 		return nil, err
 	}
-	c.classes = c.proofs.Classes
 	tasks := []task{{name: "classfence", run: c.classes.Run}, {name: "fenceproof", run: c.proofs.Run}}
 	for _, kind := range declaredFences() {
 		more, err := kind.buildInto(d, c)
@@ -35,6 +38,35 @@ func buildDeclaredFences(d deps, c *controllers) ([]task, error) {
 		tasks = append(tasks, more...)
 	}
 	return tasks, nil
+}
+
+// buildSidecarFence builds the one kind that --fence declares for all volumes of the driver.
+func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) {
+	tasks, err := kind.buildInto(d, c)
+	if err != nil {
+		return nil, err
+	}
+	if c.proofs, err = d.newTrust(classfence.New(classfence.Config{Drivers: d.drivers, Informers: d.shared}), kind.testedAs); err != nil {
+		return nil, err
+	}
+	return append(tasks, task{name: "fenceproof", run: c.proofs.Run}), nil
+}
+
+func (d deps) newTrust(classes *classfence.Classes, sidecar classfence.Kind) (*fenceproof.Trust, error) {
+	cfg := fenceproof.Config{Classes: classes, Drivers: d.drivers, Informers: d.shared, Sidecar: sidecar, RequireProof: d.opts.Cluster.RequireProof}
+	cfg.Client = d.clients.Work.CoreV1().ConfigMaps(cmp.Or(d.namespace, metav1.NamespaceDefault))
+	return fenceproof.New(cfg)
+}
+
+// accepts joins the results of fence test and the fence's own conditions.
+func (c *controllers) accepts(f fence) func(*storagev1.VolumeAttachment) error {
+	if c.proofs == nil || !f.kind.isStorageFence() {
+		return f.accepts
+	}
+	if f.accepts == nil {
+		return c.proofs.Accepts
+	}
+	return func(va *storagev1.VolumeAttachment) error { return cmp.Or(c.proofs.Accepts(va), f.accepts(va)) }
 }
 
 // afterProofs makes tasks wait until the leader has tried to read the results of fence test.
@@ -61,8 +93,8 @@ func (c *controllers) fencesInUse() []fence {
 // offerOf describes a fence, with its obstacles on some nodes.
 func (c *controllers) offerOf(f fence, nodes []string) volume.FenceOffer {
 	offer := volume.FenceOffer{
-		Name: f.kind.name, Scope: f.kind.scope, Reaches: f.kind.reaches, Patience: f.kind.patience, Accepts: f.accepts, Acknowledged: f.acknowledged,
-		HasPeers: f.kind.hasPeers,
+		Name: f.kind.name, Scope: f.kind.scope, Reaches: f.kind.reaches, Patience: f.kind.patience, HasPeers: f.kind.hasPeers,
+		Accepts: c.accepts(f), Lasts: f.lasts, Acknowledged: f.acknowledged,
 	}
 	if f.reaches != nil {
 		offer.Reaches = f.reaches
@@ -93,7 +125,7 @@ func (c *controllers) fenceOptions() (options []hacontroller.Option) {
 		if f.kind.declared {
 			options = append(options, hacontroller.WithOfferedFence(c.offerOf(f, nil), f.fencer))
 		} else if f.kind.isStorageFence() {
-			options = append(options, hacontroller.WithFence(f.kind.scope, f.fencer))
+			options = append(options, hacontroller.WithOfferedFence(volume.FenceOffer{Scope: f.kind.scope, Accepts: c.accepts(f)}, f.fencer))
 		}
 		if f.kind.hasPeers {
 			options = append(options, hacontroller.WithPeers())

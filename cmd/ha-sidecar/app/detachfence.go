@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/dependency"
 	"github.com/ha-sidecar/ha-sidecar/internal/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/permissions"
@@ -35,8 +37,12 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 	if err != nil {
 		return fence{}, err
 	}
+	thaw, err := dependency.NewThaw(dependency.Config{Informers: d.shared, Elections: d.others.Informer().GetStore(), Drivers: d.drivers, Clock: clock.RealClock{}}, d.leases.GetIndexer())
+	if err != nil {
+		return fence{}, err
+	}
 	return fence{
-		fencer: fencer, run: fencer.Run, accepts: detachfence.Accepts, acknowledged: detachfence.Acknowledged,
+		fencer: fencer, run: fencer.Run, accepts: detachfence.Accepts, lasts: thaw.Check, acknowledged: detachfence.Acknowledged,
 		problems: fencer.Problems, waits: fencer.Waits,
 	}, nil
 }

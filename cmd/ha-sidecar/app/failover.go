@@ -192,7 +192,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 		options = append(options, hacontroller.WithNodeDeletionTrust())
 	}
 	if kind := d.usableFence(); kind.isStorageFence() {
-		if tasks, err = kind.buildInto(d, c); err != nil {
+		if tasks, err = buildSidecarFence(d, c, kind); err != nil {
 			return nil, fmt.Errorf("creating the %s fence: %w", kind.name, err)
 		}
 	} else if d.opts.Cluster.Enabled {

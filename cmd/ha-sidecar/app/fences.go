@@ -13,6 +13,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -45,6 +46,8 @@ type fenceKind struct {
 	// declared marks a storage fence of ha-sidecar cluster, which a StorageClass selects. Its name is a classfence.Kind,
 	// and its build may use controllers.classes.
 	declared bool
+	// testedAs is what fence test calls a fence beside a driver.
+	testedAs classfence.Kind
 	// hasPeers, patience and reaches are those of volume.FenceOffer.
 	hasPeers bool
 	patience time.Duration
@@ -89,9 +92,9 @@ type fence struct {
 	tasks []task
 	// reaches replaces that of the kind.
 	reaches func(*v1.Node, *v1.CSIPersistentVolumeSource) error
-	// accepts and acknowledged are those of volume.FenceOffer.
-	accepts      func(*storagev1.VolumeAttachment) error
-	acknowledged func(*storagev1.VolumeAttachment) bool
+	// accepts, lasts and acknowledged are those of volume.FenceOffer.
+	accepts, lasts func(*storagev1.VolumeAttachment) error
+	acknowledged   func(*storagev1.VolumeAttachment) bool
 	// obstacles says by node why the fence may not be used there.
 	obstacles func(nodes []string) map[string]string
 	// canRead and destroyed give those of volume.FenceOffer.

@@ -18,7 +18,10 @@ func (c *controllers) fenceNames(o *Options) string {
 
 func (c *controllers) fenceProblems() (problems []status.Problem) {
 	if c.classes != nil {
-		problems = append(c.classes.Problems(), c.proofs.Problems()...)
+		problems = c.classes.Problems()
+	}
+	if c.proofs != nil {
+		problems = append(problems, c.proofs.Problems()...)
 	}
 	for _, f := range c.fences {
 		if f.problems != nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/peerfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
@@ -21,7 +22,7 @@ type NetworkFenceOptions struct {
 
 // networkFence cuts a node off from all volumes of the driver, with NetworkFence of csi-addons.
 var networkFence = &fenceKind{
-	name: string(failover.FenceNetwork), scope: volume.ScopeDriver, build: buildNetworkFence,
+	name: string(failover.FenceNetwork), scope: volume.ScopeDriver, testedAs: classfence.Network, build: buildNetworkFence,
 	addFlags: (*Options).addNetworkFenceFlags, validate: (*Options).validateNetworkFence,
 	driverRights: permissions.NetworkFence, hasPeers: true,
 	reaches: func(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
@@ -78,7 +79,7 @@ func newNetworkFence(d deps, c *controllers, cluster *networkfence.Cluster) (fen
 		DriverName: d.drivers.Name(), Driver: d.driver, Cluster: cluster, Client: d.clients.Work, Informers: d.shared,
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
 		Namespace: d.namespace, Dynamic: d.clients.Dynamic, Addresses: addresses,
-		NodeFailed: c.monitor.NodeFailedEarly,
+		NodeFailed: c.monitor.NodeFailedEarly, RequireAddresses: d.opts.Cluster.RequireProof,
 	}
 	fencer, err := networkfence.New(cfg)
 	if err != nil {

@@ -60,7 +60,7 @@ func TestFlagsOfCluster(t *testing.T) {
 class-fences=[] drivers=[] enable-pprof=false evict-deadline=1m0s evict-grace-max=30s failover-mode=observe failover-scope=all fence-addresses=[] health-confirm-after=10s health-interval=30s hold-off=15s
 http-endpoint= kube-api-burst=0 kube-api-qps=0 kubeconfig= leader-election-labels= leader-election-lease-duration=15s leader-election-namespace=
 leader-election-renew-deadline=10s leader-election-retry-period=2s lease-grace=20s maintenance-timeout=5m0s max-failing-nodes=20% max-silent-nodes= metrics-path=/metrics moves-per-minute=120 node-failure=notready
-override-eviction-webhooks=false override-pdb=false power-config= storm-cooldown=5m0s suspect-for=10m0s trust-node-deletion=false trust-shutdown-taint=auto
+override-eviction-webhooks=false override-pdb=false power-config= require-proof=false storm-cooldown=5m0s suspect-for=10m0s trust-node-deletion=false trust-shutdown-taint=auto
 workload-backoff-initial=1m0s workload-backoff-max=30m0s workload-free-moves=3`)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("flags (-want +got):\n%s", diff)

@@ -5,6 +5,7 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -12,7 +13,7 @@ import (
 
 // unpublishFence is the user's declaration that ControllerUnpublishVolume revokes access.
 var unpublishFence = &fenceKind{
-	name: string(failover.FenceUnpublish), scope: volume.ScopeVolume,
+	name: string(failover.FenceUnpublish), scope: volume.ScopeVolume, testedAs: classfence.Detach,
 	build: func(_ deps, c *controllers) (fence, error) { return fence{fencer: unpublisher{c.attacher}}, nil },
 }
 

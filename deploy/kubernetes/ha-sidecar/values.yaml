@@ -3,6 +3,7 @@ cluster:
   enabled: false          # true: failover for all CSI drivers, which stay as they are. false: one driver's sidecar.
   drivers: []             # The CSI drivers to cover. Empty: all.
   fences: {}              # detach, network or none for each StorageClass, such as {managed-csi: detach}.
+  requireProof: false     # true: such a fence is used only for volumes like one that has passed "fence test".
   power:
     secretName: ""        # The Secret with power.yaml and any CA certificate. Empty: no machine is switched off.
     image: {repository: "", tag: "", digest: ""}  # Only for fence_* agents and scripts. Empty: as in sidecar.image.

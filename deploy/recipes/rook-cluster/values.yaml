@@ -1,6 +1,7 @@
 # Values for ha-sidecar's chart, in a namespace of its own. See docs/ceph.md.
 cluster:
   enabled: true
+  requireProof: true
   # By the names of your StorageClasses.
   fences: {ceph-block: network, ceph-filesystem: network}
 sidecar:

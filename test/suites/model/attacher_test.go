@@ -3,9 +3,11 @@ package model
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -28,7 +30,9 @@ type attacher struct {
 	fails bool
 	// diesMidway: it restarts between the two writes that end a detach.
 	diesMidway bool
-	backoffs   map[types.UID]detachBackoff
+	// attachTakes is the time from the creation of an attachment until its publish lands, even if it is deleted meanwhile.
+	attachTakes time.Duration
+	backoffs    map[types.UID]detachBackoff
 }
 
 // detachBackoff ends early if the annotations of the attachment change.
@@ -56,13 +60,23 @@ func (w *world) runAttacher() {
 	w.readChanges()
 	for _, name := range slices.Sorted(maps.Keys(w.attachments)) {
 		switch va := w.attachments[name]; {
-		case va.DeletionTimestamp == nil && !va.Status.Attached:
-			w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Finalizers = append(va.Finalizers, attacherFinalizer) })
-			w.storage.published.Insert(publication{name, va.Spec.NodeName})
-			w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Status.Attached = true })
+		case va.DeletionTimestamp == nil && !va.Status.Attached, w.attaching.Has(va.UID):
+			w.publish(name, va)
 		case va.DeletionTimestamp != nil && slices.Contains(va.Finalizers, attacherFinalizer):
 			w.detach(name, va)
 		}
+	}
+}
+
+func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
+	if !w.attaching.Has(va.UID) {
+		w.attaching.Insert(va.UID)
+		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Finalizers = append(va.Finalizers, attacherFinalizer) })
+	}
+	if time.Since(va.CreationTimestamp.Time) >= w.attacher.attachTakes {
+		w.attaching.Delete(va.UID)
+		w.storage.publish(publication{name, va.Spec.NodeName})
+		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Status.Attached = true })
 	}
 }
 
@@ -112,6 +126,12 @@ func (w *world) isKeptOff(attachment string) (denied bool) {
 		_, denied = cm.Data[attachment]
 	}
 	return denied
+}
+
+// isClosed is the part of that policy that denies all new attachments on a node.
+func (w *world) isClosed(node string) bool {
+	cm := fakeapi.Get[v1.ConfigMap](w.api, namespace, detachfence.ConfigMap)
+	return cm != nil && strings.Contains(fmt.Sprint(cm.Data), fmt.Sprintf(`"node":%q,"driver":%q`, node, blockDriver))
 }
 
 // answerProbe denies the dry run by which ha-sidecar checks that policy.

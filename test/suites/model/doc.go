@@ -12,6 +12,8 @@
 //	devices       BMCs, outlets and their agent
 //	storage       the storage and its driver, with both fences
 //	attacher      the vendor's attacher, and the admission policy of the detach fence
+//	election      that attacher on two nodes, where it can freeze
+//	daemons       storage that runs on the nodes
 //	controlplane  etcd and the API servers, and their outages
 //	kubernetes    the StatefulSet, attach-detach and node lifecycle controllers, and the scheduler
 //	deletions     taint eviction and the garbage collector of pods, at their default rates
@@ -24,6 +26,7 @@
 //	script        histories that can be played again, and their outcomes
 //	invariants    W9, and one writer for each volume; checked in every test
 //	harm          W10; checked in every test
+//	oldboot       W13; checked in every test
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
 //

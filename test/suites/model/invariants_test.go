@@ -138,6 +138,7 @@ func (w *world) checkForcedDeletion(pod *v1.Pod) {
 	if m := w.machine(pod.Spec.NodeName); m.runs[pod.Name] == pod.UID && w.storage.admits(m, pod.Name) && !w.lying {
 		w.violated("pod %s is deleted by force while it writes on %s", pod.Name, m.name)
 	}
+	w.checkOwnedPods(pod)
 }
 
 func (w *world) checkWriters() {

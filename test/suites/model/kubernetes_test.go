@@ -31,6 +31,7 @@ func (w *world) runKubernetes() {
 		w.markPodsNotReady(m)
 	}
 	w.deletePods()
+	w.runDaemons()
 	for _, template := range w.workloads {
 		if needsAttachment(template.Name) {
 			w.syncAttachment(template.Name)
@@ -57,6 +58,10 @@ func (w *world) markPodsNotReady(m *machine) {
 	}
 }
 
+func isSchedulable(node *v1.Node) bool {
+	return node != nil && nodestate.Reported(node).Ready() && len(node.Spec.Taints) == 0 && !node.Spec.Unschedulable
+}
+
 // createSuccessor creates a pod again, once a node can take it.
 func (w *world) createSuccessor(template *v1.Pod) {
 	for i := range w.machines {
@@ -65,7 +70,7 @@ func (w *world) createSuccessor(template *v1.Pod) {
 			at = len(w.machines) - 1 - i
 		}
 		node := w.nodes[w.machines[at].name]
-		if node != nil && nodestate.Reported(node).Ready() && len(node.Spec.Taints) == 0 && !node.Spec.Unschedulable {
+		if isSchedulable(node) {
 			pod := template.DeepCopy()
 			pod.Spec.NodeName, pod.CreationTimestamp = node.Name, metav1.Now()
 			setScheduled(pod)
@@ -112,7 +117,7 @@ func (w *world) attach(name, node string) {
 	if w.detachStalled {
 		attachment.Finalizers = []string{"external-attacher"}
 	}
-	if !w.isKeptOff(attachment.Name) {
+	if !w.isKeptOff(attachment.Name) && !w.isClosed(node) {
 		w.api.Add(attachment)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -22,8 +23,10 @@ const renewInterval = 10 * time.Second
 // machine is a computer with a kubelet.
 type machine struct {
 	name, address string
-	providerID    string
-	labels        map[string]string
+	// bridge is its address on the pod network.
+	bridge     string
+	providerID string
+	labels     map[string]string
 	// report is what its platform says about it to a built-in agent.
 	report agentspec.Report
 	// cords is the number of its power cords, and deadOutlets has the plugs of those that are switched off.
@@ -48,6 +51,8 @@ type machine struct {
 	// runs has the pods with volumes whose containers run, and broken those of them whose mount has failed.
 	runs   map[string]types.UID
 	broken sets.Set[string]
+	// fenced are the volumes that it has lost to a fence, and still has mounted.
+	fenced sets.Set[string]
 	// seenReady is what the node lifecycle controller saw last.
 	seenReady bool
 	// reportedStorageLost is what its CSINode says.
@@ -102,6 +107,7 @@ func (w *world) powerOff(m *machine) {
 	w.logf("machine %s is off", m.name)
 	m.on, m.started, m.ailments = false, false, ailments{}
 	clear(m.runs)
+	clear(m.fenced)
 	clear(m.broken)
 	w.syncAPI()
 }
@@ -152,6 +158,20 @@ func (w *world) reportStatus(m *machine) {
 		node.Status.NodeInfo.BootID, node.Status.Conditions = m.bootID(), ready(conditionOf(!m.notReady))
 		node.Status.VolumesInUse = m.volumesInUse()
 	})
+	w.reportInterfaces(m)
+}
+
+// addressOf is where the storage sees the mount of a volume.
+func (m *machine) addressOf(name string) string {
+	return []string{m.address, m.bridge}[name[len(name)-1]%2]
+}
+
+// reportInterfaces is the monitor of another driver, so that it says nothing about our volumes. All nodes have docker0.
+func (w *world) reportInterfaces(m *machine) {
+	report := volume.NodeReport{Network: &volume.NodeNetwork{BootID: m.bootID(), Interfaces: []string{m.address, m.bridge, "172.17.0.1"}}}
+	fakeapi.Edit(w.api, "", m.name, func(node *storagev1.CSINode) {
+		metav1.SetMetaDataAnnotation(&node.ObjectMeta, volume.NodeReportKey("other.example.com"), must(report.Encode()))
+	})
 }
 
 // reconnect lets a running machine renew its Lease and report its status at this instant.
@@ -164,7 +184,7 @@ func (w *world) reconnect(m *machine) {
 }
 
 func (m *machine) volumesInUse() (inUse []v1.UniqueVolumeName) {
-	for name := range m.runs {
+	for name := range sets.KeySet(m.runs).Union(m.fenced) {
 		if needsAttachment(name) {
 			inUse = append(inUse, uniqueName(name))
 		}
@@ -187,6 +207,9 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 		if pod := w.pods[name]; pod == nil || pod.UID != uid || pod.DeletionTimestamp != nil {
 			delete(m.runs, name)
 			delete(m.broken, name)
+			if !w.writesHang {
+				delete(m.fenced, name)
+			}
 		}
 	}
 	for name, pod := range w.pods {

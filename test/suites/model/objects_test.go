@@ -53,6 +53,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 	m := &machine{
 		name: fmt.Sprint("n", i), address: fmt.Sprint("192.0.2.", i+1), on: true, bootTime: 15 * time.Second, renewed: time.Now(),
 		cords: max(1, w.cords), deadOutlets: sets.New[string](), runs: map[string]types.UID{}, broken: sets.New[string](),
+		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](),
 	}
 	m.labels, m.providerID = w.roles.labelsOf(m.name), cmp.Or(w.platform, "test")+"://"+m.name
 	w.machines = append(w.machines, m)
@@ -63,6 +64,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 		&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: m.name}, Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{
 			{Name: blockDriver, NodeID: m.name}, {Name: filesDriver, NodeID: m.name},
 		}}})
+	w.reportInterfaces(m)
 	return m
 }
 

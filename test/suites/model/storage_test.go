@@ -25,6 +25,8 @@ type storage struct {
 	published sets.Set[publication]
 	// blocked has the CIDRs of the network fence.
 	blocked sets.Set[string]
+	// shares are the volumes whose unpublish does nothing.
+	shares sets.Set[string]
 	// fences counts the calls that took a volume from a pod.
 	fences int
 }
@@ -32,7 +34,7 @@ type storage struct {
 type publication struct{ volume, node string }
 
 func newStorage(w *world) *storage {
-	return &storage{w: w, socket: bufconn.Listen(bufferSize), published: sets.New[publication](), blocked: sets.New[string]()}
+	return &storage{w: w, socket: bufconn.Listen(bufferSize), published: sets.New[publication](), blocked: sets.New[string](), shares: sets.New[string]()}
 }
 
 func (s *storage) serve() (stop func()) {
@@ -51,10 +53,21 @@ func (s *storage) admits(m *machine, name string) bool {
 	switch {
 	case !needsAttachment(name):
 		return true
-	case s.w.storageFence == failover.FenceUnpublish, s.w.detachFence:
-		return s.published.Has(publication{name, m.name})
+	case s.fencesByUnpublish():
+		return s.shares.Has(name) || s.published.Has(publication{name, m.name})
 	}
-	return !s.blocked.Has(m.address + "/32")
+	return !s.blocked.Has(m.addressOf(name) + "/32")
+}
+
+func (s *storage) fencesByUnpublish() bool {
+	return s.w.storageFence == failover.FenceUnpublish || s.w.detachFence
+}
+
+func (s *storage) publish(p publication) {
+	if !s.published.Has(p) {
+		s.w.checkPublish(s.w.machine(p.node), p.volume)
+	}
+	s.published.Insert(p)
 }
 
 // revoke makes a change, and notes each running pod that loses its volume by it.
@@ -70,6 +83,7 @@ func (s *storage) revokeLocked(change func()) {
 		for _, m := range machines {
 			if !s.admits(m, name) {
 				s.fences++
+				m.fenced.Insert(name)
 				s.w.logf("the storage cuts %s off from volume %s", m.name, name)
 				s.w.checkCutOff(m, name)
 			}
@@ -96,7 +110,7 @@ func (*storage) ControllerGetCapabilities(context.Context, *csi.ControllerGetCap
 }
 
 func (s *storage) ControllerPublishVolume(_ context.Context, r *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
-	s.w.do(func() { s.published.Insert(publication{r.VolumeId, r.NodeId}) })
+	s.w.do(func() { s.publish(publication{r.VolumeId, r.NodeId}) })
 	return &csi.ControllerPublishVolumeResponse{}, nil
 }
 
@@ -106,6 +120,9 @@ func (s *storage) ControllerUnpublishVolume(_ context.Context, r *csi.Controller
 }
 
 func (s *storage) Fence(_ context.Context, r csiaddons.Request) error {
+	if err := s.checkQuorum(); err != nil {
+		return err
+	}
 	for _, c := range r.CIDRs {
 		s.revoke(func() { s.blocked.Insert(c.CIDR) })
 	}
@@ -113,6 +130,9 @@ func (s *storage) Fence(_ context.Context, r csiaddons.Request) error {
 }
 
 func (s *storage) Unfence(_ context.Context, r csiaddons.Request) error {
+	if err := s.checkQuorum(); err != nil {
+		return err
+	}
 	for _, c := range r.CIDRs {
 		s.w.do(func() { s.blocked.Delete(c.CIDR) })
 	}

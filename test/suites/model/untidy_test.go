@@ -72,6 +72,7 @@ func (u *untidy) drawSetup() setup {
 		s.lag[resource] = h.seconds(0, 3) * time.Duration(h.random.IntN(2))
 	}
 	s.detachFence = !s.sidecar && h.oneIn(2)
+	s.writesHang = s.detachFence
 	s.noPower = s.detachFence && h.oneIn(3)
 	if h.oneIn(2) && s.storageFence != failover.FenceNone { // a sidecar without a fence refuses them
 		s.commonFlags = quickest

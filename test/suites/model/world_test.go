@@ -80,6 +80,10 @@ type setup struct {
 	olderSidecar bool
 	// detachFence declares that fence for blockDriver, and runs the vendor's attacher. noPower leaves out the power file.
 	detachFence, noPower bool
+	// writesHang keeps a fenced volume mounted until the next boot.
+	writesHang bool
+	// storageNodes run the daemons of the storage.
+	storageNodes []string
 	// commonFlags are further ones for both programs.
 	commonFlags []string
 	// fixedPlacement puts a successor on the last node that can take it, whatever the time.
@@ -104,6 +108,9 @@ type world struct {
 	machines []*machine
 	storage  *storage
 	attacher attacher
+	election *election
+	// attaching has the attachments whose publish is under way.
+	attaching sets.Set[types.UID]
 	// devices replace the working device of a plug.
 	devices map[string]deviceFunc
 	// intercept, if set, wraps each write and agent call of the power fence. It may sleep.
@@ -164,7 +171,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 		w := &world{
 			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{},
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
-			evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
+			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
 		if s.olderSidecar {
@@ -241,7 +248,9 @@ func (w *world) step() {
 	w.steps++
 	w.syncAPI()
 	w.runProcesses()
+	w.runElection()
 	for _, m := range w.machines {
+		w.checkFencedMounts(m)
 		w.runKubelet(m)
 		w.runUser(m)
 		w.noteWhatWorks(m)

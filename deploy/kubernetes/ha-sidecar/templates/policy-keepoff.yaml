@@ -1,7 +1,7 @@
 {{- /* It stays in every mode: kube-apiserver may stop watching ConfigMaps for good once no policy refers to one. */}}
 {{- if and (include "ha-sidecar.cluster" .) .Values.rbac.create }}
 {{- $name := printf "%s-%s-keep-off" .Release.Namespace (include "ha-sidecar.fullname" .) }}
-# A driver's attacher ignores the hold. This keeps a fenced volume off a node that may still have it mounted.
+# A driver's attacher ignores the hold. This keeps the driver's volumes off a node that may still have a fenced mount.
 # Without the ConfigMap, or after an error, it denies nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -41,9 +41,14 @@ spec:
       expression: >-
         request.operation == 'CREATE' ? object.metadata.name :
         object.metadata.?annotations[?'ha-sidecar.io/keep-off-probe'].orValue('')
+    - name: entry
+      expression: >-
+        '"node":"' + object.spec.nodeName + '","driver":"' + object.spec.attacher + '"'
   validations:
-    - expression: "!has(params.data) || !(variables.attachment in params.data)"
+    - expression: >-
+        !has(params.data) || !(variables.attachment in params.data ||
+        request.operation == 'CREATE' && params.data.exists(name, params.data[name].contains(variables.entry)))
       message: >-
-        this volume was fenced on this node, which may still have it mounted. Reboot the node, or see
-        kubectl ha-sidecar status [ha-sidecar-keep-off]
+        this node may still have a fenced volume of this driver mounted, and could write through that mount. Reboot the
+        node, or see kubectl ha-sidecar status [ha-sidecar-keep-off] [all volumes]
 {{- end }}

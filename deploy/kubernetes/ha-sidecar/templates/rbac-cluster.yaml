@@ -31,24 +31,6 @@ roleRef:
   name: ha-sidecar-cluster
 subjects:
   {{- include "ha-sidecar.subject" . | nindent 2 }}
-{{- if ne (include "ha-sidecar.mode" .) "off" }}
----
-# The results of fence test, which only its user writes.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: {{ include "ha-sidecar.fullname" . }}-proofs
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "ha-sidecar.labels" . | nindent 4 }}
-rules:
-  - apiGroups: [""]
-    resources: [configmaps]
-    resourceNames: [ha-sidecar-fence-proofs]
-    verbs: [get]
----
-{{ include "ha-sidecar.roleBinding" (dict "root" . "part" "proofs" "namespace" .Release.Namespace) }}
-{{- end }}
 {{- if and (include "ha-sidecar.powerSecret" .) (ne (include "ha-sidecar.mode" .) "off") }}
 ---
 # The ConfigMaps of the power fence: its stop, the results of power test, and the times of the last

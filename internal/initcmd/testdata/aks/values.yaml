@@ -4,14 +4,16 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
+  # A storage fence is used only for volumes like one that has passed its test.
+  requireProof: true
   # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
   # after its test has passed.
   fences: {
     # Driver disk.csi.azure.com waits for the detach, and may take 4 minutes or more to force it.
-    #   kubectl ha-sidecar fence test default --fence=detach
+    #   kubectl ha-sidecar fence test default --fence=detach --node=DRAINED_NODE
     #default: detach,
     # Driver disk.csi.azure.com waits for the detach, and may take 4 minutes or more to force it.
-    #   kubectl ha-sidecar fence test managed-csi --fence=detach
+    #   kubectl ha-sidecar fence test managed-csi --fence=detach --node=DRAINED_NODE
     #managed-csi: detach,
   }
 

@@ -4,6 +4,8 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
+  # A storage fence is used only for volumes like one that has passed its test.
+  requireProof: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
 

@@ -4,16 +4,18 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
+  # A storage fence is used only for volumes like one that has passed its test.
+  requireProof: true
   # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
   # after its test has passed.
   fences: {
     # Driver pd.csi.storage.gke.io detaches a mounted disk, but may fail if Compute Engine cannot reach the
     # VM.
-    #   kubectl ha-sidecar fence test standard --fence=detach
+    #   kubectl ha-sidecar fence test standard --fence=detach --node=DRAINED_NODE
     #standard: detach,
     # Driver pd.csi.storage.gke.io detaches a mounted disk, but may fail if Compute Engine cannot reach the
     # VM.
-    #   kubectl ha-sidecar fence test standard-rwo --fence=detach
+    #   kubectl ha-sidecar fence test standard-rwo --fence=detach --node=DRAINED_NODE
     #standard-rwo: detach,
   }
 

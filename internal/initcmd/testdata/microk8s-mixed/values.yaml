@@ -4,6 +4,8 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
+  # A storage fence is used only for volumes like one that has passed its test.
+  requireProof: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
   # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
@@ -11,15 +13,15 @@ cluster:
   fences: {
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
-    #   kubectl ha-sidecar fence test 1e3 --fence=detach
+    #   kubectl ha-sidecar fence test 1e3 --fence=detach --node=DRAINED_NODE
     #"1e3": detach,
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
-    #   kubectl ha-sidecar fence test fast.example.com --fence=detach
+    #   kubectl ha-sidecar fence test fast.example.com --fence=detach --node=DRAINED_NODE
     #fast.example.com: detach,
     # Driver csi.example.com is not known to fence, so also check in its source that a detach revokes the
     # access of an unreachable node.
-    #   kubectl ha-sidecar fence test no --fence=detach
+    #   kubectl ha-sidecar fence test no --fence=detach --node=DRAINED_NODE
     #"no": detach,
   }
 

@@ -1,0 +1,18 @@
+{{- $fence := or (include "ha-sidecar.cluster" .) (ne .Values.failover.fence "none") }}
+{{- if and .Values.rbac.create $fence (include "ha-sidecar.runsMover" .) }}
+# The results of fence test, which only its user writes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ include "ha-sidecar.fullname" . }}-proofs
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "ha-sidecar.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [ha-sidecar-fence-proofs]
+    verbs: [get]
+---
+{{ include "ha-sidecar.roleBinding" (dict "root" . "part" "proofs" "namespace" .Release.Namespace) }}
+{{- end }}

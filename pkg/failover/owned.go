@@ -1,0 +1,65 @@
+package failover
+
+import (
+	"cmp"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+)
+
+// A pod can own others, as a VM's pod owns the one that has its hot-plugged disks. The owner writes their volumes, and
+// Kubernetes deletes them after it. So where the owner leaves without its kubelet, they are fenced as one.
+
+// joinOwnedPods lets each such owner use the volumes of its pods, which puts them all into one closure.
+func (n *nodePlan) joinOwnedPods(s situation) {
+	if n.isOff() {
+		return
+	}
+	views, pods := map[*v1.Pod]*podView{}, map[types.UID]*v1.Pod{}
+	for _, p := range n.pods {
+		views[p.pod], pods[p.pod.UID] = p, p.pod
+	}
+	for _, p := range n.pods {
+		owner := views[move.RootOwner(p.pod, pods)]
+		if owner == nil || kube.Finished(p.pod) {
+			continue
+		}
+		if n.state.Responds() && !isPastStopDeadline(s, owner.pod) {
+			continue
+		}
+		p.owner, owner.owned = owner, append(owner.owned, p)
+		for _, u := range p.uses {
+			u.Volume = "" // the owner's spec does not name it
+			owner.uses = append(owner.uses, u)
+		}
+	}
+}
+
+// shareFacts makes the owner answer for what its pods can write, and them as stuck as it is.
+func (p *podView) shareFacts() {
+	for _, owned := range p.owned {
+		p.facts.Unfenced = cmp.Or(p.facts.Unfenced, owned.facts.Unfenced)
+		owned.facts.Stuck = p.facts.Stuck
+	}
+}
+
+// stayTogether keeps an owner and all its pods, if one of them with a volume stays.
+func (p *podView) stayTogether() {
+	unit := append([]*podView{p}, p.owned...)
+	i := slices.IndexFunc(unit, func(member *podView) bool { return member.stays() && len(member.ownUses()) > 0 })
+	if i < 0 {
+		return
+	}
+	for _, member := range unit {
+		if member.leaves() {
+			member.way, member.objection = move.Stay, unit[i].objection
+		}
+	}
+}
+
+// isOwned reports whether a pod leaves with its owner, whose successor decides where the next one runs.
+func (p *podView) isOwned() bool { return p.owner != nil }

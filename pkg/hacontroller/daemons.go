@@ -1,0 +1,68 @@
+package hacontroller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
+)
+
+// Storage that runs on the nodes needs its daemons to set or lift a fence, and each daemon needs its own node. So the
+// hold of a node without old mounts has no taint while such a pod waits. Its record, and the fence, stay.
+
+// admitDaemons removes the hold's taint for as long as a daemon needs that, and then restores it.
+func (hac *HAController) admitDaemons(ctx context.Context, l *live, ops []*operation) error {
+	if !hac.hasNoOldMount(l, ops) {
+		return nil
+	}
+	daemon := hac.findWaitingDaemon(l.node)
+	l.hold.Open = daemon != nil && nodestate.Reported(l.node).Ready()
+	if l.hold.Tainted != l.hold.Open {
+		return nil
+	}
+	updated, err := hac.patchNode(ctx, l.hold.SyncTaint())
+	if err != nil {
+		return fmt.Errorf("changing the taint of the hold of node %s: %w", l.node.Name, err)
+	}
+	l.putNode(updated, hac.drivers.Name())
+	if l.hold.Open {
+		hac.event(updated, v1.EventTypeNormal, HoldOpenedEventReason,
+			"The node has no fenced mount left, and only it can run pod %s, so the hold has no taint until that pod is scheduled", move.PodName(daemon))
+	}
+	return nil
+}
+
+// hasNoOldMount reports whether a held node has rebooted, or is clean and only waits for its fence to be lifted.
+func (hac *HAController) hasNoOldMount(l *live, ops []*operation) bool {
+	if !l.hold.Recorded {
+		return false
+	}
+	if len(ops) == 0 {
+		return l.hold.Rebooted || l.hold.AwaitsOnlyLift(hac.releaseEvidence(l, ops))
+	}
+	// A fence that is still under way renews the hold for the new boot, so its own record counts.
+	return !slices.ContainsFunc(ops, func(op *operation) bool {
+		return op.record == nil || op.record.BootID == "" || op.record.BootID == l.node.Status.NodeInfo.BootID
+	})
+}
+
+// findWaitingDaemon returns an unscheduled pod that only this node can run, or nil.
+// A daemon may have a local volume, but none of the storage that the hold is about.
+func (hac *HAController) findWaitingDaemon(node *v1.Node) *v1.Pod {
+	isOurs := func(name string) bool {
+		pv, _ := hac.caches.pvLister.Get(name) // nil if it is missing
+		return hac.drivers.HandleOf(kube.CSISource(pv)) != "" && pv.Spec.NodeAffinity == nil
+	}
+	for _, pod := range hac.caches.podsByNode("") {
+		if hold.ShutsOutOf(node, pod, hac.drivers.Name()) && !slices.ContainsFunc(hac.volumesOf(pod).UnsortedList(), isOurs) {
+			return pod
+		}
+	}
+	return nil
+}
