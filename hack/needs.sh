@@ -4,7 +4,7 @@
 set -uo pipefail
 target=${1:-demo}
 lacks=()
-if [[ "$target" =~ ^(test-kernel|test-iscsi)$ ]]; then
+if [ "$target" = test-kernel ]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [ "$(uname -m)" = x86_64 ] ||
     lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.26-bookworm, which needs no privileges")
 elif [ "$target" != unit ]; then
@@ -44,6 +44,10 @@ if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench
 fi
 if [[ "$target" =~ ^(test-storage|test-ceph)$ ]]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release || lacks+=("Debian 12, whose Ceph it runs: use a privileged container of golang:1.26-bookworm")
+fi
+if [[ "$target" =~ ^(test-storage|test-iscsi)$ ]]; then
+  [ "$(grep -s ^VERSION_CODENAME= /etc/os-release) $(uname -m)" = "VERSION_CODENAME=bookworm x86_64" ] ||
+    lacks+=("Debian 12 on x86-64, whose kernel it boots: use a privileged container of golang:1.26-bookworm")
 fi
 if [ "$target" = test-versions ] && [ -z "${MICROMAMBA:-}" ]; then
   lacks+=("micromamba on the PATH, since the older versions come from conda-forge")
