@@ -19,8 +19,9 @@ import (
 const (
 	// hangsAfter is how long the writes behind the fence may take. Multipath can queue one for ever.
 	hangsAfter = 30 * time.Second
-	// unmountGrace is how long the node may take to stop the writer and to report the unmount.
-	unmountGrace = time.Minute
+	// unmountGrace is how long the node may take to stop the writer and to report the unmount. 3PAR's settings queue
+	// a write for 90 s.
+	unmountGrace = 90 * time.Second
 )
 
 // gather fills t.seen as far as it gets.
