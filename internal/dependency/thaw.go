@@ -1,13 +1,14 @@
 package dependency
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 	coordinationlisters "k8s.io/client-go/listers/coordination/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
@@ -15,6 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -23,17 +25,29 @@ import (
 type Thaw struct {
 	checker *Checker
 	podsOn  kube.Index[v1.Pod]
+	// attachers has, under "", the pods with an attacher of any driver.
+	attachers kube.Index[v1.Pod]
 	// heartbeats has the Leases of the nodes.
 	heartbeats coordinationlisters.LeaseNamespaceLister
+	// overdue returns the nodes that no longer renew them.
+	overdue func() []string
 }
 
-// NewThaw needs Informers, Elections, Drivers and Clock of cfg.
-func NewThaw(cfg Config, nodeLeases cache.Indexer) (*Thaw, error) {
-	podsOn, err := kube.PodsByNode(cfg.Informers.Core().V1().Pods().Informer())
-	if err != nil {
+// NewThaw needs Informers, Elections, Drivers, Trust and Clock of cfg.
+func NewThaw(cfg Config, nodeLeases cache.Indexer, overdue func() []string) (*Thaw, error) {
+	pods := cfg.Informers.Core().V1().Pods().Informer()
+	podsOn, nodeErr := kube.PodsByNode(pods)
+	attachers, attacherErr := kube.NewIndex(pods, "dependency/attachers", func(pod *v1.Pod) []string {
+		if slices.ContainsFunc(pod.Spec.Containers, isAttacher) {
+			return []string{""}
+		}
+		return nil
+	})
+	if err := errors.Join(nodeErr, attacherErr); err != nil {
 		return nil, fmt.Errorf("indexing pods: %w", err)
 	}
-	return &Thaw{checker: New(cfg), podsOn: podsOn, heartbeats: coordinationlisters.NewLeaseLister(nodeLeases).Leases(v1.NamespaceNodeLease)}, nil
+	heartbeats := coordinationlisters.NewLeaseLister(nodeLeases).Leases(v1.NamespaceNodeLease)
+	return &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue}, nil
 }
 
 // Check fails if the node of an attachment, were it frozen, could get the volume back. It answers from memory.
@@ -42,15 +56,29 @@ func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
 	if !catalog.DriverNamed(va.Spec.Attacher).MayAttachAgain(err == nil && volume.Exclusive(pv)) {
 		return nil
 	}
-	var names []string
-	for _, pod := range t.findLeaders(va.Spec.Attacher, va.Spec.NodeName) {
-		names = append(names, move.PodName(pod))
+	for _, node := range append([]string{va.Spec.NodeName}, t.findFrozenNodes()...) {
+		if leaders := t.findLeaders(va.Spec.Attacher, node); len(leaders) > 0 {
+			return move.RefusalError{Reason: move.AttacherMayThaw, Detail: fmt.Sprintf(
+				"the driver's leading attacher (%s) may only be frozen with node %s, and could attach the volume to node %s again when it thaws",
+				sets.List(workloadsOf(leaders))[0], node, va.Spec.NodeName)}
+		}
 	}
-	if len(names) == 0 {
-		return nil
+	return nil
+}
+
+// findFrozenNodes returns the silent nodes that may resume with an attacher. It has cached the attachments of all nodes.
+func (t *Thaw) findFrozenNodes() []string {
+	frozen := sets.New[string]()
+	for _, pod := range t.attachers("") {
+		node, err := t.checker.nodes.Get(pod.Spec.NodeName)
+		if err != nil || nodestate.Of(node, nodestate.Failed, t.checker.cfg.Trust).Off != "" {
+			continue
+		}
+		if nodestate.Reported(node).Unknown() || slices.Contains(t.overdue(), node.Name) {
+			frozen.Insert(node.Name)
+		}
 	}
-	return move.RefusalError{Reason: move.AttacherMayThaw, Detail: fmt.Sprintf(
-		"the driver's leading attacher (pod %s) may only be frozen with node %s, and could attach the volume there again when it thaws", slices.Min(names), va.Spec.NodeName)}
+	return sets.List(frozen)
 }
 
 // findLeaders returns the attachers of a node that compare lists, and may have led at the node's last heartbeat.
@@ -84,8 +112,5 @@ func (t *Thaw) wasAcquiredSinceHeartbeat(lease *coordinationv1.Lease, node strin
 
 // hasKnownHolder is false if the holder's host name is neither its pod's name nor its Node's.
 func (t *Thaw) hasKnownHolder(lease *coordinationv1.Lease) bool {
-	pods, _ := t.checker.pods.Pods(lease.Namespace).List(labels.Everything()) // listers do not fail
-	return slices.ContainsFunc(pods, func(pod *v1.Pod) bool {
-		return slices.ContainsFunc(pod.Spec.Containers, isAttacher) && holds(pod, lease)
-	})
+	return slices.ContainsFunc(t.attachers(""), func(pod *v1.Pod) bool { return holds(pod, lease) })
 }

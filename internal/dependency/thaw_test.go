@@ -32,7 +32,7 @@ func TestWhichAttacherMayUndoADetach(t *testing.T) {
 			all = append(all, &coordinationv1.Lease{ObjectMeta: meta("kube-system", "external-attacher-leader-"+leader.SanitizeName(c.driver)), Spec: spec})
 		}
 		cfg := withDatabase(t, c.driver, all...)
-		thaw, err := NewThaw(cfg, cfg.Informers.Coordination().V1().Leases().Informer().GetIndexer())
+		thaw, err := NewThaw(cfg, cfg.Informers.Coordination().V1().Leases().Informer().GetIndexer(), func() []string { return nil })
 		if err != nil {
 			t.Fatal(err)
 		}

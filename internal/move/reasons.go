@@ -152,7 +152,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{AttachNotRequired, Refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", "run ha-sidecar cluster with --power-config (cluster.power in the chart), or " + declareOff},
 	{NoFence, Refuses, "a node that does not respond may still write, and no fence is available to stop it", "declare the storage's fence with the StorageClass annotation ha-sidecar.io/fence, set --power-config (cluster.power in the chart) or, beside a driver, set --fence (failover.fence); or " + declareOff},
 	{FenceNotTrusted, Refuses, "the storage fence has failed its test, or lacks a proof that it needs for this volume", testFence + "; or, if the node does not respond, " + declareOff},
-	{AttacherMayThaw, Refuses, "the driver's leading attacher may be frozen with the node, and would attach the volume there again when it thaws", declareOff + "; for the next time, " + spareAttacher},
+	{AttacherMayThaw, Refuses, "the driver's leading attacher may be frozen with a failed node, and would undo the detach when it thaws", declareOff + "; for the next time, " + spareAttacher},
 	{"NoPowerFence", Refuses, "the node does not respond, and its machine may not be switched off", "to move the pod now, " + declareOff},
 	{"NoOutlet", Refuses, "the machine's power devices would fail together with it, so nothing could verify that it is off", "add its switched outlets to the power file, or use a storage fence; otherwise such a failure would wait until a person confirms that the machine is off"},
 	{"PowerUnchecked", Permits, "no power device of the node has answered yet, so the pod does not count as protected", "ask again when the leader has checked the devices"},

@@ -14,6 +14,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/dependency"
 	"github.com/ha-sidecar/ha-sidecar/internal/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/permissions"
 	"github.com/ha-sidecar/ha-sidecar/internal/version"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
@@ -37,7 +38,10 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 	if err != nil {
 		return fence{}, err
 	}
-	thaw, err := dependency.NewThaw(dependency.Config{Informers: d.shared, Elections: d.others.Informer().GetStore(), Drivers: d.drivers, Clock: clock.RealClock{}}, d.leases.GetIndexer())
+	thaw, err := dependency.NewThaw(dependency.Config{
+		Informers: d.shared, Elections: d.others.Informer().GetStore(), Drivers: d.drivers, Clock: clock.RealClock{},
+		Trust: nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
+	}, d.leases.GetIndexer(), c.monitor.Overdue)
 	if err != nil {
 		return fence{}, err
 	}

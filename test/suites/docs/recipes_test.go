@@ -96,7 +96,7 @@ func TestRecipesGiveTheRolesToTheDriversAccount(t *testing.T) {
 		}
 		want := []string{"attacher", "core", "failover", "hacontroller", "health", "heartbeats", "leases"}
 		if r.ours.Failover.Fence == "network" {
-			want = append(want, "addresses", "fences", "secrets")
+			want = append(want, "addresses", "fences", "proofs", "secrets")
 		}
 		slices.Sort(want)
 		if slices.Sort(roles); !slices.Equal(roles, want) {

@@ -264,3 +264,18 @@ func TestDetachDoesNotFreeTheNodeOfAnAttacherThatMayThaw(t *testing.T) {
 		})
 	}
 }
+
+// A paused hypervisor freezes several nodes, and the attacher on n1 knows the volumes of all.
+func TestFrozenAttacherKeepsThePodsOfOtherFailedNodes(t *testing.T) {
+	for name, end := range map[string]func(*world, *machine){"it thaws": (*world).reconnect, "it is confirmed off": (*world).taintByHand} {
+		t.Run(name, func(t *testing.T) {
+			play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.placeAttacher("n1", nil) }}, func(w *world) {
+				w.run(time.Minute)
+				w.cut("n1", "n3")
+				w.run(2 * time.Minute)
+				w.each(func(m *machine) { end(w, m) }, "n1")
+				w.await("all pods run", 2*time.Minute, w.allRun)
+			})
+		})
+	}
+}
