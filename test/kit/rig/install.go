@@ -107,7 +107,7 @@ func (r *Rig) installedValues() ([]string, error) {
 	args := []string{
 		setJSON("ha-sidecar.replicas", r.cfg.Replicas),
 		setJSON("ha-sidecar.sidecar.extraArgs", append([]string{}, r.cfg.SidecarArgs...)),
-		setJSON("ha-sidecar.driver.args", append([]string{"controller", "--endpoint=$(CSI_ENDPOINT)", "--state-dir=/storage", health}, r.cfg.DriverArgs...)),
+		setJSON("ha-sidecar.driver.args", append([]string{"controller", "--endpoint=$(CSI_ENDPOINT)", "--state-dir=/storage", health}, r.driverArgs()...)),
 		setJSON("node.args", append([]string{health}, r.cfg.NodeDriverArgs...)),
 	}
 	if r.cfg.Real {

@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -67,8 +68,7 @@ type Config struct {
 	ClusterMode bool
 	// Redfish, with ClusterMode on virtual nodes, turns on the power fence. Its devices are the systems of Rig.Redfish.
 	Redfish bool
-	// Lax, with ClusterMode, makes unpublishing revoke access, as the detach fence needs. The driver hides no mistake:
-	// it publishes a volume to a second node, and an old mount works again when its volume is published again.
+	// Lax, with ClusterMode, makes unpublishing revoke access, as the detach fence needs.
 	Lax bool
 	// WithoutIPMI, with ClusterMode on real nodes, gives the machines no management controllers.
 	WithoutIPMI bool
@@ -108,7 +108,8 @@ type Config struct {
 	ControllerManagerApart bool
 	// Topology maps node names to topology segments. If it is nil, the driver does not support topology.
 	Topology map[string]map[string]string
-	// DriverArgs are added to the flags of the driver's controller.
+	// DriverArgs are added to the flags of the driver's controller. With ClusterMode, Installed or a fence, those have
+	// --lax: it publishes a volume to a second node, and an old mount works again when its volume is published again.
 	DriverArgs []string
 	// AttacherArgs, with ClusterMode, are added to the flags of external-attacher.
 	AttacherArgs []string
@@ -341,17 +342,15 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 		args = append(args, "--topology")
 	}
 	if r.cfg.ClusterMode {
-		if r.cfg.Lax {
-			args = append(args, "--lax")
-		} else {
-			// With this flag, unpublishing revokes nothing. No test of this mode calls the network fence.
+		if !r.cfg.Lax {
+			// With this flag, unpublishing revokes nothing.
 			args = append(args, "--network-fence")
 		}
 		if err := r.createCSIDriver(ctx, driver); err != nil {
 			return nil, err
 		}
 	}
-	p, err := r.start(ctx, baseName(driver)+"-controller", "simdriver", "Serving", append(args, r.cfg.DriverArgs...)...)
+	p, err := r.start(ctx, baseName(driver)+"-controller", "simdriver", "Serving", append(args, r.driverArgs()...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -360,6 +359,15 @@ func (r *Rig) startController(ctx context.Context, driver string) (*simctl.Clien
 		r.controller = p
 	}
 	return simctl.Dial(control)
+}
+
+// driverArgs make the driver lax wherever there is a fence, so that the driver hides no mistake of the fence.
+func (r *Rig) driverArgs() []string {
+	hasFence := slices.Contains(r.cfg.Values, "failover.fence=unpublish") || slices.Contains(r.cfg.Values, "failover.fence=network")
+	if hasFence || r.cfg.ClusterMode || r.cfg.Installed {
+		return append([]string{"--lax"}, r.cfg.DriverArgs...)
+	}
+	return r.cfg.DriverArgs
 }
 
 // RestartDriver restarts Driver's controller service with flags that replace Config.DriverArgs. Its volumes stay,

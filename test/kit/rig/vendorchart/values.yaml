@@ -8,7 +8,7 @@ attachRequired: true
 replicas: 2
 # The only node that may run them, if any.
 node: ""
-# true makes an unpublish take access away, and lets the driver publish a volume to any node.
+# true makes an unpublish take access away.
 lax: false
 # Further flags of external-attacher.
 attacherArgs: []

@@ -30,9 +30,8 @@ spec:
             - --endpoint=unix:///run/csi/socket
             - --state-dir=/storage
             - --health=none
-            {{- if .Values.lax }}
             - --lax
-            {{- else }}
+            {{- if not .Values.lax }}
             # With this, an unpublish takes no access away. Nothing here calls the network fence.
             - --network-fence
             {{- end }}
