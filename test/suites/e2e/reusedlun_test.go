@@ -1,0 +1,83 @@
+//go:build integration
+
+package e2e
+
+import (
+	"context"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
+)
+
+var reusesLUNs = map[string]string{state.FencedMountParameter: state.ReusesLUN}
+
+func TestFencedMountDoesNotReachTheNextVolumeOfItsNode(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode func(*rig.Config)) {
+		ctx, w := storageWorld(t, reusesLUNs, mode)
+		db, next := w.newClaim(ctx, t, "fenced").runOn(ctx, "node-1"), w.newClaim(ctx, t, "next")
+		rig.Must(t, w.NodeNamed("node-1").Partition(ctx))
+		db.awaitMoved(ctx)
+
+		next.wantKeptOff(ctx, "node-1")
+		db.wantCutOff(ctx)
+		w.powerCycle(ctx, t, "node-1")
+		next.wantOnlyItsOwnWrites(ctx)
+	})
+}
+
+func TestFenceTestDoesNotReachTheNextVolumeOfItsNode(t *testing.T) {
+	ctx, w := storageWorld(t, reusesLUNs, asCluster(classfence.Detach), byHelm)
+	next := w.newClaim(ctx, t, "next")
+	// The test's writer goes on behind its fence for as long as the driver withholds the reply.
+	fault := inject(ctx, t, w.Driver, simctl.Fault{Method: unpublish, Effect: true, Hang: true})
+	var screen rig.Screen
+	var command sync.WaitGroup
+	t.Cleanup(command.Wait)
+	command.Go(func() { screen = w.fenceTest(ctx, t, "node-1") })
+	next.awaitHits(ctx, fault, 1)
+
+	next.wantKeptOff(ctx, "node-1")
+	rig.Must(t, w.Driver.Clear(ctx, fault))
+	command.Wait()
+	screen.Want(t, 0, "PASSED")
+	next.wantOnlyItsOwnWrites(ctx)
+}
+
+// wantKeptOff has Kubernetes attach an empty volume to a node, and requires that to fail and the volume to stay empty.
+func (db *database) wantKeptOff(ctx context.Context, node string) {
+	db.t.Helper()
+	db.bindWriter(ctx, node)
+	db.await(ctx, "Kubernetes has failed to attach "+db.name, func() bool {
+		if files := db.files(); len(files) > 0 {
+			db.t.Fatalf("%s has written %v into volume %s", node, files, db.name)
+		}
+		return db.hasPodEvent("FailedAttachVolume", "")
+	})
+}
+
+// wantOnlyItsOwnWrites waits until the pod writes, and requires that nothing else has.
+func (db *database) wantOnlyItsOwnWrites(ctx context.Context) {
+	db.t.Helper()
+	db.awaitWrite(ctx)
+	lines, err := db.Lines(db.name)
+	rig.Must(db.t, err)
+	if files := db.files(); len(files) != 1 || !strings.HasPrefix(lines[0].Writer, string(db.pod.UID)) {
+		db.t.Errorf("volume %s has the files %v, and its first line is by %s", db.name, files, lines[0].Writer)
+	}
+}
+
+// files lists the volume at the storage.
+func (db *database) files() []os.DirEntry {
+	db.t.Helper()
+	store, err := state.New(state.Config{Dir: db.StateDir()})
+	rig.Must(db.t, err)
+	files, err := os.ReadDir(store.DataDir(db.id()))
+	rig.Must(db.t, err)
+	return files
+}
