@@ -24,12 +24,8 @@ const (
 func TestEachFinishesThePowerFenceOfTheOther(t *testing.T) {
 	forEachRelease(t, firstWithPowerFence, func(t *testing.T, last release) {
 		fx := start(t, last, func(cfg *rig.Config) {
-			cfg.ClusterMode, cfg.Redfish, cfg.Nodes = true, true, 4
-			cfg.Health, cfg.FeatureGates = "none", "CSIVolumeHealth=false"
-			cfg.Values = append([]string{"failover.mode=enforce", "failover.maxFailingNodes=100%", "failover.holdOff=1s"}, leaseValues...)
-			cfg.NodeArgs = append(cfg.NodeArgs, "--lease-duration=16s")
-			cfg.SidecarArgs = append(cfg.SidecarArgs, "--lease-grace=3s")
-			cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--node-monitor-grace-period=16s", "kube-controller-manager=--node-monitor-period=1s")
+			asCluster(cfg)
+			cfg.Redfish, cfg.Nodes = true, 4
 		})
 		for i, interrupted := range []bmc.Action{bmc.ForceOff, bmc.On} {
 			fx.handOverPowerFence(rig.Context(t, changeTimeout), fx.Nodes[2*i], interrupted, rig.Current)
@@ -37,6 +33,16 @@ func TestEachFinishesThePowerFenceOfTheOther(t *testing.T) {
 		}
 		fx.must(fx.CheckLedgers(t.Context()))
 	})
+}
+
+// asCluster runs `ha-sidecar cluster`, and lets nodes fail quickly.
+func asCluster(cfg *rig.Config) {
+	cfg.ClusterMode = true
+	cfg.Health, cfg.FeatureGates = "none", "CSIVolumeHealth=false"
+	cfg.Values = append([]string{"failover.mode=enforce", "failover.maxFailingNodes=100%", "failover.holdOff=1s"}, leaseValues...)
+	cfg.NodeArgs = append(cfg.NodeArgs, "--lease-duration=16s")
+	cfg.SidecarArgs = append(cfg.SidecarArgs, "--lease-grace=3s")
+	cfg.ClusterArgs = append(cfg.ClusterArgs, "kube-controller-manager=--node-monitor-grace-period=16s", "kube-controller-manager=--node-monitor-period=1s")
 }
 
 // handOverPowerFence cuts off a node that has never been switched, and changes the version during an action.

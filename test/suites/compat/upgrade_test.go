@@ -159,11 +159,11 @@ func (fx *fixture) killReplicas() {
 }
 
 // switchTo kills the running replicas and starts those of another version.
-func (fx *fixture) switchTo(ctx context.Context, to rig.Release) {
+func (fx *fixture) switchTo(ctx context.Context, to rig.Release, flags ...string) {
 	fx.t.Helper()
 	fx.killReplicas()
 	fx.must(fx.Upgrade(ctx, to))
-	fx.must(fx.StartSidecars(ctx, 2))
+	fx.must(fx.StartSidecars(ctx, 2, flags...))
 }
 
 func (fx *fixture) inject(ctx context.Context, u *inFlight, f simctl.Fault, hits int) {
