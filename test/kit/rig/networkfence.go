@@ -33,15 +33,15 @@ func (r *Rig) CreateNetworkFenceSecret(ctx context.Context) error {
 
 // PublishAddress writes the one address that kubernetes-csi-addons would have sampled, after InstallCSIAddons.
 func (n *Node) PublishAddress(ctx context.Context, address string) error {
-	api, client := fenceaddress.Nodes.GroupVersion().String(), n.rig.Dynamic
+	api, client := fenceaddress.Nodes.GroupVersion(), n.rig.Dynamic
 	nodes, meta := client.Resource(fenceaddress.Nodes).Namespace(Namespace), map[string]any{"name": n.Name}
-	_, err := client.Resource(fenceaddress.Classes).Create(ctx, &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": api, "kind": "NetworkFenceClass", "metadata": meta,
+	_, err := client.Resource(api.WithResource("networkfenceclasses")).Create(ctx, &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": api.String(), "kind": "NetworkFenceClass", "metadata": meta,
 		"spec": map[string]any{"provisioner": Driver, "parameters": map[string]any{volume.ClusterParameter: "one"}},
 	}}, metav1.CreateOptions{})
 	if err == nil {
 		_, err = nodes.Create(ctx, &unstructured.Unstructured{Object: map[string]any{
-			"apiVersion": api, "kind": "CSIAddonsNode", "metadata": meta,
+			"apiVersion": api.String(), "kind": "CSIAddonsNode", "metadata": meta,
 			"spec": map[string]any{"driver": map[string]any{"name": Driver, "nodeID": n.Name, "endpoint": "pod://absent." + Namespace + ":1"}},
 		}}, metav1.CreateOptions{})
 	}
@@ -57,7 +57,8 @@ func (n *Node) PublishAddress(ctx context.Context, address string) error {
 
 // ReportInterfaces writes what a node monitor would report in this boot, if virtual nodes had interfaces of their own.
 func (n *Node) ReportInterfaces(ctx context.Context, addresses ...string) error {
-	report, err := json.Marshal(map[string]any{"time": metav1.NowMicro(), "network": map[string]any{"bootID": n.rig.Node(n.Name).Status.NodeInfo.BootID, "interfaces": addresses}})
+	network := &volume.NodeNetwork{BootID: n.rig.Node(n.Name).Status.NodeInfo.BootID, Interfaces: addresses}
+	report, err := json.Marshal(volume.NodeReport{Time: metav1.NowMicro(), Network: network})
 	if err == nil {
 		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, volume.NodeReportKey("interfaces"), report)
 		_, err = n.rig.Client.StorageV1().CSINodes().Patch(ctx, n.Name, types.MergePatchType, patch, metav1.PatchOptions{})
