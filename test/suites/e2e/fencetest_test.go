@@ -57,6 +57,14 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 		rig.Must(t, err)
 	}
 
+	t.Log("A test needs a drained node.")
+	fenceTest(1, "--node", rig.Class)
+	fenceTest(1, "not cordoned", rig.Class, "--node=node-2")
+	rig.Must(t, w.Cordon(ctx, "node-1", true))
+	fenceTest(1, "drain", rig.Class, "--node=node-1")
+	rig.Must(t, w.Cordon(ctx, "node-1", false))
+	rig.Must(t, w.Cordon(ctx, "node-2", true))
+
 	t.Log("A test that is interrupted or killed leaves nothing, and proves nothing.")
 	w.signalFenceTest(ctx, t, os.Interrupt).Want(t, 1, "interrupted")
 	w.wantNothingOfFenceTest(ctx, t)
@@ -65,7 +73,7 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 	awaitFindings(string(status.DeadNode)+":FenceUnproven", status.FenceUnproven)
 
 	t.Log("A driver that fences passes.")
-	fenceTest(0, "PASSED", rig.Class, "--node=node-1")
+	fenceTest(0, "PASSED", rig.Class, "--node=node-2")
 	awaitFindings()
 
 	t.Log("One whose unpublish does nothing fails, and is no longer used.")
@@ -73,8 +81,8 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 	rig.Must(t, w.RestartDriver(ctx, "--network-fence"))
 	rig.Must(t, w.StartUpstream(ctx, "csi-attacher"))
 	rig.Must(t, w.StartUpstream(ctx, "csi-provisioner"))
-	fenceTest(3, "reached the volume", rig.Class)
-	awaitFindings(string(status.DeadNode)+":NoFence", status.FenceTestFailed)
+	fenceTest(3, "reached the volume", rig.Class, "--node=node-2")
+	awaitFindings(string(status.DeadNode)+":FenceNotTrusted", status.FenceTestFailed)
 	db.wantNeverMoved(ctx)
 
 	rig.Must(t, w.ProveFence(ctx, rig.Class, classfence.Detach))
@@ -83,13 +91,10 @@ func TestFenceTestDecidesWhetherAFenceIsTrusted(t *testing.T) {
 	t.Log("The network fence of the same driver passes on a drained node, and is lifted.")
 	rig.Must(t, w.InstallCSIAddons(ctx))
 	rig.Must(t, w.StartCSIAddons(ctx))
-	_, err = w.Client.CoreV1().Secrets(rig.Namespace).Create(ctx, &v1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "ceph"}}, metav1.CreateOptions{})
+	rig.Must(t, w.CreateNetworkFenceSecret(ctx))
+	_, err = w.NewClass(ctx, cephClass, func(c *storagev1.StorageClass) { c.Parameters = rig.NetworkFenceParameters() })
 	rig.Must(t, err)
-	_, err = w.NewClass(ctx, cephClass, func(c *storagev1.StorageClass) {
-		const secret = "csi.storage.k8s.io/controller-expand-secret-"
-		c.Parameters = map[string]string{"context/clusterID": "one", secret + "name": "ceph", secret + "namespace": rig.Namespace}
-	})
-	rig.Must(t, err)
+	rig.Must(t, w.Cordon(ctx, "node-2", false))
 	fenceTest(1, "not cordoned", cephClass, "--fence=network", "--node=node-2")
 	rig.Must(t, w.Cordon(ctx, "node-2", true))
 	fenceTest(0, "PASSED", cephClass, "--fence=network", "--node=node-2")
@@ -104,7 +109,7 @@ func (w *world) signalFenceTest(ctx context.Context, t *testing.T, signal os.Sig
 	fault, err := w.Driver.Inject(ctx, simctl.Fault{Method: unpublish, Code: codes.Unavailable})
 	rig.Must(t, err)
 	var out strings.Builder
-	cmd := exec.CommandContext(ctx, plugin, "fence", "test", "retained", "--fence=detach", "--kubeconfig="+w.Cluster.Kubeconfig())
+	cmd := exec.CommandContext(ctx, plugin, "fence", "test", "retained", "--fence=detach", "--node=node-2", "--kubeconfig="+w.Cluster.Kubeconfig())
 	cmd.Stdout, cmd.Stderr = &out, &out
 	rig.Must(t, cmd.Start())
 	running, exited := context.WithCancelCause(ctx)
@@ -124,7 +129,7 @@ func (w *world) signalFenceTest(ctx context.Context, t *testing.T, signal os.Sig
 // wantNothingOfFenceTest expects one other volume.
 func (w *world) wantNothingOfFenceTest(ctx context.Context, t *testing.T) {
 	t.Helper()
-	out, err := w.Cluster.Command(ctx, "kubectl", "get", "pods,pvc,pv,configmaps,volumeattachments", "-A", "-o", "name").Output()
+	out, err := w.Cluster.Command(ctx, "kubectl", "get", "pods,pvc,pv,configmaps,volumeattachments,validatingadmissionpolicies,validatingadmissionpolicybindings", "-A", "-o", "name").Output()
 	rig.Must(t, err)
 	volumes, err := w.Driver.Volumes(ctx)
 	rig.Must(t, err)

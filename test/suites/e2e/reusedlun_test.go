@@ -8,8 +8,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
@@ -28,6 +30,27 @@ func TestFencedMountDoesNotReachTheNextVolumeOfItsNode(t *testing.T) {
 		db.wantCutOff(ctx)
 		w.powerCycle(ctx, t, "node-1")
 		next.wantOnlyItsOwnWrites(ctx)
+	})
+}
+
+func TestFenceAwaitsAnAttachThatIsUnderWay(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode func(*rig.Config)) {
+		ctx, w := storageWorld(t, reusesLUNs, mode, func(cfg *rig.Config) { cfg.AttacherArgs = []string{"--timeout=1h"} })
+		db, next := w.newClaim(ctx, t, "fenced").runOn(ctx, "node-1"), w.newClaim(ctx, t, "next")
+		fault := inject(ctx, t, w.Driver, simctl.Fault{Method: "ControllerPublishVolume", Volume: next.id(), Hang: true, Detach: true})
+		next.bindWriter(ctx, "node-1")
+		next.awaitHits(ctx, fault, 1)
+		rig.Must(t, w.NodeNamed("node-1").Partition(ctx))
+		db.await(ctx, "the fence has begun", func() bool {
+			va := db.attachment("node-1")
+			return va == nil || volume.Fenced(va)
+		})
+		watchFor(ctx, t, 3*time.Second)
+
+		rig.Must(t, w.Driver.Clear(ctx, fault))
+		db.awaitMoved(ctx)
+		db.awaitWriteAfter(ctx, time.Now().Add(time.Second))
+		next.wantEmpty()
 	})
 }
 
@@ -54,11 +77,21 @@ func (db *database) wantKeptOff(ctx context.Context, node string) {
 	db.t.Helper()
 	db.bindWriter(ctx, node)
 	db.await(ctx, "Kubernetes has failed to attach "+db.name, func() bool {
-		if files := db.files(); len(files) > 0 {
-			db.t.Fatalf("%s has written %v into volume %s", node, files, db.name)
+		db.wantEmpty()
+		if va := db.attachment(node); va != nil {
+			return db.HasEvent(va.Name, "NodeHeld", "")
 		}
-		return db.hasPodEvent("FailedAttachVolume", "")
+		return db.hasPodEvent("FailedAttachVolume", "ValidatingAdmissionPolicy")
 	})
+	watchFor(ctx, db.t, time.Second)
+	db.wantEmpty()
+}
+
+func (db *database) wantEmpty() {
+	db.t.Helper()
+	if files := db.files(); len(files) > 0 {
+		db.t.Fatalf("volume %s has the files %v", db.name, files)
+	}
 }
 
 // wantOnlyItsOwnWrites waits until the pod writes, and requires that nothing else has.

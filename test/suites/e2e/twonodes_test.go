@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/virtualnode/nodectl"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/simctl"
@@ -69,8 +70,9 @@ func (w *world) holdYieldsToADatabase(t *testing.T) {
 func (w *world) readerDoesNotKeepTheWriter(t *testing.T) {
 	ctx := rig.Context(t, 2*testTimeout)
 	const node = "node-1"
-	w.restartWith(ctx, t)
 	db := w.provision(ctx, t, "shared", v1.ReadWriteMany)
+	rig.Must(t, w.ProveFenceOf(ctx, db.pv, classfence.Detach))
+	w.restartWith(ctx, t)
 	db.start(ctx, node)
 	db.awaitFirstPod(ctx)
 	reader := w.runDaemonSet(ctx, t, db.template(node, pinTo(node), func(p *v1.PodTemplateSpec) {
