@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -34,10 +36,21 @@ func TestFencedMountDoesNotReachTheNextVolumeOfItsNode(t *testing.T) {
 }
 
 func TestFenceAwaitsAnAttachThatIsUnderWay(t *testing.T) {
+	fenceDuringAttach(t, simctl.Fault{Hang: true, Detach: true})
+}
+
+func TestFenceEndsTheRetriesOfAFailedAttach(t *testing.T) {
+	fenceDuringAttach(t, simctl.Fault{Code: codes.Unavailable})
+}
+
+// fenceDuringAttach delays the attach of another volume to the failed node until a careless fence would have ended.
+func fenceDuringAttach(t *testing.T, delay simctl.Fault) {
 	inBothModes(t, func(t *testing.T, mode func(*rig.Config)) {
-		ctx, w := storageWorld(t, reusesLUNs, mode, func(cfg *rig.Config) { cfg.AttacherArgs = []string{"--timeout=1h"} })
+		ctx, w := storageWorld(t, reusesLUNs, mode, func(cfg *rig.Config) { cfg.AttacherArgs = []string{"--timeout=1h", "--retry-interval-max=1s"} })
 		db, next := w.newClaim(ctx, t, "fenced").runOn(ctx, "node-1"), w.newClaim(ctx, t, "next")
-		fault := inject(ctx, t, w.Driver, simctl.Fault{Method: "ControllerPublishVolume", Volume: next.id(), Hang: true, Detach: true})
+		publish := delay
+		publish.Method, publish.Volume = "ControllerPublishVolume", next.id()
+		fault := inject(ctx, t, w.Driver, publish)
 		next.bindWriter(ctx, "node-1")
 		next.awaitHits(ctx, fault, 1)
 		rig.Must(t, w.NodeNamed("node-1").Partition(ctx))
@@ -49,7 +62,7 @@ func TestFenceAwaitsAnAttachThatIsUnderWay(t *testing.T) {
 
 		rig.Must(t, w.Driver.Clear(ctx, fault))
 		db.awaitMoved(ctx)
-		db.awaitWriteAfter(ctx, time.Now().Add(time.Second))
+		db.awaitWriteAfter(ctx, time.Now().Add(3*time.Second))
 		next.wantEmpty()
 	})
 }
