@@ -4,6 +4,7 @@ package ceph
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -114,23 +115,61 @@ func (w *writer) read() []syncedLine {
 // number of acknowledged lines.
 func (f *files) verify(ctx context.Context, storage *ceph.Cluster) (acknowledged int, err error) {
 	var errs []error
-	last := map[string]int64{}
 	for i, w := range f.writers {
 		synced := w.read()
 		acknowledged += len(synced)
-		last[string(w.pod.UID)+"@"+w.pod.Spec.NodeName] = synced[len(synced)-1].number
 		// One late acknowledgement proves nothing. But the last write began after the one before it was acknowledged.
 		if i+1 < len(f.writers) && synced[len(synced)-2].at.After(f.writers[i+1].synced[0].at) {
 			errs = append(errs, fmt.Errorf("two writers on CephFS: %s wrote after %s had", w.pod.Spec.NodeName, f.writers[i+1].pod.Spec.NodeName))
 		}
 	}
 	content, err := storage.ReadFile(ctx, f.volume, "log")
-	if err != nil {
-		return 0, errors.Join(append(errs, err)...)
-	}
-	lines, err := rig.ParseLines(content)
 	if err == nil {
-		err = rig.CheckLines(lines, last)
+		err = f.checkContent(content)
 	}
 	return acknowledged, errors.Join(append(errs, err)...)
+}
+
+// checkContent requires each acknowledged line, and all lines of a pod before those of its successor.
+//
+// The write that a fence interrupts can leave a hole: the MDS has its size, but the OSDs refuse its data. The next
+// pod then counts from 1, so rig.CheckLines does not fit. A hole in place of an acknowledged line is a loss.
+func (f *files) checkContent(content []byte) error {
+	lines, err := rig.ParseLines(bytes.ReplaceAll(content, []byte{0}, nil))
+	if err != nil {
+		return err
+	}
+	for _, w := range f.writers {
+		id, missing := string(w.pod.UID)+"@"+w.pod.Spec.NodeName, w.synced
+		for ; len(lines) > 0 && lines[0].Writer == id; lines = lines[1:] {
+			if len(missing) > 0 && missing[0].number == lines[0].Number {
+				missing = missing[1:]
+			}
+		}
+		if len(missing) > 0 {
+			return fmt.Errorf("line %d, which %s has synced, is lost or comes after another pod's", missing[0].number, id)
+		}
+	}
+	if len(lines) > 0 {
+		return fmt.Errorf("two writers on CephFS: line %d of %s comes after its successor's", lines[0].Number, lines[0].Writer)
+	}
+	return nil
+}
+
+func TestOnlyAnUnacknowledgedLineMayBeAHole(t *testing.T) {
+	f := &files{writers: []*writer{
+		{pod: &v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "old"}}, synced: []syncedLine{{number: 1}, {number: 2}}},
+		{pod: &v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "new"}}, synced: []syncedLine{{number: 1}}},
+	}}
+	for content, sound := range map[string]bool{
+		"1 0 old@\n2 0 old@\n\x00\x001 0 new@\n":   true,
+		"1 0 old@\n\x00\x001 0 new@\n":             false,
+		"\x00\x002 0 old@\n1 0 new@\n":             false,
+		"1 0 old@\n2 0 old@\n3 0 old@\n":           false,
+		"1 0 old@\n2 0 old@\n1 0 new@\n3 0 old@\n": false,
+	} {
+		if err := f.checkContent([]byte(content)); (err == nil) != sound {
+			t.Errorf("%q: got the error %v", content, err)
+		}
+	}
 }
