@@ -70,9 +70,10 @@ func (w *world) holdYieldsToADatabase(t *testing.T) {
 func (w *world) readerDoesNotKeepTheWriter(t *testing.T) {
 	ctx := rig.Context(t, 2*testTimeout)
 	const node = "node-1"
+	w.restartWith(ctx, t)
 	db := w.provision(ctx, t, "shared", v1.ReadWriteMany)
 	rig.Must(t, w.ProveFenceOf(ctx, db.pv, classfence.Detach))
-	w.restartWith(ctx, t)
+	w.restartWith(ctx, t) // a new leader reads the pass at once
 	db.start(ctx, node)
 	db.awaitFirstPod(ctx)
 	reader := w.runDaemonSet(ctx, t, db.template(node, pinTo(node), func(p *v1.PodTemplateSpec) {
