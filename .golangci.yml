@@ -114,7 +114,7 @@ linters:
       # These stand in for kube-controller-manager and the kubelet, which write the condition and the Lease.
       - {path: ^pkg/(nodecontroller|kri)/, linters: [forbidigo], text: NodeReady|RenewTime}
       # These read the Leases of leader election.
-      - {path: '^internal/(leader/|coverage/leases\.go|dependency/(attachers|networkfence)\.go|initcmd/cluster\.go|statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
+      - {path: '^internal/(leader/|coverage/leases\.go|dependency/(attachers|networkfence|terms)\.go|initcmd/cluster\.go|statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.

@@ -817,9 +817,9 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - cluster
-            - --require-proof
             - --http-endpoint=:8080
             - --failover-mode=observe
+            - --require-proof
             - --max-failing-nodes=20%
             - --moves-per-minute=120
             - --evict-deadline=60s

@@ -106,7 +106,7 @@ func workloadsOf(pods []*v1.Pod) sets.Set[string] {
 
 // attacherLease returns nil if no attacher of the driver is elected.
 func (c *check) attacherLease(driver string) *coordinationv1.Lease {
-	return c.leaseNamed(leader.SanitizeName("external-attacher-leader-" + strings.ToLower(driver)))
+	return c.leaseNamed(attacherLeaseName(driver))
 }
 
 func (c *check) leaseNamed(name string) *coordinationv1.Lease {

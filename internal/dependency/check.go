@@ -7,7 +7,7 @@
 //	requests.go  which requests of a move a webhook intercepts
 //	attachers.go the drivers' own attachers
 //	networkfence.go csi-addons, and the daemons of Ceph
-//	thaw.go      whether a frozen attacher could undo a detach
+//	thaw.go      whether a frozen attacher could undo a detach; terms.go remembers where the attachers have led
 //	drivers.go   what the catalog knows of the drivers
 //	platform.go  the settings that the nodes' platform calls for
 package dependency

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	coordinationlisters "k8s.io/client-go/listers/coordination/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
@@ -28,13 +28,17 @@ type Thaw struct {
 	// attachers has, under "", the pods with an attacher of any driver.
 	attachers kube.Index[v1.Pod]
 	// heartbeats has the Leases of the nodes.
-	heartbeats coordinationlisters.LeaseNamespaceLister
+	heartbeats nodestate.LeaseCache
 	// overdue returns the nodes that no longer renew them.
 	overdue func() []string
+
+	mu sync.Mutex
+	// terms are by the name of the Lease.
+	terms map[string]terms
 }
 
-// NewThaw needs Informers, Elections, Drivers, Trust and Clock of cfg.
-func NewThaw(cfg Config, nodeLeases cache.Indexer, overdue func() []string) (*Thaw, error) {
+// NewThaw needs Informers, Drivers, Trust and Clock of cfg.
+func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.LeaseCache, overdue func() []string) (*Thaw, error) {
 	pods := cfg.Informers.Core().V1().Pods().Informer()
 	podsOn, nodeErr := kube.PodsByNode(pods)
 	attachers, attacherErr := kube.NewIndex(pods, "dependency/attachers", func(pod *v1.Pod) []string {
@@ -46,8 +50,12 @@ func NewThaw(cfg Config, nodeLeases cache.Indexer, overdue func() []string) (*Th
 	if err := errors.Join(nodeErr, attacherErr); err != nil {
 		return nil, fmt.Errorf("indexing pods: %w", err)
 	}
-	heartbeats := coordinationlisters.NewLeaseLister(nodeLeases).Leases(v1.NamespaceNodeLease)
-	return &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue}, nil
+	cfg.Elections = elections.GetStore()
+	t := &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue, terms: map[string]terms{}}
+	if _, err := elections.AddEventHandler(kube.OnChange(t.onLease)); err != nil {
+		return nil, fmt.Errorf("watching the Leases of the attachers: %w", err)
+	}
+	return t, nil
 }
 
 // Check fails if the node of an attachment, were it frozen, could get the volume back. It answers from memory.
@@ -56,61 +64,54 @@ func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
 	if !catalog.DriverNamed(va.Spec.Attacher).MayAttachAgain(err == nil && volume.Exclusive(pv)) {
 		return nil
 	}
-	for _, node := range append([]string{va.Spec.NodeName}, t.findFrozenNodes()...) {
-		if leaders := t.findLeaders(va.Spec.Attacher, node); len(leaders) > 0 {
+	for _, node := range append([]string{va.Spec.NodeName}, t.findFrozenNodes(va.Spec.Attacher)...) {
+		if t.mayHaveLed(va.Spec.Attacher, node) {
 			return move.RefusalError{Reason: move.AttacherMayThaw, Detail: fmt.Sprintf(
-				"the driver's leading attacher (%s) may only be frozen with node %s, and could attach the volume to node %s again when it thaws",
-				sets.List(workloadsOf(leaders))[0], node, va.Spec.NodeName)}
+				"the driver's leading attacher may be frozen with node %s, and could attach the volume to node %s again when it thaws", node, va.Spec.NodeName)}
 		}
 	}
 	return nil
 }
 
 // findFrozenNodes returns the silent nodes that may resume with an attacher. It has cached the attachments of all nodes.
-func (t *Thaw) findFrozenNodes() []string {
-	frozen := sets.New[string]()
+func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
+	names := sets.KeySet(t.termsOf(driver).expires)
 	for _, pod := range t.attachers("") {
-		node, err := t.checker.nodes.Get(pod.Spec.NodeName)
+		names.Insert(pod.Spec.NodeName)
+	}
+	for _, name := range sets.List(names) {
+		node, err := t.checker.nodes.Get(name)
 		if err != nil || nodestate.Of(node, nodestate.Failed, t.checker.cfg.Trust).Off != "" {
 			continue
 		}
-		if nodestate.Reported(node).Unknown() || slices.Contains(t.overdue(), node.Name) {
-			frozen.Insert(node.Name)
+		if nodestate.Reported(node).Unknown() || slices.Contains(t.overdue(), name) {
+			frozen = append(frozen, name)
 		}
 	}
-	return sets.List(frozen)
+	return frozen
 }
 
-// findLeaders returns the attachers of a node that compare lists, and may have led at the node's last heartbeat.
-func (t *Thaw) findLeaders(driver, node string) []*v1.Pod {
+// mayHaveLed reports whether an attacher that compares lists may have led on a node, at the node's last heartbeat.
+func (t *Thaw) mayHaveLed(driver, node string) bool {
+	heartbeat := metav1.NewMicroTime(t.heartbeats.RenewTime(node))
+	known := t.termsOf(driver)
+	if heartbeat.Time.Before(known.expires[node]) {
+		return true // even if its pod was deleted, which does not end a frozen process
+	}
 	onNode := &check{Checker: t.checker, allPods: t.podsOn(node)}
 	candidates := filter(onNode.allPods, comparesLists)
 	if len(candidates) == 0 {
-		return nil
+		return false
 	}
 	lease := onNode.attacherLease(driver)
-	switch {
-	case lease == nil: // without an election, every replica acts
-		return onNode.besidePlugin(driver, candidates)
-	case t.wasAcquiredSinceHeartbeat(lease, node), !t.hasKnownHolder(lease):
-		inNamespace := filter(candidates, func(pod *v1.Pod) bool { return pod.Namespace == lease.Namespace })
-		return append(inNamespace, onNode.besidePlugin(driver, candidates)...)
+	if lease != nil && known.since.Before(&heartbeat) {
+		return false
 	}
-	return filter(candidates, func(pod *v1.Pod) bool { return holds(pod, lease) })
+	// The leader of that time is unknown, or every replica acts because there is no election.
+	besideLease := func(pod *v1.Pod) bool { return lease != nil && pod.Namespace == lease.Namespace }
+	return slices.ContainsFunc(candidates, besideLease) || len(onNode.besidePlugin(driver, candidates)) > 0
 }
 
 func comparesLists(pod *v1.Pod) bool {
 	return !kube.Finished(pod) && slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return isAttacher(c) && !kube.NeverReconciles(c) })
-}
-
-// wasAcquiredSinceHeartbeat stands in for the former holder, which a Lease does not keep. A successor waits for the
-// Lease to expire, which leaves that long for the difference between the two nodes' clocks.
-func (t *Thaw) wasAcquiredSinceHeartbeat(lease *coordinationv1.Lease, node string) bool {
-	heartbeat, err := t.heartbeats.Get(node)
-	return err != nil || !lease.Spec.AcquireTime.Before(heartbeat.Spec.RenewTime)
-}
-
-// hasKnownHolder is false if the holder's host name is neither its pod's name nor its Node's.
-func (t *Thaw) hasKnownHolder(lease *coordinationv1.Lease) bool {
-	return slices.ContainsFunc(t.attachers(""), func(pod *v1.Pod) bool { return holds(pod, lease) })
 }

@@ -111,16 +111,19 @@ func Read(ctx context.Context, client coreclient.ConfigMapInterface) (Results, e
 }
 
 // Store replaces the result for one sort of a class's volumes; without a sort, for that of its settings. Only one test
-// runs at a time, so no other writes between the read and the write.
-func Store(ctx context.Context, client coreclient.ConfigMapInterface, class *storagev1.StorageClass, kind classfence.Kind, r Result) error {
+// runs at a time, so no other writes between the read and the write. sorts are all that the class has.
+func Store(ctx context.Context, client coreclient.ConfigMapInterface, class *storagev1.StorageClass, kind classfence.Kind, r Result, sorts ...classfence.Sort) error {
 	r.Version, r.Class, r.Driver, r.Time = formatVersion, class.Name, classfence.DriverOf(class), metav1.Now()
 	r.Sort = cmp.Or(r.Sort, new(classfence.SortOfClass(class)))
 	stored, err := Read(ctx, client)
 	if err != nil {
 		return err
 	}
+	changes := stored.addSorts(Subject{Class: class, Kind: kind, Sorts: sorts})
+	maps.Copy(stored, changes)
+	maps.Copy(changes, stored.changesFor(class, kind, r))
 	data := map[string]string{}
-	for key, changed := range stored.changesFor(class, kind, r) {
+	for key, changed := range changes {
 		value, _ := json.Marshal(changed) // it has only strings, booleans, a number and a time
 		data[key] = string(value)
 	}

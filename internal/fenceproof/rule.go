@@ -33,16 +33,44 @@ func (all Results) Of(s Subject, sort classfence.Sort) Result {
 	return Result{}
 }
 
-// testedSort guesses for a pass that names none. Its claim was ReadWriteOnce, so it counts for such volumes if they are
-// all alike. Otherwise it counts only for what the settings of the class say.
+// testedSort guesses for a pass that names none. Its claim was ReadWriteOnce, so it counts for what the settings of
+// the class say of such volumes, and for their backend if they all have the same.
 func (s Subject) testedSort(r Result) classfence.Sort {
 	if r.Sort != nil {
 		return *r.Sort
 	}
-	if exclusive := slices.DeleteFunc(slices.Clone(s.Sorts), func(sort classfence.Sort) bool { return sort.Shared }); len(exclusive) == 1 {
+	ofClass, exclusive := classfence.SortOfClass(s.Class), s.exclusiveSorts()
+	if len(exclusive) == 1 && exclusive[0].Share == ofClass.Share {
 		return exclusive[0]
 	}
-	return classfence.SortOfClass(s.Class)
+	return ofClass
+}
+
+func (s Subject) exclusiveSorts() []classfence.Sort {
+	return slices.DeleteFunc(slices.Clone(s.Sorts), func(sort classfence.Sort) bool { return sort.Shared })
+}
+
+// addSorts returns entries with sorts for the class's results that have none, so that a result of one sort replaces
+// neither the pass nor the failure of another.
+func (all Results) addSorts(s Subject) Results {
+	added, settings := Results{}, Key(s.Class, s.Kind)
+	if r := all[settings]; r.Outcome == Passed && r.Sort == nil {
+		r.Sort = new(s.testedSort(r))
+		if key := sortKey(settings, *r.Sort); all[key].Outcome == Unproven {
+			added[key] = r
+		}
+	}
+	for _, key := range all.failedKeys(s.Kind) {
+		r := all[key]
+		if applies := key == settings || r.isOfClass(s.Class); !applies || r.Sort != nil {
+			continue
+		}
+		for _, sort := range s.exclusiveSorts() {
+			r.Sort = &sort
+			added[sortKey(key, sort)] = r
+		}
+	}
+	return added
 }
 
 // Failures returns those of a class's settings, and those of its name, whatever was edited since.
@@ -55,9 +83,14 @@ func (all Results) Failures(class *storagev1.StorageClass, kind classfence.Kind)
 	return failures
 }
 
-// hasFailureOf reports whether the fence has failed for any class that may have a driver.
-func (all Results) hasFailureOf(driver string, kind classfence.Kind) bool {
-	return slices.ContainsFunc(all.failedKeys(kind), func(key string) bool { return all[key].mayBeOf(driver) })
+// findFailureOf returns the key of a failure of any class that may have a driver, or "".
+func (all Results) findFailureOf(driver string, kind classfence.Kind) string {
+	for _, key := range all.failedKeys(kind) {
+		if all[key].mayBeOf(driver) {
+			return key
+		}
+	}
+	return ""
 }
 
 func (all Results) failedKeys(kind classfence.Kind) (keys []string) {

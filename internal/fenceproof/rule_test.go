@@ -63,6 +63,7 @@ func inCluster(t *testing.T, cfg Config, volumes string, run func(*cluster)) {
 		}
 		cfg.Informers.Start(t.Context().Done())
 		t.Cleanup(cfg.Informers.Shutdown)
+		synctest.Wait()
 		run(c)
 	})
 }
@@ -70,7 +71,7 @@ func inCluster(t *testing.T, cfg Config, volumes string, run func(*cluster)) {
 func (c *cluster) store(class, variant string, outcome Outcome) {
 	c.t.Helper()
 	r := Result{Outcome: outcome, Sort: new(classfence.SortOf(newVolume(variant)))}
-	if err := Store(c.t.Context(), c.trust.cfg.Client, fakeapi.Get[storagev1.StorageClass](c.api, "", class), classfence.Detach, r); err != nil {
+	if err := Store(c.t.Context(), c.trust.cfg.Client, fakeapi.Get[storagev1.StorageClass](c.api, "", class), classfence.Detach, r, c.trust.census.sortsOf(newClass())...); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -116,7 +117,7 @@ func TestSharedVolumeNeedsItsOwnPass(t *testing.T) {
 }
 
 func TestPassWithoutASortCoversAClassWhoseVolumesAreAlike(t *testing.T) {
-	for volumes, want := range map[string]string{"disk many": "disk", "trident-nas": "trident-nas", "disk other-backend": "", "static nfs": "static"} {
+	for volumes, want := range map[string]string{"disk many": "disk", "trident-nas": "", "disk other-backend": "", "static nfs": "static"} {
 		inCluster(t, Config{RequireProof: true}, volumes, func(c *cluster) {
 			c.storeWithoutSort(Passed)
 			c.wantFenced(want)
@@ -170,5 +171,36 @@ func TestEarlierVersionsSeeTheFailureOfAnySort(t *testing.T) {
 		if r := c.trust.last.Load().results[Key(newClass(), classfence.Detach)]; r.Outcome != Failed {
 			c.t.Errorf("they read %+v", r)
 		}
+	})
+}
+
+func TestResultWithoutASortOutlastsThatOfAnotherSort(t *testing.T) {
+	inCluster(t, Config{}, "disk other-backend", func(c *cluster) {
+		c.storeWithoutSort(Failed)
+		c.store("fast", "disk", Passed)
+		c.wantFenced("disk")
+	})
+	inCluster(t, Config{}, "disk many", func(c *cluster) {
+		c.storeWithoutSort(Passed)
+		c.store("fast", "many", Failed)
+		c.wantFenced("disk")
+	})
+}
+
+func TestShareThatIsOnlyReadNeedsNoPass(t *testing.T) {
+	inCluster(t, Config{}, "many", func(c *cluster) {
+		fakeapi.Edit(c.api, "", "many", func(pv *v1.PersistentVolume) {
+			pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: "shop", Name: "files"}
+		})
+		addPod := func(name string, readOnly bool) {
+			c.api.Add(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name}, Spec: v1.PodSpec{
+				Containers: []v1.Container{{VolumeMounts: []v1.VolumeMount{{Name: "v", ReadOnly: readOnly}}}},
+				Volumes:    []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "files"}}}},
+			}})
+		}
+		addPod("reader", true)
+		c.wantFenced("many")
+		addPod("writer", false)
+		c.wantFenced("")
 	})
 }

@@ -47,6 +47,7 @@ type Config struct {
 // Trust says for which volumes a declared fence may be used.
 type Trust struct {
 	cfg     Config
+	podsOn  kube.Index[v1.Pod]
 	census  *census
 	pods    corelisters.PodLister
 	claims  corelisters.PersistentVolumeClaimLister
@@ -69,8 +70,12 @@ func New(cfg Config) (*Trust, error) {
 	if err != nil {
 		return nil, err
 	}
+	podsOn, err := kube.PodsByNode(core.Pods().Informer())
+	if err != nil {
+		return nil, err
+	}
 	t := &Trust{
-		cfg: cfg, census: counted, trigger: make(chan struct{}, 1),
+		cfg: cfg, podsOn: podsOn, census: counted, trigger: make(chan struct{}, 1),
 		pods: core.Pods().Lister(), claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 	}
 	t.last.Store(&reading{})
@@ -93,10 +98,30 @@ func (t *Trust) watchClasses(factory informers.SharedInformerFactory) error {
 // Accepts returns why the declared fence must not be used for the volume of an attachment, or nil. It answers from memory.
 func (t *Trust) Accepts(va *storagev1.VolumeAttachment) error {
 	pv, _ := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
-	if s := t.standingOf(pv); s.refusal != "" {
+	if s := t.standingOf(pv); s.refusal != "" && !t.isOnlyRead(s, pv, va.Spec.NodeName) {
 		return move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe()}
 	}
 	return nil
+}
+
+// isOnlyRead reports whether the pods of a node use a ReadWriteMany share, and none of them needs a fence of it.
+func (t *Trust) isOnlyRead(s standing, pv *v1.PersistentVolume, node string) (used bool) {
+	claim := pv.Spec.ClaimRef
+	if !s.sort.Shared || !s.sort.Share || claim == nil {
+		return false
+	}
+	for _, pod := range t.podsOn(node) {
+		for name, claimName := range kube.ClaimNames(pod) {
+			if pod.Namespace != claim.Namespace || claimName != claim.Name {
+				continue
+			}
+			if move.NeedsFence(pod, move.Claim{Volume: name, PV: pv}) {
+				return false
+			}
+			used = true
+		}
+	}
+	return used
 }
 
 // standing is what the results say about one sort of a class's volumes. It is zero where no fence is needed or declared.
@@ -129,6 +154,7 @@ func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) stand
 	}
 	s := standing{Subject: Subject{Class: class, Kind: kind, Sorts: t.census.sortsOf(class)}, sort: sort}
 	s.result = results.Of(s.Subject, sort)
+	otherFailure := results.findFailureOf(classfence.DriverOf(class), kind)
 	switch isPlainDisk := !sort.Shared && !sort.Share; {
 	case results == nil:
 		s.refusal = "the results of the tests have not been read"
@@ -136,11 +162,11 @@ func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) stand
 	case s.result.Outcome == Failed:
 		s.refusal = cmp.Or(text.Truncate(s.result.Reason, maxReason), "it did not stop the writer")
 	case t.cfg.RequireProof:
-		s.refusal = "--require-proof (cluster.requireProof in the chart) is set"
+		s.refusal = "--require-proof (failover.requireProof in the chart) is set"
 	case kind == classfence.Detach && !isPlainDisk:
 		s.refusal = "many drivers revoke nothing when they detach such a volume"
-	case results.hasFailureOf(classfence.DriverOf(class), kind):
-		s.refusal = "this fence has failed another test, which may concern the same storage"
+	case otherFailure != "":
+		s.refusal = "this fence has failed another test, which may concern the same storage (key " + otherFailure + " of ConfigMap " + ConfigMap + ")"
 	}
 	return s
 }

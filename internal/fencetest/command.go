@@ -89,6 +89,7 @@ type test struct {
 	kind, declared classfence.Kind
 	record         record
 	recordUID      types.UID
+	sorts          []classfence.Sort
 	shape          shape
 	seen           evidence
 }

@@ -15,7 +15,7 @@ func (t *test) store(ctx context.Context) error {
 		return nil
 	}
 	return t.await(ctx, "the result to be stored, without which it has no effect", func() error {
-		return fenceproof.Store(ctx, t.configMaps(), t.class, t.kind, fenceproof.Result{Outcome: outcome, Reason: reason, Node: t.record.Node, Sort: &t.seen.sort})
+		return fenceproof.Store(ctx, t.configMaps(), t.class, t.kind, fenceproof.Result{Outcome: outcome, Reason: reason, Node: t.record.Node, Sort: &t.seen.sort}, t.sorts...)
 	})
 }
 

@@ -26,9 +26,11 @@ const (
 
 	blockSize     = 4096
 	writeInterval = 100 * time.Millisecond
+	// overtakeAfter is how long a write may hang before the next begins, so that some write does begin behind the fence.
+	overtakeAfter = 3 * time.Second
 )
 
-// report has the numbers of the last writes. They begin at 1, and run one at a time.
+// report has the numbers of the last writes. They begin at 1, and run one at a time unless one hangs.
 type report struct {
 	Begun     int64  `json:"begun"`
 	Succeeded int64  `json:"succeeded"`
@@ -106,7 +108,7 @@ func serveWrites(ctx context.Context, path string, in io.Reader, out io.Writer) 
 	defer cancel()
 	w := &writer{file: file}
 	go func() {
-		wait.Until(w.writeNext, writeInterval, ctx.Done())
+		wait.Until(w.beginNext, writeInterval, ctx.Done())
 		_ = file.Close()
 	}()
 	for lines := bufio.NewScanner(in); lines.Scan(); {
@@ -124,6 +126,18 @@ func (w *writer) update(change func(*report)) report {
 	return w.last
 }
 
+func (w *writer) beginNext() {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		w.writeNext()
+	}()
+	select {
+	case <-done:
+	case <-time.After(overtakeAfter):
+	}
+}
+
 func (w *writer) writeNext() {
 	number := w.update(func(r *report) { r.Begun++ }).Begun
 	_, err := w.file.WriteAt(fmt.Appendf(nil, "%-*d", blockSize, number), 0)
@@ -131,10 +145,10 @@ func (w *writer) writeNext() {
 		err = w.file.Sync()
 	}
 	if err != nil {
-		w.update(func(r *report) { r.Failed, r.Error = number, err.Error() })
+		w.update(func(r *report) { r.Failed, r.Error = max(r.Failed, number), err.Error() })
 		return
 	}
-	w.update(func(r *report) { r.Succeeded = number })
+	w.update(func(r *report) { r.Succeeded = max(r.Succeeded, number) })
 }
 
 func printArrived(path string, out io.Writer) error {

@@ -82,7 +82,10 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 		return err
 	}
 	if err := t.createPolicy(ctx, scratch.Spec.Attacher); err != nil {
-		return fmt.Errorf("creating the admission policy that keeps other volumes off the node: %w", err)
+		return fmt.Errorf("creating the admission policy that keeps other volumes off the node: %w; if an earlier test has left it, see docs/fences.md#after-an-interrupted-test", err)
+	}
+	if err := t.setTaint(ctx, true); err != nil {
+		return err
 	}
 	attachments := t.client.StorageV1().VolumeAttachments()
 	probe := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: t.record.Claim}, Spec: scratch.Spec}
@@ -141,9 +144,31 @@ func (t *test) reopenNode(ctx context.Context) error {
 		return err
 	}
 	client := t.client.AdmissionregistrationV1()
-	return t.await(ctx, "the admission policy "+recordName+" to be deleted", func() error {
+	err := t.await(ctx, "the admission policy "+recordName+" to be deleted", func() error {
 		return errors.Join(
 			ignoreNotFound(client.ValidatingAdmissionPolicyBindings().Delete(ctx, recordName, metav1.DeleteOptions{})),
 			ignoreNotFound(client.ValidatingAdmissionPolicies().Delete(ctx, recordName, metav1.DeleteOptions{})))
+	})
+	if err != nil {
+		return err
+	}
+	return t.setTaint(ctx, false)
+}
+
+// closedTaint shows the scheduler and the leader that the node gets no volumes, even if it is uncordoned too early.
+var closedTaint = v1.Taint{Key: "ha-sidecar.io/fence-test", Effect: v1.TaintEffectNoSchedule}
+
+func (t *test) setTaint(ctx context.Context, tainted bool) error {
+	return t.await(ctx, "a change of the taint "+closedTaint.Key+" of node "+t.record.Node, func() error {
+		node, err := t.getNode(ctx, t.record.Node)
+		if err != nil || slices.Contains(node.Spec.Taints, closedTaint) == tainted {
+			return err
+		}
+		node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, func(taint v1.Taint) bool { return taint == closedTaint })
+		if tainted {
+			node.Spec.Taints = append(node.Spec.Taints, closedTaint)
+		}
+		_, err = t.client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
+		return err
 	})
 }

@@ -39,12 +39,12 @@ func TestNodeGetsNoVolumeFromBeforeTheFenceUntilItHasUnmounted(t *testing.T) {
 			})
 			wantError(t, w.setFence(t.Context(), pv), want)
 			wantError(t, w.nextRun().cleanUpEarlier(t.Context()), "volumesInUse")
-			if len(fakeapi.List[admissionv1.ValidatingAdmissionPolicyBinding](w.api)) != 1 {
+			if len(fakeapi.List[admissionv1.ValidatingAdmissionPolicyBinding](w.api)) != 1 || len(fakeapi.Get[v1.Node](w.api, "", "n1").Spec.Taints) != 1 {
 				t.Error("the node is open under its mount")
 			}
 			w.editNode(func(n *v1.Node) { n.Status.VolumesInUse = nil })
 			wantError(t, w.nextRun().cleanUpEarlier(t.Context()), "")
-			if len(fakeapi.List[admissionv1.ValidatingAdmissionPolicyBinding](w.api)) != 0 {
+			if len(fakeapi.List[admissionv1.ValidatingAdmissionPolicyBinding](w.api)) != 0 || len(fakeapi.Get[v1.Node](w.api, "", "n1").Spec.Taints) != 0 {
 				t.Error("the node stays closed")
 			}
 		})

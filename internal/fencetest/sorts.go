@@ -54,6 +54,7 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 	}
 	subject := fenceproof.Subject{Class: t.class, Kind: t.kind}
 	subject.Sorts = slices.SortedFunc(maps.Keys(shapes), func(a, b classfence.Sort) int { return strings.Compare(b.String(), a.String()) })
+	t.sorts = subject.Sorts
 	byOutcome := map[fenceproof.Outcome][]sample{}
 	for _, sort := range subject.Sorts {
 		outcome := results.Of(subject, sort).Outcome
@@ -90,7 +91,7 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 	}
 	for _, s := range slices.DeleteFunc(samples, isTested) {
 		if !s.hasPassed && len(tested) > 0 {
-			t.sayf("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept.", s.sort)
+			t.sayf("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept. If the class no longer makes such volumes, use the power fence for them.", s.sort)
 			code = cmp.Or(code, exitInconclusive)
 		}
 	}

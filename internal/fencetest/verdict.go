@@ -50,6 +50,8 @@ func judge(e evidence) (fenceproof.Outcome, string) {
 		return fenceproof.Unproven, "no write succeeded behind the fence, but no other node has read the volume"
 	case *e.arrived < e.last.Succeeded:
 		return fenceproof.Unproven, fmt.Sprintf("write %d was synced, but the other node reads write %d, so the storage has lost data or shows an old copy", e.last.Succeeded, *e.arrived)
+	case e.last.Begun == boundary && *e.arrived > e.last.Succeeded:
+		return fenceproof.Unproven, "the write that hung has reached the volume, and no later one began"
 	case e.hangs:
 		return fenceproof.Passed, fmt.Sprintf("write %d hangs, and another node finds no write that began after the acknowledgement", e.last.Begun)
 	}

@@ -33,6 +33,7 @@ func TestVerdict(t *testing.T) {
 		"a later write succeeds, on one node": {func(e *evidence) { e.last.Succeeded, e.arrived = 70, nil }, failed},
 		"no acknowledgement":                  {func(e *evidence) { e.atAck, e.last.Succeeded = nil, 70 }, inconclusive},
 		"writes failed before the fence":      {func(e *evidence) { e.before.Failed = 3 }, inconclusive},
+		"the only write hangs, and arrives":   {func(e *evidence) { e.last, e.hangs, *e.arrived = *e.atAck, true, 20 }, inconclusive},
 		"a write hangs":                       {func(e *evidence) { e.last, e.hangs = *e.atAck, true }, passed},
 		"a write hangs, and arrives":          {func(e *evidence) { e.last, e.hangs, *e.arrived = report{Begun: 21, Succeeded: 20}, true, 21 }, failed},
 		"a write hangs, and no node reads":    {func(e *evidence) { e.last, e.hangs, e.arrived = *e.atAck, true, nil }, inconclusive},

@@ -37,15 +37,15 @@ func IsTolerated(pod *v1.Pod, driver string) bool {
 
 // ShutsOut returns the one node that can run a pod, if driver's hold would keep the pod off it, and otherwise "". Storage
 // daemons are such pods. The result is the node's name or its host name.
-func ShutsOut(pod *v1.Pod, driver string) string {
+func ShutsOut(pod *v1.Pod, driver string, volumes ...*v1.PersistentVolume) string {
 	if kube.Finished(pod) || pod.DeletionTimestamp != nil || IsTolerated(pod, driver) {
 		return ""
 	}
-	return kube.OnlyNode(pod)
+	return kube.OnlyNode(pod, volumes...)
 }
 
 // ShutsOutOf is ShutsOut for one node.
-func ShutsOutOf(node *v1.Node, pod *v1.Pod, driver string) bool {
-	name := ShutsOut(pod, driver)
+func ShutsOutOf(node *v1.Node, pod *v1.Pod, driver string, volumes ...*v1.PersistentVolume) bool {
+	name := ShutsOut(pod, driver, volumes...)
 	return name != "" && slices.Contains([]string{node.Name, node.Labels[v1.LabelHostname]}, name)
 }

@@ -31,3 +31,13 @@ func TestOnlyAPodThatNeverHadItsVolumeCountsAsKeptOff(t *testing.T) {
 		}
 	}
 }
+
+func TestLocalVolumeTiesAPodToItsNode(t *testing.T) {
+	for key, want := range map[string]string{v1.LabelHostname: "a", v1.LabelTopologyZone: ""} {
+		term := v1.NodeSelectorTerm{MatchExpressions: []v1.NodeSelectorRequirement{{Key: key, Operator: v1.NodeSelectorOpIn, Values: []string{"a"}}}}
+		pv := &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{NodeAffinity: &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{term}}}}}
+		if got := ShutsOut(&v1.Pod{}, driver, nil, pv); got != want {
+			t.Errorf("%s: %q", key, got)
+		}
+	}
+}

@@ -29,7 +29,7 @@ func TestNothingIsDeclaredForTheUser(t *testing.T) {
 			RequireProof bool
 		}
 		must(t, yaml.Unmarshal([]byte(values+power), &got))
-		if len(got.Cluster.Fences)+len(got.Cluster.Power) > 0 || !cmp.Equal(got.Failover, map[string]string{"mode": "observe"}) || !got.RequireProof {
+		if len(got.Cluster.Fences)+len(got.Cluster.Power) > 0 || !cmp.Equal(got.Failover, map[string]string{"mode": "observe", "requireProof": "true"}) || !got.RequireProof {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

@@ -60,10 +60,7 @@ var distributionValues = map[distribution][]setting{
 }
 
 func (p *planner) clusterValues() []setting {
-	values := []setting{
-		set("enabled", "true", "One installation covers all CSI drivers, which keep their own sidecars."),
-		set("requireProof", "true", "A storage fence is used only for volumes like one that has passed its test."),
-	}
+	values := []setting{set("enabled", "true", "One installation covers all CSI drivers, which keep their own sidecars.")}
 	if len(p.entries) > 0 {
 		values = append(values, offer("power", "{secretName: power}", "The power fence switches a failed node's machine off. It needs "+powerFile+" in this Secret."))
 	}
@@ -106,6 +103,7 @@ func imageValues(image string) []setting {
 func (p *planner) failoverValues() []setting {
 	values := append([]setting{
 		set("mode", "observe", "ha-sidecar only reports what it would do. Change this to enforce once you agree with its status."),
+		set("requireProof", "true", "A storage fence is used only for volumes like one that has passed its test."),
 		offer("scope", "opt-in", "To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled."),
 	}, p.evictionValues()...)
 	if p.hasProblem(status.ShutdownNotTrusted) {

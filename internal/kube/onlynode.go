@@ -9,18 +9,27 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// OnlyNode returns the name or the host name of the one node to which a pod's spec ties it, or "".
-func OnlyNode(pod *v1.Pod) string {
-	return cmp.Or(pod.Spec.NodeSelector[v1.LabelHostname], requiredNode(pod.Spec.Affinity))
+// OnlyNode returns the name or the host name of the one node to which a pod's spec or one of its volumes ties it, or "".
+func OnlyNode(pod *v1.Pod, volumes ...*v1.PersistentVolume) string {
+	name := pod.Spec.NodeSelector[v1.LabelHostname]
+	if affinity := pod.Spec.Affinity; affinity != nil && affinity.NodeAffinity != nil {
+		name = cmp.Or(name, requiredNode(affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution))
+	}
+	for _, pv := range volumes {
+		if pv != nil && pv.Spec.NodeAffinity != nil {
+			name = cmp.Or(name, requiredNode(pv.Spec.NodeAffinity.Required))
+		}
+	}
+	return name
 }
 
 // requiredNode returns the node that every term names, or "".
-func requiredNode(affinity *v1.Affinity) string {
-	if affinity == nil || affinity.NodeAffinity == nil || affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
+func requiredNode(selector *v1.NodeSelector) string {
+	if selector == nil {
 		return ""
 	}
 	names := sets.New[string]()
-	for _, term := range affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
+	for _, term := range selector.NodeSelectorTerms {
 		names.Insert(nodeOfTerm(term))
 	}
 	if len(names) != 1 {

@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -117,11 +116,9 @@ func (s *Surveyor) blockSharers(kept *status.Pod, pods []status.Pod) {
 
 func (s *Surveyor) exclusiveVolumesOf(p *status.Pod) sets.Set[string] {
 	names := sets.New[string]()
-	for _, name := range kube.ClaimNames(cmp.Or(get[v1.Pod](s.pods, p.Namespace+"/"+p.Name), &v1.Pod{})) {
-		if claim := get[v1.PersistentVolumeClaim](s.claims, p.Namespace+"/"+name); claim != nil {
-			if pv := get[v1.PersistentVolume](s.volumes, claim.Spec.VolumeName); pv != nil && volume.Exclusive(pv) {
-				names.Insert(pv.Name)
-			}
+	for _, pv := range s.volumesOf(cmp.Or(get[v1.Pod](s.pods, p.Namespace+"/"+p.Name), &v1.Pod{})) {
+		if volume.Exclusive(pv) {
+			names.Insert(pv.Name)
 		}
 	}
 	return names

@@ -48,13 +48,15 @@ func (s *Surveyor) checkTiedPods() (problems []status.Problem) {
 	held := slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) })
 	tied, waiting := sets.New[string](), sets.New[string]()
 	for _, pod := range list[v1.Pod](s.pods) {
-		if hold.ShutsOut(pod, driver) == "" || move.CheckOwner(pod).Reason != "" || move.IsOwnedBy(pod, "Pod") {
+		if move.CheckOwner(pod).Reason != "" || move.IsOwnedBy(pod, "Pod") {
 			continue
 		}
-		i := slices.IndexFunc(held, func(node *v1.Node) bool { return hold.ShutsOutOf(node, pod, driver) })
-		if i >= 0 && pod.Spec.NodeName == "" {
+		awaits := func(node *v1.Node) bool {
+			return pod.Spec.NodeName == "" && hold.ShutsOutOf(node, pod, driver, s.volumesOf(pod)...)
+		}
+		if i := slices.IndexFunc(held, awaits); i >= 0 {
 			waiting.Insert(move.PodName(pod) + " (" + held[i].Name + ")")
-		} else if len(kube.ClaimNames(pod)) == 0 {
+		} else if hold.ShutsOut(pod, driver) != "" && len(kube.ClaimNames(pod)) == 0 {
 			tied.Insert(move.PodName(pod))
 		}
 	}

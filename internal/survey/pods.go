@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"context"
 
 	v1 "k8s.io/api/core/v1"
@@ -72,4 +73,15 @@ func (s *Surveyor) watches(p *status.Pod) bool {
 
 func blocked(reason move.Reason, message string) status.Outcome {
 	return status.Outcome{Result: status.Blocked, Reason: string(reason), Message: message, Remedy: reason.Row().Remedy}
+}
+
+// volumesOf returns the PersistentVolumes of a pod's bound claims.
+func (s *Surveyor) volumesOf(pod *v1.Pod) (volumes []*v1.PersistentVolume) {
+	for _, name := range kube.ClaimNames(pod) {
+		claim := cmp.Or(get[v1.PersistentVolumeClaim](s.claims, pod.Namespace+"/"+name), &v1.PersistentVolumeClaim{})
+		if pv := get[v1.PersistentVolume](s.volumes, claim.Spec.VolumeName); pv != nil {
+			volumes = append(volumes, pv)
+		}
+	}
+	return volumes
 }

@@ -2,13 +2,17 @@ package failover
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // A pod can own others, as a VM's pod owns the one that has its hot-plugged disks. The owner writes their volumes, and
@@ -25,7 +29,7 @@ func (n *nodePlan) joinOwnedPods(s situation) {
 	}
 	for _, p := range n.pods {
 		owner := views[move.RootOwner(p.pod, pods)]
-		if owner == nil || kube.Finished(p.pod) {
+		if owner == nil || len(p.uses) == 0 || kube.Finished(p.pod) {
 			continue
 		}
 		if n.state.Responds() && !isPastStopDeadline(s, owner.pod) {
@@ -45,6 +49,38 @@ func (p *podView) shareFacts() {
 		p.facts.Unfenced = cmp.Or(p.facts.Unfenced, owned.facts.Unfenced)
 		owned.facts.Stuck = p.facts.Stuck
 	}
+}
+
+// noteDevicesWithoutPod covers an owned pod that is gone, as after Kubernetes' own eviction. Nothing shows which pod of
+// its namespace still writes the device, and Kubernetes attaches a shared one to a second node without waiting.
+func (n *nodePlan) noteDevicesWithoutPod(c *clusterView) {
+	if n.object == nil || n.state.Responds() {
+		return
+	}
+	for _, name := range n.object.Status.VolumesInUse {
+		driver, id, _ := strings.Cut(strings.TrimPrefix(string(name), "kubernetes.io/csi/"), "^")
+		for _, pv := range c.pvByHandle[c.drivers.HandleOf(&v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: id})] {
+			if !n.hasDeviceWithoutPod(c, pv) {
+				continue
+			}
+			for _, p := range n.pods {
+				if p.pod.Namespace == pv.Spec.ClaimRef.Namespace && !move.Allows(p.pod, volume.AnnotationAllowUnsafe) {
+					p.facts.Unfenced = cmp.Or(p.facts.Unfenced, fmt.Sprintf("pod %s may write the shared device %s, which is not fenced and whose own pod is gone", move.PodName(p.pod), pv.Name))
+				}
+			}
+		}
+	}
+}
+
+func (n *nodePlan) hasDeviceWithoutPod(c *clusterView, pv *v1.PersistentVolume) bool {
+	isSharedDevice := slices.Contains(pv.Spec.AccessModes, v1.ReadWriteMany) && ptr.Deref(pv.Spec.VolumeMode, "") == v1.PersistentVolumeBlock
+	if !isSharedDevice || pv.Spec.ClaimRef == nil {
+		return false
+	}
+	wasFenced := n.attachments[pv.Name] == nil && c.holds[n.name].FencedThisBoot().Has(pv.Name)
+	return !wasFenced && !slices.ContainsFunc(n.pods, func(p *podView) bool {
+		return slices.ContainsFunc(p.uses, func(u use) bool { return u.claim == claimOf(pv) })
+	})
 }
 
 // stayTogether keeps an owner and all its pods, if one of them with a volume stays.

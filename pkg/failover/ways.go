@@ -45,6 +45,7 @@ func (n *nodePlan) chooseWays(s situation) {
 	for _, p := range n.pods {
 		p.shareFacts()
 	}
+	n.noteDevicesWithoutPod(s.clusterView)
 	scattered := n.scatteredByFence()
 	for _, p := range n.pods {
 		node := n.factsFor(s.clusterView, p)

@@ -55,12 +55,16 @@ func (hac *HAController) hasNoOldMount(l *live, ops []*operation) bool {
 // findWaitingDaemon returns an unscheduled pod that only this node can run, or nil.
 // A daemon may have a local volume, but none of the storage that the hold is about.
 func (hac *HAController) findWaitingDaemon(node *v1.Node) *v1.Pod {
-	isOurs := func(name string) bool {
-		pv, _ := hac.caches.pvLister.Get(name) // nil if it is missing
+	isOurs := func(pv *v1.PersistentVolume) bool {
 		return hac.drivers.HandleOf(kube.CSISource(pv)) != "" && pv.Spec.NodeAffinity == nil
 	}
 	for _, pod := range hac.caches.podsByNode("") {
-		if hold.ShutsOutOf(node, pod, hac.drivers.Name()) && !slices.ContainsFunc(hac.volumesOf(pod).UnsortedList(), isOurs) {
+		var volumes []*v1.PersistentVolume
+		for name := range hac.volumesOf(pod) {
+			pv, _ := hac.caches.pvLister.Get(name) // nil if it is missing
+			volumes = append(volumes, pv)
+		}
+		if hold.ShutsOutOf(node, pod, hac.drivers.Name(), volumes...) && !slices.ContainsFunc(volumes, isOurs) {
 			return pod
 		}
 	}

@@ -33,7 +33,7 @@ type live struct {
 	heartbeat nodestate.Heartbeat
 	// pods are read only if the node has operations.
 	pods map[types.UID]*v1.Pod
-	// owned has the unfinished ones that another of them owns, by their topmost owner.
+	// owned has the unfinished ones with claims that another of them owns, by their topmost owner.
 	owned map[types.UID][]*v1.Pod
 
 	mu  sync.Mutex
@@ -182,7 +182,7 @@ func (hac *HAController) listPods(ctx context.Context, l *live, node string) (ma
 	}
 	l.owned = map[types.UID][]*v1.Pod{}
 	for _, pod := range l.pods {
-		if owner := move.RootOwner(pod, l.pods); owner != nil && !kube.Finished(pod) {
+		if owner := move.RootOwner(pod, l.pods); owner != nil && len(kube.ClaimNames(pod)) > 0 && !kube.Finished(pod) {
 			l.owned[owner.UID] = append(l.owned[owner.UID], pod)
 		}
 	}

@@ -53,7 +53,7 @@ func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) 
 }
 
 func (d deps) newTrust(classes *classfence.Classes, sidecar classfence.Kind) (*fenceproof.Trust, error) {
-	cfg := fenceproof.Config{Classes: classes, Drivers: d.drivers, Informers: d.shared, Sidecar: sidecar, RequireProof: d.opts.Cluster.RequireProof}
+	cfg := fenceproof.Config{Classes: classes, Drivers: d.drivers, Informers: d.shared, Sidecar: sidecar, RequireProof: d.opts.Failover.RequireProof}
 	cfg.Client = d.clients.Work.CoreV1().ConfigMaps(cmp.Or(d.namespace, metav1.NamespaceDefault))
 	return fenceproof.New(cfg)
 }

@@ -30,8 +30,6 @@ type ClusterOptions struct {
 	PowerConfig string
 	// ClassFences has CLASS=KIND for StorageClasses that cannot be annotated.
 	ClassFences []string
-	// RequireProof uses a storage fence only for volumes like one that has passed its test.
-	RequireProof bool
 }
 
 func newClusterCommand() *cobra.Command {
@@ -52,7 +50,6 @@ func (o *Options) addClusterFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.Failover.Mode, "failover-mode", o.Failover.Mode, "off, observe (only report) or enforce (move pods)")
 	fs.StringSliceVar(&o.Cluster.Drivers, "drivers", o.Cluster.Drivers, "names of the CSI drivers whose pods are moved; empty: all")
 	fs.StringSliceVar(&o.Cluster.ClassFences, "class-fences", o.Cluster.ClassFences, "CLASS=detach|network|none,... in place of the annotation ha-sidecar.io/fence")
-	fs.BoolVar(&o.Cluster.RequireProof, "require-proof", o.Cluster.RequireProof, "use a storage fence only where it has passed fence test")
 	fs.StringVar(&o.HTTPEndpoint, "http-endpoint", o.HTTPEndpoint, "address for probes, metrics and debug pages, such as :8080")
 }
 

@@ -39,9 +39,9 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 		return fence{}, err
 	}
 	thaw, err := dependency.NewThaw(dependency.Config{
-		Informers: d.shared, Elections: d.others.Informer().GetStore(), Drivers: d.drivers, Clock: clock.RealClock{},
+		Informers: d.shared, Drivers: d.drivers, Clock: clock.RealClock{},
 		Trust: nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
-	}, d.leases.GetIndexer(), c.monitor.Overdue)
+	}, d.others.Informer(), nodestate.NewLeaseCache(d.leases.GetIndexer()), c.monitor.Overdue)
 	if err != nil {
 		return fence{}, err
 	}

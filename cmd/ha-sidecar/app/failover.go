@@ -30,6 +30,7 @@ type FailoverOptions struct {
 	Policy           failover.Policy
 	EvictDeadline    time.Duration
 	EvictGraceMax    time.Duration
+	RequireProof     bool
 	OverridePDB      bool
 	OverrideWebhooks bool
 	// NodeFailure is nodeNotReady or nodeLease.
@@ -61,6 +62,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.Policy.TrustNodeDeletion, "trust-node-deletion", f.Policy.TrustNodeDeletion, "a Node that is deleted while it is not Ready counts as off")
 	fs.DurationVar(&f.Policy.MaintenanceTimeout, "maintenance-timeout", f.Policy.MaintenanceTimeout, "how long pods wait for a cordoned node that is down")
 	fs.StringVar((*string)(&f.Policy.Scope), "failover-scope", string(f.Policy.Scope), "which pods may move: all that have not opted out, or only those that opt-in")
+	fs.BoolVar(&f.RequireProof, "require-proof", f.RequireProof, "use a storage fence only where it has passed fence test")
 	fs.BoolVar(&f.OverridePDB, "override-pdb", f.OverridePDB, "at --evict-deadline, delete pods gracefully despite a PodDisruptionBudget")
 	fs.BoolVar(&f.OverrideWebhooks, "override-eviction-webhooks", f.OverrideWebhooks, "likewise despite an admission webhook or policy; needs --override-pdb")
 }

@@ -38,7 +38,7 @@ list-volumes-interval=1m0s maintenance-timeout=5m0s manual-detach-delay=0s maste
 metrics-path=/metrics modify-timeout=0s monitor-interval=1m0s moves-per-minute=120 node-deployment=false node-deployment-base-delay=20s
 node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s
 nodecontroller-nodes=[] override-eviction-webhooks=false override-pdb=false prevent-volume-mode-conversion=true provisioner-default-fstype=
-provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0 reconcile-sync=1m0s resize-timeout=0s
+provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0 reconcile-sync=1m0s require-proof=false resize-timeout=0s
 resizer-retry-interval-max=0s resizer-retry-interval-start=0s resizer-timeout=0s resizer-worker-threads=0 resync=10m0s resync-period=0s retry-interval-max=5m0s
 retry-interval-start=1s snapshot-name-prefix=snapshot snapshot-name-uuid-length=-1 snapshot-orphan-sweep-interval=5m0s snapshotter-extra-create-metadata= snapshotter-retry-interval-max=0s
 snapshotter-retry-interval-start=0s snapshotter-timeout=0s snapshotter-worker-threads=0 storm-cooldown=5m0s strict-topology=false suspect-for=10m0s timeout=15s

@@ -3,7 +3,6 @@ cluster:
   enabled: false          # true: failover for all CSI drivers, which stay as they are. false: one driver's sidecar.
   drivers: []             # The CSI drivers to cover. Empty: all.
   fences: {}              # detach, network or none for each StorageClass, such as {managed-csi: detach}.
-  requireProof: false     # true: such a fence is used only for volumes like one that has passed "fence test".
   power:
     secretName: ""        # The Secret with power.yaml and any CA certificate. Empty: no machine is switched off.
     image: {repository: "", tag: "", digest: ""}  # Only for fence_* agents and scripts. Empty: as in sidecar.image.
@@ -50,6 +49,8 @@ failover:
   overridePDB: false
   # -- Likewise if an admission webhook or policy denies it. Needs overridePDB.
   overrideEvictionWebhooks: false
+  # -- Use a storage fence only for volumes like one that has passed "fence test".
+  requireProof: false
   # -- Limit of the circuit breaker: a number, or a percentage below 50% of the nodes with the driver.
   # 100% disables it.
   maxFailingNodes: "20%"

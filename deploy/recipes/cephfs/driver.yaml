@@ -15,6 +15,7 @@ provisioner:
       - failover-mode=observe
       # Before you enforce, check which addresses are blocked: docs/ceph.md.
       - fence=network
+      - require-proof=true
       - csi-addons-address=/csi/csi-addons.sock
       # kubectl ha-sidecar status needs this. No other container of the pod may use the port.
       - http-endpoint=:8090

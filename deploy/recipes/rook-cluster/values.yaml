@@ -1,8 +1,9 @@
 # Values for ha-sidecar's chart, in a namespace of its own. See docs/ceph.md.
 cluster:
   enabled: true
-  requireProof: true
   # By the names of your StorageClasses.
   fences: {ceph-block: network, ceph-filesystem: network}
+failover:
+  requireProof: true
 sidecar:
   image: {repository: registry.example.com/ha-sidecar, tag: 0.2.0}

@@ -15,6 +15,7 @@ spec:
         - --failover-mode=observe
         # Before you enforce, check which addresses are blocked.
         - --fence=network
+        - --require-proof
         - --csi-addons-address=/csi/csi-addons.sock
         # A new leader waits this long for the calls of the last one.
         - --timeout=15s

@@ -32,6 +32,7 @@ func (all *fuseClients) start(ctx context.Context, path, program string, args ..
 	cmd.Stderr = os.Stderr
 	var exit error
 	go func() {
+		defer kill()
 		exit = cmd.Run()
 		close(client.ended)
 	}()

@@ -65,11 +65,11 @@ func TestNodeWithAFencedMountGetsNoOtherVolume(t *testing.T) {
 }
 
 func TestPodThatArrivesOnAFailedNodeLeavesItAgain(t *testing.T) {
-	for _, after := range []time.Duration{45, 46, 47, 48, 49, 50, 52, 60} {
+	for _, after := range []int{45, 46, 47, 48, 49, 50, 52, 60} {
 		playBothDetaches(t, func(w *world) {
 			w.each(w.renew, "n1")
 			w.cut("n1")
-			w.run(after * time.Second)
+			w.run(time.Duration(after) * time.Second)
 			w.do(func() { w.addWorkload("db-late", "n1", blockDriver) })
 			w.await("both pods run elsewhere", 2*time.Minute, w.allRun)
 		})
@@ -278,4 +278,40 @@ func TestFrozenAttacherKeepsThePodsOfOtherFailedNodes(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeletingItsPodDoesNotEndAFrozenAttacher(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.placeAttacher("n1", nil) }}, func(w *world) {
+		w.cut("n1")
+		w.run(time.Minute)
+		w.do(func() { w.forceDelete("attacher-n1") })
+		w.wantStays(move.AttacherMayThaw)
+	})
+}
+
+func TestDeadStandbyAttacherKeepsNoPodAfterALaterElection(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, fixedPlacement: true, prepare: func(w *world) { w.placeAttacher("n2", nil) }}, func(w *world) {
+		w.run(time.Minute)
+		w.cut("n1")
+		w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+		w.do(func() { w.elect(w.machine("n2")) })
+		w.cut("n3")
+		w.await("the next pod runs elsewhere", 2*time.Minute, w.allRun)
+	})
+}
+
+// Kubernetes evicts the owned pod after five minutes, and it has no grace period.
+func TestPluggedDiskStillCountsOnceItsPodIsGone(t *testing.T) {
+	play(t, withDetach, func(w *world) {
+		w.plugDisk()
+		w.do(func() {
+			fakeapi.Edit(w.api, "", "db-plugged", func(pv *v1.PersistentVolume) {
+				pv.Spec.AccessModes, pv.Spec.VolumeMode = []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}, new(v1.PersistentVolumeBlock)
+			})
+		})
+		w.cut("n1")
+		w.wantStays(move.FenceNotTrusted)
+		w.do(func() { w.keepWorkloads("db-1") })
+		w.wantStays(move.UnsafeVolume)
+	})
 }

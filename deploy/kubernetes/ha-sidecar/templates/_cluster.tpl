@@ -38,9 +38,6 @@ helm upgrade --reuse-values from a chart that had none. */}}
 {{- end }}
 - --class-fences={{ $class }}={{ $kind }}
 {{- end }}
-{{- if .Values.cluster.requireProof }}
-- --require-proof
-{{- end }}
 {{- if include "ha-sidecar.powerSecret" . }}
 - --power-config=/etc/ha-sidecar/power/power.yaml
 {{- end }}

@@ -301,6 +301,7 @@ volumeMounts:
 {{/* The boolean flags of failover, each with its key under failover. */}}
 {{- define "ha-sidecar.failoverSwitches" -}}
 trust-node-deletion: trustNodeDeletion
+require-proof: requireProof
 override-pdb: overridePDB
 override-eviction-webhooks: overrideEvictionWebhooks
 {{- end -}}

@@ -86,7 +86,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
 {{- define "ha-sidecar.validateNoCluster" -}}
 {{- $cluster := .Values.cluster | default dict -}}
 {{- $image := ($cluster.power).image | default dict -}}
-{{- range $name, $value := dict "drivers" $cluster.drivers "fences" $cluster.fences "requireProof" $cluster.requireProof "cleanupJob" $cluster.cleanupJob "volumeMounts" $cluster.volumeMounts "power.secretName" ($cluster.power).secretName "power.image" (compact (values $image)) -}}
+{{- range $name, $value := dict "drivers" $cluster.drivers "fences" $cluster.fences "cleanupJob" $cluster.cleanupJob "volumeMounts" $cluster.volumeMounts "power.secretName" ($cluster.power).secretName "power.image" (compact (values $image)) -}}
 {{- if $value -}}
 {{- fail (printf "cluster.%s needs cluster.enabled=true, in a release without a driver: set that, or remove the value" $name) -}}
 {{- end -}}

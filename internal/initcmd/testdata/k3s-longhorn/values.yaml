@@ -4,8 +4,6 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
 
@@ -18,6 +16,8 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
+  # A storage fence is used only for volumes like one that has passed its test.
+  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 15 to 25 s then

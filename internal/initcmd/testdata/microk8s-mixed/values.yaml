@@ -4,8 +4,6 @@
 cluster:
   # One installation covers all CSI drivers, which keep their own sidecars.
   enabled: true
-  # A storage fence is used only for volumes like one that has passed its test.
-  requireProof: true
   # The power fence switches a failed node's machine off. It needs power.yaml in this Secret.
   #power: {secretName: power}
   # A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only
@@ -34,6 +32,8 @@ sidecar:
 failover:
   # ha-sidecar only reports what it would do. Change this to enforce once you agree with its status.
   mode: observe
+  # A storage fence is used only for volumes like one that has passed its test.
+  requireProof: true
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be
