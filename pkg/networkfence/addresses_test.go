@@ -199,7 +199,8 @@ func TestBadAddressesAreRefused(t *testing.T) {
 
 func TestRequiredProofNeedsMoreThanASample(t *testing.T) {
 	run(t, func(f *fixture) {
-		f.fencer.cfg.RequireAddresses = true
+		f.requireAddresses = true
+		f.start()
 		source := fakeapi.Get[v1.PersistentVolume](f.client, "", "a").Spec.CSI
 		f.publish(driverName, "NODE", "n1", "10.0.0.1")
 		advance(2 * time.Minute)
