@@ -29,4 +29,4 @@ CEPH_RIG := $(addprefix $(BIN)/,debian-ceph cephdriver writer csi-addons csi-add
 test-ceph: kubelet $(REAL_RIG) $(CEPH_RIG) $(RELEASE:%=$(IMAGES)/released-%.tar) ## The network fence under PostgreSQL on real Ceph, 1 h; TESTFLAGS="-run Random -faults=3 -seed=7"; RELEASE=COMMIT tests that release (root, Debian 12)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 8h ./test/suites/ceph -release=$(RELEASE) $(TESTFLAGS)
 
--include hack/iscsi.mk
+include hack/iscsi.mk
