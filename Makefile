@@ -206,7 +206,7 @@ test-bench: $(RIG) $(BIN)/gotestsum ## Tests of test/bench: our caches against K
 
 ##@ Long tests of safety and upgrades
 .PHONY: compat
-compat: $(RIG) $(BIN)/csi-attacher $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
+compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
 	$(GO) test $(TAG) -race -v -count=1 -timeout 2h ./test/suites/compat -all
 
 .PHONY: guards
