@@ -33,6 +33,10 @@ type Request struct {
 	NamespaceTerminating bool
 }
 
+// isUnauthenticated is true if the client disconnected during authentication, as a killed process does, or its pod was
+// deleted. Such a request has no effect. A client without a token would appear as system:anonymous.
+func (q Request) isUnauthenticated() bool { return q.User == "" && q.Code == http.StatusUnauthorized }
+
 // auditEvent is one line of the audit log.
 type auditEvent struct {
 	Stage     string `json:"stage"`
@@ -111,9 +115,7 @@ func (r *Rig) CheckAudit() (requests int, err error) {
 func checkRequests(requests []Request, users ...string) error {
 	for _, q := range requests {
 		switch {
-		case q.User == "" && q.Code == http.StatusUnauthorized:
-			// The client disconnected during authentication, as a killed process does, so the request had no effect. A
-			// client without a token would appear as system:anonymous.
+		case q.isUnauthenticated():
 		case !slices.Contains(users, q.User):
 			return fmt.Errorf("ha-sidecar asked %s %s as %s, not as %s", q.Verb, q.URI, q.User, strings.Join(users, " or "))
 		case q.Code == http.StatusForbidden && !q.NamespaceTerminating:
@@ -140,6 +142,8 @@ func countByPod(requests []Request, pods []*v1.Pod) (map[string]int, error) {
 	counts := map[string]int{}
 	for _, q := range requests {
 		switch {
+		case q.isUnauthenticated():
+			continue // a pod whose token never works has no request below
 		case q.Pod == "":
 			return nil, fmt.Errorf("ha-sidecar asked %s %s without a valid token of a pod", q.Verb, q.URI)
 		case q.Resource == "csinodes" && q.Verb != "watch" && q.Code == http.StatusUnprocessableEntity:

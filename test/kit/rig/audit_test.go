@@ -60,11 +60,12 @@ func TestEventInATerminatingNamespaceIsNoDenial(t *testing.T) {
 
 func TestCountByPod(t *testing.T) {
 	pods := []*v1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "a"}}}
-	if counts, err := countByPod([]Request{{Pod: "a", Verb: "watch", Resource: "csinodes", Code: 422}, {Pod: "a", Resource: "nodes", Code: 422}}, pods); err != nil || counts["a"] != 2 {
+	if counts, err := countByPod([]Request{{Pod: "a", Verb: "watch", Resource: "csinodes", Code: 422}, {Pod: "a", Resource: "nodes", Code: 422}, {Code: 401}}, pods); err != nil || counts["a"] != 2 {
 		t.Errorf("countByPod() = %v, %v, want 2 of pod a", counts, err)
 	}
 	for want, request := range map[string]Request{
-		"without a valid token": {Code: 401},
+		"without a valid token": {User: "sa", Code: 200},
+		"no request of pod":     {Code: 401},
 		"was refused":           {Pod: "a", Resource: "csinodes", Code: 422},
 		"no request of pod a":   {Pod: "b"},
 	} {
