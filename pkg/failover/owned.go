@@ -29,7 +29,7 @@ func (n *nodePlan) joinOwnedPods(s situation) {
 	}
 	for _, p := range n.pods {
 		owner := views[move.RootOwner(p.pod, pods)]
-		if owner == nil || len(p.uses) == 0 || kube.Finished(p.pod) {
+		if owner == nil || kube.Finished(p.pod) {
 			continue
 		}
 		if n.state.Responds() && !isPastStopDeadline(s, owner.pod) {

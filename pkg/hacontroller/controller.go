@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
@@ -84,6 +85,8 @@ type HAController struct {
 
 	refused events.Dedup[types.UID, Reason]
 	taints  taintHistories
+	// retainted has the nodes whose hold has just got its taint back.
+	retainted *utilcache.Expiring
 
 	// mu guards the maps below.
 	mu         sync.Mutex
@@ -122,6 +125,7 @@ func NewHAController(name string, kubeClient kubernetes.Interface, pvWithFailing
 		opt(hac)
 	}
 	hac.configErr = hac.complete()
+	hac.retainted = utilcache.NewExpiringWithClock(hac.clock)
 	return hac
 }
 

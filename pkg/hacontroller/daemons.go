@@ -18,10 +18,12 @@ import (
 
 // admitDaemons removes the hold's taint for as long as a daemon needs that, and then restores it.
 func (hac *HAController) admitDaemons(ctx context.Context, l *live, ops []*operation) error {
-	if !hac.hasNoOldMount(l, ops) {
+	var daemon *v1.Pod
+	if hac.hasNoOldMount(l, ops) {
+		daemon = hac.findWaitingDaemon(l.node)
+	} else if len(ops) > 0 || !hac.isTaintDue(l) { // a move sets the taint itself
 		return nil
 	}
-	daemon := hac.findWaitingDaemon(l.node)
 	l.hold.Open = daemon != nil && nodestate.Reported(l.node).Ready()
 	if l.hold.Tainted != l.hold.Open {
 		return nil
@@ -36,6 +38,19 @@ func (hac *HAController) admitDaemons(ctx context.Context, l *live, ops []*opera
 			"The node has no fenced mount left, and only it can run pod %s, so the hold has no taint until that pod is scheduled", move.PodName(daemon))
 	}
 	return nil
+}
+
+// isTaintDue reports whether to close a hold that a finished move has left open. It is true only once in a while,
+// because another controller may keep removing the taint.
+func (hac *HAController) isTaintDue(l *live) bool {
+	if l.hold.Tainted || len(l.hold.Record.Volumes) == 0 {
+		return false
+	}
+	if _, recently := hac.retainted.Get(l.node.Name); recently {
+		return false
+	}
+	hac.retainted.Set(l.node.Name, nil, holdRetryMax)
+	return true
 }
 
 // hasNoOldMount reports whether a held node has rebooted, or is clean and only waits for its fence to be lifted.

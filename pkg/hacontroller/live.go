@@ -182,7 +182,7 @@ func (hac *HAController) listPods(ctx context.Context, l *live, node string) (ma
 	}
 	l.owned = map[types.UID][]*v1.Pod{}
 	for _, pod := range l.pods {
-		if owner := move.RootOwner(pod, l.pods); owner != nil && len(kube.ClaimNames(pod)) > 0 && !kube.Finished(pod) {
+		if owner := move.RootOwner(pod, l.pods); owner != nil && !kube.Finished(pod) {
 			l.owned[owner.UID] = append(l.owned[owner.UID], pod)
 		}
 	}

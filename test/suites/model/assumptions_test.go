@@ -154,6 +154,9 @@ func TestPodStaysWithAnOwnedPodThatCannotBeFenced(t *testing.T) {
 		move.NoFence: func(w *world) {
 			fakeapi.Edit(w.api, "", "db-plugged", func(pv *v1.PersistentVolume) { pv.Spec.StorageClassName = "other" })
 		},
+		move.UnsafeVolume: func(w *world) {
+			w.addOwnedPod(v1.Volume{Name: "data", VolumeSource: v1.VolumeSource{ISCSI: &v1.ISCSIVolumeSource{IQN: "iqn.disk"}}})
+		},
 		"NowhereToGo": func(w *world) {
 			w.editPod("db-1", func(pod *v1.Pod) { pod.Spec.NodeSelector = map[string]string{"pool": "none"} })
 		},
@@ -167,6 +170,25 @@ func TestPodStaysWithAnOwnedPodThatCannotBeFenced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// addOwnedPod gives db-1 a pod without a claim.
+func (w *world) addOwnedPod(volumes ...v1.Volume) {
+	pod := newPod("helper", "n1", "Pod")
+	pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(w.pods["db-1"], v1.SchemeGroupVersion.WithKind("Pod"))}
+	pod.Spec.Volumes, pod.Spec.Containers = volumes, []v1.Container{{Name: "helper"}}
+	for _, v := range volumes {
+		pod.Spec.Containers[0].VolumeMounts = append(pod.Spec.Containers[0].VolumeMounts, v1.VolumeMount{Name: v.Name, MountPath: "/" + v.Name})
+	}
+	w.api.Add(pod)
+}
+
+func TestOwnedPodWithoutVolumesKeepsNoPod(t *testing.T) {
+	play(t, withDetach, func(w *world) {
+		w.do(func() { w.addOwnedPod() })
+		w.cut("n1")
+		w.await("the owner runs elsewhere", 2*time.Minute, w.allRun)
+	})
 }
 
 func TestStoragesOwnFailoverWorksBesideOurs(t *testing.T) {
@@ -229,6 +251,27 @@ func TestHoldKeepsItsTaintUnlessARebootedNodesDaemonWaits(t *testing.T) {
 		w.each(w.shutDown, "n2", "n3") // so that the fence cannot be lifted
 		w.each(w.reboot, "n1")
 		want("n1")
+	})
+}
+
+// n2 reboots while its fence has no answer, and the pod that opens its hold outlasts the move.
+func TestOpenHoldGetsItsTaintBack(t *testing.T) {
+	s := withNetwork
+	s.storageNodes, s.fixedPlacement = []string{"n1", "n2", "n3"}, true
+	play(t, s, func(w *world) {
+		w.each(w.shutDown, "n1")
+		w.await("the pod runs elsewhere", 2*time.Minute, w.allRun)
+		w.each(w.shutDown, "n2")
+		w.run(daemonEviction + time.Minute)
+		w.do(func() {
+			pod := newPod("tied", "", "ReplicaSet")
+			pod.Spec.NodeSelector, pod.Status = map[string]string{v1.LabelHostname: "n2"}, v1.PodStatus{Phase: v1.PodPending}
+			w.api.Add(pod)
+		})
+		w.each(w.powerOn, "n2")
+		w.run(10 * time.Minute)
+		w.do(func() { w.forceDelete("tied") })
+		w.await("the held node takes no pods", time.Minute, func() bool { return !isSchedulable(w.nodes["n2"]) })
 	})
 }
 
