@@ -28,10 +28,10 @@ func TestAcknowledgementIsForOneFenceAndOneBoot(t *testing.T) {
 	}
 }
 
-func TestOfferLastsWhileTheSidecarEnforcesForAPodWithAPeer(t *testing.T) {
+func TestOfferLastsWhileTheSidecarWouldFenceForAPodWithAPeer(t *testing.T) {
 	for _, tc := range []struct {
-		second         string
-		enforces, want bool
+		second       string
+		usable, want bool
 	}{{"cephfs", true, true}, {"cephfs", false, false}, {"rbd", true, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "db"}, Spec: v1.PodSpec{NodeName: "n1"}}
@@ -49,7 +49,7 @@ func TestOfferLastsWhileTheSidecarEnforcesForAPodWithAPeer(t *testing.T) {
 			}
 			api.Add(pod)
 			factory := fakeapi.NewInformers(api)
-			offers, err := NewOffers(api, factory, "rbd", tc.enforces)
+			offers, err := NewOffers(api, factory, "rbd", func(*storagev1.VolumeAttachment, *v1.Node, *v1.CSIPersistentVolumeSource) bool { return tc.usable })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -19,7 +19,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/nodefence"
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const offerInterval = 10 * time.Second
@@ -28,7 +27,7 @@ const offerInterval = 10 * time.Second
 type Offers struct {
 	client      kubernetes.Interface
 	driver      string
-	enforces    bool
+	isUsable    Usable
 	attachments storagelisters.VolumeAttachmentLister
 	volumes     corelisters.PersistentVolumeLister
 	claims      corelisters.PersistentVolumeClaimLister
@@ -37,12 +36,15 @@ type Offers struct {
 	synced      []cache.InformerSynced
 }
 
-// NewOffers requests the informers. A sidecar that does not enforce only withdraws offers.
-func NewOffers(client kubernetes.Interface, factory informers.SharedInformerFactory, driver string, enforces bool) (o *Offers, err error) {
+// Usable reports whether the sidecar would fence the volume of an attachment.
+type Usable func(*storagev1.VolumeAttachment, *v1.Node, *v1.CSIPersistentVolumeSource) bool
+
+// NewOffers requests the informers.
+func NewOffers(client kubernetes.Interface, factory informers.SharedInformerFactory, driver string, isUsable Usable) (o *Offers, err error) {
 	core, attachments := factory.Core().V1(), factory.Storage().V1().VolumeAttachments()
 	volumes, claims, nodes, pods := core.PersistentVolumes(), core.PersistentVolumeClaims(), core.Nodes(), core.Pods().Informer()
 	o = &Offers{
-		client: client, driver: driver, enforces: enforces,
+		client: client, driver: driver, isUsable: isUsable,
 		attachments: attachments.Lister(), volumes: volumes.Lister(), claims: claims.Lister(), nodes: nodes.Lister(),
 		synced: []cache.InformerSynced{volumes.Informer().HasSynced, claims.Informer().HasSynced, nodes.Informer().HasSynced, pods.HasSynced},
 	}
@@ -67,7 +69,7 @@ func (o *Offers) sync(ctx context.Context) {
 			continue
 		}
 		var err error
-		switch offers := o.enforces && o.mayBeNeeded(va); {
+		switch offers := o.isOffered(va); {
 		case offers && Offered.IsDue(va, time.Now()):
 			err = Mark(ctx, o.client, va, Offered.Key, Offered.Value(time.Now()))
 		case !offers && va.Annotations[Offered.Key] != "":
@@ -79,13 +81,13 @@ func (o *Offers) sync(ctx context.Context) {
 	}
 }
 
-func (o *Offers) mayBeNeeded(va *storagev1.VolumeAttachment) bool {
+func (o *Offers) isOffered(va *storagev1.VolumeAttachment) bool {
 	pv, _ := o.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
 	node, err := o.nodes.Get(va.Spec.NodeName)
 	if err != nil || kube.CSISource(pv) == nil || pv.Spec.ClaimRef == nil {
 		return false
 	}
-	if _, err := volume.NetworkFenceOf(node, kube.CSISource(pv)); err != nil {
+	if !o.isUsable(va, node, kube.CSISource(pv)) {
 		return false
 	}
 	return slices.ContainsFunc(o.podsByClaim(pv.Spec.ClaimRef.Namespace+"/"+pv.Spec.ClaimRef.Name), func(pod *v1.Pod) bool {

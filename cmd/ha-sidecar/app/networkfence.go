@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/peerfence"
@@ -60,11 +61,14 @@ func (o *Options) validateNetworkFence(errs *flagErrors) {
 }
 
 func buildNetworkFence(d deps, c *controllers) (fence, error) {
-	offers, err := peerfence.NewOffers(d.clients.Work, d.shared, d.driver.Name(), d.opts.enforces())
+	f, err := newNetworkFence(d, c, nil)
 	if err != nil {
 		return fence{}, err
 	}
-	f, err := newNetworkFence(d, c, nil)
+	isUsable := func(va *storagev1.VolumeAttachment, node *v1.Node, source *v1.CSIPersistentVolumeSource) bool {
+		return d.opts.enforces() && c.proofs.Accepts(va) == nil && f.reaches(node, source) == nil
+	}
+	offers, err := peerfence.NewOffers(d.clients.Work, d.shared, d.driver.Name(), isUsable)
 	f.tasks = []task{{name: "peerfence", run: offers.Run}}
 	return f, err
 }
