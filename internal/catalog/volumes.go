@@ -18,6 +18,7 @@ var shareAttributes = []struct{ key, value string }{
 	{"protocol", "file"},     // Trident
 	{"nfsResources", "true"}, // HPE
 	{"accessProtocol", "nfs"},
+	{"protocol", "nfs"},
 }
 
 // BackendOf returns the storage system that a volume names, or "".

@@ -21,6 +21,8 @@ type Sort struct {
 	Shared bool `json:"shared,omitempty"`
 	// Share is true for a network filesystem, and false for a disk.
 	Share bool `json:"share,omitempty"`
+	// Device is true for a shared raw device. An exclusive one is fenced like the filesystem on it.
+	Device bool `json:"device,omitempty"`
 	// Backend is the storage system, if the PersistentVolume names one.
 	Backend string `json:"backend,omitempty"`
 }
@@ -32,6 +34,8 @@ func SortOf(pv *v1.PersistentVolume) Sort {
 	if ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem) == v1.PersistentVolumeFilesystem {
 		mustBeShare := sort.Shared && !move.NamesDiskFilesystem(pv)
 		sort.Share = mustBeShare || move.NamesNetworkFilesystem(pv) || catalog.IsShare(source)
+	} else {
+		sort.Device = sort.Shared
 	}
 	return sort
 }
@@ -58,6 +62,9 @@ func (s Sort) String() string {
 	}
 	if s.Share {
 		form = "shares"
+	}
+	if s.Device {
+		form = "raw devices"
 	}
 	if s.Backend == "" {
 		return access + " " + form

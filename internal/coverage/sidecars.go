@@ -4,6 +4,8 @@ import (
 	"strings"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/leader"
 	"github.com/ha-sidecar/ha-sidecar/internal/leasetrust"
 	"github.com/ha-sidecar/ha-sidecar/internal/statement"
@@ -25,11 +27,16 @@ func (l *Leases) sidecarsOf(driver string) (sidecars []sidecar) {
 		return []sidecar{{}}
 	}
 	for _, lease := range l.renewed(leader.SanitizeName(leasetrust.Prefix + strings.ToLower(driver))) {
-		if stated := statement.Read(lease); stated.KeepsPods() {
-			sidecars = append(sidecars, sidecar{lease.Namespace, stated})
+		if KeepsPods(lease) {
+			sidecars = append(sidecars, sidecar{lease.Namespace, statement.Read(lease)})
 		}
 	}
 	return sidecars
+}
+
+// KeepsPods reports whether ha-sidecar cluster leaves a driver's pods to the sidecar of a trusted Lease.
+func KeepsPods(lease *coordinationv1.Lease) bool {
+	return !isGone(lease) && statement.Read(lease).KeepsPods()
 }
 
 // HasSidecar reports whether the pods of a driver are left to a sidecar.

@@ -81,7 +81,7 @@ func Key(class *storagev1.StorageClass, kind classfence.Kind) string {
 }
 
 func sortKey(settings string, sort classfence.Sort) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%t %t %+q", sort.Shared, sort.Share, sort.Backend))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%t %t %t %+q", sort.Shared, sort.Share, sort.Device, sort.Backend))
 	return fmt.Sprintf("%s-%x", settings, sum[:8])
 }
 

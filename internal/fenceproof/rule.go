@@ -83,6 +83,12 @@ func (all Results) Failures(class *storagev1.StorageClass, kind classfence.Kind)
 	return failures
 }
 
+// NeedsExclusivePass reports whether a class without ReadWriteOnce volumes has a failure that only their pass ends.
+func (all Results) NeedsExclusivePass(s Subject) bool {
+	hasNoSort := func(r Result) bool { return r.Sort == nil }
+	return len(s.exclusiveSorts()) == 0 && slices.ContainsFunc(all.Failures(s.Class, s.Kind), hasNoSort)
+}
+
 // findFailureOf returns the key of a failure of any class that may have a driver, or "".
 func (all Results) findFailureOf(driver string, kind classfence.Kind) string {
 	for _, key := range all.failedKeys(kind) {

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
@@ -29,6 +30,10 @@ var variants = map[string]func(*v1.PersistentVolumeSpec){
 	"many":          func(s *v1.PersistentVolumeSpec) { s.AccessModes = append(s.AccessModes, v1.ReadWriteMany) },
 	"many-block": func(s *v1.PersistentVolumeSpec) {
 		s.AccessModes[0], s.VolumeMode = v1.ReadWriteMany, new(v1.PersistentVolumeBlock)
+	},
+	"many-ext4": func(s *v1.PersistentVolumeSpec) { s.AccessModes[0], s.CSI.FSType = v1.ReadWriteMany, "ext4" },
+	"many-nfs": func(s *v1.PersistentVolumeSpec) {
+		s.AccessModes[0], s.CSI.FSType, s.CSI.VolumeAttributes["protocol"] = v1.ReadWriteMany, "ext4", "NFS"
 	},
 	"read-only": func(s *v1.PersistentVolumeSpec) { s.AccessModes[0], s.CSI.FSType = v1.ReadOnlyMany, "nfs" },
 }
@@ -50,12 +55,21 @@ type cluster struct {
 
 func inCluster(t *testing.T, cfg Config, volumes string, run func(*cluster)) {
 	t.Helper()
+	withDriver(t, newClass().Provisioner, cfg, volumes, run)
+}
+
+func withDriver(t *testing.T, driver string, cfg Config, volumes string, run func(*cluster)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, api: fakeapi.New(newClass()), volumes: strings.Fields(volumes)}
+		class := newClass()
+		class.Provisioner = driver
+		c := &cluster{t: t, api: fakeapi.New(class), volumes: strings.Fields(volumes)}
 		for _, name := range c.volumes {
-			c.api.Add(newVolume(name))
+			pv := newVolume(name)
+			pv.Spec.CSI.Driver = driver
+			c.api.Add(pv)
 		}
-		cfg.Drivers, cfg.Informers, cfg.Client = volume.OneDriver("csi.example.com"), fakeapi.NewInformers(c.api), c.api.CoreV1().ConfigMaps("ha")
+		cfg.Drivers, cfg.Informers, cfg.Client = volume.OneDriver(driver), fakeapi.NewInformers(c.api), c.api.CoreV1().ConfigMaps("ha")
 		cfg.Classes = classfence.New(classfence.Config{Drivers: cfg.Drivers, Informers: cfg.Informers})
 		var err error
 		if c.trust, err = New(cfg); err != nil {
@@ -103,6 +117,28 @@ func TestPassCoversOnlyVolumesLikeTheTestedOne(t *testing.T) {
 		c.store("fast", "nfs", Passed)
 		c.wantFenced("disk static nfs trident-nas many-block read-only")
 	})
+}
+
+func TestPassOnASharedDeviceCoversNoFilesystem(t *testing.T) {
+	inCluster(t, Config{}, "many-block many-ext4 many-nfs", func(c *cluster) {
+		c.store("fast", "many-block", Passed)
+		c.wantFenced("many-block")
+		c.store("fast", "many-ext4", Passed)
+		c.wantFenced("many-block many-ext4")
+	})
+}
+
+func TestSidecarDoesNotUseAnUnpublishThatIsKnownToBeNoFence(t *testing.T) {
+	for _, driver := range []string{"rbd.csi.ceph.com", "driver.longhorn.io", "linstor.csi.linbit.com"} {
+		withDriver(t, driver, Config{Sidecar: classfence.Detach}, "disk read-only", func(c *cluster) {
+			c.store("fast", "disk", Passed)
+			c.wantFenced("read-only")
+			if got := c.trust.Problems(); len(got) != 1 || got[0].Code != status.FenceRefused {
+				t.Errorf("%s: the problems are %+v", driver, got)
+			}
+		})
+	}
+	withDriver(t, "rbd.csi.ceph.com", Config{Sidecar: classfence.Network}, "disk", func(c *cluster) { c.wantFenced("disk") })
 }
 
 func TestSharedVolumeNeedsItsOwnPass(t *testing.T) {

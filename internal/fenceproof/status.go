@@ -15,7 +15,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-const maxReason = 500
+const (
+	maxReason       = 500
+	remedyOfNoFence = "set another --fence (failover.fence in the chart); see docs/fences.md#which-drivers-fence"
+)
 
 // Problems returns the declared fences that are not known to have passed.
 func (t *Trust) Problems() (problems []status.Problem) {
@@ -49,6 +52,8 @@ func (t *Trust) problemsOf(class *storagev1.StorageClass, results Results) (prob
 	isUsed := slices.ContainsFunc(sorts, func(sort classfence.Sort) bool { return t.judge(class, sort).refusal == "" })
 	for _, sort := range sorts {
 		switch s := t.judge(class, sort); {
+		case s.isNoFence:
+			return []status.Problem{{Code: status.FenceRefused, Message: s.describe(), Remedy: remedyOfNoFence}}
 		case s.result.Outcome == Failed:
 			problems = append(problems, status.Problem{
 				Code: status.FenceTestFailed, Warning: isUsed, Message: s.describe(),
@@ -69,6 +74,8 @@ func (t *Trust) isUsedUnproven(s standing) bool {
 func (s standing) describe() string {
 	fence := fmt.Sprintf("the %s fence of StorageClass %s", s.Kind, cmp.Or(s.Class.Name, `""`))
 	switch {
+	case s.isNoFence:
+		return fmt.Sprintf("%s is not used: %s", fence, s.refusal)
 	case s.result.Outcome == Failed:
 		return fmt.Sprintf("%s has failed its test, and is not used for %s: %s", fence, s.sort, s.refusal)
 	case s.refusal != "":

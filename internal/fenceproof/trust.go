@@ -98,10 +98,15 @@ func (t *Trust) watchClasses(factory informers.SharedInformerFactory) error {
 // Accepts returns why the declared fence must not be used for the volume of an attachment, or nil. It answers from memory.
 func (t *Trust) Accepts(va *storagev1.VolumeAttachment) error {
 	pv, _ := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
-	if s := t.standingOf(pv); s.refusal != "" && !t.isOnlyRead(s, pv, va.Spec.NodeName) {
-		return move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe()}
+	s := t.standingOf(pv)
+	if s.refusal == "" || t.isOnlyRead(s, pv, va.Spec.NodeName) {
+		return nil
 	}
-	return nil
+	refusal := move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe()}
+	if s.isNoFence {
+		refusal.Remedy = remedyOfNoFence
+	}
+	return refusal
 }
 
 // isOnlyRead reports whether the pods of a node use a ReadWriteMany share, and none of them needs a fence of it.
@@ -131,6 +136,8 @@ type standing struct {
 	result Result
 	// refusal is why the fence is not used, or "".
 	refusal string
+	// isNoFence is true if no test could change that.
+	isNoFence bool
 }
 
 // standingOf takes a volume that may be nil.
@@ -153,6 +160,10 @@ func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) stand
 		return standing{}
 	}
 	s := standing{Subject: Subject{Class: class, Kind: kind, Sorts: t.census.sortsOf(class)}, sort: sort}
+	if err := classfence.CheckDetach(classfence.DriverOf(class), nil); err != nil && kind == classfence.Detach {
+		s.refusal, s.isNoFence = err.Error(), true
+		return s
+	}
 	s.result = results.Of(s.Subject, sort)
 	otherFailure := results.findFailureOf(classfence.DriverOf(class), kind)
 	switch isPlainDisk := !sort.Shared && !sort.Share; {

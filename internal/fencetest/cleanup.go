@@ -76,7 +76,7 @@ func (t *test) removePod(ctx context.Context, role role) error {
 func (t *test) awaitUnmounted(ctx context.Context) error {
 	return t.await(ctx, "node "+t.record.Node+" to unmount the scratch volume", func() error {
 		err := t.checkUnmounted(ctx)
-		if err != nil && t.seen.mountIsStuck {
+		if err != nil && t.record.Stuck && !t.onlyCleanup {
 			return permanentError{err}
 		}
 		return err
@@ -92,8 +92,17 @@ func (t *test) checkUnmounted(ctx context.Context) error {
 		return errors.New("the node does not respond")
 	case kube.VolumeInUse(node, t.record.Volume):
 		return errors.New("the volume is in its status.volumesInUse")
+	case t.mayHaveStuckMount(node):
+		return permanentError{errors.New("the mount was stuck, and the node has not rebooted; if you have checked that no mount or device of the volume is left, add --unmounted to --cleanup")}
 	}
 	return nil
+}
+
+// mayHaveStuckMount does not trust volumesInUse: a restarted kubelet omits the mount of a pod that was deleted by force.
+func (t *test) mayHaveStuckMount(node *v1.Node) bool {
+	boot := node.Status.NodeInfo.BootID
+	hasRebooted := boot != "" && boot != t.record.BootID
+	return t.record.Stuck && !hasRebooted && !t.unmounted
 }
 
 func (t *test) removeVolume(ctx context.Context) error {

@@ -53,3 +53,30 @@ func TestPodThatCannotBeRemovedVetoesNoFence(t *testing.T) {
 		}
 	})
 }
+
+// The kubelet has restarted, and no longer reports the mount.
+func TestNodeWithAStuckMountStaysClosedUntilItIsKnownToBeClean(t *testing.T) {
+	for name, clean := range map[string]func(*world){
+		"a reboot":        func(w *world) { w.editNode(func(n *v1.Node) { n.Status.NodeInfo.BootID = "second" }) },
+		"the user's word": func(w *world) { w.unmounted = true },
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			wantError(t, w.createRecord(t.Context(), namespace), "")
+			w.record.Node, w.record.Volume, w.record.Attachment, w.record.Closed = "n1", "scratch", "scratch", true
+			w.editNode(func(n *v1.Node) {
+				n.Spec.Taints, n.Status.NodeInfo.BootID, n.Status.VolumesInUse = []v1.Taint{closedTaint}, "first", []v1.UniqueVolumeName{"scratch"}
+			})
+			wantError(t, w.stopWriter(t.Context()), "")
+			w.editNode(func(n *v1.Node) { n.Status.VolumesInUse = nil })
+			wantError(t, w.nextRun().cleanUpEarlier(t.Context()), "--unmounted")
+			if len(fakeapi.Get[v1.Node](w.api, "", "n1").Spec.Taints) == 0 {
+				t.Error("the node is open under its mount")
+			}
+			clean(w)
+			wantError(t, w.nextRun().cleanUpEarlier(t.Context()), "")
+			if len(fakeapi.Get[v1.Node](w.api, "", "n1").Spec.Taints) > 0 {
+				t.Errorf("the node stays closed after %s", name)
+			}
+		})
+	}
+}

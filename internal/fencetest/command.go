@@ -72,6 +72,7 @@ type options struct {
 	user               int64
 	timeout            time.Duration
 	onlyCleanup        bool
+	unmounted          bool
 }
 
 // test is one run of the command.
@@ -123,6 +124,7 @@ func newTestCommand() *cobra.Command {
 	fs.Int64Var(&t.user, "run-as-user", imageUser, "user and fsGroup of the pods")
 	fs.DurationVar(&t.timeout, "timeout", 5*time.Minute, "limit for each step")
 	fs.BoolVar(&t.onlyCleanup, "cleanup", false, "only remove what an earlier test has left")
+	fs.BoolVar(&t.unmounted, "unmounted", false, "with --cleanup: you have checked that a stuck mount is gone, without a reboot")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		class, err := t.parse(args)
 		if err != nil {
@@ -161,6 +163,8 @@ func (t *test) parse(args []string) (class string, err error) {
 	switch {
 	case len(args) > 1, class == "" && !t.onlyCleanup:
 		return "", errors.New("name one StorageClass")
+	case t.unmounted && !t.onlyCleanup:
+		return "", errors.New("--unmounted needs --cleanup")
 	case t.timeout < minTimeout:
 		return "", fmt.Errorf("--timeout=%v: give at least %v", t.timeout, minTimeout)
 	case t.size.Sign() <= 0:
@@ -171,7 +175,7 @@ func (t *test) parse(args []string) (class string, err error) {
 	return class, nil
 }
 
-// connect reads the class, if one is named, and finds ha-sidecar cluster or else the sidecar of the class's driver.
+// connect reads the class, if one is named, and finds the ha-sidecar that reads its results.
 func (t *test) connect(ctx context.Context, connection *statuscmd.Connection, class string) (err error) {
 	if t.config, err = connection.Open(ctx); err != nil {
 		return err
@@ -182,7 +186,7 @@ func (t *test) connect(ctx context.Context, connection *statuscmd.Connection, cl
 	if err != nil {
 		return fmt.Errorf("creating a client from the kubeconfig: %w", err)
 	}
-	leases := []string{clusterLease}
+	var sidecarLease string
 	if class != "" {
 		if t.class, err = t.client.StorageV1().StorageClasses().Get(ctx, class, metav1.GetOptions{}); err != nil {
 			return fmt.Errorf("reading the StorageClass: %w", err)
@@ -191,9 +195,9 @@ func (t *test) connect(ctx context.Context, connection *statuscmd.Connection, cl
 		if strings.Contains(driver, "/") {
 			return fmt.Errorf("provisioner %s is not a CSI driver, and so has no fence", driver)
 		}
-		leases = append(leases, leader.SanitizeName(leasetrust.Prefix+strings.ToLower(driver)))
+		sidecarLease = leader.SanitizeName(leasetrust.Prefix + strings.ToLower(driver))
 	}
-	t.installed, err = connection.Find(ctx, leases...)
+	t.installed, err = connection.Find(ctx, sidecarLease)
 	return err
 }
 
@@ -203,7 +207,7 @@ func (t *test) run(ctx context.Context, namespace string) (int, error) {
 		return exitError, err
 	}
 	if t.onlyCleanup {
-		t.sayf("Nothing is left of an earlier test.")
+		t.sayf("Nothing is left of an earlier test in namespace %s.", t.installed.Namespace)
 		return 0, nil
 	}
 	node, err := t.prepare(ctx)

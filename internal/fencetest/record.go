@@ -23,7 +23,7 @@ import (
 const (
 	// recordName is the ConfigMap that exists from before a test's first object until after its last.
 	recordName = "ha-sidecar-fence-test"
-	// recordVersion 2 adds Closed, which a cleanup of version 1 would leave behind.
+	// recordVersion 2 adds Closed and Stuck, which a cleanup of version 1 would ignore.
 	recordVersion = 2
 	recordKey     = "record"
 	heartbeatKey  = "heartbeat"
@@ -48,6 +48,9 @@ type record struct {
 	Network    *volume.NetworkFence `json:"network,omitempty"`
 	// Closed is true if the admission policy of closeNode may exist.
 	Closed bool `json:"closed,omitempty"`
+	// Stuck is true if the writer was deleted by force, because its node did not unmount. BootID is the node's at that time.
+	Stuck  bool   `json:"stuck,omitempty"`
+	BootID string `json:"bootID,omitempty"`
 }
 
 func (r record) encode() string {

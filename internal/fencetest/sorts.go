@@ -10,7 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fenceproof"
@@ -26,12 +26,11 @@ func (s shape) accessMode() v1.PersistentVolumeAccessMode {
 	return v1.ReadWriteOnce
 }
 
-// sample is a sort that the class has, and the claim that may get another such volume.
+// sample is a sort that gets a round.
 type sample struct {
-	sort  classfence.Sort
-	shape shape
-	// hasPassed is as of the start.
-	hasPassed bool
+	sort classfence.Sort
+	// lacksPass: the class has such volumes, and they had no pass at the start.
+	lacksPass bool
 }
 
 // findSamples returns one for each sort. Those without a pass come first, in case a round leaves the node needing a reboot.
@@ -44,21 +43,21 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	shapes := map[classfence.Sort]shape{}
+	sorts := sets.New[classfence.Sort]()
 	for _, pv := range all.Items {
 		if classfence.IsOfClass(&pv, t.class) && classfence.NeedsTest(&pv) {
-			sort, isBlock := classfence.SortOf(&pv), ptr.Deref(pv.Spec.VolumeMode, "") == v1.PersistentVolumeBlock
-			// A filesystem needs no root, and stands for an exclusive device too.
-			shapes[sort] = shape{shared: sort.Shared, block: sort.Shared && isBlock}
+			sorts.Insert(classfence.SortOf(&pv))
 		}
 	}
-	subject := fenceproof.Subject{Class: t.class, Kind: t.kind}
-	subject.Sorts = slices.SortedFunc(maps.Keys(shapes), func(a, b classfence.Sort) int { return strings.Compare(b.String(), a.String()) })
-	t.sorts = subject.Sorts
+	t.sorts = slices.SortedFunc(maps.Keys(sorts), func(a, b classfence.Sort) int { return strings.Compare(b.String(), a.String()) })
+	subject := fenceproof.Subject{Class: t.class, Kind: t.kind, Sorts: t.sorts}
 	byOutcome := map[fenceproof.Outcome][]sample{}
-	for _, sort := range subject.Sorts {
+	if results.NeedsExclusivePass(subject) {
+		byOutcome[fenceproof.Failed] = []sample{{sort: classfence.SortOfClass(t.class)}}
+	}
+	for _, sort := range t.sorts {
 		outcome := results.Of(subject, sort).Outcome
-		byOutcome[outcome] = append(byOutcome[outcome], sample{sort: sort, shape: shapes[sort], hasPassed: outcome == fenceproof.Passed})
+		byOutcome[outcome] = append(byOutcome[outcome], sample{sort: sort, lacksPass: outcome != fenceproof.Passed})
 	}
 	return slices.Concat(byOutcome[fenceproof.Unproven], byOutcome[fenceproof.Failed], byOutcome[fenceproof.Passed]), nil
 }
@@ -81,7 +80,7 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 			continue
 		}
 		var last int
-		last, err = round(s.shape)
+		last, err = round(shape{shared: s.sort.Shared, block: s.sort.Device})
 		if outcome, _ := judge(t.seen); outcome != fenceproof.Unproven {
 			tested = append(tested, t.seen.sort)
 		}
@@ -90,7 +89,7 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 		}
 	}
 	for _, s := range slices.DeleteFunc(samples, isTested) {
-		if !s.hasPassed && len(tested) > 0 {
+		if s.lacksPass && len(tested) > 0 {
 			t.sayf("NOT TESTED: the class also has %s. Repeat the test: the driver chooses a volume's backend, and each result is kept. If the class no longer makes such volumes, use the power fence for them.", s.sort)
 			code = cmp.Or(code, exitInconclusive)
 		}

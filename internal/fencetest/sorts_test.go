@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fenceproof"
 )
 
 // The driver puts every new volume on backend a.
@@ -43,4 +44,26 @@ func TestEachSortOfTheClassIsTried(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFailureOfAReleaseEndsInAClassWithOnlyShares(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		share := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "share"}}
+		share.Spec.StorageClassName, share.Spec.AccessModes = w.class.Name, []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
+		share.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: w.class.Provisioner}
+		w.api.Add(share, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fenceproof.ConfigMap}, Data: map[string]string{
+			fenceproof.Key(w.class, w.kind): `{"version":1,"class":"fast","outcome":"Failed"}`,
+		}})
+		code, err := w.testSorts(t.Context(), func(s shape) (int, error) {
+			w.seen = passing()
+			w.seen.sort = classfence.Sort{Shared: s.shared, Share: true}
+			return 0, w.store(t.Context())
+		})
+		wantError(t, err, "")
+		results, err := fenceproof.Read(t.Context(), w.configMaps())
+		wantError(t, err, "")
+		if got := results.Of(fenceproof.Subject{Class: w.class, Kind: w.kind}, classfence.SortOf(share)); code != 0 || got.Outcome != fenceproof.Passed {
+			t.Errorf("the code is %d, and the share has %+v", code, got)
+		}
+	})
 }

@@ -136,7 +136,9 @@ func (t *test) stopWriter(ctx context.Context) error {
 		return errors.New("the writer's node can still write, so no other node may mount the volume")
 	}
 	t.progress("Node %s has not unmounted the volume; it stays fenced while the volume leaves, as in a failover", t.record.Node)
-	t.seen.mountIsStuck = true
+	if err := t.recordStuckMount(ctx); err != nil {
+		return err
+	}
 	err := t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, t.record.podName(writerRole), metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("deleting the writer by force: %w", err)
@@ -146,6 +148,15 @@ func (t *test) stopWriter(ctx context.Context) error {
 		return fmt.Errorf("deleting VolumeAttachment %s: %w", t.record.Attachment, err)
 	}
 	return t.unpin(ctx)
+}
+
+func (t *test) recordStuckMount(ctx context.Context) error {
+	node, err := t.getNode(ctx, t.record.Node)
+	if err != nil {
+		return err
+	}
+	t.record.Stuck, t.record.BootID = true, node.Status.NodeInfo.BootID
+	return t.patchRecord(ctx, recordKey, t.record.encode())
 }
 
 func (t *test) readElsewhere(ctx context.Context) error {

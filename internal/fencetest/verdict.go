@@ -25,8 +25,6 @@ type evidence struct {
 	last  report
 	// hangs is true if the writes behind the fence have not all returned in their time.
 	hangs bool
-	// mountIsStuck is true if the node has not unmounted in its time.
-	mountIsStuck bool
 	// arrived is the write that another node has found on the volume.
 	arrived *int64
 }

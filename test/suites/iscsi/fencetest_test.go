@@ -24,7 +24,7 @@ func TestFenceTestPassesWithEachVendorsSettings(t *testing.T) {
 			w, scratch, verdict := startFenceTest(ctx, t, vendor.model)
 			screen, exitCode := <-verdict, 0
 			// On a slow machine, the other settings too may queue for longer than the command waits.
-			if vendor.queuesForEver || strings.Contains(screen.Text, "to unmount the scratch volume: the volume is in its status.volumesInUse;") {
+			if vendor.queuesForEver || strings.Contains(screen.Text, "has not unmounted the volume") {
 				exitCode = exitUnfinished
 			}
 			if screen.Want(t, exitCode, "PASSED"); t.Failed() {
@@ -90,7 +90,7 @@ func startFenceTest(ctx context.Context, t *testing.T, model san.Model) (w *worl
 func (w *world) cleanUpFenceTest(ctx context.Context, t *testing.T, scratch san.Disk) {
 	t.Helper()
 	w.awaitUnmounted(ctx, t, scratch)
-	if (<-w.runFenceTest(ctx, t, "--cleanup")).Want(t, 0); t.Failed() {
+	if (<-w.runFenceTest(ctx, t, "--cleanup", "--unmounted")).Want(t, 0); t.Failed() {
 		t.FailNow()
 	}
 }
