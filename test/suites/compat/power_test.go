@@ -18,6 +18,7 @@ const (
 	firstWithPowerFence = 2
 
 	powerRecord = "ha-sidecar.io/power-fence"
+	powerOffs   = "ha-sidecar-power-offs"
 )
 
 // The version changes while the machine is being switched off, and while it is off and its node has the taint.
@@ -30,6 +31,8 @@ func TestEachFinishesThePowerFenceOfTheOther(t *testing.T) {
 		for i, interrupted := range []bmc.Action{bmc.ForceOff, bmc.On} {
 			fx.handOverPowerFence(rig.Context(t, changeTimeout), fx.Nodes[2*i], interrupted, rig.Current)
 			fx.handOverPowerFence(rig.Context(t, changeTimeout), fx.Nodes[2*i+1], interrupted, last.Release)
+			// Both versions count these, and maxOffsPerHour would refuse the fourth.
+			fx.must(fx.Client.CoreV1().ConfigMaps(rig.SidecarNamespace).Delete(t.Context(), powerOffs, metav1.DeleteOptions{}))
 		}
 		fx.must(fx.CheckLedgers(t.Context()))
 	})
