@@ -318,6 +318,7 @@ func TestFrozenAttacherKeepsThePodsOfOtherFailedNodes(t *testing.T) {
 				w.run(2 * time.Minute)
 				w.each(func(m *machine) { end(w, m) }, "n1")
 				w.await("all pods run", 2*time.Minute, w.allRun)
+				w.run(renewInterval) // the thawed attacher acts only now
 			})
 		})
 	}
