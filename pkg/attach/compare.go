@@ -41,7 +41,7 @@ func (c *Controller) compareOnce(ctx context.Context) {
 	}
 	c.metrics.lists.WithLabelValues("ok").Inc()
 	c.listFailure.Forget(struct{}{})
-	f := c.ledger.applyList(published, c.listedAs, began)
+	f := c.ledger.applyList(func(e *keyEntry) bool { return c.isMissing(published, e) }, began)
 	requeue(f.wake)
 	for _, key := range f.changed {
 		klog.FromContext(ctx).Info("The driver lists a volume as detached, twice in a row", "volume", key.Handle, "node", key.Node, "state", c.ledger.state(key))
@@ -60,9 +60,9 @@ const (
 	// absencesNeeded is how many consecutive lists must show a volume as unpublished. The lists of many
 	// drivers lag behind their own calls.
 	absencesNeeded = 2
-	// maxRepairs limits consecutive republishes of such a volume. If they do not help, the driver
-	// probably lists different IDs than it is called with, and more calls are pointless.
-	maxRepairs = 2
+	// repairsInVain is how many consecutive republishes suggest that the driver lists other IDs than it is
+	// called with.
+	repairsInVain = 2
 )
 
 // proof is what calls and lists prove about one volume on one node.
@@ -71,8 +71,6 @@ type proof struct {
 	callEndedAt time.Time
 	// absent counts consecutive lists without the node, and repairs the republishes they caused.
 	absent, repairs int
-	// answered: the last call was an unpublish, and the driver has answered it.
-	answered bool
 	// publishUncertain: a publish may still be running, and no call has succeeded since.
 	publishUncertain bool
 	// uncertainSince is when the key became uncertain; zero if it is not.
@@ -81,7 +79,7 @@ type proof struct {
 
 // callEnded records the state after a call, or after the key was inherited.
 func (p *proof) callEnded(s State, at time.Time) {
-	p.callEndedAt, p.absent, p.answered = at, 0, false
+	p.callEndedAt, p.absent = at, 0
 	switch {
 	case s != Uncertain:
 		p.uncertainSince = time.Time{}
@@ -98,40 +96,48 @@ func (p *proof) published(o volume.Outcome) {
 func (p *proof) unpublished(err error) {
 	if err == nil {
 		*p = proof{callEndedAt: p.callEndedAt}
-		return
 	}
-	p.answered = isFinalAnswer(err)
 }
 
 // findings is the result of applyList.
 type findings struct {
 	// changed are the keys whose state changed.
 	changed []volume.Key
-	// contradicted are the keys that are still listed as unpublished after maxRepairs.
+	// contradicted are the keys that are still listed as unpublished after repairsInVain.
 	contradicted []volume.Key
 	wake         []waiter
 }
 
-// applyList updates the ledger from a list that was requested at began. listedAs maps a handle to the
-// form that the driver lists.
-func (l *ledger) applyList(published map[volume.Handle][]string, listedAs func(h volume.Handle, nodeID string) volume.Handle, began time.Time) findings {
+// isMissing reports whether a list lacks a key. Some drivers list only the volumes that are attached.
+func (c *Controller) isMissing(published map[volume.Handle][]string, e *keyEntry) bool {
+	nodeIDs, listed := published[c.listedAs(e.handle, e.nodeID)]
+	if current, err := c.nodeID(e.node); err == nil && current != e.nodeID {
+		// This repair begins with a detach, and the new ID may be only another spelling of the same machine.
+		return listed && len(nodeIDs) == 0
+	}
+	return !slices.Contains(nodeIDs, e.nodeID)
+}
+
+// applyList updates the ledger from a list that was requested at began.
+func (l *ledger) applyList(isMissing func(*keyEntry) bool, began time.Time) findings {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var f findings
 	for handle, v := range l.volumes {
 		for _, e := range v.keys {
-			nodeIDs, listed := published[listedAs(handle, e.nodeID)]
-			if _, busy := v.locks[e.node]; !listed || busy || e.nodeID == "" || !began.After(e.proof.callEndedAt) {
+			if _, busy := v.locks[e.node]; busy || e.nodeID == "" || !began.After(e.proof.callEndedAt) {
+				continue
+			}
+			if !isMissing(e) {
+				e.proof.absent, e.proof.repairs = 0, 0
+				continue
+			}
+			if !e.countAbsence(l.now()) {
 				continue
 			}
 			key := volume.Key{Handle: handle, Node: e.node}
-			switch {
-			case slices.Contains(nodeIDs, e.nodeID):
-				e.proof.absent, e.proof.repairs = 0, 0
-			case e.countAbsence(l.now()):
-				f.changed = append(f.changed, key)
-				f.wake = append(f.wake, v.wake(true)...)
-			case e.proof.repairs == maxRepairs && e.proof.absent == absencesNeeded:
+			f.changed, f.wake = append(f.changed, key), append(f.wake, v.wake(true)...)
+			if e.proof.repairs == repairsInVain+1 {
 				f.contradicted = append(f.contradicted, key)
 			}
 		}
@@ -143,23 +149,12 @@ func (l *ledger) applyList(published map[volume.Handle][]string, listedAs func(h
 func (e *keyEntry) countAbsence(at time.Time) (changed bool) {
 	p := &e.proof
 	p.absent++
-	if p.absent < absencesNeeded {
+	after := AfterAbsence(e.state(), false)
+	if p.absent < absencesNeeded || after == e.state() {
 		return false
 	}
-	after := AfterAbsence(e.state(), p.answered && !p.publishUncertain)
-	if after == e.state() {
-		return false
-	}
-	if after == Uncertain {
-		if p.repairs == maxRepairs {
-			return false
-		}
-		p.repairs++
-	}
+	p.repairs++
 	e.setState(after)
 	p.callEnded(after, at)
-	if !after.MayHold() {
-		e.exclusive = false
-	}
 	return true
 }

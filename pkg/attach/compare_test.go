@@ -3,11 +3,13 @@ package attach
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -97,8 +99,8 @@ func TestLostPublicationIsRepublished(t *testing.T) {
 	})
 }
 
-// ea#416, vsphere#2534: a driver that lists different node IDs is not called every minute.
-func TestEA416_ContradictionIsDamped(t *testing.T) {
+// ea#416, vsphere#2534: a driver that lists different node IDs is reported once, and its volumes are still repaired.
+func TestEA416_ContradictionIsReported(t *testing.T) {
 	d := newFakeDriver("h-a")
 	r := newListingFixture(d, nil, rwo("a"), node("n1"))
 	d.setList(func(context.Context, publications) (publications, error) {
@@ -107,77 +109,79 @@ func TestEA416_ContradictionIsDamped(t *testing.T) {
 	r.test(t, func(t *testing.T) {
 		r.api.Add(va("va", "a", "n1"))
 		r.advance(2 * time.Hour)
-		if n := d.count("publish"); n != 1+maxRepairs {
-			t.Errorf("%d publishes in two hours, want %d", n, 1+maxRepairs)
+		if n := d.count("publish"); n > 1+120/absencesNeeded {
+			t.Errorf("%d publishes after 120 lists", n)
 		}
 		if n := strings.Count(strings.Join(r.drainEvents(), "\n"), ReasonContradiction); n != 1 {
 			t.Errorf("%d events", n)
 		}
 		wantAttached(t, r, "va", true)
-		// A correct list resets the count.
-		d.setList(nil)
-		r.advance(2 * DefaultEvidenceInterval)
 		d.alter("unpublish", "h-a", "id-n1")
 		r.advance(3 * DefaultEvidenceInterval)
 		wantPublished(t, r, "h-a", "id-n1", true)
 	})
 }
 
-// ea#599, ea#356: a list that fails or omits the volume changes nothing.
+// ea#599, ea#356: a list that fails changes nothing.
 func TestEA599_NoAnswerProvesNothing(t *testing.T) {
-	for name, list := range map[string]func(context.Context, publications) (publications, error){
-		"failed":   func(context.Context, publications) (publications, error) { return nil, errors.New("deadline exceeded") },
-		"left out": func(context.Context, publications) (publications, error) { return publications{"h-b": nil}, nil },
-	} {
-		t.Run(name, func(t *testing.T) {
-			d := newFakeDriver("h-a")
-			d.setList(list)
-			r := newListingFixture(d, nil, rwo("a"), node("n1"))
-			r.test(t, func(t *testing.T) {
-				r.attach("va", "a", "n1")
-				d.alter("unpublish", "h-a", "id-n1")
-				r.advance(10 * DefaultEvidenceInterval)
-				wantCalls(t, r, "publish h-a id-n1")
-			})
+	d := newFakeDriver("h-a")
+	d.setList(func(context.Context, publications) (publications, error) { return nil, errors.New("deadline exceeded") })
+	r := newListingFixture(d, nil, rwo("a"), node("n1"))
+	r.test(t, func(t *testing.T) {
+		r.attach("va", "a", "n1")
+		d.alter("unpublish", "h-a", "id-n1")
+		r.advance(10 * DefaultEvidenceInterval)
+		wantCalls(t, r, "publish h-a id-n1")
+	})
+}
+
+// vSphere lists only the disks that are attached.
+func TestVolumeThatIsNotListedIsRepublished(t *testing.T) {
+	d := newFakeDriver("h-a")
+	d.setList(func(_ context.Context, truth publications) (publications, error) {
+		maps.DeleteFunc(truth, func(_ volume.Handle, nodes []string) bool { return len(nodes) == 0 })
+		return truth, nil
+	})
+	r := newListingFixture(d, nil, rwo("a"), node("n1"))
+	r.test(t, func(t *testing.T) {
+		r.attach("va", "a", "n1")
+		d.alter("unpublish", "h-a", "id-n1")
+		r.advance(10 * DefaultEvidenceInterval)
+		wantCalls(t, r, "publish h-a id-n1", "publish h-a id-n1")
+	})
+}
+
+// An upgrade of the driver spells the ID of the same machine otherwise.
+func TestListDetachesNoVolumeFromANodeWithANewID(t *testing.T) {
+	for _, list := range []publications{{"h-a": {"zone/id-n1"}}, {"h-a": {"ID-N1"}}, {}} {
+		d := newFakeDriver("h-a")
+		d.setList(func(context.Context, publications) (publications, error) { return list, nil })
+		r := newListingFixture(d, nil, rwo("a"), node("n1"))
+		r.test(t, func(t *testing.T) {
+			r.attach("va", "a", "n1")
+			r.setNodeID("n1", "zone/id-n1")
+			r.advance(time.Hour)
+			wantCalls(t, r, "publish h-a id-n1")
 		})
 	}
 }
 
-// linstor-csi#52: a volume listed as detached is released even though its unpublish fails.
-func TestLinstor52_DetachedBehindOurBack(t *testing.T) {
-	for name, tc := range map[string]struct {
-		publish, unpublish behaviour
-		released           bool
-	}{
-		"answered":                    {healthy, behaviour{err: &callError{13, volume.OutcomeUncertain, "not connected"}}, true},
-		"not answered":                {healthy, behaviour{err: errTimeout}, false},
-		"a publish may be on its way": {behaviour{err: errTimeout, effect: true}, behaviour{err: &callError{5, volume.OutcomeFinal, "not found"}}, false},
-	} {
-		t.Run(name, func(t *testing.T) {
+func TestListNeverProvesADetach(t *testing.T) {
+	for _, list := range []publications{{"h-a": {"zone/id-n1"}}, {"h-a": nil}, {}} {
+		for _, code := range []codes.Code{codes.Internal, codes.NotFound} {
 			d := newFakeDriver("h-a")
+			d.setList(func(context.Context, publications) (publications, error) { return list, nil })
+			d.setFor("unpublish", "id-n1", behaviour{err: &callError{code, volume.OutcomeUncertain, "no"}})
 			r := newListingFixture(d, nil, rwo("a"), node("n1"), node("n2"))
-			d.setFunc(func(method, _, nodeID string) behaviour {
-				switch {
-				case nodeID != "id-n1":
-					return healthy
-				case method == "publish":
-					return tc.publish
-				default:
-					return tc.unpublish
-				}
-			})
 			r.test(t, func(t *testing.T) {
 				r.attach("va", "a", "n1")
-				d.alter("unpublish", "h-a", "id-n1")
 				r.deleteVA("va")
 				r.api.Add(va("va2", "a", "n2"))
 				r.advance(time.Hour)
-				wantAttached(t, r, "va2", tc.released)
-				if gone := r.va("va") == nil; gone != tc.released {
-					t.Errorf("the first one is gone: %v, want %v", gone, tc.released)
-				}
+				wantAttached(t, r, "va", true)
+				wantAttached(t, r, "va2", false)
 			})
-		})
+		}
 	}
 }
 

@@ -52,8 +52,8 @@ type Capabilities struct {
 
 // Evidence reports where the driver has published its volumes.
 type Evidence interface {
-	// Published returns node IDs by volume, for at least those handles that the driver reports. The state
-	// of an omitted volume is unknown. After an error, all states are unknown.
+	// Published returns node IDs by volume, for at least those handles that the driver reports. An
+	// omitted volume is published again. After an error, all states are unknown.
 	Published(ctx context.Context, handles []volume.Handle) (map[volume.Handle][]string, error)
 }
 

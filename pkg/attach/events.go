@@ -98,10 +98,10 @@ func recordError(va *storagev1.VolumeAttachment) error {
 }
 
 func (c *Controller) reportContradiction(ctx context.Context, key volume.Key) {
-	const message = "The driver still lists the volume as not published to node %s after %d successful republishes. Treating it as attached. Check that ListVolumes returns the IDs that ControllerPublishVolume uses"
+	const message = "The driver still lists the volume as not published to node %s after %d successful republishes. It will be published again and again. Check that ListVolumes returns the IDs that ControllerPublishVolume uses, or set --reconcile-sync=0"
 	klog.FromContext(ctx).Info("The driver contradicts itself about where a volume is published", "volume", key.Handle, "node", key.Node)
 	for _, va := range c.ledger.attachmentsOf(key) {
-		c.event(va, v1.EventTypeWarning, ReasonContradiction, fmt.Sprintf(message, key.Node, maxRepairs))
+		c.event(va, v1.EventTypeWarning, ReasonContradiction, fmt.Sprintf(message, key.Node, repairsInVain))
 	}
 }
 
@@ -118,15 +118,12 @@ func (c *Controller) reportListFailure(ctx context.Context, err error) {
 }
 
 func (c *Controller) reportOrphan(ctx context.Context, o orphan, pv *v1.PersistentVolume) {
-	next, own := "detach it in the storage system, or set --detach-orphans", c.ledger.publishedLate(o)
-	switch {
-	case own:
-		next = "a ControllerPublishVolume of ha-sidecar took effect late. Detaching now"
-	case c.cfg.DetachOrphans:
+	next := "detach it in the storage system, or set --detach-orphans"
+	if c.cfg.DetachOrphans {
 		next = "detaching now (--detach-orphans)"
 	}
 	message := fmt.Sprintf("The driver has the volume published to node %s (%s), for which there is no VolumeAttachment; %s", o.key.Node, o.nodeID, next)
-	klog.FromContext(ctx).Info("A volume is published without a VolumeAttachment", "persistentVolume", klog.KObj(pv), "volume", o.key.Handle, "node", o.key.Node, "nodeID", o.nodeID, "detach", c.cfg.DetachOrphans || own)
+	klog.FromContext(ctx).Info("A volume is published without a VolumeAttachment", "persistentVolume", klog.KObj(pv), "volume", o.key.Handle, "node", o.key.Node, "nodeID", o.nodeID, "detach", c.cfg.DetachOrphans)
 	if c.cfg.Recorder != nil {
 		c.cfg.Recorder.Event(pv, v1.EventTypeWarning, ReasonOrphaned, text.Truncate(message, maxMessage))
 	}

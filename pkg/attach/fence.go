@@ -156,9 +156,6 @@ func (l *ledger) expire(k volume.Key, e *keyEntry, now time.Time) time.Duration 
 	if left := e.late.left(now); left > 0 {
 		return left
 	}
-	if wait, again := e.recheck(now); again {
-		return wait
-	}
 	if e.state() != Fenced || len(e.refs) > 0 {
 		l.prune(k)
 		return 0

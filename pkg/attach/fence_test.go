@@ -144,7 +144,7 @@ func TestFencedKeyIsForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 		fenced := func() int {
-			byState, _ := r.c.ledger.count()
+			byState := r.c.ledger.count()
 			return byState[Fenced]
 		}
 		r.advance(fencedRetention / 2)

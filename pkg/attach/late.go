@@ -13,10 +13,6 @@ import (
 // the driver has exited.
 const graceMax = time.Minute
 
-// rechecks are the delays after an uncertain publish at which a detached volume is unpublished again. A
-// driver that ignores deadlines may have published it after its VolumeAttachment was deleted.
-var rechecks = [...]time.Duration{time.Minute, 5 * time.Minute, 20 * time.Minute}
-
 // mayLand reports whether a call that ended with err may still take effect. A call that the driver
 // answered cannot.
 func mayLand(err error) bool {
@@ -76,39 +72,10 @@ func (e *keyEntry) recordLate(kind Late, err error, now time.Time, grace time.Du
 	if mayLand(err) {
 		e.late.extend(kind, now.Add(grace))
 	}
-	if kind.Publish && volume.OutcomeOf(err) == volume.OutcomeUncertain {
-		e.uncertainAt = now
-	}
-	if err == nil || isFinalAnswer(err) {
-		e.answeredAt = now
-	}
 }
 
-// recheck returns the time until a detached key is unpublished again, or at most 0 if that is due. ok is
-// false if no recheck is left. A recheck stays due until the driver answers or it lapses.
-func (e *keyEntry) recheck(now time.Time) (wait time.Duration, ok bool) {
-	if !e.detached() {
-		return 0, false
-	}
-	for _, after := range rechecks {
-		at, lapses := e.uncertainAt.Add(after), e.uncertainAt.Add(2*after)
-		if at.After(e.answeredAt) && now.Before(lapses) {
-			return at.Sub(now), true
-		}
-	}
-	return 0, false
-}
-
-// remembered reports whether late calls or rechecks keep the key in the ledger.
-func (e *keyEntry) remembered(now time.Time) bool {
-	_, again := e.recheck(now)
-	return again || e.late.at(now) != Late{}
-}
-
-// detached reports whether the key is kept only because a publish may take effect late.
-func (e *keyEntry) detached() bool {
-	return !e.uncertainAt.IsZero() && len(e.refs) == 0 && !e.state().MayHold()
-}
+// remembered reports whether late calls keep the key in the ledger.
+func (e *keyEntry) remembered(now time.Time) bool { return e.late.at(now) != Late{} }
 
 // isFinalAnswer reports whether err proves that the driver received and finished the call.
 func isFinalAnswer(err error) bool {

@@ -149,57 +149,6 @@ func TestLatePublishIsDetached(t *testing.T) {
 	})
 }
 
-// Rechecks detach a volume that a driver without lists publishes long after the deadline.
-func TestVeryLatePublishIsDetached(t *testing.T) {
-	for _, late := range []time.Duration{40 * time.Second, 4 * time.Minute, 15 * time.Minute} {
-		r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
-		r.test(t, func(t *testing.T) {
-			r.driver.lateBy("publish", late)
-			r.api.Add(va("va1", "a", "n1"))
-			r.advance(DefaultTimeout)
-			r.deleteVA("va1")
-			r.driver.set(healthy)
-			r.advance(35 * time.Second)
-			wantGone(t, r, "va1")
-			r.advance(late - 35*time.Second + time.Second)
-			if !r.driver.has("h-a", "id-n1") {
-				t.Fatalf("it did not take effect late:\n%s", r.driver.log())
-			}
-			r.advance(rechecks[len(rechecks)-1])
-			wantPublished(t, r, "h-a", "id-n1", false)
-			calls := r.driver.count("unpublish")
-			r.advance(24 * time.Hour)
-			if n := r.driver.count("unpublish"); n != calls || len(r.c.Volumes()) != 0 {
-				t.Errorf("%d calls a day later, want %d; remembered: %+v", n, calls, r.c.Volumes())
-			}
-		})
-	}
-}
-
-// Our own late publish is detached when the driver lists it, even without --detach-orphans.
-func TestListedLatePublishIsDetached(t *testing.T) {
-	r := newListingFixture(newFakeDriver("h-a"), nil, rwo("a"), rwo("b"), node("n1"), node("n2"))
-	r.test(t, func(t *testing.T) {
-		r.driver.alter("publish", "h-b", "id-n1") // not ours
-		r.driver.lateBy("publish", 6*time.Minute)
-		r.api.Add(va("va1", "a", "n1"))
-		r.advance(DefaultTimeout)
-		r.deleteVA("va1")
-		r.driver.set(healthy)
-		r.advance(6*time.Minute + time.Second)
-		if !r.driver.has("h-a", "id-n1") {
-			t.Fatalf("it did not take effect late:\n%s", r.driver.log())
-		}
-		r.advance(3 * DefaultEvidenceInterval)
-		if r.driver.has("h-a", "id-n1") || !r.driver.has("h-b", "id-n1") {
-			t.Errorf("want h-a detached and h-b left alone:\n%s", r.driver.log())
-		}
-		if events := strings.Join(r.drainEvents(), "\n"); !strings.Contains(events, "took effect late") {
-			t.Errorf("no event reports it:\n%s", events)
-		}
-	})
-}
-
 // An unpublish times out, its retry succeeds, and the pod returns to the node. The publish waits until
 // the first unpublish can no longer undo it.
 func TestLateUnpublishDelaysANewPublish(t *testing.T) {
@@ -289,29 +238,60 @@ func TestAnsweredPublishDelaysNoDetach(t *testing.T) {
 	})
 }
 
-// A recheck that finds the driver down is retried.
-func TestRecheckWhileTheDriverIsDown(t *testing.T) {
-	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"))
+// Some drivers detach from whichever node has the volume.
+func TestDetachIsNotRepeatedAfterAMove(t *testing.T) {
+	for name, fail := range map[string]func(*fixture){
+		"Internal": func(r *fixture) {
+			r.driver.set(behaviour{err: &callError{codes.Internal, volume.OutcomeUncertain, "busy"}})
+		},
+		"a timeout":          func(r *fixture) { r.driver.set(behaviour{err: errTimeout}) },
+		"a change of leader": func(r *fixture) { r.api.Add(published("va1", "a", "n1", false)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
+			if fail(r); r.va("va1") == nil {
+				r.api.Add(va("va1", "a", "n1"))
+			}
+			r.test(t, func(t *testing.T) {
+				r.advance(time.Second)
+				r.driver.set(healthy)
+				r.untilAttached("va1")
+				r.deleteVA("va1")
+				r.api.Add(va("va2", "a", "n2"))
+				r.untilAttached("va2")
+				r.advance(time.Hour)
+				if n := r.driver.count("unpublish"); n != 1 {
+					t.Errorf("%d unpublishes:\n%s", n, r.driver.log())
+				}
+			})
+		})
+	}
+}
+
+// external-attacher has left a VolumeAttachment whose publish the driver keeps refusing.
+func TestWaitingAttachmentIsNotDetachedWhileAnotherNodeUsesTheVolume(t *testing.T) {
+	r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"), published("va1", "a", "n1", true), published("va2", "a", "n2", false))
+	r.driver.apply("publish", "h-a", "id-n1")
 	r.test(t, func(t *testing.T) {
-		r.driver.lateBy("publish", 15*time.Minute)
+		r.advance(time.Hour)
+		wantCalls(t, r)
+		r.deleteVA("va1")
+		r.untilAttached("va2")
+	})
+}
+
+func TestVeryLatePublishIsReportedAsAnOrphan(t *testing.T) {
+	r := newListingFixture(newFakeDriver("h-a"), nil, rwo("a"), node("n1"))
+	r.test(t, func(t *testing.T) {
+		r.driver.lateBy("publish", 6*time.Minute)
 		r.api.Add(va("va1", "a", "n1"))
 		r.advance(DefaultTimeout)
 		r.deleteVA("va1")
 		r.driver.set(healthy)
-		r.advance(16 * time.Minute)
-		wantGone(t, r, "va1")
-		if !r.driver.has("h-a", "id-n1") {
-			t.Fatalf("it did not take effect late:\n%s", r.driver.log())
-		}
-		r.driver.set(behaviour{err: &callError{codes.Unavailable, volume.OutcomeUncertain, "connection refused"}})
-		r.advance(6 * time.Minute)
-		r.driver.set(healthy)
-		r.advance(10 * time.Minute)
-		wantPublished(t, r, "h-a", "id-n1", false)
-		calls := r.driver.count("unpublish")
-		r.advance(24 * time.Hour)
-		if n := r.driver.count("unpublish"); n != calls || len(r.c.Volumes()) != 0 {
-			t.Errorf("%d calls a day later, want %d; remembered: %+v", n, calls, r.c.Volumes())
+		r.advance(time.Hour)
+		wantPublished(t, r, "h-a", "id-n1", true)
+		if events := strings.Join(r.drainEvents(), "\n"); !strings.Contains(events, ReasonOrphaned) {
+			t.Errorf("no event reports it:\n%s", events)
 		}
 	})
 }

@@ -69,9 +69,6 @@ type keyEntry struct {
 	// orphan: the key comes from the driver's list and never had a VolumeAttachment.
 	orphan bool
 	late   lateUntil
-	// uncertainAt is when the last uncertain publish ended, and answeredAt when the driver last answered
-	// a call. See recheck.
-	uncertainAt, answeredAt time.Time
 	// source is the sourceName of the last publish.
 	source string
 	refs   []*ref
@@ -218,9 +215,6 @@ func (l *ledger) inherit(r *ref, exclusive bool) {
 	e.setState(Inherit(before, attached && !uncertain.Unpublish, deleting))
 	late := LateCalls(attached, uncertain, volume.Fenced(r.va), deleting)
 	e.late.extend(late, l.holdOffUntil)
-	if late.Publish {
-		e.uncertainAt = l.now()
-	}
 	e.proof.callEnded(e.state(), l.now())
 	e.proof.publishUncertain = e.proof.publishUncertain || late.Publish
 	stillExclusive := e.exclusive && before.MayHold()

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
@@ -122,12 +123,10 @@ func (e *keyEntry) exclusiveBy(f facts) bool {
 
 func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View {
 	e := l.find(k)
-	recheckIn, recheck := e.recheck(now)
 	view := View{
 		State: e.state(), Exclusive: f.exclusive, Held: f.held,
 		NodeIDChanged: f.nodeID != "" && e.nodeID != "" && f.nodeID != e.nodeID,
 		Late:          v.lateAt(e, f.nodeID).at(now),
-		Recheck:       recheck && recheckIn <= 0,
 	}
 	for _, r := range sorted(e.refs) {
 		ref := toRef(r)
@@ -137,7 +136,8 @@ func (l *ledger) view(v *volumeEntry, k volume.Key, f facts, now time.Time) View
 	for _, o := range v.keys {
 		if o.node != k.Node {
 			view.Others = append(view.Others, Other{
-				Node: o.node, State: o.state(), Exclusive: o.exclusive, SameNodeID: o.nodeID != "" && o.nodeID == e.nodeID, Kept: o.kept(),
+				Node: o.node, State: o.state(), Exclusive: o.exclusive, SameNodeID: o.nodeID != "" && o.nodeID == e.nodeID,
+				Kept: o.kept(), InUse: o.inUse(),
 			})
 		}
 	}
@@ -152,6 +152,11 @@ func (e *keyEntry) kept() bool {
 		}
 	}
 	return false
+}
+
+// inUse reports whether a pod may have mounted the volume.
+func (e *keyEntry) inUse() bool {
+	return e.state() == Attached && slices.ContainsFunc(e.refs, func(r *ref) bool { return toRef(r).wanted() && r.va.Status.Attached })
 }
 
 // lockScope determines which other locks a keyLock conflicts with.
@@ -258,11 +263,7 @@ func (c *keyLock) end(s State, metadata map[string]string, kind Late, err error,
 	if !s.MayHold() {
 		e.exclusive = false
 	}
-	before := e.proof
 	e.proof.callEnded(s, c.ledger.now())
-	if kind.Unpublish && before.answered {
-		e.proof.absent = before.absent // another unpublish does not invalidate earlier lists
-	}
 	prove(&e.proof)
 }
 

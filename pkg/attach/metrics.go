@@ -31,7 +31,7 @@ func newMetrics() *controllerMetrics {
 		lists: set.CounterVec("ha_sidecar_attach_published_lists_total",
 			"Times the driver was asked where its volumes are published, by result.", "result"),
 		repaired: set.Counter("ha_sidecar_attach_repairs_total",
-			"Attachments that the driver listed as gone, twice in a row, and that were published again or released."),
+			"Attachments that the driver listed as gone, twice in a row, and that were published again."),
 		panics: set.Counter("ha_sidecar_attach_panics_total",
 			"Panics caught while working on an item."),
 	}
@@ -55,7 +55,7 @@ func newCollector(c *Controller) *collector {
 	k.keys = k.Gauge("ha_sidecar_attach_keys", "Volumes on nodes, by state.", "state")
 	k.uncertain = k.Gauge("ha_sidecar_attach_uncertain_oldest_seconds", "How long the oldest uncertain attachment has been uncertain.")
 	k.orphans = k.Gauge("ha_sidecar_attach_orphans", "Volumes published to a node of the cluster without a VolumeAttachment, seen twice in a row.")
-	k.rechecks = k.Gauge("ha_sidecar_attach_rechecks", "Volumes detached from a node after an uncertain publish. They are detached again, in case it takes effect late.")
+	k.rechecks = k.Gauge("ha_sidecar_attach_rechecks", "Always 0: a detach is not repeated.")
 	return k
 }
 
@@ -66,11 +66,11 @@ func (k *collector) CollectWithStability(ch chan<- metrics.Metric) {
 		ch <- metricset.Sample(k.depth, n, q.label)
 		ch <- metricset.Sample(k.oldest, oldest.Seconds(), q.label)
 	}
-	counts, detached := k.c.ledger.count()
+	counts := k.c.ledger.count()
 	for _, s := range states {
 		ch <- metricset.Sample(k.keys, counts[s], string(s))
 	}
 	ch <- metricset.Sample(k.uncertain, k.c.ledger.oldestUncertain().Seconds())
 	ch <- metricset.Sample(k.orphans, k.c.orphans.count())
-	ch <- metricset.Sample(k.rechecks, detached)
+	ch <- metricset.Sample(k.rechecks, 0)
 }

@@ -63,7 +63,7 @@ func (o *orphanTracker) count() (n int) {
 	return n
 }
 
-// reconcileOrphans reports orphans. It detaches our own late publishes, and all with DetachOrphans.
+// reconcileOrphans reports orphans. With DetachOrphans it also detaches them.
 func (c *Controller) reconcileOrphans(ctx context.Context, published map[volume.Handle][]string) {
 	pvs, nodes := c.pvsByHandle(), c.nodesByID()
 	now, known := map[orphan]struct{}{}, c.ledger.listedNodes(c.listedAs)
@@ -80,8 +80,7 @@ func (c *Controller) reconcileOrphans(ctx context.Context, published map[volume.
 	for _, o := range fresh {
 		c.reportOrphan(ctx, o, pvs[o.key.Handle])
 	}
-	confirmed = slices.DeleteFunc(confirmed, func(o orphan) bool { return !c.cfg.DetachOrphans && !c.ledger.publishedLate(o) })
-	if len(confirmed) == 0 {
+	if !c.cfg.DetachOrphans || len(confirmed) == 0 {
 		return
 	}
 	if err := c.detachOrphans(ctx, confirmed, pvs); err != nil && ctx.Err() == nil {
@@ -165,9 +164,6 @@ func (l *ledger) listedNodes(listedAs func(h volume.Handle, nodeID string) volum
 	nodes := map[volume.Handle]map[string]bool{}
 	for h, v := range l.volumes {
 		for _, e := range v.keys {
-			if e.detached() {
-				continue
-			}
 			listed := listedAs(h, e.nodeID)
 			if nodes[listed] == nil {
 				nodes[listed] = map[string]bool{}
@@ -194,24 +190,7 @@ func (l *ledger) accountsForLocked(k volume.Key, nodeID string) bool {
 		return true
 	}
 	for _, e := range v.keys {
-		sameNode := e.node == k.Node || e.nodeID == nodeID
-		if sameNode && !e.detached() {
-			return true
-		}
-	}
-	return false
-}
-
-// publishedLate reports whether the orphan may result from one of our uncertain publishes.
-func (l *ledger) publishedLate(o orphan) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	v, ok := l.volumes[o.key.Handle]
-	if !ok {
-		return false
-	}
-	for _, e := range v.keys {
-		if e.nodeID == o.nodeID && !e.uncertainAt.IsZero() {
+		if e.node == k.Node || e.nodeID == nodeID {
 			return true
 		}
 	}

@@ -150,14 +150,14 @@ func (l *ledger) pendingOn(node string) []volume.Key {
 	return keys
 }
 
-// handles lists the volumes that a node has, may have, or may get by a late publish.
+// handles lists the volumes that a node has or may have.
 func (l *ledger) handles() []volume.Handle {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var handles []volume.Handle
 	for h, v := range l.volumes {
 		for _, e := range v.keys {
-			if e.state().MayHold() || e.detached() {
+			if e.state().MayHold() {
 				handles = append(handles, h)
 				break
 			}
@@ -167,21 +167,17 @@ func (l *ledger) handles() []volume.Handle {
 	return handles
 }
 
-// count counts the keys by state. Keys that are kept only for rechecks are counted separately.
-func (l *ledger) count() (byState map[State]int, detached int) {
+// count counts the keys by state.
+func (l *ledger) count() map[State]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	byState = map[State]int{}
+	byState := map[State]int{}
 	for _, v := range l.volumes {
 		for _, e := range v.keys {
-			if e.detached() {
-				detached++
-			} else {
-				byState[e.state()]++
-			}
+			byState[e.state()]++
 		}
 	}
-	return byState, detached
+	return byState
 }
 
 func (l *ledger) state(k volume.Key) State {

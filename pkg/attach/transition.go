@@ -71,6 +71,8 @@ type Other struct {
 	SameNodeID bool
 	// Kept: a VolumeAttachment with a durable intent wants the volume there.
 	Kept bool
+	// InUse: the volume is attached there, and reported so to a pod that may have mounted it.
+	InUse bool
 }
 
 // isSuccessor reports whether the other node still needs the same publication, and will unpublish it.
@@ -91,7 +93,9 @@ type View struct {
 	Held bool
 	// Late are the calls for the key that may still take effect.
 	Late Late
-	// Recheck: the key has no VolumeAttachment, and an uncertain publish may have taken effect since the detach.
+	// Recheck is ignored.
+	//
+	// Deprecated: a detach is not repeated, because some drivers detach from whichever node has the volume.
 	Recheck bool
 }
 
@@ -206,8 +210,7 @@ func decideUnwanted(v View, fenced bool, kept types.UID) Action {
 	if fenced {
 		return Action{Kind: Nothing}
 	}
-	unpublished := v.State == Absent || v.State == Fenced
-	if unpublished && !v.Recheck {
+	if v.State == Absent || v.State == Fenced {
 		return Action{Kind: Nothing}
 	}
 	return unpublish(v, "")
@@ -255,9 +258,7 @@ func decideWanted(v View, wanted []Ref, keeper bool) Action {
 		return Action{Kind: AwaitNode, UID: first.UID}
 	}
 	if other, blocked := v.blocker(v.Exclusive); blocked {
-		// Two uncertain nodes would wait for each other forever. No pod uses a key that was never reported
-		// attached, so unpublishing it safely breaks the tie.
-		if v.State == Uncertain && !slices.ContainsFunc(wanted, func(r Ref) bool { return r.Committed }) {
+		if v.State == Uncertain && v.mayYield(wanted) {
 			return unpublish(v, first.UID)
 		}
 		return Action{Kind: AwaitDetach, UID: first.UID, Node: other}
@@ -266,6 +267,14 @@ func decideWanted(v View, wanted []Ref, keeper bool) Action {
 		return Action{Kind: Publish, UID: first.UID}
 	}
 	return Action{Kind: Republish, UID: first.UID}
+}
+
+// mayYield reports whether to break the tie of two uncertain nodes by an unpublish. No pod uses a key that was never
+// reported attached, but some drivers detach from whichever node has the volume.
+func (v View) mayYield(wanted []Ref) bool {
+	usedHere := slices.ContainsFunc(wanted, func(r Ref) bool { return r.Committed })
+	usedElsewhere := slices.ContainsFunc(v.Others, func(o Other) bool { return o.InUse })
+	return !usedHere && !usedElsewhere
 }
 
 // decideCommit handles an attached key. Each VolumeAttachment is checked separately, because an
@@ -328,18 +337,13 @@ func AfterUnpublish(before State, o volume.Outcome, fenced bool) State {
 	}
 }
 
-// AfterAbsence is the state after two consecutive lists, both requested after the key's last call, show
-// the volume as unpublished. answered means that this call was an unpublish with a final error and that
-// no publish is uncertain, so nothing can still publish the volume.
-func AfterAbsence(before State, answered bool) State {
-	switch {
-	case before == Attached:
+// AfterAbsence is the state after two consecutive lists, both requested after the key's last call, lack the node. A
+// list never proves a detach, so the second argument is ignored.
+func AfterAbsence(before State, _ bool) State {
+	if before == Attached {
 		return Uncertain
-	case before == Uncertain && answered:
-		return Absent
-	default:
-		return before
 	}
+	return before
 }
 
 // Inherit is the state after finding our finalizer written by another process. If deleting, that process

@@ -43,6 +43,7 @@ func (w smallWorld) view(n int, r rules) View {
 	v := View{State: p.state, Exclusive: exclusive, Late: late, Others: []Other{{
 		Node: fmt.Sprint(1 - n), State: o.state, Exclusive: exclusive,
 		SameNodeID: r.sameID, Kept: o.exists && !o.deleting && !o.fenced && o.intent,
+		InUse: o.state == Attached && o.exists && !o.deleting && !o.fenced && o.committed,
 	}}}
 	if p.exists {
 		v.Refs = []Ref{{UID: "u", Deleting: p.deleting, Fenced: p.fenced, Intent: p.intent, Durable: p.intent, Committed: p.committed, Doubted: p.uncertain != (Late{}), Exclusive: exclusive}}
@@ -163,12 +164,9 @@ func (w smallWorld) users() []successor {
 func (w smallWorld) absences() []successor {
 	var out []successor
 	for n := range w {
-		for _, answered := range []bool{true, false} {
-			// No answer is enough after an uncertain publish, including a previous leader's.
-			if next := w; !w[n].there && (!answered || !w[n].late.Publish && !w[1-n].late.Publish) {
-				next[n].state = AfterAbsence(w[n].state, answered)
-				out = append(out, successor{fmt.Sprintf("absent %d", n), next})
-			}
+		if next := w; !w[n].there {
+			next[n].state = AfterAbsence(w[n].state, false)
+			out = append(out, successor{fmt.Sprintf("absent %d", n), next})
 		}
 	}
 	return out
@@ -204,17 +202,6 @@ func (w *smallWorld) put(n int, there, sameID bool) {
 	if sameID {
 		w[1-n].there = there
 	}
-}
-
-// recheck lists the possible results of a recheck on n.
-func (w smallWorld) recheck(t *testing.T, n int, rules rules) []successor {
-	t.Helper()
-	if w[n].exists || w[n].state.MayHold() {
-		return nil
-	}
-	v := w.view(n, rules)
-	v.Recheck = true
-	return w.execute(t, n, rules, Decide(v))
 }
 
 // step lists what the controller's next step on n may end in.
@@ -374,7 +361,6 @@ func TestTransitionsExhaustively(t *testing.T) {
 				for n := range w {
 					next = append(next, w.step(t, n, r)...)
 					next = append(next, w.fence(n, r.sameID)...)
-					next = append(next, w.recheck(t, n, r)...)
 				}
 				for _, s := range next {
 					_, known := seen[s.w]
@@ -457,9 +443,6 @@ func TestDecide(t *testing.T) {
 		{"the machine had it under another name", View{State: Attached, Refs: []Ref{deleted}, Others: machine(Refused, true)}, Action{Kind: Unpublish, UID: "c"}},
 		{"the machine has it under another name without an intent", View{State: Attached, Refs: []Ref{deleted}, Others: machine(Attached, false)}, Action{Kind: Unpublish, UID: "c"}},
 		{"nothing at all", View{State: Absent}, Action{Kind: Nothing}},
-		{"a publish may have taken effect late", View{State: Absent, Recheck: true}, Action{Kind: Unpublish}},
-		{"it may do so under a fence", View{State: Fenced, Recheck: true}, Action{Kind: Unpublish}},
-		{"it may still do so", View{State: Absent, Recheck: true, Late: Late{Publish: true}}, Action{Kind: AwaitHoldOff}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if got := Decide(tc.view); got != tc.want {
@@ -480,7 +463,7 @@ func TestOutcomes(t *testing.T) {
 		{AfterUnpublish(Refused, volume.OutcomeFinal, false), Refused},
 		{AfterUnpublish(Uncertain, volume.OutcomeOK, true), Fenced},
 		{AfterAbsence(Attached, true), Uncertain},
-		{AfterAbsence(Uncertain, true), Absent},
+		{AfterAbsence(Uncertain, true), Uncertain},
 		{AfterAbsence(Uncertain, false), Uncertain},
 		{AfterAbsence(Fenced, true), Fenced},
 		{AfterAbsence(Refused, true), Refused},

@@ -63,9 +63,11 @@ func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	attacher, err := attach.New(attach.Config{
 		DriverName: d.driver.Name(), Driver: d.driver, Order: d.order,
-		Capabilities: func() attach.Capabilities { return publishCapabilities(d.driver.Capabilities()) },
-		Trivial:      !d.builtFor.attachable,
-		Evidence:     evidence, EvidenceInterval: o.Attacher.ReconcileSync, DetachOrphans: o.Attacher.DetachOrphans,
+		Capabilities: func() attach.Capabilities {
+			return publishCapabilities(d.driver.Capabilities(), d.opts.Attacher.DetachOrphans)
+		},
+		Trivial:  !d.builtFor.attachable,
+		Evidence: evidence, EvidenceInterval: o.Attacher.ReconcileSync, DetachOrphans: o.Attacher.DetachOrphans,
 		ResyncInterval: o.Attacher.Resync, ManualDetachDelay: o.Attacher.ManualDetachDelay,
 		DefaultFSType: o.Attacher.DefaultFSType,
 		Client:        d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry,
@@ -86,11 +88,13 @@ func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
 }
 
 // publishCapabilities selects the capabilities that the attacher needs.
-func publishCapabilities(caps csiclient.Capabilities) attach.Capabilities {
+func publishCapabilities(caps csiclient.Capabilities, detachOrphans bool) attach.Capabilities {
+	// external-attacher does not ask for one volume at a time.
+	mayAsk := caps.Has(csi.ControllerServiceCapability_RPC_LIST_VOLUMES) || detachOrphans
 	return attach.Capabilities{
 		PublishReadOnly:       caps.Has(csi.ControllerServiceCapability_RPC_PUBLISH_READONLY),
 		SingleNodeMultiWriter: caps.Has(csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER),
-		TellsPublished:        caps.TellsPublished(),
+		TellsPublished:        caps.TellsPublished() && mayAsk,
 	}
 }
 

@@ -68,19 +68,22 @@ func TestEA337_OwnStatusWritesDoNotDefeatTheBackoff(t *testing.T) {
 	w.awaitAttached(ctx, t, "ea337")
 }
 
-// The volume was detached externally, and every unpublish returns NotFound. The finalizer is removed after
-// ListVolumes has twice shown the volume as unpublished.
+// The volume was detached externally, and every unpublish returns NotFound. The finalizer stays, although
+// ListVolumes shows the volume as unpublished.
 func TestLinstor52_DetachedExternally(t *testing.T) {
 	ctx, w := parallelTest(t)
 	w.createVolume(ctx, t, "linstor52")
 	w.attach(ctx, t, "linstor52", "linstor52", "node-1")
 	w.unpublishDirectly(ctx, t, "linstor52", "node-1")
-	w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("linstor52"), Code: codes.NotFound})
+	_, clear := w.inject(ctx, t, simctl.Fault{Method: unpublish, Volume: handle("linstor52"), Code: codes.NotFound})
 	w.deleteAttachment(ctx, t, "linstor52")
-	w.awaitGone(ctx, t, "linstor52")
-	if n := len(w.proxy.callsFor(unpublish, handle("linstor52"))); n == 0 {
-		t.Error("the finalizer was removed without an unpublish")
+	w.MustAwait(ctx, t, "the detach has failed", func() bool { return w.status("linstor52").DetachError != nil })
+	w.awaitResyncs(ctx, t, 4)
+	if !w.status("linstor52").Attached {
+		t.Error("the volume counts as detached without a successful unpublish")
 	}
+	clear()
+	w.awaitGone(ctx, t, "linstor52")
 }
 
 // unpublishDirectly unpublishes a volume without ha-sidecar's knowledge.
@@ -92,8 +95,8 @@ func (w *world) unpublishDirectly(ctx context.Context, t *testing.T, name, node 
 	}))
 }
 
-// A publish takes effect after it has timed out and the VolumeAttachment is gone. The volume is detached
-// even without --detach-orphans, and the next node gets it.
+// A publish takes effect after it has timed out and the VolumeAttachment is gone. The volume is reported,
+// and the next node gets it once a user has detached it.
 func TestPublishThatLandsLate(t *testing.T) {
 	ctx, w := parallelTest(t)
 	pv := w.createVolume(ctx, t, "found-a5")
@@ -111,12 +114,11 @@ func TestPublishThatLandsLate(t *testing.T) {
 	}
 	land()
 	w.MustAwait(ctx, t, "the publish takes effect late", func() bool { return len(w.published(ctx, t, handle("found-a5"))) == 1 })
+	w.MustAwait(ctx, t, "an event reports it", func() bool { return w.HasEvent(pv.Name, attach.ReasonOrphaned, "--detach-orphans") })
+	w.unpublishDirectly(ctx, t, "found-a5", "node-1")
 	w.createAttachment(ctx, t, "found-a5-2", "found-a5", "node-2")
 	w.awaitAttached(ctx, t, "found-a5-2")
 	if on := w.published(ctx, t, handle("found-a5")); len(on) != 1 || on[0] != "node-2" {
 		t.Errorf("the volume is on %v, want node-2 alone", on)
 	}
-	w.MustAwait(ctx, t, "an event reports it", func() bool {
-		return w.HasEvent(pv.Name, attach.ReasonOrphaned, "took effect late")
-	})
 }
