@@ -172,7 +172,8 @@ func TestListNeverProvesADetach(t *testing.T) {
 			d := newFakeDriver("h-a")
 			d.setList(func(context.Context, publications) (publications, error) { return list, nil })
 			d.setFor("unpublish", "id-n1", behaviour{err: &callError{code, volume.OutcomeUncertain, "no"}})
-			r := newListingFixture(d, nil, rwo("a"), node("n1"), node("n2"))
+			betweenRetries := func(cfg *Config) { cfg.EvidenceInterval = 10 * time.Second }
+			r := newListingFixture(d, betweenRetries, rwo("a"), node("n1"), node("n2"))
 			r.test(t, func(t *testing.T) {
 				r.attach("va", "a", "n1")
 				r.deleteVA("va")

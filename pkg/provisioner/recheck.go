@@ -106,8 +106,5 @@ func (ctrl *ProvisionController) fingerprint(ctx context.Context, q *queue, key 
 	if claim == nil {
 		return ""
 	}
-	if ctrl.guardAttached && mixesAccessModes(claim) && !ctrl.attachRequired(ctx) {
-		return "The volume need not be attached."
-	}
 	return deps.OfClaim(VolumeOptions{PVName: ctrl.pvName(claim), PVC: claim, StorageClass: ctrl.cachedClass(claim), SelectedNode: SelectedNode(claim)})
 }

@@ -54,7 +54,7 @@ func (ctrl *ProvisionController) reconcileClaim(ctx context.Context, key string)
 	if exists, err := ctrl.hasPV(ctx, claim); exists || err != nil {
 		return err
 	}
-	if err := ctrl.checkModes(ctx, claim); err != nil {
+	if err := ctrl.checkVolumeMode(ctx, claim); err != nil {
 		return ctrl.reportFailure(claim, infeasibleError{err})
 	}
 	// The previous leader may have provisioned an older claim that a stale cache still shows as
@@ -200,36 +200,15 @@ func (ctrl *ProvisionController) hasPV(ctx context.Context, claim *v1.Persistent
 	return false, nil
 }
 
-// checkModes refuses block volumes that the provisioner does not support, and access modes with
-// which the volume could never be attached.
-func (ctrl *ProvisionController) checkModes(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
-	if ptr.Deref(claim.Spec.VolumeMode, "") == v1.PersistentVolumeBlock {
-		if b, ok := ctrl.provisioner.(BlockProvisioner); !ok || !b.SupportsBlock(ctx) {
-			return fmt.Errorf("%s does not support block volume provisioning", ctrl.name)
-		}
+// checkVolumeMode refuses block volumes that the provisioner does not support.
+func (ctrl *ProvisionController) checkVolumeMode(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
+	if ptr.Deref(claim.Spec.VolumeMode, "") != v1.PersistentVolumeBlock {
+		return nil
 	}
-	if mixesAccessModes(claim) && ctrl.attachRequired(ctx) {
-		return errors.New("a volume of this driver cannot be attached with both access modes ReadWriteOnce and ReadOnlyMany: keep one of the two in spec.accessModes, in a new claim")
+	if b, ok := ctrl.provisioner.(BlockProvisioner); !ok || !b.SupportsBlock(ctx) {
+		return fmt.Errorf("%s does not support block volume provisioning", ctrl.name)
 	}
 	return nil
-}
-
-// mixesAccessModes reports whether a claim has both ReadWriteOnce and ReadOnlyMany, which do not
-// map to one CSI access mode.
-func mixesAccessModes(claim *v1.PersistentVolumeClaim) bool {
-	has := func(mode v1.PersistentVolumeAccessMode) bool { return slices.Contains(claim.Spec.AccessModes, mode) }
-	return has(v1.ReadWriteOnce) && has(v1.ReadOnlyMany) && !has(v1.ReadWriteMany)
-}
-
-// attachRequired reports whether Kubernetes attaches the driver's volumes.
-func (ctrl *ProvisionController) attachRequired(ctx context.Context) bool {
-	if !ctrl.guardAttached {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, ctrl.timeout)
-	defer cancel()
-	driver, err := ctrl.client.StorageV1().CSIDrivers().Get(ctx, ctrl.name, metav1.GetOptions{})
-	return err != nil || ptr.Deref(driver.Spec.AttachRequired, true)
 }
 
 // pvName is the name of a claim's PersistentVolume. A resumed operation keeps its original name.

@@ -19,7 +19,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -329,35 +328,13 @@ func TestEmptyResultIsUncertain(t *testing.T) {
 	})
 }
 
-func TestAccessModesThatCannotBeAttached(t *testing.T) {
-	no := false
-	for name, c := range map[string]struct {
-		options []Option
-		driver  *bool
-		modes   func(*v1.PersistentVolumeClaim)
-		made    int
-	}{
-		"both modes":                       {options: []Option{WithVolumeAttachments(nil)}},
-		"one mode":                         {options: []Option{WithVolumeAttachments(nil)}, modes: attachable, made: 1},
-		"both, CSIDriver without attach":   {options: []Option{WithVolumeAttachments(nil)}, driver: &no, made: 1},
-		"both, driver that cannot publish": {made: 1},
-	} {
-		runInBubble(t, name, func(t *testing.T) {
-			objects := oneClaim()
-			if c.modes != nil {
-				objects = oneClaim(c.modes)
-			}
-			f := newFixture(t, setup{objects: objects, noResync: true, options: c.options, before: func(client *fakeapi.Server) {
-				if c.driver != nil {
-					driver := &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: ourName}, Spec: storagev1.CSIDriverSpec{AttachRequired: c.driver}}
-					client.PrependReactor("get", "csidrivers", func(clienttesting.Action) (bool, runtime.Object, error) { return true, driver, nil })
-				}
-			}})
-			f.advance(5)
-			events := strings.Join(f.drainEvents(), "\n")
-			if made, _ := f.stub.calls(); made != c.made || (made == 0) != strings.Contains(events, "keep one of the two") {
-				t.Errorf("%d volumes made, want %d; events %q", made, c.made, events)
-			}
-		})
-	}
+func TestDriverDecidesWhetherAccessModesGoTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		both := func(c *v1.PersistentVolumeClaim) {
+			c.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce, v1.ReadOnlyMany}
+		}
+		f := newFixture(t, setup{objects: oneClaim(both), noResync: true, options: []Option{WithVolumeAttachments(nil)}})
+		f.advance(5)
+		f.wantPVs(1)
+	})
 }

@@ -37,8 +37,6 @@ type operation struct {
 	// maybeSaved means that the previous leader, or a request whose response was lost, may have saved
 	// the PersistentVolume.
 	maybeSaved bool
-	// discardReason is set once the deletion of the volume has started. pv must no longer be saved.
-	discardReason error
 
 	// These are only shown by Pending.
 	since, lastErrorAt time.Time

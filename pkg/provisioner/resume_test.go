@@ -111,7 +111,7 @@ func TestResumeOfAVolumeThatIsKept(t *testing.T) {
 }
 
 // A PersistentVolume that we did not provision proves nothing, so the call is repeated. If it
-// returns a volume on another node, that one is deleted.
+// returns another volume, an event names that.
 func TestResumeComparesTheVolume(t *testing.T) {
 	mine := claim("claim-1", "uid-1-1", "class-1", ourName)
 	bound := claim("claim-1", "uid-1-1", "class-1", ourName, func(c *v1.PersistentVolumeClaim) { c.Spec.VolumeName = savedName })
@@ -119,20 +119,20 @@ func TestResumeComparesTheVolume(t *testing.T) {
 		return pv(savedName, v1.VolumeBound, retain, "", csiVolume(ourName, handle), claimed("uid-1-1"))
 	}
 	for name, c := range map[string]struct {
-		there     *v1.PersistentVolume
-		claim     *v1.PersistentVolumeClaim
-		calls     int
-		discarded bool
+		there *v1.PersistentVolume
+		claim *v1.PersistentVolumeClaim
+		calls int
+		left  bool
 	}{
 		"ours":                                     {there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(ourName, "h"), claimed("uid-1-1")), claim: mine},
 		"by hand, of the volume":                   {there: byHand("h"), claim: mine, calls: 1},
 		"by hand, of the volume, bound":            {there: byHand("h"), claim: bound, calls: 1},
-		"by hand, of another volume":               {there: byHand("other"), claim: mine, calls: 1, discarded: true},
-		"by hand, of another volume, bound":        {there: byHand("other"), claim: bound, calls: 1, discarded: true},
-		"by hand, of another volume, claim gone":   {there: byHand("other"), calls: 1, discarded: true},
-		"another provisioner's":                    {there: pv(savedName, v1.VolumeBound, del, otherName, csiVolume(otherName, "h"), claimed("uid-1-1")), claim: mine, calls: 1, discarded: true},
-		"signed by us, and another driver's":       {there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(otherName, "h"), claimed("uid-1-1")), claim: mine, calls: 1, discarded: true},
-		"signed by us, and another claim's volume": {there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(ourName, "other"), claimed("other")), claim: mine, calls: 1, discarded: true},
+		"by hand, of another volume":               {there: byHand("other"), claim: mine, calls: 1, left: true},
+		"by hand, of another volume, bound":        {there: byHand("other"), claim: bound, calls: 1, left: true},
+		"by hand, of another volume, claim gone":   {there: byHand("other"), calls: 1, left: true},
+		"another provisioner's":                    {there: pv(savedName, v1.VolumeBound, del, otherName, csiVolume(otherName, "h"), claimed("uid-1-1")), claim: mine, calls: 1, left: true},
+		"signed by us, and another driver's":       {there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(otherName, "h"), claimed("uid-1-1")), claim: mine, calls: 1, left: true},
+		"signed by us, and another claim's volume": {there: pv(savedName, v1.VolumeBound, del, ourName, csiVolume(ourName, "other"), claimed("other")), claim: mine, calls: 1, left: true},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			onNode("node-2")(c.there)
@@ -142,18 +142,14 @@ func TestResumeComparesTheVolume(t *testing.T) {
 			}
 			m := csiStub("h")
 			m.begun = []*v1.PersistentVolumeClaim{mine.DeepCopy()}
-			var deleted []string
-			m.remove = func(v *v1.PersistentVolume) error {
-				deleted = append(deleted, v.Spec.CSI.VolumeHandle)
-				return nil
-			}
 			f := newFixture(t, setup{objects: objects, stub: m, noResync: true})
 			f.advancePastLateCalls()
 			if made, _ := m.calls(); made != c.calls {
 				t.Errorf("%d calls of Provision, want %d", made, c.calls)
 			}
-			if discarded := len(deleted) == 1 && deleted[0] == "h"; discarded != c.discarded || len(deleted) > 1 {
-				t.Errorf("deleted %v", deleted)
+			f.wantDeletes(0)
+			if left := f.hasEvent("may be left"); left != c.left {
+				t.Errorf("an event names the volume: %v", left)
 			}
 			if v := f.pvs()[savedName]; v == nil || v.Spec.CSI.VolumeHandle != c.there.Spec.CSI.VolumeHandle {
 				t.Errorf("what was there is now %+v", v)

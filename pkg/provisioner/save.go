@@ -9,18 +9,13 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/klog/v2"
-
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/unbound"
 )
 
 // save creates the PersistentVolume of an operation in phase unsaved. While the claim waits for the
-// volume, a failure to save is retried, and is no reason to delete the volume.
+// volume, a failure to save is retried.
 func (ctrl *ProvisionController) save(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
 	op := ctrl.claimRecords.get(claim.UID).operation
 	pv := op.pv
-	if op.discardReason != nil {
-		return ctrl.discard(ctx, claim, pv, op.discardReason)
-	}
 	if op.maybeSaved {
 		// Read first: a server that rejects the request would not answer AlreadyExists.
 		existing, err := ctrl.livePV(ctx, pv.Name)
@@ -144,9 +139,9 @@ func (ctrl *ProvisionController) handleRejected(ctx context.Context, claim *v1.P
 	existing, err := ctrl.livePV(ctx, pv.Name)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w; volume %s is not deleted: %w", reason, pv.Name, err)
+		return fmt.Errorf("%w; looking for an earlier PersistentVolume %s: %w", reason, pv.Name, err)
 	case existing == nil:
-		return ctrl.discard(ctx, claim, pv, fmt.Errorf("saving PersistentVolume %s: %w", pv.Name, reason))
+		return ctrl.leave(ctx, claim, pv, fmt.Errorf("saving PersistentVolume %s: %w", pv.Name, reason))
 	default:
 		return ctrl.handleExisting(ctx, claim, pv, existing)
 	}
@@ -162,8 +157,6 @@ func (ctrl *ProvisionController) handleExisting(ctx context.Context, claim *v1.P
 		// The volume has a PersistentVolume, though not for this claim.
 		ctrl.resolve(claim.UID)
 		return ctrl.reportFailure(claim, fmt.Errorf("PersistentVolume %s exists already and names the same volume for another claim", pv.Name))
-	case unbound.Disjoint(existing.Spec.NodeAffinity, pv.Spec.NodeAffinity):
-		return ctrl.discard(ctx, claim, pv, fmt.Errorf("PersistentVolume %s exists already with another volume", pv.Name))
 	default:
 		return ctrl.leave(ctx, claim, pv, fmt.Errorf("PersistentVolume %s exists already with another source, which may still be the same volume", pv.Name))
 	}

@@ -69,7 +69,7 @@ func TestUnsavedIsNotSettled(t *testing.T) {
 	})
 }
 
-// If the PersistentVolume is rejected, the volume is deleted under Delete, and named in an event under Retain.
+// If the PersistentVolume is rejected, an event names the volume, which stays.
 func TestClaimGoesWhileUnsaved(t *testing.T) {
 	rejected := apierrors.NewForbidden(v1.Resource("persistentvolumes"), savedName, errFake)
 	// err is the answer at first, later after a second.
@@ -99,13 +99,13 @@ func TestClaimGoesWhileUnsaved(t *testing.T) {
 				f.deleteClaim("claim-1")
 				f.advance(20)
 				made, removed := f.stub.calls()
-				if made != 1 || (removed > 0) != (c.later != nil && policy == del) || len(f.stub.settleCalls()) != 1 {
+				if made != 1 || removed > 0 || len(f.stub.settleCalls()) != 1 {
 					t.Errorf("%d made, %d deleted, settled %v", made, removed, f.stub.settleCalls())
 				}
 				if v := f.pvs()[savedName]; c.later == nil && (v == nil || v.Spec.PersistentVolumeReclaimPolicy != policy) {
 					t.Errorf("saved %+v", v)
 				}
-				if named := f.hasEvent("Volume " + savedName + " may be left"); named != (c.later != nil && policy == retain) {
+				if named := f.hasEvent("Volume " + savedName + " may be left"); named != (c.later != nil) {
 					t.Errorf("an event names the volume: %t", named)
 				}
 				nothingRemembered(t, f)
@@ -117,23 +117,19 @@ func TestClaimGoesWhileUnsaved(t *testing.T) {
 func TestAlreadyExists(t *testing.T) {
 	for name, c := range map[string]struct {
 		there *v1.PersistentVolume
-		// known is another PersistentVolume, of the same volume.
-		known *v1.PersistentVolume
-		// discarded means that the new volume is deleted.
-		discarded, ok bool
-		event         string
+		event string
 	}{
 		"same claim and volume: saved": {
-			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "h"), claimed("uid-1-1")), ok: true,
+			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "h"), claimed("uid-1-1")),
 			event: "Successfully provisioned",
 		},
 		"other ID, perhaps the same volume: kept": {
 			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-1"), claimed("uid-1-1")),
 			event: "may be left at the storage system",
 		},
-		"volume on another node: ours is deleted": {
-			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1")), discarded: true,
-			event: "exists already with another volume; the new volume was deleted",
+		"volume on another node: kept": {
+			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1")),
+			event: "may be left at the storage system",
 		},
 		"other driver's volume of that handle: kept": {
 			there: pv(savedName, v1.VolumeAvailable, del, otherName, csiVolume(otherName, "h"), claimed("other")),
@@ -147,21 +143,12 @@ func TestAlreadyExists(t *testing.T) {
 			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "h")),
 			event: "names the same volume for another claim",
 		},
-		"other volume, and a third PersistentVolume has ours: kept": {
-			there: pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1")),
-			known: pv("static", v1.VolumeBound, v1.PersistentVolumeReclaimRetain, "", csiVolume(ourName, "h")),
-			event: "is that of PersistentVolume static, and stays",
-		},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			objects := oneClaim()
-			if c.known != nil {
-				objects = append(objects, c.known)
-			}
-			f := newFixture(t, setup{objects: objects, stub: csiStub("h"), before: appears(c.there.DeepCopy())})
+			f := newFixture(t, setup{objects: oneClaim(), stub: csiStub("h"), before: appears(c.there.DeepCopy())})
 			f.advance(10)
 			made, removed := f.stub.calls()
-			if made != 1 || (removed == 1) != c.discarded || removed > 1 {
+			if made != 1 || removed > 0 {
 				t.Errorf("%d made, %d deleted", made, removed)
 			}
 			if got := f.stub.settleCalls(); len(got) != 1 || len(f.inProgress()) != 0 {
@@ -213,27 +200,6 @@ func TestAlreadyExistsWithDefaultedSource(t *testing.T) {
 	}
 }
 
-func TestFailedDiscardIsRetried(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := csiStub("h")
-		m.remove = func(*v1.PersistentVolume) error { return errFake }
-		there := pv(savedName, v1.VolumeAvailable, del, ourName, csiVolume(ourName, "other"), onNode("node-2"), claimed("uid-1-1"))
-		f := newFixture(t, setup{objects: oneClaim(), stub: m, before: appears(there)})
-		f.advance(5)
-		if made, removed := m.calls(); made != 1 || removed < 2 || len(m.settleCalls()) != 0 || len(f.inProgress()) != 1 {
-			t.Errorf("%d made, %d attempts to delete, settled %v, in progress %v", made, removed, m.settleCalls(), f.inProgress())
-		}
-		if events := f.drainEvents(); !strings.Contains(events[0], ReasonCleanupFailed) {
-			t.Errorf("events: %q", events)
-		}
-		m.succeed()
-		f.advance(5)
-		if len(m.settleCalls()) != 1 || len(f.inProgress()) != 0 {
-			t.Errorf("settled %v, in progress %v", m.settleCalls(), f.inProgress())
-		}
-	})
-}
-
 // answerLost saves the first PersistentVolume but returns an error. Later requests fail with later,
 // unless it is nil.
 func answerLost(later error) func(*fakeapi.Server) {
@@ -280,46 +246,16 @@ func TestAnswerLostAndRetainedByHand(t *testing.T) {
 	})
 }
 
-// Once the deletion has started, it does not matter that the name becomes free.
-func TestVolumeThatMayBeDeletedIsNotSaved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := csiStub("h")
-		var down atomic.Bool
-		down.Store(true)
-		m.remove = func(*v1.PersistentVolume) error {
-			if down.Load() {
-				return errors.New("no answer")
-			}
-			return nil
-		}
-		there := pv(savedName, v1.VolumeAvailable, retain, "", csiVolume(ourName, "other"), onNode("node-2"))
-		f := newFixture(t, setup{objects: oneClaim(), stub: m, noResync: true, exponential: true, before: appears(there)})
-		f.advance(5)
-		f.deletePV(savedName)
-		f.advance(1000)
-		if made, _ := m.calls(); made != 1 || len(f.pvs()) != 0 {
-			t.Errorf("%d made, %d saved while the volume may be deleted", made, len(f.pvs()))
-		}
-		down.Store(false)
-		time.Sleep(time.Hour) // it is in backoff
-		f.advance(1)
-		if made, _ := m.calls(); made != 2 || len(f.pvs()) != 1 {
-			t.Errorf("it is deleted: %d made, %d saved", made, len(f.pvs()))
-		}
-	})
-}
-
 // The PersistentVolume was saved, but neither the response nor the informer shows it. When a
 // webhook rejects the retry, the claim has already been bound, used and deleted.
 func TestAnswerLostThenRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		change  func(*v1.PersistentVolume)
-		removed int
 		settled int
 		unread  bool
 	}{
 		"it is there": {settled: 1, change: func(*v1.PersistentVolume) {}},
-		"another volume has its name": {settled: 1, removed: 1, change: func(v *v1.PersistentVolume) {
+		"another volume has its name": {settled: 1, change: func(v *v1.PersistentVolume) {
 			v.Spec.CSI.VolumeHandle = "other"
 			onNode("node-2")(v)
 		}},
@@ -350,8 +286,8 @@ func TestAnswerLostThenRejected(t *testing.T) {
 			f.client.Add(there)
 			f.deleteClaim("claim-1")
 			f.advance(100)
-			if _, removed := f.stub.calls(); removed != c.removed || reads.Load() == 0 {
-				t.Errorf("%d volumes deleted, want %d; %d reads", removed, c.removed, reads.Load())
+			if _, removed := f.stub.calls(); removed > 0 || reads.Load() == 0 {
+				t.Errorf("%d volumes deleted; %d reads", removed, reads.Load())
 			}
 			if got := f.stub.settleCalls(); len(got) != c.settled {
 				t.Errorf("settled %v, want %d", got, c.settled)

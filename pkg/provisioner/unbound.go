@@ -2,7 +2,6 @@ package provisioner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,12 +12,15 @@ import (
 
 // requestKeepReason is the part of keepReason that needs no request to the API server.
 func (ctrl *ProvisionController) requestKeepReason(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) string {
-	v := unbound.Volume{Name: pv.Name, Policy: pv.Spec.PersistentVolumeReclaimPolicy}
-	if class := ctrl.lastClass(claim); class != nil {
+	v := unbound.Volume{Name: pv.Name}
+	class := ctrl.lastClass(claim)
+	switch {
+	case class != nil && policyOf(class) != v1.PersistentVolumeReclaimDelete:
+		return fmt.Sprintf("the reclaim policy is %s", policyOf(class))
+	case pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete:
+		return "it was found only by repeating an earlier request, and may have older data"
+	case class != nil:
 		v.Parameters = class.Parameters
-		if policyOf(class) != v1.PersistentVolumeReclaimDelete {
-			v.Policy = policyOf(class) // the class may have been corrected since the request
-		}
 	}
 	if keeper, ok := ctrl.provisioner.(ParameterKeeper); ok {
 		v.Parameters = keeper.ParametersOf(claim.UID)
@@ -49,33 +51,7 @@ func (ctrl *ProvisionController) reportKept(claim *v1.PersistentVolumeClaim, pv 
 			"To delete the data, check that no other claim uses it, and set persistentVolumeReclaimPolicy to Delete", claim.Namespace, claim.Name, reason, pv.Name)
 }
 
-// discard deletes a volume that will never get a PersistentVolume, unless it must be kept.
-func (ctrl *ProvisionController) discard(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
-	if others := ctrl.pvsOfSameVolume(pv); len(others) > 0 {
-		ctrl.resolve(claim.UID)
-		return ctrl.reportFailure(claim, fmt.Errorf("%w; the new volume is that of PersistentVolume %s, and stays", reason, others[0].Name))
-	}
-	keep, err := ctrl.keepReason(ctx, claim, pv)
-	if err != nil {
-		return fmt.Errorf("%w; volume %s is not deleted: %w", reason, pv.Name, err)
-	}
-	if keep != "" {
-		return ctrl.leave(ctx, claim, pv, fmt.Errorf("%w; the volume is not deleted: %s", reason, keep))
-	}
-	ctrl.claimRecords.update(claim.UID, func(r *claimRecord) { r.discardReason = reason })
-	err = ctrl.callDelete(ctx, pv)
-	var ignored *IgnoredError
-	if err != nil && !errors.As(err, &ignored) {
-		err = fmt.Errorf("%w; deleting the new volume: %w; will retry", reason, err)
-		ctrl.recorder.Eventf(claim, v1.EventTypeWarning, ReasonCleanupFailed, "Error cleaning provisioned volume for claim %s/%s: %v", claim.Namespace, claim.Name, err)
-		return err
-	}
-	ctrl.resolve(claim.UID)
-	ctrl.onChange(pv)
-	return ctrl.reportFailure(claim, fmt.Errorf("%w; the new volume was deleted", reason))
-}
-
-// leave ends the operation of a volume that can neither get a PersistentVolume nor be deleted.
+// leave ends the operation of a volume that can get no PersistentVolume. Only that could order its deletion.
 func (ctrl *ProvisionController) leave(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
 	unbound.ReportLeft(klog.FromContext(ctx), ctrl.recorder, claim, pv.Name, reason.Error())
 	ctrl.metrics.provisionFailed(claim)

@@ -189,8 +189,8 @@ func (p *provisioning) buildComponents(ctx context.Context, d deps, scope *scope
 	p.csi, err = csiprovisioner.New(csiprovisioner.Config{
 		DriverName: d.driver.Name(), Driver: d.driver, Order: d.order, Client: d.clients.Work, Recorder: d.recorder,
 		Capabilities: func() csiprovisioner.Capabilities { return d.opts.provisionCapabilities(d.driver.Capabilities()) },
-		Classes:      d.shared.Storage().V1().StorageClasses().Lister(), Volumes: d.shared.Core().V1().PersistentVolumes().Lister(),
-		Journal: p.journal, Topology: scope.requirements, Sources: sources, Protection: p.protection,
+		Classes:      d.shared.Storage().V1().StorageClasses().Lister(),
+		Journal:      p.journal, Topology: scope.requirements, Sources: sources, Protection: p.protection,
 		Registry: d.registry, Timeout: timeout, HoldOff: max(timeout, d.opts.Failover.Policy.HoldOff),
 		GiveUpAfter:         giveUpAfter * calls.RetryIntervalMax,
 		DefaultFSType:       cmp.Or(o.DefaultFSType, d.opts.Attacher.DefaultFSType),
@@ -200,8 +200,7 @@ func (p *provisioning) buildComponents(ctx context.Context, d deps, scope *scope
 	return err
 }
 
-// giveUpAfter is how long, in multiples of --retry-interval-max, the volume of a deleted claim is
-// retried while the driver responds but the result stays uncertain.
+// giveUpAfter is csiprovisioner.Config.GiveUpAfter in multiples of --retry-interval-max.
 const giveUpAfter = 6
 
 // identity is written into each volume; the form is external-provisioner's.

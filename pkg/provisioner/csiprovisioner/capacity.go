@@ -15,8 +15,8 @@ type Capacity interface {
 }
 
 // HasCapacity asks the driver whether the claim's volume fits in a topology segment, with the
-// parameters and capabilities that CreateVolume would get. Like the scheduler, it prefers the
-// maximum volume size to the available capacity. An error comes from the driver, or means that the
+// parameters and capabilities that CreateVolume would get. Like external-provisioner, it ignores
+// the maximum volume size. An error comes from the driver, or means that the
 // request is invalid everywhere.
 func (p *Provisioner) HasCapacity(ctx context.Context, driver Capacity, claim *v1.PersistentVolumeClaim, class *storagev1.StorageClass, at *csi.Topology) (bool, error) {
 	class, _, err := p.migration.class(ctx, class)
@@ -44,9 +44,6 @@ func (p *Provisioner) HasCapacity(ctx context.Context, driver Capacity, claim *v
 	capacity, err := driver.GetCapacity(bounded, &csi.GetCapacityRequest{VolumeCapabilities: capabilities, Parameters: parameters, AccessibleTopology: at})
 	if err != nil {
 		return false, fmt.Errorf("getting the driver's capacity: %w", err)
-	}
-	if largest := capacity.GetMaximumVolumeSize(); largest != nil {
-		return size <= largest.GetValue(), nil
 	}
 	return size <= capacity.GetAvailableCapacity(), nil
 }

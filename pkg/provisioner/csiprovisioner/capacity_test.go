@@ -49,8 +49,8 @@ func TestHasCapacity(t *testing.T) {
 		{"just enough", &csi.GetCapacityResponse{AvailableCapacity: 10}, nil, true},
 		{"too little", &csi.GetCapacityResponse{AvailableCapacity: 9}, nil, false},
 		{"none", nil, nil, false},
-		{"enough, in pieces", &csi.GetCapacityResponse{AvailableCapacity: 100, MaximumVolumeSize: wrapperspb.Int64(9)}, nil, false},
-		{"the largest volume counts", &csi.GetCapacityResponse{AvailableCapacity: 5, MaximumVolumeSize: wrapperspb.Int64(10)}, nil, true},
+		{"enough, in pieces", &csi.GetCapacityResponse{AvailableCapacity: 100, MaximumVolumeSize: wrapperspb.Int64(9)}, nil, true},
+		{"the largest volume does not count", &csi.GetCapacityResponse{AvailableCapacity: 5, MaximumVolumeSize: wrapperspb.Int64(10)}, nil, false},
 		{"an error", nil, broken, false},
 	} {
 		driver := &fakeCapacity{reply: c.reply, err: c.err}

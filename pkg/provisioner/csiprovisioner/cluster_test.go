@@ -62,7 +62,7 @@ func (c *cluster) start() {
 		c.t.Fatal(err)
 	}
 	c.cfg.Topology = places
-	c.cfg.Classes, c.cfg.Volumes = shared.Storage().V1().StorageClasses().Lister(), shared.Core().V1().PersistentVolumes().Lister()
+	c.cfg.Classes = shared.Storage().V1().StorageClasses().Lister()
 	if c.p, err = New(c.cfg); err != nil {
 		c.t.Fatal(err)
 	}

@@ -91,7 +91,7 @@ type Config struct {
 	Topology Topology
 	Sources  Sources
 	Protection
-	// Volumes are checked before the volume of a replaced request is deleted, in case it is in use.
+	// Volumes is not used.
 	Volumes  corelisters.PersistentVolumeLister
 	Recorder record.EventRecorder
 	// Order, if set, orders clones and deletions with the calls of other controllers. callorder.New creates it.
@@ -106,8 +106,8 @@ type Config struct {
 	// HoldOff is how long after Begun a call of the previous leader can take effect, unless the
 	// journal records a longer time. It may be zero.
 	HoldOff time.Duration
-	// GiveUpAfter limits the search for a deleted claim's volume while the driver answers with
-	// errors. Zero means DefaultGiveUpAfter.
+	// GiveUpAfter, times 48, limits the search for a deleted claim's volume while the driver does not
+	// answer. Zero means DefaultGiveUpAfter.
 	GiveUpAfter time.Duration
 	// DefaultFSType applies if the class names no filesystem. It may be empty.
 	DefaultFSType string
@@ -149,7 +149,7 @@ func (cfg Config) validate() error {
 	for what, missing := range map[string]bool{
 		"DriverName": cfg.DriverName == "", "Driver": cfg.Driver == nil, "Capabilities": cfg.Capabilities == nil,
 		"Client": cfg.Client == nil, "Classes": cfg.Classes == nil, "Journal": cfg.Journal == nil,
-		"Topology": cfg.Topology == nil, "Sources": cfg.Sources == nil, "Protection": cfg.Protection == nil, "Volumes": cfg.Volumes == nil, "Recorder": cfg.Recorder == nil,
+		"Topology": cfg.Topology == nil, "Sources": cfg.Sources == nil, "Protection": cfg.Protection == nil, "Recorder": cfg.Recorder == nil,
 	} {
 		if missing {
 			errs = append(errs, fmt.Errorf("%s must be set", what))

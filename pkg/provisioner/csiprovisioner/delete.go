@@ -8,6 +8,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
@@ -72,20 +73,21 @@ func (p *Provisioner) DeleteExt(ctx context.Context, pv *v1.PersistentVolume) er
 func (p *Provisioner) deletionSecretRef(ctx context.Context, pv *v1.PersistentVolume) (*v1.SecretReference, error) {
 	name, named := pv.Annotations[annotationDeletionSecretName]
 	namespace, placed := pv.Annotations[annotationDeletionSecretNamespace]
+	className := storagehelpers.GetPersistentVolumeClass(pv)
 	switch {
 	case name != "" && namespace != "":
 		return &v1.SecretReference{Name: name, Namespace: namespace}, nil
 	case named && placed:
 		return nil, nil
-	case pv.Spec.StorageClassName == "":
+	case className == "":
 		return nil, nil
 	}
-	class, err := p.cfg.Classes.Get(pv.Spec.StorageClassName)
+	class, err := p.cfg.Classes.Get(className)
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading StorageClass %s: %w", pv.Spec.StorageClassName, err)
+		return nil, fmt.Errorf("reading StorageClass %s: %w", className, err)
 	}
 	class, _, err = p.migration.class(ctx, class)
 	if err != nil {

@@ -56,11 +56,14 @@ func TestSecretsToDeleteWith(t *testing.T) {
 		"of the class, by annotations":               {pv: volume1(), class: class(named("${pvc.annotations['a']}", "sys")), err: "name it in the annotations " + annotationDeletionSecretName},
 		"of the class, by a claim that is not known": {pv: volume1(func(pv *v1.PersistentVolume) { pv.Spec.ClaimRef = nil }), class: class(named("${pvc.name}", "sys")), err: "finding the secret to delete the volume with"},
 		"of the class, without a claim":              {pv: volume1(func(pv *v1.PersistentVolume) { pv.Spec.ClaimRef = nil }), class: class(named("s", "sys")), want: secret},
-		"the class has none":                         {pv: volume1(), class: class(nil)},
-		"the class is gone":                          {pv: volume1()},
-		"there is no class":                          {pv: volume1(func(pv *v1.PersistentVolume) { pv.Spec.StorageClassName = "" }), class: class(named("s", "sys"))},
-		"the secret is gone":                         {pv: volume1(annotatedSecret("gone", "sys")), without: true},
-		"the secret may not be read":                 {pv: volume1(annotatedSecret("hidden", "sys")), without: true},
+		"of the class that the beta annotation names": {pv: volume1(func(pv *v1.PersistentVolume) {
+			pv.Spec.StorageClassName, pv.Annotations[v1.BetaStorageClassAnnotation] = "", "fast"
+		}), class: class(named("s", "sys")), want: secret},
+		"the class has none":         {pv: volume1(), class: class(nil)},
+		"the class is gone":          {pv: volume1()},
+		"there is no class":          {pv: volume1(func(pv *v1.PersistentVolume) { pv.Spec.StorageClassName = "" }), class: class(named("s", "sys"))},
+		"the secret is gone":         {pv: volume1(annotatedSecret("gone", "sys")), without: true},
+		"the secret may not be read": {pv: volume1(annotatedSecret("hidden", "sys")), without: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, nil, secretOf("sys", "s", canary), secretOf("ns", "data-pv-1", "by names"))

@@ -16,7 +16,7 @@
 // # When a call fails
 //
 // The record stays, across leaders, until it is known what the request has created. uncertain.go
-// decides what an error proves. Once the driver has answered, the request is rebuilt from the
-// current claim, class and node. replace.go reports what the replaced request may have created, and
-// deletes it if it is provably another volume. sources.go protects the data source in the meantime.
+// decides what an error proves, and replay.go repeats a request without an answer. Once the driver
+// has answered, the request is rebuilt from the current claim, class and node, and replace.go
+// reports what the old one may have created. sources.go protects the data source in the meantime.
 package csiprovisioner

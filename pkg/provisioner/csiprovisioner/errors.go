@@ -1,7 +1,6 @@
 package csiprovisioner
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -36,37 +35,25 @@ func refuseClassf(class, format string, args ...any) error {
 	return refusef("StorageClass %q: %s; then replace the class with kubectl replace --force, and provisioning will resume", class, fmt.Sprintf(format, args...))
 }
 
-// staleClassError means that the cached class may not be the current one.
-type staleClassError struct{ error }
-
-// Unwrap returns the cause.
-func (u staleClassError) Unwrap() error { return u.error }
-
 // truncated limits text from the driver to what fits in an event.
 func truncated(s string) string { return text.Truncate(s, 1<<10) }
 
 // buildFailed handles an error of buildIntent. previous is the claim's existing intent, or nil.
-func (p *Provisioner) buildFailed(ctx context.Context, previous *intent, options provisioner.VolumeOptions, err error) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+func (p *Provisioner) buildFailed(previous *intent, options provisioner.VolumeOptions, err error) (provisioner.ProvisioningState, error) {
 	var foreign *source.Foreign
 	refused := errors.As(err, new(infeasibleError)) || errors.As(err, new(*source.Refused))
 	switch {
 	case previous == nil && errors.As(err, &foreign):
 		p.cfg.Recorder.Event(options.PVC, v1.EventTypeNormal, provisioner.ReasonProvisioning, source.PopulatorMessage)
-		return nil, provisioner.ProvisioningFinished, &provisioner.IgnoredError{Reason: foreign.Error()}
+		return provisioner.ProvisioningFinished, &provisioner.IgnoredError{Reason: foreign.Error()}
 	case errors.Is(err, topology.ErrNodeGone):
 		if previous != nil && previous.uncertain {
 			err = fmt.Errorf("%w; the driver may have created volume %s for node %s", err, previous.Request.Name, previous.SelectedNode)
 		}
-		return nil, provisioner.ProvisioningReschedule, err
+		return provisioner.ProvisioningReschedule, err
 	case previous == nil && refused:
-		return nil, provisioner.ProvisioningFinished, err
-	case previous == nil || errors.As(err, new(staleClassError)):
-		return nil, provisioner.ProvisioningNoChange, err
+		return provisioner.ProvisioningFinished, err
+	default:
+		return provisioner.ProvisioningNoChange, err
 	}
-	// An object that the request needs may be gone, although the volume exists.
-	pv, state, repeatErr := p.repeat(ctx, previous, options)
-	if repeatErr != nil {
-		repeatErr = fmt.Errorf("%w; the previous request was repeated because %v", repeatErr, err) //nolint:errorlint // only the first error decides the backoff
-	}
-	return pv, state, repeatErr
 }

@@ -15,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/cache"
@@ -43,7 +42,6 @@ type fixture struct {
 	protection *fakeProtection
 	client     *fakeapi.Server
 	classes    cache.Indexer
-	pvs        cache.Indexer
 	events     *record.FakeRecorder
 	caps       Capabilities
 	cfg        Config
@@ -54,11 +52,11 @@ func newFixture(t *testing.T, change func(*Config), objects ...runtime.Object) *
 	f := &fixture{
 		t: t, driver: &fakeDriver{}, journal: newFakeJournal(), topology: &fakeTopology{}, sources: &fakeSources{}, protection: newFakeProtection(),
 		client: fakeapi.New(objects...), events: record.NewFakeRecorder(1000), caps: Capabilities{CreateDelete: true},
-		classes: cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil), pvs: cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil),
+		classes: cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil),
 	}
 	f.cfg = Config{
 		DriverName: testDriver, Driver: f.driver, Capabilities: func() Capabilities { return f.caps }, Client: f.client,
-		Classes: storagelisters.NewStorageClassLister(f.classes), Volumes: corelisters.NewPersistentVolumeLister(f.pvs),
+		Classes: storagelisters.NewStorageClassLister(f.classes),
 		Journal: f.journal, Topology: f.topology, Sources: f.sources, Protection: f.protection, Recorder: f.events, Identity: "me",
 	}
 	hide(f.client)

@@ -45,9 +45,6 @@ type intent struct {
 	// class identifies the StorageClass and its allowed topologies. It is empty in an inherited
 	// intent.
 	class string
-	// replaced are the uncertain requests before this one whose volumes may be deleted. Only the
-	// claim's worker accesses it.
-	replaced []*intent
 	// sourceReleased means that the claim is gone and Source is no longer protected. Provisioner.mu
 	// guards it.
 	sourceReleased bool

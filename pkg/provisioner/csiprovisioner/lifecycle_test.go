@@ -23,16 +23,17 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
-// The volume is found and saved with the policy of its class, and deleted if that is Delete.
+// The volume is found, and deleted only if external-provisioner would have found it under the policy Delete.
 func TestClaimDeletedDuringCreate(t *testing.T) {
 	for name, x := range map[string]struct {
-		restart bool
-		policy  v1.PersistentVolumeReclaimPolicy
+		restart, classGoes bool
+		policy, want       v1.PersistentVolumeReclaimPolicy
 	}{
-		"same process":                 {false, policyDelete},
-		"same process, to be retained": {false, policyRetain},
-		"next process":                 {true, policyDelete},
-		"next process, to be retained": {true, policyRetain},
+		"same process":                 {policy: policyDelete, want: policyDelete},
+		"same process, to be retained": {policy: policyRetain, want: policyRetain},
+		"same process, without class":  {classGoes: true, policy: policyDelete, want: policyRetain},
+		"next process":                 {restart: true, policy: policyDelete, want: policyRetain},
+		"next process, to be retained": {restart: true, classGoes: true, policy: policyRetain, want: policyRetain},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, claim(), secretOf("sys", "s", canary))
@@ -44,13 +45,15 @@ func TestClaimDeletedDuringCreate(t *testing.T) {
 				c.stop()
 			}
 			c.deleteClaim()
-			fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast")
+			if x.classGoes {
+				fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast")
+			}
 			if x.restart {
 				c.start()
 			}
 			c.advance(time.Minute)
 			pv := c.pv()
-			if pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != x.policy || pv.Spec.ClaimRef.UID != "uid-1" || pv.Annotations[annotationDeletionSecretName] != "s" {
+			if pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != x.want || pv.Spec.ClaimRef.UID != "uid-1" || pv.Annotations[annotationDeletionSecretName] != "s" {
 				t.Fatalf("PersistentVolume %+v", pv)
 			}
 			c.wantJournal()
@@ -62,7 +65,7 @@ func TestClaimDeletedDuringCreate(t *testing.T) {
 			c.setReleased(pv)
 			c.advance(time.Minute)
 			left := c.driver.left()
-			if x.policy == v1.PersistentVolumeReclaimRetain {
+			if x.want == policyRetain {
 				if len(left) != 1 {
 					t.Errorf("left %v, want what is to be retained", left)
 				}

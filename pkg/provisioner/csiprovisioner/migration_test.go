@@ -65,7 +65,7 @@ func TestClassOfAnInTreePlugin(t *testing.T) {
 				pv := f.succeeds(options(claim(), sc))
 				if restart {
 					f.restart()
-					again := f.succeeds(options(claim(), nil))
+					again := f.succeeds(options(claim(), sc))
 					if diff := cmp.Diff(pv, again); diff != "" {
 						t.Errorf("the next process makes another PersistentVolume (-first +next):\n%s", diff)
 					}
@@ -175,13 +175,6 @@ func TestInTreeVolumesAreDeletedByTheDriver(t *testing.T) {
 		f.driver.wantMigrated(t, true)
 		if pv.Spec.CSI != nil {
 			t.Errorf("%s: the PersistentVolume was changed", name)
-		}
-		// The volume of a replaced request is also recognized by an in-tree PersistentVolume.
-		if err := f.pvs.Add(pv); err != nil {
-			t.Fatal(err)
-		}
-		if err := f.p.checkNoPV(t.Context(), "none", c.want); err == nil || err.Error() != "PersistentVolume pv-1 refers to it" {
-			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

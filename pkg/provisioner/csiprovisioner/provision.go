@@ -107,9 +107,9 @@ func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.Volu
 		p.Settle(previous.Claim.UID)
 		state = provisioner.ProvisioningFinished
 	case options.Abandoned:
-		pv, state, err = p.findAbandoned(ctx, previous)
+		pv, state, err = p.findAbandoned(ctx, previous, options)
 	case previous != nil && !p.mayReplace(previous, options):
-		pv, state, err = p.repeat(ctx, previous, options)
+		pv, state, err = p.replay(ctx, previous, options)
 	default:
 		pv, state, err = p.provision(ctx, previous, options)
 	}
@@ -125,20 +125,20 @@ func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.Volu
 func (p *Provisioner) provision(ctx context.Context, previous *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	in, err := p.buildIntent(ctx, options)
 	if err != nil {
-		return p.buildFailed(ctx, previous, options, err)
-	}
-	if previous != nil && previous.isSame(in) {
-		previous.class = in.class
-		return p.repeat(ctx, previous, options)
+		state, err := p.buildFailed(previous, options, err)
+		return nil, state, err
 	}
 	// Read the secret first, so that a missing one leaves no record.
 	secrets, err := p.readSecret(ctx, in.Secret)
 	if err != nil {
 		return nil, provisioner.ProvisioningNoChange, err
 	}
-	if previous == nil {
+	switch {
+	case previous == nil:
 		err = p.begin(ctx, nil, in)
-	} else {
+	case previous.isSame(in):
+		previous.class, in = in.class, previous
+	default:
 		err = p.replace(ctx, previous, in)
 	}
 	if err != nil {
@@ -153,16 +153,6 @@ type attempt struct {
 	// selectedNode is the scheduler's current choice, or empty.
 	selectedNode string
 	abandoned    bool
-}
-
-// create is callCreate, but if the volume of a replaced request occupies the name, it deletes that
-// volume and calls again.
-func (p *Provisioner) create(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	pv, state, err := p.callCreate(ctx, in, a)
-	if status.Code(err) == codes.AlreadyExists && p.deleteReplaced(ctx, in, &csi.Volume{AccessibleTopology: in.place()}) {
-		return p.callCreate(ctx, in, a)
-	}
-	return pv, state, err
 }
 
 // send sends the request of an intent to the driver.
@@ -181,8 +171,8 @@ func (p *Provisioner) send(ctx context.Context, in *intent, secrets map[string]s
 	return p.cfg.Driver.CreateVolume(ctx, request)
 }
 
-// callCreate calls CreateVolume, and returns the PersistentVolume for the response.
-func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+// create calls CreateVolume, and returns the PersistentVolume for the response.
+func (p *Provisioner) create(ctx context.Context, in *intent, a attempt) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	// From here on the volume may exist, even after a panic.
 	wasUncertain := in.uncertain
 	in.uncertain = true
@@ -194,7 +184,7 @@ func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v
 	response, err := p.send(ctx, in, a.secrets)
 	p.setState(in, StateInDoubt)
 	if err != nil {
-		state := p.createFailed(in, a, wasUncertain, err)
+		state := p.createFailed(ctx, in, a, wasUncertain, err)
 		switch code := status.Code(err); {
 		case code == codes.InvalidArgument && state == provisioner.ProvisioningFinished:
 			err = infeasibleError{err}
@@ -208,7 +198,7 @@ func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v
 	created := response.GetVolume()
 	if created.GetVolumeId() == "" {
 		err := fmt.Errorf("driver %s answered CreateVolume %s without a volume ID; this is a fault of the driver, and the volume may exist", p.cfg.DriverName, in.Request.Name)
-		return nil, p.createFailed(in, a, wasUncertain, err), err
+		return nil, p.createFailed(ctx, in, a, wasUncertain, err), err
 	}
 	in.answered = true
 	pv, problem := p.buildPV(in, created)
@@ -218,7 +208,6 @@ func (p *Provisioner) callCreate(ctx context.Context, in *intent, a attempt) (*v
 		p.Settle(in.Claim.UID)
 		return nil, provisioner.ProvisioningFinished, fmt.Errorf("%w; the volume is not deleted: correct the cause, then remove the volume at the storage system or recreate the claim", problem)
 	}
-	p.deleteReplaced(ctx, in, created)
 	p.setState(in, StateMade)
 	return pv, provisioner.ProvisioningFinished, nil
 }
@@ -258,16 +247,9 @@ func (p *Provisioner) buildPV(in *intent, created *csi.Volume) (*v1.PersistentVo
 			return nil, errors.New(truncated(err.Error()))
 		}
 		pv.Spec.NodeAffinity = topology.NodeAffinity(created.GetAccessibleTopology())
-		err := topology.CheckPlace(in.Request.GetAccessibilityRequirements().GetRequisite(), created.GetAccessibleTopology())
-		if err != nil && p.cfg.Mine(pv) { // otherwise the error below is clearer
-			return nil, errors.New(truncated(err.Error()))
-		}
 	}
 	if in.Migrated {
 		return p.migration.toInTree(pv)
-	}
-	if !p.cfg.Mine(pv) {
-		return nil, errors.New("the driver returned a volume that this node cannot access")
 	}
 	return pv, nil
 }

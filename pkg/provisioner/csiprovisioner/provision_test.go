@@ -16,38 +16,24 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
-// No process would delete the PersistentVolume of a volume that this node's driver has elsewhere.
-func TestVolumeThatIsElsewhere(t *testing.T) {
+// Some drivers put a clone beside its source, whichever node was selected.
+func TestVolumeThatIsElsewhereGetsItsPersistentVolume(t *testing.T) {
 	here, err := topology.NewHere(map[string]string{"node": "n1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, c := range map[string]struct {
-		at    map[string]string
-		stays bool
-	}{"here": {map[string]string{"node": "n1"}, true}, "elsewhere": {map[string]string{"node": "n2"}, false}, "everywhere": {nil, true}} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t, func(cfg *Config) {
-				cfg.Topology = here
-				cfg.Mine = func(pv *v1.PersistentVolume) bool { return here.Has(pv.Spec.NodeAffinity) }
-			})
-			f.caps.Topology = true
-			f.driver.create = func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-				reply := f.driver.make(req)
-				reply.Volume.AccessibleTopology = []*csi.Topology{{Segments: c.at}}
-				return reply, nil
-			}
-			o := onNode(options(claim(), class(nil)), "n1")
-			if c.stays {
-				f.succeeds(o)
-				f.wantCalls(1, 0)
-				return
-			}
-			f.fails(o, provisioner.ProvisioningFinished, "this node cannot access")
-			f.wantCalls(1, 0)
-			f.wantJournal()
-			wantEvent(t, f.drainEvents(), mayBeLeft)
-		})
+	onEachNode := func(cfg *Config) {
+		cfg.Mine = func(pv *v1.PersistentVolume) bool { return here.Has(pv.Spec.NodeAffinity) }
+	}
+	for _, deployment := range []func(*Config){nil, onEachNode} {
+		f := newFixture(t, deployment)
+		f.caps.Topology, f.topology.answer = true, &csi.TopologyRequirement{Requisite: []*csi.Topology{here.Segment().Topology()}}
+		there := map[string]string{"node": "n2"}
+		f.driver.respondWith(&csi.Volume{VolumeId: "v", AccessibleTopology: []*csi.Topology{{Segments: there}}})
+		affinity := f.succeeds(onNode(options(claim(), class(nil)), "n1")).Spec.NodeAffinity
+		if here.Has(affinity) || !topology.Matches(affinity, there) {
+			t.Errorf("the affinity is %v", affinity)
+		}
 	}
 }
 
@@ -112,7 +98,7 @@ func TestReplyWithoutAVolume(t *testing.T) {
 			f.fails(o, provisioner.ProvisioningInBackground, "without a volume ID; this is a fault of the driver")
 			f.wantJournal("uid-1")
 			f.driver.create = nil
-			f.succeeds(abandoned(o))
+			f.succeeds(o)
 			f.wantCalls(2, 0)
 		})
 	}
@@ -159,7 +145,7 @@ func TestOutcomesOfCreate(t *testing.T) {
 						if got := errors.As(err, &late); got != (code == codes.InvalidArgument && !uncertain) {
 							t.Errorf("it is tried again late: %v", got)
 						}
-						stays := expect == background || uncertain
+						stays := expect == background
 						if stays {
 							f.wantJournal("uid-1")
 						} else {
@@ -217,7 +203,7 @@ func TestNewlySelectedNodeIsNotRescheduled(t *testing.T) {
 	f.fails(onNode(o, "node-2"), provisioner.ProvisioningInBackground, "ResourceExhausted")
 }
 
-// The driver is called anyway, and its refusal proves nothing about the original request.
+// The driver is called anyway.
 func TestAbandonedWithoutItsSecret(t *testing.T) {
 	f := newFixture(t, nil, secretOf("sys", "s", canary))
 	o := options(claim(), class(named("s", "sys")))
@@ -226,7 +212,7 @@ func TestAbandonedWithoutItsSecret(t *testing.T) {
 	fakeapi.Delete[v1.Secret](f.client, "sys", "s")
 	f.fails(o, provisioner.ProvisioningNoChange, "secret sys/s for the driver")
 	f.wantCalls(1, 0)
-	f.driver.failWith(answered(codes.InvalidArgument))
+	f.driver.failWith(answered(codes.Unavailable))
 	f.fails(abandoned(o), provisioner.ProvisioningInBackground, "called without secrets, since secret sys/s")
 	f.wantJournal("uid-1")
 	f.driver.create = nil
@@ -241,7 +227,7 @@ func TestAbandonedWithoutItsSecret(t *testing.T) {
 
 func TestConfigReportsAllMissingFields(t *testing.T) {
 	_, err := New(Config{Timeout: -1})
-	for _, what := range []string{"DriverName", "Driver ", "Capabilities", "Client", "Classes", "Journal", "Topology", "Sources", "Protection", "Recorder", "Volumes", "timeout"} {
+	for _, what := range []string{"DriverName", "Driver ", "Capabilities", "Client", "Classes", "Journal", "Topology", "Sources", "Protection", "Recorder", "timeout"} {
 		if err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("%v does not mention %s", err, what)
 		}

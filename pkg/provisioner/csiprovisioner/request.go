@@ -1,13 +1,13 @@
 package csiprovisioner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	v1 "k8s.io/api/core/v1"
@@ -234,11 +234,7 @@ func fsType(class string, parameters map[string]string, fallback string) (string
 		return "", refuseClassf(class, "the parameters %q name a filesystem each: keep only %q", named, parameterFSType)
 	}
 	if len(named) == 1 {
-		if name := parameters[named[0]]; strings.ContainsFunc(name, unicode.IsSpace) {
-			return "", refuseClassf(class, "the parameter %q is %q, which contains whitespace: remove the whitespace", named[0], name)
-		} else if name != "" {
-			return name, nil
-		}
+		return cmp.Or(parameters[named[0]], fallback), nil
 	}
 	return fallback, nil
 }
@@ -268,9 +264,9 @@ func (p *Provisioner) checkClassIsCurrent(ctx context.Context, class *storagev1.
 	case apierrors.IsForbidden(err):
 		return nil
 	case err != nil:
-		return staleClassError{fmt.Errorf("reading StorageClass %q: %w", class.Name, err)}
+		return fmt.Errorf("reading StorageClass %q: %w", class.Name, err)
 	case seen.uid != class.UID:
-		return staleClassError{waiting.Errorf("StorageClass %q was replaced just now; will retry with the new one", class.Name)}
+		return waiting.Errorf("StorageClass %q was replaced just now; will retry with the new one", class.Name)
 	}
 	return nil
 }

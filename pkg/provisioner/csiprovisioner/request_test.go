@@ -435,12 +435,14 @@ func TestPopulatorsClaim(t *testing.T) {
 	f.wantJournal()
 }
 
-func TestFilesystemTypeWithABlank(t *testing.T) {
-	f := newFixture(t, nil)
+func TestFilesystemTypeReachesTheDriverAsWritten(t *testing.T) {
 	for _, key := range []string{parameterFSType, "fsType"} {
-		f.fails(options(claim(), class(map[string]string{key: "ext4 "})), provisioner.ProvisioningFinished, `"ext4 "`)
+		f := newFixture(t, nil)
+		f.succeeds(options(claim(), class(map[string]string{key: "ext4 "})))
+		if got := f.driver.created[0].VolumeCapabilities[0].GetMount().GetFsType(); got != "ext4 " {
+			t.Errorf("%s: the driver got %q", key, got)
+		}
 	}
-	f.wantCalls(0, 0)
 }
 
 // The claim may be waiting for a restored PersistentVolume, so the error mentions that first.

@@ -108,7 +108,7 @@ func TestRecordNeeds(t *testing.T) {
 }
 
 // The snapshot is released once the claim is gone and no call can be in flight. The search for the
-// volume continues.
+// volume continues until the driver answers.
 func TestSourceOfAnUncertainVolume(t *testing.T) {
 	for name, x := range map[string]struct {
 		secretGoes bool
@@ -130,9 +130,14 @@ func TestSourceOfAnUncertainVolume(t *testing.T) {
 				fakeapi.Delete[v1.Secret](c.client, "ns", "s")
 			}
 			c.deleteClaim()
-			c.advance(x.after)
+			events := c.advance(x.after)
 			if kept := slices.Contains(finalizers(), source.SnapshotFinalizer); kept != x.kept {
 				t.Errorf("the snapshot is kept: %v, want %v", kept, x.kept)
+			}
+			if x.code != codes.DeadlineExceeded {
+				wantEvent(t, events, mayBeLeft)
+				c.wantJournal()
+				return
 			}
 			c.wantJournal("uid-1")
 			c.script()

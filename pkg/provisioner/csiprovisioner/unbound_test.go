@@ -1,7 +1,6 @@
 package csiprovisioner
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -13,7 +12,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -63,7 +61,7 @@ func wantEvent(t *testing.T, events []string, text string) {
 	}
 }
 
-// The server is down, and the Pending claim is deleted with its class, as by helm uninstall.
+// The server does not answer, and the Pending claim is deleted.
 func TestOlderDataOutlivesAPendingClaim(t *testing.T) {
 	for name, x := range map[string]struct {
 		policy     v1.PersistentVolumeReclaimPolicy
@@ -78,28 +76,59 @@ func TestOlderDataOutlivesAPendingClaim(t *testing.T) {
 		"Delete, a fixed subDir": {policy: policyDelete, parameters: map[string]string{"subDir": "/ns/data/"}, why: "its ID contains the parameter subDir"},
 		"Delete, applied again":  {policy: policyDelete, again: true, why: "a new claim ns/data may get the same volume"},
 	} {
-		for _, restart := range []bool{false, true} {
-			runInBubble(t, fmt.Sprintf("%s, restart %v", name, restart), func(t *testing.T) {
-				c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(x.parameters, withPolicy(x.policy)), claim())
-				c.driver.failWith(answered(codes.Internal))
-				c.advance(5 * time.Second)
-				c.deleteClaim()
-				if x.again {
-					c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
-				} else {
-					fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast")
-				}
-				if restart {
-					c.stop()
-					c.start()
-				}
-				c.driver.serveDirectory()
-				events := c.releaseAbandoned()
-				c.wantNoDeletion()
-				c.wantJournal()
-				wantEvent(t, events, x.why)
-			})
-		}
+		runInBubble(t, name, func(t *testing.T) {
+			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(x.parameters, withPolicy(x.policy)), claim())
+			c.driver.failWith(answered(codes.DeadlineExceeded))
+			c.advance(5 * time.Second)
+			c.deleteClaim()
+			if x.again {
+				c.client.Add(claim(func(c *v1.PersistentVolumeClaim) { c.UID = "uid-2" }))
+			}
+			c.driver.serveDirectory()
+			events := c.releaseAbandoned()
+			c.wantNoDeletion()
+			c.wantJournal()
+			wantEvent(t, events, x.why)
+		})
+	}
+}
+
+// The class imports a volume under an opaque ID, which fails while that is online. The user withdraws the import, and
+// then takes the volume offline.
+func TestWithdrawnImportDeletesNothing(t *testing.T) {
+	deleteClass := func(c *cluster) { fakeapi.Delete[storagev1.StorageClass](c.client, "", "fast") }
+	for name, x := range map[string]struct {
+		failure  codes.Code
+		withdraw func(*cluster)
+		imported bool
+	}{
+		"the claim is deleted":                  {codes.Internal, (*cluster).deleteClaim, false},
+		"the class is deleted":                  {codes.Internal, deleteClass, false},
+		"the claim is deleted during a restart": {codes.Internal, func(c *cluster) { c.stop(); c.deleteClaim(); c.start() }, true},
+		"the class is deleted during a call":    {codes.DeadlineExceeded, deleteClass, true},
+		"the class is corrected during a call":  {codes.DeadlineExceeded, func(c *cluster) { c.replaceClass(nil) }, true},
+		"the claim is bound to another volume": {codes.DeadlineExceeded, func(c *cluster) {
+			fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) { claim.Spec.VolumeName = "static" })
+		}, true},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"importVolumeName": "payroll"}), claim())
+			c.driver.failWith(answered(x.failure))
+			c.advance(5 * time.Second)
+			c.driver.respondWith(&csi.Volume{VolumeId: "06a3f1"})
+			x.withdraw(c)
+			c.advance(time.Hour)
+			pv := c.pv()
+			if (pv != nil) != x.imported {
+				t.Fatalf("PersistentVolume %+v", pv)
+			}
+			if c.deleteClaim(); pv != nil {
+				c.setReleased(pv)
+			}
+			c.advance(time.Hour)
+			c.wantNoDeletion()
+			c.wantJournal()
+		})
 	}
 }
 
@@ -150,7 +179,6 @@ func TestUnusableVolumeIsLeft(t *testing.T) {
 		"too small":        {&csi.Volume{VolumeId: "v", CapacityBytes: 1<<30 - 1, ContentSource: content}, "a volume of 1073741823 bytes, fewer than the 1073741824 that the claim asks for"},
 		"negative":         {&csi.Volume{VolumeId: "v", CapacityBytes: -1, ContentSource: content}, "a volume of -1 bytes"},
 		"not a copy":       {&csi.Volume{VolumeId: "v", CapacityBytes: 1 << 30}, "its response has no content_source"},
-		"in another zone":  {&csi.Volume{VolumeId: "v", ContentSource: content, AccessibleTopology: at("example.com/zone", "b")}, "at example.com/zone=b, but it was requested at example.com/zone=a"},
 		"on no node ever":  {&csi.Volume{VolumeId: "v", ContentSource: content, AccessibleTopology: at("not a key", "x")}, `"not a key" is not a valid label key`},
 		"at no value ever": {&csi.Volume{VolumeId: "v", ContentSource: content, AccessibleTopology: at("k", "not a value")}, `"not a value"`},
 	} {
@@ -176,72 +204,6 @@ func (f *fixture) drainEvents() (events []string) {
 		events = append(events, <-f.events.Events)
 	}
 	return events
-}
-
-// The call for zone a is uncertain, and the claim then gets a volume in zone b.
-func TestVolumeOfAReplacedRequestIsDeletedOnlyIfItIsAnother(t *testing.T) {
-	inA, inB := []*csi.Topology{zone("a")}, []*csi.Topology{zone("b")}
-	withHandle := func(name, handle string) *v1.PersistentVolume {
-		pv := &v1.PersistentVolume{}
-		pv.Name, pv.Spec.CSI = name, &v1.CSIPersistentVolumeSource{Driver: testDriver, VolumeHandle: handle}
-		return pv
-	}
-	for name, x := range map[string]struct {
-		// first and second are the classes of the two requests.
-		first, second *storagev1.StorageClass
-		// found is the reply to the first request, own the topology of the claim's volume.
-		found *csi.Volume
-		own   []*csi.Topology
-		// live is at the API server, cached in the cache.
-		live, cached      *v1.PersistentVolume
-		replayed, deleted int
-	}{
-		"in another zone":           {found: &csi.Volume{VolumeId: "old", AccessibleTopology: inA}, own: inB, replayed: 1, deleted: 1},
-		"in both zones":             {found: &csi.Volume{VolumeId: "old", AccessibleTopology: slices.Concat(inA, inB)}, own: inB, replayed: 1},
-		"without a topology":        {found: &csi.Volume{VolumeId: "old"}, own: inB, replayed: 1},
-		"with the same ID":          {found: &csi.Volume{VolumeId: "own", AccessibleTopology: inA}, own: inB, replayed: 1},
-		"the claim's is everywhere": {},
-		"Retain before":             {first: class(nil, withPolicy(policyRetain)), own: inB},
-		"Retain now":                {second: class(nil, withPolicy(policyRetain)), own: inB},
-		"other parameters":          {second: class(map[string]string{"server": "other"}), own: inB},
-		"a template":                {first: class(map[string]string{"dir": "{{ .name }}"}), second: class(map[string]string{"dir": "{{ .name }}"}), own: inB},
-		"a parameter in its ID":     {first: class(map[string]string{"dir": "db"}), second: class(map[string]string{"dir": "db"}), found: &csi.Volume{VolumeId: "a:db", AccessibleTopology: inA}, own: inB, replayed: 1},
-		"it has a PersistentVolume": {found: &csi.Volume{VolumeId: "old", AccessibleTopology: inA}, own: inB, cached: withHandle("static", "old"), replayed: 1},
-		"the claim has one, unseen": {found: &csi.Volume{VolumeId: "old", AccessibleTopology: inA}, own: inB, live: withHandle("pvc-uid-1", "another spelling"), replayed: 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t, nil)
-			for _, c := range []**storagev1.StorageClass{&x.first, &x.second} {
-				if *c == nil {
-					*c = class(nil)
-				}
-			}
-			x.second.UID = types.UID("second")
-			if x.live != nil {
-				f.client.Add(x.live)
-			}
-			if x.cached != nil {
-				_ = f.pvs.Add(x.cached)
-			}
-			f.caps.Topology, f.topology.answer = true, zones("a")
-			f.driver.failWith(answered(codes.Internal))
-			f.fails(onNode(options(claim(), x.first), "node-1"), provisioner.ProvisioningInBackground, "Internal")
-			f.topology.answer = zones("b")
-			f.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-				if req.AccessibilityRequirements.Requisite[0].Segments["example.com/zone"] == "a" {
-					return &csi.CreateVolumeResponse{Volume: x.found}, nil
-				}
-				return &csi.CreateVolumeResponse{Volume: &csi.Volume{VolumeId: "own", AccessibleTopology: x.own}}, nil
-			})
-			f.succeeds(onNode(options(claim(), x.second), "node-2"))
-			f.wantCalls(2+x.replayed, x.deleted)
-			if x.deleted > 0 && f.driver.deleted[0].VolumeId != "old" {
-				t.Errorf("deleted %v", f.driver.deleted)
-			}
-			wantEvent(t, f.drainEvents(), mayBeLeft)
-			f.wantJournal("uid-1")
-		})
-	}
 }
 
 // The claim was bound, and is deleted and applied again. Its new volume is the old directory. Later the new
@@ -303,5 +265,21 @@ func TestUnusableVolumeOfAnInheritedRecordBacksOff(t *testing.T) {
 		if created, _ := c.driver.calls(); created == 0 || created > 6 {
 			t.Errorf("%d calls in 30 s", created)
 		}
+	})
+}
+
+// The class does not have these parameters.
+func TestDirectoryThatIsNamedByTheExtraMetadataOutlivesAPendingClaim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
+		c.stop()
+		c.cfg.ExtraCreateMetadata = true
+		c.driver.failWith(answered(codes.DeadlineExceeded))
+		c.start()
+		c.advance(5 * time.Second)
+		c.deleteClaim()
+		c.driver.serveDirectory()
+		wantEvent(t, c.releaseAbandoned(), "its ID contains the parameter csi.storage.k8s.io/pvc/name")
+		c.wantNoDeletion()
 	})
 }

@@ -27,67 +27,47 @@ func onTwoNodes(t *testing.T) *cluster {
 }
 
 // The first call creates the volume and times out, the next is refused, and the claim is deleted.
-// The volume must still be found and deleted.
+// An event names the volume, and the driver gets no further call.
 func TestFinalCodeAfterAnUncertainCall(t *testing.T) {
-	for _, code := range []codes.Code{codes.ResourceExhausted, codes.InvalidArgument, codes.OutOfRange, codes.NotFound} {
+	for _, code := range []codes.Code{codes.ResourceExhausted, codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.Internal, codes.Unknown} {
 		runInBubble(t, code.String(), func(t *testing.T) {
 			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
 			c.script(codes.DeadlineExceeded, code, code, code)
 			c.advance(5 * time.Second)
 			c.wantJournal("uid-1")
+			before, _ := c.driver.calls()
 			c.deleteClaim()
-			c.advance(time.Minute)
-			c.release()
-			c.advance(time.Minute)
-			c.wantNothingLeft()
+			wantEvent(t, c.advance(time.Hour), mayBeLeft)
+			c.wantCalls(before, 0)
+			c.wantJournal()
 		})
 	}
 }
 
-// The claim gets another node or is deleted. Either way, the volume on the first node is deleted.
+// The volume on the first node is named, and stays.
 func TestNoCapacityAfterAnUncertainCall(t *testing.T) {
-	for _, eachPlace := range []bool{false, true} {
-		for _, goes := range []bool{false, true} {
-			runInBubble(t, fmt.Sprintf("one in each place %v, the claim goes %v", eachPlace, goes), func(t *testing.T) {
-				c := onTwoNodes(t)
-				full := false
-				c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
-					at := req.AccessibilityRequirements.Preferred[0].Segments["host"]
-					reply, err := c.driver.makeAt(req, at, eachPlace)
-					if at == "node-1" && len(c.driver.created) < 3 {
-						if full {
-							return nil, answered(codes.ResourceExhausted)
-						}
-						full = true
-						return nil, answered(codes.DeadlineExceeded)
-					}
-					return reply, err
-				})
-				c.advance(10 * time.Second)
-				if got := c.selectedNode(); got != "" {
-					t.Fatalf("the claim still names %s, which is full", got)
-				}
-				c.wantJournal("uid-1")
-				if goes {
-					c.deleteClaim()
-					c.advance(time.Minute)
-					c.release()
-					c.advance(time.Minute)
-					c.wantNothingLeft()
-					return
-				}
-				c.selectNode("node-2")
-				c.advance(time.Minute)
-				if pv := c.pv(); pv == nil || pv.Spec.CSI.VolumeHandle != "id at node-2" {
-					t.Fatalf("PersistentVolume %+v", pv)
-				}
-				if left := c.driver.left(); len(left) != 1 {
-					t.Errorf("the volumes %v are left, want that of the claim", left)
-				}
-				c.wantJournal()
-			})
+	synctest.Test(t, func(t *testing.T) {
+		c := onTwoNodes(t)
+		fail := []codes.Code{codes.DeadlineExceeded, codes.ResourceExhausted}
+		c.driver.setCreate(func(req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+			reply, err := c.driver.makeAt(req, req.AccessibilityRequirements.Preferred[0].Segments["host"], true)
+			if len(fail) > 0 {
+				reply, err, fail = nil, answered(fail[0]), fail[1:]
+			}
+			return reply, err
+		})
+		wantEvent(t, c.advance(10*time.Second), mayBeLeft)
+		if got := c.selectedNode(); got != "" {
+			t.Fatalf("the claim still names %s, which is full", got)
 		}
-	}
+		c.selectNode("node-2")
+		c.advance(time.Hour)
+		if pv := c.pv(); pv == nil || pv.Spec.CSI.VolumeHandle != "id at node-2" {
+			t.Fatalf("PersistentVolume %+v", pv)
+		}
+		c.wantCalls(3, 0)
+		c.wantJournal()
+	})
 }
 
 // The driver returns Internal for a mistake in the class. The first attempt after the fix succeeds.
@@ -137,30 +117,23 @@ func TestClassWithAnotherPool(t *testing.T) {
 	}
 }
 
-// The driver keeps failing. The record ends, and an event names the volume that may be left.
-func TestClaimIsDeletedInsteadOfCorrectingItsClass(t *testing.T) {
-	for _, code := range []codes.Code{codes.Internal, codes.DeadlineExceeded} {
-		runInBubble(t, code.String(), func(t *testing.T) {
-			c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"server": "wrong"}), claim())
-			c.driver.failWith(answered(code))
-			c.advance(5 * time.Second)
-			c.deleteClaim()
-			timeout := DefaultGiveUpAfter
-			if code == codes.DeadlineExceeded {
-				timeout *= silentFactor
-			}
-			c.advance(timeout - time.Minute)
-			c.wantJournal("uid-1")
-			events := c.advance(3 * retryMax)
-			if len(events) != 1 || !strings.Contains(events[0], "ProvisioningCleanupFailed Volume pvc-uid-1 may be left at the storage system") {
-				t.Errorf("events %q", events)
-			}
-			c.wantJournal()
-			before, _ := c.driver.calls()
-			c.advance(time.Hour)
-			c.wantCalls(before, 0)
-		})
-	}
+// The record ends, and an event names the volume that may be left.
+func TestSearchForAVolumeEndsIfTheDriverNeverAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(nil), claim())
+		c.driver.failWith(answered(codes.DeadlineExceeded))
+		c.advance(5 * time.Second)
+		c.deleteClaim()
+		c.advance(silentFactor*DefaultGiveUpAfter - time.Minute)
+		c.wantJournal("uid-1")
+		if events := c.advance(3 * retryMax); len(events) != 1 || !strings.Contains(events[0], mayBeLeft) {
+			t.Errorf("events %q", events)
+		}
+		c.wantJournal()
+		before, _ := c.driver.calls()
+		c.advance(time.Hour)
+		c.wantCalls(before, 0)
+	})
 }
 
 // The new node is used as soon as the driver has answered for the old one.

@@ -40,7 +40,8 @@ func checkSourceClaim(claim, src *v1.PersistentVolumeClaim) error {
 	case src.Status.Phase != v1.ClaimBound || src.Spec.VolumeName == "":
 		return waiting.Errorf("%s is not bound yet; see its events", name)
 	}
-	if err := checkSize(claim, sizeOf(src), name); err != nil {
+	// Not its capacity, which the driver may have rounded up, as it will for the clone.
+	if err := checkSize(claim, src.Spec.Resources.Requests.Storage().Value(), name); err != nil {
 		return err
 	}
 	if from, to := modeOf(src.Spec.VolumeMode), modeOf(claim.Spec.VolumeMode); from != to {
@@ -50,15 +51,6 @@ func checkSourceClaim(claim, src *v1.PersistentVolumeClaim) error {
 		}
 	}
 	return nil
-}
-
-// sizeOf returns the size of a claim's volume in bytes. The request may be larger, if an expansion is pending.
-func sizeOf(claim *v1.PersistentVolumeClaim) int64 {
-	size, ok := claim.Status.Capacity[v1.ResourceStorage]
-	if !ok {
-		size = claim.Spec.Resources.Requests[v1.ResourceStorage]
-	}
-	return size.Value()
 }
 
 // checkSize refuses a claim that requests less than its data source needs, in bytes.

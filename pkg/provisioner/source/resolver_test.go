@@ -359,18 +359,19 @@ func TestConfigOfResolver(t *testing.T) {
 	}
 }
 
-// The source may request more than its size, for an expansion that never happens.
-func TestCloneNeedsTheSizeOfItsSource(t *testing.T) {
-	expanding := func(capacity string) func(*scene) {
+func TestCloneNeedsTheRequestOfItsSource(t *testing.T) {
+	rounded := func(request string) func(*scene) {
 		return func(s *scene) {
-			s.src.Spec.Resources = storage("10Pi")
-			s.src.Status.Capacity = v1.ResourceList{v1.ResourceStorage: resource.MustParse(capacity)}
-			s.claim.Spec.Resources = storage("1Gi")
+			s.src.Spec.Resources = storage("10G")
+			s.src.Status.Capacity = v1.ResourceList{v1.ResourceStorage: resource.MustParse("10Gi")}
+			s.claim.Spec.Resources = storage(request)
 		}
 	}
 	runCases(t, clone, []resolveCase{
-		{name: "expansion that cannot be had", want: "vid", change: expanding("1Gi")},
-		{name: "larger than it requests", want: refused, wantErr: "the claim requests 1Gi, and PersistentVolumeClaim ns/src needs 2Gi", change: expanding("2Gi")},
+		{name: "the same request", want: "vid", change: rounded("10G")},
+		{name: "in another unit", want: "vid", change: rounded("10000M")},
+		{name: "its capacity", want: "vid", change: rounded("10Gi")},
+		{name: "less", want: refused, wantErr: "PersistentVolumeClaim ns/src needs", change: rounded("9G")},
 	})
 }
 

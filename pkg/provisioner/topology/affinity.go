@@ -61,7 +61,8 @@ func Check(accessible []*csi.Topology) error {
 }
 
 // CheckPlace rejects a volume that is in none of the requisite segments. A driver may report more or fewer
-// keys than requested, so only common keys are compared.
+// keys than requested, so only common keys are compared. The provisioner does not call it, because some drivers
+// put a copy beside its source.
 func CheckPlace(requisite, accessible []*csi.Topology) error {
 	if len(requisite) == 0 || len(accessible) == 0 {
 		return nil

@@ -28,16 +28,10 @@ func (b *Builder) Requirements(claimName string, allowed []v1.TopologySelectorTe
 	if selectedNode != "" {
 		return b.forSelectedNode(allowed, permitted, selectedNode)
 	}
-	switch {
-	case len(allowed) > 0:
-		err = b.checkKeys(permitted)
-	case !b.cfg.Immediate:
-		return nil, nil
-	default:
-		permitted, err = b.aggregate()
-	}
-	if err != nil {
-		return nil, err
+	if len(allowed) == 0 && b.cfg.Immediate {
+		if permitted, err = b.aggregate(); err != nil {
+			return nil, err
+		}
 	}
 	return requirement(permitted, spread(claimName, len(permitted))), nil
 }
@@ -72,36 +66,6 @@ func (b *Builder) forSelectedNode(allowed []v1.TopologySelectorTerm, permitted [
 		return requirement([]Segment{here}, 0), nil
 	}
 	return requirement(requisite, first), nil
-}
-
-// checkKeys fails if every permitted segment has a key that no node with the driver has as a label, because no pod
-// could use the volume. Unknown values are accepted, since such a node may join later. So is any key while no
-// node has the driver.
-func (b *Builder) checkKeys(permitted []Segment) error {
-	nodes, err := b.driverNodes()
-	if err != nil || len(nodes) == 0 {
-		return err
-	}
-	unknown := map[string]bool{}
-	for _, s := range permitted {
-		missing := slices.DeleteFunc(slices.Collect(maps.Keys(s.Labels())), func(key string) bool {
-			return slices.ContainsFunc(nodes, func(n driverNode) bool {
-				_, ok := n.node.Labels[key]
-				return ok
-			})
-		})
-		if len(missing) == 0 {
-			return nil
-		}
-		for _, key := range missing {
-			unknown[key] = true
-		}
-	}
-	if len(unknown) == 0 {
-		return nil // all terms are empty
-	}
-	return fmt.Errorf("the allowedTopologies of the class have the keys %q, and no node with driver %q has a label for them, so that no pod could use the volume: correct the class, or label the nodes",
-		slices.Sorted(maps.Keys(unknown)), b.cfg.DriverName)
 }
 
 // requirement builds the CSI message, with segments[first] preferred.

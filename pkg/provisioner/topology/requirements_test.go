@@ -237,11 +237,10 @@ func TestAConfigIsChecked(t *testing.T) {
 	}
 }
 
-// An unknown key is an error. An unknown value may belong to a future node.
-func TestUnknownTopologyKeysAreRejected(t *testing.T) {
+// An unknown key or value may belong to a future node.
+func TestUnknownTopologyKeysReachTheDriver(t *testing.T) {
 	table(t, []requirementsCase{
-		{name: "unknown key", cluster: zones(), allowed: "typo=a", err: `have the keys ["typo"]`},
-		{name: "unknown key in each term", cluster: zones(), allowed: "typo=a|b;zone=a,typo=c", err: `have the keys ["typo"]`},
+		{name: "unknown key", cluster: zones(), allowed: "typo=a", want: "typo=a"},
 		{name: "unknown key beside a known one", cluster: zones(), allowed: "typo=a;zone=a", want: "typo=a; zone=a"},
 		{name: "unknown value", cluster: zones(), allowed: "zone=new", want: "zone=new"},
 		{name: "label that the driver does not report", cluster: of("n1 zone=a,region=r zone"), allowed: "region=r", want: "region=r"},

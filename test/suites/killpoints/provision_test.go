@@ -32,6 +32,7 @@ const (
 	// provisionedPrefix begins the names of volumes that are provisioned.
 	provisionedPrefix = "pvc-"
 	journalPrefix     = "ha-sidecar-journal-"
+	policyDelete      = `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`
 )
 
 // provisionRequests are the journal writes, PersistentVolume writes and driver calls.
@@ -79,7 +80,7 @@ func provisionAndRetain(ctx context.Context, t *testing.T, w *world, name string
 			return err == nil && pv.Status.Phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain
 		})
 		rig.Must(t, w.checkVolumes(ctx))
-		_, err = pvs.Patch(ctx, volumeName(claim), types.MergePatchType, []byte(`{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`), metav1.PatchOptions{})
+		_, err = pvs.Patch(ctx, volumeName(claim), types.MergePatchType, []byte(policyDelete), metav1.PatchOptions{})
 		rig.Must(t, err)
 	}
 	w.deleteAll(ctx, t, claim)
@@ -132,9 +133,15 @@ func (w *world) awaitBound(ctx context.Context, t *testing.T, name string) {
 // deleteAll deletes a claim and waits until nothing is left of it.
 func (w *world) deleteAll(ctx context.Context, t *testing.T, claim *v1.PersistentVolumeClaim) {
 	t.Helper()
+	_, err := w.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Get(ctx, claim.Name, metav1.GetOptions{})
+	wasGone := apierrors.IsNotFound(err)
 	rig.Must(t, deleteClaim(ctx, w, claim.Name))
 	w.MustAwait(ctx, t, "volume, PersistentVolume and journal of "+claim.Name+" are gone", func() bool {
-		_, err := w.Client.CoreV1().PersistentVolumes().Get(ctx, volumeName(claim), metav1.GetOptions{})
+		pv, err := w.Client.CoreV1().PersistentVolumes().Get(ctx, volumeName(claim), metav1.GetOptions{})
+		if err == nil && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain && wasGone {
+			// Only the journal has found this volume, so a user must order its deletion. The next round retries.
+			_, _ = w.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, []byte(policyDelete), metav1.PatchOptions{})
+		}
 		if !apierrors.IsNotFound(err) {
 			return false
 		}

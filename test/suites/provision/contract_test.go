@@ -65,8 +65,7 @@ func emptyClone(s *scenario) {
 	s.unprovision(claim, origin)
 }
 
-// A volume without an ID cannot be deleted, so CreateVolume is retried until it returns one, even after
-// the claim is gone.
+// A volume without an ID can get no PersistentVolume, so an event names it once the claim is gone.
 func replyWithoutVolume(s *scenario) {
 	claim := s.delayedClaim("")
 	s.misbehave(misbehave.NoVolume, claim)
@@ -74,12 +73,9 @@ func replyWithoutVolume(s *scenario) {
 	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "without a volume ID; this is a fault of the driver")
 	s.deleteClaim(claim)
 	s.awaitClaimGone(claim)
-	if !s.volumeExists(claim) {
-		s.t.Error("the volume was deleted before the driver returned its ID")
-	}
+	s.awaitNamed(claim)
 	s.behave()
-	s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
-	s.awaitVolumeGone(claim)
+	s.deleteVolume(volumeID(claim))
 	s.wantSameRequests(claim)
 }
 

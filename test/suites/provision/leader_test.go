@@ -90,8 +90,7 @@ func TestLeaderIsKilled(t *testing.T) {
 	})
 	t.Run("Provisioner486 deleted claim leaks no volume", func(t *testing.T) {
 		s := s.subtest(t)
-		s.await("the volume is deleted", func() bool { return !s.volumeExists(deleted) })
-		s.awaitVolumeGone(deleted)
+		s.removeKept(deleted)
 		if n := s.wantSameRequests(deleted); n < 2 {
 			t.Errorf("%d CreateVolume, want a replay after the kill", n)
 		}
@@ -103,7 +102,7 @@ func TestLeaderIsKilled(t *testing.T) {
 	t.Run("the snapshot is free", func(t *testing.T) {
 		s := s.subtest(t)
 		s.await("the snapshot's finalizer is removed", func() bool { return len(s.getSnapshot().GetFinalizers()) == 0 })
-		s.awaitVolumeGone(restored)
+		s.removeKept(restored)
 		s.deleteSnapshot()
 		s.awaitSnapshotGone()
 		s.wantSameRequests(restored)
@@ -169,6 +168,7 @@ func TestPausedLeaderDoesNothingMore(t *testing.T) {
 		f.clear()
 	}
 	s.awaitBound(claims[0])
+	s.awaitBound(claims[1])
 	s.unprovision(claims[1])
 	before := s.mutatingCalls()
 	s.must(old.Continue())
@@ -211,8 +211,7 @@ func TestJournalIsDeletedByHand(t *testing.T) {
 	s.kill(first)
 	slow.clear()
 	s.deleteClaim(claim)
-	s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
-	s.awaitVolumeGone(claim)
+	s.removeKept(claim)
 	s.wantSameRequests(claim)
 	s.unprovision(beside)
 }

@@ -50,8 +50,8 @@ func pendingClaimIsDeleted(s *scenario) {
 	claim, outage := s.claimInOutage()
 	s.deleteClaim(claim)
 	s.awaitClaimGone(claim)
+	s.awaitNamed(claim)
 	outage.clear()
-	s.awaitKept(claim)
 }
 
 func pendingClaimIsAppliedAgain(s *scenario) {
@@ -59,9 +59,9 @@ func pendingClaimIsAppliedAgain(s *scenario) {
 	s.deleteClaim(claim)
 	s.awaitClaimGone(claim)
 	again := s.createClaim("")
+	s.awaitNamed(claim)
 	outage.clear()
 	s.awaitBound(again)
-	s.awaitKept(claim)
 }
 
 // Both servers are one. The first spelling fails until the claim is bound.
@@ -71,8 +71,7 @@ func serverIsRespelled(s *scenario) {
 	s.createSubDirClass("10.0.0.1")
 	s.awaitBound(claim)
 	outage.clear()
-	s.awaitEvent(claim.Name, provisioner.ReasonCleanupFailed, "Volume "+pvName(claim)+" may be left")
-	s.await("the journal is done with the claim", func() bool { return !s.recorded(claim) })
+	s.awaitNamed(claim)
 }
 
 func directoryIsTooSmall(s *scenario) {
@@ -107,6 +106,22 @@ func (s *scenario) awaitKept(claim *v1.PersistentVolumeClaim) {
 		return pv != nil && pv.Status.Phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain
 	})
 	s.awaitRecordGone(claim)
+}
+
+// awaitNamed waits until only an event names the volume of a claim.
+func (s *scenario) awaitNamed(claim *v1.PersistentVolumeClaim) {
+	s.t.Helper()
+	s.awaitEvent(claim.Name, provisioner.ReasonCleanupFailed, "Volume "+pvName(claim)+" may be left")
+	s.awaitRecordGone(claim)
+}
+
+// removeKept waits until the volume of a deleted claim is kept, and then deletes it as the manual says.
+func (s *scenario) removeKept(claim *v1.PersistentVolumeClaim) {
+	s.t.Helper()
+	s.awaitKept(claim)
+	s.wantNoCall("DeleteVolume", claim)
+	s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
+	s.awaitVolumeGone(claim)
 }
 
 // dropPersistentVolumes removes the scenario's claim and the PersistentVolumes of its class, but no volume.

@@ -3,6 +3,7 @@
 package provision
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -100,12 +101,15 @@ func rightToWriteTheJournal(s *scenario) {
 
 // allowedTopologies can be updated in place.
 func classIsCorrected(s *scenario) {
-	at := func(key string) []v1.TopologySelectorTerm {
-		return []v1.TopologySelectorTerm{{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{{Key: key, Values: []string{"a"}}}}}
+	tooMany := v1.TopologySelectorLabelRequirement{Key: "example.com/rack"}
+	for i := range 10001 {
+		tooMany.Values = append(tooMany.Values, strconv.Itoa(i))
 	}
-	class := s.createClass(func(c *storagev1.StorageClass) { c.AllowedTopologies = at("example.com/typo") })
-	s.wantPromptRetry(s.failingClaim(`have the keys ["example.com/typo"]`), func() {
-		class.AllowedTopologies = at("example.com/zone")
+	class := s.createClass(func(c *storagev1.StorageClass) {
+		c.AllowedTopologies = []v1.TopologySelectorTerm{{MatchLabelExpressions: []v1.TopologySelectorLabelRequirement{tooMany}}}
+	})
+	s.wantPromptRetry(s.failingClaim("name fewer values"), func() {
+		class.AllowedTopologies[0].MatchLabelExpressions[0] = v1.TopologySelectorLabelRequirement{Key: "example.com/zone", Values: []string{"a"}}
 		_, err := s.Client.StorageV1().StorageClasses().Update(s.ctx, class, metav1.UpdateOptions{})
 		s.must(err)
 	})

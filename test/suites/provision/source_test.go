@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
@@ -88,7 +89,11 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s.awaitBound(claim)
 	s.awaitClaimGone(origin)
 	s.awaitVolumeGone(origin)
-	s.unprovision(claim)
+	s.deleteClaim(claim)
+	s.await("the clone is Released", func() bool { return s.pv(pvName(claim)).Status.Phase == v1.VolumeReleased })
+	s.wantNoCall("DeleteVolume", claim) // external-provisioner never finds it
+	s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
+	s.awaitVolumeGone(claim)
 }
 
 // The claim and the snapshot are deleted during a restore. The snapshot survives the finalizer sweeps

@@ -38,8 +38,8 @@ func (s *scenario) awaitRecordGone(claim *v1.PersistentVolumeClaim) {
 	s.await("the journal has no record of the claim", func() bool { return !s.recorded(claim) })
 }
 
-// The first call creates the volume but times out, and the second returns ResourceExhausted. The volume
-// does not leak, whether the claim is then deleted or rescheduled.
+// The first call creates the volume but times out, and the second returns ResourceExhausted. An event
+// names the volume, whether the claim is then deleted or rescheduled.
 func TestNoCapacityAfterTimeout(t *testing.T) {
 	for name, goes := range map[string]bool{"the claim is deleted": true, "another node is selected": false} {
 		t.Run(name, func(t *testing.T) {
@@ -52,10 +52,11 @@ func TestNoCapacityAfterTimeout(t *testing.T) {
 			s.await("another node can be selected", func() bool {
 				return s.Claim(claim.Namespace, claim.Name).Annotations[provisioner.AnnotationSelectedNode] == ""
 			})
-			if !s.volumeExists(claim) || !s.recorded(claim) {
-				t.Fatal("the volume, or its record, is gone before the outcome of CreateVolume is known")
-			}
-			if !goes {
+			s.awaitNamed(claim)
+			s.wantNoCall("DeleteVolume", claim)
+			if goes {
+				s.deleteVolume(volumeID(claim))
+			} else {
 				s.selectNode(claim, "node-2")
 				s.awaitBound(claim)
 			}
@@ -91,7 +92,7 @@ func TestClaimIsProvisionedFromACorrectedClass(t *testing.T) {
 	s.unprovision(claim)
 }
 
-// The claim is deleted while the driver keeps returning Internal. The journal record is eventually
+// The claim is deleted while the driver keeps returning Internal. The journal record is
 // dropped, and an event names the volume that may be left.
 func TestClaimOfAWrongClassIsDeleted(t *testing.T) {
 	s := parallelTest(t)
@@ -169,9 +170,7 @@ func TestProvisioner131_TimedOutCreateIsReplayedAndDeleted(t *testing.T) {
 			}
 			slow.awaitHits(2)
 			if policy == v1.PersistentVolumeReclaimRetain {
-				s.awaitKept(claim)
-				s.wantNoCall("DeleteVolume", claim)
-				s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`) // as the event says
+				s.removeKept(claim)
 			}
 			s.await("the volume is deleted", func() bool { return !s.volumeExists(claim) })
 			s.awaitVolumeGone(claim)
@@ -200,7 +199,7 @@ func TestProvisioner311_UncertainErrorIsReplayed(t *testing.T) {
 }
 
 // An uncertain CreateVolume is replayed and the claim is bound, even after the class is deleted and the
-// selected node is removed.
+// selected node is removed. Only the journal finds that volume, so it is retained.
 func TestReplayNeedsNeitherClassNorNode(t *testing.T) {
 	s := parallelTest(t)
 	claim := s.delayedClaim("")
@@ -212,9 +211,10 @@ func TestReplayNeedsNeitherClassNorNode(t *testing.T) {
 	f.awaitHits(3)
 	f.clear()
 	pv := s.awaitBound(claim)
-	if zoneOf(pv) != inZone("c") || pv.Spec.StorageClassName != *claim.Spec.StorageClassName || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+	if zoneOf(pv) != inZone("c") || pv.Spec.StorageClassName != *claim.Spec.StorageClassName || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimRetain {
 		t.Errorf("PersistentVolume in %s: %+v", zoneOf(pv), pv.Spec)
 	}
 	s.wantSameRequests(claim)
+	s.patchPV(pv.Name, types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
 	s.unprovision(claim)
 }

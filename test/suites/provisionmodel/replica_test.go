@@ -109,7 +109,7 @@ func (r *replica) run(ctx context.Context, conn *rest.Config) {
 		Capabilities: func() csiprovisioner.Capabilities {
 			return csiprovisioner.Capabilities{CreateDelete: true, Topology: r.nodes}
 		},
-		Classes: storage.StorageClasses().Lister(), Volumes: core.PersistentVolumes().Lister(),
+		Classes: storage.StorageClasses().Lister(),
 		Journal: records, Protection: protection,
 		Topology: must(topology.New(topology.Config{DriverName: driverName, Strict: true, Nodes: core.Nodes().Lister(), CSINodes: storage.CSINodes().Lister()})),
 		Sources:  must(source.New(source.Config{Dynamic: untyped, CanSnapshot: yes, CanClone: yes})),

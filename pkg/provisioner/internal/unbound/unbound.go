@@ -5,7 +5,6 @@
 package unbound
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,9 +18,8 @@ import (
 
 // Volume is a volume that was requested for a claim.
 type Volume struct {
-	// Name, Policy and Parameters are those of the request.
+	// Name and Parameters are those of the request.
 	Name       string
-	Policy     v1.PersistentVolumeReclaimPolicy
 	Parameters map[string]string
 	// ID is the driver's, or empty if it is unknown.
 	ID string
@@ -30,9 +28,6 @@ type Volume struct {
 // KeepReason explains why the volume must not be deleted, or returns "". It quotes no parameter's
 // value, which may be confidential.
 func (v Volume) KeepReason() string {
-	if v.Policy != v1.PersistentVolumeReclaimDelete {
-		return fmt.Sprintf("the reclaim policy is %s", cmp.Or(v.Policy, v1.PersistentVolumeReclaimRetain))
-	}
 	for _, key := range slices.Sorted(maps.Keys(v.Parameters)) {
 		switch value := v.Parameters[key]; {
 		case strings.Contains(value, "${") || strings.Contains(value, "{{"):
@@ -53,35 +48,6 @@ func (v Volume) IDContains(text string) bool {
 
 func words(s string) string {
 	return strings.Join(strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }), " ")
-}
-
-// Disjoint reports whether no node can match both affinities. Only that proves two volumes to be
-// different, because a driver may have several IDs for one volume.
-func Disjoint(a, b *v1.VolumeNodeAffinity) bool {
-	if a == nil || a.Required == nil || b == nil || b.Required == nil {
-		return false
-	}
-	for _, x := range a.Required.NodeSelectorTerms {
-		for _, y := range b.Required.NodeSelectorTerms {
-			if !contradict(x, y) {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-// contradict reports whether two terms allow no common value for some label.
-func contradict(a, b v1.NodeSelectorTerm) bool {
-	for _, x := range a.MatchExpressions {
-		for _, y := range b.MatchExpressions {
-			if x.Key == y.Key && x.Operator == v1.NodeSelectorOpIn && y.Operator == v1.NodeSelectorOpIn &&
-				!slices.ContainsFunc(x.Values, func(value string) bool { return slices.Contains(y.Values, value) }) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // CleanupFailed is the reason of ReportLeft's event.
