@@ -55,7 +55,7 @@ func (ctrl *ProvisionController) recheck(ctx context.Context, q *queue, keys []s
 		if ctx.Err() != nil {
 			return
 		}
-		fingerprint := ctrl.fingerprint(ctx, q, key, deps)
+		fingerprint := ctrl.fingerprint(q, key, deps)
 		var last keyState
 		q.keys.update(key, func(s *keyState) { last, s.fingerprint = *s, &fingerprint })
 		switch {
@@ -76,7 +76,7 @@ func (ctrl *ProvisionController) recheck(ctx context.Context, q *queue, keys []s
 // key.
 func (ctrl *ProvisionController) recordDependencies(ctx context.Context, q *queue, key string, took time.Duration) {
 	if took < quickFailure && q.keys.get(key).fingerprint == nil {
-		fingerprint := ctrl.fingerprint(ctx, q, key, ctrl.dependencies(ctx))
+		fingerprint := ctrl.fingerprint(q, key, ctrl.dependencies(ctx))
 		q.keys.update(key, func(s *keyState) { s.fingerprint = &fingerprint })
 	}
 }
@@ -94,7 +94,7 @@ func (ctrl *ProvisionController) dependencies(ctx context.Context) Dependencies 
 
 // fingerprint summarizes the dependencies of a key. It is empty if there are none, or the object is
 // gone.
-func (ctrl *ProvisionController) fingerprint(ctx context.Context, q *queue, key string, deps Dependencies) string {
+func (ctrl *ProvisionController) fingerprint(q *queue, key string, deps Dependencies) string {
 	if q == ctrl.volumeQueue {
 		pv, err := ctrl.volumes.Get(key)
 		if err != nil {

@@ -236,25 +236,6 @@ func (c *cluster) replaceClass(parameters map[string]string) {
 	c.client.Add(class(parameters, func(c *storagev1.StorageClass) { c.UID = types.UID(fmt.Sprint("class of ", parameters)) }))
 }
 
-// release marks the PersistentVolume as Released, and waits for its deletion.
-func (c *cluster) release() {
-	c.t.Helper()
-	pv := c.pv()
-	if pv == nil {
-		c.t.Fatalf("there is no PersistentVolume of what the driver has: %v", c.driver.left())
-	}
-	c.setReleased(pv)
-	c.advance(10 * time.Second)
-}
-
 func (c *cluster) setReleased(pv *v1.PersistentVolume) {
 	fakeapi.Edit(c.client, "", pv.Name, func(pv *v1.PersistentVolume) { pv.Status.Phase = v1.VolumeReleased })
-}
-
-func (c *cluster) wantNothingLeft() {
-	c.t.Helper()
-	c.wantJournal()
-	if left := c.driver.left(); len(left) > 0 || c.pv() != nil {
-		c.t.Errorf("the volumes %v and PersistentVolume %v are left", left, c.pv())
-	}
 }

@@ -197,7 +197,7 @@ func (s *scenario) rejects(class string) bool {
 }
 
 // If the API server rejects the PersistentVolume, the volume is kept and bound later without another
-// CreateVolume. If the claim is deleted first, the volume is deleted.
+// CreateVolume. If the claim is deleted first, an event names the volume.
 func TestRejectedPersistentVolume(t *testing.T) {
 	s := parallelTest(t)
 	s.createClass()
@@ -210,11 +210,12 @@ func TestRejectedPersistentVolume(t *testing.T) {
 		}
 	}
 	s.deleteClaim(deleted)
-	s.await("the volume of the claim that is gone is deleted", func() bool { return !s.volumeExists(deleted) })
+	s.awaitNamed(deleted)
 	accept()
 	s.awaitBound(kept)
 	s.wantOneCall("CreateVolume", kept)
 	s.wantOneCall("CreateVolume", deleted)
-	s.wantOneCall("DeleteVolume", deleted)
+	s.wantNoCall("DeleteVolume", deleted)
+	s.deleteVolume(volumeID(deleted))
 	s.unprovision(kept)
 }

@@ -184,7 +184,7 @@ func TestNodeDeploymentCapacity(t *testing.T) {
 }
 
 // A node's provisioner is killed during CreateVolume and the claim is deleted. Other nodes ignore the
-// volume even after a restart. The next provisioner on the same node deletes it.
+// volume even after a restart. The next provisioner on the same node finds it.
 func TestNodeDeploymentJournalPerNode(t *testing.T) {
 	s := newPerNode(t, 10)
 	s.createClass(waitForFirstConsumer)
@@ -214,7 +214,7 @@ func TestNodeDeploymentJournalPerNode(t *testing.T) {
 		t.Error("the volume was deleted while its node's provisioner was down")
 	}
 	s.start(first)
-	s.awaitVolumeGone(claim)
+	s.removeKept(claim)
 	if nodes := s.nodesThatReturned("DeleteVolume", "OK", claim); !slices.Contains(nodes, first.Name) {
 		t.Errorf("the volume was deleted on %v", nodes)
 	}

@@ -89,11 +89,15 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s.awaitBound(claim)
 	s.awaitClaimGone(origin)
 	s.awaitVolumeGone(origin)
-	s.deleteClaim(claim)
-	s.await("the clone is Released", func() bool { return s.pv(pvName(claim)).Status.Phase == v1.VolumeReleased })
-	s.wantNoCall("DeleteVolume", claim) // external-provisioner never finds it
+	s.unprovisionRetained(claim)
+}
+
+// unprovisionRetained deletes a clone whose source was deleted during its creation. Only the journal has found it.
+func (s *scenario) unprovisionRetained(claim *v1.PersistentVolumeClaim) {
+	s.t.Helper()
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioning, "gets the policy Retain")
 	s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
-	s.awaitVolumeGone(claim)
+	s.unprovision(claim)
 }
 
 // The claim and the snapshot are deleted during a restore. The snapshot survives the finalizer sweeps
@@ -201,5 +205,6 @@ func TestSourceFinalizersAreRestored(t *testing.T) {
 	s.awaitBound(cloned)
 	s.awaitSnapshotGone()
 	s.awaitClaimGone(origin)
-	s.unprovision(restored, cloned, origin)
+	s.unprovision(restored, origin)
+	s.unprovisionRetained(cloned)
 }
