@@ -129,6 +129,11 @@ func nodeReportsAboutItself(ctx context.Context, t *testing.T, w *world) {
 	rig.Must(t, err)
 	client, err := kubernetes.NewForConfig(cfg)
 	rig.Must(t, err)
+	w.MustAwait(ctx, t, "the API server has loaded the policy", func() bool {
+		const patch = `{"metadata":{"labels":{"probe":"x"}}}`
+		_, err := client.StorageV1().CSINodes().Patch(ctx, "node-1", types.MergePatchType, []byte(patch), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+		return err != nil && strings.Contains(err.Error(), "may only change the annotation")
+	})
 	key := volume.NodeReportKey(rig.Driver)
 	for _, tc := range []struct{ node, patch, refusal string }{
 		{"node-2", `{"metadata":{"annotations":{"` + key + `":"{}"}}}`, "only report about its own node, which is node-1"},
