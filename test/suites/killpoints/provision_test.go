@@ -133,12 +133,11 @@ func (w *world) awaitBound(ctx context.Context, t *testing.T, name string) {
 // deleteAll deletes a claim and waits until nothing is left of it.
 func (w *world) deleteAll(ctx context.Context, t *testing.T, claim *v1.PersistentVolumeClaim) {
 	t.Helper()
-	_, err := w.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Get(ctx, claim.Name, metav1.GetOptions{})
-	wasGone := apierrors.IsNotFound(err)
+	bound := w.boundVolume(ctx, claim)
 	rig.Must(t, deleteClaim(ctx, w, claim.Name))
 	w.MustAwait(ctx, t, "volume, PersistentVolume and journal of "+claim.Name+" are gone", func() bool {
 		pv, err := w.Client.CoreV1().PersistentVolumes().Get(ctx, volumeName(claim), metav1.GetOptions{})
-		if err == nil && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain && wasGone {
+		if err == nil && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimRetain && pv.UID != bound {
 			// Only the journal has found this volume, so a user must order its deletion. The next round retries.
 			_, _ = w.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, []byte(policyDelete), metav1.PatchOptions{})
 		}
@@ -151,6 +150,15 @@ func (w *world) deleteAll(ctx context.Context, t *testing.T, claim *v1.Persisten
 		}
 		return w.journalIsEmpty(ctx)
 	})
+}
+
+// boundVolume returns the UID of the PersistentVolume that a claim is bound to, or "".
+func (w *world) boundVolume(ctx context.Context, claim *v1.PersistentVolumeClaim) types.UID {
+	pv, err := w.Client.CoreV1().PersistentVolumes().Get(ctx, volumeName(claim), metav1.GetOptions{})
+	if err != nil || pv.Status.Phase != v1.VolumeBound {
+		return ""
+	}
+	return pv.UID
 }
 
 func (w *world) journalIsEmpty(ctx context.Context) bool {
