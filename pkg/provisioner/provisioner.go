@@ -67,7 +67,7 @@ type DurableProvisioner interface {
 	// BegunAs returns the PVName that the claim's volume was requested with, or "". The previous
 	// leader may have used another naming scheme.
 	BegunAs(claim types.UID) string
-	// Settle is called when the claim's volume has a PersistentVolume or is deleted.
+	// Settle is called when the claim's volume has a PersistentVolume, or an event has named it as left.
 	Settle(claim types.UID)
 }
 

@@ -83,7 +83,7 @@ func (ctrl *ProvisionController) endOperation(uid types.UID) {
 	ctrl.claimRecords.update(uid, func(r *claimRecord) { r.operation = operation{} })
 }
 
-// resolve ends the operation of a volume that has a PersistentVolume or is deleted, and lets a
+// resolve ends the operation of a volume that has a PersistentVolume or is left, and lets a
 // DurableProvisioner forget it too.
 func (ctrl *ProvisionController) resolve(uid types.UID) {
 	ctrl.endOperation(uid)

@@ -52,8 +52,8 @@ func (p *Provisioner) retain(pv *v1.PersistentVolume, options provisioner.Volume
 	}
 }
 
-// findAbandoned settles the request of a claim that no longer needs its volume. One that the driver has answered is not
-// sent again: it might succeed now, and import a volume that nobody asks for.
+// findAbandoned resolves the request of a claim that no longer needs its volume. One that the driver has answered is not
+// sent again: it might succeed now, and import a volume that no claim asks for.
 func (p *Provisioner) findAbandoned(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
 	why := "the driver has answered its last request with an error"
 	if !in.answered {
