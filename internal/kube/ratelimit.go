@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,7 @@ func waitForServer(ctx context.Context, base *rest.Config) (http.Header, error) 
 		return nil, err
 	}
 	var refusedSince, nextLog time.Time
+	var lastErr error
 	for {
 		header, err := probeServer(ctx, client, base)
 		now := time.Now()
@@ -57,7 +59,8 @@ func waitForServer(ctx context.Context, base *rest.Config) (http.Header, error) 
 		case err == nil:
 			return header, nil
 		case ctx.Err() != nil:
-			return nil, err
+			// An interrupted request says nothing about the server.
+			return nil, cmp.Or(lastErr, err)
 		case !errors.Is(err, errRefused):
 			refusedSince = time.Time{}
 		case refusedSince.IsZero():
@@ -65,6 +68,7 @@ func waitForServer(ctx context.Context, base *rest.Config) (http.Header, error) 
 		case now.Sub(refusedSince) >= refusalGrace:
 			return nil, err
 		}
+		lastErr = err
 		if !now.Before(nextLog) {
 			klog.FromContext(ctx).Info("Waiting for the API server: check the network and the credentials", "server", base.Host, "reason", err.Error())
 			nextLog = now.Add(waitLogInterval)

@@ -61,30 +61,30 @@ func TestRateLimit(t *testing.T) {
 }
 
 func TestRateLimitErrorNamesTheServer(t *testing.T) {
-	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
-	t.Cleanup(refuses.Close) // once the parallel cases have ended
-	// The server keeps its port, because another process could bind a free one.
-	gone := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
-	t.Cleanup(gone.Close)
 	for name, c := range map[string]struct {
-		url, want string
-		// cancelAfter is when the caller gives up; 0 means never.
-		cancelAfter time.Duration
+		// respond gets the number of the request, and can make the caller give up.
+		respond func(w http.ResponseWriter, request int32, giveUp func())
+		want    string
 	}{
-		"refused": {refuses.URL, "401", 0},
-		"gone":    {gone.URL, "EOF", 2 * time.Second},
+		"refused": {func(w http.ResponseWriter, _ int32, _ func()) { w.WriteHeader(http.StatusUnauthorized) }, "401"},
+		"gone, and the caller gives up during a request": {func(_ http.ResponseWriter, request int32, giveUp func()) {
+			if request == 2 {
+				giveUp()
+			}
+			panic(http.ErrAbortHandler)
+		}, "EOF"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
+			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			if c.cancelAfter > 0 {
-				time.AfterFunc(c.cancelAfter, cancel)
-			}
-			err := setRateLimit(ctx, Config{}, &rest.Config{Host: c.url})
-			if err == nil || !strings.Contains(err.Error(), c.url) || !strings.Contains(err.Error(), c.want) ||
+			var requests atomic.Int32
+			srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { c.respond(w, requests.Add(1), cancel) }))
+			defer srv.Close()
+			err := setRateLimit(ctx, Config{}, &rest.Config{Host: srv.URL})
+			if err == nil || !strings.Contains(err.Error(), srv.URL) || !strings.Contains(err.Error(), c.want) ||
 				!strings.Contains(err.Error(), "check the network and the credentials") {
-				t.Errorf("setRateLimit() = %v, want one that names %s, %q and what to check", err, c.url, c.want)
+				t.Errorf("setRateLimit() = %v, want one that names %s, %q and what to check", err, srv.URL, c.want)
 			}
 		})
 	}
