@@ -73,7 +73,7 @@ func (p *Phase) print(w io.Writer) {
 	}
 }
 
-// printBars prints the bars and reports whether all are met.
+// printBars prints the bars and reports whether the results are correct.
 func (r *Result) printBars(w io.Writer) bool {
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
 	var bars []report.Bar

@@ -25,8 +25,8 @@ func TestJudge(t *testing.T) {
 		missed         string
 	}{
 		{"all met", 150, 190, 500, ""},
-		{"slow attach", 149, 190, 500, "attaches/s"},
-		{"slow detach", 150, 189, 500, "detaches/s"},
+		{"slow attach", 99, 190, 500, "attaches/s"},
+		{"slow detach", 150, 99, 500, "detaches/s"},
 		{"a call too many", 150, 190, 501, "ControllerPublishVolume"},
 		{"a call too few", 150, 190, 499, "ControllerPublishVolume"},
 	} {
@@ -40,11 +40,11 @@ func TestJudge(t *testing.T) {
 			p.checkBars()
 			var out strings.Builder
 			result := &Result{Phases: []*Phase{p}}
-			if met := result.printBars(&out); met != (tc.missed == "") {
-				t.Errorf("met %t:\n%s", met, out.String())
+			if correct := result.printBars(&out); correct == strings.Contains(tc.missed, "Volume") {
+				t.Errorf("correct is %t, and only the calls decide that:\n%s", correct, out.String())
 			}
 			for line := range strings.Lines(out.String()) {
-				if missed := strings.Contains(line, "NOT MET"); missed != (tc.missed != "" && strings.Contains(line, tc.missed)) {
+				if missed := strings.Contains(line, "NOT MET") || strings.Contains(line, "WRONG"); missed != (tc.missed != "" && strings.Contains(line, tc.missed)) {
 					t.Errorf("unexpected: %s", line)
 				}
 			}

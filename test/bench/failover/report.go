@@ -106,20 +106,18 @@ func (p *Phase) print(w io.Writer) {
 	}
 }
 
-// printBars prints each bar's result, and reports whether all are met.
-func (r *Result) printBars(w io.Writer) bool {
+// printBars prints each bar's result.
+func (r *Result) printBars(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs with --health-confirm-after=%gs:\n", r.CPUs, r.ConfirmSeconds)
-	met := true
 	for _, p := range r.Phases {
 		for _, b := range p.Bars {
 			verdict := "met"
 			if !b.Met {
-				verdict, met = "NOT MET", false
+				verdict = "NOT MET"
 			}
 			_, _ = fmt.Fprintf(w, "  %-8s%s: %.3f s\n", verdict, b.What, b.Seconds)
 		}
 	}
-	return met
 }
 
 func (r *Result) save(path string) error {

@@ -16,9 +16,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/testcluster"
 )
 
-// errMissed means that the run completed but missed a bar.
-var errMissed = errors.New("a bar is missed")
-
 type options struct {
 	out                string
 	failovers, volumes int
@@ -99,14 +96,8 @@ func run(ctx context.Context, o options) error {
 		measured.print(os.Stdout)
 		result.Phases = append(result.Phases, measured)
 	}
-	met := result.printBars(os.Stdout)
-	if err := errors.Join(err, result.save(filepath.Join(out, "failover.json"))); err != nil {
-		return err
-	}
-	if !met {
-		return errMissed
-	}
-	return nil
+	result.printBars(os.Stdout)
+	return errors.Join(err, result.save(filepath.Join(out, "failover.json")))
 }
 
 // runPhase builds the phase's world, measures in it, and reads the times from

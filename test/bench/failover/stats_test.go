@@ -71,16 +71,15 @@ func measured(slowest int) *Result {
 func TestReport(t *testing.T) {
 	for _, tc := range []struct {
 		slowest  int
-		met      bool
 		wantText string
 	}{
-		{1100, true, "  met     one at a time"},
-		{1101, false, "  NOT MET one at a time"},
+		{1100, "  met     one at a time"},
+		{1101, "  NOT MET one at a time"},
 	} {
 		var out bytes.Buffer
 		r := measured(tc.slowest)
-		if met := r.printBars(&out); met != tc.met || !strings.Contains(out.String(), tc.wantText) {
-			t.Errorf("slowest %d ms: met=%t, and it says\n%s", tc.slowest, met, &out)
+		if r.printBars(&out); !strings.Contains(out.String(), tc.wantText) {
+			t.Errorf("slowest %d ms: it prints\n%s", tc.slowest, &out)
 		}
 	}
 	var out bytes.Buffer

@@ -16,11 +16,11 @@ func (c *Capacity) bars(name string) (bars []report.Bar) {
 		of := fmt.Sprintf("%s, %d threads: ", name, r.Threads)
 		bars = append(bars,
 			// Without this one the next could be met by a program that does nothing.
-			report.AtLeast(of+"items reported by the driver", float64(r.Objects.Reported), 1),
-			report.AtMost(of+"reported items that have no object", float64(r.Objects.Missing), 0),
-			report.AtMost(of+"second objects of an item", float64(r.Objects.Duplicates), 0),
-			report.AtMost(of+"objects of items never reported", float64(r.Objects.Unexpected), 0),
-			report.AtMost(fmt.Sprintf("%sitems in the workqueue, of %d", of, c.Items), float64(r.Depth.Most), float64(c.Items)),
+			report.AtLeast(of+"items reported by the driver", float64(r.Objects.Reported), 1).Require(),
+			report.AtMost(of+"reported items that have no object", float64(r.Objects.Missing), 0).Require(),
+			report.AtMost(of+"second objects of an item", float64(r.Objects.Duplicates), 0).Require(),
+			report.AtMost(of+"objects of items never reported", float64(r.Objects.Unexpected), 0).Require(),
+			report.AtMost(fmt.Sprintf("%sitems in the workqueue, of %d", of, c.Items), float64(r.Depth.Most), float64(c.Items)).Require(),
 		)
 	}
 	return bars

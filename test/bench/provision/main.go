@@ -91,12 +91,12 @@ func (o *options) run(ctx context.Context, out string) error {
 		phase.print(os.Stdout)
 		result.Phases = append(result.Phases, phase)
 	}
-	met := result.printBars(os.Stdout)
+	correct := result.printBars(os.Stdout)
 	if err := errors.Join(err, report.Save(filepath.Join(out, "provision.json"), result)); err != nil {
 		return err
 	}
-	if !met {
-		return world.ErrBarMissed
+	if !correct {
+		return world.ErrWrongResult
 	}
 	return nil
 }

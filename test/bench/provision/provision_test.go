@@ -51,7 +51,7 @@ func TestJudge(t *testing.T) {
 	}{
 		{"tuned", "TUNED", met, nil, ""},
 		{"slow to make", "TUNED", [3]float64{99, 110, 100}, nil, "PVs/s"},
-		{"slow to bind", "TUNED", [3]float64{100, 109, 100}, nil, "bound/s"},
+		{"slow to bind", "TUNED", [3]float64{100, 99, 100}, nil, "bound/s"},
 		{"slow to delete", "DEFAULT", [3]float64{10, 10, 9}, nil, "deleted/s"},
 		{"a call too many for one", "TUNED", met, func(r *Run) { r.Creates = csidriver.Calls{Total: 501, Least: 1, Most: 2} }, "CreateVolume"},
 		{"none for one, two for another", "TUNED", met, func(r *Run) { r.Deletes = csidriver.Calls{Total: 500, Least: 0, Most: 2} }, "DeleteVolume calls of each volume"},
@@ -70,15 +70,15 @@ func TestJudge(t *testing.T) {
 			p.summarize()
 			p.checkBars()
 			var out strings.Builder
-			if met := (&Result{Phases: []*Phase{p}}).printBars(&out); met != (tc.missed == "") {
-				t.Errorf("met %t:\n%s", met, out.String())
+			if correct := (&Result{Phases: []*Phase{p}}).printBars(&out); correct == strings.Contains(tc.missed, "Volume") {
+				t.Errorf("correct is %t, and only the calls decide that:\n%s", correct, out.String())
 			}
 			for line := range strings.Lines(out.String()) {
-				if missed := strings.Contains(line, "NOT MET"); missed != (tc.missed != "" && strings.Contains(line, tc.missed)) {
+				if missed := strings.Contains(line, "NOT MET") || strings.Contains(line, "WRONG"); missed != (tc.missed != "" && strings.Contains(line, tc.missed)) {
 					t.Errorf("unexpected: %s", line)
 				}
 			}
-			if want := map[string]int{"DEFAULT": 7, "TUNED": 8}[tc.phase]; len(p.Bars) != want {
+			if want := map[string]int{"DEFAULT": 7, "TUNED": 9}[tc.phase]; len(p.Bars) != want {
 				t.Errorf("%d bars, want %d", len(p.Bars), want)
 			}
 		})

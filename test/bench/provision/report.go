@@ -140,7 +140,7 @@ func (m *Memory) print(w io.Writer) {
 	report.Table(w, heads, []report.Line{anonymous, peak})
 }
 
-// printBars prints the bars and reports whether all are met.
+// printBars prints the bars and reports whether the results are correct.
 func (r *Result) printBars(w io.Writer) bool {
 	_, _ = fmt.Fprintf(w, "\nBars, on %d CPUs:\n", r.CPUs)
 	var bars []report.Bar

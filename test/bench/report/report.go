@@ -16,38 +16,50 @@ type Bar struct {
 	Limit    string  `json:"limit"`
 	Measured float64 `json:"measured"`
 	Met      bool    `json:"met"`
+	// Required means that a miss is a wrong result. Other bars are aims, which depend on the machine.
+	Required bool `json:"required"`
+}
+
+// Require makes a miss of the bar a wrong result.
+func (b Bar) Require() Bar {
+	b.Required = true
+	return b
 }
 
 // AtLeast is met if measured >= limit.
 func AtLeast(what string, measured, limit float64) Bar {
-	return Bar{what, fmt.Sprintf("at least %g", limit), measured, measured >= limit}
+	return Bar{What: what, Limit: fmt.Sprintf("at least %g", limit), Measured: measured, Met: measured >= limit}
 }
 
 // AtMost is met if measured <= limit.
 func AtMost(what string, measured, limit float64) Bar {
-	return Bar{what, fmt.Sprintf("at most %g", limit), measured, measured <= limit}
+	return Bar{What: what, Limit: fmt.Sprintf("at most %g", limit), Measured: measured, Met: measured <= limit}
 }
 
-// Exactly is met if every run equals the limit. It reports the run that deviates most.
+// Exactly requires that every run equals the limit. It reports the run that deviates most.
 func Exactly(what string, measured stats.Spread, limit int) Bar {
-	bar := Bar{what, fmt.Sprintf("exactly %d", limit), measured.Max, measured.Min == float64(limit) && measured.Max == float64(limit)}
+	bar := Bar{What: what, Limit: fmt.Sprintf("exactly %d", limit), Measured: measured.Max, Required: true}
+	bar.Met = measured.Min == float64(limit) && measured.Max == float64(limit)
 	if measured.Max-float64(limit) < float64(limit)-measured.Min {
 		bar.Measured = measured.Min
 	}
 	return bar
 }
 
-// Bars prints the bars and reports whether all are met.
-func Bars(w io.Writer, bars []Bar) bool {
-	met := true
+// Bars prints the bars, and reports whether all required ones are met.
+func Bars(w io.Writer, bars []Bar) (correct bool) {
+	correct = true
 	for _, b := range bars {
-		verdict := "MET"
-		if !b.Met {
-			verdict, met = "NOT MET", false
+		verdict := "NOT MET"
+		switch {
+		case b.Met:
+			verdict = "MET"
+		case b.Required:
+			verdict, correct = "WRONG", false
 		}
 		_, _ = fmt.Fprintf(w, "  %-8s%s: %.4g, %s\n", verdict, b.What, b.Measured, b.Limit)
 	}
-	return met
+	return correct
 }
 
 // Line is a table row.

@@ -10,23 +10,25 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/bench/stats"
 )
 
-func TestBars(t *testing.T) {
+func TestOnlyARequiredBarMakesAResultWrong(t *testing.T) {
 	for _, tc := range []struct {
 		bar      Bar
-		met      bool
+		verdict  string
 		measured float64
 	}{
-		{AtLeast("x", 2, 2), true, 2},
-		{AtLeast("x", 1.99, 2), false, 1.99},
-		{AtMost("x", 2, 2), true, 2},
-		{AtMost("x", 2.01, 2), false, 2.01},
-		{Exactly("x", stats.Spread{Median: 5, Min: 5, Max: 5}, 5), true, 5},
-		{Exactly("x", stats.Spread{Median: 5, Min: 5, Max: 6}, 5), false, 6},
-		{Exactly("x", stats.Spread{Median: 5, Min: 1, Max: 6}, 5), false, 1},
+		{AtLeast("x", 2, 2), "MET", 2},
+		{AtLeast("x", 1.99, 2), "NOT MET", 1.99},
+		{AtMost("x", 2, 2), "MET", 2},
+		{AtMost("x", 2.01, 2), "NOT MET", 2.01},
+		{AtMost("x", 3, 2).Require(), "WRONG", 3},
+		{Exactly("x", stats.Spread{Median: 5, Min: 5, Max: 5}, 5), "MET", 5},
+		{Exactly("x", stats.Spread{Median: 5, Min: 5, Max: 6}, 5), "WRONG", 6},
+		{Exactly("x", stats.Spread{Median: 5, Min: 1, Max: 6}, 5), "WRONG", 1},
 	} {
 		var out strings.Builder
-		if met := Bars(&out, []Bar{tc.bar}); met != tc.met || tc.bar.Measured != tc.measured || strings.Contains(out.String(), "NOT MET") == tc.met {
-			t.Errorf("met %t, want %t and %v: %s", met, tc.met, tc.measured, out.String())
+		correct := Bars(&out, []Bar{tc.bar})
+		if correct == (tc.verdict == "WRONG") || tc.bar.Measured != tc.measured || !strings.HasPrefix(out.String(), "  "+tc.verdict) {
+			t.Errorf("correct is %t, want %s and %v: %s", correct, tc.verdict, tc.measured, out.String())
 		}
 	}
 	if !Bars(new(strings.Builder), nil) {

@@ -59,11 +59,11 @@ func (o options) run(ctx context.Context, out string) error {
 	result.print(os.Stdout)
 	result.Bars = result.bars()
 	fmt.Printf("\nBars, on %d CPUs:\n", result.CPUs)
-	met := report.Bars(os.Stdout, result.Bars)
-	if err := report.Save(filepath.Join(out, "resize.json"), result); err != nil || met {
+	correct := report.Bars(os.Stdout, result.Bars)
+	if err := report.Save(filepath.Join(out, "resize.json"), result); err != nil || correct {
 		return err
 	}
-	return world.ErrBarMissed
+	return world.ErrWrongResult
 }
 
 // measure alternates which side runs first, because a new control plane is slower.

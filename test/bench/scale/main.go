@@ -112,7 +112,7 @@ func run(ctx context.Context, o options) error {
 	}
 	fmt.Printf("\nBars, on %d CPUs:\n", runtime.NumCPU())
 	if !report.Bars(os.Stdout, bars(results)) {
-		return errors.New("a bar is not met")
+		return errors.New("a result is wrong")
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ func (r *Result) statusBars(size string) []report.Bar {
 	for _, a := range r.Status {
 		bars = append(bars,
 			report.AtMost(size+"slowest status "+a.Argument+", s", a.Seconds.Max, 5),
-			report.AtMost(size+"exit code of status "+a.Argument, float64(a.ExitCode), 0))
+			report.AtMost(size+"exit code of status "+a.Argument, float64(a.ExitCode), 0).Require())
 	}
 	return bars
 }

@@ -10,11 +10,11 @@ import (
 	"syscall"
 )
 
-// ErrBarMissed means that the benchmark completed but missed a bar.
-var ErrBarMissed = errors.New("a bar was missed")
+// ErrWrongResult means that the benchmark completed but missed a required bar.
+var ErrWrongResult = errors.New("a result is wrong")
 
 // Main creates the output directory and calls run with its absolute path. SIGINT and
-// SIGTERM cancel the context. It exits with 1 for ErrBarMissed and 2 for other errors.
+// SIGTERM cancel the context. It exits with 1 for ErrWrongResult and 2 for other errors.
 func Main(name, out string, run func(ctx context.Context, out string) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	out, err := filepath.Abs(out)
@@ -26,7 +26,7 @@ func Main(name, out string, run func(ctx context.Context, out string) error) {
 	}
 	stop()
 	switch {
-	case errors.Is(err, ErrBarMissed):
+	case errors.Is(err, ErrWrongResult):
 		os.Exit(1)
 	case err != nil:
 		fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
