@@ -143,7 +143,11 @@ func (r *Rig) startReplica(ctx context.Context, of *chart, program, readyPath st
 }
 
 func (r *Rig) awaitServing(ctx context.Context, s *Sidecar, path string) error {
-	return r.Await(ctx, s.Name+" is ready", func() bool { return s.Get(path) == nil })
+	err := r.Await(ctx, s.Name+" is ready", func() bool { return s.Exited() || s.Get(path) == nil })
+	if err == nil && s.Exited() {
+		return fmt.Errorf("%s has exited:\n%s", s.Name, r.LogOf(s.Name))
+	}
+	return err
 }
 
 // launch starts a program with a release's ServiceAccount. If a flag is repeated, the last value wins.
