@@ -65,10 +65,10 @@ ha-sidecar accepts all flags of external-attacher v4.13, external-provisioner v6
 | Flag | In ha-sidecar |
 |---|---|
 | `--leader-election` | on by default |
-| `--worker-threads`, `--timeout`, `--retry-interval-*`, `--default-fstype`, `--extra-create-metadata` | apply to every controller that has them. The default timeout of the provisioner and the resizer is 15s, not 10s. The attacher's backoff never exceeds a minute |
+| `--worker-threads`, `--timeout`, `--retry-interval-*`, `--default-fstype`, `--extra-create-metadata` | apply to every controller that has them. The default timeout of the provisioner and the resizer is 15s, not 10s |
 | `--kube-api-qps`, `--kube-api-burst` | If neither is set, there is no limit with API Priority and Fairness, and 50 QPS without it. If only one is set, the other is 5 (QPS) or 10 (burst) |
 | `--kube-api-capacity-qps`, `--kube-api-capacity-burst` | If neither is set, the limit above applies. If only one is set, the other is 1 (QPS) or 5 (burst) |
-| `--feature-gates` | Only Topology=false, VolumeAttributesClass=false and CSIVolumeGroupSnapshot=false have an effect. CrossNamespaceVolumeDataSource=true and HonorPVReclaimPolicy=false are refused |
+| `--feature-gates` | Only Topology=false, VolumeAttributesClass=false, CSIVolumeGroupSnapshot=false and CrossNamespaceVolumeDataSource=true have an effect. HonorPVReclaimPolicy=false is refused |
 | `--resize-timeout`, `--modify-timeout` | The longer one applies to both calls, and overrides `--timeout` |
 | `--metrics-address`, `--master`, `--enable-volume-group-snapshots` | work with a warning; prefer `--http-endpoint`, `--kubeconfig` and the gate CSIVolumeGroupSnapshot |
 | `--automaxprocs`, `--resync-period`, `--max-grpc-log-length`, and those of external-health-monitor-controller | ignored with a warning |

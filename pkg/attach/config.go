@@ -27,10 +27,6 @@ const (
 	DefaultEvidenceInterval   = time.Minute
 )
 
-// retryMax caps RetryIntervalMax so that, with 20% jitter, a pod waits at most a minute after the cause
-// of a failure is fixed.
-const retryMax = 50 * time.Second
-
 // Driver is the part of a CSI driver that the controller calls. Errors are classified by
 // volume.OutcomeOf, which defaults to uncertain, and by gRPC's status.FromError.
 type Driver interface {
@@ -95,8 +91,7 @@ type Config struct {
 	Workers int
 	// Timeout bounds each CSI call, and each request to the API server.
 	Timeout time.Duration
-	// RetryIntervalStart and RetryIntervalMax bound the backoff of a key, which is
-	// never longer than a minute.
+	// RetryIntervalStart and RetryIntervalMax bound the backoff of a key.
 	RetryIntervalStart, RetryIntervalMax time.Duration
 	// HoldOff is how long after the start of Run a previous leader's calls may still take effect. Set it
 	// to the longest publish timeout of any leader. It is raised to Timeout.
@@ -138,7 +133,6 @@ func (cfg Config) withDefaults() (Config, error) {
 		return cfg, err
 	}
 	cfg.HoldOff = max(cfg.HoldOff, cfg.Timeout)
-	cfg.RetryIntervalMax = min(cfg.RetryIntervalMax, max(retryMax, cfg.RetryIntervalStart))
 	return cfg, nil
 }
 

@@ -15,13 +15,12 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
-// Whatever the flags, a pod waits at most a minute after the driver recovers. Until then the status has
-// the time of the last attempt.
-func TestBackoffIsAtMostAMinute(t *testing.T) {
+// Until the driver recovers, the status has the time of the last attempt.
+func TestBackoffEndsAtRetryIntervalMax(t *testing.T) {
 	for _, method := range []string{"publish", "unpublish"} {
 		t.Run(method, func(t *testing.T) {
 			r := newFixture(newFakeDriver("h-a"), rwo("a"), node("n1"), node("n2"))
-			r.config = func(cfg *Config) { cfg.RetryIntervalMax = time.Hour }
+			r.config = func(cfg *Config) { cfg.RetryIntervalMax = 50 * time.Second }
 			r.test(t, func(t *testing.T) {
 				var last time.Time
 				r.driver.setFunc(func(called, _, nodeID string) behaviour {

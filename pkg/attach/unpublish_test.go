@@ -66,8 +66,8 @@ func TestEA164_DetachErrorKeepsTheFinalizer(t *testing.T) {
 				if a.Status.DetachError == nil || len(a.Status.DetachError.Message) > 1024 || *a.Status.DetachError.ErrorCode != int32(err.code) {
 					t.Errorf("detachError is %v", a.Status.DetachError)
 				}
-				if n := r.driver.count("unpublish"); n < 60 || n > 100 {
-					t.Errorf("%d unpublishes in an hour, want one a minute", n)
+				if n := r.driver.count("unpublish"); n < 17 || n > 21 {
+					t.Errorf("%d unpublishes in an hour, want a backoff up to %v", n, DefaultRetryIntervalMax)
 				}
 				wantAttached(t, r, "va2", false)
 				r.driver.set(healthy)

@@ -59,7 +59,7 @@ func (ctrl *ProvisionController) resume(ctx context.Context, op operation, claim
 			return err
 		}
 	}
-	abandoned := claim == nil || boundElsewhere(claim, ctrl.pvName(last))
+	abandoned := isAbandoned(claim, ctrl.pvName(last))
 	if late := ctrl.lateCallWindow(); op.inherited && abandoned && late > 0 {
 		return waitForLateCalls(late)
 	}

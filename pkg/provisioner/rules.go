@@ -166,7 +166,15 @@ func claimedBy(pv *v1.PersistentVolume, claim *v1.PersistentVolumeClaim) bool {
 	return pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID == claim.UID
 }
 
-// boundElsewhere reports whether a claim is bound to a PersistentVolume other than the named one.
-func boundElsewhere(claim *v1.PersistentVolumeClaim, name string) bool {
-	return claim.Spec.VolumeName != "" && claim.Spec.VolumeName != name
+// isAbandoned reports whether a claim, which is nil if it is gone, has no use for the named
+// PersistentVolume. A Pending claim that only a finalizer keeps has none.
+func isAbandoned(claim *v1.PersistentVolumeClaim, pvName string) bool {
+	switch {
+	case claim == nil:
+		return true
+	case claim.Spec.VolumeName == "":
+		return claim.DeletionTimestamp != nil
+	default:
+		return claim.Spec.VolumeName != pvName
+	}
 }

@@ -73,9 +73,8 @@ func rejected(err error) bool {
 	return apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsForbidden(err) || apierrors.IsRequestEntityTooLargeError(err)
 }
 
-// abandoned reports whether a claim is deleted, even if a finalizer still keeps it, or is bound to
-// another volume. It reads the claim from the API server if it is not cached, or if a stale cache
-// could get older data deleted.
+// abandoned is isAbandoned for the current claim. It reads the claim from the API server if it is
+// not cached, or if a stale cache could get older data deleted.
 func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) (gone bool, err error) {
 	current := ctrl.cachedClaim(claim.UID)
 	if current == nil || ctrl.endangersOlderData(claim, pv) {
@@ -83,11 +82,7 @@ func (ctrl *ProvisionController) abandoned(ctx context.Context, claim *v1.Persis
 			return false, err
 		}
 	}
-	if current == nil {
-		return true, nil
-	}
-	deletedUnbound := current.DeletionTimestamp != nil && current.Spec.VolumeName == ""
-	return deletedUnbound || boundElsewhere(current, pv.Name), nil
+	return isAbandoned(current, pv.Name), nil
 }
 
 // endangersOlderData reports whether the PersistentVolume would delete a volume that may be older than the claim.

@@ -168,7 +168,8 @@ func (p *provisioning) buildComponents(ctx context.Context, d deps, scope *scope
 	}
 	sources, err := source.New(source.Config{
 		Dynamic: d.clients.Dynamic, Timeout: timeout, AllowVolumeModeConversion: !o.PreventVolumeModeConversion,
-		CanSnapshot: can(csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT), CanClone: can(csi.ControllerServiceCapability_RPC_CLONE_VOLUME),
+		CrossNamespace: d.opts.Upstream.gate(gateCrossNamespace),
+		CanSnapshot:    can(csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT), CanClone: can(csi.ControllerServiceCapability_RPC_CLONE_VOLUME),
 	})
 	if err != nil {
 		return err
@@ -194,6 +195,7 @@ func (p *provisioning) buildComponents(ctx context.Context, d deps, scope *scope
 		Registry: d.registry, Timeout: timeout, HoldOff: max(timeout, d.opts.Failover.Policy.HoldOff),
 		GiveUpAfter:         giveUpAfter * calls.RetryIntervalMax,
 		DefaultFSType:       cmp.Or(o.DefaultFSType, d.opts.Attacher.DefaultFSType),
+		VolumeName:          volumeNamer(o.VolumeNamePrefix, o.VolumeNameUUIDLength),
 		ExtraCreateMetadata: o.ExtraCreateMetadata, PublishReadOnly: o.ControllerPublishReadOnly,
 		Identity: identity(d), Share: scope.share, Owns: scope.owns, Mine: scope.mine,
 	})

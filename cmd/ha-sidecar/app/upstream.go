@@ -19,7 +19,7 @@ type UpstreamOptions struct {
 }
 
 // upstreamGates are the current and former feature gates of the upstream sidecars. Only Topology,
-// VolumeAttributesClass and CSIVolumeGroupSnapshot can be switched off.
+// VolumeAttributesClass and CSIVolumeGroupSnapshot can be switched off, and CrossNamespaceVolumeDataSource on.
 var upstreamGates = []string{
 	"AllAlpha", "AllBeta", gateHonorPolicy, "MutableCSINodeAllocatableCount", "ReleaseLeaderElectionOnExit",
 	"Topology", gateAttributesClass, gateCrossNamespace, "AnnotateFsResize", "RecoverVolumeExpansionFailure", gateGroupSnapshot,
@@ -33,7 +33,7 @@ var healthMonitorIntervals = []string{
 const (
 	gateAttributesClass = "VolumeAttributesClass"
 	gateGroupSnapshot   = "CSIVolumeGroupSnapshot"
-	// gateCrossNamespace is alpha and not implemented.
+	// gateCrossNamespace is alpha, and off by default.
 	gateCrossNamespace = "CrossNamespaceVolumeDataSource"
 	// gateHonorPolicy is always on: without it volumes leak.
 	gateHonorPolicy = "HonorPVReclaimPolicy"
@@ -84,12 +84,14 @@ func (o *Options) validateUpstream(errs *flagErrors) {
 		errs.addIf(err != nil, "--feature-gates: %s=%s: must be true or false", gate, value)
 		on := o.Upstream.gate(gate)
 		errs.addIf(gate == gateHonorPolicy && !on, "--feature-gates: %s=false would leak volumes whose PersistentVolume is deleted first: remove it", gate)
-		errs.addIf(gate == gateCrossNamespace && on, "--feature-gates: %s is alpha and not supported: remove it", gate)
 	}
 }
 
-// gate reports whether a feature gate is on, which is the default.
+// gate reports whether a feature gate is on.
 func (u UpstreamOptions) gate(name string) bool {
 	on, err := strconv.ParseBool(u.FeatureGates[name])
-	return err != nil || on
+	if err != nil {
+		return name != gateCrossNamespace
+	}
+	return on
 }

@@ -104,19 +104,18 @@ func TestMetricsAddress(t *testing.T) {
 
 func TestUpstreamFlagsRefused(t *testing.T) {
 	for args, want := range map[string]string{
-		"--metrics-address=:1 --http-endpoint=:2":             "give only --http-endpoint",
-		"--feature-gates=Topologie=true":                      "Topologie is unknown",
-		"--feature-gates=CrossNamespaceVolumeDataSource=true": "alpha and not supported",
-		"--feature-gates=ReleaseLeaderElectionOnExit=maybe":   "must be true or false",
-		"--feature-gates=HonorPVReclaimPolicy=false":          "remove it",
-		"--feature-gates=Topology":                            "write key=value",
-		"--snapshot-name-uuid-length=0":                       "use 8 to 32",
-		"--groupsnapshot-name-uuid-length=33":                 "use 8 to 32",
-		"--snapshot-name-prefix=":                             "use 1 to 91 characters",
-		"--modify-timeout=-1s":                                "--modify-timeout=-1s: must not be negative",
-		"--enable-volume-group-snapshots=maybe":               "must be true or false",
-		"--resync=10ms":                                       "--resync=10ms: at least 1s",
-		"--resync=-1s":                                        "--resync=-1s: at least 1s",
+		"--metrics-address=:1 --http-endpoint=:2":           "give only --http-endpoint",
+		"--feature-gates=Topologie=true":                    "Topologie is unknown",
+		"--feature-gates=ReleaseLeaderElectionOnExit=maybe": "must be true or false",
+		"--feature-gates=HonorPVReclaimPolicy=false":        "remove it",
+		"--feature-gates=Topology":                          "write key=value",
+		"--snapshot-name-uuid-length=0":                     "use 8 to 32",
+		"--groupsnapshot-name-uuid-length=33":               "use 8 to 32",
+		"--snapshot-name-prefix=":                           "use 1 to 91 characters",
+		"--modify-timeout=-1s":                              "--modify-timeout=-1s: must not be negative",
+		"--enable-volume-group-snapshots=maybe":             "must be true or false",
+		"--resync=10ms":                                     "--resync=10ms: at least 1s",
+		"--resync=-1s":                                      "--resync=-1s: at least 1s",
 	} {
 		if _, _, err := parseAll(t, strings.Fields(args)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)

@@ -31,6 +31,9 @@ func (p *Provisioner) HasCapacity(ctx context.Context, driver Capacity, claim *v
 	if err != nil {
 		return false, err
 	}
+	if p.cfg.ExtraCreateMetadata {
+		addMetadata(parameters, claim, p.cfg.VolumeName(claim))
+	}
 	fs, err := fsType(class.Name, class.Parameters, p.cfg.DefaultFSType)
 	if err != nil {
 		return false, err

@@ -69,6 +69,11 @@ func TestHasCapacity(t *testing.T) {
 			t.Errorf("%s: the request (-want +got):\n%s", c.name, diff)
 		}
 	}
+	p.cfg.ExtraCreateMetadata, p.cfg.VolumeName = true, func(*v1.PersistentVolumeClaim) string { return "pvc-1" }
+	named := &fakeCapacity{}
+	if _, err := p.HasCapacity(t.Context(), named, claim, class, at); err != nil || named.asked.GetParameters()["csi.storage.k8s.io/pv/name"] != "pvc-1" {
+		t.Errorf("with ExtraCreateMetadata: %v, the driver was asked %v", err, named.asked)
+	}
 	// An invalid request fails without a call.
 	driver := &fakeCapacity{}
 	wrong := class.DeepCopy()

@@ -114,6 +114,9 @@ type Config struct {
 	// ExtraCreateMetadata adds the names of claim and PersistentVolume to the
 	// parameters.
 	ExtraCreateMetadata bool
+	// VolumeName is the controller's name for the volume of a claim, which HasCapacity needs for
+	// ExtraCreateMetadata. Nil: "pvc-" and the claim's UID.
+	VolumeName func(*v1.PersistentVolumeClaim) string
 	// PublishReadOnly marks a volume read-only if its only access mode is ReadOnlyMany.
 	PublishReadOnly bool
 	// Identity is written into the attributes of each volume.
@@ -131,6 +134,9 @@ func (cfg Config) withDefaults() (Config, error) {
 	cfg.GiveUpAfter = cmp.Or(cfg.GiveUpAfter, DefaultGiveUpAfter)
 	if cfg.Clock == nil {
 		cfg.Clock = clock.RealClock{}
+	}
+	if cfg.VolumeName == nil {
+		cfg.VolumeName = func(claim *v1.PersistentVolumeClaim) string { return "pvc-" + string(claim.UID) }
 	}
 	if cfg.Share == nil {
 		cfg.Share = func(context.Context, *v1.PersistentVolumeClaim) (bool, time.Duration, error) { return true, 0, nil }

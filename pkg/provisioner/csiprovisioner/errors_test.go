@@ -99,7 +99,7 @@ func badInputs() map[string]badInput {
 		"source: itself":          {caps: able, claim: claims{from("", "PersistentVolumeClaim", "data")}, what: "the claim names itself", object: "data source", do: "with another data source"},
 		"source: another namespace": {caps: able, claim: claims{func(c *v1.PersistentVolumeClaim) {
 			c.Spec.DataSourceRef = &v1.TypedObjectReference{Kind: "PersistentVolumeClaim", Name: "src", Namespace: new("other")}
-		}}, what: "not supported", object: "PersistentVolumeClaim other/src", do: "create the claim in namespace other"},
+		}}, what: "in another namespace", object: "PersistentVolumeClaim other/src", do: "create the claim in namespace other"},
 	}
 }
 

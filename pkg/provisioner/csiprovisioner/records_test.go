@@ -16,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-base/metrics"
 	"k8s.io/component-base/metrics/testutil"
@@ -181,33 +180,60 @@ func TestMetricsOfTwoProvisioners(t *testing.T) {
 	}
 }
 
+// external-provisioner could not repeat the request either. The record stays, and still finds the volume in the end.
+func TestUnansweredRequestWaitsWhileItCannotBeBuilt(t *testing.T) {
+	for want, change := range map[string]func(f *fixture, o *provisioner.VolumeOptions){
+		"is not known": func(_ *fixture, o *provisioner.VolumeOptions) {
+			o.StorageClass = class(map[string]string{parameterPrefix: ""})
+		},
+		"StorageClass of claim": func(_ *fixture, o *provisioner.VolumeOptions) { o.StorageClass = nil },
+		"is being deleted": func(f *fixture, _ *provisioner.VolumeOptions) {
+			f.sources.err = &source.Refused{What: "it is being deleted"}
+		},
+		"VolumeAttributesClass": func(f *fixture, _ *provisioner.VolumeOptions) {
+			fakeapi.Delete[storagev1.VolumeAttributesClass](f.client, "", "gold")
+		},
+		"CREATE_DELETE_VOLUME": func(f *fixture, _ *provisioner.VolumeOptions) { f.caps = Capabilities{} },
+	} {
+		t.Run(want, func(t *testing.T) {
+			f := newFixture(t, nil, attributesClassOf(testDriver))
+			f.caps, f.sources.answer = Capabilities{CreateDelete: true, Modify: true}, copyOf("snap")
+			o := options(claim(gold), class(nil))
+			f.driver.failWith(answered(codes.DeadlineExceeded))
+			f.fails(o, provisioner.ProvisioningInBackground, "DeadlineExceeded")
+			f.driver.create = nil
+			change(f, &o)
+			f.fails(o, provisioner.ProvisioningNoChange, want)
+			f.wantCalls(1, 0)
+			if !f.p.Needs(copyOf("snap").Ref) {
+				t.Error("the source is not needed any more")
+			}
+			o.Abandoned = true
+			if pv := f.succeeds(o); pv.Spec.PersistentVolumeReclaimPolicy != policyRetain {
+				t.Errorf("the policy is %s, want Retain", pv.Spec.PersistentVolumeReclaimPolicy)
+			}
+		})
+	}
+}
+
 // While a call may be in flight, neither this leader nor the next sends another request.
 func TestSameRequestWhateverHasChanged(t *testing.T) {
 	for name, change := range map[string]func(f *fixture, o *provisioner.VolumeOptions){
 		"nothing": func(*fixture, *provisioner.VolumeOptions) {},
 		"claim": func(_ *fixture, o *provisioner.VolumeOptions) {
-			o.PVC = claim(sized("5Gi"), modes(v1.ReadWriteMany), block, func(c *v1.PersistentVolumeClaim) { c.Spec.Selector = &metav1.LabelSelector{} })
+			o.PVC = claim(sized("5Gi"), modes(v1.ReadWriteMany), block)
 		},
 		"claim gone": func(_ *fixture, o *provisioner.VolumeOptions) { o.Abandoned = true },
 		"class": func(_ *fixture, o *provisioner.VolumeOptions) {
 			o.StorageClass = class(map[string]string{"type": "tape"})
 		},
-		"class broken": func(_ *fixture, o *provisioner.VolumeOptions) {
-			o.StorageClass = class(map[string]string{parameterPrefix: ""})
-		},
-		"class gone": func(_ *fixture, o *provisioner.VolumeOptions) { o.StorageClass = nil },
 		"node": func(f *fixture, o *provisioner.VolumeOptions) {
 			o.SelectedNode, f.topology.answer = "node-2", zones("c")
 		},
 		"node gone":             func(f *fixture, _ *provisioner.VolumeOptions) { f.topology.err = topology.ErrNodeGone },
 		"no node":               func(_ *fixture, o *provisioner.VolumeOptions) { o.SelectedNode = "" },
 		"source":                func(f *fixture, _ *provisioner.VolumeOptions) { f.sources.answer = copyOf("other") },
-		"source gone":           func(f *fixture, _ *provisioner.VolumeOptions) { f.sources.err = &source.Refused{What: "gone"} },
 		"source cannot be kept": func(f *fixture, _ *provisioner.VolumeOptions) { f.protection.err = errors.New("it is being deleted") },
-		"attributes class gone": func(f *fixture, _ *provisioner.VolumeOptions) {
-			fakeapi.Delete[storagev1.VolumeAttributesClass](f.client, "", "gold")
-		},
-		"capabilities": func(f *fixture, _ *provisioner.VolumeOptions) { f.caps = Capabilities{} },
 		"default filesystem": func(f *fixture, _ *provisioner.VolumeOptions) {
 			f.cfg.DefaultFSType, f.cfg.ExtraCreateMetadata, f.cfg.Identity = "btrfs", false, "other"
 		},

@@ -2,6 +2,7 @@ package csiprovisioner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 
@@ -9,11 +10,18 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
 // replay sends a recorded request again as it was. external-provisioner builds each request anew, and leaves a volume
 // that it cannot ask for that way. So a volume that only the journal finds gets the policy Retain.
 func (p *Provisioner) replay(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
+	now, buildErr := p.buildIntent(ctx, options)
+	// A claim that external-provisioner leaves Pending stays so. One whose node is gone would be rescheduled.
+	pending := !options.Abandoned && options.PVC.Spec.VolumeName == ""
+	if buildErr != nil && pending && !errors.Is(buildErr, topology.ErrNodeGone) {
+		return nil, provisioner.ProvisioningNoChange, buildErr
+	}
 	secrets, secretErr := p.readSecret(ctx, in.Secret)
 	// The driver may find an abandoned volume even without the secret.
 	withoutSecret := options.Abandoned && csirequest.SecretGone(secretErr)
@@ -27,28 +35,28 @@ func (p *Provisioner) replay(ctx context.Context, in *intent, options provisione
 	if pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
 		return pv, state, err
 	}
-	if withoutSecret || !p.isFoundWithoutJournal(ctx, in, options) {
+	if withoutSecret || buildErr != nil || !in.isFoundWithoutJournal(now, options) {
 		p.retain(pv, options)
 	}
 	return pv, state, err
 }
 
-// isFoundWithoutJournal reports whether the current objects lead to the same volume, with the policy Delete.
-func (p *Provisioner) isFoundWithoutJournal(ctx context.Context, in *intent, options provisioner.VolumeOptions) bool {
+// isFoundWithoutJournal reports whether now, which is built from the current objects, leads to the same volume, with the
+// policy Delete.
+func (in *intent) isFoundWithoutJournal(now *intent, options provisioner.VolumeOptions) bool {
 	goneAcrossRestart := options.Abandoned && in.inherited
 	claimChanged := options.PVC.Spec.VolumeName != "" || options.SelectedNode != in.SelectedNode
 	if goneAcrossRestart || claimChanged || options.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
 		return false
 	}
-	now, err := p.buildIntent(ctx, options)
-	return err == nil && maps.Equal(now.Request.GetParameters(), in.Request.GetParameters())
+	return maps.Equal(now.Request.GetParameters(), in.Request.GetParameters())
 }
 
 func (p *Provisioner) retain(pv *v1.PersistentVolume, options provisioner.VolumeOptions) {
 	pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
 	if !options.Abandoned { // otherwise the controller explains it
 		p.cfg.Recorder.Eventf(options.PVC, v1.EventTypeNormal, provisioner.ReasonProvisioning,
-			"PersistentVolume %s gets the policy Retain, because its class, node or data source may have changed since the volume was requested", pv.Name)
+			"PersistentVolume %s gets the policy Retain, because its class or node has changed since the volume was requested", pv.Name)
 	}
 }
 

@@ -97,7 +97,7 @@ func (p *Provisioner) applyClass(in *intent, class *storagev1.StorageClass, opti
 		return err
 	}
 	if p.cfg.ExtraCreateMetadata {
-		parameters[csirequest.ParameterClaimName], parameters[csirequest.ParameterClaimNamespace], parameters[csirequest.ParameterVolumeName] = claim.Name, claim.Namespace, options.PVName
+		addMetadata(parameters, claim, options.PVName)
 	}
 	in.Request.Parameters = parameters
 	readOnly := len(claim.Spec.AccessModes) == 1 && claim.Spec.AccessModes[0] == v1.ReadOnlyMany
@@ -123,6 +123,12 @@ func (p *Provisioner) applyClass(in *intent, class *storagev1.StorageClass, opti
 	}
 	in.Request.VolumeCapabilities, err = volumeCapabilities(claim, fs, class.MountOptions, caps.SingleNodeMultiWriter)
 	return err
+}
+
+func addMetadata(parameters map[string]string, claim *v1.PersistentVolumeClaim, pvName string) {
+	parameters[csirequest.ParameterClaimName] = claim.Name
+	parameters[csirequest.ParameterClaimNamespace] = claim.Namespace
+	parameters[csirequest.ParameterVolumeName] = pvName
 }
 
 // requestedBytes returns the size that a claim requests.

@@ -105,7 +105,8 @@ func TestWithdrawnImportDeletesNothing(t *testing.T) {
 		"the claim is deleted":                  {codes.Internal, (*cluster).deleteClaim, false},
 		"the class is deleted":                  {codes.Internal, deleteClass, false},
 		"the claim is deleted during a restart": {codes.Internal, func(c *cluster) { c.stop(); c.deleteClaim(); c.start() }, true},
-		"the class is deleted during a call":    {codes.DeadlineExceeded, deleteClass, true},
+		"the class is deleted during a call":    {codes.DeadlineExceeded, deleteClass, false},
+		"a finalizer keeps the deleted claim":   {codes.Internal, (*cluster).terminateClaim, false},
 		"the class is corrected during a call":  {codes.DeadlineExceeded, func(c *cluster) { c.replaceClass(nil) }, true},
 		"the claim is bound to another volume": {codes.DeadlineExceeded, func(c *cluster) {
 			fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) { claim.Spec.VolumeName = "static" })
@@ -231,15 +232,19 @@ func TestDirectoryOfANewClaimIsNotDeletedForTheOldOne(t *testing.T) {
 	}
 }
 
+func (c *cluster) terminateClaim() {
+	fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) {
+		claim.Finalizers, claim.DeletionTimestamp = []string{"kubernetes.io/pvc-protection"}, new(metav1.Now())
+	})
+}
+
 // A finalizer keeps the deleted claim until the server is back.
 func TestOlderDataOutlivesATerminatingPendingClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(map[string]string{"subDir": "${pvc.metadata.name}"}), claim())
-		c.driver.failWith(answered(codes.Internal))
+		c.driver.failWith(answered(codes.DeadlineExceeded))
 		c.advance(5 * time.Second)
-		fakeapi.Edit(c.client, "ns", "data", func(c *v1.PersistentVolumeClaim) {
-			c.Finalizers, c.DeletionTimestamp = []string{"kubernetes.io/pvc-protection"}, new(metav1.Now())
-		})
+		c.terminateClaim()
 		c.driver.serveDirectory()
 		events := c.advance(time.Minute)
 		fakeapi.Edit(c.client, "ns", "data", func(c *v1.PersistentVolumeClaim) { c.Finalizers = nil })

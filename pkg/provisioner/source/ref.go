@@ -110,14 +110,7 @@ func keyOf(claim *v1.PersistentVolumeClaim) (k key, found bool, err error) {
 	if !ok {
 		return key{}, true, &Foreign{ptr.Deref(src.APIGroup, ""), src.Kind, namespace, src.Name}
 	}
-	k = key{kind, namespace, src.Name}
-	if namespace != claim.Namespace {
-		return k, true, &Refused{
-			What: fmt.Sprintf("spec.dataSourceRef names %s, in another namespace than the claim's, which is not supported", k),
-			Do:   fmt.Sprintf("create the claim in namespace %s, or its source in namespace %s", namespace, claim.Namespace),
-		}
-	}
-	return k, true, nil
+	return key{kind, namespace, src.Name}, true, nil
 }
 
 func namespaceOf(claim *v1.PersistentVolumeClaim, src *v1.TypedObjectReference) string {

@@ -21,6 +21,8 @@ type Config struct {
 	// AllowVolumeModeConversion lets a claim's volumeMode differ from that of the snapshotted volume without
 	// AnnotationAllowModeChange. It is the opposite of --prevent-volume-mode-conversion.
 	AllowVolumeModeConversion bool
+	// CrossNamespace allows a source in another namespace, if a ReferenceGrant there permits it.
+	CrossNamespace bool
 	// CanSnapshot and CanClone report the capabilities CREATE_DELETE_SNAPSHOT and CLONE_VOLUME. They are
 	// called for each claim, because a restarted driver may have other capabilities.
 	CanSnapshot, CanClone func() bool
@@ -69,16 +71,16 @@ func New(cfg Config) (*Resolver, error) {
 // driver must change. After any other error a retry may succeed.
 func (r *Resolver) Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim, provisioner string) (*Source, error) {
 	k, found, err := keyOf(claim)
-	switch {
-	case err != nil:
+	if err != nil || !found {
 		return nil, err
-	case !found:
-		return nil, nil
-	case k.kind == Snapshot:
-		return r.resolveSnapshot(ctx, claim, k, provisioner)
-	default:
-		return r.resolveClone(ctx, claim, k, provisioner)
 	}
+	if err := r.checkGranted(ctx, claim, k); err != nil {
+		return nil, err
+	}
+	if k.kind == Snapshot {
+		return r.resolveSnapshot(ctx, claim, k, provisioner)
+	}
+	return r.resolveClone(ctx, claim, k, provisioner)
 }
 
 func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolumeClaim, k key, provisioner string) (*Source, error) {
@@ -113,7 +115,7 @@ func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeC
 	if !r.cfg.CanClone() {
 		return nil, missingCapability(provisioner, k, "CLONE_VOLUME")
 	}
-	if k.name == claim.Name {
+	if k.namespace == claim.Namespace && k.name == claim.Name {
 		return nil, &Refused{What: "the claim names itself as its data source", Do: "recreate the claim with another data source, or with none"}
 	}
 	src, err := getTyped[v1.PersistentVolumeClaim](ctx, r.live, claimResource, k.namespace, k.name, k.String())

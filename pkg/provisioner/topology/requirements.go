@@ -76,8 +76,7 @@ func requirement(segments []Segment, first int) *csi.TopologyRequirement {
 	return &csi.TopologyRequirement{Requisite: topologies(segments, 0), Preferred: topologies(segments, first)}
 }
 
-// aggregate returns all segments of the cluster, for a claim without a selected node. It returns none if no
-// node reports topology: CSI then allows the volume on all nodes.
+// aggregate returns all segments of the cluster, for a claim without a selected node.
 //
 // Nodes may have different sets of keys. Like external-provisioner it includes the segments of each set, so
 // that no nodes are excluded.
@@ -97,7 +96,10 @@ func (b *Builder) aggregate() ([]Segment, error) {
 			segments = append(segments, segmentsBy(n.keys, nodes)...)
 		}
 	}
-	if len(keySets) > 0 && len(segments) == 0 {
+	if len(keySets) == 0 {
+		return nil, waiting.Errorf("no CSINode has topologyKeys for driver %q: check that the driver's node plugin reports accessible_topology, or set --immediate-topology=false", b.cfg.DriverName)
+	}
+	if len(segments) == 0 {
 		return nil, fmt.Errorf("CSINodes have the topologyKeys %q for driver %q, and no node of the driver has labels for all of them: the kubelet sets them when the driver registers, so restart the driver's node plugins, or set them by hand", slices.Sorted(maps.Keys(keySets)), b.cfg.DriverName)
 	}
 	return distinct(segments), nil
@@ -152,20 +154,19 @@ func flatten(allowed []v1.TopologySelectorTerm) ([]Segment, error) {
 //
 // Such claims are named <template>-<set>-<ordinal>. The ordinal is added to a hash of the part just before it,
 // so that all volumes of a pod share a segment. Other claims use a hash of the whole name. The hash is
-// external-provisioner's 32-bit FNV-1, so that existing sets continue their sequence. Here the sum does not
-// wrap at 32 bits, which could put consecutive replicas in one segment.
+// external-provisioner's 32-bit FNV-1, so that existing sets continue their sequence.
 func spread(claimName string, n int) int {
 	if n == 0 {
 		return 0
 	}
-	name, ordinal := claimName, uint64(0)
+	name, ordinal := claimName, uint32(0)
 	if dash := strings.LastIndexByte(claimName, '-'); dash >= 0 {
 		if number, err := strconv.ParseUint(claimName[dash+1:], 10, 32); err == nil {
-			name, ordinal = claimName[:dash], number
+			name, ordinal = claimName[:dash], uint32(number)
 			name = name[strings.LastIndexByte(name, '-')+1:]
 		}
 	}
 	hash := fnv.New32()
 	_, _ = hash.Write([]byte(name)) // it never fails
-	return int((uint64(hash.Sum32()) + ordinal) % uint64(n))
+	return int(hash.Sum32()+ordinal) % n
 }

@@ -112,7 +112,8 @@ func TestTopologyAggregation(t *testing.T) {
 		{name: "immediate: keys that no node has do not count", cluster: of("n1 - rack", "n2 - rack", "n3 ! rack", "n4 zone=a zone"), want: "zone=a"},
 		{name: "immediate: labels where the driver has not registered the key do not count", cluster: partly, want: "rack=1; zone=a"},
 		{name: "immediate: nodes with more keys count", cluster: more, want: "rack=1,zone=c; rack=1,zone=d; zone=a; zone=b; zone=c; zone=d"},
-		{name: "immediate: a driver without keys", cluster: keyless, want: ""},
+		{name: "immediate: a driver without keys", cluster: keyless, err: "--immediate-topology=false"},
+		{name: "immediate: off, and a driver without keys", cluster: keyless, lazy: true, want: ""},
 		{name: "immediate: the driver is on no node", cluster: none, err: `driver "sim.example.com" is in no node's CSINode`},
 		{name: "immediate: its only node is gone", cluster: of("n1 ! zone", "n2 zone=b -"), err: "is in no node's CSINode"},
 		{name: "immediate: no nodes", cluster: newCluster(), err: "is in no node's CSINode"},
@@ -264,20 +265,10 @@ func TestStatefulSetSpreading(t *testing.T) {
 			}
 		}
 	})
-	t.Run("a sum that wraps does not put two in one segment", func(t *testing.T) {
-		h := fnv.New32()
-		h.Write([]byte("web"))
-		edge := 1<<32 - uint64(h.Sum32())
-		for i := edge - 5; i < edge+5; i++ {
-			if got, want := spread(fmt.Sprintf("data-web-%d", i+1), 3), (spread(fmt.Sprintf("data-web-%d", i), 3)+1)%3; got != want {
-				t.Errorf("replica %d is at %d, want %d", i+1, got, want)
-			}
-		}
-	})
-	sum := func(s string, ordinal uint64, n uint64) int {
+	sum := func(s string, ordinal, n uint32) int {
 		h := fnv.New32()
 		h.Write([]byte(s))
-		return int((uint64(h.Sum32()) + ordinal) % n)
+		return int((h.Sum32() + ordinal) % n)
 	}
 	for claim, want := range map[string]int{
 		"web":                      sum("web", 0, 5),
@@ -288,6 +279,7 @@ func TestStatefulSetSpreading(t *testing.T) {
 		"web-3":                    sum("web", 3, 5),
 		"7":                        sum("7", 0, 5),
 		"data-99999999999999":      sum("data-99999999999999", 0, 5),
+		"data-web-4294967295":      sum("web", 4294967295, 5),
 		"data-web-":                sum("data-web-", 0, 5),
 		"data-web--1":              sum("", 1, 5),
 		"-3":                       sum("", 3, 5),

@@ -21,6 +21,11 @@ rules:
   - apiGroups: [snapshot.storage.k8s.io]
     resources: [volumesnapshotcontents]
     verbs: [get]
+  {{- if regexMatch `CrossNamespaceVolumeDataSource\s*=\s*[tT1]` (join " " .Values.sidecar.extraArgs) }}
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [referencegrants]
+    verbs: [list]
+  {{- end }}
 ---
 {{ include "ha-sidecar.clusterRoleBinding" (dict "root" . "part" "provisioner") }}
 ---
