@@ -49,7 +49,7 @@ func (ctrl *ProvisionController) handleFailure(ctx context.Context, options Volu
 	case ProvisioningNoChange:
 	case ProvisioningReschedule:
 		if durable, ok := ctrl.provisioner.(DurableProvisioner); ok && durable.BegunAs(claim.UID) != "" {
-			ctrl.setPhase(claim, awaitingNode, nil)
+			ctrl.setPhase(claim, uncertain, nil)
 		} else {
 			ctrl.endOperation(claim.UID)
 		}

@@ -96,6 +96,6 @@ func (c *collector) CollectWithStability(ch chan<- metrics.Metric) {
 	for _, r := range c.records.all {
 		count[r.phase]++
 	}
-	ch <- metricset.Sample(c.uncertain, count[uncertain]+count[awaitingNode]+count[awaitingLateCalls])
+	ch <- metricset.Sample(c.uncertain, count[uncertain]+count[awaitingLateCalls])
 	ch <- metricset.Sample(c.unsaved, count[unsaved])
 }

@@ -290,6 +290,8 @@ func TestUncertainOperationSurvivesClaimChanges(t *testing.T) {
 			f.advance(1)
 			f.editClaim("claim-1", change)
 			f.advance(30)
+			f.editClaim("claim-1", annotated(AnnotationSelectedNode, "n"))
+			f.advance(30)
 			pv := f.pvs()["pvc-uid-1-1"]
 			if pv == nil {
 				t.Fatal("the volume was forgotten")

@@ -49,7 +49,6 @@ type phase uint8
 const (
 	idle              phase = iota // there is no operation
 	uncertain                      // the volume may exist
-	awaitingNode                   // the volume may exist, and the scheduler must select another node
 	unsaved                        // the volume exists, and needs its PersistentVolume
 	awaitingLateCalls              // it was saved, but a call of the previous leader can still take effect
 )

@@ -70,7 +70,7 @@ func (ctrl *ProvisionController) resume(ctx context.Context, op operation, claim
 		return ctrl.save(ctx, claim)
 	}
 	class := ctrl.cachedClass(claim)
-	if op.phase == awaitingNode && !abandoned && class != nil && !ctrl.rules.mayProvision(claim, class) {
+	if !abandoned && class != nil && !ctrl.rules.mayProvision(claim, class) {
 		return nil // selecting a node or deleting the claim queues it again
 	}
 	return ctrl.provision(ctx, claim, class, abandoned)

@@ -16,7 +16,7 @@
 // # When a call fails
 //
 // The record stays, across leaders, until it is known what the request has created. uncertain.go
-// decides what an error proves, and replay.go repeats a request without an answer. Once the driver
-// has answered, the request is rebuilt from the current claim, class and node, and replace.go
-// reports what the old one may have created. sources.go protects the data source in the meantime.
+// decides what an error proves. Each request is built from the current claim, class and node, and
+// replace.go reports what an earlier one may have created. replay.go repeats the unanswered request
+// of an abandoned claim. sources.go protects the data source in the meantime.
 package csiprovisioner

@@ -15,6 +15,7 @@ import (
 
 var (
 	errLateCall  = waiting.Errorf("a call of the previous leader may still create the volume, so it will be checked again")
+	errNotOurs   = waiting.Errorf("the claim has passed to another provisioner or node")
 	errInherited = waiting.Errorf("the previous leader has already requested the volume; resuming its request")
 )
 

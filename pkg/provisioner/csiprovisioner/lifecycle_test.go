@@ -15,11 +15,11 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -159,7 +159,7 @@ func TestClaimWaitsForNodeWithDriver(t *testing.T) {
 	})
 }
 
-// The other provisioner binds the claim under the same name. The uncertain volume is then reported, and its record ends.
+// Once the claim has passed to the other provisioner, the uncertain volume is reported, and its record ends.
 func TestClassOfAnotherProvisionerUnderTheSameName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, Capabilities{CreateDelete: true}, nil, claim())
@@ -169,13 +169,11 @@ func TestClassOfAnotherProvisionerUnderTheSameName(t *testing.T) {
 		fakeapi.Edit(c.client, "", "fast", func(c *storagev1.StorageClass) { c.Provisioner, c.UID = "other.example.com", "new" })
 		c.advance(time.Minute)
 		c.wantCalls(1, 0)
-		c.client.Add(&v1.PersistentVolume{
-			ObjectMeta: metav1.ObjectMeta{Name: "pvc-uid-1"},
-			Spec:       v1.PersistentVolumeSpec{PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: "other.example.com", VolumeHandle: "x"}}},
+		fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) {
+			claim.Annotations[provisioner.AnnotationStorageProvisioner] = "other.example.com"
 		})
-		fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) { claim.Spec.VolumeName = "pvc-uid-1" })
 		wantEvent(t, c.advance(time.Hour), "may be left at the storage system")
-		c.wantNoDeletion()
+		c.wantCalls(1, 0)
 		c.wantJournal()
 	})
 }

@@ -65,7 +65,8 @@ func TestClassOfAnInTreePlugin(t *testing.T) {
 				pv := f.succeeds(options(claim(), sc))
 				if restart {
 					f.restart()
-					again := f.succeeds(options(claim(), sc))
+					migrated := claim(func(pvc *v1.PersistentVolumeClaim) { pvc.Annotations[provisioner.AnnotationMigratedTo] = c.driver })
+					again := f.succeeds(options(migrated, sc))
 					if diff := cmp.Diff(pv, again); diff != "" {
 						t.Errorf("the next process makes another PersistentVolume (-first +next):\n%s", diff)
 					}

@@ -88,8 +88,8 @@ func (p *Provisioner) Provision(provisioner.VolumeOptions) (*v1.PersistentVolume
 	return nil, errors.New("csiprovisioner: call ProvisionExt")
 }
 
-// ProvisionExt implements provisioner.StatefulProvisioner. It repeats the same request while an
-// earlier call may be in flight. After that it follows the current claim, class and node.
+// ProvisionExt implements provisioner.StatefulProvisioner. Like external-provisioner, it builds
+// each request from the current claim, class and node. Only an abandoned claim's is sent as recorded.
 func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.VolumeOptions) (pv *v1.PersistentVolume, state provisioner.ProvisioningState, err error) {
 	previous, err := p.intentOf(options.PVC)
 	switch {
@@ -108,8 +108,12 @@ func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.Volu
 		state = provisioner.ProvisioningFinished
 	case options.Abandoned:
 		pv, state, err = p.findAbandoned(ctx, previous, options)
-	case previous != nil && !p.mayReplace(previous, options):
-		pv, state, err = p.replay(ctx, previous, options)
+	case previous != nil && !p.Owns(options.PVC):
+		if previous.uncertain {
+			p.reportLeft(ctx, previous, "its claim has passed to another provisioner or node")
+		}
+		p.Settle(previous.Claim.UID)
+		state, err = provisioner.ProvisioningFinished, errNotOurs
 	default:
 		pv, state, err = p.provision(ctx, previous, options)
 	}
@@ -123,7 +127,7 @@ func (p *Provisioner) ProvisionExt(ctx context.Context, options provisioner.Volu
 // provision builds an intent from the current objects, writes it to the journal and calls the
 // driver. previous is the claim's existing intent, or nil.
 func (p *Provisioner) provision(ctx context.Context, previous *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	in, err := p.buildIntent(ctx, options)
+	in, err := p.buildIntent(ctx, previous, options)
 	if err != nil {
 		state, err := p.buildFailed(previous, options, err)
 		return nil, state, err

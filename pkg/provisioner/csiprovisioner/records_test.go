@@ -216,14 +216,13 @@ func TestUnansweredRequestWaitsWhileItCannotBeBuilt(t *testing.T) {
 	}
 }
 
-// While a call may be in flight, neither this leader nor the next sends another request.
-func TestSameRequestWhateverHasChanged(t *testing.T) {
+// Only the recorded request can find the volume, for this leader and for the next.
+func TestAbandonedRequestIsRepeatedWhateverHasChanged(t *testing.T) {
 	for name, change := range map[string]func(f *fixture, o *provisioner.VolumeOptions){
 		"nothing": func(*fixture, *provisioner.VolumeOptions) {},
 		"claim": func(_ *fixture, o *provisioner.VolumeOptions) {
 			o.PVC = claim(sized("5Gi"), modes(v1.ReadWriteMany), block)
 		},
-		"claim gone": func(_ *fixture, o *provisioner.VolumeOptions) { o.Abandoned = true },
 		"class": func(_ *fixture, o *provisioner.VolumeOptions) {
 			o.StorageClass = class(map[string]string{"type": "tape"})
 		},
@@ -247,6 +246,7 @@ func TestSameRequestWhateverHasChanged(t *testing.T) {
 				for _, code := range []codes.Code{codes.DeadlineExceeded, codes.Aborted, codes.Unavailable} {
 					f.driver.failWith(answered(code))
 					f.fails(o, provisioner.ProvisioningInBackground, code.String())
+					o.Abandoned = true
 					change(f, &o)
 					if restart {
 						if begun := f.restart(); len(begun) != 1 || begun[0].UID != "uid-1" || begun[0].Name != "data" || begun[0].Namespace != "ns" || *begun[0].Spec.StorageClassName != "fast" {
@@ -364,7 +364,7 @@ func TestRecordsThatAreFoundLate(t *testing.T) {
 		t.Errorf("notified of %v", reported)
 	}
 	f.driver.failWith(unsent())
-	f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "Unavailable")
+	f.fails(abandoned(options(claim(), class(nil))), provisioner.ProvisioningNoChange, "Unavailable")
 	if got := f.driver.created[0].CapacityRange.RequiredBytes; got != 3<<30 {
 		t.Errorf("%d bytes were asked for", got)
 	}
@@ -392,7 +392,7 @@ func TestRecordThatIsFoundWhileTheClaimIsBegun(t *testing.T) {
 				f.fails(options(claim(), class(nil)), provisioner.ProvisioningNoChange, "cannot read")
 				return
 			}
-			f.succeeds(options(claim(), class(nil)))
+			f.succeeds(abandoned(options(claim(), class(nil))))
 			if got := f.driver.created[0].CapacityRange.RequiredBytes; got != 3<<30 {
 				t.Errorf("%d bytes were asked for", got)
 			}

@@ -41,11 +41,12 @@ func (in *intent) isSame(now *intent) bool {
 	return proto.Equal(asked, wanted) && equality.Semantic.DeepEqual(in.Secret, now.Secret) && equality.Semantic.DeepEqual(in.Volume, volume)
 }
 
-// replace replaces an intent whose calls have ended. If its volume may exist, that is reported
+// replace replaces an intent. If its volume may exist, that is reported
 // first, because the journal forgets the request.
 func (p *Provisioner) replace(ctx context.Context, previous, in *intent) error {
 	in.Since = previous.Since
-	if proto.Equal(previous.Request, in.Request) {
+	// Another secret can select another storage system.
+	if proto.Equal(previous.Request, in.Request) && equality.Semantic.DeepEqual(previous.Secret, in.Secret) {
 		in.uncertainty = previous.uncertainty
 	} else if previous.uncertain {
 		p.reportLeft(ctx, previous, whyReplaced)

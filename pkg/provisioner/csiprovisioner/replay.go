@@ -2,62 +2,42 @@ package csiprovisioner
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
-	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
-// replay sends a recorded request again as it was. external-provisioner builds each request anew, and leaves a volume
-// that it cannot ask for that way. So a volume that only the journal finds gets the policy Retain.
+// replay sends the request of an abandoned claim again as it was. external-provisioner builds each request anew, and
+// leaves a volume that it cannot ask for that way. So a volume that only the journal finds gets the policy Retain.
 func (p *Provisioner) replay(ctx context.Context, in *intent, options provisioner.VolumeOptions) (*v1.PersistentVolume, provisioner.ProvisioningState, error) {
-	now, buildErr := p.buildIntent(ctx, options)
-	// A claim that external-provisioner leaves Pending stays so. One whose node is gone would be rescheduled.
-	pending := !options.Abandoned && options.PVC.Spec.VolumeName == ""
-	if buildErr != nil && pending && !errors.Is(buildErr, topology.ErrNodeGone) {
-		return nil, provisioner.ProvisioningNoChange, buildErr
-	}
 	secrets, secretErr := p.readSecret(ctx, in.Secret)
-	// The driver may find an abandoned volume even without the secret.
-	withoutSecret := options.Abandoned && csirequest.SecretGone(secretErr)
+	// The driver may find the volume even without the secret.
+	withoutSecret := csirequest.SecretGone(secretErr)
 	if secretErr != nil && !withoutSecret {
 		return nil, provisioner.ProvisioningNoChange, secretErr
 	}
-	pv, state, err := p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode, abandoned: options.Abandoned})
+	// This comes before the call, whose answer ends the wait for a node that is gone.
+	mayDelete := !withoutSecret && p.isFoundWithoutJournal(ctx, in, options)
+	pv, state, err := p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode, abandoned: true})
 	if err != nil && withoutSecret {
 		err = fmt.Errorf("%w; called without secrets, since %w", err, secretErr)
 	}
-	if pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
-		return pv, state, err
-	}
-	if withoutSecret || buildErr != nil || !in.isFoundWithoutJournal(now, options) {
-		p.retain(pv, options)
+	if pv != nil && !mayDelete {
+		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
 	}
 	return pv, state, err
 }
 
-// isFoundWithoutJournal reports whether now, which is built from the current objects, leads to the same volume, with the
-// policy Delete.
-func (in *intent) isFoundWithoutJournal(now *intent, options provisioner.VolumeOptions) bool {
-	goneAcrossRestart := options.Abandoned && in.inherited
-	claimChanged := options.PVC.Spec.VolumeName != "" || options.SelectedNode != in.SelectedNode
-	if goneAcrossRestart || claimChanged || options.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+// isFoundWithoutJournal reports whether the current objects lead to the same volume, with the same policy.
+func (p *Provisioner) isFoundWithoutJournal(ctx context.Context, in *intent, options provisioner.VolumeOptions) bool {
+	if in.inherited || options.PVC.Spec.VolumeName != "" {
 		return false
 	}
-	return maps.Equal(now.Request.GetParameters(), in.Request.GetParameters())
-}
-
-func (p *Provisioner) retain(pv *v1.PersistentVolume, options provisioner.VolumeOptions) {
-	pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
-	if !options.Abandoned { // otherwise the controller explains it
-		p.cfg.Recorder.Eventf(options.PVC, v1.EventTypeNormal, provisioner.ReasonProvisioning,
-			"PersistentVolume %s gets the policy Retain, because its class or node has changed since the volume was requested", pv.Name)
-	}
+	now, err := p.buildIntent(ctx, in, options)
+	return err == nil && in.isSame(now)
 }
 
 // findAbandoned resolves the request of a claim that no longer needs its volume. One that the driver has answered is not

@@ -3,6 +3,7 @@ package csiprovisioner
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,13 +21,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
+	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/topology"
 )
 
 // attributeIdentity is external-provisioner's volume attribute for Config.Identity.
 const attributeIdentity = "storage.kubernetes.io/csiProvisionerIdentity"
 
-// buildIntent builds the intent for a claim from the current objects. It only reads.
-func (p *Provisioner) buildIntent(ctx context.Context, options provisioner.VolumeOptions) (*intent, error) {
+// buildIntent builds the intent for a claim from the current objects. It only reads. previous is
+// the claim's existing intent, or nil.
+func (p *Provisioner) buildIntent(ctx context.Context, previous *intent, options provisioner.VolumeOptions) (*intent, error) {
 	claim, caps := options.PVC, p.cfg.Capabilities()
 	switch {
 	case !caps.CreateDelete:
@@ -77,7 +80,12 @@ func (p *Provisioner) buildIntent(ctx context.Context, options provisioner.Volum
 		in.Request.VolumeContentSource, in.Source = src.Content, &src.Ref
 	}
 	if in.Topology {
-		if in.Request.AccessibilityRequirements, err = p.cfg.Topology.Requirements(claim.Name, class.AllowedTopologies, options.SelectedNode); err != nil {
+		in.Request.AccessibilityRequirements, err = p.cfg.Topology.Requirements(claim.Name, class.AllowedTopologies, options.SelectedNode)
+		// An autoscaler may remove the node during a slow restore. Its zone usually has others.
+		if errors.Is(err, topology.ErrNodeGone) && previous.isUnansweredFor(options.SelectedNode) {
+			in.Request.AccessibilityRequirements, err = previous.Request.GetAccessibilityRequirements(), nil
+		}
+		if err != nil {
 			return nil, fmt.Errorf("choosing the volume's topology: %w", err)
 		}
 	}

@@ -102,12 +102,12 @@ func TestWithdrawnImportDeletesNothing(t *testing.T) {
 		withdraw func(*cluster)
 		imported bool
 	}{
-		"the claim is deleted":                  {codes.Internal, (*cluster).deleteClaim, false},
-		"the class is deleted":                  {codes.Internal, deleteClass, false},
-		"the claim is deleted during a restart": {codes.Internal, func(c *cluster) { c.stop(); c.deleteClaim(); c.start() }, true},
-		"the class is deleted during a call":    {codes.DeadlineExceeded, deleteClass, false},
-		"a finalizer keeps the deleted claim":   {codes.Internal, (*cluster).terminateClaim, false},
-		"the class is corrected during a call":  {codes.DeadlineExceeded, func(c *cluster) { c.replaceClass(nil) }, true},
+		"the claim is deleted":                          {codes.Internal, (*cluster).deleteClaim, false},
+		"the class is deleted":                          {codes.Internal, deleteClass, false},
+		"the claim is deleted during a restart":         {codes.Internal, func(c *cluster) { c.stop(); c.deleteClaim(); c.start() }, true},
+		"the class is deleted during a call":            {codes.DeadlineExceeded, deleteClass, false},
+		"a finalizer keeps the deleted claim":           {codes.Internal, (*cluster).terminateClaim, false},
+		"the class is corrected, and the claim deleted": {codes.DeadlineExceeded, func(c *cluster) { c.replaceClass(nil); c.deleteClaim() }, true},
 		"the claim is bound to another volume": {codes.DeadlineExceeded, func(c *cluster) {
 			fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) { claim.Spec.VolumeName = "static" })
 		}, true},
@@ -287,4 +287,15 @@ func TestDirectoryThatIsNamedByTheExtraMetadataOutlivesAPendingClaim(t *testing.
 		wantEvent(t, c.releaseAbandoned(), "its ID contains the parameter csi.storage.k8s.io/pvc/name")
 		c.wantNoDeletion()
 	})
+}
+
+// The secret can select the storage system, where external-provisioner would leave the first volume.
+func TestAbandonedVolumeOfAnotherSecretIsRetained(t *testing.T) {
+	f := newFixture(t, nil, secretOf("sys", "a", "1"), secretOf("sys", "b", "2"))
+	f.driver.failWith(answered(codes.DeadlineExceeded))
+	f.fails(options(claim(), class(named("a", "sys"))), provisioner.ProvisioningInBackground, "DeadlineExceeded")
+	f.driver.create = nil
+	if pv := f.succeeds(abandoned(options(claim(), class(named("b", "sys"))))); pv.Spec.PersistentVolumeReclaimPolicy != policyRetain {
+		t.Errorf("the policy is %s, want Retain", pv.Spec.PersistentVolumeReclaimPolicy)
+	}
 }

@@ -61,10 +61,12 @@ func (p *Provisioner) callsEnded(in *intent) bool {
 	return !in.silentSince.IsZero() && p.cfg.Clock.Since(in.silentSince) >= silentCalls*p.cfg.Timeout
 }
 
-// mayReplace reports whether an intent may be rebuilt from the current claim, class and node.
-func (p *Provisioner) mayReplace(previous *intent, options provisioner.VolumeOptions) bool {
-	chosen := previous.SelectedNode == "" || options.SelectedNode != ""
-	return chosen && p.callsEnded(previous)
+// isUnansweredFor reports whether this process awaits the result of its request for a node. in may be nil.
+func (in *intent) isUnansweredFor(node string) bool {
+	if in == nil || in.inherited {
+		return false
+	}
+	return in.uncertain && !in.answered && in.SelectedNode == node
 }
 
 // createFailed returns the state of the volume after a failed call, and removes the record if no

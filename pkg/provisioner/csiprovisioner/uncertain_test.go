@@ -150,11 +150,6 @@ func TestClaimFollowsANewlySelectedNode(t *testing.T) {
 			c.advance(5 * time.Second)
 			c.selectNode("node-2")
 			c.advance(time.Second)
-			if made := c.pv() != nil; made != (code == codes.Internal) {
-				t.Errorf("a volume was made: %v", made)
-			}
-			// No call can take so long.
-			c.advance(silentCalls*DefaultTimeout + retryMax)
 			if c.pv() == nil {
 				t.Error("no volume was made on the other node")
 			}
@@ -162,23 +157,67 @@ func TestClaimFollowsANewlySelectedNode(t *testing.T) {
 	}
 }
 
-// The claim is rescheduled once no call for the old node can be in flight.
-func TestNodeIsGoneAndTheDriverSilent(t *testing.T) {
-	for _, restart := range []bool{false, true} {
-		runInBubble(t, fmt.Sprintf("restart %v", restart), func(t *testing.T) {
+// An autoscaler removes the node during a slow restore.
+func TestUnansweredRequestOutlastsItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := onTwoNodes(t)
+		c.createAndFail(codes.Aborted)
+		c.advance(10 * time.Second)
+		fakeapi.Delete[v1.Node](c.client, "", "node-1")
+		c.advance(time.Hour)
+		c.script()
+		c.advance(2 * retryMax)
+		if pv := c.pv(); pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != policyDelete || c.selectedNode() != "node-1" {
+			t.Errorf("PersistentVolume %v for node %q", pv, c.selectedNode())
+		}
+	})
+}
+
+func TestNoCallWithoutASelectedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := onTwoNodes(t)
+		c.createAndFail(codes.Internal)
+		c.advance(10 * time.Second)
+		fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) { delete(claim.Annotations, provisioner.AnnotationSelectedNode) })
+		c.script()
+		if c.advance(time.Hour); c.pv() != nil {
+			t.Errorf("PersistentVolume %v", c.pv())
+		}
+		c.wantJournal("uid-1")
+	})
+}
+
+func TestClassIsCorrectedDuringARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, Capabilities{CreateDelete: true}, nil, class(named("old", "sys")), claim(), secretOf("sys", "old", "1"), secretOf("sys", "new", "2"))
+		c.createAndFail(codes.Internal)
+		c.advance(10 * time.Second)
+		c.stop()
+		fakeapi.Delete[v1.Secret](c.client, "sys", "old")
+		c.replaceClass(named("new", "sys"))
+		c.script()
+		c.start()
+		if c.advance(time.Minute); c.pv() == nil {
+			t.Error("the claim has no volume")
+		}
+	})
+}
+
+func TestClaimIsRescheduledIfItsNodeIsGone(t *testing.T) {
+	for name, x := range map[string]struct {
+		code    codes.Code
+		restart bool
+	}{"after an answer": {codes.Internal, false}, "after a restart": {codes.DeadlineExceeded, true}} {
+		runInBubble(t, name, func(t *testing.T) {
 			c := onTwoNodes(t)
-			c.createAndFail(codes.DeadlineExceeded)
+			c.createAndFail(x.code)
 			c.advance(10 * time.Second)
 			fakeapi.Delete[v1.Node](c.client, "", "node-1")
-			if restart {
+			if x.restart {
 				c.stop()
 				c.start()
 			}
 			c.advance(time.Minute)
-			if got := c.selectedNode(); got != "node-1" {
-				t.Errorf("selected node %q while a call may be under way", got)
-			}
-			c.advance(silentCalls*DefaultTimeout + 2*retryMax)
 			if got := c.selectedNode(); got != "" {
 				t.Fatalf("the claim still names %s, which is gone", got)
 			}

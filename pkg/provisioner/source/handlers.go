@@ -17,7 +17,8 @@ func neededSources(claim *v1.PersistentVolumeClaim) []key {
 	if claim == nil || claim.Spec.VolumeName != "" || claim.Status.Phase == v1.ClaimBound || claim.Status.Phase == v1.ClaimLost {
 		return nil
 	}
-	return namedSources(claim)
+	// Any tenant can name a source in another namespace. Once such a copy has begun, the journal protects it.
+	return slices.DeleteFunc(namedSources(claim), func(k key) bool { return k.namespace != claim.Namespace })
 }
 
 func indexKeys(claim *v1.PersistentVolumeClaim) (keys []string) {

@@ -80,14 +80,15 @@ func TestSnapshotIsProtectedForTheLastOfMany(t *testing.T) {
 	})
 }
 
-// T9: the claim names its source in dataSourceRef alone, with or without a namespace.
+// T9: the claim names its source in dataSourceRef alone, with or without a namespace. A claim in another
+// namespace must not be able to block a deletion.
 func TestClaimNeedsWhatDataSourceRefAloneNames(t *testing.T) {
 	for _, namespace := range []*string{nil, new("ns")} {
 		for _, where := range []string{"ns", "elsewhere"} {
 			claim := restore("a")
 			claim.Namespace = where
 			claim.Spec.DataSource, claim.Spec.DataSourceRef.Namespace = nil, namespace
-			needed := where == "ns" || namespace != nil
+			needed := where == "ns"
 			r := newFixture(protectedSnapshot(), content(), claim)
 			r.run(t, func(t *testing.T) {
 				r.advance(6 * minute)

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
@@ -71,7 +70,7 @@ func TestClaimIsCloned(t *testing.T) {
 	s.unprovision(claim)
 }
 
-// A source that is deleted during cloning is kept until the clone exists.
+// As with external-provisioner, a source that is deleted during cloning stays until the clone's claim is deleted too.
 func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s := parallelTest(t)
 	s.createClass()
@@ -81,23 +80,15 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s.selectNode(claim, "node-1")
 	f.awaitHits(1)
 	s.deleteClaim(origin)
-	f.awaitHits(3)
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "is being deleted")
 	if now := s.Claim(origin.Namespace, origin.Name); now == nil || !slices.Contains(now.Finalizers, source.CloneFinalizer) {
 		t.Errorf("the source is %v while it is cloned", now)
 	}
 	f.clear()
-	s.awaitBound(claim)
+	s.deleteClaim(claim)
+	s.removeKept(claim)
 	s.awaitClaimGone(origin)
 	s.awaitVolumeGone(origin)
-	s.unprovisionRetained(claim)
-}
-
-// unprovisionRetained deletes a clone whose source was deleted during its creation. Only the journal has found it.
-func (s *scenario) unprovisionRetained(claim *v1.PersistentVolumeClaim) {
-	s.t.Helper()
-	s.awaitEvent(claim.Name, provisioner.ReasonProvisioning, "gets the policy Retain")
-	s.patchPV(pvName(claim), types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
-	s.unprovision(claim)
 }
 
 // The claim and the snapshot are deleted during a restore. The snapshot survives the finalizer sweeps
@@ -193,7 +184,6 @@ func TestSourceFinalizersAreRestored(t *testing.T) {
 	s.patchClaim(origin, map[string]any{"metadata": map[string]any{"finalizers": []string{"kubernetes.io/pvc-protection"}}})
 	s.await("the sources are protected again", protected)
 	s.deleteSnapshot()
-	s.deleteClaim(origin)
 	failing[0].awaitHits(4)
 	if !protected() {
 		t.Error("a source is gone while a volume is made of it")
@@ -204,7 +194,5 @@ func TestSourceFinalizersAreRestored(t *testing.T) {
 	s.awaitBound(restored)
 	s.awaitBound(cloned)
 	s.awaitSnapshotGone()
-	s.awaitClaimGone(origin)
-	s.unprovision(restored, origin)
-	s.unprovisionRetained(cloned)
+	s.unprovision(restored, cloned, origin)
 }

@@ -11,7 +11,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/journal"
@@ -125,8 +124,8 @@ func TestClaimFollowsANewlySelectedNode(t *testing.T) {
 	s.unprovision(claim)
 }
 
-// A claim whose node is deleted is rescheduled even if the driver never answers.
-func TestNodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
+// A claim whose node is deleted is rescheduled once the driver has answered.
+func TestNodeIsGoneAfterAnUncertainCall(t *testing.T) {
 	s := parallelTest(t)
 	nodes, csiNodes := s.Client.CoreV1().Nodes(), s.Client.StorageV1().CSINodes()
 	meta := metav1.ObjectMeta{Name: s.name, Labels: zones["node-1"]}
@@ -137,15 +136,15 @@ func TestNodeIsGoneAndTheDriverDoesNotAnswer(t *testing.T) {
 	}}, metav1.CreateOptions{})
 	s.must(err)
 	claim := s.delayedClaim("")
-	silent := s.failCreate(claim, simctl.Fault{Hang: true, Effect: true})
+	f := s.failCreate(claim, simctl.Fault{Code: codes.Internal, Effect: true})
 	s.selectNode(claim, s.name)
-	silent.awaitHits(1)
+	f.awaitHits(1)
 	s.must(nodes.Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 	s.must(csiNodes.Delete(s.ctx, s.name, metav1.DeleteOptions{}))
 	s.await("another node can be selected", func() bool {
 		return s.Claim(claim.Namespace, claim.Name).Annotations[provisioner.AnnotationSelectedNode] == ""
 	})
-	silent.clear()
+	f.clear()
 	s.selectNode(claim, "node-2")
 	s.awaitBound(claim)
 	s.unprovision(claim)
@@ -198,23 +197,18 @@ func TestProvisioner311_UncertainErrorIsReplayed(t *testing.T) {
 	}
 }
 
-// An uncertain CreateVolume is replayed and the claim is bound, even after the class is deleted and the
-// selected node is removed. Only the journal finds that volume, so it is retained.
-func TestReplayNeedsNeitherClassNorNode(t *testing.T) {
+// A deleted claim's uncertain CreateVolume is replayed even after the class is deleted. Only the journal finds that
+// volume, so it is retained.
+func TestReplayNeedsNoClass(t *testing.T) {
 	s := parallelTest(t)
 	claim := s.delayedClaim("")
 	f := s.failCreate(claim, simctl.Fault{Code: codes.Unavailable, Effect: true})
 	s.selectNode(claim, "node-3")
 	f.awaitHits(1)
 	s.must(s.Client.StorageV1().StorageClasses().Delete(s.ctx, *claim.Spec.StorageClassName, metav1.DeleteOptions{}))
-	s.patchClaim(claim, map[string]any{"metadata": map[string]any{"annotations": map[string]any{provisioner.AnnotationSelectedNode: nil}}})
-	f.awaitHits(3)
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "does not exist")
+	s.deleteClaim(claim)
 	f.clear()
-	pv := s.awaitBound(claim)
-	if zoneOf(pv) != inZone("c") || pv.Spec.StorageClassName != *claim.Spec.StorageClassName || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimRetain {
-		t.Errorf("PersistentVolume in %s: %+v", zoneOf(pv), pv.Spec)
-	}
+	s.removeKept(claim)
 	s.wantSameRequests(claim)
-	s.patchPV(pv.Name, types.MergePatchType, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
-	s.unprovision(claim)
 }
