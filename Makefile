@@ -143,7 +143,7 @@ export RAPID_SEED ?= 1
 # Tests that need root, a cluster or a program in bin/ have this build tag.
 TAG := -tags=integration
 # These suites start control planes. They mostly wait, so several run at once, the longest first.
-SUITES := e2e attach provision resize binary compat massfailure killpoints nodemonitor chart virtualnode
+SUITES := e2e attach provision resize dropin binary compat massfailure killpoints nodemonitor chart virtualnode
 # report NAME FORMAT runs go test, and keeps the results for .ci/run.
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
 # listed FILE... are the arguments of go test for the tests in those files.
