@@ -295,7 +295,9 @@ func TestAbandonedVolumeOfAnotherSecretIsRetained(t *testing.T) {
 	f.driver.failWith(answered(codes.DeadlineExceeded))
 	f.fails(options(claim(), class(named("a", "sys"))), provisioner.ProvisioningInBackground, "DeadlineExceeded")
 	f.driver.create = nil
-	if pv := f.succeeds(abandoned(options(claim(), class(named("b", "sys"))))); pv.Spec.PersistentVolumeReclaimPolicy != policyRetain {
+	o := options(claim(), class(named("b", "sys")))
+	o.Abandoned = true
+	if pv := f.succeeds(o); pv.Spec.PersistentVolumeReclaimPolicy != policyRetain {
 		t.Errorf("the policy is %s, want Retain", pv.Spec.PersistentVolumeReclaimPolicy)
 	}
 }
