@@ -1,7 +1,7 @@
 // Command guards removes the product's safety checks one at a time, and expects the
 // named tests to fail each time. Run it with test/guards/run.sh.
 //
-// Each file NAME.guard in this folder is one guard, for example:
+// Each safety property has a folder, and each file in it is one guard. This is W3/pod-uid.guard, in short:
 //
 //	guard: a pod is deleted by its UID
 //	test: ./pkg/hacontroller TestDeletesPodByUID
@@ -30,17 +30,12 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime"
-	"strings"
 	"syscall"
 )
 
 // folder holds the guards, relative to the repository root.
 const folder = "test/guards"
-
-// sample is the guard that --sample removes.
-const sample = "W4-hold-limit"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -59,12 +54,13 @@ func run(ctx context.Context, args []string) (ok bool, err error) {
 	if check {
 		args = args[1:]
 	}
-	if len(args) == 1 && args[0] == "--sample" {
-		args = []string{sample}
-	}
-	guards, err := readGuards(folder, args)
+	guards, err := selectGuards(ctx, args)
 	if err != nil {
 		return false, err
+	}
+	if len(guards) == 0 {
+		fmt.Println("no guard is concerned")
+		return true, nil
 	}
 	root, err := os.Getwd()
 	if err != nil {
@@ -105,29 +101,4 @@ func checkMatches(cuts []cut, out io.Writer) bool {
 	}
 	_, _ = fmt.Fprintf(out, "%d guards: %d have their place, %d do not\n", len(cuts), len(cuts)-lost, lost)
 	return lost == 0
-}
-
-// readGuards reads the guards with these names, or all.
-func readGuards(folder string, names []string) ([]*guard, error) {
-	if len(names) == 0 {
-		files, err := filepath.Glob(filepath.Join(folder, "*.guard"))
-		if err != nil {
-			return nil, err
-		}
-		names = files
-	}
-	guards := make([]*guard, 0, len(names))
-	for _, name := range names {
-		name = strings.TrimSuffix(filepath.Base(name), ".guard")
-		text, err := os.ReadFile(filepath.Join(folder, name+".guard"))
-		if err != nil {
-			return nil, fmt.Errorf("reading guard %s: %w", name, err)
-		}
-		g, err := parseGuard(name, string(text))
-		if err != nil {
-			return nil, err
-		}
-		guards = append(guards, g)
-	}
-	return guards, nil
 }

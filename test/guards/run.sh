@@ -4,7 +4,8 @@
 #
 #   run.sh              all guards
 #   run.sh --sample     one of them, in seconds
-#   run.sh NAME...      those whose file is NAME.guard
+#   run.sh W3 W1/NAME   those of a property, or single ones
+#   run.sh --changed REV  those of the packages that differ from a commit
 #   run.sh --check      only find the place of each guard and compile its package without it
 set -euo pipefail
 cd "$(dirname "$0")/../.."
