@@ -142,18 +142,24 @@ TESTFLAGS ?=
 export RAPID_SEED ?= 1
 # Tests that need root, a cluster or a program in bin/ have this build tag.
 TAG := -tags=integration
-# These suites start control planes. They mostly wait, so several run at once, the longest first.
+# These suites start control planes. The programs under test are built without the race detector, so the suites are too.
 SUITES := e2e attach provision resize dropin binary compat massfailure killpoints nodemonitor chart virtualnode
+# A test with a control plane needs about one core.
+CORES := $(shell getconf _NPROCESSORS_ONLN)
+ONE_PER_CORE := -p 1 -parallel $(CORES)
 # report NAME FORMAT runs go test, and keeps the results for .ci/run.
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
 # listed FILE... are the arguments of go test for the tests in those files.
-listed = -vet=off -count=1 -parallel 4 -timeout 30m -run "^($$(awk '/^\./ {print $$2}' $(1) | paste -sd '|'))$$" $$(awk '/^\./ {print $$1}' $(1) | sort -u)
+listed = -vet=off -count=1 $(ONE_PER_CORE) -timeout 30m -run "^($$(awk '/^\./ {print $$2}' $(1) | paste -sd '|'))$$" $$(awk '/^\./ {print $$1}' $(1) | sort -u)
 
+SMOKE_NEEDS := kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents
+# The flows mostly wait, so the other tests run meanwhile.
 .PHONY: test
-test: unit model chart smoke ## Unit tests, the model, chart, docs, and each main flow on a real control plane; K8S=1.31 picks its version (root, /dev/fuse, a C compiler)
+test: $(SMOKE_NEEDS) ## Unit tests, the model, chart, docs, and each main flow on a real control plane; RACE=1 with the race detector; K8S=1.31 picks the version (root, /dev/fuse)
+	@$(MAKE) --no-print-directory $(if $(RACE),,-j2 --output-sync=target) $(SMOKE_NEEDS:%=-o %) smoke unit model chart
 
 .PHONY: test-all
-test-all: integration chart e2e test-agents test-localcluster test-bench guards-sample ## All tests, on the newest Kubernetes, up to 70 min (same needs as test)
+test-all: integration chart e2e test-agents test-localcluster test-bench guards-sample ## The tests that need no real kubelet or kernel, on the newest Kubernetes (root, /dev/fuse, a C compiler)
 
 # The node monitor is tested on real filesystems.
 .PHONY: mkfs
@@ -170,27 +176,26 @@ race:
 	@GO=$(GO) ./hack/build.sh "ha-sidecar for the race detector" -race ./cmd/ha-sidecar/app
 
 .PHONY: unit
-unit: $(BIN)/gotestsum race ## Unit tests with the race detector; PKGS=./pkg/x TESTFLAGS="-run TestX" (a C compiler)
-	$(call report,unit,pkgname-and-test-fails) -race -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$$($(GO) list ./... | grep -v '/test/suites/model$$'),$(PKGS))
+unit: $(BIN)/gotestsum $(if $(RACE),race) ## Unit tests; RACE=1 with the race detector (a C compiler); PKGS=./pkg/x TESTFLAGS="-run TestX"
+	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$$($(GO) list ./... | grep -v '/test/suites/model$$'),$(PKGS))
 
 # With the race detector the model takes seven minutes, so only make integration runs it that way.
 .PHONY: model
 model: $(BIN)/gotestsum ## The whole program against a model of a cluster, in virtual time; TESTFLAGS="-run TestX"
 	CGO_ENABLED=0 $(call report,model,pkgname-and-test-fails) -vet=off -timeout 30m ./test/suites/model $(TESTFLAGS)
 
-# The programs under test are built without the race detector, so here it would only check the harness.
 .PHONY: smoke
-smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/csi-attacher $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
-	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -p 3 ./test/suites/chart ./test/suites/docs ./pkg/nodemonitor
+smoke: $(SMOKE_NEEDS) ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
+	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -p 3 ./test/suites/chart ./test/suites/docs ./pkg/nodemonitor
 
 .PHONY: integration
-integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity (same needs as test)
+integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity, with the race detector (root, /dev/fuse, a C compiler)
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum race mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (same needs as test)
-	$(call report,e2e,testname) $(TAG) -race -vet=off -count=1 -p 2 -parallel 3 -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
+e2e: $(RIG) $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (same needs as test)
+	CGO_ENABLED=0 $(call report,e2e,testname) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
 
 .PHONY: test-agents
 test-agents: $(BIN)/ha-sidecar-agent $(BIN)/moto_server $(BIN)/gotestsum ## The built-in fence agents against simulators, in a network namespace without a route out (Linux, root, micromamba or moto_server)
@@ -206,16 +211,16 @@ test-bench: $(RIG) $(BIN)/gotestsum ## Tests of test/bench: our caches against K
 
 ##@ Long tests of safety and upgrades
 .PHONY: compat
-compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse, a C compiler)
-	$(GO) test $(TAG) -race -v -count=1 -timeout 2h ./test/suites/compat -all
+compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controller $(RELEASED) $(BIN)/apidiff fence-agents ## Upgrade from each release under load, roll back, and compare API, flags and chart (root, /dev/fuse)
+	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 $(ONE_PER_CORE) -timeout 2h ./test/suites/compat -all
 
 .PHONY: guards
-guards: mkfs ## Remove each safety guard and check that its test fails, up to 35 min (root, a C compiler)
-	./test/guards/run.sh
+guards: mkfs ## Remove each safety guard and check that its test fails, up to 35 min; SINCE=main only in changed packages (root, a C compiler)
+	./test/guards/run.sh $(if $(SINCE),--changed $(SINCE))
 
 .PHONY: faults
-faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision, a delete, an expansion, a modification and a snapshot, and run 3000 random histories, 20 min (root, /dev/fuse, a C compiler)
-	$(GO) test $(TAG) -race -v -timeout 1h ./test/suites/killpoints -all -out $(CURDIR)/bench-out
+faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill ha-sidecar at every write and call of an attach, a detach, a fence, a provision, a delete, an expansion, a modification and a snapshot, and run 3000 random histories, 20 min (root, /dev/fuse)
+	CGO_ENABLED=0 $(GO) test $(TAG) -v $(ONE_PER_CORE) -timeout 1h ./test/suites/killpoints -all -out $(CURDIR)/bench-out
 	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/provisionmodel -histories 3000
 	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/model -run 'AroundEachOperation|AtEachPoint' -all-schedules -every 1
 
