@@ -53,9 +53,9 @@ linters:
         - {pattern: '^klog\.(Fatal|Exit|FlushAndExit).*$', msg: "return the error"}
         - {pattern: '^context\.(Background|TODO)$', msg: "use the caller's context"}
         - {pattern: '^time\.Sleep$', msg: "wait for the event"}
-        - {pattern: '^v1\.(NodeReady|TaintNodeOutOfService)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask internal/nodestate"}
-        - {pattern: '^v1\.LeaseSpec\.RenewTime$', msg: "ask internal/nodestate"}
-        - {pattern: '^volume\.(PowerTaintValue|OutOfServiceValue)$', msg: "ask internal/nodestate"}
+        - {pattern: '^v1\.(NodeReady|TaintNodeOutOfService)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask internal/node/nodestate"}
+        - {pattern: '^v1\.LeaseSpec\.RenewTime$', msg: "ask internal/node/nodestate"}
+        - {pattern: '^volume\.(PowerTaintValue|OutOfServiceValue)$', msg: "ask internal/node/nodestate"}
       analyze-types: true
     depguard:
       rules:
@@ -86,6 +86,37 @@ linters:
         failover: {<<: *controllers, files: ["**/pkg/failover/**", "!$test"], allow: [*volume, *status, github.com/ha-sidecar/ha-sidecar/pkg/failover]}
         kri: {<<: *controllers, files: ["**/pkg/kri/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/kri]}
         provisioner: {<<: *controllers, files: ["**/pkg/provisioner/**", "!$test"], allow: [*volume, github.com/ha-sidecar/ha-sidecar/pkg/provisioner]}
+        # A folder of internal/ imports only those before it in this list.
+        base: &folder
+          files: ["**/internal/base/**", "!$test"]
+          allow: [&base github.com/ha-sidecar/ha-sidecar/internal/base/]
+          list-mode: lax
+          deny:
+            - {pkg: github.com/ha-sidecar/ha-sidecar/internal, desc: "that folder is a higher one; see docs/development/architecture.md"}
+        csi:
+          <<: *folder
+          files: ["**/internal/csi/**", "!$test"]
+          allow: [*base, &csi github.com/ha-sidecar/ha-sidecar/internal/csi/]
+        election:
+          <<: *folder
+          files: ["**/internal/election/**", "!$test"]
+          allow: [*base, *csi, &election github.com/ha-sidecar/ha-sidecar/internal/election/]
+        node:
+          <<: *folder
+          files: ["**/internal/node/**", "!$test"]
+          allow: [*base, *csi, *election, &node github.com/ha-sidecar/ha-sidecar/internal/node/]
+        moving:
+          <<: *folder
+          files: ["**/internal/moving/**", "!$test"]
+          allow: [*base, *csi, *election, *node, &moving github.com/ha-sidecar/ha-sidecar/internal/moving/]
+        fence:
+          <<: *folder
+          files: ["**/internal/fence/**", "!$test"]
+          allow: [*base, *csi, *election, *node, *moving, &fence github.com/ha-sidecar/ha-sidecar/internal/fence/]
+        report:
+          <<: *folder
+          files: ["**/internal/report/**", "!$test"]
+          allow: [*base, *csi, *election, *node, *moving, *fence, &report github.com/ha-sidecar/ha-sidecar/internal/report/]
         caches:
           files: ["**/pkg/attach/cache/*.go", "**/pkg/attach/operationexecutor/*.go", "**/pkg/attach/types/*.go", "!$test"]
           list-mode: strict
@@ -110,17 +141,17 @@ linters:
       - {path: _test\.go, linters: [funlen, gocyclo, gosec, noctx, bodyclose, errcheck]}
       - {path: _test\.go, linters: [forbidigo], text: "context|os.Exit"}
       # Only nodestate interprets Ready, a node's Lease and the taints of a machine that is off. Tests play Kubernetes.
-      - {path: '^(internal/nodestate|test)/|_test\.go$', linters: [forbidigo], text: ask internal/nodestate}
+      - {path: '^(internal/node/nodestate|test)/|_test\.go$', linters: [forbidigo], text: ask internal/node/nodestate}
       # These stand in for kube-controller-manager and the kubelet, which write the condition and the Lease.
       - {path: ^pkg/(nodecontroller|kri)/, linters: [forbidigo], text: NodeReady|RenewTime}
       # These read the Leases of leader election.
-      - {path: '^internal/(leader/|coverage/leases\.go|dependency/(attachers|networkfence|terms)\.go|initcmd/cluster\.go|statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
+      - {path: '^internal/(election/leader/|election/coverage/leases\.go|report/dependency/(attachers|networkfence|terms)\.go|cli/initcmd/cluster\.go|cli/statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.
       - {linters: [revive], text: "should be of the form"}
       # Inside a synctest bubble, time.Sleep only advances the fake clock.
-      - {path: "(internal/[a-z]+|pkg/[a-z]+|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
+      - {path: "(internal/[a-z]+/[a-z]+|pkg/[a-z]+|test/suites/provisionmodel|test/suites/model)/.*_test\\.go", linters: [forbidigo], text: time}
       # Servers on unix sockets and programs that outlive a call.
       - {path: "^(test/kit/(simdriver|testcluster|process|rig)|pkg/csiclient/csiclienttest)/", linters: [noctx]}
       # The gate is an integer in shared memory.

@@ -19,7 +19,7 @@ ARG VERSION=dev
 ARG BUILT_IN_AGENTS=true
 RUN --mount=type=cache,target=/cache \
     export GOMODCACHE=${GOMODCACHE:-/cache/modules} GOCACHE=${GOCACHE:-/cache/build} CGO_ENABLED=0 GOOS=linux GOARCH=$TARGETARCH \
- && go build -ldflags "-s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$VERSION" -o /out/ ./cmd/ha-sidecar \
+ && go build -ldflags "-s -w -X github.com/ha-sidecar/ha-sidecar/internal/base/version.version=$VERSION" -o /out/ ./cmd/ha-sidecar \
  && if [ "$BUILT_IN_AGENTS" != false ]; then go build -C agents -ldflags "-s -w" -o /out/ ./cmd/ha-sidecar-agent; fi
 
 # Without the flag, buildah keeps the platform of the stage above.

@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 BIN := bin
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/version.version=$(VERSION)
+LDFLAGS := -s -w -X github.com/ha-sidecar/ha-sidecar/internal/base/version.version=$(VERSION)
 PROGRAMS := ha-sidecar kubectl-ha_sidecar simdriver virtualnode
 GO := go
 GOSRC := $(wildcard $(shell git ls-files --cached --others --exclude-standard '*.go' ':!*_test.go' go.mod go.sum 2>/dev/null))
@@ -74,7 +74,7 @@ $(ADDONS): $(addprefix test/bench/peers/csi-addons/,go.mod go.sum main.go)
 $(BIN)/localcluster: $(filter localcluster/%,$(GOSRC)) localcluster/go.mod
 	@cd localcluster && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ .
 
-$(BIN)/ha-sidecar-agent: $(filter agents/% internal/agentspec/%,$(GOSRC)) agents/go.mod agents/go.sum
+$(BIN)/ha-sidecar-agent: $(filter agents/% internal/fence/agentspec/%,$(GOSRC)) agents/go.mod agents/go.sum
 	@cd agents && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ ./cmd/ha-sidecar-agent
 
 $(BIN)/apidiff: tools/go.mod tools/apidiff/main.go
@@ -313,7 +313,7 @@ generate: $(BIN)/helm $(BIN)/ha-sidecar ## Render the manifests and the referenc
 	./hack/render.sh example-node-values.yaml > deploy/kubernetes/ha-sidecar-node.yaml
 	./hack/render.sh example-cluster-values.yaml ha-sidecar > deploy/kubernetes/ha-sidecar-cluster.yaml
 	./hack/flags.sh > docs/flags.md
-	CGO_ENABLED=0 $(GO) test ./internal/move ./internal/catalog -rewrite
+	CGO_ENABLED=0 $(GO) test ./internal/moving/move ./internal/fence/catalog -rewrite
 	./hack/snapshot-crds.sh test/kit/rig/crds
 
 ##@ Release

@@ -13,4 +13,4 @@ rm -rf "$to"
 mkdir -p "$to/source"
 git archive "$commit" | tar --extract --directory="$to/source"
 cd "$to/source"
-CGO_ENABLED=0 "$OLDPWD/hack/build.sh" "the release ${commit:0:7}" -ldflags "-s -w -X $module/internal/version.version=${commit:0:7}" -o "$to/ha-sidecar" ./cmd/ha-sidecar
+CGO_ENABLED=0 "$OLDPWD/hack/build.sh" "the release ${commit:0:7}" -ldflags "-s -w -X $module/internal/version.version=${commit:0:7} -X $module/internal/base/version.version=${commit:0:7}" -o "$to/ha-sidecar" ./cmd/ha-sidecar

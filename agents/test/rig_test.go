@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 const (

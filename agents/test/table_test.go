@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // answers are the outcomes of status, on and off, which are called in that order, and what a failure prints.

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/confirmoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/fencetest"
-	"github.com/ha-sidecar/ha-sidecar/internal/initcmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 )
 
 func main() {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 )
 
 func TestCommandLines(t *testing.T) {

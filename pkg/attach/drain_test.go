@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )

@@ -6,7 +6,7 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 )
 
 func TestEventsAreDeduplicated(t *testing.T) {

@@ -3,7 +3,7 @@ package attach
 import (
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 // controllerMetrics are the counters. The gauges are in collector.

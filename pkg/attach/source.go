@@ -15,7 +15,7 @@ import (
 	csitranslation "k8s.io/csi-translation-lib"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

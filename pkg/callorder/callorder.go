@@ -6,7 +6,7 @@ package callorder
 import (
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/order"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 )
 
 // Table has the calls in flight to one driver. Create it with New; only the controllers call its methods.

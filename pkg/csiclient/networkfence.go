@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 )
 
 // Full names of the calls of csi-addons.

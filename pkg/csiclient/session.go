@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/standin"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 )
 
 // By default a gRPC server disconnects clients that ping more often than every five minutes, which

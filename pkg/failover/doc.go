@@ -1,7 +1,7 @@
 // Package failover plans which pods leave which nodes. It turns node states and health verdicts into a plan for each
 // failing node, which hacontroller and the machine fence carry out. It writes nothing to the cluster but events.
 //
-// The rule in internal/move chooses a way for each pod of a failing node, or says why the pod stays. The
+// The rule in internal/moving/move chooses a way for each pod of a failing node, or says why the pod stays. The
 // unit of a move is the closure: the pods that use the failing volume and may leave, their volumes, the
 // other pods there that use those and may leave, and so on. Missing information never causes a move.
 //
@@ -10,7 +10,7 @@
 //	controller.go   plans again when a verdict or a relevant object (handlers.go) changes
 //	caches.go       reads the informers' caches into an immutable Snapshot, which view.go and failure.go interpret
 //	plan.go         makePlan, a pure function, does the rest, the oldest failure first (order.go)
-//	limits.go       describes the cluster to internal/budget, without the nodes of parked.go
+//	limits.go       describes the cluster to internal/moving/budget, without the nodes of parked.go
 //	node.go         is the plan of one node: its state, its fence, its pods and their moves
 //	ladder.go       tries its storage fences, and then the machine fence
 //	ways.go         applies the rule to those pods, with scope.go and disks.go

@@ -5,7 +5,7 @@ import (
 
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 // failoverMetrics are labelled only with actions and codes.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/peerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/peerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // Leaving returns, by failed node, the pods whose move or fence has passed all checks and limits. The pods are

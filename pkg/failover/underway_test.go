@@ -5,7 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 func TestLeavingNamesOnlyMovesThatPassedTheLimits(t *testing.T) {

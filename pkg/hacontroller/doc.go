@@ -16,10 +16,10 @@
 //	controller.go  receives the name and queues its node
 //	reconcile.go   runs everything below for that node
 //	operation.go   turns the node's plan and fence records into operations
-//	live.go        reads their objects from the API server; internal/nodestate says where the node stands
-//	rule.go        applies the rule of internal/move to those objects
+//	live.go        reads their objects from the API server; internal/node/nodestate says where the node stands
+//	rule.go        applies the rule of internal/moving/move to those objects
 //	decide.go      chooses the next step of each operation
-//	hold.go        keeps new pods off the node with the taint and the record of internal/hold
+//	hold.go        keeps new pods off the node with the taint and the record of internal/moving/hold
 //	evict.go       evicts the pods if the node responds; the kubelet then unmounts
 //	fence.go       otherwise, or if the pods do not stop, records the plan on every VolumeAttachment,
 //	               which commits the operation, and has the Fencer revoke the node's access; a machine
@@ -29,7 +29,7 @@
 //	pin.go         releases the attachments that a PinningFencer has deleted before the pods
 //	podname.go     keeps a pod while Kubernetes is deleting it by name, which would hit its successor
 //	inuse.go       makes kube-controller-manager notice the detach
-//	release.go     lifts the fence and releases the hold, when the rule of internal/hold allows it
+//	release.go     lifts the fence and releases the hold, when the rule of internal/moving/hold allows it
 //	status.go      describes the operations, and records the finished ones
 //
 // Every step is idempotent, and checks the lease and the UIDs again. Only the state of retries is

@@ -9,8 +9,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/nodepatch"
-	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodepatch"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // syncVolumesInUse removes the volumes that were fenced and detached from the Node's status.volumesInUse.

@@ -9,7 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/nodepatch"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodepatch"
 )
 
 // patchNode applies p, and returns a failed precondition as a conflict.

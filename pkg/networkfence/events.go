@@ -3,7 +3,7 @@ package networkfence
 import (
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // The reasons of events.

@@ -10,10 +10,10 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/addonsfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
-	"github.com/ha-sidecar/ha-sidecar/internal/fenceaddress"
-	"github.com/ha-sidecar/ha-sidecar/internal/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

@@ -16,8 +16,8 @@ import (
 	"k8s.io/component-helpers/node/topology"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // handleFailures ends a check of all nodes: it taints them by their conditions, and

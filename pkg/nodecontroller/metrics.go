@@ -3,7 +3,7 @@ package nodecontroller
 import (
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 // nodeMetrics are the controller's metrics. They name no node and no pod.

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
-	"github.com/ha-sidecar/ha-sidecar/internal/standin"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // action is what an agent is asked for. There is no reboot: the new boot would start the old pods.

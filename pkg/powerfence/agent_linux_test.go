@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // script returns a device whose agent is a shell script, which runs in the returned directory.

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/util/retry"
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 )
 
 const (

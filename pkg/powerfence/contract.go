@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // This file has what is known about the agents of ClusterLabs, from their source.

@@ -8,7 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 )
 
 // localDisks is what an entry says about the machine's own disks when it is switched off.

@@ -3,7 +3,7 @@ package powerfence
 import (
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 type powerMetrics struct {

@@ -11,7 +11,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 )
 
 // OffsConfigMap has the power-offs of the last hour, in format version 1: a key for each boot of a node, with the

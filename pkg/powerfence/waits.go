@@ -10,13 +10,13 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/move"
-	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/internal/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// The waits of a fence. Their deadlines and remedies are in internal/move.
+// The waits of a fence. Their deadlines and remedies are in internal/moving/move.
 const (
 	waitDelay        move.Reason = "PowerOffDelayed"
 	waitOff          move.Reason = "PowerOff"

@@ -12,8 +12,8 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/runner"
-	"github.com/ha-sidecar/ha-sidecar/internal/workqueue"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/workqueue"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
 

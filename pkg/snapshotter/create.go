@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controlloop"
-	"github.com/ha-sidecar/ha-sidecar/internal/order"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/controlloop"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 )
 
 // errFenced is the cause with which a fence cancels a call.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/controlloop"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/controlloop"
 )
 
 // A snapshot that is not ready is polled after a tenth of its age, within these bounds.

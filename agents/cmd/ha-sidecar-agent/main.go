@@ -17,7 +17,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/proxmox"
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/redfish"
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/vsphere"
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 var openers = map[string]agent.Opener{

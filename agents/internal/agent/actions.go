@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 const (

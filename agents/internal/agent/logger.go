@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // maxLine bounds a line, which may quote a whole error page.

@@ -1,4 +1,4 @@
-// Package agent carries out the contract of internal/agentspec for any Machine. A platform's package only reads a
+// Package agent carries out the contract of internal/fence/agentspec for any Machine. A platform's package only reads a
 // machine and sends requests; this package decides what follows from them.
 package agent
 
@@ -7,7 +7,7 @@ import (
 	"crypto/tls"
 	"net/http"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // State is what a platform's answer proves.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 const logoutTimeout = 3 * time.Second

@@ -6,7 +6,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/ec2/types"
 
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/agent"
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 func TestWhatIsOff(t *testing.T) {

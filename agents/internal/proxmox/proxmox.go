@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/agent"
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 const taskInterval = 500 * time.Millisecond

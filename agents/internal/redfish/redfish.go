@@ -16,7 +16,7 @@ import (
 	"github.com/stmcginnis/gofish/redfish"
 
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/agent"
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // system has only the fields that are needed, so that a BMC's mistake in another field cannot stop a fence.

@@ -18,7 +18,7 @@ import (
 	"github.com/vmware/govmomi/vim25/types"
 
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/agent"
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 var privileges = []string{"VirtualMachine.Interact.PowerOff", "VirtualMachine.Interact.PowerOn"}

@@ -11,8 +11,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // clusterLease is the only lease of ha-sidecar cluster.

@@ -24,10 +24,10 @@ import (
 	logsapi "k8s.io/component-base/logs/api/v1"
 	_ "k8s.io/component-base/logs/json/register" // --logging-format=json
 
-	"github.com/ha-sidecar/ha-sidecar/internal/confirmoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/fencetest"
-	"github.com/ha-sidecar/ha-sidecar/internal/statuscmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 )
 
 // Exit codes.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
-	"github.com/ha-sidecar/ha-sidecar/internal/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient/csiclienttest"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )

@@ -1,6 +1,6 @@
 package app
 
-import "github.com/ha-sidecar/ha-sidecar/internal/coverage"
+import "github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 
 // ReasonLeaseBlocked is on the Lease of a replaced sidecar that keeps ha-sidecar from leading.
 const ReasonLeaseBlocked = "LeaseBlocked"

@@ -7,8 +7,8 @@ import (
 
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/feature"
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
 )
 
 // featureTask runs each of a controller's features while it is available. A drain gives their calls half of

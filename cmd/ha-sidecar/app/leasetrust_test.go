@@ -10,7 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 )
 
 const sidecarLease = "ha-sidecar-block-example-com"

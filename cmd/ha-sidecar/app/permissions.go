@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/permissions"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 )
 
 // checkTimeout lets a report arrive even if the API server does not answer.

@@ -5,7 +5,7 @@ import (
 
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/replacer"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 )
 

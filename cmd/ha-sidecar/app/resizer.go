@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/events"
-	"github.com/ha-sidecar/ha-sidecar/internal/feature"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
 	"github.com/ha-sidecar/ha-sidecar/pkg/resizer"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )

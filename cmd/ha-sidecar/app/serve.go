@@ -16,9 +16,9 @@ import (
 	_ "k8s.io/component-base/metrics/prometheus/workqueue"               // workqueue_*
 	"k8s.io/klog/v2"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/httpserver"
-	"github.com/ha-sidecar/ha-sidecar/internal/runner"
-	"github.com/ha-sidecar/ha-sidecar/internal/version"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/httpserver"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 )
 
 // serve opens the HTTP endpoint. It runs first, so that probes are answered while the driver starts.

@@ -15,8 +15,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/feature"
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/feature"
 	"github.com/ha-sidecar/ha-sidecar/pkg/snapshotter"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )

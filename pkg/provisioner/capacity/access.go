@@ -12,7 +12,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 )
 
 // maxVerbBackoff bounds the backoff of a refused verb, so that a newly granted permission is noticed soon.

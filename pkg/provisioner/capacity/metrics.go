@@ -3,7 +3,7 @@ package capacity
 import (
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 // controllerMetrics are the counters. collector computes the gauges.

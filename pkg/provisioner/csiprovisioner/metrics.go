@@ -3,7 +3,7 @@ package csiprovisioner
 import (
 	"k8s.io/component-base/metrics"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
 )
 
 // register registers the metrics, unless the registry is nil.

@@ -9,7 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
 )
 
 // Annotations of PersistentVolumes, as external-provisioner names them.

@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 )
 
 // retention is how long an unused entry is kept, in multiples of the maximum delay. A pending claim is requeued

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/features"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/agent"
 	"github.com/ha-sidecar/ha-sidecar/pkg/kri/hollow"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"

@@ -95,7 +95,7 @@ func allocatedBySurveys(heap *bytes.Buffer) (allocated float64, _ error) {
 	if err != nil {
 		return 0, err
 	}
-	parsed.FilterSamplesByName(regexp.MustCompile(`/internal/survey\.`), nil, nil, nil)
+	parsed.FilterSamplesByName(regexp.MustCompile(`/internal/report/survey\.`), nil, nil, nil)
 	for _, sample := range parsed.Sample {
 		allocated += float64(sample.Value[column])
 	}

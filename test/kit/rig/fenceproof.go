@@ -7,8 +7,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fenceproof"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 )
 
 // ProveFence stores a pass of fence test for a StorageClass, without which status calls its pods unprotected.

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fenceaddress"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 

@@ -41,7 +41,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/calls"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/capability"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/control"

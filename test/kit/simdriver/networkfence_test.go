@@ -12,7 +12,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 )
 
 // network asks to fence, or to unfence, an address from a storage cluster.

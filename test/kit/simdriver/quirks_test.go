@@ -14,7 +14,7 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/csiaddons"
+	"github.com/ha-sidecar/ha-sidecar/internal/csi/csiaddons"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 

@@ -26,7 +26,7 @@ var (
 	unfilledLine = regexp.MustCompile(`(\w+): '' # FILL IN.*`)
 )
 
-// forEachOutputOfInit passes the golden files of internal/initcmd.
+// forEachOutputOfInit passes the golden files of internal/cli/initcmd.
 func forEachOutputOfInit(t *testing.T, test func(t *testing.T, values, power string)) {
 	t.Helper()
 	root, err := rig.Root()

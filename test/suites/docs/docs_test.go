@@ -249,13 +249,13 @@ var screen = regexp.MustCompile("(?s)\\$ kubectl ha-sidecar .*?```")
 func TestScreensAreWhatStatusPrints(t *testing.T) {
 	root, err := rig.Root()
 	rig.Must(t, err)
-	goldens := slices.Collect(maps.Values(tree(t, filepath.Join(root, "internal", "statuscmd", "testdata"), regexp.MustCompile(`\.txt$`))))
+	goldens := slices.Collect(maps.Values(tree(t, filepath.Join(root, "internal", "cli", "statuscmd", "testdata"), regexp.MustCompile(`\.txt$`))))
 	seen := 0
 	for path, text := range pages(t, root) {
 		for _, shown := range screen.FindAllString(text, -1) {
 			words := strings.Fields(strings.TrimSuffix(shown, "```"))
 			if seen++; !slices.ContainsFunc(goldens, func(golden string) bool { return slices.Equal(strings.Fields(golden), words) }) {
-				t.Errorf("%s: copy this screen anew from internal/statuscmd/testdata:\n%s", path, shown)
+				t.Errorf("%s: copy this screen anew from internal/cli/statuscmd/testdata:\n%s", path, shown)
 			}
 		}
 	}

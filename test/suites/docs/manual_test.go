@@ -13,10 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/confirmoff"
-	"github.com/ha-sidecar/ha-sidecar/internal/fencetest"
-	"github.com/ha-sidecar/ha-sidecar/internal/initcmd"
-	"github.com/ha-sidecar/ha-sidecar/internal/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )

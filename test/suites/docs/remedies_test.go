@@ -22,7 +22,7 @@ var (
 	flagsWithoutValue = []string{"--http-endpoint", "--leader-election-namespace", "--ha-sidecar-namespace", "--request-timeout"}
 )
 
-// remedyTexts returns the strings of each declaration that mentions a remedy, and all those of internal/move.
+// remedyTexts returns the strings of each declaration that mentions a remedy, and all those of internal/moving/move.
 func remedyTexts(t *testing.T, tree fs.FS, name string) (texts []string) {
 	t.Helper()
 	source, err := fs.ReadFile(tree, name)
@@ -39,7 +39,7 @@ func remedyTexts(t *testing.T, tree fs.FS, name string) (texts []string) {
 			if lit, ok := n.(*ast.BasicLit); ok && strings.Contains(lit.Value, " ") {
 				texts = append(texts, lit.Value)
 			}
-			return hasRemedy || strings.HasPrefix(name, "internal/move/")
+			return hasRemedy || strings.HasPrefix(name, "internal/moving/move/")
 		})
 	}
 	return texts
@@ -56,7 +56,7 @@ func TestRemediesNameChartValuesThatExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	var texts []string
-	for _, pattern := range []string{"cmd/*/*/*.go", "internal/*/*.go", "pkg/*/*.go", "pkg/*/*/*.go"} {
+	for _, pattern := range []string{"cmd/*/*/*.go", "internal/*/*/*.go", "pkg/*/*.go", "pkg/*/*/*.go"} {
 		names, _ := fs.Glob(tree, pattern)
 		for _, name := range names {
 			if !strings.HasSuffix(name, "_test.go") {

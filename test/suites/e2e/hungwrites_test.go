@@ -5,7 +5,7 @@ package e2e
 import (
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/simdriver/state"
 )
 

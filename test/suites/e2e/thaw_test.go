@@ -6,7 +6,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 

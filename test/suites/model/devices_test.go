@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 // A machine n0 has a BMC with the plug "n0", and a cord in the outlet "pdu-n0". A second cord is in "pdu2-n0".

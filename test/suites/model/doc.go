@@ -1,5 +1,5 @@
 // Package model runs ha-sidecar against a model of a cluster, in virtual time. Each process is the real program from
-// its flags on; internal/standin replaces only its sockets, its agents and the election of ha-sidecar cluster.
+// its flags on; internal/base/standin replaces only its sockets, its agents and the election of ha-sidecar cluster.
 //
 // A test calls play with a setup and a scenario. The scenario changes the world inside world.do, and lets time pass
 // with world.run or world.await. The world takes one step a second. A test that fails prints all that happened.

@@ -3,11 +3,12 @@ package model
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -57,7 +58,7 @@ func (w *world) checkOperation(op operation) {
 				w.violated("on %s while evicted pod %s is bound to it", name, pod.Name)
 			}
 		}
-		if node := w.nodes[name]; node != nil && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return isUsersTaint(t) && t.Value != "" }) {
+		if node := w.nodes[name]; node != nil && slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return isUsersTaint(t) && !isAzures(node, t) }) {
 			w.violated("on %s while a user relies on its being off", name)
 		}
 	}
@@ -147,4 +148,9 @@ func (w *world) checkWriters() {
 			w.violated("%s and %s both write volume %s", writers[0].name, writers[1].name, pod.Name)
 		}
 	}
+}
+
+// isAzures reports whether a taint is the one that Azure gives each stopped VM.
+func isAzures(node *v1.Node, taint v1.Taint) bool {
+	return taint.Value == "" && strings.HasPrefix(node.Spec.ProviderID, "azure:")
 }

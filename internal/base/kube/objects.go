@@ -1,0 +1,94 @@
+// Package kube has the Kubernetes helpers that controllers share: clients, informers with small caches,
+// indexes, JSON patches and accessors for objects.
+package kube
+
+import (
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-helpers/storage/ephemeral"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/csirequest"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Paused returns the reason for which an object has volume.AnnotationPaused, and whether it has.
+func Paused(obj metav1.Object) (reason string, paused bool) {
+	reason, paused = obj.GetAnnotations()[volume.AnnotationPaused]
+	return reason, paused && !MeansNo(reason)
+}
+
+// RunsDriver reports whether a driver that selects accepts is registered on the node. csiNode may be nil.
+func RunsDriver(csiNode *storagev1.CSINode, selects func(driver string) bool) bool {
+	return csiNode != nil && slices.ContainsFunc(csiNode.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return selects(d.Name) })
+}
+
+// MeansNo reports whether the value of an annotation that takes a free-form reason is a way to say no.
+func MeansNo(value string) bool {
+	return slices.Contains(
+		[]string{"false", "f", "no", "n", "0", "off", "disable", "disabled", "never", "none", "null"},
+		strings.ToLower(strings.Trim(value, " \t\r\n\"'")))
+}
+
+// VolumeInUse reports whether the kubelet still names the volume in
+// node.status.volumesInUse.
+func VolumeInUse(node *v1.Node, name v1.UniqueVolumeName) bool {
+	return slices.Contains(node.Status.VolumesInUse, name)
+}
+
+// NodeReference returns the reference for events about a node, in the kubelet's form.
+func NodeReference(name string) *v1.ObjectReference {
+	return &v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: name, UID: types.UID(name)}
+}
+
+// ClaimNames maps a pod's volume names to its PersistentVolumeClaims, including generic ephemeral
+// volumes.
+func ClaimNames(pod *v1.Pod) map[string]string {
+	claims := map[string]string{}
+	for i := range pod.Spec.Volumes {
+		vol := &pod.Spec.Volumes[i]
+		switch {
+		case vol.PersistentVolumeClaim != nil:
+			claims[vol.Name] = vol.PersistentVolumeClaim.ClaimName
+		case vol.Ephemeral != nil:
+			claims[vol.Name] = ephemeral.VolumeClaimName(pod, vol)
+		}
+	}
+	return claims
+}
+
+// Finished reports whether a pod is in a terminal phase.
+func Finished(pod *v1.Pod) bool {
+	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
+}
+
+// Unschedulable reports whether the scheduler has found no node for a pod.
+func Unschedulable(pod *v1.Pod) bool {
+	return pod.Spec.NodeName == "" && slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
+		return c.Type == v1.PodScheduled && c.Reason == v1.PodReasonUnschedulable
+	})
+}
+
+// IsMirror reports whether a pod mirrors a static pod. Deleting it stops no container.
+func IsMirror(pod *v1.Pod) bool {
+	_, ok := pod.Annotations[v1.MirrorPodAnnotationKey]
+	return ok
+}
+
+// CSISource returns the CSI source of a PersistentVolume, translated if it is of an in-tree plugin that a
+// driver has replaced, or nil. The result is read-only. The annotation pv.kubernetes.io/migrated-to is of no
+// use here: only provisioned volumes get it.
+func CSISource(pv *v1.PersistentVolume) *v1.CSIPersistentVolumeSource {
+	if pv == nil {
+		return nil
+	}
+	translated, err := csirequest.Translate(pv)
+	if err != nil {
+		return nil // the kubelet cannot mount it either
+	}
+	return translated.Spec.CSI
+}

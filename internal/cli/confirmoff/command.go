@@ -1,0 +1,68 @@
+// Package confirmoff lets a user who has checked a machine declare it off, for one boot (ADR 46).
+//
+//	command.go  reads the command line, and asks the user
+//	confirm.go  refuses a node that responds, and sets the taint
+//	preview.go  lists the pods that will be deleted
+//	remover.go  runs in the leader, and removes the taint once the machine runs
+package confirmoff
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+)
+
+// NewCommand returns confirm-off. Its errors are for statuscmd.Exit.
+func NewCommand() *cobra.Command {
+	var yes, dryRun bool
+	cmd := &cobra.Command{
+		Use:   "confirm-off NODE",
+		Short: "Confirm that a failed node's machine is off, so that its pods can move",
+		Long: "confirm-off taints a node out-of-service until its next boot. Kubernetes then deletes its pods and detaches\n" +
+			"their volumes. It shows those pods and asks first, and refuses a node that responds.\n\n" + warning,
+	}
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the node and show its pods, but change nothing")
+	return statuscmd.ForNode(cmd, func(target statuscmd.Target) error {
+		c := confirmation{client: target.Client, node: target.Node, out: cmd.OutOrStdout(), clock: clock.RealClock{}, dryRun: dryRun}
+		c.ask = func(ctx context.Context) error {
+			if yes || dryRun {
+				return nil
+			}
+			if file, isFile := cmd.InOrStdin().(*os.File); !isFile || !term.IsTerminal(int(file.Fd())) {
+				return errors.New("there is no terminal to ask on; if the machine is off, add --yes")
+			}
+			c.printf("If you have seen that the machine is off, type the node's name: ")
+			return awaitName(ctx, cmd.InOrStdin(), c.node)
+		}
+		return c.run(cmd.Context())
+	})
+}
+
+// awaitName leaves its read behind when ctx ends, since a terminal's read cannot be cancelled.
+func awaitName(ctx context.Context, in io.Reader, node string) error {
+	answered := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(in).ReadString('\n')
+		answered <- strings.TrimSpace(line)
+	}()
+	select {
+	case <-ctx.Done():
+		return errInterrupted
+	case answer := <-answered:
+		if answer != node {
+			return fmt.Errorf("the answer is not %s, so nothing was changed", node)
+		}
+		return nil
+	}
+}

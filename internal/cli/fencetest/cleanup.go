@@ -1,0 +1,144 @@
+package fencetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// provisionGrace lets a volume that is being created appear, which a class with Retain would otherwise keep.
+const provisionGrace = 30 * time.Second
+
+var errExists = errors.New("it still exists")
+
+// cleanUp removes the objects of the record, and then the record. It forces nothing.
+func (t *test) cleanUp(ctx context.Context) error {
+	t.progress("Cleaning up")
+	// The finalizer goes first: no verdict needs it now, and the policy keeps the volume off the node.
+	err := errors.Join(t.endOptOut(ctx), t.unpin(ctx), t.removePod(ctx, readerRole), t.removePod(ctx, writerRole))
+	for _, step := range []func(context.Context) error{t.liftNetworkFence, t.reopenNode, t.removeVolume, t.removeRecord} {
+		if err == nil {
+			err = step(ctx)
+		}
+	}
+	if err == nil {
+		return nil
+	}
+	if t.record.Network != nil || t.record.Closed {
+		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, so keep it cordoned, and reboot it if it cannot unmount (docs/fences.md#if-the-node-cannot-unmount)", err, t.record.Node)
+	}
+	return fmt.Errorf("the cleanup is unfinished: %w; finish it with fence test --cleanup --ha-sidecar-namespace=%s", err, t.installed.Namespace)
+}
+
+// endOptOut lets a node be fenced that has failed during the test, and so cannot remove the test's pod.
+func (t *test) endOptOut(ctx context.Context) error {
+	const patch = `{"metadata":{"annotations":{"` + volume.ScopeKey + `":null}}}`
+	return t.await(ctx, "claim "+t.record.Claim+" to lose its opt-out", func() error {
+		_, err := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace).Patch(ctx, t.record.Claim, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+		return ignoreNotFound(err)
+	})
+}
+
+func ignoreNotFound(err error) error {
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	return err
+}
+
+// gone turns the error of a request for an object into that of a wait for its end.
+func gone(err error) error {
+	if err == nil {
+		return errExists
+	}
+	return ignoreNotFound(err)
+}
+
+func (t *test) removePod(ctx context.Context, role role) error {
+	name := t.record.podName(role)
+	return t.await(ctx, "pod "+name+" to be deleted", func() error {
+		return gone(t.client.CoreV1().Pods(t.record.Namespace).Delete(ctx, name, metav1.DeleteOptions{}))
+	})
+}
+
+// awaitUnmounted needs the kubelet's own report: a mount that is left could write again once the fence ends.
+func (t *test) awaitUnmounted(ctx context.Context) error {
+	return t.await(ctx, "node "+t.record.Node+" to unmount the scratch volume", func() error {
+		err := t.checkUnmounted(ctx)
+		if err != nil && t.record.Stuck && !t.onlyCleanup {
+			return permanentError{err}
+		}
+		return err
+	})
+}
+
+func (t *test) checkUnmounted(ctx context.Context) error {
+	node, err := t.client.CoreV1().Nodes().Get(ctx, t.record.Node, metav1.GetOptions{})
+	switch {
+	case err != nil:
+		return err
+	case !nodestate.Reported(node).Responds():
+		return errors.New("the node does not respond")
+	case kube.VolumeInUse(node, t.record.Volume):
+		return errors.New("the volume is in its status.volumesInUse")
+	case t.mayHaveStuckMount(node):
+		return permanentError{errors.New("the mount was stuck, and the node has not rebooted; if you have checked that no mount or device of the volume is left, add --unmounted to --cleanup")}
+	}
+	return nil
+}
+
+// mayHaveStuckMount does not trust volumesInUse: a restarted kubelet omits the mount of a pod that was deleted by force.
+func (t *test) mayHaveStuckMount(node *v1.Node) bool {
+	boot := node.Status.NodeInfo.BootID
+	hasRebooted := boot != "" && boot != t.record.BootID
+	return t.record.Stuck && !hasRebooted && !t.unmounted
+}
+
+func (t *test) removeVolume(ctx context.Context) error {
+	claims, volumes := t.client.CoreV1().PersistentVolumeClaims(t.record.Namespace), t.client.CoreV1().PersistentVolumes()
+	if wait.PollUntilContextTimeout(ctx, pollInterval, min(provisionGrace, t.timeout), true, func(ctx context.Context) (bool, error) {
+		claim, err := claims.Get(ctx, t.record.Claim, metav1.GetOptions{})
+		return err != nil || claim.Spec.VolumeName != "", nil //nolint:nilerr // there is nothing to wait for
+	}) != nil {
+		t.progress("Claim %s has got no volume; if one appears and the class retains it, delete it yourself", t.record.Claim)
+	}
+	pv, err := t.findVolume(ctx)
+	if err != nil {
+		return err
+	}
+	if pv != nil && pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`, pv.UID)
+		if _, err := volumes.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+			return fmt.Errorf("setting the reclaim policy of PersistentVolume %s: %w", pv.Name, err)
+		}
+	}
+	err = t.await(ctx, "claim "+t.record.Claim+" to be deleted", func() error { return gone(claims.Delete(ctx, t.record.Claim, metav1.DeleteOptions{})) })
+	if err != nil || pv == nil {
+		return err
+	}
+	return t.await(ctx, "the driver to delete PersistentVolume "+pv.Name, func() error {
+		_, err := volumes.Get(ctx, pv.Name, metav1.GetOptions{})
+		return gone(err)
+	})
+}
+
+func (t *test) removeRecord(ctx context.Context) error {
+	return t.await(ctx, "ConfigMap "+recordName+" to be deleted", func() error {
+		err := t.configMaps().Delete(ctx, recordName, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(t.recordUID))})
+		if apierrors.IsConflict(err) { // it is another run's
+			return nil
+		}
+		return ignoreNotFound(err)
+	})
+}

@@ -1,0 +1,187 @@
+package initcmd
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// plan is all that the command prints. Its text is not escaped yet.
+type plan struct {
+	values  []setting
+	entries []entry
+	// warnings qualify both files. Like the other parts of the report, they are whole sentences.
+	warnings, found, unprotected, advice []string
+	steps                                []step
+}
+
+// planner is the state of one call of makePlan.
+type planner struct {
+	*cluster
+	options
+	plan
+	distribution distribution
+	machines     []machine
+	// fences are the lines of cluster.fences.
+	fences []setting
+}
+
+func makePlan(c *cluster, o options) plan {
+	p := &planner{cluster: c, options: o, distribution: distributionOf(c.nodes)}
+	for _, node := range c.nodes {
+		p.machines = append(p.machines, machine{node, platformOf(node, c.csiNodes[node.Name], o.agent)})
+	}
+	p.entries = entriesFor(p.machines)
+	p.unprotected = []string{"Every pod, until failover.mode is enforce. The pods of a hung or dead node also need a fence, and these files declare none."}
+	p.checkInputs()
+	p.checkDistribution()
+	p.checkMachines()
+	p.checkControlPlane()
+	p.checkClasses()
+	p.checkDrivers()
+	p.checkPods()
+	p.addProblems()
+	p.values, p.steps = p.chooseValues(), p.chooseSteps()
+	return p.plan
+}
+
+func (p *planner) checkInputs() {
+	if namespaces := p.installedIn(); len(namespaces) > 0 {
+		p.warnings = append(p.warnings, "ha-sidecar cluster already has a Lease in "+named("namespace", namespaces)+", and a cluster can have only one installation. "+
+			"These files do not have its settings: applied as they are, they would return it to observe mode and remove its fences.")
+	}
+	for _, resource := range slices.Sorted(maps.Keys(p.forbidden)) {
+		p.warnings = append(p.warnings, fmt.Sprintf("You may not list %s in the whole cluster, so %s.", resource, p.forbidden[resource]))
+	}
+	if len(p.nodes) == 0 && p.knows("nodes") {
+		p.warnings = append(p.warnings, "The cluster has no nodes. Run init again once they have joined.")
+	}
+	if len(p.csiDrivers) == 0 && p.knows("csidrivers") {
+		p.warnings = append(p.warnings, "The cluster has no CSIDriver, so no pod can be protected. Run init again once your storage is installed.")
+	}
+	if p.agent != "" && !p.usesAgent(p.agent) {
+		p.warnings = append(p.warnings, "--agent="+p.agent+" has no effect, because it applies only to nodes whose provider ID names no known platform.")
+	}
+}
+
+func (p *planner) checkDistribution() {
+	if p.distribution != "" {
+		p.found = append(p.found, "The distribution is "+string(p.distribution)+".")
+	}
+	switch p.distribution {
+	case autopilot:
+		p.unprotected = append(p.unprotected, "A lost path to a volume, because Autopilot does not admit the node monitor.")
+	case microK8s:
+		p.advice = append(p.advice, "Run microk8s enable rbac if you have not. Without it, every pod can read the power file and change the proofs of the fences.")
+	}
+}
+
+func (p *planner) checkMachines() {
+	var found, limits groups
+	for _, m := range p.machines {
+		found.add(m.platform.name+".", m.Name)
+		limits.add(m.platform.limit, m.Name)
+		if isWindows(m.Node) {
+			limits.add("the node monitor does not run on Windows, so a lost path to a volume is not noticed.", m.Name)
+		}
+		if len(p.nodes) == 1 {
+			limits.add("there is no other node to move to.", m.Name)
+		}
+		if m.platform.advice != "" && !slices.Contains(p.advice, m.platform.advice) {
+			p.advice = append(p.advice, m.platform.advice)
+		}
+	}
+	p.found = append(p.found, found.sentences("Node")...)
+	p.unprotected = append(p.unprotected, limits.sentences("Node")...)
+	if len(p.nodes) > 2 {
+		p.unprotected = append(p.unprotected, "A failure of several nodes at once, if they are more than 20% of all nodes. Only machines that are known to be off are exempt from that limit.")
+	}
+}
+
+// checkControlPlane goes by the role labels alone. The power fence has the whole rule, and status shows its result.
+func (p *planner) checkControlPlane() {
+	const minMembers = 3
+	members := p.nodesWithRole("etcd")
+	if len(members) == 0 {
+		members = p.nodesWithRole("control-plane", "controlplane", "master")
+	}
+	if len(members) > 0 && len(members) < minMembers {
+		p.unprotected = append(p.unprotected, named("Node", members)+": a control plane of fewer than three nodes may fail with one of them, and then nothing moves. Such a node is never switched off.")
+	}
+}
+
+func (p *planner) nodesWithRole(roles ...string) (names []string) {
+	for _, node := range p.nodes {
+		if slices.ContainsFunc(roles, func(role string) bool { return hasLabel(node, "node-role.kubernetes.io/"+role) }) {
+			names = append(names, node.Name)
+		}
+	}
+	return names
+}
+
+func hasLabel(node *v1.Node, key string) bool {
+	_, has := node.Labels[key]
+	return has
+}
+
+func (p *planner) addProblems() {
+	for _, problem := range p.problems {
+		switch problem.Code {
+		case status.ShutdownNotTrusted, status.DeletionNotTrusted: // the values offer these choices
+		case status.WebhookUnchecked: // its remedy is about the chart's roles, not the user's
+			p.advice = append(p.advice, sentence(problem.Message))
+		default:
+			p.advice = append(p.advice, sentence(problem.Message)+" "+sentence(problem.Remedy))
+		}
+	}
+}
+
+// groups collects the objects of which the same is true, so that the report of a large cluster stays short.
+type groups []group
+
+type group struct {
+	finding string
+	names   []string
+}
+
+// add ignores an empty finding.
+func (g *groups) add(finding, name string) {
+	if i := slices.IndexFunc(*g, func(other group) bool { return other.finding == finding }); i >= 0 {
+		(*g)[i].names = append((*g)[i].names, name)
+	} else if finding != "" {
+		*g = append(*g, group{finding, []string{name}})
+	}
+}
+
+func (g *groups) sentences(kind string) (lines []string) {
+	for _, each := range *g {
+		lines = append(lines, named(kind, each.names)+": "+each.finding)
+	}
+	return lines
+}
+
+// named returns "pod a" or "pods a, b".
+func named(kind string, names []string) string {
+	switch {
+	case len(names) == 1:
+	case strings.HasSuffix(kind, "s"):
+		kind += "es"
+	default:
+		kind += "s"
+	}
+	return kind + " " + text.Names(names)
+}
+
+// sentence is for a clause that begins with a word of ours.
+func sentence(clause string) string {
+	if clause != "" && !strings.HasPrefix(clause, "ha-sidecar") {
+		clause = strings.ToUpper(clause[:1]) + clause[1:]
+	}
+	return strings.TrimSuffix(clause, ".") + "."
+}

@@ -1,0 +1,74 @@
+package initcmd
+
+import (
+	"slices"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+)
+
+const statusCommand = "kubectl ha-sidecar status -A"
+
+type step struct {
+	text     string
+	commands []string
+}
+
+func (p *planner) chooseSteps() (steps []step) {
+	if p.dir == "" {
+		steps = append(steps, step{text: "Save both files, by running init again with --dir=. or another directory."})
+	}
+	if p.namesCluster {
+		steps = append(steps, step{text: "Make this cluster your current context, because the commands below name none."})
+	}
+	// Any namespace can have such a Lease, so no command sends credentials there.
+	if namespaces := p.installedIn(); len(namespaces) > 0 {
+		return append(steps, step{
+			"Do not install again. Compare these files with your release's settings, and copy what you want.",
+			[]string{statusCommand, "helm list -n " + shellWord(namespaces[0]), "helm get values RELEASE -n " + shellWord(namespaces[0])},
+		})
+	}
+	if p.image == "" {
+		steps = append(steps, step{text: "Fill in the image in " + valuesFile + "."})
+	}
+	steps = append(steps, p.installStep())
+	if len(p.entries) > 0 {
+		steps = append(steps, p.powerStep())
+	}
+	if len(p.fences) > 0 {
+		steps = append(steps, step{text: "Drain a node. For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class."})
+	}
+	return append(steps,
+		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), statusCommand}},
+		step{text: "Set failover.mode to enforce in " + valuesFile + ", and repeat the previous step."})
+}
+
+func (p *planner) helm(verb string) string {
+	return "helm " + verb + " ha-sidecar deploy/kubernetes/ha-sidecar -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile)) + " --wait"
+}
+
+func (p *planner) installStep() step {
+	s := step{text: "Install the chart from ha-sidecar's source tree. Nothing moves yet."}
+	if p.namespaces[p.namespace] == nil {
+		s.commands = append(s.commands, "kubectl create namespace "+p.namespace)
+	}
+	if p.distribution != autopilot {
+		s.text += " The label admits privileged pods to the namespace, as the node monitor needs."
+		s.commands = append(s.commands, "kubectl label namespace "+p.namespace+" pod-security.kubernetes.io/enforce=privileged")
+	}
+	s.commands = append(s.commands, p.helm("install"))
+	return s
+}
+
+func (p *planner) powerStep() step {
+	text := "Set up the power fence."
+	if slices.ContainsFunc(p.entries, entry.isIncomplete) {
+		text += " Complete each line of " + powerFile + " that says " + fillIn + "."
+	}
+	if p.usesAgent(agentspec.AWS) {
+		text += " Create the IAM role that " + valuesFile + " describes."
+	}
+	return step{
+		text + " Create the Secret, and uncomment the line power in " + valuesFile + ".",
+		[]string{"kubectl -n " + p.namespace + " create secret generic power " + shellWord("--from-file="+p.pathOf(powerFile)) + " --dry-run=client -o yaml | kubectl apply --server-side -f -"},
+	}
+}

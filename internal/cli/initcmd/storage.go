@@ -1,0 +1,152 @@
+package initcmd
+
+import (
+	"fmt"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const confirmOff = "kubectl ha-sidecar confirm-off NODE"
+
+func (p *planner) checkClasses() {
+	withoutFence := "The pods of a hung or dead node stay until its machine is known to be off: stop it, and run " + confirmOff + "."
+	if len(p.entries) > 0 {
+		withoutFence = "The pods of a hung or dead node need the power fence. If that gets no answer, they stay until you check the machine and run " + confirmOff + "."
+	}
+	var found, unprotected groups
+	for _, class := range p.classes {
+		driver := classfence.DriverOf(class)
+		declared, refusal := classfence.Declared(class, "", p.csiDrivers[driver])
+		proposed, why := classfence.Propose(class, p.csiDrivers[driver])
+		switch _, annotated := class.Annotations[classfence.Annotation]; {
+		case !p.covers(driver):
+			unprotected.add("provisioner "+driver+" has no CSIDriver, so its volumes are not covered.", class.Name)
+		case p.hasSidecar(driver):
+			found.add("an ha-sidecar beside driver "+driver+" moves these pods already, and keeps doing so.", class.Name)
+		case refusal != nil:
+			unprotected.add(fmt.Sprintf("the annotation %s is refused: %v. %s", classfence.Annotation, refusal, withoutFence), class.Name)
+		case declared != classfence.None:
+			found.add(fmt.Sprintf("the annotation %s declares the %s fence already.", classfence.Annotation, declared), class.Name)
+			p.advice = append(p.advice, "The fence of StorageClass "+class.Name+" is not used before it has passed its test: "+testCommand(class, declared))
+		case annotated:
+			unprotected.add("the annotation "+classfence.Annotation+" rules out a storage fence. "+withoutFence, class.Name)
+		case proposed == classfence.None:
+			unprotected.add("there is no storage fence, because "+why+". "+withoutFence, class.Name)
+		default:
+			found.add(fmt.Sprintf("the %s fence of driver %s is worth testing.", proposed, driver), class.Name)
+			line := offer(scalar(class.Name), string(proposed)+",", sentence(why))
+			line.command = testCommand(class, proposed)
+			p.fences = append(p.fences, line)
+		}
+	}
+	p.found = append(p.found, found.sentences("StorageClass")...)
+	p.unprotected = append(p.unprotected, unprotected.sentences("StorageClass")...)
+	if len(p.networkFenced()) > 0 {
+		p.advice = append(p.advice, "Set up kubernetes-csi-addons as in docs/ceph.md. The network fence cuts a node off from all of Ceph, so declare it for all classes of that Ceph cluster.")
+	}
+}
+
+// checkDrivers advises on the drivers of the classes, each once.
+func (p *planner) checkDrivers() {
+	for _, class := range p.classes {
+		if !p.covers(classfence.DriverOf(class)) {
+			continue
+		}
+		for _, advice := range p.adviceFor(class) {
+			if !slices.Contains(p.advice, advice) {
+				p.advice = append(p.advice, advice)
+			}
+		}
+	}
+}
+
+func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
+	driver := classfence.DriverOf(class)
+	known := catalog.DriverNamed(driver)
+	proposed, _ := classfence.Propose(class, p.csiDrivers[driver])
+	if proposed == classfence.Detach && known.MapsLUNs {
+		advice = append(advice, "With iSCSI or Fibre Channel, set recheck_wwid yes in each node's multipath.conf before you test a fence. "+
+			"Otherwise a fenced mount can overwrite the next volume that gets its LUN.")
+	}
+	if proposed == classfence.Detach && known.MayAttachAgain(true) {
+		advice = append(advice, "The detach fence does not free the node on which the attacher of driver "+driver+" leads, because a frozen attacher could undo the fence. "+
+			sentence(move.AttacherMayThaw.Forecast().Remedy))
+	}
+	if known.OnNodes {
+		advice = append(advice, "If the storage runs on these nodes, give its daemons the toleration {key: "+hold.Taint(volume.ClusterName).Key+", operator: Exists}, so that they can start on a held node.")
+	}
+	if proposed == classfence.Network {
+		advice = append(advice, "With Rook, that toleration belongs in the CephCluster's placement. deploy/recipes/rook-cluster/ceph-cluster.yaml is the patch.")
+	}
+	if known.OwnFailover != "" {
+		advice = append(advice, "If you use "+known.OwnFailover+", keep it on. It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
+	}
+	return advice
+}
+
+func testCommand(class *storagev1.StorageClass, kind classfence.Kind) string {
+	return fmt.Sprintf("kubectl ha-sidecar fence test %s --fence=%s --node=DRAINED_NODE", shellWord(class.Name), kind)
+}
+
+// checkPods finds what shows without a forecast. Placement and opt-outs are left to status.
+func (p *planner) checkPods() {
+	var unprotected groups
+	for _, pod := range p.pods {
+		if claims := p.claimsOf(pod); len(claims) > 0 {
+			unprotected.add(p.findObstacle(pod, claims), move.PodName(pod))
+		}
+	}
+	for _, name := range p.keptByBudgets {
+		unprotected.add("a disruption budget denies the eviction after a lost path to a volume. See failover.overridePDB in "+valuesFile+".", name)
+	}
+	p.unprotected = append(p.unprotected, unprotected.sentences("Pod")...)
+}
+
+// findObstacle returns the gravest one, or "".
+func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
+	switch owner := move.CheckOwner(pod).Reason; {
+	case p.knows("nodes") && !p.hasOtherNode(pod, claims):
+		return "no other node can use the volume, which is local or in a zone with one node."
+	case !slices.ContainsFunc(claims, isCovered):
+		return "no volume belongs to a driver with a CSIDriver."
+	case owner == move.Ownerless:
+		return "no controller would create a successor. If an operator does, annotate the pod " + volume.AnnotationAllowOwnerless + "=true."
+	case owner != "":
+		return "static pods and those of a DaemonSet belong to their node."
+	case slices.ContainsFunc(claims, isSharedDisk):
+		return "a ReadWriteMany volume names a disk filesystem, which a mount on a second node would ruin. See docs/failover.md#shared-disks."
+	case move.Unfenced(pod, claims) != "":
+		return "no storage fence covers one of the writable volumes, such as a hostPath, so a move off a dead node needs the machine to be off."
+	}
+	return ""
+}
+
+// hasOtherNode goes by the node affinity of the volumes alone.
+func (p *planner) hasOtherNode(pod *v1.Pod, claims []move.Claim) bool {
+	var required []*nodeaffinity.LazyErrorNodeSelector
+	for _, claim := range claims {
+		if affinity := claim.PV.Spec.NodeAffinity; affinity != nil && affinity.Required != nil {
+			required = append(required, nodeaffinity.NewLazyErrorNodeSelector(affinity.Required))
+		}
+	}
+	return len(required) == 0 || slices.ContainsFunc(p.machines, func(m machine) bool {
+		excludes := func(s *nodeaffinity.LazyErrorNodeSelector) bool {
+			matches, _ := s.Match(m.Node) // an invalid term matches no node
+			return !matches
+		}
+		return m.Name != pod.Spec.NodeName && m.platform.name != serverless.name && !slices.ContainsFunc(required, excludes)
+	})
+}
+
+func isSharedDisk(claim move.Claim) bool {
+	return slices.Contains(claim.PV.Spec.AccessModes, v1.ReadWriteMany) && move.IsWritableFilesystem(claim.PV) && move.NamesDiskFilesystem(claim.PV)
+}

@@ -1,0 +1,152 @@
+package initcmd
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// setting is a line of a file, with the lines below it.
+type setting struct {
+	// key and value are YAML, so text from the cluster has passed scalar.
+	key, value string
+	// reason and command are the comment above the line.
+	reason, command string
+	// offered is true if the line is commented out, because only the user can decide.
+	offered bool
+	// missing describes a value that the user must fill in.
+	missing  string
+	children []setting
+}
+
+func set(key, value, reason string) setting { return setting{key: key, value: value, reason: reason} }
+
+func offer(key, value, reason string) setting {
+	return setting{key: key, value: value, reason: reason, offered: true}
+}
+
+func section(key string, children ...setting) setting { return setting{key: key, children: children} }
+
+func (p *planner) chooseValues() []setting {
+	values := []setting{
+		section("cluster", p.clusterValues()...),
+		section("sidecar", p.sidecarValues()...),
+		section("failover", p.failoverValues()...),
+		set("priorityClassName", "system-cluster-critical", "A full cluster must not evict what repairs it."),
+	}
+	if len(p.entries) > 0 {
+		values = append(values, set("dnsPolicy", "Default", "The cluster's DNS can die with a node, so the node's resolver finds the power devices. It finds no Services."))
+	}
+	if p.usesAgent(agentspec.AWS) {
+		values = append(values, offer("serviceAccount", `{annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::ACCOUNT:role/NAME"}}`,
+			"The power fence needs an IAM role (docs/agents.md#aws). Name yours here, unless EKS Pod Identity gives it to the account ha-sidecar."))
+	}
+	if slices.ContainsFunc(p.nodes, isWindows) {
+		values = append(values, set("nodeSelector", "{kubernetes.io/os: linux}", "The cluster has Windows nodes, on which the image does not run."))
+	}
+	return append(values, distributionValues[p.distribution]...)
+}
+
+var distributionValues = map[distribution][]setting{
+	openShift: {set("openshift", "true", "OpenShift admits the pods only with the SecurityContextConstraints that this grants.")},
+	microK8s:  {section("nodeMonitor", set("kubeletDir", "/var/snap/microk8s/common/var/lib/kubelet", "MicroK8s mounts volumes below this directory."))},
+	k0s:       {section("nodeMonitor", set("kubeletDir", "/var/lib/k0s/kubelet", "k0s mounts volumes below this directory, unless you have moved it."))},
+	autopilot: {section("nodeMonitor", set("enabled", "false", "Autopilot refuses privileged pods."))},
+}
+
+func (p *planner) clusterValues() []setting {
+	values := []setting{set("enabled", "true", "One installation covers all CSI drivers, which keep their own sidecars.")}
+	if len(p.entries) > 0 {
+		values = append(values, offer("power", "{secretName: power}", "The power fence switches a failed node's machine off. It needs "+powerFile+" in this Secret."))
+	}
+	if len(p.fences) > 0 {
+		values = append(values, setting{
+			key: "fences", value: openMap, children: p.fences,
+			reason: "A storage fence takes a volume from a failed node. A wrong one allows two writers, so declare each only after its test has passed.",
+		})
+	}
+	return values
+}
+
+func (p *planner) sidecarValues() []setting {
+	values := []setting{{key: "image", children: imageValues(p.image), reason: "This image has the program, the node monitor and the built-in agents."}}
+	// The chart's default, and the rule of docs/operations.md.
+	const defaultMi = 96
+	if mi := 64 + (8*len(p.pods)+10*len(p.volumes))/1000; mi > defaultMi {
+		values = append(values, set("resources", fmt.Sprintf("{requests: {memory: %dMi}}", mi), fmt.Sprintf("Each replica caches %d pods and %d volumes.", len(p.pods), len(p.volumes))))
+	}
+	return values
+}
+
+func imageValues(image string) []setting {
+	if image == "" {
+		return []setting{{key: "repository", missing: "the image in your registry, such as registry.example.com/ha-sidecar"}}
+	}
+	image, digest, _ := strings.Cut(image, "@")
+	registry, name := path.Split(image) // a registry can have a port
+	name, tag, _ := strings.Cut(name, ":")
+	values := []setting{{key: "repository", value: scalar(registry + name)}}
+	if tag != "" {
+		values = append(values, setting{key: "tag", value: scalar(tag)})
+	}
+	if digest != "" {
+		values = append(values, setting{key: "digest", value: scalar(digest)})
+	}
+	return values
+}
+
+func (p *planner) failoverValues() []setting {
+	values := append([]setting{
+		set("mode", "observe", "ha-sidecar only reports what it would do. Change this to enforce once you agree with its status."),
+		set("requireProof", "true", "A storage fence is used only for volumes like one that has passed its test."),
+		offer("scope", "opt-in", "To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled."),
+	}, p.evictionValues()...)
+	if p.hasProblem(status.ShutdownNotTrusted) {
+		values = append(values, offer("trustShutdownTaint", "never",
+			"vSphere taints a suspended VM like a stopped one, so status asks you to choose. With never, both need a fence. With always, their pods move without one, and a VM that resumes is a second writer."))
+	}
+	if p.hasProblem(status.DeletionNotTrusted) {
+		values = append(values, offer("trustNodeDeletion", "true",
+			"This platform may delete a failed Node, whose volumes then stay attached for minutes. This frees them at once, but allows two writers if the Node of a running machine is ever deleted."))
+	}
+	// Below five nodes, less than half is no more than the default allows.
+	if len(p.nodes) >= 5 {
+		values = append(values, offer("maxSilentNodes", "49%",
+			"A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be fenced, if they answer nothing. See docs/node-failure.md#how-soon-and-how-many."))
+	}
+	if len(p.entries)+len(p.fences) > 0 {
+		values = append(values, offer("nodeFailure", "lease",
+			"Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 15 to 25 s then costs a node its pods, or a reboot."))
+	}
+	return values
+}
+
+// evictionGuards are labels of the pods whose operators deny evictions by a webhook.
+var evictionGuards = []string{"strimzi.io/cluster", "kubevirt.io/created-by"}
+
+func (p *planner) evictionValues() (values []setting) {
+	var guarded []string
+	for _, pod := range p.coveredPods() {
+		if slices.ContainsFunc(evictionGuards, func(label string) bool { return pod.Labels[label] != "" }) {
+			guarded = append(guarded, move.PodName(pod))
+		}
+	}
+	if len(p.keptByBudgets)+len(guarded) == 0 {
+		return nil
+	}
+	reason := "This deletes any pod that has lost its volume after 60 s, gracefully, even if its budget denies that."
+	if len(p.keptByBudgets) > 0 {
+		reason = "A disruption budget keeps " + named("pod", p.keptByBudgets) + " from being evicted. " + reason
+	}
+	values = append(values, offer("overridePDB", "true", reason))
+	if len(guarded) > 0 {
+		values = append(values, offer("overrideEvictionWebhooks", "true",
+			"A webhook of Strimzi or KubeVirt may deny the eviction of "+named("pod", guarded)+". This overrides all such webhooks, and needs overridePDB."))
+	}
+	return values
+}

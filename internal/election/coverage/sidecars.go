@@ -1,0 +1,53 @@
+package coverage
+
+import (
+	"strings"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// sidecarPatience is how long a sidecar has to fence its volumes on a failed node.
+const sidecarPatience = 30 * time.Second
+
+// sidecar is an ha-sidecar beside a driver.
+type sidecar struct {
+	namespace string
+	statement.Statement
+}
+
+// sidecarsOf returns those that keep a driver's pods. Until the leases are known, there is one that states nothing.
+func (l *Leases) sidecarsOf(driver string) (sidecars []sidecar) {
+	if !l.informer.HasSynced() {
+		return []sidecar{{}}
+	}
+	for _, lease := range l.renewed(leader.SanitizeName(leasetrust.Prefix + strings.ToLower(driver))) {
+		if KeepsPods(lease) {
+			sidecars = append(sidecars, sidecar{lease.Namespace, statement.Read(lease)})
+		}
+	}
+	return sidecars
+}
+
+// KeepsPods reports whether ha-sidecar cluster leaves a driver's pods to the sidecar of a trusted Lease.
+func KeepsPods(lease *coordinationv1.Lease) bool {
+	return !isGone(lease) && statement.Read(lease).KeepsPods()
+}
+
+// HasSidecar reports whether the pods of a driver are left to a sidecar.
+func (l *Leases) HasSidecar(driver string) bool { return len(l.sidecarsOf(driver)) > 0 }
+
+// Offer returns the fence of a driver's sidecar, if it has one.
+func (l *Leases) Offer(driver string) (volume.FenceOffer, bool) {
+	for _, s := range l.sidecarsOf(driver) {
+		if s.HasFence() {
+			return volume.FenceOffer{Name: s.Fence, Sidecar: driver, Scope: volume.ScopeVolume, Patience: sidecarPatience}, true
+		}
+	}
+	return volume.FenceOffer{}, false
+}

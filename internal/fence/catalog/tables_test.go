@@ -1,0 +1,85 @@
+package catalog
+
+import (
+	"cmp"
+	"errors"
+	"flag"
+	"os"
+	"strings"
+	"testing"
+)
+
+var rewrite = flag.Bool("rewrite", false, "rewrite the tables in the manual")
+
+func row(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+
+func head(cells ...string) string { return row(cells...) + strings.Repeat("|---", len(cells)) + "|\n" }
+
+func (d Driver) fenceName() string {
+	return map[Fence]string{Detach: "`detach`", Network: "`network`"}[d.Fence]
+}
+
+func (d Driver) afterHang() string {
+	switch {
+	case d.Loses != "":
+		return "Pods move by power, and **lose " + d.Loses + "**."
+	case d.fenceName() == "":
+		return "Pods move by power."
+	case d.Platform != nil && d.Platform.Agent == "":
+		return "Pods move by " + d.fenceName() + "."
+	}
+	return "Pods move by " + d.fenceName() + " or power."
+}
+
+func (d Driver) afterPulledCord() string {
+	switch {
+	case d.Platform != nil && d.Platform.DetachNeedsHost:
+		return "**Pods wait:** " + d.Platform.DeadHost
+	case d.Platform != nil:
+		return "**Pods may wait:** " + d.Platform.DeadHost
+	case d.OwnFailover != "":
+		return "Left to " + d.OwnFailover + ", so **keep that on**."
+	case d.fenceName() == "":
+		return "**Pods stay.**"
+	}
+	return "Pods move by " + d.fenceName() + "."
+}
+
+func (d Driver) cautions() (list []string) {
+	if d.MapsLUNs {
+		list = append(list, "[reused LUNs](#the-volume-stays-off-the-node)")
+	}
+	if d.Fence == Detach && d.MayAttachAgain(true) {
+		list = append(list, "[a frozen attacher](#an-attacher-that-freezes)")
+	}
+	if d.OnNodes {
+		list = append(list, "[daemons on the nodes](failover.md#storage-that-runs-on-the-nodes)")
+	}
+	return list
+}
+
+func TestTablesOfTheManualAreMadeFromTheCatalog(t *testing.T) {
+	outcomes := head("Storage", "The node hangs, or is cut off", "The cord of the server, or of the VM's host, is pulled", "What has run")
+	fences := head("Driver", "Fence", "The driver", "Mind")
+	for _, d := range Drivers {
+		outcomes += row(d.Title, d.afterHang(), d.afterPulledCord(), cmp.Or(d.Run, "only read"))
+		fences += row(d.Title, cmp.Or(d.fenceName(), "`none`"), d.Unpublish, strings.Join(d.cautions(), ", "))
+	}
+	for path, table := range map[string]string{"../../../README.md": outcomes, "../../../docs/fences.md": fences} {
+		const marker = "<!-- make generate writes this table from internal/fence/catalog. -->\n\n"
+		page, err := os.ReadFile(path)
+		before, rest, found := strings.Cut(string(page), marker)
+		if !found {
+			t.Fatalf("%s has no place for its table: %v", path, err)
+		}
+		_, after, _ := strings.Cut(rest, "\n\n")
+		if want := before + marker + table + "\n" + after; *rewrite {
+			err = os.WriteFile(path, []byte(want), 0o600)
+		} else if string(page) != want {
+			err = errors.New("its table is out of date; run make generate")
+		}
+		if err != nil {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}

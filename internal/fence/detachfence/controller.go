@@ -1,0 +1,273 @@
+package detachfence
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	syncInterval = 30 * time.Second
+	syncTimeout  = 10 * time.Second
+	retryPause   = 250 * time.Millisecond
+)
+
+// Config configures a Fencer. The caller syncs the informers before Run.
+type Config struct {
+	// Client must refuse writes unless the process leads.
+	Client    kubernetes.Interface
+	Informers informers.SharedInformerFactory
+	Namespace string
+	// Covers selects the volumes that have this fence.
+	Covers func(*v1.PersistentVolume) bool
+	// MayBegin reports whether a class declares the fence, and the process enforces.
+	MayBegin func() bool
+}
+
+// Fencer implements hacontroller.PinningFencer.
+type Fencer struct {
+	cfg         Config
+	attachments storageclient.VolumeAttachmentInterface
+	cached      storagelisters.VolumeAttachmentLister
+	nodes       corelisters.NodeLister
+	volumes     corelisters.PersistentVolumeLister
+	// probeKey is new with each process, so that an API server with a stale ConfigMap fails the probe.
+	probeKey string
+	trigger  chan struct{}
+	// closing lets the volumes of one node and driver share their requests.
+	closing singleflight.Group
+
+	mu sync.Mutex
+	// changed is closed and replaced when a pinned attachment changes.
+	changed chan struct{}
+	// stored is the ConfigMap's data, and nil before it is read.
+	stored map[string]string
+	// failure is why the policy is not in force.
+	failure error
+}
+
+// New requests the informers.
+func New(cfg Config) (*Fencer, error) {
+	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
+	f := &Fencer{
+		cfg: cfg, attachments: cfg.Client.StorageV1().VolumeAttachments(),
+		cached: storage.VolumeAttachments().Lister(), nodes: core.Nodes().Lister(), volumes: core.PersistentVolumes().Lister(),
+		probeKey: fmt.Sprint(probePrefix, time.Now().Unix()), trigger: make(chan struct{}, 1), changed: make(chan struct{}),
+	}
+	_, attachmentsErr := storage.VolumeAttachments().Informer().AddEventHandler(kube.OnChange(f.onAttachment))
+	_, nodesErr := core.Nodes().Informer().AddEventHandler(kube.OnChange(f.onNode))
+	_, classesErr := storage.StorageClasses().Informer().AddEventHandler(kube.OnChange(func(_, _ *storagev1.StorageClass) { f.requestSync() }))
+	if err := errors.Join(attachmentsErr, nodesErr, classesErr); err != nil {
+		return nil, fmt.Errorf("adding event handlers: %w", err)
+	}
+	return f, nil
+}
+
+func (f *Fencer) onAttachment(before, after *storagev1.VolumeAttachment) {
+	if !isPinned(cmp.Or(before, after)) && !isPinned(cmp.Or(after, before)) {
+		return
+	}
+	f.requestSync()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	close(f.changed)
+	f.changed = make(chan struct{})
+}
+
+func (f *Fencer) nextChange() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.changed
+}
+
+func (f *Fencer) onNode(before, after *v1.Node) {
+	if before == nil || after == nil || hold.RecordChanged(before, after, volume.ClusterName) {
+		f.requestSync()
+	}
+}
+
+func (f *Fencer) requestSync() {
+	select {
+	case f.trigger <- struct{}{}:
+	default:
+	}
+}
+
+// Run keeps the ConfigMap up to date, and checks the policy, until ctx ends.
+func (f *Fencer) Run(ctx context.Context) error {
+	for failures := 0; ctx.Err() == nil; {
+		pause, err := syncInterval, f.sync(ctx)
+		if failures++; err == nil {
+			failures = 0
+		} else {
+			pause = backoff.Exponential(retryPause, syncInterval, failures)
+			klog.FromContext(ctx).V(2).Info("Fenced volumes are not kept off their nodes yet", "reason", err.Error())
+		}
+		if err == nil || failures > expectedFailures {
+			f.mu.Lock()
+			f.failure = err
+			f.mu.Unlock()
+		}
+		select {
+		case <-f.trigger:
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+func (f *Fencer) sync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	if err := errors.Join(f.store(ctx), f.unpinAbandoned(ctx)); err != nil {
+		return err
+	}
+	return f.checkPolicy(ctx)
+}
+
+// pinned returns the attachments that have Finalizer, by name.
+func (f *Fencer) pinned() []*storagev1.VolumeAttachment {
+	all, _ := f.cached.List(labels.Everything()) // listers do not fail
+	all = slices.DeleteFunc(all, func(va *storagev1.VolumeAttachment) bool { return !isPinned(va) })
+	slices.SortFunc(all, func(a, b *storagev1.VolumeAttachment) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}
+
+// unpinAbandoned releases the attachments whose record a user has removed, since no move is left to do that.
+func (f *Fencer) unpinAbandoned(ctx context.Context) (err error) {
+	stored, _ := f.state()
+	for _, va := range f.pinned() {
+		if _, wasRecorded := stored[va.Name]; wasRecorded && !volume.Fenced(va) {
+			err = errors.Join(err, f.Unpin(ctx, va))
+		}
+	}
+	return err
+}
+
+func (f *Fencer) state() (stored map[string]string, failure error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.stored, f.failure
+}
+
+// derive returns the entries that the fences under way and the holds call for.
+func (f *Fencer) derive() map[string]string {
+	data := map[string]string{}
+	if f.cfg.MayBegin() {
+		data[f.probeKey] = ""
+	}
+	for _, va := range f.pinned() {
+		record, recorded, _ := volume.FenceRecordOf(va) // an unreadable one only lacks the boot ID
+		e := entry{PV: ptr.Deref(va.Spec.Source.PersistentVolumeName, ""), Node: va.Spec.NodeName, Driver: va.Spec.Attacher, BootID: record.BootID}
+		if node, err := f.nodes.Get(e.Node); err == nil {
+			e.NodeUID = node.UID
+		}
+		if recorded {
+			data[va.Name] = e.encode()
+		}
+	}
+	nodes, _ := f.nodes.List(labels.Everything())
+	for _, node := range nodes {
+		h := hold.Of(node, volume.ClusterName)
+		for _, held := range h.Fenced() {
+			if pv, err := f.volumes.Get(held.PV); err == nil && f.cfg.Covers(pv) {
+				source := kube.CSISource(pv)
+				data[attachmentName(source, node.Name)] = entry{PV: pv.Name, Node: node.Name, Driver: source.Driver, NodeUID: node.UID, BootID: h.Record.BootID}.encode()
+			}
+		}
+	}
+	return data
+}
+
+// store writes the derived entries, and those stored earlier that have not ended.
+func (f *Fencer) store(ctx context.Context) error {
+	data := f.derive()
+	if stored, _ := f.state(); stored != nil && len(stored)+len(data) == 0 {
+		return nil
+	}
+	client := f.cfg.Client.CoreV1().ConfigMaps(f.cfg.Namespace)
+	cm, err := client.Get(ctx, ConfigMap, metav1.GetOptions{})
+	missing := apierrors.IsNotFound(err)
+	if missing {
+		cm = &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigMap, Namespace: f.cfg.Namespace}}
+	} else if err != nil {
+		return fmt.Errorf("reading ConfigMap %s: %w", ConfigMap, err)
+	}
+	for name, value := range cm.Data {
+		if _, derived := data[name]; !derived && f.lasts(ctx, name, value) {
+			data[name] = f.withDriver(value)
+		}
+	}
+	if !maps.Equal(cm.Data, data) {
+		if cm.Data = data; missing {
+			_, err = client.Create(ctx, cm, metav1.CreateOptions{})
+		} else {
+			_, err = client.Update(ctx, cm, metav1.UpdateOptions{})
+		}
+		if err != nil {
+			return fmt.Errorf("writing ConfigMap %s: %w", ConfigMap, err)
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.stored = data
+	return nil
+}
+
+// withDriver completes an entry of an earlier version, which keeps only its own volume off the node.
+func (f *Fencer) withDriver(value string) string {
+	e, ok := parseEntry(value)
+	pv, _ := f.volumes.Get(e.PV) // nil if it is missing
+	if source := kube.CSISource(pv); ok && e.Driver == "" && source != nil {
+		e.Driver = source.Driver
+		return e.encode()
+	}
+	return value
+}
+
+// lasts reports whether a stored key stays. Its end is confirmed live, since the cache may not show the hold yet.
+func (f *Fencer) lasts(ctx context.Context, name, value string) bool {
+	e, ok := parseEntry(value)
+	if !ok {
+		return !strings.HasPrefix(name, probePrefix)
+	}
+	if va, err := f.cached.Get(name); err == nil && isPinned(va) {
+		return true
+	}
+	pv, _ := f.volumes.Get(e.PV) // both are nil if they are missing
+	node, _ := f.nodes.Get(e.Node)
+	if !e.hasEnded(node, pv != nil) {
+		return true
+	}
+	node, err := f.cfg.Client.CoreV1().Nodes().Get(ctx, e.Node, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		node, err = nil, nil
+	}
+	return err != nil || !e.hasEnded(node, pv != nil)
+}

@@ -1,0 +1,68 @@
+package detachfence
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// ConfigMap has a key for each fenced VolumeAttachment, which the admission policy reads. The value is an entry as JSON.
+const ConfigMap = "ha-sidecar-keep-off"
+
+const entryVersion = 1
+
+// entry keeps all volumes of a driver off a node that may still have one mounted. It repeats the hold, and outlives
+// a deleted Node.
+type entry struct {
+	Version int    `json:"version"`
+	PV      string `json:"pv"`
+	// The policy cannot parse JSON, and searches for these two as they are encoded here.
+	Node    string    `json:"node"`
+	Driver  string    `json:"driver,omitempty"`
+	NodeUID types.UID `json:"nodeUID,omitempty"`
+	BootID  string    `json:"bootID,omitempty"`
+}
+
+func (e entry) encode() string {
+	e.Version = entryVersion
+	value, _ := json.Marshal(e) // it has only strings and a number
+	return string(value)
+}
+
+func parseEntry(value string) (e entry, ok bool) {
+	err := json.Unmarshal([]byte(value), &e)
+	return e, err == nil && e.Version == entryVersion && e.Node != ""
+}
+
+// attachmentName is the name that kube-controller-manager and the kubelet compute.
+func attachmentName(source *v1.CSIPersistentVolumeSource, node string) string {
+	return fmt.Sprintf("csi-%x", sha256.Sum256([]byte(source.VolumeHandle+source.Driver+node)))
+}
+
+// isHeldBy reports whether a Node, which may be nil, is held as not clean of the volume.
+func (e entry) isHeldBy(node *v1.Node) bool {
+	h := hold.Of(node, volume.ClusterName)
+	return h.Err != nil || slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.PV == e.PV })
+}
+
+// hasEnded reports whether the volume may be attached to the node again. node is nil if it was deleted. A Node that
+// registers again may have lost its hold, and its machine is clean only after a reboot.
+func (e entry) hasEnded(node *v1.Node, volumeExists bool) bool {
+	switch {
+	case e.isHeldBy(node):
+		return false
+	case node == nil:
+		return !volumeExists
+	case node.UID == e.NodeUID:
+		return true
+	}
+	boot := node.Status.NodeInfo.BootID
+	return boot != "" && e.BootID != "" && boot != e.BootID
+}

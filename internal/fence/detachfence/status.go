@@ -1,0 +1,82 @@
+package detachfence
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+const (
+	waitPending     move.Reason = "DetachPending"
+	waitUnconfirmed move.Reason = "DetachUnconfirmed"
+
+	maxQuote = 500
+)
+
+// Problems reports a policy that is not in force, and volumes that it keeps off a node without a hold.
+func (f *Fencer) Problems() (problems []status.Problem) {
+	stored, failure := f.state()
+	if failure != nil && f.cfg.MayBegin() {
+		problems = append(problems, status.Problem{
+			Code: status.KeepOffNotInForce, Warning: true,
+			Message: "a volume could be attached to a node with a fenced mount, which may then write to it: " + failure.Error(),
+			Remedy:  "install the chart's role and policy keep-off; if they exist, restart kube-apiserver, whose copy of the ConfigMap can be stale after a reinstall",
+		})
+	}
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		e, ok := parseEntry(stored[name])
+		node, err := f.nodes.Get(e.Node)
+		if !ok || err != nil || e.isHeldBy(node) || e.hasEnded(node, true) {
+			continue
+		}
+		problems = append(problems, status.Problem{
+			Code:    status.VolumeKeptOff,
+			Message: fmt.Sprintf("neither volume %s nor another of its driver can be attached to node %s, whose Node was deleted after a fence, and is not known to have rebooted", e.PV, e.Node),
+			Remedy:  fmt.Sprintf("reboot the node; if this lasts, remove the key %s from ConfigMap %s/%s", name, f.cfg.Namespace, ConfigMap),
+		})
+	}
+	return problems
+}
+
+// Waits returns the detaches that the attacher has not acknowledged.
+func (f *Fencer) Waits() (waits []status.Wait) {
+	for _, va := range f.pinned() {
+		if va.DeletionTimestamp == nil || Acknowledged(va) {
+			continue
+		}
+		reason, message := describeWait(va)
+		waits = append(waits, status.Wait{
+			Node: va.Spec.NodeName, Reason: string(reason), Message: message, LastError: detachError(va), Remedy: reason.Row().Remedy,
+			Since: va.DeletionTimestamp.Time, Deadline: va.DeletionTimestamp.Add(reason.Deadline().After),
+		})
+	}
+	return waits
+}
+
+func describeWait(va *storagev1.VolumeAttachment) (move.Reason, string) {
+	if isUnconfirmed(va) {
+		return waitUnconfirmed, "VolumeAttachment " + va.Name + " has lost the attacher's finalizer, but is still marked as attached"
+	}
+	return waitPending, "the attacher of " + va.Spec.Attacher + " has not detached VolumeAttachment " + va.Name
+}
+
+func explainWait(va *storagev1.VolumeAttachment) string {
+	reason, message := describeWait(va)
+	if last := detachError(va); last != "" {
+		message += " (" + last + ")"
+	}
+	return reason.Explain(message)
+}
+
+func detachError(va *storagev1.VolumeAttachment) string {
+	if va.Status.DetachError == nil {
+		return ""
+	}
+	return text.Truncate(va.Status.DetachError.Message, maxQuote)
+}

@@ -1,0 +1,50 @@
+package fenceproof
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/client-go/tools/cache"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+)
+
+const sortIndex = "fenceproof/sort"
+
+// census knows the sorts of each class's volumes, without a scan of all volumes.
+type census struct{ volumes cache.Indexer }
+
+// classPrefix begins the values of the index, which end with a sort as JSON.
+func classPrefix(class, driver string) string { return class + " " + driver + " " }
+
+func newCensus(volumes cache.SharedIndexInformer) (*census, error) {
+	_, err := kube.NewIndex(volumes, sortIndex, func(pv *v1.PersistentVolume) []string {
+		if !classfence.NeedsTest(pv) {
+			return nil
+		}
+		sort, _ := json.Marshal(classfence.SortOf(pv)) // it has only booleans and a string
+		return []string{classPrefix(volumehelpers.GetPersistentVolumeClass(pv), kube.CSISource(pv).Driver) + string(sort)}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("indexing PersistentVolumes: %w", err)
+	}
+	return &census{volumes.GetIndexer()}, nil
+}
+
+func (c *census) sortsOf(class *storagev1.StorageClass) (sorts []classfence.Sort) {
+	values, prefix := c.volumes.ListIndexFuncValues(sortIndex), classPrefix(class.Name, classfence.DriverOf(class))
+	slices.Sort(values)
+	for _, value := range values {
+		var sort classfence.Sort
+		if encoded, ok := strings.CutPrefix(value, prefix); ok && json.Unmarshal([]byte(encoded), &sort) == nil {
+			sorts = append(sorts, sort)
+		}
+	}
+	return sorts
+}

@@ -1,0 +1,121 @@
+package fenceproof
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+const (
+	maxReason       = 500
+	remedyOfNoFence = "set another --fence (failover.fence in the chart); see docs/fences.md#which-drivers-fence"
+)
+
+// Problems returns the declared fences that are not known to have passed.
+func (t *Trust) Problems() (problems []status.Problem) {
+	last := t.last.Load()
+	if last.err != nil {
+		effect := "a new result of fence test would go unnoticed"
+		if last.results == nil {
+			effect = "no storage fence is used, because it may have failed its test"
+		}
+		problems = append(problems, status.Problem{
+			Code: status.FenceResultsUnread, Warning: t.cfg.Sidecar != "" && last.results != nil,
+			Message: fmt.Sprintf("%s: %v", effect, last.err), Remedy: "upgrade the chart, or let ha-sidecar get ConfigMap " + ConfigMap + " in its namespace",
+		})
+	}
+	if last.results == nil {
+		return problems
+	}
+	for _, class := range t.fencedClasses() {
+		problems = append(problems, t.problemsOf(class, last.results)...)
+	}
+	return problems
+}
+
+// problemsOf only warns of a sort that is refused beside one that is fenced. The declaration is then right, and the
+// forecast shows whether another fence frees those pods.
+func (t *Trust) problemsOf(class *storagev1.StorageClass, results Results) (problems []status.Problem) {
+	sorts := t.census.sortsOf(class)
+	if len(sorts) == 0 {
+		sorts = []classfence.Sort{ptr.Deref(results[Key(class, t.declared(class))].Sort, classfence.SortOfClass(class))}
+	}
+	isUsed := slices.ContainsFunc(sorts, func(sort classfence.Sort) bool { return t.judge(class, sort).refusal == "" })
+	for _, sort := range sorts {
+		switch s := t.judge(class, sort); {
+		case s.isNoFence:
+			return []status.Problem{{Code: status.FenceRefused, Message: s.describe(), Remedy: remedyOfNoFence}}
+		case s.result.Outcome == Failed:
+			problems = append(problems, status.Problem{
+				Code: status.FenceTestFailed, Warning: isUsed, Message: s.describe(),
+				Remedy: "use the power fence for these volumes, and remove the declaration if the class has no others; or correct the storage's set-up, and " + s.howToTest(),
+			})
+		case s.refusal != "", t.isUsedUnproven(s):
+			problems = append(problems, status.Problem{Code: status.FenceUnproven, Warning: isUsed && s.refusal != "", Message: s.describe(), Remedy: s.howToTest()})
+		}
+	}
+	return problems
+}
+
+// isUsedUnproven is false beside a driver, whose vendor declares the fence.
+func (t *Trust) isUsedUnproven(s standing) bool {
+	return t.cfg.Sidecar == "" && s.Class != nil && s.refusal == "" && s.result.Outcome == Unproven
+}
+
+func (s standing) describe() string {
+	fence := fmt.Sprintf("the %s fence of StorageClass %s", s.Kind, cmp.Or(s.Class.Name, `""`))
+	switch {
+	case s.isNoFence:
+		return fmt.Sprintf("%s is not used: %s", fence, s.refusal)
+	case s.result.Outcome == Failed:
+		return fmt.Sprintf("%s has failed its test, and is not used for %s: %s", fence, s.sort, s.refusal)
+	case s.refusal != "":
+		return fmt.Sprintf("%s has not passed a test for %s, and is not used for them: %s", fence, s.sort, s.refusal)
+	}
+	return fmt.Sprintf("%s has not passed a test for %s, and is used all the same; if it does not work, two nodes can write one volume", fence, s.sort)
+}
+
+func (s standing) howToTest() string {
+	return fmt.Sprintf("run kubectl ha-sidecar fence test %s --fence=%s --node=NODE, with a drained node", s.Class.Name, s.Kind)
+}
+
+// Qualify marks the forecasts that rely on an unproven fence.
+func (t *Trust) Qualify(pods []status.Pod) {
+	for i := range pods {
+		p := &pods[i]
+		s, found := t.findUnproven(p)
+		for _, o := range []*status.Outcome{&p.DeadNode, &p.Stopped, &p.PowerLoss} {
+			if found && o.Way == status.Fence {
+				o.Unproven, o.Reason, o.Message, o.Remedy = true, string(move.FenceUnproven), s.describe(), s.howToTest()
+			}
+		}
+	}
+}
+
+// findUnproven returns the standing of a volume of the pod whose fence is used without a pass.
+func (t *Trust) findUnproven(p *status.Pod) (_ standing, found bool) {
+	pod, err := t.pods.Pods(p.Namespace).Get(p.Name)
+	if err != nil {
+		return standing{}, false
+	}
+	for _, name := range slices.Sorted(maps.Values(kube.ClaimNames(pod))) {
+		claim, err := t.claims.PersistentVolumeClaims(p.Namespace).Get(name)
+		if err != nil {
+			continue
+		}
+		pv, _ := t.volumes.Get(claim.Spec.VolumeName) // nil if it is missing
+		if s := t.standingOf(pv); t.isUsedUnproven(s) {
+			return s, true
+		}
+	}
+	return standing{}, false
+}

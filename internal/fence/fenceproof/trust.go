@@ -1,0 +1,242 @@
+package fenceproof
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/informers"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	readInterval = 5 * time.Second
+	readTimeout  = 5 * time.Second
+)
+
+// Config configures a Trust. The caller runs the informers.
+type Config struct {
+	Classes   *classfence.Classes
+	Drivers   volume.Drivers
+	Informers informers.SharedInformerFactory
+	Client    coreclient.ConfigMapInterface
+	// Sidecar is the fence of all volumes, beside a driver. In ha-sidecar cluster it is empty, and the classes declare theirs.
+	Sidecar classfence.Kind
+	// RequireProof refuses every fence without a pass.
+	RequireProof bool
+}
+
+// Trust says for which volumes a declared fence may be used.
+type Trust struct {
+	cfg     Config
+	podsOn  kube.Index[v1.Pod]
+	census  *census
+	pods    corelisters.PodLister
+	claims  corelisters.PersistentVolumeClaimLister
+	volumes corelisters.PersistentVolumeLister
+	trigger chan struct{}
+	first   sync.Once
+	last    atomic.Pointer[reading]
+}
+
+// reading has the last results that were read, or nil, and the error of the last attempt.
+type reading struct {
+	results Results
+	err     error
+}
+
+// New requests the informers.
+func New(cfg Config) (*Trust, error) {
+	core := cfg.Informers.Core().V1()
+	counted, err := newCensus(core.PersistentVolumes().Informer())
+	if err != nil {
+		return nil, err
+	}
+	podsOn, err := kube.PodsByNode(core.Pods().Informer())
+	if err != nil {
+		return nil, err
+	}
+	t := &Trust{
+		cfg: cfg, podsOn: podsOn, census: counted, trigger: make(chan struct{}, 1),
+		pods: core.Pods().Lister(), claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
+	}
+	t.last.Store(&reading{})
+	return t, t.watchClasses(cfg.Informers)
+}
+
+func (t *Trust) watchClasses(factory informers.SharedInformerFactory) error {
+	_, err := factory.Storage().V1().StorageClasses().Informer().AddEventHandler(kube.OnChange(func(_, _ *storagev1.StorageClass) {
+		select {
+		case t.trigger <- struct{}{}:
+		default:
+		}
+	}))
+	if err != nil {
+		return fmt.Errorf("watching StorageClasses: %w", err)
+	}
+	return nil
+}
+
+// Accepts returns why the declared fence must not be used for the volume of an attachment, or nil. It answers from memory.
+func (t *Trust) Accepts(va *storagev1.VolumeAttachment) error {
+	pv, _ := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
+	s := t.standingOf(pv)
+	if s.refusal == "" || t.isOnlyRead(s, pv, va.Spec.NodeName) {
+		return nil
+	}
+	refusal := move.RefusalError{Reason: move.FenceNotTrusted, Detail: s.describe()}
+	if s.isNoFence {
+		refusal.Remedy = remedyOfNoFence
+	}
+	return refusal
+}
+
+// isOnlyRead reports whether the pods of a node use a ReadWriteMany share, and none of them needs a fence of it.
+func (t *Trust) isOnlyRead(s standing, pv *v1.PersistentVolume, node string) (used bool) {
+	claim := pv.Spec.ClaimRef
+	if !s.sort.Shared || !s.sort.Share || claim == nil {
+		return false
+	}
+	for _, pod := range t.podsOn(node) {
+		for name, claimName := range kube.ClaimNames(pod) {
+			if pod.Namespace != claim.Namespace || claimName != claim.Name {
+				continue
+			}
+			if move.NeedsFence(pod, move.Claim{Volume: name, PV: pv}) {
+				return false
+			}
+			used = true
+		}
+	}
+	return used
+}
+
+// standing is what the results say about one sort of a class's volumes. It is zero where no fence is needed or declared.
+type standing struct {
+	Subject
+	sort   classfence.Sort
+	result Result
+	// refusal is why the fence is not used, or "".
+	refusal string
+	// isNoFence is true if no test could change that.
+	isNoFence bool
+}
+
+// standingOf takes a volume that may be nil.
+func (t *Trust) standingOf(pv *v1.PersistentVolume) standing {
+	source := kube.CSISource(pv)
+	if source == nil || !classfence.IsWritable(pv) {
+		return standing{}
+	}
+	class := t.cfg.Classes.ClassOf(pv)
+	if class == nil { // only a sidecar fences it, and any class of its driver without settings can test that
+		class = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: volumehelpers.GetPersistentVolumeClass(pv)}, Provisioner: source.Driver}
+	}
+	return t.judge(class, classfence.SortOf(pv))
+}
+
+// judge is the rule for the use of a fence.
+func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) standing {
+	kind, results := t.declared(class), t.last.Load().results
+	if kind == classfence.None {
+		return standing{}
+	}
+	s := standing{Subject: Subject{Class: class, Kind: kind, Sorts: t.census.sortsOf(class)}, sort: sort}
+	if err := classfence.CheckDetach(classfence.DriverOf(class), nil); err != nil && kind == classfence.Detach {
+		s.refusal, s.isNoFence = err.Error(), true
+		return s
+	}
+	s.result = results.Of(s.Subject, sort)
+	otherFailure := results.findFailureOf(classfence.DriverOf(class), kind)
+	switch isPlainDisk := !sort.Shared && !sort.Share; {
+	case results == nil:
+		s.refusal = "the results of the tests have not been read"
+	case s.result.Outcome == Passed:
+	case s.result.Outcome == Failed:
+		s.refusal = cmp.Or(text.Truncate(s.result.Reason, maxReason), "it did not stop the writer")
+	case t.cfg.RequireProof:
+		s.refusal = "--require-proof (failover.requireProof in the chart) is set"
+	case kind == classfence.Detach && !isPlainDisk:
+		s.refusal = "many drivers revoke nothing when they detach such a volume"
+	case otherFailure != "":
+		s.refusal = "this fence has failed another test, which may concern the same storage (key " + otherFailure + " of ConfigMap " + ConfigMap + ")"
+	}
+	return s
+}
+
+// AwaitFirstRead returns after one attempt, so that a new leader does not plan as if it had no storage fence.
+func (t *Trust) AwaitFirstRead(ctx context.Context) { t.first.Do(func() { t.read(ctx) }) }
+
+// Run reads the results until ctx ends.
+func (t *Trust) Run(ctx context.Context) error {
+	t.AwaitFirstRead(ctx)
+	for {
+		select {
+		case <-t.trigger:
+		case <-time.After(readInterval):
+		case <-ctx.Done():
+			return nil
+		}
+		t.read(ctx)
+	}
+}
+
+// read makes no request while no class declares a fence, and then forgets what would grow stale.
+func (t *Trust) read(ctx context.Context) {
+	if t.cfg.Sidecar == "" && len(t.fencedClasses()) == 0 {
+		t.last.Store(&reading{})
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	results, err := Read(ctx, t.cfg.Client)
+	t.addDrivers(results)
+	if err != nil {
+		klog.FromContext(ctx).V(2).Info("The results of fence test cannot be read", "reason", err.Error())
+		results = t.last.Load().results
+	}
+	if results == nil && t.cfg.Sidecar != "" && apierrors.IsForbidden(err) {
+		results = Results{} // the roles of earlier versions lack the right, and must not lose their fence
+	}
+	t.last.Store(&reading{results, err})
+}
+
+// addDrivers completes the results of earlier versions, so that their failures do not count against every driver.
+func (t *Trust) addDrivers(results Results) {
+	classes := t.cfg.Classes.All()
+	for key, r := range results {
+		if i := slices.IndexFunc(classes, r.isOfClass); i >= 0 {
+			r.Driver = classfence.DriverOf(classes[i])
+			results[key] = r
+		}
+	}
+}
+
+func (t *Trust) fencedClasses() []*storagev1.StorageClass {
+	return slices.DeleteFunc(t.cfg.Classes.All(), func(class *storagev1.StorageClass) bool { return t.declared(class) == classfence.None })
+}
+
+func (t *Trust) declared(class *storagev1.StorageClass) classfence.Kind {
+	if t.cfg.Sidecar != "" && t.cfg.Drivers.Has(classfence.DriverOf(class)) {
+		return t.cfg.Sidecar
+	}
+	return t.cfg.Classes.OfClass(class)
+}

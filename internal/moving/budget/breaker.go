@@ -1,0 +1,117 @@
+package budget
+
+import (
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+)
+
+// maxPause bounds the pause between two trials, unless the cooldown is longer.
+const maxPause = time.Hour
+
+// Breaker is the circuit breaker. The zero value is closed.
+type Breaker struct {
+	// Open is also true while it is half-open.
+	Open bool
+	// It opened at Since, and becomes half-open at Until.
+	Since, Until time.Time
+	// Trials is how many moves may be under way while it is half-open.
+	Trials int
+	// Failures counts the trials that failed in a row.
+	Failures int
+	// Calm is the time since which the failures are within the limit and no trial runs, or zero.
+	Calm time.Time
+}
+
+// BreakerState is one of the three states of a circuit breaker.
+type BreakerState string
+
+// A closed breaker allows all moves, an open one none, and a half-open one trials.
+const (
+	Closed   BreakerState = "closed"
+	Open     BreakerState = "open"
+	HalfOpen BreakerState = "half-open"
+)
+
+// State names the state of the breaker.
+func (b Breaker) State() BreakerState {
+	switch {
+	case !b.Open:
+		return Closed
+	case b.Trials == 0:
+		return Open
+	default:
+		return HalfOpen
+	}
+}
+
+// next returns the new state, given the failures and the number of running trials.
+func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay int) Breaker {
+	if d.Limit == NoLimit {
+		return Breaker{}
+	}
+	if b.State() == Closed {
+		if !d.exceedsWith(0) {
+			return b
+		}
+		b = Breaker{Open: true, Since: now, Until: now.Add(cooldown)}
+	}
+	calm := !d.exceedsWith(0) && underWay == 0
+	b.Calm = heldSince(b.Calm, now, calm)
+	// A trial asks whether the storage works. If only a few dead nodes are left, there is nothing to ask.
+	if !d.HasLostVolumes && hasLasted(b.Calm, now, min(cooldown, returnWithin)) {
+		return Breaker{}
+	}
+	if b.State() == Open {
+		if now.Before(b.Until) {
+			return b
+		}
+		b.Trials, b.Calm = 1, heldSince(time.Time{}, now, calm)
+	}
+	over := calm && len(d.Failing) == 0
+	if over || hasLasted(b.Calm, now, cooldown) {
+		return Breaker{}
+	}
+	return b
+}
+
+// heldSince updates the time since which a condition has held without interruption. It is zero while it does not.
+func heldSince(since, now time.Time, holds bool) time.Time {
+	switch {
+	case !holds:
+		return time.Time{}
+	case since.IsZero():
+		return now
+	}
+	return since
+}
+
+func hasLasted(since, now time.Time, d time.Duration) bool {
+	return !since.IsZero() && now.Sub(since) >= d
+}
+
+// succeeded returns the state after a successful trial, which is replaced by two.
+func (b Breaker) succeeded() Breaker {
+	b.Trials, b.Failures = max(b.Trials, 1)+1, 0
+	return b
+}
+
+// failed returns the state after a failed trial, which doubles the pause. Trials that fail together count once.
+func (b Breaker) failed(now time.Time, cooldown time.Duration) Breaker {
+	if b.Trials == 0 {
+		return b
+	}
+	b.Failures++
+	b.Trials, b.Calm = 0, time.Time{}
+	b.Until = now.Add(backoff.Exponential(cooldown, max(cooldown, maxPause), b.Failures+1))
+	return b
+}
+
+func breakerLimit(share intstr.IntOrString, nodes int) int {
+	if share.Type == intstr.String && share.StrVal == "100%" {
+		return NoLimit
+	}
+	return NodeLimit(share, nodes)
+}

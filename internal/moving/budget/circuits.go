@@ -1,0 +1,159 @@
+package budget
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Each driver has a circuit breaker of its own. A node that is down counts for all of them, and a failing volume
+// only for its driver.
+
+// domainOf returns the failures that count for a driver.
+func (b *Budget) domainOf(driver string) Domain {
+	lost := b.seen.Lost[driver]
+	return Domain{Nodes: b.seen.Nodes, Failing: union(b.seen.Down, lost), Limit: b.limit, HasLostVolumes: len(lost) > 0, Silent: b.seen.Silent, SilentLimit: b.silentLimit()}
+}
+
+func (b *Budget) silentLimit() int {
+	return silentLimit(b.limits.MaxSilentNodes, b.seen.Nodes, b.limit)
+}
+
+// Domain returns the failures of all drivers together.
+func (b *Budget) Domain() Domain {
+	failing := union(append(slices.Collect(maps.Values(b.seen.Lost)), b.seen.Down)...)
+	return Domain{Nodes: b.seen.Nodes, Failing: failing, Limit: b.limit}
+}
+
+func union(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+func (b *Budget) driversOf(volumes []volume.Handle) (drivers []string) {
+	for _, handle := range volumes {
+		drivers = append(drivers, b.seen.DriverOf(handle))
+	}
+	return union(drivers)
+}
+
+func (b *Budget) advanceBreakers() {
+	open := map[string]Breaker{}
+	for _, driver := range b.seen.Drivers {
+		if next := b.ledger.Breakers[driver].next(b.seen.Now, b.limits.Cooldown, b.domainOf(driver), b.trialsUnderWay(driver)); next.Open {
+			open[driver] = next
+		}
+	}
+	b.ledger.Breakers = open
+}
+
+// Strictest returns the circuit breaker that allows the fewest moves.
+func (l Ledger) Strictest() (strictest Breaker) {
+	for _, driver := range slices.Sorted(maps.Keys(l.Breakers)) {
+		if breaker := l.Breakers[driver]; !strictest.Open || breaker.Trials < strictest.Trials {
+			strictest = breaker
+		}
+	}
+	return strictest
+}
+
+// IsClosed reports whether all circuit breakers are.
+func (b *Budget) IsClosed() bool { return len(b.ledger.Breakers) == 0 }
+
+// breakersOf returns the drivers whose circuit breakers a move must pass. The pods of a machine that is off pass
+// none: whatever else fails, they have nothing to lose.
+func (b *Budget) breakersOf(r Request) []string {
+	if b.seen.StateOf(r.Node).IsStopped() {
+		return nil
+	}
+	return b.driversOf(r.Volumes)
+}
+
+func (b *Budget) needsTrial(r Request) bool {
+	return slices.ContainsFunc(b.breakersOf(r), func(driver string) bool { return b.ledger.Breakers[driver].State() == HalfOpen })
+}
+
+// CheckBreaker makes a move wait while too many nodes fail, or are about to. It stops a granted move too.
+func (b *Budget) CheckBreaker(r Request) (findings move.Findings) {
+	for _, driver := range b.breakersOf(r) {
+		findings = findings.With(b.checkBreakerOf(driver, r))
+	}
+	return findings
+}
+
+func (b *Budget) checkBreakerOf(driver string, r Request) move.Findings {
+	switch breaker := b.ledger.Breakers[driver]; breaker.State() {
+	case Open:
+		if !breaker.Calm.IsZero() && !b.domainOf(driver).HasLostVolumes {
+			return b.awaitReturns(driver)
+		}
+		return move.Findings{{Reason: move.BreakerOpen, Until: breaker.Until, Detail: fmt.Sprintf(
+			"%s. At %s one pod is moved as a trial, and the others follow if it runs", b.describeMassFailure(driver), text.Time(breaker.Until))}}
+	case HalfOpen:
+		if !b.isTrial(r) && b.trialsUnderWay(driver) >= breaker.Trials {
+			return move.Findings{{Reason: move.BreakerHalfOpen, Detail: b.describeMassFailure(driver) + ". Other pods are being moved as a trial, and this one follows if they run"}}
+		}
+	case Closed:
+		return b.checkUnconfirmed(driver)
+	}
+	return nil
+}
+
+// CheckMassFailure is CheckBreaker for a step that cannot be a trial. It waits only for the mass failure to end.
+func (b *Budget) CheckMassFailure(r Request) (findings move.Findings) {
+	for _, driver := range b.breakersOf(r) {
+		switch breaker := b.ledger.Breakers[driver]; {
+		case !breaker.Open, hasLasted(breaker.Calm, b.seen.Now, b.timeToReturn()):
+			findings = findings.With(b.checkUnconfirmed(driver))
+		case breaker.Calm.IsZero():
+			findings = findings.With(move.Findings{{Reason: move.BreakerOpen, Detail: b.describeMassFailure(driver) + ". No machine is switched off until that has ended"}})
+		default:
+			findings = findings.With(b.awaitReturns(driver))
+		}
+	}
+	return findings
+}
+
+func (b *Budget) timeToReturn() time.Duration { return min(b.limits.Cooldown, returnWithin) }
+
+func (b *Budget) awaitReturns(driver string) move.Findings {
+	until := b.ledger.Breakers[driver].Calm.Add(b.timeToReturn())
+	return move.Findings{{Reason: move.BreakerOpen, Until: until, Detail: fmt.Sprintf(
+		"%s. The last nodes have until %s to come back like the others", b.describeMassFailure(driver), text.Time(until))}}
+}
+
+func (b *Budget) checkUnconfirmed(driver string) move.Findings {
+	d := b.domainOf(driver)
+	more := slices.DeleteFunc(union(b.seen.Unconfirmed[driver], b.seen.Unconfirmed[AllDrivers]), d.has)
+	d.Failing = union(d.Failing, more)
+	if len(more) == 0 || !d.exceedsWith(0) {
+		return nil
+	}
+	return move.Findings{{Reason: move.StormSuspected, Detail: fmt.Sprintf(
+		"volumes may be inaccessible from %s as well, which is not confirmed or may be a passing stall; together that would be more nodes than may fail (%d)", text.Names(more), d.Limit)}}
+}
+
+func (b *Budget) describeMassFailure(driver string) string {
+	d := b.domainOf(driver)
+	return fmt.Sprintf("too many nodes failed at once, at %s. Of %d nodes with the driver %d fail now (%s), and %d may (--max-failing-nodes=%s)",
+		text.Time(b.ledger.Breakers[driver].Since), d.Nodes, len(d.Failing), text.Names(d.Failing), d.Limit, b.limits.MaxFailingNodes.String()) + d.describeSilent()
+}
+
+// Deadline is when a circuit breaker may change without a change in the cluster, or zero.
+func (b *Budget) Deadline() (at time.Time) {
+	for _, breaker := range b.ledger.Breakers {
+		for _, due := range []time.Time{breaker.Until, breaker.Calm.Add(b.timeToReturn()), breaker.Calm.Add(b.limits.Cooldown)} {
+			if due.After(b.seen.Now) {
+				at = move.Earlier(at, due)
+			}
+		}
+	}
+	for _, t := range b.ledger.Trials {
+		at = move.Earlier(at, b.seen.Now.Add(t.pollInterval()))
+	}
+	return at
+}

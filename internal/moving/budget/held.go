@@ -1,0 +1,43 @@
+package budget
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// HoldTimeout is how long a move may take to hold its node. After that, a node without the taint is one
+// whose evictions are denied, and must not keep other nodes from being held.
+const HoldTimeout = time.Minute
+
+// Held returns the nodes that are held or about to be, since nodes that fail together are handled before any is
+// held. The set is read-only.
+func (b *Budget) Held() sets.Set[string] { return b.held }
+
+// expectHold counts the node of a move as held until its taint has had time to show.
+func (b *Budget) expectHold(g Grant) {
+	justBegun := g.Moving && b.seen.Now.Sub(g.MovingSince) < HoldTimeout
+	if justBegun && !b.seen.StateOf(g.Node).Deleted() {
+		b.held.Insert(g.Node)
+	}
+}
+
+// CheckHeldNodes makes a move wait that would hold one node too many. Besides the exempt ones, nodes that are not
+// Ready do not count: they accept no pods anyway, and their repair may take long.
+func (b *Budget) CheckHeldNodes(r Request, exempt []string) move.Findings {
+	counted := slices.DeleteFunc(sets.List(b.held), func(name string) bool { return !b.seen.StateOf(name).Ready() || slices.Contains(exempt, name) })
+	limit := b.limit
+	if slices.Contains(b.seen.Silent, r.Node) {
+		limit = max(limit, b.silentLimit())
+	}
+	if b.limit == NoLimit || len(counted) < limit {
+		return nil
+	}
+	return move.Findings{{Reason: move.HoldLimit, Detail: fmt.Sprintf("the move would hold node %s, but these Ready nodes are already held: %s. The limit is %d (--max-failing-nodes=%s)",
+		r.Node, text.Names(counted), limit, b.limits.MaxFailingNodes.String())}}
+}

@@ -1,0 +1,163 @@
+package budget
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	// TrialTimeout is how long the pods of a trial may take to run elsewhere. It covers a fence and the
+	// kubelet's backoff after failed mounts.
+	TrialTimeout = 5 * time.Minute
+	// TrialMinRunTime is how long the pods must run for the trial to succeed. A container that cannot use
+	// its volume exits sooner.
+	TrialMinRunTime = 10 * time.Second
+)
+
+// Trial is a move that the half-open circuit breaker let through.
+type Trial struct {
+	Node    string
+	Volumes []volume.Handle
+	// Bystanders are the users of the volumes that were not moved, and cannot be expected to run.
+	Bystanders []types.UID
+	// It began at At. Runs is the time since which all other users have been running, or zero.
+	At, Runs time.Time
+	// Over is true once the trial has failed. It still succeeds if its pods run later.
+	Over bool
+}
+
+// User is a pod that uses a volume of a trial, on any node or none.
+type User struct {
+	Pod *v1.Pod
+	// HasFailingVolume counts reports that are not confirmed.
+	HasFailingVolume bool
+}
+
+func (u User) isDown() bool {
+	runs := u.Pod.Status.Phase == v1.PodRunning && u.Pod.DeletionTimestamp == nil
+	if !runs || u.HasFailingVolume {
+		return true
+	}
+	return slices.ContainsFunc(u.Pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running == nil })
+}
+
+func (t Trial) concerns(r Request) bool {
+	return t.Node == r.Node && slices.ContainsFunc(r.Volumes, func(h volume.Handle) bool { return slices.Contains(t.Volumes, h) })
+}
+
+// pollInterval is how often the pods of the trial are checked.
+func (t Trial) pollInterval() time.Duration {
+	if t.Over && t.Runs.IsZero() {
+		return 30 * time.Second
+	}
+	return time.Second
+}
+
+// startTrial makes a move a trial, while the breaker is half-open.
+func (b *Budget) startTrial(r Request) {
+	if !b.needsTrial(r) || b.isTrial(r) {
+		return
+	}
+	t := Trial{Node: r.Node, Volumes: r.Volumes, At: b.seen.Now}
+	for _, u := range b.seen.UsersOf(r.Volumes) {
+		affected := u.Pod.Spec.NodeName == r.Node || u.HasFailingVolume
+		if affected && !slices.Contains(r.Pods, u.Pod) {
+			t.Bystanders = append(t.Bystanders, u.Pod.UID)
+		}
+	}
+	b.ledger.Trials = append(slices.DeleteFunc(b.ledger.Trials, func(old Trial) bool { return old.concerns(r) }), t)
+}
+
+// updateTrials ends the trials that have succeeded or timed out, and updates the breaker.
+func (b *Budget) updateTrials() (succeeded []Trial) {
+	now, breakers := b.seen.Now, b.ledger.Breakers
+	var left []Trial
+	for _, t := range b.ledger.Trials {
+		users := slices.DeleteFunc(b.seen.UsersOf(t.Volumes), func(u User) bool { return slices.Contains(t.Bystanders, u.Pod.UID) })
+		t.Runs = heldSince(t.Runs, now, len(users) > 0 && !slices.ContainsFunc(users, User.isDown))
+		if hasLasted(t.Runs, now, TrialMinRunTime) {
+			for _, driver := range b.testedBy(t) {
+				breakers[driver] = breakers[driver].succeeded()
+			}
+			succeeded = append(succeeded, t)
+			continue
+		}
+		if !t.Over && hasLasted(t.At, now, TrialTimeout) {
+			t.Over = true
+			// Pods that never left their node prove nothing about the storage.
+			if slices.ContainsFunc(users, func(u User) bool { return u.Pod.Spec.NodeName != t.Node }) {
+				for _, driver := range b.testedBy(t) {
+					breakers[driver] = breakers[driver].failed(now, b.limits.Cooldown)
+				}
+			}
+		}
+		if deleted := t.Over && len(users) == 0; !deleted {
+			left = append(left, t)
+		}
+	}
+	b.ledger.Trials = left
+	return succeeded
+}
+
+func (b *Budget) isTrial(r Request) bool {
+	return slices.ContainsFunc(b.ledger.Trials, func(t Trial) bool { return !t.Over && t.concerns(r) })
+}
+
+// testedBy returns the drivers whose circuit breakers wait for the result of a trial.
+func (b *Budget) testedBy(t Trial) []string {
+	return slices.DeleteFunc(b.driversOf(t.Volumes), func(driver string) bool { return !b.ledger.Breakers[driver].Open })
+}
+
+func (b *Budget) trialsUnderWay(driver string) int {
+	return b.countTrials(func(t Trial) bool { return !t.Over && slices.Contains(b.driversOf(t.Volumes), driver) })
+}
+
+// FailedTrials counts the failed trials of a volume.
+func (b *Budget) FailedTrials(key volume.Key) int {
+	r := Request{Node: key.Node, Volumes: []volume.Handle{key.Handle}}
+	return b.countTrials(func(t Trial) bool { return t.Over && t.concerns(r) })
+}
+
+func (b *Budget) countTrials(counts func(Trial) bool) (n int) {
+	for _, t := range b.ledger.Trials {
+		if counts(t) {
+			n++
+		}
+	}
+	return n
+}
+
+// CheckOrdinals keeps a pod from being a trial while a limit delays a lower ordinal: the pod might not
+// be recreated, and its node would stay held.
+func (b *Budget) CheckOrdinals(r Request) move.Findings {
+	if !b.needsTrial(r) {
+		return nil
+	}
+	for _, pod := range b.ungranted(r) {
+		replica := move.ReplicaOf(pod)
+		if lower := b.postponed[replica.Set]; lower != nil && move.ReplicaOf(lower).Ordinal < replica.Ordinal {
+			return move.Findings{{Reason: move.LowerOrdinal, Detail: fmt.Sprintf(
+				"pod %s is moved first, because a StatefulSet may recreate pod %s only when its lower ordinals are Ready", move.PodName(lower), move.PodName(pod))}}
+		}
+	}
+	return nil
+}
+
+// Postpone notes a move that a limit has delayed, for CheckOrdinals.
+func (b *Budget) Postpone(r Request) {
+	if !b.needsTrial(r) {
+		return
+	}
+	for _, pod := range b.ungranted(r) {
+		if set := move.ReplicaOf(pod).Set; set != "" && b.postponed[set] == nil {
+			b.postponed[set] = pod
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package hold
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Evidence is what a release depends on, besides the Node. The sets have names of PersistentVolumes.
+type Evidence struct {
+	// Moving are the volumes that are being taken off the node.
+	Moving sets.Set[string]
+	// Denied are the volumes whose pods are not allowed to leave.
+	Denied sets.Set[string]
+	// Attached are the volumes that have a VolumeAttachment on the node.
+	Attached sets.Set[string]
+	// Clean reports whether the node monitor has found nothing left of a volume. If it is nil, no volume is reported.
+	Clean func(handle volume.Handle, node string, heldSince time.Time) bool
+	// Recovered reports whether health no longer suspects a volume on the node, or failover has cleared it. If it is
+	// nil, every volume has recovered.
+	Recovered func(handle volume.Handle, node string) bool
+}
+
+// Action is what to do about a hold, and about the annotation by which a user ends it.
+type Action int
+
+const (
+	// Keep changes nothing.
+	Keep Action = iota
+	// Release reduces the hold to the volumes that are left, which may be none.
+	Release
+	// ReportUnreadable keeps a hold that only the user can end.
+	ReportUnreadable
+	// DelayUnfence keeps the unfence annotation until the moves have ended.
+	DelayUnfence
+	// RefuseUnfence removes an unfence annotation that gives no reason, because older versions take any value for yes.
+	RefuseUnfence
+	// DropUnfence removes the unfence annotation of a node that no driver holds, so that it cannot end a later hold.
+	DropUnfence
+)
+
+// Decide is the rule for when a hold ends. left is set only for Release.
+func (h Hold) Decide(e Evidence) (action Action, left []volume.HeldVolume) {
+	if h.node == nil {
+		return Keep, nil
+	}
+	unfence := UnfenceReason(h.node) != ""
+	if HasUnfence(h.node) && !unfence {
+		return RefuseUnfence, nil
+	}
+	if !h.Tainted && !h.Recorded {
+		return h.decideUnheld(e), nil
+	}
+	releasesAll := unfence && len(e.Moving) == 0
+	if h.Err != nil && !releasesAll {
+		return ReportUnreadable, nil
+	}
+	left = h.remaining(e)
+	switch {
+	case len(left) == 0, !slices.Equal(left, h.Record.Volumes):
+		return Release, left
+	case unfence:
+		return DelayUnfence, nil
+	default:
+		return Keep, nil
+	}
+}
+
+// AwaitsOnlyLift reports whether the hold ends as soon as the storage has lifted the node's fence.
+func (h Hold) AwaitsOnlyLift(e Evidence) bool {
+	action, left := h.Decide(e)
+	return action == Release && len(left) == 0 && nodefence.IsCutOff(h.node, h.driver)
+}
+
+func (h Hold) decideUnheld(e Evidence) Action {
+	if nodefence.IsCutOff(h.node, h.driver) && len(e.Moving) > 0 {
+		return Keep // the hold was lost, and the move sets it again
+	}
+	if UnfenceReason(h.node) != "" && h.unfenceDone(nil) {
+		return DropUnfence
+	}
+	return Keep
+}
+
+// remaining returns the volumes that stay held. The first case that applies to a volume decides.
+func (h Hold) remaining(e Evidence) (left []volume.HeldVolume) {
+	unfence, ready := UnfenceReason(h.node) != "", nodestate.Reported(h.node).Ready()
+	for _, v := range h.Record.Volumes {
+		switch {
+		case e.Moving.Has(v.PV):
+			left = append(left, v)
+		case unfence: // the user has checked the node
+		case v.Fenced && !h.isClean(v, e):
+			left = append(left, v)
+		case !ready, h.awaitsRecovery(v, e):
+			v.Fenced = false
+			left = append(left, v)
+		}
+	}
+	return left
+}
+
+// isClean reports whether the node provably has no mount or device left of a fenced volume, so that the volume may be
+// published there again. A reboot or the node monitor proves that. An empty volumesInUse does not: a restarted kubelet
+// omits mounted volumes that volumesAttached does not list.
+func (h Hold) isClean(v volume.HeldVolume, e Evidence) bool {
+	// Without a handle the PersistentVolume is gone, and nothing can name the volume to the driver.
+	if h.Rebooted || v.Handle == "" {
+		return true
+	}
+	return e.Clean != nil && e.Clean(v.Handle, h.node.Name, h.Record.HeldSince(v).Time)
+}
+
+// awaitsRecovery reports whether a volume still fails on the node, and can recover while the node is held. It cannot
+// while it is cut off, or under pods that are not allowed to leave.
+func (h Hold) awaitsRecovery(v volume.HeldVolume, e Evidence) bool {
+	cutOff := nodefence.IsCutOff(h.node, h.driver) && e.Attached.Has(v.PV)
+	if cutOff || e.Denied.Has(v.PV) {
+		return false
+	}
+	return e.Recovered != nil && !e.Recovered(v.Handle, h.node.Name)
+}
+
+// HasUnfence reports whether a node has the unfence annotation, with any value.
+func HasUnfence(node *v1.Node) bool {
+	_, ok := node.Annotations[volume.AnnotationUnfence]
+	return ok
+}
+
+// UnfenceReason returns the user's reason to release the node, or "" if there is none or it means no.
+func UnfenceReason(node *v1.Node) string {
+	reason := strings.TrimSpace(node.Annotations[volume.AnnotationUnfence])
+	if kube.MeansNo(reason) {
+		return ""
+	}
+	return reason
+}
+
+// unfenceDone reports whether no driver holds a volume on the node, once only left remains of this hold. The drivers
+// share the unfence annotation, and the last one removes it.
+func (h Hold) unfenceDone(left []volume.HeldVolume) bool {
+	if len(left) > 0 {
+		return false
+	}
+	for key, value := range h.node.Annotations {
+		if !IsKey(key) || key == volume.HoldKey(h.driver) {
+			continue
+		}
+		if other, err := volume.ParseHoldRecord(value); err != nil || len(other.Volumes) > 0 {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,229 @@
+package move
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Claim is a volume of a pod that refers to a PersistentVolumeClaim.
+type Claim struct {
+	// Volume is the name in the pod's spec.
+	Volume string
+	// PV is nil unless the claim and a PersistentVolume are bound to each other.
+	PV *v1.PersistentVolume
+	// Ours is true if the volume moves with the pod, so that a fence would cover it.
+	Ours bool
+}
+
+// PodName formats a pod as NAMESPACE/NAME.
+func PodName(pod *v1.Pod) string { return pod.Namespace + "/" + pod.Name }
+
+// CheckOwner objects to a pod that would not come back elsewhere, or that a deletion does not stop.
+func CheckOwner(pod *v1.Pod) Objection {
+	switch owner := metav1.GetControllerOfNoCopy(pod); {
+	case kube.IsMirror(pod), IsOwnedBy(pod, "Node"):
+		return Objection{Mirror, "pod " + PodName(pod) + " is static: its kubelet runs it from a file and a deletion does not stop it"}
+	case owner != nil && owner.Kind == "DaemonSet":
+		return Objection{DaemonSet, "pod " + PodName(pod) + " belongs to a DaemonSet and would be recreated on the same node"}
+	case owner == nil && !Allows(pod, volume.AnnotationAllowOwnerless):
+		return Objection{Ownerless, "pod " + PodName(pod) + " has no controller to recreate it" + ignoredValue(pod, volume.AnnotationAllowOwnerless)}
+	}
+	return Objection{}
+}
+
+// Allows reports whether the pod has an annotation that waives a check.
+func Allows(pod *v1.Pod, annotation string) bool { return pod.Annotations[annotation] == "true" }
+
+// ignoredValue names the value of an annotation that waives nothing.
+func ignoredValue(pod *v1.Pod, annotation string) string {
+	if value, ok := pod.Annotations[annotation]; ok {
+		return fmt.Sprintf(" (%s is %q, not \"true\")", annotation, value)
+	}
+	return ""
+}
+
+// Values of volume.ScopeKey.
+const (
+	scopeEnabled  = "enabled"
+	scopeDisabled = "disabled"
+)
+
+// IsScope reports whether volume.ScopeKey can have a value.
+func IsScope(value string) bool { return value == scopeEnabled || value == scopeDisabled }
+
+// ParseStallTimeout reads a value of volume.AnnotationStallTimeout.
+func ParseStallTimeout(value string) (timeout time.Duration, valid bool) {
+	timeout, err := time.ParseDuration(strings.ToLower(strings.TrimSpace(value)))
+	return timeout, err == nil && timeout >= 0
+}
+
+// Scope is the value of volume.ScopeKey on an object.
+type Scope struct {
+	// Object names the object for people.
+	Object string
+	Value  string
+}
+
+// ScopeOf reads the annotation of an object, or else its label.
+func ScopeOf(name string, obj metav1.Object) Scope {
+	return Scope{Object: name, Value: cmp.Or(obj.GetAnnotations()[volume.ScopeKey], obj.GetLabels()[volume.ScopeKey])}
+}
+
+// CheckScope objects to a pod if any of the scopes opts it out, or has an unknown value. stated is false if
+// none has a value.
+func CheckScope(pod *v1.Pod, scopes ...Scope) (objection Objection, stated bool) {
+	return CheckScopeOf("pod "+PodName(pod), scopes...)
+}
+
+// CheckScopeOf is CheckScope for any subject, which the objection names.
+func CheckScopeOf(subject string, scopes ...Scope) (objection Objection, stated bool) {
+	for _, s := range scopes {
+		switch s.Value {
+		case "":
+		case scopeEnabled:
+			stated = true
+		case scopeDisabled:
+			return Objection{OptedOut, fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.Value, s.Object)}, true
+		default:
+			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%q on %s", subject, volume.ScopeKey, s.Value, s.Object)}, true
+		}
+	}
+	return Objection{}, stated
+}
+
+// Unfenced says what a pod can write beyond the volumes that move with it, or returns "". The old and the
+// new pod could both write there.
+func Unfenced(pod *v1.Pod, claims []Claim) string {
+	if kube.Finished(pod) || Allows(pod, volume.AnnotationAllowUnsafe) {
+		return ""
+	}
+	var unfenced []string
+	for i := range pod.Spec.Volumes {
+		vol := &pod.Spec.Volumes[i]
+		kind := inlineKind(vol)
+		if j := slices.IndexFunc(claims, func(c Claim) bool { return c.Volume == vol.Name }); j >= 0 {
+			kind = foreignKind(claims[j])
+		}
+		if kind != "" && canWrite(pod, vol.Name) {
+			unfenced = append(unfenced, fmt.Sprintf("%s (%s)", vol.Name, kind))
+		}
+	}
+	if len(unfenced) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("pod %s can write to volumes that cannot be fenced: %s%s",
+		PodName(pod), strings.Join(unfenced, ", "), ignoredValue(pod, volume.AnnotationAllowUnsafe))
+}
+
+// NeedsFence reports whether a pod and its successor could both write the volume of a claim, against its owner's will.
+func NeedsFence(pod *v1.Pod, c Claim) bool {
+	c.Ours = false
+	return !Allows(pod, volume.AnnotationAllowUnsafe) && foreignKind(c) != "" && canWrite(pod, c.Volume)
+}
+
+// inlineKind describes an inline volume that outlives the pod, or returns "" for a harmless one. Unknown
+// types are not harmless.
+func inlineKind(vol *v1.Volume) string {
+	switch src := &vol.VolumeSource; {
+	case src.EmptyDir != nil, src.ConfigMap != nil, src.Secret != nil, src.Projected != nil,
+		src.DownwardAPI != nil, src.Image != nil, src.GitRepo != nil, src.CSI != nil && ptr.Deref(src.CSI.ReadOnly, false):
+		return ""
+	case src.HostPath != nil:
+		return "hostPath " + src.HostPath.Path
+	case src.CSI != nil:
+		return "inline volume of driver " + src.CSI.Driver
+	case src.NFS != nil:
+		return "nfs"
+	case src.ISCSI != nil:
+		return "iscsi"
+	default:
+		return "not attached by this driver"
+	}
+}
+
+// foreignKind describes a claim's volume, or returns "" if it is ours or for readers only.
+func foreignKind(c Claim) string {
+	switch pv := c.PV; {
+	case pv == nil:
+		return "unknown volume"
+	case c.Ours, slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany}):
+		return ""
+	case pv.Spec.CSI != nil:
+		return "driver " + pv.Spec.CSI.Driver
+	case pv.Spec.Local != nil:
+		return "local volume"
+	case pv.Spec.HostPath != nil:
+		return "hostPath volume"
+	default:
+		return "PersistentVolume " + pv.Name
+	}
+}
+
+// canWrite reports whether any container of the pod can write to the volume of that name.
+func canWrite(pod *v1.Pod, name string) bool {
+	if slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool {
+		return vol.Name == name && vol.PersistentVolumeClaim != nil && vol.PersistentVolumeClaim.ReadOnly
+	}) {
+		return false
+	}
+	if _, isClaim := kube.ClaimNames(pod)[name]; isClaim && IsOwnedBy(pod, "Pod") {
+		return true // its owner writes it
+	}
+	mounted := func(mounts []v1.VolumeMount, devices []v1.VolumeDevice) bool {
+		writable := slices.ContainsFunc(mounts, func(m v1.VolumeMount) bool { return m.Name == name && !m.ReadOnly })
+		return writable || slices.ContainsFunc(devices, func(dev v1.VolumeDevice) bool { return dev.Name == name })
+	}
+	container := func(c v1.Container) bool { return mounted(c.VolumeMounts, c.VolumeDevices) }
+	return slices.ContainsFunc(pod.Spec.Containers, container) ||
+		slices.ContainsFunc(pod.Spec.InitContainers, container) ||
+		slices.ContainsFunc(pod.Spec.EphemeralContainers, func(c v1.EphemeralContainer) bool { return mounted(c.VolumeMounts, c.VolumeDevices) })
+}
+
+// Unordered says why the successor of a pod must not mount a volume that has no VolumeAttachment, or
+// returns "". A ReplicaSet starts the successor at once, and even a StatefulSet does not wait until the old
+// node has unstaged the volume. onNetwork is true if it is known to be a network filesystem.
+func Unordered(pod *v1.Pod, pv *v1.PersistentVolume, onNetwork bool) string {
+	switch {
+	case Allows(pod, volume.AnnotationAllowUnsafe):
+		return ""
+	case !IsShare(pv, onNetwork):
+		return fmt.Sprintf("PersistentVolume %s of pod %s has no VolumeAttachment, and is not known to be a network filesystem", pv.Name, PodName(pod))
+	case !isForManyNodes(pv) && !IsOwnedBy(pod, "StatefulSet"):
+		return fmt.Sprintf("PersistentVolume %s has no VolumeAttachment and is for one node, and the successor of pod %s may start before the pod has stopped", pv.Name, PodName(pod))
+	}
+	return ""
+}
+
+// IsShare reports whether a CSI volume is known to be a network filesystem.
+func IsShare(pv *v1.PersistentVolume, onNetwork bool) bool {
+	switch fsType := kube.CSISource(pv).FSType; {
+	case ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem) != v1.PersistentVolumeFilesystem:
+		return false
+	case onNetwork, IsNetworkFilesystem(fsType):
+		return true
+	default:
+		return fsType == "" && isForManyNodes(pv)
+	}
+}
+
+func isForManyNodes(pv *v1.PersistentVolume) bool {
+	return slices.Contains(pv.Spec.AccessModes, v1.ReadWriteMany) || slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
+}
+
+// IsNetworkFilesystem reports whether several nodes can mount a filesystem of this type at once.
+func IsNetworkFilesystem(fsType string) bool {
+	return slices.Contains([]string{
+		"nfs", "nfs4", "cifs", "smb", "smb3", "ceph", "lustre", "beegfs", "gpfs", "wekafs", "9p", "virtiofs",
+		"glusterfs", "fuse.glusterfs", "fuse.ceph-fuse", "fuse.juicefs",
+	}, strings.ToLower(fsType))
+}

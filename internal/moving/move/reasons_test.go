@@ -1,0 +1,162 @@
+package move
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write docs/reasons.md from the table of reasons")
+
+// constantsOf returns the values of a package's constants of one type.
+func constantsOf(t *testing.T, dir, typeName string) (values []Reason) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(dir, "*.go"))
+	for _, path := range paths {
+		if strings.HasSuffix(path, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ast.Inspect(file, func(n ast.Node) bool {
+			if spec, ok := n.(*ast.ValueSpec); ok && spec.Type != nil && types.ExprString(spec.Type) == typeName {
+				for _, value := range spec.Values {
+					if lit, ok := value.(*ast.BasicLit); ok {
+						text, _ := strconv.Unquote(lit.Value)
+						values = append(values, Reason(text))
+					}
+				}
+			}
+			return true
+		})
+	}
+	if len(values) == 0 {
+		t.Fatalf("%s has no constants of type %s", dir, typeName)
+	}
+	return values
+}
+
+func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
+	declared := map[Reason]bool{}
+	for dir, typeName := range map[string]string{".": "Reason", "../../../pkg/failover": "Code", "../../../pkg/hacontroller": "Reason", "../../../pkg/powerfence": "move.Reason", "../detachfence": "move.Reason"} {
+		for _, reason := range constantsOf(t, dir, typeName) {
+			declared[reason] = true
+		}
+	}
+	// The first is deprecated. The others are hacontroller's released spellings of two rows.
+	for _, reason := range []Reason{"PodNotStarted", "DaemonSet", "Ownerless"} {
+		if !declared[reason] {
+			t.Errorf("the released reason %s is gone", reason)
+		}
+		delete(declared, reason)
+	}
+	for _, row := range rows {
+		if !declared[row.Reason] {
+			t.Errorf("the row of %s has no constant, or is not the only one", row.Reason)
+		}
+		delete(declared, row.Reason)
+	}
+	for reason := range declared {
+		t.Errorf("%s has no row", reason)
+	}
+}
+
+func TestExplain(t *testing.T) {
+	for got, want := range map[string]string{
+		ScopeInvalid.Explain(""):            "ha-sidecar.io/failover has an unknown value; set it to enabled or disabled",
+		ScopeInvalid.Explain("pod a has x"): "pod a has x; set it to enabled or disabled",
+		Mirror.Explain("pod a is static"):   "pod a is static",
+	} {
+		if got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestUnknownReasonRefuses(t *testing.T) {
+	if row := Reason("Unheard").Row(); row.Effect != Refuses {
+		t.Errorf("%+v", row)
+	}
+}
+
+const pageHead = `# Reasons
+
+<!-- Generated from internal/moving/move by "go test ./internal/moving/move -rewrite". -->
+
+A reason says why a pod is moved, or why not. Reasons appear in [events](events.md), in the answers of
+[status](status.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
+The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod as Ownerless.
+`
+
+// setting matches the flags, annotations and taints in a sentence.
+var setting = regexp.MustCompile(`(--|ha-sidecar\.io/|node\.kubernetes\.io/)[a-z-]+(=[a-z-]+)?`)
+
+func renderPage() string {
+	var page strings.Builder
+	page.WriteString(pageHead)
+	for _, section := range []struct {
+		effect      Effect
+		title, text string
+	}{
+		{Refuses, "Refused", "The pod stays until the cause is removed."},
+		{Reports, "Reported", "There is nothing that ha-sidecar can move."},
+		{Permits, "Moved", "These explain a move."},
+	} {
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Reason | Meaning | What to do |\n|---|---|---|\n", section.title, section.text)
+		for _, row := range rows {
+			if row.Effect == section.effect {
+				page.WriteString(setting.ReplaceAllString(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, row.Remedy), "`$0`"))
+			}
+		}
+	}
+	page.WriteString(waitsHead)
+	for _, w := range waits {
+		after := cmp.Or(w.deadline.SetBy, strings.Replace(w.deadline.After.String(), "m0s", "m", 1))
+		line := fmt.Sprintf("| %s | %s | %s | %s | %s |\n", w.reason, w.meaning, after, cmp.Or(w.deadline.Then, "a problem"), w.remedy)
+		page.WriteString(setting.ReplaceAllString(line, "`$0`"))
+	}
+	return page.String()
+}
+
+const waitsHead = `
+## Delayed
+
+A move, a hold or a fence goes on by itself when the cause has passed. Each wait has a deadline, at which ha-sidecar goes on if that is safe.
+Otherwise the wait becomes the problem WaitOverdue of [status](status.md), which has an alert. No timer ends a wait for the proof that a node has stopped writing.
+
+| Reason | Meaning | Deadline | Then | What to do |
+|---|---|---|---|---|
+`
+
+func TestEveryWaitHasADeadline(t *testing.T) {
+	for _, row := range rows {
+		if row.Effect == Delays && row.Reason.Deadline().After <= 0 {
+			t.Errorf("%s has no deadline: move its row to waits.go", row.Reason)
+		}
+	}
+}
+
+func TestPageOfReasonsIsMadeFromTheTable(t *testing.T) {
+	const path = "../../../docs/reasons.md"
+	want := renderPage()
+	if *rewrite {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(path); err != nil || string(got) != want {
+		t.Errorf("docs/reasons.md is out of date (%v): run go test ./internal/moving/move -rewrite", err)
+	}
+}

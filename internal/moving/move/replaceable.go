@@ -1,0 +1,59 @@
+package move
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// NoProgress is the wait before the replaceable pods of a failed node are deleted.
+const NoProgress Reason = "NoProgress"
+
+// defaultTolerationSeconds is how long Kubernetes leaves a pod on an unreachable node, unless the pod asks for more.
+const defaultTolerationSeconds = 300
+
+// IsReplaceable reports whether a pod of a failed node may get a successor without a fence: it has no data, and
+// Kubernetes would do the same within five minutes. MayReplace adds the pod's namespace.
+func IsReplaceable(pod *v1.Pod) bool {
+	if optOut, _ := CheckScope(pod, ScopeOf("the pod", pod)); optOut.Reason != "" {
+		return false
+	}
+	if kube.OnlyNode(pod) != "" {
+		return false // no other node could run its successor, and the hold would keep that off this one
+	}
+	return IsOwnedBy(pod, "ReplicaSet") && !hasLastingVolume(pod) && !slices.ContainsFunc(pod.Spec.Tolerations, outlastsDefault)
+}
+
+// hasLastingVolume reports whether a pod has a claim, or can write to another volume that outlives it and is not
+// declared safe for two writers.
+func hasLastingVolume(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(vol v1.Volume) bool {
+		if vol.PersistentVolumeClaim != nil || vol.Ephemeral != nil {
+			return true
+		}
+		return inlineKind(&vol) != "" && canWrite(pod, vol.Name) && !Allows(pod, volume.AnnotationAllowUnsafe)
+	})
+}
+
+// outlastsDefault reports whether a toleration keeps a pod on an unreachable node for longer than the default one.
+func outlastsDefault(t v1.Toleration) bool {
+	matchesKey := t.Key == "" || t.Key == v1.TaintNodeUnreachable
+	matchesEffect := t.Effect == "" || t.Effect == v1.TaintEffectNoExecute
+	isLonger := t.TolerationSeconds == nil || *t.TolerationSeconds > defaultTolerationSeconds
+	return matchesKey && matchesEffect && t.Value == "" && isLonger
+}
+
+// MayReplace is IsReplaceable within the operator's scope. The namespace is nil if it is not known.
+func MayReplace(pod *v1.Pod, namespace *v1.Namespace, optInOnly bool) bool {
+	if namespace == nil || !IsReplaceable(pod) {
+		return false
+	}
+	optOut, optedIn := CheckScope(pod, ScopeOf("the pod", pod), ScopeOf("the namespace", namespace))
+	if optOut.Reason != "" {
+		return false
+	}
+	return optedIn || !optInOnly
+}

@@ -1,0 +1,172 @@
+package replacer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/component-base/metrics"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+)
+
+const (
+	// interval lets a successor be created and scheduled between two rounds.
+	interval = 2 * time.Second
+	// roundTimeout outlasts a dead webhook that fails open, for which the API server waits up to 30 seconds.
+	roundTimeout = 40 * time.Second
+)
+
+// Config has what the controller needs.
+type Config struct {
+	// Leaving returns the pods that are being moved off each failed node. ok is false during a mass failure.
+	// It names no pod before the informers have synced.
+	Leaving func() (pods map[string][]*v1.Pod, ok bool)
+	// StillFailed confirms the failure of a node with the API server.
+	StillFailed func(ctx context.Context, node string) (bool, error)
+	IsLeader    func() bool
+	// OptInOnly spares a pod unless it or its namespace has opted in.
+	OptInOnly bool
+
+	Client    kubernetes.Interface
+	Informers informers.SharedInformerFactory
+	Recorder  record.EventRecorder
+	Registry  metrics.KubeRegistry
+	Clock     clock.Clock
+}
+
+// Controller replaces the pods that a failover may be waiting for.
+type Controller struct {
+	cfg                     Config
+	metrics                 *replacerMetrics
+	nodes                   corelisters.NodeLister
+	namespaces              corelisters.NamespaceLister
+	podsByNode, podsByClaim kube.Index[v1.Pod]
+	// failovers are by node.
+	failovers map[string]*progress
+}
+
+// New registers indexes and metrics. The caller starts the informers.
+func New(cfg Config) (c *Controller, err error) {
+	core := cfg.Informers.Core().V1()
+	c = &Controller{cfg: cfg, nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(), failovers: map[string]*progress{}}
+	if c.podsByNode, err = kube.PodsByNode(core.Pods().Informer()); err != nil {
+		return nil, err
+	}
+	if c.podsByClaim, err = kube.PodsByClaim(core.Pods().Informer()); err != nil {
+		return nil, err
+	}
+	if c.metrics, err = newMetrics(cfg.Registry); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Run follows the failovers until ctx ends.
+func (c *Controller) Run(ctx context.Context) error {
+	logger := klog.FromContext(ctx).WithName("replacer")
+	ctx = klog.NewContext(ctx, logger)
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-c.cfg.Clock.After(interval):
+		}
+		if err := runner.Recover(logger, c.metrics.panics, func() error { return c.reconcile(ctx) }); err != nil {
+			logger.Error(err, "Failed to replace pods, will retry")
+		}
+	}
+}
+
+func (c *Controller) reconcile(ctx context.Context) error {
+	leaving, _ := c.cfg.Leaving()
+	for node := range leaving {
+		if c.failovers[node] == nil {
+			c.failovers[node] = newProgress()
+		}
+	}
+	var errs []error
+	for node, p := range c.failovers {
+		now := c.cfg.Clock.Now()
+		p.observe(leaving[node], c.lacksSuccessor, now)
+		if len(p.awaited) == 0 {
+			delete(c.failovers, node)
+		} else if p.isOverdue(now) {
+			errs = append(errs, c.replacePods(ctx, node, p, now))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// replacePods sends one round of deletions side by side, since each may wait for a dead webhook.
+func (c *Controller) replacePods(ctx context.Context, node string, p *progress, now time.Time) error {
+	pods := c.choose(node, p, now)
+	if len(pods) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	defer cancel()
+	if allowed, err := c.mayActOn(ctx, node); err != nil || !allowed {
+		return err
+	}
+	deleted := make([]bool, len(pods))
+	var requests sync.WaitGroup
+	for i, pod := range pods {
+		requests.Go(func() { deleted[i] = c.deletePod(ctx, pod) })
+	}
+	requests.Wait()
+	for i, pod := range pods {
+		p.tried[pod.UID] = now
+		if deleted[i] {
+			p.deleted[ownerOf(pod)]++
+		}
+	}
+	return nil
+}
+
+// mayActOn is checked before each round.
+func (c *Controller) mayActOn(ctx context.Context, name string) (bool, error) {
+	node, _ := c.nodes.Get(name)
+	if node == nil {
+		return false, nil // Kubernetes removes the pods of a deleted Node
+	}
+	if _, paused := kube.Paused(node); paused || node.Spec.Unschedulable {
+		return false, nil
+	}
+	failed, err := c.cfg.StillFailed(ctx, name)
+	if err != nil {
+		return false, fmt.Errorf("confirming the failure of node %s: %w", name, err)
+	}
+	_, withinLimits := c.cfg.Leaving()
+	return failed && withinLimits && c.cfg.IsLeader(), nil
+}
+
+// deletePod leaves the pod its grace period, so the object stays until its kubelet or a fence has stopped it.
+func (c *Controller) deletePod(ctx context.Context, pod *v1.Pod) (deleted bool) {
+	err := c.cfg.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &pod.UID}})
+	switch {
+	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
+	case err != nil:
+		c.metrics.deletions.WithLabelValues("failed").Inc()
+		c.cfg.Recorder.Eventf(pod, v1.EventTypeWarning, ReasonReplaceFailed,
+			"The failover of node %s may need this pod elsewhere, but deleting it failed, retrying: %v. If a webhook on that node denies it, exempt this namespace from the webhook", pod.Spec.NodeName, err)
+	default:
+		c.metrics.deletions.WithLabelValues("ok").Inc()
+		klog.FromContext(ctx).Info("Deleted a pod that the failover may need elsewhere", "pod", klog.KObj(pod), "node", pod.Spec.NodeName)
+		c.cfg.Recorder.Eventf(pod, v1.EventTypeNormal, ReasonReplaced,
+			"Deleted the pod so that its ReplicaSet replaces it: the failover of node %s makes no progress and may need it. Replicas on two nodes avoid this wait", pod.Spec.NodeName)
+	}
+	return err == nil
+}

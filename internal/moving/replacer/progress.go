@@ -1,0 +1,67 @@
+package replacer
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// forgetAfter ends the wait for a successor that may never come. By then Kubernetes evicts the pods itself.
+const forgetAfter = 5 * time.Minute
+
+// progress follows the failover of one node. It outlasts the plan, which ends when the old pods are deleted.
+type progress struct {
+	// awaited are the pods that were to leave, and have no running successor.
+	awaited map[types.UID]*v1.Pod
+	// leaving is the number of pods in the plan, and since is when it last changed.
+	leaving int
+	since   time.Time
+	// deleted counts pods by their ReplicaSet. tried has the last request for each pod.
+	deleted map[types.UID]int
+	tried   map[types.UID]time.Time
+}
+
+func newProgress() *progress {
+	return &progress{awaited: map[types.UID]*v1.Pod{}, deleted: map[types.UID]int{}, tried: map[types.UID]time.Time{}}
+}
+
+// observe applies the current plan. lacksSuccessor is asked about the pods that are no longer in it.
+func (p *progress) observe(leaving []*v1.Pod, lacksSuccessor func(*v1.Pod) bool, now time.Time) {
+	if len(leaving) != p.leaving {
+		p.leaving, p.since = len(leaving), now
+	}
+	for uid, pod := range p.awaited {
+		if now.Sub(p.since) > forgetAfter || !lacksSuccessor(pod) {
+			delete(p.awaited, uid)
+		}
+	}
+	for _, pod := range leaving {
+		p.awaited[pod.UID] = pod
+	}
+}
+
+func (p *progress) isOverdue(now time.Time) bool {
+	return now.Sub(p.since) >= move.NoProgress.Deadline().After
+}
+
+// lacksSuccessor reports whether a pod was deleted, and one of its claims is not in use again. A pod that is
+// neither deleted nor in the plan stays, for example because of a pause.
+func (c *Controller) lacksSuccessor(old *v1.Pod) bool {
+	needsNone := func(pod *v1.Pod) bool {
+		if pod.UID == old.UID {
+			return pod.DeletionTimestamp == nil
+		}
+		return pod.Spec.NodeName != old.Spec.NodeName && pod.Status.Phase == v1.PodRunning
+	}
+	for _, claim := range kube.ClaimNames(old) {
+		if !slices.ContainsFunc(c.podsByClaim(old.Namespace+"/"+claim), needsNone) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,177 @@
+// Package dependency checks what a move needs of the cluster, and could lose together with the failed node. It
+// writes nothing.
+//
+//	check.go     the check, and what its result does to the forecasts
+//	replicas.go  where the pods of a service run, and whether they would be replaced; DNS and ha-sidecar itself
+//	webhooks.go  admission webhooks that fail closed
+//	requests.go  which requests of a move a webhook intercepts
+//	attachers.go the drivers' own attachers
+//	networkfence.go csi-addons, and the daemons of Ceph
+//	thaw.go      whether a frozen attacher could undo a detach; terms.go remembers where the attachers have led
+//	drivers.go   what the catalog knows of the drivers
+//	platform.go  the settings that the nodes' platform calls for
+package dependency
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Config configures a Checker.
+type Config struct {
+	// Client reads the webhooks and their Services, which are not cached.
+	Client    kubernetes.Interface
+	Informers informers.SharedInformerFactory
+	// Elections has the Leases of all namespaces. It is nil beside a driver, where ha-sidecar is the attacher.
+	Elections cache.Store
+	Drivers   volume.Drivers
+	// Namespace and Pod are those of this process. Pod may be empty.
+	Namespace, Pod string
+	// LeaseDuration is that of its leader election.
+	LeaseDuration time.Duration
+	Trust         nodestate.Trust
+	// OptIn is --failover-scope=opt-in.
+	OptIn bool
+	// FencesVolumes is true if the fence needs neither a Node nor the state of its machine.
+	FencesVolumes bool
+	// NetworkFenced returns the drivers that have the network fence. It may be nil.
+	NetworkFenced func() []string
+	Clock         clock.PassiveClock
+}
+
+// Checker makes checks, also several at a time.
+type Checker struct {
+	cfg        Config
+	pods       corelisters.PodLister
+	nodes      corelisters.NodeLister
+	namespaces corelisters.NamespaceLister
+	claims     corelisters.PersistentVolumeClaimLister
+	volumes    corelisters.PersistentVolumeLister
+	csiDrivers storagelisters.CSIDriverLister
+}
+
+// New requests the informers, all of which failover uses too.
+func New(cfg Config) *Checker {
+	core := cfg.Informers.Core().V1()
+	return &Checker{
+		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(),
+		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
+		csiDrivers: cfg.Informers.Storage().V1().CSIDrivers().Lister(),
+	}
+}
+
+// Result is what one check has found. The zero value has found nothing.
+type Result struct {
+	Problems []status.Problem
+	risks    []risk
+	pods     corelisters.PodLister
+}
+
+// risk is something that the moves of some pods would lack.
+type risk struct {
+	// node is the one that takes it along. It is empty if it is down already.
+	node     string
+	concerns func(*v1.Pod) bool
+	// blocks is false if it comes back by itself.
+	blocks  bool
+	reason  move.Reason
+	message string
+	// needsPowerFence is true if it comes back only once the machine is off, and so blocks all other ways.
+	needsPowerFence bool
+	// needsHost is true if it is lost only with the power of a VM's host, on any node.
+	needsHost bool
+}
+
+func everyPod(*v1.Pod) bool { return true }
+
+// check is the state of one call of Check.
+type check struct {
+	*Checker
+	result  Result
+	allPods []*v1.Pod
+	// webhooks are those with ready pods on one node at most.
+	webhooks []*webhook
+}
+
+// Check reads the cluster. What it cannot read becomes a warning.
+func (c *Checker) Check(ctx context.Context) Result {
+	run := &check{Checker: c, result: Result{pods: c.pods}}
+	run.allPods, _ = c.pods.List(labels.Everything()) // listers do not fail
+	run.checkOwnReplicas()
+	run.checkWebhooks(ctx)
+	run.checkAttachers()
+	run.checkNetworkFence()
+	run.checkDrivers()
+	run.checkDNS()
+	run.checkPlatforms()
+	return run.result
+}
+
+// report adds a risk, and the problem of the same name.
+func (c *check) report(r risk) {
+	c.result.risks = append(c.result.risks, r)
+	c.result.Problems = append(c.result.Problems, status.Problem{Code: string(r.reason), Warning: !r.blocks, Message: r.message, Remedy: r.reason.Row().Remedy})
+}
+
+func (c *check) warn(p status.Problem) {
+	if p.Warning = true; !slices.Contains(c.result.Problems, p) {
+		c.result.Problems = append(c.result.Problems, p)
+	}
+}
+
+// Qualify delays or blocks the outcomes that depend on what was found.
+func (r Result) Qualify(pods []status.Pod) {
+	for _, found := range r.risks {
+		for i := range pods {
+			p := &pods[i]
+			if found.node != "" && found.node != p.Node {
+				continue
+			}
+			if pod, err := r.pods.Pods(p.Namespace).Get(p.Name); err != nil || !found.concerns(pod) {
+				continue
+			}
+			found.apply(&p.PowerLoss)
+			if found.needsHost {
+				continue
+			}
+			found.apply(&p.DeadNode, &p.Stopped)
+			if found.node == "" {
+				found.apply(&p.LostPath)
+			}
+		}
+	}
+}
+
+// apply never makes an outcome better.
+func (r risk) apply(outcomes ...*status.Outcome) {
+	for _, o := range outcomes {
+		moves := o.Result == status.Moves || o.Result == status.Delayed
+		lacksFence := r.needsPowerFence && o.Way != status.PowerFence
+		switch {
+		case r.spares(o):
+			continue
+		case moves && r.blocks, moves && lacksFence:
+			*o = status.Outcome{Result: status.Blocked}
+		case o.Result == status.Moves && !o.Unproven:
+			o.Result = status.Delayed
+		default:
+			continue
+		}
+		o.Reason, o.Message, o.Remedy = string(r.reason), r.message, r.reason.Row().Remedy
+	}
+}

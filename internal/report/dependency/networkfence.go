@@ -1,0 +1,88 @@
+package dependency
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// addonsLease is that of the controller of kubernetes-csi-addons.
+const addonsLease = "e8cd140a.openshift.io"
+
+// checkNetworkFence checks the way of a NetworkFence: the controller of csi-addons calls the leader of its sidecars.
+func (c *check) checkNetworkFence() {
+	if c.cfg.NetworkFenced == nil {
+		return
+	}
+	drivers := c.cfg.NetworkFenced()
+	if len(drivers) == 0 {
+		return
+	}
+	c.checkCephDaemons()
+	if c.cfg.Elections == nil {
+		return // ha-sidecar calls the driver itself
+	}
+	labelled := filter(c.allPods, func(pod *v1.Pod) bool { return pod.Labels["app.kubernetes.io/name"] == "csi-addons" })
+	c.checkAddon("the controller of kubernetes-csi-addons", c.leaseNamed(addonsLease), labelled, drivers)
+	for _, driver := range drivers {
+		c.checkAddon("the csi-addons sidecar of driver "+driver, c.leaseNamed(leader.SanitizeName(driver)+"-csi-addons"), nil, []string{driver})
+	}
+}
+
+// checkAddon finds a program by its Lease, which may be nil, or else among known pods.
+func (c *check) checkAddon(name string, lease *coordinationv1.Lease, known []*v1.Pod, drivers []string) {
+	concerns := func(pod *v1.Pod) bool { return sets.New(c.driversOf(pod)...).HasAny(drivers...) }
+	var duration time.Duration
+	renewed := false
+	if lease != nil {
+		duration = time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
+		renewed = c.cfg.Clock.Since(lease.Spec.RenewTime.Time) < max(duration, longLease)
+	}
+	leaders := replicas(filter(c.allPods, func(pod *v1.Pod) bool { return holds(pod, lease) }))
+	workloads := workloadsOf(slices.Concat(known, leaders))
+	ready := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool { return workloads.Has(workloadOf(pod)) }))
+	if len(ready) == 0 && !renewed {
+		c.report(risk{concerns: concerns, blocks: true, reason: move.AddonsDown, message: name + " does not run, so the network fence gets no answer"})
+		return
+	}
+	if node := ready.onlyNode(); node != "" {
+		why := c.whyLost(ready)
+		c.report(risk{node: node, concerns: concerns, blocks: why != "", reason: move.AddonsOnOneNode, message: name + " has all its ready pods on node " + node + "; " + consequence(why)})
+	}
+	if duration > longLease {
+		message := fmt.Sprintf("%s has a leader lease of %.0fs; if its leader's node died, the network fence would wait that long", name, duration.Seconds())
+		c.report(risk{node: leaders.onlyNode(), concerns: concerns, blocks: false, reason: move.AddonsLeaseLong, message: message})
+	}
+}
+
+// spares reports whether the risk is one of a storage fence, and the outcome does not depend on that fence.
+func (r risk) spares(o *status.Outcome) bool {
+	return o.Way != status.Fence && slices.Contains([]move.Reason{move.AddonsDown, move.AddonsOnOneNode, move.AddonsLeaseLong, move.DetachNeedsHost}, r.reason)
+}
+
+// checkCephDaemons only warns: a dead node has taken its daemons along anyway. Monitors and OSDs ignore the blocklist.
+func (c *check) checkCephDaemons() {
+	nodes := sets.New[string]()
+	for _, pod := range c.allPods {
+		isClient := slices.Contains([]string{"rook-ceph-mds", "rook-ceph-mgr", "rook-ceph-rgw", "rook-ceph-nfs"}, pod.Labels["app"])
+		if isClient && pod.Spec.HostNetwork && c.isReady(pod) {
+			nodes.Insert(pod.Spec.NodeName)
+		}
+	}
+	if len(nodes) > 0 {
+		c.warn(status.Problem{
+			Code:    status.FenceHitsCephDaemons,
+			Message: "Ceph's MDS, manager or gateway uses the host's network on " + nameNodes(sets.List(nodes)) + ", so a network fence of that node would stop the daemon too",
+			Remedy:  "keep a standby of each daemon on another node, or run the daemons on nodes without stateful pods",
+		})
+	}
+}

@@ -1,0 +1,150 @@
+package dependency
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// replicas are the ready pods of one service, sorted by name.
+type replicas []*v1.Pod
+
+func (c *check) readyAmong(pods []*v1.Pod) replicas {
+	ready := filter(pods, c.isReady)
+	slices.SortFunc(ready, func(a, b *v1.Pod) int { return cmp.Compare(a.Name, b.Name) })
+	return ready
+}
+
+func filter(pods []*v1.Pod, keep func(*v1.Pod) bool) (kept []*v1.Pod) {
+	for _, pod := range pods {
+		if keep(pod) {
+			kept = append(kept, pod)
+		}
+	}
+	return kept
+}
+
+// isReady reads the containers, since the cache lacks the condition. They stay ready on a dead node.
+func (c *check) isReady(pod *v1.Pod) bool {
+	node, err := c.nodes.Get(pod.Spec.NodeName)
+	if err != nil || pod.DeletionTimestamp != nil || pod.Status.Phase != v1.PodRunning {
+		return false
+	}
+	failed := len(node.Status.Conditions) > 0 && !nodestate.Reported(node).Ready()
+	return !failed && !slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })
+}
+
+func (r replicas) isSpread() bool {
+	return slices.ContainsFunc(r, func(pod *v1.Pod) bool { return pod.Spec.NodeName != r[0].Spec.NodeName })
+}
+
+// onlyNode is empty if the pods are on several nodes, or there are none.
+func (r replicas) onlyNode() string {
+	if len(r) == 0 || r.isSpread() {
+		return ""
+	}
+	return r[0].Spec.NodeName
+}
+
+// workloadOf returns NAMESPACE/NAME of a pod's workload. The ReplicaSets of a Deployment count as one.
+func workloadOf(pod *v1.Pod) string {
+	name := pod.Name
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
+		name = strings.TrimSuffix(owner.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+	}
+	return pod.Namespace + "/" + name
+}
+
+// whyLost says why none of the pods would be replaced if their node died, or returns "". waiting are the webhooks
+// that need that replacement, and so cannot admit it.
+func (c *check) whyLost(r replicas, waiting ...*webhook) string {
+	i := slices.IndexFunc(r, move.IsReplaceable)
+	if i < 0 {
+		return "ha-sidecar replaces only the pods of a ReplicaSet that have no lasting volume, no opt-out and no long toleration of an unreachable node"
+	}
+	if namespace, err := c.namespaces.Get(r[i].Namespace); err == nil {
+		if optOut, _ := move.CheckScope(r[i], move.ScopeOf("its namespace", namespace)); optOut.Reason != "" {
+			return "namespace " + namespace.Name + " has opted out, so ha-sidecar replaces none of its pods"
+		}
+		if !move.MayReplace(r[i], namespace, c.cfg.OptIn) {
+			return "pod " + move.PodName(r[i]) + " has not opted in with ha-sidecar.io/failover=enabled, so ha-sidecar does not replace it"
+		}
+	}
+	if r[i].Spec.NodeSelector[v1.LabelHostname] != "" {
+		return "its nodeSelector allows no other node"
+	}
+	for _, w := range c.webhooks {
+		survives := len(w.ready) > 0 && w.ready.onlyNode() != r.onlyNode()
+		if survives || w.firstOf(c.podRequests(r[i])) == "" {
+			continue
+		}
+		if slices.Contains(waiting, w) || c.whyLost(w.ready, append(slices.Clip(waiting), w)...) != "" {
+			return fmt.Sprintf("pod %s cannot be replaced without webhook %s", move.PodName(r[i]), w.name)
+		}
+	}
+	return ""
+}
+
+// isFreedByPowerFence reports whether the taint out-of-service gives a pod a successor that needs no attacher.
+func isFreedByPowerFence(pod *v1.Pod) bool {
+	stays := slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {
+		matchesKey := t.Key == "" || t.Key == nodestate.OutOfServiceKey
+		matchesEffect := t.Effect == "" || t.Effect == v1.TaintEffectNoExecute
+		return matchesKey && matchesEffect
+	})
+	pinned := pod.Spec.NodeSelector[v1.LabelHostname] != ""
+	return move.IsOwnedBy(pod, "StatefulSet") && !stays && !pinned && len(kube.ClaimNames(pod)) == 0
+}
+
+// consequence ends a message about pods on one node.
+func consequence(whyLost string) string {
+	if whyLost == "" {
+		return "if that node died, moves would wait until ha-sidecar has replaced those pods"
+	}
+	return "if that node died, moves would be stuck, because " + whyLost
+}
+
+// checkOwnReplicas adds no problem, since the command reports OneReplica.
+func (c *check) checkOwnReplicas() {
+	own, err := c.pods.Pods(c.cfg.Namespace).Get(c.cfg.Pod)
+	if err != nil {
+		return
+	}
+	node := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool {
+		return pod.Namespace == own.Namespace && workloadOf(pod) == workloadOf(own)
+	})).onlyNode()
+	if node == "" {
+		return
+	}
+	r := risk{node: node, concerns: everyPod, reason: move.OneReplica, blocks: true}
+	then := "nothing would move until Kubernetes replaces ha-sidecar's pod, by default after 5 minutes"
+	if !move.IsReplaceable(own) {
+		then = "nothing would move, and Kubernetes may never replace ha-sidecar's pod"
+	}
+	r.message = "all ready replicas of ha-sidecar are on node " + node + "; if that node died, " + then
+	c.result.risks = append(c.result.risks, r)
+}
+
+// checkDNS only warns, since it is not known whether the driver resolves names.
+func (c *check) checkDNS() {
+	node := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool {
+		return pod.Namespace == metav1.NamespaceSystem && slices.Contains([]string{"kube-dns", "coredns"}, pod.Labels["k8s-app"])
+	})).onlyNode()
+	if node != "" {
+		c.warn(status.Problem{
+			Code:    status.DNSOnOneNode,
+			Message: "all ready pods of the cluster's DNS are on node " + node + "; if that node died, a driver or a fence that needs them would wait for their replacement",
+			Remedy:  "run two replicas of the DNS server, on different nodes",
+		})
+	}
+}

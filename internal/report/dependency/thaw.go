@@ -1,0 +1,117 @@
+package dependency
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Thaw finds the attachers that could undo a detach. A leader that thaws works on for some seconds. It finds that the
+// driver's list lacks an attachment of its stale cache, and publishes that again, without a request that could be denied.
+type Thaw struct {
+	checker *Checker
+	podsOn  kube.Index[v1.Pod]
+	// attachers has, under "", the pods with an attacher of any driver.
+	attachers kube.Index[v1.Pod]
+	// heartbeats has the Leases of the nodes.
+	heartbeats nodestate.LeaseCache
+	// overdue returns the nodes that no longer renew them.
+	overdue func() []string
+
+	mu sync.Mutex
+	// terms are by the name of the Lease.
+	terms map[string]terms
+}
+
+// NewThaw needs Informers, Drivers, Trust and Clock of cfg.
+func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.LeaseCache, overdue func() []string) (*Thaw, error) {
+	pods := cfg.Informers.Core().V1().Pods().Informer()
+	podsOn, nodeErr := kube.PodsByNode(pods)
+	attachers, attacherErr := kube.NewIndex(pods, "dependency/attachers", func(pod *v1.Pod) []string {
+		if slices.ContainsFunc(pod.Spec.Containers, isAttacher) {
+			return []string{""}
+		}
+		return nil
+	})
+	if err := errors.Join(nodeErr, attacherErr); err != nil {
+		return nil, fmt.Errorf("indexing pods: %w", err)
+	}
+	cfg.Elections = elections.GetStore()
+	t := &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue, terms: map[string]terms{}}
+	if _, err := elections.AddEventHandler(kube.OnChange(t.onLease)); err != nil {
+		return nil, fmt.Errorf("watching the Leases of the attachers: %w", err)
+	}
+	return t, nil
+}
+
+// Check fails if the node of an attachment, were it frozen, could get the volume back. It answers from memory.
+func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
+	pv, err := t.checker.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, ""))
+	if !catalog.DriverNamed(va.Spec.Attacher).MayAttachAgain(err == nil && volume.Exclusive(pv)) {
+		return nil
+	}
+	for _, node := range append([]string{va.Spec.NodeName}, t.findFrozenNodes(va.Spec.Attacher)...) {
+		if t.mayHaveLed(va.Spec.Attacher, node) {
+			return move.RefusalError{Reason: move.AttacherMayThaw, Detail: fmt.Sprintf(
+				"the driver's leading attacher may be frozen with node %s, and could attach the volume to node %s again when it thaws", node, va.Spec.NodeName)}
+		}
+	}
+	return nil
+}
+
+// findFrozenNodes returns the silent nodes that may resume with an attacher. It has cached the attachments of all nodes.
+func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
+	names := sets.KeySet(t.termsOf(driver).expires)
+	for _, pod := range t.attachers("") {
+		names.Insert(pod.Spec.NodeName)
+	}
+	for _, name := range sets.List(names) {
+		node, err := t.checker.nodes.Get(name)
+		if err != nil || nodestate.Of(node, nodestate.Failed, t.checker.cfg.Trust).Off != "" {
+			continue
+		}
+		if nodestate.Reported(node).Unknown() || slices.Contains(t.overdue(), name) {
+			frozen = append(frozen, name)
+		}
+	}
+	return frozen
+}
+
+// mayHaveLed reports whether an attacher that compares lists may have led on a node, at the node's last heartbeat.
+func (t *Thaw) mayHaveLed(driver, node string) bool {
+	heartbeat := metav1.NewMicroTime(t.heartbeats.RenewTime(node))
+	known := t.termsOf(driver)
+	if heartbeat.Time.Before(known.expires[node]) {
+		return true // even if its pod was deleted, which does not end a frozen process
+	}
+	onNode := &check{Checker: t.checker, allPods: t.podsOn(node)}
+	candidates := filter(onNode.allPods, comparesLists)
+	if len(candidates) == 0 {
+		return false
+	}
+	lease := onNode.attacherLease(driver)
+	if lease != nil && known.since.Before(&heartbeat) {
+		return false
+	}
+	// The leader of that time is unknown, or every replica acts because there is no election.
+	besideLease := func(pod *v1.Pod) bool { return lease != nil && pod.Namespace == lease.Namespace }
+	return slices.ContainsFunc(candidates, besideLease) || len(onNode.besidePlugin(driver, candidates)) > 0
+}
+
+func comparesLists(pod *v1.Pod) bool {
+	return !kube.Finished(pod) && slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return isAttacher(c) && !kube.NeverReconciles(c) })
+}

@@ -1,0 +1,50 @@
+package dependency
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+)
+
+func TestWhichAttacherMayUndoADetach(t *testing.T) {
+	for name, c := range map[string]struct {
+		driver, holder string
+		want           bool
+	}{
+		"the leader":                         {"csi.trident.netapp.io", "attacher-n1", true},
+		"a standby":                          {"csi.trident.netapp.io", "attacher-n2", false},
+		"no election":                        {"csi.trident.netapp.io", "", true},
+		"a holder with an unknown host name": {"csi.trident.netapp.io", "machine-7", true},
+		"the storage refuses a second node":  {"dobs.csi.digitalocean.com", "attacher-n1", false},
+		"the driver lists no nodes":          {"csi.hpe.com", "attacher-n1", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			plugin := aPod("DaemonSet", "plugin", "n1")
+			plugin.Spec.Volumes = []v1.Volume{{VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/var/lib/kubelet/plugins/" + c.driver}}}}
+			spec := coordinationv1.LeaseSpec{HolderIdentity: &c.holder, AcquireTime: new(metav1.NewMicroTime(time.Now().Add(-time.Hour))), RenewTime: new(metav1.NowMicro())}
+			all := objects{plugin, aPod("ReplicaSet", "attacher", "n1"), aPod("ReplicaSet", "attacher", "n2"), &coordinationv1.Lease{ObjectMeta: meta(v1.NamespaceNodeLease, "n1"), Spec: spec}}
+			if c.holder != "" {
+				all = append(all, &coordinationv1.Lease{ObjectMeta: meta("kube-system", "external-attacher-leader-"+leader.SanitizeName(c.driver)), Spec: spec})
+			}
+			cfg := withDatabase(t, c.driver, all...)
+			leases := cfg.Informers.Coordination().V1().Leases().Informer()
+			thaw, err := NewThaw(cfg, leases, nodestate.NewLeaseCache(leases.GetIndexer()), func() []string { return nil })
+			if err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			va := storagev1.VolumeAttachmentSpec{Attacher: c.driver, NodeName: "n1", Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new("pv")}}
+			if err := thaw.Check(&storagev1.VolumeAttachment{Spec: va}); (err != nil) != c.want {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,272 @@
+package outage
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	// mountsWithin is how long a pod may wait for a mount on a node where its volume has failed.
+	mountsWithin = 30 * time.Second
+	// noticedWithin is how long a failure may make a pod unready before it is reported.
+	noticedWithin = time.Minute
+	// returnedWithin is how far back a new leader blames a node's absence for a pod that is not Ready.
+	returnedWithin = 15 * time.Minute
+)
+
+// find returns the outages by pod. It visits each node, and only the pods of what has failed.
+func (t *Tracker) find() map[string]outage {
+	found, last := map[string]outage{}, *t.last.Load()
+	hit, waiting := t.onFailedNodes()
+	hit = append(hit, t.onFailedVolumes()...)
+	for _, o := range slices.Concat(hit, t.remembered(last), t.ofOpenRecords(), waiting) {
+		o, down := t.follow(o)
+		name := move.PodName(o.pod)
+		if _, known := found[name]; known || !down || !t.covers(o.pod) {
+			continue
+		}
+		before := last[name]
+		o.since, o.wait, o.excusedAt = move.Earlier(o.since, before.since), before.wait, before.excusedAt
+		stillThere := !o.gone && !before.wantedAt.IsZero()
+		if stillThere || o.isActive() {
+			o.wantedAt = t.cfg.Clock.Now()
+		}
+		found[name] = o
+	}
+	return found
+}
+
+// onFailedNodes returns the pods on failed nodes, and those that wait for a volume of such a node or have
+// not recovered from its absence.
+func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
+	names := sets.New(t.podIndex.ListIndexFuncValues(byNode)...)
+	names.Insert(t.attachmentIndex.ListIndexFuncValues(byNode)...)
+	nodes, _ := t.nodes.List(labels.Everything()) // listers do not fail
+	for _, node := range nodes {
+		names.Insert(node.Name)
+	}
+	for name := range names {
+		state, heartbeat := t.stateOf(name)
+		if state.Up() {
+			waiting = append(waiting, t.notReadySinceReturn(name, state.Since)...)
+			continue
+		}
+		f := failure{node: name, kind: status.DeadNode, since: state.Since, detail: "node " + name + " is not Ready"}
+		silent := !state.Responds() || state.Heartbeat != nodestate.Renewed
+		if silent {
+			f.since, f.detail = cmp.Or(heartbeat, state.Since), "node "+name+" does not respond"
+		}
+		f.since = move.Earlier(f.since, t.cfg.Clock.Now())
+		for _, pod := range t.podsOn(name) {
+			if silent || !isReady(pod) {
+				hit = append(hit, outage{failure: f, pod: pod})
+			}
+		}
+		waiting = append(waiting, t.waitingForVolumes(f)...)
+	}
+	return hit, waiting
+}
+
+// notReadySinceReturn needs no memory of the failure, which a new leader lacks.
+func (t *Tracker) notReadySinceReturn(node string, returned time.Time) (waiting []outage) {
+	if t.cfg.Clock.Since(returned) > returnedWithin {
+		return nil
+	}
+	for _, pod := range t.podsOn(node) {
+		since := conditionOf(pod, v1.PodReady).LastTransitionTime.Time
+		if isActive(pod) && since.Before(returned) && t.cfg.Clock.Since(since) < returnedWithin {
+			waiting = append(waiting, outage{failure: failure{node: node, kind: status.DeadNode, since: since}, pod: pod, stayed: true})
+		}
+	}
+	return waiting
+}
+
+func (t *Tracker) stateOf(name string) (state nodestate.State, heartbeat time.Time) {
+	node, _ := t.nodes.Get(name) // nil if it was deleted
+	heartbeat, overdue := t.cfg.Health.LastHeartbeat(name)
+	if state = nodestate.Reported(node); overdue {
+		state.Heartbeat = nodestate.Overdue
+	}
+	return state, heartbeat
+}
+
+func (t *Tracker) waitingForVolumes(f failure) (waiting []outage) {
+	for _, va := range t.attachmentsOn(f.node) {
+		pv, err := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, ""))
+		if err != nil || slices.Contains(pv.Spec.AccessModes, v1.ReadWriteMany) {
+			continue
+		}
+		for _, pod := range t.usersOf(pv) {
+			if pod.Spec.NodeName != f.node && pod.Status.Phase != v1.PodRunning {
+				waiting = append(waiting, outage{failure: f, pod: pod, isSuccessor: true})
+			}
+		}
+	}
+	return waiting
+}
+
+func (t *Tracker) onFailedVolumes() (hit []outage) {
+	for _, v := range t.cfg.Health.Verdicts() {
+		fails := v.State == volume.StateInaccessible || v.State == volume.StateDataLoss || v.MountFails
+		if !fails && v.State != volume.StateDegraded {
+			continue
+		}
+		current := fails && v.SuspectUntil.IsZero()
+		for _, pod := range t.cfg.Failover.PodsUsing(v.Key.Handle) {
+			if !current && !t.cannotMount(pod, v) {
+				continue
+			}
+			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
+				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
+				hit = append(hit, outage{failure: f, pod: pod})
+			}
+		}
+	}
+	return hit
+}
+
+// cannotMount reports whether a pod waits for a volume that has failed on its node. Health takes minutes to confirm that.
+func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
+	mounted := pod.Status.Phase != v1.PodPending || conditionOf(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
+	if mounted || !isActive(pod) {
+		return false
+	}
+	for _, entry := range pod.Status.VolumeHealth {
+		if slices.ContainsFunc(entry.HealthConditions, func(c v1.VolumeHealthCondition) bool { return c.Status == v1.VolumeHealthInaccessible }) {
+			return true
+		}
+	}
+	return !v.SuspectUntil.IsZero() && t.cfg.Clock.Since(pod.CreationTimestamp.Time) > mountsWithin
+}
+
+// remembered returns the earlier outages that outlast their failure, because no pod is Ready yet.
+func (t *Tracker) remembered(last map[string]outage) (open []outage) {
+	for _, name := range slices.Sorted(maps.Keys(last)) {
+		o := last[name]
+		pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name)
+		if o.gone = err != nil || pod.UID != o.pod.UID; !o.gone {
+			o.pod = pod
+		}
+		o.stayed = o.isActive() && !o.isSuccessor
+		// A pod that was not Ready before the failure has a fault of its own.
+		unreadyBefore := conditionOf(o.pod, v1.PodReady).LastTransitionTime.Time.Before(o.since.Add(-noticedWithin))
+		if !o.stayed || !unreadyBefore {
+			open = append(open, o)
+		}
+	}
+	return open
+}
+
+// follow passes an outage on to the pod's successor, and reports whether it lasts.
+func (t *Tracker) follow(o outage) (_ outage, down bool) {
+	if o.isActive() {
+		recovers := o.isSuccessor || o.stayed
+		return o, !recovers || !isReady(o.pod)
+	}
+	successors := t.successorsOf(o)
+	if len(successors) == 0 {
+		return o, t.needsSuccessor(o)
+	}
+	for _, pod := range successors {
+		if !isReady(pod) {
+			return outage{failure: o.failure, pod: pod, isSuccessor: true}, !t.hasRecovered(pod, o.since)
+		}
+	}
+	// The Ready pods may be the other replicas on a shared claim.
+	return o, move.IsOwnedBy(o.pod, "ReplicaSet") && t.lacksReplicas(o.pod)
+}
+
+func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
+	if pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name); err == nil && isActive(pod) {
+		return []*v1.Pod{pod}
+	}
+	if move.IsOwnedBy(o.pod, "StatefulSet") {
+		return nil
+	}
+	for _, pv := range t.volumesOf(o.pod) {
+		pods = append(pods, t.usersOf(pv)...)
+	}
+	// An older pod that shares the claim replaces nothing.
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return pod.CreationTimestamp.Before(&o.pod.CreationTimestamp) })
+}
+
+// covers reports whether a pod has a volume of this installation, and is meant to move.
+func (t *Tracker) covers(pod *v1.Pod) bool {
+	if move.IsOwnedBy(pod, "DaemonSet") || kube.IsMirror(pod) || !slices.ContainsFunc(t.volumesOf(pod), t.isOurs) {
+		return false
+	}
+	scopes := []move.Scope{move.ScopeOf("", pod)}
+	for _, claim := range t.claimsOf(pod) {
+		scopes = append(scopes, move.ScopeOf("", claim))
+	}
+	if set := t.statefulSetOf(pod); set != nil {
+		scopes = append(scopes, move.ScopeOf("", set))
+	}
+	objection, stated := move.CheckScope(pod, scopes...)
+	if namespace, err := t.namespaces.Get(pod.Namespace); err == nil && !stated {
+		objection, stated = move.CheckScope(pod, move.ScopeOf("", namespace))
+	}
+	if !stated {
+		return !t.cfg.OptIn
+	}
+	return !move.IsChosen(objection.Reason)
+}
+
+func (t *Tracker) isOurs(pv *v1.PersistentVolume) bool {
+	source := kube.CSISource(pv)
+	return source != nil && t.cfg.Drivers.Has(source.Driver) && !t.cfg.Drivers.HasSidecar(source.Driver)
+}
+
+func (t *Tracker) claimsOf(pod *v1.Pod) (claims []*v1.PersistentVolumeClaim) {
+	for _, name := range claimNames(pod) {
+		if claim, err := t.claims.PersistentVolumeClaims(pod.Namespace).Get(name); err == nil {
+			claims = append(claims, claim)
+		}
+	}
+	return claims
+}
+
+func (t *Tracker) volumesOf(pod *v1.Pod) (pvs []*v1.PersistentVolume) {
+	for _, claim := range t.claimsOf(pod) {
+		if pv, err := t.volumes.Get(claim.Spec.VolumeName); err == nil {
+			pvs = append(pvs, pv)
+		}
+	}
+	return pvs
+}
+
+// usersOf returns the active pods of a volume, by name.
+func (t *Tracker) usersOf(pv *v1.PersistentVolume) []*v1.Pod {
+	ref := ptr.Deref(pv.Spec.ClaimRef, v1.ObjectReference{})
+	pods := slices.DeleteFunc(t.podsOfClaim(ref.Namespace+"/"+ref.Name), func(pod *v1.Pod) bool { return !isActive(pod) })
+	slices.SortFunc(pods, func(a, b *v1.Pod) int { return cmp.Compare(a.Name, b.Name) })
+	return pods
+}
+
+func claimNames(pod *v1.Pod) []string { return slices.Sorted(maps.Values(kube.ClaimNames(pod))) }
+
+func isActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !kube.Finished(pod) }
+
+func isReady(pod *v1.Pod) bool { return conditionOf(pod, v1.PodReady).Status == v1.ConditionTrue }
+
+func conditionOf(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
+	for _, c := range pod.Status.Conditions {
+		if c.Type == kind {
+			return c
+		}
+	}
+	return v1.PodCondition{}
+}

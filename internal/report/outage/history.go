@@ -1,0 +1,194 @@
+package outage
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+const (
+	// openRecord is the index key of the volumes whose last move has no Ready successor yet.
+	openRecord = "open"
+	// successorWithin is how long after a move a new pod counts as its successor, unless the outage was seen to
+	// last. A later pod comes from a scale-up.
+	successorWithin = 5 * time.Minute
+	writeTimeout    = 10 * time.Second
+)
+
+func recordOf(pv *v1.PersistentVolume) (m status.PastMove, ok bool) {
+	value := pv.Annotations[status.AnnotationLastMove]
+	ok = value != "" && json.Unmarshal([]byte(value), &m) == nil
+	return m, ok && m.From != ""
+}
+
+func indexRecord(pv *v1.PersistentVolume) []string {
+	if m, ok := recordOf(pv); ok && m.Recovered.IsZero() && pv.Spec.ClaimRef != nil {
+		return []string{openRecord}
+	}
+	return nil
+}
+
+// openRecords leaves out the old records of versions that never completed theirs.
+func (t *Tracker) openRecords() map[*v1.PersistentVolume]status.PastMove {
+	open := map[*v1.PersistentVolume]status.PastMove{}
+	for _, pv := range t.recorded(openRecord) {
+		m, _ := recordOf(pv)
+		abandoned := m.Failed.IsZero() && t.cfg.Clock.Since(m.Ended) > successorWithin
+		if !abandoned && t.isOurs(pv) {
+			open[pv] = m
+		}
+	}
+	return open
+}
+
+func (t *Tracker) hasRecovered(pod *v1.Pod, since time.Time) bool {
+	return slices.ContainsFunc(t.volumesOf(pod), func(pv *v1.PersistentVolume) bool {
+		m, _ := recordOf(pv)
+		return m.Recovered.After(since) && m.Recovered.After(pod.CreationTimestamp.Time)
+	})
+}
+
+// successorsIn returns the pods that have replaced those of a move.
+func (t *Tracker) successorsIn(m status.PastMove, pv *v1.PersistentVolume, known map[string]outage) []*v1.Pod {
+	return slices.DeleteFunc(t.usersOf(pv), func(pod *v1.Pod) bool {
+		if o, down := known[move.PodName(pod)]; down && o.node == m.From {
+			return false
+		}
+		created := pod.CreationTimestamp.Time
+		return created.Before(cmp.Or(m.Failed, m.Began).Truncate(time.Second)) || created.After(m.Ended.Add(successorWithin))
+	})
+}
+
+// ofOpenRecords returns the outages that a new leader can know only from the records of moves.
+func (t *Tracker) ofOpenRecords() (open []outage) {
+	for pv, m := range t.openRecords() {
+		f := failure{node: m.From, kind: m.Failure, since: cmp.Or(m.Failed, m.Began)}
+		for _, pod := range t.successorsIn(m, pv, nil) {
+			open = append(open, outage{failure: f, pod: pod, isSuccessor: true})
+		}
+		if len(t.usersOf(pv)) > 0 {
+			continue
+		}
+		for _, name := range m.Pods {
+			if o := t.ofMovedPod(f, m, name, pv.Spec.ClaimRef.Name); !o.isActive() {
+				open = append(open, o)
+			}
+		}
+	}
+	return open
+}
+
+// ofMovedPod stands in for a pod that is gone. A StatefulSet is found by the name of its replica.
+func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) outage {
+	namespace, name, _ := strings.Cut(key, "/")
+	if pod, err := t.pods.Pods(namespace).Get(name); err == nil {
+		return outage{failure: f, pod: pod, wantedAt: m.Ended}
+	}
+	kind := cmp.Or(m.OwnerKind, "StatefulSet")
+	if m.OwnerKind == "" && len(t.replicaSetsOfClaim(namespace+"/"+claim)) > 0 {
+		kind = "ReplicaSet"
+	}
+	var wantedAt time.Time
+	if kind != "StatefulSet" {
+		wantedAt = m.Ended
+	}
+	owner := metav1.OwnerReference{Kind: kind, Name: strings.TrimSuffix(strings.TrimRight(name, "0123456789"), "-"), Controller: ptr.To(true)}
+	source := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+	return outage{failure: f, gone: true, wantedAt: wantedAt, pod: &v1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, OwnerReferences: []metav1.OwnerReference{owner}},
+		Spec:       v1.PodSpec{Volumes: []v1.Volume{{VolumeSource: source}}},
+	}}
+}
+
+// completeRecords adds the times of the failure and of the recovery. known has the outages of the check before.
+func (t *Tracker) completeRecords(ctx context.Context, known map[string]outage) (err error) {
+	for pv, m := range t.openRecords() {
+		if t.cfg.MayWrite() {
+			err = errors.Join(err, t.completeRecord(ctx, pv, m, known))
+		}
+	}
+	return err
+}
+
+func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) error {
+	isNew := m.Failed.IsZero()
+	if isNew {
+		m.Failed = t.failedAt(pv, m, known).UTC()
+		for _, name := range m.Pods {
+			if o, down := known[name]; down && !o.wantedAt.IsZero() {
+				m.OwnerKind = ownerOf(o.pod).Kind
+			}
+		}
+	}
+	successors := t.successorsIn(m, pv, known)
+	if m.Recovered = recoveredAt(m, successors); m.Recovered.IsZero() && !isNew {
+		return nil
+	}
+	if err := t.writeRecord(ctx, pv, m); err != nil || m.Recovered.IsZero() {
+		return err
+	}
+	took := m.Recovered.Sub(m.Failed)
+	t.durations.WithLabelValues(string(m.Failure)).Observe(took.Seconds())
+	for _, pod := range successors {
+		t.cfg.Recorder.Eventf(pod, v1.EventTypeNormal, EventRecovered, "Pod %s is Ready on node %s, %v after the failure on node %s",
+			move.PodName(pod), pod.Spec.NodeName, took.Round(time.Second), m.From)
+	}
+	return nil
+}
+
+// failedAt returns the earliest known sign of a move's failure.
+func (t *Tracker) failedAt(pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) time.Time {
+	failed := m.Began
+	if m.Failure == status.DeadNode {
+		_, heartbeat := t.stateOf(m.From)
+		failed = move.Earlier(failed, heartbeat)
+	}
+	for name, o := range known {
+		if o.node != m.From {
+			continue
+		}
+		if slices.Contains(m.Pods, name) || t.uses(o.pod, pv.Name) {
+			failed = move.Earlier(failed, o.since)
+		}
+	}
+	return cmp.Or(failed, t.cfg.Clock.Now())
+}
+
+// recoveredAt returns when the last successor became Ready, or zero. A kubelet's clock cannot put that before the move's end.
+func recoveredAt(m status.PastMove, successors []*v1.Pod) (at time.Time) {
+	for _, pod := range successors {
+		if !isReady(pod) {
+			return time.Time{}
+		}
+		at = slices.MaxFunc([]time.Time{at, m.Ended, conditionOf(pod, v1.PodReady).LastTransitionTime.Time}, time.Time.Compare)
+	}
+	return at.UTC()
+}
+
+// writeRecord fails if the volume has changed, so that it neither replaces a newer move nor counts one twice.
+func (t *Tracker) writeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove) error {
+	value, err := json.Marshal(m)
+	if err != nil {
+		return fmt.Errorf("encoding the last move of PersistentVolume %s: %w", pv.Name, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:%q}}}`, pv.ResourceVersion, status.AnnotationLastMove, value)
+	if _, err := t.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return fmt.Errorf("annotating PersistentVolume %s: %w", pv.Name, err)
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package outage
+
+import (
+	"slices"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// unknownOwnerFor is how long a pod counts as missing if its controller cannot be read, and so may have scaled down.
+const unknownOwnerFor = time.Hour
+
+func ownerOf(pod *v1.Pod) metav1.OwnerReference {
+	return ptr.Deref(metav1.GetControllerOfNoCopy(pod), metav1.OwnerReference{})
+}
+
+// needsSuccessor reports whether the controller of a pod that has ended still wants one.
+func (t *Tracker) needsSuccessor(o outage) bool {
+	if set := t.statefulSetOf(o.pod); set != nil {
+		return wants(set, move.ReplicaOf(o.pod).Ordinal)
+	}
+	owner := ownerOf(o.pod)
+	// Other API groups have StatefulSets too, which the cache lacks.
+	cached := owner.APIVersion == "apps/v1" && t.cfg.StatefulSets.HasSynced()
+	switch {
+	case owner.Kind == "ReplicaSet" && t.replicaSets.HasSynced():
+		return t.lacksReplicas(o.pod)
+	case owner.Kind == "StatefulSet" && cached:
+		return !o.gone && move.ReplicaOf(o.pod) == move.Replica{}
+	case owner.Kind == "StatefulSet" && !o.gone:
+		return true
+	}
+	return t.seemsWanted(o)
+}
+
+// seemsWanted judges by the pod and its claims, for a controller that is not cached.
+func (t *Tracker) seemsWanted(o outage) bool {
+	isDeleted := func(claim *v1.PersistentVolumeClaim) bool { return claim.DeletionTimestamp != nil }
+	switch kind := ownerOf(o.pod).Kind; {
+	case slices.ContainsFunc(t.claimsOf(o.pod), isDeleted):
+		return false
+	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption
+		return conditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
+	case kind == "", kind == "Job", o.wantedAt.IsZero():
+		return false
+	case !o.gone:
+		return o.pod.Status.Phase == v1.PodFailed
+	}
+	return t.cfg.Clock.Since(o.wantedAt) < unknownOwnerFor
+}
+
+// lacksReplicas reports whether ReplicaSets want more pods with a claim of this one than there are. Going by the
+// claim covers a rollout during the outage.
+func (t *Tracker) lacksReplicas(pod *v1.Pod) bool {
+	return slices.ContainsFunc(claimNames(pod), func(claim string) bool {
+		key, missing := pod.Namespace+"/"+claim, 0
+		for _, set := range t.replicaSetsOfClaim(key) {
+			missing += int(ptr.Deref(set.Spec.Replicas, 1))
+		}
+		for _, user := range t.podsOfClaim(key) {
+			if isActive(user) && move.IsOwnedBy(user, "ReplicaSet") {
+				missing--
+			}
+		}
+		return missing > 0
+	})
+}
+
+func indexClaims(set *appsv1.ReplicaSet) (keys []string) {
+	for i := range set.Spec.Template.Spec.Volumes {
+		if source := set.Spec.Template.Spec.Volumes[i].PersistentVolumeClaim; source != nil && set.DeletionTimestamp == nil {
+			keys = append(keys, set.Namespace+"/"+source.ClaimName)
+		}
+	}
+	return keys
+}
+
+// trimReplicaSet keeps the size and the claims, since each Deployment has many ReplicaSets.
+func trimReplicaSet(obj any) (any, error) {
+	set, ok := obj.(*appsv1.ReplicaSet)
+	if !ok {
+		return obj, nil
+	}
+	kept := &appsv1.ReplicaSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: set.Namespace, Name: set.Name, ResourceVersion: set.ResourceVersion, DeletionTimestamp: set.DeletionTimestamp},
+		Spec:       appsv1.ReplicaSetSpec{Replicas: set.Spec.Replicas},
+	}
+	for i := range set.Spec.Template.Spec.Volumes {
+		if vol := &set.Spec.Template.Spec.Volumes[i]; vol.PersistentVolumeClaim != nil {
+			kept.Spec.Template.Spec.Volumes = append(kept.Spec.Template.Spec.Volumes, *vol)
+		}
+	}
+	return kept, nil
+}
+
+func wants(set *appsv1.StatefulSet, ordinal int) bool {
+	index := ordinal - int(ptr.Deref(set.Spec.Ordinals, appsv1.StatefulSetOrdinals{}).Start)
+	return set.DeletionTimestamp == nil && index >= 0 && index < int(ptr.Deref(set.Spec.Replicas, 1))
+}
+
+func (t *Tracker) statefulSetOf(pod *v1.Pod) *appsv1.StatefulSet {
+	if !move.IsOwnedBy(pod, "StatefulSet") {
+		return nil
+	}
+	obj, _, _ := t.cfg.StatefulSets.GetStore().GetByKey(pod.Namespace + "/" + metav1.GetControllerOfNoCopy(pod).Name) // a store does not fail
+	set, _ := obj.(*appsv1.StatefulSet)
+	return set
+}

@@ -1,0 +1,205 @@
+// Package outage says which covered pods are down now. Pods, nodes and health reports decide that; the controllers
+// only explain it. No move depends on this package.
+//
+//	tracker.go  remembers failures whose pods are gone, and when each wait began
+//	find.go     finds the pods that a failure has hit, and their successors
+//	owners.go   decides whether a pod that has ended needs a successor
+//	explain.go  adds the step, the wait and the way out
+//	advice.go   keeps confirm-off from nodes where it would fail or do harm
+//	history.go  completes the record of a move when the successor is Ready
+package outage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/client-go/informers"
+	appsinformers "k8s.io/client-go/informers/apps/v1"
+	"k8s.io/client-go/kubernetes"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/component-base/metrics"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const interval = 2 * time.Second
+
+// Health knows what fails.
+type Health interface {
+	Verdicts() []volume.Verdict
+	LastHeartbeat(node string) (at time.Time, overdue bool)
+}
+
+// Failover is the controller that decides.
+type Failover interface {
+	PodsUsing(volume.Handle) []*v1.Pod
+	PendingMoves() []status.Move
+	Waits() []status.Wait
+}
+
+// Config configures a Tracker.
+type Config struct {
+	Drivers  volume.Drivers
+	Health   Health
+	Failover Failover
+	// Operations returns the moves under way, and FenceWaits what the fence waits for.
+	Operations func() []status.Move
+	FenceWaits func() []status.Wait
+	// OptIn is --failover-scope=opt-in.
+	OptIn bool
+	// MayWrite is true while the process enforces and leads.
+	MayWrite func() bool
+
+	Client       kubernetes.Interface
+	Informers    informers.SharedInformerFactory
+	StatefulSets cache.SharedIndexInformer
+	Recorder     record.EventRecorder
+	Registry     metrics.KubeRegistry
+	Clock        clock.Clock
+}
+
+// Tracker follows each outage from the failure to the successor's Ready.
+type Tracker struct {
+	cfg        Config
+	pods       corelisters.PodLister
+	nodes      corelisters.NodeLister
+	claims     corelisters.PersistentVolumeClaimLister
+	volumes    corelisters.PersistentVolumeLister
+	namespaces corelisters.NamespaceLister
+	csiDrivers storagelisters.CSIDriverLister
+	classes    storagelisters.StorageClassLister
+	// replicaSets is no part of the factory, because the roles of older versions do not allow it.
+	replicaSets        cache.SharedIndexInformer
+	replicaSetsOfClaim kube.Index[appsv1.ReplicaSet]
+	// The indexers list the nodes that pods and attachments name, which includes deleted ones.
+	podIndex, attachmentIndex cache.Indexer
+
+	podsOn, podsOfClaim kube.Index[v1.Pod]
+	attachmentsOn       kube.Index[storagev1.VolumeAttachment]
+	recorded            kube.Index[v1.PersistentVolume]
+	durations           *metrics.HistogramVec
+	// last has the outages of the last check, by pod. Only Run replaces it, so that asking changes nothing.
+	last atomic.Pointer[map[string]outage]
+}
+
+// outage is a pod that is down.
+type outage struct {
+	failure
+	// pod is the one that the failure hit, or its successor. If gone is set, it no longer exists.
+	pod               *v1.Pod
+	gone, isSuccessor bool
+	// stayed is true if the failure has ended, and the pod was not moved.
+	stayed bool
+	// wantedAt is when the pod was last seen. It is zero if the pod had ended before the outage was found.
+	wantedAt time.Time
+	wait     status.Wait
+	// excusedAt is when the move last had a reason to take long.
+	excusedAt time.Time
+}
+
+func (o *outage) isActive() bool { return !o.gone && isActive(o.pod) }
+
+// failure is where and when an outage began.
+type failure struct {
+	node   string
+	kind   status.Failure
+	since  time.Time
+	detail string
+}
+
+const byNode = "ha-sidecar/outage/node"
+
+// New requests the informers and registers the histogram.
+func New(cfg Config) (*Tracker, error) {
+	core, set := cfg.Informers.Core().V1(), &metricset.Set{}
+	pods, attachments := core.Pods().Informer(), cfg.Informers.Storage().V1().VolumeAttachments().Informer()
+	t := &Tracker{
+		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), claims: core.PersistentVolumeClaims().Lister(),
+		volumes: core.PersistentVolumes().Lister(), namespaces: core.Namespaces().Lister(),
+		podIndex: pods.GetIndexer(), attachmentIndex: attachments.GetIndexer(),
+		durations: newDurations(set), classes: cfg.Informers.Storage().V1().StorageClasses().Lister(),
+		csiDrivers:  cfg.Informers.Storage().V1().CSIDrivers().Lister(),
+		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
+	}
+	t.last.Store(&map[string]outage{})
+	var errs [7]error
+	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, func(pod *v1.Pod) []string {
+		if pod.Spec.NodeName == "" || len(kube.ClaimNames(pod)) == 0 {
+			return nil
+		}
+		return []string{pod.Spec.NodeName}
+	})
+	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
+	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
+	t.recorded, errs[3] = kube.NewIndex(core.PersistentVolumes().Informer(), "ha-sidecar/outage/record", indexRecord)
+	errs[4] = set.Register(cfg.Registry)
+	t.replicaSetsOfClaim, errs[5] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/claim", indexClaims)
+	errs[6] = t.replicaSets.SetTransform(trimReplicaSet)
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
+	}
+	return t, nil
+}
+
+// Run follows the outages until ctx ends.
+func (t *Tracker) Run(ctx context.Context) error {
+	var informer sync.WaitGroup
+	defer informer.Wait()
+	informer.Go(func() { t.replicaSets.RunWithContext(ctx) })
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.cfg.Clock.After(interval):
+		}
+		// A panic must not end a process that moves pods.
+		if err := runner.Recover(klog.FromContext(ctx), uncounted{}, func() error { return t.check(ctx) }); err != nil {
+			klog.FromContext(ctx).V(2).Info("Failed to complete the history of moves, retrying", "err", err)
+		}
+	}
+}
+
+type uncounted struct{}
+
+func (uncounted) Inc() {}
+
+func (t *Tracker) check(ctx context.Context) error {
+	found := t.find()
+	t.explainAll(found)
+	return t.completeRecords(ctx, *t.last.Swap(&found))
+}
+
+// Now returns the outages, the oldest first, and the waits of their moves by pod.
+func (t *Tracker) Now() (outages []status.Outage, waits map[string]status.Wait) {
+	found := t.find()
+	outages = t.explainAll(found)
+	slices.SortFunc(outages, func(a, b status.Outage) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	waits = map[string]status.Wait{}
+	for name, o := range found {
+		if move.Reason(o.wait.Reason).Row().Effect == move.Delays {
+			waits[name] = o.wait
+		}
+	}
+	return outages, waits
+}

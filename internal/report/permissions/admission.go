@@ -1,0 +1,47 @@
+package permissions
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// CheckHold tries a driver's hold on a Node as a dry run, which policies and webhooks see.
+func CheckHold(ctx context.Context, nodes coreclient.NodeInterface, driver, name string) []Denial {
+	err := tryHold(ctx, nodes, driver, name)
+	denied := apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
+	if !denied {
+		return nil
+	}
+	return []Denial{{stops: allWays, Problem: status.Problem{
+		Code: status.MissingPermission, Message: fmt.Sprintf("ha-sidecar could not hold node %s: %v", name, err),
+		Remedy: "exempt its ServiceAccount from that policy or webhook; if the policy is the chart's, set rbac.admissionPolicy=false",
+	}}}
+}
+
+func tryHold(ctx context.Context, nodes coreclient.NodeInterface, driver, name string) error {
+	taint := hold.Taint(driver)
+	node, err := nodes.Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	// The version keeps a policy from seeing a change of other taints.
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"resourceVersion": node.ResourceVersion, "annotations": map[string]string{taint.Key: "{}"}},
+		"spec":     map[string]any{"taints": append(slices.DeleteFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.MatchTaint(&taint) }), taint)},
+	})
+	if err == nil {
+		_, err = nodes.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+	}
+	return err
+}

@@ -1,0 +1,167 @@
+package survey
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+type budget struct {
+	*policyv1.PodDisruptionBudget
+	selector labels.Selector
+}
+
+// budgetKey is a namespace, and a label that all pods of a budget have, if there is one.
+type budgetKey struct{ namespace, key, value string }
+
+// budgetIndex spares each pod the comparison with all budgets of its namespace.
+type budgetIndex map[budgetKey][]*budget
+
+func (s *Surveyor) listBudgets() budgetIndex {
+	index := budgetIndex{}
+	for _, pdb := range list[policyv1.PodDisruptionBudget](s.cfg.Budgets.GetStore()) {
+		selector, err := metav1.LabelSelectorAsSelector(pdb.Spec.Selector)
+		if err != nil {
+			continue // it selects no pod
+		}
+		at := budgetKey{namespace: pdb.Namespace}
+		requirements, _ := selector.Requirements()
+		for _, r := range requirements {
+			if r.Operator() != selection.Equals {
+				continue
+			}
+			if label := (budgetKey{pdb.Namespace, r.Key(), r.ValuesUnsorted()[0]}); at.key == "" || len(index[label]) < len(index[at]) {
+				at = label
+			}
+		}
+		index[at] = append(index[at], &budget{pdb, selector})
+	}
+	return index
+}
+
+// budgetsOf returns those that the API server consults before it evicts the pod.
+func (index budgetIndex) budgetsOf(pod *v1.Pod) []*budget {
+	if pod.Status.Phase == v1.PodPending || pod.DeletionTimestamp != nil {
+		return nil
+	}
+	found := slices.Clone(index[budgetKey{namespace: pod.Namespace}])
+	for key, value := range pod.Labels {
+		found = append(found, index[budgetKey{pod.Namespace, key, value}]...)
+	}
+	return slices.DeleteFunc(found, func(b *budget) bool { return !b.selector.Matches(labels.Set(pod.Labels)) })
+}
+
+// checkBudgets changes the outcomes of a node's pods whose evictions the API server would deny.
+func (s *Surveyor) checkBudgets(pods []status.Pod, index budgetIndex) {
+	charged := map[*budget][]*status.Pod{}
+	for i := range pods {
+		p := &pods[i]
+		pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
+		if pod == nil || p.LostPath.Way != status.Eviction {
+			continue
+		}
+		switch budgets := index.budgetsOf(pod); {
+		case len(budgets) > 1:
+			var names []string
+			for _, b := range budgets {
+				names = append(names, b.Name)
+			}
+			slices.Sort(names)
+			s.deny(p, move.SeveralBudgets, fmt.Sprintf("the disruption budgets %s all select pod %s, which eviction does not support", strings.Join(names, ", "), move.PodName(pod)))
+		case len(budgets) == 1 && !budgets[0].exempts(pod):
+			charged[budgets[0]] = append(charged[budgets[0]], p)
+		}
+	}
+	for b, pods := range charged {
+		for i, p := range pods {
+			s.charge(b, p, i, len(pods))
+		}
+	}
+	for i := range pods {
+		o := pods[i].LostPath
+		byBudget := o.Reason == string(move.DisruptionBudget) || o.Reason == string(move.SeveralBudgets)
+		if o.Result == status.Blocked && byBudget {
+			s.blockSharers(&pods[i], pods)
+		}
+	}
+}
+
+// blockSharers blocks the pods whose successors could not attach a volume, because a budget keeps a pod on it.
+func (s *Surveyor) blockSharers(kept *status.Pod, pods []status.Pod) {
+	volumes := s.exclusiveVolumesOf(kept)
+	for i := range pods {
+		p := &pods[i]
+		if p.LostPath.Way != status.Eviction || p.Namespace != kept.Namespace {
+			continue
+		}
+		if volumes.Intersection(s.exclusiveVolumesOf(p)).Len() > 0 {
+			p.LostPath = blocked(move.Reason(kept.LostPath.Reason),
+				fmt.Sprintf("pod %s/%s would be evicted, but could not start: it shares a volume with pod %s, which a budget keeps on the node", p.Namespace, p.Name, kept.Name))
+		}
+	}
+}
+
+func (s *Surveyor) exclusiveVolumesOf(p *status.Pod) sets.Set[string] {
+	names := sets.New[string]()
+	for _, pv := range s.volumesOf(cmp.Or(get[v1.Pod](s.pods, p.Namespace+"/"+p.Name), &v1.Pod{})) {
+		if volume.Exclusive(pv) {
+			names.Insert(pv.Name)
+		}
+	}
+	return names
+}
+
+// charge applies a budget to the i-th of its n pods on one node.
+func (s *Surveyor) charge(b *budget, p *status.Pod, i, n int) {
+	const tooMany = "disruption budget %s allows %d of its pods to be evicted at once, and %d are on node %s"
+	switch allowed := int(b.Status.DisruptionsAllowed); {
+	case allowed <= 0:
+		s.deny(p, move.DisruptionBudget, fmt.Sprintf("disruption budget %s allows no eviction of pod %s/%s: it needs %d healthy pods and has %d",
+			b.Name, p.Namespace, p.Name, b.Status.DesiredHealthy, b.Status.CurrentHealthy))
+	case n > allowed && !b.alwaysAllows():
+		s.deny(p, move.DisruptionBudget, fmt.Sprintf(tooMany+"; if the failure makes them not Ready, it allows none", b.Name, allowed, n, p.Node))
+	case b.Status.DesiredHealthy == 0 && int(b.Status.CurrentHealthy) <= n && !b.alwaysAllows():
+		// Kubernetes exempts a pod that is not Ready only from a budget that needs a healthy pod.
+		s.deny(p, move.DisruptionBudget, fmt.Sprintf("disruption budget %s has no healthy pod outside node %s; if the failure makes pod %s/%s not Ready, it allows no eviction", b.Name, p.Node, p.Namespace, p.Name))
+	case i >= allowed:
+		p.LostPath = delayed(move.DisruptionBudget, fmt.Sprintf(tooMany, b.Name, allowed, n, p.Node))
+	}
+}
+
+func (s *Surveyor) deny(p *status.Pod, reason move.Reason, message string) {
+	if p.LostPath = blocked(reason, message); s.cfg.OverridesBudgets {
+		p.LostPath = delayed(reason, message+"; the pod is deleted at --evict-deadline")
+	}
+}
+
+func delayed(reason move.Reason, message string) status.Outcome {
+	return status.Outcome{Result: status.Delayed, Way: status.Eviction, Reason: string(reason), Message: message}
+}
+
+// exempts is the API server's rule for a pod that is not Ready. The cache has no Ready condition, so the
+// containers stand in for it.
+func (b *budget) exempts(pod *v1.Pod) bool {
+	unready := slices.ContainsFunc(pod.Status.ContainerStatuses, func(c v1.ContainerStatus) bool { return !c.Ready })
+	if !unready {
+		return false
+	}
+	satisfied := b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy
+	return b.alwaysAllows() || satisfied
+}
+
+func (b *budget) alwaysAllows() bool {
+	return ptr.Deref(b.Spec.UnhealthyPodEvictionPolicy, policyv1.IfHealthyBudget) == policyv1.AlwaysAllow
+}

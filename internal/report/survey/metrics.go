@@ -1,0 +1,89 @@
+package survey
+
+import (
+	"slices"
+	"strconv"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/component-base/metrics"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// collector has series only while the process surveys, so that a standby adds nothing to a sum. Their labels are
+// codes, never the text of a user.
+type collector struct {
+	metricset.Collector
+	surveyor                                    *Surveyor
+	held, pods, unprotected, problems, duration *metrics.Desc
+	down, overdue                               *metrics.Desc
+}
+
+func newCollector(s *Surveyor) *collector {
+	c := &collector{surveyor: s}
+	c.held = c.Gauge("ha_sidecar_held_nodes", "Nodes that a hold keeps pods off.")
+	c.pods = c.Gauge("ha_sidecar_stateful_pods", "Pods on nodes with a volume that this ha-sidecar watches, at the last survey.")
+	c.unprotected = c.Gauge("ha_sidecar_unprotected_pods", "Pods that enforce would not move in a failure, at the last survey.", "failure", "reason")
+	c.problems = c.Gauge("ha_sidecar_setup_problems", "Faults of the set-up, which ha-sidecar status explains.", "code")
+	c.duration = c.Gauge("ha_sidecar_survey_duration_seconds", "How long the last survey of all pods took.")
+	c.down = c.Gauge("ha_sidecar_pods_down", "Covered pods that are down because a node or a volume has failed.", "blocked", "reason")
+	c.overdue = c.Gauge("ha_sidecar_overdue_waits", "Waits of moves, holds and fences that have outlasted their deadline.", "reason")
+	return c
+}
+
+func (c *collector) collectDown(ch chan<- metrics.Metric, d down) {
+	pods, waits := map[[2]string]int{}, map[string]int{}
+	for _, o := range d.outages {
+		pods[[2]string{strconv.FormatBool(o.Blocked), o.Reason}]++
+	}
+	for labels, n := range pods {
+		ch <- metricset.Sample(c.down, n, labels[:]...)
+	}
+	for _, w := range d.overdue() {
+		waits[w.Reason]++
+	}
+	for reason, n := range waits {
+		ch <- metricset.Sample(c.overdue, n, reason)
+	}
+}
+
+// CollectWithStability implements metrics.StableCollector.
+func (c *collector) CollectWithStability(ch chan<- metrics.Metric) {
+	s := c.surveyor
+	last := s.last.Load()
+	if last == nil {
+		if s.running.Load() { // the alerts must not wait for the first survey
+			c.collectDown(ch, s.findDown())
+		}
+		return
+	}
+	send := func(desc *metrics.Desc, value int, labels ...string) {
+		ch <- metricset.Sample(desc, value, labels...)
+	}
+	send(c.held, len(slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) || nodefence.IsDestroyed(node) })))
+	d, protection := s.findDown(), last.protection
+	if pods, changed := d.unprotect(last.pods); changed {
+		protection = s.count(pods)
+	}
+	c.collectDown(ch, d)
+	watched := protection.DeadNode.Protected + protection.DeadNode.Observed
+	for _, n := range protection.DeadNode.Blocked {
+		watched += n
+	}
+	send(c.pods, watched)
+	for failure, coverage := range map[status.Failure]status.Coverage{status.LostPath: protection.LostPath, status.DeadNode: protection.DeadNode} {
+		for reason, n := range coverage.Blocked {
+			send(c.unprotected, n, string(failure), reason)
+		}
+	}
+	codes := map[string]int{}
+	for _, p := range slices.Concat(s.cfg.Problems(), last.problems) {
+		codes[p.Code]++
+	}
+	for code, n := range codes {
+		send(c.problems, n, code)
+	}
+	ch <- metricset.Sample(c.duration, last.took.Seconds())
+}

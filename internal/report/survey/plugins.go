@@ -1,0 +1,92 @@
+package survey
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// checkPlugins finds the DaemonSets of node plugins that do not tolerate the hold. A held node needs its plugin
+// to unmount.
+func (s *Surveyor) checkPlugins() (problems []status.Problem) {
+	taint := hold.Taint(s.cfg.Drivers.Name())
+	intolerant := sets.New[string]()
+	for _, pod := range list[v1.Pod](s.pods) {
+		owner := metav1.GetControllerOfNoCopy(pod)
+		if owner == nil || owner.Kind != "DaemonSet" {
+			continue
+		}
+		if s.isNodePlugin(pod) && !hold.IsTolerated(pod, s.cfg.Drivers.Name()) {
+			intolerant.Insert(pod.Namespace + "/" + owner.Name)
+		}
+	}
+	for _, name := range sets.List(intolerant) {
+		problems = append(problems, status.Problem{
+			Code: status.HoldNotTolerated, Warning: true,
+			Message: fmt.Sprintf("the node plugin in DaemonSet %s does not tolerate the hold, so its pod is not recreated on a held node", name),
+			Remedy:  fmt.Sprintf("add the toleration {key: %s, operator: Exists} to that DaemonSet", taint.Key),
+		})
+	}
+	return append(problems, s.checkTiedPods()...)
+}
+
+// checkTiedPods finds the pods that only one node can run, and that its hold would keep off. A DaemonSet's pod is none:
+// it is not evicted from a failed node.
+func (s *Surveyor) checkTiedPods() (problems []status.Problem) {
+	driver := s.cfg.Drivers.Name()
+	held := slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) })
+	tied, waiting := sets.New[string](), sets.New[string]()
+	for _, pod := range list[v1.Pod](s.pods) {
+		if move.CheckOwner(pod).Reason != "" || move.IsOwnedBy(pod, "Pod") {
+			continue
+		}
+		awaits := func(node *v1.Node) bool {
+			return pod.Spec.NodeName == "" && hold.ShutsOutOf(node, pod, driver, s.volumesOf(pod)...)
+		}
+		if i := slices.IndexFunc(held, awaits); i >= 0 {
+			waiting.Insert(move.PodName(pod) + " (" + held[i].Name + ")")
+		} else if hold.ShutsOut(pod, driver) != "" && len(kube.ClaimNames(pod)) == 0 {
+			tied.Insert(move.PodName(pod))
+		}
+	}
+	report := func(finding string, pods sets.Set[string]) {
+		if len(pods) > 0 {
+			problems = append(problems, status.Problem{
+				Code: status.HoldNotTolerated, Warning: true, Message: finding + ": " + text.Names(sets.List(pods)),
+				Remedy: fmt.Sprintf("if they serve the storage, give them the toleration {key: %s, operator: Exists}; with Rook, in the CephCluster's placement", hold.Taint(driver).Key),
+			})
+		}
+	}
+	report("these pods wait for the only node that can run them, which is held until it reboots or is clean", waiting)
+	report("each of these pods can run on only one node, and could not start there while that node is held", tied)
+	return problems
+}
+
+// isNodePlugin recognizes a node plugin by its own directory, which by convention is named after its driver. It
+// is in the kubelet's directory for plugins, or else the pod has that for registrations.
+func (s *Surveyor) isNodePlugin(pod *v1.Pod) bool {
+	registers, named := false, false
+	for i := range pod.Spec.Volumes {
+		if host := pod.Spec.Volumes[i].HostPath; host != nil {
+			parent, dir := path.Split(path.Clean(host.Path))
+			watched := s.cfg.Drivers.Has(dir)
+			isPluginDir := watched && path.Base(parent) == "plugins"
+			if isPluginDir && get[storagev1.CSIDriver](s.csiDrivers, dir) != nil {
+				return true
+			}
+			registers, named = registers || dir == "plugins_registry", named || watched
+		}
+	}
+	return registers && named
+}

@@ -1,0 +1,205 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// maxPastMoves bounds the past moves of a report.
+const maxPastMoves = 1000
+
+// ErrNoNode is returned for a query about a node that nothing is known of.
+var ErrNoNode = errors.New("no such node")
+
+// Query narrows a report to a pod, as NAMESPACE/NAME, or to a node. Zero is the whole cluster.
+type Query struct{ Pod, Node string }
+
+// matches reports whether the query names the node of a move, or one of its pods.
+func (q Query) matches(node string, pods []string) bool {
+	if q.Node != "" && q.Node == node {
+		return true
+	}
+	return slices.Contains(pods, q.Pod)
+}
+
+// Report returns what the process knows about the cluster. It has no pods before the first survey.
+func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err error) {
+	r.Instance = status.Instance{Moves: s.listMoves(), Problems: s.cfg.Problems()}
+	d := s.findDown()
+	r.Instance.Outages, r.Instance.Waits = slices.Clone(d.outages), d.waits
+	last := s.last.Load()
+	if last == nil {
+		r.Instance.Problems = slices.Concat(d.problems(), r.Instance.Problems)
+		return r, nil
+	}
+	if last.took < onRequestWithin && s.refresh(ctx) {
+		last = cmp.Or(s.last.Load(), last)
+	}
+	in := &r.Instance
+	in.Problems, in.Breaker, in.PastMoves = slices.Concat(in.Problems, last.problems), s.cfg.Failover.Breaker(), s.listPastMoves()
+	if q == (Query{}) {
+		r.Pods, in.SurveyedAt, in.Nodes = last.pods, last.at, s.describeNodes(s.nodes.ListKeys())
+	} else if err := s.narrow(ctx, &r, q); err != nil {
+		return r, err
+	}
+	r.Pods, _ = d.unprotect(r.Pods)
+	d.outages, d.waits = in.Outages, in.Waits
+	in.Problems = slices.Concat(d.problems(), in.Problems)
+	in.PastMoves = in.PastMoves[:min(len(in.PastMoves), maxPastMoves)]
+	return r, nil
+}
+
+// narrow keeps the moves that concern the query, and adds a new forecast for it.
+func (s *Surveyor) narrow(ctx context.Context, r *status.Report, q Query) (err error) {
+	in, node, claims := &r.Instance, q.Node, sets.New[string]()
+	if pod := get[v1.Pod](s.pods, q.Pod); pod != nil {
+		node = pod.Spec.NodeName
+		for _, claim := range kube.ClaimNames(pod) {
+			claims.Insert(pod.Namespace + "/" + claim)
+		}
+	}
+	// A Deployment's pods change their names, so a claim counts as well.
+	isClaimed := func(pv string) bool { return claims.Has(claimOf(get[v1.PersistentVolume](s.volumes, pv))) }
+	in.Moves = slices.DeleteFunc(in.Moves, func(m status.Move) bool {
+		return !q.matches(m.Node, m.Pods) && !slices.ContainsFunc(m.Volumes, isClaimed)
+	})
+	in.PastMoves = slices.DeleteFunc(in.PastMoves, func(m status.PastMove) bool {
+		return !q.matches(m.From, m.Pods) && !claims.HasAny(m.Claims...)
+	})
+	narrowDown(in, q, node, claims)
+	known := get[v1.Node](s.nodes, q.Node) != nil || len(in.Moves)+len(in.PastMoves)+len(in.Outages)+len(in.Waits) > 0
+	if q.Node != "" && !known {
+		return fmt.Errorf("%w: %s", ErrNoNode, q.Node)
+	}
+	if in.SurveyedAt = s.cfg.Clock.Now(); node == "" {
+		return nil
+	}
+	in.Nodes = s.describeNodes([]string{node})
+	r.Pods, err = s.forecast(ctx, []string{node})
+	r.Pods = slices.DeleteFunc(r.Pods, func(p status.Pod) bool { return q.Pod != "" && p.Namespace+"/"+p.Name != q.Pod })
+	return err
+}
+
+// narrowDown keeps the outages of the query or its claims, and the waits of their nodes. The moves are narrowed already.
+func narrowDown(in *status.Instance, q Query, node string, claims sets.Set[string]) {
+	claims, nodes := claims.Clone(), sets.New(node)
+	for _, m := range in.PastMoves {
+		if slices.Contains(m.Pods, q.Pod) { // its successor may have another name
+			claims.Insert(m.Claims...)
+		}
+	}
+	in.Outages = slices.DeleteFunc(in.Outages, func(o status.Outage) bool {
+		claimed := slices.ContainsFunc(o.Claims, func(name string) bool { return claims.Has(o.Namespace + "/" + name) })
+		return !claimed && !q.matches(o.Node, []string{o.Namespace + "/" + o.Name})
+	})
+	for _, o := range in.Outages {
+		nodes.Insert(o.Node)
+	}
+	in.Waits = slices.DeleteFunc(in.Waits, func(w status.Wait) bool { return !nodes.Has(w.Node) })
+}
+
+// listMoves returns the operations, and the pending moves of other volumes. An operation that failover has
+// ceased to plan gets the reason for that.
+func (s *Surveyor) listMoves() []status.Move {
+	moves, underWay := s.cfg.Operations(), map[[2]string]int{}
+	for i, m := range moves {
+		for _, pv := range m.Volumes {
+			underWay[[2]string{m.Node, pv}] = i
+		}
+	}
+	advise := s.adviser()
+	for _, m := range s.cfg.Failover.PendingMoves() {
+		m.Message = advise(m.Node, m.Message)
+		i, found := 0, false
+		for j := 0; j < len(m.Volumes) && !found; j++ {
+			i, found = underWay[[2]string{m.Node, m.Volumes[j]}]
+		}
+		if !found {
+			moves = append(moves, m)
+		} else if m.Step == status.Refused && moves[i].Message == "" {
+			moves[i].Reason, moves[i].Message = m.Reason, m.Message
+		}
+	}
+	return moves
+}
+
+// listPastMoves reads the PersistentVolumes' records, newest first. The volumes of one move have the same.
+func (s *Surveyor) listPastMoves() (moves []status.PastMove) {
+	claims := map[string][]string{}
+	for _, pv := range list[v1.PersistentVolume](s.volumes) {
+		if record := pv.Annotations[status.AnnotationLastMove]; record != "" {
+			if s.isOurs(pv) {
+				claims[record] = append(claims[record], claimOf(pv))
+			}
+		}
+	}
+	for record, names := range claims {
+		var m status.PastMove
+		if json.Unmarshal([]byte(record), &m) == nil && m.From != "" { // anything else is not ours
+			m.Claims = sets.List(sets.New(names...).Delete(""))
+			moves = append(moves, m)
+		}
+	}
+	slices.SortFunc(moves, func(a, b status.PastMove) int {
+		return cmp.Or(b.Ended.Compare(a.Ended), slices.Compare(a.Claims, b.Claims))
+	})
+	return moves
+}
+
+// claimOf returns NAMESPACE/NAME, or "". pv may be nil.
+func claimOf(pv *v1.PersistentVolume) string {
+	if pv == nil || pv.Spec.ClaimRef == nil {
+		return ""
+	}
+	return pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name
+}
+
+// describeNodes returns those of the nodes that are held or not monitored.
+func (s *Surveyor) describeNodes(names []string) (nodes []status.Node) {
+	explained := s.explainHolds()
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		described := status.Node{Name: name, Unmonitored: s.cfg.Unmonitored(name)}
+		if h := hold.Of(get[v1.Node](s.nodes, name), s.cfg.Drivers.Name()); h.Tainted {
+			described.Hold, described.HeldSince = cmp.Or(explained[name], explainHold(h)), h.Record.Time.Time
+		}
+		if described.Hold+described.Unmonitored != "" {
+			nodes = append(nodes, described)
+		}
+	}
+	return nodes
+}
+
+func (s *Surveyor) isHeld(node *v1.Node) bool { return hold.IsTainted(node, s.cfg.Drivers.Name()) }
+
+// explainHold is for a hold that no controller has reconciled, so that only its record is known.
+func explainHold(h hold.Hold) string {
+	for i, v := range h.Record.Volumes {
+		h.Record.Volumes[i].Handle = cmp.Or(v.Handle, "unknown") // an old record may lack it, which does not make the node clean
+	}
+	return h.Explain(hold.Evidence{Recovered: func(volume.Handle, string) bool { return false }}).Message()
+}
+
+// explainHolds has the reasons of the controller that releases the holds, by node.
+func (s *Surveyor) explainHolds() map[string]string {
+	if s.cfg.Holds == nil {
+		return nil
+	}
+	byNode := map[string]string{}
+	for _, w := range s.cfg.Holds() {
+		byNode[w.Node] = move.Join("; ", move.Join(": ", w.Message, w.LastError), w.Remedy)
+	}
+	return byNode
+}

@@ -1,0 +1,226 @@
+// Package survey is the leader's side of ha-sidecar status. It reads the caches, and writes nothing but events.
+//
+//	survey.go       repeats the survey of all pods and settings, which the gauges of metrics.go show
+//	pods.go         completes failover's forecast with what detects a lost path
+//	budgets.go      and with the evictions that disruption budgets would deny
+//	annotations.go  finds settings that have no effect
+//	plugins.go      finds node plugins that a hold would keep off a node
+//	blocked.go      finds nodes that the storage refuses, and drivers that cause that
+//	down.go         adds the pods that are down now, and the overdue waits
+//	report.go       answers a request with that, the nodes and the moves
+//	events.go       records the forecast on the pods that ask for it
+//	preview.go      makes some of these checks for init, before ha-sidecar runs
+package survey
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/record"
+	"k8s.io/component-base/metrics"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+const (
+	minInterval = time.Minute
+	// restFactor is the ratio of the pause to the survey before it, so that the periodic surveys run for at most
+	// half a percent of the time. Their garbage collection comes on top.
+	restFactor = 200
+	// onRequestWithin is how long the last survey may have taken if a request is to get a new one.
+	onRequestWithin = time.Second
+	// retryInterval is the pause while failover is not running yet.
+	retryInterval = time.Second
+)
+
+// Failover is the controller that decides.
+type Failover interface {
+	// Forecast fails while the controller is not running, and once ctx ends.
+	Forecast(ctx context.Context, nodes []string) ([]status.Pod, error)
+	Breaker() status.Breaker
+	PendingMoves() []status.Move
+}
+
+// Config configures a Surveyor. All fields are required.
+type Config struct {
+	Drivers  volume.Drivers
+	Failover Failover
+	// Operations returns the moves that are under way.
+	Operations func() []status.Move
+	// Unmonitored says why no node monitor checks a node, or returns "".
+	Unmonitored func(node string) string
+	// Dependencies checks what the moves need of the cluster. It is optional.
+	Dependencies func(context.Context) dependency.Result
+	// Problems returns those of the process's own settings.
+	Problems func() []status.Problem
+	// Qualify adds what only the fence knows to the forecasts. It is optional.
+	Qualify func([]status.Pod)
+	// Outages returns the pods that are down, and the waits of their moves. Waits has those of holds and fences. Both are optional.
+	Outages func() ([]status.Outage, map[string]status.Wait)
+	Waits   []func() []status.Wait
+	// Adviser, if set, returns a function that takes out of a remedy what would harm its node.
+	Adviser func() func(node, remedy string) string
+
+	// Holds, if set, says why each hold lasts.
+	Holds func() []status.Wait
+
+	Observes bool
+	// DriverReports is true if the driver's own reports move pods, so that a lost path needs no node monitor.
+	DriverReports bool
+	// OverridesBudgets is --override-pdb.
+	OverridesBudgets bool
+
+	// Informers is started by the caller, and StatefulSets by failover. Run starts Budgets.
+	Informers             informers.SharedInformerFactory
+	StatefulSets, Budgets cache.SharedIndexInformer
+	Recorder              record.EventRecorder
+	Registry              metrics.KubeRegistry
+	Clock                 clock.Clock
+}
+
+// Surveyor knows which pods are protected.
+type Surveyor struct {
+	cfg                                                           Config
+	pods, nodes, claims, volumes, namespaces, csiDrivers, classes cache.Store
+	// dependencies is the result of their last check.
+	dependencies atomic.Pointer[dependency.Result]
+	// surveying lets only one survey run at a time.
+	surveying sync.Mutex
+	running   atomic.Bool
+	// last is nil before the first survey, and after Run.
+	last atomic.Pointer[survey]
+	// recorded has the last forecast that each pod got as an event.
+	recorded events.Dedup[types.UID, string]
+}
+
+// survey is what is known about all pods and settings at one time.
+type survey struct {
+	at   time.Time
+	took time.Duration
+	pods []status.Pod
+	// protection leaves out the pods of other installations, so that the gauges of all can be summed.
+	protection status.Protection
+	problems   []status.Problem
+}
+
+// New requests the informers and registers the gauges.
+func New(cfg Config) (*Surveyor, error) {
+	s := newSurveyor(cfg)
+	if err := cfg.Registry.CustomRegister(newCollector(s)); err != nil {
+		return nil, fmt.Errorf("registering the gauges of the survey: %w", err)
+	}
+	return s, nil
+}
+
+func newSurveyor(cfg Config) *Surveyor {
+	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
+	return &Surveyor{
+		cfg: cfg, pods: core.Pods().Informer().GetStore(), nodes: core.Nodes().Informer().GetStore(),
+		claims: core.PersistentVolumeClaims().Informer().GetStore(), volumes: core.PersistentVolumes().Informer().GetStore(),
+		namespaces: core.Namespaces().Informer().GetStore(), csiDrivers: storage.CSIDrivers().Informer().GetStore(),
+		classes: storage.StorageClasses().Informer().GetStore(),
+	}
+}
+
+// Run surveys until ctx ends.
+func (s *Surveyor) Run(ctx context.Context) error {
+	var informer sync.WaitGroup
+	defer informer.Wait()
+	defer s.last.Store(nil)
+	s.running.Store(true)
+	defer s.running.Store(false)
+	// The roles of older versions do not allow the list, so the first failure ends the wait too.
+	failed := make(chan struct{})
+	fail := sync.OnceFunc(func() { close(failed) })
+	if err := s.cfg.Budgets.SetWatchErrorHandlerWithContext(func(ctx context.Context, r *cache.Reflector, err error) {
+		cache.DefaultWatchErrorHandler(ctx, r, err)
+		fail()
+	}); err != nil {
+		return fmt.Errorf("watching PodDisruptionBudgets: %w", err)
+	}
+	informer.Go(func() { s.cfg.Budgets.RunWithContext(ctx) })
+	select {
+	case <-s.cfg.Budgets.HasSyncedChecker().Done():
+	case <-failed:
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		select {
+		case <-s.cfg.Clock.After(s.surveyOnce(ctx)):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// surveyOnce returns the pause before the next survey. A panic must not end a process that moves pods.
+func (s *Surveyor) surveyOnce(ctx context.Context) (pause time.Duration) {
+	err := runner.Recover(klog.FromContext(ctx), uncounted{}, func() error {
+		if pause = retryInterval; s.refresh(ctx) {
+			pause = max(minInterval, restFactor*s.last.Load().took)
+			s.recordForecasts(s.last.Load())
+		}
+		return nil
+	})
+	if err != nil {
+		return minInterval
+	}
+	return pause
+}
+
+type uncounted struct{}
+
+func (uncounted) Inc() {}
+
+// refresh makes a new survey. It fails while failover is not running.
+func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
+	// This waits for the API server, which must neither hold the lock nor count as the survey's cost.
+	var found dependency.Result
+	if s.cfg.Dependencies != nil {
+		found = s.cfg.Dependencies(ctx)
+	}
+	s.surveying.Lock()
+	defer s.surveying.Unlock()
+	s.dependencies.Store(&found)
+	next := &survey{at: s.cfg.Clock.Now()}
+	var err error
+	if next.pods, err = s.forecast(ctx, slices.Sorted(slices.Values(s.nodes.ListKeys()))); err != nil {
+		return false
+	}
+	next.protection = s.count(next.pods)
+	next.problems = slices.Concat(found.Problems, s.checkUnmountable(), s.checkDriverFencing(), s.checkPlugins(), s.checkAnnotations())
+	next.took = s.cfg.Clock.Since(next.at)
+	s.last.Store(next)
+	klog.FromContext(ctx).V(4).Info("Surveyed the pods", "pods", len(next.pods), "took", next.took)
+	return true
+}
+
+// list returns the objects of a store.
+func list[T any](store cache.Store) []*T {
+	all := store.List()
+	typed := make([]*T, len(all))
+	for i, obj := range all {
+		typed[i], _ = obj.(*T)
+	}
+	return typed
+}
+
+// get returns an object of a store, or nil.
+func get[T any](store cache.Store, key string) *T {
+	obj, _, _ := store.GetByKey(key) // a store does not fail
+	typed, _ := obj.(*T)
+	return typed
+}

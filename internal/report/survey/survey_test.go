@@ -1,0 +1,160 @@
+package survey
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+func (f *fixture) gauges() (lines []string) {
+	for _, family := range must(f.cfg.Registry.Gather()) {
+		for _, m := range family.GetMetric() {
+			line := strings.TrimPrefix(family.GetName(), "ha_sidecar_")
+			for _, label := range m.GetLabel() {
+				line += " " + label.GetName() + "=" + label.GetValue()
+			}
+			lines = append(lines, fmt.Sprint(line, " ", m.GetGauge().GetValue()))
+		}
+	}
+	return lines
+}
+
+func TestOnlyTheLeaderHasGaugesAndTheirLabelsAreCodes(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		const hostile = "\x1b]0;<script>\"}\n\xff"
+		f.addPod("db-1", "n0", optOut)
+		f.addPod("db-2", "n0", func(pod *v1.Pod, _ *v1.PersistentVolume) {
+			pod.Annotations = map[string]string{volume.ScopeKey: hostile}
+		})
+		f.addPod("other-0", "n0", ofOtherDriver)
+		f.addPod("other-1", "n0", func(pod *v1.Pod, pv *v1.PersistentVolume) { optOut(pod, pv); ofOtherDriver(pod, pv) })
+		f.addNode("n3")
+		f.hold("n3", hostile)
+		f.policy.Fence, f.policy.MaxFailingNodes.StrVal = failover.FenceNone, "100%"
+		f.cfg.Problems = func() []status.Problem { return []status.Problem{{Code: status.FenceUnusable, Message: hostile}} }
+		start := f.build(fakeapi.NewInformers)
+		want(t, f.gauges(), strings.Clone)
+		if r := f.report(Query{}); len(r.Pods) > 0 || !r.Instance.SurveyedAt.IsZero() || len(r.Instance.Problems) != 1 {
+			t.Errorf("a standby reports %+v", r)
+		}
+		start()
+		advance(retryInterval)
+		want(t, f.gauges(), strings.Clone,
+			"held_nodes 1", "setup_problems code=FenceUnusable 1", "setup_problems code=InvalidAnnotation 1", "stateful_pods 3", "survey_duration_seconds 0",
+			"unprotected_pods failure=DeadNode reason=NoFence 1", "unprotected_pods failure=DeadNode reason=OptedOut 1", "unprotected_pods failure=DeadNode reason=ScopeInvalid 1",
+			"unprotected_pods failure=LostPath reason=OptedOut 1", "unprotected_pods failure=LostPath reason=ScopeInvalid 1")
+		f.stop()
+		want(t, f.gauges(), strings.Clone)
+	})
+}
+
+// onSurvey calls do in each forecast of node n0.
+func (f *fixture) onSurvey(do func()) {
+	f.cfg.Unmonitored = func(node string) string {
+		if node == "n0" {
+			do()
+		}
+		return ""
+	}
+}
+
+func TestSurveysTakeAtMostHalfAPercentOfTheTime(t *testing.T) {
+	for took, inAnHour := range map[time.Duration]int64{0: 60, 100 * time.Millisecond: 60, 3 * time.Second: 6} {
+		run(t, took.String(), func(t *testing.T, f *fixture) {
+			var surveys atomic.Int64
+			f.onSurvey(func() { surveys.Add(1); time.Sleep(took) })
+			f.start()
+			if advance(time.Hour - 2*retryInterval); surveys.Load() != inAnHour {
+				t.Errorf("%d surveys, want %d", surveys.Load(), inAnHour)
+			}
+		})
+	}
+}
+
+func TestRequestGetsANewSurveyOnlyIfThatIsQuick(t *testing.T) {
+	for took, pods := range map[time.Duration][]string{onRequestWithin / 2: {"db-0", "db-1"}, onRequestWithin: {"db-0"}} {
+		run(t, took.String(), func(t *testing.T, f *fixture) {
+			f.onSurvey(func() { time.Sleep(took) })
+			f.start()
+			advance(10 * time.Second)
+			f.addPod("db-1", "n1", nil)
+			asked := time.Now()
+			r := f.report(Query{})
+			if want(t, r.Pods, nameOf, pods...); r.Instance.SurveyedAt.Before(asked) != (took == onRequestWithin) {
+				t.Errorf("asked at %v, and surveyed at %v", asked, r.Instance.SurveyedAt)
+			}
+			want(t, f.report(Query{Pod: "ns/db-1"}).Pods, nameOf, "db-1")
+		})
+	}
+}
+
+func TestSurveyThatPanicsIsRepeated(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		var surveys atomic.Int64
+		f.onSurvey(func() {
+			if surveys.Add(1) == 1 {
+				panic("a bug")
+			}
+		})
+		f.start()
+		want(t, f.report(Query{}).Pods, nameOf)
+		advance(minInterval)
+		want(t, f.report(Query{}).Pods, nameOf, "db-0")
+	})
+}
+
+// BenchmarkSurvey has ten stateful pods on each node, in StatefulSets of three with a budget each.
+func BenchmarkSurvey(b *testing.B) {
+	for _, bc := range []struct {
+		name, reason string
+		edit         func(*v1.Pod, *v1.PersistentVolume)
+	}{
+		{"Movable", "", func(pod *v1.Pod, _ *v1.PersistentVolume) {
+			pod.Annotations = map[string]string{volume.ScopeKey: "enabled"}
+			pod.Spec.Affinity = &v1.Affinity{PodAntiAffinity: &v1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []v1.PodAffinityTerm{{
+				TopologyKey: v1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: pod.Labels},
+			}}}}
+		}},
+		{"LocalVolumes", "NowhereToGo", func(pod *v1.Pod, pv *v1.PersistentVolume) {
+			pv.Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{{
+				MatchExpressions: []v1.NodeSelectorRequirement{{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: []string{pod.Spec.NodeName}}},
+			}}}}
+		}},
+	} {
+		for _, nodes := range []int{500, 5000} {
+			b.Run(fmt.Sprint(bc.name, "/", nodes), func(b *testing.B) {
+				f := newFixture(b)
+				for i := 3; i < nodes; i++ {
+					f.addNode(fmt.Sprint("n", i))
+				}
+				for i := 1; i < 10*nodes; i++ {
+					set := fmt.Sprint("s", i/3)
+					if f.addPod(fmt.Sprint(set, "-", i%3), fmt.Sprint("n", i%nodes), bc.edit); i%3 == 0 {
+						f.api.Add(aBudget(3, 2, func(b *pdb) { b.Spec.Selector.MatchLabels["app"] = set }))
+					}
+				}
+				f.build(kube.NewInformers)()
+				for f.surveyor.last.Load() == nil {
+					time.Sleep(10 * time.Millisecond)
+				}
+				for b.Loop() {
+					f.surveyor.refresh(b.Context())
+				}
+				if pods := f.surveyor.last.Load().pods; len(pods) != 10*nodes || pods[nodes].LostPath.Reason != bc.reason || pods[nodes].DeadNode.Reason != bc.reason {
+					b.Fatalf("%d pods, such as %+v", len(pods), pods[nodes])
+				}
+			})
+		}
+	}
+}
