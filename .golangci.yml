@@ -56,6 +56,8 @@ linters:
         - {pattern: '^v1\.(NodeReady|TaintNodeOutOfService)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask internal/node/nodestate"}
         - {pattern: '^v1\.LeaseSpec\.RenewTime$', msg: "ask internal/node/nodestate"}
         - {pattern: '^volume\.(PowerTaintValue|OutOfServiceValue)$', msg: "ask internal/node/nodestate"}
+        - {pattern: '^volume\.(ScopeKey|AnnotationNetworkFilesystem)$', msg: "ask move.Reader"}
+        - {pattern: '^move\.NamesDiskFilesystem$', msg: "ask move.Reader"}
       analyze-types: true
     depguard:
       rules:
@@ -146,6 +148,9 @@ linters:
       - {path: ^pkg/(nodecontroller|kri)/, linters: [forbidigo], text: NodeReady|RenewTime}
       # These read the Leases of leader election.
       - {path: '^internal/(election/leader/|election/coverage/leases\.go|report/dependency/(attachers|networkfence|terms)\.go|cli/initcmd/cluster\.go|cli/statuscmd/discover\.go)', linters: [forbidigo], text: RenewTime}
+      # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
+      - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
+      - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -167,7 +168,7 @@ func (c *caches) addNode(s *Snapshot, node string) {
 	s.Attachments[node] = c.attachmentsByNode(node)
 	for _, pod := range s.Pods[node] {
 		c.addNamespace(s, pod.Namespace)
-		if name := statefulSetOf(pod); name.Name != "" && c.statefulSets != nil {
+		if name := move.StatefulSetOf(pod); name.Name != "" && c.statefulSets != nil {
 			s.StatefulSets[name] = found(c.statefulSets.StatefulSets(name.Namespace).Get(name.Name))
 		}
 		for _, claim := range kube.ClaimNames(pod) {

@@ -13,7 +13,7 @@
 //	limits.go       describes the cluster to internal/moving/budget, without the nodes of parked.go
 //	node.go         is the plan of one node: its state, its fence, its pods and their moves
 //	ladder.go       tries its storage fences, and then the machine fence
-//	ways.go         applies the rule to those pods, with scope.go and disks.go
+//	ways.go         applies the rule to those pods, with the facts of reader.go and disks.go
 //	verdict.go      lets only a confirmed failure call for a move
 //	destination.go  keeps the pods that no other node can run (podgroup.go)
 //	closure.go      finds the pods and volumes that move together

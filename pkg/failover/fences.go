@@ -212,7 +212,7 @@ func checkAllPauses(s situation, m *plannedMove) (findings move.Findings) {
 // checkVeto spares the machine of a pod that has itself opted out, such as a storage daemon without a claim.
 func checkVeto(_ situation, m *plannedMove) move.Findings {
 	for _, p := range m.node.pods {
-		if optOut, _ := move.CheckScope(p.pod, move.ScopeOf("the pod", p.pod)); optOut.Reason != "" && !kube.Finished(p.pod) {
+		if optOut := move.CheckOwnScope(p.pod); optOut.Reason != "" && !kube.Finished(p.pod) {
 			return move.Findings{{Reason: move.NeighbourOptedOut, Detail: cutsOff(optOut)}}
 		}
 	}

@@ -144,13 +144,7 @@ func checkLeftoverScope(s situation, vol *member) move.Objection {
 			return checkScope(s.clusterView, p)
 		}
 	}
-	subject, name := "PersistentVolume "+vol.pv.Name, claimOf(vol.pv)
-	if claim := s.Claims[name]; claim != nil {
-		if objection, stated := move.CheckScopeOf(subject, move.ScopeOf("claim "+claim.Name, claim)); stated {
-			return objection
-		}
-	}
-	return checkDefaultScope(s.clusterView, subject, name.Namespace)
+	return s.reader().CheckVolumeScope(vol.pv)
 }
 
 // lingers reports whether a finished pod keeps its name for ever: its node has failed, or does not unmount its volume.

@@ -154,27 +154,12 @@ func (c *clusterView) resolve(pod *v1.Pod) *podView {
 			continue
 		}
 		u := use{claim: types.NamespacedName{Namespace: pod.Namespace, Name: claim}}
-		u.Volume, u.PV = name, c.volumeOf(u.claim)
+		u.Volume, u.PV = name, c.reader().VolumeOf(c.Claims[u.claim])
 		u.handle, u.Ours = handleOf(u.PV, c.drivers)
 		u.Ours = u.Ours && !isLeftToSidecar(c, u.on(pod.Spec.NodeName))
 		p.uses = append(p.uses, u)
 	}
 	return p
-}
-
-// volumeOf returns the PersistentVolume of a claim, or nil. A claim can name any, but no kubelet mounts one that is
-// bound to another claim. checkClaim compares the UIDs.
-func (c *clusterView) volumeOf(claim types.NamespacedName) *v1.PersistentVolume {
-	pvc := c.Claims[claim]
-	if pvc == nil {
-		return nil
-	}
-	pv := c.Volumes[pvc.Spec.VolumeName]
-	bound := pv != nil && pv.Spec.ClaimRef != nil
-	if bound && claimOf(pv) != claim {
-		return nil
-	}
-	return pv
 }
 
 // csiDriver returns the CSIDriver of that name, or nil.

@@ -95,7 +95,7 @@ func (p *podView) collectFacts(s situation, scope move.Objection) {
 	p.noteSharedDisks(s.clusterView)
 	for _, u := range p.ownUses() {
 		if s.isUnattached(u.handle) && p.facts.Unordered == "" {
-			onNetwork := isOnNetwork(s.clusterView, u, p.pod.Spec.NodeName)
+			onNetwork := s.reader().IsOnNetwork(s.Claims[u.claim], u.PV, s.mountOf(u, p.pod.Spec.NodeName))
 			p.facts.Unordered, p.unknownFilesystem = move.Unordered(p.pod, u.PV, onNetwork), !move.IsShare(u.PV, onNetwork)
 		}
 	}

@@ -40,8 +40,7 @@ func (hac *HAController) checkScope(pod *v1.Pod) Reason {
 	if !hac.strict {
 		return ""
 	}
-	optOut, _ := move.CheckScope(pod, move.ScopeOf("the pod", pod))
-	return reasonOf(cmp.Or(optOut, move.CheckOwner(pod)).Reason)
+	return reasonOf(cmp.Or(move.CheckOwnScope(pod), move.CheckOwner(pod)).Reason)
 }
 
 // applyRule returns why the operation's pods cannot leave in the node's current state, or "". stuck asks
@@ -116,9 +115,6 @@ func (hac *HAController) claimsOf(pod *v1.Pod, op *operation, l *live) (claims [
 func (hac *HAController) hasSharedDisk(op *operation) bool {
 	return slices.ContainsFunc(op.pvs, func(name string) bool {
 		pv, err := hac.caches.pvLister.Get(name)
-		if err != nil || volume.Exclusive(pv) {
-			return false
-		}
-		return move.IsWritableFilesystem(pv) && move.NamesDiskFilesystem(pv)
+		return err == nil && move.LooksLikeSharedDisk(pv)
 	})
 }

@@ -56,8 +56,7 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 
 // wouldLoseData takes a pod's own opt-out as a sign of data on the node's disks that no PersistentVolume shows.
 func wouldLoseData(f *file, node *v1.Node, pod *v1.Pod) bool {
-	optOut, _ := move.CheckScope(pod, move.ScopeOf("the pod", pod))
-	return optOut.Reason != "" && f.erasesDisks(node)
+	return move.CheckOwnScope(pod).Reason != "" && f.erasesDisks(node)
 }
 
 // findHarm says what else would be lost with the machine, or returns "".

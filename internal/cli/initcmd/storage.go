@@ -122,7 +122,7 @@ func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
 		return "no controller would create a successor. If an operator does, annotate the pod " + volume.AnnotationAllowOwnerless + "=true."
 	case owner != "":
 		return "static pods and those of a DaemonSet belong to their node."
-	case slices.ContainsFunc(claims, isSharedDisk):
+	case slices.ContainsFunc(claims, func(c move.Claim) bool { return move.LooksLikeSharedDisk(c.PV) }):
 		return "a ReadWriteMany volume names a disk filesystem, which a mount on a second node would ruin. See docs/failover.md#shared-disks."
 	case move.Unfenced(pod, claims) != "":
 		return "no storage fence covers one of the writable volumes, such as a hostPath, so a move off a dead node needs the machine to be off."
@@ -145,8 +145,4 @@ func (p *planner) hasOtherNode(pod *v1.Pod, claims []move.Claim) bool {
 		}
 		return m.Name != pod.Spec.NodeName && m.platform.name != serverless.name && !slices.ContainsFunc(required, excludes)
 	})
-}
-
-func isSharedDisk(claim move.Claim) bool {
-	return slices.Contains(claim.PV.Spec.AccessModes, v1.ReadWriteMany) && move.IsWritableFilesystem(claim.PV) && move.NamesDiskFilesystem(claim.PV)
 }

@@ -63,8 +63,8 @@ func isShare(pv *v1.PersistentVolume, source *v1.CSIPersistentVolumeSource) bool
 	})
 }
 
-// IsWritableFilesystem reports whether nodes mount a volume for writing. They do so even for a pod that only reads.
-func IsWritableFilesystem(pv *v1.PersistentVolume) bool {
+// isWritableFilesystem reports whether nodes mount a volume for writing. They do so even for a pod that only reads.
+func isWritableFilesystem(pv *v1.PersistentVolume) bool {
 	switch source := kube.CSISource(pv); {
 	case ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem) != v1.PersistentVolumeFilesystem:
 		return false

@@ -1,7 +1,6 @@
 package move
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,53 +51,10 @@ func ignoredValue(pod *v1.Pod, annotation string) string {
 	return ""
 }
 
-// Values of volume.ScopeKey.
-const (
-	scopeEnabled  = "enabled"
-	scopeDisabled = "disabled"
-)
-
-// IsScope reports whether volume.ScopeKey can have a value.
-func IsScope(value string) bool { return value == scopeEnabled || value == scopeDisabled }
-
 // ParseStallTimeout reads a value of volume.AnnotationStallTimeout.
 func ParseStallTimeout(value string) (timeout time.Duration, valid bool) {
 	timeout, err := time.ParseDuration(strings.ToLower(strings.TrimSpace(value)))
 	return timeout, err == nil && timeout >= 0
-}
-
-// Scope is the value of volume.ScopeKey on an object.
-type Scope struct {
-	// Object names the object for people.
-	Object string
-	Value  string
-}
-
-// ScopeOf reads the annotation of an object, or else its label.
-func ScopeOf(name string, obj metav1.Object) Scope {
-	return Scope{Object: name, Value: cmp.Or(obj.GetAnnotations()[volume.ScopeKey], obj.GetLabels()[volume.ScopeKey])}
-}
-
-// CheckScope objects to a pod if any of the scopes opts it out, or has an unknown value. stated is false if
-// none has a value.
-func CheckScope(pod *v1.Pod, scopes ...Scope) (objection Objection, stated bool) {
-	return CheckScopeOf("pod "+PodName(pod), scopes...)
-}
-
-// CheckScopeOf is CheckScope for any subject, which the objection names.
-func CheckScopeOf(subject string, scopes ...Scope) (objection Objection, stated bool) {
-	for _, s := range scopes {
-		switch s.Value {
-		case "":
-		case scopeEnabled:
-			stated = true
-		case scopeDisabled:
-			return Objection{OptedOut, fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.Value, s.Object)}, true
-		default:
-			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%q on %s", subject, volume.ScopeKey, s.Value, s.Object)}, true
-		}
-	}
-	return Objection{}, stated
 }
 
 // Unfenced says what a pod can write beyond the volumes that move with it, or returns "". The old and the

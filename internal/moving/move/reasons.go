@@ -6,6 +6,8 @@ type Reason string
 // The reasons that this package gives. pkg/failover and pkg/hacontroller name the others.
 const (
 	OptedOut          Reason = "OptedOut"
+	NotOptedIn        Reason = "NotOptedIn"
+	NamespaceMissing  Reason = "NamespaceMissing"
 	ScopeInvalid      Reason = "ScopeInvalid"
 	DaemonSet         Reason = "DaemonSetPod"
 	Mirror            Reason = "MirrorPod"
@@ -79,7 +81,7 @@ const (
 )
 
 // IsChosen reports whether a pod stays because its owner wants that.
-func IsChosen(r Reason) bool { return r == OptedOut || r == "NotOptedIn" }
+func IsChosen(r Reason) bool { return r == OptedOut || r == NotOptedIn }
 
 // Effect is what a reason does to a move. Its values are those of failover.Action.
 type Effect string
@@ -129,7 +131,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{"Paused", Refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
 	{OptedOut, Refuses, "the pod has opted out, or the fence would cut off a pod that has", "to allow the move, set ha-sidecar.io/failover=enabled there"},
 	{NeighbourOptedOut, Refuses, "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", "to allow the move, set ha-sidecar.io/failover=enabled there"},
-	{"NotOptedIn", Refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
+	{NotOptedIn, Refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
 	{ScopeInvalid, Refuses, "ha-sidecar.io/failover has an unknown value", "set it to enabled or disabled"},
 	{"PodNotSelected", Refuses, "the pod selector does not select the pod, and its volume must not be detached while it runs", "widen the pod selector"},
 

@@ -18,7 +18,7 @@ const defaultTolerationSeconds = 300
 // IsReplaceable reports whether a pod of a failed node may get a successor without a fence: it has no data, and
 // Kubernetes would do the same within five minutes. MayReplace adds the pod's namespace.
 func IsReplaceable(pod *v1.Pod) bool {
-	if optOut, _ := CheckScope(pod, ScopeOf("the pod", pod)); optOut.Reason != "" {
+	if CheckOwnScope(pod).Reason != "" {
 		return false
 	}
 	if kube.OnlyNode(pod) != "" {
@@ -48,12 +48,5 @@ func outlastsDefault(t v1.Toleration) bool {
 
 // MayReplace is IsReplaceable within the operator's scope. The namespace is nil if it is not known.
 func MayReplace(pod *v1.Pod, namespace *v1.Namespace, optInOnly bool) bool {
-	if namespace == nil || !IsReplaceable(pod) {
-		return false
-	}
-	optOut, optedIn := CheckScope(pod, ScopeOf("the pod", pod), ScopeOf("the namespace", namespace))
-	if optOut.Reason != "" {
-		return false
-	}
-	return optedIn || !optInOnly
+	return namespace != nil && IsReplaceable(pod) && CheckScopeToReplace(pod, namespace, optInOnly).Reason == ""
 }

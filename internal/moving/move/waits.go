@@ -50,7 +50,7 @@ var waits = []wait{
 	{"NodeMissing", problemAfter(time.Minute), "the Node was deleted and is not known to have been down, so Kubernetes removes its pods", "once its machine is off, delete the VolumeAttachments that name the node"},
 	{"PersistentVolumeMissing", problemAfter(time.Minute), "no PersistentVolume has the volume's handle", "if this lasts, restore the PersistentVolume"},
 	{"ClaimMissing", problemAfter(time.Minute), "a claim or its PersistentVolume does not exist", "if this lasts, restore the missing object"},
-	{"NamespaceMissing", problemAfter(time.Minute), "the pod's Namespace, which may opt out, is not known yet", "if this lasts, check that ha-sidecar may watch namespaces"},
+	{NamespaceMissing, problemAfter(time.Minute), "the pod's Namespace, which may opt out, is not known yet", "if this lasts, check that ha-sidecar may watch namespaces"},
 	{"AttachmentMissing", problemAfter(time.Minute), "a volume of the pod has no VolumeAttachment on the node yet", "if this lasts, check kube-controller-manager"},
 
 	// The limits.

@@ -73,11 +73,12 @@ func (c *check) whyLost(r replicas, waiting ...*webhook) string {
 		return "ha-sidecar replaces only the pods of a ReplicaSet that have no lasting volume, no opt-out and no long toleration of an unreachable node"
 	}
 	if namespace, err := c.namespaces.Get(r[i].Namespace); err == nil {
-		if optOut, _ := move.CheckScope(r[i], move.ScopeOf("its namespace", namespace)); optOut.Reason != "" {
-			return "namespace " + namespace.Name + " has opted out, so ha-sidecar replaces none of its pods"
-		}
-		if !move.MayReplace(r[i], namespace, c.cfg.OptIn) {
+		switch move.CheckScopeToReplace(r[i], namespace, c.cfg.OptIn).Reason {
+		case "":
+		case move.NotOptedIn:
 			return "pod " + move.PodName(r[i]) + " has not opted in with ha-sidecar.io/failover=enabled, so ha-sidecar does not replace it"
+		default:
+			return "namespace " + namespace.Name + " has opted out, so ha-sidecar replaces none of its pods"
 		}
 	}
 	if r[i].Spec.NodeSelector[v1.LabelHostname] != "" {

@@ -196,7 +196,7 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	if move.IsOwnedBy(o.pod, "StatefulSet") {
 		return nil
 	}
-	for _, pv := range t.volumesOf(o.pod) {
+	for _, pv := range t.reader().VolumesOf(o.pod) {
 		pods = append(pods, t.usersOf(pv)...)
 	}
 	// An older pod that shares the claim replaces nothing.
@@ -205,47 +205,15 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 
 // covers reports whether a pod has a volume of this installation, and is meant to move.
 func (t *Tracker) covers(pod *v1.Pod) bool {
-	if move.IsOwnedBy(pod, "DaemonSet") || kube.IsMirror(pod) || !slices.ContainsFunc(t.volumesOf(pod), t.isOurs) {
+	if move.IsOwnedBy(pod, "DaemonSet") || kube.IsMirror(pod) || !slices.ContainsFunc(t.reader().VolumesOf(pod), t.isOurs) {
 		return false
 	}
-	scopes := []move.Scope{move.ScopeOf("", pod)}
-	for _, claim := range t.claimsOf(pod) {
-		scopes = append(scopes, move.ScopeOf("", claim))
-	}
-	if set := t.statefulSetOf(pod); set != nil {
-		scopes = append(scopes, move.ScopeOf("", set))
-	}
-	objection, stated := move.CheckScope(pod, scopes...)
-	if namespace, err := t.namespaces.Get(pod.Namespace); err == nil && !stated {
-		objection, stated = move.CheckScope(pod, move.ScopeOf("", namespace))
-	}
-	if !stated {
-		return !t.cfg.OptIn
-	}
-	return !move.IsChosen(objection.Reason)
+	return !move.IsChosen(t.reader().CheckScope(pod, nil).Reason)
 }
 
 func (t *Tracker) isOurs(pv *v1.PersistentVolume) bool {
 	source := kube.CSISource(pv)
 	return source != nil && t.cfg.Drivers.Has(source.Driver) && !t.cfg.Drivers.HasSidecar(source.Driver)
-}
-
-func (t *Tracker) claimsOf(pod *v1.Pod) (claims []*v1.PersistentVolumeClaim) {
-	for _, name := range claimNames(pod) {
-		if claim, err := t.claims.PersistentVolumeClaims(pod.Namespace).Get(name); err == nil {
-			claims = append(claims, claim)
-		}
-	}
-	return claims
-}
-
-func (t *Tracker) volumesOf(pod *v1.Pod) (pvs []*v1.PersistentVolume) {
-	for _, claim := range t.claimsOf(pod) {
-		if pv, err := t.volumes.Get(claim.Spec.VolumeName); err == nil {
-			pvs = append(pvs, pv)
-		}
-	}
-	return pvs
 }
 
 // usersOf returns the active pods of a volume, by name.

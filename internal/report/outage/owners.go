@@ -21,7 +21,7 @@ func ownerOf(pod *v1.Pod) metav1.OwnerReference {
 
 // needsSuccessor reports whether the controller of a pod that has ended still wants one.
 func (t *Tracker) needsSuccessor(o outage) bool {
-	if set := t.statefulSetOf(o.pod); set != nil {
+	if set := t.reader().StatefulSet(move.StatefulSetOf(o.pod)); set != nil {
 		return wants(set, move.ReplicaOf(o.pod).Ordinal)
 	}
 	owner := ownerOf(o.pod)
@@ -42,7 +42,7 @@ func (t *Tracker) needsSuccessor(o outage) bool {
 func (t *Tracker) seemsWanted(o outage) bool {
 	isDeleted := func(claim *v1.PersistentVolumeClaim) bool { return claim.DeletionTimestamp != nil }
 	switch kind := ownerOf(o.pod).Kind; {
-	case slices.ContainsFunc(t.claimsOf(o.pod), isDeleted):
+	case slices.ContainsFunc(t.reader().ClaimsOf(o.pod), isDeleted):
 		return false
 	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption
 		return conditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
@@ -101,13 +101,4 @@ func trimReplicaSet(obj any) (any, error) {
 func wants(set *appsv1.StatefulSet, ordinal int) bool {
 	index := ordinal - int(ptr.Deref(set.Spec.Ordinals, appsv1.StatefulSetOrdinals{}).Start)
 	return set.DeletionTimestamp == nil && index >= 0 && index < int(ptr.Deref(set.Spec.Replicas, 1))
-}
-
-func (t *Tracker) statefulSetOf(pod *v1.Pod) *appsv1.StatefulSet {
-	if !move.IsOwnedBy(pod, "StatefulSet") {
-		return nil
-	}
-	obj, _, _ := t.cfg.StatefulSets.GetStore().GetByKey(pod.Namespace + "/" + metav1.GetControllerOfNoCopy(pod).Name) // a store does not fail
-	set, _ := obj.(*appsv1.StatefulSet)
-	return set
 }

@@ -1,0 +1,68 @@
+package confirmoff
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// withTwoPodsOnADisk has two pods of a ReplicaSet on one ext4 volume, and a second node that could run them.
+func withTwoPodsOnADisk(mode v1.PersistentVolumeAccessMode, attaches bool, claimAnnotations map[string]string) *fakeapi.Server {
+	api := silentNode()
+	fakeapi.Delete[v1.Pod](api, "shop", "db")
+	api.Add(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
+	api.Add(&v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}})
+	api.Add(&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: "disks"}, Spec: storagev1.CSIDriverSpec{AttachRequired: &attaches}})
+	api.Add(&v1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "data", Annotations: claimAnnotations}, Spec: v1.PersistentVolumeClaimSpec{VolumeName: "pv"},
+	})
+	api.Add(&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}, Spec: v1.PersistentVolumeSpec{
+		AccessModes: []v1.PersistentVolumeAccessMode{mode}, ClaimRef: &v1.ObjectReference{Namespace: "shop", Name: "data"},
+		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: "disks", VolumeHandle: "1", FSType: "ext4"}},
+	}})
+	for _, name := range []string{"a", "b"} {
+		api.Add(&v1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), OwnerReferences: []metav1.OwnerReference{{Kind: "ReplicaSet", Controller: new(true)}}},
+			Spec: v1.PodSpec{NodeName: "n1", Volumes: []v1.Volume{
+				{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}},
+			}},
+		})
+	}
+	return api
+}
+
+func TestPreviewWarnsOfWhatFailoverWouldRefuse(t *testing.T) {
+	const sharedDisk, optedOut = "is a shared disk", "has opted out"
+	for name, c := range map[string]struct {
+		mode        v1.PersistentVolumeAccessMode
+		attaches    bool
+		annotations map[string]string
+		want        string
+	}{
+		"an attached disk":           {v1.ReadWriteOnce, true, nil, ""},
+		"a disk without attachments": {v1.ReadWriteOnce, false, nil, sharedDisk},
+		"a disk for many nodes":      {v1.ReadWriteMany, true, nil, sharedDisk},
+		"a declared share":           {v1.ReadWriteMany, true, map[string]string{volume.AnnotationNetworkFilesystem: "true"}, ""},
+		"a claim that has opted out": {v1.ReadWriteOnce, true, map[string]string{volume.ScopeKey: "disabled"}, optedOut},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			out, err := confirm(t, withTwoPodsOnADisk(c.mode, c.attaches, c.annotations), "", true)
+			if err != nil || strings.Contains(out, "could not be checked") {
+				t.Errorf("%s: %v\n%s", name, err, out)
+			}
+			for _, warning := range []string{sharedDisk, optedOut} {
+				if strings.Contains(out, warning) != (warning == c.want) {
+					t.Errorf("%s: want the warning %q alone:\n%s", name, c.want, out)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,108 @@
+package move
+
+import (
+	"cmp"
+	"fmt"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Values of volume.ScopeKey.
+const (
+	scopeEnabled  = "enabled"
+	scopeDisabled = "disabled"
+)
+
+// IsScope reports whether volume.ScopeKey can have a value.
+func IsScope(value string) bool { return value == scopeEnabled || value == scopeDisabled }
+
+// CheckScope applies the opt-out and the opt-in. The pod, its claims and its StatefulSet override its namespace, and
+// among them an opt-out wins. owner is the pod with which it is fenced as one, or nil.
+func (r Reader) CheckScope(pod, owner *v1.Pod) Objection {
+	subject, scopes := "pod "+PodName(pod), []scope{scopeOf("the pod", pod)}
+	for _, claim := range r.ClaimsOf(pod) {
+		scopes = append(scopes, scopeOf("claim "+claim.Name, claim))
+	}
+	if name := StatefulSetOf(pod); name.Name != "" {
+		if set := r.StatefulSet(name); set != nil {
+			scopes = append(scopes, scopeOf("StatefulSet "+set.Name, set))
+		}
+	}
+	if objection, stated := checkScopes(subject, scopes...); stated {
+		return objection
+	}
+	if owner != nil {
+		return r.CheckScope(owner, nil)
+	}
+	if r.Namespace(pod.Namespace) == nil {
+		return Objection{NamespaceMissing, "there is no Namespace " + pod.Namespace + ", which may opt out"}
+	}
+	return r.checkDefaultScope(subject, pod.Namespace)
+}
+
+// CheckVolumeScope is CheckScope for a volume that has a claimRef, and no pod.
+func (r Reader) CheckVolumeScope(pv *v1.PersistentVolume) Objection {
+	subject, ref := "PersistentVolume "+pv.Name, pv.Spec.ClaimRef
+	if claim := r.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}); claim != nil {
+		if objection, stated := checkScopes(subject, scopeOf("claim "+claim.Name, claim)); stated {
+			return objection
+		}
+	}
+	return r.checkDefaultScope(subject, ref.Namespace)
+}
+
+// checkDefaultScope applies the namespace, and then the policy, to a subject that has no scope of its own.
+func (r Reader) checkDefaultScope(subject, namespace string) Objection {
+	if ns := r.Namespace(namespace); ns != nil {
+		if objection, stated := checkScopes(subject, scopeOf("the namespace", ns)); stated {
+			return objection
+		}
+	}
+	if r.OptIn {
+		return Objection{NotOptedIn, subject + " has not opted in (--failover-scope=opt-in)"}
+	}
+	return Objection{}
+}
+
+// CheckOwnScope objects to a pod that has itself opted out. Only that spares a machine, and it needs no other object.
+func CheckOwnScope(pod *v1.Pod) Objection {
+	objection, _ := checkScopes("pod "+PodName(pod), scopeOf("the pod", pod))
+	return objection
+}
+
+// CheckScopeToReplace is CheckScope for a pod without data. It is only a bystander, so its namespace's opt-out always holds.
+func CheckScopeToReplace(pod *v1.Pod, namespace *v1.Namespace, optIn bool) Objection {
+	objection, stated := checkScopes("pod "+PodName(pod), scopeOf("the pod", pod), scopeOf("the namespace", namespace))
+	if !stated && optIn {
+		return Objection{Reason: NotOptedIn}
+	}
+	return objection
+}
+
+// scope is the value of volume.ScopeKey on an object, which it names for people.
+type scope struct{ object, value string }
+
+// scopeOf reads the annotation of an object, or else its label.
+func scopeOf(name string, obj metav1.Object) scope {
+	return scope{name, cmp.Or(obj.GetAnnotations()[volume.ScopeKey], obj.GetLabels()[volume.ScopeKey])}
+}
+
+// checkScopes objects if any of the scopes opts out, or has an unknown value. stated is false if none has a value.
+func checkScopes(subject string, scopes ...scope) (objection Objection, stated bool) {
+	for _, s := range scopes {
+		switch s.value {
+		case "":
+		case scopeEnabled:
+			stated = true
+		case scopeDisabled:
+			return Objection{OptedOut, fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.value, s.object)}, true
+		default:
+			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%q on %s", subject, volume.ScopeKey, s.value, s.object)}, true
+		}
+	}
+	return Objection{}, stated
+}

@@ -1,0 +1,128 @@
+package move
+
+import (
+	"cmp"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	volumehelpers "k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// A shared disk is a volume with a disk filesystem that Kubernetes would mount on several nodes. It is intact only
+// for as long as its pods happen to be on one node.
+
+// DiskRisk is how moving a pod could put a shared disk on two nodes. Each risk includes those before it.
+type DiskRisk int
+
+const (
+	// NoDiskRisk means that the volume is no shared disk, that the pod cannot leave, or that all its pods allow two mounts.
+	NoDiskRisk DiskRisk = iota
+	// Overlaps means that the successor may mount the disk before the old node has unmounted it.
+	Overlaps
+	// Scatters means that the successor may start on another node than the disk's other pods.
+	Scatters
+)
+
+// Mount is what the pod's node has reported about a filesystem. It is zero without a report.
+type Mount struct{ OnDisk, OnNetwork bool }
+
+// DiskRiskOf returns the risk for one claim of a pod that leaves its node. The claim may be nil.
+func (r Reader) DiskRiskOf(pod *v1.Pod, claim *v1.PersistentVolumeClaim, mount Mount) DiskRisk {
+	pv, node := r.VolumeOf(claim), pod.Spec.NodeName
+	if pv == nil || !r.isSharedDisk(claim, pv, mount) {
+		return NoDiskRisk
+	}
+	if !needsDisk(pod, node) || r.isConfined(pod) {
+		return NoDiskRisk
+	}
+	users := r.diskUsers(pv, node)
+	switch {
+	case !needsOneMount(pod) && !slices.ContainsFunc(users, needsOneMount):
+		return NoDiskRisk
+	case slices.ContainsFunc(users, func(user *v1.Pod) bool { return user.UID != pod.UID }):
+		return Scatters
+	default:
+		return Overlaps
+	}
+}
+
+// LooksLikeSharedDisk goes by the PersistentVolume alone, for a caller that has no Reader.
+func LooksLikeSharedDisk(pv *v1.PersistentVolume) bool {
+	return !volume.Exclusive(pv) && isWritableFilesystem(pv) && NamesDiskFilesystem(pv)
+}
+
+func needsOneMount(pod *v1.Pod) bool { return !Allows(pod, volume.AnnotationAllowUnsafe) }
+
+// isSharedDisk trusts what the node has reported over what the PersistentVolume says.
+func (r Reader) isSharedDisk(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, mount Mount) bool {
+	if volume.Exclusive(pv) && !r.isUnattached(pv) {
+		return false
+	}
+	if !isWritableFilesystem(pv) || r.IsOnNetwork(claim, pv, mount) {
+		return false
+	}
+	return mount.OnDisk || NamesDiskFilesystem(pv)
+}
+
+func (r Reader) isUnattached(pv *v1.PersistentVolume) bool {
+	source := kube.CSISource(pv)
+	if source == nil {
+		return false
+	}
+	driver := r.Driver(source.Driver)
+	return driver != nil && !ptr.Deref(driver.Spec.AttachRequired, true)
+}
+
+// IsOnNetwork reports whether the node, the claim or the StorageClass says that a volume is a network filesystem.
+// The first of them to say anything decides.
+func (r Reader) IsOnNetwork(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, mount Mount) bool {
+	if mount != (Mount{}) {
+		return mount.OnNetwork
+	}
+	declared := claim.Annotations[volume.AnnotationNetworkFilesystem]
+	// A class may serve disks to its other claims.
+	if class := r.Class(pv.Spec.StorageClassName); class != nil && !volume.Exclusive(pv) {
+		declared = cmp.Or(declared, class.Annotations[volume.AnnotationNetworkFilesystem])
+	}
+	return declared == "true"
+}
+
+// diskUsers lists the pods, on any node or none, that need a disk once its pods have left a node.
+func (r Reader) diskUsers(disk *v1.PersistentVolume, node string) (users []*v1.Pod) {
+	for _, pv := range r.SameVolume(disk) {
+		// The scheduler starts only one pod of a ReadWriteOncePod claim.
+		if pv.Spec.ClaimRef != nil && !slices.Contains(pv.Spec.AccessModes, v1.ReadWriteOncePod) {
+			users = append(users, r.Users(pv)...)
+		}
+	}
+	return slices.DeleteFunc(users, func(pod *v1.Pod) bool { return !needsDisk(pod, node) })
+}
+
+// needsDisk reports whether a pod, or a successor that does not exist yet, uses its volumes after a move off a
+// node. A ReplicaSet replaces a pod as soon as it is being deleted, and a StatefulSet only once it is gone.
+func needsDisk(pod *v1.Pod, node string) bool {
+	if kube.Finished(pod) {
+		return IsOwnedBy(pod, "StatefulSet")
+	}
+	replaced := pod.DeletionTimestamp != nil && IsOwnedBy(pod, "ReplicaSet")
+	return !replaced || pod.Spec.NodeName != node
+}
+
+// isConfined reports whether no other node can run a successor of the pod.
+func (r Reader) isConfined(pod *v1.Pod) bool {
+	if metav1.GetControllerOfNoCopy(pod) == nil || CheckOwner(pod).Reason != "" {
+		return true
+	}
+	required, pvs := nodeaffinity.GetRequiredNodeAffinity(pod), r.VolumesOf(pod)
+	return !r.AnyNode(func(node *v1.Node) bool {
+		matches, _ := required.Match(node) // the scheduler, too, takes an invalid term for no match
+		candidate := matches && node.Name != pod.Spec.NodeName
+		return candidate && !slices.ContainsFunc(pvs, func(pv *v1.PersistentVolume) bool { return volumehelpers.CheckNodeAffinity(pv, node.Labels) != nil })
+	})
+}
