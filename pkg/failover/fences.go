@@ -123,8 +123,16 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 		return
 	}
 	n.order, m.ordersFence = switchMachineOff, true
-	m.note(because(codeFenceOrdered, "node "+n.name+" does not respond, and its machine is switched off first"))
+	m.note(because(codeFenceOrdered, "node "+n.name+" does not respond, and its machine is switched off first"+n.explainStorageRefusal()))
 	p.chargeForSidecars(m)
+}
+
+// explainStorageRefusal continues a sentence. If the power device does not answer, this is the obstacle to remove.
+func (n *nodePlan) explainStorageRefusal() string {
+	if n.storageRefusal.Reason == "" {
+		return ""
+	}
+	return fmt.Sprintf(" (the storage fence is not used, for the reason %s: %s)", n.storageRefusal.Reason, n.storageRefusal.Message())
 }
 
 // chargeForSidecars counts a move that sidecars will make. Otherwise a workload that they back off from would still

@@ -113,31 +113,7 @@ func (f forecaster) forecastNode(node string) (pods []status.Pod) {
 
 // predict returns the outcomes of a node's pods if it were in a state, and had lost all their volumes.
 func (f forecaster) predict(node string, state nodestate.State, pods []*podView) map[*v1.Pod]outcome {
-	// A sidecar forecasts its own fence. The outcome here is what follows its turn.
-	storage := storageFences(f.actual.Fences)
-	machine := slices.DeleteFunc(slices.Clone(f.actual.Fences), func(offer volume.FenceOffer) bool { return !endsBoot(offer) })
-	if len(storage) == 0 {
-		return f.predictWith(machine, node, state, pods)
-	}
-	outcomes := f.predictWith(storage, node, state, pods)
-	someStay := slices.ContainsFunc(pods, func(p *podView) bool { return !outcomes[p.pod].leaves() })
-	hasFallback := len(machine) > 0 && maySwitchOff(state)
-	if !someStay || !hasFallback {
-		return outcomes
-	}
-	for pod, next := range f.predictWith(machine, node, state, pods) {
-		switch first := outcomes[pod]; {
-		case first.leaves():
-		case next.leaves(), first.result == "", lacksFence(first.why):
-			outcomes[pod] = next
-		}
-	}
-	return outcomes
-}
-
-// predictWith is predict for one kind of fence.
-func (f forecaster) predictWith(fences []volume.FenceOffer, node string, state nodestate.State, pods []*podView) map[*v1.Pod]outcome {
-	p := f.plannerAssuming(fences, node, state, pods)
+	p := f.plannerAssuming(node, state, pods)
 	n := p.node(node)
 	outcomes := planPods(p, n, n.pods)
 	planPastDelays(p, n, outcomes)
@@ -156,10 +132,11 @@ func (f forecaster) predictWith(fences []volume.FenceOffer, node string, state n
 }
 
 // plannerAssuming returns the planner that would follow the real one.
-func (f forecaster) plannerAssuming(fences []volume.FenceOffer, node string, state nodestate.State, pods []*podView) *planner {
+func (f forecaster) plannerAssuming(node string, state nodestate.State, pods []*podView) *planner {
 	c := new(*f.actual.clusterView)
 	c.assumed = &assumption{node: node, state: state, volumes: sets.New[volume.Handle]()}
-	c.Fences = fences
+	// A sidecar forecasts its own fence. The outcome here is what follows its turn.
+	c.Fences = slices.DeleteFunc(slices.Clone(c.Fences), isOfSidecar)
 	for _, pod := range pods {
 		for _, u := range c.resolve(pod.pod).ownUses() {
 			if c.verdicts[u.on(node)].State != volume.StateDataLoss { // which is worse, and stays
@@ -182,16 +159,18 @@ func planPods(p *planner, n *nodePlan, pods []*podView) map[*v1.Pod]outcome {
 			}
 		}
 	}
-	findings := map[volume.Handle]move.Findings{}
+	volumes := map[volume.Handle]volumePlan{}
 	for _, key := range p.inOrder(lost.UnsortedList()) {
-		if findings[key.Handle] = checkObjects(p.clusterView, n, key.Handle); findings[key.Handle].Allow() {
-			findings[key.Handle] = p.planMove(n, p.failureOf(key)).findings
+		vol := volumePlan{key: key, findings: checkObjects(p.clusterView, n, key.Handle)}
+		if vol.findings.Allow() {
+			vol.move = p.planMove(n, p.failureOf(key))
 		}
+		volumes[key.Handle] = vol
 	}
 	outcomes := map[*v1.Pod]outcome{}
 	for _, pod := range pods {
 		if !kube.Finished(pod.pod) {
-			outcomes[pod.pod] = outcomeOfPod(p.situation, n, pod, findings)
+			outcomes[pod.pod] = outcomeOfPod(p.situation, n, pod, volumes)
 		}
 	}
 	return outcomes
@@ -201,10 +180,12 @@ func planPods(p *planner, n *nodePlan, pods []*podView) map[*v1.Pod]outcome {
 // take the destination of one that waits.
 func planPastDelays(p *planner, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 	delayed := slices.DeleteFunc(slices.Clone(n.pods), func(pod *podView) bool { return outcomes[pod.pod].result != status.Delayed })
-	for _, pod := range delayed {
-		pod.placed = false
+	for each := n; each != nil; each = each.fallback {
+		for _, pod := range delayed {
+			each.viewOf(pod.pod).placed = false
+		}
+		clear(each.latest)
 	}
-	clear(n.latest)
 	p.skipsDelays = true
 	for pod, later := range planPods(p, n, delayed) {
 		if later.result == status.Blocked {

@@ -11,7 +11,8 @@ import (
 )
 
 // A node that has both kinds of fence is planned twice: with the storage fences alone, and as a fallback with the
-// machine fence alone. So each kind keeps its own rules, and adding one loses no rescue of the other.
+// machine fence alone. So each kind keeps its own rules, and adding one loses no rescue of the other. planMove
+// alone joins the two, for the plan and for a forecast.
 
 // planNode returns the first plan of a node, with its fallback.
 func planNode(s situation, name string) *nodePlan {
@@ -79,9 +80,13 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	case hasSidecar(p.clusterView, cause.key.Handle):
 		return p.planMoveWith(n.fallback, cause)
 	}
+	n.fallback.storageRefusal = move.Finding{}
 	m := p.planMoveWith(n, cause)
 	if !m.hasBegun() && !m.isOnlyDelayed() {
-		if next := p.planMoveWith(n.fallback, cause); next.ordersFence || m.lacksFence() {
+		if !m.lacksFence() {
+			n.fallback.storageRefusal = m.findings.Primary()
+		}
+		if next := p.planMoveWith(n.fallback, cause); next.takesOverFrom(m.findings) {
 			return next
 		}
 		return m
@@ -90,7 +95,21 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	overdue := !m.turnEnds.IsZero() && !p.now.Before(m.turnEnds)
 	onlyReads := n.isCordoned() || n.state.ReadsOff
 	if overdue || onlyReads || m.leavesPodsBehind() {
-		p.planMoveWith(n.fallback, cause)
+		m.next = p.planMoveWith(n.fallback, cause)
+	}
+	return m
+}
+
+// takesOverFrom reports whether a move of the machine fence decides about the pods that the storage fence refuses.
+func (m *plannedMove) takesOverFrom(refusals move.Findings) bool {
+	return m.ordersFence || m.isOnlyDelayed() || slices.ContainsFunc(refusals, lacksFence)
+}
+
+// deciding returns the move that decides about a pod which uses the failing volume of m.
+func (m *plannedMove) deciding(pod *v1.Pod) *plannedMove {
+	p := m.node.viewOf(pod)
+	if p.stays() && m.next != nil && m.next.takesOverFrom(move.Findings{{Reason: p.objection.Reason, Detail: p.objection.Detail}}) {
+		return m.next
 	}
 	return m
 }

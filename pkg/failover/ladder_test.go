@@ -3,6 +3,7 @@ package failover
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -90,6 +91,21 @@ func TestMachineIsSwitchedOffOnlyIfTheStorageDoesNotAnswer(t *testing.T) {
 		w.now = w.now.Add(time.Second)
 		if _, off := w.climb(); off != wantOff {
 			t.Errorf("%s: the machine is switched off: %t", attachment, off)
+		}
+	}
+}
+
+func TestPowerOffNamesWhatStopsTheStorageFence(t *testing.T) {
+	for line, want := range map[string]string{
+		"node n3 held-for=x:fenced":           "already held: n3",
+		"attached data n1 annotation=unfit=1": "it is unfit",
+		"volume data class=other":             "",
+	} {
+		w := hung("volume data class=narrow").add(line)
+		p, _ := makePlan(w.withLadder(), w.now)
+		why := p.volumes[0].findings.Primary()
+		if Code(why.Reason) != CodePowerOff || !strings.Contains(why.Detail, want) || strings.Contains(why.Detail, "storage fence") == (want == "") {
+			t.Errorf("%s: %s: %s", line, why.Reason, why.Detail)
 		}
 	}
 }

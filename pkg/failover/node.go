@@ -25,6 +25,8 @@ type nodePlan struct {
 	// fences are either storage fences, or the machine fence. fallback has the latter if there are both.
 	fences   []volume.FenceOffer
 	fallback *nodePlan
+	// storageRefusal is why the storage fence that was meant for the node is not used. Only a fallback has one.
+	storageRefusal move.Finding
 	// pods are in order of their names.
 	pods []*podView
 	// users and attachments are by PersistentVolume, for the driver's volumes only.
@@ -65,6 +67,12 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 func (n *nodePlan) isOff() bool      { return n.state.Off != "" }
 func (n *nodePlan) isCordoned() bool { return n.object != nil && n.object.Spec.Unschedulable }
 
+// viewOf takes one of the node's pods.
+func (n *nodePlan) viewOf(pod *v1.Pod) *podView {
+	i, _ := slices.BinarySearchFunc(n.pods, &podView{pod: pod}, comparePods)
+	return n.pods[i]
+}
+
 // facts returns what the rule needs to know about the node, for a move of some volumes.
 func (n *nodePlan) facts(pvs ...*v1.PersistentVolume) move.Node {
 	return move.Node{Responds: n.state.Responds(), Off: n.isOff(), Fence: n.scopeOf(pvs)}
@@ -96,6 +104,8 @@ type plannedMove struct {
 	ordersFence bool
 	// turnEnds is when the machine fence follows its storage fences, or zero.
 	turnEnds time.Time
+	// next is the machine fence's move, once its turn has come beside this one.
+	next *plannedMove
 }
 
 func (m *plannedMove) note(findings move.Findings) { m.findings = m.findings.With(findings) }

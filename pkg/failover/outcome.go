@@ -2,6 +2,7 @@ package failover
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -20,9 +21,19 @@ func blockedBy(why move.Finding) outcome { return outcome{result: status.Blocked
 
 func (o outcome) leaves() bool { return o.result == status.Moves || o.result == status.Delayed }
 
-// outcomeOfPod reads a pod's outcome from its way, and from the findings about the volumes that its node would lose.
-func outcomeOfPod(s situation, n *nodePlan, p *podView, findings map[volume.Handle]move.Findings) outcome {
+// outcomeOfPod reads a pod's outcome from its way, and from the plans of the volumes that its node would lose.
+func outcomeOfPod(s situation, n *nodePlan, p *podView, volumes map[volume.Handle]volumePlan) outcome {
 	own := p.ownUses()
+	var findings move.Findings
+	first := slices.IndexFunc(own, func(u use) bool { _, lost := volumes[u.handle]; return lost })
+	if first >= 0 {
+		vol := volumes[own[first].handle]
+		findings = vol.findings
+		if vol.move != nil {
+			m := vol.move.deciding(p.pod)
+			n, p, findings = m.node, m.node.viewOf(p.pod), m.findings
+		}
+	}
 	if len(own) == 0 && !move.IsChosen(p.facts.Objection.Reason) {
 		return outcome{}
 	}
@@ -33,10 +44,8 @@ func outcomeOfPod(s situation, n *nodePlan, p *podView, findings map[volume.Hand
 		}
 		return blockedBy(why)
 	}
-	for _, u := range own {
-		if ofMove, planned := findings[u.handle]; planned {
-			return outcomeOfMove(ofMove, n.wayOf(p))
-		}
+	if first >= 0 {
+		return outcomeOfMove(findings, n.wayOf(p))
 	}
 	// All its volumes have lost data.
 	return blockedBy(checkVerdict(s, n, s.verdicts[own[0].on(n.name)]).Primary())

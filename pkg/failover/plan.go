@@ -21,10 +21,11 @@ const resyncPeriod = 30 * time.Second
 type plan struct {
 	nodes map[string]*nodePlan
 	// volumes are the unhealthy ones, in the order in which they were planned.
-	volumes []volumePlan
-	domain  budget.Domain
-	parked  sets.Set[string]
-	memory  Memory
+	volumes     []volumePlan
+	domain      budget.Domain
+	massFailure bool
+	parked      sets.Set[string]
+	memory      Memory
 	// due is when to plan again even if nothing changes, or zero.
 	due time.Time
 }
@@ -66,7 +67,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	p := newPlanner(situation{clusterView: c, budget: b, yielding: findYieldingHolds(c, b)})
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(yieldToPendingPods(p.situation)...)
 
-	result := plan{nodes: p.nodes, domain: b.Domain(), parked: c.parked}
+	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), parked: c.parked}
 	for _, key := range p.inOrder(slices.Collect(maps.Keys(c.verdicts))) {
 		if vol, unhealthy := p.planVolume(c.verdicts[key]); unhealthy {
 			result.volumes = append(result.volumes, vol)

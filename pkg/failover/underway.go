@@ -11,19 +11,20 @@ import (
 // Leaving returns, by failed node, the pods whose move or fence has passed all checks and limits. The pods are
 // read-only. ok is false during a mass failure.
 func (c *Controller) Leaving() (pods map[string][]*v1.Pod, ok bool) {
-	brake := c.current().decision.Brake
-	tooMany := brake.Limit >= 0 && len(brake.Failing) > brake.Limit
-	if brake.Open || tooMany {
+	p := c.enforced()
+	if p.massFailure {
 		return nil, false
 	}
 	pods = map[string][]*v1.Pod{}
-	for name, n := range c.enforced().nodes {
-		for _, m := range n.moves {
+	for name, n := range p.nodes {
+		for _, m := range p.movesOn(name) {
 			if !n.state.Failed() || !m.isUnderWay() {
 				continue
 			}
-			for _, p := range m.pods {
-				pods[name] = append(pods[name], p.pod)
+			for _, leaving := range m.pods {
+				if !slices.Contains(pods[name], leaving.pod) {
+					pods[name] = append(pods[name], leaving.pod)
+				}
 			}
 		}
 	}

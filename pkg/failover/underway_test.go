@@ -1,33 +1,38 @@
 package failover
 
 import (
+	"fmt"
 	"testing"
 
-	v1 "k8s.io/api/core/v1"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 func TestLeavingNamesOnlyMovesThatPassedTheLimits(t *testing.T) {
-	for name, test := range map[string]struct {
-		move  plannedMove
-		brake Brake
-		want  int
+	rack := []string{"node n3 not-ready", "node n4 not-ready"}
+	for i := range 5 {
+		rack = append(rack, fmt.Sprint("node m", i))
+	}
+	for name, tc := range map[string]struct {
+		lines  []string
+		silent []string
+		want   int
+		ok     bool
 	}{
-		"allowed":            {want: 1},
-		"being fenced":       {move: plannedMove{findings: because(CodeInProgress, "")}, want: 1},
-		"being switched off": {move: plannedMove{findings: because(CodePowerOff, ""), ordersFence: true}, want: 1},
-		"rate limited":       {move: plannedMove{findings: because(CodeRateLimited, "")}},
-		"refused":            {move: plannedMove{findings: because(CodeNoFence, "")}},
-		"a trial":            {brake: Brake{Breaker: Breaker{Open: true}}},
-		"too many nodes":     {brake: Brake{Failing: []string{"a", "b"}, Limit: 1}},
+		"behind the storage fence":       {want: 1, ok: true},
+		"being fenced":                   {lines: []string{"attached data n1 fenced"}, want: 1, ok: true},
+		"the machine's turn":             {lines: []string{"attached data n1 annotation=unfit=1"}, want: 1, ok: true},
+		"refused by both fences":         {lines: []string{"attached data n1 annotation=unfit=1", "obstacle n1"}, ok: true},
+		"too many nodes":                 {lines: rack},
+		"a rack within the silent limit": {lines: rack, silent: []string{"n1", "n3", "n4"}, want: 1, ok: true},
 	} {
-		test.move.closure = &closure{pods: []*podView{{pod: &v1.Pod{}}}}
-		node := &nodePlan{state: nodestate.State{Heartbeat: nodestate.Failed}, moves: []*plannedMove{&test.move}}
+		w := hung("volume data class=narrow").add(tc.lines...)
+		s := w.withLadder()
+		s.Policy.MaxFailingNodes, s.Policy.MaxSilentNodes, s.Evidence.Silent = intstr.FromInt32(2), intstr.FromInt32(3), tc.silent
+		p, _ := makePlan(s, w.now)
 		c := &Controller{cfg: Config{Policy: Policy{Mode: ModeEnforce}}}
-		c.publish(published{plan: plan{nodes: map[string]*nodePlan{"a": node}}, decision: Decision{Brake: test.brake}})
-		if pods, _ := c.Leaving(); len(pods["a"]) != test.want {
-			t.Errorf("%s: %d pods leave, want %d", name, len(pods["a"]), test.want)
+		c.publish(published{plan: p})
+		if pods, ok := c.Leaving(); len(pods["n1"]) != tc.want || ok != tc.ok {
+			t.Errorf("%s: %d pods leave, within the limits: %t; want %d and %t", name, len(pods["n1"]), ok, tc.want, tc.ok)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -21,6 +22,9 @@ func (d deps) dependencyChecker(c *controllers) *dependency.Checker {
 		OptIn:         policy.Scope == failover.ScopeOptIn,
 		FencesVolumes: d.usableFence().scope == volume.ScopeVolume,
 		NetworkFenced: func() []string { return d.networkFenced(c) },
+	}
+	if c.classes != nil {
+		cfg.HasDetachFence = c.classes.Covers(classfence.Detach)
 	}
 	if d.others != nil {
 		cfg.Elections = d.others.Informer().GetStore()

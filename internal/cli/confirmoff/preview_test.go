@@ -54,7 +54,7 @@ func TestPreviewWarnsOfWhatFailoverWouldRefuse(t *testing.T) {
 		"a claim that has opted out": {v1.ReadWriteOnce, true, map[string]string{volume.ScopeKey: "disabled"}, optedOut},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			out, err := confirm(t, withTwoPodsOnADisk(c.mode, c.attaches, c.annotations), "", true)
+			out, err := confirm(t, withTwoPodsOnADisk(c.mode, c.attaches, c.annotations), "n1\n", true)
 			if err != nil || strings.Contains(out, "could not be checked") {
 				t.Errorf("%s: %v\n%s", name, err, out)
 			}

@@ -27,8 +27,11 @@ func (b *Budget) silentLimit() int {
 // Domain returns the failures of all drivers together.
 func (b *Budget) Domain() Domain {
 	failing := union(append(slices.Collect(maps.Values(b.seen.Lost)), b.seen.Down)...)
-	return Domain{Nodes: b.seen.Nodes, Failing: failing, Limit: b.limit}
+	return Domain{Nodes: b.seen.Nodes, Failing: failing, Limit: b.limit, Silent: b.seen.Silent, SilentLimit: b.silentLimit()}
 }
+
+// IsMassFailure reports whether a circuit breaker is not closed, or too many nodes fail for all drivers together.
+func (b *Budget) IsMassFailure() bool { return !b.IsClosed() || b.Domain().exceedsWith(0) }
 
 func union(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))

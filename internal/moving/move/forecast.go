@@ -19,7 +19,7 @@ var forecasts = map[Reason]struct{ meaning, remedy string }{
 	"PowerOff":        {remedy: "keep the power device reachable"},
 	"CordonedNotOff":  {remedy: "uncordon the node once its maintenance is over"},
 	"Maintenance":     {remedy: "uncordon the node once its maintenance is over"},
-	CannotStop:        {remedy: "check why the pod does not stop; set --fence=unpublish (failover.fence in the chart) if the driver attaches volumes and its unpublish revokes access"},
+	CannotStop:        {remedy: "check why the pod does not stop; " + fenceVolume},
 	UnsafeVolume:      {remedy: "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two writers do no harm"},
 	UnorderedMounts:   {remedy: "annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
 	"BreakerOpen":     {remedy: "repair the failing nodes, and restart the pods there whose volumes have failed"},

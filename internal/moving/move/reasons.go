@@ -108,6 +108,7 @@ const (
 	declareOff    = "make sure that the machine is off, and run kubectl ha-sidecar confirm-off NODE"
 	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for the volume's StorageClass"
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
+	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=unpublish (failover.fence)"
 	drainFirst    = "drain the node first, so that its other pods leave in order; then " + declareOff
 	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod; if the node does not respond, " + declareOff
 )
@@ -160,7 +161,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{"PowerUnchecked", Permits, "no power device of the node has answered yet, so the pod does not count as protected", "ask again when the leader has checked the devices"},
 	{FenceUnproven, Permits, "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", "run kubectl ha-sidecar fence test for the class"},
 	{PowerUnproven, Permits, "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", "a built-in agent usually proves its entry once the device answers; otherwise run ha-sidecar power test when the node is next drained; one node proves an entry with providerID"},
-	{CannotStop, Refuses, "the pod has not stopped in time, and no fence is available on a Ready node", "set --fence=unpublish (failover.fence in the chart) if the driver attaches volumes and its unpublish revokes access; or " + drainFirst},
+	{CannotStop, Refuses, "the pod has not stopped in time, and no fence is available on a Ready node", fenceVolume + "; or " + drainFirst},
 	{"StopStuck", Permits, "the pod has not stopped in time, so it is fenced", ""},
 	{UnsafeVolume, Refuses, "the pod can write to volumes that cannot be fenced", "mount them read-only, annotate the pod ha-sidecar.io/allow-unsafe-volumes=true or, if the node does not respond, " + declareOff},
 	{"UnsafeVolumesAllowed", Permits, "the pod is annotated to move despite volumes that cannot be fenced", ""},

@@ -49,6 +49,8 @@ type Config struct {
 	OptIn bool
 	// FencesVolumes is true if the fence needs neither a Node nor the state of its machine.
 	FencesVolumes bool
+	// HasDetachFence reports whether a volume's class declares such a fence. It is nil beside a driver.
+	HasDetachFence func(*v1.PersistentVolume) bool
 	// NetworkFenced returns the drivers that have the network fence. It may be nil.
 	NetworkFenced func() []string
 	Clock         clock.PassiveClock

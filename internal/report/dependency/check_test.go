@@ -65,7 +65,7 @@ func aLease(holder string, seconds int32) runtime.Object {
 func findings(t *testing.T, api *fakeapi.Server, networkFenced ...string) string {
 	t.Helper()
 	pv := &v1.PersistentVolume{ObjectMeta: meta("", "pv")}
-	pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: driver}
+	pv.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: "1"}
 	api.Add(pv, &storagev1.CSIDriver{ObjectMeta: meta("", driver)},
 		&v1.PersistentVolumeClaim{ObjectMeta: meta("default", "data"), Spec: v1.PersistentVolumeClaimSpec{VolumeName: "pv"}},
 		&v1.Service{ObjectMeta: meta("kube-system", "hook"), Spec: v1.ServiceSpec{Selector: map[string]string{"k8s-app": "hook"}}})
@@ -81,7 +81,8 @@ func findings(t *testing.T, api *fakeapi.Server, networkFenced ...string) string
 	checker := New(Config{
 		Client: api, Informers: factory, Elections: factory.Coordination().V1().Leases().Informer().GetStore(),
 		Drivers: volume.ClusterDrivers(nil, nil), Namespace: "kube-system", Pod: "ha-n1", Clock: clock.RealClock{},
-		NetworkFenced: func() []string { return networkFenced },
+		NetworkFenced:  func() []string { return networkFenced },
+		HasDetachFence: func(*v1.PersistentVolume) bool { return fakeapi.Get[storagev1.StorageClass](api, "", "detach") != nil },
 	})
 	factory.Start(t.Context().Done())
 	t.Cleanup(factory.Shutdown)
@@ -148,6 +149,7 @@ func TestWhatAMoveDependsOn(t *testing.T) {
 		"ha-sidecar with a standby":   {objects{on("ha", "n1"), on("ha", "n2")}, fine},
 		"vSphere":                     {objects{machine("vsphere://1", "other")}, fine + " ShutdownNotTrusted?"},
 		"Cluster API":                 {objects{machine("aws:///1", "cluster.x-k8s.io/machine")}, fine + " DeletionNotTrusted?"},
+		"Cluster API, and detach":     {objects{machine("aws:///1", "cluster.x-k8s.io/machine"), &storagev1.StorageClass{ObjectMeta: meta("", "detach")}}, fine},
 		"Cluster API on OpenStack":    {objects{machine("openstack:///1", "cluster.x-k8s.io/machine")}, fine},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -43,16 +44,26 @@ func (c *check) checkPlatforms() {
 		})
 	}
 	// The flag holds for all nodes, and OpenStack deletes a VM that may still run if its compute service is down.
-	if c.cfg.Trust.Deletion || hasOpenStack {
+	if c.cfg.Trust.Deletion || hasOpenStack || c.allHaveDetachFence() {
 		return
 	}
 	for _, platform := range slices.Sorted(maps.Keys(replaced)) {
 		c.warn(status.Problem{
 			Code:    status.DeletionNotTrusted,
-			Message: platform + " manages " + nameNodes(replaced[platform]) + ", and may delete a failed Node; its machine then does not count as off, so its pods are left to Kubernetes",
+			Message: platform + " manages " + nameNodes(replaced[platform]) + ", and may delete a failed Node; its machine then does not count as off, so the pods whose volumes have no fence of their own are left to Kubernetes",
 			Remedy:  "set --trust-node-deletion (failover.trustNodeDeletion in the chart) if a Node is only deleted once its machine is gone",
 		})
 	}
+}
+
+// allHaveDetachFence reports whether there are volumes to cover, and none of them needs its Node in order to be fenced.
+func (c *check) allHaveDetachFence() bool {
+	if c.cfg.HasDetachFence == nil {
+		return false
+	}
+	pvs, _ := c.volumes.List(labels.Everything()) // listers do not fail
+	pvs = slices.DeleteFunc(pvs, func(pv *v1.PersistentVolume) bool { return c.cfg.Drivers.HandleOf(kube.CSISource(pv)) == "" })
+	return len(pvs) > 0 && !slices.ContainsFunc(pvs, func(pv *v1.PersistentVolume) bool { return !c.cfg.HasDetachFence(pv) })
 }
 
 func nameNodes(names []string) string {

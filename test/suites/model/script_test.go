@@ -175,11 +175,8 @@ func (o *observer) observe(w *world, now time.Duration) {
 		}
 		o.wasOn[m.name] = m.on
 	}
-	o.down = sets.New[string]()
+	o.down = w.podsDown()
 	for _, pod := range w.workloads {
-		if !w.runsWell(pod.Name) {
-			o.down.Insert(pod.Name)
-		}
 		for _, m := range w.writersOf(pod.Name) {
 			if m.name != cmp.Or(o.ranOn[pod.Name], pod.Spec.NodeName) {
 				o.moves[pod.Name] = append(o.moves[pod.Name], now)
