@@ -115,7 +115,7 @@ func (sc screen) showInstance(in status.Instance) {
 		sc.setting("Pods:", "%s, because the leader is still reading the cluster", sc.paint(yellow, "not counted yet"))
 		return
 	case sc.now.Sub(in.SurveyedAt) > time.Minute && sc.about.isEverything():
-		sc.setting("Pods:", "counted %s ago; pod/NAME and node/NAME are always current", sc.age(in.SurveyedAt))
+		sc.setting("Pods:", "counted %s ago, and again on the nodes that have changed; pod/NAME and node/NAME are always current", sc.age(in.SurveyedAt))
 	}
 	sc.showBreaker(in.Breaker)
 	sc.showNodes(in.Nodes)

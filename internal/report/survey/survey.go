@@ -1,6 +1,7 @@
 // Package survey is the leader's side of ha-sidecar status. It reads the caches, and writes nothing but events.
 //
 //	survey.go       repeats the survey of all pods and settings, which the gauges of metrics.go show
+//	changes.go      renews the forecasts of the nodes that change between two surveys
 //	pods.go         completes failover's forecast with what detects a lost path
 //	budgets.go      and with the evictions that disruption budgets would deny
 //	annotations.go  finds settings that have no effect
@@ -102,12 +103,16 @@ type Surveyor struct {
 	running   atomic.Bool
 	// last is nil before the first survey, and after Run.
 	last atomic.Pointer[survey]
+	// changes are noted while tracksChanges is set.
+	changes       changes
+	tracksChanges atomic.Bool
 	// recorded has the last forecast that each pod got as an event.
 	recorded events.Dedup[types.UID, string]
 }
 
 // survey is what is known about all pods and settings at one time.
 type survey struct {
+	// at is when the oldest part of it was found.
 	at   time.Time
 	took time.Duration
 	pods []status.Pod
@@ -121,6 +126,9 @@ func New(cfg Config) (*Surveyor, error) {
 	s := newSurveyor(cfg)
 	if err := cfg.Registry.CustomRegister(newCollector(s)); err != nil {
 		return nil, fmt.Errorf("registering the gauges of the survey: %w", err)
+	}
+	if err := s.watchChanges(); err != nil {
+		return nil, fmt.Errorf("watching for changes of the forecast: %w", err)
 	}
 	return s, nil
 }
@@ -142,6 +150,7 @@ func (s *Surveyor) Run(ctx context.Context) error {
 	defer s.last.Store(nil)
 	s.running.Store(true)
 	defer s.running.Store(false)
+	defer s.tracksChanges.Store(false)
 	// The roles of older versions do not allow the list, so the first failure ends the wait too.
 	failed := make(chan struct{})
 	fail := sync.OnceFunc(func() { close(failed) })
@@ -158,12 +167,39 @@ func (s *Surveyor) Run(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
-		select {
-		case <-s.cfg.Clock.After(s.surveyOnce(ctx)):
-		case <-ctx.Done():
-		}
+		s.changes.clear()
+		s.tracksChanges.Store(true)
+		pause := s.surveyOnce(ctx)
+		s.tracksChanges.Store(pause > minInterval)
+		s.updateFor(ctx, pause)
 	}
 	return nil
+}
+
+// updateFor fills the pause between two surveys with updates, if changes are tracked.
+func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
+	next, interval := s.cfg.Clock.After(pause), minUpdateInterval
+	for {
+		var due <-chan time.Time
+		if s.tracksChanges.Load() {
+			due = s.cfg.Clock.After(interval)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-next:
+			return
+		case <-due:
+		}
+		began := s.cfg.Clock.Now()
+		_ = runner.Recover(klog.FromContext(ctx), uncounted{}, func() error { // it logs the panic
+			if s.update(ctx) {
+				s.recordForecasts(s.last.Load())
+			}
+			return nil
+		})
+		interval = max(minUpdateInterval, updateRestFactor*s.cfg.Clock.Since(began))
+	}
 }
 
 // surveyOnce returns the pause before the next survey. A panic must not end a process that moves pods.

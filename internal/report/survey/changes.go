@@ -1,0 +1,166 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// A survey of a large cluster is rare. In between, the nodes whose objects have changed get a new forecast.
+const (
+	// minUpdateInterval and updateRestFactor are to an update what minInterval and restFactor are to a survey.
+	minUpdateInterval = 15 * time.Second
+	updateRestFactor  = 20
+	// nodesPerUpdate keeps a change that concerns all nodes from delaying later ones.
+	nodesPerUpdate = 100
+)
+
+// changes has the nodes whose forecasts are outdated.
+type changes struct {
+	mu sync.Mutex
+	// latest numbers the last change of each node.
+	latest map[string]int
+	count  int
+}
+
+func (c *changes) add(nodes ...string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.latest == nil {
+		c.latest = map[string]int{}
+	}
+	c.count++
+	for _, node := range nodes {
+		c.latest[node] = c.count
+	}
+	delete(c.latest, "") // of a pod without a node
+}
+
+// pop removes the nodes that have changed last, and returns them by name.
+func (c *changes) pop(limit int) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	nodes := slices.SortedFunc(maps.Keys(c.latest), func(a, b string) int { return cmp.Or(c.latest[b]-c.latest[a], cmp.Compare(a, b)) })
+	nodes = nodes[:min(len(nodes), limit)]
+	for _, node := range nodes {
+		delete(c.latest, node)
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+func (c *changes) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.latest)
+}
+
+// update replaces the forecasts of the nodes that have changed, and reports whether there were any.
+func (s *Surveyor) update(ctx context.Context) (updated bool) {
+	s.surveying.Lock()
+	defer s.surveying.Unlock()
+	nodes := s.changes.pop(nodesPerUpdate)
+	if len(nodes) == 0 {
+		return false
+	}
+	fresh, err := s.forecast(ctx, nodes)
+	if err != nil {
+		s.changes.add(nodes...)
+		return false
+	}
+	next := *s.last.Load()
+	next.pods = slices.DeleteFunc(slices.Clone(next.pods), func(p status.Pod) bool {
+		_, outdated := slices.BinarySearch(nodes, p.Node)
+		return outdated
+	})
+	next.pods = append(next.pods, fresh...)
+	slices.SortStableFunc(next.pods, func(a, b status.Pod) int { return cmp.Compare(a.Node, b.Node) })
+	next.protection = s.count(next.pods)
+	s.last.Store(&next)
+	return true
+}
+
+// watchChanges notes the nodes that each change of an object concerns.
+func (s *Surveyor) watchChanges() error {
+	core, storage := s.cfg.Informers.Core().V1(), s.cfg.Informers.Storage().V1()
+	pods := core.Pods().Informer()
+	podsOfClaim, err := kube.PodsByClaim(pods)
+	if err != nil {
+		return err
+	}
+	ofClaim := func(key string) []string { return nodesOf(podsOfClaim(key)...) }
+	ofNamespace := func(name string) []string {
+		inNamespace, _ := core.Pods().Lister().Pods(name).List(labels.Everything()) // listers do not fail
+		return nodesOf(inNamespace...)
+	}
+	return errors.Join(
+		watch(s, pods, anyChange, func(pod *v1.Pod) []string { return nodesOf(pod) }),
+		watch(s, core.Nodes().Informer(), nodeChanged, func(node *v1.Node) []string { return []string{node.Name} }),
+		watch(s, storage.CSINodes().Informer(), driversChanged, func(node *storagev1.CSINode) []string { return []string{node.Name} }),
+		watch(s, storage.VolumeAttachments().Informer(), anyChange, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} }),
+		watch(s, core.PersistentVolumeClaims().Informer(), anyChange, func(c *v1.PersistentVolumeClaim) []string { return ofClaim(c.Namespace + "/" + c.Name) }),
+		watch(s, core.PersistentVolumes().Informer(), anyChange, func(pv *v1.PersistentVolume) []string { return ofClaim(claimOf(pv)) }),
+		watch(s, core.Namespaces().Informer(), metadataChanged, func(ns *v1.Namespace) []string { return ofNamespace(ns.Name) }),
+		watch(s, s.cfg.StatefulSets, metadataChanged, func(set *appsv1.StatefulSet) []string { return ofNamespace(set.Namespace) }),
+		watch(s, s.cfg.Budgets, anyChange, func(b *policyv1.PodDisruptionBudget) []string { return ofNamespace(b.Namespace) }),
+		watch(s, storage.StorageClasses().Informer(), anyChange, func(*storagev1.StorageClass) []string { return s.nodes.ListKeys() }),
+		watch(s, storage.CSIDrivers().Informer(), anyChange, func(*storagev1.CSIDriver) []string { return s.nodes.ListKeys() }),
+	)
+}
+
+// watch does nothing on a standby, or between the frequent surveys of a small cluster.
+func watch[T any](s *Surveyor, informer cache.SharedIndexInformer, matters func(before, after *T) bool, concerns func(*T) []string) error {
+	_, err := informer.AddEventHandler(kube.OnChange(func(before, after *T) {
+		if !s.tracksChanges.Load() {
+			return
+		}
+		if before == nil || after == nil || matters(before, after) {
+			s.changes.add(concerns(cmp.Or(after, before))...)
+		}
+	}))
+	return err
+}
+
+// anyChange is false for a resync, which passes one object twice.
+func anyChange[T any](before, after *T) bool { return before != after }
+
+func metadataChanged[T metav1.Object](before, after T) bool {
+	return !maps.Equal(before.GetLabels(), after.GetLabels()) || !maps.Equal(before.GetAnnotations(), after.GetAnnotations())
+}
+
+// nodeChanged ignores the kubelet's periodic report.
+func nodeChanged(before, after *v1.Node) bool {
+	return metadataChanged(before, after) || !reflect.DeepEqual(before.Spec, after.Spec) || nodestate.Reported(before) != nodestate.Reported(after)
+}
+
+// driversChanged ignores a node monitor's periodic report, but not its first.
+func driversChanged(before, after *storagev1.CSINode) bool {
+	return len(before.Annotations) != len(after.Annotations) || !reflect.DeepEqual(before.Spec, after.Spec)
+}
+
+// nodesOf returns the nodes of the pods that have claims.
+func nodesOf(pods ...*v1.Pod) (nodes []string) {
+	for _, pod := range pods {
+		if len(kube.ClaimNames(pod)) > 0 {
+			nodes = append(nodes, pod.Spec.NodeName)
+		}
+	}
+	return nodes
+}

@@ -1,0 +1,92 @@
+package survey
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// startLarge starts with a first survey that takes a minute, as with thousands of nodes. It returns the number of
+// later forecasts of n0.
+func (f *fixture) startLarge() *atomic.Int64 {
+	var forecasts atomic.Int64
+	forecasts.Store(-1)
+	f.onSurvey(func() {
+		if forecasts.Add(1) == 0 {
+			time.Sleep(time.Minute)
+		}
+	})
+	f.addPod("db-1", "n1", nil)
+	f.start()
+	advance(2 * time.Minute)
+	return &forecasts
+}
+
+func TestChangeShowsLongBeforeTheNextSurvey(t *testing.T) {
+	optedOut := map[string]string{volume.ScopeKey: "disabled"}
+	for name, c := range map[string]struct {
+		change func(*fixture)
+		want   []string
+	}{
+		"a new pod":     {func(f *fixture) { f.addPod("db-2", "n0", optOut) }, []string{"db-0 Moves", "db-2 Blocked OptedOut", "db-1 Moves"}},
+		"a deleted pod": {func(f *fixture) { fakeapi.Delete[v1.Pod](f.api, namespace, "db-0") }, []string{"db-1 Moves"}},
+		"a claim": {func(f *fixture) {
+			fakeapi.Edit(f.api, namespace, "db-1", func(claim *v1.PersistentVolumeClaim) { claim.Annotations = optedOut })
+		}, []string{"db-0 Moves", "db-1 Blocked OptedOut"}},
+		"a namespace": {func(f *fixture) {
+			fakeapi.Edit(f.api, "", namespace, func(ns *v1.Namespace) { ns.Labels = optedOut })
+		}, []string{"db-0 Blocked OptedOut", "db-1 Blocked OptedOut"}},
+		"a node": {func(f *fixture) {
+			fakeapi.Edit(f.api, "", "n1", func(node *v1.Node) { metav1.SetMetaDataAnnotation(&node.ObjectMeta, volume.AnnotationPaused, "repair") })
+		}, []string{"db-0 Moves", "db-1 Blocked Paused"}},
+		"the driver": {func(f *fixture) {
+			fakeapi.Edit(f.api, "", driver, func(d *storagev1.CSIDriver) {
+				metav1.SetMetaDataAnnotation(&d.ObjectMeta, volume.AnnotationPaused, "upgrade")
+			})
+		}, []string{"db-0 Blocked Paused", "db-1 Blocked Paused"}},
+	} {
+		run(t, name, func(t *testing.T, f *fixture) {
+			f.startLarge()
+			c.change(f)
+			advance(minUpdateInterval)
+			want(t, f.report(Query{}).Pods, func(p status.Pod) string { return p.Name + " " + lostPath(p) }, c.want...)
+		})
+	}
+}
+
+func TestNodeThatHasNotChangedGetsNoNewForecast(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		forecasts := f.startLarge()
+		fakeapi.Edit(f.api, "", "n0", func(node *v1.Node) { node.Status.Conditions[0].LastHeartbeatTime = metav1.Now() })
+		f.addPod("db-2", "n1", nil)
+		if advance(time.Hour); forecasts.Load() != 0 {
+			t.Errorf("%d forecasts of n0", forecasts.Load())
+		}
+	})
+}
+
+func TestLatestChangeComesBeforeOneOfAllNodes(t *testing.T) {
+	var c changes
+	var all []string
+	for i := range 3 * nodesPerUpdate {
+		all = append(all, fmt.Sprint("n", i))
+	}
+	c.add(all...)
+	c.add("n99")
+	if first := c.pop(nodesPerUpdate); !slices.Contains(first, "n99") {
+		t.Errorf("the first update has %v", first)
+	}
+	if rest := c.pop(len(all)); len(rest) != len(all)-nodesPerUpdate {
+		t.Errorf("%d nodes are left", len(rest))
+	}
+}
