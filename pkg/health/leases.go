@@ -112,3 +112,6 @@ func (m *Monitor) NodeStillFailed(ctx context.Context, node string) (bool, error
 func (m *Monitor) LastHeartbeat(node string) (at time.Time, overdue bool) {
 	return m.leases.LastHeartbeat(node)
 }
+
+// NotRenewing returns the nodes for which LastHeartbeat may report an overdue heartbeat.
+func (m *Monitor) NotRenewing() []string { return m.leases.NotRenewing() }

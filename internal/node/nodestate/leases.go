@@ -274,3 +274,16 @@ func (l *Leases) LastHeartbeat(node string) (at time.Time, overdue bool) {
 	}
 	return seen.at, !seen.at.IsZero() && l.expired(node, seen, l.cfg.Clock.Now())
 }
+
+// NotRenewing returns the nodes that have not been seen to renew their Leases in time. LastHeartbeat finds no other overdue.
+func (l *Leases) NotRenewing() (nodes []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := l.cfg.Clock.Now()
+	for name, seen := range l.seen {
+		if !seen.renewed || seen.isLate(now) || seen.readsOff {
+			nodes = append(nodes, name)
+		}
+	}
+	return nodes
+}

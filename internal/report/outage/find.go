@@ -7,8 +7,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -27,7 +25,7 @@ const (
 	returnedWithin = 15 * time.Minute
 )
 
-// find returns the outages by pod. It visits each node, and only the pods of what has failed.
+// find returns the outages by pod.
 func (t *Tracker) find() map[string]outage {
 	found, last := map[string]outage{}, *t.last.Load()
 	hit, waiting := t.onFailedNodes()
@@ -52,16 +50,10 @@ func (t *Tracker) find() map[string]outage {
 // onFailedNodes returns the pods on failed nodes, and those that wait for a volume of such a node or have
 // not recovered from its absence.
 func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
-	names := sets.New(t.podIndex.ListIndexFuncValues(byNode)...)
-	names.Insert(t.attachmentIndex.ListIndexFuncValues(byNode)...)
-	nodes, _ := t.nodes.List(labels.Everything()) // listers do not fail
-	for _, node := range nodes {
-		names.Insert(node.Name)
-	}
-	for name := range names {
+	waiting = t.notReadySinceReturn()
+	for name := range t.troubledNodes() {
 		state, heartbeat := t.stateOf(name)
 		if state.Up() {
-			waiting = append(waiting, t.notReadySinceReturn(name, state.Since)...)
 			continue
 		}
 		f := failure{node: name, kind: status.DeadNode, since: state.Since, detail: "node " + name + " is not Ready"}
@@ -81,14 +73,14 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 }
 
 // notReadySinceReturn needs no memory of the failure, which a new leader lacks.
-func (t *Tracker) notReadySinceReturn(node string, returned time.Time) (waiting []outage) {
-	if t.cfg.Clock.Since(returned) > returnedWithin {
-		return nil
-	}
-	for _, pod := range t.podsOn(node) {
+func (t *Tracker) notReadySinceReturn() (waiting []outage) {
+	for _, pod := range t.unreadyPods(troubled) {
 		since := conditionOf(pod, v1.PodReady).LastTransitionTime.Time
-		if isActive(pod) && since.Before(returned) && t.cfg.Clock.Since(since) < returnedWithin {
-			waiting = append(waiting, outage{failure: failure{node: node, kind: status.DeadNode, since: since}, pod: pod, stayed: true})
+		if t.cfg.Clock.Since(since) >= returnedWithin {
+			continue
+		}
+		if state, _ := t.stateOf(pod.Spec.NodeName); state.Up() && since.Before(state.Since) {
+			waiting = append(waiting, outage{failure: failure{node: pod.Spec.NodeName, kind: status.DeadNode, since: since}, pod: pod, stayed: true})
 		}
 	}
 	return waiting

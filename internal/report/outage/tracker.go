@@ -2,6 +2,7 @@
 // only explain it. No move depends on this package.
 //
 //	tracker.go  remembers failures whose pods are gone, and when each wait began
+//	troubled.go keeps the few nodes and pods that may be in an outage, so that nothing else is visited
 //	find.go     finds the pods that a failure has hit, and their successors
 //	owners.go   decides whether a pod that has ended needs a successor
 //	explain.go  adds the step, the wait and the way out
@@ -47,6 +48,7 @@ const interval = 2 * time.Second
 type Health interface {
 	Verdicts() []volume.Verdict
 	LastHeartbeat(node string) (at time.Time, overdue bool)
+	NotRenewing() []string
 }
 
 // Failover is the controller that decides.
@@ -90,8 +92,9 @@ type Tracker struct {
 	// replicaSets is no part of the factory, because the roles of older versions do not allow it.
 	replicaSets        cache.SharedIndexInformer
 	replicaSetsOfClaim kube.Index[appsv1.ReplicaSet]
-	// The indexers list the nodes that pods and attachments name, which includes deleted ones.
-	podIndex, attachmentIndex cache.Indexer
+	unreadyNodes       kube.Index[v1.Node]
+	unreadyPods        kube.Index[v1.Pod]
+	missing            missing
 
 	podsOn, podsOfClaim kube.Index[v1.Pod]
 	attachmentsOn       kube.Index[storagev1.VolumeAttachment]
@@ -135,25 +138,22 @@ func New(cfg Config) (*Tracker, error) {
 	t := &Tracker{
 		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), claims: core.PersistentVolumeClaims().Lister(),
 		volumes: core.PersistentVolumes().Lister(), namespaces: core.Namespaces().Lister(),
-		podIndex: pods.GetIndexer(), attachmentIndex: attachments.GetIndexer(),
 		durations: newDurations(set), classes: cfg.Informers.Storage().V1().StorageClasses().Lister(),
 		csiDrivers:  cfg.Informers.Storage().V1().CSIDrivers().Lister(),
 		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
 	}
 	t.last.Store(&map[string]outage{})
-	var errs [7]error
-	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, func(pod *v1.Pod) []string {
-		if pod.Spec.NodeName == "" || len(kube.ClaimNames(pod)) == 0 {
-			return nil
-		}
-		return []string{pod.Spec.NodeName}
-	})
+	var errs [10]error
+	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
 	t.recorded, errs[3] = kube.NewIndex(core.PersistentVolumes().Informer(), "ha-sidecar/outage/record", indexRecord)
 	errs[4] = set.Register(cfg.Registry)
 	t.replicaSetsOfClaim, errs[5] = kube.NewIndex(t.replicaSets, "ha-sidecar/outage/claim", indexClaims)
 	errs[6] = t.replicaSets.SetTransform(trimReplicaSet)
+	t.unreadyNodes, errs[7] = kube.NewIndex(core.Nodes().Informer(), "ha-sidecar/outage/unready", indexUnreadyNode)
+	t.unreadyPods, errs[8] = kube.NewIndex(pods, "ha-sidecar/outage/unready", indexUnreadyPod)
+	errs[9] = t.watchForMissingNodes()
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}

@@ -1,0 +1,100 @@
+package outage
+
+import (
+	"errors"
+	"sync"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+)
+
+// troubled is the key of the indexes that have only the nodes and pods which may be in an outage. At rest they are empty.
+const troubled = "troubled"
+
+func indexUnreadyNode(node *v1.Node) []string {
+	if nodestate.Reported(node).Ready() {
+		return nil
+	}
+	return []string{troubled}
+}
+
+func indexUnreadyPod(pod *v1.Pod) []string {
+	if isReady(pod) || !isActive(pod) || len(indexStatefulPod(pod)) == 0 {
+		return nil
+	}
+	return []string{troubled}
+}
+
+func indexStatefulPod(pod *v1.Pod) []string {
+	if pod.Spec.NodeName == "" || len(kube.ClaimNames(pod)) == 0 {
+		return nil
+	}
+	return []string{pod.Spec.NodeName}
+}
+
+// troubledNodes returns all nodes that are not up, and perhaps some that are.
+func (t *Tracker) troubledNodes() sets.Set[string] {
+	names := t.missingNodes()
+	for _, node := range t.unreadyNodes(troubled) {
+		names.Insert(node.Name)
+	}
+	return names.Insert(t.cfg.Health.NotRenewing()...)
+}
+
+// missing has the names that a pod or an attachment may refer to although no Node has them. No index can tell.
+type missing struct {
+	mu    sync.Mutex
+	names sets.Set[string]
+}
+
+func (t *Tracker) watchForMissingNodes() error {
+	t.missing.names = sets.New[string]()
+	_, errNodes := t.cfg.Informers.Core().V1().Nodes().Informer().AddEventHandler(kube.OnChange(func(before, after *v1.Node) {
+		if after == nil {
+			t.noteIfMissing(before.Name)
+			t.missingNodes() // a standby never asks, and must forget old names too
+		}
+	}))
+	_, errPods := t.cfg.Informers.Core().V1().Pods().Informer().AddEventHandler(kube.OnChange(func(_, pod *v1.Pod) {
+		if pod != nil {
+			t.noteIfMissing(pod.Spec.NodeName)
+		}
+	}))
+	_, errAttachments := t.cfg.Informers.Storage().V1().VolumeAttachments().Informer().AddEventHandler(kube.OnChange(func(_, va *storagev1.VolumeAttachment) {
+		if va != nil {
+			t.noteIfMissing(va.Spec.NodeName)
+		}
+	}))
+	return errors.Join(errNodes, errPods, errAttachments)
+}
+
+func (t *Tracker) noteIfMissing(node string) {
+	t.missing.mu.Lock()
+	defer t.missing.mu.Unlock()
+	if t.isMissing(node) {
+		t.missing.names.Insert(node)
+	}
+}
+
+// missingNodes also forgets the names that are no longer missing.
+func (t *Tracker) missingNodes() sets.Set[string] {
+	t.missing.mu.Lock()
+	defer t.missing.mu.Unlock()
+	for name := range t.missing.names {
+		if !t.isMissing(name) {
+			t.missing.names.Delete(name)
+		}
+	}
+	return t.missing.names.Clone()
+}
+
+func (t *Tracker) isMissing(node string) bool {
+	if node == "" || orNil(t.nodes.Get(node)) != nil {
+		return false
+	}
+	return len(t.podsOn(node)) > 0 || len(t.attachmentsOn(node)) > 0
+}
