@@ -52,7 +52,12 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	klog.SetLogger(logr.Discard()) // thousands of nodes
 	features.ReplaceFeatureGates(plainLists{features.FeatureGates()})
-	err := run(ctx, o)
+	var err error
+	if flag.Arg(0) == floorCommand {
+		err = watchLeases(ctx, flag.Args()[1:])
+	} else {
+		err = run(ctx, o)
+	}
 	stop()
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "scale: %v\n", err)

@@ -31,6 +31,8 @@ type Result struct {
 	Snapshots int `json:"snapshots"`
 	// Costs has ha-sidecar's first.
 	Costs []Cost `json:"costs"`
+	// Floor is the cost of a bare informer of the Leases.
+	Floor Cost `json:"floor"`
 	// Before is the cost of the build that --before names.
 	Before *Cost `json:"before,omitempty"`
 	// Cluster is the cost of ha-sidecar cluster, if the same number of volumes is of three drivers.
@@ -102,9 +104,14 @@ func (r *Result) measureRest(ctx context.Context, c *cluster, sidecar *running, 
 	if o.before != "" {
 		peers = append(peers, otherBuild(o.before))
 	}
-	if r.Costs, err = c.compare(ctx, sidecar, peers, o.rest); err != nil {
+	floor, err := floorProgram()
+	if err != nil {
 		return err
 	}
+	if r.Costs, err = c.compare(ctx, sidecar, append(peers, floor), o.rest); err != nil {
+		return err
+	}
+	r.Costs, r.Floor = r.Costs[:len(r.Costs)-1], r.Costs[len(r.Costs)-1]
 	if last := len(r.Costs) - 1; o.before != "" {
 		r.Costs, r.Before = r.Costs[:last], &r.Costs[last]
 	}
@@ -309,7 +316,7 @@ func bars(results []*Result) (bars []report.Bar) {
 		if len(r.Costs) > 1 {
 			bars = append(bars, report.AtLeast(size+"mean anonymous memory of the four others, times ha-sidecar's", others/sidecar.MeanAnonymous, upstreamFactor))
 		}
-		bars = append(bars, report.AtMost(size+"CPU at rest, percent of a core", sidecar.CPU, 2))
+		bars = append(bars, report.AtMost(size+"CPU at rest, times that of a bare Lease informer", sidecar.CPU/r.Floor.CPU, floorFactor))
 		if len(r.Status) > 0 {
 			bars = append(bars, r.statusBars(size)...)
 		}
