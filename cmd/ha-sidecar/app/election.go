@@ -16,9 +16,8 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
 )
 
 // elector is a leader.Elector or leader.None.
@@ -126,7 +125,7 @@ func (o *Options) validateLeader(errs *flagErrors) {
 func (o *Options) elects() bool { return o.Leader.Enabled && !o.NodeDeployment.Enabled }
 
 // ownLease is the pattern of the lease that only ha-sidecar uses.
-const ownLease = leasetrust.Prefix + "%s"
+const ownLease = coverage.LeasePrefix + "%s"
 
 // leaseNames lists our own lease first, then those of the replaced sidecars.
 func leaseNames(driver string, enabled []string) []string {
@@ -177,8 +176,8 @@ func (p *process) annotateLease(lease *coordinationv1.Lease) {
 }
 
 // statement has the mode and the fence that are in effect, which may be less than the flags ask for.
-func (c *controllers) statement(o *Options) statement.Statement {
-	s := statement.Statement{Mode: statement.ModeOff, Fence: statement.NoFence}
+func (c *controllers) statement(o *Options) coverage.Statement {
+	s := coverage.Statement{Mode: coverage.ModeOff, Fence: coverage.NoFence}
 	if c.mover != nil {
 		s.Mode = o.Failover.Mode
 	}

@@ -32,8 +32,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -47,7 +47,7 @@ const (
 )
 
 const (
-	clusterLease = leasetrust.Prefix + volume.ClusterName
+	clusterLease = coverage.LeasePrefix + volume.ClusterName
 	// minTimeout has room for the writes behind the fence.
 	minTimeout = 10 * time.Second
 )
@@ -195,7 +195,7 @@ func (t *test) connect(ctx context.Context, connection *statuscmd.Connection, cl
 		if strings.Contains(driver, "/") {
 			return fmt.Errorf("provisioner %s is not a CSI driver, and so has no fence", driver)
 		}
-		sidecarLease = leader.SanitizeName(leasetrust.Prefix + strings.ToLower(driver))
+		sidecarLease = leader.SanitizeName(coverage.LeasePrefix + strings.ToLower(driver))
 	}
 	t.installed, err = connection.Find(ctx, sidecarLease)
 	return err

@@ -12,7 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -43,7 +43,7 @@ func (t *test) prepare(ctx context.Context) (*v1.Node, error) {
 
 // installedFlag returns the items of a list among the leader's flags.
 func (t *test) installedFlag(name string) (items []string) {
-	words := strings.Fields(strings.ReplaceAll(leasetrust.CommandLine(t.installed.Container), name+" ", name+"="))
+	words := strings.Fields(strings.ReplaceAll(coverage.CommandLine(t.installed.Container), name+" ", name+"="))
 	for _, word := range words {
 		if value, ok := strings.CutPrefix(word, name+"="); ok && value != "" {
 			items = append(items, strings.Split(value, ",")...)

@@ -24,8 +24,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
@@ -70,7 +68,7 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 		namespaces: byKey[v1.Namespace](core.Namespaces()), forbidden: forbidden,
 	}
 	for _, lease := range sorted[coordinationv1.Lease](leases) {
-		if leasetrust.IsCandidate(lease.Name) && lease.Spec.RenewTime != nil && clk.Since(lease.Spec.RenewTime.Time) < coverage.GoneAfter {
+		if coverage.IsCandidate(lease.Name) && lease.Spec.RenewTime != nil && clk.Since(lease.Spec.RenewTime.Time) < coverage.GoneAfter {
 			c.installed = append(c.installed, lease)
 		}
 	}
@@ -172,8 +170,8 @@ func (c *cluster) covers(driver string) bool {
 }
 
 func (c *cluster) hasSidecar(driver string) bool {
-	name := leader.SanitizeName(leasetrust.Prefix + strings.ToLower(driver))
-	return slices.ContainsFunc(c.installed, func(l *coordinationv1.Lease) bool { return l.Name == name && statement.Read(l).KeepsPods() })
+	name := leader.SanitizeName(coverage.LeasePrefix + strings.ToLower(driver))
+	return slices.ContainsFunc(c.installed, func(l *coordinationv1.Lease) bool { return l.Name == name && coverage.StatementOf(l).KeepsPods() })
 }
 
 // installedIn returns the namespaces in which ha-sidecar cluster seems to run.

@@ -26,7 +26,7 @@ import (
 	"k8s.io/utils/clock"
 	"k8s.io/utils/ptr"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -94,10 +94,10 @@ func (c *cluster) collect(ctx context.Context, namespace string, query url.Value
 	} else if err != nil {
 		return nil, fmt.Errorf("searching for ha-sidecar's Leases at %s: %w", c.config.Host, cmp.Or(context.Cause(ctx), err))
 	}
-	leases := slices.DeleteFunc(list.Items, func(l coordinationv1.Lease) bool { return !leasetrust.IsCandidate(l.Name) })
+	leases := slices.DeleteFunc(list.Items, func(l coordinationv1.Lease) bool { return !coverage.IsCandidate(l.Name) })
 	if len(leases) == 0 {
 		return nil, fmt.Errorf("no ha-sidecar has started in %s: there is no Lease %s*. If it is installed, check its pods and their logs",
-			cmp.Or(namespace, "this cluster"), leasetrust.Prefix)
+			cmp.Or(namespace, "this cluster"), coverage.LeasePrefix)
 	}
 	var ignored []coordinationv1.Lease
 	if namespace == "" {
@@ -158,7 +158,7 @@ func (c *cluster) askLeader(ctx context.Context, lease *coordinationv1.Lease, qu
 }
 
 func instanceOf(lease *coordinationv1.Lease) status.Instance {
-	return status.Instance{Name: strings.TrimPrefix(lease.Name, leasetrust.Prefix), Namespace: lease.Namespace, Lease: lease.Name}
+	return status.Instance{Name: strings.TrimPrefix(lease.Name, coverage.LeasePrefix), Namespace: lease.Namespace, Lease: lease.Name}
 }
 
 // explainSilence says why none of the pods that may be the holder of a Lease in use has answered.

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -71,7 +71,7 @@ var endpointFlag = regexp.MustCompile(`-(?:http[-_]endpoint|metrics[-_]address)[
 // endpointPorts returns the ports on which ha-sidecar may listen.
 func endpointPorts(pod *v1.Pod) (ports []string) {
 	for _, c := range narrow(containersOf(pod), isOurs) {
-		if found := endpointFlag.FindAllStringSubmatch(leasetrust.CommandLine(c), -1); found != nil {
+		if found := endpointFlag.FindAllStringSubmatch(coverage.CommandLine(c), -1); found != nil {
 			ports = append(ports, found[len(found)-1][1])
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -20,7 +20,7 @@ func (c *cluster) splitByTrust(ctx context.Context, leases []coordinationv1.Leas
 	for _, lease := range leases {
 		namespaces = append(namespaces, lease.Namespace)
 	}
-	trusted, err := leasetrust.Read(ctx, c.rbac, c.core, namespaces)
+	trusted, err := coverage.ReadTrusted(ctx, c.rbac, c.core, namespaces)
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, nil, fmt.Errorf("checking which Leases are ha-sidecar's: %w", cmp.Or(context.Cause(ctx), err))
 	}
@@ -43,7 +43,7 @@ func warnOfIgnored(reports []status.Report, ignored []coordinationv1.Lease) {
 	for _, lease := range ignored {
 		names = append(names, lease.Namespace+"/"+lease.Name)
 	}
-	problem := leasetrust.Problem(names)
+	problem := coverage.Problem(names)
 	if !slices.ContainsFunc(reports, func(r status.Report) bool { return slices.Contains(r.Instance.Problems, problem) }) {
 		reports[0].Instance.Problems = append(reports[0].Instance.Problems, problem)
 	}
@@ -54,7 +54,7 @@ func reportUninstalled(ignored []coordinationv1.Lease) (reports []status.Report)
 	for _, lease := range ignored {
 		in := instanceOf(&lease)
 		in.Problems = []status.Problem{{
-			Code: status.NoLeader, Message: leasetrust.Problem([]string{in.Namespace + "/" + in.Lease}).Message,
+			Code: status.NoLeader, Message: coverage.Problem([]string{in.Namespace + "/" + in.Lease}).Message,
 			Remedy: fmt.Sprintf("if it was uninstalled, run kubectl delete lease -n %s %s; to ask its holder anyway, add --ha-sidecar-namespace=%[1]s", in.Namespace, in.Lease),
 		}}
 		reports = append(reports, status.Report{Instance: in})

@@ -5,7 +5,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -20,7 +20,7 @@ func leaveToCluster(reports []status.Report, leases []coordinationv1.Lease) {
 		return
 	}
 	for i := range reports {
-		if statement.Read(&leases[i]).KeepsPods() {
+		if coverage.StatementOf(&leases[i]).KeepsPods() {
 			continue
 		}
 		in := &reports[i].Instance

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -28,7 +28,7 @@ func TestSidecarWithoutFailoverLeavesItsPodsToCluster(t *testing.T) {
 			if !c.surveys {
 				sidecar.Pods, sidecar.Instance.SurveyedAt = nil, time.Time{}
 			}
-			statement.Statement{Mode: c.states}.Write(f.install(sidecar).lease)
+			coverage.Statement{Mode: c.states}.Write(f.install(sidecar).lease)
 			if c.cluster {
 				f.install(clusterReport(protectedPod))
 			}

@@ -1,6 +1,8 @@
 // Package coverage is how ha-sidecar cluster shares a cluster with the sidecars of drivers.
 //
 //	leases.go      finds the other ha-sidecars by their Leases
+//	trust.go       finds the namespaces in which a Lease can be that of an ha-sidecar
+//	statement.go   is the format of the mode and fence that a sidecar states there
 //	sidecars.go    says which drivers are left to a sidecar, and which sidecars have a fence
 //	controller.go  reports that, and stops a second ha-sidecar cluster
 package coverage

@@ -17,14 +17,13 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 const (
 	// ClusterLease is the only lease of ha-sidecar cluster.
-	ClusterLease = leasetrust.Prefix + volume.ClusterName
+	ClusterLease = LeasePrefix + volume.ClusterName
 	// GoneAfter is how long after the last renewal of its lease an ha-sidecar counts as uninstalled. It outlasts a
 	// change of leader, and a clock that is somewhat wrong.
 	GoneAfter = 5 * time.Minute
@@ -44,7 +43,7 @@ type Leases struct {
 
 // trust is the result of one reading of the roles. With the zero value every lease counts.
 type trust struct {
-	namespaces leasetrust.Namespaces
+	namespaces TrustedNamespaces
 	// own is the namespace of this process, and others are those that had leases at readAt.
 	own    string
 	others sets.Set[string]
@@ -96,7 +95,7 @@ func isGone(lease *coordinationv1.Lease) bool {
 // candidates returns the leases in use that are named like an ha-sidecar's, whether they count or not.
 func (l *Leases) candidates() (leases []*coordinationv1.Lease) {
 	for _, name := range l.informer.GetIndexer().ListIndexFuncValues("name") {
-		if leasetrust.IsCandidate(name) {
+		if IsCandidate(name) {
 			leases = append(leases, l.byName(name)...)
 		}
 	}
@@ -115,7 +114,7 @@ func (l *Leases) updateTrust(ctx context.Context, own string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	namespaces, err := leasetrust.Read(ctx, l.client.RbacV1(), l.client.CoreV1(), others.UnsortedList())
+	namespaces, err := ReadTrusted(ctx, l.client.RbacV1(), l.client.CoreV1(), others.UnsortedList())
 	if err != nil {
 		klog.FromContext(ctx).Error(err, "Failed to check which Leases belong to an ha-sidecar")
 	}
@@ -136,7 +135,7 @@ func (l *Leases) Problems() []status.Problem {
 	if len(ignored) == 0 {
 		return nil
 	}
-	return []status.Problem{leasetrust.Problem(ignored)}
+	return []status.Problem{Problem(ignored)}
 }
 
 // renewed returns the leases of that name that an ha-sidecar uses, in any namespace.

@@ -7,8 +7,6 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -18,7 +16,7 @@ const sidecarPatience = 30 * time.Second
 // sidecar is an ha-sidecar beside a driver.
 type sidecar struct {
 	namespace string
-	statement.Statement
+	Statement
 }
 
 // sidecarsOf returns those that keep a driver's pods. Until the leases are known, there is one that states nothing.
@@ -26,9 +24,9 @@ func (l *Leases) sidecarsOf(driver string) (sidecars []sidecar) {
 	if !l.informer.HasSynced() {
 		return []sidecar{{}}
 	}
-	for _, lease := range l.renewed(leader.SanitizeName(leasetrust.Prefix + strings.ToLower(driver))) {
+	for _, lease := range l.renewed(leader.SanitizeName(LeasePrefix + strings.ToLower(driver))) {
 		if KeepsPods(lease) {
-			sidecars = append(sidecars, sidecar{lease.Namespace, statement.Read(lease)})
+			sidecars = append(sidecars, sidecar{lease.Namespace, StatementOf(lease)})
 		}
 	}
 	return sidecars
@@ -36,7 +34,7 @@ func (l *Leases) sidecarsOf(driver string) (sidecars []sidecar) {
 
 // KeepsPods reports whether ha-sidecar cluster leaves a driver's pods to the sidecar of a trusted Lease.
 func KeepsPods(lease *coordinationv1.Lease) bool {
-	return !isGone(lease) && statement.Read(lease).KeepsPods()
+	return !isGone(lease) && StatementOf(lease).KeepsPods()
 }
 
 // HasSidecar reports whether the pods of a driver are left to a sidecar.

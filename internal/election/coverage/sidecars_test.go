@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -23,7 +22,7 @@ func TestEveryDriverHasASidecarUntilTheLeasesAreKnown(t *testing.T) {
 }
 
 func TestSidecarGetsOnlyWhatItCanUse(t *testing.T) {
-	type stated = []statement.Statement
+	type stated = []Statement
 	for name, c := range map[string]struct {
 		sidecars stated
 		keeps    bool

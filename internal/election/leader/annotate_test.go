@@ -8,22 +8,21 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
 func TestEveryWriteOfTheFirstLeaseIsAnnotated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, stated := newServer(), statement.Statement{Mode: "observe"}
+		s := newServer()
 		s.give("a", "old", 1)
 		s.api.Admit = func(_, obj fakeapi.Object) error {
-			if lease := obj.(*coordinationv1.Lease); (statement.Read(lease) == stated) != (lease.Name == "a") {
+			if lease := obj.(*coordinationv1.Lease); (lease.Annotations["mode"] == "observe") != (lease.Name == "a") {
 				t.Errorf("lease %s is written with %v", lease.Name, lease.Annotations)
 			}
 			return nil
 		}
 		cfg := config(&link{server: s}, "one", "a", "b")
-		cfg.Annotate = stated.Write
+		cfg.Annotate = func(lease *coordinationv1.Lease) { lease.Annotations = map[string]string{"mode": "observe"} }
 		r := s.startWith(t, cfg, func(ctx context.Context) error { <-ctx.Done(); return nil })
 		<-r.leads
 		fakeapi.Delete[coordinationv1.Lease](s.api, ns, "a")

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/election/leasetrust"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
@@ -94,7 +94,7 @@ func leasesCountWhereASidecarElects(ctx context.Context, t *testing.T, world *ri
 	}
 	client := clientOf(ctx, t, world, "first-ha-sidecar")
 	for namespace, want := range map[string]bool{rig.SidecarNamespace: true, "locks": true, "shop": false} {
-		trusted, err := leasetrust.Read(ctx, client.RbacV1(), client.CoreV1(), []string{namespace})
+		trusted, err := coverage.ReadTrusted(ctx, client.RbacV1(), client.CoreV1(), []string{namespace})
 		if must(t, err); trusted.Has(namespace) != want {
 			t.Errorf("want the Leases of %s to count: %v", namespace, want)
 		}

@@ -23,7 +23,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/cmd/ha-sidecar/app"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
-	"github.com/ha-sidecar/ha-sidecar/internal/election/statement"
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
@@ -121,7 +121,7 @@ func (w *world) startSidecar() {
 }
 
 func dropStatement(_, obj fakeapi.Object) error {
-	delete(obj.GetAnnotations(), statement.Annotation)
+	delete(obj.GetAnnotations(), coverage.StatementAnnotation)
 	return nil
 }
 

@@ -1,4 +1,4 @@
-package statement
+package coverage
 
 import (
 	"strings"
@@ -37,8 +37,8 @@ func TestOnlyTheLastHoldersStatementCounts(t *testing.T) {
 		"a field of the wrong type":    {heldBy("a", 3), strings.Replace(version1, `"none"`, "0", 1), false},
 		"no statement":                 {&coordinationv1.Lease{}, "", false},
 	} {
-		c.lease.Annotations = map[string]string{Annotation: c.value}
-		if got := Read(c.lease); got.KeepsPods() == c.counts || got.HasFence() == c.counts {
+		c.lease.Annotations = map[string]string{StatementAnnotation: c.value}
+		if got := StatementOf(c.lease); got.KeepsPods() == c.counts || got.HasFence() == c.counts {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

@@ -1,4 +1,4 @@
-package leasetrust
+package coverage
 
 import (
 	"testing"
@@ -52,7 +52,7 @@ func TestOnlyAnAdministratorCanMakeANamespaceCount(t *testing.T) {
 	} {
 		api := fakeapi.New(c.evidence, bind("attacher", accountIn("vendor")), role("attacher", "patch", "", "persistentvolumes"),
 			role("snapshotter", "patch", "snapshot.storage.k8s.io", "volumesnapshotcontents"), role("cluster-admin", "*", "*", "*"), role("reader", "list", "*", "*"))
-		got, err := Read(t.Context(), api.RbacV1(), api.CoreV1(), []string{"shop"})
+		got, err := ReadTrusted(t.Context(), api.RbacV1(), api.CoreV1(), []string{"shop"})
 		if err != nil || got.Has("shop") != c.want {
 			t.Errorf("with %s, want the namespace to count: %v, got %v, %v", name, c.want, got, err)
 		}
@@ -61,7 +61,7 @@ func TestOnlyAnAdministratorCanMakeANamespaceCount(t *testing.T) {
 
 func TestEveryNamespaceCountsWithoutRBAC(t *testing.T) {
 	api := fakeapi.New()
-	if got, err := Read(t.Context(), api.RbacV1(), api.CoreV1(), []string{"shop"}); err != nil || !got.Has("shop") {
+	if got, err := ReadTrusted(t.Context(), api.RbacV1(), api.CoreV1(), []string{"shop"}); err != nil || !got.Has("shop") {
 		t.Errorf("got %v, %v", got, err)
 	}
 }

@@ -1,8 +1,4 @@
-// Package leasetrust finds the namespaces in which a Lease can be that of an ha-sidecar.
-//
-// Every editor of a namespace can write Leases and run pods there, so neither proves anything. Only an administrator
-// of the cluster can let a ServiceAccount write the storage objects of all namespaces, as every ha-sidecar does.
-package leasetrust
+package coverage
 
 import (
 	"context"
@@ -25,32 +21,35 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// Prefix starts the name of each installation's Lease.
-const Prefix = "ha-sidecar-"
+// Every editor of a namespace can write Leases and run pods there, so neither proves anything. Only an administrator
+// of the cluster can let a ServiceAccount write the storage objects of all namespaces, as every ha-sidecar does.
+
+// LeasePrefix starts the name of each installation's Lease.
+const LeasePrefix = "ha-sidecar-"
 
 // IsCandidate reports whether a Lease is named like an installation's. The node controller is none: it has no driver
 // and no status.
 func IsCandidate(name string) bool {
-	return strings.HasPrefix(name, Prefix) && name != Prefix+"nodecontroller"
+	return strings.HasPrefix(name, LeasePrefix) && name != LeasePrefix+"nodecontroller"
 }
 
-// Namespaces are those whose Leases count. The zero value has all: to ignore a real sidecar is the greater harm.
-type Namespaces struct{ only sets.Set[string] }
+// TrustedNamespaces are those whose Leases count. The zero value has all: to ignore a real sidecar is the greater harm.
+type TrustedNamespaces struct{ only sets.Set[string] }
 
 // Has reports whether the Leases of a namespace count.
-func (n Namespaces) Has(namespace string) bool {
+func (n TrustedNamespaces) Has(namespace string) bool {
 	return n.only.Len() == 0 || n.only.HasAny(namespace, metav1.NamespaceAll)
 }
 
-// Read returns the namespaces that have a ServiceAccount with storage rights. If one of wanted has none, it adds those
+// ReadTrusted returns the namespaces that have a ServiceAccount with storage rights. If one of wanted has none, it adds those
 // in which the pods of such accounts hold their elections. A cluster without any such account does not use RBAC. There,
 // and with an error, all namespaces count.
-func Read(ctx context.Context, rbac rbacclient.RbacV1Interface, core coreclient.PodsGetter, wanted []string) (Namespaces, error) {
+func ReadTrusted(ctx context.Context, rbac rbacclient.RbacV1Interface, core coreclient.PodsGetter, wanted []string) (TrustedNamespaces, error) {
 	accounts, err := storageAccounts(ctx, rbac)
 	if err != nil {
-		return Namespaces{}, err
+		return TrustedNamespaces{}, err
 	}
-	trusted := Namespaces{only: sets.New[string]()}
+	trusted := TrustedNamespaces{only: sets.New[string]()}
 	for a := range accounts {
 		trusted.only.Insert(a.namespace)
 	}
@@ -60,7 +59,7 @@ func Read(ctx context.Context, rbac rbacclient.RbacV1Interface, core coreclient.
 	for a := range accounts {
 		elsewhere, err := a.electionNamespaces(ctx, core)
 		if err != nil {
-			return Namespaces{}, err
+			return TrustedNamespaces{}, err
 		}
 		trusted.only.Insert(elsewhere...)
 	}

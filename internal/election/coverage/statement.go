@@ -1,6 +1,4 @@
-// Package statement is the format in which a sidecar states its mode and fence on its Lease, for ha-sidecar cluster
-// and ha-sidecar status.
-package statement
+package coverage
 
 import (
 	"encoding/json"
@@ -11,10 +9,10 @@ import (
 )
 
 const (
-	// Annotation has the statement, as JSON.
-	Annotation = "ha-sidecar.io/statement"
-	// Version is that of the stored format. Fields may be added within it. A reader ignores any other version.
-	Version = 1
+	// StatementAnnotation has the statement, as JSON.
+	StatementAnnotation = "ha-sidecar.io/statement"
+	// StatementVersion is that of the stored format. Fields may be added within it. A reader ignores any other version.
+	StatementVersion = 1
 )
 
 // These values give up what a sidecar has by default. All others, known or not, keep it.
@@ -25,7 +23,7 @@ const (
 	NoFence = "none"
 )
 
-// Statement has the settings that are in effect. The zero value is a sidecar that states nothing, and may do all.
+// Statement has the settings that a sidecar states on its Lease, for ha-sidecar cluster and status. The zero value is a sidecar that states nothing, and may do all.
 type Statement struct {
 	Mode  string `json:"mode"`
 	Fence string `json:"fence"`
@@ -39,8 +37,8 @@ func (s Statement) HasFence() bool { return s.KeepsPods() && s.Fence != NoFence 
 
 // stored binds a statement to its author, because an older release that acquires the Lease leaves the annotation.
 type stored struct {
-	Version int    `json:"version"`
-	Holder  string `json:"holder"`
+	StatementVersion int    `json:"version"`
+	Holder           string `json:"holder"`
 	// Term is the Lease's leaseTransitions. Unlike the holder, it outlasts a clean stop.
 	Term int32 `json:"term"`
 	Statement
@@ -49,14 +47,14 @@ type stored struct {
 // Write puts the statement on a Lease, in the name of its holder.
 func (s Statement) Write(lease *coordinationv1.Lease) {
 	holder, term := tenure(lease)
-	value, _ := json.Marshal(stored{Version: Version, Holder: holder, Term: term, Statement: s}) // strings and numbers do not fail
-	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, string(value))
+	value, _ := json.Marshal(stored{StatementVersion: StatementVersion, Holder: holder, Term: term, Statement: s}) // strings and numbers do not fail
+	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, StatementAnnotation, string(value))
 }
 
-// Read returns the statement of a Lease's last holder, or zero if that has made none that can be read.
-func Read(lease *coordinationv1.Lease) Statement {
+// StatementOf returns the statement of a Lease's last holder, or zero if that has made none that can be read.
+func StatementOf(lease *coordinationv1.Lease) Statement {
 	var s stored
-	if err := json.Unmarshal([]byte(lease.Annotations[Annotation]), &s); err != nil || s.Version != Version {
+	if err := json.Unmarshal([]byte(lease.Annotations[StatementAnnotation]), &s); err != nil || s.StatementVersion != StatementVersion {
 		return Statement{}
 	}
 	holder, term := tenure(lease)
