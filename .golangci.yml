@@ -58,6 +58,7 @@ linters:
         - {pattern: '^volume\.(PowerTaintValue|OutOfServiceValue)$', msg: "ask internal/node/nodestate"}
         - {pattern: '^volume\.(ScopeKey|AnnotationNetworkFilesystem)$', msg: "ask move.Reader"}
         - {pattern: '^move\.NamesDiskFilesystem$', msg: "ask move.Reader"}
+        - {pattern: '^v1\.(PodRunning|PodReady)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask move how far the successor is"}
       analyze-types: true
     depguard:
       rules:
@@ -151,6 +152,8 @@ linters:
       # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
       - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
+      # The others ask about other pods: a sidecar, a webhook, the control plane, or a mount that has not failed yet.
+      - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|report/dependency)|pkg/kri|test)/|^pkg/(health/mounts|powerfence/controlplane)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
       # It declares the values.
       - {path: ^pkg/volume/names\.go, linters: [forbidigo], text: OutOfServiceValue}
       # The name may be followed by a colon.

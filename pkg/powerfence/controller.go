@@ -66,7 +66,7 @@ type Controller struct {
 	// stopped, results and offs are what the ConfigMaps had when they were last read, under the lock syncing.
 	stopped atomic.Bool
 	results atomic.Pointer[results]
-	offs    recentOffs
+	offs    budget.Offs
 	syncing *semaphore.Weighted
 	// readersChanged signals a new finding or result.
 	readersChanged chan struct{}
@@ -101,7 +101,7 @@ func New(cfg Config) (*Controller, error) {
 	}
 	volumes := cfg.Informers.Core().V1().PersistentVolumes()
 	c.volumes, c.synced = volumes.Lister(), append(c.synced, volumes.Informer().HasSynced)
-	c.findings.byNode, c.offs.unsaved = map[string]finding{}, map[string]string{}
+	c.findings.byNode = map[string]finding{}
 	c.syncing, c.offCharged = semaphore.NewWeighted(1), make(chan struct{}, 1)
 	c.limit.MaxFailingNodes, c.limit.MaxSilentNodes = cfg.MaxFailingNodes, cfg.MaxSilentNodes
 	c.readersChanged = make(chan struct{}, 1)

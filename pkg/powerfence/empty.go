@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -26,21 +25,12 @@ const (
 	detachTimeout = 2 * time.Minute
 	// Kubernetes has this long for its deletions by name, which could otherwise hit a successor (ADR 42).
 	evictionTimeout, evictionTimeoutPerPod = 2 * time.Minute, 550 * time.Millisecond
-
-	taintShutdown = "node.cloudprovider.kubernetes.io/shutdown"
 )
-
-// isAzuresTaint reports whether a taint is the one that Azure's cloud controller gives each stopped VM until it is Ready.
-func isAzuresTaint(node *v1.Node, taint v1.Taint) bool {
-	stopped := slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == taintShutdown })
-	plain := nodestate.IsOutOfService(taint) && taint.Value == "" && taint.Effect == v1.TaintEffectNoExecute
-	return stopped && plain && strings.HasPrefix(node.Spec.ProviderID, "azure:")
-}
 
 // findResultTaint returns the taint that has resulted from the "off", or nil.
 func findResultTaint(node *v1.Node) *v1.Taint {
 	for _, taint := range node.Spec.Taints {
-		if nodestate.IsFenceTaint(taint) || isAzuresTaint(node, taint) {
+		if nodestate.IsFenceTaint(taint) || nodestate.IsAzuresTaint(node, taint) {
 			return &taint
 		}
 	}

@@ -45,7 +45,7 @@ func (c *Controller) updateGauges() {
 	for name, count := range counts {
 		c.metrics.machines.WithLabelValues(string(name)).Set(count)
 	}
-	c.metrics.recentOffs.Set(float64(c.offs.countVerified(c.cfg.Clock.Now())))
+	c.metrics.recentOffs.Set(float64(c.offs.CountVerified(c.cfg.Clock.Now())))
 }
 
 func oneIf(is bool) float64 {

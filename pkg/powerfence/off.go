@@ -46,7 +46,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if m == nil {
 		return err
 	}
-	if !c.offs.charge(node.Node, c.maxOffsPerHour(len(c.listNodes())), c.cfg.Clock.Now()) {
+	if !c.offs.Charge(offKey(node.Node), c.maxOffsPerHour(len(c.listNodes())), c.cfg.Clock.Now()) {
 		return nil // an obstacle has come up just now
 	}
 	signal(c.offCharged)
@@ -92,7 +92,7 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 func (c *Controller) taint(ctx context.Context, node nodeWithLease, m method, p *progress, staysOff bool) error {
 	p.offSince = c.cfg.Clock.Now()
 	p.taintedSince = p.offSince
-	c.offs.noteVerified(node.Node, p.offSince)
+	c.offs.NoteVerified(offKey(node.Node), p.offSince)
 	defer signal(c.offCharged)
 	ctx, cancel := context.WithTimeout(ctx, offProvesFor)
 	defer cancel()

@@ -23,7 +23,9 @@ const (
 // whyKeptOff returns why the operator wants a machine to stay off, or "".
 func (c *Controller) whyKeptOff(node *v1.Node) string {
 	t := c.trust()
-	isForeign := func(taint v1.Taint) bool { return nodestate.IsOutOfService(taint) && !isAzuresTaint(node, taint) }
+	isForeign := func(taint v1.Taint) bool {
+		return nodestate.IsOutOfService(taint) && !nodestate.IsAzuresTaint(node, taint)
+	}
 	switch _, paused := kube.Paused(node); {
 	case c.isDestroyed(t, node):
 		return "the platform has destroyed it"

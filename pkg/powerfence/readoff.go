@@ -172,5 +172,5 @@ func (c *Controller) isPastLimits(node *v1.Node) bool {
 		return true
 	}
 	defer signal(c.offCharged)
-	return !c.offs.charge(node, c.maxOffsPerHour(len(nodes)), now)
+	return !c.offs.Charge(offKey(node), c.maxOffsPerHour(len(nodes)), now)
 }

@@ -113,5 +113,5 @@ func breakerLimit(share intstr.IntOrString, nodes int) int {
 	if share.Type == intstr.String && share.StrVal == "100%" {
 		return NoLimit
 	}
-	return NodeLimit(share, nodes)
+	return nodeLimit(share, nodes)
 }

@@ -9,6 +9,7 @@
 //	rate.go      limits the pods per minute, and backs off a workload that keeps failing
 //	grants.go    charges a move once, however often it is decided
 //	machines.go  the stricter limit on switching machines off
+//	offs.go      limits the power-offs in an hour
 //
 // The methods whose names begin with Check change nothing.
 package budget

@@ -23,9 +23,9 @@ type Domain struct {
 	HasLostVolumes bool
 }
 
-// NodeLimit returns how many of the nodes may fail at once. It is at least one, and else below half: the other
+// nodeLimit returns how many of the nodes may fail at once. It is at least one, and else below half: the other
 // nodes could not run all the pods, and such an outage is unlikely to be caused by the nodes.
-func NodeLimit(share intstr.IntOrString, nodes int) int {
+func nodeLimit(share intstr.IntOrString, nodes int) int {
 	allowed, _ := intstr.GetScaledValueFromIntOrPercent(&share, nodes, false) // an invalid share gives 0
 	return max(1, min(allowed, (nodes-1)/2))
 }
@@ -35,7 +35,7 @@ func silentLimit(share intstr.IntOrString, nodes, limit int) int {
 	if share == (intstr.IntOrString{}) {
 		return limit
 	}
-	return NodeLimit(share, nodes)
+	return nodeLimit(share, nodes)
 }
 
 // exceedsWith reports whether too many nodes would fail if some more did that are not silent. Together, the two

@@ -21,7 +21,7 @@ type Machines struct {
 
 // Domain returns the domain of so many nodes.
 func (m *Machines) Domain(nodes int, failing, silent []string) Domain {
-	limit := NodeLimit(m.MaxFailingNodes, nodes)
+	limit := nodeLimit(m.MaxFailingNodes, nodes)
 	return Domain{Nodes: nodes, Failing: failing, Limit: limit, Silent: silent, SilentLimit: silentLimit(m.MaxSilentNodes, nodes, limit)}
 }
 

@@ -40,13 +40,7 @@ type User struct {
 	HasFailingVolume bool
 }
 
-func (u User) isDown() bool {
-	runs := u.Pod.Status.Phase == v1.PodRunning && u.Pod.DeletionTimestamp == nil
-	if !runs || u.HasFailingVolume {
-		return true
-	}
-	return slices.ContainsFunc(u.Pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running == nil })
-}
+func (u User) isDown() bool { return !move.Runs(u.Pod) || u.HasFailingVolume }
 
 func (t Trial) concerns(r Request) bool {
 	return t.Node == r.Node && slices.ContainsFunc(r.Volumes, func(h volume.Handle) bool { return slices.Contains(t.Volumes, h) })

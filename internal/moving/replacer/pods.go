@@ -69,7 +69,7 @@ func (c *Controller) ownersBeyond(failed string) sets.Set[types.UID] {
 }
 
 func isBroken(pod *v1.Pod) bool {
-	if pod.Status.Phase != v1.PodRunning {
+	if !move.HasStarted(pod) {
 		return kube.Finished(pod)
 	}
 	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })

@@ -56,7 +56,7 @@ func (c *Controller) lacksSuccessor(old *v1.Pod) bool {
 		if pod.UID == old.UID {
 			return pod.DeletionTimestamp == nil
 		}
-		return pod.Spec.NodeName != old.Spec.NodeName && pod.Status.Phase == v1.PodRunning
+		return pod.Spec.NodeName != old.Spec.NodeName && move.HasStarted(pod)
 	}
 	for _, claim := range kube.ClaimNames(old) {
 		if !slices.ContainsFunc(c.podsByClaim(old.Namespace+"/"+claim), needsNone) {

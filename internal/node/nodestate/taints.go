@@ -53,3 +53,10 @@ func FencedBoots(node *v1.Node) (bootIDs []string) {
 
 // KubeletReports reports whether the Ready condition is the kubelet's own. Unlike Responds, it ignores the taints.
 func (s State) KubeletReports() bool { return s.condition == ready || s.condition == notReady }
+
+// IsAzuresTaint reports whether a taint is the one that Azure's cloud controller gives each stopped VM until it is Ready.
+func IsAzuresTaint(node *v1.Node, taint v1.Taint) bool {
+	stopped := slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == taintShutdown })
+	plain := IsOutOfService(taint) && taint.Value == "" && taint.Effect == v1.TaintEffectNoExecute
+	return stopped && plain && strings.HasPrefix(node.Spec.ProviderID, "azure:")
+}

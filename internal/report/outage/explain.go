@@ -160,7 +160,7 @@ func (t *Tracker) stepOf(o *outage) (step status.Step, message string) {
 	case o.pod.Spec.NodeName == "":
 		return status.Starting, move.Join(": ", "the successor has no node yet", conditionOf(o.pod, v1.PodScheduled).Message)
 	}
-	if o.pod.Spec.NodeName != o.node && o.pod.Status.Phase != v1.PodRunning {
+	if o.pod.Spec.NodeName != o.node && !move.HasStarted(o.pod) {
 		for _, va := range t.attachmentsOn(o.node) {
 			if t.uses(o.pod, ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) {
 				return status.Detaching, fmt.Sprintf("the successor waits for VolumeAttachment %s to leave node %s", va.Name, o.node)

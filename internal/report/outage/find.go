@@ -63,7 +63,7 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 		}
 		f.since = move.Earlier(f.since, t.cfg.Clock.Now())
 		for _, pod := range t.podsOn(name) {
-			if silent || !isReady(pod) {
+			if silent || !move.IsReady(pod) {
 				hit = append(hit, outage{failure: f, pod: pod})
 			}
 		}
@@ -75,7 +75,7 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 // notReadySinceReturn needs no memory of the failure, which a new leader lacks.
 func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 	for _, pod := range t.unreadyPods(troubled) {
-		since := conditionOf(pod, v1.PodReady).LastTransitionTime.Time
+		since := move.ReadyChangedAt(pod)
 		if t.cfg.Clock.Since(since) >= returnedWithin {
 			continue
 		}
@@ -102,7 +102,7 @@ func (t *Tracker) waitingForVolumes(f failure) (waiting []outage) {
 			continue
 		}
 		for _, pod := range t.usersOf(pv) {
-			if pod.Spec.NodeName != f.node && pod.Status.Phase != v1.PodRunning {
+			if pod.Spec.NodeName != f.node && !move.HasStarted(pod) {
 				waiting = append(waiting, outage{failure: f, pod: pod, isSuccessor: true})
 			}
 		}
@@ -154,7 +154,7 @@ func (t *Tracker) remembered(last map[string]outage) (open []outage) {
 		}
 		o.stayed = o.isActive() && !o.isSuccessor
 		// A pod that was not Ready before the failure has a fault of its own.
-		unreadyBefore := conditionOf(o.pod, v1.PodReady).LastTransitionTime.Time.Before(o.since.Add(-noticedWithin))
+		unreadyBefore := move.ReadyChangedAt(o.pod).Before(o.since.Add(-noticedWithin))
 		if !o.stayed || !unreadyBefore {
 			open = append(open, o)
 		}
@@ -166,14 +166,14 @@ func (t *Tracker) remembered(last map[string]outage) (open []outage) {
 func (t *Tracker) follow(o outage) (_ outage, down bool) {
 	if o.isActive() {
 		recovers := o.isSuccessor || o.stayed
-		return o, !recovers || !isReady(o.pod)
+		return o, !recovers || !move.IsReady(o.pod)
 	}
 	successors := t.successorsOf(o)
 	if len(successors) == 0 {
 		return o, t.needsSuccessor(o)
 	}
 	for _, pod := range successors {
-		if !isReady(pod) {
+		if !move.IsReady(pod) {
 			return outage{failure: o.failure, pod: pod, isSuccessor: true}, !t.hasRecovered(pod, o.since)
 		}
 	}
@@ -219,8 +219,6 @@ func (t *Tracker) usersOf(pv *v1.PersistentVolume) []*v1.Pod {
 func claimNames(pod *v1.Pod) []string { return slices.Sorted(maps.Values(kube.ClaimNames(pod))) }
 
 func isActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !kube.Finished(pod) }
-
-func isReady(pod *v1.Pod) bool { return conditionOf(pod, v1.PodReady).Status == v1.ConditionTrue }
 
 func conditionOf(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
 	for _, c := range pod.Status.Conditions {

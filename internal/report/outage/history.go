@@ -170,10 +170,10 @@ func (t *Tracker) failedAt(pv *v1.PersistentVolume, m status.PastMove, known map
 // recoveredAt returns when the last successor became Ready, or zero. A kubelet's clock cannot put that before the move's end.
 func recoveredAt(m status.PastMove, successors []*v1.Pod) (at time.Time) {
 	for _, pod := range successors {
-		if !isReady(pod) {
+		if !move.IsReady(pod) {
 			return time.Time{}
 		}
-		at = slices.MaxFunc([]time.Time{at, m.Ended, conditionOf(pod, v1.PodReady).LastTransitionTime.Time}, time.Time.Compare)
+		at = slices.MaxFunc([]time.Time{at, m.Ended, move.ReadyChangedAt(pod)}, time.Time.Compare)
 	}
 	return at.UTC()
 }

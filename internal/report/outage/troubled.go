@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -23,7 +24,7 @@ func indexUnreadyNode(node *v1.Node) []string {
 }
 
 func indexUnreadyPod(pod *v1.Pod) []string {
-	if isReady(pod) || !isActive(pod) || len(indexStatefulPod(pod)) == 0 {
+	if move.IsReady(pod) || !isActive(pod) || len(indexStatefulPod(pod)) == 0 {
 		return nil
 	}
 	return []string{troubled}

@@ -1,0 +1,36 @@
+package move
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+// A successor passes three stages. Each caller asks for the one that answers its question.
+
+// HasStarted reports whether a pod has got its volumes, so that nothing of a failover is left to do for it.
+func HasStarted(pod *v1.Pod) bool { return pod.Status.Phase == v1.PodRunning }
+
+// Runs reports whether all containers of a pod run, which shows that its storage works.
+func Runs(pod *v1.Pod) bool {
+	if !HasStarted(pod) || pod.DeletionTimestamp != nil {
+		return false
+	}
+	return !slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running == nil })
+}
+
+// IsReady reports whether a pod serves, which ends its outage.
+func IsReady(pod *v1.Pod) bool { return readyCondition(pod).Status == v1.ConditionTrue }
+
+// ReadyChangedAt is when IsReady last changed, by another machine's clock. It is zero if the pod has no such condition.
+func ReadyChangedAt(pod *v1.Pod) time.Time { return readyCondition(pod).LastTransitionTime.Time }
+
+func readyCondition(pod *v1.Pod) v1.PodCondition {
+	for i := range pod.Status.Conditions {
+		if pod.Status.Conditions[i].Type == v1.PodReady {
+			return pod.Status.Conditions[i]
+		}
+	}
+	return v1.PodCondition{}
+}
