@@ -54,7 +54,7 @@ func TestInvalidCommandLines(t *testing.T) {
 		{[]string{"--controllers=-provisioner"}, []string{"runs nothing", "begin with *,"}},
 		{[]string{"--http-endpoint=8080"}, []string{"--http-endpoint=8080", "give :port"}},
 		{[]string{"--http-endpoint=:port"}, []string{"--http-endpoint=:port", "give :port"}},
-		{[]string{"--fence=all"}, []string{"--fence=all", "none, unpublish or network"}},
+		{[]string{"--fence=all"}, []string{"--fence=all", "none, detach or network"}},
 		{[]string{"--csi-connect-timeout=0"}, []string{"--csi-connect-timeout=0s", "positive"}},
 		{[]string{"--csi-max-receive-bytes=0"}, []string{"--csi-max-receive-bytes=0", "positive"}},
 		{[]string{"--kube-api-qps=-1"}, []string{"--kube-api-qps=-1", "negative"}},

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -174,7 +175,7 @@ func fenceControllers() (rows []descriptor) {
 // fenceChoices lists the given values of --fence and then the storage fences, for a sentence.
 func fenceChoices(names ...string) string {
 	for _, kind := range sidecarFences() {
-		names = append(names, kind.name)
+		names = append(names, kind.word())
 	}
 	return alternatives(names)
 }
@@ -193,7 +194,7 @@ func (o *Options) fence() *fenceKind {
 		}
 	}
 	for _, kind := range fenceTable {
-		if kind.name == o.Failover.Fence && !kind.declared {
+		if slices.Contains([]string{kind.word(), kind.name}, o.Failover.Fence) && !kind.declared {
 			return kind
 		}
 	}
@@ -217,6 +218,9 @@ func (o *Options) validateFences(errs *flagErrors) {
 	err := o.checkFenceChoice()
 	errs.addIf(err != nil, "%w", err)
 }
+
+// word is what users call the fence in both modes. Its name may be an older one, which its stored statement keeps.
+func (k *fenceKind) word() string { return cmp.Or(string(k.testedAs), k.name) }
 
 // checkFenceChoice fails if this kind of process cannot have the selected fence.
 func (o *Options) checkFenceChoice() error {

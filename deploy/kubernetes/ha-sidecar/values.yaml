@@ -61,7 +61,7 @@ failover:
   evictDeadline: 60s
   evictGraceMax: 30s
   holdOff: 15s
-  # -- Beside a driver: none; unpublish, if its ControllerUnpublishVolume really revokes access; or
+  # -- Beside a driver: none; detach, if its ControllerUnpublishVolume really revokes access; or
   # network, if it serves NetworkFence of csi-addons. network reads the storage's secrets: see
   # rbac.secretNamespaces.
   fence: none

@@ -156,7 +156,7 @@ func objectName(arg string) string {
 func (t *test) parse(args []string) (class string, err error) {
 	if t.fence != "" {
 		if t.kind, err = classfence.Parse(t.fence); err != nil || t.kind == classfence.None {
-			return "", fmt.Errorf("--fence=%s: use detach, which also tests a sidecar's unpublish, or network", t.fence)
+			return "", fmt.Errorf("--fence=%s: use detach or network", t.fence)
 		}
 	}
 	class, t.node = objectName(strings.Join(args, "")), objectName(t.node)

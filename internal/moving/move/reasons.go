@@ -108,7 +108,7 @@ const (
 	declareOff    = "make sure that the machine is off, and run kubectl ha-sidecar confirm-off NODE"
 	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for the volume's StorageClass"
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
-	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=unpublish (failover.fence)"
+	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=detach (failover.fence)"
 	drainFirst    = "drain the node first, so that its other pods leave in order; then " + declareOff
 	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod; if the node does not respond, " + declareOff
 )

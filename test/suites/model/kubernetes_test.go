@@ -48,6 +48,7 @@ func (w *world) markPodsNotReady(m *machine) {
 	if node == nil {
 		return
 	}
+	m.hasJoined = m.hasJoined || nodestate.Reported(node).Ready()
 	if m.seenReady = nodestate.Reported(node).Ready(); m.seenReady || !wasReady {
 		return
 	}

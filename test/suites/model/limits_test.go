@@ -9,7 +9,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -18,7 +17,7 @@ import (
 // isParked reports whether a node is down for a cause that its Node shows, and that is no sign of a mass failure.
 func (w *world) isParked(m *machine) bool {
 	node := w.nodes[m.name]
-	setAside := node.Spec.Unschedulable || node.Annotations[volume.AnnotationPaused] != "" || nodestate.IsJoining(node)
+	setAside := node.Spec.Unschedulable || node.Annotations[volume.AnnotationPaused] != "" || !m.hasJoined
 	if hasPowerTaint(node) {
 		startedUnseen := !m.started && strings.Contains(node.Annotations[powerfence.AnnotationRecord], `"phase":"Off"`)
 		return setAside || !m.on || startedUnseen

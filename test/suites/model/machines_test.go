@@ -53,6 +53,8 @@ type machine struct {
 	broken sets.Set[string]
 	// fenced are the volumes that it has lost to a fence, and still has mounted.
 	fenced sets.Set[string]
+	// hasJoined is set once its Node has been Ready.
+	hasJoined bool
 	// seenReady is what the node lifecycle controller saw last.
 	seenReady bool
 	// reportedStorageLost is what its CSINode says.

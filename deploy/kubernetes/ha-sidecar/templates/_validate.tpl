@@ -152,7 +152,7 @@ other flag, extraArgs overrides the chart. */}}
 {{- fail (printf "provisioner.nodeDeployment.maxDelay=%s: must not be shorter than baseDelay=%s" $node.maxDelay $node.baseDelay) -}}
 {{- end -}}
 {{- if and (eq .Values.failover.nodeFailure "lease") (not (include "ha-sidecar.cluster" .)) (eq .Values.failover.fence "none") -}}
-{{- fail "failover.nodeFailure=lease needs failover.fence=unpublish or network: while a node is still Ready, only a fence ensures that it has stopped writing" -}}
+{{- fail "failover.nodeFailure=lease needs failover.fence=detach or network: while a node is still Ready, only a fence ensures that it has stopped writing" -}}
 {{- end -}}
 {{- if lt (include "ha-sidecar.milliseconds" .Values.failover.evictGraceMax | int64) 1000 -}}
 {{- fail (printf "failover.evictGraceMax=%s: at least 1s, since 0 removes a pod that may still run" .Values.failover.evictGraceMax) -}}
