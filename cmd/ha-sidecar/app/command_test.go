@@ -98,7 +98,7 @@ func TestInvalidCommandLines(t *testing.T) {
 		{[]string{"--lease-grace=0"}, []string{"--lease-grace=0s", "positive"}},
 		{[]string{"--legacy-abnormal=ignore"}, []string{"--legacy-abnormal=ignore", "report or failover"}},
 		{[]string{"--node-failure=ping"}, []string{"--node-failure=ping", "notready or lease"}},
-		{[]string{"--node-failure=lease"}, []string{"--node-failure=lease", "--fence=unpublish"}},
+		{[]string{"--node-failure=lease"}, []string{"--node-failure=lease", "--fence=detach"}},
 		{[]string{"--failover-mode=on"}, []string{"--failover-mode=on", "off, observe or enforce"}},
 		{[]string{"--failover-scope=some"}, []string{"--failover-scope=some", "all or opt-in"}},
 		{[]string{"--maintenance-timeout=-1s"}, []string{"--maintenance-timeout=-1s", "negative"}},

@@ -40,7 +40,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"an unknown value":        {with("failover.moed=enforce"), "not allowed"},
 		"an unknown mode":         {with("failover.mode=on"), "must be one of"},
 		"an unknown scope":        {with("failover.scope=optin"), "must be one of"},
-		"a lease and no fence":    {with("failover.nodeFailure=lease"), "needs failover.fence=unpublish"},
+		"a lease and no fence":    {with("failover.nodeFailure=lease"), "needs failover.fence=detach"},
 		"a share over 100%":       {with("failover.maxFailingNodes=101%"), "does not match pattern"},
 		"no node may fail":        {with("failover.maxFailingNodes=0"), "minimum"},
 		"a number for a time":     {with("health.interval=30"), "health.interval=30 is no duration: write a number with the unit ms, s, m or h, such as 60s"},

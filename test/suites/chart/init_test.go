@@ -31,7 +31,7 @@ func forEachOutputOfInit(t *testing.T, test func(t *testing.T, values, power str
 	t.Helper()
 	root, err := rig.Root()
 	must(t, err)
-	dirs, err := filepath.Glob(filepath.Join(root, "internal", "initcmd", "testdata", "*"))
+	dirs, err := filepath.Glob(filepath.Join(root, "internal", "cli", "initcmd", "testdata", "*"))
 	if len(dirs) < 7 {
 		t.Fatalf("the clusters are %v: %v", dirs, err)
 	}
