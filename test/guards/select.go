@@ -20,7 +20,7 @@ func selectGuards(ctx context.Context, args []string) ([]*guard, error) {
 	case slices.Equal(args, []string{"--sample"}):
 		return readGuards(folder, []string{sample})
 	case len(args) == 2 && args[0] == "--changed":
-		files, err := exec.CommandContext(ctx, "git", "diff", "--name-only", args[1], "--").Output()
+		files, err := exec.CommandContext(ctx, "git", "diff", "--name-only", "--end-of-options", args[1], "--").Output() //nolint:gosec // git takes it only as a revision
 		if err != nil {
 			return nil, fmt.Errorf("listing the files that differ from %s: %w", args[1], err)
 		}
