@@ -71,13 +71,22 @@ func renamedTo(was, is *types.Package) *types.Package {
 	return renamed
 }
 
+// forgetFolder lets an internal package move. A caller can name its types only through exported aliases, but apidiff
+// would compare their paths.
+func forgetFolder(p *packages.Package) {
+	if p.Module != nil && p.Module.Main && strings.HasPrefix(p.PkgPath, p.Module.Path+"/internal/") {
+		*p.Types = *types.NewPackage("internal/"+p.Name, p.Name)
+	}
+}
+
 // load type-checks the packages of a tree, but for internal ones.
 func load(dir string, patterns []string) (map[string]*packages.Package, error) {
-	const mode = packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedDeps
+	const mode = packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedDeps | packages.NeedModule
 	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, patterns...)
 	if err != nil {
 		return nil, err
 	}
+	packages.Visit(loaded, nil, forgetFolder)
 	found := map[string]*packages.Package{}
 	for _, p := range loaded {
 		if len(p.Errors) > 0 {
