@@ -46,7 +46,7 @@ func (t *Tracker) troubledNodes() sets.Set[string] {
 	return names.Insert(t.cfg.Health.NotRenewing()...)
 }
 
-// missing has the names that a pod or an attachment may refer to although no Node has them. No index can tell.
+// missing has the names that a pod or an attachment may refer to although no Node has them. An index covers only one kind.
 type missing struct {
 	mu    sync.Mutex
 	names sets.Set[string]
