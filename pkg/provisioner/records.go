@@ -85,9 +85,13 @@ func (ctrl *ProvisionController) endOperation(uid types.UID) {
 // resolve ends the operation of a volume that has a PersistentVolume or is left, and lets a
 // DurableProvisioner forget it too.
 func (ctrl *ProvisionController) resolve(uid types.UID) {
+	op := ctrl.claimRecords.get(uid).operation
 	ctrl.endOperation(uid)
 	if durable, ok := ctrl.provisioner.(DurableProvisioner); ok {
 		durable.Settle(uid)
+	}
+	if op.inherited {
+		ctrl.volumeQueue.Add(ctrl.pvName(op.claim)) // it may be in waitForInherited
 	}
 }
 

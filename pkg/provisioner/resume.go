@@ -128,7 +128,7 @@ func waitForLateCalls(late time.Duration) error {
 // claim has ended. The operation needs the PersistentVolume as proof that it succeeded.
 func (ctrl *ProvisionController) waitForInherited(pv *v1.PersistentVolume) error {
 	if ref := pv.Spec.ClaimRef; ref != nil && ctrl.claimRecords.get(ref.UID).inherited {
-		return &requeueError{reason: "the previous leader's operation for the claim has not ended yet", after: time.Second}
+		return &requeueError{reason: "the previous leader's operation for the claim has not ended yet", after: max(ctrl.lateCallWindow(), 0) + time.Second}
 	}
 	return nil
 }

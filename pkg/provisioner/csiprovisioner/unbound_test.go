@@ -102,12 +102,13 @@ func TestWithdrawnImportDeletesNothing(t *testing.T) {
 		withdraw func(*cluster)
 		imported bool
 	}{
-		"the claim is deleted":                          {codes.Internal, (*cluster).deleteClaim, false},
-		"the class is deleted":                          {codes.Internal, deleteClass, false},
-		"the claim is deleted during a restart":         {codes.Internal, func(c *cluster) { c.stop(); c.deleteClaim(); c.start() }, true},
-		"the class is deleted during a call":            {codes.DeadlineExceeded, deleteClass, false},
-		"a finalizer keeps the deleted claim":           {codes.Internal, (*cluster).terminateClaim, false},
-		"the class is corrected, and the claim deleted": {codes.DeadlineExceeded, func(c *cluster) { c.replaceClass(nil); c.deleteClaim() }, true},
+		"the claim is deleted":                  {codes.Internal, (*cluster).deleteClaim, false},
+		"the class is deleted":                  {codes.Internal, deleteClass, false},
+		"the claim is deleted during a restart": {codes.Internal, func(c *cluster) { c.stop(); c.deleteClaim(); c.start() }, true},
+		"the class is deleted during a call":    {codes.DeadlineExceeded, deleteClass, false},
+		"a finalizer keeps the deleted claim":   {codes.Internal, (*cluster).terminateClaim, false},
+		// A running controller may see the new class first, and then provisions a claim that still exists.
+		"the class is corrected, and the claim deleted": {codes.DeadlineExceeded, func(c *cluster) { c.stop(); c.replaceClass(nil); c.deleteClaim(); c.start() }, true},
 		"the claim is bound to another volume": {codes.DeadlineExceeded, func(c *cluster) {
 			fakeapi.Edit(c.client, "ns", "data", func(claim *v1.PersistentVolumeClaim) { claim.Spec.VolumeName = "static" })
 		}, true},
