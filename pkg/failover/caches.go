@@ -144,15 +144,16 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 
 // addDrivers reads the CSIDrivers, and which drivers of the volumes have a sidecar. That needs no CSIDriver.
 func (c *caches) addDrivers(s *Snapshot) {
-	if !c.drivers.IsCluster() {
-		s.CSIDriver = found(c.csiDrivers.Get(c.drivers.Name()))
-		return
-	}
-	s.CSIDrivers, s.Sidecars = map[string]*storagev1.CSIDriver{}, map[string]bool{}
+	s.CSIDrivers = map[string]*storagev1.CSIDriver{}
 	all, _ := c.csiDrivers.List(labels.Everything())
 	for _, driver := range all {
 		s.CSIDrivers[driver.Name] = driver
 	}
+	if !c.drivers.IsCluster() {
+		s.CSIDriver = s.CSIDrivers[c.drivers.Name()]
+		return
+	}
+	s.Sidecars = map[string]bool{}
 	for _, pv := range s.Volumes {
 		if source := kube.CSISource(pv); source != nil {
 			once(s.Sidecars, source.Driver, func() bool { return c.drivers.HasSidecar(source.Driver) })

@@ -37,12 +37,12 @@ func (p plan) decision() Decision {
 	}
 	d.Brake.Drivers = slices.Sorted(maps.Keys(p.memory.Breakers))
 	for _, vol := range p.volumes {
-		d.Answers = append(d.Answers, vol.answer())
+		d.Answers = append(d.Answers, vol.answer(p.nodes[vol.key.Node].subject))
 	}
 	return d
 }
 
-func (vol volumePlan) answer() Answer {
+func (vol volumePlan) answer(subject move.Subject) Answer {
 	a := Answer{Key: vol.key, PV: vol.pv, Action: Action(vol.findings.Effect()), Look: vol.due}
 	findings := slices.Clip(vol.findings)
 	if vol.move != nil {
@@ -51,15 +51,15 @@ func (vol volumePlan) answer() Answer {
 			findings = findings.With(because(CodeAlreadyGranted, ""))
 		}
 	}
-	a.Reasons = convert(findings, reasonOf)
+	a.Reasons = convert(findings, func(f move.Finding) Reason { return reasonOf(f, subject) })
 	return a
 }
 
-func reasonOf(f move.Finding) Reason {
+func reasonOf(f move.Finding, subject move.Subject) Reason {
 	if f.Reason == move.NeighbourOptedOut { // only ha-sidecar status distinguishes the two
 		f.Reason = move.OptedOut
 	}
-	return Reason{Code: Code(f.Reason), Action: Action(f.Effect()), Message: f.Message(), Look: f.Until}
+	return Reason{Code: Code(f.Reason), Action: Action(f.Effect()), Message: f.Message(subject), Look: f.Until}
 }
 
 // render returns the closure as plain names.
@@ -81,7 +81,7 @@ func (cl *closure) render(c *clusterView) Closure {
 		}
 		for _, p := range vol.others {
 			if p.stays() {
-				ref.Staying = append(ref.Staying, StayingPod{PodRef: p.ref(), Reason: reasonOf(n.explain(c, p.objection))})
+				ref.Staying = append(ref.Staying, StayingPod{PodRef: p.ref(), Reason: reasonOf(n.explain(c, p.objection), n.subject)})
 			}
 		}
 		names.Volumes = append(names.Volumes, ref)

@@ -46,10 +46,11 @@ type Controller struct {
 	last published
 }
 
-// published is the only copy of the plan, with its view.
+// published is the only copy of the plan, with its views.
 type published struct {
 	running  bool
 	plan     plan
+	troubles move.Troubles
 	decision Decision
 }
 
@@ -177,7 +178,7 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 			c.trigger.fire() // the obstacles of this plan were counted with the parked nodes of the last
 		}
 		before := c.enforced()
-		c.publish(published{running: true, plan: p, decision: d})
+		c.publish(published{running: true, plan: p, troubles: c.troublesOf(p), decision: d})
 		c.trigger.watch(d)
 		c.logAnswers(ctx, d)
 		c.reporter.reportAnswers(c.cfg.Mode, d, now)

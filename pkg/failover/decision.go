@@ -5,6 +5,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -168,22 +169,22 @@ const (
 	CodeDegraded    Code = "Degraded"
 	CodeSuspect     Code = "Suspect"
 	CodeNotAttached Code = "NotAttached"
-	CodeNoUser      Code = "NoUser"
-	CodeNotDetached Code = "NotDetached"
+	CodeNoUser           = Code(move.NoUser)
+	CodeNotDetached      = Code(move.NotDetached)
 	CodeModeOff     Code = "ModeOff"
 )
 
 // Reasons to wait.
 const (
-	CodeUnconfirmed       Code = "Unconfirmed"
+	CodeUnconfirmed            = Code(move.Unconfirmed)
 	CodeStalled           Code = "Stalled"
-	CodeNotSynced         Code = "CachesNotSynced"
+	CodeNotSynced              = Code(move.CachesNotSynced)
 	CodeNodeMissing       Code = "NodeMissing"
 	CodeVolumeMissing     Code = "PersistentVolumeMissing"
 	CodeClaimMissing      Code = "ClaimMissing"
 	CodeNamespaceMissing  Code = "NamespaceMissing"
-	CodeAttachmentMissing Code = "AttachmentMissing"
-	CodeInProgress        Code = "InProgress"
+	CodeAttachmentMissing      = Code(move.AttachmentMissing)
+	CodeInProgress             = Code(move.InProgress)
 	CodeBeingStopped      Code = "PodBeingStopped"
 	CodeDetaching         Code = "Detaching"
 	CodeMaybeEverywhere   Code = "MaybeEverywhere"
@@ -197,16 +198,16 @@ const (
 	CodeBackoff           Code = "WorkloadBackoff"
 	CodeLowerOrdinal      Code = "LowerOrdinalFirst"
 	CodeRateLimited       Code = "RateLimited"
-	CodeMaintenance       Code = "Maintenance"
+	CodeMaintenance            = Code(move.Maintenance)
 	CodeNodeOverdue       Code = "NodeOverdue"
-	CodePowerOff          Code = "PowerOff"
-	CodeSidecarFirst      Code = "SidecarFirst"
+	CodePowerOff               = Code(move.PowerOff)
+	CodeSidecarFirst           = Code(move.SidecarFirst)
 )
 
 // Reasons to refuse.
 const (
 	CodeAttachNotRequired Code = "AttachNotRequired"
-	CodePaused            Code = "Paused"
+	CodePaused                 = Code(move.Paused)
 	CodeAmbiguousHandle   Code = "AmbiguousHandle"
 	CodeClaimMismatch     Code = "ClaimMismatch"
 	CodeVolumeUnusable    Code = "VolumeUnusable"
@@ -218,12 +219,12 @@ const (
 	CodeOwnerless         Code = "OwnerlessPod"
 	CodeCannotStop        Code = "PodCannotStop"
 	CodeUnsafeVolume      Code = "UnsafeVolume"
-	CodePodAffinity       Code = "RequiredPodAffinity"
+	CodePodAffinity            = Code(move.RequiredPodAffinity)
 	CodeNowhereToGo       Code = "NowhereToGo"
 	CodeDriverMissing     Code = "CSIDriverMissing"
 	CodeNotOptedIn        Code = "NotOptedIn"
-	CodeSharedVolume      Code = "SharedVolume"
-	CodeNoPowerFence      Code = "NoPowerFence"
+	CodeSharedVolume           = Code(move.SharedVolume)
+	CodeNoPowerFence           = Code(move.NoPowerFence)
 	CodeSharedDisk        Code = "SharedDisk"
 	CodeUnorderedMounts   Code = "UnorderedMounts"
 )

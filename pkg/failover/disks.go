@@ -26,6 +26,8 @@ func (p *podView) noteSharedDisks(c *clusterView) {
 	}
 }
 
+func (p *podView) scatters() bool { return p.facts.Scatters != "" }
+
 func (c *clusterView) mountOf(u use, node string) move.Mount {
 	v := c.verdicts[u.on(node)]
 	return move.Mount{OnDisk: v.OnDisk, OnNetwork: v.OnNetwork}

@@ -20,6 +20,7 @@
 //	steps.go        lists the checks of a move: stall.go, pauses.go, volumes.go, leftover.go, holds.go and the budget's
 //	fences.go       orders a machine off, once the fences of sidecars.go have had their turn
 //	targets.go      hands the plan to hacontroller
+//	troubles.go     publishes one record for each troubled node, which all other controllers read
 //	events.go       reports refusals and delays
 //
 // forecast.go continues a plan with the assumed state of one node, for ha-sidecar status.

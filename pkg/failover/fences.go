@@ -20,15 +20,6 @@ import (
 // A storage fence is part of a move, and hacontroller sets it. A machine fence comes before the move: the plan orders
 // it, and the pods leave once the node's state says that the machine is off.
 
-// machineOrder is what the plan asks of the machine fence.
-type machineOrder int
-
-const (
-	// readMachine asks only whether it is off already.
-	readMachine machineOrder = iota + 1
-	switchMachineOff
-)
-
 func maySwitchOff(state nodestate.State) bool {
 	mayRun := !state.Deleted() && state.Off == ""
 	return mayRun && state.Failed()
@@ -105,7 +96,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	n := m.node
 	if n.state.ReadsOff { // nothing is switched off, so nothing else can be harmed
 		if p.passes(m, checkAllPauses) {
-			n.order, m.ordersFence = readMachine, true
+			n.order, m.ordersFence = move.ReadMachine, true
 			m.note(because(codeFenceOrdered, "the machine of node "+n.name+" reads off, which is verified first"))
 			p.chargeForSidecars(m)
 		}
@@ -114,7 +105,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	p.passes(m, checkObstacle, checkAllPauses)
 	if n.isCordoned() { // a reboot or a repair looks like a failure
 		if m.isAllowed() {
-			n.order = readMachine
+			n.order = move.ReadMachine
 			m.note(because(CodeMaintenance, "node "+n.name+" is cordoned, which suggests maintenance, so its machine is not switched off, and its volumes are freed only once it reads off"))
 		}
 		return
@@ -122,7 +113,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	if !p.passes(m, checkVeto, ask((*budget.Budget).CheckBackoff)) {
 		return
 	}
-	n.order, m.ordersFence = switchMachineOff, true
+	n.order, m.ordersFence = move.SwitchMachineOff, true
 	m.note(because(codeFenceOrdered, "node "+n.name+" does not respond, and its machine is switched off first"+n.explainStorageRefusal()))
 	p.chargeForSidecars(m)
 }
@@ -132,7 +123,7 @@ func (n *nodePlan) explainStorageRefusal() string {
 	if n.storageRefusal.Reason == "" {
 		return ""
 	}
-	return fmt.Sprintf(" (the storage fence is not used, for the reason %s: %s)", n.storageRefusal.Reason, n.storageRefusal.Message())
+	return fmt.Sprintf(" (the storage fence is not used, for the reason %s: %s)", n.storageRefusal.Reason, n.storageRefusal.Message(n.subject))
 }
 
 // chargeForSidecars counts a move that sidecars will make. Otherwise a workload that they back off from would still
@@ -225,20 +216,4 @@ func checkVeto(_ situation, m *plannedMove) move.Findings {
 		}
 	}
 	return nil
-}
-
-// PowerOffs returns the failed nodes whose machines should be switched off, because that frees a pod.
-func (c *Controller) PowerOffs() []string { return c.nodesWithOrder(switchMachineOff) }
-
-// InMaintenance returns the failed nodes whose power is only read: they are cordoned, or have read off already.
-func (c *Controller) InMaintenance() []string { return c.nodesWithOrder(readMachine) }
-
-func (c *Controller) nodesWithOrder(order machineOrder) []string {
-	nodes := sets.New[string]()
-	for name, n := range c.enforced().nodes {
-		if n.last().order == order {
-			nodes.Insert(name)
-		}
-	}
-	return sets.List(nodes)
 }

@@ -92,7 +92,8 @@ func (f forecaster) forecastNode(node string) (pods []status.Pod) {
 	for _, p := range stateful {
 		pod := status.Pod{Namespace: p.pod.Namespace, Name: p.pod.Name, Node: node}
 		if current.Failed() {
-			pod.LostPath, pod.DeadNode = lostPath[p.pod].asOutage(), deadNode[p.pod].asOutage()
+			subject := f.actual.node(node).subject
+			pod.LostPath, pod.DeadNode = lostPath[p.pod].asOutage(subject), deadNode[p.pod].asOutage(subject)
 		} else {
 			pod.LostPath, pod.DeadNode = lostPath[p.pod].asForecast(""), deadNode[p.pod].asForecast("if node "+node+" died now: ")
 		}

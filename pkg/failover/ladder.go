@@ -116,14 +116,14 @@ func (m *plannedMove) deciding(pod *v1.Pod) *plannedMove {
 
 // lacksFence reports whether no storage fence was meant for a move, so that the machine fence explains more.
 func lacksFence(why move.Finding) bool {
-	general := why.Reason == move.NoFence && why.Detail == ""
-	return general || why.Reason == move.AttachNotRequired
+	noFence := why.Reason == move.NoFence || why.Reason == move.AttachNotRequired
+	return noFence && !why.ByFence
 }
 
 func (m *plannedMove) lacksFence() bool { return slices.ContainsFunc(m.findings, lacksFence) }
 
 func (m *plannedMove) hasBegun() bool {
-	return m.isAllowed() || slices.ContainsFunc(m.findings, func(f move.Finding) bool { return Code(f.Reason) == CodeInProgress })
+	return m.isAllowed() || slices.ContainsFunc(m.findings, func(f move.Finding) bool { return f.Reason == move.InProgress })
 }
 
 // isOnlyDelayed reports whether the move will begin at a known time.

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -38,7 +39,7 @@ func (w *world) withLadder() Snapshot {
 func (w *world) climb() (moved []string, off bool) {
 	p, _ := makePlan(w.withLadder(), w.now)
 	w.memory = p.memory
-	return movedPods(p.decision()), p.nodes["n1"].last().order == switchMachineOff
+	return movedPods(p.decision()), p.nodes["n1"].last().order == move.SwitchMachineOff
 }
 
 func TestStorageFenceComesBeforeTheMachine(t *testing.T) {

@@ -82,7 +82,7 @@ func isStuck(c *clusterView, key volume.Key) bool {
 
 // rebootRemedy is the way out on a node that responds, for which confirm-off is refused.
 func rebootRemedy(n *nodePlan) string {
-	return "drain node " + n.name + " and reboot it; if it cannot boot, power it off and then run kubectl ha-sidecar confirm-off " + n.name
+	return "drain node " + n.name + " and reboot it; if it cannot boot, power it off and then " + n.subject.DeclareOff()
 }
 
 // findWaitingPod returns a pod that waits to mount or unmount a volume, or nil. It has the workload's opt-out.

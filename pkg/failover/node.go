@@ -22,6 +22,8 @@ type nodePlan struct {
 	// object is nil if the Node was deleted.
 	object *v1.Node
 	state  nodestate.State
+	// subject is what its remedies depend on.
+	subject move.Subject
 	// fences are either storage fences, or the machine fence. fallback has the latter if there are both.
 	fences   []volume.FenceOffer
 	fallback *nodePlan
@@ -40,7 +42,7 @@ type nodePlan struct {
 	// moves are in the order in which they were planned. latest has the last for each closure's id.
 	moves  []*plannedMove
 	latest map[string]*plannedMove
-	order  machineOrder
+	order  move.MachineOrder
 }
 
 func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan {
@@ -61,6 +63,7 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 	}
 	n.wideFences, n.wideClusters = n.findWideFences(s.clusterView)
 	n.chooseWays(s)
+	n.subject = move.Subject{Node: name, NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
 	return n
 }
 

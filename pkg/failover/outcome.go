@@ -69,20 +69,14 @@ func outcomeOfMove(findings move.Findings, way status.Way) outcome {
 }
 
 // asOutage words the outcome of a failure that has happened.
-func (o outcome) asOutage() status.Outcome { return o.word(o.why.Reason.Row(), "") }
+func (o outcome) asOutage(subject move.Subject) status.Outcome {
+	return status.Outcome{Result: o.result, Way: o.way, Reason: string(o.why.Reason), Message: o.why.Explanation(), Remedy: o.why.RemedyFor(subject)}
+}
 
 // asForecast words the outcome of a failure that has not. A reason that describes an outage begins with the premise.
 func (o outcome) asForecast(premise string) status.Outcome {
-	row := o.why.Reason.Forecast()
-	if row == o.why.Reason.Row() {
-		return o.asOutage()
+	if row := o.why.Reason.Forecast(); row != o.why.Reason.Row() {
+		o.why.Detail, o.why.Remedy = premise+cmp.Or(o.why.Detail, row.Meaning), cmp.Or(o.why.Remedy, row.Remedy)
 	}
-	return o.word(row, premise)
-}
-
-func (o outcome) word(row move.Row, premise string) status.Outcome {
-	return status.Outcome{
-		Result: o.result, Way: o.way, Reason: string(o.why.Reason),
-		Message: premise + move.Join(". ", cmp.Or(o.why.Detail, row.Meaning), o.why.Note), Remedy: cmp.Or(o.why.Remedy, row.Remedy),
-	}
+	return o.asOutage(move.Subject{})
 }

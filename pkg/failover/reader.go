@@ -41,7 +41,7 @@ func (o snapshotObjects) Users(pv *v1.PersistentVolume) []*v1.Pod   { return o.c
 
 func (o snapshotObjects) Driver(name string) *storagev1.CSIDriver {
 	if !o.c.drivers.Has(name) {
-		return nil
+		return o.c.CSIDrivers[name]
 	}
 	return o.c.csiDriver(name)
 }

@@ -34,7 +34,7 @@ type Snapshot struct {
 	// Sidecars has the drivers that are left to an ha-sidecar beside them.
 	Sidecars map[string]bool
 
-	// CSIDriver is nil when there is no such object. With Policy.Drivers, CSIDrivers has them all instead.
+	// CSIDriver is nil when there is no such object. CSIDrivers has them all, and replaces it with Policy.Drivers.
 	CSIDriver  *storagev1.CSIDriver
 	CSIDrivers map[string]*storagev1.CSIDriver
 	Nodes      map[string]*v1.Node

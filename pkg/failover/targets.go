@@ -7,7 +7,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -98,14 +97,6 @@ func (c *Controller) TargetsOf(pvs []string) map[string][]volume.Target {
 		}
 	}
 	return all
-}
-
-// HasPodsToMove reports whether pods are about to be moved off a node.
-func (c *Controller) HasPodsToMove(node string) bool {
-	return slices.ContainsFunc(c.enforced().movesOn(node), func(m *plannedMove) bool {
-		willMove := m.isAllowed() || m.findings.Effect() == move.Delays
-		return willMove && len(m.pods) > 0
-	})
 }
 
 // Cleared reports whether the node may use the volume again despite its verdict. That is so once a

@@ -138,5 +138,5 @@ func explainRefusal(vol *member, err error) move.Findings {
 		return nil
 	}
 	refusal, _ := errors.AsType[move.RefusalError](err) // zero for any other error
-	return move.Findings{{Reason: cmp.Or(refusal.Reason, move.NoFence), Detail: "volume " + vol.pv.Name + " cannot be fenced: " + err.Error(), Remedy: refusal.Remedy}}
+	return move.Findings{{Reason: cmp.Or(refusal.Reason, move.NoFence), Detail: "volume " + vol.pv.Name + " cannot be fenced: " + err.Error(), Remedy: refusal.Remedy, ByFence: true}}
 }

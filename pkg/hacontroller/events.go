@@ -82,8 +82,8 @@ const (
 	ReasonThrottled           Reason = "Throttled"
 	ReasonEvictionForbidden   Reason = "EvictionForbidden"
 	ReasonEvictionFailed      Reason = "EvictionFailed"
-	ReasonNotStopped          Reason = "NotStopped"
-	ReasonUnreadableHold      Reason = "UnreadableHold"
+	ReasonNotStopped                 = Reason(move.NotStopped)
+	ReasonUnreadableHold             = Reason(move.UnreadableHold)
 	ReasonUnreadableRecord    Reason = "UnreadableRecord"
 	ReasonAttachmentUnknown   Reason = "AttachmentUnknown"
 	ReasonHoldLost            Reason = "HoldLost"
@@ -92,7 +92,7 @@ const (
 	ReasonStillAttached       Reason = "StillAttached"
 	ReasonUnfenceFailed       Reason = "UnfenceFailed"
 	ReasonEvictionWebhook     Reason = "EvictionWebhook"
-	ReasonProofLost           Reason = "ProofLost"
+	ReasonProofLost                  = Reason(move.ProofLost)
 	ReasonNotKeptOff          Reason = "NotKeptOff"
 	ReasonUnsafeVolume        Reason = "UnsafeVolume"
 	ReasonNodeStatusForbidden Reason = "NodeStatusForbidden"
@@ -104,13 +104,15 @@ var releasedNames = map[move.Reason]Reason{move.DaemonSet: ReasonDaemonSet, move
 func reasonOf(r move.Reason) Reason { return cmp.Or(releasedNames[r], Reason(r)) }
 
 // Sentence explains the reason to users, and what they can do.
-func (r Reason) Sentence() string {
+func (r Reason) Sentence() string { return r.inTable().Explain("") }
+
+func (r Reason) inTable() move.Reason {
 	for inTable, released := range releasedNames {
 		if r == released {
-			return inTable.Explain("")
+			return inTable
 		}
 	}
-	return move.Reason(r).Explain("")
+	return move.Reason(r)
 }
 
 func (hac *HAController) event(obj runtime.Object, eventtype, reason, format string, args ...any) {

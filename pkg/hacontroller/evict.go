@@ -129,7 +129,7 @@ func (hac *HAController) evictPod(ctx context.Context, op *operation, pod *v1.Po
 			logger.V(1).Info("Eviction is refused for now", "reason", denial, "tries", e.attempts)
 		}
 		if e.denied && op.next.step == stepEvict { // else the move waits for a fence, not for this
-			hac.refuse(ctx, pod, denial, EndedEventReason, quoteDenial(err))
+			hac.refuse(ctx, pod, denial, EndedEventReason, ". "+quoteDenial(err))
 		}
 		if e.denied && !try.dryRun {
 			hac.queue.Add(op.node) // to release the hold
@@ -254,5 +254,5 @@ func quoteDenial(err error) string {
 			}
 		}
 	}
-	return fmt.Sprintf(". The answer was %q", text.Truncate(answer, maxQuote))
+	return fmt.Sprintf("The answer was %q", text.Truncate(answer, maxQuote))
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -108,6 +109,14 @@ func (s *shown) withdraw(existing sets.Set[types.UID]) {
 
 // Operations returns the moves that are under way, oldest first.
 func (hac *HAController) Operations() (moves []status.Move) {
+	for _, m := range hac.Progress() {
+		moves = append(moves, m.Word(move.Subject{}))
+	}
+	return moves
+}
+
+// Progress is Operations for the reports of ha-sidecar, which word each remedy for its node.
+func (hac *HAController) Progress() (moves []move.Progress) {
 	hac.mu.Lock()
 	all := slices.Collect(maps.Values(hac.progress))
 	hac.mu.Unlock()
@@ -116,13 +125,13 @@ func (hac *HAController) Operations() (moves []status.Move) {
 			moves = append(moves, m)
 		}
 	}
-	slices.SortFunc(moves, func(a, b status.Move) int {
+	slices.SortFunc(moves, func(a, b move.Progress) int {
 		return cmp.Or(a.Since.Compare(b.Since), slices.Compare(a.Volumes, b.Volumes))
 	})
 	return moves
 }
 
-func (p *progress) describe() (m status.Move, underWay bool) {
+func (p *progress) describe() (m move.Progress, underWay bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &p.shown
@@ -130,12 +139,11 @@ func (p *progress) describe() (m status.Move, underWay bool) {
 	if reason == "" && err == nil {
 		reason, err = p.findFailedCall()
 	}
-	m = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: s.pvs, Step: s.step, Since: s.began, Reason: string(reason)}
+	m.Move = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: s.pvs, Step: s.step, Since: s.began, Reason: string(reason)}
+	m.Why.Reason = reason.inTable()
 	switch {
 	case reason != "" && err != nil:
-		m.Message = reason.Sentence() + quoteDenial(err)
-	case reason != "":
-		m.Message = reason.Sentence()
+		m.Why.Note = quoteDenial(err)
 	case err != nil:
 		m.Message = err.Error()
 	}

@@ -65,15 +65,15 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 }
 
 // Qualify marks the forecasts that rely on a guessed address as unproven.
-func (f *Fencer) Qualify(pods []status.Pod) {
-	row := move.AddressAssumed.Row()
-	for i := range pods {
-		p := &pods[i]
-		for _, o := range []*status.Outcome{&p.DeadNode, &p.Stopped, &p.PowerLoss} {
-			if o.Way == status.Fence && f.isGuess(p.Node) {
-				o.Unproven, o.Reason, o.Message, o.Remedy = true, string(row.Reason), row.Meaning, row.Remedy
-			}
+func (f *Fencer) Qualify(pods []status.Pod) { move.Qualify(pods, move.ByName, f.Caveats()) }
+
+// Caveats returns the check behind Qualify.
+func (f *Fencer) Caveats() move.Check {
+	return func(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
+		if scenario == move.LostPath || way != status.Fence || !f.isGuess(pod.Node) {
+			return nil
 		}
+		return []move.Caveat{{Result: move.Unproven, Finding: move.Finding{Reason: move.AddressAssumed}}}
 	}
 }
 

@@ -113,22 +113,26 @@ func (c *Controller) findSilentDevices(t trust) (problems []status.Problem) {
 
 // Qualify adds to the forecasts of a power fence what is no obstacle to trying it: its delay, a missing proof or
 // answer, calls that fail, and a device that loses power with its machine.
-func (c *Controller) Qualify(pods []status.Pod) {
+func (c *Controller) Qualify(pods []status.Pod) { move.Qualify(pods, move.ByName, c.Caveats()) }
+
+// Caveats returns the check behind Qualify, for one round of forecasts.
+func (c *Controller) Caveats() move.Check {
 	t := c.trust()
-	for i := range pods {
-		pod := &pods[i]
+	type question struct {
+		node       string
+		losesPower bool
+	}
+	answers := map[question][]move.Caveat{}
+	return func(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
 		node, err := c.nodes.Get(pod.Node)
-		if err != nil {
-			continue
+		if err != nil || way != status.PowerFence {
+			return nil
 		}
-		for _, o := range []*status.Outcome{&pod.DeadNode, &pod.Stopped, &pod.PowerLoss} {
-			if o.Way == status.PowerFence {
-				c.qualify(t, node, o)
-			}
+		q := question{pod.Node, scenario == move.PowerLoss}
+		if _, known := answers[q]; !known {
+			answers[q] = c.findCaveats(t, node, q.losesPower)
 		}
-		if pod.PowerLoss.Way == status.PowerFence && !slices.ContainsFunc(c.expected(t, node), method.isOutlets) {
-			overrule(&pod.PowerLoss, status.Blocked, noOutlet, "no device could verify that node "+node.Name+" is off if its BMC or its host lost power too")
-		}
+		return answers[q]
 	}
 }
 
@@ -140,28 +144,28 @@ func (c *Controller) expected(t trust, node *v1.Node) []method {
 	return t.usable(node)
 }
 
-func (c *Controller) qualify(t trust, node *v1.Node, o *status.Outcome) {
-	wait := c.waits.get(node.Name)
+func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (caveats []move.Caveat) {
+	add := func(result status.Result, reason move.Reason, detail string) {
+		caveats = append(caveats, move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: detail}})
+	}
+	wait, expected := c.waits.get(node.Name), c.expected(t, node)
 	stuck := wait.LastError != "" || c.cfg.Clock.Now().After(wait.Deadline)
-	if wait.Reason == string(waitOff) && stuck {
-		overrule(o, status.Blocked, waitOff, wait.Message+": "+cmp.Or(wait.LastError, "the deadline has passed"))
-		o.Remedy = wait.Remedy
-		return
+	switch {
+	case wait.Reason == string(waitOff) && stuck:
+		add(status.Blocked, waitOff, wait.Message+": "+cmp.Or(wait.LastError, "the deadline has passed"))
+	case len(expected) == 0:
+		add(status.Unknown, powerUnchecked, "no power device of node "+node.Name+" has answered yet")
+	case losesPower && !slices.ContainsFunc(expected, method.isOutlets):
+		add(status.Blocked, noOutlet, "no device could verify that node "+node.Name+" is off if its BMC or its host lost power too")
 	}
-	if len(c.expected(t, node)) == 0 {
-		overrule(o, status.Unknown, powerUnchecked, "no power device of node "+node.Name+" has answered yet")
-		return
-	}
-	if t.file.delay > 0 && o.Result == status.Moves {
-		o.Result, o.Reason, o.Remedy = status.Delayed, "PowerOff", ""
-		o.Message = fmt.Sprintf("the machine would be switched off %v after node %s has failed (delay in the power file)", t.file.delay, node.Name)
+	if t.file.delay > 0 {
+		caveats = append(caveats, move.Caveat{Result: status.Delayed, Finding: move.Finding{
+			Reason: waitOff, Remedy: "shorten that delay for an earlier move",
+			Detail: fmt.Sprintf("the machine would be switched off %v after node %s has failed (delay in the power file)", t.file.delay, node.Name),
+		}})
 	}
 	if t.proofNeeded() == "" && len(t.methodsWith(node, unproven)) > 0 {
-		o.Unproven, o.Reason, o.Remedy = true, string(move.PowerUnproven), move.PowerUnproven.Row().Remedy
-		o.Message = "a power device of node " + node.Name + " has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes"
+		add(move.Unproven, move.PowerUnproven, "a power device of node "+node.Name+" has not passed a power test, and is used all the same; if it is another machine's, two nodes would write the pod's volumes")
 	}
-}
-
-func overrule(o *status.Outcome, result status.Result, reason move.Reason, message string) {
-	*o = status.Outcome{Result: result, Reason: string(reason), Message: message, Remedy: reason.Row().Remedy, Observed: o.Observed}
+	return caveats
 }

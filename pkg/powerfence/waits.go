@@ -18,9 +18,9 @@ import (
 
 // The waits of a fence. Their deadlines and remedies are in internal/moving/move.
 const (
-	waitDelay        move.Reason = "PowerOffDelayed"
-	waitOff          move.Reason = "PowerOff"
-	waitCordoned     move.Reason = "CordonedNotOff"
+	waitDelay                    = move.PowerOffDelayed
+	waitOff                      = move.PowerOff
+	waitCordoned                 = move.CordonedNotOff
 	waitUncertain    move.Reason = "PowerOffUncertain"
 	waitEmptying     move.Reason = "MachineEmptying"
 	waitKeptOff      move.Reason = "KeptOff"
@@ -99,9 +99,6 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		if state := nodestate.Reported(node); v.phase == phaseSwitchingOff && state.Unknown() {
 			wait.Since = move.Earlier(wait.Since, cmp.Or(c.dueAt(node), state.Since))
 		}
-		if c.waits.get(node.Name).LastError != "" {
-			wait.Remedy = "repair what the last error names; or, once you have seen that the machine is off, run kubectl ha-sidecar confirm-off " + node.Name
-		}
 	case next == stepRead:
 		reason, wait.Message = waitCordoned, machine+" is cordoned, and is not verified to be off"
 	case v.phase == "", next == stepDestroyed:
@@ -125,6 +122,6 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		reason, wait.Message = waitUncertain, "an earlier call may still switch off "+machine
 		wait.Deadline = slices.MaxFunc([]time.Time{p.uncertainUntil, p.offSince}, time.Time.Compare).Add(abandonAfter + requestTimeout)
 	}
-	wait.Reason, wait.Remedy = string(reason), cmp.Or(wait.Remedy, move.NameNode(reason.Row().Remedy, node.Name))
+	wait.Reason, wait.Remedy = string(reason), reason.Remedy(move.ByName(node.Name))
 	return wait
 }

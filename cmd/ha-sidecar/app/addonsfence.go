@@ -8,6 +8,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/addonsfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/networkfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -30,12 +31,14 @@ func buildAddonsFence(d deps, c *controllers) (fence, error) {
 		Driver: addonsfence.New(d.clients.Dynamic, volume.ClusterName), Covers: c.classes.Covers(classfence.Network),
 		Drivers: func() []string { return d.networkFenced(c) },
 	})
-	qualify := f.qualify
-	f.qualify = func(pods []status.Pod) {
-		for i := range pods {
-			if d.needsNetworkFence(c, &pods[i]) {
-				qualify(pods[i : i+1])
+	ofFence := f.caveats
+	f.caveats = func() move.Check {
+		check := ofFence()
+		return func(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
+			if !d.needsNetworkFence(c, pod) {
+				return nil
 			}
+			return check(pod, scenario, way)
 		}
 	}
 	return f, err

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -101,10 +102,10 @@ type fence struct {
 	// canRead and destroyed give those of volume.FenceOffer.
 	canRead   func() func(node string) bool
 	destroyed func() []string
-	// problems, waits and qualify add what only the fence knows to ha-sidecar status.
+	// problems, waits and caveats add what only the fence knows to ha-sidecar status.
 	problems func() []status.Problem
 	waits    func() []status.Wait
-	qualify  func([]status.Pod)
+	caveats  func() move.Check
 }
 
 // controller is the fence's name in logs and among the controllers.

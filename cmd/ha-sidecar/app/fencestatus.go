@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -40,13 +41,14 @@ func (c *controllers) fenceWaits() (waits []status.Wait) {
 	return waits
 }
 
-func (c *controllers) qualify(pods []status.Pod) {
-	if c.proofs != nil {
-		c.proofs.Qualify(pods)
-	}
+func (c *controllers) fenceCaveats() (checks []move.Check) {
 	for _, f := range c.fences {
-		if f.qualify != nil {
-			f.qualify(pods)
+		if f.caveats != nil {
+			checks = append(checks, f.caveats())
 		}
 	}
+	if c.proofs != nil {
+		checks = append(checks, c.proofs.Caveats)
+	}
+	return checks
 }

@@ -91,6 +91,6 @@ func newNetworkFence(d deps, c *controllers, cluster *networkfence.Cluster) (fen
 	}
 	return fence{
 		fencer: fencer, run: fencer.Run, reaches: fencer.Reaches, acknowledged: fencer.Acknowledged,
-		problems: fencer.Problems, waits: fencer.Waits, qualify: fencer.Qualify,
+		problems: fencer.Problems, waits: fencer.Waits, caveats: fencer.Caveats,
 	}, nil
 }

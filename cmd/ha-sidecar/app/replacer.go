@@ -15,7 +15,7 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 		return nil, nil
 	}
 	r, err := replacer.New(replacer.Config{
-		Leaving: c.decider.Leaving, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
+		Troubles: c.decider.Troubles, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
 		OptInOnly: d.opts.Failover.Policy.Scope == failover.ScopeOptIn,
 		Client:    d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -49,24 +50,24 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 	}
 	if c.surveyor, err = survey.New(survey.Config{
 		Drivers: d.drivers, Failover: c.decider, Operations: c.operations, Unmonitored: c.monitor.Unmonitored,
-		Problems: func() []status.Problem { return d.checkSettings(c) }, Qualify: c.qualify,
+		Problems: func() []status.Problem { return d.checkSettings(c) }, Caveats: c.fenceCaveats,
 		Observes: d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, Waits: []func() []status.Wait{c.fenceWaits, c.holds},
 		DriverReports: d.opts.Health.LegacyAbnormal == string(health.LegacyFailover),
 		Informers:     d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
-		Holds: c.holds, Adviser: outages.Adviser, Recorder: d.bulkEvents,
+		Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
 	}); err != nil {
 		return nil, err
 	}
 	return []task{tracking, {name: "survey", run: c.surveyor.Run}}, nil
 }
 
-func (c *controllers) operations() []status.Move {
+func (c *controllers) operations() []move.Progress {
 	if c.mover == nil {
 		return nil
 	}
-	return c.mover.Operations()
+	return c.mover.Progress()
 }
 
 // checkSettings returns the problems of the process's own flags.
@@ -136,8 +137,13 @@ func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Re
 	in.Namespace, in.Lease = r.namespace, leaseName(ownLease, in.Name)
 	in.Mode, in.Fence, in.Scope = r.mode(), r.built.fenceNames(r.opts), string(r.opts.Failover.Policy.Scope)
 	var denied []status.Problem
+	var checks []move.Check
 	for _, denial := range r.checkPermissions(ctx, r.process.enabled, r.built) {
-		denied, report.Pods = append(denied, denial.Problem), denial.Qualify(report.Pods)
+		denied, checks = append(denied, denial.Problem), append(checks, denial.Caveats)
+	}
+	if len(checks) > 0 {
+		report.Pods = slices.Clone(report.Pods) // they are the survey's
+		move.Qualify(report.Pods, move.ByName, checks...)
 	}
 	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), denied, in.Problems)
 	if r.others != nil {

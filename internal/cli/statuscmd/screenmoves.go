@@ -40,7 +40,7 @@ func (sc screen) showMovesUnder(heading string, moves []status.Move) {
 	}
 	sc.heading(heading)
 	for _, s := range firstRows(sc, states) {
-		title, label, remedy := sc.paint(yellow, string(s.step)), "Error:", move.Reason(s.reason).Row().Remedy
+		title, label, remedy := sc.paint(yellow, string(s.step)), "Error:", move.Reason(s.reason).Remedy(move.Subject{})
 		if s.reason != "" {
 			title, label = markupf("%s (%s)", title, s.reason), "Why:"
 		}
@@ -49,11 +49,12 @@ func (sc screen) showMovesUnder(heading string, moves []status.Move) {
 		}
 		sc.line("  %s", title)
 		sc.detail("Pods:", sc.names(subjects[s]))
+		// The message is that of the leader, which may be of another version.
 		if before, after, found := strings.Cut(s.message, "; "+remedy); found && remedy != "" {
 			sc.detail(label, before+after)
-			sc.detail("Remedy:", move.NameNode(remedy, onlyNode[s]))
+			sc.detail("Remedy:", move.Reason(s.reason).Remedy(move.ByName(onlyNode[s])))
 		} else {
-			sc.detail(label, move.NameNode(s.message, onlyNode[s]))
+			sc.detail(label, strings.ReplaceAll(s.message, move.Subject{}.DeclareOff(), move.ByName(onlyNode[s]).DeclareOff()))
 		}
 	}
 	sc.showOmitted(2, len(states))

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	waitPending     move.Reason = "DetachPending"
-	waitUnconfirmed move.Reason = "DetachUnconfirmed"
+	waitPending     = move.DetachPending
+	waitUnconfirmed = move.DetachUnconfirmed
 
 	maxQuote = 500
 )
@@ -52,7 +52,7 @@ func (f *Fencer) Waits() (waits []status.Wait) {
 		}
 		reason, message := describeWait(va)
 		waits = append(waits, status.Wait{
-			Node: va.Spec.NodeName, Reason: string(reason), Message: message, LastError: detachError(va), Remedy: reason.Row().Remedy,
+			Node: va.Spec.NodeName, Reason: string(reason), Message: message, LastError: detachError(va),
 			Since: va.DeletionTimestamp.Time, Deadline: va.DeletionTimestamp.Add(reason.Deadline().After),
 		})
 	}

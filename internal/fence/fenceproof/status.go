@@ -88,17 +88,16 @@ func (s standing) howToTest() string {
 	return fmt.Sprintf("run kubectl ha-sidecar fence test %s --fence=%s --node=NODE, with a drained node", s.Class.Name, s.Kind)
 }
 
-// Qualify marks the forecasts that rely on an unproven fence.
-func (t *Trust) Qualify(pods []status.Pod) {
-	for i := range pods {
-		p := &pods[i]
-		s, found := t.findUnproven(p)
-		for _, o := range []*status.Outcome{&p.DeadNode, &p.Stopped, &p.PowerLoss} {
-			if found && o.Way == status.Fence {
-				o.Unproven, o.Reason, o.Message, o.Remedy = true, string(move.FenceUnproven), s.describe(), s.howToTest()
-			}
-		}
+// Caveats implements move.Check for the forecasts that rely on an unproven fence.
+func (t *Trust) Caveats(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
+	if scenario == move.LostPath || way != status.Fence {
+		return nil
 	}
+	s, found := t.findUnproven(pod)
+	if !found {
+		return nil
+	}
+	return []move.Caveat{{Result: move.Unproven, Finding: move.Finding{Reason: move.FenceUnproven, Detail: s.describe(), Remedy: s.howToTest()}}}
 }
 
 // findUnproven returns the standing of a volume of the pod whose fence is used without a pass.

@@ -11,6 +11,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -95,7 +96,7 @@ func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 		}
 		fenced := status.Outcome{Result: status.Moves, Way: status.Fence}
 		pods := []status.Pod{{Namespace: "shop", Name: "db", DeadNode: fenced, PowerLoss: fenced, Stopped: status.Outcome{Result: status.Moves, Way: status.MachineOff}}}
-		trust.Qualify(pods)
+		move.Qualify(pods, move.ByName, trust.Caveats)
 		if p := pods[0]; p.DeadNode.Unproven != (step.stored == "") || p.PowerLoss != p.DeadNode || p.Stopped.Unproven {
 			t.Errorf("%+v: %+v", step, p)
 		}

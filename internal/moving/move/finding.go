@@ -13,6 +13,8 @@ type Finding struct {
 	Detail, Remedy string
 	// Note follows the remedy.
 	Note string
+	// ByFence is true if a fence that covers the volume has refused it.
+	ByFence bool
 	// Until is when the finding may expire. It is zero if only a change in the cluster can end it.
 	Until time.Time
 }
@@ -29,11 +31,18 @@ func (f Finding) IsDelay() bool {
 	return f.Effect() == Delays
 }
 
-// Message explains the finding, and what to do.
-func (f Finding) Message() string {
-	row := f.Reason.Row()
-	return Join(". ", Join("; ", cmp.Or(f.Detail, row.Meaning), cmp.Or(f.Remedy, row.Remedy)), f.Note)
+// Message explains the finding, and what to do on a node.
+func (f Finding) Message(s Subject) string {
+	return Join(". ", Join("; ", cmp.Or(f.Detail, f.Reason.Row().Meaning), f.RemedyFor(s)), f.Note)
 }
+
+// Explanation is the message without the remedy.
+func (f Finding) Explanation() string {
+	return Join(". ", cmp.Or(f.Detail, f.Reason.Row().Meaning), f.Note)
+}
+
+// RemedyFor returns what to do on a node.
+func (f Finding) RemedyFor(s Subject) string { return cmp.Or(f.Remedy, f.Reason.Remedy(s)) }
 
 // Join joins two parts of a message, of which either may be empty.
 func Join(separator, first, second string) string {

@@ -80,6 +80,30 @@ const (
 	MissingPermission Reason = "MissingPermission"
 )
 
+// The reasons of the controllers that other packages act on.
+const (
+	Paused              Reason = "Paused"
+	SharedVolume        Reason = "SharedVolume"
+	RequiredPodAffinity Reason = "RequiredPodAffinity"
+	NoPowerFence        Reason = "NoPowerFence"
+	NoUser              Reason = "NoUser"
+	NotDetached         Reason = "NotDetached"
+	NotStopped          Reason = "NotStopped"
+	ProofLost           Reason = "ProofLost"
+	UnreadableHold      Reason = "UnreadableHold"
+	Unconfirmed         Reason = "Unconfirmed"
+	Maintenance         Reason = "Maintenance"
+	PowerOff            Reason = "PowerOff"
+	SidecarFirst        Reason = "SidecarFirst"
+	CachesNotSynced     Reason = "CachesNotSynced"
+	AttachmentMissing   Reason = "AttachmentMissing"
+	InProgress          Reason = "InProgress"
+	PowerOffDelayed     Reason = "PowerOffDelayed"
+	CordonedNotOff      Reason = "CordonedNotOff"
+	DetachPending       Reason = "DetachPending"
+	DetachUnconfirmed   Reason = "DetachUnconfirmed"
+)
+
 // IsChosen reports whether a pod stays because its owner wants that.
 func IsChosen(r Reason) bool { return r == OptedOut || r == NotOptedIn }
 
@@ -99,18 +123,16 @@ type Row struct {
 	Reason  Reason
 	Effect  Effect
 	Meaning string
-	// Remedy is what a user can do. It is empty if there is nothing to do.
+	// Remedy is what a user can do on any node, or empty. Reason.Remedy adds the step that depends on the node.
 	Remedy string
 }
 
-// The ways out that several remedies share. A node that responds has pods that work, so it is drained first.
+// The ways out that several remedies share.
 const (
-	declareOff    = "make sure that the machine is off, and run kubectl ha-sidecar confirm-off NODE"
 	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for the volume's StorageClass"
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
 	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=detach (failover.fence)"
-	drainFirst    = "drain the node first, so that its other pods leave in order; then " + declareOff
-	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod; if the node does not respond, " + declareOff
+	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod"
 )
 
 // rows has all reasons. One that delays belongs in waits.go, which asks for its deadline.
@@ -129,7 +151,7 @@ var rows = append(rowsOfWaits(), []Row{
 	// The operator's settings.
 	{OnlyObserving, Reports, "the pod is down, and failover only observes", "set --failover-mode=enforce (failover.mode in the chart)"},
 	{"ModeOff", Reports, "failover is switched off", "--failover-mode=observe (failover.mode in the chart) shows what it would do"},
-	{"Paused", Refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
+	{Paused, Refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
 	{OptedOut, Refuses, "the pod has opted out, or the fence would cut off a pod that has", "to allow the move, set ha-sidecar.io/failover=enabled there"},
 	{NeighbourOptedOut, Refuses, "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", "to allow the move, set ha-sidecar.io/failover=enabled there"},
 	{NotOptedIn, Refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
@@ -141,10 +163,10 @@ var rows = append(rowsOfWaits(), []Row{
 	{Mirror, Refuses, "the pod is static, so only its node can stop it", ""},
 	{Ownerless, Refuses, "no controller would recreate the pod", "annotate it ha-sidecar.io/allow-ownerless=true to have it deleted anyway"},
 	{"OwnerlessAllowed", Permits, "the pod has no controller, and is annotated to allow its permanent deletion", ""},
-	{"SharedVolume", Refuses, "the pod shares a volume that only one node may write with a pod that stays", "see the events of that pod"},
+	{SharedVolume, Refuses, "the pod shares a volume that only one node may write with a pod that stays", "see the events of that pod"},
 	{"NowhereToGo", Refuses, "no other node can run the pod", "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{StaysPending, Refuses, "the pod would be deleted, but no node can run it beside the other pods of its failed node", "add capacity for the pods of one node"},
-	{"RequiredPodAffinity", Refuses, "the pod must run on the node of a pod that is not moved", "move both by hand, or make the affinity preferred"},
+	{RequiredPodAffinity, Refuses, "the pod must run on the node of a pod that is not moved", "move both by hand, or make the affinity preferred"},
 	{"DestinationUnchecked", Permits, "the pod has scheduling constraints that ha-sidecar cannot check", ""},
 
 	// The way.
@@ -152,21 +174,21 @@ var rows = append(rowsOfWaits(), []Row{
 	{"OutOfService", Permits, "the machine is off", ""},
 	{UnorderedMounts, Refuses, "nothing keeps the pod's successor from mounting a volume that the old node still writes", "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
 	{SharedDisk, Refuses, "a move could mount a disk filesystem on two nodes, which ruins it", "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
-	{AttachNotRequired, Refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", "run ha-sidecar cluster with --power-config (cluster.power in the chart), or " + declareOff},
-	{NoFence, Refuses, "a node that does not respond may still write, and no fence is available to stop it", "declare the storage's fence with the StorageClass annotation ha-sidecar.io/fence, set --power-config (cluster.power in the chart) or, beside a driver, set --fence (failover.fence); or " + declareOff},
-	{FenceNotTrusted, Refuses, "the storage fence has failed its test, or lacks a proof that it needs for this volume", testFence + "; or, if the node does not respond, " + declareOff},
-	{AttacherMayThaw, Refuses, "the driver's leading attacher may be frozen with a failed node, and would undo the detach when it thaws", declareOff + "; for the next time, " + spareAttacher},
-	{"NoPowerFence", Refuses, "the node does not respond, and its machine may not be switched off", "to move the pod now, " + declareOff},
+	{AttachNotRequired, Refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", "run ha-sidecar cluster with --power-config (cluster.power in the chart)"},
+	{NoFence, Refuses, "a node that does not respond may still write, and no fence is available to stop it", "declare the storage's fence with the StorageClass annotation ha-sidecar.io/fence, set --power-config (cluster.power in the chart) or, beside a driver, set --fence (failover.fence)"},
+	{FenceNotTrusted, Refuses, "the storage fence has failed its test, or lacks a proof that it needs for this volume", testFence},
+	{AttacherMayThaw, Refuses, "the driver's leading attacher may be frozen with a failed node, and would undo the detach when it thaws", "for the next time, " + spareAttacher},
+	{NoPowerFence, Refuses, "the node does not respond, and its machine may not be switched off", ""},
 	{"NoOutlet", Refuses, "the machine's power devices would fail together with it, so nothing could verify that it is off", "add its switched outlets to the power file, or use a storage fence; otherwise such a failure would wait until a person confirms that the machine is off"},
 	{"PowerUnchecked", Permits, "no power device of the node has answered yet, so the pod does not count as protected", "ask again when the leader has checked the devices"},
 	{FenceUnproven, Permits, "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", "run kubectl ha-sidecar fence test for the class"},
 	{PowerUnproven, Permits, "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", "a built-in agent usually proves its entry once the device answers; otherwise run ha-sidecar power test when the node is next drained; one node proves an entry with providerID"},
-	{CannotStop, Refuses, "the pod has not stopped in time, and no fence is available on a Ready node", fenceVolume + "; or " + drainFirst},
+	{CannotStop, Refuses, "the pod has not stopped in time, and no fence is available on a Ready node", fenceVolume},
 	{"StopStuck", Permits, "the pod has not stopped in time, so it is fenced", ""},
-	{UnsafeVolume, Refuses, "the pod can write to volumes that cannot be fenced", "mount them read-only, annotate the pod ha-sidecar.io/allow-unsafe-volumes=true or, if the node does not respond, " + declareOff},
+	{UnsafeVolume, Refuses, "the pod can write to volumes that cannot be fenced", "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true"},
 	{"UnsafeVolumesAllowed", Permits, "the pod is annotated to move despite volumes that cannot be fenced", ""},
-	{"NoUser", Reports, "the volume's pods are gone, and no fence is available", ""},
-	{"NotDetached", Reports, "the volume's pods are gone, but the node has not unmounted it", "drain and then reboot the node, or declare a fence that works on it"},
+	{NoUser, Reports, "the volume's pods are gone, and no fence is available", ""},
+	{NotDetached, Reports, "the volume's pods are gone, but the node has not unmounted it", "drain and then reboot the node, or declare a fence that works on it"},
 
 	// What a move depends on.
 	{WebhookOnOneNode, Refuses, "an admission webhook that the move needs fails closed, and runs only on the pod's node", "run two replicas of the webhook on different nodes, or set its failurePolicy to Ignore"},
@@ -194,17 +216,17 @@ var rows = append(rowsOfWaits(), []Row{
 	{SeveralBudgets, Refuses, "more than one disruption budget selects the pod, which eviction does not support", "keep one of them, or set --override-pdb (failover.overridePDB in the chart)"},
 	{"EvictionWebhook", Refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks (failover.overridePDB and failover.overrideEvictionWebhooks in the chart)"},
 	{"EvictionForbidden", Refuses, "the eviction is forbidden", "grant ha-sidecar create on pods/eviction"},
-	{"NotStopped", Refuses, "the pod was evicted and did not stop in time, and it cannot be fenced", "check the kubelet of its node; or " + drainFirst},
+	{NotStopped, Refuses, "the pod was evicted and did not stop in time, and it cannot be fenced", "check the kubelet of its node"},
 	{"PodFinalizers", Refuses, "the pod's finalizers block its deletion", "check the controllers that own them"},
 	{"NotUsingVolume", Refuses, "the pod does not use a volume that is to be moved", ""},
 	{"PodReplaced", Refuses, "the pod replaced the one whose volume failed, and is moved only if the failure is reported again", ""},
 	{"SeveralAttachments", Refuses, "the volume is attached to several nodes, and the signal does not say which one fails", "name the node in the signal"},
-	{"ProofLost", Refuses, "a VolumeAttachment vanished during the fence, which does not prove that the node has lost the volume", "if the node responds, delete the pod; otherwise " + declareOff},
+	{ProofLost, Refuses, "a VolumeAttachment vanished during the fence, which does not prove that the node has lost the volume", "if the node responds, delete the pod"},
 	{"NotKeptOff", Refuses, "a pod on the fenced node still wants the volume, and only the old VolumeAttachment keeps it from being attached there", "install the chart's policy keep-off, or remove that pod"},
 	{"UnreadableRecord", Refuses, "the fence record cannot be read or belongs to another attachment", "remove the annotation once you know that the node does not use the volume"},
 
 	// The hold.
-	{"UnreadableHold", Refuses, "the annotation that holds the node cannot be read", "annotate the node ha-sidecar.io/unfence once it is clean"},
+	{UnreadableHold, Refuses, "the annotation that holds the node cannot be read", "annotate the node ha-sidecar.io/unfence once it is clean"},
 	{"HoldLost", Refuses, "the taint or the annotation that holds the node keeps being removed", "find the controller or webhook that removes it"},
 }...)
 
@@ -224,5 +246,7 @@ func (r Reason) Row() Row {
 	return Row{Reason: r, Effect: Refuses, Meaning: string(r)}
 }
 
-// Explain returns the detail, or else the reason's meaning, followed by the remedy.
-func (r Reason) Explain(detail string) string { return Finding{Reason: r, Detail: detail}.Message() }
+// Explain returns the detail, or else the reason's meaning, followed by the remedy for any node.
+func (r Reason) Explain(detail string) string {
+	return Finding{Reason: r, Detail: detail}.Message(Subject{})
+}

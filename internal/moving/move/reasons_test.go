@@ -50,7 +50,7 @@ func constantsOf(t *testing.T, dir, typeName string) (values []Reason) {
 
 func TestEveryReasonHasOneRowAndEveryRowAReason(t *testing.T) {
 	declared := map[Reason]bool{}
-	for dir, typeName := range map[string]string{".": "Reason", "../../../pkg/failover": "Code", "../../../pkg/hacontroller": "Reason", "../../../pkg/powerfence": "move.Reason", "../../fence/detachfence": "move.Reason"} {
+	for dir, typeName := range map[string]string{".": "Reason", "../../../pkg/failover": "Code", "../../../pkg/hacontroller": "Reason", "../../../pkg/powerfence": "move.Reason"} {
 		for _, reason := range constantsOf(t, dir, typeName) {
 			declared[reason] = true
 		}
@@ -117,14 +117,14 @@ func renderPage() string {
 		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Reason | Meaning | What to do |\n|---|---|---|\n", section.title, section.text)
 		for _, row := range rows {
 			if row.Effect == section.effect {
-				page.WriteString(setting.ReplaceAllString(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, row.Remedy), "`$0`"))
+				page.WriteString(setting.ReplaceAllString(fmt.Sprintf("| %s | %s | %s |\n", row.Reason, row.Meaning, row.Reason.Remedy(Subject{})), "`$0`"))
 			}
 		}
 	}
 	page.WriteString(waitsHead)
 	for _, w := range waits {
 		after := cmp.Or(w.deadline.SetBy, strings.Replace(w.deadline.After.String(), "m0s", "m", 1))
-		line := fmt.Sprintf("| %s | %s | %s | %s | %s |\n", w.reason, w.meaning, after, cmp.Or(w.deadline.Then, "a problem"), w.remedy)
+		line := fmt.Sprintf("| %s | %s | %s | %s | %s |\n", w.reason, w.meaning, after, cmp.Or(w.deadline.Then, "a problem"), w.reason.Remedy(Subject{}))
 		page.WriteString(setting.ReplaceAllString(line, "`$0`"))
 	}
 	return page.String()

@@ -30,28 +30,28 @@ type wait struct {
 
 var waits = []wait{
 	// The failure.
-	{"Unconfirmed", problemAfter(2 * time.Minute), "the failure is not confirmed yet", "if this lasts, check the node and its node monitor"},
+	{Unconfirmed, problemAfter(2 * time.Minute), "the failure is not confirmed yet", "if this lasts, check the node and its node monitor"},
 	{"Stalled", endsAfter("ha-sidecar.io/stall-timeout, 2m by default", "the pod is moved"), "I/O hangs without an error, which the storage may ride out", "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
 	{Unmounting, Deadline{After: 6 * time.Minute, Then: "the volume counts as failed on the node"}, "the grace period of the volume's pods is over, and a successor waits for their Ready node to release it", ""},
 	{NotReadyStopping, Deadline{After: 2 * time.Minute, Then: "the volume counts as failed on the node"}, "the grace period of the volume's pods is over, and their node renews its Lease but is not Ready", ""},
 	{"MaybeEverywhere", problemAfter(2 * time.Minute), "the volume may be inaccessible from every node, which is not confirmed yet", "if this lasts, check the storage system"},
 
 	// The operator's settings.
-	{"Maintenance", endsAfter("--maintenance-timeout", "the pod is moved, unless that needs the machine switched off"), "the node is cordoned and does not respond, which suggests maintenance", "to move the pods now, uncordon the node; to keep them there, annotate the node ha-sidecar.io/paused"},
+	{Maintenance, endsAfter("--maintenance-timeout", "the pod is moved, unless that needs the machine switched off"), "the node is cordoned and does not respond, which suggests maintenance", "to move the pods now, uncordon the node; to keep them there, annotate the node ha-sidecar.io/paused"},
 
 	// The way.
-	{"PowerOff", problemAfter(time.Minute), "the node does not respond, and its machine is switched off first", "if its power device fails, " + declareOff},
-	{"SidecarFirst", endsAfter("the patience of that fence", "the machine is switched off"), "the ha-sidecar beside the driver may fence the volume, which spares the machine", ""},
+	{PowerOff, problemAfter(time.Minute), "the node does not respond, and its machine is switched off first", "if its power device fails, repair that"},
+	{SidecarFirst, endsAfter("the patience of that fence", "the machine is switched off"), "the ha-sidecar beside the driver may fence the volume, which spares the machine", ""},
 	{"PodBeingStopped", endsAfter("its grace period and 30s", "the pod counts as stuck, and is fenced"), "the kubelet is stopping the pod", ""},
 	{"Detaching", endsAfter("30s, or 6m if the failure is not confirmed", "the volume is fenced"), "the volume's pods are gone, and Kubernetes still has time to detach it", ""},
 
 	// Objects that are missing or disagree.
-	{"CachesNotSynced", problemAfter(time.Minute), "the caches are not filled yet", "if this lasts, look for denied requests in the log of ha-sidecar"},
+	{CachesNotSynced, problemAfter(time.Minute), "the caches are not filled yet", "if this lasts, look for denied requests in the log of ha-sidecar"},
 	{"NodeMissing", problemAfter(time.Minute), "the Node was deleted and is not known to have been down, so Kubernetes removes its pods", "once its machine is off, delete the VolumeAttachments that name the node"},
 	{"PersistentVolumeMissing", problemAfter(time.Minute), "no PersistentVolume has the volume's handle", "if this lasts, restore the PersistentVolume"},
 	{"ClaimMissing", problemAfter(time.Minute), "a claim or its PersistentVolume does not exist", "if this lasts, restore the missing object"},
 	{NamespaceMissing, problemAfter(time.Minute), "the pod's Namespace, which may opt out, is not known yet", "if this lasts, check that ha-sidecar may watch namespaces"},
-	{"AttachmentMissing", problemAfter(time.Minute), "a volume of the pod has no VolumeAttachment on the node yet", "if this lasts, check kube-controller-manager"},
+	{AttachmentMissing, problemAfter(time.Minute), "a volume of the pod has no VolumeAttachment on the node yet", "if this lasts, check kube-controller-manager"},
 
 	// The limits.
 	{HoldOff, endsAfter("--hold-off", "the move begins"), "nothing moves right after a start or a change of leader (--hold-off)", ""},
@@ -74,7 +74,7 @@ var waits = []wait{
 	{StepDetaching, problemAfter(2 * time.Minute), "a volume is still attached to the old node", "check that the driver's attacher runs, and the errors in the VolumeAttachment's status"},
 	{StepStarting, problemAfter(5 * time.Minute), "the successor is not created, scheduled or Ready yet", "check the events of the pod and of its controller"},
 	{NoProgress, Deadline{After: 10 * time.Second, Then: "the node's pods without data are replaced"}, "the failover may need a pod that was on the failed node, such as DNS, a webhook or an attacher", ""},
-	{"InProgress", problemAfter(time.Minute), "the volume is being fenced already", "if this lasts, see the events of its VolumeAttachment"},
+	{InProgress, problemAfter(time.Minute), "the volume is being fenced already", "if this lasts, see the events of its VolumeAttachment"},
 	{"Throttled", problemAfter(time.Minute), "the API server throttles evictions", "if this lasts, check the load of the API server"},
 	{"EvictionFailed", problemAfter(time.Minute), "the eviction failed", "if this lasts, check the API server and its admission webhooks"},
 	{"ClosureChanged", problemAfter(time.Minute), "the pod uses the volume on this node and was not known when the move was decided, so a new decision is awaited", "if this lasts, see the events of the pod"},
@@ -84,8 +84,8 @@ var waits = []wait{
 	{"NodeStatusForbidden", problemAfter(2 * time.Minute), "ha-sidecar may not remove fenced volumes from the Node's status.volumesInUse, so they are attached elsewhere up to a minute later", "grant it patch on nodes/status"},
 
 	// The power fence. A reason that begins with Machine keeps a fenced machine from coming back.
-	{"PowerOffDelayed", endsAfter("delay in the power file", "the machine is switched off"), "the node has time to respond again", ""},
-	{"CordonedNotOff", problemAfter(10 * time.Minute), "pods wait for the volumes of a cordoned node whose machine is not verified to be off", "uncordon the node to have it switched off; or, once you have seen that the machine is off, run kubectl ha-sidecar confirm-off NODE"},
+	{PowerOffDelayed, endsAfter("delay in the power file", "the machine is switched off"), "the node has time to respond again", ""},
+	{CordonedNotOff, problemAfter(10 * time.Minute), "pods wait for the volumes of a cordoned node whose machine is not verified to be off", "uncordon the node to have it switched off"},
 	{"PowerOffUncertain", endsAfter("the device's timeout and 1m", "the machine is switched on"), "a failed call, or one of an earlier leader, may still switch the machine off", ""},
 	{"KeptOff", problemAfter(7 * 24 * time.Hour), "the machine stays off for powerOn: false, a cordon, a pause or a user's taint", "start the machine when it is repaired, or delete its Node"},
 	{"MachineEmptying", problemAfter(5 * time.Minute), "the machine stays off until its pods have left; ha-sidecar deletes those that Kubernetes leaves", "check the events of these pods, and what denies their deletion"},
@@ -95,8 +95,8 @@ var waits = []wait{
 	{"MachineNotReleased", problemAfter(5 * time.Minute), "the record and the taint of the power fence are not removed yet", "check what denies ha-sidecar's changes to the Node"},
 
 	// The detach fence.
-	{"DetachPending", problemAfter(time.Minute), "the driver's attacher has not detached the volume", "check that the attacher runs on a working node, and read its log; if the node does not respond, " + declareOff},
-	{"DetachUnconfirmed", problemAfter(30 * time.Second), "the attacher's finalizer is gone, but the volume is still marked as attached", "if the storage shows the volume as detached, set status.attached of the VolumeAttachment to false; if the node does not respond, " + declareOff},
+	{DetachPending, problemAfter(time.Minute), "the driver's attacher has not detached the volume", "check that the attacher runs on a working node, and read its log"},
+	{DetachUnconfirmed, problemAfter(30 * time.Second), "the attacher's finalizer is gone, but the volume is still marked as attached", "if the storage shows the volume as detached, set status.attached of the VolumeAttachment to false"},
 
 	// The hold.
 	{HeldForMove, problemAfter(10 * time.Minute), "volumes are still being moved off the node", "see what that move waits for"},

@@ -1,8 +1,8 @@
 package move
 
 import (
+	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -18,9 +18,10 @@ const (
 	OnlyObserving Reason = "OnlyObserving"
 )
 
-const confirmOff = "kubectl ha-sidecar confirm-off"
+// ConfirmOff is the command that declares a machine off.
+const ConfirmOff = "kubectl ha-sidecar confirm-off"
 
-// Subject is what the way out of an outage depends on.
+// Subject is what a remedy depends on. The zero value stands for any node.
 type Subject struct {
 	Node string
 	// Confirmable is true if confirm-off would accept the node, and change something.
@@ -34,15 +35,15 @@ type Subject struct {
 
 // AwaitsFence reports whether the proof that the machine is off would end the wait or the refusal.
 func (r Reason) AwaitsFence() bool {
-	return slices.Contains([]Reason{NoFence, FenceNotTrusted, AttacherMayThaw, AttachNotRequired, UnsafeVolume, StepFencing, "NoPowerFence", "PowerOff", "SidecarFirst", "NoUser", "NotStopped", "DetachPending", "DetachUnconfirmed", "ProofLost"}, r)
+	return slices.Contains([]Reason{NoFence, FenceNotTrusted, AttacherMayThaw, AttachNotRequired, UnsafeVolume, StepFencing, NoPowerFence, PowerOff, SidecarFirst, NoUser, NotStopped, DetachPending, DetachUnconfirmed, ProofLost}, r)
 }
 
 // endsIfOff reports whether a look at the machine is worth it. Kubernetes empties a tainted node whatever our limits.
 func (r Reason) endsIfOff(blocked bool) bool {
 	switch r {
-	case BreakerOpen, BreakerHalfOpen, WorkloadBackoff, "CordonedNotOff", "PowerOffDelayed":
+	case BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff, PowerOffDelayed:
 		return true
-	case StormSuspected, RateLimited, LowerOrdinal, HoldLimit, NeighbourOptedOut, OptedOut, "SharedVolume", "Maintenance", "InProgress", "NotDetached", "AttachmentMissing":
+	case StormSuspected, RateLimited, LowerOrdinal, HoldLimit, NeighbourOptedOut, OptedOut, SharedVolume, Maintenance, InProgress, NotDetached, AttachmentMissing:
 		return blocked
 	default:
 		return blocked && r.AwaitsFence()
@@ -50,41 +51,53 @@ func (r Reason) endsIfOff(blocked bool) bool {
 }
 
 // WayOut returns the remedy of an outage, and its one command if there is one. No command stops a pod that works.
-func (r Reason) WayOut(s Subject) (remedy, command string) {
-	switch {
+func (f Finding) WayOut(s Subject) (remedy, command string) {
+	switch r := f.Reason; {
 	case s.Confirmable && !s.SharedDisk && r.endsIfOff(s.Blocked):
-		return "check that the machine of node " + s.Node + " is off, and only then confirm it", confirmOff + " " + s.Node
-	case r == "Maintenance":
+		return "check that the machine of node " + s.Node + " is off, and only then confirm it", ConfirmOff + " " + s.Node
+	case r == Maintenance:
 		command = "kubectl uncordon " + s.Node
-	case r == "Paused" && s.NodePaused:
+	case r == Paused && s.NodePaused:
 		command = "kubectl annotate node " + s.Node + " " + volume.AnnotationPaused + "-"
 	}
-	return NameNode(s.Amend(r.Row().Remedy), s.Node), command
+	return f.RemedyFor(s), command
 }
 
-// NamesConfirmOff reports whether a remedy has that command.
-func NamesConfirmOff(remedy string) bool { return strings.Contains(remedy, confirmOff) }
+// A node that responds has pods that work, so it is drained first.
+const (
+	ifSilent   = "if the node does not respond,"
+	drainFirst = "or drain the node first, so that its other pods leave in order; then"
+)
 
-// Amend replaces confirm-off in a remedy if the command would do harm, or has no Node to taint.
-func (s Subject) Amend(remedy string) string {
-	var instead string
+// leadsToOff has the reasons whose last resort is to declare the machine off, with the words that lead to that step.
+var leadsToOff = map[Reason]string{
+	AttachNotRequired: "or", NoFence: "or", PowerOff: "or", CordonedNotOff: "or",
+	FenceNotTrusted: "or, " + ifSilent, UnsafeVolume: "or, " + ifSilent,
+	BreakerOpen: ifSilent, BreakerHalfOpen: ifSilent, DetachPending: ifSilent, DetachUnconfirmed: ifSilent,
+	AttacherMayThaw: "to move the pod now,", NoPowerFence: "to move the pod now,",
+	CannotStop: drainFirst, NotStopped: drainFirst,
+	ProofLost: "otherwise",
+}
+
+// MayDeclareOff reports whether the reason's remedy depends on its Subject.
+func (r Reason) MayDeclareOff() bool { return leadsToOff[r] != "" }
+
+// Remedy returns all that a user can do about the reason on a node.
+func (r Reason) Remedy(s Subject) string {
+	if !r.MayDeclareOff() {
+		return r.Row().Remedy
+	}
+	return Join("; ", r.Row().Remedy, leadsToOff[r]+" make sure that the machine is off, and "+s.DeclareOff())
+}
+
+// DeclareOff words the step that frees the pods of a machine that is off. It is confirm-off, unless that would do harm
+// or has no Node to taint.
+func (s Subject) DeclareOff() string {
 	switch {
 	case s.SharedDisk:
-		instead = "scale the workloads that share a disk there to zero before you confirm that, or two nodes may mount it"
+		return "scale the workloads that share a disk there to zero before you confirm that, or two nodes may mount it"
 	case s.NodeDeleted:
-		instead = "delete the VolumeAttachments that name the node"
-	default:
-		return remedy
+		return "delete the VolumeAttachments that name the node"
 	}
-	const run = "run " + confirmOff
-	return strings.NewReplacer(run+" NODE", instead, run+" "+s.Node, instead, run, instead).Replace(remedy)
-}
-
-// NameNode puts a node's name into the commands of a remedy.
-func NameNode(remedy, node string) string {
-	if node == "" {
-		return remedy
-	}
-	remedy = strings.ReplaceAll(remedy, confirmOff+" NODE", confirmOff+" "+node)
-	return strings.ReplaceAll(remedy, "machine-off=NODE", "machine-off="+node)
+	return "run " + ConfirmOff + " " + cmp.Or(s.Node, "NODE")
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 const (
@@ -31,9 +32,8 @@ const (
 
 // Config has what the controller needs.
 type Config struct {
-	// Leaving returns the pods that are being moved off each failed node. ok is false during a mass failure.
-	// It names no pod before the informers have synced.
-	Leaving func() (pods map[string][]*v1.Pod, ok bool)
+	// Troubles names no pod before the informers have synced.
+	Troubles func() move.Troubles
 	// StillFailed confirms the failure of a node with the API server.
 	StillFailed func(ctx context.Context, node string) (bool, error)
 	IsLeader    func() bool
@@ -91,16 +91,16 @@ func (c *Controller) Run(ctx context.Context) error {
 }
 
 func (c *Controller) reconcile(ctx context.Context) error {
-	leaving, _ := c.cfg.Leaving()
-	for node := range leaving {
-		if c.failovers[node] == nil {
+	troubles := c.cfg.Troubles().ByNode
+	for node, t := range troubles {
+		if len(t.Leaving) > 0 && c.failovers[node] == nil {
 			c.failovers[node] = newProgress()
 		}
 	}
 	var errs []error
 	for node, p := range c.failovers {
 		now := c.cfg.Clock.Now()
-		p.observe(leaving[node], c.lacksSuccessor, now)
+		p.observe(troubles[node].Leaving, c.lacksSuccessor, now)
 		if len(p.awaited) == 0 {
 			delete(c.failovers, node)
 		} else if p.isOverdue(now) {
@@ -149,7 +149,7 @@ func (c *Controller) mayActOn(ctx context.Context, name string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("confirming the failure of node %s: %w", name, err)
 	}
-	_, withinLimits := c.cfg.Leaving()
+	withinLimits := !c.cfg.Troubles().MassFailure
 	return failed && withinLimits && c.cfg.IsLeader(), nil
 }
 

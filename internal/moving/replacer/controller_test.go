@@ -19,6 +19,7 @@ import (
 	clocktesting "k8s.io/utils/clock/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -51,7 +52,9 @@ func newFixture(t *testing.T) *fixture {
 	})
 	var err error
 	f.Controller, err = New(Config{
-		Leaving:     func() (map[string][]*v1.Pod, bool) { return map[string][]*v1.Pod{"dead": f.leaving}, !f.massFailure },
+		Troubles: func() move.Troubles {
+			return move.Troubles{ByNode: map[string]move.Trouble{"dead": {Leaving: f.leaving}}, MassFailure: f.massFailure}
+		},
 		StillFailed: func(context.Context, string) (bool, error) { return !f.returned, nil },
 		IsLeader:    func() bool { return !f.deposed },
 		Client:      client, Informers: kube.NewInformers(client), Recorder: f.events, Registry: metrics.NewKubeRegistry(), Clock: clocktesting.NewFakeClock(time.Now()),

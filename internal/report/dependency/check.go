@@ -136,44 +136,34 @@ func (c *check) warn(p status.Problem) {
 	}
 }
 
-// Qualify delays or blocks the outcomes that depend on what was found.
-func (r Result) Qualify(pods []status.Pod) {
+// Caveats implements move.Check for the forecasts that depend on what was found.
+func (r Result) Caveats(p *status.Pod, scenario move.Scenario, way status.Way) (caveats []move.Caveat) {
 	for _, found := range r.risks {
-		for i := range pods {
-			p := &pods[i]
-			if found.node != "" && found.node != p.Node {
-				continue
-			}
-			if pod, err := r.pods.Pods(p.Namespace).Get(p.Name); err != nil || !found.concerns(pod) {
-				continue
-			}
-			found.apply(&p.PowerLoss)
-			if found.needsHost {
-				continue
-			}
-			found.apply(&p.DeadNode, &p.Stopped)
-			if found.node == "" {
-				found.apply(&p.LostPath)
-			}
+		if !found.arisesIn(p.Node, scenario) || found.spares(way) {
+			continue
+		}
+		if pod, err := r.pods.Pods(p.Namespace).Get(p.Name); err == nil && found.concerns(pod) {
+			caveats = append(caveats, move.Caveat{Result: found.resultFor(way), Finding: move.Finding{Reason: found.reason, Detail: found.message}})
 		}
 	}
+	return caveats
 }
 
-// apply never makes an outcome better.
-func (r risk) apply(outcomes ...*status.Outcome) {
-	for _, o := range outcomes {
-		moves := o.Result == status.Moves || o.Result == status.Delayed
-		lacksFence := r.needsPowerFence && o.Way != status.PowerFence
-		switch {
-		case r.spares(o):
-			continue
-		case moves && r.blocks, moves && lacksFence:
-			*o = status.Outcome{Result: status.Blocked}
-		case o.Result == status.Moves && !o.Unproven:
-			o.Result = status.Delayed
-		default:
-			continue
-		}
-		o.Reason, o.Message, o.Remedy = string(r.reason), r.message, r.reason.Row().Remedy
+// arisesIn reports whether a failure of a node would meet the risk.
+func (r risk) arisesIn(node string, scenario move.Scenario) bool {
+	if r.needsHost && scenario != move.PowerLoss {
+		return false
 	}
+	if r.node == "" {
+		return true
+	}
+	return r.node == node && scenario != move.LostPath
+}
+
+func (r risk) resultFor(way status.Way) status.Result {
+	lacksFence := r.needsPowerFence && way != status.PowerFence
+	if r.blocks || lacksFence {
+		return status.Blocked
+	}
+	return status.Delayed
 }

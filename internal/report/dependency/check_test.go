@@ -15,6 +15,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -88,7 +89,7 @@ func findings(t *testing.T, api *fakeapi.Server, networkFenced ...string) string
 	t.Cleanup(factory.Shutdown)
 	factory.WaitForCacheSync(t.Context().Done())
 	result := checker.Check(t.Context())
-	result.Qualify(pods)
+	move.Qualify(pods, move.ByName, result.Caveats)
 	words := []string{string(pods[0].DeadNode.Result), string(pods[1].DeadNode.Result)}
 	for _, p := range result.Problems {
 		t.Log(p)
@@ -178,10 +179,10 @@ func TestDeniedReadIsReported(t *testing.T) {
 
 func TestPowerFenceFreesTheAttacherOfAStatefulSet(t *testing.T) {
 	for want, tolerations := range map[status.Result][]v1.Toleration{status.Delayed: nil, status.Blocked: {{Operator: v1.TolerationOpExists}}} {
-		c, o := &check{}, status.Outcome{Result: status.Moves, Way: status.PowerFence}
+		c := &check{}
 		c.reportLoneAttacher("", replicas{aPod("StatefulSet", "attacher", "n1", func(p *v1.Pod) { p.Spec.Tolerations = tolerations })}, everyPod)
-		if c.result.risks[0].apply(&o); o.Result != want {
-			t.Errorf("the outcome is %+v, want %s", o, want)
+		if got := c.result.risks[0].resultFor(status.PowerFence); got != want {
+			t.Errorf("the result is %s, want %s", got, want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -47,7 +48,7 @@ func TestNoDetachIsForecastFromADeadHypervisor(t *testing.T) {
 	for driver, want := range map[string]status.Result{"csi.vsphere.vmware.com": status.Blocked, "cinder.csi.openstack.org": status.Blocked, "csi.hpe.com": status.Moves} {
 		fenced := status.Outcome{Result: status.Moves, Way: status.Fence}
 		pods := []status.Pod{{Namespace: "kube-system", Name: "db-n1", DeadNode: fenced, PowerLoss: fenced}}
-		if New(withDatabase(t, driver)).Check(t.Context()).Qualify(pods); pods[0].PowerLoss.Result != want || pods[0].DeadNode != fenced {
+		if move.Qualify(pods, move.ByName, New(withDatabase(t, driver)).Check(t.Context()).Caveats); pods[0].PowerLoss.Result != want || pods[0].DeadNode != fenced {
 			t.Errorf("%s: %+v", driver, pods[0])
 		}
 	}

@@ -65,8 +65,8 @@ func (c *check) checkAddon(name string, lease *coordinationv1.Lease, known []*v1
 }
 
 // spares reports whether the risk is one of a storage fence, and the outcome does not depend on that fence.
-func (r risk) spares(o *status.Outcome) bool {
-	return o.Way != status.Fence && slices.Contains([]move.Reason{move.AddonsDown, move.AddonsOnOneNode, move.AddonsLeaseLong, move.DetachNeedsHost}, r.reason)
+func (r risk) spares(way status.Way) bool {
+	return way != status.Fence && slices.Contains([]move.Reason{move.AddonsDown, move.AddonsOnOneNode, move.AddonsLeaseLong, move.DetachNeedsHost}, r.reason)
 }
 
 // checkCephDaemons only warns: a dead node has taken its daemons along anyway. Monitors and OSDs ignore the blocklist.

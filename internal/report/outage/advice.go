@@ -1,32 +1,28 @@
 package outage
 
 import (
-	"slices"
-
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
-	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
-// Adviser returns a function that amends the remedies for a node. It serves one answer, and reads each node once.
-func (t *Tracker) Adviser() func(node, remedy string) string {
-	subjects, pending := map[string]move.Subject{}, t.cfg.Failover.PendingMoves()
-	return func(node, remedy string) string {
-		if node == "" || !move.NamesConfirmOff(remedy) {
-			return remedy
-		}
+// Subjects returns what the remedies depend on, by node. The function serves one answer, and reads each node once.
+func (t *Tracker) Subjects() func(node string) move.Subject {
+	subjects, troubles := map[string]move.Subject{}, t.cfg.Failover.Troubles()
+	return func(node string) move.Subject {
 		if _, known := subjects[node]; !known {
-			subjects[node] = t.subjectOf(node, pending)
+			subjects[node] = t.subjectOf(node, troubles.ByNode[node])
 		}
-		return subjects[node].Amend(remedy)
+		return subjects[node]
 	}
 }
 
-func (t *Tracker) subjectOf(name string, pending []status.Move) move.Subject {
-	s := move.Subject{Node: name, SharedDisk: t.sharedDiskOn(name, pending)}
+// subjectOf also serves a node that has no record yet. Only the record knows what a node has reported of its mounts.
+func (t *Tracker) subjectOf(name string, record move.Trouble) move.Subject {
+	s := move.Subject{Node: name, SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
 	node, err := t.nodes.Get(name)
-	if s.NodeDeleted = err != nil; s.NodeDeleted {
+	if err != nil {
+		s.NodeDeleted = name != ""
 		return s
 	}
 	state, heartbeat := t.stateOf(name)
@@ -37,9 +33,8 @@ func (t *Tracker) subjectOf(name string, pending []status.Move) move.Subject {
 	return s
 }
 
-// sharedDiskOn reports whether the taint out-of-service could spread the pods of one disk over two nodes. The
-// taint also deletes the pods that failover has no plan for.
-func (t *Tracker) sharedDiskOn(node string, pending []status.Move) bool {
+// sharedDiskOn reports whether the taint out-of-service could spread the pods of one disk over two nodes.
+func (t *Tracker) sharedDiskOn(node string) bool {
 	for _, pod := range t.podsOn(node) {
 		for _, claim := range t.reader().ClaimsOf(pod) {
 			if t.reader().DiskRiskOf(pod, claim, move.Mount{}) == move.Scatters {
@@ -47,5 +42,5 @@ func (t *Tracker) sharedDiskOn(node string, pending []status.Move) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(pending, func(m status.Move) bool { return m.Node == node && m.Reason == string(move.SharedDisk) })
+	return false
 }

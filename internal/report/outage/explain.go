@@ -18,7 +18,7 @@ import (
 var stepWaits = map[status.Step]move.Reason{
 	status.Holding: move.StepHolding, status.Evicting: move.StepEvicting, status.Fencing: move.StepFencing,
 	status.Deleting: move.StepDeleting, status.Detaching: move.StepDetaching, status.Starting: move.StepStarting,
-	status.Detecting: "Unconfirmed", status.Waiting: "InProgress",
+	status.Detecting: move.Unconfirmed, status.Waiting: move.InProgress,
 }
 
 const (
@@ -29,12 +29,12 @@ const (
 )
 
 // promptWaits take seconds if all is well. They share one deadline, which neither a new step nor a new leader resets.
-var promptWaits = []move.Reason{"Unconfirmed", "CachesNotSynced", "InProgress", "PowerOff", "DetachPending", move.HoldOff, move.StormSuspected, move.StepHolding, move.StepFencing}
+var promptWaits = []move.Reason{move.Unconfirmed, move.CachesNotSynced, move.InProgress, move.PowerOff, move.DetachPending, move.HoldOff, move.StormSuspected, move.StepHolding, move.StepFencing}
 
 // activity is what the controllers report about one node.
 type activity struct {
-	moves          []status.Move
-	delays, fences []status.Wait
+	moves  []move.Progress
+	fences []status.Wait
 }
 
 func groupBy[T any](items []T, key func(T) string) map[string][]T {
@@ -50,16 +50,11 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	if len(found) == 0 {
 		return nil
 	}
-	nodeOf := func(w status.Wait) string { return w.Node }
-	moves := groupBy(slices.Concat(t.cfg.Operations(), t.cfg.Failover.PendingMoves()), func(m status.Move) string { return m.Node })
-	delays, fences := groupBy(t.cfg.Failover.Waits(), nodeOf), groupBy(t.cfg.FenceWaits(), nodeOf)
-	subjects := map[string]move.Subject{}
+	moves := groupBy(slices.Concat(t.cfg.Operations(), t.cfg.Failover.Troubles().Pending()), func(m move.Progress) string { return m.Node })
+	fences, subjectOf := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node }), t.Subjects()
 	for name, o := range found {
-		if _, known := subjects[o.node]; !known {
-			subjects[o.node] = t.subjectOf(o.node, moves[o.node])
-		}
 		// A volume that fails everywhere has a move without a node.
-		outages = append(outages, t.explain(&o, subjects[o.node], activity{slices.Concat(moves[o.node], moves[""]), delays[o.node], fences[o.node]}))
+		outages = append(outages, t.explain(&o, subjectOf(o.node), activity{slices.Concat(moves[o.node], moves[""]), fences[o.node]}))
 		found[name] = o
 	}
 	return outages
@@ -68,32 +63,31 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 func (t *Tracker) explain(o *outage, subject move.Subject, a activity) status.Outage {
 	out := status.Outage{Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: claimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since}
 	out.Step, out.Message = t.stepOf(o)
-	reason := stepWaits[out.Step]
+	why := move.Finding{Reason: stepWaits[out.Step]}
 	m, found := t.moveOf(o, a.moves)
 	switch {
 	case !found, out.Step == status.Starting:
 	case m.Step == status.Observed:
-		out.Step, reason = m.Step, move.OnlyObserving
-	case m.Reason != "":
-		out.Step, reason, out.Message = m.Step, move.Reason(m.Reason), m.Message
+		out.Step, why.Reason = m.Step, move.OnlyObserving
+	case m.Why.Reason != "":
+		out.Step, why, out.Message = m.Step, m.Why, m.Why.Explanation()
 	default:
-		out.Step, reason, out.LastError = m.Step, stepWaits[m.Step], m.Message
+		out.Step, why.Reason, out.LastError = m.Step, stepWaits[m.Step], m.Message
 	}
-	out.Reason, out.Remedy = string(reason), reason.Row().Remedy
-	out.Message = strings.TrimSuffix(out.Message, "; "+out.Remedy)
 	for _, w := range a.fences {
-		if reason == "PowerOff" && w.Reason == "PowerOffDelayed" {
-			reason, out.Reason, out.Message = move.Reason(w.Reason), w.Reason, w.Message
-			a.delays = []status.Wait{w}
+		if why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
+			why, out.Message = move.Finding{Reason: move.PowerOffDelayed, Until: w.Deadline}, w.Message
 		}
 	}
+	reason := why.Reason
+	out.Reason = string(reason)
 	if reason.AwaitsFence() {
 		for _, w := range a.fences {
 			out.LastError = cmp.Or(out.LastError, w.LastError)
 		}
 	}
 	now := t.cfg.Clock.Now()
-	o.wait = nextWait(o, out, a.delays, now)
+	o.wait = Complete(nextWait(o, out, why.Until, now), subject)
 	refused := reason.Row().Effect != move.Delays || reason == move.BreakerOpen
 	if !slices.Contains(promptWaits, reason) {
 		o.excusedAt = now
@@ -101,13 +95,12 @@ func (t *Tracker) explain(o *outage, subject move.Subject, a activity) status.Ou
 	late := now.Sub(o.since) >= blockedAfter && now.Sub(o.excusedAt) >= excusedFor
 	out.Blocked = refused || late || out.LastError != "" || IsOverdue(o.wait, now)
 	subject.Blocked = out.Blocked
-	out.Remedy, out.Command = reason.WayOut(subject)
-	out.Message = move.NameNode(subject.Amend(out.Message), o.node)
+	out.Remedy, out.Command = why.WayOut(subject)
 	return out
 }
 
-// nextWait continues the outage's wait while its reason stays the same.
-func nextWait(o *outage, out status.Outage, delays []status.Wait, now time.Time) status.Wait {
+// nextWait continues the outage's wait while its reason stays the same. until is zero if its end is not known.
+func nextWait(o *outage, out status.Outage, until, now time.Time) status.Wait {
 	w := status.Wait{Node: o.node, Reason: out.Reason, Message: "pod " + move.PodName(o.pod) + " is down: " + out.Message, LastError: out.LastError, Since: now}
 	if o.wait.Reason == w.Reason {
 		w.Since = o.wait.Since
@@ -115,10 +108,8 @@ func nextWait(o *outage, out status.Outage, delays []status.Wait, now time.Time)
 	// A wait with a known end is late only if it outlasts that end.
 	var end time.Time
 	deadline := move.Reason(w.Reason).Deadline()
-	for _, delay := range delays {
-		if deadline.Then != "" && delay.Reason == w.Reason && delay.Deadline.After(end) {
-			end = delay.Deadline
-		}
+	if deadline.Then != "" {
+		end = until
 	}
 	if out.Step == status.Evicting && o.pod.DeletionTimestamp != nil {
 		end = o.pod.DeletionTimestamp.Time
@@ -126,16 +117,19 @@ func nextWait(o *outage, out status.Outage, delays []status.Wait, now time.Time)
 	if !end.IsZero() {
 		w.Deadline = end.Add(deadline.After)
 	}
-	return Complete(w)
+	return w
 }
 
-// Complete fills a wait's missing deadline and remedy from the table of reasons.
-func Complete(w status.Wait) status.Wait {
+// Complete fills a wait's missing deadline and remedy from the table of reasons. It always words a remedy that
+// depends on the node, of which the waiting controller knows too little.
+func Complete(w status.Wait, subject move.Subject) status.Wait {
 	reason := move.Reason(w.Reason)
 	if w.Deadline.IsZero() && !w.Since.IsZero() {
 		w.Deadline = w.Since.Add(reason.Deadline().After)
 	}
-	w.Remedy = cmp.Or(w.Remedy, reason.Row().Remedy)
+	if w.Remedy == "" || reason.MayDeclareOff() {
+		w.Remedy = reason.Remedy(subject)
+	}
 	return w
 }
 
@@ -171,12 +165,12 @@ func (t *Tracker) stepOf(o *outage) (step status.Step, message string) {
 }
 
 // moveOf returns the move of the pod's volumes, and prefers one that says what it waits for.
-func (t *Tracker) moveOf(o *outage, moves []status.Move) (best status.Move, found bool) {
+func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, found bool) {
 	for _, m := range moves {
 		if !slices.Contains(m.Pods, move.PodName(o.pod)) && !t.uses(o.pod, m.Volumes...) {
 			continue
 		}
-		if m.Message != "" {
+		if m.Why.Reason != "" || m.Message != "" {
 			return m, true
 		}
 		best, found = m, true

@@ -6,6 +6,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -23,7 +24,7 @@ func TestWhenTheWaitOfAMoveIsOverdue(t *testing.T) {
 		"a retry is no end":      {"Fencing", "Fencing", now.Add(time.Second), true},
 	} {
 		o := &outage{pod: &v1.Pod{}, wait: status.Wait{Reason: c.before, Since: now.Add(-time.Hour)}}
-		w := nextWait(o, status.Outage{Reason: c.reason}, []status.Wait{{Reason: c.reason, Deadline: c.end}}, now)
+		w := Complete(nextWait(o, status.Outage{Reason: c.reason}, c.end, now), move.Subject{})
 		if IsOverdue(w, now) != c.want {
 			t.Errorf("%s: the wait is %+v, want overdue %v", name, w, c.want)
 		}

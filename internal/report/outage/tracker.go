@@ -6,7 +6,7 @@
 //	find.go     finds the pods that a failure has hit, and their successors
 //	owners.go   decides whether a pod that has ended needs a successor
 //	explain.go  adds the step, the wait and the way out
-//	advice.go   keeps confirm-off from nodes where it would fail or do harm
+//	advice.go   finds the nodes where confirm-off would fail or do harm
 //	history.go  completes the record of a move when the successor is Ready
 package outage
 
@@ -54,8 +54,7 @@ type Health interface {
 // Failover is the controller that decides.
 type Failover interface {
 	PodsUsing(volume.Handle) []*v1.Pod
-	PendingMoves() []status.Move
-	Waits() []status.Wait
+	Troubles() move.Troubles
 }
 
 // Config configures a Tracker.
@@ -64,7 +63,7 @@ type Config struct {
 	Health   Health
 	Failover Failover
 	// Operations returns the moves under way, and FenceWaits what the fence waits for.
-	Operations func() []status.Move
+	Operations func() []move.Progress
 	FenceWaits func() []status.Wait
 	// OptIn is --failover-scope=opt-in.
 	OptIn bool

@@ -9,6 +9,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -37,7 +38,6 @@ func TestEachNeedNamesWhatItLacks(t *testing.T) {
 
 func TestMissingRightBlocksTheWaysThatNeedIt(t *testing.T) {
 	client := &fake.Clientset{} // it allows nothing
-	pods := []status.Pod{{LostPath: status.Outcome{Result: status.Moves, Way: status.Eviction}, DeadNode: status.Outcome{Result: status.Moves, Way: status.PowerFence}}}
 	for _, c := range []struct {
 		resource                     string
 		forMoves, lostPath, deadNode bool
@@ -49,7 +49,9 @@ func TestMissingRightBlocksTheWaysThatNeedIt(t *testing.T) {
 		{"events", true, true, true},
 	} {
 		denials := Check(t.Context(), client, "csi", []Need{{Rights: []Right{{Resource: c.resource, Verbs: "create"}}, ForMoves: c.forMoves}})
-		if p := denials[0].Qualify(pods)[0]; p.LostPath.Protected() != c.lostPath || p.DeadNode.Protected() != c.deadNode {
+		pods := []status.Pod{{LostPath: status.Outcome{Result: status.Moves, Way: status.Eviction}, DeadNode: status.Outcome{Result: status.Moves, Way: status.PowerFence}}}
+		move.Qualify(pods, move.ByName, denials[0].Caveats)
+		if p := pods[0]; p.LostPath.Protected() != c.lostPath || p.DeadNode.Protected() != c.deadNode {
 			t.Errorf("%+v: %+v", c, p)
 		}
 	}

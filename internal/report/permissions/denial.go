@@ -33,15 +33,10 @@ func waysThatNeed(r Right) []status.Way {
 	return allWays
 }
 
-// Qualify returns the pods with the outcomes blocked that need the right. It leaves its argument unchanged.
-func (d Denial) Qualify(pods []status.Pod) []status.Pod {
-	pods = slices.Clone(pods)
-	for i := range pods {
-		for _, o := range []*status.Outcome{&pods[i].LostPath, &pods[i].DeadNode, &pods[i].Stopped, &pods[i].PowerLoss} {
-			if slices.Contains(d.stops, o.Way) {
-				*o = status.Outcome{Result: status.Blocked, Reason: string(move.MissingPermission), Message: d.Message, Remedy: d.Remedy}
-			}
-		}
+// Caveats implements move.Check for the forecasts that need the right.
+func (d Denial) Caveats(_ *status.Pod, _ move.Scenario, way status.Way) []move.Caveat {
+	if !slices.Contains(d.stops, way) {
+		return nil
 	}
-	return pods
+	return []move.Caveat{{Result: status.Blocked, Finding: move.Finding{Reason: move.MissingPermission, Detail: d.Message, Remedy: d.Remedy}}}
 }

@@ -108,7 +108,7 @@ func (s *Surveyor) blockSharers(kept *status.Pod, pods []status.Pod) {
 			continue
 		}
 		if volumes.Intersection(s.exclusiveVolumesOf(p)).Len() > 0 {
-			p.LostPath = blocked(move.Reason(kept.LostPath.Reason),
+			weaken(p, status.Blocked, move.Reason(kept.LostPath.Reason),
 				fmt.Sprintf("pod %s/%s would be evicted, but could not start: it shares a volume with pod %s, which a budget keeps on the node", p.Namespace, p.Name, kept.Name))
 		}
 	}
@@ -137,18 +137,20 @@ func (s *Surveyor) charge(b *budget, p *status.Pod, i, n int) {
 		// Kubernetes exempts a pod that is not Ready only from a budget that needs a healthy pod.
 		s.deny(p, move.DisruptionBudget, fmt.Sprintf("disruption budget %s has no healthy pod outside node %s; if the failure makes pod %s/%s not Ready, it allows no eviction", b.Name, p.Node, p.Namespace, p.Name))
 	case i >= allowed:
-		p.LostPath = delayed(move.DisruptionBudget, fmt.Sprintf(tooMany, b.Name, allowed, n, p.Node))
+		weaken(p, status.Delayed, move.DisruptionBudget, fmt.Sprintf(tooMany, b.Name, allowed, n, p.Node))
 	}
 }
 
 func (s *Surveyor) deny(p *status.Pod, reason move.Reason, message string) {
-	if p.LostPath = blocked(reason, message); s.cfg.OverridesBudgets {
-		p.LostPath = delayed(reason, message+"; the pod is deleted at --evict-deadline")
+	if s.cfg.OverridesBudgets {
+		weaken(p, status.Delayed, reason, message+"; the pod is deleted at --evict-deadline")
+	} else {
+		weaken(p, status.Blocked, reason, message)
 	}
 }
 
-func delayed(reason move.Reason, message string) status.Outcome {
-	return status.Outcome{Result: status.Delayed, Way: status.Eviction, Reason: string(reason), Message: message}
+func weaken(p *status.Pod, result status.Result, reason move.Reason, message string) {
+	p.LostPath = move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: message}}.Weaken(p.LostPath)
 }
 
 // exempts is the API server's rule for a pod that is not Ready. The cache has no Ready condition, so the

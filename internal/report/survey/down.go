@@ -21,31 +21,23 @@ type down struct {
 }
 
 func (s *Surveyor) findDown() down {
-	d, advise := down{now: s.cfg.Clock.Now()}, s.adviser()
-	complete := func(w status.Wait) status.Wait {
-		w = outage.Complete(w)
-		w.Remedy = move.NameNode(advise(w.Node, w.Remedy), w.Node)
-		return w
-	}
+	d, subjectOf := down{now: s.cfg.Clock.Now()}, s.subjects()
 	if s.cfg.Outages != nil {
 		d.outages, d.ofMoves = s.cfg.Outages()
 	}
-	for pod, w := range d.ofMoves {
-		d.ofMoves[pod] = complete(w)
-	}
 	for _, source := range s.cfg.Waits {
 		for _, w := range source() {
-			d.waits = append(d.waits, complete(w))
+			d.waits = append(d.waits, outage.Complete(w, subjectOf(w.Node)))
 		}
 	}
 	return d
 }
 
-func (s *Surveyor) adviser() func(node, remedy string) string {
-	if s.cfg.Adviser == nil {
-		return func(_, remedy string) string { return remedy }
+func (s *Surveyor) subjects() func(node string) move.Subject {
+	if s.cfg.Subjects == nil {
+		return move.ByName
 	}
-	return s.cfg.Adviser()
+	return s.cfg.Subjects()
 }
 
 func (d down) overdue() (waits []status.Wait) {
@@ -81,9 +73,12 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 	for i := range pods {
 		p := &pods[i]
 		o, isStuck := stuck[[2]string{p.Namespace, p.Name}]
-		for _, outcome := range []*status.Outcome{&p.LostPath, &p.DeadNode, &p.Stopped, &p.PowerLoss} {
+		down := move.Caveat{Result: status.Blocked, Finding: move.Finding{
+			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command),
+		}}
+		for _, outcome := range move.OutcomesOf(p) {
 			if isStuck && outcome.Protected() {
-				*outcome = status.Outcome{Result: status.Blocked, Reason: o.Reason, Message: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command)}
+				*outcome = down.Weaken(*outcome)
 			}
 		}
 	}

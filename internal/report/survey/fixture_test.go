@@ -26,6 +26,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -65,7 +66,7 @@ func newFixture(t testing.TB) *fixture {
 	f.policy.Mode, f.policy.Fence, f.policy.HoldOff = failover.ModeEnforce, failover.FenceUnpublish, 0
 	f.cfg = Config{
 		Drivers: volume.OneDriver(driver), Registry: metrics.NewKubeRegistry(), Clock: clock.RealClock{},
-		Operations: func() []status.Move { return nil }, Unmonitored: func(string) string { return "" }, Problems: func() []status.Problem { return nil },
+		Operations: func() []move.Progress { return nil }, Unmonitored: func(string) string { return "" }, Problems: func() []status.Problem { return nil },
 	}
 	for i := range 3 {
 		f.addNode(fmt.Sprint("n", i))

@@ -25,40 +25,38 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 			n++
 		}
 		s.checkBudgets(rest[:n], budgets)
-		s.checkMonitor(rest[:n])
 		rest = rest[n:]
 	}
+	checks := []move.Check{s.checkMonitor()}
+	if s.cfg.Caveats != nil {
+		checks = append(checks, s.cfg.Caveats()...)
+	}
+	if found := s.dependencies.Load(); found != nil {
+		checks = append(checks, found.Caveats)
+	}
 	for i := range pods {
-		for _, o := range []*status.Outcome{&pods[i].LostPath, &pods[i].DeadNode, &pods[i].Stopped, &pods[i].PowerLoss} {
+		for _, o := range move.OutcomesOf(&pods[i]) {
 			o.Observed = s.cfg.Observes && o.Protected()
 		}
 	}
-	if s.cfg.Qualify != nil {
-		s.cfg.Qualify(pods)
-	}
-	if found := s.dependencies.Load(); found != nil {
-		found.Qualify(pods)
-	}
-	advise := s.adviser()
-	for i := range pods {
-		p := &pods[i]
-		for _, o := range []*status.Outcome{&p.LostPath, &p.DeadNode, &p.Stopped, &p.PowerLoss} {
-			o.Remedy = move.NameNode(advise(p.Node, o.Remedy), p.Node)
-		}
-	}
+	move.Qualify(pods, s.subjects(), checks...)
 	return pods, nil
 }
 
 // checkMonitor blocks the pods of a node if nothing would report a lost path there.
-func (s *Surveyor) checkMonitor(pods []status.Pod) {
-	why := s.cfg.Unmonitored(pods[0].Node)
-	if why == "" || s.cfg.DriverReports {
-		return
-	}
-	for i := range pods {
-		if p := &pods[i]; p.LostPath.Protected() {
-			p.LostPath = blocked(move.NotMonitored, "a lost path on node "+p.Node+" may go unnoticed: "+why)
+func (s *Surveyor) checkMonitor() move.Check {
+	var node, why string // the pods come by node
+	return func(pod *status.Pod, scenario move.Scenario, _ status.Way) []move.Caveat {
+		if scenario != move.LostPath || s.cfg.DriverReports {
+			return nil
 		}
+		if pod.Node != node {
+			node, why = pod.Node, s.cfg.Unmonitored(pod.Node)
+		}
+		if why == "" {
+			return nil
+		}
+		return []move.Caveat{{Result: status.Blocked, Finding: move.Finding{Reason: move.NotMonitored, Detail: "a lost path on node " + node + " may go unnoticed: " + why}}}
 	}
 }
 
@@ -69,10 +67,6 @@ func (s *Surveyor) watches(p *status.Pod) bool {
 	}
 	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
 	return pod != nil && len(p.Unwatched) < len(kube.ClaimNames(pod))
-}
-
-func blocked(reason move.Reason, message string) status.Outcome {
-	return status.Outcome{Result: status.Blocked, Reason: string(reason), Message: message, Remedy: reason.Row().Remedy}
 }
 
 // volumesOf returns the PersistentVolumes of a pod's bound claims.

@@ -113,27 +113,31 @@ func narrowDown(in *status.Instance, q Query, node string, claims sets.Set[strin
 
 // listMoves returns the operations, and the pending moves of other volumes. An operation that failover has
 // ceased to plan gets the reason for that.
-func (s *Surveyor) listMoves() []status.Move {
+func (s *Surveyor) listMoves() (worded []status.Move) {
 	moves, underWay := s.cfg.Operations(), map[[2]string]int{}
 	for i, m := range moves {
 		for _, pv := range m.Volumes {
 			underWay[[2]string{m.Node, pv}] = i
 		}
 	}
-	advise := s.adviser()
-	for _, m := range s.cfg.Failover.PendingMoves() {
-		m.Message = advise(m.Node, m.Message)
+	for _, m := range s.cfg.Failover.Troubles().Pending() {
 		i, found := 0, false
 		for j := 0; j < len(m.Volumes) && !found; j++ {
 			i, found = underWay[[2]string{m.Node, m.Volumes[j]}]
 		}
 		if !found {
 			moves = append(moves, m)
-		} else if m.Step == status.Refused && moves[i].Message == "" {
-			moves[i].Reason, moves[i].Message = m.Reason, m.Message
+		} else if unexplained := moves[i].Why.Reason == "" && moves[i].Message == ""; unexplained && m.Step == status.Refused {
+			moves[i].Why = m.Why
 		}
 	}
-	return moves
+	subjectOf := s.subjects()
+	for _, m := range moves {
+		subject := subjectOf(m.Node)
+		subject.Node = "" // the screen joins the moves of a mass failure by their message
+		worded = append(worded, m.Word(subject))
+	}
+	return worded
 }
 
 // listPastMoves reads the PersistentVolumes' records, newest first. The volumes of one move have the same.
@@ -189,7 +193,7 @@ func explainHold(h hold.Hold) string {
 	for i, v := range h.Record.Volumes {
 		h.Record.Volumes[i].Handle = cmp.Or(v.Handle, "unknown") // an old record may lack it, which does not make the node clean
 	}
-	return h.Explain(hold.Evidence{Recovered: func(volume.Handle, string) bool { return false }}).Message()
+	return h.Explain(hold.Evidence{Recovered: func(volume.Handle, string) bool { return false }}).Message(move.Subject{})
 }
 
 // explainHolds has the reasons of the controller that releases the holds, by node.

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -50,8 +51,8 @@ func TestQueryNarrowsTheReport(t *testing.T) {
 			f.addPod("web-new", "n1", nil)
 			f.record("db-0", lastMove(1, "n1", "ns/db-0"))
 			f.record("web-new", lastMove(2, "gone", "ns/web-old"))
-			f.cfg.Operations = func() []status.Move {
-				return []status.Move{{Node: "n1", Volumes: []string{"deleted"}}, {Node: "n2", Pods: []string{"ns/web-old"}, Volumes: []string{"web-new"}}}
+			f.cfg.Operations = func() []move.Progress {
+				return []move.Progress{{Move: status.Move{Node: "n1", Volumes: []string{"deleted"}}}, {Move: status.Move{Node: "n2", Pods: []string{"ns/web-old"}, Volumes: []string{"web-new"}}}}
 			}
 			f.start()
 			r := f.report(tc.q)
@@ -96,9 +97,9 @@ func TestEachMoveIsListedOnceWithWhatBlocksIt(t *testing.T) {
 				Key: volume.Key{Handle: handle, Node: "n0"}, State: volume.StateInaccessible, Confirmed: handle != "db-3", Since: time.Now(), ConfirmedAt: time.Now(),
 			})
 		}
-		f.cfg.Operations = func() (moves []status.Move) {
+		f.cfg.Operations = func() (moves []move.Progress) {
 			for _, pv := range []string{"db-0", "db-1", "db-3"} {
-				moves = append(moves, status.Move{Node: "n0", Volumes: []string{pv}, Step: status.Detaching})
+				moves = append(moves, move.Progress{Move: status.Move{Node: "n0", Volumes: []string{pv}, Step: status.Detaching}})
 			}
 			return moves
 		}

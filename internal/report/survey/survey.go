@@ -2,8 +2,8 @@
 //
 //	survey.go       repeats the survey of all pods and settings, which the gauges of metrics.go show
 //	changes.go      renews the forecasts of the nodes that change between two surveys
-//	pods.go         completes failover's forecast with what detects a lost path
-//	budgets.go      and with the evictions that disruption budgets would deny
+//	pods.go         weakens failover's forecast by the caveats of the fences, the dependencies and the node monitor
+//	budgets.go      and by the evictions that disruption budgets would deny
 //	annotations.go  finds settings that have no effect
 //	plugins.go      finds node plugins that a hold would keep off a node
 //	blocked.go      finds nodes that the storage refuses, and drivers that cause that
@@ -31,6 +31,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -52,7 +53,7 @@ type Failover interface {
 	// Forecast fails while the controller is not running, and once ctx ends.
 	Forecast(ctx context.Context, nodes []string) ([]status.Pod, error)
 	Breaker() status.Breaker
-	PendingMoves() []status.Move
+	Troubles() move.Troubles
 }
 
 // Config configures a Surveyor. All fields are required.
@@ -60,20 +61,20 @@ type Config struct {
 	Drivers  volume.Drivers
 	Failover Failover
 	// Operations returns the moves that are under way.
-	Operations func() []status.Move
+	Operations func() []move.Progress
 	// Unmonitored says why no node monitor checks a node, or returns "".
 	Unmonitored func(node string) string
 	// Dependencies checks what the moves need of the cluster. It is optional.
 	Dependencies func(context.Context) dependency.Result
 	// Problems returns those of the process's own settings.
 	Problems func() []status.Problem
-	// Qualify adds what only the fence knows to the forecasts. It is optional.
-	Qualify func([]status.Pod)
+	// Caveats returns the checks of the fences, for one round of forecasts. It is optional.
+	Caveats func() []move.Check
 	// Outages returns the pods that are down, and the waits of their moves. Waits has those of holds and fences. Both are optional.
 	Outages func() ([]status.Outage, map[string]status.Wait)
 	Waits   []func() []status.Wait
-	// Adviser, if set, returns a function that takes out of a remedy what would harm its node.
-	Adviser func() func(node, remedy string) string
+	// Subjects, if set, says what the remedies of each node depend on, for one answer.
+	Subjects func() func(node string) move.Subject
 
 	// Holds, if set, says why each hold lasts.
 	Holds func() []status.Wait

@@ -1,0 +1,89 @@
+package move
+
+import (
+	"slices"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// Scenario is a failure that a forecast assumes. Each has a field in status.Pod.
+type Scenario int
+
+// The scenarios.
+const (
+	LostPath Scenario = iota
+	DeadNode
+	Stopped
+	PowerLoss
+)
+
+// OutcomesOf returns a pod's outcomes by Scenario.
+func OutcomesOf(p *status.Pod) [4]*status.Outcome {
+	return [4]*status.Outcome{LostPath: &p.LostPath, DeadNode: &p.DeadNode, Stopped: &p.Stopped, PowerLoss: &p.PowerLoss}
+}
+
+// Caveat is a finding about a forecast that the plan does not know of, such as a missing proof or a dead webhook.
+type Caveat struct {
+	Finding
+	// Result is the best that it leaves.
+	Result status.Result
+}
+
+// Unproven is the result of a caveat that lets the move go on, behind a fence that may not work.
+const Unproven status.Result = "Unproven"
+
+// Check returns the caveats of a pod that would leave its node in a way. It does not change the pod.
+type Check func(pod *status.Pod, scenario Scenario, way status.Way) []Caveat
+
+// Qualify applies the caveats of all checks to the pods that would move. subjectOf is asked only for a remedy
+// that depends on the node.
+func Qualify(pods []status.Pod, subjectOf func(node string) Subject, checks ...Check) {
+	for i := range pods {
+		pod := &pods[i]
+		for scenario, o := range OutcomesOf(pod) {
+			way := o.Way // a caveat may clear it
+			if way == "" {
+				continue
+			}
+			for _, check := range checks {
+				for _, c := range check(pod, Scenario(scenario), way) {
+					if c.Remedy == "" && c.Reason.MayDeclareOff() {
+						c.Remedy = c.Reason.Remedy(subjectOf(pod.Node))
+					}
+					*o = c.Weaken(*o)
+				}
+			}
+		}
+	}
+}
+
+// ByName is the Subject of a node of which nothing else is known.
+func ByName(node string) Subject { return Subject{Node: node} }
+
+// severities orders the results of caveats, from the mildest.
+var severities = []status.Result{status.Moves, status.Delayed, Unproven, status.Unknown, status.Blocked}
+
+func severityOf(o status.Outcome) int {
+	if o.Unproven {
+		return slices.Index(severities, Unproven)
+	}
+	return slices.Index(severities, o.Result)
+}
+
+// Weaken never makes an outcome better. The first of the most severe caveats explains it.
+func (c Caveat) Weaken(o status.Outcome) status.Outcome {
+	if slices.Index(severities, c.Result) > severityOf(o) {
+		o.Reason, o.Message, o.Remedy = string(c.Reason), c.Explanation(), c.RemedyFor(Subject{})
+	}
+	switch {
+	case o.Result == status.Blocked:
+	case c.Result == status.Blocked, c.Result == status.Unknown:
+		o.Result, o.Way, o.Unproven, o.Observed = c.Result, "", false, false
+	case o.Result == status.Unknown:
+	case c.Result == status.Delayed:
+		o.Result = status.Delayed
+	default:
+		o.Unproven = true
+	}
+	return o
+}

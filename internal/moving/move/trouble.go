@@ -1,0 +1,69 @@
+package move
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// Troubles is what failover publishes with each plan, and all that the power fence, the replacer and the reports read
+// of it. It is derived and not stored, and empty while nothing fails. No reader changes it.
+type Troubles struct {
+	// ByNode has a record for each node that has failed or lost a volume. A volume that fails everywhere is under "".
+	ByNode map[string]Trouble
+	// MassFailure is true while more nodes fail than the limits allow.
+	MassFailure bool
+}
+
+// Pending returns the moves of all nodes that have not begun, by node.
+func (t Troubles) Pending() (moves []Progress) {
+	for _, node := range slices.Sorted(maps.Keys(t.ByNode)) {
+		moves = append(moves, t.ByNode[node].Pending...)
+	}
+	return moves
+}
+
+// Trouble is the record of one node.
+type Trouble struct {
+	// Subject has the node's name, and what its remedies depend on.
+	Subject Subject
+	// Pending are the moves that have not begun, with what the deciding fence has found.
+	Pending []Progress
+
+	// The other fields are zero unless failover enforces.
+	Machine MachineOrder
+	// Leaving are the pods of a failed node whose move or fence has passed all checks and limits.
+	Leaving []*v1.Pod
+	// HasPodsToMove is true if pods leave now, or after a delay.
+	HasPodsToMove bool
+}
+
+// MachineOrder is what a plan asks of the machine fence. It is zero until that fence has its turn.
+type MachineOrder int
+
+const (
+	// ReadMachine asks only whether it is off already.
+	ReadMachine MachineOrder = iota + 1
+	// SwitchMachineOff asks for the fence.
+	SwitchMachineOff
+)
+
+// Progress is a move that is not worded yet.
+type Progress struct {
+	// Move has the last error as its message, and a reason only where a release spelled it differently.
+	status.Move
+	// Why is what the step waits for, or zero.
+	Why Finding
+}
+
+// Word returns the move as ha-sidecar status shows it.
+func (p Progress) Word(s Subject) status.Move {
+	if p.Why.Reason != "" {
+		p.Reason, p.Message = cmp.Or(p.Reason, string(p.Why.Reason)), p.Why.Message(s)
+	}
+	return p.Move
+}
