@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -57,6 +59,8 @@ type cluster struct {
 	powerOff []context.CancelFunc
 	nodes    sync.WaitGroup
 	cleanups []func() error
+	// readySince is set by ageNodes.
+	readySince atomic.Pointer[[]byte]
 }
 
 func (c *cluster) path(names ...string) string { return filepath.Join(c.dir, filepath.Join(names...)) }
@@ -79,6 +83,7 @@ func (c *cluster) start(ctx context.Context, nodes int, renewEvery time.Duration
 		Claims: informers.Core().V1().PersistentVolumeClaims().Lister(), Volumes: informers.Core().V1().PersistentVolumes().Lister(),
 	}
 	c.hollow.REST.ContentType, c.hollow.REST.UserAgent, c.hollow.REST.DisableCompression = runtime.ContentTypeProtobuf, "hollow", true
+	c.hollow.REST.Wrap(func(next http.RoundTripper) http.RoundTripper { return keepOld{next, &c.readySince} })
 	volumes := informers.Core().V1().PersistentVolumes().Informer().GetStore()
 	informers.Start(ctx.Done())
 	if err := c.startNode(ctx, 0); err != nil {

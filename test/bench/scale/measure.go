@@ -33,6 +33,11 @@ type Result struct {
 	Costs []Cost `json:"costs"`
 	// Floor is the cost of a bare informer of the Leases.
 	Floor Cost `json:"floor"`
+	// Old and OldFloor are the same two, once the nodes have been Ready for a day.
+	Old      Cost `json:"old"`
+	OldFloor Cost `json:"oldFloor"`
+	// ChangeShows is the time from a pod's opt-out until the gauges count it as unprotected.
+	ChangeShows float64 `json:"changeShowsAfterSeconds"`
 	// Before is the cost of the build that --before names.
 	Before *Cost `json:"before,omitempty"`
 	// Cluster is the cost of ha-sidecar cluster, if the same number of volumes is of three drivers.
@@ -115,7 +120,20 @@ func (r *Result) measureRest(ctx context.Context, c *cluster, sidecar *running, 
 	if last := len(r.Costs) - 1; o.before != "" {
 		r.Costs, r.Before = r.Costs[:last], &r.Costs[last]
 	}
-	return nil
+	if err := c.ageNodes(ctx, r.Nodes); err != nil {
+		return err
+	}
+	fmt.Println("  with nodes that have been Ready for a day")
+	old, err := c.compare(ctx, sidecar, []program{floor}, o.rest)
+	if err != nil {
+		return err
+	}
+	r.Old, r.OldFloor = old[0], old[1]
+	if err := c.checkNodesAreOld(ctx); err != nil {
+		return err
+	}
+	r.ChangeShows, err = c.measureChange(ctx, sidecar)
+	return err
 }
 
 // awaitRest waits until an ha-sidecar leads, and has done what it does once.
@@ -316,7 +334,9 @@ func bars(results []*Result) (bars []report.Bar) {
 		if len(r.Costs) > 1 {
 			bars = append(bars, report.AtLeast(size+"mean anonymous memory of the four others, times ha-sidecar's", others/sidecar.MeanAnonymous, upstreamFactor))
 		}
-		bars = append(bars, report.AtMost(size+"CPU at rest, times that of a bare Lease informer", sidecar.CPU/r.Floor.CPU, floorFactor))
+		bars = append(bars, report.AtMost(size+"CPU at rest, times that of a bare Lease informer", sidecar.CPU/r.Floor.CPU, floorFactor),
+			report.AtMost(size+"the same with old nodes", r.Old.CPU/r.OldFloor.CPU, floorFactor),
+			report.AtMost(size+"until a change shows in the forecast, s", r.ChangeShows, 60))
 		if len(r.Status) > 0 {
 			bars = append(bars, r.statusBars(size)...)
 		}

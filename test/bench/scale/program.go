@@ -69,6 +69,7 @@ func (c *cluster) locate(p program) (string, error) {
 	if p.path == "" {
 		return rig.Program(p.name)
 	}
+	_ = os.Remove(c.path(p.name)) // the program may have run before
 	return c.path(p.name), os.Symlink(p.path, c.path(p.name))
 }
 
