@@ -81,7 +81,7 @@ func (w *world) findObjection(name string) string {
 		}
 	}
 	switch {
-	case node != nil && w.mayFenceEarly(w.machine(name)):
+	case node != nil && w.mayFenceEarly(w.machine(name)): // silence replaces Ready, the wait for the API server and the usual limit (ADR 49)
 		return ""
 	case node == nil || !nodestate.Reported(node).Unknown():
 		return "its Ready condition is not Unknown"

@@ -10,7 +10,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -19,7 +18,7 @@ func (w *world) isParked(m *machine) bool {
 	node := w.nodes[m.name]
 	setAside := node.Spec.Unschedulable || node.Annotations[volume.AnnotationPaused] != "" || !m.hasJoined
 	if hasPowerTaint(node) {
-		startedUnseen := !m.started && strings.Contains(node.Annotations[powerfence.AnnotationRecord], `"phase":"Off"`)
+		startedUnseen := !m.started && m.startedByUser
 		return setAside || !m.on || startedUnseen
 	}
 	empty := !slices.ContainsFunc(w.podsOn(m.name), func(pod *v1.Pod) bool { return len(pod.Spec.Volumes) > 0 })

@@ -48,6 +48,8 @@ type machine struct {
 	unansweredAt time.Time
 	// started is true once this boot has renewed its Lease.
 	started bool
+	// startedByUser is true if a user began this boot, of which ha-sidecar learns only from the kubelet.
+	startedByUser bool
 	// runs has the pods with volumes whose containers run, and broken those of them whose mount has failed.
 	runs   map[string]types.UID
 	broken sets.Set[string]
@@ -107,7 +109,7 @@ func (w *world) cut(names ...string) {
 
 func (w *world) powerOff(m *machine) {
 	w.logf("machine %s is off", m.name)
-	m.on, m.started, m.ailments = false, false, ailments{}
+	m.on, m.started, m.startedByUser, m.ailments = false, false, false, ailments{}
 	clear(m.runs)
 	clear(m.fenced)
 	clear(m.broken)
@@ -117,6 +119,7 @@ func (w *world) powerOff(m *machine) {
 // powerOn is a user who starts a machine, and its outlets first.
 func (w *world) powerOn(m *machine) {
 	clear(m.deadOutlets)
+	m.startedByUser = m.startedByUser || !m.on
 	w.boot(m)
 }
 
