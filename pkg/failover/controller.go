@@ -178,7 +178,9 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 			c.trigger.fire() // the obstacles of this plan were counted with the parked nodes of the last
 		}
 		before := c.enforced()
-		c.publish(published{running: true, plan: p, troubles: c.troublesOf(p), decision: d})
+		troubles := c.troublesOf(p)
+		logTroubles(ctx, c.Troubles(), troubles)
+		c.publish(published{running: true, plan: p, troubles: troubles, decision: d})
 		c.trigger.watch(d)
 		c.logAnswers(ctx, d)
 		c.reporter.reportAnswers(c.cfg.Mode, d, now)

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -49,6 +50,7 @@ func TestPodOfASharedDiskIsNotEvicted(t *testing.T) {
 		{"mixed modes", []string{"volume data modes=RWO,RWX fs=xfs"}, true},
 		{"one writer and many readers", []string{"volume data modes=RWO,ROX fs=xfs"}, true},
 		{"a healthy disk of another driver", []string{"volume data", "volume b modes=RWX fs=xfs driver=x", "pod db-0 on=n1 uses=data,b"}, true},
+		{"a disk that another driver does not attach", []string{"volume data", "other-driver attach-not-required", "volume b fs=xfs driver=" + otherDriver, "pod db-0 on=n1 uses=data,b"}, true},
 		{"no fsType, and the node reports a disk", []string{"volume data modes=RWX", "verdict data n1 on-disk"}, true},
 		{"a declaration that the node refutes", []string{"claim data" + declared + "true", "verdict data n1 on-disk"}, true},
 		{"the claim overrides its class", []string{sharedDisk + " class=c" + declared + "false", "class c" + declared + "true"}, true},
@@ -130,5 +132,12 @@ func TestSharedDiskIsRecognizedByItsPersistentVolume(t *testing.T) {
 			w.volumes["b"].Spec.PersistentVolumeSource, w.volumes["b"].Spec.MountOptions = tc.source, tc.options
 			wantKeptByDisk(t, w, tc.stays)
 		})
+	}
+}
+
+func TestNoEventAdvisesAConfirmationThatWouldScatterADisk(t *testing.T) {
+	w := dead("policy fence=none", "volume disk modes=RWX fs=ext4", "pod a on=n1 uses=disk", "pod b on=n1 uses=disk")
+	if why := w.decide().Answers[0].Primary(); why.Code != CodeNoFence || strings.Contains(why.Message, "confirm-off") {
+		t.Errorf("%+v", why)
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -21,8 +21,7 @@ import (
 // it, and the pods leave once the node's state says that the machine is off.
 
 func maySwitchOff(state nodestate.State) bool {
-	mayRun := !state.Deleted() && state.Off == ""
-	return mayRun && state.Failed()
+	return state.Phase() == nodestate.Failed && !state.Deleted()
 }
 
 // needsMachineOff reports whether the node's pods can leave only once its machine has been switched off.
@@ -42,7 +41,7 @@ func (n *nodePlan) findWideFences(c *clusterView) (drivers, clusters sets.Set[st
 	for name := range sets.KeySet(n.users).Union(sets.KeySet(n.attachments)) {
 		if pv := c.Volumes[name]; kube.CSISource(pv) != nil && n.fenceOf(pv).Scope == volume.ScopeDriver {
 			drivers.Insert(kube.CSISource(pv).Driver)
-			clusters.Insert(nodefence.ClusterOf(pv))
+			clusters.Insert(hold.ClusterOf(pv))
 		}
 	}
 	return drivers, clusters.Delete("")

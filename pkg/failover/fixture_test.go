@@ -464,8 +464,9 @@ func (w *world) snapshot() Snapshot {
 	for _, key := range slices.Sorted(maps.Keys(w.attachments)) {
 		s.Attachments[w.attachments[key].Spec.NodeName] = append(s.Attachments[w.attachments[key].Spec.NodeName], w.attachments[key])
 	}
+	s.CSIDrivers = map[string]*storagev1.CSIDriver{testDriver: w.driver, otherDriver: w.other}
 	if s.Verdicts = w.listVerdicts(); w.policy.Drivers.IsCluster() {
-		s.CSIDriver, s.CSIDrivers = nil, map[string]*storagev1.CSIDriver{testDriver: w.driver, otherDriver: w.other}
+		s.CSIDriver = nil
 		s.Sidecars, s.PowerObstacles = w.sidecars, w.obstacles
 	}
 	return s

@@ -78,7 +78,7 @@ func (f forecaster) forecastNode(node string) (pods []status.Pod) {
 	}
 	current := f.actual.stateOf(node)
 	failed := current
-	failed.Heartbeat = nodestate.Failed
+	failed.Heartbeat = nodestate.FailureConfirmed
 	lostPath, deadNode := f.predict(node, current, stateful), f.predict(node, failed, stateful)
 	stopped := deadNode
 	state, reported := nodestate.IfStopped(f.actual.Nodes[node], f.actual.trust())

@@ -100,6 +100,19 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	return m
 }
 
+// fenceInTurn names the fence that the node's pods wait for, or returns "".
+func (n *nodePlan) fenceInTurn() string {
+	if last := n.last(); last.order != 0 {
+		return last.fences[0].Name
+	}
+	for _, m := range n.moves {
+		if m.hasBegun() && slices.ContainsFunc(m.pods, func(p *podView) bool { return p.way == move.BehindFence }) {
+			return n.fenceOf(m.volumes[0].pv).Name
+		}
+	}
+	return ""
+}
+
 // takesOverFrom reports whether a move of the machine fence decides about the pods that the storage fence refuses.
 func (m *plannedMove) takesOverFrom(refusals move.Findings) bool {
 	return m.ordersFence || m.isOnlyDelayed() || slices.ContainsFunc(refusals, lacksFence)

@@ -23,7 +23,7 @@ func (w *world) withLadder() Snapshot {
 	}
 	s := w.snapshot()
 	s.Fences = append([]volume.FenceOffer{{
-		Scope: volume.ScopeVolume, Patience: testPatience, Covers: ofClass("narrow"),
+		Name: "detach", Scope: volume.ScopeVolume, Patience: testPatience, Covers: ofClass("narrow"),
 		Acknowledged: func(va *storagev1.VolumeAttachment) bool { return !va.Status.Attached },
 		Accepts: func(va *storagev1.VolumeAttachment) error {
 			if va.Annotations["unfit"] != "" {

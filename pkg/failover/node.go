@@ -67,7 +67,7 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 	return n
 }
 
-func (n *nodePlan) isOff() bool      { return n.state.Off != "" }
+func (n *nodePlan) isOff() bool      { return n.state.Phase() == nodestate.Off }
 func (n *nodePlan) isCordoned() bool { return n.object != nil && n.object.Spec.Unschedulable }
 
 // viewOf takes one of the node's pods.

@@ -17,7 +17,7 @@ func findParked(c *clusterView) sets.Set[string] {
 	parked := c.destroyed.Clone()
 	for name, node := range c.Nodes {
 		switch state := c.stateOf(name); {
-		case state.Up():
+		case state.Phase() == nodestate.Up:
 		case state.IsStopped(), isOutOfUse(node) && !hasCoveredPods(c, name):
 			parked.Insert(name)
 		}

@@ -7,8 +7,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/peerfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -34,5 +34,5 @@ func (p *podView) claims(c *clusterView) (claims []move.Claim) {
 
 // sharesBlocklist reports whether a pod has a volume, of any driver, in a storage cluster that would refuse the node.
 func (n *nodePlan) sharesBlocklist(p *podView) bool {
-	return slices.ContainsFunc(p.uses, func(u use) bool { return n.wideClusters.Has(nodefence.ClusterOf(u.PV)) })
+	return slices.ContainsFunc(p.uses, func(u use) bool { return n.wideClusters.Has(hold.ClusterOf(u.PV)) })
 }

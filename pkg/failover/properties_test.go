@@ -183,7 +183,7 @@ func TestNodeLimitIsNeverExceeded(t *testing.T) {
 		for range 4 {
 			d := w.decide()
 			from := slices.DeleteFunc(slices.Concat(movedFrom(d), switchedOff(d)), func(name string) bool {
-				return nodestate.Of(w.nodes[name], nodestate.Renewed, nodestate.Trust{}).IsStopped()
+				return nodestate.Of(w.nodes[name], nodestate.LeaseRenewed, nodestate.Trust{}).IsStopped()
 			})
 			if d.Brake.Limit >= 0 && (len(from) > d.Brake.Limit || len(from) > 0 && len(d.Brake.Failing) > d.Brake.Limit && d.Brake.State != BreakerHalfOpen) {
 				t.Fatalf("moves off %v, %v fail, %d may", from, d.Brake.Failing, d.Brake.Limit)

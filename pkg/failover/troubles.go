@@ -2,10 +2,12 @@ package failover
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -41,7 +43,7 @@ func (c *Controller) troublesOf(p plan) move.Troubles {
 }
 
 func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {
-	t := move.Trouble{Subject: n.subject}
+	t := move.Trouble{Subject: n.subject, Phase: n.state.Phase(), Fence: n.fenceInTurn()}
 	if c.cfg.Mode != ModeEnforce {
 		return t
 	}
@@ -61,6 +63,17 @@ func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {
 		}
 	}
 	return t
+}
+
+// logTroubles logs each node that has entered another phase, or the turn of another fence.
+func logTroubles(ctx context.Context, before, after move.Troubles) {
+	for node, t := range after.ByNode {
+		last := before.ByNode[node]
+		changed := last.Phase != t.Phase || last.Fence != t.Fence
+		if changed && node != "" {
+			klog.FromContext(ctx).Info("Node changed", "node", node, "phase", t.Phase, "fence", t.Fence)
+		}
+	}
 }
 
 // isUnderWay reports whether a move waits for nothing but its own fence.

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 func TestLeavingNamesOnlyMovesThatPassedTheLimits(t *testing.T) {
@@ -33,6 +35,26 @@ func TestLeavingNamesOnlyMovesThatPassedTheLimits(t *testing.T) {
 		c.publish(published{troubles: c.troublesOf(p)})
 		if pods, ok := c.Leaving(); len(pods["n1"]) != tc.want || ok != tc.ok {
 			t.Errorf("%s: %d pods leave, within the limits: %t; want %d and %t", name, len(pods["n1"]), ok, tc.want, tc.ok)
+		}
+	}
+}
+
+func TestRecordNamesThePhaseAndTheFenceInTurn(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lines []string
+		phase nodestate.Phase
+		fence string
+	}{
+		"behind the storage fence": {nil, nodestate.Failed, "detach"},
+		"the machine's turn":       {[]string{"attached data n1 annotation=unfit=1"}, nodestate.Failed, "power"},
+		"refused by both fences":   {[]string{"attached data n1 annotation=unfit=1", "obstacle n1"}, nodestate.Failed, ""},
+		"the machine is off":       {[]string{"node n1 off"}, nodestate.Off, ""},
+	} {
+		w := hung("volume data class=narrow").add(tc.lines...)
+		p, _ := makePlan(w.withLadder(), w.now)
+		troubles := (&Controller{}).troublesOf(p).ByNode
+		if got := troubles["n1"]; len(troubles) != 1 || got.Phase != tc.phase || got.Fence != tc.fence {
+			t.Errorf("%s: %+v, want only n1, in phase %v and with the fence %q", name, troubles, tc.phase, tc.fence)
 		}
 	}
 }

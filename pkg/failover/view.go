@@ -83,11 +83,11 @@ func (c *clusterView) stateOf(name string) nodestate.State {
 	if c.assumed.concerns(name) {
 		return c.assumed.state
 	}
-	heartbeat := nodestate.Renewed
+	heartbeat := nodestate.LeaseRenewed
 	if c.failed.Has(name) {
-		heartbeat = nodestate.Failed
+		heartbeat = nodestate.FailureConfirmed
 	} else if _, overdue := slices.BinarySearch(c.Overdue, name); overdue {
-		heartbeat = nodestate.Overdue
+		heartbeat = nodestate.LeaseExpired
 	}
 	if c.destroyed.Has(name) {
 		return nodestate.OfDestroyed(heartbeat)

@@ -14,7 +14,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -123,7 +122,7 @@ func (hac *HAController) volumesToHold(ctx context.Context, ops []*operation) (v
 func (hac *HAController) sharesBlocklist(op *operation, other *storagev1.VolumeAttachment) bool {
 	clusterOf := func(va *storagev1.VolumeAttachment) string {
 		pv, _ := hac.caches.pvLister.Get(pvOf(va)) // nil if it is missing
-		return nodefence.ClusterOf(pv)
+		return hold.ClusterOf(pv)
 	}
 	cluster := clusterOf(other)
 	return cluster != "" && hac.handles(other) && slices.ContainsFunc(op.vas, func(va *storagev1.VolumeAttachment) bool {

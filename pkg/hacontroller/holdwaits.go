@@ -10,7 +10,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -33,7 +32,7 @@ func (hac *HAController) Waits() (waits []status.Wait) {
 // noteHoldWait keeps why a reconcile has not ended the node's hold. l is nil for a node without work.
 func (hac *HAController) noteHoldWait(node string, l *live, ops []*operation, releaseErr error) {
 	var w status.Wait
-	if l != nil && hold.Exists(l.node, hac.drivers.Name()) && !nodefence.IsDestroyed(l.node) {
+	if l != nil && hold.Exists(l.node, hac.drivers.Name()) && !hold.IsDestroyed(l.node) {
 		w = hac.describeHold(l, ops, releaseErr)
 	}
 	hac.mu.Lock()

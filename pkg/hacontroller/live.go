@@ -149,7 +149,7 @@ func (hac *HAController) readNode(ctx context.Context, node string, vaNames sets
 		g.Go(func() error {
 			failed, err := hac.nodeFailed(ctx, node)
 			if failed {
-				l.heartbeat = nodestate.Failed
+				l.heartbeat = nodestate.FailureConfirmed
 			}
 			return err
 		})

@@ -12,7 +12,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -95,14 +94,14 @@ func TestNetworkFenceIsLiftedBeforeTheHold(t *testing.T) {
 		s.editNode(func(n *v1.Node) { setReady(n); n.Status.NodeInfo.BootID = "boot-2" })
 		advance(time.Minute)
 		s.held(true)
-		if s.eventCount("UnfenceFailed n1") != 1 || !nodefence.IsCutOff(s.node(), driver) {
+		if s.eventCount("UnfenceFailed n1") != 1 || !hold.IsCutOff(s.node(), driver) {
 			t.Errorf("events %q, annotations %v", s.events, s.node().Annotations)
 		}
 		cut.stuck.Store(false)
 		advance(10 * time.Minute)
 		s.stop()
 		s.held(false)
-		if s.fencer.lifted() != 1 || !cut.heldThen.Load() || nodefence.IsCutOff(s.node(), driver) {
+		if s.fencer.lifted() != 1 || !cut.heldThen.Load() || hold.IsCutOff(s.node(), driver) {
 			t.Errorf("lifted %d times, held then: %v, annotations %v", s.fencer.lifted(), cut.heldThen.Load(), s.node().Annotations)
 		}
 	})
@@ -159,7 +158,7 @@ func TestNetworkFenceWithoutAHold(t *testing.T) {
 		s.editNode(func(n *v1.Node) { n.Annotations[volume.AnnotationUnfence] = "rebooted" })
 		synctest.Wait()
 		s.stop()
-		if s.fencer.lifted() != 1 || nodefence.IsCutOff(s.node(), driver) {
+		if s.fencer.lifted() != 1 || hold.IsCutOff(s.node(), driver) {
 			t.Errorf("lifted %d times, annotations %v", s.fencer.lifted(), s.node().Annotations)
 		}
 	})
@@ -182,7 +181,7 @@ func TestNetworkFenceIsLiftedThoughTheNodeWasDeleted(t *testing.T) {
 		advance(time.Minute)
 		s.stop()
 		s.held(false)
-		if s.fencer.lifted() != 1 || !cut.heldThen.Load() || nodefence.IsCutOff(s.node(), driver) {
+		if s.fencer.lifted() != 1 || !cut.heldThen.Load() || hold.IsCutOff(s.node(), driver) {
 			t.Errorf("lifted %d times, held then: %v, annotations %v", s.fencer.lifted(), cut.heldThen.Load(), s.node().Annotations)
 		}
 	})

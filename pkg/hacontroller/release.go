@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodepatch"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -122,7 +121,7 @@ func (hac *HAController) release(ctx context.Context, l *live, left []volume.Hel
 // dropUnfence removes the unfence annotation from a node that is not held, and lifts a fence that has lost its hold.
 func (hac *HAController) dropUnfence(ctx context.Context, l *live) error {
 	node := l.node
-	if nodefence.IsCutOff(node, hac.drivers.Name()) {
+	if hold.IsCutOff(node, hac.drivers.Name()) {
 		if err := hac.unfence(ctx, node); err != nil {
 			return err
 		}
@@ -147,7 +146,7 @@ func (hac *HAController) unfence(ctx context.Context, node *v1.Node) error {
 		return errNotLeader
 	}
 	var err error
-	switch cutOff := nodefence.IsCutOff(node, hac.drivers.Name()); {
+	switch cutOff := hold.IsCutOff(node, hac.drivers.Name()); {
 	case cutOff && !hac.fences.canLiftCutOff():
 		err = errCannotLift
 	case hac.fences.canLiftCutOff() && len(hac.slotsOf(node.Name)) > 0:

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -27,7 +27,7 @@ const AnnotationFailedNodes = "ha-sidecar.io/failed-nodes"
 // isBeingFenced reports whether the storage may be told to refuse a node. The record of a fence comes
 // before its taint, and so while the node still has its volumes.
 func (m *Monitor) isBeingFenced(node *v1.Node) bool {
-	return nodefence.HasBegun(node, m.cfg.Drivers.Name()) || nodestate.HasOutOfService(node)
+	return hold.FenceHasBegun(node, m.cfg.Drivers.Name()) || nodestate.HasOutOfService(node)
 }
 
 // noticeFence has the volumes of a node listed as soon as its fence begins. The whole fence can take less than
@@ -47,7 +47,7 @@ func (m *Monitor) isCutOff(name string) bool {
 		return false
 	}
 	for key := range node.Annotations {
-		if strings.HasPrefix(key, nodefence.CutOffKey("")) {
+		if strings.HasPrefix(key, hold.CutOffKey("")) {
 			return true
 		}
 	}

@@ -120,7 +120,7 @@ func (f *Fencer) nodeChanged(before, after *v1.Node) {
 	}
 	next := "They stay fenced. " + f.store.remedy(before.Name)
 	// A cloud's shutdown taint does not count: a hibernated machine has it too, and keeps its mounts.
-	if nodestate.Reported(before).Off != "" {
+	if nodestate.Reported(before).Phase() == nodestate.Off {
 		f.deletedOff.Store(before.UID, true)
 		next = "It was out of service, so the fence will be lifted. If no " + ReasonLifted + " event follows, allow the addresses at the storage"
 	}

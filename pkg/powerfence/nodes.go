@@ -37,7 +37,7 @@ func readNode(ctx context.Context, client kubernetes.Interface, name string) (no
 func (c *Controller) stateOf(node *v1.Node) nodestate.State {
 	state := nodestate.Reported(node)
 	if c.isOverdue(node.Name) {
-		state.Heartbeat = nodestate.Overdue
+		state.Heartbeat = nodestate.LeaseExpired
 	}
 	return state
 }
@@ -52,7 +52,9 @@ func (c *Controller) renewsLease(node string) bool {
 }
 
 // isUp reports whether a node counts as working, for the limits and the control plane's quorum.
-func (c *Controller) isUp(node *v1.Node) bool { return c.stateOf(node).Up() && !isBeingFenced(node) }
+func (c *Controller) isUp(node *v1.Node) bool {
+	return c.stateOf(node).Phase() == nodestate.Up && !isBeingFenced(node)
+}
 
 // isRunning reports whether a node's power device should read on.
 func (c *Controller) isRunning(name string) bool {

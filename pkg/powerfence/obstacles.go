@@ -121,8 +121,12 @@ func (c *Controller) isExpectedBack(node *v1.Node) bool {
 
 // noteMassFailure runs at each tick, because a short outage ends before any node has failed.
 func (c *Controller) noteMassFailure() {
-	if len(c.cfg.Heartbeats.Overdue()) == 0 {
-		return // no node is left to come back
+	mayComeBack := func(name string) bool {
+		node, err := c.nodes.Get(name)
+		return err != nil || !c.cfg.IsParked(name) || c.isExpectedBack(node)
+	}
+	if !slices.ContainsFunc(c.cfg.Heartbeats.Overdue(), mayComeBack) {
+		return
 	}
 	nodes, _ := c.nodes.List(labels.Everything()) // listers do not fail
 	c.limit.Observe(c.countFailing(nodes), c.cfg.Clock.Now())

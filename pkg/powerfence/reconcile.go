@@ -141,7 +141,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	}
 	v.evictionOverdue = c.isEvictionOverdue(node.Node, p)
 	v.startCheckDue = now.Sub(p.startCheckedAt) >= startCheckInterval
-	renewedSince := state.Heartbeat == nodestate.Renewed && !node.renewTime.Equal(rec.RenewTime.Time)
+	renewedSince := state.Heartbeat == nodestate.LeaseRenewed && !node.renewTime.Equal(rec.RenewTime.Time)
 	v.renewing = rec.wasOff() && !v.rebooted && renewedSince
 	lasting := p.keepsRenewing(v.renewing, node.renewTime, now)
 	// A new boot writes its status together with its boot ID.

@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -52,10 +51,10 @@ func buildSidecarFence(d deps, c *controllers, kind *fenceKind) ([]task, error) 
 	return append(tasks, task{name: "fenceproof", run: c.proofs.Run}), nil
 }
 
-func (d deps) newTrust(classes *classfence.Classes, sidecar classfence.Kind) (*fenceproof.Trust, error) {
-	cfg := fenceproof.Config{Classes: classes, Drivers: d.drivers, Informers: d.shared, Sidecar: sidecar, RequireProof: d.opts.Failover.RequireProof}
+func (d deps) newTrust(classes *classfence.Classes, sidecar classfence.Kind) (*classfence.Proofs, error) {
+	cfg := classfence.ProofsConfig{Classes: classes, Drivers: d.drivers, Informers: d.shared, Sidecar: sidecar, RequireProof: d.opts.Failover.RequireProof}
 	cfg.Client = d.clients.Work.CoreV1().ConfigMaps(cmp.Or(d.namespace, metav1.NamespaceDefault))
-	return fenceproof.New(cfg)
+	return classfence.NewProofs(cfg)
 }
 
 // accepts joins the results of fence test and the fence's own conditions.

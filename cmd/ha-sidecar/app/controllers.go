@@ -21,7 +21,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
@@ -253,7 +252,7 @@ type controllers struct {
 	fences []fence
 	// classes is nil beside a driver.
 	classes *classfence.Classes
-	proofs  *fenceproof.Trust
+	proofs  *classfence.Proofs
 }
 
 // clean reports whether no publish or unpublish call can still take effect. Other calls do not matter

@@ -5,7 +5,6 @@ import (
 
 	"k8s.io/utils/clock"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -18,13 +17,11 @@ func (d deps) dependencyChecker(c *controllers) *dependency.Checker {
 	cfg := dependency.Config{
 		Client: d.clients.Work, Informers: d.shared, Drivers: d.drivers, Clock: clock.RealClock{},
 		Namespace: d.namespace, Pod: os.Getenv("POD_NAME"), LeaseDuration: d.opts.Leader.LeaseDuration,
-		Trust:         nodestate.Trust{Shutdown: policy.TrustShutdown, Deletion: policy.TrustNodeDeletion},
-		OptIn:         policy.Scope == failover.ScopeOptIn,
-		FencesVolumes: d.usableFence().scope == volume.ScopeVolume,
-		NetworkFenced: func() []string { return d.networkFenced(c) },
-	}
-	if c.classes != nil {
-		cfg.HasDetachFence = c.classes.Covers(classfence.Detach)
+		Trust:          nodestate.Trust{Shutdown: policy.TrustShutdown, Deletion: policy.TrustNodeDeletion},
+		OptIn:          policy.Scope == failover.ScopeOptIn,
+		FencesVolumes:  d.usableFence().scope == volume.ScopeVolume,
+		HasDetachFence: c.detachFenced(),
+		NetworkFenced:  func() []string { return d.networkFenced(c) },
 	}
 	if d.others != nil {
 		cfg.Elections = d.others.Informer().GetStore()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
@@ -77,4 +78,12 @@ func newCleanupCommand() *cobra.Command {
 	cmd.Flags().StringVar(&kubeconfig, "kubeconfig", os.Getenv("KUBECONFIG"), "path of a kubeconfig; empty: the Pod's ServiceAccount")
 	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of ha-sidecar cluster; empty: the Pod's")
 	return cmd
+}
+
+// detachFenced says which volumes have this fence. It is nil beside a driver.
+func (c *controllers) detachFenced() func(*v1.PersistentVolume) bool {
+	if c.classes == nil {
+		return nil
+	}
+	return c.classes.Covers(classfence.Detach)
 }

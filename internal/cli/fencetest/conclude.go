@@ -5,17 +5,16 @@ import (
 	"errors"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 )
 
 // store leaves an earlier result as it is if this test is inconclusive.
 func (t *test) store(ctx context.Context) error {
 	outcome, reason := judge(t.seen)
-	if outcome == fenceproof.Unproven {
+	if outcome == classfence.Unproven {
 		return nil
 	}
 	return t.await(ctx, "the result to be stored, without which it has no effect", func() error {
-		return fenceproof.Store(ctx, t.configMaps(), t.class, t.kind, fenceproof.Result{Outcome: outcome, Reason: reason, Node: t.record.Node, Sort: &t.seen.sort}, t.sorts...)
+		return classfence.StoreResult(ctx, t.configMaps(), t.class, t.kind, classfence.Result{Outcome: outcome, Reason: reason, Node: t.record.Node, Sort: &t.seen.sort}, t.sorts...)
 	})
 }
 
@@ -25,10 +24,10 @@ func (t *test) conclude(ctx context.Context, stopped error) (int, error) {
 	outcome, reason := judge(t.seen)
 	t.sayf("")
 	switch {
-	case outcome == fenceproof.Failed:
+	case outcome == classfence.Failed:
 		t.printFailure(reason)
 		return exitFailed, err
-	case outcome == fenceproof.Passed:
+	case outcome == classfence.Passed:
 		t.printPass(reason)
 	case errors.Is(stopped, errInterrupted):
 		err = errors.Join(errInterrupted, err)
@@ -49,7 +48,7 @@ func (t *test) conclude(ctx context.Context, stopped error) (int, error) {
 func (t *test) printFailure(reason string) {
 	t.sayf("FAILED: the %s fence of StorageClass %s does not stop a writer on node %s:", t.kind, t.class.Name, t.record.Node)
 	t.sayf("%s.", reason)
-	if t.kind == classfence.Network {
+	if t.kind.BlocksAddresses() {
 		t.sayf("The storage may see the node at further addresses. Run the node monitor, or state ALL of them with ha-sidecar's --fence-addresses.")
 	}
 	t.sayf("ha-sidecar does not use this fence for the %s of the class until they pass. Use the power fence instead.", t.seen.sort)

@@ -15,9 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 )
 
 // checkDrained counts the volumes of all drivers for the network fence, since several can share one storage system.
@@ -41,7 +39,7 @@ func (t *test) checkDrained(ctx context.Context, node *v1.Node) error {
 		}
 	}
 	for _, name := range node.Status.VolumesInUse {
-		if name != t.record.Volume && t.kind == classfence.Network {
+		if name != t.record.Volume && t.kind.BlocksAddresses() {
 			return refuse("it uses volume " + string(name))
 		}
 	}
@@ -58,7 +56,7 @@ func (t *test) mayHarm(pod *v1.Pod) bool {
 	if !isDaemon && !kube.IsMirror(pod) {
 		return true
 	}
-	if t.kind != classfence.Network {
+	if !t.kind.BlocksAddresses() {
 		return false
 	}
 	return len(kube.ClaimNames(pod)) > 0 || slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.CSI != nil || v.RBD != nil || v.CephFS != nil })
@@ -67,7 +65,7 @@ func (t *test) mayHarm(pod *v1.Pod) bool {
 // checkNotFenced fails if lifting the test's fence could lift one of a real failover.
 func checkNotFenced(node *v1.Node) error {
 	for key := range node.Annotations {
-		if hold.IsKey(key) || strings.HasPrefix(key, nodefence.CutOffKey("")) {
+		if hold.IsKey(key) || strings.HasPrefix(key, hold.CutOffKey("")) {
 			return fmt.Errorf("ha-sidecar has fenced or holds node %s (annotation %s); wait until that has ended", node.Name, key)
 		}
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -66,21 +65,18 @@ func (t *test) chooseKind(ctx context.Context) error {
 	if err != nil && t.kind == "" {
 		return fmt.Errorf("the declaration of StorageClass %s is refused: %w", t.class.Name, err)
 	}
-	switch t.kind = cmp.Or(t.kind, t.declared); t.kind {
-	case classfence.None:
+	if t.kind = cmp.Or(t.kind, t.declared); t.kind == classfence.None {
 		return fmt.Errorf("StorageClass %s declares no fence; choose one with --fence=detach or --fence=network", t.class.Name)
-	case classfence.Detach:
-		if err := classfence.CheckDetach(name, driver); err != nil {
-			return fmt.Errorf("detach is no fence, whatever a test on a healthy node would show: %w", err)
-		}
-	case classfence.Network:
+	}
+	if err := t.kind.Check(name, driver); err != nil {
+		return fmt.Errorf("%s is no fence, whatever a test on a healthy node would show: %w", t.kind, err)
 	}
 	return nil
 }
 
 // followFailure repeats a failed test on its node, since a pass on another does not show that the cause is gone.
 func (t *test) followFailure(ctx context.Context) error {
-	results, err := fenceproof.Read(ctx, t.configMaps())
+	results, err := classfence.ReadResults(ctx, t.configMaps())
 	if err != nil {
 		return err
 	}

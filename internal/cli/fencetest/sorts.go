@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 )
 
 // shape is what a claim can ask for. The driver chooses the rest of a volume's sort, such as its backend.
@@ -39,7 +38,7 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listing PersistentVolumes: %w", err)
 	}
-	results, err := fenceproof.Read(ctx, t.configMaps())
+	results, err := classfence.ReadResults(ctx, t.configMaps())
 	if err != nil {
 		return nil, err
 	}
@@ -50,16 +49,16 @@ func (t *test) findSamples(ctx context.Context) ([]sample, error) {
 		}
 	}
 	t.sorts = slices.SortedFunc(maps.Keys(sorts), func(a, b classfence.Sort) int { return strings.Compare(b.String(), a.String()) })
-	subject := fenceproof.Subject{Class: t.class, Kind: t.kind, Sorts: t.sorts}
-	byOutcome := map[fenceproof.Outcome][]sample{}
+	subject := classfence.Subject{Class: t.class, Kind: t.kind, Sorts: t.sorts}
+	byOutcome := map[classfence.Outcome][]sample{}
 	if results.NeedsExclusivePass(subject) {
-		byOutcome[fenceproof.Failed] = []sample{{sort: classfence.SortOfClass(t.class)}}
+		byOutcome[classfence.Failed] = []sample{{sort: classfence.SortOfClass(t.class)}}
 	}
 	for _, sort := range t.sorts {
 		outcome := results.Of(subject, sort).Outcome
-		byOutcome[outcome] = append(byOutcome[outcome], sample{sort: sort, lacksPass: outcome != fenceproof.Passed})
+		byOutcome[outcome] = append(byOutcome[outcome], sample{sort: sort, lacksPass: outcome != classfence.Passed})
 	}
-	return slices.Concat(byOutcome[fenceproof.Unproven], byOutcome[fenceproof.Failed], byOutcome[fenceproof.Passed]), nil
+	return slices.Concat(byOutcome[classfence.Unproven], byOutcome[classfence.Failed], byOutcome[classfence.Passed]), nil
 }
 
 // testSorts plays a round for each sort, and returns the gravest exit code.
@@ -81,7 +80,7 @@ func (t *test) testSorts(ctx context.Context, round func(shape) (int, error)) (c
 		}
 		var last int
 		last, err = round(shape{shared: s.sort.Shared, block: s.sort.Device})
-		if outcome, _ := judge(t.seen); outcome != fenceproof.Unproven {
+		if outcome, _ := judge(t.seen); outcome != classfence.Unproven {
 			tested = append(tested, t.seen.sort)
 		}
 		if code == 0 || last == exitFailed {

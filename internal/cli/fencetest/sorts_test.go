@@ -8,7 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 )
 
 // The driver puts every new volume on backend a.
@@ -51,8 +50,8 @@ func TestFailureOfAReleaseEndsInAClassWithOnlyShares(t *testing.T) {
 		share := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "share"}}
 		share.Spec.StorageClassName, share.Spec.AccessModes = w.class.Name, []v1.PersistentVolumeAccessMode{v1.ReadWriteMany}
 		share.Spec.CSI = &v1.CSIPersistentVolumeSource{Driver: w.class.Provisioner}
-		w.api.Add(share, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fenceproof.ConfigMap}, Data: map[string]string{
-			fenceproof.Key(w.class, w.kind): `{"version":1,"class":"fast","outcome":"Failed"}`,
+		w.api.Add(share, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: classfence.ResultsConfigMap}, Data: map[string]string{
+			classfence.ResultKey(w.class, w.kind): `{"version":1,"class":"fast","outcome":"Failed"}`,
 		}})
 		code, err := w.testSorts(t.Context(), func(s shape) (int, error) {
 			w.seen = passing()
@@ -60,9 +59,9 @@ func TestFailureOfAReleaseEndsInAClassWithOnlyShares(t *testing.T) {
 			return 0, w.store(t.Context())
 		})
 		wantError(t, err, "")
-		results, err := fenceproof.Read(t.Context(), w.configMaps())
+		results, err := classfence.ReadResults(t.Context(), w.configMaps())
 		wantError(t, err, "")
-		if got := results.Of(fenceproof.Subject{Class: w.class, Kind: w.kind}, classfence.SortOf(share)); code != 0 || got.Outcome != fenceproof.Passed {
+		if got := results.Of(classfence.Subject{Class: w.class, Kind: w.kind}, classfence.SortOf(share)); code != 0 || got.Outcome != classfence.Passed {
 			t.Errorf("the code is %d, and the share has %+v", code, got)
 		}
 	})

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -52,7 +51,7 @@ func (t *test) gather(ctx context.Context, node *v1.Node) error {
 	if err != nil {
 		return err
 	}
-	if outcome, _ := judge(t.seen); outcome == fenceproof.Failed {
+	if outcome, _ := judge(t.seen); outcome == classfence.Failed {
 		_ = t.store(ctx) // in case the command is killed; conclude does it again, and reports an error
 	}
 	return t.readElsewhere(ctx)
@@ -100,7 +99,7 @@ func (t *test) setFence(ctx context.Context, pv *v1.PersistentVolume) error {
 	if err := t.closeNode(ctx, va); err != nil {
 		return err
 	}
-	if t.kind == classfence.Network {
+	if t.kind.BlocksAddresses() {
 		return t.setNetworkFence(ctx, source)
 	}
 	return t.detach(ctx, va)
@@ -132,7 +131,7 @@ func (t *test) stopWriter(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return errInterrupted
 	}
-	if outcome, _ := judge(t.seen); outcome == fenceproof.Failed {
+	if outcome, _ := judge(t.seen); outcome == classfence.Failed {
 		return errors.New("the writer's node can still write, so no other node may mount the volume")
 	}
 	t.progress("Node %s has not unmounted the volume; it stays fenced while the volume leaves, as in a failover", t.record.Node)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 )
 
 const (
@@ -30,28 +29,28 @@ type evidence struct {
 }
 
 // judge returns the outcome, which is Unproven if the test is inconclusive, and its reason.
-func judge(e evidence) (fenceproof.Outcome, string) {
+func judge(e evidence) (classfence.Outcome, string) {
 	if e.atAck == nil {
-		return fenceproof.Unproven, "no fence was acknowledged while the writer ran"
+		return classfence.Unproven, "no fence was acknowledged while the writer ran"
 	}
 	boundary := e.atAck.Begun
 	switch {
 	case e.arrived != nil && *e.arrived > boundary:
-		return fenceproof.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and reached the volume", *e.arrived)
+		return classfence.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and reached the volume", *e.arrived)
 	case e.last.Succeeded > boundary:
-		return fenceproof.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and succeeded", e.last.Succeeded)
+		return classfence.Failed, fmt.Sprintf("write %d began after the fence was acknowledged, and succeeded", e.last.Succeeded)
 	case !e.before.works():
-		return fenceproof.Unproven, "the writer did not work before the fence"
+		return classfence.Unproven, "the writer did not work before the fence"
 	case e.last.Failed < boundary+writesAfter && !e.hangs:
-		return fenceproof.Unproven, "the writer was lost before it had tried enough writes behind the fence"
+		return classfence.Unproven, "the writer was lost before it had tried enough writes behind the fence"
 	case e.arrived == nil:
-		return fenceproof.Unproven, "no write succeeded behind the fence, but no other node has read the volume"
+		return classfence.Unproven, "no write succeeded behind the fence, but no other node has read the volume"
 	case *e.arrived < e.last.Succeeded:
-		return fenceproof.Unproven, fmt.Sprintf("write %d was synced, but the other node reads write %d, so the storage has lost data or shows an old copy", e.last.Succeeded, *e.arrived)
+		return classfence.Unproven, fmt.Sprintf("write %d was synced, but the other node reads write %d, so the storage has lost data or shows an old copy", e.last.Succeeded, *e.arrived)
 	case e.last.Begun == boundary && *e.arrived > e.last.Succeeded:
-		return fenceproof.Unproven, "the write that hung has reached the volume, and no later one began"
+		return classfence.Unproven, "the write that hung has reached the volume, and no later one began"
 	case e.hangs:
-		return fenceproof.Passed, fmt.Sprintf("write %d hangs, and another node finds no write that began after the acknowledgement", e.last.Begun)
+		return classfence.Passed, fmt.Sprintf("write %d hangs, and another node finds no write that began after the acknowledgement", e.last.Begun)
 	}
-	return fenceproof.Passed, fmt.Sprintf("all %d writes that began after the acknowledgement were refused, and none reached the volume", e.last.Failed-boundary)
+	return classfence.Passed, fmt.Sprintf("all %d writes that began after the acknowledgement were refused, and none reached the volume", e.last.Failed-boundary)
 }

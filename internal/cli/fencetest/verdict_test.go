@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // passing has write 20 in flight at the acknowledgement.
@@ -20,10 +20,10 @@ func passing() evidence {
 }
 
 func TestVerdict(t *testing.T) {
-	const passed, failed, inconclusive = fenceproof.Passed, fenceproof.Failed, fenceproof.Unproven
+	const passed, failed, inconclusive = classfence.Passed, classfence.Failed, classfence.Unproven
 	for name, c := range map[string]struct {
 		change func(*evidence)
-		want   fenceproof.Outcome
+		want   classfence.Outcome
 	}{
 		"all later writes are refused":        {func(*evidence) {}, passed},
 		"the write in flight succeeds":        {func(e *evidence) { e.last.Succeeded, *e.arrived = 20, 20 }, passed},

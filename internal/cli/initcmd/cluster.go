@@ -189,7 +189,7 @@ func (c *cluster) networkFenced() []string {
 	drivers := sets.New[string]()
 	for _, class := range c.classes {
 		driver := classfence.DriverOf(class)
-		if kind, _ := classfence.Propose(class, c.csiDrivers[driver]); kind == classfence.Network && c.covers(driver) && !c.hasSidecar(driver) {
+		if kind, _ := classfence.Propose(class, c.csiDrivers[driver]); kind.BlocksAddresses() && c.covers(driver) && !c.hasSidecar(driver) {
 			drivers.Insert(driver)
 		}
 	}

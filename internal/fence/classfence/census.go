@@ -1,4 +1,4 @@
-package fenceproof
+package classfence
 
 import (
 	"encoding/json"
@@ -12,10 +12,9 @@ import (
 	volumehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
-const sortIndex = "fenceproof/sort"
+const sortIndex = "classfence/sort"
 
 // census knows the sorts of each class's volumes, without a scan of all volumes.
 type census struct{ volumes cache.Indexer }
@@ -25,10 +24,10 @@ func classPrefix(class, driver string) string { return class + " " + driver + " 
 
 func newCensus(volumes cache.SharedIndexInformer) (*census, error) {
 	_, err := kube.NewIndex(volumes, sortIndex, func(pv *v1.PersistentVolume) []string {
-		if !classfence.NeedsTest(pv) {
+		if !NeedsTest(pv) {
 			return nil
 		}
-		sort, _ := json.Marshal(classfence.SortOf(pv)) // it has only booleans and a string
+		sort, _ := json.Marshal(SortOf(pv)) // it has only booleans and a string
 		return []string{classPrefix(volumehelpers.GetPersistentVolumeClass(pv), kube.CSISource(pv).Driver) + string(sort)}
 	})
 	if err != nil {
@@ -37,11 +36,11 @@ func newCensus(volumes cache.SharedIndexInformer) (*census, error) {
 	return &census{volumes.GetIndexer()}, nil
 }
 
-func (c *census) sortsOf(class *storagev1.StorageClass) (sorts []classfence.Sort) {
-	values, prefix := c.volumes.ListIndexFuncValues(sortIndex), classPrefix(class.Name, classfence.DriverOf(class))
+func (c *census) sortsOf(class *storagev1.StorageClass) (sorts []Sort) {
+	values, prefix := c.volumes.ListIndexFuncValues(sortIndex), classPrefix(class.Name, DriverOf(class))
 	slices.Sort(values)
 	for _, value := range values {
-		var sort classfence.Sort
+		var sort Sort
 		if encoded, ok := strings.CutPrefix(value, prefix); ok && json.Unmarshal([]byte(encoded), &sort) == nil {
 			sorts = append(sorts, sort)
 		}

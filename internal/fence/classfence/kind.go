@@ -5,6 +5,14 @@
 //	events.go   reports the declarations that are refused
 //	sort.go     says which volumes of a class are alike to a fence
 //	propose.go  says which fence is worth testing for a class
+//
+// It also keeps the results of fence test, and says what follows from them (ADR 51).
+//
+//	results.go      is the stored format, which the command writes with its user's rights
+//	proofrule.go    says which result counts for a volume, and what ends a failure
+//	proofs.go       reads the results in the leader, and refuses a fence that cannot be trusted
+//	census.go       knows the sorts of volumes that each class has
+//	proofstatus.go  reports the fences that have failed or are unproven
 package classfence
 
 import (
@@ -87,6 +95,17 @@ func CheckDetach(driver string, object *storagev1.CSIDriver) error {
 	}
 	if object != nil && !ptr.Deref(object.Spec.AttachRequired, true) {
 		return fmt.Errorf("driver %s has no VolumeAttachments (attachRequired is false)", driver)
+	}
+	return nil
+}
+
+// BlocksAddresses reports whether the fence cuts a node off from the whole storage, and not from one attachment.
+func (k Kind) BlocksAddresses() bool { return k == Network }
+
+// Check fails if the kind is known to be no fence for a driver, whose CSIDriver may be nil.
+func (k Kind) Check(name string, driver *storagev1.CSIDriver) error {
+	if k == Detach {
+		return CheckDetach(name, driver)
 	}
 	return nil
 }

@@ -1,30 +1,28 @@
-package fenceproof
+package classfence
 
 import (
 	"slices"
 	"strings"
 
 	storagev1 "k8s.io/api/storage/v1"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
 // Subject is the fence of a class.
 type Subject struct {
 	Class *storagev1.StorageClass
-	Kind  classfence.Kind
+	Kind  Kind
 	// Sorts are those of the class's volumes.
-	Sorts []classfence.Sort
+	Sorts []Sort
 }
 
 // Of returns the result that counts for a sort of volume, or zero. A failure outweighs any pass.
-func (all Results) Of(s Subject, sort classfence.Sort) Result {
+func (all Results) Of(s Subject, sort Sort) Result {
 	for _, r := range all.Failures(s.Class, s.Kind) {
 		if r.Sort == nil || r.Sort.Covers(sort) || sort.Covers(*r.Sort) {
 			return r
 		}
 	}
-	settings := Key(s.Class, s.Kind)
+	settings := ResultKey(s.Class, s.Kind)
 	for key, r := range all {
 		if r.Outcome == Passed && strings.HasPrefix(key, settings) && s.testedSort(r).Covers(sort) {
 			return r
@@ -35,25 +33,25 @@ func (all Results) Of(s Subject, sort classfence.Sort) Result {
 
 // testedSort guesses for a pass that names none. Its claim was ReadWriteOnce, so it counts for what the settings of
 // the class say of such volumes, and for their backend if they all have the same.
-func (s Subject) testedSort(r Result) classfence.Sort {
+func (s Subject) testedSort(r Result) Sort {
 	if r.Sort != nil {
 		return *r.Sort
 	}
-	ofClass, exclusive := classfence.SortOfClass(s.Class), s.exclusiveSorts()
+	ofClass, exclusive := SortOfClass(s.Class), s.exclusiveSorts()
 	if len(exclusive) == 1 && exclusive[0].Share == ofClass.Share {
 		return exclusive[0]
 	}
 	return ofClass
 }
 
-func (s Subject) exclusiveSorts() []classfence.Sort {
-	return slices.DeleteFunc(slices.Clone(s.Sorts), func(sort classfence.Sort) bool { return sort.Shared })
+func (s Subject) exclusiveSorts() []Sort {
+	return slices.DeleteFunc(slices.Clone(s.Sorts), func(sort Sort) bool { return sort.Shared })
 }
 
 // addSorts returns entries with sorts for the class's results that have none, so that a result of one sort replaces
 // neither the pass nor the failure of another.
 func (all Results) addSorts(s Subject) Results {
-	added, settings := Results{}, Key(s.Class, s.Kind)
+	added, settings := Results{}, ResultKey(s.Class, s.Kind)
 	if r := all[settings]; r.Outcome == Passed && r.Sort == nil {
 		r.Sort = new(s.testedSort(r))
 		if key := sortKey(settings, *r.Sort); all[key].Outcome == Unproven {
@@ -74,9 +72,9 @@ func (all Results) addSorts(s Subject) Results {
 }
 
 // Failures returns those of a class's settings, and those of its name, whatever was edited since.
-func (all Results) Failures(class *storagev1.StorageClass, kind classfence.Kind) (failures []Result) {
+func (all Results) Failures(class *storagev1.StorageClass, kind Kind) (failures []Result) {
 	for _, key := range all.failedKeys(kind) {
-		if r := all[key]; r.isOfClass(class) || strings.HasPrefix(key, Key(class, kind)) {
+		if r := all[key]; r.isOfClass(class) || strings.HasPrefix(key, ResultKey(class, kind)) {
 			failures = append(failures, r)
 		}
 	}
@@ -90,7 +88,7 @@ func (all Results) NeedsExclusivePass(s Subject) bool {
 }
 
 // findFailureOf returns the key of a failure of any class that may have a driver, or "".
-func (all Results) findFailureOf(driver string, kind classfence.Kind) string {
+func (all Results) findFailureOf(driver string, kind Kind) string {
 	for _, key := range all.failedKeys(kind) {
 		if all[key].mayBeOf(driver) {
 			return key
@@ -99,7 +97,7 @@ func (all Results) findFailureOf(driver string, kind classfence.Kind) string {
 	return ""
 }
 
-func (all Results) failedKeys(kind classfence.Kind) (keys []string) {
+func (all Results) failedKeys(kind Kind) (keys []string) {
 	for key, r := range all {
 		if r.Outcome == Failed && strings.HasPrefix(key, string(kind)+"-") {
 			keys = append(keys, key)
@@ -112,7 +110,7 @@ func (all Results) failedKeys(kind classfence.Kind) (keys []string) {
 func (r Result) mayBeOf(driver string) bool { return r.Driver == "" || r.Driver == driver }
 
 func (r Result) isOfClass(class *storagev1.StorageClass) bool {
-	return r.Class != "" && r.Class == class.Name && r.mayBeOf(classfence.DriverOf(class))
+	return r.Class != "" && r.Class == class.Name && r.mayBeOf(DriverOf(class))
 }
 
 // ends reports whether a result is a pass of what has failed. A failure without a sort was one of a ReadWriteOnce claim.
@@ -127,8 +125,8 @@ func (r Result) ends(failure Result) bool {
 }
 
 // changesFor returns the entries that a new result with a sort writes.
-func (all Results) changesFor(class *storagev1.StorageClass, kind classfence.Kind, r Result) Results {
-	settings := Key(class, kind)
+func (all Results) changesFor(class *storagev1.StorageClass, kind Kind, r Result) Results {
+	settings := ResultKey(class, kind)
 	changes := Results{sortKey(settings, *r.Sort): r}
 	summary := r
 	for _, key := range slices.Backward(all.failedKeys(kind)) {

@@ -1,4 +1,4 @@
-package fenceproof
+package classfence
 
 import (
 	"slices"
@@ -10,7 +10,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -49,16 +48,16 @@ func newVolume(name string) *v1.PersistentVolume {
 type cluster struct {
 	t       *testing.T
 	api     *fakeapi.Server
-	trust   *Trust
+	trust   *Proofs
 	volumes []string
 }
 
-func inCluster(t *testing.T, cfg Config, volumes string, run func(*cluster)) {
+func inCluster(t *testing.T, cfg ProofsConfig, volumes string, run func(*cluster)) {
 	t.Helper()
 	withDriver(t, newClass().Provisioner, cfg, volumes, run)
 }
 
-func withDriver(t *testing.T, driver string, cfg Config, volumes string, run func(*cluster)) {
+func withDriver(t *testing.T, driver string, cfg ProofsConfig, volumes string, run func(*cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		class := newClass()
@@ -70,9 +69,9 @@ func withDriver(t *testing.T, driver string, cfg Config, volumes string, run fun
 			c.api.Add(pv)
 		}
 		cfg.Drivers, cfg.Informers, cfg.Client = volume.OneDriver(driver), fakeapi.NewInformers(c.api), c.api.CoreV1().ConfigMaps("ha")
-		cfg.Classes = classfence.New(classfence.Config{Drivers: cfg.Drivers, Informers: cfg.Informers})
+		cfg.Classes = New(Config{Drivers: cfg.Drivers, Informers: cfg.Informers})
 		var err error
-		if c.trust, err = New(cfg); err != nil {
+		if c.trust, err = NewProofs(cfg); err != nil {
 			t.Fatal(err)
 		}
 		cfg.Informers.Start(t.Context().Done())
@@ -84,15 +83,15 @@ func withDriver(t *testing.T, driver string, cfg Config, volumes string, run fun
 
 func (c *cluster) store(class, variant string, outcome Outcome) {
 	c.t.Helper()
-	r := Result{Outcome: outcome, Sort: new(classfence.SortOf(newVolume(variant)))}
-	if err := Store(c.t.Context(), c.trust.cfg.Client, fakeapi.Get[storagev1.StorageClass](c.api, "", class), classfence.Detach, r, c.trust.census.sortsOf(newClass())...); err != nil {
+	r := Result{Outcome: outcome, Sort: new(SortOf(newVolume(variant)))}
+	if err := StoreResult(c.t.Context(), c.trust.cfg.Client, fakeapi.Get[storagev1.StorageClass](c.api, "", class), Detach, r, c.trust.census.sortsOf(newClass())...); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
 func (c *cluster) storeWithoutSort(outcome Outcome) {
-	c.api.Add(&v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ha", Name: ConfigMap}, Data: map[string]string{
-		Key(newClass(), classfence.Detach): `{"version":1,"class":"fast","outcome":"` + string(outcome) + `"}`,
+	c.api.Add(&v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ha", Name: ResultsConfigMap}, Data: map[string]string{
+		ResultKey(newClass(), Detach): `{"version":1,"class":"fast","outcome":"` + string(outcome) + `"}`,
 	}})
 }
 
@@ -109,7 +108,7 @@ func (c *cluster) wantFenced(want string) {
 const allVariants = "disk static other-backend nfs trident-nas many many-block read-only"
 
 func TestPassCoversOnlyVolumesLikeTheTestedOne(t *testing.T) {
-	inCluster(t, Config{RequireProof: true}, allVariants, func(c *cluster) {
+	inCluster(t, ProofsConfig{RequireProof: true}, allVariants, func(c *cluster) {
 		c.wantFenced("read-only")
 		c.store("fast", "disk", Passed)
 		c.wantFenced("disk static read-only")
@@ -120,7 +119,7 @@ func TestPassCoversOnlyVolumesLikeTheTestedOne(t *testing.T) {
 }
 
 func TestPassOnASharedDeviceCoversNoFilesystem(t *testing.T) {
-	inCluster(t, Config{}, "many-block many-ext4 many-nfs", func(c *cluster) {
+	inCluster(t, ProofsConfig{}, "many-block many-ext4 many-nfs", func(c *cluster) {
 		c.store("fast", "many-block", Passed)
 		c.wantFenced("many-block")
 		c.store("fast", "many-ext4", Passed)
@@ -130,7 +129,7 @@ func TestPassOnASharedDeviceCoversNoFilesystem(t *testing.T) {
 
 func TestSidecarDoesNotUseAnUnpublishThatIsKnownToBeNoFence(t *testing.T) {
 	for _, driver := range []string{"rbd.csi.ceph.com", "driver.longhorn.io", "linstor.csi.linbit.com"} {
-		withDriver(t, driver, Config{Sidecar: classfence.Detach}, "disk read-only", func(c *cluster) {
+		withDriver(t, driver, ProofsConfig{Sidecar: Detach}, "disk read-only", func(c *cluster) {
 			c.store("fast", "disk", Passed)
 			c.wantFenced("read-only")
 			if got := c.trust.Problems(); len(got) != 1 || got[0].Code != status.FenceRefused {
@@ -138,11 +137,11 @@ func TestSidecarDoesNotUseAnUnpublishThatIsKnownToBeNoFence(t *testing.T) {
 			}
 		})
 	}
-	withDriver(t, "rbd.csi.ceph.com", Config{Sidecar: classfence.Network}, "disk", func(c *cluster) { c.wantFenced("disk") })
+	withDriver(t, "rbd.csi.ceph.com", ProofsConfig{Sidecar: Network}, "disk", func(c *cluster) { c.wantFenced("disk") })
 }
 
 func TestSharedVolumeNeedsItsOwnPass(t *testing.T) {
-	for _, cfg := range []Config{{}, {Sidecar: classfence.Detach}} {
+	for _, cfg := range []ProofsConfig{{}, {Sidecar: Detach}} {
 		inCluster(t, cfg, allVariants, func(c *cluster) {
 			c.store("fast", "disk", Passed)
 			c.wantFenced("disk static other-backend read-only")
@@ -154,7 +153,7 @@ func TestSharedVolumeNeedsItsOwnPass(t *testing.T) {
 
 func TestPassWithoutASortCoversAClassWhoseVolumesAreAlike(t *testing.T) {
 	for volumes, want := range map[string]string{"disk many": "disk", "trident-nas": "", "disk other-backend": "", "static nfs": "static"} {
-		inCluster(t, Config{RequireProof: true}, volumes, func(c *cluster) {
+		inCluster(t, ProofsConfig{RequireProof: true}, volumes, func(c *cluster) {
 			c.storeWithoutSort(Passed)
 			c.wantFenced(want)
 		})
@@ -182,7 +181,7 @@ func TestOnlyAPassEndsAFailure(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCluster(t, Config{}, "disk", func(c *cluster) {
+			inCluster(t, ProofsConfig{}, "disk", func(c *cluster) {
 				fail(c)
 				edit(c, "discard")
 				c.wantFenced("")
@@ -200,23 +199,23 @@ func TestOnlyAPassEndsAFailure(t *testing.T) {
 }
 
 func TestEarlierVersionsSeeTheFailureOfAnySort(t *testing.T) {
-	inCluster(t, Config{}, "disk many", func(c *cluster) {
+	inCluster(t, ProofsConfig{}, "disk many", func(c *cluster) {
 		c.store("fast", "many", Failed)
 		c.store("fast", "disk", Passed)
 		c.wantFenced("disk")
-		if r := c.trust.last.Load().results[Key(newClass(), classfence.Detach)]; r.Outcome != Failed {
+		if r := c.trust.last.Load().results[ResultKey(newClass(), Detach)]; r.Outcome != Failed {
 			c.t.Errorf("they read %+v", r)
 		}
 	})
 }
 
 func TestResultWithoutASortOutlastsThatOfAnotherSort(t *testing.T) {
-	inCluster(t, Config{}, "disk other-backend", func(c *cluster) {
+	inCluster(t, ProofsConfig{}, "disk other-backend", func(c *cluster) {
 		c.storeWithoutSort(Failed)
 		c.store("fast", "disk", Passed)
 		c.wantFenced("disk")
 	})
-	inCluster(t, Config{}, "disk many", func(c *cluster) {
+	inCluster(t, ProofsConfig{}, "disk many", func(c *cluster) {
 		c.storeWithoutSort(Passed)
 		c.store("fast", "many", Failed)
 		c.wantFenced("disk")
@@ -224,7 +223,7 @@ func TestResultWithoutASortOutlastsThatOfAnotherSort(t *testing.T) {
 }
 
 func TestShareThatIsOnlyReadNeedsNoPass(t *testing.T) {
-	inCluster(t, Config{}, "many", func(c *cluster) {
+	inCluster(t, ProofsConfig{}, "many", func(c *cluster) {
 		fakeapi.Edit(c.api, "", "many", func(pv *v1.PersistentVolume) {
 			pv.Spec.ClaimRef = &v1.ObjectReference{Namespace: "shop", Name: "files"}
 		})

@@ -1,4 +1,4 @@
-package fenceproof
+package classfence
 
 import (
 	"cmp"
@@ -22,7 +22,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -32,21 +31,21 @@ const (
 	readTimeout  = 5 * time.Second
 )
 
-// Config configures a Trust. The caller runs the informers.
-type Config struct {
-	Classes   *classfence.Classes
+// ProofsConfig configures a Proofs. The caller runs the informers.
+type ProofsConfig struct {
+	Classes   *Classes
 	Drivers   volume.Drivers
 	Informers informers.SharedInformerFactory
 	Client    coreclient.ConfigMapInterface
 	// Sidecar is the fence of all volumes, beside a driver. In ha-sidecar cluster it is empty, and the classes declare theirs.
-	Sidecar classfence.Kind
+	Sidecar Kind
 	// RequireProof refuses every fence without a pass.
 	RequireProof bool
 }
 
-// Trust says for which volumes a declared fence may be used.
-type Trust struct {
-	cfg     Config
+// Proofs says for which volumes a declared fence may be used.
+type Proofs struct {
+	cfg     ProofsConfig
 	podsOn  kube.Index[v1.Pod]
 	census  *census
 	pods    corelisters.PodLister
@@ -63,8 +62,8 @@ type reading struct {
 	err     error
 }
 
-// New requests the informers.
-func New(cfg Config) (*Trust, error) {
+// NewProofs requests the informers.
+func NewProofs(cfg ProofsConfig) (*Proofs, error) {
 	core := cfg.Informers.Core().V1()
 	counted, err := newCensus(core.PersistentVolumes().Informer())
 	if err != nil {
@@ -74,7 +73,7 @@ func New(cfg Config) (*Trust, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Trust{
+	t := &Proofs{
 		cfg: cfg, podsOn: podsOn, census: counted, trigger: make(chan struct{}, 1),
 		pods: core.Pods().Lister(), claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 	}
@@ -82,7 +81,7 @@ func New(cfg Config) (*Trust, error) {
 	return t, t.watchClasses(cfg.Informers)
 }
 
-func (t *Trust) watchClasses(factory informers.SharedInformerFactory) error {
+func (t *Proofs) watchClasses(factory informers.SharedInformerFactory) error {
 	_, err := factory.Storage().V1().StorageClasses().Informer().AddEventHandler(kube.OnChange(func(_, _ *storagev1.StorageClass) {
 		select {
 		case t.trigger <- struct{}{}:
@@ -96,7 +95,7 @@ func (t *Trust) watchClasses(factory informers.SharedInformerFactory) error {
 }
 
 // Accepts returns why the declared fence must not be used for the volume of an attachment, or nil. It answers from memory.
-func (t *Trust) Accepts(va *storagev1.VolumeAttachment) error {
+func (t *Proofs) Accepts(va *storagev1.VolumeAttachment) error {
 	pv, _ := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) // nil if it is missing
 	s := t.standingOf(pv)
 	if s.refusal == "" || t.isOnlyRead(s, pv, va.Spec.NodeName) {
@@ -110,7 +109,7 @@ func (t *Trust) Accepts(va *storagev1.VolumeAttachment) error {
 }
 
 // isOnlyRead reports whether the pods of a node use a ReadWriteMany share, and none of them needs a fence of it.
-func (t *Trust) isOnlyRead(s standing, pv *v1.PersistentVolume, node string) (used bool) {
+func (t *Proofs) isOnlyRead(s standing, pv *v1.PersistentVolume, node string) (used bool) {
 	claim := pv.Spec.ClaimRef
 	if !s.sort.Shared || !s.sort.Share || claim == nil {
 		return false
@@ -132,7 +131,7 @@ func (t *Trust) isOnlyRead(s standing, pv *v1.PersistentVolume, node string) (us
 // standing is what the results say about one sort of a class's volumes. It is zero where no fence is needed or declared.
 type standing struct {
 	Subject
-	sort   classfence.Sort
+	sort   Sort
 	result Result
 	// refusal is why the fence is not used, or "".
 	refusal string
@@ -141,31 +140,31 @@ type standing struct {
 }
 
 // standingOf takes a volume that may be nil.
-func (t *Trust) standingOf(pv *v1.PersistentVolume) standing {
+func (t *Proofs) standingOf(pv *v1.PersistentVolume) standing {
 	source := kube.CSISource(pv)
-	if source == nil || !classfence.IsWritable(pv) {
+	if source == nil || !IsWritable(pv) {
 		return standing{}
 	}
 	class := t.cfg.Classes.ClassOf(pv)
 	if class == nil { // only a sidecar fences it, and any class of its driver without settings can test that
 		class = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: volumehelpers.GetPersistentVolumeClass(pv)}, Provisioner: source.Driver}
 	}
-	return t.judge(class, classfence.SortOf(pv))
+	return t.judge(class, SortOf(pv))
 }
 
 // judge is the rule for the use of a fence.
-func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) standing {
+func (t *Proofs) judge(class *storagev1.StorageClass, sort Sort) standing {
 	kind, results := t.declared(class), t.last.Load().results
-	if kind == classfence.None {
+	if kind == None {
 		return standing{}
 	}
 	s := standing{Subject: Subject{Class: class, Kind: kind, Sorts: t.census.sortsOf(class)}, sort: sort}
-	if err := classfence.CheckDetach(classfence.DriverOf(class), nil); err != nil && kind == classfence.Detach {
+	if err := CheckDetach(DriverOf(class), nil); err != nil && kind == Detach {
 		s.refusal, s.isNoFence = err.Error(), true
 		return s
 	}
 	s.result = results.Of(s.Subject, sort)
-	otherFailure := results.findFailureOf(classfence.DriverOf(class), kind)
+	otherFailure := results.findFailureOf(DriverOf(class), kind)
 	switch isPlainDisk := !sort.Shared && !sort.Share; {
 	case results == nil:
 		s.refusal = "the results of the tests have not been read"
@@ -174,19 +173,19 @@ func (t *Trust) judge(class *storagev1.StorageClass, sort classfence.Sort) stand
 		s.refusal = cmp.Or(text.Truncate(s.result.Reason, maxReason), "it did not stop the writer")
 	case t.cfg.RequireProof:
 		s.refusal = "--require-proof (failover.requireProof in the chart) is set"
-	case kind == classfence.Detach && !isPlainDisk:
+	case kind == Detach && !isPlainDisk:
 		s.refusal = "many drivers revoke nothing when they detach such a volume"
 	case otherFailure != "":
-		s.refusal = "this fence has failed another test, which may concern the same storage (key " + otherFailure + " of ConfigMap " + ConfigMap + ")"
+		s.refusal = "this fence has failed another test, which may concern the same storage (key " + otherFailure + " of ConfigMap " + ResultsConfigMap + ")"
 	}
 	return s
 }
 
 // AwaitFirstRead returns after one attempt, so that a new leader does not plan as if it had no storage fence.
-func (t *Trust) AwaitFirstRead(ctx context.Context) { t.first.Do(func() { t.read(ctx) }) }
+func (t *Proofs) AwaitFirstRead(ctx context.Context) { t.first.Do(func() { t.read(ctx) }) }
 
 // Run reads the results until ctx ends.
-func (t *Trust) Run(ctx context.Context) error {
+func (t *Proofs) Run(ctx context.Context) error {
 	t.AwaitFirstRead(ctx)
 	for {
 		select {
@@ -200,14 +199,14 @@ func (t *Trust) Run(ctx context.Context) error {
 }
 
 // read makes no request while no class declares a fence, and then forgets what would grow stale.
-func (t *Trust) read(ctx context.Context) {
+func (t *Proofs) read(ctx context.Context) {
 	if t.cfg.Sidecar == "" && len(t.fencedClasses()) == 0 {
 		t.last.Store(&reading{})
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	results, err := Read(ctx, t.cfg.Client)
+	results, err := ReadResults(ctx, t.cfg.Client)
 	t.addDrivers(results)
 	if err != nil {
 		klog.FromContext(ctx).V(2).Info("The results of fence test cannot be read", "reason", err.Error())
@@ -220,22 +219,22 @@ func (t *Trust) read(ctx context.Context) {
 }
 
 // addDrivers completes the results of earlier versions, so that their failures do not count against every driver.
-func (t *Trust) addDrivers(results Results) {
+func (t *Proofs) addDrivers(results Results) {
 	classes := t.cfg.Classes.All()
 	for key, r := range results {
 		if i := slices.IndexFunc(classes, r.isOfClass); i >= 0 {
-			r.Driver = classfence.DriverOf(classes[i])
+			r.Driver = DriverOf(classes[i])
 			results[key] = r
 		}
 	}
 }
 
-func (t *Trust) fencedClasses() []*storagev1.StorageClass {
-	return slices.DeleteFunc(t.cfg.Classes.All(), func(class *storagev1.StorageClass) bool { return t.declared(class) == classfence.None })
+func (t *Proofs) fencedClasses() []*storagev1.StorageClass {
+	return slices.DeleteFunc(t.cfg.Classes.All(), func(class *storagev1.StorageClass) bool { return t.declared(class) == None })
 }
 
-func (t *Trust) declared(class *storagev1.StorageClass) classfence.Kind {
-	if t.cfg.Sidecar != "" && t.cfg.Drivers.Has(classfence.DriverOf(class)) {
+func (t *Proofs) declared(class *storagev1.StorageClass) Kind {
+	if t.cfg.Sidecar != "" && t.cfg.Drivers.Has(DriverOf(class)) {
 		return t.cfg.Sidecar
 	}
 	return t.cfg.Classes.OfClass(class)

@@ -1,4 +1,4 @@
-package fenceproof
+package classfence
 
 import (
 	"errors"
@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -19,7 +18,7 @@ import (
 
 func newClass() *storagev1.StorageClass {
 	return &storagev1.StorageClass{
-		ObjectMeta:  metav1.ObjectMeta{Name: "fast", Annotations: map[string]string{classfence.Annotation: "detach"}},
+		ObjectMeta:  metav1.ObjectMeta{Name: "fast", Annotations: map[string]string{Annotation: "detach"}},
 		Provisioner: "csi.example.com", Parameters: map[string]string{"type": "block"}, MountOptions: []string{"noatime"},
 	}
 }
@@ -43,7 +42,7 @@ func TestKeyChangesWithWhatWasTested(t *testing.T) {
 	} {
 		class := newClass()
 		c.change(class)
-		if got := Key(class, classfence.Detach); (got == stored) != c.same || got == Key(class, classfence.Network) {
+		if got := ResultKey(class, Detach); (got == stored) != c.same || got == ResultKey(class, Network) {
 			t.Errorf("%s: the key is %s", name, got)
 		}
 	}
@@ -52,15 +51,15 @@ func TestKeyChangesWithWhatWasTested(t *testing.T) {
 func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 	const pass = `{"version":1,"outcome":"Passed"}`
 	class, meta := newClass(), metav1.ObjectMeta{Namespace: "shop", Name: "db"}
-	api := fakeapi.New(class, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ha", Name: ConfigMap}},
+	api := fakeapi.New(class, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ha", Name: ResultsConfigMap}},
 		&v1.Pod{ObjectMeta: meta, Spec: v1.PodSpec{Volumes: []v1.Volume{{VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "db"}}}}}},
 		&v1.PersistentVolumeClaim{ObjectMeta: meta, Spec: v1.PersistentVolumeClaimSpec{VolumeName: "pv"}},
 		&v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}, Spec: v1.PersistentVolumeSpec{
 			StorageClassName: class.Name, PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: class.Provisioner}},
 		}})
 	factory := fakeapi.NewInformers(api)
-	classes := classfence.New(classfence.Config{Drivers: volume.OneDriver(class.Provisioner), Informers: factory})
-	trust, err := New(Config{Classes: classes, Informers: factory, Client: api.CoreV1().ConfigMaps("ha")})
+	classes := New(Config{Drivers: volume.OneDriver(class.Provisioner), Informers: factory})
+	trust, err := NewProofs(ProofsConfig{Classes: classes, Informers: factory, Client: api.CoreV1().ConfigMaps("ha")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,9 +79,9 @@ func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 		{stored: `{"version":2,"outcome":"Passed"}`, problems: status.FenceTestFailed},
 		{stored: `{"version":1,"outc`, problems: status.FenceTestFailed},
 	} {
-		fakeapi.Edit(api, "ha", ConfigMap, func(cm *v1.ConfigMap) {
+		fakeapi.Edit(api, "ha", ResultsConfigMap, func(cm *v1.ConfigMap) {
 			if cm.Data = nil; step.stored != "" {
-				cm.Data = map[string]string{Key(class, classfence.Detach): step.stored}
+				cm.Data = map[string]string{ResultKey(class, Detach): step.stored}
 			}
 		})
 		api.SetFault(func(clienttesting.Action) (before, after error) { return step.err, nil })

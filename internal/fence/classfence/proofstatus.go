@@ -1,4 +1,4 @@
-package fenceproof
+package classfence
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -21,7 +20,7 @@ const (
 )
 
 // Problems returns the declared fences that are not known to have passed.
-func (t *Trust) Problems() (problems []status.Problem) {
+func (t *Proofs) Problems() (problems []status.Problem) {
 	last := t.last.Load()
 	if last.err != nil {
 		effect := "a new result of fence test would go unnoticed"
@@ -30,7 +29,7 @@ func (t *Trust) Problems() (problems []status.Problem) {
 		}
 		problems = append(problems, status.Problem{
 			Code: status.FenceResultsUnread, Warning: t.cfg.Sidecar != "" && last.results != nil,
-			Message: fmt.Sprintf("%s: %v", effect, last.err), Remedy: "upgrade the chart, or let ha-sidecar get ConfigMap " + ConfigMap + " in its namespace",
+			Message: fmt.Sprintf("%s: %v", effect, last.err), Remedy: "upgrade the chart, or let ha-sidecar get ConfigMap " + ResultsConfigMap + " in its namespace",
 		})
 	}
 	if last.results == nil {
@@ -44,12 +43,12 @@ func (t *Trust) Problems() (problems []status.Problem) {
 
 // problemsOf only warns of a sort that is refused beside one that is fenced. The declaration is then right, and the
 // forecast shows whether another fence frees those pods.
-func (t *Trust) problemsOf(class *storagev1.StorageClass, results Results) (problems []status.Problem) {
+func (t *Proofs) problemsOf(class *storagev1.StorageClass, results Results) (problems []status.Problem) {
 	sorts := t.census.sortsOf(class)
 	if len(sorts) == 0 {
-		sorts = []classfence.Sort{ptr.Deref(results[Key(class, t.declared(class))].Sort, classfence.SortOfClass(class))}
+		sorts = []Sort{ptr.Deref(results[ResultKey(class, t.declared(class))].Sort, SortOfClass(class))}
 	}
-	isUsed := slices.ContainsFunc(sorts, func(sort classfence.Sort) bool { return t.judge(class, sort).refusal == "" })
+	isUsed := slices.ContainsFunc(sorts, func(sort Sort) bool { return t.judge(class, sort).refusal == "" })
 	for _, sort := range sorts {
 		switch s := t.judge(class, sort); {
 		case s.isNoFence:
@@ -67,7 +66,7 @@ func (t *Trust) problemsOf(class *storagev1.StorageClass, results Results) (prob
 }
 
 // isUsedUnproven is false beside a driver, whose vendor declares the fence.
-func (t *Trust) isUsedUnproven(s standing) bool {
+func (t *Proofs) isUsedUnproven(s standing) bool {
 	return t.cfg.Sidecar == "" && s.Class != nil && s.refusal == "" && s.result.Outcome == Unproven
 }
 
@@ -89,7 +88,7 @@ func (s standing) howToTest() string {
 }
 
 // Caveats implements move.Check for the forecasts that rely on an unproven fence.
-func (t *Trust) Caveats(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
+func (t *Proofs) Caveats(pod *status.Pod, scenario move.Scenario, way status.Way) []move.Caveat {
 	if scenario == move.LostPath || way != status.Fence {
 		return nil
 	}
@@ -101,7 +100,7 @@ func (t *Trust) Caveats(pod *status.Pod, scenario move.Scenario, way status.Way)
 }
 
 // findUnproven returns the standing of a volume of the pod whose fence is used without a pass.
-func (t *Trust) findUnproven(p *status.Pod) (_ standing, found bool) {
+func (t *Proofs) findUnproven(p *status.Pod) (_ standing, found bool) {
 	pod, err := t.pods.Pods(p.Namespace).Get(p.Name)
 	if err != nil {
 		return standing{}, false

@@ -1,10 +1,4 @@
-// Package fenceproof keeps the results of fence test, and says what follows from them (ADR 51).
-//
-//	results.go  is the stored format, which the command writes with its user's rights
-//	rule.go     says which result counts for a volume, and what ends a failure
-//	trust.go    reads the results in the leader, and refuses a fence that cannot be trusted
-//	status.go   reports the fences that have failed or are unproven
-package fenceproof
+package classfence
 
 import (
 	"cmp"
@@ -23,13 +17,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 )
 
-// ConfigMap is in ha-sidecar's namespace. It has a Result as JSON for each Key and sort. The Key alone has a copy of one
+// ResultsConfigMap is in ha-sidecar's namespace. It has a Result as JSON for each ResultKey and sort. The ResultKey alone has a copy of one
 // of them, a failure if there is any, for the versions that know no sorts.
-const ConfigMap = "ha-sidecar-fence-proofs"
+const ResultsConfigMap = "ha-sidecar-fence-proofs"
 
 const formatVersion = 1
 
@@ -48,13 +40,13 @@ type Result struct {
 	Version int     `json:"version"`
 	Outcome Outcome `json:"outcome"`
 	Reason  string  `json:"reason,omitempty"`
-	// A result counts for every class with its Key. A failure also follows its Class through any edit.
+	// A result counts for every class with its ResultKey. A failure also follows its Class through any edit.
 	Class string `json:"class"`
 	// Driver and Sort are missing from the results of earlier versions.
-	Driver string           `json:"driver,omitempty"`
-	Sort   *classfence.Sort `json:"sort,omitempty"`
-	Node   string           `json:"node,omitempty"`
-	Time   metav1.Time      `json:"time"`
+	Driver string      `json:"driver,omitempty"`
+	Sort   *Sort       `json:"sort,omitempty"`
+	Node   string      `json:"node,omitempty"`
+	Time   metav1.Time `json:"time"`
 }
 
 // Results are by their keys in ConfigMap.
@@ -63,8 +55,8 @@ type Results map[string]Result
 // credential matches the name of a setting whose value is secret. A reference to a Secret is not, and can select the array.
 var credential = regexp.MustCompile(`(?i)(secret|password|passwd|passphrase|token|(user|api|access|secret)[-_]?key)$`)
 
-// Key changes with what a test has tested.
-func Key(class *storagev1.StorageClass, kind classfence.Kind) string {
+// ResultKey changes with what a test has tested.
+func ResultKey(class *storagev1.StorageClass, kind Kind) string {
 	var parameters, options []string
 	for _, name := range slices.Sorted(maps.Keys(class.Parameters)) {
 		if !credential.MatchString(name) {
@@ -80,7 +72,7 @@ func Key(class *storagev1.StorageClass, kind classfence.Kind) string {
 	return fmt.Sprintf("%s-%x", kind, sum[:16])
 }
 
-func sortKey(settings string, sort classfence.Sort) string {
+func sortKey(settings string, sort Sort) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%t %t %t %+q", sort.Shared, sort.Share, sort.Device, sort.Backend))
 	return fmt.Sprintf("%s-%x", settings, sum[:8])
 }
@@ -94,15 +86,15 @@ func parse(value string) (r Result) {
 	return r
 }
 
-// Read returns the stored results.
-func Read(ctx context.Context, client coreclient.ConfigMapInterface) (Results, error) {
+// ReadResults returns the stored results.
+func ReadResults(ctx context.Context, client coreclient.ConfigMapInterface) (Results, error) {
 	results := Results{}
-	cm, err := client.Get(ctx, ConfigMap, metav1.GetOptions{})
+	cm, err := client.Get(ctx, ResultsConfigMap, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
 		return results, nil
 	case err != nil:
-		return nil, fmt.Errorf("reading ConfigMap %s: %w", ConfigMap, err)
+		return nil, fmt.Errorf("reading ConfigMap %s: %w", ResultsConfigMap, err)
 	}
 	for key, value := range cm.Data {
 		results[key] = parse(value)
@@ -110,12 +102,12 @@ func Read(ctx context.Context, client coreclient.ConfigMapInterface) (Results, e
 	return results, nil
 }
 
-// Store replaces the result for one sort of a class's volumes; without a sort, for that of its settings. Only one test
+// StoreResult replaces the result for one sort of a class's volumes; without a sort, for that of its settings. Only one test
 // runs at a time, so no other writes between the read and the write. sorts are all that the class has.
-func Store(ctx context.Context, client coreclient.ConfigMapInterface, class *storagev1.StorageClass, kind classfence.Kind, r Result, sorts ...classfence.Sort) error {
-	r.Version, r.Class, r.Driver, r.Time = formatVersion, class.Name, classfence.DriverOf(class), metav1.Now()
-	r.Sort = cmp.Or(r.Sort, new(classfence.SortOfClass(class)))
-	stored, err := Read(ctx, client)
+func StoreResult(ctx context.Context, client coreclient.ConfigMapInterface, class *storagev1.StorageClass, kind Kind, r Result, sorts ...Sort) error {
+	r.Version, r.Class, r.Driver, r.Time = formatVersion, class.Name, DriverOf(class), metav1.Now()
+	r.Sort = cmp.Or(r.Sort, new(SortOfClass(class)))
+	stored, err := ReadResults(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -127,13 +119,13 @@ func Store(ctx context.Context, client coreclient.ConfigMapInterface, class *sto
 		value, _ := json.Marshal(changed) // it has only strings, booleans, a number and a time
 		data[key] = string(value)
 	}
-	_, err = client.Create(ctx, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigMap}, Data: data}, metav1.CreateOptions{})
+	_, err = client.Create(ctx, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ResultsConfigMap}, Data: data}, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		patch, _ := json.Marshal(map[string]map[string]string{"data": data})
-		_, err = client.Patch(ctx, ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
+		_, err = client.Patch(ctx, ResultsConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
 	}
 	if err != nil {
-		return fmt.Errorf("storing the result in ConfigMap %s: %w", ConfigMap, err)
+		return fmt.Errorf("storing the result in ConfigMap %s: %w", ResultsConfigMap, err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 )
 
 const offerInterval = 10 * time.Second
@@ -99,7 +99,7 @@ func (o *Offers) hasPeer(pod *v1.Pod) bool {
 	for _, name := range kube.ClaimNames(pod) {
 		if claim, err := o.claims.PersistentVolumeClaims(pod.Namespace).Get(name); err == nil {
 			pv, _ := o.volumes.Get(claim.Spec.VolumeName) // nil if it is missing
-			if nodefence.ClusterOf(pv) != "" && pv.Spec.CSI.Driver != o.driver {
+			if hold.ClusterOf(pv) != "" && pv.Spec.CSI.Driver != o.driver {
 				return true
 			}
 		}

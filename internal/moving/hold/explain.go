@@ -32,7 +32,7 @@ func (h Hold) Explain(e Evidence) move.Finding {
 		return move.Finding{Reason: move.HeldForAddress, Detail: move.HeldForAddress.Row().Meaning}
 	case len(moving) > 0:
 		return about(move.HeldForMove, moving)
-	case h.node.Annotations[volume.AnnotationPowerFence] != "":
+	case hasMachineFence(h.node):
 		return about(move.HeldForPowerFence, left)
 	case len(fenced) > 0 && state.Responds():
 		return about(move.HeldUntilClean, fenced)

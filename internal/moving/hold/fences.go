@@ -1,5 +1,4 @@
-// Package nodefence reads what the fences record on a Node, for packages that need not know the kinds of fence.
-package nodefence
+package hold
 
 import (
 	"encoding/json"
@@ -9,8 +8,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// AnnotationNames returns the names of the annotations that fences write in the domain ha-sidecar.io.
-func AnnotationNames() []string {
+// A hold outlasts the fences of its node. These functions read what those record, for code that need not know their kinds.
+
+// FenceAnnotations returns the names of the annotations that fences write in the domain ha-sidecar.io.
+func FenceAnnotations() []string {
 	return []string{"power-fence", "power-device-reads-off", "power-read-on"}
 }
 
@@ -23,10 +24,12 @@ func IsCutOff(node *v1.Node, driver string) bool {
 	return ok
 }
 
-// HasBegun reports whether a fence of the whole node is recorded, on the machine or at driver's storage.
-func HasBegun(node *v1.Node, driver string) bool {
-	return node.Annotations[volume.AnnotationPowerFence] != "" || node.Annotations[CutOffKey(driver)] != ""
+// FenceHasBegun reports whether a fence of the whole node is recorded, on the machine or at driver's storage.
+func FenceHasBegun(node *v1.Node, driver string) bool {
+	return hasMachineFence(node) || node.Annotations[CutOffKey(driver)] != ""
 }
+
+func hasMachineFence(node *v1.Node) bool { return node.Annotations[volume.AnnotationPowerFence] != "" }
 
 // IsDestroyed reports whether the power fence has recorded that the node's machine will not come back. A kubelet can
 // write that record, so it is no proof that the machine is off.

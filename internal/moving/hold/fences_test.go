@@ -1,4 +1,4 @@
-package nodefence
+package hold
 
 import (
 	"testing"
@@ -16,7 +16,7 @@ func TestRecordsOfFences(t *testing.T) {
 		volume.AnnotationPowerFence:     {begun: true},
 	} {
 		node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{key: "{}"}}}
-		if begun, cutOff := HasBegun(node, "ours"), IsCutOff(node, "ours"); begun != want.begun || cutOff != want.cutOff {
+		if begun, cutOff := FenceHasBegun(node, "ours"), IsCutOff(node, "ours"); begun != want.begun || cutOff != want.cutOff {
 			t.Errorf("%s: begun %t and cut off %t, want %+v", key, begun, cutOff, want)
 		}
 	}

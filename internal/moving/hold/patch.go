@@ -7,7 +7,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodepatch"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -70,7 +69,7 @@ func (h Hold) replace(rec volume.HoldRecord) (*nodepatch.Patch, error) {
 	p := nodepatch.New(h.node)
 	if len(rec.Volumes) == 0 {
 		p.RemoveAnnotation(volume.HoldKey(h.driver))
-		p.RemoveAnnotation(nodefence.CutOffKey(h.driver))
+		p.RemoveAnnotation(CutOffKey(h.driver))
 		p.SetTaints(h.withoutTaint())
 		return p, nil
 	}
@@ -108,11 +107,11 @@ func Restore(deleted, node *v1.Node, driver string) *nodepatch.Patch {
 		return nil
 	}
 	// A node that is cut off is held even after a reboot, because only the release lifts that fence.
-	if rebootedSince(node, Of(deleted, driver).Record) && !nodefence.IsCutOff(deleted, driver) {
+	if rebootedSince(node, Of(deleted, driver).Record) && !IsCutOff(deleted, driver) {
 		return nil
 	}
 	p := nodepatch.New(node)
-	for _, key := range []string{volume.HoldKey(driver), nodefence.CutOffKey(driver)} {
+	for _, key := range []string{volume.HoldKey(driver), CutOffKey(driver)} {
 		if value, ok := deleted.Annotations[key]; ok {
 			p.SetAnnotation(key, value)
 		}

@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -77,11 +76,11 @@ func (h Hold) Decide(e Evidence) (action Action, left []volume.HeldVolume) {
 // AwaitsOnlyLift reports whether the hold ends as soon as the storage has lifted the node's fence.
 func (h Hold) AwaitsOnlyLift(e Evidence) bool {
 	action, left := h.Decide(e)
-	return action == Release && len(left) == 0 && nodefence.IsCutOff(h.node, h.driver)
+	return action == Release && len(left) == 0 && IsCutOff(h.node, h.driver)
 }
 
 func (h Hold) decideUnheld(e Evidence) Action {
-	if nodefence.IsCutOff(h.node, h.driver) && len(e.Moving) > 0 {
+	if IsCutOff(h.node, h.driver) && len(e.Moving) > 0 {
 		return Keep // the hold was lost, and the move sets it again
 	}
 	if UnfenceReason(h.node) != "" && h.unfenceDone(nil) {
@@ -122,7 +121,7 @@ func (h Hold) isClean(v volume.HeldVolume, e Evidence) bool {
 // awaitsRecovery reports whether a volume still fails on the node, and can recover while the node is held. It cannot
 // while it is cut off, or under pods that are not allowed to leave.
 func (h Hold) awaitsRecovery(v volume.HeldVolume, e Evidence) bool {
-	cutOff := nodefence.IsCutOff(h.node, h.driver) && e.Attached.Has(v.PV)
+	cutOff := IsCutOff(h.node, h.driver) && e.Attached.Has(v.PV)
 	if cutOff || e.Denied.Has(v.PV) {
 		return false
 	}

@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -122,7 +121,7 @@ func TestUnfenceStaysForTheOtherDriver(t *testing.T) {
 }
 
 func TestDecide(t *testing.T) {
-	unfence, cutOff := annotated(volume.AnnotationUnfence, "checked"), annotated(nodefence.CutOffKey(driver), "{}")
+	unfence, cutOff := annotated(volume.AnnotationUnfence, "checked"), annotated(CutOffKey(driver), "{}")
 	for name, tc := range map[string]struct {
 		node         *v1.Node
 		idle, moving Action

@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -31,6 +32,9 @@ func (t Troubles) Pending() (moves []Progress) {
 type Trouble struct {
 	// Subject has the node's name, and what its remedies depend on.
 	Subject Subject
+	Phase   nodestate.Phase
+	// Fence names the fence whose turn it is, or is empty.
+	Fence string
 	// Pending are the moves that have not begun, with what the deciding fence has found.
 	Pending []Progress
 

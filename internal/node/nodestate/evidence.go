@@ -86,7 +86,11 @@ func (l *Leases) majorityAnswers(now time.Time) bool {
 			all++
 		}
 	}
-	return 2*answering*renewing > all*len(sample)
+	if len(sample) == 0 {
+		return false
+	}
+	reachable := float64(renewing*answering) / float64(len(sample))
+	return reachable > float64(all)/2
 }
 
 // Evidence returns what FindOverdue has last found. Its lists are read-only.

@@ -56,15 +56,17 @@ type Config struct {
 	Nodes corelisters.NodeLister
 }
 
-// Leases follows each node from Renewed over Overdue to Failed. Only an observed change of renewTime counts, timed
+// Leases follows each node from Up over Overdue to Failed. Only an observed change of renewTime counts, timed
 // by the local clock: the first value may be old, and the node's clock may be wrong. It is safe for concurrent use.
 type Leases struct {
 	cfg     Config
 	server  availability
 	overdue atomic.Pointer[[]string]
 
-	mu       sync.Mutex
-	seen     map[string]sighting
+	mu   sync.Mutex
+	seen map[string]sighting
+	// sorted has the keys of seen, or is nil once they have changed.
+	sorted   []string
 	ports    map[string]port
 	evidence volume.NodeEvidence
 	// failed has the nodes that are confirmed to be down.
@@ -128,12 +130,16 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 	if err != nil {
 		delete(l.seen, node)
 		delete(l.ports, node)
+		l.sorted = nil
 		return false
 	}
 	if lease.Spec.RenewTime == nil {
 		return false
 	}
 	seen, known := l.seen[node]
+	if !known {
+		l.sorted = nil
+	}
 	renewed = known && !seen.renewTime.Equal(renewTimeOf(lease))
 	if returns := renewed && seen.isLate(now); returns && !l.isFiltered(node) {
 		delete(l.ports, node) // the probes that it missed while it was away do not make it filtered
@@ -259,7 +265,7 @@ func (l *Leases) ClearFailure(node string) {
 }
 
 // Alive reports whether neither the Lease nor kube-controller-manager doubts that the machine runs, Ready or not.
-func (s State) Alive() bool { return !s.GivenUp() && s.Heartbeat == Renewed }
+func (s State) Alive() bool { return !s.GivenUp() && s.Heartbeat == LeaseRenewed }
 
 // LastHeartbeat returns a node's last sign of life, or zero. It is for display and never for a decision: until a
 // renewal is observed it believes the node's clock, so that a new leader does not show a dead node as healthy.

@@ -49,5 +49,5 @@ func IfStopped(node *v1.Node, trust Trust) (State, bool) {
 	stopped := *node
 	stopped.Spec.Taints = append(slices.Clip(node.Spec.Taints), v1.Taint{Key: taintShutdown, Effect: v1.TaintEffectNoSchedule})
 	stopped.Status.Conditions = []v1.NodeCondition{{Type: v1.NodeReady, Status: v1.ConditionUnknown}}
-	return Of(&stopped, Failed, trust), slices.Contains(taintingPlatforms, platform)
+	return Of(&stopped, FailureConfirmed, trust), slices.Contains(taintingPlatforms, platform)
 }

@@ -55,7 +55,7 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	state, within := Of(node, Failed, trustNothing), RenewedWithin
+	state, within := Of(node, FailureConfirmed, trustNothing), RenewedWithin
 	if state.GivenUp() {
 		within = min(within, l.cfg.Grace)
 	}

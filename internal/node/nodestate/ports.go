@@ -106,8 +106,12 @@ func (s sighting) whileRecent(interval time.Duration, now time.Time) time.Durati
 
 // witnesses returns an even sample of the nodes that are seen to renew their Leases in time, and how many do.
 func (l *Leases) witnesses(now time.Time) (sample []string, renewing int) {
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(l.seen)), func(name string) bool {
-		return !l.seen[name].renewed || l.seen[name].isLate(now)
+	if l.sorted == nil {
+		l.sorted = slices.Sorted(maps.Keys(l.seen))
+	}
+	names := slices.DeleteFunc(slices.Clone(l.sorted), func(name string) bool {
+		seen := l.seen[name]
+		return !seen.renewed || seen.isLate(now)
 	})
 	size := min(len(names), maxWitnesses)
 	for i := range size {

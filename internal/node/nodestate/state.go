@@ -13,12 +13,12 @@ import (
 type Heartbeat int
 
 const (
-	// Renewed: nothing shows that the Lease has expired.
-	Renewed Heartbeat = iota
-	// Overdue: the Lease has expired, which may be the API server's fault.
-	Overdue
-	// Failed: live reads have confirmed that the node is down.
-	Failed
+	// LeaseRenewed: nothing shows that the Lease has expired.
+	LeaseRenewed Heartbeat = iota
+	// LeaseExpired: the Lease has expired, which may be the API server's fault.
+	LeaseExpired
+	// FailureConfirmed: live reads have confirmed that the node is down.
+	FailureConfirmed
 )
 
 // condition is what the Node's Ready condition shows.
@@ -68,7 +68,7 @@ func Of(node *v1.Node, heartbeat Heartbeat, trust Trust) State {
 }
 
 // Reported is the state that the Node alone shows, for a reader that knows no Leases and does not rely on Off.
-func Reported(node *v1.Node) State { return Of(node, Renewed, trustNothing) }
+func Reported(node *v1.Node) State { return Of(node, LeaseRenewed, trustNothing) }
 
 func conditionOf(node *v1.Node) (condition, time.Time) {
 	for i := range node.Status.Conditions {
@@ -97,14 +97,12 @@ func (s State) Responds() bool {
 // Ready reports whether the node can also start a pod, which decides destinations and limits.
 func (s State) Ready() bool { return s.condition == ready && !s.Failed() }
 
-// Up is Ready with a current Lease. It ends sooner, because nodes that fail together do not become Unknown together.
-func (s State) Up() bool { return s.condition == ready && s.Heartbeat == Renewed }
-
 // Unknown reports whether kube-controller-manager has stopped hearing from the kubelet.
 func (s State) Unknown() bool { return s.condition == unknown }
 
-// Failed reports whether the node is confirmed to be down, which its Ready condition may not show yet.
-func (s State) Failed() bool { return s.Heartbeat == Failed }
+// Failed reports whether the node is confirmed to be down, which its Ready condition may not show yet. That lasts
+// into the phase Off.
+func (s State) Failed() bool { return s.Heartbeat == FailureConfirmed }
 
 // Deleted reports whether there is no Node.
 func (s State) Deleted() bool { return s.condition == deleted }

@@ -81,7 +81,7 @@ func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
 	}
 	for _, name := range sets.List(names) {
 		node, err := t.checker.nodes.Get(name)
-		if err != nil || nodestate.Of(node, nodestate.Failed, t.checker.cfg.Trust).Off != "" {
+		if err != nil || nodestate.Of(node, nodestate.FailureConfirmed, t.checker.cfg.Trust).Phase() == nodestate.Off {
 			continue
 		}
 		if nodestate.Reported(node).Unknown() || slices.Contains(t.overdue(), name) {

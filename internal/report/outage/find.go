@@ -53,11 +53,11 @@ func (t *Tracker) onFailedNodes() (hit, waiting []outage) {
 	waiting = t.notReadySinceReturn()
 	for name := range t.troubledNodes() {
 		state, heartbeat := t.stateOf(name)
-		if state.Up() {
+		if state.Phase() == nodestate.Up {
 			continue
 		}
 		f := failure{node: name, kind: status.DeadNode, since: state.Since, detail: "node " + name + " is not Ready"}
-		silent := !state.Responds() || state.Heartbeat != nodestate.Renewed
+		silent := state.Phase() >= nodestate.Overdue
 		if silent {
 			f.since, f.detail = cmp.Or(heartbeat, state.Since), "node "+name+" does not respond"
 		}
@@ -79,7 +79,7 @@ func (t *Tracker) notReadySinceReturn() (waiting []outage) {
 		if t.cfg.Clock.Since(since) >= returnedWithin {
 			continue
 		}
-		if state, _ := t.stateOf(pod.Spec.NodeName); state.Up() && since.Before(state.Since) {
+		if state, _ := t.stateOf(pod.Spec.NodeName); state.Phase() == nodestate.Up && since.Before(state.Since) {
 			waiting = append(waiting, outage{failure: failure{node: pod.Spec.NodeName, kind: status.DeadNode, since: since}, pod: pod, stayed: true})
 		}
 	}
@@ -90,7 +90,7 @@ func (t *Tracker) stateOf(name string) (state nodestate.State, heartbeat time.Ti
 	node, _ := t.nodes.Get(name) // nil if it was deleted
 	heartbeat, overdue := t.cfg.Health.LastHeartbeat(name)
 	if state = nodestate.Reported(node); overdue {
-		state.Heartbeat = nodestate.Overdue
+		state.Heartbeat = nodestate.LeaseExpired
 	}
 	return state, heartbeat
 }

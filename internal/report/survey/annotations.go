@@ -12,8 +12,8 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -57,7 +57,7 @@ var settings = []setting{
 }
 
 // written are the names that ha-sidecar itself sets in its domain, on the kinds that are checked.
-var written = append(nodefence.AnnotationNames(), "claimed", "failed-nodes", "unmountable-on", "last-move")
+var written = append(hold.FenceAnnotations(), "claimed", "failed-nodes", "unmountable-on", "last-move")
 
 // checkAnnotations finds the annotations and labels that are meant for ha-sidecar, and are not read as meant. Objects with
 // the same fault share one problem.

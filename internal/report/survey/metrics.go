@@ -8,7 +8,7 @@ import (
 	"k8s.io/component-base/metrics"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/metricset"
-	"github.com/ha-sidecar/ha-sidecar/internal/node/nodefence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -62,7 +62,7 @@ func (c *collector) CollectWithStability(ch chan<- metrics.Metric) {
 	send := func(desc *metrics.Desc, value int, labels ...string) {
 		ch <- metricset.Sample(desc, value, labels...)
 	}
-	send(c.held, len(slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) || nodefence.IsDestroyed(node) })))
+	send(c.held, len(slices.DeleteFunc(list[v1.Node](s.nodes), func(node *v1.Node) bool { return !s.isHeld(node) || hold.IsDestroyed(node) })))
 	d, protection := s.findDown(), last.protection
 	if pods, changed := d.unprotect(last.pods); changed {
 		protection = s.count(pods)

@@ -8,7 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 )
 
 // ProveFence stores a pass of fence test for a StorageClass, without which status calls its pods unprotected.
@@ -26,5 +25,5 @@ func (r *Rig) storePass(ctx context.Context, name string, kind classfence.Kind, 
 	if err != nil {
 		return fmt.Errorf("reading StorageClass %s: %w", name, err)
 	}
-	return fenceproof.Store(ctx, r.Client.CoreV1().ConfigMaps(SidecarNamespace), class, kind, fenceproof.Result{Outcome: fenceproof.Passed, Sort: sort})
+	return classfence.StoreResult(ctx, r.Client.CoreV1().ConfigMaps(SidecarNamespace), class, kind, classfence.Result{Outcome: classfence.Passed, Sort: sort})
 }

@@ -8,7 +8,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -106,7 +106,7 @@ func TestEditOfAClassDoesNotReviveItsFailedFence(t *testing.T) {
 	play(t, withDetach, func(w *world) {
 		w.do(func() {
 			w.storage.shares.Insert("db-1")
-			fakeapi.Edit(w.api, namespace, fenceproof.ConfigMap, func(cm *v1.ConfigMap) {
+			fakeapi.Edit(w.api, namespace, classfence.ResultsConfigMap, func(cm *v1.ConfigMap) {
 				for key := range cm.Data {
 					cm.Data[key] = `{"version":1,"outcome":"Failed","class":"` + blockDriver + `"}`
 				}

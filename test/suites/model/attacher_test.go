@@ -17,7 +17,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceproof"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -48,8 +47,8 @@ func (w *world) declareDetachFence() {
 		ObjectMeta: metav1.ObjectMeta{Name: blockDriver, Annotations: map[string]string{classfence.Annotation: string(classfence.Detach)}}, Provisioner: blockDriver,
 	}
 	w.api.Add(class, &v1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fenceproof.ConfigMap},
-		Data:       map[string]string{fenceproof.Key(class, classfence.Detach): `{"version":1,"outcome":"Passed"}`},
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: classfence.ResultsConfigMap},
+		Data:       map[string]string{classfence.ResultKey(class, classfence.Detach): `{"version":1,"outcome":"Passed"}`},
 	})
 }
 
