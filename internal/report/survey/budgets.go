@@ -151,6 +151,9 @@ func (s *Surveyor) deny(p *status.Pod, reason move.Reason, message string) {
 
 func weaken(p *status.Pod, result status.Result, reason move.Reason, message string) {
 	p.LostPath = move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: message}}.Weaken(p.LostPath)
+	if p.LostPath.Result == status.Delayed && p.LostPath.Reason == string(reason) {
+		p.LostPath.Remedy = "" // the reason's remedy turns a refusal into this delay
+	}
 }
 
 // exempts is the API server's rule for a pod that is not Ready. The cache has no Ready condition, so the

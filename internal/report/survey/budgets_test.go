@@ -120,3 +120,14 @@ func TestBudgetsCountOnceTheyMayBeListed(t *testing.T) {
 		want(t, f.report(Query{}).Pods, lostPath, "Blocked DisruptionBudget")
 	})
 }
+
+func TestBudgetThatIsOverriddenNeedsNoRemedy(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		f.cfg.OverridesBudgets = true
+		f.api.Add(aBudget(1, 1))
+		f.start()
+		if o := f.report(Query{}).Pods[0].LostPath; o.Result != status.Delayed || o.Remedy != "" {
+			t.Errorf("%+v", o)
+		}
+	})
+}

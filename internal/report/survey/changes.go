@@ -16,9 +16,11 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -34,42 +36,73 @@ const (
 
 // changes has the nodes whose forecasts are outdated.
 type changes struct {
-	mu sync.Mutex
-	// latest numbers the last change of each node.
-	latest map[string]int
+	mu     sync.Mutex
+	byNode map[string]change
 	count  int
+}
+
+// change is why a node waits for a forecast.
+type change struct {
+	// number is that of its first change, and breadth is the fewest nodes that one of its changes has concerned.
+	number, breadth int
 }
 
 func (c *changes) add(nodes ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.latest == nil {
-		c.latest = map[string]int{}
+	if c.byNode == nil {
+		c.byNode = map[string]change{}
 	}
 	c.count++
 	for _, node := range nodes {
-		c.latest[node] = c.count
+		first := cmp.Or(c.byNode[node], change{c.count, len(nodes)})
+		c.byNode[node] = change{first.number, min(first.breadth, len(nodes))}
 	}
-	delete(c.latest, "") // of a pod without a node
+	delete(c.byNode, "") // of a pod without a node
 }
 
-// pop removes the nodes that have changed last, and returns them by name.
+// pop removes some nodes, and returns them by name. Half are those of the narrowest changes, so that a wide one
+// delays no other. The rest have waited longest, so that none waits for ever.
 func (c *changes) pop(limit int) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	nodes := slices.SortedFunc(maps.Keys(c.latest), func(a, b string) int { return cmp.Or(c.latest[b]-c.latest[a], cmp.Compare(a, b)) })
+	nodes := slices.SortedFunc(maps.Keys(c.byNode), func(a, b string) int {
+		return cmp.Or(c.byNode[a].breadth-c.byNode[b].breadth, cmp.Compare(a, b))
+	})
+	slices.SortStableFunc(nodes[min(len(nodes), limit/2):], func(a, b string) int { return c.byNode[a].number - c.byNode[b].number })
 	nodes = nodes[:min(len(nodes), limit)]
 	for _, node := range nodes {
-		delete(c.latest, node)
+		delete(c.byNode, node)
 	}
 	slices.Sort(nodes)
 	return nodes
 }
 
+func (c *changes) len() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.byNode)
+}
+
 func (c *changes) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	clear(c.latest)
+	clear(c.byNode)
+}
+
+// noteBreaker outdates all forecasts if the circuit breaker has changed, which no object shows.
+func (s *Surveyor) noteBreaker() {
+	if state := cmp.Or(s.cfg.Failover.Breaker().State, "closed"); state != s.breaker { // it has no state before the first plan
+		s.breaker = state
+		s.changes.add(s.nodes.ListKeys()...)
+	}
+}
+
+// needsSurvey reports whether a survey is quicker than updates, and the last one is long enough ago.
+func (s *Surveyor) needsSurvey() bool {
+	last := s.last.Load()
+	mostChanged := s.changes.len() > max(nodesPerUpdate, len(s.nodes.ListKeys())/2)
+	return mostChanged && s.cfg.Clock.Since(last.at) > updateRestFactor*last.took
 }
 
 // update replaces the forecasts of the nodes that have changed, and reports whether there were any.
@@ -106,9 +139,17 @@ func (s *Surveyor) watchChanges() error {
 		return err
 	}
 	ofClaim := func(key string) []string { return nodesOf(podsOfClaim(key)...) }
-	ofNamespace := func(name string) []string {
-		inNamespace, _ := core.Pods().Lister().Pods(name).List(labels.Everything()) // listers do not fail
-		return nodesOf(inNamespace...)
+	ofPods := func(namespace string, selector labels.Selector) []string {
+		selected, _ := core.Pods().Lister().Pods(namespace).List(selector) // listers do not fail
+		return nodesOf(selected...)
+	}
+	ofNamespace := func(name string) []string { return ofPods(name, labels.Everything()) }
+	ofSelector := func(namespace string, s *metav1.LabelSelector) []string {
+		selector, err := metav1.LabelSelectorAsSelector(s)
+		if err != nil {
+			return nil // it selects no pod
+		}
+		return ofPods(namespace, selector)
 	}
 	return errors.Join(
 		watch(s, pods, anyChange, func(pod *v1.Pod) []string { return nodesOf(pod) }),
@@ -119,7 +160,7 @@ func (s *Surveyor) watchChanges() error {
 		watch(s, core.PersistentVolumes().Informer(), anyChange, func(pv *v1.PersistentVolume) []string { return ofClaim(claimOf(pv)) }),
 		watch(s, core.Namespaces().Informer(), metadataChanged, func(ns *v1.Namespace) []string { return ofNamespace(ns.Name) }),
 		watch(s, s.cfg.StatefulSets, metadataChanged, func(set *appsv1.StatefulSet) []string { return ofNamespace(set.Namespace) }),
-		watch(s, s.cfg.Budgets, anyChange, func(b *policyv1.PodDisruptionBudget) []string { return ofNamespace(b.Namespace) }),
+		watch(s, s.cfg.Budgets, anyChange, func(b *policyv1.PodDisruptionBudget) []string { return ofSelector(b.Namespace, b.Spec.Selector) }),
 		watch(s, storage.StorageClasses().Informer(), anyChange, func(*storagev1.StorageClass) []string { return s.nodes.ListKeys() }),
 		watch(s, storage.CSIDrivers().Informer(), anyChange, func(*storagev1.CSIDriver) []string { return s.nodes.ListKeys() }),
 	)
@@ -132,7 +173,8 @@ func watch[T any](s *Surveyor, informer cache.SharedIndexInformer, matters func(
 			return
 		}
 		if before == nil || after == nil || matters(before, after) {
-			s.changes.add(concerns(cmp.Or(after, before))...)
+			nodes := sets.New(concerns(cmp.Or(after, before))...).Insert(concerns(cmp.Or(before, after))...)
+			s.changes.add(nodes.UnsortedList()...)
 		}
 	}))
 	return err
@@ -155,10 +197,10 @@ func driversChanged(before, after *storagev1.CSINode) bool {
 	return len(before.Annotations) != len(after.Annotations) || !reflect.DeepEqual(before.Spec, after.Spec)
 }
 
-// nodesOf returns the nodes of the pods that have claims.
+// nodesOf returns the nodes of the pods that have claims, or can keep such a pod from moving.
 func nodesOf(pods ...*v1.Pod) (nodes []string) {
 	for _, pod := range pods {
-		if len(kube.ClaimNames(pod)) > 0 {
+		if len(kube.ClaimNames(pod)) > 0 || move.IsOwnedBy(pod, "Pod") || move.CheckOwnScope(pod).Reason != "" {
 			nodes = append(nodes, pod.Spec.NodeName)
 		}
 	}

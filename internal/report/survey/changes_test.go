@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -75,7 +76,7 @@ func TestNodeThatHasNotChangedGetsNoNewForecast(t *testing.T) {
 	})
 }
 
-func TestLatestChangeComesBeforeOneOfAllNodes(t *testing.T) {
+func TestNarrowChangeComesBeforeOneOfAllNodes(t *testing.T) {
 	var c changes
 	var all []string
 	for i := range 3 * nodesPerUpdate {
@@ -83,10 +84,88 @@ func TestLatestChangeComesBeforeOneOfAllNodes(t *testing.T) {
 	}
 	c.add(all...)
 	c.add("n99")
+	c.add(all...)
 	if first := c.pop(nodesPerUpdate); !slices.Contains(first, "n99") {
 		t.Errorf("the first update has %v", first)
 	}
 	if rest := c.pop(len(all)); len(rest) != len(all)-nodesPerUpdate {
 		t.Errorf("%d nodes are left", len(rest))
 	}
+}
+
+func TestChangeThatRepeatsStarvesNoNode(t *testing.T) {
+	var c changes
+	waiting := sets.New[string]()
+	for i := range 3 * nodesPerUpdate {
+		waiting.Insert(fmt.Sprint("n", i))
+	}
+	all := sets.List(waiting)
+	for range 6 {
+		c.add(all...)
+		for i := range nodesPerUpdate {
+			c.add(fmt.Sprint("busy", i))
+		}
+		waiting.Delete(c.pop(nodesPerUpdate)...)
+	}
+	if len(waiting) > 0 {
+		t.Errorf("%d nodes have had no forecast", len(waiting))
+	}
+}
+
+func TestPodWithoutAClaimOutdatesItsNodeIfItCanKeepOthers(t *testing.T) {
+	for name, c := range map[string]struct {
+		meta metav1.ObjectMeta
+		want int64
+	}{
+		"an ordinary pod":       {metav1.ObjectMeta{}, 0},
+		"a pod that opts out":   {metav1.ObjectMeta{Labels: map[string]string{volume.ScopeKey: "disabled"}}, 1},
+		"a pod that a pod owns": {metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: "db-0", Controller: new(true)}}}, 1},
+	} {
+		run(t, name, func(t *testing.T, f *fixture) {
+			forecasts := f.startLarge()
+			c.meta.Namespace, c.meta.Name = namespace, "other"
+			f.api.Add(&v1.Pod{ObjectMeta: c.meta, Spec: v1.PodSpec{NodeName: "n0"}})
+			if advance(minUpdateInterval); forecasts.Load() != c.want {
+				t.Errorf("%d forecasts of n0, want %d", forecasts.Load(), c.want)
+			}
+		})
+	}
+}
+
+func TestChangeOfAllNodesBringsTheNextSurveyForward(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		for i := range 3 * nodesPerUpdate {
+			f.addNode(fmt.Sprint("m", i))
+		}
+		f.startLarge()
+		advance(time.Hour)
+		changed := time.Now()
+		fakeapi.Edit(f.api, "", driver, func(d *storagev1.CSIDriver) {
+			metav1.SetMetaDataAnnotation(&d.ObjectMeta, volume.AnnotationPaused, "upgrade")
+		})
+		if advance(minUpdateInterval); f.surveyor.last.Load().at.Before(changed) {
+			t.Error("there was no new survey")
+		}
+	})
+}
+
+// breakerOf replaces the state of failover's circuit breaker.
+type breakerOf struct {
+	Failover
+	state *atomic.Pointer[string]
+}
+
+func (b breakerOf) Breaker() status.Breaker { return status.Breaker{State: *b.state.Load()} }
+
+func TestBreakerThatClosesOutdatesAllForecasts(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		var state atomic.Pointer[string]
+		state.Store(new("open"))
+		f.wrap = func(decider Failover) Failover { return breakerOf{decider, &state} }
+		forecasts := f.startLarge()
+		state.Store(new("closed"))
+		if advance(minUpdateInterval); forecasts.Load() != 1 {
+			t.Errorf("%d forecasts of n0", forecasts.Load())
+		}
+	})
 }

@@ -51,6 +51,8 @@ type fixture struct {
 	cfg      Config
 	policy   failover.Policy
 	verdicts []volume.Verdict
+	// wrap, if set, changes what the surveyor sees of failover.
+	wrap     func(Failover) Failover
 	surveyor *Surveyor
 	stop     func()
 }
@@ -132,7 +134,9 @@ func (f *fixture) build(newInformers func(kubernetes.Interface) informers.Shared
 	cfg := f.cfg
 	cfg.Informers, cfg.StatefulSets, cfg.Budgets = newInformers(f.api), must(kube.NewStatefulSetInformer(f.api)), must(kube.NewBudgetInformer(f.api))
 	decider := must(failover.New(failover.Config{Policy: f.policy, Verdicts: f, StatefulSets: cfg.StatefulSets, Informers: cfg.Informers, Failing: make(chan string)}))
-	cfg.Failover = decider
+	if cfg.Failover = decider; f.wrap != nil {
+		cfg.Failover = f.wrap(decider)
+	}
 	f.surveyor = must(New(cfg))
 	return func() {
 		ctx, cancel := context.WithCancel(klog.NewContext(f.t.Context(), logr.Discard()))

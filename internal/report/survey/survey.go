@@ -107,6 +107,8 @@ type Surveyor struct {
 	// changes are noted while tracksChanges is set.
 	changes       changes
 	tracksChanges atomic.Bool
+	// breaker is the state of the circuit breaker that the forecasts rest on. Only Run uses it.
+	breaker string
 	// recorded has the last forecast that each pod got as an event.
 	recorded events.Dedup[types.UID, string]
 }
@@ -168,6 +170,7 @@ func (s *Surveyor) Run(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
+		s.noteBreaker()
 		s.changes.clear()
 		s.tracksChanges.Store(true)
 		pause := s.surveyOnce(ctx)
@@ -177,7 +180,7 @@ func (s *Surveyor) Run(ctx context.Context) error {
 	return nil
 }
 
-// updateFor fills the pause between two surveys with updates, if changes are tracked.
+// updateFor fills the pause between two surveys with updates, if changes are tracked. It ends early if most nodes have changed.
 func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 	next, interval := s.cfg.Clock.After(pause), minUpdateInterval
 	for {
@@ -191,6 +194,9 @@ func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 		case <-next:
 			return
 		case <-due:
+		}
+		if s.noteBreaker(); s.needsSurvey() {
+			return
 		}
 		began := s.cfg.Clock.Now()
 		_ = runner.Recover(klog.FromContext(ctx), uncounted{}, func() error { // it logs the panic
