@@ -189,6 +189,9 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		if len(p.volumes) > 0 {
 			due = move.Earlier(due, now.Add(events.RepeatAfter))
 		}
+		if len(troubles.Pending()) > 0 { // no event shows that a pod of a volume without a move has gone
+			due = move.Earlier(due, now.Add(resyncPeriod))
+		}
 		return nil
 	})
 	if err == nil {

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -56,5 +57,12 @@ func TestRecordNamesThePhaseAndTheFenceInTurn(t *testing.T) {
 		if got := troubles["n1"]; len(troubles) != 1 || got.Phase != tc.phase || got.Fence != tc.fence {
 			t.Errorf("%s: %+v, want only n1, in phase %v and with the fence %q", name, troubles, tc.phase, tc.fence)
 		}
+	}
+}
+
+func TestRemedyForADeletedNodeEndsThisOutageToo(t *testing.T) {
+	why := dead("policy fence=none", "remove node n1").decide().Answers[0].Primary()
+	if !strings.Contains(why.Message, "--trust-node-deletion") || !strings.Contains(why.Message, "delete the VolumeAttachments") {
+		t.Errorf("%+v", why)
 	}
 }

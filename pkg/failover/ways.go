@@ -226,7 +226,7 @@ func (n *nodePlan) explain(c *clusterView, o move.Objection) move.Finding {
 	case o.Reason != move.NoFence && o.Reason != move.AttachNotRequired:
 	case n.state.Deleted():
 		f.Detail = "node " + n.name + " was deleted while it was not Ready, and no fence is available"
-		f.Remedy = "set --trust-node-deletion (failover.trustNodeDeletion in the chart) if a Node is only deleted once its machine is gone"
+		f.Remedy = "set --trust-node-deletion (failover.trustNodeDeletion in the chart) if a Node is only deleted once its machine is gone; or make sure that the machine is off, and " + n.subject.DeclareOff()
 	default:
 		f.Note = move.Join(". ", c.Policy.FenceProblem, n.explainUntrustedTaint())
 	}

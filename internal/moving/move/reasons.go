@@ -246,7 +246,12 @@ func (r Reason) Row() Row {
 	return Row{Reason: r, Effect: Refuses, Meaning: string(r)}
 }
 
-// Explain returns the detail, or else the reason's meaning, followed by the remedy for any node.
+// Explain returns the detail, or else the reason's meaning, followed by the remedy. It is for a caller that knows too
+// little of the node to advise declaring it off.
 func (r Reason) Explain(detail string) string {
-	return Finding{Reason: r, Detail: detail}.Message(Subject{})
+	f := Finding{Reason: r, Detail: detail}
+	if r.MayDeclareOff() {
+		f.Remedy = Join("; ", r.Row().Remedy, "kubectl ha-sidecar status shows how to move the pod now")
+	}
+	return f.Message(Subject{})
 }

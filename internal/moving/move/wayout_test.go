@@ -30,7 +30,7 @@ func TestConfirmationIsTheWayPastALimit(t *testing.T) {
 // Rows are printed where nothing is known of the node.
 func TestNoRowAdvisesAConfirmation(t *testing.T) {
 	for _, row := range rows {
-		if strings.Contains(row.Remedy+row.Reason.Forecast().Remedy, "confirm-off") {
+		if strings.Contains(row.Remedy+row.Reason.Forecast().Remedy+row.Reason.Explain(""), "confirm-off") {
 			t.Errorf("the row of %s names confirm-off: list the reason in leadsToOff", row.Reason)
 		}
 	}
