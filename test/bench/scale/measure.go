@@ -80,7 +80,13 @@ func (r *Result) measure(ctx context.Context, c *cluster, o options) error {
 		return err
 	}
 	if r.Nodes > fewNodes {
-		if err := r.measureRest(ctx, c, sidecar, o); err != nil || o.restOnly {
+		if err := r.measureRest(ctx, c, sidecar, o); err != nil {
+			return err
+		}
+		if sidecar, err = r.measureOld(ctx, c, sidecar, o); err != nil {
+			return err
+		}
+		if r.ChangeShows, err = c.measureChange(ctx, sidecar); err != nil || o.restOnly {
 			return err
 		}
 		if r.Survey, err = c.measureSurvey(ctx, sidecar); err != nil {
@@ -120,20 +126,27 @@ func (r *Result) measureRest(ctx context.Context, c *cluster, sidecar *running, 
 	if last := len(r.Costs) - 1; o.before != "" {
 		r.Costs, r.Before = r.Costs[:last], &r.Costs[last]
 	}
-	if err := c.ageNodes(ctx, r.Nodes); err != nil {
-		return err
+	return nil
+}
+
+// measureOld replaces the sidecar, which would otherwise spend its rest on new forecasts for all the changed nodes.
+func (r *Result) measureOld(ctx context.Context, c *cluster, young *running, o options) (*running, error) {
+	young.Kill()
+	floor, errFloor := floorProgram()
+	if err := errors.Join(errFloor, c.ageNodes(ctx, r.Nodes)); err != nil {
+		return nil, err
+	}
+	sidecar, err := c.run(ctx, ours)
+	if err != nil {
+		return nil, err
 	}
 	fmt.Println("  with nodes that have been Ready for a day")
-	old, err := c.compare(ctx, sidecar, []program{floor}, o.rest)
+	costs, err := c.compare(ctx, sidecar, []program{floor}, o.rest)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	r.Old, r.OldFloor = old[0], old[1]
-	if err := c.checkNodesAreOld(ctx); err != nil {
-		return err
-	}
-	r.ChangeShows, err = c.measureChange(ctx, sidecar)
-	return err
+	r.Old, r.OldFloor = costs[0], costs[1]
+	return sidecar, c.checkNodesAreOld(ctx)
 }
 
 // awaitRest waits until an ha-sidecar leads, and has done what it does once.
