@@ -98,11 +98,10 @@ func (s *Surveyor) noteBreaker() {
 	}
 }
 
-// needsSurvey reports whether a survey is quicker than updates, and the last one is long enough ago.
+// needsSurvey reports whether a survey is quicker than updates. Changes that keep coming bring one forward only rarely.
 func (s *Surveyor) needsSurvey() bool {
-	last := s.last.Load()
 	mostChanged := s.changes.len() > max(nodesPerUpdate, len(s.nodes.ListKeys())/2)
-	return mostChanged && s.cfg.Clock.Since(last.at) > updateRestFactor*last.took
+	return mostChanged && s.cfg.Clock.Since(s.broughtForward) > updateRestFactor*s.last.Load().took
 }
 
 // update replaces the forecasts of the nodes that have changed, and reports whether there were any.

@@ -138,7 +138,6 @@ func TestChangeOfAllNodesBringsTheNextSurveyForward(t *testing.T) {
 			f.addNode(fmt.Sprint("m", i))
 		}
 		f.startLarge()
-		advance(time.Hour)
 		changed := time.Now()
 		fakeapi.Edit(f.api, "", driver, func(d *storagev1.CSIDriver) {
 			metav1.SetMetaDataAnnotation(&d.ObjectMeta, volume.AnnotationPaused, "upgrade")

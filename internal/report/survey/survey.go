@@ -107,8 +107,10 @@ type Surveyor struct {
 	// changes are noted while tracksChanges is set.
 	changes       changes
 	tracksChanges atomic.Bool
-	// breaker is the state of the circuit breaker that the forecasts rest on. Only Run uses it.
-	breaker string
+	// breaker is the state of the circuit breaker that the forecasts rest on, and broughtForward is when a survey last
+	// began early. Only Run uses them.
+	breaker        string
+	broughtForward time.Time
 	// recorded has the last forecast that each pod got as an event.
 	recorded events.Dedup[types.UID, string]
 }
@@ -196,6 +198,7 @@ func (s *Surveyor) updateFor(ctx context.Context, pause time.Duration) {
 		case <-due:
 		}
 		if s.noteBreaker(); s.needsSurvey() {
+			s.broughtForward = s.cfg.Clock.Now()
 			return
 		}
 		began := s.cfg.Clock.Now()
