@@ -73,7 +73,7 @@ func massFailure() []status.Report {
 	for _, i := range []int{0, 1, 2, 4, 5} {
 		in.Breaker.Failing = append(in.Breaker.Failing, r.Pods[i].Node)
 		in.Moves = append(in.Moves, status.Move{
-			Node: r.Pods[i].Node, Pods: statefulPods[i : i+1], Step: status.Waiting, Reason: "BreakerOpen", Message: move.Reason("BreakerOpen").Explain(why),
+			Node: r.Pods[i].Node, Pods: statefulPods[i : i+1], Step: status.Waiting, Reason: "BreakerOpen", Message: move.Finding{Reason: move.BreakerOpen, Detail: why}.Message(move.Subject{}),
 		})
 	}
 	in.Nodes = []status.Node{
