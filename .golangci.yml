@@ -57,9 +57,9 @@ linters:
         - {pattern: '^v1\.LeaseSpec\.RenewTime$', msg: "ask internal/node/nodestate"}
         - {pattern: '^volume\.(PowerTaintValue|OutOfServiceValue)$', msg: "ask internal/node/nodestate"}
         - {pattern: '^volume\.(ScopeKey|AnnotationNetworkFilesystem)$', msg: "ask move.Reader"}
-        - {pattern: '^move\.NamesDiskFilesystem$', msg: "ask move.Reader"}
+        - {pattern: '^move\.(NamesDiskFilesystem|LooksLikeSharedDisk)$', msg: "ask move.Reader"}
         - {pattern: '^v1\.(PodRunning|PodReady)$', pkg: '^k8s\.io/api/core/v1$', msg: "ask move how far the successor is"}
-        - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|budget\.Domain\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
+        - {pattern: '^(intstr\.(GetScaledValueFromIntOrPercent|GetValueFromIntOrPercent|IntOrString\.(IntValue|IntVal|StrVal))|(budget\.Domain|failover\.Brake|status\.Breaker)\.(Limit|SilentLimit))$', msg: "ask internal/moving/budget for the limit"}
         - {pattern: '^(classfence\.(Detach|Network)|failover\.Fence(Unpublish|Network|Power)|status\.PowerFence|volume\.(AnnotationPowerFence|NetworkFenceKey|NetworkFenceOf))$', msg: "ask what a fence does, and not which kind it is"}
       analyze-types: true
     depguard:
@@ -154,10 +154,12 @@ linters:
       # Only move decides about an opt-out and a shared disk. The others name, check or set an annotation, or sort volumes for a proof.
       - {path: '^(internal/moving/move|test)/|_test\.go$', linters: [forbidigo], text: ask move.Reader}
       - {path: '^(pkg/failover/handlers|internal/report/(survey/annotations|dependency/drivers)|internal/cli/fencetest/(cleanup|scratch)|internal/fence/classfence/sort)\.go$', linters: [forbidigo], text: ask move.Reader}
+      # hacontroller without a plan has no caches of claims and classes.
+      - {path: ^pkg/hacontroller/rule\.go, linters: [forbidigo], text: LooksLikeSharedDisk}
       # The others ask about other pods: a sidecar, a webhook, the control plane, or a mount that has not failed yet.
       - {path: '^(internal/(moving/move|base/kube|cli/statuscmd|report/dependency)|pkg/kri|test)/|^pkg/(health/mounts|powerfence/controlplane)\.go$|_test\.go$', linters: [forbidigo], text: how far the successor is}
-      # Only budget turns a setting into a number of nodes. failover checks its spelling and shows the number, and kri reads ports.
-      - {path: '^(internal/moving/budget|pkg/kri|test)/|^pkg/failover/(config|compat)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
+      # Only budget turns a setting into a number of nodes. The others check its spelling or show the number, and kri reads ports.
+      - {path: '^(internal/moving/budget|pkg/kri|test)/|^(pkg/failover/(config|compat|events|metrics|status)|internal/cli/statuscmd/screen)\.go$|_test\.go$', linters: [forbidigo], text: for the limit}
       # The fences, the row of each in app, and the format of the network fence's record.
       - {path: '^(internal/fence|pkg/(power|network)fence|test)/|^(cmd/ha-sidecar/app|pkg/volume)/[a-z]+fence\.go$|_test\.go$', linters: [forbidigo], text: which kind it is}
       # All other files that name a kind: for the released API, the records on a Node, the way PowerFence of status, and init's advice.

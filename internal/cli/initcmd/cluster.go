@@ -42,6 +42,7 @@ type cluster struct {
 	claims     map[string]*v1.PersistentVolumeClaim
 	volumes    map[string]*v1.PersistentVolume
 	namespaces map[string]*v1.Namespace
+	reader     move.Reader
 	// installed has the Leases that an ha-sidecar seems to use.
 	installed []*coordinationv1.Lease
 	// forbidden has the resources that the user may not list, and what the plan lacks without each.
@@ -66,6 +67,9 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 		csiDrivers: byKey[storagev1.CSIDriver](storage.CSIDrivers()), csiNodes: byKey[storagev1.CSINode](storage.CSINodes()),
 		claims: byKey[v1.PersistentVolumeClaim](core.PersistentVolumeClaims()), volumes: byKey[v1.PersistentVolume](core.PersistentVolumes()),
 		namespaces: byKey[v1.Namespace](core.Namespaces()), forbidden: forbidden,
+	}
+	if c.reader.Objects, err = move.CachedObjects(caches, caches.Apps().V1().StatefulSets().Informer().GetStore()); err != nil {
+		return nil, err
 	}
 	for _, lease := range sorted[coordinationv1.Lease](leases) {
 		if coverage.IsCandidate(lease.Name) && lease.Spec.RenewTime != nil && clk.Since(lease.Spec.RenewTime.Time) < coverage.GoneAfter {

@@ -149,7 +149,7 @@ func TestPlanFitsTheCluster(t *testing.T) {
 				host.Spec.Volumes = append(host.Spec.Volumes, hostPath("/logs"))
 				host.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "host"}}
 			},
-			has:   texts{"lvm-0: no other node", "foreign-0: no volume", "bare-0: no controller", "shared-0: a ReadWriteMany", "host-0: no storage fence"},
+			has:   texts{"lvm-0: no other node", "foreign-0: no volume", "bare-0: no controller", "shared-0: a volume has a disk filesystem", "host-0: no storage fence"},
 			lacks: texts{"fine-0"},
 		},
 		"a webhook on one node": {

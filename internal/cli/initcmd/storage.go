@@ -122,8 +122,8 @@ func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
 		return "no controller would create a successor. If an operator does, annotate the pod " + volume.AnnotationAllowOwnerless + "=true."
 	case owner != "":
 		return "static pods and those of a DaemonSet belong to their node."
-	case slices.ContainsFunc(claims, func(c move.Claim) bool { return move.LooksLikeSharedDisk(c.PV) }):
-		return "a ReadWriteMany volume names a disk filesystem, which a mount on a second node would ruin. See docs/failover.md#shared-disks."
+	case p.reader.WorstDiskRiskOf(pod) != move.NoDiskRisk:
+		return "a volume has a disk filesystem that Kubernetes would mount on a second node, which ruins it. See docs/failover.md#shared-disks."
 	case move.Unfenced(pod, claims) != "":
 		return "no storage fence covers one of the writable volumes, such as a hostPath, so a move off a dead node needs the machine to be off."
 	}

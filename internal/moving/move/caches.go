@@ -1,4 +1,4 @@
-package outage
+package move
 
 import (
 	"slices"
@@ -8,37 +8,56 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/informers"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/client-go/tools/cache"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
-// reader answers questions about pods from the caches.
-func (t *Tracker) reader() move.Reader {
-	return move.Reader{Objects: cachedObjects{t}, OptIn: t.cfg.OptIn}
+// cachedObjects implements Objects.
+type cachedObjects struct {
+	nodes        corelisters.NodeLister
+	claims       corelisters.PersistentVolumeClaimLister
+	volumes      corelisters.PersistentVolumeLister
+	namespaces   corelisters.NamespaceLister
+	csiDrivers   storagelisters.CSIDriverLister
+	classes      storagelisters.StorageClassLister
+	statefulSets cache.Store
+	podsOfClaim  kube.Index[v1.Pod]
 }
 
-// cachedObjects implements move.Objects.
-type cachedObjects struct{ t *Tracker }
+// CachedObjects requests the informers that a Reader needs. The caller runs them.
+func CachedObjects(caches informers.SharedInformerFactory, statefulSets cache.Store) (Objects, error) {
+	core, storage := caches.Core().V1(), caches.Storage().V1()
+	podsOfClaim, err := kube.PodsByClaim(core.Pods().Informer())
+	return cachedObjects{
+		nodes: core.Nodes().Lister(), claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
+		namespaces: core.Namespaces().Lister(), csiDrivers: storage.CSIDrivers().Lister(), classes: storage.StorageClasses().Lister(),
+		statefulSets: statefulSets, podsOfClaim: podsOfClaim,
+	}, err
+}
 
 // orNil drops the error of a lister, which means that the object is missing.
 func orNil[T any](object *T, _ error) *T { return object }
 
 func (o cachedObjects) Claim(name types.NamespacedName) *v1.PersistentVolumeClaim {
-	return orNil(o.t.claims.PersistentVolumeClaims(name.Namespace).Get(name.Name))
+	return orNil(o.claims.PersistentVolumeClaims(name.Namespace).Get(name.Name))
 }
 
-func (o cachedObjects) Volume(name string) *v1.PersistentVolume { return orNil(o.t.volumes.Get(name)) }
-func (o cachedObjects) Namespace(name string) *v1.Namespace     { return orNil(o.t.namespaces.Get(name)) }
+func (o cachedObjects) Volume(name string) *v1.PersistentVolume { return orNil(o.volumes.Get(name)) }
+func (o cachedObjects) Namespace(name string) *v1.Namespace     { return orNil(o.namespaces.Get(name)) }
 func (o cachedObjects) Driver(name string) *storagev1.CSIDriver {
-	return orNil(o.t.csiDrivers.Get(name))
+	return orNil(o.csiDrivers.Get(name))
 }
 
 func (o cachedObjects) Class(name string) *storagev1.StorageClass {
-	return orNil(o.t.classes.Get(name))
+	return orNil(o.classes.Get(name))
 }
 
 func (o cachedObjects) StatefulSet(name types.NamespacedName) *appsv1.StatefulSet {
-	obj, _, _ := o.t.cfg.StatefulSets.GetStore().GetByKey(name.String()) // a store does not fail
+	obj, _, _ := o.statefulSets.GetByKey(name.String()) // a store does not fail
 	set, _ := obj.(*appsv1.StatefulSet)
 	return set
 }
@@ -48,10 +67,10 @@ func (cachedObjects) SameVolume(pv *v1.PersistentVolume) []*v1.PersistentVolume 
 }
 
 func (o cachedObjects) Users(pv *v1.PersistentVolume) []*v1.Pod {
-	return o.t.podsOfClaim(pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name)
+	return o.podsOfClaim(pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name)
 }
 
 func (o cachedObjects) AnyNode(matches func(*v1.Node) bool) bool {
-	nodes, _ := o.t.nodes.List(labels.Everything()) // listers do not fail
+	nodes, _ := o.nodes.List(labels.Everything()) // listers do not fail
 	return slices.ContainsFunc(nodes, matches)
 }

@@ -52,6 +52,14 @@ func (r Reader) DiskRiskOf(pod *v1.Pod, claim *v1.PersistentVolumeClaim, mount M
 	}
 }
 
+// WorstDiskRiskOf returns the highest risk among a pod's claims, without a report of its node.
+func (r Reader) WorstDiskRiskOf(pod *v1.Pod) (worst DiskRisk) {
+	for _, claim := range r.ClaimsOf(pod) {
+		worst = max(worst, r.DiskRiskOf(pod, claim, Mount{}))
+	}
+	return worst
+}
+
 // LooksLikeSharedDisk goes by the PersistentVolume alone, for a caller that has no Reader.
 func LooksLikeSharedDisk(pv *v1.PersistentVolume) bool {
 	return !volume.Exclusive(pv) && isWritableFilesystem(pv) && NamesDiskFilesystem(pv)

@@ -1,6 +1,10 @@
 package outage
 
 import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -35,12 +39,5 @@ func (t *Tracker) subjectOf(name string, record move.Trouble) move.Subject {
 
 // sharedDiskOn reports whether the taint out-of-service could spread the pods of one disk over two nodes.
 func (t *Tracker) sharedDiskOn(node string) bool {
-	for _, pod := range t.podsOn(node) {
-		for _, claim := range t.reader().ClaimsOf(pod) {
-			if t.reader().DiskRiskOf(pod, claim, move.Mount{}) == move.Scatters {
-				return true
-			}
-		}
-	}
-	return false
+	return slices.ContainsFunc(t.podsOn(node), func(pod *v1.Pod) bool { return t.reader.WorstDiskRiskOf(pod) == move.Scatters })
 }

@@ -179,5 +179,5 @@ func (t *Tracker) moveOf(o *outage, moves []move.Progress) (best move.Progress, 
 }
 
 func (t *Tracker) uses(pod *v1.Pod, pvs ...string) bool {
-	return slices.ContainsFunc(t.reader().ClaimsOf(pod), func(c *v1.PersistentVolumeClaim) bool { return slices.Contains(pvs, c.Spec.VolumeName) })
+	return slices.ContainsFunc(t.reader.ClaimsOf(pod), func(c *v1.PersistentVolumeClaim) bool { return slices.Contains(pvs, c.Spec.VolumeName) })
 }

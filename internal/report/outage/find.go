@@ -188,7 +188,7 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 	if move.IsOwnedBy(o.pod, "StatefulSet") {
 		return nil
 	}
-	for _, pv := range t.reader().VolumesOf(o.pod) {
+	for _, pv := range t.reader.VolumesOf(o.pod) {
 		pods = append(pods, t.usersOf(pv)...)
 	}
 	// An older pod that shares the claim replaces nothing.
@@ -197,10 +197,10 @@ func (t *Tracker) successorsOf(o outage) (pods []*v1.Pod) {
 
 // covers reports whether a pod has a volume of this installation, and is meant to move.
 func (t *Tracker) covers(pod *v1.Pod) bool {
-	if move.IsOwnedBy(pod, "DaemonSet") || kube.IsMirror(pod) || !slices.ContainsFunc(t.reader().VolumesOf(pod), t.isOurs) {
+	if move.IsOwnedBy(pod, "DaemonSet") || kube.IsMirror(pod) || !slices.ContainsFunc(t.reader.VolumesOf(pod), t.isOurs) {
 		return false
 	}
-	return !move.IsChosen(t.reader().CheckScope(pod, nil).Reason)
+	return !move.IsChosen(t.reader.CheckScope(pod, nil).Reason)
 }
 
 func (t *Tracker) isOurs(pv *v1.PersistentVolume) bool {

@@ -55,7 +55,7 @@ func (t *Tracker) openRecords() map[*v1.PersistentVolume]status.PastMove {
 }
 
 func (t *Tracker) hasRecovered(pod *v1.Pod, since time.Time) bool {
-	return slices.ContainsFunc(t.reader().VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
+	return slices.ContainsFunc(t.reader.VolumesOf(pod), func(pv *v1.PersistentVolume) bool {
 		m, _ := recordOf(pv)
 		return m.Recovered.After(since) && m.Recovered.After(pod.CreationTimestamp.Time)
 	})

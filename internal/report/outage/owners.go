@@ -21,7 +21,7 @@ func ownerOf(pod *v1.Pod) metav1.OwnerReference {
 
 // needsSuccessor reports whether the controller of a pod that has ended still wants one.
 func (t *Tracker) needsSuccessor(o outage) bool {
-	if set := t.reader().StatefulSet(move.StatefulSetOf(o.pod)); set != nil {
+	if set := t.reader.StatefulSet(move.StatefulSetOf(o.pod)); set != nil {
 		return wants(set, move.ReplicaOf(o.pod).Ordinal)
 	}
 	owner := ownerOf(o.pod)
@@ -42,7 +42,7 @@ func (t *Tracker) needsSuccessor(o outage) bool {
 func (t *Tracker) seemsWanted(o outage) bool {
 	isDeleted := func(claim *v1.PersistentVolumeClaim) bool { return claim.DeletionTimestamp != nil }
 	switch kind := ownerOf(o.pod).Kind; {
-	case slices.ContainsFunc(t.reader().ClaimsOf(o.pod), isDeleted):
+	case slices.ContainsFunc(t.reader.ClaimsOf(o.pod), isDeleted):
 		return false
 	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption
 		return conditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue

@@ -27,7 +27,6 @@ import (
 	appsinformers "k8s.io/client-go/informers/apps/v1"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
-	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-base/metrics"
@@ -80,14 +79,12 @@ type Config struct {
 
 // Tracker follows each outage from the failure to the successor's Ready.
 type Tracker struct {
-	cfg        Config
-	pods       corelisters.PodLister
-	nodes      corelisters.NodeLister
-	claims     corelisters.PersistentVolumeClaimLister
-	volumes    corelisters.PersistentVolumeLister
-	namespaces corelisters.NamespaceLister
-	csiDrivers storagelisters.CSIDriverLister
-	classes    storagelisters.StorageClassLister
+	cfg     Config
+	pods    corelisters.PodLister
+	nodes   corelisters.NodeLister
+	claims  corelisters.PersistentVolumeClaimLister
+	volumes corelisters.PersistentVolumeLister
+	reader  move.Reader
 	// replicaSets is no part of the factory, because the roles of older versions do not allow it.
 	replicaSets        cache.SharedIndexInformer
 	replicaSetsOfClaim kube.Index[appsv1.ReplicaSet]
@@ -136,13 +133,11 @@ func New(cfg Config) (*Tracker, error) {
 	pods, attachments := core.Pods().Informer(), cfg.Informers.Storage().V1().VolumeAttachments().Informer()
 	t := &Tracker{
 		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), claims: core.PersistentVolumeClaims().Lister(),
-		volumes: core.PersistentVolumes().Lister(), namespaces: core.Namespaces().Lister(),
-		durations: newDurations(set), classes: cfg.Informers.Storage().V1().StorageClasses().Lister(),
-		csiDrivers:  cfg.Informers.Storage().V1().CSIDrivers().Lister(),
+		volumes: core.PersistentVolumes().Lister(), reader: move.Reader{OptIn: cfg.OptIn}, durations: newDurations(set),
 		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
 	}
 	t.last.Store(&map[string]outage{})
-	var errs [10]error
+	var errs [11]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
@@ -153,6 +148,7 @@ func New(cfg Config) (*Tracker, error) {
 	t.unreadyNodes, errs[7] = kube.NewIndex(core.Nodes().Informer(), "ha-sidecar/outage/unready", indexUnreadyNode)
 	t.unreadyPods, errs[8] = kube.NewIndex(pods, "ha-sidecar/outage/unready", indexUnreadyPod)
 	errs[9] = t.watchForMissingNodes()
+	t.reader.Objects, errs[10] = move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}

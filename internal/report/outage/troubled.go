@@ -94,7 +94,7 @@ func (t *Tracker) missingNodes() sets.Set[string] {
 }
 
 func (t *Tracker) isMissing(node string) bool {
-	if node == "" || orNil(t.nodes.Get(node)) != nil {
+	if _, err := t.nodes.Get(node); node == "" || err == nil {
 		return false
 	}
 	return len(t.podsOn(node)) > 0 || len(t.attachmentsOn(node)) > 0
