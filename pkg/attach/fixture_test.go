@@ -198,7 +198,7 @@ func objects(lists ...any) []runtime.Object {
 
 // addFenceRecord puts a fence record on a VolumeAttachment, as hacontroller does.
 func (r *fixture) addFenceRecord(name string) (a *storagev1.VolumeAttachment) {
-	fakeapi.Edit(r.api, "", name, func(o *storagev1.VolumeAttachment) {
+	fakeapi.TryEdit(r.api, "", name, func(o *storagev1.VolumeAttachment) {
 		a = o
 		if a.Annotations == nil {
 			a.Annotations = map[string]string{}

@@ -139,11 +139,9 @@ func (m *machine) touch(a act) {
 	}
 	if a.what == "strip" {
 		m.advance(time.Minute)
-		if m.va(a.va()) == nil {
-			return
-		}
 	}
-	fakeapi.Edit(m.api, "", a.va(), func(attachment *storagev1.VolumeAttachment) {
+	stripped := false
+	fakeapi.TryEdit(m.api, "", a.va(), func(attachment *storagev1.VolumeAttachment) {
 		if attachment.Labels == nil {
 			attachment.Labels = map[string]string{}
 		}
@@ -151,8 +149,9 @@ func (m *machine) touch(a act) {
 		if a.what == "strip" && attachment.DeletionTimestamp == nil && attachment.Status.Attached {
 			attachment.Finalizers = nil
 		}
+		stripped = a.what == "strip" && len(attachment.Finalizers) == 0
 	})
-	if a.what == "strip" && len(m.va(a.va()).Finalizers) == 0 {
+	if stripped {
 		m.deleteVA(a.va())
 		m.driver.set(healthy)
 		m.api.SetFault(nil)

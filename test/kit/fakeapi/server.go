@@ -4,6 +4,7 @@
 package fakeapi
 
 import (
+	"fmt"
 	"sync"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -95,12 +96,21 @@ func List[T any](s *Server) (objects []*T) {
 
 // Edit changes an object, which must exist.
 func Edit[T any](s *Server, namespace, name string, edit func(*T)) {
+	if !TryEdit(s, namespace, name, edit) {
+		must(fmt.Errorf("%T %q not found", new(T), name))
+	}
+}
+
+// TryEdit changes an object that a running controller may have removed, and reports whether it exists.
+func TryEdit[T any](s *Server, namespace, name string, edit func(*T)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	obj, err := s.Tracker().Get(resourceOf(new(T)), namespace, name)
-	must(err)
-	edit(any(obj).(*T))
-	must(s.store(resourceOf(obj), obj.(Object)))
+	obj := Get[T](s, namespace, name)
+	if obj != nil {
+		edit(obj)
+		must(s.store(resourceOf(obj), any(obj).(Object)))
+	}
+	return obj != nil
 }
 
 // Delete deletes an object if it exists. An object with finalizers only gets a deletion timestamp.
