@@ -39,13 +39,15 @@ type Loop struct {
 	mu sync.Mutex
 	// woken has the keys that were woken since their last reconcile began.
 	woken sets.Set[string]
+	// active has the keys that are being reconciled.
+	active sets.Set[string]
 }
 
 // New returns a Loop.
 func New(cfg Config) *Loop {
 	return &Loop{
 		cfg: cfg, queue: workqueue.New[string](cfg.Name, clock.RealClock{}),
-		handlers: map[cache.SharedIndexInformer]cache.ResourceEventHandler{}, woken: sets.New[string](),
+		handlers: map[cache.SharedIndexInformer]cache.ResourceEventHandler{}, woken: sets.New[string](), active: sets.New[string](),
 	}
 }
 
@@ -72,8 +74,13 @@ func (l *Loop) Wake(key string) {
 	l.queue.Add(key)
 }
 
-// Waiting lists the keys that have failed, or asked for a later reconcile.
-func (l *Loop) Waiting() []string { return l.queue.Failed() }
+// Waiting lists the keys that have failed, or asked for a later reconcile. It includes those that are being
+// reconciled, which may be about to fail on what they have read.
+func (l *Loop) Waiting() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return sets.List(l.active.Clone().Insert(l.queue.Failed()...))
+}
 
 type requeue struct {
 	after time.Duration
@@ -132,6 +139,7 @@ func (l *Loop) Run(ctx context.Context, stop <-chan struct{}, reconcile func(ctx
 func (l *Loop) process(ctx context.Context, key string, reconcile func(context.Context, string) error) {
 	l.mu.Lock()
 	l.woken.Delete(key)
+	l.active.Insert(key)
 	l.mu.Unlock()
 	logger := klog.FromContext(ctx).WithValues("key", key)
 	err := runner.Recover(logger, l.cfg.Panics, func() error { return reconcile(klog.NewContext(ctx, logger), key) })
@@ -145,6 +153,7 @@ func (l *Loop) process(ctx context.Context, key string, reconcile func(context.C
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.active.Delete(key)
 	switch {
 	case l.woken.Has(key):
 	case requeued:
