@@ -169,11 +169,12 @@ func TestKeyThatIsBeingReconciledCountsAsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, stop := newLoop(), make(chan struct{})
 		var waiting []string
-		l.Add("key")
 		done := start(t.Context(), t, l, stop, func(context.Context, string) error {
 			waiting = l.Waiting()
 			return nil
 		})
+		l.Add("key")
+		synctest.Wait()
 		if !slices.Equal(waiting, []string{"key"}) || len(l.Waiting()) > 0 {
 			t.Errorf("waiting during the reconcile: %v, and after it: %v", waiting, l.Waiting())
 		}
