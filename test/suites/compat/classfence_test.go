@@ -74,10 +74,11 @@ func (c classFenced) rebootAndUse(ctx context.Context) {
 	c.check(ctx)
 }
 
-// denies reports whether the keep-off policy denies an attachment.
+// denies reports whether the keep-off policy of any release denies an attachment. For a moment after an upgrade, the
+// API server still applies the last one.
 func (c classFenced) denies(ctx context.Context, va *storagev1.VolumeAttachment) bool {
 	_, err := c.Client.StorageV1().VolumeAttachments().Create(ctx, va, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
-	return err != nil && strings.Contains(err.Error(), detachfence.DenialMarker)
+	return err != nil && strings.Contains(err.Error(), "["+detachfence.ConfigMap+"]")
 }
 
 // inBothDirections runs a test as an upgrade and as a rollback.
