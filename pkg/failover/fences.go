@@ -93,8 +93,8 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 		return
 	}
 	n := m.node
-	if n.state.ReadsOff { // nothing is switched off, so nothing else can be harmed
-		if p.passes(m, checkAllPauses) {
+	if n.state.ReadsOff { // nothing is switched off, but the taint still deletes all pods
+		if p.passes(m, checkAllPauses, checkVeto) {
 			n.order, m.ordersFence = move.ReadMachine, true
 			m.note(because(codeFenceOrdered, "the machine of node "+n.name+" reads off, which is verified first"))
 			p.chargeForSidecars(m)
@@ -103,7 +103,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	}
 	p.passes(m, checkObstacle, checkAllPauses)
 	if n.isCordoned() { // a reboot or a repair looks like a failure
-		if m.isAllowed() {
+		if p.passes(m, checkVeto) {
 			n.order = move.ReadMachine
 			m.note(because(CodeMaintenance, "node "+n.name+" is cordoned, which suggests maintenance, so its machine is not switched off, and its volumes are freed only once it reads off"))
 		}
@@ -207,7 +207,7 @@ func checkAllPauses(s situation, m *plannedMove) (findings move.Findings) {
 	return findings
 }
 
-// checkVeto spares the machine of a pod that has itself opted out, such as a storage daemon without a claim.
+// checkVeto spares the machine and the node of a pod that has itself opted out, such as a storage daemon without a claim.
 func checkVeto(_ situation, m *plannedMove) move.Findings {
 	for _, p := range m.node.pods {
 		if optOut := move.CheckOwnScope(p.pod); optOut.Reason != "" && !kube.Finished(p.pod) {

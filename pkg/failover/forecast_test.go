@@ -59,7 +59,7 @@ func TestForecast(t *testing.T) {
 
 		"a cordon hides no open breaker": {[]string{"node n1 cordoned", "node n3 not-ready"}, []string{"Blocked BreakerOpen, Blocked BreakerOpen"}},
 		"a pod that stops hides no limit": {
-			[]string{"pod db-0 on=n1 uses=data stop=10s", "node n3 held"}, []string{"Blocked HoldLimit, Blocked HoldLimit"},
+			[]string{"pod db-0 on=n1 uses=data stop=10s", "node n3 held"}, []string{"Blocked HoldLimit, Moves Fence"},
 		},
 		"a neighbour has opted out of a fence for the node": {
 			slices.Concat(second, []string{"policy fence=network", "pod db-1 on=n1 uses=more" + optOut, "volume else driver=" + otherDriver, "pod else on=n1 uses=else:ro"}),

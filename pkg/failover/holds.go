@@ -40,16 +40,13 @@ func takesNodeAway(b *budget.Budget, n *nodePlan) bool {
 	return !b.Held().Has(n.name)
 }
 
-// checkHeldNodes keeps the number of held nodes within the circuit breaker's limit.
+// checkHeldNodes keeps the number of held nodes within the circuit breaker's limit. The pods of a failed node are
+// down, and their node is lost with or without a hold, so they do not wait.
 func checkHeldNodes(s situation, m *plannedMove) move.Findings {
-	switch {
-	case !takesNodeAway(s.budget, m.node):
+	if !takesNodeAway(s.budget, m.node) || !m.node.state.Responds() {
 		return nil
-	case m.node.state.Responds():
-		return s.budget.CheckHeldNodes(m.request, nil)
 	}
-	// A failed node adds to the count only if it comes back, so holds that can yield do not delay its pods.
-	return s.budget.CheckHeldNodes(m.request, s.yielding)
+	return s.budget.CheckHeldNodes(m.request)
 }
 
 // checkLastNode leaves a node for every pending pod with a volume of the driver, and for every pod that another

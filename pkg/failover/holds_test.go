@@ -75,11 +75,9 @@ func TestFiveNodesInTheSameSecond_B2(t *testing.T) {
 	}
 }
 
-// A network that fails here and there has each node come back
-// and be held. That must not use up the cluster.
-func TestNodesThatAreCutOffInTurn(t *testing.T) {
+func TestOnlyReadyNodesCountAsHeld(t *testing.T) {
 	w := newWorld("policy max-failing-nodes=2", "node n1 held", "node n3", "node n4", "node n5", "node n6",
-		"volume c", "pod c-0 on=n3 uses=c", "attached c n3", "verdict c n3 source=node")
+		"volume c", "pod c-0 on=n3 uses=c", "attached c n3", "verdict c n3")
 	for _, tc := range []struct {
 		second string
 		want   Code
@@ -219,9 +217,9 @@ func TestHoldDoesNotYieldWhileAPodLeavesItsNode(t *testing.T) {
 	}
 }
 
-func TestOnlyHoldsOfFencedVolumesDelayThePodsOfAFailedNode(t *testing.T) {
+func TestHoldsDelayOnlyThePodsOfANodeThatResponds(t *testing.T) {
 	wantAnswer(t, dead("node n2 held-for=lost").decide(), "data", ActionMove)
-	wantAnswer(t, dead("node n2 held-for=lost:fenced").decide(), "data", ActionWait, CodeHoldLimit)
+	wantAnswer(t, dead("node n2 held-for=lost:fenced").decide(), "data", ActionMove)
 	wantAnswer(t, base("node n2 held-for=lost").decide(), "data", ActionWait, CodeHoldLimit)
 }
 

@@ -65,7 +65,7 @@ func TestStorageFenceComesBeforeTheMachine(t *testing.T) {
 		"another pod has no fence":     {neighbour("", "pod web on=n1 uses=more"), true, true, "Moves Fence"},
 		"another pod has opted out":    {neighbour("wide", "pod web on=n1 uses=more"+optOut), true, false, "Moves Fence"},
 		"the fence would cut that off": {append(neighbour("", "pod web on=n1 uses=more"+optOut), "volume data class=wide"), false, false, "Blocked NeighbourOptedOut"},
-		"too many nodes are held":      {[]string{"node n3 held-for=x:fenced"}, false, true, "Moves PowerFence"},
+		"another node is held":         {[]string{"node n3 held-for=x:fenced"}, true, false, "Moves Fence"},
 		"too many nodes fail":          {[]string{"node n3 not-ready"}, false, false, "Blocked BreakerOpen"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -98,7 +98,6 @@ func TestMachineIsSwitchedOffOnlyIfTheStorageDoesNotAnswer(t *testing.T) {
 
 func TestPowerOffNamesWhatStopsTheStorageFence(t *testing.T) {
 	for line, want := range map[string]string{
-		"node n3 held-for=x:fenced":           "already held: n3",
 		"attached data n1 annotation=unfit=1": "it is unfit",
 		"volume data class=other":             "",
 	} {

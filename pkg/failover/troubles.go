@@ -50,7 +50,7 @@ func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {
 	t.Machine = n.last().order
 	for _, m := range p.movesOn(n.name) {
 		willMove := m.isAllowed() || m.findings.Effect() == move.Delays
-		if willMove && len(m.pods) > 0 {
+		if willMove && slices.ContainsFunc(m.pods, func(p *podView) bool { return !move.IsForced(p.pod) }) {
 			t.HasPodsToMove = true
 		}
 		if p.massFailure || !n.state.Failed() || !m.isUnderWay() {

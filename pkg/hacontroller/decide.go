@@ -4,8 +4,7 @@ import (
 	"slices"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
-
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -281,12 +280,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		}
 	}
 	for _, pod := range op.pods {
-		v.pods = append(v.pods, podView{eviction: op.progress.evictions[pod.UID], terminating: pod.DeletionTimestamp != nil, forced: isForced(pod)})
+		v.pods = append(v.pods, podView{eviction: op.progress.evictions[pod.UID], terminating: pod.DeletionTimestamp != nil, forced: move.IsForced(pod)})
 	}
 	return v
-}
-
-// isForced reports whether only finalizers keep the pod: it is already deleted without grace.
-func isForced(pod *v1.Pod) bool {
-	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds == 0
 }

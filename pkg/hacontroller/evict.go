@@ -60,6 +60,14 @@ type attempt struct {
 	dryRun bool
 	// overdue is true from the deadline on, when a denial may be overridden.
 	overdue bool
+	// broken is true if the pod has lost a volume and is not ready, so that a budget has nothing to protect.
+	broken bool
+}
+
+// hasWaitedFor reports whether a denial has had its time. A webhook always gets it, since it may be moving the pod itself.
+func (try attempt) hasWaitedFor(denial Reason) bool {
+	needless := try.broken && denial != ReasonEvictionWebhook
+	return try.overdue || needless
 }
 
 // mayOverride reports whether the operator allows deleting a pod whose eviction was denied for a reason. A
@@ -89,7 +97,7 @@ func (hac *HAController) evictPods(ctx context.Context, l *live, op *operation) 
 		}
 		e.deadline = cmp.Or(e.deadline, now.Add(hac.evictDeadline)) // even if the pod is already terminating
 		if (podView{eviction: e, terminating: pod.DeletionTimestamp != nil}).isDue(now) {
-			try := attempt{dryRun: op.next.denied, overdue: e.isOverdue(now)}
+			try := attempt{dryRun: op.next.denied, overdue: e.isOverdue(now), broken: move.FailsProbes(pod)}
 			e.running = true
 			hac.evicting.Add(1)
 			hac.calls.Go(func() { hac.evictPod(ctx, op, pod, try) })
@@ -185,7 +193,7 @@ func (hac *HAController) requestStop(ctx context.Context, pod *v1.Pod, try attem
 		})
 	})
 	denial, _ := classifyEviction(evictErr)
-	if !try.overdue || !hac.mayOverride(denial) {
+	if !try.hasWaitedFor(denial) || !hac.mayOverride(denial) {
 		return "", evictErr
 	}
 	err = hac.write(ctx, func(ctx context.Context) error {

@@ -319,6 +319,36 @@ func TestOverrideIsAGracefulDeletionAtTheDeadline(t *testing.T) {
 	}
 }
 
+func TestBudgetIsOverriddenAtOnceForAPodThatIsNotReady(t *testing.T) {
+	both := []Option{WithOverridePDB(), WithOverrideWebhooks()}
+	for name, tc := range map[string]struct {
+		denial         error
+		opts           []Option
+		ready, deleted bool
+	}{
+		"a budget":         {denial: budgetError(), opts: both, deleted: true},
+		"several budgets":  {denial: apierrors.NewInternalError(errors.New("more than one PodDisruptionBudget")), opts: both, deleted: true},
+		"the pod is ready": {denial: budgetError(), opts: both, ready: true},
+		"no override":      {denial: budgetError()},
+		"a webhook":        {denial: webhookError(429), opts: both},
+	} {
+		runCase(t, name, func(t *testing.T) {
+			pod := aPod("p", "a")
+			pod.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "main", Ready: tc.ready}}
+			s := newFixture(t, aNode(true), []string{"a"}, pod)
+			s.budgets["p"] = tc.denial
+			s.start(tc.opts...)
+			s.signal("a")
+			advance(time.Second)
+			if tc.deleted {
+				s.wrote("patch nodes n1", "stop p uid-p grace=30")
+			} else {
+				s.wrote("patch nodes n1")
+			}
+		})
+	}
+}
+
 func TestOverrideThatFailsHoldsNoNodeAndIsRetried(t *testing.T) {
 	for want, repair := range map[string]func(*fixture){
 		"evict p": func(s *fixture) { delete(s.budgets, "p") },

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -91,6 +92,7 @@ func (hac *HAController) recordVA(ctx context.Context, va *storagev1.VolumeAttac
 // fence starts the fences that are due. They run in goroutines, callsPerNode at a time, so that slow
 // storage delays no other node. On a Ready node it also evicts the pods, because some storage waits
 // for the unmount. The pod of a shared disk is not evicted, because its successor would not wait for the fence.
+// Nor is a pod that has outlived its node's absence: while the fence fails, no successor can start.
 func (hac *HAController) fence(ctx context.Context, l *live, op *operation) error {
 	if !hac.isLeader() {
 		return errNotLeader
@@ -130,7 +132,7 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	p.mu.Unlock()
 
 	v := hac.viewOf(op, l)
-	v.responds = v.responds && !hac.hasSharedDisk(op)
+	v.responds = v.responds && !hac.hasSharedDisk(op) && !slices.ContainsFunc(op.pods, stillServes)
 	var err error
 	if v.responds && slices.ContainsFunc(v.pods, func(p podView) bool { return p.isDue(now) }) {
 		err = hac.evictPods(ctx, l, op)
@@ -138,6 +140,8 @@ func (hac *HAController) fence(ctx context.Context, l *live, op *operation) erro
 	op.next.wait = fenceWait(v)
 	return err
 }
+
+func stillServes(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && move.PassesProbes(pod) }
 
 // isDue reports whether the Fencer should be called now.
 func (f *fencing) isDue(now time.Time) bool { return !f.acked && !f.running && !now.Before(f.next) }

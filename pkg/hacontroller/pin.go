@@ -9,6 +9,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -65,7 +66,7 @@ func (op *operation) showsAnswer(va *storagev1.VolumeAttachment) bool {
 // hasLostProof reports whether an attachment with an offered fence has vanished before the pods. It belongs to another
 // attacher, so its end says nothing about the node's access.
 func (op *operation) hasLostProof() bool {
-	if op.record == nil || !slices.ContainsFunc(op.pods, func(pod *v1.Pod) bool { return !isForced(pod) }) {
+	if op.record == nil || !slices.ContainsFunc(op.pods, func(pod *v1.Pod) bool { return !move.IsForced(pod) }) {
 		return false
 	}
 	return slices.ContainsFunc(op.targets, func(t volume.Target) bool {

@@ -31,7 +31,7 @@ func (hac *HAController) removePods(ctx context.Context, l *live, op *operation)
 	var due []*v1.Pod
 	for _, pod := range op.pods {
 		switch wait := deletions.wait(pod); {
-		case isForced(pod):
+		case move.IsForced(pod):
 		case wait > 0:
 			klog.FromContext(ctx).V(2).Info("Waiting for Kubernetes' own deletion of a pod", "pod", klog.KObj(pod), "atMost", wait)
 			op.next.wait = min(cmp.Or(op.next.wait, wait), wait)

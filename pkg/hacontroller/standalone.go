@@ -12,6 +12,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
 // standaloneRequest is a failing PersistentVolume in standalone mode. It is bound to the attachment
@@ -210,7 +211,7 @@ func (hac *HAController) vetoStandalone(r *standaloneRequest, users []*v1.Pod) (
 // deleteStandalone deletes the pods that are not deleted yet.
 func (hac *HAController) deleteStandalone(ctx context.Context, p *progress, r *standaloneRequest, users []*v1.Pod) error {
 	return forEach(ctx, hac.metrics, users, func(pod *v1.Pod) error {
-		if isForced(pod) {
+		if move.IsForced(pod) {
 			return nil
 		}
 		deleted, err := hac.forceDelete(ctx, pod, nil, "")

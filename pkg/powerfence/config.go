@@ -66,7 +66,7 @@ type Config struct {
 	Planner Planner
 	// InMaintenance returns the nodes, cordoned or read as off, where a pod is freed if the machine is off already. It is optional.
 	InMaintenance func() []string
-	// IsParked reports whether a node is off, joining or set aside, and so is not failing. It is optional.
+	// IsParked reports whether a node is down for a known cause, and so is not failing. It is optional.
 	IsParked func(node string) bool
 	// NoteDestroyed is called when Controller.Destroyed has a new node. It is optional.
 	NoteDestroyed func(node string)

@@ -38,5 +38,5 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 		return fmt.Errorf("reading whether the cordoned machine is off: %w", err)
 	}
 	p.retryAt = time.Time{}
-	return c.taint(ctx, node, m, p, false)
+	return c.taint(ctx, node, m, p, isStoppedByOthers(node.Node))
 }

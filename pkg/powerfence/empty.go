@@ -85,11 +85,10 @@ func (c *Controller) listRemaining(node *v1.Node, p *progress) (names []string) 
 	return names
 }
 
-// isEvicted reports whether Kubernetes has yet to remove a pod for the taint. Only finalizers keep a pod that
-// was deleted without grace, and no kubelet starts it.
+// isEvicted reports whether Kubernetes has yet to remove a pod for the taint.
 func isEvicted(pod *v1.Pod, taint v1.Taint) bool {
 	if pod.DeletionTimestamp != nil {
-		return ptr.Deref(pod.DeletionGracePeriodSeconds, 1) > 0
+		return !move.IsForced(pod)
 	}
 	return !tolerates(pod, taint)
 }

@@ -114,11 +114,11 @@ func (c *Controller) recordOff(ctx context.Context, before nodeWithLease, m meth
 	}
 	silent := node.renewTime.Equal(before.renewTime) && !hasReportedSince(node.Node, lastReportOf(before.Node))
 	taints, consequence := node.Spec.Taints, "Its pods are moved, and then it is switched on"
-	if staysOff {
-		consequence = "Its pods are moved, and it stays off"
-	}
 	if node.Spec.Unschedulable {
 		consequence = "Its volumes are freed, and it stays off while the node is cordoned"
+	}
+	if staysOff {
+		consequence = "Its pods are moved, and it stays off until you start it"
 	}
 	if c.reportsDestroyed(m) {
 		consequence = "It is destroyed, and its pods are moved"

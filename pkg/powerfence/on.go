@@ -29,6 +29,8 @@ func (c *Controller) whyKeptOff(node *v1.Node) string {
 	switch _, paused := kube.Paused(node); {
 	case c.isDestroyed(t, node):
 		return "the platform has destroyed it"
+	case recordOf(node).StaysOff:
+		return "ha-sidecar did not switch it off, and it may have been stopped on purpose. Start it yourself"
 	case !t.file.powerOn:
 		return "powerOn is false. Start it when it is repaired"
 	case paused:
@@ -37,8 +39,6 @@ func (c *Controller) whyKeptOff(node *v1.Node) string {
 		return "the node is cordoned, and may be under repair. Start it yourself, or uncordon the node to have it switched on"
 	case slices.ContainsFunc(withoutPowerTaint(node), isForeign):
 		return "a user or another controller has tainted the node out-of-service, and may rely on its being off. Remove that taint to go on"
-	case recordOf(node).StaysOff:
-		return "it was found off beyond the limits on power-offs, and may have been stopped on purpose. Start it yourself"
 	case len(t.startable(node)) == 0:
 		return "the node has no power device any more. Start it yourself"
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
@@ -114,7 +113,7 @@ func (c *Controller) verifyReadOff(ctx context.Context, node nodeWithLease, p *p
 	if p.uncertainUntil.IsZero() {
 		p.uncertainUntil = c.cfg.Clock.Now() // no call is under way
 	}
-	return c.taint(ctx, node, m, p, !node.Spec.Unschedulable && c.isPastLimits(node.Node))
+	return c.taint(ctx, node, m, p, isStoppedByOthers(node.Node))
 }
 
 // readers returns the methods whose "off" needs no call of "off" before it: they are proven, and have
@@ -158,19 +157,6 @@ func (c *Controller) CanRead() func(node string) bool {
 	}
 }
 
-// isPastLimits reports whether a machine that reads off could not have been switched off now. If it could, it counts
-// as if it had been.
-func (c *Controller) isPastLimits(node *v1.Node) bool {
-	nodes, now, e := c.listNodes(), c.cfg.Clock.Now(), c.cfg.Evidence.Evidence()
-	down := sets.New(c.countFailing(nodes).Failing...).Insert(e.ReadsOff...)
-	for _, name := range e.Unanswered {
-		if !c.cfg.IsParked(name) {
-			down.Insert(name)
-		}
-	}
-	if c.limit.Check(c.limit.Domain(len(nodes), sets.List(down), e.Silent), now) != "" {
-		return true
-	}
-	defer signal(c.offCharged)
-	return !c.offs.Charge(offKey(node), c.maxOffsPerHour(len(nodes)), now)
-}
+// isStoppedByOthers reports whether a machine that is off had no "off" from this fence. A UPS or an operator may have
+// stopped it, so it is not started.
+func isStoppedByOthers(node *v1.Node) bool { return !isBeingFenced(node) }

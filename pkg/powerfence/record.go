@@ -48,7 +48,7 @@ type fenceRecord struct {
 	RenewTime metav1.MicroTime `json:"renewTime,omitzero"`
 	// LastReport is the time of the kubelet's last status, if Ready was not Unknown yet when the machine was off.
 	LastReport *metav1.Time `json:"lastReport,omitempty"`
-	// StaysOff is true if the machine was found off while the limits allowed no power-off.
+	// StaysOff is true if the machine was found off, and so is not started.
 	StaysOff bool `json:"staysOff,omitempty"`
 	// Destroyed is true once the platform has reported that the machine can never run again.
 	Destroyed bool `json:"destroyed,omitempty"`

@@ -30,6 +30,14 @@ func nodeLimit(share intstr.IntOrString, nodes int) int {
 	return max(1, min(allowed, (nodes-1)/2))
 }
 
+// MayPark reports whether so many fenced nodes need not count as failing. They do unless more than half of all nodes
+// would still work after as many further failures as the limit allows.
+func MayPark(share intstr.IntOrString, nodes, fenced int) bool {
+	others := nodes - fenced
+	working := others - nodeLimit(share, others)
+	return 2*working > nodes
+}
+
 // silentLimit returns how many silent nodes may fail at once. Without a share of their own, it is the usual limit.
 func silentLimit(share intstr.IntOrString, nodes, limit int) int {
 	if share == (intstr.IntOrString{}) {

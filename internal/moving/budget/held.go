@@ -27,17 +27,13 @@ func (b *Budget) expectHold(g Grant) {
 	}
 }
 
-// CheckHeldNodes makes a move wait that would hold one node too many. Besides the exempt ones, nodes that are not
-// Ready do not count: they accept no pods anyway, and their repair may take long.
-func (b *Budget) CheckHeldNodes(r Request, exempt []string) move.Findings {
-	counted := slices.DeleteFunc(sets.List(b.held), func(name string) bool { return !b.seen.StateOf(name).Ready() || slices.Contains(exempt, name) })
-	limit := b.limit
-	if slices.Contains(b.seen.Silent, r.Node) {
-		limit = max(limit, b.silentLimit())
-	}
-	if b.limit == NoLimit || len(counted) < limit {
+// CheckHeldNodes makes a move wait that would hold one node too many. Nodes that are not Ready do not count: they
+// accept no pods anyway, and their repair may take long.
+func (b *Budget) CheckHeldNodes(r Request) move.Findings {
+	counted := slices.DeleteFunc(sets.List(b.held), func(name string) bool { return !b.seen.StateOf(name).Ready() })
+	if b.limit == NoLimit || len(counted) < b.limit {
 		return nil
 	}
 	return move.Findings{{Reason: move.HoldLimit, Detail: fmt.Sprintf("the move would hold node %s, but these Ready nodes are already held: %s. The limit is %d (--max-failing-nodes=%s)",
-		r.Node, text.Names(counted), limit, b.limits.MaxFailingNodes.String())}}
+		r.Node, text.Names(counted), b.limit, b.limits.MaxFailingNodes.String())}}
 }

@@ -9,3 +9,9 @@ import (
 func AwaitsKubelet(pod *v1.Pod) bool {
 	return pod.DeletionTimestamp != nil && ptr.Deref(pod.DeletionGracePeriodSeconds, 0) > 0
 }
+
+// IsForced reports whether a pod was deleted without grace. It has left its node: only finalizers keep the object, and
+// no kubelet starts it.
+func IsForced(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp != nil && ptr.Deref(pod.DeletionGracePeriodSeconds, 1) == 0
+}

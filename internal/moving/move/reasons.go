@@ -15,6 +15,7 @@ const (
 	UnorderedMounts   Reason = "UnorderedMounts"
 	SharedDisk        Reason = "SharedDisk"
 	CannotStop        Reason = "PodCannotStop"
+	Finalizers        Reason = "PodFinalizers"
 	AttachNotRequired Reason = "AttachNotRequired"
 	NoFence           Reason = "NoFence"
 	UnsafeVolume      Reason = "UnsafeVolume"
@@ -217,7 +218,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{"EvictionWebhook", Refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks (failover.overridePDB and failover.overrideEvictionWebhooks in the chart)"},
 	{"EvictionForbidden", Refuses, "the eviction is forbidden", "grant ha-sidecar create on pods/eviction"},
 	{NotStopped, Refuses, "the pod was evicted and did not stop in time, and it cannot be fenced", "check the kubelet of its node"},
-	{"PodFinalizers", Refuses, "the pod's finalizers block its deletion", "check the controllers that own them"},
+	{Finalizers, Refuses, "the pod's finalizers block its deletion", "check the controllers that own them"},
 	{"NotUsingVolume", Refuses, "the pod does not use a volume that is to be moved", ""},
 	{"PodReplaced", Refuses, "the pod replaced the one whose volume failed, and is moved only if the failure is reported again", ""},
 	{"SeveralAttachments", Refuses, "the volume is attached to several nodes, and the signal does not say which one fails", "name the node in the signal"},

@@ -23,6 +23,17 @@ func Runs(pod *v1.Pod) bool {
 // IsReady reports whether a pod serves, which ends its outage.
 func IsReady(pod *v1.Pod) bool { return readyCondition(pod).Status == v1.ConditionTrue }
 
+// FailsProbes reports whether the kubelet has found a container not ready. Unlike IsReady, it does not change while the
+// node is away.
+func FailsProbes(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })
+}
+
+// PassesProbes is the opposite of FailsProbes. Before the kubelet's first report, neither is true.
+func PassesProbes(pod *v1.Pod) bool {
+	return len(pod.Status.ContainerStatuses) > 0 && !FailsProbes(pod)
+}
+
 // ReadyChangedAt is when IsReady last changed, by another machine's clock. It is zero if the pod has no such condition.
 func ReadyChangedAt(pod *v1.Pod) time.Time { return readyCondition(pod).LastTransitionTime.Time }
 

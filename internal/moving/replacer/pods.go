@@ -72,7 +72,7 @@ func isBroken(pod *v1.Pod) bool {
 	if !move.HasStarted(pod) {
 		return kube.Finished(pod)
 	}
-	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return !s.Ready })
+	return move.FailsProbes(pod)
 }
 
 func ownerOf(pod *v1.Pod) types.UID {

@@ -66,6 +66,8 @@ func (t *Tracker) explain(o *outage, subject move.Subject, a activity) status.Ou
 	why := move.Finding{Reason: stepWaits[out.Step]}
 	m, found := t.moveOf(o, a.moves)
 	switch {
+	case !o.gone && move.IsForced(o.pod) && len(o.pod.Finalizers) > 0: // its move has nothing left to do
+		why.Reason = move.Finalizers
 	case !found, out.Step == status.Starting:
 	case m.Step == status.Observed:
 		out.Step, why.Reason = m.Step, move.OnlyObserving

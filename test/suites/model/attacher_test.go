@@ -25,8 +25,8 @@ const attacherFinalizer = "external-attacher/block-example-com"
 // attacher is external-attacher, beside a driver that does not list the published nodes. The zero value has just started.
 type attacher struct {
 	down bool
-	// fails: the driver refuses to unpublish.
-	fails bool
+	// fails: the driver refuses to unpublish, and publishFails to publish.
+	fails, publishFails bool
 	// diesMidway: it restarts between the two writes that end a detach.
 	diesMidway bool
 	// attachTakes is the time from the creation of an attachment until its publish lands, even if it is deleted meanwhile.
@@ -72,10 +72,19 @@ func (w *world) publish(name string, va *storagev1.VolumeAttachment) {
 		w.attaching.Insert(va.UID)
 		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Finalizers = append(va.Finalizers, attacherFinalizer) })
 	}
-	if time.Since(va.CreationTimestamp.Time) >= w.attacher.attachTakes {
+	switch {
+	case w.attacher.publishFails && va.DeletionTimestamp != nil:
+		w.attaching.Delete(va.UID)
+	case w.attacher.publishFails:
+		if va.Status.AttachError == nil {
+			w.editAttachment(name, func(va *storagev1.VolumeAttachment) {
+				va.Status.AttachError = &storagev1.VolumeError{Time: metav1.Now(), Message: "the array is busy"}
+			})
+		}
+	case time.Since(va.CreationTimestamp.Time) >= w.attacher.attachTakes:
 		w.attaching.Delete(va.UID)
 		w.storage.publish(publication{name, va.Spec.NodeName})
-		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Status.Attached = true })
+		w.editAttachment(name, func(va *storagev1.VolumeAttachment) { va.Status = storagev1.VolumeAttachmentStatus{Attached: true} })
 	}
 }
 

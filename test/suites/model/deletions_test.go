@@ -23,6 +23,8 @@ const (
 	gcPeriod        = 20 * time.Second
 	// evictionAttempts is how often taint eviction tries, whatever the error: also if the pod is not found.
 	evictionAttempts = 5
+	// defaultToleration is what the API server gives a pod for a node that is not Ready or unreachable.
+	defaultToleration = 5 * time.Minute
 )
 
 // limitedClient sends requests in their order, at the default rate.
@@ -54,6 +56,7 @@ func (w *world) deletePods() {
 	for _, m := range w.machines {
 		if node := w.nodes[m.name]; node != nil {
 			w.evictForTaint(node)
+			w.evictAfterToleration(node)
 			if collects {
 				w.collectGarbage(node)
 			}
@@ -90,6 +93,19 @@ func (w *world) evictForTaint(node *v1.Node) {
 		if mustLeave(pod, node) && !w.evicting.Has(pod.UID) {
 			w.evicting.Insert(pod.UID)
 			w.attemptEviction(pod, 1)
+		}
+	}
+}
+
+// evictAfterToleration deletes the pods of a node that has not been Ready for as long as they tolerate by default.
+func (w *world) evictAfterToleration(node *v1.Node) {
+	state := nodestate.Reported(node)
+	if w.stalled || state.Ready() || hasOutOfService(node) || time.Since(state.Since) < defaultToleration {
+		return
+	}
+	for _, pod := range w.podsOn(node.Name) {
+		if len(pod.Spec.Tolerations) == 0 && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
+			w.editPod(pod.Name, func(pod *v1.Pod) { markDisrupted(pod); terminate(pod) })
 		}
 	}
 }

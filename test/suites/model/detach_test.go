@@ -128,14 +128,19 @@ func TestPodRunsAgainIfItsNodeReturnsDuringTheDetach(t *testing.T) {
 				w.stallDetach(attacher{fails: true})
 				w.each(func(m *machine) { comeBack(w, m) }, "n1")
 				w.run(3 * time.Minute)
-				w.wantDown("db-1", "the driver's log")
+				if w.runsWell("db-1") != (name == "the same boot") {
+					t.Error("want the pod to run only in the boot that has its mount")
+				}
+				if !w.runsWell("db-1") {
+					w.wantDown("db-1", "the driver's log")
+				}
 				for _, wait := range w.status().Instance.Waits {
 					if strings.Contains(wait.Remedy, "or make sure that the machine is off") {
 						t.Errorf("status advises to stop a node that works: %+v", wait)
 					}
 				}
 				w.do(func() { w.attacher.fails = false })
-				w.await("the pod runs", 90*time.Second, w.allRun)
+				w.await("the pod runs behind no fence", 90*time.Second, func() bool { return w.allRun() && w.attachments["db-1"].DeletionTimestamp == nil })
 			})
 		})
 	}

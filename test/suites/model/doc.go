@@ -27,14 +27,16 @@
 //	invariants    W9, and one writer for each volume; checked in every test
 //	harm          W10; checked in every test
 //	oldboot       W13; checked in every test
+//	alone         W14; each history with ha-sidecar and without
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
 //
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing
 // added, and compares the outcomes. TestUntidyHistories also breaks what a fence needs, and judges the answers of
-// status. For all three, -histories=N plays more, and -first=SEED repeats one.
+// status. TestNeverWorseThanKubernetesAlone plays each history twice.
+// For all of them, -histories=N plays more, and -first=SEED repeats one.
 // TestAccidentAtEachPoint plays a sample of its combinations, and all with -every=1.
 //
-// The model has no RBAC or disruption budgets. Its Kubernetes sets no taint for a node's conditions, and
+// The model has no RBAC or disruption budgets. Its Kubernetes sets no taint for a node's conditions, though it evicts after five minutes, and
 // never detaches by force after six minutes. No process of ha-sidecar dies with a machine unless a scenario kills it.
 package model

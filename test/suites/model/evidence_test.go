@@ -64,15 +64,17 @@ func (w *world) spreadRenewals() {
 	w.run(3 * renewInterval)
 }
 
-func TestMachineThatReadsOffIsLeftAtOnceAndStartedAgain(t *testing.T) {
+func TestMachineThatReadsOffIsLeftAtOnceAndStaysOff(t *testing.T) {
 	for name, s := range map[string]setup{"alone": {}, "beside a sidecar": {sidecar: true}} {
 		t.Run(name, func(t *testing.T) {
 			play(t, s, func(w *world) {
 				w.testPower("n4", true)
-				w.each(w.powerOff, "n0")
+				w.each(w.shutDown, "n0")
 				w.await("the pods run elsewhere", 25*time.Second, w.allRun)
+				w.run(3 * time.Minute)
+				w.wantEvent("n0 PowerStaysOff", "Start it yourself")
 				w.finish()
-				w.wantSwitched("on n0")
+				w.wantSwitched()
 			})
 		})
 	}

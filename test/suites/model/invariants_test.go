@@ -64,8 +64,12 @@ func (w *world) checkOperation(op operation) {
 	}
 }
 
-// mayStayBound reports whether a pod was created under the taint, or has no volume and has had its time to leave.
+// mayStayBound reports whether a pod was deleted by force or created under the taint, or has no volume and has had its
+// time to leave.
 func (w *world) mayStayBound(pod *v1.Pod) bool {
+	if pod.DeletionTimestamp != nil && *pod.DeletionGracePeriodSeconds == 0 {
+		return true // no kubelet starts it
+	}
 	taints := w.nodes[pod.Spec.NodeName].Spec.Taints
 	since := taints[slices.IndexFunc(taints, nodestate.IsFenceTaint)].TimeAdded.Time
 	givenUp := len(pod.Spec.Volumes) == 0 && time.Since(since) >= 2*time.Minute

@@ -85,7 +85,7 @@ func (w *world) createSuccessor(template *v1.Pod) {
 // syncAttachment attaches a volume where its pod is, once it is detached elsewhere.
 func (w *world) syncAttachment(name string) {
 	var wanted string
-	if pod := w.pods[name]; pod != nil {
+	if pod := w.pods[name]; pod != nil && !kube.Finished(pod) {
 		wanted = pod.Spec.NodeName
 	}
 	switch attachment := w.attachments[name]; {

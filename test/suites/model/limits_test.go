@@ -26,7 +26,12 @@ func (w *world) isParked(m *machine) bool {
 	if declaredOff {
 		return true
 	}
-	return setAside && empty
+	return empty && (setAside || len(m.fenced) > 0 && w.majorityWorks())
+}
+
+func (w *world) majorityWorks() bool {
+	working := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return time.Since(m.renewed) > monitorGrace+visibleWithin })
+	return 2*len(working) > len(w.machines)
 }
 
 var limitOfOne = []string{"--max-failing-nodes=1"}

@@ -74,6 +74,19 @@ func TestOldPodThatStaysIsAnOutageWhileItsSetWantsIt(t *testing.T) {
 	}
 }
 
+func TestFinalizerIsNamedAndKeepsNoMachineOff(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.do(func() { w.setFinalizers("db-0", "example.com/keep") })
+		w.cut("n0")
+		w.await("the machine is back", 5*time.Minute, func() bool { return w.count("on n0") > 0 && w.isInService(w.machine("n0")) })
+		if o := w.outageOfDatabase(); !o.Blocked || !strings.Contains(o.Message, "example.com/keep") {
+			t.Errorf("the outage is %+v", o)
+		}
+		w.do(func() { w.setFinalizers("db-0") })
+		w.await("the pod runs", time.Minute, w.allRun)
+	})
+}
+
 func TestMoveIsTimedFromTheFailureUnderTwoLeaders(t *testing.T) {
 	play(t, setup{}, func(w *world) {
 		failed := time.Now()

@@ -1,0 +1,65 @@
+package model
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// timeToMove isolates a node, and returns how long its pods are down.
+func (w *world) timeToMove(node string) time.Duration {
+	w.t.Helper()
+	began := time.Now()
+	w.each(isolate, node)
+	w.await("the pods of "+node+" run elsewhere", 10*time.Minute, w.allRun)
+	return time.Since(began)
+}
+
+func TestSecondFailureIsAsQuickAsTheFirst(t *testing.T) {
+	for name, tc := range map[string]struct {
+		setup   setup
+		returns bool
+	}{
+		"power":                                {setup: setup{}},
+		"detach":                               {setup: setup{detachFence: true, noPower: true}},
+		"both":                                 {setup: setup{detachFence: true}},
+		"detach, by the Lease":                 {setup: setup{detachFence: true, noPower: true, commonFlags: []string{byLease}}},
+		"the first is back with its old mount": {setup: setup{detachFence: true, noPower: true, writesHang: true}, returns: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tc.setup.fixedPlacement = true
+			play(t, tc.setup, func(w *world) {
+				w.spreadRenewals()
+				first := w.timeToMove("n1")
+				if tc.returns {
+					w.each(w.reconnect, "n1")
+				}
+				w.run(30 * time.Minute)
+				if got := w.forecast("db-2").DeadNode; got.Result != status.Moves {
+					t.Errorf("the forecast is %+v", got)
+				}
+				second := w.timeToMove("n2")
+				if t.Logf("first %v, second %v", first, second); second > first+renewInterval {
+					t.Error("the second failover is slower")
+				}
+			})
+		})
+	}
+}
+
+func TestFencedNodesCountAsFailingOnceNoMajorityWouldWork(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, fixedPlacement: true}, func(w *world) {
+		w.timeToMove("n1")
+		w.run(2 * time.Minute)
+		w.timeToMove("n2")
+		w.run(2 * time.Minute)
+		if got := w.forecast("db-3").DeadNode; got.Protected() {
+			t.Errorf("the forecast is %+v", got)
+		}
+		w.each(isolate, "n3")
+		if w.run(3 * time.Minute); w.attachments["db-3"].DeletionTimestamp != nil || w.pods["db-3"].Spec.NodeName != "n3" {
+			t.Error("a third node of five is fenced")
+		}
+	})
+}
