@@ -19,7 +19,7 @@ func observe(c *clusterView) budget.Observation {
 	nodes, down := countDown(c)
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced,
-		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Silent: c.Evidence.Silent, Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
+		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Silent: c.Evidence.SilentFailures(), Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {

@@ -108,7 +108,7 @@ func (c *Controller) countFailing(nodes []*v1.Node) budget.Domain {
 		}
 	}
 	slices.Sort(failing)
-	return c.limit.Domain(up+len(failing), failing, c.cfg.Evidence.Evidence().Silent)
+	return c.limit.Domain(up+len(failing), failing, c.cfg.Evidence.Evidence().SilentFailures())
 }
 
 // isExpectedBack reports whether a node has yet to show that a new boot cures it. Until then it counts as failing,

@@ -10,12 +10,19 @@ type NodeEvidence struct {
 	Silent []string
 	// ReadsOff are those of them that a proven power device reads as off.
 	ReadsOff []string
+	// Returning are the nodes that have failed in silence, and are neither among Silent nor Ready again.
+	Returning []string
 	// Filtered are the nodes that work, and whose ports cannot be reached.
 	Filtered []string
 }
 
 // IsSilent reports whether a node is among Silent.
 func (e NodeEvidence) IsSilent(node string) bool { return hasSorted(e.Silent, node) }
+
+// SilentFailures returns the nodes that count against the limit on silent nodes. A failure keeps its kind until it is over.
+func (e NodeEvidence) SilentFailures() []string {
+	return slices.Sorted(slices.Values(slices.Concat(e.Silent, e.Returning)))
+}
 
 // IsReadOff reports whether a node is among ReadsOff.
 func (e NodeEvidence) IsReadOff(node string) bool { return hasSorted(e.ReadsOff, node) }

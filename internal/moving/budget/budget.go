@@ -59,7 +59,7 @@ type Observation struct {
 	// Nodes counts the nodes that have a driver and are meant to work. Down are those of them that are not Ready.
 	Nodes int
 	Down  []string
-	// Silent are as in volume.NodeEvidence.
+	// Silent are the SilentFailures of volume.NodeEvidence.
 	Silent []string
 	// Lost has the other nodes that have lost a volume, and Unconfirmed those that may soon count, both by driver.
 	Lost, Unconfirmed map[string][]string

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -36,8 +37,9 @@ func (l *Leases) isFiltered(name string) bool {
 }
 
 // weigh sorts the nodes whose ports do not answer. Such a node is checked as soon as any Lease is late, because
-// the Leases of a rack that loses power become late over ten seconds.
-func (l *Leases) weigh(now time.Time) (e volume.NodeEvidence) {
+// the Leases of a rack that loses power become late over ten seconds. silent has those that do not answer now,
+// whatever they did before.
+func (l *Leases) weigh(now time.Time) (e volume.NodeEvidence, silent sets.Set[string]) {
 	var unfiltered []string
 	anyLate := false
 	for name, p := range l.ports {
@@ -55,20 +57,43 @@ func (l *Leases) weigh(now time.Time) (e volume.NodeEvidence) {
 		if seen.readsOff {
 			e.ReadsOff = append(e.ReadsOff, name)
 		}
-		// A machine that outlived its kubelet is silent only because it was stopped afterwards.
-		if !filtered && !seen.answered {
+		if !filtered {
 			unfiltered = append(unfiltered, name)
 		}
 	}
 	if !anyLate {
 		e.Unanswered = slices.Clone(e.ReadsOff)
 	} else if l.majorityAnswers(now) {
-		e.Silent = unfiltered
+		silent = sets.New(unfiltered...)
+		// A machine that outlived its kubelet may be silent only because it was stopped, so it keeps the lower limit.
+		e.Silent = slices.DeleteFunc(unfiltered, func(name string) bool { return l.seen[name].answered })
 	}
 	for _, names := range [][]string{e.Unanswered, e.Silent, e.ReadsOff, e.Filtered} {
 		slices.Sort(names)
 	}
-	return e
+	return e, silent
+}
+
+// updateReturning remembers the nodes that have failed in silence until they are back, and returns those that are no
+// longer among e.Silent. A rack answers some time before it is Ready, and must not look like a new mass failure.
+func (l *Leases) updateReturning(e volume.NodeEvidence, now time.Time) (returning []string) {
+	for _, name := range e.Silent {
+		if l.seen[name].isLate(now) && now.Sub(l.ports[name].missedSince) >= silentFor {
+			l.failedSilent.Insert(name)
+		}
+	}
+	for _, name := range sets.List(l.failedSilent) {
+		seen, known := l.seen[name]
+		_, failed := l.failed[name]
+		back := !failed && !seen.isLate(now) && Reported(l.node(name)).Ready()
+		switch {
+		case back, !known:
+			l.failedSilent.Delete(name)
+		case !e.IsSilent(name):
+			returning = append(returning, name)
+		}
+	}
+	return returning
 }
 
 // majorityAnswers reports whether most nodes renew their Leases and answer the probe. If not, it may be this
@@ -124,7 +149,7 @@ func (l *Leases) seemsOff(name string, now time.Time) bool {
 }
 
 func (l *Leases) isLateAndSilent(name string, now time.Time) bool {
-	return l.seen[name].isLate(now) && l.evidence.IsSilent(name)
+	return l.seen[name].isLate(now) && l.silent.Has(name)
 }
 
 // ground is why a node may count as failed while Kubernetes still has it as Ready.

@@ -9,6 +9,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes"
 	coordinationlisters "k8s.io/client-go/listers/coordination/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -69,6 +70,8 @@ type Leases struct {
 	sorted   []string
 	ports    map[string]port
 	evidence volume.NodeEvidence
+	// silent is as weigh returns it, and failedSilent as updateReturning keeps it.
+	silent, failedSilent sets.Set[string]
 	// failed has the nodes that are confirmed to be down.
 	failed map[string]failure
 }
@@ -99,7 +102,7 @@ type sighting struct {
 // NewLeases knows no node yet. Its owner calls Sync for each change of a Lease, calls FindOverdue periodically, and
 // runs ProbeAPIServer and ProbePorts.
 func NewLeases(cfg Config) *Leases {
-	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}}
+	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}, failedSilent: sets.New[string]()}
 }
 
 // Sync records a node's cached Lease, and reports whether it was renewed.
@@ -184,7 +187,8 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.evidence
-	l.evidence = l.weigh(now)
+	l.evidence, l.silent = l.weigh(now)
+	l.evidence.Returning = l.updateReturning(l.evidence, now)
 	var overdue []string
 	for node, seen := range l.seen {
 		if !l.expired(node, seen, now) {

@@ -74,7 +74,7 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 		case !late:
 			// A node that missed a probe just before a renewal must not count as filtered for long.
 			interval = min(interval, p.probedAt.Sub(p.missedSince))
-		case late && seen.answered:
+		case late && seen.answered && p.answers():
 			interval = seen.whileRecent(witnessInterval, now)
 		case late:
 			interval = seen.whileRecent(0, now)

@@ -124,7 +124,6 @@ func (s *site) measure(cut powerCut) time.Duration {
 	gap := rig.LeasePeriod / time.Duration(len(nodes)+1)
 	s.rebootInTurn(ctx, nodes, gap)
 	old := s.fill(ctx, cut)
-	s.awaitClosedBreaker(ctx)
 	if cut.byScript {
 		rig.Must(t, s.StopSidecars())
 		defer s.startLeader(ctx)
@@ -180,14 +179,6 @@ func (s *site) rebootInTurn(ctx context.Context, nodes []*rig.Node, gap time.Dur
 		}
 		return s.AwaitReadOn(ctx, n.Name)
 	})
-}
-
-// awaitClosedBreaker keeps one measurement from delaying the next: a rack that returns can open the breaker for a minute.
-func (s *site) awaitClosedBreaker(ctx context.Context) {
-	_, err := s.AwaitStatus(ctx, "a closed circuit breaker", func(shown status.Status) bool {
-		return len(shown.Instances) == 1 && shown.Instances[0].Breaker.State == "closed"
-	})
-	rig.Must(s.t, err)
 }
 
 func (s *site) leaseAges(ctx context.Context, nodes []*rig.Node) (seconds []float64) {

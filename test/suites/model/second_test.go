@@ -63,3 +63,42 @@ func TestFencedNodesCountAsFailingOnceNoMajorityWouldWork(t *testing.T) {
 		}
 	})
 }
+
+func TestReturningRackDelaysNoFailover(t *testing.T) {
+	for name, comeBack := range map[string]func(*machine){
+		"it answers before it renews":  func(m *machine) { m.isolated = false },
+		"it renews before it is Ready": func(m *machine) { m.cut, m.isolated, m.mute = false, false, true },
+		"it is not Ready at first":     func(m *machine) { m.cut, m.isolated, m.notReady = false, false, true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, setup{nodes: 9, detachFence: true, noPower: true, fixedPlacement: true, commonFlags: quickest}, func(w *world) {
+				rack := []string{"n1", "n2", "n3", "n4"}
+				w.spreadRenewals()
+				w.each(isolate, rack...)
+				w.run(2 * time.Minute)
+				w.each(comeBack, rack...)
+				w.run(20 * time.Second)
+				w.each(func(m *machine) { m.ailments = ailments{} }, rack...)
+				w.run(renewInterval + 2*time.Second)
+				if took := w.timeToMove("n5"); took > 30*time.Second {
+					t.Errorf("the next failover takes %v", took)
+				}
+			})
+		})
+	}
+}
+
+func TestAnswerAfterALateRenewalDelaysNoFailover(t *testing.T) {
+	for _, answersFor := range []time.Duration{14 * time.Second, 18 * time.Second, 25 * time.Second} {
+		t.Run(answersFor.String(), func(t *testing.T) {
+			play(t, setup{detachFence: true, noPower: true, commonFlags: quickest}, func(w *world) {
+				w.spreadRenewals()
+				w.each(func(m *machine) { w.renew(m); m.cut = true }, "n1")
+				w.run(answersFor)
+				if took := w.timeToMove("n1"); took > 22*time.Second {
+					t.Errorf("the failover takes %v", took)
+				}
+			})
+		})
+	}
+}
