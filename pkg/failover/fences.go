@@ -7,6 +7,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
@@ -94,7 +96,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	}
 	n := m.node
 	if n.state.ReadsOff { // nothing is switched off, but the taint still deletes all pods
-		if p.passes(m, checkAllPauses, checkVeto) {
+		if p.passes(m, checkAllPauses, checkTaintVeto) {
 			n.order, m.ordersFence = move.ReadMachine, true
 			m.note(because(codeFenceOrdered, "the machine of node "+n.name+" reads off, which is verified first"))
 			p.chargeForSidecars(m)
@@ -103,7 +105,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	}
 	p.passes(m, checkObstacle, checkAllPauses)
 	if n.isCordoned() { // a reboot or a repair looks like a failure
-		if p.passes(m, checkVeto) {
+		if p.passes(m, checkTaintVeto) {
 			n.order = move.ReadMachine
 			m.note(because(CodeMaintenance, "node "+n.name+" is cordoned, which suggests maintenance, so its machine is not switched off, and its volumes are freed only once it reads off"))
 		}
@@ -207,11 +209,26 @@ func checkAllPauses(s situation, m *plannedMove) (findings move.Findings) {
 	return findings
 }
 
-// checkVeto spares the machine and the node of a pod that has itself opted out, such as a storage daemon without a claim.
+// checkVeto spares the machine of a pod that has itself opted out, such as a storage daemon without a claim.
 func checkVeto(_ situation, m *plannedMove) move.Findings {
 	for _, p := range m.node.pods {
 		if optOut := move.CheckOwnScope(p.pod); optOut.Reason != "" && !kube.Finished(p.pod) {
 			return move.Findings{{Reason: move.NeighbourOptedOut, Detail: cutsOff(optOut)}}
+		}
+	}
+	return nil
+}
+
+// checkTaintVeto is checkVeto for a machine that is off already. Only a pod that the taint would delete has something to lose.
+func checkTaintVeto(s situation, m *plannedMove) move.Findings {
+	taint := nodestate.FenceTaint(m.node.state.BootID, s.now)
+	for _, p := range m.node.pods {
+		optOut := move.CheckOwnScope(p.pod)
+		if optOut.Reason == "" || kube.Finished(p.pod) || p.pod.DeletionTimestamp != nil {
+			continue
+		}
+		if !schedulinghelpers.TolerationsTolerateTaint(klog.Background(), p.pod.Spec.Tolerations, &taint, true) {
+			return because(Code(move.NeighbourOptedOut), "declaring the machine off would delete another pod: "+optOut.Detail)
 		}
 	}
 	return nil

@@ -17,9 +17,10 @@ import (
 // observe describes the cluster to the budget.
 func observe(c *clusterView) budget.Observation {
 	nodes, down := countDown(c)
+	silent := c.Evidence.SilentFailures(func(node string) bool { return hasCoveredPods(c, node) })
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced,
-		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Silent: c.Evidence.SilentFailures(), Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
+		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Silent: silent, Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {

@@ -7,7 +7,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -26,7 +25,7 @@ func findParked(c *clusterView) sets.Set[string] {
 			emptied = append(emptied, name)
 		}
 	}
-	if len(emptied) > 0 && budget.MayPark(c.Policy.MaxFailingNodes, countUnparked(c, parked), len(emptied)) {
+	if len(emptied) > 0 && c.Policy.limits().MayPark(countUnparked(c, parked), len(emptied)) {
 		parked.Insert(emptied...)
 	}
 	return parked
@@ -59,7 +58,7 @@ func hasCoveredPods(c *clusterView, node string) bool {
 	return slices.ContainsFunc(c.podsOn(node), func(p *podView) bool {
 		watched := slices.ContainsFunc(p.uses, func(u use) bool { return u.handle != "" })
 		movable := move.CheckOwner(p.pod).Reason == "" && !move.IsChosen(checkScope(c, p).Reason)
-		return watched && movable
+		return watched && movable && !move.IsForced(p.pod)
 	})
 }
 

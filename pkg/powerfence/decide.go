@@ -51,6 +51,8 @@ type view struct {
 	destroyed bool
 	// keptOff is why the operator wants the machine to stay off, or "".
 	keptOff string
+	// awaitsStart is true if it is kept off only because it was found off.
+	awaitsStart bool
 }
 
 // decide returns the next step. It is pure.
@@ -89,7 +91,7 @@ func decideReturn(v view) step {
 		return stepDestroyed
 	case v.phase == phaseOn && v.startCheckDue && v.keptOff == "":
 		return stepRestart
-	case v.phase != phaseOn && v.evictionOverdue && v.keptOff == "":
+	case v.phase != phaseOn && v.evictionOverdue && v.mayEmpty():
 		return stepDelete
 	case v.phase == phaseOn, v.uncertain, v.emptying:
 		return stepWait
@@ -99,3 +101,6 @@ func decideReturn(v view) step {
 		return stepOn
 	}
 }
+
+// mayEmpty reports whether no user has asked to leave the node alone.
+func (v view) mayEmpty() bool { return v.keptOff == "" || v.awaitsStart }

@@ -108,7 +108,8 @@ func (c *Controller) countFailing(nodes []*v1.Node) budget.Domain {
 		}
 	}
 	slices.Sort(failing)
-	return c.limit.Domain(up+len(failing), failing, c.cfg.Evidence.Evidence().SilentFailures())
+	silent := c.cfg.Evidence.Evidence().SilentFailures(func(node string) bool { return slices.ContainsFunc(c.podsByNode(node), hasClaim) })
+	return c.limit.Domain(up+len(failing), failing, silent)
 }
 
 // isExpectedBack reports whether a node has yet to show that a new boot cures it. Until then it counts as failing,

@@ -12,6 +12,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
@@ -159,4 +160,10 @@ func (c *Controller) CanRead() func(node string) bool {
 
 // isStoppedByOthers reports whether a machine that is off had no "off" from this fence. A UPS or an operator may have
 // stopped it, so it is not started.
-func isStoppedByOthers(node *v1.Node) bool { return !isBeingFenced(node) }
+func isStoppedByOthers(node *v1.Node) bool { return !isBeingFenced(node) || recordOf(node).StaysOff }
+
+// awaitsStart reports whether a machine was found off, and no user has set its node aside.
+func awaitsStart(node *v1.Node) bool {
+	_, paused := kube.Paused(node)
+	return recordOf(node).StaysOff && !paused && !node.Spec.Unschedulable
+}

@@ -139,6 +139,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 		destroyed: c.isDestroyed(c.trust(), node.Node),
 		keptOff:   c.whyKeptOff(node.Node),
 	}
+	v.awaitsStart = awaitsStart(node.Node)
 	v.evictionOverdue = c.isEvictionOverdue(node.Node, p)
 	v.startCheckDue = now.Sub(p.startCheckedAt) >= startCheckInterval
 	renewedSince := state.Heartbeat == nodestate.LeaseRenewed && !node.renewTime.Equal(rec.RenewTime.Time)

@@ -105,7 +105,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		return wait
 	case next == stepStayOff:
 		reason, wait.Message = waitKeptOff, machine+" is not switched on, because "+v.keptOff
-		if len(c.trust().startable(node)) == 0 || recordOf(node).StaysOff {
+		if len(c.trust().startable(node)) == 0 || awaitsStart(node) {
 			reason = waitOn // the operator has not asked for this
 		}
 	case next == stepOn:

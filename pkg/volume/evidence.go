@@ -19,9 +19,11 @@ type NodeEvidence struct {
 // IsSilent reports whether a node is among Silent.
 func (e NodeEvidence) IsSilent(node string) bool { return hasSorted(e.Silent, node) }
 
-// SilentFailures returns the nodes that count against the limit on silent nodes. A failure keeps its kind until it is over.
-func (e NodeEvidence) SilentFailures() []string {
-	return slices.Sorted(slices.Values(slices.Concat(e.Silent, e.Returning)))
+// SilentFailures returns the nodes that count against the limit on silent nodes. A returning node does only if it is
+// empty: it then opens no circuit breaker, and nothing is fenced that answers.
+func (e NodeEvidence) SilentFailures(hasPods func(node string) bool) []string {
+	empty := slices.DeleteFunc(slices.Clone(e.Returning), hasPods)
+	return slices.Sorted(slices.Values(slices.Concat(e.Silent, empty)))
 }
 
 // IsReadOff reports whether a node is among ReadsOff.

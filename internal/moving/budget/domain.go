@@ -31,10 +31,11 @@ func nodeLimit(share intstr.IntOrString, nodes int) int {
 }
 
 // MayPark reports whether so many fenced nodes need not count as failing. They do unless more than half of all nodes
-// would still work after as many further failures as the limit allows.
-func MayPark(share intstr.IntOrString, nodes, fenced int) bool {
+// would still work after as many further failures as the limits allow.
+func (l Limits) MayPark(nodes, fenced int) bool {
 	others := nodes - fenced
-	working := others - nodeLimit(share, others)
+	limit := nodeLimit(l.MaxFailingNodes, others)
+	working := others - max(limit, silentLimit(l.MaxSilentNodes, others, limit))
 	return 2*working > nodes
 }
 

@@ -143,7 +143,7 @@ func (s *Surveyor) charge(b *budget, p *status.Pod, i, n int) {
 
 func (s *Surveyor) deny(p *status.Pod, reason move.Reason, message string) {
 	if s.cfg.OverridesBudgets {
-		weaken(p, status.Delayed, reason, message+"; the pod is deleted at --evict-deadline")
+		weaken(p, status.Delayed, reason, message+"; the pod is deleted at --evict-deadline, or as soon as it is not ready")
 	} else {
 		weaken(p, status.Blocked, reason, message)
 	}

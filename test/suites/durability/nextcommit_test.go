@@ -131,6 +131,9 @@ func (c failure) measure(t *testing.T, world *rig.Rig, db *postgres.Database, ag
 		timeline, err = db.DetachFenced(ctx, f)
 	} else {
 		timeline, err = db.PowerFenced(f)
+		if c.proven { // a machine that was found off is not started
+			rig.Must(t, db.Repair(ctx, f))
+		}
 	}
 	rig.Must(t, err)
 	rig.Must(t, db.AwaitReturn(ctx, f))

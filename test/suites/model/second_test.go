@@ -28,7 +28,7 @@ func TestSecondFailureIsAsQuickAsTheFirst(t *testing.T) {
 		"the first is back with its old mount": {setup: setup{detachFence: true, noPower: true, writesHang: true}, returns: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tc.setup.fixedPlacement = true
+			tc.setup.fixedPlacement, tc.setup.flags = true, limitOfOne
 			play(t, tc.setup, func(w *world) {
 				w.spreadRenewals()
 				first := w.timeToMove("n1")
@@ -101,4 +101,37 @@ func TestAnswerAfterALateRenewalDelaysNoFailover(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNodesThatAnswerAgainAreNotFencedUnderTheLimitOfSilentOnes(t *testing.T) {
+	play(t, setup{nodes: 9, commonFlags: []string{forRacks}}, func(w *world) {
+		rack := []string{"n1", "n2", "n3", "n4"}
+		w.spreadRenewals()
+		w.each(isolate, rack...)
+		w.run(30 * time.Second)
+		w.each(func(m *machine) { m.isolated = false }, rack...)
+		w.run(3 * time.Minute)
+		w.wantSwitched()
+	})
+}
+
+func TestParkedNodesLeaveRoomForNoSilentMajority(t *testing.T) {
+	play(t, setup{nodes: 9, detachFence: true, noPower: true, fixedPlacement: true, commonFlags: quickest}, func(w *world) {
+		w.spreadRenewals()
+		w.each(isolate, "n1", "n2")
+		w.run(3 * time.Minute)
+		w.each(isolate, "n3", "n4", "n5")
+		if w.run(3 * time.Minute); w.podsDown().Len() == 0 {
+			t.Error("five nodes of nine are fenced")
+		}
+	})
+}
+
+func TestFinalizerOnAFencedNodeDelaysNoOtherFailover(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, fixedPlacement: true, flags: limitOfOne}, func(w *world) {
+		w.each(func(m *machine) { w.setFinalizers("db-1", "example.com/keep"); isolate(m) }, "n1")
+		w.run(3 * time.Minute)
+		w.each(isolate, "n2")
+		w.await("the second pod runs", oneMove, func() bool { return w.runsWell("db-2") })
+	})
 }
