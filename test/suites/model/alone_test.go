@@ -170,11 +170,11 @@ func (p pairedHistory) strike(w *world, now time.Duration) {
 		if !known {
 			f = sideFaults[i.fault]
 		}
-		switch {
-		case now == i.at:
+		switch now {
+		case i.at:
 			w.logf("FAULT %s: %s, at second %d", i.node, i.fault, now/time.Second)
 			f.begin(w, w.machine(i.node))
-		case now == i.at+i.lasts:
+		case i.at + i.lasts:
 			w.logf("the fault of %s ends: %s", i.node, i.fault)
 			f.end(w, w.machine(i.node))
 		}
