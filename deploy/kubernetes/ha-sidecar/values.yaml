@@ -45,9 +45,9 @@ failover:
   # -- Count a Node that is deleted while it is not Ready as off. Only for platforms that delete a Node
   # after its machine is gone. Never on OpenStack, which can delete a VM that still runs.
   trustNodeDeletion: false
-  # -- At evictDeadline, delete a pod gracefully although a PodDisruptionBudget denies its eviction.
+  # -- Delete a pod gracefully although a PodDisruptionBudget denies its eviction: at evictDeadline, or at once if it is not ready.
   overridePDB: false
-  # -- Likewise if an admission webhook or policy denies it. Needs overridePDB.
+  # -- At evictDeadline, likewise if an admission webhook or policy denies it. Needs overridePDB.
   overrideEvictionWebhooks: false
   # -- Use a storage fence only for volumes like one that has passed "fence test".
   requireProof: false
