@@ -1,4 +1,5 @@
-{{- /* It stays in every mode: kube-apiserver may stop watching ConfigMaps for good once no policy refers to one. */}}
+{{- /* It stays in every mode, and after an uninstall: once no policy refers to a ConfigMap, kube-apiserver stops watching
+them for good, and every later policy with such a parameter reads stale data. */}}
 {{- if and (include "ha-sidecar.cluster" .) .Values.rbac.create }}
 {{- $name := printf "%s-%s-keep-off" .Release.Namespace (include "ha-sidecar.fullname" .) }}
 # A driver's attacher ignores the hold. This keeps the driver's volumes off a node that may still have a fenced mount.
@@ -7,6 +8,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     {{- include "ha-sidecar.labels" . | nindent 4 }}
 spec:
@@ -21,6 +24,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     {{- include "ha-sidecar.labels" . | nindent 4 }}
 spec:
