@@ -270,6 +270,16 @@ rules:
   - apiGroups: [apps]
     resources: [deployments, statefulsets]
     verbs: [get]
+  # Which pods are down while no leader answers.
+  - apiGroups: [""]
+    resources: [namespaces, nodes, persistentvolumeclaims, persistentvolumes]
+    verbs: [list]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list]
+  - apiGroups: [storage.k8s.io]
+    resources: [csidrivers, volumeattachments]
+    verbs: [list]
 ---
 # Source: ha-sidecar/templates/rbac-cluster.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1009,6 +1019,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: ha-sidecar-ha-sidecar-keep-off
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar
@@ -1479,6 +1491,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: ha-sidecar-ha-sidecar-keep-off
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: ha-sidecar-0.2.0
     app.kubernetes.io/name: ha-sidecar

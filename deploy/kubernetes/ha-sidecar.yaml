@@ -242,6 +242,16 @@ rules:
   - apiGroups: [apps]
     resources: [deployments, statefulsets]
     verbs: [get]
+  # Which pods are down while no leader answers.
+  - apiGroups: [""]
+    resources: [namespaces, nodes, persistentvolumeclaims, persistentvolumes]
+    verbs: [list]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list]
+  - apiGroups: [storage.k8s.io]
+    resources: [csidrivers, volumeattachments]
+    verbs: [list]
 ---
 # Source: ha-sidecar/templates/rbac-attacher.yaml
 apiVersion: rbac.authorization.k8s.io/v1

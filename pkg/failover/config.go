@@ -73,6 +73,8 @@ type Config struct {
 	// Failing receives the names of PersistentVolumes in ModeEnforce. It is
 	// never closed, and a slow reader stalls nothing.
 	Failing chan<- string
+	// Planned is called with the records of each plan, and must not block. It is optional.
+	Planned func(Troubles)
 	// Recorder may be nil: no events.
 	Recorder record.EventRecorder
 	// Registry may be nil: no metrics.

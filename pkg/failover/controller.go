@@ -181,6 +181,9 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		troubles := c.troublesOf(p)
 		logTroubles(ctx, c.Troubles(), troubles)
 		c.publish(published{running: true, plan: p, troubles: troubles, decision: d})
+		if c.cfg.Planned != nil {
+			c.cfg.Planned(troubles)
+		}
 		c.trigger.watch(d)
 		c.logAnswers(ctx, d)
 		c.reporter.reportAnswers(c.cfg.Mode, d, now)
@@ -206,7 +209,7 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 func (c *Controller) snapshot(started time.Time, memory Memory, more ...string) Snapshot {
 	verdicts, failed := c.cfg.readVerdicts()
 	waiting := c.caches.nodesWaitingFor(verdicts, sets.New(failed...))
-	s := c.caches.snapshot(c.cfg.Policy, started, verdicts, memory, slices.Concat(more, waiting)...)
+	s := c.caches.snapshot(c.cfg.Policy, started, verdicts, memory, slices.Concat(more, waiting, failed)...)
 	s.Failed = failed
 	if c.cfg.Leases != nil {
 		s.Overdue = c.cfg.Leases.Overdue()

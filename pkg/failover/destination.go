@@ -9,7 +9,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover/placement"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -44,6 +46,12 @@ func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (pla
 	}
 	for _, g := range waiting {
 		why, heldNode := g.explainNowhere(s, cl.node, slices.Concat(before, planned))
+		if Code(why.Reason) == CodeNowhereToGo && g.leavesForNewNode(s.clusterView, cl.node) {
+			for _, p := range g {
+				p.needsNewNode = true
+			}
+			continue
+		}
 		for _, p := range g {
 			p.way, p.objection = move.Stay, why
 			p.stayTogether()
@@ -51,6 +59,17 @@ func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (pla
 		g[0].heldNode = heldNode
 	}
 	return planned
+}
+
+// leavesForNewNode reports whether the pods of a failed node lack only capacity, and gain by leaving. An autoscaler adds a
+// node only for a pod that is Pending. A pod that Kubernetes has evicted does not come back with its node.
+func (g podGroup) leavesForNewNode(c *clusterView, n *nodePlan) bool {
+	evicted := !slices.ContainsFunc(g, func(p *podView) bool { return p.pod.DeletionTimestamp == nil })
+	if n.state.Responds() || n.state.Deleted() {
+		return false
+	}
+	autoscaled := catalog.GroupOf(n.object).Name != ""
+	return (autoscaled || evicted) && g.filters(c, nil).FitsNewNode(n.name)
 }
 
 // remountHelps reports whether mounting the closure's volumes again on the same node would fix them.
@@ -72,7 +91,7 @@ func groupsToPlace(c *clusterView, cl *closure) (groups []podGroup) {
 	}
 	done := sets.New[*podView]()
 	for _, p := range cl.pods {
-		if done.Has(p) || p.isOwned() || !p.way.NeedsDestination() {
+		if done.Has(p) || p.isOwned() || p.needsNewNode || !p.way.NeedsDestination() {
 			continue
 		}
 		g := podGroup{p}
@@ -125,8 +144,12 @@ func checkOverdueNodes(s situation, m *plannedMove) move.Findings {
 	return nil
 }
 
-// isAboutToBeHeld reports whether a node has failed under pods that move. Nodes that fail together would
-// otherwise wait for one another.
+// isAboutToBeHeld reports whether a node is silent, or has failed under pods that move. Nodes that fail together
+// would otherwise wait for one another.
 func isAboutToBeHeld(s situation, node string) bool {
+	if object := s.Nodes[node]; object != nil && s.isSilentAndOverdue(node) {
+		_, paused := kube.Paused(object)
+		return !paused
+	}
 	return s.stateOf(node).Failed() && hasCoveredPods(s.clusterView, node)
 }

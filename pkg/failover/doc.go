@@ -19,6 +19,7 @@
 //	closure.go      finds the pods and volumes that move together
 //	steps.go        lists the checks of a move: stall.go, pauses.go, volumes.go, leftover.go, holds.go and the budget's
 //	fences.go       orders a machine off, once the fences of sidecars.go have had their turn
+//	reboot.go       offers the machine fence a node that still fails after a storage fence
 //	targets.go      hands the plan to hacontroller
 //	troubles.go     publishes one record for each troubled node, which all other controllers read
 //	events.go       reports refusals and delays

@@ -203,9 +203,12 @@ func placeTogether(c *clusterView, n *nodePlan, outcomes map[*v1.Pod]outcome) {
 		if !outcomes[p.pod].leaves() || p.isOwned() {
 			continue
 		}
-		if to := (podGroup{p}).findDestination(c, nil, planned); to != "" {
+		switch to := (podGroup{p}).findDestination(c, nil, planned); {
+		case to != "":
 			planned = append(planned, placement.Move{Pod: p.pod, To: to})
-		} else {
+		case podGroup{p}.leavesForNewNode(c, n):
+			outcomes[p.pod] = outcome{result: status.Delayed, way: outcomes[p.pod].way, why: move.Finding{Reason: move.NeedsNewNode}}
+		default:
 			outcomes[p.pod] = blockedBy(move.Finding{Reason: move.StaysPending, Detail: fmt.Sprintf(
 				"pod %s would be deleted, but no node can run it beside the other pods that leave node %s", move.PodName(p.pod), n.name)})
 		}

@@ -31,6 +31,8 @@ type nodePlan struct {
 	storageRefusal move.Finding
 	// pods are in order of their names.
 	pods []*podView
+	// down are the covered pods, if the node has failed and their drivers are not paused.
+	down []*v1.Pod
 	// users and attachments are by PersistentVolume, for the driver's volumes only.
 	users       map[string][]*podView
 	attachments map[string]*storagev1.VolumeAttachment
@@ -54,6 +56,9 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 	for _, p := range n.pods {
 		if !n.needsMachineOff() {
 			p.leaveToSidecars(s.clusterView)
+		}
+		if n.state.Failed() && len(p.ownUses()) > 0 && isCovered(s.clusterView, p) && checkDriverPauses(s.clusterView, p.uses).Allow() {
+			n.down = append(n.down, p.pod)
 		}
 		for _, u := range p.ownUses() {
 			if users := n.users[u.PV.Name]; len(users) == 0 || users[len(users)-1] != p {
@@ -129,6 +134,8 @@ type podView struct {
 	unknownFilesystem bool
 	// placed is true once a destination was sought for it.
 	placed bool
+	// needsNewNode is true if it leaves without a destination.
+	needsNewNode bool
 	// heldNode is the only node that could run it, if that has a hold which can yield.
 	heldNode string
 }

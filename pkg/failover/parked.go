@@ -55,11 +55,13 @@ func isOutOfUse(node *v1.Node) bool {
 
 // hasCoveredPods reports whether a node has pods that this or another ha-sidecar would move.
 func hasCoveredPods(c *clusterView, node string) bool {
-	return slices.ContainsFunc(c.podsOn(node), func(p *podView) bool {
-		watched := slices.ContainsFunc(p.uses, func(u use) bool { return u.handle != "" })
-		movable := move.CheckOwner(p.pod).Reason == "" && !move.IsChosen(checkScope(c, p).Reason)
-		return watched && movable && !move.IsForced(p.pod)
-	})
+	return slices.ContainsFunc(c.podsOn(node), func(p *podView) bool { return isCovered(c, p) })
+}
+
+func isCovered(c *clusterView, p *podView) bool {
+	watched := slices.ContainsFunc(p.uses, func(u use) bool { return u.handle != "" })
+	movable := move.CheckOwner(p.pod).Reason == "" && !move.IsChosen(checkScope(c, p).Reason)
+	return watched && movable && !move.IsForced(p.pod)
 }
 
 // IsParked reports whether a node is off, joining, set aside, or fenced and empty, so that it does not count as failing.

@@ -74,6 +74,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 			result.due = move.Earlier(result.due, vol.due)
 		}
 	}
+	p.planReboots()
 	result.due = move.Earlier(result.due, p.nextPoll())
 	result.memory = memoryOf(c.drivers, b.Close(), p.cleared, p.idle)
 	return result, p
@@ -177,6 +178,9 @@ func (p *planner) nextPoll() time.Time {
 	due := p.budget.Deadline()
 	if len(p.yielding) > 0 {
 		due = move.Earlier(due, p.now.Add(yieldPollInterval))
+	}
+	if slices.ContainsFunc(p.Fences, endsBoot) && slices.ContainsFunc(p.Failed, func(node string) bool { return isFencedAndEmpty(p.clusterView, node) }) {
+		due = move.Earlier(due, p.now.Add(resyncPeriod)) // a veto or an obstacle of its reboot may have changed
 	}
 	if len(p.Sidecars) > 0 && len(p.Verdicts) > 0 {
 		due = move.Earlier(due, p.now.Add(resyncPeriod)) // a sidecar may have gone

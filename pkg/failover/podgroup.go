@@ -68,6 +68,8 @@ func (g podGroup) misfitOnceReleased(c *clusterView, filters *placement.Group, n
 		return "is the node that the pod leaves"
 	case !c.stateOf(name).Ready():
 		return "is not Ready"
+	case c.isSilentAndOverdue(name):
+		return "does not answer"
 	case c.Nodes[name].DeletionTimestamp != nil:
 		return "is being deleted"
 	}

@@ -39,6 +39,11 @@ func (c *Controller) troublesOf(p plan) move.Troubles {
 		}
 		byNode[node] = t
 	}
+	for name, n := range p.nodes {
+		if _, known := byNode[name]; !known && n.last().order != 0 {
+			byNode[name] = c.troubleOf(p, n)
+		}
+	}
 	return move.Troubles{ByNode: byNode, MassFailure: p.massFailure}
 }
 
@@ -47,7 +52,7 @@ func (c *Controller) troubleOf(p plan, n *nodePlan) move.Trouble {
 	if c.cfg.Mode != ModeEnforce {
 		return t
 	}
-	t.Machine = n.last().order
+	t.Machine, t.Down = n.last().order, n.down
 	for _, m := range p.movesOn(n.name) {
 		willMove := m.isAllowed() || m.findings.Effect() == move.Delays
 		if willMove && slices.ContainsFunc(m.pods, func(p *podView) bool { return !move.IsForced(p.pod) }) {
@@ -159,6 +164,9 @@ func (c *Controller) PowerOffs() []string { return c.nodesWithOrder(move.SwitchM
 
 // InMaintenance returns the failed nodes whose power is only read: they are cordoned, or have read off already.
 func (c *Controller) InMaintenance() []string { return c.nodesWithOrder(move.ReadMachine) }
+
+// Reboots returns the failed nodes whose pods have left behind a storage fence, and whose machines may be rebooted.
+func (c *Controller) Reboots() []string { return c.nodesWithOrder(move.RebootMachine) }
 
 func (c *Controller) nodesWithOrder(order move.MachineOrder) []string {
 	byNode := c.Troubles().ByNode

@@ -97,6 +97,11 @@ func (c *clusterView) stateOf(name string) nodestate.State {
 	return state
 }
 
+func (c *clusterView) isSilentAndOverdue(name string) bool {
+	_, overdue := slices.BinarySearch(c.Overdue, name)
+	return overdue && c.Evidence.IsSilent(name)
+}
+
 func (c *clusterView) trust() nodestate.Trust {
 	return nodestate.Trust{Shutdown: c.Policy.TrustShutdown, Deletion: c.Policy.TrustNodeDeletion}
 }

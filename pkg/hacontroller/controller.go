@@ -65,6 +65,7 @@ type HAController struct {
 	overrideWebhooks bool
 	recovered        func(handle volume.Handle, node string) bool
 	nodeClean        func(handle volume.Handle, node string, heldSince time.Time) bool
+	silentNodes      func() []string
 	nodeFailed       func(ctx context.Context, node string) (bool, error)
 	verdicts         func() []volume.Verdict
 	fenceTimeout     time.Duration

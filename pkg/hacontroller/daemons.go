@@ -62,9 +62,7 @@ func (hac *HAController) hasNoOldMount(l *live, ops []*operation) bool {
 		return l.hold.Rebooted || l.hold.AwaitsOnlyLift(hac.releaseEvidence(l, ops))
 	}
 	// A fence that is still under way renews the hold for the new boot, so its own record counts.
-	return !slices.ContainsFunc(ops, func(op *operation) bool {
-		return op.record == nil || op.record.BootID == "" || op.record.BootID == l.node.Status.NodeInfo.BootID
-	})
+	return !slices.ContainsFunc(ops, func(op *operation) bool { return !op.hasRebooted(l) })
 }
 
 // findWaitingDaemon returns an unscheduled pod that only this node can run, or nil.

@@ -246,7 +246,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		leftover:    len(op.planned) == 0,
 		missing:     op.record == nil && op.incomplete,
 		// A Node that does not exist cannot be held, and nothing is scheduled there.
-		held: l.node == nil || l.hold.Covers(op.pvs, op.record != nil),
+		held: l.node == nil || l.hold.Covers(op.pvs, op.needsFencedHold(l)),
 	}
 	if op.record == nil {
 		_, v.veto = hac.findVeto(op, l)
@@ -268,7 +268,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 		}
 		acknowledged := f.acked && !f.running
 		excused := off && f.excused(v.now)
-		if acknowledged || excused {
+		if acknowledged || excused || hac.isMoot(l, op, va) {
 			v.fenced++
 			continue
 		}

@@ -158,6 +158,10 @@ func (hac *HAController) fencedNote(l *live, op *operation) string {
 	switch {
 	case op.acknowledged():
 		return "; the driver has acknowledged that the node cannot write any more"
+	case hac.whyOff(op, l) == "" && !op.hasAttachments():
+		return "; the hold has kept its volumes off the node"
+	case hac.whyOff(op, l) == "" && len(op.pods) == 0:
+		return "; the fence is not acknowledged, but the node has no pod and no mount of the volume left"
 	case hac.fenceScope(op) == noScope || !op.hasAttachments():
 		return "; the machine is off, " + hac.whyOff(op, l)
 	default:

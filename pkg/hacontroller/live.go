@@ -107,6 +107,7 @@ func (hac *HAController) loadOperations(ctx context.Context, node string) (*live
 		hac.chooseFences(op, l)
 		op.progress = hac.progressOf(op.key(), hac.clock.Now())
 		op.progress.observe(op, l)
+		op.progress.noteDeletions(op, l, hac.clock.Now())
 		if err := hac.readPeers(ctx, l, op); err != nil {
 			return nil, nil, err
 		}

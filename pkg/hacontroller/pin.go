@@ -1,6 +1,7 @@
 package hacontroller
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -9,7 +10,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -61,6 +64,55 @@ func (op *operation) finalizersWithPin(va *storagev1.VolumeAttachment) []string 
 func (op *operation) showsAnswer(va *storagev1.VolumeAttachment) bool {
 	f := op.fences[va.UID]
 	return pins(f.fencer) && f.Acknowledged != nil && f.Acknowledged(va)
+}
+
+// isMoot reports whether the fence of a pinned attachment has nothing left to stop: its pods are gone, and the node is
+// clean. The attacher may never complete a proof that it has begun to write.
+func (hac *HAController) isMoot(l *live, op *operation, va *storagev1.VolumeAttachment) bool {
+	onlyPinned := va.DeletionTimestamp != nil && pins(op.fencerOf(va)) && len(va.Finalizers) == 1
+	if !onlyPinned || len(op.pods)+len(op.unplanned) > 0 || op.record == nil || !l.responds() {
+		return false
+	}
+	pv, _ := hac.caches.pvLister.Get(pvOf(va)) // nil if it is missing
+	source := kube.CSISource(pv)
+	if source == nil || hac.isWantedOnDirtyNode(l, op, va) {
+		return false
+	}
+	// The new boot may have mounted the volume for the old pod, and then reports that.
+	mounted := kube.VolumeInUse(l.node, volume.UniqueName(source.Driver, volume.Handle(source.VolumeHandle)))
+	clean := op.hasRebooted(l) || l.hold.IsCleanOf(pvOf(va), hold.Evidence{Clean: hac.nodeClean})
+	return clean && !mounted
+}
+
+// hasRebooted reports whether the node has another boot than when the record was written.
+func (op *operation) hasRebooted(l *live) bool {
+	if op.record == nil || l.node == nil {
+		return false
+	}
+	boot := l.node.Status.NodeInfo.BootID
+	return boot != "" && op.record.BootID != "" && boot != op.record.BootID
+}
+
+// noteDeletions finds out that no later boot can mount the volumes: a kubelet mounts nothing whose attachment is being
+// deleted, and one that had started by then would have reported its boot by now.
+func (p *progress) noteDeletions(op *operation, l *live, now time.Time) {
+	isIntact := func(va *storagev1.VolumeAttachment) bool {
+		return va.DeletionTimestamp == nil || !pins(op.fencerOf(va))
+	}
+	if op.record == nil || l.node == nil || op.incomplete || slices.ContainsFunc(op.vas, isIntact) {
+		p.deletedAt, p.deletedInOldBoot = time.Time{}, false
+		return
+	}
+	p.deletedAt = cmp.Or(p.deletedAt, now)
+	if now.Sub(p.deletedAt) >= nodestate.RenewedWithin && l.node.Status.NodeInfo.BootID == op.record.BootID {
+		p.deletedInOldBoot = true
+	}
+}
+
+// needsFencedHold reports whether the node's present boot may have mounted a volume that the operation fences.
+func (op *operation) needsFencedHold(l *live) bool {
+	neverMounted := op.progress.deletedInOldBoot && op.hasRebooted(l)
+	return op.record != nil && !neverMounted
 }
 
 // hasLostProof reports whether an attachment with an offered fence has vanished before the pods. It belongs to another

@@ -63,6 +63,9 @@ type progress struct {
 	nextHold time.Time // when it may be written again
 	// nodeResponded is what was last known of the node while its Node existed.
 	nodeResponded bool
+	// deletedAt is when all attachments were first found deleted, and deletedInOldBoot what noteDeletions concludes.
+	deletedAt        time.Time
+	deletedInOldBoot bool
 	// removingSince is when the pods were first due to be deleted by force.
 	removingSince time.Time
 	// queuedPods is the largest number of pods that Kubernetes may have been deleting at once.

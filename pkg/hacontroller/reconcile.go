@@ -56,6 +56,9 @@ func (hac *HAController) reconcile(ctx context.Context, node string) (result, er
 
 	// One write holds the node for all operations, which then go on to their next step.
 	holdErr := hac.holdNode(ctx, l, ops)
+	if len(ops) > 0 {
+		hac.holdSilentNodes(ctx, node)
+	}
 	steps := map[step]func(context.Context, *live, *operation) error{
 		stepHold: func(context.Context, *live, *operation) error { return holdErr },
 		// The node responds: its kubelet stops the pods and unmounts.

@@ -41,7 +41,7 @@ func (hac *HAController) syncRelease(ctx context.Context, l *live, ops []*operat
 func (hac *HAController) releaseEvidence(l *live, ops []*operation) hold.Evidence {
 	e := hold.Evidence{
 		Moving: sets.New[string](), Denied: sets.New[string](), Attached: hac.attachedVolumes(l.node.Name),
-		Clean: hac.nodeClean, Recovered: hac.recovered,
+		Clean: hac.nodeClean, Recovered: hac.recovered, Silent: hac.isSilent(l.node),
 	}
 	for _, op := range ops {
 		if op.next.denied {

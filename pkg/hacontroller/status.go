@@ -121,7 +121,7 @@ func (hac *HAController) Progress() (moves []move.Progress) {
 	all := slices.Collect(maps.Values(hac.progress))
 	hac.mu.Unlock()
 	for _, p := range all {
-		if m, underWay := p.describe(); underWay {
+		if m, underWay := hac.describe(p); underWay {
 			moves = append(moves, m)
 		}
 	}
@@ -131,16 +131,20 @@ func (hac *HAController) Progress() (moves []move.Progress) {
 	return moves
 }
 
-func (p *progress) describe() (m move.Progress, underWay bool) {
+func (hac *HAController) describe(p *progress) (m move.Progress, underWay bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &p.shown
 	reason, err := s.reason, s.err
+	var until time.Time
 	if reason == "" && err == nil {
-		reason, err = p.findFailedCall()
+		reason, until, err = p.findFailedCall()
 	}
 	m.Move = status.Move{Node: p.node, Pods: sets.List(p.podNames), Volumes: s.pvs, Step: s.step, Since: s.began, Reason: string(reason)}
-	m.Why.Reason = reason.inTable()
+	m.Why = move.Finding{Reason: reason.inTable(), Until: until}
+	if !until.IsZero() && hac.mayOverride(reason) {
+		m.Why.Reason = move.OverridePending
+	}
 	switch {
 	case reason != "" && err != nil:
 		m.Why.Note = quoteDenial(err)
@@ -150,20 +154,23 @@ func (p *progress) describe() (m move.Progress, underWay bool) {
 	return m, s.step != ""
 }
 
-// findFailedCall returns the last answer to an eviction or a fence that the step waits for. The caller holds p.mu.
-func (p *progress) findFailedCall() (Reason, error) {
+// findFailedCall returns the last answer to an eviction or a fence that the step waits for. A denial may still end
+// by itself until the deadline. The caller holds p.mu.
+func (p *progress) findFailedCall() (denial Reason, deadline time.Time, _ error) {
 	for _, uid := range p.shown.pods {
-		if err := p.evictions[uid].err; err != nil && p.shown.step == status.Evicting {
-			denial, _ := classifyEviction(err)
-			return denial, err
+		if e := p.evictions[uid]; e.err != nil && p.shown.step == status.Evicting {
+			if denial, _ = classifyEviction(e.err); e.denied {
+				return denial, time.Time{}, e.err
+			}
+			return denial, e.deadline, e.err
 		}
 	}
 	for _, uid := range slices.Sorted(maps.Keys(p.fences)) {
 		if err := p.fences[uid].err; err != nil && p.shown.step == status.Fencing {
-			return "", err
+			return "", time.Time{}, err
 		}
 	}
-	return "", nil
+	return "", time.Time{}, nil
 }
 
 // recordMove annotates the PersistentVolumes of a finished operation. Nothing waits for that, and a failure is
@@ -185,12 +192,13 @@ func (hac *HAController) recordMove(ctx context.Context, p *progress, pvs []stri
 }
 
 func (hac *HAController) describePast(p *progress) status.PastMove {
+	fenced := p.reachedAt(MilestoneFenced)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pods := sets.List(p.podNames)
 	return status.PastMove{
 		Began: p.shown.began.UTC(), Ended: hac.clock.Now().UTC(), Failure: p.shown.failure, Way: p.shown.way,
-		From: p.node, Pods: pods[:min(len(pods), podsRecorded)],
+		Fenced: fenced.UTC(), From: p.node, Pods: pods[:min(len(pods), podsRecorded)],
 	}
 }
 

@@ -138,7 +138,7 @@ func TestLastMoveHasFormatVersion1(t *testing.T) {
 		advance(1500 * time.Millisecond)
 		s.editNode(reports())
 		synctest.Wait()
-		const want = `{"began":"2000-01-01T00:00:00Z","ended":"2000-01-01T00:00:01.5Z","failure":"DeadNode","way":"Fence","from":"n1","to":"n2","pods":["ns/p"]}`
+		const want = `{"began":"2000-01-01T00:00:00Z","ended":"2000-01-01T00:00:01.5Z","failure":"DeadNode","way":"Fence","from":"n1","fenced":"2000-01-01T00:00:00Z","to":"n2","pods":["ns/p"]}`
 		if a, b := s.lastMove("a"), s.lastMove("b"); a != want || b != want {
 			t.Errorf("the records are\n%s\n%s, want\n%s", a, b, want)
 		}

@@ -66,6 +66,8 @@ type Config struct {
 	Planner Planner
 	// InMaintenance returns the nodes, cordoned or read as off, where a pod is freed if the machine is off already. It is optional.
 	InMaintenance func() []string
+	// Reboots returns the failed nodes that no pod waits for, and that only a new boot makes usable again. It is optional.
+	Reboots func() []string
 	// IsParked reports whether a node is down for a known cause, and so is not failing. It is optional.
 	IsParked func(node string) bool
 	// NoteDestroyed is called when Controller.Destroyed has a new node. It is optional.
@@ -98,6 +100,9 @@ func (c *Config) complete() error {
 	}
 	if c.NoteDestroyed == nil {
 		c.NoteDestroyed = func(string) {}
+	}
+	if c.Reboots == nil {
+		c.Reboots = func() []string { return nil }
 	}
 	if c.InMaintenance == nil {
 		c.InMaintenance = func() []string { return nil }

@@ -77,6 +77,7 @@ type Controller struct {
 	reports    reports
 	deleted    deletedNodes
 	waits      waits
+	readings   readings
 	// stuckOff has the bootOf each fenced node whose machine is known to be off, and should be on by now.
 	stuckOff sync.Map
 	// misspelt has the spellings of the devices whose agents have ignored a parameter.
@@ -105,7 +106,7 @@ func New(cfg Config) (*Controller, error) {
 	c.syncing, c.offCharged = semaphore.NewWeighted(1), make(chan struct{}, 1)
 	c.limit.MaxFailingNodes, c.limit.MaxSilentNodes = cfg.MaxFailingNodes, cfg.MaxSilentNodes
 	c.readersChanged = make(chan struct{}, 1)
-	c.waits.byNode = map[string]status.Wait{}
+	c.waits.byNode, c.readings.byNode = map[string]status.Wait{}, map[string]reading{}
 	c.reports.byTarget, c.deleted.byName = map[string]agentspec.Report{}, map[string]deletedNode{}
 	c.call = c.callAsLeader
 	c.file.Store(f)
@@ -152,6 +153,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	wg.Go(func() { c.repeat(ctx, newBootInterval, nil, c.recheckDevices) })
 	wg.Go(func() { c.repeat(ctx, readOnInterval, c.readersChanged, c.storeReadOn) })
 	wg.Go(func() { c.watchUnanswered(ctx) })
+	wg.Go(func() { c.repeat(ctx, rebootCheckInterval, nil, c.readBeforeReboots) })
 	wg.Go(func() { c.poll(ctx, c.listDown, c.identifyDown) })
 	wg.Go(func() { c.poll(ctx, c.listDeleted, c.readDeleted) })
 	wg.Go(func() { c.repeat(ctx, statusInterval, c.fileChanged, c.checkDevices) })
@@ -160,7 +162,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	c.repeat(ctx, tick, nil, func(ctx context.Context) {
 		c.noteMassFailure()
 		c.updateGauges()
-		names := sets.New(c.cfg.Planner.PowerOffs()...).Insert(c.cfg.InMaintenance()...)
+		names := sets.New(c.cfg.Planner.PowerOffs()...).Insert(c.cfg.InMaintenance()...).Insert(c.listReboots()...)
 		for _, node := range c.fencedNodes("") {
 			names.Insert(node.Name)
 		}

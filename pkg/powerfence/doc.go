@@ -10,6 +10,7 @@
 //	               controlplane.go, localdisks.go and rate.go
 //	cordon.go      only reads the power of a cordoned node
 //	readoff.go     finds machines that are off already, which need no wait and no limit
+//	reboot.go      gives a machine that has started the time to boot, and reboots one that stays hung after a storage fence
 //	off.go         writes the record (record.go), switches the machine off, and taints the node out-of-service
 //	on.go          switches it on once its pods are gone, and removes the taint when it has booted
 //	destroyed.go   handles a machine that can never run again, also after its Node was deleted

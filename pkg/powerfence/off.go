@@ -46,6 +46,9 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if m == nil {
 		return err
 	}
+	if wanted, err := c.readAgain(ctx, node, m); !wanted || err != nil {
+		return err
+	}
 	if !c.offs.Charge(offKey(node.Node), c.maxOffsPerHour(len(c.listNodes())), c.cfg.Clock.Now()) {
 		return nil // an obstacle has come up just now
 	}
@@ -58,13 +61,17 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if _, err := c.writeRecord(ctx, node.Node, rec, withoutPowerTaint(node.Node)); err != nil {
 		return err
 	}
-	c.warnOnce(ctx, node.Name, EventSwitchingOff, "Switching the machine off, because the node does not respond and its pods cannot start elsewhere while it may write")
+	why := "the node does not respond and its pods cannot start elsewhere while it may write"
+	if slices.Contains(c.cfg.Reboots(), node.Name) {
+		why = "the node still does not respond after its storage fence, and only a new boot ends its hold"
+	}
+	c.warnOnce(ctx, node.Name, EventSwitchingOff, "Switching the machine off, because "+why)
 	if err := c.call.switchOff(ctx, m, m.witnesses(t.startable(node.Node))); err != nil {
 		p.uncertainUntil = c.cfg.Clock.Now().Add(c.file.Load().longestTimeout(node.Node))
 		p.attempts++
 		return fmt.Errorf("switching the machine off: %w", err)
 	}
-	return c.taint(ctx, node, m, p, false)
+	return c.taint(ctx, node, m, p, c.readings.get(silence{node.Name, node.renewTime}).isOff)
 }
 
 // chooseMethod returns the method whose turn it is, or nil if the machine may not be switched off after all.

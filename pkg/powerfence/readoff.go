@@ -2,6 +2,7 @@ package powerfence
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -70,21 +71,37 @@ func (c *Controller) keepReading(ctx context.Context, s silence, slots chan stru
 	}
 }
 
-// read asks the node's readers. The taint follows only on a second answer, in verifyReadOff.
+// read asks the node's devices. The taint follows only on a second answer of a reader, in verifyReadOff. What an unproven
+// device says only keeps the machine from being started, or from being switched off while it boots.
 func (c *Controller) read(ctx context.Context, s silence) {
 	node := c.getUnfenced(s.node)
 	if node == nil {
 		return
 	}
 	t := c.trust()
-	off := slices.ContainsFunc(c.readers(t, node), func(m method) bool {
-		return c.call.verifyOff(ctx, m, nil) == nil && c.compareAgain(ctx, t.forReading(), node, m) == nil
-	})
+	readers, result := c.readers(t, node), errUnread
+	methods := readers
+	if len(readers) == 0 {
+		methods = slices.DeleteFunc(t.usable(node), func(m method) bool { return !c.findings.readOn(node, m) })
+	}
+	for _, m := range methods {
+		err := c.call.verifyOff(ctx, m, nil)
+		if err == nil && len(readers) > 0 {
+			err = c.compareAgain(ctx, t.forReading(), node, m)
+		}
+		if result = errors.Join(result, err); err == nil {
+			result = nil
+			break
+		}
+	}
 	// A machine that this fence has switched off meanwhile stays under the limit that allowed that.
 	if c.getUnfenced(s.node) != nil {
-		c.cfg.Evidence.NoteReadsOff(s.node, s.renewTime, off)
+		c.readings.note(s, result, c.cfg.Clock.Now())
+		c.cfg.Evidence.NoteReadsOff(s.node, s.renewTime, result == nil && len(readers) > 0)
 	}
 }
+
+var errUnread = errors.New("no device reads the machine as off")
 
 // getUnfenced returns a Node that has neither a record nor the taint out-of-service, or nil.
 func (c *Controller) getUnfenced(name string) *v1.Node {
@@ -108,6 +125,7 @@ func (c *Controller) verifyReadOff(ctx context.Context, node nodeWithLease, p *p
 	m := methods[p.attempts%len(methods)]
 	if err := c.verifyOwnOff(ctx, t, node.Node, m); err != nil {
 		p.attempts++
+		c.readings.note(silence{node.Name, node.renewTime}, err, c.cfg.Clock.Now())
 		c.cfg.Evidence.NoteReadsOff(node.Name, node.renewTime, false) // so that it can be switched off instead
 		return fmt.Errorf("verifying that the machine is off: %w", err)
 	}

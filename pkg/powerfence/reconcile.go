@@ -61,7 +61,7 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	c.reportOverdue(ctx, c.waits.get(name))
 	switch next := decide(v); {
 	case next == stepDelay:
-		c.warnOnce(ctx, name, EventDelayed, fmt.Sprintf("The machine is switched off at %s unless the node responds (delay in the power file)", c.dueAt(cached).UTC().Format(time.RFC3339)))
+		c.warnOnce(ctx, name, EventDelayed, fmt.Sprintf("The machine is switched off at %s unless the node responds, after %s", c.dueAt(cached).UTC().Format(time.RFC3339), c.describeDelay(cached)))
 		return nil
 	case next == stepStayOff:
 		c.warnOnce(ctx, name, EventStaysOff, "The machine is not switched on, because "+v.keptOff)
@@ -169,19 +169,29 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	failed := nodestate.Reported(node.Node).Unknown() || c.cfg.Evidence.FailedEarly(node.Name)
 	down := failed && silent
 	oursToFence := !paused && !nodestate.HasOutOfService(node.Node)
-	planned := c.cfg.Planner.PowerOffs
+	planned := slices.Concat(c.cfg.Planner.PowerOffs(), c.listReboots())
 	if node.Spec.Unschedulable || readsOff {
-		planned = c.cfg.InMaintenance
+		planned = c.cfg.InMaintenance()
 	}
-	return down && oursToFence && slices.Contains(planned(), node.Name)
+	return down && oursToFence && slices.Contains(planned, node.Name)
 }
 
-// dueAt is when the delay ends for a node that is Unknown, and not silent. Without a delay it is zero, so that no other clock matters.
+// dueAt is when the delay ends for a node that is Unknown and not silent, or the time for a boot. Without either it is
+// zero, so that no other clock matters.
 func (c *Controller) dueAt(node *v1.Node) time.Time {
+	due := c.bootEndsAt(node)
 	if delay := c.file.Load().delay; delay > 0 && !c.cfg.Evidence.Evidence().IsSilent(node.Name) {
-		return nodestate.Reported(node).Since.Add(delay)
+		return slices.MaxFunc([]time.Time{due, nodestate.Reported(node).Since.Add(delay)}, time.Time.Compare)
 	}
-	return time.Time{}
+	return due
+}
+
+// describeDelay says what dueAt waits for.
+func (c *Controller) describeDelay(node *v1.Node) string {
+	if c.dueAt(node).Equal(c.bootEndsAt(node)) {
+		return "the time that a new boot needs"
+	}
+	return "the delay of the power file"
 }
 
 // keepsRenewing reports whether a Lease has been renewed for longer than a new boot takes to report its ID.

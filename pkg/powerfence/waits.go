@@ -91,7 +91,7 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	var reason move.Reason
 	switch next := decide(v); {
 	case next == stepDelay:
-		reason, wait.Message = waitDelay, machine+" is switched off after the delay of the power file"
+		reason, wait.Message = waitDelay, machine+" is switched off after "+c.describeDelay(node)
 		wait.Since, wait.Deadline = nodestate.Reported(node).Since, c.dueAt(node).Add(2*tick)
 	case next == stepOff, next == stepVerify:
 		reason, wait.Message = waitOff, machine+" is not verified to be off yet"

@@ -33,6 +33,9 @@ type Move struct {
 	// Reason is the code of what blocks the step, if anything does. Message explains it, or has the last error.
 	Reason  string `json:"reason,omitempty"`
 	Message string `json:"message,omitempty"`
+	// Why and Remedy are the two parts of a Message that has a reason.
+	Why    string `json:"why,omitempty"`
+	Remedy string `json:"remedy,omitempty"`
 }
 
 // Failure is what made a pod move.
@@ -42,6 +45,8 @@ type Failure string
 const (
 	LostPath Failure = "LostPath"
 	DeadNode Failure = "DeadNode"
+	// Stuck is the failure of an Outage whose pod cannot start or stop, although no node or volume is known to fail.
+	Stuck Failure = "Stuck"
 )
 
 // AnnotationLastMove on a PersistentVolume has its PastMove as JSON, in format version 1. It is for people: no
@@ -61,6 +66,11 @@ type PastMove struct {
 	// Failed is when the failure began, and Recovered when the successor was Ready. Either may be unknown.
 	Failed    time.Time `json:"failed,omitzero"`
 	Recovered time.Time `json:"recovered,omitzero"`
+	// Confirmed, Fenced, Recreated and Attached lie between those two. Each may be unknown, and an eviction has no fence.
+	Confirmed time.Time `json:"confirmed,omitzero"`
+	Fenced    time.Time `json:"fenced,omitzero"`
+	Recreated time.Time `json:"recreated,omitzero"`
+	Attached  time.Time `json:"attached,omitzero"`
 	// To is empty if the next pod had no node yet.
 	To string `json:"to,omitempty"`
 	// Pods are the first ten, as NAMESPACE/NAME. A leader that only finished the move does not know them.

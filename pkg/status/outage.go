@@ -2,7 +2,8 @@ package status
 
 import "time"
 
-// Outage is a covered pod that is down now, because a node or a volume has failed. It lasts until a successor is Ready.
+// Outage is a covered pod that is down now for a cause outside its own program. After a failure of a node or a volume,
+// it lasts until a successor is Ready.
 type Outage struct {
 	// Name is that of the pod which is down: the old one, or its successor once there is one.
 	Namespace string `json:"namespace"`
@@ -14,13 +15,16 @@ type Outage struct {
 	Failure Failure   `json:"failure"`
 	Since   time.Time `json:"since"`
 	Step    Step      `json:"step"`
-	// Blocked is true if the move is refused, fails, or has waited past its deadline.
+	// Blocked is true if the move is refused, keeps failing, or has waited past its deadline. A person must act then.
 	Blocked bool `json:"blocked,omitempty"`
 	// Reason is the code of what the step waits for. Message explains it.
 	Reason    string `json:"reason,omitempty"`
 	Message   string `json:"message,omitempty"`
 	LastError string `json:"lastError,omitempty"`
-	// Remedy is the way out. Command is its one command, if there is one.
+	// Next is what is expected by NextBy. It is empty if the outage is not known to end by itself.
+	Next   string    `json:"next,omitempty"`
+	NextBy time.Time `json:"nextBy,omitzero"`
+	// Remedy is the way out of a blocked outage. Command is its one command, if there is one.
 	Remedy  string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 }

@@ -17,6 +17,7 @@ const (
 	Unreachable = "Unreachable"
 	TooOld      = "TooOld"
 	OneReplica  = "OneReplica"
+	DownUnread  = "DownUnread"
 )
 
 // LeaseIgnored is found by both the command and ha-sidecar cluster.
@@ -62,6 +63,7 @@ const (
 	AttacherOnOneNode = "AttacherOnOneNode"
 	AttacherDown      = "AttacherDown"
 	AttacherLeaseLong = "AttacherLeaseLong"
+	OperatorOnOneNode = "OperatorOnOneNode"
 
 	// What the network fence needs, and what it stops.
 	AddonsDown           = "AddonsDown"

@@ -21,6 +21,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/csi/order"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/classfence"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/attach"
@@ -247,6 +248,7 @@ type controllers struct {
 	decider     *failover.Controller
 	provisioner *provisioning
 	mover       *hacontroller.HAController
+	replacer    *replacer.Controller
 	surveyor    *survey.Surveyor
 	// fences are in the order in which they are tried.
 	fences []fence

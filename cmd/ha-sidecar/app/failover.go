@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -133,7 +134,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	cfg := failover.Config{
 		Policy: policy, Fences: fences, Verdicts: c.monitor, Leases: c.monitor, Evidence: c.monitor, StatefulSets: statefulSets, Informers: d.shared,
-		Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
+		Planned: c.notePlan, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	}
 	if d.driver == nil {
 		cfg.Subject = d.clusterReference()
@@ -154,6 +155,9 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 			return nil, err
 		}
 		tasks = append(tasks, more...)
+	}
+	if d.opts.elects() {
+		tasks = append(tasks, resignTask(d, c))
 	}
 	more, err := buildSurvey(d, c, statefulSets)
 	return c.afterProofs(append(tasks, more...)), err
@@ -176,6 +180,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
 		}),
 		hacontroller.WithNodeFailed(c.monitor.NodeFailedEarly),
+		hacontroller.WithSilentNodes(c.silentNodes),
 		hacontroller.WithVerdicts(c.monitor.Verdicts),
 		hacontroller.WithNodeClean(c.monitor.Clean),
 		hacontroller.WithRegistry(d.registry),
@@ -229,6 +234,12 @@ func showFailover(c *controllers, r *http.Request) (any, error) {
 		answers = []failover.Answer{}
 	}
 	return answers, err
+}
+
+// silentNodes leaves out a node whose Lease is not overdue yet.
+func (c *controllers) silentNodes() []string {
+	evidence := c.monitor.Evidence()
+	return slices.DeleteFunc(slices.Clone(c.monitor.Overdue()), func(node string) bool { return !evidence.IsSilent(node) })
 }
 
 func (c *controllers) holds() []status.Wait {

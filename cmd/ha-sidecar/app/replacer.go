@@ -16,11 +16,20 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 	}
 	r, err := replacer.New(replacer.Config{
 		Troubles: c.decider.Troubles, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
+		Needs:     d.dependencyChecker(c).Needs,
 		OptInOnly: d.opts.Failover.Policy.Scope == failover.ScopeOptIn,
 		Client:    d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("creating the replacer: %w", err)
 	}
+	c.replacer = r
 	return []task{{name: "replacer", run: r.Run}}, nil
+}
+
+// notePlan forwards to the replacer, which is built after failover.
+func (c *controllers) notePlan(troubles failover.Troubles) {
+	if c.replacer != nil {
+		c.replacer.Note(troubles)
+	}
 }

@@ -56,7 +56,7 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 		Outages:      outages.Now, Waits: []func() []status.Wait{c.fenceWaits, c.holds},
 		DriverReports: d.opts.Health.LegacyAbnormal == string(health.LegacyFailover),
 		Informers:     d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
-		Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
+		MovedLastHour: outages.MovedLastHour, Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
 	}); err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ sidecar:                  # ha-sidecar's own container, with cluster.enabled too
 
 failover:
   mode: observe           # off, observe (only report what would be done) or enforce.
-  scope: all              # opt-in: only pods, claims, StatefulSets and namespaces with ha-sidecar.io/failover=enabled.
+  scope: all              # opt-in: only the pods of claims and namespaces with ha-sidecar.io/failover=enabled.
 
   # ---------- Most clusters need nothing below this line. ----------
 

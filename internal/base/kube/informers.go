@@ -139,7 +139,7 @@ func trimPod(pod *v1.Pod) {
 	resized := slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool {
 		return c.Type == v1.PodResizePending || c.Type == v1.PodResizeInProgress
 	})
-	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool { return isUnread(c.Type, pod) })
+	pod.Status.Conditions = without(pod.Status.Conditions, func(c v1.PodCondition) bool { return isUnread(c, pod) })
 	if !resized {
 		pod.Status.InitContainerStatuses = nil
 	}
@@ -160,15 +160,15 @@ func trimPod(pod *v1.Pod) {
 }
 
 // isUnread reports whether no controller reads a condition of this pod.
-func isUnread(condition v1.PodConditionType, pod *v1.Pod) bool {
-	switch condition {
+func isUnread(c v1.PodCondition, pod *v1.Pod) bool {
+	switch c.Type {
 	case v1.PodReady:
 		return ControlPlaneComponent(pod) == "" && len(ClaimNames(pod)) == 0
 	case v1.PodReadyToStartContainers: // its time shows whether a report of a volume's health is older than the mount
-		return pod.Status.Phase == v1.PodRunning && len(pod.Status.VolumeHealth) == 0
+		return c.Status != v1.ConditionFalse && pod.Status.Phase == v1.PodRunning && len(pod.Status.VolumeHealth) == 0
 	case v1.PodScheduled:
-		return pod.Spec.NodeName != ""
+		return pod.Spec.NodeName != "" && pod.Status.Phase != v1.PodPending
 	default:
-		return condition == v1.PodInitialized || condition == v1.ContainersReady
+		return c.Type == v1.PodInitialized || c.Type == v1.ContainersReady
 	}
 }

@@ -113,7 +113,7 @@ func TestTrimDropsTheRest(t *testing.T) {
 	pod.Spec.DNSConfig = &v1.PodDNSConfig{}
 	pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: "token", VolumeSource: v1.VolumeSource{Projected: &v1.ProjectedVolumeSource{}}})
 	pod.Spec.Containers[0].VolumeMounts = append(pod.Spec.Containers[0].VolumeMounts, v1.VolumeMount{Name: "token"})
-	pod.Status.Conditions = append(pod.Status.Conditions, v1.PodCondition{Type: v1.PodScheduled})
+	pod.Status.Conditions = append(pod.Status.Conditions, v1.PodCondition{Type: v1.PodInitialized})
 	// Environments may hold secrets.
 	env := []v1.EnvVar{{Name: "PASSWORD", Value: "secret"}}
 	for _, c := range []*v1.Container{&pod.Spec.Containers[0], &pod.Spec.InitContainers[0]} {
@@ -159,5 +159,15 @@ func TestTrimAttachmentAndTombstone(t *testing.T) {
 	tombstone := cache.DeletedFinalStateUnknown{Key: "a/b", Obj: needed()}
 	if diff := cmp.Diff(tombstone, trimmed(t, tombstone)); diff != "" {
 		t.Errorf("Trim() of a tombstone (-want +got):\n%s", diff)
+	}
+}
+
+func TestTrimKeepsSinceWhenAPodWaitsToStart(t *testing.T) {
+	conditions := []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionTrue}, {Type: v1.PodReadyToStartContainers, Status: v1.ConditionFalse}}
+	for phase, want := range map[v1.PodPhase][]v1.PodCondition{v1.PodPending: conditions, v1.PodRunning: conditions[1:]} {
+		pod := &v1.Pod{Spec: v1.PodSpec{NodeName: "n1"}, Status: v1.PodStatus{Phase: phase, Conditions: append([]v1.PodCondition(nil), conditions...)}}
+		if trimPod(pod); !cmp.Equal(pod.Status.Conditions, want) {
+			t.Errorf("a pod that is %s keeps %v", phase, pod.Status.Conditions)
+		}
 	}
 }

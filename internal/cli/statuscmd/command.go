@@ -1,11 +1,12 @@
-// Package statuscmd is the command ha-sidecar status, which the kubectl plugin has too. It decides nothing: the
-// leaders do, so that a plugin of another version cannot disagree with them.
+// Package statuscmd is the command ha-sidecar status, which the kubectl plugin has too. The leaders decide, so that
+// a plugin of another version cannot disagree with them.
 //
 //	command.go      reads the command line
 //	discover.go     finds each installation by its Lease, and holder.go the pod that leads
 //	portforward.go  connects to that pod, and request.go reads its report
 //	follow.go       turns to the next leader, and watch.go asks again and again
 //	workload.go     narrows the reports to a StatefulSet, a Deployment or a claim
+//	leaderless.go   finds the pods that are down while no leader answers
 //	join.go         makes one status of the reports
 //	screen*.go      print it for people, with the means of printer.go; encode.go prints it for programs
 package statuscmd
@@ -202,11 +203,13 @@ func (o *options) run(cmd *cobra.Command, args []string) error {
 		return o.keepWatching(cmd, about)
 	}
 	s, err := o.ask(cmd.Context(), about)
+	if err == nil || len(s.Down) > 0 {
+		if err := o.print(cmd.OutOrStdout(), o.printerFor(cmd.OutOrStdout()), s, about); err != nil {
+			return &ExitError{exitNoAnswer, fmt.Errorf("printing the status: %w", err)}
+		}
+	}
 	if err != nil {
 		return &ExitError{exitNoAnswer, err}
-	}
-	if err := o.print(cmd.OutOrStdout(), o.printerFor(cmd.OutOrStdout()), s, about); err != nil {
-		return &ExitError{exitNoAnswer, fmt.Errorf("printing the status: %w", err)}
 	}
 	if code := exitCode(s, about); code != 0 {
 		return &ExitError{code: code}
@@ -214,6 +217,7 @@ func (o *options) run(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
+// ask returns the pods that are down even with the error that no ha-sidecar is installed.
 func (o *options) ask(ctx context.Context, about subject) (status.Status, error) {
 	reports, err := o.collect(ctx, about)
 	switch {
@@ -221,10 +225,22 @@ func (o *options) ask(ctx context.Context, about subject) (status.Status, error)
 		return status.Status{}, errors.New("interrupted")
 	case apierrors.IsForbidden(err):
 		return status.Status{}, fmt.Errorf("%w; %s", err, askForRoles)
+	case errors.As(err, new(notInstalledError)):
+		s := join(nil, about)
+		s.Instances = []status.Instance{}
+		if unread := o.addDown(ctx, &s, about); unread != nil {
+			err = fmt.Errorf("%w; %w", err, unread)
+		}
+		return s, err
 	case err != nil:
 		return status.Status{}, err
 	}
 	s := join(reports, about)
+	if i := slices.IndexFunc(s.Instances, isSilent); i >= 0 && o.address == "" {
+		if err := o.addDown(ctx, &s, about); err != nil {
+			s.Instances[i].Problems = append(s.Instances[i].Problems, status.Problem{Code: status.DownUnread, Warning: true, Message: err.Error(), Remedy: askForRoles})
+		}
+	}
 	if about.pod != "" && isEmpty(s) {
 		return status.Status{}, fmt.Errorf("pod %s/%s does not exist, has no claim, or is on no node; check the name and -n", about.namespace, about.pod)
 	}

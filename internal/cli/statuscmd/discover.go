@@ -96,8 +96,8 @@ func (c *cluster) collect(ctx context.Context, namespace string, query url.Value
 	}
 	leases := slices.DeleteFunc(list.Items, func(l coordinationv1.Lease) bool { return !coverage.IsCandidate(l.Name) })
 	if len(leases) == 0 {
-		return nil, fmt.Errorf("no ha-sidecar has started in %s: there is no Lease %s*. If it is installed, check its pods and their logs",
-			cmp.Or(namespace, "this cluster"), coverage.LeasePrefix)
+		return nil, notInstalledError(fmt.Sprintf("no ha-sidecar has started in %s: there is no Lease %s*. If it is installed, check its pods and their logs",
+			cmp.Or(namespace, "this cluster"), coverage.LeasePrefix))
 	}
 	var ignored []coordinationv1.Lease
 	if namespace == "" {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -31,6 +32,8 @@ func joinOutages(reports []status.Report) (down []status.Outage) {
 // relevance prefers the installation that acts on a pod: the remedy of one that refuses is not needed then.
 func relevance(o status.Outage) int {
 	switch {
+	case o.Reason == string(move.NoAnswer):
+		return -1
 	case o.Step == status.Detecting, o.Step == status.Observed:
 		return 0
 	case o.Step == status.Refused:

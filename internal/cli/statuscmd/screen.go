@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -36,18 +37,50 @@ type screen struct {
 	wide  bool
 }
 
+// show leaves out what an outage makes needless, unless the screen is wide.
 func (sc screen) show(s status.Status) error {
+	sc.showDown(s)
+	switch {
+	case len(s.Instances) == 0:
+	case isCalm(s) && allSurveyed(s) && !sc.wide:
+		sc.showFooter(s.Instances)
+	default:
+		sc.showDetails(s)
+	}
+	return sc.columns.Flush()
+}
+
+// showFooter ends a calm screen. It only names the problems, some of which the outage itself causes.
+func (sc screen) showFooter(instances []status.Instance) {
+	codes := sets.New[string]()
+	for _, in := range instances {
+		for _, p := range in.Problems {
+			if !p.Warning {
+				codes.Insert(p.Code)
+			}
+		}
+	}
+	if len(codes) == 0 {
+		sc.line("\nAdd -o wide for the forecast, the nodes and the set-up.")
+		return
+	}
+	sc.line("\nAdd -o wide for the forecast, and for other problems: %s", sc.paint(red, sc.names(sets.List(codes))))
+}
+
+func (sc screen) showDetails(s status.Status) {
 	var moves []status.Move
 	var past []status.PastMove
-	sc.showDown(s)
 	for i, in := range s.Instances {
-		if i > 0 {
+		if i+len(s.Down)+s.DownElsewhere > 0 {
 			sc.line("")
 		}
 		sc.showInstance(in)
 		moves, past = append(moves, in.Moves...), append(past, in.PastMoves...)
 	}
 	switch {
+	case hasFailure(s) && !sc.wide:
+		sc.line("\nAdd -o wide for the forecast.")
+		moves = slices.DeleteFunc(moves, func(m status.Move) bool { return repeatsOutages(m, s.Down) })
 	case len(s.Pods) == 0 && !allSurveyed(s):
 		sc.heading("It is not known which pods are protected")
 	case sc.about.pod != "":
@@ -59,7 +92,6 @@ func (sc screen) show(s status.Status) error {
 	sc.showWaits(s.Instances)
 	sc.showPastMoves(past)
 	sc.showProblems(s.Instances)
-	return sc.columns.Flush()
 }
 
 func (sc screen) heading(text string) { sc.line("\n%s", sc.paint(bold, text)) }
@@ -236,4 +268,8 @@ func (sc screen) age(t time.Time) string {
 		return "an unknown time"
 	}
 	return duration.HumanDuration(max(sc.now.Sub(t), 0))
+}
+
+func (sc screen) timeUntil(t time.Time) string {
+	return duration.HumanDuration(max(t.Sub(sc.now), time.Second))
 }

@@ -21,6 +21,7 @@ func pastMove(ago, took time.Duration, pod string, failure status.Failure, way s
 	return status.PastMove{
 		Began: now.Add(-ago - took), Ended: now.Add(-ago), Failure: failure, Way: way, From: from, To: to,
 		Failed: now.Add(-ago - took - 50*time.Second), Recovered: now.Add(-ago + 8*time.Second),
+		Confirmed: now.Add(-ago - took), Fenced: now.Add(-ago - time.Second), Recreated: now.Add(-ago), Attached: now.Add(-ago + 3*time.Second),
 		Pods: []string{pod}, Claims: []string{strings.Replace(pod, "/", "/data-", 1)},
 	}
 }
@@ -72,9 +73,8 @@ func massFailure() []status.Report {
 	in.Breaker.State, in.Breaker.Until = "open", now.Add(130*time.Second)
 	for _, i := range []int{0, 1, 2, 4, 5} {
 		in.Breaker.Failing = append(in.Breaker.Failing, r.Pods[i].Node)
-		in.Moves = append(in.Moves, status.Move{
-			Node: r.Pods[i].Node, Pods: statefulPods[i : i+1], Step: status.Waiting, Reason: "BreakerOpen", Message: move.Finding{Reason: move.BreakerOpen, Detail: why}.Message(move.Subject{}),
-		})
+		m := status.Move{Node: r.Pods[i].Node, Pods: statefulPods[i : i+1], Step: status.Waiting}
+		in.Moves = append(in.Moves, move.Progress{Move: m, Why: move.Finding{Reason: move.BreakerOpen, Detail: why}}.Word(move.ByName(m.Node)))
 	}
 	in.Nodes = []status.Node{
 		{Name: "worker-8", HeldSince: now.Add(-4 * time.Minute), Hold: heldAfterEviction},
@@ -96,6 +96,7 @@ func blockedMoves() []status.Report {
 	r.Instance.Nodes = []status.Node{{Name: "worker-5", HeldSince: now.Add(-48 * time.Second), Hold: heldAfterEviction}, {Name: "worker-7", HeldSince: now.Add(-20 * time.Second), Hold: heldAfterFence}}
 	r.Instance.Moves = []status.Move{{
 		Node: "worker-5", Pods: []string{"shop/db-0"}, Volumes: []string{"pvc-0b7e41c2"}, Step: status.Evicting, Since: now.Add(-48 * time.Second), Reason: string(move.DisruptionBudget),
+		Why: move.DisruptionBudget.Row().Meaning + `. The answer was "Cannot evict pod as it would violate the pod's disruption budget."`, Remedy: move.DisruptionBudget.Row().Remedy,
 		Message: move.DisruptionBudget.Explain("") + `. The answer was "Cannot evict pod as it would violate the pod's disruption budget."`,
 	}, {
 		Node: "worker-7", Pods: []string{"shop/redis-0"}, Volumes: []string{"pvc-93a1d5e8"}, Step: status.Fencing, Since: now.Add(-20 * time.Second),
@@ -138,6 +139,19 @@ func nodeOfTwoInstallations() []status.Report {
 	return []status.Report{sidecar, cluster}
 }
 
+func failoverThatGoesWell() []status.Report {
+	reports := allProtected()
+	in := &reports[0].Instance
+	for _, name := range []string{"db-0", "redis-0"} {
+		in.Outages = append(in.Outages, status.Outage{
+			Namespace: "shop", Name: name, Node: "worker-5", Failure: status.DeadNode, Since: now.Add(-35 * time.Second), Step: status.Detecting,
+			Reason: "Unconfirmed", Message: "node worker-5 does not respond", Next: "the failure is confirmed, and the move begins", NextBy: now.Add(20 * time.Second),
+		})
+	}
+	in.Problems = []status.Problem{{Code: status.AttacherOnOneNode, Message: "the attacher has all its ready pods on node worker-1", Remedy: "run two replicas"}}
+	return reports
+}
+
 func TestGoldenOutput(t *testing.T) {
 	for _, c := range []struct {
 		file, line string
@@ -149,6 +163,7 @@ func TestGoldenOutput(t *testing.T) {
 		{"massfailure", "status -A", massFailure(), exitUnprotected},
 		{"blocked", "status", blockedMoves(), exitUnprotected},
 		{"down", "status pod/db-0", podThatIsDown(), exitUnprotected},
+		{"calm", "status", failoverThatGoesWell(), exitUnprotected},
 		{"pod", "status pod/db-0", podWithHistory(), exitUnprotected},
 		{"node", "status node/worker-5", nodeOfTwoInstallations(), exitUnprotected},
 		{"wide", "status -A -o wide", massFailure(), exitUnprotected},
@@ -212,7 +227,7 @@ func TestScreenSaysOnlyWhatIsKnown(t *testing.T) {
 		"no survey yet": {"status pod/db-0", func(r *status.Report) { r.Pods, r.Instance.SurveyedAt = nil, time.Time{} }, exitUnprotected,
 			[]string{"not counted yet", "It is not known which pods are protected", "!on no node"}},
 		"a pod that was moved and is pending": {"status pod/db-0", func(r *status.Report) { *r = podWithHistory()[0]; r.Pods = nil }, exitUnprotected,
-			[]string{"Pod shop/db-0 is on no node now", "Recent moves"}},
+			[]string{"Pod shop/db-0 is on no node now", "Last move"}},
 		"a pod that nothing is known of": {"status pod/db-9", func(r *status.Report) { r.Pods = nil }, exitNoAnswer, []string{"error: pod shop/db-9 does not exist, has no claim"}},
 		"no circuit breaker":             {"status", func(r *status.Report) { r.Instance.Breaker.Limit = -1 }, 0, []string{"Circuit breaker: off"}},
 		"a way of a newer leader":        {"status pod/db-0", func(r *status.Report) { r.Pods[0].DeadNode.Way = "Watchdog" }, 0, []string{"would move (Watchdog)"}},

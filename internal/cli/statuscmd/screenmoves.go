@@ -2,11 +2,10 @@ package statuscmd
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -15,46 +14,50 @@ func (sc screen) showMoves(moves []status.Move) {
 	sc.showMovesUnder("Moves in progress", slices.DeleteFunc(slices.Clone(moves), func(m status.Move) bool { return m.Step == status.Refused }))
 }
 
+// repeatsOutages reports whether all pods of a move are shown as down.
+func repeatsOutages(m status.Move, down []status.Outage) bool {
+	isUp := func(pod string) bool {
+		return !slices.ContainsFunc(down, func(o status.Outage) bool { return o.Namespace+"/"+o.Name == pod })
+	}
+	return len(m.Pods) > 0 && !slices.ContainsFunc(m.Pods, isUp)
+}
+
 // showMovesUnder joins the moves that have one step and explanation, as those of a mass failure do.
 func (sc screen) showMovesUnder(heading string, moves []status.Move) {
 	if len(moves) == 0 {
 		return
 	}
 	type state struct {
-		step            status.Step
-		reason, message string
+		step        status.Step
+		reason, why string
 	}
 	var states []state
-	subjects, since := map[state][]string{}, map[state]time.Time{}
-	// onlyNode is empty for a state that several nodes share.
-	onlyNode := map[state]string{}
+	subjects, first := map[state][]string{}, map[state]status.Move{}
+	differs := map[state]bool{} // a remedy may name its node
 	for _, m := range moves {
-		key := state{m.Step, m.Reason, m.Message}
+		key := state{m.Step, m.Reason, cmp.Or(m.Why, m.Message)} // an older leader gives only the message
 		if subjects[key] == nil {
-			states, since[key] = append(states, key), m.Since // a report has its oldest move first
-			onlyNode[key] = m.Node
-		} else if onlyNode[key] != m.Node {
-			onlyNode[key] = ""
+			states, first[key] = append(states, key), m // a report has its oldest move first
 		}
+		differs[key] = differs[key] || m.Remedy != first[key].Remedy
 		subjects[key] = append(subjects[key], cmp.Or(sc.names(m.Pods), "volume "+sc.names(m.Volumes))+" on "+cmp.Or(m.Node, "all nodes"))
 	}
 	sc.heading(heading)
 	for _, s := range firstRows(sc, states) {
-		title, label, remedy := sc.paint(yellow, string(s.step)), "Error:", move.Reason(s.reason).Remedy(move.Subject{})
+		title, label := sc.paint(yellow, string(s.step)), "Error:"
 		if s.reason != "" {
 			title, label = markupf("%s (%s)", title, s.reason), "Why:"
 		}
-		if !since[s].IsZero() {
-			title = markupf("%s, decided %s ago", title, sc.age(since[s]))
+		if since := first[s].Since; !since.IsZero() {
+			title = markupf("%s, decided %s ago", title, sc.age(since))
 		}
 		sc.line("  %s", title)
 		sc.detail("Pods:", sc.names(subjects[s]))
-		// The message is that of the leader, which may be of another version.
-		if before, after, found := strings.Cut(s.message, "; "+remedy); found && remedy != "" {
-			sc.detail(label, before+after)
-			sc.detail("Remedy:", move.Reason(s.reason).Remedy(move.ByName(onlyNode[s])))
+		sc.detail(label, s.why)
+		if differs[s] {
+			sc.detail("Remedy:", "for each node, as for "+first[s].Node+": "+first[s].Remedy)
 		} else {
-			sc.detail(label, strings.ReplaceAll(s.message, move.Subject{}.DeclareOff(), move.ByName(onlyNode[s]).DeclareOff()))
+			sc.detail("Remedy:", first[s].Remedy)
 		}
 	}
 	sc.showOmitted(2, len(states))
@@ -73,6 +76,10 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 		return
 	}
 	slices.SortStableFunc(moves, func(a, b status.PastMove) int { return b.Ended.Compare(a.Ended) })
+	if sc.about.pod != "" {
+		sc.showTimeline(moves[0])
+		return
+	}
 	sc.heading("Recent moves")
 	sc.line("  ENDED (UTC)\tAGO\tPODS\tFAILURE\tLEFT\tBY\tDOWN FOR")
 	for _, m := range firstRows(sc, moves) {
@@ -81,4 +88,27 @@ func (sc screen) showPastMoves(moves []status.PastMove) {
 			m.From, cmp.Or(ways[m.Way], string(m.Way)), downtime(m))
 	}
 	sc.showOmitted(2, len(moves))
+}
+
+// showTimeline leaves out the steps whose time is not known.
+func (sc screen) showTimeline(m status.PastMove) {
+	type step struct {
+		name string
+		at   time.Time
+	}
+	first := "Last heartbeat"
+	if m.Failure == status.LostPath {
+		first = "First sign"
+	}
+	steps := slices.DeleteFunc([]step{
+		{first, m.Failed}, {"Confirmed", cmp.Or(m.Confirmed, m.Began)}, {"Fenced", m.Fenced},
+		{"Recreated", m.Recreated}, {"Attached", m.Attached}, {"Ready", m.Recovered},
+	}, func(s step) bool { return s.at.IsZero() })
+	// Kubernetes keeps whole seconds, and a Deployment creates a successor before the fence.
+	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at.Unix(), b.at.Unix()) })
+	sc.heading(fmt.Sprintf("Last move: %s ago, off %s (%s, %s)", sc.age(m.Ended), m.From, cmp.Or(failures[m.Failure], string(m.Failure)), cmp.Or(ways[m.Way], string(m.Way))))
+	for _, s := range steps {
+		elapsed := time.Duration(s.at.Unix()-steps[0].at.Unix()) * time.Second
+		sc.line("  %s\t%s\t+%s", s.name, s.at.UTC().Format("Jan 02 15:04:05 UTC"), elapsed)
+	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	failures = map[status.Failure]string{status.LostPath: "lost path", status.DeadNode: "dead node"}
+	failures = map[status.Failure]string{status.LostPath: "lost path", status.DeadNode: "dead node", status.Stuck: "stuck"}
 	ways     = map[status.Way]string{status.Eviction: "eviction", status.Fence: "fence", status.PowerFence: "power fence", status.MachineOff: "machine off"}
 )
 

@@ -26,16 +26,17 @@ func (o *options) keepWatching(cmd *cobra.Command, about subject) error {
 	var lastErr error
 	for {
 		s, err := o.ask(ctx, about)
-		switch {
-		case ctx.Err() != nil:
-		case err != nil:
-			if lastErr == nil || lastErr.Error() != err.Error() {
-				cmd.PrintErrf("error: %s; trying again\n", plain(err.Error()))
-			}
-		case redraws, !reflect.DeepEqual(timeless(s), timeless(last)):
+		interrupted := ctx.Err() != nil
+		hasAnswer, changed := err == nil || len(s.Down) > 0, !reflect.DeepEqual(timeless(s), timeless(last))
+		drawn := !interrupted && hasAnswer && (redraws || changed)
+		if drawn {
 			if err := o.printFrame(out, s, about, redraws); err != nil {
 				return &ExitError{exitNoAnswer, fmt.Errorf("printing the status: %w", err)}
 			}
+		}
+		isNew := drawn || fmt.Sprint(lastErr) != fmt.Sprint(err) // a frame clears the screen
+		if err != nil && isNew && !interrupted {
+			cmd.PrintErrf("error: %s; trying again\n", plain(err.Error()))
 		}
 		last, lastErr = s, err
 		select {
@@ -48,9 +49,12 @@ func (o *options) keepWatching(cmd *cobra.Command, about subject) error {
 
 // timeless removes what differs in every answer.
 func timeless(s status.Status) status.Status {
-	s.Instances = slices.Clone(s.Instances)
+	s.Instances, s.Down = slices.Clone(s.Instances), slices.Clone(s.Down)
 	for i := range s.Instances {
-		s.Instances[i].SurveyedAt = time.Time{}
+		s.Instances[i].SurveyedAt, s.Instances[i].Outages = time.Time{}, nil
+	}
+	for i := range s.Down {
+		s.Down[i].NextBy = time.Time{}
 	}
 	return s
 }

@@ -28,6 +28,8 @@ func (h Hold) Explain(e Evidence) move.Finding {
 	}
 	state := nodestate.Reported(h.node)
 	switch {
+	case len(left) == 0 && e.Silent:
+		return move.Finding{Reason: move.HeldUntilReady, Detail: "the node does not answer"}
 	case len(left) == 0:
 		return move.Finding{Reason: move.HeldForAddress, Detail: move.HeldForAddress.Row().Meaning}
 	case len(moving) > 0:

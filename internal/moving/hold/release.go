@@ -26,6 +26,8 @@ type Evidence struct {
 	// Recovered reports whether health no longer suspects a volume on the node, or failover has cleared it. If it is
 	// nil, every volume has recovered.
 	Recovered func(handle volume.Handle, node string) bool
+	// Silent is true while the node does not answer, and Kubernetes has yet to notice.
+	Silent bool
 }
 
 // Action is what to do about a hold, and about the annotation by which a user ends it.
@@ -57,6 +59,9 @@ func (h Hold) Decide(e Evidence) (action Action, left []volume.HeldVolume) {
 	}
 	if !h.Tainted && !h.Recorded {
 		return h.decideUnheld(e), nil
+	}
+	if !h.Recorded && e.Silent {
+		return Keep, nil
 	}
 	releasesAll := unfence && len(e.Moving) == 0
 	if h.Err != nil && !releasesAll {
@@ -116,6 +121,11 @@ func (h Hold) isClean(v volume.HeldVolume, e Evidence) bool {
 		return true
 	}
 	return e.Clean != nil && e.Clean(v.Handle, h.node.Name, h.Record.HeldSince(v).Time)
+}
+
+// IsCleanOf reports whether the hold has a volume as fenced, and nothing of it is left on the node.
+func (h Hold) IsCleanOf(pv string, e Evidence) bool {
+	return slices.ContainsFunc(h.Fenced(), func(v volume.HeldVolume) bool { return v.PV == pv && v.Handle != "" && h.isClean(v, e) })
 }
 
 // awaitsRecovery reports whether a volume still fails on the node, and can recover while the node is held. It cannot

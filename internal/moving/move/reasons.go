@@ -58,6 +58,7 @@ const (
 	NotMonitored      Reason = "NotMonitored"
 	NotWatched        Reason = "NotWatched"
 	StaysPending      Reason = "StaysPending"
+	ToleratesHold     Reason = "ToleratesHold"
 	NeighbourOptedOut Reason = "NeighbourOptedOut"
 	PowerUnproven     Reason = "PowerUnproven"
 	FenceNotTrusted   Reason = "FenceNotTrusted"
@@ -73,6 +74,7 @@ const (
 	AttacherOnOneNode Reason = "AttacherOnOneNode"
 	AttacherDown      Reason = "AttacherDown"
 	AttacherLeaseLong Reason = "AttacherLeaseLong"
+	OperatorOnOneNode Reason = "OperatorOnOneNode"
 	AddonsDown        Reason = "AddonsDown"
 	AddonsOnOneNode   Reason = "AddonsOnOneNode"
 	AddonsLeaseLong   Reason = "AddonsLeaseLong"
@@ -86,6 +88,7 @@ const (
 	Paused              Reason = "Paused"
 	SharedVolume        Reason = "SharedVolume"
 	RequiredPodAffinity Reason = "RequiredPodAffinity"
+	NeedsNewNode        Reason = "NeedsNewNode"
 	NoPowerFence        Reason = "NoPowerFence"
 	NoUser              Reason = "NoUser"
 	NotDetached         Reason = "NotDetached"
@@ -102,6 +105,9 @@ const (
 	PowerOffDelayed     Reason = "PowerOffDelayed"
 	CordonedNotOff      Reason = "CordonedNotOff"
 	DetachPending       Reason = "DetachPending"
+	Stalled             Reason = "Stalled"
+	BeingStopped        Reason = "PodBeingStopped"
+	OverridePending     Reason = "OverridePending"
 	DetachUnconfirmed   Reason = "DetachUnconfirmed"
 )
 
@@ -151,11 +157,12 @@ var rows = append(rowsOfWaits(), []Row{
 
 	// The operator's settings.
 	{OnlyObserving, Reports, "the pod is down, and failover only observes", "set --failover-mode=enforce (failover.mode in the chart)"},
+	{NoAnswer, Refuses, "the pod's node has failed, and no ha-sidecar has answered for the pod", "install ha-sidecar, or resolve the problems that status shows"},
 	{"ModeOff", Reports, "failover is switched off", "--failover-mode=observe (failover.mode in the chart) shows what it would do"},
 	{Paused, Refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
 	{OptedOut, Refuses, "the pod has opted out, or the fence would cut off a pod that has", "to allow the move, set ha-sidecar.io/failover=enabled there"},
 	{NeighbourOptedOut, Refuses, "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", "to allow the move, set ha-sidecar.io/failover=enabled there"},
-	{NotOptedIn, Refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim, StatefulSet or namespace ha-sidecar.io/failover=enabled"},
+	{NotOptedIn, Refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim or its namespace ha-sidecar.io/failover=enabled"},
 	{ScopeInvalid, Refuses, "ha-sidecar.io/failover has an unknown value", "set it to enabled or disabled"},
 	{"PodNotSelected", Refuses, "the pod selector does not select the pod, and its volume must not be detached while it runs", "widen the pod selector"},
 
@@ -167,7 +174,9 @@ var rows = append(rowsOfWaits(), []Row{
 	{SharedVolume, Refuses, "the pod shares a volume that only one node may write with a pod that stays", "see the events of that pod"},
 	{"NowhereToGo", Refuses, "no other node can run the pod", "add, uncordon or repair a node that fits the pod and reaches its volumes"},
 	{StaysPending, Refuses, "the pod would be deleted, but no node can run it beside the other pods of its failed node", "add capacity for the pods of one node"},
+	{ToleratesHold, Refuses, "the pod tolerates the hold, so its successor could be scheduled to the failed node", "limit the pod's tolerations to the keys that it needs"},
 	{RequiredPodAffinity, Refuses, "the pod must run on the node of a pod that is not moved", "move both by hand, or make the affinity preferred"},
+	{NeedsNewNode, Permits, "no other node can run the pod, but a new node like the failed one could", ""},
 	{"DestinationUnchecked", Permits, "the pod has scheduling constraints that ha-sidecar cannot check", ""},
 
 	// The way.
@@ -198,6 +207,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{AttacherOnOneNode, Refuses, "the driver's attacher runs only on the pod's node", "run two replicas of the driver's controller on different nodes, with leader election"},
 	{AttacherDown, Refuses, "the driver's attacher has no ready pod", "start the driver's controller on a working node"},
 	{AttacherLeaseLong, Permits, "the attacher leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart"},
+	{OperatorOnOneNode, Refuses, "only an operator recreates the pod, and that operator seems to run only on the pod's node", "run two replicas of the operator on different nodes"},
 	{AddonsDown, Refuses, "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", "install kubernetes-csi-addons, and enable its sidecar in the driver (deployCsiAddons with Rook)"},
 	{AddonsOnOneNode, Refuses, "the controller or the sidecar of csi-addons runs only on the pod's node", "run two replicas on different nodes"},
 	{AddonsLeaseLong, Permits, "csi-addons leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it (leaderElection of the Driver with Rook)"},
@@ -213,7 +223,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{"AlreadyGranted", Permits, "the move has passed the limits before", ""},
 
 	// A move that is under way.
-	{DisruptionBudget, Refuses, "a disruption budget does not allow the eviction", "if the pod is not Ready, set unhealthyPodEvictionPolicy: AlwaysAllow on the budget; otherwise relax the budget, or set --override-pdb (failover.overridePDB in the chart)"},
+	{DisruptionBudget, Refuses, "a disruption budget does not allow the eviction", "set --override-pdb (failover.overridePDB in the chart); or, unless an operator owns it, relax the budget or give it unhealthyPodEvictionPolicy: AlwaysAllow"},
 	{SeveralBudgets, Refuses, "more than one disruption budget selects the pod, which eviction does not support", "keep one of them, or set --override-pdb (failover.overridePDB in the chart)"},
 	{"EvictionWebhook", Refuses, "an admission webhook or policy denies the eviction", "let its operator move the pod, or set --override-pdb and --override-eviction-webhooks (failover.overridePDB and failover.overrideEvictionWebhooks in the chart)"},
 	{"EvictionForbidden", Refuses, "the eviction is forbidden", "grant ha-sidecar create on pods/eviction"},

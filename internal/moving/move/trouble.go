@@ -40,6 +40,8 @@ type Trouble struct {
 
 	// The other fields are zero unless failover enforces.
 	Machine MachineOrder
+	// Down are the covered pods of a failed node, whether they may leave or not.
+	Down []*v1.Pod
 	// Leaving are the pods of a failed node whose move or fence has passed all checks and limits.
 	Leaving []*v1.Pod
 	// HasPodsToMove is true if pods leave now, or after a delay.
@@ -54,6 +56,8 @@ const (
 	ReadMachine MachineOrder = iota + 1
 	// SwitchMachineOff asks for the fence.
 	SwitchMachineOff
+	// RebootMachine asks for it too, once the machine has shown that it runs and does not recover. No pod waits for that.
+	RebootMachine
 )
 
 // Progress is a move that is not worded yet.
@@ -68,6 +72,7 @@ type Progress struct {
 func (p Progress) Word(s Subject) status.Move {
 	if p.Why.Reason != "" {
 		p.Reason, p.Message = cmp.Or(p.Reason, string(p.Why.Reason)), p.Why.Message(s)
+		p.Move.Why, p.Remedy = p.Why.Explanation(), p.Why.RemedyFor(s)
 	}
 	return p.Move
 }

@@ -13,6 +13,12 @@ type Deadline struct {
 	Then string
 }
 
+// pageAfter leaves time for a scrape within two minutes.
+const pageAfter = 100 * time.Second
+
+// afterAFailure is for a wait that a pod can also have without one.
+var afterAFailure = Deadline{After: pageAfter, SetBy: "1m40s, or 3m for a start that follows no failure"}
+
 // problemAfter is for a wait that only a change in the cluster can end.
 func problemAfter(d time.Duration) Deadline { return Deadline{After: d} }
 
@@ -31,7 +37,7 @@ type wait struct {
 var waits = []wait{
 	// The failure.
 	{Unconfirmed, problemAfter(2 * time.Minute), "the failure is not confirmed yet", "if this lasts, check the node and its node monitor"},
-	{"Stalled", endsAfter("ha-sidecar.io/stall-timeout, 2m by default", "the pod is moved"), "I/O hangs without an error, which the storage may ride out", "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
+	{Stalled, endsAfter("ha-sidecar.io/stall-timeout, 2m by default", "the pod is moved"), "I/O hangs without an error, which the storage may ride out", "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
 	{Unmounting, Deadline{After: 6 * time.Minute, Then: "the volume counts as failed on the node"}, "the grace period of the volume's pods is over, and a successor waits for their Ready node to release it", ""},
 	{NotReadyStopping, Deadline{After: 2 * time.Minute, Then: "the volume counts as failed on the node"}, "the grace period of the volume's pods is over, and their node renews its Lease but is not Ready", ""},
 	{"MaybeEverywhere", problemAfter(2 * time.Minute), "the volume may be inaccessible from every node, which is not confirmed yet", "if this lasts, check the storage system"},
@@ -42,7 +48,7 @@ var waits = []wait{
 	// The way.
 	{PowerOff, problemAfter(time.Minute), "the node does not respond, and its machine is switched off first", "if its power device fails, repair that"},
 	{SidecarFirst, endsAfter("the patience of that fence", "the machine is switched off"), "the ha-sidecar beside the driver may fence the volume, which spares the machine", ""},
-	{"PodBeingStopped", endsAfter("its grace period and 30s", "the pod counts as stuck, and is fenced"), "the kubelet is stopping the pod", ""},
+	{BeingStopped, endsAfter("its grace period and 30s", "the pod counts as stuck, and is fenced"), "the kubelet is stopping the pod", ""},
 	{"Detaching", endsAfter("30s, or 6m if the failure is not confirmed", "the volume is fenced"), "the volume's pods are gone, and Kubernetes still has time to detach it", ""},
 
 	// Objects that are missing or disagree.
@@ -72,9 +78,17 @@ var waits = []wait{
 	{StepFencing, problemAfter(time.Minute), "the storage has not acknowledged the fence yet", "check the driver's log"},
 	{StepDeleting, problemAfter(time.Minute), "the old pod is still there, and has no successor", "check the pod's finalizers, and the admission webhooks on pods"},
 	{StepDetaching, problemAfter(2 * time.Minute), "a volume is still attached to the old node", "check that the driver's attacher runs, and the errors in the VolumeAttachment's status"},
-	{StepStarting, problemAfter(5 * time.Minute), "the successor is not created, scheduled or Ready yet", "check the events of the pod and of its controller"},
+	{NoSuccessor, problemAfter(pageAfter), "the pod's controller has created no successor", "check the events of that controller; if it is an operator whose only pod was on the failed node, delete that pod"},
+	{Unscheduled, problemAfter(pageAfter), "no node fits the successor", "add, uncordon or repair a node that fits the pod and reaches its volumes"},
+	{AwaitingNode, problemAfter(3 * time.Minute), "no node fits the successor, and an autoscaler may add one", "check the autoscaler and the size of the node group, or add a node that fits the pod"},
+	{AwaitingAttach, afterAFailure, "a volume is not attached to the pod's node", "check the pod's events, and that the driver's attacher runs"},
+	{AwaitingKubelet, afterAFailure, "the kubelet does not start or stop the pod", "check the kubelet and the container runtime of the pod's node; if they do not recover, drain and reboot the node"},
+	{CannotStart, problemAfter(3 * time.Minute), "the pod waits for a mount, its sandbox or its image", "check the pod's events; if its node is at fault, cordon the node and delete the pod"},
+	{NodeFlaps, problemAfter(3 * time.Minute), "the node keeps failing and coming back, so its failure is never confirmed", "drain and reboot the node"},
+	{StepStarting, problemAfter(5 * time.Minute), "the successor is not Ready yet", "check the events and the log of the pod"},
 	{NoProgress, Deadline{After: 10 * time.Second, Then: "the node's pods without data are replaced"}, "the failover may need a pod that was on the failed node, such as DNS, a webhook or an attacher", ""},
 	{InProgress, problemAfter(time.Minute), "the volume is being fenced already", "if this lasts, see the events of its VolumeAttachment"},
+	{OverridePending, Deadline{After: 30 * time.Second, SetBy: "--evict-deadline", Then: "the pod is deleted gracefully"}, "the eviction is denied, and ha-sidecar may override that", "if this lasts, check what denies the pod's deletion"},
 	{"Throttled", problemAfter(time.Minute), "the API server throttles evictions", "if this lasts, check the load of the API server"},
 	{"EvictionFailed", problemAfter(time.Minute), "the eviction failed", "if this lasts, check the API server and its admission webhooks"},
 	{"ClosureChanged", problemAfter(time.Minute), "the pod uses the volume on this node and was not known when the move was decided, so a new decision is awaited", "if this lasts, see the events of the pod"},
@@ -84,12 +98,12 @@ var waits = []wait{
 	{"NodeStatusForbidden", problemAfter(2 * time.Minute), "ha-sidecar may not remove fenced volumes from the Node's status.volumesInUse, so they are attached elsewhere up to a minute later", "grant it patch on nodes/status"},
 
 	// The power fence. A reason that begins with Machine keeps a fenced machine from coming back.
-	{PowerOffDelayed, endsAfter("delay in the power file", "the machine is switched off"), "the node has time to respond again", ""},
+	{PowerOffDelayed, endsAfter("delay in the power file, or 5m for a machine that has just started", "the machine is switched off"), "the node has time to respond again", ""},
 	{CordonedNotOff, problemAfter(10 * time.Minute), "pods wait for the volumes of a cordoned node whose machine is not verified to be off", "uncordon the node to have it switched off"},
 	{"PowerOffUncertain", endsAfter("the device's timeout and 1m", "the machine is switched on"), "a failed call, or one of an earlier leader, may still switch the machine off", ""},
 	{"KeptOff", problemAfter(7 * 24 * time.Hour), "the machine stays off for powerOn: false, a cordon, a pause or a user's taint", "start the machine when it is repaired, or delete its Node"},
 	{"MachineEmptying", problemAfter(5 * time.Minute), "the machine stays off until its pods have left; ha-sidecar deletes those that Kubernetes leaves", "check the events of these pods, and what denies their deletion"},
-	{"MachineNotStarted", problemAfter(5 * time.Minute), "the machine is not switched on yet", "repair its power device, or start the machine yourself"},
+	{"MachineNotStarted", problemAfter(5 * time.Minute), "the machine is not switched on yet", "start the machine yourself; if ha-sidecar has failed to, repair its power device"},
 	{"MachineBooting", problemAfter(10 * time.Minute), "the machine was switched on and has not reported a new boot; it is switched on again whenever it reads off", "check the machine's console; cordon the node while you repair it"},
 	{"MachineUnidentified", problemAfter(2 * time.Minute), "a node that was switched off renews its Lease without reporting its boot ID, which suspends all power fencing", "check the kubelet's log, the webhooks on Nodes, and whether the device has switched another machine off"},
 	{"MachineNotReleased", problemAfter(5 * time.Minute), "the record and the taint of the power fence are not removed yet", "check what denies ha-sidecar's changes to the Node"},

@@ -9,13 +9,21 @@ import (
 
 // The reasons that only an outage has.
 const (
-	StepHolding   Reason = "Holding"
-	StepEvicting  Reason = "Evicting"
-	StepFencing   Reason = "Fencing"
-	StepDeleting  Reason = "Deleting"
-	StepDetaching Reason = "AwaitingDetach"
-	StepStarting  Reason = "Starting"
-	OnlyObserving Reason = "OnlyObserving"
+	StepHolding     Reason = "Holding"
+	StepEvicting    Reason = "Evicting"
+	StepFencing     Reason = "Fencing"
+	StepDeleting    Reason = "Deleting"
+	StepDetaching   Reason = "AwaitingDetach"
+	StepStarting    Reason = "Starting"
+	OnlyObserving   Reason = "OnlyObserving"
+	NoAnswer        Reason = "NoAnswer"
+	NoSuccessor     Reason = "NoSuccessor"
+	Unscheduled     Reason = "Unscheduled"
+	AwaitingNode    Reason = "AwaitingNode"
+	AwaitingAttach  Reason = "AwaitingAttach"
+	AwaitingKubelet Reason = "AwaitingKubelet"
+	CannotStart     Reason = "CannotStart"
+	NodeFlaps       Reason = "NodeFlaps"
 )
 
 // ConfirmOff is the command that declares a machine off.
@@ -29,8 +37,6 @@ type Subject struct {
 	NodePaused, NodeDeleted bool
 	// SharedDisk is true if pods of the node share a disk filesystem that Kubernetes would mount twice.
 	SharedDisk bool
-	// Blocked is false while the move goes on by itself.
-	Blocked bool
 }
 
 // AwaitsFence reports whether the proof that the machine is off would end the wait or the refusal.
@@ -39,21 +45,17 @@ func (r Reason) AwaitsFence() bool {
 }
 
 // endsIfOff reports whether a look at the machine is worth it. Kubernetes empties a tainted node whatever our limits.
-func (r Reason) endsIfOff(blocked bool) bool {
-	switch r {
-	case BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff, PowerOffDelayed:
-		return true
-	case StormSuspected, RateLimited, LowerOrdinal, HoldLimit, NeighbourOptedOut, OptedOut, SharedVolume, Maintenance, InProgress, NotDetached, AttachmentMissing:
-		return blocked
-	default:
-		return blocked && r.AwaitsFence()
-	}
+func (r Reason) endsIfOff() bool {
+	return r.AwaitsFence() || slices.Contains([]Reason{
+		BreakerOpen, BreakerHalfOpen, WorkloadBackoff, CordonedNotOff, PowerOffDelayed, StormSuspected, RateLimited, LowerOrdinal, HoldLimit,
+		NeighbourOptedOut, OptedOut, SharedVolume, Maintenance, InProgress, NotDetached, AttachmentMissing, NoAnswer,
+	}, r)
 }
 
-// WayOut returns the remedy of an outage, and its one command if there is one. No command stops a pod that works.
+// WayOut returns the remedy of a blocked outage, and its one command if there is one. No command stops a pod that works.
 func (f Finding) WayOut(s Subject) (remedy, command string) {
 	switch r := f.Reason; {
-	case s.Confirmable && !s.SharedDisk && r.endsIfOff(s.Blocked):
+	case s.Confirmable && !s.SharedDisk && r.endsIfOff():
 		return "check that the machine of node " + s.Node + " is off, and only then confirm it", ConfirmOff + " " + s.Node
 	case r == Maintenance:
 		command = "kubectl uncordon " + s.Node

@@ -8,12 +8,12 @@ import (
 func TestNoWayOutHasAConfirmationThatFailsOrHarms(t *testing.T) {
 	for _, row := range rows {
 		for _, s := range []Subject{{Confirmable: true, SharedDisk: true}, {NodeDeleted: true}} {
-			s.Node, s.Blocked = "n1", true
+			s.Node = "n1"
 			if remedy, command := (Finding{Reason: row.Reason}).WayOut(s); strings.Contains(remedy+command, "confirm-off") {
 				t.Errorf("%s for %+v: %s: %s", row.Reason, s, remedy, command)
 			}
 		}
-		if remedy, command := (Finding{Reason: row.Reason}).WayOut(Subject{Node: "n1", Blocked: true}); strings.Contains(command, "confirm-off") || strings.Contains(remedy, "off NODE") {
+		if remedy, command := (Finding{Reason: row.Reason}).WayOut(Subject{Node: "n1"}); strings.Contains(command, "confirm-off") || strings.Contains(remedy, "off NODE") {
 			t.Errorf("%s for a node that responds: %s: %s", row.Reason, remedy, command)
 		}
 	}

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -37,6 +40,8 @@ type Config struct {
 	// StillFailed confirms the failure of a node with the API server.
 	StillFailed func(ctx context.Context, node string) (bool, error)
 	IsLeader    func() bool
+	// Needs returns a function that recognizes the pods which the moves of some pods are known to need.
+	Needs func(ctx context.Context, down []*v1.Pod) func(*v1.Pod) bool
 	// OptInOnly spares a pod unless it or its namespace has opted in.
 	OptInOnly bool
 
@@ -56,12 +61,16 @@ type Controller struct {
 	podsByNode, podsByClaim kube.Index[v1.Pod]
 	// failovers are by node.
 	failovers map[string]*progress
+
+	mu sync.Mutex
+	// noted has the pods that were down in any plan since the last round, by node.
+	noted map[string]map[types.UID]*v1.Pod
 }
 
 // New registers indexes and metrics. The caller starts the informers.
 func New(cfg Config) (c *Controller, err error) {
 	core := cfg.Informers.Core().V1()
-	c = &Controller{cfg: cfg, nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(), failovers: map[string]*progress{}}
+	c = &Controller{cfg: cfg, nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(), failovers: map[string]*progress{}, noted: map[string]map[types.UID]*v1.Pod{}}
 	if c.podsByNode, err = kube.PodsByNode(core.Pods().Informer()); err != nil {
 		return nil, err
 	}
@@ -90,17 +99,42 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 }
 
-func (c *Controller) reconcile(ctx context.Context) error {
-	troubles := c.cfg.Troubles().ByNode
-	for node, t := range troubles {
-		if len(t.Leaving) > 0 && c.failovers[node] == nil {
-			c.failovers[node] = newProgress()
+// Note is called with each plan, since a whole move may fit between two rounds.
+func (c *Controller) Note(troubles move.Troubles) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for node, t := range troubles.ByNode {
+		for _, pod := range slices.Concat(t.Down, t.Leaving) {
+			if c.noted[node] == nil {
+				c.noted[node] = map[types.UID]*v1.Pod{}
+			}
+			c.noted[node][pod.UID] = pod
 		}
 	}
+}
+
+// awaitNoted adds the pods that were noted to the failovers of their nodes.
+func (c *Controller) awaitNoted() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for node, pods := range c.noted {
+		if c.failovers[node] == nil {
+			c.failovers[node] = newProgress(c.cfg.Clock.Now())
+		}
+		maps.Copy(c.failovers[node].awaited, pods)
+	}
+	clear(c.noted)
+}
+
+func (c *Controller) reconcile(ctx context.Context) error {
+	current := c.cfg.Troubles()
+	c.Note(current)
+	c.awaitNoted()
+	troubles := current.ByNode
 	var errs []error
 	for node, p := range c.failovers {
 		now := c.cfg.Clock.Now()
-		p.observe(troubles[node].Leaving, c.lacksSuccessor, now)
+		p.observe(troubles[node], c.lacksSuccessor, now)
 		if len(p.awaited) == 0 {
 			delete(c.failovers, node)
 		} else if p.isOverdue(now) {
@@ -112,6 +146,9 @@ func (c *Controller) reconcile(ctx context.Context) error {
 
 // replacePods sends one round of deletions side by side, since each may wait for a dead webhook.
 func (c *Controller) replacePods(ctx context.Context, node string, p *progress, now time.Time) error {
+	if p.needs == nil {
+		p.needs = c.cfg.Needs(ctx, slices.Collect(maps.Values(p.awaited)))
+	}
 	pods := c.choose(node, p, now)
 	if len(pods) == 0 {
 		return nil

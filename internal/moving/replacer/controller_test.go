@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,7 +33,7 @@ type fixture struct {
 	namespace                      *v1.Namespace
 	db, dns                        *v1.Pod
 	pods                           map[string]*v1.Pod
-	leaving                        []*v1.Pod
+	down, leaving                  []*v1.Pod
 	massFailure, returned, deposed bool
 	denial                         error
 	requested                      []string
@@ -53,11 +54,14 @@ func newFixture(t *testing.T) *fixture {
 	var err error
 	f.Controller, err = New(Config{
 		Troubles: func() move.Troubles {
-			return move.Troubles{ByNode: map[string]move.Trouble{"dead": {Leaving: f.leaving}}, MassFailure: f.massFailure}
+			return move.Troubles{ByNode: map[string]move.Trouble{"dead": {Down: f.down, Leaving: f.leaving}}, MassFailure: f.massFailure}
 		},
 		StillFailed: func(context.Context, string) (bool, error) { return !f.returned, nil },
-		IsLeader:    func() bool { return !f.deposed },
-		Client:      client, Informers: kube.NewInformers(client), Recorder: f.events, Registry: metrics.NewKubeRegistry(), Clock: clocktesting.NewFakeClock(time.Now()),
+		Needs: func(context.Context, []*v1.Pod) func(*v1.Pod) bool {
+			return func(pod *v1.Pod) bool { return strings.HasPrefix(pod.Name, "dns") }
+		},
+		IsLeader: func() bool { return !f.deposed },
+		Client:   client, Informers: kube.NewInformers(client), Recorder: f.events, Registry: metrics.NewKubeRegistry(), Clock: clocktesting.NewFakeClock(time.Now()),
 	})
 	f.must(err)
 	core := f.cfg.Informers.Core().V1()
@@ -125,6 +129,7 @@ func scope(value string) map[string]string { return map[string]string{volume.Sco
 func TestPodIsReplaced(t *testing.T) {
 	for name, change := range map[string]func(*fixture){
 		"the fence stands still":         func(*fixture) {},
+		"the pod may not leave":          func(f *fixture) { f.down, f.leaving = f.leaving, nil },
 		"no successor is admitted":       (*fixture).removeDatabase,
 		"the successor lacks its volume": func(f *fixture) { f.removeDatabase(); f.add("db-2", "db", "spare", claim).Status.Phase = v1.PodPending },
 		"opted in":                       func(f *fixture) { f.cfg.OptInOnly, f.namespace.Labels = true, scope("enabled") },
@@ -180,11 +185,13 @@ func TestPodIsSpared(t *testing.T) {
 func TestLikelyPodsGoFirstAndDenialsStarveNone(t *testing.T) {
 	f := newFixture(t)
 	f.denial = errors.New("the webhook does not answer")
+	f.dns.Name, f.dns.Spec.Containers = "resolver", []v1.Container{{Name: "dns"}}
+	f.pods["resolver"] = f.dns
 	for i := range 7*podsPerRound - 1 {
 		f.add(fmt.Sprint("app-", i), fmt.Sprint(i), "dead")
 	}
-	f.run(deadline + interval)
-	if len(f.requested) != podsPerRound || !slices.Contains(f.requested, "dns") {
+	f.run(createdWithin + interval)
+	if len(f.requested) != podsPerRound || !slices.Contains(f.requested, "resolver") {
 		t.Errorf("the first round had %v", f.requested)
 	}
 	f.run(6 * interval)
@@ -203,5 +210,38 @@ func TestReplacementOnTheDeadNodeIsReplacedUpToALimit(t *testing.T) {
 	}
 	if len(f.requested) != podsPerReplicaSet {
 		t.Errorf("deleted %d pods, want %d", len(f.requested), podsPerReplicaSet)
+	}
+}
+
+func TestBystanderIsReplacedOnlyAtADeadEnd(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*fixture)
+		after  time.Duration
+	}{
+		"the fence stands still": {func(*fixture) {}, createdWithin},
+		"no successor":           {(*fixture).removeDatabase, createdWithin},
+		"the successor is slow":  {func(f *fixture) { f.removeDatabase(); f.add("db-2", "db", "spare", claim).Status.Phase = v1.PodPending }, startsWithin},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.add("web", "web", "dead")
+			f.run(interval)
+			c.change(f)
+			if f.run(c.after - interval); slices.Contains(f.requested, "web") {
+				t.Fatal("it was deleted early")
+			}
+			if f.run(interval); !slices.Contains(f.requested, "web") {
+				t.Error("it was not deleted")
+			}
+		})
+	}
+}
+
+func TestMoveBetweenTwoRoundsIsFollowed(t *testing.T) {
+	f := newFixture(t)
+	f.Note(f.cfg.Troubles())
+	f.removeDatabase()
+	if f.run(deadline + interval); !slices.Equal(f.requested, []string{"dns"}) {
+		t.Errorf("deleted %v", f.requested)
 	}
 }

@@ -1,6 +1,6 @@
 // Package replacer brings back what a failover needs and has lost with the node: the only pod of the cluster's DNS,
-// of an admission webhook or of an attacher. Kubernetes would replace those pods after five minutes.
+// of an admission webhook, of an attacher or of an operator. Kubernetes would replace those pods after five minutes.
 //
 // progress.go follows the failover of a node until the successors run. If it stands still, pods.go chooses pods
-// without data, and controller.go deletes them gracefully, so that their ReplicaSets start others. See ADR 47.
+// without data, at first only those that are known to be needed, and controller.go deletes them gracefully, so that their ReplicaSets start others. See ADR 47.
 package replacer

@@ -30,7 +30,11 @@ const (
 
 // choose returns the pods to delete now: one of each ReplicaSet that has none on a working node.
 func (c *Controller) choose(node string, p *progress, now time.Time) (chosen []*v1.Pod) {
+	anyPod := c.isAtADeadEnd(p, now)
 	pods := slices.DeleteFunc(c.podsByNode(node), func(pod *v1.Pod) bool {
+		if !anyPod && !p.needs(pod) {
+			return true
+		}
 		namespace, _ := c.namespaces.Get(pod.Namespace) // nil if it is not known
 		return pod.DeletionTimestamp != nil || !move.MayReplace(pod, namespace, c.cfg.OptInOnly)
 	})
@@ -39,6 +43,9 @@ func (c *Controller) choose(node string, p *progress, now time.Time) (chosen []*
 			cmp.Compare(p.deleted[ownerOf(a)], p.deleted[ownerOf(b)]),
 			cmp.Compare(ptr.Deref(b.Spec.Priority, 0), ptr.Deref(a.Spec.Priority, 0)), cmp.Compare(move.PodName(a), move.PodName(b)))
 	})
+	if len(pods) == 0 {
+		return nil
+	}
 	served := c.ownersBeyond(node)
 	for _, pod := range pods {
 		switch owner := ownerOf(pod); {

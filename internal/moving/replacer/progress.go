@@ -11,13 +11,21 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 )
 
-// forgetAfter ends the wait for a successor that may never come. By then Kubernetes evicts the pods itself.
-const forgetAfter = 5 * time.Minute
+const (
+	// createdWithin is how long a pod may lack a successor before any pod of its node may be the cause.
+	// startsWithin is the same for a successor that exists.
+	createdWithin, startsWithin = time.Minute, 2 * time.Minute
+	// forgetAfter ends the wait for a successor that may never come. By then Kubernetes evicts the pods itself.
+	forgetAfter = 5 * time.Minute
+)
 
 // progress follows the failover of one node. It outlasts the plan, which ends when the old pods are deleted.
 type progress struct {
-	// awaited are the pods that were to leave, and have no running successor.
+	began time.Time
+	// awaited are the pods that are down, or were to leave and have no running successor.
 	awaited map[types.UID]*v1.Pod
+	// needs is nil until the failover has stood still.
+	needs func(*v1.Pod) bool
 	// leaving is the number of pods in the plan, and since is when it last changed.
 	leaving int
 	since   time.Time
@@ -26,27 +34,52 @@ type progress struct {
 	tried   map[types.UID]time.Time
 }
 
-func newProgress() *progress {
-	return &progress{awaited: map[types.UID]*v1.Pod{}, deleted: map[types.UID]int{}, tried: map[types.UID]time.Time{}}
+func newProgress(now time.Time) *progress {
+	return &progress{began: now, since: now, awaited: map[types.UID]*v1.Pod{}, deleted: map[types.UID]int{}, tried: map[types.UID]time.Time{}}
 }
 
 // observe applies the current plan. lacksSuccessor is asked about the pods that are no longer in it.
-func (p *progress) observe(leaving []*v1.Pod, lacksSuccessor func(*v1.Pod) bool, now time.Time) {
-	if len(leaving) != p.leaving {
-		p.leaving, p.since = len(leaving), now
+func (p *progress) observe(t move.Trouble, lacksSuccessor func(*v1.Pod) bool, now time.Time) {
+	if len(t.Leaving) != p.leaving {
+		p.leaving, p.since = len(t.Leaving), now
 	}
 	for uid, pod := range p.awaited {
 		if now.Sub(p.since) > forgetAfter || !lacksSuccessor(pod) {
 			delete(p.awaited, uid)
 		}
 	}
-	for _, pod := range leaving {
+	for _, pod := range slices.Concat(t.Down, t.Leaving) {
 		p.awaited[pod.UID] = pod
 	}
 }
 
 func (p *progress) isOverdue(now time.Time) bool {
 	return now.Sub(p.since) >= move.NoProgress.Deadline().After
+}
+
+// isAtADeadEnd reports whether a pod has waited for so long that it may need one which is not known.
+func (c *Controller) isAtADeadEnd(p *progress, now time.Time) bool {
+	for _, old := range p.awaited {
+		patience := createdWithin
+		if c.hasSuccessor(old) {
+			patience = startsWithin
+		}
+		if now.Sub(p.began) >= patience {
+			return true
+		}
+	}
+	return false
+}
+
+// hasSuccessor reports whether a pod that is not on the failed node uses one of a pod's claims.
+func (c *Controller) hasSuccessor(old *v1.Pod) bool {
+	isElsewhere := func(pod *v1.Pod) bool { return pod.Spec.NodeName != old.Spec.NodeName && !kube.Finished(pod) }
+	for _, claim := range kube.ClaimNames(old) {
+		if slices.ContainsFunc(c.podsByClaim(old.Namespace+"/"+claim), isElsewhere) {
+			return true
+		}
+	}
+	return false
 }
 
 // lacksSuccessor reports whether a pod was deleted, and one of its claims is not in use again. A pod that is

@@ -60,3 +60,12 @@ func IsAzuresTaint(node *v1.Node, taint v1.Taint) bool {
 	plain := IsOutOfService(taint) && taint.Value == "" && taint.Effect == v1.TaintEffectNoExecute
 	return stopped && plain && strings.HasPrefix(node.Spec.ProviderID, "azure:")
 }
+
+// ToleratesOutOfService reports whether that taint may leave a pod on its node, and let its successor be scheduled there.
+func ToleratesOutOfService(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {
+		matchesKey := t.Key == "" || t.Key == OutOfServiceKey
+		matchesEffect := t.Effect == "" || t.Effect == v1.TaintEffectNoExecute
+		return matchesKey && matchesEffect
+	})
+}

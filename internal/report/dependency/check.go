@@ -6,6 +6,8 @@
 //	webhooks.go  admission webhooks that fail closed
 //	requests.go  which requests of a move a webhook intercepts
 //	attachers.go the drivers' own attachers
+//	operators.go the operators that alone recreate their pods
+//	needs.go     which of these pods a stalled move waits for
 //	networkfence.go csi-addons, and the daemons of Ceph
 //	thaw.go      whether a frozen attacher could undo a detach; terms.go remembers where the attachers have led
 //	drivers.go   what the catalog knows of the drivers
@@ -119,6 +121,7 @@ func (c *Checker) Check(ctx context.Context) Result {
 	run.checkAttachers()
 	run.checkNetworkFence()
 	run.checkDrivers()
+	run.checkOperators()
 	run.checkDNS()
 	run.checkPlatforms()
 	return run.result

@@ -31,12 +31,14 @@ func (c *check) checkNetworkFence() {
 	if c.cfg.Elections == nil {
 		return // ha-sidecar calls the driver itself
 	}
-	labelled := filter(c.allPods, func(pod *v1.Pod) bool { return pod.Labels["app.kubernetes.io/name"] == "csi-addons" })
+	labelled := filter(c.allPods, isAddon)
 	c.checkAddon("the controller of kubernetes-csi-addons", c.leaseNamed(addonsLease), labelled, drivers)
 	for _, driver := range drivers {
 		c.checkAddon("the csi-addons sidecar of driver "+driver, c.leaseNamed(leader.SanitizeName(driver)+"-csi-addons"), nil, []string{driver})
 	}
 }
+
+func isAddon(pod *v1.Pod) bool { return pod.Labels["app.kubernetes.io/name"] == "csi-addons" }
 
 // checkAddon finds a program by its Lease, which may be nil, or else among known pods.
 func (c *check) checkAddon(name string, lease *coordinationv1.Lease, known []*v1.Pod, drivers []string) {

@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -19,7 +20,7 @@ import (
 // replicas are the ready pods of one service, sorted by name.
 type replicas []*v1.Pod
 
-func (c *check) readyAmong(pods []*v1.Pod) replicas {
+func (c *Checker) readyAmong(pods []*v1.Pod) replicas {
 	ready := filter(pods, c.isReady)
 	slices.SortFunc(ready, func(a, b *v1.Pod) int { return cmp.Compare(a.Name, b.Name) })
 	return ready
@@ -35,7 +36,7 @@ func filter(pods []*v1.Pod, keep func(*v1.Pod) bool) (kept []*v1.Pod) {
 }
 
 // isReady reads the containers, since the cache lacks the condition. They stay ready on a dead node.
-func (c *check) isReady(pod *v1.Pod) bool {
+func (c *Checker) isReady(pod *v1.Pod) bool {
 	node, err := c.nodes.Get(pod.Spec.NodeName)
 	if err != nil || pod.DeletionTimestamp != nil || pod.Status.Phase != v1.PodRunning {
 		return false
@@ -98,11 +99,7 @@ func (c *check) whyLost(r replicas, waiting ...*webhook) string {
 
 // isFreedByPowerFence reports whether the taint out-of-service gives a pod a successor that needs no attacher.
 func isFreedByPowerFence(pod *v1.Pod) bool {
-	stays := slices.ContainsFunc(pod.Spec.Tolerations, func(t v1.Toleration) bool {
-		matchesKey := t.Key == "" || t.Key == nodestate.OutOfServiceKey
-		matchesEffect := t.Effect == "" || t.Effect == v1.TaintEffectNoExecute
-		return matchesKey && matchesEffect
-	})
+	stays := nodestate.ToleratesOutOfService(pod)
 	pinned := pod.Spec.NodeSelector[v1.LabelHostname] != ""
 	return move.IsOwnedBy(pod, "StatefulSet") && !stays && !pinned && len(kube.ClaimNames(pod)) == 0
 }
@@ -115,15 +112,27 @@ func consequence(whyLost string) string {
 	return "if that node died, moves would be stuck, because " + whyLost
 }
 
+func (c *Checker) replicasOf(own *v1.Pod) replicas {
+	pods, _ := c.pods.Pods(own.Namespace).List(labels.Everything()) // listers do not fail
+	return c.readyAmong(filter(pods, func(pod *v1.Pod) bool { return workloadOf(pod) == workloadOf(own) }))
+}
+
+// StandbyOutlives reports whether this process is on one of the failing nodes, and a ready replica is on another node.
+func (c *Checker) StandbyOutlives(failing []string) (node string, outlives bool) {
+	own, err := c.pods.Pods(c.cfg.Namespace).Get(c.cfg.Pod)
+	if err != nil || !slices.Contains(failing, own.Spec.NodeName) {
+		return "", false
+	}
+	return own.Spec.NodeName, slices.ContainsFunc(c.replicasOf(own), func(pod *v1.Pod) bool { return !slices.Contains(failing, pod.Spec.NodeName) })
+}
+
 // checkOwnReplicas adds no problem, since the command reports OneReplica.
 func (c *check) checkOwnReplicas() {
 	own, err := c.pods.Pods(c.cfg.Namespace).Get(c.cfg.Pod)
 	if err != nil {
 		return
 	}
-	node := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool {
-		return pod.Namespace == own.Namespace && workloadOf(pod) == workloadOf(own)
-	})).onlyNode()
+	node := c.replicasOf(own).onlyNode()
 	if node == "" {
 		return
 	}
@@ -136,11 +145,13 @@ func (c *check) checkOwnReplicas() {
 	c.result.risks = append(c.result.risks, r)
 }
 
+func isDNS(pod *v1.Pod) bool {
+	return pod.Namespace == metav1.NamespaceSystem && slices.Contains([]string{"kube-dns", "coredns"}, pod.Labels["k8s-app"])
+}
+
 // checkDNS only warns, since it is not known whether the driver resolves names.
 func (c *check) checkDNS() {
-	node := c.readyAmong(filter(c.allPods, func(pod *v1.Pod) bool {
-		return pod.Namespace == metav1.NamespaceSystem && slices.Contains([]string{"kube-dns", "coredns"}, pod.Labels["k8s-app"])
-	})).onlyNode()
+	node := c.readyAmong(filter(c.allPods, isDNS)).onlyNode()
 	if node != "" {
 		c.warn(status.Problem{
 			Code:    status.DNSOnOneNode,

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -21,20 +21,30 @@ var stepWaits = map[status.Step]move.Reason{
 	status.Detecting: move.Unconfirmed, status.Waiting: move.InProgress,
 }
 
-const (
-	// blockedAfter is how long after a failure its fence is late. That leaves time for a scrape within two minutes.
-	blockedAfter = 90 * time.Second
-	// excusedFor is the time that a fence gets after a delay.
-	excusedFor = 30 * time.Second
-)
+// explanation is what a pod that is down waits for.
+type explanation struct {
+	step      status.Step
+	why       move.Finding
+	lastError string
+	// since is when the wait began, if the objects show that. fencedAt is when a storage fence began.
+	since, fencedAt time.Time
+	// retries is true after an error that a slow platform has too.
+	retries bool
+	// final is true if a move has nothing to add.
+	final bool
+}
 
-// promptWaits take seconds if all is well. They share one deadline, which neither a new step nor a new leader resets.
-var promptWaits = []move.Reason{move.Unconfirmed, move.CachesNotSynced, move.InProgress, move.PowerOff, move.DetachPending, move.HoldOff, move.StormSuspected, move.StepHolding, move.StepFencing}
+func (e explanation) because(reason move.Reason, detail string) explanation {
+	e.why = move.Finding{Reason: reason, Detail: detail}
+	return e
+}
 
 // activity is what the controllers report about one node.
 type activity struct {
 	moves  []move.Progress
 	fences []status.Wait
+	// switchesOff is true while the machine fence has its turn, after which Kubernetes deletes all the node's pods.
+	switchesOff bool
 }
 
 func groupBy[T any](items []T, key func(T) string) map[string][]T {
@@ -50,120 +60,89 @@ func (t *Tracker) explainAll(found map[string]outage) (outages []status.Outage) 
 	if len(found) == 0 {
 		return nil
 	}
-	moves := groupBy(slices.Concat(t.cfg.Operations(), t.cfg.Failover.Troubles().Pending()), func(m move.Progress) string { return m.Node })
+	troubles := t.cfg.Failover.Troubles()
+	moves := groupBy(slices.Concat(t.cfg.Operations(), troubles.Pending()), func(m move.Progress) string { return m.Node })
 	fences, subjectOf := groupBy(t.cfg.FenceWaits(), func(w status.Wait) string { return w.Node }), t.Subjects()
 	for name, o := range found {
 		// A volume that fails everywhere has a move without a node.
-		outages = append(outages, t.explain(&o, subjectOf(o.node), activity{slices.Concat(moves[o.node], moves[""]), fences[o.node]}))
+		e := t.explain(&o, activity{slices.Concat(moves[o.node], moves[""]), fences[o.node], troubles.ByNode[o.node].Machine != 0})
+		outages = append(outages, o.describe(e, subjectOf(o.node), t.cfg.Clock.Now()))
 		found[name] = o
 	}
 	return outages
 }
 
-func (t *Tracker) explain(o *outage, subject move.Subject, a activity) status.Outage {
-	out := status.Outage{Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: claimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since}
-	out.Step, out.Message = t.stepOf(o)
-	why := move.Finding{Reason: stepWaits[out.Step]}
-	m, found := t.moveOf(o, a.moves)
-	switch {
-	case !o.gone && move.IsForced(o.pod) && len(o.pod.Finalizers) > 0: // its move has nothing left to do
-		why.Reason = move.Finalizers
-	case !found, out.Step == status.Starting:
+// explain adds what the controllers report to what the objects show.
+func (t *Tracker) explain(o *outage, a activity) explanation {
+	e := t.explainByObjects(o)
+	switch m, found := t.moveOf(o, a.moves); {
+	case !found, e.final, e.step == status.Starting:
+	case m.Why.Reason == move.Unconfirmed && e.step == status.Detecting:
+	case m.Why.Reason == move.NoUser && o.kind == status.LostPath: // Kubernetes detaches the volume of an evicted pod
 	case m.Step == status.Observed:
-		out.Step, why.Reason = m.Step, move.OnlyObserving
+		e.step, e.why.Reason = m.Step, move.OnlyObserving
+	case m.Step == status.Refused && a.switchesOff:
+		e = explanation{step: status.Waiting}.because(move.PowerOff, "")
 	case m.Why.Reason != "":
-		out.Step, why, out.Message = m.Step, m.Why, m.Why.Explanation()
+		e = explanation{step: m.Step, why: m.Why}
 	default:
-		out.Step, why.Reason, out.LastError = m.Step, stepWaits[m.Step], m.Message
+		e = explanation{step: m.Step, why: move.Finding{Reason: stepWaits[m.Step], Detail: e.why.Detail}, lastError: m.Message}
+	}
+	for _, m := range a.moves {
+		if m.Step == status.Fencing && t.uses(o.pod, m.Volumes...) {
+			e.fencedAt = m.Since
+		}
 	}
 	for _, w := range a.fences {
-		if why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
-			why, out.Message = move.Finding{Reason: move.PowerOffDelayed, Until: w.Deadline}, w.Message
+		if e.why.Reason == move.PowerOff && w.Reason == string(move.PowerOffDelayed) {
+			e.why = move.Finding{Reason: move.PowerOffDelayed, Detail: w.Message, Until: w.Deadline}
+		}
+		if e.why.Reason.AwaitsFence() {
+			e.lastError = cmp.Or(e.lastError, w.LastError)
 		}
 	}
-	reason := why.Reason
-	out.Reason = string(reason)
-	if reason.AwaitsFence() {
-		for _, w := range a.fences {
-			out.LastError = cmp.Or(out.LastError, w.LastError)
-		}
-	}
-	now := t.cfg.Clock.Now()
-	o.wait = Complete(nextWait(o, out, why.Until, now), subject)
-	refused := reason.Row().Effect != move.Delays || reason == move.BreakerOpen
-	if !slices.Contains(promptWaits, reason) {
-		o.excusedAt = now
-	}
-	late := now.Sub(o.since) >= blockedAfter && now.Sub(o.excusedAt) >= excusedFor
-	out.Blocked = refused || late || out.LastError != "" || IsOverdue(o.wait, now)
-	subject.Blocked = out.Blocked
-	out.Remedy, out.Command = why.WayOut(subject)
-	return out
+	return e
 }
 
-// nextWait continues the outage's wait while its reason stays the same. until is zero if its end is not known.
-func nextWait(o *outage, out status.Outage, until, now time.Time) status.Wait {
-	w := status.Wait{Node: o.node, Reason: out.Reason, Message: "pod " + move.PodName(o.pod) + " is down: " + out.Message, LastError: out.LastError, Since: now}
-	if o.wait.Reason == w.Reason {
-		w.Since = o.wait.Since
-	}
-	// A wait with a known end is late only if it outlasts that end.
-	var end time.Time
-	deadline := move.Reason(w.Reason).Deadline()
-	if deadline.Then != "" {
-		end = until
-	}
-	if out.Step == status.Evicting && o.pod.DeletionTimestamp != nil {
-		end = o.pod.DeletionTimestamp.Time
-	}
-	if !end.IsZero() {
-		w.Deadline = end.Add(deadline.After)
-	}
-	return w
-}
-
-// Complete fills a wait's missing deadline and remedy from the table of reasons. It always words a remedy that
-// depends on the node, of which the waiting controller knows too little.
-func Complete(w status.Wait, subject move.Subject) status.Wait {
-	reason := move.Reason(w.Reason)
-	if w.Deadline.IsZero() && !w.Since.IsZero() {
-		w.Deadline = w.Since.Add(reason.Deadline().After)
-	}
-	if w.Remedy == "" || reason.MayDeclareOff() {
-		w.Remedy = reason.Remedy(subject)
-	}
-	return w
-}
-
-// IsOverdue reports whether a wait has outlasted its deadline.
-func IsOverdue(w status.Wait, now time.Time) bool {
-	return !w.Deadline.IsZero() && now.After(w.Deadline)
-}
-
-// stepOf returns the step that the objects alone show.
-func (t *Tracker) stepOf(o *outage) (step status.Step, message string) {
+func (t *Tracker) explainByObjects(o *outage) explanation {
+	starting := explanation{step: status.Starting}
 	switch {
 	case o.gone:
-		return status.Starting, "the pod is gone, and its " + ownerOf(o.pod).Kind + " has created no successor"
-	case !isActive(o.pod) && len(o.pod.Finalizers) > 0:
-		return status.Deleting, "the old pod has no successor, and is kept by its finalizers " + strings.Join(o.pod.Finalizers, ", ")
+		return starting.because(move.NoSuccessor, "the pod is gone, and "+describeOwner(o.pod)+" has created no successor")
 	case !isActive(o.pod):
-		return status.Deleting, "the old pod is still there, and has no successor"
+		return t.explainStop(o)
+	case o.kind == status.Stuck:
+		return t.explainStart(o.pod)
+	case o.stayed && !waitingSince(o.pod).IsZero():
+		return t.explainStart(o.pod)
+	case o.stayed && o.relapsed:
+		return starting.because(move.NodeFlaps, "node "+o.node+" keeps failing and coming back, and the pod does not become Ready there")
 	case o.stayed:
-		return status.Starting, "the failure on node " + o.node + " has ended, but the pod is not Ready again yet"
+		return starting.because(move.StepStarting, "the failure on node "+o.node+" has ended, but the pod is not Ready again yet")
 	case !o.isSuccessor:
-		return status.Detecting, o.detail
+		return explanation{step: status.Detecting}.because(t.undetected, o.detail)
 	case o.pod.Spec.NodeName == "":
-		return status.Starting, move.Join(": ", "the successor has no node yet", conditionOf(o.pod, v1.PodScheduled).Message)
+		return t.explainUnscheduled(o)
 	}
 	if o.pod.Spec.NodeName != o.node && !move.HasStarted(o.pod) {
 		for _, va := range t.attachmentsOn(o.node) {
 			if t.uses(o.pod, ptr.Deref(va.Spec.Source.PersistentVolumeName, "")) {
-				return status.Detaching, fmt.Sprintf("the successor waits for VolumeAttachment %s to leave node %s", va.Name, o.node)
+				return explanation{step: status.Detaching}.because(move.StepDetaching, fmt.Sprintf("the successor waits for VolumeAttachment %s to leave node %s", va.Name, o.node))
 			}
 		}
 	}
-	return status.Starting, "the successor on node " + o.pod.Spec.NodeName + " is not Ready yet"
+	e := t.explainStart(o.pod)
+	e.since = time.Time{} // part of that time went to the detach
+	return e
+}
+
+// explainUnscheduled gives an autoscaler the time to add a node.
+func (t *Tracker) explainUnscheduled(o *outage) explanation {
+	e, reason := explanation{step: status.Starting, since: o.pod.CreationTimestamp.Time}, move.Unscheduled
+	if node, err := t.nodes.Get(o.node); err == nil && catalog.GroupOf(node).Name != "" {
+		reason = move.AwaitingNode
+	}
+	return e.because(reason, move.Join(": ", "the successor has no node yet", conditionOf(o.pod, v1.PodScheduled).Message))
 }
 
 // moveOf returns the move of the pod's volumes, and prefers one that says what it waits for.

@@ -30,14 +30,18 @@ func (t *Tracker) find() map[string]outage {
 	found, last := map[string]outage{}, *t.last.Load()
 	hit, waiting := t.onFailedNodes()
 	hit = append(hit, t.onFailedVolumes()...)
-	for _, o := range slices.Concat(hit, t.remembered(last), t.ofOpenRecords(), waiting) {
+	confirmed := t.confirmations()
+	for _, o := range slices.Concat(hit, t.remembered(last), t.ofOpenRecords(), waiting, t.waitingForMoves(), t.stuck()) {
 		o, down := t.follow(o)
 		name := move.PodName(o.pod)
 		if _, known := found[name]; known || !down || !t.covers(o.pod) {
 			continue
 		}
 		before := last[name]
-		o.since, o.wait, o.excusedAt = move.Earlier(o.since, before.since), before.wait, before.excusedAt
+		o.since, o.wait, o.excusedAt, o.patientAt = move.Earlier(o.since, before.since), before.wait, before.excusedAt, before.patientAt
+		o.confirmed = cmp.Or(before.confirmed, o.confirmed, confirmed[o.node])
+		hitAgain := (before.stayed || before.isSuccessor) && o.isActive() && !o.stayed && !o.isSuccessor && o.kind != status.Stuck
+		o.relapsed = before.relapsed || hitAgain
 		stillThere := !o.gone && !before.wantedAt.IsZero()
 		if stillThere || o.isActive() {
 			o.wantedAt = t.cfg.Clock.Now()
@@ -45,6 +49,17 @@ func (t *Tracker) find() map[string]outage {
 		found[name] = o
 	}
 	return found
+}
+
+// confirmations returns when the failure of each node, or of a volume there, was first confirmed.
+func (t *Tracker) confirmations() map[string]time.Time {
+	byNode := map[string]time.Time{}
+	for _, v := range t.cfg.Health.Verdicts() {
+		if v.FailsFromNode() && !v.Suspect() {
+			byNode[v.Key.Node] = move.Earlier(byNode[v.Key.Node], v.ConfirmedAt)
+		}
+	}
+	return byNode
 }
 
 // onFailedNodes returns the pods on failed nodes, and those that wait for a volume of such a node or have
@@ -97,13 +112,33 @@ func (t *Tracker) stateOf(name string) (state nodestate.State, heartbeat time.Ti
 
 func (t *Tracker) waitingForVolumes(f failure) (waiting []outage) {
 	for _, va := range t.attachmentsOn(f.node) {
-		pv, err := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, ""))
-		if err != nil || slices.Contains(pv.Spec.AccessModes, v1.ReadWriteMany) {
-			continue
+		if pv, err := t.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, "")); err == nil {
+			waiting = append(waiting, t.waitingFor(pv, f)...)
 		}
-		for _, pod := range t.usersOf(pv) {
-			if pod.Spec.NodeName != f.node && !move.HasStarted(pod) {
-				waiting = append(waiting, outage{failure: f, pod: pod, isSuccessor: true})
+	}
+	return waiting
+}
+
+// waitingFor returns the pods that cannot start until a volume has left the node of a failure.
+func (t *Tracker) waitingFor(pv *v1.PersistentVolume, f failure) (waiting []outage) {
+	if slices.Contains(pv.Spec.AccessModes, v1.ReadWriteMany) {
+		return nil
+	}
+	for _, pod := range t.usersOf(pv) {
+		if pod.Spec.NodeName != f.node && !move.HasStarted(pod) {
+			waiting = append(waiting, outage{failure: f, pod: pod, isSuccessor: true})
+		}
+	}
+	return waiting
+}
+
+// waitingForMoves returns the successors that wait for a move which has outlasted its failure, as a fence does.
+func (t *Tracker) waitingForMoves() (waiting []outage) {
+	for _, m := range t.cfg.Operations() {
+		for _, name := range m.Volumes {
+			pv, err := t.volumes.Get(name)
+			if err == nil {
+				waiting = append(waiting, t.waitingFor(pv, failure{node: m.Node, kind: status.LostPath, since: m.Since})...)
 			}
 		}
 	}
@@ -123,6 +158,9 @@ func (t *Tracker) onFailedVolumes() (hit []outage) {
 			}
 			if v.Key.Everywhere() || pod.Spec.NodeName == v.Key.Node {
 				f := failure{node: pod.Spec.NodeName, kind: status.LostPath, since: v.Since, detail: move.Join(": ", "a volume fails", cmp.Or(v.Message, v.Reason))}
+				if unready := move.ReadyChangedAt(pod); !move.IsReady(pod) && unready.After(v.Since.Add(-noticedWithin)) {
+					f.since = move.Earlier(f.since, unready) // the pod notices a lost path before it is reported
+				}
 				hit = append(hit, outage{failure: f, pod: pod})
 			}
 		}
@@ -148,6 +186,9 @@ func (t *Tracker) cannotMount(pod *v1.Pod, v volume.Verdict) bool {
 func (t *Tracker) remembered(last map[string]outage) (open []outage) {
 	for _, name := range slices.Sorted(maps.Keys(last)) {
 		o := last[name]
+		if o.kind == status.Stuck {
+			continue // the objects show it for as long as it lasts
+		}
 		pod, err := t.pods.Pods(o.pod.Namespace).Get(o.pod.Name)
 		if o.gone = err != nil || pod.UID != o.pod.UID; !o.gone {
 			o.pod = pod

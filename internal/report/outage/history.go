@@ -35,10 +35,29 @@ func recordOf(pv *v1.PersistentVolume) (m status.PastMove, ok bool) {
 }
 
 func indexRecord(pv *v1.PersistentVolume) []string {
-	if m, ok := recordOf(pv); ok && m.Recovered.IsZero() && pv.Spec.ClaimRef != nil {
-		return []string{openRecord}
+	m, ok := recordOf(pv)
+	switch {
+	case !ok:
+		return nil
+	case m.Recovered.IsZero() && pv.Spec.ClaimRef != nil:
+		return []string{hourOf(m.Ended), openRecord}
 	}
-	return nil
+	return []string{hourOf(m.Ended)}
+}
+
+// hourOf is the index key of the moves that have ended in the same hour.
+func hourOf(at time.Time) string { return at.UTC().Truncate(time.Hour).Format(time.RFC3339) }
+
+// MovedLastHour counts the volumes whose last move has ended within the hour.
+func (t *Tracker) MovedLastHour() (n int) {
+	now := t.cfg.Clock.Now()
+	since := now.Add(-time.Hour)
+	for _, pv := range slices.Concat(t.recorded(hourOf(since)), t.recorded(hourOf(now))) {
+		if m, _ := recordOf(pv); m.Ended.After(since) && t.isOurs(pv) {
+			n++
+		}
+	}
+	return n
 }
 
 // openRecords leaves out the old records of versions that never completed theirs.
@@ -105,7 +124,10 @@ func (t *Tracker) ofMovedPod(f failure, m status.PastMove, key, claim string) ou
 	if kind != "StatefulSet" {
 		wantedAt = m.Ended
 	}
-	owner := metav1.OwnerReference{Kind: kind, Name: strings.TrimSuffix(strings.TrimRight(name, "0123456789"), "-"), Controller: ptr.To(true)}
+	owner := metav1.OwnerReference{Kind: kind, Controller: ptr.To(true)}
+	if kind == "StatefulSet" {
+		owner.Name = strings.TrimSuffix(strings.TrimRight(name, "0123456789"), "-")
+	}
 	source := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
 	return outage{failure: f, gone: true, wantedAt: wantedAt, pod: &v1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, OwnerReferences: []metav1.OwnerReference{owner}},
@@ -126,7 +148,8 @@ func (t *Tracker) completeRecords(ctx context.Context, known map[string]outage) 
 func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) error {
 	isNew := m.Failed.IsZero()
 	if isNew {
-		m.Failed = t.failedAt(pv, m, known).UTC()
+		f := t.failureOf(pv, m, known)
+		m.Failed, m.Confirmed = f.since.UTC(), f.confirmed.UTC()
 		for _, name := range m.Pods {
 			if o, down := known[name]; down && !o.wantedAt.IsZero() {
 				m.OwnerKind = ownerOf(o.pod).Kind
@@ -136,6 +159,12 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 	successors := t.successorsIn(m, pv, known)
 	if m.Recovered = recoveredAt(m, successors); m.Recovered.IsZero() && !isNew {
 		return nil
+	}
+	for _, pod := range successors {
+		m.Recreated = latest(m.Recreated, pod.CreationTimestamp.UTC())
+	}
+	if at := t.attaches.timeOf(pv.Name); at.After(m.Began) {
+		m.Attached = at.UTC()
 	}
 	if err := t.writeRecord(ctx, pv, m); err != nil || m.Recovered.IsZero() {
 		return err
@@ -149,9 +178,9 @@ func (t *Tracker) completeRecord(ctx context.Context, pv *v1.PersistentVolume, m
 	return nil
 }
 
-// failedAt returns the earliest known sign of a move's failure.
-func (t *Tracker) failedAt(pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) time.Time {
-	failed := m.Began
+// failureOf returns the earliest known sign of a move's failure, and its confirmation.
+func (t *Tracker) failureOf(pv *v1.PersistentVolume, m status.PastMove, known map[string]outage) failure {
+	failed, confirmed := m.Began, m.Began
 	if m.Failure == status.DeadNode {
 		_, heartbeat := t.stateOf(m.From)
 		failed = move.Earlier(failed, heartbeat)
@@ -161,10 +190,10 @@ func (t *Tracker) failedAt(pv *v1.PersistentVolume, m status.PastMove, known map
 			continue
 		}
 		if slices.Contains(m.Pods, name) || t.uses(o.pod, pv.Name) {
-			failed = move.Earlier(failed, o.since)
+			failed, confirmed = move.Earlier(failed, o.since), move.Earlier(confirmed, o.confirmed)
 		}
 	}
-	return cmp.Or(failed, t.cfg.Clock.Now())
+	return failure{since: cmp.Or(failed, t.cfg.Clock.Now()), confirmed: confirmed}
 }
 
 // recoveredAt returns when the last successor became Ready, or zero. A kubelet's clock cannot put that before the move's end.
@@ -173,7 +202,7 @@ func recoveredAt(m status.PastMove, successors []*v1.Pod) (at time.Time) {
 		if !move.IsReady(pod) {
 			return time.Time{}
 		}
-		at = slices.MaxFunc([]time.Time{at, m.Ended, move.ReadyChangedAt(pod)}, time.Time.Compare)
+		at = latest(at, m.Ended, move.ReadyChangedAt(pod))
 	}
 	return at.UTC()
 }

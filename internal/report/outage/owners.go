@@ -1,6 +1,7 @@
 package outage
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -41,17 +42,30 @@ func (t *Tracker) needsSuccessor(o outage) bool {
 // seemsWanted judges by the pod and its claims, for a controller that is not cached.
 func (t *Tracker) seemsWanted(o outage) bool {
 	isDeleted := func(claim *v1.PersistentVolumeClaim) bool { return claim.DeletionTimestamp != nil }
-	switch kind := ownerOf(o.pod).Kind; {
+	switch {
 	case slices.ContainsFunc(t.reader.ClaimsOf(o.pod), isDeleted):
 		return false
-	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption
-		return conditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
-	case kind == "", kind == "Job", o.wantedAt.IsZero():
+	case !o.gone && o.pod.DeletionTimestamp != nil: // a scale-down is no disruption, but neither does it last
+		disrupted := conditionOf(o.pod, v1.DisruptionTarget).Status == v1.ConditionTrue
+		return disrupted || runsForEver(o.pod) && t.cannotStop(o.pod)
+	case !isService(o.pod):
+		return false
+	case !o.gone && runsForEver(o.pod):
+		return true
+	case o.wantedAt.IsZero():
 		return false
 	case !o.gone:
 		return o.pod.Status.Phase == v1.PodFailed
 	}
 	return t.cfg.Clock.Since(o.wantedAt) < unknownOwnerFor
+}
+
+// isService reports whether a pod has a controller that keeps it running.
+func isService(pod *v1.Pod) bool { return ownerOf(pod).Kind != "" && ownerOf(pod).Kind != "Job" }
+
+// runsForEver reports whether such a pod never ends by itself.
+func runsForEver(pod *v1.Pod) bool {
+	return isService(pod) && cmp.Or(pod.Spec.RestartPolicy, v1.RestartPolicyAlways) == v1.RestartPolicyAlways
 }
 
 // lacksReplicas reports whether ReplicaSets want more pods with a claim of this one than there are. Going by the

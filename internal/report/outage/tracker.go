@@ -4,10 +4,14 @@
 //	tracker.go  remembers failures whose pods are gone, and when each wait began
 //	troubled.go keeps the few nodes and pods that may be in an outage, so that nothing else is visited
 //	find.go     finds the pods that a failure has hit, and their successors
+//	stuck.go    finds the pods that cannot start or stop, without any known failure
 //	owners.go   decides whether a pod that has ended needs a successor
-//	explain.go  adds the step, the wait and the way out
+//	explain.go  adds the step, and what it waits for
+//	blocked.go  decides whether that needs a person, and adds the next step or the way out
 //	advice.go   finds the nodes where confirm-off would fail or do harm
-//	history.go  completes the record of a move when the successor is Ready
+//	history.go  completes the record of a move when the successor is Ready, with the times of attaches.go
+//
+// leaderless.go runs all this once, for a command that finds no leader.
 package outage
 
 import (
@@ -74,7 +78,7 @@ type Config struct {
 	StatefulSets cache.SharedIndexInformer
 	Recorder     record.EventRecorder
 	Registry     metrics.KubeRegistry
-	Clock        clock.Clock
+	Clock        clock.PassiveClock
 }
 
 // Tracker follows each outage from the failure to the successor's Ready.
@@ -91,6 +95,9 @@ type Tracker struct {
 	unreadyNodes       kube.Index[v1.Node]
 	unreadyPods        kube.Index[v1.Pod]
 	missing            missing
+	attaches           attaches
+	// undetected is the wait of a pod on a failed node whose move is not known.
+	undetected move.Reason
 
 	podsOn, podsOfClaim kube.Index[v1.Pod]
 	attachmentsOn       kube.Index[storagev1.VolumeAttachment]
@@ -108,11 +115,15 @@ type outage struct {
 	gone, isSuccessor bool
 	// stayed is true if the failure has ended, and the pod was not moved.
 	stayed bool
+	// relapsed is true if the failure has hit the pod, or its successor, again before either was Ready.
+	relapsed bool
 	// wantedAt is when the pod was last seen. It is zero if the pod had ended before the outage was found.
 	wantedAt time.Time
 	wait     status.Wait
 	// excusedAt is when the move last had a reason to take long.
 	excusedAt time.Time
+	// patientAt is when it last had one of the patientWaits, or else when this leader found it.
+	patientAt time.Time
 }
 
 func (o *outage) isActive() bool { return !o.gone && isActive(o.pod) }
@@ -123,6 +134,8 @@ type failure struct {
 	kind   status.Failure
 	since  time.Time
 	detail string
+	// confirmed is zero until health has confirmed the failure.
+	confirmed time.Time
 }
 
 const byNode = "ha-sidecar/outage/node"
@@ -135,9 +148,10 @@ func New(cfg Config) (*Tracker, error) {
 		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), claims: core.PersistentVolumeClaims().Lister(),
 		volumes: core.PersistentVolumes().Lister(), reader: move.Reader{OptIn: cfg.OptIn}, durations: newDurations(set),
 		replicaSets: appsinformers.NewReplicaSetInformer(cfg.Client, v1.NamespaceAll, 0, cache.Indexers{}),
+		attaches:    attaches{at: map[string]time.Time{}}, undetected: move.Unconfirmed,
 	}
 	t.last.Store(&map[string]outage{})
-	var errs [11]error
+	var errs [12]error
 	t.podsOn, errs[0] = kube.NewIndex(pods, byNode, indexStatefulPod)
 	t.podsOfClaim, errs[1] = kube.PodsByClaim(pods)
 	t.attachmentsOn, errs[2] = kube.NewIndex(attachments, byNode, func(va *storagev1.VolumeAttachment) []string { return []string{va.Spec.NodeName} })
@@ -149,6 +163,7 @@ func New(cfg Config) (*Tracker, error) {
 	t.unreadyPods, errs[8] = kube.NewIndex(pods, "ha-sidecar/outage/unready", indexUnreadyPod)
 	errs[9] = t.watchForMissingNodes()
 	t.reader.Objects, errs[10] = move.CachedObjects(cfg.Informers, cfg.StatefulSets.GetStore())
+	_, errs[11] = attachments.AddEventHandler(kube.OnChange(t.noteAttach))
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("creating the tracker of outages: %w", err)
 	}
@@ -164,7 +179,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.cfg.Clock.After(interval):
+		case <-time.After(interval):
 		}
 		// A panic must not end a process that moves pods.
 		if err := runner.Recover(klog.FromContext(ctx), uncounted{}, func() error { return t.check(ctx) }); err != nil {
@@ -180,6 +195,7 @@ func (uncounted) Inc() {}
 func (t *Tracker) check(ctx context.Context) error {
 	found := t.find()
 	t.explainAll(found)
+	t.attaches.forgetBefore(t.cfg.Clock.Now().Add(-unknownOwnerFor))
 	return t.completeRecords(ctx, *t.last.Swap(&found))
 }
 

@@ -13,8 +13,11 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
-// troubled is the key of the indexes that have only the nodes and pods which may be in an outage. At rest they are empty.
-const troubled = "troubled"
+// The keys of the indexes that have only the nodes and pods which may be in an outage. At rest they are empty.
+const (
+	troubled    = "troubled"
+	terminating = "terminating"
+)
 
 func indexUnreadyNode(node *v1.Node) []string {
 	if nodestate.Reported(node).Ready() {
@@ -24,7 +27,12 @@ func indexUnreadyNode(node *v1.Node) []string {
 }
 
 func indexUnreadyPod(pod *v1.Pod) []string {
-	if move.IsReady(pod) || !isActive(pod) || len(indexStatefulPod(pod)) == 0 {
+	switch {
+	case len(indexStatefulPod(pod)) == 0:
+		return nil
+	case pod.DeletionTimestamp != nil:
+		return []string{terminating}
+	case move.IsReady(pod), kube.Finished(pod):
 		return nil
 	}
 	return []string{troubled}

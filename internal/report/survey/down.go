@@ -76,13 +76,40 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 		down := move.Caveat{Result: status.Blocked, Finding: move.Finding{
 			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command),
 		}}
-		for _, outcome := range move.OutcomesOf(p) {
-			if isStuck && outcome.Protected() {
+		for scenario, outcome := range move.OutcomesOf(p) {
+			// What keeps a pod on a node that responds, such as a disruption budget, ends when that node dies.
+			concerned := o.Failure == status.DeadNode || move.Scenario(scenario) == move.LostPath
+			if isStuck && concerned && outcome.Protected() {
 				*outcome = down.Weaken(*outcome)
 			}
 		}
 	}
 	return pods, true
+}
+
+// withdrawPromises removes the next step of an outage whose move has not begun, unless the forecast says that it will.
+func withdrawPromises(outages []status.Outage, pods []status.Pod) {
+	if len(outages) == 0 {
+		return
+	}
+	byName := map[[2]string]*status.Pod{}
+	for i := range pods {
+		byName[[2]string{pods[i].Namespace, pods[i].Name}] = &pods[i]
+	}
+	for i := range outages {
+		o := &outages[i]
+		pod := cmp.Or(byName[[2]string{o.Namespace, o.Name}], &status.Pod{})
+		forecast := pod.DeadNode
+		if o.Failure == status.LostPath {
+			forecast = pod.LostPath
+		}
+		moves := forecast.Way != "" && !forecast.Observed
+		unplanned := o.Reason == string(move.Unconfirmed) && !moves
+		waitsInVain := o.Step == status.Waiting && forecast.Result == status.Blocked
+		if unplanned || waitsInVain {
+			o.Next, o.NextBy = "", time.Time{}
+		}
+	}
 }
 
 // count leaves out the pods of other installations.

@@ -18,7 +18,7 @@ type collector struct {
 	metricset.Collector
 	surveyor                                    *Surveyor
 	held, pods, unprotected, problems, duration *metrics.Desc
-	down, overdue                               *metrics.Desc
+	down, overdue, moved                        *metrics.Desc
 }
 
 func newCollector(s *Surveyor) *collector {
@@ -28,8 +28,9 @@ func newCollector(s *Surveyor) *collector {
 	c.unprotected = c.Gauge("ha_sidecar_unprotected_pods", "Pods that enforce would not move in a failure, at the last survey.", "failure", "reason")
 	c.problems = c.Gauge("ha_sidecar_setup_problems", "Faults of the set-up, which ha-sidecar status explains.", "code")
 	c.duration = c.Gauge("ha_sidecar_survey_duration_seconds", "How long the last survey of all pods took.")
-	c.down = c.Gauge("ha_sidecar_pods_down", "Covered pods that are down because a node or a volume has failed.", "blocked", "reason")
+	c.down = c.Gauge("ha_sidecar_pods_down", "Covered pods that are down for a cause outside their own program.", "blocked", "reason")
 	c.overdue = c.Gauge("ha_sidecar_overdue_waits", "Waits of moves, holds and fences that have outlasted their deadline.", "reason")
+	c.moved = c.Gauge("ha_sidecar_moved_volumes_last_hour", "Volumes whose pods were moved within the last hour.")
 	return c
 }
 
@@ -40,6 +41,9 @@ func (c *collector) collectDown(ch chan<- metrics.Metric, d down) {
 	}
 	for labels, n := range pods {
 		ch <- metricset.Sample(c.down, n, labels[:]...)
+	}
+	if moved := c.surveyor.cfg.MovedLastHour; moved != nil {
+		ch <- metricset.Sample(c.moved, moved())
 	}
 	for _, w := range d.overdue() {
 		waits[w.Reason]++

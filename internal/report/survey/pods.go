@@ -7,7 +7,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -27,7 +29,7 @@ func (s *Surveyor) forecast(ctx context.Context, nodes []string) ([]status.Pod, 
 		s.checkBudgets(rest[:n], budgets)
 		rest = rest[n:]
 	}
-	checks := []move.Check{s.checkMonitor()}
+	checks := []move.Check{s.checkMonitor(), s.checkTolerations}
 	if s.cfg.Caveats != nil {
 		checks = append(checks, s.cfg.Caveats()...)
 	}
@@ -58,6 +60,19 @@ func (s *Surveyor) checkMonitor() move.Check {
 		}
 		return []move.Caveat{{Result: status.Blocked, Finding: move.Finding{Reason: move.NotMonitored, Detail: "a lost path on node " + node + " may go unnoticed: " + why}}}
 	}
+}
+
+// checkTolerations blocks a pod whose successor no taint would keep off the failed node.
+func (s *Surveyor) checkTolerations(p *status.Pod, _ move.Scenario, way status.Way) []move.Caveat {
+	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
+	if pod == nil || !hold.IsTolerated(pod, s.cfg.Drivers.Name()) {
+		return nil
+	}
+	mayRun := way == status.Eviction || way == status.Fence // otherwise the node has the taint out-of-service too
+	if !mayRun && !nodestate.ToleratesOutOfService(pod) {
+		return nil
+	}
+	return []move.Caveat{{Result: status.Blocked, Finding: move.Finding{Reason: move.ToleratesHold}}}
 }
 
 // watches reports whether a volume of the pod is this installation's.

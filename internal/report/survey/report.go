@@ -42,6 +42,7 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 	r.Instance.Outages, r.Instance.Waits = slices.Clone(d.outages), d.waits
 	last := s.last.Load()
 	if last == nil {
+		withdrawPromises(r.Instance.Outages, nil)
 		r.Instance.Problems = slices.Concat(d.problems(), r.Instance.Problems)
 		return r, nil
 	}
@@ -56,6 +57,7 @@ func (s *Surveyor) Report(ctx context.Context, q Query) (r status.Report, err er
 		return r, err
 	}
 	r.Pods, _ = d.unprotect(r.Pods)
+	withdrawPromises(in.Outages, r.Pods)
 	d.outages, d.waits = in.Outages, in.Waits
 	in.Problems = slices.Concat(d.problems(), in.Problems)
 	in.PastMoves = in.PastMoves[:min(len(in.PastMoves), maxPastMoves)]
@@ -133,9 +135,7 @@ func (s *Surveyor) listMoves() (worded []status.Move) {
 	}
 	subjectOf := s.subjects()
 	for _, m := range moves {
-		subject := subjectOf(m.Node)
-		subject.Node = "" // the screen joins the moves of a mass failure by their message
-		worded = append(worded, m.Word(subject))
+		worded = append(worded, m.Word(subjectOf(m.Node)))
 	}
 	return worded
 }

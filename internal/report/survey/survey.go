@@ -73,6 +73,8 @@ type Config struct {
 	// Outages returns the pods that are down, and the waits of their moves. Waits has those of holds and fences. Both are optional.
 	Outages func() ([]status.Outage, map[string]status.Wait)
 	Waits   []func() []status.Wait
+	// MovedLastHour counts volumes. It is optional.
+	MovedLastHour func() int
 	// Subjects, if set, says what the remedies of each node depend on, for one answer.
 	Subjects func() func(node string) move.Subject
 

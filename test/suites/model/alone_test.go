@@ -1,6 +1,8 @@
 package model
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -11,6 +13,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -31,13 +34,31 @@ type incident struct {
 	at, lasts   time.Duration
 }
 
+func (i incident) String() string {
+	return fmt.Sprintf("%s of %s at %d for %d", i.fault, i.node, seconds(i.at), seconds(i.lasts))
+}
+
 type fault struct{ begin, end func(*world, *machine) }
 
 var nodeFaults = map[string]fault{
-	"a partition":    {func(_ *world, m *machine) { isolate(m) }, endCut},
-	"a dead kubelet": {func(_ *world, m *machine) { m.cut = m.on }, endCut},
-	"a pulled cord":  {(*world).unplug, (*world).powerOn},
-	"a shutdown":     {(*world).shutDown, (*world).powerOn},
+	"a partition":          {func(_ *world, m *machine) { isolate(m) }, endCut},
+	"a dead kubelet":       {func(_ *world, m *machine) { m.cut = m.on }, endCut},
+	"a pulled cord":        {(*world).unplug, (*world).powerOn},
+	"a shutdown":           {(*world).shutDown, (*world).powerOn},
+	"a lost path":          {func(_ *world, m *machine) { m.losePaths() }, func(_ *world, m *machine) { clear(m.broken) }},
+	"a kubelet that flaps": {func(_ *world, m *machine) { m.flaps = m.on }, endCut},
+}
+
+// traits are what the first pod of a failing node, or that node, may have from the start.
+var traits = map[string]func(*world, *machine){
+	"a disruption budget":     func(w *world, m *machine) { w.addBudget(firstPodOf(m.name)) },
+	"its operator":            func(w *world, m *machine) { w.handToOperator(firstPodOf(m.name), knownOperator, m.name) },
+	"an operator of any name": func(w *world, m *machine) { w.handToOperator(firstPodOf(m.name), unknownOperator, m.name) },
+	"no other node":           (*world).confineToZone,
+	"an autoscaler":           func(w *world, m *machine) { w.confineToZone(m); w.autoscale(m) },
+	"a toleration of the hold": func(w *world, m *machine) {
+		w.editWorkload(firstPodOf(m.name), func(pod *v1.Pod) { pod.Spec.Tolerations = toleratesNoSchedule })
+	},
 }
 
 var sideFaults = map[string]fault{
@@ -49,9 +70,26 @@ var sideFaults = map[string]fault{
 		func(w *world, m *machine) { w.setFinalizers(firstPodOf(m.name), "example.com/keep") },
 		func(w *world, m *machine) { w.setFinalizers(firstPodOf(m.name)) },
 	},
+	"the next node starts no pod": {
+		func(w *world, _ *machine) { w.machine("n4").mute = true },
+		func(w *world, _ *machine) { w.machine("n4").mute = false },
+	},
+	"the machine does not start": {
+		func(w *world, m *machine) { w.devices[m.name] = failsOn },
+		func(w *world, m *machine) { delete(w.devices, m.name) },
+	},
 }
 
-func endCut(_ *world, m *machine) { m.cut, m.isolated = false, false }
+func failsOn(_ context.Context, a action) error {
+	if a == actionOn {
+		return errNoAnswer
+	}
+	return nil
+}
+
+func (m *machine) losePaths() { m.broken.Insert(slices.Collect(maps.Keys(m.runs))...) }
+
+func endCut(_ *world, m *machine) { m.cut, m.isolated, m.flaps = false, false, false }
 
 func (w *world) setFinalizers(name string, finalizers ...string) {
 	if w.pods[name] != nil {
@@ -62,7 +100,19 @@ func (w *world) setFinalizers(name string, finalizers ...string) {
 // costs are the rows of docs/costs.md. Each reports whether it keeps a pod down now.
 var costs = map[string]func(w *world, pod string) bool{
 	"the storage's API fails once the pod has lost its volume or its machine": func(w *world, name string) bool {
-		return w.attacher.fails && w.needsStorageAPI(name)
+		backsOff := w.attachments[name] != nil && w.attachments[name].Status.DetachError != nil
+		return (w.attacher.fails || backsOff) && w.needsStorageAPI(name)
+	},
+	"the successor's node is Ready, and starts no pod": func(w *world, name string) bool {
+		pod := w.pods[name]
+		return pod != nil && pod.Status.Phase == v1.PodPending && pod.Spec.NodeName != "" && w.machine(pod.Spec.NodeName).mute
+	},
+	"only the fenced node fits the pod": func(w *world, name string) bool {
+		return w.pods[name] != nil && w.pods[name].Spec.NodeName == ""
+	},
+	"the pod tolerates the hold": func(w *world, name string) bool {
+		pod := w.pods[name]
+		return pod != nil && hold.IsTolerated(pod, volume.ClusterName) && hold.Exists(w.nodes[pod.Spec.NodeName], volume.ClusterName)
 	},
 	"a finalizer keeps the old pod": func(w *world, name string) bool {
 		pod := w.pods[name]
@@ -70,14 +120,15 @@ var costs = map[string]func(w *world, pod string) bool{
 	},
 }
 
-// needsStorageAPI reports whether a volume is not attached, or its machine has stopped since.
+// needsStorageAPI reports whether a volume is not attached, its pod was evicted without a fence, or its machine has stopped since.
 func (w *world) needsStorageAPI(name string) bool {
 	va := w.attachments[name]
 	if va == nil || !va.Status.Attached {
 		return needsAttachment(name)
 	}
 	m := w.machine(va.Spec.NodeName)
-	return !m.on || m.boots > 0
+	evicted := va.DeletionTimestamp != nil && !volume.Fenced(va)
+	return evicted || !m.on || m.boots > 0
 }
 
 // pairedHistory is drawn before it is played, so that both runs meet the same faults.
@@ -86,11 +137,15 @@ type pairedHistory struct {
 	incidents []incident
 	// optOutOn is the node of optedOutPod, or "".
 	optOutOn string
+	// traits has the name of one for some nodes.
+	traits map[string]string
+	// overridesBudgets is --override-pdb, and staysOff is powerOn: false.
+	overridesBudgets, staysOff bool
 }
 
 func (h *history) drawPairedHistory() pairedHistory {
 	p := pairedHistory{protection: oneOf(h, protection{detach: true}, protection{power: true}, protection{detach: true, power: true})}
-	p.racks = h.oneIn(2)
+	p.racks, p.overridesBudgets, p.staysOff, p.traits = h.oneIn(2), h.oneIn(2), h.oneIn(8), map[string]string{}
 	for range 1 + h.random.IntN(3) {
 		name, _ := pick(h, nodeFaults)
 		lasts := oneOf(h, h.seconds(10, 40), h.seconds(40, 120), h.seconds(300, 400), never)
@@ -98,6 +153,9 @@ func (h *history) drawPairedHistory() pairedHistory {
 		p.incidents = append(p.incidents, i)
 		if side, _ := pick(h, sideFaults); h.oneIn(2) {
 			p.incidents = append(p.incidents, incident{side, i.node, i.at + h.seconds(0, 60) - 20*time.Second, h.seconds(60, 400)})
+		}
+		if trait, _ := pick(h, traits); !h.oneIn(3) {
+			p.traits[i.node] = trait
 		}
 		if h.oneIn(5) {
 			p.optOutOn = i.node
@@ -110,9 +168,12 @@ func (h *history) drawPairedHistory() pairedHistory {
 type uptime struct {
 	// runs and excused are by pod. A pod is excused while one of the costs applies.
 	runs, excused map[string][]bool
+	uids          map[string][]types.UID
 	// keptItsPod is true if optedOutPod was never deleted.
 	keptItsPod bool
-	trace      string
+	// pagedAt has the seconds of the scrapes at which the pager fired.
+	pagedAt []int
+	trace   string
 }
 
 func (u uptime) secondsDown() (n int) {
@@ -124,14 +185,25 @@ func (u uptime) secondsDown() (n int) {
 
 func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 	t.Helper()
-	u := uptime{runs: map[string][]bool{}, excused: map[string][]bool{}}
+	u := uptime{runs: map[string][]bool{}, excused: map[string][]bool{}, uids: map[string][]types.UID{}}
 	s := setup{detachFence: p.detach, noPower: !p.power, fixedPlacement: true}
 	if p.racks {
 		s.commonFlags = quickest
 	}
+	if p.overridesBudgets {
+		s.flags = []string{"--override-pdb"}
+	}
+	s.prepare = func(w *world) {
+		for _, node := range slices.Sorted(maps.Keys(p.traits)) {
+			traits[p.traits[node]](w, w.machine(node))
+		}
+	}
 	play(t, s, func(w *world) {
 		if p.power {
 			w.testPower("n4", true)
+		}
+		if p.staysOff {
+			w.writeFile(oneDevice + "powerOn: false")
 		}
 		if alone {
 			w.do(func() { w.kill(2 * comparedFor) })
@@ -143,6 +215,9 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		}
 		for now := time.Duration(0); now < comparedFor; now += time.Second {
 			w.do(func() { p.strike(w, now); u.observe(w) })
+			if !alone && u.isScrapeDue(seconds(now)) && w.pages() {
+				u.pagedAt = append(u.pagedAt, seconds(now))
+			}
 			w.run(time.Second)
 		}
 		w.do(func() {
@@ -185,6 +260,7 @@ func (u *uptime) observe(w *world) {
 	for _, pod := range w.workloads {
 		applies := func(cost func(*world, string) bool) bool { return cost(w, pod.Name) }
 		u.runs[pod.Name] = append(u.runs[pod.Name], w.runsWell(pod.Name))
+		u.uids[pod.Name] = append(u.uids[pod.Name], cmp.Or(w.pods[pod.Name], &v1.Pod{}).UID)
 		u.excused[pod.Name] = append(u.excused[pod.Name], slices.ContainsFunc(slices.Collect(maps.Values(costs)), applies))
 	}
 }
@@ -192,10 +268,9 @@ func (u *uptime) observe(w *world) {
 // findLoss returns a second at which a pod ran with Kubernetes alone, and after which it needed more than one move
 // with ha-sidecar.
 func (u uptime) findLoss(alone uptime, pod string) (second int, found bool) {
-	const move = int(oneMove / time.Second)
-	for s := 0; s+move < len(alone.runs[pod]); s++ {
-		ranAlone := !slices.Contains(alone.runs[pod][s:s+move], false)
-		caughtUp := slices.Contains(u.runs[pod][s:s+move], true) || slices.Contains(u.excused[pod][s:s+move], true)
+	for s, end := 0, seconds(oneMove); end < len(alone.runs[pod]); s, end = s+1, end+1 {
+		ranAlone := !slices.Contains(alone.runs[pod][s:end], false)
+		caughtUp := slices.Contains(u.runs[pod][s:end], true) || slices.Contains(u.excused[pod][s:end], true)
 		if ranAlone && !caughtUp {
 			return s, true
 		}
@@ -215,8 +290,8 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 	if alone.keptItsPod && !with.keptItsPod {
 		t.Error("the pod that has opted out is deleted, and Kubernetes alone keeps it")
 	}
-	if t.Failed() {
-		t.Logf("the history is %+v\n%s", p, with.trace)
+	if p.checkPager(t, with); t.Failed() {
+		t.Logf("the history is %v with %+v, %v, overridePDB %v\n%s", p.incidents, p.protection, p.traits, p.overridesBudgets, with.trace)
 	}
 	return with, alone
 }
@@ -247,5 +322,14 @@ func TestPowerCycleKeepsAPodThatHasOptedOut(t *testing.T) {
 	p := pairedHistory{protection: protection{power: true}, optOutOn: "n1", incidents: []incident{{"a shutdown", "n1", 30 * time.Second, 20 * time.Second}}}
 	if _, alone := p.compare(t); !alone.keptItsPod {
 		t.Error("Kubernetes alone deletes the pod too")
+	}
+}
+
+func TestFenceThatOutlastsItsFailurePages(t *testing.T) {
+	for _, lasts := range []time.Duration{14 * time.Second, 16 * time.Second, 30 * time.Second} {
+		p := pairedHistory{protection: protection{detach: true, racks: true}, incidents: []incident{
+			{"the storage's API fails", "n1", 30 * time.Second, 7 * time.Minute}, {"a pulled cord", "n1", time.Minute, lasts},
+		}}
+		p.compare(t)
 	}
 }

@@ -143,6 +143,9 @@ func (w *world) serveSpecially(a clienttesting.Action) (handled bool, _ runtime.
 			obj.Status.Allowed = true
 			return true, obj, nil
 		case *policyv1.Eviction:
+			if err := w.checkBudget(obj.Name); err != nil {
+				return true, nil, err
+			}
 			return true, nil, w.serveDeletion(obj.Name, *obj.DeleteOptions)
 		}
 	case clienttesting.DeleteActionImpl:

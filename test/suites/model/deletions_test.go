@@ -104,7 +104,7 @@ func (w *world) evictAfterToleration(node *v1.Node) {
 		return
 	}
 	for _, pod := range w.podsOn(node.Name) {
-		if len(pod.Spec.Tolerations) == 0 && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
+		if !slices.Equal(pod.Spec.Tolerations, toleratesAll) && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
 			w.editPod(pod.Name, func(pod *v1.Pod) { markDisrupted(pod); terminate(pod) })
 		}
 	}
@@ -179,7 +179,12 @@ func terminate(pod *v1.Pod) {
 
 // terminateAtOnce deletes a pod by force. Only finalizers keep it.
 func terminateAtOnce(pod *v1.Pod) {
-	pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = new(metav1.Now()), new(int64(0))
+	if pod.DeletionTimestamp == nil {
+		pod.DeletionTimestamp = new(metav1.Now())
+	} else { // the API server takes back the grace
+		pod.DeletionTimestamp = new(metav1.NewTime(pod.DeletionTimestamp.Add(-time.Duration(*pod.DeletionGracePeriodSeconds) * time.Second)))
+	}
+	pod.DeletionGracePeriodSeconds = new(int64(0))
 }
 
 func (w *world) forceDelete(name string) { w.editPod(name, terminateAtOnce) }

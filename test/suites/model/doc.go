@@ -15,7 +15,9 @@
 //	election      that attacher on two nodes, where it can freeze
 //	daemons       storage that runs on the nodes
 //	controlplane  etcd and the API servers, and their outages
-//	kubernetes    the StatefulSet, attach-detach and node lifecycle controllers, and the scheduler
+//	kubernetes    the StatefulSet, attach-detach and node lifecycle controllers
+//	scheduler     the scheduler and an autoscaler
+//	operators     Deployments, an operator that owns its pods, and disruption budgets
 //	deletions     taint eviction and the garbage collector of pods, at their default rates
 //	users         drains, reboots, repairs and other things that people do
 //	replica       the processes of ha-sidecar
@@ -28,6 +30,7 @@
 //	harm          W10; checked in every test
 //	oldboot       W13; checked in every test
 //	alone         W14; each history with ha-sidecar and without
+//	pager         the alert against those histories
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
 //
@@ -37,6 +40,6 @@
 // For all of them, -histories=N plays more, and -first=SEED repeats one.
 // TestAccidentAtEachPoint plays a sample of its combinations, and all with -every=1.
 //
-// The model has no RBAC or disruption budgets. Its Kubernetes sets no taint for a node's conditions, though it evicts after five minutes, and
+// The model has no RBAC. Its Kubernetes sets no taint for a node's conditions, though it evicts after five minutes, and
 // never detaches by force after six minutes. No process of ha-sidecar dies with a machine unless a scenario kills it.
 package model

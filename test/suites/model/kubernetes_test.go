@@ -32,11 +32,15 @@ func (w *world) runKubernetes() {
 	}
 	w.deletePods()
 	w.runDaemons()
+	w.runDeployments()
 	for _, template := range w.workloads {
 		if needsAttachment(template.Name) {
 			w.syncAttachment(template.Name)
 		}
-		if w.pods[template.Name] == nil {
+		switch pod := w.pods[template.Name]; {
+		case pod != nil && pod.Spec.NodeName == "":
+			w.schedule(template, pod)
+		case pod == nil && w.hasController(template):
 			w.createSuccessor(template)
 		}
 	}
@@ -55,29 +59,6 @@ func (w *world) markPodsNotReady(m *machine) {
 	for _, pod := range w.podsOn(m.name) {
 		if saysReady(pod) {
 			w.editPod(pod.Name, func(pod *v1.Pod) { setCondition(pod, v1.PodCondition{Type: v1.PodReady, Status: v1.ConditionFalse}) })
-		}
-	}
-}
-
-func isSchedulable(node *v1.Node) bool {
-	return node != nil && nodestate.Reported(node).Ready() && len(node.Spec.Taints) == 0 && !node.Spec.Unschedulable
-}
-
-// createSuccessor creates a pod again, once a node can take it.
-func (w *world) createSuccessor(template *v1.Pod) {
-	for i := range w.machines {
-		at := (w.steps + i) % len(w.machines)
-		if w.fixedPlacement {
-			at = len(w.machines) - 1 - i
-		}
-		node := w.nodes[w.machines[at].name]
-		if isSchedulable(node) {
-			pod := template.DeepCopy()
-			pod.Spec.NodeName, pod.CreationTimestamp = node.Name, metav1.Now()
-			setScheduled(pod)
-			w.api.Add(pod)
-			w.successors++
-			return
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -79,10 +80,16 @@ type ailments struct {
 	cut bool
 	// mute: the kubelet only renews its Lease.
 	mute bool
+	// renewsEvery replaces renewInterval, for a kubelet that is starved.
+	renewsEvery time.Duration
+	// flaps: the kubelet works for ten seconds, and then hangs until Kubernetes has given its node up.
+	flaps bool
 	// notReady: the kubelet works, but reports Ready=False.
 	notReady bool
 	// storageLost: the node plugin of blockDriver reports that it cannot reach the storage.
 	storageLost bool
+	// neverMounts: no pod gets its volume, and nothing reports why.
+	neverMounts bool
 	// neverUnmounts is a volume that stays in use after its pod has stopped.
 	neverUnmounts v1.UniqueVolumeName
 	// crashed is a component of the control plane that does not work here.
@@ -133,6 +140,9 @@ func (w *world) boot(m *machine) {
 
 // runKubelet renews the Lease, reports the status a second later, and only then runs pods.
 func (w *world) runKubelet(m *machine) {
+	if m.flaps {
+		m.cut = w.steps%65 >= 10
+	}
 	switch node := w.nodes[m.name]; {
 	case !m.on || m.cut || w.apiDown:
 	case !time.Now().Before(m.renewAt):
@@ -151,7 +161,7 @@ func (w *world) runKubelet(m *machine) {
 }
 
 func (w *world) renew(m *machine) {
-	m.started, m.renewed, m.renewAt = true, time.Now(), time.Now().Add(renewInterval)
+	m.started, m.renewed, m.renewAt = true, time.Now(), time.Now().Add(cmp.Or(m.renewsEvery, renewInterval))
 	fakeapi.Edit(w.api, v1.NamespaceNodeLease, m.name, func(lease *coordinationv1.Lease) { lease.Spec.RenewTime = new(metav1.NowMicro()) })
 }
 
@@ -222,7 +232,7 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 		case pod.Spec.NodeName != m.name:
 		case pod.DeletionTimestamp != nil:
 			if *pod.DeletionGracePeriodSeconds > 0 {
-				w.forceDelete(name)
+				w.editPod(name, func(pod *v1.Pod) { setStopped(pod); terminateAtOnce(pod) })
 			}
 		case len(pod.Spec.Volumes) == 0:
 			w.restoreReady(pod)
@@ -254,7 +264,7 @@ func (w *world) canMount(m *machine, name string) bool {
 	if attachment == nil || attachment.Spec.NodeName != m.name || attachment.DeletionTimestamp != nil {
 		return false
 	}
-	return attachment.Status.Attached && !m.storageLost && w.storage.admits(m, name)
+	return attachment.Status.Attached && !m.storageLost && !m.neverMounts && w.storage.admits(m, name)
 }
 
 // reportVolumeHealth writes only a change, so a recovery leaves an entry without conditions.

@@ -196,13 +196,19 @@ func setScheduled(pod *v1.Pod) {
 // setWaiting is a kubelet that cannot mount a pod's volume yet.
 func setWaiting(pod *v1.Pod) {
 	pod.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "main", State: v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: "ContainerCreating"}}}}
+	setCondition(pod, v1.PodCondition{Type: v1.PodReadyToStartContainers, Status: v1.ConditionFalse})
 	setCondition(pod, v1.PodCondition{Type: v1.ContainersReady, Status: v1.ConditionFalse})
 	setCondition(pod, v1.PodCondition{Type: v1.PodReady, Status: v1.ConditionFalse})
+}
+
+func setStopped(pod *v1.Pod) {
+	pod.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "main", State: v1.ContainerState{Terminated: &v1.ContainerStateTerminated{FinishedAt: metav1.Now()}}}}
 }
 
 func setRunning(pod *v1.Pod, ready bool) {
 	pod.Status.Phase = v1.PodRunning
 	pod.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "main", Ready: ready, State: v1.ContainerState{Running: &v1.ContainerStateRunning{StartedAt: metav1.Now()}}}}
+	setCondition(pod, v1.PodCondition{Type: v1.PodReadyToStartContainers, Status: v1.ConditionTrue})
 	setCondition(pod, v1.PodCondition{Type: v1.ContainersReady, Status: conditionOf(ready)})
 	setCondition(pod, v1.PodCondition{Type: v1.PodReady, Status: conditionOf(ready)})
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // timeToMove isolates a node, and returns how long its pods are down.
@@ -133,5 +134,31 @@ func TestFinalizerOnAFencedNodeDelaysNoOtherFailover(t *testing.T) {
 		w.run(3 * time.Minute)
 		w.each(isolate, "n2")
 		w.await("the second pod runs", oneMove, func() bool { return w.runsWell("db-2") })
+	})
+}
+
+func TestRackWithAnEmptyNodeIsAsQuickAsOneNode(t *testing.T) {
+	play(t, setup{nodes: 9, detachFence: true, noPower: true, fixedPlacement: true, commonFlags: quickest}, func(w *world) {
+		w.do(func() { w.keepWorkloads("db-1", "db-2", "db-3") })
+		w.run(time.Minute)
+		w.spreadRenewals()
+		w.each(isolate, "n1", "n2", "n8")
+		w.await("all pods run", 35*time.Second, w.allRun)
+		w.each(func(m *machine) { m.ailments = ailments{} }, "n8")
+		w.await("the empty node is released", time.Minute, func() bool { return !w.isHeld("n8") })
+	})
+}
+
+func TestSilentNodeThatIsPausedIsNotHeld(t *testing.T) {
+	play(t, setup{nodes: 9, detachFence: true, noPower: true, fixedPlacement: true, commonFlags: quickest}, func(w *world) {
+		w.do(func() { w.keepWorkloads("db-1"); w.annotate("n8", volume.AnnotationPaused, "repair") })
+		w.run(time.Minute)
+		w.each(isolate, "n1", "n8")
+		w.await("the pod runs", 90*time.Second, func() bool {
+			if w.isHeld("n8") {
+				t.Error("the paused node is held")
+			}
+			return w.allRun()
+		})
 	})
 }

@@ -2,7 +2,6 @@ package model
 
 import (
 	"encoding/json"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -131,10 +130,9 @@ type promise struct {
 
 // strikeProtectedPod takes status at its word.
 func (u *untidy) strikeProtectedPod() {
-	losePaths := func(m *machine) { m.broken.Insert(slices.Collect(maps.Keys(m.runs))...) }
 	var promises []promise
 	for _, p := range u.ask().Pods {
-		promises = append(promises, promise{p, "LostPath", p.LostPath, losePaths}, promise{p, "DeadNode", p.DeadNode, u.hang},
+		promises = append(promises, promise{p, "LostPath", p.LostPath, (*machine).losePaths}, promise{p, "DeadNode", p.DeadNode, u.hang},
 			promise{p, "Stopped", p.Stopped, u.shutDown}, promise{p, "PowerLoss", p.PowerLoss, u.pullCord})
 	}
 	u.do(func() {

@@ -146,12 +146,18 @@ type world struct {
 	attachments map[string]*storagev1.VolumeAttachment
 	// workloads are the pods that a StatefulSet creates again.
 	workloads []*v1.Pod
-	steps     int
+	// deployments are the pods that a ReplicaSet creates again, and operator names one of them.
+	deployments []*v1.Pod
+	operator    string
+	steps       int
 
 	// calls has the calls of agents, such as "off n0", and events those of all controllers.
 	calls, events []string
 	// These count what has happened so far.
 	taints, evictions, successors int
+
+	// lastDown is the gauge of the pods that are down, at the last scrape.
+	lastDown string
 
 	traceMu sync.Mutex
 	trace   strings.Builder

@@ -76,6 +76,12 @@ groups:
         annotations:
           summary: A pod is down, and its move is blocked.
           description: "Pods: {{ $value }}. kubectl ha-sidecar status -A names each, with the last error and the way out."
+      - alert: HASidecarPodMoved
+        expr: max(max_over_time(ha_sidecar_moved_volumes_last_hour{job="$job"}[2m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: A pod was moved.
+          description: "Volumes moved in the last hour: {{ $value }}. kubectl ha-sidecar status -A names their pods. Find out what failed."
       - alert: HASidecarWaitOverdue
         expr: max by (reason) (max_over_time(ha_sidecar_overdue_waits{job="$job", reason!~"Machine.*"}[2m])) > 0
         labels: {severity: warning}

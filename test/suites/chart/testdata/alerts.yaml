@@ -119,6 +119,11 @@
         ha_sidecar_pods_down{pod="a", blocked="false", reason="Unconfirmed"}: _x10 1 stale
         ha_sidecar_pods_down{pod="a", blocked="true", reason="PowerOff"}: _x11 1x9 stale
       firing: {10m: [], 11m: [HASidecarPodDown], 25m: []}
+    - name: a move that works does not page
+      series:
+        ha_sidecar_pods_down{pod="a", blocked="false", reason="Fencing"}: _x10 1 stale
+        ha_sidecar_moved_volumes_last_hour{pod="a"}: 0x10 1x59 0x20
+      firing: {10m: [], 12m: [HASidecarPodMoved], 80m: []}
     - name: a wait is overdue
       series:
         ha_sidecar_overdue_waits{pod="a", reason="Starting"}: _x10 1x10 stale

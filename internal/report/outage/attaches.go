@@ -1,0 +1,51 @@
+package outage
+
+import (
+	"sync"
+	"time"
+
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/utils/ptr"
+)
+
+// attaches has the time of each attach during an outage, by PersistentVolume. No object keeps that time.
+type attaches struct {
+	mu sync.Mutex
+	at map[string]time.Time
+}
+
+func (t *Tracker) noteAttach(before, after *storagev1.VolumeAttachment) {
+	wasAttached := before != nil && before.Status.Attached
+	if after == nil || !after.Status.Attached || wasAttached || len(*t.last.Load()) == 0 {
+		return
+	}
+	t.attaches.mu.Lock()
+	defer t.attaches.mu.Unlock()
+	t.attaches.at[ptr.Deref(after.Spec.Source.PersistentVolumeName, "")] = t.cfg.Clock.Now()
+}
+
+func (a *attaches) timeOf(pv string) time.Time {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.at[pv]
+}
+
+func (a *attaches) forgetBefore(limit time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for pv, at := range a.at {
+		if at.Before(limit) {
+			delete(a.at, pv)
+		}
+	}
+}
+
+// attachmentOf returns nil if a volume has none on the node.
+func (t *Tracker) attachmentOf(pv, node string) *storagev1.VolumeAttachment {
+	for _, va := range t.attachmentsOn(node) {
+		if ptr.Deref(va.Spec.Source.PersistentVolumeName, "") == pv {
+			return va
+		}
+	}
+	return nil
+}

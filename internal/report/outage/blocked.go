@@ -1,0 +1,148 @@
+package outage
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+// An outage is blocked once it needs a person, and that fires the pager. Until then it has a next step, and no remedy.
+
+const (
+	// blockedAfter is how long after a failure its fence is late. That leaves time for a scrape within two minutes.
+	blockedAfter = 90 * time.Second
+	// excusedFor is the time that a fence gets after a delay, and a call to succeed after an error.
+	excusedFor = 30 * time.Second
+	// endsWithin bounds an outage whose steps each end in time, and then give way to the next.
+	endsWithin = 3 * time.Minute
+	// confirmedWithin is how long after a node's last heartbeat its failure is confirmed, with Kubernetes' defaults.
+	confirmedWithin = 55 * time.Second
+)
+
+// promptWaits take seconds if all is well. They share one deadline, which neither a new step nor a new leader resets.
+var promptWaits = []move.Reason{move.Unconfirmed, move.CachesNotSynced, move.InProgress, move.PowerOff, move.DetachPending, move.HoldOff, move.StormSuspected, move.StepHolding, move.StepFencing}
+
+// patientWaits may take long, because a user has chosen that, or the pod or an autoscaler is at work.
+var patientWaits = []move.Reason{move.Maintenance, move.PowerOffDelayed, move.Stalled, move.BeingStopped, move.OverridePending, move.AwaitingNode, move.StepStarting}
+
+// nextSteps say what follows a step if all goes well.
+var nextSteps = map[status.Step]string{
+	status.Detecting: "the failure is confirmed, and the move begins",
+	status.Waiting:   "the pod leaves its node",
+	status.Holding:   "the pod leaves its node",
+	status.Evicting:  "the pod stops, and gets a successor",
+	status.Fencing:   "the fence is in place, and the pod gets a successor",
+	status.Deleting:  "the pod gets a successor",
+	status.Detaching: "the volume is attached to the successor's node",
+	status.Starting:  "the pod starts",
+}
+
+// describe also updates the outage's wait.
+func (o *outage) describe(e explanation, subject move.Subject, now time.Time) status.Outage {
+	out := status.Outage{
+		Namespace: o.pod.Namespace, Name: o.pod.Name, Claims: claimNames(o.pod), Node: o.node, Failure: o.kind, Since: o.since,
+		Step: e.step, Reason: string(e.why.Reason), Message: e.why.Explanation(), LastError: e.lastError,
+	}
+	w := nextWait(o, out, e.why.Until, now)
+	w.Since = cmp.Or(e.since, w.Since)
+	if o.kind == status.Stuck && e.step == status.Starting {
+		w.Deadline = o.since.Add(endsWithin) // nothing is known to have failed, and a platform may be slow
+	}
+	o.wait = Complete(w, subject)
+	if !slices.Contains(promptWaits, e.why.Reason) {
+		o.excusedAt = now
+	}
+	if slices.Contains(patientWaits, e.why.Reason) || o.patientAt.IsZero() {
+		o.patientAt = now
+	}
+	deadline := o.blockedAt(e)
+	if out.Blocked = !now.Before(deadline); out.Blocked {
+		out.Remedy, out.Command = e.why.WayOut(subject)
+	} else if o.expectsProgress(e) {
+		out.Next, out.NextBy = o.nextStep(e, deadline, now)
+	}
+	return out
+}
+
+// blockedAt is when the outage is blocked if nothing changes. A refusal may have time to end by itself.
+func (o *outage) blockedAt(e explanation) time.Time {
+	reason := e.why.Reason
+	switch {
+	case reason == move.NoAnswer:
+		return o.since.Add(blockedAfter)
+	case e.why.Effect() == move.Refuses:
+		return e.why.Until
+	case e.why.Effect() != move.Delays, reason == move.BreakerOpen:
+		return time.Time{}
+	}
+	at := o.wait.Deadline
+	if e.lastError != "" {
+		at = move.Earlier(at, o.wait.Since.Add(excusedFor))
+	}
+	if slices.Contains(promptWaits, reason) {
+		at = move.Earlier(at, latest(o.since.Add(blockedAfter), o.excusedAt.Add(excusedFor), e.fencedAt.Add(move.StepFencing.Deadline().After)))
+	}
+	if !slices.Contains(patientWaits, reason) {
+		at = move.Earlier(at, latest(o.since.Add(endsWithin), o.patientAt.Add(blockedAfter)))
+	}
+	return at
+}
+
+// expectsProgress is false where nothing is known to end the outage, although it is too young to be blocked.
+func (o *outage) expectsProgress(e explanation) bool {
+	unexplained := o.kind == status.Stuck || e.lastError != "" || e.retries || o.relapsed || e.why.Reason == move.Unscheduled
+	return !unexplained && e.why.Effect() == move.Delays
+}
+
+// nextStep returns what comes next, and when at the latest.
+func (o *outage) nextStep(e explanation, deadline, now time.Time) (next string, by time.Time) {
+	if then := e.why.Reason.Deadline().Then; then != "" && !e.why.Until.IsZero() {
+		return then, e.why.Until
+	}
+	if expected := o.since.Add(confirmedWithin); e.why.Reason == move.Unconfirmed && expected.After(now) {
+		return nextSteps[status.Detecting], expected
+	}
+	return nextSteps[e.step], deadline
+}
+
+// nextWait continues the outage's wait while its reason stays the same. until is zero if its end is not known.
+func nextWait(o *outage, out status.Outage, until, now time.Time) status.Wait {
+	w := status.Wait{Node: o.node, Reason: out.Reason, Message: "pod " + move.PodName(o.pod) + " is down: " + out.Message, LastError: out.LastError, Since: now}
+	if o.wait.Reason == w.Reason {
+		w.Since = o.wait.Since
+	}
+	// A wait with a known end is late only if it outlasts that end.
+	var end time.Time
+	deadline := move.Reason(w.Reason).Deadline()
+	if deadline.Then != "" {
+		end = until
+	}
+	if out.Step == status.Evicting && o.pod.DeletionTimestamp != nil {
+		end = o.pod.DeletionTimestamp.Time
+	}
+	if !end.IsZero() {
+		w.Deadline = end.Add(deadline.After)
+	}
+	return w
+}
+
+// Complete fills a wait's missing deadline and remedy from the table of reasons. It always words a remedy that
+// depends on the node, of which the waiting controller knows too little.
+func Complete(w status.Wait, subject move.Subject) status.Wait {
+	reason := move.Reason(w.Reason)
+	if w.Deadline.IsZero() && !w.Since.IsZero() {
+		w.Deadline = w.Since.Add(reason.Deadline().After)
+	}
+	if w.Remedy == "" || reason.MayDeclareOff() {
+		w.Remedy = reason.Remedy(subject)
+	}
+	return w
+}
+
+// IsOverdue reports whether a wait has outlasted its deadline.
+func IsOverdue(w status.Wait, now time.Time) bool {
+	return !w.Deadline.IsZero() && now.After(w.Deadline)
+}

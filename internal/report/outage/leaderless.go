@@ -1,0 +1,82 @@
+package outage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/component-base/metrics"
+	"k8s.io/utils/clock"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// Read returns the stateful pods that are down in a namespace, or in all, by the API objects alone. It needs no
+// leader, and only the right to list. It finds no lost path under a running pod, and no pod that is gone.
+func Read(ctx context.Context, client kubernetes.Interface, namespace string, clk clock.PassiveClock) ([]status.Outage, error) {
+	caches := kube.NewInformers(client) // they are filled here, and never run
+	statefulSets := caches.Apps().V1().StatefulSets().Informer()
+	leases := caches.Coordination().V1().Leases().Informer()
+	idle := noLeader{nodestate.NewLeaseCache(leases.GetIndexer())}
+	t, err := New(Config{
+		Drivers: volume.ClusterDrivers(nil, nil), Health: idle, Failover: idle,
+		Operations: func() []move.Progress { return nil }, FenceWaits: func() []status.Wait { return nil },
+		Client: client, Informers: caches, StatefulSets: statefulSets, Registry: metrics.NewKubeRegistry(), Clock: clk,
+	})
+	if err != nil {
+		return nil, err
+	}
+	core, storage := caches.Core().V1(), caches.Storage().V1()
+	if err := errors.Join(
+		fill(ctx, "Nodes", core.Nodes().Informer(), client.CoreV1().Nodes().List),
+		fill(ctx, "the Leases of the nodes", leases, client.CoordinationV1().Leases(v1.NamespaceNodeLease).List),
+		fill(ctx, "namespaces", core.Namespaces().Informer(), client.CoreV1().Namespaces().List),
+		fill(ctx, "pods", core.Pods().Informer(), client.CoreV1().Pods(namespace).List),
+		fill(ctx, "StatefulSets", statefulSets, client.AppsV1().StatefulSets(namespace).List),
+		fill(ctx, "claims", core.PersistentVolumeClaims().Informer(), client.CoreV1().PersistentVolumeClaims(namespace).List),
+		fill(ctx, "PersistentVolumes", core.PersistentVolumes().Informer(), client.CoreV1().PersistentVolumes().List),
+		fill(ctx, "CSIDrivers", storage.CSIDrivers().Informer(), client.StorageV1().CSIDrivers().List),
+		fill(ctx, "VolumeAttachments", storage.VolumeAttachments().Informer(), client.StorageV1().VolumeAttachments().List),
+	); err != nil {
+		return nil, err
+	}
+	for _, node := range core.Pods().Informer().GetIndexer().ListIndexFuncValues(byNode) {
+		t.noteIfMissing(node)
+	}
+	t.undetected = move.NoAnswer
+	outages, _ := t.Now()
+	for i := range outages {
+		outages[i].Next, outages[i].NextBy = "", time.Time{} // nothing is known to move a pod
+	}
+	return outages, nil
+}
+
+func fill[L runtime.Object](ctx context.Context, what string, informer cache.SharedIndexInformer, list func(context.Context, metav1.ListOptions) (L, error)) error {
+	all, err := list(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("listing %s: %w", what, err)
+	}
+	return meta.EachListItem(all, func(obj runtime.Object) error { return informer.GetStore().Add(obj) })
+}
+
+// noLeader implements Health and Failover. A node fails only by its Ready condition, since this machine's clock may be wrong.
+type noLeader struct{ leases nodestate.LeaseCache }
+
+func (n noLeader) LastHeartbeat(node string) (time.Time, bool) {
+	return n.leases.RenewTime(node), false
+}
+func (noLeader) Verdicts() []volume.Verdict        { return nil }
+func (noLeader) NotRenewing() []string             { return nil }
+func (noLeader) PodsUsing(volume.Handle) []*v1.Pod { return nil }
+func (noLeader) Troubles() move.Troubles           { return move.Troubles{} }

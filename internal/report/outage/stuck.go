@@ -1,0 +1,132 @@
+package outage
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
+)
+
+const (
+	// startsWithin is the time for an attach, a mount and a sandbox. stopsWithin follows a pod's grace period.
+	startsWithin = time.Minute
+	stopsWithin  = 30 * time.Second
+	maxQuote     = 500
+)
+
+// stuck returns the pods that cannot start or stop, whether or not a failure is known.
+func (t *Tracker) stuck() (stuck []outage) {
+	for _, pod := range t.unreadyPods(troubled) {
+		if since := waitingSince(pod); isService(pod) && !since.IsZero() && t.cfg.Clock.Since(since) >= startsWithin {
+			stuck = append(stuck, outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: since}, pod: pod})
+		}
+	}
+	for _, pod := range t.unreadyPods(terminating) {
+		o := outage{failure: failure{node: pod.Spec.NodeName, kind: status.Stuck, since: stoppedAt(pod)}, pod: pod}
+		// A successor that waits for this pod is stuck itself.
+		if t.cannotStop(pod) && len(t.successorsOf(o)) == 0 {
+			stuck = append(stuck, o)
+		}
+	}
+	return stuck
+}
+
+func (t *Tracker) cannotStop(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp != nil && t.cfg.Clock.Since(stoppedAt(pod)) >= stopsWithin
+}
+
+// stoppedAt is the end of a deleted pod's grace period. Its kubelet's last deletion takes that period back, so the
+// end of its containers counts too.
+func stoppedAt(pod *v1.Pod) time.Time {
+	at := pod.DeletionTimestamp.Time
+	for _, container := range pod.Status.ContainerStatuses {
+		if ended := container.State.Terminated; ended != nil {
+			at = latest(at, ended.FinishedAt.Time)
+		}
+	}
+	return at
+}
+
+// waitingSince is zero once a scheduled pod has its volumes and its sandbox. What fails after that is its own program.
+func waitingSince(pod *v1.Pod) time.Time {
+	sandbox := conditionOf(pod, v1.PodReadyToStartContainers)
+	unreported := sandbox.Status == "" && pod.Status.Phase == v1.PodPending
+	if sandbox.Status != v1.ConditionFalse && !unreported {
+		return time.Time{}
+	}
+	return latest(pod.CreationTimestamp.Time, conditionOf(pod, v1.PodScheduled).LastTransitionTime.Time, sandbox.LastTransitionTime.Time)
+}
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+
+// explainStart says what a scheduled pod waits for.
+func (t *Tracker) explainStart(pod *v1.Pod) explanation {
+	node := pod.Spec.NodeName
+	e := explanation{step: status.Starting, since: waitingSince(pod)}
+	if e.since.IsZero() {
+		return e.because(move.StepStarting, "the successor on node "+node+" is not Ready yet")
+	}
+	for _, pv := range t.reader.VolumesOf(pod) {
+		if !t.needsAttachment(pv) {
+			continue
+		}
+		va := t.attachmentOf(pv.Name, node)
+		if va != nil && va.Status.Attached {
+			continue
+		}
+		detail := fmt.Sprintf("the pod waits for PersistentVolume %s to be attached to node %s", pv.Name, node)
+		if va != nil && va.Status.AttachError != nil {
+			e.retries = true
+			detail += ": " + text.Truncate(va.Status.AttachError.Message, maxQuote)
+		}
+		return e.because(move.AwaitingAttach, detail)
+	}
+	if len(pod.Status.ContainerStatuses) == 0 {
+		return e.because(move.AwaitingKubelet, "the kubelet of node "+node+" has not begun to start the pod")
+	}
+	return e.because(move.CannotStart, "the pod waits for a mount, its sandbox or its image on node "+node)
+}
+
+func (t *Tracker) needsAttachment(pv *v1.PersistentVolume) bool {
+	source := kube.CSISource(pv)
+	if source == nil {
+		return false
+	}
+	driver := t.reader.Driver(source.Driver)
+	return driver == nil || ptr.Deref(driver.Spec.AttachRequired, true)
+}
+
+// explainStop says why a pod that has ended, or should have, has no successor.
+func (t *Tracker) explainStop(o *outage) explanation {
+	e := explanation{step: status.Deleting}
+	switch pod := o.pod; {
+	case move.IsForced(pod) && len(pod.Finalizers) > 0:
+		e = e.because(move.Finalizers, "the old pod has no successor, and is kept by its finalizers "+text.Names(pod.Finalizers))
+		e.why.Until, e.final = stoppedAt(pod).Add(stopsWithin), true
+		return e
+	case o.kind == status.Stuck:
+		e.since = o.since
+		return e.because(move.AwaitingKubelet, "the pod's grace period is over, and the kubelet of node "+o.node+" has not stopped it")
+	case pod.DeletionTimestamp == nil:
+		return e.because(move.NoSuccessor, "the pod has ended, and "+describeOwner(pod)+" has created no successor")
+	}
+	return e.because(move.StepDeleting, "the old pod is still there, and has no successor")
+}
+
+// describeOwner names a pod's controller. The record of a move has only its kind.
+func describeOwner(pod *v1.Pod) string {
+	owner := ownerOf(pod)
+	name := move.Join(" ", "its "+cmp.Or(owner.Kind, "owner"), owner.Name)
+	if group := move.OperatorGroup(pod); group != "" {
+		return name + " (" + group + ")"
+	}
+	return name
+}

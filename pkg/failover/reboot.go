@@ -1,0 +1,40 @@
+package failover
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// planReboots offers the machine fence the nodes that still fail after their pods have left behind a storage fence.
+// Only a new boot ends their holds.
+func (p *planner) planReboots() {
+	for _, name := range slices.Sorted(maps.Keys(p.holds)) {
+		if !isFencedAndEmpty(p.clusterView, name) {
+			continue
+		}
+		if n := p.node(name).last(); n.needsMachineOff() && n.order == 0 && mayReboot(p.situation, n) {
+			n.order = move.RebootMachine
+		}
+	}
+}
+
+// mayReboot applies the vetoes and limits of a power-off. It frees no pod, so any pod with a claim spares the machine.
+func mayReboot(s situation, n *nodePlan) bool {
+	_, paused := kube.Paused(n.object)
+	hasData := slices.ContainsFunc(n.pods, func(p *podView) bool { return len(p.uses) > 0 && !move.IsForced(p.pod) })
+	if paused || hasData || n.isCordoned() || s.budget.IsMassFailure() {
+		return false
+	}
+	m := &plannedMove{closure: &closure{node: n}}
+	findings := slices.Concat(checkObstacle(s, m), checkVeto(s, m), s.budget.CheckHoldOff(budget.Request{}))
+	for _, held := range s.holds[n.name].Fenced() {
+		if driver := s.csiDriver(s.drivers.DriverOf(held.Handle)); driver != nil {
+			findings = findings.With(checkPause("CSIDriver", driver))
+		}
+	}
+	return findings.Allow()
+}

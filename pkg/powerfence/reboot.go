@@ -1,0 +1,128 @@
+package powerfence
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+const (
+	// bootsWithin is how long a machine must read on, while its node fails, before it counts as hung.
+	bootsWithin = 5 * time.Minute
+	// rebootCheckInterval is how often the power of a node is read that waits for a reboot.
+	rebootCheckInterval = time.Minute
+)
+
+// readings has what the devices of failed nodes have shown. No entry outlasts a renewal of the node's Lease.
+type readings struct {
+	mu     sync.Mutex
+	byNode map[string]reading
+}
+
+type reading struct {
+	renewTime time.Time
+	// isOff is the last answer. wasOff is true if any answer was off, so that a machine which is on has started since.
+	isOff, wasOff bool
+	// onSince is the first of the answers in a row that were on, or zero.
+	onSince time.Time
+	// startedAt is the first answer that was on after one that was off, or zero.
+	startedAt time.Time
+}
+
+func (r *readings) get(s silence) reading {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if last := r.byNode[s.node]; last.renewTime.Equal(s.renewTime) {
+		return last
+	}
+	return reading{renewTime: s.renewTime}
+}
+
+// note takes the result of verifyOff.
+func (r *readings) note(s silence, result error, now time.Time) {
+	next := r.get(s)
+	next.isOff, next.wasOff = result == nil, next.wasOff || result == nil
+	if !errors.Is(result, errReadsOn) {
+		next.onSince = time.Time{}
+	} else if next.onSince.IsZero() {
+		next.onSince = now
+	}
+	if next.isOff {
+		next.startedAt = time.Time{}
+	} else if next.wasOff {
+		next.startedAt = cmp.Or(next.startedAt, next.onSince)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.byNode[s.node] = next
+}
+
+func (r *readings) forget(ended func(silence) bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.byNode, func(node string, last reading) bool { return ended(silence{node, last.renewTime}) })
+}
+
+func (c *Controller) silenceOf(node string) silence { return silence{node, c.leases.RenewTime(node)} }
+
+// bootEndsAt is when a machine that has started since its node fell silent should have booted, or zero.
+func (c *Controller) bootEndsAt(node *v1.Node) time.Time {
+	if r := c.readings.get(c.silenceOf(node.Name)); !r.startedAt.IsZero() {
+		return r.startedAt.Add(bootsWithin)
+	}
+	return time.Time{}
+}
+
+// readBeforeReboots reads the proven devices of the nodes that the Planner would have rebooted. So no "off" is sent to
+// a machine without power, where it would wait for the next boot and hit that.
+func (c *Controller) readBeforeReboots(ctx context.Context) {
+	c.readings.forget(func(s silence) bool { return !s.renewTime.Equal(c.leases.RenewTime(s.node)) })
+	t := c.trust()
+	if !t.file.powerOn {
+		return
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, name := range c.cfg.Reboots() {
+		node, s := c.getUnfenced(name), c.silenceOf(name)
+		if node == nil {
+			continue
+		}
+		if proven := t.methodsWith(node, passed); len(proven) > 0 {
+			wg.Go(func() { c.readings.note(s, c.call.verifyOff(ctx, proven[0], nil), c.cfg.Clock.Now()) })
+		}
+	}
+}
+
+// readAgain reports whether a machine is still to be switched off, where that rests on a reading, which may be a minute old.
+func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method) (bool, error) {
+	s, isReboot := silence{node.Name, node.renewTime}, slices.Contains(c.cfg.Reboots(), node.Name)
+	restsOnReading := isReboot || c.readings.get(s).isOff
+	if !restsOnReading || isBeingFenced(node.Node) {
+		return true, nil
+	}
+	c.readings.note(s, c.call.verifyOff(ctx, m, nil), c.cfg.Clock.Now())
+	if !c.isWanted(node, false) || c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
+		return false, nil
+	}
+	return c.mayFence(ctx, node, c.findObstacle) // the agent may have taken a minute
+}
+
+// listReboots returns the nodes whose machines have run for long enough without their nodes coming back.
+func (c *Controller) listReboots() []string {
+	return slices.DeleteFunc(c.cfg.Reboots(), func(name string) bool {
+		node, err := c.nodes.Get(name)
+		onSince := c.readings.get(c.silenceOf(name)).onSince
+		if err != nil || onSince.IsZero() || c.cfg.Clock.Since(onSince) < bootsWithin {
+			return true
+		}
+		t := c.trust()
+		return !t.file.powerOn || len(t.methodsWith(node, passed)) == 0
+	})
+}
