@@ -117,7 +117,7 @@ func (w *world) lostPathGoesAsPredicted(t *testing.T) {
 	m.wantAsPredicted(ctx, status.Eviction, predicted)
 
 	budget := m.dbs["budget"]
-	screen, err := w.Status(ctx)
+	screen, err := w.Status(ctx, "-o", "wide")
 	rig.Must(t, err)
 	screen.Want(t, 3, "Evicting (DisruptionBudget)", "default/"+budget.pod.Name+" on node-1",
 		"The disruption budget "+budget.name+" needs 1 healthy pods", "volumes are still being moved off the node")
@@ -126,7 +126,7 @@ func (w *world) lostPathGoesAsPredicted(t *testing.T) {
 	}
 	m.allow(ctx)
 	budget.awaitMoved(ctx)
-	m.dbs["plain"].wantMoveRemembered(ctx, status.LostPath, status.Eviction, m.node, "lost path node-1")
+	m.dbs["plain"].wantMoveRemembered(ctx, status.LostPath, status.Eviction, m.node, "off node-1 (lost path")
 }
 
 func (w *world) deadNodeGoesAsPredicted(t *testing.T) {
@@ -141,7 +141,7 @@ func (w *world) deadNodeGoesAsPredicted(t *testing.T) {
 		w.MustAwait(ctx, t, node.Name+" is back", func() bool { return nodestate.Reported(w.Node(node.Name)).Ready() })
 	})
 	m.wantAsPredicted(ctx, status.Fence, predicted)
-	m.dbs["plain"].wantMoveRemembered(ctx, status.DeadNode, status.Fence, m.node, "dead node node-2")
+	m.dbs["plain"].wantMoveRemembered(ctx, status.DeadNode, status.Fence, m.node, "off node-2 (dead node")
 }
 
 // awaitPastMove waits until status has the database's last move.
@@ -165,7 +165,7 @@ func (db *database) wantMoveRemembered(ctx context.Context, failure status.Failu
 	db.awaitPastMove(ctx, failure, way, from)
 	screen, err := db.Status(ctx, "pod/"+db.pod.Name)
 	rig.Must(db.t, err)
-	screen.Want(db.t, 0, "Recent moves", row)
+	screen.Want(db.t, 0, "Last move", "Confirmed", row)
 }
 
 func (w *world) onlyTheLeaderCounts(t *testing.T) {
