@@ -8,11 +8,14 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"strings"
 )
 
 // image is all that an archive holds besides its one layer.
 type image struct {
-	names  []string
+	names []string
+	// path is a further directory with programs, if it is not empty.
+	path   string
 	config containerConfig
 }
 
@@ -40,7 +43,7 @@ type manifest struct {
 
 // write writes the format of "docker save".
 func (img image) write(out io.Writer, layer []byte) error {
-	img.config.Env = []string{"PATH=/usr/sbin:/usr/bin"}
+	img.config.Env = []string{"PATH=" + strings.TrimPrefix(img.path+":/usr/sbin:/usr/bin", ":")}
 	config, err := json.Marshal(imageConfig{
 		Architecture: runtime.GOARCH, OS: "linux", Config: img.config,
 		RootFS: rootFS{Type: "layers", DiffIDs: []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},

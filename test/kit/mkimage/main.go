@@ -7,9 +7,12 @@
 package main
 
 import (
+	"archive/tar"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -24,14 +27,16 @@ func main() {
 	pflag.StringSliceVar(&img.config.Entrypoint, "entrypoint", nil, "program and arguments, separated by commas")
 	pflag.StringSliceVar(&img.config.Cmd, "cmd", nil, "default arguments, separated by commas")
 	pflag.StringVar(&img.config.StopSignal, "stop-signal", "", "signal that stops a container, if not SIGTERM")
+	pflag.StringVar(&img.path, "path", "", "directory to put in front of PATH")
+	links := pflag.StringToString("link", nil, "symbolic link, as NAME=TARGET; may be repeated")
 	pflag.Parse()
-	if err := build(img, *root, *out, pflag.Args()); err != nil {
+	if err := build(img, *root, *out, *links, pflag.Args()); err != nil {
 		fmt.Fprintf(os.Stderr, "mkimage: %v\n", err)
 		os.Exit(1)
 	}
 }
 
-func build(img image, root, out string, args []string) error {
+func build(img image, root, out string, links map[string]string, args []string) error {
 	if root == "" || out == "" || len(img.names) == 0 {
 		return errors.New("--root, --out and --name are required")
 	}
@@ -41,6 +46,9 @@ func build(img image, root, out string, args []string) error {
 	}
 	defer func() { _ = archive.Close() }()
 	l := newLayer()
+	for _, name := range slices.Sorted(maps.Keys(links)) {
+		l.addEntry(tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: links[name]})
+	}
 	var patterns []string
 	for _, arg := range args {
 		if here, there, found := strings.Cut(arg, "="); !found {
