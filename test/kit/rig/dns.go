@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
+	"strings"
 
 	"golang.org/x/net/dns/dnsmessage"
 )
@@ -14,17 +14,20 @@ const (
 	// BMCName is the name of all IPMI controllers in the DNS of Config.Untidy.
 	BMCName = "bmc.untidy.test"
 
-	dnsApp = "dns"
+	dnsApp        = "dns"
+	clusterDomain = "cluster.local"
 )
 
 // UntidyDNSValues make the chart's pods use the DNS of Config.Untidy.
 func UntidyDNSValues() []string {
-	return []string{"dnsPolicy=None", "dnsConfig.nameservers={" + ipmiAddress(0).Addr().String() + "}"}
+	return []string{"dnsPolicy=None", "dnsConfig.nameservers={" + dnsAddress().Addr().String() + "}"}
 }
 
-// startDNS answers in the place of the only DNS pod, on the nodes' bridge. It forwards nothing.
+func dnsAddress() netip.AddrPort { return netip.AddrPortFrom(ipmiAddress(0).Addr(), 53) }
+
+// startDNS answers in the place of the cluster's DNS pods, on the nodes' bridge. It forwards nothing.
 func (r *Rig) startDNS(context.Context) (err error) {
-	if r.dns, err = listenInside(filepath.Join(r.Cluster.Dir(), "network"), netip.AddrPortFrom(ipmiAddress(0).Addr(), 53)); err != nil {
+	if r.dns, err = listenInside(r.network(), dnsAddress()); err != nil {
 		return fmt.Errorf("listening for DNS queries: %w", err)
 	}
 	go r.serveDNS(r.dns)
@@ -39,19 +42,34 @@ func (r *Rig) serveDNS(conn net.PacketConn) {
 			return
 		}
 		var m dnsmessage.Message
-		if m.Unpack(packet[:n]) != nil || len(m.Questions) != 1 || r.readyReplicas(dnsApp) == 0 {
+		if m.Unpack(packet[:n]) != nil || len(m.Questions) != 1 || r.cfg.Untidy && r.readyReplicas(dnsApp) == 0 {
 			continue
 		}
 		m.Response, m.Authoritative = true, true
-		if q := m.Questions[0]; q.Name.String() != BMCName+"." {
+		q := m.Questions[0]
+		if address, found := r.resolve(q.Name.String()); !found {
 			m.RCode = dnsmessage.RCodeNameError
 		} else if q.Type == dnsmessage.TypeA {
 			m.Answers = []dnsmessage.Resource{{
-				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: ipmiAddress(0).Addr().As4()},
+				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: address.As4()},
 			}}
 		}
 		if answer, err := m.Pack(); err == nil {
 			_, _ = conn.WriteTo(answer, client) // the client asks again
 		}
 	}
+}
+
+// resolve does not find a Service without a ready endpoint. A client then fails at once, as it does with kube-proxy.
+func (r *Rig) resolve(name string) (address netip.Addr, found bool) {
+	if name == BMCName+"." {
+		return ipmiAddress(0).Addr(), true
+	}
+	name, isService := strings.CutSuffix(name, ".svc."+clusterDomain+".")
+	if !isService {
+		return address, false
+	}
+	service, namespace, _ := strings.Cut(name, ".")
+	endpoint, found := r.ReadyEndpoint(namespace, service)
+	return endpoint.Address, found
 }

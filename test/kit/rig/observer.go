@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -54,6 +55,8 @@ func newObserver(ctx context.Context, client kubernetes.Interface) (*Observer, e
 			return nil, err
 		}
 	}
+	// These are only cached.
+	o.factory.Discovery().V1().EndpointSlices().Informer()
 	o.factory.Start(watching.Done())
 	for kind, ok := range o.factory.WaitForCacheSync(ctx.Done()) {
 		if !ok {
@@ -143,6 +146,12 @@ func (r *Rig) Pod(namespace, name string) *v1.Pod {
 		return nil
 	}
 	return pod
+}
+
+// ReadyPods returns the cached pods with the labels that are ready and not being deleted.
+func (r *Rig) ReadyPods(namespace string, with labels.Set) []*v1.Pod {
+	pods, _ := r.Observer.factory.Core().V1().Pods().Lister().Pods(namespace).List(labels.SelectorFromSet(with)) // a cache does not fail
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return !podReady(pod) || pod.DeletionTimestamp != nil })
 }
 
 // Claim returns the cached PersistentVolumeClaim, or nil.

@@ -84,6 +84,9 @@ type Config struct {
 	// Untidy, with ClusterMode, runs 80 other pods on UntidyNode. Among them are the only replicas of external-attacher
 	// and of a webhook without which no pod can be created in Namespace.
 	Untidy bool
+	// Services, with ClusterMode on real nodes, lets pods reach a Service by its name, and the API server a webhook.
+	// Both go straight to a ready endpoint, because there is no kube-proxy.
+	Services bool
 	// Images are further archives in bin/images for the real nodes, without ".tar".
 	Images []string
 	// Release is the version to install; the zero value is Current. See Upgrade.
@@ -160,7 +163,7 @@ type Rig struct {
 	upstream []*process.Process
 	// manager is set while a separate kube-controller-manager runs.
 	manager *process.Process
-	// dns is set with Config.Untidy on real nodes.
+	// dns is set with Config.Untidy or Config.Services on real nodes.
 	dns net.PacketConn
 	// webhook is set with Config.Untidy.
 	webhook *httptest.Server
@@ -173,6 +176,13 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 	}
 	if cfg.Untidy && !cfg.ClusterMode {
 		return nil, errors.New("rig: Config.Untidy needs ClusterMode")
+	}
+	if cfg.Services {
+		if !cfg.Real || !cfg.ClusterMode {
+			return nil, errors.New("rig: Config.Services needs Real and ClusterMode")
+		}
+		cfg.ClusterArgs = append([]string{"kube-apiserver=--enable-aggregator-routing=true"}, cfg.ClusterArgs...)
+		cfg.NodeArgs = append([]string{"--cluster-dns=" + dnsAddress().Addr().String(), "--cluster-domain=" + clusterDomain}, cfg.NodeArgs...)
 	}
 	if cfg.FastControllers {
 		cfg.ClusterArgs = append(testcluster.FastControllers(), cfg.ClusterArgs...)

@@ -96,9 +96,8 @@ func (r *Rig) deploy(ctx context.Context, app string, replicas int32, command ..
 
 // readyReplicas counts the pods that a Service of the Deployment would use.
 func (r *Rig) readyReplicas(app string) (n int32) {
-	pods, _ := r.Observer.factory.Core().V1().Pods().Lister().Pods(untidyNamespace).List(labels.SelectorFromSet(labels.Set{"app": app})) // a cache does not fail
-	for _, pod := range pods {
-		if podReady(pod) && pod.DeletionTimestamp == nil && !r.isFrozen(pod.Spec.NodeName) {
+	for _, pod := range r.ReadyPods(untidyNamespace, labels.Set{"app": app}) {
+		if !r.isFrozen(pod.Spec.NodeName) {
 			n++
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"path/filepath"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -33,6 +32,9 @@ func (r *Rig) vendorSteps() []step {
 	} else if !r.cfg.WithoutIPMI {
 		steps = append(steps, step{"the machines' IPMI controllers", r.startIPMI})
 	}
+	if r.cfg.Untidy || r.cfg.Services {
+		steps = append(steps, step{"the DNS server", r.startDNS})
+	}
 	const vendors = "the pods of helm install " + vendorChart
 	registered := step{"the drivers on each node", r.awaitNodes}
 	if !r.cfg.Untidy {
@@ -42,7 +44,6 @@ func (r *Rig) vendorSteps() []step {
 		step{vendors, func(ctx context.Context) error { return r.onUntidyNode(ctx, r.installVendors) }},
 		registered,
 		step{"the other pods of " + UntidyNode, r.makeUntidy},
-		step{"the DNS server", r.startDNS},
 	)
 }
 
@@ -59,7 +60,7 @@ func (r *Rig) startIPMI(ctx context.Context) error {
 	for i, m := range r.Machines {
 		// The controller outlives the start of the rig.
 		if m.ipmi, err = bmc.StartIPMI(context.WithoutCancel(ctx), bmc.IPMIConfig{
-			Root: root, Dir: r.path(m.Name + "-ipmi"), Network: filepath.Join(r.Cluster.Dir(), "network"),
+			Root: root, Dir: r.path(m.Name + "-ipmi"), Network: r.network(),
 			Address: ipmiAddress(i), User: ipmiUser, Password: IPMIPassword,
 		}, m); err != nil {
 			return err
