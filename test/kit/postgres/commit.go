@@ -2,6 +2,8 @@ package postgres
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -14,7 +16,21 @@ type Commit struct {
 	Sent, Acknowledged time.Time
 }
 
-func checkStored(commits []Commit, stored map[int64]bool) error {
+// ParseNumbers reads the output of "select number from commits".
+func ParseNumbers(rows string) (map[int64]bool, error) {
+	stored := map[int64]bool{}
+	for row := range strings.FieldsSeq(rows) {
+		number, err := strconv.ParseInt(row, 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("reading the commits: %w", err)
+		}
+		stored[number] = true
+	}
+	return stored, nil
+}
+
+// CheckStored fails if the number of a commit is not stored.
+func CheckStored(commits []Commit, stored map[int64]bool) error {
 	var lost []int64
 	for _, commit := range commits {
 		if !stored[commit.Number] {
@@ -27,10 +43,10 @@ func checkStored(commits []Commit, stored map[int64]bool) error {
 	return nil
 }
 
-// checkOneWriter fails if a pod acknowledged a commit that was sent after a later pod had committed. A late
+// CheckOneWriter fails if a pod acknowledged a commit that was sent after a later pod had committed. A late
 // acknowledgement alone proves nothing: a node may have been frozen just after it wrote. The commits are in
 // the order of their acknowledgement.
-func checkOneWriter(commits []Commit) error {
+func CheckOneWriter(commits []Commit) error {
 	// successor has, for each pod, the first commit of the next pod.
 	successor := map[types.UID]Commit{}
 	var newest types.UID

@@ -9,10 +9,10 @@ import (
 
 func TestACommitThatIsNotStoredIsLost(t *testing.T) {
 	commits := []Commit{{Number: 1}, {Number: 3}}
-	if err := checkStored(commits, map[int64]bool{1: true, 2: true, 3: true}); err != nil {
+	if err := CheckStored(commits, map[int64]bool{1: true, 2: true, 3: true}); err != nil {
 		t.Errorf("a commit that is stored without an acknowledgement: %v", err)
 	}
-	if checkStored(commits, map[int64]bool{1: true, 2: true}) == nil {
+	if CheckStored(commits, map[int64]bool{1: true, 2: true}) == nil {
 		t.Error("commit 3 is not reported as lost")
 	}
 }
@@ -30,7 +30,7 @@ func TestOnlyACommitSentAfterTheSuccessorsIsASecondWriter(t *testing.T) {
 		"the old pod goes on":       {[]Commit{commit("a", 1, 2), commit("b", 3, 4), commit("a", 5, 6)}, true},
 		"an even older one goes on": {[]Commit{commit("a", 1, 2), commit("b", 3, 4), commit("c", 5, 6), commit("a", 7, 8)}, true},
 	} {
-		if err := checkOneWriter(c.commits); (err != nil) != c.two {
+		if err := CheckOneWriter(c.commits); (err != nil) != c.two {
 			t.Errorf("%s: got %v, want two writers: %v", name, err, c.two)
 		}
 	}

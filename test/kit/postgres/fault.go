@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -34,9 +35,17 @@ type Failover struct {
 	Last, First Commit
 }
 
-// steps returns how a fault begins and ends on a node.
-func (db *Database) steps(fault Fault, node string) (inject, repair func(context.Context) error) {
-	m, id := db.world.Machine(node), db.Volume.Spec.CSI.VolumeHandle
+// Steps returns how the fault begins and ends on a node. A lost path is that to the volumes, given by their handles.
+func (fault Fault) Steps(world *rig.Rig, node string, volumes ...string) (inject, repair func(context.Context) error) {
+	m := world.Machine(node)
+	onEachPath := func(change func(ctx context.Context, volume, node string) error) func(context.Context) error {
+		return func(ctx context.Context) (err error) {
+			for _, id := range volumes {
+				err = errors.Join(err, change(ctx, id, node))
+			}
+			return err
+		}
+	}
 	switch fault {
 	case PowerOff:
 		return m.PowerOff, m.Boot
@@ -49,15 +58,14 @@ func (db *Database) steps(fault Fault, node string) (inject, repair func(context
 	case Suspend:
 		return m.Suspend, m.Reboot
 	default:
-		return func(ctx context.Context) error { return db.world.Driver.FailPath(ctx, id, node) },
-			func(ctx context.Context) error { return db.world.Driver.HealPath(ctx, id, node) }
+		return onEachPath(world.Driver.FailPath), onEachPath(world.Driver.HealPath)
 	}
 }
 
 // Fail injects a fault on the database's node, and waits until the database commits on another node.
 func (db *Database) Fail(ctx context.Context, fault Fault) (f Failover, err error) {
 	f = Failover{Fault: fault, Old: db.Pod(), Began: time.Now()}
-	inject, _ := db.steps(fault, f.Old.Spec.NodeName)
+	inject, _ := fault.Steps(db.world, f.Old.Spec.NodeName, db.Volume.Spec.CSI.VolumeHandle)
 	if err := inject(ctx); err != nil {
 		return f, err
 	}
@@ -76,7 +84,7 @@ func (db *Database) Fail(ctx context.Context, fault Fault) (f Failover, err erro
 
 // Repair ends the fault. Only a node that was powered off is rebooted.
 func (db *Database) Repair(ctx context.Context, f Failover) error {
-	_, repair := db.steps(f.Fault, f.Old.Spec.NodeName)
+	_, repair := f.Fault.Steps(db.world, f.Old.Spec.NodeName, db.Volume.Spec.CSI.VolumeHandle)
 	return repair(ctx)
 }
 

@@ -1,24 +1,18 @@
 package postgres
 
 import (
-	"bufio"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 )
 
 const (
 	commitEvery  = 20 * time.Millisecond
 	connectEvery = 500 * time.Millisecond
-	// PostgreSQL sends the result of a single statement only after it has committed it.
-	insert = "insert into commits values (%d, current_setting('cluster_name'), repeat(md5(random()::text), 16)) returning pod;\n"
 )
 
 // load has one client for each pod that the database ever had, on that pod's node. So a pod that Kubernetes
@@ -27,10 +21,7 @@ type load struct {
 	db     *Database
 	cancel context.CancelFunc
 	done   sync.WaitGroup
-	last   atomic.Int64
-
-	mu      sync.Mutex
-	commits []Commit
+	Recorder
 }
 
 // inherit returns a load for a copy of the database that has all commits acknowledged before the instant. Its own
@@ -38,7 +29,8 @@ type load struct {
 func (l *load) inherit(instant time.Time) *load {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	copied := &load{commits: slices.DeleteFunc(slices.Clone(l.commits), func(c Commit) bool { return c.Acknowledged.After(instant) })}
+	copied := &load{}
+	copied.commits = slices.DeleteFunc(slices.Clone(l.commits), func(c Commit) bool { return c.Acknowledged.After(instant) })
 	copied.last.Store(l.last.Load())
 	return copied
 }
@@ -56,7 +48,7 @@ func (l *load) start(ctx context.Context, db *Database) {
 			if _, has := connected.LoadOrStore(pod.UID, true); !has {
 				l.done.Go(func() {
 					defer connected.Delete(pod.UID)
-					l.commitUntilError(ctx, pod)
+					l.CommitUntilError(ctx, db.client(ctx, pod, "psql", PsqlFlags()...), commitEvery, "current_setting('cluster_name')")
 				})
 			}
 		}, connectEvery)
@@ -66,32 +58,6 @@ func (l *load) start(ctx context.Context, db *Database) {
 func (l *load) stop() {
 	l.cancel()
 	l.done.Wait()
-}
-
-// commitUntilError returns no error, because the faults under test are meant to end the connection.
-func (l *load) commitUntilError(ctx context.Context, pod *v1.Pod) {
-	psql := l.db.client(ctx, pod, "psql", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1")
-	input, inputErr := psql.StdinPipe()
-	output, outputErr := psql.StdoutPipe()
-	if inputErr != nil || outputErr != nil || psql.Start() != nil {
-		return
-	}
-	defer func() { _, _ = input.Close(), psql.Wait() }()
-	// psql may hang on a frozen server.
-	defer context.AfterFunc(ctx, func() { _ = output.Close() })()
-	results := bufio.NewScanner(output)
-	ticker := time.NewTicker(commitEvery)
-	defer ticker.Stop()
-	for range ticker.C {
-		commit := Commit{Number: l.last.Add(1), Sent: time.Now()}
-		if _, err := fmt.Fprintf(input, insert, commit.Number); err != nil || !results.Scan() {
-			return
-		}
-		commit.Pod, commit.Acknowledged = types.UID(results.Text()), time.Now()
-		l.mu.Lock()
-		l.commits = append(l.commits, commit)
-		l.mu.Unlock()
-	}
 }
 
 // CommitsOf returns the first and the last commit that a pod has acknowledged so far, if there is any.

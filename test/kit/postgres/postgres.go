@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"strconv"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -30,8 +28,7 @@ if [ ! -e /data/db ]; then
   rm -rf /data/new
   initdb --auth=trust --no-locale --data-checksums /data/new
   echo 'host all all 10.0.0.0/8 trust' >>/data/new/pg_hba.conf
-  echo 'create table commits (number bigint primary key, pod text, load text); create index on commits (left(load, 32))' |
-    postgres --single -D /data/new postgres
+  echo '` + CreateTable + `' | postgres --single -D /data/new postgres
   sync -f /data/new && mv /data/new /data/db && sync -f /data
 fi
 exec postgres -D /data/db -k /tmp -h 0.0.0.0 -c cluster_name=$POD_UID -c jit=off -c shared_buffers=16MB -c max_wal_size=64MB`
@@ -159,19 +156,15 @@ func (db *Database) Verify(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("reading the commits: %w", err)
 	}
-	stored := map[int64]bool{}
-	for row := range strings.FieldsSeq(rows) {
-		number, err := strconv.ParseInt(row, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("reading the commits: %w", err)
-		}
-		stored[number] = true
+	stored, err := ParseNumbers(rows)
+	if err != nil {
+		return 0, err
 	}
 	if _, err = run(db.client(ctx, pod, "pg_amcheck", "--install-missing", "--heapallindexed", "--parent-check")); err != nil {
 		err = fmt.Errorf("pg_amcheck: %w", err)
 	}
 	commits := db.load.commits
-	return len(commits), errors.Join(checkStored(commits, stored), checkOneWriter(commits), db.checkPublications(ctx), err)
+	return len(commits), errors.Join(CheckStored(commits, stored), CheckOneWriter(commits), db.checkPublications(ctx), err)
 }
 
 // checkPublications also fails for a second publication that the driver refused, because other drivers allow it.
