@@ -22,7 +22,7 @@ elif [ "$target" != unit ]; then
   fi
 fi
 command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
-if [[ ! "$target" =~ ^(demo|smoke|test-kernel|test-storage|test-ceph|test-iscsi|demo-real|test-real|test-chaos|bench-power|bench-rack|conformance|test-versions|images)$ ]]; then
+if [[ ! "$target" =~ ^(demo|smoke|test-kernel|test-storage|test-ceph|test-iscsi|demo-real|test-real|test-chaos|bench-power|bench-cnpg|bench-rack|conformance|test-versions|images)$ ]]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
 if [[ "$target" =~ ^(test|test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
@@ -36,7 +36,7 @@ fi
 if [[ "$target" =~ ^(test|test-all|smoke|e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
 fi
-if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
+if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|bench-cnpg|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   type apt-get dpkg-deb >/dev/null 2>&1 || lacks+=("Debian or Ubuntu, whose packages the nodes are made of")
   command -v nsenter >/dev/null || lacks+=("nsenter: install util-linux")

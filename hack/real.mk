@@ -45,6 +45,20 @@ $(IMAGES)/postgres.tar: $(MKIMAGE)
 $(IMAGES)/csi-provisioner.tar $(IMAGES)/csi-attacher.tar: $(IMAGES)/%.tar: $(BIN)/% $(MKIMAGE)
 	@$(mkimage) --entrypoint=$* $<=/usr/bin/$*
 
+# CloudNativePG's operator. The same program manages each instance.
+$(BIN)/cnpg-manager: $(addprefix test/bench/peers/cnpg/,go.mod go.sum)
+	@cd $(<D) && CGO_ENABLED=0 GO=$(GO) ../../../../hack/build.sh $@ -ldflags '-s -w' -o ../../../../$@ tool
+
+# The layout is that of the upstream image. The operator refuses an instance whose architecture has no file in /operator.
+$(IMAGES)/cnpg.tar: $(BIN)/cnpg-manager $(MKIMAGE)
+	@manager=/operator/manager_$$($(GO) env GOARCH) && $(mkimage) --link=/manager=$$manager $<=$$manager
+
+# The operator reads PostgreSQL's version from the tag.
+$(IMAGES)/cnpg-postgres.tar: $(MKIMAGE)
+	@version=$$(ls $(BIN)/debian/usr/lib/postgresql) && home=/usr/lib/postgresql/$$version && \
+		$(mkimage) --name=localhost/cnpg-postgres:$$version --path=$$home/bin /usr/share/zoneinfo/UTC /usr/share/postgresql \
+		$$home/bin/{initdb,pg_basebackup,pg_controldata,pg_ctl,pg_isready,pg_rewind,postgres} $$home/lib/{amcheck,dict_snowball,libpqwalreceiver,plpgsql}.so
+
 $(IMAGES)/ha-sidecar-ipmi.tar: $(BIN)/ha-sidecar $(BIN)/debian-ipmi $(BIN)/mkimage
 	@$(mkimage) --root=$(BIN)/debian-ipmi --entrypoint=/ha-sidecar $<=/ha-sidecar /usr/sbin/fence_ipmilan /usr/bin/{ipmitool,python3} \
 		$(AGENT_PYTHON) '/usr/share/fence/__pycache__' '/usr/lib/python3/dist-packages/pycurl*'
@@ -63,6 +77,7 @@ newest-kubelet:
 REAL_RIG := $(addprefix $(BIN)/,ha-sidecar kubectl-ha_sidecar localcluster helm simdriver) images
 # What a cluster with the vendors' sidecars and the power fence needs besides.
 POWER_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar ha-sidecar-ipmi.tar)
+CNPG_RIG := $(addprefix $(IMAGES)/,csi-provisioner.tar csi-attacher.tar cnpg.tar cnpg-postgres.tar)
 # The slow proofs have this build tag too.
 REAL_TAG := $(TAG),real
 
@@ -75,7 +90,7 @@ demo-real: kubelet $(REAL_RIG) $(BIN)/demo ## Show PostgreSQL on real kubelets t
 	@$(BIN)/demo --scenario=real $(if $(KEEP),--keep)
 
 .PHONY: test-real
-test-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum ## What depends on a kubelet, on real ones; TESTFLAGS="-run TestX" (root, Debian)
+test-real: newest-kubelet $(REAL_RIG) $(POWER_RIG) $(CNPG_RIG) $(IMAGES)/ha-sidecar-ordinary.tar $(BIN)/vcenter $(BIN)/snapshot-controller $(BIN)/gotestsum ## What depends on a kubelet, on real ones; TESTFLAGS="-run TestX" (root, Debian)
 	CGO_ENABLED=0 $(call report,real,testname) $(REAL_TAG) -vet=off -count=1 -parallel 3 -timeout 90m ./test/suites/real $(TESTFLAGS)
 
 .PHONY: test-chaos
@@ -85,6 +100,10 @@ test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kub
 .PHONY: bench-power
 bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 1 h; CASES='hung|off|silent|leader' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 3h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
+
+.PHONY: bench-cnpg
+bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG) ## Measure CloudNativePG through five faults, 15 min; TESTFLAGS="-without-ha-sidecar -rounds=3" CASES=partition (root, Debian)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run 'CloudNativePG/($(CASES))' ./test/suites/real $(TESTFLAGS)
 
 .PHONY: bench-rack
 bench-rack: $(RIG) $(UPSTREAM) fence-agents ## Measure a lost rack against one node, and a full node against a script, on virtual nodes, 30 min; CASES='rack|full' TESTFLAGS=-pairs=1 (root, /dev/fuse)
