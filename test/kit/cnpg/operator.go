@@ -95,7 +95,7 @@ func adapt(manager *v1.Container) {
 func (o *Operator) MoveTo(ctx context.Context, node string) error {
 	template := &o.deployment.Spec.Template
 	template.Spec.Affinity = rig.Prefer(node)
-	if pod := o.pod(); pod != nil {
+	if pod := o.Pod(); pod != nil {
 		if pod.Spec.NodeName == node {
 			_, err := o.awaitLeader(ctx, node)
 			return err
@@ -117,14 +117,14 @@ func (o *Operator) MoveTo(ctx context.Context, node string) error {
 // awaitLeader accepts any node if node is empty.
 func (o *Operator) awaitLeader(ctx context.Context, node string) (pod *v1.Pod, err error) {
 	err = o.world.Await(ctx, "the operator leads on "+cmp.Or(node, "a node"), func() bool {
-		pod = o.pod()
+		pod = o.Pod()
 		return pod != nil && (node == "" || pod.Spec.NodeName == node) && o.leads(pod)
 	})
 	return pod, err
 }
 
-// pod returns the operator's pod if exactly one is ready, or nil.
-func (o *Operator) pod() *v1.Pod {
+// Pod returns the operator's pod if exactly one is ready, or nil.
+func (o *Operator) Pod() *v1.Pod {
 	if pods := o.world.ReadyPods(operatorNamespace, o.deployment.Spec.Selector.MatchLabels); len(pods) == 1 {
 		return pods[0]
 	}

@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/replacer"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/cnpg"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/postgres"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -100,7 +101,7 @@ func startOperated(t *testing.T) (o operated) {
 // survive fails the node of both primaries, and repairs it once they commit elsewhere.
 func (o operated) survive(fault postgres.Fault, withOperator bool) {
 	single, replicated := o.arrange(withOperator)
-	node := single.Spec.NodeName
+	node, operator := single.Spec.NodeName, o.operator.Pod()
 	inject, repair := fault.Steps(o.Rig, node, o.single.VolumeOf(single), o.replicated.VolumeOf(replicated))
 	// The Lease is then equally old in every run.
 	o.must(o.AwaitHeartbeat(o.ctx, node))
@@ -109,6 +110,10 @@ func (o operated) survive(fault postgres.Fault, withOperator bool) {
 	o.logOutage(o.single, single, began)
 	o.logOutage(o.replicated, replicated, began)
 	if !*withoutHASidecar {
+		// Kubernetes replaces it too, but only after five minutes.
+		if withOperator && !o.HasEvent(operator.Name, replacer.ReasonReplaced, "") {
+			o.t.Errorf("ha-sidecar has not replaced the operator's pod %s", operator.Name)
+		}
 		// The promotion needs no move. The old primary must return as a replica while its node is still broken.
 		_, err := o.replicated.AwaitHealthy(o.ctx)
 		o.must(err)
