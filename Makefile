@@ -229,8 +229,7 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 histories: ## Check in 1000 untidy random histories that every wait ends, and that status and its remedies are true
 	CGO_ENABLED=0 $(GO) test -c -o $(BIN)/model.test ./test/suites/model
 	$(BIN)/model.test -test.run TestMoreProtection -histories 500
-	$(BIN)/model.test -test.v -test.run TestNeverWorseThanKubernetesAlone -histories 1000 | grep -v -e '^=== ' -e '--- PASS'; exit $${PIPESTATUS[0]}
-	@seq 1 50 1000 | xargs -P 2 -I {} sh -c '$(BIN)/model.test -test.v -test.run TestUntidyHistories -histories 50 -first {} > $(BIN)/histories-{}.log'; code=$$?; \
+	@seq 1 50 1000 | xargs -P 2 -I {} sh -c '$(BIN)/model.test -test.v -test.run "TestUntidyHistories|TestNeverWorse" -histories 50 -first {} > $(BIN)/histories-{}.log'; code=$$?; \
 		awk '/--- FAIL.*\/|^panic/ {print FILENAME, $$0} $$2 == "total" {n[$$3] += $$4} END {for (k in n) print k, n[k]}' $(BIN)/histories-*.log | sort; exit $$code
 
 .PHONY: guards-sample
