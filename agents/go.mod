@@ -12,7 +12,6 @@ require (
 	github.com/aws/smithy-go v1.28.11
 	github.com/ha-sidecar/ha-sidecar v0.0.0
 	github.com/hetznercloud/hcloud-go/v2 v2.52.0
-	github.com/stmcginnis/gofish v0.20.0
 	github.com/vmware/govmomi v0.56.2
 	golang.org/x/sys v0.47.0
 )

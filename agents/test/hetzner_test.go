@@ -45,12 +45,6 @@ func (f *fakeHetzner) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		server := schema.Server{ID: 42, Status: string(status), PrivateNet: []schema.ServerPrivateNet{{IP: "10.0.0.2"}}}
 		server.PublicNet.IPv4.IP, server.PublicNet.IPv6.IP = "192.0.2.1", "2001:db8::/64"
 		send(http.StatusOK, schema.ServerGetResponse{Server: server})
-	case route == "GET /v1/actions":
-		action := schema.Action{ID: 7, Status: string(hcloud.ActionStatusSuccess)}
-		if f.get() == hostDead {
-			action.Status, action.Error = string(hcloud.ActionStatusError), &schema.ActionError{Code: "action_failed", Message: "Action failed"}
-		}
-		send(http.StatusOK, schema.ActionListResponse{Actions: []schema.Action{action}})
 	case !switches, !exists:
 		refuse(http.StatusNotFound, hcloud.ErrorCodeNotFound)
 	case f.rig.readOnly.Load():

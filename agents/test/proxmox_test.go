@@ -23,6 +23,9 @@ const (
 	crashedUnderHA state = "crashed under HA"
 	backingUp      state = "locked by a backup"
 	paused         state = "paused"
+	lockedUnderHA  state = "locked under HA"
+	// brokenHA lasts until a user repairs it.
+	brokenHA state = "in the state error of HA"
 )
 
 var proxmoxStatus = map[state]string{
@@ -32,6 +35,8 @@ var proxmoxStatus = map[state]string{
 	suspended:      `{"status":"stopped","qmpstatus":"stopped","lock":"suspended","ha":{"managed":0}}`,
 	backingUp:      `{"status":"running","qmpstatus":"running","lock":"backup","ha":{"managed":0}}`,
 	onUnderHA:      `{"status":"running","qmpstatus":"running","ha":{"managed":1,"state":"started"}}`,
+	lockedUnderHA:  `{"status":"running","qmpstatus":"running","lock":"backup","uptime":20,"ha":{"managed":1,"state":"started"}}`,
+	brokenHA:       `{"status":"running","qmpstatus":"running","ha":{"managed":1,"state":"error"}}`,
 	crashedUnderHA: `{"status":"stopped","qmpstatus":"stopped","ha":{"managed":1,"state":"started"}}`,
 	stopping:       `{"status":"running","qmpstatus":"running","ha":{"managed":1,"state":"request_stop"}}`,
 }
@@ -118,6 +123,10 @@ func (f *fakeProxmox) answerOnHost(route string, overrule bool) (code int, text 
 		return 403, "Permission check failed (/vms/100, VM.PowerMgmt)"
 	case overrule && underHA, overrule && f.old.Load():
 		return 400, "Parameter verification failed."
+	case now == brokenHA:
+		return 500, "service 'vm:100' in error state"
+	case now == lockedUnderHA:
+		f.set(brokenHA)
 	case route == "POST /qemu/100/status/start":
 		f.set(on)
 	case route != "POST /qemu/100/status/stop":
@@ -182,4 +191,29 @@ func TestProxmoxNamesWhatKeepsItFromStopping(t *testing.T) {
 	r.expect("off", fails, "locked (backup)")
 	r.values[agentspec.Plug] = "101"
 	r.expect("off", fails, "container")
+}
+
+func TestProxmoxSendsNoStopThatWouldBreakHA(t *testing.T) {
+	r := newRig(t, agentspec.Proxmox)
+	r.set(lockedUnderHA)
+	r.expect("off", fails, "locked (backup)")
+	r.expectState(lockedUnderHA)
+}
+
+func TestProxmoxReportsTheUptimeAndWhatMayPreventAStop(t *testing.T) {
+	r := newRig(t, agentspec.Proxmox)
+	r.set(lockedUnderHA)
+	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightUnknown || got.UptimeSeconds != 20 {
+		t.Errorf("with a lock, got %v", got)
+	}
+	r.set(brokenHA)
+	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightDenied {
+		t.Errorf("in the state error, got %v", got)
+	}
+}
+
+func TestProxmoxTakesATokenThatWasPastedFromAHeader(t *testing.T) {
+	r := newRig(t, agentspec.Proxmox)
+	r.values[agentspec.Token] = "PVEAPIToken=" + proxmoxToken
+	r.expect("status", readsOn, "")
 }

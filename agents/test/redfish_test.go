@@ -3,15 +3,18 @@
 package test
 
 import (
+	"crypto/tls"
 	"encoding/json"
 	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
-// fakeBMC follows gofish's types for DMTF's schemas ComputerSystem and ManagerAccount.
+// fakeBMC follows DMTF's schema ComputerSystem.
 type fakeBMC struct {
 	cell
 	rig *rig
@@ -40,12 +43,6 @@ func (f *fakeBMC) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			"ResetType@Redfish.AllowableValues":["On","ForceOff","GracefulShutdown"]}}}`, machineUUID, power)
 	case route == "POST /Systems/1/Actions/ComputerSystem.Reset":
 		w.WriteHeader(f.reset(req))
-	case route == "GET /AccountService/Accounts":
-		reply(w, http.StatusOK, `{"Members":[{"@odata.id":"/redfish/v1/AccountService/Accounts/1"},{"@odata.id":"/redfish/v1/AccountService/Accounts/2"}]}`)
-	case route == "GET /AccountService/Accounts/1":
-		w.WriteHeader(http.StatusForbidden)
-	case route == "GET /AccountService/Accounts/2":
-		reply(w, http.StatusOK, `{"UserName":%q,"RoleId":%q}`, username, map[bool]string{false: "Operator", true: "ReadOnly"}[f.rig.readOnly.Load()])
 	default:
 		w.WriteHeader(http.StatusNotFound)
 	}
@@ -76,12 +73,34 @@ func TestRedfishDoesNotChooseAmongSystems(t *testing.T) {
 	r.expect("off", succeeds, "")
 }
 
-func TestRedfishNamesItsMachineWhereAccountsAreHidden(t *testing.T) {
+func TestRedfishNeedsFewRequestsForAFence(t *testing.T) {
 	r := newRig(t, agentspec.Redfish)
-	r.answer("/Accounts", http.StatusForbidden, "")
-	if got := r.expect("identify", succeeds, ""); got.UUID != machineUUID || got.MaySwitch != agentspec.RightUnknown {
-		t.Errorf("got %v", got)
+	var requests atomic.Int32
+	r.inject(func(http.ResponseWriter, *http.Request) bool {
+		requests.Add(1)
+		return false
+	})
+	for _, want := range []int32{8, 5} {
+		r.set(on)
+		r.expect("identify", succeeds, "")
+		r.expect("off", succeeds, "")
+		r.expect("status", readsOff, "")
+		if got := requests.Swap(0); got != want {
+			t.Errorf("got %d requests with systems_uri=%s, want %d", got, r.values[agentspec.SystemsURI], want)
+		}
+		r.values[agentspec.SystemsURI] = "/redfish/v1/Systems/1"
 	}
+}
+
+func TestSSLInsecureReachesABMCWithOnlyTheRSAKeyExchange(t *testing.T) {
+	r := newRig(t, agentspec.Redfish)
+	old := httptest.NewUnstartedServer(r.simulator)
+	old.TLS = &tls.Config{MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_RSA_WITH_AES_256_GCM_SHA384}}
+	r.values[agentspec.IP] = r.start(old)
+	r.expect("status", fails, "handshake failure")
+	delete(r.values, agentspec.CACert)
+	r.values[agentspec.SSLInsecure] = "true"
+	r.expect("status", readsOn, "")
 }
 
 func TestSSLInsecureAcceptsAnyCertificate(t *testing.T) {

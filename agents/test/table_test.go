@@ -3,10 +3,21 @@
 package test
 
 import (
+	"bytes"
 	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
+	"io"
+	"log"
 	"math"
+	"math/big"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"reflect"
 	"strings"
@@ -54,7 +65,7 @@ var table = []struct {
 		agentspec.Redfish: allFail("connecting to the BMC"),
 		agentspec.Proxmox: allFail("595"),
 		agentspec.VSphere: allFail("disconnected"),
-		agentspec.Hetzner: allFail("unknown"),
+		agentspec.Hetzner: {fails, waits, waits, "unknown"},
 		agentspec.AWS:     {readsOn, succeeds, waits, "stopping"},
 	}},
 	{name: "wrong password", state: off, setUp: spoilSecrets, want: allFail("refuses the credentials")},
@@ -166,6 +177,43 @@ func quoteRequests(r *rig) {
 	})
 }
 
+func TestOnlyAFailedLoginIsReportedAsRefused(t *testing.T) {
+	forAll(t, func(r *rig) {
+		r.readOnly.Store(true)
+		if r.expect("off", fails, "").Refused {
+			r.Error("a missing right is reported as a failed login")
+		}
+		spoilSecrets(r)
+		if !r.expect("status", fails, "refuses the credentials").Refused {
+			r.Error("a failed login is not reported")
+		}
+	})
+}
+
+func TestAFactoryCertificateCanBePinned(t *testing.T) {
+	for _, platform := range []string{agentspec.Redfish, agentspec.Proxmox, agentspec.VSphere} {
+		t.Run(platform, func(t *testing.T) {
+			r := newRig(t, platform)
+			key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+			r.must(err)
+			serial := []byte{0x7a, 0x7b, 0x7c, 0x7d}
+			template := &x509.Certificate{SerialNumber: new(big.Int).SetBytes(serial), NotAfter: time.Unix(0, 0)}
+			der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+			r.must(err)
+			der[bytes.Index(der, serial)] |= 0x80 // it has expired, has no name, and now a negative serial number
+			server := httptest.NewUnstartedServer(r.simulator)
+			server.Config.ErrorLog = log.New(io.Discard, "", 0)
+			server.Listener = tls.NewListener(server.Listener, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key, Leaf: template}}})
+			server.Start()
+			r.Cleanup(server.Close)
+			r.values[agentspec.IP] = server.Listener.Addr().String()
+			r.expect("status", fails, "own certificate")
+			r.values[agentspec.CACert] = r.file(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+			r.expect("status", readsOn, "")
+		})
+	}
+}
+
 func TestOffNeedsNoRequestForAMachineThatIsOff(t *testing.T) {
 	forAll(t, func(r *rig) {
 		r.set(off)
@@ -191,7 +239,7 @@ func TestIdentifyNamesTheMachineAndTheRightWithoutSwitching(t *testing.T) {
 		for _, right := range []agentspec.Right{agentspec.RightGranted, agentspec.RightDenied} {
 			r.readOnly.Store(right == agentspec.RightDenied)
 			got, want := r.expect("identify", succeeds, ""), r.identity
-			if r.platform != agentspec.Hetzner {
+			if r.platform != agentspec.Hetzner && r.platform != agentspec.Redfish {
 				want.MaySwitch = right
 			}
 			if want.MaySwitch == agentspec.RightDenied {

@@ -1,4 +1,8 @@
 // Command ha-sidecar-agent has the built-in fence agents. See docs/agents.md.
+//
+// The factory certificates of some BMCs have a negative serial number.
+//
+//go:debug x509negativeserial=1
 package main
 
 import (

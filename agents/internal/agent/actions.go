@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -9,7 +10,10 @@ import (
 )
 
 const (
-	pollInterval = time.Second
+	// pollMin and pollMax bound the growing pause between two reads, which count against a platform's quota.
+	pollMin, pollMax = time.Second, 8 * time.Second
+	// rereadTimeout keeps one lost answer from using up the whole call.
+	rereadTimeout = 15 * time.Second
 	// rightTimeout is short, because a machine is identified before each "off".
 	rightTimeout = 10 * time.Second
 )
@@ -22,6 +26,8 @@ type call struct {
 	reading Reading
 	// accepted is true once the platform has accepted the request to switch.
 	accepted bool
+	// pause is that of the last wait.
+	pause time.Duration
 }
 
 type action func(*call, context.Context) (agentspec.Report, error)
@@ -95,6 +101,9 @@ func (c *call) on(ctx context.Context) (none agentspec.Report, err error) {
 // request does not fail for a machine that is switched, or is being switched, by another client.
 func (c *call) request(ctx context.Context, send func(context.Context) error, done func() bool) error {
 	err := send(ctx)
+	if errors.Is(err, ErrRefused) {
+		return err
+	}
 	c.accepted = err == nil
 	c.reread(ctx)
 	switch {
@@ -110,7 +119,8 @@ func (c *call) request(ctx context.Context, send func(context.Context) error, do
 // wait prints the state first, because the caller kills an agent at its timeout.
 func (c *call) wait(ctx context.Context) error {
 	c.log.printf("waiting: the machine is %s", c.reading.Words)
-	if err := Sleep(ctx, pollInterval); err != nil {
+	c.pause = min(max(2*c.pause, pollMin), pollMax)
+	if err := Sleep(ctx, c.pause); err != nil {
 		return fmt.Errorf("it is still %s: %w", c.reading.Words, err)
 	}
 	c.reread(ctx)
@@ -119,6 +129,8 @@ func (c *call) wait(ctx context.Context) error {
 
 // reread keeps the last reading after an error: a BMC may not answer while it switches.
 func (c *call) reread(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, rereadTimeout)
+	defer cancel()
 	if reading, err := c.machine.Read(ctx); err != nil {
 		c.log.printf("warning: %v", err)
 	} else {

@@ -16,15 +16,20 @@ type scripted struct {
 	states   []State
 	refusal  error
 	requests int
+	reads    int
 }
 
-// unreadable stands for a Read that fails.
-const unreadable State = -1
+// unreadable stands for a Read that fails, and unanswered for one that hangs.
+const unreadable, unanswered State = -1, -2
 
-func (s *scripted) Read(context.Context) (Reading, error) {
+func (s *scripted) Read(ctx context.Context) (Reading, error) {
+	s.reads++
 	state := s.states[0]
 	s.states = s.states[min(1, len(s.states)-1):]
-	if state == unreadable {
+	if state == unanswered {
+		<-ctx.Done()
+	}
+	if state == unreadable || state == unanswered {
 		return Reading{State: Off}, errors.New("no answer")
 	}
 	return Reading{State: state}, nil
@@ -64,6 +69,8 @@ func TestOnlyAReadingEndsAnAction(t *testing.T) {
 		{"off", []State{On}, nil, 1, 1},
 		{"off", []State{On, unreadable}, nil, 1, 1},
 		{"off", []State{On, unreadable, Changing, Off}, nil, 0, 1},
+		{"off", []State{On, unanswered, Off}, nil, 0, 1},
+		{"off", []State{Changing}, ErrRefused, 1, 1},
 		{"off", []State{On, Off}, refused, 0, 1},
 		{"off", []State{On}, refused, 1, 1},
 		{"off", []State{Changing, Changing, On, Off}, refused, 0, 2},
@@ -86,5 +93,15 @@ func TestAPlatformsErrorShowsNoSecretAndIsNoReport(t *testing.T) {
 	_, output := machine.run(t, "off")
 	if report, _ := agentspec.ParseReport(output); report.Destroyed || !strings.Contains(output, "bad *** ***&#38;***") {
 		t.Errorf("got %q", output)
+	}
+}
+
+func TestAStuckOffUsesFewRequests(t *testing.T) {
+	for limit, refusal := range map[int]error{12: nil, 30: errors.New("locked")} {
+		machine := &scripted{states: []State{Changing}, refusal: refusal}
+		machine.run(t, "off")
+		if got := machine.reads + machine.requests; got > limit {
+			t.Errorf("with the refusal %v, got %d requests in a minute", refusal, got)
+		}
 	}
 }

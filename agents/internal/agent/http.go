@@ -3,16 +3,12 @@ package agent
 import (
 	"bytes"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"time"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
 const (
@@ -21,21 +17,6 @@ const (
 	maxRedirects = 5
 	dialTimeout  = 10 * time.Second
 )
-
-func tlsConfig(values map[string]string) (*tls.Config, error) {
-	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: values[agentspec.SSLInsecure] != ""}
-	if path := values[agentspec.CACert]; path != "" {
-		pem, err := os.ReadFile(path)
-		if err != nil {
-			return nil, fmt.Errorf("reading cacert: %w; add the file to the Secret of the power file", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, errors.New("the file in cacert has no certificate in PEM format")
-		}
-	}
-	return config, nil
-}
 
 func newHTTPClient(trust *tls.Config, log *logger) *http.Client {
 	return &http.Client{

@@ -5,10 +5,14 @@ package agent
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net/http"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
+
+// ErrRefused is a failed login, which the caller must not repeat soon. It follows the platform's name in a message.
+var ErrRefused = errors.New("refuses the credentials")
 
 // State is what a platform's answer proves.
 type State int
@@ -43,7 +47,7 @@ type Machine interface {
 	// SwitchOff asks for the power to be cut, without a shutdown. Its success proves nothing.
 	SwitchOff(ctx context.Context) error
 	SwitchOn(ctx context.Context) error
-	// Identity returns the fields that name the machine.
+	// Identity returns the fields that name the machine, and its uptime.
 	Identity() agentspec.Report
 	// MaySwitch changes nothing.
 	MaySwitch(ctx context.Context) (right agentspec.Right, remedy string, err error)

@@ -25,6 +25,7 @@ func Run(ctx context.Context, platform agentspec.Platform, open Opener, input st
 		}
 	}()
 	report, err := run(ctx, platform, open, input, log)
+	report.Refused = errors.Is(err, ErrRefused)
 	if line := report.String(); line != (agentspec.Report{}).String() {
 		_, _ = io.WriteString(stdout, line) // a caller that misses it concludes nothing
 	}
@@ -106,7 +107,7 @@ func parseInput(input string) (action, map[string]string, error) {
 
 func adviceFor(err error) string {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return "; name the CA's file in cacert, and use an address that is in the certificate"
+		return "; put the server's own certificate into the file that cacert names, or that of its CA if the server's has the entry's address"
 	}
 	return ""
 }

@@ -187,7 +187,6 @@ func codeOf(err error) string {
 }
 
 var meanings = map[string]string{
-	"AuthFailure":                ": it refuses the credentials; check them, and this node's clock",
 	"UnauthorizedOperation":      ": allow ec2:DescribeInstances, ec2:StopInstances and ec2:StartInstances",
 	"InvalidInstanceID.NotFound": ": the instance is not found in this account and region",
 	"OperationNotPermitted":      ": check the instance's stop protection",
@@ -196,8 +195,12 @@ var meanings = map[string]string{
 
 // explain drops the message of an answer, which may quote the signed request with its session token.
 func explain(err error) error {
-	if code := codeOf(err); code != "" {
+	switch code := codeOf(err); code {
+	case "":
+		return err
+	case "AuthFailure":
+		return fmt.Errorf("AWS answers %s: it %w; check them, and this node's clock", code, agent.ErrRefused)
+	default:
 		return errors.New("AWS answers " + code + meanings[code])
 	}
-	return err
 }

@@ -40,7 +40,7 @@ func (m *machine) Read(ctx context.Context) (none agent.Reading, _ error) {
 	server, _, err := m.client.Server.GetByID(ctx, m.id)
 	switch {
 	case hcloud.IsError(err, hcloud.ErrorCodeUnauthorized):
-		return none, fmt.Errorf("the API refuses the credentials; check token: %w", err)
+		return none, fmt.Errorf("the API %w; check token: %w", agent.ErrRefused, err)
 	case err != nil:
 		return none, fmt.Errorf("reading server %d: %w", m.id, err)
 	case server == nil, server.ID != m.id:
@@ -63,20 +63,15 @@ func stateOf(status hcloud.ServerStatus) agent.State {
 	return agent.Unknown
 }
 
+// SwitchOff does not wait for its action, whose polls would count against the project's quota too.
 func (m *machine) SwitchOff(ctx context.Context) error {
-	action, _, err := m.client.Server.Poweroff(ctx, m.server)
-	if err != nil {
-		return err
-	}
-	return m.client.Action.WaitFor(ctx, action)
+	_, _, err := m.client.Server.Poweroff(ctx, m.server)
+	return err
 }
 
 func (m *machine) SwitchOn(ctx context.Context) error {
-	action, _, err := m.client.Server.Poweron(ctx, m.server)
-	if err != nil {
-		return err
-	}
-	return m.client.Action.WaitFor(ctx, action)
+	_, _, err := m.client.Server.Poweron(ctx, m.server)
+	return err
 }
 
 func (m *machine) Identity() agentspec.Report {

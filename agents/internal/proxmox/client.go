@@ -54,7 +54,7 @@ func connect(ctx context.Context, cfg agent.Config) (*client, error) {
 
 func (c *client) login(ctx context.Context, values map[string]string) error {
 	if token := values[agentspec.Token]; token != "" {
-		c.credentials.Set("Authorization", "PVEAPIToken="+token)
+		c.credentials.Set("Authorization", agentspec.ProxmoxTokenPrefix+strings.TrimPrefix(token, agentspec.ProxmoxTokenPrefix))
 		return nil
 	}
 	form := url.Values{"username": {values[agentspec.Username]}, "password": {values[agentspec.Password]}}
@@ -103,12 +103,7 @@ type statusError struct {
 	line string
 }
 
-func (e statusError) Error() string {
-	if e.code == http.StatusUnauthorized {
-		return "Proxmox refuses the credentials; check token, or username and password"
-	}
-	return "Proxmox answers " + e.line
-}
+func (e statusError) Error() string { return "Proxmox answers " + e.line }
 
 func hasCode(err error, code int) bool {
 	answer, ok := errors.AsType[statusError](err)
@@ -133,6 +128,9 @@ func call[T any](ctx context.Context, c *client, method, path string, form url.V
 		return none, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode == http.StatusUnauthorized {
+		return none, fmt.Errorf("the host %w; check token, or username and password", agent.ErrRefused)
+	}
 	if resp.StatusCode != http.StatusOK {
 		return none, statusError{code: resp.StatusCode, line: resp.Status}
 	}

@@ -20,6 +20,8 @@ const taskInterval = 500 * time.Millisecond
 type vmStatus struct {
 	Status, QMPStatus, Lock string
 	HA                      haStatus
+	// Uptime is in seconds.
+	Uptime json.Number
 }
 
 type haStatus struct {
@@ -146,8 +148,12 @@ func (m *machine) SwitchOff(ctx context.Context) error {
 
 func (m *machine) SwitchOn(ctx context.Context) error { return m.runTask(ctx, "start", nil) }
 
-// runTask waits for the task, because only its result names an obstacle, such as a lock.
+// runTask waits for the task, because only its result names an obstacle.
 func (m *machine) runTask(ctx context.Context, command string, form url.Values) error {
+	// HA would accept the command, fail at the lock, and then no longer manage the VM until a user repairs that.
+	if lock := m.status.Lock; lock != "" {
+		return fmt.Errorf("VM %[1]s is locked (%[2]s); wait for that task or end it, or remove a stale lock with qm unlock %[1]s", m.id, lock)
+	}
 	id, err := call[string](ctx, m.client, http.MethodPost, m.vmPath()+"/status/"+command, form)
 	if err != nil {
 		return err
@@ -166,16 +172,22 @@ func (m *machine) runTask(ctx context.Context, command string, form url.Values) 
 	}
 }
 
-func (m *machine) Identity() agentspec.Report {
+func (m *machine) Identity() (report agentspec.Report) {
+	if seconds, err := m.status.Uptime.Int64(); err == nil && m.status.Status == "running" {
+		report.UptimeSeconds = max(1, seconds)
+	}
 	for field := range strings.SplitSeq(m.config.SMBIOS1, ",") {
 		if uuid, found := strings.CutPrefix(field, "uuid="); found {
-			return agentspec.Report{UUID: uuid}
+			report.UUID = uuid
 		}
 	}
-	return agentspec.Report{}
+	return report
 }
 
 func (m *machine) MaySwitch(ctx context.Context) (agentspec.Right, string, error) {
+	if m.status.Status == "running" && m.status.HA.State == "error" {
+		return agentspec.RightDenied, "repair the HA state error of VM " + m.id + ", in which Proxmox refuses every stop and start", nil
+	}
 	path := "/vms/" + m.id
 	privileges, err := get[map[string]map[string]flag](ctx, m.client, "/access/permissions?path="+path)
 	if err != nil {
@@ -184,6 +196,9 @@ func (m *machine) MaySwitch(ctx context.Context) (agentspec.Right, string, error
 	// The value only says whether the privilege propagates.
 	if _, granted := privileges[path]["VM.PowerMgmt"]; !granted {
 		return agentspec.RightDenied, "grant VM.PowerMgmt on " + path, nil
+	}
+	if m.status.Lock != "" { // a backup ends by itself, but a stale lock does not
+		return agentspec.RightUnknown, "", nil
 	}
 	return agentspec.RightGranted, "", nil
 }

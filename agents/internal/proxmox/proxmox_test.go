@@ -1,6 +1,8 @@
 package proxmox
 
 import (
+	"errors"
+	"net/http"
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/agent"
@@ -32,6 +34,24 @@ func TestOnlyAClusterCanLackQuorum(t *testing.T) {
 	for m, want := range map[member]bool{{"cluster", false}: true, {"cluster", true}: false, {"node", false}: false} {
 		if got := lacksQuorum([]member{m}); got != want {
 			t.Errorf("%v: got %t", m, got)
+		}
+	}
+}
+
+// failOnRequest fails its test if it is used.
+type failOnRequest struct{ *testing.T }
+
+func (f failOnRequest) RoundTrip(req *http.Request) (*http.Response, error) {
+	f.Errorf("the agent sends %s", req.URL.Path)
+	return nil, errors.New("no host")
+}
+
+func TestALockedVMGetsNoCommand(t *testing.T) {
+	c := &client{http: &http.Client{Transport: failOnRequest{t}}, credentials: http.Header{}}
+	for _, lock := range []string{"backup", "snapshot", "migrate"} {
+		m := &machine{client: c, status: vmStatus{Lock: lock, HA: haStatus{Managed: true}}}
+		if m.SwitchOff(t.Context()) == nil || m.SwitchOn(t.Context()) == nil {
+			t.Errorf("a command succeeds with the lock %s", lock)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func Open(ctx context.Context, cfg agent.Config) (agent.Machine, error) {
 		This: *client.ServiceContent.SessionManager, UserName: cfg.Values[agentspec.Username], Password: cfg.Values[agentspec.Password],
 	})
 	if fault.Is(err, &types.InvalidLogin{}) {
-		return nil, errors.New("vSphere refuses the credentials; check username and password")
+		return nil, fmt.Errorf("vSphere %w; check username and password", agent.ErrRefused)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("logging in to vSphere: %w", err)

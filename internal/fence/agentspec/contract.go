@@ -51,6 +51,8 @@ type Report struct {
 	// Destroyed is true if the machine can never run again. Every action reports that. A machine that is merely not
 	// found is not destroyed.
 	Destroyed bool `json:"destroyed,omitempty"`
+	// Refused is true if the platform has refused the credentials. Every action reports that.
+	Refused bool `json:"refused,omitempty"`
 
 	// The other fields are set by ActionIdentify alone.
 
@@ -63,6 +65,8 @@ type Report struct {
 	// ID always reports that ID, so only an address shows that the Node has named its own machine. Having none in common
 	// disproves nothing: a Node may list only the address of a VPN.
 	Addresses []string `json:"addresses,omitempty"`
+	// UptimeSeconds is zero unless the machine runs, and the platform says since when.
+	UptimeSeconds int64 `json:"uptimeSeconds,omitempty"`
 
 	MaySwitch Right `json:"maySwitch,omitempty"`
 	// Remedy comes with RightDenied, as in "grant VM.PowerMgmt on /vms/100".

@@ -32,6 +32,9 @@ const (
 	PowerTimeout = "power_timeout"
 )
 
+// ProxmoxTokenPrefix begins the header with a token. Users paste it along with the token.
+const ProxmoxTokenPrefix = "PVEAPIToken="
+
 // Platform describes one agent.
 type Platform struct {
 	Name       string
