@@ -55,6 +55,10 @@ func (d *device) checkBuiltIn(fields map[string]*yaml.Node) error {
 			return err
 		}
 		for name, field := range written {
+			// To ClusterLabs' agents, port is the plug. A BMC has none.
+			if _, hasPlug := d.platform.Parameter(agentspec.Plug); !hasPlug && strings.EqualFold(name, "port") && written[agentspec.IPPort] == nil {
+				name = agentspec.IPPort
+			}
 			values[canonicalName(name)], lines[canonicalName(name)] = field.Value, field
 		}
 	}

@@ -75,3 +75,11 @@ func TestPatternForHetznerCloudOmitsDedicatedServers(t *testing.T) {
 		}
 	}
 }
+
+func TestPortOfABMCIsItsIPPort(t *testing.T) {
+	installAgents(t)
+	f := must(parseFile([]byte("devices: [{node: n0, agent: redfish, parameters: {ip: bmc, Port: 8443, username: u, password: Canary7x}}]")))
+	if got := f.byName["n0"][0].parameters; got["ipport"] != "8443" {
+		t.Errorf("got %v", got)
+	}
+}

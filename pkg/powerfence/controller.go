@@ -75,6 +75,7 @@ type Controller struct {
 	limit      budget.Machines
 	findings   findings
 	reports    reports
+	logins     logins
 	deleted    deletedNodes
 	waits      waits
 	readings   readings
@@ -108,6 +109,7 @@ func New(cfg Config) (*Controller, error) {
 	c.readersChanged = make(chan struct{}, 1)
 	c.waits.byNode, c.readings.byNode = map[string]status.Wait{}, map[string]reading{}
 	c.reports.byTarget, c.deleted.byName = map[string]agentspec.Report{}, map[string]deletedNode{}
+	c.logins.clock, c.logins.byCredential = cfg.Clock, map[string]*login{}
 	c.call = c.callAsLeader
 	c.file.Store(f)
 	var errs [6]error
@@ -239,7 +241,7 @@ func (c *Controller) callAsLeader(ctx context.Context, d device, a action) error
 	if !c.cfg.IsLeader() {
 		return fmt.Errorf("%s %s: %w", d, a, kube.ErrNotLeader)
 	}
-	report, err := askAgent(ctx, d, a)
+	report, err := c.logins.ask(ctx, d, a)
 	if a == actionIdentify && err == nil {
 		c.reports.set(d, report)
 	} else if report.Destroyed {

@@ -88,6 +88,13 @@ func (c *Controller) chooseMethod(ctx context.Context, t trust, node nodeWithLea
 		p.attempts++
 		return nil, err
 	}
+	// A hypervisor's HA may have recovered the machine while its host did not answer.
+	if report, _ := c.reports.get(m[0]); report.UptimeSeconds > 0 {
+		c.readings.noteStart(silence{node.Name, node.renewTime}, c.cfg.Clock.Now().Add(-time.Duration(report.UptimeSeconds)*time.Second))
+	}
+	if !isBeingFenced(node.Node) && c.cfg.Clock.Now().Before(c.bootEndsAt(node.Node)) {
+		return nil, nil
+	}
 	// The agent may have taken a minute.
 	if allowed, err := c.mayFence(ctx, node, c.findObstacle); !allowed || err != nil {
 		return nil, err

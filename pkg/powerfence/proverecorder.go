@@ -24,10 +24,14 @@ type resultRecorder struct {
 func (p Proof) proofs() configMap { return configMap{p.Client, p.Namespace, ProofsConfigMap} }
 
 func (p Proof) newRecorder(node *v1.Node, m method) *resultRecorder {
-	return &resultRecorder{
+	r := &resultRecorder{
 		proofs: p.proofs(), key: resultKey(node.Name, m),
 		result: result{Node: node.Name, Time: metav1.Now(), Machine: machineOf(node), Pattern: m.pattern(), BootID: node.Status.NodeInfo.BootID},
 	}
+	if m.isBuiltIn() {
+		r.result.Account = m[0].account()
+	}
+	return r
 }
 
 // finishInterrupted does what the leader would, in case there is none.

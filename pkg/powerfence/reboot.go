@@ -31,7 +31,7 @@ type reading struct {
 	isOff, wasOff bool
 	// onSince is the first of the answers in a row that were on, or zero.
 	onSince time.Time
-	// startedAt is the first answer that was on after one that was off, or zero.
+	// startedAt is the first answer that was on after one that was off, the start that an uptime shows, or zero.
 	startedAt time.Time
 }
 
@@ -58,6 +58,19 @@ func (r *readings) note(s silence, result error, now time.Time) {
 	} else if next.wasOff {
 		next.startedAt = cmp.Or(next.startedAt, next.onSince)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.byNode[s.node] = next
+}
+
+// noteStart takes the time at which a platform says that it has started the machine. Only the first start since the node
+// fell silent counts, so that a machine which keeps restarting is switched off in the end.
+func (r *readings) noteStart(s silence, at time.Time) {
+	next := r.get(s)
+	if !at.After(s.renewTime) || !next.startedAt.IsZero() {
+		return
+	}
+	next.startedAt = at
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.byNode[s.node] = next

@@ -40,6 +40,8 @@ type result struct {
 	Machine string `json:"machine"`
 	// Pattern is that of the method.
 	Pattern string `json:"pattern,omitempty"`
+	// Account is that of a built-in agent, whose right to switch a pass verifies.
+	Account string `json:"account,omitempty"`
 	// BootID is the boot that the test switches off.
 	BootID string `json:"bootID,omitempty"`
 	// OffUntil is set while a machine may be off for the test. After that time the test counts as interrupted.

@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
@@ -63,7 +65,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	if why := c.fileError.Load(); why != nil {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
 	}
-	return slices.Concat(problems, t.findVetoes(nodes), c.findSilentDevices(t))
+	return slices.Concat(problems, t.findVetoes(nodes), t.findUnverifiedRights(nodes), c.findSilentDevices(t))
 }
 
 // findVetoes returns a problem for each kind of veto, however many nodes have it.
@@ -83,6 +85,34 @@ func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
 	add(wrongMachine, status.PowerWrongMachine, "correct the entries in the file of --power-config (chart: the Secret of cluster.power.secretName)")
 	add(notPermitted, status.PowerNotPermitted, "grant that right on the platform; the leader asks again within 5 minutes")
 	return problems
+}
+
+// findUnverifiedRights warns of the entries that name the right machine, and may yet be unable to switch it.
+func (t trust) findUnverifiedRights(nodes []*v1.Node) []status.Problem {
+	rebooted := sets.New[string]()
+	for _, r := range t.results {
+		if r.Outcome == passed {
+			rebooted.Insert(r.Account)
+		}
+	}
+	isUnverified := func(m method) bool {
+		report, known := t.reports.get(m[0])
+		return known && report.MaySwitch == agentspec.RightUnknown && !rebooted.Has(m[0].account())
+	}
+	var names []string
+	for _, node := range nodes {
+		if slices.ContainsFunc(t.methodsWith(node, passed), isUnverified) {
+			names = append(names, node.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []status.Problem{{
+		Code: status.PowerRightUnverified, Warning: true,
+		Message: "the entries of these nodes name the right machines, but the right to switch them is not verified: " + listNames(names),
+		Remedy:  "drain one node for each account, and run `ha-sidecar power test` for it with --reboot",
+	}}
 }
 
 // findSilentDevices only warns of the nodes that another device can switch off.

@@ -37,6 +37,7 @@ const (
 	UnknownDriver          = "UnknownDriver"
 	PowerConfigInvalid     = "PowerConfigInvalid"
 	PowerDeviceUnreachable = "PowerDeviceUnreachable"
+	PowerRightUnverified   = "PowerRightUnverified"
 	PowerNotPermitted      = "PowerNotPermitted"
 	PowerTestFailed        = "PowerTestFailed"
 	PowerTestUnfinished    = "PowerTestUnfinished"

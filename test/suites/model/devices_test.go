@@ -56,8 +56,10 @@ func (r *replica) runAgent(ctx context.Context, program, input string) (exitCode
 		parameters[name] = value
 	}
 	if strings.HasSuffix(parameters["token"], revokedSecret) {
-		return 1, "the token is refused"
+		r.w.do(func() { r.w.failedLogins = append(r.w.failedLogins, time.Now()) })
+		return 1, agentspec.Report{Refused: true}.String() + "the token is refused"
 	}
+	r.w.do(func() { r.w.logins++ })
 	deadline, _ := ctx.Deadline()
 	plug, a, timeout := parameters["plug"], parameters["action"], time.Until(deadline)
 	_, builtIn := agentspec.Lookup(program)

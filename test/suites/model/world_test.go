@@ -153,6 +153,9 @@ type world struct {
 
 	// calls has the calls of agents, such as "off n0", and events those of all controllers.
 	calls, events []string
+	// logins counts the runs of agents that a platform has let in.
+	logins       int
+	failedLogins []time.Time
 	// These count what has happened so far.
 	taints, evictions, successors int
 
