@@ -34,9 +34,11 @@ const (
 type deviceState string
 
 const (
-	deviceOK          deviceState = "ok"
-	deviceMissing     deviceState = "no-device"
-	deviceRefused     deviceState = "refused"
+	deviceOK      deviceState = "ok"
+	deviceMissing deviceState = "no-device"
+	deviceRefused deviceState = "refused"
+	// deviceReadOnly is deviceRefused for a right that no pod needs.
+	deviceReadOnly    deviceState = "read-only"
 	deviceUnreachable deviceState = "unreachable"
 	deviceReadsOff    deviceState = "reads-off"
 	// deviceUnchecked: the node is down, so its device may rightly read it as off.
@@ -98,9 +100,12 @@ func (c *Controller) newBootChecker() func(context.Context) {
 // does not count for an hour.
 func (c *Controller) recheckDevices(ctx context.Context) {
 	var due []*v1.Node
-	for _, name := range c.findings.nodesIn(deviceUnreachable, deviceUnchecked, deviceRefused) {
+	for _, name := range c.findings.nodesIn(deviceUnreachable, deviceUnchecked, deviceRefused, deviceReadOnly) {
 		last := c.findings.get(name)
 		if last.state == deviceRefused && !last.isVetoed() {
+			continue
+		}
+		if node, err := c.nodes.Get(name); err == nil && last.state == deviceReadOnly && c.needsNoRight(c.trust())(node) {
 			continue
 		}
 		waited := c.cfg.Clock.Since(last.at) >= backoff.Exponential(recheckMin, recheckMax, max(1, last.failures))
@@ -137,6 +142,9 @@ func (c *Controller) checkNodes(ctx context.Context, nodes []*v1.Node) map[devic
 			default:
 				found.state, found.readOn = c.checkDevicesOf(ctx, node.Name, devices)
 			}
+			if found.state == deviceOK && c.needsNoRight(t)(node) {
+				found.state = deviceReadOnly
+			}
 			if veto := t.findVeto(node); veto != "" && found.state == deviceOK {
 				found.state = deviceRefused
 				if last := c.findings.get(node.Name); !last.isVetoed() || last.failures%failuresPerEvent == 0 {
@@ -151,7 +159,7 @@ func (c *Controller) checkNodes(ctx context.Context, nodes []*v1.Node) map[devic
 	_ = group.Wait() // none fails
 	signal(c.readersChanged)
 	counts := map[deviceState]int{}
-	for _, state := range []deviceState{deviceOK, deviceMissing, deviceRefused, deviceUnreachable, deviceReadsOff, deviceUnchecked} {
+	for _, state := range []deviceState{deviceOK, deviceMissing, deviceRefused, deviceReadOnly, deviceUnreachable, deviceReadsOff, deviceUnchecked} {
 		counts[state] = len(c.findings.nodesIn(state))
 		c.metrics.nodes.WithLabelValues(string(state)).Set(float64(counts[state]))
 	}

@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -65,7 +66,17 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	if why := c.fileError.Load(); why != nil {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
 	}
-	return slices.Concat(problems, t.findVetoes(nodes), t.findUnverifiedRights(nodes), c.findSilentDevices(t))
+	return slices.Concat(problems, t.findVetoes(slices.DeleteFunc(slices.Clone(nodes), c.needsNoRight(t))), t.findUnverifiedRights(nodes), c.findSilentDevices(t))
+}
+
+// needsNoRight returns a function that reports whether a node only lacks the right to be switched, while no pod with a
+// claim is there. Many clusters run their stateless pods on Spot instances, which cannot be stopped.
+func (c *Controller) needsNoRight(t trust) func(*v1.Node) bool {
+	hasClaim := func(pod *v1.Pod) bool { return !kube.Finished(pod) && len(kube.ClaimNames(pod)) > 0 }
+	return func(node *v1.Node) bool {
+		lacksOnlyRight := len(t.methodsWith(node, notPermitted)) > 0 && len(t.methodsWith(node, wrongMachine)) == 0
+		return lacksOnlyRight && !slices.ContainsFunc(c.podsByNode(node.Name), hasClaim)
+	}
 }
 
 // findVetoes returns a problem for each kind of veto, however many nodes have it.
@@ -83,7 +94,7 @@ func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
 		}
 	}
 	add(wrongMachine, status.PowerWrongMachine, "correct the entries in the file of --power-config (chart: the Secret of cluster.power.secretName)")
-	add(notPermitted, status.PowerNotPermitted, "grant that right on the platform; the leader asks again within 5 minutes")
+	add(notPermitted, status.PowerNotPermitted, "do what the agent says, or keep pods with claims off these nodes; the leader asks again within 5 minutes")
 	return problems
 }
 

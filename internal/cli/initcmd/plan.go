@@ -9,6 +9,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -87,6 +89,9 @@ func (p *planner) checkMachines() {
 	for _, m := range p.machines {
 		found.add(m.platform.name+".", m.Name)
 		limits.add(m.platform.limit, m.Name)
+		if m.platform.agent == agentspec.AWS && catalog.IsSpot(m.Node) {
+			limits.add("EC2 cannot stop a Spot instance, so the pods of a hung one stay until it is terminated. Run stateful pods on On-Demand instances.", m.Name)
+		}
 		if isWindows(m.Node) {
 			limits.add("the node monitor does not run on Windows, so a lost path to a volume is not noticed.", m.Name)
 		}

@@ -196,3 +196,19 @@ func TestPlanFitsTheCluster(t *testing.T) {
 		})
 	}
 }
+
+func TestThePowerFenceIsNotPromisedWhereItCannotHelp(t *testing.T) {
+	serve(t, func(w *world) {
+		w.node("a", "aws:///eu-west-1a/i-0a", "eks.amazonaws.com/capacityType=SPOT")
+		w.node("b", "aws:///eu-west-1a/i-0b", "karpenter.sh/capacity-type=spot")
+		w.node("c", "aws:///eu-west-1a/i-0c", "karpenter.sh/capacity-type=on-demand")
+		w.driver("topolvm.io", false, "lvm")
+		w.driver("zfs.csi.openebs.io", false, "zfs")
+	})
+	_, report := run(t, 0, "-o=power")
+	for _, want := range []string{"Nodes a, b: EC2 cannot stop a Spot instance", "StorageClasses lvm, zfs: the volumes are on the disks of one node"} {
+		if !strings.Contains(report, want) {
+			t.Errorf("%q is not in\n%s", want, report)
+		}
+	}
+}

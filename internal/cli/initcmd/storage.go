@@ -30,6 +30,8 @@ func (p *planner) checkClasses() {
 		switch _, annotated := class.Annotations[classfence.Annotation]; {
 		case !p.covers(driver):
 			unprotected.add("provisioner "+driver+" has no CSIDriver, so its volumes are not covered.", class.Name)
+		case catalog.DriverNamed(driver).Local:
+			unprotected.add("the volumes are on the disks of one node, so their pods never move.", class.Name)
 		case p.hasSidecar(driver):
 			found.add("an ha-sidecar beside driver "+driver+" moves these pods already, and keeps doing so.", class.Name)
 		case refusal != nil:

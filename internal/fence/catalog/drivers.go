@@ -45,6 +45,8 @@ type Driver struct {
 	MapsLUNs bool
 	// OnNodes is true if the storage itself usually runs on the cluster's nodes.
 	OnNodes bool
+	// Local is true if each volume is on the disks of one node, so that no fence can move its pod.
+	Local bool
 	// OwnFailover names what moves the pods of a dead node without ha-sidecar.
 	OwnFailover string
 	// Loses says which acknowledged writes any move can lose.
@@ -125,6 +127,10 @@ var Drivers = []Driver{
 		Unpublish: "reports a detach while the target on an unreachable node still takes writes",
 	},
 	{Title: "democratic-csi, Synology, Ceph's gateways", Names: []string{"democratic-csi", "synology", "csi.ceph.com"}, Fence: NoFence, Unpublish: revokesNothing},
+	{
+		Title: "TopoLVM, OpenEBS LVM and ZFS", Names: []string{"topolvm", "local.csi.openebs.io", "zfs.csi.openebs.io"}, Fence: NoFence, Local: true,
+		Unpublish: "keeps each volume on the disks of one node",
+	},
 	{Title: "NFS, SMB", Names: []string{"nfs.csi.k8s.io", "smb.csi.k8s.io"}, Fence: NoFence, Unpublish: noAttachments},
 }
 

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -40,4 +41,12 @@ func GroupOf(node *v1.Node) NodeGroup {
 		}
 	}
 	return NodeGroup{}
+}
+
+// spotLabels have the value "spot" on a Spot instance of EC2.
+var spotLabels = []string{"karpenter.sh/capacity-type", "eks.amazonaws.com/capacityType", "node.kubernetes.io/lifecycle"}
+
+// IsSpot reports whether a node's labels show a Spot instance of a fleet or a group, which EC2 cannot stop.
+func IsSpot(node *v1.Node) bool {
+	return slices.ContainsFunc(spotLabels, func(key string) bool { return strings.EqualFold(node.Labels[key], "spot") })
 }

@@ -35,7 +35,7 @@ var (
 			"If other pods keep data on any disk of the node, as those of Longhorn or Ceph can, label them ha-sidecar.io/failover=disabled.",
 	}
 	vSphere = &Platform{Name: "vSphere", Prefixes: []string{"vsphere://"}, Agent: agentspec.VSphere, DeadHost: deadHypervisor + "vSphere HA.", DetachNeedsHost: true}
-	proxmox = &Platform{Name: "Proxmox", Prefixes: []string{"proxmox://"}, Agent: agentspec.Proxmox, DeadHost: deadHypervisor + "Proxmox HA.", DetachNeedsHost: true}
+	proxmox = &Platform{Name: "Proxmox", Prefixes: []string{"proxmox://"}, Agent: agentspec.Proxmox, DeadHost: deadHypervisor + "Proxmox HA if all their disks are shared or replicated.", DetachNeedsHost: true}
 	hetzner = &Platform{
 		Name: "Hetzner Cloud", Prefixes: []string{"hcloud://"}, Agent: agentspec.Hetzner,
 		DeadHost: "if a server's host dies, its pods wait until Hetzner reports the server as off, or detaches its volumes.",

@@ -21,6 +21,8 @@ func (d Driver) fenceName() string {
 
 func (d Driver) afterHang() string {
 	switch {
+	case d.Local:
+		return "**Pods stay** with their data."
 	case d.Loses != "":
 		return "Pods move by power, and **lose " + d.Loses + "**."
 	case d.fenceName() == "":
@@ -33,6 +35,8 @@ func (d Driver) afterHang() string {
 
 func (d Driver) afterPulledCord() string {
 	switch {
+	case d.Local:
+		return d.afterHang()
 	case d.Platform != nil && d.Platform.DetachNeedsHost:
 		return "**Pods wait:** " + d.Platform.DeadHost
 	case d.Platform != nil:

@@ -83,3 +83,20 @@ func TestOnlyAVMThatHasStartedSinceItsNodeFellSilentGetsTheTimeToBoot(t *testing
 		})
 	}
 }
+
+func TestMissingRightIsReportedOnlyWhereAPodNeedsIt(t *testing.T) {
+	play(t, onVMs(rightVMs), func(w *world) {
+		w.drainForTest("n4")
+		w.do(func() { denyN4(w) })
+		w.writeFile(requireProof + rightVMs) // so that the devices are checked again
+		w.run(time.Minute)
+		if got := w.problem(status.PowerNotPermitted); got != "" {
+			t.Errorf("without a pod: %s", got)
+		}
+		w.each(func(m *machine) { m.report.MaySwitch = agentspec.RightDenied }, "n3")
+		w.writeFile(rightVMs)
+		w.run(time.Minute)
+		w.wantProblem(status.PowerNotPermitted, "not used: n3 (")
+		w.wantEvent("n3 PowerDeviceRefused", "may not switch")
+	})
+}
