@@ -200,11 +200,11 @@ func TestProxmoxSendsNoStopThatWouldBreakHA(t *testing.T) {
 	r.expectState(lockedUnderHA)
 }
 
-func TestProxmoxReportsTheUptimeAndWhatMayPreventAStop(t *testing.T) {
+func TestProxmoxReportsTheUptimeAndABrokenHA(t *testing.T) {
 	r := newRig(t, agentspec.Proxmox)
 	r.set(lockedUnderHA)
-	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightUnknown || got.UptimeSeconds != 20 {
-		t.Errorf("with a lock, got %v", got)
+	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightGranted || got.UptimeSeconds != 20 {
+		t.Errorf("during a backup, got %v", got)
 	}
 	r.set(brokenHA)
 	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightDenied {

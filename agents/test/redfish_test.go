@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -90,6 +91,23 @@ func TestRedfishNeedsFewRequestsForAFence(t *testing.T) {
 		}
 		r.values[agentspec.SystemsURI] = "/redfish/v1/Systems/1"
 	}
+}
+
+func TestRedfishCopesWithAnOldBMC(t *testing.T) {
+	r := newRig(t, agentspec.Redfish)
+	var connections sync.Map
+	r.inject(func(w http.ResponseWriter, req *http.Request) bool {
+		if _, reused := connections.LoadOrStore(req.RemoteAddr, true); reused {
+			panic(http.ErrAbortHandler)
+		}
+		if !strings.HasSuffix(req.URL.Path, "/Systems") {
+			return false
+		}
+		reply(w, http.StatusOK, "%s\x00", `{"Members":[{"href":"/redfish/v1/Systems/1"}]}`)
+		return true
+	})
+	r.expect("off", succeeds, "")
+	r.expectState(off)
 }
 
 func TestSSLInsecureReachesABMCWithOnlyTheRSAKeyExchange(t *testing.T) {

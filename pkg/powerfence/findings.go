@@ -66,7 +66,7 @@ func (f *findings) retain(nodes sets.Set[string]) {
 func (f *findings) noteVeto(node string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if found := f.byNode[node]; found.state == deviceOK {
+	if found := f.byNode[node]; found.state == deviceOK || found.state == deviceReadOnly {
 		found.state = deviceRefused
 		f.byNode[node] = found
 	}

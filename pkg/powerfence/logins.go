@@ -49,7 +49,7 @@ func (all *logins) ask(ctx context.Context, d device, a action) (agentspec.Repor
 			d, a, until.UTC().Format(time.TimeOnly+" MST"))
 	}
 	report, err := askAgent(ctx, d, a)
-	all.noteAnswer(l, report.Refused)
+	all.noteAnswer(l, report.Refused, err)
 	return report, err
 }
 
@@ -87,17 +87,18 @@ func (all *logins) pause(l *login) (until time.Time, paused bool) {
 	return until, false
 }
 
-func (all *logins) noteAnswer(l *login, refused bool) {
+func (all *logins) noteAnswer(l *login, refused bool, err error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if !refused {
+	switch {
+	case refused && l.refusals == 0:
+		l.refusals, l.pausedUntil = 1, all.clock.Now().Add(slipPause)
+	case refused:
+		l.refusals, l.pausedUntil = l.refusals+1, all.clock.Now().Add(refusedPause)
+	case err == nil, isReadsOff(err):
 		l.refusals, l.pausedUntil = 0, time.Time{}
-		return
-	}
-	l.refusals++
-	l.pausedUntil = all.clock.Now().Add(refusedPause)
-	if l.refusals == 1 {
-		l.pausedUntil = all.clock.Now().Add(slipPause)
+	default: // the call has shown nothing, so the next may try, again alone
+		l.pausedUntil = time.Time{}
 	}
 }
 

@@ -197,8 +197,5 @@ func (m *machine) MaySwitch(ctx context.Context) (agentspec.Right, string, error
 	if _, granted := privileges[path]["VM.PowerMgmt"]; !granted {
 		return agentspec.RightDenied, "grant VM.PowerMgmt on " + path, nil
 	}
-	if m.status.Lock != "" { // a backup ends by itself, but a stale lock does not
-		return agentspec.RightUnknown, "", nil
-	}
 	return agentspec.RightGranted, "", nil
 }

@@ -25,7 +25,7 @@ type client struct {
 func get[T any](ctx context.Context, c client, path string) (resource T, _ error) {
 	answer, err := c.send(ctx, http.MethodGet, path, nil)
 	if err == nil {
-		err = json.Unmarshal(answer, &resource)
+		err = json.NewDecoder(bytes.NewReader(answer)).Decode(&resource) // it ignores what some BMCs append
 	}
 	if err != nil {
 		return resource, fmt.Errorf("reading %s: %w", path, err)
@@ -41,6 +41,7 @@ func (c client) send(ctx context.Context, method, path string, body []byte) ([]b
 	if err != nil {
 		return nil, err
 	}
+	req.Close = true // a BMC may close a connection unannounced, and a POST would not be repeated
 	req.SetBasicAuth(c.username, c.password)
 	req.Header.Set("Accept", "application/json")
 	if body != nil {

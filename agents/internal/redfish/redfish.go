@@ -28,9 +28,11 @@ type system struct {
 
 type link struct {
 	Path string `json:"@odata.id"`
+	// Href is from before the standard.
+	Href string
 }
 
-func (l link) String() string { return l.Path }
+func (l link) String() string { return cmp.Or(l.Path, l.Href) }
 
 type collection struct {
 	Members  []link
@@ -70,7 +72,7 @@ func onlySystem(systems collection) (string, error) {
 	if len(systems.Members) > 1 || systems.NextPage != "" {
 		return "", fmt.Errorf("the BMC has several systems; set systems_uri to one of %v", systems.Members)
 	}
-	return systems.Members[0].Path, nil
+	return systems.Members[0].String(), nil
 }
 
 func (m *machine) Read(ctx context.Context) (agent.Reading, error) {

@@ -15,7 +15,7 @@ func TestWhatIsOff(t *testing.T) {
 }
 
 func TestOnlyASingleSystemIsChosen(t *testing.T) {
-	for _, systems := range []collection{{}, {Members: []link{{"/1"}, {"/2"}}}, {Members: []link{{"/1"}}, NextPage: "/more"}} {
+	for _, systems := range []collection{{}, {Members: []link{{Path: "/1"}, {Path: "/2"}}}, {Members: []link{{Path: "/1"}}, NextPage: "/more"}} {
 		if path, err := onlySystem(systems); err == nil {
 			t.Errorf("%v: got %s", systems, path)
 		}
