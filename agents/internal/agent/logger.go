@@ -40,7 +40,7 @@ func (l *logger) hideParameters(platform agentspec.Platform, values map[string]s
 			continue
 		}
 		if platform.Name == agentspec.Proxmox && p.Name == agentspec.Token {
-			_, value, _ = strings.Cut(strings.TrimPrefix(value, agentspec.ProxmoxTokenPrefix), "=") // its realm, pve, is also in most names of hosts
+			_, value, _ = strings.Cut(strings.TrimPrefix(value, agentspec.ProxmoxHeaderPrefix), "=") // its realm, pve, is also in most names of hosts
 		}
 		quoted := strconv.Quote(value)
 		l.hide([]string{value, quoted[1 : len(quoted)-1], url.QueryEscape(value), html.EscapeString(value)})

@@ -54,7 +54,7 @@ func connect(ctx context.Context, cfg agent.Config) (*client, error) {
 
 func (c *client) login(ctx context.Context, values map[string]string) error {
 	if token := values[agentspec.Token]; token != "" {
-		c.credentials.Set("Authorization", agentspec.ProxmoxTokenPrefix+strings.TrimPrefix(token, agentspec.ProxmoxTokenPrefix))
+		c.credentials.Set("Authorization", agentspec.ProxmoxHeaderPrefix+strings.TrimPrefix(token, agentspec.ProxmoxHeaderPrefix))
 		return nil
 	}
 	form := url.Values{"username": {values[agentspec.Username]}, "password": {values[agentspec.Password]}}

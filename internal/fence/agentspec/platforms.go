@@ -32,8 +32,8 @@ const (
 	PowerTimeout = "power_timeout"
 )
 
-// ProxmoxTokenPrefix begins the header with a token. Users paste it along with the token.
-const ProxmoxTokenPrefix = "PVEAPIToken="
+// ProxmoxHeaderPrefix begins the header with a token. Users paste it along with the token.
+const ProxmoxHeaderPrefix = "PVEAPIToken="
 
 // Platform describes one agent.
 type Platform struct {
