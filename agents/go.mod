@@ -13,6 +13,7 @@ require (
 	github.com/ha-sidecar/ha-sidecar v0.0.0
 	github.com/hetznercloud/hcloud-go/v2 v2.52.0
 	github.com/vmware/govmomi v0.56.2
+	golang.org/x/sync v0.22.0
 	golang.org/x/sys v0.47.0
 )
 

@@ -5,6 +5,8 @@ package test
 import (
 	"encoding/json"
 	"net/http"
+	"sync/atomic"
+	"testing"
 
 	"github.com/hetznercloud/hcloud-go/v2/hcloud"
 	"github.com/hetznercloud/hcloud-go/v2/hcloud/schema"
@@ -16,6 +18,8 @@ import (
 type fakeHetzner struct {
 	cell
 	rig *rig
+	// actionsFail is true if a request is accepted, and then fails.
+	actionsFail atomic.Bool
 }
 
 func newHetzner(r *rig) simulator {
@@ -45,6 +49,12 @@ func (f *fakeHetzner) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		server := schema.Server{ID: 42, Status: string(status), PrivateNet: []schema.ServerPrivateNet{{IP: "10.0.0.2"}}}
 		server.PublicNet.IPv4.IP, server.PublicNet.IPv6.IP = "192.0.2.1", "2001:db8::/64"
 		send(http.StatusOK, schema.ServerGetResponse{Server: server})
+	case route == "GET /v1/actions/7":
+		action := schema.Action{ID: 7, Status: string(hcloud.ActionStatusRunning)}
+		if f.actionsFail.Load() {
+			action.Status, action.Error = string(hcloud.ActionStatusError), &schema.ActionError{Code: "action_failed", Message: "Action failed"}
+		}
+		send(http.StatusOK, schema.ActionGetResponse{Action: action})
 	case !switches, !exists:
 		refuse(http.StatusNotFound, hcloud.ErrorCodeNotFound)
 	case f.rig.readOnly.Load():
@@ -52,9 +62,30 @@ func (f *fakeHetzner) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case f.get() == stopping, f.get() == suspended:
 		refuse(http.StatusLocked, hcloud.ErrorCodeLocked)
 	default:
-		if f.get() != hostDead {
+		if f.get() != hostDead && !f.actionsFail.Load() {
 			f.set(next)
 		}
 		send(http.StatusCreated, schema.ActionGetResponse{Action: schema.Action{ID: 7, Status: string(hcloud.ActionStatusRunning)}})
+	}
+}
+
+func TestHetznerNamesAnActionThatFails(t *testing.T) {
+	r := newRig(t, agentspec.Hetzner)
+	r.simulator.(*fakeHetzner).actionsFail.Store(true)
+	r.expect("off", fails, "action_failed")
+}
+
+func TestHetznerGetsNoMoreRequestsThanTheLeaderCounts(t *testing.T) {
+	r := newRig(t, agentspec.Hetzner)
+	var requests atomic.Int64
+	r.inject(func(http.ResponseWriter, *http.Request) bool {
+		requests.Add(1)
+		return false
+	})
+	for _, action := range []string{"identify", "status", "off", "on"} {
+		r.expect(action, succeeds, "")
+		if got := int(requests.Swap(0)); got > agentspec.MaxRequests(action, 0) {
+			t.Errorf("%s has sent %d requests", action, got)
+		}
 	}
 }

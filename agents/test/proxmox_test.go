@@ -200,10 +200,10 @@ func TestProxmoxSendsNoStopThatWouldBreakHA(t *testing.T) {
 	r.expectState(lockedUnderHA)
 }
 
-func TestProxmoxReportsTheUptimeAndABrokenHA(t *testing.T) {
+func TestProxmoxReportsTheUptimeALockAndABrokenHA(t *testing.T) {
 	r := newRig(t, agentspec.Proxmox)
 	r.set(lockedUnderHA)
-	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightGranted || got.UptimeSeconds != 20 {
+	if got := r.expect("identify", succeeds, ""); got.MaySwitch != agentspec.RightGranted || got.UptimeSeconds != 20 || !strings.Contains(got.Lock, "qm unlock 100") {
 		t.Errorf("during a backup, got %v", got)
 	}
 	r.set(brokenHA)
@@ -216,4 +216,11 @@ func TestProxmoxTakesATokenThatWasPastedFromAHeader(t *testing.T) {
 	r := newRig(t, agentspec.Proxmox)
 	r.values[agentspec.Token] = "PVEAPIToken=" + proxmoxToken
 	r.expect("status", readsOn, "")
+}
+
+func TestProxmoxFindsAVMByItsUUID(t *testing.T) {
+	r := newRig(t, agentspec.Proxmox)
+	r.values[agentspec.Plug] = strings.ToUpper(machineUUID)
+	r.expect("off", succeeds, "")
+	r.expectState(off)
 }

@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// pollMin and pollMax bound the growing pause between two reads, which count against a platform's quota.
-	pollMin, pollMax = time.Second, 8 * time.Second
 	// rereadTimeout keeps one lost answer from using up the whole call.
 	rereadTimeout = 15 * time.Second
 	// rightTimeout is short, because a machine is identified before each "off".
@@ -111,15 +109,25 @@ func (c *call) request(ctx context.Context, send func(context.Context) error, do
 		return nil
 	case c.reading.State == Changing:
 		c.log.printf("retrying: %v", err)
-		return c.wait(ctx)
+		return c.awaitChange(ctx)
 	}
 	return fmt.Errorf("it is %s: %w", c.reading.Words, err)
+}
+
+// awaitChange spares the platform a request that it would refuse again.
+func (c *call) awaitChange(ctx context.Context) error {
+	for before := c.reading; c.reading == before; {
+		if err := c.wait(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // wait prints the state first, because the caller kills an agent at its timeout.
 func (c *call) wait(ctx context.Context) error {
 	c.log.printf("waiting: the machine is %s", c.reading.Words)
-	c.pause = min(max(2*c.pause, pollMin), pollMax)
+	c.pause = min(max(2*c.pause, agentspec.PollMin), agentspec.PollMax)
 	if err := Sleep(ctx, c.pause); err != nil {
 		return fmt.Errorf("it is still %s: %w", c.reading.Words, err)
 	}

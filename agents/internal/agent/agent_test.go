@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
@@ -97,7 +98,8 @@ func TestAPlatformsErrorShowsNoSecretAndIsNoReport(t *testing.T) {
 }
 
 func TestAStuckOffUsesFewRequests(t *testing.T) {
-	for limit, refusal := range map[int]error{12: nil, 30: errors.New("locked")} {
+	limit := agentspec.MaxRequests(agentspec.ActionOff, time.Minute) - 1 // Hetzner's request is two
+	for _, refusal := range []error{nil, errors.New("locked")} {
 		machine := &scripted{states: []State{Changing}, refusal: refusal}
 		machine.run(t, "off")
 		if got := machine.reads + machine.requests; got > limit {

@@ -63,15 +63,23 @@ func stateOf(status hcloud.ServerStatus) agent.State {
 	return agent.Unknown
 }
 
-// SwitchOff does not wait for its action, whose polls would count against the project's quota too.
-func (m *machine) SwitchOff(ctx context.Context) error {
-	_, _, err := m.client.Server.Poweroff(ctx, m.server)
-	return err
-}
+func (m *machine) SwitchOff(ctx context.Context) error { return m.send(ctx, m.client.Server.Poweroff) }
 
-func (m *machine) SwitchOn(ctx context.Context) error {
-	_, _, err := m.client.Server.Poweron(ctx, m.server)
-	return err
+func (m *machine) SwitchOn(ctx context.Context) error { return m.send(ctx, m.client.Server.Poweron) }
+
+// send reads its action only once, because polls would count against the project's quota too.
+func (m *machine) send(ctx context.Context, request func(context.Context, *hcloud.Server) (*hcloud.Action, *hcloud.Response, error)) error {
+	started, _, err := request(ctx, m.server)
+	if err != nil {
+		return err
+	}
+	if err := agent.Sleep(ctx, agentspec.PollMin); err != nil {
+		return err
+	}
+	if action, _, err := m.client.Action.GetByID(ctx, started.ID); err == nil && action != nil {
+		return action.Error()
+	}
+	return nil // the server's state decides
 }
 
 func (m *machine) Identity() agentspec.Report {

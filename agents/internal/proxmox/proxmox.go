@@ -31,6 +31,15 @@ type haStatus struct {
 
 type vmConfig struct{ SMBIOS1, VMState string }
 
+func (c vmConfig) uuid() string {
+	for field := range strings.SplitSeq(c.SMBIOS1, ",") {
+		if uuid, found := strings.CutPrefix(field, "uuid="); found {
+			return uuid
+		}
+	}
+	return ""
+}
+
 type machine struct {
 	cfg agent.Config
 	id  string
@@ -47,7 +56,13 @@ func Open(ctx context.Context, cfg agent.Config) (agent.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &machine{cfg: cfg, id: cfg.Values[agentspec.Plug], client: c}, nil
+	id := cfg.Values[agentspec.Plug]
+	if isUUID := strings.Contains(id, "-"); isUUID {
+		if id, err = findByUUID(ctx, c, id); err != nil {
+			return nil, err
+		}
+	}
+	return &machine{cfg: cfg, id: id, client: c}, nil
 }
 
 func (m *machine) hostPath() string { return "/nodes/" + url.PathEscape(m.host) }
@@ -85,13 +100,9 @@ func (m *machine) read(ctx context.Context) (none agent.Reading, _ error) {
 }
 
 func (m *machine) findHost(ctx context.Context) error {
-	type guest struct {
-		Type, Node string
-		VMID       json.Number
-	}
-	guests, err := get[[]guest](ctx, m.client, "/cluster/resources?type=vm")
+	guests, err := listGuests(ctx, m.client)
 	if err != nil {
-		return fmt.Errorf("listing the VMs: %w", err)
+		return err
 	}
 	i := slices.IndexFunc(guests, func(g guest) bool { return g.VMID.String() == m.id })
 	switch {
@@ -112,6 +123,8 @@ func readingOf(s vmStatus, config vmConfig) agent.Reading {
 		return agent.Reading{Words: fmt.Sprintf("in the state %q", s.Status)}
 	case s.Lock == "suspended", s.Lock == "suspending", config.VMState != "": // "qm unlock" keeps the saved memory
 		return agent.Reading{State: agent.Hibernated, Words: "hibernated"}
+	case s.Lock == "rollback":
+		return agent.Reading{State: agent.Changing, Words: "being rolled back to a snapshot, whose memory may resume"}
 	case s.HA.mayStart():
 		return agent.Reading{State: agent.Changing, Words: "stopped, but may be started by HA, where it has the state " + s.HA.State}
 	}
@@ -148,11 +161,18 @@ func (m *machine) SwitchOff(ctx context.Context) error {
 
 func (m *machine) SwitchOn(ctx context.Context) error { return m.runTask(ctx, "start", nil) }
 
+func (m *machine) checkLock() error {
+	if lock := m.status.Lock; lock != "" {
+		return fmt.Errorf("VM %[1]s is locked (%[2]s); wait for that task or end it, or remove a stale lock with qm unlock %[1]s", m.id, lock)
+	}
+	return nil
+}
+
 // runTask waits for the task, because only its result names an obstacle.
 func (m *machine) runTask(ctx context.Context, command string, form url.Values) error {
 	// HA would accept the command, fail at the lock, and then no longer manage the VM until a user repairs that.
-	if lock := m.status.Lock; lock != "" {
-		return fmt.Errorf("VM %[1]s is locked (%[2]s); wait for that task or end it, or remove a stale lock with qm unlock %[1]s", m.id, lock)
+	if err := m.checkLock(); err != nil {
+		return err
 	}
 	id, err := call[string](ctx, m.client, http.MethodPost, m.vmPath()+"/status/"+command, form)
 	if err != nil {
@@ -176,11 +196,10 @@ func (m *machine) Identity() (report agentspec.Report) {
 	if seconds, err := m.status.Uptime.Int64(); err == nil && m.status.Status == "running" {
 		report.UptimeSeconds = max(1, seconds)
 	}
-	for field := range strings.SplitSeq(m.config.SMBIOS1, ",") {
-		if uuid, found := strings.CutPrefix(field, "uuid="); found {
-			report.UUID = uuid
-		}
+	if err := m.checkLock(); err != nil {
+		report.Lock = err.Error()
 	}
+	report.UUID = m.config.uuid()
 	return report
 }
 

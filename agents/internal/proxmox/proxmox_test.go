@@ -2,7 +2,11 @@ package proxmox
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
 	"testing"
 
 	"github.com/ha-sidecar/ha-sidecar/agents/internal/agent"
@@ -18,6 +22,7 @@ func TestWhatIsOff(t *testing.T) {
 		{status: "stopped", ha: "stopped", want: agent.Off},
 		{status: "stopped", ha: "started", want: agent.Changing},
 		{status: "stopped", ha: "recovery", want: agent.Changing},
+		{status: "stopped", lock: "rollback", want: agent.Changing},
 		{status: "stopped", lock: "suspended", want: agent.Hibernated},
 		{status: "stopped", lock: "suspending", want: agent.Hibernated},
 		{status: "stopped", memory: "local:vm-100-state", want: agent.Hibernated},
@@ -52,6 +57,39 @@ func TestALockedVMGetsNoCommand(t *testing.T) {
 		m := &machine{client: c, status: vmStatus{Lock: lock, HA: haStatus{Managed: true}}}
 		if m.SwitchOff(t.Context()) == nil || m.SwitchOn(t.Context()) == nil {
 			t.Errorf("a command succeeds with the lock %s", lock)
+		}
+	}
+}
+
+// configs answers for each VM with its UUID. The host of one without is dead.
+type configs map[string]string
+
+func (c configs) RoundTrip(req *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	switch uuid := c[path.Base(path.Dir(req.URL.Path))]; {
+	case strings.HasSuffix(req.URL.Path, "/resources"):
+		fmt.Fprint(w, `{"data":[{"type":"qemu","vmid":100},{"type":"qemu","vmid":101},{"type":"qemu","vmid":102,"template":1},{"type":"lxc","vmid":103}]}`)
+	case uuid == "":
+		w.WriteHeader(595)
+	default:
+		fmt.Fprintf(w, `{"data":{"smbios1":"uuid=%s"}}`, uuid)
+	}
+	return w.Result(), nil
+}
+
+func TestAUUIDNamesAVMOnlyIfNoOtherCanHaveIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		vms  configs
+		want string
+	}{
+		"one VM":                      {configs{"100": "b", "101": "A"}, "101"},
+		"none":                        {configs{"100": "b", "101": "c"}, ""},
+		"a restored copy":             {configs{"100": "a", "101": "a"}, ""},
+		"the original's host is dead": {configs{"101": "a"}, ""},
+	} {
+		got, err := findByUUID(t.Context(), &client{http: &http.Client{Transport: c.vms}, credentials: http.Header{}}, "a")
+		if got != c.want || (err == nil) != (c.want != "") {
+			t.Errorf("%s: got %q, %v", name, got, err)
 		}
 	}
 }

@@ -67,6 +67,8 @@ type Report struct {
 	Addresses []string `json:"addresses,omitempty"`
 	// UptimeSeconds is zero unless the machine runs, and the platform says since when.
 	UptimeSeconds int64 `json:"uptimeSeconds,omitempty"`
+	// Lock is set while a lock keeps the machine from being switched, and says how to end it.
+	Lock string `json:"lock,omitempty"`
 
 	MaySwitch Right `json:"maySwitch,omitempty"`
 	// Remedy comes with RightDenied, as in "grant VM.PowerMgmt on /vms/100".

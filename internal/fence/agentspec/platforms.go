@@ -41,6 +41,8 @@ type Platform struct {
 	Parameters []Parameter
 	// Timeout is the default limit for one call.
 	Timeout time.Duration
+	// HourlyQuota is the number of requests that the platform allows an account, or zero if it states none.
+	HourlyQuota int
 	// ErasesLocalDisks is true if "off" discards the machine's own disks.
 	ErasesLocalDisks bool
 }
@@ -63,6 +65,8 @@ type Parameter struct {
 	// valid is nil if any text will do.
 	valid func(string) bool
 }
+
+const uuid = `(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
 
 var (
 	ipPort       = Parameter{Name: IPPort, NamesMachine: true, valid: isPort, Want: "a port from 1 to 65535"}
@@ -87,22 +91,23 @@ var Platforms = []Platform{
 		{Name: Token, Required: true, Alternative: Username, Secret: true, valid: matches(`\S+@[^\s!=]+![^\s=]+=\S+`), Want: `an API token as "USER@REALM!NAME=SECRET"`},
 		{Name: Username, Needs: Password, valid: matches(`\S+@[^\s!]+`), Want: "a user with the realm, such as fence@pve; an API token goes into token"},
 		{Name: Password, Needs: Username, Secret: true, Want: password.Want},
-		{Name: Plug, Required: true, NamesMachine: true, valid: matches(`[1-9][0-9]{2,8}`), Want: "the VM's number, such as 100"},
+		{Name: Plug, Required: true, NamesMachine: true, valid: matches(`[1-9][0-9]{2,8}|` + uuid), Want: "the VM's number, such as 100, or its UUID"},
 		ipPort, caCert, sslInsecure, powerTimeout,
 	}},
 	{Name: VSphere, Timeout: time.Minute, Parameters: []Parameter{
 		{Name: IP, Required: true, NamesMachine: true, valid: isAddress, Want: "the vCenter's host name or IP address, without https://"},
 		{Name: Username, Required: true, Want: "a user such as fence@vsphere.local"},
 		password,
-		{Name: Plug, Required: true, NamesMachine: true, valid: matches(`(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`), Want: "the VM's BIOS UUID, as in the Node's provider ID or system UUID"},
+		{Name: Plug, Required: true, NamesMachine: true, valid: matches(uuid), Want: "the VM's BIOS UUID, as in the Node's provider ID or system UUID"},
 		ipPort, caCert, sslInsecure, powerTimeout,
 	}},
-	{Name: Hetzner, Timeout: time.Minute, Parameters: []Parameter{
+	{Name: Hetzner, Timeout: time.Minute, HourlyQuota: 3600, Parameters: []Parameter{
 		{Name: Token, Required: true, Secret: true, valid: matches(`[!-~]+`), Want: "an API token of the project, with Read & Write"},
 		{Name: Plug, Required: true, NamesMachine: true, valid: matches(`[1-9][0-9]{0,17}`), Want: "the cloud server's ID, which is a number"},
 		endpoint, caCert, powerTimeout,
 	}},
-	{Name: AWS, Timeout: 3 * time.Minute, ErasesLocalDisks: true, Parameters: []Parameter{
+	// EC2 counts each kind of request apart, and allows two starts a second.
+	{Name: AWS, Timeout: 3 * time.Minute, HourlyQuota: 7200, ErasesLocalDisks: true, Parameters: []Parameter{
 		{Name: Region, Required: true, NamesMachine: true, valid: matches(`[a-z]+(-[a-z]+)+-[0-9]+`), Want: "a region such as eu-central-1, not a zone"},
 		{Name: Plug, Required: true, NamesMachine: true, valid: matches(`i-([0-9a-f]{8}|[0-9a-f]{17})`), Want: "the instance's ID, such as i-0123456789abcdef0"},
 		{Name: AccessKey, Needs: SecretKey, Secret: true, Want: "the access key's ID, or neither key to use the pod's IAM role"},
