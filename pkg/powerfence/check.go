@@ -109,7 +109,7 @@ func (c *Controller) recheckDevices(ctx context.Context) {
 			continue
 		}
 		waited := c.cfg.Clock.Since(last.at) >= backoff.Exponential(recheckMin, recheckMax, max(1, last.failures))
-		if node, err := c.nodes.Get(name); err == nil && waited && c.isRunning(name) {
+		if node, err := c.nodes.Get(name); err == nil && waited && c.isRunning(name) && c.admitRecheck(node) {
 			due = append(due, node)
 		}
 	}

@@ -76,6 +76,7 @@ type Controller struct {
 	findings   findings
 	reports    reports
 	logins     logins
+	quotas     quotas
 	deleted    deletedNodes
 	waits      waits
 	readings   readings
@@ -109,8 +110,10 @@ func New(cfg Config) (*Controller, error) {
 	c.readersChanged = make(chan struct{}, 1)
 	c.waits.byNode, c.readings.byNode = map[string]status.Wait{}, map[string]reading{}
 	c.reports.byTarget, c.deleted.byName = map[string]agentspec.Report{}, map[string]deletedNode{}
+	c.reports.lockedSince = map[string]time.Time{}
 	c.logins.clock, c.logins.byCredential = cfg.Clock, map[string]*login{}
-	c.call = c.callAsLeader
+	c.quotas.paidAt, c.quotas.turns = map[string]time.Time{}, map[job]time.Time{}
+	c.call = c.callAndSpend
 	c.file.Store(f)
 	var errs [6]error
 	c.metrics, errs[0] = newMetrics(cfg.Registry)
@@ -225,7 +228,7 @@ func (c *Controller) processNode(ctx context.Context, name string, p *progress) 
 	switch {
 	case err == nil && due:
 		p.failures = 0
-	case err == nil, ctx.Err() != nil, errors.Is(err, errOwnNode), apierrors.IsConflict(err):
+	case err == nil, ctx.Err() != nil, errors.Is(err, errOwnNode), errors.Is(err, errAwaitsTurn), apierrors.IsConflict(err):
 	default:
 		p.failures++
 		c.waits.setError(name, err.Error())
@@ -243,7 +246,7 @@ func (c *Controller) callAsLeader(ctx context.Context, d device, a action) error
 	}
 	report, err := c.logins.ask(ctx, d, a)
 	if a == actionIdentify && err == nil {
-		c.reports.set(d, report)
+		c.reports.set(d, c.reports.denyIfLongLocked(d, report, c.cfg.Clock.Now()))
 	} else if report.Destroyed {
 		c.reports.noteDestroyed(d)
 	}

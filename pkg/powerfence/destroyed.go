@@ -86,7 +86,7 @@ func (c *Controller) readDeleted(ctx context.Context, name string) {
 	if node.Node == nil {
 		return
 	}
-	c.identify(ctx, node.Node, methodsOf(c.file.Load().devicesOf(node.Node)))
+	c.inTurn(node.Node, "identify", func() { c.identify(ctx, node.Node, methodsOf(c.file.Load().devicesOf(node.Node))) })
 	if err := c.syncConfigMaps(ctx); err != nil {
 		klog.FromContext(ctx).Error(err, "Failed to check the machine of a deleted Node, retrying", "node", name)
 		return

@@ -5,65 +5,20 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/klog/v2"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
-// reports has what each built-in agent has last said about its machine. It is not stored, because the next leader can
-// ask again, whatever the machine's state.
-type reports struct {
-	mu       sync.Mutex
-	byTarget map[string]agentspec.Report
-}
-
-func (r *reports) get(d device) (report agentspec.Report, known bool) {
-	if !d.isBuiltIn() {
-		return report, false
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	report, known = r.byTarget[d.target()]
-	return report, known
-}
-
-func (r *reports) set(d device, report agentspec.Report) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.byTarget[d.target()] = report
-}
-
-func (r *reports) noteDestroyed(d device) {
-	report, _ := r.get(d)
-	report.Destroyed = true
-	r.set(d, report)
-}
-
-// retain forgets the devices that none of the nodes has.
-func (r *reports) retain(f *file, nodes []*v1.Node) {
-	targets := sets.New[string]()
-	for _, node := range nodes {
-		for _, d := range f.devicesOf(node) {
-			targets.Insert(d.target())
-		}
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.DeleteFunc(r.byTarget, func(target string, _ agentspec.Report) bool { return !targets.Has(target) })
-}
-
-// identifyAndCall has a built-in agent name its machine before the call.
+// identifyAndCall has a built-in agent name its machine before the call of a check.
 func (c *Controller) identifyAndCall(ctx context.Context, d device, a action) error {
 	if d.isBuiltIn() {
-		if err := c.call(ctx, d, actionIdentify); err != nil {
+		if err := c.callAsLeader(ctx, d, actionIdentify); err != nil {
 			return err
 		}
 	}
-	return c.call(ctx, d, a)
+	return c.callAsLeader(ctx, d, a)
 }
 
 // compareAgain returns an error if a method no longer deserves the trust that it had. An address or a VM's number may
@@ -111,7 +66,7 @@ func (c *Controller) identifyDown(ctx context.Context, name string) {
 	if err != nil || recordOf(node).Destroyed {
 		return
 	}
-	c.identify(ctx, node, c.trust().methodsWith(node, unproven, wrongMachine, notPermitted))
+	c.inTurn(node, "identify", func() { c.identify(ctx, node, c.trust().methodsWith(node, unproven, wrongMachine, notPermitted)) })
 }
 
 // identify has the built-in agents among the methods name their machines. It returns an error for each target that

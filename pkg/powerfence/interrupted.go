@@ -26,13 +26,21 @@ func (c *Controller) finishInterruptedTests(ctx context.Context) {
 		if !r.isInterrupted(c.cfg.Clock.Now()) || !c.cfg.IsLeader() {
 			continue
 		}
-		done, err := finisher{c.proofs(), c.file.Load(), c.call}.finish(ctx, key, r)
-		switch {
-		case err != nil && ctx.Err() == nil:
-			c.warnOfFile(ctx, EventTestUnfinished, fmt.Sprintf("The power test of node %s was interrupted, and a machine may still be off, retrying: %v", r.Node, err))
-		case done != "":
-			c.report(ctx, r.Node, v1.EventTypeWarning, EventTestInterrupted, "A power test was interrupted. "+done)
+		node, err := c.nodes.Get(r.Node)
+		if err != nil { // an entry with its name may still start the machine
+			node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: r.Node}}
 		}
+		c.inTurn(node, "finish test "+key, func() { c.finishInterruptedTest(ctx, key, r) })
+	}
+}
+
+func (c *Controller) finishInterruptedTest(ctx context.Context, key string, r result) {
+	done, err := finisher{c.proofs(), c.file.Load(), c.call}.finish(ctx, key, r)
+	switch {
+	case err != nil && ctx.Err() == nil:
+		c.warnOfFile(ctx, EventTestUnfinished, fmt.Sprintf("The power test of node %s was interrupted, and a machine may still be off, retrying: %v", r.Node, err))
+	case done != "":
+		c.report(ctx, r.Node, v1.EventTypeWarning, EventTestInterrupted, "A power test was interrupted. "+done)
 	}
 }
 

@@ -61,7 +61,9 @@ func (c *Controller) keepReading(ctx context.Context, s silence, slots chan stru
 	}
 	for reads := 1; lasts(); reads++ {
 		slots <- struct{}{}
-		c.read(ctx, s)
+		if node := c.getUnfenced(s.node); node != nil {
+			c.inTurn(node, "watch", func() { c.read(ctx, node, s) })
+		}
 		<-slots
 		select {
 		case <-ctx.Done():
@@ -73,11 +75,7 @@ func (c *Controller) keepReading(ctx context.Context, s silence, slots chan stru
 
 // read asks the node's devices. The taint follows only on a second answer of a reader, in verifyReadOff. What an unproven
 // device says only keeps the machine from being started, or from being switched off while it boots.
-func (c *Controller) read(ctx context.Context, s silence) {
-	node := c.getUnfenced(s.node)
-	if node == nil {
-		return
-	}
+func (c *Controller) read(ctx context.Context, node *v1.Node, s silence) {
 	t := c.trust()
 	readers, result := c.readers(t, node), errUnread
 	methods := readers

@@ -108,7 +108,8 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 			continue
 		}
 		if proven := t.methodsWith(node, passed); len(proven) > 0 {
-			wg.Go(func() { c.readings.note(s, c.call.verifyOff(ctx, proven[0], nil), c.cfg.Clock.Now()) })
+			read := func() { c.readings.note(s, c.call.verifyOff(ctx, proven[0], nil), c.cfg.Clock.Now()) }
+			wg.Go(func() { c.inTurn(node, "read before reboot", read) })
 		}
 	}
 }

@@ -2,6 +2,7 @@ package powerfence
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -21,6 +22,9 @@ const (
 	// bootReportedWithin is how long a new boot may renew the Lease before it reports its boot ID.
 	bootReportedWithin = 30 * time.Second
 )
+
+// errAwaitsTurn is neither a failure of a step nor its success.
+var errAwaitsTurn = errors.New("the step waits for the platform's quota")
 
 // progress is what is known of a node between reconciles. Losing it only costs time.
 type progress struct {
@@ -59,7 +63,8 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	}
 	c.waits.set(c.describeWait(cached, v, p))
 	c.reportOverdue(ctx, c.waits.get(name))
-	switch next := decide(v); {
+	next := decide(v)
+	switch {
 	case next == stepDelay:
 		c.warnOnce(ctx, name, EventDelayed, fmt.Sprintf("The machine is switched off at %s unless the node responds, after %s", c.dueAt(cached).UTC().Format(time.RFC3339), c.describeDelay(cached)))
 		return nil
@@ -71,14 +76,16 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	case next == stepDestroyed:
 		return c.recordDestroyed(ctx, cached)
 	}
+	err = errAwaitsTurn
+	c.inTurn(cached, string(next), func() { err = c.runStep(ctx, name, p) })
+	return err
+}
+
+func (c *Controller) runStep(ctx context.Context, name string, p *progress) error {
 	node, err := readNode(ctx, c.cfg.Client, name)
 	if err != nil {
 		return err
 	}
-	return c.runStep(ctx, node, p)
-}
-
-func (c *Controller) runStep(ctx context.Context, node nodeWithLease, p *progress) error {
 	switch decide(c.observe(node, p)) {
 	case stepOff:
 		return c.switchOff(ctx, node, p)

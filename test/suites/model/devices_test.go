@@ -3,6 +3,7 @@ package model
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,6 +66,7 @@ func (r *replica) runAgent(ctx context.Context, program, input string) (exitCode
 	_, builtIn := agentspec.Lookup(program)
 	if builtIn { // its plug ends with the number of the machine
 		plug = "n" + plug[len(plug)-1:]
+		defer r.w.countRequests(a, time.Now())
 	}
 	result := make(chan error, 1)
 	go func() {
@@ -79,6 +81,12 @@ func (r *replica) runAgent(ctx context.Context, program, input string) (exitCode
 		}
 		return exitOf(err)
 	}
+}
+
+func (w *world) countRequests(action string, start time.Time) {
+	w.do(func() {
+		w.requests = append(w.requests, slices.Repeat([]time.Time{time.Now()}, agentspec.MaxRequests(action, time.Since(start)))...)
+	})
 }
 
 func (w *world) exitOfBuiltIn(name string, err error) (exitCode int, output string) {

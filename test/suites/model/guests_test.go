@@ -1,12 +1,17 @@
 package model
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -98,5 +103,96 @@ func TestMissingRightIsReportedOnlyWhereAPodNeedsIt(t *testing.T) {
 		w.run(time.Minute)
 		w.wantProblem(status.PowerNotPermitted, "not used: n3 (")
 		w.wantEvent("n3 PowerDeviceRefused", "may not switch")
+	})
+}
+
+func onHetzner(mode failover.Mode) setup {
+	const nodes = 10
+	file := requireProof + "devices:\n"
+	for i := range nodes {
+		file += fmt.Sprintf("- {node: n%[1]d, agent: hetzner, parameters: {token: Canary7x, plug: 10%[1]d}}\n", i)
+	}
+	return setup{nodes: nodes, mode: mode, platform: "hcloud", file: file, prepare: func(w *world) {
+		for _, m := range w.machines {
+			m.report = agentspec.Report{ProviderID: m.providerID}
+		}
+	}}
+}
+
+// hangsAt is the node's working device, except for one action.
+func (w *world) hangsAt(stuck action, node string) {
+	w.do(func() {
+		w.devices[node] = func(ctx context.Context, a action) error {
+			if a == stuck {
+				return hangs(ctx, a)
+			}
+			return w.wiredTo(node)(ctx, a)
+		}
+	})
+}
+
+// Hetzner allows a project 3,600 requests an hour, and the CSI driver needs them too.
+func TestNothingThatIsStuckUsesATenthOfAQuota(t *testing.T) {
+	for name, tc := range map[string]struct {
+		mode  failover.Mode
+		stick func(*world)
+	}{
+		"off": {failover.ModeEnforce, func(w *world) { w.hangsAt(actionOff, "n0"); w.hangsAt(actionOff, "n1"); w.cut("n0", "n1") }},
+		"on":  {failover.ModeEnforce, func(w *world) { w.hangsAt(actionOn, "n0"); w.cut("n0") }},
+		"a cordoned node that runs on": {failover.ModeEnforce, func(w *world) {
+			w.editNode("n0", func(node *v1.Node) { node.Spec.Unschedulable = true })
+			w.cut("n0")
+		}},
+		"machines that are off in observe mode": {failover.ModeObserve, func(w *world) { w.each(w.powerOff, "n0", "n1", "n2", "n3") }},
+		"the checks": {failover.ModeObserve, func(w *world) {
+			w.do(func() {
+				for _, m := range w.machines {
+					w.devices[m.name] = refuses
+				}
+			})
+			w.writeFile("# check again\n" + onHetzner(failover.ModeObserve).file)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, onHetzner(tc.mode), func(w *world) {
+				w.run(30 * time.Second)
+				tc.stick(w)
+				w.run(time.Hour)
+				w.do(func() {
+					t.Logf("%d requests", len(w.requests))
+					if last := w.requests[len(w.requests)-1]; len(w.requests) > 360 || time.Since(last) > 10*time.Minute {
+						t.Errorf("%d requests in the first hour, the last %v ago", len(w.requests), time.Since(last))
+					}
+				})
+			})
+		})
+	}
+}
+
+func TestStuckMachineDoesNotDelayTheFenceOfAnother(t *testing.T) {
+	play(t, onHetzner(failover.ModeEnforce), func(w *world) {
+		w.run(30 * time.Second)
+		w.hangsAt(actionOff, "n0")
+		w.cut("n0")
+		w.run(15 * time.Minute)
+		w.cut("n1")
+		w.await("n1 is tainted", 70*time.Second, func() bool { return w.isTainted("n1") })
+	})
+}
+
+func TestOnlyALockThatLastsIsReported(t *testing.T) {
+	lock := func(text string) func(*machine) { return func(m *machine) { m.report.Lock = text } }
+	play(t, onVMs(rightVMs, func(w *world) { lock("qm unlock 100")(w.machine("n0")) }), func(w *world) {
+		w.run(55 * time.Minute)
+		if got := w.problem(status.PowerNotPermitted); got != "" {
+			t.Errorf("at the first check: %s", got)
+		}
+		w.run(10 * time.Minute)
+		w.wantProblem(status.PowerNotPermitted, "qm unlock 100")
+		w.each(lock(""), "n0")
+		w.run(6 * time.Minute)
+		if got := w.problem(status.PowerNotPermitted); got != "" {
+			t.Errorf("after the lock: %s", got)
+		}
 	})
 }

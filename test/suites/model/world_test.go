@@ -156,6 +156,8 @@ type world struct {
 	// logins counts the runs of agents that a platform has let in.
 	logins       int
 	failedLogins []time.Time
+	// requests has the time of each request that a built-in agent sends at most.
+	requests []time.Time
 	// These count what has happened so far.
 	taints, evictions, successors int
 

@@ -1,0 +1,75 @@
+package powerfence
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
+)
+
+// longLock is reached by a lock that two hourly checks in a row have found.
+const longLock = statusInterval / 2
+
+// reports has what each built-in agent has last said about its machine. It is not stored, because the next leader can
+// ask again, whatever the machine's state.
+type reports struct {
+	mu       sync.Mutex
+	byTarget map[string]agentspec.Report
+	// lockedSince is the first of the reports in a row that had a lock.
+	lockedSince map[string]time.Time
+}
+
+func (r *reports) get(d device) (report agentspec.Report, known bool) {
+	if !d.isBuiltIn() {
+		return report, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	report, known = r.byTarget[d.target()]
+	return report, known
+}
+
+func (r *reports) set(d device, report agentspec.Report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.byTarget[d.target()] = report
+}
+
+// denyIfLongLocked makes a lock that lasts count as a missing right. A nightly backup should page no operator.
+func (r *reports) denyIfLongLocked(d device, report agentspec.Report, now time.Time) agentspec.Report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch since, known := r.lockedSince[d.target()]; {
+	case report.Lock == "":
+		delete(r.lockedSince, d.target())
+	case !known:
+		r.lockedSince[d.target()] = now
+	case now.Sub(since) >= longLock:
+		report.MaySwitch, report.Remedy = agentspec.RightDenied, report.Lock
+	}
+	return report
+}
+
+func (r *reports) noteDestroyed(d device) {
+	report, _ := r.get(d)
+	report.Destroyed = true
+	r.set(d, report)
+}
+
+// retain forgets the devices that none of the nodes has.
+func (r *reports) retain(f *file, nodes []*v1.Node) {
+	targets := sets.New[string]()
+	for _, node := range nodes {
+		for _, d := range f.devicesOf(node) {
+			targets.Insert(d.target())
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.byTarget, func(target string, _ agentspec.Report) bool { return !targets.Has(target) })
+	maps.DeleteFunc(r.lockedSince, func(target string, _ time.Time) bool { return !targets.Has(target) })
+}
