@@ -112,6 +112,14 @@ func TestPlanFitsTheCluster(t *testing.T) {
 			},
 			has: texts{"node: a agent: vsphere", `plug: "` + systemUUID + `1"`},
 		},
+		"Cluster API on Proxmox needs no entry for each node": {
+			build: func(w *world) { w.node("a", "proxmox://"+systemUUID+"1") },
+			has:   texts{`providerID: "proxmox://{{uuid}}" agent: proxmox`, `plug: "{{uuid}}"`}, lacks: texts{"node: a"},
+		},
+		"one test does not prove all backends of Trident": {
+			build: func(w *world) { w.driver("csi.trident.netapp.io", true, "gold") },
+			has:   texts{"can span several backends"},
+		},
 		"clones get no plug": {
 			build: func(w *world) {
 				w.node("a", "").Status.NodeInfo.SystemUUID = systemUUID + "1"

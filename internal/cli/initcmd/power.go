@@ -35,6 +35,7 @@ var patterns = []struct {
 	{agentspec.VSphere, regexp.MustCompile(`^vsphere://[0-9a-fA-F-]{36}$`), "vsphere://{{uuid}}", map[string]string{agentspec.Plug: "{{uuid}}"}},
 	// Each Proxmox cluster gets an entry, because it numbers its own VMs.
 	{agentspec.Proxmox, regexp.MustCompile(`^proxmox://([\w.-]*)/[0-9]+$`), "proxmox://${1}/{{vmid}}", map[string]string{agentspec.Plug: "{{vmid}}"}},
+	{agentspec.Proxmox, regexp.MustCompile(`^proxmox://[0-9a-fA-F-]{36}$`), "proxmox://{{uuid}}", map[string]string{agentspec.Plug: "{{uuid}}"}},
 	{agentspec.Hetzner, regexp.MustCompile(`^hcloud://[0-9]+$`), "hcloud://{{id}}", map[string]string{agentspec.Plug: "{{id}}"}},
 }
 

@@ -79,6 +79,10 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 		advice = append(advice, "With iSCSI or Fibre Channel, set recheck_wwid yes in each node's multipath.conf before you test a fence. "+
 			"Otherwise a fenced mount can overwrite the next volume that gets its LUN.")
 	}
+	if proposed == classfence.Detach && known.SpansBackends {
+		advice = append(advice, "A StorageClass of driver "+driver+" can span several backends, and a fence test proves only the one that its volume is on. "+
+			"Keep failover.requireProof, and repeat the test until status asks for no other.")
+	}
 	if proposed == classfence.Detach && known.MayAttachAgain(true) {
 		advice = append(advice, "The detach fence does not free the node on which the attacher of driver "+driver+" leads, because a frozen attacher could undo the fence. "+
 			sentence(move.AttacherMayThaw.Forecast().Remedy))

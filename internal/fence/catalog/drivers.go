@@ -43,6 +43,8 @@ type Driver struct {
 	ListsNoNodes bool
 	// MapsLUNs is true if a node keeps the device of a detached volume, whose number the next volume may get.
 	MapsLUNs bool
+	// SpansBackends is true if the volumes of one StorageClass can be on several storage systems.
+	SpansBackends bool
 	// OnNodes is true if the storage itself usually runs on the cluster's nodes.
 	OnNodes bool
 	// Local is true if each volume is on the disks of one node, so that no fence can move its pod.
@@ -68,7 +70,7 @@ var Drivers = []Driver{
 		Unpublish: "reports a detach without revoking access (Ceph's fence is network)", Run: "Ceph",
 	},
 	{
-		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, MapsLUNs: true, Run: onLinuxTarget,
+		Title: "NetApp Trident", Names: []string{"csi.trident.netapp.io"}, MapsLUNs: true, SpansBackends: true, Run: onLinuxTarget,
 		Unpublish: "revokes access only with publish enforcement (SAN) or an export policy for each volume (NAS)",
 	},
 	{

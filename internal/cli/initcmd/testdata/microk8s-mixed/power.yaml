@@ -46,6 +46,16 @@ devices:
       plug: "{{vmid}}"
       # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt
+  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#proxmox
+  # has the least permissions.
+  - providerID: "proxmox://{{uuid}}"
+    agent: proxmox
+    parameters:
+      ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
+      token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
+      plug: "{{uuid}}"
+      # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
+      #cacert: /etc/ha-sidecar/power/ca.crt
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
   # entries inherit this one's other parameters. docs/agents.md#redfish has the least permissions.
   - node: "007"
@@ -63,18 +73,3 @@ devices:
     parameters: &aws
       region: us-gov-west-1
       plug: i-0123456789abcdef2
-  # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
-  # entries inherit this one's other parameters. docs/agents.md#proxmox has the least permissions.
-  - node: pve-uuid-1
-    agent: proxmox
-    parameters: &proxmox
-      ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
-      token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
-      plug: '' # FILL IN: the VM's number, such as 100
-      # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
-      #cacert: /etc/ha-sidecar/power/ca.crt
-  - node: pve-uuid-2
-    agent: proxmox
-    parameters:
-      <<: *proxmox
-      plug: '' # FILL IN: the VM's number, such as 100
