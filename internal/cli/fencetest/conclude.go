@@ -65,6 +65,8 @@ func (t *test) printPass(reason string) {
 	t.sayf("  - that no write got through in the second or so that this command took to notice the acknowledgement")
 	if t.declared != t.kind && t.installed.Lease == clusterLease {
 		t.sayf("")
-		t.sayf("To use the fence: kubectl annotate --overwrite storageclass %s %s=%s", t.class.Name, classfence.Annotation, t.kind)
+		t.sayf("Next, declare the fence: add `%s: %s` to cluster.fences in your values, and run helm upgrade.", t.class.Name, t.kind)
+		t.sayf("Without Helm: kubectl annotate --overwrite storageclass %s %s=%s", t.class.Name, classfence.Annotation, t.kind)
+		t.sayf("Then uncordon the node, and correct what `kubectl ha-sidecar status -A` reports.")
 	}
 }

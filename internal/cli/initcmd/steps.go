@@ -39,7 +39,7 @@ func (p *planner) chooseSteps() (steps []step) {
 	}
 	return append(steps,
 		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), statusCommand}},
-		step{text: "Set failover.mode to enforce in " + valuesFile + ", and repeat the previous step."})
+		step{text: "Set failover.mode to enforce in " + valuesFile + ", and repeat the previous step. Then prove a failover with the drill of docs/guide.md."})
 }
 
 func (p *planner) helm(verb string) string {
