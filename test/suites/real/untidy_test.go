@@ -9,7 +9,9 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/pkg/hacontroller"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/postgres"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -86,10 +88,16 @@ func (c cluster) logReplacements(began time.Time) {
 // wantUndisturbedSuccessor checks each version of every later pod with the name of old.
 func (c cluster) wantUndisturbedSuccessor(old *v1.Pod) {
 	c.t.Helper()
-	current := c.Pod(old.Namespace, old.Name)
+	current, mayLoseOne := c.Pod(old.Namespace, old.Name), c.collectedDuringSecondEviction(old)
+	var lost types.UID
 	for _, change := range c.Observer.Changes() {
 		pod, ok := change.New.(*v1.Pod)
-		if !ok || pod.Name != old.Name || pod.UID == old.UID {
+		if !ok || pod.Name != old.Name || pod.UID == old.UID || pod.UID == lost {
+			continue
+		}
+		if mayLoseOne && lost == "" && current != nil && pod.UID != current.UID {
+			lost = pod.UID
+			c.t.Logf("Kubernetes has freed the name during its own second eviction, which has hit the successor %s", lost)
 			continue
 		}
 		if current == nil || pod.UID != current.UID || pod.DeletionTimestamp != nil {
@@ -101,4 +109,22 @@ func (c cluster) wantUndisturbedSuccessor(old *v1.Pod) {
 			}
 		}
 	}
+}
+
+// collectedDuringSecondEviction recognizes Kubernetes' race with itself (ADR 42). The taint unreachable came after the
+// fence's, and the garbage collector has freed the name: ha-sidecar marks no pod Failed on an out-of-service node.
+func (c cluster) collectedDuringSecondEviction(old *v1.Pod) bool {
+	has := func(node *v1.Node, key string) bool {
+		return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return t.Key == key && t.Effect == v1.TaintEffectNoExecute })
+	}
+	var fencedFirst, collected bool
+	for _, change := range c.Observer.Changes() {
+		if node, ok := change.New.(*v1.Node); ok && node.Name == old.Spec.NodeName && !collected {
+			fencedFirst = fencedFirst || has(node, v1.TaintNodeOutOfService) && !has(node, v1.TaintNodeUnreachable)
+		}
+		if pod, ok := change.New.(*v1.Pod); ok && pod.UID == old.UID && pod.Status.Phase == v1.PodFailed {
+			collected = !slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Reason == hacontroller.DisruptionReason })
+		}
+	}
+	return fencedFirst && collected
 }
