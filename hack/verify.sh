@@ -10,8 +10,8 @@ if [ -n "$unformatted" ]; then echo "not formatted by gofmt: $unformatted"; fail
 for module in . agents localcluster test/bench; do
   (cd "$module" && go mod tidy -diff >/dev/null) || { echo "go.mod of $module is not tidy: run go mod tidy there"; fail=1; }
 done
-if [ -x bin/ha-sidecar ] && ! ./hack/flags.sh | diff -q docs/flags.md - >/dev/null; then
-  echo "docs/flags.md is stale: run make generate"; fail=1
+if [ -x bin/ha-sidecar ] && ! ./hack/flags.sh | diff -q docs/reference/flags.md - >/dev/null; then
+  echo "docs/reference/flags.md is stale: run make generate"; fail=1
 fi
 crds=$(mktemp -d)
 trap 'rm -rf "$crds"' EXIT

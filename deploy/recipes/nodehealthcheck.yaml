@@ -1,6 +1,6 @@
 # Node Health Check Operator with Fence Agents Remediation, in place of ha-sidecar's power fence.
 # Checked against their source (node-healthcheck-operator dd44432, fence-agents-remediation 51f603e), and not run.
-# See docs/recipes.md.
+# See docs/setup/power-fence.md#nodehealthcheck.
 apiVersion: v1
 kind: Secret
 metadata:

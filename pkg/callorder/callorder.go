@@ -1,6 +1,6 @@
 // Package callorder creates the Order of attach.Config, csiprovisioner.Config, resizer.Config and snapshotter.Config.
 // Controllers that share one keep conflicting calls on a volume apart, as described in
-// docs/resize-and-snapshots.md#the-order-of-calls-on-a-volume.
+// docs/sidecar/resize-and-snapshots.md#the-order-of-calls-on-a-volume.
 package callorder
 
 import (

@@ -147,7 +147,7 @@ type Reason struct {
 	Look time.Time `json:"look,omitzero"`
 }
 
-// Code names a kind of reason: CamelCase, stable, few enough for a metric's label. docs/reasons.md explains
+// Code names a kind of reason: CamelCase, stable, few enough for a metric's label. docs/reference/reasons.md explains
 // them all.
 type Code string
 

@@ -62,7 +62,7 @@ const (
 	DisruptionReason = "DeletionByHASidecar"
 )
 
-// Reason identifies why a move is blocked. It is a label of the refusals metric. docs/reasons.md explains them all.
+// Reason identifies why a move is blocked. It is a label of the refusals metric. docs/reference/reasons.md explains them all.
 type Reason string
 
 // The refusals.

@@ -52,7 +52,7 @@ func (f *Fencer) coveredNodes() (nodes, obstacles sets.Set[string]) {
 func (f *Fencer) Problems() (problems []status.Problem) {
 	nodes, obstacles := f.coveredNodes()
 	for _, obstacle := range sets.List(obstacles) {
-		problems = append(problems, status.Problem{Code: status.FenceUnusable, Message: obstacle, Remedy: "see docs/ceph.md, or remove the declaration from the StorageClass"})
+		problems = append(problems, status.Problem{Code: status.FenceUnusable, Message: obstacle, Remedy: "see docs/setup/ceph.md, or remove the declaration from the StorageClass"})
 	}
 	guessed := slices.DeleteFunc(sets.List(nodes), func(node string) bool { return !f.isGuess(node) })
 	if len(guessed) == 0 {

@@ -32,7 +32,7 @@ type Outage struct {
 // Wait is what a move, a hold or a fence of a node is waiting for.
 type Wait struct {
 	Node string `json:"node"`
-	// Reason is a code of docs/reasons.md. Message names the object that is waited for.
+	// Reason is a code of docs/reference/reasons.md. Message names the object that is waited for.
 	Reason    string `json:"reason"`
 	Message   string `json:"message"`
 	LastError string `json:"lastError,omitempty"`

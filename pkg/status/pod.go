@@ -52,7 +52,7 @@ type Outcome struct {
 	Result Result `json:"result"`
 	// Way is empty if the result is Blocked or Unknown.
 	Way Way `json:"way,omitempty"`
-	// Reason is a code of docs/reasons.md. With the result Moves it is empty, or names a doubt.
+	// Reason is a code of docs/reference/reasons.md. With the result Moves it is empty, or names a doubt.
 	Reason  string `json:"reason,omitempty"`
 	Message string `json:"message,omitempty"`
 	Remedy  string `json:"remedy,omitempty"`

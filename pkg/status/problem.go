@@ -2,7 +2,7 @@ package status
 
 // Problem is a fault of the set-up.
 type Problem struct {
-	// Code is one of the constants below, which docs/status.md explains.
+	// Code is one of the constants below, which docs/reference/problems.md explains.
 	Code string `json:"code"`
 	// Warning is true if the problem alone does not keep pods from moving.
 	Warning bool   `json:"warning,omitempty"`

@@ -1,4 +1,4 @@
-// Command ha-sidecar-agent has the built-in fence agents. See docs/agents.md.
+// Command ha-sidecar-agent has the built-in fence agents. See docs/reference/agents.md.
 //
 // The factory certificates of some BMCs have a negative serial number.
 //

@@ -15,4 +15,4 @@ annotations:
   artifacthub.io/license: Apache-2.0
   artifacthub.io/links: |
     - {name: Manual, url: "https://github.com/ha-sidecar/ha-sidecar/tree/main/docs"}
-    - {name: Security, url: "https://github.com/ha-sidecar/ha-sidecar/blob/main/docs/security.md"}
+    - {name: Security, url: "https://github.com/ha-sidecar/ha-sidecar/blob/main/docs/reference/permissions.md"}

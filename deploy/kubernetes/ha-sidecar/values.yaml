@@ -1,4 +1,4 @@
-# "kubectl ha-sidecar init" writes these values for your cluster. docs/chart.md explains them.
+# "kubectl ha-sidecar init" writes these values for your cluster. docs/reference/values.md explains them.
 cluster:
   enabled: false          # true: failover for all CSI drivers, which stay as they are. false: one driver's sidecar.
   drivers: []             # The CSI drivers to cover. Empty: all.
@@ -66,7 +66,7 @@ failover:
   # rbac.secretNamespaces.
   fence: none
   # -- For the network fence, where the storage sees the nodes, unless kubernetes-csi-addons publishes that:
-  # [InternalIP], or entries such as node-1=10.9.0.1. See docs/fences.md.
+  # [InternalIP], or entries such as node-1=10.9.0.1. See docs/setup/ceph.md.
   fenceAddresses: []
 
 health:
@@ -74,7 +74,7 @@ health:
   confirmations: 3
   confirmAfter: 10s
 
-# Finds volumes that fail on a node, with any driver: see docs/nodemonitor.md.
+# Finds volumes that fail on a node, with any driver: see docs/setup/node-monitor.md.
 nodeMonitor:
   # -- Run "ha-sidecar node-monitor" on the nodes, with the permissions that it needs. null: only with
   # cluster.enabled.
@@ -108,7 +108,7 @@ nodeMonitor:
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
 
-# For the Prometheus Operator and Grafana: see docs/metrics.md.
+# For the Prometheus Operator and Grafana: see docs/operate/alerts.md.
 monitoring:
   podMonitor:
     # -- Create a PodMonitor. Needs the Prometheus Operator's CRDs.
@@ -278,7 +278,7 @@ provisioner:
   # the Deployment, -1 none. null: 2, or with nodeDeployment 0, so that a removed node's objects are
   # deleted.
   capacityOwnerLevel: null
-  # For drivers whose volumes are on one node: see docs/provisioning.md.
+  # For drivers whose volumes are on one node: see docs/sidecar/provisioning.md.
   nodeDeployment:
     # -- Run only the provisioner, and the snapshotter if sidecar.controllers names it, in a DaemonSet
     # instead of the Deployment. driver is then the node plugin, and must also serve the Controller service.

@@ -1,4 +1,4 @@
-# Values for the chart ceph-csi-rbd, rendered with that of ceph-csi v3.17.0. See docs/recipes.md.
+# Values for the chart ceph-csi-rbd, rendered with that of ceph-csi v3.17.0. See docs/sidecar/recipes.md.
 # The chart already has three replicas on different nodes.
 serviceAccounts:
   provisioner: {name: ceph-csi-rbd-provisioner}
@@ -12,7 +12,7 @@ provisioner:
       - controllers=*,-provisioner
       # Before you enforce, remove rbac.finishMoves from ha-sidecar.yaml and upgrade that release.
       - failover-mode=observe
-      # Before you enforce, check which addresses are blocked: docs/ceph.md.
+      # Before you enforce, check which addresses are blocked: docs/setup/ceph.md.
       - fence=network
       - require-proof=true
       - csi-addons-address=/csi/csi-addons.sock

@@ -1,5 +1,5 @@
 # Values for ha-sidecar's chart, in the driver's namespace: the roles and the node monitor.
-# The container itself is in driver.yaml. See docs/recipes.md.
+# The container itself is in driver.yaml. See docs/sidecar/recipes.md.
 deployment: {create: false}
 serviceAccount: {create: false, name: ceph-csi-cephfs-provisioner}
 driver: {name: cephfs.csi.ceph.com}

@@ -1,4 +1,4 @@
-# The chart has no value for the fence's socket. Apply this to its output, saved as rendered.yaml. See docs/ceph.md.
+# The chart has no value for the fence's socket. Apply this to its output, saved as rendered.yaml. See docs/sidecar/ceph.md.
 resources: [rendered.yaml]
 patches:
   - target: {kind: Deployment}

@@ -1,4 +1,4 @@
-# Values for the chart openstack-cinder-csi, rendered with its version 2.36.0. See docs/recipes.md.
+# Values for the chart openstack-cinder-csi, rendered with its version 2.36.0. See docs/sidecar/recipes.md.
 # The chart's node plugin already tolerates all taints.
 csi:
   attacher:

@@ -1,4 +1,4 @@
-# Values for the chart democratic-csi, rendered with its version 0.15.1. See docs/recipes.md.
+# Values for the chart democratic-csi, rendered with its version 0.15.1. See docs/sidecar/recipes.md.
 # Keep your driver's name, and put it into the toleration and into ha-sidecar.yaml.
 csiDriver: {name: org.democratic-csi.iscsi}
 controller:

@@ -1,5 +1,5 @@
 # Values for ha-sidecar's chart, in the driver's namespace: the roles and the node monitor.
-# The container itself is in driver.yaml. See docs/recipes.md.
+# The container itself is in driver.yaml. See docs/sidecar/recipes.md.
 deployment: {create: false}
 # The driver's chart names the account after its release, here democratic-csi.
 serviceAccount: {create: false, name: democratic-csi-controller-sa}

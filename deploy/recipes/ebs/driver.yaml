@@ -1,4 +1,4 @@
-# Values for the chart aws-ebs-csi-driver, rendered with its version 2.64.0. See docs/recipes.md.
+# Values for the chart aws-ebs-csi-driver, rendered with its version 2.64.0. See docs/sidecar/recipes.md.
 # The chart already has two replicas, one user for all containers, and a node plugin that tolerates all taints.
 sidecars:
   attacher:

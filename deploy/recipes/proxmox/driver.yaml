@@ -1,4 +1,4 @@
-# Values for the chart proxmox-csi-plugin, rendered with its version 0.5.9. See docs/recipes.md.
+# Values for the chart proxmox-csi-plugin, rendered with its version 0.5.9. See docs/sidecar/recipes.md.
 # The chart already spreads its replicas over nodes, and runs all containers as one user.
 replicaCount: 2
 # The chart appends -controller.

@@ -1,4 +1,4 @@
-# A merge patch for Rook's CephCluster. It replaces the list, so add your own tolerations. See docs/ceph.md.
+# A merge patch for Rook's CephCluster. It replaces the list, so add your own tolerations. See docs/setup/ceph.md.
 spec:
   placement:
     all:

@@ -1,4 +1,4 @@
-# A merge patch for each Driver of ceph-csi-operator v1.0.4. See docs/ceph.md.
+# A merge patch for each Driver of ceph-csi-operator v1.0.4. See docs/setup/ceph.md.
 spec:
   # The fence needs the socket and the sidecar of csi-addons.
   deployCsiAddons: true

@@ -1,4 +1,4 @@
-# With these, csi-addons publishes the addresses at which Ceph sees the nodes. See docs/ceph.md.
+# With these, csi-addons publishes the addresses at which Ceph sees the nodes. See docs/setup/ceph.md.
 ---
 apiVersion: csiaddons.openshift.io/v1alpha1
 kind: NetworkFenceClass

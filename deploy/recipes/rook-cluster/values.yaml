@@ -1,4 +1,4 @@
-# Values for ha-sidecar's chart, in a namespace of its own. See docs/ceph.md.
+# Values for ha-sidecar's chart, in a namespace of its own. See docs/setup/ceph.md.
 cluster:
   enabled: true
   # By the names of your StorageClasses.

@@ -1,4 +1,4 @@
-# A merge patch for the Driver rook-ceph.rbd.csi.ceph.com of ceph-csi-operator v1.0.4. See docs/ceph.md.
+# A merge patch for the Driver rook-ceph.rbd.csi.ceph.com of ceph-csi-operator v1.0.4. See docs/sidecar/ceph.md.
 spec:
   # The fence needs the socket and the sidecar of csi-addons.
   deployCsiAddons: true

@@ -1,5 +1,5 @@
 # Values for ha-sidecar's chart, in the driver's namespace: the roles and the node monitor.
-# The container itself is in driver.yaml. See docs/ceph.md.
+# The container itself is in driver.yaml. See docs/sidecar/ceph.md.
 deployment: {create: false}
 serviceAccount: {create: false, name: rook-ceph-rbd-csi-ceph-com-ctrlplugin-sa}
 driver: {name: rook-ceph.rbd.csi.ceph.com}

@@ -36,7 +36,7 @@ func (t *test) cleanUp(ctx context.Context) error {
 		return nil
 	}
 	if t.record.Network != nil || t.record.Closed {
-		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, so keep it cordoned, and reboot it if it cannot unmount (docs/fences.md#if-the-node-cannot-unmount)", err, t.record.Node)
+		err = fmt.Errorf("%w; node %s may get no volumes of this storage yet, so keep it cordoned, and reboot it if it cannot unmount (docs/setup/fence-test.md#if-the-node-cannot-unmount)", err, t.record.Node)
 	}
 	return fmt.Errorf("the cleanup is unfinished: %w; finish it with fence test --cleanup --ha-sidecar-namespace=%s", err, t.installed.Namespace)
 }

@@ -80,7 +80,7 @@ func (t *test) closeNode(ctx context.Context, scratch *storagev1.VolumeAttachmen
 		return err
 	}
 	if err := t.createPolicy(ctx, scratch.Spec.Attacher); err != nil {
-		return fmt.Errorf("creating the admission policy that keeps other volumes off the node: %w; if an earlier test has left it, see docs/fences.md#after-an-interrupted-test", err)
+		return fmt.Errorf("creating the admission policy that keeps other volumes off the node: %w; if an earlier test has left it, see docs/setup/fence-test.md#after-an-interrupted-test", err)
 	}
 	if err := t.setTaint(ctx, true); err != nil {
 		return err

@@ -67,7 +67,7 @@ type platform struct {
 }
 
 const (
-	powerPage = "docs/power-fence.md"
+	powerPage = "docs/setup/power-fence.md"
 	noAgent   = "no built-in agent can switch the machine off, so a hung node needs a storage fence."
 )
 

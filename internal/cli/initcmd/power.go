@@ -123,7 +123,10 @@ func (e entry) isIncomplete() bool {
 }
 
 func (e entry) reason() string {
-	rights := " docs/agents.md#" + e.agent + " has the least permissions."
+	rights := " docs/setup/power/" + e.agent + ".md has the least permissions."
+	if e.agent == agentspec.Proxmox && e.own[agentspec.Plug] == "{{uuid}}" {
+		rights += " The agent reads every VM that its token sees, and switches none while the host of one is down. So put those VMs under HA."
+	}
 	if e.providerID != "" {
 		return "This entry is for every node with such a provider ID, also one that joins later." + rights
 	}

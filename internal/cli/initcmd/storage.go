@@ -53,7 +53,7 @@ func (p *planner) checkClasses() {
 	p.found = append(p.found, found.sentences("StorageClass")...)
 	p.unprotected = append(p.unprotected, unprotected.sentences("StorageClass")...)
 	if len(p.networkFenced()) > 0 {
-		p.advice = append(p.advice, "Set up kubernetes-csi-addons as in docs/ceph.md. The network fence cuts a node off from all of Ceph, so declare it for all classes of that Ceph cluster.")
+		p.advice = append(p.advice, "Set up kubernetes-csi-addons as in docs/setup/ceph.md. The network fence cuts a node off from all of Ceph, so declare it for all classes of that Ceph cluster.")
 	}
 }
 
@@ -129,7 +129,7 @@ func (p *planner) findObstacle(pod *v1.Pod, claims []move.Claim) string {
 	case owner != "":
 		return "static pods and those of a DaemonSet belong to their node."
 	case p.reader.WorstDiskRiskOf(pod) != move.NoDiskRisk:
-		return "a volume has a disk filesystem that Kubernetes would mount on a second node, which ruins it. See docs/failover.md#shared-disks."
+		return "a volume has a disk filesystem that Kubernetes would mount on a second node, which ruins it. See docs/concepts/pods-that-stay.md#shared-disks."
 	case move.Unfenced(pod, claims) != "":
 		return "no storage fence covers one of the writable volumes, such as a hostPath, so a move off a dead node needs the machine to be off."
 	}

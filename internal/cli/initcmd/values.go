@@ -44,7 +44,7 @@ func (p *planner) chooseValues() []setting {
 	}
 	if p.usesAgent(agentspec.AWS) {
 		values = append(values, offer("serviceAccount", `{annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::ACCOUNT:role/NAME"}}`,
-			"The power fence needs an IAM role (docs/agents.md#aws). Name yours here, unless EKS Pod Identity gives it to the account ha-sidecar."))
+			"The power fence needs an IAM role (docs/setup/power/aws.md). Name yours here, unless EKS Pod Identity gives it to the account ha-sidecar."))
 	}
 	if slices.ContainsFunc(p.nodes, isWindows) {
 		values = append(values, set("nodeSelector", "{kubernetes.io/os: linux}", "The cluster has Windows nodes, on which the image does not run."))
@@ -75,7 +75,7 @@ func (p *planner) clusterValues() []setting {
 
 func (p *planner) sidecarValues() []setting {
 	values := []setting{{key: "image", children: imageValues(p.image), reason: "This image has the program, the node monitor and the built-in agents."}}
-	// The chart's default, and the rule of docs/operations.md.
+	// The chart's default, and the rule of docs/reference/values.md.
 	const defaultMi = 96
 	if mi := 64 + (8*len(p.pods)+10*len(p.volumes))/1000; mi > defaultMi {
 		values = append(values, set("resources", fmt.Sprintf("{requests: {memory: %dMi}}", mi), fmt.Sprintf("Each replica caches %d pods and %d volumes.", len(p.pods), len(p.volumes))))
@@ -117,7 +117,7 @@ func (p *planner) failoverValues() []setting {
 	// Below five nodes, less than half is no more than the default allows.
 	if len(p.nodes) >= 5 {
 		values = append(values, offer("maxSilentNodes", "49%",
-			"A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be fenced, if they answer nothing. See docs/node-failure.md#how-soon-and-how-many."))
+			"A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be fenced, if they answer nothing. See docs/concepts/limits.md#a-lost-rack."))
 	}
 	if len(p.entries)+len(p.fences) > 0 {
 		values = append(values, offer("nodeFailure", "lease",

@@ -63,7 +63,7 @@ const (
 	onLinuxTarget  = "its multipath settings, on Linux's iSCSI target"
 )
 
-// Drivers are matched in order. docs/fences.md has the sources.
+// Drivers are matched in order. docs/setup/choose-a-fence.md has the sources.
 var Drivers = []Driver{
 	{
 		Title: "Ceph RBD or CephFS", Names: []string{"rbd.csi.ceph.com", "cephfs.csi.ceph.com"}, Fence: Network, OnNodes: true,

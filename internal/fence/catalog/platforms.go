@@ -24,7 +24,7 @@ const deadHypervisor = "if the hypervisor dies, its VMs can be neither switched 
 // BareMetal is servers with a BMC.
 var BareMetal = &Platform{
 	Name: "bare metal", Prefixes: []string{"metal3://", "baremetalhost://", "sidero://", "tinkerbell://"}, Agent: agentspec.Redfish,
-	DeadHost: "a BMC loses power with its machine. After a pulled cord, pods move only with a storage fence or a switched outlet (docs/power-fence.md).",
+	DeadHost: "a BMC loses power with its machine. After a pulled cord, pods move only with a storage fence or a switched outlet (docs/setup/power/outlet.md).",
 }
 
 var (
@@ -47,7 +47,7 @@ var (
 	openStack    = &Platform{
 		Name: "OpenStack", Prefixes: []string{"openstack://"}, DetachNeedsHost: true,
 		DeadHost: "if the hypervisor dies, Nova can neither stop its instances nor detach their volumes.",
-		Advice:   "A power fence on OpenStack needs fence_openstack, from the image with Debian's agents. docs/power-fence.md#openstack has its entry.",
+		Advice:   "A power fence on OpenStack needs fence_openstack, from the image with Debian's agents. docs/setup/power/other-clouds.md#openstack has its entry.",
 	}
 )
 

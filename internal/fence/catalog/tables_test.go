@@ -51,13 +51,13 @@ func (d Driver) afterPulledCord() string {
 
 func (d Driver) cautions() (list []string) {
 	if d.MapsLUNs {
-		list = append(list, "[reused LUNs](#the-volume-stays-off-the-node)")
+		list = append(list, "[reused LUNs](detach.md#the-volume-stays-off-the-node)")
 	}
 	if d.Fence == Detach && d.MayAttachAgain(true) {
-		list = append(list, "[a frozen attacher](#an-attacher-that-freezes)")
+		list = append(list, "[a frozen attacher](detach.md#an-attacher-that-freezes)")
 	}
 	if d.OnNodes {
-		list = append(list, "[daemons on the nodes](failover.md#storage-that-runs-on-the-nodes)")
+		list = append(list, "[daemons on the nodes](../concepts/hold.md#storage-that-runs-on-the-nodes)")
 	}
 	return list
 }
@@ -69,7 +69,7 @@ func TestTablesOfTheManualAreMadeFromTheCatalog(t *testing.T) {
 		outcomes += row(d.Title, d.afterHang(), d.afterPulledCord(), cmp.Or(d.Run, "only read"))
 		fences += row(d.Title, cmp.Or(d.fenceName(), "`none`"), d.Unpublish, strings.Join(d.cautions(), ", "))
 	}
-	for path, table := range map[string]string{"../../../README.md": outcomes, "../../../docs/fences.md": fences} {
+	for path, table := range map[string]string{"../../../README.md": outcomes, "../../../docs/setup/choose-a-fence.md": fences} {
 		const marker = "<!-- make generate writes this table from internal/fence/catalog. -->\n\n"
 		page, err := os.ReadFile(path)
 		before, rest, found := strings.Cut(string(page), marker)

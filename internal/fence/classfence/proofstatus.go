@@ -16,7 +16,7 @@ import (
 
 const (
 	maxReason       = 500
-	remedyOfNoFence = "set another --fence (failover.fence in the chart); see docs/fences.md#which-drivers-fence"
+	remedyOfNoFence = "set another --fence (failover.fence in the chart); see docs/setup/choose-a-fence.md#which-drivers-fence"
 )
 
 // Problems returns the declared fences that are not known to have passed.

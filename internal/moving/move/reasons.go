@@ -125,7 +125,7 @@ const (
 	Reports Effect = "report"
 )
 
-// Row explains a reason. Events and docs/reasons.md are made from the rows.
+// Row explains a reason. Events and docs/reference/reasons.md are made from the rows.
 type Row struct {
 	Reason  Reason
 	Effect  Effect

@@ -16,7 +16,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write docs/reasons.md from the table of reasons")
+var rewrite = flag.Bool("rewrite", false, "write docs/reference/reasons.md from the table of reasons")
 
 // constantsOf returns the values of a package's constants of one type.
 func constantsOf(t *testing.T, dir, typeName string) (values []Reason) {
@@ -93,10 +93,12 @@ func TestUnknownReasonRefuses(t *testing.T) {
 
 const pageHead = `# Reasons
 
+*For ` + "`ha-sidecar cluster`" + ` and the sidecar.*
+
 <!-- Generated from internal/moving/move by "go test ./internal/moving/move -rewrite". -->
 
 A reason says why a pod is moved, or why not. Reasons appear in [events](events.md), in the answers of
-[status](status.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
+[status](../operate/status.md), and as the label ` + "`reason`" + ` of [metrics](metrics.md).
 The metric of refused steps spells DaemonSetPod as DaemonSet, and OwnerlessPod as Ownerless.
 `
 
@@ -134,7 +136,7 @@ const waitsHead = `
 ## Delayed
 
 A move, a hold or a fence goes on by itself when the cause has passed. Each wait has a deadline, at which ha-sidecar goes on if that is safe.
-Otherwise the wait becomes the problem WaitOverdue of [status](status.md), which has an alert. No timer ends a wait for the proof that a node has stopped writing.
+Otherwise the wait becomes the problem WaitOverdue of [status](../operate/status.md), which has an alert. No timer ends a wait for the proof that a node has stopped writing.
 
 | Reason | Meaning | Deadline | Then | What to do |
 |---|---|---|---|---|
@@ -149,7 +151,7 @@ func TestEveryWaitHasADeadline(t *testing.T) {
 }
 
 func TestPageOfReasonsIsMadeFromTheTable(t *testing.T) {
-	const path = "../../../docs/reasons.md"
+	const path = "../../../docs/reference/reasons.md"
 	want := renderPage()
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
@@ -157,6 +159,6 @@ func TestPageOfReasonsIsMadeFromTheTable(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != want {
-		t.Errorf("docs/reasons.md is out of date (%v): run go test ./internal/moving/move -rewrite", err)
+		t.Errorf("docs/reference/reasons.md is out of date (%v): run go test ./internal/moving/move -rewrite", err)
 	}
 }

@@ -1,6 +1,6 @@
 package nodestate
 
-// Phase is where a node stands, in one word. The phases are in the order of a failure; docs/node-failure.md draws them.
+// Phase is where a node stands, in one word. The phases are in the order of a failure; docs/concepts/node-states.md draws them.
 // All else that is known of a node is evidence for a phase, or is what the limits and the hold make of it.
 type Phase int
 

@@ -241,12 +241,13 @@ func TestNodeMonitorPrivileges(t *testing.T) {
 	}
 }
 
-// The snippet of docs/nodemonitor.md renders in a driver's own chart, unless the monitor could not work.
+// The snippet of docs/sidecar/failover.md renders in a driver's own chart, unless the monitor could not work.
 func TestASubchartGivesTheNodeMonitor(t *testing.T) {
 	parent := parentChart(t, "  nodeMonitor: {enabled: true, createDaemonSet: false, serviceAccountName: my-node}\n")
-	page, err := os.ReadFile("../../../docs/nodemonitor.md")
+	page, err := os.ReadFile("../../../docs/sidecar/failover.md")
 	must(t, err)
-	_, snippet, _ := strings.Cut(string(page), "```yaml\n")
+	_, section, _ := strings.Cut(string(page), "\n## The node monitor\n")
+	_, snippet, _ := strings.Cut(section, "```yaml\n")
 	snippet, _, _ = strings.Cut(snippet, "```")
 	must(t, os.WriteFile(filepath.Join(parent, "templates/controller.yaml"), []byte("kind: Pod\n"+snippet), 0o600))
 	for value, want := range map[string]string{

@@ -19,16 +19,16 @@ import (
 )
 
 var (
-	// rightsRow is a row of the table in docs/security.md: role, for what, rights.
+	// rightsRow is a row of the table in docs/reference/permissions.md: role, for what, rights.
 	rightsRow = regexp.MustCompile("(?m)^\\| ([a-z-]+) \\| [^|]+ \\| (`[^|]+) \\|$")
 	quoted    = regexp.MustCompile("`([^`]+)`")
 )
 
-// docs/security.md lists what each role of the chart grants, beside a driver or with cluster.enabled.
+// docs/reference/permissions.md lists what each role of the chart grants, beside a driver or with cluster.enabled.
 func TestRightsAreDocumented(t *testing.T) {
 	root, err := rig.Root()
 	must(t, err)
-	page, err := os.ReadFile(filepath.Join(root, "docs", "security.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "reference", "permissions.md"))
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## Roles\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -64,7 +64,7 @@ func TestRightsAreDocumented(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(given, documented); diff != "" {
-		t.Errorf("rights by role (-chart +docs/security.md):\n%s", diff)
+		t.Errorf("rights by role (-chart +docs/reference/permissions.md):\n%s", diff)
 	}
 }
 

@@ -35,7 +35,7 @@ func TestDriverOutlivesTheDrain(t *testing.T) {
 		wantDriverStopsLast(t, set.Spec.Template.Spec)
 	})
 	t.Run("the snippet for a parent chart", func(t *testing.T) {
-		page, err := os.ReadFile("../../../docs/chart.md")
+		page, err := os.ReadFile("../../../docs/sidecar/chart.md")
 		must(t, err)
 		_, snippet, _ := strings.Cut(string(page), "# templates/controller.yaml")
 		snippet, _, _ = strings.Cut(snippet, "```")

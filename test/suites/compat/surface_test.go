@@ -197,8 +197,11 @@ var (
 func named(t *testing.T, root string) map[string]bool {
 	t.Helper()
 	var page []byte
-	// The first release has all of them in operations.md.
-	for _, file := range []string{"operations.md", "events.md", "metrics.md", "objects.md", "security.md"} {
+	// The first release has all of them in operations.md, and the others have them directly in docs.
+	for _, file := range []string{
+		"operations.md", "events.md", "metrics.md", "objects.md", "security.md",
+		"reference/events.md", "reference/metrics.md", "reference/stored-data.md",
+	} {
 		content, err := os.ReadFile(filepath.Join(root, "docs", file))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			t.Fatal(err)

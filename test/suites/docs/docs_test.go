@@ -176,7 +176,7 @@ var provisionerMetric = regexp.MustCompile(`^(ha_sidecar_(provisioner|capacity)|
 
 func TestMetricsOfTheProvisionerAreNamed(t *testing.T) {
 	root, s := load(t)
-	page := pages(t, root)[filepath.Join(root, "docs", "metrics.md")]
+	page := pages(t, root)[filepath.Join(root, "docs", "reference", "metrics.md")]
 	var names []string
 	for text := range s.literals {
 		if provisionerMetric.MatchString(text) {
@@ -188,7 +188,7 @@ func TestMetricsOfTheProvisionerAreNamed(t *testing.T) {
 	}
 	for _, name := range names {
 		if !strings.Contains(page, "`"+name+"`") && !strings.Contains(page, "`"+name+"{") {
-			t.Errorf("docs/metrics.md does not name the metric %s", name)
+			t.Errorf("docs/reference/metrics.md does not name the metric %s", name)
 		}
 	}
 }
@@ -209,7 +209,7 @@ func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 			}
 		}
 	}
-	page := filepath.Join(root, "docs", "events.md")
+	page := filepath.Join(root, "docs", "reference", "events.md")
 	var named []string
 	for _, row := range eventRow.FindAllStringSubmatch(all[page], -1) {
 		named = append(named, strings.Split(row[1], ", ")...)
@@ -226,7 +226,7 @@ func TestEventsNamedExistAndAllAreNamed(t *testing.T) {
 	}
 }
 
-func TestStatusPageNamesEachProblem(t *testing.T) {
+func TestEachProblemIsExplained(t *testing.T) {
 	root, err := rig.Root()
 	rig.Must(t, err)
 	source, err := os.ReadFile(filepath.Join(root, "pkg", "status", "problem.go"))
@@ -235,10 +235,10 @@ func TestStatusPageNamesEachProblem(t *testing.T) {
 	if len(codes) == 0 {
 		t.Fatal("no problem codes were found")
 	}
-	_, table, _ := strings.Cut(pages(t, root)[filepath.Join(root, "docs", "status.md")], "\n## Problems\n")
+	_, table, _ := strings.Cut(pages(t, root)[filepath.Join(root, "docs", "reference", "problems.md")], "\n| Code |")
 	for _, code := range codes {
 		if !strings.Contains(table, " "+code[1]) {
-			t.Errorf("docs/status.md does not explain the problem %s", code[1])
+			t.Errorf("docs/reference/problems.md does not explain the problem %s", code[1])
 		}
 	}
 }

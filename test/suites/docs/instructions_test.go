@@ -75,10 +75,10 @@ func TestLongBuildShowsProgress(t *testing.T) {
 
 func TestHoldPageCoversDeschedulerAndAutoscaler(t *testing.T) {
 	root, _ := load(t)
-	hold := pages(t, root)[filepath.Join(root, "docs", "failover.md")]
+	hold := pages(t, root)[filepath.Join(root, "docs", "concepts", "hold.md")]
 	for _, setting := range []string{"excludedTaints: [" + holdPrefix, "--status-taint=" + holdPrefix} {
 		if !strings.Contains(hold, setting) {
-			t.Errorf("docs/failover.md does not name %s", setting)
+			t.Errorf("docs/concepts/hold.md does not name %s", setting)
 		}
 	}
 }

@@ -21,6 +21,7 @@ var (
 	codeBlock   = regexp.MustCompile("(?s)```.*?```")
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInAnchor = regexp.MustCompile(`[^a-z0-9 _-]`)
+	sourceFile  = regexp.MustCompile(`\.(go|ya?ml|json|tpl|txt|sh|mk)$|^(Makefile|Dockerfile)`)
 	// pageName is a page as a comment or a message names it. Behind a slash, it is another project's.
 	pageName = regexp.MustCompile(`(?:^|[^/]|\.\./)(docs/[a-z0-9/-]+\.md(?:#[a-z0-9-]+)?)`)
 )
@@ -55,7 +56,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 func TestPagesNamedInSourcesExist(t *testing.T) {
 	root, err := rig.Root()
 	rig.Must(t, err)
-	for path, text := range tree(t, root, regexp.MustCompile(`\.(go|ya?ml|json|tpl|txt|sh|mk)$|^(Makefile|Dockerfile)`)) {
+	for path, text := range tree(t, root, sourceFile) {
 		for _, m := range pageName.FindAllStringSubmatch(text, -1) {
 			if err := resolve(root, m[1]); err != nil {
 				t.Errorf("%s: %v", path, err)

@@ -25,6 +25,9 @@ var (
 	history       = regexp.MustCompile(`\bADR \d+|\b[Cc]ommit [0-9a-f]{7}\b`)
 	quotedValue   = regexp.MustCompile("`((?:cluster|driver|sidecar|provisioner|failover|nodeMonitor|monitoring|rbac)(?:\\.[a-zA-Z]+)+)[`:=]")
 	pluginCommand = regexp.MustCompile(`(?m)^ *kubectl ha-sidecar ([^#|&>\n]+)`)
+	forDevelopers = regexp.MustCompile(`^(adr|development)/`)
+	modeLine      = regexp.MustCompile("^# .*\n\n\\*For (`ha-sidecar cluster`|the sidecar|`ha-sidecar cluster` and the sidecar)\\.\\*\n")
+	timerLink     = regexp.MustCompile(`\[([^\]]+?)s?\]\([a-z./]*timers\.md\)`)
 )
 
 // manual returns the repository's root, and the pages for users by their paths.
@@ -33,26 +36,62 @@ func manual(t *testing.T) (string, map[string]string) {
 	root, err := rig.Root()
 	rig.Must(t, err)
 	all := pages(t, root)
-	maps.DeleteFunc(all, func(path, _ string) bool { return filepath.Dir(path) != filepath.Join(root, "docs") })
+	maps.DeleteFunc(all, func(path, text string) bool {
+		name, inDocs := strings.CutPrefix(path, docsDir(root))
+		return !inDocs || forDevelopers.MatchString(name) || strings.HasPrefix(text, forwardingTitle)
+	})
 	return root, all
 }
+
+// docsDir ends with a slash.
+func docsDir(root string) string { return filepath.Join(root, "docs") + "/" }
 
 func TestIndexListsEachPageOfTheManual(t *testing.T) {
 	root, all := manual(t)
 	index := filepath.Join(root, "docs", "README.md")
 	for path := range all {
-		if path != index && !strings.Contains(all[index], "]("+filepath.Base(path)+")") {
+		if path != index && !strings.Contains(all[index], "]("+strings.TrimPrefix(path, docsDir(root))+")") {
 			t.Errorf("docs/README.md does not list %s", path)
 		}
 	}
 }
 
+func TestEachPageNamesItsMode(t *testing.T) {
+	root, all := manual(t)
+	delete(all, docsDir(root)+"README.md")
+	for path, text := range all {
+		m := modeLine.FindStringSubmatch(text)
+		if m == nil {
+			t.Errorf("%s does not say below its title which mode it is for", path)
+		} else if (m[1] == "the sidecar") != strings.HasPrefix(path, docsDir(root)+"sidecar/") {
+			t.Errorf("%s is for %s: docs/sidecar has exactly the pages that are only for the sidecar", path, m[1])
+		}
+	}
+}
+
+func TestTimersNamedAreInTheTable(t *testing.T) {
+	root, all := manual(t)
+	table := all[docsDir(root)+"reference/timers.md"]
+	delete(all, docsDir(root)+"README.md")
+	seen := 0
+	for path, text := range all {
+		for _, m := range timerLink.FindAllStringSubmatch(text, -1) {
+			if seen++; !strings.Contains(table, "\n| "+m[1]+" |") {
+				t.Errorf("%s: docs/reference/timers.md has no timer %q", path, m[1])
+			}
+		}
+	}
+	if seen < 20 {
+		t.Errorf("only %d timers are named", seen)
+	}
+}
+
 func TestOnlyTheUpgradePageHasHistory(t *testing.T) {
 	root, all := manual(t)
-	delete(all, filepath.Join(root, "docs", "upgrade.md"))
+	delete(all, filepath.Join(root, "docs", "operate", "upgrade.md"))
 	for path, text := range all {
 		if found := history.FindString(text); found != "" {
-			t.Errorf("%s cites %s: state the fact in place, or move it to docs/upgrade.md", path, found)
+			t.Errorf("%s cites %s: state the fact in place, or move it to docs/operate/upgrade.md", path, found)
 		}
 	}
 }
@@ -65,7 +104,7 @@ func TestChartValuesNamedExist(t *testing.T) {
 	var values map[string]any
 	rig.Must(t, yaml.Unmarshal(content, &values))
 	// The recipes name the values of vendors' charts.
-	delete(all, filepath.Join(root, "docs", "recipes.md"))
+	delete(all, filepath.Join(root, "docs", "sidecar", "recipes.md"))
 	seen := 0
 	for path, text := range all {
 		for _, m := range quotedValue.FindAllStringSubmatch(text, -1) {

@@ -62,11 +62,11 @@ func TestExamplePowerFilesAreAccepted(t *testing.T) {
 func TestAgentsListedAsRefusedAreRefused(t *testing.T) {
 	root, err := rig.Root()
 	rig.Must(t, err)
-	_, table, _ := strings.Cut(pages(t, root)[filepath.Join(root, "docs", "power-fence.md")], "\n| Refused |")
+	_, table, _ := strings.Cut(pages(t, root)[filepath.Join(root, "docs", "reference", "power-file.md")], "\n| Refused |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	agents := refusedAgent.FindAllStringSubmatch(table, -1)
 	if len(agents) == 0 {
-		t.Fatal("docs/power-fence.md lists no refused agent")
+		t.Fatal("docs/reference/power-file.md lists no refused agent")
 	}
 	for _, agent := range agents {
 		err := checkPowerFile(t, "devices:\n  - node: n1\n    agent: "+agent[1]+"\n")

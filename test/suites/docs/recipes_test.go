@@ -153,12 +153,12 @@ func TestRecipesPassFlagsThatFitTheirRoles(t *testing.T) {
 }
 
 func TestRecipesFlagsForResizeAndSnapshotsAreAccepted(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/recipes.md")
+	page, err := os.ReadFile("../../../docs/sidecar/recipes.md")
 	rig.Must(t, err)
 	forEachChartRecipe(t, func(t *testing.T, r recipe) {
 		row := regexp.MustCompile(`(?m)^\| ` + r.name + " \\| `([^`]+)`").FindSubmatch(page)
 		if row == nil {
-			t.Fatal("docs/recipes.md has no flags for its resizer and snapshotter")
+			t.Fatal("docs/sidecar/recipes.md has no flags for its resizer and snapshotter")
 		}
 		args := slices.Concat(r.args(), strings.Fields(string(row[1])), []string{"--controllers=resizer,snapshotter"})
 		rig.Must(t, errors.Join(parseFlags(t, args).Validate()...))

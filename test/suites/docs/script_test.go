@@ -40,9 +40,9 @@ func (p *fakePlug) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestExampleAgentKeepsTheContract(t *testing.T) {
 	root, err := rig.Root()
 	rig.Must(t, err)
-	script := pythonBlock.FindStringSubmatch(pages(t, root)[filepath.Join(root, "docs", "power-fence.md")])
+	script := pythonBlock.FindStringSubmatch(pages(t, root)[filepath.Join(root, "docs", "setup", "power", "script.md")])
 	if script == nil {
-		t.Fatal("docs/power-fence.md has no script")
+		t.Fatal("docs/setup/power/script.md has no script")
 	}
 	for _, tc := range []struct {
 		before, action, password string

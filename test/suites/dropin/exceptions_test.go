@@ -86,7 +86,7 @@ func (o outcomes) volumesDifferOnly(so func(ours, theirs volumeState) bool) bool
 
 // Each row has a script, which TestSameActionsAsUpstream plays.
 func TestTheManualListsEachException(t *testing.T) {
-	manual, err := os.ReadFile("../../../docs/differences.md")
+	manual, err := os.ReadFile("../../../docs/sidecar/differences.md")
 	rig.Must(t, err)
 	var rows, situations, shown []string
 	for line := range strings.Lines(string(manual)) {

@@ -19,7 +19,7 @@ type testCase struct {
 	idle    bool
 	outcome outcome
 	want    expectation
-	// limit names what the monitor cannot do here. docs/nodemonitor.md must say so too.
+	// limit names what the monitor cannot do here. docs/setup/node-monitor.md must say so too.
 	limit string
 }
 

@@ -33,7 +33,7 @@ func TestDocumentedRestoreCommands(t *testing.T) {
 			claims = append(claims, s.createClaim(suffix, exported(name)))
 		}
 	}
-	bind, discard := s.commands("operations.md", "## Restore a cluster")
+	bind, discard := s.commands("sidecar/operations.md", "## Restore a cluster")
 	s.run(bind)
 	for _, claim := range claims {
 		s.awaitBound(claim)

@@ -123,7 +123,7 @@ func uninstall(c cluster) {
 
 	c.MustFind(c.ctx, c.t, []string{"NoLeader", "NotSurveyed"}).Want(c.t, 3, "if it was uninstalled, run kubectl delete lease -n "+rig.SidecarNamespace)
 
-	// These are the commands of docs/operations.md#clean-up.
+	// These are the commands of docs/sidecar/operations.md#clean-up.
 	name := strings.ReplaceAll(rig.Driver, ".", "-")
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "lease", "ha-sidecar-"+name, name, "external-attacher-leader-"+name, "external-health-monitor-leader-"+name)
 	c.kubectl("-n", rig.SidecarNamespace, "delete", "configmap", "-l", "ha-sidecar.io/journal=ha-sidecar-journal-"+name)

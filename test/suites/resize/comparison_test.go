@@ -142,7 +142,7 @@ func TestSameActionsAsCSISnapshotter(t *testing.T) {
 		}
 	}
 	t.Logf("%d sequences: %d without a difference, %d in which ha-sidecar deleted the snapshot", len(all), differences[""], deleted)
-	manual, err := os.ReadFile("../../../docs/resize-and-snapshots.md")
+	manual, err := os.ReadFile("../../../docs/sidecar/resize-and-snapshots.md")
 	c.must(err)
 	for _, row := range []string{anotherContent, retainedOrphan} {
 		t.Logf("%d: %s", differences[row], row)

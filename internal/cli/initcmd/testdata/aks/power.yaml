@@ -4,5 +4,5 @@
 # An entry that names the wrong machine allows two writers, so none is used before it is proven.
 requireProof: true
 
-# No node was found that a built-in agent can switch. docs/power-fence.md has the other agents.
+# No node was found that a built-in agent can switch. docs/setup/power-fence.md has the other agents.
 devices: []

@@ -5,8 +5,8 @@
 requireProof: true
 
 devices:
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#aws has
-  # the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later. docs/setup/power/aws.md
+  # has the least permissions.
   - providerID: "aws:///us-east-1{{zone}}/i-{{id}}"
     agent: aws
     parameters:

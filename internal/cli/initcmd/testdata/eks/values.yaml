@@ -33,6 +33,6 @@ priorityClassName: system-cluster-critical
 # The cluster's DNS can die with a node, so the node's resolver finds the power devices. It finds no Services.
 dnsPolicy: Default
 
-# The power fence needs an IAM role (docs/agents.md#aws). Name yours here, unless EKS Pod Identity gives it to
-# the account ha-sidecar.
+# The power fence needs an IAM role (docs/setup/power/aws.md). Name yours here, unless EKS Pod Identity gives
+# it to the account ha-sidecar.
 #serviceAccount: {annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::ACCOUNT:role/NAME"}}

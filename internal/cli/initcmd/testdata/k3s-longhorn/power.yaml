@@ -6,7 +6,7 @@ requireProof: true
 
 devices:
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
-  # entries inherit this one's other parameters. docs/agents.md#redfish has the least permissions.
+  # entries inherit this one's other parameters. docs/setup/power/redfish.md has the least permissions.
   - node: agent-1
     agent: redfish
     parameters: &redfish

@@ -5,29 +5,29 @@
 requireProof: true
 
 devices:
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#aws has
-  # the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later. docs/setup/power/aws.md
+  # has the least permissions.
   - providerID: "aws:///eu-central-1{{zone}}/i-{{id}}"
     agent: aws
     parameters:
       region: eu-central-1
       plug: "i-{{id}}"
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#aws has
-  # the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later. docs/setup/power/aws.md
+  # has the least permissions.
   - providerID: "aws:///us-west-2-{{zone}}/i-{{id}}"
     agent: aws
     parameters:
       region: us-west-2
       plug: "i-{{id}}"
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#hetzner
-  # has the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later.
+  # docs/setup/power/hetzner.md has the least permissions.
   - providerID: "hcloud://{{id}}"
     agent: hetzner
     parameters:
       token: '' # FILL IN: an API token of the project, with Read & Write
       plug: "{{id}}"
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#proxmox
-  # has the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later.
+  # docs/setup/power/proxmox.md has the least permissions.
   - providerID: "proxmox://cluster-1/{{vmid}}"
     agent: proxmox
     parameters:
@@ -36,8 +36,8 @@ devices:
       plug: "{{vmid}}"
       # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#proxmox
-  # has the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later.
+  # docs/setup/power/proxmox.md has the least permissions.
   - providerID: "proxmox://cluster-2/{{vmid}}"
     agent: proxmox
     parameters:
@@ -46,8 +46,9 @@ devices:
       plug: "{{vmid}}"
       # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#proxmox
-  # has the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later.
+  # docs/setup/power/proxmox.md has the least permissions. The agent reads every VM that its token sees, and
+  # switches none while the host of one is down. So put those VMs under HA.
   - providerID: "proxmox://{{uuid}}"
     agent: proxmox
     parameters:
@@ -57,7 +58,7 @@ devices:
       # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
-  # entries inherit this one's other parameters. docs/agents.md#redfish has the least permissions.
+  # entries inherit this one's other parameters. docs/setup/power/redfish.md has the least permissions.
   - node: "007"
     agent: redfish
     parameters: &redfish
@@ -67,7 +68,7 @@ devices:
       # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt
   # No provider ID names these machines, so each node has an entry, and a new node needs one too. The later
-  # entries inherit this one's other parameters. docs/agents.md#aws has the least permissions.
+  # entries inherit this one's other parameters. docs/setup/power/aws.md has the least permissions.
   - node: aws-no-zone
     agent: aws
     parameters: &aws

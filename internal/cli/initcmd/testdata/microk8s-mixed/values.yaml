@@ -37,7 +37,7 @@ failover:
   # To begin with one database, move only the pods that have ha-sidecar.io/failover=enabled.
   #scope: opt-in
   # A lost rack, zone or hypervisor can exceed the limit of 20%. This lets just under half of the nodes be
-  # fenced, if they answer nothing. See docs/node-failure.md#how-soon-and-how-many.
+  # fenced, if they answer nothing. See docs/concepts/limits.md#a-lost-rack.
   #maxSilentNodes: 49%
   # Once you have a fence, this uses it after about 22 s instead of 50 s. A network outage of 15 to 25 s then
   # costs a node its pods, or a reboot.
@@ -49,8 +49,8 @@ priorityClassName: system-cluster-critical
 # The cluster's DNS can die with a node, so the node's resolver finds the power devices. It finds no Services.
 dnsPolicy: Default
 
-# The power fence needs an IAM role (docs/agents.md#aws). Name yours here, unless EKS Pod Identity gives it to
-# the account ha-sidecar.
+# The power fence needs an IAM role (docs/setup/power/aws.md). Name yours here, unless EKS Pod Identity gives
+# it to the account ha-sidecar.
 #serviceAccount: {annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::ACCOUNT:role/NAME"}}
 
 nodeMonitor:

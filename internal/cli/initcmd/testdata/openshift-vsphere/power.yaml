@@ -5,8 +5,8 @@
 requireProof: true
 
 devices:
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#vsphere
-  # has the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later.
+  # docs/setup/power/vsphere.md has the least permissions.
   - providerID: "vsphere://{{uuid}}"
     agent: vsphere
     parameters:

@@ -5,8 +5,8 @@
 requireProof: true
 
 devices:
-  # This entry is for every node with such a provider ID, also one that joins later. docs/agents.md#proxmox
-  # has the least permissions.
+  # This entry is for every node with such a provider ID, also one that joins later.
+  # docs/setup/power/proxmox.md has the least permissions.
   - providerID: "proxmox://cluster-1/{{vmid}}"
     agent: proxmox
     parameters:
