@@ -63,7 +63,7 @@ func readUUIDs(ctx context.Context, c *client, vms []guest) ([]string, error) {
 		group.Go(func() error {
 			config, err := get[vmConfig](ctx, c, "/nodes/"+url.PathEscape(vm.Node)+"/qemu/"+vm.VMID.String()+"/config?current=1")
 			if err != nil {
-				return fmt.Errorf("asking host %s whether VM %s has the UUID; bring the host back, or hide that VM from the token: %w", vm.Node, vm.VMID, err)
+				return fmt.Errorf("asking host %s whether VM %s has the UUID; bring the host back, or write an entry with the VM's number for this node: %w", vm.Node, vm.VMID, err)
 			}
 			uuids[i] = config.uuid()
 			return nil

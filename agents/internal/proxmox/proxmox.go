@@ -43,6 +43,8 @@ func (c vmConfig) uuid() string {
 type machine struct {
 	cfg agent.Config
 	id  string
+	// uuid is set if the entry names the VM by it.
+	uuid string
 
 	client *client
 	host   string
@@ -56,13 +58,14 @@ func Open(ctx context.Context, cfg agent.Config) (agent.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := cfg.Values[agentspec.Plug]
-	if isUUID := strings.Contains(id, "-"); isUUID {
-		if id, err = findByUUID(ctx, c, id); err != nil {
+	m := &machine{cfg: cfg, id: cfg.Values[agentspec.Plug], client: c}
+	if strings.Contains(m.id, "-") {
+		m.uuid = m.id
+		if m.id, err = findByUUID(ctx, c, m.uuid); err != nil {
 			return nil, err
 		}
 	}
-	return &machine{cfg: cfg, id: id, client: c}, nil
+	return m, nil
 }
 
 func (m *machine) hostPath() string { return "/nodes/" + url.PathEscape(m.host) }
@@ -94,6 +97,9 @@ func (m *machine) read(ctx context.Context) (none agent.Reading, _ error) {
 	config, err := get[vmConfig](ctx, m.client, m.vmPath()+"/config?current=1")
 	if err != nil {
 		return none, fmt.Errorf("asking host %s for the configuration of VM %s: %w", m.host, m.id, err)
+	}
+	if m.uuid != "" && !strings.EqualFold(config.uuid(), m.uuid) {
+		return none, fmt.Errorf("VM %s no longer has the UUID %s", m.id, m.uuid)
 	}
 	m.status, m.config = status, config
 	return readingOf(status, config), nil
@@ -193,13 +199,16 @@ func (m *machine) runTask(ctx context.Context, command string, form url.Values) 
 }
 
 func (m *machine) Identity() (report agentspec.Report) {
-	if seconds, err := m.status.Uptime.Int64(); err == nil && m.status.Status == "running" {
+	report.UUID = m.config.uuid()
+	if m.status.Status != "running" {
+		return report
+	}
+	if seconds, err := m.status.Uptime.Int64(); err == nil {
 		report.UptimeSeconds = max(1, seconds)
 	}
 	if err := m.checkLock(); err != nil {
 		report.Lock = err.Error()
 	}
-	report.UUID = m.config.uuid()
 	return report
 }
 

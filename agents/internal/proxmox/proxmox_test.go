@@ -93,3 +93,16 @@ func TestAUUIDNamesAVMOnlyIfNoOtherCanHaveIt(t *testing.T) {
 		}
 	}
 }
+
+func TestANumberThatHasGoneToAnotherVMIsNotRead(t *testing.T) {
+	c := &client{http: &http.Client{Transport: configs{"100": "b", "status": "any"}}, credentials: http.Header{}}
+	if _, err := (&machine{client: c, id: "100", uuid: "a"}).read(t.Context()); err == nil || !strings.Contains(err.Error(), "no longer") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestTheLockOfAStoppedVMIsNoObstacle(t *testing.T) {
+	if got := (&machine{status: vmStatus{Status: "stopped", Lock: "backup"}}).Identity(); got.Lock != "" {
+		t.Errorf("got %v", got)
+	}
+}
