@@ -100,7 +100,10 @@ func (c *Controller) newBootChecker() func(context.Context) {
 // does not count for an hour.
 func (c *Controller) recheckDevices(ctx context.Context) {
 	var due []*v1.Node
-	for _, name := range c.findings.nodesIn(deviceUnreachable, deviceUnchecked, deviceRefused, deviceReadOnly) {
+	names := c.findings.nodesIn(deviceUnreachable, deviceUnchecked, deviceRefused, deviceReadOnly)
+	// A quota may admit only the first.
+	slices.SortStableFunc(names, func(a, b string) int { return c.findings.get(a).at.Compare(c.findings.get(b).at) })
+	for _, name := range names {
 		last := c.findings.get(name)
 		if last.state == deviceRefused && !last.isVetoed() {
 			continue

@@ -112,7 +112,7 @@ func New(cfg Config) (*Controller, error) {
 	c.reports.byTarget, c.deleted.byName = map[string]agentspec.Report{}, map[string]deletedNode{}
 	c.reports.lockedSince = map[string]time.Time{}
 	c.logins.clock, c.logins.byCredential = cfg.Clock, map[string]*login{}
-	c.quotas.paidAt, c.quotas.turns = map[string]time.Time{}, map[job]time.Time{}
+	c.quotas.paidAt, c.quotas.turns = map[string]time.Time{}, map[job]turn{}
 	c.call = c.callAndSpend
 	c.file.Store(f)
 	var errs [6]error

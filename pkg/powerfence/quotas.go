@@ -3,6 +3,7 @@ package powerfence
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,14 +12,18 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
-// A cloud's quota of requests is shared with its CSI driver. Only work that is repeated waits for it, so that one stuck
-// machine cannot delay the first attempt on another.
+// A cloud's quota of requests is shared with its CSI driver. Only a job that is stuck waits for it, so that one machine
+// cannot delay the fence of another.
 
 const (
-	// quotaShare is the part of a quota that repeated work may use. It leaves room in a tenth for first attempts and checks.
+	// quotaShare is the part of a quota that stuck jobs may use. It leaves room in a tenth for the others, and for checks.
 	quotaShare = 20
 	// quotaBurst is how much unused share is saved.
 	quotaBurst = 20 * time.Minute
+	// stuckAfter is how long a job is repeated without waiting.
+	stuckAfter = 3 * time.Minute
+	// jobEndsAfter is longer than the pause of any job that goes on.
+	jobEndsAfter = 2 * time.Minute
 )
 
 // quotas is a token bucket for each credential, which may go into debt.
@@ -26,12 +31,17 @@ type quotas struct {
 	mu sync.Mutex
 	// paidAt is when the share of a credential has covered the requests so far.
 	paidAt map[string]time.Time
-	// turns has when a job may be repeated. A later debt does not move it, so no job starves.
-	turns map[job]time.Time
+	turns  map[job]turn
 }
 
-// job is work for a node that is repeated for as long as something is stuck.
+// job is work that is repeated for as long as it does not succeed.
 type job struct{ node, name string }
+
+type turn struct {
+	began time.Time
+	// at is when the job may run again. A later debt does not move it, so no job starves.
+	at time.Time
+}
 
 func (d device) hasQuota() bool { return d.isBuiltIn() && d.platform.HourlyQuota > 0 }
 
@@ -57,17 +67,25 @@ func (q *quotas) freeAt(devices []device) (at time.Time) {
 	return at
 }
 
-func (q *quotas) isDue(j job, now time.Time) bool {
+func (q *quotas) turnOf(j job) time.Time {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return !now.Before(q.turns[j])
+	return q.turns[j].at
 }
 
-func (q *quotas) setTurn(j job, at, now time.Time) {
+// noteRun gives a job that has lasted for the grace period its next turn at freeAt.
+func (q *quotas) noteRun(j job, start, freeAt, now time.Time, grace time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.turns[j] = at
-	maps.DeleteFunc(q.turns, func(_ job, turn time.Time) bool { return turn.Before(now) })
+	next := q.turns[j]
+	if start.Sub(next.at) > jobEndsAfter {
+		next.began = start
+	}
+	if next.at = now; now.Sub(next.began) >= grace {
+		next.at = later(now, freeAt)
+	}
+	q.turns[j] = next
+	maps.DeleteFunc(q.turns, func(_ job, t turn) bool { return now.Sub(t.at) > time.Hour })
 }
 
 // callAndSpend is callAsLeader for all but the checks, whose number does not depend on what is stuck.
@@ -78,29 +96,34 @@ func (c *Controller) callAndSpend(ctx context.Context, d device, a action) error
 	return err
 }
 
-// inTurn runs a job for a node, unless the debt that its last run has left is still being paid.
+// inTurn runs a job for a node, unless it is stuck, and the debt that its last run has left is still being paid.
 func (c *Controller) inTurn(node *v1.Node, name string, run func()) {
-	j, devices := job{node.Name, name}, c.file.Load().devicesOf(node)
-	if !c.quotas.isDue(j, c.cfg.Clock.Now()) {
+	j, devices, start := job{node.Name, name}, c.file.Load().devicesOf(node), c.cfg.Clock.Now()
+	if start.Before(c.quotas.turnOf(j)) {
 		return
 	}
 	before := c.quotas.freeAt(devices)
 	run()
 	if after := c.quotas.freeAt(devices); after.After(before) {
-		c.quotas.setTurn(j, after, c.cfg.Clock.Now())
+		c.quotas.noteRun(j, start, after, c.cfg.Clock.Now(), stuckAfter)
 	}
 }
 
-// admitRecheck spends the requests of a repeated check, unless that would add to a debt. The hourly check remains.
+// admitRecheck spends the requests of a repeated check, if that has its turn. An outage of the platform hits all nodes,
+// so they share one job.
 func (c *Controller) admitRecheck(node *v1.Node) bool {
 	const requests = 2 // identify and status
-	now, devices := c.cfg.Clock.Now(), c.file.Load().devicesOf(node)
-	if c.quotas.freeAt(devices).After(now) {
+	j, now, devices := job{name: "recheck"}, c.cfg.Clock.Now(), c.file.Load().devicesOf(node)
+	if !slices.ContainsFunc(devices, device.hasQuota) {
+		return true
+	}
+	if now.Before(c.quotas.turnOf(j)) {
 		return false
 	}
 	for _, d := range devices {
 		c.quotas.spend(d, requests, now)
 	}
+	c.quotas.noteRun(j, now, c.quotas.freeAt(devices), now, 0)
 	return true
 }
 

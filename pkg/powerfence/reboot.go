@@ -117,7 +117,8 @@ func (c *Controller) readBeforeReboots(ctx context.Context) {
 // readAgain reports whether a machine is still to be switched off, where that rests on a reading, which may be a minute old.
 func (c *Controller) readAgain(ctx context.Context, node nodeWithLease, m method) (bool, error) {
 	s, isReboot := silence{node.Name, node.renewTime}, slices.Contains(c.cfg.Reboots(), node.Name)
-	restsOnReading := isReboot || c.readings.get(s).isOff
+	// Under a quota, the last reading may have missed a shutdown, after which the machine must stay off.
+	restsOnReading := isReboot || c.readings.get(s).isOff || m[0].hasQuota()
 	if !restsOnReading || isBeingFenced(node.Node) {
 		return true, nil
 	}

@@ -89,7 +89,8 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	}
 	p.described = true
 	var reason move.Reason
-	switch next := decide(v); {
+	next := decide(v)
+	switch {
 	case next == stepDelay:
 		reason, wait.Message = waitDelay, machine+" is switched off after "+c.describeDelay(node)
 		wait.Since, wait.Deadline = nodestate.Reported(node).Since, c.dueAt(node).Add(2*tick)
@@ -121,6 +122,9 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	default:
 		reason, wait.Message = waitUncertain, "an earlier call may still switch off "+machine
 		wait.Deadline = slices.MaxFunc([]time.Time{p.uncertainUntil, p.offSince}, time.Time.Compare).Add(abandonAfter + requestTimeout)
+	}
+	if at := c.quotas.turnOf(job{node.Name, string(next)}); at.After(c.cfg.Clock.Now()) {
+		wait.Message += "; to spare the platform's quota, the next attempt is at " + at.UTC().Format(time.TimeOnly+" MST")
 	}
 	wait.Reason, wait.Remedy = string(reason), reason.Remedy(move.ByName(node.Name))
 	return wait

@@ -169,14 +169,59 @@ func TestNothingThatIsStuckUsesATenthOfAQuota(t *testing.T) {
 	}
 }
 
+// inDebt leaves the stop of n0 stuck, and n7 to n9 drained and off, until the share of the quota is used up.
+func (w *world) inDebt() {
+	w.run(30 * time.Second)
+	for _, spare := range []string{"n7", "n8", "n9"} {
+		w.drainForTest(spare)
+		w.each(w.powerOff, spare)
+	}
+	w.hangsAt(actionOff, "n0")
+	w.cut("n0")
+	w.run(15 * time.Minute)
+}
+
 func TestStuckMachineDoesNotDelayTheFenceOfAnother(t *testing.T) {
 	play(t, onHetzner(failover.ModeEnforce), func(w *world) {
-		w.run(30 * time.Second)
-		w.hangsAt(actionOff, "n0")
-		w.cut("n0")
-		w.run(15 * time.Minute)
+		w.inDebt()
+		w.do(func() { w.devices["n1"] = failsOnce(actionOff, w.wiredTo("n1")) })
 		w.cut("n1")
 		w.await("n1 is tainted", 70*time.Second, func() bool { return w.isTainted("n1") })
+	})
+}
+
+func TestWaitForTheQuotaIsShownAndStarvesNoCheck(t *testing.T) {
+	play(t, onHetzner(failover.ModeEnforce), func(w *world) {
+		w.inDebt()
+		w.do(func() { w.devices["n2"] = failsOnce(actionStatus, w.wiredTo("n2")) })
+		w.writeFile("# check again\n" + onHetzner(failover.ModeEnforce).file)
+		w.run(time.Minute)
+		w.wantEvent("n2 PowerDeviceUnreachable")
+		if got := w.problem(status.PowerDeviceUnreachable); got != "" {
+			t.Errorf("after one lost answer: %s", got)
+		}
+		namesQuota := func(wait status.Wait) bool { return strings.Contains(wait.Message, "quota") }
+		if waits := w.status().Instance.Waits; !slices.ContainsFunc(waits, namesQuota) {
+			t.Errorf("the waits are %+v", waits)
+		}
+	})
+}
+
+func TestMachineThatShutsDownBetweenTwoReadsOfAQuotaStaysOff(t *testing.T) {
+	s := onHetzner(failover.ModeEnforce)
+	s.file = "delay: 5m\n" + s.file
+	play(t, s, func(w *world) {
+		w.inDebt()
+		w.each(isolate, "n1")
+		w.run(5 * time.Minute)
+		w.each(w.powerOff, "n1")
+		w.await("n1 is tainted", 2*time.Minute, func() bool { return w.isTainted("n1") })
+		w.run(5 * time.Minute)
+		w.do(func() {
+			if slices.Contains(w.calls, "on n1") {
+				t.Error("the machine is switched on")
+			}
+		})
 	})
 }
 
