@@ -306,7 +306,9 @@ func TestForecastIsTheNextDecision(t *testing.T) {
 		for _, p := range pods {
 			o := in.outcomeOf(p)
 			counts[string(o.Result)]++
-			if slices.Contains(planned, p.Name) != (o.Result == status.Moves) && o.Reason != string(move.StaysPending) {
+			// These are about the successor, and not about the deletion.
+			lacksNode := o.Reason == string(move.StaysPending) || o.Reason == string(move.NeedsNewNode)
+			if slices.Contains(planned, p.Name) != (o.Result == status.Moves) && !lacksNode {
 				t.Fatalf("%s of %s: %s is predicted as %+v in\n%s\n%s", in.failure, in.node, p.Name, o, strings.Join(in.lines, "\n"), renderDecision(d, in.now))
 			}
 		}

@@ -44,7 +44,7 @@ func TestFailedPowerTestKeepsSwappedMachinesOn(t *testing.T) {
 		return slices.Contains(rig.Findings(s), "PowerTestFailed") && len(s.Pods) == 1
 	})
 	c.must(err)
-	c.status().Want(t, 3, "failed its power test", "If the machine hung: 0 of 1")
+	c.status("-o=wide").Want(t, 3, "Down now: 1 pod", "failed its power test", "If the machine hung: 0 of 1")
 
 	// These commits take at least 30 s, in which a fence would have ended.
 	first, last, _ := db.CommitsOf(pod)

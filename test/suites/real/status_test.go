@@ -13,7 +13,8 @@ func (c cluster) status(args ...string) rig.Screen {
 
 func statusOfOneReplica(c cluster) {
 	w := c.startWorkloads("status", ext4)[0]
-	viewer := c.grantStatusStepByStep([]string{"OneReplica"})
+	// The replica is tied to one node, whose hold would keep it off.
+	viewer := c.grantStatusStepByStep([]string{"HoldNotTolerated", "OneReplica"})
 	c.status(viewer).Want(c.t, 0, "ha-sidecar beside "+rig.Driver, c.LeaderPod(c.ctx).Name, "1 of 1", "on node "+spare+" has no ready standby", "run two replicas")
 	c.status(viewer, "pod/"+w.pod.Name).Want(c.t, 0, "were lost: would move (eviction)", "hung: would move (fence)")
 	c.status(viewer, "node/"+home).Want(c.t, 0, "Stateful pods on node "+home+": 1")
