@@ -63,10 +63,10 @@ func (t *test) printPass(reason string) {
 	t.sayf("  - that it works on other nodes, or for other volumes than %s", t.seen.sort)
 	t.sayf("  - that it works with other versions or settings of the driver and the storage; test again after a change")
 	t.sayf("  - that no write got through in the second or so that this command took to notice the acknowledgement")
+	t.sayf("")
 	if t.declared != t.kind && t.installed.Lease == clusterLease {
-		t.sayf("")
 		t.sayf("Next, declare the fence: add `%s: %s` to cluster.fences in your values, and run helm upgrade.", t.class.Name, t.kind)
 		t.sayf("Without Helm: kubectl annotate --overwrite storageclass %s %s=%s", t.class.Name, classfence.Annotation, t.kind)
-		t.sayf("Then uncordon the node, and correct what `kubectl ha-sidecar status -A` reports.")
 	}
+	t.sayf("After your last test, uncordon the node, and correct what `kubectl ha-sidecar status -A` reports.")
 }

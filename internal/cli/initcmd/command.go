@@ -70,7 +70,7 @@ func New() *cobra.Command {
 	fs.Lookup("namespace").Usage = "namespace to install in; empty: " + defaultNamespace
 	synonym := fs.Lookup("ha-sidecar-namespace")
 	synonym.Hidden = true
-	fs.StringVar(&o.image, "image", "", "ha-sidecar's image in your registry; empty: fill it in later")
+	fs.StringVar(&o.image, "image", releaseImage, "ha-sidecar's image in your registry; empty: fill it in later")
 	fs.StringVar(&o.agent, "agent", "", "platform of the nodes whose provider ID names none: "+strings.Join(agentspec.Names(), ", "))
 	fs.StringVar(&o.dir, "dir", "", "write "+valuesFile+" and "+powerFile+" into this directory; empty: print them")
 	fs.BoolVar(&o.force, "force", false, "overwrite the files in --dir")

@@ -31,11 +31,14 @@ func (p *planner) chooseSteps() (steps []step) {
 		steps = append(steps, step{text: "Fill in the image in " + valuesFile + "."})
 	}
 	steps = append(steps, p.installStep())
+	if len(p.fences) > 0 {
+		steps = append(steps, step{
+			"Drain a node. For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class. Then uncordon the node.",
+			[]string{"kubectl drain DRAINED_NODE --ignore-daemonsets --delete-emptydir-data"},
+		})
+	}
 	if len(p.entries) > 0 {
 		steps = append(steps, p.powerStep())
-	}
-	if len(p.fences) > 0 {
-		steps = append(steps, step{text: "Drain a node. For each StorageClass that you use, run the test that " + valuesFile + " names. If it passes, uncomment the line of that class."})
 	}
 	return append(steps,
 		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), statusCommand}},
@@ -43,11 +46,14 @@ func (p *planner) chooseSteps() (steps []step) {
 }
 
 func (p *planner) helm(verb string) string {
-	return "helm " + verb + " ha-sidecar deploy/kubernetes/ha-sidecar -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile)) + " --wait"
+	return "helm " + verb + " ha-sidecar " + chart() + " -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile)) + " --wait"
 }
 
 func (p *planner) installStep() step {
 	s := step{text: "Install the chart from ha-sidecar's source tree. Nothing moves yet."}
+	if releaseImage != "" {
+		s.text = "Install the chart. Nothing moves yet."
+	}
 	if p.namespaces[p.namespace] == nil {
 		s.commands = append(s.commands, "kubectl create namespace "+p.namespace)
 	}
@@ -61,6 +67,9 @@ func (p *planner) installStep() step {
 
 func (p *planner) powerStep() step {
 	text := "Set up the power fence."
+	if len(p.fences) > 0 {
+		text = "Set up the power fence, unless the storage's fences are enough for you."
+	}
 	if slices.ContainsFunc(p.entries, entry.isIncomplete) {
 		text += " Complete each line of " + powerFile + " that says " + fillIn + "."
 	}
