@@ -2,8 +2,11 @@ package agentspec
 
 import "time"
 
-// PollMin and PollMax bound the growing pause between two reads of a machine that is being switched.
-const PollMin, PollMax = time.Second, 8 * time.Second
+// The bounds of the growing pause between two reads of a machine that is being switched.
+const (
+	PollMin = time.Second
+	PollMax = 8 * time.Second
+)
 
 // MaxRequests is what a call of that length counts against a platform's HourlyQuota. An agent that is killed at its
 // timeout could not report the true number.
