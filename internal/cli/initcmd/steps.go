@@ -42,7 +42,8 @@ func (p *planner) chooseSteps() (steps []step) {
 	}
 	return append(steps,
 		step{"Apply your changes, and correct what status reports.", []string{p.helm("upgrade"), statusCommand}},
-		step{text: "Set failover.mode to enforce in " + valuesFile + ", and repeat the previous step. Then prove a failover with the drill of docs/guide.md."})
+		step{text: "Set failover.mode to enforce in " + valuesFile + ", uncomment the line scope, and repeat the previous step. " +
+			"Prove a failover with the drill of docs/guide.md. Then remove the line scope, to protect all pods."})
 }
 
 func (p *planner) helm(verb string) string {

@@ -116,12 +116,12 @@ var waits = []wait{
 	{HeldForMove, problemAfter(10 * time.Minute), "volumes are still being moved off the node", "see what that move waits for"},
 	{HeldForPowerFence, problemAfter(20 * time.Minute), "the power fence has yet to return the node, which volumes have left", "see what the power fence waits for"},
 	{HeldUntilClean, problemAfter(10 * time.Minute), "fenced volumes may still be mounted there", "drain and reboot the node or, once it is clean, annotate it ha-sidecar.io/unfence=REASON"},
-	{HeldUntilReady, problemAfter(15 * time.Minute), "the node is not Ready, and volumes have failed there", "repair or start its machine; if the machine is gone for good, delete the Node"},
+	{HeldUntilReady, problemAfter(15 * time.Minute), "the node is not Ready, and pods have lost their volumes there", "repair or start its machine; if the machine is gone for good, delete the Node"},
 	{HeldUntilRecovery, Deadline{After: 15 * time.Minute, SetBy: "--suspect-for"}, "volumes have failed there", "the hold ends by itself, usually after --suspect-for (10 minutes by default); if it lasts, check the node's path to the storage"},
 	{HeldForAddress, problemAfter(10 * time.Minute), "the storage may refuse one of its addresses", "the hold ends by itself when that fence is lifted"},
 	{DeletedNodeFenced, problemAfter(10 * time.Minute), "the storage still refuses the addresses of a deleted Node", "once its machine is off, annotate the ConfigMap of the fences ha-sidecar.io/machine-off=NODE"},
 	{"UnfenceWaits", problemAfter(5 * time.Minute), "volumes are still being moved off this node, and the annotation ha-sidecar.io/unfence is applied when that is over", "if this lasts, see the events of the node"},
-	{"UnfenceFailed", problemAfter(5 * time.Minute), "the storage has not given the node its access back", "check the driver's log"},
+	{"UnfenceFailed", problemAfter(5 * time.Minute), "the storage has not given the node its access back", "check the driver's log; with a network fence, also that csi-addons runs, and that the storage's user may lift a fence"},
 }
 
 func rowsOfWaits() (rows []Row) {
