@@ -73,6 +73,14 @@ func (c *Classes) Declared(class *storagev1.StorageClass) (Kind, error) {
 	return Declared(class, c.cfg.Flag[class.Name], object)
 }
 
+// anyDeclares also counts the drivers that are not covered, because a new leader covers them only a moment after its start.
+func (c *Classes) anyDeclares() bool {
+	return slices.ContainsFunc(c.All(), func(class *storagev1.StorageClass) bool {
+		kind, _ := Declared(class, c.cfg.Flag[class.Name], nil) // None if it is refused
+		return kind != None
+	})
+}
+
 // OfClass returns the fence of the volumes of a class, unless its declaration is refused.
 func (c *Classes) OfClass(class *storagev1.StorageClass) Kind {
 	kind, _ := c.Declared(class) // None if it is refused

@@ -200,7 +200,7 @@ func (t *Proofs) Run(ctx context.Context) error {
 
 // read makes no request while no class declares a fence, and then forgets what would grow stale.
 func (t *Proofs) read(ctx context.Context) {
-	if t.cfg.Sidecar == "" && len(t.fencedClasses()) == 0 {
+	if t.cfg.Sidecar == "" && !t.cfg.Classes.anyDeclares() {
 		t.last.Store(&reading{})
 		return
 	}

@@ -101,3 +101,19 @@ func TestResultDecidesWhetherAFenceIsUsedAndProtects(t *testing.T) {
 		}
 	}
 }
+
+func TestResultsAreReadBeforeTheirDriverIsCovered(t *testing.T) {
+	api := fakeapi.New(newClass())
+	factory := fakeapi.NewInformers(api)
+	classes := New(Config{Drivers: volume.OneDriver("other.example.com"), Informers: factory})
+	proofs, err := NewProofs(ProofsConfig{Classes: classes, Informers: factory, Client: api.CoreV1().ConfigMaps("ha")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	factory.Start(t.Context().Done())
+	t.Cleanup(factory.Shutdown)
+	factory.WaitForCacheSync(t.Context().Done())
+	if proofs.AwaitFirstRead(t.Context()); proofs.last.Load().results == nil {
+		t.Error("the results were not read")
+	}
+}
