@@ -45,6 +45,12 @@ type Leases interface {
 	Overdue() []string
 }
 
+// PlanObserver gets the records of each plan. It is no function, so that Config stays comparable.
+type PlanObserver interface {
+	// NotePlan must not block.
+	NotePlan(Troubles)
+}
+
 // Evidence knows which nodes are silent, and which read off.
 type Evidence interface {
 	Evidence() volume.NodeEvidence
@@ -73,8 +79,8 @@ type Config struct {
 	// Failing receives the names of PersistentVolumes in ModeEnforce. It is
 	// never closed, and a slow reader stalls nothing.
 	Failing chan<- string
-	// Planned is called with the records of each plan, and must not block. It is optional.
-	Planned func(Troubles)
+	// Plans may be nil.
+	Plans PlanObserver
 	// Recorder may be nil: no events.
 	Recorder record.EventRecorder
 	// Registry may be nil: no metrics.

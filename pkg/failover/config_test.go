@@ -55,3 +55,6 @@ func TestConfigMessages(t *testing.T) {
 		}
 	}
 }
+
+// The releases' Config is comparable. A field that ends this stops the build here, long before make compat.
+var _ map[Config]bool

@@ -181,8 +181,8 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		troubles := c.troublesOf(p)
 		logTroubles(ctx, c.Troubles(), troubles)
 		c.publish(published{running: true, plan: p, troubles: troubles, decision: d})
-		if c.cfg.Planned != nil {
-			c.cfg.Planned(troubles)
+		if c.cfg.Plans != nil {
+			c.cfg.Plans.NotePlan(troubles)
 		}
 		c.trigger.watch(d)
 		c.logAnswers(ctx, d)

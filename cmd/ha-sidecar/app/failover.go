@@ -134,7 +134,7 @@ func buildFailover(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	cfg := failover.Config{
 		Policy: policy, Fences: fences, Verdicts: c.monitor, Leases: c.monitor, Evidence: c.monitor, StatefulSets: statefulSets, Informers: d.shared,
-		Planned: c.notePlan, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
+		Plans: c, Failing: failing, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	}
 	if d.driver == nil {
 		cfg.Subject = d.clusterReference()

@@ -27,8 +27,8 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 	return []task{{name: "replacer", run: r.Run}}, nil
 }
 
-// notePlan forwards to the replacer, which is built after failover.
-func (c *controllers) notePlan(troubles failover.Troubles) {
+// NotePlan forwards to the replacer, which is built after failover.
+func (c *controllers) NotePlan(troubles failover.Troubles) {
 	if c.replacer != nil {
 		c.replacer.Note(troubles)
 	}
