@@ -88,9 +88,20 @@ func nodeFinishesExpansion(w *world) {
 	w.must(w.AwaitResized(w.ctx, claim))
 }
 
+// awaitEarlierReconciles sends another claim through the resizer's queue. A reconcile that is left from a binding could
+// read a new request before its event arrives, and that event would then repeat a refused call.
+func (w *world) awaitEarlierReconciles() {
+	w.t.Helper()
+	const claim = "last-in-queue"
+	w.provision(claim, nil)
+	w.must(w.RequestSize(w.ctx, claim, grownSize))
+	w.must(w.AwaitResized(w.ctx, claim))
+}
+
 func refusedRequestIsLowered(w *world) {
 	const claim = "lowered"
 	volume := w.provision(claim, nil)
+	w.awaitEarlierReconciles()
 	tooLarge := w.inject(simctl.Fault{Method: "ControllerExpandVolume", Volume: volume, Code: codes.OutOfRange, Message: "at most 2 GiB", Times: 1})
 	w.must(w.RequestSize(w.ctx, claim, 100*grownSize))
 	w.awaitHit(tooLarge)
