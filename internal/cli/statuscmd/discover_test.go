@@ -87,6 +87,7 @@ func TestLeaderIsFound(t *testing.T) {
 
 func TestProblemsThatTheCommandFinds(t *testing.T) {
 	const deleteLease, askAgain = "kubectl delete lease -n ha-sidecar ha-sidecar-cluster", "ask again in half a minute"
+	describeStandby := []string{"kubectl describe pod -n ha-sidecar ha-sidecar-7d9c6b8f5-m8zlw", "!run two replicas"}
 	answering := func(h http.HandlerFunc) func(*fixture, installation) {
 		return func(f *fixture, in installation) { f.listen(in.leader, 8080, h) }
 	}
@@ -123,7 +124,11 @@ func TestProblemsThatTheCommandFinds(t *testing.T) {
 		}, exitNoAnswer, status.NoEndpoint, nil},
 		"one replica":              {func(f *fixture, _ installation) { f.pods = f.pods[:1] }, 0, status.OneReplica, []string{"(warning)", "run two replicas"}},
 		"standby on the same node": {func(_ *fixture, in installation) { in.standby.Spec.NodeName = in.leader.Spec.NodeName }, 0, status.OneReplica, nil},
-		"standby that crashes":     {func(_ *fixture, in installation) { in.standby.Status.Conditions[0].Status = v1.ConditionFalse }, 0, status.OneReplica, nil},
+		"standby that crashes":     {func(_ *fixture, in installation) { in.standby.Status.Conditions[0].Status = v1.ConditionFalse }, 0, status.OneReplica, describeStandby},
+		"standby that has no node": {func(_ *fixture, in installation) {
+			in.standby.Spec.NodeName, in.standby.Status = "", v1.PodStatus{Phase: v1.PodPending}
+		}, 0, status.OneReplica, describeStandby},
+		"standby that was evicted": {func(_ *fixture, in installation) { in.standby.Status = v1.PodStatus{Phase: v1.PodFailed} }, 0, status.OneReplica, []string{"run two replicas"}},
 		"standby that stops":       {func(_ *fixture, in installation) { in.standby.DeletionTimestamp = new(metav1.NewTime(now)) }, 0, status.OneReplica, nil},
 		"only a node plugin":       {func(_ *fixture, in installation) { in.standby.Spec.Containers[0].Name = "plugin" }, 0, status.OneReplica, nil},
 	} {

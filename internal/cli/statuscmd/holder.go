@@ -15,7 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -89,15 +91,23 @@ func (c *cluster) checkReplicas(ctx context.Context, leader *v1.Pod) []status.Pr
 	shared := maps.Clone(leader.Labels)
 	maps.DeleteFunc(shared, func(key, _ string) bool { return slices.Contains(ownLabels, key) })
 	list, err := c.core.Pods(leader.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labels.Set(shared).String()})
-	if err != nil || slices.ContainsFunc(list.Items, func(pod v1.Pod) bool {
-		ready := slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady && c.Status == v1.ConditionTrue })
-		return ready && pod.DeletionTimestamp == nil && pod.Spec.NodeName != leader.Spec.NodeName && pod.Spec.Containers[0].Name == leader.Spec.Containers[0].Name
-	}) {
+	if err != nil {
 		return nil
+	}
+	remedy := "run two replicas, on different nodes"
+	for _, pod := range list.Items {
+		isReplica := pod.Spec.Containers[0].Name == leader.Spec.Containers[0].Name && pod.DeletionTimestamp == nil && !kube.Finished(&pod)
+		if !isReplica || pod.Spec.NodeName == leader.Spec.NodeName {
+			continue
+		}
+		if move.IsReady(&pod) {
+			return nil
+		}
+		remedy = fmt.Sprintf("see why the other replica is not ready: kubectl describe pod -n %s %s", pod.Namespace, pod.Name)
 	}
 	return []status.Problem{{
 		Code: status.OneReplica, Warning: true,
 		Message: fmt.Sprintf("the leader on node %s has no ready standby on another node; if that node fails, nothing is moved until Kubernetes has replaced pod %s", leader.Spec.NodeName, leader.Name),
-		Remedy:  "run two replicas, on different nodes",
+		Remedy:  remedy,
 	}}
 }
