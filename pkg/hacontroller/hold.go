@@ -83,7 +83,7 @@ func (hac *HAController) holdNode(ctx context.Context, l *live, ops []*operation
 	}
 	if !hold.Exists(before, hac.drivers.Name()) {
 		hac.event(node, v1.EventTypeWarning, HeldEventReason,
-			"Pods are kept off this node, since volumes of %s fail on it", hac.drivers)
+			"Pods are kept off this node, since volumes of %s are being moved off it", hac.drivers)
 	}
 	if reason := hold.UnfenceReason(before); reason != "" {
 		hac.event(node, v1.EventTypeWarning, UnfenceOutdatedEventReason,
