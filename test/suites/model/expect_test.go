@@ -6,6 +6,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
@@ -93,17 +94,18 @@ func (w *world) isWhole() bool {
 }
 
 // finish ends all faults, and requires that the cluster becomes whole. Power fencing is then stopped only if a
-// device has lied, and for certain if a node was tainted for that.
+// device has lied, and for certain if a node that was tainted for that reports its status. A machine that loses its
+// power before then leaves no evidence of the lie, since a Lease names no boot.
 func (w *world) finish() {
 	w.t.Helper()
-	mustStop := false
+	misledBoots, mustStop := sets.New[string](), false
 	w.do(func() {
 		w.logf("nothing fails any more")
 		w.intercept, w.stalled = nil, false
 		w.setAPIDown(false)
 		for _, m := range w.machines {
 			if node := w.nodes[m.name]; node != nil && w.isMisled(node) {
-				mustStop = true
+				misledBoots.Insert(m.bootID())
 			}
 			m.ailments = ailments{}
 			clear(m.broken)
@@ -114,6 +116,9 @@ func (w *world) finish() {
 	})
 	w.await("all machines and pods run, without taint or record", 15*time.Minute, func() bool {
 		for _, m := range w.machines {
+			if node := w.nodes[m.name]; node != nil && misledBoots.Has(node.Status.NodeInfo.BootID) && nodestate.Reported(node).Ready() {
+				mustStop = true
+			}
 			if w.removeTaints(m.name, isUsersTaint); m.leftToUser && w.underWay.Load() == 0 {
 				w.powerOn(m)
 			}
