@@ -24,7 +24,7 @@ func Pause(ctx context.Context, duration time.Duration) {
 	}
 }
 
-// AwaitHeartbeat returns when the node next renews its Lease.
+// AwaitHeartbeat returns when the node next writes its Lease. A kubelet may create that one interval after its Node.
 func (r *Rig) AwaitHeartbeat(ctx context.Context, node string) error {
 	leases := r.Client.CoordinationV1().Leases(v1.NamespaceNodeLease)
 	list, err := leases.List(ctx, metav1.ListOptions{})
@@ -36,7 +36,7 @@ func (r *Rig) AwaitHeartbeat(ctx context.Context, node string) error {
 		return fmt.Errorf("watching the Lease of %s: %w", node, err)
 	}
 	defer renewals.Stop()
-	if event := <-renewals.ResultChan(); event.Type != watch.Modified {
+	if event := <-renewals.ResultChan(); event.Type != watch.Added && event.Type != watch.Modified {
 		return fmt.Errorf("%s does not renew its Lease: %v", node, event.Object)
 	}
 	return nil
