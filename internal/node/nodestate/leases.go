@@ -72,6 +72,8 @@ type Leases struct {
 	evidence volume.NodeEvidence
 	// silent is as weigh returns it, and failedSilent as updateReturning keeps it.
 	silent, failedSilent sets.Set[string]
+	// checkedAt is when FindOverdue last ran. Each node that it did not find overdue had renewed since heardSince.
+	checkedAt, heardSince time.Time
 	// failed has the nodes that are confirmed to be down.
 	failed map[string]failure
 }
@@ -179,8 +181,10 @@ func (l *Leases) expired(node string, seen sighting, now time.Time) bool {
 }
 
 func (l *Leases) isPastGrace(seen sighting, now time.Time) bool {
-	return now.Sub(seen.at) >= max(l.cfg.Grace, seen.grace)
+	return now.Sub(seen.at) >= l.overdueAfter(seen)
 }
+
+func (l *Leases) overdueAfter(seen sighting) time.Duration { return max(l.cfg.Grace, seen.grace) }
 
 // FindOverdue updates Overdue and Evidence, and reports whether either has changed.
 func (l *Leases) FindOverdue(now time.Time) (changed bool) {
@@ -189,9 +193,13 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	before := l.evidence
 	l.evidence, l.silent = l.weigh(now)
 	l.evidence.Returning = l.updateReturning(l.evidence, now)
+	l.checkedAt, l.heardSince = now, now
 	var overdue []string
 	for node, seen := range l.seen {
 		if !l.expired(node, seen, now) {
+			if seen.at.Before(l.heardSince) {
+				l.heardSince = seen.at
+			}
 			continue
 		}
 		overdue = append(overdue, node)

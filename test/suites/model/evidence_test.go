@@ -230,3 +230,19 @@ func TestExpiringCertificatesTakeNoMoreMachinesWithTheQuickestSettings(t *testin
 		w.wantSwitched("off n0", "on n0", "off n1", "on n1")
 	})
 }
+
+// Its silence makes the node overdue before the grace has passed.
+func TestSilentNodeThatIsGivenUpEarlyGetsTheLeaseGrace(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.run(time.Minute)
+		w.each(w.renew, "n0")
+		w.each(isolate, "n0")
+		w.do(func() { w.setReady("n0", v1.ConditionUnknown) })
+		w.run(13 * time.Second)
+		w.each(w.renew, "n1", "n2", "n3", "n4")
+		w.run(6 * time.Second)
+		w.each(w.reconnect, "n0")
+		w.run(time.Minute)
+		w.wantSwitched()
+	})
+}

@@ -76,3 +76,62 @@ func TestMachineThatIsOffAndEmptyLeavesTheLimitToOthers(t *testing.T) {
 		})
 	}
 }
+
+// Kubelets renew at different moments. Kubernetes gives the first node up before the others are overdue if its grace
+// period is short, or if its own watch of the Leases is behind.
+func TestMassFailureIsSeenWholeBeforeItsFirstNodeFails(t *testing.T) {
+	beside := setup{sidecar: true, noPower: true, storageFence: failover.FenceUnpublish}
+	byLeaseAlone := beside
+	byLeaseAlone.commonFlags, byLeaseAlone.prepare = []string{byLease}, func(w *world) {
+		for _, m := range w.machines {
+			m.filtered = true
+		}
+	}
+	for name, tc := range map[string]struct {
+		setup
+		// givenUpAt is the age of n0's Lease at which it becomes Unknown.
+		givenUpAt time.Duration
+	}{
+		"a grace period of 20 s":        {setup{}, 20 * time.Second},
+		"a grace period of 28 s":        {setup{}, 28 * time.Second},
+		"Kubernetes has lost its watch": {setup{}, 9 * time.Second},
+		"the detach fence":              {setup{detachFence: true, noPower: true}, 20 * time.Second},
+		"a sidecar's fence":             {beside, 20 * time.Second},
+		"by the Lease alone":            {byLeaseAlone, monitorGrace},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, tc.setup, func(w *world) {
+				w.run(time.Minute)
+				w.each(w.renew, "n0")
+				w.run(9 * time.Second)
+				w.each(w.renew, "n1", "n2")
+				w.cut("n0", "n1", "n2")
+				w.run(tc.givenUpAt - 9*time.Second)
+				w.do(func() { w.setReady("n0", v1.ConditionUnknown) })
+				w.run(2 * time.Minute)
+				w.wantSwitched()
+				w.each(func(m *machine) {
+					if len(m.fenced) > 0 {
+						t.Errorf("%s is fenced", m.name)
+					}
+				}, "n0", "n1", "n2")
+			})
+		})
+	}
+}
+
+// While any Lease is late, the ports of the other nodes are probed too, so a silence can begin before its Lease is late.
+func TestSilentNodesAreCountedWholeBeforeTheFirstFails(t *testing.T) {
+	for phase := range 4 {
+		play(t, setup{nodes: 9, commonFlags: []string{byLease}}, func(w *world) {
+			w.each(func(m *machine) { m.renewsEvery = 2 * renewInterval }, "n8")
+			w.run(time.Minute + time.Duration(2+5*phase)*time.Second)
+			w.each(w.renew, "n0")
+			w.run(9 * time.Second)
+			w.each(w.renew, "n1", "n2")
+			w.each(isolate, "n0", "n1", "n2")
+			w.run(2 * time.Minute)
+			w.wantSwitched()
+		})
+	}
+}
