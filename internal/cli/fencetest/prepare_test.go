@@ -1,6 +1,7 @@
 package fencetest
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -63,6 +64,22 @@ func TestOnlyAPassOnItsNodeReplacesAFailure(t *testing.T) {
 			}
 			_, err := w.prepare(t.Context())
 			wantError(t, err, step.refusal)
+		}
+	})
+}
+
+func TestInconclusiveTestKeepsAPass(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		resultsAfter := func(seen evidence) classfence.Results {
+			w.seen = seen
+			wantError(t, w.store(t.Context()), "")
+			results, err := classfence.ReadResults(t.Context(), w.configMaps())
+			wantError(t, err, "")
+			return results
+		}
+		passed := resultsAfter(passing())
+		if after := resultsAfter(evidence{sort: w.seen.sort}); len(passed) == 0 || !reflect.DeepEqual(after, passed) {
+			t.Errorf("the results were %v, and are %v", passed, after)
 		}
 	})
 }

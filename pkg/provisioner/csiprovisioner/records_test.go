@@ -408,7 +408,8 @@ func TestOwnIntentIsNotReplaced(t *testing.T) {
 		return nil, answered(codes.Aborted)
 	}
 	f.fails(o, provisioner.ProvisioningInBackground, "Aborted")
-	f.driver.create = nil
+	// Only the request of an abandoned claim is sent as it was recorded.
+	f.driver.create, o.Abandoned = nil, true
 	f.succeeds(o)
 	if !proto.Equal(f.driver.created[0], f.driver.created[1]) {
 		t.Errorf("the requests were %v and %v", f.driver.created[0], f.driver.created[1])

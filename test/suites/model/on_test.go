@@ -25,6 +25,10 @@ func TestMachineStaysOff(t *testing.T) {
 		"paused": {
 			func(w *world) { w.annotate("n0", volume.AnnotationPaused, "repair") }, func(w *world) { w.annotate("n0", volume.AnnotationPaused, "") }, "is paused",
 		},
+		"cordoned": {
+			func(w *world) { w.editNode("n0", cordon) },
+			func(w *world) { w.editNode("n0", func(node *v1.Node) { node.Spec.Unschedulable = false }) }, "may be under repair",
+		},
 		"a user has tainted it": {
 			func(w *world) { w.editNode("n0", func(node *v1.Node) { node.Spec.Taints = []v1.Taint{usersTaint} }) },
 			func(w *world) { w.removeTaints("n0", isUsersTaint) }, "may rely on its being off",
