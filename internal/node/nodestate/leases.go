@@ -53,8 +53,7 @@ type Config struct {
 	// FailedByLease lets a silent node fail before its Ready condition is Unknown. Unless RequireSilence is set, so
 	// does one of which a probe can prove nothing.
 	FailedByLease, RequireSilence bool
-	// Nodes is needed for ProbePorts.
-	Nodes corelisters.NodeLister
+	Nodes                         corelisters.NodeLister
 }
 
 // Leases follows each node from Up over Overdue to Failed. Only an observed change of renewTime counts, timed
@@ -72,8 +71,8 @@ type Leases struct {
 	evidence volume.NodeEvidence
 	// silent is as weigh returns it, and failedSilent as updateReturning keeps it.
 	silent, failedSilent sets.Set[string]
-	// checkedAt is when FindOverdue last ran. Each node that it did not find overdue had renewed since heardSince.
-	checkedAt, heardSince time.Time
+	// heardSince is as findHeardSince returns it.
+	heardSince time.Time
 	// failed has the nodes that are confirmed to be down.
 	failed map[string]failure
 }
@@ -87,6 +86,7 @@ type failure struct {
 
 // sighting is the latest renewTime of a Lease.
 type sighting struct {
+	// renewTime is zero once the Lease has been deleted.
 	renewTime time.Time
 	// at is when it was first observed.
 	at time.Time
@@ -99,6 +99,8 @@ type sighting struct {
 	// Since this renewal: the port has answered while the Lease was late, a power device has read the machine as off,
 	// and the kubelet has ended Ready=Unknown.
 	answered, readsOff, reportedAgain bool
+	// waitingSince is when the node began to await the others.
+	waitingSince time.Time
 }
 
 // NewLeases knows no node yet. Its owner calls Sync for each change of a Lease, calls FindOverdue periodically, and
@@ -132,16 +134,14 @@ func (l *Leases) SyncIfAlive(node string) bool {
 // sync reads the cache under the lock, so that an older Lease never replaces a newer one.
 func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 	lease, err := l.cfg.Cache.lister.Get(node)
-	if err != nil {
-		delete(l.seen, node)
-		delete(l.ports, node)
-		l.sorted = nil
-		return false
-	}
-	if lease.Spec.RenewTime == nil {
-		return false
-	}
 	seen, known := l.seen[node]
+	if err != nil && known { // a deleted Lease goes on ageing, so that the limits come to count its node
+		seen.renewTime, seen.renewed = time.Time{}, false
+		l.seen[node] = seen
+	}
+	if err != nil || lease.Spec.RenewTime == nil {
+		return false
+	}
 	if !known {
 		l.sorted = nil
 	}
@@ -190,16 +190,14 @@ func (l *Leases) overdueAfter(seen sighting) time.Duration { return max(l.cfg.Gr
 func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.forgetDeleted(now)
 	before := l.evidence
 	l.evidence, l.silent = l.weigh(now)
 	l.evidence.Returning = l.updateReturning(l.evidence, now)
-	l.checkedAt, l.heardSince = now, now
+	l.heardSince = l.findHeardSince(now)
 	var overdue []string
 	for node, seen := range l.seen {
 		if !l.expired(node, seen, now) {
-			if seen.at.Before(l.heardSince) {
-				l.heardSince = seen.at
-			}
 			continue
 		}
 		overdue = append(overdue, node)

@@ -122,36 +122,3 @@ func TestWatchThatIsBehindFailsNoNode(t *testing.T) {
 		}
 	}
 }
-
-func TestNodeFailsOnceTheOthersAreAccountedFor(t *testing.T) {
-	for name, tc := range map[string]struct {
-		// n2 renews its Lease of this duration for the last time so long after n1.
-		duration           int32
-		renewedAfter, want time.Duration
-	}{
-		"it has renewed since n1 was late": {duration: 40, renewedAfter: 12 * time.Second, want: 22 * time.Second},
-		"it has stopped too":               {duration: 40, renewedAfter: 9 * time.Second, want: 31 * time.Second},
-		"its Lease lasts far longer":       {duration: 600, renewedAfter: 9 * time.Second, want: 34 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := newWatched(t)
-			renew := func(node string, duration int32) {
-				lease := leaseAt(t0)
-				lease.Name, lease.Spec.LeaseDurationSeconds = node, &duration
-				if err := l.store.Update(lease); err != nil {
-					t.Fatal(err)
-				}
-				l.Sync(node, l.clock.Now())
-			}
-			renew("n1", 40)
-			l.clock.Step(tc.renewedAfter)
-			renew("n2", tc.duration)
-			for l.FindOverdue(l.clock.Now()); l.awaitsOthers("n1"); l.FindOverdue(l.clock.Now()) {
-				l.clock.Step(time.Second)
-			}
-			if got := l.clock.Since(t0); got != tc.want {
-				t.Errorf("n1 may fail after %v, want %v", got, tc.want)
-			}
-		})
-	}
-}

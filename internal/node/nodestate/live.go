@@ -43,9 +43,6 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 	if !gone && l.cfg.Clock.Since(last.at) < grace {
 		return State{}, fmt.Errorf("%w: its Lease has been watched for less than %v", ErrNotYet, grace)
 	}
-	if l.awaitsOthers(name) {
-		return State{}, fmt.Errorf("%w: other nodes may have stopped with it, and are not overdue yet", ErrNotYet)
-	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	node, err := l.cfg.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
@@ -70,23 +67,11 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 		return State{}, fmt.Errorf("%w: the API server has been available for less than %v", ErrNotYet, within)
 	case !l.CanFail(name, state):
 		return State{}, fmt.Errorf("%w: its Ready condition is not Unknown", ErrNotYet)
+	case l.awaitsOthers(name, l.cfg.Clock.Now()):
+		return State{}, fmt.Errorf("%w: other nodes may have stopped with it, and are not overdue yet", ErrNotYet)
 	}
 	l.markFailed(name, failure{renewTime: renewTime, early: !state.GivenUp()})
 	return state, nil
-}
-
-// awaitsOthers reports whether the limits may still miss a node that stopped at the same moment as this one. Kubelets
-// renew at different times, so each must be overdue, or have renewed since this Lease became late. One whose Lease
-// lasts longer gets no more time than the others. No limit protects a machine that is off.
-func (l *Leases) awaitsOthers(name string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.seemsOff(name, l.cfg.Clock.Now()) {
-		return false
-	}
-	last := l.seen[name]
-	lateAt := last.at.Add(last.lateAfter)
-	return l.heardSince.Before(lateAt) && l.checkedAt.Before(lateAt.Add(l.overdueAfter(last)))
 }
 
 // ReadFailed reports whether a node has failed, and its Lease on the API server has not been renewed since.
