@@ -182,6 +182,16 @@ func (r *fixture) renew(node string) {
 	synctest.Wait()
 }
 
+// setLease renews a Lease that names its duration, as a kubelet's does.
+func (r *fixture) setLease(node string, renewed time.Time, seconds int32) {
+	r.t.Helper()
+	lease := newLease(node, renewed)
+	lease.Spec.LeaseDurationSeconds = &seconds
+	_, err := r.client.CoordinationV1().Leases(v1.NamespaceNodeLease).Update(r.ctx, lease, metav1.UpdateOptions{})
+	r.must(err)
+	synctest.Wait()
+}
+
 func (r *fixture) setPod(pod *v1.Pod) {
 	r.t.Helper()
 	_, err := r.client.CoreV1().Pods(pod.Namespace).UpdateStatus(r.ctx, pod, metav1.UpdateOptions{})

@@ -255,7 +255,7 @@ func TestSilentNodeIsNotReadBeforeItIsGivenUp(t *testing.T) {
 func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
 	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		down := r.outages()
-		r.renew("n1")
+		r.setLease("n1", t0.Add(time.Minute), 40)
 		down.Store(true)
 		time.Sleep(80 * time.Second) // a moment before it is read once more
 		down.Store(false)
@@ -271,10 +271,7 @@ func TestLeasesAfterAnOutageOfTheServer(t *testing.T) {
 func TestLeaseThatLastsLong(t *testing.T) {
 	run(t, func(cfg *Config) { cfg.FailedByLease = true }, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		for i := range 3 {
-			lease := newLease("n1", t0.Add(time.Duration(i+1)*50*time.Second))
-			lease.Spec.LeaseDurationSeconds = new(int32(200))
-			_, err := r.client.CoordinationV1().Leases(v1.NamespaceNodeLease).Update(r.ctx, lease, metav1.UpdateOptions{})
-			r.must(err)
+			r.setLease("n1", t0.Add(time.Duration(i+1)*50*time.Second), 200)
 			r.sleep(49*time.Second + time.Millisecond)
 			r.wantVerdicts()
 			time.Sleep(time.Second)
@@ -329,7 +326,7 @@ func TestKubeletRenewsLateAfterAnOutage(t *testing.T) {
 func TestNodeIsGivenUpAfterAnOutage(t *testing.T) {
 	run(t, nil, baseObjects(nodeWith("n1", v1.ConditionTrue)), func(r *fixture) {
 		down := r.outages()
-		r.renew("n1")
+		r.setLease("n1", t0.Add(time.Minute), 40)
 		down.Store(true)
 		time.Sleep(80 * time.Second)
 		down.Store(false)

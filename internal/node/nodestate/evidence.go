@@ -174,6 +174,8 @@ func (l *Leases) groundOf(name string, now time.Time) ground {
 		return machineGone
 	case !l.cfg.FailedByLease:
 		return noGround
+	case seen.renewTime.IsZero(): // a kubelet that has only just registered has no Lease either
+		return noGround
 	case l.isLateAndSilent(name, now) && now.Sub(p.missedSince) >= min(silentFor, l.cfg.Grace):
 		return machineGone
 	}

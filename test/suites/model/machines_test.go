@@ -162,6 +162,9 @@ func (w *world) runKubelet(m *machine) {
 
 func (w *world) renew(m *machine) {
 	m.started, m.renewed, m.renewAt = true, time.Now(), time.Now().Add(cmp.Or(m.renewsEvery, renewInterval))
+	if fakeapi.Get[coordinationv1.Lease](w.api, v1.NamespaceNodeLease, m.name) == nil {
+		w.api.Add(newLease(m))
+	}
 	fakeapi.Edit(w.api, v1.NamespaceNodeLease, m.name, func(lease *coordinationv1.Lease) { lease.Spec.RenewTime = new(metav1.NowMicro()) })
 }
 

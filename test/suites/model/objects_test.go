@@ -59,13 +59,19 @@ func (w *world) addMachine(registered time.Time) *machine {
 	w.machines = append(w.machines, m)
 	node := newNode(m)
 	node.CreationTimestamp = metav1.NewTime(registered)
-	w.api.Add(node,
-		&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: m.name}, Spec: coordinationv1.LeaseSpec{LeaseDurationSeconds: new(int32(40))}},
+	w.api.Add(node, newLease(m),
 		&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: m.name}, Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{
 			{Name: blockDriver, NodeID: m.name}, {Name: filesDriver, NodeID: m.name},
 		}}})
 	w.reportInterfaces(m)
 	return m
+}
+
+func newLease(m *machine) *coordinationv1.Lease {
+	return &coordinationv1.Lease{
+		ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: m.name},
+		Spec:       coordinationv1.LeaseSpec{LeaseDurationSeconds: new(int32(40))},
+	}
 }
 
 func newNode(m *machine) *v1.Node {

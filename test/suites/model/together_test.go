@@ -11,6 +11,15 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
+var (
+	sidecarFence = setup{sidecar: true, noPower: true, storageFence: failover.FenceUnpublish}
+	byLeaseAlone = setup{sidecar: true, noPower: true, storageFence: failover.FenceUnpublish, commonFlags: []string{byLease}, prepare: func(w *world) {
+		for _, m := range w.machines {
+			m.filtered = true
+		}
+	}}
+)
+
 // cutThreeAfterSpreadRenewals cuts more nodes than the limit allows. The Lease of n0 is then 9 s older than the others.
 func (w *world) cutThreeAfterSpreadRenewals() {
 	w.run(time.Minute)
@@ -42,13 +51,6 @@ func (w *world) tripleLease(m *machine) {
 // Kubelets renew at different moments. Kubernetes gives the first node up before the others are overdue if its grace
 // period is short, or if its own watch of the Leases is behind.
 func TestMassFailureIsSeenWholeBeforeItsFirstNodeFails(t *testing.T) {
-	beside := setup{sidecar: true, noPower: true, storageFence: failover.FenceUnpublish}
-	byLeaseAlone := beside
-	byLeaseAlone.commonFlags, byLeaseAlone.prepare = []string{byLease}, func(w *world) {
-		for _, m := range w.machines {
-			m.filtered = true
-		}
-	}
 	for name, tc := range map[string]struct {
 		setup
 		// givenUpAt is the age of n0's Lease at which it becomes Unknown.
@@ -58,7 +60,7 @@ func TestMassFailureIsSeenWholeBeforeItsFirstNodeFails(t *testing.T) {
 		"a grace period of 28 s":        {setup{}, 28 * time.Second},
 		"Kubernetes has lost its watch": {setup{}, 9 * time.Second},
 		"the detach fence":              {setup{detachFence: true, noPower: true}, 20 * time.Second},
-		"a sidecar's fence":             {beside, 20 * time.Second},
+		"a sidecar's fence":             {sidecarFence, 20 * time.Second},
 		"by the Lease alone":            {byLeaseAlone, monitorGrace},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +125,7 @@ func TestMassFailureIsSeenWholeWhateverBecomesOfItsLeases(t *testing.T) {
 	fences := map[string]setup{
 		"power":   {},
 		"detach":  {detachFence: true, noPower: true},
-		"sidecar": {sidecar: true, noPower: true, storageFence: failover.FenceUnpublish},
+		"sidecar": sidecarFence,
 	}
 	for name, story := range stories {
 		for fence, s := range fences {
@@ -135,4 +137,14 @@ func TestMassFailureIsSeenWholeWhateverBecomesOfItsLeases(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestNodeWithoutALeaseDoesNotFailByIt(t *testing.T) {
+	play(t, byLeaseAlone, func(w *world) {
+		w.run(time.Minute)
+		w.each(w.renew, "n0")
+		w.each(w.deleteLease, "n0")
+		w.each(func(m *machine) { m.renewAt = time.Now().Add(35 * time.Second) }, "n0")
+		w.wantNoFenceFor(time.Minute)
+	})
 }
