@@ -215,7 +215,7 @@ compat: $(RIG) $(UPSTREAM) $(ADDONS) $(BIN)/csi-resizer $(BIN)/snapshot-controll
 	CGO_ENABLED=0 $(GO) test $(TAG) -v -count=1 $(ONE_PER_CORE) -timeout 2h ./test/suites/compat -all
 
 .PHONY: guards
-guards: mkfs ## Remove each safety guard and check that its test fails, up to 35 min; SINCE=main only in changed packages (root, a C compiler)
+guards: mkfs ## Remove each safety guard and check that its test fails, about 35 min; SINCE=main only in changed packages (root, a C compiler)
 	./test/guards/run.sh $(if $(SINCE),--changed $(SINCE))
 
 .PHONY: faults
