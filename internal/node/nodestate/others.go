@@ -27,7 +27,7 @@ func (l *Leases) awaitsOthers(name string, now time.Time) bool {
 }
 
 // othersAreKnown reports whether each node counts against the limits, or has renewed since this one missed a renewal.
-// While the API server is not available, nobody misses one.
+// No renewal counts as missed while the API server is not available.
 func (l *Leases) othersAreKnown(seen sighting, now time.Time) bool {
 	availableSince := now.Add(-l.server.availableFor(now))
 	missedAt := slices.MaxFunc([]time.Time{seen.at, availableSince}, time.Time.Compare).Add(seen.lateAfter)
