@@ -112,6 +112,14 @@ func TestMassFailureIsSeenWholeWhateverBecomesOfItsLeases(t *testing.T) {
 			w.each(w.tripleLease, "n1", "n2")
 			w.cutThreeAfterSpreadRenewals()
 		},
+		"an outage of the API server outlasts the wait for the others": func(w *world) {
+			w.cutThreeAfterSpreadRenewals()
+			w.do(func() { w.setReady("n0", v1.ConditionUnknown) })
+			w.run(17 * time.Second)
+			w.do(func() { w.setAPIDown(true) })
+			w.run(90 * time.Second)
+			w.do(func() { w.setAPIDown(false) })
+		},
 		"the first is not renewed after an outage of the API server": func(w *world) {
 			w.run(time.Minute)
 			w.do(func() { w.setAPIDown(true) })
