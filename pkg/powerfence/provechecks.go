@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -35,13 +37,12 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 	case !node.Spec.Unschedulable:
 		return fmt.Errorf("node %s is not cordoned: %s", node.Name, drain)
 	}
-	pods, err := p.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node.Name).String()})
+	pods, err := p.listPodsOf(ctx, node)
 	if err != nil {
-		return fmt.Errorf("listing the pods of node %s: %w", node.Name, err)
+		return err
 	}
-	for i := range pods.Items {
-		pod := &pods.Items[i]
-		if pod.Spec.NodeName == node.Name && wouldLoseData(f, node, pod) {
+	for _, pod := range pods {
+		if wouldLoseData(f, node, pod) {
 			return fmt.Errorf("node %s is not switched off: stopping it erases its local disks, and pod %s has opted out; test another node, or set localDisks in its entry", node.Name, move.PodName(pod))
 		}
 		reason := move.CheckOwner(pod).Reason
@@ -52,6 +53,32 @@ func (p Proof) checkNode(ctx context.Context, f *file, node *v1.Node) error {
 		}
 	}
 	return nil
+}
+
+// listPodsOf returns the pods that are on the node, or that wait for it.
+func (p Proof) listPodsOf(ctx context.Context, node *v1.Node) (pods []*v1.Pod, _ error) {
+	for _, boundTo := range []string{node.Name, ""} {
+		list, err := p.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", boundTo).String()})
+		if err != nil {
+			return nil, fmt.Errorf("listing the pods of node %s: %w", node.Name, err)
+		}
+		for _, pod := range pointersTo(list.Items) {
+			if pod.Spec.NodeName == node.Name || awaitsHostPath(pod, node) {
+				pods = append(pods, pod)
+			}
+		}
+	}
+	return pods, nil
+}
+
+// awaitsHostPath finds the successor of a storage pod that the drain has evicted, such as an OSD. Its data has stayed.
+func awaitsHostPath(pod *v1.Pod, node *v1.Node) bool {
+	hasHostPath := slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.HostPath != nil })
+	if pod.Spec.NodeName != "" || !hasHostPath {
+		return false
+	}
+	selects, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node)
+	return selects || err != nil
 }
 
 // wouldLoseData takes a pod's own opt-out as a sign of data on the node's disks that no PersistentVolume shows.

@@ -83,6 +83,53 @@ func TestProof(t *testing.T) {
 	}
 }
 
+func TestProofSparesTheDataOfAPodThatTheDrainHasEvicted(t *testing.T) {
+	const node = "n4"
+	excludeNode := func(pod *v1.Pod) {
+		term := v1.NodeSelectorTerm{MatchFields: []v1.NodeSelectorRequirement{{Key: "metadata.name", Operator: v1.NodeSelectorOpNotIn, Values: []string{node}}}}
+		required := &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{term}}
+		pod.Spec.Affinity = &v1.Affinity{NodeAffinity: &v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: required}}
+	}
+	for name, tc := range map[string]struct {
+		localDisks string
+		edit       func(*v1.Pod)
+		refused    bool
+	}{
+		"it selects the node":      {"erased", func(*v1.Pod) {}, true},
+		"its affinity excludes it": {"erased", excludeNode, false},
+		"it selects another node":  {"erased", func(pod *v1.Pod) { pod.Spec.NodeSelector[v1.LabelHostname] = "gone" }, false},
+		"it has no hostPath":       {"erased", func(pod *v1.Pod) { pod.Spec.Volumes = nil }, false},
+		"it has not opted out":     {"erased", func(pod *v1.Pod) { pod.Annotations = nil }, false},
+		"the disks survive a stop": {"kept", func(*v1.Pod) {}, false},
+		"the disks are expendable": {"expendable", func(*v1.Pod) {}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			drain := func(w *world) {
+				w.editNode(node, func(n *v1.Node) { n.Labels = map[string]string{v1.LabelHostname: node} })
+				w.editNode(node, cordon)
+				fakeapi.Delete[v1.Pod](w.api, namespace, "db-4")
+				osd := newPod("osd", "", "ReplicaSet")
+				osd.Spec.NodeSelector, osd.Status = map[string]string{v1.LabelHostname: node}, v1.PodStatus{Phase: v1.PodPending}
+				osd.Spec.Volumes = []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/var/lib/rook"}}}}
+				optOut(osd)
+				tc.edit(osd)
+				w.api.Add(osd)
+			}
+			file := strings.ReplaceAll(oneDevice, "agent:", "localDisks: "+tc.localDisks+", agent:")
+			play(t, setup{idle: true, file: file, prepare: drain}, func(w *world) {
+				_, err := w.prove(node, 0)
+				if !tc.refused {
+					w.wantSwitched("off n4", "on n4")
+					return
+				}
+				if w.wantSwitched(); err == nil || !strings.Contains(err.Error(), "pod ns/osd has opted out") {
+					t.Errorf("the error is %v", err)
+				}
+			})
+		})
+	}
+}
+
 func (w *world) prove(node string, interrupt time.Duration) (output string, err error) {
 	return w.command(interrupt, "power", "test", node, "--power-config="+w.path)
 }
