@@ -35,14 +35,26 @@ func (c *confirmation) preview(ctx context.Context, taint v1.Taint) error {
 		if metav1.GetControllerOf(pod) == nil {
 			c.printf("    ! has no controller, so nothing will recreate it\n")
 		}
-		if reason := (move.Reader{Objects: objects}).CheckScope(pod, nil).Reason; reason == move.OptedOut || reason == move.ScopeInvalid {
-			c.printf("    ! has opted out of failover, which Kubernetes ignores\n")
+		if warning := checkOptOut(objects, pod); warning != "" {
+			c.printf("    ! %s\n", warning)
 		}
 		for _, claim := range slices.Sorted(maps.Values(kube.ClaimNames(pod))) {
 			c.printf("    %s\n", describeClaim(objects, pod, claim))
 		}
 	}
 	return nil
+}
+
+// checkOptOut returns a warning, or "" if the pod is known not to have opted out.
+func checkOptOut(objects *liveObjects, pod *v1.Pod) string {
+	objects.err = nil
+	switch reason := (move.Reader{Objects: objects}).CheckScope(pod, nil).Reason; {
+	case reason == move.OptedOut, reason == move.ScopeInvalid:
+		return "has opted out of failover, which Kubernetes ignores"
+	case objects.err != nil:
+		return fmt.Sprintf("could not be checked for an opt-out: %q", objects.err.Error())
+	}
+	return ""
 }
 
 func describeClaim(objects *liveObjects, pod *v1.Pod, name string) string {

@@ -1,6 +1,7 @@
 package confirmoff
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -8,7 +9,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
@@ -62,6 +65,24 @@ func TestPreviewWarnsOfWhatFailoverWouldRefuse(t *testing.T) {
 				if strings.Contains(out, warning) != (warning == c.want) {
 					t.Errorf("%s: want the warning %q alone:\n%s", name, c.want, out)
 				}
+			}
+		})
+	}
+}
+
+func TestPreviewSaysThatAnOptOutCouldNotBeRead(t *testing.T) {
+	for _, resource := range []string{"namespaces", "statefulsets", "persistentvolumeclaims"} {
+		synctest.Test(t, func(t *testing.T) {
+			api := withTwoPodsOnADisk(v1.ReadWriteOnce, true, nil)
+			fakeapi.Edit(api, "shop", "a", func(pod *v1.Pod) {
+				pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", Controller: new(true)}}
+			})
+			api.PrependReactor("get", resource, func(clienttesting.Action) (bool, runtime.Object, error) {
+				return true, nil, errors.New(resource + " is forbidden")
+			})
+			out, err := confirm(t, api, "n1\n", true)
+			if err != nil || !strings.Contains(out, `could not be checked for an opt-out: "`+resource) {
+				t.Errorf("%s: %v\n%s", resource, err, out)
 			}
 		})
 	}
