@@ -8,7 +8,9 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 	"k8s.io/client-go/util/retry"
 )
@@ -33,11 +35,35 @@ func Cleanup(ctx context.Context, client kubernetes.Interface, namespace string,
 		}
 		_, _ = fmt.Fprintf(out, "Released VolumeAttachment %s, whose move is unfinished. Reboot node %s before it uses the volume again.\n", va.Name, va.Spec.NodeName)
 	}
-	err = client.CoreV1().ConfigMaps(namespace).Delete(ctx, ConfigMap, metav1.DeleteOptions{})
+	configMaps := client.CoreV1().ConfigMaps(namespace)
+	printKeptOff(ctx, configMaps, out)
+	err = configMaps.Delete(ctx, ConfigMap, metav1.DeleteOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		errs = append(errs, fmt.Errorf("deleting ConfigMap %s: %w", ConfigMap, err))
 	}
 	return errors.Join(errs...)
+}
+
+// printKeptOff names the nodes that the ConfigMap protects. A failed read is only printed, because the Job of an older
+// chart may only delete it.
+func printKeptOff(ctx context.Context, client coreclient.ConfigMapInterface, out io.Writer) {
+	keepOff, err := client.Get(ctx, ConfigMap, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return
+	}
+	if err != nil {
+		_, _ = fmt.Fprintf(out, "Reboot each node that has not rebooted since it was fenced. Their names could not be read: %v\n", err)
+		return
+	}
+	nodes := sets.New[string]()
+	for _, value := range keepOff.Data {
+		if e, _ := parseEntry(value); e.Node != "" {
+			nodes.Insert(e.Node)
+		}
+	}
+	for _, node := range sets.List(nodes) {
+		_, _ = fmt.Fprintf(out, "A fenced volume may still be mounted on node %s. Reboot the node before it gets another volume.\n", node)
+	}
 }
 
 func unpinByName(ctx context.Context, client storageclient.VolumeAttachmentInterface, name string) error {

@@ -33,7 +33,7 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [ha-sidecar-keep-off]
-    verbs: [delete]
+    verbs: [get, delete]
   {{- if include "ha-sidecar.openshift" . }}
   {{- include "ha-sidecar.podSCC" . | include "ha-sidecar.sccRule" | nindent 2 }}
   {{- end }}
