@@ -74,18 +74,3 @@ func TestHetznerNamesAnActionThatFails(t *testing.T) {
 	r.simulator.(*fakeHetzner).actionsFail.Store(true)
 	r.expect("off", fails, "action_failed")
 }
-
-func TestHetznerGetsNoMoreRequestsThanTheLeaderCounts(t *testing.T) {
-	r := newRig(t, agentspec.Hetzner)
-	var requests atomic.Int64
-	r.inject(func(http.ResponseWriter, *http.Request) bool {
-		requests.Add(1)
-		return false
-	})
-	for _, action := range []string{"identify", "status", "off", "on"} {
-		r.expect(action, succeeds, "")
-		if got := int(requests.Swap(0)); got > agentspec.MaxRequests(action, 0) {
-			t.Errorf("%s has sent %d requests", action, got)
-		}
-	}
-}

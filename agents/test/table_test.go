@@ -110,9 +110,11 @@ func TestOnlyAMachineThatIsOffCountsAsOff(t *testing.T) {
 	}
 }
 
+const spoiledMarker = marker + "x"
+
 func spoilSecrets(r *rig) {
 	for name, value := range r.values {
-		r.values[name] = strings.ReplaceAll(value, marker, marker+"x")
+		r.values[name] = strings.ReplaceAll(value, marker, spoiledMarker)
 	}
 }
 
