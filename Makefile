@@ -277,7 +277,7 @@ bench-resize: $(BIN)/ha-sidecar $(BIN)/localcluster newest-kubernetes $(BIN)/csi
 	@$(BIN)/benchresize --out bench-out $(ARGS)
 
 .PHONY: bench-scale
-bench-scale: $(BIN)/ha-sidecar $(BIN)/kubectl-ha_sidecar $(BIN)/localcluster newest-kubernetes $(UPSTREAM) $(RESIZE_UPSTREAM) $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 20 min and 16 GiB; ARGS="--nodes=1000 --rest-only" measures a part
+bench-scale: $(BIN)/ha-sidecar $(BIN)/kubectl-ha_sidecar $(BIN)/localcluster newest-kubernetes $(UPSTREAM) $(RESIZE_UPSTREAM) $(BIN)/benchscale ## Measure memory, CPU and decisions with 1,000 and 5,000 nodes, 35 min and 16 GiB; ARGS="--nodes=1000 --rest-only" measures a part
 	@$(BIN)/benchscale --out bench-out $(ARGS)
 
 .PHONY: bench-cache
