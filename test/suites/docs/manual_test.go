@@ -27,7 +27,7 @@ var (
 	pluginCommand = regexp.MustCompile(`(?m)^ *kubectl ha-sidecar ([^#|&>\n]+)`)
 	forDevelopers = regexp.MustCompile(`^(adr|development)/`)
 	modeLine      = regexp.MustCompile("^# .*\n\n\\*For (`ha-sidecar cluster`|the sidecar|`ha-sidecar cluster` and the sidecar)\\.\\*\n")
-	timerLink     = regexp.MustCompile(`\[([^\]]+?)s?\]\([a-z./]*timers\.md\)`)
+	timerLink     = regexp.MustCompile(`\[([^\]]+)\]\([a-z./]*timers\.md\)`)
 )
 
 // manual returns the repository's root, and the pages for users by their paths.
@@ -73,11 +73,14 @@ func TestTimersNamedAreInTheTable(t *testing.T) {
 	root, all := manual(t)
 	table := all[docsDir(root)+"reference/timers.md"]
 	delete(all, docsDir(root)+"README.md")
+	hasRow := func(name string) bool { return strings.Contains(table, "\n| "+name+" |") }
 	seen := 0
 	for path, text := range all {
 		for _, m := range timerLink.FindAllStringSubmatch(text, -1) {
-			if seen++; !strings.Contains(table, "\n| "+m[1]+" |") {
-				t.Errorf("%s: docs/reference/timers.md has no timer %q", path, m[1])
+			seen++
+			name, singular := m[1], strings.TrimSuffix(m[1], "s")
+			if !hasRow(name) && !hasRow(singular) {
+				t.Errorf("%s: docs/reference/timers.md has no timer %q", path, name)
 			}
 		}
 	}
