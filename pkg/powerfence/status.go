@@ -35,6 +35,8 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	}
 	t, nodes := c.trust(), c.listNodes()
 	findHarm := c.harmFinder(t.file, nodes)
+	// A machine that is spared cannot be tested either, so no problem asks for its test.
+	isSpared := func(node *v1.Node) bool { return findHarm(node) != "" }
 	failures := map[string][]string{}
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(node *v1.Node) bool { return recordOf(node).Destroyed })
 	var example string
@@ -44,8 +46,7 @@ func (c *Controller) Problems() (problems []status.Problem) {
 			reason := t.resultOf(node, m).Reason
 			failures[reason] = append(failures[reason], node.Name)
 		}
-		// A machine that is spared cannot be tested either.
-		if open := t.methodsWith(node, unproven); len(open) > 0 && findHarm(node) == "" {
+		if open := t.methodsWith(node, unproven); len(open) > 0 && !isSpared(node) {
 			example = cmp.Or(example, t.resultOf(node, open[0]).Reason)
 			untested = append(untested, node.Name)
 		}
@@ -66,7 +67,8 @@ func (c *Controller) Problems() (problems []status.Problem) {
 	if why := c.fileError.Load(); why != nil {
 		add(status.PowerConfigInvalid, "the changed power file is refused, and a pod that restarts cannot start with it: "+*why, "correct the file of --power-config (chart: the Secret of cluster.power.secretName)")
 	}
-	return slices.Concat(problems, t.findVetoes(slices.DeleteFunc(slices.Clone(nodes), c.needsNoRight(t))), t.findUnverifiedRights(nodes), c.findSilentDevices(t))
+	vetoes := t.findVetoes(slices.DeleteFunc(slices.Clone(nodes), c.needsNoRight(t)))
+	return slices.Concat(problems, vetoes, t.findUnverifiedRights(nodes, isSpared), c.findSilentDevices(t))
 }
 
 // needsNoRight returns a function that reports whether a node only lacks the right to be switched, while no pod with a
@@ -99,7 +101,7 @@ func (t trust) findVetoes(nodes []*v1.Node) (problems []status.Problem) {
 }
 
 // findUnverifiedRights warns of the entries that name the right machine, and may yet be unable to switch it.
-func (t trust) findUnverifiedRights(nodes []*v1.Node) []status.Problem {
+func (t trust) findUnverifiedRights(nodes []*v1.Node, isSpared func(*v1.Node) bool) []status.Problem {
 	rebooted := sets.New[string]()
 	for _, r := range t.results {
 		if r.Outcome == passed {
@@ -112,7 +114,7 @@ func (t trust) findUnverifiedRights(nodes []*v1.Node) []status.Problem {
 	}
 	var names []string
 	for _, node := range nodes {
-		if slices.ContainsFunc(t.methodsWith(node, passed), isUnverified) {
+		if slices.ContainsFunc(t.methodsWith(node, passed), isUnverified) && !isSpared(node) {
 			names = append(names, node.Name)
 		}
 	}

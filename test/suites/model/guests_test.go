@@ -60,6 +60,31 @@ func TestRightIsUnverifiedUntilOneRebootWithTheAccountHasPassed(t *testing.T) {
 	})
 }
 
+func TestNoRebootIsAskedForAMachineThatIsSpared(t *testing.T) {
+	hideRights := func(w *world) {
+		for _, m := range w.machines {
+			m.report.MaySwitch = agentspec.RightUnknown
+		}
+	}
+	for name, tc := range map[string]struct {
+		roles roles
+		want  string
+	}{
+		"the only control-plane node": {roles{etcd: {"n0"}, apiServer: {"n0"}}, ": n1, n2, n3, n4"},
+		"one of two etcd members":     {roles{etcd: {"n0", "n1"}, apiServer: {"n0", "n1"}}, ": n2, n3, n4"},
+		"one of three etcd members":   {stacked, ": n0, n1, n2, n3, n4"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := onVMs(rightVMs, hideRights)
+			s.roles = tc.roles
+			play(t, s, func(w *world) {
+				w.run(20 * time.Second)
+				w.wantProblem(status.PowerRightUnverified, tc.want)
+			})
+		})
+	}
+}
+
 func TestOnlyAVMThatHasStartedSinceItsNodeFellSilentGetsTheTimeToBoot(t *testing.T) {
 	for name, tc := range map[string]struct {
 		uptime int64
