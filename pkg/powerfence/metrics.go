@@ -28,7 +28,7 @@ func newMetrics(registry metrics.KubeRegistry) (*powerMetrics, error) {
 		recentOffs: set.Gauge("ha_sidecar_power_offs_last_hour",
 			"Power-offs that this or an earlier leader verified within the last hour."),
 		stopped: set.Gauge("ha_sidecar_power_fencing_stopped",
-			"1 while no machine is switched off, because a node kept running after its device had reported it off."),
+			"1 while no machine is switched off, because a user has stopped that, or a node kept running after its device had reported it off."),
 		invalidFile: set.Gauge("ha_sidecar_power_config_invalid",
 			"1 while the file of --power-config is refused, and its last good content is in use."),
 		panics: set.Counter("ha_sidecar_power_panics_total",

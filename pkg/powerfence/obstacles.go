@@ -85,7 +85,7 @@ func (c *Controller) listNodes() []*v1.Node {
 // findGeneralObstacle returns why no machine may be switched off, or "".
 func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 	if c.stopped.Load() {
-		return "all power fencing is stopped, because a node kept running after its device had reported it off; " + c.howToResume()
+		return "all power fencing is stopped. If no user has stopped it, a node kept running after its device had reported it off; " + c.howToResume()
 	}
 	for _, node := range nodes {
 		wasOff := nodestate.HasFenceTaint(node) || c.waits.get(node.Name).Reason == string(waitUnidentified)

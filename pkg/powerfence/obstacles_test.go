@@ -85,6 +85,7 @@ func TestObstacles(t *testing.T) {
 		"none":           {},
 		"deleted":        {edit: func(n []*v1.Node) { n[0].Name = "other" }, want: "was deleted"},
 		"stopped":        {stopped: true, want: "delete ConfigMap ns/" + StopConfigMap},
+		"by a user":      {stopped: true, want: "If no user has stopped it"},
 		"no device":      {edit: func(n []*v1.Node) { n[0].Spec.ProviderID = "other://n0" }, want: "no entry"},
 		"shared device":  {edit: func(n []*v1.Node) { n[5].Spec.ProviderID = "test://N0" }, want: "same power device as node n5"},
 		"no boot ID":     {edit: func(n []*v1.Node) { n[0].Status.NodeInfo.BootID = "" }, want: "no boot ID"},
