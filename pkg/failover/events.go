@@ -219,7 +219,7 @@ func (r *reporter) reportBreaker(object *v1.ObjectReference, status Brake) {
 	}
 	before := r.state
 	r.state = status.State
-	failing := fmt.Sprintf("%d of %d nodes with the driver fail, %d may (--max-failing-nodes): %s",
+	failing := fmt.Sprintf("%d of %d nodes with a covered driver fail, %d may (--max-failing-nodes): %s",
 		len(status.Failing), status.Carriers, status.Limit, text.Names(status.Failing))
 	if len(status.Drivers) > 0 {
 		failing = "For the volumes of " + text.Names(status.Drivers) + ", " + failing

@@ -36,7 +36,7 @@ func observe(c *clusterView) budget.Observation {
 	return seen
 }
 
-// countDown counts the nodes with the driver that are meant to work, and returns those that are not Ready.
+// countDown counts the nodes with any covered driver that are meant to work, and returns those that are not Ready.
 func countDown(c *clusterView) (nodes int, down sets.Set[string]) {
 	down = sets.New[string]()
 	for name := range c.Nodes {

@@ -51,7 +51,7 @@ failover:
   overrideEvictionWebhooks: false
   # -- Use a storage fence only for volumes like one that has passed "fence test".
   requireProof: false
-  # -- Limit of the circuit breaker: a number, or a percentage below 50% of the nodes with the driver.
+  # -- Limit of the circuit breaker: a number, or a percentage below 50% of the nodes with any covered driver.
   # 100% disables it.
   maxFailingNodes: "20%"
   # -- The same limit for nodes that answer nothing while most others do, as in a lost rack: a number, or a

@@ -66,7 +66,7 @@ const (
 )
 
 func massFailure() []status.Report {
-	const why = "too many nodes failed at once, at 08:27:10 UTC. Of 12 nodes with the driver 5 fail now (worker-1, worker-2, worker-3, worker-5, worker-6), " +
+	const why = "too many nodes failed at once, at 08:27:10 UTC. Of 12 nodes with a covered driver 5 fail now (worker-1, worker-2, worker-3, worker-5, worker-6), " +
 		"and 2 may (--max-failing-nodes=20%). At 08:32:10 UTC one pod is moved as a trial, and the others follow if it runs"
 	r := reportWith(blocked("BreakerOpen", why), blocked("BreakerOpen", why))
 	in := &r.Instance

@@ -142,7 +142,7 @@ func (b *Budget) checkUnconfirmed(driver string) move.Findings {
 
 func (b *Budget) describeMassFailure(driver string) string {
 	d := b.domainOf(driver)
-	return fmt.Sprintf("too many nodes failed at once, at %s. Of %d nodes with the driver %d fail now (%s), and %d may (--max-failing-nodes=%s)",
+	return fmt.Sprintf("too many nodes failed at once, at %s. Of %d nodes with a covered driver %d fail now (%s), and %d may (--max-failing-nodes=%s)",
 		text.Time(b.ledger.Breakers[driver].Since), d.Nodes, len(d.Failing), text.Names(d.Failing), d.Limit, b.limits.MaxFailingNodes.String()) + d.describeSilent()
 }
 
