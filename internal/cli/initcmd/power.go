@@ -113,7 +113,7 @@ func (e entry) parameters(inherits bool) (lines []setting) {
 		}
 	}
 	if _, isSelfHosted := spec.Parameter(agentspec.IP); isSelfHosted && !inherits {
-		lines = append(lines, offer(agentspec.CACert, "/etc/ha-sidecar/power/ca.crt", "For a private CA, also add its certificate to the Secret, with --from-file=ca.crt."))
+		lines = append(lines, offer(agentspec.CACert, "/etc/ha-sidecar/power/ca.crt", "Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt."))
 	}
 	return lines
 }

@@ -14,5 +14,5 @@ devices:
       username: '' # FILL IN: a user such as fence@vsphere.local
       password: '' # FILL IN: the user's password, in quotes
       plug: "{{uuid}}"
-      # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
+      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt

@@ -13,5 +13,5 @@ devices:
       ip: '' # FILL IN: hosts of one Proxmox cluster, in quotes and without https://, such as "pve1.example.com,pve2.example.com"
       token: '' # FILL IN: an API token as "USER@REALM!NAME=SECRET"
       plug: "{{vmid}}"
-      # For a private CA, also add its certificate to the Secret, with --from-file=ca.crt.
+      # Add a private CA, or a factory certificate, to the Secret with --from-file=ca.crt.
       #cacert: /etc/ha-sidecar/power/ca.crt
