@@ -37,8 +37,7 @@ func (r *rig) lockOutAfter(limit int) {
 func TestAWrongPasswordIsTriedOnceInACallToOneAddress(t *testing.T) {
 	forAll(t, func(r *rig) {
 		if r.platform == agentspec.Proxmox {
-			delete(r.values, agentspec.Token)
-			r.values[agentspec.Username], r.values[agentspec.Password] = username, secret
+			r.usePassword(username)
 		}
 		r.lockOutAfter(len(allActions) + 1)
 		right := maps.Clone(r.values)
@@ -56,6 +55,22 @@ func TestAWrongPasswordIsTriedOnceInACallToOneAddress(t *testing.T) {
 		r.values = right
 		r.expect("status", fails, "")
 	})
+}
+
+func TestADirectorysWrongPasswordIsTriedTwiceInACallToProxmox(t *testing.T) {
+	r := newRig(t, agentspec.Proxmox)
+	r.usePassword(directoryUser)
+	r.values[agentspec.IP] = strings.Repeat(r.address+",", 4) + r.startSilentHost()
+	r.lockOutAfter(5) // the leader repeats a refused call once before it pauses
+	right := maps.Clone(r.values)
+	spoilSecrets(r)
+	for range 2 {
+		if !r.expect("status", fails, "refuses the credentials").Refused {
+			r.Error("the failed login is not reported")
+		}
+	}
+	r.values = right
+	r.expect("off", succeeds, "")
 }
 
 // limitRequests gives the account a quota, and fails the test beyond it. EC2 has one quota for each kind of request.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 )
 
 const (
+	directoryUser = "fence@ad"
 	proxmoxToken  = username + "!fence=" + secret
 	proxmoxTicket = "PVE:" + username + ":6770AAAA::" + marker + "ticket"
 	proxmoxCSRF   = "6770AAAA:" + marker + "csrf"
@@ -58,6 +60,11 @@ func newProxmox(r *rig) simulator {
 	return &fakeProxmox{rig: r}
 }
 
+func (r *rig) usePassword(user string) {
+	delete(r.values, agentspec.Token)
+	r.values[agentspec.Username], r.values[agentspec.Password] = user, secret
+}
+
 func (f *fakeProxmox) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	req.ParseForm()
 	if code, text := f.answer(req); code == http.StatusOK {
@@ -87,7 +94,9 @@ func (f *fakeProxmox) answer(req *http.Request) (code int, text string) {
 	rest, onHost := strings.CutPrefix(path, "/nodes/"+host)
 	gone := f.get() == missing || f.get() == destroyed
 	switch {
-	case path == "/access/ticket" && req.PostFormValue("username") == username && req.PostFormValue("password") == secret:
+	case path == "/access/ticket" && req.Method == http.MethodGet:
+		return 200, "null"
+	case path == "/access/ticket" && slices.Contains([]string{username, directoryUser}, req.PostFormValue("username")) && req.PostFormValue("password") == secret:
 		return 200, fmt.Sprintf(`{"ticket":%q,"CSRFPreventionToken":%q}`, proxmoxTicket, proxmoxCSRF)
 	case !isLoggedIn(req):
 		return 401, "authentication failure"
@@ -141,7 +150,7 @@ func (f *fakeProxmox) answerOnHost(route string, overrule bool) (code int, text 
 
 func TestProxmoxUsesTheAddressThatAnswersAndHasQuorum(t *testing.T) {
 	r := newRig(t, agentspec.Proxmox)
-	silent := r.start(httptest.NewUnstartedServer(http.HandlerFunc(hang)))
+	silent := r.startSilentHost()
 	cutOff := r.start(httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		reply(w, http.StatusOK, `{"data":[{"type":"cluster","quorate":0}]}`)
 	})))
@@ -154,8 +163,7 @@ func TestProxmoxUsesTheAddressThatAnswersAndHasQuorum(t *testing.T) {
 
 func TestProxmoxWorksWithAPasswordAndAnOldVersionAndWithoutSysAudit(t *testing.T) {
 	r := newRig(t, agentspec.Proxmox)
-	delete(r.values, agentspec.Token)
-	r.values[agentspec.Username], r.values[agentspec.Password] = username, secret
+	r.usePassword(username)
 	r.simulator.(*fakeProxmox).old.Store(true)
 	r.answer("/cluster/status", http.StatusForbidden, "")
 	r.expect("off", succeeds, "")

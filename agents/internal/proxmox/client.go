@@ -23,7 +23,7 @@ type client struct {
 }
 
 // connect asks all addresses at once, so that a dead host costs no time.
-func connect(ctx context.Context, cfg agent.Config) (*client, error) {
+func connect(ctx context.Context, cfg agent.Config, login login) (*client, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	addresses := agentspec.Addresses(cfg.Values, "8006")
@@ -31,7 +31,7 @@ func connect(ctx context.Context, cfg agent.Config) (*client, error) {
 	for _, address := range addresses {
 		go func() {
 			c := &client{http: cfg.HTTP, address: address, credentials: http.Header{}}
-			if err := c.login(ctx, cfg.Values); err != nil {
+			if err := login(ctx, c); err != nil {
 				failed <- fmt.Errorf("logging in to %s: %w", address, err)
 			} else if err := c.checkQuorum(ctx); err != nil {
 				failed <- fmt.Errorf("connecting to %s: %w", address, err)
@@ -50,21 +50,6 @@ func connect(ctx context.Context, cfg agent.Config) (*client, error) {
 		}
 	}
 	return nil, errors.Join(errs...)
-}
-
-func (c *client) login(ctx context.Context, values map[string]string) error {
-	if token := values[agentspec.Token]; token != "" {
-		c.credentials.Set("Authorization", agentspec.ProxmoxHeaderPrefix+strings.TrimPrefix(token, agentspec.ProxmoxHeaderPrefix))
-		return nil
-	}
-	form := url.Values{"username": {values[agentspec.Username]}, "password": {values[agentspec.Password]}}
-	session, err := call[struct{ Ticket, CSRFPreventionToken string }](ctx, c, http.MethodPost, "/access/ticket", form)
-	if err != nil {
-		return err
-	}
-	c.credentials.Set("Cookie", "PVEAuthCookie="+session.Ticket)
-	c.credentials.Set("CSRFPreventionToken", session.CSRFPreventionToken)
-	return nil
 }
 
 type member struct {

@@ -54,7 +54,7 @@ type machine struct {
 
 // Open is an agent.Opener.
 func Open(ctx context.Context, cfg agent.Config) (agent.Machine, error) {
-	c, err := connect(ctx, cfg)
+	c, err := connect(ctx, cfg, newLogin(cfg.Values))
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (m *machine) Read(ctx context.Context) (agent.Reading, error) {
 	if err == nil {
 		return reading, nil
 	}
-	if c, connectErr := connect(ctx, m.cfg); connectErr == nil {
+	if c, connectErr := connect(ctx, m.cfg, withCredentials(m.client.credentials)); connectErr == nil {
 		m.client = c
 		return m.read(ctx)
 	}
