@@ -45,7 +45,7 @@ const (
 	deviceUnchecked deviceState = "unchecked"
 )
 
-// checkDevices asks the devices of all running nodes for their status, so that a wrong one is found before it
+// checkDevices asks the devices of the running nodes for their status, so that a wrong one is found before it
 // is needed.
 func (c *Controller) checkDevices(ctx context.Context) {
 	nodes, f := c.listNodes(), c.file.Load()
@@ -64,7 +64,7 @@ func (c *Controller) checkDevices(ctx context.Context) {
 	}
 	c.findings.retain(names)
 	c.reports.retain(f, nodes)
-	klog.FromContext(ctx).Info("Checked the power devices", "nodes", c.checkNodes(ctx, nodes))
+	klog.FromContext(ctx).Info("Checked the power devices", "nodes", c.checkNodes(ctx, c.limitRoutineChecks(f, nodes)))
 }
 
 // newBootChecker returns a function that checks the nodes which have appeared, booted or returned since its last call.

@@ -18,6 +18,10 @@ import (
 const (
 	// quotaShare is the part of a quota that stuck jobs may use. It leaves room in a tenth for the others, and for checks.
 	quotaShare = 20
+	// routineShare is the part of a quota that routine checks may use.
+	routineShare = 60
+	// checkRequests are identify and status.
+	checkRequests = 2
 	// quotaBurst is how much unused share is saved.
 	quotaBurst = 20 * time.Minute
 	// stuckAfter is how long a job is repeated without waiting.
@@ -112,7 +116,6 @@ func (c *Controller) inTurn(node *v1.Node, name string, run func()) {
 // admitRecheck spends the requests of a repeated check, if that has its turn. An outage of the platform hits all nodes,
 // so they share one job.
 func (c *Controller) admitRecheck(node *v1.Node) bool {
-	const requests = 2 // identify and status
 	j, now, devices := job{name: "recheck"}, c.cfg.Clock.Now(), c.file.Load().devicesOf(node)
 	if !slices.ContainsFunc(devices, device.hasQuota) {
 		return true
@@ -121,10 +124,43 @@ func (c *Controller) admitRecheck(node *v1.Node) bool {
 		return false
 	}
 	for _, d := range devices {
-		c.quotas.spend(d, requests, now)
+		c.quotas.spend(d, checkRequests, now)
 	}
 	c.quotas.noteRun(j, now, c.quotas.freeAt(devices), now, 0)
 	return true
+}
+
+// limitRoutineChecks returns the nodes to check in one round. Routine checks take turns, oldest first, in a share of their
+// own, so that a large cluster does not use up that of a stuck fence.
+func (c *Controller) limitRoutineChecks(f *file, nodes []*v1.Node) (due []*v1.Node) {
+	var routine []*v1.Node
+	for _, node := range nodes {
+		if c.isRoutineCheck(node, f.devicesOf(node)) {
+			routine = append(routine, node)
+		} else {
+			due = append(due, node)
+		}
+	}
+	slices.SortStableFunc(routine, func(a, b *v1.Node) int { return c.findings.get(a.Name).at.Compare(c.findings.get(b.Name).at) })
+	used := map[string]int{}
+	isUsedUp := func(d device) bool {
+		return d.hasQuota() && used[d.credential()] >= d.platform.HourlyQuota/routineShare
+	}
+	for _, node := range routine {
+		if devices := f.devicesOf(node); !slices.ContainsFunc(devices, isUsedUp) {
+			due = append(due, node)
+			for _, d := range devices {
+				used[d.credential()] += checkRequests
+			}
+		}
+	}
+	return due
+}
+
+// isRoutineCheck reports whether a check counts against a quota, and can wait. The first one of a boot cannot, because
+// only devices that have read the boot as on can find its machine off.
+func (c *Controller) isRoutineCheck(node *v1.Node, devices []device) bool {
+	return slices.ContainsFunc(devices, device.hasQuota) && c.isRunning(node.Name) && c.findings.readOn(node, devices)
 }
 
 func later(a, b time.Time) time.Time {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -64,8 +65,10 @@ func (r *replica) runAgent(ctx context.Context, program, input string) (exitCode
 	deadline, _ := ctx.Deadline()
 	plug, a, timeout := parameters["plug"], parameters["action"], time.Until(deadline)
 	_, builtIn := agentspec.Lookup(program)
-	if builtIn { // its plug ends with the number of the machine
-		plug = "n" + plug[len(plug)-1:]
+	if builtIn {
+		if id, err := strconv.Atoi(plug); err == nil { // the platform numbers its machines from 100
+			plug = "n" + strconv.Itoa(id-100)
+		}
 		defer r.w.countRequests(a, time.Now())
 	}
 	result := make(chan error, 1)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
@@ -131,11 +132,12 @@ func TestMissingRightIsReportedOnlyWhereAPodNeedsIt(t *testing.T) {
 	})
 }
 
-func onHetzner(mode failover.Mode) setup {
-	const nodes = 10
+func onHetzner(mode failover.Mode) setup { return onHetznerWith(10, mode) }
+
+func onHetznerWith(nodes int, mode failover.Mode) setup {
 	file := requireProof + "devices:\n"
 	for i := range nodes {
-		file += fmt.Sprintf("- {node: n%[1]d, agent: hetzner, parameters: {token: Canary7x, plug: 10%[1]d}}\n", i)
+		file += fmt.Sprintf("- {node: n%d, agent: hetzner, parameters: {token: Canary7x, plug: %d}}\n", i, 100+i)
 	}
 	return setup{nodes: nodes, mode: mode, platform: "hcloud", file: file, prepare: func(w *world) {
 		for _, m := range w.machines {
@@ -192,6 +194,50 @@ func TestNothingThatIsStuckUsesATenthOfAQuota(t *testing.T) {
 			})
 		})
 	}
+}
+
+// requestsDuring counts the requests to the platform while run runs.
+func (w *world) requestsDuring(run func()) (count int) {
+	w.do(func() { count = len(w.requests) })
+	run()
+	w.do(func() { count = len(w.requests) - count })
+	return count
+}
+
+func TestNodesOfALargeClusterTakeTurnsInTheHourlyCheck(t *testing.T) {
+	const nodes = 45
+	play(t, onHetznerWith(nodes, failover.ModeObserve), func(w *world) {
+		wantAllChecked := func(when string) {
+			w.do(func() {
+				if checked := sets.New(w.calls...).Len(); checked != nodes {
+					t.Errorf("%d nodes are checked %s", checked, when)
+				}
+				w.calls = nil
+			})
+		}
+		w.run(time.Minute)
+		wantAllChecked("at the start")
+		for range 2 {
+			if got := w.requestsDuring(func() { w.run(time.Hour) }); got > 60 {
+				t.Errorf("%d requests in an hour", got)
+			}
+		}
+		wantAllChecked("in two hours")
+		w.writeFile(strings.ReplaceAll(onHetznerWith(nodes, failover.ModeObserve).file, "Canary7x", "AnotherCanary7x"))
+		w.run(time.Minute)
+		wantAllChecked("with a new token")
+	})
+}
+
+// The reboots use up the share of the quota. Three machines are a mass failure, unless they are found off.
+func TestMachinesAreFoundOffSoonAfterManyHaveRebooted(t *testing.T) {
+	play(t, onHetznerWith(30, failover.ModeEnforce), func(w *world) {
+		w.run(time.Minute)
+		w.each(func(m *machine) { m.bootTime = 2 * time.Minute; w.reboot(m) }, "n0", "n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9", "n10", "n11")
+		w.run(5 * time.Minute)
+		w.each(w.powerOff, "n7", "n8", "n9")
+		w.await("the nodes are tainted", 20*time.Second, func() bool { return w.isTainted("n7") && w.isTainted("n8") && w.isTainted("n9") })
+	})
 }
 
 // inDebt leaves the stop of n0 stuck, and n7 to n9 drained and off, until the share of the quota is used up.
