@@ -16,7 +16,7 @@ func (s side) agent() audit.Agent { return audit.Program(s.name) }
 
 var (
 	ours   = side{"ha-sidecar", "ha-sidecar"}
-	theirs = side{"csi-attacher", "csi-attacher v4.13.0"}
+	theirs = side{"csi-attacher", "csi-attacher v4.13.1"}
 )
 
 // setting configures the sides and the control plane for a phase.

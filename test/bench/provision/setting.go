@@ -38,7 +38,7 @@ var (
 		env:   []string{"POD_NAMESPACE=" + leaseNamespace},
 	}
 	theirs = side{
-		key: "peer", name: "csi-provisioner", title: "csi-provisioner v6.4.0", ready: "/metrics",
+		key: "peer", name: "csi-provisioner", title: "csi-provisioner v6.4.1", ready: "/metrics",
 		// The last two are for its CSIStorageCapacity objects.
 		env: []string{"POD_NAMESPACE=" + leaseNamespace, "NAMESPACE=" + leaseNamespace, "POD_NAME=bench-0"},
 	}
