@@ -62,6 +62,9 @@ func (c *Client) Ready() error {
 	return c.problem
 }
 
+// Connected reports whether the original driver is connected, also if it fails its Probe.
+func (c *Client) Connected() bool { return c.current() != nil }
+
 // Name is the driver's name; empty before Connect has succeeded.
 func (c *Client) Name() string {
 	c.mu.Lock()

@@ -26,6 +26,7 @@ const LeaseIgnored = "LeaseIgnored"
 // Problems that a process reports.
 const (
 	LeaseBlocked           = "LeaseBlocked"
+	DriverNotReady         = "DriverNotReady"
 	WaitOverdue            = "WaitOverdue"
 	NotEnforcing           = "NotEnforcing"
 	MissingPermission      = "MissingPermission"

@@ -161,8 +161,7 @@ func (p *process) main(ctx context.Context) (err error) {
 	p.debug.reporter.Store(r)
 	group := runner.NewGroup(ctx, 0) // Run's group has the timeout
 	if p.driver != nil {
-		group.Go("csiclient", p.driver.Run)
-		group.Go("driver", func(ctx context.Context) error { return watchFeatures(ctx, p.driver, p.opts, d.builtFor) })
+		p.watchDriver(group, d, built)
 	}
 	// The informers outlive the controllers: one that is still starting cannot add its handlers to a stopped informer.
 	drained := make(chan struct{})
@@ -177,6 +176,19 @@ func (p *process) main(ctx context.Context) (err error) {
 		return p.lead(ctx, tasks)
 	})
 	return group.Wait()
+}
+
+// watchDriver keeps the driver connected, and ends the group if the driver changes or is gone.
+func (p *process) watchDriver(group *runner.Group, d deps, built *controllers) {
+	group.Go("csiclient", p.driver.Run)
+	group.Go("driver", func(ctx context.Context) error { return watchFeatures(ctx, p.driver, p.opts, d.builtFor) })
+	if !p.opts.elects() {
+		return // no other replica could take over
+	}
+	hasReadyReplica := d.readyReplicaCheck(built)
+	group.Go("driver", func(ctx context.Context) error {
+		return exitWithoutDriver(ctx, p.driver, p.opts.Leader.LeaseDuration, hasReadyReplica)
+	})
 }
 
 // newInformers gives d its informers and drivers. It returns the informers that are no part of the factory,

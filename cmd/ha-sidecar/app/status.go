@@ -136,16 +136,15 @@ func (r *reporter) report(ctx context.Context, q survey.Query) (report status.Re
 	in.Controllers = r.built.running
 	in.Namespace, in.Lease = r.namespace, leaseName(ownLease, in.Name)
 	in.Mode, in.Fence, in.Scope = r.mode(), r.built.fenceNames(r.opts), string(r.opts.Failover.Policy.Scope)
-	var denied []status.Problem
-	var checks []move.Check
+	problems, checks := r.checkDriver()
 	for _, denial := range r.checkPermissions(ctx, r.process.enabled, r.built) {
-		denied, checks = append(denied, denial.Problem), append(checks, denial.Caveats)
+		problems, checks = append(problems, denial.Problem), append(checks, denial.Caveats)
 	}
 	if len(checks) > 0 {
 		report.Pods = slices.Clone(report.Pods) // they are the survey's
 		move.Qualify(report.Pods, move.ByName, checks...)
 	}
-	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), denied, in.Problems)
+	in.Problems = slices.Concat(r.process.checkLeases(r.drivers.Name()), problems, in.Problems)
 	if r.others != nil {
 		in.Problems = append(in.Problems, r.others.Problems()...)
 	}

@@ -117,6 +117,12 @@ func (c *Checker) replicasOf(own *v1.Pod) replicas {
 	return c.readyAmong(filter(pods, func(pod *v1.Pod) bool { return workloadOf(pod) == workloadOf(own) }))
 }
 
+// HasReadyReplica reports whether another pod of this process's workload is ready.
+func (c *Checker) HasReadyReplica() bool {
+	own, err := c.pods.Pods(c.cfg.Namespace).Get(c.cfg.Pod)
+	return err == nil && slices.ContainsFunc(c.replicasOf(own), func(pod *v1.Pod) bool { return pod.Name != own.Name })
+}
+
 // StandbyOutlives reports whether this process is on one of the failing nodes, and a ready replica is on another node.
 func (c *Checker) StandbyOutlives(failing []string) (node string, outlives bool) {
 	own, err := c.pods.Pods(c.cfg.Namespace).Get(c.cfg.Pod)

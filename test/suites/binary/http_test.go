@@ -51,7 +51,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// Without the driver a replica is not ready, but stays alive.
+// While its driver restarts, a replica is not ready, but stays alive.
 func TestDriverGone(t *testing.T) {
 	r, ctx := sharedRig(t), bounded(t)
 	leader, standby := pair(ctx, t, r)
