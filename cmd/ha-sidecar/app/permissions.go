@@ -5,11 +5,24 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 )
 
 // checkTimeout lets a report arrive even if the API server does not answer.
 const checkTimeout = 10 * time.Second
+
+// watchRights lets /readyz name the rights without which a controller beside a driver cannot work.
+func (p *process) watchRights(group *runner.Group, d deps) {
+	if p.opts.endpoint() == "" {
+		return
+	}
+	var rights []permissions.Right
+	for _, row := range descriptors(p.enabled) {
+		rights = append(rights, row.rights...)
+	}
+	group.Go("permissions", func(ctx context.Context) error { return p.rights.Run(ctx, d.clients.Reviews, d.namespace, rights) })
+}
 
 // checkPermissions asks the API server for what the enabled controllers need.
 func (d deps) checkPermissions(ctx context.Context, enabled []string, c *controllers) []permissions.Denial {

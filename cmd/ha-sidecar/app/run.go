@@ -22,6 +22,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/telemetry"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
+	"github.com/ha-sidecar/ha-sidecar/internal/report/permissions"
 	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -55,7 +56,7 @@ func Run(ctx context.Context, opts *Options) error {
 			return err
 		}
 		defer func() { _ = p.driver.Close() }()
-		ready = slices.Insert(ready, 0, httpserver.Check{Name: "driver", Do: p.driver.Ready})
+		ready = slices.Insert(ready, 0, httpserver.Check{Name: "driver", Do: p.driver.Ready}, httpserver.Check{Name: "permissions", Do: p.rights.Ready})
 	}
 	endTraces, err := p.trace(ctx)
 	if err != nil {
@@ -82,6 +83,7 @@ type process struct {
 	gate    gate
 	elect   *election
 	caches  caches
+	rights  *permissions.Readiness
 	debug   debug
 	tracer  trace.Tracer
 	started time.Time
@@ -92,7 +94,7 @@ type process struct {
 }
 
 func newProcess(opts *Options) *process {
-	p := &process{opts: opts, registry: metrics.NewKubeRegistry(), calls: newCallMetrics(), elect: &election{}, started: time.Now()}
+	p := &process{opts: opts, registry: metrics.NewKubeRegistry(), calls: newCallMetrics(), elect: &election{}, rights: permissions.NewReadiness(), started: time.Now()}
 	p.debug.elect = p.elect
 	return p
 }
@@ -162,6 +164,7 @@ func (p *process) main(ctx context.Context) (err error) {
 	group := runner.NewGroup(ctx, 0) // Run's group has the timeout
 	if p.driver != nil {
 		p.watchDriver(group, d, built)
+		p.watchRights(group, d)
 	}
 	// The informers outlive the controllers: one that is still starting cannot add its handlers to a stopped informer.
 	drained := make(chan struct{})
@@ -219,7 +222,7 @@ func (p *process) connectAPI(ctx context.Context, leases []string) (*kube.Client
 		CapacityQPS: capacityQPS, CapacityBurst: capacityBurst,
 		UserAgent:    "ha-sidecar/" + version.Get().Version,
 		LeaseTimeout: p.opts.Leader.RenewDeadline / 2, MayWrite: p.elect.IsLeader,
-		Blocked: func() bool { return len(p.elect.Blockers()) > 0 },
+		Blocked: func() bool { return len(p.elect.Blockers()) > 0 }, OnForbidden: p.rights.Recheck,
 	})
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"time"
@@ -54,6 +55,8 @@ type Config struct {
 	MayWrite func() bool
 	// Blocked takes the place of MayWrite for Clients.BlockedEvents.
 	Blocked func() bool
+	// OnForbidden is called for each request of Work and Dynamic that the API server forbids. It may be nil.
+	OnForbidden func()
 }
 
 // Clients are separate API clients, so that a burst on one never delays another.
@@ -102,6 +105,9 @@ func NewClients(ctx context.Context, cfg Config) (*Clients, error) {
 	addGate(blocked, cfg.Blocked)
 	addGate(base, cfg.MayWrite)
 	work := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent)
+	if cfg.OnForbidden != nil {
+		work.Wrap(func(next http.RoundTripper) http.RoundTripper { return forbiddenNotifier{next, cfg.OnForbidden} })
+	}
 	limited := func(purpose string, qps float32, burst int) *rest.Config {
 		config := rest.AddUserAgent(rest.CopyConfig(base), cfg.UserAgent+"/"+purpose)
 		config.QPS, config.Burst = qps, burst

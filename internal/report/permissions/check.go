@@ -1,5 +1,5 @@
-// Package permissions asks the API server whether ha-sidecar may do what its controllers need, for ha-sidecar status.
-// It changes nothing.
+// Package permissions asks the API server whether ha-sidecar may do what its controllers need, for ha-sidecar status
+// and /readyz. It changes nothing.
 package permissions
 
 import (
@@ -29,7 +29,12 @@ const reviewsAtOnce = 8
 
 // Right is what a controller needs of one resource, which is written as for kubectl auth can-i.
 // Without a name, it is for all objects.
-type Right struct{ Resource, Verbs, Namespace, Name string }
+type Right struct {
+	Resource, Verbs, Namespace, Name string
+	// Essential is true if the controller cannot do its main job without the right. The rights of the shared caches
+	// need no mark, because the process is not ready until those have synced.
+	Essential bool
+}
 
 // Need has the rights for one purpose, such as a controller.
 type Need struct {

@@ -22,32 +22,33 @@ var Common = []Right{
 
 // Provisioner is what the provisioner controller needs.
 var Provisioner = []Right{
-	{Resource: "persistentvolumes", Verbs: "create patch delete"},
-	{Resource: "persistentvolumeclaims", Verbs: "get patch " + read},
+	{Resource: "persistentvolumes", Verbs: "create delete", Essential: true},
+	{Resource: "persistentvolumes", Verbs: "patch"},
+	{Resource: "persistentvolumeclaims", Verbs: "get update " + read},
 	{Resource: "storageclasses.storage.k8s.io", Verbs: read},
-	{Resource: "configmaps", Verbs: "get list create update", Namespace: OwnNamespace},
+	{Resource: "configmaps", Verbs: "get list create update", Namespace: OwnNamespace, Essential: true},
 }
 
 // Attacher is what the attacher controller needs.
 var Attacher = []Right{
-	{Resource: "volumeattachments.storage.k8s.io", Verbs: "patch"},
-	{Resource: "volumeattachments.storage.k8s.io/status", Verbs: "patch"},
-	{Resource: "persistentvolumes", Verbs: "patch"},
+	{Resource: "volumeattachments.storage.k8s.io", Verbs: "patch", Essential: true},
+	{Resource: "volumeattachments.storage.k8s.io/status", Verbs: "patch", Essential: true},
+	{Resource: "persistentvolumes", Verbs: "patch", Essential: true},
 }
 
 // Resizer is what the resizer controller needs.
 var Resizer = []Right{
-	{Resource: "persistentvolumes", Verbs: "patch"},
+	{Resource: "persistentvolumes", Verbs: "patch", Essential: true},
 	{Resource: "persistentvolumeclaims", Verbs: "get " + read},
-	{Resource: "persistentvolumeclaims/status", Verbs: "patch"},
+	{Resource: "persistentvolumeclaims/status", Verbs: "patch", Essential: true},
 	{Resource: "volumeattributesclasses.storage.k8s.io", Verbs: read},
 }
 
 // Snapshotter is what the snapshotter controller needs.
 var Snapshotter = []Right{
-	{Resource: "volumesnapshotcontents.snapshot.storage.k8s.io", Verbs: "get patch " + read},
-	{Resource: "volumesnapshotcontents.snapshot.storage.k8s.io/status", Verbs: "patch"},
-	{Resource: "volumesnapshotclasses.snapshot.storage.k8s.io", Verbs: read},
+	{Resource: "volumesnapshotcontents.snapshot.storage.k8s.io", Verbs: "get patch " + read, Essential: true},
+	{Resource: "volumesnapshotcontents.snapshot.storage.k8s.io/status", Verbs: "patch", Essential: true},
+	{Resource: "volumesnapshotclasses.snapshot.storage.k8s.io", Verbs: read, Essential: true},
 	{Resource: "volumesnapshots.snapshot.storage.k8s.io", Verbs: "get"},
 }
 

@@ -63,7 +63,9 @@ func TestDropIn_TakesOverFromExternalAttacher(t *testing.T) {
 		w.awaitHits(ctx, t, id, 1)
 	}
 	for _, q := range w.requestsSince(t, began) {
-		if q.Verb != "get" && q.Verb != "list" && q.Resource != "leases" {
+		// An access review has the verb create, but only asks.
+		reads := q.Verb == "get" || q.Verb == "list" || q.Resource == "selfsubjectaccessreviews"
+		if !reads && q.Resource != "leases" {
 			t.Errorf("ours asked %s %s while the other one leads", q.Verb, q.URI)
 		}
 	}
