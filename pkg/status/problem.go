@@ -48,6 +48,7 @@ const (
 	FenceUnproven          = "FenceUnproven"
 	FenceResultsUnread     = "FenceResultsUnread"
 	FenceAddressAssumed    = "FenceAddressAssumed"
+	ConflictingFlags       = "ConflictingFlags"
 	TimeoutExceedsDrain    = "TimeoutExceedsDrain"
 	ControllerUnavailable  = "ControllerUnavailable"
 	HoldNotTolerated       = "HoldNotTolerated"

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -27,6 +28,9 @@ type AttacherOptions struct {
 	MaxEntries        int
 	DetachOrphans     bool
 	ManualDetachDelay time.Duration
+
+	// OwnFSType overrides DefaultFSType, which the provisioner uses too.
+	OwnFSType string
 }
 
 func (o *Options) addAttacherFlags(fs *pflag.FlagSet) {
@@ -35,6 +39,7 @@ func (o *Options) addAttacherFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&a.Resync, "resync", a.Resync, "time between comparisons of actual and desired state; 0: never")
 	fs.BoolVar(&a.DetachOrphans, "detach-orphans", a.DetachOrphans, "detach volumes that are published without a VolumeAttachment")
 	fs.DurationVar(&a.ManualDetachDelay, "manual-detach-delay", a.ManualDetachDelay, "longest delay of a manual detach of a volume in use")
+	fs.StringVar(&a.OwnFSType, "attacher-default-fstype", a.OwnFSType, "overrides --default-fstype")
 	addOverrideFlags(fs, controllerAttacher, &a.WorkerThreads, &a.Timeout, &a.RetryIntervalStart, &a.RetryIntervalMax)
 }
 
@@ -69,7 +74,7 @@ func buildAttacher(_ context.Context, d deps, c *controllers) ([]task, error) {
 		Trivial:  !d.builtFor.attachable,
 		Evidence: evidence, EvidenceInterval: o.Attacher.ReconcileSync, DetachOrphans: o.Attacher.DetachOrphans,
 		ResyncInterval: o.Attacher.Resync, ManualDetachDelay: o.Attacher.ManualDetachDelay,
-		DefaultFSType: o.Attacher.DefaultFSType,
+		DefaultFSType: cmp.Or(o.Attacher.OwnFSType, o.Attacher.DefaultFSType),
 		Client:        d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry,
 		Clock: clock.RealClock{}, IsLeader: d.leader.IsLeader, Settled: d.leader.Settled,
 		Workers: calls.WorkerThreads, Timeout: calls.Timeout, HoldOff: o.attachHoldOff(),

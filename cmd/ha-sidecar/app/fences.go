@@ -184,6 +184,9 @@ func fenceChoices(names ...string) string {
 // alternatives joins two or more words, as in "a, b or c".
 func alternatives(words []string) string {
 	last := len(words) - 1
+	if last == 0 {
+		return words[0]
+	}
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
 

@@ -63,6 +63,8 @@ type Options struct {
 
 	// given reports whether a flag was on the command line.
 	given func(flag string) bool
+	// repeats has all values of the flags that several upstream sidecars share.
+	repeats []*repeatedFlag
 }
 
 // callOptions govern calls to the driver. A controller can override each of
@@ -175,6 +177,9 @@ func (o *Options) addFlags(fs *pflag.FlagSet) (groups []*pflag.FlagSet) {
 	}
 	logsapi.AddFlags(o.Logs, fs)
 	o.given = fs.Changed
+	if !o.Cluster.Enabled {
+		o.recordRepeats(fs)
+	}
 	return groups
 }
 
@@ -193,6 +198,7 @@ func (o *Options) addDriverFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&o.RetryIntervalMax, "retry-interval-max", o.RetryIntervalMax, "longest backoff after a failed operation")
 	fs.DurationVar(&o.DrainTimeout, "drain-timeout", o.DrainTimeout, "time for calls in flight after SIGTERM; give the Pod 10s more")
 	fs.StringVar(&o.Attacher.DefaultFSType, "default-fstype", o.Attacher.DefaultFSType, "filesystem type of volumes that specify none; empty: the driver's")
+	fs.Var(gatesFlag(&o.Upstream.FeatureGates), "feature-gates", "feature gates of the upstream sidecars, such as Topology=false")
 	fs.IntVar(&o.Attacher.MaxEntries, "max-entries", o.Attacher.MaxEntries, "page size of the driver's lists; 0: no limit")
 	fs.DurationVar(&o.CSIConnectTimeout, "csi-connect-timeout", o.CSIConnectTimeout, "how long to wait for the driver at startup")
 	fs.IntVar(&o.CSIMaxReceiveBytes, "csi-max-receive-bytes", o.CSIMaxReceiveBytes, "largest response accepted from the driver")

@@ -26,7 +26,7 @@ func TestFlags(t *testing.T) {
 		}
 	})
 	want := strings.Fields(`
-attacher-retry-interval-max=0s attacher-retry-interval-start=0s attacher-timeout=0s attacher-worker-threads=0 automaxprocs=false capacity-for-immediate-binding=false
+attacher-default-fstype= attacher-retry-interval-max=0s attacher-retry-interval-start=0s attacher-timeout=0s attacher-worker-threads=0 automaxprocs=false capacity-for-immediate-binding=false
 capacity-ownerref-level=1 capacity-poll-interval=1m0s capacity-threads=1 cloning-protection-threads=1 controller-publish-readonly=false controllers=[*]
 csi-addons-address= csi-address=/run/csi/socket csi-connect-timeout=2m0s csi-max-receive-bytes=16777216 default-fstype= detach-orphans=false drain-timeout=20s
 enable-capacity=false enable-node-watcher=false enable-pprof=false enable-volume-group-snapshots= evict-deadline=1m0s evict-grace-max=30s extra-create-metadata=false
@@ -39,7 +39,7 @@ metrics-path=/metrics modify-timeout=0s monitor-interval=1m0s moves-per-minute=1
 node-deployment-immediate-binding=true node-deployment-max-delay=1m0s node-failure=notready node-list-add-interval=1m0s nodecontroller-eviction-timeout=5m0s
 nodecontroller-nodes=[] override-eviction-webhooks=false override-pdb=false prevent-volume-mode-conversion=true provisioner-default-fstype=
 provisioner-retry-interval-max=0s provisioner-retry-interval-start=0s provisioner-timeout=0s provisioner-worker-threads=0 reconcile-sync=1m0s require-proof=false resize-timeout=0s
-resizer-retry-interval-max=0s resizer-retry-interval-start=0s resizer-timeout=0s resizer-worker-threads=0 resync=10m0s resync-period=0s retry-interval-max=5m0s
+resizer-feature-gates= resizer-retry-interval-max=0s resizer-retry-interval-start=0s resizer-timeout=0s resizer-worker-threads=0 resync=10m0s resync-period=0s retry-interval-max=5m0s
 retry-interval-start=1s snapshot-name-prefix=snapshot snapshot-name-uuid-length=-1 snapshot-orphan-sweep-interval=5m0s snapshotter-extra-create-metadata= snapshotter-retry-interval-max=0s
 snapshotter-retry-interval-start=0s snapshotter-timeout=0s snapshotter-worker-threads=0 storm-cooldown=5m0s strict-topology=false suspect-for=10m0s timeout=15s
 trust-node-deletion=false trust-shutdown-taint=auto volume-list-add-interval=1m0s volume-name-prefix=pvc volume-name-uuid-length=-1 worker-threads=10 workers=0

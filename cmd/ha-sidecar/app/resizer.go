@@ -3,6 +3,7 @@ package app
 import (
 	"cmp"
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -34,6 +35,7 @@ func (o *Options) addResizerFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&r.HandleInUse, "handle-volume-inuse-error", r.HandleInUse, "delay an offline expansion until the volume is detached")
 	fs.BoolVar(&r.ExtraModifyMetadata, "extra-modify-metadata", r.ExtraModifyMetadata, "add the claim's and PersistentVolume's names to a modification")
 	addOverrideFlags(fs, controllerResizer, &r.WorkerThreads, &r.Timeout, &r.RetryIntervalStart, &r.RetryIntervalMax)
+	fs.Var(gatesFlag(&o.Upstream.ResizerGates), "resizer-feature-gates", "overrides --feature-gates")
 	fs.DurationVar(&r.ResizeTimeout, "resize-timeout", r.ResizeTimeout, "default of --resizer-timeout, unless --modify-timeout is longer")
 	fs.DurationVar(&r.ModifyTimeout, "modify-timeout", r.ModifyTimeout, "default of --resizer-timeout, unless --resize-timeout is longer")
 	fs.IntVar(&r.WorkerThreads, "workers", r.WorkerThreads, "alias of --resizer-worker-threads")
@@ -47,6 +49,15 @@ func (o *Options) validateResizer(errs *flagErrors) {
 	o.validateOverrides(errs, controllerResizer, o.Resizer.calls())
 	notNegative(errs, "resize-timeout", o.Resizer.ResizeTimeout)
 	notNegative(errs, "modify-timeout", o.Resizer.ModifyTimeout)
+	validateGates(errs, "resizer-feature-gates", o.Upstream.ResizerGates)
+}
+
+// resizerGate reports whether a feature gate is on for the resizer.
+func (o *Options) resizerGate(name string) bool {
+	if on, err := strconv.ParseBool(o.Upstream.ResizerGates[name]); err == nil {
+		return on
+	}
+	return o.Upstream.gate(name)
 }
 
 func (o *Options) resizerCalls() callOptions { return o.Resizer.calls().inherit(o.calls()) }
@@ -100,7 +111,7 @@ func (d deps) checkExpansion(ctx context.Context) (feature.Availability, error) 
 
 func (d deps) checkModification(ctx context.Context) (feature.Availability, error) {
 	switch {
-	case !d.opts.Upstream.gate(gateAttributesClass):
+	case !d.opts.resizerGate(gateAttributesClass):
 		return feature.Availability{Lacks: "the feature gate " + gateAttributesClass + " is false"}, nil
 	case !d.driver.Capabilities().Has(csi.ControllerServiceCapability_RPC_MODIFY_VOLUME):
 		return feature.Availability{Lacks: "the driver does not have MODIFY_VOLUME"}, nil

@@ -48,6 +48,7 @@ func Run(ctx context.Context, opts *Options) error {
 	}
 	klog.FromContext(ctx).Info("Starting", "version", version.Get().Version, "controllers", enabled,
 		"failoverMode", opts.Failover.Mode, "fence", opts.fence().name)
+	opts.logIgnoredValues(ctx)
 	p := newProcess(opts)
 	p.enabled, p.node = enabled, node
 	ready := []httpserver.Check{{Name: "caches", Do: p.caches.ready}}

@@ -96,6 +96,7 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 			add(status.UnknownDriver, "--drivers names "+name+", which has no CSIDriver object", "take the name from kubectl get csidrivers")
 		}
 	}
+	problems = append(problems, d.opts.conflictingFlags()...)
 	problems = append(problems, d.checkProbe(c)...)
 	problems = append(problems, c.features.Problems()...)
 	problems = append(problems, c.fenceProblems()...)

@@ -18,7 +18,7 @@ func TestFlagsOfExternalAttacher(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantDeprecated(t, stderr, "metrics-address", "feature-gates", "automaxprocs", "max-grpc-log-length")
+	wantDeprecated(t, stderr, "metrics-address", "automaxprocs", "max-grpc-log-length")
 }
 
 func wantDeprecated(t *testing.T, stderr string, flags ...string) {
@@ -47,7 +47,7 @@ func TestFlagsOfExternalProvisioner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantDeprecated(t, stderr, "feature-gates", "automaxprocs", "master")
+	wantDeprecated(t, stderr, "automaxprocs", "master")
 	if o.Leader.Labels["a"] != "b" || o.Upstream.Master != "https://api" || o.kubeconfig() != "/k" {
 		t.Errorf("the labels are %v, the server is %q, the kubeconfig %q", o.Leader.Labels, o.Upstream.Master, o.kubeconfig())
 	}
@@ -160,6 +160,19 @@ func TestFlagsOfExternalResizerAndSnapshotter(t *testing.T) {
 		got.resize, got.snapshot, got.workers, got.groups = o.resizerCalls().Timeout, o.snapshotterCalls().Timeout, o.resizerCalls().WorkerThreads, o.Upstream.gate(gateGroupSnapshot)
 		if got != want {
 			t.Errorf("%s: %+v, want %+v", args, got, want)
+		}
+	}
+}
+
+func TestOnlyGatesWithoutEffectAreReported(t *testing.T) {
+	for gates, want := range map[string]string{
+		"CrossNamespaceVolumeDataSource=true":                "",
+		"Topology=false,HonorPVReclaimPolicy=true":           "",
+		"Topology=true,MutableCSINodeAllocatableCount=false": "MutableCSINodeAllocatableCount",
+	} {
+		o, stderr, err := parseAll(t, "--feature-gates="+gates)
+		if got := strings.Join(o.ignoredGates(), ","); err != nil || stderr != "" || got != want {
+			t.Errorf("%s: %v, prints %q and ignores %q, want %q", gates, err, stderr, got, want)
 		}
 	}
 }

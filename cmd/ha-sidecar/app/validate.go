@@ -86,7 +86,9 @@ func (o *Options) validateDriver(errs *flagErrors) {
 	positive(errs, "csi-max-receive-bytes", o.CSIMaxReceiveBytes)
 	errs.addIf(o.RetryIntervalMax < o.RetryIntervalStart,
 		"--retry-interval-max=%v: must not be shorter than --retry-interval-start=%v", o.RetryIntervalMax, o.RetryIntervalStart)
-	for flag, fsType := range map[string]string{"default-fstype": o.Attacher.DefaultFSType, "provisioner-default-fstype": o.Provisioner.DefaultFSType} {
+	for flag, fsType := range map[string]string{
+		"default-fstype": o.Attacher.DefaultFSType, "attacher-default-fstype": o.Attacher.OwnFSType, "provisioner-default-fstype": o.Provisioner.DefaultFSType,
+	} {
 		errs.addIf(strings.ContainsFunc(fsType, unicode.IsSpace), "--%s=%q: remove the whitespace; each flag must be an argument of its own", flag, fsType)
 	}
 	n := o.Attacher.MaxEntries

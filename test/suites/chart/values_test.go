@@ -91,7 +91,7 @@ func TestSnapshotterGetsAtLeastAMinute(t *testing.T) {
 	for values, want := range map[string][]string{
 		"sidecar.timeout=15s":                           {"--timeout=15s", "--snapshotter-timeout=1m"},
 		"sidecar.timeout=3m":                            {"--timeout=3m"},
-		"sidecar.extraArgs={--timeout=3m}":              {"--timeout=15s", "--timeout=3m"},
+		"sidecar.extraArgs={--timeout=3m}":              {"--timeout=3m"},
 		"sidecar.extraArgs={--snapshotter-timeout=20s}": {"--timeout=15s", "--snapshotter-timeout=1m", "--snapshotter-timeout=20s"},
 	} {
 		args := container(t, podOf(t, allControllers, values), "ha-sidecar").Args

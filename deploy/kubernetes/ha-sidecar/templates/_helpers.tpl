@@ -260,11 +260,20 @@ volumeMounts:
 --http-endpoint={{ if .Values.listenOnPodIP }}[$(POD_IP)]{{ end }}:{{ .Values.sidecar.httpPort }}
 {{- end -}}
 
+{{/* For a list of the context, a flag and its value: that argument, unless sidecar.extraArgs has the flag too.
+ha-sidecar would report the two as a conflict. */}}
+{{- define "ha-sidecar.unlessOverridden" -}}
+{{- $extra := join " " (first .).Values.sidecar.extraArgs | replace "_" "-" -}}
+{{- if not (regexMatch (printf "(^| )--?%s([= ]|$)" (index . 1)) $extra) }}
+- --{{ index . 1 }}={{ last . }}
+{{- end -}}
+{{- end -}}
+
 {{/* The flags beside a driver. */}}
 {{- define "ha-sidecar.sidecarArgs" -}}
 - --csi-address={{ include "ha-sidecar.socket" . }}
 - --controllers={{ join "," .Values.sidecar.controllers }}
-- --timeout={{ .Values.sidecar.timeout }}
+{{- include "ha-sidecar.unlessOverridden" (list . "timeout" .Values.sidecar.timeout) }}
 {{- /* --timeout replaces the snapshotter's default, which is longer than the chart's. */}}
 {{- if include "ha-sidecar.runs" (dict "root" . "name" "snapshotter") }}
 {{- if lt (include "ha-sidecar.timeout" . | include "ha-sidecar.milliseconds" | int64) 60000 }}
@@ -274,9 +283,9 @@ volumeMounts:
 - --snapshotter-extra-create-metadata={{ .Values.snapshotter.extraCreateMetadata }}
 {{- end }}
 {{- end }}
-- --worker-threads={{ int64 .Values.sidecar.workerThreads }}
+{{- include "ha-sidecar.unlessOverridden" (list . "worker-threads" (int64 .Values.sidecar.workerThreads)) }}
 - --provisioner-worker-threads={{ int64 .Values.provisioner.workerThreads }}
-- --extra-create-metadata={{ .Values.provisioner.extraCreateMetadata }}
+{{- include "ha-sidecar.unlessOverridden" (list . "extra-create-metadata" .Values.provisioner.extraCreateMetadata) }}
 {{- if .Values.provisioner.capacity }}
 - --enable-capacity
 - --capacity-ownerref-level={{ include "ha-sidecar.capacityOwnerLevel" . }}
