@@ -249,7 +249,7 @@ driver:
   nativeSidecar: true
   resources: {}
   # -- A controller plugin that mounts, as NFS drivers do to make directories, needs
-  # {privileged: true, allowPrivilegeEscalation: true, capabilities: null, runAsUser: 0}.
+  # {privileged: true, allowPrivilegeEscalation: true, capabilities: null, readOnlyRootFilesystem: false, runAsUser: 0}.
   securityContext:
     allowPrivilegeEscalation: false
     capabilities: {drop: [ALL]}

@@ -8,6 +8,12 @@ metadata:
     {{- include "ha-sidecar.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
+  {{- $hasHostPort := contains `"hostPort":` (toJson (list .Values.extraContainers .Values.initContainers)) }}
+  {{- if or .Values.hostNetwork $hasHostPort ((.Values.affinity).podAntiAffinity).requiredDuringSchedulingIgnoredDuringExecution }}
+  # A new pod cannot share a node with an old one, and there may be no other node for it.
+  strategy:
+    rollingUpdate: {maxUnavailable: 1}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "ha-sidecar.selectorLabels" . | nindent 6 }}
