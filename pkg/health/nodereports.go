@@ -173,9 +173,7 @@ const (
 // event only if some node has ever reported: otherwise the cluster does without node monitors.
 func (m *Monitor) checkMonitors(now time.Time) {
 	csiNodes, _ := m.listers.csiNodes.List(labels.Everything()) // listers do not fail
-	inUse := slices.ContainsFunc(csiNodes, func(n *storagev1.CSINode) bool {
-		return n.Annotations[volume.NodeReportKey(m.cfg.Drivers.Name())] != ""
-	})
+	inUse := slices.ContainsFunc(csiNodes, m.hasReport)
 	eventAt, silent := map[string]time.Time{}, sets.New[string]()
 	for _, csiNode := range csiNodes {
 		if m.reports.expired(csiNode.Name, now) {
@@ -199,6 +197,17 @@ func (m *Monitor) checkMonitors(now time.Time) {
 	m.unmonitored = eventAt
 	m.silent.Store(&silent)
 	m.metrics.unmonitored.Set(float64(len(eventAt)))
+}
+
+func (m *Monitor) hasReport(csiNode *storagev1.CSINode) bool {
+	return csiNode.Annotations[volume.NodeReportKey(m.cfg.Drivers.Name())] != ""
+}
+
+// LacksNodeMonitors reports whether nodes run the driver, and no node monitor has ever reported on any node.
+func (m *Monitor) LacksNodeMonitors() bool {
+	csiNodes, _ := m.listers.csiNodes.List(labels.Everything()) // listers do not fail
+	runsDriver := func(csiNode *storagev1.CSINode) bool { return kube.RunsDriver(csiNode, m.cfg.Drivers.Has) }
+	return slices.ContainsFunc(csiNodes, runsDriver) && !slices.ContainsFunc(csiNodes, m.hasReport)
 }
 
 // Unmonitored says why no node monitor checks the volumes on a node with the driver, or returns "".

@@ -30,6 +30,7 @@ const (
 	WaitOverdue            = "WaitOverdue"
 	NotEnforcing           = "NotEnforcing"
 	MissingPermission      = "MissingPermission"
+	NoHealthSource         = "NoHealthSource"
 	ProbeBlocked           = "ProbeBlocked"
 	FenceUnusable          = "FenceUnusable"
 	KeepOffNotInForce      = "KeepOffNotInForce"

@@ -9,6 +9,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/pkg/csiclient"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -64,6 +65,31 @@ func buildHealth(_ context.Context, d deps, c *controllers) ([]task, error) {
 	}
 	c.monitor = monitor
 	return []task{{name: controllerHealth, run: monitor.Run}}, nil
+}
+
+// reportsAbnormal is true if the driver's controller plugin reports a VolumeCondition.
+func (d deps) reportsAbnormal() bool {
+	return d.driver != nil && d.driver.HealthDialect() == csiclient.DialectLegacy
+}
+
+// driverMovesPods is true if the controller plugin's reports move pods, so that a lost path needs no node monitor.
+func (d deps) driverMovesPods() bool {
+	return d.reportsAbnormal() && d.opts.Health.LegacyAbnormal == string(health.LegacyFailover)
+}
+
+// checkHealthSources warns if a sidecar would not learn of a lost path. ha-sidecar cluster has the node monitor by default.
+func (d deps) checkHealthSources(c *controllers) []status.Problem {
+	if d.driver == nil || c.mover == nil || d.driverMovesPods() || !c.monitor.LacksNodeMonitors() {
+		return nil
+	}
+	remedy := "run the node monitor (nodeMonitor.enabled in the chart)"
+	if d.reportsAbnormal() {
+		remedy += "; or, to move a pod when the driver reports its volume as abnormal, set --legacy-abnormal=failover (health.legacyAbnormal)"
+	}
+	return []status.Problem{{
+		Code: status.NoHealthSource, Warning: true, Remedy: remedy,
+		Message: "no source of volume health is on, so a pod whose volume fails on a running node stays there, unless the kubelet reports the failure",
+	}}
 }
 
 // checkProbe warns if a setting relies on ports that cannot be reached.

@@ -25,7 +25,6 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/survey"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
-	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
@@ -54,7 +53,7 @@ func buildSurvey(d deps, c *controllers, statefulSets cache.SharedIndexInformer)
 		Observes: d.opts.Failover.Mode == string(failover.ModeObserve), OverridesBudgets: d.opts.Failover.OverridePDB,
 		Dependencies: d.dependencyChecker(c).Check,
 		Outages:      outages.Now, Waits: []func() []status.Wait{c.fenceWaits, c.holds},
-		DriverReports: d.opts.Health.LegacyAbnormal == string(health.LegacyFailover),
+		DriverReports: d.driverMovesPods(),
 		Informers:     d.shared, StatefulSets: statefulSets, Budgets: budgets, Registry: d.registry, Clock: clock.RealClock{},
 		MovedLastHour: outages.MovedLastHour, Holds: c.holds, Subjects: outages.Subjects, Recorder: d.bulkEvents,
 	}); err != nil {
@@ -97,6 +96,7 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 		}
 	}
 	problems = append(problems, d.opts.conflictingFlags()...)
+	problems = append(problems, d.checkHealthSources(c)...)
 	problems = append(problems, d.checkProbe(c)...)
 	problems = append(problems, c.features.Problems()...)
 	problems = append(problems, c.fenceProblems()...)

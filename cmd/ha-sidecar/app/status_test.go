@@ -38,9 +38,14 @@ func newReporter(t *testing.T, p *process, d deps, c *controllers) *reporter {
 // sidecarReporter is of a sidecar whose controllers do not run.
 func sidecarReporter(t *testing.T, flags ...string) *reporter {
 	t.Helper()
+	return reporterBeside(t, csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME), flags...)
+}
+
+func reporterBeside(t *testing.T, driver *csiclienttest.Driver, flags ...string) *reporter {
+	t.Helper()
 	p := newProcess(parse(t, append(flags, withEndpoint)...))
 	p.enabled, _ = p.opts.enabled()
-	d := newDeps(t, csiclienttest.Start(t, csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME), p.opts)
+	d := newDeps(t, driver, p.opts)
 	d.registry, d.tracer = p.registry, noop.Tracer{}
 	c, _, err := build(t.Context(), d, p.enabled)
 	if err != nil {

@@ -73,6 +73,9 @@ health:
   interval: 30s
   confirmations: 3
   confirmAfter: 10s
+  # -- Beside a driver that reports a volume as abnormal (VolumeCondition, up to CSI 1.12). report: only record an
+  # event. failover: move the pod. Some drivers call healthy volumes abnormal, so watch the events first.
+  legacyAbnormal: report
 
 # Finds volumes that fail on a node, with any driver: see docs/setup/node-monitor.md.
 nodeMonitor:

@@ -158,7 +158,7 @@ func TestProgramAcceptsTheFlagsOfTheCluster(t *testing.T) {
 var otherValues = map[string]any{
 	"digest": "sha256:" + strings.Repeat("0", 64), "pullPolicy": "Never", "controllers": []string{"health"}, "socketDir": "/x", "kubeletDir": "/x",
 	"mode": "enforce", "scope": "opt-in", "fence": "unpublish", "nodeFailure": "lease", "trustShutdownTaint": "never", "maxFailingNodes": "10%", "maxSilentNodes": "49%",
-	"dnsPolicy": "Default", "priorityClassName": "x", "runAsUser": 1, "capacityOwnerLevel": 1, "enabled": false,
+	"legacyAbnormal": "failover", "dnsPolicy": "Default", "priorityClassName": "x", "runAsUser": 1, "capacityOwnerLevel": 1, "enabled": false,
 	"finishMoves": true, "admissionPolicy": false, "openshift": true, "cleanupJob": true,
 	"command": []string{"x"}, "args": []string{"x"}, "extraArgs": []string{"x"}, "drivers": []string{"x"}, "fenceAddresses": []string{"InternalIP"}, "secretNamespaces": []string{"x"},
 }

@@ -141,3 +141,18 @@ func TestSwitchesOfFailoverAgreeWithExtraArgs(t *testing.T) {
 		}
 	}
 }
+
+func TestNotesWarnWithoutASourceOfHealth(t *testing.T) {
+	const warning, flag = "WARNING: no source of volume health is on", "- --legacy-abnormal=failover"
+	for value, want := range map[string][2]bool{
+		"replicas=2":                                     {true, false},
+		"nodeMonitor.enabled=true":                       {false, false},
+		"health.legacyAbnormal=failover":                 {false, true},
+		"sidecar.extraArgs={--legacy-abnormal=failover}": {false, true},
+	} {
+		out, err := helm(t, "install", "csi", path(t), "--dry-run=client", "--set", strings.Join(with("failover.mode=enforce", value), ","))
+		if got := [2]bool{strings.Contains(out, warning), strings.Contains(out, flag)}; err != nil || got != want {
+			t.Errorf("with %s: %v; the warning and the flag are %v, want %v", value, err, got, want)
+		}
+	}
+}

@@ -353,6 +353,9 @@ override-eviction-webhooks: overrideEvictionWebhooks
 - --health-interval={{ .Values.health.interval }}
 {{- if $driver }}
 - --health-confirmations={{ int64 .Values.health.confirmations }}
+{{- if eq (toString .Values.health.legacyAbnormal) "failover" }}
+- --legacy-abnormal=failover
+{{- end }}
 {{- end }}
 - --health-confirm-after={{ .Values.health.confirmAfter }}
 - --leader-election-lease-duration={{ .Values.leaderElection.leaseDuration }}

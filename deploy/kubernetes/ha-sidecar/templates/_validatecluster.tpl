@@ -48,6 +48,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
   defaults:
     sidecar.timeout: 15s
     health.confirmations: 3
+    health.legacyAbnormal: report
     nodeMonitor.driverSocket: ""
 {{- end -}}
 
