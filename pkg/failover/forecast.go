@@ -89,16 +89,17 @@ func (f forecaster) forecastNode(node string) (pods []status.Pod) {
 	if state != failed {
 		stopped = f.predict(node, state, stateful)
 	}
+	anyNode := move.Subject{Sidecar: !f.actual.drivers.IsCluster()}
 	for _, p := range stateful {
 		pod := status.Pod{Namespace: p.pod.Namespace, Name: p.pod.Name, Node: node}
 		if current.Failed() {
 			subject := f.actual.node(node).subject
 			pod.LostPath, pod.DeadNode = lostPath[p.pod].asOutage(subject), deadNode[p.pod].asOutage(subject)
 		} else {
-			pod.LostPath, pod.DeadNode = lostPath[p.pod].asForecast(""), deadNode[p.pod].asForecast("if node "+node+" died now: ")
+			pod.LostPath, pod.DeadNode = lostPath[p.pod].asForecast(anyNode, ""), deadNode[p.pod].asForecast(anyNode, "if node "+node+" died now: ")
 		}
 		// Only a fence that depends on the machine's power fares worse without it, and that fence says so itself.
-		pod.Stopped, pod.PowerLoss = stopped[p.pod].asForecast("if the machine of node "+node+" were stopped now: "), pod.DeadNode
+		pod.Stopped, pod.PowerLoss = stopped[p.pod].asForecast(anyNode, "if the machine of node "+node+" were stopped now: "), pod.DeadNode
 		for _, u := range p.uses {
 			if !u.Ours {
 				pod.Unwatched = append(pod.Unwatched, u.claim.Name)

@@ -68,7 +68,7 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 	}
 	n.wideFences, n.wideClusters = n.findWideFences(s.clusterView)
 	n.chooseWays(s)
-	n.subject = move.Subject{Node: name, NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
+	n.subject = move.Subject{Node: name, Sidecar: !s.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
 	return n
 }
 

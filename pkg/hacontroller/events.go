@@ -142,7 +142,7 @@ func (hac *HAController) refuse(ctx context.Context, obj object, reason Reason, 
 	if !hac.shouldReport(obj, reason) {
 		return
 	}
-	explanation := reason.Sentence() + strings.Join(notes, "")
+	explanation := move.Subject{Sidecar: !hac.drivers.IsCluster()}.Reword(reason.Sentence()) + strings.Join(notes, "")
 	klog.FromContext(ctx).Info("Not moved", "object", klog.KObj(obj), "reason", reason, "explanation", explanation)
 	format := "Not moved off a failing volume: %s"
 	if reason == ReasonUnfenceWaits {

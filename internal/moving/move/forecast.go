@@ -7,7 +7,7 @@ import "cmp"
 var forecasts = map[Reason]struct{ meaning, remedy string }{
 	NoFence: {
 		"no fence would be available to stop the node from writing",
-		"test the storage's fence with `kubectl ha-sidecar fence test`, and declare it in cluster.fences or the StorageClass annotation ha-sidecar.io/fence; or set --power-config (cluster.power in the chart); or, beside a driver, set --fence (failover.fence)",
+		declareFence,
 	},
 	AttachNotRequired: {
 		"a driver without attachments (attachRequired=false) has no fence that would stop the node from writing",

@@ -1,5 +1,7 @@
 package move
 
+import "strings"
+
 // Reason names an argument for or against a move. It is a label of metrics, and so never changes.
 type Reason string
 
@@ -139,7 +141,14 @@ const (
 	testFence     = "drain another node, and run kubectl ha-sidecar fence test there for the volume's StorageClass"
 	spareAttacher = "set up the power fence, run the driver's controller on nodes without stateful pods, or give its attacher --reconcile-sync=87600h"
 	fenceVolume   = "if the driver's detach revokes access, declare the fence detach for the StorageClass (cluster.fences in the chart) or, beside a driver, set --fence=detach (failover.fence)"
+	declareFence  = "test the storage's fence with `kubectl ha-sidecar fence test`, and declare it in cluster.fences or the StorageClass annotation ha-sidecar.io/fence; or set --power-config (cluster.power in the chart); or, beside a driver, set --fence (failover.fence)"
 	moveNow       = "to move this pod off a node that responds, cordon its node and delete the pod"
+)
+
+// besideDriver rewords the ways out whose settings a sidecar does not have.
+var besideDriver = strings.NewReplacer(
+	declareFence, "test the storage's fence with `kubectl ha-sidecar fence test`, and set --fence (failover.fence in the chart); if the storage has none, also run ha-sidecar cluster with the power fence",
+	fenceVolume, "if the driver's detach revokes access, set --fence=detach (failover.fence in the chart)",
 )
 
 // rows has all reasons. One that delays belongs in waits.go, which asks for its deadline.
@@ -185,7 +194,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{UnorderedMounts, Refuses, "nothing keeps the pod's successor from mounting a volume that the old node still writes", "drain the node by hand, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true if two mounts do no harm"},
 	{SharedDisk, Refuses, "a move could mount a disk filesystem on two nodes, which ruins it", "make the volume ReadWriteOnce, or stop all its pods and start them on one node once the old node has unmounted it; if it is in fact a network filesystem, annotate its claim or StorageClass ha-sidecar.io/network-filesystem=true"},
 	{AttachNotRequired, Refuses, "the node does not respond, and a driver without attachments (attachRequired=false) has no fence", "run ha-sidecar cluster with --power-config (cluster.power in the chart)"},
-	{NoFence, Refuses, "a node that does not respond may still write, and no fence is available to stop it", "test the storage's fence with `kubectl ha-sidecar fence test`, and declare it in cluster.fences or the StorageClass annotation ha-sidecar.io/fence; or set --power-config (cluster.power in the chart); or, beside a driver, set --fence (failover.fence)"},
+	{NoFence, Refuses, "a node that does not respond may still write, and no fence is available to stop it", declareFence},
 	{FenceNotTrusted, Refuses, "the storage fence has failed its test, or lacks a proof that it needs for this volume", testFence},
 	{AttacherMayThaw, Refuses, "the driver's leading attacher may be frozen with a failed node, and would undo the detach when it thaws", "for the next time, " + spareAttacher},
 	{NoPowerFence, Refuses, "the node does not respond, and its machine may not be switched off", ""},

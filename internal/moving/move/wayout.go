@@ -37,6 +37,16 @@ type Subject struct {
 	NodePaused, NodeDeleted bool
 	// SharedDisk is true if pods of the node share a disk filesystem that Kubernetes would mount twice.
 	SharedDisk bool
+	// Sidecar is true if ha-sidecar runs beside a driver.
+	Sidecar bool
+}
+
+// Reword returns a remedy with the settings that this kind of installation has.
+func (s Subject) Reword(remedy string) string {
+	if s.Sidecar {
+		return besideDriver.Replace(remedy)
+	}
+	return remedy
 }
 
 // AwaitsFence reports whether the proof that the machine is off would end the wait or the refusal.
@@ -89,7 +99,7 @@ func (r Reason) Remedy(s Subject) string {
 	if !r.MayDeclareOff() {
 		return r.Row().Remedy
 	}
-	return Join("; ", r.Row().Remedy, leadsToOff[r]+" make sure that the machine is off, and "+s.DeclareOff())
+	return Join("; ", s.Reword(r.Row().Remedy), leadsToOff[r]+" make sure that the machine is off, and "+s.DeclareOff())
 }
 
 // DeclareOff words the step that frees the pods of a machine that is off. It is confirm-off, unless that would do harm

@@ -23,7 +23,7 @@ func (t *Tracker) Subjects() func(node string) move.Subject {
 
 // subjectOf also serves a node that has no record yet. Only the record knows what a node has reported of its mounts.
 func (t *Tracker) subjectOf(name string, record move.Trouble) move.Subject {
-	s := move.Subject{Node: name, SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
+	s := move.Subject{Node: name, Sidecar: !t.cfg.Drivers.IsCluster(), SharedDisk: record.Subject.SharedDisk || t.sharedDiskOn(name)}
 	node, err := t.nodes.Get(name)
 	if err != nil {
 		s.NodeDeleted = name != ""

@@ -42,6 +42,7 @@ func (s *Surveyor) recordForecasts(last *survey) {
 		}
 		asking.Insert(pod.UID)
 		eventType, message := describeForecast(p, sets.List(problems))
+		message = move.Subject{Sidecar: !s.cfg.Drivers.IsCluster()}.Reword(message)
 		if s.recorded.Due(pod.UID, message, s.cfg.Clock.Now()) {
 			s.cfg.Recorder.Event(pod, eventType, ReasonForecast, message)
 		}

@@ -43,7 +43,7 @@ func TestMetrics(t *testing.T) {
 	must(t, err)
 	for _, want := range []string{
 		`csi_sidecar_operations_seconds_count{driver_name="sim.csi.ha-sidecar.io"`, "ha_sidecar_build_info{", "ha_sidecar_volumes{",
-		"ha_sidecar_attach_lane_depth{", "ha_sidecar_failover_breaker_open", "leader_election_master_status{",
+		"ha_sidecar_attach_lane_depth{", "ha_sidecar_failover_breaker_open", "leader_election_master_status{", "rest_client_requests_total{",
 	} {
 		if !strings.Contains(body, "\n"+want) {
 			t.Errorf("/metrics lacks %s", want)

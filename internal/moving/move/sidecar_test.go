@@ -1,0 +1,17 @@
+package move
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRemediesOfASidecarNameItsOwnSettings(t *testing.T) {
+	sidecar := Subject{Sidecar: true}
+	for _, row := range rows {
+		for _, remedy := range []string{row.Reason.Remedy(sidecar), sidecar.Reword(row.Reason.Forecast().Remedy)} {
+			if strings.Contains(remedy, "cluster.fences") {
+				t.Errorf("%s advises: %s", row.Reason, remedy)
+			}
+		}
+	}
+}
