@@ -34,7 +34,7 @@ plugin() {
     name=kubectl-ha_sidecar-$VERSION-$os-$arch
     program=kubectl-ha_sidecar$(GOOS=$os ${GO:-go} env GOEXE)
     CGO_ENABLED=0 GOOS=$os GOARCH=$arch ./hack/build.sh "the plugin for $platform" \
-      -ldflags "-s -w -X github.com/ha-sidecar/ha-sidecar/internal/base/version.version=$VERSION -X github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd.releaseImage=$registry/ha-sidecar:$number" \
+      -ldflags "-s -w -X github.com/ha-sidecar/ha-sidecar/internal/base/version.version=$VERSION -X github.com/ha-sidecar/ha-sidecar/internal/cli/release.Image=$registry/ha-sidecar:$number" \
       -o "$work/$program" ./cmd/kubectl-ha_sidecar
     if [ "$os" = windows ]; then
       archive=$name.zip

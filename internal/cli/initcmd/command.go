@@ -19,7 +19,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -28,6 +27,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/clock"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
@@ -39,10 +39,7 @@ const (
 	exitFailed       = 1
 )
 
-var (
-	outputs        = []string{"values", "power"}
-	imageReference = regexp.MustCompile(`^([\w.:\[\]-]*[\w\]]/)?[a-z0-9][a-z0-9._/-]*(:\w[\w.-]*)?(@sha256:[a-f0-9]{64})?$`)
-)
+var outputs = []string{"values", "power"}
 
 type options struct {
 	image, agent, namespace string
@@ -70,7 +67,7 @@ func New() *cobra.Command {
 	fs.Lookup("namespace").Usage = "namespace to install in; empty: " + defaultNamespace
 	synonym := fs.Lookup("ha-sidecar-namespace")
 	synonym.Hidden = true
-	fs.StringVar(&o.image, "image", releaseImage, "ha-sidecar's image in your registry; empty: fill it in later")
+	fs.StringVar(&o.image, "image", release.Image, "ha-sidecar's image in your registry; empty: fill it in later")
 	fs.StringVar(&o.agent, "agent", "", "platform of the nodes whose provider ID names none: "+strings.Join(agentspec.Names(), ", "))
 	fs.StringVar(&o.dir, "dir", "", "write "+valuesFile+" and "+powerFile+" into this directory; empty: print them")
 	fs.BoolVar(&o.force, "force", false, "overwrite the files in --dir")
@@ -96,8 +93,6 @@ func (o *options) check() error {
 	o.image = strings.TrimSpace(o.image)
 	o.agent, o.output = strings.ToLower(strings.TrimSpace(o.agent)), strings.ToLower(strings.TrimSpace(o.output))
 	switch {
-	case o.image != "" && !imageReference.MatchString(o.image):
-		return fmt.Errorf("--image=%s: write it like registry.example.com/ha-sidecar:1.2.3", o.image)
 	case o.agent != "" && !slices.Contains(agentspec.Names(), o.agent):
 		return fmt.Errorf("--agent=%s: use one of %s; %s has the other agents", o.agent, strings.Join(agentspec.Names(), ", "), powerPage)
 	case o.output != "" && !slices.Contains(outputs, o.output):
@@ -111,7 +106,7 @@ func (o *options) check() error {
 	case len(validation.IsDNS1123Label(o.namespace)) > 0:
 		return fmt.Errorf("--namespace=%s: not the name of a namespace", o.namespace)
 	}
-	return nil
+	return release.CheckImage(o.image)
 }
 
 func (o *options) run(ctx context.Context, connection *statuscmd.Connection, stdout, stderr io.Writer) error {

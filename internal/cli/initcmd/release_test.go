@@ -3,11 +3,13 @@ package initcmd
 import (
 	"strings"
 	"testing"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 )
 
 func TestAReleaseNamesItsOwnImageAndChart(t *testing.T) {
-	releaseImage = "localhost:5000/ha-sidecar/ha-sidecar:1.2.3"
-	t.Cleanup(func() { releaseImage = "" })
+	release.Image = "localhost:5000/ha-sidecar/ha-sidecar:1.2.3"
+	t.Cleanup(func() { release.Image = "" })
 	serve(t, func(w *world) { w.node("a", "") })
 	out, _ := run(t, 0)
 	for text, want := range map[string]bool{

@@ -3,6 +3,7 @@ package initcmd
 import (
 	"slices"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 )
 
@@ -47,12 +48,12 @@ func (p *planner) chooseSteps() (steps []step) {
 }
 
 func (p *planner) helm(verb string) string {
-	return "helm " + verb + " ha-sidecar " + chart() + " -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile)) + " --wait"
+	return "helm " + verb + " ha-sidecar " + release.Chart() + " -n " + p.namespace + " -f " + shellWord(p.pathOf(valuesFile)) + " --wait"
 }
 
 func (p *planner) installStep() step {
 	s := step{text: "Install the chart from ha-sidecar's source tree. Nothing moves yet."}
-	if releaseImage != "" {
+	if release.Image != "" {
 		s.text = "Install the chart. Nothing moves yet."
 	}
 	if p.namespaces[p.namespace] == nil {

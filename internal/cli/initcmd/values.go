@@ -2,10 +2,9 @@ package initcmd
 
 import (
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/release"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/agentspec"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -87,10 +86,8 @@ func imageValues(image string) []setting {
 	if image == "" {
 		return []setting{{key: "repository", missing: "the image in your registry, such as registry.example.com/ha-sidecar"}}
 	}
-	image, digest, _ := strings.Cut(image, "@")
-	registry, name := path.Split(image) // a registry can have a port
-	name, tag, _ := strings.Cut(name, ":")
-	values := []setting{{key: "repository", value: scalar(registry + name)}}
+	repository, tag, digest := release.SplitImage(image)
+	values := []setting{{key: "repository", value: scalar(repository)}}
 	if tag != "" {
 		values = append(values, setting{key: "tag", value: scalar(tag)})
 	}
