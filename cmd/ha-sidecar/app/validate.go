@@ -1,7 +1,9 @@
 package app
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"math"
 	"net"
 	"path/filepath"
@@ -11,6 +13,9 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/spf13/pflag"
+	logsapi "k8s.io/component-base/logs/api/v1"
 )
 
 // flagErrors collects the problems of a command line, so that all are reported at once.
@@ -41,6 +46,20 @@ func notNegative[T int | time.Duration](errs *flagErrors, flag string, value T) 
 func isUUIDLength(n int) bool {
 	inRange := 8 <= n && n <= 32
 	return inRange || n == -1
+}
+
+// CheckArgs returns the error with which the sidecar would refuse a command line, or nil.
+func CheckArgs(args []string) error {
+	o, fs := NewOptions(), pflag.NewFlagSet("ha-sidecar", pflag.ContinueOnError)
+	fs.SetOutput(io.Discard)
+	o.addFlags(fs)
+	if err := fs.Parse(args); err != nil {
+		return &UsageError{err}
+	}
+	if err := errors.Join(append(o.Validate(), logsapi.Validate(o.Logs, nil, nil).ToAggregate())...); err != nil {
+		return &UsageError{err}
+	}
+	return nil
 }
 
 // Validate returns every problem, each with the flag's name and what to do.
