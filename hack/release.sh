@@ -58,6 +58,8 @@ chart() {
   cp LICENSE "$work/chart"
   sed -i "/^sidecar:/,/^ *repository:/ s|^\( *repository:\).*|\1 $registry/ha-sidecar|" "$work/chart/values.yaml"
   bin/helm package "$work/chart" --version "$number" --app-version "$number" --destination "$dist"
+  cp -r deploy/helm-plugin "$work/ha-sidecar-post-renderer"
+  tar --create --gzip --owner=0 --group=0 --file "$dist/ha-sidecar-post-renderer.tgz" --directory "$work" ha-sidecar-post-renderer
   bin/helm template "$dist/ha-sidecar-$number.tgz" --set cluster.enabled=true >"$work/rendered"
   grep -F "$registry/ha-sidecar:$number" "$work/rendered" || { echo "the packaged chart does not use the release's image" >&2; exit 1; }
 }

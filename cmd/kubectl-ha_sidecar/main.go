@@ -11,10 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ha-sidecar/ha-sidecar/cmd/ha-sidecar/app"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/version"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 )
 
@@ -33,7 +35,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	root.AddCommand(initcmd.New(), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand(), &cobra.Command{
+	root.AddCommand(initcmd.New(), inject.New(app.CheckArgs), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand(), &cobra.Command{
 		Use: "version", Short: "Print the plugin's version", Args: cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) { cmd.Println(version.Get()) },
 	})

@@ -171,6 +171,8 @@ deployment:
   # -- false: create only the ServiceAccount and roles, and no Deployment or DaemonSet. For a parent
   # chart that includes the container in its own pod.
   create: true
+  # -- Set by "kubectl ha-sidecar inject", which writes the container. It only changes the notes.
+  injected: false
 
 # -- Name of the Deployment, and prefix of the other objects' names. Empty: from the release's name.
 fullnameOverride: ""

@@ -3,6 +3,7 @@ read values.yaml, so only these defaults show which of them the user has set. */
 {{- define "ha-sidecar.sidecarValues" -}}
 - remedy: this release runs no driver; keep the driver's own installation, and name drivers in cluster.drivers
   defaults:
+    deployment.injected: false
     driver.name: ""
     driver.image.repository: ""
     driver.image.tag: ""

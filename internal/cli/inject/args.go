@@ -1,0 +1,119 @@
+package inject
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+// flags is a command line, by the flags' names without dashes. A flag without a value has "true".
+type flags map[string]string
+
+var (
+	flagSyntax = regexp.MustCompile(`^--?[a-zA-Z]`)
+	// reference also matches $$, with which Kubernetes escapes a reference to a variable.
+	reference = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
+	// listFlags add up if they are repeated. Of any other flag, the last value counts.
+	listFlags = []string{"feature-gates", "resizer-feature-gates", "leader-election-labels", "controllers", "fence-addresses"}
+)
+
+// commandLine returns a container's arguments, including those in its command.
+func commandLine(c v1.Container) []string {
+	return slices.Concat(c.Command[min(1, len(c.Command)):], c.Args)
+}
+
+// flagsOf returns a container's flags, with the variables filled in whose values are in the manifest.
+func flagsOf(c v1.Container) (flags, error) {
+	known := map[string]string{}
+	expand := func(text string) string {
+		return reference.ReplaceAllStringFunc(text, func(ref string) string {
+			if value, found := known[ref]; found {
+				return value
+			}
+			return ref
+		})
+	}
+	for _, variable := range c.Env {
+		if ref := "$(" + variable.Name + ")"; variable.ValueFrom == nil {
+			known[ref] = expand(variable.Value)
+		} else {
+			delete(known, ref)
+		}
+	}
+	args := commandLine(c)
+	for i := range args {
+		args[i] = expand(args[i])
+	}
+	return parseFlags(args)
+}
+
+// isVariable reports whether a value is only known in the running pod.
+func isVariable(value string) bool { return strings.Contains(value, "$(") }
+
+// parseFlags reads -name=value, --name=value, --name value and --name. It skips empty arguments, which charts render.
+func parseFlags(args []string) (flags, error) {
+	parsed := flags{}
+	for len(args) > 0 {
+		arg := args[0]
+		if args = args[1:]; arg == "" {
+			continue
+		}
+		if !flagSyntax.MatchString(arg) {
+			return nil, fmt.Errorf("has the argument %q, which is no flag", arg)
+		}
+		name, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		switch {
+		case hasValue:
+		case len(args) == 0, args[0] == "", flagSyntax.MatchString(args[0]):
+			value = "true"
+		case strings.EqualFold(args[0], "false"):
+			return nil, fmt.Errorf("has %s and %s as two arguments, which switches that flag on", arg, args[0])
+		default:
+			value, args = args[0], args[1:]
+		}
+		parsed.add(strings.ReplaceAll(name, "_", "-"), value)
+	}
+	return parsed, nil
+}
+
+func (f flags) add(name, value string) {
+	if slices.Contains(listFlags, name) && f[name] != "" {
+		value = f[name] + "," + value
+	}
+	f[name] = value
+}
+
+func (f flags) valueOr(name, fallback string) string {
+	if value, given := f[name]; given {
+		return value
+	}
+	return fallback
+}
+
+func (f flags) isOn(name string) bool {
+	on, _ := strconv.ParseBool(f[name])
+	return on
+}
+
+// runs reports whether an ha-sidecar with these flags runs a controller.
+func (f flags) runs(c controller) bool {
+	listed := strings.Split(f.valueOr("controllers", "*"), ",")
+	implied := slices.Contains(listed, "*") && c != resizer && c != snapshotter
+	if slices.Contains(listed, "-"+string(c)) {
+		return false
+	}
+	return implied || slices.Contains(listed, string(c))
+}
+
+// args returns the command line in alphabetical order.
+func (f flags) args() (args []string) {
+	for _, name := range slices.Sorted(maps.Keys(f)) {
+		args = append(args, "--"+name+"="+f[name])
+	}
+	return args
+}

@@ -1,0 +1,189 @@
+package inject
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// unchangedFlags have the same name and meaning in ha-sidecar.
+var unchangedFlags = map[controller][]string{
+	provisioner: {
+		"volume-name-prefix", "volume-name-uuid-length", "strict-topology", "immediate-topology", "extra-create-metadata",
+		"controller-publish-readonly", "prevent-volume-mode-conversion", "cloning-protection-threads", "snapshot-orphan-sweep-interval",
+		"enable-capacity", "capacity-threads", "capacity-poll-interval", "capacity-for-immediate-binding", "capacity-ownerref-level",
+		"kube-api-capacity-qps", "kube-api-capacity-burst", "enable-pprof",
+		"node-deployment-immediate-binding", "node-deployment-base-delay", "node-deployment-max-delay",
+	},
+	attacher:    {"resync", "reconcile-sync", "max-entries"},
+	resizer:     {"handle-volume-inuse-error", "extra-modify-metadata"},
+	snapshotter: {"snapshot-name-prefix", "snapshot-name-uuid-length", "groupsnapshot-name-prefix", "groupsnapshot-name-uuid-length"},
+	health:      {"timeout"},
+}
+
+// prefixedFlags get the controller's name in front, so that each controller keeps its own value.
+var prefixedFlags = map[controller][]string{
+	provisioner: {"timeout", "worker-threads", "retry-interval-start", "retry-interval-max", "default-fstype"},
+	attacher:    {"timeout", "worker-threads", "retry-interval-start", "retry-interval-max", "default-fstype"},
+	resizer:     {"timeout", "worker-threads", "retry-interval-start", "retry-interval-max"},
+	snapshotter: {"timeout", "worker-threads", "retry-interval-start", "retry-interval-max", "extra-create-metadata"},
+}
+
+// upstreamDefaults are written out, because a controller without its own value would inherit another one's.
+var upstreamDefaults = map[controller]flags{
+	provisioner: {"timeout": "10s"},
+	attacher:    {"timeout": "15s"},
+	resizer:     {"timeout": "10s"},
+	snapshotter: {"timeout": "1m", "extra-create-metadata": "false"},
+}
+
+// processFlag applies to the whole process, so the values of all sidecars are joined into one.
+type processFlag struct {
+	// upstreamDefault is the value of a sidecar without the flag.
+	upstreamDefault string
+	join            func(a, b string) (joined string, ok bool)
+}
+
+var processFlags = map[string]processFlag{
+	"kube-api-qps":                   {"5", sum},
+	"kube-api-burst":                 {"10", sum},
+	"leader-election-lease-duration": {"15s", longer},
+	"leader-election-renew-deadline": {"10s", longer},
+	"leader-election-retry-period":   {"5s", longer},
+	"leader-election-labels":         {"", sameOrEmpty},
+	"kubeconfig":                     {"", same},
+	"master":                         {"", same},
+	"v":                              {"", first},
+	"logging-format":                 {"", first},
+	"log-flush-frequency":            {"", first},
+}
+
+var (
+	// separateFlags are read by gates.go, endpoint.go, sidecars.go and plan.go.
+	separateFlags = []string{
+		"feature-gates", "enable-volume-group-snapshots", "http-endpoint", "metrics-address", "metrics-path",
+		"csi-address", "node-deployment", "leader-election", "leader-election-namespace",
+	}
+	// droppedFlags would have no effect in ha-sidecar. worker-threads is that of the health monitor.
+	droppedFlags = []string{
+		"automaxprocs", "max-grpc-log-length", "resync-period", "worker-threads",
+		"monitor-interval", "list-volumes-interval", "volume-list-add-interval", "node-list-add-interval", "enable-node-watcher",
+		"vmodule", "logtostderr", "alsologtostderr", "stderrthreshold", "alsologtostderrthreshold", "legacy-stderr-threshold-behavior",
+		"log-dir", "log-file", "log-file-max-size", "log-backtrace-at", "add-dir-header", "skip-headers", "skip-log-headers", "one-output",
+		"log-json-split-stream", "log-json-info-buffer-size", "log-text-split-stream", "log-text-info-buffer-size",
+	}
+)
+
+// translateFlags gives ha-sidecar the flags of the replaced sidecars.
+func (p *plan) translateFlags() error {
+	var dropped []string
+	for _, s := range p.replaced {
+		own, err := s.normalFlags()
+		if err != nil {
+			return err
+		}
+		for _, name := range slices.Sorted(maps.Keys(own)) {
+			switch _, ofProcess := processFlags[name]; {
+			case slices.Contains(unchangedFlags[s.controller], name):
+				p.flags[name] = own[name]
+			case slices.Contains(prefixedFlags[s.controller], name):
+				p.flags[string(s.controller)+"-"+name] = own[name]
+			case ofProcess, slices.Contains(separateFlags, name):
+			case slices.Contains(droppedFlags, name):
+				dropped = append(dropped, "--"+name+" of "+s.Name)
+			default:
+				return s.refuse("has the flag --%s, which ha-sidecar's %s does not know", name, s.controller)
+			}
+		}
+	}
+	if dropped != nil {
+		p.notef("These flags have no effect in ha-sidecar, and are left out: %s.", strings.Join(dropped, ", "))
+	}
+	return p.joinProcessFlags()
+}
+
+// normalFlags returns the sidecar's flags with its defaults, and with the names that the other sidecars use.
+func (s *sidecar) normalFlags() (flags, error) {
+	normal := flags{}
+	maps.Copy(normal, upstreamDefaults[s.controller])
+	if s.controller == provisioner && s.isOlderThan("2.0") {
+		normal["default-fstype"] = "ext4"
+	}
+	if s.controller == provisioner && s.isOlderThan("4.0") {
+		normal["prevent-volume-mode-conversion"] = "false"
+	}
+	maps.Copy(normal, s.flags)
+	if s.controller != resizer {
+		return normal, nil
+	}
+	if workers, given := normal["workers"]; given {
+		normal["worker-threads"] = workers
+	}
+	// Our resizer has one timeout for both of its calls.
+	resize, modify := normal.valueOr("resize-timeout", normal["timeout"]), normal.valueOr("modify-timeout", normal["timeout"])
+	timeout, ok := longer(resize, modify)
+	if !ok {
+		return nil, s.refuse("has the timeouts %q and %q, which are not both durations", resize, modify)
+	}
+	normal["timeout"] = timeout
+	for _, name := range []string{"workers", "resize-timeout", "modify-timeout"} {
+		delete(normal, name)
+	}
+	return normal, nil
+}
+
+func (p *plan) joinProcessFlags() error {
+	for _, name := range slices.Sorted(maps.Keys(processFlags)) {
+		_, overridden := p.options.flags[name]
+		if overridden || !slices.ContainsFunc(p.replaced, func(s *sidecar) bool { return s.flags[name] != "" }) {
+			continue
+		}
+		flag := processFlags[name]
+		p.flags[name] = p.replaced[0].flags.valueOr(name, flag.upstreamDefault)
+		for _, s := range p.replaced[1:] {
+			value := s.flags.valueOr(name, flag.upstreamDefault)
+			joined, ok := flag.join(p.flags[name], value)
+			if !ok {
+				return s.refuse("has --%s=%q, but another sidecar has %q, and no --arg=--%s=VALUE chooses one", name, value, p.flags[name], name)
+			}
+			p.flags[name] = joined
+		}
+	}
+	return nil
+}
+
+func same(a, b string) (string, bool) { return a, a == b }
+
+func first(a, b string) (string, bool) {
+	if a == "" {
+		return b, true
+	}
+	return a, true
+}
+
+func sameOrEmpty(a, b string) (string, bool) {
+	if a == "" || b == "" {
+		return first(a, b)
+	}
+	return same(a, b)
+}
+
+func sum(a, b string) (string, bool) {
+	x, errX := strconv.ParseFloat(a, 64)
+	y, errY := strconv.ParseFloat(b, 64)
+	return strconv.FormatFloat(x+y, 'f', -1, 32), errX == nil && errY == nil && min(x, y) >= 0
+}
+
+func longer(a, b string) (string, bool) {
+	x, errX := time.ParseDuration(a)
+	y, errY := time.ParseDuration(b)
+	switch {
+	case errX != nil, errY != nil:
+		return same(a, b)
+	case y > x:
+		return b, true
+	}
+	return a, true
+}
