@@ -74,7 +74,10 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 	add := func(code, message, remedy string) {
 		problems = append(problems, status.Problem{Code: code, Message: message, Remedy: remedy})
 	}
-	const enforce = "set --failover-mode=enforce (failover.mode in the chart)"
+	enforce := "set --failover-mode=enforce (failover.mode in the chart)"
+	if d.driver != nil {
+		enforce = "set --failover-mode=enforce (--mode of inject, or failover.mode if the chart writes the container)"
+	}
 	switch {
 	case c.decider == nil && !d.opts.failoverIsOff():
 		add(status.NotEnforcing, "the failover controller is not enabled, so no pod is moved", `add "*" to --controllers (sidecar.controllers in the chart)`)
@@ -104,7 +107,7 @@ func (d deps) checkSettings(c *controllers) (problems []status.Problem) {
 		problems = append(problems, status.Problem{
 			Code: status.TimeoutExceedsDrain, Warning: true,
 			Message: fmt.Sprintf("a call to the driver may take %v, but a stop waits only %v for it; the next leader then has to wait for the leases and for the call", timeout, d.opts.DrainTimeout),
-			Remedy:  "raise --drain-timeout (sidecar.extraArgs in the chart), and the pod's terminationGracePeriodSeconds to 10s more; or lower --timeout (sidecar.timeout)",
+			Remedy:  "raise --drain-timeout (by --arg of inject, or sidecar.extraArgs in the chart), and the pod's terminationGracePeriodSeconds to 10s more; or lower that timeout",
 		})
 	}
 	return problems
