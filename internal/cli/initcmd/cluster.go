@@ -37,6 +37,7 @@ type cluster struct {
 	nodes      []*v1.Node
 	pods       []*v1.Pod
 	classes    []*storagev1.StorageClass
+	leases     []*coordinationv1.Lease
 	csiDrivers map[string]*storagev1.CSIDriver
 	csiNodes   map[string]*storagev1.CSINode
 	claims     map[string]*v1.PersistentVolumeClaim
@@ -66,12 +67,12 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 		nodes: sorted[v1.Node](core.Nodes()), pods: sorted[v1.Pod](core.Pods()), classes: sorted[storagev1.StorageClass](storage.StorageClasses()),
 		csiDrivers: byKey[storagev1.CSIDriver](storage.CSIDrivers()), csiNodes: byKey[storagev1.CSINode](storage.CSINodes()),
 		claims: byKey[v1.PersistentVolumeClaim](core.PersistentVolumeClaims()), volumes: byKey[v1.PersistentVolume](core.PersistentVolumes()),
-		namespaces: byKey[v1.Namespace](core.Namespaces()), forbidden: forbidden,
+		namespaces: byKey[v1.Namespace](core.Namespaces()), leases: sorted[coordinationv1.Lease](leases), forbidden: forbidden,
 	}
 	if c.reader.Objects, err = move.CachedObjects(caches, caches.Apps().V1().StatefulSets().Informer().GetStore()); err != nil {
 		return nil, err
 	}
-	for _, lease := range sorted[coordinationv1.Lease](leases) {
+	for _, lease := range c.leases {
 		if coverage.IsCandidate(lease.Name) && lease.Spec.RenewTime != nil && clk.Since(lease.Spec.RenewTime.Time) < coverage.GoneAfter {
 			c.installed = append(c.installed, lease)
 		}

@@ -96,6 +96,9 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 	if known.OwnFailover != "" {
 		advice = append(advice, "If you use "+known.OwnFailover+", keep it on. It may be all that moves a pod after a pulled cord, and ha-sidecar works beside it.")
 	}
+	if sidecar := p.sidecarAdvice(driver); sidecar != "" {
+		advice = append(advice, sidecar)
+	}
 	return advice
 }
 
