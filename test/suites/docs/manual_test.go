@@ -16,6 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/confirmoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/fencetest"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/initcmd"
+	"github.com/ha-sidecar/ha-sidecar/internal/cli/inject"
 	"github.com/ha-sidecar/ha-sidecar/internal/cli/statuscmd"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -125,7 +126,7 @@ func TestChartValuesNamedExist(t *testing.T) {
 // parsePluginCommand checks a command line without running it.
 func parsePluginCommand(line string) error {
 	plugin := &cobra.Command{Use: "plugin"}
-	plugin.AddCommand(initcmd.New(), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand())
+	plugin.AddCommand(initcmd.New(), inject.New(nil), statuscmd.New(), confirmoff.NewCommand(), fencetest.NewCommand())
 	cmd, args, err := plugin.Find(strings.Fields(line))
 	if err != nil {
 		return err

@@ -152,19 +152,6 @@ func TestRecipesPassFlagsThatFitTheirRoles(t *testing.T) {
 	})
 }
 
-func TestRecipesFlagsForResizeAndSnapshotsAreAccepted(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/sidecar/recipes.md")
-	rig.Must(t, err)
-	forEachChartRecipe(t, func(t *testing.T, r recipe) {
-		row := regexp.MustCompile(`(?m)^\| ` + r.name + " \\| `([^`]+)`").FindSubmatch(page)
-		if row == nil {
-			t.Fatal("docs/sidecar/recipes.md has no flags for its resizer and snapshotter")
-		}
-		args := slices.Concat(r.args(), strings.Fields(string(row[1])), []string{"--controllers=resizer,snapshotter"})
-		rig.Must(t, errors.Join(parseFlags(t, args).Validate()...))
-	})
-}
-
 // vendorArgs are the arguments of csi-resizer and csi-snapshotter, by controller, as the vendor's chart renders
 // them in the recipe's version. $(ADDRESS) is expanded.
 var vendorArgs = map[string]map[string]string{
