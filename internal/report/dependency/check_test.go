@@ -186,3 +186,21 @@ func TestPowerFenceFreesTheAttacherOfAStatefulSet(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnotherReadyPodOfTheWorkloadIsAReadyReplica(t *testing.T) {
+	for other, want := range map[*v1.Pod]bool{
+		aPod("ReplicaSet", "ha", "n2"):          true,
+		aPod("ReplicaSet", "ha", "n2", unready): false,
+		aPod("ReplicaSet", "dns", "n2"):         false,
+	} {
+		api := fakeapi.New(aPod("ReplicaSet", "ha", "n1"), other, &v1.Node{ObjectMeta: meta("", "n1")}, &v1.Node{ObjectMeta: meta("", "n2")})
+		factory := fakeapi.NewInformers(api)
+		checker := New(Config{Client: api, Informers: factory, Namespace: "kube-system", Pod: "ha-n1", Clock: clock.RealClock{}})
+		factory.Start(t.Context().Done())
+		t.Cleanup(factory.Shutdown)
+		factory.WaitForCacheSync(t.Context().Done())
+		if got := checker.HasReadyReplica(); got != want {
+			t.Errorf("beside %s with %v: %t", other.Name, other.Status.ContainerStatuses, got)
+		}
+	}
+}
