@@ -81,7 +81,8 @@ func copyEntry(to, from string) error {
 	if err != nil {
 		return fmt.Errorf("reading %s: %w", from, err)
 	}
-	kind := st.Mode & unix.S_IFMT
+	mode := uint32(st.Mode) //nolint:unconvert // It has 16 bits on macOS.
+	kind := mode & unix.S_IFMT
 	switch kind {
 	case unix.S_IFDIR:
 		err = os.Mkdir(to, 0o700)
@@ -93,13 +94,13 @@ func copyEntry(to, from string) error {
 			err = os.Symlink(target, to)
 		}
 	default: // a pipe or a socket
-		err = unix.Mknod(to, st.Mode, 0)
+		err = unix.Mknod(to, mode, 0)
 	}
 	if err == nil {
 		err = os.Lchown(to, int(st.Uid), int(st.Gid))
 	}
 	if err == nil && kind != unix.S_IFLNK {
-		err = unix.Chmod(to, st.Mode&^unix.S_IFMT)
+		err = unix.Chmod(to, mode&^unix.S_IFMT)
 	}
 	if err != nil {
 		return fmt.Errorf("copying %s: %w", from, err)
