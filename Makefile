@@ -22,7 +22,7 @@ MOTO := 5.1.22
 # Check the prerequisites of targets that mount or need a C compiler before the long build.
 CHECKED_GOAL := $(firstword $(filter demo test test-all unit smoke integration e2e faults compat outage failures bench-failover bench-nodes bench-monitor demo-real test-real test-chaos bench-power bench-cnpg bench-rack conformance test-versions images test-kernel test-storage test-ceph test-iscsi,$(MAKECMDGOALS)))
 ifneq ($(CHECKED_GOAL),)
-MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
+MISSING := $(shell GO=$(GO) MICROMAMBA='$(MICROMAMBA)' RACE='$(RACE)' ./hack/needs.sh $(CHECKED_GOAL) $(SCENARIO))
 ifneq ($(MISSING),)
 $(error $(MISSING))
 endif
@@ -149,14 +149,30 @@ CORES := $(shell getconf _NPROCESSORS_ONLN)
 ONE_PER_CORE := -p 1 -parallel $(CORES)
 # report NAME FORMAT runs go test, and keeps the results for .ci/run.
 report = $(CURDIR)/$(BIN)/gotestsum --format $(2) --jsonfile $(CURDIR)/$(BIN)/$(1).json --
-# listed FILE... are the arguments of go test for the tests in those files.
-listed = -vet=off -count=1 $(ONE_PER_CORE) -timeout 30m -run "^($$(awk '/^\./ {print $$2}' $(1) | paste -sd '|'))$$" $$(awk '/^\./ {print $$1}' $(1) | sort -u)
+# named FILE... is the pattern for the tests in those files, and listed FILE... are the arguments of go test that run them.
+named = "^($$(awk '/^\./ {print $$2}' $(1) | paste -sd '|' -))$$"
+listed = -vet=off -count=1 $(ONE_PER_CORE) -timeout 30m -run $(call named,$(1)) $$(awk '/^\./ {print $$1}' $(1) | sort -u)
 
-SMOKE_NEEDS := kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents
-# The flows mostly wait, so the other tests run meanwhile.
+# The temporary folder of macOS has too long a path for unix sockets.
+ifeq ($(shell uname -s),Darwin)
+export TMPDIR := /tmp
+endif
+
+# make test builds nothing for the tests that this machine cannot run.
+LEFT_OUT := $(if $(filter test chart-and-docs,$(MAKECMDGOALS)),$(shell GO=$(GO) ./hack/left-out.sh tests))
+TEST_NEEDS := $(addprefix $(BIN)/,ha-sidecar helm gotestsum) \
+	$(if $(filter TestInstalledChartMovesAPod,$(LEFT_OUT)),,kubernetes $(RIG_PROGRAMS)) \
+	$(if $(filter TestAlertsFireInTheirScenariosAlone,$(LEFT_OUT)),,$(BIN)/promtool)
+# The model uses one core, so the other tests run meanwhile. The make 3.81 of macOS has no --output-sync.
+SIDE_BY_SIDE := -j2 $(if $(filter output-sync,$(.FEATURES)),--output-sync=target)
 .PHONY: test
-test: $(SMOKE_NEEDS) ## Unit tests, the model, chart, docs, and each main flow on a real control plane; RACE=1 with the race detector; K8S=1.31 picks the version (root, /dev/fuse)
-	@$(MAKE) --no-print-directory $(if $(RACE),,-j2 --output-sync=target) $(SMOKE_NEEDS:%=-o %) smoke unit model chart
+test: $(TEST_NEEDS) ## Unit tests, most of the model, chart, docs, and one failover on a real control plane; names what this machine cannot run; RACE=1 with the race detector; K8S=1.31 picks the version
+	@$(MAKE) --no-print-directory --keep-going $(if $(RACE),,$(SIDE_BY_SIDE)) $(TEST_NEEDS:%=-o %) OWN_TARGET='model|docs' chart-and-docs model-quick unit chart; \
+		code=$$?; GO=$(GO) ./hack/left-out.sh report; exit $$code
+
+.PHONY: chart-and-docs
+chart-and-docs: $(TEST_NEEDS)
+	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 $(if $(LEFT_OUT),-skip "^($$(echo $(LEFT_OUT) | tr ' ' '|'))$$") ./test/suites/chart ./test/suites/docs
 
 .PHONY: test-all
 test-all: integration chart e2e test-agents test-localcluster test-bench guards-sample ## The tests that need no real kubelet or kernel, on the newest Kubernetes (root, /dev/fuse, a C compiler)
@@ -175,26 +191,35 @@ fence-agents:
 race:
 	@GO=$(GO) ./hack/build.sh "ha-sidecar for the race detector" -race ./cmd/ha-sidecar/app
 
+# OWN_TARGET are the suites that another target runs. UNITS are the other packages with tests for this system.
+OWN_TARGET := model
+UNITS = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/test/suites/($(OWN_TARGET))$$$(patsubst %,|%$$,$(shell ./hack/left-out.sh packages))')
 .PHONY: unit
 unit: $(BIN)/gotestsum $(if $(RACE),race) ## Unit tests; RACE=1 with the race detector (a C compiler); PKGS=./pkg/x TESTFLAGS="-run TestX"
-	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$$($(GO) list ./... | grep -v '/test/suites/model$$'),$(PKGS))
+	$(if $(RACE),,CGO_ENABLED=0) $(call report,unit,pkgname-and-test-fails) $(if $(RACE),-race) -vet=off -timeout 30m $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(UNITS),$(PKGS))
 
 # With the race detector the model takes seven minutes, so only make integration runs it that way.
-.PHONY: model
-model: $(BIN)/gotestsum ## The whole program against a model of a cluster, in virtual time; TESTFLAGS="-run TestX"
-	CGO_ENABLED=0 $(call report,model,pkgname-and-test-fails) -vet=off -timeout 30m ./test/suites/model $(TESTFLAGS)
+.PHONY: model model-quick model-slow
+model: ## The whole program against a model of a cluster, in virtual time; TESTFLAGS="-run TestX"
+model-slow: ## The model's slowest tests, which make test does not run
+model-quick: MODEL_PART = -skip $(call named,test/suites/model/slow.txt)
+model-slow: MODEL_PART = -run $(call named,test/suites/model/slow.txt)
+model model-quick model-slow: $(BIN)/gotestsum
+	CGO_ENABLED=0 $(call report,$@,pkgname-and-test-fails) -vet=off -timeout 30m ./test/suites/model $(MODEL_PART) $(TESTFLAGS)
 
+# tagged FOLDER is the pattern for those tests of a package that make unit does not run.
+tagged = "^($$(grep -l '^//go:build integration' $(1)/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\).*/\1/p' | paste -sd '|' -))$$"
 .PHONY: smoke
-smoke: $(SMOKE_NEEDS) ## The chart, the docs, the monitor on real filesystems, and the main flows in test/smoke.txt (root, /dev/fuse)
+smoke: kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/gotestsum mkfs fence-agents ## The main flows in test/smoke.txt on a real control plane, and the node monitor on real filesystems; K8S=1.31 picks the version (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
-	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -p 3 ./test/suites/chart ./test/suites/docs ./pkg/nodemonitor
+	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,pkg/nodemonitor) ./pkg/nodemonitor
 
 .PHONY: integration
 integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' tests that need root, including csi-sanity, with the race detector (root, /dev/fuse, a C compiler)
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (same needs as test)
+e2e: $(RIG) $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,e2e,testname) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
 
 .PHONY: test-agents

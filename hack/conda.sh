@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # conda.sh FOLDER PACKAGE=VERSION...: installs ready-made programs from conda-forge into FOLDER/bin.
 set -euo pipefail
-folder=$(realpath -m "$1")
+folder=${1:?name a folder}
+[[ $folder = /* ]] || folder=$PWD/$folder
 shift
 echo "installing $* from conda-forge"
 rm -rf "$folder"

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # needs.sh TARGET [SCENARIO]: prints, on one line, what this machine lacks for a make target and how to get it, or
-# nothing. Runs before anything is built.
+# nothing. Runs before anything is built. make test needs only Go: see left-out.sh.
 set -uo pipefail
 target=${1:-demo}
 lacks=()
 if [ "$target" = test-kernel ]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [ "$(uname -m)" = x86_64 ] ||
     lacks+=("Debian 12 on x86-64, whose packages have both kernels: run it in a container of golang:1.26-bookworm, which needs no privileges")
-elif [ "$target" != unit ]; then
+elif [ "$target" != unit ] && [ "$target" != test ]; then
   if [ "$(uname -s)" != Linux ]; then
     echo "make $target needs Linux, root and /dev/fuse: its CSI driver really mounts"
     exit
@@ -22,18 +22,23 @@ elif [ "$target" != unit ]; then
   fi
 fi
 command -v "${GO:-go}" >/dev/null || lacks+=("Go 1.26 on the PATH")
-if [[ ! "$target" =~ ^(demo|smoke|test-kernel|test-storage|test-ceph|test-iscsi|demo-real|test-real|test-chaos|bench-power|bench-cnpg|bench-rack|conformance|test-versions|images)$ ]]; then
+case $target in
+  test-all | integration) race=1 ;;
+  test | unit) race=${RACE:-} ;;
+  *) race= ;;
+esac
+if [ -n "$race" ]; then
   command -v "${CC:-cc}" >/dev/null || command -v gcc >/dev/null || lacks+=("a C compiler, for the race detector: install gcc")
 fi
-if [[ "$target" =~ ^(test|test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
+if [[ "$target" =~ ^(test-all|smoke|integration|e2e|bench-monitor)$ ]]; then
   [ -e /dev/loop-control ] || lacks+=("loop devices: run modprobe loop, or start the container with --privileged")
   # With apt-get, make installs them.
   type mkfs.ext4 mkfs.xfs >/dev/null 2>&1 || command -v apt-get >/dev/null || lacks+=("mkfs.ext4 and mkfs.xfs: install e2fsprogs and xfsprogs")
 fi
-if [[ "$target" =~ ^(test|test-all|smoke|e2e|outage|bench-rack|test-versions)$ || "${2:-}" = any-driver ]]; then
+if [[ "$target" =~ ^(test-all|smoke|e2e|outage|bench-rack|test-versions)$ || "${2:-}" = any-driver ]]; then
   [ -x /usr/sbin/fence_redfish ] || command -v apt-get >/dev/null || lacks+=("/usr/sbin/fence_redfish: install fence-agents-redfish or fence-agents")
 fi
-if [[ "$target" =~ ^(test|test-all|smoke|e2e)$ ]]; then
+if [[ "$target" =~ ^(test-all|e2e)$ ]]; then
   command -v promtool >/dev/null || command -v apt-get >/dev/null || lacks+=("promtool on the PATH: install Prometheus")
 fi
 if [[ "$target" =~ ^(test-storage|test-ceph|demo-real|test-real|test-chaos|bench-power|bench-cnpg|conformance|test-versions|images)$ || "${2:-}" = pulled-cord ]]; then

@@ -33,7 +33,11 @@ func command(t *testing.T, name string, args ...string) *exec.Cmd {
 
 // A user who cannot mount gets the error before anything is built.
 func TestDemoChecksPrerequisitesFirst(t *testing.T) {
-	out, err := command(t, "setpriv", "--bounding-set=-sys_admin", "make", "demo").CombinedOutput()
+	cmd := command(t, "make", "demo")
+	if os.Geteuid() == 0 {
+		cmd = command(t, "setpriv", "--bounding-set=-sys_admin", "make", "demo")
+	}
+	out, err := cmd.CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "make demo needs root") {
 		t.Errorf("%v; output: %q", err, out)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-// go test passes if its pattern matches nothing, so a renamed test would leave make test unnoticed.
+// go test passes if its pattern matches nothing, so a renamed test would leave its list unnoticed.
 func TestSmokeListNamesExistingTests(t *testing.T) {
 	root, err := rig.Root()
 	rig.Must(t, err)
@@ -19,7 +19,9 @@ func TestSmokeListNamesExistingTests(t *testing.T) {
 	rig.Must(t, err)
 	onRealNodes, err := os.ReadFile(filepath.Join(root, "test", "suites", "real", "smoke.txt"))
 	rig.Must(t, err)
-	rows := regexp.MustCompile(`(?m)^(\.\S+) (.*)$`).FindAllStringSubmatch(string(list)+string(onRealNodes), -1)
+	slow, err := os.ReadFile(filepath.Join(root, "test", "suites", "model", "slow.txt"))
+	rig.Must(t, err)
+	rows := regexp.MustCompile(`(?m)^(\.\S+) (.*)$`).FindAllStringSubmatch(string(list)+string(onRealNodes)+string(slow), -1)
 	if len(rows) == 0 {
 		t.Fatal("test/smoke.txt names no test")
 	}
