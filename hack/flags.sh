@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 
 # flags [COMMAND...] prints a command's flags under their headings, without those of Kubernetes' logging library.
 flags() {
-  bin/ha-sidecar "$@" --help | sed -n '/[fF]lags:$/,$p' | grep -vE '^ +(-., )?--(help|version|log-[a-z-]+|vmodule) '
+  bin/ha-sidecar "$@" --help | sed -n '/[fF]lags:$/,$p' | grep -vE '^ +(-., )?--(help|version|log-[a-z-]+|vmodule)[ []'
 }
 
 # own COMMAND... prints the flags that only this command has. Its last line names those that the sidecar has too.

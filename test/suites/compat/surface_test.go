@@ -63,8 +63,8 @@ func exportedAPIStays(t *testing.T, last release) {
 	}
 }
 
-// flagLine is a line of --help: the flag, its type, and its description.
-var flagLine = regexp.MustCompile(`^\s+(?:-\w, )?--([a-z0-9-]+)(?: (\S+))?\s{2,}(.*)$`)
+// flagLine is a line of --help: the flag, its type, and its description. Only newer releases show a boolean's values.
+var flagLine = regexp.MustCompile(`^\s+(?:-\w, )?--([a-z0-9-]+)(?:\[=true\|false\])?(?: (\S+))?\s{2,}(.*)$`)
 
 var defaultOf = regexp.MustCompile(`\(default (.*)\)$`)
 
