@@ -66,7 +66,8 @@ type Topology interface {
 	Requirements(claimName string, allowed []v1.TopologySelectorTerm, selectedNode string) (*csi.TopologyRequirement, error)
 }
 
-// Sources resolves the data sources of claims.
+// Sources resolves the data sources of claims. If it also has ResolveOrResume, as *source.Resolver does, a
+// clone that has begun is finished although its source is being deleted.
 type Sources interface {
 	Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim, provisionerName string) (*source.Source, error)
 }

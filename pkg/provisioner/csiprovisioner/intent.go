@@ -45,6 +45,8 @@ type intent struct {
 	// class identifies the StorageClass and its allowed topologies. It is empty in an inherited
 	// intent.
 	class string
+	// sourceWarning is the source.Source.Warning of the time when the intent was built.
+	sourceWarning string
 	// sourceReleased means that the claim is gone and Source is no longer protected. Provisioner.mu
 	// guards it.
 	sourceReleased bool

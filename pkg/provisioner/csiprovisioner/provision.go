@@ -137,6 +137,7 @@ func (p *Provisioner) provision(ctx context.Context, previous *intent, options p
 	if err != nil {
 		return nil, provisioner.ProvisioningNoChange, err
 	}
+	warning := in.sourceWarning
 	switch {
 	case previous == nil:
 		err = p.begin(ctx, nil, in)
@@ -148,7 +149,11 @@ func (p *Provisioner) provision(ctx context.Context, previous *intent, options p
 	if err != nil {
 		return nil, provisioner.ProvisioningNoChange, err
 	}
-	return p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode})
+	pv, state, err := p.create(ctx, in, attempt{secrets: secrets, selectedNode: options.SelectedNode})
+	if err != nil && warning != "" {
+		err = fmt.Errorf("%w. %s", err, warning)
+	}
+	return pv, state, err
 }
 
 // attempt has the inputs of a call that are not part of its intent.

@@ -71,13 +71,12 @@ func (p *Provisioner) buildIntent(ctx context.Context, previous *intent, options
 			return nil, err
 		}
 	}
-	// Not the class's provisioner, which may be the in-tree plugin.
-	src, err := p.cfg.Sources.Resolve(ctx, claim, p.cfg.DriverName)
+	src, err := p.resolveSource(ctx, previous, options)
 	if err != nil {
 		return nil, err
 	}
 	if src != nil {
-		in.Request.VolumeContentSource, in.Source = src.Content, &src.Ref
+		in.Request.VolumeContentSource, in.Source, in.sourceWarning = src.Content, &src.Ref, src.Warning
 	}
 	if in.Topology {
 		in.Request.AccessibilityRequirements, err = p.cfg.Topology.Requirements(claim.Name, class.AllowedTopologies, options.SelectedNode)

@@ -12,6 +12,29 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/source"
 )
 
+// resumer is the optional method of Sources.
+type resumer interface {
+	ResolveOrResume(ctx context.Context, claim *v1.PersistentVolumeClaim, provisionerName string, recorded *source.Ref) (*source.Source, error)
+}
+
+var _ resumer = (*source.Resolver)(nil)
+
+// resolveSource resolves the data source of a claim for the driver, and not for the class's provisioner,
+// which may be the in-tree plugin. previous is the claim's existing intent, or nil.
+//
+// An abandoned clone of a deleted source is not resumed, so replay retains its volume, which may be the last copy.
+func (p *Provisioner) resolveSource(ctx context.Context, previous *intent, options provisioner.VolumeOptions) (*source.Source, error) {
+	sources, ok := p.cfg.Sources.(resumer)
+	if !ok || options.Abandoned {
+		return p.cfg.Sources.Resolve(ctx, options.PVC, p.cfg.DriverName)
+	}
+	var recorded *source.Ref
+	if previous != nil {
+		recorded = previous.Source
+	}
+	return sources.ResolveOrResume(ctx, options.PVC, p.cfg.DriverName, recorded)
+}
+
 // protectSource protects the data source of an intent. A *source.Unprotected error only causes a
 // warning.
 func (p *Provisioner) protectSource(ctx context.Context, in *intent) error {

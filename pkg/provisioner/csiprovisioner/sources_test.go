@@ -5,11 +5,13 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
@@ -191,4 +193,103 @@ func newRestore(t *testing.T) (c *cluster, finalizers func() []string) {
 		}
 		return snap.GetFinalizers()
 	}
+}
+
+// keepTheData is the advice that each failure of a clone must have while the deletion of its source waits.
+const keepTheData = "first set persistentVolumeReclaimPolicy of PersistentVolume pv-src to Retain"
+
+// newClone is a cluster with a claim that was created just now, and clones a claim of 1Gi. deleteSource marks
+// that source as deleted, with the given time and finalizer.
+func newClone(t *testing.T, size string) (c *cluster, deleteSource func(afterClone time.Duration, finalizer string)) {
+	t.Helper()
+	clone, src := claim(from("", "PersistentVolumeClaim", "src"), sized(size)), claimToClone("Bound", "1Gi").(*unstructured.Unstructured)
+	clone.CreationTimestamp = metav1.Now()
+	c = &cluster{fixture: newFixture(t, nil, class(nil), clone)}
+	yes := func() bool { return true }
+	client := dynamicfake.NewSimpleDynamicClient(runtime.NewScheme(), src, volumeToClone(testDriver, "src-uid"))
+	resolver, err := source.New(source.Config{Dynamic: client, CanSnapshot: yes, CanClone: yes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.cfg.Sources = resolver
+	c.start()
+	t.Cleanup(func() { c.stop() })
+	return c, func(afterClone time.Duration, finalizer string) {
+		src.SetDeletionTimestamp(&metav1.Time{Time: clone.CreationTimestamp.Add(afterClone)})
+		src.SetFinalizers([]string{finalizer})
+		if err := client.Tracker().Update(v1.SchemeGroupVersion.WithResource("persistentvolumeclaims"), src, "ns"); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Where the source is deleted in the second of the clone's creation, only the journal shows that the clone has begun.
+func TestBegunCloneOfADeletedSourceIsFinished(t *testing.T) {
+	for name, x := range map[string]struct {
+		code         codes.Code
+		deletedAfter time.Duration
+		restart      bool
+	}{
+		"Aborted":                              {code: codes.Aborted},
+		"a timeout":                            {code: codes.DeadlineExceeded},
+		"Internal":                             {code: codes.Internal},
+		"a new leader":                         {code: codes.Aborted, restart: true},
+		"a final error, which ends the record": {code: codes.AlreadyExists, deletedAfter: time.Second},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			c, deleteSource := newClone(t, "1Gi")
+			c.createAndFail(x.code)
+			c.advance(10 * time.Second)
+			deleteSource(x.deletedAfter, source.CloneFinalizer)
+			if x.restart {
+				c.stop()
+				c.start()
+			}
+			wantEvent(t, c.advance(retryMax), keepTheData)
+			c.script()
+			c.advance(time.Hour)
+			if pv := c.pv(); pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete {
+				t.Errorf("the clone has the PersistentVolume %v, want one with the policy of its class", pv)
+			}
+			c.wantJournal()
+		})
+	}
+}
+
+func TestUnrecordedCloneOfADeletedSource(t *testing.T) {
+	for name, x := range map[string]struct {
+		deletedAfter    time.Duration
+		finalizer, size string
+		calls           int
+		event           string
+	}{
+		"begun by external-provisioner": {time.Second, source.CloneFinalizer, "1Gi", 1, "ProvisioningSucceeded"},
+		"newer than the deletion":       {-time.Second, source.CloneFinalizer, "1Gi", 0, keepTheData},
+		"as old as the deletion":        {0, source.CloneFinalizer, "1Gi", 0, keepTheData},
+		"too small":                     {time.Second, source.CloneFinalizer, "1Mi", 0, keepTheData},
+		"the source is not protected":   {time.Second, "kubernetes.io/pvc-protection", "1Gi", 0, "is being deleted"},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			c, deleteSource := newClone(t, x.size)
+			deleteSource(x.deletedAfter, x.finalizer)
+			wantEvent(t, c.advance(time.Minute), x.event)
+			c.wantCalls(x.calls, 0)
+		})
+	}
+}
+
+func TestAbandonedCloneOfADeletedSourceIsRetained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, deleteSource := newClone(t, "1Gi")
+		c.createAndFail(codes.Aborted)
+		c.advance(10 * time.Second)
+		deleteSource(time.Second, source.CloneFinalizer)
+		c.deleteClaim()
+		c.advance(time.Second)
+		c.script()
+		c.advance(time.Hour)
+		if pv := c.pv(); pv == nil || pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimRetain {
+			t.Errorf("the last copy has the PersistentVolume %v, want one with Retain", pv)
+		}
+	})
 }

@@ -13,15 +13,23 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
+// mayHaveBegun reports whether the driver may have begun to clone src, which is being deleted, for the claim.
+// recorded is the source of the claim's earlier request, or nil.
+//
+// external-provisioner leaves no record, so a claim that is older than the deletion counts too. The finalizer
+// alone is not enough, because it remains from every earlier clone.
+func mayHaveBegun(claim, src *v1.PersistentVolumeClaim, recorded *Ref) bool {
+	if !deletionBlocked(src) {
+		return false
+	}
+	requested := recorded != nil && recorded.UID == src.UID
+	return requested || claim.CreationTimestamp.Before(src.DeletionTimestamp)
+}
+
 // checkSourceClaim checks the claim that is to be cloned.
 func checkSourceClaim(claim, src *v1.PersistentVolumeClaim) error {
 	name := key{Claim, src.Namespace, src.Name}
 	switch {
-	case src.DeletionTimestamp != nil:
-		return &Refused{
-			What: fmt.Sprintf("%s is being deleted", name),
-			Do:   "delete this claim, which may be blocking that deletion, and recreate it with another data source",
-		}
 	case claim.Spec.StorageClassName == nil:
 		return &Refused{
 			What: fmt.Sprintf("the claim has no spec.storageClassName, without which %s cannot be cloned", name),

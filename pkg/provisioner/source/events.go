@@ -1,6 +1,7 @@
 package source
 
 import (
+	"fmt"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,8 +17,25 @@ const checksUntilEvent, checksPerEvent = 10, 30
 // reportPendingClone names the clone that blocks the deletion of a claim. claim is nil for a snapshot.
 func (p *Protection) reportPendingClone(claim *v1.PersistentVolumeClaim, clone string) {
 	if claim != nil && p.cfg.Recorder != nil {
-		p.cfg.Recorder.Eventf(claim, v1.EventTypeNormal, ReasonSourceKept, "Deletion is blocked until claim %s, a clone of this claim, has its volume or is deleted", clone)
+		p.cfg.Recorder.Eventf(claim, v1.EventTypeNormal, ReasonSourceKept, "Deletion is blocked until claim %s, a clone of this claim, has its volume. %s", clone, lossWarning(claim))
 	}
+}
+
+// lossWarning says how to keep the data of a claim whose deletion waits for its clones. It is empty for any other claim.
+func lossWarning(src *v1.PersistentVolumeClaim) string {
+	if !deletionBlocked(src) {
+		return ""
+	}
+	return fmt.Sprintf("Deleting the pending clone lets the deletion of claim %s/%s finish, which can delete the only copy of its data. "+
+		"To keep the data, first set persistentVolumeReclaimPolicy of PersistentVolume %s to Retain", src.Namespace, src.Name, src.Spec.VolumeName)
+}
+
+// withLossWarning adds lossWarning to an error about a clone of src.
+func withLossWarning(src *v1.PersistentVolumeClaim, err error) error {
+	if warning := lossWarning(src); warning != "" {
+		return fmt.Errorf("%w. %s", err, warning)
+	}
+	return err
 }
 
 // recheckAfter returns when to recheck a source that an intent needs. If the source is being deleted, it gets an

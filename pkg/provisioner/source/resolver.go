@@ -36,6 +36,9 @@ type Source struct {
 	Content *csi.VolumeContentSource
 	// Ref is the argument for Protect.
 	Ref Ref
+	// Warning is set if the source's data may be lost once the new claim is deleted. Add it to any error that
+	// could lead a user to recreate that claim.
+	Warning string
 }
 
 // Resolver converts the data source of a claim for CreateVolume.
@@ -70,6 +73,20 @@ func New(cfg Config) (*Resolver, error) {
 // The error is a *Foreign if an external populator handles the claim, and a *Refused if an object or the
 // driver must change. After any other error a retry may succeed.
 func (r *Resolver) Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim, provisioner string) (*Source, error) {
+	return r.resolve(ctx, claim, provisioner, func(*v1.PersistentVolumeClaim) bool { return false })
+}
+
+// ResolveOrResume is like Resolve, but also accepts a source claim that is being deleted if the clone may have
+// begun. That deletion waits for the clone, so a refusal would block both. recorded is the source of the claim's
+// earlier request, or nil.
+func (r *Resolver) ResolveOrResume(ctx context.Context, claim *v1.PersistentVolumeClaim, provisioner string, recorded *Ref) (*Source, error) {
+	return r.resolve(ctx, claim, provisioner, func(src *v1.PersistentVolumeClaim) bool { return mayHaveBegun(claim, src, recorded) })
+}
+
+// resumeFunc reports whether a claim may be cloned although it is being deleted.
+type resumeFunc func(src *v1.PersistentVolumeClaim) bool
+
+func (r *Resolver) resolve(ctx context.Context, claim *v1.PersistentVolumeClaim, provisioner string, resumes resumeFunc) (*Source, error) {
 	k, found, err := keyOf(claim)
 	if err != nil || !found {
 		return nil, err
@@ -80,7 +97,7 @@ func (r *Resolver) Resolve(ctx context.Context, claim *v1.PersistentVolumeClaim,
 	if k.kind == Snapshot {
 		return r.resolveSnapshot(ctx, claim, k, provisioner)
 	}
-	return r.resolveClone(ctx, claim, k, provisioner)
+	return r.resolveClone(ctx, claim, k, provisioner, resumes)
 }
 
 func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolumeClaim, k key, provisioner string) (*Source, error) {
@@ -111,7 +128,7 @@ func (r *Resolver) resolveSnapshot(ctx context.Context, claim *v1.PersistentVolu
 	}, nil
 }
 
-func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeClaim, k key, provisioner string) (*Source, error) {
+func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeClaim, k key, provisioner string, resumes resumeFunc) (*Source, error) {
 	if !r.cfg.CanClone() {
 		return nil, missingCapability(provisioner, k, "CLONE_VOLUME")
 	}
@@ -122,8 +139,14 @@ func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeC
 	if err != nil {
 		return nil, err
 	}
+	if src.DeletionTimestamp != nil && !resumes(src) {
+		return nil, withLossWarning(src, &Refused{
+			What: fmt.Sprintf("%s is being deleted, so no new clone of it is started", k),
+			Do:   "recreate the claim with another data source",
+		})
+	}
 	if err := checkSourceClaim(claim, src); err != nil {
-		return nil, err
+		return nil, withLossWarning(src, err)
 	}
 	pv, err := getTyped[v1.PersistentVolume](ctx, r.live, volumeResource, "", src.Spec.VolumeName, "PersistentVolume "+src.Spec.VolumeName)
 	if err != nil {
@@ -131,10 +154,10 @@ func (r *Resolver) resolveClone(ctx context.Context, claim *v1.PersistentVolumeC
 	}
 	handle, err := checkSourceVolume(src, pv, provisioner)
 	if err != nil {
-		return nil, err
+		return nil, withLossWarning(src, err)
 	}
 	return &Source{
-		Ref: k.ref(src.UID),
+		Ref: k.ref(src.UID), Warning: lossWarning(src),
 		Content: &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Volume{
 			Volume: &csi.VolumeContentSource_VolumeSource{VolumeId: handle},
 		}},

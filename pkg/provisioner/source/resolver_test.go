@@ -280,7 +280,7 @@ func TestResolveClone(t *testing.T) {
 		{name: "bound to nothing", want: notYet, wantErr: "not bound", change: func(s *scene) { s.src.Spec.VolumeName = "" }},
 		{name: "lost", want: refused, wantErr: "lost", change: func(s *scene) { s.src.Status.Phase = v1.ClaimLost }},
 		{name: "being deleted", want: refused, wantErr: "being deleted", change: func(s *scene) { terminating(&s.src.ObjectMeta) }},
-		{name: "being deleted, though protected by us", want: refused, wantErr: "delete this claim", change: func(s *scene) { terminating(&s.src.ObjectMeta, CloneFinalizer) }},
+		{name: "being deleted, though protected by us", want: refused, wantErr: "first set persistentVolumeReclaimPolicy of PersistentVolume pv to Retain", change: func(s *scene) { terminating(&s.src.ObjectMeta, CloneFinalizer) }},
 		{name: "other classes", want: "vid", change: func(s *scene) { s.claim.Spec.StorageClassName, s.src.Spec.StorageClassName = new("a"), new("b") }},
 		{name: "empty class of the source", want: "vid", change: func(s *scene) { s.src.Spec.StorageClassName = new("") }},
 		{name: "no class", want: refused, wantErr: "the claim has no spec.storageClassName", change: func(s *scene) { s.claim.Spec.StorageClassName = nil }},

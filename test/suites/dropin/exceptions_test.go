@@ -20,6 +20,7 @@ const (
 	terminatingClaim = "A Pending claim is deleted, and a finalizer keeps it"
 	onlyInJournal    = "A claim is deleted during CreateVolume, and only the journal can still find its volume"
 	mayHaveOlderData = "A claim is deleted during CreateVolume, and its volume may have older data"
+	sourceDeleted    = "A claim is deleted while it is being cloned"
 	stillReferred    = "Another PersistentVolume or a claim may refer to a released volume"
 	restoredPV       = "A Released PersistentVolume may come from a backup"
 )
@@ -51,6 +52,9 @@ var exceptions = []exception{
 	{onlyInJournal, func(s *sequence) bool {
 		return s.mayHaveCreated && after(deleteClaim, deleteClone, deleteSuccessor)(s)
 	}, retainsAbandoned},
+	{sourceDeleted, func(s *sequence) bool { return after(deleteClaim)(s) && s.ours.uids[clone] != "" }, func(o outcomes) bool {
+		return o.theirs.sourceAwaitsClone() && o.ours.volumes[clone] != o.theirs.volumes[clone]
+	}},
 	{stillReferred, func(s *sequence) bool {
 		return after(copyPV)(s) || after(createSuccessor)(s) && s.ours.storage.older != nil
 	}, keepsMore},

@@ -40,6 +40,11 @@ type attachmentState struct {
 // wanted reports whether a pod on the node may use the volume.
 func (a attachmentState) wanted() bool { return a.Exists && !a.Deleting }
 
+// sourceAwaitsClone reports whether the original is being deleted while its clone is Pending.
+func (o outcome) sourceAwaitsClone() bool {
+	return o.volumes[original].Terminating && o.volumes[clone].Claimed && !o.volumes[clone].Bound
+}
+
 func (u *user) observe() (o outcome) {
 	for r := range roles {
 		o.volumes[r] = u.observeVolume(r)

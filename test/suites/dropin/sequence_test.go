@@ -26,6 +26,8 @@ type sequence struct {
 
 	// mayHaveCreated is set once a CreateVolume may have ended without a clear result.
 	mayHaveCreated bool
+	// finishedClone is set once only ha-sidecar has bound the clone of a deleted claim.
+	finishedClone bool
 	// situations have arisen so far.
 	situations []*exception
 	// exception has caused the first difference. From then on the objects differ, and only safety is checked.
@@ -64,7 +66,13 @@ func (s *sequence) do(a *action) {
 	}
 }
 
-func (s *sequence) observe() outcomes { return outcomes{s.ours.observe(), s.theirs.observe()} }
+func (s *sequence) observe() outcomes {
+	o := outcomes{s.ours.observe(), s.theirs.observe()}
+	if ours := o.ours.volumes[clone]; ours.Bound && ours.Stored && o.theirs.sourceAwaitsClone() {
+		s.finishedClone = true
+	}
+	return o
+}
 
 // explanation returns the situation that explains a difference, or "".
 func (s *sequence) explanation(o outcomes) string {
@@ -87,7 +95,7 @@ func (s *sequence) check(o outcomes, healed bool) error {
 	if s.exception != "" && !healed {
 		return nil
 	}
-	if o.deletesMore() {
+	if s.deletesMore(o) {
 		return errors.New("ha-sidecar has deleted a volume that upstream keeps")
 	}
 	if healed {
@@ -144,13 +152,17 @@ func (s *sequence) isIn(situation string) bool {
 	return slices.ContainsFunc(s.situations, func(e *exception) bool { return e.situation == situation })
 }
 
-func (o outcomes) deletesMore() bool {
+// deletesMore reports whether ha-sidecar has deleted a volume that upstream keeps. Once it has finished a clone that
+// upstream leaves Pending, both claims were bound, and the volume of each may go with its claim.
+func (s *sequence) deletesMore(o outcomes) bool {
+	ordered := func(r role) bool { return s.finishedClone && r != successor && !o.ours.volumes[r].Claimed }
 	for r := range roles {
-		if theirs := o.theirs.volumes[r]; o.ours.volumes[r].Deleted && theirs.Stored && !theirs.Deleted {
+		if theirs := o.theirs.volumes[r]; o.ours.volumes[r].Deleted && theirs.Stored && !theirs.Deleted && !ordered(r) {
 			return true
 		}
 	}
-	return o.ours.olderDeleted && !o.theirs.olderDeleted
+	// Older data is on the disk of the original.
+	return o.ours.olderDeleted && !o.theirs.olderDeleted && !ordered(original)
 }
 
 func (s *sequence) describe(o outcomes) string {

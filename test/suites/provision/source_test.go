@@ -70,8 +70,41 @@ func TestClaimIsCloned(t *testing.T) {
 	s.unprovision(claim)
 }
 
-// As with external-provisioner, a source that is deleted during cloning stays until the clone's claim is deleted too.
+// keepTheData is in the events of a clone and of its source while the source's deletion waits.
+const keepTheData = "To keep the data, first set persistentVolumeReclaimPolicy"
+
+// The clone that has begun is finished, a new one is refused, and then the source goes.
 func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
+	s := parallelTest(t)
+	s.createClass()
+	origin := s.boundClaim("-origin")
+	s.writeData(origin, s.name)
+	claim := s.delayedClaim("", rig.CloneOf(origin.Name))
+	f := s.failCreate(claim, simctl.Fault{Code: codes.Aborted})
+	s.selectNode(claim, "node-1")
+	f.awaitHits(1)
+	s.deleteClaim(origin)
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, origin.Name)
+	late := s.createClaim("-late", rig.CloneOf(origin.Name))
+	s.awaitEvent(late.Name, provisioner.ReasonProvisioningFailed, "is being deleted")
+	f.clear()
+	s.awaitBound(claim)
+
+	// Like any Pending clone, the refused one keeps the source.
+	s.awaitEvent(late.Name, provisioner.ReasonProvisioningFailed, keepTheData)
+	s.awaitEvent(origin.Name, source.ReasonSourceKept, keepTheData)
+	s.wantNoCall("CreateVolume", late)
+	s.wantNoCall("DeleteVolume", origin)
+	s.deleteClaim(late)
+	s.awaitClaimGone(origin)
+	s.awaitVolumeGone(origin)
+	s.wantData(claim, s.name)
+	s.wantSameRequests(claim)
+	s.unprovision(claim)
+}
+
+// If the clone's claim is deleted too, the source goes, and the clone's volume is kept.
+func TestSourceAndCloneAreDeletedWhileCloning(t *testing.T) {
 	s := parallelTest(t)
 	s.createClass()
 	origin := s.boundClaim("-origin")
@@ -80,12 +113,15 @@ func TestSourceIsDeletedWhileItIsCloned(t *testing.T) {
 	s.selectNode(claim, "node-1")
 	f.awaitHits(1)
 	s.deleteClaim(origin)
-	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, "is being deleted")
+	s.awaitEvent(claim.Name, provisioner.ReasonProvisioningFailed, keepTheData)
 	if now := s.Claim(origin.Namespace, origin.Name); now == nil || !slices.Contains(now.Finalizers, source.CloneFinalizer) {
 		t.Errorf("the source is %v while it is cloned", now)
 	}
-	f.clear()
 	s.deleteClaim(claim)
+	s.awaitClaimGone(claim)
+	// One call may have been prepared while the claim still existed.
+	f.awaitHits(len(s.calls("CreateVolume", claim)) + 2)
+	f.clear()
 	s.removeKept(claim)
 	s.awaitClaimGone(origin)
 	s.awaitVolumeGone(origin)
