@@ -35,18 +35,29 @@ type volume struct {
 }
 
 func newDriver(name string) *driver {
-	d := &driver{name: name, server: grpc.NewServer(), storages: map[string]*storage{}, volumes: map[string]volume{}}
-	csi.RegisterIdentityServer(d.server, d)
-	csi.RegisterControllerServer(d.server, d)
+	d := &driver{name: name, storages: map[string]*storage{}, volumes: map[string]volume{}}
+	d.server = d.newServer()
 	return d
 }
 
+// newServer returns a replica of the plugin. All replicas manage the same storage.
+func (d *driver) newServer() *grpc.Server {
+	server := grpc.NewServer()
+	csi.RegisterIdentityServer(server, d)
+	csi.RegisterControllerServer(server, d)
+	return server
+}
+
 func (d *driver) ServeController(ctx context.Context, socket string) error {
+	return serve(ctx, d.server, socket)
+}
+
+func serve(ctx context.Context, server *grpc.Server, socket string) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", socket)
 	if err != nil {
 		return err
 	}
-	go func() { _ = d.server.Serve(listener) }() // until the test stops the server
+	go func() { _ = server.Serve(listener) }() // until the test stops the server
 	return nil
 }
 
