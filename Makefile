@@ -74,6 +74,9 @@ $(ADDONS): $(addprefix test/bench/peers/csi-addons/,go.mod go.sum main.go)
 $(BIN)/localcluster: $(filter localcluster/%,$(GOSRC)) localcluster/go.mod
 	@cd localcluster && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ .
 
+$(BIN)/mockdriver: localcluster/mockdriver/main.go localcluster/go.mod
+	@cd localcluster && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ ./mockdriver
+
 $(BIN)/ha-sidecar-agent: $(filter agents/% internal/fence/agentspec/%,$(GOSRC)) agents/go.mod agents/go.sum
 	@cd agents && CGO_ENABLED=0 GO=$(GO) ../hack/build.sh $@ -ldflags '-s -w' -o ../$@ ./cmd/ha-sidecar-agent
 
@@ -143,7 +146,7 @@ export RAPID_SEED ?= 1
 # Tests that need root, a cluster or a program in bin/ have this build tag.
 TAG := -tags=integration
 # These suites start control planes. The programs under test are built without the race detector, so the suites are too.
-SUITES := e2e attach provision resize dropin binary compat massfailure killpoints nodemonitor chart virtualnode
+SUITES := e2e attach provision resize dropin binary compat massfailure killpoints nodemonitor chart mockdriver virtualnode
 # A test with a control plane needs about one core.
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 ONE_PER_CORE := -p 1 -parallel $(CORES)
@@ -210,7 +213,7 @@ model model-quick model-slow: $(BIN)/gotestsum
 # tagged FOLDER is the pattern for those tests of a package that make unit does not run.
 tagged = "^($$(grep -l '^//go:build integration' $(1)/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\).*/\1/p' | paste -sd '|' -))$$"
 .PHONY: smoke
-smoke: kubernetes $(RIG_PROGRAMS) $(UPSTREAM) $(BIN)/gotestsum mkfs fence-agents ## The main flows in test/smoke.txt on a real control plane, and the node monitor on real filesystems; K8S=1.31 picks the version (root, /dev/fuse)
+smoke: kubernetes $(RIG_PROGRAMS) $(BIN)/mockdriver $(UPSTREAM) $(BIN)/gotestsum mkfs fence-agents ## The main flows in test/smoke.txt on a real control plane, and the node monitor on real filesystems; K8S=1.31 picks the version (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,smoke,testname) $(TAG) $(call listed,test/smoke.txt)
 	CGO_ENABLED=0 $(call report,filesystems,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -run $(call tagged,pkg/nodemonitor) ./pkg/nodemonitor
 
@@ -219,7 +222,7 @@ integration: $(RIG) $(BIN)/gotestsum race mkfs ## Unit tests, and the packages' 
 	$(call report,integration,pkgname-and-test-fails) $(TAG) -race -vet=off -timeout 30m $(TESTFLAGS) $$($(GO) list $(TAG) $(PKGS) | grep -v $(SUITES:%=-e '/test/suites/%$$'))
 
 .PHONY: e2e
-e2e: $(RIG) $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
+e2e: $(RIG) $(BIN)/mockdriver $(ADDONS) $(UPSTREAM) $(RESIZE_UPSTREAM) $(RELEASED) $(BIN)/apidiff $(BIN)/promtool $(BIN)/gotestsum mkfs fence-agents ## The suites on a real control plane; PKGS=./test/suites/e2e TESTFLAGS="-run TestX" (root, /dev/fuse)
 	CGO_ENABLED=0 $(call report,e2e,testname) $(TAG) -vet=off -count=1 $(ONE_PER_CORE) -timeout 3h $(TESTFLAGS) $(if $(filter ./...,$(PKGS)),$(SUITES:%=./test/suites/%),$(PKGS))
 
 .PHONY: test-agents
@@ -319,7 +322,7 @@ lint: $(BIN)/golangci-lint $(BIN)/actionlint ## Lint the code and the workflows,
 	$(BIN)/actionlint
 	CGO_ENABLED=0 $(BIN)/golangci-lint run --allow-parallel-runners ./...
 	cd agents && CGO_ENABLED=0 $(GO) vet $(TAG) ./...
-	cd localcluster && CGO_ENABLED=0 $(GO) vet . ./internal/... ./kubernetes
+	cd localcluster && CGO_ENABLED=0 $(GO) vet . ./internal/... ./kubernetes ./mockdriver
 	cd test/bench && CGO_ENABLED=0 $(GO) vet ./...
 	GO=$(GO) ./test/guards/run.sh --check
 	./hack/verify.sh

@@ -111,7 +111,7 @@ bench-rack: $(RIG) $(UPSTREAM) fence-agents ## Measure a lost rack against one n
 
 VERSIONS ?= 1.31 1.32 1.33 1.34 $(NEWEST_K8S)
 .PHONY: test-versions
-test-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(BIN)/csi-attacher $(BIN)/gotestsum mkfs fence-agents ## The main flows on Kubernetes 1.31 to 1.34 and 1.37; VERSIONS=1.32 picks some (root, Debian, micromamba)
+test-versions: $(RIG_PROGRAMS) $(REAL_RIG) $(UPSTREAM) $(BIN)/mockdriver $(BIN)/gotestsum mkfs fence-agents ## The main flows on Kubernetes 1.31 to 1.34 and 1.37; VERSIONS=1.32 picks some (root, Debian, micromamba)
 	@unset LOCALCLUSTER_PROGRAMS; trap 'exit 130' INT; failed=; for version in $(or $(VERSIONS),$(error VERSIONS is empty: name some, or leave it out)); do \
 		GO=$(GO) ./hack/kubernetes.sh $$version $(NEWEST_K8S) kubelet && $(BIN)/kubernetes/kubelet --version && \
 		CGO_ENABLED=0 $(call report,versions,pkgname-and-test-fails) $(REAL_TAG) -p 3 $(call listed,test/smoke.txt test/suites/real/smoke.txt) || failed+=" $$version"; \
