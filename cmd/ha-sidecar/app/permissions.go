@@ -21,6 +21,9 @@ func (p *process) watchRights(group *runner.Group, d deps) {
 	for _, row := range descriptors(p.enabled) {
 		rights = append(rights, row.rights...)
 	}
+	if p.opts.elects() {
+		rights = append(rights, permissions.Leases(leaseNames(p.name(), p.enabled))...)
+	}
 	group.Go("permissions", func(ctx context.Context) error { return p.rights.Run(ctx, d.clients.Reviews, d.namespace, rights) })
 }
 

@@ -23,7 +23,7 @@ func startReadiness(t *testing.T, denied *atomic.Pointer[string]) (*Readiness, *
 		review.Status.Allowed = strings.TrimSuffix(a.Verb+" "+a.Resource+"/"+a.Subresource, "/") != *denied.Load()
 		return true, review, nil
 	})
-	go r.Run(t.Context(), client, "csi", slices.Concat(Provisioner, Attacher, Resizer, Snapshotter, Health))
+	go r.Run(t.Context(), client, "csi", slices.Concat(Provisioner, Attacher, Resizer, Snapshotter, Health, Leases([]string{"a"})))
 	synctest.Wait()
 	return r, client
 }
@@ -31,7 +31,7 @@ func startReadiness(t *testing.T, denied *atomic.Pointer[string]) (*Readiness, *
 func TestOnlyEssentialRightsDecideReadiness(t *testing.T) {
 	for request, ready := range map[string]bool{
 		"update configmaps": false, "create persistentvolumes": false, "patch volumeattachments/status": false,
-		"patch persistentvolumeclaims/status": false, "list volumesnapshotcontents": false,
+		"patch persistentvolumeclaims/status": false, "list volumesnapshotcontents": false, "update leases": false,
 		"list events": true, "get volumesnapshots": true, "list volumeattributesclasses": true,
 	} {
 		synctest.Test(t, func(t *testing.T) {

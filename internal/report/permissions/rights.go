@@ -6,8 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// The lists leave out the rights that only some classes or flags need, and those of the leases, without which the
-// process exits.
+// The lists leave out the rights that only some classes or flags need.
 
 const read = "list watch"
 
@@ -18,6 +17,14 @@ var Common = []Right{
 	{Resource: "nodes", Verbs: "get " + read},
 	{Resource: "volumeattachments.storage.k8s.io", Verbs: "get " + read},
 	{Resource: "csinodes.storage.k8s.io", Verbs: "get " + read},
+}
+
+// Leases is what the election needs. Only readiness checks it, so that a rollout does not go on before the process exits.
+func Leases(names []string) (rights []Right) {
+	for _, name := range names {
+		rights = append(rights, Right{Resource: "leases.coordination.k8s.io", Verbs: "update", Namespace: OwnNamespace, Name: name, Essential: true})
+	}
+	return rights
 }
 
 // Provisioner is what the provisioner controller needs.
