@@ -18,6 +18,7 @@ import (
 var sharedFlags = []string{
 	"timeout", "worker-threads", "retry-interval-start", "retry-interval-max", "default-fstype", "extra-create-metadata",
 	"feature-gates", "kube-api-qps", "kube-api-burst",
+	"leader-election-lease-duration", "leader-election-renew-deadline", "leader-election-retry-period",
 }
 
 // repeatedFlag records the values that a flag is given.

@@ -15,6 +15,7 @@ func TestConflictingRepeatsAreReportedWithTheFlagsToUse(t *testing.T) {
 
 		"--feature-gates=VolumeAttributesClass=true --feature-gates=VolumeAttributesClass=false": {warning, "--feature-gates VolumeAttributesClass is", "--resizer-feature-gates"},
 		"--feature-gates=Topology=true --feature-gates=VolumeAttributesClass=false":              {""},
+		"--leader-election-lease-duration=60s --leader-election-lease-duration=15s":              {warning, "(1m0s, 15s)"},
 		"--timeout=60s --timeout=1m --v=2 --v=5":                                                 {""},
 	} {
 		t.Run(flags, func(t *testing.T) {

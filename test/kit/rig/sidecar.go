@@ -94,7 +94,21 @@ func (r *Rig) sidecarArgs(extra []string) []string {
 	case r.cfg.Redfish:
 		own = []string{"--power-config=" + r.PowerFilePath()}
 	}
-	return slices.Concat(r.chart.sidecar.Args, own, r.cfg.SidecarArgs, extra)
+	return withoutOverridden(slices.Concat(r.chart.sidecar.Args, own, r.cfg.SidecarArgs, extra))
+}
+
+// withoutOverridden drops a flag of the chart that a test gives again, as the chart does for sidecar.extraArgs.
+// ha-sidecar would report the two as a conflict.
+func withoutOverridden(args []string) (kept []string) {
+	for _, arg := range args {
+		switch name, _, _ := strings.Cut(arg, "="); name {
+		case "--timeout", "--worker-threads", "--extra-create-metadata",
+			"--leader-election-lease-duration", "--leader-election-renew-deadline", "--leader-election-retry-period":
+			kept = slices.DeleteFunc(kept, func(earlier string) bool { return strings.HasPrefix(earlier, name+"=") })
+		}
+		kept = append(kept, arg)
+	}
+	return kept
 }
 
 // StartBeside starts a replica of the second release.

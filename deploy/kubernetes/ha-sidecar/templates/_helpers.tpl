@@ -358,7 +358,7 @@ override-eviction-webhooks: overrideEvictionWebhooks
 {{- end }}
 {{- end }}
 - --health-confirm-after={{ .Values.health.confirmAfter }}
-- --leader-election-lease-duration={{ .Values.leaderElection.leaseDuration }}
-- --leader-election-renew-deadline={{ .Values.leaderElection.renewDeadline }}
-- --leader-election-retry-period={{ .Values.leaderElection.retryPeriod }}
+{{- include "ha-sidecar.unlessOverridden" (list . "leader-election-lease-duration" .Values.leaderElection.leaseDuration) }}
+{{- include "ha-sidecar.unlessOverridden" (list . "leader-election-renew-deadline" .Values.leaderElection.renewDeadline) }}
+{{- include "ha-sidecar.unlessOverridden" (list . "leader-election-retry-period" .Values.leaderElection.retryPeriod) }}
 {{- end -}}
