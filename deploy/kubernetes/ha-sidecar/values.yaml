@@ -173,6 +173,8 @@ deployment:
   create: true
   # -- Set by "kubectl ha-sidecar inject", which writes the container. It only changes the notes.
   injected: false
+  # -- The namespace of the pod that has the container. The chart refuses to be installed in another. Empty: any.
+  namespace: ""
 
 # -- Name of the Deployment, and prefix of the other objects' names. Empty: from the release's name.
 fullnameOverride: ""

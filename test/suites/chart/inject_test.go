@@ -193,3 +193,9 @@ func wantLeader(t *testing.T, driverName, namespace string, args []string) {
 		t.Fatalf("%v\n/readyz: %s\nstatus: %s", err, ready, answer)
 	}
 }
+
+func TestValuesOfInjectAreRefusedInAnotherNamespace(t *testing.T) {
+	if out, err := template(t, path(t), with("deployment.namespace=storage")...); err == nil || !strings.Contains(out, "use -n storage") {
+		t.Errorf("%v: %.300s", err, out)
+	}
+}

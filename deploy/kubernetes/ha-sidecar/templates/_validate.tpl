@@ -10,6 +10,9 @@ better than a container that does not start and attaches nothing. */}}
 {{- else -}}
 {{- include "ha-sidecar.validateControllers" . -}}
 {{- end -}}
+{{- if ne (.Values.deployment.namespace | default .Release.Namespace) .Release.Namespace -}}
+{{- fail (printf "deployment.namespace=%[1]s: the roles belong in the namespace of the driver's pod, and not in %[2]s: use -n %[1]s" .Values.deployment.namespace .Release.Namespace) -}}
+{{- end -}}
 {{- include "ha-sidecar.validateArgs" . -}}
 {{- include "ha-sidecar.validateDurations" . -}}
 {{- include "ha-sidecar.validateElection" . -}}
