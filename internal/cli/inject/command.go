@@ -31,6 +31,7 @@ type options struct {
 	driver, workload, namespace string
 	output, valuesFile          string
 	files, keep, args           []string
+	attachRequired              bool
 
 	// flags are those that the user gives ha-sidecar, by --mode, --fence and --arg.
 	flags flags
@@ -57,6 +58,7 @@ func New(checkArgs func([]string) error) *cobra.Command {
 	fs.StringArrayVar(&o.args, "arg", nil, "a further flag for ha-sidecar, as in --arg=--failover-scope=opt-in; can be repeated")
 	fs.StringSliceVar(&o.keep, "keep", nil, "sidecars that stay: provisioner, attacher, resizer, snapshotter, health, or a container's name")
 	fs.StringVar(&o.driver, "driver", "", "the driver's name, if the input has no CSIDriver or several")
+	fs.BoolVar(&o.attachRequired, "attach-required", true, "attachRequired of the driver's CSIDriver, if that is not in the input")
 	fs.StringVar(&o.workload, "workload", "", "the workload that gets ha-sidecar, if several have sidecars")
 	fs.StringVarP(&o.namespace, "namespace", "n", "", "the driver's namespace, if the manifests name none")
 	fs.StringVarP(&o.output, "output", "o", outputManifests, "manifests, values (for ha-sidecar's chart) or kustomize (patches, for Flux and Argo CD)")
@@ -84,6 +86,9 @@ func normalWord(word string) string { return strings.ToLower(strings.TrimSpace(w
 
 func (o *options) check() error {
 	o.image, o.driver, o.output = strings.TrimSpace(o.image), strings.TrimSpace(o.driver), normalWord(o.output)
+	if o.output == "yaml" { // as for kubectl
+		o.output = outputManifests
+	}
 	for i := range o.keep {
 		o.keep[i] = normalWord(o.keep[i])
 	}
@@ -93,6 +98,8 @@ func (o *options) check() error {
 		return fmt.Errorf("--image=%s: add a tag or a digest, so that the sidecar and the node monitor run the same version", o.image)
 	case !slices.Contains([]string{outputManifests, outputValues, outputKustomize}, o.output):
 		return fmt.Errorf("--output=%s: use manifests, values or kustomize", o.output)
+	case !slices.Contains([]string{"", "off", "observe", "enforce"}, normalWord(o.mode)):
+		return fmt.Errorf("--mode=%s: use off, observe or enforce", o.mode)
 	case o.valuesFile == "-":
 		return errors.New("--values=-: to print the values, use -o values")
 	case o.namespace != "" && len(validation.IsDNS1123Label(o.namespace)) > 0:

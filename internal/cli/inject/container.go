@@ -17,6 +17,9 @@ var (
 	minMemoryLimit   = resource.MustParse("512Mi")
 )
 
+// driverVariable shows a later run of inject which driver the container serves. ha-sidecar asks the driver itself.
+const driverVariable = "INJECTED_FOR_DRIVER"
+
 // buildContainer joins the containers of the replaced sidecars.
 func (p *plan) buildContainer() (*v1.Container, error) {
 	c := &v1.Container{
@@ -39,6 +42,7 @@ func (p *plan) buildContainer() (*v1.Container, error) {
 		c.Env = slices.DeleteFunc(c.Env, func(other v1.EnvVar) bool { return other.Name == variable.Name })
 		c.Env = slices.Insert(c.Env, 0, variable)
 	}
+	c.Env = append(c.Env, v1.EnvVar{Name: driverVariable, Value: p.driver})
 	return c, p.addPortAndProbes(c)
 }
 

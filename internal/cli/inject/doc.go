@@ -7,6 +7,8 @@
 //	sidecars.go   recognizes the upstream sidecars, and an ha-sidecar that is there already
 //	target.go     chooses the driver, its controller workload and its node plugins
 //	plan.go       decides which sidecars go and what else changes, in a pure function
+//	sockets.go    separates the sidecars of several drivers in one pod
+//	update.go     changes the settings of an ha-sidecar that is there already
 //	args.go       reads a container's command line
 //	flags.go      turns the sidecars' flags into those of ha-sidecar; gates.go does that for the feature gates
 //	container.go  joins the rest of their containers; endpoint.go adds the port and the probes

@@ -67,13 +67,17 @@ func (p *plan) addPortAndProbes(c *v1.Container) error {
 	if moved := filter(p.replaced, func(s *sidecar) bool { return s.flags.endpoint() != "" && s.flags.port() != port }); len(moved) > 0 {
 		p.notef("The metrics of %s are now on port %d. Nothing listens on the old ports, so remove any scrape of them.", names(moved), port)
 	}
-	if host, _, _ := net.SplitHostPort(p.flags.endpoint()); host == "localhost" || net.ParseIP(host).IsLoopback() {
-		return nil // the kubelet probes the pod's address
+	host, _, _ := net.SplitHostPort(p.flags.endpoint())
+	if host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		host = ""
+	} else if !p.target.pod().HostNetwork {
+		return nil // the kubelet cannot reach the pod's loopback interface
 	}
 	get := func(path string) *v1.Probe {
-		return &v1.Probe{ProbeHandler: v1.ProbeHandler{HTTPGet: &v1.HTTPGetAction{Path: path, Port: intstr.FromInt32(port)}}}
+		return &v1.Probe{ProbeHandler: v1.ProbeHandler{HTTPGet: &v1.HTTPGetAction{Host: host, Path: path, Port: intstr.FromInt32(port)}}}
 	}
-	c.LivenessProbe, c.ReadinessProbe = cmp.Or(c.LivenessProbe, get("/livez")), cmp.Or(c.ReadinessProbe, get("/readyz"))
+	// Only /readyz shows a rollout that the roles are there, and the leader that a standby's driver works.
+	c.LivenessProbe, c.ReadinessProbe = cmp.Or(c.LivenessProbe, get("/livez")), get("/readyz")
 	return nil
 }
 

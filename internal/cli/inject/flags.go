@@ -53,18 +53,16 @@ var processFlags = map[string]processFlag{
 	"leader-election-renew-deadline": {"10s", longer},
 	"leader-election-retry-period":   {"5s", longer},
 	"leader-election-labels":         {"", sameOrEmpty},
-	"kubeconfig":                     {"", same},
-	"master":                         {"", same},
 	"v":                              {"", first},
 	"logging-format":                 {"", first},
 	"log-flush-frequency":            {"", first},
 }
 
 var (
-	// separateFlags are read by gates.go, endpoint.go, sidecars.go and plan.go.
+	// separateFlags have their own steps in the plan.
 	separateFlags = []string{
 		"feature-gates", "enable-volume-group-snapshots", "http-endpoint", "metrics-address", "metrics-path",
-		"csi-address", "node-deployment", "leader-election", "leader-election-namespace",
+		"csi-address", "node-deployment", "leader-election", "leader-election-namespace", "kubeconfig", "master",
 	}
 	// droppedFlags would have no effect in ha-sidecar. worker-threads is that of the health monitor.
 	droppedFlags = []string{
@@ -152,6 +150,23 @@ func (p *plan) joinProcessFlags() error {
 		}
 	}
 	return nil
+}
+
+// addUserFlags lets the command line win. A flag such as --timeout also replaces the controllers' own values, which
+// would override it. The snapshotter keeps its metadata, because some drivers refuse that only for snapshots.
+func (p *plan) addUserFlags() {
+	for c, shared := range prefixedFlags {
+		for _, name := range shared {
+			if _, given := p.options.flags[name]; given && name != "extra-create-metadata" {
+				delete(p.flags, string(c)+"-"+name)
+			}
+		}
+	}
+	for name, value := range p.options.flags {
+		if old, given := p.flags[name]; !given || !strings.HasSuffix(","+old, ","+value) {
+			p.flags.add(name, value)
+		}
+	}
 }
 
 func same(a, b string) (string, bool) { return a, a == b }

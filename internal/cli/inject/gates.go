@@ -38,6 +38,9 @@ func (p *plan) translateGates() error {
 		if err != nil {
 			return err
 		}
+		if s.controller == provisioner && own[gateTopology] == "" && s.version() == nil {
+			p.notef("The version of %s is not known. If it is older than v5, add --arg=--feature-gates=Topology=false to keep its default.", s)
+		}
 		if s.controller == resizer {
 			ofResizer = cmp.Or(own[gateAttributesClass], "true")
 		}
@@ -79,13 +82,16 @@ func (s *sidecar) gates() (gates, error) {
 	return own, nil
 }
 
-// isOlderThan goes by the image's tag. It is false if the image is a driver's own, or one of OpenShift, because their
-// tags are not the sidecar's version.
-func (s *sidecar) isOlderThan(limit string) bool {
+// version returns the image's tag, or nil. The tag of a driver's own image, or of one of OpenShift, is not the sidecar's version.
+func (s *sidecar) version() *version.Version {
 	if name := imageName(s.Container); !sidecarImage.MatchString(name) || strings.HasPrefix(name, "ose-") {
-		return false
+		return nil
 	}
 	_, tag, _ := release.SplitImage(s.Image)
-	own, err := version.ParseGeneric(tag)
-	return err == nil && own.LessThan(version.MustParseGeneric(limit))
+	parsed, _ := version.ParseGeneric(tag) // nil for a tag such as canary
+	return parsed
+}
+
+func (s *sidecar) isOlderThan(limit string) bool {
+	return s.version() != nil && s.version().LessThan(version.MustParseGeneric(limit))
 }

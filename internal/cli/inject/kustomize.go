@@ -72,6 +72,10 @@ func (e *edit) patch() workloadPatch {
 	old, pod := e.workload.pod(), &patch.Spec.Template.Spec
 	pod.InitContainers, pod.Containers = e.deletions(old.InitContainers), e.deletions(old.Containers)
 	if e.added != nil {
+		// Kustomize puts the containers of a patch first, and the first one is the default of kubectl logs.
+		if len(old.Containers) > 0 && !e.removes(old.Containers[0].Name) {
+			pod.Containers = append(pod.Containers, containerPatch{Name: old.Containers[0].Name})
+		}
 		pod.Containers = append(pod.Containers, containerPatch{Name: e.added.Name, Container: e.added})
 	}
 	if e.toleration != nil {

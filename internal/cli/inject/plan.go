@@ -50,7 +50,7 @@ func makePlan(documents []*document, o *options) (p *plan, err error) {
 	if o.namespace != "" && o.namespace != p.namespace {
 		return nil, fmt.Errorf("--namespace=%s: %s is in namespace %s, so ha-sidecar and its chart belong there too", o.namespace, p.target, p.namespace)
 	}
-	steps := []func() error{p.chooseSidecars, p.checkSockets, p.translateFlags, p.translateGates, p.replaceSidecars, p.checkFlags}
+	steps := []func() error{p.chooseSidecars, p.chooseSocket, p.readSidecars, p.translateFlags, p.translateGates, p.replaceSidecars, p.checkFlags}
 	if p.target.hasOurs() {
 		steps = []func() error{p.updateContainer, p.checkFlags}
 	}
@@ -67,7 +67,7 @@ func (p *plan) notef(format string, args ...any) {
 	p.notes = append(p.notes, fmt.Sprintf(format, args...))
 }
 
-// chooseSidecars finds the sidecars to replace, and reads their flags.
+// chooseSidecars finds the sidecars to replace.
 func (p *plan) chooseSidecars() error {
 	all := p.target.sidecars()
 	p.replaced = all
@@ -84,9 +84,20 @@ func (p *plan) chooseSidecars() error {
 	if slices.ContainsFunc(p.target.containers(), func(c v1.Container) bool { return imageName(c) == "volume-modifier-for-k8s" }) {
 		p.keep(func(s *sidecar) bool { return s.controller == resizer }, "the volume modifier acts only while that container holds its Lease")
 	}
-	for _, s := range p.replaced {
+	if len(p.replaced) == 0 {
+		return fmt.Errorf("all its sidecars are kept (%s), so nothing is replaced; for failover alone, run kubectl ha-sidecar init", names(all))
+	}
+	return nil
+}
+
+// readSidecars parses the flags of the sidecars to replace.
+func (p *plan) readSidecars() error {
+	for i, s := range p.replaced {
 		if err := s.readFlags(); err != nil {
 			return err
+		}
+		if hasSidecar(p.replaced[:i], s.controller) {
+			return s.refuse("is the second %s of its driver", s.controller)
 		}
 		if s.flags.isOn("node-deployment") {
 			p.flags["node-deployment"] = "true"
@@ -94,9 +105,6 @@ func (p *plan) chooseSidecars() error {
 	}
 	if p.flags.isOn("node-deployment") {
 		p.keep(func(s *sidecar) bool { return !s.flags.isOn("node-deployment") }, "it acts for the whole cluster, and ha-sidecar here only for one node")
-	}
-	if len(p.replaced) == 0 {
-		return fmt.Errorf("all its sidecars are kept (%s), so nothing is replaced; for failover alone, run kubectl ha-sidecar init", names(all))
 	}
 	return nil
 }
@@ -108,38 +116,18 @@ func (p *plan) keep(matches func(*sidecar) bool, because string) {
 	p.replaced = filter(p.replaced, func(s *sidecar) bool { return !matches(s) })
 }
 
-// checkSockets makes sure that the replaced sidecars serve one driver.
-func (p *plan) checkSockets() error {
-	var common string
-	for i, s := range p.replaced {
-		socket, err := s.socket()
-		if err != nil {
-			return err
-		}
-		if common = cmp.Or(common, socket); socket != common {
-			return s.refuse("uses the socket %s, but %s uses %s", socket, p.replaced[0], common)
-		}
-		if hasSidecar(p.replaced[:i], s.controller) {
-			return s.refuse("is the second %s in the pod", s.controller)
-		}
-	}
-	return nil
-}
-
 // replaceSidecars completes the flags, and puts one container in the place of the sidecars.
 func (p *plan) replaceSidecars() error {
 	if p.image = cmp.Or(p.options.image, release.Image); p.image == "" {
 		return errors.New("this build of the plugin has no default image; set --image to ha-sidecar's image in your registry")
 	}
-	p.flags["csi-address"], p.flags["controllers"] = p.replaced[0].socketPath(), p.chooseControllers()
+	p.flags["csi-address"], p.flags["controllers"] = p.replaced[0].flags.socketPath(), p.chooseControllers()
 	if p.flags.runs(failover) {
 		p.flags["failover-mode"] = "observe"
 	}
 	p.chooseEndpoint()
 	p.planRollout()
-	for name, value := range p.options.flags {
-		p.flags.add(name, value)
-	}
+	p.addUserFlags()
 	container, err := p.buildContainer()
 	e := p.editOf(p.target)
 	e.removed, e.added = p.replaced, container
@@ -149,16 +137,16 @@ func (p *plan) replaceSidecars() error {
 // chooseControllers returns the value of --controllers. Failover needs the attacher and health, so those also run
 // without a sidecar to replace, unless one that stays could hold their Lease.
 func (p *plan) chooseControllers() string {
-	staying := p.target.sidecars()
+	known := filter(p.target.sidecars(), func(s *sidecar) bool { return s.mayUse(socketOf(p.replaced[0].Container)) })
 	for _, w := range p.workloads {
 		if others := w.sidecars(); w != p.target && others != nil && len(p.drivers) <= 1 {
-			staying = append(staying, others...)
+			known = append(known, others...)
 			p.notef("%s keeps %s, because a driver runs ha-sidecar in only one workload.", w, names(others))
 		}
 	}
 	central := !p.flags.isOn("node-deployment")
-	mayHaveAttacher := ptr.Deref(p.drivers[p.driver].AttachRequired, true) || hasSidecar(staying, attacher)
-	added := map[controller]bool{attacher: central && !mayHaveAttacher, health: central && !hasSidecar(staying, health)}
+	mayHaveAttacher := p.attachRequired() || hasSidecar(known, attacher)
+	added := map[controller]bool{attacher: central && !mayHaveAttacher, health: central && !hasSidecar(known, health)}
 	var chosen []string
 	for _, c := range replacing {
 		if hasSidecar(p.replaced, c) || added[c] {
@@ -171,58 +159,13 @@ func (p *plan) chooseControllers() string {
 	return strings.Join(chosen, ",")
 }
 
-// updateContainer gives an ha-sidecar that is there already the settings of the command line, and leaves the rest.
-func (p *plan) updateContainer() (err error) {
-	ours := filter(p.target.pod().Containers, isOurs)
-	if len(ours) > 1 {
-		return fmt.Errorf("both %s and %s run ha-sidecar; pass the driver's original manifests", ours[0].Name, ours[1].Name)
-	}
-	c := ours[0]
-	before, err := flagsOf(c)
-	if err != nil {
-		return fmt.Errorf("container %s %w", c.Name, err)
-	}
-	p.flags, p.image = maps.Clone(before), cmp.Or(p.options.image, c.Image)
-	for name, value := range p.options.flags {
-		if !strings.HasSuffix(p.flags[name], ","+value) && p.flags[name] != value {
-			p.flags.add(name, value)
-		}
-	}
-	if err := p.checkRemainingSidecars(c); err != nil {
-		return err
-	}
-	if p.flags["http-endpoint"] != before["http-endpoint"] {
-		return errors.New("it has ha-sidecar already, whose probes use the old --http-endpoint; pass the driver's original manifests")
-	}
-	if p.image != c.Image || !maps.Equal(p.flags, before) {
-		p.editOf(p.target).updated = &v1.Container{Name: c.Name, Image: p.image, Args: p.flags.args()}
-	}
-	return nil
-}
-
-// checkRemainingSidecars refuses a pod in which ha-sidecar would wait for the Lease of an upstream sidecar.
-func (p *plan) checkRemainingSidecars(ours v1.Container) error {
-	socket, _ := (&sidecar{Container: ours, flags: p.flags}).socket()
-	remaining := p.target.sidecars()
-	for _, s := range remaining {
-		s.flags, _ = flagsOf(s.Container)
-		if theirs, _ := s.socket(); p.flags.runs(s.controller) && theirs == socket {
-			return fmt.Errorf("both %s and %s would run the %s for one driver; remove one of the two containers", ours.Name, s, s.controller)
-		}
-		p.notef("Container %s stays. To replace it too, pass the driver's original manifests.", s)
-	}
-	for _, word := range p.options.keep {
-		if c := matchController(sidecarName, word); c != "" && p.flags.runs(c) && !hasSidecar(remaining, c) {
-			return fmt.Errorf("--keep=%s: ha-sidecar has replaced that sidecar already; pass the driver's original manifests", word)
-		}
-	}
-	return nil
-}
-
 // checkFlags has ha-sidecar's own code check the command line, so that the new pod does not crash on it.
 func (p *plan) checkFlags() error {
 	if why := p.whyNoFailover(); why != "" && p.enforces() {
 		return errors.New("--mode=enforce cannot move pods, because " + why)
+	}
+	if fence := p.options.flags.valueOr("fence", "none"); fence != "none" && !p.attachRequired() {
+		return fmt.Errorf("--fence=%s cannot work, because the CSIDriver has attachRequired: false; leave the flag out", fence)
 	}
 	known := maps.Clone(p.flags)
 	maps.DeleteFunc(known, func(name, value string) bool { return isVariable(value) && name != "http-endpoint" })
@@ -230,6 +173,14 @@ func (p *plan) checkFlags() error {
 		return fmt.Errorf("ha-sidecar would refuse its flags: %w; correct the flag, or leave its container in the pod with --keep", err)
 	}
 	return nil
+}
+
+// attachRequired is that field of the driver's CSIDriver.
+func (p *plan) attachRequired() bool {
+	if driver, found := p.drivers[p.driver]; found {
+		return ptr.Deref(driver.AttachRequired, true)
+	}
+	return p.options.attachRequired
 }
 
 func (p *plan) enforces() bool { return p.flags["failover-mode"] == "enforce" }
@@ -247,5 +198,5 @@ func (p *plan) whyNoFailover() string {
 	case hasCSIDriver, hasSidecar(p.target.sidecars(), attacher):
 		return "ha-sidecar does not replace the driver's attacher"
 	}
-	return "the driver's attacher may run in another pod; if it has none, add its CSIDriver to the input"
+	return "the driver's attacher may run in another pod; if its CSIDriver has attachRequired: false, set --attach-required=false"
 }

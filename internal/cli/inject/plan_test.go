@@ -63,6 +63,7 @@ func TestNoControllerRunsBesideItsUpstreamSidecar(t *testing.T) {
 		{driverWith(both + "; csi-resizer; volume-modifier-for-k8s"), "", "provisioner,attacher,health,failover"},
 		{driverWith(both) + deployment("snapshots", "csi-snapshotter"), "", "provisioner,attacher,health,failover"},
 		{driverWith(both) + deployment("health", "csi-external-health-monitor-controller"), "", "provisioner,attacher"},
+		{deployment("share", "csi-provisioner"), "--driver=a.example.com --attach-required=false", "provisioner,attacher,health,failover"},
 		{twoDrivers, "--driver=b.example.com", "attacher,health,failover"},
 		{twoDrivers, "--workload=deployment/b", "attacher,health,failover"},
 	} {
@@ -105,5 +106,22 @@ func TestPoliciesAreOffIfTheDriverMayWriteMore(t *testing.T) {
 	} {
 		values, report, _ := run(strings.Replace(fixture(t, "chart"), old, changed, 1), "-o=values")
 		wantWords(t, values+report, "admissionPolicy: false", "policies stay off, because")
+	}
+}
+
+func TestOnlyTheNamedDriverOfAPodIsChanged(t *testing.T) {
+	const registrar = "registrar --kubelet-registration-path=/kubelet/plugins/"
+	input := deployment("controller", "a-csi-provisioner --csi-address=/run/csi/a.io/socket; a-csi-attacher --csi-address=/run/csi/a.io/socket;"+
+		"b-csi-provisioner --csi-address=/run/csi/b.io/socket") + deployment("node", registrar+"a.io/socket;"+registrar+"b.io/socket")
+	output := inject(t, input, "--driver=b.io", "--attach-required=false", "--mode=enforce")
+	wantWords(t, output, "a-csi-provisioner", "a-csi-attacher", "!b-csi-provisioner", "--csi-address=/run/csi/b.io/socket")
+	wantWords(t, inject(t, output, "-o=values"), "name: b.io", "driverSocket: /kubelet/plugins/b.io/socket")
+}
+
+func TestUsersFlagWinsOverThoseOfTheSidecars(t *testing.T) {
+	input := driverWith("csi-provisioner --timeout=20m; csi-attacher --default-fstype=ext4; csi-resizer")
+	for _, manifests := range []string{input, inject(t, input)} {
+		output := inject(t, manifests, "--arg=--timeout=5m", "--arg=--resizer-timeout=1m", "--arg=--default-fstype=xfs")
+		wantWords(t, output, "--timeout=5m", "--resizer-timeout=1m", "!--provisioner-timeout", "!--attacher-timeout", "!ext4")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
@@ -63,6 +64,9 @@ func (p *plan) describeLimits() (lines []string) {
 	if why := p.whyNoFailover(); why != "" {
 		return append(lines, "This ha-sidecar moves no pods, because "+why+".")
 	}
+	if slices.ContainsFunc(p.target.containers(), func(c v1.Container) bool { return c.Name == "podmon" }) {
+		lines = append(lines, "Container podmon also moves pods off failed nodes. Let only one of the two do that.")
+	}
 	if p.target.Kind != "DaemonSet" && ptr.Deref(p.target.Spec.Replicas, 1) == 1 {
 		lines = append(lines, fmt.Sprintf("%s has one replica, which cannot move pods if its own node dies. Run two, if the driver allows that.", p.target))
 	}
@@ -89,6 +93,8 @@ func (p *plan) describeSteps() []string {
 	}
 	if p.target.ResourceVersion != "" {
 		steps = append(steps, "Send the manifests to kubectl replace -f -, because kubectl apply may keep the old containers.")
+	} else if len(p.replaced) > 0 && p.options.output != outputKustomize {
+		steps = append(steps, "If kubectl create installed the driver, first kubectl apply its original files. Otherwise kubectl keeps the old containers.")
 	}
 	if p.whyNoFailover() != "" {
 		return steps

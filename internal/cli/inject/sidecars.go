@@ -125,34 +125,18 @@ func (s *sidecar) readFlags() (err error) {
 			return s.refuse("has --%s=%s, whose value is not in the manifests", name, s.flags[name])
 		}
 	}
+	for _, name := range []string{"kubeconfig", "master"} {
+		if s.flags[name] != "" {
+			return s.refuse("has --%s, but the chart gives its roles to the pod's own ServiceAccount", name)
+		}
+	}
+	if socketOf(s.Container) == "" {
+		return s.refuse("mounts no volume with a unix socket at --csi-address=%s", s.flags.valueOr("csi-address", s.flags.socketPath()))
+	}
 	return nil
 }
 
 // refuse explains why the sidecar cannot be replaced. The container is the subject of the format.
 func (s *sidecar) refuse(format string, args ...any) error {
 	return fmt.Errorf("container %s %w; change that, or leave the container in the pod with --keep=%s", s.Name, fmt.Errorf(format, args...), s.Name)
-}
-
-// socketPath is the driver's socket as the sidecar sees it.
-func (s *sidecar) socketPath() string {
-	address, given := s.flags["csi-address"]
-	if !given {
-		return "/run/csi/socket"
-	}
-	return path.Join("/", strings.TrimPrefix(address, "unix:"))
-}
-
-// socket names the driver's socket as VOLUME/FILE, which is the same for all containers that use it.
-func (s *sidecar) socket() (socket string, err error) {
-	longest := 0
-	for _, mount := range s.VolumeMounts {
-		dir := path.Clean(mount.MountPath) + "/"
-		if file, below := strings.CutPrefix(s.socketPath()+"/", dir); below && len(dir) > longest {
-			socket, longest = path.Join(mount.Name, mount.SubPath, mount.SubPathExpr, file), len(dir)
-		}
-	}
-	if socket == "" {
-		return "", s.refuse("mounts no volume with a unix socket at --csi-address=%s", s.flags.valueOr("csi-address", s.socketPath()))
-	}
-	return socket, nil
 }

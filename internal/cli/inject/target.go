@@ -1,6 +1,7 @@
 package inject
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -34,7 +35,7 @@ func (o *objects) chooseWorkload(name, driver string) (*workload, error) {
 		})
 	}
 	if len(candidates) > 1 {
-		return nil, fmt.Errorf("several workloads have sidecars: %s; choose the one with the driver's attacher by --workload=NAME or --workload=NAMESPACE/NAME", names(candidates))
+		return nil, fmt.Errorf("several workloads have sidecars: %s; choose the one with the driver's attacher by --workload=[NAMESPACE/]NAME, and name its driver with --driver", names(candidates))
 	}
 	return candidates[0], nil
 }
@@ -49,6 +50,18 @@ func prefer[T any](items []T, wanted func(T) bool) []T {
 
 func (w *workload) hasOurs() bool { return slices.ContainsFunc(w.pod().Containers, isOurs) }
 
+// servedDriver returns the driver for which an earlier run has added ha-sidecar, or "".
+func (w *workload) servedDriver() string {
+	for _, c := range filter(w.pod().Containers, isOurs) {
+		for _, variable := range c.Env {
+			if variable.Name == driverVariable {
+				return variable.Value
+			}
+		}
+	}
+	return ""
+}
+
 func (w *workload) isNamed(name string) bool {
 	return name == w.Name || name == w.Namespace+"/"+w.Name || strings.EqualFold(name, w.Kind+"/"+w.Name)
 }
@@ -56,7 +69,14 @@ func (w *workload) isNamed(name string) bool {
 // chooseDriver returns the name of the workload's driver. A wrong one would give it roles for the wrong Leases.
 func (o *objects) chooseDriver(w *workload, given string) (string, error) {
 	candidates := slices.Sorted(maps.Keys(o.drivers))
+	served, mentioned := w.servedDriver(), filter(candidates, w.mentions)
 	switch {
+	case served != "" && cmp.Or(given, served) != served:
+		return "", fmt.Errorf("%s has an ha-sidecar for %s already, and a pod can have only one; for the failover of several drivers, run kubectl ha-sidecar init", w, served)
+	case served != "":
+		return served, nil
+	case given != "" && len(mentioned) > 0 && !w.mentions(given):
+		return "", fmt.Errorf("--driver=%s: %s seems to run %s; choose the driver's own with --workload", given, w, mentioned[0])
 	case given == "" && len(candidates) == 0:
 		return "", errors.New("the input has no CSIDriver, so the driver's name is not known; add that object to the input, or set --driver")
 	case len(candidates) == 0, slices.Contains(candidates, given):
@@ -89,21 +109,23 @@ func (w *workload) kubeletDir() string {
 			return path.Dir(dir)
 		}
 	}
-	if dir, _, found := strings.Cut(w.nodeSocket(), "/plugins/"); found {
-		return dir
+	for _, socket := range w.nodeSockets() {
+		if dir, _, found := strings.Cut(socket, "/plugins/"); found {
+			return dir
+		}
 	}
 	return ""
 }
 
-// nodeSocket returns the socket that a node plugin registers, as a path of the host, or "".
-func (w *workload) nodeSocket() string {
+// nodeSockets returns the sockets that a node plugin registers, as paths of the host.
+func (w *workload) nodeSockets() (sockets []string) {
 	for _, c := range w.containers() {
 		registrar, _ := flagsOf(c) // nil for a command line of another form
 		if socket := registrar["kubelet-registration-path"]; socket != "" && !isVariable(socket) {
-			return path.Clean(strings.ReplaceAll(socket, `\`, "/"))
+			sockets = append(sockets, path.Clean(strings.ReplaceAll(socket, `\`, "/")))
 		}
 	}
-	return ""
+	return sockets
 }
 
 func (w *workload) runsOnLinux() bool {

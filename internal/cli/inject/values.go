@@ -19,8 +19,9 @@ const valuesHeader = "# Values for ha-sidecar's chart, written by kubectl ha-sid
 // values are those of the chart that its roles, its policies and the node monitor depend on.
 type values struct {
 	Deployment struct {
-		Create   bool `json:"create"`
-		Injected bool `json:"injected"`
+		Create    bool   `json:"create"`
+		Injected  bool   `json:"injected"`
+		Namespace string `json:"namespace,omitempty"`
 	} `json:"deployment"`
 	ServiceAccount struct {
 		Create bool   `json:"create"`
@@ -71,7 +72,8 @@ type values struct {
 
 // values derives the chart's values from ha-sidecar's final flags, so that the roles fit the container.
 func (p *plan) values() (v values) {
-	v.Deployment.Injected, v.ServiceAccount.Name, v.Driver.Name = true, p.target.account(), p.driver
+	v.Deployment.Injected, v.Deployment.Namespace = true, p.namespace
+	v.ServiceAccount.Name, v.Driver.Name = p.target.account(), p.driver
 	v.Sidecar.Image.Repository, v.Sidecar.Image.Tag, v.Sidecar.Image.Digest = release.SplitImage(p.image)
 	v.Sidecar.Controllers, v.Sidecar.HTTPPort = strings.Split(p.flags.valueOr("controllers", "*"), ","), p.flags.port()
 	if gates := p.flags["feature-gates"]; strings.Contains(gates, "CrossNamespaceVolumeDataSource") {
@@ -88,8 +90,9 @@ func (p *plan) values() (v values) {
 	v.NodeMonitor.Enabled = p.whyNoFailover() == ""
 	if plugins := filter(p.nodePlugins(p.driver), (*workload).runsOnLinux); v.NodeMonitor.Enabled && len(plugins) > 0 {
 		v.NodeMonitor.KubeletDir = plugins[0].kubeletDir()
-		if socket := plugins[0].nodeSocket(); strings.HasPrefix(socket, v.NodeMonitor.KubeletDir+"/") {
-			v.NodeMonitor.DriverSocket = socket
+		sockets := prefer(plugins[0].nodeSockets(), func(socket string) bool { return strings.Contains(socket, "/"+p.driver+"/") })
+		if len(sockets) == 1 && strings.HasPrefix(sockets[0], v.NodeMonitor.KubeletDir+"/") {
+			v.NodeMonitor.DriverSocket = sockets[0]
 		}
 	}
 	if selector := p.target.Spec.Selector; selector != nil {
