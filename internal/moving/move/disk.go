@@ -55,12 +55,17 @@ func isShare(pv *v1.PersistentVolume, source *v1.CSIPersistentVolumeSource) bool
 	switch {
 	case source.Driver == "driver.longhorn.io":
 		return source.VolumeAttributes["migratable"] != "true"
-	case source.Driver == "nfs.csi.k8s.io", source.Driver == "smb.csi.k8s.io", strings.HasSuffix(source.Driver, "cephfs.csi.ceph.com"):
+	case servesOnlyShares(source.Driver):
 		return true
 	}
 	return slices.ContainsFunc(pv.Spec.MountOptions, func(option string) bool {
 		return strings.HasPrefix(option, "nfsvers=") || strings.HasPrefix(option, "vers=")
 	})
+}
+
+// servesOnlyShares reports whether each volume of a driver is a network filesystem.
+func servesOnlyShares(driver string) bool {
+	return driver == "nfs.csi.k8s.io" || driver == "smb.csi.k8s.io" || strings.HasSuffix(driver, "cephfs.csi.ceph.com")
 }
 
 // isWritableFilesystem reports whether nodes mount a volume for writing. They do so even for a pod that only reads.

@@ -165,7 +165,7 @@ func IsShare(pv *v1.PersistentVolume, onNetwork bool) bool {
 	switch fsType := kube.CSISource(pv).FSType; {
 	case ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem) != v1.PersistentVolumeFilesystem:
 		return false
-	case onNetwork, IsNetworkFilesystem(fsType):
+	case onNetwork, IsNetworkFilesystem(fsType), servesOnlyShares(kube.CSISource(pv).Driver):
 		return true
 	default:
 		return fsType == "" && isForManyNodes(pv)
