@@ -149,7 +149,7 @@ func (c *cluster) askLeader(ctx context.Context, lease *coordinationv1.Lease, qu
 	if age := c.clock.Since(renewed); holder == "" || age > time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0))*time.Second+clockSkew {
 		in.Problems = []status.Problem{{
 			Code: status.NoLeader, Message: fmt.Sprintf("no pod holds Lease %s/%s, which was last renewed %s ago", lease.Namespace, lease.Name, duration.HumanDuration(max(age, 0))),
-			Remedy: fmt.Sprintf("the leader may be changing, so ask again in a few seconds; then check ha-sidecar's pods and their logs; if it was uninstalled, run kubectl delete lease -n %s %s", lease.Namespace, lease.Name),
+			Remedy: fmt.Sprintf("the leader may be changing, so ask again in a few seconds; then check ha-sidecar's pods and their logs, and that no upgrade of a driver has left out inject; if it was uninstalled, run kubectl delete lease -n %s %s", lease.Namespace, lease.Name),
 		}}
 	} else {
 		in.Leader, in.Problems = holder, []status.Problem{explainSilence(holder, lease.Namespace, pods, errs)}

@@ -144,7 +144,7 @@ func (sc screen) showInstance(in status.Instance) {
 	case !in.Acting || in.Mode == "off":
 		return
 	case in.SurveyedAt.IsZero():
-		sc.setting("Pods:", "%s, because the leader is still reading the cluster; ask again in a few seconds", sc.paint(yellow, "not counted yet"))
+		sc.setting("Pods:", "%s, because the leader is still reading the cluster, or is stopping; ask again in a few seconds", sc.paint(yellow, "not counted yet"))
 		return
 	case sc.now.Sub(in.SurveyedAt) > time.Minute && sc.about.isEverything():
 		sc.setting("Pods:", "counted %s ago, and again on the nodes that have changed; pod/NAME and node/NAME are always current", sc.age(in.SurveyedAt))
