@@ -175,7 +175,7 @@ test: $(TEST_NEEDS) ## Unit tests, most of the model, chart, docs, and one failo
 
 .PHONY: chart-and-docs
 chart-and-docs: $(TEST_NEEDS)
-	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 $(if $(LEFT_OUT),-skip "^($$(echo $(LEFT_OUT) | tr ' ' '|'))$$") ./test/suites/chart ./test/suites/docs
+	CGO_ENABLED=0 $(call report,installed,pkgname-and-test-fails) $(TAG) -vet=off -count=1 -skip $(call named,test/smoke.txt)$(if $(LEFT_OUT),"|^($$(echo $(LEFT_OUT) | tr ' ' '|'))$$") ./test/suites/chart ./test/suites/docs
 
 .PHONY: test-all
 test-all: integration chart e2e test-agents test-localcluster test-bench guards-sample ## The tests that need no real kubelet or kernel, on the newest Kubernetes (root, /dev/fuse, a C compiler)

@@ -20,8 +20,8 @@ can_get_promtool() {
 # The control plane's nodes need what those of the demo need.
 lacks=$(./hack/needs.sh demo | sed 's/^make demo needs //; s/make demo/make test/')
 if [ -n "$lacks" ]; then
-  leave_out "The failover, and the other tests with a real control plane or its kubectl" "$lacks" \
-    "TestInstalledChartMovesAPod TestHelmInstallsTheCluster TestInjectedContainerLeadsWithTheChartsRoles TestKustomizePatchMakesTheSameChange"
+  leave_out "The failover on a real control plane, and the test with its kubectl" "$lacks" \
+    "TestInstalledChartMovesAPod TestKustomizePatchMakesTheSameChange"
 fi
 if ! can_get_promtool; then
   leave_out "The evaluation of the alerts and of the dashboard's queries" "promtool on the PATH: install Prometheus" \
