@@ -78,7 +78,7 @@ func (d deps) checkDriver() ([]status.Problem, []move.Check) {
 	}
 	problems := []status.Problem{{
 		Code: status.DriverNotReady, Message: "the leader's CSI driver does not work: " + err.Error(),
-		Remedy: "read the log of the driver's container in the leader's pod; unless a standby takes over within about a minute, delete that pod",
+		Remedy: "read the log of the driver's container in the leader's pod; if a standby is Ready and has not taken over after two minutes, delete the leader's pod",
 	}}
 	if !d.builtFor.attachable {
 		return problems, nil
