@@ -19,8 +19,10 @@ type Set struct {
 	API *rest.Config
 	// DialDriver stands in for a connection to the driver's socket.
 	DialDriver func(context.Context) (net.Conn, error)
-	// DialKubelet stands in for a connection to a kubelet's port, which is closed at once.
+	// DialKubelet stands in for a connection to a kubelet's port.
 	DialKubelet func(context.Context, netip.AddrPort) error
+	// GreetKubelet stands in for a TLS hello on that connection. It returns nil for any answer.
+	GreetKubelet func(context.Context, netip.AddrPort) error
 	// Endpoint stands in for the socket of --http-endpoint.
 	Endpoint net.Listener
 	// IsLeader stands in for the election. The controllers start at once, and keep running if it turns false.

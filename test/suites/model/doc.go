@@ -9,6 +9,7 @@
 //	world         the setup, the clock and the lock
 //	objects       the Nodes, pods and volumes
 //	machines      machines and their kubelets
+//	ports         what the kubelets' ports answer
 //	devices       BMCs, outlets and their agent
 //	storage       the storage and its driver, with both fences
 //	attacher      the vendor's attacher, and the admission policy of the detach fence

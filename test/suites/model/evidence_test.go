@@ -1,8 +1,6 @@
 package model
 
 import (
-	"context"
-	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -17,23 +15,6 @@ import (
 const byLease, forRacks = "--node-failure=lease", "--max-silent-nodes=49%"
 
 var quickest = []string{byLease, forRacks}
-
-func (m *machine) isSilent() bool {
-	isolated := m.cut && m.isolated
-	return isolated || !m.isBooted()
-}
-
-// dialKubelet is the network between ha-sidecar and the kubelets.
-func (w *world) dialKubelet(ctx context.Context, address netip.AddrPort) error {
-	var answers bool
-	w.do(func() {
-		answers = slices.ContainsFunc(w.machines, func(m *machine) bool { return m.address == address.Addr().String() && !m.isSilent() && !m.filtered })
-	})
-	if !answers {
-		<-ctx.Done()
-	}
-	return ctx.Err()
-}
 
 // mayFenceEarly reports whether the quickest settings allow a power-off: the machine is silent, and most others work.
 func (w *world) mayFenceEarly(m *machine) bool {

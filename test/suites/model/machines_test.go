@@ -76,8 +76,9 @@ type machine struct {
 type ailments struct {
 	// isolated: while it is cut, it answers no packet at all.
 	isolated bool
-	// cut: the kubelet hangs, or cannot reach the API server. Its containers go on.
-	cut bool
+	// cut: the kubelet sends nothing to the API server, and its containers go on. portWhileCut shows why: by default it hangs.
+	cut          bool
+	portWhileCut portState
 	// mute: the kubelet only renews its Lease.
 	mute bool
 	// renewsEvery replaces renewInterval, for a kubelet that is starved.

@@ -59,7 +59,9 @@ func (w *world) newReplica() (*replica, context.Context) {
 	ctx, stop := context.WithCancel(klog.NewContext(context.Background(), logr.New(logSink{w: w})))
 	r.stop, w.replicas = stop, append(w.replicas, r)
 	check(os.Setenv("NODE_NAME", w.ownNode)) // play restores it
-	return r, standin.NewContext(ctx, standin.Set{API: r.connect(), RunAgent: r.runAgent, DialKubelet: w.dialKubelet, Endpoint: loopback{r.endpoint}, DialDriver: w.storage.socket.DialContext})
+	return r, standin.NewContext(ctx, standin.Set{
+		API: r.connect(), RunAgent: r.runAgent, DialKubelet: w.dialKubelet, GreetKubelet: w.greetKubelet, Endpoint: loopback{r.endpoint}, DialDriver: w.storage.socket.DialContext,
+	})
 }
 
 func (r *replica) start(ctx context.Context, run func(context.Context) error) {
