@@ -198,6 +198,7 @@ const (
 	CodeBackoff           Code = "WorkloadBackoff"
 	CodeLowerOrdinal      Code = "LowerOrdinalFirst"
 	CodeRateLimited       Code = "RateLimited"
+	CodeAwaitingReconnect      = Code(move.AwaitingReconnect)
 	CodeMaintenance            = Code(move.Maintenance)
 	CodeNodeOverdue       Code = "NodeOverdue"
 	CodePowerOff               = Code(move.PowerOff)

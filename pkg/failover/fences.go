@@ -11,6 +11,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
@@ -104,10 +105,10 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 		return
 	}
 	p.passes(m, checkObstacle, checkAllPauses)
-	if n.isCordoned() { // a reboot or a repair looks like a failure
+	if planned := checkPlannedDowntime(p.situation, m); planned != nil {
 		if p.passes(m, checkTaintVeto) {
 			n.order = move.ReadMachine
-			m.note(because(CodeMaintenance, "node "+n.name+" is cordoned, which suggests maintenance, so its machine is not switched off, and its volumes are freed only once it reads off"))
+			m.note(planned)
 		}
 		return
 	}
@@ -117,6 +118,19 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	n.order, m.ordersFence = move.SwitchMachineOff, true
 	m.note(because(codeFenceOrdered, "node "+n.name+" does not respond, and its machine is switched off first"+n.explainStorageRefusal()))
 	p.chargeForSidecars(m)
+}
+
+// checkPlannedDowntime spares a machine that is being rebooted or repaired, which looks like a failure.
+func checkPlannedDowntime(s situation, m *plannedMove) move.Findings {
+	n := m.node
+	if n.isCordoned() {
+		return because(CodeMaintenance, "node "+n.name+" is cordoned, which suggests maintenance, so its machine is not switched off, and its volumes are freed only once it reads off")
+	}
+	if until, rebooting := s.Evidence.Rebooting[n.name]; rebooting {
+		return becauseUntil(Code(move.PowerOffDelayed), until, fmt.Sprintf(
+			"node %s has announced a shutdown and may be rebooting, so its machine is not switched off before %s. Its volumes are freed sooner if it reads off", n.name, text.Time(until)))
+	}
+	return nil
 }
 
 // explainStorageRefusal continues a sentence. If the power device does not answer, this is the obstacle to remove.

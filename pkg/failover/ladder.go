@@ -93,7 +93,7 @@ func (p *planner) planMove(n *nodePlan, cause failure) *plannedMove {
 	}
 	m.turnEnds = turnEnds(p.situation, m)
 	overdue := !m.turnEnds.IsZero() && !p.now.Before(m.turnEnds)
-	onlyReads := n.isCordoned() || n.state.ReadsOff
+	onlyReads := n.isCordoned() || p.Evidence.IsRebooting(n.name) || n.state.ReadsOff
 	if overdue || onlyReads || m.leavesPodsBehind() {
 		m.next = p.planMoveWith(n.fallback, cause)
 	}

@@ -162,7 +162,7 @@ func (c *Controller) HasPodsToMove(node string) bool { return c.Troubles().ByNod
 // PowerOffs returns the failed nodes whose machines should be switched off, because that frees a pod.
 func (c *Controller) PowerOffs() []string { return c.nodesWithOrder(move.SwitchMachineOff) }
 
-// InMaintenance returns the failed nodes whose power is only read: they are cordoned, or have read off already.
+// InMaintenance returns the failed nodes whose power is only read: they are cordoned, may be rebooting, or have read off already.
 func (c *Controller) InMaintenance() []string { return c.nodesWithOrder(move.ReadMachine) }
 
 // Reboots returns the failed nodes whose pods have left behind a storage fence, and whose machines may be rebooted.

@@ -94,6 +94,7 @@ func (c *clusterView) stateOf(name string) nodestate.State {
 	}
 	state := nodestate.Of(c.Nodes[name], heartbeat, c.trust())
 	state.ReadsOff = c.Evidence.IsReadOff(name)
+	_, state.ShowsLife = c.Evidence.Alive[name]
 	return state
 }
 

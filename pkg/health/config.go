@@ -97,6 +97,9 @@ type Config struct {
 	FailedByLease bool
 	// ProbePorts connects to the kubelets' ports, as described in ADR 49. With it, FailedByLease spares a node that answers.
 	ProbePorts bool
+	// ReconnectTimeout is how long after Ready has become Unknown a node does not fail while its kubelet answers, or its
+	// port refuses. It needs ProbePorts. Zero means no such wait.
+	ReconnectTimeout time.Duration
 	// DisableClaimStatus turns off writing PersistentVolumeClaim.status.healthStatus. Otherwise the first
 	// write detects whether the API server has the field.
 	DisableClaimStatus bool
@@ -133,6 +136,7 @@ func (c *Config) complete() error {
 	require(c.ConfirmAfter > 0, "ConfirmAfter is %v, must be positive", c.ConfirmAfter)
 	require(c.SuspectFor > 0, "SuspectFor is %v, must be positive", c.SuspectFor)
 	require(c.LeaseGrace > 0, "LeaseGrace is %v, must be positive", c.LeaseGrace)
+	require(c.ReconnectTimeout >= 0, "ReconnectTimeout is %v, must not be negative", c.ReconnectTimeout)
 	require(c.Confirmations >= 1, "Confirmations is %d, must be at least 1", c.Confirmations)
 	require(c.SuspectMax >= c.SuspectFor, "SuspectMax %v is shorter than SuspectFor %v", c.SuspectMax, c.SuspectFor)
 	require(c.LegacyAbnormal == LegacyReport || c.LegacyAbnormal == LegacyFailover,

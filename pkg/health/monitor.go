@@ -121,7 +121,7 @@ func New(cfg Config) (*Monitor, error) {
 		leases: nodestate.NewLeases(nodestate.Config{
 			Client: cfg.Client, Cache: nodestate.NewLeaseCache(cfg.LeaseInformer.GetIndexer()), Clock: cfg.Clock,
 			Grace: cfg.LeaseGrace, FailedByLease: cfg.FailedByLease, RequireSilence: cfg.ProbePorts && cfg.Drivers.IsCluster(),
-			Nodes: cfg.Informers.Core().V1().Nodes().Lister(),
+			ReconnectTimeout: cfg.ReconnectTimeout, Nodes: cfg.Informers.Core().V1().Nodes().Lister(),
 		}),
 		reports:     reportTimes{nodes: map[string]reportTime{}},
 		volumes:     newVolumes(),
@@ -145,6 +145,9 @@ func New(cfg Config) (*Monitor, error) {
 	m.eventReporter = &eventReporter{notReady: m.nodeNotReady}
 	for _, informer := range m.informers() {
 		m.synced = append(m.synced, informer.HasSynced)
+	}
+	if _, err := m.informers()[kindNode].AddEventHandler(kube.OnChange(m.leases.TrackShutdown)); err != nil {
+		return nil, fmt.Errorf("health: watching for nodes that shut down: %w", err)
 	}
 	return m, nil
 }

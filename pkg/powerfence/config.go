@@ -64,7 +64,7 @@ type Config struct {
 	NodeName string
 
 	Planner Planner
-	// InMaintenance returns the nodes, cordoned or read as off, where a pod is freed if the machine is off already. It is optional.
+	// InMaintenance returns the nodes, cordoned, rebooting or read as off, where a pod is freed if the machine is off already. It is optional.
 	InMaintenance func() []string
 	// Reboots returns the failed nodes that no pod waits for, and that only a new boot makes usable again. It is optional.
 	Reboots func() []string

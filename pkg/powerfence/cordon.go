@@ -6,12 +6,20 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	v1 "k8s.io/api/core/v1"
 )
 
-// readInterval is how often the devices of a cordoned node are asked while pods wait for its volumes.
+// readInterval is how often the devices of a node in maintenance are asked while pods wait for its volumes.
 const readInterval = 10 * time.Second
 
-// readPower taints a cordoned node once its machine reads off. It switches nothing: a person may be working on it.
+// isInMaintenance reports whether a node is cordoned, or has announced a shutdown and may be rebooting. The power of
+// such a node is only read.
+func (c *Controller) isInMaintenance(node *v1.Node) bool {
+	return node.Spec.Unschedulable || c.cfg.Evidence.Evidence().IsRebooting(node.Name)
+}
+
+// readPower taints a node in maintenance once its machine reads off. It switches nothing: a person may be working on it.
 func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progress) error {
 	p.retryAt = c.cfg.Clock.Now().Add(readInterval)
 	if allowed, err := c.mayFence(ctx, node, c.findObstacle); !allowed || err != nil {
@@ -24,7 +32,7 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 	})
 	if len(methods) == 0 {
 		c.waits.setError(node.Name, "its power device has neither passed a power test nor read this boot as on")
-		c.warnOnce(ctx, node.Name, EventDeviceRefused, "The volumes of the cordoned node are not freed, because its power device has neither passed a power test nor read this boot as on. "+
+		c.warnOnce(ctx, node.Name, EventDeviceRefused, "The volumes of the node are not freed, because its power device has neither passed a power test nor read this boot as on. "+
 			"If the machine is off, taint the node node.kubernetes.io/out-of-service")
 		return nil
 	}
@@ -35,7 +43,7 @@ func (c *Controller) readPower(ctx context.Context, node nodeWithLease, p *progr
 		c.waits.setError(node.Name, err.Error())
 		return nil
 	case err != nil:
-		return fmt.Errorf("reading whether the cordoned machine is off: %w", err)
+		return fmt.Errorf("reading whether the machine is off: %w", err)
 	}
 	p.retryAt = time.Time{}
 	return c.taint(ctx, node, m, p, isStoppedByOthers(node.Node))

@@ -25,8 +25,8 @@ type view struct {
 	phase phase
 	// wanted: the node does not respond, and a pod is freed once its machine is off.
 	wanted bool
-	// cordoned: a person may be rebooting or repairing the machine.
-	cordoned bool
+	// inMaintenance: a person may be rebooting or repairing the machine.
+	inMaintenance bool
 	// readsOff: a proven device has read the machine as off.
 	readsOff bool
 	// early: the node has not been Unknown for the delay of the file.
@@ -67,7 +67,7 @@ func decide(v view) step {
 		return stepEnd
 	case v.wanted && v.readsOff:
 		return stepVerify
-	case v.wanted && v.cordoned:
+	case v.wanted && v.inMaintenance:
 		return stepRead
 	case v.wanted && v.early:
 		return stepDelay

@@ -10,7 +10,7 @@ func TestDecide(t *testing.T) {
 		"nothing to do":                       {view{responds: true, abandoned: true}, stepWait},
 		"failed, but no pod is freed":         {view{abandoned: true}, stepWait},
 		"failed":                              {view{wanted: true}, stepOff},
-		"failed, and cordoned":                {view{wanted: true, cordoned: true, early: true}, stepRead},
+		"failed, and cordoned":                {view{wanted: true, inMaintenance: true, early: true}, stepRead},
 		"failed a moment ago":                 {view{wanted: true, early: true}, stepDelay},
 		"a failed off is repeated":            {view{phase: phaseSwitchingOff, wanted: true, uncertain: true}, stepOff},
 		"the taint was removed too early":     {view{phase: phaseOff, wanted: true}, stepOff},

@@ -36,7 +36,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 			continue
 		}
 		why := cmp.Or(general, t.file.findDeviceObstacle(node, sharers))
-		if !node.Spec.Unschedulable { // the power of a cordoned node is only read
+		if !c.isInMaintenance(node) {
 			why = cmp.Or(why, findHarm(node), c.findRateObstacle(node, len(nodes)))
 		}
 		why = cmp.Or(why, t.findObstacle(node), c.findSuspectDevice(node, t.file))

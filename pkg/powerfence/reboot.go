@@ -10,11 +10,13 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 const (
 	// bootsWithin is how long a machine must read on, while its node fails, before it counts as hung.
-	bootsWithin = 5 * time.Minute
+	bootsWithin = nodestate.BootTime
 	// rebootCheckInterval is how often the power of a node is read that waits for a reboot.
 	rebootCheckInterval = time.Minute
 )

@@ -133,18 +133,18 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 	}
 	readsOff := c.isReadOff(node.Name)
 	v := view{
-		phase:     rec.Phase,
-		wanted:    c.isWanted(node, readsOff),
-		readsOff:  readsOff,
-		cordoned:  node.Spec.Unschedulable,
-		early:     now.Before(c.dueAt(node.Node)),
-		responds:  state.Alive(),
-		rebooted:  !tainted && fencedBefore,
-		uncertain: now.Before(p.uncertainUntil),
-		abandoned: min(now.Sub(p.uncertainUntil), now.Sub(p.offSince)) >= abandonAfter,
-		emptying:  c.isEmptying(node.Node, p),
-		destroyed: c.isDestroyed(c.trust(), node.Node),
-		keptOff:   c.whyKeptOff(node.Node),
+		phase:         rec.Phase,
+		wanted:        c.isWanted(node, readsOff),
+		readsOff:      readsOff,
+		inMaintenance: c.isInMaintenance(node.Node),
+		early:         now.Before(c.dueAt(node.Node)),
+		responds:      state.Alive(),
+		rebooted:      !tainted && fencedBefore,
+		uncertain:     now.Before(p.uncertainUntil),
+		abandoned:     min(now.Sub(p.uncertainUntil), now.Sub(p.offSince)) >= abandonAfter,
+		emptying:      c.isEmptying(node.Node, p),
+		destroyed:     c.isDestroyed(c.trust(), node.Node),
+		keptOff:       c.whyKeptOff(node.Node),
 	}
 	v.awaitsStart = awaitsStart(node.Node)
 	v.evictionOverdue = c.isEvictionOverdue(node.Node, p)
@@ -177,7 +177,7 @@ func (c *Controller) isWanted(node nodeWithLease, readsOff bool) bool {
 	down := failed && silent
 	oursToFence := !paused && !nodestate.HasOutOfService(node.Node)
 	planned := slices.Concat(c.cfg.Planner.PowerOffs(), c.listReboots())
-	if node.Spec.Unschedulable || readsOff {
+	if c.isInMaintenance(node.Node) || readsOff {
 		planned = c.cfg.InMaintenance()
 	}
 	return down && oursToFence && slices.Contains(planned, node.Name)

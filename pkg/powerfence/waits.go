@@ -100,6 +100,11 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		if state := nodestate.Reported(node); v.phase == phaseSwitchingOff && state.Unknown() {
 			wait.Since = move.Earlier(wait.Since, cmp.Or(c.dueAt(node), state.Since))
 		}
+	case next == stepRead && !node.Spec.Unschedulable:
+		reason, wait.Message = waitDelay, machine+" has announced a shutdown, and has time to boot"
+		if until, rebooting := c.cfg.Evidence.Evidence().Rebooting[node.Name]; rebooting {
+			wait.Deadline = until.Add(requestTimeout)
+		}
 	case next == stepRead:
 		reason, wait.Message = waitCordoned, machine+" is cordoned, and is not verified to be off"
 	case v.phase == "", next == stepDestroyed:

@@ -1,6 +1,9 @@
 package volume
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // NodeEvidence is what is known of nodes besides their Leases. Its lists are sorted.
 type NodeEvidence struct {
@@ -14,7 +17,22 @@ type NodeEvidence struct {
 	Returning []string
 	// Filtered are the nodes that work, and whose ports cannot be reached.
 	Filtered []string
+	// Alive has the nodes whose Leases are late, and whose pods probably still work.
+	Alive map[string]SignOfLife
+	// Rebooting has the nodes that have announced a shutdown, with the time by which they would be back from a reboot.
+	Rebooting map[string]time.Time
 }
+
+// SignOfLife is what the kubelet's port shows of a node that does not renew its Lease.
+type SignOfLife struct {
+	// KubeletAnswers is true if the kubelet answers a TLS hello, and false if the machine refuses the connection.
+	KubeletAnswers bool
+	// FailsAt is when the node's time to reconnect ends. It is zero unless Ready is Unknown and the node gets such a time.
+	FailsAt time.Time
+}
+
+// IsRebooting reports whether a node is among Rebooting.
+func (e NodeEvidence) IsRebooting(node string) bool { return !e.Rebooting[node].IsZero() }
 
 // IsSilent reports whether a node is among Silent.
 func (e NodeEvidence) IsSilent(node string) bool { return hasSorted(e.Silent, node) }

@@ -95,6 +95,7 @@ func TestInvalidCommandLines(t *testing.T) {
 		{[]string{"--health-confirmations=0"}, []string{"--health-confirmations=0", "positive"}},
 		{[]string{"--health-confirm-after=0"}, []string{"--health-confirm-after=0s", "positive"}},
 		{[]string{"--suspect-for=0"}, []string{"--suspect-for=0s", "positive"}},
+		{[]string{"--reconnect-timeout=-1s"}, []string{"--reconnect-timeout=-1s", "negative"}},
 		{[]string{"--lease-grace=0"}, []string{"--lease-grace=0s", "positive"}},
 		{[]string{"--legacy-abnormal=ignore"}, []string{"--legacy-abnormal=ignore", "report or failover"}},
 		{[]string{"--node-failure=ping"}, []string{"--node-failure=ping", "notready or lease"}},

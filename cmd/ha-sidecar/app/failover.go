@@ -36,6 +36,8 @@ type FailoverOptions struct {
 	OverrideWebhooks bool
 	// NodeFailure is nodeNotReady or nodeLease.
 	NodeFailure string
+	// ReconnectTimeout is that of health.Config.
+	ReconnectTimeout time.Duration
 }
 
 // The values of --node-failure.
@@ -61,6 +63,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&f.NodeFailure, "node-failure", f.NodeFailure, "how a failed node is detected: notready or lease")
 	fs.StringVar((*string)(&f.Policy.TrustShutdown), "trust-shutdown-taint", string(f.Policy.TrustShutdown), "whether the cloud's shutdown taint means off: auto (not on vSphere), always or never")
 	fs.BoolVar(&f.Policy.TrustNodeDeletion, "trust-node-deletion", f.Policy.TrustNodeDeletion, "a Node that is deleted while it is not Ready counts as off")
+	fs.DurationVar(&f.ReconnectTimeout, "reconnect-timeout", f.ReconnectTimeout, "wait after Ready is Unknown for a node whose machine still answers")
 	fs.DurationVar(&f.Policy.MaintenanceTimeout, "maintenance-timeout", f.Policy.MaintenanceTimeout, "how long pods wait for a cordoned node that is down")
 	fs.StringVar((*string)(&f.Policy.Scope), "failover-scope", string(f.Policy.Scope), "which pods may move: all that have not opted out, or only those that opt-in")
 	fs.BoolVar(&f.RequireProof, "require-proof", f.RequireProof, "use a storage fence only where it has passed fence test")
@@ -71,6 +74,7 @@ func (o *Options) addFailoverFlags(fs *pflag.FlagSet) {
 func (o *Options) validateFailover(errs *flagErrors) {
 	f := o.Failover
 	positive(errs, "evict-deadline", f.EvictDeadline)
+	notNegative(errs, "reconnect-timeout", f.ReconnectTimeout)
 	errs.addIf(f.EvictGraceMax < time.Second, "--evict-grace-max=%v: at least 1s, since 0 removes a pod that may still run", f.EvictGraceMax)
 	errs.addIf(f.NodeFailure != nodeNotReady && f.NodeFailure != nodeLease, "--node-failure=%s: use notready or lease", f.NodeFailure)
 	neverFences := f.Fence == noFence.name && !o.Cluster.Enabled // there, a StorageClass may declare a fence

@@ -54,7 +54,7 @@ func buildHealth(_ context.Context, d deps, c *controllers) ([]task, error) {
 		Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 		Interval: h.Interval, Confirmations: h.Confirmations, ConfirmAfter: h.ConfirmAfter,
 		SuspectFor: h.SuspectFor, LegacyAbnormal: health.LegacyAbnormal(h.LegacyAbnormal), LeaseGrace: h.LeaseGrace,
-		FailedByLease: d.opts.Failover.NodeFailure == nodeLease, ProbePorts: !d.opts.failoverIsOff(),
+		FailedByLease: d.opts.Failover.NodeFailure == nodeLease, ProbePorts: !d.opts.failoverIsOff(), ReconnectTimeout: d.opts.Failover.ReconnectTimeout,
 	}
 	if d.driver != nil {
 		cfg.Sweeper = d.driver
@@ -105,7 +105,7 @@ func (d deps) checkProbe(c *controllers) []status.Problem {
 	return []status.Problem{{
 		Code: status.ProbeBlocked, Warning: true,
 		Message: "the kubelets' ports of these nodes cannot be reached, so they would not count as silent if they failed: " + text.Names(filtered),
-		Remedy:  "allow TCP connections from the pods of ha-sidecar to port 10250 of the nodes",
+		Remedy:  "allow TCP connections from the pods of ha-sidecar to port 10250 of the nodes; the leader checks again within 10 minutes",
 	}}
 }
 

@@ -39,6 +39,9 @@ failover:
   # -- When a node counts as failed. notready: when Kubernetes marks it so, after about 50 s. lease:
   # when its Lease is 22 s old and its kubelet's port is silent; needs a fence.
   nodeFailure: notready
+  # -- How long after Ready has become Unknown a node is not fenced while its machine still answers. A healthy kubelet
+  # can need that time to reconnect to the API server. 0s: no such wait.
+  reconnectTimeout: 60s
   # -- Whether the cloud's shutdown taint means that the machine is off. auto: except on vSphere, which
   # also sets it for a suspended VM. always. never: for machines that can hibernate.
   trustShutdownTaint: auto

@@ -98,6 +98,7 @@ const (
 	ProofLost           Reason = "ProofLost"
 	UnreadableHold      Reason = "UnreadableHold"
 	Unconfirmed         Reason = "Unconfirmed"
+	AwaitingReconnect   Reason = "AwaitingReconnect"
 	Maintenance         Reason = "Maintenance"
 	PowerOff            Reason = "PowerOff"
 	SidecarFirst        Reason = "SidecarFirst"

@@ -43,6 +43,7 @@ var waits = []wait{
 	{"MaybeEverywhere", problemAfter(2 * time.Minute), "the volume may be inaccessible from every node, which is not confirmed yet", "if this lasts, check the storage system"},
 
 	// The operator's settings.
+	{AwaitingReconnect, endsAfter("--reconnect-timeout", "the node counts as failed, unless it has reconnected"), "the node does not report to the API server, but its machine runs, so its pods probably still work", "check the node's kubelet, and its connection to the API server"},
 	{Maintenance, endsAfter("--maintenance-timeout", "the pod is moved, unless that needs the machine switched off"), "the node is cordoned and does not respond, which suggests maintenance", "to move the pods now, uncordon the node; to keep them there, annotate the node ha-sidecar.io/paused"},
 
 	// The way.
@@ -98,7 +99,7 @@ var waits = []wait{
 	{"NodeStatusForbidden", problemAfter(2 * time.Minute), "ha-sidecar may not remove fenced volumes from the Node's status.volumesInUse, so they are attached elsewhere up to a minute later", "grant it patch on nodes/status"},
 
 	// The power fence. A reason that begins with Machine keeps a fenced machine from coming back.
-	{PowerOffDelayed, endsAfter("delay in the power file, or 5m for a machine that has just started", "the machine is switched off"), "the node has time to respond again", ""},
+	{PowerOffDelayed, endsAfter("delay in the power file, or 5m for a machine that has just started or has announced a shutdown", "the machine is switched off"), "the node has time to respond again", ""},
 	{CordonedNotOff, problemAfter(10 * time.Minute), "pods wait for the volumes of a cordoned node whose machine is not verified to be off", "uncordon the node to have it switched off"},
 	{"PowerOffUncertain", endsAfter("the device's timeout and 1m", "the machine is switched on"), "a failed call, or one of an earlier leader, may still switch the machine off", ""},
 	{"KeptOff", problemAfter(7 * 24 * time.Hour), "the machine stays off for powerOn: false, a cordon, a pause or a user's taint", "start the machine when it is repaired, or delete its Node"},

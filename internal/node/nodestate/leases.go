@@ -50,6 +50,8 @@ type Config struct {
 	Clock  clock.WithTicker
 	// Grace is how long a renewal counts.
 	Grace time.Duration
+	// ReconnectTimeout is how long after Ready has become Unknown a node that shows signs of life does not fail.
+	ReconnectTimeout time.Duration
 	// FailedByLease lets a silent node fail before its Ready condition is Unknown. Unless RequireSilence is set, so
 	// does one of which a probe can prove nothing.
 	FailedByLease, RequireSilence bool
@@ -73,6 +75,8 @@ type Leases struct {
 	silent, failedSilent sets.Set[string]
 	// heardSince is as findHeardSince returns it.
 	heardSince time.Time
+	// shutdowns has the time at which each node was seen to announce its shutdown.
+	shutdowns map[string]time.Time
 	// failed has the nodes that are confirmed to be down.
 	failed map[string]failure
 }
@@ -99,14 +103,18 @@ type sighting struct {
 	// Since this renewal: the port has answered while the Lease was late, a power device has read the machine as off,
 	// and the kubelet has ended Ready=Unknown.
 	answered, readsOff, reportedAgain bool
+	// life is what its port has shown since the Lease became late.
+	life life
+	// unknownAt is when its time to reconnect began, or zero.
+	unknownAt time.Time
 	// waitingSince is when the node began to await the others.
 	waitingSince time.Time
 }
 
-// NewLeases knows no node yet. Its owner calls Sync for each change of a Lease, calls FindOverdue periodically, and
-// runs ProbeAPIServer and ProbePorts.
+// NewLeases knows no node yet. Its owner calls Sync for each change of a Lease and TrackShutdown for each of a Node,
+// calls FindOverdue periodically, and runs ProbeAPIServer and ProbePorts.
 func NewLeases(cfg Config) *Leases {
-	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}, failedSilent: sets.New[string]()}
+	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{}, failedSilent: sets.New[string]()}
 }
 
 // Sync records a node's cached Lease, and reports whether it was renewed.
@@ -194,6 +202,7 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	before := l.evidence
 	l.evidence, l.silent = l.weigh(now)
 	l.evidence.Returning = l.updateReturning(l.evidence, now)
+	l.evidence.Alive, l.evidence.Rebooting = l.findSignsOfLife(now), l.findRebooting(now)
 	l.heardSince = l.findHeardSince(now)
 	var overdue []string
 	for node, seen := range l.seen {

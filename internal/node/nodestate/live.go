@@ -67,6 +67,8 @@ func (l *Leases) Confirm(ctx context.Context, name string) (State, error) {
 		return State{}, fmt.Errorf("%w: the API server has been available for less than %v", ErrNotYet, within)
 	case !l.CanFail(name, state):
 		return State{}, fmt.Errorf("%w: its Ready condition is not Unknown", ErrNotYet)
+	case l.mayReconnect(name, state, l.cfg.Clock.Now()):
+		return State{}, fmt.Errorf("%w: its machine runs, and its kubelet has time to reconnect", ErrNotYet)
 	case l.awaitsOthers(name, l.cfg.Clock.Now()):
 		return State{}, fmt.Errorf("%w: other nodes may have stopped with it, and are not overdue yet", ErrNotYet)
 	}

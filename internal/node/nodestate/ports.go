@@ -3,30 +3,25 @@ package nodestate
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
-	"net"
-	"net/netip"
 	"slices"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	v1 "k8s.io/api/core/v1"
-
-	"github.com/ha-sidecar/ha-sidecar/internal/base/standin"
 )
 
 // A kubelet logs each connection that ends without a request, so ports are probed only when there is a cause.
 const (
-	// portInterval is the pause between two rounds, and portTimeout bounds one connection.
+	// portInterval is the pause between two rounds.
 	portInterval = 500 * time.Millisecond
-	portTimeout  = time.Second
 	// witnessInterval is how often the other nodes are probed while a failure is recent.
 	witnessInterval = 5 * time.Second
 	// After recentFor, a failure is probed only at idleInterval.
 	recentFor    = 2 * time.Minute
 	idleInterval = 30 * time.Second
+	// filteredInterval is the longest pause between two probes of a working node whose port does not answer. A firewall
+	// seldom changes, and may hide thousands of ports.
+	filteredInterval = 10 * time.Minute
 	// maxWitnesses bounds the sample of the other nodes, and maxDials the connections at one time.
 	maxWitnesses = 64
 	maxDials     = 256
@@ -52,7 +47,7 @@ func (l *Leases) ProbePorts(ctx context.Context, changed func()) {
 		}
 		began := l.cfg.Clock.Now()
 		if due := l.findDuePorts(began); len(due) > 0 {
-			l.recordProbes(began, due, l.probe(ctx, due))
+			l.recordProbes(began, due, l.probe(ctx, began, due))
 			changed()
 		}
 	}
@@ -65,7 +60,8 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 	defer l.mu.Unlock()
 	var others time.Duration
 	for name, seen := range l.seen {
-		p, interval := l.ports[name], idleInterval
+		p := l.ports[name]
+		var interval time.Duration
 		switch late := seen.isLate(now); {
 		case !late && p.answers(), late && l.isKnownOff(name):
 			continue
@@ -73,7 +69,7 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 			interval = 0
 		case !late:
 			// A node that missed a probe just before a renewal must not count as filtered for long.
-			interval = min(interval, p.probedAt.Sub(p.missedSince))
+			interval = min(filteredInterval, p.probedAt.Sub(p.missedSince))
 		case late && seen.answered && p.answers():
 			interval = seen.whileRecent(witnessInterval, now)
 		case late:
@@ -120,70 +116,38 @@ func (l *Leases) witnesses(now time.Time) (sample []string, renewing int) {
 	return sample, len(names)
 }
 
-func (l *Leases) probe(ctx context.Context, names []string) (answers []bool) {
-	answers = make([]bool, len(names))
+// probe returns a result for each node. Only a node with a late Lease gets a TLS hello.
+func (l *Leases) probe(ctx context.Context, began time.Time, names []string) []probeResult {
+	results := make([]probeResult, len(names))
 	var group errgroup.Group
 	group.SetLimit(maxDials)
 	for i, name := range names {
+		seen, _ := l.lastSeen(name)
 		group.Go(func() error {
-			address := kubeletAddress(l.node(name))
-			answers[i] = address.IsValid() && connects(ctx, address)
+			results[i] = probePort(ctx, kubeletAddress(l.node(name)), seen.isLate(began))
 			return nil
 		})
 	}
 	_ = group.Wait() // none fails
-	return answers
+	return results
 }
 
-func (l *Leases) recordProbes(began time.Time, names []string, answers []bool) {
+func (l *Leases) recordProbes(began time.Time, names []string, results []probeResult) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, name := range names {
 		seen, known := l.seen[name]
-		switch {
-		case !known:
-		case answers[i]:
-			seen.answered = seen.isLate(began)
-			l.seen[name], l.ports[name] = seen, port{probedAt: began}
-		default:
-			l.ports[name] = port{probedAt: began, missedSince: cmp.Or(l.ports[name].missedSince, began)}
+		if !known {
+			continue
 		}
-	}
-}
-
-// kubeletAddress is invalid if the Node names none. It needs no DNS, which may have failed with the node.
-func kubeletAddress(node *v1.Node) netip.AddrPort {
-	if node == nil || node.Status.DaemonEndpoints.KubeletEndpoint.Port == 0 {
-		return netip.AddrPort{}
-	}
-	for _, kind := range []v1.NodeAddressType{v1.NodeInternalIP, v1.NodeExternalIP} {
-		for _, address := range node.Status.Addresses {
-			if ip, err := netip.ParseAddr(address.Address); err == nil && address.Type == kind {
-				return netip.AddrPortFrom(ip, uint16(node.Status.DaemonEndpoints.KubeletEndpoint.Port))
-			}
+		p := port{probedAt: began}
+		if results[i] == portSilent {
+			p.missedSince = cmp.Or(l.ports[name].missedSince, began)
 		}
+		if seen.isLate(began) {
+			seen.answered = seen.answered || p.answers()
+			seen.life = seen.life.after(results[i], began)
+		}
+		l.seen[name], l.ports[name] = seen, p
 	}
-	return netip.AddrPort{}
-}
-
-// connects reports whether a machine accepts or refuses a connection. Either shows that its kernel runs, except
-// that on a loopback address it is our own kernel that refuses.
-func connects(ctx context.Context, address netip.AddrPort) bool {
-	ctx, cancel := context.WithTimeout(ctx, portTimeout)
-	defer cancel()
-	dial := standin.FromContext(ctx).DialKubelet
-	if dial == nil {
-		dial = dialTCP
-	}
-	err := dial(ctx, address)
-	refused := errors.Is(err, syscall.ECONNREFUSED) && !address.Addr().IsLoopback()
-	return err == nil || refused
-}
-
-func dialTCP(ctx context.Context, address netip.AddrPort) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address.String())
-	if err == nil {
-		_ = conn.Close() // nothing was sent
-	}
-	return err
 }

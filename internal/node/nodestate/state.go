@@ -41,7 +41,9 @@ type State struct {
 	OffTaint string
 	// ReadsOff is true if a proven power device reads the machine as off. That lifts the limits, and is no proof.
 	ReadsOff bool
-	BootID   string
+	// ShowsLife is true if the Lease is late, and the kubelet answers or its port refuses connections.
+	ShowsLife bool
+	BootID    string
 	// Since is when the Ready condition last changed, by another machine's clock.
 	Since time.Time
 

@@ -26,7 +26,7 @@ const (
 var promptWaits = []move.Reason{move.Unconfirmed, move.CachesNotSynced, move.InProgress, move.PowerOff, move.DetachPending, move.HoldOff, move.StormSuspected, move.StepHolding, move.StepFencing}
 
 // patientWaits may take long, because a user has chosen that, or the pod or an autoscaler is at work.
-var patientWaits = []move.Reason{move.Maintenance, move.PowerOffDelayed, move.Stalled, move.BeingStopped, move.OverridePending, move.AwaitingNode, move.StepStarting}
+var patientWaits = []move.Reason{move.AwaitingReconnect, move.Maintenance, move.PowerOffDelayed, move.Stalled, move.BeingStopped, move.OverridePending, move.AwaitingNode, move.StepStarting}
 
 // nextSteps say what follows a step if all goes well.
 var nextSteps = map[status.Step]string{

@@ -346,6 +346,9 @@ override-eviction-webhooks: overrideEvictionWebhooks
 {{- with .Values.failover.maxSilentNodes }}
 - --max-silent-nodes={{ include "ha-sidecar.intOrString" . }}
 {{- end }}
+{{- if not (has (toJson .Values.failover.reconnectTimeout) (list "null" `""` `"60s"`)) }}
+- --reconnect-timeout={{ .Values.failover.reconnectTimeout }}
+{{- end }}
 - --moves-per-minute={{ int64 .Values.failover.movesPerMinute }}
 - --evict-deadline={{ .Values.failover.evictDeadline }}
 - --evict-grace-max={{ .Values.failover.evictGraceMax }}

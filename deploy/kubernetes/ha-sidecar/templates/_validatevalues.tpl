@@ -12,6 +12,7 @@ durations: [sidecar.timeout, provisioner.nodeDeployment.baseDelay, provisioner.n
   failover.evictDeadline, failover.evictGraceMax, failover.holdOff, health.interval, health.confirmAfter,
   leaderElection.leaseDuration, leaderElection.renewDeadline, leaderElection.retryPeriod
   {{- if include "ha-sidecar.nodeMonitorEnabled" . }}, nodeMonitor.interval, nodeMonitor.timeout{{ end }}
+  {{- if (.Values.failover).reconnectTimeout }}, failover.reconnectTimeout{{ end }}
   {{- if ((.Values.monitoring).podMonitor).interval }}, monitoring.podMonitor.interval{{ end }}]
 others: [deployment.create, replicas, driver.socketName, driver.socketVolume, driver.attachRequired,
   sidecar.controllers, sidecar.workerThreads, sidecar.httpPort, sidecar.verbosity,
