@@ -7,8 +7,10 @@
 // The model is in these files, each with the suffix _test.go. The other files have scenarios.
 //
 //	world         the setup, the clock and the lock
-//	objects       the Nodes, pods and volumes
+//	objects       the Nodes and pods
+//	workloads     StatefulSets and Deployments with their claims
 //	machines      machines and their kubelets
+//	shutdown      the kubelet's graceful node shutdown
 //	ports         what the kubelets' ports answer
 //	devices       BMCs, outlets and their agent
 //	storage       the storage and its driver, with both fences

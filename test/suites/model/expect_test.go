@@ -72,11 +72,14 @@ func (w *world) wantEvent(parts ...string) {
 // runsWell reports whether a workload runs on one node that responds, and has its volume.
 func (w *world) runsWell(name string) bool {
 	writers := w.writersOf(name)
-	return len(writers) == 1 && !writers[0].cut && !writers[0].broken.Has(name)
+	if len(writers) > 1 && !w.usesShare(name) {
+		return false
+	}
+	return slices.ContainsFunc(writers, func(m *machine) bool { return !m.cut && !m.broken.Has(name) })
 }
 
 func (w *world) allRun() bool {
-	return !slices.ContainsFunc(w.workloads, func(pod *v1.Pod) bool { return !w.runsWell(pod.Name) })
+	return !slices.ContainsFunc(w.allWorkloads(), func(pod *v1.Pod) bool { return !w.runsWell(pod.Name) })
 }
 
 // isInService reports whether a machine runs, and no power fence has left a trace on its Node.

@@ -33,15 +33,18 @@ func (w *world) runKubernetes() {
 	w.deletePods()
 	w.runDaemons()
 	w.runDeployments()
-	for _, template := range w.workloads {
+	for _, template := range w.allWorkloads() {
 		if needsAttachment(template.Name) {
 			w.syncAttachment(template.Name)
 		}
-		switch pod := w.pods[template.Name]; {
+		switch pod := w.podOf(template.Name); {
 		case pod != nil && pod.Spec.NodeName == "":
 			w.schedule(template, pod)
-		case pod == nil && w.hasController(template):
+		case !w.hasController(template), !w.predecessorsAreReady(template):
+		case pod == nil:
 			w.createSuccessor(template)
+		case wasShutDown(pod) && pod.DeletionTimestamp == nil:
+			w.forceDelete(pod.Name) // The API server gives a pod that has ended no grace period.
 		}
 	}
 }
@@ -66,7 +69,7 @@ func (w *world) markPodsNotReady(m *machine) {
 // syncAttachment attaches a volume where its pod is, once it is detached elsewhere.
 func (w *world) syncAttachment(name string) {
 	var wanted string
-	if pod := w.pods[name]; pod != nil && !kube.Finished(pod) {
+	if pod := w.podOf(name); pod != nil && !kube.Finished(pod) {
 		wanted = pod.Spec.NodeName
 	}
 	switch attachment := w.attachments[name]; {

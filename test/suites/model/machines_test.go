@@ -34,12 +34,17 @@ type machine struct {
 	cords       int
 	deadOutlets sets.Set[string]
 
+	// quick is true if its kubelet is one of setup.quickKubelets.
+	quick bool
+
 	on    bool
 	boots int
 	// bootTime is how long its kubelet takes to start, and bootedAt is when that of this boot does.
 	bootTime time.Duration
 	bootedAt time.Time
 	ailments
+	// shutdown is the graceful shutdown that is under way, or nil.
+	shutdown *shutdown
 
 	// renewAt is when the kubelet next renews its Lease, and renewed is when it last did.
 	renewAt, renewed time.Time
@@ -51,7 +56,7 @@ type machine struct {
 	started bool
 	// startedByUser is true if a user began this boot, of which ha-sidecar learns only from the kubelet.
 	startedByUser bool
-	// runs has the pods with volumes whose containers run, and broken those of them whose mount has failed.
+	// runs has the pods with volumes whose containers run, by workload. broken has the workloads whose mount has failed.
 	runs   map[string]types.UID
 	broken sets.Set[string]
 	// fenced are the volumes that it has lost to a fence, and still has mounted.
@@ -99,6 +104,14 @@ type ailments struct {
 
 func (m *machine) isBooted() bool { return m.on && !time.Now().Before(m.bootedAt) }
 
+// renewInterval is a quarter of the duration of the kubelet's Lease.
+func (m *machine) renewInterval() time.Duration {
+	if m.quick {
+		return 4 * time.Second
+	}
+	return renewInterval
+}
+
 func (m *machine) bootID() string { return fmt.Sprintf("%s-boot%d", m.name, m.boots) }
 
 func (w *world) machine(name string) *machine {
@@ -118,6 +131,7 @@ func (w *world) cut(names ...string) {
 func (w *world) powerOff(m *machine) {
 	w.logf("machine %s is off", m.name)
 	m.on, m.started, m.startedByUser, m.ailments = false, false, false, ailments{}
+	m.shutdown = nil
 	clear(m.runs)
 	clear(m.fenced)
 	clear(m.broken)
@@ -147,14 +161,17 @@ func (w *world) runKubelet(m *machine) {
 	switch node := w.nodes[m.name]; {
 	case !m.on || m.cut || w.apiDown:
 	case !time.Now().Before(m.renewAt):
-		if m.started && !m.mute {
+		if m.started && !m.mute && m.shutdown == nil {
 			w.reportVolumesInUse(m)
 		}
 		w.renew(m)
-	case !m.started || m.mute:
+	case !m.started || m.mute || m.shutdown != nil:
 	case node == nil, node.Status.Conditions[0].Status != conditionOf(!m.notReady), node.Status.NodeInfo.BootID != m.bootID():
 		w.reportStatus(m)
 	default:
+		if m.quick && w.isDue(2*time.Second) {
+			w.reportVolumesInUse(m)
+		}
 		w.runPods(m, node)
 		w.reportMirrorPods(m)
 		w.reportStorageHealth(m)
@@ -162,7 +179,7 @@ func (w *world) runKubelet(m *machine) {
 }
 
 func (w *world) renew(m *machine) {
-	m.started, m.renewed, m.renewAt = true, time.Now(), time.Now().Add(cmp.Or(m.renewsEvery, renewInterval))
+	m.started, m.renewed, m.renewAt = true, time.Now(), time.Now().Add(cmp.Or(m.renewsEvery, m.renewInterval()))
 	if fakeapi.Get[coordinationv1.Lease](w.api, v1.NamespaceNodeLease, m.name) == nil {
 		w.api.Add(newLease(m))
 	}
@@ -223,7 +240,7 @@ func (w *world) reportVolumesInUse(m *machine) {
 
 func (w *world) runPods(m *machine, node *v1.Node) {
 	for name, uid := range m.runs {
-		if pod := w.pods[name]; pod == nil || pod.UID != uid || pod.DeletionTimestamp != nil {
+		if pod := w.podOf(name); pod == nil || pod.UID != uid || pod.DeletionTimestamp != nil {
 			delete(m.runs, name)
 			delete(m.broken, name)
 			if !w.writesHang {
@@ -232,19 +249,20 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 		}
 	}
 	for name, pod := range w.pods {
-		switch {
+		switch workload := workloadOf(pod); {
 		case pod.Spec.NodeName != m.name:
 		case pod.DeletionTimestamp != nil:
 			if *pod.DeletionGracePeriodSeconds > 0 {
 				w.editPod(name, func(pod *v1.Pod) { setStopped(pod); terminateAtOnce(pod) })
 			}
+		case wasShutDown(pod):
 		case len(pod.Spec.Volumes) == 0:
 			w.restoreReady(pod)
-		case m.runs[name] != "":
+		case m.runs[workload] != "":
 			w.restoreReady(pod)
 			w.reportVolumeHealth(m, pod)
-		case !mustLeave(pod, node) && w.canMount(m, name):
-			m.runs[name] = pod.UID
+		case !mustLeave(pod, node) && w.canMount(m, workload):
+			m.runs[workload] = pod.UID
 			w.reportVolumesInUse(m)
 			w.editPod(name, func(pod *v1.Pod) { setRunning(pod, true); pod.Status.VolumeHealth = nil })
 		case podCondition(pod, v1.ContainersReady).Status != v1.ConditionFalse:
@@ -274,11 +292,11 @@ func (w *world) canMount(m *machine, name string) bool {
 // reportVolumeHealth writes only a change, so a recovery leaves an entry without conditions.
 func (w *world) reportVolumeHealth(m *machine, pod *v1.Pod) {
 	entry := v1.PodVolumeHealth{Name: "data", LastTransitionTime: metav1.Now()}
-	if m.broken.Has(pod.Name) {
+	if m.broken.Has(workloadOf(pod)) {
 		entry.HealthConditions = []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "IOError"}}
 	}
 	reported := slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
-	if reported != m.broken.Has(pod.Name) {
+	if reported != m.broken.Has(workloadOf(pod)) {
 		w.editPod(pod.Name, func(pod *v1.Pod) { pod.Status.VolumeHealth = []v1.PodVolumeHealth{entry} })
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
 )
 
@@ -53,7 +52,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 	m := &machine{
 		name: fmt.Sprint("n", i), address: fmt.Sprint("192.0.2.", i+1), on: true, bootTime: 15 * time.Second, renewed: time.Now(),
 		cords: max(1, w.cords), deadOutlets: sets.New[string](), runs: map[string]types.UID{}, broken: sets.New[string](),
-		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](),
+		bridge: fmt.Sprint("198.51.100.", i+1), fenced: sets.New[string](), quick: w.quickKubelets,
 	}
 	m.labels, m.providerID = w.roles.labelsOf(m.name), cmp.Or(w.platform, "test")+"://"+m.name
 	w.machines = append(w.machines, m)
@@ -70,7 +69,7 @@ func (w *world) addMachine(registered time.Time) *machine {
 func newLease(m *machine) *coordinationv1.Lease {
 	return &coordinationv1.Lease{
 		ObjectMeta: metav1.ObjectMeta{Namespace: v1.NamespaceNodeLease, Name: m.name},
-		Spec:       coordinationv1.LeaseSpec{LeaseDurationSeconds: new(int32(40))},
+		Spec:       coordinationv1.LeaseSpec{LeaseDurationSeconds: new(int32(4 * seconds(m.renewInterval())))},
 	}
 }
 
@@ -104,28 +103,6 @@ func newPod(name, node, owner string) *v1.Pod {
 	setScheduled(pod)
 	setRunning(pod, true)
 	return pod
-}
-
-// addWorkload adds a pod with a claim and a volume of its name.
-func (w *world) addWorkload(name, node, driver string) {
-	modes := []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}
-	pod := newPod(name, node, "StatefulSet")
-	setScheduled(pod)
-	pod.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "data", MountPath: "/data"}}
-	pod.Spec.Volumes = []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: name}}}}
-	w.workloads = append(w.workloads, pod.DeepCopy())
-	w.api.Add(&appsv1.StatefulSet{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: pod.OwnerReferences[0].UID},
-		Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(1))},
-	})
-	uid := types.UID("claim-" + name)
-	w.api.Add(pod, &v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid},
-		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: name, AccessModes: modes}, Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
-	}, &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.PersistentVolumeSpec{
-		StorageClassName: driver, AccessModes: modes, ClaimRef: &v1.ObjectReference{Namespace: namespace, Name: name, UID: uid},
-		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: &v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: name, VolumeAttributes: map[string]string{volume.ClusterParameter: "one"}}},
-	}, Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound}})
 }
 
 func (w *world) editNode(name string, edit func(*v1.Node)) {

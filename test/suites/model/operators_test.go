@@ -34,10 +34,10 @@ func (w *world) addDeployment(name, node string) {
 	w.readChanges()
 }
 
-// podOfDeployment returns the pod that is not being deleted, or nil.
+// podOfDeployment returns the pod that has not ended and is not being deleted, or nil.
 func (w *world) podOfDeployment(name string) *v1.Pod {
 	for _, pod := range w.pods {
-		if pod.OwnerReferences[0].Name == name && pod.DeletionTimestamp == nil {
+		if len(pod.OwnerReferences) > 0 && pod.OwnerReferences[0].Name == name && pod.DeletionTimestamp == nil && !kube.Finished(pod) {
 			return pod
 		}
 	}

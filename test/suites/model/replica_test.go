@@ -75,16 +75,37 @@ func (r *replica) start(ctx context.Context, run func(context.Context) error) {
 	}()
 }
 
+const limitFlag = "--max-failing-nodes="
+
+func (s setup) limitFlags() []string {
+	switch {
+	case s.noBreaker:
+		return []string{limitFlag + "100%"}
+	case s.defaultLimit:
+		return nil
+	}
+	return []string{fmt.Sprint(limitFlag, maxFailing)}
+}
+
+// limit returns how many nodes may fail at once, by the flags of ha-sidecar cluster and the Nodes that exist now.
+// It is at least one, and otherwise less than half of them. It leaves out --max-silent-nodes.
+func (w *world) limit() int {
+	share := intstr.FromString("20%")
+	for _, flag := range slices.Concat(w.limitFlags(), w.commonFlags, w.flags) {
+		if value, found := strings.CutPrefix(flag, limitFlag); found {
+			share = intstr.Parse(value)
+		}
+	}
+	nodes := len(w.nodes)
+	return max(1, min(must(intstr.GetScaledValueFromIntOrPercent(&share, nodes, false)), (nodes-1)/2))
+}
+
 // program parses a command line. It leaves out app.Main, which would set up the logging of the whole test binary.
 func (w *world) program(cluster bool, args ...string) func(context.Context) error {
-	limit := fmt.Sprint(maxFailing)
-	if w.noBreaker {
-		limit = "100%"
-	}
 	opts, flags := app.NewOptions(), pflag.NewFlagSet("ha-sidecar", pflag.ContinueOnError)
 	opts.Cluster.Enabled = cluster
 	opts.AddFlags(flags)
-	check(flags.Parse(slices.Concat([]string{"--http-endpoint=127.0.0.1:8080", "--max-failing-nodes=" + limit}, w.commonFlags, args)))
+	check(flags.Parse(slices.Concat([]string{"--http-endpoint=127.0.0.1:8080"}, w.limitFlags(), w.commonFlags, args)))
 	return func(ctx context.Context) error {
 		if err := errors.Join(opts.Validate()...); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -59,6 +60,9 @@ func (w *world) findNode(template *v1.Pod) string {
 func (w *world) createSuccessor(template *v1.Pod) {
 	pod := template.DeepCopy()
 	pod.Spec.NodeName, pod.CreationTimestamp = w.findNode(template), metav1.Now()
+	if pod.GenerateName != "" {
+		pod.Name = fmt.Sprint(pod.GenerateName, w.steps)
+	}
 	setScheduled(pod)
 	if pod.Spec.NodeName == "" {
 		if len(pod.Spec.NodeSelector) == 0 {

@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 
 const (
 	namespace = "ns"
-	// maxFailing is the limit of all worlds.
+	// maxFailing is the limit of a world that sets no other.
 	maxFailing = 2
 )
 
@@ -72,6 +72,10 @@ type setup struct {
 	eagerPlanner, eagerHeartbeats bool
 	// noBreaker switches the circuit breaker of failover off. With five or six nodes the limit stays maxFailing.
 	noBreaker bool
+	// defaultLimit passes no --max-failing-nodes.
+	defaultLimit bool
+	// quickKubelets have nodeLeaseDurationSeconds: 16 and nodeStatusUpdateFrequency: 2s.
+	quickKubelets bool
 	// sidecar runs an ha-sidecar beside blockDriver, and storageFence is its --fence.
 	sidecar      bool
 	storageFence failover.Fence
@@ -144,8 +148,10 @@ type world struct {
 	nodes       map[string]*v1.Node
 	pods        map[string]*v1.Pod
 	attachments map[string]*storagev1.VolumeAttachment
-	// workloads are the pods that a StatefulSet creates again.
+	// workloads are the pods that a controller creates again, and whose volume must have only one writer.
 	workloads []*v1.Pod
+	// shareUsers are the pods of Deployments with a ReadWriteMany claim.
+	shareUsers []*v1.Pod
 	// deployments are the pods that a ReplicaSet creates again, and operator names one of them.
 	deployments []*v1.Pod
 	operator    string
@@ -262,6 +268,7 @@ func (w *world) step() {
 	w.runElection()
 	for _, m := range w.machines {
 		w.checkFencedMounts(m)
+		w.runShutdown(m)
 		w.runKubelet(m)
 		w.runUser(m)
 		w.noteWhatWorks(m)

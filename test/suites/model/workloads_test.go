@@ -1,0 +1,143 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// A workload is a pod with a claim, together with its successors. The pods of a StatefulSet have the name of their
+// workload, and those of a Deployment add a suffix to it.
+
+func workloadOf(pod *v1.Pod) string {
+	return cmp.Or(strings.TrimSuffix(pod.GenerateName, "-"), pod.Name)
+}
+
+// podOf returns the current pod of a workload, or nil.
+func (w *world) podOf(workload string) *v1.Pod {
+	if pod := w.pods[workload]; pod != nil {
+		return pod
+	}
+	if pod := w.podOfDeployment(workload); pod != nil && workloadOf(pod) == workload {
+		return pod
+	}
+	return nil
+}
+
+func (w *world) allWorkloads() []*v1.Pod { return slices.Concat(w.workloads, w.shareUsers) }
+
+func (w *world) usesShare(workload string) bool {
+	return slices.ContainsFunc(w.shareUsers, func(pod *v1.Pod) bool { return pod.Name == workload })
+}
+
+func newPodWithClaim(name, node, owner, claim string) *v1.Pod {
+	pod := newPod(name, node, owner)
+	setScheduled(pod)
+	pod.Spec.Containers[0].VolumeMounts = []v1.VolumeMount{{Name: "data", MountPath: "/data"}}
+	pod.Spec.Volumes = []v1.Volume{{Name: "data", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}}}
+	return pod
+}
+
+// addClaim adds a claim that is bound to a volume of its name. A ReadWriteMany volume is an NFS share.
+func (w *world) addClaim(name, driver string, mode v1.PersistentVolumeAccessMode) {
+	uid, modes := types.UID("claim-"+name), []v1.PersistentVolumeAccessMode{mode}
+	source := &v1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: name, VolumeAttributes: map[string]string{volume.ClusterParameter: "one"}}
+	if mode == v1.ReadWriteMany {
+		source.FSType = "nfs"
+	}
+	w.api.Add(&v1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid},
+		Spec:       v1.PersistentVolumeClaimSpec{VolumeName: name, AccessModes: modes}, Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
+	}, &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1.PersistentVolumeSpec{
+		StorageClassName: driver, AccessModes: modes, ClaimRef: &v1.ObjectReference{Namespace: namespace, Name: name, UID: uid},
+		PersistentVolumeSource: v1.PersistentVolumeSource{CSI: source},
+	}, Status: v1.PersistentVolumeStatus{Phase: v1.VolumeBound}})
+}
+
+// addWorkload adds a StatefulSet of one pod, with a claim and a volume of its name.
+func (w *world) addWorkload(name, node, driver string) {
+	w.addStatefulSet(name, driver, newPodWithClaim(name, node, "StatefulSet", name))
+}
+
+// addReplicas adds a StatefulSet with a pod on each of the nodes. Its name must begin with "db-".
+func (w *world) addReplicas(set string, nodes ...string) {
+	var pods []*v1.Pod
+	for ordinal, node := range nodes {
+		name := fmt.Sprint(set, "-", ordinal)
+		pods = append(pods, newPodWithClaim(name, node, "StatefulSet", name))
+	}
+	w.addStatefulSet(set, blockDriver, pods...)
+}
+
+func (w *world) addStatefulSet(name, driver string, pods ...*v1.Pod) {
+	uid := types.UID("owner-" + name)
+	w.api.Add(&appsv1.StatefulSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid},
+		Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(len(pods))), PodManagementPolicy: appsv1.OrderedReadyPodManagement},
+	})
+	for _, pod := range pods {
+		pod.OwnerReferences[0].Name, pod.OwnerReferences[0].UID = name, uid
+		w.workloads = append(w.workloads, pod.DeepCopy())
+		w.api.Add(pod)
+		w.addClaim(pod.Name, driver, v1.ReadWriteOnce)
+	}
+}
+
+// predecessorsAreReady is the policy OrderedReady: a StatefulSet replaces a pod only while all its pods with a lower
+// ordinal are Ready, and none of them is being deleted.
+func (w *world) predecessorsAreReady(template *v1.Pod) bool {
+	for _, other := range w.workloads {
+		if other == template {
+			break
+		}
+		if other.OwnerReferences[0].UID != template.OwnerReferences[0].UID {
+			continue
+		}
+		if pod := w.pods[other.Name]; pod == nil || !saysReady(pod) || pod.DeletionTimestamp != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// addShareUser adds a Deployment of one pod that mounts a ReadWriteMany claim of filesDriver. The first user of a
+// claim creates it. The name must not begin with "db-".
+func (w *world) addShareUser(name, node, claim string) {
+	if fakeapi.Get[v1.PersistentVolumeClaim](w.api, namespace, claim) == nil {
+		w.addClaim(claim, filesDriver, v1.ReadWriteMany)
+	}
+	w.shareUsers = append(w.shareUsers, w.addReplicaSet(name, node, claim))
+}
+
+// addReplicaSet adds a ReplicaSet with its pod, and returns the template for that pod's successors.
+func (w *world) addReplicaSet(name, node, claim string) *v1.Pod {
+	template := newPodWithClaim(name, node, "ReplicaSet", claim)
+	template.GenerateName = name + "-"
+	pod := template.DeepCopy()
+	pod.Name += "-first"
+	w.api.Add(&appsv1.ReplicaSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: pod.OwnerReferences[0].UID},
+		Spec:       appsv1.ReplicaSetSpec{Replicas: new(int32(1)), Template: v1.PodTemplateSpec{Spec: v1.PodSpec{Volumes: pod.Spec.Volumes}}},
+	}, pod)
+	w.readChanges()
+	return template
+}
+
+// restartNAS makes all mounts of ReadWriteMany claims stale. The mount of a new pod works, on any node.
+func (w *world) restartNAS() {
+	w.logf("the NAS restarts")
+	for _, pod := range w.shareUsers {
+		for _, m := range w.writersOf(pod.Name) {
+			m.broken.Insert(pod.Name)
+		}
+	}
+}
