@@ -103,7 +103,7 @@ func (c *caches) snapshot(p Policy, started time.Time, verdicts []volume.Verdict
 		nodes[name] = true
 	}
 	for _, node := range all {
-		if isOutOfUse(node) { // its pods decide whether it is parked
+		if mayNotCount(node) {
 			nodes[node.Name] = true
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -174,8 +175,8 @@ func (c *Controller) reconcile(ctx context.Context, unsent []string) (due time.T
 		d := p.decision()
 		c.memory = p.memory
 		c.metrics.observe(d, c.cfg.Clock.Since(now))
-		if !p.parked.Equal(c.current().plan.parked) {
-			c.trigger.fire() // the obstacles of this plan were counted with the parked nodes of the last
+		if !maps.Equal(p.uncounted, c.current().plan.uncounted) {
+			c.trigger.fire() // the obstacles of this plan counted the nodes as the last plan did
 		}
 		before := c.enforced()
 		troubles := c.troublesOf(p)

@@ -46,11 +46,15 @@ func keepPodsWithoutCure(s situation, cl *closure, before []placement.Move) (pla
 	}
 	for _, g := range waiting {
 		why, heldNode := g.explainNowhere(s, cl.node, slices.Concat(before, planned))
-		if Code(why.Reason) == CodeNowhereToGo && g.leavesForNewNode(s.clusterView, cl.node) {
+		lacksCapacity := Code(why.Reason) == CodeNowhereToGo && g.leavesForNewNode(s.clusterView, cl.node)
+		if lacksCapacity && s.budget.IsClosedFor(cl.asRequest()) {
 			for _, p := range g {
 				p.needsNewNode = true
 			}
 			continue
+		}
+		if lacksCapacity { // whatever has taken the other nodes may take a new one too
+			why.Detail += ". While too many nodes fail, no pod leaves for a node that does not exist yet"
 		}
 		for _, p := range g {
 			p.way, p.objection = move.Stay, why

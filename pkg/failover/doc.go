@@ -10,7 +10,7 @@
 //	controller.go   plans again when a verdict or a relevant object (handlers.go) changes
 //	caches.go       reads the informers' caches into an immutable Snapshot, which view.go and failure.go interpret
 //	plan.go         makePlan, a pure function, does the rest, the oldest failure first (order.go)
-//	limits.go       describes the cluster to internal/moving/budget, without the nodes of parked.go
+//	limits.go       describes the cluster to internal/moving/budget, with the nodes that count (counting.go)
 //	node.go         is the plan of one node: its state, its fence, its pods and their moves
 //	ladder.go       tries its storage fences, and then the machine fence
 //	ways.go         applies the rule to those pods, with the facts of reader.go and disks.go

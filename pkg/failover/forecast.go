@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
-	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
@@ -124,9 +123,7 @@ func (f forecaster) predict(node string, state nodestate.State, pods []*podView)
 	}
 	for pod, o := range outcomes {
 		if o.why.Reason == move.BreakerOpen && f.actual.budget.IsClosed() { // it would describe an outage that is not there
-			d := f.actual.budget.Domain()
-			o.why.Detail = fmt.Sprintf("one more failing node would open the circuit breaker: %d of %d are failing already (%s), and that is the limit (--max-failing-nodes=%s)",
-				len(d.Failing), d.Nodes, text.Names(d.Failing), p.Policy.MaxFailingNodes.String())
+			o.why = move.Finding{Reason: move.BreakerOpen, Detail: "one more failing node would open the circuit breaker: " + f.actual.budget.Domain().DescribeFull(p.Policy.MaxFailingNodes)}
 			outcomes[pod] = o
 		}
 	}

@@ -15,13 +15,13 @@ import (
 // alone joins the two, for the plan and for a forecast.
 
 // planNode returns the first plan of a node, with its fallback.
-func planNode(s situation, name string) *nodePlan {
-	storage, machine := storageFences(s.Fences), machineFences(s.clusterView, name)
+func planNode(c *clusterView, name string) *nodePlan {
+	storage, machine := storageFences(c.Fences), machineFences(c, name)
 	if len(storage) == 0 || len(machine) == 0 {
-		return newNodePlan(s, name, append(storage, machine...))
+		return newNodePlan(c, name, append(storage, machine...))
 	}
-	n := newNodePlan(s, name, storage)
-	n.fallback = newNodePlan(s, name, machine)
+	n := newNodePlan(c, name, storage)
+	n.fallback = newNodePlan(c, name, machine)
 	return n
 }
 

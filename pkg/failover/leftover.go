@@ -134,7 +134,7 @@ func findIdleAttachments(s situation, cl *closure) map[types.UID]time.Time {
 // checkLeftoverScope applies the opt-out and the opt-in to a volume whose pods are gone. A move that has
 // begun goes on, because its pods may have opted in themselves.
 func checkLeftoverScope(s situation, vol *member) move.Objection {
-	granted := vol.attachment != nil && s.budget.WasGranted(vol.attachment.UID)
+	granted := vol.attachment != nil && s.Memory.hasGrant(vol.attachment.UID)
 	begun := granted || s.holds[vol.key.Node].Lists(vol.pv.Name)
 	if begun || vol.pv.Spec.ClaimRef == nil {
 		return move.Objection{}

@@ -17,10 +17,10 @@ import (
 // observe describes the cluster to the budget.
 func observe(c *clusterView) budget.Observation {
 	nodes, down := countDown(c)
-	silent := c.Evidence.SilentFailures(func(node string) bool { return hasCoveredPods(c, node) })
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced,
-		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Silent: silent, Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
+		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
+		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
@@ -40,7 +40,7 @@ func observe(c *clusterView) budget.Observation {
 func countDown(c *clusterView) (nodes int, down sets.Set[string]) {
 	down = sets.New[string]()
 	for name := range c.Nodes {
-		if kube.RunsDriver(c.CSINodes[name], c.drivers.Has) && !c.parked.Has(name) {
+		if kube.RunsDriver(c.CSINodes[name], c.drivers.Has) && c.counts(name) {
 			nodes++
 			if !c.stateOf(name).Ready() {
 				down.Insert(name)
@@ -60,10 +60,21 @@ func countDown(c *clusterView) (nodes int, down sets.Set[string]) {
 	return nodes, down
 }
 
+// findExcluded returns the excluded nodes that have a covered driver, in order.
+func findExcluded(c *clusterView) (names []string) {
+	for name, how := range c.uncounted {
+		if how == excluded && kube.RunsDriver(c.CSINodes[name], c.drivers.Has) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // countsAsFailing reports whether a volume is inaccessible now. Suspect verdicts and recent stalls do not count.
 func countsAsFailing(c *clusterView, key volume.Key) bool {
 	f := c.failureOf(key)
-	return f.isCurrent() && !f.isRecentStall(c.now) && !c.parked.Has(key.Node)
+	return f.isCurrent() && !f.isRecentStall(c.now) && c.counts(key.Node)
 }
 
 // findLost returns by driver the nodes that are up, and have lost a volume.
@@ -86,7 +97,7 @@ func findUnconfirmed(c *clusterView) map[string][]string {
 		f := c.failureOf(key)
 		mayBeConfirmed := !f.confirmed && c.now.Sub(f.since) < c.Policy.StormWindow
 		switch {
-		case !f.reported, c.stateOf(key.Node).Deleted(), c.parked.Has(key.Node):
+		case !f.reported, c.stateOf(key.Node).Deleted(), !c.counts(key.Node):
 		case mayBeConfirmed && f.ofNode:
 			nodes.add(budget.AllDrivers, key.Node)
 		case mayBeConfirmed, f.isRecentStall(c.now):

@@ -32,6 +32,12 @@ type Memory struct {
 	Idle map[types.UID]time.Time
 }
 
+// hasGrant reports whether an earlier decision has granted the move of an object.
+func (m Memory) hasGrant(uid types.UID) bool {
+	_, granted := m.Grants[uid]
+	return granted
+}
+
 func (m Memory) clears(v volume.Verdict) bool {
 	_, cleared := m.Cleared[v.Key]
 	return cleared && v.Suspect()

@@ -47,17 +47,17 @@ type nodePlan struct {
 	order  move.MachineOrder
 }
 
-func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan {
+func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodePlan {
 	n := &nodePlan{
-		name: name, object: s.Nodes[name], state: s.stateOf(name), fences: fences,
-		pods: s.podsOn(name), users: map[string][]*podView{}, attachments: s.attachmentsOn(name), latest: map[string]*plannedMove{},
+		name: name, object: c.Nodes[name], state: c.stateOf(name), fences: fences,
+		pods: c.podsOn(name), users: map[string][]*podView{}, attachments: c.attachmentsOn(name), latest: map[string]*plannedMove{},
 	}
-	n.joinOwnedPods(s)
+	n.joinOwnedPods(c)
 	for _, p := range n.pods {
 		if !n.needsMachineOff() {
-			p.leaveToSidecars(s.clusterView)
+			p.leaveToSidecars(c)
 		}
-		if n.state.Failed() && len(p.ownUses()) > 0 && isCovered(s.clusterView, p) && checkDriverPauses(s.clusterView, p.uses).Allow() {
+		if n.state.Failed() && len(p.ownUses()) > 0 && isCovered(c, p) && checkDriverPauses(c, p.uses).Allow() {
 			n.down = append(n.down, p.pod)
 		}
 		for _, u := range p.ownUses() {
@@ -66,9 +66,9 @@ func newNodePlan(s situation, name string, fences []volume.FenceOffer) *nodePlan
 			}
 		}
 	}
-	n.wideFences, n.wideClusters = n.findWideFences(s.clusterView)
-	n.chooseWays(s)
-	n.subject = move.Subject{Node: name, Sidecar: !s.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
+	n.wideFences, n.wideClusters = n.findWideFences(c)
+	n.chooseWays(c)
+	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
 	return n
 }
 

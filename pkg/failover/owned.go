@@ -19,7 +19,7 @@ import (
 // Kubernetes deletes them after it. So where the owner leaves without its kubelet, they are fenced as one.
 
 // joinOwnedPods lets each such owner use the volumes of its pods, which puts them all into one closure.
-func (n *nodePlan) joinOwnedPods(s situation) {
+func (n *nodePlan) joinOwnedPods(c *clusterView) {
 	if n.isOff() {
 		return
 	}
@@ -32,7 +32,7 @@ func (n *nodePlan) joinOwnedPods(s situation) {
 		if owner == nil || kube.Finished(p.pod) {
 			continue
 		}
-		if n.state.Responds() && !isPastStopDeadline(s, owner.pod) {
+		if n.state.Responds() && !isPastStopDeadline(c, owner.pod) {
 			continue
 		}
 		p.owner, owner.owned = owner, append(owner.owned, p)

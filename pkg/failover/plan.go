@@ -24,7 +24,7 @@ type plan struct {
 	volumes     []volumePlan
 	domain      budget.Domain
 	massFailure bool
-	parked      sets.Set[string]
+	uncounted   map[string]counting
 	memory      Memory
 	// due is when to plan again even if nothing changes, or zero.
 	due time.Time
@@ -67,7 +67,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	p := newPlanner(situation{clusterView: c, budget: b, yielding: findYieldingHolds(c, b)})
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(yieldToPendingPods(p.situation)...)
 
-	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), parked: c.parked}
+	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), uncounted: c.uncounted}
 	for _, key := range p.inOrder(slices.Collect(maps.Keys(c.verdicts))) {
 		if vol, unhealthy := p.planVolume(c.verdicts[key]); unhealthy {
 			result.volumes = append(result.volumes, vol)
@@ -82,7 +82,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 
 // node returns the plan of a node, which begins with a way for each pod.
 func (p *planner) node(name string) *nodePlan {
-	return once(p.nodes, name, func() *nodePlan { return planNode(p.situation, name) })
+	return once(p.nodes, name, func() *nodePlan { return planNode(p.clusterView, name) })
 }
 
 // planVolume plans the move that a verdict calls for, if any.
@@ -175,7 +175,7 @@ func (p *planner) passes(m *plannedMove, steps ...step) bool {
 
 // nextPoll is when something may have changed that no event shows, or zero.
 func (p *planner) nextPoll() time.Time {
-	due := p.budget.Deadline()
+	due := move.Earlier(p.budget.Deadline(), nextExclusion(p.clusterView, p.budget.Domain().Failing))
 	if len(p.yielding) > 0 {
 		due = move.Earlier(due, p.now.Add(yieldPollInterval))
 	}

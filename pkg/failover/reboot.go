@@ -22,6 +22,12 @@ func (p *planner) planReboots() {
 	}
 }
 
+// isFencedAndEmpty reports whether the pods of a node that does not respond have left it behind a storage fence.
+func isFencedAndEmpty(c *clusterView, node string) bool {
+	fenced := len(c.holds[node].Fenced()) > 0
+	return fenced && !c.stateOf(node).Responds() && !hasCoveredPods(c, node)
+}
+
 // mayReboot applies the vetoes and limits of a power-off. It frees no pod, so any pod with a claim spares the machine.
 func mayReboot(s situation, n *nodePlan) bool {
 	_, paused := kube.Paused(n.object)

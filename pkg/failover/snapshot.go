@@ -48,7 +48,7 @@ type Snapshot struct {
 	// that the pods and attachments below refer to.
 	Volumes map[string]*v1.PersistentVolume
 	Claims  map[types.NamespacedName]*v1.PersistentVolumeClaim
-	// Pods and Attachments are by node, for the nodes that a verdict names, that are cordoned, paused or joining, and those on which
+	// Pods and Attachments are by node, for the nodes that a verdict names, that are not Ready, held or set aside, and those on which
 	// a pod waits for a failed node's volume. All unscheduled pods are under "".
 	Pods        map[string][]*v1.Pod
 	Attachments map[string][]*storagev1.VolumeAttachment

@@ -33,7 +33,8 @@ type clusterView struct {
 	holds      map[string]hold.Hold
 	// pending are the unscheduled pods that are not being deleted.
 	pending []*podView
-	parked  sets.Set[string]
+	// uncounted has the nodes that do not use up the limit.
+	uncounted map[string]counting
 	// assumed is nil except in a forecast.
 	assumed *assumption
 }
@@ -62,7 +63,7 @@ func newClusterView(s Snapshot, now time.Time) *clusterView {
 		}
 	}
 	slices.SortFunc(c.pending, comparePods)
-	c.parked = findParked(c)
+	c.uncounted = findUncounted(c)
 	return c
 }
 

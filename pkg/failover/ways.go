@@ -11,7 +11,6 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -26,12 +25,12 @@ const (
 
 // chooseWays applies the rule to each pod of the node, and then keeps the pods that cannot leave without one
 // that stays.
-func (n *nodePlan) chooseWays(s situation) {
+func (n *nodePlan) chooseWays(c *clusterView) {
 	// optedOut has a pod that has opted out for each PersistentVolume.
 	optedOut := map[string]string{}
 	for _, p := range n.pods {
-		scope := checkScope(s.clusterView, p)
-		p.collectFacts(s, scope)
+		scope := checkScope(c, p)
+		p.collectFacts(c, scope)
 		if kube.Finished(p.pod) {
 			continue
 		}
@@ -45,10 +44,10 @@ func (n *nodePlan) chooseWays(s situation) {
 	for _, p := range n.pods {
 		p.shareFacts()
 	}
-	n.noteDevicesWithoutPod(s.clusterView)
+	n.noteDevicesWithoutPod(c)
 	scattered := n.scatteredByFence()
 	for _, p := range n.pods {
-		node := n.factsFor(s.clusterView, p)
+		node := n.factsFor(c, p)
 		p.facts.CutsOff = n.cutsOffFor(node.Fence)
 		for _, u := range p.ownUses() {
 			p.facts.CutsOff = cmp.Or(p.facts.CutsOff, optedOut[u.PV.Name])
@@ -88,14 +87,14 @@ func (n *nodePlan) factsFor(c *clusterView, p *podView) move.Node {
 }
 
 // collectFacts notes what the rule needs to know about the pod itself.
-func (p *podView) collectFacts(s situation, scope move.Objection) {
+func (p *podView) collectFacts(c *clusterView, scope move.Objection) {
 	p.facts.Objection = cmp.Or(scope, move.CheckOwner(p.pod), checkClaims(p))
-	p.facts.Stuck = isPastStopDeadline(s, p.pod)
-	p.facts.Unfenced = move.Unfenced(p.pod, p.claims(s.clusterView))
-	p.noteSharedDisks(s.clusterView)
+	p.facts.Stuck = isPastStopDeadline(c, p.pod)
+	p.facts.Unfenced = move.Unfenced(p.pod, p.claims(c))
+	p.noteSharedDisks(c)
 	for _, u := range p.ownUses() {
-		if s.isUnattached(u.handle) && p.facts.Unordered == "" {
-			onNetwork := s.reader().IsOnNetwork(s.Claims[u.claim], u.PV, s.mountOf(u, p.pod.Spec.NodeName))
+		if c.isUnattached(u.handle) && p.facts.Unordered == "" {
+			onNetwork := c.reader().IsOnNetwork(c.Claims[u.claim], u.PV, c.mountOf(u, p.pod.Spec.NodeName))
 			p.facts.Unordered, p.unknownFilesystem = move.Unordered(p.pod, u.PV, onNetwork), !move.IsShare(u.PV, onNetwork)
 		}
 	}
@@ -148,13 +147,13 @@ func objection(code Code, detail string) move.Objection {
 	return move.Objection{Reason: move.Reason(code), Detail: detail}
 }
 
-func isPastStopDeadline(s situation, pod *v1.Pod) bool {
-	return pod.DeletionTimestamp != nil && !s.now.Before(stopDeadline(s.budget, pod))
+func isPastStopDeadline(c *clusterView, pod *v1.Pod) bool {
+	return pod.DeletionTimestamp != nil && !c.now.Before(stopDeadline(c, pod))
 }
 
 // stopDeadline is when a terminating pod counts as stuck.
-func stopDeadline(b *budget.Budget, pod *v1.Pod) time.Time {
-	if b.WasGranted(pod.UID) {
+func stopDeadline(c *clusterView, pod *v1.Pod) time.Time {
+	if c.Memory.hasGrant(pod.UID) {
 		return pod.DeletionTimestamp.Add(evictedStopSlack)
 	}
 	return pod.DeletionTimestamp.Add(stopSlack)
@@ -191,19 +190,19 @@ func checkStayingPods(s situation, m *plannedMove) move.Findings {
 func checkLeavingPods(s situation, m *plannedMove) (findings move.Findings) {
 	for _, p := range m.pods {
 		if p.leaves() {
-			findings = findings.With(checkStopping(s.budget, m.node, p)).With(noteWaivers(p.pod))
+			findings = findings.With(checkStopping(s.clusterView, m.node, p)).With(noteWaivers(p.pod))
 		}
 	}
 	return findings
 }
 
-func checkStopping(b *budget.Budget, n *nodePlan, p *podView) move.Findings {
+func checkStopping(c *clusterView, n *nodePlan, p *podView) move.Findings {
 	switch pod := p.pod; {
 	case pod.DeletionTimestamp == nil || !n.state.Responds():
 	case p.facts.Stuck:
 		return because(CodeStopStuck, fmt.Sprintf("pod %s should have stopped by %s", move.PodName(pod), text.Time(pod.DeletionTimestamp.Time)))
-	case !b.WasGranted(pod.UID):
-		until := stopDeadline(b, pod)
+	case !c.Memory.hasGrant(pod.UID):
+		until := stopDeadline(c, pod)
 		return becauseUntil(CodeBeingStopped, until, fmt.Sprintf("pod %s is being stopped by the kubelet, which has until %s", move.PodName(pod), text.Time(until)))
 	}
 	return nil

@@ -70,6 +70,9 @@ type Config struct {
 	Reboots func() []string
 	// IsParked reports whether a node is down for a known cause, and so is not failing. It is optional.
 	IsParked func(node string) bool
+	// HasFailedEarlier reports whether such a node has failed, rather than being down on purpose, and so counts against
+	// the majority that must work. By default that is true for the machines that this fence has switched off.
+	HasFailedEarlier func(node string) bool
 	// NoteDestroyed is called when Controller.Destroyed has a new node. It is optional.
 	NoteDestroyed func(node string)
 	Heartbeats    Heartbeats

@@ -80,8 +80,8 @@ type Controller struct {
 	deleted    deletedNodes
 	waits      waits
 	readings   readings
-	// stuckOff has the bootOf each fenced node whose machine is known to be off, and should be on by now.
-	stuckOff sync.Map
+	// charging is held from the last check of the limits until the power-off is counted.
+	charging sync.Mutex
 	// misspelt has the spellings of the devices whose agents have ignored a parameter.
 	misspelt sync.Map
 	reported events.Dedup[eventKey, string]
@@ -113,6 +113,9 @@ func New(cfg Config) (*Controller, error) {
 	c.reports.lockedSince = map[string]time.Time{}
 	c.logins.clock, c.logins.byCredential = cfg.Clock, map[string]*login{}
 	c.quotas.paidAt, c.quotas.turns = map[string]time.Time{}, map[job]turn{}
+	if cfg.HasFailedEarlier == nil {
+		c.cfg.HasFailedEarlier = c.hasSentOff
+	}
 	c.call = c.callAndSpend
 	c.file.Store(f)
 	var errs [6]error

@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -22,13 +21,13 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 		return nil
 	}
 	nodes, t := c.listNodes(), c.trust()
-	domain := c.countFailing(nodes)
-	general := cmp.Or(c.findGeneralObstacle(nodes), c.limit.Check(domain, c.cfg.Clock.Now()))
+	count := c.countNodes(nodes)
+	general := cmp.Or(c.findGeneralObstacle(nodes), c.limit.Check(count, c.cfg.Clock.Now()))
 	var sharers map[string]string
 	if general == "" {
 		sharers = t.file.findSharers(nodes)
 	}
-	obstacles, oneMore, findHarm := map[string]string{}, c.limit.CheckOneMore(domain), c.harmFinder(t.file, nodes)
+	obstacles, oneMore, findHarm := map[string]string{}, c.limit.CheckOneMore(count), c.harmFinder(t.file, nodes)
 	for _, name := range names {
 		node, err := c.nodes.Get(name)
 		if err != nil {
@@ -37,7 +36,7 @@ func (c *Controller) Obstacles(names []string) map[string]string {
 		}
 		why := cmp.Or(general, t.file.findDeviceObstacle(node, sharers))
 		if !c.isInMaintenance(node) {
-			why = cmp.Or(why, findHarm(node), c.findRateObstacle(node, len(nodes)))
+			why = cmp.Or(why, findHarm(node), c.findSeriesObstacle(node, count), c.findRateObstacle(node, len(nodes)))
 		}
 		why = cmp.Or(why, t.findObstacle(node), c.findSuspectDevice(node, t.file))
 		if c.isUp(node) {
@@ -94,43 +93,6 @@ func (c *Controller) findGeneralObstacle(nodes []*v1.Node) string {
 		}
 	}
 	return ""
-}
-
-func (c *Controller) countFailing(nodes []*v1.Node) budget.Domain {
-	var failing []string
-	up := 0
-	for _, node := range nodes {
-		switch {
-		case c.isUp(node):
-			up++
-		case !c.cfg.IsParked(node.Name), c.isExpectedBack(node):
-			failing = append(failing, node.Name)
-		}
-	}
-	slices.Sort(failing)
-	silent := c.cfg.Evidence.Evidence().SilentFailures(func(node string) bool { return slices.ContainsFunc(c.podsByNode(node), hasClaim) })
-	return c.limit.Domain(up+len(failing), failing, silent)
-}
-
-// isExpectedBack reports whether a node has yet to show that a new boot cures it. Until then it counts as failing,
-// so that a cause such as expiring certificates does not take one machine after another. A machine that does not start
-// shows nothing of the kind.
-func (c *Controller) isExpectedBack(node *v1.Node) bool {
-	_, stuck := c.stuckOff.Load(bootOf(node))
-	return isBeingFenced(node) && !stuck && c.whyKeptOff(node) == "" && !c.isReadOff(node.Name)
-}
-
-// noteMassFailure runs at each tick, because a short outage ends before any node has failed.
-func (c *Controller) noteMassFailure() {
-	mayComeBack := func(name string) bool {
-		node, err := c.nodes.Get(name)
-		return err != nil || !c.cfg.IsParked(name) || c.isExpectedBack(node)
-	}
-	if !slices.ContainsFunc(c.cfg.Heartbeats.Overdue(), mayComeBack) {
-		return
-	}
-	nodes, _ := c.nodes.List(labels.Everything()) // listers do not fail
-	c.limit.Observe(c.countFailing(nodes), c.cfg.Clock.Now())
 }
 
 func (f *file) findDeviceObstacle(node *v1.Node, sharers map[string]string) string {

@@ -107,7 +107,7 @@ func TestObstacles(t *testing.T) {
 		"a worker beside a control plane":   {edit: func(n []*v1.Node) { role("control-plane", n[1]); notReady(n[1]) }},
 
 		"up":                         {up: true, overdue: []string{"n1"}, silent: []string{"n1"}},
-		"up, and one too many":       {up: true, overdue: []string{"n1", "n2"}, want: "2 other nodes fail"},
+		"up, and one too many":       {up: true, overdue: []string{"n1", "n2"}, want: "2 of 6 are failing already"},
 		"up, without a device":       {up: true, edit: func(n []*v1.Node) { n[0].Spec.ProviderID = "" }, want: "no entry"},
 		"up, with a silent device":   {up: true, silent: []string{"n0"}, want: "did not answer"},
 		"down, with a silent device": {silent: []string{"n0"}},

@@ -49,7 +49,7 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if wanted, err := c.readAgain(ctx, node, m); !wanted || err != nil {
 		return err
 	}
-	if !c.offs.Charge(offKey(node.Node), c.maxOffsPerHour(len(c.listNodes())), c.cfg.Clock.Now()) {
+	if !c.chargeOff(node.Node) {
 		return nil // an obstacle has come up just now
 	}
 	signal(c.offCharged)

@@ -65,7 +65,6 @@ func (c *Controller) switchOn(ctx context.Context, node *v1.Node, p *progress) e
 	if rec.Phase != phaseOff {
 		return c.endFence(ctx, live.Node)
 	}
-	c.stuckOff.Delete(bootOf(node))
 	rec.Phase = phaseOn
 	_, err = c.writeRecord(ctx, live.Node, rec, live.Spec.Taints)
 	return err
@@ -76,7 +75,6 @@ func (c *Controller) retryStart(ctx context.Context, node *v1.Node, p *progress)
 	p.startCheckedAt = c.cfg.Clock.Now()
 	answers := c.call.each(ctx, slices.Concat(c.trust().startable(node)...), actionStatus)
 	if !slices.ContainsFunc(answers, isReadsOff) {
-		c.stuckOff.Delete(bootOf(node))
 		if err := errors.Join(answers...); err != nil {
 			c.waits.setError(node.Name, err.Error())
 		}
@@ -86,7 +84,6 @@ func (c *Controller) retryStart(ctx context.Context, node *v1.Node, p *progress)
 	if err != nil || c.whyKeptOff(live.Node) != "" {
 		return err
 	}
-	c.stuckOff.Store(bootOf(node), true)
 	c.waits.setError(node.Name, "the machine read off after it was switched on")
 	c.warnOnce(ctx, node.Name, EventCallFailed, "The machine reads off after it was switched on, retrying. To keep it off, cordon the node")
 	_, err = c.callOn(ctx, live.Node)

@@ -15,6 +15,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/backoff"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -176,7 +177,7 @@ func (c *Controller) CanRead() func(node string) bool {
 
 // isStoppedByOthers reports whether a machine that is off had no "off" from this fence. A UPS or an operator may have
 // stopped it, so it is not started.
-func isStoppedByOthers(node *v1.Node) bool { return !isBeingFenced(node) || recordOf(node).StaysOff }
+func isStoppedByOthers(node *v1.Node) bool { return !hold.WasSwitchedOff(node) }
 
 // awaitsStart reports whether a machine was found off, and no user has set its node aside.
 func awaitsStart(node *v1.Node) bool {

@@ -58,9 +58,6 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 		return nil //nolint:nilerr // it was deleted, which destroyed.go handles
 	}
 	v := c.observe(nodeWithLease{cached, c.leases.RenewTime(name)}, p)
-	if v.phase == phaseOff && c.cfg.Clock.Since(p.taintedSince) > detachTimeout {
-		c.stuckOff.Store(bootOf(cached), true)
-	}
 	c.waits.set(c.describeWait(cached, v, p))
 	c.reportOverdue(ctx, c.waits.get(name))
 	next := decide(v)

@@ -14,6 +14,8 @@ type NodeEvidence struct {
 	// ReadsOff are those of them that a proven power device reads as off.
 	ReadsOff []string
 	// Returning are the nodes that have failed in silence, and are neither among Silent nor Ready again.
+	//
+	// Deprecated: pkg/health leaves it empty. The limits exclude such a node by its hold.
 	Returning []string
 	// Filtered are the nodes that work, and whose ports cannot be reached.
 	Filtered []string
@@ -39,6 +41,8 @@ func (e NodeEvidence) IsSilent(node string) bool { return hasSorted(e.Silent, no
 
 // SilentFailures returns the nodes that count against the limit on silent nodes. A returning node does only if it is
 // empty: it then opens no circuit breaker, and nothing is fenced that answers.
+//
+// Deprecated: Use Silent.
 func (e NodeEvidence) SilentFailures(hasPods func(node string) bool) []string {
 	empty := slices.DeleteFunc(slices.Clone(e.Returning), hasPods)
 	return slices.Sorted(slices.Values(slices.Concat(e.Silent, empty)))

@@ -59,8 +59,8 @@ type Observation struct {
 	// Nodes counts the nodes that have a driver and are meant to work. Down are those of them that are not Ready.
 	Nodes int
 	Down  []string
-	// Silent are the SilentFailures of volume.NodeEvidence.
-	Silent []string
+	// Silent and Excluded are as in Count.
+	Silent, Excluded []string
 	// Lost has the other nodes that have lost a volume, and Unconfirmed those that may soon count, both by driver.
 	Lost, Unconfirmed map[string][]string
 	// Held are the nodes with the hold's taint, and HeldSince has a time for each volume that a node is held for.
@@ -133,7 +133,10 @@ func (b *Budget) Forecaster() func(node string, stateOf func(string) nodestate.S
 		next.held, next.begun, next.postponed = b.held.Clone(), sets.New[types.UID](), maps.Clone(b.postponed)
 		// Finding them reads all pods, and only a later decision would need them.
 		next.seen.UsersOf = func([]volume.Handle) []User { return nil }
-		next.seen.Down, next.seen.StateOf = union(b.seen.Down, []string{node}), stateOf
+		next.seen.StateOf = stateOf
+		if !slices.Contains(b.seen.Excluded, node) {
+			next.seen.Down = union(b.seen.Down, []string{node})
+		}
 		next.advanceBreakers()
 		return &next
 	}

@@ -14,20 +14,23 @@ import (
 // Each driver has a circuit breaker of its own. A node that is down counts for all of them, and a failing volume
 // only for its driver.
 
-// domainOf returns the failures that count for a driver.
-func (b *Budget) domainOf(driver string) Domain {
-	lost := b.seen.Lost[driver]
-	return Domain{Nodes: b.seen.Nodes, Failing: union(b.seen.Down, lost), Limit: b.limit, HasLostVolumes: len(lost) > 0, Silent: b.seen.Silent, SilentLimit: b.silentLimit()}
+// domainWith returns the domain of the nodes that are down, and of some that have lost a volume.
+func (b *Budget) domainWith(lost []string) Domain {
+	count := Count{Nodes: b.seen.Nodes, Failing: union(b.seen.Down, lost), Silent: b.seen.Silent, Excluded: b.seen.Excluded}
+	d := newDomain(count, b.limits.MaxFailingNodes, b.limits.MaxSilentNodes)
+	d.HasLostVolumes = len(lost) > 0
+	if b.limit == NoLimit {
+		d.Limit = NoLimit
+	}
+	return d
 }
 
-func (b *Budget) silentLimit() int {
-	return silentLimit(b.limits.MaxSilentNodes, b.seen.Nodes, b.limit)
-}
+// domainOf returns the failures that count for a driver.
+func (b *Budget) domainOf(driver string) Domain { return b.domainWith(b.seen.Lost[driver]) }
 
 // Domain returns the failures of all drivers together.
 func (b *Budget) Domain() Domain {
-	failing := union(append(slices.Collect(maps.Values(b.seen.Lost)), b.seen.Down)...)
-	return Domain{Nodes: b.seen.Nodes, Failing: failing, Limit: b.limit, Silent: b.seen.Silent, SilentLimit: b.silentLimit()}
+	return b.domainWith(union(slices.Collect(maps.Values(b.seen.Lost))...))
 }
 
 // IsMassFailure reports whether a circuit breaker is not closed, or too many nodes fail for all drivers together.
@@ -76,6 +79,11 @@ func (b *Budget) breakersOf(r Request) []string {
 	return b.driversOf(r.Volumes)
 }
 
+// IsClosedFor reports whether a move would neither wait for a circuit breaker nor be a trial.
+func (b *Budget) IsClosedFor(r Request) bool {
+	return !slices.ContainsFunc(b.breakersOf(r), func(driver string) bool { return b.ledger.Breakers[driver].Open })
+}
+
 func (b *Budget) needsTrial(r Request) bool {
 	return slices.ContainsFunc(b.breakersOf(r), func(driver string) bool { return b.ledger.Breakers[driver].State() == HalfOpen })
 }
@@ -89,7 +97,14 @@ func (b *Budget) CheckBreaker(r Request) (findings move.Findings) {
 }
 
 func (b *Budget) checkBreakerOf(driver string, r Request) move.Findings {
-	switch breaker := b.ledger.Breakers[driver]; breaker.State() {
+	breaker := b.ledger.Breakers[driver]
+	if breaker.Open && b.seen.StateOf(r.Node).ShowsLife && b.domainWith(nil).lacksMajorityWith(0) {
+		return move.Findings{{
+			Reason: move.BreakerOpen, Remedy: "check the kubelets of these nodes, their certificates, and their connection to the API server",
+			Detail: b.describeMassFailure(driver) + ". The machine of node " + r.Node + " still answers, so its pods are not moved until more than half of the nodes work",
+		}}
+	}
+	switch breaker.State() {
 	case Open:
 		if !breaker.Calm.IsZero() && !b.domainOf(driver).HasLostVolumes {
 			return b.awaitReturns(driver)

@@ -1,26 +1,65 @@
 package budget
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
 
 // NoLimit is the limit of a domain in which any number of nodes may fail.
 const NoLimit = -1
 
-// Domain is a set of nodes whose failures count together.
-type Domain struct {
-	Nodes int
-	// Failing has the names of the failing nodes, in order.
+// Count is a set of nodes whose failures count together. Its lists are sorted.
+type Count struct {
+	// Nodes is the number of the nodes that work, and of those in Failing.
+	Nodes   int
 	Failing []string
-	Limit   int
-	// Silent are nodes whose ports are silent, in order. Those that fail count against SilentLimit instead.
-	Silent      []string
-	SilentLimit int
-	// HasLostVolumes is true if a node that is up is among them.
+	// Silent are nodes whose ports are silent. Those that fail count against their own limit.
+	Silent []string
+	// Excluded are further nodes that have failed earlier. They count only against the majority.
+	Excluded []string
+}
+
+// Including returns the count in which some of the excluded nodes are failing nodes again.
+func (c Count) Including(selects func(node string) bool) Count {
+	all := c.Excluded
+	c.Excluded = nil
+	var selected []string
+	for _, node := range all {
+		if selects(node) {
+			selected = append(selected, node)
+		} else {
+			c.Excluded = append(c.Excluded, node)
+		}
+	}
+	c.Nodes, c.Failing = c.Nodes+len(selected), union(c.Failing, selected)
+	return c
+}
+
+// lacksMajorityWith reports whether at most half of all nodes would work if some more failed. One of two nodes may fail.
+func (c Count) lacksMajorityWith(more int) bool {
+	down := len(c.Failing) + len(c.Excluded) + more
+	return down > 1 && 2*down >= c.Nodes+len(c.Excluded)
+}
+
+// Domain is a Count with its limits.
+type Domain struct {
+	Count
+	Limit, SilentLimit int
+	// HasLostVolumes is true if a node that is up is among the failing ones.
 	HasLostVolumes bool
+}
+
+// newDomain applies the operator's shares to a count. Unless more than half of all nodes work, no node is excluded.
+func newDomain(c Count, maxFailing, maxSilent intstr.IntOrString) Domain {
+	if c.lacksMajorityWith(0) {
+		c = c.Including(func(string) bool { return true })
+	}
+	return Domain{Count: c, Limit: nodeLimit(maxFailing, c.Nodes), SilentLimit: nodeLimit(cmp.Or(maxSilent, maxFailing), c.Nodes)}
 }
 
 // nodeLimit returns how many of the nodes may fail at once. It is at least one, and else below half: the other
@@ -30,23 +69,6 @@ func nodeLimit(share intstr.IntOrString, nodes int) int {
 	return max(1, min(allowed, (nodes-1)/2))
 }
 
-// MayPark reports whether so many fenced nodes need not count as failing. They do unless more than half of all nodes
-// would still work after as many further failures as the limits allow.
-func (l Limits) MayPark(nodes, fenced int) bool {
-	others := nodes - fenced
-	limit := nodeLimit(l.MaxFailingNodes, others)
-	working := others - max(limit, silentLimit(l.MaxSilentNodes, others, limit))
-	return 2*working > nodes
-}
-
-// silentLimit returns how many silent nodes may fail at once. Without a share of their own, it is the usual limit.
-func silentLimit(share intstr.IntOrString, nodes, limit int) int {
-	if share == (intstr.IntOrString{}) {
-		return limit
-	}
-	return nodeLimit(share, nodes)
-}
-
 // exceedsWith reports whether too many nodes would fail if some more did that are not silent. Together, the two
 // kinds stay within the higher limit.
 func (d Domain) exceedsWith(more int) bool {
@@ -54,7 +76,7 @@ func (d Domain) exceedsWith(more int) bool {
 		return false
 	}
 	all, silent := len(d.Failing)+more, d.countSilent()
-	return all-silent > d.Limit || silent > d.SilentLimit || all > max(d.Limit, d.SilentLimit)
+	return all-silent > d.Limit || silent > d.SilentLimit || all > max(d.Limit, d.SilentLimit) || d.lacksMajorityWith(more)
 }
 
 func (d Domain) countSilent() (n int) {
@@ -72,6 +94,15 @@ func (d Domain) describeSilent() string {
 		return fmt.Sprintf("; %d are silent, and %d may be (--max-silent-nodes, failover.maxSilentNodes in the chart)", n, d.SilentLimit)
 	}
 	return ""
+}
+
+// DescribeFull says why no further node may fail.
+func (d Domain) DescribeFull(maxFailing intstr.IntOrString) string {
+	if len(d.Excluded) > 0 && d.lacksMajorityWith(1) {
+		down := union(d.Failing, d.Excluded)
+		return fmt.Sprintf("%d of %d nodes are down already (%s), and more than half must work", len(down), d.Nodes+len(d.Excluded), text.Names(down))
+	}
+	return fmt.Sprintf("%d of %d are failing already (%s), and that is the limit (--max-failing-nodes=%s)", len(d.Failing), d.Nodes, text.Names(d.Failing), maxFailing.String())
 }
 
 func (d Domain) has(node string) bool {

@@ -45,9 +45,6 @@ func (l Ledger) hasGrant(uid types.UID) bool {
 	return ok
 }
 
-// WasGranted reports whether an earlier decision has granted the move of an object.
-func (b *Budget) WasGranted(uid types.UID) bool { return b.before.hasGrant(uid) }
-
 // IsGranted reports whether all pods and attachments of a request have passed the limits.
 func (b *Budget) IsGranted(r Request) bool {
 	return !slices.ContainsFunc(r.uids(), func(uid types.UID) bool { return !b.ledger.hasGrant(uid) })

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
 
 // returnWithin is how long after the others a healthy node may take to come back from a mass failure.
@@ -19,23 +21,19 @@ type Machines struct {
 	exceededAt atomic.Pointer[time.Time]
 }
 
-// Domain returns the domain of so many nodes.
-func (m *Machines) Domain(nodes int, failing, silent []string) Domain {
-	limit := nodeLimit(m.MaxFailingNodes, nodes)
-	return Domain{Nodes: nodes, Failing: failing, Limit: limit, Silent: silent, SilentLimit: silentLimit(m.MaxSilentNodes, nodes, limit)}
-}
+func (m *Machines) domainOf(c Count) Domain { return newDomain(c, m.MaxFailingNodes, m.MaxSilentNodes) }
 
 // Observe remembers a mass failure.
-func (m *Machines) Observe(d Domain, now time.Time) {
-	if d.exceedsWith(0) {
+func (m *Machines) Observe(c Count, now time.Time) {
+	if m.domainOf(c).exceedsWith(0) {
 		m.exceededAt.Store(&now)
 	}
 }
 
 // Check returns why the machine of a failing node may not be switched off now, or "".
-func (m *Machines) Check(d Domain, now time.Time) string {
-	if d.exceedsWith(0) {
-		return fmt.Sprintf("%d of %d nodes fail or are not back from a power fence, and %d may (--max-failing-nodes=%s)", len(d.Failing), d.Nodes, d.Limit, m.MaxFailingNodes.String()) + d.describeSilent()
+func (m *Machines) Check(c Count, now time.Time) string {
+	if d := m.domainOf(c); d.exceedsWith(0) {
+		return m.describeExcess(d)
 	}
 	if at := m.exceededAt.Load(); at != nil && now.Sub(*at) < returnWithin {
 		return "too many nodes failed until less than a minute ago, and it may come back like the others"
@@ -43,10 +41,22 @@ func (m *Machines) Check(d Domain, now time.Time) string {
 	return ""
 }
 
+// CheckSeries is Check for a count that includes the machines that were switched off and are not back.
+func (m *Machines) CheckSeries(c Count) string {
+	if d := m.domainOf(c); d.exceedsWith(0) {
+		return m.describeExcess(d) + "; find what " + text.Names(d.Failing) + " have in common, or cordon a node that will not come back"
+	}
+	return ""
+}
+
+func (m *Machines) describeExcess(d Domain) string {
+	return fmt.Sprintf("%d of %d nodes fail or are not back from a power fence, and %d may (--max-failing-nodes=%s)", len(d.Failing), d.Nodes, d.Limit, m.MaxFailingNodes.String()) + d.describeSilent()
+}
+
 // CheckOneMore returns why a node that is up would not be switched off if it failed too, or "".
-func (m *Machines) CheckOneMore(d Domain) string {
-	if d.exceedsWith(1) {
-		return fmt.Sprintf("%d other nodes fail or are not back from a power fence, and no more may (--max-failing-nodes=%s)", len(d.Failing), m.MaxFailingNodes.String())
+func (m *Machines) CheckOneMore(c Count) string {
+	if d := m.domainOf(c); d.exceedsWith(1) {
+		return "no further node may fail: " + d.DescribeFull(m.MaxFailingNodes)
 	}
 	return ""
 }

@@ -33,6 +33,13 @@ func DropExpired(offs map[string]string, now time.Time) {
 	})
 }
 
+// Has reports whether a boot is counted.
+func (o *Offs) Has(boot string, now time.Time) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.attempts(now)[boot] != ""
+}
+
 // Allows reports whether a boot is counted already, or one more may be.
 func (o *Offs) Allows(boot string, limit int, now time.Time) bool {
 	o.mu.Lock()

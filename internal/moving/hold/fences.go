@@ -2,9 +2,11 @@ package hold
 
 import (
 	"encoding/json"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -31,13 +33,38 @@ func FenceHasBegun(node *v1.Node, driver string) bool {
 
 func hasMachineFence(node *v1.Node) bool { return node.Annotations[volume.AnnotationPowerFence] != "" }
 
-// IsDestroyed reports whether the power fence has recorded that the node's machine will not come back. A kubelet can
-// write that record, so it is no proof that the machine is off.
-func IsDestroyed(node *v1.Node) bool {
-	var record struct {
-		Destroyed bool `json:"destroyed"`
+// HasMovedPodsOff reports whether any ha-sidecar holds a node for a volume that it has moved or fenced.
+func HasMovedPodsOff(node *v1.Node) bool {
+	for key := range node.Annotations {
+		if driver, isHold := strings.CutPrefix(key, volume.HoldKey("")); isHold && len(Of(node, driver).Record.Volumes) > 0 {
+			return true
+		}
 	}
-	return json.Unmarshal([]byte(node.Annotations[volume.AnnotationPowerFence]), &record) == nil && record.Destroyed
+	return false
+}
+
+// machineRecord has the fields of the power fence's record that other controllers read. A kubelet can write that
+// record, so it is no proof that the machine is off.
+type machineRecord struct {
+	Destroyed bool `json:"destroyed"`
+	StaysOff  bool `json:"staysOff"`
+}
+
+func machineRecordOf(node *v1.Node) (record machineRecord) {
+	if json.Unmarshal([]byte(node.Annotations[volume.AnnotationPowerFence]), &record) != nil {
+		return machineRecord{}
+	}
+	return record
+}
+
+// IsDestroyed reports whether the power fence has recorded that the node's machine will not come back.
+func IsDestroyed(node *v1.Node) bool { return machineRecordOf(node).Destroyed }
+
+// WasSwitchedOff reports whether the power fence has switched the node's machine off, or tries to. It is false for a
+// machine that was found off.
+func WasSwitchedOff(node *v1.Node) bool {
+	fenced := hasMachineFence(node) || nodestate.HasFenceTaint(node)
+	return fenced && !machineRecordOf(node).StaysOff
 }
 
 // ClusterOf returns the storage cluster of a volume, or "". The drivers of one storage cluster share its blocklist.

@@ -74,28 +74,6 @@ func (l *Leases) weigh(now time.Time) (e volume.NodeEvidence, silent sets.Set[st
 	return e, silent
 }
 
-// updateReturning remembers the nodes that have failed in silence until they are back, and returns those that are no
-// longer among e.Silent. A rack answers some time before it is Ready, and must not look like a new mass failure.
-func (l *Leases) updateReturning(e volume.NodeEvidence, now time.Time) (returning []string) {
-	for _, name := range e.Silent {
-		if l.seen[name].isLate(now) && now.Sub(l.ports[name].missedSince) >= silentFor {
-			l.failedSilent.Insert(name)
-		}
-	}
-	for _, name := range sets.List(l.failedSilent) {
-		seen, known := l.seen[name]
-		_, failed := l.failed[name]
-		back := !failed && !seen.isLate(now) && Reported(l.node(name)).Ready()
-		switch {
-		case back, !known:
-			l.failedSilent.Delete(name)
-		case !e.IsSilent(name):
-			returning = append(returning, name)
-		}
-	}
-	return returning
-}
-
 // majorityAnswers reports whether most nodes renew their Leases and answer the probe. If not, it may be this
 // process that is cut off.
 func (l *Leases) majorityAnswers(now time.Time) bool {

@@ -71,8 +71,8 @@ type Leases struct {
 	sorted   []string
 	ports    map[string]port
 	evidence volume.NodeEvidence
-	// silent is as weigh returns it, and failedSilent as updateReturning keeps it.
-	silent, failedSilent sets.Set[string]
+	// silent is as weigh returns it.
+	silent sets.Set[string]
 	// heardSince is as findHeardSince returns it.
 	heardSince time.Time
 	// shutdowns has the time at which each node was seen to announce its shutdown.
@@ -114,7 +114,7 @@ type sighting struct {
 // NewLeases knows no node yet. Its owner calls Sync for each change of a Lease and TrackShutdown for each of a Node,
 // calls FindOverdue periodically, and runs ProbeAPIServer and ProbePorts.
 func NewLeases(cfg Config) *Leases {
-	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{}, failedSilent: sets.New[string]()}
+	return &Leases{cfg: cfg, seen: map[string]sighting{}, ports: map[string]port{}, failed: map[string]failure{}, shutdowns: map[string]time.Time{}}
 }
 
 // Sync records a node's cached Lease, and reports whether it was renewed.
@@ -201,7 +201,6 @@ func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.forgetDeleted(now)
 	before := l.evidence
 	l.evidence, l.silent = l.weigh(now)
-	l.evidence.Returning = l.updateReturning(l.evidence, now)
 	l.evidence.Alive, l.evidence.Rebooting = l.findSignsOfLife(now), l.findRebooting(now)
 	l.heardSince = l.findHeardSince(now)
 	var overdue []string

@@ -26,6 +26,15 @@ func IsJoining(node *v1.Node) bool {
 	}
 }
 
+// removalTaints are set on a node before it is drained and removed: by cluster-autoscaler, by Karpenter, and by
+// Karpenter before version 1.
+var removalTaints = []string{"ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "karpenter.sh/disruption"}
+
+// IsBeingRemoved reports whether a Node is being deleted, or an autoscaler has chosen it for that.
+func IsBeingRemoved(node *v1.Node) bool {
+	return node.DeletionTimestamp != nil || slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return slices.Contains(removalTaints, t.Key) })
+}
+
 // IsStopped reports whether the machine is known to be off or reads so, and its Node still exists. Nodes can be deleted in
 // bulk by mistake, so that is weaker evidence, unless the machine is destroyed.
 func (s State) IsStopped() bool {

@@ -1,0 +1,147 @@
+package failover
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
+)
+
+// The limits exist to notice a common cause. This file says which nodes are evidence of one, for the circuit breaker
+// and the power fence alike (ADR 60).
+
+// counting is how the limits count a node.
+type counting int
+
+const (
+	// counted nodes count as working if they are up, and as failing if not.
+	counted counting = iota
+	// excluded nodes have failed, and nothing is left to do for them. They do not use up the limit. They still count
+	// against the majority that must work, so that a cause which takes one node after another stops there.
+	excluded
+	// outOfUse nodes are down on purpose, and do not count at all.
+	outOfUse
+)
+
+// howNodeCounts is the one rule for which nodes count.
+func howNodeCounts(c *clusterView, name string) counting {
+	node, state := c.Nodes[name], c.stateOf(name)
+	if state.Phase() == nodestate.Up {
+		return counted
+	}
+	onPurpose := isSetAside(node) || c.Evidence.IsRebooting(name)
+	failedEarlier := hold.HasMovedPodsOff(node) || c.isPast(cooldownEndsAt(c, name))
+	switch {
+	case state.IsStopped() && hold.WasSwitchedOff(node) && !onPurpose:
+		return excluded
+	case state.IsStopped():
+		return outOfUse
+	case !onPurpose && !failedEarlier, hasPodsToMove(c, name):
+		return counted
+	case onPurpose:
+		return outOfUse
+	}
+	return excluded
+}
+
+// findUncounted applies the rule to all nodes. It omits those that are counted.
+func findUncounted(c *clusterView) map[string]counting {
+	uncounted := map[string]counting{}
+	for name := range c.destroyed {
+		uncounted[name] = outOfUse
+	}
+	for name := range c.Nodes {
+		if how := howNodeCounts(c, name); how != counted {
+			uncounted[name] = how
+		}
+	}
+	return uncounted
+}
+
+func (c *clusterView) counts(node string) bool { return c.uncounted[node] == counted }
+
+// isPast is false for the zero time.
+func (c *clusterView) isPast(at time.Time) bool { return !at.IsZero() && !c.now.Before(at) }
+
+// isSetAside reports whether a node is cordoned, paused or being removed, or has yet to join.
+func isSetAside(node *v1.Node) bool {
+	_, paused := kube.Paused(node)
+	return paused || node.Spec.Unschedulable || nodestate.IsBeingRemoved(node) || nodestate.IsJoining(node)
+}
+
+// mayNotCount reports whether the rule may have to read a node's pods.
+func mayNotCount(node *v1.Node) bool {
+	return !nodestate.Reported(node).Ready() || isSetAside(node) || hold.HasMovedPodsOff(node)
+}
+
+// cooldownEndsAt is when a node that is not Ready will have been so for the circuit breaker's cooldown, or zero.
+func cooldownEndsAt(c *clusterView, node string) time.Time {
+	state := nodestate.Reported(c.Nodes[node])
+	if state.Ready() || state.Since.IsZero() {
+		return time.Time{}
+	}
+	return state.Since.Add(c.Policy.StormCooldown)
+}
+
+// nextExclusion is when the next of the failing nodes may stop counting without any change in the cluster, or zero.
+func nextExclusion(c *clusterView, failing []string) (next time.Time) {
+	for _, node := range failing {
+		if at := cooldownEndsAt(c, node); at.After(c.now) {
+			next = move.Earlier(next, at)
+		}
+	}
+	return next
+}
+
+// hasPodsToMove is hasCoveredPods without the pods of a failed node that would stay whatever the limits say, because
+// they have no fence or no destination.
+func hasPodsToMove(c *clusterView, node string) bool {
+	if !hasCoveredPods(c, node) {
+		return false
+	}
+	if !c.stateOf(node).Failed() {
+		return true
+	}
+	for n := planNode(c, node); n != nil; n = n.fallback {
+		if slices.ContainsFunc(n.pods, func(p *podView) bool { return isCovered(c, p) && couldLeave(c, n, p) }) {
+			return true
+		}
+	}
+	return false
+}
+
+func couldLeave(c *clusterView, n *nodePlan, p *podView) bool {
+	if slices.ContainsFunc(p.uses, func(u use) bool { return hasSidecar(c, u.handle) }) {
+		return true // only that sidecar knows
+	}
+	if p.stays() {
+		return false
+	}
+	g := podGroup{p}
+	return g.findDestination(c, nil, nil) != "" || g.leavesForNewNode(c, n)
+}
+
+// hasCoveredPods reports whether a node has pods that this or another ha-sidecar would move.
+func hasCoveredPods(c *clusterView, node string) bool {
+	return slices.ContainsFunc(c.podsOn(node), func(p *podView) bool { return isCovered(c, p) })
+}
+
+func isCovered(c *clusterView, p *podView) bool {
+	watched := slices.ContainsFunc(p.uses, func(u use) bool { return u.handle != "" })
+	movable := move.CheckOwner(p.pod).Reason == "" && !move.IsChosen(checkScope(c, p).Reason)
+	return watched && movable && !move.IsForced(p.pod)
+}
+
+// IsParked reports whether a node that is down does not use up the limit on failing nodes.
+func (c *Controller) IsParked(node string) bool { return c.current().plan.uncounted[node] != counted }
+
+// HasFailedEarlier reports whether such a node has failed, rather than being down on purpose. It then counts against
+// the majority of nodes that must work.
+func (c *Controller) HasFailedEarlier(node string) bool {
+	return c.current().plan.uncounted[node] == excluded
+}

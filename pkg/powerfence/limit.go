@@ -1,0 +1,65 @@
+package powerfence
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+)
+
+// countNodes counts all nodes of the cluster, by the Planner's rule. The nodes are sorted by name.
+func (c *Controller) countNodes(nodes []*v1.Node) budget.Count {
+	count := budget.Count{Silent: c.cfg.Evidence.Evidence().Silent}
+	for _, node := range nodes {
+		switch {
+		case c.isUp(node):
+			count.Nodes++
+		case !c.cfg.IsParked(node.Name):
+			count.Nodes++
+			count.Failing = append(count.Failing, node.Name)
+		case c.cfg.HasFailedEarlier(node.Name):
+			count.Excluded = append(count.Excluded, node.Name)
+		}
+	}
+	return count
+}
+
+// findSeriesObstacle keeps a cause that no reboot cures, such as expiring certificates, from taking one machine after
+// another. For a machine whose kubelet still answers, or that has no pod left to move, the limit includes that machine
+// and each one that was switched off and is not back.
+func (c *Controller) findSeriesObstacle(node *v1.Node, count budget.Count) string {
+	if !c.cfg.IsParked(node.Name) && !c.cfg.Evidence.Evidence().Alive[node.Name].KubeletAnswers {
+		return ""
+	}
+	return c.limit.CheckSeries(count.Including(func(name string) bool { return name == node.Name || c.hasSentOff(name) }))
+}
+
+// hasSentOff reports whether an "off" may have been sent to a node's machine. The count of this hour shows that before
+// the cache has the record.
+func (c *Controller) hasSentOff(name string) bool {
+	node, err := c.nodes.Get(name)
+	if err != nil {
+		return false
+	}
+	return !isStoppedByOthers(node) || c.offs.Has(offKey(node), c.cfg.Clock.Now())
+}
+
+// chargeOff counts a power-off, and reports whether the limits allow it. Nodes are reconciled side by side, so two of
+// them may both have passed the earlier checks.
+func (c *Controller) chargeOff(node *v1.Node) bool {
+	c.charging.Lock()
+	defer c.charging.Unlock()
+	nodes := c.listNodes()
+	if c.findSeriesObstacle(node, c.countNodes(nodes)) != "" {
+		return false
+	}
+	return c.offs.Charge(offKey(node), c.maxOffsPerHour(len(nodes)), c.cfg.Clock.Now())
+}
+
+// noteMassFailure runs at each tick, because a short outage ends before any node has failed.
+func (c *Controller) noteMassFailure() {
+	if slices.ContainsFunc(c.cfg.Heartbeats.Overdue(), func(name string) bool { return !c.cfg.IsParked(name) }) {
+		c.limit.Observe(c.countNodes(c.listNodes()), c.cfg.Clock.Now())
+	}
+}
