@@ -252,12 +252,19 @@ faults: $(RIG) $(ADDONS) $(BIN)/csi-attacher $(BIN)/snapshot-controller ## Kill 
 	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/provisionmodel -histories 3000
 	CGO_ENABLED=0 $(GO) test -timeout 1h ./test/suites/model -run 'AroundEachOperation|AtEachPoint' -all-schedules -every 1
 
-# A process keeps some memory of each history, so each batch has its own.
+FIRST ?= 1
+HISTORIES ?= 1000
+PROPERTIES ?= TestUntidyHistories TestNeverWorseThanKubernetesAlone TestOrdinaryDaysCostNothing TestSecondFailures
+
+# A process keeps some memory of each history, so each batch of 25 has its own.
 .PHONY: histories
-histories: ## Check in 1000 untidy random histories that every wait ends, and that status and its remedies are true
+histories: ## Check in 1000 random histories each that waits end, status is true, ordinary days stop nothing and second failures are as quick (FIRST=seed)
 	CGO_ENABLED=0 $(GO) test -c -o $(BIN)/model.test ./test/suites/model
-	$(BIN)/model.test -test.run TestMoreProtection -histories 500
-	@seq 1 50 1000 | xargs -P 2 -I {} sh -c '$(BIN)/model.test -test.v -test.run "TestUntidyHistories|TestNeverWorse" -histories 50 -first {} > $(BIN)/histories-{}.log'; code=$$?; \
+	$(BIN)/model.test -test.run TestMoreProtection -histories $$(($(HISTORIES) / 2)) -first $(FIRST)
+	@rm -f $(BIN)/histories-*.log
+	@end=$$(($(FIRST) + $(HISTORIES))); \
+		for seed in $$(seq $(FIRST) 25 $$((end - 1))); do for test in $(PROPERTIES); do echo $$test $$seed $$((end - seed < 25 ? end - seed : 25)); done; done | \
+		xargs -P 2 -L 1 sh -c '$(BIN)/model.test -test.v -test.run "^$$0$$" -first $$1 -histories $$2 > $(BIN)/histories-$$0-$$1.log 2>&1'; code=$$?; \
 		awk '/--- FAIL.*\/|^panic/ {print FILENAME, $$0} $$2 == "total" {n[$$3] += $$4} END {for (k in n) print k, n[k]}' $(BIN)/histories-*.log | sort; exit $$code
 
 .PHONY: guards-sample

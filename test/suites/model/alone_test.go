@@ -22,7 +22,7 @@ import (
 const (
 	// oneMove allows for a detach fence's turn, a power-off and the successor's start.
 	oneMove = 75 * time.Second
-	// comparedFor outlasts the last fault that ends, and Kubernetes' own evictions.
+	// comparedFor outlasts the last fault that ends, and Kubernetes' own evictions and forced detaches.
 	comparedFor = 14 * time.Minute
 	// optedOutPod has no volume, and keeps its data in the pod.
 	optedOutPod = "scratch"
@@ -42,7 +42,11 @@ type fault struct{ begin, end func(*world, *machine) }
 
 var nodeFaults = map[string]fault{
 	"a partition":          {func(_ *world, m *machine) { isolate(m) }, endCut},
-	"a dead kubelet":       {func(_ *world, m *machine) { m.cut = m.on }, endCut},
+	"a kubelet that exits": {func(_ *world, m *machine) { stopKubelet(m) }, endCut},
+	"a dead connection":    {func(_ *world, m *machine) { loseAPIServer(m) }, endCut},
+	"a graceful shutdown":  {func(w *world, m *machine) { w.shutDownGracefully(m, reportsPods) }, (*world).powerOn},
+	"a deleted machine":    {func(w *world, m *machine) { w.unplug(m); w.removeNode(m) }, (*world).powerOn},
+	"a dead kubelet":       {func(_ *world, m *machine) { hangKubelet(m) }, endCut},
 	"a pulled cord":        {(*world).unplug, (*world).powerOn},
 	"a shutdown":           {(*world).shutDown, (*world).powerOn},
 	"a lost path":          {func(_ *world, m *machine) { m.losePaths() }, func(_ *world, m *machine) { clear(m.broken) }},
@@ -71,8 +75,8 @@ var sideFaults = map[string]fault{
 		func(w *world, m *machine) { w.setFinalizers(firstPodOf(m.name)) },
 	},
 	"the next node starts no pod": {
-		func(w *world, _ *machine) { w.machine("n4").mute = true },
-		func(w *world, _ *machine) { w.machine("n4").mute = false },
+		func(w *world, _ *machine) { w.lastMachine().mute = true },
+		func(w *world, _ *machine) { w.lastMachine().mute = false },
 	},
 	"the machine does not start": {
 		func(w *world, m *machine) { w.devices[m.name] = failsOn },
@@ -89,7 +93,9 @@ func failsOn(_ context.Context, a action) error {
 
 func (m *machine) losePaths() { m.broken.Insert(slices.Collect(maps.Keys(m.runs))...) }
 
-func endCut(_ *world, m *machine) { m.cut, m.isolated, m.flaps = false, false, false }
+func endCut(_ *world, m *machine) {
+	m.cut, m.isolated, m.flaps, m.portWhileCut = false, false, false, portHangs
+}
 
 func (w *world) setFinalizers(name string, finalizers ...string) {
 	if w.pods[name] != nil {
@@ -104,7 +110,7 @@ var costs = map[string]func(w *world, pod string) bool{
 		return (w.attacher.fails || backsOff) && w.needsStorageAPI(name)
 	},
 	"the successor's node is Ready, and starts no pod": func(w *world, name string) bool {
-		pod := w.pods[name]
+		pod := w.podOf(name)
 		return pod != nil && pod.Status.Phase == v1.PodPending && pod.Spec.NodeName != "" && w.machine(pod.Spec.NodeName).mute
 	},
 	"only the fenced node fits the pod": func(w *world, name string) bool {
@@ -134,6 +140,7 @@ func (w *world) needsStorageAPI(name string) bool {
 // pairedHistory is drawn before it is played, so that both runs meet the same faults.
 type pairedHistory struct {
 	protection
+	cluster   cluster
 	incidents []incident
 	// optOutOn is the node of optedOutPod, or "".
 	optOutOn string
@@ -146,10 +153,11 @@ type pairedHistory struct {
 func (h *history) drawPairedHistory() pairedHistory {
 	p := pairedHistory{protection: oneOf(h, protection{detach: true}, protection{power: true}, protection{detach: true, power: true})}
 	p.racks, p.overridesBudgets, p.staysOff, p.traits = h.oneIn(2), h.oneIn(2), h.oneIn(8), map[string]string{}
+	p.cluster = h.drawCluster(3)
 	for range 1 + h.random.IntN(3) {
 		name, _ := pick(h, nodeFaults)
 		lasts := oneOf(h, h.seconds(10, 40), h.seconds(40, 120), h.seconds(300, 400), never)
-		i := incident{name, fmt.Sprint("n", h.random.IntN(4)), h.seconds(30, 240), lasts}
+		i := incident{name, fmt.Sprint("n", h.random.IntN(min(4, p.cluster.nodes-1))), h.seconds(30, 240), lasts}
 		p.incidents = append(p.incidents, i)
 		if side, _ := pick(h, sideFaults); h.oneIn(2) {
 			p.incidents = append(p.incidents, incident{side, i.node, i.at + h.seconds(0, 60) - 20*time.Second, h.seconds(60, 400)})
@@ -198,9 +206,9 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 			traits[p.traits[node]](w, w.machine(node))
 		}
 	}
-	play(t, s, func(w *world) {
+	play(t, p.cluster.apply(s), func(w *world) {
 		if p.power {
-			w.testPower("n4", true)
+			w.testPower(w.lastMachine().name, true)
 		}
 		if p.staysOff {
 			w.writeFile(oneDevice + "powerOn: false")
@@ -257,10 +265,10 @@ func (p pairedHistory) strike(w *world, now time.Duration) {
 }
 
 func (u *uptime) observe(w *world) {
-	for _, pod := range w.workloads {
+	for _, pod := range w.allWorkloads() {
 		applies := func(cost func(*world, string) bool) bool { return cost(w, pod.Name) }
 		u.runs[pod.Name] = append(u.runs[pod.Name], w.runsWell(pod.Name))
-		u.uids[pod.Name] = append(u.uids[pod.Name], cmp.Or(w.pods[pod.Name], &v1.Pod{}).UID)
+		u.uids[pod.Name] = append(u.uids[pod.Name], cmp.Or(w.podOf(pod.Name), &v1.Pod{}).UID)
 		u.excused[pod.Name] = append(u.excused[pod.Name], slices.ContainsFunc(slices.Collect(maps.Values(costs)), applies))
 	}
 }
@@ -291,7 +299,7 @@ func (p pairedHistory) compare(t *testing.T) (with, alone uptime) {
 		t.Error("the pod that has opted out is deleted, and Kubernetes alone keeps it")
 	}
 	if p.checkPager(t, with); t.Failed() {
-		t.Logf("the history is %v with %+v, %v, overridePDB %v\n%s", p.incidents, p.protection, p.traits, p.overridesBudgets, with.trace)
+		t.Logf("the history is %v with %+v, %+v, %v, overridePDB %v\n%s", p.incidents, p.protection, p.cluster, p.traits, p.overridesBudgets, with.trace)
 	}
 	return with, alone
 }
@@ -305,6 +313,7 @@ func TestNeverWorseThanKubernetesAlone(t *testing.T) {
 			downWith, downAlone = downWith+with.secondsDown(), downAlone+alone.secondsDown()
 		})
 	}
+	t.Logf("total pairedHistories %d", *histories)
 	t.Logf("total secondsDown %d", downWith)
 	t.Logf("total secondsDownAlone %d", downAlone)
 }

@@ -42,3 +42,17 @@ func TestKubernetesAloneReplacesReplicasInOrder(t *testing.T) {
 		w.finish()
 	})
 }
+
+func TestKubernetesAloneDetachesByForceOnlyOnceThePodIsGone(t *testing.T) {
+	play(t, setup{idle: true, fullLifecycle: true, prepare: func(w *world) { w.addDiskUser("db-app", "n1") }}, func(w *world) {
+		w.each(w.unplug, "n1")
+		if w.run(15 * time.Minute); w.forcedDetaches > 0 {
+			t.Error("the volume of a Terminating pod is detached")
+		}
+		w.each(w.removeNode, "n1")
+		if w.run(maxWaitForUnmount); w.forcedDetaches > 0 {
+			t.Error("a volume is detached within six minutes")
+		}
+		w.await("all pods run", orphanQuarantine+2*gcPeriod, w.allRun)
+	})
+}

@@ -103,6 +103,9 @@ func (w *world) evictAfterToleration(node *v1.Node) {
 	if w.stalled || state.Ready() || hasOutOfService(node) || time.Since(state.Since) < defaultToleration {
 		return
 	}
+	if w.suspendsEvictions() {
+		return
+	}
 	for _, pod := range w.podsOn(node.Name) {
 		if !slices.Equal(pod.Spec.Tolerations, toleratesAll) && pod.DeletionTimestamp == nil && !kube.IsMirror(pod) {
 			w.editPod(pod.Name, func(pod *v1.Pod) { markDisrupted(pod); terminate(pod) })

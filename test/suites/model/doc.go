@@ -16,13 +16,17 @@
 //	storage       the storage and its driver, with both fences
 //	attacher      the vendor's attacher, and the admission policy of the detach fence
 //	election      that attacher on two nodes, where it can freeze
+//	attacherpods  that attacher in pods that a drain moves
 //	daemons       storage that runs on the nodes
 //	controlplane  etcd and the API servers, and their outages
 //	kubernetes    the StatefulSet, attach-detach and node lifecycle controllers
+//	lifecycle     the taints for a node's conditions, and the removal of a deleted Node's pods
 //	scheduler     the scheduler and an autoscaler
 //	operators     Deployments, an operator that owns its pods, and disruption budgets
 //	deletions     taint eviction and the garbage collector of pods, at their default rates
 //	users         drains, reboots, repairs and other things that people do
+//	tools         kured, Talos, OpenShift, Cluster API, Karpenter and cluster-autoscaler
+//	clusters      random clusters of 3 to 12 nodes with the default limit
 //	replica       the processes of ha-sidecar
 //	connection    their requests to the API server
 //	endpoint      their status and metrics
@@ -34,15 +38,18 @@
 //	oldboot       W13; checked in every test
 //	alone         W14; each history with ha-sidecar and without
 //	pager         the alert against those histories
+//	ordinary      W15; days without a real failure
+//	aftermath     a second failure, whatever became of the first node
 //	truth         W11 and W12; checked in untidy histories
 //	obedience     a user who takes each remedy literally
 //
 // TestRandomFaults plays random histories. TestVariants plays shorter ones several times, each time with one thing
 // added, and compares the outcomes. TestUntidyHistories also breaks what a fence needs, and judges the answers of
-// status. TestNeverWorseThanKubernetesAlone plays each history twice.
+// status. TestNeverWorseThanKubernetesAlone plays each history twice. TestOrdinaryDaysCostNothing plays each day with
+// each protection. TestSecondFailures plays a failure after another one, and in an untouched cluster.
 // For all of them, -histories=N plays more, and -first=SEED repeats one.
 // TestAccidentAtEachPoint plays a sample of its combinations, and all with -every=1.
 //
-// The model has no RBAC. Its Kubernetes sets no taint for a node's conditions, though it evicts after five minutes, and
-// never detaches by force after six minutes. No process of ha-sidecar dies with a machine unless a scenario kills it.
+// The model has no RBAC. Its Kubernetes sets no NoExecute taint for a node's conditions, though it evicts after five
+// minutes. No process of ha-sidecar dies with a machine unless a scenario kills it.
 package model

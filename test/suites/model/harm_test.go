@@ -63,6 +63,21 @@ func (w *world) checkCutOff(m *machine, name string) {
 	}
 }
 
+// noteDeletion records a pod that ha-sidecar deletes or evicts, if its containers run and its mount works.
+func (w *world) noteDeletion(pod *v1.Pod) {
+	if pod.Spec.NodeName == "" || pod.Status.Phase != v1.PodRunning {
+		return
+	}
+	m, workload := w.machine(pod.Spec.NodeName), workloadOf(pod)
+	works := m.runs[workload] == pod.UID && !m.broken.Has(workload)
+	if len(pod.Spec.Volumes) == 0 {
+		works = m.isBooted() && pod.DeletionTimestamp == nil
+	}
+	if works {
+		w.stoppedPods = append(w.stoppedPods, pod.Name)
+	}
+}
+
 // checkDeletionByName runs when Kubernetes deletes the pod that has the name of meant. It can also hit a successor
 // without ha-sidecar, if a user or a kubelet has freed the name.
 func (w *world) checkDeletionByName(meant *v1.Pod) {

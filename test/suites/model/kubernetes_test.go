@@ -3,6 +3,7 @@ package model
 import (
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -18,6 +19,9 @@ import (
 // monitorGrace is --node-monitor-grace-period.
 const monitorGrace = 50 * time.Second
 
+// maxWaitForUnmount is how long the attach-detach controller waits for a node that is not Ready to unmount a volume.
+const maxWaitForUnmount = 6 * time.Minute
+
 // runKubernetes is kube-controller-manager and the scheduler. They go on while only others have lost the API
 // server, which is the worse case.
 func (w *world) runKubernetes() {
@@ -29,6 +33,7 @@ func (w *world) runKubernetes() {
 			w.setReady(m.name, v1.ConditionUnknown)
 		}
 		w.markPodsNotReady(m)
+		w.runLifecycle(m)
 	}
 	w.deletePods()
 	w.runDaemons()
@@ -75,17 +80,48 @@ func (w *world) syncAttachment(name string) {
 	switch attachment := w.attachments[name]; {
 	case attachment == nil && wanted != "":
 		w.attach(name, wanted)
-	case attachment == nil, attachment.Spec.NodeName == wanted:
-	case mayDetach(name, w.nodes[attachment.Spec.NodeName]):
+	case attachment == nil:
+	case attachment.Spec.NodeName == wanted, w.hasPodOn(attachment.Spec.NodeName, name):
+		delete(w.unwantedSince, attachment.UID)
+	case w.mayDetach(name, w.machine(attachment.Spec.NodeName)):
 		fakeapi.Delete[storagev1.VolumeAttachment](w.api, "", attachment.Name)
+	default:
+		w.detachAfterTimeout(name, attachment)
 	}
 }
 
-func mayDetach(name string, node *v1.Node) bool {
+// hasPodOn reports whether a node has a pod of a workload that needs its volume. A pod that is being deleted needs it
+// until its kubelet reports that no container runs, so an eviction from a dead node starts no timer for a detach.
+func (w *world) hasPodOn(node, workload string) bool {
+	return slices.ContainsFunc(w.podsOn(node), func(pod *v1.Pod) bool {
+		neverStarts := pod.DeletionTimestamp != nil && pod.Status.Phase == v1.PodPending
+		return workloadOf(pod) == workload && !kube.Finished(pod) && !neverStarts
+	})
+}
+
+// mayDetach goes by the last status of a Node that has been deleted.
+func (w *world) mayDetach(name string, m *machine) bool {
+	node := w.nodes[m.name]
 	if node == nil {
-		return false
+		return m.lastNode != nil && !kube.VolumeInUse(m.lastNode, uniqueName(name))
 	}
 	return hasOutOfService(node) || !kube.VolumeInUse(node, uniqueName(name))
+}
+
+// detachAfterTimeout is Kubernetes' forced detach of a volume that is still mounted. Its timer runs from when no pod
+// on the node needs the volume, whatever the state of the node. At its end the Node must be not Ready, or deleted.
+func (w *world) detachAfterTimeout(name string, attachment *storagev1.VolumeAttachment) {
+	if w.unwantedSince[attachment.UID].IsZero() {
+		w.unwantedSince[attachment.UID] = time.Now()
+	}
+	node := w.nodes[attachment.Spec.NodeName]
+	healthy := node != nil && nodestate.Reported(node).Ready()
+	if healthy || attachment.DeletionTimestamp != nil || time.Since(w.unwantedSince[attachment.UID]) <= maxWaitForUnmount {
+		return
+	}
+	w.logf("Kubernetes detaches volume %s from %s by force", name, attachment.Spec.NodeName)
+	w.forcedDetaches++
+	fakeapi.Delete[storagev1.VolumeAttachment](w.api, "", attachment.Name)
 }
 
 func uniqueName(name string) v1.UniqueVolumeName {

@@ -63,6 +63,9 @@ type machine struct {
 	fenced sets.Set[string]
 	// hasJoined is set once its Node has been Ready.
 	hasJoined bool
+	// lastNode is its Node as Kubernetes last saw it, and lastNodeAt is when that was.
+	lastNode   *v1.Node
+	lastNodeAt time.Time
 	// seenReady is what the node lifecycle controller saw last.
 	seenReady bool
 	// reportedStorageLost is what its CSINode says.

@@ -32,7 +32,7 @@ func (m *machine) responds() bool { return m.started && !m.cut }
 
 // whyDown is empty unless a workload is down because of a node or a volume.
 func (w *world) whyDown(name string) string {
-	pod := w.pods[name]
+	pod := w.podOf(name)
 	if pod == nil {
 		return ""
 	}

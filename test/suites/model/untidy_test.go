@@ -35,6 +35,12 @@ func TestUntidyHistories(t *testing.T) {
 			})
 		})
 	}
+	logTotals(t, totals)
+}
+
+// logTotals prints the lines that make histories adds up.
+func logTotals(t *testing.T, totals map[string]int) {
+	t.Helper()
 	for _, name := range slices.Sorted(maps.Keys(totals)) {
 		t.Logf("total %s %d", name, totals[name])
 	}
@@ -85,7 +91,13 @@ func (u *untidy) drawSetup() setup {
 			w.startIdleMonitor(m)
 		}
 	}
+	s.nodes, s.defaultLimit = oneOf(h, 3, 4, 5, 5, 7, 12), !h.oneIn(3)
 	return s
+}
+
+// drawVictim spares the last machine, which takes the successors.
+func (u *untidy) drawVictim() *machine {
+	return oneOf(u.history, u.machines[:min(4, u.setup.nodes-1)]...)
 }
 
 // startIdleMonitor makes a node count as monitored. The failures of its volumes are reported by its kubelet.
@@ -100,12 +112,12 @@ func (w *world) startIdleMonitor(m *machine) {
 
 func (u *untidy) play() {
 	if !u.oneIn(8) && !u.noPower {
-		u.testPower("n4", true)
+		u.testPower(u.lastMachine().name, true)
 	}
 	u.obedient = u.oneIn(2)
 	u.pass(askEvery)
 	for range 2 + u.random.IntN(5) {
-		m := oneOf(u.history, u.machines[:4]...)
+		m := u.drawVictim()
 		u.draw(complications, m)
 		u.draw(blows, m)
 		u.pass(u.seconds(1, 120))
@@ -153,7 +165,7 @@ var complications = map[string]func(*untidy, *machine){
 		u.startIdleMonitor(m)
 	},
 	"a node is parked": func(u *untidy, _ *machine) {
-		if m := u.machine("n4"); u.isInService(m) && !m.cut {
+		if m := u.lastMachine(); u.isInService(m) && !m.cut {
 			u.maintain(m, (*world).park)
 		}
 	},
@@ -162,8 +174,10 @@ var complications = map[string]func(*untidy, *machine){
 // blows take pods down, or end that.
 var blows = map[string]func(*untidy, *machine){
 	"it hangs":               (*untidy).hang,
-	"it hangs with another":  func(u *untidy, m *machine) { u.hang(m); u.hang(oneOf(u.history, u.machines[:4]...)) },
+	"it hangs with another":  func(u *untidy, m *machine) { u.hang(m); u.hang(u.drawVictim()) },
 	"it hangs with a leader": func(u *untidy, m *machine) { u.hang(m); u.kill(15 * time.Second) },
+	"its kubelet exits":      func(_ *untidy, m *machine) { stopKubelet(m) },
+	"its connection dies":    func(_ *untidy, m *machine) { loseAPIServer(m) },
 	"it is isolated":         func(_ *untidy, m *machine) { m.cut, m.isolated = m.on, m.on },
 	"its cord is pulled":     (*untidy).pullCord,
 	"it is stopped":          (*untidy).shutDown,
@@ -189,7 +203,7 @@ var blows = map[string]func(*untidy, *machine){
 	"all are repaired": func(u *untidy, _ *machine) { u.endFaults() },
 }
 
-func (*untidy) hang(m *machine) { m.cut = m.on }
+func (*untidy) hang(m *machine) { hangKubelet(m) }
 
 func (u *untidy) pullCord(m *machine) {
 	m.deadOutlets.Insert("pdu-" + m.name)

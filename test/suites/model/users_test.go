@@ -107,3 +107,18 @@ func (w *world) deleteNode(m *machine) {
 	fakeapi.Delete[v1.Node](w.api, "", m.name)
 	w.readChanges()
 }
+
+// removeNode deletes a Node if it exists, and the Lease that it owns.
+func (w *world) removeNode(m *machine) {
+	if w.nodes[m.name] != nil {
+		w.editNode(m.name, func(node *v1.Node) { node.Finalizers = nil })
+		w.deleteLease(m)
+	}
+	if w.nodes[m.name] != nil {
+		w.deleteNode(m)
+	}
+}
+
+func (w *world) taintNode(m *machine, taint v1.Taint) {
+	w.editNode(m.name, func(node *v1.Node) { node.Spec.Taints = append(node.Spec.Taints, taint) })
+}

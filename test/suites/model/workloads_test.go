@@ -118,6 +118,12 @@ func (w *world) addShareUser(name, node, claim string) {
 	w.shareUsers = append(w.shareUsers, w.addReplicaSet(name, node, claim))
 }
 
+// addDiskUser adds a Deployment of one pod with a ReadWriteOnce claim. Its name must begin with "db-".
+func (w *world) addDiskUser(name, node string) {
+	w.addClaim(name, blockDriver, v1.ReadWriteOnce)
+	w.workloads = append(w.workloads, w.addReplicaSet(name, node, name))
+}
+
 // addReplicaSet adds a ReplicaSet with its pod, and returns the template for that pod's successors.
 func (w *world) addReplicaSet(name, node, claim string) *v1.Pod {
 	template := newPodWithClaim(name, node, "ReplicaSet", claim)

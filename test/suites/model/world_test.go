@@ -76,6 +76,8 @@ type setup struct {
 	defaultLimit bool
 	// quickKubelets have nodeLeaseDurationSeconds: 16 and nodeStatusUpdateFrequency: 2s.
 	quickKubelets bool
+	// fullLifecycle adds what is in lifecycle_test.go to Kubernetes.
+	fullLifecycle bool
 	// sidecar runs an ha-sidecar beside blockDriver, and storageFence is its --fence.
 	sidecar      bool
 	storageFence failover.Fence
@@ -113,6 +115,10 @@ type world struct {
 	storage  *storage
 	attacher attacher
 	election *election
+	// attacherLeader is set if the attacher runs as a Deployment.
+	attacherLeader *attacherLeader
+	// unwantedSince is when the attach-detach controller first found that no pod needs an attachment.
+	unwantedSince map[types.UID]time.Time
 	// attaching has the attachments whose publish is under way.
 	attaching sets.Set[types.UID]
 	// devices replace the working device of a plug.
@@ -165,7 +171,9 @@ type world struct {
 	// requests has the time of each request that a built-in agent sends at most.
 	requests []time.Time
 	// These count what has happened so far.
-	taints, evictions, successors int
+	taints, evictions, successors, forcedDetaches int
+	// stoppedPods has the pods that ha-sidecar has deleted or evicted while they worked.
+	stoppedPods []string
 
 	// lastDown is the gauge of the pods that are down, at the last scrape.
 	lastDown string
@@ -189,6 +197,7 @@ func play(t *testing.T, s setup, scenario func(w *world)) {
 			setup: s, t: t, api: fakeapi.NewWithLog(), path: path, devices: map[string]deviceFunc{},
 			nodes: map[string]*v1.Node{}, pods: map[string]*v1.Pod{}, attachments: map[string]*storagev1.VolumeAttachment{},
 			attaching: sets.New[types.UID](), evicting: sets.New[types.UID](), forced: sets.New[types.UID](), servedAt: map[member]time.Time{},
+			unwantedSince: map[types.UID]time.Time{},
 		}
 		w.storage, w.api.Special = newStorage(w), w.serveSpecially
 		if s.olderSidecar {
@@ -266,6 +275,7 @@ func (w *world) step() {
 	w.syncAPI()
 	w.runProcesses()
 	w.runElection()
+	w.runAttacherDeployment()
 	for _, m := range w.machines {
 		w.checkFencedMounts(m)
 		w.runShutdown(m)

@@ -1,0 +1,70 @@
+package model
+
+import (
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/fakeapi"
+)
+
+// This file runs the vendor's attacher in two pods, which a drain moves to other nodes. They keep their own
+// connections to the API server while a kubelet has none, and they do not release their Lease when they exit.
+
+const (
+	attacherLeaseDuration = 15 * time.Second
+	attacherRetryPeriod   = 5 * time.Second
+)
+
+var attacherReplicas = map[string]string{"n1": "attacher-a", "n2": "attacher-b"}
+
+// attacherLeader is the holder of the attacher's Lease.
+type attacherLeader struct {
+	pod     string
+	renewed time.Time
+}
+
+func (w *world) deployAttacher() {
+	for _, node := range []string{"n1", "n2"} {
+		pod := newPod(attacherReplicas[node], node, "ReplicaSet")
+		pod.Spec.Containers[0].Name = "csi-attacher"
+		w.deployments = append(w.deployments, pod.DeepCopy())
+		w.api.Add(pod)
+	}
+	w.api.Add(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: attacherLease}})
+	w.attacherLeader = &attacherLeader{}
+}
+
+func (w *world) canLead(pod *v1.Pod) bool {
+	return pod != nil && !kube.Finished(pod) && !w.machine(pod.Spec.NodeName).isSilent() && !w.apiDown
+}
+
+func (w *world) runAttacherDeployment() {
+	leader := w.attacherLeader
+	if leader == nil {
+		return
+	}
+	for _, node := range []string{"n1", "n2"} {
+		if pod := w.podOfDeployment(attacherReplicas[node]); time.Since(leader.renewed) > attacherLeaseDuration && w.canLead(pod) {
+			w.logf("pod %s on %s is the active attacher", pod.Name, pod.Spec.NodeName)
+			w.renewAttacherLease(pod.Name)
+		}
+	}
+	w.attacher.down = !w.canLead(w.pods[leader.pod])
+	if !w.attacher.down && time.Since(leader.renewed) >= attacherRetryPeriod {
+		w.renewAttacherLease(leader.pod)
+	}
+}
+
+func (w *world) renewAttacherLease(pod string) {
+	fakeapi.Edit(w.api, namespace, attacherLease, func(lease *coordinationv1.Lease) {
+		if pod != w.attacherLeader.pod {
+			lease.Spec.HolderIdentity, lease.Spec.AcquireTime = &pod, new(metav1.NowMicro())
+		}
+		lease.Spec.RenewTime, lease.Spec.LeaseDurationSeconds = new(metav1.NowMicro()), new(int32(seconds(attacherLeaseDuration)))
+	})
+	*w.attacherLeader = attacherLeader{pod, time.Now()}
+}
