@@ -230,7 +230,7 @@ func (p pairedHistory) play(t *testing.T, alone bool) uptime {
 		}
 		w.do(func() {
 			pod := w.pods[optedOutPod]
-			u.keptItsPod = pod != nil && pod.UID == optedOut && pod.DeletionTimestamp == nil
+			u.keptItsPod = pod != nil && pod.UID == optedOut && pod.DeletionTimestamp == nil && !wasShutDown(pod)
 		})
 		w.traceMu.Lock()
 		defer w.traceMu.Unlock()
