@@ -31,9 +31,9 @@ func checkVerdict(s situation, n *nodePlan, v volume.Verdict) move.Findings {
 		return because(CodeSuspect, "the volume was overdue to leave node "+n.name+", where a new pod uses it now")
 	case over:
 		return becauseUntil(CodeSuspect, v.SuspectUntil, "the volume is no longer monitored on node "+n.name+" because it was detached or its pod is gone; the node stays suspect until "+text.Time(v.SuspectUntil))
-	case n.mayReconnect():
+	case n.mayReconnect() && !s.Evidence.Alive[n.name].FailsAt.IsZero():
 		return awaitReconnect(s.clusterView, n.name)
-	case !v.Confirmed && !leftover:
+	case n.mayReconnect(), !v.Confirmed && !leftover:
 		return becauseUntil(CodeUnconfirmed, s.now.Add(resyncPeriod), "inaccessible from node "+n.name+detail(v)+", which is not confirmed yet")
 	case s.Policy.Mode == ModeOff:
 		return because(CodeModeOff, "")
@@ -45,18 +45,15 @@ func checkVerdict(s situation, n *nodePlan, v volume.Verdict) move.Findings {
 	return because(CodeConfirmedInaccessible, fmt.Sprintf("inaccessible from node %s since %s%s, %s", n.name, text.Time(v.Since), detail(v), confirmed))
 }
 
-// mayReconnect reports whether Kubernetes has given up a node that shows signs of life, and has not failed yet. No fence
-// begins then, even for a volume whose own failure is confirmed, because a fence can hit the node's other pods.
+// mayReconnect reports whether a node is overdue, shows signs of life, and has not failed yet. No move begins then, even
+// for a volume whose own failure is confirmed: the kubelet would not see an eviction, and a fence can hit other pods.
 func (n *nodePlan) mayReconnect() bool {
-	return n.state.ShowsLife && n.state.Unknown() && n.state.Phase() == nodestate.Overdue
+	return n.state.ShowsLife && n.state.Phase() == nodestate.Overdue
 }
 
 // awaitReconnect words the wait for such a node.
 func awaitReconnect(c *clusterView, node string) move.Findings {
 	life := c.Evidence.Alive[node]
-	if life.FailsAt.IsZero() {
-		return becauseUntil(CodeUnconfirmed, c.now.Add(resyncPeriod), "the failure of node "+node+" is not confirmed yet")
-	}
 	sign := "its machine still answers"
 	if life.KubeletAnswers {
 		sign = "its kubelet still answers"

@@ -20,8 +20,8 @@ var quickest = []string{byLease, forRacks}
 func (w *world) mayFenceEarly(m *machine) bool {
 	working := slices.DeleteFunc(slices.Clone(w.machines), w.isFailing)
 	const probedWithin = 3 * time.Second
-	gone := time.Since(m.unansweredAt) < probedWithin && time.Since(m.renewed) > renewInterval && 2*len(working) > len(w.machines)
-	return slices.Equal(w.commonFlags, quickest) && gone && !w.carriesControlPlane(m) && !w.isStopped()
+	gone := time.Since(m.unansweredAt) < probedWithin && time.Since(m.renewed) > m.renewInterval() && 2*len(working) > len(w.machines)
+	return slices.Contains(w.commonFlags, byLease) && gone && !w.carriesControlPlane(m) && !w.isStopped()
 }
 
 // each changes some machines at one instant.
@@ -205,7 +205,7 @@ func TestExpiringCertificatesTakeNoMoreMachinesWithTheQuickestSettings(t *testin
 	play(t, setup{nodes: 9, commonFlags: quickest}, func(w *world) {
 		w.testPower("n8", true)
 		for _, m := range w.machines[:maxFailing+2] {
-			w.each(func(m *machine) { m.bootTime, m.cut = time.Hour, true }, m.name)
+			w.each(loseCredentials, m.name)
 			w.run(2 * time.Minute)
 		}
 		w.wantSwitched("off n0", "on n0", "off n1", "on n1")

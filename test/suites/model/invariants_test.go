@@ -93,8 +93,10 @@ func (w *world) findObjection(name string) string {
 		return "it renews its Lease"
 	case time.Since(w.recoveredAt) < 17*time.Second:
 		return "it has had no time to renew its Lease"
-	case failing > maxFailing:
+	case failing > w.limit():
 		return fmt.Sprintf("%d nodes fail", failing)
+	case !w.majorityWorks():
+		return "at most half of the nodes work"
 	case w.carriesControlPlane(w.machine(name)):
 		return "the control plane ends with it"
 	case w.isStopped():
@@ -107,7 +109,7 @@ func (w *world) findObjection(name string) string {
 func (w *world) isFailing(m *machine) bool {
 	node := w.nodes[m.name]
 	switch {
-	case node == nil, w.isParked(m):
+	case node == nil, w.isExcluded(m):
 		return false
 	case nodestate.Reported(node).Unknown(), hasPowerTaint(node), time.Since(m.renewed) > visibleWithin:
 		return true

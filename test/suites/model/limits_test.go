@@ -9,29 +9,57 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
-// isParked reports whether a node is down for a cause that its Node shows, and that is no sign of a mass failure.
-func (w *world) isParked(m *machine) bool {
+// cooldown is the default of --storm-cooldown.
+const cooldown = 5 * time.Minute
+
+// isDownOnPurpose reports whether a user, an autoscaler or a platform has visibly taken a node out of use.
+func (w *world) isDownOnPurpose(m *machine) bool {
 	node := w.nodes[m.name]
-	setAside := node.Spec.Unschedulable || node.Annotations[volume.AnnotationPaused] != "" || !m.hasJoined
-	if hasPowerTaint(node) {
-		startedUnseen := !m.started && m.startedByUser
-		return setAside || !m.on || startedUnseen
-	}
-	empty := !slices.ContainsFunc(w.podsOn(m.name), func(pod *v1.Pod) bool { return len(pod.Spec.Volumes) > 0 })
-	declaredOff := slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return isUsersTaint(t) || strings.HasSuffix(t.Key, "/shutdown") })
-	if declaredOff {
-		return true
-	}
-	return empty && (setAside || len(m.fenced) > 0 && w.majorityWorks())
+	setAside := node.Spec.Unschedulable || node.Annotations[volume.AnnotationPaused] != "" || !m.hasJoined || nodestate.IsBeingRemoved(node)
+	return setAside || m.leftToUser || isDeclaredOff(node)
 }
 
+func isDeclaredOff(node *v1.Node) bool {
+	return slices.ContainsFunc(node.Spec.Taints, func(t v1.Taint) bool { return isUsersTaint(t) || strings.HasSuffix(t.Key, "/shutdown") })
+}
+
+// isExcluded reports whether a node that is down is no sign of a mass failure.
+func (w *world) isExcluded(m *machine) bool {
+	node := w.nodes[m.name]
+	if hasPowerTaint(node) || isDeclaredOff(node) {
+		return true
+	}
+	canMove := func(pod *v1.Pod) bool {
+		return len(pod.Spec.Volumes) > 0 && !kube.Finished(pod) && !w.forced.Has(pod.UID) && w.findNode(pod) != ""
+	}
+	if slices.ContainsFunc(w.podsOn(m.name), canMove) {
+		return false
+	}
+	state := nodestate.Reported(node)
+	longDown := !state.Ready() && time.Since(state.Since) >= cooldown
+	return w.isDownOnPurpose(m) || longDown || hold.HasMovedPodsOff(node)
+}
+
+// majorityWorks reports whether more than half of the nodes that are meant to work do, as far as the caches must show.
 func (w *world) majorityWorks() bool {
-	working := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return time.Since(m.renewed) > monitorGrace+visibleWithin })
-	return 2*len(working) > len(w.machines)
+	working, down := 0, 0
+	for _, m := range w.machines {
+		switch {
+		case w.nodes[m.name] == nil:
+		case time.Since(m.renewed) <= visibleWithin:
+			working++
+		case !w.isDownOnPurpose(m) && !m.startedByUser:
+			down++
+		}
+	}
+	return down <= 1 || working > down
 }
 
 var limitOfOne = []string{"--max-failing-nodes=1"}

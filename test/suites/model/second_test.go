@@ -116,7 +116,7 @@ func TestNodesThatAnswerAgainAreNotFencedUnderTheLimitOfSilentOnes(t *testing.T)
 	})
 }
 
-func TestParkedNodesLeaveRoomForNoSilentMajority(t *testing.T) {
+func TestExcludedNodesLeaveRoomForNoSilentMajority(t *testing.T) {
 	play(t, setup{nodes: 9, detachFence: true, noPower: true, fixedPlacement: true, commonFlags: quickest}, func(w *world) {
 		w.spreadRenewals()
 		w.each(isolate, "n1", "n2")
