@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -141,15 +142,31 @@ func userFinder(c *clusterView) func([]volume.Handle) []budget.User {
 	return func(handles []volume.Handle) (users []budget.User) {
 		for _, p := range allPods() {
 			if slices.ContainsFunc(p.uses, func(u use) bool { return u.Ours && slices.Contains(handles, u.handle) }) {
-				users = append(users, budget.User{Pod: p.pod, HasFailingVolume: hasFailingVolume(c, p)})
+				users = append(users, describeUser(c, p))
 			}
 		}
 		return users
 	}
 }
 
-func hasFailingVolume(c *clusterView, p *podView) bool {
-	return slices.ContainsFunc(p.ownUses(), func(u use) bool {
-		return c.isAdverse(u.on(p.pod.Spec.NodeName)) || c.isAdverse(volume.Key{Handle: u.handle})
-	})
+// describeUser says whether a pod's volumes fail. A verdict is about a volume on a node, and so may be about another pod.
+func describeUser(c *clusterView, p *podView) budget.User {
+	user := budget.User{Pod: p.pod}
+	for _, u := range p.ownUses() {
+		key := u.on(p.pod.Spec.NodeName)
+		ownMountFails := c.isAdverse(key) && reportsCondition(p.pod, u.Volume)
+		if ownMountFails || c.isAdverse(volume.Key{Handle: u.handle}) {
+			return budget.User{Pod: p.pod, HasFailingVolume: true}
+		}
+		if c.isAdverse(key) {
+			user.HasFailingVolume = true
+			user.NodeFailsSince = slices.MaxFunc([]time.Time{user.NodeFailsSince, c.failureOf(key).since}, time.Time.Compare)
+		}
+	}
+	return user
+}
+
+// reportsCondition reports whether a pod's own status has a health condition for one of its volumes.
+func reportsCondition(pod *v1.Pod, name string) bool {
+	return slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return h.Name == name && len(h.HealthConditions) > 0 })
 }

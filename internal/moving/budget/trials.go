@@ -38,9 +38,17 @@ type User struct {
 	Pod *v1.Pod
 	// HasFailingVolume counts reports that are not confirmed.
 	HasFailingVolume bool
+	// NodeFailsSince is when the latest of those failures began, if none is known to be of this pod's own mount. It is zero otherwise.
+	NodeFailsSince time.Time
 }
 
-func (u User) isDown() bool { return !move.Runs(u.Pod) || u.HasFailingVolume }
+// isDown judges one of the trial's pods. What its new node reported before the trial is about other pods, which
+// share the volume and still have their old mounts.
+func (t Trial) isDown(u User) bool {
+	ofOthers := !u.NodeFailsSince.IsZero() && u.NodeFailsSince.Before(t.At)
+	fails := u.HasFailingVolume && !ofOthers
+	return fails || !move.Runs(u.Pod)
+}
 
 func (t Trial) concerns(r Request) bool {
 	return t.Node == r.Node && slices.ContainsFunc(r.Volumes, func(h volume.Handle) bool { return slices.Contains(t.Volumes, h) })
@@ -61,7 +69,8 @@ func (b *Budget) startTrial(r Request) {
 	}
 	t := Trial{Node: r.Node, Volumes: r.Volumes, At: b.seen.Now}
 	for _, u := range b.seen.UsersOf(r.Volumes) {
-		affected := u.Pod.Spec.NodeName == r.Node || u.HasFailingVolume
+		crashes := move.HasStarted(u.Pod) && !move.Runs(u.Pod)
+		affected := u.Pod.Spec.NodeName == r.Node || u.HasFailingVolume || crashes
 		if affected && !slices.Contains(r.Pods, u.Pod) {
 			t.Bystanders = append(t.Bystanders, u.Pod.UID)
 		}
@@ -75,7 +84,7 @@ func (b *Budget) updateTrials() (succeeded []Trial) {
 	var left []Trial
 	for _, t := range b.ledger.Trials {
 		users := slices.DeleteFunc(b.seen.UsersOf(t.Volumes), func(u User) bool { return slices.Contains(t.Bystanders, u.Pod.UID) })
-		t.Runs = heldSince(t.Runs, now, len(users) > 0 && !slices.ContainsFunc(users, User.isDown))
+		t.Runs = heldSince(t.Runs, now, len(users) > 0 && !slices.ContainsFunc(users, t.isDown))
 		if hasLasted(t.Runs, now, TrialMinRunTime) {
 			for _, driver := range b.testedBy(t) {
 				breakers[driver] = breakers[driver].succeeded()
