@@ -40,7 +40,7 @@ func buildDetachFence(d deps, c *controllers) (fence, error) {
 		return fence{}, err
 	}
 	thaw, err := dependency.NewThaw(dependency.Config{
-		Informers: d.shared, Drivers: d.drivers, Clock: clock.RealClock{},
+		Informers: d.shared, Drivers: d.drivers, HasStorageRights: d.others.HasStorageRights, Clock: clock.RealClock{},
 		Trust: nodestate.Trust{Shutdown: d.opts.Failover.Policy.TrustShutdown},
 	}, d.others.Informer(), nodestate.NewLeaseCache(d.leases.GetIndexer()), c.monitor.Overdue)
 	if err != nil {

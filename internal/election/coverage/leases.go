@@ -24,6 +24,8 @@ import (
 const (
 	// ClusterLease is the only lease of ha-sidecar cluster.
 	ClusterLease = LeasePrefix + volume.ClusterName
+	// AttacherLeasePrefix starts the name of each csi-attacher's Lease.
+	AttacherLeasePrefix = "external-attacher-leader-"
 	// GoneAfter is how long after the last renewal of its lease an ha-sidecar counts as uninstalled. It outlasts a
 	// change of leader, and a clock that is somewhat wrong.
 	GoneAfter = 5 * time.Minute
@@ -50,9 +52,9 @@ type trust struct {
 	readAt time.Time
 }
 
-func (t *trust) ignores(lease *coordinationv1.Lease) bool {
-	return lease.Namespace != t.own && !t.namespaces.Has(lease.Namespace)
-}
+func (t *trust) has(namespace string) bool { return namespace == t.own || t.namespaces.Has(namespace) }
+
+func (t *trust) ignores(lease *coordinationv1.Lease) bool { return !t.has(lease.Namespace) }
 
 // isCurrent reports whether the roles need no new reading for the namespaces that have leases now.
 func (t *trust) isCurrent(others sets.Set[string]) bool {
@@ -93,9 +95,17 @@ func isGone(lease *coordinationv1.Lease) bool {
 }
 
 // candidates returns the leases in use that are named like an ha-sidecar's, whether they count or not.
-func (l *Leases) candidates() (leases []*coordinationv1.Lease) {
+func (l *Leases) candidates() []*coordinationv1.Lease { return l.inUse(IsCandidate) }
+
+// IsOfAttacher reports whether a Lease is named like a csi-attacher's.
+func IsOfAttacher(name string) bool { return strings.HasPrefix(name, AttacherLeasePrefix) }
+
+// HasStorageRights reports whether the Leases of a namespace count. Until the roles have been read, all do.
+func (l *Leases) HasStorageRights(namespace string) bool { return l.trust.Load().has(namespace) }
+
+func (l *Leases) inUse(selects func(name string) bool) (leases []*coordinationv1.Lease) {
 	for _, name := range l.informer.GetIndexer().ListIndexFuncValues("name") {
-		if IsCandidate(name) {
+		if selects(name) {
 			leases = append(leases, l.byName(name)...)
 		}
 	}
@@ -108,13 +118,21 @@ func (l *Leases) updateTrust(ctx context.Context, own string) {
 	for _, lease := range l.candidates() {
 		others.Insert(lease.Namespace)
 	}
+	// An attacher that counts already is no reason to read the roles again, since nearly every cluster has one.
+	attachers := sets.New[string]()
+	for _, lease := range l.inUse(IsOfAttacher) {
+		attachers.Insert(lease.Namespace)
+		if !l.HasStorageRights(lease.Namespace) {
+			others.Insert(lease.Namespace)
+		}
+	}
 	others.Delete(own)
 	if l.trust.Load().isCurrent(others) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	namespaces, err := ReadTrusted(ctx, l.client.RbacV1(), l.client.CoreV1(), others.UnsortedList())
+	namespaces, err := ReadTrusted(ctx, l.client.RbacV1(), l.client.CoreV1(), others.Union(attachers).UnsortedList())
 	if err != nil {
 		klog.FromContext(ctx).Error(err, "Failed to check which Leases belong to an ha-sidecar")
 	}

@@ -106,13 +106,24 @@ func workloadsOf(pods []*v1.Pod) sets.Set[string] {
 
 // attacherLease returns nil if no attacher of the driver is elected.
 func (c *check) attacherLease(driver string) *coordinationv1.Lease {
-	return c.leaseNamed(attacherLeaseName(driver))
+	return c.findLease(attacherLeaseName(driver), c.hasStorageRights)
+}
+
+// hasStorageRights is false for the namespace of a tenant, who can give any name to a Lease or a container.
+func (c *Checker) hasStorageRights(namespace string) bool {
+	return c.cfg.HasStorageRights == nil || c.cfg.HasStorageRights(namespace)
 }
 
 func (c *check) leaseNamed(name string) *coordinationv1.Lease {
+	return c.findLease(name, func(string) bool { return true })
+}
+
+// findLease returns a Lease of that name that is in use in one of the selected namespaces, or nil.
+func (c *check) findLease(name string, selects func(namespace string) bool) *coordinationv1.Lease {
 	for _, obj := range c.cfg.Elections.List() {
 		lease, ok := obj.(*coordinationv1.Lease)
-		if ok && lease.Name == name && lease.Spec.RenewTime != nil && c.cfg.Clock.Since(lease.Spec.RenewTime.Time) < leaseGoneAfter {
+		named := ok && lease.Name == name && selects(lease.Namespace)
+		if named && lease.Spec.RenewTime != nil && c.cfg.Clock.Since(lease.Spec.RenewTime.Time) < leaseGoneAfter {
 			return lease
 		}
 	}

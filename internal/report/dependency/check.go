@@ -41,7 +41,9 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 	// Elections has the Leases of all namespaces. It is nil beside a driver, where ha-sidecar is the attacher.
 	Elections cache.Store
-	Drivers   volume.Drivers
+	// HasStorageRights reports whether the attachers' Leases of a namespace count. If it is nil, all do.
+	HasStorageRights func(namespace string) bool
+	Drivers          volume.Drivers
 	// Namespace and Pod are those of this process. Pod may be empty.
 	Namespace, Pod string
 	// LeaseDuration is that of its leader election.

@@ -2,63 +2,132 @@ package dependency
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/election/coverage"
 	"github.com/ha-sidecar/ha-sidecar/internal/election/leader"
 )
 
-const (
-	attacherLeasePrefix = "external-attacher-leader-"
-	// defaultLeaseSeconds is that of external-attacher.
-	defaultLeaseSeconds = 15
-)
+// defaultLeaseSeconds is that of external-attacher.
+const defaultLeaseSeconds = 15
 
 func attacherLeaseName(driver string) string {
-	return leader.SanitizeName(attacherLeasePrefix + strings.ToLower(driver))
+	return leader.SanitizeName(coverage.AttacherLeasePrefix + strings.ToLower(driver))
 }
 
 // terms remembers who has held one attacher's Lease, which keeps no former holder. A standby of ours watches too.
 type terms struct {
 	// since is when the first term began of those that are all known. It is nil while the holder is unknown.
 	since *metav1.MicroTime
-	// expires is when the last term of an attacher that compares lists runs out, by its node and that node's clock.
-	expires map[string]time.Time
+	// byPod has the last term of each attacher that compares lists, and is not known to have stopped.
+	byPod map[types.UID]term
 }
 
-func (t *Thaw) onLease(_, lease *coordinationv1.Lease) {
-	if lease == nil || lease.Spec.RenewTime == nil || !strings.HasPrefix(lease.Name, attacherLeasePrefix) {
-		return
-	}
-	holders := t.holdersOf(lease)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	known := t.terms[lease.Name]
-	next := terms{expires: map[string]time.Time{}}
-	for node, at := range known.expires {
-		if _, err := t.checker.nodes.Get(node); err == nil {
-			next.expires[node] = at
+// term is the last renewal of a Lease by one pod. Its times are by the clock of that pod's node.
+type term struct {
+	node             string
+	renewed, expires time.Time
+}
+
+// hasEndedWith reports whether the kubelet has seen all containers of the pod stopped after the renewal, as in a drain.
+// No process is left that could resume. A deletion or a phase does not show that, since others can write those.
+func (t term) hasEndedWith(pod *v1.Pod) bool {
+	var stoppedAt time.Time
+	for _, s := range pod.Status.ContainerStatuses {
+		if s.State.Terminated == nil {
+			return false
+		}
+		if at := s.State.Terminated.FinishedAt.Time; at.After(stoppedAt) {
+			stoppedAt = at
 		}
 	}
+	return !stoppedAt.Before(t.renewed.Truncate(time.Second))
+}
+
+func (t *Thaw) onLease(before, lease *coordinationv1.Lease) {
+	key := cache.MetaObjectToName(cmp.Or(lease, before))
+	if !coverage.IsOfAttacher(key.Name) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	known := t.terms[key]
+	maps.DeleteFunc(known.byPod, func(_ types.UID, last term) bool { return !t.mayBeFrozen(last) })
+	if lease == nil || lease.Spec.RenewTime == nil {
+		if len(known.byPod) == 0 || !t.checker.hasStorageRights(key.Namespace) {
+			delete(t.terms, key)
+		}
+		return
+	}
+	next, holders := terms{byPod: map[types.UID]term{}}, t.holdersOf(lease)
+	maps.Copy(next.byPod, known.byPod)
 	if len(holders) > 0 {
 		next.since = cmp.Or(known.since, lease.Spec.AcquireTime)
 	}
+	duration := time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, defaultLeaseSeconds)) * time.Second
 	for _, pod := range filter(holders, comparesLists) {
-		next.expires[pod.Spec.NodeName] = lease.Spec.RenewTime.Add(time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, defaultLeaseSeconds)) * time.Second)
+		if last := (term{pod.Spec.NodeName, lease.Spec.RenewTime.Time, lease.Spec.RenewTime.Add(duration)}); !last.hasEndedWith(pod) {
+			next.byPod[pod.UID] = last
+		}
 	}
-	t.terms[lease.Name] = next
+	t.terms[key] = next
 }
 
-// termsOf returns a value that is never changed.
-func (t *Thaw) termsOf(driver string) terms {
+// onPod forgets the terms of an attacher that has stopped.
+func (t *Thaw) onPod(before, after *v1.Pod) {
+	pod := cmp.Or(after, before)
+	if !slices.ContainsFunc(pod.Spec.Containers, isAttacher) {
+		return
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.terms[attacherLeaseName(driver)]
+	for _, known := range t.terms {
+		if last, led := known.byPod[pod.UID]; led && last.hasEndedWith(pod) {
+			delete(known.byPod, pod.UID)
+		}
+	}
+}
+
+// mayBeFrozen reports whether a term lasted at the last heartbeat of a node that still exists.
+func (t *Thaw) mayBeFrozen(last term) bool {
+	_, err := t.checker.nodes.Get(last.node)
+	return err == nil && t.heartbeats.RenewTime(last.node).Before(last.expires)
+}
+
+// nodesThatLed returns the nodes on which an attacher of the driver is known to have led at their last heartbeat.
+func (t *Thaw) nodesThatLed(driver string) sets.Set[string] {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	nodes, name := sets.New[string](), attacherLeaseName(driver)
+	for key, known := range t.terms {
+		if key.Name != name || !t.checker.hasStorageRights(key.Namespace) {
+			continue
+		}
+		for _, last := range known.byPod {
+			if t.heartbeats.RenewTime(last.node).Before(last.expires) {
+				nodes.Insert(last.node)
+			}
+		}
+	}
+	return nodes
+}
+
+// holdersKnownSince returns the time since which all holders of a Lease are known, or nil.
+func (t *Thaw) holdersKnownSince(lease *coordinationv1.Lease) *metav1.MicroTime {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.terms[cache.MetaObjectToName(lease)].since
 }
 
 // holdersOf is empty if the holder's host name is neither its pod's name nor its Node's.

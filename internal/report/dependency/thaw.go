@@ -33,11 +33,11 @@ type Thaw struct {
 	overdue func() []string
 
 	mu sync.Mutex
-	// terms are by the name of the Lease.
-	terms map[string]terms
+	// terms are by Lease.
+	terms map[cache.ObjectName]terms
 }
 
-// NewThaw needs Informers, Drivers, Trust and Clock of cfg.
+// NewThaw needs Informers, Drivers, HasStorageRights, Trust and Clock of cfg.
 func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.LeaseCache, overdue func() []string) (*Thaw, error) {
 	pods := cfg.Informers.Core().V1().Pods().Informer()
 	podsOn, nodeErr := kube.PodsByNode(pods)
@@ -51,9 +51,12 @@ func NewThaw(cfg Config, elections cache.SharedInformer, heartbeats nodestate.Le
 		return nil, fmt.Errorf("indexing pods: %w", err)
 	}
 	cfg.Elections = elections.GetStore()
-	t := &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue, terms: map[string]terms{}}
+	t := &Thaw{checker: New(cfg), podsOn: podsOn, attachers: attachers, heartbeats: heartbeats, overdue: overdue, terms: map[cache.ObjectName]terms{}}
 	if _, err := elections.AddEventHandler(kube.OnChange(t.onLease)); err != nil {
 		return nil, fmt.Errorf("watching the Leases of the attachers: %w", err)
+	}
+	if _, err := pods.AddEventHandler(kube.OnChange(t.onPod)); err != nil {
+		return nil, fmt.Errorf("watching the pods of the attachers: %w", err)
 	}
 	return t, nil
 }
@@ -75,7 +78,7 @@ func (t *Thaw) Check(va *storagev1.VolumeAttachment) error {
 
 // findFrozenNodes returns the silent nodes that may resume with an attacher. It has cached the attachments of all nodes.
 func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
-	names := sets.KeySet(t.termsOf(driver).expires)
+	names := t.nodesThatLed(driver)
 	for _, pod := range t.attachers("") {
 		names.Insert(pod.Spec.NodeName)
 	}
@@ -93,9 +96,7 @@ func (t *Thaw) findFrozenNodes(driver string) (frozen []string) {
 
 // mayHaveLed reports whether an attacher that compares lists may have led on a node, at the node's last heartbeat.
 func (t *Thaw) mayHaveLed(driver, node string) bool {
-	heartbeat := metav1.NewMicroTime(t.heartbeats.RenewTime(node))
-	known := t.termsOf(driver)
-	if heartbeat.Time.Before(known.expires[node]) {
+	if t.nodesThatLed(driver).Has(node) {
 		return true // even if its pod was deleted, which does not end a frozen process
 	}
 	onNode := &check{Checker: t.checker, allPods: t.podsOn(node)}
@@ -103,8 +104,8 @@ func (t *Thaw) mayHaveLed(driver, node string) bool {
 	if len(candidates) == 0 {
 		return false
 	}
-	lease := onNode.attacherLease(driver)
-	if lease != nil && known.since.Before(&heartbeat) {
+	lease, heartbeat := onNode.attacherLease(driver), metav1.NewMicroTime(t.heartbeats.RenewTime(node))
+	if lease != nil && t.holdersKnownSince(lease).Before(&heartbeat) {
 		return false
 	}
 	// The leader of that time is unknown, or every replica acts because there is no election.

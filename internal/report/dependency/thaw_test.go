@@ -48,3 +48,26 @@ func TestWhichAttacherMayUndoADetach(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyContainersThatStoppedAfterTheLastRenewalEndATerm(t *testing.T) {
+	renewed := time.Date(2026, 1, 1, 12, 0, 0, 500e6, time.UTC)
+	stopped := func(after time.Duration) v1.ContainerStatus {
+		return v1.ContainerStatus{State: v1.ContainerState{Terminated: &v1.ContainerStateTerminated{FinishedAt: metav1.NewTime(renewed.Add(after).Truncate(time.Second))}}}
+	}
+	running := v1.ContainerStatus{State: v1.ContainerState{Running: &v1.ContainerStateRunning{}}}
+	for name, c := range map[string]struct {
+		containers []v1.ContainerStatus
+		want       bool
+	}{
+		"in the same second":        {[]v1.ContainerStatus{stopped(0)}, true},
+		"one after the other":       {[]v1.ContainerStatus{stopped(time.Second), stopped(-time.Minute)}, true},
+		"it has restarted since":    {[]v1.ContainerStatus{stopped(-time.Minute)}, false},
+		"one container runs":        {[]v1.ContainerStatus{stopped(time.Second), running}, false},
+		"only its phase is written": {nil, false},
+	} {
+		pod := &v1.Pod{Status: v1.PodStatus{Phase: v1.PodFailed, ContainerStatuses: c.containers}}
+		if got := (term{renewed: renewed}).hasEndedWith(pod); got != c.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
