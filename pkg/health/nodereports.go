@@ -51,10 +51,10 @@ func (m *Monitor) syncNodeReport(ctx context.Context, csiNode *storagev1.CSINode
 		if failsBehindFence && !m.inUse(r.Key) {
 			continue // The fence causes these errors, so they matter only to a pod that is still there.
 		}
-		// Ignore unknown volumes, and keep nothing for volumes that were healthy all along.
+		// Ignore unknown volumes and those of other nodes, and keep nothing for volumes that were healthy all along.
 		exists := m.tracker.attached.Has(r.Key) || len(m.volumes.names[r.Key.Handle]) > 0
 		alwaysHealthy := r.Healthy() && !m.tracker.knows(r.Key)
-		if exists && !alwaysHealthy {
+		if exists && !alwaysHealthy && m.mayHaveVolume(r.Key) {
 			readings = append(readings, r)
 		}
 	}
@@ -62,6 +62,16 @@ func (m *Monitor) syncNodeReport(ctx context.Context, csiNode *storagev1.CSINode
 	if renewed {
 		m.tracker.nodeRenewed(csiNode.Name, now)
 	}
+}
+
+// mayHaveVolume reports whether anything but its own monitor shows that a node has a volume, or has had it lately.
+func (m *Monitor) mayHaveVolume(key volume.Key) bool {
+	if m.tracker.knows(key) || m.tracker.attached.Has(key) {
+		return true
+	}
+	node, _ := m.listers.nodes.Get(key.Node) // nil if it is missing
+	isHeld := slices.ContainsFunc(hold.Of(node, m.cfg.Drivers.Name()).Record.Volumes, func(v volume.HeldVolume) bool { return v.Handle == key.Handle })
+	return isHeld || slices.ContainsFunc(m.podsUsing(key.Handle), func(pod *v1.Pod) bool { return pod.Spec.NodeName == key.Node })
 }
 
 // fencedOn returns the volumes that the node's hold lists as fenced. A reboot clears that mark before the
