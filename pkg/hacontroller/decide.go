@@ -185,6 +185,8 @@ func decideRecorded(v view) decision {
 	switch {
 	case v.recorded < v.attachments:
 		return decision{step: stepRecord}
+	case v.noForce == ReasonTaintRemoved:
+		return decision{step: stepRefuse, reason: v.noForce}
 	case v.noForce != "" && v.noForce != ReasonUnsafeVolume:
 		return decision{step: stepRefuse, reason: ReasonNoFence}
 	case !v.held:

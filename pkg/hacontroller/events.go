@@ -92,6 +92,7 @@ const (
 	ReasonStillAttached       Reason = "StillAttached"
 	ReasonUnfenceFailed       Reason = "UnfenceFailed"
 	ReasonEvictionWebhook     Reason = "EvictionWebhook"
+	ReasonTaintRemoved               = Reason(move.TaintRemoved)
 	ReasonProofLost                  = Reason(move.ProofLost)
 	ReasonNotKeptOff          Reason = "NotKeptOff"
 	ReasonUnsafeVolume        Reason = "UnsafeVolume"

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
@@ -56,6 +57,10 @@ func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 		}
 	}
 	_, objection := move.Choose(hac.describeNode(op, l), pods)
+	lacksFence := objection.Reason == move.NoFence || objection.Reason == move.AttachNotRequired
+	if lacksFence && hold.HasLostFenceTaint(l.node) {
+		return ReasonTaintRemoved
+	}
 	return reasonOf(objection.Reason)
 }
 

@@ -7,6 +7,7 @@ const (
 	stepWait      step = "wait"
 	stepOff       step = "off"       // switch the machine off, and taint the node
 	stepDelay     step = "delay"     // report that the machine is switched off later
+	stepPostpone  step = "postpone"  // report that the taint is set again once Ready is Unknown
 	stepRead      step = "read"      // taint the node if its machine is off already
 	stepVerify    step = "verify"    // likewise, after it has read off
 	stepStayOff   step = "stay off"  // report why the machine is not switched on
@@ -29,6 +30,8 @@ type view struct {
 	inMaintenance bool
 	// readsOff: a proven device has read the machine as off.
 	readsOff bool
+	// taintRemoved: another controller does not let the taint stay on a node that is Ready.
+	taintRemoved bool
 	// early: the node has not been Unknown for the delay of the file.
 	early bool
 	// responds: the node renews its Lease, and its Ready condition is not Unknown.
@@ -65,6 +68,8 @@ func decide(v view) step {
 		return stepUntaint
 	case v.rebooted && v.phase != phaseSwitchingOff:
 		return stepEnd
+	case v.wanted && v.taintRemoved:
+		return stepPostpone
 	case v.wanted && v.readsOff:
 		return stepVerify
 	case v.wanted && v.inMaintenance:

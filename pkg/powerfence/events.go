@@ -16,7 +16,7 @@ import (
 
 // Reasons of events on a Node.
 const (
-	// EventDelayed: the node has failed, and has the delay of the file to come back.
+	// EventDelayed: the node has failed, and has the delay of the file to come back. Or its taint was removed.
 	EventDelayed = "PowerOffDelayed"
 	// EventSwitchingOff: the node has failed, and its device is called.
 	EventSwitchingOff = "PowerSwitchingOff"

@@ -11,6 +11,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
@@ -64,6 +66,9 @@ func (c *Controller) reconcile(ctx context.Context, name string, p *progress) er
 	switch {
 	case next == stepDelay:
 		c.warnOnce(ctx, name, EventDelayed, fmt.Sprintf("The machine is switched off at %s unless the node responds, after %s", c.dueAt(cached).UTC().Format(time.RFC3339), c.describeDelay(cached)))
+		return nil
+	case next == stepPostpone:
+		c.warnOnce(ctx, name, EventDelayed, "The pods cannot leave yet: "+move.TaintRemoved.Row().Meaning)
 		return nil
 	case next == stepStayOff:
 		c.warnOnce(ctx, name, EventStaysOff, "The machine is not switched on, because "+v.keptOff)
@@ -143,6 +148,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 		destroyed:     c.isDestroyed(c.trust(), node.Node),
 		keptOff:       c.whyKeptOff(node.Node),
 	}
+	v.taintRemoved = state.Ready() && hold.HasLostFenceTaint(node.Node) && node.renewTime.Equal(rec.RenewTime.Time)
 	v.awaitsStart = awaitsStart(node.Node)
 	v.evictionOverdue = c.isEvictionOverdue(node.Node, p)
 	v.startCheckDue = now.Sub(p.startCheckedAt) >= startCheckInterval

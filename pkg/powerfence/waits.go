@@ -94,6 +94,8 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	case next == stepDelay:
 		reason, wait.Message = waitDelay, machine+" is switched off after "+c.describeDelay(node)
 		wait.Since, wait.Deadline = nodestate.Reported(node).Since, c.dueAt(node).Add(2*tick)
+	case next == stepPostpone:
+		reason, wait.Message = move.TaintRemoved, move.TaintRemoved.Row().Meaning
 	case next == stepOff, next == stepVerify:
 		reason, wait.Message = waitOff, machine+" is not verified to be off yet"
 		// Each attempt rewrites the record, so its time is not that of the first.

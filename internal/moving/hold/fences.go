@@ -46,8 +46,10 @@ func HasMovedPodsOff(node *v1.Node) bool {
 // machineRecord has the fields of the power fence's record that other controllers read. A kubelet can write that
 // record, so it is no proof that the machine is off.
 type machineRecord struct {
-	Destroyed bool `json:"destroyed"`
-	StaysOff  bool `json:"staysOff"`
+	Phase     string `json:"phase"`
+	BootID    string `json:"bootID"`
+	Destroyed bool   `json:"destroyed"`
+	StaysOff  bool   `json:"staysOff"`
 }
 
 func machineRecordOf(node *v1.Node) (record machineRecord) {
@@ -65,6 +67,16 @@ func IsDestroyed(node *v1.Node) bool { return machineRecordOf(node).Destroyed }
 func WasSwitchedOff(node *v1.Node) bool {
 	fenced := hasMachineFence(node) || nodestate.HasFenceTaint(node)
 	return fenced && !machineRecordOf(node).StaysOff
+}
+
+// HasLostFenceTaint reports whether the power fence has verified the end of a node's boot, and its taint is gone.
+// Harvester removes out-of-service from every node that is still Ready. The node may be nil.
+func HasLostFenceTaint(node *v1.Node) bool {
+	if node == nil || nodestate.HasOutOfService(node) {
+		return false
+	}
+	record := machineRecordOf(node)
+	return record.Phase == "Off" && record.BootID == node.Status.NodeInfo.BootID
 }
 
 // ClusterOf returns the storage cluster of a volume, or "". The drivers of one storage cluster share its blocklist.

@@ -95,6 +95,7 @@ const (
 	NoUser              Reason = "NoUser"
 	NotDetached         Reason = "NotDetached"
 	NotStopped          Reason = "NotStopped"
+	TaintRemoved        Reason = "TaintRemoved"
 	ProofLost           Reason = "ProofLost"
 	UnreadableHold      Reason = "UnreadableHold"
 	Unconfirmed         Reason = "Unconfirmed"
@@ -171,7 +172,7 @@ var rows = append(rowsOfWaits(), []Row{
 	{"ModeOff", Reports, "failover is switched off", "--failover-mode=observe (failover.mode in the chart) shows what it would do"},
 	{Paused, Refuses, "failover is paused for the driver or the node", "remove annotation ha-sidecar.io/paused to resume"},
 	{OptedOut, Refuses, "the pod has opted out, or the fence would cut off a pod that has", "to allow the move, set ha-sidecar.io/failover=enabled there"},
-	{NeighbourOptedOut, Refuses, "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", "to allow the move, set ha-sidecar.io/failover=enabled there"},
+	{NeighbourOptedOut, Refuses, "the fence would cut off another pod that has opted out or not opted in; events call this OptedOut", "to allow the move, set ha-sidecar.io/failover=enabled there; or, unless the two pods share a volume, annotate that pod's Namespace ha-sidecar.io/fence-veto=ignore"},
 	{NotOptedIn, Refuses, "the pod has not opted in (--failover-scope=opt-in)", "annotate its claim or its namespace ha-sidecar.io/failover=enabled"},
 	{ScopeInvalid, Refuses, "ha-sidecar.io/failover has an unknown value", "set it to enabled or disabled"},
 	{"PodNotSelected", Refuses, "the pod selector does not select the pod, and its volume must not be detached while it runs", "widen the pod selector"},

@@ -100,6 +100,7 @@ var waits = []wait{
 
 	// The power fence. A reason that begins with Machine keeps a fenced machine from coming back.
 	{PowerOffDelayed, endsAfter("delay in the power file, or 5m for a machine that has just started or has announced a shutdown", "the machine is switched off"), "the node has time to respond again", ""},
+	{TaintRemoved, problemAfter(time.Minute), "the machine is off, but another controller has removed the taint out-of-service from its node; the taint is set again once the node's Ready condition is Unknown", "if this lasts, check kube-controller-manager"},
 	{CordonedNotOff, problemAfter(10 * time.Minute), "pods wait for the volumes of a cordoned node whose machine is not verified to be off", "uncordon the node to have it switched off"},
 	{"PowerOffUncertain", endsAfter("the device's timeout and 1m", "the machine is switched on"), "a failed call, or one of an earlier leader, may still switch the machine off", ""},
 	{"KeptOff", problemAfter(7 * 24 * time.Hour), "the machine stays off for powerOn: false, a cordon, a pause or a user's taint", "start the machine when it is repaired, or delete its Node"},
