@@ -57,7 +57,7 @@ func (vol volumePlan) answer(subject move.Subject) Answer {
 
 func reasonOf(f move.Finding, subject move.Subject) Reason {
 	if f.Reason == move.NeighbourOptedOut { // only ha-sidecar status distinguishes the two
-		f.Reason = move.OptedOut
+		f.Reason, f.Remedy = move.OptedOut, f.RemedyFor(subject)
 	}
 	return Reason{Code: Code(f.Reason), Action: Action(f.Effect()), Message: f.Message(subject), Look: f.Until}
 }

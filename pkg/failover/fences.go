@@ -99,7 +99,7 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 	if n.state.ReadsOff { // nothing is switched off, but the taint still deletes all pods
 		if p.passes(m, checkAllPauses, checkTaintVeto) {
 			n.order, m.ordersFence = move.ReadMachine, true
-			m.note(because(codeFenceOrdered, "the machine of node "+n.name+" reads off, which is verified first"))
+			m.note(n.awaitMachineFence("the machine of node " + n.name + " reads off, which is verified first"))
 			p.chargeForSidecars(m)
 		}
 		return
@@ -116,8 +116,17 @@ func (p *planner) orderMachineOff(m *plannedMove) {
 		return
 	}
 	n.order, m.ordersFence = move.SwitchMachineOff, true
-	m.note(because(codeFenceOrdered, "node "+n.name+" does not respond, and its machine is switched off first"+n.explainStorageRefusal()))
+	m.note(n.awaitMachineFence("node " + n.name + " does not respond, and its machine is switched off first" + n.explainStorageRefusal()))
 	p.chargeForSidecars(m)
+}
+
+// awaitMachineFence returns the wait of a move that has ordered the fence of its machine.
+func (n *nodePlan) awaitMachineFence(detail string) move.Findings {
+	if hold.HasLostFenceTaint(n.object) && !n.state.Unknown() {
+		row := move.TaintRemoved.Row()
+		return move.Findings{{Reason: move.Reason(codeFenceOrdered), Detail: row.Meaning, Remedy: row.Remedy}}
+	}
+	return because(codeFenceOrdered, detail)
 }
 
 // checkPlannedDowntime spares a machine that is being rebooted or repaired, which looks like a failure.
@@ -223,10 +232,18 @@ func checkAllPauses(s situation, m *plannedMove) (findings move.Findings) {
 	return findings
 }
 
+// vetoOf returns the opt-out by which a pod keeps its machine on, or zero.
+func vetoOf(c *clusterView, pod *v1.Pod) move.Objection {
+	if kube.Finished(pod) || !c.reader().MayVetoFence(pod) {
+		return move.Objection{}
+	}
+	return move.CheckOwnScope(pod)
+}
+
 // checkVeto spares the machine of a pod that has itself opted out, such as a storage daemon without a claim.
-func checkVeto(_ situation, m *plannedMove) move.Findings {
+func checkVeto(s situation, m *plannedMove) move.Findings {
 	for _, p := range m.node.pods {
-		if optOut := move.CheckOwnScope(p.pod); optOut.Reason != "" && !kube.Finished(p.pod) {
+		if optOut := vetoOf(s.clusterView, p.pod); optOut.Reason != "" {
 			return move.Findings{{Reason: move.NeighbourOptedOut, Detail: cutsOff(optOut)}}
 		}
 	}
@@ -237,8 +254,8 @@ func checkVeto(_ situation, m *plannedMove) move.Findings {
 func checkTaintVeto(s situation, m *plannedMove) move.Findings {
 	taint := nodestate.FenceTaint(m.node.state.BootID, s.now)
 	for _, p := range m.node.pods {
-		optOut := move.CheckOwnScope(p.pod)
-		if optOut.Reason == "" || kube.Finished(p.pod) || p.pod.DeletionTimestamp != nil {
+		optOut := vetoOf(s.clusterView, p.pod)
+		if optOut.Reason == "" || p.pod.DeletionTimestamp != nil {
 			continue
 		}
 		if !schedulinghelpers.TolerationsTolerateTaint(klog.Background(), p.pod.Spec.Tolerations, &taint, true) {

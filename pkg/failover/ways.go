@@ -37,7 +37,7 @@ func (n *nodePlan) chooseWays(c *clusterView) {
 		for _, u := range p.ownUses() {
 			optedOut[u.PV.Name] = cmp.Or(optedOut[u.PV.Name], cutsOff(scope))
 		}
-		if n.anyFenceHits(p) {
+		if n.anyFenceHits(p) && c.reader().MayVetoFence(p.pod) {
 			n.cutsOff = cmp.Or(n.cutsOff, cutsOff(scope))
 		}
 	}

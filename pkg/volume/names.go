@@ -25,6 +25,8 @@ const (
 	// AnnotationPaused on a CSIDriver or a Node pauses moves, for example for maintenance. The value is a
 	// free-form reason; one that means no, such as "false", pauses nothing.
 	AnnotationPaused = "ha-sidecar.io/paused"
+	// AnnotationFenceVeto on a Namespace, "ignore": its pods that have opted out do not keep their nodes from being fenced.
+	AnnotationFenceVeto = "ha-sidecar.io/fence-veto"
 	// AnnotationUnfence on a Node declares that the node is clean, which releases its hold. The value is a
 	// free-form reason; one that is blank or means no is refused.
 	AnnotationUnfence = "ha-sidecar.io/unfence"

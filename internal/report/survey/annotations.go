@@ -49,6 +49,7 @@ var settings = []setting{
 	{volume.AnnotationAllowUnsafe, []string{"Pod"}, "true or false", isBool},
 	{volume.AnnotationAllowOwnerless, []string{"Pod"}, "true or false", isBool},
 	{volume.AnnotationNetworkFilesystem, []string{"PersistentVolumeClaim", "StorageClass"}, "true or false", isBool},
+	{volume.AnnotationFenceVeto, []string{"Namespace"}, "ignore", move.IgnoresVeto},
 	{volume.AnnotationStallTimeout, []string{"Pod", "StorageClass"}, "a duration with a unit, such as 90s", isStallTimeout},
 	{annotationForecast, []string{"Pod", "PersistentVolumeClaim"}, "enabled or disabled", isSwitch},
 	{key: classfence.Annotation, kinds: []string{"StorageClass"}}, // classfence reports an unknown value
