@@ -2,11 +2,24 @@
 package text
 
 import (
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
 
-const ellipsis = "..."
+const (
+	ellipsis = "..."
+	// MaxValue is how many bytes Quote shows of a value.
+	MaxValue = 80
+	// MaxMessage is how many bytes an explanation may have that includes text from a user's object.
+	MaxMessage = 1024
+)
+
+// Quote returns the start of a value that a user has written, in quotes and with control characters escaped.
+func Quote(value string) string {
+	// Only the start is read, so that a long value costs no time either.
+	return strconv.Quote(Truncate(value[:min(len(value), MaxValue+utf8.UTFMax)], MaxValue))
+}
 
 // Truncate returns s as valid UTF-8 of at most limit bytes. Text that was cut ends with "...".
 func Truncate(s string, limit int) string {

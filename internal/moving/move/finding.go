@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
 
 // Finding is one argument for or against a move.
@@ -33,12 +35,21 @@ func (f Finding) IsDelay() bool {
 
 // Message explains the finding, and what to do on a node.
 func (f Finding) Message(s Subject) string {
-	return Join(". ", Join("; ", cmp.Or(f.Detail, f.Reason.Row().Meaning), f.RemedyFor(s)), f.Note)
+	return Join(". ", Join("; ", f.meaning(), f.RemedyFor(s)), f.Note)
 }
 
 // Explanation is the message without the remedy.
 func (f Finding) Explanation() string {
-	return Join(". ", cmp.Or(f.Detail, f.Reason.Row().Meaning), f.Note)
+	return Join(". ", f.meaning(), f.Note)
+}
+
+// meaning returns the detail, or else the text in the reason's row. The detail is cut, because it may quote one user's
+// object, and is repeated for every pod that it concerns.
+func (f Finding) meaning() string {
+	if len(f.Detail) > text.MaxMessage {
+		return text.Truncate(f.Detail, text.MaxMessage)
+	}
+	return cmp.Or(f.Detail, f.Reason.Row().Meaning)
 }
 
 // RemedyFor returns what to do on a node.

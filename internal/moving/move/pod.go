@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -46,7 +47,7 @@ func Allows(pod *v1.Pod, annotation string) bool { return pod.Annotations[annota
 // ignoredValue names the value of an annotation that waives nothing.
 func ignoredValue(pod *v1.Pod, annotation string) string {
 	if value, ok := pod.Annotations[annotation]; ok {
-		return fmt.Sprintf(" (%s is %q, not \"true\")", annotation, value)
+		return fmt.Sprintf(" (%s is %s, not \"true\")", annotation, text.Quote(value))
 	}
 	return ""
 }

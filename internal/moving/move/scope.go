@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -101,7 +102,7 @@ func checkScopes(subject string, scopes ...scope) (objection Objection, stated b
 		case scopeDisabled:
 			return Objection{OptedOut, fmt.Sprintf("%s is opted out by %s=%s on %s", subject, volume.ScopeKey, s.value, s.object)}, true
 		default:
-			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%q on %s", subject, volume.ScopeKey, s.value, s.object)}, true
+			return Objection{ScopeInvalid, fmt.Sprintf("%s has %s=%s on %s", subject, volume.ScopeKey, text.Quote(s.value), s.object)}, true
 		}
 	}
 	return Objection{}, stated
