@@ -3,6 +3,7 @@ package events
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -11,6 +12,8 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
 
 // The rate limit per object keeps a flapping object from flooding the API server. One failover records
@@ -20,7 +23,10 @@ const (
 	ratePerSecond  = 1.0 / 60
 )
 
-// Recorder is a record.EventRecorder that can be shut down.
+// maxMessage limits the message of an event, in bytes. The API server does not limit it for events of the core group.
+const maxMessage = 4096
+
+// Recorder is a record.EventRecorder that cuts long messages, and can be shut down.
 type Recorder struct {
 	record.EventRecorder
 	broadcaster record.EventBroadcaster
@@ -34,6 +40,21 @@ func New(ctx context.Context, client kubernetes.Interface, component string) *Re
 		record.WithCorrelatorOptions(record.CorrelatorOptions{BurstSize: burstPerObject, QPS: ratePerSecond}))
 	b.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	return &Recorder{EventRecorder: b.NewRecorder(scheme.Scheme, v1.EventSource{Component: component}), broadcaster: b}
+}
+
+// Event implements record.EventRecorder.
+func (r *Recorder) Event(object runtime.Object, eventType, reason, message string) {
+	r.EventRecorder.Event(object, eventType, reason, text.Truncate(message, maxMessage))
+}
+
+// Eventf implements record.EventRecorder.
+func (r *Recorder) Eventf(object runtime.Object, eventType, reason, format string, args ...any) {
+	r.Event(object, eventType, reason, fmt.Sprintf(format, args...))
+}
+
+// AnnotatedEventf implements record.EventRecorder.
+func (r *Recorder) AnnotatedEventf(object runtime.Object, annotations map[string]string, eventType, reason, format string, args ...any) {
+	r.EventRecorder.AnnotatedEventf(object, annotations, eventType, reason, "%s", text.Truncate(fmt.Sprintf(format, args...), maxMessage))
 }
 
 // Shutdown drops undelivered events.

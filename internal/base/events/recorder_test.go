@@ -2,6 +2,7 @@ package events
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -110,6 +111,19 @@ func TestRouteSplitsByReason(t *testing.T) {
 		}
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
+		}
+	}
+}
+
+func TestLongMessagesAreCut(t *testing.T) {
+	sink, long := record.NewFakeRecorder(3), strings.Repeat("x", 250_000)
+	r := &Recorder{EventRecorder: sink}
+	r.Event(&v1.Pod{}, v1.EventTypeNormal, "R", long)
+	r.Eventf(&v1.Pod{}, v1.EventTypeNormal, "R", "%s", long)
+	r.AnnotatedEventf(&v1.Pod{}, nil, v1.EventTypeNormal, "R", "%s", long)
+	for i := range 3 {
+		if message := strings.TrimPrefix(<-sink.Events, "Normal R "); len(message) != 4096 {
+			t.Errorf("message %d has %d bytes", i, len(message))
 		}
 	}
 }
