@@ -3,6 +3,7 @@ package volume
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -64,11 +65,23 @@ func (r NodeReport) Encode() (string, error) {
 	return encode("node report", r)
 }
 
-// ParseNodeReport reads the value of a CSINode annotation NodeReportKey(driver).
+// ParseNodeReport reads the value of a CSINode annotation NodeReportKey(driver). It cuts the texts of a Condition to
+// their limits, because they are repeated for each volume.
 func ParseNodeReport(value string) (NodeReport, error) {
 	var r NodeReport
 	if err := json.Unmarshal([]byte(value), &r); err != nil {
 		return NodeReport{}, fmt.Errorf("reading node report: %w", err)
 	}
+	const maxReason, maxMessage = 256, 1024
+	for _, v := range r.Volumes {
+		if c := v.Condition; c != nil {
+			c.Kind, c.Reason, c.Message = cutText(c.Kind, maxReason), cutText(c.Reason, maxReason), cutText(c.Message, maxMessage)
+		}
+	}
 	return r, nil
+}
+
+// cutText returns the whole characters within the first limit bytes of s.
+func cutText[T ~string](s T, limit int) T {
+	return T(strings.ToValidUTF8(string(s[:min(len(s), limit)]), ""))
 }
