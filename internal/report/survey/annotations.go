@@ -22,9 +22,6 @@ const (
 	domain = "ha-sidecar.io"
 	// maxTypos is how many letters may be wrong in the domain, and in the name, of a key that is meant for ha-sidecar.
 	maxTypos = 2
-	// maxValue bounds what a problem quotes of a value, and maxProblems the problems with annotations.
-	maxValue    = 80
-	maxProblems = 50
 )
 
 // setting is an annotation that users set.
@@ -96,7 +93,7 @@ func (s *Surveyor) checkAnnotations() (problems []status.Problem) {
 		problems = append(problems, p)
 	}
 	slices.SortFunc(problems, func(a, b status.Problem) int { return cmp.Compare(a.Message, b.Message) })
-	return problems[:min(len(problems), maxProblems)]
+	return problems
 }
 
 // findMeantSetting returns the nearest setting to a key that is meant for ha-sidecar, or nil. With a domain that is
@@ -131,7 +128,7 @@ func (s *setting) check(kind, key, value string, isLabel bool) status.Problem {
 	case isLabel && key != volume.ScopeKey:
 		return status.Problem{Code: status.MisplacedAnnotation, Message: key + " as a label, which is not read", Remedy: "set it as an annotation"}
 	case s.isValid != nil && !s.isValid(value):
-		return status.Problem{Code: status.InvalidAnnotation, Message: fmt.Sprintf("%s=%q", key, text.Truncate(value, maxValue)), Remedy: "set it to " + s.values}
+		return status.Problem{Code: status.InvalidAnnotation, Message: key + "=" + text.Quote(value), Remedy: "set it to " + s.values}
 	}
 	return status.Problem{}
 }

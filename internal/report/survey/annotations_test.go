@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/pkg/health"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner"
@@ -104,7 +105,7 @@ func TestProblemsWithAnnotationsAreGroupedAndBounded(t *testing.T) {
 		f.start()
 		problems := f.report(Query{}).Instance.Problems
 		const begins = `PersistentVolumeClaim ns/a0 and 99 more have ha-sidecar.io/failover="\x1b[2Jxxx`
-		if p := problems[0]; len(problems) != maxProblems || !p.Warning || !strings.HasPrefix(p.Message, begins) || len(p.Message) > len(begins)+maxValue {
+		if p := problems[0]; len(problems) != maxProblems || !p.Warning || !strings.HasPrefix(p.Message, begins) || len(p.Message) > len(begins)+text.MaxValue {
 			t.Errorf("%d problems, and the first is %+v", len(problems), p)
 		}
 	})

@@ -28,7 +28,8 @@ func isSwitch(value string) bool { return isEnabled(value) || value == "disabled
 func (s *Surveyor) recordForecasts(last *survey) {
 	problems := sets.New[string]()
 	for _, p := range slices.Concat(s.cfg.Problems(), last.problems) {
-		if !p.Warning {
+		// An operator concerns only its own pods, whose forecasts name it. It may be that of another namespace.
+		if !p.Warning && p.Code != string(move.OperatorOnOneNode) {
 			problems.Insert(p.Code)
 		}
 	}

@@ -70,3 +70,18 @@ func TestAForecastEventWarnsAndNamesNoOtherPod(t *testing.T) {
 		}
 	}
 }
+
+// Any user can run a pod that looks like an operator.
+func TestOperatorOfOtherPodsIsNotInTheForecastEvent(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		recorder := record.NewFakeRecorder(100)
+		f.cfg.Recorder = recorder
+		f.cfg.Problems = func() []status.Problem { return []status.Problem{{Code: "OperatorOnOneNode"}} }
+		fakeapi.Edit(f.api, namespace, "db-0", func(pod *v1.Pod) { pod.Annotations = map[string]string{annotationForecast: "enabled"} })
+		f.start()
+		advance(3 * minInterval)
+		if event := <-recorder.Events; strings.Contains(event, "OperatorOnOneNode") {
+			t.Errorf("the event is %q", event)
+		}
+	})
+}

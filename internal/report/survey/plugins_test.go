@@ -83,3 +83,23 @@ func TestPodThatOnlyOneNodeCanRunIsNamed(t *testing.T) {
 		want(t, f.report(Query{}).Instance.Problems, named, "HoldNotTolerated rook/osd (n1)", "HoldNotTolerated rook/mon")
 	})
 }
+
+// The API server limits neither the name in an owner reference nor the number of owners.
+func TestProblemsFromPodsAreBounded(t *testing.T) {
+	run(t, "", func(t *testing.T, f *fixture) {
+		for i := range 2 * maxProblems {
+			pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprint("plugin-", i)}}
+			pod.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Name: pod.Name + strings.Repeat("x", 10_000), Controller: new(true)}}
+			for _, dir := range []string{"plugins_registry", driver} {
+				pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: dir, VolumeSource: v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/" + dir}}})
+			}
+			f.api.Add(pod)
+		}
+		f.annotate("typo", "Pod ha-sidecar.io/failovr=disabled")
+		f.start()
+		problems := f.report(Query{}).Instance.Problems
+		if len(problems) != maxProblems+1 || len(problems[0].Message) > 1024 {
+			t.Errorf("there are %d problems, of %d bytes", len(problems), len(fmt.Sprint(problems)))
+		}
+	})
+}

@@ -31,6 +31,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/dependency"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -249,7 +250,7 @@ func (s *Surveyor) refresh(ctx context.Context) (ok bool) {
 		return false
 	}
 	next.protection = s.count(next.pods)
-	next.problems = slices.Concat(found.Problems, s.checkUnmountable(), s.checkDriverFencing(), s.checkPlugins(), s.checkAnnotations())
+	next.problems = limitProblems(slices.Concat(found.Problems, s.checkUnmountable(), s.checkDriverFencing(), s.checkPlugins(), s.checkAnnotations()))
 	next.took = s.cfg.Clock.Since(next.at)
 	s.last.Store(next)
 	klog.FromContext(ctx).V(4).Info("Surveyed the pods", "pods", len(next.pods), "took", next.took)
@@ -271,4 +272,21 @@ func get[T any](store cache.Store, key string) *T {
 	obj, _, _ := store.GetByKey(key) // a store does not fail
 	typed, _ := obj.(*T)
 	return typed
+}
+
+// maxProblems is how many problems of one code a survey keeps.
+const maxProblems = 50
+
+// limitProblems bounds the number and size of problems, which the users of any namespace can cause. Each code has its own
+// limit, and so do its warnings, so that many problems of one kind hide no other.
+func limitProblems(problems []status.Problem) (kept []status.Problem) {
+	counts := map[status.Problem]int{}
+	for _, p := range problems {
+		kind := status.Problem{Code: p.Code, Warning: p.Warning}
+		if counts[kind]++; counts[kind] <= maxProblems {
+			p.Message = text.Truncate(p.Message, text.MaxMessage)
+			kept = append(kept, p)
+		}
+	}
+	return kept
 }
