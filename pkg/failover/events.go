@@ -2,6 +2,8 @@ package failover
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/events"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -101,7 +104,7 @@ func (r *reporter) reportAnswers(mode Mode, d Decision, now time.Time) {
 
 // reportAnswer emits the event of an answer on one object, once the answer has lasted long enough.
 func (r *reporter) reportAnswer(object *v1.ObjectReference, mode Mode, a Answer, now time.Time) {
-	event, message := r.eventOf(mode, a)
+	event, message := r.eventOf(mode, a, object.Namespace)
 	key := ""
 	if event != "" {
 		key = event + "/" + string(a.Primary().Code)
@@ -147,21 +150,21 @@ func podReference(namespace, name string, uid types.UID) *v1.ObjectReference {
 	return &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: uid}
 }
 
-// eventOf returns the event for an answer, or "" if it needs none.
-func (r *reporter) eventOf(mode Mode, a Answer) (event, message string) {
+// eventOf returns the event for an answer on an object in namespace, or "" if it needs none.
+func (r *reporter) eventOf(mode Mode, a Answer, namespace string) (event, message string) {
 	_, id := r.drivers.Split(a.Key.Handle)
 	volume := fmt.Sprintf("Volume %s%s is inaccessible from node %s", id, persistentVolumes(a), a.Key.Node)
 	switch {
 	case a.Action == ActionRefuse:
-		return EventRefused, volume + ", but this pod is not moved: " + formatReasons(a.Against())
+		return EventRefused, volume + ", but this pod is not moved: " + r.formatReasons(a.Against(), namespace)
 	case a.Action == ActionReport && a.Primary().Code == CodeNotDetached:
-		return EventRefused, volume + "; " + formatReasons(a.Against())
+		return EventRefused, volume + "; " + r.formatReasons(a.Against(), namespace)
 	case a.Action == ActionMove && mode == ModeObserve:
 		return EventWouldMove, fmt.Sprintf("%s; --failover-mode=enforce would move %d pods off the node", volume, len(a.Closure.Pods))
 	case a.Primary().Code == codeFenceOrdered && mode == ModeObserve:
 		return EventWouldMove, fmt.Sprintf("%s; --failover-mode=enforce would switch the machine off, and move %d pods", volume, len(a.Closure.Pods))
 	case a.Action == ActionWait, a.Primary().Code == CodeNoUser:
-		return EventDelayed, volume + ", and its pods are not moved yet: " + formatReasons(a.Against())
+		return EventDelayed, volume + ", and its pods are not moved yet: " + r.formatReasons(a.Against(), namespace)
 	}
 	return "", ""
 }
@@ -203,12 +206,33 @@ func eventDelay(a Answer) time.Duration {
 // maxMessage bounds an event's message below the 1024 bytes of the API.
 const maxMessage = 700
 
-func formatReasons(reasons []Reason) string {
+// formatReasons words reasons for the users of a namespace. A reason that names an object of another namespace is given
+// without its details. namespace is empty for a VolumeAttachment, whose events are for administrators.
+func (r *reporter) formatReasons(reasons []Reason, namespace string) string {
 	parts := make([]string, len(reasons))
-	for i, r := range reasons {
-		parts[i] = string(r.Code) + ": " + r.Message
+	for i, reason := range reasons {
+		if namespace != "" && namesOtherNamespace(reason.Message, namespace) {
+			reason.Message = r.explainWithoutNames(reason.Code)
+		}
+		parts[i] = string(reason.Code) + ": " + reason.Message
 	}
-	return text.Truncate(strings.Join(parts, ". "), maxMessage)
+	return text.Truncate(strings.Join(slices.Compact(parts), ". "), maxMessage)
+}
+
+// namespacedObject matches the form in which findings name an object, such as "pod shop/db-0".
+var namespacedObject = regexp.MustCompile(`(?:pod|claim|Lease) ([a-z0-9-]+)/`)
+
+func namesOtherNamespace(message, namespace string) bool {
+	return slices.ContainsFunc(namespacedObject.FindAllStringSubmatch(message, -1), func(match []string) bool { return match[1] != namespace })
+}
+
+// explainWithoutNames returns the general meaning of a reason that involves another namespace.
+func (r *reporter) explainWithoutNames(code Code) string {
+	meaning := move.Subject{Sidecar: !r.drivers.IsCluster()}.Reword(move.Reason(code).Row().Meaning)
+	if code == CodeOptedOut { // The table's text is about the pod's own opt-out.
+		meaning = "the fence would cut off another pod that has opted out or not opted in"
+	}
+	return meaning + "; this involves another namespace, so ask an administrator to run kubectl ha-sidecar status"
 }
 
 // reportBreaker emits an event on the driver's CSIDriver when the state of the circuit
@@ -259,8 +283,8 @@ func (r *reporter) reportStallTimeout(before, after metav1.Object) {
 		object.APIVersion, object.Kind = "storage.k8s.io/v1", "StorageClass"
 	}
 	r.recorder.Event(object, v1.EventTypeWarning, EventInvalidAnnotation, fmt.Sprintf(
-		"Annotation %s=%q is ignored. Set it to a duration with a unit, such as 90s, 10m or 24h, or to 0 for no wait",
-		volume.AnnotationStallTimeout, text.Truncate(value, maxMessage)))
+		"Annotation %s=%s is ignored. Set it to a duration with a unit, such as 90s, 10m or 24h, or to 0 for no wait",
+		volume.AnnotationStallTimeout, text.Quote(value)))
 }
 
 // detail formats the driver's reason and message, in parentheses.

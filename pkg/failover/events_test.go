@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -75,4 +76,36 @@ func TestLogNamesThePodAndTheClaim(t *testing.T) {
 			t.Errorf("log: %s", log)
 		}
 	})
+}
+
+func TestEventNamesNothingOfAnotherNamespace(t *testing.T) {
+	w := dead("policy fence=network", "namespace bank", "volume ledger ns=bank"+optOut, "attached ledger n1", "pod teller ns=bank on=n1 uses=ledger")
+	run(t, w, func(t *testing.T, r *rig) {
+		r.health.set(fails("data", "n1"), fails("ledger", "n1"))
+		r.wantSent("", time.Second)
+		events := r.events.drain()
+		if slices.Sort(events); len(events) != 2 {
+			t.Fatalf("events %q", events)
+		}
+		if e := events[0]; regexp.MustCompile("bank|teller|ledger").MatchString(e) || !strings.Contains(e, "OptedOut: the fence would cut off another pod") {
+			t.Errorf("the neighbour's event is %q", e)
+		}
+		if e := events[1]; !strings.Contains(e, "on claim ledger") {
+			t.Errorf("the event of the pod that has opted out is %q", e)
+		}
+	})
+}
+
+func TestEventKeepsTheDetailsOfItsOwnNamespace(t *testing.T) {
+	for message, shown := range map[string]bool{
+		"pod shop/db has ha-sidecar.io/failover=x": true,
+		"dial tcp: i/o timeout":                    true,
+		"no other node can take pod shop/db: n2 has host port 80 taken by pod bank/db": false,
+		"the claim shop-2/data does not exist":                                         false,
+	} {
+		r := newReporter(nil, volume.Drivers{}, nil)
+		if got := r.formatReasons([]Reason{{Code: CodeNowhereToGo, Message: message}}, "shop"); strings.Contains(got, message) != shown {
+			t.Errorf("%q became %q", message, got)
+		}
+	}
 }
