@@ -63,7 +63,7 @@ func (ctrl *ProvisionController) reportOnce(obj object, eventType, reason, messa
 
 // reportFailure counts err, reports it on the claim and returns it.
 func (ctrl *ProvisionController) reportFailure(claim *v1.PersistentVolumeClaim, err error) error {
-	ctrl.metrics.provisionFailed(claim)
+	ctrl.countProvisionFailed(claim)
 	ctrl.recorder.Event(claim, v1.EventTypeWarning, ReasonProvisioningFailed, err.Error())
 	return err
 }

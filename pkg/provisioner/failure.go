@@ -35,8 +35,8 @@ func (ctrl *ProvisionController) handleFailure(ctx context.Context, options Volu
 		// The call did nothing, so the operation continues.
 		state = ProvisioningNoChange
 	default:
-		ctrl.metrics.provisionFailed(claim)
-		klog.FromContext(ctx).Info("The claim is not provisioned", "reason", ignored.Reason)
+		ctrl.countProvisionFailed(claim)
+		klog.FromContext(ctx).Info("The claim is not provisioned", "reason", text.Truncate(ignored.Reason, maxLogged))
 		return nil
 	}
 	if state != ProvisioningNoChange {
@@ -70,7 +70,7 @@ func (ctrl *ProvisionController) handleFailure(ctx context.Context, options Volu
 	}
 	err = fmt.Errorf("failed to provision volume with StorageClass %q: %w", ClassName(claim), err)
 	if options.Abandoned {
-		ctrl.metrics.provisionFailed(claim)
+		ctrl.countProvisionFailed(claim)
 		return err // no claim waits for the volume, so the error is only logged
 	}
 	return ctrl.reportFailure(claim, err)

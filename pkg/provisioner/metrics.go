@@ -44,22 +44,32 @@ func newMetrics() *controllerMetrics {
 	}
 }
 
-func labels(claim *v1.PersistentVolumeClaim) (class, source string) {
-	if claim.Spec.DataSource != nil {
-		source = claim.Spec.DataSource.Kind
+// otherLabel is the value of a label in place of a name that a claim may have invented. No StorageClass can have this name.
+const otherLabel = "Other"
+
+// labelsOf returns the labels of a claim's metrics. A series is never removed, so users must not be able to add values.
+func (ctrl *ProvisionController) labelsOf(claim *v1.PersistentVolumeClaim) (class, source string) {
+	class = ptr.Deref(claim.Spec.StorageClassName, "")
+	if _, err := ctrl.classes.Get(class); err != nil && class != "" {
+		class = otherLabel
 	}
-	return ptr.Deref(claim.Spec.StorageClassName, ""), source
+	switch from := claim.Spec.DataSource; {
+	case from == nil:
+		return class, ""
+	case from.Kind == "PersistentVolumeClaim", from.Kind == "VolumeSnapshot":
+		return class, from.Kind
+	}
+	return class, otherLabel
 }
 
-func (m *controllerMetrics) provisioned(claim *v1.PersistentVolumeClaim, took time.Duration) {
-	class, source := labels(claim)
-	m.provisionTotal.WithLabelValues(class, source).Inc()
-	m.provisionSeconds.WithLabelValues(class, source).Observe(took.Seconds())
+func (ctrl *ProvisionController) countProvisioned(claim *v1.PersistentVolumeClaim, took time.Duration) {
+	class, source := ctrl.labelsOf(claim)
+	ctrl.metrics.provisionTotal.WithLabelValues(class, source).Inc()
+	ctrl.metrics.provisionSeconds.WithLabelValues(class, source).Observe(took.Seconds())
 }
 
-func (m *controllerMetrics) provisionFailed(claim *v1.PersistentVolumeClaim) {
-	class, source := labels(claim)
-	m.provisionFailedTotal.WithLabelValues(class, source).Inc()
+func (ctrl *ProvisionController) countProvisionFailed(claim *v1.PersistentVolumeClaim) {
+	ctrl.metrics.provisionFailedTotal.WithLabelValues(ctrl.labelsOf(claim)).Inc()
 }
 
 func (m *controllerMetrics) deleted(pv *v1.PersistentVolume, took time.Duration) {

@@ -100,3 +100,19 @@ func TestIgnoredIsCountedAsFailed(t *testing.T) {
 		}
 	})
 }
+
+func TestClaimsCannotInventSeries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var objects []runtime.Object
+		for _, name := range []string{"a", "b", "c"} {
+			objects = append(objects, claim(name, "uid-"+name, name, ourName, func(c *v1.PersistentVolumeClaim) {
+				c.Spec.StorageClassName, c.Spec.DataSource = &name, &v1.TypedLocalObjectReference{Kind: name, Name: "s"}
+			}))
+		}
+		f := newFixture(t, setup{objects: objects, stub: &stub{}, noResync: true, options: []Option{WithRegistry(metrics.NewKubeRegistry())}})
+		f.advance(2)
+		if n, err := testutil.GetCounterMetricValue(f.ctrl.metrics.provisionFailedTotal.WithLabelValues("Other", "Other")); err != nil || n < 3 {
+			t.Errorf("the shared series has counted %v failures, with the error %v", n, err)
+		}
+	})
+}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/clock"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/runner"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 	"github.com/ha-sidecar/ha-sidecar/internal/base/workqueue"
 	"github.com/ha-sidecar/ha-sidecar/pkg/provisioner/internal/waiting"
 )
@@ -143,6 +144,9 @@ func (ctrl *ProvisionController) worker(ctx context.Context, q *queue, reconcile
 	}
 }
 
+// maxLogged limits an error in the log, in bytes. It may quote a field of a claim, and is repeated at each attempt.
+const maxLogged = 4096
+
 // process reconciles one key, and decides when to do so again.
 func (ctrl *ProvisionController) process(ctx context.Context, q *queue, key string, reconcile func(context.Context, string) error) {
 	q.keys.update(key, func(s *keyState) { s.changed = false })
@@ -163,10 +167,11 @@ func (ctrl *ProvisionController) process(ctx context.Context, q *queue, key stri
 	}
 	delay := q.backOff(key, atLeast)
 	logger := klog.FromContext(ctx).WithValues("item", key, "failures", q.Failures(key), "after", delay.Round(time.Millisecond))
+	message := text.Truncate(err.Error(), maxLogged)
 	if waiting.Is(err) || apierrors.IsConflict(err) || ctx.Err() != nil {
-		logger.V(2).Info("Waiting, trying again", "reason", err.Error())
+		logger.V(2).Info("Waiting, trying again", "reason", message)
 	} else {
-		logger.Error(err, "Failed, trying again")
+		logger.Error(errors.New(message), "Failed, trying again")
 	}
 	if delay > recheckInterval {
 		ctrl.recordDependencies(ctx, q, key, ctrl.clock.Since(start))

@@ -1,12 +1,16 @@
 package provisioner
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"k8s.io/klog/v2"
+	"k8s.io/klog/v2/textlogger"
 	"k8s.io/utils/clock"
 	"pgregory.net/rapid"
 
@@ -191,4 +195,16 @@ func playQueue(t *testing.T, steps []string, naps []int) (fault string) {
 	time.Sleep(10 * time.Minute)
 	serve(false, 0)
 	return fault
+}
+
+func TestLongErrorIsCutInTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		ctx := klog.NewContext(t.Context(), textlogger.NewLogger(textlogger.NewConfig(textlogger.Output(&log))))
+		f := newFixture(t, setup{stub: &stub{}, noResync: true})
+		f.ctrl.process(ctx, f.ctrl.claimQueue, "uid", func(context.Context, string) error { return errors.New(strings.Repeat("x", 250_000)) })
+		if log.Len() < maxLogged || log.Len() > 2*maxLogged {
+			t.Errorf("the log has %d bytes", log.Len())
+		}
+	})
 }

@@ -95,7 +95,7 @@ func (ctrl *ProvisionController) provision(ctx context.Context, claim *v1.Persis
 	case err != nil:
 		err = ctrl.handleFailure(ctx, options, state, err)
 	case pv != nil:
-		ctrl.metrics.provisioned(claim, ctrl.clock.Since(start))
+		ctrl.countProvisioned(claim, ctrl.clock.Since(start))
 		ctrl.setPhase(claim, unsaved, ctrl.completePV(pv, options))
 		err = ctrl.save(ctx, claim)
 	case abandoned && state == ProvisioningFinished:

@@ -54,7 +54,7 @@ func (ctrl *ProvisionController) reportKept(claim *v1.PersistentVolumeClaim, pv 
 // leave ends the operation of a volume that can get no PersistentVolume. Only that could order its deletion.
 func (ctrl *ProvisionController) leave(ctx context.Context, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume, reason error) error {
 	unbound.ReportLeft(klog.FromContext(ctx), ctrl.recorder, claim, pv.Name, reason.Error())
-	ctrl.metrics.provisionFailed(claim)
+	ctrl.countProvisionFailed(claim)
 	ctrl.resolve(claim.UID)
 	return reason
 }

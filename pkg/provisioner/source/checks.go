@@ -160,9 +160,14 @@ func checkBackReference(snap *snapshotv1.VolumeSnapshot, content *snapshotv1.Vol
 			return waiting.Errorf("VolumeSnapshotContent %s is not bound to VolumeSnapshot %s/%s yet; see their status and events", content.Name, snap.Namespace, snap.Name)
 		}
 	}
+	// The users of the claim's namespace read this in an event.
+	owner := "a VolumeSnapshot of another namespace"
+	if back.Namespace == snap.Namespace {
+		owner = fmt.Sprintf("VolumeSnapshot %s/%s (UID %s)", back.Namespace, back.Name, back.UID)
+	}
 	return &Refused{
-		What: fmt.Sprintf("VolumeSnapshotContent %s is bound to VolumeSnapshot %s/%s (UID %s), and not to %s/%s (UID %s)",
-			content.Name, back.Namespace, back.Name, back.UID, snap.Namespace, snap.Name, snap.UID),
+		What: fmt.Sprintf("VolumeSnapshotContent %s is bound to %s, and not to %s/%s (UID %s)",
+			content.Name, owner, snap.Namespace, snap.Name, snap.UID),
 		Do: "recreate the claim with a snapshot that is bound",
 	}
 }

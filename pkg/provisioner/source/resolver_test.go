@@ -197,7 +197,7 @@ func TestResolveSnapshot(t *testing.T) {
 		}},
 		{name: "content bound to an older snapshot of the name", want: refused, wantErr: "UID older", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.UID = "older" }},
 		{name: "content bound to another snapshot", want: refused, wantErr: "VolumeSnapshot ns/other", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.Name = "other" }},
-		{name: "content bound to a snapshot elsewhere", want: refused, wantErr: "VolumeSnapshot elsewhere/snap", change: func(s *scene) {
+		{name: "content bound to a snapshot elsewhere", want: refused, wantErr: "is bound to a VolumeSnapshot of another namespace, and not", change: func(s *scene) {
 			s.content.Spec.VolumeSnapshotRef.Namespace = "elsewhere"
 		}},
 		{name: "content not bound back yet", want: notYet, wantErr: "not bound to VolumeSnapshot", change: func(s *scene) { s.content.Spec.VolumeSnapshotRef.UID = "" }},
