@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"regexp"
@@ -17,7 +18,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-const defaultTimeout = time.Minute
+const (
+	defaultTimeout = time.Minute
+	// maxFileBytes limits the size of the file to what a Secret can hold.
+	maxFileBytes = 1 << 20
+)
 
 // file is the content of Config.File. No error about it quotes a value, which may be a password.
 type file struct {
@@ -44,7 +49,7 @@ func readFile(path string) (*file, error) { return rereadFile(path, nil) }
 
 // rereadFile returns last, which may be nil, if the content is still the same.
 func rereadFile(path string, last *file) (*file, error) {
-	content, err := os.ReadFile(path)
+	content, err := readContent(path)
 	if err != nil {
 		return nil, fmt.Errorf("reading the power devices: %w", err)
 	}
@@ -56,6 +61,20 @@ func rereadFile(path string, last *file) (*file, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return f, nil
+}
+
+// readContent returns the bytes of a file. It stops reading, and fails, beyond maxFileBytes.
+func readContent(path string) ([]byte, error) {
+	source, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = source.Close() }() // Nothing was written.
+	content, err := io.ReadAll(io.LimitReader(source, maxFileBytes+1))
+	if len(content) > maxFileBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB; share parameters with YAML anchors, or match many nodes with one providerID entry", path, maxFileBytes>>20)
+	}
+	return content, err
 }
 
 func parseFile(content []byte) (*file, error) {

@@ -256,3 +256,17 @@ func FuzzParseFile(f *testing.F) {
 		}
 	})
 }
+
+func TestFileMayBeAsLargeAsASecret(t *testing.T) {
+	const start = "devices: []\n#"
+	path := filepath.Join(t.TempDir(), "power.yaml")
+	content := start + strings.Repeat("x", 1<<20-len(start))
+	check(os.WriteFile(path, []byte(content), 0o600))
+	if err := CheckFile(path); err != nil {
+		t.Errorf("a file of 1 MiB is refused: %v", err)
+	}
+	check(os.WriteFile(path, []byte(content+"x"), 0o600))
+	if err := CheckFile(path); err == nil || !strings.Contains(err.Error(), "larger than 1 MiB") {
+		t.Errorf("with one byte more, the error is %v", err)
+	}
+}
