@@ -225,10 +225,11 @@ func (f *Fencer) store(ctx context.Context) error {
 		}
 	}
 	if !maps.Equal(cm.Data, data) {
-		if cm.Data = data; missing {
+		if missing {
+			cm.Data = data
 			_, err = client.Create(ctx, cm, metav1.CreateOptions{})
 		} else {
-			_, err = client.Update(ctx, cm, metav1.UpdateOptions{})
+			err = f.update(ctx, cm, data)
 		}
 		if err != nil {
 			return fmt.Errorf("writing ConfigMap %s: %w", ConfigMap, err)
@@ -238,6 +239,27 @@ func (f *Fencer) store(ctx context.Context) error {
 	defer f.mu.Unlock()
 	f.stored = data
 	return nil
+}
+
+// update replaces the data of the ConfigMap. In observe mode the admission policy admits only removals. After a denial,
+// the entries that have ended are therefore removed on their own, so that they do not keep volumes off a clean node.
+func (f *Fencer) update(ctx context.Context, cm *v1.ConfigMap, data map[string]string) error {
+	write := func(entries map[string]string) error {
+		changed := cm.DeepCopy()
+		changed.Data = entries
+		_, err := f.cfg.Client.CoreV1().ConfigMaps(f.cfg.Namespace).Update(ctx, changed, metav1.UpdateOptions{})
+		return err
+	}
+	err := write(data)
+	remaining := maps.Clone(cm.Data)
+	maps.DeleteFunc(remaining, func(name, _ string) bool {
+		_, lasts := data[name]
+		return !lasts
+	})
+	if apierrors.IsForbidden(err) && len(remaining) < len(cm.Data) {
+		return errors.Join(err, write(remaining))
+	}
+	return err
 }
 
 // withDriver completes an entry of an earlier version, which keeps only its own volume off the node.

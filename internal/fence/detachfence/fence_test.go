@@ -13,6 +13,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -193,4 +194,21 @@ func TestCleanupNamesTheNodesThatMayHaveAFencedMount(t *testing.T) {
 			t.Errorf("%s: want a line for each of %q:\n%s", name, c.want, &out)
 		}
 	}
+}
+
+func TestEndedEntryIsRemovedAlthoughNoneMayBeAdded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		api := fakeapi.New(recorded(), &v1.ConfigMap{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: ConfigMap},
+			Data:       map[string]string{"ended": entry{PV: "gone", Node: "gone"}.encode(), "kept": "of a later version"},
+		})
+		api.PrependReactor("update", "configmaps", func(a clienttesting.Action) (bool, runtime.Object, error) {
+			_, adds := a.(clienttesting.UpdateAction).GetObject().(*v1.ConfigMap).Data["va"]
+			return adds, nil, apierrors.NewForbidden(v1.Resource("configmaps"), ConfigMap, errors.New("only removals"))
+		})
+		err := start(t, api).store(t.Context())
+		if data := fakeapi.Get[v1.ConfigMap](api, "ns", ConfigMap).Data; len(data) != 1 || data["kept"] == "" || !apierrors.IsForbidden(err) {
+			t.Errorf("the entries are %v, and the error is %v", data, err)
+		}
+	})
 }

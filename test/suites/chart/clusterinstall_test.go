@@ -72,6 +72,7 @@ func TestHelmInstallsTheCluster(t *testing.T) {
 		t.Run(who+" changes only its own keys", func(t *testing.T) { objects.wantOnlyOwnChanges(ctx, t, world, who, account) })
 	}
 	changesOnlyItsOwn(observer, "first-ha-sidecar")
+	t.Run("observe cannot deny attaches", func(t *testing.T) { observeOnlyRemovesKeepOffEntries(ctx, t, world) })
 	must(t, install("first", powerSecret, "failover.mode=enforce"))
 	changesOnlyItsOwn(beside, "sim-ha-sidecar")
 	changesOnlyItsOwn(attacher, "beside-ha-sidecar")

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/ha-sidecar/ha-sidecar/internal/fence/detachfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
@@ -181,6 +182,7 @@ func policiesAdmitOnlyOwnWrites(ctx context.Context, t *testing.T, world *rig.Ri
 		"the stop of power fencing": {createConfigMap(powerfence.StopConfigMap), cluster},
 		"the results of power test": {createConfigMap("ha-sidecar-power-proofs"), cluster},
 		"the results of fence test": {createConfigMap("ha-sidecar-fence-proofs"), neither},
+		"the volumes to keep off":   {createConfigMap(detachfence.ConfigMap), cluster},
 		"the last power-offs":       {createConfigMap("ha-sidecar-power-offs"), cluster},
 		"another driver's journal":  {createConfigMap("ha-sidecar-journal-other-0"), neither},
 	} {
@@ -195,4 +197,37 @@ func policiesAdmitOnlyOwnWrites(ctx context.Context, t *testing.T, world *rig.Ri
 	if !deniedByPolicy(err) {
 		t.Errorf("the update of the driver's ConfigMap returned %v", err)
 	}
+}
+
+func observeOnlyRemovesKeepOffEntries(ctx context.Context, t *testing.T, world *rig.Rig) {
+	client, admin := clientOf(ctx, t, world, "first-ha-sidecar"), world.Client.CoreV1().ConfigMaps(rig.SidecarNamespace)
+	awaitDenied(ctx, t, world, client, createConfigMap("foreign"))
+	isDenied := func(err error) bool {
+		return apierrors.IsForbidden(err) && strings.Contains(err.Error(), "rbac.finishMoves=true")
+	}
+	if err := createConfigMap(detachfence.ConfigMap)(ctx, client); !isDenied(err) {
+		t.Errorf("the creation returned %v", err)
+	}
+	must(t, createConfigMap("ha-sidecar-fences-cluster")(ctx, client))
+	meta := metav1.ObjectMeta{Name: detachfence.ConfigMap}
+	stored, err := admin.Create(ctx, &v1.ConfigMap{ObjectMeta: meta, Data: map[string]string{"a": "1", "b": "2"}}, metav1.CreateOptions{})
+	must(t, err)
+	for name, c := range map[string]struct {
+		change  func(*v1.ConfigMap)
+		allowed bool
+	}{
+		"removing an entry":   {func(cm *v1.ConfigMap) { delete(cm.Data, "a") }, true},
+		"removing all":        {func(cm *v1.ConfigMap) { cm.Data = nil }, true},
+		"adding an entry":     {func(cm *v1.ConfigMap) { cm.Data["c"] = "" }, false},
+		"changing an entry":   {func(cm *v1.ConfigMap) { cm.Data["a"] = "3" }, false},
+		"making it immutable": {func(cm *v1.ConfigMap) { cm.Immutable = new(true) }, false},
+	} {
+		cm := stored.DeepCopy()
+		c.change(cm)
+		_, err := client.CoreV1().ConfigMaps(cm.Namespace).Update(ctx, cm, metav1.UpdateOptions{DryRun: dryRun})
+		if (err == nil) != c.allowed || isDenied(err) == c.allowed {
+			t.Errorf("%s returned %v", name, err)
+		}
+	}
+	must(t, admin.Delete(ctx, meta.Name, metav1.DeleteOptions{}))
 }

@@ -19,4 +19,13 @@
     - expression: object.metadata.name.matches(r'^({{ $names }})$')
       reason: Forbidden
       message: ha-sidecar may write only its own ConfigMaps. If the driver needs this one, set rbac.admissionPolicy=false
+    {{- if and (include "ha-sidecar.cluster" .) (not (include "ha-sidecar.mayRemovePods" .)) }}
+    # An entry of this ConfigMap denies attaches. Observe mode only removes those whose hold has ended.
+    - expression: >-
+        object.metadata.name != 'ha-sidecar-keep-off' ||
+        (request.operation == 'UPDATE' && !object.?immutable.orValue(false) &&
+        object.?data.orValue({}).all(k, oldObject.?data[?k] == optional.of(object.data[k])))
+      reason: Forbidden
+      message: in observe mode, ha-sidecar may only remove entries of ha-sidecar-keep-off. If a move is unfinished, set rbac.finishMoves=true
+    {{- end }}
 {{- end }}
