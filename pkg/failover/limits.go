@@ -20,7 +20,7 @@ func observe(c *clusterView) budget.Observation {
 	nodes, down := countDown(c)
 	seen := budget.Observation{
 		Now: c.now, Started: c.Started, Complete: c.Synced,
-		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
+		Drivers: c.driverNames(), Nodes: nodes, Down: sets.List(down), JustReturned: countJustReturned(c), Excluded: findExcluded(c), Silent: c.Evidence.Silent,
 		Lost: findLost(c, down), Unconfirmed: findUnconfirmed(c),
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
@@ -59,6 +59,21 @@ func countDown(c *clusterView) (nodes int, down sets.Set[string]) {
 		}
 	}
 	return nodes, down
+}
+
+// countJustReturned counts the nodes with any covered driver that have only just become Ready. The other nodes of their
+// mass failure may be about to follow.
+func countJustReturned(c *clusterView) (nodes int) {
+	if len(c.Evidence.Alive) == 0 {
+		return 0 // only the pods of such nodes wait for that
+	}
+	for name := range c.Nodes {
+		state := c.stateOf(name)
+		if state.Ready() && c.now.Sub(state.Since).Abs() < budget.ReturnWithin && kube.RunsDriver(c.CSINodes[name], c.drivers.Has) {
+			nodes++
+		}
+	}
+	return nodes
 }
 
 // findExcluded returns the excluded nodes that have a covered driver, in order.

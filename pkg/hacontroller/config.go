@@ -171,6 +171,12 @@ func WithNodeClean(clean func(handle volume.Handle, node string, heldSince time.
 	return func(hac *HAController) { hac.nodeClean = clean }
 }
 
+// WithNodeRenewed sets the check for failed nodes that have renewed their Leases since. No move begins for such a node's
+// failure, although its Ready condition stays Unknown until the kubelet's next status update.
+func WithNodeRenewed(renewed func(ctx context.Context, node string) (bool, error)) Option {
+	return func(hac *HAController) { hac.nodeRenewed = renewed }
+}
+
 // WithNodeFailed sets the check for nodes that have failed but are still Ready. Their pods are fenced
 // instead of evicted. Every reconcile calls it, and it must not use a cache.
 func WithNodeFailed(failed func(ctx context.Context, node string) (bool, error)) Option {

@@ -240,7 +240,7 @@ func (hac *HAController) viewOf(op *operation, l *live) view {
 	v := view{
 		now:         hac.clock.Now(),
 		responds:    l.responds(),
-		stale:       l.responds() && op.isForFailedNode(),
+		stale:       l.isBack() && op.isForFailedNode(),
 		noForce:     hac.applyRule(op, l, true),
 		awaitsPeers: hac.awaitsPeers(op, l),
 		unattached:  !op.hasAttachments(),

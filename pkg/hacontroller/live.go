@@ -31,6 +31,8 @@ type live struct {
 	hold hold.Hold
 	// heartbeat is Failed if the node is down, though its Ready condition may not show it yet.
 	heartbeat nodestate.Heartbeat
+	// renewed is true if the node had failed, and has renewed its Lease since.
+	renewed bool
 	// pods are read only if the node has operations.
 	pods map[types.UID]*v1.Pod
 	// owned has the unfinished ones with claims that another of them owns, by their topmost owner.
@@ -45,6 +47,12 @@ type live struct {
 // responds reports whether the node exists, has a kubelet that reports, and has not failed.
 func (l *live) responds() bool {
 	return nodestate.Of(l.node, l.heartbeat, nodestate.Trust{}).Responds()
+}
+
+// isBack reports whether a node that had failed responds again, or is about to.
+func (l *live) isBack() bool {
+	returns := l.renewed && l.node != nil
+	return returns || l.responds()
 }
 
 // attachments are the attachments that exist, in the order of their names.
@@ -152,6 +160,12 @@ func (hac *HAController) readNode(ctx context.Context, node string, vaNames sets
 			if failed {
 				l.heartbeat = nodestate.FailureConfirmed
 			}
+			return err
+		})
+	}
+	if hac.nodeRenewed != nil {
+		g.Go(func() (err error) {
+			l.renewed, err = hac.nodeRenewed(ctx, node)
 			return err
 		})
 	}

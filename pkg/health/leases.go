@@ -102,6 +102,11 @@ func (m *Monitor) NodeFailed(ctx context.Context, node string) (bool, error) {
 	return m.leases.ReadFailed(ctx, node)
 }
 
+// NodeRenewed reports whether a node has failed, and its Lease on the API server has been renewed since.
+func (m *Monitor) NodeRenewed(ctx context.Context, node string) (bool, error) {
+	return m.leases.ReadRenewed(ctx, node)
+}
+
 // NodeStillFailed is NodeFailed, and false after an outage of the API server until the node has had time
 // to renew its Lease.
 func (m *Monitor) NodeStillFailed(ctx context.Context, node string) (bool, error) {

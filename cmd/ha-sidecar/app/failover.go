@@ -184,6 +184,7 @@ func buildMover(d deps, c *controllers, policy failover.Policy, failing <-chan s
 			return c.monitor.Recovered(h, node) || decider.Cleared(h, node)
 		}),
 		hacontroller.WithNodeFailed(c.monitor.NodeFailedEarly),
+		hacontroller.WithNodeRenewed(c.monitor.NodeRenewed),
 		hacontroller.WithSilentNodes(c.silentNodes),
 		hacontroller.WithVerdicts(c.monitor.Verdicts),
 		hacontroller.WithNodeClean(c.monitor.Clean),

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -92,21 +93,36 @@ func (d deps) checkHealthSources(c *controllers) []status.Problem {
 	}}
 }
 
-// checkProbe warns if a setting relies on ports that cannot be reached.
+// checkProbe warns if a fence relies on ports that cannot be reached.
 func (d deps) checkProbe(c *controllers) []status.Problem {
-	relies := d.opts.Failover.NodeFailure == nodeLease || d.opts.Failover.MaxSilentNodes != ""
-	if !relies || c.monitor == nil {
+	if c.monitor == nil {
 		return nil
 	}
-	filtered := c.monitor.Evidence().Filtered
+	f, filtered := d.opts.Failover, c.monitor.Evidence().Filtered
+	mayFence := d.opts.Cluster.Enabled || f.Fence != noFence.name
+	consequence := "they would not count as silent if they failed"
+	switch {
+	case f.NodeFailure == nodeLease, f.MaxSilentNodes != "":
+	case mayFence && f.ReconnectTimeout > 0:
+		consequence = "they would get no time to reconnect before a fence"
+		filtered = slices.DeleteFunc(slices.Clone(filtered), d.hasNoKubeletPort)
+	default:
+		return nil
+	}
 	if len(filtered) == 0 {
 		return nil
 	}
 	return []status.Problem{{
 		Code: status.ProbeBlocked, Warning: true,
-		Message: "the kubelets' ports of these nodes cannot be reached, so they would not count as silent if they failed: " + text.Names(filtered),
+		Message: "the kubelets' ports of these nodes cannot be reached, so " + consequence + ": " + text.Names(filtered),
 		Remedy:  "allow TCP connections from the pods of ha-sidecar to port 10250 of the nodes; the leader checks again within 10 minutes",
 	}}
+}
+
+// hasNoKubeletPort is true for a virtual node, for which no rule of a firewall would help.
+func (d deps) hasNoKubeletPort(name string) bool {
+	node, err := d.shared.Core().V1().Nodes().Lister().Get(name)
+	return err != nil || node.Status.DaemonEndpoints.KubeletEndpoint.Port == 0
 }
 
 // healthStatus is a health.Status as the page shows it.

@@ -61,7 +61,7 @@ func (b Breaker) next(now time.Time, cooldown time.Duration, d Domain, underWay 
 	calm := !d.exceedsWith(0) && underWay == 0
 	b.Calm = heldSince(b.Calm, now, calm)
 	// A trial asks whether the storage works. If only a few dead nodes are left, there is nothing to ask.
-	if !d.HasLostVolumes && hasLasted(b.Calm, now, min(cooldown, returnWithin)) {
+	if !d.HasLostVolumes && hasLasted(b.Calm, now, min(cooldown, ReturnWithin)) {
 		return Breaker{}
 	}
 	if b.State() == Open {

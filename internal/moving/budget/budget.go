@@ -59,6 +59,8 @@ type Observation struct {
 	// Nodes counts the nodes that have a driver and are meant to work. Down are those of them that are not Ready.
 	Nodes int
 	Down  []string
+	// JustReturned is how many of the others have been Ready for less than ReturnWithin.
+	JustReturned int
 	// Silent and Excluded are as in Count.
 	Silent, Excluded []string
 	// Lost has the other nodes that have lost a volume, and Unconfirmed those that may soon count, both by driver.

@@ -98,10 +98,10 @@ func (b *Budget) CheckBreaker(r Request) (findings move.Findings) {
 
 func (b *Budget) checkBreakerOf(driver string, r Request) move.Findings {
 	breaker := b.ledger.Breakers[driver]
-	if breaker.Open && b.seen.StateOf(r.Node).ShowsLife && b.domainWith(nil).lacksMajorityWith(0) {
+	if breaker.Open && b.seen.StateOf(r.Node).ShowsLife && b.domainWith(nil).lacksMajorityWith(b.seen.JustReturned) {
 		return move.Findings{{
 			Reason: move.BreakerOpen, Remedy: "check the kubelets of these nodes, their certificates, and their connection to the API server",
-			Detail: b.describeMassFailure(driver) + ". The machine of node " + r.Node + " still answers, so its pods are not moved until more than half of the nodes work",
+			Detail: b.describeMassFailure(driver) + ". The machine of node " + r.Node + " still answers, so its pods are not moved until more than half of the nodes have worked for a minute",
 		}}
 	}
 	switch breaker.State() {
@@ -136,7 +136,7 @@ func (b *Budget) CheckMassFailure(r Request) (findings move.Findings) {
 	return findings
 }
 
-func (b *Budget) timeToReturn() time.Duration { return min(b.limits.Cooldown, returnWithin) }
+func (b *Budget) timeToReturn() time.Duration { return min(b.limits.Cooldown, ReturnWithin) }
 
 func (b *Budget) awaitReturns(driver string) move.Findings {
 	until := b.ledger.Breakers[driver].Calm.Add(b.timeToReturn())

@@ -10,8 +10,8 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
 )
 
-// returnWithin is how long after the others a healthy node may take to come back from a mass failure.
-const returnWithin = time.Minute
+// ReturnWithin is how long after the others a healthy node may take to come back from a mass failure.
+const ReturnWithin = time.Minute
 
 // Machines is the limit on switching machines off. It is stricter than the circuit breaker: its domain has all
 // nodes, and it cannot be switched off. It is safe for concurrent use, because it is also the last check before a call.
@@ -35,7 +35,7 @@ func (m *Machines) Check(c Count, now time.Time) string {
 	if d := m.domainOf(c); d.exceedsWith(0) {
 		return m.describeExcess(d)
 	}
-	if at := m.exceededAt.Load(); at != nil && now.Sub(*at) < returnWithin {
+	if at := m.exceededAt.Load(); at != nil && now.Sub(*at) < ReturnWithin {
 		return "too many nodes failed until less than a minute ago, and it may come back like the others"
 	}
 	return ""

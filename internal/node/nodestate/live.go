@@ -88,6 +88,19 @@ func (l *Leases) ReadFailed(ctx context.Context, node string) (bool, error) {
 	return err == nil && renewTime.Equal(last), err
 }
 
+// ReadRenewed reports whether a node has failed, and its Lease on the API server has been renewed since. A Lease that
+// was deleted has not.
+func (l *Leases) ReadRenewed(ctx context.Context, node string) (bool, error) {
+	last, failed := l.failedWith(node)
+	if !failed {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	renewTime, err := ReadRenewTime(ctx, l.cfg.Client, node)
+	return !renewTime.IsZero() && !renewTime.Equal(last), err
+}
+
 // ReadStillFailed is ReadFailed, and false after an outage of the API server until the node has had time to renew
 // its Lease.
 func (l *Leases) ReadStillFailed(ctx context.Context, node string) (bool, error) {

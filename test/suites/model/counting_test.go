@@ -180,3 +180,18 @@ func TestAttacherThatADrainHasStoppedKeepsNoPod(t *testing.T) {
 		})
 	}
 }
+
+func TestNodesThatReturnInTurnFromAMassFailureAreNotFenced(t *testing.T) {
+	play(t, withEachFence["detach"], func(w *world) {
+		w.spreadRenewals()
+		w.each(loseAPIServer, w.firstNodes(5)...)
+		w.run(7 * time.Minute)
+		for _, node := range w.firstNodes(5) {
+			w.each(func(m *machine) { m.cut, m.mute = false, true }, node) // It renews its Lease before it reports its status.
+			w.run(10 * time.Second)
+			w.each(w.reconnect, node)
+		}
+		w.await("all pods run", time.Minute, w.allRun)
+		w.wantNothingStopped()
+	})
+}

@@ -2,11 +2,13 @@ package model
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/status"
 )
 
 // withEachFence has the default limit and timers, except for the setting in a name.
@@ -206,5 +208,14 @@ func TestAnnouncementOfAnEarlierBootDelaysNoFence(t *testing.T) {
 		w.each(func(m *machine) { w.rebootGracefully(m, reportsShutdown) }, "n1")
 		w.run(time.Minute)
 		w.wantRescueAfter(hangKubelet, "n1", monitorGrace, time.Minute)
+	})
+}
+
+func TestStatusWarnsOfANodeThatCanShowNoLife(t *testing.T) {
+	play(t, setup{prepare: func(w *world) { w.machine("n1").filtered = true }}, func(w *world) {
+		w.spreadRenewals()
+		if got := w.problem(status.ProbeBlocked); !strings.Contains(got, "no time to reconnect before a fence: n1") {
+			t.Errorf("the problem is %q", got)
+		}
 	})
 }
