@@ -123,7 +123,11 @@ func couldLeave(c *clusterView, n *nodePlan, p *podView) bool {
 		return false
 	}
 	g := podGroup{p}
-	return g.findDestination(c, nil, nil) != "" || g.leavesForNewNode(c, n)
+	if g.findDestination(c, nil, nil) != "" {
+		return true
+	}
+	// A pod that waits for a new node keeps its node counted until the limits have let a first pod leave.
+	return g.leavesForNewNode(c, n) && !hold.HasMovedPodsOff(n.object)
 }
 
 // hasCoveredPods reports whether a node has pods that this or another ha-sidecar would move.

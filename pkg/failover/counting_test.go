@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestParkedNodesDoNotCountAsFailing(t *testing.T) {
+func TestWhichNodesCountAsFailing(t *testing.T) {
 	const covered = "pod db-1 on=n3 uses=more"
 	checkRules(t, func(lines ...string) *world { return dead("volume more").add(lines...) }, []rule{
 		{"down for no known cause", []string{"node n3 not-ready"}, ActionWait, []Code{CodeBreakerOpen}},
@@ -28,6 +28,19 @@ func TestNodeCountsAsFailingOnlyOnceItHasBeenReady(t *testing.T) {
 		node.CreationTimestamp = metav1.NewTime(noon.Add(-2 * time.Hour))
 		node.Status.Conditions[0].LastTransitionTime = metav1.NewTime(node.CreationTimestamp.Add(notReadyAfter))
 		wantAnswer(t, w.decide(), "data", want)
+	}
+}
+
+func TestEmptyNodeStopsCountingAfterTheCooldown(t *testing.T) {
+	w := cluster("node n3 not-ready")
+	w.nodes["n3"].Status.Conditions[0].LastTransitionTime = metav1.NewTime(w.now.Add(-time.Minute))
+	d := w.decide()
+	if want := w.now.Add(4 * time.Minute); len(d.Brake.Failing) != 1 || !d.Look.Equal(want) {
+		t.Fatalf("%v fail until %v, want n3 until %v", d.Brake.Failing, d.Look, want)
+	}
+	w.now = d.Look
+	if failing := w.decide().Brake.Failing; len(failing) > 0 {
+		t.Errorf("%v still fail", failing)
 	}
 }
 

@@ -58,10 +58,20 @@ func (hac *HAController) applyRule(op *operation, l *live, stuck bool) Reason {
 	}
 	_, objection := move.Choose(hac.describeNode(op, l), pods)
 	lacksFence := objection.Reason == move.NoFence || objection.Reason == move.AttachNotRequired
-	if lacksFence && hold.HasLostFenceTaint(l.node) {
+	if lacksFence && awaitsFenceTaint(op, l) {
 		return ReasonTaintRemoved
 	}
 	return reasonOf(objection.Reason)
+}
+
+// awaitsFenceTaint reports whether the power fence has yet to restore the taint under which a move began. It may switch
+// the machine off once more for that.
+func awaitsFenceTaint(op *operation, l *live) bool {
+	if l.node == nil || l.responds() {
+		return false
+	}
+	repeatsOff := op.record != nil && hold.WasSwitchedOff(l.node)
+	return repeatsOff || hold.HasLostFenceTaint(l.node)
 }
 
 // describeNode returns what the rule needs to know about the node.

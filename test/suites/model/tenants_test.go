@@ -1,6 +1,9 @@
 package model
 
 import (
+	"encoding/json"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -117,6 +120,22 @@ func TestOverruledVetoAllowsANetworkFenceAndKeepsThePod(t *testing.T) {
 		w.wantEvent("db-1 FailoverRefused", volume.AnnotationFenceVeto)
 		w.overruleVetoesOf(namespace, "ignore")
 		w.await("only the other pod runs elsewhere", 15*time.Second, func() bool { return w.runsWell("db-1") && w.pods["db-veto"].Spec.NodeName == "n1" })
+	})
+}
+
+func TestLongAnnotationDoesNotSwellTheStatus(t *testing.T) {
+	play(t, setup{}, func(w *world) {
+		w.do(func() {
+			for i := range 32 {
+				w.addWorkload(fmt.Sprint("db-neighbour", i), "n1", blockDriver)
+			}
+			w.editPod("db-1", func(pod *v1.Pod) { pod.Annotations = map[string]string{volume.ScopeKey: strings.Repeat("x", 250e3)} })
+		})
+		w.run(90 * time.Second)
+		size := len(must(json.Marshal(w.status())))
+		if t.Logf("%d bytes", size); size > 100e3 {
+			t.Error("the answer is too large")
+		}
 	})
 }
 
