@@ -157,7 +157,7 @@ func TestSecondFailures(t *testing.T) {
 				w.run(f.pause)
 				took := f.timeRescue(w, secondToFail, f.second)
 				if took > untouched+renewInterval {
-					t.Errorf("the rescue takes %v, and %v in an untouched cluster (%v)", took, untouched, f)
+					w.t.Errorf("the rescue takes %v, and %v in an untouched cluster (%v)", took, untouched, f)
 				}
 				totals["secondFailures"]++
 				totals["secondFailureSeconds"] += seconds(took)

@@ -36,21 +36,25 @@ func (c cluster) apply(s setup) setup {
 	s.nodes, s.quickKubelets, s.defaultLimit, s.fullLifecycle = c.nodes, c.quickKubelets, true, true
 	prepare := s.prepare
 	s.prepare = func(w *world) {
-		w.logf("the cluster is %+v, with the flags %v", c, w.commonFlags)
-		if len(c.replicasOn) > 0 {
-			w.addReplicas("db-set", c.replicasOn...)
-		}
-		for i, node := range c.shareUsersOn {
-			w.addShareUser(fmt.Sprint("wiki", i), node, "share")
-		}
-		for i, node := range c.diskUsersOn {
-			w.addDiskUser(fmt.Sprint("db-app", i), node)
-		}
+		c.addWorkloads(w)
 		if prepare != nil {
 			prepare(w)
 		}
 	}
 	return s
+}
+
+func (c cluster) addWorkloads(w *world) {
+	w.logf("the cluster is %+v, with the flags %v", c, w.commonFlags)
+	if len(c.replicasOn) > 0 {
+		w.addReplicas("db-set", c.replicasOn...)
+	}
+	for i, node := range c.shareUsersOn {
+		w.addShareUser(fmt.Sprint("wiki", i), node, "share")
+	}
+	for i, node := range c.diskUsersOn {
+		w.addDiskUser(fmt.Sprint("db-app", i), node)
+	}
 }
 
 // lastMachine returns the last of the machines that the world began with.

@@ -32,12 +32,13 @@ type reading struct {
 
 // premises make the rest of their clause conditional.
 var premises = map[string]func(*machine) bool{
-	"if the node does not respond":               func(m *machine) bool { return !m.responds() },
-	"to move this pod off a node that responds":  (*machine).responds,
-	"once its machine is off":                    func(m *machine) bool { return !m.on },
-	"once you have seen that the machine is off": func(m *machine) bool { return !m.on },
-	"if the machine is gone for good":            func(*machine) bool { return false },
-	"once it is clean":                           func(m *machine) bool { return len(m.runs) == 0 && m.neverUnmounts == "" },
+	"if the node does not respond":                               func(m *machine) bool { return !m.responds() },
+	"to move this pod off a node that responds":                  (*machine).responds,
+	"once its machine is off":                                    func(m *machine) bool { return !m.on },
+	"once you have seen that the machine is off":                 func(m *machine) bool { return !m.on },
+	"if the machine is gone for good":                            func(*machine) bool { return false },
+	"if it is an operator whose only pod was on the failed node": func(*machine) bool { return false },
+	"once it is clean":                                           func(m *machine) bool { return len(m.runs) == 0 && m.neverUnmounts == "" },
 }
 
 // orders are the phrases that the user understands. One without a function stops nothing, and is left undone.

@@ -55,7 +55,7 @@ func (u *untidy) noteDowntimes() {
 	if u.leaders() == nil {
 		u.ledSince = time.Now()
 	}
-	for _, pod := range u.workloads {
+	for _, pod := range u.allWorkloads() {
 		if cause := u.whyDown(pod.Name); cause != u.downs[pod.Name].cause {
 			u.downs[pod.Name] = downtime{cause, time.Now()}
 		}
@@ -111,7 +111,7 @@ func (u *untidy) checkDown(s status.Status, exitCode int) {
 			continue
 		}
 		u.totals["downPodsChecked"]++
-		listed := slices.ContainsFunc(s.Down, func(o status.Outage) bool { return o.Name == name })
+		listed := slices.ContainsFunc(s.Down, func(o status.Outage) bool { return o.Name == name || strings.HasPrefix(o.Name, name+"-") })
 		if exitCode == 0 {
 			u.violated("status exits with 0 while pod %s is down for %v: %s", name, time.Since(d.since), d.cause)
 		} else if !listed && time.Since(u.ledSince) > visibleWithin {

@@ -83,7 +83,10 @@ func (u *untidy) drawSetup() setup {
 	if h.oneIn(2) && s.storageFence != failover.FenceNone { // a sidecar without a fence refuses them
 		s.commonFlags = quickest
 	}
+	c := h.drawCluster(3)
+	s.nodes, s.quickKubelets, s.defaultLimit = c.nodes, c.quickKubelets, !h.oneIn(3)
 	s.prepare = func(w *world) {
+		c.addWorkloads(w)
 		w.logf("the setup is %+v", w.setup)
 		// Otherwise its pod is never protected, and status never exits with 0.
 		fakeapi.Edit(w.api, "", "files-0", func(pv *v1.PersistentVolume) { pv.Spec.CSI.FSType = "nfs" })
@@ -91,7 +94,6 @@ func (u *untidy) drawSetup() setup {
 			w.startIdleMonitor(m)
 		}
 	}
-	s.nodes, s.defaultLimit = oneOf(h, 3, 4, 5, 5, 7, 12), !h.oneIn(3)
 	return s
 }
 
