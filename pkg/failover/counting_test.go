@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestWhichNodesCountAsFailing(t *testing.T) {
+func TestEmptyNodesThatAreOutOfUseDoNotCountAsFailing(t *testing.T) {
 	const covered = "pod db-1 on=n3 uses=more"
 	checkRules(t, func(lines ...string) *world { return dead("volume more").add(lines...) }, []rule{
 		{"down for no known cause", []string{"node n3 not-ready"}, ActionWait, []Code{CodeBreakerOpen}},

@@ -280,7 +280,7 @@ func TestNewLeaderCountsFailingNodesFirst(t *testing.T) {
 }
 
 // Kubelets whose certificates expire fail one by one, and a boot does not cure them.
-func TestNodesThatAreNotBackCountTowardsTheLimit(t *testing.T) {
+func TestNodesThatAreNotBackCountAgainstTheMajority(t *testing.T) {
 	play(t, setup{nodes: 6}, func(w *world) {
 		for _, m := range w.machines[:maxFailing+2] {
 			w.do(func() { m.bootTime = time.Hour })
