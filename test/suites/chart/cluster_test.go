@@ -294,3 +294,15 @@ func TestValuesOfTheClusterFitTheFirstScreen(t *testing.T) {
 		}
 	}
 }
+
+func TestReconnectTimeoutCanBeZero(t *testing.T) {
+	for _, value := range []string{"0", "0s", "2m"} {
+		pod, _ := clusterPods(t, "failover.reconnectTimeout="+value)
+		if args := container(t, pod, "ha-sidecar").Args; !slices.Contains(args, "--reconnect-timeout="+value) {
+			t.Errorf("%s gives %v", value, args)
+		}
+	}
+	if _, err := template(t, path(t), cluster("failover.reconnectTimeout=60")...); err == nil || !strings.Contains(err.Error(), "is no duration") {
+		t.Errorf("a number without a unit gives %v", err)
+	}
+}
