@@ -38,6 +38,7 @@ var premises = map[string]func(*machine) bool{
 	"once you have seen that the machine is off":                 func(m *machine) bool { return !m.on },
 	"if the machine is gone for good":                            func(*machine) bool { return false },
 	"if it is an operator whose only pod was on the failed node": func(*machine) bool { return false },
+	"if it cannot boot":                                          func(m *machine) bool { return !m.hasPower() },
 	"once it is clean":                                           func(m *machine) bool { return len(m.runs) == 0 && m.neverUnmounts == "" },
 }
 
@@ -46,7 +47,7 @@ var orders = []struct {
 	phrase *regexp.Regexp
 	follow func(*reading)
 }{
-	{regexp.MustCompile(`^(make sure|check) that the machine.* is off`), (*reading).switchOff},
+	{regexp.MustCompile(`^(make sure|check) that the machine.* is off|^power it off$`), (*reading).switchOff},
 	{regexp.MustCompile(`^kubectl ha-sidecar confirm-off`), (*reading).confirm},
 	{regexp.MustCompile(`^drain\b`), (*reading).drainNode},
 	{regexp.MustCompile(`^reboot (the node|it)`), (*reading).rebootNode},

@@ -155,7 +155,7 @@ func (u *untidy) strikeProtectedPod() {
 }
 
 func (w *world) worksOn(name string, m *machine) bool {
-	return w.runsWell(name) && w.writersOf(name)[0] == m && !m.mute
+	return w.runsWell(name) && slices.Contains(w.writersOf(name), m) && !m.cut && !m.broken.Has(name) && !m.mute
 }
 
 // unreturned names the machines that are off, fenced or held.
