@@ -98,7 +98,7 @@ func Trim(obj any) (any, error) {
 	case *v1.Node:
 		o.Status.Images = nil
 	case *appsv1.StatefulSet:
-		o.Spec, o.Status = appsv1.StatefulSetSpec{Replicas: o.Spec.Replicas, Ordinals: o.Spec.Ordinals}, appsv1.StatefulSetStatus{}
+		o.Spec, o.Status = appsv1.StatefulSetSpec{Replicas: o.Spec.Replicas, Ordinals: o.Spec.Ordinals, PodManagementPolicy: o.Spec.PodManagementPolicy}, appsv1.StatefulSetStatus{}
 	}
 	return obj, nil
 }

@@ -108,7 +108,7 @@ func (t *Tracker) explainByObjects(o *outage) explanation {
 	starting := explanation{step: status.Starting}
 	switch {
 	case o.gone:
-		return starting.because(move.NoSuccessor, "the pod is gone, and "+describeOwner(o.pod)+" has created no successor")
+		return explanation{step: status.Starting, why: t.explainNoSuccessor(o.pod)}
 	case !isActive(o.pod):
 		return t.explainStop(o)
 	case o.kind == status.Stuck:

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/report/outage"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -18,10 +20,12 @@ type down struct {
 	waits   []status.Wait
 	ofMoves map[string]status.Wait
 	now     time.Time
+	// lowerOrdinalDown names the pod that keeps the StatefulSet of another from recreating it, or returns "".
+	lowerOrdinalDown func(*status.Pod) string
 }
 
 func (s *Surveyor) findDown() down {
-	d, subjectOf := down{now: s.cfg.Clock.Now()}, s.subjects()
+	d, subjectOf := down{now: s.cfg.Clock.Now(), lowerOrdinalDown: s.lowerOrdinalDown}, s.subjects()
 	if s.cfg.Outages != nil {
 		d.outages, d.ofMoves = s.cfg.Outages()
 	}
@@ -31,6 +35,14 @@ func (s *Surveyor) findDown() down {
 		}
 	}
 	return d
+}
+
+func (s *Surveyor) lowerOrdinalDown(p *status.Pod) string {
+	pod := get[v1.Pod](s.pods, p.Namespace+"/"+p.Name)
+	if pod == nil || s.cfg.LowerOrdinalDown == nil {
+		return ""
+	}
+	return s.cfg.LowerOrdinalDown(pod)
 }
 
 func (s *Surveyor) subjects() func(node string) move.Subject {
@@ -58,7 +70,8 @@ func (d down) problems() (problems []status.Problem) {
 	return problems
 }
 
-// unprotect returns forecasts in which no pod that is down and blocked counts as protected. It does not modify pods.
+// unprotect returns forecasts in which no pod that is down and blocked counts as protected, nor one that would get no
+// successor because of such a pod. It does not modify pods.
 func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 	stuck := map[[2]string]status.Outage{}
 	for _, o := range d.outages {
@@ -76,11 +89,16 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 		down := move.Caveat{Result: status.Blocked, Finding: move.Finding{
 			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command),
 		}}
+		lower := d.lowerOrdinalDown(p)
+		_, lowerIsStuck := stuck[[2]string{p.Namespace, lower}]
 		for scenario, outcome := range move.OutcomesOf(p) {
 			// What keeps a pod on a node that responds, such as a disruption budget, ends when that node dies.
 			concerned := o.Failure == status.DeadNode || move.Scenario(scenario) == move.LostPath
 			if isStuck && concerned && outcome.Protected() {
 				*outcome = down.Weaken(*outcome)
+			}
+			if lowerIsStuck && outcome.Protected() {
+				*outcome = move.Caveat{Result: status.Blocked, Finding: outage.AwaitLowerOrdinal(p.Namespace, lower)}.Weaken(*outcome)
 			}
 		}
 	}

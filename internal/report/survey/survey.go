@@ -21,6 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/tools/cache"
@@ -88,6 +89,8 @@ type Config struct {
 	// OverridesBudgets is --override-pdb.
 	OverridesBudgets bool
 
+	// LowerOrdinalDown is that of outage.Tracker. It may be nil.
+	LowerOrdinalDown func(*v1.Pod) string
 	// Informers is started by the caller, and StatefulSets by failover. Run starts Budgets.
 	Informers             informers.SharedInformerFactory
 	StatefulSets, Budgets cache.SharedIndexInformer

@@ -120,10 +120,27 @@ var costs = map[string]func(w *world, pod string) bool{
 		pod := w.pods[name]
 		return pod != nil && hold.IsTolerated(pod, volume.ClusterName) && hold.Exists(w.nodes[pod.Spec.NodeName], volume.ClusterName)
 	},
+	"a lower ordinal is down": func(w *world, name string) bool {
+		return w.awaitsCreation(name, w.predecessorsAreReady)
+	},
+	"the operator's node has lost the API server too": func(w *world, name string) bool {
+		operator := w.podOfDeployment(w.operator)
+		if operator == nil {
+			return false
+		}
+		m := w.machine(operator.Spec.NodeName)
+		mayReconnect := m.cut && m.portWhileCut != portHangs && time.Since(m.renewed) < monitorGrace+time.Minute
+		return mayReconnect && w.awaitsCreation(name, w.hasController)
+	},
 	"a finalizer keeps the old pod": func(w *world, name string) bool {
 		pod := w.pods[name]
 		return pod != nil && pod.DeletionTimestamp != nil && len(pod.Finalizers) > 0
 	},
+}
+
+// awaitsCreation reports whether a workload has no pod, and a condition for its creation does not hold.
+func (w *world) awaitsCreation(name string, holds func(template *v1.Pod) bool) bool {
+	return w.podOf(name) == nil && slices.ContainsFunc(w.workloads, func(template *v1.Pod) bool { return template.Name == name && !holds(template) })
 }
 
 // needsStorageAPI reports whether a volume is not attached, its pod was evicted without a fence, or its machine has stopped since.

@@ -195,3 +195,19 @@ func TestNodesThatReturnInTurnFromAMassFailureAreNotFenced(t *testing.T) {
 		w.wantNothingStopped()
 	})
 }
+
+func TestReplicaIsNotProtectedWhileALowerOrdinalIsStuck(t *testing.T) {
+	play(t, setup{prepare: func(w *world) { w.addReplicas("db-set", "n1", "n2") }}, func(w *world) {
+		w.testPower("n4", true)
+		w.each(w.unplug, "n1")
+		w.run(3 * time.Minute)
+		if got := w.forecast("db-set-1").DeadNode; got.Protected() || !strings.Contains(got.Message, "db-set-0") {
+			t.Errorf("the forecast is %+v", got)
+		}
+		w.cut("n2")
+		w.run(4 * time.Minute)
+		if o := w.outageOf("db-set-1"); !strings.Contains(o.Remedy, "db-set-0") {
+			t.Errorf("the outage is %+v", o)
+		}
+	})
+}

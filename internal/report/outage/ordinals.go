@@ -1,0 +1,45 @@
+package outage
+
+import (
+	"fmt"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+)
+
+// LowerOrdinalDown returns the name of the pod that keeps a StatefulSet from recreating this one, or "". With the
+// policy OrderedReady, that is the first pod with a lower ordinal that is missing or not Ready.
+func (t *Tracker) LowerOrdinalDown(pod *v1.Pod) string {
+	set := t.reader.StatefulSet(move.StatefulSetOf(pod))
+	if set == nil || set.Spec.PodManagementPolicy != appsv1.OrderedReadyPodManagement {
+		return ""
+	}
+	first, own := int(ptr.Deref(set.Spec.Ordinals, appsv1.StatefulSetOrdinals{}).Start), move.ReplicaOf(pod).Ordinal
+	for ordinal := first; ordinal < own; ordinal++ {
+		name := fmt.Sprint(set.Name, "-", ordinal)
+		if lower, err := t.pods.Pods(pod.Namespace).Get(name); err != nil || !isActive(lower) || !move.IsReady(lower) {
+			return name
+		}
+	}
+	return ""
+}
+
+// AwaitLowerOrdinal explains that a pod gets no successor until another pod of its StatefulSet is Ready.
+func AwaitLowerOrdinal(namespace, lower string) move.Finding {
+	name := namespace + "/" + lower
+	return move.Finding{
+		Reason: move.NoSuccessor, Remedy: "bring pod " + name + " back first",
+		Detail: "its StatefulSet creates no successor until pod " + name + " is Ready (podManagementPolicy: OrderedReady)",
+	}
+}
+
+// explainNoSuccessor is for a pod that is gone.
+func (t *Tracker) explainNoSuccessor(pod *v1.Pod) move.Finding {
+	if lower := t.LowerOrdinalDown(pod); lower != "" {
+		return AwaitLowerOrdinal(pod.Namespace, lower)
+	}
+	return move.Finding{Reason: move.NoSuccessor, Detail: "the pod is gone, and " + describeOwner(pod) + " has created no successor"}
+}
