@@ -21,7 +21,7 @@ type counting int
 const (
 	// counted nodes count as working if they are up, and as failing if not.
 	counted counting = iota
-	// excluded nodes have failed, and nothing is left to do for them. They do not use up the limit. They still count
+	// excluded nodes have failed, and say nothing about a new failure. They do not use up the limit. They still count
 	// against the majority that must work, so that a cause which takes one node after another stops there.
 	excluded
 	// outOfUse nodes are down on purpose, and do not count at all.
@@ -41,6 +41,8 @@ func howNodeCounts(c *clusterView, name string) counting {
 		return excluded
 	case state.IsStopped():
 		return outOfUse
+	case isOvertaken(c, name):
+		return excluded
 	case !onPurpose && !failedEarlier, hasPodsToMove(c, name):
 		return counted
 	case onPurpose:
@@ -98,8 +100,35 @@ func nextExclusion(c *clusterView, failing []string) (next time.Time) {
 	return next
 }
 
+// failuresApart is about the time from an overdue Lease until Ready is Unknown.
+const failuresApart = 30 * time.Second
+
+// isOvertaken reports whether another node has died while this one, alone, had time to reconnect. Without that time its
+// pods would have left already, so the wait must not turn two failures in a row into a mass failure.
+func isOvertaken(c *clusterView, node string) bool {
+	if _, alive := c.Evidence.Alive[node]; !alive || len(c.Evidence.Alive) > 1 {
+		return false
+	}
+	downSince := map[string]time.Time{}
+	for key := range c.verdicts {
+		if f := c.failureOf(key); f.ofNode && !f.past {
+			downSince[key.Node] = move.Earlier(downSince[key.Node], f.since)
+		}
+	}
+	own, known := downSince[node]
+	delete(downSince, node)
+	overtaken := false
+	for _, since := range downSince {
+		if since.Sub(own).Abs() < failuresApart {
+			return false
+		}
+		overtaken = overtaken || since.After(own)
+	}
+	return known && overtaken
+}
+
 // hasPodsToMove is hasCoveredPods without the pods of a failed node that would stay whatever the limits say, because
-// they have no fence or no destination.
+// they have no fence or no destination, or their machine has time to boot.
 func hasPodsToMove(c *clusterView, node string) bool {
 	if !hasCoveredPods(c, node) {
 		return false
@@ -119,15 +148,16 @@ func couldLeave(c *clusterView, n *nodePlan, p *podView) bool {
 	if slices.ContainsFunc(p.uses, func(u use) bool { return hasSidecar(c, u.handle) }) {
 		return true // only that sidecar knows
 	}
-	if p.stays() {
+	awaitsBoot := n.needsMachineOff() && c.Evidence.IsRebooting(n.name)
+	if p.stays() || awaitsBoot {
 		return false
 	}
 	g := podGroup{p}
 	if g.findDestination(c, nil, nil) != "" {
 		return true
 	}
-	// A pod that waits for a new node keeps its node counted until the limits have let a first pod leave.
-	return g.leavesForNewNode(c, n) && !hold.HasMovedPodsOff(n.object)
+	// A pod leaves for a new node once the breaker closes. If it may still work, time alone must not bring that about.
+	return n.state.ShowsLife && g.leavesForNewNode(c, n) && !hold.HasMovedPodsOff(n.object)
 }
 
 // hasCoveredPods reports whether a node has pods that this or another ha-sidecar would move.

@@ -15,6 +15,8 @@ func (c *Controller) countNodes(nodes []*v1.Node) budget.Count {
 		switch {
 		case c.isUp(node):
 			count.Nodes++
+		case c.isBackFromFence(node):
+			count.Excluded = append(count.Excluded, node.Name)
 		case !c.cfg.IsParked(node.Name):
 			count.Nodes++
 			count.Failing = append(count.Failing, node.Name)
@@ -25,14 +27,23 @@ func (c *Controller) countNodes(nodes []*v1.Node) budget.Count {
 	return count
 }
 
+// isBackFromFence reports whether a node whose machine was off reports again, and only its record is left.
+func (c *Controller) isBackFromFence(node *v1.Node) bool {
+	return recordOf(node).wasOff() && c.stateOf(node).Alive()
+}
+
 // findSeriesObstacle keeps a cause that no reboot cures, such as expiring certificates, from taking one machine after
 // another. For a machine whose kubelet still answers, or that has no pod left to move, the limit includes that machine
-// and each one that was switched off and is not back.
+// and each one that was switched off and is not back. In the first case it includes all others whose kubelets answer.
 func (c *Controller) findSeriesObstacle(node *v1.Node, count budget.Count) string {
-	if !c.cfg.IsParked(node.Name) && !c.cfg.Evidence.Evidence().Alive[node.Name].KubeletAnswers {
+	alive, isEmpty := c.cfg.Evidence.Evidence().Alive, c.cfg.IsParked(node.Name)
+	if !isEmpty && !alive[node.Name].KubeletAnswers {
 		return ""
 	}
-	return c.limit.CheckSeries(count.Including(func(name string) bool { return name == node.Name || c.hasSentOff(name) }))
+	return c.limit.CheckSeries(count.Including(func(name string) bool {
+		hasSameFault := !isEmpty && alive[name].KubeletAnswers
+		return name == node.Name || hasSameFault || c.hasSentOff(name)
+	}))
 }
 
 // hasSentOff reports whether an "off" may have been sent to a node's machine. The count of this hour shows that before

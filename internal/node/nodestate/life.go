@@ -32,7 +32,8 @@ func (l life) after(result probeResult, began time.Time) life {
 }
 
 // reconnectDeadline returns when a node that shows signs of life may fail. It is zero if the node gets no such time.
-// The first call after Ready has become Unknown starts that time, so that only this process's clock matters.
+// The first call after Ready has become Unknown starts that time, so a new leader starts again: the outage that
+// has ended the last leader may have kept the kubelet from reconnecting too.
 func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time.Time {
 	seen, known := l.seen[name]
 	_, failed := l.failed[name]
@@ -40,16 +41,11 @@ func (l *Leases) reconnectDeadline(name string, state State, now time.Time) time
 	switch {
 	case l.cfg.ReconnectTimeout == 0, !known, !state.Unknown(), failed:
 		return time.Time{}
-	case shutDown, state.OffTaint != "": // its pods have stopped
+	case shutDown, state.OffTaint != "", l.seemsOff(name, now): // its pods have stopped
 		return time.Time{}
 	}
-	if seen.unknownAt.IsZero() {
-		seen.unknownAt = now
-		if !seen.renewed && state.Since.Before(now) { // a new leader continues the wait
-			seen.unknownAt = cmp.Or(state.Since, now)
-		}
-		l.seen[name] = seen
-	}
+	seen.unknownAt = cmp.Or(seen.unknownAt, now)
+	l.seen[name] = seen
 	return seen.unknownAt.Add(l.cfg.ReconnectTimeout)
 }
 
@@ -67,8 +63,11 @@ func (l *Leases) mayReconnect(name string, state State, now time.Time) bool {
 // findSignsOfLife returns the value of volume.NodeEvidence.Alive.
 func (l *Leases) findSignsOfLife(now time.Time) (alive map[string]volume.SignOfLife) {
 	for name, seen := range l.seen {
-		if !seen.life.result.showsLife() || l.isKnownOff(name) {
+		if !seen.life.result.showsLife() || l.isKnownOff(name) || l.seemsOff(name, now) {
 			continue
+		}
+		if seen.life.result == portRefuses && l.cfg.ReconnectTimeout == 0 {
+			continue // a firewall may refuse for a dead machine, and this setting is the operator's way out
 		}
 		if alive == nil {
 			alive = map[string]volume.SignOfLife{}

@@ -16,7 +16,7 @@ const (
 	portInterval = 500 * time.Millisecond
 	// witnessInterval is how often the other nodes are probed while a failure is recent.
 	witnessInterval = 5 * time.Second
-	// After recentFor, a failure is probed only at idleInterval.
+	// After recentFor and the time to reconnect, a failure is probed only at idleInterval.
 	recentFor    = 2 * time.Minute
 	idleInterval = 30 * time.Second
 	// filteredInterval is the longest pause between two probes of a working node whose port does not answer. A firewall
@@ -71,10 +71,10 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 			// A node that missed a probe just before a renewal must not count as filtered for long.
 			interval = min(filteredInterval, p.probedAt.Sub(p.missedSince))
 		case late && seen.answered && p.answers():
-			interval = seen.whileRecent(witnessInterval, now)
+			interval = l.whileRecent(seen, witnessInterval, now)
 		case late:
-			interval = seen.whileRecent(0, now)
-			others = min(cmp.Or(others, idleInterval), seen.whileRecent(witnessInterval, now))
+			interval = l.whileRecent(seen, 0, now)
+			others = min(cmp.Or(others, idleInterval), l.whileRecent(seen, witnessInterval, now))
 		}
 		if now.Sub(p.probedAt) >= interval {
 			due = append(due, name)
@@ -93,8 +93,8 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 }
 
 // whileRecent returns an interval while the Lease has been late for a short time, and idleInterval after that.
-func (s sighting) whileRecent(interval time.Duration, now time.Time) time.Duration {
-	if now.Sub(s.at) < recentFor {
+func (l *Leases) whileRecent(seen sighting, interval time.Duration, now time.Time) time.Duration {
+	if now.Sub(seen.at) < recentFor+l.cfg.ReconnectTimeout {
 		return interval
 	}
 	return idleInterval

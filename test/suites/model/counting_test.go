@@ -50,10 +50,57 @@ func TestTrialsTouchNoPodWhenMostKubeletsLoseTheirCredentials(t *testing.T) {
 }
 
 func TestTrialsStillRescueThePodsOfADeadMajority(t *testing.T) {
-	play(t, setup{nodes: 3, defaultLimit: true, detachFence: true, noPower: true}, func(w *world) {
-		w.each(isolate, "n1", "n2")
-		w.await("the pods run on the last node", 7*time.Minute, w.allRun)
+	for timeout, fail := range map[string]func(*machine){"1m": isolate, "0": stopKubelet} {
+		play(t, setup{nodes: 3, defaultLimit: true, detachFence: true, noPower: true, flags: []string{"--reconnect-timeout=" + timeout}}, func(w *world) {
+			w.each(fail, "n1", "n2")
+			w.await("the pods run on the last node", 7*time.Minute, w.allRun)
+		})
+	}
+}
+
+func TestPodsOfADeadMinorityLeaveForNewNodesAfterTheCooldown(t *testing.T) {
+	play(t, setup{nodes: 9, defaultLimit: true, detachFence: true, noPower: true}, func(w *world) {
+		w.each(func(m *machine) { w.confineToZone(m); w.autoscale(m); isolate(m) }, "n1", "n2")
+		w.run(cooldown)
+		w.wantNothingStopped()
+		w.await("the pods run on new nodes", 4*time.Minute, w.allRun)
 	})
+}
+
+func TestEmptyNodesWithTheSameFaultKeepARunningMachineOn(t *testing.T) {
+	play(t, setup{nodes: 9, defaultLimit: true}, func(w *world) {
+		w.do(func() { w.keepWorkloads("db-1") })
+		w.spreadRenewals()
+		w.each(loseAPIServer, w.firstNodes(4)...)
+		w.run(9 * time.Minute)
+		w.wantNothingStopped()
+	})
+}
+
+func TestNodeThatHasTimeToReturnDelaysNoLaterFailover(t *testing.T) {
+	exits := func(_ *world, m *machine) { stopKubelet(m) }
+	for name, tc := range map[string]struct {
+		first func(*world, *machine)
+		after time.Duration
+	}{
+		"early in its time to reconnect": {exits, time.Minute},
+		"late in that time":              {exits, 90 * time.Second},
+		"in its time to boot":            {func(w *world, m *machine) { m.bootTime = time.Hour; w.rebootGracefully(m, reportsShutdown) }, 3 * time.Minute},
+	} {
+		for _, fence := range []string{"power", "detach"} {
+			t.Run(name+", "+fence, func(t *testing.T) {
+				s := withEachFence[fence]
+				s.nodes, s.fixedPlacement = 7, true
+				play(t, s, func(w *world) {
+					w.spreadRenewals()
+					w.each(func(m *machine) { tc.first(w, m) }, "n1")
+					w.run(tc.after)
+					w.wantRescueAfter(isolate, "n2", monitorGrace, time.Minute)
+					w.await("the pod of n1 runs too", 90*time.Second, w.allRun)
+				})
+			})
+		}
+	}
 }
 
 func TestCertificatesThatExpireInTurnTakeOneMachine(t *testing.T) {

@@ -103,6 +103,16 @@ func TestPortThatFallsSilentEndsTheWait(t *testing.T) {
 	})
 }
 
+func TestMachineThatReadsOffEndsALongWait(t *testing.T) {
+	play(t, setup{flags: []string{"--reconnect-timeout=5m"}}, func(w *world) {
+		w.testPower("n4", true)
+		w.each(stopKubelet, "n1")
+		w.run(150 * time.Second)
+		w.each(w.shutDown, "n1")
+		w.await("the pod runs elsewhere", 20*time.Second, w.allRun)
+	})
+}
+
 func TestFewLostProbesDoNotEndTheWait(t *testing.T) {
 	play(t, withEachFence["detach"], func(w *world) {
 		w.spreadRenewals()
@@ -118,17 +128,17 @@ func TestFewLostProbesDoNotEndTheWait(t *testing.T) {
 	})
 }
 
-func TestNewLeaderContinuesTheWaitToReconnect(t *testing.T) {
+func TestNewLeaderStartsTheWaitToReconnectAgain(t *testing.T) {
 	// With the shorter grace, the new leader could confirm the failure before it has sent a TLS hello.
 	for _, grace := range []string{"20s", "3s"} {
 		play(t, setup{flags: []string{"--lease-grace=" + grace, "--hold-off=1s"}}, func(w *world) {
 			w.spreadRenewals()
 			w.each(func(m *machine) { w.renew(m); loseAPIServer(m) }, "n1")
-			w.run(65 * time.Second)
+			w.run(100 * time.Second)
 			w.do(func() { w.kill(0) })
-			w.run(40 * time.Second)
+			w.run(time.Minute)
 			w.wantNothingStopped()
-			w.await("the pod runs elsewhere", 20*time.Second, w.allRun)
+			w.await("the pod runs elsewhere", 30*time.Second, w.allRun)
 		})
 	}
 }

@@ -47,6 +47,18 @@ func (w *world) isExcluded(m *machine) bool {
 	return w.isDownOnPurpose(m) || longDown || hold.HasMovedPodsOff(node)
 }
 
+// hadTimeToReturn reports whether a machine is in a reboot that it has announced, or shows life and has stopped renewing
+// well before another node. Only ha-sidecar's own wait keeps its pods there.
+func (w *world) hadTimeToReturn(m *machine, other string) bool {
+	if w.nodes[other] == nil || m.name == other {
+		return false
+	}
+	rebooting := time.Since(m.announcedAt) < nodestate.BootTime+visibleWithin
+	showsLife := m.cut && m.portWhileCut != portHangs
+	failedEarlier := showsLife && w.machine(other).renewed.Sub(m.renewed) >= 2*renewInterval
+	return rebooting || failedEarlier
+}
+
 // majorityWorks reports whether more than half of the nodes that are meant to work do, as far as the caches must show.
 func (w *world) majorityWorks() bool {
 	working, down := 0, 0

@@ -45,6 +45,8 @@ type machine struct {
 	ailments
 	// shutdown is the graceful shutdown that is under way, or nil.
 	shutdown *shutdown
+	// announcedAt is when the last one began.
+	announcedAt time.Time
 
 	// renewAt is when the kubelet next renews its Lease, and renewed is when it last did.
 	renewAt, renewed time.Time

@@ -50,7 +50,7 @@ func (w *world) reachesAPIServer(m *machine) bool { return m.isBooted() && !m.cu
 
 func (w *world) announceShutdown(m *machine, reports lastReport, end func(*machine)) {
 	w.logf("%s shuts down gracefully", m.name)
-	m.shutdown = &shutdown{time.Now(), reports, end}
+	m.shutdown, m.announcedAt = &shutdown{time.Now(), reports, end}, time.Now()
 	if w.reachesAPIServer(m) {
 		w.editNode(m.name, func(node *v1.Node) {
 			node.Status.Conditions = ready(v1.ConditionFalse)
