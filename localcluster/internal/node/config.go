@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -43,7 +44,7 @@ func configFiles(p bootParameters) map[string]string {
 		"/etc/os-release":              "PRETTY_NAME=\"localcluster\"\n",
 		"/etc/cni/net.d/pods.conflist": fmt.Sprintf(cniConfig, p.Port.Pods(), network.Pods, network.Nodes, network.APIServer.Addr()),
 		"/etc/containerd/config.toml":  fmt.Sprintf(containerdConfig, pauseImage),
-		"/etc/kubernetes/kubelet.yaml": fmt.Sprintf(kubeletConfig, min(files.Max, 1000000)),
+		"/etc/kubernetes/kubelet.yaml": fmt.Sprintf(kubeletConfig, min(files.Max, 1000000)) + strings.Join(p.KubeletConfig, "\n"),
 		"/etc/kubernetes/kubeconfig":   string(p.Kubeconfig),
 		"/etc/kubernetes/ca.crt":       string(p.CA),
 	}

@@ -65,6 +65,8 @@ type Options struct {
 	Shares       []Share
 	FeatureGates string
 	KubeletArgs  []string
+	// KubeletConfig has further lines of the kubelet's configuration file, for settings that have no flag.
+	KubeletConfig []string
 }
 
 // Share is a directory of this machine that the node sees too.
@@ -86,6 +88,7 @@ func Parse(args []string, out io.Writer) (Options, error) {
 	set.StringArrayVar(&shares, "share", nil, "boot: directory that the node sees too, as HERE:THERE; may be repeated")
 	set.StringVar(&o.FeatureGates, "feature-gates", "", "boot: feature gates of the kubelet, as for localcluster up")
 	set.StringArrayVar(&o.KubeletArgs, "arg", nil, "boot: further argument for the kubelet, as --flag=value; may be repeated")
+	set.StringArrayVar(&o.KubeletConfig, "kubelet-config", nil, "boot: further line of the kubelet's configuration file, as 'name: value'; may be repeated")
 	if err := set.Parse(args); errors.Is(err, pflag.ErrHelp) {
 		return o, err
 	} else if err != nil {

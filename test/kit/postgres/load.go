@@ -74,3 +74,6 @@ func (db *Database) CommitsOf(pod *v1.Pod) (first, last Commit, found bool) {
 	}
 	return first, last, found
 }
+
+// Commits returns the commits of all pods so far, in the order of their acknowledgement.
+func (db *Database) Commits() []Commit { return db.load.Commits() }

@@ -16,6 +16,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/bmc"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/results"
+	"github.com/ha-sidecar/ha-sidecar/test/kit/usage"
 )
 
 // Where the drivers' charts expect the storage on a real node.
@@ -23,6 +24,12 @@ const (
 	nodeStateDir  = "/var/lib/simdriver"
 	nodeArrayDir  = "/var/lib/simdriver-array"
 	nodeSecondDir = "/var/lib/simdriver-second"
+)
+
+// localcluster gives these addresses to the bridge of the real nodes.
+const (
+	apiServerAddress = "10.96.0.1"
+	gatewayAddress   = "10.77.0.1"
 )
 
 // images are the archives in bin/images that every real node gets.
@@ -154,6 +161,9 @@ func (m *Machine) bootArgs(array string) ([]string, error) {
 	for _, arg := range r.cfg.NodeArgs {
 		args = append(args, "--arg="+arg)
 	}
+	for _, line := range r.cfg.KubeletConfig {
+		args = append(args, "--kubelet-config="+line)
+	}
 	return args, nil
 }
 
@@ -202,6 +212,18 @@ func (m *Machine) Partition(ctx context.Context) error { return m.do(ctx, "parti
 // Reconnect ends a partition.
 func (m *Machine) Reconnect(ctx context.Context) error { return m.do(ctx, "reconnect") }
 
+// BlockAPIServer drops what the machine and its pods send to the API server. The other nodes still reach the machine.
+func (m *Machine) BlockAPIServer(ctx context.Context) error {
+	_, err := m.Run(ctx, "busybox", "ip", "route", "replace", "blackhole", apiServerAddress)
+	return err
+}
+
+// UnblockAPIServer ends BlockAPIServer.
+func (m *Machine) UnblockAPIServer(ctx context.Context) error {
+	_, err := m.Run(ctx, "busybox", "ip", "route", "replace", apiServerAddress, "via", gatewayAddress)
+	return err
+}
+
 // Freeze stops all processes of the machine, as in a paused VM.
 func (m *Machine) Freeze(ctx context.Context) error {
 	m.hangs.Store(true)
@@ -230,6 +252,12 @@ func (m *Machine) ContinueKubelet(ctx context.Context) error { return m.signalKu
 func (m *Machine) signalKubelet(ctx context.Context, signal string) error {
 	_, err := m.Run(ctx, "busybox", "sh", "-c", "kill -"+signal+" $(pidof kubelet)")
 	return err
+}
+
+// KubeletCPU returns how many seconds of CPU the running kubelet has used.
+func (m *Machine) KubeletCPU(ctx context.Context) (float64, error) {
+	stat, err := m.Run(ctx, "busybox", "sh", "-c", "cat /proc/$(pidof kubelet)/stat")
+	return usage.ParseCPU(stat), err
 }
 
 // Command returns a command that runs on the machine, with the programs of bin/debian. It also works during

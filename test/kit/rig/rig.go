@@ -101,6 +101,8 @@ type Config struct {
 	SidecarArgs []string
 	// NodeArgs are added to the flags of the virtual nodes or the kubelets.
 	NodeArgs []string
+	// KubeletConfig has further lines of the configuration file of real kubelets: "nodeLeaseDurationSeconds: 16".
+	KubeletConfig []string
 	// ClusterArgs are given to the control plane, as COMPONENT=--flag=value.
 	ClusterArgs []string
 	// FastControllers gives kube-controller-manager ten times its default rate of requests. That hides races.

@@ -49,7 +49,7 @@ func (r *Rig) vendorSteps() []step {
 
 // ipmiAddress is on the nodes' bridge, at the only address outside the nodes that pods have a route to.
 func ipmiAddress(machine int) netip.AddrPort {
-	return netip.AddrPortFrom(netip.MustParseAddr("10.96.0.1"), uint16(6231+machine))
+	return netip.AddrPortFrom(netip.MustParseAddr(apiServerAddress), uint16(6231+machine))
 }
 
 func (r *Rig) startIPMI(ctx context.Context) error {

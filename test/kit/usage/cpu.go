@@ -38,7 +38,7 @@ func ReadCPU() CPU {
 		if err != nil {
 			continue
 		}
-		used[programName(line)] += parseCPU(string(stat))
+		used[programName(line)] += ParseCPU(string(stat))
 	}
 	return used
 }
@@ -46,7 +46,7 @@ func ReadCPU() CPU {
 // ReadSeconds returns how many seconds of CPU one process has used.
 func ReadSeconds(pid int) (float64, error) {
 	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
-	return parseCPU(string(stat)), err
+	return ParseCPU(string(stat)), err
 }
 
 // programName is the component for localcluster, else the program.
@@ -59,9 +59,9 @@ func programName(cmdline []byte) string {
 	return name
 }
 
-// parseCPU adds up the seconds in user and system mode of a line of
+// ParseCPU adds up the seconds in user and system mode of a line of
 // /proc/PID/stat. The name, in parentheses, may hold anything.
-func parseCPU(stat string) (seconds float64) {
+func ParseCPU(stat string) (seconds float64) {
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	const user, system = 11, 12 // after the name
 	if len(fields) <= system {

@@ -7,10 +7,10 @@ import (
 )
 
 func TestCPU(t *testing.T) {
-	if got := parseCPU("42 (a b) c) S 1 42 42 0 -1 4194560 100 0 0 0 150 50 0 0 20 0 1 0 100 1 1"); got != 2 {
+	if got := ParseCPU("42 (a b) c) S 1 42 42 0 -1 4194560 100 0 0 0 150 50 0 0 20 0 1 0 100 1 1"); got != 2 {
 		t.Errorf("%v s, want 2", got)
 	}
-	if got := parseCPU("42 (x)"); got != 0 {
+	if got := ParseCPU("42 (x)"); got != 0 {
 		t.Errorf("of a line that was cut off: %v s", got)
 	}
 	for line, want := range map[string]string{"bin/localcluster\x00etcd\x00--x": "etcd", "/a/ha-sidecar\x00--v=2": "ha-sidecar", "localcluster": "localcluster"} {
