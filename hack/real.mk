@@ -98,8 +98,8 @@ test-chaos: kubelet $(REAL_RIG) ## 20 random faults under PostgreSQL on real kub
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 3h -run RandomFaults ./test/suites/durability $(TESTFLAGS)
 
 .PHONY: bench-power
-bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 1 h; CASES='hung|off|silent|leader' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
-	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 3h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
+bench-power: newest-kubelet $(REAL_RIG) $(POWER_RIG) ## Measure 10 failovers of PostgreSQL in each case, 2 h; CASES='hung|exited|off|silent|quick-status|short-lease|leader' TESTFLAGS="-runs=3 -parallel=2" (root, Debian)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 1 -timeout 6h -run 'TimeToTheNextCommit/($(CASES))' ./test/suites/durability $(TESTFLAGS)
 
 .PHONY: bench-cnpg
 bench-cnpg: kubelet $(REAL_RIG) $(CNPG_RIG) ## Measure CloudNativePG through five faults, 15 min; TESTFLAGS="-without-ha-sidecar -rounds=3" CASES=partition (root, Debian)

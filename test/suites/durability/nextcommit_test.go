@@ -3,8 +3,10 @@
 package durability
 
 import (
+	"cmp"
 	"context"
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -19,7 +21,10 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/test/kit/rig"
 )
 
-var runs = flag.Int("runs", 10, "number of PostgreSQL's failovers to measure in each case")
+var (
+	runs = flag.Int("runs", 10, "number of PostgreSQL's failovers to measure in each case")
+	rest = flag.Duration("rest", 0, "how long to measure a kubelet's writes and CPU time before the first failover of each case")
+)
 
 const (
 	// The database moves between left and right. bystander runs the vendor's controller.
@@ -28,6 +33,8 @@ const (
 	warmUp = 20 * time.Second
 	// freeMoves turns off the backoff of a workload that keeps moving.
 	freeMoves = "--workload-free-moves=1000"
+	// statusPeriod is how often a kubelet updates its status by default. It is a multiple of the shorter period too.
+	statusPeriod = 10 * time.Second
 )
 
 // failure is a case of the benchmark.
@@ -40,49 +47,117 @@ type failure struct {
 	proven bool
 	// withLeader runs ha-sidecar's leader on the node that fails.
 	withLeader bool
+	// quickStatus has the kubelets check their status every 2 s. A mount waits until the status lists its volume.
+	quickStatus bool
+	// lease is the duration of the kubelets' Leases, or 0 for the default.
+	lease time.Duration
 }
 
-// This measures `ha-sidecar cluster` with all default timers. No time makes it fail.
+// kubeletConfig returns the settings in which the case's kubelets differ from the default.
+func (c failure) kubeletConfig() (lines []string) {
+	if c.quickStatus {
+		// Without the second setting, a kubelet would also write an unchanged status every 2 s.
+		lines = append(lines, "nodeStatusUpdateFrequency: 2s", "nodeStatusReportFrequency: 5m")
+	}
+	if c.lease != 0 {
+		lines = append(lines, fmt.Sprintf("nodeLeaseDurationSeconds: %.0f", c.lease.Seconds()))
+	}
+	return lines
+}
+
+// leasePeriod returns how often the case's kubelets renew their Leases.
+func (c failure) leasePeriod() time.Duration { return cmp.Or(c.lease/4, rig.LeasePeriod) }
+
+// This measures `ha-sidecar cluster` with the default timers, unless a case changes the kubelets'. No time makes it fail.
 func TestTimeToTheNextCommit(t *testing.T) {
 	if *runs < 1 {
 		t.Fatal("give at least one run")
 	}
 	for _, c := range []failure{
 		{name: "hung", fault: postgres.Freeze},
+		{name: "exited", fault: postgres.DeadKubelet},
 		{name: "off", fault: postgres.PowerOff, proven: true},
 		{name: "silent", fault: postgres.PowerOff, detach: true},
+		{name: "quick-status", fault: postgres.PowerOff, detach: true, quickStatus: true},
+		{name: "short-lease", fault: postgres.PowerOff, detach: true, quickStatus: true, lease: 16 * time.Second},
 		{name: "leader", fault: postgres.PowerOff, detach: true, withLeader: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			ctx := rig.Context(t, time.Duration(*runs+2)*faultBound)
+			ctx := rig.Context(t, time.Duration(*runs+2)*faultBound+*rest)
 			world, db := c.start(ctx, t)
 			defer db.Stop()
+			if *rest > 0 {
+				c.measureRest(ctx, t, world, db.Pod().Spec.NodeName)
+			}
+			random := rand.New(rand.NewPCG(*seed, 0))
+			ages, shifts := moments(random, *runs, c.leasePeriod()), moments(random, *runs, statusPeriod)
 			var timelines []postgres.Timeline
-			for _, age := range leaseAges(*runs) {
+			for i, age := range ages {
+				shiftDestination(t, world, db.Pod().Spec.NodeName, shifts[i])
 				timelines = append(timelines, c.measure(t, world, db, age))
 			}
 			commits, err := db.Verify(ctx)
 			rig.Must(t, err)
-			t.Logf("%s, medians of %d: %v; 0 of %d commits lost", c.name, *runs, medians(timelines), commits)
+			slowest := slices.MaxFunc(timelines, func(a, b postgres.Timeline) int { return cmp.Compare(a.Committed, b.Committed) })
+			t.Logf("%s, medians of %d: %v; slowest %.1f s; 0 of %d commits lost", c.name, *runs, medians(timelines), slowest.Committed.Seconds(), commits)
 		})
 	}
 }
 
-// leaseAges draws one age from each of n equal parts of the period, so that no median is luck.
-func leaseAges(n int) (ages []time.Duration) {
-	random := rand.New(rand.NewPCG(*seed, 0))
+// moments draws one moment from each of n equal parts of the period, so that no median is luck.
+func moments(random *rand.Rand, n int, period time.Duration) (drawn []time.Duration) {
 	for _, part := range random.Perm(n) {
-		ages = append(ages, time.Duration((float64(part)+random.Float64())/float64(n)*float64(rig.LeasePeriod)))
+		drawn = append(drawn, time.Duration((float64(part)+random.Float64())/float64(n)*float64(period)))
 	}
-	return ages
+	return drawn
+}
+
+// shiftDestination restarts the kubelet that the database will move to, at the given time after a heartbeat of the
+// node that will fail. A kubelet's timers begin at its start, and the previous failover decides when a machine boots.
+// Without the restart, each successor would wait about equally long for its kubelet's next status update.
+func shiftDestination(t *testing.T, world *rig.Rig, failing string, shift time.Duration) {
+	ctx := rig.Context(t, faultBound)
+	destination := world.Machine(left)
+	if failing == left {
+		destination = world.Machine(right)
+	}
+	rig.Must(t, world.AwaitHeartbeat(ctx, failing))
+	rig.Pause(ctx, shift)
+	rig.Must(t, destination.KillKubelet(ctx))
+	rig.Must(t, destination.StartKubelet(ctx))
+	rig.Must(t, world.AwaitHeartbeat(ctx, destination.Name))
+	rig.Must(t, world.AwaitNodeReady(ctx, destination.Name))
+	rig.Must(t, world.AwaitInstalled(ctx))
+}
+
+// measureRest logs what the node's kubelet costs while nothing fails. It measures whole periods of the Lease.
+func (c failure) measureRest(ctx context.Context, t *testing.T, world *rig.Rig, node string) {
+	rig.Must(t, world.AwaitHeartbeat(ctx, node))
+	began := time.Now()
+	before, err := world.Machine(node).KubeletCPU(ctx)
+	rig.Must(t, err)
+	var renewals, updates float64
+	for ; time.Since(began) < *rest; renewals++ {
+		rig.Must(t, world.AwaitHeartbeat(ctx, node))
+	}
+	minutes := time.Since(began).Minutes()
+	after, err := world.Machine(node).KubeletCPU(ctx)
+	rig.Must(t, err)
+	for _, change := range world.Observer.Changes() {
+		if changed, ok := change.New.(*v1.Node); ok && changed.Name == node && change.At.After(began) {
+			updates++
+		}
+	}
+	t.Logf("%s, at rest, per node and minute: %.1f writes of the Lease, %.1f writes of the Node, %.2f s of CPU for the kubelet",
+		c.name, renewals/minutes, updates/minutes, (after-before)/minutes)
 }
 
 func (c failure) start(ctx context.Context, t *testing.T) (*rig.Rig, *postgres.Database) {
 	cfg := rig.Config{
 		Real: true, ClusterMode: true, Lax: c.detach, WithoutIPMI: c.detach, VendorNode: bystander, Dir: rig.TempDir(t), Nodes: 3, Replicas: 1,
 		MaxOffsPerHour: *runs, SidecarArgs: []string{freeMoves}, Images: []string{postgres.Image}, FeatureGates: "CSIVolumeHealth=false",
-		Values: rig.ReplicasAvoid(left, right),
+		Values: rig.ReplicasAvoid(left, right), KubeletConfig: c.kubeletConfig(),
 	}
 	if c.withLeader {
 		cfg.Replicas, cfg.Values = 2, append(rig.ReplicasAvoid(bystander),
