@@ -38,6 +38,9 @@ func playNode(fault nodectl.Fault) script {
 		c.uids = []string{string(old.UID)}
 		scene, err := c.failOver(ctx, "A node fails ("+string(fault)+"), with the defaults", offSteps, func(from string) error {
 			fmt.Printf("\n%s and %s fail at once: %s.\n", from, left.Spec.NodeName, fault)
+			if fault == nodectl.Partition {
+				fmt.Println("They lose only the API server. Their kubelets still answer, so ha-sidecar gives them a further minute to reconnect.")
+			}
 			for _, name := range []string{from, left.Spec.NodeName} {
 				if err := c.node(name).Agent.Inject(ctx, fault); err != nil {
 					return err

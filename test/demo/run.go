@@ -21,7 +21,7 @@ const bound = 5 * time.Minute
 var (
 	values = []string{
 		"failover.mode=enforce", "failover.fence=unpublish", "failover.evictDeadline=10s", "failover.evictGraceMax=5s",
-		"failover.holdOff=1s", "health.confirmAfter=2s", "nodeMonitor.interval=1s",
+		"failover.holdOff=1s", "failover.reconnectTimeout=2s", "health.confirmAfter=2s", "nodeMonitor.interval=1s",
 	}
 	sidecarArgs = []string{"--suspect-for=5s", "--lease-grace=5s"}
 	nodeArgs    = []string{"--lease-renew-interval=2s"}

@@ -136,6 +136,17 @@ func (c *chart) parseWorkload(obj *unstructured.Unstructured) error {
 // driverValues are the values that a release beside Driver requires.
 var driverValues = []string{"driver.name=" + Driver, "driver.image.repository=simdriver", "driver.image.tag=dev", "sidecar.image.repository=ha-sidecar"}
 
+// timerValues turns off the wait for a kubelet that answers, on virtual nodes whose grace period a test has changed.
+// Their partition stands for one that silences the node, but it leaves the node's port open. The test's own values
+// come later, and so they win. The charts of earlier releases do not have the value.
+func (r *Rig) timerValues() []string {
+	changed := slices.ContainsFunc(r.cfg.ClusterArgs, func(arg string) bool { return strings.Contains(arg, "--node-monitor-grace-period=") })
+	if !changed || r.cfg.Real || r.release.Chart != Current.Chart {
+		return nil
+	}
+	return []string{"failover.reconnectTimeout=0s"}
+}
+
 func (r *Rig) applyNamespace(ctx context.Context) error {
 	return r.apply(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": SidecarNamespace},
@@ -145,7 +156,7 @@ func (r *Rig) applyNamespace(ctx context.Context) error {
 // applyCharts applies what the chart renders for each release.
 func (r *Rig) applyCharts(ctx context.Context) (err error) {
 	driver := slices.Clone(driverValues)
-	if r.chart, err = renderChart(ctx, r.release.Chart, "sim", slices.Concat(driver, []string{"driver.createCSIDriver=true"}, r.cfg.Values)); err != nil {
+	if r.chart, err = renderChart(ctx, r.release.Chart, "sim", slices.Concat(driver, []string{"driver.createCSIDriver=true"}, r.timerValues(), r.cfg.Values)); err != nil {
 		return err
 	}
 	if err := r.applyNamespace(ctx); err != nil {
@@ -157,7 +168,7 @@ func (r *Rig) applyCharts(ctx context.Context) (err error) {
 	if r.cfg.TwoDrivers {
 		driver = append(driver, "driver.name="+SecondDriver, "driver.createCSIDriver=true")
 	}
-	if r.beside, err = renderChart(ctx, r.release.Chart, "beside", slices.Concat(driver, r.cfg.Beside)); err != nil {
+	if r.beside, err = renderChart(ctx, r.release.Chart, "beside", slices.Concat(driver, r.timerValues(), r.cfg.Beside)); err != nil {
 		return err
 	}
 	return r.applyChart(ctx, r.beside)

@@ -72,7 +72,7 @@ func (r *Rig) Install(ctx context.Context, values []string, helmArgs ...string) 
 	if err != nil {
 		return err
 	}
-	for _, value := range values {
+	for _, value := range append(r.timerValues(), values...) {
 		args = append(args, "--set", "ha-sidecar."+value)
 	}
 	return r.installRelease(ctx, slices.Concat([]string{"upgrade", "--install", InstalledRelease, driverChart, "--create-namespace"}, args, helmArgs))

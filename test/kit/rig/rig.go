@@ -103,7 +103,8 @@ type Config struct {
 	NodeArgs []string
 	// KubeletConfig has further lines of the configuration file of real kubelets: "nodeLeaseDurationSeconds: 16".
 	KubeletConfig []string
-	// ClusterArgs are given to the control plane, as COMPONENT=--flag=value.
+	// ClusterArgs are given to the control plane, as COMPONENT=--flag=value. On virtual nodes,
+	// --node-monitor-grace-period also sets failover.reconnectTimeout to 0, unless Values has that.
 	ClusterArgs []string
 	// FastControllers gives kube-controller-manager ten times its default rate of requests. That hides races.
 	FastControllers bool

@@ -52,6 +52,8 @@ func config(cfg rig.Config) rig.Config {
 		cfg.FeatureGates = "CSIVolumeHealth=false"
 	}
 	cfg.SidecarArgs = append(cfg.SidecarArgs, "--suspect-for="+suspectFor.String(), "--workload-free-moves=100")
+	// A node whose kubelet was killed refuses connections, and would fail a minute later by default.
+	cfg.Values = append([]string{"failover.reconnectTimeout=5s"}, cfg.Values...)
 	// A kubelet reports the volumes in use only with its status, and a mount waits for that.
 	cfg.NodeArgs = append(cfg.NodeArgs, "--node-status-update-frequency=2s")
 	// A kubelet renews its Lease every 10 s, and has no flag for that.
