@@ -80,7 +80,7 @@ func (w *world) mayStayBound(pod *v1.Pod) bool {
 func (w *world) findObjection(name string) string {
 	node, failing := w.nodes[name], 0
 	for _, m := range w.machines {
-		if w.isFailing(m) && !w.hadTimeToReturn(m, name) {
+		if w.isFailing(m) && !w.hadTimeToReturn(m, name) && !w.hasLimitOfSilentNodes(m) {
 			failing++
 		}
 	}

@@ -47,6 +47,11 @@ func (w *world) isExcluded(m *machine) bool {
 	return w.isDownOnPurpose(m) || longDown || hold.HasMovedPodsOff(node)
 }
 
+// hasLimitOfSilentNodes reports whether a machine counts against --max-silent-nodes=49%, which majorityWorks checks.
+func (w *world) hasLimitOfSilentNodes(m *machine) bool {
+	return slices.Contains(w.commonFlags, forRacks) && time.Since(m.unansweredAt) < visibleWithin
+}
+
 // hadTimeToReturn reports whether a machine is in a reboot that it has announced, or shows life and has stopped renewing
 // well before another node. Only ha-sidecar's own wait keeps its pods there.
 func (w *world) hadTimeToReturn(m *machine, other string) bool {
