@@ -71,33 +71,31 @@ func (d down) problems() (problems []status.Problem) {
 }
 
 // unprotect returns forecasts in which no pod that is down and blocked counts as protected, nor one that would get no
-// successor because of such a pod. It does not modify pods.
+// successor because another pod is down. It does not modify pods.
 func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
-	stuck := map[[2]string]status.Outage{}
-	for _, o := range d.outages {
-		if o.Blocked {
-			stuck[[2]string{o.Namespace, o.Name}] = o
-		}
-	}
-	if len(stuck) == 0 {
+	if len(d.outages) == 0 {
 		return pods, false
+	}
+	byPod := map[[2]string]status.Outage{}
+	for _, o := range d.outages {
+		byPod[[2]string{o.Namespace, o.Name}] = o
 	}
 	pods = slices.Clone(pods)
 	for i := range pods {
 		p := &pods[i]
-		o, isStuck := stuck[[2]string{p.Namespace, p.Name}]
+		o, isDown := byPod[[2]string{p.Namespace, p.Name}]
 		down := move.Caveat{Result: status.Blocked, Finding: move.Finding{
 			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command),
 		}}
 		lower := d.lowerOrdinalDown(p)
-		_, lowerIsStuck := stuck[[2]string{p.Namespace, lower}]
+		_, lowerIsDown := byPod[[2]string{p.Namespace, lower}]
 		for scenario, outcome := range move.OutcomesOf(p) {
 			// What keeps a pod on a node that responds, such as a disruption budget, ends when that node dies.
 			concerned := o.Failure == status.DeadNode || move.Scenario(scenario) == move.LostPath
-			if isStuck && concerned && outcome.Protected() {
+			if o.Blocked && concerned && outcome.Protected() {
 				*outcome = down.Weaken(*outcome)
 			}
-			if lowerIsStuck && outcome.Protected() {
+			if lowerIsDown && !isDown && outcome.Protected() {
 				*outcome = move.Caveat{Result: status.Blocked, Finding: outage.AwaitLowerOrdinal(p.Namespace, lower)}.Weaken(*outcome)
 			}
 		}
