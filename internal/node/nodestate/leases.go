@@ -75,6 +75,10 @@ type Leases struct {
 	silent sets.Set[string]
 	// heardSince is as findHeardSince returns it.
 	heardSince time.Time
+	// While all nodes renew in time, only a probe can change the evidence. Until then evidenceStands is true, and no
+	// port is due before nextProbeAt.
+	evidenceStands bool
+	nextProbeAt    time.Time
 	// shutdowns has the time at which each node was seen to announce its shutdown.
 	shutdowns map[string]time.Time
 	// failed has the nodes that are confirmed to be down.
@@ -157,6 +161,9 @@ func (l *Leases) sync(node string, now time.Time) (renewed bool) {
 	if returns := renewed && seen.isLate(now); returns && !l.isFiltered(node) {
 		delete(l.ports, node) // the probes that it missed while it was away do not make it filtered
 	}
+	if !l.ports[node].answers() && !l.isFiltered(node) { // a probe is due, or this renewal shows the port to be filtered
+		l.evidenceStands, l.nextProbeAt = false, time.Time{}
+	}
 	if renewed || !known {
 		seen = sighting{renewTime: renewTimeOf(lease), at: now, renewed: renewed, lateAfter: l.cfg.Grace}
 	}
@@ -194,10 +201,25 @@ func (l *Leases) isPastGrace(seen sighting, now time.Time) bool {
 
 func (l *Leases) overdueAfter(seen sighting) time.Duration { return max(l.cfg.Grace, seen.grace) }
 
+// isAtRest reports whether all nodes are seen to renew their Leases in time, and none shuts down or reads off.
+func (l *Leases) isAtRest(now time.Time) bool {
+	for _, seen := range l.seen {
+		if !seen.renewed || seen.isLate(now) || seen.readsOff {
+			return false
+		}
+	}
+	return len(l.shutdowns) == 0
+}
+
 // FindOverdue updates Overdue and Evidence, and reports whether either has changed.
 func (l *Leases) FindOverdue(now time.Time) (changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	atRest := l.isAtRest(now)
+	if atRest && l.evidenceStands {
+		return false
+	}
+	l.evidenceStands = atRest
 	l.forgetDeleted(now)
 	before := l.evidence
 	l.evidence, l.silent = l.weigh(now)

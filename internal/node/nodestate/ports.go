@@ -58,6 +58,10 @@ func (l *Leases) ProbePorts(ctx context.Context, changed func()) {
 func (l *Leases) findDuePorts(now time.Time) (due []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if now.Before(l.nextProbeAt) && l.isAtRest(now) {
+		return nil
+	}
+	l.nextProbeAt = now.Add(idleInterval)
 	var others time.Duration
 	for name, seen := range l.seen {
 		p := l.ports[name]
@@ -76,8 +80,10 @@ func (l *Leases) findDuePorts(now time.Time) (due []string) {
 			interval = l.whileRecent(seen, 0, now)
 			others = min(cmp.Or(others, idleInterval), l.whileRecent(seen, witnessInterval, now))
 		}
-		if now.Sub(p.probedAt) >= interval {
+		if at := p.probedAt.Add(interval); !now.Before(at) {
 			due = append(due, name)
+		} else if at.Before(l.nextProbeAt) {
+			l.nextProbeAt = at
 		}
 	}
 	if others == 0 {
@@ -135,6 +141,7 @@ func (l *Leases) probe(ctx context.Context, began time.Time, names []string) []p
 func (l *Leases) recordProbes(began time.Time, names []string, results []probeResult) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.evidenceStands, l.nextProbeAt = false, time.Time{}
 	for i, name := range names {
 		seen, known := l.seen[name]
 		if !known {

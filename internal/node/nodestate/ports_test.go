@@ -1,6 +1,7 @@
 package nodestate
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -22,5 +23,25 @@ func TestFilteredNodeIsProbedAgainWithBackoff(t *testing.T) {
 		if due := len(l.findDuePorts(now)) > 0; due != c.due {
 			t.Errorf("%+v: due is %v", c, due)
 		}
+	}
+}
+
+// BenchmarkSecondAtRest measures the periodic checks of one second, for 5,000 nodes that renew their Leases.
+func BenchmarkSecondAtRest(b *testing.B) {
+	now := time.Now()
+	for name, missedSince := range map[string]time.Time{"ports answer": {}, "ports are filtered": now.Add(-time.Hour)} {
+		b.Run(name, func(b *testing.B) {
+			l := NewLeases(Config{})
+			for i := range 5000 {
+				node := fmt.Sprint("node-", i)
+				l.seen[node] = sighting{renewTime: now, at: now, renewed: true, lateAfter: time.Minute}
+				l.ports[node] = port{probedAt: now, missedSince: missedSince}
+			}
+			for b.Loop() {
+				l.findDuePorts(now)
+				l.findDuePorts(now)
+				l.FindOverdue(now)
+			}
+		})
 	}
 }
