@@ -148,7 +148,7 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 		destroyed:     c.isDestroyed(c.trust(), node.Node),
 		keptOff:       c.whyKeptOff(node.Node),
 	}
-	v.taintRemoved = state.Ready() && hold.HasLostFenceTaint(node.Node) && node.renewTime.Equal(rec.RenewTime.Time)
+	v.taintRemoved = isTaintRemovedWhileReady(node)
 	v.awaitsStart = awaitsStart(node.Node)
 	v.evictionOverdue = c.isEvictionOverdue(node.Node, p)
 	v.startCheckDue = now.Sub(p.startCheckedAt) >= startCheckInterval
@@ -169,6 +169,12 @@ func (c *Controller) observe(node nodeWithLease, p *progress) view {
 		v.phase, v.renewing = phaseSwitchingOff, false
 	}
 	return v
+}
+
+// isTaintRemovedWhileReady reports whether a node has lost its taint while Kubernetes has yet to notice that it is off.
+func isTaintRemovedWhileReady(node nodeWithLease) bool {
+	stillOff := node.renewTime.Equal(recordOf(node.Node).RenewTime.Time)
+	return stillOff && reportsReady(node.Node) && hold.HasLostFenceTaint(node.Node)
 }
 
 // isWanted reports whether a node has failed, and the Planner waits for its machine to be off.

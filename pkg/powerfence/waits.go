@@ -102,13 +102,8 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 		if state := nodestate.Reported(node); v.phase == phaseSwitchingOff && state.Unknown() {
 			wait.Since = move.Earlier(wait.Since, cmp.Or(c.dueAt(node), state.Since))
 		}
-	case next == stepRead && !node.Spec.Unschedulable:
-		reason, wait.Message = waitDelay, machine+" has announced a shutdown, and has time to boot"
-		if until, rebooting := c.cfg.Evidence.Evidence().Rebooting[node.Name]; rebooting {
-			wait.Deadline = until.Add(requestTimeout)
-		}
 	case next == stepRead:
-		reason, wait.Message = waitCordoned, machine+" is cordoned, and is not verified to be off"
+		reason, wait.Message, wait.Deadline = c.describeMaintenance(node)
 	case v.phase == "", next == stepDestroyed:
 		return wait
 	case next == stepStayOff:
@@ -135,4 +130,13 @@ func (c *Controller) describeWait(node *v1.Node, v view, p *progress) status.Wai
 	}
 	wait.Reason, wait.Remedy = string(reason), reason.Remedy(move.ByName(node.Name))
 	return wait
+}
+
+// describeMaintenance returns the wait of a machine whose power is only read. The deadline is zero for a cordoned node.
+func (c *Controller) describeMaintenance(node *v1.Node) (_ move.Reason, message string, deadline time.Time) {
+	machine := "the machine of node " + node.Name
+	if until, rebooting := c.cfg.Evidence.Evidence().Rebooting[node.Name]; rebooting && !node.Spec.Unschedulable {
+		return waitDelay, machine + " has announced a shutdown, and has time to boot", until.Add(requestTimeout)
+	}
+	return waitCordoned, machine + " is cordoned, and is not verified to be off", time.Time{}
 }

@@ -60,7 +60,7 @@ func probePort(ctx context.Context, address netip.AddrPort, withHello bool) prob
 	}
 	conn, err := dialKubelet(ctx, address)
 	if conn != nil {
-		defer conn.Close()
+		defer func() { _ = conn.Close() }() // nothing needs to arrive
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED) && !address.Addr().IsLoopback(): // there it is our own kernel that refuses
