@@ -128,7 +128,7 @@ func isOvertaken(c *clusterView, node string) bool {
 }
 
 // hasPodsToMove is hasCoveredPods without the pods of a failed node that would stay whatever the limits say, because
-// they have no fence or no destination, or their machine has time to boot.
+// they have no fence or no destination, their machine has time to boot, or its power device was called and does not answer.
 func hasPodsToMove(c *clusterView, node string) bool {
 	if !hasCoveredPods(c, node) {
 		return false
@@ -148,8 +148,11 @@ func couldLeave(c *clusterView, n *nodePlan, p *podView) bool {
 	if slices.ContainsFunc(p.uses, func(u use) bool { return hasSidecar(c, u.handle) }) {
 		return true // only that sidecar knows
 	}
-	awaitsBoot := n.needsMachineOff() && c.Evidence.IsRebooting(n.name)
-	if p.stays() || awaitsBoot {
+	if p.stays() {
+		return false
+	}
+	awaitsMachine := c.Evidence.IsRebooting(n.name) || hold.WasSwitchedOff(n.object)
+	if awaitsMachine && n.needsMachineOff() {
 		return false
 	}
 	g := podGroup{p}

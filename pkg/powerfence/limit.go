@@ -36,6 +36,9 @@ func (c *Controller) isBackFromFence(node *v1.Node) bool {
 // another. For a machine whose kubelet still answers, or that has no pod left to move, the limit includes that machine
 // and each one that was switched off and is not back. In the first case it includes all others whose kubelets answer.
 func (c *Controller) findSeriesObstacle(node *v1.Node, count budget.Count) string {
+	if c.hasSentOff(node.Name) {
+		return "" // a repeated call takes no further machine
+	}
 	alive, isEmpty := c.cfg.Evidence.Evidence().Alive, c.cfg.IsParked(node.Name)
 	if !isEmpty && !alive[node.Name].KubeletAnswers {
 		return ""

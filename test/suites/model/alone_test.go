@@ -116,6 +116,10 @@ var costs = map[string]func(w *world, pod string) bool{
 	"only the fenced node fits the pod": func(w *world, name string) bool {
 		return w.pods[name] != nil && w.pods[name].Spec.NodeName == ""
 	},
+	"only the fenced node fits the pod, and its hold lasts": func(w *world, name string) bool {
+		pod := w.pods[name]
+		return pod != nil && len(pod.Spec.NodeSelector) > 0 && pod.Status.Phase == v1.PodPending && w.isHeld(pod.Spec.NodeName)
+	},
 	"the pod tolerates the hold": func(w *world, name string) bool {
 		pod := w.pods[name]
 		return pod != nil && hold.IsTolerated(pod, volume.ClusterName) && hold.Exists(w.nodes[pod.Spec.NodeName], volume.ClusterName)

@@ -258,3 +258,14 @@ func TestReplicaIsNotProtectedWhileALowerOrdinalIsStuck(t *testing.T) {
 		}
 	})
 }
+
+func TestPowerDeviceThatDoesNotAnswerDelaysNoSecondFailover(t *testing.T) {
+	for pause, s := range map[time.Duration]setup{2 * time.Minute: {detachFence: true}, cooldown + time.Minute: {}} {
+		s.defaultLimit, s.fixedPlacement = true, true
+		play(t, s, func(w *world) {
+			w.each(w.unplug, "n0") // Only the power fence could free files-0.
+			w.run(pause)
+			w.wantRescueAfter(hangKubelet, "n1", monitorGrace, time.Minute)
+		})
+	}
+}

@@ -54,6 +54,10 @@ func (w *world) checkSwitch(a action, m *machine) {
 // checkCutOff runs when the storage takes a volume from a running pod.
 func (w *world) checkCutOff(m *machine, name string) {
 	healthy := !m.broken.Has(name) && !m.storageLost
+	if pod := w.podOf(name); m.mute && w.storage.fencesByUnpublish() {
+		// A kubelet that stops no pod loses the volume of a pod that Kubernetes has deleted.
+		healthy = healthy && pod != nil && pod.UID == m.runs[name] && pod.DeletionTimestamp == nil
+	}
 	began := time.Now()
 	if va := w.attachments[name]; w.detachFence && va != nil && va.DeletionTimestamp != nil {
 		began = va.DeletionTimestamp.Time // nothing takes that back, however late the attacher is

@@ -13,6 +13,7 @@ import (
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
+	"github.com/ha-sidecar/ha-sidecar/pkg/powerfence"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
@@ -33,13 +34,14 @@ func isDeclaredOff(node *v1.Node) bool {
 // isExcluded reports whether a node that is down is no sign of a mass failure.
 func (w *world) isExcluded(m *machine) bool {
 	node := w.nodes[m.name]
-	if hasPowerTaint(node) || isDeclaredOff(node) {
+	readsOff := !m.on && m.hasPower() && node.Annotations[powerfence.AnnotationReadOn] != ""
+	if hasPowerTaint(node) || isDeclaredOff(node) || readsOff {
 		return true
 	}
 	canMove := func(pod *v1.Pod) bool {
 		return len(pod.Spec.Volumes) > 0 && !kube.Finished(pod) && !w.forced.Has(pod.UID) && w.findNode(pod) != ""
 	}
-	if slices.ContainsFunc(w.podsOn(m.name), canMove) {
+	if slices.ContainsFunc(w.podsOn(m.name), canMove) && !isBeingFenced(node) {
 		return false
 	}
 	state := nodestate.Reported(node)

@@ -128,7 +128,8 @@ func (r *reading) act(name string, f func()) {
 
 // wantNotWorking excuses a node that has only just returned.
 func (r *reading) wantNotWorking(pod string) {
-	if r.worksOn(pod, r.m) && time.Since(r.downs[pod].since) > visibleWithin {
+	justReturned := time.Since(r.downs[pod].since) <= visibleWithin || time.Since(r.m.silentAt) <= renewInterval
+	if r.worksOn(pod, r.m) && !justReturned {
 		r.violated("the remedy %q stops pod %s, which works on %s", r.text, pod, r.m.name)
 	}
 }
