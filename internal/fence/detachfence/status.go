@@ -38,7 +38,7 @@ func (f *Fencer) Problems() (problems []status.Problem) {
 		problems = append(problems, status.Problem{
 			Code:    status.VolumeKeptOff,
 			Message: fmt.Sprintf("neither volume %s nor another of its driver can be attached to node %s, whose Node was deleted after a fence, and is not known to have rebooted", e.PV, e.Node),
-			Remedy:  fmt.Sprintf("reboot the node; if this lasts, remove the key %s from ConfigMap %s/%s", name, f.cfg.Namespace, ConfigMap),
+			Remedy:  fmt.Sprintf("drain and reboot the node; if this lasts, remove the key %s from ConfigMap %s/%s", name, f.cfg.Namespace, ConfigMap),
 		})
 	}
 	return problems

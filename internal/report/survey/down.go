@@ -20,12 +20,15 @@ type down struct {
 	waits   []status.Wait
 	ofMoves map[string]status.Wait
 	now     time.Time
+	// nodesFail is also true if the pods that are down are all a sidecar's.
+	nodesFail bool
 	// lowerOrdinalDown names the pod that keeps the StatefulSet of another from recreating it, or returns "".
 	lowerOrdinalDown func(*status.Pod) string
 }
 
 func (s *Surveyor) findDown() down {
 	d, subjectOf := down{now: s.cfg.Clock.Now(), lowerOrdinalDown: s.lowerOrdinalDown}, s.subjects()
+	d.nodesFail = len(s.cfg.Failover.Troubles().ByNode) > 0
 	if s.cfg.Outages != nil {
 		d.outages, d.ofMoves = s.cfg.Outages()
 	}
@@ -73,7 +76,7 @@ func (d down) problems() (problems []status.Problem) {
 // unprotect returns forecasts in which no pod that is down and blocked counts as protected, nor one that would get no
 // successor because another pod is down. It does not modify pods.
 func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
-	if len(d.outages) == 0 {
+	if len(d.outages) == 0 && !d.nodesFail {
 		return pods, false
 	}
 	byPod := map[[2]string]status.Outage{}
@@ -88,14 +91,13 @@ func (d down) unprotect(pods []status.Pod) (_ []status.Pod, changed bool) {
 			Reason: move.Reason(o.Reason), Detail: "the pod is down now: " + o.Message, Remedy: move.Join(": ", o.Remedy, o.Command),
 		}}
 		lower := d.lowerOrdinalDown(p)
-		_, lowerIsDown := byPod[[2]string{p.Namespace, lower}]
 		for scenario, outcome := range move.OutcomesOf(p) {
 			// What keeps a pod on a node that responds, such as a disruption budget, ends when that node dies.
 			concerned := o.Failure == status.DeadNode || move.Scenario(scenario) == move.LostPath
 			if o.Blocked && concerned && outcome.Protected() {
 				*outcome = down.Weaken(*outcome)
 			}
-			if lowerIsDown && !isDown && outcome.Protected() {
+			if lower != "" && !isDown && outcome.Protected() {
 				*outcome = move.Caveat{Result: status.Blocked, Finding: outage.AwaitLowerOrdinal(p.Namespace, lower)}.Weaken(*outcome)
 			}
 		}

@@ -120,6 +120,10 @@ var costs = map[string]func(w *world, pod string) bool{
 		pod := w.pods[name]
 		return pod != nil && len(pod.Spec.NodeSelector) > 0 && pod.Status.Phase == v1.PodPending && w.isHeld(pod.Spec.NodeName)
 	},
+	"a Node that was deleted before its fence registers again": func(w *world, name string) bool {
+		pod := w.podOf(name)
+		return pod != nil && pod.Status.Phase == v1.PodPending && w.isClosed(pod.Spec.NodeName) && !w.isHeld(pod.Spec.NodeName)
+	},
 	"the pod tolerates the hold": func(w *world, name string) bool {
 		pod := w.pods[name]
 		return pod != nil && hold.IsTolerated(pod, volume.ClusterName) && hold.Exists(w.nodes[pod.Spec.NodeName], volume.ClusterName)

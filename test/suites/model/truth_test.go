@@ -161,7 +161,7 @@ func (w *world) worksOn(name string, m *machine) bool {
 // unreturned names the machines that are off, fenced or held.
 func (u *untidy) unreturned() (names []string) {
 	for _, m := range u.machines {
-		if !u.isInService(m) || slices.ContainsFunc(u.nodes[m.name].Spec.Taints, func(t v1.Taint) bool { return hold.IsKey(t.Key) }) {
+		if !u.isInService(m) || u.isClosed(m.name) || slices.ContainsFunc(u.nodes[m.name].Spec.Taints, func(t v1.Taint) bool { return hold.IsKey(t.Key) }) {
 			names = append(names, m.name)
 		}
 	}
@@ -184,7 +184,8 @@ func (u *untidy) wantWaitsToEnd() {
 	}
 	for _, name := range left {
 		explains := func(p status.Problem) bool {
-			return p.Code == status.WaitOverdue && strings.Contains(p.Message, "node "+name)
+			namesAWait := p.Code == status.WaitOverdue || p.Code == status.VolumeKeptOff
+			return namesAWait && strings.Contains(p.Message, "node "+name)
 		}
 		if !slices.ContainsFunc(problems, explains) {
 			u.violated("node %s is still off or held, and no problem says why: %+v", name, problems)
