@@ -302,7 +302,7 @@ func TestReconnectTimeoutCanBeZero(t *testing.T) {
 			t.Errorf("%s gives %v", value, args)
 		}
 	}
-	if _, err := template(t, path(t), cluster("failover.reconnectTimeout=60")...); err == nil || !strings.Contains(err.Error(), "is no duration") {
-		t.Errorf("a number without a unit gives %v", err)
+	if out, err := template(t, path(t), cluster("failover.reconnectTimeout=60")...); err == nil || !strings.Contains(out, "is no duration") {
+		t.Errorf("a number without a unit gives %v: %s", err, out)
 	}
 }
