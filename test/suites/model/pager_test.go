@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // This file checks the pager against what the pods of a paired history did.
@@ -109,12 +111,25 @@ func (p pairedHistory) neededNoOne(g gap) bool {
 	return faults == 1 && g.moved && g.to-g.from <= seconds(rescuedWithin)
 }
 
+// pageDueAfter adds the boot time for a pod that a graceful shutdown has stopped. The power fence waits that long, and
+// needs no person for it.
+func (p pairedHistory) pageDueAfter(g gap) time.Duration {
+	for _, i := range p.incidents {
+		stoppedIt := g.from >= seconds(i.at) && g.from <= seconds(i.at+machineStopsAfter)
+		if p.power && i.fault == "a graceful shutdown" && stoppedIt {
+			return pagesWithin + nodestate.BootTime
+		}
+	}
+	return pagesWithin
+}
+
 func (p pairedHistory) checkPager(t *testing.T, u uptime) {
 	t.Helper()
 	gaps := u.gaps()
 	for _, g := range gaps {
-		inTime := func(at int) bool { return at >= g.from && at <= g.from+seconds(pagesWithin) }
-		if g.to-g.from > seconds(pagesWithin) && !slices.ContainsFunc(u.pagedAt, inTime) {
+		due := g.from + seconds(p.pageDueAfter(g))
+		inTime := func(at int) bool { return at >= g.from && at <= due }
+		if g.to > due && !slices.ContainsFunc(u.pagedAt, inTime) {
 			t.Errorf("pod %s is down from second %d to %d, and the pager fires at %v", g.pod, g.from, g.to, u.pagedAt)
 		}
 	}
