@@ -106,7 +106,17 @@ func workloadsOf(pods []*v1.Pod) sets.Set[string] {
 
 // attacherLease returns nil if no attacher of the driver is elected.
 func (c *check) attacherLease(driver string) *coordinationv1.Lease {
-	return c.findLease(attacherLeaseName(driver), c.hasStorageRights)
+	return c.findLease(attacherLeaseName(driver), c.attacherNamespaces(driver))
+}
+
+// attacherNamespaces selects the namespaces in which a Lease may be that of a driver's attacher. An attacher with a
+// client certificate has no ServiceAccount with storage rights, and to ignore it could cause two writers. So a Lease
+// is ignored only while a namespace with those rights has the real one.
+func (c *Checker) attacherNamespaces(driver string) func(namespace string) bool {
+	if c.findLease(attacherLeaseName(driver), c.hasStorageRights) != nil {
+		return c.hasStorageRights
+	}
+	return func(string) bool { return true }
 }
 
 // hasStorageRights is false for the namespace of a tenant, who can give any name to a Lease or a container.
@@ -119,7 +129,7 @@ func (c *check) leaseNamed(name string) *coordinationv1.Lease {
 }
 
 // findLease returns a Lease of that name that is in use in one of the selected namespaces, or nil.
-func (c *check) findLease(name string, selects func(namespace string) bool) *coordinationv1.Lease {
+func (c *Checker) findLease(name string, selects func(namespace string) bool) *coordinationv1.Lease {
 	for _, obj := range c.cfg.Elections.List() {
 		lease, ok := obj.(*coordinationv1.Lease)
 		named := ok && lease.Name == name && selects(lease.Namespace)

@@ -109,9 +109,9 @@ func (t *Thaw) mayBeFrozen(last term) bool {
 func (t *Thaw) nodesThatLed(driver string) sets.Set[string] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	nodes, name := sets.New[string](), attacherLeaseName(driver)
+	nodes, name, counts := sets.New[string](), attacherLeaseName(driver), t.checker.attacherNamespaces(driver)
 	for key, known := range t.terms {
-		if key.Name != name || !t.checker.hasStorageRights(key.Namespace) {
+		if key.Name != name || !counts(key.Namespace) {
 			continue
 		}
 		for _, last := range known.byPod {

@@ -51,7 +51,7 @@ func TestTenantThatImitatesTheAttacherKeepsNoPod(t *testing.T) {
 		"another leader follows": func(w *world) { w.kill(0) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.addTenant(namespace) }}, func(w *world) {
+			play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.addTenant(namespace); w.placeAttacher("n2", nil) }}, func(w *world) {
 				w.imitateAttacher("n1")
 				w.do(func() { next(w) })
 				w.spreadRenewals()
@@ -59,6 +59,14 @@ func TestTenantThatImitatesTheAttacherKeepsNoPod(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOnlyAttacherCountsWithoutStorageRights(t *testing.T) {
+	play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.addTenant(namespace) }}, func(w *world) {
+		w.imitateAttacher("n1")
+		w.cut("n1")
+		w.wantStays(move.AttacherMayThaw)
+	})
 }
 
 func TestAttacherCountsInANamespaceThatGetsStorageRightsLater(t *testing.T) {
