@@ -82,9 +82,7 @@ func (l *Leases) ReadFailed(ctx context.Context, node string) (bool, error) {
 	if !failed {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	renewTime, err := ReadRenewTime(ctx, l.cfg.Client, node)
+	renewTime, err := l.readRenewTimeBriefly(ctx, node)
 	return err == nil && renewTime.Equal(last), err
 }
 
@@ -95,9 +93,7 @@ func (l *Leases) ReadRenewed(ctx context.Context, node string) (bool, error) {
 	if !failed {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	renewTime, err := ReadRenewTime(ctx, l.cfg.Client, node)
+	renewTime, err := l.readRenewTimeBriefly(ctx, node)
 	return !renewTime.IsZero() && !renewTime.Equal(last), err
 }
 
@@ -109,6 +105,12 @@ func (l *Leases) ReadStillFailed(ctx context.Context, node string) (bool, error)
 		return false, nil
 	}
 	return l.ReadFailed(ctx, node)
+}
+
+func (l *Leases) readRenewTimeBriefly(ctx context.Context, node string) (time.Time, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	return ReadRenewTime(ctx, l.cfg.Client, node)
 }
 
 // ReadRenewTime reads the renewTime of a node's Lease from the API server. It is zero if there is none.
