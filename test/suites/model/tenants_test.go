@@ -70,10 +70,12 @@ func TestOnlyAttacherCountsWithoutStorageRights(t *testing.T) {
 }
 
 func TestAttacherCountsInANamespaceThatGetsStorageRightsLater(t *testing.T) {
-	play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.addTenant(namespace) }}, func(w *world) {
+	play(t, setup{detachFence: true, noPower: true, prepare: func(w *world) { w.addTenant(namespace); w.placeAttacher("n2", nil) }}, func(w *world) {
 		w.spreadRenewals()
 		w.do(func() {
-			fakeapi.Edit(w.api, "", "attacher", func(b *rbacv1.ClusterRoleBinding) { b.Subjects[0].Namespace = tenant })
+			fakeapi.Edit(w.api, "", "attacher", func(b *rbacv1.ClusterRoleBinding) {
+				b.Subjects = append(b.Subjects, rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: tenant, Name: "csi"})
+			})
 		})
 		w.imitateAttacher("n1")
 		w.cut("n1")
