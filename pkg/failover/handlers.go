@@ -29,7 +29,7 @@ const capacityDelay = 5 * time.Second
 
 // trigger turns informer events into reconciles. While all volumes are healthy only Nodes matter, for
 // the circuit breaker. Pods and attachments matter on the failing nodes, and on other nodes while a
-// pod is stranded.
+// pod is stranded or a failing volume has no pod.
 type trigger struct {
 	c      chan struct{}
 	synced []cache.InformerSynced
@@ -37,6 +37,8 @@ type trigger struct {
 	nodes atomic.Pointer[map[string]bool]
 	// stranded is true if the last decision found a pod that no node can run.
 	stranded atomic.Bool
+	// unused is true if it found a failing volume without a pod, which is freed once a successor waits for it.
+	unused atomic.Bool
 	// delayed is true while the timer for capacityDelay runs.
 	delayed atomic.Bool
 }
@@ -104,7 +106,8 @@ func (t *trigger) onChange(before, after any) {
 	case *v1.Node:
 		relevant = !onlyHeartbeat(before, after)
 	case *v1.Pod:
-		relevant = nodes[obj.Spec.NodeName]
+		maySucceed := t.unused.Load() && waitsOnNode(obj) && len(kube.ClaimNames(obj)) > 0
+		relevant = nodes[obj.Spec.NodeName] || maySucceed
 	case *storagev1.VolumeAttachment:
 		relevant = nodes[obj.Spec.NodeName]
 	}
@@ -145,9 +148,10 @@ func (t *trigger) fire() {
 
 // watch limits the trigger to changes that concern d.
 func (t *trigger) watch(d Decision) {
-	t.stranded.Store(slices.ContainsFunc(d.Answers, func(a Answer) bool {
-		return slices.ContainsFunc(a.Reasons, func(r Reason) bool { return r.Code == CodeNowhereToGo || r.Code == CodePodAffinity })
-	}))
+	t.stranded.Store(hasReason(d, CodeNowhereToGo, CodePodAffinity))
+	if unused := hasReason(d, CodeNoUser); t.unused.Swap(unused) != unused {
+		t.fire() // the decision may have missed the successor
+	}
 	if len(d.Answers) == 0 {
 		t.nodes.Store(nil)
 		return
@@ -162,6 +166,12 @@ func (t *trigger) watch(d Decision) {
 	t.nodes.Store(&nodes)
 	// The decision may have missed changes on a node that was not yet watched.
 	t.fire()
+}
+
+func hasReason(d Decision, codes ...Code) bool {
+	return slices.ContainsFunc(d.Answers, func(a Answer) bool {
+		return slices.ContainsFunc(a.Reasons, func(r Reason) bool { return slices.Contains(codes, r.Code) })
+	})
 }
 
 // onlyHeartbeat reports whether a Node update changes no field that decisions use.

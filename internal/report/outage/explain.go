@@ -79,6 +79,7 @@ func (t *Tracker) explain(o *outage, a activity) explanation {
 	case !found, e.final, e.step == status.Starting:
 	case m.Why.Reason == move.Unconfirmed && e.step == status.Detecting:
 	case m.Why.Reason == move.NoUser && o.kind == status.LostPath: // Kubernetes detaches the volume of an evicted pod
+	case m.Why.Reason == move.NoUser && m.Why.Until.IsZero(): // the machine's fence begins once a successor waits
 	case m.Step == status.Observed:
 		e.step, e.why.Reason = m.Step, move.OnlyObserving
 	case m.Step == status.Refused && a.switchesOff:
