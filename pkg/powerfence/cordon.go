@@ -8,6 +8,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 )
 
 // readInterval is how often the devices of a node in maintenance are asked while pods wait for its volumes.
@@ -17,6 +19,13 @@ const readInterval = 10 * time.Second
 // such a node is only read.
 func (c *Controller) isInMaintenance(node *v1.Node) bool {
 	return node.Spec.Unschedulable || c.cfg.Evidence.Evidence().IsRebooting(node.Name)
+}
+
+// wasStoppedForRemoval reports whether the machine of a node that is being removed reads off, and has read on in this
+// boot. Autoscalers do not always cordon a node before they stop it.
+func (c *Controller) wasStoppedForRemoval(node nodeWithLease, m method) bool {
+	readsOff := c.readings.get(silence{node.Name, node.renewTime}).isOff && c.findings.readOn(node.Node, m)
+	return readsOff && nodestate.IsBeingRemoved(node.Node) && !isBeingFenced(node.Node)
 }
 
 // readPower taints a node in maintenance once its machine reads off. It switches nothing: a person may be working on it.

@@ -49,6 +49,9 @@ func (c *Controller) switchOff(ctx context.Context, node nodeWithLease, p *progr
 	if wanted, err := c.readAgain(ctx, node, m); !wanted || err != nil {
 		return err
 	}
+	if c.wasStoppedForRemoval(node, m) {
+		return c.readPower(ctx, node, p)
+	}
 	if !c.chargeOff(node.Node) {
 		return nil // an obstacle has come up just now
 	}
