@@ -189,7 +189,7 @@ func (c *Controller) expected(t trust, node *v1.Node) []method {
 
 func (c *Controller) findCaveats(t trust, node *v1.Node, losesPower bool) (caveats []move.Caveat) {
 	add := func(result status.Result, reason move.Reason, detail string) {
-		caveats = append(caveats, move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: detail}})
+		caveats = append(caveats, move.Caveat{Result: result, Finding: move.Finding{Reason: reason, Detail: detail, Remedy: reason.Forecast().Remedy}})
 	}
 	wait, expected := c.waits.get(node.Name), c.expected(t, node)
 	stuck := wait.LastError != "" || c.cfg.Clock.Now().After(wait.Deadline)

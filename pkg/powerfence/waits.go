@@ -3,6 +3,7 @@ package powerfence
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -42,6 +43,12 @@ func (w *waits) get(node string) status.Wait {
 	return w.byNode[node]
 }
 
+func (w *waits) list() []status.Wait {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Collect(maps.Values(w.byNode))
+}
+
 // set keeps the start and the last error while the reason stays. A wait without a reason is removed.
 func (w *waits) set(wait status.Wait) {
 	w.mu.Lock()
@@ -71,13 +78,24 @@ func (w *waits) setError(node, message string) {
 
 // Waits returns what the unfinished fences are waiting for, in the order of their nodes.
 func (c *Controller) Waits() (all []status.Wait) {
-	c.waits.mu.Lock()
-	defer c.waits.mu.Unlock()
-	for _, wait := range c.waits.byNode {
-		all = append(all, wait)
+	for _, wait := range c.waits.list() {
+		all = append(all, c.correctForReturn(wait))
 	}
 	slices.SortFunc(all, func(a, b status.Wait) int { return strings.Compare(a.Node, b.Node) })
 	return all
+}
+
+// correctForReturn replaces the wait of a node that has come back during a call to its device, which may take minutes.
+// The old remedy would have a user switch off a machine that works.
+func (c *Controller) correctForReturn(wait status.Wait) status.Wait {
+	node, err := c.nodes.Get(wait.Node)
+	if err != nil || !move.Reason(wait.Reason).MayDeclareOff() || !c.stateOf(node).Alive() {
+		return wait
+	}
+	wait.Reason, wait.Remedy = string(waitUncertain), ""
+	wait.Message = "node " + node.Name + " responds again, and a call to its power device has not ended yet"
+	wait.Deadline = c.cfg.Clock.Now().Add(c.file.Load().longestTimeout(node))
+	return wait
 }
 
 // describeWait names what a node waits for until its next step has succeeded.
