@@ -162,8 +162,10 @@ func (w *world) callBMC(m *machine, a action) error {
 	case a == actionOn:
 		w.boot(m)
 	case !m.on:
+		m.readOffAt = time.Now()
 		return errReadsOff
 	}
+	m.readOffAt = time.Time{}
 	return nil
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/failover"
 	"github.com/ha-sidecar/ha-sidecar/pkg/status"
@@ -226,6 +228,55 @@ func TestStatusWarnsOfANodeThatCanShowNoLife(t *testing.T) {
 		w.spreadRenewals()
 		if got := w.problem(status.ProbeBlocked); !strings.Contains(got, "no time to reconnect before a fence: n1") {
 			t.Errorf("the problem is %q", got)
+		}
+	})
+}
+
+func TestMachineThatItsAutoscalerHasStoppedGetsNoPowerOff(t *testing.T) {
+	for name, tc := range map[string]struct {
+		goDown func(*world, *machine)
+		offs   int
+	}{
+		"it is stopped": {(*world).shutDown, 0},
+		"it hangs":      {func(_ *world, m *machine) { isolate(m) }, 1},
+	} {
+		for _, taint := range []v1.Taint{chosenForScaleDown, disruptedByKarpenter} {
+			t.Run(name+"/"+taint.Key, func(t *testing.T) {
+				play(t, withEachFence["power"], func(w *world) {
+					w.spreadRenewals()
+					w.wantRescueAfter(func(m *machine) { w.taintNode(m, taint); tc.goDown(w, m) }, "n1", monitorGrace, 70*time.Second)
+					if w.count("off") != tc.offs {
+						t.Errorf("the calls are %q", w.calls)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestLateSuccessorGetsItsVolumeAtOnce(t *testing.T) {
+	for _, late := range []time.Duration{time.Minute, 70 * time.Second, 80 * time.Second} {
+		t.Run(late.String(), func(t *testing.T) {
+			play(t, withEachFence["power"], func(w *world) {
+				w.spreadRenewals()
+				w.each(func(m *machine) { w.confineToZone(m); w.drain(m); w.shutDown(m); w.forceDelete("db-1") }, "n1")
+				w.run(late)
+				w.do(func() { w.editPod("db-1", func(pod *v1.Pod) { pod.Spec.NodeName = "n3"; setScheduled(pod) }) })
+				w.await("the pod runs elsewhere", 10*time.Second, w.allRun)
+			})
+		})
+	}
+}
+
+func TestNodeThatReturnsDuringACallIsNotToBeConfirmedOff(t *testing.T) {
+	play(t, withEachFence["power"], func(w *world) {
+		w.spreadRenewals()
+		w.each(func(m *machine) { isolate(m); w.devices[m.name] = hangs }, "n1")
+		w.await("the third call begins", 4*time.Minute, func() bool { return w.count("off") == 3 })
+		w.each(func(m *machine) { m.ailments = ailments{} }, "n1")
+		w.run(40 * time.Second)
+		if report := fmt.Sprintf("%+v", w.status()); strings.Contains(report, "confirm-off n1") {
+			t.Errorf("the status is %s", report)
 		}
 	})
 }

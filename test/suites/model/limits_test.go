@@ -34,7 +34,10 @@ func isDeclaredOff(node *v1.Node) bool {
 // isExcluded reports whether a node that is down is no sign of a mass failure.
 func (w *world) isExcluded(m *machine) bool {
 	node := w.nodes[m.name]
-	readsOff := !m.on && m.hasPower() && node.Annotations[powerfence.AnnotationReadOn] != ""
+	// The power is read once a minute, so a start shows only then, or when the kubelet renews.
+	startIsUnseen := m.readOffAt.After(m.renewed) && time.Since(m.readOffAt) < time.Minute+renewInterval
+	seemsOff := !m.on || startIsUnseen
+	readsOff := seemsOff && m.hasPower() && node.Annotations[powerfence.AnnotationReadOn] != ""
 	if hasPowerTaint(node) || isDeclaredOff(node) || readsOff {
 		return true
 	}

@@ -54,6 +54,8 @@ type machine struct {
 	silentAt time.Time
 	// unansweredAt is when its port was last silent.
 	unansweredAt time.Time
+	// readOffAt is when its BMC last answered, if that answer was "off". It is zero otherwise.
+	readOffAt time.Time
 	// started is true once this boot has renewed its Lease.
 	started bool
 	// startedByUser is true if a user began this boot, of which ha-sidecar learns only from the kubelet.
