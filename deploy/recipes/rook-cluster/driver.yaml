@@ -1,4 +1,5 @@
 # A merge patch for each Driver of ceph-csi-operator v1.0.4. See docs/setup/ceph.md.
+# It needs Rook 1.20 or later. Rook 1.18 and 1.19 would undo it, so use operator-config.yaml there.
 spec:
   # The fence needs the socket and the sidecar of csi-addons.
   deployCsiAddons: true

@@ -1,4 +1,5 @@
 # A merge patch for the Driver rook-ceph.rbd.csi.ceph.com of ceph-csi-operator v1.0.4. See docs/sidecar/ceph.md.
+# It needs Rook 1.20 or later, because Rook 1.18 and 1.19 would undo it.
 spec:
   # The fence needs the socket and the sidecar of csi-addons.
   deployCsiAddons: true
