@@ -48,6 +48,8 @@ type cluster struct {
 	installed []*coordinationv1.Lease
 	// forbidden has the resources that the user may not list, and what the plan lacks without each.
 	forbidden map[string]string
+	// rookVersions has the version of Rook for each driver for which the network fence is proposed.
+	rookVersions map[string]rookMinor
 
 	// problems are those that status would report.
 	problems []status.Problem
@@ -76,6 +78,10 @@ func readCluster(ctx context.Context, client kubernetes.Interface, clk clock.Pas
 		if coverage.IsCandidate(lease.Name) && lease.Spec.RenewTime != nil && clk.Since(lease.Spec.RenewTime.Time) < coverage.GoneAfter {
 			c.installed = append(c.installed, lease)
 		}
+	}
+	c.rookVersions = map[string]rookMinor{}
+	for _, driver := range c.networkFenced() {
+		c.rookVersions[driver] = c.readRookVersion(ctx, client, driver)
 	}
 	drivers := volume.ClusterDrivers(nil, c.hasSidecar)
 	c.problems, c.keptByBudgets = survey.Preview(caches, drivers, c.coveredPods())

@@ -87,6 +87,9 @@ func (p *planner) adviceFor(class *storagev1.StorageClass) (advice []string) {
 		advice = append(advice, "The detach fence does not free the node on which the attacher of driver "+driver+" leads, because a frozen attacher could undo the fence. "+
 			sentence(move.AttacherMayThaw.Forecast().Remedy))
 	}
+	if version, ok := p.rookVersions[driver]; ok {
+		advice = append(advice, version.advice())
+	}
 	if known.OnNodes {
 		advice = append(advice, "If the storage runs on these nodes, give its daemons the toleration {key: "+hold.Taint(volume.ClusterName).Key+", operator: Exists}, so that they can start on a held node.")
 	}
