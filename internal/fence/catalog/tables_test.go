@@ -44,7 +44,7 @@ func (d Driver) afterPulledCord() string {
 	case d.OwnFailover != "":
 		return "Left to " + d.OwnFailover + ", so **keep that on**."
 	case d.fenceName() == "":
-		return "**Pods stay.**"
+		return "**Pods stay**, unless you run [Self Node Remediation](docs/setup/self-node-remediation.md)."
 	}
 	return "Pods move by " + d.fenceName() + "."
 }
