@@ -64,13 +64,15 @@ func (d *Driver) Fence(ctx context.Context, f volume.NetworkFence) error {
 }
 
 // attempt creates an object even if an earlier one is unanswered, because the controller's backoff grows to minutes.
+// It outwaits a failed call: with authentication, csi-addons cancels the calls of a connection every 30 s, and retries them.
 func (d *Driver) attempt(ctx context.Context, f volume.NetworkFence, earlier []object) (effective time.Time, err error) {
 	name, err := d.create(ctx, f, fenced)
 	if err != nil {
 		return effective, err
 	}
 	d.mu.Lock()
-	d.attempts[name] = &attempt{created: time.Now()}
+	created := time.Now()
+	d.attempts[name] = &attempt{created: created}
 	superseded := filter(earlier, func(o object) bool { return !d.trusts(o) || o.hasFailed() })
 	d.mu.Unlock()
 	d.distrust(superseded)
@@ -84,7 +86,7 @@ func (d *Driver) attempt(ctx context.Context, f volume.NetworkFence, earlier []o
 		switch pending = filter(objects, func(o object) bool { return o.Name == name }); {
 		case len(pending) == 0:
 			return nil, fmt.Errorf("NetworkFence %s was deleted before the storage answered", name)
-		case pending[0].hasFailed():
+		case time.Since(created) >= trustedFor:
 			return nil, errors.New(pending[0].describe())
 		}
 		return pending, nil

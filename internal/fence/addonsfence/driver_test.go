@@ -228,6 +228,15 @@ func TestControllerIsDeadOrFails(t *testing.T) {
 	}
 }
 
+func TestFenceWaitsForTheControllersOwnRetry(t *testing.T) {
+	run(t, func(w *world) {
+		w.do(func() { w.failing = true })
+		time.AfterFunc(10*time.Second, func() { w.do(func() { w.failing = false }) })
+		w.must(w.Fence, true, rbd)
+		w.wantObjects(1)
+	})
+}
+
 func TestAnswerThatOutlastsACallCounts(t *testing.T) {
 	run(t, func(w *world) {
 		w.do(func() { w.latency[fenced] = 90 * time.Second })
