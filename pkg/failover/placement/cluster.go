@@ -99,9 +99,10 @@ func (c *Cluster) successorOf(pod *v1.Pod) *successor {
 	s := c.successors[pod]
 	if s == nil {
 		info := *c.info(pod)
+		info.pod = withoutMigrationSelectors(pod)
 		info.requests, info.volumes, info.isSuccessor = requests(pod, false), nil, true
 		s = &successor{
-			podInfo: &info, selector: nodeaffinity.GetRequiredNodeAffinity(pod),
+			podInfo: &info, selector: nodeaffinity.GetRequiredNodeAffinity(info.pod),
 			features: c.featuresOf(pod), claims: c.claimsOf(pod), affinityTerms: terms(pod, affinity(pod)),
 		}
 		if len(c.successors) >= maxSuccessors {
