@@ -30,6 +30,8 @@ type host struct {
 	asker      VolumeAsker
 	// sys, proc and dev are the paths of /sys, /proc and /dev.
 	sys, proc, dev string
+	// cephSources is the last result of findCephSources.
+	cephSources []string
 	// mounts reads the mount table.
 	mounts func() ([]*mountinfo.Info, error)
 	// mapTable reads the table of a device-mapper device.

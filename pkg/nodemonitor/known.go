@@ -114,6 +114,11 @@ func (k *knownFilesystems) wasMountOf(handle volume.Handle, m *mountinfo.Info) b
 	return k.contains(func(f *knownFilesystem) bool { return f.handle == handle && f.mountedBy(m) })
 }
 
+// hasDevice reports whether a block device is known to be that of some volume.
+func (k *knownFilesystems) hasDevice(dir string) bool {
+	return k.contains(func(f *knownFilesystem) bool { return f.object.dir == dir && !f.object.gone() })
+}
+
 func (k *knownFilesystems) hasFailed(m *mountinfo.Info) bool {
 	return k.contains(func(f *knownFilesystem) bool { return f.failed && f.mountedBy(m) })
 }

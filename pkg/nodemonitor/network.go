@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -25,9 +24,13 @@ func (h *host) network() (*volume.NodeNetwork, error) {
 	if err != nil {
 		return nil, err
 	}
+	sources, err := h.findCephSources(interfaces[serviceInterface])
+	if err != nil {
+		return nil, err
+	}
 	return &volume.NodeNetwork{
 		BootID:     readLine(filepath.Join(h.proc, "1/root/proc/sys/kernel/random/boot_id")),
-		Interfaces: sourceAddresses(interfaces), Clients: h.rbdClients(),
+		Interfaces: sourceAddresses(interfaces), Clients: h.rbdClients(), Sources: sources,
 	}, nil
 }
 
@@ -52,17 +55,4 @@ func isFloating(address netip.Prefix, earlier []netip.Prefix) bool {
 		hasNoSubnetOfItsOwn := address.IsSingleIP() || address.Masked() == first.Masked()
 		return hasNoSubnetOfItsOwn && first.Contains(address.Addr())
 	})
-}
-
-// rbdClients returns the addresses at which Ceph sees the kernel's RBD devices. Behind NAT, no interface has them.
-func (h *host) rbdClients() (clients []string) {
-	files, _ := filepath.Glob(filepath.Join(h.sys, "bus/rbd/devices/*/client_addr")) // the pattern is valid
-	for _, file := range files {
-		endpoint, _, _ := strings.Cut(readLine(file), "/") // ADDRESS:PORT/NONCE
-		if client, err := netip.ParseAddrPort(endpoint); err == nil && !client.Addr().IsUnspecified() {
-			clients = append(clients, client.Addr().String())
-		}
-	}
-	slices.Sort(clients)
-	return slices.Compact(clients)
 }

@@ -65,6 +65,8 @@ func (h *host) kernelLeftover(f knownFilesystem, mounted map[deviceNumber]string
 		return "", nil // the volume was a directory of a disk that stays in use
 	case h.hasSuperblock(dir):
 		return unmountUnfinished(dir), nil
+	case mappedImage(dir) != "":
+		return stillMapped(dir), nil
 	case hasHolders(dir):
 		return "another device is built on the volume's device " + filepath.Base(dir), nil
 	case h.waitsForStorage(dir), slices.ContainsFunc(strings.Fields(readLine(filepath.Join(dir, "inflight"))), func(n string) bool { return n != "0" }):
@@ -92,6 +94,8 @@ func (h *host) anyKernelLeftover(mounted map[deviceNumber]string) (string, error
 			return "", fmt.Errorf("finding a block device: %w", err)
 		case h.hasSuperblock(dir):
 			return unknown + unmountUnfinished(dir), nil
+		case !hasHolders(dir) && mappedImage(dir) != "" && !h.known.hasDevice(dir):
+			return unknown + stillMapped(dir), nil
 		case !hasHolders(dir) && h.waitsForStorage(dir): // a path of a map is judged by the map
 			return unknown + writesQueued(dir), nil
 		}

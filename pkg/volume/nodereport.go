@@ -36,6 +36,8 @@ type NodeNetwork struct {
 	Interfaces []string `json:"interfaces"`
 	// Clients are the addresses at which the storage sees the node's mounts, as far as the kernel shows them.
 	Clients []string `json:"clients,omitempty"`
+	// Sources are the local addresses of the node's connections to Ceph. NAT may change them on the way.
+	Sources []string `json:"sources,omitempty"`
 }
 
 // VolumeReport is the condition of one or more volumes.
