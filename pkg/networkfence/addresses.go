@@ -1,12 +1,14 @@
 package networkfence
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/internal/node/nodestate"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
@@ -62,6 +64,35 @@ func (f *Fencer) chooseAddresses(ctx context.Context, node *v1.Node) (cidrs []st
 	}
 	cidrs, err = fenceaddress.Choose(addresses, f.allAddresses(), f.isLive(ctx))
 	return cidrs, !addresses.IsComplete(), err
+}
+
+// checkSources says in advance what chooseAddresses would find about the node's connections. It reads only caches.
+func (f *Fencer) checkSources(node *v1.Node) error {
+	addresses := f.addressesOf(node)
+	var sharers []fenceaddress.Node
+	for _, cidr := range addresses.SeenSources() {
+		if name := f.findOtherNodeWith(cidr, node.Name); name != "" {
+			sharers = append(sharers, fenceaddress.Node{Name: name, Interfaces: []string{cidr}})
+		}
+	}
+	if err := addresses.CheckSources(sharers, func(string) (bool, error) { return true, nil }); err != nil {
+		return move.RefusalError{
+			Reason: move.FenceNotTrusted, Detail: err.Error(),
+			Remedy: "route the node's traffic to Ceph from an address of its own, then drain and reboot the node; if NAT replaces that address, state the one that Ceph sees in failover.fenceAddresses",
+		}
+	}
+	return nil
+}
+
+// findOtherNodeWith returns the first node by name whose kubelet works and whose monitor reports an address, or "".
+func (f *Fencer) findOtherNodeWith(cidr, except string) (first string) {
+	for _, csiNode := range f.byAddress(cidr) {
+		other, err := f.nodes.Get(csiNode.Name)
+		if err == nil && other.Name != except && nodestate.Reported(other).KubeletReports() {
+			first = min(cmp.Or(first, other.Name), other.Name)
+		}
+	}
+	return first
 }
 
 // mustSpareLiveNodes refuses to block an address of another node whose kubelet responds.

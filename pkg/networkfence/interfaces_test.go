@@ -99,3 +99,59 @@ func TestNodeWithTheBridgeAddressOfADeletedOneIsHeld(t *testing.T) {
 		f.wantHeld("n2", true)
 	})
 }
+
+func TestNodeThatConnectsFromASharedAddressIsNotFenced(t *testing.T) {
+	for name, c := range map[string]struct{ source, sample, want, refusal string }{
+		"every node has it":    {source: "10.77.0.250", sample: "10.0.0.1", refusal: "node n2 has too"},
+		"it is link-local":     {source: "169.254.20.10", sample: "10.0.0.1", refusal: "link-local"},
+		"it is an IPv6 one":    {source: "fd00::250", sample: "10.0.0.1", refusal: "node n2 has too"},
+		"NAT replaces it":      {source: "169.254.0.2", sample: "100.64.0.6", want: "10.0.0.1/32 100.64.0.6/32"},
+		"it is the node's own": {source: "10.0.0.100", sample: "10.0.0.1", want: "10.0.0.1/32 10.0.0.100/32"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(f *fixture) {
+				f.addNode("n2", "10.0.0.2")
+				f.report("n2", `"interfaces":["10.0.0.2","10.77.0.250","fd00::250"]`)
+				f.report("n1", `"bootID":"boot-1","interfaces":["10.0.0.1","10.77.0.250","fd00::250"],"sources":["`+c.source+`"]`)
+				f.publish(driverName, "NODE", "n1", c.sample)
+				advance(2 * time.Minute)
+				if err := f.fencer.Reaches(f.node(), persistentVolume("a", driverName, "one").Spec.CSI); (err == nil) != (c.refusal == "") {
+					f.t.Errorf("the forecast has the obstacle %v", err)
+				}
+				if c.refusal != "" {
+					f.wantRefusal("a", c.refusal)
+					f.wantCalls()
+					return
+				}
+				f.mustFence("a")
+				f.wantCalls("fence [" + c.want + "] map[clusterID:one] map[key:k] recorded")
+			})
+		})
+	}
+}
+
+func TestSampleOfAnEarlierBootCountsUntilItIsReplaced(t *testing.T) {
+	for next, want := range map[string]string{"10.9.0.1": "10.0.0.1/32 10.9.0.1/32", "10.9.0.2": "10.0.0.1/32 10.9.0.2/32"} {
+		run(t, func(f *fixture) {
+			f.publish(driverName, "NODE", "n1", "10.9.0.1")
+			advance(2 * time.Minute)
+			f.changeNode(machine("machine-n1", "boot-2"))
+			advance(3 * time.Minute)
+			f.publish(driverName, "NODE", "n1", next)
+			f.mustFence("a")
+			f.wantCalls("fence [" + want + "] map[clusterID:one] map[key:k] recorded")
+		})
+	}
+}
+
+func TestNodeCountsAsCutOffUntilItsRelease(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.mustFence("a")
+		if synctest.Wait(); !f.fencer.CutOffNodes()["n1"] {
+			f.t.Error("the fence does not count as acknowledged")
+		}
+		if f.mustRelease("n1"); len(f.fencer.CutOffNodes()) > 0 {
+			f.t.Error("the node still counts as cut off")
+		}
+	})
+}

@@ -46,7 +46,7 @@ type Driver interface {
 	UnfenceNetwork(ctx context.Context, cidrs []string, parameters, secrets map[string]string) error
 }
 
-// Config configures a Fencer. NodeFailed, Namespace, Dynamic, Addresses and Cluster are optional.
+// Config configures a Fencer. NodeFailed, LostStorage, Namespace, Dynamic, Addresses and Cluster are optional.
 type Config struct {
 	DriverName string
 	Driver     Driver
@@ -56,6 +56,8 @@ type Config struct {
 	IsLeader   func() bool
 	// NodeFailed reports nodes that have failed though they are still Ready.
 	NodeFailed func(ctx context.Context, node string) (bool, error)
+	// LostStorage reports nodes that may be fenced although they respond, because none of their volumes works.
+	LostStorage func(node string) bool
 	// HoldOff is how long a call of an earlier leader, or of another driver, may still take effect.
 	HoldOff time.Duration
 	// Namespace has the ConfigMap in which fences outlive their Nodes.
@@ -92,6 +94,10 @@ type Fencer struct {
 	waits atomic.Pointer[map[types.UID]status.Wait]
 	// acknowledged has the UID of each fenced attachment, by its name.
 	acknowledged sync.Map
+	// cutOff has the nodes whose fence this process has begun and not lifted. The value is true once it is acknowledged.
+	cutOff sync.Map
+	// byAddress finds CSINodes by the addresses that their monitors report.
+	byAddress kube.Index[storagev1.CSINode]
 	// storeIsEmpty is as of the last reconcile.
 	storeIsEmpty bool
 	// refreshedFor has the drivers of the last refresh.
@@ -113,6 +119,10 @@ func New(cfg Config) (*Fencer, error) {
 	f.waits.Store(&map[types.UID]status.Wait{})
 	if cfg.Cluster != nil {
 		f.volumes = cfg.Informers.Core().V1().PersistentVolumes().Lister()
+	}
+	var err error
+	if f.byAddress, err = kube.NewIndex(csiNodes.Informer(), "networkfence/address/"+cfg.DriverName, fenceaddress.Reported); err != nil {
+		return nil, err
 	}
 	if _, err := nodes.Informer().AddEventHandler(kube.OnChange(f.nodeChanged)); err != nil {
 		return nil, fmt.Errorf("watching nodes: %w", err)
@@ -138,8 +148,8 @@ func (f *Fencer) awaitHoldOff(ctx context.Context) error {
 	}
 }
 
-// Fence cuts the node of va off from the storage cluster of its volume. It refuses a Ready node,
-// unless the fence is already recorded, and an address that a live node has too.
+// Fence cuts the node of va off from the storage cluster of its volume. It refuses a Ready node, unless the fence
+// is already recorded or the node has lost that storage. It also refuses an address that a live node has too.
 func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) error {
 	if err := f.awaitCaches(ctx); err != nil {
 		return err
@@ -165,6 +175,7 @@ func (f *Fencer) Fence(ctx context.Context, va *storagev1.VolumeAttachment) erro
 		})
 		if err == nil {
 			f.acknowledged.Store(va.Name, va.UID)
+			f.cutOff.Store(node.Name, true)
 		}
 		return err
 	})
@@ -200,6 +211,7 @@ func (f *Fencer) fence(ctx context.Context, node *v1.Node, fence volume.NetworkF
 	if err := f.record(ctx, node, fence); err != nil {
 		return err
 	}
+	f.cutOff.LoadOrStore(node.Name, false)
 	if assumed {
 		f.warn(node.Name, ReasonAddressesAssumed, "Fencing %s, on the assumption that the storage sees node %s nowhere else. If it does, two nodes can write to one volume. %s",
 			strings.Join(fence.CIDRs, ", "), node.Name, stateAddresses)
@@ -280,6 +292,9 @@ func (f *Fencer) patchNode(ctx context.Context, node *v1.Node, section, field st
 // mustHaveFailed refuses a node that works: all its pods would lose their volumes.
 func (f *Fencer) mustHaveFailed(ctx context.Context, node *v1.Node) error {
 	if !nodestate.Reported(node).Responds() {
+		return nil
+	}
+	if f.cfg.LostStorage != nil && f.cfg.LostStorage(node.Name) {
 		return nil
 	}
 	if failed, err := f.leaseExpired(ctx, node.Name); err != nil || failed {

@@ -2,11 +2,13 @@ package networkfence
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sync/singleflight"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/dynamic"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/fenceaddress"
@@ -17,6 +19,22 @@ type clients struct {
 	uid    types.UID
 	bootID string
 	fenceaddress.Clients
+	// inherited are the samples of the previous boot. The CSIAddonsNode shows them until the node plugin has started again.
+	inherited []string
+}
+
+// with returns the samples of a node after another reading. A sample that may be of the previous boot counts only until
+// others replace it, because another node may have that address by now.
+func (c clients) with(node *v1.Node, listed fenceaddress.Clients) clients {
+	if c.uid != node.UID || c.bootID != node.Status.NodeInfo.BootID {
+		return clients{uid: node.UID, bootID: node.Status.NodeInfo.BootID, Clients: listed, inherited: c.CIDRs}
+	}
+	if len(listed.CIDRs) > 0 {
+		replaced := sets.New(c.inherited...).Delete(listed.CIDRs...)
+		c.CIDRs, c.inherited = slices.DeleteFunc(slices.Clone(c.CIDRs), replaced.Has), slices.DeleteFunc(slices.Clone(c.inherited), replaced.Has)
+	}
+	c.Clients = c.Add(listed)
+	return c
 }
 
 // published keeps the addresses of CSIAddonsNodes. It polls, because the CRD may come later or never.
@@ -49,11 +67,7 @@ func (p *published) refresh(ctx context.Context, nodes []*v1.Node) (absent strin
 		}
 		byNode := map[string]clients{}
 		for _, node := range nodes {
-			c := clients{node.UID, node.Status.NodeInfo.BootID, listed[node.Name]}
-			if earlier := p.of(node.Name); earlier.uid == c.uid && earlier.bootID == c.bootID {
-				c.Clients = earlier.Add(c.Clients)
-			}
-			byNode[node.Name] = c
+			byNode[node.Name] = p.of(node.Name).with(node, listed[node.Name])
 		}
 		p.byNode.Store(&byNode)
 		return nil, err

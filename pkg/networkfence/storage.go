@@ -79,6 +79,9 @@ func (f *Fencer) Reaches(node *v1.Node, source *v1.CSIPersistentVolumeSource) er
 }
 
 func (f *Fencer) checkSetup(node *v1.Node, source *v1.CSIPersistentVolumeSource) error {
+	if err := f.checkSources(node); err != nil {
+		return err
+	}
 	fence, err := f.fenceOf(node, source)
 	if err != nil || f.cfg.Cluster == nil {
 		return err
@@ -107,6 +110,19 @@ func (f *Fencer) Plan(ctx context.Context, node *v1.Node, source *v1.CSIPersiste
 func (f *Fencer) Acknowledged(va *storagev1.VolumeAttachment) bool {
 	uid, _ := f.acknowledged.Load(va.Name)
 	return uid == va.UID
+}
+
+// CutOffNodes returns the nodes whose fence this process has begun and not lifted, and whether the storage has acknowledged it.
+func (f *Fencer) CutOffNodes() map[string]bool {
+	nodes := map[string]bool{}
+	for name, acknowledged := range f.cutOff.Range {
+		if node, err := f.nodes.Get(fmt.Sprint(name)); err != nil {
+			f.cutOff.Delete(name)
+		} else if f.recorded(node) {
+			nodes[node.Name], _ = acknowledged.(bool)
+		}
+	}
+	return nodes
 }
 
 func (f *Fencer) forgetDetached() {

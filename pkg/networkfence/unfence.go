@@ -29,6 +29,7 @@ func (f *Fencer) Unfence(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	f.cutOff.Delete(name)
 	node, fences, err := f.markReleased(ctx, name, stored)
 	if apierrors.IsNotFound(err) {
 		return nil // reconcile handles the fences of deleted Nodes

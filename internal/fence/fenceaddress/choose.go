@@ -21,6 +21,8 @@ type Node struct {
 	// Seen are samples: the storage has seen some client of the node at each.
 	Seen []string
 
+	// Sources are the local addresses of its connections to the storage, in this boot.
+	Sources []string
 	// declared is true if the operator vouches for the addresses, and reported if Interfaces are of this boot.
 	declared, reported bool
 	// unreadable is why a sample is missing.
@@ -39,6 +41,7 @@ func Of(node *v1.Node, csiNode *storagev1.CSINode, stated Stated, published Clie
 		n.Interfaces = Union(n.Interfaces, singleAddresses(network.Interfaces))
 		if network.BootID == node.Status.NodeInfo.BootID {
 			n.reported, n.Seen = true, Union(n.Seen, singleAddresses(network.Clients))
+			n.Sources = Union(n.Sources, singleAddresses(network.Sources))
 		}
 	}
 	return n
@@ -82,7 +85,7 @@ func (n Node) Own() []string { return Union(n.Internal, n.Interfaces) }
 func (n Node) Known() []string { return Union(n.Stated, n.Seen) }
 
 // All are the addresses at which the storage may see the node.
-func (n Node) All() []string { return Union(n.Own(), n.Known(), n.External) }
+func (n Node) All() []string { return Union(n.Own(), n.Known(), n.Sources, n.External) }
 
 // IsListed reports whether anything claims to name all of the node's addresses. No number of samples does.
 func (n Node) IsListed() bool { return n.declared || n.reported }
@@ -115,6 +118,9 @@ func Choose(n Node, all []Node, isLive IsLive) ([]string, error) {
 	if err := n.checkKnown(all); err != nil {
 		return nil, err
 	}
+	if err := n.CheckSources(all, isLive); err != nil {
+		return nil, err
+	}
 	needed := n.Known()
 	if len(needed) == 0 {
 		needed = n.Internal
@@ -132,7 +138,7 @@ func Choose(n Node, all []Node, isLive IsLive) ([]string, error) {
 			own = append(own, cidr)
 		}
 	}
-	return Union(needed, own), nil
+	return Union(needed, own, n.SeenSources()), nil
 }
 
 // checkKnown fails if the storage probably sees the node at an address that nothing names.
