@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -42,6 +43,10 @@ type Config struct {
 	IsLeader    func() bool
 	// Needs returns a function that recognizes the pods which the moves of some pods are known to need.
 	Needs func(ctx context.Context, down []*v1.Pod) func(*v1.Pod) bool
+	// CutOffNodes returns the nodes with a network fence, and whether the storage has acknowledged it. It may be nil.
+	CutOffNodes func() map[string]bool
+	// ControllerPlugins selects the pods that attach the volumes of the drivers with that fence.
+	ControllerPlugins func([]*v1.Pod) []*v1.Pod
 	// OptInOnly spares a pod unless it or its namespace has opted in.
 	OptInOnly bool
 
@@ -61,6 +66,8 @@ type Controller struct {
 	podsByNode, podsByClaim kube.Index[v1.Pod]
 	// failovers are by node.
 	failovers map[string]*progress
+	// unblocked has, by node, the ReplicaSets whose controller plugins were deleted for its network fence.
+	unblocked map[string]sets.Set[types.UID]
 
 	mu sync.Mutex
 	// noted has the pods that were down in any plan since the last round, by node.
@@ -71,6 +78,7 @@ type Controller struct {
 func New(cfg Config) (c *Controller, err error) {
 	core := cfg.Informers.Core().V1()
 	c = &Controller{cfg: cfg, nodes: core.Nodes().Lister(), namespaces: core.Namespaces().Lister(), failovers: map[string]*progress{}, noted: map[string]map[types.UID]*v1.Pod{}}
+	c.unblocked = map[string]sets.Set[types.UID]{}
 	if c.podsByNode, err = kube.PodsByNode(core.Pods().Informer()); err != nil {
 		return nil, err
 	}
@@ -131,7 +139,7 @@ func (c *Controller) reconcile(ctx context.Context) error {
 	c.Note(current)
 	c.awaitNoted()
 	troubles := current.ByNode
-	var errs []error
+	errs := []error{c.replaceBlockedControllers(ctx)}
 	for node, p := range c.failovers {
 		now := c.cfg.Clock.Now()
 		p.observe(troubles[node], c.lacksSuccessor, now)

@@ -3,4 +3,5 @@
 //
 // progress.go follows the failover of a node until the successors run. If it stands still, pods.go chooses pods
 // without data, at first only those that are known to be needed, and controller.go deletes them gracefully, so that their ReplicaSets start others. See ADR 47.
+// blocked.go replaces the controller plugins that a network fence has cut off with their node.
 package replacer

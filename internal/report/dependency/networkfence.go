@@ -7,6 +7,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
@@ -87,4 +88,32 @@ func (c *check) checkCephDaemons() {
 			Remedy:  "keep a standby of each daemon on another node, or run the daemons on nodes without stateful pods",
 		})
 	}
+}
+
+// ControllerPlugins selects the pods that attach the volumes of a driver with the network fence, or are their standbys.
+func (c *Checker) ControllerPlugins(pods []*v1.Pod) []*v1.Pod {
+	workloads := sets.New[string]()
+	if c.cfg.Elections == nil { // ha-sidecar is the attacher
+		if own, err := c.pods.Pods(c.cfg.Namespace).Get(c.cfg.Pod); err == nil {
+			workloads.Insert(workloadOf(own))
+		}
+	} else {
+		for _, driver := range c.cfg.NetworkFenced() {
+			workloads = workloads.Union(workloadsOf(c.activeAttachers(driver)))
+		}
+	}
+	return filter(pods, func(pod *v1.Pod) bool { return workloads.Has(workloadOf(pod)) })
+}
+
+// activeAttachers returns the pods that may hold the Lease of a driver's attacher. On the host's network, the holder is
+// the node's name, which fits each attacher of that namespace there.
+func (c *Checker) activeAttachers(driver string) []*v1.Pod {
+	lease := c.findLease(attacherLeaseName(driver), c.attacherNamespaces(driver))
+	if lease == nil {
+		return nil
+	}
+	pods, _ := c.pods.Pods(lease.Namespace).List(labels.Everything()) // listers do not fail
+	return filter(pods, func(pod *v1.Pod) bool {
+		return holds(pod, lease) && slices.ContainsFunc(pod.Spec.Containers, isAttacher)
+	})
 }
