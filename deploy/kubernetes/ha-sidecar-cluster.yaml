@@ -1378,7 +1378,7 @@ spec:
         variables.annotationsBefore == variables.annotationsAfter ||
         (variables.annotationsBefore.filter(k, !(k in variables.annotationsAfter)) +
           variables.annotationsAfter.filter(k, !(k in variables.annotationsBefore) || variables.annotationsBefore[k] != variables.annotationsAfter[k])
-        ).all(k, k.matches(r'^(ha-sidecar\.io/(failed-nodes|unmountable-on)|ha-sidecar\.io/last-move)$')) ||
+        ).all(k, k.matches(r'^(ha-sidecar\.io/(failed-nodes|unmountable-on|mount-failed-on)|ha-sidecar\.io/last-move)$')) ||
         variables.lifted
       reason: Forbidden
       message: ha-sidecar may change only its own annotations of a PersistentVolume. If the driver or a mutating webhook needs this change, set rbac.admissionPolicy=false

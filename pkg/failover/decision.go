@@ -55,9 +55,10 @@ type Closure struct {
 	Node    string      `json:"node,omitempty"`
 	Pods    []PodRef    `json:"pods,omitempty"`
 	Volumes []VolumeRef `json:"volumes,omitempty"`
-	// NodeFailed and NoFence are as in volume.Target.
-	NodeFailed bool   `json:"nodeFailed,omitempty"`
-	NoFence    string `json:"noFence,omitempty"`
+	// NodeFailed, LostStorage and NoFence are as in volume.Target.
+	LostStorage bool   `json:"lostStorage,omitempty"`
+	NodeFailed  bool   `json:"nodeFailed,omitempty"`
+	NoFence     string `json:"noFence,omitempty"`
 }
 
 // PodRef names a pod.
@@ -92,7 +93,7 @@ func (c Closure) Targets() []volume.Target {
 	for i, vol := range c.Volumes {
 		targets[i] = volume.Target{
 			PV: vol.PV, Node: c.Node, VolumeAttachmentUID: vol.AttachmentUID, PodUIDs: vol.PodUIDs, KeptOff: vol.KeptOff,
-			NodeFailed: c.NodeFailed, NoFence: c.NoFence,
+			NodeFailed: c.NodeFailed, LostStorage: c.LostStorage, NoFence: c.NoFence,
 		}
 		for _, pod := range vol.Staying {
 			targets[i].StayingPodUIDs = append(targets[i].StayingPodUIDs, pod.UID)

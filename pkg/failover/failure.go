@@ -17,6 +17,8 @@ type failure struct {
 	past bool
 	// ofNode: the node has stopped responding. stalled and remount are as in volume.Verdict.
 	ofNode, stalled, remount bool
+	// ofMount is true if the only evidence is a pod that cannot mount the volume.
+	ofMount bool
 }
 
 // isCurrent reports whether the failure is confirmed, and still observed.
@@ -27,6 +29,7 @@ func (c *clusterView) failureOf(key volume.Key) failure {
 	f := failure{
 		key: key, reported: v.State == volume.StateInaccessible, confirmed: v.FailsFromNode(), since: v.Since, confirmedAt: v.ConfirmedAt,
 		past: v.Suspect(), ofNode: v.Source == volume.SourceNode, stalled: v.Stalled, remount: v.Remount,
+		ofMount: v.Source == volume.SourceMount,
 	}
 	if c.assumed.loses(key) {
 		return c.assumed.failureAfter(f, c.now)

@@ -57,13 +57,17 @@ func TestForecast(t *testing.T) {
 		"a cordon":         {[]string{"node n1 cordoned"}, []string{"Moves Eviction, Delayed Fence Maintenance"}},
 		"the rate":         {append([]string{one}, second...), []string{protected, "Delayed Eviction RateLimited, Delayed Fence RateLimited"}},
 
+		"the network fence": {[]string{"policy fence=network"}, []string{"Moves Eviction FencedIfAllFail, Moves Fence"}},
+		"a host path behind the network fence": {
+			[]string{"policy fence=network", "pod db-0 on=n1 uses=data has=hostPath"}, []string{"Blocked MayNotStop, Blocked UnsafeVolume"},
+		},
 		"a cordon hides no open breaker": {[]string{"node n1 cordoned", "node n3 not-ready"}, []string{"Blocked BreakerOpen, Blocked BreakerOpen"}},
 		"a pod that stops hides no limit": {
 			[]string{"pod db-0 on=n1 uses=data stop=10s", "node n3 held"}, []string{"Blocked HoldLimit, Moves Fence"},
 		},
 		"a neighbour has opted out of a fence for the node": {
 			slices.Concat(second, []string{"policy fence=network", "pod db-1 on=n1 uses=more" + optOut, "volume else driver=" + otherDriver, "pod else on=n1 uses=else:ro"}),
-			[]string{"Moves Eviction, Blocked NeighbourOptedOut", "Blocked OptedOut, Blocked OptedOut", ", "},
+			[]string{"Blocked MayNotStop, Blocked NeighbourOptedOut", "Blocked OptedOut, Blocked OptedOut", ", "},
 		},
 		"one place for two pods": {onePlace, []string{protected, "Blocked NowhereToGo, Blocked StaysPending"}},
 		"one place for two pods that the rate delays": {
@@ -308,7 +312,9 @@ func TestForecastIsTheNextDecision(t *testing.T) {
 			counts[string(o.Result)]++
 			// These are about the successor, and not about the deletion.
 			lacksNode := o.Reason == string(move.StaysPending) || o.Reason == string(move.NeedsNewNode)
-			if slices.Contains(planned, p.Name) != (o.Result == status.Moves) && !lacksNode {
+			// This one is about what follows the eviction, which TestWhatLetsANodeThatRespondsBeCutOff covers.
+			mayHang := o.Reason == string(move.MayNotStop)
+			if slices.Contains(planned, p.Name) != (o.Result == status.Moves) && !lacksNode && !mayHang {
 				t.Fatalf("%s of %s: %s is predicted as %+v in\n%s\n%s", in.failure, in.node, p.Name, o, strings.Join(in.lines, "\n"), renderDecision(d, in.now))
 			}
 		}

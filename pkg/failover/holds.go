@@ -23,10 +23,14 @@ func checkHeldDestinations(s situation, m *plannedMove) move.Findings {
 	if remountHelps(s.clusterView, m.closure) {
 		return nil // the hold is over as soon as the volumes are unmounted
 	}
-	for _, g := range groupsToPlace(s.clusterView, m.closure) {
-		if g.findDestination(s.clusterView, s.budget.Held(), nil) == "" {
+	return requireDestinations(s.clusterView, m, s.budget.Held())
+}
+
+func requireDestinations(c *clusterView, m *plannedMove, held sets.Set[string]) move.Findings {
+	for _, g := range groupsToPlace(c, m.closure) {
+		if g.findDestination(c, held, nil) == "" {
 			return because(CodeNodesHeld, fmt.Sprintf("the nodes that could take pod %s are held, or about to be, after a failover (%s)",
-				move.PodName(g[0].pod), text.Names(sets.List(s.budget.Held()))))
+				move.PodName(g[0].pod), text.Names(sets.List(held))))
 		}
 	}
 	return nil

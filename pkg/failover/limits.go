@@ -25,6 +25,9 @@ func observe(c *clusterView) budget.Observation {
 		Present: findPresent(c), DriverOf: c.drivers.DriverOf, StateOf: c.stateOf, UsersOf: userFinder(c),
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.holds)) {
+		if isHeldOnlyForMounts(c, name) {
+			continue
+		}
 		h := c.holds[name]
 		if h.Tainted {
 			seen.Held = append(seen.Held, name)
@@ -87,10 +90,10 @@ func findExcluded(c *clusterView) (names []string) {
 	return names
 }
 
-// countsAsFailing reports whether a volume is inaccessible now. Suspect verdicts and recent stalls do not count.
+// countsAsFailing reports whether a volume is inaccessible now. Suspect verdicts, recent stalls and failed mounts do not count.
 func countsAsFailing(c *clusterView, key volume.Key) bool {
 	f := c.failureOf(key)
-	return f.isCurrent() && !f.isRecentStall(c.now) && c.counts(key.Node)
+	return f.isCurrent() && !f.ofMount && !f.isRecentStall(c.now) && c.counts(key.Node)
 }
 
 // findLost returns by driver the nodes that are up, and have lost a volume.
@@ -113,7 +116,7 @@ func findUnconfirmed(c *clusterView) map[string][]string {
 		f := c.failureOf(key)
 		mayBeConfirmed := !f.confirmed && c.now.Sub(f.since) < c.Policy.StormWindow
 		switch {
-		case !f.reported, c.stateOf(key.Node).Deleted(), !c.counts(key.Node):
+		case !f.reported, f.ofMount, c.stateOf(key.Node).Deleted(), !c.counts(key.Node):
 		case mayBeConfirmed && f.ofNode:
 			nodes.add(budget.AllDrivers, key.Node)
 		case mayBeConfirmed, f.isRecentStall(c.now):

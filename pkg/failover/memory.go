@@ -30,6 +30,8 @@ type Memory struct {
 	Workloads map[Workload]History
 	// Idle is the time since which each attachment of a failing volume has had no pod.
 	Idle map[types.UID]time.Time
+	// MountHolds are by namespace.
+	MountHolds map[string]MountHold
 }
 
 // hasGrant reports whether an earlier decision has granted the move of an object.

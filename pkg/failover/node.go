@@ -40,6 +40,8 @@ type nodePlan struct {
 	cutsOff string
 	// wideFences has the drivers with such a fence, and wideClusters their storage clusters.
 	wideFences, wideClusters sets.Set[string]
+	// lostStorage is true if such a fence may be used although the node responds.
+	lostStorage bool
 
 	// moves are in the order in which they were planned. latest has the last for each closure's id.
 	moves  []*plannedMove
@@ -67,6 +69,7 @@ func newNodePlan(c *clusterView, name string, fences []volume.FenceOffer) *nodeP
 		}
 	}
 	n.wideFences, n.wideClusters = n.findWideFences(c)
+	n.lostStorage = n.hasLostStorage(c)
 	n.chooseWays(c)
 	n.subject = move.Subject{Node: name, Sidecar: !c.drivers.IsCluster(), NodeDeleted: n.state.Deleted(), SharedDisk: slices.ContainsFunc(n.pods, (*podView).scatters)}
 	return n
@@ -83,7 +86,7 @@ func (n *nodePlan) viewOf(pod *v1.Pod) *podView {
 
 // facts returns what the rule needs to know about the node, for a move of some volumes.
 func (n *nodePlan) facts(pvs ...*v1.PersistentVolume) move.Node {
-	return move.Node{Responds: n.state.Responds(), Off: n.isOff(), Fence: n.scopeOf(pvs)}
+	return move.Node{Responds: n.state.Responds(), Off: n.isOff(), Fence: n.scopeOf(pvs), LostStorage: n.lostStorage}
 }
 
 // moveOf returns the move of a closure, and adds it if there is none.

@@ -45,7 +45,7 @@ func outcomeOfPod(s situation, n *nodePlan, p *podView, volumes map[volume.Handl
 		return blockedBy(why)
 	}
 	if first >= 0 {
-		return outcomeOfMove(findings, n.wayOf(p))
+		return n.allowForHang(s.clusterView, p, outcomeOfMove(findings, n.wayOf(p)))
 	}
 	// All its volumes have lost data.
 	return blockedBy(checkVerdict(s, n, s.verdicts[own[0].on(n.name)]).Primary())

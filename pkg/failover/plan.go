@@ -48,15 +48,16 @@ type planner struct {
 	nodes map[string]*nodePlan
 	// departures are the destinations that the moves so far will take.
 	departures []placement.Move
-	// cleared and idle are as in Memory.
-	cleared sets.Set[volume.Key]
-	idle    map[types.UID]time.Time
+	// cleared, idle and mountHolds are as in Memory.
+	mountHolds map[string]MountHold
+	cleared    sets.Set[volume.Key]
+	idle       map[types.UID]time.Time
 	// skipsDelays lets a forecast find what follows the waits that end by themselves.
 	skipsDelays bool
 }
 
 func newPlanner(s situation) *planner {
-	return &planner{situation: s, nodes: map[string]*nodePlan{}, cleared: sets.New[volume.Key](), idle: map[types.UID]time.Time{}}
+	return &planner{situation: s, nodes: map[string]*nodePlan{}, cleared: sets.New[volume.Key](), idle: map[types.UID]time.Time{}, mountHolds: map[string]MountHold{}}
 }
 
 // makePlan is pure: the same snapshot and time give the same plan, and the snapshot is not modified. It also returns
@@ -65,6 +66,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	c := newClusterView(s, now)
 	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.ledger(c.driverNames()), observe(c))
 	p := newPlanner(situation{clusterView: c, budget: b, yielding: findYieldingHolds(c, b)})
+	maps.Copy(p.mountHolds, s.Memory.MountHolds)
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(yieldToPendingPods(p.situation)...)
 
 	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), uncounted: c.uncounted}
@@ -75,8 +77,9 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 		}
 	}
 	p.planReboots()
-	result.due = move.Earlier(result.due, p.nextPoll())
+	result.due = move.Earlier(result.due, move.Earlier(p.endMountHolds(), p.nextPoll()))
 	result.memory = memoryOf(c.drivers, b.Close(), p.cleared, p.idle)
+	result.memory.MountHolds = p.mountHolds
 	return result, p
 }
 
@@ -130,6 +133,10 @@ func (p *planner) planMoveWith(n *nodePlan, cause failure) *plannedMove {
 // decide takes a move through the steps. The limits come last, so that a refused move does not count against them.
 func (p *planner) decide(m *plannedMove) {
 	if !p.passes(m, checkInUse) {
+		return
+	}
+	if m.onlyFailsToMount(p.clusterView) {
+		p.decideMountFailure(m)
 		return
 	}
 	p.budget.Renew(m.request)

@@ -27,8 +27,8 @@ type Fencer interface {
 // WithFence sets the storage fence of the attacher's driver, in place of an earlier one. Without a fence, pods on a
 // failed node are moved only if its machine is off, and pods on a Ready node are only evicted.
 //
-// scope is volume.ScopeVolume or volume.ScopeDriver. The latter is used only on failed nodes, and its Unfence must
-// succeed before pods may use the node again.
+// scope is volume.ScopeVolume or volume.ScopeDriver. The latter is used only on failed nodes and for targets with
+// LostStorage. Its Unfence must succeed before pods may use the node again.
 func WithFence(scope volume.FenceScope, f Fencer) Option {
 	return func(hac *HAController) {
 		hac.fences = storageFences{{FenceOffer: volume.FenceOffer{Scope: scope}, fencer: f}}

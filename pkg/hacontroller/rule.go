@@ -77,10 +77,11 @@ func awaitsFenceTaint(op *operation, l *live) bool {
 // describeNode returns what the rule needs to know about the node.
 func (hac *HAController) describeNode(op *operation, l *live) move.Node {
 	node := move.Node{
-		Responds:   l.responds(),
-		Off:        hac.whyOff(op, l) != "",
-		Unattached: !op.hasAttachments(),
-		Fence:      hac.scopeForRule(op),
+		Responds:    l.responds(),
+		Off:         hac.whyOff(op, l) != "",
+		Unattached:  !op.hasAttachments(),
+		Fence:       hac.scopeForRule(op),
+		LostStorage: !slices.ContainsFunc(op.targets, func(t volume.Target) bool { return !t.LostStorage }),
 	}
 	if !slices.ContainsFunc(op.targets, func(t volume.Target) bool { return !hac.isKeptOff(t, l) }) {
 		node.Unattached, node.Fence = false, volume.ScopeVolume // the hold is their fence

@@ -64,18 +64,19 @@ func (r *fixture) wantUnmountableOn(want string) {
 
 func TestAnyVolumeThatCannotMountOnAFencedNodeIsAReport(t *testing.T) {
 	for name, tc := range map[string]struct {
-		beside []runtime.Object
-		want   []string
+		beside        []runtime.Object
+		unmountableOn string
 	}{
-		"the node is empty":               {nil, []string{confirmedOnN1}},
-		"it uses another storage cluster": {[]runtime.Object{runningPod("far")}, []string{confirmedOnN1}},
-		"a pod ran before the reboot":     {[]runtime.Object{newPod("old", "n1", "near")}, []string{confirmedOnN1}},
-		"the storage works there":         {[]runtime.Object{runningPod("near")}, nil},
+		"the node is empty":               {nil, "n1"},
+		"it uses another storage cluster": {[]runtime.Object{runningPod("far")}, "n1"},
+		"a pod ran before the reboot":     {[]runtime.Object{newPod("old", "n1", "near")}, "n1"},
+		"the storage works there":         {[]runtime.Object{runningPod("near")}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, nil, afterAFence(tc.beside...), func(r *fixture) {
-				r.waitIntervals(2)
-				r.wantVerdicts(tc.want...)
+				r.waitIntervals(4)
+				r.wantVerdicts(confirmedOnN1)
+				r.wantUnmountableOn(tc.unmountableOn)
 			})
 		})
 	}

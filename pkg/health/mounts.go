@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -17,23 +16,18 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
 	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
 )
 
 // The node monitor checks only mounted volumes, and a kubelet's report alone moves no pod that waits for its
 // mount. A pod on a node whose path to the volume is broken would therefore wait forever. So its events about
-// failed mounts count as a report, on nodes where a volume has failed before or the kubelet reports it.
+// failed mounts count as a report.
 
-const (
-	// reasonFailedMount and, for a raw block volume, reasonFailedMap are the reasons of the kubelet's
-	// events. reasonMountFails is that of the condition made from them.
-	reasonFailedMount = "FailedMount"
-	reasonFailedMap   = "FailedMapVolume"
-	reasonMountFails  = "MountFails"
-	// A mount counts as failing after mountFailureFactor times Config.ConfirmAfter, 2 minutes by default. A
-	// slow mount first fails at the kubelet's 2-minute timeout, so it gets twice that.
-	mountFailureFactor = 12
-)
+// reasonMountFails is the reason of the condition made from those events.
+const reasonMountFails = "MountFails"
 
 // mountWait is a pod on a node where its volume may fail.
 type mountWait struct {
@@ -55,12 +49,16 @@ type mountReport struct {
 	readings []volume.Reading
 }
 
-// checkMounts checks the pods that wait for a volume on a node where it may fail.
+// checkMounts checks the pods that wait for a volume.
 func (m *Monitor) checkMounts(ctx context.Context) error {
 	pvs, _ := m.listers.pvs.List(labels.Everything()) // listers do not fail
 	fenced, unproven, suspects := m.fencedNodes(), m.unprovenNodes(pvs), map[volume.Handle][]string{}
 	m.addLostEntries(fenced, pvs)
+	waiting := m.nodesWithWaitingPods()
 	for _, s := range m.Statuses() {
+		if s.Source == volume.SourceMount || s.MountFails {
+			waiting[s.Key.Handle] = append(waiting[s.Key.Handle], s.Key.Node) // to see the mount succeed
+		}
 		if m.mayFailToMount(s) {
 			suspects[s.Key.Handle] = append(suspects[s.Key.Handle], s.Key.Node)
 		}
@@ -69,20 +67,41 @@ func (m *Monitor) checkMounts(ctx context.Context) error {
 	for _, pv := range pvs {
 		handle := boundHandle(m.cfg.Drivers, pv)
 		failed := slices.Concat(volume.ListedNodes(pv, AnnotationFailedNodes), volume.ListedNodes(pv, volume.AnnotationUnmountableOn), suspects[handle])
-		nothingToCheck := handle == "" || len(failed)+len(unproven[handle])+len(fenced[handle]) == 0
+		others := slices.Concat(waiting[handle], volume.ListedNodes(pv, volume.AnnotationMountFailedOn))
+		nothingToCheck := handle == "" || len(failed)+len(others)+len(unproven[handle])+len(fenced[handle]) == 0
 		if nothingToCheck || m.hasSidecar(handle) {
 			continue
 		}
-		stillFailed, err := m.checkMountsOf(ctx, pv, sets.New(failed...), unproven[handle])
+		stillFailed, err := m.checkMountsOf(ctx, pv, sets.New(failed...), unproven[handle], others)
 		errs = append(errs, err, m.writeNodes(ctx, pv, AnnotationFailedNodes, stillFailed.Insert(fenced[handle]...)))
 	}
 	return errors.Join(errs...)
 }
 
-// mayFailToMount reports whether a status is a reason to check the mounts of its volume on its node.
+// nodesWithWaitingPods returns, by volume, the nodes on which a pod is old enough for its mount to count as failing.
+func (m *Monitor) nodesWithWaitingPods() map[volume.Handle][]string {
+	byVolume := map[volume.Handle][]string{}
+	pods, _ := m.listers.pods.List(labels.Everything()) // listers do not fail
+	for _, pod := range pods {
+		if pod.Spec.NodeName == "" || !move.WaitsForMounts(pod) || m.cfg.Clock.Since(pod.CreationTimestamp.Time) < mountFailureFactor*m.cfg.ConfirmAfter {
+			continue
+		}
+		for name := range kube.ClaimNames(pod) {
+			pv, _ := volumeOfPod(pod, name, &m.listers)
+			handle := handleOf(m.cfg.Drivers, pv)
+			byVolume[handle] = append(byVolume[handle], pod.Spec.NodeName)
+		}
+	}
+	return byVolume
+}
+
+// mayFailToMount reports whether a status shows that its volume has failed on its node. A failed mount alone does not,
+// since any tenant can cause one.
 func (m *Monitor) mayFailToMount(s Status) bool {
 	switch {
-	case s.Suspect() && s.Confirmed, s.Source == volume.SourceMount:
+	case s.Source == volume.SourceMount:
+		return false
+	case s.Suspect() && s.Confirmed:
 		return true
 	case s.Source == volume.SourcePodStatus && s.State == volume.StateDegraded: // as markUnmounted leaves it
 		return slices.ContainsFunc(m.listers.podsByNode(s.Key.Node), func(pod *v1.Pod) bool {
@@ -106,15 +125,20 @@ func (m *Monitor) waitsForInaccessible(pod *v1.Pod, handle volume.Handle) bool {
 	return false
 }
 
-// checkMountsOf checks a volume on the failed and the unproven nodes, and returns those that now count as failed.
-// It maintains volume.AnnotationUnmountableOn.
-func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, failed sets.Set[string], unproven []string) (sets.Set[string], error) {
+// checkMountsOf checks a volume on the failed, the unproven and some other nodes, and returns those that now count as
+// failed. It maintains volume.AnnotationUnmountableOn and volume.AnnotationMountFailedOn.
+func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, failed sets.Set[string], unproven, others []string) (sets.Set[string], error) {
 	var errs []error
 	before, unmountable := volume.ListedNodes(pv, volume.AnnotationUnmountableOn), sets.New[string]()
-	for node := range failed.Clone().Insert(unproven...) {
+	tried, afterFailover := m.nodesTried(pv), failed.Clone().Insert(unproven...)
+	for node := range afterFailover.Clone().Insert(others...) {
 		done, fails, err := m.checkMountsOnNode(ctx, pv, volume.Key{Handle: handleOf(m.cfg.Drivers, pv), Node: node})
 		errs = append(errs, err)
+		if fails {
+			tried.Insert(node)
+		}
 		switch {
+		case !afterFailover.Has(node):
 		case done:
 			failed.Delete(node)
 		case fails, slices.Contains(before, node):
@@ -124,11 +148,26 @@ func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, fa
 			}
 		}
 	}
-	errs = append(errs, m.writeNodes(ctx, pv, volume.AnnotationUnmountableOn, unmountable))
+	errs = append(errs, m.writeNodes(ctx, pv, volume.AnnotationUnmountableOn, unmountable), m.writeNodes(ctx, pv, volume.AnnotationMountFailedOn, tried))
 	for node := range unmountable.Delete(before...) {
 		m.reportUnmountable(pv, node)
 	}
 	return failed, errors.Join(errs...)
+}
+
+// nodesTried returns what stays of volume.AnnotationMountFailedOn. The list outlasts the hold, so that a new leader knows
+// the cause of that hold.
+func (m *Monitor) nodesTried(pv *v1.PersistentVolume) sets.Set[string] {
+	tried := volume.ListedNodes(pv, volume.AnnotationMountFailedOn)
+	pods := m.podsUsing(handleOf(m.cfg.Drivers, pv))
+	isHeld := func(name string) bool {
+		node, _ := m.listers.nodes.Get(name) // nil if it is missing
+		return hold.Of(node, m.cfg.Drivers.Name()).Lists(pv.Name)
+	}
+	if len(pods) == 0 || slices.ContainsFunc(pods, move.WaitsForMounts) || slices.ContainsFunc(tried, isHeld) {
+		return sets.New(tried...)
+	}
+	return sets.New[string]()
 }
 
 // checkMountsOnNode checks the pods that use a volume on a node. done is true if the
@@ -147,7 +186,7 @@ func (m *Monitor) checkMountsOnNode(ctx context.Context, pv *v1.PersistentVolume
 		if pod.Spec.NodeName != key.Node || leaving {
 			continue
 		}
-		if volumesMounted(pod) && m.Recovered(key.Handle, key.Node) {
+		if !move.WaitsForMounts(pod) && m.Recovered(key.Handle, key.Node) {
 			done = true
 			continue
 		}
@@ -190,7 +229,7 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 		return nil, nil
 	}
 	reading := volume.Reading{Key: w.key, Source: volume.SourceMount, Started: m.cfg.Clock.Now()}
-	if volumesMounted(pod) {
+	if !move.WaitsForMounts(pod) {
 		return []volume.Reading{reading}, nil
 	}
 	events, err := m.cfg.Client.CoreV1().Events(w.pod.Namespace).List(ctx, metav1.ListOptions{
@@ -199,34 +238,12 @@ func (m *Monitor) readMount(ctx context.Context, w mountWait) ([]volume.Reading,
 	if err != nil {
 		return nil, fmt.Errorf("listing the events of pod %s: %w", w.pod, err)
 	}
-	message, lasted := mountFailure(events.Items, w)
-	if message == "" || lasted < mountFailureFactor*m.cfg.ConfirmAfter {
+	message := lastingMountError(events.Items, w, m.cfg.ConfirmAfter)
+	if message == "" {
 		return nil, nil
 	}
-	reading.Conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonMountFails, Message: message}}
+	reading.Conditions = []volume.Condition{{Kind: volume.Inaccessible, Reason: reasonMountFails, Message: text.Truncate(message, text.MaxMessage)}}
 	return []volume.Reading{reading}, nil
-}
-
-// mountFailure returns the last mount error of the volume, and how long mounting has failed by the
-// kubelet's clock. It ignores other volumes and mounts that are only slow.
-func mountFailure(events []v1.Event, w mountWait) (message string, lasted time.Duration) {
-	var first, last time.Time
-	for i := range events {
-		e := &events[i]
-		failed := e.Reason == reasonFailedMount || e.Reason == reasonFailedMap
-		ofThisPod := failed && e.InvolvedObject.UID == w.uid
-		// The kubelet names the volume nowhere but in the message.
-		if !ofThisPod || !strings.Contains(e.Message, fmt.Sprintf(" failed for volume %q", w.pv)) {
-			continue
-		}
-		if from := e.FirstTimestamp.Time; first.IsZero() || from.Before(first) {
-			first = from
-		}
-		if to := e.LastTimestamp.Time; !to.Before(last) {
-			last, message = to, e.Message
-		}
-	}
-	return message, last.Sub(first)
 }
 
 // handleMountReport passes a report to the tracker. A successful mount matters only after a failure.

@@ -82,24 +82,20 @@ func TestOrdinaryPodStartIsNotAFailure(t *testing.T) {
 	pullsImage := waitingPod("p", "pv")
 	pullsImage.Status.Conditions[0].Status = v1.ConditionTrue
 	for name, c := range map[string]struct {
-		pod    *v1.Pod
-		event  *v1.Event
-		change func(pv *v1.PersistentVolume)
+		pod   *v1.Pod
+		event *v1.Event
 	}{
-		"image pull":                  {pullsImage, failedMount(pod, "a", mountError, 0, time.Hour), nil},
-		"mount fails at first":        {pod, failedMount(pod, "a", mountError, 0, time.Minute), nil},
-		"slow mount":                  {pod, failedMount(pod, "a", `Unable to attach or mount volumes: unmounted volumes=[data]`, 0, time.Hour), nil},
-		"other volume missing":        {pod, failedMount(pod, "a", `MountVolume.SetUp failed for volume "config" : configmap "c" not found`, 0, time.Hour), nil},
-		"event of an earlier pod":     {pod, failedMount(newPod("q", "n1", "pv"), "a", mountError, 0, time.Hour), nil},
-		"never failed on this node":   {pod, failedMount(pod, "a", mountError, 0, time.Hour), func(pv *v1.PersistentVolume) { pv.Annotations = nil }},
-		"failed on another node only": {pod, failedMount(pod, "a", mountError, 0, time.Hour), func(pv *v1.PersistentVolume) { pv.Annotations[AnnotationFailedNodes] = "n2" }},
+		"image pull":                  {pullsImage, failedMount(pod, "a", mountError, 0, time.Hour)},
+		"mount fails at first":        {pod, failedMount(pod, "a", mountError, 0, time.Minute)},
+		"slow mount":                  {pod, failedMount(pod, "a", `Unable to attach or mount volumes: unmounted volumes=[data]`, 0, time.Hour)},
+		"other volume missing":        {pod, failedMount(pod, "a", `MountVolume.SetUp failed for volume "config" : configmap "c" not found`, 0, time.Hour)},
+		"event of an earlier pod":     {pod, failedMount(newPod("q", "n1", "pv"), "a", mountError, 0, time.Hour)},
+		"a missing Secret":            {pod, failedMount(pod, "a", mountError+`: secrets "chap" not found`, 0, time.Hour)},
+		"the driver is still at work": {pod, failedMount(pod, "a", mountError+": code = Aborted", 0, 100*time.Second)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			objects := returnedToFailedNode(c.event, nodeWith("n2", v1.ConditionTrue))
 			objects[2] = c.pod
-			if c.change != nil {
-				c.change(objects[0].(*v1.PersistentVolume))
-			}
 			run(t, nil, objects, func(r *fixture) {
 				r.waitIntervals(4)
 				r.wantVerdicts()
@@ -107,6 +103,28 @@ func TestOrdinaryPodStartIsNotAFailure(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMountThatHasSucceededAfterErrorsIsNoFailure(t *testing.T) {
+	pod := waitingPod("p", "pv")
+	pulling := failedMount(pod, "b", "Pulling image", 3*time.Minute, 3*time.Minute)
+	pulling.Reason = "Pulling"
+	run(t, nil, returnedToFailedNode(failedMount(pod, "a", mountError, 0, 2*time.Minute), pulling), func(r *fixture) {
+		r.waitIntervals(4)
+		r.wantVerdicts()
+	})
+}
+
+func TestFirstFailedMountIsAReportButNotHeldAgainstTheNode(t *testing.T) {
+	objects := returnedToFailedNode(failedMount(waitingPod("p", "pv"), "a", mountError, 0, 64*time.Second))
+	objects[0] = newPV("pv", "vol")
+	run(t, nil, objects, func(r *fixture) {
+		r.waitIntervals(4)
+		r.wantVerdicts(confirmedOnN1)
+		if got := fakeapi.Get[v1.PersistentVolume](r.client, "", "pv").Annotations; len(got) != 1 || got["ha-sidecar.io/mount-failed-on"] != "n1" {
+			t.Errorf("annotations %v", got)
+		}
+	})
 }
 
 // The nodes that a volume left are kept on its PersistentVolume: written while they

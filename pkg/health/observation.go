@@ -201,7 +201,7 @@ func (e *entry) worst(key volume.Key) Status {
 	var best *observation
 	var source volume.Source
 	for _, o := range e.origins() {
-		if obs := e.observations[o]; best == nil || replaces(obs, o.source, best) {
+		if obs := e.observations[o]; best == nil || replaces(obs, o.source, best, source) {
 			best, source = obs, o.source
 		}
 	}
@@ -218,12 +218,14 @@ func (e *entry) worst(key volume.Key) Status {
 
 // replaces reports whether an observation decides the verdict in place of the best one so far. A reader of
 // Verdicts alone learns from the source that a node has failed, so no other source may hide that.
-func replaces(obs *observation, source volume.Source, best *observation) bool {
+func replaces(obs *observation, source volume.Source, best *observation, bestSource volume.Source) bool {
 	switch {
 	case outweighs(best, obs):
 		return false
 	case outweighs(obs, best), source == volume.SourceNode && obs.failing():
 		return true
+	case source == volume.SourceMount, bestSource == volume.SourceMount: // a failed mount counts for less than any other report
+		return source != volume.SourceMount
 	}
 	return best.stalled && !obs.stalled
 }

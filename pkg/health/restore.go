@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -37,10 +38,6 @@ func (m *Monitor) restore(ctx context.Context, now time.Time) {
 // down or has rebooted is not suspected, nor is a fenced volume, which is held until the node is clean.
 func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
 	nodes, _ := m.listers.nodes.List(labels.Everything()) // listers do not fail
-	source := volume.SourcePodStatus
-	if m.cfg.LegacyAbnormal == LegacyFailover {
-		source = volume.SourceController
-	}
 	for _, node := range nodes {
 		h := hold.Of(node, m.cfg.Drivers.Name())
 		if h.Err != nil {
@@ -60,8 +57,19 @@ func (m *Monitor) restoreHolds(ctx context.Context, now time.Time) {
 			}
 			until := since.Add(m.cfg.SuspectFor)
 			if until.After(now) && len(m.volumes.names[held.Handle]) > 0 {
-				m.tracker.restoreSuspicion(volume.Key{Handle: held.Handle, Node: node.Name}, source, since, until)
+				m.tracker.restoreSuspicion(volume.Key{Handle: held.Handle, Node: node.Name}, m.sourceOfHold(held.PV, node.Name), since, until)
 			}
 		}
 	}
+}
+
+// sourceOfHold returns the source that has most likely caused a node's hold for a PersistentVolume.
+func (m *Monitor) sourceOfHold(name, node string) volume.Source {
+	switch pv, err := m.listers.pvs.Get(name); {
+	case err == nil && slices.Contains(volume.ListedNodes(pv, volume.AnnotationMountFailedOn), node):
+		return volume.SourceMount
+	case m.cfg.LegacyAbnormal == LegacyFailover:
+		return volume.SourceController
+	}
+	return volume.SourcePodStatus
 }

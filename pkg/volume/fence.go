@@ -126,6 +126,9 @@ type Target struct {
 	StayingPodUIDs []types.UID `json:"-"`
 	// NodeFailed is true if the move was decided for a node that does not respond. It is void once the node does.
 	NodeFailed bool `json:"-"`
+	// LostStorage is true if the node has lost all volumes that a fence of ScopeDriver would cut off. That fence may then
+	// be used for pods that do not stop, although the node responds.
+	LostStorage bool `json:"-"`
 	// NoFence is why the pods must not be deleted behind a fence. They may still be evicted, or deleted from a
 	// machine that is off.
 	NoFence string `json:"-"`

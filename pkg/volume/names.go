@@ -45,6 +45,9 @@ const (
 	// AnnotationUnmountableOn on a PersistentVolume lists the nodes that could not mount it after a failover, until
 	// they use a volume of the same storage.
 	AnnotationUnmountableOn = "ha-sidecar.io/unmountable-on"
+	// AnnotationMountFailedOn on a PersistentVolume lists the nodes on which a pod has failed to mount it, until all its
+	// pods have it mounted. With two nodes, no further one is tried.
+	AnnotationMountFailedOn = "ha-sidecar.io/mount-failed-on"
 
 	// AnnotationNodeID on a VolumeAttachment is the node ID that the volume was
 	// published with; the name is external-attacher's.

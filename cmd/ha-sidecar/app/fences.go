@@ -97,6 +97,8 @@ type fence struct {
 	// accepts, lasts and acknowledged are those of volume.FenceOffer.
 	accepts, lasts func(*storagev1.VolumeAttachment) error
 	acknowledged   func(*storagev1.VolumeAttachment) bool
+	// cutOffNodes is that of replacer.Config.
+	cutOffNodes func() map[string]bool
 	// obstacles says by node why the fence may not be used there.
 	obstacles func(nodes []string) map[string]string
 	// canRead and destroyed give those of volume.FenceOffer.

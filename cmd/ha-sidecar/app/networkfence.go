@@ -84,13 +84,14 @@ func newNetworkFence(d deps, c *controllers, cluster *networkfence.Cluster) (fen
 		Recorder: d.recorder, IsLeader: d.leader.IsLeader, HoldOff: d.opts.attachHoldOff(),
 		Namespace: d.namespace, Dynamic: d.clients.Dynamic, Addresses: addresses,
 		NodeFailed: c.monitor.NodeFailedEarly, RequireAddresses: d.opts.Failover.RequireProof,
+		LostStorage: func(node string) bool { return c.decider.HasLostStorage(node) },
 	}
 	fencer, err := networkfence.New(cfg)
 	if err != nil {
 		return fence{}, err
 	}
 	return fence{
-		fencer: fencer, run: fencer.Run, reaches: fencer.Reaches, acknowledged: fencer.Acknowledged,
+		fencer: fencer, run: fencer.Run, reaches: fencer.Reaches, acknowledged: fencer.Acknowledged, cutOffNodes: fencer.CutOffNodes,
 		problems: fencer.Problems, waits: fencer.Waits, caveats: fencer.Caveats,
 	}, nil
 }

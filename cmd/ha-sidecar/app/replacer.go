@@ -14,9 +14,10 @@ func buildReplacer(d deps, c *controllers) ([]task, error) {
 	if !d.opts.enforces() {
 		return nil, nil
 	}
+	checker := d.dependencyChecker(c)
 	r, err := replacer.New(replacer.Config{
 		Troubles: c.decider.Troubles, StillFailed: c.monitor.NodeStillFailed, IsLeader: func() bool { return d.leader.IsLeader() },
-		Needs:     d.dependencyChecker(c).Needs,
+		Needs: checker.Needs, ControllerPlugins: checker.ControllerPlugins, CutOffNodes: c.cutOffNodes,
 		OptInOnly: d.opts.Failover.Policy.Scope == failover.ScopeOptIn,
 		Client:    d.clients.Work, Informers: d.shared, Recorder: d.recorder, Registry: d.registry, Clock: clock.RealClock{},
 	})
@@ -32,4 +33,14 @@ func (c *controllers) NotePlan(troubles failover.Troubles) {
 	if c.replacer != nil {
 		c.replacer.Note(troubles)
 	}
+}
+
+// cutOffNodes returns the nodes of the network fence, if there is one.
+func (c *controllers) cutOffNodes() map[string]bool {
+	for _, f := range c.fences {
+		if f.cutOffNodes != nil {
+			return f.cutOffNodes()
+		}
+	}
+	return nil
 }

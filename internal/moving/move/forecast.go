@@ -25,6 +25,8 @@ var forecasts = map[Reason]struct{ meaning, remedy string }{
 	BreakerOpen:     {remedy: "repair the failing nodes, and restart the pods there whose volumes have failed"},
 	BreakerHalfOpen: {remedy: "repair the failing nodes, and wait until the trial has ended"},
 
+	MountNotMoved:       {remedy: "read the pod's FailedMount events"},
+	MountMoveDelayed:    {remedy: "read the pod's FailedMount events"},
 	RequiredPodAffinity: {remedy: "make the affinity preferred"},
 }
 

@@ -90,6 +90,11 @@ const (
 	Paused              Reason = "Paused"
 	SharedVolume        Reason = "SharedVolume"
 	RequiredPodAffinity Reason = "RequiredPodAffinity"
+	MayNotStop          Reason = "MayNotStop"
+	FencedIfAllFail     Reason = "FencedIfAllFail"
+	MountsNowhere       Reason = "MountsNowhere"
+	MountNotMoved       Reason = "MountNotMoved"
+	MountMoveDelayed    Reason = "MountMoveDelayed"
 	NeedsNewNode        Reason = "NeedsNewNode"
 	NoPowerFence        Reason = "NoPowerFence"
 	NoUser              Reason = "NoUser"
@@ -204,6 +209,10 @@ var rows = append(rowsOfWaits(), []Row{
 	{"PowerUnchecked", Permits, "no power device of the node has answered yet, so the pod does not count as protected", "ask again when the leader has checked the devices"},
 	{FenceUnproven, Permits, "the fence of a volume's StorageClass has not passed a test, so the pod does not count as protected", "run kubectl ha-sidecar fence test for the class"},
 	{PowerUnproven, Permits, "the machine would be switched off by a device that has not passed a power test, so the pod does not count as protected", "a built-in agent usually proves its entry once the device answers; otherwise run ha-sidecar power test when the node is next drained; one node proves an entry with providerID"},
+	{MayNotStop, Refuses, "the pod may stay: a process that writes to Ceph cannot be killed while the path is lost, and no network fence could free this pod", "set up the network fence for all Ceph volumes of the node, in one installation of ha-sidecar; see docs/setup/ceph.md"},
+	{FencedIfAllFail, Permits, "a process that writes to Ceph cannot be killed while the path is lost, so the network fence follows the eviction; the pod may stay if another Ceph volume of its node still works", ""},
+	{MountsNowhere, Refuses, "the volume has failed to mount on two nodes, so no further node is tried", "read the pod's FailedMount events, and check the volume's filesystem, its mount options and the storage system"},
+	{MountNotMoved, Refuses, "the pod cannot mount, but it shares a volume with a pod that has started on its node, or it tolerates the hold", "read the pod's FailedMount events; if its node is at fault, drain the node"},
 	{CannotStop, Refuses, "the pod has not stopped in time, and no fence is available on a Ready node", fenceVolume},
 	{"StopStuck", Permits, "the pod has not stopped in time, so it is fenced", ""},
 	{UnsafeVolume, Refuses, "the pod can write to volumes that cannot be fenced", "mount them read-only, or annotate the pod ha-sidecar.io/allow-unsafe-volumes=true"},
@@ -217,11 +226,11 @@ var rows = append(rowsOfWaits(), []Row{
 	{DetachNeedsHost, Refuses, "the platform detaches no disk from a VM whose host has lost power", "turn on the hypervisor's own HA"},
 	{AttacherOnOneNode, Refuses, "the driver's attacher runs only on the pod's node", "run two replicas of the driver's controller on different nodes, with leader election"},
 	{AttacherDown, Refuses, "the driver's attacher has no ready pod", "start the driver's controller on a working node"},
-	{AttacherLeaseLong, Permits, "the attacher leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart"},
+	{AttacherLeaseLong, Permits, "the attacher leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it, in the driver's chart or operator; for ha-sidecar, set leaderElection.leaseDuration in the chart; with Rook 1.18 or 1.19, accept the long lease"},
 	{OperatorOnOneNode, Refuses, "only an operator recreates the pod, and that operator seems to run only on the pod's node", "run two replicas of the operator on different nodes"},
-	{AddonsDown, Refuses, "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", "install kubernetes-csi-addons, and enable its sidecar in the driver (deployCsiAddons with Rook)"},
+	{AddonsDown, Refuses, "the network fence needs the controller and the sidecar of csi-addons, and one of them does not run", "install kubernetes-csi-addons, and enable its sidecar in the driver: with Rook 1.20 or later, set deployCsiAddons in the Driver; with Rook 1.18 or 1.19, set CSI_ENABLE_CSIADDONS in the ConfigMap rook-ceph-operator-config, and never patch a Driver"},
 	{AddonsOnOneNode, Refuses, "the controller or the sidecar of csi-addons runs only on the pod's node", "run two replicas on different nodes"},
-	{AddonsLeaseLong, Permits, "csi-addons leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it (leaderElection of the Driver with Rook)"},
+	{AddonsLeaseLong, Permits, "csi-addons leads from the pod's node, and its standby would wait for more than a minute", "shorten the lease to about 15s, and its renew deadline with it: with Rook 1.20 or later, set leaderElection in the Driver; with Rook 1.18 or 1.19, accept the long lease, because Rook undoes any patch of a Driver"},
 	{OneReplica, Refuses, "ha-sidecar runs only on the pod's node", "run two replicas on different nodes (replicas in the chart)"},
 	{MissingPermission, Refuses, "ha-sidecar lacks a right that the move needs", "upgrade the chart, or copy the roles from deploy/kubernetes"},
 

@@ -5,12 +5,29 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 )
 
 // A successor passes three stages. Each caller asks for the one that answers its question.
 
 // HasStarted reports whether a pod has got its volumes, so that nothing of a failover is left to do for it.
 func HasStarted(pod *v1.Pod) bool { return pod.Status.Phase == v1.PodRunning }
+
+// WaitsForMounts reports whether a pod has no sandbox and runs nothing. The kubelet creates the sandbox once all volumes
+// are mounted. After a reboot of its node, such a pod still has the phase Running.
+func WaitsForMounts(pod *v1.Pod) bool {
+	runs := func(s v1.ContainerStatus) bool { return s.State.Running != nil }
+	if slices.ContainsFunc(pod.Status.ContainerStatuses, runs) || slices.ContainsFunc(pod.Status.InitContainerStatuses, runs) || kube.Finished(pod) {
+		return false
+	}
+	for i := range pod.Status.Conditions {
+		if c := &pod.Status.Conditions[i]; c.Type == v1.PodReadyToStartContainers {
+			return c.Status != v1.ConditionTrue
+		}
+	}
+	return !HasStarted(pod)
+}
 
 // Runs reports whether all containers of a pod run, which shows that its storage works.
 func Runs(pod *v1.Pod) bool {

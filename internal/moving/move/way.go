@@ -36,6 +36,8 @@ type Node struct {
 	Fence volume.FenceScope
 	// Unattached is true if the pod's volumes have no VolumeAttachments, which record a fence.
 	Unattached bool
+	// LostStorage is true if it has lost all volumes that a fence of ScopeDriver would cut off.
+	LostStorage bool
 }
 
 // CanFence reports whether the node's access can be revoked. A node that responds is not cut off from all
@@ -45,7 +47,8 @@ func (n Node) CanFence() bool {
 	case volume.ScopeVolume:
 		return !n.Unattached
 	case volume.ScopeDriver:
-		return !n.Unattached && !n.Responds
+		nothingToSpare := !n.Responds || n.LostStorage
+		return !n.Unattached && nothingToSpare
 	case volume.ScopeMachine:
 		return !n.Responds
 	}

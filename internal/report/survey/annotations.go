@@ -55,7 +55,7 @@ var settings = []setting{
 }
 
 // written are the names that ha-sidecar itself sets in its domain, on the kinds that are checked.
-var written = append(hold.FenceAnnotations(), "claimed", "failed-nodes", "unmountable-on", "last-move")
+var written = append(hold.FenceAnnotations(), "claimed", "failed-nodes", "unmountable-on", "mount-failed-on", "last-move")
 
 // checkAnnotations finds the annotations and labels that are meant for ha-sidecar, and are not read as meant. Objects with
 // the same fault share one problem.

@@ -50,6 +50,7 @@ func annotation(key string) string { return `metadata: {annotations: {` + key + 
 
 var fieldChanges = []change{
 	{"volume", annotation("ha-sidecar.io/failed-nodes"), observer + enforcer + beside},
+	{"volume", annotation("ha-sidecar.io/mount-failed-on"), observer + enforcer + beside},
 	{"volume", annotation("ha-sidecar.io/unmountable-on"), observer + enforcer + beside},
 	{"volume", `metadata: {annotations: {ha-sidecar.io/last-move: null}}`, observer + enforcer + beside},
 	{"volume", annotation("ha-sidecar.io/claimed"), beside},

@@ -6,7 +6,7 @@
 {{- $policy := dict "root" . "part" "volumes" "noun" "PersistentVolume" "liftedBy" (list "" "persistentvolumes" "") }}
 {{- $operations := list "UPDATE" }}
 {{- $annotations := list }}
-{{- if $health }}{{ $annotations = append $annotations `ha-sidecar\.io/(failed-nodes|unmountable-on)` }}{{ end }}
+{{- if $health }}{{ $annotations = append $annotations `ha-sidecar\.io/(failed-nodes|unmountable-on|mount-failed-on)` }}{{ end }}
 {{- if include "ha-sidecar.runsMover" . }}{{ $annotations = append $annotations `ha-sidecar\.io/last-move` }}{{ end }}
 {{- if $provisioner }}
 {{- $annotations = append $annotations `ha-sidecar\.io/claimed` }}

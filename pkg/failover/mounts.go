@@ -1,0 +1,188 @@
+package failover
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/budget"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
+	"github.com/ha-sidecar/ha-sidecar/internal/moving/move"
+	"github.com/ha-sidecar/ha-sidecar/pkg/volume"
+)
+
+// A pod that cannot mount has written nothing on its node, so it is evicted and never fenced. Any tenant can make a mount
+// fail. Such a move therefore uses none of the cluster's limits, and has one of its own for each namespace (ADR 21).
+
+const (
+	// mountHoldTime is how long a node is held for pods that cannot mount. They are evicted in the first half of it, which
+	// leaves the second half for their successors to be scheduled.
+	mountHoldTime = time.Minute
+	// otherFailureTime is how long after another failure no node is held for a mount, so that its pods find every node free.
+	otherFailureTime = time.Minute
+)
+
+// MountHold is the latest hold for the pods of one namespace that could not mount.
+type MountHold struct {
+	Node  string
+	Since time.Time
+	// Count is the number of such holds in a row, for the backoff.
+	Count int
+}
+
+func (h MountHold) endsAt() time.Time { return h.Since.Add(mountHoldTime) }
+
+// onlyFailsToMount reports whether failed mounts are the only confirmed reason to move a closure.
+func (cl *closure) onlyFailsToMount(c *clusterView) bool {
+	found := false
+	for _, vol := range cl.volumes {
+		f := c.failureOf(vol.key)
+		if f.confirmed && !f.ofMount {
+			return false
+		}
+		found = found || f.ofMount
+	}
+	return found
+}
+
+// mountSteps ask whether another node may help pods that cannot mount.
+var mountSteps = []step{
+	checkPauses,
+	checkWaitingPods,
+	whileAllowed(checkNodesTried),
+	whileAllowed(checkVolumes),
+	whileAllowed(checkStayingPods),
+	whileAllowed(ask((*budget.Budget).CheckBreaker)),
+	whileAllowed(ask((*budget.Budget).CheckHoldOff)),
+	whileAllowed(checkOtherFailures),
+}
+
+// decideMountFailure takes the place of decide.
+func (p *planner) decideMountFailure(m *plannedMove) {
+	m.names.NoFence = "its pods have never mounted it"
+	if !slices.ContainsFunc(m.pods, func(p *podView) bool { return p.pod.DeletionTimestamp == nil }) {
+		m.note(because(CodeSuspect, "the pods that could not mount the volume on node "+m.node.name+" have been deleted"))
+		return
+	}
+	if !p.passes(m, mountSteps...) {
+		return
+	}
+	namespace := m.pods[0].pod.Namespace // pods that share claims are in one namespace
+	next, wait := p.nextMountHold(namespace, m.node.name)
+	m.note(wait)
+	if p.passes(m, whileAllowed(p.checkFreeDestination)) {
+		p.mountHolds[namespace] = next
+	}
+}
+
+// checkWaitingPods refuses a move that would stop a pod which has its volumes, or that the hold cannot steer.
+func checkWaitingPods(s situation, m *plannedMove) move.Findings {
+	for _, p := range m.pods {
+		switch name := move.PodName(p.pod); {
+		case !move.WaitsForMounts(p.pod):
+			return because(Code(move.MountNotMoved), "a pod cannot mount on node "+m.node.name+", but it shares a volume with pod "+name+", which has started there")
+		case hold.IsTolerated(p.pod, s.drivers.Name()):
+			return because(Code(move.MountNotMoved), "pod "+name+" cannot mount on node "+m.node.name+", but it tolerates the hold, so its successor could return there")
+		}
+	}
+	return nil
+}
+
+// checkNodesTried allows one other node. A mount that fails there too is probably the volume's fault.
+func checkNodesTried(s situation, m *plannedMove) move.Findings {
+	for _, vol := range m.volumes {
+		switch tried := volume.ListedNodes(vol.pv, volume.AnnotationMountFailedOn); {
+		case !s.failureOf(vol.key).ofMount:
+		case !slices.Contains(tried, m.node.name):
+			return because(CodeUnconfirmed, "the failed mount is not recorded on PersistentVolume "+vol.pv.Name+" yet")
+		case len(tried) > 1:
+			return because(Code(move.MountsNowhere), fmt.Sprintf("PersistentVolume %s has failed to mount on the nodes %s, so no further node is tried%s",
+				vol.pv.Name, text.Names(tried), detail(s.verdicts[vol.key])))
+		}
+	}
+	return nil
+}
+
+// checkOtherFailures lets dead nodes and lost paths go first.
+func checkOtherFailures(s situation, _ *plannedMove) move.Findings {
+	if until := otherFailuresEnd(s.clusterView); s.now.Before(until) {
+		return becauseUntil(Code(move.MountMoveDelayed), until, "another failover may need every node, so no node is held for a failed mount before "+text.Time(until))
+	}
+	return nil
+}
+
+// otherFailuresEnd is when the latest failure of another kind has had its time.
+func otherFailuresEnd(c *clusterView) time.Time {
+	var latest time.Time
+	for key := range c.verdicts {
+		if f := c.failureOf(key); f.reported && !f.ofMount {
+			latest = slices.MaxFunc([]time.Time{latest, f.since, f.confirmedAt}, time.Time.Compare)
+		}
+	}
+	return latest.Add(otherFailureTime)
+}
+
+// nextMountHold returns the hold under which the pods of a namespace may leave a node now, or why they wait.
+func (p *planner) nextMountHold(namespace, node string) (MountHold, move.Findings) {
+	last := p.mountHolds[namespace]
+	if last.Node == node && p.now.Sub(last.Since) < mountHoldTime/2 {
+		return last, nil
+	}
+	if until := last.endsAt().Add(budget.Backoff(p.Policy.Backoff).After(last.Count)); p.now.Before(until) {
+		return last, becauseUntil(Code(move.MountMoveDelayed), until, fmt.Sprintf(
+			"node %s was held at %s for pods of this namespace that could not mount; the next such move is not before %s", last.Node, text.Time(last.Since), text.Time(until)))
+	}
+	return MountHold{Node: node, Since: p.now, Count: last.Count + 1}, nil
+}
+
+// checkFreeDestination requires a destination that is not about to be held for any reason.
+func (p *planner) checkFreeDestination(s situation, m *plannedMove) move.Findings {
+	return requireDestinations(s.clusterView, m, s.budget.Held().Union(p.nodesHeldForMounts()))
+}
+
+func (p *planner) nodesHeldForMounts() sets.Set[string] {
+	nodes := sets.New[string]()
+	for _, h := range p.mountHolds {
+		if p.now.Before(h.endsAt()) {
+			nodes.Insert(h.Node)
+		}
+	}
+	return nodes
+}
+
+// endMountHolds clears the volumes whose nodes need not be held any longer, and returns when the next hold ends.
+func (p *planner) endMountHolds() (due time.Time) {
+	held, othersGoFirst := p.nodesHeldForMounts(), p.now.Before(otherFailuresEnd(p.clusterView))
+	for key := range p.verdicts {
+		ended := othersGoFirst || !held.Has(key.Node)
+		if ended && p.failureOf(key).ofMount {
+			p.cleared.Insert(key)
+		}
+	}
+	maps.DeleteFunc(p.mountHolds, func(_ string, h MountHold) bool { return p.now.Sub(h.endsAt()) > 2*p.Policy.Backoff.Max })
+	for _, h := range p.mountHolds {
+		if p.now.Before(h.endsAt()) {
+			due = move.Earlier(due, h.endsAt())
+		}
+	}
+	return due
+}
+
+// isHeldOnlyForMounts reports whether a node's hold is one of these short ones, which use up no limit.
+func isHeldOnlyForMounts(c *clusterView, node string) bool {
+	found := false
+	for _, v := range c.Verdicts { // these include the cleared ones, whose hold is about to end
+		if v.Key.Node != node || !v.FailsFromNode() {
+			continue
+		}
+		if v.Source != volume.SourceMount {
+			return false
+		}
+		found = true
+	}
+	return found && c.holds[node].CanYield()
+}
