@@ -101,6 +101,8 @@ type ailments struct {
 	notReady bool
 	// storageLost: the node plugin of blockDriver reports that it cannot reach the storage.
 	storageLost bool
+	// ioHangs: the workloads whose mounts have failed get no error, and cannot be killed.
+	ioHangs bool
 	// neverMounts: no pod gets its volume, and nothing reports why.
 	neverMounts bool
 	// neverUnmounts is a volume that stays in use after its pod has stopped.
@@ -247,6 +249,9 @@ func (w *world) reportVolumesInUse(m *machine) {
 
 func (w *world) runPods(m *machine, node *v1.Node) {
 	for name, uid := range m.runs {
+		if m.cannotKill(name) {
+			continue
+		}
 		if pod := w.podOf(name); pod == nil || pod.UID != uid || pod.DeletionTimestamp != nil {
 			delete(m.runs, name)
 			delete(m.broken, name)
@@ -258,6 +263,7 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 	for name, pod := range w.pods {
 		switch workload := workloadOf(pod); {
 		case pod.Spec.NodeName != m.name:
+		case pod.DeletionTimestamp != nil && m.cannotKill(workload):
 		case pod.DeletionTimestamp != nil:
 			if *pod.DeletionGracePeriodSeconds > 0 {
 				w.editPod(name, func(pod *v1.Pod) { setStopped(pod); terminateAtOnce(pod) })
@@ -268,6 +274,8 @@ func (w *world) runPods(m *machine, node *v1.Node) {
 		case m.runs[workload] != "":
 			w.restoreReady(pod)
 			w.reportVolumeHealth(m, pod)
+		case w.mountError != nil && w.mountError(m, workload) != "" && w.canMount(m, workload):
+			w.failMount(pod, w.mountError(m, workload))
 		case !mustLeave(pod, node) && w.canMount(m, workload):
 			m.runs[workload] = pod.UID
 			w.reportVolumesInUse(m)
@@ -301,6 +309,9 @@ func (w *world) reportVolumeHealth(m *machine, pod *v1.Pod) {
 	entry := v1.PodVolumeHealth{Name: "data", LastTransitionTime: metav1.Now()}
 	if m.broken.Has(workloadOf(pod)) {
 		entry.HealthConditions = []v1.VolumeHealthCondition{{Status: v1.VolumeHealthInaccessible, Reason: "IOError"}}
+	}
+	if m.cannotKill(workloadOf(pod)) {
+		entry.HealthConditions[0].Reason = "NotResponding"
 	}
 	reported := slices.ContainsFunc(pod.Status.VolumeHealth, func(h v1.PodVolumeHealth) bool { return len(h.HealthConditions) > 0 })
 	if reported != m.broken.Has(workloadOf(pod)) {

@@ -121,6 +121,8 @@ type world struct {
 	unwantedSince map[types.UID]time.Time
 	// attaching has the attachments whose publish is under way.
 	attaching sets.Set[types.UID]
+	// mountError, if set, returns the driver's error for a new mount, or "".
+	mountError func(m *machine, workload string) string
 	// devices replace the working device of a plug.
 	devices map[string]deviceFunc
 	// intercept, if set, wraps each write and agent call of the power fence. It may sleep.
