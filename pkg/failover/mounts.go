@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/text"
@@ -159,7 +160,7 @@ func (p *planner) endMountHolds() (due time.Time) {
 	held, othersGoFirst := p.nodesHeldForMounts(), p.now.Before(otherFailuresEnd(p.clusterView))
 	for key := range p.verdicts {
 		ended := othersGoFirst || !held.Has(key.Node)
-		if ended && p.failureOf(key).ofMount {
+		if ended && p.failureOf(key).ofMount && !seemsBlocked(p.clusterView, key) {
 			p.cleared.Insert(key)
 		}
 	}
@@ -172,7 +173,15 @@ func (p *planner) endMountHolds() (due time.Time) {
 	return due
 }
 
-// isHeldOnlyForMounts reports whether a node's hold is one of these short ones, which use up no limit.
+// seemsBlocked reports whether the storage seems to refuse a node since a failover, and a pod has left it for that. The
+// node then stays held for as long as it is suspect, unless the volume fails to mount on another node too.
+func seemsBlocked(c *clusterView, key volume.Key) bool {
+	return c.failureOf(key).past && slices.ContainsFunc(c.pvByHandle[key.Handle], func(pv *v1.PersistentVolume) bool {
+		return slices.Contains(volume.ListedNodes(pv, volume.AnnotationUnmountableOn), key.Node) && len(volume.ListedNodes(pv, volume.AnnotationMountFailedOn)) <= 1
+	})
+}
+
+// isHeldOnlyForMounts reports whether a node's hold is one of these, which use up no limit.
 func isHeldOnlyForMounts(c *clusterView, node string) bool {
 	found := false
 	for _, v := range c.Verdicts { // these include the cleared ones, whose hold is about to end

@@ -88,6 +88,7 @@ func TestOrdinaryPodStartIsNotAFailure(t *testing.T) {
 		"image pull":                  {pullsImage, failedMount(pod, "a", mountError, 0, time.Hour)},
 		"mount fails at first":        {pod, failedMount(pod, "a", mountError, 0, time.Minute)},
 		"slow mount":                  {pod, failedMount(pod, "a", `Unable to attach or mount volumes: unmounted volumes=[data]`, 0, time.Hour)},
+		"other volume fails":          {pod, failedMount(pod, "a", `MountVolume.SetUp failed for volume "logs" : no path`, 0, time.Hour)},
 		"other volume missing":        {pod, failedMount(pod, "a", `MountVolume.SetUp failed for volume "config" : configmap "c" not found`, 0, time.Hour)},
 		"event of an earlier pod":     {pod, failedMount(newPod("q", "n1", "pv"), "a", mountError, 0, time.Hour)},
 		"a missing Secret":            {pod, failedMount(pod, "a", mountError+`: secrets "chap" not found`, 0, time.Hour)},
