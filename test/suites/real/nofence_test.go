@@ -20,8 +20,8 @@ func TestWithoutFenceOrMonitor(t *testing.T) {
 	c := startCluster(t, rig.Config{
 		Health: "v1.13", NodeArgs: []string{"--volume-stats-agg-period=2s"},
 		NodeDriverArgs: []string{"--control=unix:///storage/$(NODE_NAME).sock"},
-		// A mount counts as failing after 12 times confirmAfter, and reportBeforeTheMount needs less time than that.
-		Values: []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=5s"},
+		// A mount counts as failing after 6 times confirmAfter, and reportBeforeTheMount needs less time than that.
+		Values: []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s"},
 	})
 	c.run("a pod is evicted when the kubelet reports its volume", kubeletReportsVolume)
 	c.run("a pod is evicted when the kubelet reports the node's storage", kubeletReportsStorage)
