@@ -77,8 +77,8 @@ type Backoff struct {
 	Initial, Max time.Duration
 }
 
-// After returns the delay that follows a number of moves.
-func (b Backoff) After(moves int) time.Duration {
+// after returns the delay that follows a number of moves.
+func (b Backoff) after(moves int) time.Duration {
 	if moves < b.Free {
 		return 0
 	}
@@ -118,7 +118,7 @@ type History struct {
 func (b *Budget) CheckBackoff(r Request) (findings move.Findings) {
 	for _, pod := range b.ungranted(r) {
 		h := b.before.Workloads[WorkloadOf(pod)]
-		if until := h.Last.Add(b.limits.Backoff.After(h.Moves)); b.seen.Now.Before(until) {
+		if until := h.Last.Add(b.limits.Backoff.after(h.Moves)); b.seen.Now.Before(until) {
 			findings = append(findings, move.Finding{Reason: move.WorkloadBackoff, Until: until, Detail: fmt.Sprintf(
 				"pod %s or its predecessors were moved %d times, last at %s; the next move is not before %s", move.PodName(pod), h.Moves, text.Time(h.Last), text.Time(until))})
 		}

@@ -43,9 +43,10 @@ type User struct {
 }
 
 // isDown judges one of the trial's pods. What its new node reported before the trial is about other pods, which
-// share the volume and still have their old mounts.
-func (t Trial) isDown(u User) bool {
-	ofOthers := !u.NodeFailsSince.IsZero() && u.NodeFailsSince.Before(t.At)
+// share the volume and still have their old mounts. That does not hold for the pod that has yet to leave.
+func (b *Budget) isDown(t Trial, u User) bool {
+	isSuccessor := !b.ledger.hasGrant(u.Pod.UID)
+	ofOthers := isSuccessor && !u.NodeFailsSince.IsZero() && u.NodeFailsSince.Before(t.At)
 	fails := u.HasFailingVolume && !ofOthers
 	return fails || !move.Runs(u.Pod)
 }
@@ -84,7 +85,7 @@ func (b *Budget) updateTrials() (succeeded []Trial) {
 	var left []Trial
 	for _, t := range b.ledger.Trials {
 		users := slices.DeleteFunc(b.seen.UsersOf(t.Volumes), func(u User) bool { return slices.Contains(t.Bystanders, u.Pod.UID) })
-		t.Runs = heldSince(t.Runs, now, len(users) > 0 && !slices.ContainsFunc(users, t.isDown))
+		t.Runs = heldSince(t.Runs, now, len(users) > 0 && !slices.ContainsFunc(users, func(u User) bool { return b.isDown(t, u) }))
 		if hasLasted(t.Runs, now, TrialMinRunTime) {
 			for _, driver := range b.testedBy(t) {
 				breakers[driver] = breakers[driver].succeeded()
