@@ -159,8 +159,10 @@ func couldLeave(c *clusterView, n *nodePlan, p *podView) bool {
 	if g.findDestination(c, nil, nil) != "" {
 		return true
 	}
-	// A pod leaves for a new node once the breaker closes. If it may still work, time alone must not bring that about.
-	return n.state.ShowsLife && g.leavesForNewNode(c, n) && !hold.HasMovedPodsOff(n.object)
+	// A pod leaves for a new node only while the breaker is closed, so it keeps the breaker open for one cooldown at most.
+	// If it may still work, time alone must not move it.
+	stillCounts := n.state.ShowsLife || !c.isPast(cooldownEndsAt(c, n.name))
+	return stillCounts && g.leavesForNewNode(c, n) && !hold.HasMovedPodsOff(n.object)
 }
 
 // hasCoveredPods reports whether a node has pods that this or another ha-sidecar would move.
