@@ -16,6 +16,7 @@ import (
 	appslisters "k8s.io/client-go/listers/apps/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/moving/hold"
@@ -167,6 +168,11 @@ func (c *caches) addDrivers(s *Snapshot) {
 func (c *caches) addNode(s *Snapshot, node string) {
 	s.Pods[node] = c.podsByNode(node)
 	s.Attachments[node] = c.attachmentsByNode(node)
+	for _, va := range s.Attachments[node] {
+		if pv := found(c.volumes.Get(ptr.Deref(va.Spec.Source.PersistentVolumeName, ""))); pv != nil {
+			s.Volumes[pv.Name] = pv
+		}
+	}
 	for _, pod := range s.Pods[node] {
 		c.addNamespace(s, pod.Namespace)
 		if name := move.StatefulSetOf(pod); name.Name != "" && c.statefulSets != nil {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/ha-sidecar/ha-sidecar/internal/base/kube"
 	"github.com/ha-sidecar/ha-sidecar/internal/fence/catalog"
@@ -23,7 +23,8 @@ func (n *nodePlan) hasLostStorage(c *clusterView) bool {
 	if len(n.wideFences) == 0 || !n.state.Responds() || c.Memory.Breaker.Open {
 		return false
 	}
-	lostAny := false
+	// The volumes that have led to a fence may have left before the others.
+	lostAny := hold.IsCutOff(n.object, c.drivers.Name()) && len(c.holds[n.name].FencedThisBoot()) > 0
 	for _, vol := range n.volumesBehindWideFence(c) {
 		lost := n.hasLostPathTo(c, vol)
 		if !lost && mayStillWork(c, vol) {
@@ -40,6 +41,9 @@ func (n *nodePlan) hasLostStorage(c *clusterView) bool {
 // volumesBehindWideFence includes the volumes of drivers that this process does not watch. Their keys have no handle.
 func (n *nodePlan) volumesBehindWideFence(c *clusterView) (volumes []*member) {
 	users := map[string][]*podView{}
+	for _, va := range c.Attachments[n.name] {
+		users[ptr.Deref(va.Spec.Source.PersistentVolumeName, "")] = nil
+	}
 	for _, p := range n.pods {
 		for _, u := range p.uses {
 			if u.PV != nil {
@@ -47,7 +51,7 @@ func (n *nodePlan) volumesBehindWideFence(c *clusterView) (volumes []*member) {
 			}
 		}
 	}
-	for name := range sets.KeySet(users).Union(sets.KeySet(n.attachments)) {
+	for name := range users {
 		pv := c.Volumes[name]
 		source := kube.CSISource(pv)
 		if source == nil {
@@ -65,9 +69,13 @@ func (n *nodePlan) volumesBehindWideFence(c *clusterView) (volumes []*member) {
 // filesystem, a mount that fails and a kubelet that unmounts nothing do not show that.
 func (n *nodePlan) hasLostPathTo(c *clusterView, vol *member) bool {
 	switch f := c.failureOf(vol.key); {
-	case !f.confirmed, f.ofNode, f.ofMount, f.remount, isStuck(c, vol.key):
+	case !f.confirmed, f.ofNode, f.ofMount, f.remount:
 		return false
+	case isStuck(c, vol.key):
+		return c.verdicts[vol.key].PathLost
 	case f.stalled && c.now.Sub(f.since) < stallTimeout(c, vol):
+		return false
+	case f.stalled && isUsedAgain(c, n, vol.key.Handle): // a pod that is not evicted resumes when the path returns
 		return false
 	case f.past: // the node monitor stops checking a volume whose unmount hangs
 		return !isUsedAgain(c, n, vol.key.Handle) && kube.VolumeInUse(n.object, c.drivers.UniqueName(vol.key.Handle))
@@ -80,7 +88,10 @@ func mayStillWork(c *clusterView, vol *member) bool {
 	if isStuck(c, vol.key) && c.failureOf(vol.key).confirmed {
 		return false
 	}
-	return len(vol.users) == 0 || slices.ContainsFunc(vol.users, func(p *podView) bool { return !move.WaitsForMounts(p.pod) })
+	if len(vol.users) == 0 {
+		return !hasFailedToMount(vol.pv, vol.key.Node)
+	}
+	return slices.ContainsFunc(vol.users, func(p *podView) bool { return !move.WaitsForMounts(p.pod) })
 }
 
 // mayBeCutOffFrom reports whether the volume's fence has no objection. On a node that responds, an objection must not

@@ -12,6 +12,7 @@ func TestWhatLetsANodeThatRespondsBeCutOff(t *testing.T) {
 		"policy fence=network", "pod db-0 on=n1 uses=data stop=-5m", "verdict data n1 stalled age=10m",
 		"volume more", "attached more n1", "pod db-1 on=n1 uses=more",
 	}
+	const evicted = "pod db-1 on=n1 uses=more stop=10s"
 	const gone, suspect = "pod db-1 on=n2 uses=more phase=Pending", "verdict more n1 suspect=5m"
 	for name, tc := range map[string]struct {
 		lines []string
@@ -19,8 +20,9 @@ func TestWhatLetsANodeThatRespondsBeCutOff(t *testing.T) {
 	}{
 		"the other volume works":             {nil, false},
 		"it returns errors":                  {[]string{"verdict more n1"}, true},
-		"it has stalled for long":            {[]string{"verdict more n1 stalled age=3m"}, true},
-		"it has just stalled":                {[]string{"verdict more n1 stalled age=1m"}, false},
+		"it has stalled for long":            {[]string{evicted, "verdict more n1 stalled age=3m"}, true},
+		"it stalls under a pod that stays":   {[]string{"verdict more n1 stalled age=3m"}, false},
+		"it has just stalled":                {[]string{evicted, "verdict more n1 stalled age=1m"}, false},
 		"its failure is not confirmed":       {[]string{"verdict more n1 unconfirmed"}, false},
 		"its filesystem is damaged":          {[]string{"verdict more n1 remount"}, false},
 		"only a second pod cannot mount it":  {[]string{"verdict more n1 source=mount"}, false},

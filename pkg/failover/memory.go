@@ -32,6 +32,8 @@ type Memory struct {
 	Idle map[types.UID]time.Time
 	// MountHolds are by namespace.
 	MountHolds map[string]MountHold
+	// MountTries has the holds so far for each volume that still fails to mount on a node.
+	MountTries map[volume.Key][]MountHold
 }
 
 // hasGrant reports whether an earlier decision has granted the move of an object.

@@ -20,9 +20,15 @@ import (
 // fail. Such a move therefore uses none of the cluster's limits, and has one of its own for each namespace (ADR 21).
 
 const (
-	// mountHoldTime is how long a node is held for pods that cannot mount. They are evicted in the first half of it, which
-	// leaves the second half for their successors to be scheduled.
+	// mountHoldTime is how long a node is held for pods that cannot mount.
 	mountHoldTime = time.Minute
+	// mountEvictionTime is the part of it in which pods are evicted. That covers two checks of the mounts, and leaves
+	// the rest for the successors to be scheduled.
+	mountEvictionTime = 40 * time.Second
+	// mountHoldPause is how long a node stays free before the same namespace may have it held again.
+	mountHoldPause = 30 * time.Second
+	// maxMountTries ends the holds for a pod whose eviction is denied, or whose successor keeps returning to the node.
+	maxMountTries = 2
 	// otherFailureTime is how long after another failure no node is held for a mount, so that its pods find every node free.
 	otherFailureTime = time.Minute
 )
@@ -31,8 +37,6 @@ const (
 type MountHold struct {
 	Node  string
 	Since time.Time
-	// Count is the number of such holds in a row, for the backoff.
-	Count int
 }
 
 func (h MountHold) endsAt() time.Time { return h.Since.Add(mountHoldTime) }
@@ -74,9 +78,17 @@ func (p *planner) decideMountFailure(m *plannedMove) {
 	}
 	namespace := m.pods[0].pod.Namespace // pods that share claims are in one namespace
 	next, wait := p.nextMountHold(namespace, m.node.name)
+	tries := p.mountTries[m.cause.key]
+	if !slices.Contains(tries, next) {
+		tries = append(slices.Clone(tries), next)
+	}
+	if len(tries) > maxMountTries {
+		wait = because(Code(move.MountNotMoved), "two attempts have not moved pod "+move.PodName(m.pods[0].pod)+" off node "+m.node.name+
+			", where it cannot mount: its eviction is denied, as by a PodDisruptionBudget, or its successor returns there")
+	}
 	m.note(wait)
 	if p.passes(m, whileAllowed(p.checkFreeDestination)) {
-		p.mountHolds[namespace] = next
+		p.mountHolds[namespace], p.mountTries[m.cause.key] = next, tries
 	}
 }
 
@@ -98,7 +110,7 @@ func checkNodesTried(s situation, m *plannedMove) move.Findings {
 	for _, vol := range m.volumes {
 		switch tried := volume.ListedNodes(vol.pv, volume.AnnotationMountFailedOn); {
 		case !s.failureOf(vol.key).ofMount:
-		case !slices.Contains(tried, m.node.name):
+		case !hasFailedToMount(vol.pv, m.node.name):
 			return because(CodeUnconfirmed, "the failed mount is not recorded on PersistentVolume "+vol.pv.Name+" yet")
 		case len(tried) > 1:
 			return because(Code(move.MountsNowhere), fmt.Sprintf("PersistentVolume %s has failed to mount on the nodes %s, so no further node is tried%s",
@@ -106,6 +118,10 @@ func checkNodesTried(s situation, m *plannedMove) move.Findings {
 		}
 	}
 	return nil
+}
+
+func hasFailedToMount(pv *v1.PersistentVolume, node string) bool {
+	return slices.Contains(volume.ListedNodes(pv, volume.AnnotationMountFailedOn), node)
 }
 
 // checkOtherFailures lets dead nodes and lost paths go first.
@@ -130,14 +146,18 @@ func otherFailuresEnd(c *clusterView) time.Time {
 // nextMountHold returns the hold under which the pods of a namespace may leave a node now, or why they wait.
 func (p *planner) nextMountHold(namespace, node string) (MountHold, move.Findings) {
 	last := p.mountHolds[namespace]
-	if last.Node == node && p.now.Sub(last.Since) < mountHoldTime/2 {
+	if last.Node == node && p.now.Sub(last.Since) < mountEvictionTime {
 		return last, nil
 	}
-	if until := last.endsAt().Add(budget.Backoff(p.Policy.Backoff).After(last.Count)); p.now.Before(until) {
+	until := last.endsAt()
+	if last.Node == node {
+		until = until.Add(mountHoldPause)
+	}
+	if p.now.Before(until) {
 		return last, becauseUntil(Code(move.MountMoveDelayed), until, fmt.Sprintf(
 			"node %s was held at %s for pods of this namespace that could not mount; the next such move is not before %s", last.Node, text.Time(last.Since), text.Time(until)))
 	}
-	return MountHold{Node: node, Since: p.now, Count: last.Count + 1}, nil
+	return MountHold{Node: node, Since: p.now}, nil
 }
 
 // checkFreeDestination requires a destination that is not about to be held for any reason.
@@ -164,7 +184,10 @@ func (p *planner) endMountHolds() (due time.Time) {
 			p.cleared.Insert(key)
 		}
 	}
-	maps.DeleteFunc(p.mountHolds, func(_ string, h MountHold) bool { return p.now.Sub(h.endsAt()) > 2*p.Policy.Backoff.Max })
+	maps.DeleteFunc(p.mountHolds, func(_ string, h MountHold) bool { return p.now.Sub(h.endsAt()) > mountHoldPause })
+	maps.DeleteFunc(p.mountTries, func(key volume.Key, _ []MountHold) bool {
+		return !slices.ContainsFunc(p.pvByHandle[key.Handle], func(pv *v1.PersistentVolume) bool { return hasFailedToMount(pv, key.Node) })
+	})
 	for _, h := range p.mountHolds {
 		if p.now.Before(h.endsAt()) {
 			due = move.Earlier(due, h.endsAt())

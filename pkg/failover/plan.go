@@ -48,7 +48,8 @@ type planner struct {
 	nodes map[string]*nodePlan
 	// departures are the destinations that the moves so far will take.
 	departures []placement.Move
-	// cleared, idle and mountHolds are as in Memory.
+	// These four are as in Memory.
+	mountTries map[volume.Key][]MountHold
 	mountHolds map[string]MountHold
 	cleared    sets.Set[volume.Key]
 	idle       map[types.UID]time.Time
@@ -57,7 +58,10 @@ type planner struct {
 }
 
 func newPlanner(s situation) *planner {
-	return &planner{situation: s, nodes: map[string]*nodePlan{}, cleared: sets.New[volume.Key](), idle: map[types.UID]time.Time{}, mountHolds: map[string]MountHold{}}
+	return &planner{
+		situation: s, nodes: map[string]*nodePlan{}, cleared: sets.New[volume.Key](), idle: map[types.UID]time.Time{},
+		mountHolds: map[string]MountHold{}, mountTries: map[volume.Key][]MountHold{},
+	}
 }
 
 // makePlan is pure: the same snapshot and time give the same plan, and the snapshot is not modified. It also returns
@@ -67,6 +71,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	b, succeeded := budget.Observe(s.Policy.limits(), s.Memory.ledger(c.driverNames()), observe(c))
 	p := newPlanner(situation{clusterView: c, budget: b, yielding: findYieldingHolds(c, b)})
 	maps.Copy(p.mountHolds, s.Memory.MountHolds)
+	maps.Copy(p.mountTries, s.Memory.MountTries)
 	p.cleared.Insert(findCleared(c, succeeded)...).Insert(yieldToPendingPods(p.situation)...)
 
 	result := plan{nodes: p.nodes, domain: b.Domain(), massFailure: b.IsMassFailure(), uncounted: c.uncounted}
@@ -79,7 +84,7 @@ func makePlan(s Snapshot, now time.Time) (plan, *planner) {
 	p.planReboots()
 	result.due = move.Earlier(result.due, move.Earlier(p.endMountHolds(), p.nextPoll()))
 	result.memory = memoryOf(c.drivers, b.Close(), p.cleared, p.idle)
-	result.memory.MountHolds = p.mountHolds
+	result.memory.MountHolds, result.memory.MountTries = p.mountHolds, p.mountTries
 	return result, p
 }
 

@@ -130,7 +130,7 @@ func freeze(s Snapshot) Snapshot {
 	c.Memory = Memory{
 		Breakers: maps.Clone(s.Memory.Breakers), Breaker: s.Memory.Breaker, Trials: slices.Clone(s.Memory.Trials), Cleared: maps.Clone(s.Memory.Cleared),
 		Spent: slices.Clone(s.Memory.Spent), Grants: maps.Clone(s.Memory.Grants),
-		Workloads: maps.Clone(s.Memory.Workloads), Idle: maps.Clone(s.Memory.Idle), MountHolds: maps.Clone(s.Memory.MountHolds),
+		Workloads: maps.Clone(s.Memory.Workloads), Idle: maps.Clone(s.Memory.Idle), MountHolds: maps.Clone(s.Memory.MountHolds), MountTries: maps.Clone(s.Memory.MountTries),
 	}
 	return c
 }
@@ -186,7 +186,7 @@ func TestNodeLimitIsNeverExceeded(t *testing.T) {
 				return nodestate.Of(w.nodes[name], nodestate.LeaseRenewed, nodestate.Trust{}).IsStopped()
 			})
 			if d.Brake.Limit >= 0 && (len(from) > d.Brake.Limit || len(from) > 0 && len(d.Brake.Failing) > d.Brake.Limit && d.Brake.State != BreakerHalfOpen) {
-				t.Fatalf("moves off %v, %v fail, %d may", from, d.Brake.Failing, d.Brake.Limit)
+				t.Fatalf("moves off %v, %v fail, %d may, in\n%s\n%s", from, d.Brake.Failing, d.Brake.Limit, strings.Join(w.lines, "\n"), renderDecision(d, w.now))
 			}
 			if d.Brake.Limit >= 0 && d.Brake.Carriers > 2 && 2*d.Brake.Limit >= d.Brake.Carriers {
 				t.Fatalf("%d of %d nodes may fail", d.Brake.Limit, d.Brake.Carriers)
@@ -195,6 +195,28 @@ func TestNodeLimitIsNeverExceeded(t *testing.T) {
 			w.add(fmt.Sprintf("verdict v0 n%d", rapid.IntRange(0, len(w.nodes)).Draw(t, "next")))
 		}
 	})
+}
+
+func TestCordonedNodeCountsWhileItsPodWouldLeaveForANewNode(t *testing.T) {
+	d := cluster("node n3 places=0", "node n1 not-ready", "verdict data n1 source=node", "pod db-0 on=n1 uses=data stop=10s",
+		"node n2 not-ready cordoned", "volume more", "attached more n2", "verdict more n2 source=node", "pod web on=n2 uses=more stop=10s").decide()
+	if from := movedFrom(d); len(from) > 0 {
+		t.Errorf("moves off %v, while %v fail", from, d.Brake.Failing)
+	}
+}
+
+func TestTrialDoesNotPassWhileItsPodIsStillOnItsNode(t *testing.T) {
+	for _, failure := range [][2]string{{"not-ready", "source=node"}, {"", ""}, {"", "stalled age=1h"}} {
+		w := cluster("node n1 "+failure[0], "verdict data n1 "+failure[1],
+			"node n2 "+failure[0], "volume more", "attached more n2", "verdict more n2 "+failure[1], "pod web on=n2 uses=more")
+		for range 8 {
+			w.decide()
+			w.now = w.now.Add(time.Minute)
+		}
+		if d := w.decide(); d.Brake.Trials != 1 || len(movedFrom(d)) != 1 {
+			t.Errorf("%v: %s", failure, renderDecision(d, w.now))
+		}
+	}
 }
 
 // Proof that the machine is off, a fence, or a better report never keeps a pod that moved without it. Nor

@@ -269,6 +269,7 @@ func (hac *HAController) reportFinished(ctx context.Context, node string, ops []
 		if p.node != node || keep[p] {
 			continue
 		}
+		p.holds = 0 // the hold of a move that has left the plan may be released, and is not lost then
 		p.mu.Lock()
 		p.shown.withdraw(existing)
 		awaited, detaching, pvs := p.awaited, p.detaching, p.pvs

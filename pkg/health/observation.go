@@ -65,6 +65,12 @@ func (obs *observation) failing() bool {
 	return obs.state == volume.StateInaccessible && obs.confirmed()
 }
 
+// showsLostPath reports whether the observation is a confirmed failure of the way to the storage.
+func (obs *observation) showsLostPath(source volume.Source) bool {
+	ofOtherCause := source == volume.SourceNode || source == volume.SourceMount || source == volume.SourceStuck
+	return obs.failing() && !obs.remounts() && !ofOtherCause
+}
+
 // awaitsRenewal reports whether only a renewal of the node's Lease or report starts the next check.
 func (obs *observation) awaitsRenewal() bool {
 	stale := obs.waiting == WaitingForLease || obs.waiting == WaitingForReport
@@ -184,7 +190,11 @@ func (e *entry) origins() []origin {
 func (e *entry) status(key volume.Key) Status {
 	status := e.worst(key)
 	status.Remount = status.State == volume.StateInaccessible && !status.Suspect()
+	if s := e.suspicion; s != nil {
+		status.PathLost = s.observation.showsLostPath(s.source)
+	}
 	for o, obs := range e.observations {
+		status.PathLost = status.PathLost || obs.showsLostPath(o.source)
 		if obs.state == volume.StateInaccessible && !obs.remounts() {
 			status.Remount = false
 		}

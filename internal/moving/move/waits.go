@@ -38,7 +38,7 @@ var waits = []wait{
 	// The failure.
 	{Unconfirmed, problemAfter(2 * time.Minute), "the failure is not confirmed yet", "if this lasts, check the node and its node monitor"},
 	{Stalled, endsAfter("ha-sidecar.io/stall-timeout, 2m by default", "the pod is moved"), "I/O hangs without an error, which the storage may ride out", "annotation ha-sidecar.io/stall-timeout on the pod or StorageClass changes this wait"},
-	{MountMoveDelayed, endsAfter("1m after another failure, or the backoff of the pod's namespace", "the pod is evicted"), "the pod cannot mount, and waits for other moves", "read the pod's FailedMount events; if its node is at fault, drain the node"},
+	{MountMoveDelayed, endsAfter("1m after another failure, or 90s after the last such move in the pod's namespace", "the pod is evicted"), "the pod cannot mount, and waits for other moves", "read the pod's FailedMount events; if its node is at fault, drain the node"},
 	{Unmounting, Deadline{After: 6 * time.Minute, Then: "the volume counts as failed on the node"}, "the grace period of the volume's pods is over, and a successor waits for their Ready node to release it", ""},
 	{NotReadyStopping, Deadline{After: 2 * time.Minute, Then: "the volume counts as failed on the node"}, "the grace period of the volume's pods is over, and their node renews its Lease but is not Ready", ""},
 	{"MaybeEverywhere", problemAfter(2 * time.Minute), "the volume may be inaccessible from every node, which is not confirmed yet", "if this lasts, check the storage system"},

@@ -54,6 +54,8 @@ func TestNodeThatRespondsIsNotCutOffWhileThereIsSomethingToSpare(t *testing.T) {
 		"another volume works":            func(_ *world, m *machine) { hangIO(m, "db-1") },
 		"another pod rides the stall out": withNeighbour(volume.AnnotationStallTimeout, "1h"),
 		"another pod has opted out":       withNeighbour(volume.ScopeKey, "disabled"),
+		"another pod has a budget":        func(w *world, m *machine) { w.addBudget("db-1"); hangIO(m, "db-1", "db-10") },
+		"another pod fits no other node":  func(w *world, m *machine) { w.confineToZone(m); hangIO(m, "db-1", "db-10") },
 		"the pods stop":                   func(_ *world, m *machine) { m.broken.Insert("db-1", "db-10") },
 		"the storage itself is down": func(w *world, m *machine) {
 			hangIO(m, "db-10")
@@ -81,12 +83,45 @@ func TestNodeThatRespondsIsNotCutOffWhileThereIsSomethingToSpare(t *testing.T) {
 	}
 }
 
-func TestNodeIsCutOffOnceItsLastVolumeFails(t *testing.T) {
+func TestNodeIsCutOffOnceItsLastVolumeNeedsItNoMore(t *testing.T) {
+	for name, next := range map[string]func(*world, *machine){
+		"it fails too":  func(_ *world, m *machine) { hangIO(m, "db-10") },
+		"it is drained": func(w *world, _ *machine) { w.editPod("db-10", terminate) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			playWithTwoVolumes(t, func(w *world) {
+				w.each(func(m *machine) { hangIO(m, "db-1") }, "n1")
+				w.run(10 * time.Minute)
+				w.each(func(m *machine) { next(w, m) }, "n1")
+				w.await("the pods run elsewhere", 4*time.Minute, w.allRun)
+			})
+		})
+	}
+}
+
+func TestNodeIsNotCutOffWhileItUnmountsAHealthyVolume(t *testing.T) {
 	playWithTwoVolumes(t, func(w *world) {
 		w.each(func(m *machine) { hangIO(m, "db-1") }, "n1")
-		w.run(10 * time.Minute)
-		w.each(func(m *machine) { hangIO(m, "db-10") }, "n1")
-		w.await("the pods run elsewhere", 4*time.Minute, w.allRun)
+		w.run(4 * time.Minute)
+		w.each(func(m *machine) { m.neverUnmounts = uniqueName("db-10"); w.keepWorkloads("db-1") }, "n1")
+		w.run(2 * time.Minute)
+		w.wantNoStorageFence()
+	})
+}
+
+func TestPodThatArrivesDuringAStallDelaysNoFenceAndLeavesBehindIt(t *testing.T) {
+	playWithTwoVolumes(t, func(w *world) {
+		w.each(func(m *machine) {
+			hangIO(m, "db-1", "db-10")
+			w.failMountsOf(loginFails, m.name)
+			w.addWorkload("db-new", m.name, blockDriver)
+			m.neverUnmounts = uniqueName("db-new")
+		}, "n1")
+		w.await("the old pods run elsewhere", 200*time.Second, func() bool { return w.runsWell("db-1") && w.runsWell("db-10") })
+		w.await("the new pod runs elsewhere", 7*time.Minute, w.allRun)
+		if lost := w.eventsWith("HoldLost"); len(lost) > 0 {
+			t.Errorf("events %q", lost)
+		}
 	})
 }
 

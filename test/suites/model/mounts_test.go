@@ -171,6 +171,28 @@ func TestFailedMountLeadsToNoFenceAndNoLongHold(t *testing.T) {
 	}
 }
 
+func TestEachPodThatLandsOnABrokenNodeLeavesAsSoon(t *testing.T) {
+	play(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
+		for i := range 7 {
+			w.do(func() { w.failMountsOf(loginFails, "n4"); w.addWorkload(fmt.Sprint("db-new-", i), "n4", blockDriver) })
+			w.await("the pod runs elsewhere", 3*time.Minute, w.allRun)
+		}
+	})
+}
+
+func TestPodThatTwoHoldsHaveNotMovedGetsNoThird(t *testing.T) {
+	play(t, setup{defaultLimit: true, fixedPlacement: true}, func(w *world) {
+		w.do(func() { w.addWorkload("db-new", "n4", blockDriver); w.addBudget("db-new") })
+		w.await("the pod runs", time.Minute, w.allRun)
+		w.each(func(m *machine) { w.failMountsOf(loginFails, m.name); w.reboot(m) }, "n4")
+		w.run(10 * time.Minute)
+		w.wantMention(w.status().Instance.Moves, string(move.MountNotMoved), "PodDisruptionBudget")
+		if holds := w.eventsWith("n4 FailoverHold:"); len(holds) != 2 || w.countHeld() > 0 {
+			t.Errorf("%d nodes are held, after the events %q", w.countHeld(), holds)
+		}
+	})
+}
+
 // addUnmountablePods spreads twenty pods that mount nowhere over all nodes.
 func (w *world) addUnmountablePods() {
 	w.failMountsOf("bad option")
