@@ -35,7 +35,10 @@ func TestFailingVolumes(t *testing.T) {
 
 // Health has its default timers here. The volumes have never failed on their node, and both nodes stay Ready.
 func TestPodThatCannotMountRunsElsewhere(t *testing.T) {
-	c := startCluster(t, rig.Config{Values: []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s", "health.interval=30s"}})
+	c := startCluster(t, rig.Config{
+		NodeDriverArgs: []string{"--control=unix:///storage/$(NODE_NAME).sock"},
+		Values:         []string{"failover.fence=none", "nodeMonitor.enabled=false", "health.confirmAfter=10s", "health.interval=30s"},
+	})
 	all := c.startWorkloads("login", ext4, rawBlock)
 	driver, err := simctl.Dial(filepath.Join(c.StateDir(), home+".sock"))
 	c.must(err)
