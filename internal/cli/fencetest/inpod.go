@@ -142,7 +142,7 @@ func (w *writer) writeNext() {
 	number := w.update(func(r *report) { r.Begun++ }).Begun
 	_, err := w.file.WriteAt(fmt.Appendf(nil, "%-*d", blockSize, number), 0)
 	if err == nil {
-		err = w.file.Sync()
+		err = syncData(w.file)
 	}
 	if err != nil {
 		w.update(func(r *report) { r.Failed, r.Error = max(r.Failed, number), err.Error() })

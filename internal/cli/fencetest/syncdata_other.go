@@ -1,0 +1,8 @@
+//go:build !linux
+
+package fencetest
+
+import "os"
+
+// syncData lets the plugin build on other systems. The test's pods run only on Linux.
+func syncData(file *os.File) error { return file.Sync() }
