@@ -2,6 +2,7 @@ package guestos
 
 import (
 	"errors"
+	"net/rpc"
 	"os"
 	"path/filepath"
 
@@ -35,6 +36,20 @@ func (s *Script) Boot() {
 	s.Write("/etc/hosts", "127.0.0.1 localhost guest\n")
 	s.Check(unix.Sethostname([]byte("guest")))
 	s.startLoopback()
+}
+
+// ServeHost answers the calls of qemu.Call until the host hangs up.
+func (s *Script) ServeHost(server *rpc.Server) {
+	fd, err := unix.Open(s.AwaitFile("/dev/vport*", nil), unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if s.Checkf(err, "opening the port to the host"); s.Err != nil {
+		return
+	}
+	port := os.NewFile(uintptr(fd), "host")
+	// A write waits until the port is connected, whereas a read would find its end.
+	_, err = port.WriteString("\n")
+	if s.Checkf(err, "greeting the host"); s.Err == nil {
+		server.ServeConn(port)
+	}
 }
 
 func (s *Script) loadModules() {

@@ -4,14 +4,9 @@ package san
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net"
-	"net/rpc"
 	"path/filepath"
 	"strings"
 
-	"github.com/ha-sidecar/ha-sidecar/test/kit/process"
 	"github.com/ha-sidecar/ha-sidecar/test/kit/qemu"
 )
 
@@ -42,15 +37,12 @@ var (
 		usr/bin/udevadm usr/lib/udev/scsi_id usr/sbin/mke2fs etc/mke2fs.conf usr/sbin/dmsetup usr/sbin/iscsid usr/sbin/iscsiadm
 		usr/sbin/multipathd usr/lib/multipath/*.so usr/lib/x86_64-linux-gnu/libgcc_s.so.1`)
 	kernelModules = strings.Fields(`
-		virtio_pci virtio_console crc32c_generic crct10dif_generic ext4
+		crc32c_generic crct10dif_generic ext4
 		scsi_dh_alua sd_mod iscsi_tcp target_core_file iscsi_target_mod dm-service-time dm-queue-length`)
 )
 
 // SAN is a running guest. Its clock is the host's.
-type SAN struct {
-	machine *process.Process
-	client  *rpc.Client
-}
+type SAN struct{ guest *qemu.Server }
 
 // Start boots the guest, and waits until it serves.
 func Start(ctx context.Context, cfg Config) (*SAN, error) {
@@ -58,33 +50,15 @@ func Start(ctx context.Context, cfg Config) (*SAN, error) {
 	if err != nil {
 		return nil, err
 	}
-	socket, console := filepath.Join(cfg.Dir, "guest.sock"), filepath.Join(cfg.Dir, "console.log")
-	listener, err := new(net.ListenConfig).Listen(ctx, "unix", socket)
-	if err != nil {
-		return nil, fmt.Errorf("listening for the guest: %w", err)
-	}
-	machine, err := qemu.Start(qemu.Guest{
-		Root: cfg.Root, Release: release, Files: guestFiles, Modules: kernelModules, Console: console,
+	guest, err := qemu.StartServer(ctx, qemu.Guest{
+		Root: cfg.Root, Release: release, Files: guestFiles, Modules: kernelModules, Console: filepath.Join(cfg.Dir, "console.log"),
 		Programs: map[string]string{qemu.InitPath: cfg.Init}, Texts: map[string]string{multipathConfPath: cfg.multipathConf()},
-		Args: []string{"-m", "768", "-chardev", "socket,id=host,path=" + socket, "-device", "virtio-serial-pci,max_ports=2", "-device", "virtserialport,chardev=host"},
+		Args: []string{"-m", "768"},
 	})
 	if err != nil {
-		return nil, errors.Join(err, listener.Close())
+		return nil, err
 	}
-	go func() {
-		<-machine.Done()
-		_ = listener.Close()
-	}()
-	defer context.AfterFunc(ctx, machine.Kill)()
-	conn, err := listener.Accept()
-	if err == nil {
-		_, err = conn.Read(make([]byte, 1))
-	}
-	if err != nil {
-		defer machine.Kill()
-		return nil, fmt.Errorf("booting the guest, see %s: %w", console, errors.Join(err, context.Cause(ctx), machine.Err()))
-	}
-	return &SAN{machine: machine, client: rpc.NewClient(conn)}, nil
+	return &SAN{guest}, nil
 }
 
 // multipathConf leaves the settings of each model alone. The timeout lets a command of multipathd work on a busy host.
@@ -97,28 +71,10 @@ func (cfg Config) multipathConf() string {
 }
 
 // Stop switches the guest off, which ends the calls that hang.
-func (s *SAN) Stop() {
-	s.machine.Kill()
-	_ = s.client.Close()
-}
-
-// call returns when ctx ends, while the operation goes on in the guest.
-func call[Reply any](ctx context.Context, s *SAN, method string, request any) (none Reply, err error) {
-	var reply Reply
-	select {
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-	case done := <-s.client.Go(method, request, &reply, nil).Done:
-		err = done.Error
-	}
-	if err != nil {
-		return none, fmt.Errorf("calling %s in the guest: %w", method, err)
-	}
-	return reply, nil
-}
+func (s *SAN) Stop() { s.guest.Stop() }
 
 func (s *SAN) do(ctx context.Context, method string, request any) error {
-	_, err := call[bool](ctx, s, method, request)
+	_, err := qemu.Call[bool](ctx, s.guest, method, request)
 	return err
 }
 
@@ -138,12 +94,12 @@ func (s *SAN) Unmap(ctx context.Context, d Disk) error { return s.do(ctx, "array
 
 // LUNs returns all that are mapped.
 func (s *SAN) LUNs(ctx context.Context) (map[Disk]int, error) {
-	return call[map[Disk]int](ctx, s, "array.LUNs", true)
+	return qemu.Call[map[Disk]int](ctx, s.guest, "array.LUNs", true)
 }
 
 // ChangedBlocks counts the blocks of a volume's backing store that differ from when it was created.
 func (s *SAN) ChangedBlocks(ctx context.Context, volume string) (int, error) {
-	return call[int](ctx, s, "array.ChangedBlocks", volume)
+	return qemu.Call[int](ctx, s.guest, "array.ChangedBlocks", volume)
 }
 
 // Mount scans for the LUN, and mounts the multipath map that has the volume's WWID.
@@ -154,12 +110,12 @@ func (s *SAN) Unmount(ctx context.Context, d Disk) error { return s.do(ctx, "nod
 
 // Run runs a command line whose arguments have no spaces, as a node's administrator would, and returns its output.
 func (s *SAN) Run(ctx context.Context, line string) (string, error) {
-	return call[string](ctx, s, "nodes.Run", line)
+	return qemu.Call[string](ctx, s.guest, "nodes.Run", line)
 }
 
 // File makes a system call in the guest. If that fails, the error is its syscall.Errno.
 func (s *SAN) File(ctx context.Context, c FileCall) (FileResult, error) {
-	result, err := call[FileResult](ctx, s, "files.Call", c)
+	result, err := qemu.Call[FileResult](ctx, s.guest, "files.Call", c)
 	if result.Errno != 0 {
 		return result, result.Errno
 	}

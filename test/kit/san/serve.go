@@ -2,11 +2,7 @@ package san
 
 import (
 	"context"
-	"fmt"
 	"net/rpc"
-	"os"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ha-sidecar/ha-sidecar/test/kit/guestos"
 )
@@ -29,15 +25,6 @@ func Serve(ctx context.Context) error {
 	s.Check(server.RegisterName("array", a))
 	s.Check(server.RegisterName("nodes", &nodes{ctx: ctx, array: a, hosts: map[string][]string{}}))
 	s.Check(server.RegisterName("files", files{}))
-	fd, err := unix.Open(s.AwaitFile("/dev/vport*", nil), unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if s.Checkf(err, "opening the port to the host"); s.Err != nil {
-		return s.Err
-	}
-	port := os.NewFile(uintptr(fd), "host")
-	// A write waits until the port is connected, whereas a read would find its end.
-	if _, err := port.WriteString("\n"); err != nil {
-		return fmt.Errorf("greeting the host: %w", err)
-	}
-	server.ServeConn(port)
-	return nil
+	s.ServeHost(server)
+	return s.Err
 }
