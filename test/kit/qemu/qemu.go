@@ -1,5 +1,5 @@
-// Package qemu boots one of Debian's kernels in an emulated machine that has no disk and no network device.
-// It needs neither root nor KVM.
+// Package qemu boots one of Debian's kernels in an emulated machine that has no disk. It needs no KVM, and root
+// only for a network device.
 package qemu
 
 import (
@@ -29,8 +29,17 @@ type Guest struct {
 	Modules []string
 	// Console is the file that receives the first serial port.
 	Console string
+	// Tap is the host's end of the guest's eth0. If it is nil, the guest has no network device.
+	Tap *Tap
 	// Args are added to those of QEMU.
 	Args []string
+}
+
+// Tap is a tap device of the host. A guest that has one needs the modules virtio_pci and virtio_net.
+type Tap struct {
+	// Namespace is the file of the network namespace that has the device.
+	Namespace string
+	Name      string
 }
 
 // FindRelease finds the full name of a kernel version such as 6.1.
@@ -80,5 +89,10 @@ func (g Guest) command(initramfs string) process.Config {
 		"-kernel", filepath.Join(g.Root, "boot/vmlinuz-"+g.Release), "-initrd", initramfs, "-serial", "file:" + g.Console,
 		"-append", "console=ttyS0 loglevel=5 panic=-1 mitigations=off audit=0 init_on_alloc=0 cryptomgr.notests no_timer_check tsc=reliable",
 	}, strings.Fields("-accel tcg -cpu max,-avx,-avx2,-la57 -smp 1 -nodefaults -no-user-config -nic none -display none -no-reboot"), g.Args)
-	return process.Config{Path: filepath.Join(libraries, loaderName), Args: args, Env: []string{"QEMU_MODULE_DIR=" + filepath.Join(libraries, "qemu")}}
+	program := filepath.Join(libraries, loaderName)
+	if g.Tap != nil {
+		device := []string{"-netdev", "tap,id=tap,script=no,downscript=no,ifname=" + g.Tap.Name, "-device", "virtio-net-pci,netdev=tap,romfile="}
+		program, args = "nsenter", slices.Concat([]string{"--net=" + g.Tap.Namespace, program}, args, device)
+	}
+	return process.Config{Path: program, Args: args, Env: []string{"QEMU_MODULE_DIR=" + filepath.Join(libraries, "qemu")}}
 }
