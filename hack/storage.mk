@@ -1,8 +1,9 @@
 ##@ On real storage
-# Each half needs all of a small machine, also under make -j.
+# Each part needs all of a small machine, also under make -j.
 .PHONY: test-storage
-test-storage: ## The fences on real storage: test-ceph, then test-iscsi (root, Debian 12)
+test-storage: ## The fences on real storage: test-ceph, test-ceph-kernel, then test-iscsi (root, Debian 12)
 	@$(MAKE) --no-print-directory test-ceph
+	@$(MAKE) --no-print-directory test-ceph-kernel
 	@$(MAKE) --no-print-directory test-iscsi
 
 # The import leaves compiled modules, which Python cannot save in a read-only container.
@@ -28,5 +29,12 @@ CEPH_RIG := $(addprefix $(BIN)/,debian-ceph cephdriver writer csi-addons csi-add
 .PHONY: test-ceph
 test-ceph: kubelet $(REAL_RIG) $(CEPH_RIG) $(RELEASE:%=$(IMAGES)/released-%.tar) ## The network fence under PostgreSQL on real Ceph, 1 h; TESTFLAGS="-run Random -faults=3 -seed=7"; RELEASE=COMMIT tests that release (root, Debian 12)
 	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -timeout 8h ./test/suites/ceph -release=$(RELEASE) $(TESTFLAGS)
+
+$(BIN)/cephnodeinit: $(GOSRC)
+	@CGO_ENABLED=0 GO=$(GO) ./hack/build.sh $@ -o $@ ./test/kit/cephnode/cephnodeinit
+
+.PHONY: test-ceph-kernel
+test-ceph-kernel: $(addprefix $(BIN)/,kernels/complete debian-ceph cephnodeinit ha-sidecar) ## The network fence under the kernel's RBD and CephFS clients, in QEMU, 5 min; TESTFLAGS="-run LostPath -msgr1" KERNEL=6.12 (root, /dev/net/tun, Debian 12)
+	CGO_ENABLED=0 $(GO) test $(REAL_TAG) -vet=off -v -count=1 -parallel 2 -timeout 3h ./test/suites/cephkernel $(KERNEL:%=-kernel=%) $(TESTFLAGS)
 
 include hack/iscsi.mk
