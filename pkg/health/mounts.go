@@ -159,7 +159,10 @@ func (m *Monitor) checkMountsOf(ctx context.Context, pv *v1.PersistentVolume, fa
 // the cause of that hold.
 func (m *Monitor) nodesTried(pv *v1.PersistentVolume) sets.Set[string] {
 	tried := volume.ListedNodes(pv, volume.AnnotationMountFailedOn)
-	pods := m.podsUsing(handleOf(m.cfg.Drivers, pv))
+	var pods []*v1.Pod
+	if claim := pv.Spec.ClaimRef; claim != nil { // podsUsing is only for the event loop
+		pods = slices.DeleteFunc(m.listers.podsByClaim(claim.Namespace+"/"+claim.Name), kube.Finished)
+	}
 	isHeld := func(name string) bool {
 		node, _ := m.listers.nodes.Get(name) // nil if it is missing
 		return hold.Of(node, m.cfg.Drivers.Name()).Lists(pv.Name)
