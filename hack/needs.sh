@@ -50,7 +50,11 @@ fi
 if [[ "$target" =~ ^(test-storage|test-ceph)$ ]]; then
   grep -qsx VERSION_CODENAME=bookworm /etc/os-release || lacks+=("Debian 12, whose Ceph it runs: use a privileged container of golang:1.26-bookworm")
 fi
-if [[ "$target" =~ ^(test-storage|test-iscsi)$ ]]; then
+if [[ "$target" =~ ^(test-storage|test-ceph-kernel)$ ]]; then
+  [ -e /dev/net/tun ] || lacks+=("/dev/net/tun: run modprobe tun, or start the container with --privileged")
+  type ip nsenter >/dev/null 2>&1 || lacks+=("ip and nsenter: install iproute2 and util-linux")
+fi
+if [[ "$target" =~ ^(test-storage|test-ceph-kernel|test-iscsi)$ ]]; then
   [ "$(grep -s ^VERSION_CODENAME= /etc/os-release) $(uname -m)" = "VERSION_CODENAME=bookworm x86_64" ] ||
     lacks+=("Debian 12 on x86-64, whose kernel it boots: use a privileged container of golang:1.26-bookworm")
 fi
