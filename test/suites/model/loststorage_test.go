@@ -63,6 +63,11 @@ func TestNodeThatRespondsIsNotCutOffWhileThereIsSomethingToSpare(t *testing.T) {
 				hangIO(each, firstPodOf(each.name))
 			}
 		},
+		"it is down for nodes with one volume": func(w *world, _ *machine) {
+			for _, node := range []string{"n2", "n3", "n4"} {
+				hangIO(w.machine(node), firstPodOf(node))
+			}
+		},
 		"the path returns in time": func(w *world, m *machine) {
 			hangIO(m, "db-1", "db-10")
 			w.later(150500*time.Millisecond, func() { w.do(func() { m.ioHangs = false }) })
